@@ -23,7 +23,7 @@ spec:
   scope: Namespaced
   versions:
   - additionalPrinterColumns:
-    - description: Members wanted
+    - description: Desired members
       jsonPath: .spec.replicas
       name: Replicas
       type: integer
@@ -125,7 +125,7 @@ spec:
                       rule: self.matches('^[0-9]{1,5}(ms|s)$')
                 type: object
                 x-kubernetes-validations:
-                - message: election.timeout must be at least ten times election.heartbeat, or a slow disk costs a leader
+                - message: election.timeout must be at least ten times election.heartbeat, or a slow disk causes elections
                   rule: duration(self.timeout) >= duration(self.heartbeat) + duration(self.heartbeat) + duration(self.heartbeat) + duration(self.heartbeat) + duration(self.heartbeat) + duration(self.heartbeat) + duration(self.heartbeat) + duration(self.heartbeat) + duration(self.heartbeat) + duration(self.heartbeat)
                 - message: election.heartbeat must be at least 20ms and election.timeout at most 60s
                   rule: duration(self.heartbeat) >= duration('20ms') && duration(self.timeout) <= duration('60s')
@@ -141,7 +141,7 @@ spec:
                 format: int32
                 type: integer
                 x-kubernetes-validations:
-                - message: 'maxVoters must be an odd number between 1 and 15: an even one adds a voter and no tolerance'
+                - message: 'maxVoters must be an odd number between 1 and 15: an even number adds a voter but no fault tolerance'
                   rule: self >= 1 && self <= 15 && self % 2 == 1
                 - message: 'maxVoters cannot be lowered: a voter does not become a learner again; lower replicas instead'
                   rule: self >= oldSelf
@@ -199,7 +199,7 @@ spec:
                 properties:
                   leases:
                     default: false
-                    description: Whether the leader may answer reads under a lease, without asking its peers.
+                    description: Whether the leader may serve reads under a lease, without contacting its peers.
                     type: boolean
                   maxClockDrift:
                     default: 5%
@@ -296,11 +296,11 @@ spec:
                       rule: size(self) < 2 || self.all(p, has(p.name) && size(p.name) > 0)
                 type: object
               sidecar:
-                description: How the members' processes run.
+                description: Settings of the sidecar process.
                 nullable: true
                 properties:
                   diskReserve:
-                    description: Free space below which a member refuses appends, such as 1Gi. By default a quarter of the volume, from 16Mi to 64Mi.
+                    description: Free space below which a member rejects appends, such as 1Gi. By default a quarter of the volume, from 16Mi to 64Mi.
                     maxLength: 32
                     minLength: 1
                     nullable: true
@@ -310,8 +310,8 @@ spec:
                       rule: isQuantity(self) && quantity(self).compareTo(quantity('1Mi')) >= 0
                   logLevel:
                     description: |-
-                      What they log: `off`, `error`, `warn`, `info`, `debug` or `trace`, also for parts of the program, as in
-                      `info,synod_paxos=debug`. By default `info`.
+                      Log level: `off`, `error`, `warn`, `info`, `debug` or `trace`, optionally per module, as in `info,synod_paxos=debug`.
+                      By default `info`.
                     maxLength: 256
                     minLength: 1
                     nullable: true
@@ -324,7 +324,7 @@ spec:
                     nullable: true
                     properties:
                       every:
-                        description: Time between two checks, such as 24h. By default 6h.
+                        description: Time between two scans, such as 24h. By default 6h.
                         maxLength: 10
                         nullable: true
                         type: string
@@ -332,7 +332,7 @@ spec:
                         - message: sidecar.scrub.every must be a duration in s, m or h, such as 6h
                           rule: self.matches('^[1-9][0-9]{0,5}(s|m|h)$')
                       rate:
-                        description: What a check reads in a second at most, such as 64Mi. By default 16Mi.
+                        description: Maximum bytes per second that a scan reads, such as 64Mi. By default 16Mi.
                         maxLength: 32
                         minLength: 1
                         nullable: true
@@ -368,25 +368,28 @@ spec:
                 type: object
               storage:
                 default:
+                  replaceLost:
+                    after: 5m
+                    policy: NodeGone
                   size: 10Gi
                   whenDeleted: Retain
                   whenScaled: Delete
                 description: Storage of the members.
                 properties:
                   autoGrow:
-                    description: Lets the volumes grow by themselves before they are full. The storage class must allow volumes to grow.
+                    description: Expands the volumes automatically before they are full. The storage class must allow volume expansion.
                     nullable: true
                     properties:
                       at:
                         default: 80%
-                        description: How full one of the volumes must be, from 50% to 95%.
+                        description: Usage of any one volume that triggers an expansion, from 50% to 95%.
                         maxLength: 3
                         type: string
                         x-kubernetes-validations:
                         - message: storage.autoGrow.at must be a whole percentage from 50% to 95%, such as 80%
                           rule: self.matches('^(5[0-9]|[6-8][0-9]|9[0-5])%$')
                       max:
-                        description: Size that no volume grows beyond by itself, such as 100Gi.
+                        description: Maximum size for automatic expansion, such as 100Gi.
                         maxLength: 32
                         minLength: 1
                         type: string
@@ -412,9 +415,10 @@ spec:
                         type: object
                     type: object
                   replaceLost:
+                    default:
+                      after: 5m
+                      policy: NodeGone
                     description: When a member whose volume can no longer be used is replaced.
-                    maxProperties: 2
-                    pattern: ^(NodeGone|Manual)$
                     properties:
                       after:
                         default: 5m
@@ -424,12 +428,12 @@ spec:
                         type: string
                       policy:
                         default: NodeGone
-                        description: Who decides it.
+                        description: Who decides that it is lost.
                         enum:
                         - NodeGone
                         - Manual
                         type: string
-                    x-kubernetes-preserve-unknown-fields: true
+                    type: object
                   size:
                     default: 10Gi
                     description: Size of each volume. It can grow and not shrink.
@@ -551,7 +555,7 @@ spec:
                       rule: '!has(self.containers) || self.containers.all(c, !has(c.name) || c.name != ''synod'')'
                     - message: 'the container name ''synod'' is reserved for the sidecar: rename the init container'
                       rule: '!has(self.initContainers) || self.initContainers.all(c, !has(c.name) || c.name != ''synod'')'
-                    - message: 'the volumes ''data'' and ''synod-*'' are the sidecar''s: remove the mount; the socket is mounted by itself'
+                    - message: 'the volumes ''data'' and ''synod-*'' are the sidecar''s: remove the mount; the socket is mounted automatically'
                       rule: '!has(self.containers) || self.containers.all(c, !has(c.volumeMounts) || c.volumeMounts.all(m, !has(m.name) || (m.name != ''data'' && !m.name.startsWith(''synod-''))))'
                     - message: 'the volume names ''data'' and ''synod-*'' are reserved for the sidecar: rename the volume'
                       rule: '!has(self.volumes) || self.volumes.all(v, !has(v.name) || (v.name != ''data'' && !v.name.startsWith(''synod-'')))'
@@ -563,13 +567,13 @@ spec:
               tls:
                 default:
                   mode: Managed
-                description: How the members' ports are protected.
+                description: TLS for the members' ports.
                 properties:
                   mode:
                     default: Managed
                     description: |-
-                      `Managed`: the operator issues the certificates. `Provided`: they are in the Secret `secretName`.
-                      `Disabled`: no protection, for trials only.
+                      `Managed`: the operator issues the certificates. `Provided`: they are in the Secret `secretName`. `Disabled`: no
+                      encryption or authentication; for testing only.
                     enum:
                     - Managed
                     - Provided
@@ -583,7 +587,7 @@ spec:
                     type: string
                 type: object
                 x-kubernetes-validations:
-                - message: 'tls.secretName goes with tls.mode Provided only: remove it, or set the mode'
+                - message: 'tls.secretName requires tls.mode Provided: remove it, or set the mode'
                   rule: self.mode == 'Provided' || !has(self.secretName)
                 - message: 'tls.mode Provided needs tls.secretName: a Secret with ca.crt, <pod>.crt and <pod>.key for each pod, and operator.crt and operator.key'
                   rule: self.mode != 'Provided' || has(self.secretName)
@@ -610,7 +614,7 @@ spec:
             nullable: true
             properties:
               bootstrap:
-                description: The first members of the cluster.
+                description: The bootstrap members of the cluster.
                 nullable: true
                 properties:
                   done:
@@ -621,7 +625,7 @@ spec:
                     default: []
                     description: The members. Each of them was initialized with the same list.
                     items:
-                      description: One of the first members.
+                      description: One of the bootstrap members.
                       properties:
                         memberId:
                           description: 'Its member id: 16 hexadecimal digits.'
@@ -636,8 +640,8 @@ spec:
                     type: array
                   settings:
                     description: |-
-                      The settings every one of them is told, whatever the spec says by then: founders of different settings would
-                      never agree.
+                      The settings with which all of them are initialized, even if the spec changes meanwhile: members with different
+                      settings would never agree.
                     nullable: true
                     properties:
                       clockDriftPercent:
@@ -656,7 +660,7 @@ spec:
                         minimum: 0.0
                         type: integer
                       leases:
-                        description: Whether the leader may answer reads under a lease.
+                        description: Whether the leader may serve reads under a lease.
                         type: boolean
                       maxAgeMs:
                         description: Age up to which entries are kept, in milliseconds.
@@ -780,10 +784,10 @@ spec:
                       type: integer
                     healthy:
                       default: false
-                      description: Whether it answers and is ready.
+                      description: Whether it is reachable and ready.
                       type: boolean
                     incarnation:
-                      description: Number of its starts.
+                      description: Number of times that it has started.
                       format: int64
                       nullable: true
                       type: integer
@@ -792,7 +796,7 @@ spec:
                       description: Whether it leads.
                       type: boolean
                     lostSince:
-                      description: Since when it has been silent and the node of its volume has been gone.
+                      description: Since when it has been unreachable and the node of its volume has been gone.
                       format: date-time
                       nullable: true
                       type: string
@@ -804,7 +808,7 @@ spec:
                       description: The pod.
                       type: string
                     pvcUID:
-                      description: UID of its volume claim.
+                      description: UID of its PVC.
                       nullable: true
                       type: string
                     role:
@@ -816,7 +820,7 @@ spec:
                       - None
                       type: string
                     zone:
-                      description: The zone of its node, where nodes have zones. Kubernetes tells it from version 1.35 on.
+                      description: The zone of its node, if any. Requires Kubernetes 1.35 or later.
                       nullable: true
                       type: string
                   required:
@@ -833,7 +837,7 @@ spec:
                 nullable: true
                 properties:
                   id:
-                    description: Id of the membership change, by which the log recognises a repeat.
+                    description: Id of the membership change, by which the log detects a retry.
                     type: string
                   member:
                     description: The affected pod.
@@ -877,9 +881,7 @@ spec:
                 format: int32
                 type: integer
               recovery:
-                description: |-
-                  The recovery that a person has approved, until its new log is that of this cluster. Every PaxosRecovery of the
-                  old log goes on with it.
+                description: The approved recovery, while it is in progress. Every PaxosRecovery of the old log continues it.
                 nullable: true
                 properties:
                   destroyed:
@@ -894,10 +896,10 @@ spec:
                     description: Id of the new log, a UUID.
                     type: string
                   pod:
-                    description: The pod on whose volume it begins.
+                    description: The pod on whose volume it is created.
                     type: string
                   survivors:
-                    description: Ids of the members that are left.
+                    description: Ids of the surviving members.
                     items:
                       type: string
                     type: array
@@ -981,20 +983,20 @@ spec:
     name: v1alpha1
     schema:
       openAPIV3Schema:
-        description: 'Goes on without a quorum that is lost for good: first a report in the status, then, once it is approved, a new log that begins with everything that the survivors have.'
+        description: 'Disaster recovery after the permanent loss of a quorum: first a report in the status, then, once it is approved, a new log with everything that the surviving members have.'
         properties:
           spec:
-            description: The way on for a log whose quorum is lost for good.
+            description: Disaster recovery for a log that has permanently lost its quorum.
             properties:
               acknowledgedLoss:
-                description: 'Ids of the voters that are destroyed and never come back: exactly those in `status.report.mustBeDestroyed`.'
+                description: 'Ids of the voters that are permanently destroyed: exactly those in `status.report.mustBeDestroyed`.'
                 items:
                   maxLength: 16
                   type: string
                 maxItems: 15
                 type: array
               approve:
-                description: The digest of the report that is approved. Nothing is changed before it is set.
+                description: Digest of the approved report. Nothing is changed until it is set.
                 maxLength: 16
                 nullable: true
                 type: string
@@ -1017,7 +1019,7 @@ spec:
                 - name
                 type: object
               survivors:
-                description: Ids of all members whose volumes are left, as `status.members` of the PaxosCluster shows them.
+                description: Ids of all members whose volumes survive, as `status.members` of the PaxosCluster shows them.
                 items:
                   maxLength: 16
                   type: string
@@ -1033,14 +1035,14 @@ spec:
             - survivors
             type: object
           status:
-            description: How far a recovery is.
+            description: The observed state of a recovery.
             nullable: true
             properties:
               message:
-                description: What is going on, and what to do.
+                description: The current state, and what to do next.
                 type: string
               newClusterId:
-                description: Id of the new log. It is recorded before the log is made.
+                description: Id of the new log. It is recorded before the log is created.
                 nullable: true
                 type: string
               observedGeneration:
@@ -1064,7 +1066,7 @@ spec:
                 nullable: true
                 properties:
                   digest:
-                    description: Changes with everything that would be kept, lost or destroyed. `spec.approve` names it.
+                    description: Digest of everything that would be kept, lost or destroyed. Set `spec.approve` to it.
                     type: string
                   lastIndex:
                     description: Entries up to this index are kept.
@@ -1081,7 +1083,7 @@ spec:
                     format: int64
                     type: integer
                   lostSlots:
-                    description: Number of slots after the kept ones of which a survivor knows, and that are lost.
+                    description: Number of slots after the kept ones that a survivor knows of, and that would be lost.
                     format: int64
                     type: integer
                   mustBeDestroyed:
@@ -1090,19 +1092,19 @@ spec:
                       type: string
                     type: array
                   pod:
-                    description: The pod on whose volume the new log would begin.
+                    description: The pod on whose volume the new log would be created.
                     type: string
                   survivors:
                     description: The members that are left.
                     items:
-                      description: Positions of a member that is left.
+                      description: Log positions of a surviving member.
                       properties:
                         chosenThrough:
-                          description: It knows every slot up to this one to be chosen.
+                          description: Every slot up to this one is known to the member as chosen.
                           format: int64
                           type: integer
                         lastSlot:
-                          description: The last slot in which it has a vote.
+                          description: The last slot in which the member has voted.
                           format: int64
                           type: integer
                         memberId:
@@ -1137,7 +1139,7 @@ spec:
         title: PaxosRecovery
         type: object
         x-kubernetes-validations:
-        - message: 'clusterRef and clusterId cannot be changed: make another PaxosRecovery'
+        - message: 'clusterRef and clusterId cannot be changed: create another PaxosRecovery'
           rule: self.spec.clusterRef == oldSelf.spec.clusterRef && self.spec.clusterId == oldSelf.spec.clusterId
     served: true
     storage: true

@@ -27,7 +27,7 @@ annotations:
       version: v1alpha1
       name: paxosrecoveries.synod.dev
       displayName: Recovery from a lost quorum
-      description: Reports what would be kept and lost, and goes on once a person approves it
+      description: Reports what would be kept and lost, and recovers the log once you approve the report
   artifacthub.io/crdsExamples: |
     - apiVersion: synod.dev/v1alpha1
       kind: PaxosCluster

@@ -9,22 +9,22 @@ sidecarImage:
   tag: 0.1.0
 imagePullSecrets: []
 
-# Replicas of the operator; one acts at a time, the others wait.
+# Replicas of the operator; one holds the lease, the others stand by.
 replicas: 1
 
 # Namespaces whose PaxosClusters are run. Empty: all of them, by a ClusterRole.
-# Named ones get a Role each, and the operator no right anywhere else.
+# Named ones get a Role each, and the operator has no permissions anywhere else.
 watchNamespaces: []
 
 # Whether the operator may read nodes and volumes of the whole cluster. Without
-# it the loss of a node is declared by hand (annotation synod.dev/replace),
+# it the loss of a node must be declared manually (annotation synod.dev/replace),
 # and a rolling restart does not check whether a node is cordoned.
 readNodes: true
 
 crd:
-  # Whether the chart brings the CustomResourceDefinition.
+  # Whether the chart installs the CustomResourceDefinitions.
   install: true
-  # Whether it stays when the release is removed. Removing it deletes every
+  # Whether they stay when the release is removed. Removing them deletes every
   # PaxosCluster. Before that, delete those with storage.whenDeleted: Delete while
   # the operator still runs: it has to delete their volumes.
   keep: true
@@ -37,16 +37,15 @@ serviceAccount:
   annotations: {}
 
 rollouts:
-  # Clusters that are rolled at once because another version of the operator makes
-  # their pods otherwise.
+  # Maximum number of clusters that are rolled at once after an operator upgrade.
   maxConcurrent: 1
 
-# Restricted: the operator runs as user 65532. Platform: as whom the platform says,
-# as OpenShift wants it. Members follow podSecurity of their own PaxosCluster.
+# Restricted: the operator runs as user 65532. Platform: as the user that the
+# platform assigns, as OpenShift requires. Members follow podSecurity of their own PaxosCluster.
 podSecurity: Restricted
 
-# What is logged: off, error, warn, info, debug or trace; also for one part of the
-# program, as in info,synod_operator=debug.
+# Log level: off, error, warn, info, debug or trace; optionally per module,
+# as in info,synod_operator=debug.
 log: info
 
 resources:
@@ -76,5 +75,5 @@ monitoring:
   # Labels by which your Grafana finds dashboards.
   dashboardLabels:
     grafana_dashboard: "1"
-  # Where your people read the pages of the alerts: the address of a copy of docs/runbooks.
+  # Base URL of the runbooks that the alerts link to: a copy of docs/runbooks.
   runbooks: docs/runbooks

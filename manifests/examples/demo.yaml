@@ -1,5 +1,5 @@
 # A log of three members and an application beside each. The application, a
-# journal, speaks to nothing but the socket at $SYNOD_SOCKET.
+# journal, uses only the socket at $SYNOD_SOCKET.
 apiVersion: v1
 kind: Namespace
 metadata:

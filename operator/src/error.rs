@@ -11,15 +11,15 @@ use crate::tls::TlsError;
 /// Why a reconcile failed. The next one starts from fresh reads.
 #[derive(Debug, Error)]
 pub enum Error {
-    /// The API server rejected a request, or did not answer.
-    #[error("{doing}: {source}")]
+    /// The API server rejected a request, or did not respond.
+    #[error("{operation}: {source}")]
     Api {
         /// The operation that failed.
-        doing: String,
+        operation: String,
         /// Why it failed.
         source: kube::Error,
     },
-    /// A member rejected a request, or did not answer.
+    /// A member rejected a request, or did not respond.
     #[error("{pod}: {source}")]
     Member {
         /// The member's pod.
@@ -67,7 +67,7 @@ pub enum Error {
     /// An object was restored from a backup of another namespace.
     #[error(
         "{object} was restored from namespace {origin}: when the restore is complete, run `kubectl synod fork {} \
-         --namespace {}` to make the copy a log of its own",
+         --namespace {}` to turn the copy into an independent log",
         cluster.name, cluster.namespace
     )]
     RestoredCopy {
@@ -80,7 +80,7 @@ pub enum Error {
     },
     /// An object of a deleted PaxosCluster with the same name still exists.
     #[error(
-        "{kind:?} {name} still belongs to a deleted PaxosCluster of the same name: it is being collected"
+        "{kind:?} {name} still belongs to a deleted PaxosCluster of the same name: waiting for the garbage collector"
     )]
     Leftover {
         /// Kind of the object.
@@ -90,29 +90,29 @@ pub enum Error {
     },
     /// An object was created or deleted since it was read.
     #[error("{object} has changed since it was read")]
-    Moved {
+    Changed {
         /// The object.
         object: String,
     },
     /// The reconcile exceeded its time limit.
-    #[error("the API server or a member does not answer: the reconcile was given up after 60 s")]
-    TooLong,
+    #[error("the reconcile timed out after 60 s: the API server or a member does not respond")]
+    Timeout,
     /// The reconcile panicked. Those of other clusters continue.
-    #[error("a fault of this program has ended the reconcile, please report it: {0}")]
+    #[error("the reconcile panicked; please report this bug: {0}")]
     Panicked(String),
     /// The API server rejects the StatefulSet.
-    #[error("the server refuses the pods of this spec: {0}")]
+    #[error("the API server rejects the pod template: {0}")]
     Template(String),
 }
 
 impl Error {
     /// Wraps an API error with the operation that failed.
-    pub fn api(doing: impl Into<String>) -> impl FnOnce(kube::Error) -> Error {
-        let doing = doing.into();
-        move |source| Error::Api { doing, source }
+    pub fn api(operation: impl Into<String>) -> impl FnOnce(kube::Error) -> Error {
+        let operation = operation.into();
+        move |source| Error::Api { operation, source }
     }
 
-    /// Whether someone else wrote in between. Then the reconcile is retried at once, without a report.
+    /// Whether another client wrote in between. The reconcile is then retried at once, without a warning.
     pub fn is_conflict(&self) -> bool {
         matches!(self, Error::Api { source, .. } if code(source) == Some(409))
     }
@@ -120,8 +120,8 @@ impl Error {
     /// Whether a step failed because the state changed since it was planned, so that the next plan is due at once.
     pub fn is_stale_plan(&self) -> bool {
         match self {
-            Error::Moved { .. } => true,
-            Error::Member { source: MemberError::Refused { code, .. }, .. } => {
+            Error::Changed { .. } => true,
+            Error::Member { source: MemberError::Rejected { code, .. }, .. } => {
                 matches!(code, tonic::Code::FailedPrecondition | tonic::Code::Aborted)
             }
             _ => self.is_conflict(),
@@ -139,16 +139,16 @@ impl Error {
             Error::RestoredCopy { .. } => (Reason::RestoredCopy, self.to_string()),
             Error::Secret { .. } | Error::Tls(_) => (Reason::InvalidSpec, self.to_string()),
             // Excludes temporary errors: a conflict, a missing object, an overloaded server.
-            Error::Api { doing, source: kube::Error::Api(status) }
+            Error::Api { operation, source: kube::Error::Api(status) }
                 if matches!(status.code, 400 | 402 | 403 | 405 | 406 | 410 | 413 | 415 | 422 | 500) =>
             {
-                (Reason::Refused, format!("{doing}: the API server says: {}", status.message))
+                (Reason::Refused, format!("{operation}: the API server says: {}", status.message))
             }
             Error::Api { .. }
             | Error::Member { .. }
             | Error::Leftover { .. }
-            | Error::Moved { .. }
-            | Error::TooLong
+            | Error::Changed { .. }
+            | Error::Timeout
             | Error::Panicked(_) => {
                 return None;
             }
@@ -167,8 +167,8 @@ impl Error {
             Error::NameConflict { .. } | Error::UnknownOrigin { .. } => "name_conflict",
             Error::RestoredCopy { .. } => "restored_copy",
             Error::Leftover { .. } => "leftover",
-            Error::Moved { .. } => "conflict",
-            Error::TooLong => "too_long",
+            Error::Changed { .. } => "conflict",
+            Error::Timeout => "too_long",
             Error::Panicked(_) => "panic",
             Error::Template(_) => "template",
         }
@@ -184,7 +184,7 @@ pub(crate) fn code(error: &kube::Error) -> Option<u16> {
 }
 
 /// Turns "not found" into `None`, for objects that are to be deleted anyway.
-pub(crate) fn gone_is_fine<T>(result: Result<T, kube::Error>) -> Result<Option<T>, kube::Error> {
+pub(crate) fn ignore_not_found<T>(result: Result<T, kube::Error>) -> Result<Option<T>, kube::Error> {
     match result {
         Ok(value) => Ok(Some(value)),
         Err(e) if code(&e) == Some(404) => Ok(None),

@@ -120,8 +120,8 @@ fn global(name: &str) -> Value {
     json!({ "name": name, "labels": labels() })
 }
 
-/// The operator's rights in the namespaces that it watches. No wildcards, no exec, no listing of
-/// Secrets. docs: operator-rules.md, "Rights".
+/// The operator's permissions in the namespaces that it watches. No wildcards, no exec, no listing of Secrets.
+/// docs: operator-rules.md, "Rights".
 pub fn rules() -> Value {
     let rule = |group: &str, resources: &[&str], verbs: &[&str]| json!({ "apiGroups": [group], "resources": resources, "verbs": verbs });
     json!([
@@ -144,7 +144,7 @@ pub fn rules() -> Value {
         rule("", &["persistentvolumeclaims"], &["get", "list", "watch", "patch", "delete"]),
         rule("", &["events"], &["get", "list", "watch", "create", "patch"]),
         rule("events.k8s.io", &["events"], &["get", "list", "watch", "create", "patch"]),
-        // Whether another operator that runs a cluster is still there.
+        // To check whether another operator that runs a cluster still exists.
         {
             "apiGroups": ["coordination.k8s.io"],
             "resources": ["leases"],
@@ -154,7 +154,7 @@ pub fn rules() -> Value {
     ])
 }
 
-/// Cluster-wide read rights, with which the operator detects that a node is gone. Optional.
+/// Cluster-wide read permissions, with which the operator detects that a node is gone. Optional.
 pub fn node_rules() -> Value {
     let read = ["get", "list", "watch"];
     json!([
@@ -162,7 +162,7 @@ pub fn node_rules() -> Value {
     ])
 }
 
-/// The rights for its own lease.
+/// The permissions for its own lease.
 pub fn lease_rules() -> Value {
     json!([
         { "apiGroups": ["coordination.k8s.io"], "resources": ["leases"], "verbs": ["create"] },
@@ -235,11 +235,11 @@ mod tests {
 
     /// The files in the repository must match this code: run crdgen after a change.
     #[test]
-    fn the_files_are_up_to_date() {
+    fn files_are_up_to_date() {
         let root = concat!(env!("CARGO_MANIFEST_DIR"), "/../");
         for (file, text) in files() {
-            let standing = std::fs::read_to_string(format!("{root}{file}")).unwrap_or_default();
-            assert!(standing == text, "{file} is out of date: cargo run -p synod-operator --bin crdgen");
+            let current = std::fs::read_to_string(format!("{root}{file}")).unwrap_or_default();
+            assert!(current == text, "{file} is out of date: cargo run -p synod-operator --bin crdgen");
         }
     }
 

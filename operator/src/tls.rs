@@ -1,8 +1,7 @@
-//! The certificates of a cluster with managed TLS: its CA, a pair for each ordinal, and
-//! the operator's own pair.
+//! The certificates of a cluster with managed TLS: its CA, one for each ordinal, and the operator's client certificate.
 //!
-//! Certificates separate clusters, since each cluster has its own CA. Members are told apart by member
-//! id, never by certificate. docs: operator-rules.md, "TLS"; security.md, "Who is trusted".
+//! Certificates separate clusters, since each cluster has its own CA. Members are identified by member id, never by
+//! certificate. docs: operator-rules.md, "TLS"; security.md, "Who is trusted".
 
 use rcgen::string::Ia5String;
 use rcgen::{
@@ -17,10 +16,10 @@ use crate::model::names::ClusterName;
 
 /// Validity of a CA.
 const CA_LIFETIME: Duration = Duration::days(3650);
-/// Validity of a member's pair, which is renewed after two thirds of that time.
-const MEMBER_LIFE: Duration = Duration::days(90);
-/// Validity of the operator's own pair. docs: operator-rules.md, "TLS".
-const OPERATOR_LIFE: Duration = Duration::hours(24);
+/// Validity of a member's certificate, which is renewed after two thirds of that time.
+const MEMBER_LIFETIME: Duration = Duration::days(90);
+/// Validity of the operator's client certificate. docs: operator-rules.md, "TLS".
+const OPERATOR_LIFETIME: Duration = Duration::hours(24);
 /// Largest expected difference between clocks: certificates are valid from this long before they are issued.
 const SKEW: Duration = Duration::hours(1);
 
@@ -31,7 +30,7 @@ const CA_NAME_PREFIX: &str = "synod ";
 #[derive(Debug, Error)]
 pub enum TlsError {
     /// The library reported an error.
-    #[error("cannot make a certificate for {name}: {source}")]
+    #[error("cannot issue a certificate for {name}: {source}")]
     Make {
         /// The holder of the certificate.
         name: String,
@@ -40,8 +39,8 @@ pub enum TlsError {
     },
     /// A stored key or certificate cannot be parsed.
     #[error(
-        "the Secret {secret} does not hold a usable authority ({why}): restore it, or delete it; a new authority is \
-         then brought in beside the old one, without a restart"
+        "the Secret {secret} does not hold a usable CA ({why}): restore it, or delete it to have a new CA rotated in \
+         without a restart"
     )]
     Stored {
         /// The Secret.
@@ -53,14 +52,14 @@ pub enum TlsError {
 
 /// A certificate and its key, in PEM format.
 #[derive(Clone, PartialEq, Eq)]
-pub struct Pair {
+pub struct CertifiedKey {
     /// The certificate.
     pub certificate: String,
     /// The key.
     pub key: String,
 }
 
-impl std::fmt::Debug for Pair {
+impl std::fmt::Debug for CertifiedKey {
     // A key must never appear in a log line.
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.debug_struct("Pair").field("certificate", &self.certificate).finish_non_exhaustive()
@@ -70,7 +69,7 @@ impl std::fmt::Debug for Pair {
 /// The CA of one cluster.
 pub struct CertificateAuthority {
     name: ClusterName,
-    pair: Pair,
+    key_pair: CertifiedKey,
     issuer: Issuer<'static, KeyPair>,
 }
 
@@ -86,26 +85,26 @@ impl CertificateAuthority {
         params.not_before = now - SKEW;
         params.not_after = now + CA_LIFETIME;
         let certificate = params.self_signed(&key).map_err(failed)?.pem();
-        let pair = Pair { certificate, key: key.serialize_pem() };
-        Ok(CertificateAuthority { name: name.clone(), pair, issuer: Issuer::new(params, key) })
+        let key_pair = CertifiedKey { certificate, key: key.serialize_pem() };
+        Ok(CertificateAuthority { name: name.clone(), key_pair, issuer: Issuer::new(params, key) })
     }
 
     /// Loads a stored CA.
     ///
     /// # Errors
     /// If the key or the certificate cannot be parsed, or they do not match.
-    pub fn stored(name: &ClusterName, pair: Pair) -> Result<CertificateAuthority, TlsError> {
+    pub fn stored(name: &ClusterName, key_pair: CertifiedKey) -> Result<CertificateAuthority, TlsError> {
         let failed = |why: String| TlsError::Stored { secret: name.ca_secret(), why };
-        let key = KeyPair::from_pem(&pair.key).map_err(|e| failed(e.to_string()))?;
-        let (_, pem) = x509_parser::pem::parse_x509_pem(pair.certificate.as_bytes())
-            .map_err(|e| failed(format!("ca.crt is no PEM: {e}")))?;
-        let parsed = pem.parse_x509().map_err(|e| failed(format!("ca.crt is no certificate: {e}")))?;
+        let key = KeyPair::from_pem(&key_pair.key).map_err(|e| failed(e.to_string()))?;
+        let (_, pem) = x509_parser::pem::parse_x509_pem(key_pair.certificate.as_bytes())
+            .map_err(|e| failed(format!("ca.crt is not PEM: {e}")))?;
+        let parsed = pem.parse_x509().map_err(|e| failed(format!("ca.crt is not a certificate: {e}")))?;
         if parsed.public_key().subject_public_key.data.as_ref() != key.public_key_raw() {
             return Err(failed("ca.key does not belong to ca.crt".into()));
         }
-        let tls_id = tls_id(&pair.certificate).unwrap_or_else(|| name.tls_id.clone());
+        let tls_id = tls_id(&key_pair.certificate).unwrap_or_else(|| name.tls_id.clone());
         let name = ClusterName { tls_id, ..name.clone() };
-        Ok(CertificateAuthority { issuer: Issuer::new(ca_params(&name), key), name, pair })
+        Ok(CertificateAuthority { issuer: Issuer::new(ca_params(&name), key), name, key_pair })
     }
 
     /// The cluster for which it issues certificates, with the id that is in its own certificate.
@@ -114,29 +113,28 @@ impl CertificateAuthority {
     }
 
     /// Its certificate and key.
-    pub fn pair(&self) -> &Pair {
-        &self.pair
+    pub fn key_pair(&self) -> &CertifiedKey {
+        &self.key_pair
     }
 
-    /// Issues a pair for the pod at an ordinal: server and client certificate, for the peer
-    /// and the admin port.
+    /// Issues a certificate for the pod at an ordinal, valid as a server and as a client.
     ///
     /// # Errors
     /// If the system cannot provide random bytes.
-    pub fn member(&self, ordinal: u32, now: OffsetDateTime) -> Result<Pair, TlsError> {
+    pub fn member(&self, ordinal: u32, now: OffsetDateTime) -> Result<CertifiedKey, TlsError> {
         let names = member_hosts(&self.name, ordinal);
         let usages = vec![ExtendedKeyUsagePurpose::ServerAuth, ExtendedKeyUsagePurpose::ClientAuth];
         let pod = self.name.pod(ordinal);
-        self.issue(&pod, &self.name.member_uri(ordinal), &names, usages, MEMBER_LIFE, now)
+        self.issue(&pod, &self.name.member_uri(ordinal), &names, usages, MEMBER_LIFETIME, now)
     }
 
-    /// Issues the operator's own client pair.
+    /// Issues the operator's client certificate.
     ///
     /// # Errors
     /// If the system cannot provide random bytes.
-    pub fn operator(&self, now: OffsetDateTime) -> Result<Pair, TlsError> {
+    pub fn operator(&self, now: OffsetDateTime) -> Result<CertifiedKey, TlsError> {
         let usages = vec![ExtendedKeyUsagePurpose::ClientAuth];
-        self.issue("synod-operator", &self.name.operator_uri(), &[], usages, OPERATOR_LIFE, now)
+        self.issue("synod-operator", &self.name.operator_uri(), &[], usages, OPERATOR_LIFETIME, now)
     }
 
     fn issue(
@@ -145,15 +143,15 @@ impl CertificateAuthority {
         uri: &str,
         hosts: &[String],
         usages: Vec<ExtendedKeyUsagePurpose>,
-        life: Duration,
+        lifetime: Duration,
         now: OffsetDateTime,
-    ) -> Result<Pair, TlsError> {
+    ) -> Result<CertifiedKey, TlsError> {
         let failed = |source| TlsError::Make { name: common_name.to_owned(), source };
         let key = KeyPair::generate_for(&PKCS_ECDSA_P256_SHA256).map_err(failed)?;
         let mut params = CertificateParams::default();
         params.distinguished_name = distinguished_name(common_name);
         params.not_before = now - SKEW;
-        params.not_after = now + life;
+        params.not_after = now + lifetime;
         params.key_usages = vec![KeyUsagePurpose::DigitalSignature];
         params.extended_key_usages = usages;
         params.use_authority_key_identifier_extension = true;
@@ -162,16 +160,16 @@ impl CertificateAuthority {
             params.subject_alt_names.push(SanType::DnsName(ia5(host).map_err(failed)?));
         }
         let certificate = params.signed_by(&key, &self.issuer).map_err(failed)?;
-        Ok(Pair { certificate: certificate.pem(), key: key.serialize_pem() })
+        Ok(CertifiedKey { certificate: certificate.pem(), key: key.serialize_pem() })
     }
 }
 
-/// The DNS names in a member's certificate. Only the first version's operator, after a roll-back, asks for the name with
-/// the domain of the Kubernetes cluster, so that the domain can change.
+/// The DNS names in a member's certificate. The operator verifies the one without the domain of the Kubernetes cluster, so
+/// that the domain can change.
 fn member_hosts(name: &ClusterName, ordinal: u32) -> [String; 5] {
     let (pod, service) = (name.pod(ordinal), name.peer_service());
     let namespaced = format!("{pod}.{service}.{}", name.namespace);
-    [name.dialled(ordinal), name.host(ordinal), namespaced, format!("{pod}.{service}"), pod]
+    [name.verified_host(ordinal), name.host(ordinal), namespaced, format!("{pod}.{service}"), pod]
 }
 
 fn ia5(text: &str) -> Result<Ia5String, rcgen::Error> {
@@ -211,22 +209,21 @@ fn validity(certificate: &str) -> Option<(OffsetDateTime, OffsetDateTime)> {
 }
 
 /// Whether less than a third of a validity is left.
-fn is_late((from, to): (OffsetDateTime, OffsetDateTime), now: OffsetDateTime) -> bool {
+fn is_in_last_third((from, to): (OffsetDateTime, OffsetDateTime), now: OffsetDateTime) -> bool {
     now > to - (to - from) / 3
 }
 
 /// Whether a certificate must be replaced: it cannot be parsed, or less than a third of its validity is left.
 pub fn is_due(certificate: &str, now: OffsetDateTime) -> bool {
-    validity(certificate).is_none_or(|valid| is_late(valid, now))
+    validity(certificate).is_none_or(|valid| is_in_last_third(valid, now))
 }
 
-/// Whether a pair must be replaced: its certificate is due, or not valid yet, since the clock of the operator that issued it
-/// was ahead.
-pub fn is_unfit(certificate: &str, now: OffsetDateTime) -> bool {
-    validity(certificate).is_none_or(|valid| now < valid.0 || is_late(valid, now))
+/// Whether a certificate must be reissued: it is due, or not valid yet because the issuer's clock was ahead.
+pub fn needs_reissue(certificate: &str, now: OffsetDateTime) -> bool {
+    validity(certificate).is_none_or(|valid| now < valid.0 || is_in_last_third(valid, now))
 }
 
-/// Whether a member's certificate must be replaced: it is unfit, or does not contain the name that the operator expects.
+/// Whether a member's certificate must be reissued: for its dates, or because it lacks the expected names.
 pub fn is_stale(certificate: &str, name: &ClusterName, ordinal: u32, now: OffsetDateTime) -> bool {
     let Ok((_, pem)) = x509_parser::pem::parse_x509_pem(certificate.as_bytes()) else { return true };
     let Ok(parsed) = pem.parse_x509() else { return true };
@@ -236,7 +233,7 @@ pub fn is_stale(certificate: &str, name: &ClusterName, ordinal: u32, now: Offset
     };
     let uri = name.member_uri(ordinal);
     let has_uri = names.value.general_names.iter().any(|n| matches!(n, GeneralName::URI(u) if *u == uri));
-    is_unfit(certificate, now) || !has_uri || !has_host(&name.dialled(ordinal))
+    needs_reissue(certificate, now) || !has_uri || !has_host(&name.verified_host(ordinal))
 }
 
 /// The certificates of a bundle, each in PEM format. Anything else in the text is ignored.
@@ -260,13 +257,13 @@ mod tests {
     }
 
     #[test]
-    fn a_pair_names_its_pod_and_its_cluster() {
+    fn member_certificate_names_its_pod_and_cluster() {
         let ca = CertificateAuthority::new(&name(), at(0)).unwrap();
-        let stored = CertificateAuthority::stored(&name(), ca.pair().clone()).unwrap();
-        let pair = stored.member(2, at(0)).unwrap();
-        let (_, pem) = x509_parser::pem::parse_x509_pem(pair.certificate.as_bytes()).unwrap();
+        let stored = CertificateAuthority::stored(&name(), ca.key_pair().clone()).unwrap();
+        let key_pair = stored.member(2, at(0)).unwrap();
+        let (_, pem) = x509_parser::pem::parse_x509_pem(key_pair.certificate.as_bytes()).unwrap();
         let cert = pem.parse_x509().unwrap();
-        let (_, issuer) = x509_parser::pem::parse_x509_pem(ca.pair().certificate.as_bytes()).unwrap();
+        let (_, issuer) = x509_parser::pem::parse_x509_pem(ca.key_pair().certificate.as_bytes()).unwrap();
         let issuer = issuer.parse_x509().unwrap();
         assert_eq!(cert.issuer().to_string(), issuer.subject().to_string());
         let names = cert.subject_alternative_name().unwrap().unwrap().value.general_names.clone();
@@ -277,61 +274,67 @@ mod tests {
         );
         assert!(text.iter().any(|n| n.contains("demo-2.demo-peers.ns.svc")), "{text:?}");
         assert!(text.iter().any(|n| n.contains("demo-2.demo-peers.ns.svc.cluster.local")), "{text:?}");
-        assert!(!is_due(&pair.certificate, at(59)));
-        assert!(is_due(&pair.certificate, at(61)));
-        assert!(!is_stale(&pair.certificate, &name(), 2, at(0)));
-        assert!(is_stale(&pair.certificate, &name(), 2, at(-1)), "the clock was ahead");
+        assert!(!is_due(&key_pair.certificate, at(59)));
+        assert!(is_due(&key_pair.certificate, at(61)));
+        assert!(!is_stale(&key_pair.certificate, &name(), 2, at(0)));
+        assert!(is_stale(&key_pair.certificate, &name(), 2, at(-1)), "the clock was ahead");
     }
 
-    /// O35: a certificate is replaced not only when it is about to expire, but also if it has another name.
+    /// A certificate is replaced not only when it is about to expire, but also if it has another name.
     #[test]
-    fn a_certificate_of_another_name_is_stale() {
+    fn certificate_of_another_name_is_stale() {
         let ca = CertificateAuthority::new(&name(), at(0)).unwrap();
-        let pair = ca.member(2, at(0)).unwrap();
-        assert!(!is_stale(&pair.certificate, &name(), 2, at(0)));
-        assert!(is_stale(&pair.certificate, &name(), 1, at(0)));
-        assert!(is_stale(&pair.certificate, &ClusterName { tls_id: "other".into(), ..name() }, 2, at(0)));
-        assert!(!is_stale(&pair.certificate, &ClusterName { domain: "other".into(), ..name() }, 2, at(0)));
+        let key_pair = ca.member(2, at(0)).unwrap();
+        assert!(!is_stale(&key_pair.certificate, &name(), 2, at(0)));
+        assert!(is_stale(&key_pair.certificate, &name(), 1, at(0)));
+        assert!(is_stale(&key_pair.certificate, &ClusterName { tls_id: "other".into(), ..name() }, 2, at(0)));
+        assert!(!is_stale(
+            &key_pair.certificate,
+            &ClusterName { domain: "other".into(), ..name() },
+            2,
+            at(0)
+        ));
     }
 
     #[test]
-    fn a_bundle_is_read_certificate_by_certificate() {
-        let make = || CertificateAuthority::new(&name(), at(0)).unwrap().pair().certificate.clone();
+    fn bundle_is_read_certificate_by_certificate() {
+        let make = || CertificateAuthority::new(&name(), at(0)).unwrap().key_pair().certificate.clone();
         let (a, b) = (make(), make());
         assert_eq!(bundle(&format!("{a}{b}")), [a.replace("\r\n", "\n"), b.replace("\r\n", "\n")]);
         assert_eq!(bundle("nothing"), [""; 0]);
     }
 
     #[test]
-    fn the_operators_pair_lives_a_day_and_names_no_host() {
+    fn operator_certificate_lasts_a_day_and_names_no_host() {
         let ca = CertificateAuthority::new(&name(), at(0)).unwrap();
-        let pair = ca.operator(at(0)).unwrap();
-        let (_, pem) = x509_parser::pem::parse_x509_pem(pair.certificate.as_bytes()).unwrap();
+        let key_pair = ca.operator(at(0)).unwrap();
+        let (_, pem) = x509_parser::pem::parse_x509_pem(key_pair.certificate.as_bytes()).unwrap();
         let cert = pem.parse_x509().unwrap();
         let names = cert.subject_alternative_name().unwrap().unwrap().value.general_names.clone();
         assert_eq!(names.len(), 1);
         assert!(names[0].to_string().contains("spiffe://synod.dev/ns/ns/cluster/0b9c/operator"));
-        assert!(is_due(&pair.certificate, at(1)));
+        assert!(is_due(&key_pair.certificate, at(1)));
     }
 
     #[test]
-    fn a_key_of_another_ca_is_rejected() {
+    fn key_of_another_ca_is_rejected() {
         let (a, b) = (
             CertificateAuthority::new(&name(), at(0)).unwrap(),
             CertificateAuthority::new(&name(), at(0)).unwrap(),
         );
-        let mixed = Pair { certificate: a.pair().certificate.clone(), key: b.pair().key.clone() };
+        let mixed =
+            CertifiedKey { certificate: a.key_pair().certificate.clone(), key: b.key_pair().key.clone() };
         assert!(matches!(CertificateAuthority::stored(&name(), mixed), Err(TlsError::Stored { .. })));
     }
 
     #[test]
-    fn what_does_not_parse_is_due() {
+    fn unparsable_certificate_is_due() {
         assert!(is_due("no certificate", at(0)));
     }
 
     #[test]
-    fn a_key_stays_out_of_debug_output() {
+    fn key_stays_out_of_debug_output() {
         let ca = CertificateAuthority::new(&name(), at(0)).unwrap();
-        assert!(!format!("{:?}", ca.pair()).contains("PRIVATE"));
+        assert!(!format!("{:?}", ca.key_pair()).contains("PRIVATE"));
     }
 }

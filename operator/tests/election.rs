@@ -20,7 +20,7 @@ struct Server {
 }
 
 impl Server {
-    fn answer(&mut self, method: &str, body: &[u8]) -> (u16, Value) {
+    fn serve(&mut self, method: &str, body: &[u8]) -> (u16, Value) {
         let failure = |code: u16, reason: &str| {
             (
                 code,
@@ -34,10 +34,10 @@ impl Server {
             ("GET", Some(lease)) => (200, lease.clone()),
             ("GET", None) => failure(404, "NotFound"),
             ("POST", Some(_)) => failure(409, "AlreadyExists"),
-            (_, standing) => {
+            (_, current) => {
                 let mut lease: Value = serde_json::from_slice(body).unwrap();
                 let read = &lease["metadata"]["resourceVersion"];
-                if standing.as_ref().is_some_and(|s| &s["metadata"]["resourceVersion"] != read) {
+                if current.as_ref().is_some_and(|s| &s["metadata"]["resourceVersion"] != read) {
                     return failure(409, "Conflict");
                 }
                 self.version += 1;
@@ -56,9 +56,9 @@ fn client(server: &Arc<Mutex<Server>>) -> Client {
         async move {
             let method = request.method().as_str().to_owned();
             let body = request.into_body().collect().await?.to_bytes();
-            let (code, answer) = server.lock().answer(&method, &body);
+            let (code, response) = server.lock().serve(&method, &body);
             let response =
-                http::Response::builder().status(code).body(Body::from(answer.to_string().into_bytes()));
+                http::Response::builder().status(code).body(Body::from(response.to_string().into_bytes()));
             Ok::<_, Box<dyn std::error::Error + Send + Sync>>(response.unwrap())
         }
     });
@@ -70,7 +70,7 @@ fn elector(server: &Arc<Mutex<Server>>, identity: &str) -> Elector {
 }
 
 #[tokio::test]
-async fn of_two_one_leads_until_it_releases() {
+async fn one_of_two_leads_until_it_releases() {
     let server = Arc::default();
     let (mut a, mut b) = (elector(&server, "a"), elector(&server, "b"));
     assert_eq!(a.attempt().await, LeaseRole::Leader);
@@ -86,7 +86,7 @@ async fn of_two_one_leads_until_it_releases() {
 }
 
 #[tokio::test]
-async fn a_follower_releases_nothing() {
+async fn follower_releases_nothing() {
     let server = Arc::default();
     let (mut a, mut b) = (elector(&server, "a"), elector(&server, "b"));
     a.attempt().await;
@@ -96,7 +96,7 @@ async fn a_follower_releases_nothing() {
 }
 
 #[tokio::test]
-async fn a_short_outage_of_the_api_server_costs_no_leadership() {
+async fn short_outage_of_the_api_server_costs_no_leadership() {
     let server: Arc<Mutex<Server>> = Arc::default();
     let mut a = elector(&server, "a");
     assert_eq!(a.attempt().await, LeaseRole::Leader);

@@ -11,7 +11,7 @@ use std::time::Duration;
 use live::{Prometheus, document, get};
 use serde_json::{Value, json};
 use synod_operator::context::metrics::Metrics;
-use synod_operator::plan::GateKind;
+use synod_operator::plan::BlockerKind;
 use synod_operator::process::http;
 use tokio::sync::watch;
 
@@ -19,7 +19,7 @@ fn free_address() -> SocketAddr {
     TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap()
 }
 
-/// The state of a log that takes no appends and needs a person.
+/// Records the state of a log that is unavailable and stalled.
 fn trouble(metrics: &Metrics) {
     let cluster = json!({
         "apiVersion": "synod.dev/v1alpha1", "kind": "PaxosCluster",
@@ -40,13 +40,13 @@ fn trouble(metrics: &Metrics) {
 
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "suite: process"]
-async fn the_operator_exports_what_the_page_the_alerts_and_the_dashboard_name() {
+async fn operator_exports_what_the_page_the_alerts_and_the_dashboard_name() {
     let (metrics, address) = (Arc::new(Metrics::new()), free_address());
     metrics.leading(true);
     metrics.reconcile();
     metrics.error("conflict");
     metrics.step("scale");
-    metrics.gate(GateKind::QuorumLost);
+    metrics.blocker(BlockerKind::QuorumLost);
     trouble(&metrics);
     let (_stop, stopping) = watch::channel(false);
     let (_ready, is_ready) = watch::channel(true);
@@ -54,7 +54,7 @@ async fn the_operator_exports_what_the_page_the_alerts_and_the_dashboard_name() 
     // A quantile has a value only while something is counted.
     let reconciling = tokio::spawn(async move {
         loop {
-            metrics.took(0.01);
+            metrics.observe_duration(0.01);
             tokio::time::sleep(Duration::from_millis(100)).await;
         }
     });

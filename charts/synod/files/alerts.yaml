@@ -13,8 +13,8 @@ groups:
         for: 1m
         labels: {severity: critical}
         annotations:
-          summary: The log {{ $labels.namespace }}/{{ $labels.paxoscluster }} takes no appends.
-          description: No leader is known, or too few members answer. Appends and linearizable reads wait or fail.
+          summary: The log {{ $labels.namespace }}/{{ $labels.paxoscluster }} accepts no appends.
+          description: No leader is known, or too few members are reachable. Appends and linearizable reads wait or fail.
       - alert: SynodAppendsRefused
         expr: >-
           max by (namespace, paxoscluster) (synod_appends_refused_disk_full
@@ -24,7 +24,7 @@ groups:
         for: 1m
         labels: {severity: critical}
         annotations:
-          summary: The log {{ $labels.namespace }}/{{ $labels.paxoscluster }} refuses appends since a disk is full.
+          summary: The log {{ $labels.namespace }}/{{ $labels.paxoscluster }} rejects appends because a disk is full.
           description: Less than the reserve is free on the leader's disk, or on those of too many voters.
       - alert: SynodCallsFail
         expr: >-
@@ -35,8 +35,8 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: >-
-            {{ $value | humanizePercentage }} of the calls to {{ $labels.namespace }}/{{ $labels.paxoscluster }} fail.
-          description: These are failures that the caller did not cause. The label reason of synod_calls_total names them.
+            {{ $value | humanizePercentage }} of the requests to {{ $labels.namespace }}/{{ $labels.paxoscluster }} fail.
+          description: These are failures that the client did not cause. The label reason of synod_calls_total names them.
       - alert: SynodStalled
         expr: >-
           max by (namespace, paxoscluster, reason) (synod_operator_cluster_condition{condition="Stalled"}) == 1
@@ -44,8 +44,8 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: >-
-            The operator cannot go on with {{ $labels.namespace }}/{{ $labels.paxoscluster }}: {{ $labels.reason }}.
-          description: Only a person can help; the condition Stalled says how.
+            The operator is stalled on {{ $labels.namespace }}/{{ $labels.paxoscluster }}: {{ $labels.reason }}.
+          description: This needs manual action; the condition Stalled says which.
       - alert: SynodMemberNotReady
         expr: >-
           max by (namespace, paxoscluster, pod) (synod_ready) == 0
@@ -54,15 +54,15 @@ groups:
         for: 10m
         labels: {severity: warning}
         annotations:
-          summary: A member of {{ $labels.namespace }}/{{ $labels.paxoscluster }} takes no part.
-          description: The log goes on without it. The next loss may stop the log.
+          summary: A member of {{ $labels.namespace }}/{{ $labels.paxoscluster }} is not active.
+          description: The log continues without it. The next loss may stop the log.
       - alert: SynodMemberStopped
         expr: max by (namespace, paxoscluster, pod, state) (synod_member_state{state=~"FENCED|HALTED"}) == 1
         for: 10m
         labels: {severity: warning}
         annotations:
           summary: The member {{ $labels.namespace }}/{{ $labels.pod }} is {{ $labels.state | toLower }}.
-          description: Its disk lacks what it had promised (fenced), or going on might be wrong (halted).
+          description: Its disk has lost acknowledged data (fenced), or continuing would be unsafe (halted).
       - alert: SynodDiskLow
         expr: max by (namespace, paxoscluster, pod) (synod_disk_low) == 1
         for: 5m
@@ -116,5 +116,5 @@ groups:
         for: 10m
         labels: {severity: warning}
         annotations:
-          summary: No operator of Synod acts.
-          description: Logs go on. Lost members are not replaced, certificates not renewed, changes not carried out.
+          summary: No Synod operator holds the lease.
+          description: Logs stay available, but lost members are not replaced, certificates are not renewed, and changes are not applied.

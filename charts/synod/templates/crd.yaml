@@ -17,13 +17,13 @@
 {{- if $name }}
 {{- $owner = printf "release %s in namespace %s" $name $namespace }}
 {{- else }}
-{{- /* Else the next upgrade conflicts with what kubectl has applied. */}}
+{{- /* Otherwise the next upgrade conflicts with what kubectl has applied. */}}
 {{- $fields = `sed 's/"manager": "kubectl"/"manager": "helm"/' | kubectl replace -f -` }}
 {{- end }}
 {{- end }}
 {{- end }}
 {{- end }}
-{{- /* Helm refuses to change objects of another release, and does not say what helps. */}}
+{{- /* Helm refuses to change objects of another release, and does not say how to fix it. */}}
 {{- with join " " $foreign }}
 {{- $fields = ternary (printf "\n  kubectl get %s -o json --show-managed-fields | %s" . $fields) "" (ne $fields "") }}
 {{- $label := printf "kubectl label %s app.kubernetes.io/managed-by=Helm --overwrite" . }}

@@ -1,5 +1,5 @@
-{{- /* A second operator for the same namespaces would do nothing. Who installs one for all namespaces may
-        look into them; the others are told by the condition Contested of their clusters. */}}
+{{- /* A second operator for the same namespaces would do nothing. Only a cluster-wide installation has the
+        permissions to check this; otherwise the condition Contested reports it. */}}
 {{- if not .Values.watchNamespaces }}
 {{- range (lookup "apps/v1" "Deployment" "" "").items }}
 {{- if and (eq (dig "labels" "app.kubernetes.io/name" "" .metadata) "synod-operator") (ne .metadata.namespace $.Release.Namespace) }}

@@ -16,7 +16,7 @@ spec:
   scope: Namespaced
   versions:
   - additionalPrinterColumns:
-    - description: Members wanted
+    - description: Desired members
       jsonPath: .spec.replicas
       name: Replicas
       type: integer
@@ -118,7 +118,7 @@ spec:
                       rule: self.matches('^[0-9]{1,5}(ms|s)$')
                 type: object
                 x-kubernetes-validations:
-                - message: election.timeout must be at least ten times election.heartbeat, or a slow disk costs a leader
+                - message: election.timeout must be at least ten times election.heartbeat, or a slow disk causes elections
                   rule: duration(self.timeout) >= duration(self.heartbeat) + duration(self.heartbeat) + duration(self.heartbeat) + duration(self.heartbeat) + duration(self.heartbeat) + duration(self.heartbeat) + duration(self.heartbeat) + duration(self.heartbeat) + duration(self.heartbeat) + duration(self.heartbeat)
                 - message: election.heartbeat must be at least 20ms and election.timeout at most 60s
                   rule: duration(self.heartbeat) >= duration('20ms') && duration(self.timeout) <= duration('60s')
@@ -134,7 +134,7 @@ spec:
                 format: int32
                 type: integer
                 x-kubernetes-validations:
-                - message: 'maxVoters must be an odd number between 1 and 15: an even one adds a voter and no tolerance'
+                - message: 'maxVoters must be an odd number between 1 and 15: an even number adds a voter but no fault tolerance'
                   rule: self >= 1 && self <= 15 && self % 2 == 1
                 - message: 'maxVoters cannot be lowered: a voter does not become a learner again; lower replicas instead'
                   rule: self >= oldSelf
@@ -192,7 +192,7 @@ spec:
                 properties:
                   leases:
                     default: false
-                    description: Whether the leader may answer reads under a lease, without asking its peers.
+                    description: Whether the leader may serve reads under a lease, without contacting its peers.
                     type: boolean
                   maxClockDrift:
                     default: 5%
@@ -289,11 +289,11 @@ spec:
                       rule: size(self) < 2 || self.all(p, has(p.name) && size(p.name) > 0)
                 type: object
               sidecar:
-                description: How the members' processes run.
+                description: Settings of the sidecar process.
                 nullable: true
                 properties:
                   diskReserve:
-                    description: Free space below which a member refuses appends, such as 1Gi. By default a quarter of the volume, from 16Mi to 64Mi.
+                    description: Free space below which a member rejects appends, such as 1Gi. By default a quarter of the volume, from 16Mi to 64Mi.
                     maxLength: 32
                     minLength: 1
                     nullable: true
@@ -303,8 +303,8 @@ spec:
                       rule: isQuantity(self) && quantity(self).compareTo(quantity('1Mi')) >= 0
                   logLevel:
                     description: |-
-                      What they log: `off`, `error`, `warn`, `info`, `debug` or `trace`, also for parts of the program, as in
-                      `info,synod_paxos=debug`. By default `info`.
+                      Log level: `off`, `error`, `warn`, `info`, `debug` or `trace`, optionally per module, as in `info,synod_paxos=debug`.
+                      By default `info`.
                     maxLength: 256
                     minLength: 1
                     nullable: true
@@ -317,7 +317,7 @@ spec:
                     nullable: true
                     properties:
                       every:
-                        description: Time between two checks, such as 24h. By default 6h.
+                        description: Time between two scans, such as 24h. By default 6h.
                         maxLength: 10
                         nullable: true
                         type: string
@@ -325,7 +325,7 @@ spec:
                         - message: sidecar.scrub.every must be a duration in s, m or h, such as 6h
                           rule: self.matches('^[1-9][0-9]{0,5}(s|m|h)$')
                       rate:
-                        description: What a check reads in a second at most, such as 64Mi. By default 16Mi.
+                        description: Maximum bytes per second that a scan reads, such as 64Mi. By default 16Mi.
                         maxLength: 32
                         minLength: 1
                         nullable: true
@@ -361,25 +361,28 @@ spec:
                 type: object
               storage:
                 default:
+                  replaceLost:
+                    after: 5m
+                    policy: NodeGone
                   size: 10Gi
                   whenDeleted: Retain
                   whenScaled: Delete
                 description: Storage of the members.
                 properties:
                   autoGrow:
-                    description: Lets the volumes grow by themselves before they are full. The storage class must allow volumes to grow.
+                    description: Expands the volumes automatically before they are full. The storage class must allow volume expansion.
                     nullable: true
                     properties:
                       at:
                         default: 80%
-                        description: How full one of the volumes must be, from 50% to 95%.
+                        description: Usage of any one volume that triggers an expansion, from 50% to 95%.
                         maxLength: 3
                         type: string
                         x-kubernetes-validations:
                         - message: storage.autoGrow.at must be a whole percentage from 50% to 95%, such as 80%
                           rule: self.matches('^(5[0-9]|[6-8][0-9]|9[0-5])%$')
                       max:
-                        description: Size that no volume grows beyond by itself, such as 100Gi.
+                        description: Maximum size for automatic expansion, such as 100Gi.
                         maxLength: 32
                         minLength: 1
                         type: string
@@ -405,9 +408,10 @@ spec:
                         type: object
                     type: object
                   replaceLost:
+                    default:
+                      after: 5m
+                      policy: NodeGone
                     description: When a member whose volume can no longer be used is replaced.
-                    maxProperties: 2
-                    pattern: ^(NodeGone|Manual)$
                     properties:
                       after:
                         default: 5m
@@ -417,12 +421,12 @@ spec:
                         type: string
                       policy:
                         default: NodeGone
-                        description: Who decides it.
+                        description: Who decides that it is lost.
                         enum:
                         - NodeGone
                         - Manual
                         type: string
-                    x-kubernetes-preserve-unknown-fields: true
+                    type: object
                   size:
                     default: 10Gi
                     description: Size of each volume. It can grow and not shrink.
@@ -544,7 +548,7 @@ spec:
                       rule: '!has(self.containers) || self.containers.all(c, !has(c.name) || c.name != ''synod'')'
                     - message: 'the container name ''synod'' is reserved for the sidecar: rename the init container'
                       rule: '!has(self.initContainers) || self.initContainers.all(c, !has(c.name) || c.name != ''synod'')'
-                    - message: 'the volumes ''data'' and ''synod-*'' are the sidecar''s: remove the mount; the socket is mounted by itself'
+                    - message: 'the volumes ''data'' and ''synod-*'' are the sidecar''s: remove the mount; the socket is mounted automatically'
                       rule: '!has(self.containers) || self.containers.all(c, !has(c.volumeMounts) || c.volumeMounts.all(m, !has(m.name) || (m.name != ''data'' && !m.name.startsWith(''synod-''))))'
                     - message: 'the volume names ''data'' and ''synod-*'' are reserved for the sidecar: rename the volume'
                       rule: '!has(self.volumes) || self.volumes.all(v, !has(v.name) || (v.name != ''data'' && !v.name.startsWith(''synod-'')))'
@@ -556,13 +560,13 @@ spec:
               tls:
                 default:
                   mode: Managed
-                description: How the members' ports are protected.
+                description: TLS for the members' ports.
                 properties:
                   mode:
                     default: Managed
                     description: |-
-                      `Managed`: the operator issues the certificates. `Provided`: they are in the Secret `secretName`.
-                      `Disabled`: no protection, for trials only.
+                      `Managed`: the operator issues the certificates. `Provided`: they are in the Secret `secretName`. `Disabled`: no
+                      encryption or authentication; for testing only.
                     enum:
                     - Managed
                     - Provided
@@ -576,7 +580,7 @@ spec:
                     type: string
                 type: object
                 x-kubernetes-validations:
-                - message: 'tls.secretName goes with tls.mode Provided only: remove it, or set the mode'
+                - message: 'tls.secretName requires tls.mode Provided: remove it, or set the mode'
                   rule: self.mode == 'Provided' || !has(self.secretName)
                 - message: 'tls.mode Provided needs tls.secretName: a Secret with ca.crt, <pod>.crt and <pod>.key for each pod, and operator.crt and operator.key'
                   rule: self.mode != 'Provided' || has(self.secretName)
@@ -603,7 +607,7 @@ spec:
             nullable: true
             properties:
               bootstrap:
-                description: The first members of the cluster.
+                description: The bootstrap members of the cluster.
                 nullable: true
                 properties:
                   done:
@@ -614,7 +618,7 @@ spec:
                     default: []
                     description: The members. Each of them was initialized with the same list.
                     items:
-                      description: One of the first members.
+                      description: One of the bootstrap members.
                       properties:
                         memberId:
                           description: 'Its member id: 16 hexadecimal digits.'
@@ -629,8 +633,8 @@ spec:
                     type: array
                   settings:
                     description: |-
-                      The settings every one of them is told, whatever the spec says by then: founders of different settings would
-                      never agree.
+                      The settings with which all of them are initialized, even if the spec changes meanwhile: members with different
+                      settings would never agree.
                     nullable: true
                     properties:
                       clockDriftPercent:
@@ -649,7 +653,7 @@ spec:
                         minimum: 0.0
                         type: integer
                       leases:
-                        description: Whether the leader may answer reads under a lease.
+                        description: Whether the leader may serve reads under a lease.
                         type: boolean
                       maxAgeMs:
                         description: Age up to which entries are kept, in milliseconds.
@@ -773,10 +777,10 @@ spec:
                       type: integer
                     healthy:
                       default: false
-                      description: Whether it answers and is ready.
+                      description: Whether it is reachable and ready.
                       type: boolean
                     incarnation:
-                      description: Number of its starts.
+                      description: Number of times that it has started.
                       format: int64
                       nullable: true
                       type: integer
@@ -785,7 +789,7 @@ spec:
                       description: Whether it leads.
                       type: boolean
                     lostSince:
-                      description: Since when it has been silent and the node of its volume has been gone.
+                      description: Since when it has been unreachable and the node of its volume has been gone.
                       format: date-time
                       nullable: true
                       type: string
@@ -797,7 +801,7 @@ spec:
                       description: The pod.
                       type: string
                     pvcUID:
-                      description: UID of its volume claim.
+                      description: UID of its PVC.
                       nullable: true
                       type: string
                     role:
@@ -809,7 +813,7 @@ spec:
                       - None
                       type: string
                     zone:
-                      description: The zone of its node, where nodes have zones. Kubernetes tells it from version 1.35 on.
+                      description: The zone of its node, if any. Requires Kubernetes 1.35 or later.
                       nullable: true
                       type: string
                   required:
@@ -826,7 +830,7 @@ spec:
                 nullable: true
                 properties:
                   id:
-                    description: Id of the membership change, by which the log recognises a repeat.
+                    description: Id of the membership change, by which the log detects a retry.
                     type: string
                   member:
                     description: The affected pod.
@@ -870,9 +874,7 @@ spec:
                 format: int32
                 type: integer
               recovery:
-                description: |-
-                  The recovery that a person has approved, until its new log is that of this cluster. Every PaxosRecovery of the
-                  old log goes on with it.
+                description: The approved recovery, while it is in progress. Every PaxosRecovery of the old log continues it.
                 nullable: true
                 properties:
                   destroyed:
@@ -887,10 +889,10 @@ spec:
                     description: Id of the new log, a UUID.
                     type: string
                   pod:
-                    description: The pod on whose volume it begins.
+                    description: The pod on whose volume it is created.
                     type: string
                   survivors:
-                    description: Ids of the members that are left.
+                    description: Ids of the surviving members.
                     items:
                       type: string
                     type: array

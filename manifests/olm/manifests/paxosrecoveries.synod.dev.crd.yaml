@@ -32,20 +32,20 @@ spec:
     name: v1alpha1
     schema:
       openAPIV3Schema:
-        description: 'Goes on without a quorum that is lost for good: first a report in the status, then, once it is approved, a new log that begins with everything that the survivors have.'
+        description: 'Disaster recovery after the permanent loss of a quorum: first a report in the status, then, once it is approved, a new log with everything that the surviving members have.'
         properties:
           spec:
-            description: The way on for a log whose quorum is lost for good.
+            description: Disaster recovery for a log that has permanently lost its quorum.
             properties:
               acknowledgedLoss:
-                description: 'Ids of the voters that are destroyed and never come back: exactly those in `status.report.mustBeDestroyed`.'
+                description: 'Ids of the voters that are permanently destroyed: exactly those in `status.report.mustBeDestroyed`.'
                 items:
                   maxLength: 16
                   type: string
                 maxItems: 15
                 type: array
               approve:
-                description: The digest of the report that is approved. Nothing is changed before it is set.
+                description: Digest of the approved report. Nothing is changed until it is set.
                 maxLength: 16
                 nullable: true
                 type: string
@@ -68,7 +68,7 @@ spec:
                 - name
                 type: object
               survivors:
-                description: Ids of all members whose volumes are left, as `status.members` of the PaxosCluster shows them.
+                description: Ids of all members whose volumes survive, as `status.members` of the PaxosCluster shows them.
                 items:
                   maxLength: 16
                   type: string
@@ -84,14 +84,14 @@ spec:
             - survivors
             type: object
           status:
-            description: How far a recovery is.
+            description: The observed state of a recovery.
             nullable: true
             properties:
               message:
-                description: What is going on, and what to do.
+                description: The current state, and what to do next.
                 type: string
               newClusterId:
-                description: Id of the new log. It is recorded before the log is made.
+                description: Id of the new log. It is recorded before the log is created.
                 nullable: true
                 type: string
               observedGeneration:
@@ -115,7 +115,7 @@ spec:
                 nullable: true
                 properties:
                   digest:
-                    description: Changes with everything that would be kept, lost or destroyed. `spec.approve` names it.
+                    description: Digest of everything that would be kept, lost or destroyed. Set `spec.approve` to it.
                     type: string
                   lastIndex:
                     description: Entries up to this index are kept.
@@ -132,7 +132,7 @@ spec:
                     format: int64
                     type: integer
                   lostSlots:
-                    description: Number of slots after the kept ones of which a survivor knows, and that are lost.
+                    description: Number of slots after the kept ones that a survivor knows of, and that would be lost.
                     format: int64
                     type: integer
                   mustBeDestroyed:
@@ -141,19 +141,19 @@ spec:
                       type: string
                     type: array
                   pod:
-                    description: The pod on whose volume the new log would begin.
+                    description: The pod on whose volume the new log would be created.
                     type: string
                   survivors:
                     description: The members that are left.
                     items:
-                      description: Positions of a member that is left.
+                      description: Log positions of a surviving member.
                       properties:
                         chosenThrough:
-                          description: It knows every slot up to this one to be chosen.
+                          description: Every slot up to this one is known to the member as chosen.
                           format: int64
                           type: integer
                         lastSlot:
-                          description: The last slot in which it has a vote.
+                          description: The last slot in which the member has voted.
                           format: int64
                           type: integer
                         memberId:
@@ -188,7 +188,7 @@ spec:
         title: PaxosRecovery
         type: object
         x-kubernetes-validations:
-        - message: 'clusterRef and clusterId cannot be changed: make another PaxosRecovery'
+        - message: 'clusterRef and clusterId cannot be changed: create another PaxosRecovery'
           rule: self.spec.clusterRef == oldSelf.spec.clusterRef && self.spec.clusterId == oldSelf.spec.clusterId
     served: true
     storage: true

@@ -19,7 +19,7 @@ spec:
       kind: PaxosCluster
       name: paxosclusters.synod.dev
       version: v1alpha1
-    - description: Reports what would be kept and lost, and goes on once a person approves it
+    - description: Reports what would be kept and lost, and recovers the log once you approve the report
       displayName: Recovery from a lost quorum
       kind: PaxosRecovery
       name: paxosrecoveries.synod.dev
@@ -27,7 +27,7 @@ spec:
   description: |-
     A `PaxosCluster` is a replicated log. Its members run beside your application, in the same pods, and elect a leader, replace lost members and keep every acknowledged entry. On OpenShift, set `podSecurity: Platform` in its spec.
 
-    A `PaxosRecovery` is the way on for a log whose quorum is lost for good.
+    A `PaxosRecovery` recovers a log that has permanently lost its quorum.
   displayName: Synod
   install:
     spec:

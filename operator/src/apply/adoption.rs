@@ -6,7 +6,7 @@ use kube::api::Patch;
 use kube::{Api, ResourceExt};
 use serde_json::json;
 
-use super::api::{api, merging, owns_template};
+use super::api::{api, merge_params, owns_template};
 use crate::build::{self, Kind};
 use crate::context::Context;
 use crate::crd::PaxosCluster;
@@ -37,19 +37,19 @@ pub(super) async fn acquire(
         patch["metadata"]["managedFields"] = json!(fields);
     }
     let name = meta.name.as_deref().unwrap_or_default();
-    let patched = api(ctx, desired, kind).patch(name, &merging(), &Patch::Merge(&patch)).await;
+    let patched = api(ctx, desired, kind).patch(name, &merge_params(), &Patch::Merge(&patch)).await;
     patched.map_err(Error::api(format!("adopting {kind:?} {name}")))?;
     tracing::info!(?kind, name, "adopted an object without an owner");
     Ok(true)
 }
 
-/// Adopts an orphaned StatefulSet and the objects around it. The set comes last, because the others may rely on its record of
-/// the namespace.
+/// Adopts an orphaned StatefulSet and the objects around it. The StatefulSet comes last, because the others may rely on its
+/// record of the namespace.
 pub(super) async fn adopt_all(ctx: &Context, desired: &Desired) -> Result<(), Error> {
     let names = &desired.name;
     let secrets = [names.ca_secret(), names.tls_secret()].map(|name| (Kind::Secret, name));
     let workload = [Kind::PodDisruptionBudget, Kind::StatefulSet].map(|kind| (kind, names.name.clone()));
-    for (kind, name) in secrets.into_iter().chain(build::surrounding_names(names)).chain(workload) {
+    for (kind, name) in secrets.into_iter().chain(build::supporting_names(names)).chain(workload) {
         let live = api(ctx, desired, kind).get_metadata_opt(&name).await;
         let live = live.map_err(Error::api(format!("reading {kind:?} {name}")))?;
         if let Some(live) = live.filter(|live| check_owner(&live.metadata, desired, kind).is_ok()) {
@@ -71,12 +71,12 @@ pub(super) async fn check_not_deleted(ctx: &Context, desired: &Desired) -> Resul
         {
             Ok(())
         }
-        _ => Err(Error::Moved { object: format!("PaxosCluster {}", name.name) }),
+        _ => Err(Error::Changed { object: format!("PaxosCluster {}", name.name) }),
     }
 }
 
-/// The managed fields of a set that a restore tool has created, with the operator as the creator; `None` for any other
-/// object. Otherwise no apply could remove a field from the template. docs: decisions/0060.
+/// The managed fields of a StatefulSet that a restore tool has created, with the operator as the creator; `None` for any
+/// other object. Otherwise no apply could remove a field from the template. docs: decisions/0060.
 fn reassigned_fields(meta: &ObjectMeta) -> Option<Vec<ManagedFieldsEntry>> {
     let mut fields = meta.managed_fields.clone()?;
     if fields.iter().any(|entry| entry.manager.as_deref() == Some(FIELD_MANAGER)) {

@@ -11,12 +11,12 @@ use crate::model::names::FIELD_MANAGER;
 use crate::validate::Desired;
 
 /// Parameters of every apply: one field manager, whose values win for the fields that it names.
-pub(super) fn applying() -> PatchParams {
+pub(super) fn apply_params() -> PatchParams {
     PatchParams::apply(FIELD_MANAGER).force()
 }
 
 /// Parameters of every merge patch.
-pub(super) fn merging() -> PatchParams {
+pub(super) fn merge_params() -> PatchParams {
     PatchParams { field_manager: Some(FIELD_MANAGER.into()), ..PatchParams::default() }
 }
 

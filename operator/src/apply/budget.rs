@@ -1,7 +1,7 @@
-//! Makes Kubernetes recalculate the disruption budget.
+//! Labels the pods that the disruption budget counts, and makes Kubernetes recalculate it.
 //!
-//! It does so when a pod that the budget selects changes, but not when a pod stops being selected: until then it would allow one
-//! disruption too many. An annotation on the budget names the pods that count, and writing it triggers the calculation.
+//! Kubernetes recalculates a budget when a selected pod changes, but not when a pod stops being selected, so it would allow
+//! one disruption too many. An annotation on the budget lists the counted pods, and writing it triggers the calculation.
 
 use k8s_openapi::api::core::v1::Pod;
 use k8s_openapi::api::policy::v1::PodDisruptionBudget;
@@ -10,7 +10,7 @@ use kube::{Api, ResourceExt};
 use serde_json::json;
 
 use crate::context::Context;
-use crate::error::{Error, gone_is_fine};
+use crate::error::{Error, ignore_not_found};
 use crate::model::names::{ANNOTATION_COUNTED, LABEL_COUNTED, LABEL_ROLE};
 use crate::model::observed::Observed;
 use crate::observe::ownership::owned;
@@ -18,7 +18,7 @@ use crate::plan::RoleLabel;
 use crate::validate::Desired;
 
 use super::Applier;
-use super::api::merging;
+use super::api::merge_params;
 
 /// Key of the annotation in the operator's memory.
 const KEY: &str = "Counted";
@@ -39,9 +39,13 @@ pub(super) async fn recount(
     }
 }
 
-/// Takes the pods whose `labels` are not `counted` out of the budget; `labels` has every pod that it counts now. This can
-/// only forbid evictions of the others, so it needs no fresh reads. The next reconcile reports a rejection.
-pub(crate) async fn uncount(ctx: &Context, desired: &Desired, labels: &[RoleLabel]) -> Result<(), Error> {
+/// Removes pods from the budget. `labels` has every pod that it counts now; those not marked `counted` are removed. This can
+/// only forbid evictions of the others, so it needs no fresh reads. The next reconcile reports any rejection.
+pub(crate) async fn remove_from_budget(
+    ctx: &Context,
+    desired: &Desired,
+    labels: &[RoleLabel],
+) -> Result<(), Error> {
     let mut applier = Applier { ctx, desired, rejections: &mut Vec::new() };
     let (counted, lost): (Vec<_>, Vec<_>) = labels.iter().partition(|label| label.counted);
     for label in lost {
@@ -61,14 +65,14 @@ async fn annotate(applier: &mut Applier<'_>, counted: Vec<u32>) -> Result<(), Er
     }
     let work = async {
         let budgets: Api<PodDisruptionBudget> = Api::namespaced(ctx.client.clone(), &name.namespace);
-        let failed = || Error::api(format!("having the disruption budget {} counted again", name.name));
+        let failed = || Error::api(format!("annotating the disruption budget {}", name.name));
         let live = budgets.get_opt(&name.name).await.map_err(failed())?;
         if let Some(live) = live.filter(|live| owned(&live.metadata, &name.uid))
             && live.annotations().get(ANNOTATION_COUNTED).map_or("", String::as_str) != pods
         {
             let patch =
                 json!({ "metadata": { "uid": live.uid(), "annotations": { ANNOTATION_COUNTED: pods } } });
-            gone_is_fine(budgets.patch(&name.name, &merging(), &Patch::Merge(&patch)).await)
+            ignore_not_found(budgets.patch(&name.name, &merge_params(), &Patch::Merge(&patch)).await)
                 .map_err(failed())?;
         }
         ctx.applied(&name.uid, KEY, &pods, None);
@@ -83,7 +87,7 @@ pub(super) async fn label_pod(ctx: &Context, desired: &Desired, label: &RoleLabe
     let labels = json!({ LABEL_ROLE: label.role, LABEL_COUNTED: counted });
     let patch = json!({ "metadata": { "uid": label.uid, "labels": labels } });
     let pods: Api<Pod> = Api::namespaced(ctx.client.clone(), &desired.name.namespace);
-    let patched = pods.patch(&pod, &merging(), &Patch::Merge(&patch)).await;
-    gone_is_fine(patched).map_err(Error::api(format!("labelling pod {pod}")))?;
+    let patched = pods.patch(&pod, &merge_params(), &Patch::Merge(&patch)).await;
+    ignore_not_found(patched).map_err(Error::api(format!("labelling pod {pod}")))?;
     Ok(())
 }

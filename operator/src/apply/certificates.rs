@@ -1,9 +1,8 @@
-//! Maintains the two Secrets of a cluster with managed TLS: the CA's, which no pod mounts, and the one
-//! with a certificate and key for each ordinal. docs: operator-rules.md, "TLS".
+//! Maintains the two Secrets of a cluster with managed TLS: the CA's, which no pod mounts, and the one with a certificate
+//! and key for each ordinal. docs: operator-rules.md, "TLS".
 //!
-//! The CA is replaced in three steps, each after every member has shown that it followed the previous
-//! one: add the new certificate to the bundle beside the old one; issue all pairs from the new CA;
-//! remove the old certificate from the bundle.
+//! The CA is rotated in three steps, each after every member has completed the previous one: add the new CA to the trust
+//! bundle; reissue all certificates from it; remove the old CA from the bundle.
 
 use std::collections::BTreeMap;
 
@@ -19,13 +18,13 @@ use crate::error::Error;
 use crate::members::Access;
 use crate::model::names::{ANNOTATION_ISSUER, ANNOTATION_ROTATE};
 use crate::model::observed::{Observed, Trust};
-use crate::observe::{Dereferenced, ca, offset, secret, text};
+use crate::observe::{Observation, ca, offset, secret, text};
 use crate::tls::{CertificateAuthority, bundle, is_due, is_stale};
 use crate::validate::Desired;
 
 use super::adoption::acquire;
 
-use super::api::{applying, merging};
+use super::api::{apply_params, merge_params};
 
 /// Seconds between two reads of the Secrets, which are read by name only and never watched.
 const CHECK_SECONDS: i64 = 60;
@@ -33,15 +32,15 @@ const CHECK_SECONDS: i64 = 60;
 const CA_COMPONENT: &str = "authority";
 const TLS_COMPONENT: &str = "tls";
 
-/// Creates what is missing or due, and takes the next step of a change of the CA.
+/// Issues missing and expiring certificates, and takes the next step of a CA rotation.
 pub(super) async fn ensure(
     ctx: &Context,
     desired: &Desired,
-    read: &Dereferenced,
+    observation: &Observation,
     size: u32,
 ) -> Result<(), Error> {
     let count = prepared_ordinals(desired, size);
-    let rotate = read.observed.rotate.clone().unwrap_or_default();
+    let rotate = observation.observed.rotate.clone().unwrap_or_default();
     let (uid, key, hash) =
         (&desired.name.uid, "Certificates", format!("{count}/{rotate}/{:?}", desired.metadata));
     if ctx.applied_within(uid, key, &hash, CHECK_SECONDS) {
@@ -56,26 +55,26 @@ pub(super) async fn ensure(
             update_metadata(ctx, desired, secret, component).await?;
         }
     }
-    let standing = MountedCertificates::of(live.as_ref());
+    let mounted = MountedCertificates::of(live.as_ref());
     let ca = match stored {
-        None => found(ctx, desired, &rotate).await?,
+        None => create_ca(ctx, desired, &rotate).await?,
         Some(stored) => {
             let done = stored.secret.annotations().get(ANNOTATION_ROTATE).cloned().unwrap_or_default();
-            let asked = !rotate.is_empty() && rotate != done;
-            let ends = is_due(&stored.ca.pair().certificate, offset(ctx.now()));
-            // One change after the other: the members must follow the last one first.
-            let settled = standing.bundle == bundle(&stored.ca.pair().certificate);
-            match (asked || ends) && settled {
-                true => renew(ctx, desired, &stored, &rotate).await?,
+            let requested = !rotate.is_empty() && rotate != done;
+            let is_expiring = is_due(&stored.ca.key_pair().certificate, offset(ctx.now()));
+            // One rotation at a time: the members must complete the previous one first.
+            let settled = mounted.bundle == bundle(&stored.ca.key_pair().certificate);
+            match (requested || is_expiring) && settled {
+                true => rotate_ca(ctx, desired, &stored, &rotate).await?,
                 false => stored.ca,
             }
         }
     };
-    let settled = pairs(ctx, desired, &ca, standing, live.as_ref(), read, count).await?;
+    let settled = issue_certificates(ctx, desired, &ca, mounted, live.as_ref(), observation, count).await?;
     if settled {
         ctx.applied(uid, key, &hash, None);
     } else {
-        // The members must be asked again, based on the Secrets as they are now.
+        // The members must be queried again, with credentials from the updated Secrets.
         ctx.invalidate_reads(&desired.name.namespace, &desired.name.name);
     }
     Ok(())
@@ -95,7 +94,7 @@ async fn update_metadata(
     let updated = match patch {
         Some(mut patch) => {
             patch["uid"] = secret.uid().into();
-            api.patch(&name, &merging(), &Patch::Merge(json!({ "metadata": patch }))).await
+            api.patch(&name, &merge_params(), &Patch::Merge(json!({ "metadata": patch }))).await
         }
         None if is_adopted => api.get(&name).await,
         None => return Ok(()),
@@ -103,17 +102,17 @@ async fn update_metadata(
     let updated = updated.map_err(Error::api(format!("updating the metadata of the Secret {name}")))?;
     // Later writes are conditional on the new version, and must not overwrite data that was not read.
     if updated.data != secret.data {
-        return Err(Error::Moved { object: format!("Secret {name}") });
+        return Err(Error::Changed { object: format!("Secret {name}") });
     }
     *secret = updated;
     Ok(())
 }
 
-/// What the members mount now.
+/// The trust bundle and the issuer of the certificates that the members mount.
 struct MountedCertificates {
-    /// The CAs that they are to trust.
+    /// The trusted CAs.
     bundle: Vec<String>,
-    /// Hash of the CA that issued all pairs; `None` if that is not recorded.
+    /// Hash of the CA that issued all certificates; `None` if that is not recorded.
     issuer: Option<String>,
 }
 
@@ -126,42 +125,46 @@ impl MountedCertificates {
     }
 }
 
-/// The next step, based on the current Secrets and on what every member shows.
+/// The next step of a CA rotation.
 #[derive(Clone, Debug, PartialEq, Eq)]
-struct Move {
+struct RotationStep {
     /// The CAs to trust.
     bundle: Vec<String>,
-    /// Whether to issue all pairs from the newest CA, not only those that are missing or due.
+    /// Whether to issue all certificates from the newest CA, not only those that are missing or due.
     reissue: bool,
-    /// Whether all pairs are from the newest CA afterwards.
+    /// Whether all certificates are from the newest CA afterwards.
     issued: bool,
-    /// Whether the change is complete.
+    /// Whether the rotation is complete.
     settled: bool,
 }
 
-/// Chooses the next step, without side effects. `newest` is the CA's certificate; `everyone` is the
-/// least trust that any member shows, or `None` if one shows none.
-fn next_move(standing: &MountedCertificates, newest: &str, everyone: Option<Trust>) -> Move {
+/// Chooses the next step, without side effects. `newest` is the CA's certificate; `least_trust` is the least progress of any
+/// member, or `None` if that of some member is unknown.
+fn next_rotation_step(
+    mounted: &MountedCertificates,
+    newest: &str,
+    least_trust: Option<Trust>,
+) -> RotationStep {
     let own = bundle(newest);
-    let issued = standing.issuer == Some(fingerprint(newest));
-    let old = standing.bundle.iter().filter(|c| !own.contains(c)).cloned();
+    let issued = mounted.issuer == Some(fingerprint(newest));
+    let old = mounted.bundle.iter().filter(|c| !own.contains(c)).cloned();
     let both: Vec<String> = own.iter().cloned().chain(old).collect();
-    let stay = |bundle, issued| Move { bundle, reissue: false, issued, settled: false };
-    if standing.bundle.is_empty() {
-        return Move { bundle: own, reissue: true, issued: true, settled: true };
+    let stay = |bundle, issued| RotationStep { bundle, reissue: false, issued, settled: false };
+    if mounted.bundle.is_empty() {
+        return RotationStep { bundle: own, reissue: true, issued: true, settled: true };
     }
-    if !standing.bundle.contains(&own[0]) {
+    if !mounted.bundle.contains(&own[0]) {
         return stay(both, false);
     }
     if !issued {
-        return match everyone {
-            Some(Trust::Both | Trust::Newest) => Move { reissue: true, ..stay(both, true) },
+        return match least_trust {
+            Some(Trust::Both | Trust::Newest) => RotationStep { reissue: true, ..stay(both, true) },
             _ => stay(both, false),
         };
     }
-    match everyone {
-        _ if standing.bundle == own => Move { settled: true, ..stay(own, true) },
-        Some(Trust::Newest) => Move { settled: true, ..stay(own, true) },
+    match least_trust {
+        _ if mounted.bundle == own => RotationStep { settled: true, ..stay(own, true) },
+        Some(Trust::Newest) => RotationStep { settled: true, ..stay(own, true) },
         _ => stay(both, true),
     }
 }
@@ -170,67 +173,68 @@ fn fingerprint(certificate: &str) -> String {
     content_hash(&Value::String(bundle(certificate).concat()))
 }
 
-/// The least trust that the member of any running pod shows; `None` if one shows none, or if the members were
-/// asked before this CA was the newest.
-fn everyone(access: &Access, observed: &Observed, newest: &str) -> Option<Trust> {
+/// The least progress of any running member in the CA rotation; `None` if a member is unreachable, or if the members were
+/// queried before this CA was the newest.
+fn least_trust(access: &Access, observed: &Observed, newest: &str) -> Option<Trust> {
     match access {
-        Access::Tls(ways) if ways.first().is_some_and(|way| way.credentials.ca == newest) => {}
+        Access::Tls(candidates)
+            if candidates.first().is_some_and(|candidate| candidate.credentials.ca == newest) => {}
         Access::Tls(_) => return None,
-        // The members could not be asked. Only if no pod runs, no member can be left behind.
+        // The members could not be queried, which is safe only if no pod runs.
         Access::Plain | Access::NotYet if observed.pods.is_empty() => {}
         Access::Plain | Access::NotYet => return None,
     }
-    let shown = observed.pods.keys().map(|ordinal| observed.reports.get(ordinal).map(|r| r.trust));
-    shown.min().unwrap_or(Some(Trust::Newest))
+    let trusts = observed.pods.keys().map(|ordinal| observed.reports.get(ordinal).map(|r| r.trust));
+    trusts.min().unwrap_or(Some(Trust::Newest))
 }
 
 /// Creates a first CA, or a replacement for one whose Secret is gone. It uses create, not apply: if
 /// two operators do this, one fails here and then reads the other's CA.
-async fn found(ctx: &Context, desired: &Desired, rotate: &str) -> Result<CertificateAuthority, Error> {
+async fn create_ca(ctx: &Context, desired: &Desired, rotate: &str) -> Result<CertificateAuthority, Error> {
     let name = &desired.name;
-    let made = CertificateAuthority::new(name, offset(ctx.now()))?;
-    let value = ca_secret(desired, &made, None, rotate);
+    let new_ca = CertificateAuthority::new(name, offset(ctx.now()))?;
+    let value = ca_secret(desired, &new_ca, None, rotate);
     let api: Api<Secret> = Api::namespaced(ctx.client.clone(), &name.namespace);
     let params = PostParams {
         field_manager: Some(crate::model::names::FIELD_MANAGER.into()),
         ..PostParams::default()
     };
-    let doing = || format!("making the Secret {}", name.ca_secret());
+    let operation = || format!("creating the Secret {}", name.ca_secret());
     let secret: Secret = serde_json::from_value(value)
-        .map_err(|e| Error::Api { doing: doing(), source: kube::Error::SerdeError(e) })?;
-    api.create(&params, &secret).await.map_err(Error::api(doing()))?;
-    Ok(made)
+        .map_err(|e| Error::Api { operation: operation(), source: kube::Error::SerdeError(e) })?;
+    api.create(&params, &secret).await.map_err(Error::api(operation()))?;
+    Ok(new_ca)
 }
 
-/// Creates a new CA beside the existing one, whose key is kept while the members change over.
-async fn renew(
+/// Creates a new CA. The previous one is kept in the Secret during the rotation.
+async fn rotate_ca(
     ctx: &Context,
     desired: &Desired,
-    stored: &crate::observe::Stored,
+    stored: &crate::observe::StoredCa,
     rotate: &str,
 ) -> Result<CertificateAuthority, Error> {
     let name = &desired.name;
-    let made = CertificateAuthority::new(stored.ca.cluster(), offset(ctx.now()))?;
-    let mut value = ca_secret(desired, &made, Some(&stored.ca), rotate);
+    let new_ca = CertificateAuthority::new(stored.ca.cluster(), offset(ctx.now()))?;
+    let mut value = ca_secret(desired, &new_ca, Some(&stored.ca), rotate);
     value["metadata"]["resourceVersion"] = stored.secret.resource_version().into();
     let api: Api<Secret> = Api::namespaced(ctx.client.clone(), &name.namespace);
-    let doing = format!("writing the Secret {}", name.ca_secret());
-    let applied = api.patch(&name.ca_secret(), &applying(), &Patch::Apply(&value)).await;
-    applied.map_err(Error::api(doing))?;
+    let operation = format!("writing the Secret {}", name.ca_secret());
+    let applied = api.patch(&name.ca_secret(), &apply_params(), &Patch::Apply(&value)).await;
+    applied.map_err(Error::api(operation))?;
     tracing::info!(cluster = name.name, "added a new certificate authority beside the old one");
-    Ok(made)
+    Ok(new_ca)
 }
 
 fn ca_secret(
     desired: &Desired,
-    made: &CertificateAuthority,
+    new_ca: &CertificateAuthority,
     previous: Option<&CertificateAuthority>,
     rotate: &str,
 ) -> Value {
-    let mut data = json!({ "ca.crt": made.pair().certificate, "ca.key": made.pair().key });
+    let mut data = json!({ "ca.crt": new_ca.key_pair().certificate, "ca.key": new_ca.key_pair().key });
     if let Some(previous) = previous {
-        data["previous.crt"] = previous.pair().certificate.clone().into();
-        data["previous.key"] = previous.pair().key.clone().into();
+        data["previous.crt"] = previous.key_pair().certificate.clone().into();
+        data["previous.key"] = previous.key_pair().key.clone().into();
     }
     let mut value = secret_value(desired, &desired.name.ca_secret(), CA_COMPONENT, data);
     if !rotate.is_empty() {
@@ -239,32 +243,33 @@ fn ca_secret(
     value
 }
 
-/// Issues pairs for all ordinals that may exist soon. Existing pairs stay until they are due or the CA
-/// changes. Returns whether nothing is left to do.
-async fn pairs(
+/// Issues certificates for all ordinals that may exist soon. Existing ones stay until they are due or the CA changes.
+/// Returns whether nothing is left to do.
+async fn issue_certificates(
     ctx: &Context,
     desired: &Desired,
     ca: &CertificateAuthority,
-    standing: MountedCertificates,
+    mounted: MountedCertificates,
     live: Option<&Secret>,
-    read: &Dereferenced,
+    observation: &Observation,
     count: u32,
 ) -> Result<bool, Error> {
     let name = &desired.name;
-    let newest = &ca.pair().certificate;
-    let next = next_move(&standing, newest, everyone(&read.access, &read.observed, newest));
+    let newest = &ca.key_pair().certificate;
+    let next =
+        next_rotation_step(&mounted, newest, least_trust(&observation.access, &observation.observed, newest));
     let now = offset(ctx.now());
     let mut data = json!({ "ca.crt": next.bundle.concat() });
-    let mut changed = next.bundle != standing.bundle || next.reissue;
+    let mut changed = next.bundle != mounted.bundle || next.reissue;
     for ordinal in 0..count {
         let (crt, key) = (format!("{}.crt", name.pod(ordinal)), format!("{}.key", name.pod(ordinal)));
-        let stands = |field: &str| live.map(|s| text(s, field)).unwrap_or_default();
-        let (old_crt, old_key) = (stands(&crt), stands(&key));
+        let existing = |field: &str| live.map(|s| text(s, field)).unwrap_or_default();
+        let (old_crt, old_key) = (existing(&crt), existing(&key));
         let stale = old_key.is_empty() || is_stale(&old_crt, ca.cluster(), ordinal, now);
         (data[&crt], data[&key]) = if next.reissue || stale {
             changed = true;
-            let pair = ca.member(ordinal, now)?;
-            (pair.certificate.into(), pair.key.into())
+            let key_pair = ca.member(ordinal, now)?;
+            (key_pair.certificate.into(), key_pair.key.into())
         } else {
             (old_crt.into(), old_key.into())
         };
@@ -276,15 +281,15 @@ async fn pairs(
     let mut value = secret_value(desired, &secret, TLS_COMPONENT, data);
     if next.issued {
         value["metadata"]["annotations"][ANNOTATION_ISSUER] = fingerprint(newest).into();
-    } else if let Some(issuer) = standing.issuer {
+    } else if let Some(issuer) = mounted.issuer {
         value["metadata"]["annotations"][ANNOTATION_ISSUER] = issuer.into();
     }
     if let Some(version) = live.and_then(|s| s.resource_version()) {
         value["metadata"]["resourceVersion"] = version.into();
     }
     let api: Api<Secret> = Api::namespaced(ctx.client.clone(), &name.namespace);
-    let doing = format!("writing the Secret {secret}");
-    api.patch(&secret, &applying(), &Patch::Apply(&value)).await.map_err(Error::api(doing))?;
+    let operation = format!("writing the Secret {secret}");
+    api.patch(&secret, &apply_params(), &Patch::Apply(&value)).await.map_err(Error::api(operation))?;
     Ok(next.settled)
 }
 
@@ -311,67 +316,66 @@ mod tests {
     fn ca() -> String {
         let name = ClusterName::new("ns", "demo", "u", "d");
         let now = time::OffsetDateTime::from_unix_timestamp(1_700_000_000).unwrap();
-        CertificateAuthority::new(&name, now).unwrap().pair().certificate.clone()
+        CertificateAuthority::new(&name, now).unwrap().key_pair().certificate.clone()
     }
 
-    fn standing(trusted: &[&String], issuer: Option<&String>) -> MountedCertificates {
+    fn mounted(trusted: &[&String], issuer: Option<&String>) -> MountedCertificates {
         MountedCertificates {
             bundle: trusted.iter().flat_map(|c| bundle(c)).collect(),
             issuer: issuer.map(|c| fingerprint(c)),
         }
     }
 
-    /// O5: first the bundle, then the pairs, then the old CA out, each when every member
-    /// shows the step before.
+    /// Each step of the rotation waits until every member has completed the previous one.
     #[test]
-    fn a_new_ca_comes_in_three_moves() {
+    fn ca_rotation_takes_three_steps() {
         let (old, new) = (ca(), ca());
         let both = [bundle(&new), bundle(&old)].concat();
-        let announced = next_move(&standing(&[&old], Some(&old)), &new, Some(Trust::Old));
+        let first_step = next_rotation_step(&mounted(&[&old], Some(&old)), &new, Some(Trust::Old));
         assert_eq!(
-            announced,
-            Move { bundle: both.clone(), reissue: false, issued: false, settled: false },
+            first_step,
+            RotationStep { bundle: both.clone(), reissue: false, issued: false, settled: false },
             "no pair changes before the bundle is everywhere"
         );
         for waits in [Some(Trust::Old), None] {
-            let waiting = next_move(&standing(&[&new, &old], Some(&old)), &new, waits);
+            let waiting = next_rotation_step(&mounted(&[&new, &old], Some(&old)), &new, waits);
             assert_eq!((waiting.reissue, waiting.bundle), (false, both.clone()), "{waits:?}");
         }
-        let pairs = next_move(&standing(&[&new, &old], Some(&old)), &new, Some(Trust::Both));
-        assert_eq!(pairs, Move { bundle: both.clone(), reissue: true, issued: true, settled: false });
+        let pairs = next_rotation_step(&mounted(&[&new, &old], Some(&old)), &new, Some(Trust::Both));
+        assert_eq!(pairs, RotationStep { bundle: both.clone(), reissue: true, issued: true, settled: false });
         for waits in [Some(Trust::Both), None] {
-            let waiting = next_move(&standing(&[&new, &old], Some(&new)), &new, waits);
+            let waiting = next_rotation_step(&mounted(&[&new, &old], Some(&new)), &new, waits);
             assert_eq!((waiting.reissue, waiting.bundle), (false, both.clone()), "{waits:?}");
         }
-        let out = next_move(&standing(&[&new, &old], Some(&new)), &new, Some(Trust::Newest));
-        assert_eq!(out, Move { bundle: bundle(&new), reissue: false, issued: true, settled: true });
-        let rest = next_move(&standing(&[&new], Some(&new)), &new, None);
-        assert_eq!(rest, Move { bundle: bundle(&new), reissue: false, issued: true, settled: true });
+        let out = next_rotation_step(&mounted(&[&new, &old], Some(&new)), &new, Some(Trust::Newest));
+        assert_eq!(out, RotationStep { bundle: bundle(&new), reissue: false, issued: true, settled: true });
+        let rest = next_rotation_step(&mounted(&[&new], Some(&new)), &new, None);
+        assert_eq!(rest, RotationStep { bundle: bundle(&new), reissue: false, issued: true, settled: true });
     }
 
     /// What members showed about an older CA says nothing about the newest one.
     #[test]
-    fn members_are_judged_by_the_newest_ca_only() {
-        let world = crate::plan::tests::fixture::World::formed(3);
+    fn trust_is_measured_against_the_newest_ca() {
+        let fixture = crate::plan::tests::fixture::Fixture::formed(3);
         let (old, new) = (ca(), ca());
-        let pair = || crate::tls::Pair { certificate: String::new(), key: String::new() };
-        let asked = |ca: &String| {
-            Access::Tls(vec![crate::members::MemberAccess::new(Trust::Newest, ca.clone(), pair())])
+        let key_pair = || crate::tls::CertifiedKey { certificate: String::new(), key: String::new() };
+        let requested = |ca: &String| {
+            Access::Tls(vec![crate::members::MemberAccess::new(Trust::Newest, ca.clone(), key_pair())])
         };
-        assert_eq!(everyone(&asked(&new), &world.o, &new), Some(Trust::Newest));
-        assert_eq!(everyone(&asked(&old), &world.o, &new), None);
-        assert_eq!(everyone(&Access::NotYet, &world.o, &new), None);
-        let mut behind = world.o.clone();
+        assert_eq!(least_trust(&requested(&new), &fixture.observed, &new), Some(Trust::Newest));
+        assert_eq!(least_trust(&requested(&old), &fixture.observed, &new), None);
+        assert_eq!(least_trust(&Access::NotYet, &fixture.observed, &new), None);
+        let mut behind = fixture.observed.clone();
         behind.reports.get_mut(&1).unwrap().trust = Trust::Both;
-        assert_eq!(everyone(&asked(&new), &behind, &new), Some(Trust::Both));
+        assert_eq!(least_trust(&requested(&new), &behind, &new), Some(Trust::Both));
         behind.reports.remove(&1);
-        assert_eq!(everyone(&asked(&new), &behind, &new), None, "one says nothing");
+        assert_eq!(least_trust(&requested(&new), &behind, &new), None, "one says nothing");
     }
 
     #[test]
     fn first_ca_needs_no_rotation() {
         let own = ca();
-        let first = next_move(&standing(&[], None), &own, None);
-        assert_eq!(first, Move { bundle: bundle(&own), reissue: true, issued: true, settled: true });
+        let first = next_rotation_step(&mounted(&[], None), &own, None);
+        assert_eq!(first, RotationStep { bundle: bundle(&own), reissue: true, issued: true, settled: true });
     }
 }

@@ -1,4 +1,4 @@
-//! The finalizer of a PaxosCluster, with which the spec at the moment of the deletion decides about its volumes.
+//! The finalizer of a PaxosCluster. It lets the spec at the time of deletion decide whether the volumes are deleted.
 //! docs: decisions/0098.
 
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
@@ -8,20 +8,20 @@ use serde_json::json;
 
 use crate::context::Context;
 use crate::crd::PaxosCluster;
-use crate::error::{Error, gone_is_fine};
+use crate::error::{Error, ignore_not_found};
 use crate::model::names::FINALIZER;
 use crate::model::rejection::Rejection;
 use crate::plan::Plan;
 use crate::validate::Desired;
 
-use super::api::merging;
+use super::api::merge_params;
 use super::{Applier, pvcs};
 
-/// Adds or removes the finalizer, if the plan says so. Returns whether it was written: the PaxosCluster must be read
-/// again then.
+/// Adds or removes the finalizer, if the plan says so. Returns whether it was written: the PaxosCluster must be read again
+/// then.
 ///
 /// # Errors
-/// If the API server does not answer, or the PaxosCluster has changed since it was read.
+/// If the API server does not respond, or the PaxosCluster has changed since it was read.
 pub(crate) async fn update(
     ctx: &Context,
     desired: &Desired,
@@ -29,22 +29,25 @@ pub(crate) async fn update(
     plan: &Plan,
     rejections: &mut Vec<Rejection>,
 ) -> Result<bool, Error> {
-    let Some(held) = plan.finalizer else { return Ok(false) };
+    let Some(has_finalizer) = plan.finalizer else { return Ok(false) };
     let mut applier = Applier { ctx, desired, rejections };
-    // Without the finalizer, the garbage collector deletes at once what the PaxosCluster owns.
-    if !held && !pvcs::patch(&mut applier, plan).await? {
+    // Ownership of the PVCs must be right first: without the finalizer, the garbage collector acts at once.
+    if !has_finalizer && !pvcs::patch(&mut applier, plan).await? {
         return Ok(false);
     }
-    applier.attempt("Finalizer", if held { "held" } else { "free" }, set(ctx, cluster, held)).await
+    applier
+        .attempt("Finalizer", if has_finalizer { "held" } else { "free" }, set(ctx, cluster, has_finalizer))
+        .await
 }
 
-/// Lets the deletion of a PaxosCluster end whose spec cannot be followed. Its volumes stay. Returns whether it did.
+/// Removes the finalizer from a terminating PaxosCluster whose spec is unusable; its volumes are retained. Returns whether
+/// it did.
 ///
 /// # Errors
-/// If the API server does not answer, or the PaxosCluster has changed since it was read.
-pub(crate) async fn let_go(ctx: &Context, cluster: &ObjectMeta) -> Result<bool, Error> {
-    let held = cluster.finalizers.iter().flatten().any(|finalizer| finalizer == FINALIZER);
-    let goes = held && cluster.deletion_timestamp.is_some();
+/// If the API server does not respond, or the PaxosCluster has changed since it was read.
+pub(crate) async fn release(ctx: &Context, cluster: &ObjectMeta) -> Result<bool, Error> {
+    let has_finalizer = cluster.finalizers.iter().flatten().any(|finalizer| finalizer == FINALIZER);
+    let goes = has_finalizer && cluster.deletion_timestamp.is_some();
     if goes {
         set(ctx, cluster, false).await?;
     }
@@ -52,16 +55,17 @@ pub(crate) async fn let_go(ctx: &Context, cluster: &ObjectMeta) -> Result<bool, 
 }
 
 /// Adds or removes the finalizer, on the condition that the PaxosCluster has not changed since it was read.
-async fn set(ctx: &Context, cluster: &ObjectMeta, held: bool) -> Result<(), Error> {
+async fn set(ctx: &Context, cluster: &ObjectMeta, has_finalizer: bool) -> Result<(), Error> {
     let others = cluster.finalizers.iter().flatten().filter(|finalizer| *finalizer != FINALIZER);
-    let finalizers: Vec<&str> = others.map(String::as_str).chain(held.then_some(FINALIZER)).collect();
+    let finalizers: Vec<&str> =
+        others.map(String::as_str).chain(has_finalizer.then_some(FINALIZER)).collect();
     let patch =
         json!({ "metadata": { "finalizers": finalizers, "resourceVersion": cluster.resource_version } });
     let namespace = cluster.namespace.as_deref().unwrap_or_default();
     let api: Api<PaxosCluster> = Api::namespaced(ctx.client.clone(), namespace);
-    // Of an object that cannot be read, the metadata can.
+    // Patch the metadata only, which can be parsed even if the spec cannot.
     let name = cluster.name.as_deref().unwrap_or_default();
-    let patched = api.patch_metadata(name, &merging(), &Patch::Merge(&patch)).await;
-    gone_is_fine(patched).map_err(Error::api("changing the finalizer of the PaxosCluster"))?;
+    let patched = api.patch_metadata(name, &merge_params(), &Patch::Merge(&patch)).await;
+    ignore_not_found(patched).map_err(Error::api("changing the finalizer of the PaxosCluster"))?;
     Ok(())
 }

@@ -1,8 +1,7 @@
-//! Writes the objects that `build` made, and carries out the one step that `plan` chose.
+//! The apply stage: writes the objects from `build`, and executes the one step that `plan` chose.
 //!
-//! All objects use server-side apply with one field manager. Writes of the StatefulSet carry the
-//! resourceVersion that the plan was based on, and deletes and evictions carry the UID, so that an operator
-//! that was suspended cannot act on an old plan.
+//! All objects use server-side apply with one field manager. Writes of the StatefulSet carry the resourceVersion that the
+//! plan was based on, and deletes and evictions carry the UID, so an operator that was suspended cannot act on a stale plan.
 
 mod adoption;
 mod api;
@@ -21,34 +20,36 @@ use crate::crd::{OperationType, TlsMode};
 use crate::error::Error;
 use crate::model::observed::Write;
 use crate::model::rejection::Rejection;
-use crate::observe::Dereferenced;
-use crate::plan::{Gate, GateKind, Outcome, Plan, Step};
+use crate::observe::Observation;
+use crate::plan::{Blocker, BlockerKind, Outcome, Plan, Step};
 use crate::validate::Desired;
 
-pub(crate) use budget::uncount;
+pub(crate) use budget::remove_from_budget;
 
-/// Applies the objects that differ, then takes the step. Rejections by the API server are collected in
-/// `rejections` and stop nothing else.
+/// Applies the objects that differ, then takes the step. Rejections by the API server are collected in `rejections` and stop
+/// nothing else.
 ///
 /// # Errors
-/// If the API server does not answer, or a member rejects a request. Completed writes stay, and the next
-/// reconcile continues from there.
+/// If the API server does not respond, or a member rejects a request. Completed writes stay, and the next reconcile
+/// continues from there.
 pub async fn execute(
     ctx: &Context,
     desired: &Desired,
-    read: &Dereferenced,
+    observation: &Observation,
     plan: &Plan,
     rejections: &mut Vec<Rejection>,
 ) -> Result<Outcome, Error> {
     let mut applier = Applier { ctx, desired, rejections };
     // This comes first and in every state, because it decides whether data outlives the PaxosCluster.
     pvcs::patch(&mut applier, plan).await?;
-    let deleting = plan.gate.as_ref().is_some_and(|g| g.kind == GateKind::Deleting);
+    let deleting = plan.blocker.as_ref().is_some_and(|g| g.kind == BlockerKind::Deleting);
     if desired.spec.tls.mode == TlsMode::Managed && !deleting {
         // Also while paused: certificates expire whether or not the user wants changes.
-        applier.attempt("Certificates", "", certificates::ensure(ctx, desired, read, plan.size)).await?;
+        applier
+            .attempt("Certificates", "", certificates::ensure(ctx, desired, observation, plan.size))
+            .await?;
     }
-    if plan.gate.as_ref().is_some_and(Gate::forbids_writes) {
+    if plan.blocker.as_ref().is_some_and(Blocker::forbids_writes) {
         return Ok(Outcome::Nothing);
     }
     objects::apply_supporting_objects(&mut applier, plan.size).await?;
@@ -56,18 +57,19 @@ pub async fn execute(
         return Ok(Outcome::Adopted);
     }
     let budget = ctx.rejected(&desired.name.uid, &budget_key(desired), "");
-    applier.rejections.extend(budget.filter(|_| read.observed.budget_rejected));
-    budget::recount(&mut applier, &read.observed, &[]).await?;
-    let set_write = stateful_set::write(&mut applier, read, plan.size).await?;
+    applier.rejections.extend(budget.filter(|_| observation.observed.budget_rejected));
+    budget::recount(&mut applier, &observation.observed, &[]).await?;
+    let set_write = stateful_set::write(&mut applier, observation, plan.size).await?;
     if set_write == SetWrite::SizeRejected {
         return Ok(Outcome::Deferred);
     }
     let Some(step) = &plan.step else {
-        return Ok(if set_write == SetWrite::Changed { Outcome::Again } else { Outcome::Nothing });
+        return Ok(if set_write == SetWrite::Changed { Outcome::SetWritten } else { Outcome::Nothing });
     };
-    if matches!(step, Step::Tighten { .. }) {
-        // This may prepare another try of a rejected eviction, which is reported until that try.
-        let stops = read.observed.pods.keys().map(|ordinal| Write::Stop(*ordinal).key(&read.observed));
+    if matches!(step, Step::SyncMetadata { .. }) {
+        // This may prepare a retry of a rejected eviction, so keep reporting that rejection until then.
+        let stops =
+            observation.observed.pods.keys().map(|ordinal| Write::Stop(*ordinal).key(&observation.observed));
         applier
             .rejections
             .extend(stops.filter_map(|(key, uid)| ctx.rejected_or_due(&desired.name.uid, &key, uid)));
@@ -75,20 +77,20 @@ pub async fn execute(
     let rolls = plan.operation.as_ref().is_some_and(|o| o.kind == OperationType::Roll);
     match (set_write, step) {
         // The plan did not know yet that the new template must wait for a rollout slot.
-        _ if rolls && ctx.awaits_rollout_slot(&desired.name.uid) => Ok(Outcome::Again),
-        // Nor that the API server rejects the template: somebody else may have changed the one in place.
+        _ if rolls && ctx.awaits_rollout_slot(&desired.name.uid) => Ok(Outcome::SetWritten),
+        // Nor did it know that the API server rejects the template: someone else may have changed the live one.
         _ if rolls && ctx.recently_rejected(&desired.name.uid, &set_key(desired)) => Ok(Outcome::Nothing),
         (SetWrite::Missing, Step::Scale { .. }) => Ok(Outcome::Nothing),
         (_, Step::Scale { .. }) => Ok(Outcome::Done),
-        // If someone changed the set by hand, no pod may restart because of it before it is restored.
-        (SetWrite::Changed, _) => Ok(Outcome::Again),
-        _ => match steps::take(&mut applier, read, plan, step).await {
+        // If someone edited the StatefulSet, no pod may restart before the edit is reverted.
+        (SetWrite::Changed, _) => Ok(Outcome::SetWritten),
+        _ => match steps::take(&mut applier, observation, plan, step).await {
             Err(error) => match error.rejection() {
                 Some(rejection) => {
                     applier.rejections.push(rejection.clone());
                     let Some(write) = step.write() else { return Ok(Outcome::Nothing) };
-                    let (key, uid) = write.key(&read.observed);
-                    ctx.note_rejection(&desired.name.uid, &key, uid, rejection);
+                    let (key, uid) = write.key(&observation.observed);
+                    ctx.record_rejection(&desired.name.uid, &key, uid, rejection);
                     Ok(Outcome::Deferred)
                 }
                 None => Err(error),
@@ -101,7 +103,7 @@ pub async fn execute(
 /// The result of writing the StatefulSet.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum SetWrite {
-    /// It is as it should be, or it could not be changed.
+    /// It is up to date, or it could not be changed.
     Unchanged,
     /// It has a new generation.
     Changed,
@@ -111,7 +113,7 @@ enum SetWrite {
     SizeRejected,
 }
 
-/// Collects the rejections of the writing stages.
+/// The context of the apply stage, which collects rejected writes.
 struct Applier<'a> {
     ctx: &'a Context,
     desired: &'a Desired,
@@ -119,8 +121,8 @@ struct Applier<'a> {
 }
 
 impl Applier<'_> {
-    /// Carries out `work` for one object, unless exactly the same was rejected a short while ago. A rejection is
-    /// collected and gives `false`; any other failure is an error.
+    /// Runs `work` for one object, unless the same write was rejected recently. A rejection is collected and returns
+    /// `false`; any other failure is an error.
     async fn attempt(
         &mut self,
         object: &str,
@@ -134,13 +136,13 @@ impl Applier<'_> {
         }
         match work.await {
             Ok(()) => {
-                self.ctx.note_success(uid, object);
+                self.ctx.clear_rejection(uid, object);
                 Ok(true)
             }
             Err(error) => match error.rejection() {
-                Some(_) if mutant!(RefusalStops) => Err(error),
+                Some(_) if mutant!(RejectedObjectStopsReconcile) => Err(error),
                 Some(rejection) => {
-                    self.ctx.note_rejection(uid, object, hash, rejection.clone());
+                    self.ctx.record_rejection(uid, object, hash, rejection.clone());
                     self.rejections.push(rejection);
                     Ok(false)
                 }

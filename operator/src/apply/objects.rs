@@ -1,15 +1,15 @@
-//! Server-side apply of the objects around the pods, and of the StatefulSet.
+//! Applies and deletes the Services, the ConfigMap, the NetworkPolicy and the disruption budget.
 
 use kube::ResourceExt;
 use kube::api::{DeleteParams, Patch, Preconditions};
 
 use super::Applier;
 use super::adoption::{acquire, check_not_deleted};
-use super::api::{api, applying};
+use super::api::{api, apply_params};
 use crate::build::{self, Kind, Object};
 use crate::context::watch_cache::stamp;
 use crate::context::{Context, key};
-use crate::error::{Error, gone_is_fine};
+use crate::error::{Error, ignore_not_found};
 use crate::observe::ownership::{Ownership, check_owner};
 use crate::validate::Desired;
 
@@ -20,7 +20,7 @@ pub(super) async fn apply_supporting_objects(applier: &mut Applier<'_>, size: u3
         let key = key(object.kind, &object.name);
         applier.attempt(&key, object.hash(), ensure(ctx, desired, &object)).await?;
     }
-    for (kind, name) in build::unwanted(desired) {
+    for (kind, name) in build::obsolete_objects(desired) {
         applier.attempt(&key(kind, &name), "absent", remove(ctx, desired, kind, &name)).await?;
     }
     Ok(())
@@ -29,7 +29,7 @@ pub(super) async fn apply_supporting_objects(applier: &mut Applier<'_>, size: u3
 /// Applies an object, unless exactly this content was applied and is still there.
 async fn ensure(ctx: &Context, desired: &Desired, object: &Object) -> Result<(), Error> {
     let (uid, key) = (&desired.name.uid, key(object.kind, &object.name));
-    let stamp = ctx.watched.stamp(object.kind, &desired.name.namespace, &object.name);
+    let stamp = ctx.watch_cache.stamp(object.kind, &desired.name.namespace, &object.name);
     if ctx.is_applied(uid, &key, object.hash(), stamp.as_deref()) {
         return Ok(());
     }
@@ -40,19 +40,19 @@ async fn ensure(ctx: &Context, desired: &Desired, object: &Object) -> Result<(),
 pub(super) async fn ensure_now(ctx: &Context, desired: &Desired, object: &Object) -> Result<(), Error> {
     let (uid, key) = (&desired.name.uid, key(object.kind, &object.name));
     let api = api(ctx, desired, object.kind);
-    let doing = || format!("applying {:?} {}", object.kind, object.name);
-    let seen = ctx.watched.stamp(object.kind, &desired.name.namespace, &object.name);
-    let live = api.get_metadata_opt(&object.name).await.map_err(Error::api(doing()))?;
+    let operation = || format!("applying {:?} {}", object.kind, object.name);
+    let seen = ctx.watch_cache.stamp(object.kind, &desired.name.namespace, &object.name);
+    let live = api.get_metadata_opt(&object.name).await.map_err(Error::api(operation()))?;
     if let Some(live) = &live {
         acquire(ctx, desired, object.kind, &live.metadata).await?;
     }
-    let applied = api.patch(&object.name, &applying(), &Patch::Apply(&object.value)).await;
-    let left = stamp(&applied.map_err(Error::api(doing()))?);
-    // A write that changes nothing causes no event that would correct what the watch has repeated.
+    let applied = api.patch(&object.name, &apply_params(), &Patch::Apply(&object.value)).await;
+    let left = stamp(&applied.map_err(Error::api(operation()))?);
+    // A no-op write causes no watch event, so a stale stamp from a repeated event must be corrected here.
     if let (Some(live), Some(seen)) = (live, seen)
         && stamp(&live) == left
     {
-        ctx.watched.correct(object.kind, &desired.name.namespace, &object.name, &seen, &left);
+        ctx.watch_cache.correct(object.kind, &desired.name.namespace, &object.name, &seen, &left);
     }
     ctx.applied(uid, &key, object.hash(), Some(left));
     Ok(())
@@ -61,22 +61,22 @@ pub(super) async fn ensure_now(ctx: &Context, desired: &Desired, object: &Object
 /// Deletes an object that an earlier spec asked for, if it belongs to this cluster.
 pub(super) async fn remove(ctx: &Context, desired: &Desired, kind: Kind, name: &str) -> Result<(), Error> {
     let (uid, key) = (&desired.name.uid, key(kind, name));
-    let seen = ctx.watched.stamp(kind, &desired.name.namespace, name);
+    let seen = ctx.watch_cache.stamp(kind, &desired.name.namespace, name);
     if ctx.is_applied(uid, &key, "absent", seen.as_deref()) {
         return Ok(());
     }
     let api = api(ctx, desired, kind);
-    let doing = || format!("removing {kind:?} {name}");
-    let live = api.get_metadata_opt(name).await.map_err(Error::api(doing()))?;
+    let operation = || format!("removing {kind:?} {name}");
+    let live = api.get_metadata_opt(name).await.map_err(Error::api(operation()))?;
     let ownership = live.as_ref().and_then(|live| check_owner(&live.metadata, desired, kind).ok());
     if ownership == Some(Ownership::Orphaned) {
         check_not_deleted(ctx, desired).await?;
     }
     let left = match live {
         Some(live) if ownership.is_some() => {
-            let exactly = DeleteParams::default()
+            let with_uid = DeleteParams::default()
                 .preconditions(Preconditions { uid: live.uid(), resource_version: None });
-            gone_is_fine(api.delete(name, &exactly).await).map_err(Error::api(doing()))?;
+            ignore_not_found(api.delete(name, &with_uid).await).map_err(Error::api(operation()))?;
             None
         }
         // Someone else's object is not ours to delete.

@@ -7,17 +7,17 @@ use serde_json::{Value, json};
 
 use crate::build;
 use crate::context::Context;
-use crate::error::{Error, gone_is_fine};
+use crate::error::{Error, ignore_not_found};
 use crate::plan::{Plan, PvcChange};
 use crate::validate::Desired;
 
 use super::Applier;
-use super::api::merging;
+use super::api::merge_params;
 
-/// Carries out the plan's patches. Returns whether no change of an owner was rejected.
+/// Executes the plan's patches. Returns whether no change of an owner was rejected.
 pub(super) async fn patch(applier: &mut Applier<'_>, plan: &Plan) -> Result<bool, Error> {
     let (ctx, desired) = (applier.ctx, applier.desired);
-    let mut owners_fit = true;
+    let mut owners_patched = true;
     for patch in &plan.pvcs {
         let pvc = desired.name.pvc(patch.ordinal);
         let (key, hash) = match &patch.change {
@@ -28,23 +28,29 @@ pub(super) async fn patch(applier: &mut Applier<'_>, plan: &Plan) -> Result<bool
         match &patch.change {
             PvcChange::Own(owned) => {
                 let work = own(ctx, desired, patch.ordinal, &patch.uid, *owned);
-                owners_fit &= applier.attempt(&key, &hash, work).await?;
+                owners_patched &= applier.attempt(&key, &hash, work).await?;
             }
             PvcChange::Metadata(metadata) => {
-                let doing = format!("labelling PVC {pvc}");
-                let work =
-                    write(ctx, desired, patch.ordinal, &patch.uid, json!({ "metadata": metadata }), doing);
+                let operation = format!("labelling PVC {pvc}");
+                let work = write(
+                    ctx,
+                    desired,
+                    patch.ordinal,
+                    &patch.uid,
+                    json!({ "metadata": metadata }),
+                    operation,
+                );
                 applier.attempt(&key, &hash, work).await?;
             }
             PvcChange::Resize(size) => {
                 let request = json!({ "spec": { "resources": { "requests": { "storage": size } } } });
-                let doing = format!("enlarging claim {pvc} to {size}");
-                let work = write(ctx, desired, patch.ordinal, &patch.uid, request, doing);
+                let operation = format!("expanding PVC {pvc} to {size}");
+                let work = write(ctx, desired, patch.ordinal, &patch.uid, request, operation);
                 applier.attempt(&key, &hash, work).await?;
             }
         }
     }
-    Ok(owners_fit)
+    Ok(owners_patched)
 }
 
 /// Applies a merge patch on the condition that the PVC is still the same object.
@@ -54,19 +60,19 @@ pub(super) async fn write(
     ordinal: u32,
     uid: &str,
     mut patch: Value,
-    doing: String,
+    operation: String,
 ) -> Result<(), Error> {
     let pvc = desired.name.pvc(ordinal);
     patch["metadata"]["uid"] = uid.into();
-    let patched = api(ctx, desired).patch(&pvc, &merging(), &Patch::Merge(&patch)).await;
-    gone_is_fine(patched).map_err(Error::api(doing))?;
+    let patched = api(ctx, desired).patch(&pvc, &merge_params(), &Patch::Merge(&patch)).await;
+    ignore_not_found(patched).map_err(Error::api(operation))?;
     Ok(())
 }
 
 async fn own(ctx: &Context, desired: &Desired, ordinal: u32, uid: &str, owned: bool) -> Result<(), Error> {
     let name = desired.name.pvc(ordinal);
-    let doing = format!("reading claim {name}");
-    let pvc = api(ctx, desired).get_opt(&name).await.map_err(Error::api(doing))?;
+    let operation = format!("reading PVC {name}");
+    let pvc = api(ctx, desired).get_opt(&name).await.map_err(Error::api(operation))?;
     let Some(pvc) = pvc else { return Ok(()) };
     let ours = &desired.name.uid;
     let others = pvc.owner_references().iter().filter(|o| o.uid != *ours);
@@ -76,8 +82,8 @@ async fn own(ctx: &Context, desired: &Desired, ordinal: u32, uid: &str, owned: b
     }
     let version = pvc.resource_version();
     let patch = json!({ "metadata": { "ownerReferences": owners, "resourceVersion": version } });
-    let does = if owned { "go with" } else { "outlive" };
-    write(ctx, desired, ordinal, uid, patch, format!("letting claim {name} {does} the PaxosCluster")).await
+    let does = if owned { "setting" } else { "removing" };
+    write(ctx, desired, ordinal, uid, patch, format!("{does} the owner of PVC {name}")).await
 }
 
 fn api(ctx: &Context, desired: &Desired) -> Api<PersistentVolumeClaim> {

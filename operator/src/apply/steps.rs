@@ -1,4 +1,4 @@
-//! Carries out one step.
+//! Executes one step.
 
 use futures::future::{join_all, ready};
 use k8s_openapi::api::core::v1::{PersistentVolumeClaim, Pod};
@@ -9,30 +9,30 @@ use serde_json::{Value, json};
 use crate::build;
 use crate::context::Context;
 use crate::context::budget_key;
-use crate::error::{Error, gone_is_fine};
+use crate::error::{Error, ignore_not_found};
 use crate::members::{MemberError, MemberRequest};
 use crate::model::names::{
     ANNOTATION_CLUSTER, ANNOTATION_MEMBER, ANNOTATION_VOLUME, LABEL_RETIRED, MemberId,
 };
 use crate::model::observed::Write;
 use crate::model::settings::Settings;
-use crate::observe::Dereferenced;
-use crate::plan::{Plan, PvcMark, RoleLabel, Step};
+use crate::observe::Observation;
+use crate::plan::{Plan, PvcIdentity, RoleLabel, Step};
 use crate::validate::Desired;
 
 use super::budget::{label_pod, recount};
 use super::{Applier, Outcome, objects, pvcs};
 
-/// Carries out a step. Scaling is already done, because the set was applied with the plan's size, and the
-/// status stage writes what belongs into the status.
+/// Executes a step. Scaling is already done, because the StatefulSet was applied with the plan's size. Steps that only
+/// record something are left to the status stage.
 pub(super) async fn take(
     applier: &mut Applier<'_>,
-    read: &Dereferenced,
+    observation: &Observation,
     plan: &Plan,
     step: &Step,
 ) -> Result<Outcome, Error> {
     let (ctx, desired) = (applier.ctx, applier.desired);
-    let step_ctx = StepContext { ctx, desired, read };
+    let step_ctx = StepContext { ctx, desired, observation };
     match step {
         Step::Scale { .. } | Step::Adopt { .. } | Step::RecordBootstrap { .. } | Step::ConfirmBootstrap => {}
         Step::Initialize { cluster, members, targets } => {
@@ -40,55 +40,59 @@ pub(super) async fn take(
                 members.iter().map(|(o, id)| (desired.name.pod(*o), *id)).collect();
             // Use the settings that were recorded with the list of bootstrap members: the spec may have changed since
             // the first of them was initialized.
-            let recorded = read.observed.status.bootstrap.as_ref().and_then(|b| b.settings.as_ref());
-            let recorded = recorded.filter(|_| !mutant!(SettingsOfTheDay)).map(Settings::from);
+            let recorded = observation.observed.status.bootstrap.as_ref().and_then(|b| b.settings.as_ref());
+            let recorded = recorded.filter(|_| !mutant!(BootstrapUsesCurrentSettings)).map(Settings::from);
             let settings = recorded.unwrap_or(desired.settings);
             for ordinal in targets {
                 let cluster = *cluster;
                 step_ctx
-                    .ask(*ordinal, MemberRequest::Initialize { cluster, members: members.clone(), settings })
+                    .send(*ordinal, MemberRequest::Initialize { cluster, members: members.clone(), settings })
                     .await?;
             }
         }
-        Step::Tighten { labels, marks, budget } => {
-            return tighten(applier, &step_ctx, labels, marks, budget.then_some(plan)).await;
+        Step::SyncMetadata { labels, identities, budget } => {
+            return sync_metadata(applier, &step_ctx, labels, identities, budget.then_some(plan)).await;
         }
         Step::Join { ordinal, cluster, digest } => {
-            step_ctx.ask(*ordinal, MemberRequest::Join { cluster: *cluster, digest: digest.clone() }).await?;
+            step_ctx
+                .send(*ordinal, MemberRequest::Join { cluster: *cluster, digest: digest.clone() })
+                .await?;
         }
         Step::AddLearner(change) => {
             let pod = desired.name.pod(change.ordinal);
-            step_ctx.ask(change.via, MemberRequest::AddLearner(change.clone(), pod)).await?;
+            step_ctx.send(change.via, MemberRequest::AddLearner(change.clone(), pod)).await?;
         }
-        Step::Promote(change) => step_ctx.ask(change.via, MemberRequest::Promote(change.clone())).await?,
-        Step::RemoveMember(change) => step_ctx.ask(change.via, MemberRequest::Remove(change.clone())).await?,
+        Step::Promote(change) => step_ctx.send(change.via, MemberRequest::Promote(change.clone())).await?,
+        Step::RemoveMember(change) => {
+            step_ctx.send(change.via, MemberRequest::Remove(change.clone())).await?
+        }
         Step::ChangeSettings { via, cluster, version, settings } => {
-            let ask =
+            let request =
                 MemberRequest::ChangeSettings { cluster: *cluster, version: *version, settings: *settings };
-            step_ctx.ask(*via, ask).await?;
+            step_ctx.send(*via, request).await?;
         }
         Step::TransferLeader { from, member, cluster, .. } => {
-            step_ctx.ask(*from, MemberRequest::Transfer { cluster: *cluster, to: *member }).await?;
+            step_ctx.send(*from, MemberRequest::Transfer { cluster: *cluster, to: *member }).await?;
         }
         Step::TakeLeadership { ordinal, member, cluster, .. } => {
-            let asked =
-                step_ctx.ask(*ordinal, MemberRequest::Transfer { cluster: *cluster, to: *member }).await;
-            // A sidecar of an older version rejects this, and would be asked again at once.
-            if let Err(Error::Member { source: source @ MemberError::Refused { .. }, pod }) = asked {
-                return Ok(Outcome::Refused(format!("{pod} does not take over leadership: {source}")));
+            let requested =
+                step_ctx.send(*ordinal, MemberRequest::Transfer { cluster: *cluster, to: *member }).await;
+            // A rejection is not treated as a stale plan, which would retry at once.
+            if let Err(Error::Member { source: source @ MemberError::Rejected { .. }, pod }) = requested {
+                return Ok(Outcome::Blocked(format!("{pod} does not accept the leadership: {source}")));
             }
-            asked?;
+            requested?;
         }
         Step::Renew { ordinal, member, left } => {
-            step_ctx.ask(*ordinal, MemberRequest::Renew(*member, *left)).await?
+            step_ctx.send(*ordinal, MemberRequest::Renew(*member, *left)).await?
         }
         Step::DeletePod { ordinal, uid, force } => step_ctx.delete_pod(*ordinal, uid, *force).await?,
-        Step::Evict { ordinal, uid } if mutant!(RestartedByDelete) => {
+        Step::Evict { ordinal, uid } if mutant!(RestartBypassesEviction) => {
             step_ctx.delete_pod(*ordinal, uid, false).await?;
         }
         Step::Evict { ordinal, uid } => return step_ctx.evict(*ordinal, uid).await,
-        Step::DeleteClaim { ordinal, uid, version } => step_ctx.delete_pvc(*ordinal, uid, version).await?,
-        Step::RetireClaim { ordinal, uid, version, member } => {
+        Step::DeletePvc { ordinal, uid, version } => step_ctx.delete_pvc(*ordinal, uid, version).await?,
+        Step::RetirePvc { ordinal, uid, version, member } => {
             let labels = json!({ LABEL_RETIRED: member.to_string() });
             let patch = json!({ "metadata": { "resourceVersion": version, "labels": labels } });
             step_ctx.patch_pvc(*ordinal, uid, patch).await?;
@@ -97,17 +101,17 @@ pub(super) async fn take(
     Ok(Outcome::Done)
 }
 
-/// Writes each label and each mark by itself, and then the budget of a plan, if one is given.
-async fn tighten(
+/// Writes pod labels and PVC annotations individually, and then the budget of the plan, if one is given.
+async fn sync_metadata(
     applier: &mut Applier<'_>,
     step_ctx: &StepContext<'_>,
     labels: &[RoleLabel],
-    marks: &[PvcMark],
+    identities: &[PvcIdentity],
     budget: Option<&Plan>,
 ) -> Result<Outcome, Error> {
-    let observed = &step_ctx.read.observed;
+    let observed = &step_ctx.observation.observed;
     let mut written = Vec::new();
-    // All at once: a webhook that hangs takes seconds for each rejection, and the first would be forgotten before the last.
+    // In parallel: with a hung webhook each rejection takes seconds, and the first would expire before the last is known.
     let results = join_all(labels.iter().map(|label| label_pod(step_ctx.ctx, step_ctx.desired, label))).await;
     for (label, result) in labels.iter().zip(results) {
         let (key, uid) = Write::Label(label.ordinal).key(observed);
@@ -117,11 +121,14 @@ async fn tighten(
     }
     recount(applier, observed, &written).await?;
     let mut complete = written.len() == labels.len();
-    for (mark, result) in marks.iter().zip(join_all(marks.iter().map(|mark| step_ctx.mark(mark))).await) {
-        let (key, uid) = Write::Pvc(mark.ordinal).key(observed);
+    for (identity, result) in identities
+        .iter()
+        .zip(join_all(identities.iter().map(|identity| step_ctx.annotate_pvc(identity))).await)
+    {
+        let (key, uid) = Write::Pvc(identity.ordinal).key(observed);
         complete &= applier.attempt(&key, uid, ready(result)).await?;
     }
-    // After a rejection the next plan has the right budget: this one relies on all labels.
+    // This budget assumes that all labels were written. After a rejection, the next plan corrects it.
     if let Some(plan) = budget.filter(|_| complete) {
         complete = applier.attempt(&budget_key(step_ctx.desired), "", step_ctx.budget(plan.budget)).await?;
     }
@@ -132,7 +139,7 @@ async fn tighten(
 struct StepContext<'a> {
     ctx: &'a Context,
     desired: &'a Desired,
-    read: &'a Dereferenced,
+    observation: &'a Observation,
 }
 
 impl StepContext<'_> {
@@ -144,23 +151,23 @@ impl StepContext<'_> {
         Api::namespaced(self.ctx.client.clone(), &self.desired.name.namespace)
     }
 
-    /// Sends a member a request whose only answer is that it was done.
-    async fn ask(&self, ordinal: u32, ask: MemberRequest) -> Result<(), Error> {
-        let response = self.read.send(self.ctx, self.desired, ordinal, ask).await;
+    /// Sends a member a request whose response has no content.
+    async fn send(&self, ordinal: u32, request: MemberRequest) -> Result<(), Error> {
+        let response = self.observation.send(self.ctx, self.desired, ordinal, request).await;
         response.map(drop).map_err(|source| Error::Member { pod: self.desired.name.pod(ordinal), source })
     }
 
-    async fn mark(&self, mark: &PvcMark) -> Result<(), Error> {
-        let pvc = self.read.observed.pvcs.get(&mark.ordinal);
+    async fn annotate_pvc(&self, identity: &PvcIdentity) -> Result<(), Error> {
+        let pvc = self.observation.observed.pvcs.get(&identity.ordinal);
         let patch = json!({ "metadata": {
             "annotations": {
-                ANNOTATION_MEMBER: mark.member.to_string(),
-                ANNOTATION_CLUSTER: mark.cluster.map(|c| c.to_string()),
+                ANNOTATION_MEMBER: identity.member.to_string(),
+                ANNOTATION_CLUSTER: identity.cluster.map(|c| c.to_string()),
                 ANNOTATION_VOLUME: pvc.and_then(|c| c.volume.as_ref()),
             },
             "labels": { LABEL_RETIRED: Value::Null },
         }});
-        self.patch_pvc(mark.ordinal, &mark.uid, patch).await
+        self.patch_pvc(identity.ordinal, &identity.uid, patch).await
     }
 
     async fn budget(&self, min_available: Option<u32>) -> Result<(), Error> {
@@ -182,28 +189,28 @@ impl StepContext<'_> {
     }
 
     async fn patch_pvc(&self, ordinal: u32, uid: &str, patch: Value) -> Result<(), Error> {
-        let doing = format!("patching claim {}", self.desired.name.pvc(ordinal));
-        pvcs::write(self.ctx, self.desired, ordinal, uid, patch, doing).await
+        let operation = format!("patching PVC {}", self.desired.name.pvc(ordinal));
+        pvcs::write(self.ctx, self.desired, ordinal, uid, patch, operation).await
     }
 
     /// The delete also requires the PVC's version, because the disk may have got another member since
     /// the plan was made.
     async fn delete_pvc(&self, ordinal: u32, uid: &str, version: &str) -> Result<(), Error> {
         let pvc = self.desired.name.pvc(ordinal);
-        let mut params = exactly(uid);
-        if let Some(conditions) = params.preconditions.as_mut().filter(|_| !mutant!(ClaimOfThenDeleted)) {
+        let mut params = with_uid(uid);
+        if let Some(conditions) = params.preconditions.as_mut().filter(|_| !mutant!(PvcDeletedByStalePlan)) {
             conditions.resource_version = Some(version.to_owned());
         }
         let deleted = self.pvcs().delete(&pvc, &params).await;
-        gone_is_fine(deleted).map_err(Error::api(format!("deleting claim {pvc}")))?;
+        ignore_not_found(deleted).map_err(Error::api(format!("deleting PVC {pvc}")))?;
         Ok(())
     }
 
     async fn delete_pod(&self, ordinal: u32, uid: &str, force: bool) -> Result<(), Error> {
         let pod = self.desired.name.pod(ordinal);
-        let params = if force { exactly(uid).grace_period(0) } else { exactly(uid) };
+        let params = if force { with_uid(uid).grace_period(0) } else { with_uid(uid) };
         let deleted = self.pods().delete(&pod, &params).await;
-        gone_is_fine(deleted).map_err(Error::api(format!("deleting pod {pod}")))?;
+        ignore_not_found(deleted).map_err(Error::api(format!("deleting pod {pod}")))?;
         Ok(())
     }
 
@@ -218,19 +225,19 @@ impl StepContext<'_> {
             "deleteOptions": { "preconditions": preconditions },
         });
         let (pods, params) = (self.pods(), PostParams::default());
-        let asked = pods.create_subresource::<Value, Value>("eviction", &pod, &params, &eviction);
-        match gone_is_fine(asked.await) {
+        let requested = pods.create_subresource::<Value, Value>("eviction", &pod, &params, &eviction);
+        match ignore_not_found(requested.await) {
             Ok(_) => Ok(Outcome::Done),
             Err(kube::Error::Api(status)) if status.code == 429 => {
-                Ok(Outcome::Refused(format!("the disruption budget does not allow {pod} to restart now")))
+                Ok(Outcome::Blocked(format!("the disruption budget does not allow {pod} to restart now")))
             }
-            Err(source) => Err(Error::Api { doing: format!("evicting pod {pod}"), source }),
+            Err(source) => Err(Error::Api { operation: format!("evicting pod {pod}"), source }),
         }
     }
 }
 
 /// Restricts a delete to this one object.
-fn exactly(uid: &str) -> DeleteParams {
+fn with_uid(uid: &str) -> DeleteParams {
     if mutant!(DeletesWithoutUid) {
         return DeleteParams::default();
     }

@@ -26,7 +26,7 @@ fn main() -> ExitCode {
     let mut stale = false;
     for (file, text) in manifests::files() {
         let path = arguments.root.join(file);
-        if std::fs::read_to_string(&path).is_ok_and(|standing| standing == text) {
+        if std::fs::read_to_string(&path).is_ok_and(|current| current == text) {
             continue;
         }
         if arguments.check {

@@ -15,8 +15,8 @@ fn main() -> ExitCode {
             ExitCode::SUCCESS
         }
         Err(error) => {
-            // A command in a pod has said why itself.
-            if !matches!(error, PluginError::Ended(_)) {
+            // A command in a pod has already printed its error.
+            if !matches!(error, PluginError::Exit(_)) {
                 eprintln!("error: {error}");
             }
             ExitCode::from(error.code())

@@ -1,4 +1,4 @@
-//! The operator: watches PaxosClusters and runs them.
+//! The operator's executable: leader election, the controllers, and the health endpoints.
 #![forbid(unsafe_code)]
 
 use std::net::SocketAddr;
@@ -46,7 +46,7 @@ struct Arguments {
     #[arg(long, env = "SYNOD_WATCH_NAMESPACES", value_delimiter = ',')]
     watch_namespaces: Vec<String>,
 
-    /// Clusters that are rolled at once because this version makes their pods otherwise than the one before
+    /// Maximum number of clusters that are rolled at once after an operator upgrade
     #[arg(long, env = "SYNOD_MAX_ROLLOUTS", default_value_t = 1, value_parser = clap::value_parser!(u16).range(1..))]
     max_rollouts: u16,
 
@@ -54,7 +54,7 @@ struct Arguments {
     #[arg(long, env = "SYNOD_HTTP_LISTEN", default_value = "[::]:8080")]
     http_listen: SocketAddr,
 
-    /// Namespace of the lease by which one operator of several is chosen
+    /// Namespace of the Lease for leader election
     #[arg(long, env = "POD_NAMESPACE", default_value = "default")]
     lease_namespace: String,
 
@@ -66,7 +66,7 @@ struct Arguments {
     #[arg(long, env = "SYNOD_IDENTITY")]
     identity: Option<String>,
 
-    /// How log lines are written
+    /// Log format
     #[arg(long, env = "SYNOD_LOG_FORMAT", value_enum, default_value_t = LogFormat::Json)]
     log_format: LogFormat,
 }
@@ -85,19 +85,19 @@ impl Arguments {
 
 #[derive(Subcommand)]
 enum Command {
-    /// Print the CustomResourceDefinition as YAML, and end
+    /// Print the CustomResourceDefinitions as YAML
     Crd,
-    /// Print everything an installation needs as YAML, and end
+    /// Print the installation manifests as YAML
     Install,
-    /// Check that an operator acts and PaxosClusters are served, and end
+    /// Check that an operator holds the lease and that PaxosClusters are served
     Check,
 }
 
 #[derive(Clone, Copy, ValueEnum)]
 enum LogFormat {
-    /// One JSON object a line
+    /// One JSON object per line
     Json,
-    /// For people
+    /// For users
     Text,
 }
 
@@ -136,7 +136,7 @@ fn logging(format: LogFormat) {
     let filter =
         EnvFilter::try_from_env("SYNOD_LOG").unwrap_or_else(|_| EnvFilter::new("info,kube_client=warn"));
     let builder = tracing_subscriber::fmt().with_env_filter(filter).with_writer(std::io::stderr);
-    // A line that cannot be written is lost. To complain about it at the same place would panic.
+    // Reporting a failed write of a log line to the same stream would panic.
     let builder = builder.log_internal_errors(false);
     match format {
         LogFormat::Json => {
@@ -170,50 +170,46 @@ async fn run(arguments: Arguments) -> Result<(), String> {
     let mut controllers = None;
     let mut tick = tokio::time::interval(PERIOD);
     tick.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
-    let verdict = loop {
+    let result = loop {
         tokio::select! {
             () = &mut shutdown => break Ok(()),
             _ = tick.tick() => {}
         }
-        let standing = elector.attempt().await;
-        if elector.was_heard() {
+        let current = elector.attempt().await;
+        if elector.has_connected() {
             ready.send_replace(true);
         }
-        metrics.leading(standing == LeaseRole::Leader);
-        match (standing, &controllers) {
+        metrics.leading(current == LeaseRole::Leader);
+        match (current, &controllers) {
             (LeaseRole::Leader, None) => {
-                info!("holds the lease and acts");
+                info!("acquired the lease; starting the controllers");
                 let ctx = Arc::new(Context::new(client.clone(), settings.clone(), Arc::clone(&metrics)));
                 controllers = Some(tokio::spawn(controller::run(ctx, stopping.clone())));
             }
             (LeaseRole::Follower, Some(_)) => {
-                // Steps may be under way, and only the end of the process guarantees that none continues.
-                break Err("lost the lease: ends, and starts again as a follower".to_owned());
+                // Steps may be in flight, and only exiting the process guarantees that none continues.
+                break Err("lost the lease; exiting to restart as a follower".to_owned());
             }
             _ => {}
         }
-        // They end only when they are told to, or by a panic outside of a reconcile.
+        // The controllers end only when they are stopped, or by a panic outside a reconcile.
         if controllers.as_ref().is_some_and(JoinHandle::is_finished) {
-            break Err("the controllers have ended by a fault of this program: starts again".to_owned());
+            break Err("the controllers stopped because of a bug; exiting to restart".to_owned());
         }
         if server.is_finished() {
-            break Err(format!(
-                "{} cannot be listened on: choose another --http-listen",
-                arguments.http_listen
-            ));
+            break Err(format!("cannot listen on {}: choose another --http-listen", arguments.http_listen));
         }
     };
     stop.send_replace(true);
-    if verdict.is_ok() {
+    if result.is_ok() {
         info!("stops");
         if let Some(controllers) = controllers {
-            // Give a reconcile that is under way time to finish; the next operator does
-            // what it leaves undone.
+            // Let running reconciles finish; the next operator does whatever is left.
             let _ = tokio::time::timeout(Duration::from_secs(10), controllers).await;
         }
         elector.release().await;
     }
-    verdict
+    result
 }
 
 /// Completes at the first SIGTERM or SIGINT.
@@ -229,13 +225,13 @@ fn shutdown_signal() -> std::io::Result<impl Future<Output = ()>> {
 
 async fn connect() -> Result<Client, String> {
     let mut config = Config::infer().await.map_err(|e| {
-        format!("no way to the API server ({e}): run in a pod with a service account, or set KUBECONFIG")
+        format!("cannot find the API server ({e}): run in a pod with a service account, or set KUBECONFIG")
     })?;
-    // A refused eviction (429) is an answer to act on, not one to retry in the client. The controller retries
-    // failures itself, after fresh reads.
+    // A blocked eviction (429) must reach the controller, not be retried by the client. The controller retries failures
+    // itself, after fresh reads.
     config.default_retry = false;
     config.connect_timeout = Some(Duration::from_secs(5));
-    // A control-plane node that loses power ends no connection. The server ends each watch within this time.
+    // A control-plane node that loses power closes no connection. A live server ends each watch within this time.
     config.read_timeout = Some(Duration::from_secs(300));
     config.reset_reader_on_write = true;
     Client::try_from(config).map_err(|e| format!("the API server cannot be used: {e}"))

@@ -80,7 +80,7 @@ pub fn supporting_objects(desired: &Desired, size: u32) -> Vec<Object> {
 }
 
 /// Kinds and names of all objects that [`supporting_objects`] can return.
-pub(crate) fn surrounding_names(name: &ClusterName) -> [(Kind, String); 4] {
+pub(crate) fn supporting_names(name: &ClusterName) -> [(Kind, String); 4] {
     [
         (Kind::ConfigMap, name.config_map()),
         (Kind::Service, name.peer_service()),
@@ -90,7 +90,7 @@ pub(crate) fn surrounding_names(name: &ClusterName) -> [(Kind, String); 4] {
 }
 
 /// Kinds and names of objects that this spec does not ask for, but an earlier one may have created.
-pub fn unwanted(desired: &Desired) -> Vec<(Kind, String)> {
+pub fn obsolete_objects(desired: &Desired) -> Vec<(Kind, String)> {
     let mut gone = Vec::new();
     if services::client_service(desired).is_none() {
         gone.push((Kind::Service, desired.name.client_service()));
@@ -101,8 +101,8 @@ pub fn unwanted(desired: &Desired) -> Vec<(Kind, String)> {
     gone
 }
 
-/// Number of ordinals whose pods may exist before the next reconcile. Their addresses are listed and their
-/// certificates issued in advance. docs: operator-rules.md, "TLS": a pair exists before its pod.
+/// Number of ordinals whose pods may exist before the next reconcile. Their addresses are listed and their certificates
+/// issued in advance. docs: operator-rules.md, "TLS": a certificate exists before its pod.
 pub fn prepared_ordinals(desired: &Desired, size: u32) -> u32 {
     desired.replicas.max(desired.max_voters).max(size.saturating_add(1)).min(crate::model::names::MAX_MEMBERS)
 }

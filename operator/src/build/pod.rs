@@ -25,7 +25,7 @@ const SOCKET_PATH: &str = "/run/synod/synod.sock";
 const ENDPOINT: &str = "unix:///run/synod/synod.sock";
 /// User and group id of the sidecar, which no distribution assigns.
 const UID: i64 = 65532;
-/// Shortest grace period in seconds: the hand-over takes up to 10 s of it, and draining the rest.
+/// Shortest grace period in seconds: up to 10 s for the leadership transfer, and the rest for draining requests.
 const MIN_GRACE: i64 = 60;
 
 /// The parts of the spec that determine a pod.
@@ -50,7 +50,7 @@ pub(super) fn template(desired: &Desired, parts: &Parts<'_>) -> Value {
     metadata.insert("labels".into(), merged.into());
     let mut annotations = strings(&desired.metadata.annotations);
     annotations.extend(object(metadata.get("annotations")));
-    let mut annotations = movable(annotations);
+    let mut annotations = mark_safe_to_evict(annotations);
     annotations.insert(ANNOTATION_NAMESPACE.into(), desired.name.namespace.clone().into());
     metadata.insert("annotations".into(), annotations.into());
 
@@ -58,7 +58,7 @@ pub(super) fn template(desired: &Desired, parts: &Parts<'_>) -> Value {
     let mut containers: Vec<Value> = array(spec.get("containers"));
     let mut init: Vec<Value> = array(spec.get("initContainers"));
     for container in containers.iter_mut().chain(init.iter_mut()) {
-        outfit(container, restricted);
+        inject_socket(container, restricted);
     }
     let mut sidecar = sidecar(desired, parts);
     if !containers.is_empty() {
@@ -86,7 +86,7 @@ pub(super) fn template(desired: &Desired, parts: &Parts<'_>) -> Value {
     }
     for (list, key) in [("imagePullSecrets", "name"), ("hostAliases", "ip")] {
         if let Some(items) = spec.get_mut(list).and_then(Value::as_array_mut) {
-            merge_twins(items, key);
+            merge_duplicates(items, key);
         }
     }
     spec.entry("automountServiceAccountToken").or_insert(false.into());
@@ -94,7 +94,7 @@ pub(super) fn template(desired: &Desired, parts: &Parts<'_>) -> Value {
     let grace = spec.get("terminationGracePeriodSeconds").and_then(Value::as_i64).unwrap_or(0);
     spec.insert("terminationGracePeriodSeconds".into(), grace.max(MIN_GRACE).into());
     let mut affinity = object(spec.get("affinity"));
-    affinity.entry("podAntiAffinity").or_insert_with(|| apart(desired));
+    affinity.entry("podAntiAffinity").or_insert_with(|| anti_affinity(desired));
     spec.insert("affinity".into(), affinity.into());
     let mut whole = user;
     whole.insert("metadata".into(), metadata.into());
@@ -102,9 +102,9 @@ pub(super) fn template(desired: &Desired, parts: &Parts<'_>) -> Value {
     Value::Object(whole)
 }
 
-/// Makes one of all entries with the same key. Kubernetes takes several when it creates a StatefulSet, and rejects every
-/// later change.
-fn merge_twins(items: &mut Vec<Value>, key: &str) {
+/// Merges entries with the same key. Kubernetes accepts duplicates when it creates a StatefulSet, but rejects every later
+/// update.
+fn merge_duplicates(items: &mut Vec<Value>, key: &str) {
     let mut merged: Vec<Value> = Vec::new();
     for item in items.drain(..) {
         match merged.iter_mut().find(|other| other[key] == item[key]) {
@@ -120,9 +120,8 @@ fn merge_twins(items: &mut Vec<Value>, key: &str) {
     *items = merged;
 }
 
-/// Says in the annotations that the socket's volume may be lost. Otherwise the cluster autoscaler removes no node with a
-/// member on it.
-fn movable(mut annotations: Map<String, Value>) -> Map<String, Value> {
+/// Marks the socket's volume as safe to evict. Otherwise the cluster autoscaler removes no node that runs a member.
+fn mark_safe_to_evict(mut annotations: Map<String, Value>) -> Map<String, Value> {
     const KEY: &str = "cluster-autoscaler.kubernetes.io/safe-to-evict-local-volumes";
     let others = annotations.get(KEY).and_then(Value::as_str).unwrap_or_default();
     let listed: Vec<&str> =
@@ -135,7 +134,7 @@ fn movable(mut annotations: Map<String, Value>) -> Map<String, Value> {
 /// Prefers separate hosts and zones. A required rule would leave a pod whose volume is pinned to a node
 /// pending forever. Spread constraints have no effect on nodes that lack one of their keys, which is the
 /// case wherever there are no zones (docs: decisions/0034).
-fn apart(desired: &Desired) -> Value {
+fn anti_affinity(desired: &Desired) -> Value {
     let by = |weight: u32, key: &str| {
         let term = json!({ "topologyKey": key, "labelSelector": { "matchLabels": selector(&desired.name) } });
         json!({ "weight": weight, "podAffinityTerm": term })
@@ -144,13 +143,12 @@ fn apart(desired: &Desired) -> Value {
     json!({ "preferredDuringSchedulingIgnoredDuringExecution": preferred })
 }
 
-/// Gives an application's container the socket, and fills in what Pod Security `restricted` requires and
-/// the user leaves unset.
-fn outfit(container: &mut Value, restricted: bool) {
+/// Mounts the socket in an application container, and fills in the defaults that Pod Security `restricted` requires.
+fn inject_socket(container: &mut Value, restricted: bool) {
     let Some(container) = container.as_object_mut() else { return };
     let mut env = array(container.get("env"));
-    // Only the last variable of a name has an effect. Kubernetes takes the others when it creates a StatefulSet, and rejects
-    // every later change.
+    // Only the last variable of a name has an effect. Kubernetes accepts duplicates when it creates a StatefulSet, but
+    // rejects every later update.
     let mut names = BTreeSet::new();
     env.reverse();
     env.retain(|variable| names.insert(variable["name"].to_string()));
@@ -181,7 +179,7 @@ fn own_volumes(desired: &Desired, tls: &Tls) -> Vec<Value> {
     volumes
 }
 
-/// The Secret with the pairs that the pods mount.
+/// The Secret with the certificates that the pods mount.
 fn tls_secret(desired: &Desired, tls: &Tls) -> Option<String> {
     let Tls { mode, secret_name } = tls;
     match mode {

@@ -12,8 +12,8 @@ use crate::validate::Desired;
 
 use super::{Kind, Object, metadata, pod, pvc_template_metadata, selector};
 
-/// The StatefulSet at the size that the plan chose. `existing` is the volumeClaimTemplate of an existing set: it is immutable,
-/// so PVCs are patched one by one (docs: operator-rules.md, rule 11).
+/// The StatefulSet at the size that the plan chose. `existing` is the volumeClaimTemplate of an existing StatefulSet: it is
+/// immutable, so PVCs are patched one by one (docs: operator-rules.md, rule 11).
 pub fn stateful_set(desired: &Desired, size: u32, existing: Option<&PvcTemplate>) -> Object {
     // Every field is named, so that a new one must be used here or in the pod, or be
     // listed as used elsewhere.
@@ -74,14 +74,14 @@ pub fn stateful_set(desired: &Desired, size: u32, existing: Option<&PvcTemplate>
 fn pvc_template(desired: &Desired, storage: &Storage, existing: Option<&PvcTemplate>) -> Value {
     let Storage { size, storage_class_name, metadata: _, when_scaled, when_deleted, replace_lost, auto_grow } =
         storage;
-    // The plan applies these to each PVC; the set itself always keeps every PVC.
+    // The plan applies these to each PVC; the StatefulSet itself always keeps every PVC.
     let _: (&WhenScaled, &WhenDeleted, &ReplaceLost) = (when_scaled, when_deleted, replace_lost);
     let _: &Option<AutoGrow> = auto_grow;
     let mut spec = json!({
         "accessModes": ["ReadWriteOnce"],
         "resources": { "requests": { "storage": existing.map_or(size, |template| &template.size) } },
     });
-    // An adopted set may have another class than the spec.
+    // An adopted StatefulSet may have another class than the spec.
     if let Some(class) = existing.map_or(storage_class_name, |template| &template.storage_class) {
         spec["storageClassName"] = Value::String(class.clone());
     }
@@ -99,15 +99,15 @@ pub fn disruption_budget(desired: &Desired, min_available: u32) -> Object {
     let name = desired.name.name.clone();
     let mut labels = selector(&desired.name);
     labels.insert(LABEL_ROLE.into(), "voter".into());
-    // The exceptions are labelled: an older operator, after a roll-back, knows only the roles, and leaves this budget as it is.
-    let heard = json!({ "key": LABEL_COUNTED, "operator": "NotIn", "values": ["false"] });
+    // The exceptions are labelled, so a voter without the label counts.
+    let connected = json!({ "key": LABEL_COUNTED, "operator": "NotIn", "values": ["false"] });
     let value = json!({
         "apiVersion": "policy/v1",
         "kind": "PodDisruptionBudget",
         "metadata": metadata(desired, &name, "budget"),
         "spec": {
             "minAvailable": min_available,
-            "selector": { "matchLabels": labels, "matchExpressions": [heard] },
+            "selector": { "matchLabels": labels, "matchExpressions": [connected] },
             "unhealthyPodEvictionPolicy": "IfHealthyBudget",
         },
     });

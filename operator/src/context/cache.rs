@@ -8,21 +8,21 @@ use crate::build::Kind;
 use crate::crd::PaxosCluster;
 use crate::members::{Access, Target};
 use crate::model::names::MemberId;
-use crate::model::observed::{PodFacts, PvcFacts, SetFacts};
+use crate::model::observed::{ObservedPod, ObservedPvc, ObservedSet};
 use crate::model::rejection::Rejection;
 use crate::plan::RoleLabel;
 use crate::validate::Desired;
 
-/// What the API server returned for one cluster. While the cluster is stable it is reused until a watch
-/// reports a change: docs: decisions/0038.
+/// A cluster's objects as read from the API server. While the cluster is stable, they are reused until a watch reports a
+/// change. docs: decisions/0038.
 #[derive(Clone)]
-pub struct Raw {
-    pub(crate) set: Option<SetFacts>,
+pub struct ClusterObjects {
+    pub(crate) set: Option<ObservedSet>,
     /// Whether there is a StatefulSet of that name that this PaxosCluster does not own.
     pub(crate) is_foreign: bool,
     pub(crate) set_hash: Option<String>,
-    pub(crate) pods: BTreeMap<u32, PodFacts>,
-    pub(crate) pvcs: BTreeMap<u32, PvcFacts>,
+    pub(crate) pods: BTreeMap<u32, ObservedPod>,
+    pub(crate) pvcs: BTreeMap<u32, ObservedPvc>,
     pub(crate) budget: Option<i32>,
     pub(crate) budget_outdated: bool,
     pub(crate) access: Access,
@@ -51,7 +51,7 @@ impl Inherited {
     }
 }
 
-impl Raw {
+impl ClusterObjects {
     /// Completes a validated spec with the names and ids that the existing objects use.
     pub fn resolve(&self, desired: Desired) -> Desired {
         self.inherited.apply_to(desired)
@@ -63,12 +63,12 @@ pub struct CachedReads {
     /// The PaxosCluster.
     pub cluster: PaxosCluster,
     /// Its objects.
-    pub raw: Raw,
+    pub cluster_objects: ClusterObjects,
     pub(crate) change_count: u64,
     pub(crate) at: Timestamp,
 }
 
-/// What the last reconcile saw. The next one is skipped while nothing of it changes.
+/// What the last reconcile observed. The next one is skipped while none of it changes.
 pub(crate) struct LeaderPoll {
     pub(crate) desired: Desired,
     pub(crate) leader: Target,

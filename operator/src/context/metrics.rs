@@ -13,19 +13,19 @@ use prometheus_client::metrics::histogram::{Histogram, exponential_buckets};
 use prometheus_client::registry::Registry;
 
 use crate::crd::{PaxosCluster, PaxosClusterStatus};
-use crate::plan::GateKind;
+use crate::plan::BlockerKind;
 
 /// One label and its value.
 #[derive(Clone, Debug, Hash, PartialEq, Eq, EncodeLabelSet)]
-pub struct Named {
-    /// The gate, step or error.
+pub struct NameLabel {
+    /// The blocker, step or error.
     pub name: String,
 }
 
 /// Labels and values.
 type Labels = Vec<(&'static str, String)>;
 
-/// What is shown of one PaxosCluster.
+/// The gauges of one PaxosCluster.
 struct ClusterGauges {
     conditions: Vec<(Labels, bool)>,
     members: Vec<(Labels, i32)>,
@@ -35,9 +35,9 @@ struct ClusterGauges {
 pub struct Metrics {
     registry: Mutex<Registry>,
     reconciles: Counter,
-    errors: Family<Named, Counter>,
-    steps: Family<Named, Counter>,
-    gates: Family<Named, Counter>,
+    errors: Family<NameLabel, Counter>,
+    steps: Family<NameLabel, Counter>,
+    blockers: Family<NameLabel, Counter>,
     seconds: Histogram,
     leading: Gauge,
     /// By namespace and name.
@@ -51,22 +51,22 @@ impl Default for Metrics {
 }
 
 impl Metrics {
-    /// Registers all metrics. A gate or step that never occurred is not shown.
+    /// Registers all metrics. A blocker or step that never occurred is not shown.
     pub fn new() -> Metrics {
         let mut registry = Registry::with_prefix("synod_operator");
         let reconciles = Counter::default();
-        let (errors, steps, gates) =
-            (Family::default(), Family::default(), Family::<Named, Counter>::default());
+        let (errors, steps, blockers) =
+            (Family::default(), Family::default(), Family::<NameLabel, Counter>::default());
         let seconds = Histogram::new(exponential_buckets(0.001, 2.0, 16));
         let leading = Gauge::default();
         registry.register("reconciles", "Reconciles that were started", reconciles.clone());
         registry.register("errors", "Reconciles that failed, by kind of error", errors.clone());
         registry.register("steps", "Steps that were taken, by kind", steps.clone());
-        registry.register("gates", "Reconciles that waited, by what they waited for", gates.clone());
+        registry.register("gates", "Reconciles that waited, by what they waited for", blockers.clone());
         registry.register("reconcile_seconds", "Duration of a reconcile", seconds.clone());
         registry.register("leader", "1 while this process holds the lease", leading.clone());
         let (registry, clusters) = (Mutex::new(registry), Mutex::default());
-        Metrics { registry, reconciles, errors, steps, gates, seconds, leading, clusters }
+        Metrics { registry, reconciles, errors, steps, blockers, seconds, leading, clusters }
     }
 
     /// Counts a reconcile that starts.
@@ -75,23 +75,23 @@ impl Metrics {
     }
 
     /// Records the duration of a reconcile.
-    pub fn took(&self, seconds: f64) {
+    pub fn observe_duration(&self, seconds: f64) {
         self.seconds.observe(seconds);
     }
 
     /// Counts a failed reconcile.
     pub fn error(&self, kind: &str) {
-        self.errors.get_or_create(&Named { name: kind.to_owned() }).inc();
+        self.errors.get_or_create(&NameLabel { name: kind.to_owned() }).inc();
     }
 
     /// Counts a step.
     pub fn step(&self, kind: &str) {
-        self.steps.get_or_create(&Named { name: kind.to_owned() }).inc();
+        self.steps.get_or_create(&NameLabel { name: kind.to_owned() }).inc();
     }
 
-    /// Counts a reconcile that ended at a closed gate.
-    pub fn gate(&self, kind: GateKind) {
-        self.gates.get_or_create(&Named { name: kind.as_str().to_owned() }).inc();
+    /// Counts a reconcile whose plan was blocked.
+    pub fn blocker(&self, kind: BlockerKind) {
+        self.blockers.get_or_create(&NameLabel { name: kind.as_str().to_owned() }).inc();
     }
 
     /// Records whether this process holds the lease. Without it, the process knows no cluster's state.
@@ -109,7 +109,8 @@ impl Metrics {
             let own = [("namespace", key.0.clone()), ("paxoscluster", key.1.clone())];
             own.into_iter().chain(more.iter().map(|(name, value)| (*name, (*value).to_owned()))).collect()
         };
-        // What is unknown is not false: an alert would say that a log is down that only the operator cannot reach.
+        // Omit unknown conditions: exported as 0, they would raise an outage alert for a log that only the operator cannot
+        // reach.
         let conditions = status.conditions.iter().filter(|c| c.status != "Unknown");
         let conditions = conditions.map(|c| {
             (of(&[("condition", c.type_.as_str()), ("reason", c.reason.as_str())]), c.status == "True")
@@ -117,8 +118,8 @@ impl Metrics {
         let members =
             [("wanted", cluster.spec.replicas), ("voting", status.voters), ("ready", status.ready_replicas)];
         let members = members.map(|(state, count)| (of(&[("state", state)]), count));
-        let shown = ClusterGauges { conditions: conditions.collect(), members: members.into() };
-        self.clusters.lock().insert(key, shown);
+        let gauges = ClusterGauges { conditions: conditions.collect(), members: members.into() };
+        self.clusters.lock().insert(key, gauges);
     }
 
     /// Forgets a deleted PaxosCluster.
@@ -130,11 +131,11 @@ impl Metrics {
     fn cluster_registry(&self) -> Registry {
         let mut registry = Registry::with_prefix("synod_operator");
         let (conditions, members) = (Family::<Labels, Gauge>::default(), Family::<Labels, Gauge>::default());
-        for shown in self.clusters.lock().values() {
-            for (labels, is_true) in &shown.conditions {
+        for gauges in self.clusters.lock().values() {
+            for (labels, is_true) in &gauges.conditions {
                 conditions.get_or_create(labels).set(i64::from(*is_true));
             }
-            for (labels, count) in &shown.members {
+            for (labels, count) in &gauges.members {
                 members.get_or_create(labels).set(i64::from(*count));
             }
         }
@@ -171,10 +172,10 @@ mod tests {
     use super::*;
 
     #[test]
-    fn every_gate_has_a_counter_of_its_own() {
+    fn blockers_and_steps_are_counted_by_name() {
         let metrics = Metrics::new();
-        metrics.gate(GateKind::QuorumLost);
-        metrics.gate(GateKind::QuorumLost);
+        metrics.blocker(BlockerKind::QuorumLost);
+        metrics.blocker(BlockerKind::QuorumLost);
         metrics.step("scale");
         let text = metrics.text();
         assert!(text.contains("synod_operator_gates_total{name=\"quorum_lost\"} 2"), "{text}");
@@ -196,7 +197,7 @@ mod tests {
     }
 
     #[test]
-    fn only_the_leader_shows_clusters_and_none_that_is_gone() {
+    fn cluster_gauges_end_with_the_cluster_or_the_lease() {
         let (metrics, (cluster, status)) = (Metrics::new(), cluster());
         let condition = "synod_operator_cluster_condition{namespace=\"ns\",paxoscluster=\"shop\",\
                          condition=\"Stalled\",reason=\"Refused\"} 1";

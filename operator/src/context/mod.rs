@@ -1,5 +1,4 @@
-//! State that all reconciles share: the API client, the members, the settings, the metrics, and a memory that
-//! may be lost at any time.
+//! State that all reconciles share: the clients, the settings, the metrics, and caches that may be lost at any time.
 
 mod cache;
 mod leases;
@@ -19,31 +18,31 @@ use uuid::Uuid;
 use crate::build::Kind;
 use crate::crd::{PaxosCluster, PaxosClusterStatus};
 use crate::members::{GrpcMembers, Members};
-use crate::model::observed::NodeFacts;
+use crate::model::observed::ObservedNode;
 use crate::validate::Desired;
 use metrics::Metrics;
 
 use crate::model::rejection::Rejection;
-use crate::tls::Pair;
+use crate::tls::CertifiedKey;
 use rollout_slots::RolloutSlots;
 use watch_cache::WatchCache;
 
-pub use cache::{CachedReads, Raw};
+pub use cache::{CachedReads, ClusterObjects};
 pub(crate) use cache::{Inherited, LeaderPoll};
 pub use leases::Leases;
 
 /// Seconds for which an applied object that is not watched is assumed to be unchanged.
-const TRUST_SECONDS: i64 = 600;
+const UNWATCHED_SECONDS: i64 = 600;
 /// Seconds for which earlier reads are reused while no watch reports a change.
 const CACHED_READS_SECONDS: i64 = 1_800;
 /// Seconds for which the list of nodes is reused.
 const NODES_SECONDS: i64 = 10;
-/// Seconds between two reconciles of a cluster after which anything may have happened in between. A cluster with a silent
-/// member is reconciled every ten seconds.
-const BREAK_SECONDS: i64 = 30;
+/// A gap between two reconciles of more than this many seconds restarts the observation of a cluster. A cluster with an
+/// unreachable member is reconciled every ten seconds.
+const MAX_GAP_SECONDS: i64 = 30;
 /// Seconds for which a member must follow no leader before its pod counts as cut off.
-const CUT_OFF_SECONDS: i64 = 60;
-/// Seconds for which a rejected write is not retried, since a person has to act first.
+const PARTITION_SECONDS: i64 = 60;
+/// Seconds for which a rejected write is not retried, since a user has to act first.
 const REJECTED_SECONDS: i64 = 30;
 
 /// The operator's settings, given at its start.
@@ -84,15 +83,14 @@ impl Environment for SystemEnvironment {
     }
 }
 
-/// State that all reconciles share. Every external effect of a reconcile goes through
-/// `client`, `members` or `outside`.
+/// State that all reconciles share. Every external effect of a reconcile goes through `client`, `members` or `environment`.
 pub struct Context {
     /// The API client.
     pub client: Client,
     /// The connections to the members.
     pub members: Arc<dyn Members>,
     /// Time and randomness.
-    pub outside: Arc<dyn Environment>,
+    pub environment: Arc<dyn Environment>,
     /// Settings.
     pub settings: Settings,
     /// Metrics.
@@ -100,7 +98,7 @@ pub struct Context {
     /// Writes Events.
     pub recorder: Recorder,
     /// The existing objects, as the watches report them.
-    pub watched: WatchCache,
+    pub watch_cache: WatchCache,
     /// The leases of other operators.
     pub leases: Leases,
     /// The clusters that are being rolled because of this operator's version.
@@ -111,29 +109,29 @@ pub struct Context {
     memory: Mutex<BTreeMap<String, Memory>>,
 }
 
-/// Memory about one cluster, by its UID. It saves writes and reads, and no decision depends on it.
+/// In-memory state of one cluster. It saves requests and measures durations; losing it is always safe.
 #[derive(Default)]
 struct Memory {
     /// Applied objects.
     applied: BTreeMap<String, Applied>,
     /// Writes that the API server rejected: the hash of the content, the time, and the rejection.
     rejected: BTreeMap<String, (String, Timestamp, Rejection)>,
-    /// The operator's own pair, and the CA that issued it.
-    pair: Option<(String, Pair)>,
+    /// The CA's certificate, and the operator's client certificate and key from it.
+    key_pair: Option<(String, CertifiedKey)>,
     /// Time of the last write of the status.
     status_written: Option<Timestamp>,
     /// Number of consecutive failed reconciles.
     failures: u32,
-    /// The last step, in words, and how many times in a row it was taken.
-    repeated: (String, u32),
-    /// The last gate that was waited for, and how many times in a row.
-    waited: (String, u32),
-    /// The first and the last reconcile of a series without a long break.
+    /// The description of the last step, and how many times in a row it was taken.
+    last_step: (String, u32),
+    /// The last blocker, and how many reconciles in a row it has blocked.
+    last_blocker: (String, u32),
+    /// The first and the last reconcile since the last long gap.
     reconciles: Option<(Timestamp, Timestamp)>,
     /// Whether the cluster waits for a rollout slot.
     awaits_rollout_slot: bool,
     /// Pods whose members follow no leader, by UID, and the time since which every reconcile has found them so.
-    cut_off: BTreeMap<String, Timestamp>,
+    partitioned: BTreeMap<String, Timestamp>,
     /// Time since which every reconcile has found a quorum without a leader.
     leaderless_since: Option<Timestamp>,
     /// The last time at which no pod was missing.
@@ -141,7 +139,7 @@ struct Memory {
 }
 
 /// The existing nodes.
-type Nodes = Arc<BTreeMap<String, NodeFacts>>;
+type Nodes = Arc<BTreeMap<String, ObservedNode>>;
 
 /// An applied object.
 #[derive(Clone, Debug, PartialEq)]
@@ -172,7 +170,7 @@ impl Context {
         settings: Settings,
         metrics: Arc<Metrics>,
         members: Arc<dyn Members>,
-        outside: Arc<dyn Environment>,
+        environment: Arc<dyn Environment>,
     ) -> Context {
         let reporter =
             Reporter { controller: "synod-operator".into(), instance: std::env::var("POD_NAME").ok() };
@@ -181,11 +179,11 @@ impl Context {
             rollout_slots: RolloutSlots::new(settings.max_rollouts),
             client,
             members,
-            outside,
+            environment,
             settings,
             metrics,
             recorder,
-            watched: WatchCache::default(),
+            watch_cache: WatchCache::default(),
             leases: Leases::default(),
             nodes: Mutex::default(),
             cached_reads: Mutex::default(),
@@ -194,13 +192,13 @@ impl Context {
         }
     }
 
-    fn memory<T>(&self, uid: &str, act: impl FnOnce(&mut Memory) -> T) -> T {
-        act(self.memory.lock().entry(uid.to_owned()).or_default())
+    fn memory<T>(&self, uid: &str, update: impl FnOnce(&mut Memory) -> T) -> T {
+        update(self.memory.lock().entry(uid.to_owned()).or_default())
     }
 
     /// The current time.
     pub fn now(&self) -> Timestamp {
-        self.outside.now()
+        self.environment.now()
     }
 
     /// Forgets a deleted cluster.
@@ -224,7 +222,7 @@ impl Context {
 
     /// How many changes of a cluster the watches have reported; `None` if they do not run.
     pub fn change_count(&self, namespace: &str, name: &str) -> Option<u64> {
-        self.watched.change_count(namespace, name)
+        self.watch_cache.change_count(namespace, name)
     }
 
     /// What was last read, if the cluster was stable then and no watch has reported a change since.
@@ -243,10 +241,10 @@ impl Context {
         name: &str,
         change_count: Option<u64>,
         cluster: PaxosCluster,
-        raw: Raw,
+        cluster_objects: ClusterObjects,
     ) {
         let Some(change_count) = change_count else { return };
-        let cached_reads = CachedReads { cluster, raw, change_count, at: self.now() };
+        let cached_reads = CachedReads { cluster, cluster_objects, change_count, at: self.now() };
         self.cached_reads.lock().insert((namespace.to_owned(), name.to_owned()), Arc::new(cached_reads));
     }
 
@@ -278,11 +276,12 @@ impl Context {
         self.memory(uid, |m| m.awaits_rollout_slot)
     }
 
-    /// Records a reconcile of a cluster. Returns the first one since the last long break.
-    pub fn watched_since(&self, uid: &str) -> Timestamp {
+    /// Records a reconcile of a cluster. Returns the time of the first one since the last long gap.
+    pub fn observed_since(&self, uid: &str) -> Timestamp {
         let now = self.now();
         self.memory(uid, |m| {
-            let continues = |(_, last): &(_, Timestamp)| now.duration_since(*last).as_secs() <= BREAK_SECONDS;
+            let continues =
+                |(_, last): &(_, Timestamp)| now.duration_since(*last).as_secs() <= MAX_GAP_SECONDS;
             let since = m.reconciles.filter(continues).map_or(now, |(since, _)| since);
             m.reconciles = Some((since, now));
             since
@@ -290,19 +289,19 @@ impl Context {
     }
 
     /// Records the pods whose members follow no leader. Returns those that have been found so for a while.
-    pub fn cut_off(&self, uid: &str, pods: BTreeSet<String>) -> BTreeSet<String> {
+    pub fn partitioned(&self, uid: &str, pods: BTreeSet<String>) -> BTreeSet<String> {
         let now = self.now();
         self.memory(uid, |m| {
-            m.cut_off.retain(|pod, _| pods.contains(pod));
-            let since = pods.into_iter().map(|pod| (*m.cut_off.entry(pod.clone()).or_insert(now), pod));
+            m.partitioned.retain(|pod, _| pods.contains(pod));
+            let since = pods.into_iter().map(|pod| (*m.partitioned.entry(pod.clone()).or_insert(now), pod));
             since
-                .filter(|(at, _)| now.duration_since(*at).as_secs() >= CUT_OFF_SECONDS)
+                .filter(|(at, _)| now.duration_since(*at).as_secs() >= PARTITION_SECONDS)
                 .map(|(_, pod)| pod)
                 .collect()
         })
     }
 
-    /// Records whether a quorum answers without a leader. Returns for how many seconds that has been so.
+    /// Records whether a quorum responds without a leader. Returns for how many seconds that has been so.
     pub fn leaderless(&self, uid: &str, is_leaderless: bool) -> i64 {
         let now = self.now();
         self.memory(uid, |m| {
@@ -328,7 +327,7 @@ impl Context {
             m.applied.get(object).is_some_and(|a| {
                 let same = match stamp {
                     Some(stamp) => a.stamp.as_deref() == Some(stamp),
-                    None => now.duration_since(a.at).as_secs() < TRUST_SECONDS,
+                    None => now.duration_since(a.at).as_secs() < UNWATCHED_SECONDS,
                 };
                 a.hash == hash && same
             })
@@ -358,7 +357,7 @@ impl Context {
         self.rejected_within(uid, object, hash, REJECTED_SECONDS)
     }
 
-    /// The same, also while the next try is due.
+    /// The same, but also while the retry is due.
     pub fn rejected_or_due(&self, uid: &str, object: &str, hash: &str) -> Option<Rejection> {
         self.rejected_within(uid, object, hash, 2 * REJECTED_SECONDS)
     }
@@ -383,40 +382,39 @@ impl Context {
     }
 
     /// Remembers a rejection.
-    pub fn note_rejection(&self, uid: &str, object: &str, hash: &str, rejection: Rejection) {
+    pub fn record_rejection(&self, uid: &str, object: &str, hash: &str, rejection: Rejection) {
         let now = self.now();
         self.memory(uid, |m| m.rejected.insert(object.to_owned(), (hash.to_owned(), now, rejection)));
     }
 
     /// Forgets a rejection after a success, or when the object is no longer wanted.
-    pub fn note_success(&self, uid: &str, object: &str) {
+    pub fn clear_rejection(&self, uid: &str, object: &str) {
         self.memory(uid, |m| m.rejected.remove(object));
     }
 
     /// Counts how many times in a row the same step was taken, including this time.
     pub fn repeats(&self, uid: &str, step: &str) -> u32 {
-        self.memory(uid, |m| count(&mut m.repeated, step))
+        self.memory(uid, |m| count(&mut m.last_step, step))
     }
 
-    /// Counts how many times in a row the same gate was waited for, including this time.
-    pub fn waits(&self, uid: &str, gate: &str) -> u32 {
-        self.memory(uid, |m| count(&mut m.waited, gate))
+    /// Counts how many reconciles in a row had the same blocker, including this one.
+    pub fn waits(&self, uid: &str, blocker: &str) -> u32 {
+        self.memory(uid, |m| count(&mut m.last_blocker, blocker))
     }
 
-    /// The operator's pair for this cluster, if this CA issued it.
-    pub fn pair(&self, uid: &str, ca: &str) -> Option<Pair> {
-        self.memory(uid, |m| m.pair.as_ref().filter(|(a, _)| a == ca).map(|(_, p)| p.clone()))
+    /// The operator's client certificate for this cluster, if this CA issued it.
+    pub fn key_pair(&self, uid: &str, ca: &str) -> Option<CertifiedKey> {
+        self.memory(uid, |m| m.key_pair.as_ref().filter(|(a, _)| a == ca).map(|(_, p)| p.clone()))
     }
 
-    /// The operator's pair for this cluster, whichever CA issued it: all that remains
-    /// of a lost CA.
-    pub fn last_pair(&self, uid: &str) -> Option<Pair> {
-        self.memory(uid, |m| m.pair.as_ref().map(|(_, p)| p.clone()))
+    /// The operator's client certificate for this cluster, whichever CA issued it. It still works after the CA is lost.
+    pub fn last_key_pair(&self, uid: &str) -> Option<CertifiedKey> {
+        self.memory(uid, |m| m.key_pair.as_ref().map(|(_, p)| p.clone()))
     }
 
-    /// Remembers the operator's pair for this cluster.
-    pub fn cache_pair(&self, uid: &str, ca: &str, pair: Pair) {
-        self.memory(uid, |m| m.pair = Some((ca.to_owned(), pair)));
+    /// Caches the operator's client certificate for this cluster.
+    pub fn cache_key_pair(&self, uid: &str, ca: &str, key_pair: CertifiedKey) {
+        self.memory(uid, |m| m.key_pair = Some((ca.to_owned(), key_pair)));
     }
 
     /// Time of the operator's last write of the status.
@@ -425,7 +423,7 @@ impl Context {
     }
 
     /// Remembers that the status was written.
-    pub fn wrote_status(&self, uid: &str, at: Timestamp) {
+    pub fn record_status_write(&self, uid: &str, at: Timestamp) {
         self.memory(uid, |m| m.status_written = Some(at));
     }
 

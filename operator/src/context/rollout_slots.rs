@@ -1,5 +1,5 @@
-//! Which clusters are being rolled because this version of the operator builds their pods differently. The StatefulSet of
-//! such a cluster has an annotation, so that an operator that starts meanwhile waits for it, too. docs: decisions/0039.
+//! Limits how many clusters an operator upgrade rolls at once. The StatefulSet of a cluster that holds a slot is annotated,
+//! so the slot survives a restart of the operator. docs: decisions/0039.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -8,7 +8,7 @@ use kube::runtime::watcher::{Error, Event};
 use parking_lot::Mutex;
 
 use crate::error::code;
-use crate::model::names::ANNOTATION_TURN;
+use crate::model::names::ANNOTATION_ROLLOUT_SLOT;
 
 /// The rollout slots of all clusters, by their UIDs.
 pub struct RolloutSlots {
@@ -36,16 +36,16 @@ impl RolloutSlots {
     }
 
     /// Processes what the watch of the StatefulSets of `scope` reports.
-    pub fn note<K: ResourceExt>(&self, scope: &str, reported: &Result<Event<K>, Error>) {
+    pub fn record<K: ResourceExt>(&self, scope: &str, reported: &Result<Event<K>, Error>) {
         let owner = |set: &K| set.owner_references().first().map(|owner| owner.uid.clone());
         match reported {
-            Ok(Event::InitApply(set)) if set.annotations().contains_key(ANNOTATION_TURN) => {
-                owner(set).iter().for_each(|uid| self.found(uid));
+            Ok(Event::InitApply(set)) if set.annotations().contains_key(ANNOTATION_ROLLOUT_SLOT) => {
+                owner(set).iter().for_each(|uid| self.restore(uid));
             }
             // Its PaxosCluster may have been deleted before this operator started.
             Ok(Event::Delete(set)) => owner(set).iter().for_each(|uid| self.forget(uid)),
             Ok(Event::InitDone) => drop(self.state.lock().unlisted.remove(scope)),
-            // No cluster is rolled in a namespace without rights.
+            // No cluster is rolled in a namespace without permissions.
             Err(Error::InitialListFailed(error)) if code(error) == Some(403) => {
                 self.state.lock().unlisted.remove(scope);
             }
@@ -54,7 +54,7 @@ impl RolloutSlots {
     }
 
     /// Records that a cluster's StatefulSet has the annotation.
-    pub fn found(&self, uid: &str) {
+    pub fn restore(&self, uid: &str) {
         self.state.lock().held.entry(uid.to_owned()).or_insert(true);
     }
 
@@ -64,7 +64,7 @@ impl RolloutSlots {
     }
 
     /// Gives a cluster a slot if one is free. Returns whether it has one.
-    pub fn take(&self, uid: &str) -> bool {
+    pub fn try_acquire(&self, uid: &str) -> bool {
         let State { held, unlisted } = &mut *self.state.lock();
         if unlisted.is_empty() && held.values().filter(|held| **held).count() < self.limit {
             held.insert(uid.to_owned(), true);
@@ -73,7 +73,7 @@ impl RolloutSlots {
     }
 
     /// Releases a cluster's slot, if it has one.
-    pub fn end(&self, uid: &str) {
+    pub fn release(&self, uid: &str) {
         self.state.lock().held.insert(uid.to_owned(), false);
     }
 
@@ -92,29 +92,30 @@ mod tests {
 
     fn set_with_slot(owner: &str) -> StatefulSet {
         let owner = json!({ "apiVersion": "v", "kind": "PaxosCluster", "name": "a", "uid": owner });
-        let metadata = json!({ "annotations": { ANNOTATION_TURN: "true" }, "ownerReferences": [owner] });
+        let metadata =
+            json!({ "annotations": { ANNOTATION_ROLLOUT_SLOT: "true" }, "ownerReferences": [owner] });
         serde_json::from_value(json!({ "metadata": metadata })).unwrap()
     }
 
-    /// O13: whichever cluster a new process reconciles first, the one that was being rolled keeps its slot.
+    /// Whichever cluster a new process reconciles first, the one that was being rolled keeps its slot.
     #[test]
     fn held_slot_survives_operator_restart() {
         let rollout_slots = RolloutSlots::new(1);
         rollout_slots.await_list("");
-        assert!(!rollout_slots.take("b"), "the sets are not listed yet");
-        rollout_slots.note("", &Ok(Event::InitApply(set_with_slot("a"))));
-        rollout_slots.note("", &Ok(Event::<StatefulSet>::InitDone));
-        assert!(!rollout_slots.take("b") && rollout_slots.take("a"));
-        rollout_slots.end("a");
-        rollout_slots.note("", &Ok(Event::InitApply(set_with_slot("a"))));
-        assert!(rollout_slots.take("b"), "an annotation that is not removed yet holds up nothing");
+        assert!(!rollout_slots.try_acquire("b"), "the sets are not listed yet");
+        rollout_slots.record("", &Ok(Event::InitApply(set_with_slot("a"))));
+        rollout_slots.record("", &Ok(Event::<StatefulSet>::InitDone));
+        assert!(!rollout_slots.try_acquire("b") && rollout_slots.try_acquire("a"));
+        rollout_slots.release("a");
+        rollout_slots.record("", &Ok(Event::InitApply(set_with_slot("a"))));
+        assert!(rollout_slots.try_acquire("b"), "an annotation that is not removed yet holds up nothing");
     }
 
     #[test]
     fn deleting_statefulset_releases_slot() {
         let rollout_slots = RolloutSlots::new(1);
-        rollout_slots.note("", &Ok(Event::InitApply(set_with_slot("a"))));
-        rollout_slots.note("", &Ok(Event::Delete(set_with_slot("a"))));
-        assert!(rollout_slots.take("b"));
+        rollout_slots.record("", &Ok(Event::InitApply(set_with_slot("a"))));
+        rollout_slots.record("", &Ok(Event::Delete(set_with_slot("a"))));
+        assert!(rollout_slots.try_acquire("b"));
     }
 }

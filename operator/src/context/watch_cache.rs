@@ -1,7 +1,6 @@
-//! The objects of all clusters as the watches report them, with a stamp for each and nothing else. A
-//! reconcile compares the stamp with the one that its own write left. So an object that someone
-//! changed or deleted is restored at once, and an unchanged one costs no request. docs:
-//! operator-rules.md, "Objects it owns".
+//! What the watches have reported: a version stamp for each object, and a change count for each cluster. A reconcile
+//! compares the stamp with the one that its own write left, so a changed or deleted object is restored at once, and an
+//! unchanged one costs no request. docs: operator-rules.md, "Objects it owns".
 
 use std::collections::hash_map::DefaultHasher;
 use std::collections::{BTreeMap, BTreeSet};
@@ -19,7 +18,7 @@ const ABSENT: &str = "absent";
 /// The known objects of each kind.
 #[derive(Default)]
 pub struct WatchCache {
-    kinds: Mutex<BTreeMap<(Kind, String), Known>>,
+    kinds: Mutex<BTreeMap<(Kind, String), KindCache>>,
     change_count: Mutex<ChangeCounts>,
 }
 
@@ -40,7 +39,7 @@ const WATCHES: usize = 5;
 
 /// The objects of one kind that one watch has reported.
 #[derive(Default)]
-struct Known {
+struct KindCache {
     /// Whether the watch has read a complete list.
     complete: bool,
     /// The stamps, by namespace and name.
@@ -51,7 +50,7 @@ struct Known {
 
 impl WatchCache {
     /// Processes an event of a watch. `scope` is the namespace that it watches, or empty for all of them.
-    pub fn note<K: ResourceExt>(&self, kind: Kind, scope: &str, event: &Event<K>) {
+    pub fn record<K: ResourceExt>(&self, kind: Kind, scope: &str, event: &Event<K>) {
         let key = |object: &K| (object.namespace().unwrap_or_default(), object.name_any());
         let mut kinds = self.kinds.lock();
         let known = kinds.entry((kind, scope.to_owned())).or_default();
@@ -122,8 +121,8 @@ impl WatchCache {
         (complete >= WATCHES).then(|| count.copied().unwrap_or(0))
     }
 
-    /// Replaces the stamp `old` of an object, which a watch has repeated after a newer one, unless the watch has
-    /// reported another one since. Nothing else would replace it while the object does not change.
+    /// Replaces the stale stamp `old`, which a watch has repeated after a newer one, unless the watch has reported another
+    /// since. Nothing else would replace it while the object does not change.
     pub fn correct(&self, kind: Kind, namespace: &str, name: &str, old: &str, stamp: &str) {
         let mut kinds = self.kinds.lock();
         let key = (namespace.to_owned(), name.to_owned());
@@ -181,67 +180,67 @@ mod tests {
     }
 
     #[test]
-    fn what_is_not_known_yet_is_not_taken_for_absent() {
-        let watched = WatchCache::default();
-        let read = || watched.stamp(Kind::ConfigMap, "ns", "a");
+    fn object_is_unknown_until_the_list_is_complete() {
+        let watch_cache = WatchCache::default();
+        let read = || watch_cache.stamp(Kind::ConfigMap, "ns", "a");
         assert_eq!(read(), None);
-        watched.note(Kind::ConfigMap, "", &Event::<ConfigMap>::Init);
-        watched.note(Kind::ConfigMap, "", &Event::InitApply(map("1")));
+        watch_cache.record(Kind::ConfigMap, "", &Event::<ConfigMap>::Init);
+        watch_cache.record(Kind::ConfigMap, "", &Event::InitApply(map("1")));
         assert_eq!(read(), None, "the list is not complete");
-        watched.note(Kind::ConfigMap, "", &Event::<ConfigMap>::InitDone);
+        watch_cache.record(Kind::ConfigMap, "", &Event::<ConfigMap>::InitDone);
         assert_eq!(read().as_deref(), Some("u/1"));
-        watched.note(Kind::ConfigMap, "", &Event::Apply(map("2")));
+        watch_cache.record(Kind::ConfigMap, "", &Event::Apply(map("2")));
         assert_eq!(read().as_deref(), Some("u/2"));
-        watched.note(Kind::ConfigMap, "", &Event::Delete(map("2")));
+        watch_cache.record(Kind::ConfigMap, "", &Event::Delete(map("2")));
         assert_eq!(read().as_deref(), Some("absent"));
-        assert_eq!(watched.stamp(Kind::Service, "ns", "a"), None, "another kind");
+        assert_eq!(watch_cache.stamp(Kind::Service, "ns", "a"), None, "another kind");
     }
 
     /// Found by the operator's simulator, seed 42126: a Service was written at every reconcile.
     #[test]
-    fn a_state_that_a_watch_repeats_is_corrected_once() {
-        let watched = WatchCache::default();
-        watched.note(Kind::ConfigMap, "", &Event::<ConfigMap>::Init);
-        watched.note(Kind::ConfigMap, "", &Event::<ConfigMap>::InitDone);
-        watched.note(Kind::ConfigMap, "", &Event::Apply(map("1")));
-        let correct = || watched.correct(Kind::ConfigMap, "ns", "a", "u/1", "u/2");
+    fn repeated_watch_event_is_corrected_once() {
+        let watch_cache = WatchCache::default();
+        watch_cache.record(Kind::ConfigMap, "", &Event::<ConfigMap>::Init);
+        watch_cache.record(Kind::ConfigMap, "", &Event::<ConfigMap>::InitDone);
+        watch_cache.record(Kind::ConfigMap, "", &Event::Apply(map("1")));
+        let correct = || watch_cache.correct(Kind::ConfigMap, "ns", "a", "u/1", "u/2");
         correct();
-        assert_eq!(watched.stamp(Kind::ConfigMap, "ns", "a").as_deref(), Some("u/2"));
-        watched.note(Kind::ConfigMap, "", &Event::Delete(map("2")));
+        assert_eq!(watch_cache.stamp(Kind::ConfigMap, "ns", "a").as_deref(), Some("u/2"));
+        watch_cache.record(Kind::ConfigMap, "", &Event::Delete(map("2")));
         correct();
-        assert_eq!(watched.stamp(Kind::ConfigMap, "ns", "a").as_deref(), Some("absent"));
+        assert_eq!(watch_cache.stamp(Kind::ConfigMap, "ns", "a").as_deref(), Some("absent"));
     }
 
     #[test]
-    fn a_list_that_is_read_again_drops_what_went_meanwhile() {
-        let watched = WatchCache::default();
-        watched.note(Kind::ConfigMap, "ns", &Event::Apply(map("1")));
-        watched.note(Kind::ConfigMap, "ns", &Event::<ConfigMap>::Init);
-        watched.note(Kind::ConfigMap, "ns", &Event::<ConfigMap>::InitDone);
-        assert_eq!(watched.stamp(Kind::ConfigMap, "ns", "a").as_deref(), Some("absent"));
+    fn relist_drops_deleted_objects() {
+        let watch_cache = WatchCache::default();
+        watch_cache.record(Kind::ConfigMap, "ns", &Event::Apply(map("1")));
+        watch_cache.record(Kind::ConfigMap, "ns", &Event::<ConfigMap>::Init);
+        watch_cache.record(Kind::ConfigMap, "ns", &Event::<ConfigMap>::InitDone);
+        assert_eq!(watch_cache.stamp(Kind::ConfigMap, "ns", "a").as_deref(), Some("absent"));
     }
 
     #[test]
-    fn what_is_told_of_a_cluster_is_counted_once_every_watch_runs() {
-        let watched = WatchCache::default();
+    fn changes_are_counted_once_every_watch_runs() {
+        let watch_cache = WatchCache::default();
         let own = |_: &ConfigMap| Some(("ns".to_owned(), "demo".to_owned()));
-        let read = || watched.change_count("ns", "demo");
+        let read = || watch_cache.change_count("ns", "demo");
         for plural in ["a", "b", "c", "d", "e"] {
             assert_eq!(read(), None);
-            watched.count(plural, "", &Event::InitApply(map("1")), own);
-            watched.count(plural, "", &Event::InitDone, own);
+            watch_cache.count(plural, "", &Event::InitApply(map("1")), own);
+            watch_cache.count(plural, "", &Event::InitDone, own);
         }
         let before = read().unwrap();
-        watched.count("a", "", &Event::Apply(map("2")), |_| Some(("ns".into(), "other".into())));
+        watch_cache.count("a", "", &Event::Apply(map("2")), |_| Some(("ns".into(), "other".into())));
         assert_eq!(read(), Some(before), "of another cluster");
-        watched.count("a", "", &Event::Delete(map("2")), own);
+        watch_cache.count("a", "", &Event::Delete(map("2")), own);
         assert_eq!(read(), Some(before + 1));
-        watched.count("a", "", &Event::InitDone, own);
+        watch_cache.count("a", "", &Event::InitDone, own);
         assert_eq!(read(), Some(before + 2), "what went while nobody watched");
     }
 
     #[test]
-    fn a_status_that_changes_is_no_news() {
+    fn status_change_keeps_the_stamp() {
         let (mut one, mut two) = (map("1"), map("2"));
         one.metadata.generation = Some(3);
         two.metadata.generation = Some(3);

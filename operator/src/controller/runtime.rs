@@ -22,8 +22,7 @@ where
     }
 }
 
-/// Runs a reconcile so that a panic in it is its failure, and not the end of this process, which would come again after
-/// each restart and stop all clusters.
+/// Turns a panic into the failure of one reconcile. Otherwise one cluster could crash-loop the operator for all.
 pub(crate) async fn catch_panic<T>(work: impl Future<Output = Result<T, Error>>) -> Result<T, Error> {
     AssertUnwindSafe(work).catch_unwind().await.unwrap_or_else(|panic| {
         let text = panic.downcast_ref::<String>().cloned();
@@ -41,9 +40,9 @@ pub(crate) async fn stopped(mut stop: watch::Receiver<bool>) {
 mod tests {
     use super::*;
 
-    /// O26: a panic must not end the reconciles of other clusters, which share this process.
+    /// A panic must not end the reconciles of other clusters, which share this process.
     #[tokio::test]
-    async fn a_panic_is_the_failure_of_one_reconcile() {
+    async fn panic_is_the_failure_of_one_reconcile() {
         let pods: Vec<u32> = Vec::new();
         let failed = catch_panic(async { Ok(pods[7]) }).await.unwrap_err();
         assert!(matches!(&failed, Error::Panicked(why) if why.contains("out of bounds")), "{failed}");

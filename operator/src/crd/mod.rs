@@ -1,13 +1,12 @@
-//! The custom resource `PaxosCluster` of `synod.dev/v1alpha1`.
+//! The custom resources `PaxosCluster` and `PaxosRecovery` of `synod.dev/v1alpha1`.
 //!
-//! The types are the schema: `crdgen` writes `manifests/crd.yaml` from them. What a user may write is
-//! checked by the API server (schema and CEL rules, each with a message that says what to do); what only
-//! the operator can judge is checked in [`crate::validate`]. The pod template stays raw JSON, so that a
-//! field this operator has never heard of reaches the pods unchanged.
+//! The types are the schema: `crdgen` generates `manifests/crd.yaml` from them. The API server checks the schema and its CEL
+//! rules; [`crate::validate`] checks the rest. The pod template stays raw JSON, so fields that this operator does not know
+//! reach the pods unchanged.
 //!
 //! docs: operator-rules.md, "PaxosCluster".
 
-// The schema derive copies each type into a scope of its own, where `pub` reaches nobody.
+// The schema derive copies each type into a private scope, where `pub` is unreachable.
 #![allow(unreachable_pub)]
 
 mod metadata;
@@ -30,7 +29,7 @@ pub use recovery::{
 pub use sidecar::{Scrub, Sidecar};
 pub use socket::{Socket, Tracing};
 pub use status::{
-    BootstrapMember, BootstrapStatus, Condition, ConditionType, FirstSettings, LeftoverPvc, LeftoverReason,
+    BootstrapMember, BootstrapStatus, Condition, ConditionType, InitialSettings, LeftoverPvc, LeftoverReason,
     MemberRole, MemberStatus, OperationStatus, OperationType, PaxosClusterStatus, Reason, RecoveryOrder,
 };
 pub use storage::{AutoGrow, ReplaceLost, ReplacePolicy, Storage, WhenDeleted, WhenScaled};
@@ -52,7 +51,7 @@ pub use storage::{AutoGrow, ReplaceLost, ReplacePolicy, Storage, WhenDeleted, Wh
         status_replicas_path = ".status.replicas",
         label_selector_path = ".status.selector"
     ),
-    printcolumn(name = "Replicas", type_ = "integer", json_path = ".spec.replicas", description = "Members wanted"),
+    printcolumn(name = "Replicas", type_ = "integer", json_path = ".spec.replicas", description = "Desired members"),
     printcolumn(name = "Ready", type_ = "integer", json_path = ".status.readyReplicas", description = "Pods that are ready"),
     printcolumn(name = "Leader", type_ = "string", json_path = ".status.leader", description = "The pod that leads"),
     printcolumn(name = "Last-Index", type_ = "integer", json_path = ".status.lastIndex", description = "Entries in the log, at most 30 s old"),
@@ -68,10 +67,13 @@ pub use storage::{AutoGrow, ReplaceLost, ReplacePolicy, Storage, WhenDeleted, Wh
     printcolumn(name = "Cluster-ID", type_ = "string", json_path = ".status.clusterId", priority = 1),
     printcolumn(name = "Version", type_ = "string", json_path = ".status.version", priority = 1),
     validation = Rule::new("self.metadata.name.matches('^[a-z]([-a-z0-9]{0,38}[a-z0-9])?$')").message(
-        "the name must start with a letter, use only a-z, 0-9 and '-', not end in '-', and have at most 40 characters: pod and DNS names derive from it"
+        "the name must start with a letter, use only a-z, 0-9 and '-', not end in '-', and have at most 40 characters: \
+         pod and DNS names derive from it"
     ),
-    validation = Rule::new("self.spec.tls == oldSelf.spec.tls || (self.spec.replicas == 0 && oldSelf.spec.replicas == 0 && (!has(self.status) || !has(self.status.replicas) || self.status.replicas == 0))").message(
-        "tls can be changed only while the cluster is hibernated: set replicas to 0 first, wait until its pods are gone, then tls, then replicas. Provided certificates are renewed in their Secret"
+    validation = Rule::new("self.spec.tls == oldSelf.spec.tls || (self.spec.replicas == 0 && oldSelf.spec.replicas == 0 \
+                        && (!has(self.status) || !has(self.status.replicas) || self.status.replicas == 0))").message(
+        "tls can be changed only while the cluster is hibernated: set replicas to 0 first, wait until its pods are gone, \
+         then tls, then replicas. Provided certificates are renewed in their Secret"
     )
 )]
 #[serde(rename_all = "camelCase")]
@@ -87,7 +89,7 @@ pub struct PaxosClusterSpec {
     #[serde(default = "default_max_voters")]
     #[x_kube(
         validation = Rule::new("self >= 1 && self <= 15 && self % 2 == 1").message(
-            "maxVoters must be an odd number between 1 and 15: an even one adds a voter and no tolerance"
+            "maxVoters must be an odd number between 1 and 15: an even number adds a voter but no fault tolerance"
         ),
         validation = Rule::new("self >= oldSelf").message(
             "maxVoters cannot be lowered: a voter does not become a learner again; lower replicas instead"
@@ -155,7 +157,7 @@ pub struct PaxosClusterSpec {
     #[serde(default)]
     pub pod_security: PodSecurity,
 
-    /// How the members' processes run.
+    /// Settings of the sidecar process.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub sidecar: Option<Sidecar>,
 
@@ -163,7 +165,7 @@ pub struct PaxosClusterSpec {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub tracing: Option<Tracing>,
 
-    /// How the members' ports are protected.
+    /// TLS for the members' ports.
     #[serde(default)]
     pub tls: Tls,
 
@@ -222,8 +224,10 @@ impl Default for PaxosClusterSpec {
 #[derive(KubeSchema, Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 #[x_kube(validation = Rule::new(
-    "duration(self.timeout) >= duration(self.heartbeat) + duration(self.heartbeat) + duration(self.heartbeat) + duration(self.heartbeat) + duration(self.heartbeat) + duration(self.heartbeat) + duration(self.heartbeat) + duration(self.heartbeat) + duration(self.heartbeat) + duration(self.heartbeat)"
-).message("election.timeout must be at least ten times election.heartbeat, or a slow disk costs a leader"))]
+    "duration(self.timeout) >= duration(self.heartbeat) + duration(self.heartbeat) + duration(self.heartbeat) + \
+     duration(self.heartbeat) + duration(self.heartbeat) + duration(self.heartbeat) + duration(self.heartbeat) + \
+     duration(self.heartbeat) + duration(self.heartbeat) + duration(self.heartbeat)"
+).message("election.timeout must be at least ten times election.heartbeat, or a slow disk causes elections"))]
 #[x_kube(validation = Rule::new(
     "duration(self.heartbeat) >= duration('20ms') && duration(self.timeout) <= duration('60s')"
 ).message("election.heartbeat must be at least 20ms and election.timeout at most 60s"))]
@@ -263,7 +267,7 @@ impl Default for Election {
 #[derive(KubeSchema, Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct Reads {
-    /// Whether the leader may answer reads under a lease, without asking its peers.
+    /// Whether the leader may serve reads under a lease, without contacting its peers.
     #[serde(default)]
     pub leases: bool,
 
@@ -367,18 +371,19 @@ pub enum PodSecurity {
     Platform,
 }
 
-/// How the members' ports are protected.
+/// TLS for the members' ports.
 #[derive(KubeSchema, Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 #[x_kube(validation = Rule::new("self.mode == 'Provided' || !has(self.secretName)").message(
-    "tls.secretName goes with tls.mode Provided only: remove it, or set the mode"
+    "tls.secretName requires tls.mode Provided: remove it, or set the mode"
 ))]
 #[x_kube(validation = Rule::new("self.mode != 'Provided' || has(self.secretName)").message(
-    "tls.mode Provided needs tls.secretName: a Secret with ca.crt, <pod>.crt and <pod>.key for each pod, and operator.crt and operator.key"
+    "tls.mode Provided needs tls.secretName: a Secret with ca.crt, <pod>.crt and <pod>.key for each pod, and operator.crt \
+     and operator.key"
 ))]
 pub struct Tls {
-    /// `Managed`: the operator issues the certificates. `Provided`: they are in the Secret `secretName`.
-    /// `Disabled`: no protection, for trials only.
+    /// `Managed`: the operator issues the certificates. `Provided`: they are in the Secret `secretName`. `Disabled`: no
+    /// encryption or authentication; for testing only.
     #[serde(default)]
     pub mode: TlsMode,
 
@@ -396,6 +401,6 @@ pub enum TlsMode {
     Managed,
     /// The user.
     Provided,
-    /// No one: there is no TLS.
+    /// TLS is disabled.
     Disabled,
 }

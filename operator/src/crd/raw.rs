@@ -1,12 +1,12 @@
-//! Parts of the resource that are kept as raw JSON, and the schemas written by hand.
+//! Parts of the resource that are kept as raw JSON, and hand-written schemas.
 //!
-//! A typed pod template would drop every field that this operator's Kubernetes library does not know; raw
-//! JSON reaches the API server as the user wrote it. The schema names only what a CEL rule needs.
+//! A typed pod template would drop every field that this operator's Kubernetes library does not know; raw JSON reaches the
+//! API server as the user wrote it. The schema names only what a CEL rule needs.
 
 use schemars::{Schema, SchemaGenerator, json_schema};
 use serde_json::{Map, Value};
 
-/// A JSON object whose fields are not ours to judge.
+/// A JSON object that the operator passes on without interpreting it.
 pub type RawObject = Map<String, Value>;
 
 /// A pod template (`metadata`, `spec`), as the user wrote it.
@@ -44,7 +44,9 @@ pub(super) fn template_schema(_: &mut SchemaGenerator) -> Schema {
     json_schema!({
         "type": "object",
         "nullable": true,
-        "description": "A pod template with the application's containers; one without containers says where and how the members run. Unset: the sidecar is the pod's only container. Reserved: the container name synod, volumes data and synod-*, variables SYNOD_*, labels synod.dev/*, the path /run/synod.",
+        "description": "A pod template with the application's containers; one without containers only configures the \
+                        members' pods. Unset: the sidecar is the pod's only container. Reserved: the container name \
+                        synod, volumes data and synod-*, variables SYNOD_*, labels synod.dev/*, the path /run/synod.",
         "x-kubernetes-preserve-unknown-fields": true,
         "properties": {
             "spec": {
@@ -70,11 +72,14 @@ pub(super) fn template_schema(_: &mut SchemaGenerator) -> Schema {
                         "the container name 'synod' is reserved for the sidecar: rename the init container",
                     ),
                     rule(
-                        "!has(self.containers) || self.containers.all(c, !has(c.volumeMounts) || c.volumeMounts.all(m, !has(m.name) || (m.name != 'data' && !m.name.startsWith('synod-'))))",
-                        "the volumes 'data' and 'synod-*' are the sidecar's: remove the mount; the socket is mounted by itself",
+                        "!has(self.containers) || self.containers.all(c, !has(c.volumeMounts) || c.volumeMounts.all(m, \
+                        !has(m.name) || (m.name != 'data' && !m.name.startsWith('synod-'))))",
+                        "the volumes 'data' and 'synod-*' are the sidecar's: remove the mount; the socket is mounted \
+                        automatically",
                     ),
                     rule(
-                        "!has(self.volumes) || self.volumes.all(v, !has(v.name) || (v.name != 'data' && !v.name.startsWith('synod-')))",
+                        "!has(self.volumes) || self.volumes.all(v, !has(v.name) || (v.name != 'data' && \
+                        !v.name.startsWith('synod-')))",
                         "the volume names 'data' and 'synod-*' are reserved for the sidecar: rename the volume",
                     ),
                 ],
@@ -107,7 +112,7 @@ pub(super) fn resources_schema(_: &mut SchemaGenerator) -> Schema {
 pub(super) fn uid_set_schema(_: &mut SchemaGenerator) -> Schema {
     json_schema!({
         "type": "array",
-        "description": "User ids that may call; empty: everyone who can open the socket.",
+        "description": "User ids that may use the socket; empty: everyone who can open the socket.",
         "items": { "type": "integer", "format": "int64", "minimum": 0, "maximum": 4_294_967_295_u32 },
         "maxItems": 64,
         "x-kubernetes-list-type": "set",

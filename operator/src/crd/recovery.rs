@@ -1,11 +1,11 @@
-//! The custom resource `PaxosRecovery`: a person's decision to go on without a quorum that is lost for good.
+//! The custom resource `PaxosRecovery`: a user's request for disaster recovery after the permanent loss of a quorum.
 //! docs: operator-rules.md, rule 13.
 
 use kube::{CustomResource, KubeSchema};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-/// The way on for a log whose quorum is lost for good.
+/// Disaster recovery for a log that has permanently lost its quorum.
 #[derive(CustomResource, KubeSchema, Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[kube(
     group = "synod.dev",
@@ -14,7 +14,8 @@ use serde::{Deserialize, Serialize};
     namespaced,
     status = "PaxosRecoveryStatus",
     derive = "PartialEq",
-    doc = "Goes on without a quorum that is lost for good: first a report in the status, then, once it is approved, a new log that begins with everything that the survivors have.",
+    doc = "Disaster recovery after the permanent loss of a quorum: first a report in the status, then, once it is \
+           approved, a new log with everything that the surviving members have.",
     printcolumn(name = "Cluster", type_ = "string", json_path = ".spec.clusterRef.name"),
     printcolumn(name = "Phase", type_ = "string", json_path = ".status.phase"),
     printcolumn(
@@ -26,7 +27,7 @@ use serde::{Deserialize, Serialize};
     printcolumn(name = "Age", type_ = "date", json_path = ".metadata.creationTimestamp"),
     printcolumn(name = "Message", type_ = "string", json_path = ".status.message", priority = 1),
     validation = Rule::new("self.spec.clusterRef == oldSelf.spec.clusterRef && self.spec.clusterId == oldSelf.spec.clusterId").message(
-        "clusterRef and clusterId cannot be changed: make another PaxosRecovery"
+        "clusterRef and clusterId cannot be changed: create another PaxosRecovery"
     )
 )]
 #[serde(rename_all = "camelCase")]
@@ -41,19 +42,19 @@ pub struct PaxosRecoverySpec {
     ))]
     pub cluster_id: String,
 
-    /// Ids of all members whose volumes are left, as `status.members` of the PaxosCluster shows them.
+    /// Ids of all members whose volumes survive, as `status.members` of the PaxosCluster shows them.
     #[schemars(length(min = 1, max = 15), inner(length(max = 16)))]
     #[x_kube(validation = Rule::new("self.all(m, m.matches('^[0-9a-f]{16}$'))").message(
         "survivors are member ids of 16 hexadecimal digits: copy them from status.members of the PaxosCluster"
     ))]
     pub survivors: Vec<String>,
 
-    /// Ids of the voters that are destroyed and never come back: exactly those in `status.report.mustBeDestroyed`.
+    /// Ids of the voters that are permanently destroyed: exactly those in `status.report.mustBeDestroyed`.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     #[schemars(length(max = 15), inner(length(max = 16)))]
     pub acknowledged_loss: Vec<String>,
 
-    /// The digest of the report that is approved. Nothing is changed before it is set.
+    /// Digest of the approved report. Nothing is changed until it is set.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(length(max = 16))]
     pub approve: Option<String>,
@@ -68,7 +69,7 @@ pub struct ClusterRef {
     pub name: String,
 }
 
-/// How far a recovery is.
+/// The observed state of a recovery.
 #[derive(KubeSchema, Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct PaxosRecoveryStatus {
@@ -76,11 +77,11 @@ pub struct PaxosRecoveryStatus {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub observed_generation: Option<i64>,
 
-    /// How far it is.
+    /// The current phase.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub phase: Option<Phase>,
 
-    /// What is going on, and what to do.
+    /// The current state, and what to do next.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub message: String,
 
@@ -88,7 +89,7 @@ pub struct PaxosRecoveryStatus {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub report: Option<RecoveryReport>,
 
-    /// Id of the new log. It is recorded before the log is made.
+    /// Id of the new log. It is recorded before the log is created.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub new_cluster_id: Option<String>,
 }
@@ -96,17 +97,17 @@ pub struct PaxosRecoveryStatus {
 /// Phases of a recovery.
 #[derive(JsonSchema, Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Phase {
-    /// It cannot be done like this; the message says what to change.
+    /// The recovery is not possible as specified; the message says what to change.
     Refused,
-    /// A survivor does not answer yet.
+    /// A survivor is not reachable yet.
     Waiting,
-    /// The report is there, and waits for an approval.
+    /// The report is ready and awaits approval.
     Reported,
-    /// It is being carried out.
+    /// The recovery is in progress.
     Recovering,
-    /// The log goes on. The operator adds the other members.
+    /// The log is available again. The operator adds the other members.
     Recovered,
-    /// The old log had a quorum again after the approval, which is void since then.
+    /// The old log regained its quorum after the approval, which voided it.
     GivenUp,
 }
 
@@ -114,9 +115,9 @@ pub enum Phase {
 #[derive(KubeSchema, Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct RecoveryReport {
-    /// Changes with everything that would be kept, lost or destroyed. `spec.approve` names it.
+    /// Digest of everything that would be kept, lost or destroyed. Set `spec.approve` to it.
     pub digest: String,
-    /// The pod on whose volume the new log would begin.
+    /// The pod on whose volume the new log would be created.
     pub pod: String,
     /// The members that are left.
     pub survivors: Vec<SurvivorStatus>,
@@ -124,7 +125,7 @@ pub struct RecoveryReport {
     pub last_index: i64,
     /// Number of kept slots that may never have been acknowledged.
     pub unsure_slots: i64,
-    /// Number of slots after the kept ones of which a survivor knows, and that are lost.
+    /// Number of slots after the kept ones that a survivor knows of, and that would be lost.
     pub lost_slots: i64,
     /// How many of the lost slots were chosen, so that their entries may have been acknowledged.
     pub lost_chosen_slots: i64,
@@ -136,7 +137,7 @@ pub struct RecoveryReport {
     pub must_be_destroyed: Vec<String>,
 }
 
-/// Positions of a member that is left.
+/// Log positions of a surviving member.
 #[derive(KubeSchema, Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct SurvivorStatus {
@@ -144,8 +145,8 @@ pub struct SurvivorStatus {
     pub pod: String,
     /// Its id.
     pub member_id: String,
-    /// It knows every slot up to this one to be chosen.
+    /// Every slot up to this one is known to the member as chosen.
     pub chosen_through: i64,
-    /// The last slot in which it has a vote.
+    /// The last slot in which the member has voted.
     pub last_slot: i64,
 }

@@ -1,14 +1,14 @@
-//! `spec.sidecar`: how the members' processes run.
+//! `spec.sidecar`: settings of the sidecar process.
 
 use kube::KubeSchema;
 use serde::{Deserialize, Serialize};
 
-/// Settings of the sidecars' processes. If one changes, the members restart one by one.
+/// Settings of the sidecar process. A change restarts the pods one at a time.
 #[derive(KubeSchema, Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct Sidecar {
-    /// What they log: `off`, `error`, `warn`, `info`, `debug` or `trace`, also for parts of the program, as in
-    /// `info,synod_paxos=debug`. By default `info`.
+    /// Log level: `off`, `error`, `warn`, `info`, `debug` or `trace`, optionally per module, as in `info,synod_paxos=debug`.
+    /// By default `info`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(length(min = 1, max = 256))]
     #[x_kube(validation = Rule::new(
@@ -16,7 +16,7 @@ pub struct Sidecar {
     ).message("sidecar.logLevel must be off, error, warn, info, debug or trace, also for a part, as in info,synod_paxos=debug"))]
     pub log_level: Option<String>,
 
-    /// Free space below which a member refuses appends, such as 1Gi. By default a quarter of the volume, from 16Mi to 64Mi.
+    /// Free space below which a member rejects appends, such as 1Gi. By default a quarter of the volume, from 16Mi to 64Mi.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(length(min = 1, max = 32))]
     #[x_kube(validation = Rule::new("isQuantity(self) && quantity(self).compareTo(quantity('1Mi')) >= 0").message(
@@ -29,11 +29,11 @@ pub struct Sidecar {
     pub scrub: Option<Scrub>,
 }
 
-/// The check of a member's whole log, which finds and heals damage before the entries are needed.
+/// The periodic scan of a member's whole log, which finds and repairs corruption before the entries are read.
 #[derive(KubeSchema, Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct Scrub {
-    /// Time between two checks, such as 24h. By default 6h.
+    /// Time between two scans, such as 24h. By default 6h.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(length(max = 10))]
     #[x_kube(validation = Rule::new("self.matches('^[1-9][0-9]{0,5}(s|m|h)$')").message(
@@ -41,7 +41,7 @@ pub struct Scrub {
     ))]
     pub every: Option<String>,
 
-    /// What a check reads in a second at most, such as 64Mi. By default 16Mi.
+    /// Maximum bytes per second that a scan reads, such as 64Mi. By default 16Mi.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(length(min = 1, max = 32))]
     #[x_kube(validation = Rule::new("isQuantity(self) && quantity(self).compareTo(quantity('1Mi')) >= 0").message(

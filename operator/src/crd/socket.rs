@@ -1,4 +1,4 @@
-//! The socket that applications call, and the spans of their calls.
+//! `spec.socket` and `spec.tracing`.
 
 use kube::KubeSchema;
 use serde::{Deserialize, Serialize};
@@ -33,7 +33,7 @@ impl Default for Socket {
     }
 }
 
-/// Where the members send traces. The caller decides whether a request is traced.
+/// Where the members send traces. The client decides whether a request is traced.
 #[derive(KubeSchema, Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct Tracing {
@@ -41,8 +41,7 @@ pub struct Tracing {
     /// `http://otel-collector.monitoring:4317`. If it changes, the members restart one by one.
     #[schemars(length(min = 1, max = 253))]
     #[x_kube(validation = Rule::new("self.matches('^http://[^/ ]+:[0-9]+$')").message(
-        "tracing.endpoint must be http://HOST:PORT of a collector that takes OTLP over gRPC, such as \
-         http://otel-collector.monitoring:4317"
+        "tracing.endpoint must be http://HOST:PORT of a collector that takes OTLP over gRPC, such as http://otel-collector.monitoring:4317"
     ))]
     pub endpoint: String,
 }

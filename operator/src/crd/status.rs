@@ -1,7 +1,7 @@
-//! `status` of a PaxosCluster: what the operator last saw, and why it waits.
+//! `status` of a PaxosCluster: what the operator last observed, and why it waits.
 //!
-//! The log's configuration entry is the truth; this is a cache of it, but for `clusterId` and `bootstrap`,
-//! which are written before they are used (docs: operator-rules.md, rule 1).
+//! The log's configuration is the source of truth, and the status is a cache of it. The exceptions are `clusterId` and
+//! `bootstrap`, which are written before they are used (docs: operator-rules.md, rule 1).
 
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 use kube::KubeSchema;
@@ -30,12 +30,11 @@ pub struct PaxosClusterStatus {
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub former_cluster_ids: Vec<String>,
 
-    /// The recovery that a person has approved, until its new log is that of this cluster. Every PaxosRecovery of the
-    /// old log goes on with it.
+    /// The approved recovery, while it is in progress. Every PaxosRecovery of the old log continues it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub recovery: Option<RecoveryOrder>,
 
-    /// The first members of the cluster.
+    /// The bootstrap members of the cluster.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub bootstrap: Option<BootstrapStatus>,
 
@@ -119,18 +118,18 @@ pub enum LeftoverReason {
 pub struct RecoveryOrder {
     /// Id of the new log, a UUID.
     pub new_cluster_id: String,
-    /// The pod on whose volume it begins.
+    /// The pod on whose volume it is created.
     pub pod: String,
     /// The digest of the approved report.
     pub digest: String,
-    /// Ids of the members that are left.
+    /// Ids of the surviving members.
     pub survivors: Vec<String>,
     /// Ids of the voters that are destroyed.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub destroyed: Vec<String>,
 }
 
-/// The first members of a cluster.
+/// The bootstrap members of a cluster.
 #[derive(KubeSchema, Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct BootstrapStatus {
@@ -140,21 +139,21 @@ pub struct BootstrapStatus {
     /// Whether all of them have confirmed it.
     #[serde(default)]
     pub done: bool,
-    /// The settings every one of them is told, whatever the spec says by then: founders of different settings would
-    /// never agree.
+    /// The settings with which all of them are initialized, even if the spec changes meanwhile: members with different
+    /// settings would never agree.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub settings: Option<FirstSettings>,
+    pub settings: Option<InitialSettings>,
 }
 
-/// The log's first settings.
+/// The log's initial settings.
 #[derive(KubeSchema, Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
-pub struct FirstSettings {
+pub struct InitialSettings {
     /// Milliseconds between the leader's heartbeats.
     pub heartbeat_ms: u32,
     /// Milliseconds without a heartbeat before an election.
     pub election_timeout_ms: u32,
-    /// Whether the leader may answer reads under a lease.
+    /// Whether the leader may serve reads under a lease.
     pub leases: bool,
     /// Maximum difference in rate between clocks, in percent.
     pub clock_drift_percent: u32,
@@ -169,7 +168,7 @@ pub struct FirstSettings {
     pub max_age_ms: Option<u64>,
 }
 
-/// One of the first members.
+/// One of the bootstrap members.
 #[derive(KubeSchema, Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct BootstrapMember {
@@ -183,7 +182,7 @@ pub struct BootstrapMember {
 #[derive(KubeSchema, Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct OperationStatus {
-    /// Id of the membership change, by which the log recognises a repeat.
+    /// Id of the membership change, by which the log detects a retry.
     pub id: String,
     /// The kind of operation.
     #[serde(rename = "type")]
@@ -201,7 +200,7 @@ pub struct OperationStatus {
 /// Kinds of operation.
 #[derive(JsonSchema, Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub enum OperationType {
-    /// The cluster is being formed.
+    /// The cluster is being bootstrapped.
     Bootstrap,
     /// Hibernated or deleted pods are started again.
     Wake,
@@ -217,7 +216,7 @@ pub enum OperationType {
     Roll,
     /// A broken pod is being restarted.
     Repair,
-    /// Volumes are being enlarged.
+    /// Volumes are being expanded.
     Resize,
     /// The log's settings are being changed.
     Configure,
@@ -232,10 +231,10 @@ pub struct MemberStatus {
     /// The member's id: 16 hexadecimal digits.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub member_id: Option<String>,
-    /// Number of its starts.
+    /// Number of times that it has started.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub incarnation: Option<i64>,
-    /// UID of its volume claim.
+    /// UID of its PVC.
     #[serde(default, rename = "pvcUID", skip_serializing_if = "Option::is_none")]
     pub pvc_uid: Option<String>,
     /// Its role in the newest configuration.
@@ -244,7 +243,7 @@ pub struct MemberStatus {
     /// Whether it leads.
     #[serde(default)]
     pub leader: bool,
-    /// The zone of its node, where nodes have zones. Kubernetes tells it from version 1.35 on.
+    /// The zone of its node, if any. Requires Kubernetes 1.35 or later.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub zone: Option<String>,
     /// Every slot up to this one is known to it as chosen.
@@ -253,10 +252,10 @@ pub struct MemberStatus {
     /// The last index that it has applied.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub applied_index: Option<i64>,
-    /// Whether it answers and is ready.
+    /// Whether it is reachable and ready.
     #[serde(default)]
     pub healthy: bool,
-    /// Since when it has been silent and the node of its volume has been gone.
+    /// Since when it has been unreachable and the node of its volume has been gone.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub lost_since: Option<Time>,
 }
@@ -273,7 +272,7 @@ pub enum MemberRole {
     None,
 }
 
-/// A condition: the fields every tool knows.
+/// A standard Kubernetes condition.
 pub type Condition = k8s_openapi::apimachinery::pkg::apis::meta::v1::Condition;
 
 /// Schema of `status.conditions`: a map by type.
@@ -299,27 +298,27 @@ fn conditions_schema(_: &mut schemars::SchemaGenerator) -> schemars::Schema {
     })
 }
 
-/// Types of condition, in the order they are shown.
+/// Condition types, in display order.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, IntoStaticStr)]
 pub enum ConditionType {
     /// The cluster is as the spec requests: all members are there and have caught up.
     Ready,
-    /// A quorum answers and a leader is known.
+    /// A quorum is reachable and a leader is known.
     Available,
     /// The operator is changing the cluster, or will.
     Reconciling,
     /// The operator cannot continue without help.
     Stalled,
-    /// It works, with less protection than requested.
+    /// The cluster works, but with less fault tolerance than requested.
     Degraded,
-    /// The cluster has been formed.
+    /// The cluster has been bootstrapped.
     Bootstrapped,
-    /// Another operator watches the namespace as well. Only then there is such a condition.
+    /// Another operator also watches the namespace. The condition is absent otherwise.
     Contested,
 }
 
 impl ConditionType {
-    /// The name as it is written.
+    /// The name in the status.
     pub fn as_str(self) -> &'static str {
         self.into()
     }
@@ -328,11 +327,11 @@ impl ConditionType {
 /// Why a condition has its status: a closed list, so that tools can match on it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, IntoStaticStr, VariantArray)]
 pub enum Reason {
-    /// All is as asked for.
+    /// The cluster matches its spec.
     AsDesired,
-    /// The cluster is being formed.
+    /// The cluster is being bootstrapped.
     Bootstrapping,
-    /// The pods come back to their disks.
+    /// The pods are starting on their existing volumes.
     Waking,
     /// `replicas: 0`: no pods, every disk kept.
     Hibernated,
@@ -340,7 +339,7 @@ pub enum Reason {
     Hibernating,
     /// Members are being added.
     Growing,
-    /// Members are being taken out.
+    /// Members are being removed.
     Shrinking,
     /// Pods are being restarted into a new revision.
     Rolling,
@@ -348,7 +347,7 @@ pub enum Reason {
     Replacing,
     /// A broken pod is being restarted.
     Repairing,
-    /// Volumes are being enlarged.
+    /// Volumes are being expanded.
     Resizing,
     /// The log's settings are being changed.
     Configuring,
@@ -358,21 +357,21 @@ pub enum Reason {
     Paused,
     /// The object is being deleted.
     Deleting,
-    /// The spec asks for what cannot be.
+    /// The spec is invalid.
     InvalidSpec,
-    /// The server refuses the pods of this template.
+    /// The pod template is invalid, or the API server rejects it.
     InvalidTemplate,
-    /// Disks of several clusters under one name.
+    /// The volumes belong to several clusters.
     ForeignDisks,
-    /// An object of a name we need belongs to someone else.
+    /// An object that the operator needs to create exists and belongs to someone else.
     NameConflict,
-    /// A pod could not be made: quota or admission.
+    /// A quota or an admission policy prevents the creation of a pod.
     FailedCreate,
     /// A pod's image cannot be fetched.
     ImagePullFailed,
-    /// A container ends again and again.
+    /// A container is crash-looping.
     CrashLooping,
-    /// A pod finds no node.
+    /// A pod cannot be scheduled.
     Unschedulable,
     /// A pod's node is not ready, or no longer exists.
     NodeNotReady,
@@ -382,23 +381,23 @@ pub enum Reason {
     RestartBlocked,
     /// No progress within `progressDeadlineSeconds`.
     ProgressDeadlineExceeded,
-    /// A quorum answers and a leader is known.
+    /// A quorum is reachable and a leader is known.
     QuorumAvailable,
-    /// Too few members answer.
+    /// Too few members are reachable.
     QuorumLost,
-    /// A quorum answers, and no leader is known yet.
+    /// A quorum is reachable, but no leader is known yet.
     NoLeader,
-    /// A quorum has answered for a long time without electing a leader.
+    /// A quorum has been reachable for a long time without electing a leader.
     ElectionStuck,
     /// Objects or volumes were restored from another namespace.
     RestoredCopy,
-    /// A quorum follows a leader that does not answer the operator.
+    /// A quorum follows a leader that the operator cannot reach.
     LeaderUnreachable,
-    /// Nothing has been formed yet.
+    /// The cluster has not been bootstrapped yet.
     NotBootstrapped,
-    /// The cluster was formed.
+    /// The cluster was bootstrapped.
     Formed,
-    /// Disks with a life under this name were taken on.
+    /// Existing volumes or objects of this name were adopted.
     Adopted,
     /// Nothing is wrong.
     Healthy,
@@ -408,11 +407,11 @@ pub enum Reason {
     DrainsBlocked,
     /// One or two voters, although the spec requests more.
     VotersMissing,
-    /// A member's disk shows less than its peers remember.
+    /// A member's disk has lost data that its peers know it had.
     MemberFenced,
-    /// A voter does not answer.
+    /// A voter is not active.
     VoterDown,
-    /// A member's volume claim is being deleted: its disk goes with its pod.
+    /// A member's PVC is terminating: its data is deleted with its pod.
     ClaimTerminating,
     /// A member's disk has no space for appends.
     DiskFull,
@@ -420,20 +419,20 @@ pub enum Reason {
     DiskLow,
     /// A member's disk completes no writes.
     DiskHangs,
-    /// The API server refuses an object or a change; the rest goes on.
+    /// The API server rejects a write; everything else continues.
     Refused,
-    /// Another version of the operator makes the pods otherwise, and other clusters are rolled first.
+    /// An operator upgrade changes the pods, and other clusters are rolled first.
     UpgradeWaits,
     /// Two operators are installed for this namespace.
     TwoOperators,
-    /// Nothing stands in the way.
+    /// Nothing blocks the operator.
     NotStalled,
     /// Nothing is due.
     Idle,
 }
 
 impl Reason {
-    /// The word as it is written.
+    /// The name in the status.
     pub fn as_str(self) -> &'static str {
         self.into()
     }

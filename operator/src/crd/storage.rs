@@ -6,7 +6,7 @@ use serde::{Deserialize, Serialize};
 
 use super::CustomMetadata;
 
-/// Storage of the members: one volume claim for each pod.
+/// Storage of the members: one PVC for each pod.
 #[derive(KubeSchema, Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 #[x_kube(
@@ -38,7 +38,7 @@ pub struct Storage {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub metadata: Option<CustomMetadata>,
 
-    /// Lets the volumes grow by themselves before they are full. The storage class must allow volumes to grow.
+    /// Expands the volumes automatically before they are full. The storage class must allow volume expansion.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub auto_grow: Option<AutoGrow>,
 
@@ -73,11 +73,11 @@ impl Default for Storage {
     }
 }
 
-/// When volumes grow by themselves, and how far: by a half each time, and all alike.
+/// Automatic volume expansion. All volumes grow together, by half their size each time.
 #[derive(KubeSchema, Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct AutoGrow {
-    /// How full one of the volumes must be, from 50% to 95%.
+    /// Usage of any one volume that triggers an expansion, from 50% to 95%.
     #[serde(default = "default_grow_at")]
     #[schemars(length(max = 3))]
     #[x_kube(validation = Rule::new("self.matches('^(5[0-9]|[6-8][0-9]|9[0-5])%$')").message(
@@ -85,7 +85,7 @@ pub struct AutoGrow {
     ))]
     pub at: String,
 
-    /// Size that no volume grows beyond by itself, such as 100Gi.
+    /// Maximum size for automatic expansion, such as 100Gi.
     #[schemars(length(min = 1, max = 32))]
     #[x_kube(validation = Rule::new("isQuantity(self)").message(
         "storage.autoGrow.max must be a quantity, such as 100Gi"
@@ -100,20 +100,20 @@ fn default_grow_at() -> String {
 /// What happens to the volume of a removed member.
 #[derive(JsonSchema, Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub enum WhenScaled {
-    /// The claim is deleted when the other members no longer need it.
+    /// The PVC is deleted when the other members no longer need it.
     #[default]
     Delete,
-    /// The claim is kept, with the label `synod.dev/retired`.
+    /// The PVC is kept, with the label `synod.dev/retired`.
     Retain,
 }
 
 /// What happens to the volumes of a deleted cluster.
 #[derive(JsonSchema, Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub enum WhenDeleted {
-    /// The claims are kept. A new cluster with the same name adopts them.
+    /// The PVCs are kept. A new cluster with the same name adopts them.
     #[default]
     Retain,
-    /// The claims are deleted with the cluster.
+    /// The PVCs are deleted with the cluster.
     Delete,
 }
 
@@ -121,7 +121,7 @@ pub enum WhenDeleted {
 #[derive(JsonSchema, Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct ReplaceLost {
-    /// Who decides it.
+    /// Who decides that it is lost.
     #[serde(default)]
     pub policy: ReplacePolicy,
 
@@ -147,6 +147,6 @@ pub enum ReplacePolicy {
     /// The operator, when the volume is bound to a node that no longer exists.
     #[default]
     NodeGone,
-    /// Only a person, with the annotation `synod.dev/replace=<member id>`.
+    /// Only a user, with the annotation `synod.dev/replace=<member id>`.
     Manual,
 }

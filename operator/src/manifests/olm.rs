@@ -49,7 +49,7 @@ fn dockerfile() -> String {
     text
 }
 
-/// The ClusterServiceVersion: the operator's Deployment, its rights and its resources.
+/// The ClusterServiceVersion: the operator's Deployment, its permissions and its resources.
 fn version() -> Value {
     let account = |rules: Value| json!([{ "serviceAccountName": NAME, "rules": rules }]);
     let mut own = rules();
@@ -75,10 +75,11 @@ fn version() -> Value {
         },
         "spec": {
             "displayName": "Synod",
-            "description": "A `PaxosCluster` is a replicated log. Its members run beside your application, in the same pods, and \
+            "description": "A `PaxosCluster` is a replicated log. Its members run beside your application, in the same \
+                        pods, and \
                             elect a leader, replace lost members and keep every acknowledged entry. On OpenShift, set \
-                            `podSecurity: Platform` in its spec.\n\nA `PaxosRecovery` is the way on for a log whose quorum is \
-                            lost for good.",
+                            `podSecurity: Platform` in its spec.\n\nA `PaxosRecovery` recovers a log that has permanently \
+                            lost its quorum.",
             "version": VERSION,
             "maturity": CHANNEL,
             "minKubeVersion": "1.33.0",
@@ -103,7 +104,7 @@ fn version() -> Value {
     })
 }
 
-/// The Deployment as the manager installs it: in the namespaces that it names, as the user that the platform assigns.
+/// The Deployment for OLM: it watches the namespaces that OLM names, and runs as the user that the platform assigns.
 fn managed() -> Value {
     let mut deployment = deployment();
     let mut spec = deployment["spec"].take();
@@ -142,12 +143,12 @@ fn owned() -> Value {
         own(
             PaxosRecovery::crd(),
             "Recovery from a lost quorum",
-            "Reports what would be kept and lost, and goes on once a person approves it",
+            "Reports what would be kept and lost, and recovers the log once you approve the report",
         ),
     ])
 }
 
-/// An object of each kind, for consoles that offer them to be filled in.
+/// An example of each kind, which consoles offer as a starting point.
 fn examples() -> Value {
     let id = "00000000-0000-4000-8000-000000000000";
     json!([

@@ -1,8 +1,8 @@
 //! The operator's credentials for the members of a cluster.
 
 use super::{Credentials, Target};
-use crate::model::observed::{PodFacts, Trust};
-use crate::tls::Pair;
+use crate::model::observed::{ObservedPod, Trust};
+use crate::tls::CertifiedKey;
 use crate::validate::Desired;
 
 /// How the operator connects to members.
@@ -19,15 +19,15 @@ pub enum Access {
 /// One set of credentials for the members.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct MemberAccess {
-    /// What a member shows about its own trust by accepting them.
+    /// How far a member that accepts them is in a CA rotation.
     pub trust: Trust,
     /// The operator's certificate and the CA that it trusts.
     pub credentials: Credentials,
 }
 
 impl MemberAccess {
-    pub(crate) fn new(trust: Trust, ca: String, pair: Pair) -> MemberAccess {
-        MemberAccess { trust, credentials: Credentials { ca, pair } }
+    pub(crate) fn new(trust: Trust, ca: String, key_pair: CertifiedKey) -> MemberAccess {
+        MemberAccess { trust, credentials: Credentials { ca, key_pair } }
     }
 }
 
@@ -36,7 +36,7 @@ impl MemberAccess {
 pub fn target(
     desired: &Desired,
     ordinal: u32,
-    pod: &PodFacts,
+    pod: &ObservedPod,
     access: &Access,
     trust: Trust,
 ) -> Option<Target> {
@@ -49,5 +49,10 @@ pub fn target(
         Access::NotYet => return None,
     };
     let name = &desired.name;
-    Some(Target { pod: name.pod(ordinal), ip: pod.ip.clone()?, host: name.dialled(ordinal), credentials })
+    Some(Target {
+        pod: name.pod(ordinal),
+        ip: pod.ip.clone()?,
+        host: name.verified_host(ordinal),
+        credentials,
+    })
 }

@@ -7,7 +7,7 @@ use crate::model::names::{ClusterId, MemberId};
 use crate::model::observed::{
     Ballot, Config, ConfigMember, DiskSpace, MemberState, Peer, Removed, Report, Trust,
 };
-use crate::model::settings::{InForce, Retention, Settings};
+use crate::model::settings::{Retention, Settings, VersionedSettings};
 
 use super::MemberError;
 
@@ -17,58 +17,58 @@ pub(super) fn cluster_bytes(cluster: ClusterId) -> Vec<u8> {
 }
 
 /// The status that a member reports.
-pub(super) fn report(answer: wire::StatusResponse) -> Result<Report, MemberError> {
-    let cluster = match answer.cluster_id.len() {
+pub(super) fn report(response: wire::StatusResponse) -> Result<Report, MemberError> {
+    let cluster = match response.cluster_id.len() {
         0 => None,
         16 => {
             let mut bytes = [0; 16];
-            bytes.copy_from_slice(&answer.cluster_id);
+            bytes.copy_from_slice(&response.cluster_id);
             Some(ClusterId(bytes))
         }
         n => return Err(MemberError::Malformed(format!("a cluster id of {n} bytes"))),
     };
-    let state = match answer.state() {
+    let state = match response.state() {
         wire::MemberState::Uninitialized => MemberState::Uninitialized,
         wire::MemberState::Joining => MemberState::Joining,
         wire::MemberState::Recovering | wire::MemberState::Unspecified => MemberState::Recovering,
         wire::MemberState::Active => MemberState::Active,
-        // Its volume may have the only copy of acknowledged entries, so only a person may have it replaced.
-        wire::MemberState::Fenced if answer.reason.contains(MemberState::DIVERGED) => {
-            MemberState::Halted(answer.reason.clone())
+        // Its volume may have the only copy of acknowledged entries, so only a user may have it replaced.
+        wire::MemberState::Fenced if response.reason.contains(MemberState::DIVERGED) => {
+            MemberState::Halted(response.reason.clone())
         }
-        wire::MemberState::Fenced => MemberState::Fenced(answer.reason.clone()),
-        wire::MemberState::Halted => MemberState::Halted(answer.reason.clone()),
+        wire::MemberState::Fenced => MemberState::Fenced(response.reason.clone()),
+        wire::MemberState::Halted => MemberState::Halted(response.reason.clone()),
         wire::MemberState::Removed => MemberState::Removed,
     };
     let ballot = |b: &wire::Ballot| Ballot { round: b.round, member: MemberId(b.member) };
     Ok(Report {
-        member: MemberId(answer.member),
-        incarnation: answer.incarnation,
+        member: MemberId(response.member),
+        incarnation: response.incarnation,
         state,
         cluster,
-        genesis_digest: answer.genesis_digest.to_vec(),
-        leads: answer.role() == wire::Role::Leader,
-        leader: answer.leader.map(MemberId),
-        ballot: answer.leader_ballot.as_ref().map_or(Ballot::ZERO, ballot),
-        chosen_through: answer.chosen_through,
-        last_index: answer.last_index,
-        config: answer.configuration.as_ref().map(config),
-        in_force: answer.configuration_in_force,
-        peers: answer.peers.iter().map(peer).collect(),
-        removed: answer.removed.iter().map(removed).collect(),
-        ready: answer.ready,
-        reason: answer.reason,
-        version: answer.version,
-        room: answer.disk.as_ref().map(room).unwrap_or_default(),
-        free_bytes: answer.disk.as_ref().map_or(0, |d| d.free_bytes),
-        disk_bytes: answer.disk.as_ref().map_or(0, |d| d.total_bytes),
-        disk_hangs: answer.disk.as_ref().is_some_and(|d| d.hangs),
+        genesis_digest: response.genesis_digest.to_vec(),
+        leads: response.role() == wire::Role::Leader,
+        leader: response.leader.map(MemberId),
+        ballot: response.leader_ballot.as_ref().map_or(Ballot::ZERO, ballot),
+        chosen_through: response.chosen_through,
+        last_index: response.last_index,
+        config: response.configuration.as_ref().map(config),
+        in_force: response.configuration_in_force,
+        peers: response.peers.iter().map(peer).collect(),
+        removed: response.removed.iter().map(removed).collect(),
+        ready: response.ready,
+        reason: response.reason,
+        version: response.version,
+        disk_space: response.disk.as_ref().map(disk_space).unwrap_or_default(),
+        free_bytes: response.disk.as_ref().map_or(0, |d| d.free_bytes),
+        disk_bytes: response.disk.as_ref().map_or(0, |d| d.total_bytes),
+        disk_hangs: response.disk.as_ref().is_some_and(|d| d.hangs),
         trust: Trust::Newest,
-        settings: answer.settings.as_ref().map(in_force),
+        settings: response.settings.as_ref().map(in_force),
     })
 }
 
-fn room(disk: &wire::Disk) -> DiskSpace {
+fn disk_space(disk: &wire::Disk) -> DiskSpace {
     match disk.room() {
         wire::Room::Unspecified | wire::Room::Plenty => DiskSpace::Plenty,
         wire::Room::Low => DiskSpace::Low,
@@ -76,7 +76,7 @@ fn room(disk: &wire::Disk) -> DiskSpace {
     }
 }
 
-fn in_force(s: &wire::Settings) -> InForce {
+fn in_force(s: &wire::Settings) -> VersionedSettings {
     let election = s.election.unwrap_or_default();
     let reads = s.reads.unwrap_or_default();
     let retention = s.retention.unwrap_or_default();
@@ -87,7 +87,7 @@ fn in_force(s: &wire::Settings) -> InForce {
         clock_drift_percent: reads.clock_drift_percent.unwrap_or_default(),
         retention: Retention { entries: retention.entries, bytes: retention.bytes, age_ms: retention.age_ms },
     };
-    InForce { version: s.version, values }
+    VersionedSettings { version: s.version, values }
 }
 
 /// The requested settings. Limits are omitted, so that they do not change.
@@ -100,7 +100,7 @@ pub(super) fn settings(s: &Settings) -> wire::Settings {
         reads: Some(wire::Reads { leases, clock_drift_percent: Some(clock_drift_percent) }),
         limits: None,
         retention: Some(wire::Retention { entries, bytes, age_ms }),
-        // Only a person raises the format level for now.
+        // Only a user raises the format level for now.
         format_level: None,
     }
 }

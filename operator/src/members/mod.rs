@@ -21,26 +21,26 @@ use crate::model::names::{ClusterId, MemberId, PORT_ADMIN};
 use crate::model::observed::Report;
 use crate::model::settings::Settings;
 use crate::plan::Change;
-use crate::tls::Pair;
+use crate::tls::CertifiedKey;
 
 pub use access::{Access, MemberAccess, target};
 
 type AdminClient = synod_proto::admin::v1::admin_client::AdminClient<tonic::transport::Channel>;
 
-/// Time between two signs of life on a connection, and until one without them is broken.
-const ALIVE: Duration = Duration::from_secs(15);
-/// Time limit for a connection. Pods answer within milliseconds or not at all.
-const CONNECT: Duration = Duration::from_secs(2);
-/// Largest number of connections that are kept.
+/// Interval and timeout of HTTP/2 keepalive pings.
+const KEEPALIVE: Duration = Duration::from_secs(15);
+/// Timeout for connecting. Pods respond within milliseconds or not at all.
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
+/// Maximum number of connections that are kept.
 const MAX_CONNECTIONS: usize = 4096;
-/// Time limit for a status request.
-const ASK: Duration = Duration::from_secs(3);
-/// Time limit for a change, which a quorum has to accept.
-const CHANGE: Duration = Duration::from_secs(10);
-/// Time limit for a hand-over: 10 s for the transfer itself, and some for the request.
-const HAND_OVER: Duration = Duration::from_secs(15);
-/// Time limit for a request that reads and writes a whole log.
-const WHOLE_LOG: Duration = Duration::from_secs(3_600);
+/// Timeout for a status request.
+const STATUS_TIMEOUT: Duration = Duration::from_secs(3);
+/// Timeout for a change, which a quorum has to accept.
+const CHANGE_TIMEOUT: Duration = Duration::from_secs(10);
+/// Timeout for a leadership transfer: 10 s for the transfer itself, plus a margin.
+const TRANSFER_TIMEOUT: Duration = Duration::from_secs(15);
+/// Timeout for a request that reads and writes a whole log.
+const RECOVERY_TIMEOUT: Duration = Duration::from_secs(3_600);
 
 /// Reasons why a request to a member failed.
 #[derive(Debug, Error)]
@@ -54,10 +54,10 @@ pub enum MemberError {
         why: String,
     },
     /// The member rejected the request.
-    #[error("{call} was refused ({code:?}): {message}")]
-    Refused {
+    #[error("{rpc} was rejected ({code:?}): {message}")]
+    Rejected {
         /// Name of the request.
-        call: &'static str,
+        rpc: &'static str,
         /// The gRPC status.
         code: tonic::Code,
         /// The member's message.
@@ -66,8 +66,8 @@ pub enum MemberError {
     /// The member has not started, and waits for space on its disk.
     #[error("its disk is full, and it starts when there is space")]
     DiskFull,
-    /// The answer is invalid.
-    #[error("its answer cannot be read: {0}")]
+    /// The response is invalid.
+    #[error("its response is invalid: {0}")]
     Malformed(String),
 }
 
@@ -76,8 +76,8 @@ pub enum MemberError {
 pub struct Credentials {
     /// The CA's certificate.
     pub ca: String,
-    /// The operator's own pair.
-    pub pair: Pair,
+    /// The operator's client certificate and key.
+    pub key_pair: CertifiedKey,
 }
 
 /// Address and credentials for one member.
@@ -96,13 +96,13 @@ pub struct Target {
 /// A request to one member.
 #[derive(Clone, Debug, PartialEq)]
 pub enum MemberRequest {
-    /// Asks for its status.
+    /// Requests its status.
     Status,
-    /// Forms the cluster. Every bootstrap member gets the same list.
+    /// Bootstraps the cluster. Every bootstrap member gets the same list.
     Initialize {
         /// The cluster's id.
         cluster: ClusterId,
-        /// Pods and ids of the first members.
+        /// Pods and ids of the bootstrap members.
         members: Vec<(String, MemberId)>,
         /// The first settings.
         settings: Settings,
@@ -136,21 +136,21 @@ pub enum MemberRequest {
         /// The new leader.
         to: MemberId,
     },
-    /// Makes a member start again with an empty disk and a new id: one that was removed, or that belongs to
-    /// the given log, which a recovery has replaced.
+    /// Resets a member to an empty disk and a new id. It must have been removed, or belong to the given log, which a
+    /// recovery has replaced.
     Renew(MemberId, Option<ClusterId>),
     /// Asks what a recovery from a lost quorum would keep and lose.
     PlanRecovery {
         /// The log's id.
         cluster: ClusterId,
-        /// The members that are left.
+        /// The surviving members.
         survivors: Vec<MemberId>,
     },
-    /// Has the member carry out an approved recovery.
+    /// Has the member execute an approved recovery.
     Recover {
         /// The log's id.
         cluster: ClusterId,
-        /// The members that are left.
+        /// The surviving members.
         survivors: Vec<MemberId>,
         /// The approved digest.
         digest: String,
@@ -162,51 +162,51 @@ pub enum MemberRequest {
 }
 
 impl MemberRequest {
-    /// Whether the answer may take as long as it takes to read and write a whole log.
+    /// Whether the request reads or writes the whole log.
     fn is_long(&self) -> bool {
         matches!(self, MemberRequest::PlanRecovery { .. } | MemberRequest::Recover { .. })
     }
 }
 
-/// A member's answer.
+/// A member's response.
 #[derive(Clone, Debug, PartialEq)]
 pub enum MemberResponse {
     /// Its status.
     Report(Box<Report>),
     /// What a recovery would do.
     Recovery(Box<PlanRecoveryResponse>),
-    /// It was done.
+    /// The request succeeded.
     Done,
 }
 
-/// Sends requests to members. The operator connects to them; tests replace this.
+/// Sends requests to members. The simulator replaces the gRPC implementation.
 pub trait Members: Send + Sync {
     /// Sends a request to one member.
     ///
     /// # Errors
-    /// If the member cannot be reached, rejects the request, or sends an invalid answer.
-    fn ask<'a>(
+    /// If the member cannot be reached, rejects the request, or sends an invalid response.
+    fn send<'a>(
         &'a self,
         target: &'a Target,
-        ask: MemberRequest,
+        member_request: MemberRequest,
     ) -> BoxFuture<'a, Result<MemberResponse, MemberError>>;
 }
 
-/// Connects to members, and keeps the connections that work.
+/// The gRPC client, with a pool of connections.
 #[derive(Default)]
 pub struct GrpcMembers {
     open: Mutex<BTreeMap<String, (Target, AdminClient)>>,
 }
 
 impl Members for GrpcMembers {
-    fn ask<'a>(
+    fn send<'a>(
         &'a self,
         target: &'a Target,
-        ask: MemberRequest,
+        member_request: MemberRequest,
     ) -> BoxFuture<'a, Result<MemberResponse, MemberError>> {
         Box::pin(async move {
-            if ask.is_long() {
-                return answer(connect(target, WHOLE_LOG).await?, target, ask).await;
+            if member_request.is_long() {
+                return dispatch(connect(target, RECOVERY_TIMEOUT).await?, target, member_request).await;
             }
             // A pod that returns with another address replaces its earlier connection.
             let key = target.host.clone();
@@ -214,7 +214,7 @@ impl Members for GrpcMembers {
             let client = match known {
                 Some(client) => client,
                 None => {
-                    let client = connect(target, HAND_OVER).await?;
+                    let client = connect(target, TRANSFER_TIMEOUT).await?;
                     self.with(|open| {
                         if open.len() >= MAX_CONNECTIONS {
                             // Most of these belong to deleted clusters; the others connect again.
@@ -225,11 +225,11 @@ impl Members for GrpcMembers {
                     client
                 }
             };
-            let answer = answer(client, target, ask).await;
-            if matches!(&answer, Err(e) if e.is_lost()) {
+            let response = dispatch(client, target, member_request).await;
+            if matches!(&response, Err(e) if e.closes_connection()) {
                 self.with(|open| open.remove(&key));
             }
-            answer
+            response
         })
     }
 }
@@ -242,12 +242,12 @@ impl GrpcMembers {
 
 impl MemberError {
     /// Whether the connection should be closed.
-    fn is_lost(&self) -> bool {
+    fn closes_connection(&self) -> bool {
         match self {
             MemberError::Unreachable { .. } | MemberError::Malformed(_) => true,
             // A member that starts closes this connection.
             MemberError::DiskFull => true,
-            MemberError::Refused { code, .. } => matches!(
+            MemberError::Rejected { code, .. } => matches!(
                 code,
                 tonic::Code::Unavailable
                     | tonic::Code::Unknown
@@ -268,30 +268,30 @@ async fn connect(target: &Target, timeout: Duration) -> Result<AdminClient, Memb
     let unreachable = |why: String| MemberError::Unreachable { address: address.clone(), why };
     let mut endpoint = Endpoint::from_shared(address.clone())
         .map_err(|e| unreachable(chain(&e)))?
-        .connect_timeout(CONNECT)
-        // A recovery may take an hour; a node that has lost its power must not take as long.
-        .http2_keep_alive_interval(ALIVE)
-        .keep_alive_timeout(ALIVE)
+        .connect_timeout(CONNECT_TIMEOUT)
+        // A recovery may take an hour, so keepalives must detect a node that has lost power.
+        .http2_keep_alive_interval(KEEPALIVE)
+        .keep_alive_timeout(KEEPALIVE)
         .timeout(timeout);
     if let Some(credentials) = &target.credentials {
         let tls = ClientTlsConfig::new()
             .ca_certificate(Certificate::from_pem(&credentials.ca))
-            .identity(Identity::from_pem(&credentials.pair.certificate, &credentials.pair.key))
+            .identity(Identity::from_pem(&credentials.key_pair.certificate, &credentials.key_pair.key))
             .domain_name(&target.host)
-            .timeout(CONNECT);
+            .timeout(CONNECT_TIMEOUT);
         endpoint = endpoint.tls_config(tls).map_err(|e| unreachable(chain(&e)))?;
     }
     let channel = endpoint.connect().await.map_err(|e| unreachable(chain(&e)))?;
     Ok(AdminClient::new(channel))
 }
 
-async fn answer(
+async fn dispatch(
     mut client: AdminClient,
     target: &Target,
-    ask: MemberRequest,
+    member_request: MemberRequest,
 ) -> Result<MemberResponse, MemberError> {
     let bytes = convert::cluster_bytes;
-    match ask {
+    match member_request {
         MemberRequest::Status => return status(client, target).await,
         MemberRequest::Initialize { cluster, members, settings } => {
             let members =
@@ -299,44 +299,47 @@ async fn answer(
             let settings = Some(convert::settings(&settings));
             let cluster_id = bytes(cluster).into();
             let request = InitializeRequest { cluster_id, members, alpha: 0, settings };
-            client.initialize(asked(request, CHANGE)).await.map_err(rejected("Initialize"))?;
+            client.initialize(with_timeout(request, CHANGE_TIMEOUT)).await.map_err(rejected("Initialize"))?;
         }
         MemberRequest::Join { cluster, digest } => {
             let request = JoinRequest { cluster_id: bytes(cluster).into(), genesis_digest: digest.into() };
-            client.join(asked(request, ASK)).await.map_err(rejected("Join"))?;
+            client.join(with_timeout(request, STATUS_TIMEOUT)).await.map_err(rejected("Join"))?;
         }
         MemberRequest::AddLearner(change, pod) => {
-            let request = asked(change_request(&change, pod), CHANGE);
+            let request = with_timeout(change_request(&change, pod), CHANGE_TIMEOUT);
             client.add_learner(request).await.map_err(rejected("AddLearner"))?;
         }
         MemberRequest::Promote(change) => {
-            let request = asked(change_request(&change, String::new()), CHANGE);
+            let request = with_timeout(change_request(&change, String::new()), CHANGE_TIMEOUT);
             client.promote(request).await.map_err(rejected("Promote"))?;
         }
         MemberRequest::Remove(change) => {
-            let request = asked(change_request(&change, String::new()), CHANGE);
+            let request = with_timeout(change_request(&change, String::new()), CHANGE_TIMEOUT);
             client.remove_member(request).await.map_err(rejected("RemoveMember"))?;
         }
         MemberRequest::ChangeSettings { cluster, version, settings } => {
             let settings = Some(convert::settings(&settings));
             let cluster_id = bytes(cluster).into();
             let request = ChangeSettingsRequest { cluster_id, expected_version: version, settings };
-            client.change_settings(asked(request, CHANGE)).await.map_err(rejected("ChangeSettings"))?;
+            client
+                .change_settings(with_timeout(request, CHANGE_TIMEOUT))
+                .await
+                .map_err(rejected("ChangeSettings"))?;
         }
         MemberRequest::Transfer { cluster, to } => {
             let request = TransferLeaderRequest { cluster_id: bytes(cluster).into(), to: Some(to.0) };
-            let request = asked(request, HAND_OVER);
+            let request = with_timeout(request, TRANSFER_TIMEOUT);
             client.transfer_leader(request).await.map_err(rejected("TransferLeader"))?;
         }
         MemberRequest::Renew(member, left) => {
             let left_cluster_id = left.map(bytes).unwrap_or_default().into();
-            let request = asked(RenewRequest { member: member.0, left_cluster_id }, CHANGE);
+            let request = with_timeout(RenewRequest { member: member.0, left_cluster_id }, CHANGE_TIMEOUT);
             client.renew(request).await.map_err(rejected("Renew"))?;
         }
         MemberRequest::PlanRecovery { cluster, survivors } => {
             let survivors = survivors.iter().map(|member| member.0).collect();
             let request = PlanRecoveryRequest { cluster_id: bytes(cluster).into(), survivors };
-            let planned = client.plan_recovery(asked(request, WHOLE_LOG)).await;
+            let planned = client.plan_recovery(with_timeout(request, RECOVERY_TIMEOUT)).await;
             return Ok(MemberResponse::Recovery(Box::new(
                 planned.map_err(rejected("PlanRecovery"))?.into_inner(),
             )));
@@ -349,20 +352,20 @@ async fn answer(
                 destroyed: destroyed.iter().map(|member| member.0).collect(),
                 new_cluster_id: bytes(new).into(),
             };
-            client.recover(asked(request, WHOLE_LOG)).await.map_err(rejected("Recover"))?;
+            client.recover(with_timeout(request, RECOVERY_TIMEOUT)).await.map_err(rejected("Recover"))?;
         }
     }
     Ok(MemberResponse::Done)
 }
 
 async fn status(mut client: AdminClient, target: &Target) -> Result<MemberResponse, MemberError> {
-    let answer = client.status(asked(StatusRequest {}, ASK)).await;
-    let answer = answer.map_err(no_status)?.into_inner();
-    if answer.name != target.pod {
-        let why = format!("it calls itself '{}', not '{}'", answer.name, target.pod);
+    let response = client.status(with_timeout(StatusRequest {}, STATUS_TIMEOUT)).await;
+    let response = response.map_err(status_error)?.into_inner();
+    if response.name != target.pod {
+        let why = format!("it calls itself '{}', not '{}'", response.name, target.pod);
         return Err(MemberError::Malformed(why));
     }
-    Ok(MemberResponse::Report(Box::new(convert::report(answer)?)))
+    Ok(MemberResponse::Report(Box::new(convert::report(response)?)))
 }
 
 fn change_request(change: &Change, name: String) -> ChangeRequest {
@@ -375,18 +378,19 @@ fn change_request(change: &Change, name: String) -> ChangeRequest {
     }
 }
 
-fn asked<T>(message: T, timeout: Duration) -> tonic::Request<T> {
+fn with_timeout<T>(message: T, timeout: Duration) -> tonic::Request<T> {
     let mut request = tonic::Request::new(message);
     request.set_timeout(timeout);
     request
 }
 
-fn rejected(call: &'static str) -> impl Fn(tonic::Status) -> MemberError {
-    move |status| MemberError::Refused { call, code: status.code(), message: status.message().to_owned() }
+fn rejected(rpc: &'static str) -> impl Fn(tonic::Status) -> MemberError {
+    move |status| MemberError::Rejected { rpc, code: status.code(), message: status.message().to_owned() }
 }
 
-/// Why a member has told no status. One that runs tells it with a full disk, too.
-fn no_status(status: tonic::Status) -> MemberError {
+/// Why a status request failed. A running member reports its status even with a full disk, so `DiskFull` means that it
+/// cannot start.
+fn status_error(status: tonic::Status) -> MemberError {
     match Failure::from_status(&status) {
         Some(failure) if failure.reason() == Reason::DiskFull => MemberError::DiskFull,
         _ => rejected("Status")(status),

@@ -1,4 +1,4 @@
-//! Names, labels and ids: what a cluster's objects are called, and how ids are written.
+//! Names of a cluster's objects, and the keys of their labels and annotations.
 
 pub use synod_types::{ClusterId, MemberId};
 
@@ -17,7 +17,7 @@ pub const LABEL_MANAGED_BY: &str = "app.kubernetes.io/managed-by";
 pub const LABEL_ROLE: &str = "synod.dev/role";
 /// Kubernetes' label with the zone of a node, and of the pods on it.
 pub const LABEL_ZONE: &str = "topology.kubernetes.io/zone";
-/// Label with the value `false` of the voters' pods that the disruption budget does not count: the leader does not
+/// Label with the value `false` on voters' pods that the disruption budget does not count, because the leader does not
 /// report them as connected and caught up.
 pub const LABEL_COUNTED: &str = "synod.dev/counted";
 /// Label of a PVC that is kept although its member was removed.
@@ -26,17 +26,16 @@ pub const LABEL_RETIRED: &str = "synod.dev/retired";
 pub const ANNOTATION_MEMBER: &str = "synod.dev/member-id";
 /// Annotation of a PVC: the id of the cluster on its disk.
 pub const ANNOTATION_CLUSTER: &str = "synod.dev/cluster-id";
-/// Annotation of a PVC: the volume on which that member was found. The marks of a PVC are valid for this
-/// volume only.
+/// Annotation of a PVC: the volume on which that member was found. The PVC's identity annotations are valid only for this
+/// volume.
 pub const ANNOTATION_VOLUME: &str = "synod.dev/volume";
-/// Annotation of a PaxosCluster: the members that a person declares lost, separated by commas.
+/// Annotation of a PaxosCluster: the members that a user declares lost, separated by commas.
 pub const ANNOTATION_REPLACE: &str = "synod.dev/replace";
-/// Annotation of a PaxosCluster: the leadership that a person ends, as `BALLOT` or `BALLOT/POD`.
+/// Annotation of a PaxosCluster: a request to transfer leadership away from a ballot, as `BALLOT` or `BALLOT/POD`.
 pub const ANNOTATION_TRANSFER: &str = "synod.dev/transfer-leader";
-/// Annotation of a PaxosCluster: a new value requests a new CA. On the CA's Secret: the last
-/// value that was carried out.
+/// Annotation of a PaxosCluster: a new value requests a new CA. On the CA's Secret: the last value that was acted on.
 pub const ANNOTATION_ROTATE: &str = "synod.dev/rotate-ca";
-/// Annotation of the Secret with the members' pairs: the CA that issued all of them.
+/// Annotation of the Secret with the members' certificates: the CA that issued all of them.
 pub const ANNOTATION_ISSUER: &str = "synod.dev/issuer";
 /// Annotation of an applied object: the hash of the applied content.
 pub const ANNOTATION_APPLIED: &str = "synod.dev/applied";
@@ -55,8 +54,8 @@ pub const ANNOTATION_SIZE: &str = "synod.dev/size";
 pub const ANNOTATION_GENERATION: &str = "synod.dev/generation";
 /// Annotation of the StatefulSet: the hash of its pod template as the operator built it.
 pub const ANNOTATION_TEMPLATE: &str = "synod.dev/template";
-/// Annotation of the StatefulSet: its pods are being rolled because of the operator's version, and other clusters wait.
-pub const ANNOTATION_TURN: &str = "synod.dev/upgrading";
+/// Annotation of the StatefulSet: the cluster holds a rollout slot, because an operator upgrade is rolling its pods.
+pub const ANNOTATION_ROLLOUT_SLOT: &str = "synod.dev/upgrading";
 /// Name of the sidecar's container.
 pub const CONTAINER: &str = "synod";
 /// Name of the pod's volume for the ConfigMap.
@@ -69,7 +68,7 @@ pub const PORT_PEER: u16 = 7400;
 pub const PORT_ADMIN: u16 = 7401;
 /// Port of health and metrics.
 pub const PORT_HEALTH: u16 = 7402;
-/// Largest number of members of a cluster, which is the upper bound of `spec.replicas`.
+/// Maximum number of members of a cluster, which is the upper bound of `spec.replicas`.
 pub const MAX_MEMBERS: u32 = 15;
 
 /// Location of a cluster, from which the names of its objects are derived.
@@ -166,7 +165,7 @@ impl ClusterName {
 
     /// The name that the operator expects in a pod's certificate. It does not include the domain
     /// of the Kubernetes cluster.
-    pub fn dialled(&self, ordinal: u32) -> String {
+    pub fn verified_host(&self, ordinal: u32) -> String {
         format!("{}.{}.{}.svc", self.pod(ordinal), self.peer_service(), self.namespace)
     }
 
@@ -206,7 +205,7 @@ mod tests {
     }
 
     #[test]
-    fn ordinals_come_back_from_names() {
+    fn ordinals_are_parsed_from_names() {
         let n = name();
         assert_eq!(n.ordinal_of_pod("demo-11"), Some(11));
         assert_eq!(n.ordinal_of_pod("demo-011"), None);

@@ -14,47 +14,46 @@ use uuid::Uuid;
 
 use crate::crd::PaxosClusterStatus;
 use crate::model::names::{ClusterId, MemberId};
-use crate::model::settings::InForce;
+use crate::model::settings::VersionedSettings;
 
 /// Everything that one reconcile knows.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Observed {
     /// Time of the reads.
     pub now: Timestamp,
-    /// Time since which this operator has reconciled the cluster without a long break. It cannot know what happened before.
-    pub watched_since: Timestamp,
+    /// Time since which this operator has reconciled the cluster without a long gap. It cannot know what happened before.
+    pub observed_since: Timestamp,
     /// A random id for the plan, in case it needs one: the plan itself has no randomness.
     pub fresh_id: Uuid,
     /// Generation of the PaxosCluster.
     pub generation: i64,
     /// Whether the PaxosCluster is being deleted.
     pub deleting: bool,
-    /// Whether it has the finalizer by which its deletion waits for the operator.
-    pub held: bool,
+    /// Whether it has the operator's finalizer.
+    pub has_finalizer: bool,
     /// Whether its deletion leaves its objects in place (`kubectl delete --cascade=orphan`).
     pub orphans: bool,
     /// The members in the annotation `synod.dev/replace`. An id may stay there after its member was replaced: no other
     /// member ever has it.
     pub replace: BTreeSet<MemberId>,
-    /// The annotation `synod.dev/transfer-leader`, if it names a leadership.
+    /// The annotation `synod.dev/transfer-leader`, if it is valid.
     pub transfer: Option<Transfer>,
-    /// The annotation `synod.dev/rotate-ca`. A value that differs from the last one carried out
-    /// requests a new CA.
+    /// The annotation `synod.dev/rotate-ca`. A value that differs from the last one acted on requests a new CA.
     pub rotate: Option<String>,
     /// The current status.
     pub status: PaxosClusterStatus,
     /// The StatefulSet, if there is one.
-    pub set: Option<SetFacts>,
+    pub set: Option<ObservedSet>,
     /// The pods, by ordinal.
-    pub pods: BTreeMap<u32, PodFacts>,
+    pub pods: BTreeMap<u32, ObservedPod>,
     /// The PVCs, by ordinal.
-    pub pvcs: BTreeMap<u32, PvcFacts>,
+    pub pvcs: BTreeMap<u32, ObservedPvc>,
     /// The members' reports, by ordinal.
     pub reports: BTreeMap<u32, Report>,
-    /// Why the other members did not answer, by ordinal.
-    pub silent: BTreeMap<u32, String>,
-    /// Those of them that wait for space on their disks before they start.
-    pub without_space: BTreeSet<u32>,
+    /// Why the other members are unreachable, by ordinal.
+    pub unreachable: BTreeMap<u32, String>,
+    /// The unreachable members that cannot start because their disks are full.
+    pub disk_full: BTreeSet<u32>,
     /// `minAvailable` of our disruption budget, if there is one.
     pub budget: Option<i32>,
     /// Whether the budget lacks its owner, or has other metadata than the spec requests.
@@ -67,33 +66,33 @@ pub struct Observed {
     /// Whether this operator builds the pods differently from the previous version, and other
     /// clusters are rolled first.
     pub awaits_rollout_slot: bool,
-    /// Whether the API server has rejected the StatefulSet's template lately.
+    /// Whether the API server has rejected the StatefulSet's template recently.
     pub template_rejected: bool,
     /// UIDs of the pods whose members have run for a while without following the leader.
-    pub cut_off: BTreeSet<String>,
-    /// Seconds for which every reconcile has found a quorum that answers and has no leader.
+    pub partitioned: BTreeSet<String>,
+    /// Seconds for which every reconcile has found a quorum that responds and has no leader.
     pub leaderless_seconds: i64,
     /// Why pods could not be created (FailedCreate events), newest first.
     pub failed_creates: Vec<String>,
     /// The existing nodes, by name; `None` if the operator may not read them.
-    pub nodes: Option<BTreeMap<String, NodeFacts>>,
+    pub nodes: Option<BTreeMap<String, ObservedNode>>,
 }
 
-/// A write that a step consists of: to the pod or the PVC of an ordinal, or to the number of pods.
+/// A write that a step needs: to the pod or the PVC of an ordinal, or to the size of the StatefulSet.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Write {
     /// Labels the pod.
     Label(u32),
     /// Evicts or deletes the pod.
     Stop(u32),
-    /// Marks, retires or deletes the PVC.
+    /// Annotates, retires or deletes the PVC.
     Pvc(u32),
     /// Changes the replicas of the StatefulSet.
     Size,
 }
 
 impl Write {
-    /// The key under which a rejection is remembered, and the UID of the object: the next one of that name is tried at once.
+    /// The key under which a rejection is cached, and the object's UID, so that a recreated object is tried at once.
     pub(crate) fn key(self, observed: &Observed) -> (String, &str) {
         let uid = match self {
             Write::Label(ordinal) | Write::Stop(ordinal) => observed.pods.get(&ordinal).map(|p| &p.uid),
@@ -106,10 +105,10 @@ impl Write {
 
 /// A node.
 #[derive(Clone, Debug, Default, PartialEq)]
-pub struct NodeFacts {
+pub struct ObservedNode {
     /// Its labels. Volumes are bound by these, never by the node's name.
     pub labels: BTreeMap<String, String>,
-    /// Whether a person declared the node shut down (taint `node.kubernetes.io/out-of-service`).
+    /// Whether a user declared the node shut down (taint `node.kubernetes.io/out-of-service`).
     pub out_of_service: bool,
     /// Whether its Ready condition is false or unknown.
     pub not_ready: bool,
@@ -152,23 +151,22 @@ pub struct PvcTemplate {
 
 /// The StatefulSet.
 #[derive(Clone, Debug, Default, PartialEq)]
-pub struct SetFacts {
+pub struct ObservedSet {
     /// Its UID.
     pub uid: String,
     /// The resourceVersion, on which writes are conditional.
     pub resource_version: String,
     /// `spec.replicas`.
     pub replicas: u32,
-    /// The replicas that the operator last wrote; `None` if an older operator did. If they differ from
-    /// `replicas`, someone else has changed those.
+    /// The replicas that the operator last wrote; `None` without the annotation. If they differ from `replicas`, someone
+    /// else has scaled the StatefulSet.
     pub applied_size: Option<u32>,
-    /// The generation of the PaxosCluster from which its pods were built; `None` if an
-    /// older operator built them.
-    pub made_from: Option<i64>,
-    /// Hash of its pod template as an operator built it; `None` if an older operator did.
+    /// The generation of the PaxosCluster from which its pods were built; `None` without the annotation.
+    pub source_generation: Option<i64>,
+    /// Hash of its pod template as the operator built it; `None` without the annotation.
     pub template: Option<String>,
     /// Whether it has the annotation of a cluster that holds a rollout slot.
-    pub has_turn: bool,
+    pub has_rollout_slot: bool,
     /// `metadata.generation`.
     pub generation: i64,
     /// `status.observedGeneration`: the generation to which `update_revision` applies.
@@ -178,20 +176,20 @@ pub struct SetFacts {
     /// Whether it is being deleted.
     pub deleting: bool,
     /// Whether it has fields that the operator never sets, and that contradict those that it sets.
-    pub contradicts: bool,
+    pub has_conflicting_fields: bool,
     /// Its volumeClaimTemplate.
     pub pvc_template: Option<PvcTemplate>,
 }
 
 /// A pod.
 #[derive(Clone, Debug, Default, PartialEq)]
-pub struct PodFacts {
+pub struct ObservedPod {
     /// Its UID, which deletes and evictions carry.
     pub uid: String,
     /// Time at which it was created.
     pub created: Option<Timestamp>,
     /// Whether a container has ever run in it.
-    pub began: bool,
+    pub has_started: bool,
     /// Its address; `None` before it has one.
     pub ip: Option<String>,
     /// Its node; `None` before it has one.
@@ -205,24 +203,24 @@ pub struct PodFacts {
     /// Whether it is being deleted.
     pub deleting: bool,
     /// The end of its grace period; `None` if it is not being deleted.
-    pub stops_by: Option<Timestamp>,
+    pub grace_period_end: Option<Timestamp>,
     /// Its `controller-revision-hash`.
     pub revision: String,
     /// Its label `synod.dev/role`.
     pub role: Option<String>,
     /// Whether it has the label by which the disruption budget counts it.
     pub counted: bool,
-    /// Whether the kubelet reports that the member's own container is ready, which means that it participates. It is false
-    /// if the kubelet itself is silent.
-    pub serving: bool,
-    /// Whether the kubelet reports that the member's own container has started, and is not ready.
-    pub idle: bool,
+    /// Whether the kubelet reports the sidecar container as ready, which means that the member is active. False if the node
+    /// is unreachable.
+    pub sidecar_ready: bool,
+    /// Whether the kubelet reports that the sidecar container has started, but is not ready.
+    pub sidecar_unready: bool,
     /// Why it cannot run; `None` if it can.
-    pub trouble: Option<Trouble>,
+    pub failure: Option<PodFailure>,
     /// The newest warning Event, as `REASON: message`, while it is scheduled and has no address.
     pub warning: Option<String>,
     /// Whether Kubernetes has marked it not ready because its kubelet stopped reporting.
-    pub node_is_silent: bool,
+    pub node_unreachable: bool,
     /// Its tolerations, including those that admission has added.
     pub tolerations: Vec<Toleration>,
     /// Why no node that can use its volume would accept it. Checked only if it is unschedulable or due for a restart.
@@ -231,16 +229,16 @@ pub struct PodFacts {
 
 /// Why a pod cannot run.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Trouble {
+pub struct PodFailure {
     /// The kind of problem.
-    pub kind: TroubleKind,
+    pub kind: FailureKind,
     /// The message of the kubelet or the scheduler.
     pub message: String,
 }
 
 /// Kinds of problems that keep a pod from running.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum TroubleKind {
+pub enum FailureKind {
     /// An image cannot be fetched.
     Image,
     /// A container fails repeatedly, or cannot be created.
@@ -253,11 +251,10 @@ pub enum TroubleKind {
 
 /// A PVC.
 #[derive(Clone, Debug, Default, PartialEq)]
-pub struct PvcFacts {
+pub struct ObservedPvc {
     /// Its UID, which deletes carry.
     pub uid: String,
-    /// Its resourceVersion. Decisions about a disk are carried out only if nobody has
-    /// changed the PVC since.
+    /// Its resourceVersion. Decisions about a disk are executed only if nobody has changed the PVC since.
     pub version: String,
     /// Whether it is being deleted.
     pub deleting: bool,
@@ -267,23 +264,22 @@ pub struct PvcFacts {
     pub member: Option<MemberId>,
     /// Its annotation `synod.dev/cluster-id`.
     pub cluster: Option<ClusterId>,
-    /// Whether these marks name no volume, because an older operator wrote them. They may describe an earlier
-    /// volume. Marks that name another volume are ignored.
-    pub has_old_marks: bool,
+    /// Whether the PVC is bound, but its identity annotations name no volume, so they may describe an earlier one.
+    /// Annotations that name another volume are ignored.
+    pub identity_lacks_volume: bool,
     /// The requested size in bytes.
     pub requested: u64,
     /// The volume's size in bytes; 0 while unknown.
     pub capacity: u64,
-    /// Time since which the kubelet has yet to grow its file system; `None` if it does not.
-    pub grows_since: Option<Timestamp>,
+    /// Time since which a file system resize is pending; `None` if none is.
+    pub resize_pending_since: Option<Timestamp>,
     /// Whether it is owned by our PaxosCluster.
     pub owned: bool,
-    /// Whether it is owned by an earlier PaxosCluster of the same name, and will be deleted as that one was.
+    /// Whether it is owned by an earlier PaxosCluster of the same name, so that the garbage collector will delete it.
     pub inherited: bool,
     /// Its volume; `None` before it has one.
     pub volume: Option<String>,
-    /// Whether its volume is bound to a node that does not exist. This is checked only if a
-    /// member does not answer.
+    /// Whether its volume is bound to a node that does not exist. This is checked only if a member is unreachable.
     pub stranded: bool,
     /// Whether it lacks the cluster's label, and was found by its name.
     pub unlabelled: bool,
@@ -291,12 +287,12 @@ pub struct PvcFacts {
     pub metadata_patch: Option<Value>,
 }
 
-/// A leadership that a person ends. No other one has its ballot, so a request is carried out at most once.
+/// A user's request for a leadership transfer. It names the current ballot, so it is executed at most once.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Transfer {
     /// The ballot.
     pub ballot: Ballot,
-    /// The pod that shall lead next; `None`: any.
+    /// The pod that should lead next; `None` for any.
     pub to: Option<String>,
 }
 
@@ -348,17 +344,17 @@ pub struct Report {
     /// Version of the sidecar.
     pub version: String,
     /// The space on its disk.
-    pub room: DiskSpace,
+    pub disk_space: DiskSpace,
     /// Free bytes on its disk.
     pub free_bytes: u64,
     /// Size of its disk; 0 from sidecars that do not say.
     pub disk_bytes: u64,
-    /// Whether its disk has completed no write for seconds. It answers its peers all the same, and stores nothing.
+    /// Whether its disk has completed no write for seconds. It still responds to its peers, but stores nothing.
     pub disk_hangs: bool,
-    /// How far it has followed a change of the CA.
+    /// How far it is in a CA rotation.
     pub trust: Trust,
     /// The replicated settings; `None` before it knows a log, and from sidecars without such settings.
-    pub settings: Option<InForce>,
+    pub settings: Option<VersionedSettings>,
 }
 
 /// The space on a member's disk.
@@ -373,7 +369,7 @@ pub enum DiskSpace {
     Full,
 }
 
-/// How far a member has followed a change of the CA. The handshake with it shows this.
+/// How far a member is in a CA rotation, as the TLS handshake shows.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Trust {
     /// It knows only the old CA.

@@ -2,7 +2,7 @@
 
 use crate::crd::Reason;
 
-/// Something that the API server rejected, or that the spec asks for but is impossible: a person has to act.
+/// A write that the API server rejected, or an invalid part of the spec. The user has to act.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Rejection {
     /// The reason in the condition.

@@ -6,7 +6,7 @@
 //!
 //! docs: operator-rules.md, rule 10.
 
-use crate::crd::FirstSettings;
+use crate::crd::InitialSettings;
 
 /// The settings as comparable values.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -34,9 +34,9 @@ pub struct Retention {
     pub age_ms: Option<u64>,
 }
 
-impl From<Settings> for FirstSettings {
-    fn from(settings: Settings) -> FirstSettings {
-        FirstSettings {
+impl From<Settings> for InitialSettings {
+    fn from(settings: Settings) -> InitialSettings {
+        InitialSettings {
             heartbeat_ms: settings.heartbeat_ms,
             election_timeout_ms: settings.election_timeout_ms,
             leases: settings.leases,
@@ -48,8 +48,8 @@ impl From<Settings> for FirstSettings {
     }
 }
 
-impl From<&FirstSettings> for Settings {
-    fn from(first: &FirstSettings) -> Settings {
+impl From<&InitialSettings> for Settings {
+    fn from(first: &InitialSettings) -> Settings {
         Settings {
             heartbeat_ms: first.heartbeat_ms,
             election_timeout_ms: first.election_timeout_ms,
@@ -66,7 +66,7 @@ impl From<&FirstSettings> for Settings {
 
 /// The settings in force, as a member has applied them.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct InForce {
+pub struct VersionedSettings {
     /// Their version. A change names the version that it is based on.
     pub version: u64,
     /// The values.

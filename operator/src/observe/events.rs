@@ -9,20 +9,19 @@ use kube::api::ListParams;
 
 use crate::context::Context;
 use crate::model::names::ClusterName;
-use crate::model::observed::{PodFacts, PvcFacts, SetFacts, TroubleKind};
+use crate::model::observed::{FailureKind, ObservedPod, ObservedPvc, ObservedSet};
 
-/// Largest number of Events that are read of one object.
+/// Maximum number of Events that are read of one object.
 const EVENTS: u32 = 100;
 
-/// Seconds after which an Event says nothing about the present. Controllers repeat what still fails at least every 17
-/// minutes.
+/// Seconds after which an Event is obsolete. Controllers repeat the Event of a lasting failure at least every 17 minutes.
 const EVENT_SECONDS: i64 = 1_200;
 
 /// Why the StatefulSet controller cannot create a missing pod, newest first.
 pub(super) async fn failed_creates(
     ctx: &Context,
     name: &ClusterName,
-    set: Option<&SetFacts>,
+    set: Option<&ObservedSet>,
     pods: usize,
 ) -> Vec<String> {
     let short = set.filter(|set| usize::try_from(set.replicas).unwrap_or(0) > pods);
@@ -34,37 +33,37 @@ pub(super) async fn failed_creates(
     }
 }
 
-/// Sets [`PodFacts::warning`]: the kubelet reports mounts and sandboxes only in Events.
-pub(super) async fn add_warnings(ctx: &Context, name: &ClusterName, pods: &mut BTreeMap<u32, PodFacts>) {
-    for pod in pods.values_mut().filter(|p| p.node.is_some() && p.ip.is_none() && p.trouble.is_none()) {
+/// Sets [`ObservedPod::warning`]: the kubelet reports mounts and sandboxes only in Events.
+pub(super) async fn add_warnings(ctx: &Context, name: &ClusterName, pods: &mut BTreeMap<u32, ObservedPod>) {
+    for pod in pods.values_mut().filter(|p| p.node.is_some() && p.ip.is_none() && p.failure.is_none()) {
         let warnings = events(ctx, &name.namespace, &pod.uid, None, None).await;
         pod.warning = warnings.into_iter().find(|warning| !warning.starts_with("FailedScheduling"));
     }
 }
 
-/// The scheduler does not say why a pod's PVC has no volume, but the PVC's Events do. Only the first pod in trouble is
-/// reported in the status.
+/// Adds the PVC's latest warning to the first failing pod, which is the one that the status reports. The scheduler does not
+/// say why a PVC is unbound.
 pub(super) async fn add_pvc_warning(
     ctx: &Context,
     name: &ClusterName,
-    pods: &mut BTreeMap<u32, PodFacts>,
-    pvcs: &BTreeMap<u32, PvcFacts>,
+    pods: &mut BTreeMap<u32, ObservedPod>,
+    pvcs: &BTreeMap<u32, ObservedPvc>,
 ) {
-    let first = pods.iter_mut().find_map(|(ordinal, pod)| Some((*ordinal, pod.trouble.as_mut()?)));
-    let Some((ordinal, trouble)) = first else { return };
-    if trouble.kind == TroubleKind::Unschedulable
-        && trouble.message.contains("PersistentVolumeClaim")
+    let first = pods.iter_mut().find_map(|(ordinal, pod)| Some((*ordinal, pod.failure.as_mut()?)));
+    let Some((ordinal, failure)) = first else { return };
+    if failure.kind == FailureKind::Unschedulable
+        && failure.message.contains("PersistentVolumeClaim")
         && let Some(pvc) = pvcs.get(&ordinal)
         && let Some(warning_text) =
             events(ctx, &name.namespace, &pvc.uid, None, None).await.into_iter().next()
     {
-        trouble.message = format!("{}; {}: {warning_text}", trouble.message, name.pvc(ordinal));
+        failure.message = format!("{}; {}: {warning_text}", failure.message, name.pvc(ordinal));
     }
 }
 
 /// The warnings about an object, newest first and none from before `since`. Quota and admission are reported only on the
-/// StatefulSet, mounts and sandboxes only on the pod. Best effort: without the right to read Events,
-/// the status contains less detail.
+/// StatefulSet, mounts and sandboxes only on the pod. Best effort: without permission to read Events, the status
+/// contains less detail.
 async fn events(
     ctx: &Context,
     namespace: &str,

@@ -1,8 +1,7 @@
-//! Which operator runs a PaxosCluster if several are installed for its namespace (docs: decisions/0091).
+//! Decides which operator runs a PaxosCluster if several are installed for its namespace (docs: decisions/0091).
 //!
-//! Two installations would undo each other's changes without end. So the first one that reconciles a cluster
-//! writes the name of its lease to `status.operator`. Another one changes nothing, and says so in the condition
-//! `Contested`, for as long as that lease is in use.
+//! Two installations would undo each other's changes endlessly. So the first one that reconciles a cluster writes the name
+//! of its lease to `status.operator`. While that lease is in use, another installation only sets the condition `Contested`.
 
 use k8s_openapi::api::coordination::v1::Lease;
 
@@ -15,7 +14,7 @@ use crate::error::{Error, code};
 /// The name of the other operator that runs this cluster; `None` if this one runs it, or may begin to.
 ///
 /// # Errors
-/// If the API server does not answer.
+/// If the API server does not respond.
 pub async fn other(ctx: &Context, status: &PaxosClusterStatus) -> Result<Option<String>, Error> {
     let Some(other) = status.operator.as_ref().filter(|name| **name != ctx.settings.lease) else {
         return Ok(None);
@@ -25,7 +24,7 @@ pub async fn other(ctx: &Context, status: &PaxosClusterStatus) -> Result<Option<
     let in_use = match api.get_opt(name).await {
         Ok(Some(lease)) => ctx.leases.is_in_use(other, lease.spec, ctx.now()),
         Ok(None) => false,
-        // Without the right to read the lease, only a person can tell that the other operator is gone.
+        // Without permission to read the lease, only a user can tell that the other operator is gone.
         Err(error) if code(&error) == Some(403) => true,
         Err(error) => return Err(Error::api("reading the lease of another operator")(error)),
     };

@@ -1,4 +1,4 @@
-//! Asks the members for their status.
+//! Queries the members' status.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -7,22 +7,22 @@ use futures::future::join_all;
 use crate::context::Context;
 use crate::members::{Access, target};
 use crate::members::{MemberError, MemberRequest, MemberResponse};
-use crate::model::observed::{PodFacts, Report, Trust};
+use crate::model::observed::{ObservedPod, Report, Trust};
 use crate::validate::Desired;
 
 /// What the members reported, by ordinal. [`crate::model::observed::Observed`] describes the fields.
 #[derive(Default)]
 pub(super) struct StatusReports {
     pub(super) reports: BTreeMap<u32, Report>,
-    pub(super) silent: BTreeMap<u32, String>,
-    pub(super) without_space: BTreeSet<u32>,
+    pub(super) unreachable: BTreeMap<u32, String>,
+    pub(super) disk_full: BTreeSet<u32>,
 }
 
-/// Asks the members of all pods in parallel.
-pub(super) async fn ask(
+/// Queries the members of all pods in parallel.
+pub(super) async fn query_all(
     ctx: &Context,
     desired: &Desired,
-    pods: &BTreeMap<u32, PodFacts>,
+    pods: &BTreeMap<u32, ObservedPod>,
     access: &Access,
 ) -> StatusReports {
     let requests = pods
@@ -32,22 +32,22 @@ pub(super) async fn ask(
     for (ordinal, response) in join_all(requests).await {
         match response {
             Ok(report) => drop(responses.reports.insert(ordinal, report)),
-            Err(None) => drop(responses.silent.insert(ordinal, "it has no address yet".to_owned())),
+            Err(None) => drop(responses.unreachable.insert(ordinal, "it has no address yet".to_owned())),
             Err(Some(error)) => {
-                responses.without_space.extend(matches!(error, MemberError::DiskFull).then_some(ordinal));
-                responses.silent.insert(ordinal, error.to_string());
+                responses.disk_full.extend(matches!(error, MemberError::DiskFull).then_some(ordinal));
+                responses.unreachable.insert(ordinal, error.to_string());
             }
         }
     }
     responses
 }
 
-/// Asks one member, trying one set of credentials after the other. The error is `None` if it cannot be asked yet.
+/// Queries one member, trying each set of credentials in turn. The error is `None` if it has no address yet.
 async fn report(
     ctx: &Context,
     desired: &Desired,
     ordinal: u32,
-    pod: &PodFacts,
+    pod: &ObservedPod,
     access: &Access,
 ) -> Result<Report, Option<MemberError>> {
     let trusts: Vec<Trust> = match access {
@@ -57,10 +57,10 @@ async fn report(
     let mut last = None;
     for trust in trusts {
         let Some(target) = target(desired, ordinal, pod, access, trust) else { break };
-        last = Some(match ctx.members.ask(&target, MemberRequest::Status).await {
+        last = Some(match ctx.members.send(&target, MemberRequest::Status).await {
             Ok(MemberResponse::Report(report)) => return Ok(Report { trust, ..*report }),
             Ok(MemberResponse::Done | MemberResponse::Recovery(_)) => {
-                MemberError::Malformed("it is no report".to_owned())
+                MemberError::Malformed("it is not a status report".to_owned())
             }
             // It has accepted these credentials.
             Err(full @ MemberError::DiskFull) => return Err(Some(full)),

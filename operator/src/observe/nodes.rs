@@ -10,21 +10,21 @@ use k8s_openapi::api::core::v1::{
     Node, NodeSelectorRequirement, NodeSelectorTerm, PersistentVolume, Taint, Toleration,
 };
 
-use crate::model::observed::{NodeFacts, Obstacle, ObstacleKind};
+use crate::model::observed::{ObservedNode, Obstacle, ObstacleKind};
 
-/// The taint with which a person declares a node to be shut down permanently.
+/// The taint with which a user declares a node to be shut down permanently.
 const OUT_OF_SERVICE: &str = "node.kubernetes.io/out-of-service";
 
 /// The taint of a cordoned node.
 const CORDON: &str = "node.kubernetes.io/unschedulable";
 
-/// The facts that the plan needs about the nodes, by name.
-pub(super) fn facts(nodes: &[Node]) -> BTreeMap<String, NodeFacts> {
-    nodes.iter().filter_map(|node| Some((node.metadata.name.clone()?, node_facts(node)))).collect()
+/// What the planner needs to know about the nodes, by name.
+pub(super) fn convert_all(nodes: &[Node]) -> BTreeMap<String, ObservedNode> {
+    nodes.iter().filter_map(|node| Some((node.metadata.name.clone()?, convert_node(node)))).collect()
 }
 
 /// The same for one node.
-pub(super) fn node_facts(node: &Node) -> NodeFacts {
+pub(super) fn convert_node(node: &Node) -> ObservedNode {
     let spec = node.spec.clone().unwrap_or_default();
     let mut taints = spec.taints.unwrap_or_default();
     let out_of_service = taints.iter().any(|t| t.key == OUT_OF_SERVICE);
@@ -34,7 +34,7 @@ pub(super) fn node_facts(node: &Node) -> NodeFacts {
         taints.insert(0, Taint { key: CORDON.into(), effect: "NoSchedule".into(), ..Taint::default() });
     }
     let mut conditions = node.status.iter().flat_map(|status| status.conditions.iter().flatten());
-    NodeFacts {
+    ObservedNode {
         labels: node.metadata.labels.clone().unwrap_or_default(),
         out_of_service,
         not_ready: conditions.any(|c| c.type_ == "Ready" && c.status != "True"),
@@ -43,7 +43,7 @@ pub(super) fn node_facts(node: &Node) -> NodeFacts {
 }
 
 /// Why a node accepts no new pod with these tolerations; `None` if it does.
-pub(super) fn obstacle(name: &str, node: &NodeFacts, tolerations: &[Toleration]) -> Option<Obstacle> {
+pub(super) fn obstacle(name: &str, node: &ObservedNode, tolerations: &[Toleration]) -> Option<Obstacle> {
     let taint = node.taints.iter().find(|taint| !tolerations.iter().any(|t| tolerates(t, taint)));
     let kind = match taint {
         _ if node.not_ready => ObstacleKind::NotReady,
@@ -67,24 +67,26 @@ fn tolerates(toleration: &Toleration, taint: &Taint) -> bool {
 }
 
 /// Whether a node can use a volume.
-pub(super) fn can_use(volume: &PersistentVolume, name: &str, node: &NodeFacts) -> bool {
+pub(super) fn can_use(volume: &PersistentVolume, name: &str, node: &ObservedNode) -> bool {
     let required = volume.spec.as_ref().and_then(|s| s.node_affinity.as_ref()?.required.as_ref());
     required.is_none_or(|required| required.node_selector_terms.iter().any(|term| fits(term, name, node)))
 }
 
 /// Whether a volume is bound to a node, and no such node exists. A volume that is bound to a zone, or to
 /// nothing, is never stranded, because a new node may fit.
-pub(super) fn stranded(volume: &PersistentVolume, nodes: &BTreeMap<String, NodeFacts>) -> bool {
+pub(super) fn stranded(volume: &PersistentVolume, nodes: &BTreeMap<String, ObservedNode>) -> bool {
     let affinity = volume.spec.as_ref().and_then(|s| s.node_affinity.as_ref());
-    let Some(required) = affinity.and_then(|a| a.required.as_ref()) else { return mutant!(MovableGivenUp) };
+    let Some(required) = affinity.and_then(|a| a.required.as_ref()) else {
+        return mutant!(NetworkVolumeStranded);
+    };
     let terms = &required.node_selector_terms;
     !terms.is_empty()
-        && terms.iter().all(names_a_node)
+        && terms.iter().all(selects_single_node)
         && !nodes.iter().any(|(name, node)| can_use(volume, name, node))
 }
 
-/// Whether only a single node can meet a term: by its host name, its name, or a driver's own key for it.
-fn names_a_node(term: &NodeSelectorTerm) -> bool {
+/// Whether a term selects a single node: by its host name, its name, or a CSI driver's own topology key.
+fn selects_single_node(term: &NodeSelectorTerm) -> bool {
     let by_label = |e: &NodeSelectorRequirement| {
         let last = e.key.rsplit('/').next().unwrap_or_default();
         matches!(last, "hostname" | "node" | "node-name" | "nodename" | "node-id")
@@ -95,7 +97,7 @@ fn names_a_node(term: &NodeSelectorTerm) -> bool {
 }
 
 /// Whether a node meets every requirement of a term. Source: the Kubernetes API, NodeSelectorTerm.
-fn fits(term: &NodeSelectorTerm, name: &str, node: &NodeFacts) -> bool {
+fn fits(term: &NodeSelectorTerm, name: &str, node: &ObservedNode) -> bool {
     let labels = term.match_expressions.iter().flatten();
     let fields = term.match_fields.iter().flatten();
     let empty = labels.clone().next().is_none() && fields.clone().next().is_none();
@@ -105,12 +107,11 @@ fn fits(term: &NodeSelectorTerm, name: &str, node: &NodeFacts) -> bool {
 }
 
 /// The value of a node's label.
-fn value<'a>(node: &'a NodeFacts, name: &'a str, key: &str) -> Option<&'a str> {
-    if mutant!(NamesForLabels) { Some(name) } else { node.labels.get(key).map(String::as_str) }
+fn value<'a>(node: &'a ObservedNode, name: &'a str, key: &str) -> Option<&'a str> {
+    if mutant!(NodeNameComparedWithLabel) { Some(name) } else { node.labels.get(key).map(String::as_str) }
 }
 
-/// Whether a value meets one requirement. An unknown operator counts as met: a volume must not be given up
-/// because of a word that this version does not understand.
+/// Whether a value meets one requirement. An unknown operator counts as met, so that no volume is given up because of it.
 fn meets(requirement: &NodeSelectorRequirement, value: Option<&str>) -> bool {
     let values = requirement.values.as_deref().unwrap_or_default();
     let listed = value.is_some_and(|v| values.iter().any(|w| w == v));
@@ -141,19 +142,19 @@ mod tests {
         volume(json!([{ "matchExpressions": [{ "key": key, "operator": operator, "values": values }] }]))
     }
 
-    fn nodes(nodes: &[(&str, &[(&str, &str)])]) -> BTreeMap<String, NodeFacts> {
+    fn nodes(nodes: &[(&str, &[(&str, &str)])]) -> BTreeMap<String, ObservedNode> {
         let labels = |pairs: &[(&str, &str)]| {
             pairs.iter().map(|(k, v)| ((*k).to_owned(), (*v).to_owned())).collect::<BTreeMap<_, _>>()
         };
-        let fact = |pairs| NodeFacts { labels: labels(pairs), ..NodeFacts::default() };
+        let fact = |pairs| ObservedNode { labels: labels(pairs), ..ObservedNode::default() };
         nodes.iter().map(|(name, pairs)| ((*name).to_owned(), fact(pairs))).collect()
     }
 
     const HOST: &str = "kubernetes.io/hostname";
 
-    /// O3: the node is called ip-10-0-0-1, and its host name label is a.
+    /// The node is called ip-10-0-0-1, and its host name label is a.
     #[test]
-    fn o3_a_host_name_is_looked_for_in_the_labels_and_never_among_the_names() {
+    fn host_name_is_matched_against_labels_not_node_names() {
         let there = nodes(&[("ip-10-0-0-1", &[(HOST, "a")])]);
         assert!(!stranded(&on(HOST, "In", json!(["a"])), &there));
         assert!(!stranded(&on(HOST, "In", json!(["b", "a"])), &there));
@@ -163,7 +164,7 @@ mod tests {
     }
 
     #[test]
-    fn o4_a_volume_that_other_nodes_can_use_is_never_stranded() {
+    fn volume_that_other_nodes_can_use_is_never_stranded() {
         let there = nodes(&[("n", &[(HOST, "n")])]);
         assert!(!stranded(&PersistentVolume::default(), &there), "a network volume");
         assert!(!stranded(&on("topology.kubernetes.io/zone", "In", json!(["gone"])), &there), "a zone");
@@ -226,19 +227,19 @@ mod tests {
                 tainted,
             ),
         ] {
-            let node = node_facts(&serde_json::from_value(json!({ "spec": spec })).unwrap());
+            let node = convert_node(&serde_json::from_value(json!({ "spec": spec })).unwrap());
             let list: Vec<Toleration> = serde_json::from_value(tolerations.clone()).unwrap();
             assert_eq!(obstacle("n", &node, &list).map(|o| o.kind), expected, "{spec} {tolerations}");
         }
     }
 
     #[test]
-    fn a_node_out_of_service_is_told_by_its_taint() {
+    fn out_of_service_taint_is_detected() {
         let node: Node = serde_json::from_value(json!({
             "metadata": { "name": "n" },
             "spec": { "taints": [{ "key": OUT_OF_SERVICE, "effect": "NoExecute", "value": "nodeshutdown" }] },
         }))
         .unwrap();
-        assert!(facts(&[node, Node::default()])["n"].out_of_service);
+        assert!(convert_all(&[node, Node::default()])["n"].out_of_service);
     }
 }

@@ -10,15 +10,15 @@ use k8s_openapi::apimachinery::pkg::util::intstr::IntOrString;
 use kube::api::ListParams;
 use kube::{Api, ResourceExt};
 
-use super::{facts, secrets};
+use super::{convert, secrets};
 use crate::build::{self, Kind};
-use crate::context::{Context, Inherited, Raw};
+use crate::context::{ClusterObjects, Context, Inherited};
 use crate::error::Error;
 use crate::members::Access;
 use crate::model::names::{
     ANNOTATION_APPLIED, ANNOTATION_TLS_ID, CONFIG_VOLUME, ClusterName, LABEL_COUNTED, MAX_MEMBERS,
 };
-use crate::model::observed::PvcFacts;
+use crate::model::observed::ObservedPvc;
 use crate::observe::ownership::{Ownership, check_origin, check_owner, owned};
 
 use crate::validate::Desired;
@@ -31,8 +31,8 @@ const SEARCH_KEY: &str = "UnlabelledPvcs";
 /// Reads the cluster's objects. `is_deleting` says whether the PaxosCluster is being deleted.
 ///
 /// # Errors
-/// If the API server does not answer, or [`Error::RestoredCopy`].
-pub async fn read(ctx: &Context, desired: &Desired, is_deleting: bool) -> Result<Raw, Error> {
+/// If the API server does not respond, or [`Error::RestoredCopy`].
+pub async fn read(ctx: &Context, desired: &Desired, is_deleting: bool) -> Result<ClusterObjects, Error> {
     let name = &desired.name;
     let (client, ns) = (ctx.client.clone(), name.namespace.as_str());
     let sets: Api<StatefulSet> = Api::namespaced(client.clone(), ns);
@@ -48,7 +48,7 @@ pub async fn read(ctx: &Context, desired: &Desired, is_deleting: bool) -> Result
     );
     let set = set.map_err(Error::api("reading the StatefulSet"))?;
     let mut pods = pods.map_err(Error::api("listing the pods"))?.items;
-    let mut pvcs = pvcs.map_err(Error::api("listing the volume claims"))?.items;
+    let mut pvcs = pvcs.map_err(Error::api("listing the PVCs"))?.items;
     let budget = budget.map_err(Error::api("reading the disruption budget"))?;
     pods.retain(|pod| name.ordinal_of_pod(&pod.name_any()).is_some());
     set.iter()
@@ -73,20 +73,20 @@ pub async fn read(ctx: &Context, desired: &Desired, is_deleting: bool) -> Result
     })?;
     inherited.tls_id = tls_id.or(inherited.tls_id);
     // Keep only what is used: the objects of many stable clusters would fill the operator's memory.
-    let (set_facts, pods) = (own_set.map(facts::set), facts::pods(name, &pods));
+    let (observed_set, pods) = (own_set.map(convert::set), convert::pods(name, &pods));
     // Another application's StatefulSet of this name has PVCs of these names, too.
     if ownership != Some(None) && !mutant!(UnlabelledPvcsIgnored) {
         let pod_count = pods.keys().last().map_or(0, |ordinal| ordinal + 1);
-        let in_use = set_facts.as_ref().filter(|_| !is_deleting).map(|set| set.replicas.max(pod_count));
+        let in_use = observed_set.as_ref().filter(|_| !is_deleting).map(|set| set.replicas.max(pod_count));
         pvcs.extend(unlabelled_pvcs(ctx, desired, &pvcs, in_use).await?);
     }
     let budget = budget.filter(|b| check_owner(&b.metadata, desired, Kind::PodDisruptionBudget).is_ok());
-    Ok(Raw {
-        set: set_facts,
+    Ok(ClusterObjects {
+        set: observed_set,
         is_foreign: set.as_ref().is_some_and(|s| !owned(&s.metadata, &name.uid)),
         set_hash: set.as_ref().and_then(|s| s.annotations().get(ANNOTATION_APPLIED)).cloned(),
         pods,
-        pvcs: pvc_facts(desired, &pvcs),
+        pvcs: observed_pvcs(desired, &pvcs),
         budget: budget.as_ref().and_then(min_available),
         budget_outdated: budget.is_some_and(|budget| is_outdated(desired, &budget)),
         access,
@@ -116,7 +116,7 @@ async fn unlabelled_pvcs(
 ) -> Result<Vec<PersistentVolumeClaim>, Error> {
     let name = &desired.name;
     let api: Api<PersistentVolumeClaim> = Api::namespaced(ctx.client.clone(), &name.namespace);
-    // A change of the size starts a new search, so that a PVC is not lost from view when its pod goes.
+    // A change of the size starts a new search, so that a PVC is not lost from view when its pod is deleted.
     let scope = format!("{in_use:?}/{}", desired.replicas);
     let limit = in_use.filter(|_| ctx.applied_within(&name.uid, SEARCH_KEY, &scope, SEARCH_SECONDS));
     let names = (0..limit.unwrap_or(MAX_MEMBERS)).map(|ordinal| name.pvc(ordinal));
@@ -131,18 +131,17 @@ async fn unlabelled_pvcs(
     Ok(found)
 }
 
-fn pvc_facts(desired: &Desired, pvcs: &[PersistentVolumeClaim]) -> BTreeMap<u32, PvcFacts> {
-    let mut all = facts::pvcs(&desired.name, pvcs);
+fn observed_pvcs(desired: &Desired, pvcs: &[PersistentVolumeClaim]) -> BTreeMap<u32, ObservedPvc> {
+    let mut all = convert::pvcs(&desired.name, pvcs);
     for pvc in pvcs {
-        if let Some(facts) = desired.name.ordinal_of_pvc(&pvc.name_any()).and_then(|o| all.get_mut(&o)) {
-            facts.metadata_patch = build::pvc_patch(desired, &pvc.metadata);
+        if let Some(observed) = desired.name.ordinal_of_pvc(&pvc.name_any()).and_then(|o| all.get_mut(&o)) {
+            observed.metadata_patch = build::pvc_patch(desired, &pvc.metadata);
         }
     }
     all
 }
 
-/// The minimum of available pods in a budget; `None` for a budget that still selects by
-/// an older operator's label.
+/// `minAvailable` of a budget; `None` if its selector was changed, so that the budget is written again.
 fn min_available(budget: &PodDisruptionBudget) -> Option<i32> {
     let spec = budget.spec.as_ref()?;
     let exceptions = spec.selector.as_ref()?.match_expressions.as_ref()?;

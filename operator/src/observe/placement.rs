@@ -10,16 +10,16 @@ use kube::api::ListParams;
 use super::nodes;
 use crate::context::Context;
 use crate::error::code;
-use crate::model::observed::{NodeFacts, Observed, Obstacle, ObstacleKind, PodFacts, TroubleKind};
+use crate::model::observed::{FailureKind, Observed, ObservedNode, ObservedPod, Obstacle, ObstacleKind};
 use crate::plan::View;
 use crate::validate::Desired;
 
-/// Sets [`PodFacts::obstacle`] of the pods that are unschedulable or due for a restart.
+/// Sets [`ObservedPod::obstacle`] of the pods that are unschedulable or due for a restart.
 pub(super) async fn add_obstacles(ctx: &Context, desired: &Desired, observed: &mut Observed) {
     let view = View::new(desired, observed);
     let mut found = Vec::new();
     for (ordinal, pod) in observed.pods.iter().filter(|(_, pod)| !pod.deleting) {
-        let is_unschedulable = pod.trouble.as_ref().is_some_and(|t| t.kind == TroubleKind::Unschedulable);
+        let is_unschedulable = pod.failure.as_ref().is_some_and(|t| t.kind == FailureKind::Unschedulable);
         if is_unschedulable || (pod.node.is_some() && view.needs_restart(*ordinal)) {
             let volume = observed.pvcs.get(ordinal).and_then(|pvc| pvc.volume.as_deref());
             found.push((*ordinal, obstacle(ctx, desired, observed, pod, volume).await));
@@ -34,7 +34,7 @@ async fn obstacle(
     ctx: &Context,
     desired: &Desired,
     observed: &Observed,
-    pod: &PodFacts,
+    pod: &ObservedPod,
     volume: Option<&str>,
 ) -> Option<Obstacle> {
     let tolerations = tolerations(desired, pod);
@@ -56,15 +56,15 @@ async fn obstacle(
 /// Reads a node itself, since the cached list may be older than a cordon.
 async fn node_obstacle(ctx: &Context, name: &str, tolerations: &[Toleration]) -> Option<Obstacle> {
     match Api::<Node>::all(ctx.client.clone()).get_opt(name).await {
-        Ok(node) => nodes::obstacle(name, &nodes::node_facts(&node?), tolerations),
-        // An installation without the right to read nodes must still be able to restart pods.
+        Ok(node) => nodes::obstacle(name, &nodes::convert_node(&node?), tolerations),
+        // An installation without permission to read nodes must still be able to restart pods.
         Err(error) if code(&error) == Some(403) => None,
         Err(_) => Some(Obstacle { node: name.to_owned(), kind: ObstacleKind::Unreadable }),
     }
 }
 
 /// The tolerations of the next pod: those of the spec, and those that admission has added to this one.
-fn tolerations(desired: &Desired, pod: &PodFacts) -> Vec<Toleration> {
+fn tolerations(desired: &Desired, pod: &ObservedPod) -> Vec<Toleration> {
     let listed = desired.spec.template.as_ref().and_then(|template| template.get("spec")?.get("tolerations"));
     let mut all: Vec<Toleration> =
         listed.and_then(|list| serde_json::from_value(list.clone()).ok()).unwrap_or_default();
@@ -77,17 +77,17 @@ pub(super) async fn read_volume(ctx: &Context, name: Option<&str>) -> Option<Per
     Api::all(ctx.client.clone()).get_opt(name?).await.ok()?
 }
 
-/// The nodes, read once for all clusters that need them within a few seconds; `None` if the operator may not
-/// read them, in which case a person has to declare a node lost. If a pod's node is missing from the list,
-/// the node may be newer than the list, so it counts as gone only if it does not exist now either. While a
-/// member is `lost`, the nodes are always read again. docs: operator-rules.md, "Rights".
+/// The nodes, read once for all clusters that need them within a few seconds; `None` if the operator may not read them, in
+/// which case a user has to declare a node lost. If a pod's node is missing from the list, the node may be newer than the
+/// list, so it counts as gone only if it does not exist now either. While a member is `lost`, the nodes are always read
+/// again. docs: operator-rules.md, "Rights".
 pub(super) async fn list_nodes(
     ctx: &Context,
-    pods: &BTreeMap<u32, PodFacts>,
+    pods: &BTreeMap<u32, ObservedPod>,
     lost: bool,
-) -> Option<Arc<BTreeMap<String, NodeFacts>>> {
+) -> Option<Arc<BTreeMap<String, ObservedNode>>> {
     if let Some(known) = ctx.nodes().filter(|_| !lost || mutant!(NodesReadOnce)) {
-        let lacks = |nodes: &BTreeMap<String, NodeFacts>| {
+        let lacks = |nodes: &BTreeMap<String, ObservedNode>| {
             pods.values().filter_map(|p| p.node.as_ref()).any(|node| !nodes.contains_key(node))
         };
         if !known.as_deref().is_some_and(lacks) {
@@ -98,7 +98,7 @@ pub(super) async fn list_nodes(
     let read = match api.list(&ListParams::default()).await {
         // The operator itself runs on a node, so an empty list cannot be right.
         Ok(list) if list.items.is_empty() => None,
-        Ok(list) => Some(Arc::new(nodes::facts(&list.items))),
+        Ok(list) => Some(Arc::new(nodes::convert_all(&list.items))),
         Err(e) => {
             if code(&e) != Some(403) {
                 tracing::debug!(error = %e, "nodes cannot be read");

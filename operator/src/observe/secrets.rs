@@ -1,4 +1,4 @@
-//! Reads a cluster's CA, and issues the operator's own pair from it.
+//! Reads a cluster's CA, and issues the operator's client certificate from it.
 
 use k8s_openapi::api::core::v1::Secret;
 use k8s_openapi::jiff::Timestamp;
@@ -11,7 +11,7 @@ use crate::crd::TlsMode;
 use crate::error::Error;
 use crate::model::observed::Trust;
 use crate::observe::ownership::check_owner;
-use crate::tls::{CertificateAuthority, Pair, bundle, is_unfit, tls_id};
+use crate::tls::{CertificateAuthority, CertifiedKey, bundle, needs_reissue, tls_id};
 use crate::validate::Desired;
 
 use crate::members::{Access, MemberAccess};
@@ -31,64 +31,66 @@ pub(super) async fn access(ctx: &Context, desired: &Desired) -> Result<(Access, 
     }
 }
 
-/// Credentials for the members of a cluster with managed TLS, newest first. While the CA changes, the
-/// credentials that a member accepts show how far it has followed. docs: operator-rules.md, "TLS".
+/// Credentials for the members of a cluster with managed TLS, newest first. During a CA rotation, the credentials that a
+/// member accepts show how far it is. docs: operator-rules.md, "TLS".
 fn managed(
     ctx: &Context,
     desired: &Desired,
-    stored: Option<Stored>,
-    standing: Vec<String>,
+    stored: Option<StoredCa>,
+    mounted: Vec<String>,
 ) -> Result<Access, Error> {
     let name = &desired.name;
     let Some(stored) = stored else {
-        let pair = ctx.last_pair(&name.uid);
-        return Ok(match (pair, standing.is_empty()) {
-            (Some(pair), false) => Access::Tls(vec![MemberAccess::new(Trust::Old, standing.concat(), pair)]),
+        let key_pair = ctx.last_key_pair(&name.uid);
+        return Ok(match (key_pair, mounted.is_empty()) {
+            (Some(key_pair), false) => {
+                Access::Tls(vec![MemberAccess::new(Trust::Old, mounted.concat(), key_pair)])
+            }
             _ => Access::NotYet,
         });
     };
-    let newest = stored.ca.pair().certificate.clone();
+    let newest = stored.ca.key_pair().certificate.clone();
     let now = offset(ctx.now());
     let old = match &stored.previous {
         Some(previous) => Some(previous.operator(now)?),
-        None => ctx.last_pair(&name.uid),
+        None => ctx.last_key_pair(&name.uid),
     };
-    let pair = match ctx.pair(&name.uid, &newest).filter(|p| !is_unfit(&p.certificate, now)) {
-        Some(pair) => pair,
+    let key_pair = match ctx.key_pair(&name.uid, &newest).filter(|p| !needs_reissue(&p.certificate, now)) {
+        Some(key_pair) => key_pair,
         None => stored.ca.operator(now)?,
     };
-    let settled = standing.is_empty() || standing == bundle(&newest);
-    let mut ways = vec![MemberAccess::new(Trust::Newest, newest.clone(), pair.clone())];
+    let settled = mounted.is_empty() || mounted == bundle(&newest);
+    let mut candidates = vec![MemberAccess::new(Trust::Newest, newest.clone(), key_pair.clone())];
     if settled {
-        ctx.cache_pair(&name.uid, &newest, pair);
+        ctx.cache_key_pair(&name.uid, &newest, key_pair);
     } else {
         let mut both = bundle(&newest);
-        both.extend(standing.into_iter().filter(|c| !bundle(&newest).contains(c)));
-        ways.push(MemberAccess::new(Trust::Both, both.concat(), pair));
-        ways.extend(old.map(|pair| MemberAccess::new(Trust::Old, both.concat(), pair)));
+        both.extend(mounted.into_iter().filter(|c| !bundle(&newest).contains(c)));
+        candidates.push(MemberAccess::new(Trust::Both, both.concat(), key_pair));
+        candidates.extend(old.map(|key_pair| MemberAccess::new(Trust::Old, both.concat(), key_pair)));
     }
-    Ok(Access::Tls(ways))
+    Ok(Access::Tls(candidates))
 }
 
 /// The stored CA of a cluster.
-pub(crate) struct Stored {
+pub(crate) struct StoredCa {
     /// The newest one.
     pub(crate) ca: CertificateAuthority,
-    /// The previous one, while the members change over.
+    /// The previous one, during a rotation.
     pub(crate) previous: Option<CertificateAuthority>,
     /// The Secret.
     pub(crate) secret: Secret,
 }
 
 /// The stored CA of a cluster, if there is one.
-pub(crate) async fn ca(ctx: &Context, desired: &Desired) -> Result<Option<Stored>, Error> {
+pub(crate) async fn ca(ctx: &Context, desired: &Desired) -> Result<Option<StoredCa>, Error> {
     let Some(secret) = secret(ctx, desired, &desired.name.ca_secret()).await? else { return Ok(None) };
-    let pair = |crt, key| Pair { certificate: text(&secret, crt), key: text(&secret, key) };
-    let ca = CertificateAuthority::stored(&desired.name, pair("ca.crt", "ca.key"))?;
-    let previous = pair("previous.crt", "previous.key");
+    let key_pair = |crt, key| CertifiedKey { certificate: text(&secret, crt), key: text(&secret, key) };
+    let ca = CertificateAuthority::stored(&desired.name, key_pair("ca.crt", "ca.key"))?;
+    let previous = key_pair("previous.crt", "previous.key");
     let previous = Some(previous).filter(|p| !p.key.is_empty());
-    let previous = previous.and_then(|pair| CertificateAuthority::stored(&desired.name, pair).ok());
-    Ok(Some(Stored { ca, previous, secret }))
+    let previous = previous.and_then(|key_pair| CertificateAuthority::stored(&desired.name, key_pair).ok());
+    Ok(Some(StoredCa { ca, previous, secret }))
 }
 
 /// A Secret of this cluster, if there is one.
@@ -121,7 +123,7 @@ async fn provided(ctx: &Context, desired: &Desired) -> Result<Access, Error> {
             return Err(Error::Secret { secret: name, why: format!("has no {field}"), hint });
         }
     }
-    Ok(Access::Tls(vec![MemberAccess::new(Trust::Newest, ca, Pair { certificate, key })]))
+    Ok(Access::Tls(vec![MemberAccess::new(Trust::Newest, ca, CertifiedKey { certificate, key })]))
 }
 
 /// A field of a Secret as text; empty if it is missing or not text.

@@ -1,11 +1,12 @@
-//! Why a pod does not run, as far as Kubernetes reports it, and what helps. Gates and conditions both use these messages.
+//! Diagnoses why a pod does not run, as far as Kubernetes reports it, and what helps. Blockers and conditions share these
+//! messages.
 
 use std::fmt;
 
 use super::View;
-use super::view::absence;
+use super::view::unreachable_reason;
 use crate::crd::{Reason, ReplacePolicy};
-use crate::model::observed::{Obstacle, ObstacleKind, PodFacts, Trouble, TroubleKind};
+use crate::model::observed::{FailureKind, ObservedPod, Obstacle, ObstacleKind, PodFailure};
 
 /// What keeps a pod from running.
 pub(crate) struct Cause {
@@ -62,8 +63,8 @@ impl View<'_> {
         if on_node.is_some() || pod.deleting {
             return on_node;
         }
-        match &pod.trouble {
-            Some(trouble) => Some(self.trouble_cause(ordinal, pod, trouble)),
+        match &pod.failure {
+            Some(failure) => Some(self.failure_cause(ordinal, pod, failure)),
             None => self.mount_cause(ordinal, pod),
         }
     }
@@ -72,13 +73,13 @@ impl View<'_> {
     pub(crate) fn unreadiness(&self, ordinal: u32) -> String {
         let report = self.observed.reports.get(&ordinal);
         let pod = self.observed.pods.get(&ordinal).filter(|pod| !pod.deleting);
-        let (Some(report), Some(_)) = (report, pod) else { return absence(self, ordinal) };
+        let (Some(report), Some(_)) = (report, pod) else { return unreachable_reason(self, ordinal) };
         let name = self.desired.name.pod(ordinal);
         if report.disk_hangs {
             format!("{name}: its disk completes no writes")
         } else if !report.ready {
             format!("{name}: {}", report.reason)
-        } else if !self.heard.contains(&report.member) {
+        } else if !self.connected.contains(&report.member) {
             format!(
                 "{name}: it is not connected to the leader; check the network between the pods on port 7400"
             )
@@ -107,19 +108,19 @@ impl View<'_> {
         }
     }
 
-    fn node_cause(&self, pod: &PodFacts) -> Option<Cause> {
+    fn node_cause(&self, pod: &ObservedPod) -> Option<Cause> {
         let node = pod.node.as_ref().filter(|_| !pod.ready)?;
         let obstacle = Obstacle { node: node.clone(), kind: ObstacleKind::NotReady };
         let (problem, advice) = match self.observed.nodes.as_ref().map(|nodes| nodes.get(node)) {
             Some(None) => (format!("node {node} no longer exists"), None),
             Some(Some(facts)) if facts.not_ready => (obstacle.to_string(), Some(obstacle.advice())),
-            None if pod.node_is_silent => (obstacle.to_string(), Some(obstacle.advice())),
+            None if pod.node_unreachable => (obstacle.to_string(), Some(obstacle.advice())),
             _ => return None,
         };
         Some(Cause { reason: Reason::NodeNotReady, problem, advice })
     }
 
-    fn mount_cause(&self, ordinal: u32, pod: &PodFacts) -> Option<Cause> {
+    fn mount_cause(&self, ordinal: u32, pod: &ObservedPod) -> Option<Cause> {
         let is_about_volumes = |warning: &&String| {
             warning.starts_with("FailedMount") || warning.starts_with("FailedAttachVolume")
         };
@@ -133,13 +134,13 @@ impl View<'_> {
         Some(Cause { reason: Reason::MountFailed, problem: warning.clone(), advice })
     }
 
-    fn trouble_cause(&self, ordinal: u32, pod: &PodFacts, trouble: &Trouble) -> Cause {
-        let problem = trouble.message.clone();
-        let (reason, advice) = match trouble.kind {
-            TroubleKind::Unschedulable => return self.scheduling_cause(ordinal, pod, problem),
-            TroubleKind::Image => (Reason::ImagePullFailed, None),
+    fn failure_cause(&self, ordinal: u32, pod: &ObservedPod, failure: &PodFailure) -> Cause {
+        let problem = failure.message.clone();
+        let (reason, advice) = match failure.kind {
+            FailureKind::Unschedulable => return self.scheduling_cause(ordinal, pod, problem),
+            FailureKind::Image => (Reason::ImagePullFailed, None),
             // A damaged disk is one of the few reasons why the sidecar fails repeatedly.
-            TroubleKind::Crash
+            FailureKind::Crash
                 if problem.starts_with("container synod ") && !self.members_at(ordinal).is_empty() =>
             {
                 let logs =
@@ -149,13 +150,13 @@ impl View<'_> {
                     .map(|command| format!("; if its disk is damaged, have the member replaced: {command}"));
                 (Reason::CrashLooping, Some(logs + &replace.unwrap_or_default()))
             }
-            TroubleKind::Crash | TroubleKind::Failed => (Reason::CrashLooping, None),
+            FailureKind::Crash | FailureKind::Failed => (Reason::CrashLooping, None),
         };
         Cause { reason, problem, advice }
     }
 
     /// Explains the scheduler's `message`, which counts nodes and names none.
-    fn scheduling_cause(&self, ordinal: u32, pod: &PodFacts, message: String) -> Cause {
+    fn scheduling_cause(&self, ordinal: u32, pod: &ObservedPod, message: String) -> Cause {
         let pvc = self.observed.pvcs.get(&ordinal);
         let if_lost = || {
             self.replace_command(ordinal)
@@ -163,7 +164,7 @@ impl View<'_> {
         };
         let (problem, advice) = if let Some(obstacle) = &pod.obstacle {
             (
-                format!("no node takes the pod: {obstacle}, and no other can use its volume"),
+                format!("the pod cannot be scheduled: {obstacle}, and no other can use its volume"),
                 Some(obstacle.advice()),
             )
         } else if pvc.is_some_and(|pvc| pvc.stranded) {
@@ -174,7 +175,7 @@ impl View<'_> {
                 }
                 _ => if_lost(),
             };
-            ("no node takes the pod: the node of its volume is gone".to_owned(), advice)
+            ("the pod cannot be scheduled: the node of its volume is gone".to_owned(), advice)
         } else if self.observed.nodes.is_none() && is_volume_conflict(&message) {
             (format!("{message} The operator cannot read nodes, so check the node of its volume"), if_lost())
         } else {

@@ -1,4 +1,4 @@
-//! Hands leadership over when a person asks for it, and takes it from a member that the operator cannot reach.
+//! Transfers leadership on request, and away from a leader that the operator cannot reach.
 
 use std::cmp::Reverse;
 
@@ -6,22 +6,22 @@ use crate::crd::OperationType;
 use crate::model::names::MemberId;
 use crate::model::observed::{DiskSpace, MemberState};
 
-use super::{Gate, GateKind, Operation, Step, Verdict, View};
+use super::{Blocker, BlockerKind, Decision, Operation, Step, View};
 
-/// Seconds for which a leader may be silent while its pod has an address: its node or the network may be busy.
-const SILENCE: i64 = 30;
+/// Seconds for which a leader may be unreachable while its pod has an address: its node or the network may be busy.
+const LEADER_TIMEOUT_SECONDS: i64 = 30;
 
-/// Transfers leadership if the current one is the one that the request names. A request that cannot be carried
-/// out now delays nothing else: it stays until another leadership begins.
-pub(super) fn verdict(view: &View<'_>) -> Verdict {
-    let asked = view.observed.transfer.as_ref();
-    let (Some((from, leader)), Some(cluster), Some(asked)) = (view.leader, view.cluster, asked) else {
-        return Verdict::Idle;
+/// Transfers leadership if the request names the current ballot. A request that cannot be executed now blocks nothing else,
+/// and stays valid until the ballot changes.
+pub(super) fn decide(view: &View<'_>) -> Decision {
+    let request = view.observed.transfer.as_ref();
+    let (Some((from, leader)), Some(cluster), Some(request)) = (view.leader, view.cluster, request) else {
+        return Decision::Idle;
     };
-    if leader.ballot != asked.ballot {
-        return Verdict::Idle;
+    if leader.ballot != request.ballot {
+        return Decision::Idle;
     }
-    let to = match &asked.to {
+    let to = match &request.to {
         None => view.successor(from),
         Some(pod) => {
             let named = view.desired.name.ordinal_of_pod(pod).filter(|ordinal| *ordinal != from);
@@ -34,36 +34,39 @@ pub(super) fn verdict(view: &View<'_>) -> Verdict {
     };
     let kind = OperationType::Configure;
     let step = to.map(|(to, member)| Step::TransferLeader { from, to, member, cluster });
-    step.map_or(Verdict::Idle, |step| Verdict::step(step, kind, from))
+    step.map_or(Decision::Idle, |step| Decision::step(step, kind, from))
 }
 
-/// What to do where no member that answers leads. All changes go through the leader, so one that answers its
-/// followers but not the operator would hold them up forever: for instance on a node that was given up and still
-/// runs. Then a follower that answers asks for the leadership.
-pub(super) fn without_a_leader(view: &View<'_>, gate: Gate) -> Verdict {
-    let Some(leader) = view.hidden_leader.filter(|_| gate.kind == GateKind::NoLeader) else {
-        return Verdict::Wait(gate, None);
+/// Handles a cluster in which no reachable member leads. All changes go through the leader, so one that only its followers
+/// can reach would block them forever, for instance on a node that was given up but still runs. A reachable follower then
+/// requests the leadership.
+pub(super) fn without_a_leader(view: &View<'_>, blocker: Blocker) -> Decision {
+    let Some(leader) = view.unreachable_leader.filter(|_| blocker.kind == BlockerKind::NoLeader) else {
+        return Decision::Wait(blocker, None);
     };
-    let home = view.member_ordinals.get(&leader).copied();
-    let operation = Operation { kind: OperationType::Repair, ordinal: home };
-    let pod = home.and_then(|home| view.observed.pods.get(&home));
+    let home_ordinal = view.member_ordinals.get(&leader).copied();
+    let operation = Operation { kind: OperationType::Repair, ordinal: home_ordinal };
+    let pod = home_ordinal.and_then(|home_ordinal| view.observed.pods.get(&home_ordinal));
     let may_answer = pod.is_some_and(|pod| pod.ip.is_some() && !pod.deleting);
-    let waits = may_answer && !view.has_run_for(&operation, SILENCE);
-    match (view.cluster, heir(view, leader).filter(|_| !waits)) {
+    let waits = may_answer && !view.has_run_for(&operation, LEADER_TIMEOUT_SECONDS);
+    match (view.cluster, best_follower(view, leader).filter(|_| !waits)) {
         (Some(cluster), Some((ordinal, member))) => {
-            Verdict::Do(Step::TakeLeadership { ordinal, member, cluster, from: leader }, operation)
+            Decision::Do(Step::TakeLeadership { ordinal, member, cluster, from: leader }, operation)
         }
-        _ => Verdict::Wait(gate, Some(operation)),
+        _ => Decision::Wait(blocker, Some(operation)),
     }
 }
 
-/// The voter that should lead instead: it answers, is active and has space; preferably one that stays, with the newest
-/// revision, and then the one that knows the most.
-fn heir(view: &View<'_>, leader: MemberId) -> Option<(u32, MemberId)> {
+/// The voter that should take over: reachable, active and with disk space. Prefers one that stays and has the newest
+/// revision, and then the most up to date.
+fn best_follower(view: &View<'_>, leader: MemberId) -> Option<(u32, MemberId)> {
     let voters = view.voters();
     let fit = view.observed.reports.iter().filter(|(_, r)| {
         let follows = r.leader == Some(leader) && r.state == MemberState::Active && r.ready;
-        follows && voters.contains(&r.member) && view.live.contains(&r.member) && r.room != DiskSpace::Full
+        follows
+            && voters.contains(&r.member)
+            && view.live.contains(&r.member)
+            && r.disk_space != DiskSpace::Full
     });
     let best = fit.min_by_key(|(o, r)| (view.is_leaving_or_restarting(**o), Reverse(r.chosen_through), **o));
     best.map(|(o, r)| (*o, r.member))

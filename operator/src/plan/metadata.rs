@@ -1,4 +1,4 @@
-//! Class 5: updates role labels, the disruption budget and the marks on PVCs before the step that relies on
+//! Phase 5: updates role labels, the disruption budget and the identity annotations of PVCs, before the step that relies on
 //! them. docs: operator-rules.md, "Budget".
 
 use crate::crd::Budget;
@@ -6,7 +6,7 @@ use crate::model::names::MemberId;
 use crate::model::observed::{MemberState, Report, Write};
 
 use super::view::majority;
-use super::{PvcMark, RoleLabel, Step, View};
+use super::{PvcIdentity, RoleLabel, Step, View};
 
 /// `minAvailable`: a quorum of max(voters, target), not counting the member that leaves. While a pod
 /// is being restarted on purpose, it is a quorum of the current voters, since a target that is not
@@ -17,10 +17,10 @@ pub(super) fn budget(view: &View<'_>, leaving: Option<MemberId>, rolling: bool) 
         return None;
     }
     if view.config.is_none()
-        && let Some(standing) = view.observed.budget
+        && let Some(current) = view.observed.budget
     {
-        // No member answers: keep the budget that was calculated with more knowledge.
-        return u32::try_from(standing).ok();
+        // No member is reachable: keep the budget that was calculated when more was known.
+        return u32::try_from(current).ok();
     }
     let mut voters = view.voters();
     if let Some(leaving) = leaving {
@@ -35,7 +35,7 @@ pub(super) fn budget(view: &View<'_>, leaving: Option<MemberId>, rolling: bool) 
         majority(voters.len().max(target))
     };
     let quorum = if mutant!(BudgetTooLow) { quorum.saturating_sub(1) } else { quorum };
-    // Only a leader can say that a pod which was counted wrongly is back.
+    // Never lower the budget without a leader: only a leader can report that a voter is back.
     let floor = view.observed.budget.filter(|_| view.leader.is_none()).and_then(|b| u32::try_from(b).ok());
     let quorum = if is_locked(view) { quorum.max(voters.len()) } else { quorum };
     u32::try_from(quorum + miscounted(view, leaving)).ok().max(floor)
@@ -46,42 +46,42 @@ pub(super) fn budget(view: &View<'_>, leaving: Option<MemberId>, rolling: bool) 
 fn is_locked(view: &View<'_>) -> bool {
     let is_formed = view.observed.status.bootstrap.as_ref().is_some_and(|bootstrap| bootstrap.done);
     let voters = view.voters();
-    let healthy = voters.iter().filter(|member| view.serves(**member)).count();
+    let healthy = voters.iter().filter(|member| view.is_healthy(**member)).count();
     is_formed
-        && view.hidden_leader.is_none()
+        && view.unreachable_leader.is_none()
         && healthy < majority(voters.len())
         && !mutant!(BudgetOpenWithoutQuorum)
 }
 
-/// The number of pods that the budget counts only because their new labels are rejected. It asks for one more for each.
+/// The number of pods that the budget counts only because their new labels are rejected. `minAvailable` is raised by as
+/// many.
 fn miscounted(view: &View<'_>, leaving: Option<MemberId>) -> usize {
     let counts = |label: &&RoleLabel| {
         let counted = view.observed.pods.get(&label.ordinal).is_some_and(|pod| pod.counted);
         counted
             && !label.counted
             && view.is_rejected(Write::Label(label.ordinal))
-            && !mutant!(MiscountIgnored)
+            && !mutant!(BudgetIgnoresRejectedLabel)
     };
     labels(view, leaving).iter().filter(counts).count()
 }
 
-/// The labels, marks and budget that must be written before the plan's step; `None` if all are up to date or rejected.
+/// The labels, annotations and budget to write before the plan's step; `None` if all are up to date or rejected.
 pub(super) fn due(view: &View<'_>, leaving: Option<MemberId>, budget: Option<u32>) -> Option<Step> {
-    let (mut labels, mut marks) = (labels(view, leaving), marks(view));
+    let (mut labels, mut identities) = (labels(view, leaving), identities(view));
     labels.retain(|label| !view.is_rejected(Write::Label(label.ordinal)));
-    marks.retain(|mark| !view.is_rejected(Write::Pvc(mark.ordinal)));
-    let standing = view.observed.budget.and_then(|b| u32::try_from(b).ok());
-    let differs = standing != budget || view.observed.budget_outdated;
+    identities.retain(|identity| !view.is_rejected(Write::Pvc(identity.ordinal)));
+    let current = view.observed.budget.and_then(|b| u32::try_from(b).ok());
+    let differs = current != budget || view.observed.budget_outdated;
     let budget_due = view.observed.set.is_some() && differs && !view.observed.budget_rejected;
-    if labels.is_empty() && marks.is_empty() && !budget_due {
+    if labels.is_empty() && identities.is_empty() && !budget_due {
         return None;
     }
-    Some(Step::Tighten { labels, marks, budget: budget_due })
+    Some(Step::SyncMetadata { labels, identities, budget: budget_due })
 }
 
-/// Labels that differ. Roles stay as they are if no configuration is known, and a locked budget
-/// counts every voter. Behind a leader that does not answer the operator, members that participate are counted:
-/// one too many forbids a drain, and one too few could cost the quorum.
+/// Labels that differ. Roles stay unchanged if no configuration is known, and a locked budget counts every voter. With an
+/// unreachable leader, its followers are counted: one too many only blocks a drain, but one too few could cost the quorum.
 fn labels(view: &View<'_>, leaving: Option<MemberId>) -> Vec<RoleLabel> {
     let mut labels = Vec::new();
     for (ordinal, pod) in view.observed.pods.iter().filter(|(_, p)| !p.deleting) {
@@ -91,13 +91,15 @@ fn labels(view: &View<'_>, leaving: Option<MemberId>) -> Vec<RoleLabel> {
             (None, Some(_)) => continue,
         };
         let mut members = view.members_at(*ordinal).into_iter();
-        let heard = match view.leader {
-            _ if mutant!(BudgetCountsAll) || is_locked(view) => true,
-            Some(_) => members.any(|m| view.serves(m)),
-            None => pod.counted || (view.hidden_leader.is_some() && members.any(|m| view.live.contains(&m))),
+        let connected = match view.leader {
+            _ if mutant!(BudgetCountsPartitionedVoters) || is_locked(view) => true,
+            Some(_) => members.any(|m| view.is_healthy(m)),
+            None => {
+                pod.counted || (view.unreachable_leader.is_some() && members.any(|m| view.live.contains(&m)))
+            }
         };
         // A voter that is Ready but cut off must not count: otherwise a drain could cost the quorum.
-        let counted = heard && role == "voter";
+        let counted = connected && role == "voter";
         if pod.role.as_deref() != Some(role) || pod.counted != counted {
             labels.push(RoleLabel { ordinal: *ordinal, uid: pod.uid.clone(), role, counted });
         }
@@ -108,7 +110,7 @@ fn labels(view: &View<'_>, leaving: Option<MemberId>) -> Vec<RoleLabel> {
 /// The role of an ordinal's member in the configuration; `None` if no configuration is known.
 fn role(view: &View<'_>, ordinal: u32, leaving: Option<MemberId>) -> Option<&'static str> {
     let config = view.config?;
-    // While a pod's member is silent, the pod keeps the role of the member that was there.
+    // While a pod's member is unreachable, the pod keeps the role of the member that was there.
     let members = match view.observed.reports.get(&ordinal) {
         Some(r) => vec![r.member],
         None => view.members_at(ordinal),
@@ -121,44 +123,49 @@ fn role(view: &View<'_>, ordinal: u32, leaving: Option<MemberId>) -> Option<&'st
     })
 }
 
-/// PVCs whose marks differ from what is on the disk. A disk is marked before its member learns of a
-/// cluster, so that a PVC that outlives every pod still shows whose it is.
-fn marks(view: &View<'_>) -> Vec<PvcMark> {
-    let mut marks = Vec::new();
+/// PVCs whose identity annotations differ from what is on the disk. A PVC is annotated before its member joins a cluster, so
+/// it shows whose disk it is even without a pod.
+fn identities(view: &View<'_>) -> Vec<PvcIdentity> {
+    let mut identities = Vec::new();
     for (ordinal, report) in &view.observed.reports {
         let Some(pvc) = view.observed.pvcs.get(ordinal) else { continue };
-        // A removed member keeps its mark, which names the same member as the label `retired`. Without any mark,
-        // its PVC would be left behind.
+        // A removed member keeps its annotation, which names the same member as the label `retired`. Without any annotation,
+        // its PVC would never be cleaned up.
         let out = matches!(report.state, MemberState::Removed | MemberState::Fenced(_));
-        if out && (pvc.member.is_some() || mutant!(FencedUnmarked)) {
+        if out && (pvc.member.is_some() || mutant!(FencedDiskNotAnnotated)) {
             continue;
         }
-        // A mark that names the log stays as long as the disk is the same: it may be the only trace
-        // of an interrupted formation.
-        let kept = pvc.cluster.filter(|_| pvc.member == Some(report.member));
-        let listed = view.cluster.filter(|_| belongs(view, report.member));
-        let cluster = report.cluster.or(listed).or(kept);
+        // The cluster id stays as long as the disk is the same: it may be the only trace of an interrupted bootstrap.
+        let retained = pvc.cluster.filter(|_| pvc.member == Some(report.member));
+        let listed = view.cluster.filter(|_| is_bootstrap_member(view, report.member));
+        let cluster = report.cluster.or(listed).or(retained);
         let stays = *ordinal < view.desired.replicas;
-        let returns = pvc.retired.is_some() && stays && never_had_a_part(view, report);
-        if pvc.member != Some(report.member) || pvc.cluster != cluster || pvc.has_old_marks || returns {
-            marks.push(PvcMark { ordinal: *ordinal, uid: pvc.uid.clone(), member: report.member, cluster });
+        let returns = pvc.retired.is_some() && stays && was_never_added(view, report);
+        if pvc.member != Some(report.member) || pvc.cluster != cluster || pvc.identity_lacks_volume || returns
+        {
+            identities.push(PvcIdentity {
+                ordinal: *ordinal,
+                uid: pvc.uid.clone(),
+                member: report.member,
+                cluster,
+            });
         }
     }
-    marks
+    identities
 }
 
-/// Whether the member follows the log, but neither is nor was in any configuration. Its PVC can have been kept when
-/// the log was made smaller, before the member was added; it is not that of a removed member.
-fn never_had_a_part(view: &View<'_>, report: &Report) -> bool {
+/// Whether the member follows the log, but was never in a configuration. A scale-down may have retained its PVC before the
+/// member was added; it is not that of a removed member.
+fn was_never_added(view: &View<'_>, report: &Report) -> bool {
     let member = report.member;
     let follows = view.leader.is_some() && report.cluster == view.cluster;
     let unknown = report.config.as_ref().is_some_and(|c| c.get(member).is_none());
     let removed = view.was_removed(member) || report.removed.iter().any(|r| r.member == member);
-    follows && unknown && !removed && !mutant!(FollowerTakenForRemoved)
+    follows && unknown && !removed && !mutant!(UnaddedMemberConsideredRemoved)
 }
 
 /// Whether an empty disk is about to become a member, because it is listed for the bootstrap.
-fn belongs(view: &View<'_>, member: MemberId) -> bool {
+fn is_bootstrap_member(view: &View<'_>, member: MemberId) -> bool {
     let listed = view.observed.status.bootstrap.iter().flat_map(|b| &b.members);
     listed.filter_map(|m| m.member_id.parse::<MemberId>().ok()).any(|id| id == member)
 }

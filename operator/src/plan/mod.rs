@@ -24,9 +24,9 @@
 //! that is blocked past its deadline yields to the next ones (rule 12), and one whose step the API server rejects yields
 //! at once (`rejections`). PVCs are patched in every state, independently of the step (`pvcs`).
 
+mod blocker;
 mod bootstrap;
 mod cause;
-mod gate;
 mod leadership;
 mod metadata;
 mod pvcs;
@@ -54,36 +54,41 @@ use crate::model::observed::Observed;
 
 use crate::validate::Desired;
 
+pub use blocker::{Blocker, BlockerKind};
 pub(crate) use cause::Cause;
-pub use gate::{Gate, GateKind};
-pub(crate) use repair::cut_off;
-pub use step::{Change, Operation, Outcome, Plan, PvcChange, PvcMark, PvcPatch, RoleLabel, Step, describe};
+pub(crate) use repair::partitioned;
+pub use step::{
+    Change, Operation, Outcome, Plan, PvcChange, PvcIdentity, PvcPatch, RoleLabel, Step, describe,
+};
 pub use view::View;
 pub(crate) use view::majority;
 
-/// The result of one class of steps.
+/// The result of one phase.
 #[derive(Clone, Debug, PartialEq)]
-pub(crate) enum Verdict {
-    /// Nothing of this class is due.
+pub(crate) enum Decision {
+    /// Nothing of this phase is due.
     Idle,
     /// This step is due.
     Do(Step, Operation),
     /// Something is due but cannot be done yet.
-    Wait(Gate, Option<Operation>),
+    Wait(Blocker, Option<Operation>),
 }
 
-impl Verdict {
-    fn step(step: Step, kind: OperationType, ordinal: impl Into<Option<u32>>) -> Verdict {
-        Verdict::Do(step, Operation { kind, ordinal: ordinal.into() })
+impl Decision {
+    fn step(step: Step, kind: OperationType, ordinal: impl Into<Option<u32>>) -> Decision {
+        Decision::Do(step, Operation { kind, ordinal: ordinal.into() })
     }
 
     fn wait(
-        kind: GateKind,
+        kind: BlockerKind,
         message: impl Into<String>,
         operation: OperationType,
         ordinal: impl Into<Option<u32>>,
-    ) -> Verdict {
-        Verdict::Wait(Gate::new(kind, message), Some(Operation { kind: operation, ordinal: ordinal.into() }))
+    ) -> Decision {
+        Decision::Wait(
+            Blocker::new(kind, message),
+            Some(Operation { kind: operation, ordinal: ordinal.into() }),
+        )
     }
 }
 
@@ -104,101 +109,104 @@ pub(crate) fn operation_id(cluster: ClusterId, version: u64, verb: &str, member:
 /// Derives the next step, and what to report about it.
 pub fn plan(desired: &Desired, observed: &Observed) -> Plan {
     let view = View::new(desired, observed);
-    let verdict = decide(&view);
-    let leaving = match &verdict {
-        Verdict::Do(Step::RemoveMember(change), _) => Some(change.member),
+    let decision = decide(&view);
+    let leaving = match &decision {
+        Decision::Do(Step::RemoveMember(change), _) => Some(change.member),
         _ => None,
     };
-    let rolling = matches!(&verdict, Verdict::Do(Step::Evict { .. }, _));
+    let rolling = matches!(&decision, Decision::Do(Step::Evict { .. }, _));
     let budget = metadata::budget(&view, leaving, rolling);
-    let rests = matches!(&verdict, Verdict::Wait(gate, _) if gate.forbids_writes());
-    let pvcs = match &verdict {
-        Verdict::Do(..) | Verdict::Wait(..) if mutant!(RetainLate) => Vec::new(),
-        _ => pvcs::patches(&view, rests),
+    let is_suspended = matches!(&decision, Decision::Wait(blocker, _) if blocker.forbids_writes());
+    let pvcs = match &decision {
+        Decision::Do(..) | Decision::Wait(..) if mutant!(WhenDeletedAppliedLast) => Vec::new(),
+        _ => pvcs::patches(&view, is_suspended),
     };
-    let size = held_size(&view, &verdict);
+    let size = current_size(&view, &decision);
     let finalizer = pvcs::finalizer(&view);
-    let plan = |step, gate, operation| Plan { size, budget, step, gate, operation, pvcs, finalizer };
-    // Class 5: before a membership change or a restart, labels and budget must match the
-    // state that it leaves.
-    let tightened = if rests { None } else { metadata::due(&view, leaving, budget) };
-    match (tightened, verdict) {
-        (Some(step), Verdict::Do(_, operation)) => plan(Some(step), None, Some(operation)),
-        (Some(step), Verdict::Wait(_, operation)) => plan(Some(step), None, operation),
-        (Some(step), Verdict::Idle) => plan(Some(step), None, None),
-        (None, Verdict::Idle) => plan(None, None, None),
-        (None, Verdict::Wait(gate, operation)) => plan(None, Some(gate), operation),
-        (None, Verdict::Do(step, operation)) => {
+    let plan = |step, blocker, operation| Plan { size, budget, step, blocker, operation, pvcs, finalizer };
+    // Phase 5: before a membership change or a restart, labels and budget must match the state that it leaves.
+    let sync_step = if is_suspended { None } else { metadata::due(&view, leaving, budget) };
+    match (sync_step, decision) {
+        (Some(step), Decision::Do(_, operation)) => plan(Some(step), None, Some(operation)),
+        (Some(step), Decision::Wait(_, operation)) => plan(Some(step), None, operation),
+        (Some(step), Decision::Idle) => plan(Some(step), None, None),
+        (None, Decision::Idle) => plan(None, None, None),
+        (None, Decision::Wait(blocker, operation)) => plan(None, Some(blocker), operation),
+        (None, Decision::Do(step, operation)) => {
             let size = if let Step::Scale { to, .. } = &step { *to } else { size };
             Plan { size, ..plan(Some(step), None, Some(operation)) }
         }
     }
 }
 
-/// The size with which the set is written if the step does not change it. A new set is not first created
-/// without pods. If someone else changed the size, it is only lowered as far as the last pod that has, or may
-/// have, the disk of a configured member. docs: operator-rules.md, rule 4.
-fn held_size(view: &View<'_>, verdict: &Verdict) -> u32 {
+/// The size with which the StatefulSet is written if the step does not change it. A new one is never created empty. If
+/// someone else scaled it up, it is lowered only as far as the last pod that may have the disk of a configured member.
+/// docs: operator-rules.md, rule 4.
+fn current_size(view: &View<'_>, decision: &Decision) -> u32 {
     let own = view.size();
-    match verdict {
-        _ if mutant!(PutBackBelowMembers) => return own,
-        Verdict::Do(Step::Scale { to, .. }, _) if own == 0 => return *to,
+    match decision {
+        _ if mutant!(SizeRevertedBelowMembers) => return own,
+        Decision::Do(Step::Scale { to, .. }, _) if own == 0 => return *to,
         _ if own == 0 => return own,
         _ => {}
     }
-    let standing = view.observed.set.as_ref().map_or(own, |set| set.replicas);
-    let unsure = (own..standing).filter(|ordinal| view.may_hold(*ordinal).is_some()).max();
-    own.max(size::floor(view)).max(unsure.map_or(0, |ordinal| ordinal + 1))
+    let live = view.observed.set.as_ref().map_or(own, |set| set.replicas);
+    let uncertain = (own..live).filter(|ordinal| view.may_hold(*ordinal).is_some()).max();
+    own.max(size::floor(view)).max(uncertain.map_or(0, |ordinal| ordinal + 1))
 }
 
-/// Evaluates the classes in their order; the first one that has something to do or to wait for decides.
-fn decide(view: &View<'_>) -> Verdict {
-    let mended = repair::verdict(view);
-    match view.unless_rejected(bootstrap::verdict(view)) {
-        Verdict::Idle => {}
-        // Otherwise, a first pod with a bad image would block the formation forever.
-        Verdict::Wait(gate, _) if gate.kind.is_about_members() && mended != Verdict::Idle => return mended,
+/// Evaluates the phases in their order; the first one that has something to do or to wait for decides.
+fn decide(view: &View<'_>) -> Decision {
+    let repair_decision = repair::decide(view);
+    match view.unless_rejected(bootstrap::decide(view)) {
+        Decision::Idle => {}
+        // Otherwise a bootstrap pod with a bad image would block the bootstrap forever.
+        Decision::Wait(blocker, _)
+            if blocker.kind.is_about_members() && repair_decision != Decision::Idle =>
+        {
+            return repair_decision;
+        }
         other => return other,
     }
-    if mended != Verdict::Idle {
-        return mended;
+    if repair_decision != Decision::Idle {
+        return repair_decision;
     }
-    if let Some(gate) = view.no_quorum() {
-        return leadership::without_a_leader(view, gate);
+    if let Some(blocker) = view.no_quorum() {
+        return leadership::without_a_leader(view, blocker);
     }
-    if let Some(gate) = view.change_pending() {
-        return Verdict::Wait(gate, view.running_operation());
+    if let Some(blocker) = view.change_pending() {
+        return Decision::Wait(blocker, view.running_operation());
     }
-    let classes: [fn(&View<'_>) -> Verdict; 8] = [
+    let phases: [fn(&View<'_>) -> Decision; 8] = [
         replace::restore_voters,
-        replace::under_way,
+        replace::resume,
         replace::begin,
-        leadership::verdict,
-        settings::verdict,
-        scale_down::verdict,
-        roll::verdict,
-        scale_up::verdict,
+        leadership::decide,
+        settings::decide,
+        scale_down::decide,
+        roll::decide,
+        scale_up::decide,
     ];
-    let mut stuck: Option<(Gate, Option<Operation>)> = None;
-    for class in classes {
-        match view.unless_rejected(class(view)) {
-            Verdict::Idle => {}
-            Verdict::Wait(gate, operation)
-                if stuck.is_none() && gate.yields(view.overdue(operation.as_ref())) =>
+    let mut stuck: Option<(Blocker, Option<Operation>)> = None;
+    for phase in phases {
+        match view.unless_rejected(phase(view)) {
+            Decision::Idle => {}
+            Decision::Wait(blocker, operation)
+                if stuck.is_none() && blocker.yields(view.overdue(operation.as_ref())) =>
             {
-                stuck = Some((gate, operation));
+                stuck = Some((blocker, operation));
             }
-            Verdict::Wait(..) if stuck.is_some() => {}
-            // After a stuck class, only steps are allowed that do not reduce the number of healthy
+            Decision::Wait(..) if stuck.is_some() => {}
+            // After a stuck phase, only steps are allowed that do not reduce the number of healthy
             // voters. docs: rule 12.
-            Verdict::Do(step, _) if stuck.is_some() && view.may_lower_voters(&step) => {}
-            // The stuck operation stays recorded, so that its time continues to count until its gate opens.
-            Verdict::Do(step, own) => {
+            Decision::Do(step, _) if stuck.is_some() && view.may_lower_voters(&step) => {}
+            // The stuck operation stays recorded, so its deadline keeps running until it is unblocked.
+            Decision::Do(step, own) => {
                 let recorded = stuck.and_then(|(_, operation)| operation).unwrap_or(own);
-                return Verdict::Do(step, recorded);
+                return Decision::Do(step, recorded);
             }
             other => return other,
         }
     }
-    stuck.map_or(Verdict::Idle, |(gate, operation)| Verdict::Wait(gate, operation))
+    stuck.map_or(Decision::Idle, |(blocker, operation)| Decision::Wait(blocker, operation))
 }

@@ -1,84 +1,88 @@
-//! Class 6: pods that do not work and whose restart loses nothing, even without a quorum. docs:
-//! operator-rules.md, rules 8 and 9.
+//! Phase 6: restarts broken pods when that loses nothing, even without a quorum. docs: operator-rules.md, rules 8 and 9.
 
 use std::collections::BTreeSet;
 
 use crate::crd::OperationType;
-use crate::model::observed::{MemberState, PodFacts, Report};
+use crate::model::observed::{MemberState, ObservedPod, Report};
 
-use super::{Step, Verdict, View};
+use super::{Decision, Step, View};
 
 /// Seconds after which a container should have run in a new pod.
-const STARTS: i64 = 60;
+const START_TIMEOUT_SECONDS: i64 = 60;
 
-/// Deletes the first pod that has a problem and whose member takes no part, if it is outdated or its file system grows only
-/// with a restart; or the first pod whose node is gone and whose volume other nodes can use: it returns elsewhere as the same
-/// member.
-pub(super) fn verdict(view: &View<'_>) -> Verdict {
+/// Deletes the first pod that is broken, has no active member, and is due for a restart; or the first pod whose node is gone
+/// and whose volume other nodes can use, so that it returns elsewhere as the same member.
+pub(super) fn decide(view: &View<'_>) -> Decision {
     for (ordinal, pod) in &view.observed.pods {
-        // The disk is deleted with the pod: the member is replaced, or a person has to act.
+        // The disk is deleted with the pod: the member is replaced, or a user has to act.
         if view.is_pvc_terminating(*ordinal) {
             continue;
         }
-        let part = is_participating(view, *ordinal) && !mutant!(BrokenThoughVoting);
-        // A pod may never begin, for instance since a Secret that its template names is missing.
-        let old = |since| view.observed.now.duration_since(since).as_secs() > STARTS;
-        let idle = pod.node.is_some() && !pod.began && pod.created.is_some_and(old);
-        let broken = pod.trouble.is_some() || idle || view.observed.without_space.contains(ordinal);
+        let is_active_member = is_participating(view, *ordinal) && !mutant!(ActiveMembersPodDeleted);
+        // A pod may never start, for instance if a Secret in its template is missing.
+        let old = |since| view.observed.now.duration_since(since).as_secs() > START_TIMEOUT_SECONDS;
+        let never_started = pod.node.is_some() && !pod.has_started && pod.created.is_some_and(old);
+        let broken = pod.failure.is_some() || never_started || view.observed.disk_full.contains(ordinal);
         // A partition may heal by itself, which is better than a pod that cannot be scheduled again.
-        let is_cut_off = view.observed.cut_off.contains(&pod.uid) && pod.obstacle.is_none();
-        let stuck = broken && !part || is_cut_off;
-        // A roll would do both, but it waits for this pod, and for a quorum.
+        let is_cut_off = view.observed.partitioned.contains(&pod.uid) && pod.obstacle.is_none();
+        let stuck = broken && !is_active_member || is_cut_off;
+        // A roll would restart it too, but waits for this pod and for a quorum.
         let due = stuck && !pod.deleting && view.needs_restart(*ordinal);
         let abandoned = abandoned(view, *ordinal, pod);
         if due || abandoned {
             let step = Step::DeletePod { ordinal: *ordinal, uid: pod.uid.clone(), force: abandoned };
-            let verdict = view.unless_rejected(Verdict::step(step, OperationType::Repair, *ordinal));
-            if !verdict.is_rejected() {
-                return verdict;
+            let decision = view.unless_rejected(Decision::step(step, OperationType::Repair, *ordinal));
+            if !decision.is_rejected() {
+                return decision;
             }
         }
     }
-    Verdict::Idle
+    Decision::Idle
 }
 
-/// UIDs of the pods whose members run, and follow no leader although there is one. Their template may have cut them off, for
-/// instance by a label that a NetworkPolicy selects. Without a leader no member can participate, and a restart would only delay
-/// the next one, unless all have started and read their disks: then they may be cut off from each other.
-pub(crate) fn cut_off(view: &View<'_>) -> BTreeSet<String> {
-    let alone = |ordinal: &u32| {
+/// UIDs of the pods whose members run but follow no leader, although there is one. Their template may have partitioned them,
+/// for instance by a label that a NetworkPolicy selects. Without a leader, a restart would only delay the election; then
+/// pods count only once all have finished recovery, since they may be partitioned from each other.
+pub(crate) fn partitioned(view: &View<'_>) -> BTreeSet<String> {
+    let follows_no_leader = |ordinal: &u32| {
         let leads = view.leader.is_some();
-        let heard = leads && view.members_at(*ordinal).iter().any(|m| view.heard.contains(m));
-        !heard && view.observed.reports.get(ordinal).is_none_or(|report| report.leader.is_none())
+        let connected = leads && view.members_at(*ordinal).iter().any(|m| view.connected.contains(m));
+        !connected && view.observed.reports.get(ordinal).is_none_or(|report| report.leader.is_none())
     };
     let waits = |ordinal: u32| {
         let reads = |report: &Report| report.state == MemberState::Recovering;
-        view.observed.pods.get(&ordinal).is_some_and(|pod| pod.idle)
+        view.observed.pods.get(&ordinal).is_some_and(|pod| pod.sidecar_unready)
             && !view.observed.reports.get(&ordinal).is_some_and(reads)
     };
     let counts = view.leader.is_some() || (0..view.size()).all(waits);
-    let idle = view.observed.pods.iter().filter(|(_, pod)| pod.idle && counts);
-    idle.filter(|(ordinal, _)| alone(ordinal)).map(|(_, pod)| pod.uid.clone()).collect()
+    let sidecar_unready = view.observed.pods.iter().filter(|(_, pod)| pod.sidecar_unready && counts);
+    sidecar_unready
+        .filter(|(ordinal, _)| follows_no_leader(ordinal))
+        .map(|(_, pod)| pod.uid.clone())
+        .collect()
 }
 
-/// Whether the member at an ordinal participates, according to itself or to the leader, or, if the operator cannot reach
-/// it, to its kubelet: each is enough to keep its pod.
+/// Whether the member at an ordinal is active according to itself, to the leader, or, if it is unreachable, to its kubelet.
+/// Any of these is enough to keep its pod.
 fn is_participating(view: &View<'_>, ordinal: u32) -> bool {
-    let says_so = match view.observed.reports.get(&ordinal) {
+    let reports_active = match view.observed.reports.get(&ordinal) {
         Some(report) => report.state == MemberState::Active,
-        None => view.observed.pods.get(&ordinal).is_some_and(|pod| pod.serving) && !mutant!(UnheardIsBroken),
+        None => {
+            view.observed.pods.get(&ordinal).is_some_and(|pod| pod.sidecar_ready)
+                && !mutant!(UnreachableConsideredBroken)
+        }
     };
-    says_so || view.members_at(ordinal).iter().any(|m| view.live.contains(m))
+    reports_active || view.members_at(ordinal).iter().any(|m| view.live.contains(m))
 }
 
-/// Whether the pod does not answer, its Node object is gone, or was declared out of service and Kubernetes deletes the
-/// pod for it, and other nodes can use its volume.
-fn abandoned(view: &View<'_>, ordinal: u32, pod: &PodFacts) -> bool {
+/// Whether a pod should be force-deleted: it is unreachable, its node is gone or out of service, and other nodes can use its
+/// volume.
+fn abandoned(view: &View<'_>, ordinal: u32, pod: &ObservedPod) -> bool {
     let (Some(nodes), Some(node)) = (&view.observed.nodes, &pod.node) else { return false };
-    let gone =
-        nodes.get(node).is_none_or(|n| n.out_of_service && pod.deleting) || mutant!(ForcedWhereNodesLive);
-    let heard = view.observed.reports.contains_key(&ordinal)
+    let gone = nodes.get(node).is_none_or(|n| n.out_of_service && pod.deleting)
+        || mutant!(PodForceDeletedOnLiveNode);
+    let connected = view.observed.reports.contains_key(&ordinal)
         || view.members_at(ordinal).iter().any(|m| view.live.contains(m));
     let usable = view.observed.pvcs.get(&ordinal).is_some_and(|c| !c.stranded);
-    gone && !heard && usable
+    gone && !connected && usable
 }

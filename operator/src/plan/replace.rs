@@ -1,6 +1,6 @@
-//! Class 8: members whose disks are lost, empty or rolled back are removed from the configuration, and their
-//! ordinals start again with new ids. The removal acts as the fence: a PVC or a pod is deleted only
-//! afterwards. docs: operator-rules.md, rule 8.
+//! Phase 8: members whose disks are lost, empty or rolled back are removed from the configuration, and their ordinals start
+//! again with new ids. The removal acts as the fence: a PVC or a pod is deleted only afterwards.
+//! docs: operator-rules.md, rule 8.
 
 use std::collections::BTreeSet;
 
@@ -8,24 +8,24 @@ use k8s_openapi::jiff::Timestamp;
 
 use crate::crd::{OperationType, ReplacePolicy};
 use crate::model::names::MemberId;
-use crate::model::observed::{MemberState, PvcFacts, Report, TroubleKind};
+use crate::model::observed::{FailureKind, MemberState, ObservedPvc, Report};
 
-use super::{GateKind, Step, Verdict, View, scale_down, scale_up};
+use super::{BlockerKind, Decision, Step, View, scale_down, scale_up};
 
 const KIND: OperationType = OperationType::Replace;
 
 /// Promotes any caught-up learner while the log has fewer voters than the spec requests. This comes before all other changes:
 /// the ordinal that lost its voter may take long to get a new disk.
-pub(super) fn restore_voters(view: &View<'_>) -> Verdict {
+pub(super) fn restore_voters(view: &View<'_>) -> Decision {
     if has_all_voters(view) || mutant!(SpareLearnerIgnored) {
-        return Verdict::Idle;
+        return Decision::Idle;
     }
     let mut promotions =
         spare_learners(view).map(|ordinal| view.unless_rejected(scale_up::admit(view, ordinal)));
-    match promotions.find(|verdict| matches!(verdict, Verdict::Do(..))) {
+    match promotions.find(|decision| matches!(decision, Decision::Do(..))) {
         // An operation in progress keeps its record, and so its deadline.
-        Some(Verdict::Do(step, own)) => Verdict::Do(step, view.running_operation().unwrap_or(own)),
-        _ => Verdict::Idle,
+        Some(Decision::Do(step, own)) => Decision::Do(step, view.running_operation().unwrap_or(own)),
+        _ => Decision::Idle,
     }
 }
 
@@ -40,54 +40,54 @@ fn spare_learners(view: &View<'_>) -> impl Iterator<Item = u32> {
             let is_learner =
                 view.config.and_then(|config| config.get(report.member)).is_some_and(|m| !m.voter);
             let leaves = view.observed.replace.contains(&report.member) || view.is_pvc_terminating(*ordinal);
-            is_learner && !leaves && view.serves(report.member)
+            is_learner && !leaves && view.is_healthy(report.member)
         })
     })
 }
 
-/// Continues a replacement that has begun: at an ordinal that stays, cleans up after the removed member, then
-/// admits the new disk until it votes. No other member is removed before that.
-pub(super) fn under_way(view: &View<'_>) -> Verdict {
+/// Continues a replacement in progress: cleans up after the removed member, then admits the new disk until it votes. No
+/// other member is removed before that.
+pub(super) fn resume(view: &View<'_>) -> Decision {
     let leftovers = (0..view.size().min(view.desired.replicas)).map(|ordinal| leftover(view, ordinal));
     view.first_of(leftovers.chain([admit_new_disk(view)]))
 }
 
 /// Admits the new disk of the recorded replacement.
-fn admit_new_disk(view: &View<'_>) -> Verdict {
+fn admit_new_disk(view: &View<'_>) -> Decision {
     let ordinal = view.running_operation().filter(|op| op.kind == KIND).and_then(|op| op.ordinal);
-    // There is no new disk to wait for while the old one may not go.
+    // There is no new disk to wait for while the deletion of the old one is rejected.
     match ordinal.filter(|ordinal| !view.unless_rejected(leftover(view, *ordinal)).is_rejected()) {
         // Wait until the old member is removed: two members at one ordinal would be one too many for its pod.
         Some(ordinal)
             if ordinal < view.size().min(view.desired.replicas) && !awaits_removal(view, ordinal) =>
         {
             match scale_up::admit(view, ordinal) {
-                Verdict::Wait(gate, operation) if finds_no_place(view, ordinal) => {
-                    make_room(view).unwrap_or(Verdict::Wait(gate, operation))
+                Decision::Wait(blocker, operation) if is_unschedulable(view, ordinal) => {
+                    scale_down_for_capacity(view).unwrap_or(Decision::Wait(blocker, operation))
                 }
                 // A learner has taken the vote, so the next lost member need not wait for this disk.
-                Verdict::Wait(..) if has_all_voters(view) && !lost(view).is_empty() => Verdict::Idle,
+                Decision::Wait(..) if has_all_voters(view) && !lost(view).is_empty() => Decision::Idle,
                 other => other,
             }
         }
-        _ => Verdict::Idle,
+        _ => Decision::Idle,
     }
 }
 
-fn finds_no_place(view: &View<'_>, ordinal: u32) -> bool {
-    let trouble = view.observed.pods.get(&ordinal).and_then(|pod| pod.trouble.as_ref());
-    trouble.is_some_and(|trouble| trouble.kind == TroubleKind::Unschedulable)
+fn is_unschedulable(view: &View<'_>, ordinal: u32) -> bool {
+    let failure = view.observed.pods.get(&ordinal).and_then(|pod| pod.failure.as_ref());
+    failure.is_some_and(|failure| failure.kind == FailureKind::Unschedulable)
 }
 
-/// The next step in removing the last member, if it is to go anyway: the new pod may need its place. As many voters as are
-/// wanted stay and take appends, since the new one does not vote yet.
-fn make_room(view: &View<'_>) -> Option<Verdict> {
+/// The next step of a pending scale-down, which may free a node for the replacement pod. The desired number of healthy
+/// voters must remain, since the new member does not vote yet.
+fn scale_down_for_capacity(view: &View<'_>) -> Option<Decision> {
     let last = view.members_at(view.size().checked_sub(1)?);
-    let rest = view.voters().into_iter().filter(|m| !last.contains(m) && view.serves(*m)).count();
-    let spares = u32::try_from(rest).is_ok_and(|rest| rest >= view.desired.voters());
-    match scale_down::verdict(view) {
-        Verdict::Do(Step::RemoveMember(_) | Step::TransferLeader { .. }, _) if !spares => None,
-        Verdict::Do(step, _) => Some(Verdict::Do(step, view.running_operation()?)),
+    let rest = view.voters().into_iter().filter(|m| !last.contains(m) && view.is_healthy(*m)).count();
+    let has_enough_voters = u32::try_from(rest).is_ok_and(|rest| rest >= view.desired.voters());
+    match scale_down::decide(view) {
+        Decision::Do(Step::RemoveMember(_) | Step::TransferLeader { .. }, _) if !has_enough_voters => None,
+        Decision::Do(step, _) => Some(Decision::Do(step, view.running_operation()?)),
         _ => None,
     }
 }
@@ -97,82 +97,82 @@ fn awaits_removal(view: &View<'_>, ordinal: u32) -> bool {
 }
 
 /// Removes the next lost member.
-pub(super) fn begin(view: &View<'_>) -> Verdict {
+pub(super) fn begin(view: &View<'_>) -> Decision {
     let removals =
         lost(view).into_iter().map(|(cause, member, ordinal)| remove(view, cause, member, ordinal));
-    // A member that lets other classes go first does so for the members after it, too.
-    view.first_of(removals.take_while(|verdict| *verdict != Verdict::Idle))
+    // If one removal yields to later phases, so do the ones after it.
+    view.first_of(removals.take_while(|decision| *decision != Decision::Idle))
 }
 
 /// Removes a lost member, unless other steps must come first.
-fn remove(view: &View<'_>, cause: Cause, member: MemberId, ordinal: u32) -> Verdict {
-    // If the member takes no part, whoever reported it as lost, its removal need not wait
-    // for any other member.
+fn remove(view: &View<'_>, cause: Cause, member: MemberId, ordinal: u32) -> Decision {
+    // The removal of a member that is not live need not wait for any other member.
     if cause != Cause::Gone && view.live.contains(&member) {
-        // It still participates. So first remove an empty disk that is to go anyway,
+        // It is still live. So first let a pending scale-down remove an empty disk,
         let size = view.size();
         if size > view.desired.replicas && view.members_at(size - 1).is_empty() {
-            return Verdict::Idle;
+            return Decision::Idle;
         }
-        // and admit the members that are on their way to a vote.
+        // and admit the members that are about to become voters.
         for other in 0..view.size().min(view.desired.replicas) {
             match scale_up::admit(view, other) {
-                Verdict::Idle => {}
+                Decision::Idle => {}
                 other => return other,
             }
         }
     }
-    // If it cannot be spared, and more pods are wanted, these come first.
+    // If the quorum needs it and a scale-up is pending, the scale-up comes first.
     let is_needed = view.voters().contains(&member) && !view.quorum_without(member);
     if is_needed && view.size() < view.desired.replicas {
-        return Verdict::Idle;
+        return Decision::Idle;
     }
     scale_down::remove(view, member, ordinal, KIND)
 }
 
-/// Cleans up after a removed member: deletes its disk, then its pod, both by UID. If the member answers and
-/// its disk works, the disk is used again instead (`grow`).
-fn leftover(view: &View<'_>, ordinal: u32) -> Verdict {
+/// Cleans up after a removed member: deletes its PVC, then its pod, both by UID. If the member is reachable and its disk
+/// works, the disk is reused instead (`scale_up`).
+fn leftover(view: &View<'_>, ordinal: u32) -> Decision {
     let o = view.observed;
-    let Some(pvc) = o.pvcs.get(&ordinal) else { return Verdict::Idle };
+    let Some(pvc) = o.pvcs.get(&ordinal) else { return Decision::Idle };
     let report = o.reports.get(&ordinal);
     let member = report.map(|r| r.member).or(pvc.member);
-    // A disk of the log before a recovery is kept beside the one that its pod gets.
+    // A disk of the log before a recovery is reused by `scale_up`, which preserves the old data.
     if member.is_some_and(|m| view.configured(m)) || view.former_log(ordinal).is_some() {
-        return Verdict::Idle;
+        return Decision::Idle;
     }
     let declared = member.is_some_and(|member| o.replace.contains(&member));
     let fenced = report.is_some_and(|r| matches!(r.state, MemberState::Fenced(_)));
     // A retained disk that no node can use any more would keep its ordinal from ever having a member again.
-    let kept = pvc.retired.is_some() && !declared && !given_up(view, ordinal, member);
-    let silent = report.is_none() && view.may_hold(ordinal).is_none();
-    // A person has deleted the PVC of a disk that belongs to another log. It goes once no pod uses it.
+    let retained = pvc.retired.is_some() && !declared && !has_timed_out(view, ordinal, member);
+    let unreachable = report.is_none() && view.may_hold(ordinal).is_none();
+    // The user has deleted the PVC of a disk of another log. It disappears once no pod uses it.
     let foreign = pvc.deleting && report.is_some_and(|r| r.cluster.is_some() && r.cluster != view.cluster);
-    let goes = match member.filter(|m| view.was_removed(*m)) {
+    let is_obsolete = match member.filter(|m| view.was_removed(*m)) {
         Some(member) => {
-            view.retired(member) && (fenced || silent || (report.is_some() && (declared || pvc.deleting)))
+            view.retired(member)
+                && (fenced || unreachable || (report.is_some() && (declared || pvc.deleting)))
         }
         // The disk never belonged to a member. It is deleted only if no member can use it.
-        None if mutant!(StillbornKept) => false,
-        None => fenced || (silent && (declared || pvc.deleting || given_up(view, ordinal, member))),
+        None if mutant!(LostDiskWithoutMemberRetained) => false,
+        None => fenced || (unreachable && (declared || pvc.deleting || has_timed_out(view, ordinal, member))),
     };
-    if !foreign && (kept || !goes) {
-        return Verdict::Idle;
+    if !foreign && (retained || !is_obsolete) {
+        return Decision::Idle;
     }
     if !pvc.deleting {
         let (uid, version) = (pvc.uid.clone(), pvc.version.clone());
-        return Verdict::step(Step::DeleteClaim { ordinal, uid, version }, KIND, ordinal);
+        return Decision::step(Step::DeletePvc { ordinal, uid, version }, KIND, ordinal);
     }
     match o.pods.get(&ordinal) {
         // A pod that is not scheduled to a node does not use its PVC.
         Some(pod) if pod.node.is_some() && (!pod.deleting || report.is_none()) => {
-            // Force the deletion only if its end could not be observed: its member is already removed.
+            // Force the deletion only if the pod is unreachable. That is safe, since its member is already removed.
             let force = report.is_none();
-            Verdict::step(Step::DeletePod { ordinal, uid: pod.uid.clone(), force }, KIND, ordinal)
+            Decision::step(Step::DeletePod { ordinal, uid: pod.uid.clone(), force }, KIND, ordinal)
         }
         _ => {
-            let why = format!("the old claim {} goes", view.desired.name.pvc(ordinal));
-            Verdict::wait(GateKind::ClaimTerminating, why, KIND, ordinal)
+            let why = format!("the old PVC {} is still being deleted", view.desired.name.pvc(ordinal));
+            Decision::wait(BlockerKind::ClaimTerminating, why, KIND, ordinal)
         }
     }
 }
@@ -182,10 +182,10 @@ fn leftover(view: &View<'_>, ordinal: u32) -> Verdict {
 enum Cause {
     /// Its disk is empty or rolled back, or no node can use it any more.
     Gone,
-    /// A person declared it lost.
+    /// A user declared it lost.
     Declared,
     /// Its PVC is being deleted, so that the disk is lost with the pod.
-    Going,
+    PvcTerminating,
 }
 
 /// The configured members that will not recover by themselves, each with the reason and its ordinal.
@@ -207,7 +207,7 @@ fn cause(view: &View<'_>, member: MemberId, ordinal: u32) -> Option<Cause> {
     let report = o.reports.get(&ordinal);
     let answers = report.is_some_and(|r| r.member == member);
     let fenced = report.is_some_and(|r| r.member == member && matches!(r.state, MemberState::Fenced(_)))
-        && !mutant!(FencedKept);
+        && !mutant!(FencedMemberNotReplaced);
     // The ordinal reports another disk, either unused or of another member: the old one is gone.
     let other = |r: &Report| {
         matches!(r.state, MemberState::Uninitialized | MemberState::Joining) || view.configured(r.member)
@@ -219,45 +219,48 @@ fn cause(view: &View<'_>, member: MemberId, ordinal: u32) -> Option<Cause> {
     let is_replaceable = || {
         let is_elsewhere = o.pvcs.keys().any(|other| view.may_be_at(member, *other));
         view.voters().contains(&member)
-            && view.silent(member)
+            && view.is_missing(member)
             && !is_elsewhere
             && spare_learners(view).next().is_some()
     };
     if fenced || emptied || stranded(view, member, ordinal) || (has_no_volume && is_replaceable()) {
         return Some(Cause::Gone);
     }
-    if o.replace.contains(&member) && !mutant!(DeclaredForgotten) {
+    if o.replace.contains(&member) && !mutant!(DeclaredLossIgnored) {
         return Some(Cause::Declared);
     }
     // A member that is about to leave needs no new disk; until it does, it may hold the last complete copy.
     let stays = ordinal < view.desired.replicas;
     // The PVC may be that of the previous member, or its volume may belong to another ordinal.
-    let own = |c: &&PvcFacts| c.member == Some(member) && !c.has_old_marks || mutant!(GoingTakenByItsPod);
+    let own = |c: &&ObservedPvc| {
+        c.member == Some(member) && !c.identity_lacks_volume || mutant!(TerminatingPvcIdentityAssumed)
+    };
     let pvc = o.pvcs.get(&ordinal).filter(own)?;
-    (stays && pvc.deleting && pvc.retired.is_none()).then_some(Cause::Going)
+    (stays && pvc.deleting && pvc.retired.is_none()).then_some(Cause::PvcTerminating)
 }
 
-/// Whether no pod can run the member: none reports its id, and no silent pod can have its disk.
+/// Whether no pod can run the member: none reports its id, and no unreachable pod can have its disk.
 fn is_nowhere(view: &View<'_>, member: MemberId) -> bool {
-    let elsewhere = |ordinal| view.may_be_at(member, ordinal) && !given_up(view, ordinal, None);
-    mutant!(SwapTakenForLoss) || (view.silent(member) && !(0..view.size()).any(elsewhere))
+    let elsewhere = |ordinal| view.may_be_at(member, ordinal) && !has_timed_out(view, ordinal, None);
+    mutant!(SwappedDiskConsideredLost) || (view.is_missing(member) && !(0..view.size()).any(elsewhere))
 }
 
 /// Whether no node has been able to use the member's volume for longer than `replaceLost.after`.
 fn stranded(view: &View<'_>, member: MemberId, ordinal: u32) -> bool {
-    view.silent(member) && given_up(view, ordinal, Some(member))
+    view.is_missing(member) && has_timed_out(view, ordinal, Some(member))
 }
 
-/// The same for the volume of a silent pod.
-fn given_up(view: &View<'_>, ordinal: u32, member: Option<MemberId>) -> bool {
+/// The same for the volume of an unreachable pod.
+fn has_timed_out(view: &View<'_>, ordinal: u32, member: Option<MemberId>) -> bool {
     if view.desired.spec.storage.replace_lost.policy != ReplacePolicy::NodeGone
         || !view.stranded(ordinal, member)
     {
         return false;
     }
-    let after = if mutant!(GivenUpAtOnce) { 0 } else { i128::from(view.desired.replace_after_ms) };
+    let after =
+        if mutant!(StrandedVolumeReplacedAtOnce) { 0 } else { i128::from(view.desired.replace_after_ms) };
     // While no operator ran, the node may have come back, and have gone again.
-    let seen = |since: Timestamp| since.max(view.observed.watched_since);
+    let seen = |since: Timestamp| since.max(view.observed.observed_since);
     view.stranded_since(ordinal, member)
         .is_some_and(|since| view.observed.now.duration_since(seen(since)).as_millis() >= after)
 }

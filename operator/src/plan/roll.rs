@@ -1,37 +1,37 @@
-//! Class 10: restarts pods with an older revision, one at a time, through the eviction API; the leader comes
-//! last, after it has transferred leadership. docs: operator-rules.md, rule 9.
+//! Phase 10: restarts pods with an older revision, one at a time, through the eviction API; the leader comes last, after it
+//! has transferred leadership. docs: operator-rules.md, rule 9.
 
 use crate::crd::OperationType;
 use crate::model::names::MemberId;
-use crate::model::observed::{Obstacle, PodFacts, Write};
+use crate::model::observed::{ObservedPod, Obstacle, Write};
 use crate::validate::Part;
 
-use super::view::absence;
-use super::{GateKind, Operation, Step, Verdict, View, scale_up};
+use super::view::unreachable_reason;
+use super::{BlockerKind, Decision, Operation, Step, View, scale_up};
 
 /// Seconds for which a pod with an application must have been ready before the next one is restarted.
 const MIN_READY_SECONDS: i64 = 10;
 
 /// The next pod to restart.
-pub(super) fn verdict(view: &View<'_>) -> Verdict {
+pub(super) fn decide(view: &View<'_>) -> Decision {
     let kind = OperationType::Roll;
     // The operator cannot write the template now, and someone else may have changed the
     // current one. docs: decisions/0045.
     let rejected = view.observed.template_rejected;
-    let stands = view.observed.awaits_rollout_slot || rejected || view.desired.is_at_fault(Part::Template);
-    if stands && !mutant!(HandTemplateRolled) {
-        return Verdict::Idle;
+    let is_frozen = view.observed.awaits_rollout_slot || rejected || view.desired.is_invalid(Part::Template);
+    if is_frozen && !mutant!(ManualTemplateRolledOut) {
+        return Decision::Idle;
     }
     let mut outdated = Vec::new();
     for (ordinal, pod) in &view.observed.pods {
-        // It comes back with the newest revision, if at all. A silent node may keep it.
+        // A terminating pod returns with the newest revision, if at all. An unreachable node may keep it terminating.
         if pod.deleting && !view.members_at(*ordinal).iter().any(|m| view.voters().contains(m)) {
             continue;
         }
         match view.outdated(*ordinal) {
             None => {
-                let why = "the StatefulSet controller sees the new template";
-                return Verdict::wait(GateKind::RevisionUnknown, why, kind, None);
+                let why = "the StatefulSet controller has not processed the new template yet";
+                return Decision::wait(BlockerKind::RevisionUnknown, why, kind, None);
             }
             Some(true) => outdated.push((*ordinal, pod)),
             Some(false) if view.waits_for_restart(*ordinal) => outdated.push((*ordinal, pod)),
@@ -39,91 +39,93 @@ pub(super) fn verdict(view: &View<'_>) -> Verdict {
         }
     }
     if outdated.is_empty() {
-        return Verdict::Idle;
+        return Decision::Idle;
     }
-    // One or two voters take no appends while one restarts. If more are on their way, they come first.
+    // With one or two voters, appends stop during a restart. So a pending scale-up comes first.
     let voters = view.voters().len();
     if voters < 3 && usize::try_from(view.desired.voters()).is_ok_and(|wanted| wanted > voters) {
-        match view.unless_rejected(scale_up::verdict(view)) {
-            Verdict::Idle => {}
-            Verdict::Wait(..) if view.is_rejected(Write::Size) => {}
-            // They cannot start. Once a roll has begun for this, it continues.
-            Verdict::Wait(_, operation) if view.overdue(operation.as_ref()) || has_begun(view) => {}
+        match view.unless_rejected(scale_up::decide(view)) {
+            Decision::Idle => {}
+            Decision::Wait(..) if view.is_rejected(Write::Size) => {}
+            // The new pods cannot start. A roll that has begun for that reason continues.
+            Decision::Wait(_, operation) if view.overdue(operation.as_ref()) || has_begun(view) => {}
             other => return other,
         }
     }
     let (blocked, outdated): (Vec<_>, Vec<_>) = outdated
         .into_iter()
         .partition(|(_, pod)| pod.obstacle.is_some() && pod.node.is_some() && !mutant!(CordonIgnored));
-    // A template may be what keeps the operator from a voter that works, as the leader says. If it hangs instead, no other
-    // pod may restart.
-    let unheard = outdated.iter().find(|(ordinal, _)| works_unheard(view, *ordinal));
-    if let Some(gate) =
-        others_not_ready(view, unheard.map(|(ordinal, _)| *ordinal)).filter(|_| !mutant!(RestartUnchecked))
+    // A bad template may keep the operator from a voter that the leader reports as healthy, so that pod restarts first. It
+    // may also be hung, so no other pod may restart.
+    let unreachable_voter = outdated.iter().find(|(ordinal, _)| is_healthy_but_unreachable(view, *ordinal));
+    if let Some(blocker) = others_not_ready(view, unreachable_voter.map(|(ordinal, _)| *ordinal))
+        .filter(|_| !mutant!(RestartIgnoresQuorum))
     {
-        return gate;
+        return blocker;
     }
-    if let Some((ordinal, pod)) = unheard {
+    if let Some((ordinal, pod)) = unreachable_voter {
         return restart(view, *ordinal, pod);
     }
     let leader = view.leader.map(|(ordinal, _)| ordinal);
     // Pods that are not ready come first, even the leader's: the budget counts such a pod as down, and would
     // not let any other go. Then comes the highest ordinal, as in a StatefulSet, and the leader last.
-    let follows = |(o, _): &&(u32, &PodFacts)| Some(*o) != leader;
-    let unready = || outdated.iter().rev().filter(|(_, p)| !p.ready && !mutant!(UnreadyLast));
+    let follows = |(o, _): &&(u32, &ObservedPod)| Some(*o) != leader;
+    let unready = || outdated.iter().rev().filter(|(_, p)| !p.ready && !mutant!(UnreadyPodsRolledLast));
     let next = unready().find(follows).or(unready().next());
     let next = next.or(outdated.iter().rev().find(follows)).or(outdated.last());
     // For the same reason, ready pods wait for a skipped one that is not ready.
     let next = next.filter(|(_, pod)| !pod.ready || blocked.iter().all(|(_, skipped)| skipped.ready));
     match (next, blocked.iter().min_by_key(|(_, pod)| pod.ready)) {
         (Some((ordinal, pod)), _) => restart(view, *ordinal, pod),
-        (None, Some((ordinal, PodFacts { obstacle: Some(obstacle), .. }))) => {
+        (None, Some((ordinal, ObservedPod { obstacle: Some(obstacle), .. }))) => {
             wait_for_node(view, *ordinal, obstacle)
         }
-        (None, _) => Verdict::Idle,
+        (None, _) => Decision::Idle,
     }
 }
 
 /// Waits with a restart after which the pod could not be scheduled.
-fn wait_for_node(view: &View<'_>, ordinal: u32, obstacle: &Obstacle) -> Verdict {
+fn wait_for_node(view: &View<'_>, ordinal: u32, obstacle: &Obstacle) -> Decision {
     let why = format!(
         "{} would not come back from a restart: {obstacle}, and no other can use its volume; {}",
         view.desired.name.pod(ordinal),
         obstacle.advice()
     );
-    Verdict::wait(GateKind::RestartBlocked, why, OperationType::Roll, ordinal)
+    Decision::wait(BlockerKind::RestartBlocked, why, OperationType::Roll, ordinal)
 }
 
-/// Restarts a pod, after a leader has handed over, unless that would cost the quorum or the disk.
-fn restart(view: &View<'_>, ordinal: u32, pod: &PodFacts) -> Verdict {
+/// Restarts a pod, after transferring leadership away from it, unless that would cost the quorum or the disk.
+fn restart(view: &View<'_>, ordinal: u32, pod: &ObservedPod) -> Decision {
     let kind = OperationType::Roll;
     let leader = view.leader.map(|(ordinal, _)| ordinal);
     let voters = view.voters().len();
     // Only the disk of a configured member is needed.
     let needed = !view.members_at(ordinal).is_empty() || view.may_hold(ordinal).is_some();
-    if view.is_pvc_terminating(ordinal) && needed && !mutant!(GoingDiskRestarted) {
+    if view.is_pvc_terminating(ordinal) && needed && !mutant!(RestartWithTerminatingPvc) {
         let pvc = view.desired.name.pvc(ordinal);
-        let why = format!("claim {pvc} is being deleted: its disk would go with the pod");
-        return Verdict::wait(GateKind::ClaimTerminating, why, kind, ordinal);
+        let why = format!("PVC {pvc} is being deleted: a restart would destroy its data");
+        return Decision::wait(BlockerKind::ClaimTerminating, why, kind, ordinal);
     }
     let member = view.observed.reports.get(&ordinal).map(|r| r.member);
     let member = member.or_else(|| view.members_at(ordinal).first().copied());
     let votes = member.is_some_and(|m| view.voters().contains(&m));
     if let (Some(member), true) = (member, votes && voters > 2)
         && !view.quorum_while_down(member)
-        && !mutant!(RestartUnchecked)
+        && !mutant!(RestartIgnoresQuorum)
     {
-        let why =
-            format!("while {} restarts the other voters would be no quorum", view.desired.name.pod(ordinal));
-        return Verdict::wait(GateKind::QuorumAtRisk, why, kind, ordinal);
+        let why = format!(
+            "while {} restarts the other voters would not be a quorum",
+            view.desired.name.pod(ordinal)
+        );
+        return Decision::wait(BlockerKind::QuorumAtRisk, why, kind, ordinal);
     }
-    if Some(ordinal) == leader && voters > 1 && !mutant!(LeaderEvicted) {
+    if Some(ordinal) == leader && voters > 1 && !mutant!(LeaderEvictedWithoutTransfer) {
         return match (view.successor(ordinal), view.cluster) {
             (Some((to, member)), Some(cluster)) => {
-                Verdict::step(Step::TransferLeader { from: ordinal, to, member, cluster }, kind, ordinal)
+                Decision::step(Step::TransferLeader { from: ordinal, to, member, cluster }, kind, ordinal)
             }
-            _ => Verdict::wait(
-                GateKind::NoSuccessor,
+            _ => Decision::wait(
+                BlockerKind::NoSuccessor,
                 format!("{} leads and no other voter has caught up", view.desired.name.pod(ordinal)),
                 kind,
                 ordinal,
@@ -135,16 +137,16 @@ fn restart(view: &View<'_>, ordinal: u32, pod: &PodFacts) -> Verdict {
         // The member participates, but its application does not run. If every pod has the same problem, the
         // budget would reject each eviction, and a corrected template could never be rolled out. The budget
         // already counts this pod as down, and the quorum was checked above.
-        return Verdict::step(Step::DeletePod { ordinal, uid, force: false }, kind, ordinal);
+        return Decision::step(Step::DeletePod { ordinal, uid, force: false }, kind, ordinal);
     }
     // A budget may never allow the eviction. docs: operator-rules.md, rule 12.
     let operation = Operation { kind, ordinal: Some(ordinal) };
     if view.overdue(Some(&operation))
-        && let Verdict::Do(step, _) = view.unless_rejected(scale_up::verdict(view))
+        && let Decision::Do(step, _) = view.unless_rejected(scale_up::decide(view))
     {
-        return Verdict::Do(step, operation);
+        return Decision::Do(step, operation);
     }
-    Verdict::Do(Step::Evict { ordinal, uid }, operation)
+    Decision::Do(Step::Evict { ordinal, uid }, operation)
 }
 
 fn has_begun(view: &View<'_>) -> bool {
@@ -152,10 +154,10 @@ fn has_begun(view: &View<'_>) -> bool {
     running.is_some_and(|running| running.kind == OperationType::Roll && running.ordinal.is_some())
 }
 
-/// Whether a voter does not answer the operator, and the leader reports that it works.
-fn works_unheard(view: &View<'_>, ordinal: u32) -> bool {
+/// Whether a voter is unreachable for the operator, but healthy according to the leader.
+fn is_healthy_but_unreachable(view: &View<'_>, ordinal: u32) -> bool {
     let members = view.members_at(ordinal);
-    let works = |member: &MemberId| view.voters().contains(member) && view.serves(*member);
+    let works = |member: &MemberId| view.voters().contains(member) && view.is_healthy(*member);
     !view.observed.reports.contains_key(&ordinal) && !members.is_empty() && members.iter().all(works)
 }
 
@@ -163,34 +165,37 @@ fn works_unheard(view: &View<'_>, ordinal: u32) -> bool {
 /// new revision must have been ready for a while, so that a bad revision stops at its first pod. Members
 /// without a vote do not delay this, and a pod that no node can run says nothing about its revision.
 /// docs: operator-rules.md, rule 9.
-fn others_not_ready(view: &View<'_>, unheard: Option<u32>) -> Option<Verdict> {
+fn others_not_ready(view: &View<'_>, unreachable_voter: Option<u32>) -> Option<Decision> {
     let kind = OperationType::Roll;
-    let wait = |gate, why: String, ordinal| Some(Verdict::wait(gate, why, kind, ordinal));
+    let wait = |blocker, why: String, ordinal| Some(Decision::wait(blocker, why, kind, ordinal));
     for ordinal in 0..view.size() {
         let name = view.desired.name.pod(ordinal);
         let votes = view.members_at(ordinal).iter().any(|m| view.voters().contains(m));
         let Some(pod) = view.observed.pods.get(&ordinal).filter(|p| !p.deleting) else {
             if votes {
-                return wait(GateKind::PodsStarting, absence(view, ordinal), ordinal);
+                return wait(BlockerKind::PodsStarting, unreachable_reason(view, ordinal), ordinal);
             }
             continue;
         };
         match view.observed.reports.get(&ordinal) {
-            None if unheard == Some(ordinal) => {}
-            None if votes => return wait(GateKind::MembersNotReady, absence(view, ordinal), ordinal),
+            None if unreachable_voter == Some(ordinal) => {}
+            None if votes => {
+                return wait(BlockerKind::MembersNotReady, unreachable_reason(view, ordinal), ordinal);
+            }
             Some(report) if votes && !(report.ready && view.caught_up(report.member)) => {
                 let why = if report.reason.is_empty() { "it is catching up" } else { &report.reason };
-                return wait(GateKind::MembersNotReady, format!("{name}: {why}"), ordinal);
+                return wait(BlockerKind::MembersNotReady, format!("{name}: {why}"), ordinal);
             }
             _ => {}
         }
-        // A member without a place in the log is not ready, whatever its revision, nor is a learner that lags behind.
+        // A member outside the configuration is not ready, whatever its revision, nor is a lagging learner.
         let lags = |member| !view.configured(member) || (!votes && !view.caught_up(member));
         let waits = view.observed.reports.get(&ordinal).is_some_and(|r| lags(r.member));
-        let excused = waits && pod.trouble.is_none() && !mutant!(ReadyBeforeAdmitted);
-        if view.outdated(ordinal) == Some(false) && pod.node.is_some() && !is_settled(view, pod) && !excused {
-            let why = pod.trouble.as_ref().map_or("it becomes ready and stays so", |t| &t.message);
-            return wait(GateKind::MembersNotReady, format!("{name}: {why}"), ordinal);
+        let is_exempt = waits && pod.failure.is_none() && !mutant!(RollWaitsForUnaddedMember);
+        if view.outdated(ordinal) == Some(false) && pod.node.is_some() && !is_settled(view, pod) && !is_exempt
+        {
+            let why = pod.failure.as_ref().map_or("it has not been ready for long enough", |t| &t.message);
+            return wait(BlockerKind::MembersNotReady, format!("{name}: {why}"), ordinal);
         }
     }
     None
@@ -198,7 +203,7 @@ fn others_not_ready(view: &View<'_>, unheard: Option<u32>) -> Option<Verdict> {
 
 /// Whether a pod with the new revision counts as stable: an application that fails after some seconds is
 /// ready for a moment in each pod.
-fn is_settled(view: &View<'_>, pod: &PodFacts) -> bool {
+fn is_settled(view: &View<'_>, pod: &ObservedPod) -> bool {
     let wait = if view.desired.has_application() { MIN_READY_SECONDS } else { 0 };
     // The time is the kubelet's. A node whose clock is ahead says nothing about how long the pod has been ready.
     let ready_for = pod.ready_since.map(|since| view.observed.now.duration_since(since).as_secs().abs());

@@ -3,24 +3,23 @@
 use crate::crd::OperationType;
 use crate::validate::Part;
 
-use super::{Step, Verdict, View};
+use super::{Decision, Step, View};
 
-/// Changes the settings if the leader reports others than the spec asks for. The leader has
-/// applied the newest settings. If another change comes first, this one is rejected because of its
-/// version, and planned again.
-pub(super) fn verdict(view: &View<'_>) -> Verdict {
-    let Some(((via, leader), cluster)) = view.leader.zip(view.cluster) else { return Verdict::Idle };
-    if view.desired.is_at_fault(Part::Settings) {
-        return Verdict::Idle;
+/// Changes the settings if the leader's differ from the spec. The leader has applied the newest ones. If another change
+/// comes first, this one is rejected by its version, and planned again.
+pub(super) fn decide(view: &View<'_>) -> Decision {
+    let Some(((via, leader), cluster)) = view.leader.zip(view.cluster) else { return Decision::Idle };
+    if view.desired.is_invalid(Part::Settings) {
+        return Decision::Idle;
     }
     let wanted = view.desired.settings;
     match leader.settings {
-        Some(now) if now.values != wanted && !mutant!(SettingsForgotten) => Verdict::step(
+        Some(now) if now.values != wanted && !mutant!(SettingsNotUpdated) => Decision::step(
             Step::ChangeSettings { via, cluster, version: now.version, settings: wanted },
             OperationType::Configure,
             None,
         ),
         // A sidecar that reports no settings cannot change any.
-        Some(_) | None => Verdict::Idle,
+        Some(_) | None => Decision::Idle,
     }
 }

@@ -3,7 +3,7 @@
 use strum::IntoStaticStr;
 use uuid::Uuid;
 
-use super::gate::Gate;
+use super::blocker::Blocker;
 use crate::crd::OperationType;
 use crate::model::names::{ClusterId, MemberId};
 use crate::model::settings::Settings;
@@ -16,16 +16,15 @@ pub struct Plan {
     pub size: u32,
     /// `minAvailable` of the disruption budget; `None` for no budget.
     pub budget: Option<u32>,
-    /// The single next step; `None` if nothing is due or a gate is closed.
+    /// The single next step; `None` if nothing is due or the plan is blocked.
     pub step: Option<Step>,
     /// Why something is due but not done; `None` if there is no reason to wait.
-    pub gate: Option<Gate>,
-    /// The operation that this belongs to; if a class is stuck past its deadline, the stuck one.
+    pub blocker: Option<Blocker>,
+    /// The operation that this belongs to; if a phase is stuck past its deadline, the stuck one.
     pub operation: Option<Operation>,
     /// Patches of PVCs, which are independent of the step and of each other.
     pub pvcs: Vec<PvcPatch>,
-    /// Whether the PaxosCluster's finalizer must be added, or removed once the PVCs are patched; `None` if it is as it
-    /// should be.
+    /// Whether the PaxosCluster's finalizer must be added, or removed once the PVCs are patched; `None` if it is up to date.
     pub finalizer: Option<bool>,
 }
 
@@ -69,8 +68,7 @@ pub struct Change {
     pub cluster: ClusterId,
     /// The version of the configuration on which the change is based.
     pub version: u64,
-    /// Id of the change, which is the same whenever it is planned from the same version: a repeat
-    /// returns the original outcome.
+    /// Id of the change. It is the same whenever the change is planned from the same version, so a retry is idempotent.
     pub operation: Uuid,
     /// The affected member.
     pub member: MemberId,
@@ -93,16 +91,16 @@ pub enum Step {
         /// The cluster's id.
         cluster: ClusterId,
     },
-    /// Records the first members before they are initialized.
+    /// Records the bootstrap members before they are initialized.
     RecordBootstrap {
         /// Id of the new cluster.
         cluster: ClusterId,
         /// Its members and their ordinals.
         members: Vec<(u32, MemberId)>,
-        /// The settings that some of them were told already; `None` for those of the spec.
+        /// The settings with which some of them were already initialized; `None` for those of the spec.
         settings: Option<Settings>,
     },
-    /// Initializes the first members.
+    /// Initializes the bootstrap members.
     Initialize {
         /// The cluster's id.
         cluster: ClusterId,
@@ -111,14 +109,15 @@ pub enum Step {
         /// Ordinals that are not initialized yet.
         targets: Vec<u32>,
     },
-    /// Records that the cluster is formed.
+    /// Records that the bootstrap is complete.
     ConfirmBootstrap,
-    /// Updates labels, the budget and the marks on PVCs.
-    Tighten {
+    /// Updates pod labels, the identity annotations of PVCs, and the budget.
+    #[strum(serialize = "Tighten")]
+    SyncMetadata {
         /// Pods whose role labels must change.
         labels: Vec<RoleLabel>,
-        /// PVCs whose marks must change.
-        marks: Vec<PvcMark>,
+        /// PVCs whose identity annotations must change.
+        identities: Vec<PvcIdentity>,
         /// Whether the budget must be written ([`Plan::budget`]).
         budget: bool,
     },
@@ -159,7 +158,7 @@ pub enum Step {
         /// The cluster's id.
         cluster: ClusterId,
     },
-    /// Has a member ask for the leadership of one that the operator cannot reach.
+    /// Has a follower request the leadership from a leader that the operator cannot reach.
     TakeLeadership {
         /// Ordinal of the new leader.
         ordinal: u32,
@@ -170,11 +169,11 @@ pub enum Step {
         /// The member that leads now.
         from: MemberId,
     },
-    /// Makes a member that has no place in the log start again with an empty disk and a new id.
+    /// Resets a member that is not in the configuration to an empty disk and a new id.
     Renew {
         /// The pod's ordinal.
         ordinal: u32,
-        /// The id that it gives up.
+        /// Its current id.
         member: MemberId,
         /// The log that it belongs to, if a recovery has replaced that one.
         left: Option<ClusterId>,
@@ -196,7 +195,8 @@ pub enum Step {
         uid: String,
     },
     /// Deletes the PVC of a removed member.
-    DeleteClaim {
+    #[strum(serialize = "DeleteClaim")]
+    DeletePvc {
         /// Its ordinal.
         ordinal: u32,
         /// Its UID.
@@ -205,7 +205,8 @@ pub enum Step {
         version: String,
     },
     /// Keeps the PVC of a removed member and labels it.
-    RetireClaim {
+    #[strum(serialize = "RetireClaim")]
+    RetirePvc {
         /// Its ordinal.
         ordinal: u32,
         /// Its UID.
@@ -230,9 +231,9 @@ pub struct RoleLabel {
     pub counted: bool,
 }
 
-/// The ids that a PVC must name.
+/// The identity annotations of a PVC: whose disk it is.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct PvcMark {
+pub struct PvcIdentity {
     /// The PVC's ordinal.
     pub ordinal: u32,
     /// Its UID.
@@ -243,25 +244,25 @@ pub struct PvcMark {
     pub cluster: Option<ClusterId>,
 }
 
-/// The result of a plan.
+/// The result of executing a plan.
 #[derive(Clone, Debug, PartialEq)]
 pub enum Outcome {
     /// The step was taken.
     Done,
-    /// Nothing was due, or a gate is closed.
+    /// Nothing was due, or the plan is blocked.
     Nothing,
     /// The StatefulSet was written, and must be read again before the next action.
-    Again,
+    SetWritten,
     /// The StatefulSet was adopted, and must be read again before the next action.
     Adopted,
     /// The API server rejected the step, or a part of it. The next plan knows that, and continues with other steps.
     Deferred,
-    /// The disruption budget does not allow an eviction now. This is an answer, not a failure.
-    Refused(String),
+    /// The disruption budget does not allow the eviction now, or a member does not accept leadership. This is not a failure.
+    Blocked(String),
 }
 
 impl Step {
-    /// The name in metrics and Events.
+    /// The name in metrics and Events, which stays stable when a variant is renamed.
     pub fn as_str(&self) -> &'static str {
         self.into()
     }
@@ -271,28 +272,28 @@ impl Step {
 pub fn describe(desired: &Desired, step: &Step) -> String {
     let pod = |ordinal: &u32| desired.name.pod(*ordinal);
     match step {
-        Step::Scale { from, to } => format!("StatefulSet from {from} to {to} pods"),
-        Step::Adopt { cluster } => format!("adopts the log {cluster} that the disks hold"),
+        Step::Scale { from, to } => format!("scales the StatefulSet from {from} to {to} pods"),
+        Step::Adopt { cluster } => format!("adopts the log {cluster} on the existing volumes"),
         Step::RecordBootstrap { members, .. } if members.is_empty() => {
-            "a first member is lost before the log was formed: the others start over".to_owned()
+            "a bootstrap member was lost before the bootstrap completed: the bootstrap restarts".to_owned()
         }
         Step::RecordBootstrap { cluster, members, .. } => {
-            format!("log {cluster} will be formed by {} members", members.len())
+            format!("log {cluster} will be bootstrapped with {} members", members.len())
         }
         Step::Initialize { targets, .. } => {
             let pods: Vec<String> = targets.iter().map(pod).collect();
-            format!("tells {} who the first members are", pods.join(", "))
+            format!("initializes {} with the list of bootstrap members", pods.join(", "))
         }
-        Step::ConfirmBootstrap => "the first members agree and have a leader".into(),
-        Step::Tighten { labels, marks, budget } => {
-            let (labels, marks) = (labels.len(), marks.len());
+        Step::ConfirmBootstrap => "the bootstrap members have elected a leader".into(),
+        Step::SyncMetadata { labels, identities, budget } => {
+            let (labels, identities) = (labels.len(), identities.len());
             let budget = if *budget { ", and writes the disruption budget" } else { "" };
-            format!("labels {labels} pods and {marks} claims by the parts of their members{budget}")
+            format!("labels {labels} pods with their roles and annotates {identities} PVCs{budget}")
         }
-        Step::Join { ordinal, .. } => format!("tells {} which log it will follow", pod(ordinal)),
+        Step::Join { ordinal, .. } => format!("has {} join the log", pod(ordinal)),
         Step::AddLearner(c) => format!("adds {} as a learner (member {})", pod(&c.ordinal), c.member),
-        Step::Promote(c) => format!("gives {} a vote (member {})", pod(&c.ordinal), c.member),
-        Step::RemoveMember(c) => format!("takes {} out (member {})", pod(&c.ordinal), c.member),
+        Step::Promote(c) => format!("promotes {} to a voter (member {})", pod(&c.ordinal), c.member),
+        Step::RemoveMember(c) => format!("removes {} (member {})", pod(&c.ordinal), c.member),
         Step::ChangeSettings { version, settings, .. } => {
             let leases = if settings.leases { "on" } else { "off" };
             format!(
@@ -302,28 +303,28 @@ pub fn describe(desired: &Desired, step: &Step) -> String {
             )
         }
         Step::TransferLeader { from, to, .. } => {
-            format!("hands leadership from {} to {}", pod(from), pod(to))
+            format!("transfers leadership from {} to {}", pod(from), pod(to))
         }
         Step::TakeLeadership { ordinal, from, .. } => {
-            format!("has {} lead instead of member {from}, which does not answer the operator", pod(ordinal))
+            format!("has {} take over from the leader {from}, which the operator cannot reach", pod(ordinal))
         }
         Step::Renew { ordinal, member, left: None } => {
-            format!("starts the disk of {} over: member {member} was removed", pod(ordinal))
+            format!("resets the disk of {}: member {member} was removed", pod(ordinal))
         }
         Step::Renew { ordinal, member, left: Some(left) } => format!(
-            "starts the disk of {} over: member {member} is of the log {left}, which was recovered",
+            "resets the disk of {}: member {member} belongs to the log {left}, which was recovered",
             pod(ordinal)
         ),
         Step::DeletePod { ordinal, force: false, .. } => {
             format!("restarts {}, which does not work", pod(ordinal))
         }
         Step::DeletePod { ordinal, force: true, .. } => {
-            format!("removes {}, which is not heard of any more, so that it starts again", pod(ordinal))
+            format!("force-deletes the unreachable pod {}, so that it is recreated", pod(ordinal))
         }
         Step::Evict { ordinal, .. } => format!("restarts {} into the new revision", pod(ordinal)),
-        Step::DeleteClaim { ordinal, .. } => format!("deletes claim {}", desired.name.pvc(*ordinal)),
-        Step::RetireClaim { ordinal, member, .. } => {
-            format!("keeps claim {} of removed member {member}", desired.name.pvc(*ordinal))
+        Step::DeletePvc { ordinal, .. } => format!("deletes PVC {}", desired.name.pvc(*ordinal)),
+        Step::RetirePvc { ordinal, member, .. } => {
+            format!("retains PVC {} of removed member {member}", desired.name.pvc(*ordinal))
         }
     }
 }

@@ -1,7 +1,7 @@
-//! Combines the observations: where each member runs, which ones are alive, and which one leads.
+//! The planner's view of the observations: where each member runs, which ones are live, and which one leads.
 //!
-//! A member is at the ordinal where it answers. A member that does not answer is where its PVC says, or
-//! else where the configuration says that it was added. Addresses and ordinals are never identities.
+//! A member is at the ordinal where it responds. An unreachable member is where its PVC says, or else where the
+//! configuration says that it was added. Addresses and ordinals are never identities.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::str::FromStr;
@@ -10,10 +10,10 @@ use k8s_openapi::jiff::Timestamp;
 
 use crate::crd::OperationType;
 use crate::model::names::{ClusterId, MemberId};
-use crate::model::observed::{Config, DiskSpace, MemberState, Observed, Peer, PvcFacts, Removed, Report};
+use crate::model::observed::{Config, DiskSpace, MemberState, Observed, ObservedPvc, Peer, Removed, Report};
 use crate::validate::Desired;
 
-use super::{Gate, GateKind, Operation, Step};
+use super::{Blocker, BlockerKind, Operation, Step};
 
 /// The combined observations of one reconcile.
 pub struct View<'a> {
@@ -25,16 +25,16 @@ pub struct View<'a> {
     pub cluster: Option<ClusterId>,
     /// Ordinal and report of the leader.
     pub leader: Option<(u32, &'a Report)>,
-    /// The leader that a quorum follows, itself included, although it does not answer the operator.
-    pub hidden_leader: Option<MemberId>,
+    /// The leader that a quorum follows, itself included, if the operator cannot reach it.
+    pub unreachable_leader: Option<MemberId>,
     /// The newest configuration that any member of this cluster has applied.
     pub config: Option<&'a Config>,
     /// The ordinals of configured and reporting members.
     pub member_ordinals: BTreeMap<MemberId, u32>,
-    /// Members that participate according to the leader. Without a leader, those that report it themselves, and the one
-    /// that they follow.
-    pub heard: BTreeSet<MemberId>,
-    /// Those of them whose pods are not being deleted: on these, decisions can rely.
+    /// Members that are connected to the leader. Without a reachable leader, those that report themselves as active, and the
+    /// one that they follow.
+    pub connected: BTreeSet<MemberId>,
+    /// The connected members whose pods are not terminating. Decisions can rely on these.
     pub live: BTreeSet<MemberId>,
 }
 
@@ -54,19 +54,18 @@ impl<'a> View<'a> {
             let known = observed.reports.values().filter(of_cluster).filter_map(|r| r.config.as_ref());
             known.max_by_key(|c| c.version)
         });
-        let hidden_leader = match leader {
+        let unreachable_leader = match leader {
             Some(_) => None,
-            None => followed(observed, cluster, config),
+            None => find_unreachable_leader(observed, cluster, config),
         };
         let member_ordinals = member_ordinals(desired, observed, config);
-        let going = |member: &MemberId| {
+        let terminating = |member: &MemberId| {
             let pod = member_ordinals.get(member).and_then(|ordinal| observed.pods.get(ordinal));
             pod.is_some_and(|p| p.deleting)
         };
-        let heard: BTreeSet<MemberId> = match leader {
-            // The leader's connections count, because a member that answers the operator may be cut
-            // off from the leader.
-            Some((_, r)) if !mutant!(LiveByAnswer) => {
+        let connected: BTreeSet<MemberId> = match leader {
+            // The leader's connections count, because a member that the operator reaches may be partitioned from the leader.
+            Some((_, r)) if !mutant!(ReachableCountsAsLive) => {
                 let peers = r.peers.iter().filter(|p| p.connected).map(|p| p.member);
                 std::iter::once(r.member).chain(peers).collect()
             }
@@ -75,19 +74,29 @@ impl<'a> View<'a> {
                 .values()
                 .filter(|r| of_cluster(r) && r.state == MemberState::Active)
                 // One that does not follow the others' leader may be cut off from them.
-                .filter(|r| hidden_leader.is_none() || r.leader == hidden_leader)
+                .filter(|r| unreachable_leader.is_none() || r.leader == unreachable_leader)
                 .map(|r| r.member)
-                .chain(hidden_leader)
+                .chain(unreachable_leader)
                 .collect(),
         };
-        let live = heard.iter().copied().filter(|m| !going(m)).collect();
-        View { desired, observed, cluster, leader, hidden_leader, config, member_ordinals, heard, live }
+        let live = connected.iter().copied().filter(|m| !terminating(m)).collect();
+        View {
+            desired,
+            observed,
+            cluster,
+            leader,
+            unreachable_leader,
+            config,
+            member_ordinals,
+            connected,
+            live,
+        }
     }
 
     /// Replicas of the StatefulSet as the operator last wrote them; 0 if there is none. If someone else
     /// changes them, they are restored, never followed.
     pub fn size(&self) -> u32 {
-        let own = |_: &u32| !mutant!(HandSizeFollowed);
+        let own = |_: &u32| !mutant!(ManualSizeFollowed);
         self.observed.set.as_ref().map_or(0, |s| s.applied_size.filter(own).unwrap_or(s.replicas))
     }
 
@@ -112,41 +121,41 @@ impl<'a> View<'a> {
     pub fn quorum_without(&self, without: MemberId) -> bool {
         let mut rest = self.voters();
         rest.remove(&without);
-        if mutant!(QuorumUnchecked) {
+        if mutant!(RemovalIgnoresQuorum) {
             return !rest.is_empty();
         }
-        !rest.is_empty() && rest.iter().filter(|m| self.serves(**m)).count() >= majority(rest.len())
+        !rest.is_empty() && rest.iter().filter(|m| self.is_healthy(**m)).count() >= majority(rest.len())
     }
 
     /// Whether a live quorum of the voters would remain while `down` restarts.
     pub fn quorum_while_down(&self, down: MemberId) -> bool {
         let voters = self.voters();
-        let up = voters.iter().filter(|m| **m != down && self.serves(**m)).count();
+        let up = voters.iter().filter(|m| **m != down && self.is_healthy(**m)).count();
         up >= majority(voters.len())
     }
 
     /// Whether the leader reports the member as connected and caught up, which includes the leader itself.
     pub fn caught_up(&self, member: MemberId) -> bool {
-        let keeps_up = |p: &Peer| p.member == member && p.connected && p.caught_up;
-        self.leader.is_some_and(|(_, r)| r.member == member || r.peers.iter().any(keeps_up))
+        let is_caught_up = |p: &Peer| p.member == member && p.connected && p.caught_up;
+        self.leader.is_some_and(|(_, r)| r.member == member || r.peers.iter().any(is_caught_up))
     }
 
-    /// Whether appends can rely on the member: it votes, and the leader reports it as caught up. It may be
-    /// connected even if its disk hangs.
-    pub fn serves(&self, member: MemberId) -> bool {
+    /// Whether appends can rely on the member: it is live, active and caught up. Being connected is not enough, since its
+    /// disk may hang.
+    pub fn is_healthy(&self, member: MemberId) -> bool {
         self.is_participating(member) && self.caught_up(member)
     }
 
-    /// Whether the member is live and, if it answers, reports that it participates.
+    /// Whether the member is live and, if it is reachable, reports itself as active.
     pub fn is_participating(&self, member: MemberId) -> bool {
-        self.live.contains(&member) && self.works(member)
+        self.live.contains(&member) && self.is_active(member)
     }
 
-    /// Whether the member is heard and, if it answers, reports that it participates: one that has just started is connected
-    /// before it votes.
-    pub fn works(&self, member: MemberId) -> bool {
+    /// Whether the member is connected and, if it is reachable, reports itself as active. One that has just started is
+    /// connected before it votes.
+    pub fn is_active(&self, member: MemberId) -> bool {
         let mut own = self.observed.reports.values().filter(|r| r.member == member);
-        self.heard.contains(&member) && own.all(|r| r.state == MemberState::Active)
+        self.connected.contains(&member) && own.all(|r| r.state == MemberState::Active)
     }
 
     /// Whether each pod is ready with the newest revision, and its member has caught up.
@@ -174,50 +183,51 @@ impl<'a> View<'a> {
     }
 
     /// Whether neither the operator nor the leader can reach a member.
-    pub fn silent(&self, member: MemberId) -> bool {
-        !self.live.contains(&member) && !self.answers(member)
+    pub fn is_missing(&self, member: MemberId) -> bool {
+        !self.live.contains(&member) && !self.is_reachable(member)
     }
 
-    /// Whether the silent pod at `ordinal` may have the disk of `member`, which does not answer the operator
-    /// either. The leader may still hear that member. Only a mark on the PVC names the disk's member: without
-    /// one it can be any member's, since volumes can be swapped.
+    /// Whether the unreachable pod at `ordinal` may have the disk of `member`, which the operator cannot reach either; the
+    /// leader may. Only the annotation on the PVC names the disk's member. Without it, the disk can be any member's, since
+    /// volumes can be swapped.
     pub fn may_be_at(&self, member: MemberId, ordinal: u32) -> bool {
         let o = self.observed;
         if o.reports.contains_key(&ordinal) || o.reports.values().any(|r| r.member == member) {
             return false;
         }
         let Some(pvc) = o.pvcs.get(&ordinal) else { return o.pods.contains_key(&ordinal) };
-        let marked = |c: &PvcFacts| c.member.filter(|_| !c.has_old_marks);
-        match marked(pvc) {
+        let annotated = |c: &ObservedPvc| c.member.filter(|_| !c.identity_lacks_volume);
+        match annotated(pvc) {
             _ if pvc.volume.is_none() => false,
-            Some(marked) => marked == member,
-            None => {
-                !o.pvcs.iter().any(|(other, c)| !o.reports.contains_key(other) && marked(c) == Some(member))
-            }
+            Some(annotated) => annotated == member,
+            None => !o
+                .pvcs
+                .iter()
+                .any(|(other, c)| !o.reports.contains_key(other) && annotated(c) == Some(member)),
         }
     }
 
-    /// A configured member whose disk may be that of a silent pod.
+    /// A configured member whose disk may be that of an unreachable pod.
     pub fn may_hold(&self, ordinal: u32) -> Option<MemberId> {
         let o = self.observed;
         if o.pvcs.get(&ordinal).is_none_or(|c| c.stranded) {
             return None;
         }
         let at_home = |m: MemberId| {
-            let home = self.member_ordinals.get(&m).filter(|home| **home != ordinal);
-            home.and_then(|home| o.pvcs.get(home)).is_some_and(|c| c.stranded)
+            let home_ordinal = self.member_ordinals.get(&m).filter(|home_ordinal| **home_ordinal != ordinal);
+            home_ordinal.and_then(|home_ordinal| o.pvcs.get(home_ordinal)).is_some_and(|c| c.stranded)
         };
         let mut members = self.config?.members.iter().map(|m| m.member);
         members.find(|m| self.may_be_at(*m, ordinal) && !at_home(*m))
     }
 
-    /// Whether a volume is bound to nodes that do not exist, and its member, if known, is silent.
+    /// Whether a volume is bound to nodes that do not exist, and its member, if known, is unreachable.
     pub fn stranded(&self, ordinal: u32, member: Option<MemberId>) -> bool {
-        member.is_none_or(|m| self.silent(m))
+        member.is_none_or(|m| self.is_missing(m))
             && self.observed.pvcs.get(&ordinal).is_some_and(|c| c.stranded && !c.deleting)
     }
 
-    /// Time since which this is so, as recorded in the status.
+    /// Time since which the volume has been stranded, as recorded in the status.
     pub fn stranded_since(&self, ordinal: u32, member: Option<MemberId>) -> Option<Timestamp> {
         let (pod, id) = (self.desired.name.pod(ordinal), member.map(|m| m.to_string()));
         let mut members = self.observed.status.members.iter();
@@ -225,106 +235,112 @@ impl<'a> View<'a> {
         known.lost_since.as_ref().map(|t| t.0)
     }
 
-    /// Whether no member answers the operator, although the kubelets report that enough of them participate. Then the
-    /// way to them is the problem, and not the log.
-    fn unheard(&self) -> bool {
-        let serving = self.observed.pods.values().filter(|pod| pod.serving && !pod.deleting).count();
-        self.observed.reports.is_empty() && serving >= majority(self.max_possible_voters())
+    /// Whether the operator reaches no member, although the kubelets report enough of them as ready. The problem is then the
+    /// network, not the log.
+    fn all_unreachable(&self) -> bool {
+        let sidecar_ready =
+            self.observed.pods.values().filter(|pod| pod.sidecar_ready && !pod.deleting).count();
+        self.observed.reports.is_empty() && sidecar_ready >= majority(self.max_possible_voters())
     }
 
-    /// The number of voters that the pods can have, for when no member says it. The spec may want another number already.
+    /// The most voters that the current pods can hold, for when no member reports the configuration. The spec may already
+    /// want another number.
     pub(crate) fn max_possible_voters(&self) -> usize {
         usize::try_from(self.size().min(self.desired.max_voters)).unwrap_or(usize::MAX)
     }
 
-    /// Why the membership cannot be changed now: too few voters answer, or there is no leader.
-    pub fn no_quorum(&self) -> Option<Gate> {
-        if self.unheard() {
-            let first = self.observed.silent.iter().next();
+    /// Why the membership cannot be changed now: too few voters respond, or there is no leader.
+    pub fn no_quorum(&self) -> Option<Blocker> {
+        if self.all_unreachable() {
+            let first = self.observed.unreachable.iter().next();
             let why = first.map(|(o, why)| format!(" ({}: {why})", self.desired.name.pod(*o)));
             let why = format!(
-                "no member answers the operator, but their nodes report that they take part: appends probably go on{}",
+                "the operator reaches no member, but their kubelets report them as ready: appends probably continue{}",
                 why.unwrap_or_default()
             );
-            return Some(Gate::new(GateKind::Unreachable, why));
+            return Some(Blocker::new(BlockerKind::Unreachable, why));
         }
         let voters = self.voters();
-        let live = voters.intersection(&self.heard).count();
+        let live = voters.intersection(&self.connected).count();
         let needed = majority(voters.len());
         if voters.is_empty() {
-            let why = "no member that knows the configuration answers; their disks hold the log";
+            let why = "no member that knows the configuration is reachable; their disks hold the log";
             let cause = (0..self.size()).find(|ordinal| self.cause(*ordinal).is_some());
-            let detail = cause.map(|ordinal| format!(" ({})", absence(self, ordinal))).unwrap_or_default();
-            return Some(Gate::new(GateKind::QuorumLost, format!("{why}{detail}")));
+            let detail =
+                cause.map(|ordinal| format!(" ({})", unreachable_reason(self, ordinal))).unwrap_or_default();
+            return Some(Blocker::new(BlockerKind::QuorumLost, format!("{why}{detail}")));
         }
         let is_active = |r: &&Report| r.state == MemberState::Active && voters.contains(&r.member);
         let active = self.observed.reports.values().filter(is_active).count();
         if let Some((leader, _)) = self.leader.filter(|_| live < needed && active >= needed) {
             let why = format!(
-                "a quorum answers, but {} leads and is not connected to it",
+                "a quorum is reachable, but {} leads and is not connected to it",
                 self.desired.name.pod(leader)
             );
-            return Some(Gate::new(GateKind::NoLeader, why));
+            return Some(Blocker::new(BlockerKind::NoLeader, why));
         }
         if live < needed {
-            let silent = (0..self.size()).filter(|ordinal| !self.observed.reports.contains_key(ordinal));
-            let silent: Vec<String> = silent.map(|ordinal| absence(self, ordinal)).collect();
-            let detail = if silent.is_empty() { String::new() } else { format!(" ({})", silent.join("; ")) };
-            return Some(Gate::new(
-                GateKind::QuorumLost,
-                format!("{live} of {} voters answer, {needed} are needed{detail}", voters.len()),
+            let unreachable = (0..self.size()).filter(|ordinal| !self.observed.reports.contains_key(ordinal));
+            let unreachable: Vec<String> =
+                unreachable.map(|ordinal| unreachable_reason(self, ordinal)).collect();
+            let detail =
+                if unreachable.is_empty() { String::new() } else { format!(" ({})", unreachable.join("; ")) };
+            return Some(Blocker::new(
+                BlockerKind::QuorumLost,
+                format!("{live} of {} voters are reachable, {needed} are needed{detail}", voters.len()),
             ));
         }
         if self.leader.is_none() {
-            let why = match self.hidden_leader {
+            let why = match self.unreachable_leader {
                 Some(leader) => {
                     let pod = self
                         .member_ordinals
                         .get(&leader)
                         .map(|o| format!(" of {}", self.desired.name.pod(*o)));
                     let pod = pod.unwrap_or_default();
-                    format!("member {leader}{pod} leads, and does not answer the operator")
+                    format!("member {leader}{pod} leads, but the operator cannot reach it")
                 }
-                None => "a quorum answers and elects a leader".to_owned(),
+                None => "a quorum is reachable and is electing a leader".to_owned(),
             };
-            return Some(Gate::new(GateKind::NoLeader, why));
+            return Some(Blocker::new(BlockerKind::NoLeader, why));
         }
         None
     }
 
     /// Why the next change must wait for the previous one.
-    pub fn change_pending(&self) -> Option<Gate> {
+    pub fn change_pending(&self) -> Option<Blocker> {
         let (_, leader) = self.leader?;
         if !leader.in_force {
             let version = leader.config.as_ref().map_or(0, |c| c.version);
-            return Some(Gate::new(
-                GateKind::ChangePending,
-                format!("configuration {version} comes into force"),
+            return Some(Blocker::new(
+                BlockerKind::ChangePending,
+                format!("configuration {version} is not in force yet"),
             ));
         }
-        let waits = |r: &&Removed| !r.retired && !mutant!(DeletedBeforeRetired) && self.matters(r);
+        let waits = |r: &&Removed| {
+            !r.retired && !mutant!(PvcDeletedBeforeRetirement) && self.must_await_retirement(r)
+        };
         let removed = leader.removed.iter().find(waits)?;
         let who = self
             .member_ordinals
             .get(&removed.member)
             .map_or(String::new(), |o| format!(" on {}", self.desired.name.pod(*o)));
-        Some(Gate::new(
-            GateKind::Retiring,
+        Some(Blocker::new(
+            BlockerKind::Retiring,
             format!(
-                "member {}{who} votes on in older slots until a quorum without it holds them",
+                "member {}{who} is still needed until a quorum without it holds its older slots",
                 removed.member
             ),
         ))
     }
 
-    /// Whether to wait for a removed member that is not retired: the newest change removed it, or it has a
-    /// disk that must not be deleted yet. In all other cases nothing is left to wait for. The label on a kept
-    /// PVC shows that its member was retired once, which does not change.
-    fn matters(&self, removed: &Removed) -> bool {
+    /// Whether to wait for a removed member that is not retired yet: the newest change removed it, or it has a disk that
+    /// must not be deleted yet. The label on a retained PVC shows that its member was retired, which is permanent.
+    fn must_await_retirement(&self, removed: &Removed) -> bool {
         let o = self.observed;
-        let kept = |ordinal: &u32| o.pvcs.get(ordinal).is_some_and(|c| c.retired.is_some());
+        let retained = |ordinal: &u32| o.pvcs.get(ordinal).is_some_and(|c| c.retired.is_some());
         self.config.is_some_and(|c| c.version == removed.version)
-            || o.reports.iter().any(|(ordinal, r)| r.member == removed.member && !kept(ordinal))
+            || o.reports.iter().any(|(ordinal, r)| r.member == removed.member && !retained(ordinal))
             || o.pvcs.values().any(|c| c.member == Some(removed.member) && c.retired.is_none())
     }
 
@@ -336,7 +352,7 @@ impl<'a> View<'a> {
     /// Whether the log records this member as removed and retired.
     pub fn retired(&self, member: MemberId) -> bool {
         self.leader.is_some_and(|(_, r)| {
-            let done = |gone: &&Removed| gone.retired || mutant!(DeletedBeforeRetired);
+            let done = |gone: &&Removed| gone.retired || mutant!(PvcDeletedBeforeRetirement);
             r.removed.iter().filter(done).any(|gone| gone.member == member)
         })
     }
@@ -360,15 +376,14 @@ impl<'a> View<'a> {
         same && self.observed.now.duration_since(recorded.started_at.0).as_secs() > seconds
     }
 
-    /// Whether the member answers the operator.
-    pub fn answers(&self, member: MemberId) -> bool {
-        answers(self.observed, member)
+    /// Whether the operator can reach the member.
+    pub fn is_reachable(&self, member: MemberId) -> bool {
+        is_reachable(self.observed, member)
     }
 
-    /// Whether a member can be handed the leadership: appends can rely on it, and it answers the operator. Another one
-    /// would have to be relieved again.
+    /// Whether leadership can be transferred to a member: it is a healthy voter, and the operator can reach it.
     pub(super) fn can_lead(&self, member: MemberId) -> bool {
-        self.voters().contains(&member) && self.serves(member) && self.answers(member)
+        self.voters().contains(&member) && self.is_healthy(member) && self.is_reachable(member)
     }
 
     /// Whether the member at an ordinal is about to leave, or to restart: others are preferred as leaders, in this order.
@@ -380,17 +395,17 @@ impl<'a> View<'a> {
     /// preferably with space on its disk, with the newest revision and one that stays; among those, the lowest ordinal.
     pub fn successor(&self, from: u32) -> Option<(u32, MemberId)> {
         let fit = self.voters().into_iter().filter(|m| self.can_lead(*m));
-        let placed =
+        let candidates =
             fit.filter_map(|m| self.member_ordinals.get(&m).map(|o| (*o, m))).filter(|(o, _)| *o != from);
-        let is_full = |o| self.observed.reports.get(&o).is_some_and(|r| r.room == DiskSpace::Full);
-        placed.min_by_key(|(o, m)| (is_full(*o), self.is_leaving_or_restarting(*o), *o, *m))
+        let is_full = |o| self.observed.reports.get(&o).is_some_and(|r| r.disk_space == DiskSpace::Full);
+        candidates.min_by_key(|(o, m)| (is_full(*o), self.is_leaving_or_restarting(*o), *o, *m))
     }
 
     /// Whether the pod has an older revision; `None` if that cannot be known yet.
     /// docs: operator-rules.md, rule 9.
     pub fn outdated(&self, ordinal: u32) -> Option<bool> {
         let set = self.observed.set.as_ref()?;
-        let seen = set.observed_generation == set.generation || mutant!(RevisionOfTheLastSet);
+        let seen = set.observed_generation == set.generation || mutant!(StaleRevisionTrusted);
         if !seen || set.update_revision.is_empty() {
             return None;
         }
@@ -418,7 +433,7 @@ impl<'a> View<'a> {
         self.live.contains(&member) && self.voters().contains(&member)
     }
 
-    /// The operation that bringing up the pod belongs to.
+    /// The operation under which a new member at an ordinal is added.
     pub fn grow_kind(&self, ordinal: u32) -> OperationType {
         match self.observed.status.operation.as_ref() {
             Some(op)
@@ -437,26 +452,30 @@ pub(crate) fn majority(voters: usize) -> usize {
     voters / 2 + 1
 }
 
-fn answers(observed: &Observed, member: MemberId) -> bool {
+fn is_reachable(observed: &Observed, member: MemberId) -> bool {
     observed.reports.values().any(|r| r.member == member)
 }
 
-/// The silent leader that members follow, if they are a quorum with it.
-fn followed(observed: &Observed, cluster: Option<ClusterId>, config: Option<&Config>) -> Option<MemberId> {
+/// The unreachable leader that members follow, if they form a quorum with it.
+fn find_unreachable_leader(
+    observed: &Observed,
+    cluster: Option<ClusterId>,
+    config: Option<&Config>,
+) -> Option<MemberId> {
     let voters: BTreeSet<MemberId> = config?.voters().map(|m| m.member).collect();
     let following = observed
         .reports
         .values()
         .filter(|r| r.cluster == cluster && r.state == MemberState::Active && voters.contains(&r.member));
-    // One that is cut off from the others knows no leader, whatever its ballot is.
+    // One that is partitioned from the others knows no leader, whatever its ballot is.
     let newest = following.clone().max_by_key(|r| (r.leader.is_some(), r.ballot))?;
-    let leader = newest.leader.filter(|m| voters.contains(m) && !answers(observed, *m))?;
+    let leader = newest.leader.filter(|m| voters.contains(m) && !is_reachable(observed, *m))?;
     let count = following.filter(|r| r.leader == Some(leader)).count() + 1;
     (count >= majority(voters.len())).then_some(leader)
 }
 
-/// The ordinals of members: from the reports first, then from the marks on PVCs, then from the
-/// names in the configuration.
+/// The ordinals of members: from the reports first, then from the identity annotations on PVCs, then from the names in the
+/// configuration.
 fn member_ordinals(
     desired: &Desired,
     observed: &Observed,
@@ -479,13 +498,13 @@ fn member_ordinals(
     member_ordinals
 }
 
-/// Why the member of a pod does not answer, as a message.
-pub(super) fn absence(view: &View<'_>, ordinal: u32) -> String {
+/// Why the member at an ordinal is unreachable, as a message.
+pub(super) fn unreachable_reason(view: &View<'_>, ordinal: u32) -> String {
     let pod = view.desired.name.pod(ordinal);
     if let Some(cause) = view.cause(ordinal) {
         return format!("{pod}: {cause}");
     }
-    match (view.observed.pods.get(&ordinal), view.observed.silent.get(&ordinal)) {
+    match (view.observed.pods.get(&ordinal), view.observed.unreachable.get(&ordinal)) {
         (None, _) => format!("{pod} does not exist yet"),
         (Some(p), _) if p.deleting => format!("{pod} is stopping"),
         (Some(p), Some(why)) => format!("{pod}: {}", p.warning.as_ref().unwrap_or(why)),

@@ -1,17 +1,17 @@
-//! Commands that change a cluster. Each only asks the operator, by an annotation or as `kubectl rollout` does.
+//! Commands that change a cluster. Each only makes a request to the operator, by an annotation or as `kubectl rollout` does.
 
 use clap::Args;
 use serde_json::{Value, json};
 
-use super::{Asked, Cluster, PluginError, WAIT_TIMEOUT, awaited};
+use super::{Cluster, ClusterArgs, PluginError, WAIT_TIMEOUT, poll_until};
 use crate::model::names::{ANNOTATION_REPLACE, ANNOTATION_ROTATE, ANNOTATION_TRANSFER};
 
 #[derive(Debug, Args)]
 pub(super) struct Transfer {
     #[command(flatten)]
-    asked: Asked,
+    args: ClusterArgs,
 
-    /// The pod that shall lead; without it, a member that keeps up
+    /// The pod that should lead [default: a voter that is caught up]
     #[arg(long, value_name = "POD")]
     to: Option<String>,
 }
@@ -26,31 +26,30 @@ pub(super) struct Replace {
 }
 
 impl Transfer {
-    /// Names the current leadership in an annotation, and waits until another one has begun. There is nothing to do if
-    /// the chosen pod leads.
+    /// Writes the current ballot to an annotation, and waits until it changes. Does nothing if the chosen pod already leads.
     pub(super) fn run(&self) -> Result<String, PluginError> {
-        let cluster = &self.asked.cluster;
-        let status = cluster.leader_says("status")?;
+        let cluster = &self.args.cluster;
+        let status = cluster.query_leader("status")?;
         let leads =
-            |pod: &str| Ok(self.asked.output.of(|| format!("{pod} leads\n"), &json!({ "leader": pod })));
+            |pod: &str| Ok(self.args.output.of(|| format!("{pod} leads\n"), &json!({ "leader": pod })));
         if let Some(to) = self.to.as_deref().filter(|to| status["leader_name"] == **to) {
             return leads(to);
         }
-        let (leader, asked) = request(&status, self.to.as_deref()).map_err(PluginError::Refused)?;
-        cluster.annotate(ANNOTATION_TRANSFER, &asked)?;
-        let next = awaited(|| {
-            let now = cluster.leader_says("status")?;
+        let (leader, annotation) = request(&status, self.to.as_deref()).map_err(PluginError::Rejected)?;
+        cluster.annotate(ANNOTATION_TRANSFER, &annotation)?;
+        let next = poll_until(|| {
+            let now = cluster.query_leader("status")?;
             let is_another =
                 now["leader_ballot"].is_string() && now["leader_ballot"] != status["leader_ballot"];
             Ok(is_another.then(|| now["leader_name"].as_str().unwrap_or("another member").to_owned()))
         })?;
         match (next, &self.to) {
-            (Some(next), Some(to)) if next != *to => Err(PluginError::Refused(format!(
-                "{next} leads now, not {to}: ask again if {to} still should"
+            (Some(next), Some(to)) if next != *to => Err(PluginError::Rejected(format!(
+                "{next} leads now, not {to}: run the command again to transfer to {to}"
             ))),
             (Some(next), _) => leads(&next),
-            (None, _) => Err(PluginError::Refused(format!(
-                "{leader} still leads after {} s; the operator hands over when it can: {}",
+            (None, _) => Err(PluginError::Rejected(format!(
+                "{leader} still leads after {} s; the operator transfers leadership when it can: {}",
                 WAIT_TIMEOUT.as_secs(),
                 cluster.command("why")
             ))),
@@ -58,11 +57,11 @@ impl Transfer {
     }
 }
 
-/// The leader's pod, and the annotation that ends its leadership.
+/// The leader's pod, and the value of the annotation that requests the transfer.
 fn request(status: &Value, to: Option<&str>) -> Result<(String, String), String> {
     let (Some(leader), Some(ballot)) = (status["leader_name"].as_str(), status["leader_ballot"].as_str())
     else {
-        return Err("no member leads now: there is nothing to hand over".into());
+        return Err("no member leads now: there is no leadership to transfer".into());
     };
     let members = status["members"].as_array().cloned().unwrap_or_default();
     let others = members.iter().filter(|m| m["voter"] == true && m["name"] != leader);
@@ -80,33 +79,33 @@ fn request(status: &Value, to: Option<&str>) -> Result<(String, String), String>
 /// Starts a rolling restart.
 pub(super) fn restart(cluster: &Cluster) -> Result<String, PluginError> {
     cluster.object()?;
-    // The operator rolls what it finds outdated, also if it did not change the pod template itself.
+    // The operator rolls outdated pods, whoever changed the pod template.
     cluster.kubectl.run(&["rollout", "restart", &format!("statefulset/{}", cluster.name)])?;
-    Ok(format!("one pod restarts after the other; what it waits for: {}\n", cluster.command("why")))
+    Ok(format!("the pods restart one at a time; for progress: {}\n", cluster.command("why")))
 }
 
 impl Replace {
     /// Declares a member lost.
     pub(super) fn run(&self) -> Result<String, PluginError> {
         let object = self.cluster.object()?;
-        let (pod, member) = named(&object["status"], &self.member).map_err(PluginError::Refused)?;
+        let (pod, member) = named(&object["status"], &self.member).map_err(PluginError::Rejected)?;
         let before = object["metadata"]["annotations"][ANNOTATION_REPLACE].as_str().unwrap_or_default();
-        self.cluster.annotate(ANNOTATION_REPLACE, &with_another(before, &member))?;
+        self.cluster.annotate(ANNOTATION_REPLACE, &append_member(before, &member))?;
         Ok(format!(
-            "the member of {pod} ({member}) will be replaced; what it waits for: {}\n",
+            "the member of {pod} ({member}) will be replaced; for progress: {}\n",
             self.cluster.command("why")
         ))
     }
 }
 
-/// Largest number of members in one annotation: more than a log has.
-const MOST_LISTED: usize = 16;
+/// Maximum number of members in one annotation: more than a log has.
+const MAX_LISTED: usize = 16;
 
-/// A list of members with one more. Earlier requests stay, since they may not be carried out yet.
-fn with_another(listed: &str, member: &str) -> String {
+/// Adds a member to a list. Earlier requests stay, since they may still be pending.
+fn append_member(listed: &str, member: &str) -> String {
     let earlier = listed.split(',').map(str::trim).filter(|id| !id.is_empty() && *id != member);
     let mut all: Vec<&str> = earlier.chain([member]).collect();
-    all.drain(..all.len().saturating_sub(MOST_LISTED));
+    all.drain(..all.len().saturating_sub(MAX_LISTED));
     all.join(",")
 }
 
@@ -120,13 +119,13 @@ fn named(status: &Value, wanted: &str) -> Result<(String, String), String> {
     found.cloned().ok_or_else(|| format!("no member is called {wanted}: choose one of {names}"))
 }
 
-/// Asks for a new certificate authority.
+/// Requests a new certificate authority.
 pub(super) fn rotate(cluster: &Cluster) -> Result<String, PluginError> {
     let object = cluster.object()?;
     let mode = object["spec"]["tls"]["mode"].as_str().unwrap_or("Managed");
     if mode != "Managed" {
         let why = format!("tls.mode is {mode}: the operator issues no certificates for this cluster");
-        return Err(PluginError::Refused(why));
+        return Err(PluginError::Rejected(why));
     }
     let now = k8s_openapi::jiff::Timestamp::now().as_second();
     cluster.annotate(ANNOTATION_ROTATE, &now.to_string())?;
@@ -136,7 +135,7 @@ pub(super) fn rotate(cluster: &Cluster) -> Result<String, PluginError> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::model::observed::Transfer as Asked;
+    use crate::model::observed::Transfer as TransferRequest;
 
     fn status() -> Value {
         let member = |name: &str, voter: bool| json!({ "name": name, "voter": voter });
@@ -147,24 +146,21 @@ mod tests {
     }
 
     #[test]
-    fn a_request_to_replace_keeps_those_before() {
-        assert_eq!(with_another("", "a1"), "a1");
-        assert_eq!(with_another("a1, b2", "c3"), "a1,b2,c3");
-        assert_eq!(with_another("a1,b2", "a1"), "b2,a1");
-        let many = (0..20).fold(String::new(), |all, id| with_another(&all, &id.to_string()));
-        assert_eq!((many.split(',').count(), many.ends_with(",19")), (MOST_LISTED, true));
+    fn replace_keeps_earlier_requests() {
+        assert_eq!(append_member("", "a1"), "a1");
+        assert_eq!(append_member("a1, b2", "c3"), "a1,b2,c3");
+        assert_eq!(append_member("a1,b2", "a1"), "b2,a1");
+        let many = (0..20).fold(String::new(), |all, id| append_member(&all, &id.to_string()));
+        assert_eq!((many.split(',').count(), many.ends_with(",19")), (MAX_LISTED, true));
     }
 
     #[test]
-    fn a_transfer_names_the_leadership_that_ends() {
-        let (leader, asked) = request(&status(), Some("shop-1")).unwrap();
-        let understood: Asked = asked.parse().unwrap();
-        assert_eq!(
-            (leader.as_str(), understood.ballot.round, understood.ballot.member.0),
-            ("shop-0", 3, 0xa1)
-        );
-        assert_eq!(understood.to.as_deref(), Some("shop-1"));
-        assert!(request(&status(), None).unwrap().1.parse::<Asked>().unwrap().to.is_none());
+    fn transfer_request_names_the_current_ballot() {
+        let (leader, annotation) = request(&status(), Some("shop-1")).unwrap();
+        let parsed: TransferRequest = annotation.parse().unwrap();
+        assert_eq!((leader.as_str(), parsed.ballot.round, parsed.ballot.member.0), ("shop-0", 3, 0xa1));
+        assert_eq!(parsed.to.as_deref(), Some("shop-1"));
+        assert!(request(&status(), None).unwrap().1.parse::<TransferRequest>().unwrap().to.is_none());
         for (to, why) in [("shop-2", "shop-1"), ("x", "shop-1")] {
             assert!(request(&status(), Some(to)).unwrap_err().contains(why), "{to}");
         }
@@ -172,7 +168,7 @@ mod tests {
     }
 
     #[test]
-    fn a_member_is_found_by_its_pod_and_by_its_id() {
+    fn member_is_found_by_its_pod_and_by_its_id() {
         let status = json!({ "members": [{ "pod": "shop-0", "memberId": "a1" }, { "pod": "shop-1" }] });
         let first = Ok(("shop-0".to_owned(), "a1".to_owned()));
         assert_eq!((named(&status, "shop-0"), named(&status, "a1")), (first.clone(), first));

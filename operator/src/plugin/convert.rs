@@ -25,7 +25,7 @@ pub(super) struct Convert {
     #[arg(long, default_value = "10Gi")]
     size: String,
 
-    /// The output format: text is YAML with comments
+    /// The output format; text is YAML with comments
     #[arg(short, long, value_enum, default_value_t = Format::Text)]
     output: Format,
 }
@@ -36,7 +36,7 @@ impl Convert {
         let name = self.name.trim_start_matches("deployment/").trim_start_matches("deploy/");
         let deployment = self.kubectl.json(&["get", "deployments.apps", name])?;
         let to = self.to.as_deref().unwrap_or(name);
-        let (object, notes) = converted(&deployment, to, &self.size).map_err(PluginError::Refused)?;
+        let (object, notes) = converted(&deployment, to, &self.size).map_err(PluginError::Rejected)?;
         // On standard error, so that they are seen when the output goes to a file or to `kubectl apply`.
         self.collisions(to).iter().for_each(|warning| eprintln!("warning: {warning}"));
         let text = || {
@@ -83,7 +83,7 @@ fn collision(kind: &str, object: &str) -> String {
     format!("{object} exists, and {effect}: delete it, or choose another name with --to")
 }
 
-/// The PaxosCluster, and what a person should know about it.
+/// The PaxosCluster, and notes for the user.
 fn converted(deployment: &Value, name: &str, size: &str) -> Result<(Value, Vec<String>), String> {
     let spec = &deployment["spec"];
     let mut template = spec["template"].clone();
@@ -98,7 +98,7 @@ fn converted(deployment: &Value, name: &str, size: &str) -> Result<(Value, Vec<S
     }
     let volumes = template["spec"]["volumes"].as_array().into_iter().flatten();
     for pvc in volumes.filter_map(|v| v["persistentVolumeClaim"]["claimName"].as_str()) {
-        notes.push(format!("All pods share the volume claim {pvc}, as they do in the Deployment."));
+        notes.push(format!("All pods share the PVC {pvc}, as they do in the Deployment."));
     }
     drop_defaults(&mut template);
     let object = json!({
@@ -107,13 +107,13 @@ fn converted(deployment: &Value, name: &str, size: &str) -> Result<(Value, Vec<S
         "metadata": { "name": name },
         "spec": { "replicas": replicas, "storage": { "size": size }, "template": template },
     });
-    // The operator's own check, so that a container with a reserved name is refused here already.
+    // The operator's own check, so that a container with a reserved name is rejected here already.
     let mut cluster: PaxosCluster = serde_json::from_value(object.clone()).map_err(|e| e.to_string())?;
     cluster.metadata.namespace = Some("default".into());
     cluster.metadata.uid = Some(String::new());
     let desired = validate(&cluster, "sidecar", "cluster.local").map_err(|invalid| invalid.to_string())?;
-    match desired.faults.first() {
-        Some(fault) => Err(fault.why.to_string()),
+    match desired.errors.first() {
+        Some(spec_error) => Err(spec_error.why.to_string()),
         None => Ok((object, notes)),
     }
 }
@@ -134,11 +134,11 @@ fn is_default(key: &str, value: &Value) -> bool {
     }
 }
 
-/// Removes what a person would not write.
+/// Removes the defaults that the API server has filled in.
 fn drop_defaults(value: &mut Value) {
     match value {
         Value::Object(fields) => {
-            // An init container with it is a sidecar. Only the pod's own is the default.
+            // `restartPolicy` makes an init container a sidecar, so only the pod's own is a default.
             let is_pod = fields.contains_key("containers");
             fields.retain(|key, value| !is_default(key, value) || (key == "restartPolicy" && !is_pod));
             fields.values_mut().for_each(drop_defaults);
@@ -165,7 +165,7 @@ mod tests {
     }
 
     #[test]
-    fn the_pods_are_the_same_without_what_the_api_server_adds() {
+    fn pods_are_the_same_without_what_the_api_server_adds() {
         let (object, notes) = converted(&deployment("web"), "web", "1Gi").unwrap();
         let template = &object["spec"]["template"];
         assert_eq!(template["metadata"], json!({ "labels": { "app": "web" } }));
@@ -179,7 +179,7 @@ mod tests {
     }
 
     #[test]
-    fn what_the_operator_would_reject_is_rejected_here() {
+    fn invalid_template_is_rejected() {
         let rejected = converted(&deployment("synod"), "web", "1Gi").unwrap_err();
         assert!(rejected.contains("synod"), "{rejected}");
         assert!(converted(&deployment("web"), "web", "much").is_err());

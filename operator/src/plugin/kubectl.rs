@@ -11,7 +11,7 @@ use serde_json::Value;
 
 use super::PluginError;
 
-/// Time limit for one run of kubectl.
+/// Timeout for one run of kubectl.
 const KUBECTL_TIMEOUT: Duration = Duration::from_secs(30);
 /// The signal that ends a program whose output is no longer read. Source: signal(7).
 const SIGPIPE: i32 = 13;
@@ -34,7 +34,7 @@ pub struct Kubectl {
 
 impl Kubectl {
     /// The same cluster and user, in another namespace.
-    pub fn elsewhere(&self, namespace: &str) -> Kubectl {
+    pub fn in_namespace(&self, namespace: &str) -> Kubectl {
         Kubectl { namespace: Some(namespace.to_owned()), ..self.clone() }
     }
 
@@ -65,18 +65,18 @@ impl Kubectl {
         command.stdin(if input.is_some() { Stdio::piped() } else { Stdio::null() });
         let mut child = command.spawn().map_err(PluginError::NoKubectl)?;
         if let (Some(input), Some(mut stdin)) = (input, child.stdin.take()) {
-            // Without its input kubectl fails, and says so.
+            // If the write fails, kubectl fails and reports it.
             let _ = stdin.write_all(input.as_bytes());
         }
-        let output = within(child, KUBECTL_TIMEOUT)?;
+        let output = wait_with_timeout(child, KUBECTL_TIMEOUT)?;
         if output.status.success() {
             return Ok(String::from_utf8_lossy(&output.stdout).into_owned());
         }
         let words = String::from_utf8_lossy(&output.stderr);
-        // The line before it says why.
-        let last = words.trim().lines().rfind(|line| ended_with(line).is_none());
-        let last = last.unwrap_or("kubectl failed and said nothing");
-        // This program says that it is an error.
+        // Skip kubectl's line with the exit code; the one before it has the cause.
+        let last = words.trim().lines().rfind(|line| exit_code(line).is_none());
+        let last = last.unwrap_or("kubectl failed without a message");
+        // This program adds its own prefix.
         Err(PluginError::Kubectl(last.trim_start_matches("error: ").to_owned()))
     }
 
@@ -100,12 +100,11 @@ impl Kubectl {
         self.run(&all)
     }
 
-    /// Runs a command in a container with the terminal's output, for as long as it takes. A reader that stops reading
-    /// is no failure.
+    /// Runs a command in a container, streaming its output, without a timeout. A closed output pipe is not a failure.
     ///
     /// # Errors
-    /// If kubectl cannot be run, or the command fails. It has said why.
-    pub fn pass(&self, pod: &str, container: &str, command: &[&str]) -> Result<(), PluginError> {
+    /// If kubectl cannot be run, or the command fails, which has then printed its error.
+    pub fn exec_streaming(&self, pod: &str, container: &str, command: &[&str]) -> Result<(), PluginError> {
         let mut kubectl = Command::new("kubectl");
         kubectl.args(self.flags()).args(["exec", pod, "-c", container, "--"]).args(command);
         let mut child =
@@ -115,9 +114,9 @@ impl Kubectl {
             .stderr
             .take()
             .into_iter()
-            .flat_map(|said| BufReader::new(said).lines().map_while(Result::ok))
+            .flat_map(|message| BufReader::new(message).lines().map_while(Result::ok))
         {
-            match ended_with(&line) {
+            match exit_code(&line) {
                 None => eprintln!("{line}"),
                 ended => code = ended,
             }
@@ -125,15 +124,15 @@ impl Kubectl {
         let status = child.wait().map_err(PluginError::NoKubectl)?;
         match code {
             _ if status.success() || status.signal() == Some(SIGPIPE) => Ok(()),
-            Some(code) => Err(PluginError::Ended(code)),
-            None => Err(PluginError::Lost(pod.to_owned())),
+            Some(code) => Err(PluginError::Exit(code)),
+            None => Err(PluginError::ConnectionLost(pod.to_owned())),
         }
     }
 
     /// Applies an object, given as JSON.
     ///
     /// # Errors
-    /// If kubectl cannot be run, or the API server refuses the object.
+    /// If kubectl cannot be run, or the API server rejects the object.
     pub fn apply(&self, object: &Value) -> Result<(), PluginError> {
         let text = object.to_string();
         self.run_with(&["apply", "--server-side", "--field-manager=kubectl-synod", "-f", "-"], Some(&text))
@@ -142,12 +141,12 @@ impl Kubectl {
 }
 
 /// The exit code in the line that kubectl adds when a command in a container fails.
-fn ended_with(line: &str) -> Option<u8> {
+fn exit_code(line: &str) -> Option<u8> {
     line.strip_prefix("command terminated with exit code ")?.trim().parse().ok()
 }
 
-/// Returns the output of a program, which is killed when its time limit has passed.
-fn within(mut child: Child, timeout: Duration) -> Result<Output, PluginError> {
+/// Returns the output of a child process, which is killed after the timeout.
+fn wait_with_timeout(mut child: Child, timeout: Duration) -> Result<Output, PluginError> {
     fn reader(stream: Option<impl Read + Send + 'static>) -> JoinHandle<Vec<u8>> {
         std::thread::spawn(move || {
             let mut text = Vec::new();
@@ -157,16 +156,17 @@ fn within(mut child: Child, timeout: Duration) -> Result<Output, PluginError> {
         })
     }
     let (stdout, stderr) = (reader(child.stdout.take()), reader(child.stderr.take()));
-    let begun = Instant::now();
+    let started = Instant::now();
     let status = loop {
         if let Some(status) = child.try_wait().map_err(PluginError::NoKubectl)? {
             break status;
         }
-        if begun.elapsed() > timeout {
+        if started.elapsed() > timeout {
             let _ = child.kill();
             let _ = child.wait();
-            let said = format!("kubectl did not answer within {} s: its node may be down", timeout.as_secs());
-            return Err(PluginError::Kubectl(said));
+            let message =
+                format!("kubectl timed out after {} s: the pod's node may be down", timeout.as_secs());
+            return Err(PluginError::Kubectl(message));
         }
         std::thread::sleep(Duration::from_millis(20));
     };
@@ -178,17 +178,17 @@ fn within(mut child: Child, timeout: Duration) -> Result<Output, PluginError> {
 mod tests {
     use super::*;
 
-    /// O26: kubectl waits forever for a node that is cut off.
+    /// Kubectl waits forever for a node that is partitioned.
     #[test]
-    fn a_command_that_never_ends_is_ended() {
+    fn hung_command_is_killed() {
         let spawn = |program: &str, argument: &str| {
             let mut command = Command::new(program);
             command.arg(argument).stdout(Stdio::piped()).stderr(Stdio::piped()).spawn().unwrap()
         };
-        let hangs = within(spawn("sleep", "600"), Duration::ZERO).unwrap_err();
-        assert!(hangs.to_string().contains("did not answer"), "{hangs}");
-        let says = within(spawn("echo", "here"), Duration::from_secs(60)).unwrap();
-        assert_eq!(says.stdout, b"here\n");
+        let hangs = wait_with_timeout(spawn("sleep", "600"), Duration::ZERO).unwrap_err();
+        assert!(hangs.to_string().contains("timed out"), "{hangs}");
+        let output = wait_with_timeout(spawn("echo", "here"), Duration::from_secs(60)).unwrap();
+        assert_eq!(output.stdout, b"here\n");
     }
 
     #[test]

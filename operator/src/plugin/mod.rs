@@ -1,7 +1,7 @@
-//! `kubectl synod`: looks after a cluster, with the user's own rights.
+//! `kubectl synod`: inspects and manages a cluster with the user's own permissions.
 //!
-//! It has no certificate and no client: kubectl reads and annotates objects, and `kubectl exec` runs the
-//! sidecar's commands in the pods. Whatever changes a cluster goes through the operator.
+//! It has no certificate and no API client: kubectl reads and annotates objects, and `kubectl exec` runs the sidecar's
+//! commands in the pods. Every change of a cluster goes through the operator.
 
 mod change;
 mod convert;
@@ -24,25 +24,25 @@ pub use why::explain_status;
 
 use crate::model::names::{CONTAINER, LABEL_CLUSTER};
 
-/// The resource, so that kubectl finds it whatever else is called so.
+/// The fully qualified name of the resource.
 const RESOURCE: &str = "paxosclusters.synod.dev";
-/// Time that the operator gets to do what a command asks for.
+/// Timeout for the operator to execute a request.
 const WAIT_TIMEOUT: Duration = Duration::from_secs(60);
 /// Exit code of a command whose outcome is unknown.
 const OUTCOME_UNKNOWN: u8 = 3;
-/// Time between two looks.
+/// Time between two polls.
 const PERIOD: Duration = Duration::from_millis(500);
 
-/// Looks after Synod's replicated logs.
+/// Inspects and manages Synod's replicated logs.
 ///
-/// Begin with `kubectl synod status NAME`; `kubectl get paxos` lists the names. If something is wrong,
-/// `kubectl synod why NAME` says what, and what would help.
+/// Start with `kubectl synod status NAME`; `kubectl get paxos` lists the names. If something is wrong,
+/// `kubectl synod why NAME` explains it and suggests a fix.
 ///
-/// It runs kubectl with your own rights: reading PaxosClusters and pods, and exec in the pods.
+/// It runs kubectl with your own permissions, and needs to read PaxosClusters and pods, and to exec in the pods.
 #[derive(Debug, Parser)]
 #[command(name = "kubectl synod", bin_name = "kubectl synod", version, max_term_width = 80)]
 pub struct Arguments {
-    /// Those before the command; they reach the command's own.
+    /// Accepts the flags before the subcommand too; clap propagates them.
     #[command(flatten)]
     _kubectl: Kubectl,
 
@@ -53,44 +53,44 @@ pub struct Arguments {
 #[derive(Debug, Subcommand)]
 enum Command {
     /// Show the state of a cluster and of each member
-    Status(Asked),
-    /// Say what a cluster waits for, since when, and what would help
-    Why(Asked),
+    Status(ClusterArgs),
+    /// Explain what a cluster waits for, since when, and how to fix it
+    Why(ClusterArgs),
     /// List the members as their leader sees them
-    Members(Asked),
+    Members(ClusterArgs),
     /// List all configurations and leaderships so far
-    History(Asked),
+    History(ClusterArgs),
     /// Append entries to the log
     Append(Append),
-    /// Print the log's last entries, then live with -f
+    /// Print the last entries of the log; follow it with -f
     Tail(Tail),
     /// List the consumers: named positions that the log is not trimmed past
     Consumers(Consumers),
     /// Transfer leadership to another member
     TransferLeader(change::Transfer),
-    /// Restart the pods one after the other, the leader last
+    /// Restart the pods one at a time, the leader last
     Restart(Cluster),
-    /// Give a member a new, empty volume; it gets the log from its peers
+    /// Replace a member's volume with an empty one, which catches up from its peers
     ///
-    /// The old volume is deleted once the log goes on without the member. The operator replaces one member at a
-    /// time, and none that the quorum needs.
+    /// The old volume is deleted once its member is removed. The operator replaces one member at a time, and none that the
+    /// quorum needs.
     Replace(change::Replace),
-    /// Issue a new certificate authority, and new certificates for all members
+    /// Rotate the certificate authority and the certificates of all members
     ///
-    /// No pod restarts. Certificates are renewed without this command, too, long before they expire.
+    /// No pod restarts. Certificates are also renewed automatically, long before they expire.
     RotateCertificates(Cluster),
-    /// Go on after most volumes were destroyed for good
+    /// Recover from the permanent loss of most volumes (disaster recovery)
     ///
-    /// First run it with the name only: nothing is changed, and a report says what would be kept and lost.
+    /// First run it with the name only: it changes nothing, and reports what would be kept and lost.
     Recover(recover::Recover),
-    /// Make a copy that was restored from another namespace a log of its own
+    /// Turn a copy that was restored from another namespace into an independent log
     ///
     /// It replaces the restored pods, certificates and other objects, keeps the volumes, and gives the log a new id. It
     /// changes nothing in a cluster that is not such a copy.
     Fork(Cluster),
     /// Print a PaxosCluster that runs a Deployment's pods, each with a member of a log
     Convert(convert::Convert),
-    /// Collect what somebody needs who helps you, without secrets and entries
+    /// Collect a support bundle, without secrets and log entries
     Report(Report),
 }
 
@@ -104,7 +104,7 @@ struct Cluster {
 }
 
 #[derive(Debug, Args)]
-struct Asked {
+struct ClusterArgs {
     #[command(flatten)]
     cluster: Cluster,
 
@@ -116,9 +116,9 @@ struct Asked {
 #[derive(Debug, Args)]
 struct Append {
     #[command(flatten)]
-    asked: Asked,
+    args: ClusterArgs,
 
-    /// The entries, appended together; prints the index of each
+    /// The entries, appended as one batch; prints the index of each
     #[arg(required = true)]
     entries: Vec<String>,
 }
@@ -126,17 +126,17 @@ struct Append {
 #[derive(Debug, Args)]
 struct Tail {
     #[command(flatten)]
-    asked: Asked,
+    args: ClusterArgs,
 
     /// The number of last entries to print
     #[arg(short = 'c', long, default_value_t = 10)]
     count: u64,
 
-    /// Begin at this index instead; the first is 1
+    /// Start at this index instead; the first is 1
     #[arg(long)]
     from: Option<u64>,
 
-    /// Continue with new entries, until Ctrl-C
+    /// Keep printing new entries until Ctrl-C
     #[arg(short, long)]
     follow: bool,
 }
@@ -144,9 +144,9 @@ struct Tail {
 #[derive(Debug, Args)]
 struct Consumers {
     #[command(flatten)]
-    asked: Asked,
+    args: ClusterArgs,
 
-    /// Forget this consumer: the log may be trimmed past it
+    /// Remove this consumer, so that the log may be trimmed past it
     #[arg(long, value_name = "CONSUMER")]
     remove: Option<String>,
 }
@@ -163,9 +163,9 @@ struct Report {
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 enum Format {
-    /// For people
+    /// Plain text
     Text,
-    /// For scripts
+    /// JSON, for scripts
     Json,
 }
 
@@ -185,18 +185,18 @@ pub enum PluginError {
     /// kubectl reported an error.
     #[error("{0}")]
     Kubectl(String),
-    /// A command in a pod failed, and has said why. Its exit code says what is known of an append.
+    /// A command in a pod failed, and has printed its error. Its exit code says whether an append may have happened.
     #[error("the command ended with exit code {0}")]
-    Ended(u8),
-    /// kubectl failed while a command ran in a pod, and has said why.
-    #[error("the connection to {0} was lost: what the command was asked for may have been done")]
-    Lost(String),
+    Exit(u8),
+    /// kubectl failed while a command ran in a pod, and has printed its error.
+    #[error("the connection to {0} was lost: the command may have taken effect")]
+    ConnectionLost(String),
     /// kubectl printed something other than JSON.
-    #[error("kubectl answered with something that cannot be read: {0}")]
-    Answer(#[from] serde_json::Error),
-    /// No pod of the cluster answers.
-    #[error("no member of '{cluster}' answers: {why}")]
-    NobodyAnswers {
+    #[error("cannot parse the output of kubectl: {0}")]
+    Response(#[from] serde_json::Error),
+    /// No pod of the cluster is reachable.
+    #[error("no member of '{cluster}' is reachable: {why}")]
+    Unreachable {
         /// The cluster.
         cluster: String,
         /// The reason for each pod.
@@ -204,7 +204,7 @@ pub enum PluginError {
     },
     /// The command does not fit the cluster's state.
     #[error("{0}")]
-    Refused(String),
+    Rejected(String),
     /// A file cannot be written.
     #[error("cannot write: {0}")]
     Output(#[from] std::io::Error),
@@ -214,8 +214,8 @@ impl PluginError {
     /// The exit code; those of commands in the pods are passed on (docs: guides/troubleshooting.md, "Commands").
     pub fn code(&self) -> u8 {
         match self {
-            PluginError::Ended(code) => *code,
-            PluginError::Lost(_) => OUTCOME_UNKNOWN,
+            PluginError::Exit(code) => *code,
+            PluginError::ConnectionLost(_) => OUTCOME_UNKNOWN,
             _ => 1,
         }
     }
@@ -224,28 +224,30 @@ impl PluginError {
 /// Runs one command and returns what is printed.
 ///
 /// # Errors
-/// If kubectl fails or, where a member is needed, none answers.
+/// If kubectl fails or, where a member is needed, none responds.
 pub fn run(arguments: &Arguments) -> Result<String, PluginError> {
     match &arguments.command {
-        Command::Status(asked) => status(asked),
-        Command::Why(asked) => why::run(asked),
-        Command::Members(asked) => {
-            let answer = asked.cluster.leader_says("members")?;
-            Ok(asked.output.of(|| tables::members(&answer), &answer))
+        Command::Status(args) => status(args),
+        Command::Why(args) => why::run(args),
+        Command::Members(args) => {
+            let response = args.cluster.query_leader("members")?;
+            Ok(args.output.of(|| tables::members(&response), &response))
         }
-        Command::History(asked) => {
-            let answer = asked.cluster.leader_says("history")?;
-            Ok(asked.output.of(|| tables::history(&answer), &answer))
+        Command::History(args) => {
+            let response = args.cluster.query_leader("history")?;
+            Ok(args.output.of(|| tables::history(&response), &response))
         }
         Command::Append(append) => {
-            let mut command = vec!["append", "-o", append.asked.format(), "--"];
+            let mut command = vec!["append", "-o", append.args.format(), "--"];
             command.extend(append.entries.iter().map(String::as_str));
-            append.asked.cluster.pass(&command)
+            append.args.cluster.exec_streaming(&command)
         }
         Command::Tail(tail) => tail.run(),
         Command::Consumers(consumers) => match &consumers.remove {
-            Some(name) => consumers.asked.cluster.pass(&["consumers", "remove", "--", name]),
-            None => consumers.asked.cluster.pass(&["consumers", "list", "-o", consumers.asked.format()]),
+            Some(name) => consumers.args.cluster.exec_streaming(&["consumers", "remove", "--", name]),
+            None => {
+                consumers.args.cluster.exec_streaming(&["consumers", "list", "-o", consumers.args.format()])
+            }
         },
         Command::TransferLeader(transfer) => transfer.run(),
         Command::Restart(cluster) => change::restart(cluster),
@@ -258,37 +260,37 @@ pub fn run(arguments: &Arguments) -> Result<String, PluginError> {
     }
 }
 
-fn status(asked: &Asked) -> Result<String, PluginError> {
-    let object = asked.cluster.object()?;
-    let answers = asked.cluster.ask_all(&asked.cluster.pods()?, "status");
+fn status(args: &ClusterArgs) -> Result<String, PluginError> {
+    let object = args.cluster.object()?;
+    let responses = args.cluster.query_all(&args.cluster.pods()?, "status");
     let all = json!({
         "cluster": { "spec": object["spec"], "status": object["status"] },
-        "members": by_pod(&answers),
+        "members": by_pod(&responses),
     });
-    Ok(asked.output.of(|| tables::status(&object, &answers), &all))
+    Ok(args.output.of(|| tables::status(&object, &responses), &all))
 }
 
-/// The answers as JSON, by pod.
-fn by_pod(answers: &[tables::Answer]) -> BTreeMap<&String, Value> {
-    let answer = |answer: &Result<Value, PluginError>| match answer {
+/// The responses as JSON, by pod.
+fn by_pod(responses: &[tables::Response]) -> BTreeMap<&String, Value> {
+    let response = |response: &Result<Value, PluginError>| match response {
         Ok(status) => status.clone(),
         Err(why) => json!({ "error": why.to_string() }),
     };
-    answers.iter().map(|(pod, found)| (pod, answer(found))).collect()
+    responses.iter().map(|(pod, found)| (pod, response(found))).collect()
 }
 
-/// Looks until there is something; `None` if the operator has not done it in time.
-fn awaited<T>(poll: impl FnMut() -> Result<Option<T>, PluginError>) -> Result<Option<T>, PluginError> {
-    awaited_for(WAIT_TIMEOUT, poll)
+/// Polls until there is a result; `None` after the timeout.
+fn poll_until<T>(poll: impl FnMut() -> Result<Option<T>, PluginError>) -> Result<Option<T>, PluginError> {
+    poll_for(WAIT_TIMEOUT, poll)
 }
 
 /// The same with another time limit.
-fn awaited_for<T>(
+fn poll_for<T>(
     timeout: Duration,
     mut poll: impl FnMut() -> Result<Option<T>, PluginError>,
 ) -> Result<Option<T>, PluginError> {
-    let began = Instant::now();
-    while began.elapsed() < timeout {
+    let started = Instant::now();
+    while started.elapsed() < timeout {
         if let Some(found) = poll()? {
             return Ok(Some(found));
         }
@@ -297,7 +299,7 @@ fn awaited_for<T>(
     Ok(None)
 }
 
-impl Asked {
+impl ClusterArgs {
     /// The output format as the sidecar's commands name it.
     fn format(&self) -> &'static str {
         if self.output == Format::Json { "json" } else { "text" }
@@ -307,7 +309,7 @@ impl Asked {
 impl Tail {
     fn run(&self) -> Result<String, PluginError> {
         let (count, from) = (self.count.to_string(), self.from.map(|from| from.to_string()));
-        let mut command = vec!["tail", "-o", self.asked.format()];
+        let mut command = vec!["tail", "-o", self.args.format()];
         match &from {
             Some(from) => command.extend(["--from", from]),
             None => command.extend(["-n", &count]),
@@ -315,7 +317,7 @@ impl Tail {
         if self.follow {
             command.push("-f");
         }
-        self.asked.cluster.pass(&command)
+        self.args.cluster.exec_streaming(&command)
     }
 }
 
@@ -324,7 +326,7 @@ impl Cluster {
     fn object(&self) -> Result<Value, PluginError> {
         match self.kubectl.json(&["get", RESOURCE, &self.name]) {
             Err(PluginError::Kubectl(why)) if why.contains("(NotFound)") => {
-                Err(PluginError::Refused(format!(
+                Err(PluginError::Rejected(format!(
                     "there is no PaxosCluster {} here. All of them, with their namespaces: kubectl get paxos -A",
                     self.name
                 )))
@@ -344,8 +346,8 @@ impl Cluster {
 
     /// Sets an annotation of the PaxosCluster, which the operator acts upon.
     fn annotate(&self, key: &str, value: &str) -> Result<(), PluginError> {
-        let pair = format!("{key}={value}");
-        self.kubectl.run(&["annotate", RESOURCE, &self.name, &pair, "--overwrite"]).map(drop)
+        let key_pair = format!("{key}={value}");
+        self.kubectl.run(&["annotate", RESOURCE, &self.name, &key_pair, "--overwrite"]).map(drop)
     }
 
     /// Names of the cluster's pods.
@@ -357,35 +359,36 @@ impl Cluster {
     }
 
     /// Runs a sidecar command in one pod.
-    fn ask(&self, pod: &str, command: &str) -> Result<Value, PluginError> {
+    fn query(&self, pod: &str, command: &str) -> Result<Value, PluginError> {
         let sidecar = ["synod-sidecar", command, "-o", "json"];
         let text = self.kubectl.exec(pod, CONTAINER, &sidecar)?;
         Ok(serde_json::from_str(&text)?)
     }
 
-    fn ask_all(&self, pods: &[String], command: &str) -> Vec<tables::Answer> {
+    fn query_all(&self, pods: &[String], command: &str) -> Vec<tables::Response> {
         std::thread::scope(|scope| {
-            let asked: Vec<_> =
-                pods.iter().map(|pod| (pod, scope.spawn(move || self.ask(pod, command)))).collect();
-            let answered = asked.into_iter().map(|(pod, thread)| {
-                let answer = thread.join().unwrap_or_else(|_| Err(PluginError::Kubectl("it failed".into())));
-                (pod.clone(), answer)
+            let args: Vec<_> =
+                pods.iter().map(|pod| (pod, scope.spawn(move || self.query(pod, command)))).collect();
+            let responses = args.into_iter().map(|(pod, thread)| {
+                let response =
+                    thread.join().unwrap_or_else(|_| Err(PluginError::Kubectl("it failed".into())));
+                (pod.clone(), response)
             });
-            answered.collect()
+            responses.collect()
         })
     }
 
-    /// The pod and the answer of the leader, or of another member if that does not answer.
-    fn first_answer(&self, command: &str) -> Result<(String, Value), PluginError> {
+    /// The pod and the response of the leader, or of another member if the leader is unreachable.
+    fn query_any(&self, command: &str) -> Result<(String, Value), PluginError> {
         let object = self.object()?;
         let mut pods = self.pods()?;
         let leader = object["status"]["leader"].as_str().unwrap_or_default().to_owned();
         pods.sort_by_key(|pod| *pod != leader);
         let (mut why, mut outsider) = (Vec::new(), None);
         for pod in pods {
-            match self.ask(&pod, command) {
-                Ok(answer) if knows_no_log(&answer) => outsider = outsider.or(Some((pod, answer))),
-                Ok(answer) => return Ok((pod, answer)),
+            match self.query(&pod, command) {
+                Ok(response) if has_no_log(&response) => outsider = outsider.or(Some((pod, response))),
+                Ok(response) => return Ok((pod, response)),
                 Err(error) => why.push(format!("{pod}: {error}")),
             }
         }
@@ -393,32 +396,32 @@ impl Cluster {
             return Ok(found);
         }
         let why = if why.is_empty() { "it has no pods".to_owned() } else { why.join("; ") };
-        Err(PluginError::NobodyAnswers { cluster: self.name.clone(), why })
+        Err(PluginError::Unreachable { cluster: self.name.clone(), why })
     }
 
-    fn leader_says(&self, command: &str) -> Result<Value, PluginError> {
-        self.first_answer(command).map(|(_, answer)| answer)
+    fn query_leader(&self, command: &str) -> Result<Value, PluginError> {
+        self.query_any(command).map(|(_, response)| response)
     }
 
-    /// Runs a sidecar command at a member that answers, with its output as it comes. The command itself is run
-    /// once: an append that is tried again could be in the log twice.
-    fn pass(&self, command: &[&str]) -> Result<String, PluginError> {
-        let (pod, _) = self.first_answer("status")?;
+    /// Runs a sidecar command at a reachable member, and streams its output. It is never retried: a retried append could be
+    /// in the log twice.
+    fn exec_streaming(&self, command: &[&str]) -> Result<String, PluginError> {
+        let (pod, _) = self.query_any("status")?;
         let sidecar: Vec<&str> = ["synod-sidecar"].iter().chain(command).copied().collect();
-        self.kubectl.pass(&pod, CONTAINER, &sidecar)?;
+        self.kubectl.exec_streaming(&pod, CONTAINER, &sidecar)?;
         Ok(String::new())
     }
 }
 
-/// Whether an answer to `status`, `members` or `history` is of a member that belongs to no log, as one with a new disk.
-fn knows_no_log(answer: &Value) -> bool {
+/// Whether a response to `status`, `members` or `history` is from a member without a log, such as one with a new disk.
+fn has_no_log(response: &Value) -> bool {
     let is_empty = |list: &Value| list.as_array().is_some_and(Vec::is_empty);
-    is_empty(answer)
-        || is_empty(&answer["configurations"])
-        || answer.get("cluster_id").is_some_and(Value::is_null)
+    is_empty(response)
+        || is_empty(&response["configurations"])
+        || response.get("cluster_id").is_some_and(Value::is_null)
 }
 
-/// A word as a shell takes it.
+/// Quotes a word for a shell.
 fn quoted(word: &str) -> String {
     let is_plain = |c: char| c.is_ascii_alphanumeric() || "-_=./:@".contains(c);
     if word.chars().all(is_plain) { word.to_owned() } else { format!("'{}'", word.replace('\'', r"'\''")) }
@@ -428,24 +431,24 @@ fn quoted(word: &str) -> String {
 mod tests {
     use super::*;
 
-    /// After volumes were lost, the member that still has the log is asked.
+    /// After volumes were lost, the member that still has the log is queried.
     #[test]
-    fn a_member_with_a_new_disk_knows_no_log() {
-        for answer in [json!([]), json!({ "configurations": [] }), json!({ "cluster_id": null })] {
-            assert!(knows_no_log(&answer), "{answer}");
+    fn member_with_a_new_disk_knows_no_log() {
+        for response in [json!([]), json!({ "configurations": [] }), json!({ "cluster_id": null })] {
+            assert!(has_no_log(&response), "{response}");
         }
-        for answer in
+        for response in
             [json!([{ "name": "shop-0" }]), json!({ "configurations": [1] }), json!({ "cluster_id": "6f1c" })]
         {
-            assert!(!knows_no_log(&answer), "{answer}");
+            assert!(!has_no_log(&response), "{response}");
         }
     }
 
     #[test]
-    fn a_command_can_be_copied_with_its_flags() {
+    fn command_can_be_copied_with_its_flags() {
         let cluster = |namespace: &str| Cluster {
             name: "shop".into(),
-            kubectl: Kubectl::default().elsewhere(namespace),
+            kubectl: Kubectl::default().in_namespace(namespace),
         };
         assert_eq!(cluster("web").command("why"), "kubectl synod why shop --namespace=web");
         assert_eq!(cluster("it's").command("why"), r"kubectl synod why shop '--namespace=it'\''s'");
@@ -453,15 +456,15 @@ mod tests {
 
     /// As with kubectl's own commands, `-n` may come first.
     #[test]
-    fn the_namespace_may_come_before_the_command() {
+    fn namespace_may_come_before_the_command() {
         for words in [
             ["-n", "web", "status", "shop"],
             ["status", "-n", "web", "shop"],
             ["status", "shop", "-n", "web"],
         ] {
             let arguments = Arguments::parse_from(["kubectl synod"].into_iter().chain(words));
-            let Command::Status(asked) = arguments.command else { panic!("{words:?}") };
-            assert_eq!(asked.cluster.kubectl.flags(), ["--namespace=web"], "{words:?}");
+            let Command::Status(args) = arguments.command else { panic!("{words:?}") };
+            assert_eq!(args.cluster.kubectl.flags(), ["--namespace=web"], "{words:?}");
         }
     }
 

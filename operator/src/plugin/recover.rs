@@ -1,4 +1,4 @@
-//! `kubectl synod recover`: writes a PaxosRecovery, first to get its report, then to approve it, and says how it goes.
+//! `kubectl synod recover`: writes a PaxosRecovery, first to get its report, then to approve it, and prints its progress.
 
 pub(super) mod fork;
 mod text;
@@ -9,29 +9,29 @@ use std::time::{Duration, Instant};
 use clap::Args;
 use serde_json::{Value, json};
 
-use super::tables::Answer;
-use super::{Asked, Cluster, PluginError, awaited_for};
+use super::tables::Response;
+use super::{Cluster, ClusterArgs, PluginError, poll_for};
 
 /// The resource.
 const RESOURCE: &str = "paxosrecoveries.synod.dev";
-/// Time that the command watches a recovery, which copies the whole log. The operator goes on without it.
-const WATCHED: Duration = Duration::from_secs(600);
-/// Time after which a person wants to know why there is no answer yet.
-const SOON: Duration = Duration::from_secs(15);
-/// Why the operator may not have answered.
-const UNANSWERED: &str = "the operator reads the disks that are left, which takes minutes for a large log; or it does not \
+/// Time for which the command watches a recovery, which copies the whole log. The operator continues after it.
+const WATCH_TIMEOUT: Duration = Duration::from_secs(600);
+/// Time after which the command explains why there is no report yet.
+const HINT_AFTER: Duration = Duration::from_secs(15);
+/// Why the operator may not have responded.
+const NO_REPORT_HINT: &str = "the operator is reading the surviving disks, which takes minutes for a large log; or it does not \
                           run: kubectl get pods -A -l app.kubernetes.io/name=synod-operator";
 
 #[derive(Debug, Args)]
 pub(super) struct Recover {
     #[command(flatten)]
-    asked: Asked,
+    args: ClusterArgs,
 
-    /// Carry out the report with this digest
+    /// Approve the report with this digest
     #[arg(long, value_name = "DIGEST")]
     approve: Option<String>,
 
-    /// Ids of the members that are destroyed for good, as the report names them
+    /// Ids of the permanently destroyed members, as the report lists them
     #[arg(long, value_name = "MEMBER", value_delimiter = ',', requires = "approve")]
     destroyed: Vec<String>,
 }
@@ -39,7 +39,7 @@ pub(super) struct Recover {
 impl Recover {
     /// Runs the command.
     pub(super) fn run(&self) -> Result<String, PluginError> {
-        let cluster = &self.asked.cluster;
+        let cluster = &self.args.cluster;
         let object = cluster.object()?;
         let Some(log) = object["status"]["clusterId"].as_str() else {
             return rejected(format!("{} has no log yet: there is nothing to recover", cluster.name));
@@ -52,65 +52,65 @@ impl Recover {
 
     /// Asks for a report, or watches the recovery that was approved already.
     fn report(&self, log: &str, order: &Value) -> Result<String, PluginError> {
-        let cluster = &self.asked.cluster;
+        let cluster = &self.args.cluster;
         // The same request has the same name, and a log that is recovered again has another id.
         let name = format!("{}-{}", cluster.name, log.split('-').next().unwrap_or(log));
         if order.is_object() {
-            // Whichever PaxosRecovery there is carries it on, and the first one may have been deleted.
+            // Any PaxosRecovery continues it, and the original one may have been deleted.
             cluster.request(&name, log, &order["survivors"])?;
             return self.watch(&name);
         }
-        let answers = cluster.ask_all(&cluster.pods()?, "status");
-        let survivors = survivors(&cluster.name, log, &answers).or_else(rejected)?;
+        let responses = cluster.query_all(&cluster.pods()?, "status");
+        let survivors = survivors(&cluster.name, log, &responses).or_else(rejected)?;
         let survivors = json!(survivors);
         let known = cluster.known(&name)?;
-        // With other survivors than the approved ones it cannot go on, and needs another report.
+        // If the survivors differ from the approved ones, a new report is needed.
         if is_approved(&known) && known["spec"]["survivors"] == survivors {
             return self.watch(&name);
         }
-        // A new object has no older status, which could be taken for the answer. One without any status stays: the
-        // operator may still be reading the survivors' disks for it.
+        // Delete an old object, whose status could be mistaken for the new report. One without a status stays: the operator
+        // may still be reading the survivors' disks for it.
         if known["status"].is_object() || known["spec"]["survivors"] != survivors {
             cluster.kubectl.run(&["delete", RESOURCE, &name, "--ignore-not-found"])?;
         }
         cluster.request(&name, log, &survivors)?;
-        let (mut status, mut said, began) = (Value::Null, String::new(), Instant::now());
-        let told = awaited_for(WATCHED, || {
+        let (mut status, mut last_message, started) = (Value::Null, String::new(), Instant::now());
+        let result = poll_for(WATCH_TIMEOUT, || {
             status = cluster.kubectl.json(&["get", RESOURCE, &name])?["status"].take();
-            if status.is_null() && began.elapsed() >= SOON {
-                progress(&mut said, &json!({ "message": UNANSWERED }));
+            if status.is_null() && started.elapsed() >= HINT_AFTER {
+                progress(&mut last_message, &json!({ "message": NO_REPORT_HINT }));
             }
             let is_over = matches!(status["phase"].as_str(), Some(phase) if phase != "Waiting");
             if !is_over {
-                progress(&mut said, &status);
+                progress(&mut last_message, &status);
             }
             Ok(is_over.then_some(()))
         })?;
         let message = status["message"].as_str().unwrap_or_default();
-        match (told, status["phase"].as_str()) {
+        match (result, status["phase"].as_str()) {
             (None, None) => rejected(format!(
-                "there is no report after {} s: {UNANSWERED}. To go on waiting: {}",
-                WATCHED.as_secs(),
+                "there is no report after {} s: {NO_REPORT_HINT}. To keep waiting: {}",
+                WATCH_TIMEOUT.as_secs(),
                 cluster.command("recover")
             )),
             (None, _) => rejected(format!("there is no report yet: {message}")),
             (_, Some("Refused" | "GivenUp")) => rejected(message.to_owned()),
             (_, Some("Reported")) => {
-                Ok(self.asked.output.of(|| text::report(cluster, &status["report"], &answers), &status))
+                Ok(self.args.output.of(|| text::report(cluster, &status["report"], &responses), &status))
             }
             _ => self.watch(&name),
         }
     }
 
-    /// Approves a report, and watches how it is carried out.
+    /// Approves a report, and watches the recovery.
     fn approve(&self, log: &str, digest: &str) -> Result<String, PluginError> {
-        let cluster = &self.asked.cluster;
+        let cluster = &self.args.cluster;
         let all = cluster.kubectl.json(&["get", RESOURCE])?;
         let destroyed: BTreeSet<&str> = self.destroyed.iter().map(String::as_str).collect();
         let found = approved(&all, cluster, log, digest, &destroyed).or_else(rejected)?;
         if found["status"]["phase"] == "Recovered" {
             let text = || text::done(cluster, &found["status"]) + &text::done_before(cluster);
-            return Ok(self.asked.output.of(text, &found["status"]));
+            return Ok(self.args.output.of(text, &found["status"]));
         }
         let name = found["metadata"]["name"].as_str().unwrap_or_default();
         let patch = json!({ "spec": { "approve": digest, "acknowledgedLoss": destroyed } }).to_string();
@@ -118,35 +118,35 @@ impl Recover {
         self.watch(name)
     }
 
-    /// Says how a recovery goes until it is done.
+    /// Prints the progress of a recovery until it ends.
     fn watch(&self, name: &str) -> Result<String, PluginError> {
-        let cluster = &self.asked.cluster;
-        eprintln!("The operator recovers {}, also if you stop this command.", cluster.name);
-        let mut said = String::new();
-        let ended = awaited_for(WATCHED, || {
+        let cluster = &self.args.cluster;
+        eprintln!("The operator is recovering {}, and continues if you stop this command.", cluster.name);
+        let mut last_message = String::new();
+        let ended = poll_for(WATCH_TIMEOUT, || {
             let Ok(mut object) = cluster.kubectl.json(&["get", RESOURCE, name]) else {
-                // The API server may be away for a while. What it said before is still true.
+                // The API server may be unavailable for a while; keep polling.
                 return Ok(None);
             };
             let (is_current, is_over) = (is_current(&object), is_over(&object));
             let status = object["status"].take();
             if !is_over && is_current {
-                progress(&mut said, &status);
+                progress(&mut last_message, &status);
             }
             Ok(is_over.then_some(status))
         })?;
         let again = cluster.command("recover");
         match ended {
             Some(status) if status["phase"] == "Recovered" => {
-                Ok(self.asked.output.of(|| text::done(cluster, &status), &status))
+                Ok(self.args.output.of(|| text::done(cluster, &status), &status))
             }
             Some(status) => {
                 let why = status["message"].as_str().unwrap_or_default();
-                rejected(format!("nothing was recovered: {why}\nBegin again with: {again}"))
+                rejected(format!("nothing was recovered: {why}\nStart again with: {again}"))
             }
-            None => {
-                rejected(format!("it goes on, and takes longer than usual. Watch it again with: {again}"))
-            }
+            None => rejected(format!(
+                "the recovery continues, but takes longer than usual. Watch it again with: {again}"
+            )),
         }
     }
 }
@@ -156,11 +156,11 @@ fn is_current(recovery: &Value) -> bool {
     recovery["status"]["observedGeneration"] == recovery["metadata"]["generation"]
 }
 
-/// Whether the operator does nothing more for a PaxosRecovery as it is now.
+/// Whether the operator has finished with the current spec of a PaxosRecovery.
 fn is_over(recovery: &Value) -> bool {
     match recovery["status"]["phase"].as_str() {
         Some("Recovered" | "GivenUp") => true,
-        // An approval that was accepted is being carried out.
+        // An approval that was accepted is being executed.
         Some("Refused" | "Reported") => is_current(recovery),
         _ => false,
     }
@@ -190,23 +190,23 @@ impl Cluster {
 }
 
 fn rejected<T>(why: String) -> Result<T, PluginError> {
-    Err(PluginError::Refused(why))
+    Err(PluginError::Rejected(why))
 }
 
 /// Prints what a recovery waits for, once for each message.
-fn progress(said: &mut String, status: &Value) {
-    if let Some(message) = status["message"].as_str().filter(|message| *message != said) {
-        message.clone_into(said);
+fn progress(last: &mut String, status: &Value) {
+    if let Some(message) = status["message"].as_str().filter(|message| *message != last) {
+        message.clone_into(last);
         eprintln!("... {message}");
     }
 }
 
 /// Ids of the members that have a disk of this log; else why nothing can be recovered from them.
-fn survivors(name: &str, log: &str, answers: &[Answer]) -> Result<Vec<String>, String> {
-    let members = answers.iter().filter_map(|(pod, answer)| Some((pod, answer.as_ref().ok()?)));
+fn survivors(name: &str, log: &str, responses: &[Response]) -> Result<Vec<String>, String> {
+    let members = responses.iter().filter_map(|(pod, response)| Some((pod, response.as_ref().ok()?)));
     let ours: Vec<_> = members.filter(|(_, member)| member["cluster_id"] == log).collect();
     if let Some((pod, _)) = ours.iter().find(|(_, member)| member["role"] == "leader") {
-        return Err(format!("{pod} leads {name}: its quorum is there, and nothing has to be recovered"));
+        return Err(format!("{pod} leads {name}: it has a quorum, and nothing has to be recovered"));
     }
     let usable =
         ours.iter().filter(|(_, m)| m["state"] == "active" || m["state"] == "recovering" || fork::is_copy(m));
@@ -215,21 +215,21 @@ fn survivors(name: &str, log: &str, answers: &[Answer]) -> Result<Vec<String>, S
     if !ids.is_empty() {
         return Ok(ids);
     }
-    let silent =
-        answers.iter().filter_map(|(pod, answer)| Some(format!("{pod}: {}", answer.as_ref().err()?)));
-    let silent: Vec<String> = silent.collect();
-    Err(match (answers.is_empty(), silent.is_empty()) {
+    let unreachable =
+        responses.iter().filter_map(|(pod, response)| Some(format!("{pod}: {}", response.as_ref().err()?)));
+    let unreachable: Vec<String> = unreachable.collect();
+    Err(match (responses.is_empty(), unreachable.is_empty()) {
         (true, _) => {
             format!(
-                "{name} has no pods, and their volumes may be whole: start them, with spec.replicas if it is 0"
+                "{name} has no pods, and their volumes may be intact: start them, with spec.replicas if it is 0"
             )
         }
         (_, false) => format!(
-            "no member with a disk of this log answers. First bring a pod back ({})",
-            silent.join("; ")
+            "no member with a disk of this log is reachable. First bring a pod back ({})",
+            unreachable.join("; ")
         ),
         (_, true) => format!(
-            "no pod of {name} has a usable disk of this log. If no volume can come back, a backup is left: \
+            "no pod of {name} has a usable disk of this log. If no volume can come back, restore a backup: \
              docs/guides/recover.md, \"Restore a backup\""
         ),
     })
@@ -258,11 +258,11 @@ fn approved<'a>(
             }
         });
     };
-    // It stays after the recovery, and the log that followed has another id.
+    // The object outlives the recovery, and the new log has another id.
     if found["spec"]["clusterId"] != log && found["status"]["newClusterId"] != log {
         return Err(format!(
             "the report {digest} is of an earlier log of {}, which has been recovered since. Nothing is changed. If the \
-             log of today has lost its quorum, get a new report with: {begin}",
+             current log has lost its quorum, get a new report with: {begin}",
             cluster.name
         ));
     }
@@ -272,7 +272,7 @@ fn approved<'a>(
         let needed = needed.into_iter().collect::<Vec<_>>().join(",");
         return Err(format!(
             "--destroyed must name exactly the members that the report names. Nothing is changed. If their volumes are \
-             destroyed for good, it is: --destroyed {needed}"
+             permanently destroyed, use: --destroyed {needed}"
         ));
     }
     Ok(found)
@@ -296,26 +296,26 @@ mod tests {
     #[test]
     fn only_usable_disks_of_this_log_survive() {
         let gone = || Err(PluginError::Kubectl("its node is down".into()));
-        let of = |answers: Vec<Result<Value, PluginError>>| {
+        let of = |responses: Vec<Result<Value, PluginError>>| {
             let pods = (0..).map(|ordinal| format!("shop-{ordinal}"));
-            survivors("shop", LOG, &pods.zip(answers).collect::<Vec<_>>())
+            survivors("shop", LOG, &pods.zip(responses).collect::<Vec<_>>())
         };
         let left = member(LOG, "active", "candidate");
         assert_eq!(of(vec![left, member("another", "active", "none"), gone()]), Ok(vec!["a1".to_owned()]));
-        for (answers, why) in [
+        for (responses, why) in [
             (vec![], "has no pods"),
             (vec![member(LOG, "active", "leader"), gone()], "shop-0 leads"),
             (vec![member("another", "active", "leader"), gone()], "shop-1: its node is down"),
             (vec![member(LOG, "fenced", "none")], "a backup"),
         ] {
-            let told = of(answers).unwrap_err();
-            assert!(told.contains(why), "{told}");
+            let result = of(responses).unwrap_err();
+            assert!(result.contains(why), "{result}");
         }
     }
 
-    /// A report that was approved is watched: to ask for a new one would take the approval back.
+    /// An approved recovery is only watched: requesting a new report would withdraw the approval.
     #[test]
-    fn an_approval_stays_until_it_is_answered() {
+    fn approval_is_pending_until_the_operator_responds() {
         let recovery = |approve: Value, phase: &str, seen: u64| {
             json!({
                 "metadata": { "generation": 2 }, "spec": { "approve": approve },
@@ -329,7 +329,7 @@ mod tests {
     }
 
     #[test]
-    fn only_what_was_read_can_be_approved() {
+    fn approval_must_match_the_report() {
         let recovery = |of: &str| {
             json!({
                 "metadata": { "name": "mine" }, "spec": { "clusterRef": { "name": of }, "clusterId": LOG },
@@ -348,12 +348,12 @@ mod tests {
         );
         for (digest, destroyed, why) in [
             ("d2", &["a2", "a3"][..], "the newest one has d1"),
-            ("d1", &["a2"], "it is: --destroyed a2,a3"),
+            ("d1", &["a2"], "use: --destroyed a2,a3"),
             ("d1", &["a1", "a2", "a3"], "exactly"),
             ("d1", &[], "exactly"),
         ] {
-            let told = approve(&all, digest, destroyed).unwrap_err();
-            assert!(told.contains(why) && told.contains("Nothing is changed"), "{told}");
+            let result = approve(&all, digest, destroyed).unwrap_err();
+            assert!(result.contains(why) && result.contains("Nothing is changed"), "{result}");
         }
         let others = approve(&json!({ "items": [recovery("other")] }), "d1", &["a2", "a3"]).unwrap_err();
         assert!(others.ends_with("kubectl synod recover shop"), "{others}");

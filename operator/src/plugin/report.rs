@@ -1,8 +1,7 @@
-//! `kubectl synod report`: a folder with everything that helps to understand a cluster, and nothing secret.
+//! `kubectl synod report`: writes a support bundle without secrets.
 //!
-//! Secrets, ConfigMaps, entries of the log and logs of applications are never read. Of the application's containers,
-//! commands, the values of variables and what ended or probed processes have said are left out: passwords are often
-//! there.
+//! Secrets, ConfigMaps, log entries and application logs are never read. Commands, environment values, termination messages
+//! and probe output of the application's containers are redacted, since they often contain passwords.
 
 use std::collections::BTreeSet;
 use std::fs;
@@ -20,18 +19,18 @@ const LINES: &str = "--tail=5000";
 /// Kinds of the objects that belong to a cluster.
 const OBJECTS: [&str; 6] =
     ["statefulsets", "pods", "persistentvolumeclaims", "services", "poddisruptionbudgets", "networkpolicies"];
-/// Reasons of Events that repeat what a container's own command has said.
-const REPEATS: [&str; 4] = ["Unhealthy", "ProbeWarning", "FailedPostStartHook", "FailedPreStopHook"];
-/// Written where something was left out.
-const LEFT_OUT: &str = "(left out)";
+/// Reasons of Events that quote the output of a container's own command.
+const QUOTING_REASONS: [&str; 4] = ["Unhealthy", "ProbeWarning", "FailedPostStartHook", "FailedPreStopHook"];
+/// The placeholder for redacted text.
+const REDACTED: &str = "(left out)";
 
 /// Runs the command.
 pub(super) fn run(cluster: &Cluster, to: Option<&Path>) -> Result<String, PluginError> {
     let object = cluster.object()?;
     let folder = to.map_or_else(|| PathBuf::from(format!("synod-report-{}", cluster.name)), Path::to_owned);
     fs::create_dir(&folder).map_err(|error| match error.kind() {
-        ErrorKind::AlreadyExists => PluginError::Refused(format!(
-            "{} is there already: remove it, or name another folder with --to",
+        ErrorKind::AlreadyExists => PluginError::Rejected(format!(
+            "{} already exists: remove it, or name another folder with --to",
             folder.display()
         )),
         _ => error.into(),
@@ -39,16 +38,16 @@ pub(super) fn run(cluster: &Cluster, to: Option<&Path>) -> Result<String, Plugin
     let mut bundle = Bundle { folder, missing: Vec::new() };
     bundle.add("collected.txt", Ok(format!("{}\n", Timestamp::now())))?;
     let namespace = object["metadata"]["namespace"].as_str().unwrap_or_default();
-    let place = format!("{namespace}/{}", cluster.name);
+    let qualified_name = format!("{namespace}/{}", cluster.name);
     bundle.add("paxoscluster.json", Ok(pretty(object.clone())))?;
     bundle.add("why.txt", why::explain(cluster))?;
-    let asked = super::Asked { cluster: cluster.clone(), output: Format::Text };
-    bundle.add("status.txt", super::status(&asked))?;
-    let history = cluster.leader_says("history").map(pretty);
+    let args = super::ClusterArgs { cluster: cluster.clone(), output: Format::Text };
+    bundle.add("status.txt", super::status(&args))?;
+    let history = cluster.query_leader("history").map(pretty);
     bundle.add("history.json", history)?;
     let kubectl = &cluster.kubectl;
     let selector = format!("{LABEL_CLUSTER}={}", cluster.name);
-    // One kind at a time: without the right to read one of them, kubectl fails for all that it is asked for at once.
+    // One kind at a time: without permission to read one of them, kubectl fails for all that it is asked for at once.
     let mut objects = Vec::new();
     for kind in OBJECTS {
         match kubectl.json(&["get", kind, "-l", &selector]) {
@@ -78,8 +77,8 @@ pub(super) fn run(cluster: &Cluster, to: Option<&Path>) -> Result<String, Plugin
     for pod in operators.iter().filter_map(|found| found["items"].as_array()).flatten() {
         let text = |key: &str| pod["metadata"][key].as_str().unwrap_or_default().to_owned();
         let (name, namespace) = (text("name"), text("namespace"));
-        let log = kubectl.elsewhere(&namespace).run(&["logs", &name, LINES]);
-        bundle.add(&format!("operator-{name}.log"), log.map(|log| about(&log, &place)))?;
+        let log = kubectl.in_namespace(&namespace).run(&["logs", &name, LINES]);
+        bundle.add(&format!("operator-{name}.log"), log.map(|log| filter_log(&log, &qualified_name)))?;
     }
     bundle.add("operator.json", operators.map(pretty))?;
     bundle.finish(&cluster.name)
@@ -92,7 +91,7 @@ fn name_of(object: &Value) -> Option<String> {
 /// The Events of a cluster and its objects, of which `names` are those that exist now, a line each. Times can be compared
 /// with those of the logs.
 fn events(list: &Value, cluster: &str, names: &BTreeSet<String>) -> String {
-    // A pod or claim that is gone had such a name.
+    // Matches the names of this cluster's pods and PVCs, including deleted ones.
     let numbered = |name: &str| {
         let rest = name.strip_prefix("data-").unwrap_or(name).strip_prefix(cluster)?.strip_prefix('-')?;
         (!rest.is_empty() && rest.bytes().all(|b| b.is_ascii_digit())).then_some(())
@@ -110,8 +109,8 @@ fn events(list: &Value, cluster: &str, names: &BTreeSet<String>) -> String {
             continue;
         }
         let of_sidecar = word(&object["fieldPath"]).ends_with(&format!("{{{CONTAINER}}}"));
-        let message = match REPEATS.contains(&reason.as_str()) && !of_sidecar {
-            true => LEFT_OUT.to_owned(),
+        let message = match QUOTING_REASONS.contains(&reason.as_str()) && !of_sidecar {
+            true => REDACTED.to_owned(),
             false => word(&event["message"]).replace('\n', " "),
         };
         let times = [&event["lastTimestamp"], &event["eventTime"], &event["metadata"]["creationTimestamp"]];
@@ -127,29 +126,29 @@ fn events(list: &Value, cluster: &str, names: &BTreeSet<String>) -> String {
     text
 }
 
-/// An operator's log without the lines about other clusters than the one at `place`, its namespace and name, and
-/// without those about recoveries in other namespaces.
-fn about(log: &str, place: &str) -> String {
-    let namespace = place.split('/').next();
+/// Filters an operator's log: drops lines about clusters other than `qualified_name` (`NAMESPACE/NAME`), and about
+/// recoveries in other namespaces.
+fn filter_log(log: &str, qualified_name: &str) -> String {
+    let namespace = qualified_name.split('/').next();
     let is_here = |line: &&str| {
         let named = |kind: &str| {
             let (_, rest) = line.split_once(kind)?;
             rest.split(|c: char| !c.is_ascii_alphanumeric() && !"-./".contains(c)).next()
         };
-        named("paxoscluster/").is_none_or(|cluster| cluster == place)
+        named("paxoscluster/").is_none_or(|cluster| cluster == qualified_name)
             && named("paxosrecovery/").is_none_or(|recovery| recovery.split('/').next() == namespace)
     };
     log.lines().filter(is_here).map(|line| format!("{line}\n")).collect()
 }
 
-/// A folder that is being filled.
+/// The folder of the support bundle.
 struct Bundle {
     folder: PathBuf,
     missing: Vec<String>,
 }
 
 impl Bundle {
-    /// Writes a file. What cannot be read is listed: you may lack a right, or the pod its node.
+    /// Writes a file, or lists it as missing if its content could not be read.
     fn add(&mut self, file: &str, content: Result<String, PluginError>) -> Result<(), PluginError> {
         match content {
             Ok(text) => fs::write(self.folder.join(file), text)?,
@@ -158,10 +157,10 @@ impl Bundle {
         Ok(())
     }
 
-    /// What one member says of itself.
+    /// Collects the status, logs and metrics of one member.
     fn member(&mut self, cluster: &Cluster, pod: &str) -> Result<(), PluginError> {
         let kubectl = &cluster.kubectl;
-        self.add(&format!("{pod}.status.json"), cluster.ask(pod, "status").map(pretty))?;
+        self.add(&format!("{pod}.status.json"), cluster.query(pod, "status").map(pretty))?;
         self.add(&format!("{pod}.log"), kubectl.run(&["logs", pod, "-c", CONTAINER, LINES]))?;
         // A container that has not ended before has no such log.
         if let Ok(log) = kubectl.run(&["logs", pod, "-c", CONTAINER, LINES, "--previous"]) {
@@ -183,48 +182,48 @@ impl Bundle {
         let folder = self.folder.display();
         Ok(format!(
             "{folder}: begin with why.txt. It has no Secrets, no entries of the log and no output of your \
-             application; names of objects and images of {cluster} are in it: look before you share it.\n"
+             application; names of objects and images of {cluster} are in it: review it before you share it.\n"
         ))
     }
 }
 
 fn pretty(mut value: Value) -> String {
-    without_secrets(&mut value);
+    redact(&mut value);
     format!("{value:#}\n")
 }
 
-/// Replaces what may hold a secret, and drops what only repeats the rest.
-fn without_secrets(value: &mut Value) {
+/// Redacts values that may hold a secret, and drops redundant ones.
+fn redact(value: &mut Value) {
     match value {
         Value::Object(fields) => {
             fields.remove("managedFields");
-            // Synod's own settings are no secrets, and often what is looked for. Its names are reserved.
+            // The sidecar's own settings are not secret, and often needed. Its names are reserved.
             let is_ours = fields.get("name").is_some_and(|name| name == CONTAINER);
             for (key, field) in fields.iter_mut() {
                 match key.as_str() {
                     "kubectl.kubernetes.io/last-applied-configuration" | "httpHeaders" => {
-                        *field = LEFT_OUT.into()
+                        *field = REDACTED.into()
                     }
-                    // The end of the container's log, if its policy says so.
+                    // A termination message may be the end of the container's log.
                     "terminated" => {
                         if let Some(ended) = field.as_object_mut() {
                             ended.remove("message");
                         }
                     }
-                    "args" | "command" if !is_ours => *field = LEFT_OUT.into(),
+                    "args" | "command" if !is_ours => *field = REDACTED.into(),
                     "env" => {
                         let variables = field.as_array_mut().into_iter().flatten();
                         let others =
                             variables.filter(|v| v["name"].as_str().is_none_or(|n| !n.starts_with("SYNOD_")));
                         for text in others.filter_map(|variable| variable.get_mut("value")) {
-                            *text = LEFT_OUT.into();
+                            *text = REDACTED.into();
                         }
                     }
-                    _ => without_secrets(field),
+                    _ => redact(field),
                 }
             }
         }
-        Value::Array(items) => items.iter_mut().for_each(without_secrets),
+        Value::Array(items) => items.iter_mut().for_each(redact),
         Value::Null | Value::Bool(_) | Value::Number(_) | Value::String(_) => {}
     }
 }
@@ -235,16 +234,16 @@ mod tests {
     use serde_json::json;
 
     #[test]
-    fn the_operators_log_names_no_other_cluster() {
+    fn operators_log_names_no_other_cluster() {
         let line = |object: &str| format!(r#"{{"message":"reconciled","object":"{object}"}}"#);
         let kept = ["leads", &line("paxoscluster/web/shop"), &line("paxosrecovery/web/of-monday")].join("\n");
         let others = ["paxoscluster/web/shop-2", "paxoscluster/bank/shop", "paxosrecovery/bank/of-monday"];
         let log = [kept.clone(), others.map(line).join("\n")].join("\n");
-        assert_eq!(about(&log, "web/shop"), format!("{kept}\n"));
+        assert_eq!(filter_log(&log, "web/shop"), format!("{kept}\n"));
     }
 
     #[test]
-    fn events_are_of_this_cluster_and_repeat_no_output() {
+    fn events_are_filtered_and_redacted() {
         let event = |kind: &str, name: &str, reason: &str, container: &str, message: &str| {
             let object =
                 json!({ "kind": kind, "name": name, "fieldPath": format!("spec.containers{{{container}}}") });
@@ -267,7 +266,7 @@ mod tests {
     }
 
     #[test]
-    fn passwords_of_the_application_are_left_out() {
+    fn application_secrets_are_redacted() {
         let env = json!([{ "name": "A", "value": "hunter2" }, { "name": "B", "valueFrom": { "x": 1 } }]);
         let container = |name: &str| json!({ "name": name, "env": env, "args": ["--key=hunter2"] });
         let applied = json!({ "kubectl.kubernetes.io/last-applied-configuration": "hunter2" });

@@ -7,8 +7,8 @@ use super::PluginError;
 
 const WIDTH: u16 = 80;
 
-/// The answer of one pod.
-pub(super) type Answer = (String, Result<Value, PluginError>);
+/// A pod's name and its response.
+pub(super) type Response = (String, Result<Value, PluginError>);
 
 pub(super) fn table() -> Table {
     let mut table = Table::new();
@@ -17,7 +17,7 @@ pub(super) fn table() -> Table {
 }
 
 /// A table that splits no cell, so that ids can be copied; wide if names are long.
-fn whole() -> Table {
+fn unwrapped_table() -> Table {
     let mut table = table();
     table.set_content_arrangement(ContentArrangement::Disabled);
     table
@@ -45,36 +45,40 @@ fn yes(value: &Value) -> &'static str {
     }
 }
 
-/// Whether the spec of a PaxosCluster is newer than what any operator has looked at.
-pub(super) fn is_unseen(object: &Value) -> bool {
+/// Whether no operator has reconciled the current spec of a PaxosCluster.
+pub(super) fn is_unreconciled(object: &Value) -> bool {
     object["status"]["observedGeneration"] != object["metadata"]["generation"]
 }
 
 /// The cluster from the operator's view, and each member from its own.
-pub(super) fn status(object: &Value, answers: &[Answer]) -> String {
+pub(super) fn status(object: &Value, responses: &[Response]) -> String {
     let (spec, status) = (&object["spec"], &object["status"]);
     let mut summary = table();
     let mut row = |name: &str, value: String| {
         summary.add_row(vec![name.to_owned(), value]);
     };
     row("Cluster", format!("{} ({})", word(&object["metadata"]["name"]), word(&status["clusterId"])));
-    if is_unseen(object) {
-        row("Operator", "none has looked at the newest spec yet; what follows may be old".into());
+    if is_unreconciled(object) {
+        row("Operator", "none has reconciled the current spec yet; the following may be stale".into());
     }
     let [ready, available, stalled, degraded] =
         ["Ready", "Available", "Stalled", "Degraded"].map(|kind| condition(status, kind));
     let is = |c: &Option<&Value>| c.is_some_and(|c| c["status"] == "True");
-    let say = |c: &Option<&Value>| {
+    let describe = |c: &Option<&Value>| {
         c.map_or_else(|| "-".into(), |c| format!("{}: {}", word(&c["reason"]), word(&c["message"])))
     };
-    row("Ready", if is(&ready) { "yes".into() } else { say(&ready) });
+    row("Ready", if is(&ready) { "yes".into() } else { describe(&ready) });
     row(
         "Available",
-        if is(&available) { word(&available.unwrap_or(&Value::Null)["message"]) } else { say(&available) },
+        if is(&available) {
+            word(&available.unwrap_or(&Value::Null)["message"])
+        } else {
+            describe(&available)
+        },
     );
     for (name, condition) in [("Stalled", stalled), ("Degraded", degraded)] {
         if is(&condition) {
-            row(name, say(&condition));
+            row(name, describe(&condition));
         }
     }
     row(
@@ -106,15 +110,15 @@ pub(super) fn status(object: &Value, answers: &[Answer]) -> String {
     } else {
         row("Operation", "none".into());
     }
-    format!("{}\n{}", finish(&summary), pods(answers))
+    format!("{}\n{}", finish(&summary), pods(responses))
 }
 
 /// A row for each pod, and below them why a member is not ready.
-fn pods(answers: &[Answer]) -> String {
-    let mut pods = whole();
+fn pods(responses: &[Response]) -> String {
+    let mut pods = unwrapped_table();
     pods.set_header(vec!["POD", "MEMBER", "STATE", "ROLE", "READY", "STARTS", "INDEX"]);
-    for (pod, answer) in answers {
-        match answer {
+    for (pod, response) in responses {
+        match response {
             Ok(m) => pods.add_row(vec![
                 pod.clone(),
                 word(&m["member"]),
@@ -128,8 +132,8 @@ fn pods(answers: &[Answer]) -> String {
         };
     }
     let mut text = finish(&pods);
-    for (pod, answer) in answers {
-        match answer {
+    for (pod, response) in responses {
+        match response {
             Err(why) => text.push_str(&format!("{pod}: {why}\n")),
             Ok(m) if m["ready"] == false => text.push_str(&format!("{pod}: {}\n", word(&m["reason"]))),
             Ok(_) => {}
@@ -149,13 +153,13 @@ fn by_ordinal(name: &Value) -> (usize, String) {
 }
 
 /// The members, as one of them reports them.
-pub(super) fn members(answer: &Value) -> String {
-    let mut list = answer.as_array().cloned().unwrap_or_default();
+pub(super) fn members(response: &Value) -> String {
+    let mut list = response.as_array().cloned().unwrap_or_default();
     list.sort_by_key(|m| by_ordinal(&m["name"]));
     if list.is_empty() {
-        return "The cluster has not been formed yet.\n".into();
+        return "The cluster has not been bootstrapped yet.\n".into();
     }
-    let mut members = whole();
+    let mut members = unwrapped_table();
     members.set_header(vec!["POD", "MEMBER", "ROLE", "CONNECTED", "CAUGHT UP", "STARTS", "ON DISK"]);
     for m in &list {
         let role = match (m["leader"].as_bool(), m["voter"].as_bool()) {
@@ -177,11 +181,11 @@ pub(super) fn members(answer: &Value) -> String {
 }
 
 /// All configurations and leaderships.
-pub(super) fn history(answer: &Value) -> String {
-    let list = |key: &str| answer[key].as_array().cloned().unwrap_or_default();
+pub(super) fn history(response: &Value) -> String {
+    let list = |key: &str| response[key].as_array().cloned().unwrap_or_default();
     let configurations = list("configurations");
     if configurations.is_empty() {
-        return "The cluster has not been formed yet.\n".into();
+        return "The cluster has not been bootstrapped yet.\n".into();
     }
     let mut table_of_configurations = table();
     table_of_configurations.set_header(vec!["VERSION", "SLOT", "IN FORCE FROM", "MEMBERS"]);
@@ -227,7 +231,7 @@ mod tests {
                 },
                 "conditions": [
                     { "type": "Ready", "status": "False", "reason": "Growing", "message": "demo-3 catches up with the log" },
-                    { "type": "Available", "status": "True", "reason": "QuorumAvailable", "message": "3 of 3 voters answer" },
+                    { "type": "Available", "status": "True", "reason": "QuorumAvailable", "message": "3 of 3 voters are reachable" },
                 ],
             },
         })
@@ -239,11 +243,11 @@ mod tests {
             "member": "00000000000000a1", "state": "active", "role": "leader", "ready": true,
             "incarnation": 1, "last_index": 1_234_567,
         });
-        let answers = vec![
+        let responses = vec![
             ("payments-1".to_owned(), Ok(member)),
             ("demo-2".to_owned(), Err(PluginError::Kubectl("gone".into()))),
         ];
-        let text = status(&cluster(), &answers);
+        let text = status(&cluster(), &responses);
         assert!(text.contains("demo-3 catches up with the log"), "{text}");
         assert!(text.contains(" 00000000000000a1 "), "an id cannot be copied: {text}");
         assert!(text.contains("no answer") && text.contains("demo-2: gone"), "{text}");
@@ -251,20 +255,20 @@ mod tests {
     }
 
     #[test]
-    fn a_cluster_without_configurations_is_said_to_be_unformed() {
-        assert!(history(&json!({ "configurations": [], "leaders": [] })).contains("not been formed"));
-        assert!(members(&json!([])).contains("not been formed"));
+    fn cluster_without_configurations_is_not_bootstrapped() {
+        assert!(history(&json!({ "configurations": [], "leaders": [] })).contains("not been bootstrapped"));
+        assert!(members(&json!([])).contains("not been bootstrapped"));
     }
 
     #[test]
     fn history_marks_learners() {
-        let answer = json!({
+        let response = json!({
             "configurations": [{
                 "version": 2, "slot": 9, "effective_from": 73, "learners": ["b"],
                 "names": [{ "member": "b", "name": "demo-1" }, { "member": "a", "name": "demo-0" }],
             }],
             "leaders": [{ "fencing_epoch": 1, "ballot": "1.a", "member": "a" }],
         });
-        assert!(history(&answer).contains("demo-0, demo-1 (learner)"));
+        assert!(history(&response).contains("demo-0, demo-1 (learner)"));
     }
 }

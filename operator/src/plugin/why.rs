@@ -1,32 +1,32 @@
-//! `kubectl synod why`: what a cluster waits for, since when, and what would help.
+//! `kubectl synod why`: what a cluster waits for, since when, and how to fix it.
 
 use k8s_openapi::jiff::Timestamp;
 use serde_json::{Value, json};
 
 use super::tables;
-use super::tables::Answer;
-use super::{Asked, Cluster, PluginError};
+use super::tables::Response;
+use super::{Cluster, ClusterArgs, PluginError};
 
 /// The page that explains every reason. Its advice is what this command prints.
 const PAGE: &str = include_str!("../../../docs/guides/troubleshooting.md");
 
-/// Conditions whose status means trouble, the worst first.
-const TROUBLES: [(&str, &str, &str); 5] = [
-    ("Available", "False", "It takes no appends"),
-    ("Stalled", "True", "The operator needs you"),
+/// The bad status of each condition and its effect, worst first.
+const PROBLEMS: [(&str, &str, &str); 5] = [
+    ("Available", "False", "It accepts no appends"),
+    ("Stalled", "True", "The operator needs your help"),
     ("Ready", "False", "It is not as desired"),
-    ("Degraded", "True", "It is less well protected"),
-    ("Contested", "True", "Two operators are responsible"),
+    ("Degraded", "True", "Its fault tolerance is reduced"),
+    ("Contested", "True", "Two operators watch it"),
 ];
 
-/// What to look at if the operator does not answer.
-const UNSEEN: &str = "if that lasts: does one run, and does it watch this namespace? kubectl get pods -A -l \
+/// Advice for a spec that no operator has reconciled.
+const NO_OPERATOR_HINT: &str = "if that lasts: does one run, and does it watch this namespace? kubectl get pods -A -l \
                       app.kubernetes.io/name=synod-operator";
 
 /// Runs the command.
-pub(super) fn run(asked: &Asked) -> Result<String, PluginError> {
-    let found = fetch(&asked.cluster)?;
-    Ok(asked.output.of(|| text(&asked.cluster.name, &found, Timestamp::now()), &found))
+pub(super) fn run(args: &ClusterArgs) -> Result<String, PluginError> {
+    let found = fetch(&args.cluster)?;
+    Ok(args.output.of(|| text(&args.cluster.name, &found, Timestamp::now()), &found))
 }
 
 /// The same as text.
@@ -36,41 +36,41 @@ pub(super) fn explain(cluster: &Cluster) -> Result<String, PluginError> {
 
 fn fetch(cluster: &Cluster) -> Result<Value, PluginError> {
     let object = cluster.object()?;
-    Ok(find(&object, &cluster.ask_all(&cluster.pods()?, "status")))
+    Ok(find(&object, &cluster.query_all(&cluster.pods()?, "status")))
 }
 
-/// What `why` prints for a PaxosCluster at the time `now`, without the members' own answers.
+/// What `why` prints for a PaxosCluster at the time `now`, without the members' own responses.
 pub fn explain_status(object: &Value, now: Timestamp) -> String {
     text(object["metadata"]["name"].as_str().unwrap_or_default(), &find(object, &[]), now)
 }
 
-/// All troubles of a cluster.
-fn find(object: &Value, answers: &[Answer]) -> Value {
+/// All problems of a cluster.
+fn find(object: &Value, responses: &[Response]) -> Value {
     let status = &object["status"];
-    let mut troubles = Vec::new();
-    if tables::is_unseen(object) {
-        troubles.push(json!({
-            "condition": "Ready", "effect": "No operator has looked at the newest spec", "reason": "Unseen",
-            "message": UNSEEN,
+    let mut problems = Vec::new();
+    if tables::is_unreconciled(object) {
+        problems.push(json!({
+            "condition": "Ready", "effect": "No operator has reconciled the current spec", "reason": "Unseen",
+            "message": NO_OPERATOR_HINT,
         }));
     }
-    for (kind, bad, effect) in TROUBLES {
+    for (kind, bad, effect) in PROBLEMS {
         let Some(condition) = tables::condition(status, kind).filter(|c| c["status"] == bad) else {
             continue;
         };
         let same = |known: &Value| {
             known["reason"] == condition["reason"] && known["message"] == condition["message"]
         };
-        if !troubles.iter().any(same) {
+        if !problems.iter().any(same) {
             let reason = condition["reason"].as_str().unwrap_or_default();
-            troubles.push(json!({
+            problems.push(json!({
                 "condition": kind, "effect": effect, "reason": reason, "message": condition["message"],
                 "since": condition["lastTransitionTime"], "help": help(reason),
             }));
         }
     }
-    let members = answers.iter().filter_map(|(pod, answer)| {
-        let why = match answer {
+    let members = responses.iter().filter_map(|(pod, response)| {
+        let why = match response {
             Err(why) => why.to_string(),
             Ok(member) if member["ready"] == false => member["reason"].as_str()?.to_owned(),
             Ok(_) => return None,
@@ -78,13 +78,13 @@ fn find(object: &Value, answers: &[Answer]) -> Value {
         Some(json!({ "pod": pod, "reason": why }))
     });
     json!({
-        "ready": !tables::is_unseen(object) && tables::condition(status, "Ready").is_some_and(|c| c["status"] == "True"),
-        "troubles": troubles, "operation": status["operation"], "members": members.collect::<Vec<_>>(),
+        "ready": !tables::is_unreconciled(object) && tables::condition(status, "Ready").is_some_and(|c| c["status"] == "True"),
+        "troubles": problems, "operation": status["operation"], "members": members.collect::<Vec<_>>(),
         "leftoverPVCs": status["leftoverPVCs"],
     })
 }
 
-/// What to do about a reason, without the page's markup; `None` if waiting is all, or the message says it.
+/// The page's advice for a reason, without markup; `None` if it has none.
 fn help(reason: &str) -> Option<String> {
     let named = format!("`{reason}`");
     let rows = PAGE.lines().map(|line| line.split(" | ").collect::<Vec<_>>());
@@ -97,9 +97,9 @@ fn help(reason: &str) -> Option<String> {
         let (name, after) = link.split_once("](")?;
         let (address, after) = after.split_once(')')?;
         let page = address.split('#').next().unwrap_or_default().trim_start_matches("../");
-        let place = if name == page { name.to_owned() } else { format!("{name} ({page})") };
+        let link = if name == page { name.to_owned() } else { format!("{name} ({page})") };
         text.push_str(before);
-        text.push_str(&place);
+        text.push_str(&link);
         rest = after;
     }
     text.push_str(rest);
@@ -109,16 +109,16 @@ fn help(reason: &str) -> Option<String> {
 fn text(name: &str, found: &Value, now: Timestamp) -> String {
     let list = |key: &str| found[key].as_array().cloned().unwrap_or_default();
     let word = |value: &Value| value.as_str().unwrap_or("-").to_owned();
-    let (troubles, members) = (list("troubles"), list("members"));
+    let (problems, members) = (list("troubles"), list("members"));
     let mut text = String::new();
-    if troubles.is_empty() && members.is_empty() {
+    if problems.is_empty() && members.is_empty() {
         text.push_str(&format!("{name} is as desired, and waits for nothing.\n"));
     }
-    for trouble in &troubles {
-        let since = ago(&trouble["since"], now);
-        text.push_str(&format!("{}{since} ({}):\n", word(&trouble["effect"]), word(&trouble["reason"])));
-        text.push_str(&format!("  {}\n", word(&trouble["message"])));
-        if let Some(help) = trouble["help"].as_str() {
+    for problem in &problems {
+        let since = ago(&problem["since"], now);
+        text.push_str(&format!("{}{since} ({}):\n", word(&problem["effect"]), word(&problem["reason"])));
+        text.push_str(&format!("  {}\n", word(&problem["message"])));
+        if let Some(help) = problem["help"].as_str() {
             text.push_str(&format!("  What helps: {help}\n"));
         }
     }
@@ -126,7 +126,7 @@ fn text(name: &str, found: &Value, now: Timestamp) -> String {
     if operation.is_object() {
         let of = operation["member"].as_str().map(|pod| format!(" of {pod}")).unwrap_or_default();
         let since = ago(&operation["startedAt"], now);
-        text.push_str(&format!("Under way{since}: {}{of}\n", word(&operation["type"])));
+        text.push_str(&format!("In progress{since}: {}{of}\n", word(&operation["type"])));
         if let Some(waits) = operation["waitingFor"].as_str() {
             text.push_str(&format!("  It waits for: {waits}\n"));
         }
@@ -165,48 +165,50 @@ mod tests {
     use strum::VariantArray;
 
     #[test]
-    fn it_says_what_is_wrong_since_when_and_what_helps() {
+    fn output_names_the_problem_its_age_and_the_fix() {
         let condition = |kind: &str, status: &str, reason: &str, message: &str| {
             let at = "2026-12-01T10:00:00Z";
             json!({ "type": kind, "status": status, "reason": reason, "message": message, "lastTransitionTime": at })
         };
         let object = json!({ "status": { "conditions": [
-            condition("Ready", "False", "QuorumLost", "1 of 3 voters answer"),
-            condition("Available", "False", "QuorumLost", "1 of 3 voters answer"),
-            condition("Stalled", "False", "NotStalled", "nothing stands in the way"),
+            condition("Ready", "False", "QuorumLost", "1 of 3 voters are reachable"),
+            condition("Available", "False", "QuorumLost", "1 of 3 voters are reachable"),
+            condition("Stalled", "False", "NotStalled", "nothing blocks the operator"),
         ] } });
-        let answers = vec![("shop-1".to_owned(), Err(PluginError::Kubectl("its node is down".into())))];
-        let found = find(&object, &answers);
+        let responses = vec![("shop-1".to_owned(), Err(PluginError::Kubectl("its node is down".into())))];
+        let found = find(&object, &responses);
         assert_eq!(found["troubles"].as_array().unwrap().len(), 1, "the same is not said twice: {found}");
         let text = text("shop", &found, "2026-12-01T10:05:00Z".parse().unwrap());
-        assert!(text.starts_with("It takes no appends for 5 min (QuorumLost):\n  1 of 3 voters"), "{text}");
+        assert!(text.starts_with("It accepts no appends for 5 min (QuorumLost):\n  1 of 3 voters"), "{text}");
         assert!(text.contains("What helps: bring their pods back") && !text.contains(']'), "{text}");
         assert!(text.ends_with("shop-1: its node is down\n"), "{text}");
     }
 
     #[test]
-    fn a_healthy_cluster_waits_for_nothing() {
+    fn healthy_cluster_waits_for_nothing() {
         let status = json!({ "conditions": [{ "type": "Ready", "status": "True", "reason": "AsDesired" }] });
         let found = find(&json!({ "status": status }), &[]);
         assert!(text("shop", &found, Timestamp::UNIX_EPOCH).contains("waits for nothing"));
     }
 
-    /// What an operator said before it was gone is not believed.
+    /// The status that an operator wrote for an earlier spec is not trusted.
     #[test]
-    fn a_spec_that_no_operator_has_seen_is_told() {
-        let told = |status: Value| {
+    fn unreconciled_spec_is_reported() {
+        let result = |status: Value| {
             let object = json!({ "metadata": { "generation": 2 }, "status": status });
             text("shop", &find(&object, &[]), Timestamp::UNIX_EPOCH)
         };
         let ready = json!([{ "type": "Ready", "status": "True", "reason": "AsDesired" }]);
         for status in [Value::Null, json!({ "observedGeneration": 1, "conditions": ready })] {
-            let text = told(status);
+            let text = result(status);
             assert!(
-                text.starts_with("No operator has looked") && !text.contains("waits for nothing"),
+                text.starts_with("No operator has reconciled") && !text.contains("waits for nothing"),
                 "{text}"
             );
         }
-        assert!(told(json!({ "observedGeneration": 2, "conditions": ready })).contains("waits for nothing"));
+        assert!(
+            result(json!({ "observedGeneration": 2, "conditions": ready })).contains("waits for nothing")
+        );
     }
 
     /// Every reason that a condition can have is explained, so that this command can repeat it.

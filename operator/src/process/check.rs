@@ -1,4 +1,4 @@
-//! `synod-operator check`: whether an installation works. `helm test` runs it in a pod, with the operator's rights.
+//! `synod-operator check`: verifies an installation. `helm test` runs it in a pod, with the operator's permissions.
 
 use std::time::Duration;
 
@@ -25,7 +25,7 @@ pub async fn run(client: Client, namespaces: &[String], lease: (&str, &str)) -> 
     for api in scopes {
         let listed = api.list(&ListParams::default().limit(1)).await;
         listed.map_err(|error| {
-            format!("PaxosClusters cannot be listed: {error}: install the definition and the roles")
+            format!("PaxosClusters cannot be listed: {error}: install the CRDs and the RBAC roles")
         })?;
     }
     let (namespace, name) = lease;
@@ -40,7 +40,7 @@ pub async fn run(client: Client, namespaces: &[String], lease: (&str, &str)) -> 
             if let (Some(holder), Some(at)) = (holder, spec.renew_time) {
                 // A dead operator leaves its lease behind; a live one renews it.
                 if *first.get_or_insert_with(|| at.clone()) != at {
-                    return Ok(format!("{holder} acts, and the API server serves PaxosClusters"));
+                    return Ok(format!("{holder} holds the lease, and the API server serves PaxosClusters"));
                 }
             }
             tokio::time::sleep(PERIOD / 4).await;

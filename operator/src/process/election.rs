@@ -16,10 +16,10 @@ use kube::{Api, Client};
 use crate::error::code;
 
 /// Time without a renewal after which the lease is free.
-const LEASE: Duration = Duration::from_secs(15);
+const LEASE_DURATION: Duration = Duration::from_secs(15);
 /// Time after which a holder that cannot renew stops acting: well before another one may take over.
-const GIVE_UP: Duration = Duration::from_secs(8);
-/// Time limit of one attempt: two failed ones must still leave time before the holder gives up.
+const RENEW_DEADLINE: Duration = Duration::from_secs(8);
+/// Timeout of one attempt: two failed ones must still leave time before the holder gives up.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(3);
 /// Time between two attempts.
 pub const PERIOD: Duration = Duration::from_secs(2);
@@ -49,7 +49,7 @@ pub struct Elector {
     identity: String,
     seen: Seen,
     renewed: Option<Instant>,
-    heard: bool,
+    has_connected: bool,
 }
 
 impl Elector {
@@ -61,27 +61,27 @@ impl Elector {
             identity,
             seen: Seen::default(),
             renewed: None,
-            heard: false,
+            has_connected: false,
         }
     }
 
     /// Renews the lease, or takes it if it is free. Call it every [`PERIOD`].
     ///
-    /// If the API server does not answer, a leader remains leader until its own deadline, and a
-    /// follower remains a follower.
+    /// If the API server does not respond, a leader remains leader until its own deadline, and a follower remains a
+    /// follower.
     pub async fn attempt(&mut self) -> LeaseRole {
-        let asked = Instant::now();
-        let answer = tokio::time::timeout(REQUEST_TIMEOUT, self.write()).await;
-        self.heard |= matches!(answer, Ok(Ok(_)));
-        match answer {
+        let sent_at = Instant::now();
+        let response = tokio::time::timeout(REQUEST_TIMEOUT, self.write()).await;
+        self.has_connected |= matches!(response, Ok(Ok(_)));
+        match response {
             // Counted from before the write, since other processes count from when they see it.
-            Ok(Ok(true)) => self.renewed = Some(asked),
+            Ok(Ok(true)) => self.renewed = Some(sent_at),
             Ok(Ok(false)) => self.renewed = None,
             Ok(Err(e)) => tracing::warn!(error = %e, lease = self.name, "the lease cannot be renewed"),
-            Err(_) => tracing::warn!(lease = self.name, "the API server does not answer in time"),
+            Err(_) => tracing::warn!(lease = self.name, "the request for the lease timed out"),
         }
         match self.renewed {
-            Some(at) if at.elapsed() < GIVE_UP => LeaseRole::Leader,
+            Some(at) if at.elapsed() < RENEW_DEADLINE => LeaseRole::Leader,
             _ => {
                 self.renewed = None;
                 LeaseRole::Follower
@@ -89,9 +89,9 @@ impl Elector {
         }
     }
 
-    /// Whether the API server has answered an attempt.
-    pub fn was_heard(&self) -> bool {
-        self.heard
+    /// Whether the API server has responded to an attempt.
+    pub fn has_connected(&self) -> bool {
+        self.has_connected
     }
 
     /// Makes one attempt, and returns whether this process now holds the lease.
@@ -102,7 +102,7 @@ impl Elector {
             return won(self.api.create(&PostParams::default(), &lease).await);
         };
         let held = lease.spec.clone().unwrap_or_default();
-        if !free(&mut self.seen, &held, &self.identity, Instant::now()) {
+        if !is_available(&mut self.seen, &held, &self.identity, Instant::now()) {
             return Ok(false);
         }
         // The resourceVersion from the read makes this fail if another process wrote in between.
@@ -118,7 +118,7 @@ impl Elector {
             holder_identity: Some(self.identity.clone()),
             acquire_time: ours.and_then(|h| h.acquire_time.clone()).or(Some(now.clone())),
             renew_time: Some(now),
-            lease_duration_seconds: i32::try_from(LEASE.as_secs()).ok(),
+            lease_duration_seconds: i32::try_from(LEASE_DURATION.as_secs()).ok(),
             lease_transitions: Some(if ours.is_some() || held.is_none() {
                 transitions
             } else {
@@ -143,12 +143,12 @@ impl Elector {
             Ok::<(), kube::Error>(())
         };
         if let Err(e) = released.await {
-            tracing::warn!(error = %e, lease = self.name, "the lease was not released; it runs out by itself");
+            tracing::warn!(error = %e, lease = self.name, "the lease was not released; it will expire");
         }
     }
 }
 
-/// A lost race is a normal answer.
+/// Whether a write of the lease succeeded. A conflict means that another process won, and is not an error.
 fn won(result: Result<Lease, kube::Error>) -> Result<bool, kube::Error> {
     match result {
         Ok(_) => Ok(true),
@@ -159,7 +159,7 @@ fn won(result: Result<Lease, kube::Error>) -> Result<bool, kube::Error> {
 
 /// Whether `identity` may write the lease: it already holds it, nobody does, or the holder has not renewed it
 /// for its whole duration by the local clock.
-fn free(seen: &mut Seen, held: &LeaseSpec, identity: &str, now: Instant) -> bool {
+fn is_available(seen: &mut Seen, held: &LeaseSpec, identity: &str, now: Instant) -> bool {
     let holder = held.holder_identity.clone().filter(|h| !h.is_empty());
     if holder.as_deref().is_none_or(|h| h == identity) {
         return true;
@@ -169,8 +169,10 @@ fn free(seen: &mut Seen, held: &LeaseSpec, identity: &str, now: Instant) -> bool
         *seen = Seen { record: Some(record), since: Some(now) };
         return false;
     }
-    let duration =
-        held.lease_duration_seconds.and_then(|s| u64::try_from(s).ok()).map_or(LEASE, Duration::from_secs);
+    let duration = held
+        .lease_duration_seconds
+        .and_then(|s| u64::try_from(s).ok())
+        .map_or(LEASE_DURATION, Duration::from_secs);
     seen.since.is_some_and(|since| now.duration_since(since) > duration)
 }
 
@@ -188,31 +190,31 @@ mod tests {
     }
 
     #[test]
-    fn a_holder_is_silent_by_our_clock_and_not_by_its_own() {
+    fn lease_expires_by_the_local_clock() {
         let mut seen = Seen::default();
         let start = Instant::now();
         // The holder's clock is years behind, but its record was seen for the first time just now.
-        assert!(!free(&mut seen, &held("other", 0), "me", start));
-        assert!(!free(&mut seen, &held("other", 0), "me", start + Duration::from_secs(15)));
-        assert!(free(&mut seen, &held("other", 0), "me", start + Duration::from_secs(16)));
+        assert!(!is_available(&mut seen, &held("other", 0), "me", start));
+        assert!(!is_available(&mut seen, &held("other", 0), "me", start + Duration::from_secs(15)));
+        assert!(is_available(&mut seen, &held("other", 0), "me", start + Duration::from_secs(16)));
     }
 
     #[test]
-    fn a_holder_that_renews_keeps_the_lease() {
+    fn holder_that_renews_keeps_the_lease() {
         let mut seen = Seen::default();
         let start = Instant::now();
         for i in 0..10 {
             let later = start + Duration::from_secs(10 * i);
-            assert!(!free(&mut seen, &held("other", i64::try_from(i).unwrap()), "me", later));
+            assert!(!is_available(&mut seen, &held("other", i64::try_from(i).unwrap()), "me", later));
         }
     }
 
     #[test]
-    fn a_released_lease_and_our_own_are_free_at_once() {
+    fn released_lease_and_our_own_are_free_at_once() {
         let mut seen = Seen::default();
         let released = LeaseSpec { holder_identity: None, ..held("", 3) };
-        assert!(free(&mut seen, &released, "me", Instant::now()));
-        assert!(free(&mut seen, &held("", 3), "me", Instant::now()));
-        assert!(free(&mut seen, &held("me", 3), "me", Instant::now()));
+        assert!(is_available(&mut seen, &released, "me", Instant::now()));
+        assert!(is_available(&mut seen, &held("", 3), "me", Instant::now()));
+        assert!(is_available(&mut seen, &held("me", 3), "me", Instant::now()));
     }
 }

@@ -12,8 +12,8 @@ use tokio::sync::watch;
 
 use crate::context::metrics::Metrics;
 
-/// Serves until `stop` becomes true. Ready means that the API server has answered once. A follower is ready
-/// as well, since a rolling update of the operator could not finish otherwise.
+/// Serves until `stop` becomes true. Ready means that the API server has responded once. A follower is ready as well, since
+/// a rolling update of the operator could not finish otherwise.
 ///
 /// # Errors
 /// If the address cannot be bound.

@@ -1,5 +1,5 @@
-//! The conditions: `Ready`, `Reconciling` and `Stalled` for tools that support kstatus, and `Available`,
-//! `Degraded` and `Bootstrapped` for people.
+//! The conditions: `Ready`, `Reconciling` and `Stalled` for tools that support kstatus, and `Available`, `Degraded` and
+//! `Bootstrapped` for users.
 
 mod disks;
 mod outage;
@@ -14,13 +14,13 @@ use crate::crd::{Condition, ConditionType, OperationType, PaxosClusterStatus, Re
 use crate::model::names::MemberId;
 use crate::model::observed::MemberState;
 use crate::plan::Outcome;
-use crate::plan::{Cause, GateKind, Plan, Step, View, majority};
+use crate::plan::{BlockerKind, Cause, Plan, Step, View, majority};
 
 use super::{Rejection, whole_seconds};
 
-pub use unplanned::{contested, invalid, restored, unseen};
+pub use unplanned::{contested, invalid, restored, unreadable};
 
-/// Seconds for which the report of another operator is kept.
+/// Seconds for which the condition `Contested` is retained.
 const CONTESTED_SECONDS: i64 = 1_800;
 
 /// The content of one condition.
@@ -30,7 +30,7 @@ struct ConditionValue {
     message: String,
 }
 
-fn says(holds: impl Into<Option<bool>>, reason: Reason, message: impl Into<String>) -> ConditionValue {
+fn value(holds: impl Into<Option<bool>>, reason: Reason, message: impl Into<String>) -> ConditionValue {
     ConditionValue { holds: holds.into(), reason, message: message.into() }
 }
 
@@ -45,35 +45,35 @@ pub(super) fn set(
     let stalled = stalled(view, plan, rejected.as_ref());
     let available = available(status, view);
     let unready = unready(view, plan, outcome);
-    let reconciling = match (&unready, plan.gate.as_ref().map(|g| g.kind)) {
-        (_, Some(GateKind::Paused)) => says(false, Reason::Paused, "spec.paused is true"),
-        (_, Some(GateKind::Hibernated)) => {
-            says(false, Reason::Hibernated, "replicas is 0: every disk is kept")
+    let reconciling = match (&unready, plan.blocker.as_ref().map(|g| g.kind)) {
+        (_, Some(BlockerKind::Paused)) => value(false, Reason::Paused, "spec.paused is true"),
+        (_, Some(BlockerKind::Hibernated)) => {
+            value(false, Reason::Hibernated, "replicas is 0: every disk is kept")
         }
-        // If only a person can make the work continue, it is not in progress.
+        // If only a user can make the work continue, it is not in progress.
         (Some(_), _) if plan.step.is_none() && rejected.is_some() => {
-            says(false, stalled.reason, stalled.message.clone())
+            value(false, stalled.reason, stalled.message.clone())
         }
-        (Some((reason, message)), _) => says(true, *reason, message.clone()),
-        (None, _) if view.observed.awaits_rollout_slot => says(
+        (Some((reason, message)), _) => value(true, *reason, message.clone()),
+        (None, _) if view.observed.awaits_rollout_slot => value(
             true,
             Reason::UpgradeWaits,
-            "this version of the operator makes the pods otherwise: other clusters are rolled first",
+            "an operator upgrade changes the pods: other clusters are rolled first",
         ),
-        (None, _) => says(false, Reason::Idle, "nothing is due"),
+        (None, _) => value(false, Reason::Idle, "nothing is due"),
     };
     let ready = match (&unready, stalled.holds) {
-        (_, Some(true)) => says(false, stalled.reason, stalled.message.clone()),
-        // As the spec says it: a tool that waits for the health of what it has applied would never end.
-        (Some((Reason::Hibernated, message)), _) => says(true, Reason::Hibernated, message.clone()),
-        // A person sees Ready first, and must find the cause there (O10).
+        (_, Some(true)) => value(false, stalled.reason, stalled.message.clone()),
+        // Hibernated is what the spec requests. Otherwise a tool that waits for Ready would wait forever.
+        (Some((Reason::Hibernated, message)), _) => value(true, Reason::Hibernated, message.clone()),
+        // Users read Ready first, so it must name the root cause.
         (None | Some((Reason::QuorumLost | Reason::NoLeader | Reason::MembersNotReady, _)), _)
             if matches!(available.reason, Reason::DiskFull | Reason::DiskHangs) =>
         {
-            says(false, available.reason, available.message.clone())
+            value(false, available.reason, available.message.clone())
         }
-        (Some((reason, message)), _) => says(false, *reason, message.clone()),
-        (None, _) => says(true, Reason::AsDesired, "all members are as desired and have caught up"),
+        (Some((reason, message)), _) => value(false, *reason, message.clone()),
+        (None, _) => value(true, Reason::AsDesired, "all members are as desired and have caught up"),
     };
     let mut all = [
         (ConditionType::Ready, ready),
@@ -88,43 +88,43 @@ pub(super) fn set(
     let contested = recently_contested(status, view.observed.now);
     status.conditions = all
         .into_iter()
-        .map(|(kind, says)| condition(status, kind, says, generation, view.observed.now))
+        .map(|(kind, value)| condition(status, kind, value, generation, view.observed.now))
         .chain(contested)
         .collect();
 }
 
-/// What another operator has reported. It reports again if it is still there.
+/// The condition `Contested`, if it is recent. The other operator sets it again if it still exists.
 fn recently_contested(status: &PaxosClusterStatus, now: Timestamp) -> Option<Condition> {
-    let told = status.conditions.iter().find(|c| c.type_ == ConditionType::Contested.as_str())?;
-    let is_recent = now.duration_since(told.last_transition_time.0).as_secs() < CONTESTED_SECONDS;
-    is_recent.then(|| told.clone())
+    let reported = status.conditions.iter().find(|c| c.type_ == ConditionType::Contested.as_str())?;
+    let is_recent = now.duration_since(reported.last_transition_time.0).as_secs() < CONTESTED_SECONDS;
+    is_recent.then(|| reported.clone())
 }
 
 /// A condition. Its transition time changes only with its status.
 fn condition(
     status: &PaxosClusterStatus,
     kind: ConditionType,
-    says: ConditionValue,
+    value: ConditionValue,
     generation: i64,
     now: Timestamp,
 ) -> Condition {
-    let word = match says.holds {
+    let text = match value.holds {
         Some(true) => "True",
         Some(false) => "False",
         None => "Unknown",
     };
     let old = status.conditions.iter().find(|c| c.type_ == kind.as_str());
     let since = match old {
-        Some(old) if old.status == word => old.last_transition_time.clone(),
+        Some(old) if old.status == text => old.last_transition_time.clone(),
         _ => Time(whole_seconds(now)),
     };
     Condition {
         type_: kind.as_str().to_owned(),
-        status: word.to_owned(),
+        status: text.to_owned(),
         observed_generation: Some(generation),
         last_transition_time: since,
-        reason: says.reason.as_str().to_owned(),
-        message: says.message,
+        reason: value.reason.as_str().to_owned(),
+        message: value.message,
     }
 }
 
@@ -136,54 +136,53 @@ fn unready(view: &View<'_>, plan: &Plan, outcome: &Outcome) -> Option<(Reason, S
             "objects without an owner were adopted; no pod restarts for it".to_owned(),
         ));
     }
-    if let Some(gate) = &plan.gate {
-        if let (GateKind::PodsStarting | GateKind::MembersNotReady, Some(told)) = (gate.kind, trouble(view)) {
-            return Some(told);
+    if let Some(blocker) = &plan.blocker {
+        if let (BlockerKind::PodsStarting | BlockerKind::MembersNotReady, Some(reported)) =
+            (blocker.kind, failure(view))
+        {
+            return Some(reported);
         }
-        let reason = match gate.kind {
-            GateKind::Deleting => Reason::Deleting,
-            GateKind::Paused => Reason::Paused,
-            GateKind::Hibernated => Reason::Hibernated,
-            GateKind::Unreachable => Reason::LeaderUnreachable,
-            GateKind::QuorumLost => Reason::QuorumLost,
-            GateKind::NoLeader if view.hidden_leader.is_some() => Reason::LeaderUnreachable,
-            GateKind::NoLeader => Reason::NoLeader,
-            GateKind::ForeignDisks => Reason::ForeignDisks,
-            GateKind::InvalidSpec => Reason::InvalidSpec,
-            GateKind::RestartBlocked => Reason::RestartBlocked,
-            _ => doing(plan),
+        let reason = match blocker.kind {
+            BlockerKind::Deleting => Reason::Deleting,
+            BlockerKind::Paused => Reason::Paused,
+            BlockerKind::Hibernated => Reason::Hibernated,
+            BlockerKind::Unreachable => Reason::LeaderUnreachable,
+            BlockerKind::QuorumLost => Reason::QuorumLost,
+            BlockerKind::NoLeader if view.unreachable_leader.is_some() => Reason::LeaderUnreachable,
+            BlockerKind::NoLeader => Reason::NoLeader,
+            BlockerKind::ForeignDisks => Reason::ForeignDisks,
+            BlockerKind::InvalidSpec => Reason::InvalidSpec,
+            BlockerKind::RestartBlocked => Reason::RestartBlocked,
+            _ => operation_reason(plan),
         };
-        return Some((reason, gate.message.clone()));
+        return Some((reason, blocker.message.clone()));
     }
-    if let Outcome::Refused(why) = outcome {
-        return Some((doing(plan), why.clone()));
+    if let Outcome::Blocked(why) = outcome {
+        return Some((operation_reason(plan), why.clone()));
     }
-    if let (Some(Step::Tighten { .. }), Some(told)) = (&plan.step, trouble(view)) {
-        return Some(told);
+    if let (Some(Step::SyncMetadata { .. }), Some(reported)) = (&plan.step, failure(view)) {
+        return Some(reported);
     }
     if let Some(step) = &plan.step {
-        return Some((doing(plan), crate::plan::describe(view.desired, step)));
+        return Some((operation_reason(plan), crate::plan::describe(view.desired, step)));
     }
-    if *outcome == Outcome::Again && !mutant!(ReadyAtOnce) {
-        return Some((
-            Reason::Rolling,
-            "the StatefulSet was changed: its pods are looked at next".to_owned(),
-        ));
+    if *outcome == Outcome::SetWritten && !mutant!(ReadyRightAfterEdit) {
+        return Some((Reason::Rolling, "the StatefulSet was updated: its pods are checked next".to_owned()));
     }
     let wanted = usize::try_from(view.desired.voters()).unwrap_or(usize::MAX);
     let voters = view.voters();
-    let behind: Vec<String> = (0..view.desired.replicas)
+    let unready_members: Vec<String> = (0..view.desired.replicas)
         .filter(|ordinal| !view.is_ready(*ordinal))
         .map(|ordinal| view.unreadiness(ordinal))
         .collect();
-    if let (false, Some(told)) = (behind.is_empty(), trouble(view)) {
-        return Some(told);
+    if let (false, Some(reported)) = (unready_members.is_empty(), failure(view)) {
+        return Some(reported);
     }
-    if let Some(small) = too_small(view) {
+    if let Some(small) = pending_resizes(view) {
         return Some((Reason::Resizing, small));
     }
-    if !behind.is_empty() && !mutant!(ReadyBehind) {
-        return Some((Reason::MembersNotReady, format!("not ready: {}", behind.join("; "))));
+    if !unready_members.is_empty() && !mutant!(ReadyWithLaggingMembers) {
+        return Some((Reason::MembersNotReady, format!("not ready: {}", unready_members.join("; "))));
     }
     if voters.len() != wanted {
         return Some((Reason::MembersNotReady, format!("{} of {wanted} members vote", voters.len())));
@@ -194,11 +193,11 @@ fn unready(view: &View<'_>, plan: &Plan, outcome: &Outcome) -> Option<(Reason, S
         .map(|ordinal| view.desired.name.pod(ordinal))
         .collect();
     (!old.is_empty() && !mutant!(ReadyWhileOutdated))
-        .then(|| (Reason::Rolling, format!("not known to be of the newest revision: {}", old.join(", "))))
+        .then(|| (Reason::Rolling, format!("not known to have the newest revision: {}", old.join(", "))))
 }
 
 /// Volumes that do not have their desired size yet. A volume counts as grown when its capacity shows it.
-fn too_small(view: &View<'_>) -> Option<String> {
+fn pending_resizes(view: &View<'_>) -> Option<String> {
     let wanted = view.volume_bytes();
     let pvcs = view.observed.pvcs.iter().filter(|(ordinal, _)| **ordinal < view.desired.replicas);
     let small: Vec<String> = pvcs
@@ -216,11 +215,11 @@ fn too_small(view: &View<'_>) -> Option<String> {
             format!("{pvc} has {} MiB of {} MiB{hint}", mib(c.capacity), mib(wanted.max(c.requested)))
         })
         .collect();
-    (!small.is_empty()).then(|| format!("volumes grow: {}", small.join(", ")))
+    (!small.is_empty()).then(|| format!("volumes are being expanded: {}", small.join(", ")))
 }
 
 /// The reason for the plan's operation.
-fn doing(plan: &Plan) -> Reason {
+fn operation_reason(plan: &Plan) -> Reason {
     match plan.operation.as_ref().map(|o| o.kind) {
         Some(OperationType::Bootstrap) => Reason::Bootstrapping,
         Some(OperationType::Wake) => Reason::Waking,
@@ -236,96 +235,105 @@ fn doing(plan: &Plan) -> Reason {
     }
 }
 
-/// Whether a member participates. A fenced one stays connected to the leader, so one that does not answer the operator must keep
-/// up, too.
+/// Whether a member is active. A fenced one stays connected to the leader, so one that the operator cannot reach must also
+/// be caught up.
 fn is_up(view: &View<'_>, member: MemberId) -> bool {
-    view.works(member) && (view.answers(member) || view.caught_up(member))
+    view.is_active(member) && (view.is_reachable(member) || view.caught_up(member))
 }
 
 fn available(status: &PaxosClusterStatus, view: &View<'_>) -> ConditionValue {
     let voters = view.voters();
-    let live = voters.intersection(&view.heard).count();
+    let live = voters.intersection(&view.connected).count();
     if view.observed.status.cluster_id.is_none() {
         let mut active = view.observed.reports.values().filter(|r| r.state == MemberState::Active);
         if let Some(log) = active.find_map(|report| report.cluster) {
-            return says(
+            return value(
                 None,
                 Reason::Adopted,
                 format!("members of the log {log} run, and it is not adopted yet"),
             );
         }
-        return says(false, Reason::NotBootstrapped, "the log has not been formed yet");
+        return value(false, Reason::NotBootstrapped, "the log has not been bootstrapped yet");
     }
     if view.desired.replicas == 0 && view.observed.pods.values().all(|pod| pod.deleting) {
-        return says(false, Reason::Hibernated, "replicas is 0: every disk is kept");
+        return value(false, Reason::Hibernated, "replicas is 0: every disk is kept");
     }
     if let Some((reason, message)) = disks::stop_appends(view) {
-        return says(false, reason, message);
+        return value(false, reason, message);
     }
     let active = voters.iter().filter(|m| is_up(view, **m)).count();
-    let gate = view.no_quorum();
-    // Members that have not been told who the others are have lost nothing.
-    let forming = status.bootstrap.as_ref().is_some_and(|bootstrap| !bootstrap.done);
-    if forming && !mutant!(NewLogLost) && (gate.is_some() || active < majority(voters.len())) {
-        return says(false, Reason::NotBootstrapped, "the log has not been formed yet");
+    let blocker = view.no_quorum();
+    // A log that is still being bootstrapped has lost nothing.
+    let is_bootstrapping = status.bootstrap.as_ref().is_some_and(|bootstrap| !bootstrap.done);
+    if is_bootstrapping
+        && !mutant!(BootstrapReportedAsQuorumLost)
+        && (blocker.is_some() || active < majority(voters.len()))
+    {
+        return value(false, Reason::NotBootstrapped, "the log has not been bootstrapped yet");
     }
-    match (gate, view.leader) {
-        (None, Some(_)) if active < majority(voters.len()) && !mutant!(AvailableWhileStarting) => says(
+    match (blocker, view.leader) {
+        (None, Some(_)) if active < majority(voters.len()) && !mutant!(AvailableWhileStarting) => value(
             false,
             Reason::QuorumLost,
-            format!("{active} of {} voters take part, the others start", voters.len()),
+            format!("{active} of {} voters are active, the others are starting", voters.len()),
         ),
-        (Some(gate), _) if mutant!(AvailableAlone) => says(true, Reason::QuorumAvailable, gate.message),
-        // Only the leader knows whether it takes appends: its disk may be full.
-        (Some(gate), _) => match gate.kind {
-            GateKind::Unreachable => says(None, Reason::LeaderUnreachable, gate.message),
-            GateKind::NoLeader if view.hidden_leader.is_some() => {
-                says(None, Reason::LeaderUnreachable, gate.message)
+        (Some(blocker), _) if mutant!(AvailableWithoutQuorum) => {
+            value(true, Reason::QuorumAvailable, blocker.message)
+        }
+        // Only the leader knows whether it accepts appends: its disk may be full.
+        (Some(blocker), _) => match blocker.kind {
+            BlockerKind::Unreachable => value(None, Reason::LeaderUnreachable, blocker.message),
+            BlockerKind::NoLeader if view.unreachable_leader.is_some() => {
+                value(None, Reason::LeaderUnreachable, blocker.message)
             }
-            GateKind::NoLeader => says(false, Reason::NoLeader, with_undecided(view, gate.message)),
-            _ => says(false, Reason::QuorumLost, with_undecided(view, gate.message)),
+            BlockerKind::NoLeader => value(false, Reason::NoLeader, with_undecided(view, blocker.message)),
+            _ => value(false, Reason::QuorumLost, with_undecided(view, blocker.message)),
         },
-        (None, Some((ordinal, _))) => says(
+        (None, Some((ordinal, _))) => value(
             true,
             Reason::QuorumAvailable,
-            format!("{live} of {} voters answer, {} leads", voters.len(), view.desired.name.pod(ordinal)),
+            format!(
+                "{live} of {} voters are reachable, {} leads",
+                voters.len(),
+                view.desired.name.pod(ordinal)
+            ),
         ),
-        (None, None) => says(false, Reason::NoLeader, "a leader is elected"),
+        (None, None) => value(false, Reason::NoLeader, "a leader is being elected"),
     }
 }
 
-/// Whether only a person can solve the problem: a rejection, foreign disks, or an obstacle that has lasted
-/// longer than the deadline. The first seconds of an image pull, a crash or a Pending pod do not count.
+/// Whether only a user can solve the problem: a rejection, foreign disks, or an obstacle that has lasted longer than the
+/// deadline. The first seconds of an image pull, a crash or a Pending pod do not count.
 fn stalled(view: &View<'_>, plan: &Plan, rejected: Option<&Rejection>) -> ConditionValue {
     if let Some(rejection) = rejected {
-        return says(true, rejection.reason, rejection.message.clone());
+        return value(true, rejection.reason, rejection.message.clone());
     }
-    if let Some(gate) = plan.gate.as_ref().filter(|g| g.kind == GateKind::ForeignDisks) {
-        return says(true, Reason::ForeignDisks, gate.message.clone());
+    if let Some(blocker) = plan.blocker.as_ref().filter(|g| g.kind == BlockerKind::ForeignDisks) {
+        return value(true, Reason::ForeignDisks, blocker.message.clone());
     }
-    let late = view.overdue(plan.operation.as_ref()) || unavailable_for_long(view);
-    if !late {
-        return says(false, Reason::NotStalled, "nothing stands in the way");
+    let is_overdue = view.overdue(plan.operation.as_ref()) || unavailable_for_long(view);
+    if !is_overdue {
+        return value(false, Reason::NotStalled, "nothing blocks the operator");
     }
-    if let Some((reason, message)) = trouble(view) {
-        return says(true, reason, message);
+    if let Some((reason, message)) = failure(view) {
+        return value(true, reason, message);
     }
-    if let Some(gate) = plan.gate.as_ref().filter(|g| g.kind == GateKind::RestartBlocked) {
-        return says(true, Reason::RestartBlocked, gate.message.clone());
+    if let Some(blocker) = plan.blocker.as_ref().filter(|g| g.kind == BlockerKind::RestartBlocked) {
+        return value(true, Reason::RestartBlocked, blocker.message.clone());
     }
-    let what = plan.gate.as_ref().map_or("a step", |g| &g.message);
+    let what = plan.blocker.as_ref().map_or("a step", |g| &g.message);
     let message = format!("no progress for {} s: {what}", view.desired.deadline_seconds);
-    says(true, Reason::ProgressDeadlineExceeded, message)
+    value(true, Reason::ProgressDeadlineExceeded, message)
 }
 
-/// What keeps a pod from running, in the words of the component that reports it.
-fn trouble(view: &View<'_>) -> Option<(Reason, String)> {
+/// What keeps a pod from running, as Kubernetes reports it.
+fn failure(view: &View<'_>) -> Option<(Reason, String)> {
     let o = view.observed;
     if let Some(message) = o.failed_creates.first() {
         let advice = pvc_template_advice(view, message).unwrap_or_default();
-        return Some((Reason::FailedCreate, format!("a pod cannot be made: {message}{advice}")));
+        return Some((Reason::FailedCreate, format!("a pod cannot be created: {message}{advice}")));
     }
-    if !o.without_space.is_empty()
+    if !o.disk_full.is_empty()
         && let Some(full) = disks::full(view)
     {
         return Some(full);
@@ -347,8 +355,8 @@ fn pvc_template_advice(view: &View<'_>, failure: &str) -> Option<String> {
     })
 }
 
-/// Whether the log is formed and should have pods, and Ready or Available have been false for longer than the
-/// deadline while something keeps a pod from running or no quorum answers.
+/// Whether the log is bootstrapped and should have pods, and Ready or Available have been false for longer than the deadline
+/// while something keeps a pod from running or no quorum responds.
 fn unavailable_for_long(view: &View<'_>) -> bool {
     if view.desired.replicas == 0 || view.desired.spec.paused || view.observed.deleting {
         return false;
@@ -360,11 +368,11 @@ fn unavailable_for_long(view: &View<'_>) -> bool {
             c.status == "False" && since > view.desired.deadline_seconds
         })
     };
-    (trouble(view).is_some() && for_long(ConditionType::Ready))
+    (failure(view).is_some() && for_long(ConditionType::Ready))
         || (view.no_quorum().is_some() && for_long(ConditionType::Available))
 }
 
-/// What works but is less well protected than requested, most serious first.
+/// Whether the cluster works with less fault tolerance than requested. The most serious cause is reported.
 fn degraded(view: &View<'_>) -> ConditionValue {
     let o = view.observed;
     let voters = view.voters();
@@ -376,44 +384,44 @@ fn degraded(view: &View<'_>) -> ConditionValue {
         .map(|r| at(&r.member))
         .collect();
     if !fenced.is_empty() {
-        return says(true, Reason::MemberFenced, format!("fenced: {}", fenced.join(", ")));
+        return value(true, Reason::MemberFenced, format!("fenced: {}", fenced.join(", ")));
     }
-    let going: Vec<String> = (o.pvcs.iter())
+    let terminating: Vec<String> = (o.pvcs.iter())
         .filter(|(ordinal, c)| c.deleting && !view.members_at(**ordinal).is_empty())
         .map(|(ordinal, _)| view.desired.name.pvc(*ordinal))
         .collect();
-    if !going.is_empty() {
+    if !terminating.is_empty() {
         let message = format!(
-            "claims are being deleted, their disks go with their pods: {}; they are replaced one after the other",
-            going.join(", ")
+            "PVCs are being deleted: {}; their members are replaced one at a time",
+            terminating.join(", ")
         );
-        return says(true, Reason::ClaimTerminating, message);
+        return value(true, Reason::ClaimTerminating, message);
     }
     if let Some((reason, message)) = disks::full(view).or_else(|| disks::hanging(view)) {
-        return says(true, reason, message);
+        return value(true, reason, message);
     }
     let down: Vec<String> =
         voters.iter().filter(|m| !view.live.contains(*m)).map(|m| why_down(view, *m)).collect();
     if !down.is_empty() && view.desired.replicas > 0 {
-        return says(true, Reason::VoterDown, format!("voters that take no part: {}", down.join(", ")));
+        return value(true, Reason::VoterDown, format!("inactive voters: {}", down.join(", ")));
     }
     if let Some((reason, message)) = disks::low(view) {
-        return says(true, reason, message);
+        return value(true, reason, message);
     }
-    if let Some(says) = voters::share_a_node(view).or_else(|| voters::block_drains(view)) {
-        return says;
+    if let Some(value) = voters::share_a_node(view).or_else(|| voters::block_drains(view)) {
+        return value;
     }
-    if let Some(gate) = view.no_quorum().filter(|gate| gate.kind == GateKind::Unreachable) {
-        return says(None, Reason::LeaderUnreachable, gate.message);
+    if let Some(blocker) = view.no_quorum().filter(|blocker| blocker.kind == BlockerKind::Unreachable) {
+        return value(None, Reason::LeaderUnreachable, blocker.message);
     }
     let formed = o.status.bootstrap.as_ref().is_some_and(|b| b.done);
     if voters.is_empty() && formed && view.desired.replicas > 0 {
-        return says(true, Reason::QuorumLost, "no member that knows the configuration answers");
+        return value(true, Reason::QuorumLost, "no member that knows the configuration is reachable");
     }
     if voters.is_empty() {
-        return says(false, Reason::Healthy, "no member votes now: nothing can be less protected");
+        return value(false, Reason::Healthy, "there are no voters at the moment");
     }
-    says(false, Reason::Healthy, "every voter takes part, on a node of its own")
+    value(false, Reason::Healthy, "every voter is active, each on its own node")
 }
 
 /// Describes a voter that is down, and what will happen to it if its node is gone.
@@ -454,11 +462,11 @@ fn with_undecided(view: &View<'_>, message: String) -> String {
 fn bootstrapped(status: &PaxosClusterStatus) -> ConditionValue {
     match (&status.cluster_id, &status.bootstrap) {
         (Some(id), Some(b)) if b.done && b.members.is_empty() => {
-            says(true, Reason::Adopted, format!("the disks' log {id} was adopted"))
+            value(true, Reason::Adopted, format!("the existing log {id} was adopted"))
         }
-        (Some(id), Some(b)) if b.done => says(true, Reason::Formed, format!("the log is {id}")),
-        (Some(id), Some(_)) => says(false, Reason::Bootstrapping, format!("log {id} is being formed")),
-        (Some(id), None) => says(None, Reason::Adopted, format!("the disks' log {id} is being adopted")),
-        (None, _) => says(false, Reason::NotBootstrapped, "the log has not been formed yet"),
+        (Some(id), Some(b)) if b.done => value(true, Reason::Formed, format!("the log is {id}")),
+        (Some(id), Some(_)) => value(false, Reason::Bootstrapping, format!("log {id} is being bootstrapped")),
+        (Some(id), None) => value(None, Reason::Adopted, format!("the existing log {id} is being adopted")),
+        (None, _) => value(false, Reason::NotBootstrapped, "the log has not been bootstrapped yet"),
     }
 }

@@ -1,7 +1,7 @@
-//! The last stage: composes the status with a pure function, and writes it only if it differs.
+//! The status stage: composes the status with a pure function, and decides whether it must be written.
 //!
-//! If only positions (indexes, slots) have changed, it is written at most every 30 s, so that a busy log puts
-//! no load on the API server. docs: operator-rules.md, "status".
+//! If only positions (indexes, slots) have changed, it is written at most every 30 s, so a busy log puts no load on the API
+//! server. docs: operator-rules.md, "status".
 
 mod conditions;
 #[cfg(test)]
@@ -17,13 +17,13 @@ use crate::crd::{
     PaxosClusterStatus, Reason,
 };
 use crate::model::names::MemberId;
-use crate::model::observed::{MemberState, Observed, PvcFacts};
+use crate::model::observed::{MemberState, Observed, ObservedPvc};
 use crate::model::rejection::Rejection;
 use crate::plan::Outcome;
 use crate::plan::{Operation, Plan, Step, View};
 use crate::validate::{Desired, Part};
 
-pub use conditions::{contested, invalid, restored, unseen};
+pub use conditions::{contested, invalid, restored, unreadable};
 
 /// Shortest time between two writes that change only positions, in seconds.
 const POSITIONS_SECONDS: i64 = 30;
@@ -71,16 +71,16 @@ pub fn compose(
 
 /// Combines the invalid parts of the spec and the rejections into one message, most serious first.
 fn rejected(desired: &Desired, rejections: &[Rejection]) -> Option<Rejection> {
-    let faults = desired.faults.iter().map(|fault| {
-        let reason = match fault.part {
+    let errors = desired.errors.iter().map(|spec_error| {
+        let reason = match spec_error.part {
             Part::Template => Reason::InvalidTemplate,
             Part::Settings | Part::Storage | Part::Tls => Reason::InvalidSpec,
         };
-        Rejection { reason, message: fault.why.to_string() }
+        Rejection { reason, message: spec_error.why.to_string() }
     });
-    let mut all: Vec<Rejection> = faults.chain(rejections.iter().cloned()).collect();
-    let mut told = BTreeSet::new();
-    all.retain(|r| told.insert(r.message.clone()));
+    let mut all: Vec<Rejection> = errors.chain(rejections.iter().cloned()).collect();
+    let mut reported = BTreeSet::new();
+    all.retain(|r| reported.insert(r.message.clone()));
     let reason = all.first()?.reason;
     let messages: Vec<String> = all.into_iter().map(|r| r.message).collect();
     Some(Rejection { reason, message: messages.join("; ") })
@@ -114,15 +114,15 @@ fn operation(
     plan: &Plan,
     outcome: &Outcome,
 ) -> Option<OperationStatus> {
-    // A rejected step is tried again and again. The operation that continues in between keeps its record and its deadline.
+    // A rejected step is retried periodically. The operation that continues in between keeps its record and its deadline.
     if *outcome == Outcome::Deferred {
         return observed.status.operation.clone();
     }
     let Operation { kind, ordinal } = plan.operation.clone()?;
     let member = ordinal.map(|o| desired.name.pod(o));
-    let waiting_for = match (outcome, &plan.gate, &plan.step) {
-        (Outcome::Refused(why), _, _) => why.clone(),
-        (_, Some(gate), _) => gate.message.clone(),
+    let waiting_for = match (outcome, &plan.blocker, &plan.step) {
+        (Outcome::Blocked(why), _, _) => why.clone(),
+        (_, Some(blocker), _) => blocker.message.clone(),
         (_, None, Some(step)) => crate::plan::describe(desired, step),
         (_, None, None) => String::new(),
     };
@@ -143,7 +143,7 @@ fn whole_seconds(at: Timestamp) -> Timestamp {
 /// The PVCs beyond the last pod. Hibernation keeps the members' PVCs, which are not left over.
 fn leftover_pvcs(view: &View<'_>) -> Vec<LeftoverPvc> {
     let beyond = view.observed.pvcs.range(view.size().max(view.desired.replicas)..);
-    let leftover = |(ordinal, pvc): (&u32, &PvcFacts)| {
+    let leftover = |(ordinal, pvc): (&u32, &ObservedPvc)| {
         let may_be_needed = view.config.is_none()
             || !view.members_at(*ordinal).is_empty()
             || view.may_hold(*ordinal).is_some();
@@ -172,9 +172,9 @@ fn member(view: &View<'_>, ordinal: u32) -> MemberStatus {
     let o = view.observed;
     let report = o.reports.get(&ordinal);
     let id = report.map(|r| r.member).or_else(|| view.members_at(ordinal).first().copied());
-    // A disk that never became a member has an id all the same.
-    let marked = o.pvcs.get(&ordinal).and_then(|c| c.member);
-    let id = id.or(marked);
+    // A disk that never joined the configuration still has a member id.
+    let annotated = o.pvcs.get(&ordinal).and_then(|c| c.member);
+    let id = id.or(annotated);
     let role = match id.and_then(|id| view.config?.get(id)) {
         Some(m) if m.voter => MemberRole::Voter,
         Some(_) => MemberRole::Learner,
@@ -183,7 +183,7 @@ fn member(view: &View<'_>, ordinal: u32) -> MemberStatus {
     let number = |n: u64| i64::try_from(n).unwrap_or(i64::MAX);
     let healthy = report.is_some_and(|r| r.state == MemberState::Active && r.ready);
     let before = o.status.members.iter().find(|m| m.pod == view.desired.name.pod(ordinal));
-    // The time after which a member counts as lost runs from here, and ends when the member answers.
+    // Starts the timer for `replaceLost.after`. It is reset when the member is reachable again.
     let lost_since = view.stranded(ordinal, id).then(|| {
         let since = view.stranded_since(ordinal, id);
         Time(since.unwrap_or_else(|| whole_seconds(o.now)))
@@ -196,7 +196,7 @@ fn member(view: &View<'_>, ordinal: u32) -> MemberStatus {
         role,
         leader: view.leader.is_some_and(|(leader, _)| leader == ordinal),
         zone: o.pods.get(&ordinal).and_then(|pod| pod.zone.clone()),
-        // A silent member keeps its last known position, which a person needs after the loss of a quorum.
+        // An unreachable member keeps its last known position, which a user needs after the loss of a quorum.
         chosen_through: report.map(|r| number(r.chosen_through)).or(before.and_then(|m| m.chosen_through)),
         applied_index: report.map(|r| number(r.last_index)).or(before.and_then(|m| m.applied_index)),
         healthy,
@@ -206,7 +206,7 @@ fn member(view: &View<'_>, ordinal: u32) -> MemberStatus {
 
 /// Whether the new status must be written: at once if it contains a real change, every 30 s if
 /// only positions have changed.
-pub fn worth_writing(
+pub fn needs_write(
     old: &PaxosClusterStatus,
     new: &PaxosClusterStatus,
     written: Option<Timestamp>,
@@ -215,14 +215,14 @@ pub fn worth_writing(
     if old == new {
         return false;
     }
-    if is_news(old, new) {
+    if has_changed(old, new) {
         return true;
     }
     written.is_none_or(|at| now.duration_since(at).as_secs() >= POSITIONS_SECONDS)
 }
 
 /// Whether the new status differs in more than positions.
-fn is_news(old: &PaxosClusterStatus, new: &PaxosClusterStatus) -> bool {
+fn has_changed(old: &PaxosClusterStatus, new: &PaxosClusterStatus) -> bool {
     without_positions(old) != without_positions(new)
 }
 

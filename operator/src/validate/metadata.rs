@@ -8,12 +8,12 @@ use crate::model::names::LABEL_MANAGED_BY;
 /// The metadata for every object, and that for the PVCs.
 pub(super) fn resolve(
     spec: &PaxosClusterSpec,
-    mut fault: impl FnMut(Part, Invalid),
+    mut spec_error: impl FnMut(Part, Invalid),
 ) -> (CustomMetadata, CustomMetadata) {
     let mut valid_part = |part, field, metadata: &Option<CustomMetadata>| {
         let (valid, error) = check(field, metadata.as_ref());
         if let Some(why) = error {
-            fault(part, why);
+            spec_error(part, why);
         }
         valid
     };

@@ -20,7 +20,7 @@ use crate::model::settings::{Retention, Settings};
 
 pub use quantity::parse_quantity;
 
-/// Smallest volume that has room for a log and the reserve of its disk, in bytes.
+/// Smallest volume that holds a log and the disk reserve, in bytes.
 const MIN_STORAGE: u64 = 64 << 20;
 
 /// The validated spec.
@@ -32,7 +32,7 @@ pub struct Desired {
     pub spec: PaxosClusterSpec,
     /// Desired number of members, 0 to 15.
     pub replicas: u32,
-    /// Largest number of voters, always odd.
+    /// Maximum number of voters, always odd.
     pub max_voters: u32,
     /// Image of the sidecar.
     pub image: String,
@@ -40,8 +40,8 @@ pub struct Desired {
     pub storage_bytes: u64,
     /// Environment variables of the sidecars from `spec.sidecar`.
     pub sidecar: Vec<(&'static str, String)>,
-    /// When the volumes grow by themselves; `None` if they do not.
-    pub auto_grow: Option<GrowAt>,
+    /// Automatic volume expansion; `None` if it is off.
+    pub auto_grow: Option<AutoGrowRule>,
     /// The desired settings of the log.
     pub settings: Settings,
     /// Seconds a step may take before the cluster is reported as stalled.
@@ -53,25 +53,25 @@ pub struct Desired {
     pub metadata: CustomMetadata,
     /// Those for the PVCs, including the common ones.
     pub pvc_metadata: CustomMetadata,
-    /// Whether the StatefulSet is an orphan from this namespace. Then so are the other orphans that record no namespace.
+    /// Whether the StatefulSet is an orphan from this namespace. If so, orphans that record no namespace are adopted too.
     pub has_orphaned_set: bool,
     /// Invalid parts of the spec. They are reported and keep their current state,
     /// while everything else continues.
-    pub faults: Vec<Fault>,
+    pub errors: Vec<SpecError>,
 }
 
-/// When volumes grow by themselves.
+/// The thresholds of automatic volume expansion.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct GrowAt {
-    /// How full one of them must be.
+pub struct AutoGrowRule {
+    /// Usage in percent that triggers an expansion.
     pub percent: u64,
-    /// Bytes that none grows beyond.
+    /// Maximum size in bytes.
     pub max: u64,
 }
 
 /// An invalid part of the spec.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Fault {
+pub struct SpecError {
     /// The part.
     pub part: Part,
     /// Why, and what to do.
@@ -98,16 +98,16 @@ impl Desired {
     }
 
     /// Whether this part of the spec is invalid.
-    pub fn is_at_fault(&self, part: Part) -> bool {
-        self.faults.iter().any(|f| f.part == part)
+    pub fn is_invalid(&self, part: Part) -> bool {
+        self.errors.iter().any(|f| f.part == part)
     }
 
     /// Switches to the object names of earlier versions. The template must not use the Secrets under these names either.
     pub(crate) fn use_legacy_names(&mut self) {
         self.name = self.name.legacy();
-        if !self.is_at_fault(Part::Template) {
+        if !self.is_invalid(Part::Template) {
             let error = check_template(&self.spec, &self.name).err();
-            self.faults.extend(error.map(|why| Fault { part: Part::Template, why }));
+            self.errors.extend(error.map(|why| SpecError { part: Part::Template, why }));
         }
     }
 
@@ -157,16 +157,17 @@ pub enum Invalid {
     #[error("spec.template: {0}")]
     Template(String),
     /// `Provided` without a Secret.
-    #[error("spec.tls.mode Provided needs spec.tls.secretName; name the Secret that holds the pairs")]
+    #[error(
+        "spec.tls.mode Provided needs spec.tls.secretName; name the Secret that holds the certificates and keys"
+    )]
     NoSecret,
 }
 
-/// Validates a PaxosCluster. `image` is the default image of the sidecar, `domain` the DNS domain. An
-/// error in one part of the spec affects only that part: an invalid template must not keep a lost
-/// disk from being replaced.
+/// Validates a PaxosCluster. `image` is the default image of the sidecar, `domain` the DNS domain. An error in one part of
+/// the spec affects only that part: an invalid template must not keep a lost disk from being replaced.
 ///
 /// # Errors
-/// If no part of the spec can be carried out; says what to do about it.
+/// If no part of the spec can be executed; says what to do about it.
 pub fn validate(cluster: &PaxosCluster, image: &str, domain: &str) -> Result<Desired, Invalid> {
     let meta = &cluster.metadata;
     let spec = cluster.spec.clone();
@@ -178,26 +179,26 @@ pub fn validate(cluster: &PaxosCluster, image: &str, domain: &str) -> Result<Des
     );
     let replicas = bounded("replicas", spec.replicas.into(), 0, 15)?;
     let max_voters = bounded("maxVoters", spec.max_voters.into(), 1, 15)?;
-    let mut faults = Vec::new();
-    let mut fault = |part, why| faults.push(Fault { part, why });
+    let mut errors = Vec::new();
+    let mut spec_error = |part, why| errors.push(SpecError { part, why });
     let storage_bytes = storage_bytes(&spec).unwrap_or_else(|why| {
-        fault(Part::Storage, why);
+        spec_error(Part::Storage, why);
         0
     });
     let sidecar = sidecar(&spec).unwrap_or_else(|why| {
-        fault(Part::Template, why);
+        spec_error(Part::Template, why);
         Vec::new()
     });
     let auto_grow = auto_grow(&spec).unwrap_or_else(|why| {
-        fault(Part::Storage, why);
+        spec_error(Part::Storage, why);
         None
     });
     let replace_after_ms = replace_after(&spec).unwrap_or_else(|why| {
-        fault(Part::Storage, why);
+        spec_error(Part::Storage, why);
         u64::MAX
     });
     let settings = settings(&spec).unwrap_or_else(|why| {
-        fault(Part::Settings, why);
+        spec_error(Part::Settings, why);
         Settings {
             heartbeat_ms: 100,
             election_timeout_ms: 1000,
@@ -207,12 +208,12 @@ pub fn validate(cluster: &PaxosCluster, image: &str, domain: &str) -> Result<Des
         }
     });
     if spec.tls.mode == TlsMode::Provided && spec.tls.secret_name.is_none() {
-        fault(Part::Tls, Invalid::NoSecret);
+        spec_error(Part::Tls, Invalid::NoSecret);
     }
     if let Err(why) = check_template(&spec, &name) {
-        fault(Part::Template, why);
+        spec_error(Part::Template, why);
     }
-    let (metadata, pvc_metadata) = metadata::resolve(&spec, fault);
+    let (metadata, pvc_metadata) = metadata::resolve(&spec, spec_error);
     Ok(Desired {
         replicas,
         max_voters,
@@ -226,7 +227,7 @@ pub fn validate(cluster: &PaxosCluster, image: &str, domain: &str) -> Result<Des
         metadata,
         pvc_metadata,
         has_orphaned_set: false,
-        faults,
+        errors,
         name,
         spec,
     })
@@ -264,8 +265,8 @@ fn sidecar(spec: &PaxosClusterSpec) -> Result<Vec<(&'static str, String)>, Inval
         let sizes = [Some(&spec.storage.size), spec.storage.auto_grow.as_ref().map(|rule| &rule.max)];
         let whole = sizes.into_iter().flatten().filter_map(|size| parse_quantity(size)).max();
         let fits = parse_quantity(text).filter(|reserve| whole.is_none_or(|whole| *reserve < whole));
-        let bytes = "it must be a quantity of at least 1Mi, such as 64Mi, and less than the volume can have: with less \
-                     free space a member refuses appends";
+        let bytes = "it must be a quantity of at least 1Mi, such as 64Mi, and less than the volume's maximum size: with \
+                     less free space a member rejects appends";
         let value = number("sidecar.diskReserve", text, 1, fits, bytes)?;
         variables.push(("SYNOD_DISK_RESERVE", value));
     }
@@ -280,11 +281,11 @@ fn sidecar(spec: &PaxosClusterSpec) -> Result<Vec<(&'static str, String)>, Inval
     Ok(variables)
 }
 
-fn auto_grow(spec: &PaxosClusterSpec) -> Result<Option<GrowAt>, Invalid> {
+fn auto_grow(spec: &PaxosClusterSpec) -> Result<Option<AutoGrowRule>, Invalid> {
     let Some(AutoGrow { at, max }) = &spec.storage.auto_grow else { return Ok(None) };
     let percent = at.strip_suffix('%').and_then(|n| n.parse().ok()).filter(|n| (50..=95).contains(n));
     let malformed = |field, value: &String, hint| Invalid::Malformed { field, value: value.clone(), hint };
-    Ok(Some(GrowAt {
+    Ok(Some(AutoGrowRule {
         percent: percent.ok_or_else(|| {
             malformed("storage.autoGrow.at", at, "it must be a whole percentage from 50% to 95%, such as 80%")
         })?,
@@ -391,14 +392,14 @@ mod tests {
         cluster.metadata.namespace = Some("ns".into());
         cluster.metadata.uid = Some("u".into());
         let desired = validate(&cluster, "default:1", "cluster.local")?;
-        match desired.faults.first() {
-            Some(fault) => Err(fault.why.clone()),
+        match desired.errors.first() {
+            Some(spec_error) => Err(spec_error.why.clone()),
             None => Ok(desired),
         }
     }
 
     #[test]
-    fn the_defaults_are_valid_and_take_the_operators_image() {
+    fn defaults_are_valid_and_take_the_operators_image() {
         let desired = check(|_| {}).unwrap();
         assert_eq!((desired.replicas, desired.voters(), desired.image.as_str()), (3, 3, "default:1"));
         let settings = desired.settings;
@@ -431,7 +432,7 @@ mod tests {
         };
         assert!(
             reserve("9Gi").is_ok() && reserve("10Gi").is_err(),
-            "with 10Gi every append would be refused"
+            "with 10Gi every append would be rejected"
         );
         for (heartbeat, timeout, good) in [
             ("100ms", "999ms", false),
@@ -479,9 +480,9 @@ mod tests {
         }
     }
 
-    /// O8: an error in one part keeps no other part from being carried out.
+    /// An error in one part keeps no other part from being executed.
     #[test]
-    fn a_fault_of_one_part_leaves_the_rest_as_it_is_asked_for() {
+    fn error_in_one_part_leaves_the_others_valid() {
         let mut spec = PaxosClusterSpec { replicas: 5, ..PaxosClusterSpec::default() };
         spec.template = serde_json::json!({ "spec": { "hostNetwork": true } }).as_object().cloned();
         spec.election.timeout = "99999s".into();
@@ -491,8 +492,8 @@ mod tests {
         cluster.metadata.uid = Some("u".into());
         let desired = validate(&cluster, "default:1", "cluster.local").unwrap();
         assert_eq!(desired.replicas, 5);
-        let parts: Vec<Part> = desired.faults.iter().map(|f| f.part).collect();
+        let parts: Vec<Part> = desired.errors.iter().map(|f| f.part).collect();
         assert_eq!(parts, [Part::Storage, Part::Settings, Part::Template]);
-        assert!(desired.is_at_fault(Part::Template) && !desired.is_at_fault(Part::Tls));
+        assert!(desired.is_invalid(Part::Template) && !desired.is_invalid(Part::Tls));
     }
 }

@@ -8,7 +8,7 @@ use serde_json::{Map, Value};
 use super::{objects, text};
 use crate::model::names::{CONTAINER, ClusterName, PVC};
 
-/// Refuses reserved names and fields. `secrets` are the Secrets that contain the members' keys.
+/// Rejects reserved names and fields. `secrets` are the Secrets that contain the members' keys.
 pub(super) fn check(
     template: &Map<String, Value>,
     name: &ClusterName,
@@ -16,7 +16,8 @@ pub(super) fn check(
 ) -> Result<(), String> {
     if template.contains_key("volumeClaimTemplates") {
         return Err(
-            "volumeClaimTemplates is refused: the members' volumes come from spec.storage; remove it".into(),
+            "volumeClaimTemplates is not allowed: the members' volumes come from spec.storage; remove it"
+                .into(),
         );
     }
     for (map, what) in [("labels", "label"), ("annotations", "annotation")] {
@@ -28,11 +29,12 @@ pub(super) fn check(
     let spec = template.get("spec").and_then(Value::as_object).ok_or("it has no spec: add one")?;
     if spec.contains_key("volumeClaimTemplates") {
         return Err(
-            "volumeClaimTemplates is refused: the members' volumes come from spec.storage; remove it".into(),
+            "volumeClaimTemplates is not allowed: the members' volumes come from spec.storage; remove it"
+                .into(),
         );
     }
     if spec.get("hostNetwork").and_then(Value::as_bool) == Some(true) {
-        return Err("hostNetwork is refused: members find each other by pod addresses; remove it".into());
+        return Err("hostNetwork is not allowed: members find each other by pod addresses; remove it".into());
     }
     for volume in objects(spec, "volumes") {
         check_volume(volume, name, secrets)?;
@@ -48,7 +50,7 @@ pub(super) fn check(
     Ok(())
 }
 
-/// Refuses mounts of volumes that are not there. Kubernetes before 1.34 notices them only when it creates a pod, and by then
+/// Rejects mounts of volumes that are not there. Kubernetes before 1.34 notices them only when it creates a pod, and by then
 /// the old pod is gone.
 fn check_mounts(container: &Map<String, Value>, spec: &Map<String, Value>) -> Result<(), String> {
     let mounts = ["volumeMounts", "volumeDevices"].into_iter().flat_map(|list| objects(container, list));
@@ -61,11 +63,13 @@ fn check_mounts(container: &Map<String, Value>, spec: &Map<String, Value>) -> Re
     Ok(())
 }
 
-/// Refuses volumes with reserved names, and the members' keys and disks under any name.
+/// Rejects volumes with reserved names, and the members' keys and disks under any name.
 fn check_volume(volume: &Map<String, Value>, name: &ClusterName, secrets: &[String]) -> Result<(), String> {
-    let called = text(volume, "name");
-    if is_reserved(called) {
-        return Err(format!("the volume name '{called}' is reserved (data, synod-*): rename the volume"));
+    let volume_name = text(volume, "name");
+    if is_reserved(volume_name) {
+        return Err(format!(
+            "the volume name '{volume_name}' is reserved (data, synod-*): rename the volume"
+        ));
     }
     let part = |key: &str| volume.get(key).and_then(Value::as_object);
     let whole = part("secret").map(|s| text(s, "secretName"));
@@ -73,12 +77,12 @@ fn check_volume(volume: &Map<String, Value>, name: &ClusterName, secrets: &[Stri
     let parts = projected.filter_map(|s| s.get("secret").and_then(Value::as_object)).map(|s| text(s, "name"));
     if let Some(secret) = whole.into_iter().chain(parts).find(|s| secrets.iter().any(|own| own == s)) {
         return Err(format!(
-            "the volume '{called}' mounts the Secret {secret}, which holds the members' keys: remove it"
+            "the volume '{volume_name}' mounts the Secret {secret}, which holds the members' keys: remove it"
         ));
     }
     let pvc = part("persistentVolumeClaim").map(|c| text(c, "claimName")).unwrap_or_default();
     if name.ordinal_of_pvc(pvc).is_some() {
-        return Err(format!("the volume '{called}' mounts {pvc}, a member's own disk: remove it"));
+        return Err(format!("the volume '{volume_name}' mounts {pvc}, a member's own disk: remove it"));
     }
     Ok(())
 }
@@ -103,12 +107,12 @@ fn check_container(
         let secret = reference.and_then(Value::as_object).map(|r| text(r, "name")).unwrap_or_default();
         secrets.iter().any(|own| own == secret)
     };
-    // Kubernetes takes this when it creates a StatefulSet, and rejects every later change.
+    // Kubernetes accepts duplicate ports when it creates a StatefulSet, but rejects every later update.
     let mut ports = BTreeSet::new();
     for port in objects(container, "ports") {
         let number = port.get("containerPort").and_then(Value::as_i64).unwrap_or_default();
         if !ports.insert((number, Some(text(port, "protocol")).filter(|p| !p.is_empty()).unwrap_or("TCP"))) {
-            return Err(format!("container '{name}': the port {number} is there twice: remove one"));
+            return Err(format!("container '{name}': the port {number} is listed twice: remove one"));
         }
     }
     for variable in objects(container, "env") {
@@ -129,7 +133,7 @@ fn check_container(
         if let Some(volume) = objects(container, list).map(|m| text(m, "name")).find(|v| is_reserved(v)) {
             return Err(format!(
                 "container '{name}': the volume '{volume}' is the sidecar's (data, synod-*): remove the mount; \
-                 the socket is mounted by itself"
+                 the socket is mounted automatically"
             ));
         }
     }
@@ -168,7 +172,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_reserved_is_rejected_by_name() {
+    fn reserved_names_and_fields_are_rejected() {
         let plain = json!({ "name": "app", "image": "a" });
         let cases = [
             (json!({}), "no spec"),
@@ -209,9 +213,9 @@ mod tests {
         assert_eq!(rejection(&app(json!({ "ports": ports }))), None);
     }
 
-    /// O20: the application cannot access the keys and the log, whatever name it gives the volume.
+    /// The application cannot access the keys and the log, whatever name it gives the volume.
     #[test]
-    fn o20_keys_and_log_are_in_reach_of_no_application() {
+    fn application_cannot_mount_keys_or_data() {
         for (template, word) in [
             (app(json!({ "volumeMounts": [{ "name": "synod-tls", "mountPath": "/k" }] })), "'synod-tls'"),
             (app(json!({ "volumeMounts": [{ "name": "data", "mountPath": "/d" }] })), "'data'"),
@@ -242,9 +246,9 @@ mod tests {
         );
     }
 
-    /// O24: pull secrets and placement work without a container.
+    /// Pull secrets and placement work without a container.
     #[test]
-    fn o24_a_template_without_containers_says_where_the_members_run() {
+    fn template_without_containers_is_valid() {
         let template =
             json!({ "spec": { "imagePullSecrets": [{ "name": "s" }], "nodeSelector": { "a": "b" } } });
         assert_eq!(rejection(&template), None);

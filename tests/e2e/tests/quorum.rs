@@ -121,7 +121,7 @@ fn f13_not_ready_after_total_data_loss() {
         assert_eq!(condition(&log, kind).unwrap()["status"], status, "{log}");
         assert_eq!(log["status"]["clusterId"], cluster);
     }
-    assert!(test.plugin(&["why", "log"]).contains("It takes no appends"));
+    assert!(test.plugin(&["why", "log"]).contains("It accepts no appends"));
     for pod in PODS {
         let append = ["exec", pod, "-c", "synod", "--", "synod-sidecar", "append", "--timeout=5", "new"];
         let rejected = test.try_kubectl(&append).expect_err("there is no log").to_string();

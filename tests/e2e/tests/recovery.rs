@@ -122,7 +122,7 @@ fn plugin_recovers_a_log() {
         assert!(!done && text.starts_with("error: ") && text.contains(advice), "{line}\n{text}");
     };
     fails("lgo", "kubectl get paxos -A");
-    fails("log", "its quorum is there, and nothing has to be recovered");
+    fails("log", "it has a quorum, and nothing has to be recovered");
     fails("log --approve 00000000000000d1 --destroyed 00000000000000a1", "there is no report");
 
     destroy_two_members(&test);
@@ -135,7 +135,7 @@ fn plugin_recovers_a_log() {
         let line = report.lines().find(|line| line.trim_start().starts_with(pod)).unwrap_or_default();
         assert!(line.contains(&members[pod]) && line.contains("a new, empty volume"), "{report}");
     }
-    let (_, command) = report.split_once("go on with:\n\n").unwrap();
+    let (_, command) = report.split_once("continue with:\n\n").unwrap();
     let digest = command.split_whitespace().skip_while(|word| *word != "--approve").nth(1).unwrap();
     let (lost, other) = (&members["log-1"], &members["log-2"]);
     fails(&format!("log --approve 00000000000000d1 --destroyed {lost},{other}"), digest);
@@ -154,5 +154,5 @@ fn plugin_recovers_a_log() {
     assert_ne!(log(), old);
     assert_eq!(test.log("log-2"), "1\tone\n2\ttwo\n3\tthree\n");
     assert_eq!(test.append("log-1", &["four"]), [4]);
-    fails("log", "its quorum is there, and nothing has to be recovered");
+    fails("log", "it has a quorum, and nothing has to be recovered");
 }

@@ -78,7 +78,7 @@ fn denied_pvc_deletion_does_not_block_scale_down() {
         ExternalObjects::deny(&test, "DELETE", "persistentvolumeclaims", &["delete", "pvc", "data-log-2"]);
     test.kubectl(&["scale", "paxos/log", "--replicas=1"]);
     test.wait_voters(1);
-    test.wait_condition("Stalled", "Refused", "deleting claim data-log-1");
+    test.wait_condition("Stalled", "Refused", "deleting PVC data-log-1");
     drop(policy);
     test.wait("one claim", 120, || {
         (test.kubectl(&["get", "pvc", "-o", "name"]).lines().count() == 1).then_some(())

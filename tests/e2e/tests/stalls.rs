@@ -44,7 +44,7 @@ fn f5_learner_that_never_catches_up_blocks_nothing() {
 fn pending_pod_blocks_nothing() {
     let test = Test::new("pending");
     let _volume = StaticVolume::at(&test, "log-3", "e2e.synod.dev/hostname", "no-such-host");
-    assert_fourth_pod_blocks_nothing(&test, "Unschedulable", "log-3: no node takes the pod", b"one\n");
+    assert_fourth_pod_blocks_nothing(&test, "Unschedulable", "log-3: the pod cannot be scheduled", b"one\n");
 }
 
 /// Another PodDisruptionBudget has the log's name. The conflict is reported only if the log needs a budget, blocks no

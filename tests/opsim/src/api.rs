@@ -12,8 +12,8 @@ use serde_json::{Value, json};
 use synod_operator::build::content_hash;
 
 use patch::{
-    begin, check_strategy, check_version, goes_with, is_held, lay_over, merge_patch, note_creation, split,
-    takes_over,
+    apply_fields, begin, check_strategy, check_version, completes_deletion, has_finalizers, merge_patch,
+    record_creation, records_apply, split,
 };
 
 /// The namespace of all objects.
@@ -26,7 +26,7 @@ pub const SET: &str = "/apis/apps/v1/namespaces/ns/statefulsets/demo";
 pub const BUDGET: &str = "/apis/policy/v1/namespaces/ns/poddisruptionbudgets/demo";
 /// Pods.
 pub const PODS: &str = "/api/v1/namespaces/ns/pods";
-/// Volume claims.
+/// PVCs.
 pub const PVCS: &str = "/api/v1/namespaces/ns/persistentvolumeclaims";
 /// Its ConfigMap.
 pub const CONFIG_MAP: &str = "/api/v1/namespaces/ns/configmaps/demo-synod-config";
@@ -95,8 +95,8 @@ pub struct Request {
     pub body: Value,
 }
 
-/// The answer, or an HTTP status and the server's message.
-pub type Answer<T> = Result<T, (u16, String)>;
+/// A response, or an HTTP status and the server's message.
+pub type ApiResult<T> = Result<T, (u16, String)>;
 
 /// A change, for watches and controllers.
 #[derive(Clone, Debug)]
@@ -124,8 +124,8 @@ pub struct Server {
     pub now: i64,
 }
 
-fn no<T>(code: u16, words: impl Into<String>) -> Answer<T> {
-    Err((code, words.into()))
+fn error<T>(code: u16, message: impl Into<String>) -> ApiResult<T> {
+    Err((code, message.into()))
 }
 
 impl Server {
@@ -134,8 +134,8 @@ impl Server {
         request.method == "GET"
     }
 
-    /// Answers a request with JSON text. Reads use `at` if the request accepts an older cache.
-    pub fn serve(&mut self, request: &Request, at: Option<&Objects>) -> Answer<Vec<u8>> {
+    /// Serves a request and returns JSON text. Reads use the snapshot `at`, if one is given.
+    pub fn serve(&mut self, request: &Request, at: Option<&Objects>) -> ApiResult<Vec<u8>> {
         let (path, sub) = split(&request.path);
         match (request.method.as_str(), sub) {
             ("GET", _) => read(at.unwrap_or(&self.objects), path, &request.query),
@@ -145,7 +145,7 @@ impl Server {
         }
     }
 
-    fn write(&mut self, request: &Request, path: &str, sub: Option<&str>) -> Answer<Arc<Object>> {
+    fn write(&mut self, request: &Request, path: &str, sub: Option<&str>) -> ApiResult<Arc<Object>> {
         let body = &request.body;
         match (request.method.as_str(), sub) {
             ("POST", Some("eviction")) => self.evict(path, &body["deleteOptions"]),
@@ -162,33 +162,33 @@ impl Server {
             }
             ("PATCH", _) => self.merge(path, body),
             ("DELETE", _) => self.delete(path, body),
-            other => no(405, format!("the server knows no {other:?}")),
+            other => error(405, format!("the server knows no {other:?}")),
         }
     }
 
-    fn create(&mut self, path: &str, query: &str, mut object: Value) -> Answer<Arc<Object>> {
+    fn create(&mut self, path: &str, query: &str, mut object: Value) -> ApiResult<Arc<Object>> {
         let name = object["metadata"]["name"].as_str().unwrap_or("generated").to_owned();
         let path = format!("{path}/{name}");
         if self.objects.contains_key(path.as_str()) {
-            return no(409, "already exists");
+            return error(409, "already exists");
         }
         self.created.insert(path.clone(), object.clone());
-        object["metadata"]["uid"] = self.mint().into();
+        object["metadata"]["uid"] = self.next_id().into();
         begin(&mut object);
-        note_creation(&mut object, query);
+        record_creation(&mut object, query);
         Ok(self.store(&path, object))
     }
 
-    fn apply(&mut self, path: &str, body: &Value, dry: bool) -> Answer<Arc<Object>> {
+    fn apply(&mut self, path: &str, body: &Value, dry: bool) -> ApiResult<Arc<Object>> {
         let live = self.object(path);
         if let Some(live) = &live {
             check_version(live, body)?;
         } else if !body["metadata"]["resourceVersion"].is_null() {
-            return no(409, "the object is gone");
+            return error(409, "the object is gone");
         }
         let before = self.applied.get(path).cloned().unwrap_or(Value::Null);
         let mut next = live.as_ref().map_or_else(|| json!({ "metadata": {} }), |live| (***live).clone());
-        lay_over(&mut next, body, &before);
+        apply_fields(&mut next, body, &before);
         check_strategy(&next)?;
         if dry {
             return Ok(Arc::new(Object::new(next)));
@@ -196,7 +196,7 @@ impl Server {
         self.applied.insert(path.to_owned(), body.clone());
         match live {
             None => {
-                next["metadata"]["uid"] = self.mint().into();
+                next["metadata"]["uid"] = self.next_id().into();
                 begin(&mut next);
                 Ok(self.store(path, next))
             }
@@ -204,19 +204,19 @@ impl Server {
         }
     }
 
-    fn merge(&mut self, path: &str, body: &Value) -> Answer<Arc<Object>> {
+    fn merge(&mut self, path: &str, body: &Value) -> ApiResult<Arc<Object>> {
         let live = self.object(path).ok_or((404, "not found".to_owned()))?;
         check_version(&live, body)?;
         let uid = &body["metadata"]["uid"];
         if uid.is_string() && *uid != live["metadata"]["uid"] {
-            return no(409, "another uid");
+            return error(409, "another uid");
         }
         self.take_over(path, body);
         let mut next = (**live).clone();
         merge_patch(&mut next, body);
         check_strategy(&next)?;
         next["metadata"]["resourceVersion"] = live["metadata"]["resourceVersion"].clone();
-        if goes_with(&live, &next) {
+        if completes_deletion(&live, &next) {
             self.remove(path);
             return Ok(Arc::new(Object::new(next)));
         }
@@ -224,7 +224,7 @@ impl Server {
     }
 
     fn take_over(&mut self, path: &str, patch: &Value) {
-        if takes_over(patch)
+        if records_apply(patch)
             && let Some(created) = self.created.remove(path)
         {
             self.applied.insert(path.to_owned(), created);
@@ -250,20 +250,19 @@ impl Server {
         self.store(path, next)
     }
 
-    /// Deletes an object if the UID in the body matches. Pods end gracefully, and claims when
-    /// no pod uses them.
-    pub fn delete(&mut self, path: &str, options: &Value) -> Answer<Arc<Object>> {
+    /// Deletes an object if the UID in the body matches. Pods end gracefully, and PVCs when no pod uses them.
+    pub fn delete(&mut self, path: &str, options: &Value) -> ApiResult<Arc<Object>> {
         let live = self.object(path).ok_or((404, "not found".to_owned()))?;
         let uid = &options["preconditions"]["uid"];
         if uid.is_string() && *uid != live["metadata"]["uid"] {
-            return no(409, "another uid");
+            return error(409, "another uid");
         }
         let version = &options["preconditions"]["resourceVersion"];
         if version.is_string() && *version != live["metadata"]["resourceVersion"] {
-            return no(409, "another resourceVersion");
+            return error(409, "another resourceVersion");
         }
         let graceful = path.starts_with(PODS) && options["gracePeriodSeconds"] != 0;
-        if graceful || path.starts_with(PVCS) || is_held(&live) {
+        if graceful || path.starts_with(PVCS) || has_finalizers(&live) {
             if live["metadata"]["deletionTimestamp"].is_null() {
                 let mut next = (**live).clone();
                 next["metadata"]["deletionTimestamp"] = stamp(self.now).into();
@@ -277,11 +276,11 @@ impl Server {
     }
 
     /// The eviction API: the budget that selects the pod must allow it. Source: Kubernetes' API-initiated eviction.
-    pub fn evict(&mut self, path: &str, options: &Value) -> Answer<Arc<Object>> {
+    pub fn evict(&mut self, path: &str, options: &Value) -> ApiResult<Arc<Object>> {
         let pod = self.object(path).ok_or((404, "not found".to_owned()))?;
         let uid = &options["preconditions"]["uid"];
         if uid.is_string() && *uid != pod["metadata"]["uid"] {
-            return no(409, "another uid");
+            return error(409, "another uid");
         }
         let exempt = !pod["metadata"]["deletionTimestamp"].is_null() || pod["status"]["phase"] == "Pending";
         let budget = self.object(BUDGET).filter(|b| selects(b, &pod));
@@ -289,12 +288,12 @@ impl Server {
             let status = &budget["status"];
             let number = |key: &str| status[key].as_i64().unwrap_or(0);
             if status["observedGeneration"] != budget["metadata"]["generation"] {
-                return no(429, "the budget is not processed yet");
+                return error(429, "the budget is not processed yet");
             }
             let healthy = number("currentHealthy") >= number("desiredHealthy");
             if is_ready(&pod) || !healthy {
                 if number("disruptionsAllowed") < 1 {
-                    return no(429, "Cannot evict pod as it would violate the pod's disruption budget.");
+                    return error(429, "Cannot evict pod as it would violate the pod's disruption budget.");
                 }
                 let mut next = (**budget).clone();
                 next["status"]["disruptionsAllowed"] = (number("disruptionsAllowed") - 1).into();
@@ -306,7 +305,7 @@ impl Server {
         self.delete(path, options)
     }
 
-    fn mint(&mut self) -> String {
+    fn next_id(&mut self) -> String {
         self.counter += 1;
         format!("uid-{}", self.counter)
     }
@@ -327,8 +326,8 @@ impl Server {
     }
 
     /// Creates an object, as a controller would.
-    pub fn make(&mut self, path: &str, mut object: Value) {
-        object["metadata"]["uid"] = self.mint().into();
+    pub fn insert(&mut self, path: &str, mut object: Value) {
+        object["metadata"]["uid"] = self.next_id().into();
         begin(&mut object);
         self.store(path, object);
     }
@@ -409,12 +408,12 @@ pub fn is_ready(pod: &Value) -> bool {
     conditions.into_iter().flatten().any(|c| c["type"] == "Ready" && c["status"] == "True")
 }
 
-fn read(objects: &Objects, path: &str, query: &str) -> Answer<Vec<u8>> {
+fn read(objects: &Objects, path: &str, query: &str) -> ApiResult<Vec<u8>> {
     if let Some(object) = objects.get(path) {
         return Ok(object.text().to_vec());
     }
     if !is_collection(path) {
-        return no(404, "not found");
+        return error(404, "not found");
     }
     let selector = query.split('&').find_map(|q| q.strip_prefix("labelSelector="));
     let selector = selector.map(|s| s.replace("%2F", "/").replace("%3D", "="));

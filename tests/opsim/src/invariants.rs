@@ -1,6 +1,5 @@
-//! Rules that must always hold. They are checked at every call of an operator, against the true
-//! state and against what the operator can have known: changes less than [`LAG`] before its reads do
-//! not count against it.
+//! The invariants. They are checked at every request of an operator, against the true state. Changes less than [`LAG`]
+//! before the operator's reads do not count against it, since it cannot have known them.
 
 mod causes;
 mod deletion;
@@ -15,32 +14,32 @@ use synod_operator::model::names::{ClusterId, MemberId};
 
 use crate::api::{CLUSTER, Objects, PODS, PVCS, Request, SET};
 use crate::members::majority;
-use crate::operator::Seen;
+use crate::operator::ReadHorizon;
 use crate::world::{LAG, Node, World, has_crashing_application, ordinal};
 
 pub use causes::why;
-pub use drains::RECOUNTED;
+pub use drains::RECOUNT_TIMEOUT;
 pub use readiness::{is_available, is_ready};
 
 use deletion::is_former;
 
 /// Time that an unobstructed operator may need to act, in milliseconds.
-const PATIENCE: i64 = 60_000;
+const REACTION_TIMEOUT: i64 = 60_000;
 
-/// A broken rule.
+/// A violated invariant.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Violation {
-    /// The rule.
-    pub rule: &'static str,
+    /// The invariant.
+    pub invariant: &'static str,
     /// The evidence.
     pub evidence: String,
 }
 
-/// Past states that the rules need.
+/// The checker, with the history that the invariants need.
 #[derive(Debug, Default)]
-pub struct Rules {
-    /// The first broken rule.
-    pub broken: Option<Violation>,
+pub struct Invariants {
+    /// The first violation.
+    pub violation: Option<Violation>,
     unhealthy: BTreeMap<MemberId, i64>,
     /// The last time at which each cause that `why` may name was true.
     causes: BTreeMap<String, i64>,
@@ -49,18 +48,18 @@ pub struct Rules {
     free_since: i64,
     /// Values of the spec, and the start time of each.
     wanted: Vec<(i64, Value)>,
-    /// Members that a person declared lost.
+    /// Members that a user declared lost.
     pub declared: BTreeSet<MemberId>,
     /// The last revision that an operator wrote from its own build.
     revision: Option<String>,
     /// Time of the last change of the set of voters.
     pub voters_changed: i64,
     voters: BTreeSet<MemberId>,
-    /// Logs that were given up with their PaxosCluster.
+    /// Number of the operators' writes and requests that change something.
     pub writes: u64,
 }
 
-/// The state before a call.
+/// The state before a request.
 #[derive(Debug)]
 pub struct Before {
     log: Option<ClusterId>,
@@ -71,27 +70,27 @@ pub struct Before {
     configured: BTreeSet<MemberId>,
 }
 
-impl Rules {
+impl Invariants {
     /// The state before the first event.
-    pub fn since(start: i64) -> Rules {
-        Rules { free_since: start, ..Rules::default() }
+    pub fn since(start: i64) -> Invariants {
+        Invariants { free_since: start, ..Invariants::default() }
     }
 
-    /// Records that an operator is obstructed until then, at least.
+    /// Records that an operator is obstructed until at least this time.
     pub fn obstruct(&mut self, until: i64) {
         self.free_since = self.free_since.max(until);
     }
 
-    fn fail(&mut self, rule: &'static str, evidence: impl Into<String>) {
-        if self.broken.is_none() {
-            self.broken = Some(Violation { rule, evidence: evidence.into() });
+    fn fail(&mut self, invariant: &'static str, evidence: impl Into<String>) {
+        if self.violation.is_none() {
+            self.violation = Some(Violation { invariant, evidence: evidence.into() });
         }
     }
 
-    /// Records the current state, after every second and every call.
-    pub fn note(&mut self, world: &World) {
-        if let Some(why) = world.members.broken.first().cloned() {
-            self.fail("what was chosen stays", why);
+    /// Records the current state, after every second and every request.
+    pub fn observe(&mut self, world: &World) {
+        if let Some(why) = world.members.violations.first().cloned() {
+            self.fail("chosen entries are never lost", why);
         }
         let log = world.log().and_then(|id| world.members.logs.get(&id));
         let voters = log.map(|l| l.voters()).unwrap_or_default();
@@ -162,11 +161,11 @@ impl Rules {
         (all.iter().copied().min().unwrap_or(0), all.iter().copied().max().unwrap_or(0))
     }
 
-    fn known_down(&self, member: MemberId, seen: &Seen) -> bool {
+    fn known_down(&self, member: MemberId, seen: &ReadHorizon) -> bool {
         self.unhealthy.get(&member).is_some_and(|since| *since < seen.since - LAG)
     }
 
-    /// The state before a call.
+    /// The state before a request.
     pub fn before(&self, world: &World) -> Before {
         let id = world.log();
         let log = id.and_then(|id| world.members.logs.get(&id));
@@ -183,21 +182,27 @@ impl Rules {
         }
     }
 
-    /// Checks a completed call to the API server.
-    pub fn api(&mut self, world: &World, seen: &Seen, before: &Before, request: &Request) {
+    /// Checks a completed request to the API server.
+    pub fn check_api_request(
+        &mut self,
+        world: &World,
+        seen: &ReadHorizon,
+        before: &Before,
+        request: &Request,
+    ) {
         if request.method == "GET" || request.query.contains("dryRun") || request.path.contains("/events") {
             return;
         }
         self.writes += 1;
         let created = format!("{}/demo", request.path);
         let path = if created == SET { SET } else { request.path.as_str() };
-        let only_holds = |body: &Value| {
+        let only_finalizers = |body: &Value| {
             let fields =
                 body["metadata"].as_object().map(|m| m.keys().map(String::as_str).collect::<Vec<_>>());
             body.as_object().is_some_and(|b| b.len() == 1)
                 && fields.is_some_and(|fields| fields == ["finalizers", "resourceVersion"])
         };
-        if path == CLUSTER && !only_holds(&request.body) {
+        if path == CLUSTER && !only_finalizers(&request.body) {
             self.fail("the operator writes no spec", format!("{} {}", request.method, request.body));
         }
         if let Some(object) = path.strip_suffix("/status").filter(|p| *p == CLUSTER) {
@@ -212,8 +217,8 @@ impl Rules {
         let deletes = request.method == "DELETE";
         let object = path.trim_end_matches("/eviction");
         let paused = self.specs_since(seen.since).all(|s| s["paused"] == true);
-        let restrains = evicts || deletes || path == SET || path.starts_with(PODS);
-        if paused && restrains {
+        let is_disruptive = evicts || deletes || path == SET || path.starts_with(PODS);
+        if paused && is_disruptive {
             self.fail("a paused cluster is left alone", format!("{} {path}", request.method));
         }
         let body = &request.body;
@@ -238,8 +243,8 @@ impl Rules {
         }
     }
 
-    /// Checks that a quorum that existed, as far as the operator can know, still exists after its call.
-    fn quorum(&mut self, world: &World, seen: &Seen, before: &Before, what: &str) {
+    /// Checks that a quorum that existed, as far as the operator can know, still exists after its request.
+    fn quorum(&mut self, world: &World, seen: &ReadHorizon, before: &Before, what: &str) {
         let Some(log) = before.log.and_then(|id| world.members.logs.get(&id)) else { return };
         let voters = log.voters();
         let had = before.voters.iter().filter(|m| !self.known_down(**m, seen)).count();
@@ -253,7 +258,7 @@ impl Rules {
         let restarts_few = voters.len() <= 2 && voters == before.voters;
         if left < majority(voters.len()) && !hibernates && !restarts_few {
             let evidence = format!("{what}: {left} of {} voters are left", voters.len());
-            self.fail("the operator takes no quorum", evidence);
+            self.fail("the operator never breaks a quorum", evidence);
         }
         let others = voters.iter().filter(|m| !taken.contains(m) && self.known_down(**m, seen));
         let second = !taken.is_empty() && others.count() > 0 && voters == before.voters;
@@ -262,7 +267,7 @@ impl Rules {
         }
     }
 
-    fn set_written(&mut self, world: &World, seen: &Seen, before: &Before, body: &Value) {
+    fn set_written(&mut self, world: &World, seen: &ReadHorizon, before: &Before, body: &Value) {
         let Some(old) = before.objects.get(SET) else {
             self.revision = world.server.object(SET).map(|s| s.revision().to_owned());
             return;
@@ -270,40 +275,42 @@ impl Rules {
         let generation = |set: &Value| set["metadata"]["generation"].clone();
         let changed = world.server.get(SET).map(generation) != Some(generation(old));
         if !body["metadata"]["resourceVersion"].is_string() && changed {
-            self.fail("the set is written by its version", "no resourceVersion");
+            self.fail("StatefulSet writes carry the resourceVersion", "no resourceVersion");
         }
         if body["spec"]["template"].is_object() {
             self.revision = world.server.object(SET).map(|s| s.revision().to_owned());
         }
         let size = world.server.get(SET).and_then(|s| s["spec"]["replicas"].as_u64()).unwrap_or(0);
         if old["spec"]["replicas"].as_u64().unwrap_or(0) <= size {
-            // This write removes no pod. An earlier one removes those beyond the size.
+            // This write does not shrink the StatefulSet.
             return;
         }
         let hibernates = self.specs_since(seen.since).any(|s| s["replicas"] == 0);
-        let going = before.configured.iter().find(|m| {
+        let terminating = before.configured.iter().find(|m| {
             let home = world.members.process_of(**m).filter(|(_, p)| ordinal(&p.pod) >= size);
-            home.is_some_and(|(_, p)| goes(&before.objects, &format!("{PVCS}/data-{}", p.pod), seen))
+            home.is_some_and(|(_, p)| {
+                is_terminating(&before.objects, &format!("{PVCS}/data-{}", p.pod), seen)
+            })
         });
-        if let Some(member) = going {
+        if let Some(member) = terminating {
             self.fail(
-                "no pod goes that would take needed data along",
+                "no pod with a needed terminating PVC is stopped",
                 format!("{member} at a size of {size}"),
             );
         }
         if hibernates {
             return;
         }
-        let homeless = before.configured.iter().filter(|m| {
+        let without_pod = before.configured.iter().filter(|m| {
             let home = world.members.process_of(**m).map(|(_, p)| ordinal(&p.pod));
             home.is_some_and(|home| home >= size)
         });
-        if let Some(member) = homeless.copied().next() {
+        if let Some(member) = without_pod.copied().next() {
             self.fail("a configured member keeps its pod", format!("{member} at a size of {size}"));
         }
     }
 
-    fn pvc_deleted(&mut self, world: &World, seen: &Seen, before: &Before, path: &str) {
+    fn pvc_deleted(&mut self, world: &World, seen: &ReadHorizon, before: &Before, path: &str) {
         let Some(pvc) = before.objects.get(path) else { return };
         let Some(disk) = pvc["spec"]["volumeName"].as_str().and_then(|v| world.members.disks.get(v)) else {
             return;
@@ -311,23 +318,24 @@ impl Rules {
         let member = disk.member;
         for log in world.members.logs.values() {
             let votes = log.config().get(member).is_some();
-            let lingers = log.removed.iter().any(|r| r.member == member && !r.retired);
-            if votes || lingers {
-                let evidence = format!("{path}: member {member}, configured {votes}, not retired {lingers}");
-                self.fail("no claim goes whose data are needed", evidence);
+            let is_unretired = log.removed.iter().any(|r| r.member == member && !r.retired);
+            if votes || is_unretired {
+                let evidence =
+                    format!("{path}: member {member}, configured {votes}, not retired {is_unretired}");
+                self.fail("no PVC with needed data is deleted", evidence);
             }
         }
         let (_, most) = self.replicas_since(seen.since);
         let retains = self.specs_since(seen.since).all(|s| s["storage"]["whenScaled"] == "Retain");
         if retains && ordinal(path) >= most && !self.declared.contains(&member) && !disk.fenced {
-            self.fail("whenScaled Retain keeps the claim", path.to_owned());
+            self.fail("whenScaled Retain keeps the PVC", path.to_owned());
         }
     }
 
     fn pod_deleted(
         &mut self,
         world: &World,
-        seen: &Seen,
+        seen: &ReadHorizon,
         before: &Before,
         path: &str,
         evicts: bool,
@@ -335,7 +343,7 @@ impl Rules {
     ) {
         let Some(pod) = before.objects.get(path) else { return };
         let pvc = path.replace("pods/", "persistentvolumeclaims/data-");
-        // Kubernetes deletes it, too, and everything on it.
+        // The garbage collector is deleting this PVC and its data anyway.
         if before.objects.get(pvc.as_str()).is_some_and(|pvc| is_former(world, pvc)) {
             return;
         }
@@ -344,12 +352,12 @@ impl Rules {
         let node = pod["spec"]["nodeName"].as_str().and_then(|n| world.nodes.get(n));
         let configured = member.is_some_and(|m| before.configured.contains(&m));
         // The node may be missing in the operator's list for as long as such a list is reused.
-        let there = node.is_some_and(|n| n.listed && n.since < seen.since - LAG - 10_000);
-        if force && configured && there {
+        let present = node.is_some_and(|n| n.listed && n.since < seen.since - LAG - 10_000);
+        if force && configured && present {
             self.fail("removal is the fence", format!("{path} is force-deleted, its node is there"));
         }
-        if configured && goes(&before.objects, &pvc, seen) {
-            self.fail("no pod goes that would take needed data along", path.to_owned());
+        if configured && is_terminating(&before.objects, &pvc, seen) {
+            self.fail("no pod with a needed terminating PVC is stopped", path.to_owned());
         }
         let Some(member) = member.filter(|m| before.healthy.contains(m)) else { return };
         if configured && !force && (evicts || has_crashing_application(pod)) {
@@ -357,11 +365,11 @@ impl Rules {
         }
         let ready = crate::api::is_ready(pod) && since(pod) < seen.since - LAG;
         // Kubernetes itself deletes the pods of a node whose object is gone.
-        if !evicts && ready && configured && (there || !force) {
+        if !evicts && ready && configured && (present || !force) {
             self.fail("a healthy voter is restarted by eviction only", path.to_owned());
         }
         if before.leader == Some(member) && before.voters.len() > 1 && evicts {
-            self.fail("the leader hands over before it restarts", path.to_owned());
+            self.fail("leadership is transferred before a restart", path.to_owned());
         }
         let revision = pod["metadata"]["labels"]["controller-revision-hash"].as_str();
         let grows = before
@@ -376,27 +384,33 @@ impl Rules {
                     .is_string()
             });
             if !restarted {
-                self.fail("a pod that is as it should be is not restarted", path.to_owned());
+                self.fail("an up-to-date pod is not restarted", path.to_owned());
             }
         }
     }
 
-    /// Checks a completed call to a member.
-    pub fn ask(&mut self, world: &World, seen: &Seen, before: &Before, ask: &MemberRequest) {
-        if *ask == MemberRequest::Status {
+    /// Checks a completed request to a member.
+    pub fn check_member_request(
+        &mut self,
+        world: &World,
+        seen: &ReadHorizon,
+        before: &Before,
+        request: &MemberRequest,
+    ) {
+        if *request == MemberRequest::Status {
             return;
         }
         self.writes += 1;
         if self.specs_since(seen.since).all(|s| s["paused"] == true) {
-            self.fail("a paused cluster is left alone", format!("{ask:?}"));
+            self.fail("a paused cluster is left alone", format!("{request:?}"));
         }
-        match ask {
+        match request {
             MemberRequest::Remove(change) => {
                 if before.leader == Some(change.member) {
-                    self.fail("a leader hands over before it leaves", format!("{}", change.member));
+                    self.fail("leadership is transferred before a removal", format!("{}", change.member));
                 }
                 if before.configured.contains(&change.member) {
-                    self.given_up(world, seen, before, change.member);
+                    self.check_removal(world, seen, before, change.member);
                 }
             }
             MemberRequest::Renew(member, _) if before.configured.contains(member) => {
@@ -404,12 +418,12 @@ impl Rules {
             }
             _ => {}
         }
-        let what = format!("{ask:?}");
+        let what = format!("{request:?}");
         self.quorum(world, seen, before, what.get(..60).unwrap_or(&what));
     }
 
-    /// Checks that a removed member had to go: its ordinal is removed, its disk is gone, or a person said so.
-    fn given_up(&mut self, world: &World, seen: &Seen, before: &Before, member: MemberId) {
+    /// Checks that a member was removed for a reason: a scale-down, a lost disk, or a user's request.
+    fn check_removal(&mut self, world: &World, seen: &ReadHorizon, before: &Before, member: MemberId) {
         let (least, _) = self.replicas_since(seen.since);
         let members = &world.members;
         let volume = members.disks.iter().find(|(_, d)| d.member == member).map(|(v, _)| v.clone());
@@ -425,48 +439,48 @@ impl Rules {
             .next();
         let home = pvc.map_or(name, |(home, _)| home);
         let leaves = home >= least || name >= least;
-        let whole = members.is_whole(member);
-        let going = pvc.is_some_and(|(_, going)| going);
+        let intact = members.has_intact_disk(member);
+        let terminating = pvc.is_some_and(|(_, terminating)| terminating);
         let node = volume.as_ref().and_then(|volume| world.node_of_volume(volume));
         let after = replace_after(world.spec());
-        // It can have come back after the operator's reads.
+        // The node may have returned after the operator's reads.
         let away = |n: &Node| !n.listed || n.listed_since > seen.since - LAG;
         let lost = node.is_some_and(|n| away(n) && world.now - n.absent_since >= after - 1_000);
-        // A person has moved the volume to a claim for which there is no pod.
+        // A user has moved the volume to a PVC for which there is no pod.
         let size = before.objects.get(SET).and_then(|s| s["spec"]["replicas"].as_u64()).unwrap_or(0);
         let outside = name < size && home >= size;
-        if !leaves && !outside && whole && !going && !lost && !self.declared.contains(&member) {
-            self.fail("a member with a whole disk stays", format!("{member} at {home} was taken out"));
+        if !leaves && !outside && intact && !terminating && !lost && !self.declared.contains(&member) {
+            self.fail("a member with an intact disk stays", format!("{member} at {home} was removed"));
         }
     }
 
     /// Checks that Ready and Available were true shortly before the operator's reads if it
     /// reports them as true.
-    fn status(&mut self, world: &World, seen: &Seen, status: &Value) {
+    fn status(&mut self, world: &World, seen: &ReadHorizon, status: &Value) {
         let generation = world.server.get(CLUSTER).map(|c| c["metadata"]["generation"].clone());
         let current = generation.as_ref() == Some(&status["observedGeneration"]);
         let forming = status["bootstrap"].is_object() && status["bootstrap"]["done"] != true;
         let lost = |c: &Value| c["type"] == "Available" && c["reason"] == "QuorumLost";
         if forming && status["conditions"].as_array().into_iter().flatten().any(lost) {
-            self.fail("a log that is formed has lost nothing", "QuorumLost is told".to_owned());
+            self.fail("a bootstrap is not reported as QuorumLost", "the status says QuorumLost".to_owned());
         }
         let is_reported_ready = status["conditions"][0]["status"] == "True";
         self.check_why(world, seen, is_reported_ready);
         // This status may be the one that lists the leftover PVCs.
-        self.note(world);
+        self.observe(world);
         for kind in ["Ready", "Available"] {
             let conditions = status["conditions"].as_array().into_iter().flatten();
-            let told = conditions.filter(|c| c["type"] == kind && c["status"] == "True").count() > 0;
+            let reported = conditions.filter(|c| c["type"] == kind && c["status"] == "True").count() > 0;
             let last = self.true_at.get(kind).copied().unwrap_or(0);
-            if told && current && last < seen.since - LAG {
+            if reported && current && last < seen.since - LAG {
                 let why = match kind {
                     "Ready" => is_ready(world).err().unwrap_or_default(),
                     _ => "nobody leads with a quorum".to_owned(),
                 };
                 let ago = (world.now - last) / 1000;
-                let rule = if kind == "Ready" { "Ready is true" } else { "Available is true" };
+                let invariant = if kind == "Ready" { "Ready is true" } else { "Available is true" };
                 self.fail(
-                    rule,
+                    invariant,
                     format!("not for {}: {why}", if last == 0 { "ever".into() } else { format!("{ago} s") }),
                 );
             }
@@ -474,8 +488,8 @@ impl Rules {
     }
 }
 
-/// Whether a claim was already being deleted when the operator read it.
-fn goes(objects: &Objects, pvc: &str, seen: &Seen) -> bool {
+/// Whether a PVC was already terminating when the operator read it.
+fn is_terminating(objects: &Objects, pvc: &str, seen: &ReadHorizon) -> bool {
     let at = objects.get(pvc).map(|c| c["metadata"]["deletionTimestamp"].clone()).unwrap_or_default();
     let at = at.as_str().and_then(|at| at.parse::<k8s_openapi::jiff::Timestamp>().ok());
     at.is_some_and(|at| at.as_millisecond() < seen.since - 1_000)

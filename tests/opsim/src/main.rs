@@ -1,4 +1,4 @@
-//! Runs the simulator of the operator: many seeds, or one to be read.
+//! Command line of the operator's simulator: run many seeds, or trace one.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant};
@@ -13,33 +13,33 @@ use synod_sim::sweep::parse_time;
 /// Number of seeds between two lines of progress: about half a minute on two cores.
 const PROGRESS_EVERY: u64 = 200;
 
-/// Runs Synod's operator against a Kubernetes, members and people in memory, by seeds.
+/// Runs Synod's operator against a simulated Kubernetes, members and users. Each run is determined by a seed.
 #[derive(Parser, Debug)]
 #[command(version, about)]
 struct Arguments {
     #[command(subcommand)]
     command: Command,
-    /// Plant this bug in the operator first.
+    /// Activate this mutant of the operator.
     #[arg(long, global = true)]
     mutant: Option<String>,
 }
 
 #[derive(Subcommand, Debug)]
 enum Command {
-    /// Run many seeds until one breaks a rule.
+    /// Run seeds until one violates an invariant.
     Sweep(Sweep),
-    /// Run one seed, and show what happened.
+    /// Run one seed and print its trace.
     Explain {
-        /// Which.
+        /// The seed.
         seed: u64,
     },
-    /// Plant each bug alone, and say which seeds show it.
+    /// Activate each mutant in turn, and print a seed that kills it.
     Mutants {
         /// Try this many seeds with each.
         #[arg(long, default_value_t = 100)]
         seeds: u64,
-        /// Only these bugs.
-        bugs: Vec<String>,
+        /// Only these mutants.
+        names: Vec<String>,
     },
 }
 
@@ -51,52 +51,54 @@ struct Sweep {
     /// The first seed.
     #[arg(long, default_value_t = 1)]
     first: u64,
-    /// Go on for so long instead of a number of seeds: 90s, 10m, 1h.
+    /// Run for this long instead of a number of seeds: 90s, 10m, 1h.
     #[arg(long = "for", value_name = "TIME", value_parser = parse_time)]
     for_time: Option<Duration>,
-    /// Threads; all cores if it is left out.
+    /// Number of threads; by default one per core.
     #[arg(long)]
     threads: Option<usize>,
-    /// Go on behind a seed that breaks a rule.
+    /// Continue after a seed that violates an invariant.
     #[arg(long)]
     all: bool,
 }
 
 fn main() -> anyhow::Result<()> {
     let arguments = Arguments::parse();
-    let bug = arguments.mutant.as_deref().map(bug_named).transpose()?;
+    let mutant = arguments.mutant.as_deref().map(mutant_named).transpose()?;
     match arguments.command {
-        Command::Sweep(sweep) => sweep_seeds(&sweep, bug),
-        Command::Explain { seed } => explain(seed, bug),
-        Command::Mutants { seeds, bugs } => mutants(seeds, &bugs),
+        Command::Sweep(sweep) => sweep_seeds(&sweep, mutant),
+        Command::Explain { seed } => explain(seed, mutant),
+        Command::Mutants { seeds, names } => mutants(seeds, &names),
     }
 }
 
-fn bug_named(name: &str) -> anyhow::Result<Mutant> {
+fn mutant_named(name: &str) -> anyhow::Result<Mutant> {
     Mutant::named(name).with_context(|| format!("no mutant is named {name}"))
 }
 
-/// Prints one line for each bug: how many seeds were tried until one revealed it, which one, and the
-/// rule that it breaks.
+/// Prints one line per mutant: the first seed that kills it, the violated invariant, and the number of seeds tried.
 fn mutants(count: u64, names: &[String]) -> anyhow::Result<()> {
     std::panic::set_hook(Box::new(|_| {}));
     let cores = std::thread::available_parallelism().map_or(1, std::num::NonZero::get);
     let seeds = Seeds { first: 1, count, end: None, threads: cores, stop: true };
     let mut missed = 0;
-    for bug in Mutant::ALL.iter().filter(|bug| names.is_empty() || names.iter().any(|n| n == bug.name())) {
-        let sums = sweep(seeds, &|| mutants::plant(Some(*bug)), &|_| {});
-        let first = sums.failed.first_key_value();
-        let shown = first.map_or_else(|| "- no seed".to_owned(), |(seed, v)| format!("{seed:>4} {}", v.rule));
+    for mutant in
+        Mutant::ALL.iter().filter(|mutant| names.is_empty() || names.iter().any(|n| n == mutant.name()))
+    {
+        let totals = sweep(seeds, &|| mutants::activate(Some(*mutant)), &|_| {});
+        let first = totals.failed.first_key_value();
+        let result =
+            first.map_or_else(|| "- no seed".to_owned(), |(seed, v)| format!("{seed:>4} {}", v.invariant));
         missed += u32::from(first.is_none());
-        println!("{:<52} {shown} (1 of {})", bug.name(), sums.seeds);
+        println!("{:<39} {result} (1 of {})", mutant.name(), totals.seeds);
     }
     if missed > 0 {
-        bail!("{missed} mutants were seen by no seed")
+        bail!("{missed} mutants were killed by no seed")
     }
     Ok(())
 }
 
-fn sweep_seeds(arguments: &Sweep, bug: Option<Mutant>) -> anyhow::Result<()> {
+fn sweep_seeds(arguments: &Sweep, mutant: Option<Mutant>) -> anyhow::Result<()> {
     let cores = std::thread::available_parallelism().map_or(1, std::num::NonZero::get);
     let seeds = Seeds {
         first: arguments.first,
@@ -106,42 +108,42 @@ fn sweep_seeds(arguments: &Sweep, bug: Option<Mutant>) -> anyhow::Result<()> {
         stop: !arguments.all,
     };
     let (began, done) = (Instant::now(), AtomicU64::new(0));
-    let sums = sweep(seeds, &|| mutants::plant(bug), &|outcome| {
+    let totals = sweep(seeds, &|| mutants::activate(mutant), &|outcome| {
         let done = done.fetch_add(1, Ordering::Relaxed) + 1;
         if done.is_multiple_of(PROGRESS_EVERY) {
             eprintln!("{:>5} s  {done} seeds", began.elapsed().as_secs());
         }
         if let Some(violation) = &outcome.violation {
-            println!("seed {}: {}: {}", outcome.seed, violation.rule, violation.evidence);
+            println!("seed {}: {}: {}", outcome.seed, violation.invariant, violation.evidence);
         }
     });
     println!(
         "{} seeds, {:.1} simulated hours, {} reconciles, {} calls, {} with a destroyed quorum, {} violations",
-        sums.seeds,
-        sums.seconds as f64 / 3_600.0,
-        sums.looks,
-        sums.calls,
-        sums.destroyed,
-        sums.failed.len()
+        totals.seeds,
+        totals.seconds as f64 / 3_600.0,
+        totals.reconciles,
+        totals.requests,
+        totals.destroyed,
+        totals.failed.len()
     );
-    let unreached = sums.faults.unreached();
+    let unreached = totals.faults.unreached();
     if !unreached.is_empty() {
         println!("never reached: {}", unreached.join(", "));
     }
-    match sums.failed.keys().next() {
+    match totals.failed.keys().next() {
         Some(seed) => bail!("see it with: make opsim-explain SEED={seed}"),
         None => Ok(()),
     }
 }
 
-fn explain(seed: u64, bug: Option<Mutant>) -> anyhow::Result<()> {
-    mutants::plant(bug);
+fn explain(seed: u64, mutant: Option<Mutant>) -> anyhow::Result<()> {
+    mutants::activate(mutant);
     let outcome = run(seed, true);
     outcome.lines.iter().for_each(|line| println!("{line}"));
     match outcome.violation {
-        Some(violation) => bail!("seed {seed}: {}: {}", violation.rule, violation.evidence),
+        Some(violation) => bail!("seed {seed}: {}: {}", violation.invariant, violation.evidence),
         None => {
-            println!("seed {seed} breaks no rule: {} s, {} calls", outcome.seconds, outcome.calls);
+            println!("seed {seed} violates no invariant: {} s, {} calls", outcome.seconds, outcome.requests);
             Ok(())
         }
     }

@@ -1,8 +1,8 @@
-//! Models of members: used disks, processes on them, and the logs that they hold together.
+//! A model of the members: their disks, their processes, and the logs that they replicate.
 //!
-//! A log consists of the chosen entries: its end, its configurations and its settings. A disk holds a prefix
-//! of it. The guarantees of the core are taken for granted here, because it has its own simulator. Requests
-//! of the operator are checked by the core's rules, and refused as the sidecar would refuse them.
+//! A log is reduced to its last chosen index, its configurations and its settings; a disk holds a prefix of it. Consensus is
+//! assumed to be correct, since the core has its own simulator. The operator's requests are validated and rejected as the
+//! sidecar would.
 
 mod bootstrap;
 mod leader;
@@ -12,20 +12,20 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use synod_operator::model::names::{ClusterId, MemberId};
 use synod_operator::model::observed::{Config, ConfigMember, MemberState};
-use synod_operator::model::settings::{InForce, Settings};
+use synod_operator::model::settings::{Settings, VersionedSettings};
 use uuid::Uuid;
 
 /// Time without a leader after which a new one is elected, in milliseconds.
-const ELECTION: i64 = 1_500;
-/// Time for which a starting member waits for voters that do not answer.
-const PATIENCE: i64 = 2_000;
+const ELECTION_TIMEOUT: i64 = 1_500;
+/// Time for which a starting member waits for unreachable voters, in milliseconds.
+const STARTUP_TIMEOUT: i64 = 2_000;
 
-/// The data with which a founder is initialized.
+/// The data with which a bootstrap member is initialized.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Genesis {
     /// The cluster's id.
     pub cluster: ClusterId,
-    /// Its first members, by pod.
+    /// Its bootstrap members, by pod.
     pub members: Vec<(String, MemberId)>,
     /// Its first settings.
     pub settings: Settings,
@@ -40,8 +40,8 @@ impl Genesis {
     }
 
     /// The first settings.
-    fn settings(&self) -> InForce {
-        InForce { version: 1, values: self.settings }
+    fn settings(&self) -> VersionedSettings {
+        VersionedSettings { version: 1, values: self.settings }
     }
 }
 
@@ -50,17 +50,17 @@ impl Genesis {
 pub struct Disk {
     /// The member on it.
     pub member: MemberId,
-    /// The genesis with which it was initialized as a founder, or which it learned when it joined.
+    /// The genesis with which it was initialized as a bootstrap member, or which it learned when it joined.
     pub genesis: Option<Genesis>,
-    /// Whether all founders have agreed.
+    /// Whether all bootstrap members have agreed.
     pub confirmed: bool,
     /// The log that it waits to join.
     pub joined: Option<ClusterId>,
     /// The last entry that it holds.
     pub position: u64,
-    /// Whether a chosen entry has removed its member for good.
+    /// Whether a chosen entry has removed its member.
     pub tombstone: bool,
-    /// Whether it contains less than its peers remember.
+    /// Whether it has lost data that its peers know it had.
     pub fenced: bool,
     /// Whether it is full.
     pub full: bool,
@@ -89,14 +89,14 @@ pub struct Process {
     /// Its state.
     pub state: MemberState,
     /// Time of its start.
-    pub born: i64,
+    pub started_at: i64,
     /// The ballot in which it considers itself the leader.
     pub leads: Option<u64>,
     /// Time since which it leads without a quorum.
     pub alone_since: Option<i64>,
     /// Whether it has caught up since it started.
     pub caught_up_once: bool,
-    /// The founders that have confirmed to it that they have the same genesis.
+    /// The bootstrap members that have confirmed to it that they have the same genesis.
     pub agreed: BTreeSet<MemberId>,
 }
 
@@ -111,7 +111,7 @@ pub struct Chosen {
 
 /// A removed member.
 #[derive(Clone, Debug)]
-pub struct Gone {
+pub struct RemovedMember {
     /// The member.
     pub member: MemberId,
     /// The version of the configuration without it.
@@ -132,9 +132,9 @@ pub struct Log {
     /// Its configurations, newest last.
     pub configs: Vec<Chosen>,
     /// The removed members.
-    pub removed: Vec<Gone>,
+    pub removed: Vec<RemovedMember>,
     /// The settings in force.
-    pub settings: InForce,
+    pub settings: VersionedSettings,
     /// The leader.
     pub leader: Option<MemberId>,
     /// The leader's ballot.
@@ -180,24 +180,24 @@ pub struct Members {
     pub disks: BTreeMap<String, Disk>,
     /// Processes, by the UIDs of their pods.
     pub processes: BTreeMap<String, Process>,
-    /// The logs that all founders have confirmed.
+    /// The logs that all bootstrap members have confirmed.
     pub logs: BTreeMap<ClusterId, Log>,
-    /// Pods whose peer ports are cut off.
-    pub cut: BTreeSet<String>,
+    /// Pods whose peer ports are partitioned.
+    pub partitioned: BTreeSet<String>,
     /// Pods whose disks hang, so that they store nothing new.
     pub hung: BTreeSet<String>,
     /// Pods that the operator cannot reach.
-    pub unheard: BTreeSet<String>,
+    pub unreachable: BTreeSet<String>,
     /// Time until a configuration is in force, in milliseconds.
-    pub takes_force: i64,
+    pub reconfiguration_ms: i64,
     /// Time until a quorum holds a removed member's prefix without it, in milliseconds.
-    pub takes_retirement: i64,
+    pub retirement_ms: i64,
     /// Time that a member needs to catch up, in milliseconds.
-    pub takes_catch_up: i64,
+    pub catch_up_ms: i64,
     /// Number of assigned ids; none is reused.
-    pub minted: u64,
-    /// Violated rules on the members' side.
-    pub broken: Vec<String>,
+    pub last_id: u64,
+    /// Invariants that the members have violated.
+    pub violations: Vec<String>,
 }
 
 /// The number of members that form a quorum of `voters`.
@@ -206,15 +206,15 @@ pub fn majority(voters: usize) -> usize {
 }
 
 impl Members {
-    fn mint(&mut self) -> MemberId {
-        self.minted += 1;
-        MemberId(0xa000 + self.minted)
+    fn next_id(&mut self) -> MemberId {
+        self.last_id += 1;
+        MemberId(0xa000 + self.last_id)
     }
 
     /// Starts a sidecar with a volume; an empty volume gets a new member.
     pub fn start(&mut self, now: i64, uid: &str, pod: &str, ip: &str, volume: &str) {
         if !self.disks.contains_key(volume) {
-            let member = self.mint();
+            let member = self.next_id();
             let disk = Disk {
                 member,
                 genesis: None,
@@ -230,14 +230,14 @@ impl Members {
         }
         let Some(disk) = self.disks.get_mut(volume) else { return };
         disk.incarnation += 1;
-        let state = begins_as(disk);
+        let state = initial_state(disk);
         let process = Process {
             pod: pod.to_owned(),
             ip: ip.to_owned(),
             volume: volume.to_owned(),
             member: disk.member,
             state,
-            born: now,
+            started_at: now,
             leads: None,
             alone_since: None,
             caught_up_once: false,
@@ -261,11 +261,11 @@ impl Members {
         self.processes.iter().find(|(_, p)| p.member == member)
     }
 
-    /// Whether a member takes part, is caught up, and can reach the others, if there are any.
+    /// Whether a member is active, has a working disk, and can reach its peers, if it has any.
     pub fn serves(&self, member: MemberId) -> bool {
         self.process_of(member).is_some_and(|(uid, p)| {
-            let hears = !self.cut.contains(uid) || self.leads_with_a_quorum(uid);
-            p.state == MemberState::Active && hears && !self.hung.contains(uid)
+            let is_connected = !self.partitioned.contains(uid) || self.leads_with_a_quorum(uid);
+            p.state == MemberState::Active && is_connected && !self.hung.contains(uid)
         })
     }
 
@@ -273,12 +273,12 @@ impl Members {
         self.logs.keys().any(|log| self.leading(*log).is_some_and(|(leader, _)| leader == uid))
     }
 
-    fn talk(&self, a: &str, b: &str) -> bool {
-        a == b || (!self.cut.contains(a) && !self.cut.contains(b))
+    fn can_connect(&self, a: &str, b: &str) -> bool {
+        a == b || (!self.partitioned.contains(a) && !self.partitioned.contains(b))
     }
 
     /// Whether a member's disk is intact, so that it still knows what it promised.
-    pub fn is_whole(&self, member: MemberId) -> bool {
+    pub fn has_intact_disk(&self, member: MemberId) -> bool {
         self.disks.values().any(|d| d.member == member && !d.fenced)
     }
 
@@ -299,20 +299,20 @@ impl Members {
         voters.iter().filter(|m| counts(**m)).count() >= majority(voters.len())
     }
 
-    /// The UID of a member's pod, if it answers the process at `uid`.
-    fn answers(&self, uid: &str, member: MemberId) -> Option<&String> {
+    /// The pod UID of a member, if it is active and reachable from the process at `uid`.
+    fn reachable_uid(&self, uid: &str, member: MemberId) -> Option<&String> {
         let (other, process) = self.process_of(member)?;
-        (process.state == MemberState::Active && self.talk(uid, other)).then_some(other)
+        (process.state == MemberState::Active && self.can_connect(uid, other)).then_some(other)
     }
 
     /// Whether a voter acknowledges proposals of the process at `uid`.
     fn acks(&self, uid: &str, member: MemberId) -> bool {
-        self.answers(uid, member).is_some_and(|other| !self.hung.contains(other))
+        self.reachable_uid(uid, member).is_some_and(|other| !self.hung.contains(other))
     }
 
-    /// Everything that members do in one second. `coin` decides who is elected.
+    /// Advances the members by one second. `coin` decides who is elected.
     pub fn tick(&mut self, now: i64, coin: u64) {
-        self.form(coin);
+        self.bootstrap(coin);
         self.learn();
         self.wake(now);
         let ids: Vec<ClusterId> = self.logs.keys().copied().collect();
@@ -329,7 +329,7 @@ impl Members {
     }
 }
 
-fn begins_as(disk: &Disk) -> MemberState {
+fn initial_state(disk: &Disk) -> MemberState {
     match disk {
         d if d.tombstone => MemberState::Removed,
         d if d.fenced => MemberState::Fenced(String::new()),

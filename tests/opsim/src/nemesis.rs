@@ -1,4 +1,4 @@
-//! Chooses faults and user actions by the seed, and ends all of them at the end of a run.
+//! The nemesis, as in Jepsen: injects faults and user actions by the seed, and heals them at the end of a run.
 
 mod advice;
 mod disks;
@@ -11,19 +11,19 @@ use synod_operator::model::names::MemberId;
 use crate::api::patch::merge_patch;
 use crate::api::{CLUSTER, CONFIG_MAP, PODS, SET};
 use crate::faults::Fault;
-use crate::invariants::Rules;
+use crate::invariants::Invariants;
 use crate::world::{World, uid};
 
 pub use advice::follow_advice;
 pub use disks::declare;
-use disks::{going, members_on};
+use disks::{members_on, terminating};
 use profile::template;
-pub use profile::{Profile, first_spec, manners};
+pub use profile::{Profile, behaviour, first_spec};
 
 /// A kind of event: it changes the world, and describes the change.
-type Kind = fn(&mut Director, &mut World, &mut Rules) -> Option<String>;
+type Kind = fn(&mut Nemesis, &mut World, &mut Invariants) -> Option<String>;
 
-/// A kind of request that is refused for a while.
+/// A kind of request that is rejected for a while.
 #[derive(Clone, Debug)]
 pub struct Rejection {
     /// The method.
@@ -32,18 +32,18 @@ pub struct Rejection {
     pub path: &'static str,
     /// The status.
     pub code: u16,
-    /// End of the refusals, in milliseconds.
+    /// End of the rejections, in milliseconds.
     pub until: i64,
     /// The fault that is counted when a request meets it.
     pub fault: Fault,
 }
 
-/// The current faults and user actions.
+/// The faults and user actions in progress.
 #[derive(Debug)]
-pub struct Director {
-    /// The characteristics of the seed.
+pub struct Nemesis {
+    /// The fault profile of the seed.
     pub profile: Profile,
-    /// The requests that are refused.
+    /// The requests that are rejected.
     pub rejections: Vec<Rejection>,
     /// Nodes that will return, and when.
     back: Vec<(i64, String)>,
@@ -51,16 +51,16 @@ pub struct Director {
     cordons: Vec<(i64, String)>,
     ends: Vec<(i64, String)>,
     images: u64,
-    lost_unformed: bool,
+    lost_during_bootstrap: bool,
     edited: i64,
 }
 
-impl Director {
+impl Nemesis {
     /// The state before the first event.
-    pub fn new(profile: Profile) -> Director {
-        Director {
+    pub fn new(profile: Profile) -> Nemesis {
+        Nemesis {
             profile,
-            rejections: match profile.stubborn {
+            rejections: match profile.rejects_service {
                 true => vec![Rejection {
                     method: "PATCH",
                     path: "/services/demo",
@@ -74,17 +74,17 @@ impl Director {
             cordons: Vec::new(),
             ends: Vec::new(),
             images: 1,
-            lost_unformed: false,
+            lost_during_bootstrap: false,
             edited: 0,
         }
     }
 
     /// Descriptions of the events in this second; usually there are none.
-    pub fn tick(&mut self, world: &mut World, rules: &mut Rules) -> Vec<String> {
-        let mut said = self.pending(world, false);
-        said.extend(self.drain(world, rules));
-        if !world.random.chance(1_000 / self.profile.pace) {
-            return said;
+    pub fn tick(&mut self, world: &mut World, invariants: &mut Invariants) -> Vec<String> {
+        let mut events = self.pending(world, false);
+        events.extend(self.drain(world, invariants));
+        if !world.random.chance(1_000 / self.profile.event_interval) {
+            return events;
         }
         let p = self.profile;
         let mut kinds: Vec<Kind> = Vec::new();
@@ -100,8 +100,8 @@ impl Director {
         if p.edits {
             kinds.extend([Self::edit as Kind; 2]);
         }
-        if p.hands {
-            kinds.push(Self::hand);
+        if p.manual_edits {
+            kinds.push(Self::manual_edit);
         }
         if p.drains {
             kinds.push(Self::begin_drain);
@@ -110,14 +110,14 @@ impl Director {
             kinds.push(Self::reject);
         }
         if let Some(kind) = world.random.pick(&kinds).copied() {
-            said.extend(kind(self, world, rules));
+            events.extend(kind(self, world, invariants));
         }
-        said
+        events
     }
 
     /// Continues earlier events: nodes return, faults end.
     fn pending(&mut self, world: &mut World, all: bool) -> Vec<String> {
-        let (now, mut said) = (world.now, Vec::new());
+        let (now, mut events) = (world.now, Vec::new());
         let due: Vec<String> =
             self.back.iter().filter(|(at, _)| all || *at <= now).map(|(_, name)| name.clone()).collect();
         self.back.retain(|(at, _)| !all && *at > now);
@@ -126,19 +126,19 @@ impl Director {
                 (node.up, node.since) = (true, now);
             }
             world.list_node(&name);
-            said.push(format!("node {name} is back"));
+            events.push(format!("node {name} is back"));
         }
         for (_, name) in self.cordons.extract_if(.., |(at, _)| all || *at <= now) {
             world.cordon(&name, false);
-            said.push(format!("node {name} is uncordoned"));
+            events.push(format!("node {name} is uncordoned"));
         }
         let over: Vec<String> =
             self.ends.iter().filter(|(at, _)| all || *at <= now).map(|(_, pod)| pod.clone()).collect();
         self.ends.retain(|(at, _)| !all && *at > now);
         for pod in over {
-            world.members.cut.remove(&pod);
+            world.members.partitioned.remove(&pod);
             world.members.hung.remove(&pod);
-            world.members.unheard.remove(&pod);
+            world.members.unreachable.remove(&pod);
             if let Some(volume) = world.members.processes.get(&pod).map(|p| p.volume.clone())
                 && let Some(disk) = world.members.disks.get_mut(&volume)
             {
@@ -146,10 +146,10 @@ impl Director {
             }
         }
         self.rejections.retain(|r| (!all && r.until > now) || r.until == i64::MAX);
-        said
+        events
     }
 
-    fn for_a_while(world: &mut World, most: u64) -> i64 {
+    fn random_deadline(world: &mut World, most: u64) -> i64 {
         world.now + 2_000 + i64::try_from(world.random.below(most * 1_000)).unwrap_or(0)
     }
 
@@ -158,10 +158,10 @@ impl Director {
         world.random.pick(&all).cloned()
     }
 
-    fn member(&mut self, world: &mut World, _: &mut Rules) -> Option<String> {
+    fn member(&mut self, world: &mut World, _: &mut Invariants) -> Option<String> {
         let pod = Self::any_process(world)?;
         let process = world.members.processes.get(&pod)?.clone();
-        let until = Self::for_a_while(world, 120);
+        let until = Self::random_deadline(world, 120);
         let serves = world.members.serves(process.member);
         let what = match world.random.below(7) {
             0 | 1 => {
@@ -170,13 +170,13 @@ impl Director {
                 "crashes"
             }
             2 => {
-                let is_new = world.members.cut.insert(pod.clone());
+                let is_new = world.members.partitioned.insert(pod.clone());
                 world.faults.count_if(serves && is_new, Fault::MemberPartitioned);
                 "is cut off from its peers"
             }
             3 => {
-                world.members.unheard.insert(pod.clone());
-                "does not hear the operator"
+                world.members.unreachable.insert(pod.clone());
+                "is unreachable for the operator"
             }
             4 if process.leads.is_none() => {
                 let is_new = world.members.hung.insert(pod.clone());
@@ -199,11 +199,11 @@ impl Director {
         Some(format!("{} {what} until {}", process.pod, until / 1000 % 100_000))
     }
 
-    fn node(&mut self, world: &mut World, _: &mut Rules) -> Option<String> {
+    fn node(&mut self, world: &mut World, _: &mut Invariants) -> Option<String> {
         let up: Vec<String> =
             world.nodes.iter().filter(|(_, n)| n.up && n.listed).map(|(n, _)| n.clone()).collect();
         let name = world.random.pick(&up)?.clone();
-        let until = Self::for_a_while(world, 150);
+        let until = Self::random_deadline(world, 150);
         let in_use = world.runs_a_member(&name);
         match world.random.below(4) {
             0 | 1 => {
@@ -217,10 +217,10 @@ impl Director {
                 world.stop_node(&name, false);
                 self.back.push((until, name.clone()));
                 world.faults.count_if(in_use, Fault::NodeObjectDeleted);
-                Some(format!("the Node object of {name} goes for a while"))
+                Some(format!("the Node object of {name} is deleted for a while"))
             }
             _ => {
-                let hit: Vec<MemberId> = match world.manners.local {
+                let hit: Vec<MemberId> = match world.behaviour.local {
                     true => members_on(world, &world.volumes_on(&name)),
                     false => Vec::new(),
                 };
@@ -231,12 +231,12 @@ impl Director {
                 world.unlist_node(&name);
                 world.add_node();
                 world.faults.count_if(in_use, Fault::NodeDestroyed);
-                Some(format!("node {name} is gone for good"))
+                Some(format!("node {name} is permanently lost"))
             }
         }
     }
 
-    fn edit(&mut self, world: &mut World, rules: &mut Rules) -> Option<String> {
+    fn edit(&mut self, world: &mut World, invariants: &mut Invariants) -> Option<String> {
         let spec = world.spec().clone();
         if spec.is_null() {
             return None;
@@ -284,20 +284,20 @@ impl Director {
                 Fault::MaxVotersRaised,
                 json!({ "maxVoters": spec["maxVoters"].as_u64().unwrap_or(3).max(5) }),
             ),
-            13 => return self.delete_cluster(world, rules),
+            13 => return self.delete_cluster(world, invariants),
             14 => (Fault::ServiceChanged, json!({ "service": { "ports": [{ "port": 81 }] } })),
             _ => (Fault::Scaled, json!({ "replicas": 3 })),
         };
         world.inject(fault, |server| server.edit(CLUSTER, &json!({ "spec": patch })));
-        Some(format!("a person edits: {patch}"))
+        Some(format!("a user edits: {patch}"))
     }
 
-    fn delete_cluster(&mut self, world: &mut World, rules: &mut Rules) -> Option<String> {
-        if world.reborn.is_some() || world.random.chance(500) {
+    fn delete_cluster(&mut self, world: &mut World, invariants: &mut Invariants) -> Option<String> {
+        if world.recreate_at.is_some() || world.random.chance(500) {
             return None;
         }
-        rules.deletes_cluster(world);
-        rules.declared.clear();
+        invariants.deletes_cluster(world);
+        invariants.declared.clear();
         let span = i64::try_from(world.random.below(60_000)).unwrap_or(0);
         if world.server.get(SET).is_some() && world.random.chance(400) {
             orphan_objects(world, span);
@@ -305,11 +305,11 @@ impl Director {
         }
         let spec = world.spec().clone();
         world.inject(Fault::ClusterDeleted, |server| drop(server.delete(CLUSTER, &Value::Null)));
-        world.reborn = Some((world.now + span, spec));
+        world.recreate_at = Some((world.now + span, spec));
         Some("the PaxosCluster is deleted".into())
     }
 
-    fn hand(&mut self, world: &mut World, _: &mut Rules) -> Option<String> {
+    fn manual_edit(&mut self, world: &mut World, _: &mut Invariants) -> Option<String> {
         let api = "/api/v1/namespaces/ns";
         Some(match world.random.below(10) {
             7.. => return disks::create_unlabelled_pvc(world),
@@ -317,13 +317,13 @@ impl Director {
                 let n = world.random.below(7);
                 let patch = json!({ "spec": { "replicas": n } });
                 world.inject(Fault::StatefulSetScaled, |server| server.edit(SET, &patch));
-                format!("a person scales the set to {n}")
+                format!("a user scales the set to {n}")
             }
             1 => {
                 let spec = json!({ "terminationGracePeriodSeconds": 100 + world.random.below(9) });
                 let patch = json!({ "spec": { "template": { "spec": spec } } });
                 world.inject(Fault::StatefulSetEdited, |server| server.edit(SET, &patch));
-                "a person edits the set's template".into()
+                "a user edits the set's template".into()
             }
             2 => {
                 let at = json!({ "kubectl.kubernetes.io/restartedAt": world.now.to_string() });
@@ -334,26 +334,26 @@ impl Director {
             }
             3 if world.random.chance(300) => {
                 world.inject(Fault::StatefulSetDeleted, |server| server.remove(SET));
-                "a person deletes the set".into()
+                "a user deletes the set".into()
             }
             3 | 4 => {
                 world.inject(Fault::BudgetDeleted, |server| server.remove(crate::api::BUDGET));
-                "a person deletes the budget".into()
+                "a user deletes the budget".into()
             }
             5 => {
                 world.inject(Fault::ConfigMapDeleted, |server| server.remove(CONFIG_MAP));
-                "a person deletes the ConfigMap".into()
+                "a user deletes the ConfigMap".into()
             }
             _ => {
                 world.inject(Fault::ServiceDeleted, |server| {
                     server.remove(&format!("{api}/services/demo-peers"))
                 });
-                "a person deletes the Service".into()
+                "a user deletes the Service".into()
             }
         })
     }
 
-    fn reject(&mut self, world: &mut World, _: &mut Rules) -> Option<String> {
+    fn reject(&mut self, world: &mut World, _: &mut Invariants) -> Option<String> {
         let paths = [
             ("PATCH", "/services/"),
             ("PATCH", "/configmaps/"),
@@ -370,12 +370,12 @@ impl Director {
         ];
         let (method, path) = *world.random.pick(&paths)?;
         let code = *world.random.pick(&[403, 422, 500, 409, 429, 503])?;
-        let until = Self::for_a_while(world, 90);
+        let until = Self::random_deadline(world, 90);
         self.rejections.push(Rejection { method, path, code, until, fault: Fault::RequestRejected });
-        Some(format!("{method} {path} is refused with {code}"))
+        Some(format!("{method} {path} is rejected with {code}"))
     }
 
-    fn begin_drain(&mut self, world: &mut World, _: &mut Rules) -> Option<String> {
+    fn begin_drain(&mut self, world: &mut World, _: &mut Invariants) -> Option<String> {
         let open: Vec<String> = world
             .nodes
             .iter()
@@ -388,7 +388,7 @@ impl Director {
         let name = world.random.pick(&open)?.clone();
         world.cordon(&name, true);
         if world.random.chance(400) {
-            self.cordons.push((Self::for_a_while(world, 200), name.clone()));
+            self.cordons.push((Self::random_deadline(world, 200), name.clone()));
             world.faults.count_if(world.runs_a_member(&name), Fault::NodeCordoned);
             return Some(format!("node {name} is cordoned"));
         }
@@ -396,27 +396,27 @@ impl Director {
         Some(format!("node {name} is drained"))
     }
 
-    /// Requests evictions until the nodes are empty or the drains are given up. A pod whose claim is being
+    /// Requests evictions until the nodes are empty or the drains are given up. A pod whose PVC is being
     /// deleted is left alone, because its eviction would destroy its disk.
-    fn drain(&mut self, world: &mut World, rules: &mut Rules) -> Vec<String> {
-        let mut said = Vec::new();
+    fn drain(&mut self, world: &mut World, invariants: &mut Invariants) -> Vec<String> {
+        let mut events = Vec::new();
         for node in world.drains.clone() {
             let pods = world.server.under(PODS);
             for (path, pod) in pods.into_iter().filter(|(_, p)| p["spec"]["nodeName"] == node.as_str()) {
                 let pvc = path.replace("pods/", "persistentvolumeclaims/data-");
-                let goes =
+                let is_deleted =
                     world.server.get(&pvc).is_some_and(|c| !c["metadata"]["deletionTimestamp"].is_null());
-                if goes || !pod["metadata"]["deletionTimestamp"].is_null() {
+                if is_deleted || !pod["metadata"]["deletionTimestamp"].is_null() {
                     continue;
                 }
-                let before = rules.before(world);
+                let before = invariants.before(world);
                 let eviction = world.server.evict(&path, &Value::Null);
                 world.faults.count_if(matches!(eviction, Err((429, _))), Fault::DrainBlocked);
                 if eviction.is_ok() {
                     world.faults.count(Fault::DrainEvicted);
-                    rules.note(world);
-                    rules.drained(world, &before, &path);
-                    said.push(format!("{path} is evicted by a drain"));
+                    invariants.observe(world);
+                    invariants.drained(world, &before, &path);
+                    events.push(format!("{path} is evicted by a drain"));
                 }
             }
             if world.random.chance(30) {
@@ -424,24 +424,26 @@ impl Director {
                 world.cordon(&node, false);
             }
         }
-        said
+        events
     }
 
-    /// Repairs everything that can be repaired, and changes the spec to one that is possible.
-    pub fn make_peace(&mut self, world: &mut World) -> Vec<String> {
-        let mut said = self.pending(world, true);
+    /// Heals every fault that can be healed, and makes the spec satisfiable.
+    pub fn heal_all(&mut self, world: &mut World) -> Vec<String> {
+        let mut events = self.pending(world, true);
         for node in std::mem::take(&mut world.drains) {
             world.cordon(&node, false);
         }
-        for faults in [&mut world.members.cut, &mut world.members.hung, &mut world.members.unheard] {
+        for faults in
+            [&mut world.members.partitioned, &mut world.members.hung, &mut world.members.unreachable]
+        {
             faults.clear();
         }
         world.members.disks.values_mut().for_each(|d| d.full = false);
-        let spec = world.reborn.as_ref().map_or(world.spec(), |(_, spec)| spec).clone();
-        let (replicas, going) = (spec["replicas"].as_u64().unwrap_or(3), going(world));
-        let stays_asleep = replicas == 0 && going.is_empty() && world.random.chance(300);
-        let small = replicas < 3 && !going.is_empty();
-        let wanted = if (replicas == 0 && !stays_asleep) || small { 3 } else { replicas };
+        let spec = world.recreate_at.as_ref().map_or(world.spec(), |(_, spec)| spec).clone();
+        let (replicas, terminating) = (spec["replicas"].as_u64().unwrap_or(3), terminating(world));
+        let stays_hibernated = replicas == 0 && terminating.is_empty() && world.random.chance(300);
+        let small = replicas < 3 && !terminating.is_empty();
+        let wanted = if (replicas == 0 && !stays_hibernated) || small { 3 } else { replicas };
         let mut patch = json!({ "paused": false, "replicas": wanted });
         if spec["image"] == "sidecar:bad" {
             patch["image"] = "sidecar:9".into();
@@ -450,15 +452,15 @@ impl Director {
         if template_spec["hostNetwork"] == true || template_spec["containers"][0]["image"] == "app:crash" {
             patch["template"] = json!({ "spec": { "hostNetwork": null, "containers": [{ "name": "app", "image": "app:9" }] } });
         }
-        said.push(format!("peace: {patch}"));
-        match &mut world.reborn {
+        events.push(format!("faults end: {patch}"));
+        match &mut world.recreate_at {
             Some((at, spec)) => {
                 *at = world.now;
                 merge_patch(spec, &patch);
             }
             None => world.server.edit(CLUSTER, &json!({ "spec": patch })),
         }
-        said
+        events
     }
 }
 
@@ -471,5 +473,5 @@ pub fn orphan_objects(world: &mut World, span: i64) {
         world.server.edit(&path, &json!({ "metadata": { "ownerReferences": null } }));
     }
     world.inject(Fault::ObjectsOrphaned, |server| drop(server.delete(CLUSTER, &Value::Null)));
-    world.reborn = Some((world.now + span, spec));
+    world.recreate_at = Some((world.now + span, spec));
 }

@@ -1,4 +1,4 @@
-//! One operator: its real reconcile, which stops at each of its calls, and the watches that trigger it.
+//! One operator process: its real reconcile, suspended at each request, and the watches that trigger it.
 
 use std::collections::VecDeque;
 use std::future::Future;
@@ -29,21 +29,21 @@ use uuid::Uuid;
 use crate::api::{Change, Object, Objects, Request, Server};
 use crate::faults::{Fault, FaultCounts};
 
-/// Largest number of polls between two calls of a reconcile; more mean that it makes no progress.
-const TURNS: usize = 1_000;
+/// Maximum number of polls between two requests of a reconcile; more mean that it makes no progress.
+const MAX_POLLS: usize = 1_000;
 
-/// A call of the operator.
+/// A request of the operator.
 #[derive(Debug)]
 pub enum Call {
     /// To the API server.
     Api(Request, oneshot::Sender<Result<(u16, Vec<u8>), String>>),
     /// To a member.
-    Ask {
+    Member {
         /// The pod, its address, and the credentials.
         target: Box<Target>,
         /// The request.
-        ask: MemberRequest,
-        /// Receives the answer.
+        request: MemberRequest,
+        /// Receives the response.
         reply: oneshot::Sender<Result<MemberResponse, MemberError>>,
     },
 }
@@ -59,12 +59,12 @@ pub struct Clock {
     pub ids: u64,
 }
 
-struct Given {
+struct SimulatedEnvironment {
     clock: Arc<Mutex<Clock>>,
     queue: Queue,
 }
 
-impl Environment for Given {
+impl Environment for SimulatedEnvironment {
     fn now(&self) -> Timestamp {
         Timestamp::from_millisecond(self.clock.lock().now).unwrap_or_default()
     }
@@ -76,16 +76,16 @@ impl Environment for Given {
     }
 }
 
-impl Members for Given {
-    fn ask<'a>(
+impl Members for SimulatedEnvironment {
+    fn send<'a>(
         &'a self,
         target: &'a Target,
-        ask: MemberRequest,
+        request: MemberRequest,
     ) -> BoxFuture<'a, Result<MemberResponse, MemberError>> {
-        let (reply, answer) = oneshot::channel();
+        let (reply, response) = oneshot::channel();
 
-        self.queue.lock().push_back(Call::Ask { target: Box::new(target.clone()), ask, reply });
-        Box::pin(async move { answer.await.unwrap_or(Err(MemberError::Malformed("cut off".into()))) })
+        self.queue.lock().push_back(Call::Member { target: Box::new(target.clone()), request, reply });
+        Box::pin(async move { response.await.unwrap_or(Err(MemberError::Malformed("cut off".into()))) })
     }
 }
 
@@ -104,9 +104,9 @@ fn client(queue: &Queue) -> Client {
                 content: content.unwrap_or_default().to_owned(),
                 body: serde_json::from_slice(&body).unwrap_or(Value::Null),
             };
-            let (reply, answer) = oneshot::channel();
+            let (reply, response) = oneshot::channel();
             queue.lock().push_back(Call::Api(request, reply));
-            let (code, text) = answer.await??;
+            let (code, text) = response.await??;
             let body = Body::from(text);
             Ok::<_, Box<dyn std::error::Error + Send + Sync>>(
                 http::Response::builder().status(code).body(body)?,
@@ -118,21 +118,21 @@ fn client(queue: &Queue) -> Client {
 
 type ReconcileFuture = Pin<Box<dyn Future<Output = Result<Option<Duration>, Error>>>>;
 
-/// The state that a running reconcile has read.
+/// How fresh the reads of a running reconcile are.
 #[derive(Clone, Debug)]
-pub struct Seen {
+pub struct ReadHorizon {
     /// The oldest possible time of its reads, in milliseconds.
     pub since: i64,
     /// The cache that it reads from, if any.
     pub stale: Option<Objects>,
 }
 
-/// The result of continuing an operator.
+/// The result of resuming an operator.
 #[derive(Debug)]
-pub enum Turn {
-    /// It makes a call.
+pub enum Progress {
+    /// It sends a request.
     Calls(Call),
-    /// The reconcile ended; contains the time until the next one.
+    /// The reconcile ended: the time until the next one, and its error, if any.
     Ends(Option<Duration>, Option<String>),
 }
 
@@ -141,20 +141,20 @@ pub struct Operator {
     /// State that its reconciles share.
     pub context: Arc<Context>,
     /// The reads of the running reconcile, if there is one.
-    pub seen: Option<Seen>,
+    pub seen: Option<ReadHorizon>,
     /// Time at which the next reconcile is due, in milliseconds; `None`: only after a change.
     pub due: Option<i64>,
     /// Time until which it does nothing, because it was killed or paused.
-    pub still_until: i64,
-    /// Time until which its watches report nothing; then they start again.
-    pub deaf_until: Option<i64>,
+    pub paused_until: i64,
+    /// Time until which its watches are down; then they relist.
+    pub watch_down_until: Option<i64>,
     /// Delay of its watches in seconds.
     pub lag: i64,
     queue: Queue,
     reconcile: Option<ReconcileFuture>,
     again: bool,
-    told: usize,
-    spoken: u64,
+    delivered: usize,
+    last_spec_hash: u64,
     uid: String,
 }
 
@@ -162,7 +162,7 @@ impl Operator {
     /// A newly started process.
     pub fn new(clock: &Arc<Mutex<Clock>>, server: &Server, now: i64) -> Operator {
         let queue = Queue::default();
-        let given = || Arc::new(Given { clock: Arc::clone(clock), queue: Arc::clone(&queue) });
+        let given = || Arc::new(SimulatedEnvironment { clock: Arc::clone(clock), queue: Arc::clone(&queue) });
         let settings = Settings {
             sidecar_image: "sidecar:1".into(),
             cluster_domain: "cluster.local".into(),
@@ -176,27 +176,27 @@ impl Operator {
             context: Arc::new(context),
             seen: None,
             due: Some(now),
-            still_until: now,
-            deaf_until: None,
+            paused_until: now,
+            watch_down_until: None,
             lag: 0,
             queue,
             reconcile: None,
             again: false,
-            told: 0,
-            spoken: 0,
+            delivered: 0,
+            last_spec_hash: 0,
             uid: String::new(),
         };
         operator.list(server);
         operator
     }
 
-    /// Whether a reconcile is under way.
+    /// Whether a reconcile is in progress.
     pub fn is_busy(&self) -> bool {
         self.reconcile.is_some()
     }
 
     /// Starts a reconcile.
-    pub fn begin(&mut self, seen: Seen) {
+    pub fn begin(&mut self, seen: ReadHorizon) {
         let context = Arc::clone(&self.context);
         self.reconcile =
             Some(Box::pin(async move { reconcile(&context, crate::api::NAMESPACE, "demo").await }));
@@ -211,59 +211,59 @@ impl Operator {
         }));
     }
 
-    /// Continues the reconcile until its next call or its end.
-    pub async fn go_on(&mut self) -> Turn {
-        for _ in 0..TURNS {
-            let Some(reconcile) = self.reconcile.as_mut() else { return Turn::Ends(None, None) };
+    /// Resumes the reconcile until its next request or its end.
+    pub async fn resume(&mut self) -> Progress {
+        for _ in 0..MAX_POLLS {
+            let Some(reconcile) = self.reconcile.as_mut() else { return Progress::Ends(None, None) };
             let call = self.queue.lock().pop_front();
             if let Some(call) = call {
-                return Turn::Calls(call);
+                return Progress::Calls(call);
             }
             if let Poll::Ready(result) = futures::poll!(reconcile.as_mut()) {
                 return self.end(result);
             }
             tokio::task::yield_now().await;
         }
-        Turn::Ends(None, Some("the reconcile waits for nothing".into()))
+        Progress::Ends(None, Some("the reconcile waits for nothing".into()))
     }
 
-    /// Puts back a call that was not made yet.
-    pub fn give_back(&mut self, call: Call) {
+    /// Puts back a request that was not made yet.
+    pub fn push_back(&mut self, call: Call) {
         self.queue.lock().push_front(call);
     }
 
-    fn end(&mut self, result: Result<Option<Duration>, Error>) -> Turn {
+    fn end(&mut self, result: Result<Option<Duration>, Error>) -> Progress {
         (self.reconcile, self.seen) = (None, None);
         let why = result.as_ref().err().map(ToString::to_string);
         let pause = requeue_after(&self.context, crate::api::NAMESPACE, "demo", &self.uid, &result);
-        Turn::Ends(Some(if self.again { Duration::ZERO } else { pause }), why)
+        Progress::Ends(Some(if self.again { Duration::ZERO } else { pause }), why)
     }
 
     /// Starts the watches with complete lists.
     pub fn list(&mut self, server: &Server) {
         for (kind, _) in KINDS {
-            self.hear(*kind, &Event::Init);
+            self.deliver(*kind, &Event::Init);
         }
         for (path, object) in server.all() {
             if let Some(kind) = kind_of(path) {
-                self.hear(kind, &Event::InitApply(metadata(object)));
+                self.deliver(kind, &Event::InitApply(metadata(object)));
                 self.wake(path, object);
             }
         }
         for (kind, _) in KINDS {
-            self.hear(*kind, &Event::InitDone);
+            self.deliver(*kind, &Event::InitDone);
         }
-        self.told = server.changes.len();
-        self.deaf_until = None;
+        self.delivered = server.changes.len();
+        self.watch_down_until = None;
     }
 
     /// Delivers due events of the watches.
-    pub fn listen(&mut self, server: &Server, now: i64, faults: &mut FaultCounts) {
-        match self.deaf_until {
+    pub fn deliver_events(&mut self, server: &Server, now: i64, faults: &mut FaultCounts) {
+        match self.watch_down_until {
             Some(until) if now < until => return,
             Some(_) => {
                 let missed =
-                    server.changes.iter().skip(self.told).any(|change| kind_of(&change.path).is_some());
+                    server.changes.iter().skip(self.delivered).any(|change| kind_of(&change.path).is_some());
                 faults.count_if(missed, Fault::WatchBroken);
                 self.list(server);
                 self.due = Some(now);
@@ -271,16 +271,16 @@ impl Operator {
             }
             None => {}
         }
-        while let Some(change) = server.changes.get(self.told) {
+        while let Some(change) = server.changes.get(self.delivered) {
             if now / 1000 - change.at < self.lag {
                 faults.count(Fault::WatchDelayed);
                 return;
             }
-            self.told += 1;
+            self.delivered += 1;
             let Change { path, object, gone, .. } = change;
             let Some(kind) = kind_of(path) else { continue };
             let news = metadata(object);
-            self.hear(kind, &if *gone { Event::Delete(news) } else { Event::Apply(news) });
+            self.deliver(kind, &if *gone { Event::Delete(news) } else { Event::Apply(news) });
             if self.wake(path, object) {
                 self.due = Some(self.due.map_or(now, |due| due.min(now)));
                 self.again |= self.reconcile.is_some();
@@ -290,11 +290,11 @@ impl Operator {
 
     /// Delivers an old event again.
     pub fn replay(&mut self, server: &Server, back: usize, faults: &mut FaultCounts) {
-        let Some(change) = self.told.checked_sub(back + 1).and_then(|at| server.changes.get(at)) else {
+        let Some(change) = self.delivered.checked_sub(back + 1).and_then(|at| server.changes.get(at)) else {
             return;
         };
         if let Some(kind) = kind_of(&change.path).filter(|_| !change.gone) {
-            self.hear(kind, &Event::Apply(metadata(&change.object)));
+            self.deliver(kind, &Event::Apply(metadata(&change.object)));
             faults.count(Fault::WatchEventRepeated);
         }
     }
@@ -305,24 +305,24 @@ impl Operator {
             return object["metadata"]["labels"][LABEL_CLUSTER] == "demo";
         }
         self.uid = crate::world::uid(object);
-        let spoken = synod_operator::context::watch_cache::spec_hash(&metadata(object));
-        let news = spoken != self.spoken;
-        self.spoken = spoken;
+        let last_spec_hash = synod_operator::context::watch_cache::spec_hash(&metadata(object));
+        let news = last_spec_hash != self.last_spec_hash;
+        self.last_spec_hash = last_spec_hash;
         news
     }
 
-    fn hear(&self, kind: Watched, event: &Event<DynamicObject>) {
+    fn deliver(&self, kind: Watched, event: &Event<DynamicObject>) {
         if let Some(kind) = kind.noted {
-            self.context.watched.note(kind, "", event);
+            self.context.watch_cache.record(kind, "", event);
         }
         if kind.counted == Some("paxosclusters") {
-            self.context.watched.count_spec_change("", event);
+            self.context.watch_cache.count_spec_change("", event);
         } else if let Some(plural) = kind.counted {
             let own = |object: &DynamicObject| {
                 let name = object.metadata.labels.as_ref()?.get(LABEL_CLUSTER)?.clone();
                 Some((crate::api::NAMESPACE.to_owned(), name))
             };
-            self.context.watched.count(plural, "", event, own);
+            self.context.watch_cache.count(plural, "", event, own);
         }
     }
 }

@@ -18,7 +18,7 @@ const SAMPLE: u64 = 32;
 pub struct Seeds {
     /// The first seed.
     pub first: u64,
-    /// Largest number of seeds.
+    /// Maximum number of seeds.
     pub count: u64,
     /// Time after which no new seed starts.
     pub end: Option<Instant>,
@@ -30,46 +30,50 @@ pub struct Seeds {
 
 /// The combined results of several seeds.
 #[derive(Clone, Debug, Default)]
-pub struct Sums {
+pub struct Totals {
     /// Number of runs.
     pub seeds: u64,
-    /// Number of calls by the operators.
-    pub calls: u64,
+    /// Number of requests by the operators.
+    pub requests: u64,
     /// Number of reconciles.
-    pub looks: u64,
+    pub reconciles: u64,
     /// Simulated time in seconds.
     pub seconds: i64,
     /// Number of runs whose faults destroyed a quorum of disks.
     pub destroyed: u64,
     /// How often each kind of fault took effect.
     pub faults: FaultCounts,
-    /// Seeds that broke a rule.
+    /// Seeds that violated an invariant.
     pub failed: BTreeMap<u64, Violation>,
 }
 
-/// Runs seeds, and calls `tell` for each result. `plant` is called on each thread before its first seed.
-pub fn sweep(seeds: Seeds, plant: &(dyn Fn() + Sync), tell: &(dyn Fn(&Outcome) + Sync)) -> Sums {
+/// Runs seeds, and calls `on_outcome` for each result. `init_thread` is called on each thread before its first seed.
+pub fn sweep(
+    seeds: Seeds,
+    init_thread: &(dyn Fn() + Sync),
+    on_outcome: &(dyn Fn(&Outcome) + Sync),
+) -> Totals {
     let next = AtomicU64::new(seeds.first);
     let last = seeds.first.saturating_add(seeds.count);
-    let sums = Mutex::new(Sums::default());
+    let totals = Mutex::new(Totals::default());
     let work = || {
-        plant();
+        init_thread();
         while seeds.end.is_none_or(|end| Instant::now() < end) {
             let seed = next.fetch_add(1, Ordering::Relaxed);
             if seed >= last {
                 break;
             }
             let outcome = sampled(seed);
-            tell(&outcome);
-            let mut sums = sums.lock();
-            sums.seeds += 1;
-            sums.calls += outcome.calls;
-            sums.looks += outcome.looks;
-            sums.seconds += outcome.seconds;
-            sums.destroyed += u64::from(outcome.destroyed);
-            sums.faults.add(&outcome.faults);
+            on_outcome(&outcome);
+            let mut totals = totals.lock();
+            totals.seeds += 1;
+            totals.requests += outcome.requests;
+            totals.reconciles += outcome.reconciles;
+            totals.seconds += outcome.seconds;
+            totals.destroyed += u64::from(outcome.destroyed);
+            totals.faults.add(&outcome.faults);
             if let Some(violation) = outcome.violation {
-                sums.failed.insert(seed, violation);
+                totals.failed.insert(seed, violation);
                 if seeds.stop {
                     next.store(last, Ordering::Relaxed);
                 }
@@ -81,7 +85,7 @@ pub fn sweep(seeds: Seeds, plant: &(dyn Fn() + Sync), tell: &(dyn Fn(&Outcome) +
             scope.spawn(work);
         }
     });
-    sums.into_inner()
+    totals.into_inner()
 }
 
 fn sampled(seed: u64) -> Outcome {
@@ -90,13 +94,13 @@ fn sampled(seed: u64) -> Outcome {
         let again = run(seed, false);
         if again.hash != outcome.hash {
             let evidence = format!("hashes {:016x} and {:016x}", outcome.hash, again.hash);
-            outcome.violation = Some(Violation { rule: "a run is a function of its seed", evidence });
+            outcome.violation = Some(Violation { invariant: "a run is a function of its seed", evidence });
         }
     }
     outcome
 }
 
-/// Runs a seed. A panic of the operator counts as a broken rule.
+/// Runs a seed. A panic of the operator counts as a violation.
 pub fn guarded(seed: u64) -> Outcome {
     std::panic::catch_unwind(|| run(seed, false)).unwrap_or_else(|panic| {
         let text = panic.downcast_ref::<String>().cloned();
@@ -104,12 +108,12 @@ pub fn guarded(seed: u64) -> Outcome {
         Outcome {
             seed,
             violation: Some(Violation {
-                rule: "the operator does not panic",
+                invariant: "the operator does not panic",
                 evidence: text.unwrap_or_default(),
             }),
             hash: 0,
-            calls: 0,
-            looks: 0,
+            requests: 0,
+            reconciles: 0,
             seconds: 0,
             destroyed: false,
             faults: FaultCounts::default(),

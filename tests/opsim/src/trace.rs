@@ -1,9 +1,9 @@
-//! The trace of a run: a hash that two runs of the same seed must share, and lines for people.
+//! The trace of a run: a hash that two runs of the same seed must share, and readable lines.
 
 use serde_json::Value;
 use synod_sim::trace::Trace as Hash;
 
-/// Hashes every call and every fault, and keeps the lines only if they are needed.
+/// Hashes every request and every fault, and keeps the lines only if they are needed.
 #[derive(Debug)]
 pub struct Trace {
     hash: Hash,
@@ -32,14 +32,14 @@ impl Trace {
         self.text(at, 1, text);
     }
 
-    /// Records a call of an operator.
+    /// Records a request of an operator.
     pub fn call(&mut self, at: i64, operator: usize, method: &str, path: &str, code: u16) {
         self.text(at, 2, method);
         self.text(at, 3, path);
         self.hash.step(u64::try_from(at).unwrap_or(0), 4, operator as u64, code.into());
     }
 
-    /// Records a line for people; `line` is evaluated only if it is kept.
+    /// Records a readable line; `line` is evaluated only if lines are retained.
     pub fn line(&mut self, at: i64, line: impl FnOnce() -> String) {
         if self.keep {
             self.lines.push(format!("{:>9.3}s {}", (at - self.start) as f64 / 1e3, line()));
@@ -63,7 +63,7 @@ pub(crate) fn short(path: &str) -> &str {
 }
 
 /// The content of a write, shortened to one line.
-pub(crate) fn shown(path: &str, body: &Value) -> String {
+pub(crate) fn summary(path: &str, body: &Value) -> String {
     if let Some(conditions) = body["status"]["conditions"].as_array().filter(|_| path.ends_with("/status")) {
         let each = conditions.iter().map(|c| {
             format!(

@@ -17,8 +17,8 @@ use crate::members::Members;
 
 /// Time that members and controllers may need to report the true state, in milliseconds.
 pub const LAG: i64 = 8_000;
-/// The annotation of claims that a person made without the operator's marks.
-pub const BY_HAND: &str = "example.com/by-hand";
+/// Marks PVCs that a user created without the operator's identity annotations.
+pub const USER_CREATED: &str = "example.com/by-hand";
 /// Time that a pod needs to stop, in milliseconds.
 const GRACE: i64 = 2_000;
 
@@ -31,7 +31,7 @@ pub struct Node {
     pub up: bool,
     /// Whether its Node object exists.
     pub listed: bool,
-    /// Time since which it takes no new pods.
+    /// Time since which it is cordoned.
     pub cordoned_since: Option<i64>,
     /// Time since which it is down, or its object is gone.
     pub since: i64,
@@ -39,13 +39,13 @@ pub struct Node {
     pub listed_since: i64,
     /// Time since which its object is absent, not counting moments that no operator can have seen.
     pub absent_since: i64,
-    /// Whether it is lost for good, with its volumes.
+    /// Whether it is permanently lost, with its volumes.
     pub destroyed: bool,
 }
 
 /// The behaviour of Kubernetes, which the seed determines.
 #[derive(Clone, Copy, Debug)]
-pub struct Manners {
+pub struct Behaviour {
     /// Whether volumes are bound to the node on which they were created.
     pub local: bool,
     /// Whether a volume grows only when its pod restarts.
@@ -68,7 +68,7 @@ pub struct World {
     /// The machines.
     pub nodes: BTreeMap<String, Node>,
     /// The behaviour of this Kubernetes.
-    pub manners: Manners,
+    pub behaviour: Behaviour,
     /// The random numbers of the run.
     pub random: Random,
     /// Nodes that are being drained.
@@ -79,26 +79,26 @@ pub struct World {
     pub quota_exceeded: bool,
     /// How often each kind of fault took effect.
     pub faults: FaultCounts,
-    /// Pods whose processes were killed and start again in the next second.
+    /// When the kubelet first saw each pod.
     started: BTreeMap<String, i64>,
     ended: BTreeMap<String, i64>,
     set_changed: Option<(i64, i64)>,
     growing: BTreeMap<String, i64>,
-    /// When a person applies the deleted PaxosCluster again, once it is gone, and with which spec.
-    pub reborn: Option<(i64, Value)>,
+    /// When a user recreates the deleted PaxosCluster, and with which spec.
+    pub recreate_at: Option<(i64, Value)>,
     seen: usize,
     count: u64,
 }
 
 impl World {
     /// A world with machines only.
-    pub fn new(random: Random, manners: Manners, nodes: u64) -> World {
+    pub fn new(random: Random, behaviour: Behaviour, nodes: u64) -> World {
         let mut world = World {
             now: 1_800_000_000_000,
             server: Server::default(),
             members: Members::default(),
             nodes: BTreeMap::new(),
-            manners,
+            behaviour,
             random,
             drains: BTreeSet::new(),
             unmountable: BTreeSet::new(),
@@ -108,7 +108,7 @@ impl World {
             ended: BTreeMap::new(),
             set_changed: None,
             growing: BTreeMap::new(),
-            reborn: None,
+            recreate_at: None,
             seen: 0,
             count: 0,
         };
@@ -125,7 +125,7 @@ impl World {
     }
 
     /// Creates the PaxosCluster.
-    pub fn make_cluster(&mut self, mut spec: Value) {
+    pub fn create_cluster(&mut self, mut spec: Value) {
         if let Some(fields) = spec.as_object_mut() {
             fields.retain(|_, v| !v.is_null());
         }
@@ -133,7 +133,7 @@ impl World {
             "apiVersion": "synod.dev/v1alpha1", "kind": "PaxosCluster",
             "metadata": { "name": "demo", "namespace": "ns" }, "spec": spec,
         });
-        self.server.make(CLUSTER, object);
+        self.server.insert(CLUSTER, object);
     }
 
     /// Acts on the API server as a user, and counts the fault if an object changed.
@@ -171,7 +171,7 @@ impl World {
         let labels = json!({ "kubernetes.io/hostname": node.host });
         let path = format!("{NODES}/{name}");
         if self.server.get(&path).is_none() {
-            self.server.make(&path, json!({ "metadata": { "name": name, "labels": labels } }));
+            self.server.insert(&path, json!({ "metadata": { "name": name, "labels": labels } }));
         }
     }
 
@@ -186,7 +186,7 @@ impl World {
         self.server.remove(&format!("{NODES}/{name}"));
     }
 
-    /// Stops a machine. If it is lost for good, the volumes that are bound to it are destroyed.
+    /// Stops a machine. If it is permanently lost, the volumes that are bound to it are destroyed.
     pub fn stop_node(&mut self, name: &str, destroyed: bool) {
         let Some(node) = self.nodes.get_mut(name) else { return };
         (node.up, node.since, node.destroyed) = (false, self.now, destroyed);
@@ -222,9 +222,9 @@ impl World {
     pub fn tick(&mut self) {
         self.server.now = self.now / 1000;
         if self.server.get(CLUSTER).is_none()
-            && let Some((_, spec)) = self.reborn.take_if(|(at, _)| *at <= self.now)
+            && let Some((_, spec)) = self.recreate_at.take_if(|(at, _)| *at <= self.now)
         {
-            self.make_cluster(spec);
+            self.create_cluster(spec);
         }
         self.node_controller();
         self.collect_garbage();
@@ -255,10 +255,10 @@ impl World {
 
     /// Starts and stops sidecars with their pods.
     fn kubelets(&mut self) {
-        let mut there = BTreeSet::new();
+        let mut present = BTreeSet::new();
         for (path, pod) in self.server.under(PODS) {
             let uid = uid(&pod);
-            there.insert(uid.clone());
+            present.insert(uid.clone());
             let node = pod["spec"]["nodeName"].as_str().and_then(|n| self.nodes.get(n));
             let Some(up) = node.map(|n| n.up) else {
                 if !pod["metadata"]["deletionTimestamp"].is_null() {
@@ -270,7 +270,7 @@ impl World {
                 continue;
             }
             if !pod["metadata"]["deletionTimestamp"].is_null() {
-                self.members.hand_over(&uid);
+                self.members.transfer_on_shutdown(&uid);
                 let since = *self.ended.entry(uid.clone()).or_insert(self.now);
                 if self.now - since >= GRACE {
                     self.members.stop(&uid);
@@ -298,13 +298,13 @@ impl World {
                 self.members.start(self.now, &uid, name, &ip, &volume);
             }
         }
-        let gone = |uid: &String| !there.contains(uid);
+        let gone = |uid: &String| !present.contains(uid);
         let lost: Vec<String> = self.members.processes.keys().filter(|u| gone(u)).cloned().collect();
         lost.iter().for_each(|uid| self.members.stop(uid));
-        self.started.retain(|uid, _| there.contains(uid));
-        self.ended.retain(|uid, _| there.contains(uid));
-        for faults in [&mut self.members.cut, &mut self.members.hung, &mut self.members.unheard] {
-            faults.retain(|uid| there.contains(uid));
+        self.started.retain(|uid, _| present.contains(uid));
+        self.ended.retain(|uid, _| present.contains(uid));
+        for faults in [&mut self.members.partitioned, &mut self.members.hung, &mut self.members.unreachable] {
+            faults.retain(|uid| present.contains(uid));
         }
     }
 
@@ -323,7 +323,7 @@ impl World {
             let serves = process.is_some_and(|p| p.caught_up_once && p.state == ACTIVE);
             let ready = serves && !crashes;
             let ip = process.map(|p| p.ip.clone());
-            let turned = is_ready(&pod) != ready || pod["status"]["conditions"][0]["type"] != "Ready";
+            let has_flipped = is_ready(&pod) != ready || pod["status"]["conditions"][0]["type"] != "Ready";
             let waiting = if is_bad(&image) {
                 Some(("synod", image, "ImagePullBackOff"))
             } else if crashes && process.is_some() {
@@ -336,7 +336,7 @@ impl World {
                 ip.as_ref().is_none_or(|ip| status["podIP"] == ip.as_str() && status["phase"] == "Running");
             let served = status["initContainerStatuses"][0]["ready"] == serves;
             let began = process.is_some() || status["initContainerStatuses"][0]["containerID"].is_string();
-            if runs && !turned && served && waiting.is_none() && status["containerStatuses"].is_null() {
+            if runs && !has_flipped && served && waiting.is_none() && status["containerStatuses"].is_null() {
                 continue;
             }
             self.server.update(&path, |p| {
@@ -349,7 +349,7 @@ impl World {
                     "name": "synod", "image": sidecar, "imageID": "", "ready": serves, "restartCount": 0,
                     "started": process.is_some(), "containerID": began.then_some("containerd://synod"),
                 }]);
-                if turned {
+                if has_flipped {
                     status["conditions"] =
                         json!([condition("Ready", ready, now), condition("ContainersReady", ready, now),]);
                 }
@@ -387,13 +387,13 @@ impl World {
             return;
         }
         let pods: Vec<_> = self.server.under(PODS).into_iter().filter(|(_, p)| selects(&budget, p)).collect();
-        let going = |name: &str| {
+        let terminating = |name: &str| {
             let live = pods.iter().find(|(p, _)| p.ends_with(&format!("/{name}")));
             live.is_some_and(|(_, p)| p["metadata"]["deletionTimestamp"].is_null())
         };
         let disrupted = budget["status"]["disruptedPods"].as_object().cloned().unwrap_or_default();
         let disrupted: serde_json::Map<String, Value> =
-            disrupted.into_iter().filter(|(name, _)| going(name)).collect();
+            disrupted.into_iter().filter(|(name, _)| terminating(name)).collect();
         let healthy = pods.iter().filter(|(path, pod)| {
             let name = path.rsplit('/').next().unwrap_or_default();
             let leaves = !pod["metadata"]["deletionTimestamp"].is_null() || disrupted.contains_key(name);
@@ -415,14 +415,14 @@ impl World {
         self.server.get(CLUSTER).map_or(&Value::Null, |c| &c["spec"])
     }
 
-    /// The members that a person has declared lost.
+    /// The members that a user has declared lost.
     pub fn declared(&self) -> BTreeSet<MemberId> {
         let listed = self.server.get(CLUSTER).map(|c| &c["metadata"]["annotations"][ANNOTATION_REPLACE]);
         let listed = listed.and_then(Value::as_str).unwrap_or_default().split(',');
         listed.filter_map(|member| member.parse().ok()).collect()
     }
 
-    /// The log of this PaxosCluster's members, if one was formed.
+    /// The log of this PaxosCluster's members, if one was bootstrapped.
     pub fn log(&self) -> Option<ClusterId> {
         let status = &self.server.get(CLUSTER)?["status"];
         let id = status["clusterId"].as_str().and_then(|id| id.parse::<ClusterId>().ok());
@@ -440,7 +440,7 @@ impl World {
         Some((path, pod))
     }
 
-    /// Whether a member takes part, and its pod is not about to be removed.
+    /// Whether a member is active, and its pod is not about to be removed.
     pub fn is_healthy(&self, member: MemberId) -> bool {
         let size = self.server.get(SET).map(|s| s["spec"]["replicas"].as_u64().unwrap_or(0));
         self.members.serves(member)
@@ -456,7 +456,7 @@ impl World {
         )
     }
 
-    /// The volume of a claim.
+    /// The volume of a PVC.
     pub fn volume_of(&self, pvc: &str) -> Option<String> {
         self.server.get(pvc)?["spec"]["volumeName"].as_str().map(str::to_owned)
     }

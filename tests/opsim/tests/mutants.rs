@@ -1,4 +1,4 @@
-//! Mutation tests of the operator: `mutants.txt` names a seed or a unit test that kills each mutant.
+//! Mutation tests of the operator: `mutants.txt` names a seed or a test that kills each mutant.
 
 use std::collections::BTreeSet;
 use std::fmt;
@@ -25,23 +25,23 @@ enum Check {
 struct Row {
     mutant: Mutant,
     check: Check,
-    /// The rule that a seed breaks; empty for a test.
-    rule: &'static str,
+    /// The invariant that a seed violates; empty for a test.
+    invariant: &'static str,
 }
 
 impl Row {
     fn parse(line: &'static str) -> Option<Row> {
         let word = |text: &'static str| text.trim_start().split_once(' ');
         let (name, rest) = word(line)?;
-        let (check, rule) = match word(rest)? {
+        let (check, invariant) = match word(rest)? {
             ("test", test) => (Check::Test(test), ""),
             ("seed", rest) => {
-                let (seed, rule) = word(rest)?;
-                (Check::Seed(seed.parse().ok()?), rule)
+                let (seed, invariant) = word(rest)?;
+                (Check::Seed(seed.parse().ok()?), invariant)
             }
             _ => return None,
         };
-        Some(Row { mutant: Mutant::named(name)?, check, rule })
+        Some(Row { mutant: Mutant::named(name)?, check, invariant })
     }
 }
 
@@ -115,12 +115,12 @@ fn build_unit_tests() -> PathBuf {
     executable.expect("cargo names the executable of the operator's unit tests")
 }
 
-/// Runs a check. Returns `None` if it passes, else the rule that the seed broke, or an empty one for a test.
+/// Runs a check. Returns `None` if it passes, else the violated invariant, which is empty for a test.
 fn failure(unit_tests: &Path, check: Check, mutant: Option<Mutant>) -> Option<&'static str> {
     match check {
         Check::Seed(seed) => {
-            mutants::plant(mutant);
-            guarded(seed).violation.map(|violation| violation.rule)
+            mutants::activate(mutant);
+            guarded(seed).violation.map(|violation| violation.invariant)
         }
         Check::Test(name) => {
             let this = std::env::current_exe().expect("the test executable has a path");
@@ -154,22 +154,28 @@ fn map_in_parallel<T: Sync, R: Send>(items: &[T], map: impl Fn(&T) -> R + Sync) 
     results.into_iter().flatten().collect()
 }
 
-/// Property: the check in each row passes without the row's mutant and fails with it; a seed breaks the rule in its row.
+/// Property: the check in each row passes without the row's mutant and fails with it; a seed violates the invariant in its
+/// row.
 #[test]
 #[ignore = "suite: mutants"]
-fn every_planted_mutant_is_killed_by_its_row() {
+fn every_mutant_is_killed_by_its_row() {
     let (table, unit_tests) = (table(), build_unit_tests());
     let checks = Vec::from_iter(table.iter().map(|row| row.check).collect::<BTreeSet<_>>());
-    let broken = map_in_parallel(&checks, |check| failure(&unit_tests, *check, None).map(|_| *check));
+    let violation = map_in_parallel(&checks, |check| failure(&unit_tests, *check, None).map(|_| *check));
     let results = map_in_parallel(&table, |row| match failure(&unit_tests, row.check, Some(row.mutant)) {
-        _ if broken.contains(&Some(row.check)) => Err("FAILS WITHOUT THE MUTANT".to_owned()),
+        _ if violation.contains(&Some(row.check)) => Err("FAILS WITHOUT THE MUTANT".to_owned()),
         None => Err("SURVIVED".to_owned()),
-        Some(rule) if rule != row.rule => Err(format!("BREAKS ANOTHER RULE ({rule})")),
+        Some(invariant) if invariant != row.invariant => {
+            Err(format!("VIOLATES ANOTHER INVARIANT ({invariant})"))
+        }
         Some(_) => Ok(()),
     });
     for (row, result) in table.iter().zip(&results) {
         let result = result.as_ref().err().map_or("killed", String::as_str);
-        println!("{}", format!("{:<50} {result}  {} {}", row.mutant.name(), row.check, row.rule).trim_end());
+        println!(
+            "{}",
+            format!("{:<39} {result}  {} {}", row.mutant.name(), row.check, row.invariant).trim_end()
+        );
     }
     let killed = results.iter().filter(|result| result.is_ok()).count();
     println!("{killed} of {} mutants killed", table.len());

@@ -1,32 +1,32 @@
 //! Fixed ranges of seeds, and replay.
 
 use synod_opsim::run::run;
-use synod_opsim::sweep::{Seeds, Sums, sweep};
+use synod_opsim::sweep::{Seeds, Totals, sweep};
 
-/// Runs the seeds from 1 to `count`, none of which may break a rule.
-fn run_range(count: u64) -> Sums {
+/// Runs the seeds from 1 to `count`, none of which may violate an invariant.
+fn run_range(count: u64) -> Totals {
     let seeds = Seeds { first: 1, count, end: None, threads: 2, stop: true };
-    let sums = sweep(seeds, &|| {}, &|_| {});
-    if let Some((seed, violation)) = sums.failed.first_key_value() {
+    let totals = sweep(seeds, &|| {}, &|_| {});
+    if let Some((seed, violation)) = totals.failed.first_key_value() {
         panic!(
             "seed {seed}: {}: {}\nsee it with: make opsim-explain SEED={seed}",
-            violation.rule, violation.evidence
+            violation.invariant, violation.evidence
         );
     }
-    assert_eq!(sums.seeds, count);
-    sums
+    assert_eq!(totals.seeds, count);
+    totals
 }
 
 /// Properties: those of `synod_opsim::invariants` (docs: operator.md, "How it is tested").
 #[test]
-fn a_small_fixed_range_of_seeds_breaks_no_rule() {
+fn small_fixed_range_of_seeds_violates_no_invariant() {
     run_range(12);
 }
 
 /// The same properties over enough seeds that every kind of fault takes effect.
 #[test]
 #[ignore = "suite: simulation"]
-fn a_fixed_range_of_seeds_reaches_every_fault_and_breaks_no_rule() {
+fn fixed_range_of_seeds_reaches_every_fault_and_violates_no_invariant() {
     let faults = run_range(100).faults;
     for (name, count) in faults.named() {
         println!("{name:<30} {count:>7}");
@@ -36,11 +36,11 @@ fn a_fixed_range_of_seeds_reaches_every_fault_and_breaks_no_rule() {
 
 /// Property: a run is a function of its seed.
 #[test]
-fn a_seed_replays_to_the_same_trace() {
+fn seed_replays_to_the_same_trace() {
     let hashes = [1, 2, 3, 4, 5, 6].map(|seed| {
         let (first, second) = (run(seed, false), run(seed, true));
         assert_eq!(first.hash, second.hash, "seed {seed}");
-        assert_eq!((first.calls, first.seconds), (second.calls, second.seconds), "seed {seed}");
+        assert_eq!((first.requests, first.seconds), (second.requests, second.seconds), "seed {seed}");
         first.hash
     });
     assert_ne!(hashes[0], hashes[1], "the hash sees differences");

@@ -10,21 +10,21 @@ use crate::crd::{
     AppNetworkPolicy, Budget, ClientService, CustomMetadata, PaxosCluster, PaxosClusterSpec, PodSecurity,
     Retention, Sidecar, TlsMode, Tracing, WhenDeleted,
 };
-use crate::plan::tests::fixture::{World, desired};
+use crate::plan::tests::fixture::{Fixture, desired};
 
 type Change = fn(&mut PaxosClusterSpec);
 
 /// Fields whose effect appears only with time or after other steps, and the tests that cover them.
 const ELSEWHERE: [(&str, &str); 6] = [
-    ("storage.autoGrow.at", "volumes_grow_by_themselves_before_they_are_full"),
-    ("storage.autoGrow.max", "volumes_grow_by_themselves_before_they_are_full"),
+    ("storage.autoGrow.at", "auto_grow_expands_volumes_before_they_are_full"),
+    ("storage.autoGrow.max", "auto_grow_expands_volumes_before_they_are_full"),
     ("storage.whenScaled", "retained_disks_rejoin_with_new_ids"),
-    ("storage.replaceLost.policy", "o4_manual_and_what_the_leader_hears_are_never_lost"),
     (
-        "storage.replaceLost.after",
-        "o4_a_volume_bound_to_a_vanished_node_is_given_up_after_the_time_that_was_set",
+        "storage.replaceLost.policy",
+        "no_replacement_under_manual_policy_or_while_the_leader_reaches_the_member",
     ),
-    ("progressDeadlineSeconds", "a_lost_quorum_stalls_after_the_deadline"),
+    ("storage.replaceLost.after", "stranded_volume_is_replaced_after_the_timeout"),
+    ("progressDeadlineSeconds", "lost_quorum_stalls_after_the_deadline"),
 ];
 
 fn sidecar(value: Value) -> Option<Sidecar> {
@@ -89,17 +89,17 @@ fn fields() -> Vec<(&'static str, Change)> {
     ]
 }
 
-/// Everything that the pure stages make of a spec, for a stable cluster of three.
+/// The output of the pure stages for a spec, given a stable cluster of three.
 fn effect(change: impl FnOnce(&mut PaxosClusterSpec)) -> String {
-    let mut world = World::formed(3);
-    world.desired = desired(3, change);
-    let set = stateful_set(&world.desired, 3, None).value;
-    let around: Vec<Value> = supporting_objects(&world.desired, 3).into_iter().map(|o| o.value).collect();
-    format!("{set} {around:?} {:?}", world.plan())
+    let mut fixture = Fixture::formed(3);
+    fixture.desired = desired(3, change);
+    let set = stateful_set(&fixture.desired, 3, None).value;
+    let around: Vec<Value> = supporting_objects(&fixture.desired, 3).into_iter().map(|o| o.value).collect();
+    format!("{set} {around:?} {:?}", fixture.plan())
 }
 
 #[test]
-fn o25_each_field_has_an_effect() {
+fn each_field_has_an_effect() {
     let nothing = effect(|_| {});
     assert_eq!(nothing, effect(|_| {}), "equal specs have equal effects");
     let mut seen = BTreeSet::new();
@@ -112,7 +112,7 @@ fn o25_each_field_has_an_effect() {
 
 /// Together, the list above and the tests here name every leaf of the schema.
 #[test]
-fn o25_no_field_of_the_schema_is_without_a_test() {
+fn every_field_of_the_schema_has_a_test() {
     let crd = serde_json::to_value(PaxosCluster::crd()).unwrap();
     let spec = &crd["spec"]["versions"][0]["schema"]["openAPIV3Schema"]["properties"]["spec"];
     let mut leaves = BTreeSet::new();

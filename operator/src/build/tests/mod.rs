@@ -25,7 +25,7 @@ fn application() -> Value {
 }
 
 #[test]
-fn the_sidecar_is_the_first_init_container_and_stays() {
+fn sidecar_is_the_first_init_container_and_stays() {
     let pod = pod(template(application()));
     let init = pod["spec"]["initContainers"].as_array().unwrap();
     assert_eq!(
@@ -82,7 +82,7 @@ fn every_container_fits_pod_security_restricted() {
 }
 
 #[test]
-fn the_users_own_ids_stay_and_the_sidecar_keeps_its_own() {
+fn user_ids_of_the_application_and_the_sidecar_are_independent() {
     let pod = pod(template(json!({ "spec": {
         "securityContext": { "runAsUser": 1000, "fsGroup": 1000 },
         "terminationGracePeriodSeconds": 5,
@@ -103,7 +103,7 @@ fn platform_leaves_the_ids_to_the_platform() {
 
 /// `kubectl exec` runs the sidecar's commands as its own user, which only the platform knows if it chooses.
 #[test]
-fn the_sidecars_own_user_may_always_use_the_socket() {
+fn sidecars_own_user_may_always_use_the_socket() {
     for (security, allowed) in [(PodSecurity::Restricted, "1000,65532"), (PodSecurity::Platform, "1000,self")]
     {
         let pod = pod(|spec| {
@@ -117,7 +117,7 @@ fn the_sidecars_own_user_may_always_use_the_socket() {
 }
 
 #[test]
-fn a_field_nobody_here_knows_reaches_the_pod() {
+fn unknown_template_fields_reach_the_pod() {
     let movable = "cluster-autoscaler.kubernetes.io/safe-to-evict-local-volumes";
     let pod = pod(template(json!({
         "metadata": { "labels": { "app": "x" }, "annotations": { "a": "b", movable: "cache" } },
@@ -134,7 +134,7 @@ fn a_field_nobody_here_knows_reaches_the_pod() {
 }
 
 #[test]
-fn a_variable_is_there_once() {
+fn duplicate_variables_are_merged() {
     let variable = |name: &str, value: &str| json!({ "name": name, "value": value });
     let env = json!([variable("A", "1"), variable("B", "2"), variable("A", "3")]);
     let pod =
@@ -143,9 +143,9 @@ fn a_variable_is_there_once() {
     assert_eq!(built[..2], [variable("B", "2"), variable("A", "3")]);
 }
 
-/// Kubernetes takes both when it creates a StatefulSet, and rejects every later change.
+/// Kubernetes accepts duplicates when it creates a StatefulSet, but rejects every later update.
 #[test]
-fn an_address_or_pull_secret_that_is_listed_twice_is_there_once() {
+fn duplicate_host_aliases_and_pull_secrets_are_merged() {
     let alias = |ip: &str, names: &[&str]| json!({ "ip": ip, "hostnames": names });
     let pod = pod(template(json!({ "spec": {
         "containers": [{ "name": "app", "image": "a" }],
@@ -160,7 +160,7 @@ fn an_address_or_pull_secret_that_is_listed_twice_is_there_once() {
 }
 
 #[test]
-fn the_sidecar_is_told_the_agreed_flags() {
+fn sidecar_gets_the_expected_flags() {
     let pod = pod(|_| {});
     let args: Vec<&str> =
         pod["spec"]["containers"][0]["args"].as_array().unwrap().iter().filter_map(Value::as_str).collect();
@@ -188,13 +188,13 @@ fn without_tls_no_secret_is_mounted() {
 }
 
 #[test]
-fn the_authoritys_key_is_mounted_nowhere() {
+fn ca_key_is_not_mounted() {
     let pod = pod(template(application())).to_string();
     assert!(pod.contains("demo-synod-tls") && !pod.contains("demo-synod-ca"));
 }
 
 #[test]
-fn the_set_keeps_its_pvcs_and_restarts_nobody_by_itself() {
+fn stateful_set_retains_pvcs_and_updates_on_delete() {
     let metadata = json!({ "name": "data" });
     let existing = crate::model::observed::PvcTemplate { size: "5Gi".into(), storage_class: None, metadata };
     let set = stateful_set(&desired(3, |_| {}), 2, Some(&existing)).value;
@@ -210,7 +210,7 @@ fn the_set_keeps_its_pvcs_and_restarts_nobody_by_itself() {
         (Some("Retain"), Some("Retain"))
     );
     let storage = &spec["volumeClaimTemplates"][0]["spec"]["resources"]["requests"]["storage"];
-    assert_eq!(storage, "5Gi", "the claim template never changes");
+    assert_eq!(storage, "5Gi", "the PVC template never changes");
     assert_eq!(set["metadata"]["ownerReferences"][0]["uid"], "uid");
 }
 
@@ -224,7 +224,7 @@ fn equal_content_has_an_equal_hash_and_a_change_has_another() {
 }
 
 #[test]
-fn the_peers_file_names_every_ordinal_that_may_exist_soon() {
+fn peers_file_names_every_ordinal_that_may_exist_soon() {
     let peers = |replicas, size| {
         let objects = supporting_objects(&desired(replicas, |_| {}), size);
         let map = objects.into_iter().find(|o| o.kind == Kind::ConfigMap).unwrap();
@@ -237,18 +237,18 @@ fn the_peers_file_names_every_ordinal_that_may_exist_soon() {
 }
 
 #[test]
-fn services_and_policies_are_made_only_when_asked_for() {
+fn service_and_network_policy_are_optional() {
     let bare = desired(3, |_| {});
     let kinds: Vec<Kind> = supporting_objects(&bare, 3).iter().map(|o| o.kind).collect();
     assert_eq!(kinds, [Kind::ConfigMap, Kind::Service]);
-    assert_eq!(unwanted(&bare).len(), 2);
+    assert_eq!(obsolete_objects(&bare).len(), 2);
     let full = desired(3, |spec| {
         let port = json!({ "name": "web", "port": 80 }).as_object().cloned().unwrap();
         spec.service = Some(ClientService { ports: vec![port] });
         let rule = json!({ "ports": [{ "port": 80 }] }).as_object().cloned().unwrap();
         spec.network_policy = Some(AppNetworkPolicy { app_ingress: vec![rule], app_egress: None });
     });
-    assert!(unwanted(&full).is_empty());
+    assert!(obsolete_objects(&full).is_empty());
     let policy =
         supporting_objects(&full, 3).into_iter().find(|o| o.kind == Kind::NetworkPolicy).unwrap().value;
     let ingress = policy["spec"]["ingress"].as_array().unwrap();
@@ -260,9 +260,9 @@ fn services_and_policies_are_made_only_when_asked_for() {
     );
 }
 
-/// O25: an empty list of rules is still a list: only the members and the operator have access.
+/// An empty list of rules is still a list: only the members and the operator have access.
 #[test]
-fn an_empty_list_of_ingress_rules_makes_a_policy() {
+fn empty_list_of_ingress_rules_makes_a_policy() {
     let closed = desired(3, |s| s.network_policy = Some(AppNetworkPolicy::default()));
     let policy =
         supporting_objects(&closed, 3).into_iter().find(|o| o.kind == Kind::NetworkPolicy).unwrap().value;
@@ -293,9 +293,9 @@ fn egress_rules_leave_what_members_need() {
     assert_eq!(egress[1]["to"][0]["podSelector"]["matchLabels"], json!({ "synod.dev/cluster": "demo" }));
 }
 
-/// O29: by host first, then by zone, and never so that a pod could find no node.
+/// By host first, then by zone, and only as a preference, so that a pod can always be scheduled.
 #[test]
-fn o29_members_prefer_hosts_of_their_own() {
+fn members_prefer_hosts_of_their_own() {
     let terms = "preferredDuringSchedulingIgnoredDuringExecution";
     let plain = pod(|_| {});
     let preferred = plain["spec"]["affinity"]["podAntiAffinity"][terms].as_array().unwrap();
@@ -319,9 +319,9 @@ fn o29_members_prefer_hosts_of_their_own() {
     );
 }
 
-/// O24: pull secrets and placement work without a container of the user's.
+/// Pull secrets and placement work without a container of the user's.
 #[test]
-fn o24_a_template_without_containers_runs_the_sidecar_alone() {
+fn template_without_containers_runs_the_sidecar_alone() {
     let pod = pod(template(json!({
         "spec": { "imagePullSecrets": [{ "name": "s" }], "nodeSelector": { "disk": "fast" } },
     })));
@@ -332,13 +332,13 @@ fn o24_a_template_without_containers_runs_the_sidecar_alone() {
 }
 
 #[test]
-fn the_set_says_what_size_the_operator_wrote() {
+fn stateful_set_records_its_size() {
     let set = stateful_set(&desired(3, |_| {}), 2, None).value;
     assert_eq!(set["metadata"]["annotations"]["synod.dev/size"], "2");
 }
 
 #[test]
-fn the_headless_service_publishes_members_that_are_not_ready() {
+fn headless_service_publishes_members_that_are_not_ready() {
     let objects = supporting_objects(&desired(3, |_| {}), 3);
     let service = &objects.iter().find(|o| o.kind == Kind::Service).unwrap().value;
     assert_eq!(service["spec"]["clusterIP"], "None");
@@ -346,7 +346,7 @@ fn the_headless_service_publishes_members_that_are_not_ready() {
 }
 
 #[test]
-fn the_budget_counts_voters_only() {
+fn budget_counts_voters_only() {
     let budget = disruption_budget(&desired(3, |_| {}), 2).value;
     assert_eq!(budget["spec"]["minAvailable"], 2);
     let selector = &budget["spec"]["selector"];

@@ -5,10 +5,12 @@ use std::time::Duration;
 
 use kube::{Api, ResourceExt};
 
-use super::publish::{announce_changes, report_other_operator, report_read_error, unreadable, write_status};
-use super::requeue::LONGEST;
+use super::publish::{
+    publish_condition_events, report_other_operator, report_read_error, report_unparsable, write_status,
+};
+use super::requeue::MAX_BACKOFF;
 use crate::apply::finalizer;
-use crate::context::{Context, Raw, status_of};
+use crate::context::{ClusterObjects, Context, status_of};
 use crate::crd::{PaxosCluster, Reason};
 use crate::error::Error;
 use crate::model::rejection::Rejection;
@@ -22,7 +24,7 @@ pub(crate) struct Input {
     pub(crate) api: Api<PaxosCluster>,
     pub(crate) cluster: PaxosCluster,
     pub(crate) desired: Desired,
-    pub(crate) raw: Raw,
+    pub(crate) cluster_objects: ClusterObjects,
     /// Whether `cluster` and `raw` were read by an earlier reconcile. Nothing may be written based on them.
     pub(crate) is_cached: bool,
     /// Number of changes that the watches had reported before the reads.
@@ -49,30 +51,30 @@ pub(crate) async fn load(
         && let Some(other) = installation::other(ctx, &status_of(&cluster)).await?
     {
         // Its rollout slot, if it has one, counts against the other operator's limit.
-        ctx.rollout_slots.end(&cluster.uid().unwrap_or_default());
+        ctx.rollout_slots.release(&cluster.uid().unwrap_or_default());
         report_other_operator(ctx, &api, &cluster, &other).await?;
-        return Ok(ControlFlow::Break(Some(LONGEST)));
+        return Ok(ControlFlow::Break(Some(MAX_BACKOFF)));
     }
     let stop = |reason, message| reject(ctx, &api, &cluster, Rejection { reason, message });
     let desired = match validate(&cluster, &ctx.settings.sidecar_image, &ctx.settings.cluster_domain) {
         Ok(desired) => desired,
         Err(invalid) => return stop(Reason::InvalidSpec, invalid.to_string()).await,
     };
-    let raw = match &cached {
-        Some(cached) => cached.raw.clone(),
+    let cluster_objects = match &cached {
+        Some(cached) => cached.cluster_objects.clone(),
         None => match read(ctx, &desired, cluster.metadata.deletion_timestamp.is_some()).await {
-            Ok(raw) => raw,
+            Ok(cluster_objects) => cluster_objects,
             Err(error @ Error::RestoredCopy { .. }) => {
                 return stop(Reason::RestoredCopy, error.to_string()).await;
             }
             Err(error) => return Err(report_read_error(ctx, &api, &cluster, error).await),
         },
     };
-    let (desired, is_cached) = (raw.resolve(desired), cached.is_some());
-    Ok(ControlFlow::Continue(Input { api, cluster, desired, raw, is_cached, change_count }))
+    let (desired, is_cached) = (cluster_objects.resolve(desired), cached.is_some());
+    Ok(ControlFlow::Continue(Input { api, cluster, desired, cluster_objects, is_cached, change_count }))
 }
 
-/// The PaxosCluster as the API server has it; the time until the next reconcile if it is gone or cannot be read.
+/// Fetches the PaxosCluster. Breaks with the time until the next reconcile if it is gone or cannot be parsed.
 async fn fetch(
     ctx: &Context,
     api: &Api<PaxosCluster>,
@@ -80,46 +82,46 @@ async fn fetch(
     name: &str,
 ) -> Result<ControlFlow<Option<Duration>, PaxosCluster>, Error> {
     match api.get_opt(name).await {
-        Ok(Some(mut fresh)) => {
-            fresh.metadata.managed_fields = None;
-            Ok(ControlFlow::Continue(fresh))
+        Ok(Some(mut cluster)) => {
+            cluster.metadata.managed_fields = None;
+            Ok(ControlFlow::Continue(cluster))
         }
         Ok(None) => Ok(ControlFlow::Break(None)),
         Err(kube::Error::SerdeError(why)) => {
             let meta = api.get_metadata_opt(name).await.map_err(Error::api("reading the PaxosCluster"))?;
-            meta.iter().filter_map(ResourceExt::uid).for_each(|uid| ctx.rollout_slots.end(&uid));
+            meta.iter().filter_map(ResourceExt::uid).for_each(|uid| ctx.rollout_slots.release(&uid));
             if let Some(meta) = meta
-                && finalizer::let_go(ctx, &meta.metadata).await?
+                && finalizer::release(ctx, &meta.metadata).await?
             {
                 return Ok(ControlFlow::Break(Some(Duration::ZERO)));
             }
-            unreadable(ctx, ns, name, &why.to_string()).await?;
-            Ok(ControlFlow::Break(Some(LONGEST)))
+            report_unparsable(ctx, ns, name, &why.to_string()).await?;
+            Ok(ControlFlow::Break(Some(MAX_BACKOFF)))
         }
         Err(error) => Err(Error::api("reading the PaxosCluster")(error)),
     }
 }
 
-/// Reports a spec that cannot be followed at all, or restored objects. Returns the time until the next reconcile.
+/// Reports an unusable spec or restored objects in the status, and ends the reconcile.
 async fn reject(
     ctx: &Context,
     api: &Api<PaxosCluster>,
-    fresh: &PaxosCluster,
+    cluster: &PaxosCluster,
     rejection: Rejection,
 ) -> Result<ControlFlow<Option<Duration>, Input>, Error> {
     // Nothing is rolled here until the spec is corrected.
-    ctx.rollout_slots.end(&fresh.uid().unwrap_or_default());
-    if finalizer::let_go(ctx, &fresh.metadata).await? {
+    ctx.rollout_slots.release(&cluster.uid().unwrap_or_default());
+    if finalizer::release(ctx, &cluster.metadata).await? {
         return Ok(ControlFlow::Break(Some(Duration::ZERO)));
     }
-    let generation = fresh.metadata.generation.unwrap_or(0);
-    let (old, now) = (status_of(fresh), ctx.now());
+    let generation = cluster.metadata.generation.unwrap_or(0);
+    let (old, now) = (status_of(cluster), ctx.now());
     let mut new = match rejection.reason {
         Reason::RestoredCopy => status::restored(&old, generation, now, &rejection.message),
         reason => status::invalid(&old, generation, now, reason, &rejection.message),
     };
     new.operator = Some(ctx.settings.lease.clone());
-    announce_changes(ctx, fresh, &new).await;
-    write_status(ctx, api, fresh, new).await?;
-    Ok(ControlFlow::Break(Some(LONGEST)))
+    publish_condition_events(ctx, cluster, &new).await;
+    write_status(ctx, api, cluster, new).await?;
+    Ok(ControlFlow::Break(Some(MAX_BACKOFF)))
 }

@@ -20,31 +20,30 @@ use crate::apply::{self, finalizer};
 use crate::context::Context;
 use crate::error::Error;
 use crate::model::observed::Observed;
-use crate::observe::{add_durations, dereference};
-use crate::plan::{self, GateKind, Outcome, Plan};
+use crate::observe::{add_durations, observe};
+use crate::plan::{self, BlockerKind, Outcome, Plan};
+use crate::status;
 use crate::validate::Desired;
 
-use crate::status;
-
 use input::Input;
-use publish::{announce_changes, announce_step, is_due, write_status};
+use publish::{is_due, publish_condition_events, publish_step, write_status};
 pub use requeue::requeue_after;
 pub(super) use watches::run;
 
-/// Reconciles a cluster once, from fresh reads to the status, and takes at most one step. Returns the time
-/// until the next reconcile, unless a change triggers it earlier; `None` if the cluster is gone. Between two
-/// reconciles it only polls the leader.
+/// Reconciles a cluster once, from fresh reads to the status, and takes at most one step. Returns the time until the next
+/// reconcile, unless a change triggers it earlier; `None` if the cluster is gone. Between two reconciles it only polls the
+/// leader.
 ///
 /// # Errors
-/// If the API server does not answer, or a member rejects a request.
+/// If the API server does not respond, or a member rejects a request.
 pub async fn reconcile(ctx: &Context, ns: &str, name: &str) -> Result<Option<Duration>, Error> {
-    if let Some(pause) = poll::run(ctx, ns, name).await? {
-        return Ok(Some(pause));
+    if let Some(delay) = poll::run(ctx, ns, name).await? {
+        return Ok(Some(delay));
     }
     let started = Instant::now();
     ctx.metrics.reconcile();
     let result = run_pipeline(ctx, ns, name).await;
-    ctx.metrics.took(started.elapsed().as_secs_f64());
+    ctx.metrics.observe_duration(started.elapsed().as_secs_f64());
     result
 }
 
@@ -55,48 +54,48 @@ async fn run_pipeline(ctx: &Context, ns: &str, name: &str) -> Result<Option<Dura
     };
 
     // Validate.
-    let Input { api, cluster, desired, raw, is_cached, change_count } =
+    let Input { api, cluster, desired, cluster_objects, is_cached, change_count } =
         match input::load(ctx, ns, name).await? {
             ControlFlow::Continue(input) => input,
             ControlFlow::Break(delay) => return Ok(delay),
         };
 
     // Observe.
-    let mut read = dereference(ctx, &cluster, &desired, raw.clone()).await;
-    add_durations(ctx, &desired, &mut read.observed);
+    let mut observation = observe(ctx, &cluster, &desired, cluster_objects.clone()).await;
+    add_durations(ctx, &desired, &mut observation.observed);
 
     // Plan. Never act on cached reads.
-    let plan = plan::plan(&desired, &read.observed);
+    let plan = plan::plan(&desired, &observation.observed);
     if is_cached && (plan.step.is_some() || !plan.pvcs.is_empty() || plan.finalizer.is_some()) {
         return reread();
     }
     log_plan(ctx, &desired, &plan);
 
     // Build and apply.
-    let mut rejections = read.rejections.clone();
+    let mut rejections = observation.rejections.clone();
     if finalizer::update(ctx, &desired, &cluster.metadata, &plan, &mut rejections).await? {
         return reread();
     }
-    let result = apply::execute(ctx, &desired, &read, &plan, &mut rejections).await;
+    let result = apply::execute(ctx, &desired, &observation, &plan, &mut rejections).await;
     let outcome = result.as_ref().cloned().unwrap_or(Outcome::Nothing);
-    read.observed.awaits_rollout_slot = ctx.awaits_rollout_slot(&desired.name.uid);
+    observation.observed.awaits_rollout_slot = ctx.awaits_rollout_slot(&desired.name.uid);
 
     // Status. Never write it from cached reads: it would keep reporting health while a watch lags.
-    let mut status = status::compose(&desired, &read.observed, &plan, &outcome, &rejections);
+    let mut status = status::compose(&desired, &observation.observed, &plan, &outcome, &rejections);
     status.operator = Some(ctx.settings.lease.clone());
-    if is_cached && is_due(ctx, &cluster, &status) && !mutant!(ToldByOldReads) {
+    if is_cached && is_due(ctx, &cluster, &status) && !mutant!(StatusFromCachedReads) {
         return reread();
     }
     let is_ready = status.conditions.iter().any(|c| c.type_ == "Ready" && c.status == "True");
     // A failed reconcile still reports what the cluster waits for, but has not confirmed that it is Ready.
     let mut written = None;
     if result.is_ok() || !is_ready {
-        announce_changes(ctx, &cluster, &status).await;
+        publish_condition_events(ctx, &cluster, &status).await;
         written = write_status(ctx, &api, &cluster, status).await?;
     }
     result?;
     if let (Some(step), Outcome::Done) = (&plan.step, &outcome) {
-        announce_step(ctx, &cluster, &desired, step).await;
+        publish_step(ctx, &cluster, &desired, step).await;
     }
 
     // Requeue.
@@ -104,27 +103,30 @@ async fn run_pipeline(ctx: &Context, ns: &str, name: &str) -> Result<Option<Dura
     if !is_idle {
         ctx.invalidate_reads(ns, name);
     } else if written.is_some() || !is_cached {
-        ctx.cache_reads(ns, name, change_count, written.unwrap_or(cluster), raw);
+        ctx.cache_reads(ns, name, change_count, written.unwrap_or(cluster), cluster_objects);
     }
-    if is_rollout_over(&desired, &read.observed, &plan, is_idle) {
-        ctx.rollout_slots.end(&desired.name.uid);
+    if is_rollout_over(&desired, &observation.observed, &plan, is_idle) {
+        ctx.rollout_slots.release(&desired.name.uid);
     }
-    let delay = requeue::after_success(ctx, &desired, &read.observed, &plan, &outcome, is_ready);
-    Ok(Some(poll::start(ctx, desired, &read, change_count, delay)))
+    let delay = requeue::after_success(ctx, &desired, &observation.observed, &plan, &outcome, is_ready);
+    Ok(Some(poll::start(ctx, desired, &observation, change_count, delay)))
 }
 
 /// Whether a cluster releases its rollout slot: it is stable, or it waits for its user.
 fn is_rollout_over(desired: &Desired, observed: &Observed, plan: &Plan, nothing_done: bool) -> bool {
-    let still = matches!(&plan.gate, Some(gate) if gate.forbids_writes() || matches!(gate.kind, GateKind::Hibernated | GateKind::RestartBlocked));
-    // Not `Ready`: a rejected size or Service, or a full disk, may last, and says nothing of the pods.
+    let is_suspended = plan.blocker.as_ref().is_some_and(|blocker| {
+        blocker.forbids_writes()
+            || matches!(blocker.kind, BlockerKind::Hibernated | BlockerKind::RestartBlocked)
+    });
+    // Not the `Ready` condition: a rejected size or Service, or a full disk, may last, and says nothing about the pods.
     let stable = || plan::View::new(desired, observed).is_rolled_out();
-    still || (plan.step.is_none() && nothing_done && stable())
+    is_suspended || (plan.step.is_none() && nothing_done && stable())
 }
 
 fn log_plan(ctx: &Context, desired: &Desired, plan: &Plan) {
-    if let Some(gate) = &plan.gate {
-        ctx.metrics.gate(gate.kind);
-        debug!(gate = gate.kind.as_str(), size = plan.size, "waits: {}", gate.message);
+    if let Some(blocker) = &plan.blocker {
+        ctx.metrics.blocker(blocker.kind);
+        debug!(blocker = blocker.kind.as_str(), size = plan.size, "waits: {}", blocker.message);
     } else if let Some(step) = &plan.step {
         debug!(step = step.as_str(), size = plan.size, "next: {}", plan::describe(desired, step));
     }

@@ -11,7 +11,7 @@ use crate::error::Error;
 use crate::members::{MemberRequest, MemberResponse, target};
 use crate::model::names::MemberId;
 use crate::model::observed::Report;
-use crate::observe::Dereferenced;
+use crate::observe::Observation;
 use crate::plan::{RoleLabel, View, majority};
 use crate::validate::Desired;
 
@@ -28,16 +28,17 @@ fn healthy(leader: &Report) -> BTreeSet<MemberId> {
 pub(crate) fn start(
     ctx: &Context,
     desired: Desired,
-    read: &Dereferenced,
+    observation: &Observation,
     changes: Option<u64>,
-    pause: Duration,
+    delay: Duration,
 ) -> Duration {
-    let may_write = !desired.spec.paused && !read.observed.deleting;
+    let may_write = !desired.spec.paused && !observation.observed.deleting;
     let is_useful =
-        may_write && pause > INTERVAL && read.observed.budget.is_some() && !mutant!(LeaderNotPolled);
+        may_write && delay > INTERVAL && observation.observed.budget.is_some() && !mutant!(LeaderNotPolled);
     let name = desired.name.clone();
-    let Some(poll) = is_useful.then(|| LeaderPoll::new(ctx, desired, read, changes?, pause)).flatten() else {
-        return pause;
+    let Some(poll) = is_useful.then(|| LeaderPoll::new(ctx, desired, observation, changes?, delay)).flatten()
+    else {
+        return delay;
     };
     ctx.set_poll(&name.namespace, &name.name, poll);
     INTERVAL
@@ -48,11 +49,14 @@ pub(crate) async fn run(ctx: &Context, namespace: &str, name: &str) -> Result<Op
     let Some(poll) = ctx.take_poll(namespace, name) else { return Ok(None) };
     let left = Duration::try_from(poll.next_reconcile.duration_since(ctx.now())).unwrap_or_default();
     let is_unchanged = ctx.change_count(namespace, name) == Some(poll.changes)
-        && poll.stamps.iter().all(|(kind, name, stamp)| ctx.watched.stamp(*kind, namespace, name) == *stamp);
+        && poll
+            .stamps
+            .iter()
+            .all(|(kind, name, stamp)| ctx.watch_cache.stamp(*kind, namespace, name) == *stamp);
     if !is_unchanged {
         return Ok(None);
     }
-    let now_healthy = match ctx.members.ask(&poll.leader, MemberRequest::Status).await {
+    let now_healthy = match ctx.members.send(&poll.leader, MemberRequest::Status).await {
         Ok(MemberResponse::Report(report)) if report.leads => healthy(&report),
         // Only a reconcile finds the new leader.
         Ok(_) => BTreeSet::new(),
@@ -65,7 +69,7 @@ pub(crate) async fn run(ctx: &Context, namespace: &str, name: &str) -> Result<Op
         ctx.set_poll(namespace, name, poll);
         return Ok(Some(left.min(INTERVAL)));
     }
-    // The labels come before the reconcile, which waits seconds for a member that does not answer.
+    // Update the labels before the reconcile, which waits seconds for an unreachable member.
     let relabel = |(member, label): &(MemberId, RoleLabel)| RoleLabel {
         counted: now_healthy.contains(member),
         ..label.clone()
@@ -73,7 +77,7 @@ pub(crate) async fn run(ctx: &Context, namespace: &str, name: &str) -> Result<Op
     let labels: Vec<RoleLabel> = poll.counted.iter().map(relabel).collect();
     // A leader without a quorum may be the one that is partitioned.
     if labels.iter().filter(|label| label.counted).count() >= poll.quorum {
-        apply::uncount(ctx, &poll.desired, &labels).await?;
+        apply::remove_from_budget(ctx, &poll.desired, &labels).await?;
     }
     ctx.invalidate_reads(namespace, name);
     Ok(None)
@@ -83,27 +87,32 @@ impl LeaderPoll {
     fn new(
         ctx: &Context,
         desired: Desired,
-        read: &Dereferenced,
+        observation: &Observation,
         changes: u64,
-        pause: Duration,
+        delay: Duration,
     ) -> Option<LeaderPoll> {
-        let view = View::new(&desired, &read.observed);
+        let view = View::new(&desired, &observation.observed);
         let (ordinal, report) = view.leader.filter(|_| view.voters().len() >= 3)?;
-        let leader =
-            target(&desired, ordinal, read.observed.pods.get(&ordinal)?, &read.access, report.trust)?;
+        let leader = target(
+            &desired,
+            ordinal,
+            observation.observed.pods.get(&ordinal)?,
+            &observation.access,
+            report.trust,
+        )?;
         let counted = view.voters().into_iter().filter_map(|member| {
             let ordinal = *view.member_ordinals.get(&member)?;
-            let pod = read.observed.pods.get(&ordinal).filter(|pod| pod.counted)?;
+            let pod = observation.observed.pods.get(&ordinal).filter(|pod| pod.counted)?;
             Some((member, RoleLabel { ordinal, uid: pod.uid.clone(), role: "voter", counted: true }))
         });
         let mut counted: Vec<_> = counted.collect();
         counted.sort_by_key(|(_, label)| label.ordinal);
         let stamp = |(kind, name): (Kind, String)| {
-            let stamp = ctx.watched.stamp(kind, &desired.name.namespace, &name);
+            let stamp = ctx.watch_cache.stamp(kind, &desired.name.namespace, &name);
             (kind, name, stamp)
         };
-        let stamps = build::surrounding_names(&desired.name).map(stamp).into();
-        let next_reconcile = ctx.now().checked_add(pause).ok()?;
+        let stamps = build::supporting_names(&desired.name).map(stamp).into();
+        let next_reconcile = ctx.now().checked_add(delay).ok()?;
         Some(LeaderPoll {
             healthy: healthy(report),
             leader,

@@ -8,18 +8,17 @@ use tracing::{debug, warn};
 use crate::context::Context;
 use crate::error::Error;
 use crate::model::observed::Observed;
-use crate::plan::{self, GateKind, Outcome, Plan};
+use crate::plan::{self, BlockerKind, Outcome, Plan};
 use crate::validate::Desired;
 
-/// Time between two reconciles of a cluster whose members run, so that one that is cut off or
-/// full is reported soon.
+/// Time between two reconciles of a cluster whose members run, so that one that is partitioned or full is reported soon.
 const POLL_INTERVAL: Duration = Duration::from_secs(10);
 /// The same for a cluster whose members do not run.
-const AT_REST: Duration = Duration::from_secs(30);
+const IDLE_INTERVAL: Duration = Duration::from_secs(30);
 /// The same for a cluster about which only the watches can report anything new.
-const WATCHED: Duration = Duration::from_secs(900);
-/// Longest pause after consecutive failures.
-pub(crate) const LONGEST: Duration = Duration::from_secs(60);
+const WATCHED_INTERVAL: Duration = Duration::from_secs(900);
+/// Longest delay after consecutive failures.
+pub(crate) const MAX_BACKOFF: Duration = Duration::from_secs(60);
 
 /// Time until the next reconcile after one that succeeded.
 pub(crate) fn after_success(
@@ -31,95 +30,99 @@ pub(crate) fn after_success(
     is_ready: bool,
 ) -> Duration {
     ctx.succeeded(&desired.name.uid);
-    match plan.gate.as_ref().filter(|gate| is_covered_by_watches(gate.kind, observed)) {
-        Some(gate) => fallback_interval(ctx, desired, gate.kind, observed),
-        None => pause(ctx, desired, plan, outcome, is_ready),
+    match plan.blocker.as_ref().filter(|blocker| is_covered_by_watches(blocker.kind, observed)) {
+        Some(blocker) => fallback_interval(ctx, desired, blocker.kind, observed),
+        None => delay(ctx, desired, plan, outcome, is_ready),
     }
 }
 
 /// Time until the next reconcile: none after a step, short while something is awaited, else longer. Changes
 /// of pods, sets and PVCs trigger it earlier. Repeated steps and waits back off.
-fn pause(ctx: &Context, desired: &Desired, plan: &Plan, outcome: &Outcome, at_rest: bool) -> Duration {
+fn delay(ctx: &Context, desired: &Desired, plan: &Plan, outcome: &Outcome, is_ready: bool) -> Duration {
     let uid = &desired.name.uid;
-    match (outcome, &plan.gate, &plan.step) {
-        (Outcome::Refused(_), _, _) => {
-            backoff(Duration::from_secs(2), ctx.waits(uid, "eviction").saturating_sub(1) / 4, LONGEST)
+    match (outcome, &plan.blocker, &plan.step) {
+        (Outcome::Blocked(_), _, _) => {
+            backoff(Duration::from_secs(2), ctx.waits(uid, "eviction").saturating_sub(1) / 4, MAX_BACKOFF)
         }
-        (Outcome::Again | Outcome::Adopted | Outcome::Deferred, _, _) => Duration::from_millis(100),
+        (Outcome::SetWritten | Outcome::Adopted | Outcome::Deferred, _, _) => Duration::from_millis(100),
         // A step that has no effect must not be repeated twenty times a second.
         (Outcome::Done, _, Some(step)) => {
-            let again = ctx.repeats(uid, &plan::describe(desired, step)).saturating_sub(1);
-            backoff(Duration::from_millis(50), again, AT_REST)
+            let repeats = ctx.repeats(uid, &plan::describe(desired, step)).saturating_sub(1);
+            backoff(Duration::from_millis(50), repeats, IDLE_INTERVAL)
         }
-        (_, Some(gate), _) => {
-            let (base, most) = backoff_range(gate.kind);
-            backoff(base, ctx.waits(uid, gate.kind.as_str()) / 8, most)
+        (_, Some(blocker), _) => {
+            let (base, max) = backoff_range(blocker.kind);
+            backoff(base, ctx.waits(uid, blocker.kind.as_str()) / 8, max)
         }
         // Nothing is due; a member is still starting by itself.
-        _ if !at_rest => backoff(Duration::from_secs(1), ctx.waits(uid, "ready") / 8, POLL_INTERVAL),
+        _ if !is_ready => backoff(Duration::from_secs(1), ctx.waits(uid, "ready") / 8, POLL_INTERVAL),
         _ => POLL_INTERVAL,
     }
 }
 
-/// Whether only a watch can report that a gate opens: it waits for a person, or for the first
-/// node of unscheduled pods.
-fn is_covered_by_watches(gate: GateKind, observed: &Observed) -> bool {
-    let unplaced = || {
+/// Whether a watch will report the end of a wait: it is for the user, or for the scheduling of the first pod.
+fn is_covered_by_watches(blocker: BlockerKind, observed: &Observed) -> bool {
+    let unscheduled = || {
         let pods = observed.set.as_ref().map_or(0, |s| usize::try_from(s.replicas).unwrap_or(0));
         // Failures to create a pod appear in Events, which are not watched.
         observed.pods.len() >= pods && observed.pods.values().all(|p| p.node.is_none())
     };
-    match gate {
-        GateKind::Hibernated | GateKind::InvalidSpec => true,
-        // The deletion waits for the operator, which may have been rejected a PVC.
-        GateKind::Deleting => !observed.held,
-        // Once the log is formed, members may be lost with their nodes, which are not watched.
-        GateKind::PodsStarting => observed.status.cluster_id.is_none() && unplaced(),
+    match blocker {
+        BlockerKind::Hibernated | BlockerKind::InvalidSpec => true,
+        // The deletion waits for the operator, whose patch of a PVC may have been rejected.
+        BlockerKind::Deleting => !observed.has_finalizer,
+        // Once the log is bootstrapped, members may be lost with their nodes, which are not watched.
+        BlockerKind::PodsStarting => observed.status.cluster_id.is_none() && unscheduled(),
         _ => false,
     }
 }
 
 /// Time until the next reconcile if no watch reports a change: increasingly long, but
 /// not beyond the deadline.
-fn fallback_interval(ctx: &Context, desired: &Desired, gate: GateKind, observed: &Observed) -> Duration {
-    let waits = ctx.waits(&desired.name.uid, gate.as_str()).saturating_sub(1);
-    let pause = backoff(Duration::from_secs(1), waits, WATCHED);
-    let began = observed.status.operation.as_ref().map(|o| o.started_at.0);
-    let left = began.map(|at| desired.deadline_seconds - observed.now.duration_since(at).as_secs() + 1);
+fn fallback_interval(
+    ctx: &Context,
+    desired: &Desired,
+    blocker: BlockerKind,
+    observed: &Observed,
+) -> Duration {
+    let waits = ctx.waits(&desired.name.uid, blocker.as_str()).saturating_sub(1);
+    let delay = backoff(Duration::from_secs(1), waits, WATCHED_INTERVAL);
+    let started_at = observed.status.operation.as_ref().map(|o| o.started_at.0);
+    let left = started_at.map(|at| desired.deadline_seconds - observed.now.duration_since(at).as_secs() + 1);
     match left.and_then(|seconds| u64::try_from(seconds).ok()).filter(|seconds| *seconds > 0) {
-        Some(left) => pause.min(Duration::from_secs(left)),
-        None => pause,
+        Some(left) => delay.min(Duration::from_secs(left)),
+        None => delay,
     }
 }
 
-/// The first and the longest pause while a gate is closed. Members must be asked for what only they know;
-/// watches report what Kubernetes does.
-fn backoff_range(gate: GateKind) -> (Duration, Duration) {
-    match gate {
-        GateKind::Hibernated | GateKind::Paused | GateKind::Deleting | GateKind::InvalidSpec => {
-            (AT_REST, AT_REST)
+/// The first and the longest delay for a blocker. Members must be polled for what only they know; watches report what
+/// Kubernetes does.
+fn backoff_range(blocker: BlockerKind) -> (Duration, Duration) {
+    match blocker {
+        BlockerKind::Hibernated | BlockerKind::Paused | BlockerKind::Deleting | BlockerKind::InvalidSpec => {
+            (IDLE_INTERVAL, IDLE_INTERVAL)
         }
-        GateKind::ForeignDisks => (Duration::from_secs(10), AT_REST),
-        GateKind::CatchingUp
-        | GateKind::ChangePending
-        | GateKind::Retiring
-        | GateKind::BootstrapAgreement
-        | GateKind::NoLeader
-        | GateKind::RevisionUnknown
-        | GateKind::MembersNotReady
-        | GateKind::NoSuccessor => (Duration::from_millis(400), Duration::from_secs(5)),
-        GateKind::PodsStarting
-        | GateKind::PodsStopping
-        | GateKind::ClaimTerminating
-        | GateKind::QuorumAtRisk
-        | GateKind::QuorumLost
-        | GateKind::Refused
-        | GateKind::RestartBlocked
-        | GateKind::Unreachable => (Duration::from_secs(1), POLL_INTERVAL),
+        BlockerKind::ForeignDisks => (Duration::from_secs(10), IDLE_INTERVAL),
+        BlockerKind::CatchingUp
+        | BlockerKind::ChangePending
+        | BlockerKind::Retiring
+        | BlockerKind::BootstrapAgreement
+        | BlockerKind::NoLeader
+        | BlockerKind::RevisionUnknown
+        | BlockerKind::MembersNotReady
+        | BlockerKind::NoSuccessor => (Duration::from_millis(400), Duration::from_secs(5)),
+        BlockerKind::PodsStarting
+        | BlockerKind::PodsStopping
+        | BlockerKind::ClaimTerminating
+        | BlockerKind::QuorumAtRisk
+        | BlockerKind::QuorumLost
+        | BlockerKind::Refused
+        | BlockerKind::RestartBlocked
+        | BlockerKind::Unreachable => (Duration::from_secs(1), POLL_INTERVAL),
     }
 }
 
-/// Between 3/4 and 5/4 of a duration, so that many clusters are not reconciled in step.
+/// Adds ±25% of jitter, so that many clusters are not reconciled in lockstep.
 pub(crate) fn jittered(base: Duration) -> Duration {
     let random = uuid::Uuid::new_v4().as_bytes()[0];
     base.mul_f64(0.75 + f64::from(random) / 255.0 / 2.0)
@@ -131,12 +134,12 @@ fn after_failure(ctx: &Context, ns: &str, name: &str, uid: &str, error: &Error) 
     ctx.metrics.error(error.kind());
     let object = format!("paxoscluster/{ns}/{name}");
     if error.is_stale_plan() {
-        debug!(object, %error, "something has changed: plans again");
+        debug!(object, %error, "the plan is stale; replanning");
         return Duration::from_millis(300);
     }
     let failures = ctx.failed(uid);
-    warn!(object, %error, failures, "the reconcile failed and will be tried again");
-    backoff(Duration::from_millis(500), failures.saturating_sub(1), LONGEST)
+    warn!(object, %error, failures, "the reconcile failed; retrying");
+    backoff(Duration::from_millis(500), failures.saturating_sub(1), MAX_BACKOFF)
 }
 
 /// Exponential backoff: `first`, doubled `doublings` times, and at most `max`.
@@ -156,12 +159,12 @@ pub fn requeue_after(
     result: &Result<Option<Duration>, Error>,
 ) -> Duration {
     match result {
-        Ok(Some(pause)) => *pause,
+        Ok(Some(delay)) => *delay,
         Ok(None) => {
             ctx.forget(ns, name, uid);
-            // An API server that does not serve the resource yet answers as if the cluster were gone. If it is, the
-            // controller does not know it any more by then, and no reconcile follows.
-            LONGEST
+            // An API server that does not serve the resource yet also returns 404. If the cluster is really gone, the
+            // controller drops the requeue.
+            MAX_BACKOFF
         }
         Err(error) => {
             ctx.invalidate_reads(ns, name);

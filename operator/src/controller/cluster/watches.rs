@@ -32,7 +32,7 @@ use crate::model::names::LABEL_CLUSTER;
 /// operator's requests, including its lease.
 const MAX_CONCURRENT_RECONCILES: u16 = 32;
 
-/// Time limit of one reconcile: a dead connection to the API server must not block a cluster.
+/// Timeout of one reconcile: a dead connection to the API server must not block a cluster.
 const RECONCILE_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// The controller of one namespace, or of all.
@@ -46,8 +46,8 @@ pub(crate) async fn run(ctx: Arc<Context>, namespace: Option<String>, stop: watc
     let wanted = watcher(clusters, watcher::Config::default())
         .default_backoff()
         .inspect_ok(move |event| {
-            counts.watched.count_spec_change(&scope, event);
-            // No reconcile follows, because the controller knows no such object any more.
+            counts.watch_cache.count_spec_change(&scope, event);
+            // Clean up here: the controller does not reconcile a deleted object.
             if let watcher::Event::Delete(gone) = event {
                 let (ns, uid) = (gone.namespace().unwrap_or_default(), gone.uid().unwrap_or_default());
                 counts.forget(&ns, &gone.name_any(), &uid);
@@ -78,7 +78,7 @@ pub(crate) async fn run(ctx: Arc<Context>, namespace: Option<String>, stop: watc
                 Err(controller::Error::ObjectNotFound(gone)) => {
                     metrics.forget(&gone.namespace.unwrap_or_default(), &gone.name);
                 }
-                Err(error) => debug!(%error, "the controller reports"),
+                Err(error) => debug!(%error, "controller error"),
                 Ok(_) => {}
             }
             std::future::ready(())
@@ -112,14 +112,14 @@ where
         .default_backoff()
         .inspect(move |reported| {
             if kind == Some(Kind::StatefulSet) {
-                ctx.rollout_slots.note(&scope, reported);
+                ctx.rollout_slots.record(&scope, reported);
             }
             let Ok(event) = reported else { return };
             if let Some(kind) = kind {
-                ctx.watched.note(kind, &scope, event);
+                ctx.watch_cache.record(kind, &scope, event);
             }
             if matches!(kind, None | Some(Kind::StatefulSet | Kind::PodDisruptionBudget)) {
-                ctx.watched.count(plural, &scope, event, |object| {
+                ctx.watch_cache.count(plural, &scope, event, |object| {
                     let name = object.metadata.labels.as_ref()?.get(LABEL_CLUSTER)?;
                     Some((object.metadata.namespace.clone()?, name.clone()))
                 });
@@ -145,15 +145,14 @@ async fn reconcile_and_requeue(
     let span = info_span!("reconcile", object = format!("paxoscluster/{ns}/{name}"));
     let work = catch_panic(reconcile(&ctx, &ns, &name)).instrument(span);
     let result = tokio::time::timeout(RECONCILE_TIMEOUT, work).await.unwrap_or_else(|_| {
-        ctx.metrics.took(RECONCILE_TIMEOUT.as_secs_f64());
-        Err(Error::TooLong)
+        ctx.metrics.observe_duration(RECONCILE_TIMEOUT.as_secs_f64());
+        Err(Error::Timeout)
     });
-    let pause = requeue_after(&ctx, &ns, &name, &cluster.uid().unwrap_or_default(), &result);
-    Ok(Action::requeue(jittered(pause)))
+    let delay = requeue_after(&ctx, &ns, &name, &cluster.uid().unwrap_or_default(), &result);
+    Ok(Action::requeue(jittered(delay)))
 }
 
-/// Never called: a reconcile does not fail for the controller, but logs the error and returns when the
-/// next one is due.
+/// Never called: a failed reconcile logs its error and requeues itself.
 fn on_error(_: Arc<PartialObjectMeta<PaxosCluster>>, error: &Infallible, _: Arc<Context>) -> Action {
     match *error {}
 }

@@ -1,5 +1,5 @@
-//! Recoveries from a quorum that is lost permanently: the controller of [`PaxosRecovery`]. Only a person starts
-//! one, and only the report that this person has approved is carried out. docs: operator-rules.md, rule 13.
+//! Disaster recovery after the permanent loss of a quorum: the controller of [`PaxosRecovery`]. Only a user starts one, and
+//! only the report that the user has approved is executed. docs: operator-rules.md, rule 13.
 
 pub mod plan;
 
@@ -20,7 +20,7 @@ use tokio::sync::watch;
 use tracing::{Instrument, debug, info, info_span, warn};
 
 use crate::context::{Context, status_of};
-use crate::controller::cluster::publish::announce;
+use crate::controller::cluster::publish::publish_event;
 use crate::controller::runtime::{catch_panic, scoped, stopped};
 use crate::crd::{
     PaxosCluster, PaxosRecovery, PaxosRecoveryStatus, Phase, RecoveryOrder, RecoveryReport, SurvivorStatus,
@@ -29,18 +29,18 @@ use crate::error::Error;
 use crate::members::{MemberError, MemberRequest, MemberResponse};
 use crate::model::names::{ClusterId, MemberId};
 use crate::observe::installation;
-use crate::observe::{Dereferenced, dereference, read};
+use crate::observe::{Observation, observe, read};
 use crate::validate::{Desired, validate};
 
-use plan::{Cluster, Facts, Plan, Step};
+use plan::{Cluster, Input, Plan, Step};
 
-/// Time until the next reconcile while pods or a person are awaited.
+/// Time until the next reconcile while pods or a user are awaited.
 const REQUEUE_INTERVAL: Duration = Duration::from_secs(10);
-/// The same for a rejected recovery: whether its reason is gone. A change of the spec is seen at once.
-const REQUEUE_AFTER_FAILURE: Duration = Duration::from_secs(30);
+/// The same for a rejected recovery, to check whether the cause is gone. A change of the spec triggers a reconcile at once.
+const REQUEUE_AFTER_REJECTION: Duration = Duration::from_secs(30);
 /// Time until the next reconcile after a failure.
-const AFTER_FAILURE: Duration = Duration::from_secs(5);
-/// Time limit of requests to the API server.
+const REQUEUE_AFTER_ERROR: Duration = Duration::from_secs(5);
+/// Timeout of requests to the API server.
 const RECONCILE_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Runs the controller of one namespace, or of all, until `stop` becomes true.
@@ -57,7 +57,7 @@ pub async fn run(ctx: Arc<Context>, namespace: Option<String>, stop: watch::Rece
         .run(reconcile_and_requeue, on_error, ctx)
         .for_each(|result| async move {
             if let Err(error) = result {
-                debug!(%error, "the controller of recoveries reports");
+                debug!(%error, "recovery controller error");
             }
         })
         .await;
@@ -71,11 +71,11 @@ async fn reconcile_and_requeue(
     let span = info_span!("reconcile", object = format!("paxosrecovery/{ns}/{name}"));
     let result = catch_panic(reconcile(&ctx, &ns, &name)).instrument(span.clone()).await;
     Ok(match result {
-        Ok(Some(pause)) => Action::requeue(pause),
+        Ok(Some(delay)) => Action::requeue(delay),
         Ok(None) => Action::await_change(),
         Err(error) => {
-            span.in_scope(|| warn!(%error, "the recovery will be tried again"));
-            Action::requeue(AFTER_FAILURE)
+            span.in_scope(|| warn!(%error, "the reconcile of the recovery failed; retrying"));
+            Action::requeue(REQUEUE_AFTER_ERROR)
         }
     })
 }
@@ -85,36 +85,39 @@ fn on_error(_: Arc<PartialObjectMeta<PaxosRecovery>>, error: &Infallible, _: Arc
     match *error {}
 }
 
-/// Reconciles a recovery once, from fresh reads to the status, and takes at most one step. Returns the time
-/// until the next reconcile; `None` if only a change of the object matters.
+/// Reconciles a recovery once, from fresh reads to the status, and takes at most one step. Returns the time until the next
+/// reconcile; `None` if only a change of the object matters.
 ///
 /// # Errors
-/// If the API server does not answer.
+/// If the API server does not respond.
 pub async fn reconcile(ctx: &Context, ns: &str, name: &str) -> Result<Option<Duration>, Error> {
     let api: Api<PaxosRecovery> = Api::namespaced(ctx.client.clone(), ns);
-    let read = in_time(async { api.get_opt(name).await.map_err(Error::api("reading the PaxosRecovery")) });
-    let read = read.await?;
-    let Some(recovery) = read.filter(|r| r.metadata.deletion_timestamp.is_none()) else { return Ok(None) };
+    let observation =
+        with_timeout(async { api.get_opt(name).await.map_err(Error::api("reading the PaxosRecovery")) });
+    let observation = observation.await?;
+    let Some(recovery) = observation.filter(|r| r.metadata.deletion_timestamp.is_none()) else {
+        return Ok(None);
+    };
     let status = recovery.status.clone().unwrap_or_default();
     if matches!(status.phase, Some(Phase::Recovered | Phase::GivenUp)) {
         return Ok(None);
     }
-    let place = in_time(TargetCluster::of(ctx, ns, &recovery)).await?;
-    let facts = Facts {
+    let target = with_timeout(TargetCluster::of(ctx, ns, &recovery)).await?;
+    let input = Input {
         spec: recovery.spec.clone(),
         generation: recovery.metadata.generation.unwrap_or(0),
         status: status.clone(),
-        cluster: place.as_ref().map(TargetCluster::facts).map_err(Clone::clone),
-        fresh_id: ctx.outside.fresh_id(),
+        cluster: target.as_ref().map(TargetCluster::input).map_err(Clone::clone),
+        fresh_id: ctx.environment.fresh_id(),
     };
-    let plan = plan::plan(&facts);
-    let outcome = match (&plan.step, &place) {
-        (Some(step), Ok(place)) => place.take(ctx, &facts, step).await?,
+    let plan = plan::plan(&input);
+    let outcome = match (&plan.step, &target) {
+        (Some(step), Ok(target)) => target.take(ctx, &input, step).await?,
         _ => Outcome::Nothing,
     };
-    let new = compose(&facts, &plan, &outcome);
+    let new = compose(&input, &plan, &outcome);
     if new != status {
-        tell(ctx, &recovery, &new).await;
+        publish_phase(ctx, &recovery, &new).await;
         let mut object = recovery.clone();
         object.status = Some(new);
         let params = PostParams {
@@ -122,21 +125,21 @@ pub async fn reconcile(ctx: &Context, ns: &str, name: &str) -> Result<Option<Dur
             ..PostParams::default()
         };
         let written = api.replace_status(name, &params, &object);
-        in_time(async { written.await.map_err(Error::api("writing the status of the PaxosRecovery")) })
+        with_timeout(async { written.await.map_err(Error::api("writing the status of the PaxosRecovery")) })
             .await?;
     }
     Ok(match (&outcome, plan.phase) {
-        (Outcome::Done | Outcome::Surveyed(_), _) => Some(Duration::ZERO),
+        (Outcome::Done | Outcome::Reported(_), _) => Some(Duration::ZERO),
         (_, Phase::Recovered | Phase::GivenUp) => None,
-        (_, Phase::Refused) => Some(REQUEUE_AFTER_FAILURE),
+        (_, Phase::Refused) => Some(REQUEUE_AFTER_REJECTION),
         _ => Some(REQUEUE_INTERVAL),
     })
 }
 
-/// Gives requests to the API server a limit: a dead connection must not block a recovery. What a member is asked has
-/// limits of its own.
-async fn in_time<T>(work: impl Future<Output = Result<T, Error>>) -> Result<T, Error> {
-    tokio::time::timeout(RECONCILE_TIMEOUT, work).await.unwrap_or(Err(Error::TooLong))
+/// Applies a timeout to requests to the API server, so a dead connection cannot block a recovery. Requests to members have
+/// their own.
+async fn with_timeout<T>(work: impl Future<Output = Result<T, Error>>) -> Result<T, Error> {
+    tokio::time::timeout(RECONCILE_TIMEOUT, work).await.unwrap_or(Err(Error::Timeout))
 }
 
 /// The result of a step.
@@ -144,40 +147,40 @@ async fn in_time<T>(work: impl Future<Output = Result<T, Error>>) -> Result<T, E
 enum Outcome {
     /// There was no step.
     Nothing,
-    /// It was done.
+    /// The request succeeded.
     Done,
     /// A survivor has reported.
-    Surveyed(Box<RecoveryReport>),
-    /// The member rejects the request, and nothing has changed: a person has to look at it.
-    Refused(String),
-    /// The member does not answer, or is not ready for it.
-    Later(String),
+    Reported(Box<RecoveryReport>),
+    /// The member rejected the request, and nothing has changed. The user has to act.
+    Rejected(String),
+    /// The member is unreachable or busy; retry later.
+    Retry(String),
 }
 
 /// The status after this reconcile.
-fn compose(facts: &Facts, plan: &Plan, outcome: &Outcome) -> PaxosRecoveryStatus {
-    let mut status = facts.status.clone();
-    status.observed_generation = Some(facts.generation);
+fn compose(input: &Input, plan: &Plan, outcome: &Outcome) -> PaxosRecoveryStatus {
+    let mut status = input.status.clone();
+    status.observed_generation = Some(input.generation);
     (status.phase, status.message) = (Some(plan.phase), plan.message.clone());
-    let order = facts.cluster.as_ref().ok().and_then(|cluster| cluster.order.as_ref());
+    let order = input.cluster.as_ref().ok().and_then(|cluster| cluster.order.as_ref());
     if let Some(order) = order.filter(|_| plan.phase != Phase::GivenUp) {
         // Another PaxosRecovery may have begun it, and is gone.
         status.new_cluster_id = Some(order.new_cluster_id.clone());
     }
-    let begun = order.is_some();
+    let has_begun = order.is_some();
     match (outcome, &plan.step) {
-        (Outcome::Surveyed(report), _) => status.report = Some((**report).clone()),
+        (Outcome::Reported(report), _) => status.report = Some((**report).clone()),
         (Outcome::Done, Some(Step::Begin(order))) => {
             status.new_cluster_id = Some(order.new_cluster_id.clone())
         }
-        (Outcome::Refused(why), _) => {
+        (Outcome::Rejected(why), _) => {
             // The log is as it was: the next report shows what has changed.
             (status.report, status.new_cluster_id) = (None, None);
             (status.phase, status.message) = (Some(Phase::Refused), why.clone());
         }
-        (Outcome::Later(why), _) => status.message = format!("{}: {why}", plan.message),
-        // A report is of the moment in which these survivors answered.
-        _ if !begun && matches!(plan.phase, Phase::Refused | Phase::Waiting | Phase::GivenUp) => {
+        (Outcome::Retry(why), _) => status.message = format!("{}: {why}", plan.message),
+        // A report is valid only while these survivors are reachable.
+        _ if !has_begun && matches!(plan.phase, Phase::Refused | Phase::Waiting | Phase::GivenUp) => {
             status.report = None
         }
         _ => {}
@@ -186,7 +189,7 @@ fn compose(facts: &Facts, plan: &Plan, outcome: &Outcome) -> PaxosRecoveryStatus
 }
 
 /// Sends an Event for each new phase or message.
-async fn tell(ctx: &Context, recovery: &PaxosRecovery, new: &PaxosRecoveryStatus) {
+async fn publish_phase(ctx: &Context, recovery: &PaxosRecovery, new: &PaxosRecoveryStatus) {
     let old = recovery.status.clone().unwrap_or_default();
     let Some(phase) = new.phase.filter(|phase| old.phase != Some(*phase) || old.message != new.message)
     else {
@@ -196,14 +199,14 @@ async fn tell(ctx: &Context, recovery: &PaxosRecovery, new: &PaxosRecoveryStatus
         if matches!(phase, Phase::Refused | Phase::GivenUp) { EventType::Warning } else { EventType::Normal };
     let reason = format!("{phase:?}");
     info!(phase = reason, "{}", new.message);
-    announce(ctx, recovery, type_, &reason, &reason, &new.message).await;
+    publish_event(ctx, recovery, type_, &reason, &reason, &new.message).await;
 }
 
 /// The PaxosCluster of a recovery, and how to reach its members.
 struct TargetCluster {
     cluster: PaxosCluster,
     desired: Desired,
-    read: Dereferenced,
+    observation: Observation,
 }
 
 impl TargetCluster {
@@ -232,29 +235,40 @@ impl TargetCluster {
             Ok(desired) => desired,
             Err(invalid) => return Ok(Err(format!("PaxosCluster {name} is invalid: {invalid}"))),
         };
-        let raw = read(ctx, &desired, false).await?;
-        let desired = raw.resolve(desired);
-        let read = dereference(ctx, &cluster, &desired, raw).await;
-        Ok(Ok(TargetCluster { cluster, desired, read }))
+        let cluster_objects = read(ctx, &desired, false).await?;
+        let desired = cluster_objects.resolve(desired);
+        let observation = observe(ctx, &cluster, &desired, cluster_objects).await;
+        Ok(Ok(TargetCluster { cluster, desired, observation }))
     }
 
-    fn facts(&self) -> Cluster {
-        let observed = &self.read.observed;
+    fn input(&self) -> Cluster {
+        let observed = &self.observation.observed;
         let pod = |ordinal: &u32| self.desired.name.pod(*ordinal);
-        let is_silent = |ordinal: &u32| observed.silent.contains_key(ordinal);
-        let serving = observed.pods.iter().filter(|(o, p)| is_silent(o) && p.serving && !p.deleting);
+        let is_unreachable = |ordinal: &u32| observed.unreachable.contains_key(ordinal);
+        let sidecar_ready =
+            observed.pods.iter().filter(|(o, p)| is_unreachable(o) && p.sidecar_ready && !p.deleting);
         Cluster {
             id: observed.status.cluster_id.as_deref().and_then(|id| id.parse().ok()),
             reports: observed.reports.iter().map(|(ordinal, r)| (pod(ordinal), r.clone())).collect(),
-            silent: observed.silent.iter().map(|(ordinal, why)| (pod(ordinal), why.clone())).collect(),
-            serving: serving.map(|(ordinal, _)| pod(ordinal)).collect(),
-            without_space: observed.without_space.iter().map(pod).collect(),
+            unreachable: observed
+                .unreachable
+                .iter()
+                .map(|(ordinal, why)| (pod(ordinal), why.clone()))
+                .collect(),
+            sidecar_ready: sidecar_ready.map(|(ordinal, _)| pod(ordinal)).collect(),
+            disk_full: observed.disk_full.iter().map(pod).collect(),
             order: observed.status.recovery.clone(),
         }
     }
 
-    async fn take(&self, ctx: &Context, facts: &Facts, step: &Step) -> Result<Outcome, Error> {
-        let old = self.read.observed.status.cluster_id.as_deref().and_then(|id| id.parse::<ClusterId>().ok());
+    async fn take(&self, ctx: &Context, input: &Input, step: &Step) -> Result<Outcome, Error> {
+        let old = self
+            .observation
+            .observed
+            .status
+            .cluster_id
+            .as_deref()
+            .and_then(|id| id.parse::<ClusterId>().ok());
         let Some(cluster) = old else { return Ok(Outcome::Nothing) };
         match step {
             Step::Begin(order) => {
@@ -265,27 +279,27 @@ impl TargetCluster {
                 self.write(ctx, json!({ "recovery": null })).await?;
                 Ok(Outcome::Done)
             }
-            Step::HandOver { cluster: new } => self.hand_over(ctx, cluster, *new).await,
-            Step::Survey { pod } => {
-                let survivors = plan::survivors(&facts.spec).into_iter().collect();
-                let asked = self.ask(ctx, pod, MemberRequest::PlanRecovery { cluster, survivors }).await;
-                Ok(match asked {
+            Step::SwitchLog { cluster: new } => self.switch_log(ctx, cluster, *new).await,
+            Step::RequestReport { pod } => {
+                let survivors = plan::survivors(&input.spec).into_iter().collect();
+                let requested = self.send(ctx, pod, MemberRequest::PlanRecovery { cluster, survivors }).await;
+                Ok(match requested {
                     Ok(MemberResponse::Recovery(planned)) => {
-                        Outcome::Surveyed(Box::new(self.report(pod, &planned)))
+                        Outcome::Reported(Box::new(self.report(pod, &planned)))
                     }
-                    Ok(_) => Outcome::Later("its answer is no report".to_owned()),
-                    Err(error) => not_done(&error),
+                    Ok(_) => Outcome::Retry("its response is not a recovery plan".to_owned()),
+                    Err(error) => failure_outcome(&error),
                 })
             }
             Step::Recover(order) => {
-                let outcome = match order_for(cluster, order) {
-                    Some(ask) => self.ask(ctx, &order.pod, ask).await,
+                let outcome = match recover_request(cluster, order) {
+                    Some(request) => self.send(ctx, &order.pod, request).await,
                     None => {
-                        return Ok(Outcome::Refused("status.recovery is not as it was written".to_owned()));
+                        return Ok(Outcome::Rejected("status.recovery is not as it was written".to_owned()));
                     }
                 };
-                let outcome = outcome.map_or_else(|error| not_done(&error), |_| Outcome::Done);
-                if matches!(outcome, Outcome::Refused(_)) {
+                let outcome = outcome.map_or_else(|error| failure_outcome(&error), |_| Outcome::Done);
+                if matches!(outcome, Outcome::Rejected(_)) {
                     // Nothing has changed on its disk, so that another plan may be approved.
                     self.write(ctx, json!({ "recovery": null })).await?;
                 }
@@ -306,21 +320,28 @@ impl TargetCluster {
         let api: Api<PaxosCluster> = Api::namespaced(ctx.client.clone(), ns);
         let patch = Patch::Merge(&patch);
         let patched = api.patch_status(name, &params, &patch);
-        in_time(async { patched.await.map_err(Error::api("writing the recovery into the PaxosCluster")) })
-            .await?;
-        // The operator's own writes of a status are no news to the cluster's reconcile, but this one is.
+        with_timeout(async {
+            patched.await.map_err(Error::api("writing the recovery into the PaxosCluster"))
+        })
+        .await?;
+        // Changes of the status do not trigger the cluster's reconcile, so count this one explicitly.
         let changed = || Some((ns.clone(), name.clone()));
-        ctx.watched.count("paxosrecoveries", ns, &watcher::Event::Apply(()), |()| changed());
+        ctx.watch_cache.count("paxosrecoveries", ns, &watcher::Event::Apply(()), |()| changed());
         Ok(())
     }
 
-    async fn ask(&self, ctx: &Context, pod: &str, ask: MemberRequest) -> Result<MemberResponse, MemberError> {
+    async fn send(
+        &self,
+        ctx: &Context,
+        pod: &str,
+        request: MemberRequest,
+    ) -> Result<MemberResponse, MemberError> {
         let ordinal = self.desired.name.ordinal_of_pod(pod).unwrap_or(u32::MAX);
-        self.read.send(ctx, &self.desired, ordinal, ask).await
+        self.observation.send(ctx, &self.desired, ordinal, request).await
     }
 
-    /// Makes the new log that of the PaxosCluster.
-    async fn hand_over(&self, ctx: &Context, old: ClusterId, new: ClusterId) -> Result<Outcome, Error> {
+    /// Switches the PaxosCluster to the new log.
+    async fn switch_log(&self, ctx: &Context, old: ClusterId, new: ClusterId) -> Result<Outcome, Error> {
         let mut former = status_of(&self.cluster).former_cluster_ids;
         former.push(old.to_string());
         let status = json!({ "clusterId": new.to_string(), "formerClusterIds": former, "recovery": null });
@@ -330,7 +351,7 @@ impl TargetCluster {
 
     fn report(&self, pod: &str, planned: &PlanRecoveryResponse) -> RecoveryReport {
         let number = |n: u64| i64::try_from(n).unwrap_or(i64::MAX);
-        let reports = &self.read.observed.reports;
+        let reports = &self.observation.observed.reports;
         let home =
             |member: u64| reports.iter().find(|(_, r)| r.member.0 == member).map(|(ordinal, _)| *ordinal);
         let survivors = planned.survivors.iter().map(|survivor| SurvivorStatus {
@@ -354,7 +375,7 @@ impl TargetCluster {
 }
 
 /// The request that carries out a recorded recovery; `None` if it cannot be read.
-fn order_for(cluster: ClusterId, order: &RecoveryOrder) -> Option<MemberRequest> {
+fn recover_request(cluster: ClusterId, order: &RecoveryOrder) -> Option<MemberRequest> {
     let ids = |ids: &[String]| ids.iter().map(|id| id.parse().ok()).collect::<Option<Vec<MemberId>>>();
     Some(MemberRequest::Recover {
         cluster,
@@ -365,18 +386,18 @@ fn order_for(cluster: ClusterId, order: &RecoveryOrder) -> Option<MemberRequest>
     })
 }
 
-/// A rejection needs a person, and nothing has changed; everything else is tried again.
-fn not_done(error: &MemberError) -> Outcome {
+/// A rejection needs a user, and nothing has changed; everything else is tried again.
+fn failure_outcome(error: &MemberError) -> Outcome {
     match error {
-        MemberError::Refused { code: tonic::Code::FailedPrecondition, message, .. } => {
-            Outcome::Refused(message.clone())
+        MemberError::Rejected { code: tonic::Code::FailedPrecondition, message, .. } => {
+            Outcome::Rejected(message.clone())
         }
-        // The same code also says that the member is busy, maybe with this very request.
-        MemberError::Refused { code: tonic::Code::ResourceExhausted, message, .. }
+        // The same code is also returned by a member that is busy, maybe with this very request.
+        MemberError::Rejected { code: tonic::Code::ResourceExhausted, message, .. }
             if message.contains("DISK_FULL") =>
         {
-            Outcome::Refused(message.clone())
+            Outcome::Rejected(message.clone())
         }
-        other => Outcome::Later(other.to_string()),
+        other => Outcome::Retry(other.to_string()),
     }
 }

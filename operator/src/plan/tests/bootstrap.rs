@@ -1,36 +1,36 @@
-//! Bootstrap members that are lost before the log is formed.
+//! Bootstrap, and the loss of members during it.
 
-use super::fixture::{LOG, World};
+use super::fixture::{Fixture, LOG};
 use crate::model::names::MemberId;
 use crate::model::observed::MemberState;
-use crate::plan::{GateKind, Step};
+use crate::plan::{BlockerKind, Step};
 
-/// O6: the disk of a bootstrap member is lost after the list was recorded and before all bootstrap members confirmed it.
+/// The disk of a bootstrap member is lost after the list was recorded and before all bootstrap members confirmed it.
 #[test]
 fn bootstrap_restarts_after_losing_a_minority() {
     for (initialized, then) in [(0, "record 3 members"), (1, "renew 0"), (2, "renew 0")] {
-        let mut world = World::bootstrapping(3);
+        let mut fixture = Fixture::bootstrapping(3);
         for ordinal in 0..initialized {
-            let report = world.report(ordinal);
+            let report = fixture.report(ordinal);
             (report.state, report.cluster) = (MemberState::Joining, Some(LOG));
         }
-        world.wipe(2);
-        world.o.fresh_id = uuid::Uuid::from_u128(99);
-        let step = world.next().step;
+        fixture.wipe(2);
+        fixture.observed.fresh_id = uuid::Uuid::from_u128(99);
+        let step = fixture.next().step;
         let Some(Step::RecordBootstrap { cluster, members, .. }) = step else { panic!("{step:?}") };
         assert!(members.is_empty() && cluster != LOG, "the list is abandoned, and its id with it");
-        world.o.status.bootstrap.as_mut().unwrap().members.clear();
-        assert_eq!(world.step(), then);
+        fixture.observed.status.bootstrap.as_mut().unwrap().members.clear();
+        assert_eq!(fixture.step(), then);
     }
 }
 
-/// The same while volumes change places: the new disk is not where the lost one was. Found by the simulator's seed 4725.
+/// The same with swapped volumes: the new disk is not at the ordinal of the lost one (seed 4725).
 #[test]
 fn bootstrap_restarts_when_the_new_disk_is_at_another_ordinal() {
-    let mut world = World::bootstrapping(3);
-    world.o.reports.insert(0, world.o.reports[&2].clone());
-    world.wipe(2);
-    assert_eq!(world.step(), "record 0 members");
+    let mut fixture = Fixture::bootstrapping(3);
+    fixture.observed.reports.insert(0, fixture.observed.reports[&2].clone());
+    fixture.wipe(2);
+    assert_eq!(fixture.step(), "record 0 members");
 }
 
 /// Most bootstrap members are lost before the remaining one confirmed the list: they may have
@@ -38,62 +38,62 @@ fn bootstrap_restarts_when_the_new_disk_is_at_another_ordinal() {
 #[test]
 fn bootstrap_waits_for_the_user_after_losing_a_majority() {
     for (n, lost) in [(3, 1..3), (5, 2..5), (1, 0..1)] {
-        let mut world = World::bootstrapping(n);
-        lost.for_each(|ordinal| world.wipe(ordinal));
-        let gate = world.next().gate.unwrap();
-        assert_eq!(gate.kind, GateKind::BootstrapAgreement);
-        assert!(gate.message.contains("bring their volumes back"), "{}", gate.message);
+        let mut fixture = Fixture::bootstrapping(n);
+        lost.for_each(|ordinal| fixture.wipe(ordinal));
+        let blocker = fixture.next().blocker.unwrap();
+        assert_eq!(blocker.kind, BlockerKind::BootstrapAgreement);
+        assert!(blocker.message.contains("bring their volumes back"), "{}", blocker.message);
     }
 }
 
-/// A bootstrap member is lost after others confirmed the list: the log may have entries, so no new one is formed.
+/// A bootstrap member is lost after others confirmed the list: the log may have entries, so no new one is bootstrapped.
 #[test]
 fn member_lost_after_confirmation_is_replaced() {
-    let mut world = World::formed(3);
-    world.o.status.bootstrap.as_mut().unwrap().done = false;
-    world.wipe(2);
-    assert_eq!(world.step(), "confirm");
-    world.o.status.bootstrap.as_mut().unwrap().done = true;
-    assert_eq!(world.step(), "remove 2");
+    let mut fixture = Fixture::formed(3);
+    fixture.observed.status.bootstrap.as_mut().unwrap().done = false;
+    fixture.wipe(2);
+    assert_eq!(fixture.step(), "confirm");
+    fixture.observed.status.bootstrap.as_mut().unwrap().done = true;
+    assert_eq!(fixture.step(), "remove 2");
 }
 
 /// The same during an election: the other two may have chosen entries, so the bootstrap must not start again.
 #[test]
-fn a_confirmed_bootstrap_is_not_restarted_while_there_is_no_leader() {
-    let mut world = World::formed(3);
-    world.o.status.bootstrap.as_mut().unwrap().done = false;
-    world.o.reports.values_mut().for_each(|report| (report.leads, report.leader) = (false, None));
-    world.o.reports.insert(2, super::fixture::report(MemberId(777), None));
-    let plan = world.next();
+fn confirmed_bootstrap_is_not_restarted_without_a_leader() {
+    let mut fixture = Fixture::formed(3);
+    fixture.observed.status.bootstrap.as_mut().unwrap().done = false;
+    fixture.observed.reports.values_mut().for_each(|report| (report.leads, report.leader) = (false, None));
+    fixture.observed.reports.insert(2, super::fixture::report(MemberId(777), None));
+    let plan = fixture.next();
     assert_eq!(plan.step, None);
-    assert_eq!(plan.gate.unwrap().kind, GateKind::PodsStarting);
+    assert_eq!(plan.blocker.unwrap().kind, BlockerKind::PodsStarting);
 }
 
 #[test]
 fn pvcs_are_annotated_before_members_are_initialized() {
-    assert_eq!(World::empty(3).step(), "record 3 members");
-    let mut world = World::bootstrapping(3);
-    assert!(matches!(world.plan().step, Some(Step::Tighten { .. })));
-    assert_eq!(world.step(), "initialize [0, 1, 2]");
-    assert!(world.o.pvcs.values().all(|pvc| pvc.cluster == Some(LOG)));
+    assert_eq!(Fixture::empty(3).step(), "record 3 members");
+    let mut fixture = Fixture::bootstrapping(3);
+    assert!(matches!(fixture.plan().step, Some(Step::SyncMetadata { .. })));
+    assert_eq!(fixture.step(), "initialize [0, 1, 2]");
+    assert!(fixture.observed.pvcs.values().all(|pvc| pvc.cluster == Some(LOG)));
 }
 
 /// The PaxosCluster is deleted and created again before any member was initialized.
 #[test]
 fn interrupted_bootstrap_resumes_from_pvc_annotations() {
-    let mut world = World::bootstrapping(3);
-    world.next();
-    world.o.status = Default::default();
-    assert_eq!(world.step(), "adopt");
-    world.o.status.cluster_id = Some(LOG.to_string());
-    assert_eq!(world.step(), "record 3 members");
+    let mut fixture = Fixture::bootstrapping(3);
+    fixture.next();
+    fixture.observed.status = Default::default();
+    assert_eq!(fixture.step(), "adopt");
+    fixture.observed.status.cluster_id = Some(LOG.to_string());
+    assert_eq!(fixture.step(), "record 3 members");
 }
 
 #[test]
 fn corrected_image_reaches_pods_before_the_bootstrap() {
-    let mut world = World::empty(3);
-    (0..3).for_each(|ordinal| world.fail_pod(ordinal, crate::model::observed::TroubleKind::Image));
-    assert_eq!(world.gate(), Some(GateKind::PodsStarting));
-    world.new_revision("good");
-    assert_eq!(world.step(), "delete pod 0");
+    let mut fixture = Fixture::empty(3);
+    (0..3).for_each(|ordinal| fixture.fail_pod(ordinal, crate::model::observed::FailureKind::Image));
+    assert_eq!(fixture.blocker(), Some(BlockerKind::PodsStarting));
+    fixture.new_revision("good");
+    assert_eq!(fixture.step(), "delete pod 0");
 }

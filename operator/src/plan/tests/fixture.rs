@@ -12,11 +12,11 @@ use crate::crd::{
 };
 use crate::model::names::{ClusterId, MemberId};
 use crate::model::observed::{
-    Ballot, Config, ConfigMember, DiskSpace, MemberState, NodeFacts, Observed, Peer, PodFacts, PvcFacts,
-    Removed, Report, SetFacts, Trouble, TroubleKind, Trust,
+    Ballot, Config, ConfigMember, DiskSpace, FailureKind, MemberState, Observed, ObservedNode, ObservedPod,
+    ObservedPvc, ObservedSet, Peer, PodFailure, Removed, Report, Trust,
 };
-use crate::model::settings::InForce;
-use crate::plan::{GateKind, Plan, Step, plan};
+use crate::model::settings::VersionedSettings;
+use crate::plan::{BlockerKind, Plan, Step, plan};
 use crate::validate::{Desired, validate};
 
 /// The cluster's id in these tests.
@@ -33,14 +33,14 @@ pub(crate) fn desired(replicas: i32, change: impl FnOnce(&mut PaxosClusterSpec))
 }
 
 /// The state before anything was created.
-pub(crate) fn nothing() -> Observed {
+pub(crate) fn empty_observation() -> Observed {
     Observed {
         now: Timestamp::from_second(1_000_000).unwrap(),
-        watched_since: Timestamp::from_second(900_000).unwrap(),
+        observed_since: Timestamp::from_second(900_000).unwrap(),
         fresh_id: Uuid::from_bytes(LOG.0),
         generation: 1,
         deleting: false,
-        held: false,
+        has_finalizer: false,
         orphans: false,
         replace: BTreeSet::new(),
         transfer: None,
@@ -50,14 +50,14 @@ pub(crate) fn nothing() -> Observed {
         pods: Default::default(),
         pvcs: Default::default(),
         reports: Default::default(),
-        silent: Default::default(),
-        without_space: BTreeSet::new(),
+        unreachable: Default::default(),
+        disk_full: BTreeSet::new(),
         budget: None,
         budget_outdated: false,
         budget_rejected: false,
         rejected: BTreeMap::new(),
         awaits_rollout_slot: false,
-        cut_off: BTreeSet::new(),
+        partitioned: BTreeSet::new(),
         leaderless_seconds: 0,
         template_rejected: false,
         failed_creates: Vec::new(),
@@ -85,7 +85,7 @@ pub(crate) fn report(member: MemberId, cluster: Option<ClusterId>) -> Report {
         ready: false,
         reason: String::new(),
         version: "0.1.0".into(),
-        room: DiskSpace::Plenty,
+        disk_space: DiskSpace::Plenty,
         free_bytes: 9 << 30,
         disk_bytes: 10 << 30,
         disk_hangs: false,
@@ -95,9 +95,9 @@ pub(crate) fn report(member: MemberId, cluster: Option<ClusterId>) -> Report {
 }
 
 /// The desired and the observed state of a cluster, and the facts from which the members' reports are derived.
-pub(crate) struct World {
+pub(crate) struct Fixture {
     pub(crate) desired: Desired,
-    pub(crate) o: Observed,
+    pub(crate) observed: Observed,
     config: Config,
     removed: Vec<Removed>,
     leader: Option<MemberId>,
@@ -107,17 +107,17 @@ pub(crate) struct World {
     lagging: BTreeSet<MemberId>,
     /// Members that are connected but not active.
     stuck: BTreeMap<MemberId, MemberState>,
-    settings: InForce,
+    settings: VersionedSettings,
 }
 
-impl World {
+impl Fixture {
     /// A new cluster whose `n` pods run with empty disks.
-    pub(crate) fn empty(n: u32) -> World {
+    pub(crate) fn empty(n: u32) -> Fixture {
         let desired = desired(i32::try_from(n).unwrap(), |_| {});
-        let mut world = World {
-            settings: InForce { version: 1, values: desired.settings },
+        let mut fixture = Fixture {
+            settings: VersionedSettings { version: 1, values: desired.settings },
             desired,
-            o: nothing(),
+            observed: empty_observation(),
             config: Config::default(),
             removed: Vec::new(),
             leader: None,
@@ -125,75 +125,77 @@ impl World {
             lagging: BTreeSet::new(),
             stuck: BTreeMap::new(),
         };
-        world.scale(n);
-        world
+        fixture.scale(n);
+        fixture
     }
 
     /// A cluster whose bootstrap members are recorded in the status, but not initialized.
-    pub(crate) fn bootstrapping(n: u32) -> World {
-        let mut world = World::empty(n);
+    pub(crate) fn bootstrapping(n: u32) -> Fixture {
+        let mut fixture = Fixture::empty(n);
         let member = |(ordinal, report): (&u32, &Report)| BootstrapMember {
-            pod: world.desired.name.pod(*ordinal),
+            pod: fixture.desired.name.pod(*ordinal),
             member_id: report.member.to_string(),
         };
-        let members = world.o.reports.iter().map(member).collect();
-        world.o.status.cluster_id = Some(LOG.to_string());
-        world.o.status.bootstrap = Some(BootstrapStatus { members, done: false, settings: None });
-        world
+        let members = fixture.observed.reports.iter().map(member).collect();
+        fixture.observed.status.cluster_id = Some(LOG.to_string());
+        fixture.observed.status.bootstrap = Some(BootstrapStatus { members, done: false, settings: None });
+        fixture
     }
 
     /// A stable cluster of `n` voters, led by ordinal 0.
-    pub(crate) fn formed(n: u32) -> World {
-        let mut world = World::bootstrapping(n);
-        world.o.status.bootstrap.as_mut().unwrap().done = true;
-        (0..n).for_each(|ordinal| world.configure(ordinal, true));
-        world.lead(0);
-        world.next();
-        world
+    pub(crate) fn formed(n: u32) -> Fixture {
+        let mut fixture = Fixture::bootstrapping(n);
+        fixture.observed.status.bootstrap.as_mut().unwrap().done = true;
+        (0..n).for_each(|ordinal| fixture.configure(ordinal, true));
+        fixture.lead(0);
+        fixture.next();
+        fixture
     }
 
     /// A stable cluster of three voters, and a learner at ordinal 3.
-    pub(crate) fn with_learner() -> World {
-        let mut world = World::formed(3);
-        world.want(4);
-        world.scale(4);
-        world.configure(3, false);
-        world
+    pub(crate) fn with_learner() -> Fixture {
+        let mut fixture = Fixture::formed(3);
+        fixture.set_replicas(4);
+        fixture.scale(4);
+        fixture.configure(3, false);
+        fixture
     }
 
     /// Sets the size of the StatefulSet. New ordinals get a running pod with an empty disk.
     pub(crate) fn scale(&mut self, to: u32) {
-        let set = self.o.set.get_or_insert(SetFacts {
+        let set = self.observed.set.get_or_insert(ObservedSet {
             generation: 1,
             observed_generation: 1,
             update_revision: "r1".into(),
-            ..SetFacts::default()
+            ..ObservedSet::default()
         });
         set.replicas = to;
         let revision = set.update_revision.clone();
-        self.o.pods.retain(|ordinal, _| *ordinal < to);
-        self.o.reports.retain(|ordinal, _| *ordinal < to);
-        for ordinal in u32::try_from(self.o.pods.len()).unwrap()..to {
+        self.observed.pods.retain(|ordinal, _| *ordinal < to);
+        self.observed.reports.retain(|ordinal, _| *ordinal < to);
+        for ordinal in u32::try_from(self.observed.pods.len()).unwrap()..to {
             let (uid, volume) = (format!("pvc{ordinal}"), Some(format!("pv{ordinal}")));
-            self.o.pvcs.insert(ordinal, PvcFacts { uid, volume, requested: 10 << 30, ..PvcFacts::default() });
-            let pod = PodFacts {
+            self.observed
+                .pvcs
+                .insert(ordinal, ObservedPvc { uid, volume, requested: 10 << 30, ..ObservedPvc::default() });
+            let pod = ObservedPod {
                 uid: format!("pod{ordinal}"),
-                began: true,
+                has_started: true,
                 ip: Some("10.0.0.1".into()),
                 node: Some(format!("node{ordinal}")),
                 ready: true,
                 revision: revision.clone(),
-                ..PodFacts::default()
+                ..ObservedPod::default()
             };
-            self.o.pods.insert(ordinal, pod);
-            self.o.reports.insert(ordinal, report(MemberId(101 + u64::from(ordinal)), None));
+            self.observed.pods.insert(ordinal, pod);
+            self.observed.reports.insert(ordinal, report(MemberId(101 + u64::from(ordinal)), None));
         }
         self.refresh();
     }
 
     /// Adds the member at an ordinal to the configuration.
     pub(crate) fn configure(&mut self, ordinal: u32, voter: bool) {
-        let (member, name) = (self.o.reports[&ordinal].member, self.desired.name.pod(ordinal));
+        let (member, name) = (self.observed.reports[&ordinal].member, self.desired.name.pod(ordinal));
         self.config.members.push(ConfigMember { member, name, voter });
         self.config.version += 1;
         self.refresh();
@@ -210,18 +212,18 @@ impl World {
 
     /// The member at an ordinal is replaced by a new one with an empty disk.
     pub(crate) fn wipe(&mut self, ordinal: u32) {
-        self.o.reports.insert(ordinal, report(MemberId(900 + u64::from(ordinal)), None));
+        self.observed.reports.insert(ordinal, report(MemberId(900 + u64::from(ordinal)), None));
         self.refresh();
     }
 
     /// The pod at an ordinal cannot run, so its member is unreachable.
-    pub(crate) fn fail_pod(&mut self, ordinal: u32, kind: TroubleKind) {
-        self.silence(ordinal);
-        self.pod(ordinal).trouble = Some(Trouble { kind, message: "it cannot run".into() });
+    pub(crate) fn fail_pod(&mut self, ordinal: u32, kind: FailureKind) {
+        self.make_unreachable(ordinal);
+        self.pod(ordinal).failure = Some(PodFailure { kind, message: "it cannot run".into() });
     }
 
     /// Recreates a PVC for another volume, without identity annotations.
-    pub(crate) fn unmark(&mut self, ordinal: u32) {
+    pub(crate) fn recreate_pvc(&mut self, ordinal: u32) {
         let pvc = self.pvc(ordinal);
         (pvc.uid, pvc.member, pvc.cluster) = ("recreated".into(), None, None);
     }
@@ -229,38 +231,38 @@ impl World {
     /// Records in the status an operation that started `age` seconds ago.
     pub(crate) fn start_operation(&mut self, kind: OperationType, ordinal: u32, age: i64) {
         let (member, started_at) =
-            (Some(self.desired.name.pod(ordinal)), Time(self.o.now - SignedDuration::from_secs(age)));
-        self.o.status.operation =
+            (Some(self.desired.name.pod(ordinal)), Time(self.observed.now - SignedDuration::from_secs(age)));
+        self.observed.status.operation =
             Some(OperationStatus { id: String::new(), kind, member, started_at, waiting_for: String::new() });
     }
 
-    pub(crate) fn pod(&mut self, ordinal: u32) -> &mut PodFacts {
-        self.o.pods.get_mut(&ordinal).unwrap()
+    pub(crate) fn pod(&mut self, ordinal: u32) -> &mut ObservedPod {
+        self.observed.pods.get_mut(&ordinal).unwrap()
     }
 
-    pub(crate) fn pvc(&mut self, ordinal: u32) -> &mut PvcFacts {
-        self.o.pvcs.get_mut(&ordinal).unwrap()
+    pub(crate) fn pvc(&mut self, ordinal: u32) -> &mut ObservedPvc {
+        self.observed.pvcs.get_mut(&ordinal).unwrap()
     }
 
     pub(crate) fn report(&mut self, ordinal: u32) -> &mut Report {
-        self.o.reports.get_mut(&ordinal).unwrap()
+        self.observed.reports.get_mut(&ordinal).unwrap()
     }
 
     /// The plan once role labels, PVC annotations and the budget are up to date.
     pub(crate) fn next(&mut self) -> Plan {
         loop {
             let plan = self.plan();
-            let Some(Step::Tighten { labels, marks, budget }) = &plan.step else { return plan };
+            let Some(Step::SyncMetadata { labels, identities, budget }) = &plan.step else { return plan };
             if *budget {
-                self.o.budget = plan.budget.map(|n| i32::try_from(n).unwrap());
+                self.observed.budget = plan.budget.map(|n| i32::try_from(n).unwrap());
             }
             for label in labels {
                 let pod = self.pod(label.ordinal);
                 (pod.role, pod.counted) = (Some(label.role.into()), label.counted);
             }
-            for mark in marks {
-                let pvc = self.pvc(mark.ordinal);
-                (pvc.member, pvc.cluster, pvc.retired) = (Some(mark.member), mark.cluster, None);
+            for identity in identities {
+                let pvc = self.pvc(identity.ordinal);
+                (pvc.member, pvc.cluster, pvc.retired) = (Some(identity.member), identity.cluster, None);
             }
         }
     }
@@ -271,21 +273,21 @@ impl World {
     }
 
     /// What the next plan waits for.
-    pub(crate) fn gate(&mut self) -> Option<GateKind> {
-        self.next().gate.map(|gate| gate.kind)
+    pub(crate) fn blocker(&mut self) -> Option<BlockerKind> {
+        self.next().blocker.map(|blocker| blocker.kind)
     }
 
     pub(crate) fn plan(&self) -> Plan {
-        plan(&self.desired, &self.o)
+        plan(&self.desired, &self.observed)
     }
 
     /// Gives the pods a new revision.
     pub(crate) fn new_revision(&mut self, revision: &str) {
-        self.o.set.as_mut().unwrap().update_revision = revision.into();
+        self.observed.set.as_mut().unwrap().update_revision = revision.into();
     }
 
     pub(crate) fn lead(&mut self, ordinal: u32) {
-        self.leader = Some(self.o.reports[&ordinal].member);
+        self.leader = Some(self.observed.reports[&ordinal].member);
         self.refresh();
     }
 
@@ -293,14 +295,14 @@ impl World {
         &self.config
     }
 
-    pub(crate) fn want(&mut self, replicas: u32) {
+    pub(crate) fn set_replicas(&mut self, replicas: u32) {
         self.desired.replicas = replicas;
         self.desired.spec.replicas = i32::try_from(replicas).unwrap();
     }
 
     /// Makes a member fall behind while it stays connected.
     pub(crate) fn lag(&mut self, ordinal: u32) {
-        let member = self.o.reports[&ordinal].member;
+        let member = self.observed.reports[&ordinal].member;
         if self.leader != Some(member) {
             self.lagging.insert(member);
         }
@@ -308,33 +310,33 @@ impl World {
     }
 
     /// Makes a member report that it does not participate, while it stays connected.
-    pub(crate) fn stick(&mut self, ordinal: u32, state: MemberState) {
-        let member = self.o.reports[&ordinal].member;
+    pub(crate) fn set_state(&mut self, ordinal: u32, state: MemberState) {
+        let member = self.observed.reports[&ordinal].member;
         if self.leader != Some(member) {
             self.stuck.insert(member, state);
         }
         self.refresh();
     }
 
-    /// The pod runs, but its member does not answer.
-    pub(crate) fn silence(&mut self, ordinal: u32) {
-        let gone = self.o.reports.remove(&ordinal).map(|r| r.member);
-        self.o.silent.insert(ordinal, "connection refused".into());
-        self.o.pods.get_mut(&ordinal).unwrap().ready = false;
+    /// The pod runs, but its member is unreachable.
+    pub(crate) fn make_unreachable(&mut self, ordinal: u32) {
+        let gone = self.observed.reports.remove(&ordinal).map(|r| r.member);
+        self.observed.unreachable.insert(ordinal, "connection refused".into());
+        self.observed.pods.get_mut(&ordinal).unwrap().ready = false;
         if self.leader.is_some() && self.leader == gone {
-            let answering: BTreeSet<MemberId> = self.o.reports.values().map(|r| r.member).collect();
-            self.leader = self.config.voters().map(|m| m.member).find(|m| answering.contains(m));
+            let reachable: BTreeSet<MemberId> = self.observed.reports.values().map(|r| r.member).collect();
+            self.leader = self.config.voters().map(|m| m.member).find(|m| reachable.contains(m));
         }
         self.refresh();
     }
 
     /// Cuts the leader off from the operator only. If `gone`, its pod was deleted and a new one finds no node, while the
     /// old process runs on.
-    pub(crate) fn hide_leader(&mut self, ordinal: u32, gone: bool) -> MemberId {
-        let member = self.o.reports.remove(&ordinal).unwrap().member;
+    pub(crate) fn isolate_leader_from_operator(&mut self, ordinal: u32, gone: bool) -> MemberId {
+        let member = self.observed.reports.remove(&ordinal).unwrap().member;
         assert_eq!(self.leader, Some(member));
-        self.o.silent.insert(ordinal, "connection refused".into());
-        let pod = self.o.pods.get_mut(&ordinal).unwrap();
+        self.observed.unreachable.insert(ordinal, "connection refused".into());
+        let pod = self.observed.pods.get_mut(&ordinal).unwrap();
         pod.ready = false;
         if gone {
             (pod.ip, pod.node) = (None, None);
@@ -343,40 +345,40 @@ impl World {
     }
 
     /// Cuts a member off from its peers; the operator can still reach it.
-    pub(crate) fn cut(&mut self, ordinal: u32) {
-        self.cut.insert(self.o.reports[&ordinal].member);
+    pub(crate) fn partition(&mut self, ordinal: u32) {
+        self.cut.insert(self.observed.reports[&ordinal].member);
         self.refresh();
     }
 
     /// Creates a node for each pod. Its name differs from its host name label.
     pub(crate) fn with_nodes(&mut self) {
-        let nodes = self.o.pods.values().filter_map(|p| p.node.clone());
-        self.o.nodes = Some(nodes.map(|n| (n, NodeFacts::default())).collect());
+        let nodes = self.observed.pods.values().filter_map(|p| p.node.clone());
+        self.observed.nodes = Some(nodes.map(|n| (n, ObservedNode::default())).collect());
     }
 
-    /// Deletes the Node object of a pod, whose member then no longer answers.
+    /// Deletes the Node object of a pod, whose member then no longer responds.
     pub(crate) fn lose_node(&mut self, ordinal: u32, bound: bool) {
-        let node = self.o.pods[&ordinal].node.clone().unwrap();
-        self.o.nodes.as_mut().unwrap().remove(&node);
-        self.o.pvcs.get_mut(&ordinal).unwrap().stranded = bound;
-        self.silence(ordinal);
+        let node = self.observed.pods[&ordinal].node.clone().unwrap();
+        self.observed.nodes.as_mut().unwrap().remove(&node);
+        self.observed.pvcs.get_mut(&ordinal).unwrap().stranded = bound;
+        self.make_unreachable(ordinal);
     }
 
     /// Updates every report to the state of the log.
     fn refresh(&mut self) {
         let (config, removed, leader, settings) = (&self.config, &self.removed, self.leader, self.settings);
         // The leader reaches all members that run and are not cut off.
-        let running: BTreeSet<MemberId> = self.o.reports.values().map(|r| r.member).collect();
+        let running: BTreeSet<MemberId> = self.observed.reports.values().map(|r| r.member).collect();
         let peers: Vec<Peer> = config
             .members
             .iter()
             .map(|m| (m.member, running.contains(&m.member) && !self.cut.contains(&m.member)))
-            .map(|(member, heard)| {
+            .map(|(member, connected)| {
                 let caught_up = !self.lagging.contains(&member);
-                Peer { member, connected: heard, caught_up }
+                Peer { member, connected, caught_up }
             })
             .collect();
-        for report in self.o.reports.values_mut() {
+        for report in self.observed.reports.values_mut() {
             if removed.iter().any(|r| r.member == report.member) {
                 report.state = MemberState::Removed;
             } else if config.get(report.member).is_some() {
@@ -409,11 +411,11 @@ fn short(step: &Step) -> String {
         Step::Renew { ordinal, .. } => format!("renew {ordinal}"),
         Step::DeletePod { ordinal, .. } => format!("delete pod {ordinal}"),
         Step::Evict { ordinal, .. } => format!("evict {ordinal}"),
-        Step::DeleteClaim { ordinal, .. } => format!("delete pvc {ordinal}"),
-        Step::RetireClaim { ordinal, .. } => format!("retire pvc {ordinal}"),
+        Step::DeletePvc { ordinal, .. } => format!("delete pvc {ordinal}"),
+        Step::RetirePvc { ordinal, .. } => format!("retire pvc {ordinal}"),
         Step::Adopt { .. } => "adopt".into(),
         Step::RecordBootstrap { members, .. } => format!("record {} members", members.len()),
         Step::ConfirmBootstrap => "confirm".into(),
-        Step::Tighten { .. } => "sync".into(),
+        Step::SyncMetadata { .. } => "sync".into(),
     }
 }

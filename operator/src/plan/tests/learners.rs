@@ -1,23 +1,23 @@
 //! Learners take the votes of lost members. docs: operator-rules.md, rule 8.
 
-use super::fixture::World;
+use super::fixture::Fixture;
 use crate::plan::Step;
 
 /// Three voters and maybe a learner; the PVC and the pod of ordinal 1 are gone and cannot be created again.
-fn without_a_pvc(has_learner: bool) -> World {
-    let mut world = if has_learner { World::with_learner() } else { World::formed(3) };
-    world.desired.max_voters = 3;
-    world.next();
-    world.silence(1);
-    world.o.pods.remove(&1);
-    world.o.pvcs.remove(&1);
-    world
+fn without_a_pvc(has_learner: bool) -> Fixture {
+    let mut fixture = if has_learner { Fixture::with_learner() } else { Fixture::formed(3) };
+    fixture.desired.max_voters = 3;
+    fixture.next();
+    fixture.make_unreachable(1);
+    fixture.observed.pods.remove(&1);
+    fixture.observed.pvcs.remove(&1);
+    fixture
 }
 
 #[test]
-fn a_learner_replaces_a_voter_whose_pvc_cannot_be_created() {
-    let mut world = without_a_pvc(true);
-    let plan = world.next();
+fn learner_replaces_a_voter_whose_pvc_cannot_be_created() {
+    let mut fixture = without_a_pvc(true);
+    let plan = fixture.next();
     assert!(matches!(&plan.step, Some(Step::RemoveMember(change)) if change.ordinal == 1), "{plan:?}");
 }
 

@@ -1,5 +1,4 @@
-//! Tests of the plan: data in, data out. Each one names the rule or the failure mode that
-//! it checks (docs: operator-rules.md).
+//! Tests of the planner: one observed state in, one plan out. docs: operator-rules.md.
 
 mod bootstrap;
 mod budgets;

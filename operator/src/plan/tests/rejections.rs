@@ -1,167 +1,169 @@
-//! O7: the API server rejects a write to one pod or PVC. docs: decisions/0100.
+//! The API server rejects a write to one pod or PVC. docs: decisions/0100.
 
 use k8s_openapi::jiff::SignedDuration;
 
-use super::fixture::World;
+use super::fixture::Fixture;
 use crate::crd::OperationType;
-use crate::model::observed::{TroubleKind, Write};
+use crate::model::observed::{FailureKind, Write};
 use crate::plan::Outcome;
-use crate::plan::{GateKind, Step};
+use crate::plan::{BlockerKind, Step};
 use crate::status;
 
-fn rejecting(members: u32, writes: &[Write]) -> World {
-    let mut world = World::formed(members);
-    world.o.rejected.extend(writes.iter().map(|write| (*write, "a policy forbids it".to_owned())));
-    world
+fn rejecting(members: u32, writes: &[Write]) -> Fixture {
+    let mut fixture = Fixture::formed(members);
+    fixture.observed.rejected.extend(writes.iter().map(|write| (*write, "a policy forbids it".to_owned())));
+    fixture
 }
 
-/// A size that is rejected is waited for, and not planned again and again.
+/// A rejected size is not planned again until the rejection expires.
 #[test]
-fn a_rejected_size_is_waited_for() {
-    let mut world = rejecting(3, &[Write::Size]);
-    world.want(5);
-    let plan = world.next();
-    assert_eq!((plan.size, plan.gate.map(|gate| gate.kind)), (3, Some(GateKind::Refused)));
+fn rejected_size_is_not_planned_again() {
+    let mut fixture = rejecting(3, &[Write::Size]);
+    fixture.set_replicas(5);
+    let plan = fixture.next();
+    assert_eq!((plan.size, plan.blocker.map(|blocker| blocker.kind)), (3, Some(BlockerKind::Refused)));
 }
 
-/// A single voter that cannot get company is rolled alone.
+/// A single voter is rolled alone if the cluster cannot scale up.
 #[test]
-fn a_rejected_size_holds_up_no_roll() {
-    let mut world = rejecting(1, &[Write::Size]);
-    world.want(3);
-    world.new_revision("r2");
-    assert_eq!(world.step(), "evict 0");
-}
-
-#[test]
-fn a_rejected_label_holds_up_no_member() {
-    let mut world = World::with_learner();
-    world.o.rejected.insert(Write::Label(3), String::new());
-    assert_eq!((world.step().as_str(), world.pod(3).role.clone()), ("promote 3", None));
-}
-
-/// O9: otherwise a drain could take one of the two voters that are left.
-#[test]
-fn the_budget_makes_up_for_a_pod_that_it_should_not_count() {
-    let mut world = rejecting(3, &[Write::Label(2)]);
-    world.cut(2);
-    world.next();
-    assert_eq!((world.o.pods[&2].counted, world.o.budget), (true, Some(3)));
-    world.o.rejected.clear();
-    world.next();
-    assert_eq!((world.o.pods[&2].counted, world.o.budget), (false, Some(2)));
+fn rejected_size_does_not_block_a_roll() {
+    let mut fixture = rejecting(1, &[Write::Size]);
+    fixture.set_replicas(3);
+    fixture.new_revision("r2");
+    assert_eq!(fixture.step(), "evict 0");
 }
 
 #[test]
-fn the_budget_is_not_lowered_while_no_leader_answers() {
-    let mut world = rejecting(3, &[Write::Label(2)]);
-    world.cut(2);
-    world.next();
-    world.hide_leader(0, false);
-    assert_eq!(world.plan().budget, Some(3));
+fn rejected_label_does_not_block_a_promotion() {
+    let mut fixture = Fixture::with_learner();
+    fixture.observed.rejected.insert(Write::Label(3), String::new());
+    assert_eq!((fixture.step().as_str(), fixture.pod(3).role.clone()), ("promote 3", None));
+}
+
+/// Otherwise a drain could take one of the two voters that are left.
+#[test]
+fn budget_compensates_for_a_rejected_label() {
+    let mut fixture = rejecting(3, &[Write::Label(2)]);
+    fixture.partition(2);
+    fixture.next();
+    assert_eq!((fixture.observed.pods[&2].counted, fixture.observed.budget), (true, Some(3)));
+    fixture.observed.rejected.clear();
+    fixture.next();
+    assert_eq!((fixture.observed.pods[&2].counted, fixture.observed.budget), (false, Some(2)));
 }
 
 #[test]
-fn a_voter_stays_if_neither_its_label_nor_the_budget_can_be_written() {
-    let mut world = rejecting(5, &[Write::Label(4)]);
-    world.want(4);
-    world.o.budget_rejected = true;
-    assert_eq!(world.gate(), Some(GateKind::Refused));
-    world.o.budget_rejected = false;
-    assert!(matches!(world.next().step, Some(Step::RemoveMember(_))));
-    assert_eq!(world.o.budget, Some(4));
+fn budget_is_not_lowered_while_the_leader_is_unreachable() {
+    let mut fixture = rejecting(3, &[Write::Label(2)]);
+    fixture.partition(2);
+    fixture.next();
+    fixture.isolate_leader_from_operator(0, false);
+    assert_eq!(fixture.plan().budget, Some(3));
 }
 
 #[test]
-fn a_log_hibernates_although_a_pvc_is_rejected() {
-    let mut world = rejecting(3, &[Write::Pvc(1)]);
-    world.want(0);
-    assert_eq!(world.next().step, Some(Step::Scale { from: 3, to: 0 }));
+fn voter_stays_if_neither_its_label_nor_the_budget_can_be_written() {
+    let mut fixture = rejecting(5, &[Write::Label(4)]);
+    fixture.set_replicas(4);
+    fixture.observed.budget_rejected = true;
+    assert_eq!(fixture.blocker(), Some(BlockerKind::Refused));
+    fixture.observed.budget_rejected = false;
+    assert!(matches!(fixture.next().step, Some(Step::RemoveMember(_))));
+    assert_eq!(fixture.observed.budget, Some(4));
 }
 
 #[test]
-fn a_damaged_disk_that_may_not_be_deleted_holds_up_no_other_replacement() {
-    let mut world = World::formed(5);
-    world.o.replace.insert(world.o.reports[&1].member);
-    world.silence(1);
-    world.deconfigure(1);
-    world.start_operation(OperationType::Replace, 1, 0);
-    assert_eq!(world.step(), "delete pvc 1");
-    world.o.rejected.insert(Write::Pvc(1), String::new());
-    world.wipe(3);
-    assert_eq!(world.step(), "remove 3");
+fn log_hibernates_although_a_pvc_is_rejected() {
+    let mut fixture = rejecting(3, &[Write::Pvc(1)]);
+    fixture.set_replicas(0);
+    assert_eq!(fixture.next().step, Some(Step::Scale { from: 3, to: 0 }));
 }
 
 #[test]
-fn pvcs_that_may_not_be_deleted_hold_up_no_shrinking_and_no_roll() {
+fn rejected_pvc_deletion_blocks_no_other_replacement() {
+    let mut fixture = Fixture::formed(5);
+    fixture.observed.replace.insert(fixture.observed.reports[&1].member);
+    fixture.make_unreachable(1);
+    fixture.deconfigure(1);
+    fixture.start_operation(OperationType::Replace, 1, 0);
+    assert_eq!(fixture.step(), "delete pvc 1");
+    fixture.observed.rejected.insert(Write::Pvc(1), String::new());
+    fixture.wipe(3);
+    assert_eq!(fixture.step(), "remove 3");
+}
+
+#[test]
+fn rejected_pvc_deletion_blocks_no_scale_down_or_roll() {
     for (wanted, step) in [(3, "remove 3"), (4, "evict 3")] {
-        let mut world = World::formed(5);
-        world.want(wanted);
-        world.new_revision("r2");
-        world.deconfigure(4);
-        world.scale(4);
-        assert_eq!(world.step(), "delete pvc 4");
-        world.o.rejected.insert(Write::Pvc(4), String::new());
-        assert_eq!(world.step(), step);
+        let mut fixture = Fixture::formed(5);
+        fixture.set_replicas(wanted);
+        fixture.new_revision("r2");
+        fixture.deconfigure(4);
+        fixture.scale(4);
+        assert_eq!(fixture.step(), "delete pvc 4");
+        fixture.observed.rejected.insert(Write::Pvc(4), String::new());
+        assert_eq!(fixture.step(), step);
     }
 }
 
 #[test]
-fn a_disk_whose_pvc_cannot_be_marked_gets_no_member_and_others_are_replaced() {
-    let mut world = rejecting(5, &[Write::Pvc(1)]);
-    world.deconfigure(1);
-    world.wipe(1);
-    assert_eq!(world.gate(), Some(GateKind::Refused));
-    world.wipe(3);
-    assert_eq!(world.step(), "remove 3");
-    world.deconfigure(3);
-    assert_eq!(world.step(), "join 3");
+fn rejected_pvc_annotation_blocks_only_its_own_member() {
+    let mut fixture = rejecting(5, &[Write::Pvc(1)]);
+    fixture.deconfigure(1);
+    fixture.wipe(1);
+    assert_eq!(fixture.blocker(), Some(BlockerKind::Refused));
+    fixture.wipe(3);
+    assert_eq!(fixture.step(), "remove 3");
+    fixture.deconfigure(3);
+    assert_eq!(fixture.step(), "join 3");
 }
 
-/// The PVC would then name a removed member, and would be deleted as soon as its pod is silent.
+/// The PVC would then name a removed member, and would be deleted as soon as its pod is unreachable.
 #[test]
-fn a_member_is_not_removed_while_the_pvc_of_another_one_names_it() {
-    let mut world = rejecting(5, &[Write::Pvc(1)]);
-    world.pvc(1).member = Some(world.o.reports[&4].member);
-    world.want(4);
-    assert_eq!(world.gate(), Some(GateKind::Refused));
+fn member_is_not_removed_while_the_pvc_of_another_one_names_it() {
+    let mut fixture = rejecting(5, &[Write::Pvc(1)]);
+    fixture.pvc(1).member = Some(fixture.observed.reports[&4].member);
+    fixture.set_replicas(4);
+    assert_eq!(fixture.blocker(), Some(BlockerKind::Refused));
 }
 
 #[test]
-fn a_broken_pod_that_may_not_be_deleted_holds_up_no_replacement() {
-    let mut world = rejecting(5, &[Write::Stop(4)]);
-    world.fail_pod(4, TroubleKind::Unschedulable);
-    world.new_revision("r2");
-    world.wipe(2);
-    assert_eq!(world.step(), "remove 2");
+fn rejected_pod_deletion_blocks_no_replacement() {
+    let mut fixture = rejecting(5, &[Write::Stop(4)]);
+    fixture.fail_pod(4, FailureKind::Unschedulable);
+    fixture.new_revision("r2");
+    fixture.wipe(2);
+    assert_eq!(fixture.step(), "remove 2");
 
     // The rejection expires and the deletion is rejected again: the replacement keeps its record.
-    world.start_operation(OperationType::Replace, 2, 0);
-    world.o.rejected.clear();
-    let status = status::compose(&world.desired, &world.o, &world.plan(), &Outcome::Deferred, &[]);
-    assert_eq!(status.operation, world.o.status.operation);
+    fixture.start_operation(OperationType::Replace, 2, 0);
+    fixture.observed.rejected.clear();
+    let status =
+        status::compose(&fixture.desired, &fixture.observed, &fixture.plan(), &Outcome::Deferred, &[]);
+    assert_eq!(status.operation, fixture.observed.status.operation);
 }
 
 #[test]
-fn a_rejected_eviction_holds_up_no_growth() {
-    let mut world = rejecting(3, &[Write::Stop(2)]);
-    world.new_revision("r2");
-    world.want(5);
-    assert_eq!(world.step(), "scale 4");
+fn rejected_eviction_does_not_block_a_scale_up() {
+    let mut fixture = rejecting(3, &[Write::Stop(2)]);
+    fixture.new_revision("r2");
+    fixture.set_replicas(5);
+    assert_eq!(fixture.step(), "scale 4");
 }
 
-/// Rule 12. A budget may never allow the eviction: somebody else's, or one that lacks the label of a voter.
+/// Rule 12. A budget may never allow the eviction: someone else's, or one that lacks the label of a voter.
 #[test]
-fn an_eviction_that_is_overdue_lets_the_log_grow() {
-    let mut world = World::formed(3);
-    world.new_revision("r2");
-    world.want(4);
-    let plan = world.next();
+fn overdue_eviction_yields_to_a_scale_up() {
+    let mut fixture = Fixture::formed(3);
+    fixture.new_revision("r2");
+    fixture.set_replicas(4);
+    let plan = fixture.next();
     assert!(matches!(plan.step, Some(Step::Evict { .. })), "{plan:?}");
-    let outcome = Outcome::Refused(String::new());
-    world.o.status.operation = status::compose(&world.desired, &world.o, &plan, &outcome, &[]).operation;
-    world.o.now += SignedDuration::from_secs(world.desired.deadline_seconds + 1);
-    assert_eq!(world.next().step, Some(Step::Scale { from: 3, to: 4 }));
-    world.want(3);
-    assert_eq!(world.next().step, plan.step);
+    let outcome = Outcome::Blocked(String::new());
+    fixture.observed.status.operation =
+        status::compose(&fixture.desired, &fixture.observed, &plan, &outcome, &[]).operation;
+    fixture.observed.now += SignedDuration::from_secs(fixture.desired.deadline_seconds + 1);
+    assert_eq!(fixture.next().step, Some(Step::Scale { from: 3, to: 4 }));
+    fixture.set_replicas(3);
+    assert_eq!(fixture.next().step, plan.step);
 }

@@ -6,9 +6,9 @@
 use serde_json::Value;
 use synod_types::MemberState;
 
-use super::{Recover, WATCHED, progress, rejected};
+use super::{Recover, WATCH_TIMEOUT, progress, rejected};
 use crate::model::names::{ANNOTATION_NAMESPACE, LABEL_CLUSTER, LABEL_MANAGED_BY, MANAGED_BY};
-use crate::plugin::{Asked, Cluster, Format, PluginError, awaited_for, tables};
+use crate::plugin::{Cluster, ClusterArgs, Format, PluginError, poll_for, tables};
 
 /// The kinds that the operator builds, in the order of deletion. Pods come last: the operator waits while one is left.
 const KINDS: &str = "secrets,configmaps,services,networkpolicies,poddisruptionbudgets,statefulsets,pods";
@@ -66,22 +66,23 @@ fn restored(list: &Value) -> Vec<String> {
     found.filter_map(named).collect()
 }
 
-/// Waits until the operator's own pods all answer, so that no volume is left out. Returns whether the log is a copy.
+/// Waits until the operator's own pods all respond, so that no volume is left out. Returns whether the log is a copy.
 fn has_copied_volumes(cluster: &Cluster) -> Result<bool, PluginError> {
-    let mut said = String::new();
-    let found = awaited_for(WATCHED, || {
+    let mut last_message = String::new();
+    let found = poll_for(WATCH_TIMEOUT, || {
         let object = cluster.object()?;
         let (status, log) = (&object["status"], &object["status"]["clusterId"]);
         let available = tables::condition(status, "Available").cloned().unwrap_or_default();
         if available["status"] == "True" {
             return Ok(Some(false));
         }
-        let answers = cluster.ask_all(&cluster.pods()?, "status");
-        let members: Vec<&Value> = answers.iter().filter_map(|(_, answer)| answer.as_ref().ok()).collect();
+        let responses = cluster.query_all(&cluster.pods()?, "status");
+        let members: Vec<&Value> =
+            responses.iter().filter_map(|(_, response)| response.as_ref().ok()).collect();
         let listed = status["members"].as_array().map_or(&[][..], Vec::as_slice);
         // The operator lists the incarnation of each member that it reaches.
         let all_answer = !listed.is_empty()
-            && members.len() == answers.len()
+            && members.len() == responses.len()
             && members.iter().all(|m| {
                 listed.iter().any(|l| l["memberId"] == m["member"] && l["incarnation"] == m["incarnation"])
             });
@@ -95,23 +96,23 @@ fn has_copied_volumes(cluster: &Cluster) -> Result<bool, PluginError> {
             return Ok(Some(members.iter().any(|member| member["cluster_id"] == *log && is_copy(member))));
         }
         progress(
-            &mut said,
-            &serde_json::json!({ "message": "waiting until the members of all pods answer the operator" }),
+            &mut last_message,
+            &serde_json::json!({ "message": "waiting until the operator reaches the members of all pods" }),
         );
         Ok(None)
     })?;
     let why = cluster.command("why");
     found.map_or_else(
-        || rejected(format!("not every member answers: `{why}` says why. Then run this command again")),
+        || rejected(format!("not every member is reachable: `{why}` says why. Then run this command again")),
         Ok,
     )
 }
 
 /// Recovers the log from all copied volumes. The voters that a recovery wants destroyed are those whose volumes were not
-/// restored: they cannot reach this namespace, so no person has to confirm it.
+/// restored: they cannot reach this namespace, so no user has to confirm it.
 fn recover(cluster: &Cluster) -> Result<String, PluginError> {
     let command = |output, approve, destroyed| Recover {
-        asked: Asked { cluster: cluster.clone(), output },
+        args: ClusterArgs { cluster: cluster.clone(), output },
         approve,
         destroyed,
     };

@@ -1,13 +1,13 @@
-//! What a person reads before and after a recovery.
+//! The texts that the command prints before and after a recovery.
 
 use serde_json::Value;
 
 use crate::plugin::Cluster;
 use crate::plugin::tables;
-use crate::plugin::tables::Answer;
+use crate::plugin::tables::Response;
 
-/// What would be kept and lost, and the command that carries it out.
-pub(super) fn report(cluster: &Cluster, report: &Value, answers: &[Answer]) -> String {
+/// What would be kept and lost, and the command that approves it.
+pub(super) fn report(cluster: &Cluster, report: &Value, responses: &[Response]) -> String {
     let number = |key: &str| report[key].as_u64().unwrap_or_default();
     let list = |key: &str| report[key].as_array().cloned().unwrap_or_default();
     let (last, digest) = (number("lastIndex"), report["digest"].as_str().unwrap_or_default());
@@ -40,17 +40,17 @@ pub(super) fn report(cluster: &Cluster, report: &Value, answers: &[Answer]) -> S
         list("mustBeDestroyed").iter().filter_map(|id| id.as_str().map(str::to_owned)).collect();
     let mut missing = tables::table();
     missing.set_header(vec!["POD", "MEMBER", "WHAT IS THERE NOW"]);
-    let mut homes: Vec<_> = destroyed.iter().map(|id| (home(id, answers), id)).collect();
+    let mut homes: Vec<_> = destroyed.iter().map(|id| (home(id, responses), id)).collect();
     homes.sort_by_key(|(pod, _)| pod.as_ref().map(|pod| (pod.len(), pod.clone())));
     for (pod, id) in homes {
-        let now = now(pod.as_deref(), answers);
+        let now = now(pod.as_deref(), responses);
         missing.add_row(vec![pod.unwrap_or_else(|| "-".into()), id.clone(), now]);
     }
     format!(
         "Nothing has been changed. A recovery of {} would do this:\n\n{}\nThese members are missing:\n\n{}\n\
          If one of their volumes can come back, stop here and bring it back: with a quorum\n\
-         the log goes on by itself, and nothing is lost. Only if all of them are destroyed\n\
-         for good, go on with:\n\n  {} \\\n    --approve {digest} --destroyed {}\n",
+         the log continues by itself, and nothing is lost. Only if all of them are\n\
+         permanently destroyed, continue with:\n\n  {} \\\n    --approve {digest} --destroyed {}\n",
         cluster.name,
         tables::finish(&table),
         tables::finish(&missing),
@@ -60,15 +60,15 @@ pub(super) fn report(cluster: &Cluster, report: &Value, answers: &[Answer]) -> S
 }
 
 /// The pod that a member had, as the members that are left know it.
-fn home(id: &str, answers: &[Answer]) -> Option<String> {
-    let known = answers.iter().filter_map(|(_, answer)| answer.as_ref().ok());
+fn home(id: &str, responses: &[Response]) -> Option<String> {
+    let known = responses.iter().filter_map(|(_, response)| response.as_ref().ok());
     let mut names = known.flat_map(|m| m["configuration"]["names"].as_array().into_iter().flatten());
     names.find(|named| named["member"] == id)?["name"].as_str().map(str::to_owned)
 }
 
-/// What is in the place of a missing member.
-fn now(pod: Option<&str>, answers: &[Answer]) -> String {
-    match answers.iter().find(|(name, _)| Some(name.as_str()) == pod) {
+/// What runs in the pod of a missing member now.
+fn now(pod: Option<&str>, responses: &[Response]) -> String {
+    match responses.iter().find(|(name, _)| Some(name.as_str()) == pod) {
         None => "no pod".into(),
         Some((_, Err(why))) if why.to_string().contains("does not have a host assigned") => {
             "a pod that waits for a node or a volume".into()
@@ -81,17 +81,17 @@ fn now(pod: Option<&str>, answers: &[Answer]) -> String {
     }
 }
 
-/// What has become of the log, and what comes next.
+/// The result of the recovery, and the next steps.
 pub(super) fn done(cluster: &Cluster, status: &Value) -> String {
     let message = status["message"].as_str().unwrap_or_default();
     format!(
-        "Recovered: {message}.\n\nHow far they are: {}\nClients that name the log's id in their calls are refused with \
-         OTHER_LOG until they take the new one.\n",
+        "Recovered: {message}.\n\nProgress: {}\nClients that name the log's id in their requests are rejected with \
+         OTHER_LOG until they use the new one.\n",
         cluster.command("status")
     )
 }
 
-/// What is said below that if it was done before the command was given.
+/// The note for a recovery that had completed before this command was run.
 pub(super) fn done_before(cluster: &Cluster) -> String {
     format!(
         "\nThis was done before, and nothing has been changed now. If the log has lost its quorum\n\
@@ -107,10 +107,10 @@ mod tests {
     use serde_json::json;
 
     #[test]
-    fn the_report_says_who_is_missing_and_ends_with_the_command() {
+    fn report_lists_missing_members_and_ends_with_the_command() {
         let names = json!([{ "member": "a2", "name": "shop-1" }, { "member": "a3", "name": "shop-2" }]);
         let left = json!({ "cluster_id": "x", "configuration": { "names": names } });
-        let answers = [
+        let responses = [
             ("shop-0".to_owned(), Ok(left)),
             ("shop-1".to_owned(), Ok(json!({ "cluster_id": null }))),
             ("shop-2".to_owned(), Err(PluginError::Kubectl("its node is down".into()))),
@@ -119,8 +119,8 @@ mod tests {
             "digest": "d1", "lastIndex": 7, "unsureSlots": 2, "survivors": [{ "pod": "shop-0" }],
             "mustBeDestroyed": ["a3", "a2"],
         });
-        let cluster = Cluster { name: "shop".into(), kubectl: Kubectl::default().elsewhere("my-shop") };
-        let text = report(&cluster, &found, &answers);
+        let cluster = Cluster { name: "shop".into(), kubectl: Kubectl::default().in_namespace("my-shop") };
+        let text = report(&cluster, &found, &responses);
         let words = text.split_whitespace().collect::<Vec<_>>().join(" ");
         for part in [
             "Nothing has been changed",

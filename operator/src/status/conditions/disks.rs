@@ -9,23 +9,24 @@ use crate::plan::{View, majority};
 type Found = Option<(Reason, String)>;
 
 /// Advice for a disk without free space.
-const GROW: &str = "raise spec.storage.size, or let the log be trimmed (spec.retention)";
-/// The same if something else than the log has taken the last byte.
-const FREE: &str = "raise spec.storage.size, or delete what else has filled the volumes";
+const EXPAND_ADVICE: &str = "raise spec.storage.size, or let the log be trimmed (spec.retention)";
+/// The same if something other than the log has filled the disk.
+const FREE_SPACE_ADVICE: &str = "raise spec.storage.size, or delete the other files on the volumes";
 
-/// Why the log takes no appends, if disks are the cause: the leader's is full, or the voters that are up and can write are no
-/// quorum, and would be one with better disks. Without this second part a lost quorum would be blamed on a disk.
+/// Why the log accepts no appends, if disks are the cause: the leader's is full, or the voters that can write are not a
+/// quorum but would be one with working disks. The last condition keeps a lost quorum from being blamed on a disk.
 pub(super) fn stop_appends(view: &View<'_>) -> Found {
     let voters = view.voters();
-    let up = || voters.iter().filter(|m| is_up(view, **m) || view.hidden_leader == Some(**m));
-    let cannot_write = |r: &Report| r.room == DiskSpace::Full || (r.disk_hangs && !mutant!(HungDisksIgnored));
+    let up = || voters.iter().filter(|m| is_up(view, **m) || view.unreachable_leader == Some(**m));
+    let cannot_write =
+        |r: &Report| r.disk_space == DiskSpace::Full || (r.disk_hangs && !mutant!(HungDisksIgnored));
     let writing =
         up().filter(|m| !view.observed.reports.values().any(|r| r.member == **m && cannot_write(r)));
     // If no member has started, none can say who votes.
     let count = if voters.is_empty() { view.max_possible_voters() } else { voters.len() };
     let needed = majority(count);
     let too_few = writing.count() < needed && up().count() + waiting(view).count() >= needed;
-    let leader_is_full = view.leader.is_some_and(|(_, leader)| leader.room == DiskSpace::Full);
+    let leader_is_full = view.leader.is_some_and(|(_, leader)| leader.disk_space == DiskSpace::Full);
     if !leader_is_full && !too_few {
         return None;
     }
@@ -40,16 +41,16 @@ pub(super) fn stop_appends(view: &View<'_>) -> Found {
 pub(super) fn full(view: &View<'_>) -> Found {
     let waits =
         waiting(view).map(|o| format!("{} (it starts when there is space)", view.desired.name.pod(o)));
-    let pods = with_room(view, DiskSpace::Full).chain(waits);
+    let pods = with_disk_space(view, DiskSpace::Full).chain(waits);
     // A member that has not started trims nothing.
-    let advice = if waiting(view).next().is_some() { FREE } else { GROW };
+    let advice = if waiting(view).next().is_some() { FREE_SPACE_ADVICE } else { EXPAND_ADVICE };
     listed(pods).map(|pods| (Reason::DiskFull, format!("disks are full: {pods}; {advice}")))
 }
 
 /// Voters whose disks are nearly full.
 pub(super) fn low(view: &View<'_>) -> Found {
-    let pods = listed(with_room(view, DiskSpace::Low))?;
-    Some((Reason::DiskLow, format!("disks are nearly full: {pods}; {GROW}")))
+    let pods = listed(with_disk_space(view, DiskSpace::Low))?;
+    Some((Reason::DiskLow, format!("disks are nearly full: {pods}; {EXPAND_ADVICE}")))
 }
 
 /// Voters whose disks complete no writes.
@@ -57,7 +58,7 @@ pub(super) fn hanging(view: &View<'_>) -> Found {
     let pods = listed(reports(view).filter(|(_, r)| r.disk_hangs).map(|(o, _)| view.desired.name.pod(o)))?;
     Some((
         Reason::DiskHangs,
-        format!("disks complete no writes: {pods}; look at their storage and their nodes"),
+        format!("disks complete no writes: {pods}; check their storage and their nodes"),
     ))
 }
 
@@ -65,12 +66,12 @@ fn listed(pods: impl Iterator<Item = String>) -> Option<String> {
     Some(pods.collect::<Vec<_>>().join(", ")).filter(|pods| !pods.is_empty())
 }
 
-fn with_room(view: &View<'_>, room: DiskSpace) -> impl Iterator<Item = String> {
-    let found = reports(view).filter(move |(_, r)| r.room == room);
+fn with_disk_space(view: &View<'_>, disk_space: DiskSpace) -> impl Iterator<Item = String> {
+    let found = reports(view).filter(move |(_, r)| r.disk_space == disk_space);
     found.map(|(o, r)| format!("{} ({} MiB free)", view.desired.name.pod(o), r.free_bytes >> 20))
 }
 
-/// The ordinals and reports of the voters that answer.
+/// The ordinals and reports of the voters that respond.
 fn reports<'a>(view: &View<'a>) -> impl Iterator<Item = (u32, &'a Report)> + use<'a> {
     let voters = view.voters();
     view.observed.reports.iter().filter(move |(_, r)| voters.contains(&r.member)).map(|(o, r)| (*o, r))
@@ -80,5 +81,5 @@ fn reports<'a>(view: &View<'a>) -> impl Iterator<Item = (u32, &'a Report)> + use
 fn waiting(view: &View<'_>) -> impl Iterator<Item = u32> {
     let voters = view.voters();
     let votes = move |o: &u32| voters.is_empty() || view.members_at(*o).iter().any(|m| voters.contains(m));
-    view.observed.without_space.iter().copied().filter(votes)
+    view.observed.disk_full.iter().copied().filter(votes)
 }

@@ -1,10 +1,10 @@
 //! Outages that do not end by themselves. They are reported as `Stalled` at once, not after the progress deadline, and never
 //! with the advice to wait.
 
-use super::{ConditionValue, says, with_undecided};
+use super::{ConditionValue, value, with_undecided};
 use crate::crd::{ConditionType, Reason};
 use crate::model::observed::{MemberState, Report};
-use crate::plan::{GateKind, Plan, View, majority};
+use crate::plan::{BlockerKind, Plan, View, majority};
 
 /// An election is stuck after this many election timeouts, but not before [`MIN_ELECTION_SECONDS`].
 const ELECTION_TIMEOUTS: i64 = 10;
@@ -12,9 +12,9 @@ const MIN_ELECTION_SECONDS: i64 = 30;
 
 /// Replaces the conditions that a permanent outage contradicts.
 pub(super) fn report(view: &View<'_>, plan: &Plan, conditions: &mut [(ConditionType, ConditionValue)]) {
-    let gate = plan.gate.as_ref().map(|gate| gate.kind);
-    let has_leader = view.leader.is_some() || view.hidden_leader.is_some();
-    if has_leader || view.desired.replicas == 0 || gate == Some(GateKind::Deleting) {
+    let blocker = plan.blocker.as_ref().map(|blocker| blocker.kind);
+    let has_leader = view.leader.is_some() || view.unreachable_leader.is_some();
+    if has_leader || view.desired.replicas == 0 || blocker == Some(BlockerKind::Deleting) {
         return;
     }
     let found = restored_copy(view).or_else(|| stopped_majority(view)).or_else(|| stuck_election(view));
@@ -22,7 +22,9 @@ pub(super) fn report(view: &View<'_>, plan: &Plan, conditions: &mut [(ConditionT
     for (kind, condition) in conditions {
         let holds = match kind {
             ConditionType::Ready | ConditionType::Available => false,
-            ConditionType::Reconciling if gate != Some(GateKind::Paused) && plan.step.is_none() => false,
+            ConditionType::Reconciling if blocker != Some(BlockerKind::Paused) && plan.step.is_none() => {
+                false
+            }
             // These keep a cause that they already name.
             ConditionType::Stalled | ConditionType::Degraded
                 if condition.holds != Some(true) || reason == Reason::RestoredCopy =>
@@ -31,7 +33,7 @@ pub(super) fn report(view: &View<'_>, plan: &Plan, conditions: &mut [(ConditionT
             }
             _ => continue,
         };
-        *condition = says(holds, reason, message.clone());
+        *condition = value(holds, reason, message.clone());
     }
 }
 
@@ -47,14 +49,14 @@ fn restored_copy(view: &View<'_>) -> Option<(Reason, String)> {
     let (names, count) = pods(view, |report| report.state.is_restored_copy());
     let name = &view.desired.name;
     let message = format!(
-        "the volumes of {names} were restored from another namespace: run `kubectl synod fork {} --namespace {}` to make the \
-         copy a log of its own",
+        "the volumes of {names} were restored from another namespace: run `kubectl synod fork {} --namespace {}` to turn \
+         the copy into an independent log",
         name.name, name.namespace
     );
     (count > 0).then_some((Reason::RestoredCopy, message))
 }
 
-/// So many voters are fenced or halted that the others are no quorum.
+/// So many voters are fenced or halted that the others are not a quorum.
 fn stopped_majority(view: &View<'_>) -> Option<(Reason, String)> {
     let voters = view.voters();
     let (names, count) = pods(view, |report| {
@@ -62,7 +64,7 @@ fn stopped_majority(view: &View<'_>) -> Option<(Reason, String)> {
             && matches!(report.state, MemberState::Fenced(_) | MemberState::Halted(_))
     });
     let message = format!(
-        "{names}: fenced or halted, and the other voters are no quorum. This does not end by itself: keep all volumes, and \
+        "{names}: fenced or halted, and the other voters are not a quorum. This needs your action: keep all volumes, and \
          read the members' reasons with `kubectl synod why {}`",
         view.desired.name.name
     );
@@ -75,7 +77,7 @@ fn stuck_election(view: &View<'_>) -> Option<(Reason, String)> {
     let timeout_ms = in_force.map(|settings| settings.values.election_timeout_ms).max().unwrap_or(0);
     let limit = (i64::from(timeout_ms) * ELECTION_TIMEOUTS / 1_000).max(MIN_ELECTION_SECONDS);
     let message = format!(
-        "a quorum answers the operator, but has elected no leader for over {limit} s: the members do not reach or do not \
+        "a quorum is reachable, but has elected no leader for over {limit} s: the members do not reach or do not \
          accept each other, or the election timeout is too short"
     );
     let message = with_undecided(view, message);

@@ -3,7 +3,7 @@
 
 use k8s_openapi::jiff::Timestamp;
 
-use super::{ConditionValue, Rejection, condition, says};
+use super::{ConditionValue, Rejection, condition, value};
 use crate::crd::{ConditionType, PaxosClusterStatus, Reason};
 
 /// The status of a cluster that this operator leaves to another one.
@@ -14,7 +14,13 @@ pub fn contested(
     message: &str,
 ) -> PaxosClusterStatus {
     let mut status = old.clone();
-    put(&mut status, ConditionType::Contested, says(true, Reason::TwoOperators, message), generation, now);
+    set_condition(
+        &mut status,
+        ConditionType::Contested,
+        value(true, Reason::TwoOperators, message),
+        generation,
+        now,
+    );
     status
 }
 
@@ -31,7 +37,7 @@ pub fn invalid(
     for (kind, holds) in
         [(ConditionType::Ready, false), (ConditionType::Reconciling, false), (ConditionType::Stalled, true)]
     {
-        put(&mut status, kind, says(holds, reason, message), generation, now);
+        set_condition(&mut status, kind, value(holds, reason, message), generation, now);
     }
     status
 }
@@ -45,33 +51,33 @@ pub fn restored(
 ) -> PaxosClusterStatus {
     let mut status = invalid(old, generation, now, Reason::RestoredCopy, message);
     for (kind, holds) in [(ConditionType::Available, false), (ConditionType::Degraded, true)] {
-        put(&mut status, kind, says(holds, Reason::RestoredCopy, message), generation, now);
+        set_condition(&mut status, kind, value(holds, Reason::RestoredCopy, message), generation, now);
     }
     status
 }
 
-/// The status of a cluster whose objects the operator may not read: whether it takes appends is not known.
-pub fn unseen(
+/// The status of a cluster whose objects the operator is forbidden to read: its availability is unknown.
+pub fn unreadable(
     old: &PaxosClusterStatus,
     generation: i64,
     now: Timestamp,
     rejection: &Rejection,
 ) -> PaxosClusterStatus {
     let mut status = invalid(old, generation, now, rejection.reason, &rejection.message);
-    let unknown = says(None, rejection.reason, rejection.message.clone());
-    put(&mut status, ConditionType::Available, unknown, generation, now);
+    let unknown = value(None, rejection.reason, rejection.message.clone());
+    set_condition(&mut status, ConditionType::Available, unknown, generation, now);
     status
 }
 
 /// Sets one condition, and leaves the others.
-fn put(
+fn set_condition(
     status: &mut PaxosClusterStatus,
     kind: ConditionType,
-    says: ConditionValue,
+    value: ConditionValue,
     generation: i64,
     now: Timestamp,
 ) {
-    let new = condition(status, kind, says, generation, now);
+    let new = condition(status, kind, value, generation, now);
     match status.conditions.iter_mut().find(|c| c.type_ == kind.as_str()) {
         Some(slot) => *slot = new,
         None => status.conditions.push(new),

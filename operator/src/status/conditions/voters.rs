@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::{ConditionValue, says};
+use super::{ConditionValue, value};
 use crate::crd::{Budget, Reason};
 use crate::plan::View;
 
@@ -18,8 +18,8 @@ pub(super) fn share_a_node(view: &View<'_>) -> Option<ConditionValue> {
         }
     }
     let (node, pods) = nodes.iter().find(|(_, pods)| pods.len() > 1)?;
-    let message = format!("voters share node {node}: {}; losing it takes them all", pods.join(", "));
-    Some(says(true, Reason::VotersShareNode, message))
+    let message = format!("voters share node {node}: {}; they would fail together", pods.join(", "));
+    Some(value(true, Reason::VotersShareNode, message))
 }
 
 /// With one or two voters the disruption budget allows no eviction.
@@ -30,10 +30,10 @@ pub(super) fn block_drains(view: &View<'_>) -> Option<ConditionValue> {
     }
     Some(if wanted >= 3 {
         let message = format!("{voters} of {wanted} members vote: drains are blocked until three do");
-        says(true, Reason::VotersMissing, message)
+        value(true, Reason::VotersMissing, message)
     } else {
         let message =
             format!("with {voters} voters drains are blocked; scale up, or set disruption.budget to None");
-        says(true, Reason::DrainsBlocked, message)
+        value(true, Reason::DrainsBlocked, message)
     })
 }

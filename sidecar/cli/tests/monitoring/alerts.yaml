@@ -14,8 +14,8 @@ tests:
         exp_alerts:
           - exp_labels: {severity: critical, namespace: ns, paxoscluster: shop}
             exp_annotations:
-              summary: "The log ns/shop takes no appends."
-              description: "No leader is known, or too few members answer. Appends and linearizable reads wait or fail."
+              summary: "The log ns/shop accepts no appends."
+              description: "No leader is known, or too few members are reachable. Appends and linearizable reads wait or fail."
   - name: "SynodUnavailable: no member can be scraped, and the operator says it; a hibernated log is not meant"
     interval: 1m
     input_series:
@@ -28,8 +28,8 @@ tests:
         exp_alerts:
           - exp_labels: {severity: critical, namespace: ns, paxoscluster: shop}
             exp_annotations:
-              summary: "The log ns/shop takes no appends."
-              description: "No leader is known, or too few members answer. Appends and linearizable reads wait or fail."
+              summary: "The log ns/shop accepts no appends."
+              description: "No leader is known, or too few members are reachable. Appends and linearizable reads wait or fail."
   - name: "SynodUnavailable: members that wait for the first pods of a new log have no leader yet"
     interval: 1m
     input_series:
@@ -53,7 +53,7 @@ tests:
         exp_alerts:
           - exp_labels: {severity: critical, namespace: ns, paxoscluster: shop}
             exp_annotations:
-              summary: "The log ns/shop refuses appends since a disk is full."
+              summary: "The log ns/shop rejects appends because a disk is full."
               description: "Less than the reserve is free on the leader's disk, or on those of too many voters."
   - name: "Members that wait for space have no metrics, and the operator says it: of all, or of one"
     interval: 1m
@@ -66,15 +66,15 @@ tests:
         exp_alerts:
           - exp_labels: {severity: critical, namespace: ns, paxoscluster: shop}
             exp_annotations:
-              summary: "The log ns/shop refuses appends since a disk is full."
+              summary: "The log ns/shop rejects appends because a disk is full."
               description: "Less than the reserve is free on the leader's disk, or on those of too many voters."
       - eval_time: 11m
         alertname: SynodMemberNotReady
         exp_alerts:
           - exp_labels: {severity: warning, namespace: ns, paxoscluster: web}
             exp_annotations:
-              summary: "A member of ns/web takes no part."
-              description: "The log goes on without it. The next loss may stop the log."
+              summary: "A member of ns/web is not active."
+              description: "The log continues without it. The next loss may stop the log."
   - name: "SynodCallsFail: a refused condition is the caller's business; a missing leader is not"
     interval: 1m
     input_series:
@@ -88,8 +88,8 @@ tests:
         exp_alerts:
           - exp_labels: {severity: warning, namespace: ns, paxoscluster: shop}
             exp_annotations:
-              summary: "10% of the calls to ns/shop fail."
-              description: "These are failures that the caller did not cause. The label reason of synod_calls_total names them."
+              summary: "10% of the requests to ns/shop fail."
+              description: "These are failures that the client did not cause. The label reason of synod_calls_total names them."
   - name: "SynodStalled"
     interval: 1m
     input_series:
@@ -102,8 +102,8 @@ tests:
         exp_alerts:
           - exp_labels: {severity: warning, namespace: ns, paxoscluster: shop, reason: Refused}
             exp_annotations:
-              summary: "The operator cannot go on with ns/shop: Refused."
-              description: "Only a person can help; the condition Stalled says how."
+              summary: "The operator is stalled on ns/shop: Refused."
+              description: "This needs manual action; the condition Stalled says which."
   - name: "SynodMemberNotReady: the member says it"
     interval: 1m
     input_series:
@@ -116,8 +116,8 @@ tests:
         exp_alerts:
           - exp_labels: {severity: warning, namespace: ns, paxoscluster: shop, pod: shop-0}
             exp_annotations:
-              summary: "A member of ns/shop takes no part."
-              description: "The log goes on without it. The next loss may stop the log."
+              summary: "A member of ns/shop is not active."
+              description: "The log continues without it. The next loss may stop the log."
   - name: "SynodMemberNotReady: its pod is gone, and the operator says it"
     interval: 1m
     input_series:
@@ -130,8 +130,8 @@ tests:
         exp_alerts:
           - exp_labels: {severity: warning, namespace: ns, paxoscluster: shop}
             exp_annotations:
-              summary: "A member of ns/shop takes no part."
-              description: "The log goes on without it. The next loss may stop the log."
+              summary: "A member of ns/shop is not active."
+              description: "The log continues without it. The next loss may stop the log."
   - name: "SynodMemberStopped"
     interval: 1m
     input_series:
@@ -145,7 +145,7 @@ tests:
           - exp_labels: {severity: warning, namespace: ns, paxoscluster: shop, pod: shop-0, state: FENCED}
             exp_annotations:
               summary: "The member ns/shop-0 is fenced."
-              description: "Its disk lacks what it had promised (fenced), or going on might be wrong (halted)."
+              description: "Its disk has lost acknowledged data (fenced), or continuing would be unsafe (halted)."
   - name: "SynodKeyTableFull"
     interval: 1m
     input_series:
@@ -237,5 +237,5 @@ tests:
         exp_alerts:
           - exp_labels: {severity: warning}
             exp_annotations:
-              summary: "No operator of Synod acts."
-              description: "Logs go on. Lost members are not replaced, certificates not renewed, changes not carried out."
+              summary: "No Synod operator holds the lease."
+              description: "Logs stay available, but lost members are not replaced, certificates are not renewed, and changes are not applied."

@@ -35,17 +35,17 @@ pub(super) fn begin(object: &mut Value) {
     }
 }
 
-/// Whether the deletion of an object waits for its finalizers.
-pub(super) fn is_held(object: &Value) -> bool {
+/// Whether an object has finalizers, which delay its deletion.
+pub(super) fn has_finalizers(object: &Value) -> bool {
     object["metadata"]["finalizers"].as_array().is_some_and(|all| !all.is_empty())
 }
 
-/// Whether an object goes with this change: it is being deleted, and its last finalizer was removed.
-pub(super) fn goes_with(live: &Value, next: &Value) -> bool {
-    is_held(live) && !is_held(next) && !next["metadata"]["deletionTimestamp"].is_null()
+/// Whether this change removes the last finalizer of a terminating object.
+pub(super) fn completes_deletion(live: &Value, next: &Value) -> bool {
+    has_finalizers(live) && !has_finalizers(next) && !next["metadata"]["deletionTimestamp"].is_null()
 }
 
-/// Refuses a StatefulSet with an update strategy that contradicts itself. Source: `ValidateStatefulSetSpec` of Kubernetes.
+/// Rejects a StatefulSet with an update strategy that contradicts itself. Source: `ValidateStatefulSetSpec` of Kubernetes.
 pub(super) fn check_strategy(object: &Value) -> Result<(), (u16, String)> {
     let strategy = &object["spec"]["updateStrategy"];
     if strategy["type"] == "OnDelete" && !strategy["rollingUpdate"].is_null() {
@@ -54,7 +54,7 @@ pub(super) fn check_strategy(object: &Value) -> Result<(), (u16, String)> {
     Ok(())
 }
 
-/// Refuses a write that names a version other than the current one.
+/// Rejects a write that names a version other than the current one.
 pub(super) fn check_version(live: &Value, body: &Value) -> Result<(), (u16, String)> {
     let wanted = &body["metadata"]["resourceVersion"];
     if wanted.is_string() && *wanted != live["metadata"]["resourceVersion"] {
@@ -65,7 +65,7 @@ pub(super) fn check_version(live: &Value, body: &Value) -> Result<(), (u16, Stri
 
 /// Records who created an object. The creation counts as an update, so that fields that a later
 /// apply leaves out stay.
-pub(super) fn note_creation(object: &mut Value, query: &str) {
+pub(super) fn record_creation(object: &mut Value, query: &str) {
     let manager = query.split('&').find_map(|q| q.strip_prefix("fieldManager="));
     if let Some(manager) = manager {
         let fields = json!({ "f:spec": { "f:template": {} } });
@@ -74,13 +74,13 @@ pub(super) fn note_creation(object: &mut Value, query: &str) {
 }
 
 /// Whether a patch records the creation of an object as an apply.
-pub(super) fn takes_over(patch: &Value) -> bool {
+pub(super) fn records_apply(patch: &Value) -> bool {
     let fields = patch["metadata"]["managedFields"].as_array();
     fields.into_iter().flatten().any(|entry| entry["operation"] == "Apply")
 }
 
-/// Applies `body` to the live object, and removes the fields that were applied before but no longer are.
-pub(super) fn lay_over(live: &mut Value, body: &Value, before: &Value) {
+/// Server-side apply: merges `body` into the live object, and removes the fields that only the previous apply had.
+pub(super) fn apply_fields(live: &mut Value, body: &Value, before: &Value) {
     let (Some(fields), Some(wanted)) = (live.as_object_mut(), body.as_object()) else {
         *live = body.clone();
         return;
@@ -93,7 +93,7 @@ pub(super) fn lay_over(live: &mut Value, body: &Value, before: &Value) {
             Value::Object(_) => Value::Object(Map::new()),
             _ => Value::Null,
         });
-        lay_over(slot, value, &before[key]);
+        apply_fields(slot, value, &before[key]);
     }
     for key in before.as_object().into_iter().flatten().map(|(key, _)| key) {
         if !wanted.contains_key(key) {

@@ -3,10 +3,10 @@
 use k8s_openapi::jiff::Timestamp;
 use synod_operator::plugin::explain_status;
 
-use super::{LAG, Rules, is_available, is_ready};
+use super::{Invariants, LAG, is_available, is_ready};
 use crate::api::{CLUSTER, PODS, PVCS};
 use crate::members::majority;
-use crate::operator::Seen;
+use crate::operator::ReadHorizon;
 use crate::world::{World, has_crashing_application, is_bad, sidecar_image};
 
 /// Time for which the operator reuses its list of nodes, in milliseconds.
@@ -19,14 +19,14 @@ pub fn why(world: &World) -> String {
 }
 
 /// The reasons and messages in the output of `why`.
-fn troubles(text: &str) -> impl Iterator<Item = (&str, &str)> {
+fn problems(text: &str) -> impl Iterator<Item = (&str, &str)> {
     let lines = text.lines().zip(text.lines().skip(1));
     lines.filter_map(|(head, message)| Some((head.strip_suffix("):")?.rsplit_once('(')?.1, message.trim())))
 }
 
-impl Rules {
+impl Invariants {
     /// Records the causes that hold now.
-    pub fn note_causes(&mut self, world: &World) {
+    pub fn record_causes(&mut self, world: &World) {
         for cause in log_causes(world).map(str::to_owned).chain(pod_causes(world)) {
             self.causes.insert(cause, world.now);
         }
@@ -34,16 +34,16 @@ impl Rules {
 
     /// Checks after a write of the status that `why` names a cause unless the log is Ready, and only causes that held
     /// around the operator's reads. An obstructed operator may take a lost response for a lost member.
-    pub(super) fn check_why(&mut self, world: &World, seen: &Seen, is_ready: bool) {
+    pub(super) fn check_why(&mut self, world: &World, seen: &ReadHorizon, is_ready: bool) {
         if self.free_since >= seen.since - LAG {
             return;
         }
-        self.note_causes(world);
+        self.record_causes(world);
         let text = why(world);
-        if !is_ready && troubles(&text).all(|(_, message)| message.is_empty()) {
+        if !is_ready && problems(&text).all(|(_, message)| message.is_empty()) {
             self.fail("why names a true cause", format!("none is named: {text}"));
         }
-        for (reason, message) in troubles(&text) {
+        for (reason, message) in problems(&text) {
             for assertion in assertions(reason, message) {
                 let cached = if assertion.contains("ip-") || assertion.starts_with("stranded") {
                     NODES_CACHED
@@ -105,17 +105,17 @@ fn log_causes(world: &World) -> impl Iterator<Item = &'static str> {
     let cluster = world.server.get(CLUSTER);
     let voters = world.log().and_then(|id| members.logs.get(&id)).map(|log| log.voters()).unwrap_or_default();
     let is_reachable =
-        |member| members.process_of(member).is_some_and(|(uid, _)| !members.unheard.contains(uid));
+        |member| members.process_of(member).is_some_and(|(uid, _)| !members.unreachable.contains(uid));
     let healthy = voters.iter().filter(|member| world.is_healthy(**member) && is_reachable(**member)).count();
     let wanted = spec["replicas"].as_u64().min(spec["maxVoters"].as_u64()).unwrap_or(0);
     let is_deleting = |object: &serde_json::Value| !object["metadata"]["deletionTimestamp"].is_null();
     let causes = [
         ("QuorumLost", healthy < majority(voters.len())),
-        ("NoLeader", !is_available(world) || !members.unheard.is_empty()),
+        ("NoLeader", !is_available(world) || !members.unreachable.is_empty()),
         ("ElectionStuck", !is_available(world)),
         ("LeaderUnreachable", healthy < voters.len()),
         ("VoterDown", healthy < voters.len() || healthy == 0),
-        ("MembersNotReady", is_ready(world).is_err() || !members.unheard.is_empty()),
+        ("MembersNotReady", is_ready(world).is_err() || !members.unreachable.is_empty()),
         (
             "NotBootstrapped",
             healthy == 0 || cluster.is_some_and(|c| c["status"]["bootstrap"]["done"] == false),

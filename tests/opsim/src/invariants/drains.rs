@@ -1,17 +1,17 @@
-//! What a drain or a restart may take.
+//! Invariants of drains and voluntary restarts.
 
 use synod_operator::model::names::MemberId;
 
-use super::{Before, LAG, PATIENCE, Rules};
+use super::{Before, Invariants, LAG, REACTION_TIMEOUT};
 use crate::api::{PODS, is_ready};
 use crate::members::majority;
-use crate::operator::Seen;
+use crate::operator::ReadHorizon;
 use crate::world::World;
 
-/// Time that an unobstructed operator may need to take a voter that is cut off out of the budget, in milliseconds.
-pub const RECOUNTED: i64 = 4_000;
+/// Time that an unobstructed operator may need to take a voter that is partitioned out of the budget, in milliseconds.
+pub const RECOUNT_TIMEOUT: i64 = 4_000;
 
-impl Rules {
+impl Invariants {
     /// Checks an eviction that was allowed: the budget must have kept a quorum of active members.
     pub fn drained(&mut self, world: &World, before: &Before, path: &str) {
         let spec = world.spec();
@@ -19,8 +19,8 @@ impl Rules {
         let exempt = spec["disruption"]["budget"] == "None" || spec["paused"] == true || voters < 3;
         let left = before.voters.iter().filter(|m| world.is_healthy(**m)).count();
         let had = before.healthy.len() >= majority(voters);
-        let since = world.now - PATIENCE;
-        // The budget counts a pod that is not Ready as down at once. Of others, only the operator can tell it.
+        let since = world.now - REACTION_TIMEOUT;
+        // Kubernetes counts an unready pod as down at once. Only the operator can report a partitioned one.
         let counts = |m: &MemberId| {
             world.server.under(PODS).into_iter().any(|(path, pod)| {
                 let pvc = world.server.get(&path.replace("pods/", "persistentvolumeclaims/data-"));
@@ -29,9 +29,9 @@ impl Rules {
                 disk.is_some_and(|disk| disk.member == *m) && is_ready(&pod)
             })
         };
-        let old = world.now - RECOUNTED;
-        let told = |(m, at): (&MemberId, &i64)| *at < old || *at == world.now || !counts(m);
-        let long = self.unhealthy.iter().all(told);
+        let old = world.now - RECOUNT_TIMEOUT;
+        let reported = |(m, at): (&MemberId, &i64)| *at < old || *at == world.now || !counts(m);
+        let long = self.unhealthy.iter().all(reported);
         let free = self.free_since < since && self.voters_changed < since;
         let wants = self.wanted.last().is_none_or(|(at, _)| *at < since);
         if !exempt && had && left < majority(voters) && long && free && wants {
@@ -41,7 +41,13 @@ impl Rules {
     }
 
     /// Checks that a pod that the operator has restarted voluntarily can be scheduled again.
-    pub(super) fn check_return(&mut self, world: &World, seen: &Seen, path: &str, volume: Option<&str>) {
+    pub(super) fn check_return(
+        &mut self,
+        world: &World,
+        seen: &ReadHorizon,
+        path: &str,
+        volume: Option<&str>,
+    ) {
         let cordoned_since = volume.and_then(|volume| world.node_of_volume(volume)?.cordoned_since);
         // While reading nodes is forbidden, the operator cannot know of a cordon.
         if cordoned_since.is_some_and(|since| since < seen.since - 1_000)

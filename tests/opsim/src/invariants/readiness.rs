@@ -1,4 +1,4 @@
-//! Whether everything is as the spec says, by the true state.
+//! Whether the true state matches the spec.
 
 use serde_json::Value;
 use synod_operator::model::names::{ANNOTATION_MEMBER, ANNOTATION_VOLUME, LABEL_RETIRED};
@@ -6,7 +6,7 @@ use synod_operator::model::observed::MemberState;
 
 use crate::api::{CLUSTER, PODS, PVCS, SET, stamp};
 
-use crate::world::{BY_HAND, World, ordinal, uid};
+use crate::world::{USER_CREATED, World, ordinal, uid};
 
 /// Seconds within which the operator finds an unlabelled PVC that no pod uses: its search interval, and a status update.
 const SEARCH_SECONDS: i64 = 660;
@@ -17,14 +17,14 @@ pub fn is_available(world: &World) -> bool {
     leading.is_some_and(|(_, p)| world.members.disks.get(&p.volume).is_some_and(|d| !d.full))
 }
 
-/// Whether a member takes itself for the leader, and has space on its disk.
+/// Whether a member considers itself the leader, and has space on its disk.
 pub(super) fn leader_has_space(world: &World) -> bool {
     let mut leaders = world.members.processes.values().filter(|p| p.leads.is_some());
     leaders.any(|p| world.members.disks.get(&p.volume).is_some_and(|d| !d.full))
 }
 
 /// Whether a pod is terminating on a node that is down, so that no kubelet can end it.
-fn is_held_by_silent_node(world: &World, pod: &Value) -> bool {
+fn is_stuck_terminating(world: &World, pod: &Value) -> bool {
     let node = pod["spec"]["nodeName"].as_str().and_then(|name| world.nodes.get(name));
     !pod["metadata"]["deletionTimestamp"].is_null() && node.is_some_and(|node| !node.up)
 }
@@ -50,7 +50,7 @@ pub fn is_ready(world: &World) -> Result<(), String> {
     }
     if let Some(member) = log.config().members.iter().find(|m| !world.is_healthy(m.member)) {
         let state = world.members.process_of(member.member).map(|(_, p)| &p.state);
-        return Err(format!("{} ({}) does not take part: {state:?}", member.member, member.name));
+        return Err(format!("{} ({}) is not active: {state:?}", member.member, member.name));
     }
     if log.settings.values.leases != (spec["reads"]["leases"] == true) {
         return Err("the log has other settings".into());
@@ -81,12 +81,12 @@ pub fn is_ready(world: &World) -> Result<(), String> {
         if wanted_app.is_string() && pod["spec"]["containers"][0]["image"] != *wanted_app {
             return Err(format!("demo-{ordinal} is not of the template"));
         }
-        let pvc = world.server.get(&format!("{PVCS}/data-demo-{ordinal}")).ok_or("a claim is missing")?;
+        let pvc = world.server.get(&format!("{PVCS}/data-demo-{ordinal}")).ok_or("a PVC is missing")?;
         if pvc["status"]["capacity"]["storage"] != *size {
             return Err(format!("the volume of demo-{ordinal} is not of size {size}"));
         }
         if !pvc["metadata"]["deletionTimestamp"].is_null() {
-            return Err(format!("the claim of demo-{ordinal} goes"));
+            return Err(format!("the PVC of demo-{ordinal} is terminating"));
         }
     }
     let beyond = world.server.under(PVCS).into_iter().filter(|(path, _)| ordinal(path) >= wanted);
@@ -107,15 +107,15 @@ fn check_leftover(world: &World, path: &str, pvc: &Value) -> Result<(), String> 
     if !is_listed && !is_undiscovered {
         return Err(format!("{path} is left over, and the status does not list it"));
     }
-    // The operator cannot know whose disk it is if a person made the claim and its pod never answered.
-    let (marks, marked_volume) = (&meta["annotations"], &meta["annotations"][ANNOTATION_VOLUME]);
-    let is_unidentified = (!marks[BY_HAND].is_null() && marks[ANNOTATION_MEMBER].is_null())
+    // The operator cannot know whose disk it is if a user made the PVC and its pod never responded.
+    let (annotations, marked_volume) = (&meta["annotations"], &meta["annotations"][ANNOTATION_VOLUME]);
+    let is_unidentified = (!annotations[USER_CREATED].is_null() && annotations[ANNOTATION_MEMBER].is_null())
         || (marked_volume.is_string() && marked_volume != volume);
-    // A silent node keeps the pod, and that keeps the claim.
+    // An unreachable node keeps the pod, and that keeps the PVC.
     let pod = world.server.get(&format!("{PODS}/demo-{}", ordinal(path)));
-    let is_held = pod.is_some_and(|pod| is_held_by_silent_node(world, pod));
+    let has_finalizers = pod.is_some_and(|pod| is_stuck_terminating(world, pod));
     let has_log = volume.as_str().and_then(|v| world.members.disks.get(v)).is_some_and(|disk| disk.confirmed);
-    match has_log && !is_unidentified && !is_held && meta["labels"][LABEL_RETIRED].is_null() {
+    match has_log && !is_unidentified && !has_finalizers && meta["labels"][LABEL_RETIRED].is_null() {
         true => Err(format!("{path} was left behind")),
         false => Ok(()),
     }

@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use synod_operator::model::names::{ClusterId, MemberId};
 use synod_operator::model::observed::MemberState;
 
-use super::{Disk, ELECTION, Members, majority};
+use super::{Disk, ELECTION_TIMEOUT, Members, majority};
 
 impl Members {
     /// A leader without a quorum steps down. After a while without a leader, a new one is elected.
@@ -18,10 +18,13 @@ impl Members {
                 continue;
             }
             let newer = process.leads != Some(log.ballot);
-            // A voter whose disk hangs still answers heartbeats.
-            let quorum = self.quorum_where(log, |member| self.answers(uid, member).is_some());
-            let lonely = process.alone_since.is_some_and(|since| now - since >= ELECTION);
-            if process.state != MemberState::Active || (newer && !self.cut.contains(uid)) || lonely {
+            // A voter whose disk hangs still responds to heartbeats.
+            let quorum = self.quorum_where(log, |member| self.reachable_uid(uid, member).is_some());
+            let has_timed_out = process.alone_since.is_some_and(|since| now - since >= ELECTION_TIMEOUT);
+            if process.state != MemberState::Active
+                || (newer && !self.partitioned.contains(uid))
+                || has_timed_out
+            {
                 stale.push(uid.clone());
             } else {
                 alone.push((uid.clone(), quorum && !newer));
@@ -55,7 +58,7 @@ impl Members {
         }
         let since = since.unwrap_or(now);
         log.leaderless_since = Some(since);
-        if now - since >= ELECTION && !able.is_empty() {
+        if now - since >= ELECTION_TIMEOUT && !able.is_empty() {
             let at = usize::try_from(coin % able.len() as u64).unwrap_or(0);
             let (uid, member) = able[at].clone();
             self.take_over(id, &uid, member);
@@ -71,7 +74,7 @@ impl Members {
         let known = voters.iter().filter(|m| self.acks(uid, **m));
         let known = known.filter_map(|m| self.disk_of(*m)).map(|d| d.position).max().unwrap_or(0);
         if known < end {
-            self.broken.push(format!("chosen entries are lost: a quorum holds {known} of {end}"));
+            self.violations.push(format!("chosen entries are lost: a quorum holds {known} of {end}"));
         }
         if let Some(process) = self.processes.get_mut(uid) {
             (process.leads, process.alone_since) = (Some(ballot), None);
@@ -93,9 +96,9 @@ impl Members {
         let voters = log.voters();
         let configured: BTreeSet<MemberId> = log.config().members.iter().map(|m| m.member).collect();
         let removed: BTreeSet<MemberId> = log.removed.iter().map(|r| r.member).collect();
-        let takes = self.takes_catch_up;
+        let takes = self.catch_up_ms;
         let reach: Vec<String> =
-            self.processes.keys().filter(|uid| self.talk(&leader, uid)).cloned().collect();
+            self.processes.keys().filter(|uid| self.can_connect(&leader, uid)).cloned().collect();
         for uid in reach {
             let hung = self.hung.contains(&uid);
             let Some(process) = self.processes.get_mut(&uid) else { continue };
@@ -107,7 +110,7 @@ impl Members {
             let acks = voters.contains(&process.member) && process.state == MemberState::Active;
             let follows = configured.contains(&process.member) || removed.contains(&process.member);
             let near = end - disk.position <= 3;
-            if acks || (follows && (near || now - process.born >= takes)) {
+            if acks || (follows && (near || now - process.started_at >= takes)) {
                 disk.position = end;
             } else if follows {
                 disk.position += (end - disk.position) / 4;
@@ -128,19 +131,19 @@ impl Members {
         let due: BTreeSet<MemberId> = log
             .removed
             .iter()
-            .filter(|r| r.retired || (now - r.since >= self.takes_retirement && held(r.at)))
+            .filter(|r| r.retired || (now - r.since >= self.retirement_ms && held(r.at)))
             .map(|r| r.member)
             .collect();
         if let Some(log) = self.logs.get_mut(&id) {
             log.removed.iter_mut().for_each(|r| r.retired |= due.contains(&r.member));
         }
-        let told: Vec<String> = self
+        let notified: Vec<String> = self
             .processes
             .iter()
-            .filter(|(uid, p)| due.contains(&p.member) && self.talk(&leader, uid))
+            .filter(|(uid, p)| due.contains(&p.member) && self.can_connect(&leader, uid))
             .map(|(uid, _)| uid.clone())
             .collect();
-        for uid in told {
+        for uid in notified {
             let Some(process) = self.processes.get_mut(&uid) else { continue };
             if let Some(disk) = self.disks.get_mut(&process.volume).filter(|d| d.log() == Some(id)) {
                 disk.tombstone = true;
@@ -151,7 +154,7 @@ impl Members {
     }
 
     /// A leader that is being stopped transfers leadership if another member can take it.
-    pub fn hand_over(&mut self, uid: &str) {
+    pub fn transfer_on_shutdown(&mut self, uid: &str) {
         let Some(process) = self.processes.get(uid).filter(|p| p.leads.is_some()) else { return };
         let (member, id) = (process.member, self.disks.get(&process.volume).and_then(Disk::log));
         let Some(id) = id.filter(|id| self.leading(*id).is_some_and(|(leader, _)| leader == uid)) else {

@@ -1,35 +1,35 @@
-//! The answers of members, by the rules of the core.
+//! Handles the operator's requests to members, as the sidecar does.
 
 use synod_operator::members::{MemberError, MemberRequest, MemberResponse};
 use synod_operator::model::names::{ClusterId, MemberId};
 use synod_operator::model::observed::{
     Ballot, Config, ConfigMember, DiskSpace, MemberState, Peer, Removed, Report, Trust,
 };
-use synod_operator::model::settings::InForce;
+use synod_operator::model::settings::VersionedSettings;
 use synod_operator::plan::Change;
 use synod_proto::admin::v1::PlanRecoveryResponse;
 use tonic::Code;
 
-use super::{Chosen, Disk, Genesis, Gone, Log, Members, Process, known_config};
+use super::{Chosen, Disk, Genesis, Log, Members, Process, RemovedMember, known_config};
 
 impl Members {
-    /// The answer of the member at an address.
+    /// Handles a request to the member at an address.
     ///
     /// # Errors
-    /// If it cannot be reached, or refuses.
-    pub fn ask(
+    /// If the member is unreachable, or rejects the request.
+    pub fn send(
         &mut self,
         now: i64,
         pod: &str,
         ip: &str,
-        ask: &MemberRequest,
+        request: &MemberRequest,
     ) -> Result<MemberResponse, MemberError> {
         let found = self.processes.iter().find(|(_, p)| p.ip == ip).map(|(uid, _)| uid.clone());
-        let Some(uid) = found.filter(|uid| !self.unheard.contains(uid)) else {
+        let Some(uid) = found.filter(|uid| !self.unreachable.contains(uid)) else {
             let why = "connection refused".to_owned();
             return Err(MemberError::Unreachable { address: pod.to_owned(), why });
         };
-        match ask {
+        match request {
             MemberRequest::Status => return Ok(MemberResponse::Report(Box::new(self.report(now, &uid)))),
             MemberRequest::Initialize { cluster, members, settings } => {
                 let genesis = Genesis { cluster: *cluster, members: members.clone(), settings: *settings };
@@ -58,7 +58,7 @@ impl Members {
                 if log.settings.version != *version {
                     return Err(rejected("ChangeSettings", Code::FailedPrecondition, "the version moved"));
                 }
-                log.settings = InForce { version: version + 1, values: *settings };
+                log.settings = VersionedSettings { version: version + 1, values: *settings };
             }
             MemberRequest::Transfer { cluster, to } => self.transfer(&uid, *cluster, *to)?,
             MemberRequest::Renew(member, left) => self.renew(now, &uid, *member, *left)?,
@@ -143,7 +143,7 @@ impl Members {
             return Ok(());
         }
         self.leader_only(uid, change.cluster, call)?;
-        let force = self.takes_force;
+        let force = self.reconfiguration_ms;
         let Some(log) = self.logs.get_mut(&change.cluster) else { return Ok(()) };
         if log.config().version != change.version || now < log.pending_until {
             return Err(rejected(
@@ -164,10 +164,11 @@ impl Members {
     }
 
     fn transfer(&mut self, uid: &str, cluster: ClusterId, to: MemberId) -> Result<(), MemberError> {
-        // A member that shall lead itself asks its leader for it.
+        // A follower that is asked to lead forwards the request to its leader.
         let wants = self.processes.get(uid).is_some_and(|p| p.member == to);
         let leader = self.leading(cluster).map(|(leader, _)| leader.clone());
-        let uid = &leader.filter(|leader| wants && self.talk(uid, leader)).unwrap_or_else(|| uid.to_owned());
+        let uid =
+            &leader.filter(|leader| wants && self.can_connect(uid, leader)).unwrap_or_else(|| uid.to_owned());
         self.leader_only(uid, cluster, "TransferLeader")?;
         let voter = self.logs.get(&cluster).is_some_and(|l| l.voters().contains(&to));
         let target = self.process_of(to).filter(|_| voter && self.acks(uid, to)).map(|(u, _)| u.clone());
@@ -191,7 +192,7 @@ impl Members {
             matches!(process.state, MemberState::Removed | MemberState::Uninitialized | MemberState::Joining);
         let is_of_former_log = left.is_some() && self.disk_of(member).and_then(Disk::log) == left;
         if process.member != member || !(may || is_of_former_log) {
-            return Err(rejected("Renew", Code::FailedPrecondition, "it takes part in its cluster"));
+            return Err(rejected("Renew", Code::FailedPrecondition, "it is active in its cluster"));
         }
         let (pod, ip, volume) = (process.pod.clone(), process.ip.clone(), process.volume.clone());
         self.disks.remove(&volume);
@@ -213,12 +214,12 @@ impl Members {
             true => log.config().clone(),
             false => known_config(log, disk.position).clone(),
         });
-        // A founder that waits for the others knows the list with which it was initialized.
+        // A bootstrap member that waits for the others knows the list with which it was initialized.
         let waits = disk.genesis.as_ref().filter(|_| process.state == MemberState::Joining);
         let config = config.or(waits.map(Genesis::config));
         let ballot = if leads { process.leads } else { log.map(|l| l.ballot) };
         let followed =
-            disk.log().and_then(|id| self.leading(id)).filter(|(leader, _)| self.talk(uid, leader));
+            disk.log().and_then(|id| self.leading(id)).filter(|(leader, _)| self.can_connect(uid, leader));
         let leader = if leads { Some(process.member) } else { followed.map(|(_, p)| p.member) };
         let peers = config.iter().filter(|_| leads).flat_map(|c| &c.members).map(|m| self.peer(uid, m, log));
         let ready = process.state == MemberState::Active && process.caught_up_once;
@@ -241,7 +242,7 @@ impl Members {
             ready,
             reason: if ready { String::new() } else { "it has not caught up since it started".into() },
             version: "0.1.0".into(),
-            room: if disk.full { DiskSpace::Full } else { DiskSpace::Plenty },
+            disk_space: if disk.full { DiskSpace::Full } else { DiskSpace::Plenty },
             free_bytes: 9 << 30,
             disk_bytes: 10 << 30,
             disk_hangs: self.hung.contains(uid),
@@ -250,17 +251,17 @@ impl Members {
     }
 
     fn peer(&self, uid: &str, member: &ConfigMember, log: Option<&Log>) -> Peer {
-        let there = self.process_of(member.member).filter(|(other, p)| {
+        let present = self.process_of(member.member).filter(|(other, p)| {
             let of = self.disks.get(&p.volume).and_then(Disk::log);
             let own = self.processes.get(uid).and_then(|p| self.disks.get(&p.volume)).and_then(Disk::log);
-            self.talk(uid, other) && of == own && p.state != MemberState::Uninitialized
+            self.can_connect(uid, other) && of == own && p.state != MemberState::Uninitialized
         });
         let end = log.map_or(0, |l| l.end);
-        let caught_up = there.is_some_and(|(other, p)| {
+        let caught_up = present.is_some_and(|(other, p)| {
             let position = self.disks.get(&p.volume).map_or(0, |d| d.position);
             end - position.min(end) <= 3 && !self.hung.contains(other) && p.state == MemberState::Active
         });
-        Peer { member: member.member, connected: there.is_some(), caught_up }
+        Peer { member: member.member, connected: present.is_some(), caught_up }
     }
 
     fn removed(&self, log: &Log, disk: &Disk, leads: bool) -> Vec<Removed> {
@@ -270,7 +271,7 @@ impl Members {
 }
 
 fn rejected(call: &'static str, code: Code, message: impl Into<String>) -> MemberError {
-    MemberError::Refused { call, code, message: message.into() }
+    MemberError::Rejected { rpc: call, code, message: message.into() }
 }
 
 fn next(log: &mut Log, change: impl FnOnce(&mut Config)) {
@@ -305,6 +306,6 @@ fn remove(log: &mut Log, member: MemberId, now: i64) -> Result<(), String> {
     }
     next(log, |c| c.members.retain(|m| m.member != member));
     let (version, at) = (log.config().version, log.end);
-    log.removed.push(Gone { member, version, at, since: now, retired: false });
+    log.removed.push(RemovedMember { member, version, at, since: now, retired: false });
     Ok(())
 }

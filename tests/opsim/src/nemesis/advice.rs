@@ -4,18 +4,18 @@ use serde_json::Value;
 
 use super::disks::declare;
 use crate::api::{CLUSTER, PVCS};
-use crate::invariants::{Rules, why};
+use crate::invariants::{Invariants, why};
 use crate::world::World;
 
 /// Runs the commands in the output of `why` whose conditions hold. Returns their descriptions.
-pub fn follow_advice(world: &mut World, rules: &mut Rules) -> Vec<String> {
+pub fn follow_advice(world: &mut World, invariants: &mut Invariants) -> Vec<String> {
     let text = why(world);
     let commands = text.split('`').skip(1).step_by(2);
-    let done = commands.filter(|command| run(world, rules, command).is_some());
-    done.map(|command| format!("a person runs: {command}")).collect()
+    let done = commands.filter(|command| run(world, invariants, command).is_some());
+    done.map(|command| format!("a user runs: {command}")).collect()
 }
 
-fn run(world: &mut World, rules: &mut Rules, command: &str) -> Option<()> {
+fn run(world: &mut World, invariants: &mut Invariants, command: &str) -> Option<()> {
     match command.split(' ').collect::<Vec<_>>()[..] {
         ["kubectl", "uncordon", node] => world.cordon(node, false),
         ["kubectl", "delete", "node", node] if world.nodes.get(node)?.destroyed => world.unlist_node(node),
@@ -26,7 +26,7 @@ fn run(world: &mut World, rules: &mut Rules, command: &str) -> Option<()> {
             let members = world.server.get(CLUSTER)?["status"]["members"].as_array()?;
             let member =
                 members.iter().find(|member| member["pod"] == pod)?["memberId"].as_str()?.parse().ok()?;
-            rules.declared.insert(member);
+            invariants.declared.insert(member);
             declare(world, member);
         }
         _ => return None,

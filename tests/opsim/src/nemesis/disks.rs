@@ -5,30 +5,32 @@ use std::collections::BTreeSet;
 use serde_json::{Value, json};
 use synod_operator::model::names::{ANNOTATION_MEMBER, ANNOTATION_REPLACE, MemberId};
 
-use super::Director;
+use super::Nemesis;
 use crate::api::{CLUSTER, PODS, PVCS};
 use crate::faults::Fault;
-use crate::invariants::Rules;
+use crate::invariants::Invariants;
 use crate::members::majority;
-use crate::world::{BY_HAND, World};
+use crate::world::{USER_CREATED, World};
 
-impl Director {
+impl Nemesis {
     /// Whether the log can continue without these disks and those that are already lost or being deleted.
     pub(super) fn may_lose(&mut self, world: &World, hit: &[MemberId]) -> bool {
-        if hit.is_empty() || self.profile.ruthless {
+        if hit.is_empty() || self.profile.may_destroy_quorum {
             return true;
         }
         let Some(log) = world.log().and_then(|id| world.members.logs.get(&id)) else {
-            return !std::mem::replace(&mut self.lost_unformed, true);
+            return !std::mem::replace(&mut self.lost_during_bootstrap, true);
         };
         let voters = log.voters();
-        let going = going(world);
-        let safe = |m: &&MemberId| world.members.is_whole(**m) && !hit.contains(m) && !going.contains(m);
+        let terminating = terminating(world);
+        let safe = |m: &&MemberId| {
+            world.members.has_intact_disk(**m) && !hit.contains(m) && !terminating.contains(m)
+        };
         // A joining member may be the replacement of a lost one, so two must not be lost at the same time.
         voters.iter().filter(safe).count() >= majority(voters.len() + 1).max(majority(voters.len()))
     }
 
-    pub(super) fn disk(&mut self, world: &mut World, rules: &mut Rules) -> Option<String> {
+    pub(super) fn disk(&mut self, world: &mut World, invariants: &mut Invariants) -> Option<String> {
         let pod = Self::any_process(world)?;
         let process = world.members.processes.get(&pod)?.clone();
         match world.random.below(5) {
@@ -41,7 +43,7 @@ impl Director {
             1 if self.may_lose(world, &[process.member]) => {
                 let pvc = format!("{PVCS}/data-{}", process.pod);
                 world.inject(Fault::PvcDeleted, |server| drop(server.delete(&pvc, &Value::Null)));
-                Some(format!("the claim of {} is deleted", process.pod))
+                Some(format!("the PVC of {} is deleted", process.pod))
             }
             2 if self.may_lose(world, &[process.member]) => {
                 let disk = world.members.disks.get_mut(&process.volume)?;
@@ -53,7 +55,7 @@ impl Director {
                 world.members.stop(&pod);
                 Some(format!("the disk of {} is rolled back", process.pod))
             }
-            3 if !world.manners.local => {
+            3 if !world.behaviour.local => {
                 let other = Self::any_process(world).filter(|o| *o != pod)?;
                 let second = world.members.processes.get(&other)?.pod.clone();
                 swap_volumes(world, &process.pod, &second)?;
@@ -65,20 +67,20 @@ impl Director {
             4 if self.may_lose(world, &[process.member]) => {
                 let log = world.log().and_then(|id| world.members.logs.get(&id))?;
                 log.config().get(process.member)?;
-                rules.declared.insert(process.member);
+                invariants.declared.insert(process.member);
                 let was_declared = world.declared().contains(&process.member);
                 declare(world, process.member);
                 let is_declared = world.declared().contains(&process.member);
                 world.faults.count_if(is_declared && !was_declared, Fault::MemberDeclaredLost);
-                Some(format!("a person declares {} at {} lost", process.member, process.pod))
+                Some(format!("a user declares {} at {} lost", process.member, process.pod))
             }
             _ => None,
         }
     }
 }
 
-/// Swaps the volumes of two pods as a user has to: a bound claim cannot get another volume, so both claims are
-/// deleted and recreated while no pod uses them. Some users copy the metadata of the old claims.
+/// Swaps the volumes of two pods as a user has to: a bound PVC cannot get another volume, so both PVCs are deleted and
+/// recreated while no pod uses them. Some users copy the metadata of the old PVCs.
 fn swap_volumes(world: &mut World, first: &str, second: &str) -> Option<()> {
     let path = |pod: &str| format!("{PVCS}/data-{pod}");
     let pvcs = [world.server.get(&path(first))?.clone(), world.server.get(&path(second))?.clone()];
@@ -95,12 +97,12 @@ fn swap_volumes(world: &mut World, first: &str, second: &str) -> Option<()> {
             fields.remove("ownerReferences");
             fields.remove("labels");
         }
-        // The marks were not copied, or the operator had not written any yet (seed 3370).
+        // The identity annotations were not copied, or the operator had not written any yet (seed 3370).
         if metadata["annotations"][ANNOTATION_MEMBER].is_null() {
-            metadata["annotations"][BY_HAND] = "yes".into();
+            metadata["annotations"][USER_CREATED] = "yes".into();
         }
         let pvc = json!({ "metadata": metadata, "spec": other["spec"], "status": other["status"] });
-        world.server.make(&path(pod), pvc);
+        world.server.insert(&path(pod), pvc);
     }
     Some(())
 }
@@ -112,10 +114,10 @@ pub(super) fn create_unlabelled_pvc(world: &mut World) -> Option<String> {
     if world.server.get(&path).is_some() || size.is_null() {
         return None;
     }
-    let metadata = json!({ "name": name, "namespace": "ns", "annotations": { BY_HAND: "yes" } });
+    let metadata = json!({ "name": name, "namespace": "ns", "annotations": { USER_CREATED: "yes" } });
     let spec = json!({ "resources": { "requests": { "storage": size } } });
-    world.server.make(&path, json!({ "metadata": metadata, "spec": spec }));
-    Some(format!("a person creates {name} without labels"))
+    world.server.insert(&path, json!({ "metadata": metadata, "spec": spec }));
+    Some(format!("a user creates {name} without labels"))
 }
 
 /// The members on these volumes.
@@ -123,18 +125,18 @@ pub(super) fn members_on(world: &World, volumes: &[String]) -> Vec<MemberId> {
     volumes.iter().filter_map(|v| world.members.disks.get(v)).map(|d| d.member).collect()
 }
 
-/// Members whose disks are deleted with their pods, or that were declared lost.
-pub(super) fn going(world: &World) -> BTreeSet<MemberId> {
+/// Members whose PVCs are terminating, or that were declared lost.
+pub(super) fn terminating(world: &World) -> BTreeSet<MemberId> {
     let pvcs = world.server.under(PVCS);
-    let going = pvcs.iter().filter(|(_, c)| !c["metadata"]["deletionTimestamp"].is_null());
-    let volumes = going.filter_map(|(_, c)| c["spec"]["volumeName"].as_str().map(str::to_owned));
+    let terminating = pvcs.iter().filter(|(_, c)| !c["metadata"]["deletionTimestamp"].is_null());
+    let volumes = terminating.filter_map(|(_, c)| c["spec"]["volumeName"].as_str().map(str::to_owned));
     let mut members: BTreeSet<MemberId> =
         members_on(world, &volumes.collect::<Vec<_>>()).into_iter().collect();
     members.extend(world.declared());
     members
 }
 
-/// A person asks for the replacement of a member, as `kubectl synod replace` does: earlier requests stay.
+/// Requests the replacement of a member, as `kubectl synod replace` does. Earlier requests stay.
 pub fn declare(world: &mut World, member: MemberId) {
     let declared = world.declared().into_iter().chain([member]);
     let listed: Vec<String> = declared.map(|m| m.to_string()).collect();

@@ -1,47 +1,47 @@
-//! What a seed decides before its first event.
+//! The parameters that a seed draws before its first event.
 
 use serde_json::{Value, json};
 use synod_sim::random::Random;
 
-use crate::world::Manners;
+use crate::world::Behaviour;
 
-/// The characteristics of a seed.
+/// Which faults a seed injects, and how often.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Profile {
     /// Number of operators that run at the same time.
     pub operators: usize,
-    /// Probability that an operator is killed at a call, in 10,000ths.
+    /// Probability that an operator is killed at a request, in 10,000ths.
     pub kills: u64,
-    /// Probability that an operator is paused at a call, in 10,000ths.
-    pub sleeps: u64,
-    /// Probability that the answer to a call is lost, in 10,000ths.
+    /// Probability that an operator is paused at a request, in 10,000ths.
+    pub pauses: u64,
+    /// Probability that the response to a request is lost, in 10,000ths.
     pub losses: u64,
     /// Probability that a reconcile reads an old cache, in 1,000ths.
     pub stale: u64,
     /// Whether watches are interrupted, delayed and repeated.
     pub watches: bool,
-    /// Whether requests are refused.
+    /// Whether requests are rejected.
     pub rejections: bool,
     /// Whether members and links fail.
     pub members: bool,
     /// Whether nodes fail.
     pub nodes: bool,
-    /// Whether disks and claims are lost.
+    /// Whether disks and PVCs are lost.
     pub disks: bool,
     /// Whether users edit the spec.
     pub edits: bool,
     /// Whether users change or delete the operator's objects.
-    pub hands: bool,
+    pub manual_edits: bool,
     /// Whether nodes are drained.
     pub drains: bool,
     /// Whether more disks may be lost than a quorum can spare.
-    pub ruthless: bool,
+    pub may_destroy_quorum: bool,
     /// Duration of the faults in seconds.
     pub seconds: i64,
-    /// Whether some object is refused until the end.
-    pub stubborn: bool,
-    /// Seconds between two events.
-    pub pace: u64,
+    /// Whether writes of the client Service are rejected for the whole run.
+    pub rejects_service: bool,
+    /// Mean number of seconds between two events.
+    pub event_interval: u64,
 }
 
 impl Profile {
@@ -54,7 +54,7 @@ impl Profile {
         Profile {
             operators: if !calm && random.chance(300) { 2 } else { 1 },
             kills: some(random, 500, 400),
-            sleeps: some(random, 300, 100),
+            pauses: some(random, 300, 100),
             losses: some(random, 300, 200),
             stale: some(random, 250, 300),
             watches: !calm && random.chance(400),
@@ -63,19 +63,19 @@ impl Profile {
             nodes: random.chance(400),
             disks: random.chance(500),
             edits: random.chance(750),
-            hands: random.chance(300),
+            manual_edits: random.chance(300),
             drains: random.chance(350),
-            ruthless: random.chance(60),
-            stubborn: !calm && random.chance(100),
+            may_destroy_quorum: random.chance(60),
+            rejects_service: !calm && random.chance(100),
             seconds: 120 + i64::try_from(random.below(360)).unwrap_or(0),
-            pace: 3 + random.below(25),
+            event_interval: 3 + random.below(25),
         }
     }
 }
 
-/// The behaviour of Kubernetes for a seed.
-pub fn manners(random: &mut Random) -> Manners {
-    Manners {
+/// Draws the behaviour of Kubernetes.
+pub fn behaviour(random: &mut Random) -> Behaviour {
+    Behaviour {
         local: random.chance(500),
         grows_at_restart: random.chance(200),
         set_lag: if random.chance(300) { i64::try_from(random.below(12_000)).unwrap_or(0) } else { 0 },
@@ -83,7 +83,7 @@ pub fn manners(random: &mut Random) -> Manners {
     }
 }
 
-/// The first spec for a seed.
+/// Draws the initial spec.
 pub fn first_spec(random: &mut Random) -> Value {
     let replicas = [1, 2, 3, 3, 3, 3, 4, 5, 5, 7][usize::try_from(random.below(10)).unwrap_or(0)];
     let after = format!("{}s", 30 + random.below(60));

@@ -1,4 +1,4 @@
-//! The quiet period after the faults, in which the world must reach the state in the spec and stay there.
+//! The quiet period after the faults, in which the cluster must converge to its spec and stay there.
 
 use serde_json::Value;
 
@@ -9,10 +9,10 @@ use crate::members::majority;
 use crate::nemesis::follow_advice;
 
 /// Longest time until everything matches the spec after the faults have ended, in seconds.
-pub(super) const PEACE: i64 = 3_600;
+pub(super) const CONVERGENCE_SECONDS: i64 = 3_600;
 /// Time for which everything must then stay unchanged, in seconds.
-const REST: i64 = 45;
-/// Time after which a person does what the status asks for, in seconds.
+const STABLE_SECONDS: i64 = 45;
+/// Time after which a user follows the advice in the status, in seconds.
 pub(super) const HELP_AFTER: i64 = 300;
 
 impl Run {
@@ -28,114 +28,114 @@ impl Run {
         (text("status"), text("reason"), text("message"))
     }
 
-    fn sleeps(&self) -> bool {
+    fn is_hibernated(&self) -> bool {
         self.world.spec()["replicas"] == 0
     }
 
     /// Whether everything matches the spec, and the status reports it.
-    pub(super) fn is_whole(&self) -> bool {
-        if self.world.reborn.is_some() {
+    pub(super) fn is_converged(&self) -> bool {
+        if self.world.recreate_at.is_some() {
             return false;
         }
         let status = self.status();
         if !status["operation"].is_null() {
             return false;
         }
-        if self.sleeps() {
+        if self.is_hibernated() {
             let pods = self.world.server.under(crate::api::PODS).is_empty();
-            let told = self.condition("Ready").1 == "Hibernated" || self.director.profile.stubborn;
-            return pods && told;
+            let reported = self.condition("Ready").1 == "Hibernated" || self.nemesis.profile.rejects_service;
+            return pods && reported;
         }
         let generation = self.world.server.get(CLUSTER).map(|c| &c["metadata"]["generation"]);
-        let ready = match self.director.profile.stubborn {
+        let ready = match self.nemesis.profile.rejects_service {
             true => "False",
             false => "True",
         };
         let (_, reason, message) = self.condition("Stalled");
-        // Only Services are refused for good. Anything else is still to be tried again.
+        // Only Services are rejected permanently. Any other rejection is still to be retried.
         let rejected = reason == "Refused" && message.split("; ").all(|part| part.contains("Service"));
-        rejected == self.director.profile.stubborn
+        rejected == self.nemesis.profile.rejects_service
             && self.condition("Ready").0 == ready
             && self.condition("Available").0 == "True"
             && generation == Some(&status["observedGeneration"])
             && is_ready(&self.world).is_ok()
     }
 
-    /// Whether the faults left no quorum of disks, or of founders.
+    /// Whether the faults left no quorum of disks, or of bootstrap members.
     fn is_destroyed(&self) -> bool {
-        if self.world.reborn.is_some() {
+        if self.world.recreate_at.is_some() {
             return false;
         }
         let members = &self.world.members;
         if let Some(log) = self.world.log().and_then(|id| members.logs.get(&id)) {
             let voters = log.voters();
-            return voters.iter().filter(|m| members.is_whole(**m)).count() < majority(voters.len());
+            return voters.iter().filter(|m| members.has_intact_disk(**m)).count() < majority(voters.len());
         }
         let listed = self.status()["bootstrap"]["members"].as_array().cloned().unwrap_or_default();
         let ids = listed.iter().filter_map(|m| m["memberId"].as_str()?.parse().ok());
-        let whole = ids.filter(|m| members.is_whole(*m)).count();
-        !listed.is_empty() && listed.len() - whole >= majority(listed.len())
+        let intact = ids.filter(|m| members.has_intact_disk(*m)).count();
+        !listed.is_empty() && listed.len() - intact >= majority(listed.len())
     }
 
-    /// Ends the faults. Returns whether they left nothing from which the log can continue.
-    pub(super) async fn peace(&mut self) -> bool {
-        let said = self.director.make_peace(&mut self.world);
-        self.say(said);
+    /// Heals the faults and waits for convergence. Returns whether the faults destroyed a quorum of disks.
+    pub(super) async fn converge(&mut self) -> bool {
+        let events = self.nemesis.heal_all(&mut self.world);
+        self.trace_events(events);
         for operator in &mut self.operators {
-            (operator.lag, operator.still_until) = (0, self.world.now.min(operator.still_until));
-            operator.deaf_until = operator.deaf_until.map(|_| self.world.now);
+            (operator.lag, operator.paused_until) = (0, self.world.now.min(operator.paused_until));
+            operator.watch_down_until = operator.watch_down_until.map(|_| self.world.now);
         }
-        let end = self.world.now + PEACE * 1_000;
-        while self.world.now < end && self.rules.broken.is_none() && !self.is_destroyed() {
-            self.live_until(end.min(self.world.now + HELP_AFTER * 1_000), true).await;
-            if self.is_whole() {
+        let end = self.world.now + CONVERGENCE_SECONDS * 1_000;
+        while self.world.now < end && self.invariants.violation.is_none() && !self.is_destroyed() {
+            self.run_until(end.min(self.world.now + HELP_AFTER * 1_000), true).await;
+            if self.is_converged() {
                 break;
             }
             self.help();
         }
         if self.is_destroyed() {
-            self.live_until(self.world.now + 120_000, false).await;
+            self.run_until(self.world.now + 120_000, false).await;
             // Without pods, Ready says nothing about the disks.
-            let ready = self.condition("Ready").0 == "True" && !self.sleeps();
-            let told = self.condition("Available").0 == "True" || ready;
-            if self.rules.broken.is_none() && told && !is_available(&self.world) {
-                self.fail("a destroyed quorum is told", "status says that it is available".into());
+            let ready = self.condition("Ready").0 == "True" && !self.is_hibernated();
+            let reported = self.condition("Available").0 == "True" || ready;
+            if self.invariants.violation.is_none() && reported && !is_available(&self.world) {
+                self.fail("a destroyed quorum is reported", "status says that it is available".into());
             }
             return true;
         }
-        self.expect_whole();
-        self.live_until(self.world.now + 10_000, false).await;
-        let before = self.rules.writes;
-        self.live_until(self.world.now + REST * 1_000, false).await;
-        let writes = self.rules.writes - before;
+        self.expect_converged();
+        self.run_until(self.world.now + 10_000, false).await;
+        let before = self.invariants.writes;
+        self.run_until(self.world.now + STABLE_SECONDS * 1_000, false).await;
+        let writes = self.invariants.writes - before;
         let most = 4 * self.operators.len() as u64;
-        if self.rules.broken.is_none() && writes > most {
-            self.fail("at rest nothing is written", format!("{writes} writes in {REST} s"));
+        if self.invariants.violation.is_none() && writes > most {
+            self.fail("a stable cluster causes no writes", format!("{writes} writes in {STABLE_SECONDS} s"));
         }
-        if self.rules.broken.is_none() && !self.is_whole() {
-            self.fail("what is whole stays whole", is_ready(&self.world).err().unwrap_or_default());
+        if self.invariants.violation.is_none() && !self.is_converged() {
+            self.fail("a converged cluster stays converged", is_ready(&self.world).err().unwrap_or_default());
         }
         false
     }
 
-    /// Has a person follow the advice of `kubectl synod why`. Nobody helps the operator in any other way.
+    /// Has a user follow the advice of `kubectl synod why`. The operator gets no other help.
     pub(super) fn help(&mut self) {
-        let done = follow_advice(&mut self.world, &mut self.rules);
-        self.say(done);
+        let done = follow_advice(&mut self.world, &mut self.invariants);
+        self.trace_events(done);
     }
 
     /// Fails the run unless everything matches the spec.
-    pub(super) fn expect_whole(&mut self) {
-        if self.rules.broken.is_none() && !self.is_whole() {
-            let truth = is_ready(&self.world).err().unwrap_or_else(|| "it is as it should be".into());
+    pub(super) fn expect_converged(&mut self) {
+        if self.invariants.violation.is_none() && !self.is_converged() {
+            let difference = is_ready(&self.world).err().unwrap_or_else(|| "it is as it should be".into());
             let (ready, reason, message) = self.condition("Ready");
             let operation = self.status()["operation"].to_string();
-            let told = format!("{truth}; Ready={ready} {reason}: {message}; operation {operation}");
-            self.fail("in peace the world becomes as the spec says", told);
+            let reported = format!("{difference}; Ready={ready} {reason}: {message}; operation {operation}");
+            self.fail("the cluster converges after the faults", reported);
         }
     }
 
-    pub(super) fn fail(&mut self, rule: &'static str, evidence: String) {
-        self.rules.broken = Some(Violation { rule, evidence });
+    pub(super) fn fail(&mut self, invariant: &'static str, evidence: String) {
+        self.invariants.violation = Some(Violation { invariant, evidence });
     }
 }

@@ -7,14 +7,14 @@ use super::Run;
 use super::convergence::HELP_AFTER;
 use crate::api::{CLUSTER, PODS, PVCS};
 use crate::faults::Fault;
-use crate::invariants::{RECOUNTED, why};
+use crate::invariants::{RECOUNT_TIMEOUT, why};
 use crate::members::Process;
 use crate::nemesis::orphan_objects;
 use crate::world::uid;
 
 /// Time after which `why` must name the cause, in milliseconds. Kubernetes needs 40 s to notice a lost node.
-const DIAGNOSED: i64 = 70_000;
-/// Number of times that a person follows the advice, since it may take several commands.
+const DIAGNOSIS_TIMEOUT: i64 = 70_000;
+/// Number of times that a user follows the advice, since it may take several commands.
 const ROUNDS: usize = 3;
 
 impl Run {
@@ -26,8 +26,8 @@ impl Run {
         Some((uid.clone(), process.clone()))
     }
 
-    pub(super) async fn after_an_incident(&mut self) {
-        if self.world.spec()["replicas"].as_u64() < Some(3) || self.director.profile.stubborn {
+    pub(super) async fn run_incident(&mut self) {
+        if self.world.spec()["replicas"].as_u64() < Some(3) || self.nemesis.profile.rejects_service {
             return;
         }
         let Some((_, Process { pod, volume, .. })) = self.following_voter() else { return };
@@ -35,11 +35,11 @@ impl Run {
         let node = self.world.server.get(&path).and_then(|pod| pod["spec"]["nodeName"].as_str());
         let node = node.unwrap_or_default().to_owned();
         let delete_pod = |server: &mut crate::api::Server| drop(server.delete(&path, &Value::Null));
-        match self.world.random.below(if self.world.manners.local { 9 } else { 5 }) {
+        match self.world.random.below(if self.world.behaviour.local { 9 } else { 5 }) {
             0 => self.orphan_and_adopt().await,
             1 => {
-                self.live_until(self.world.now + 10_000, false).await;
-                self.drain_beside_a_cut_voter(RECOUNTED + 1_500).await;
+                self.run_until(self.world.now + 10_000, false).await;
+                self.drain_during_partition(RECOUNT_TIMEOUT + 1_500).await;
             }
             2 => self.lose_a_pvc_under_a_quota(&pod).await,
             3 if self.world.pods_on(&node).len() == 1 => {
@@ -63,25 +63,27 @@ impl Run {
                 let patch = json!({ "spec": { "image": "sidecar:cordon" } });
                 self.world.inject(Fault::RollOnCordonedNode, |server| server.edit(CLUSTER, &patch));
                 // The other pods restart first.
-                self.live_until(self.world.now + 200_000, false).await;
+                self.run_until(self.world.now + 200_000, false).await;
                 self.expect_cause("RestartBlocked", &format!("node {node} is cordoned")).await;
             }
         }
         for _ in 0..ROUNDS {
             self.help();
-            self.live_until(self.world.now + HELP_AFTER * 1_000, true).await;
+            self.run_until(self.world.now + HELP_AFTER * 1_000, true).await;
         }
-        if self.rules.broken.is_none() && !self.is_whole() {
+        if self.invariants.violation.is_none() && !self.is_converged() {
             self.fail("the advice of why makes progress", why(&self.world));
         }
     }
 
     async fn expect_cause(&mut self, reason: &str, detail: &str) {
-        self.say(vec![format!("an incident: {reason}, {detail}")]);
-        self.live_until(self.world.now + DIAGNOSED, false).await;
+        self.trace_events(vec![format!("an incident: {reason}, {detail}")]);
+        self.run_until(self.world.now + DIAGNOSIS_TIMEOUT, false).await;
         let text = why(&self.world);
         self.trace.line(self.world.now, || format!("     why:\n{text}"));
-        if self.rules.broken.is_none() && !(text.contains(&format!("({reason})")) && text.contains(detail)) {
+        if self.invariants.violation.is_none()
+            && !(text.contains(&format!("({reason})")) && text.contains(detail))
+        {
             self.fail("why names a lasting cause", format!("expected {reason}, {detail}: {text}"));
         }
     }
@@ -92,9 +94,9 @@ impl Run {
             (pods, run.world.log())
         };
         let before = identity(self);
-        self.say(vec!["the PaxosCluster is deleted, and its objects stay".into()]);
+        self.trace_events(vec!["the PaxosCluster is deleted, and its objects stay".into()]);
         orphan_objects(&mut self.world, 5_000);
-        self.live_until(self.world.now + 120_000, true).await;
+        self.run_until(self.world.now + 120_000, true).await;
         let cluster = self.world.server.get(CLUSTER).map(uid).unwrap_or_default();
         let is_orphan = |object: &Value| {
             let meta = &object["metadata"];
@@ -103,7 +105,7 @@ impl Run {
         };
         let orphan =
             self.world.server.all().find(|(_, object)| is_orphan(object)).map(|(path, _)| path.clone());
-        if self.rules.broken.is_none() && (orphan.is_some() || identity(self) != before) {
+        if self.invariants.violation.is_none() && (orphan.is_some() || identity(self) != before) {
             self.fail("orphans are adopted without a restart", format!("{orphan:?}, {:?}", identity(self)));
         }
     }
@@ -112,9 +114,9 @@ impl Run {
     async fn lose_a_pvc_under_a_quota(&mut self, pod: &str) {
         let wanted = self.world.spec()["maxVoters"].as_u64().unwrap_or(0);
         self.world.server.edit(CLUSTER, &json!({ "spec": { "replicas": wanted + 1 } }));
-        self.live_until(self.world.now + HELP_AFTER * 1_000, true).await;
-        if !self.is_whole() {
-            // Growing has met a retained PVC whose node is gone, which needs a person.
+        self.run_until(self.world.now + HELP_AFTER * 1_000, true).await;
+        if !self.is_converged() {
+            // The scale-up has met a retained PVC whose node is gone, which needs a user.
             return;
         }
         self.world.quota_exceeded = true;
@@ -126,7 +128,7 @@ impl Run {
         let log = self.world.log().and_then(|id| self.world.members.logs.get(&id));
         let voters = log.map(|log| log.voters()).unwrap_or_default();
         let healthy = voters.iter().filter(|member| self.world.is_healthy(**member)).count();
-        if self.rules.broken.is_none() && (healthy, voters.len() as u64) != (voters.len(), wanted) {
+        if self.invariants.violation.is_none() && (healthy, voters.len() as u64) != (voters.len(), wanted) {
             self.fail("a learner replaces a lost voter", format!("{healthy} of {wanted} voters are healthy"));
         }
         self.world.quota_exceeded = false;

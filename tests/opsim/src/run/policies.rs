@@ -1,15 +1,15 @@
-//! The last part of some runs: an admission policy refuses one kind of write for good, and everything else must go on.
-//! The refusals among the faults cannot show this, since they end by themselves. docs: decisions/0100.
+//! The last part of some runs: an admission policy permanently denies one kind of write, and everything else must continue.
+//! The rejections among the random faults cannot show this, since they are temporary. docs: decisions/0100.
 
 use serde_json::{Value, json};
 
 use super::Run;
-use super::convergence::{HELP_AFTER, PEACE};
+use super::convergence::{CONVERGENCE_SECONDS, HELP_AFTER};
 use crate::api::{CLUSTER, PODS};
 use crate::faults::Fault;
 use crate::nemesis::Rejection;
 
-/// The requests that a policy refuses: the method, a part of the path, and the fault that is counted.
+/// The requests that a policy rejects: the method, a part of the path, and the fault that is counted.
 const POLICIES: [(&str, &str, Fault); 5] = [
     LABELS,
     ("PATCH", "/pods/demo-2", Fault::LabelDenied),
@@ -17,7 +17,7 @@ const POLICIES: [(&str, &str, Fault); 5] = [
     ("POST", "/eviction", Fault::EvictionDenied),
     PVC_DELETION,
 ];
-/// The policy that refuses all labels.
+/// The policy that rejects all labels.
 const LABELS: (&str, &str, Fault) = ("PATCH", "/pods/", Fault::LabelDenied);
 /// The policy that denies the deletion of PVCs.
 const PVC_DELETION: (&str, &str, Fault) = ("DELETE", "/persistentvolumeclaims/", Fault::PvcDeletionDenied);
@@ -27,8 +27,8 @@ const ODDS: u64 = 150;
 const PVC_ODDS: u64 = 300;
 
 impl Run {
-    /// Scales and rolls a log that is as its spec says under a policy, and then lifts the policy.
-    pub(super) async fn under_a_policy(&mut self) {
+    /// Scales and rolls a converged cluster under a policy, and then lifts the policy.
+    pub(super) async fn run_under_policy(&mut self) {
         let replicas = self.world.spec()["replicas"].as_u64().unwrap_or(0);
         // Few runs end with a log whose scale-down deletes a PVC, so those meet that policy more often.
         let deletes_pvcs = replicas >= 5 && self.world.spec()["storage"]["whenScaled"] == "Delete";
@@ -40,34 +40,34 @@ impl Run {
         } else {
             return;
         };
-        self.say(vec![format!("a policy refuses {method} {path}")]);
-        self.director.rejections.push(Rejection { method, path, code: 422, until: i64::MAX, fault });
+        self.trace_events(vec![format!("a policy denies {method} {path}")]);
+        self.nemesis.rejections.push(Rejection { method, path, code: 422, until: i64::MAX, fault });
         if (method, path, fault) == LABELS {
-            self.drain_beside_a_cut_voter(100_000).await;
+            self.drain_during_partition(100_000).await;
         }
         let wanted = if replicas < 5 { 5 } else { 3 };
         let patch = json!({ "spec": { "replicas": wanted, "image": "sidecar:policy" } });
-        self.say(vec![format!("a person edits: {patch}")]);
+        self.trace_events(vec![format!("a user edits: {patch}")]);
         self.world.server.edit(CLUSTER, &patch);
-        self.rules.note(&self.world);
-        let end = self.world.now + PEACE * 1_000;
+        self.invariants.observe(&self.world);
+        let end = self.world.now + CONVERGENCE_SECONDS * 1_000;
         let mut helped = self.world.now;
-        while self.rules.broken.is_none() && self.members() != wanted {
-            // A log that grows may meet a kept claim whose node is gone. Under `Manual` only a person gives it up (seed 3077).
+        while self.invariants.violation.is_none() && self.members() != wanted {
+            // A scale-up may meet a retained PVC whose node is gone. Under `Manual`, only a user can give it up (seed 3077).
             if self.world.now >= helped + HELP_AFTER * 1_000 {
                 helped = self.world.now;
                 self.help();
             }
             if self.world.now >= end {
                 let evidence =
-                    format!("{} of {wanted} members while {method} {path} is refused", self.members());
-                self.fail("a refusal stops nothing else", evidence);
+                    format!("{} of {wanted} members while {method} {path} is rejected", self.members());
+                self.fail("a rejection blocks nothing else", evidence);
             }
-            self.live_until(self.world.now + 5_000, false).await;
+            self.run_until(self.world.now + 5_000, false).await;
         }
-        self.director.rejections.pop();
-        self.live_until(self.world.now + PEACE * 1_000, true).await;
-        self.expect_whole();
+        self.nemesis.rejections.pop();
+        self.run_until(self.world.now + CONVERGENCE_SECONDS * 1_000, true).await;
+        self.expect_converged();
     }
 
     fn members(&self) -> u64 {
@@ -75,22 +75,23 @@ impl Run {
         log.map_or(0, |log| log.config().members.len() as u64)
     }
 
-    /// Cuts a follower off whose pod stays Ready, and `after` milliseconds evicts as many other pods as the budget allows.
-    pub(super) async fn drain_beside_a_cut_voter(&mut self, after: i64) {
+    /// Partitions a follower whose pod stays Ready. `after` milliseconds later, evicts as many other pods as the budget
+    /// allows.
+    pub(super) async fn drain_during_partition(&mut self, after: i64) {
         let follower = self.following_voter();
         let Some((uid, cut)) = follower.map(|(uid, process)| (uid, process.pod)) else {
             return;
         };
-        self.say(vec![format!("{cut} is cut off from its peers")]);
-        self.world.members.cut.insert(uid);
-        self.live_until(self.world.now + after, false).await;
+        self.trace_events(vec![format!("{cut} is cut off from its peers")]);
+        self.world.members.partitioned.insert(uid);
+        self.run_until(self.world.now + after, false).await;
         for (path, _) in self.world.server.under(PODS).into_iter().filter(|(path, _)| !path.ends_with(&cut)) {
-            let before = self.rules.before(&self.world);
+            let before = self.invariants.before(&self.world);
             if self.world.server.evict(&path, &Value::Null).is_ok() {
-                self.rules.note(&self.world);
-                self.rules.drained(&self.world, &before, &path);
+                self.invariants.observe(&self.world);
+                self.invariants.drained(&self.world, &before, &path);
             }
         }
-        self.world.members.cut.clear();
+        self.world.members.partitioned.clear();
     }
 }

@@ -14,9 +14,9 @@ use crate::api::patch::merge_patch;
 use crate::api::{CLUSTER, PODS, PVCS, Request, SET, Server};
 use crate::faults::Fault;
 use crate::nemesis::{Profile, Rejection};
-use crate::operator::{Call, Operator, Seen, Turn};
+use crate::operator::{Call, Operator, Progress, ReadHorizon};
 use crate::trace::Trace;
-use crate::world::{Manners, World, ordinal, uid};
+use crate::world::{Behaviour, World, ordinal, uid};
 
 /// Seconds without a change after which a cluster has settled. Rejected writes are retried after 30.
 const QUIET_SECONDS: i64 = 35;
@@ -61,17 +61,17 @@ impl DerefMut for Scenario {
 impl Scenario {
     /// A new PaxosCluster of three members without TLS, changed by the merge patch `spec`. Volumes are local to nodes.
     pub fn new(spec: Value) -> Scenario {
-        let manners = Manners { local: true, grows_at_restart: false, set_lag: 0, growth: 1_000 };
-        let mut world = World::new(Random::new(1), manners, 9);
+        let behaviour = Behaviour { local: true, grows_at_restart: false, set_lag: 0, growth: 1_000 };
+        let mut world = World::new(Random::new(1), behaviour, 9);
         let mut all = json!({ "replicas": 3, "tls": { "mode": "Disabled" }, "storage": { "size": "1Gi" } });
         merge_patch(&mut all, &spec);
-        world.make_cluster(all);
+        world.create_cluster(all);
         let runtime = super::runtime();
         let (profile, trace) = (Profile { operators: 1, ..Profile::default() }, Trace::new(false, world.now));
         let mut run = runtime.block_on(async { Run::new(world, profile, trace) });
         run.chaos = false;
         // Scenarios delay and obstruct the operator at will, so invariants with a time limit do not apply.
-        run.rules.obstruct(i64::MAX);
+        run.invariants.obstruct(i64::MAX);
         let (writes, steps, handshake) = (Vec::new(), Vec::new(), Box::new(|_: &Target| true));
         Scenario { run, runtime, writes, reads: 0, steps, race: None, handshake, checks_invariants: true }
     }
@@ -111,8 +111,8 @@ impl Scenario {
     /// Delivers watch events and runs one reconcile; Kubernetes stands still meanwhile. Returns its error, if any.
     pub fn reconcile(&mut self) -> Option<String> {
         let Run { world, operators, .. } = &mut self.run;
-        operators[0].listen(&world.server, world.now, &mut world.faults);
-        operators[0].begin(Seen { since: world.now, stale: None });
+        operators[0].deliver_events(&world.server, world.now, &mut world.faults);
+        operators[0].begin(ReadHorizon { since: world.now, stale: None });
         self.finish_reconcile()
     }
 
@@ -124,13 +124,13 @@ impl Scenario {
 
     fn finish_reconcile(&mut self) -> Option<String> {
         loop {
-            match self.runtime.block_on(self.run.operators[0].go_on()) {
-                Turn::Calls(call) => self.perform(call),
-                Turn::Ends(delay, error) => {
+            match self.runtime.block_on(self.run.operators[0].resume()) {
+                Progress::Calls(call) => self.perform(call),
+                Progress::Ends(delay, error) => {
                     let now = self.now;
                     let millis = |delay: std::time::Duration| i64::try_from(delay.as_millis()).unwrap_or(0);
                     self.operator().due = delay.map(|delay| now + millis(delay));
-                    let violation = self.run.rules.broken.take().filter(|_| self.checks_invariants);
+                    let violation = self.run.invariants.violation.take().filter(|_| self.checks_invariants);
                     assert_eq!(violation, None, "after {:?}", self.steps);
                     return error;
                 }
@@ -141,13 +141,13 @@ impl Scenario {
     fn perform(&mut self, call: Call) {
         let step = match &call {
             Call::Api(request, _) => self.record(request),
-            Call::Ask { target, ask, .. } => member_step(self, &target.pod, ask),
+            Call::Member { target, request, .. } => member_step(self, &target.pod, request),
         };
         let size = |s: &Scenario| s.server.get(SET).and_then(|set| set["spec"]["replicas"].as_u64());
         let (size_before, changes) = (size(self), self.server.changes.len());
-        let is_member_request = matches!(call, Call::Ask { .. });
+        let is_member_request = matches!(call, Call::Member { .. });
         match call {
-            Call::Ask { target, reply, .. } if !(self.handshake)(&target) => {
+            Call::Member { target, reply, .. } if !(self.handshake)(&target) => {
                 drop(
                     reply.send(Err(MemberError::Unreachable {
                         address: target.pod,
@@ -199,7 +199,7 @@ impl Scenario {
             } else {
                 self.run.at(due.min(self.run.next_tick).max(self.now));
                 self.run.tick_if_due();
-                let violation = self.run.rules.broken.take().filter(|_| self.checks_invariants);
+                let violation = self.run.invariants.violation.take().filter(|_| self.checks_invariants);
                 assert_eq!(violation, None, "after {:?}", self.steps);
             }
         }
@@ -229,7 +229,7 @@ impl Scenario {
     /// Changes the spec by a merge patch.
     pub fn edit(&mut self, spec: Value) {
         self.server.edit(CLUSTER, &json!({ "spec": spec }));
-        self.run.rules.note(&self.run.world);
+        self.run.invariants.observe(&self.run.world);
     }
 
     /// Changes the spec, and settles.
@@ -241,18 +241,18 @@ impl Scenario {
     /// Rejects requests whose path contains `path`, until [`Scenario::accept_all`].
     pub fn reject(&mut self, method: &'static str, path: &'static str, code: u16) {
         let rejection = Rejection { method, path, code, until: i64::MAX, fault: Fault::RequestRejected };
-        self.run.director.rejections.push(rejection);
+        self.run.nemesis.rejections.push(rejection);
     }
 
     /// Ends all rejections.
     pub fn accept_all(&mut self) {
-        self.run.director.rejections.clear();
+        self.run.nemesis.rejections.clear();
     }
 
     /// Declares the member at an ordinal lost, as `kubectl synod replace` does.
     pub fn declare_lost(&mut self, ordinal: u32) {
         let member = self.member(ordinal);
-        self.run.rules.declared.insert(member);
+        self.run.invariants.declared.insert(member);
         crate::nemesis::declare(self, member);
     }
 
@@ -267,7 +267,7 @@ impl Scenario {
     pub fn lead(&mut self, ordinal: u32) {
         let (process, now) = (self.members.processes[&self.pod_uid(ordinal)].clone(), self.now);
         let Some(cluster) = self.log() else { return };
-        let result = self.members.ask(
+        let result = self.members.send(
             now,
             &process.pod,
             &process.ip,

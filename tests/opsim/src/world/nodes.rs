@@ -5,9 +5,9 @@ use serde_json::{Value, json};
 use super::{World, condition};
 use crate::api::{NODES, PODS, is_ready};
 
-/// Time after which a silent node and its pods no longer count as ready, in milliseconds.
+/// Time after which an unreachable node and its pods no longer count as ready, in milliseconds.
 const NODE_GRACE: i64 = 40_000;
-/// Time after which the pods of a silent node are evicted, in milliseconds.
+/// Time after which the pods of an unreachable node are evicted, in milliseconds.
 const NODE_EVICTS: i64 = 120_000;
 
 impl World {

@@ -18,7 +18,7 @@ impl World {
             _ => self.now,
         };
         self.set_changed = Some((generation, since));
-        if self.now - since < self.manners.set_lag {
+        if self.now - since < self.behaviour.set_lag {
             return;
         }
         let revision = set.revision();
@@ -38,18 +38,18 @@ impl World {
             }
         }
         for ordinal in 0..replicas {
-            self.make_pod(&set, ordinal, revision);
+            self.create_pod(&set, ordinal, revision);
         }
     }
 
-    fn make_pod(&mut self, set: &Value, ordinal: u64, revision: &str) {
+    fn create_pod(&mut self, set: &Value, ordinal: u64, revision: &str) {
         let (pod, pvc) = (format!("{PODS}/demo-{ordinal}"), format!("{PVCS}/data-demo-{ordinal}"));
         let pending = self.server.get(&pod).map(|p| p["spec"]["nodeName"].is_null());
         if pending == Some(false) {
             return;
         }
         match self.server.get(&pvc) {
-            // Wait for a claim that is being deleted, as the controller does.
+            // Wait for a PVC that is being deleted, as the controller does.
             Some(live) if !live["metadata"]["deletionTimestamp"].is_null() => return,
             Some(live) => {
                 let is_unlabelled = pending.is_none() && live["metadata"]["labels"].is_null();
@@ -69,7 +69,7 @@ impl World {
                     },
                     "spec": { "resources": requests },
                 });
-                self.server.make(&pvc, object);
+                self.server.insert(&pvc, object);
             }
         }
         if pending.is_some() {
@@ -82,16 +82,16 @@ impl World {
         metadata["ownerReferences"] = json!([{ "apiVersion": "apps/v1", "kind": "StatefulSet", "name": "demo", "uid": set["metadata"]["uid"] }]);
         let spec = set["spec"]["template"]["spec"].clone();
         self.server
-            .make(&pod, json!({ "metadata": metadata, "spec": spec, "status": { "phase": "Pending" } }));
+            .insert(&pod, json!({ "metadata": metadata, "spec": spec, "status": { "phase": "Pending" } }));
     }
 
-    /// Removes deleted claims, and their volumes, once no pod uses them; lets the others grow.
+    /// Removes deleted PVCs, and their volumes, once no pod uses them; lets the others grow.
     pub(super) fn volume_controller(&mut self) {
         for (path, pvc) in self.server.under(PVCS) {
             let pod = path.replace("persistentvolumeclaims/data-", "pods/");
             let volume = pvc["spec"]["volumeName"].as_str().map(str::to_owned);
             if !pvc["metadata"]["deletionTimestamp"].is_null() {
-                // A pod that is not scheduled does not use its claim.
+                // A pod that is not scheduled does not use its PVC.
                 let held = self.server.get(&pod).is_some_and(|p| p["spec"]["nodeName"].is_string());
                 if !held {
                     self.server.remove(&path);
@@ -102,23 +102,23 @@ impl World {
                 }
                 continue;
             }
-            let asked = &pvc["spec"]["resources"]["requests"]["storage"];
-            if volume.is_none() || pvc["status"]["capacity"]["storage"] == *asked {
+            let requested = &pvc["spec"]["resources"]["requests"]["storage"];
+            if volume.is_none() || pvc["status"]["capacity"]["storage"] == *requested {
                 self.growing.remove(&*path);
                 continue;
             }
             let since = *self.growing.entry(path.to_string()).or_insert(self.now);
-            if self.now - since < self.manners.growth {
+            if self.now - since < self.behaviour.growth {
                 continue;
             }
             let pending = pvc["status"]["conditions"][0]["lastTransitionTime"].as_str();
-            if self.manners.grows_at_restart && pending.is_none() {
+            if self.behaviour.grows_at_restart && pending.is_none() {
                 let at = stamp(self.now / 1000);
                 let waits = json!([{ "type": "FileSystemResizePending", "status": "True", "lastTransitionTime": at }]);
                 self.server.update(&path, |c| c["status"]["conditions"] = waits);
                 continue;
             }
-            // The kubelet grows it before it starts a pod. Times of the API are in order as texts.
+            // The kubelet expands the file system before it starts a pod. RFC 3339 timestamps can be compared as text.
             let mounted_since = |pending: &str| {
                 self.server.get(&pod).is_some_and(|p| {
                     p["spec"]["nodeName"].is_string()
@@ -126,9 +126,9 @@ impl World {
                 })
             };
             if pending.is_none_or(mounted_since) {
-                let asked = asked.clone();
+                let requested = requested.clone();
                 self.server.update(&path, |c| {
-                    c["status"]["capacity"]["storage"] = asked;
+                    c["status"]["capacity"]["storage"] = requested;
                     c["status"]["conditions"] = json!([]);
                 });
             }
@@ -137,9 +137,9 @@ impl World {
 
     pub(super) fn scheduler(&mut self) {
         for (path, pod) in self.server.under(PODS) {
-            let unplaced =
+            let is_pending =
                 pod["spec"]["nodeName"].is_null() && pod["metadata"]["deletionTimestamp"].is_null();
-            if !unplaced {
+            if !is_pending {
                 continue;
             }
             let pvc = path.replace("pods/", "persistentvolumeclaims/data-");
@@ -160,8 +160,8 @@ impl World {
             fit.sort();
             let Some((_, node)) = fit.into_iter().next() else {
                 let message = "0 nodes are available";
-                let told = json!([{ "type": "PodScheduled", "status": "False", "reason": "Unschedulable", "message": message }]);
-                self.server.update(&path, |p| p["status"]["conditions"] = told);
+                let reported = json!([{ "type": "PodScheduled", "status": "False", "reason": "Unschedulable", "message": message }]);
+                self.server.update(&path, |p| p["status"]["conditions"] = reported);
                 continue;
             };
             if volume.is_none() {
@@ -188,14 +188,14 @@ impl World {
         let host = self.nodes.get(node).map(|n| n.host.clone()).unwrap_or_default();
         let mut spec = json!({});
         let mut annotations = json!({});
-        if self.manners.local {
+        if self.behaviour.local {
             let expression = json!({ "key": "kubernetes.io/hostname", "operator": "In", "values": [host] });
             spec["nodeAffinity"]["required"]["nodeSelectorTerms"] =
                 json!([{ "matchExpressions": [expression] }]);
             annotations["node"] = node.into();
         }
         let metadata = json!({ "name": volume, "annotations": annotations });
-        self.server.make(&format!("{VOLUMES}/{volume}"), json!({ "metadata": metadata, "spec": spec }));
+        self.server.insert(&format!("{VOLUMES}/{volume}"), json!({ "metadata": metadata, "spec": spec }));
         self.server.update(pvc, |c| {
             c["spec"]["volumeName"] = volume.into();
             c["status"]["capacity"]["storage"] = c["spec"]["resources"]["requests"]["storage"].clone();

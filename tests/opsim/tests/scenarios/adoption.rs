@@ -14,7 +14,7 @@ const OBJECTS: [&str; 6] = [CA, KEY_PAIRS, CONFIG_MAP, PEERS, BUDGET, SET];
 /// `kubectl delete --cascade=orphan`, and the same manifest again.
 fn recreate(s: &mut Scenario) {
     orphan_objects(s, 0);
-    s.run_until(|s| s.reborn.is_none());
+    s.run_until(|s| s.recreate_at.is_none());
 }
 
 fn owner(s: &Scenario, path: &str) -> Value {

@@ -14,7 +14,7 @@ fn counted(s: &Scenario) -> Value {
 fn foreign_budget_is_reported_and_blocks_nothing() {
     for (budget, reason) in [("None", "AsDesired"), ("Quorum", "NameConflict")] {
         let mut s = new(json!({ "disruption": { "budget": budget } }));
-        s.server.make(BUDGET, json!({ "metadata": { "name": "demo" }, "spec": { "minAvailable": 1 } }));
+        s.server.insert(BUDGET, json!({ "metadata": { "name": "demo" }, "spec": { "minAvailable": 1 } }));
         s.settle();
         s.apply(json!({ "replicas": 4 }));
         assert_eq!((s.voters().len(), s.condition("Ready").1), (4, reason));

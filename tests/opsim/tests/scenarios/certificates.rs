@@ -47,7 +47,7 @@ fn reload(s: &mut Scenario, loaded: &mut Loaded, ordinal: u32) {
     let loaded = loaded.clone();
     s.handshake = Box::new(move |target| {
         let ((cas, certificate), operator) = (&loaded[&target.pod], target.credentials.as_ref().unwrap());
-        trusts(cas, &operator.pair.certificate) && trusts(&operator.ca, certificate)
+        trusts(cas, &operator.key_pair.certificate) && trusts(&operator.ca, certificate)
     });
 }
 

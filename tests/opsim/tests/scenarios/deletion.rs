@@ -69,7 +69,7 @@ fn with_unlabelled_pvcs(ordinals: &[u32]) -> Scenario {
     let mut s = new(json!({ "replicas": 4, "storage": { "whenDeleted": "Delete" } }));
     for ordinal in ordinals {
         let spec = json!({ "resources": { "requests": { "storage": "1Gi" } } });
-        s.server.make(
+        s.server.insert(
             &pvc(*ordinal),
             json!({ "metadata": { "name": format!("data-demo-{ordinal}") }, "spec": spec }),
         );
@@ -94,7 +94,7 @@ fn unlabelled_pvcs_follow_the_retention_policies_once_used() {
 #[test]
 fn pvcs_of_a_foreign_stateful_set_are_left_alone() {
     let mut s = with_unlabelled_pvcs(&[0]);
-    s.server.make(SET, json!({ "metadata": { "name": "demo" } }));
+    s.server.insert(SET, json!({ "metadata": { "name": "demo" } }));
     let before = s.object(&pvc(0));
     s.run_for(5);
     assert_eq!((s.condition("Stalled").1, s.object(&pvc(0))), ("NameConflict", before));

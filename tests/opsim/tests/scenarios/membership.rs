@@ -106,7 +106,7 @@ fn retained_pvcs_are_adopted_without_a_bootstrap() {
     s.server.remove(CLUSTER);
     s.run_for(10);
     spec["reads"] = json!({ "leases": true });
-    s.make_cluster(spec);
+    s.create_cluster(spec);
     s.settle();
     assert_eq!(s.steps, ["scale 3", "settings"]);
     assert_eq!(s.status()["clusterId"], log);

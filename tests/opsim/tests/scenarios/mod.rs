@@ -23,7 +23,7 @@ const PEERS: &str = "/api/v1/namespaces/ns/services/demo-peers";
 
 /// Activates the mutant that the mutation test names in `SYNOD_MUTANT`.
 fn activate_mutant() {
-    mutants::plant(std::env::var("SYNOD_MUTANT").ok().map(|name| Mutant::named(&name).unwrap()));
+    mutants::activate(std::env::var("SYNOD_MUTANT").ok().map(|name| Mutant::named(&name).unwrap()));
 }
 
 fn new(spec: Value) -> Scenario {
@@ -56,6 +56,6 @@ fn annotate(s: &mut Scenario, path: &str, key: &str, value: impl Into<Value>) {
 /// Cuts the member at an ordinal off from its peers and from the operator.
 fn disconnect(s: &mut Scenario, ordinal: u32) {
     let uid = s.pod_uid(ordinal);
-    s.members.cut.insert(uid.clone());
-    s.members.unheard.insert(uid);
+    s.members.partitioned.insert(uid.clone());
+    s.members.unreachable.insert(uid);
 }

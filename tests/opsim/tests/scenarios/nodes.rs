@@ -65,7 +65,7 @@ fn node_newer_than_the_cached_list_is_not_considered_gone() {
     // The nodes are listed because a member is unreachable.
     disconnect(&mut s, 2);
     s.run_for(3);
-    s.server.make(&format!("{NODES}/new"), json!({ "metadata": { "name": "new" } }));
+    s.server.insert(&format!("{NODES}/new"), json!({ "metadata": { "name": "new" } }));
     s.server.edit(&pod(2), &json!({ "spec": { "nodeName": "new" } }));
     s.run_for(5);
     assert_eq!(s.steps, [""; 0]);
@@ -80,7 +80,7 @@ fn status_reports_why_a_pvc_is_unbound() {
     disconnect(&mut s, 2);
     let (uid, cause) = (s.object(&pvc(2))["metadata"]["uid"].clone(), "storageclass \"fast\" not found");
     let event = json!({ "metadata": {}, "involvedObject": { "uid": uid }, "reason": "ProvisioningFailed", "message": cause });
-    s.server.make(&format!("{EVENTS}/first"), event);
+    s.server.insert(&format!("{EVENTS}/first"), event);
     for (message, is_about_pvc) in
         [("pod has unbound immediate PersistentVolumeClaims", true), ("Insufficient cpu", false)]
     {
@@ -101,7 +101,7 @@ fn long_gap_between_reconciles_restarts_the_observation() {
     let mut s = new(json!({}));
     let after = |s: &mut Scenario, seconds| {
         s.skip(seconds);
-        s.operator().context.watched_since("uid")
+        s.operator().context.observed_since("uid")
     };
     let first = after(&mut s, 0);
     assert_eq!([after(&mut s, 30), after(&mut s, 30)], [first; 2]);
@@ -118,7 +118,7 @@ fn pod_counts_as_partitioned_after_a_full_minute() {
         [(0, "a b", ""), (59, "a", ""), (1, "a b", "a"), (59, "a b", "a"), (1, "a b", "a b")]
     {
         s.skip(seconds);
-        let found = s.operator().context.cut_off("uid", pods.split(' ').map(str::to_owned).collect());
+        let found = s.operator().context.partitioned("uid", pods.split(' ').map(str::to_owned).collect());
         assert_eq!(Vec::from_iter(found).join(" "), expected);
     }
 }

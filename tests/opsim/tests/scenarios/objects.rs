@@ -129,7 +129,7 @@ fn mounts_demo_tls() -> Value {
 fn application_keeps_its_own_config_and_tls_objects() {
     let mut s = new(json!({ "tls": { "mode": "Managed" }, "template": mounts_demo_tls() }));
     let paths = [CONFIG_MAP, KEY_PAIRS, CA].map(legacy);
-    paths.iter().for_each(|path| s.server.make(path, json!({ "metadata": {} })));
+    paths.iter().for_each(|path| s.server.insert(path, json!({ "metadata": {} })));
     let before = paths.clone().map(|path| s.object(&path));
     s.settle();
     s.assert_ready();

@@ -38,7 +38,7 @@ fn pvc_that_changed_since_the_plan_is_not_deleted() {
 fn stateful_set_created_since_the_read_is_not_overwritten() {
     let larger = formed(json!({ "replicas": 5 })).object(SET);
     let mut s = new(json!({}));
-    race(&mut s, "/statefulsets", |server| server.make(SET, larger));
+    race(&mut s, "/statefulsets", |server| server.insert(SET, larger));
     assert_eq!(s.object(SET)["spec"]["replicas"], 5);
 }
 
@@ -47,7 +47,7 @@ fn stateful_set_created_since_the_read_is_not_overwritten() {
 fn status_is_not_written_from_cached_reads() {
     // With a budget, a poll of the leader would drop the cached reads first.
     let mut s = formed(json!({ "disruption": { "budget": "None" } }));
-    s.operator().deaf_until = Some(i64::MAX);
+    s.operator().watch_down_until = Some(i64::MAX);
     s.lead(1);
     s.server.edit(&pod(2), &json!({ "status": { "conditions": [{ "type": "Ready", "status": "False" }] } }));
     s.reconcile();

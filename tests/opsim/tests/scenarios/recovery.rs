@@ -30,7 +30,7 @@ fn approved_recovery_restores_three_voters_from_one_disk() {
     let spec =
         json!({ "clusterRef": { "name": "demo" }, "clusterId": old, "survivors": [s.member(0).to_string()] });
     let metadata = json!({ "name": "back", "namespace": "ns" });
-    s.server.make(RECOVERY, json!({ "apiVersion": "synod.dev/v1alpha1", "kind": "PaxosRecovery", "metadata": metadata, "spec": spec }));
+    s.server.insert(RECOVERY, json!({ "apiVersion": "synod.dev/v1alpha1", "kind": "PaxosRecovery", "metadata": metadata, "spec": spec }));
     let status = recover(&mut s);
     assert_eq!((&status["phase"], &s.status()["clusterId"]), (&json!("Reported"), &old), "{status}");
 

@@ -23,11 +23,11 @@ fn built_by_previous_version() -> Scenario {
 }
 
 fn take_slot(s: &mut Scenario) -> bool {
-    s.operator().context.rollout_slots.take("another cluster")
+    s.operator().context.rollout_slots.try_acquire("another cluster")
 }
 
 fn release_slot(s: &mut Scenario) {
-    s.operator().context.rollout_slots.end("another cluster");
+    s.operator().context.rollout_slots.release("another cluster");
 }
 
 fn evictions(s: &Scenario) -> usize {
@@ -85,7 +85,7 @@ fn second_installation_takes_over_only_when_the_first_is_gone() {
     let (first, second) = ("system/synod-operator", "elsewhere/synod-operator");
     let lease = "/apis/coordination.k8s.io/v1/namespaces/system/leases/synod-operator";
     let mut s = formed(json!({}));
-    s.server.make(lease, json!({ "metadata": {}, "spec": { "holderIdentity": "first" } }));
+    s.server.insert(lease, json!({ "metadata": {}, "spec": { "holderIdentity": "first" } }));
     s.start_operator(second);
     s.apply(json!({ "replicas": 5 }));
     assert_eq!(s.writes, [format!("PUT {CLUSTER}/status")], "only its report");

@@ -1,4 +1,4 @@
-//! Converts Kubernetes objects to observed facts, without side effects.
+//! Converts Kubernetes objects to the observed state, without side effects.
 
 use std::collections::BTreeMap;
 
@@ -6,25 +6,25 @@ use k8s_openapi::api::apps::v1::StatefulSet;
 use k8s_openapi::api::core::v1::{ContainerStatus, PersistentVolumeClaim, Pod};
 
 use crate::model::names::{
-    ANNOTATION_CLUSTER, ANNOTATION_GENERATION, ANNOTATION_MEMBER, ANNOTATION_SIZE, ANNOTATION_TEMPLATE,
-    ANNOTATION_TURN, ANNOTATION_VOLUME, CONTAINER, ClusterName, LABEL_CLUSTER, LABEL_COUNTED, LABEL_RETIRED,
-    LABEL_ROLE, LABEL_ZONE,
+    ANNOTATION_CLUSTER, ANNOTATION_GENERATION, ANNOTATION_MEMBER, ANNOTATION_ROLLOUT_SLOT, ANNOTATION_SIZE,
+    ANNOTATION_TEMPLATE, ANNOTATION_VOLUME, CONTAINER, ClusterName, LABEL_CLUSTER, LABEL_COUNTED,
+    LABEL_RETIRED, LABEL_ROLE, LABEL_ZONE,
 };
-use crate::model::observed::{PodFacts, PvcFacts, PvcTemplate, SetFacts, Trouble, TroubleKind};
+use crate::model::observed::{FailureKind, ObservedPod, ObservedPvc, ObservedSet, PodFailure, PvcTemplate};
 use crate::validate::parse_quantity;
 
-/// The facts that the plan needs about a StatefulSet.
-pub(super) fn set(set: &StatefulSet) -> SetFacts {
+/// What the planner needs to know about a StatefulSet.
+pub(super) fn set(set: &StatefulSet) -> ObservedSet {
     let spec = set.spec.as_ref();
     let status = set.status.as_ref();
     let pvcs = spec.and_then(|s| s.volume_claim_templates.as_ref());
     let applied_size = set.metadata.annotations.as_ref().and_then(|a| a.get(ANNOTATION_SIZE));
     let annotation = |key: &str| set.metadata.annotations.as_ref().and_then(|a| a.get(key));
-    let made_from = annotation(ANNOTATION_GENERATION);
-    SetFacts {
+    let source_generation = annotation(ANNOTATION_GENERATION);
+    ObservedSet {
         template: annotation(ANNOTATION_TEMPLATE).cloned(),
-        has_turn: annotation(ANNOTATION_TURN).is_some(),
-        made_from: made_from.and_then(|generation| generation.parse().ok()),
+        has_rollout_slot: annotation(ANNOTATION_ROLLOUT_SLOT).is_some(),
+        source_generation: source_generation.and_then(|generation| generation.parse().ok()),
         applied_size: applied_size.and_then(|size| size.parse().ok()),
         uid: set.metadata.uid.clone().unwrap_or_default(),
         resource_version: set.metadata.resource_version.clone().unwrap_or_default(),
@@ -33,7 +33,7 @@ pub(super) fn set(set: &StatefulSet) -> SetFacts {
         observed_generation: status.and_then(|s| s.observed_generation).unwrap_or(0),
         update_revision: status.and_then(|s| s.update_revision.clone()).unwrap_or_default(),
         deleting: set.metadata.deletion_timestamp.is_some(),
-        contradicts: spec.is_some_and(|s| {
+        has_conflicting_fields: spec.is_some_and(|s| {
             let strategy = s.update_strategy.as_ref();
             s.ordinals.is_some() || strategy.is_some_and(|strategy| strategy.rolling_update.is_some())
         }),
@@ -50,28 +50,27 @@ fn pvc_template(template: &PersistentVolumeClaim) -> Option<PvcTemplate> {
     })
 }
 
-/// The facts that the plan needs about the pods, by ordinal. Pods with our label but another
-/// name are not members.
-pub(super) fn pods(name: &ClusterName, pods: &[Pod]) -> BTreeMap<u32, PodFacts> {
+/// What the planner needs to know about the pods, by ordinal. Pods with our label but another name are not members.
+pub(super) fn pods(name: &ClusterName, pods: &[Pod]) -> BTreeMap<u32, ObservedPod> {
     let ordinal = |p: &Pod| name.ordinal_of_pod(p.metadata.name.as_deref()?);
     pods.iter().filter_map(|p| Some((ordinal(p)?, pod(p)))).collect()
 }
 
-fn pod(pod: &Pod) -> PodFacts {
+fn pod(pod: &Pod) -> ObservedPod {
     let status = pod.status.as_ref();
     let labels = pod.metadata.labels.as_ref();
     let label = |key: &str| labels.and_then(|l| l.get(key)).cloned();
     let conditions = status.and_then(|s| s.conditions.as_deref()).unwrap_or_default();
     let ready = conditions.iter().find(|c| c.type_ == "Ready" && c.status == "True");
-    // If a node is silent, Kubernetes sets Ready alone, and everything else stays as the kubelet last wrote it.
+    // If a node is unreachable, Kubernetes changes only Ready; everything else stays as the kubelet last wrote it.
     let is = |kind: &str, status: &str| conditions.iter().any(|c| c.type_ == kind && c.status == status);
-    let node_is_silent = is("ContainersReady", "True") && is("Ready", "False");
+    let node_unreachable = is("ContainersReady", "True") && is("Ready", "False");
     let containers = || {
         let all = status.map(|s| [&s.init_container_statuses, &s.container_statuses]);
         all.into_iter().flatten().flatten().flatten()
     };
     let own = containers().find(|container| container.name == CONTAINER);
-    PodFacts {
+    ObservedPod {
         uid: pod.metadata.uid.clone().unwrap_or_default(),
         created: pod.metadata.creation_timestamp.as_ref().map(|t| t.0),
         ip: status.and_then(|s| s.pod_ip.clone()).filter(|ip| !ip.is_empty()),
@@ -80,29 +79,29 @@ fn pod(pod: &Pod) -> PodFacts {
         ready: ready.is_some(),
         ready_since: ready.and_then(|c| c.last_transition_time.as_ref()).map(|t| t.0),
         deleting: pod.metadata.deletion_timestamp.is_some(),
-        stops_by: pod.metadata.deletion_timestamp.as_ref().map(|t| t.0),
+        grace_period_end: pod.metadata.deletion_timestamp.as_ref().map(|t| t.0),
         revision: label("controller-revision-hash").unwrap_or_default(),
         role: label(LABEL_ROLE),
         counted: label(LABEL_ROLE).as_deref() == Some("voter")
             && label(LABEL_COUNTED).as_deref() != Some("false"),
-        began: containers().any(|container| container.container_id.is_some()),
-        serving: !node_is_silent && own.is_some_and(|container| container.ready),
-        idle: own.is_some_and(|container| container.started == Some(true) && !container.ready),
-        trouble: trouble(pod),
+        has_started: containers().any(|container| container.container_id.is_some()),
+        sidecar_ready: !node_unreachable && own.is_some_and(|container| container.ready),
+        sidecar_unready: own.is_some_and(|container| container.started == Some(true) && !container.ready),
+        failure: failure(pod),
         warning: None,
-        node_is_silent: node_is_silent && pod.spec.as_ref().is_none_or(|s| s.readiness_gates.is_none()),
+        node_unreachable: node_unreachable && pod.spec.as_ref().is_none_or(|s| s.readiness_gates.is_none()),
         tolerations: pod.spec.as_ref().and_then(|s| s.tolerations.clone()).unwrap_or_default(),
         obstacle: None,
     }
 }
 
 /// Why a pod cannot run: the scheduler's message, or else the first container that cannot run.
-fn trouble(pod: &Pod) -> Option<Trouble> {
+fn failure(pod: &Pod) -> Option<PodFailure> {
     let status = pod.status.as_ref()?;
     if status.phase.as_deref() == Some("Failed") {
         let message = status.message.clone().or_else(|| status.reason.clone()).unwrap_or_default();
-        return Some(Trouble {
-            kind: TroubleKind::Failed,
+        return Some(PodFailure {
+            kind: FailureKind::Failed,
             message: format!("the pod has failed: {message}"),
         });
     }
@@ -111,23 +110,23 @@ fn trouble(pod: &Pod) -> Option<Trouble> {
     });
     if let Some(condition) = unscheduled {
         let message = condition.message.clone().unwrap_or_default();
-        return Some(Trouble {
-            kind: TroubleKind::Unschedulable,
-            message: format!("no node takes the pod: {message}"),
+        return Some(PodFailure {
+            kind: FailureKind::Unschedulable,
+            message: format!("the pod cannot be scheduled: {message}"),
         });
     }
     let all =
         status.init_container_statuses.iter().flatten().chain(status.container_statuses.iter().flatten());
-    all.filter_map(container_trouble).next()
+    all.filter_map(container_failure).next()
 }
 
-fn container_trouble(container: &ContainerStatus) -> Option<Trouble> {
+fn container_failure(container: &ContainerStatus) -> Option<PodFailure> {
     let state = container.state.as_ref()?;
-    // The first time, it is started again at once.
+    // After its first failure a container is restarted at once, so only repeated failures count.
     let ended = state.terminated.as_ref().filter(|t| t.exit_code != 0 && container.restart_count > 0);
     if let Some(ended) = ended {
         let message = format!("container {} ended with exit code {}", container.name, ended.exit_code);
-        return Some(Trouble { kind: TroubleKind::Crash, message });
+        return Some(PodFailure { kind: FailureKind::Crash, message });
     }
     let waiting = state.waiting.as_ref()?;
     let reason = waiting.reason.as_deref()?;
@@ -137,27 +136,27 @@ fn container_trouble(container: &ContainerStatus) -> Option<Trouble> {
         | "InvalidImageName"
         | "ErrImageNeverPull"
         | "RegistryUnavailable"
-        | "ImageInspectError" => TroubleKind::Image,
+        | "ImageInspectError" => FailureKind::Image,
         "CrashLoopBackOff"
         | "CreateContainerConfigError"
         | "CreateContainerError"
         | "RunContainerError"
-        | "PostStartHookError" => TroubleKind::Crash,
+        | "PostStartHookError" => FailureKind::Crash,
         _ => return None,
     };
-    let detail = brief(waiting.message.as_deref().unwrap_or_default());
+    let detail = shorten(waiting.message.as_deref().unwrap_or_default());
     let message = match kind {
-        // The kubelet alternates between two reasons while it retries, and neither is a change.
-        TroubleKind::Image => {
+        // The kubelet alternates between two reasons while it retries. Omit them, so that the status does not change.
+        FailureKind::Image => {
             format!("container {} cannot get image {}{detail}", container.name, container.image)
         }
         _ => format!("container {} does not run: {reason}{detail}", container.name),
     };
-    Some(Trouble { kind, message })
+    Some(PodFailure { kind, message })
 }
 
 /// The end of the kubelet's message, which names the cause, in at most 160 characters.
-fn brief(message: &str) -> String {
+fn shorten(message: &str) -> String {
     let cause = message.rsplit_once("ErrImagePull: ").map_or(message, |(_, cause)| cause);
     let skipped = cause.chars().count().saturating_sub(160);
     let tail: String = cause.chars().skip(skipped).collect();
@@ -168,13 +167,13 @@ fn brief(message: &str) -> String {
     }
 }
 
-/// The facts that the plan needs about the PVCs, by ordinal.
-pub(super) fn pvcs(name: &ClusterName, pvcs: &[PersistentVolumeClaim]) -> BTreeMap<u32, PvcFacts> {
+/// What the planner needs to know about the PVCs, by ordinal.
+pub(super) fn pvcs(name: &ClusterName, pvcs: &[PersistentVolumeClaim]) -> BTreeMap<u32, ObservedPvc> {
     let ordinal = |c: &PersistentVolumeClaim| name.ordinal_of_pvc(c.metadata.name.as_deref()?);
     pvcs.iter().filter_map(|c| Some((ordinal(c)?, pvc(name, c)))).collect()
 }
 
-fn pvc(name: &ClusterName, pvc: &PersistentVolumeClaim) -> PvcFacts {
+fn pvc(name: &ClusterName, pvc: &PersistentVolumeClaim) -> ObservedPvc {
     let meta = &pvc.metadata;
     let annotation = |key: &str| meta.annotations.as_ref().and_then(|a| a.get(key));
     let requests = pvc.spec.as_ref().and_then(|s| s.resources.as_ref()).and_then(|r| r.requests.as_ref());
@@ -185,19 +184,19 @@ fn pvc(name: &ClusterName, pvc: &PersistentVolumeClaim) -> PvcFacts {
     let volume = pvc.spec.as_ref().and_then(|s| s.volume_name.clone()).filter(|v| !v.is_empty());
     // A user can recreate a PVC for another volume and copy its metadata.
     let of = annotation(ANNOTATION_VOLUME);
-    let own = of.is_none() || of == volume.as_ref() || mutant!(MarkBelieved);
-    let mark = |key: &str| annotation(key).filter(|_| own);
+    let own = of.is_none() || of == volume.as_ref() || mutant!(OtherVolumesIdentityTrusted);
+    let identity = |key: &str| annotation(key).filter(|_| own);
     let retired = meta.labels.as_ref().and_then(|l| l.get(LABEL_RETIRED));
-    PvcFacts {
+    ObservedPvc {
         capacity: capacity.and_then(|q| parse_quantity(&q.0)).unwrap_or(0),
-        grows_since: pending.and_then(|c| c.last_transition_time.as_ref()).map(|t| t.0),
+        resize_pending_since: pending.and_then(|c| c.last_transition_time.as_ref()).map(|t| t.0),
         uid: meta.uid.clone().unwrap_or_default(),
         version: meta.resource_version.clone().unwrap_or_default(),
         deleting: meta.deletion_timestamp.is_some(),
         retired: retired.filter(|_| own).cloned(),
-        member: mark(ANNOTATION_MEMBER).and_then(|m| m.parse().ok()),
-        cluster: mark(ANNOTATION_CLUSTER).and_then(|c| c.parse().ok()),
-        has_old_marks: of.is_none() && volume.is_some(),
+        member: identity(ANNOTATION_MEMBER).and_then(|m| m.parse().ok()),
+        cluster: identity(ANNOTATION_CLUSTER).and_then(|c| c.parse().ok()),
+        identity_lacks_volume: of.is_none() && volume.is_some(),
         requested: requests.and_then(|r| r.get("storage")).and_then(|q| parse_quantity(&q.0)).unwrap_or(0),
         owned: crate::observe::ownership::owned(meta, &name.uid),
         inherited: meta
@@ -223,7 +222,7 @@ mod tests {
     }
 
     #[test]
-    fn a_pvc_says_since_when_its_file_system_should_grow() {
+    fn pvc_reports_a_pending_resize() {
         let pvc: PersistentVolumeClaim = serde_json::from_value(json!({
             "metadata": { "name": "data-demo-0" },
             "spec": { "resources": { "requests": { "storage": "2Gi" } } },
@@ -236,19 +235,19 @@ mod tests {
             },
         }))
         .unwrap();
-        let facts = pvcs(&name(), &[pvc]).remove(&0).unwrap();
-        assert_eq!((facts.requested, facts.capacity), (2 << 30, 1 << 30));
-        assert_eq!(facts.grows_since, Some(Timestamp::UNIX_EPOCH));
+        let observed = pvcs(&name(), &[pvc]).remove(&0).unwrap();
+        assert_eq!((observed.requested, observed.capacity), (2 << 30, 1 << 30));
+        assert_eq!(observed.resize_pending_since, Some(Timestamp::UNIX_EPOCH));
     }
 
-    fn pod_of(value: serde_json::Value) -> PodFacts {
+    fn pod_of(value: serde_json::Value) -> ObservedPod {
         let pod: Pod = serde_json::from_value(value).unwrap();
         pods(&name(), &[pod]).remove(&0).unwrap()
     }
 
     #[test]
-    fn a_pod_that_cannot_get_its_image_says_which_one() {
-        let facts = pod_of(json!({
+    fn image_pull_failure_names_the_image() {
+        let observed = pod_of(json!({
             "metadata": { "name": "demo-0", "uid": "p0", "labels": {
                 "controller-revision-hash": "r1", "topology.kubernetes.io/zone": "east",
             } },
@@ -258,21 +257,21 @@ mod tests {
                 "state": { "waiting": { "reason": "ImagePullBackOff", "message": "not found" } },
             }]},
         }));
-        let trouble = facts.trouble.unwrap();
-        assert_eq!(trouble.kind, TroubleKind::Image);
+        let failure = observed.failure.unwrap();
+        assert_eq!(failure.kind, FailureKind::Image);
         assert!(
-            trouble.message.contains("synod") && trouble.message.contains("nope:1"),
+            failure.message.contains("synod") && failure.message.contains("nope:1"),
             "{}",
-            trouble.message
+            failure.message
         );
-        assert_eq!((facts.revision.as_str(), facts.node.as_deref()), ("r1", Some("n1")));
-        assert_eq!(facts.zone.as_deref(), Some("east"));
+        assert_eq!((observed.revision.as_str(), observed.node.as_deref()), ("r1", Some("n1")));
+        assert_eq!(observed.zone.as_deref(), Some("east"));
     }
 
     #[test]
-    fn a_member_serves_as_long_as_its_kubelet_says_so() {
-        for (containers, serving) in [("False", true), ("True", false)] {
-            let facts = pod_of(json!({
+    fn sidecar_readiness_needs_a_reachable_kubelet() {
+        for (containers, sidecar_ready) in [("False", true), ("True", false)] {
+            let observed = pod_of(json!({
                 "metadata": { "name": "demo-0" },
                 "status": {
                     "conditions": [
@@ -284,20 +283,20 @@ mod tests {
                     ],
                 },
             }));
-            assert_eq!(facts.serving, serving, "ContainersReady is {containers}");
+            assert_eq!(observed.sidecar_ready, sidecar_ready, "ContainersReady is {containers}");
         }
     }
 
     #[test]
-    fn a_starting_pod_is_in_no_trouble() {
-        let facts = pod_of(json!({
+    fn starting_pod_has_no_failure() {
+        let observed = pod_of(json!({
             "metadata": { "name": "demo-0" },
             "status": { "phase": "Pending", "containerStatuses": [{
                 "name": "app", "image": "a", "imageID": "", "ready": false, "restartCount": 0,
                 "state": { "waiting": { "reason": "PodInitializing" } },
             }]},
         }));
-        assert_eq!(facts.trouble, None);
+        assert_eq!(observed.failure, None);
     }
 
     #[test]
@@ -307,7 +306,7 @@ mod tests {
     }
 
     #[test]
-    fn a_pvc_says_whose_it_is() {
+    fn pvc_reports_its_member_and_owner() {
         let pvc: PersistentVolumeClaim = serde_json::from_value(json!({
             "metadata": {
                 "name": "data-demo-2", "uid": "c2",
@@ -318,14 +317,14 @@ mod tests {
             "spec": { "resources": { "requests": { "storage": "1Gi" } } },
         }))
         .unwrap();
-        let facts = pvcs(&name(), &[pvc]).remove(&2).unwrap();
-        assert_eq!(facts.member, Some(crate::model::names::MemberId(10)));
-        assert_eq!((facts.requested, facts.owned), (1 << 30, true));
+        let observed = pvcs(&name(), &[pvc]).remove(&2).unwrap();
+        assert_eq!(observed.member, Some(crate::model::names::MemberId(10)));
+        assert_eq!((observed.requested, observed.owned), (1 << 30, true));
     }
 
     /// A user has recreated the PVC for another volume and copied its metadata.
     #[test]
-    fn the_marks_of_another_volume_are_left_out() {
+    fn annotations_of_another_volume_are_ignored() {
         let id = Some(crate::model::names::MemberId(10));
         for (of, member, old) in [(None, id, true), (Some("pv-1"), id, false), (Some("pv-2"), None, false)] {
             let mut pvc = json!({
@@ -339,9 +338,9 @@ mod tests {
                 pvc["metadata"]["annotations"]["synod.dev/volume"] = of.into();
             }
             let pvc: PersistentVolumeClaim = serde_json::from_value(pvc).unwrap();
-            let facts = pvcs(&name(), &[pvc]).remove(&2).unwrap();
-            assert_eq!((facts.member, facts.has_old_marks), (member, old), "{of:?}");
-            assert_eq!(facts.retired.is_some(), member.is_some(), "{of:?}");
+            let observed = pvcs(&name(), &[pvc]).remove(&2).unwrap();
+            assert_eq!((observed.member, observed.identity_lacks_volume), (member, old), "{of:?}");
+            assert_eq!(observed.retired.is_some(), member.is_some(), "{of:?}");
         }
     }
 }

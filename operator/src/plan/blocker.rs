@@ -1,11 +1,11 @@
-//! Why something is due but not done.
+//! Why a step is due but cannot be taken.
 
 use strum::IntoStaticStr;
 
-/// Reasons why something is due but not done. The list is closed, and each reason is counted in the metrics.
+/// Kinds of blockers. Each is counted in the metrics.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, IntoStaticStr)]
 #[strum(serialize_all = "snake_case")]
-pub enum GateKind {
+pub enum BlockerKind {
     /// The PaxosCluster is being deleted.
     Deleting,
     /// `paused: true`.
@@ -16,17 +16,17 @@ pub enum GateKind {
     PodsStarting,
     /// Pods are stopping.
     PodsStopping,
-    /// The first members do not agree yet.
+    /// The bootstrap members do not agree yet.
     BootstrapAgreement,
     /// The disks belong to several clusters, or to another one.
     ForeignDisks,
     /// Part of the spec is invalid, and no earlier state exists that could be kept.
     InvalidSpec,
-    /// No quorum answers.
+    /// No quorum is reachable.
     QuorumLost,
-    /// No member answers the operator, although their nodes report that enough of them participate.
+    /// The operator reaches no member, although the kubelets report enough of them as ready.
     Unreachable,
-    /// A quorum answers, but there is no leader.
+    /// A quorum responds, but there is no leader.
     NoLeader,
     /// A change is not in force yet.
     ChangePending,
@@ -50,48 +50,48 @@ pub enum GateKind {
     RestartBlocked,
 }
 
-impl GateKind {
+impl BlockerKind {
     /// The name in the metrics.
     pub fn as_str(self) -> &'static str {
         self.into()
     }
 }
 
-/// A closed gate.
+/// What keeps the planner from taking a step that is due.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Gate {
+pub struct Blocker {
     /// The kind.
-    pub kind: GateKind,
+    pub kind: BlockerKind,
     /// What the cluster waits for, as a message for users.
     pub message: String,
 }
 
-impl Gate {
-    /// A gate with its message.
-    pub fn new(kind: GateKind, message: impl Into<String>) -> Gate {
-        Gate { kind, message: message.into() }
+impl Blocker {
+    /// A blocker with its message.
+    pub fn new(kind: BlockerKind, message: impl Into<String>) -> Blocker {
+        Blocker { kind, message: message.into() }
     }
 }
 
-impl GateKind {
-    /// Whether the gate waits for members, rather than for the user.
+impl BlockerKind {
+    /// Whether it waits for members, rather than for the user.
     pub(super) fn is_about_members(self) -> bool {
-        matches!(self, GateKind::PodsStarting | GateKind::BootstrapAgreement)
+        matches!(self, BlockerKind::PodsStarting | BlockerKind::BootstrapAgreement)
     }
 }
 
-impl Gate {
+impl Blocker {
     /// Whether the user or the deletion forbids all writes, except those that decide whether
     /// data outlives the object.
     pub(crate) fn forbids_writes(&self) -> bool {
-        matches!(self.kind, GateKind::Deleting | GateKind::Paused)
+        matches!(self.kind, BlockerKind::Deleting | BlockerKind::Paused)
     }
 
-    /// Whether the following classes may continue; `overdue` says whether the deadline has passed.
+    /// Whether later phases may continue; `overdue` says whether the deadline has passed.
     pub(super) fn yields(&self, overdue: bool) -> bool {
         match self.kind {
-            GateKind::Refused | GateKind::RestartBlocked => true,
-            GateKind::ChangePending | GateKind::Retiring | GateKind::ForeignDisks => false,
+            BlockerKind::Refused | BlockerKind::RestartBlocked => true,
+            BlockerKind::ChangePending | BlockerKind::Retiring | BlockerKind::ForeignDisks => false,
             _ => overdue,
         }
     }
