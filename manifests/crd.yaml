@@ -412,6 +412,7 @@ spec:
                       after: 5m
                       policy: NodeGone
                     description: When a member whose volume can no longer be used is replaced.
+                    maxProperties: 2
                     properties:
                       after:
                         default: 5m
@@ -427,6 +428,7 @@ spec:
                         - Manual
                         type: string
                     type: object
+                    x-kubernetes-preserve-unknown-fields: true
                   size:
                     default: 10Gi
                     description: Size of each volume. It can grow and not shrink.

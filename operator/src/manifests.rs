@@ -255,6 +255,19 @@ mod tests {
     }
 
     #[test]
+    fn misspelt_field_of_replace_lost_is_rejected() {
+        let definition = serde_json::to_value(PaxosCluster::crd()).unwrap();
+        let spec = &definition["spec"]["versions"][0]["schema"]["openAPIV3Schema"]["properties"]["spec"];
+        let schema = &spec["properties"]["storage"]["properties"]["replaceLost"];
+        let fields = schema["properties"].as_object().unwrap();
+        assert!(fields.values().all(|field| !field["default"].is_null()), "{schema}");
+        assert_eq!(
+            (&schema["maxProperties"], &schema["x-kubernetes-preserve-unknown-fields"]),
+            (&json!(fields.len()), &json!(true))
+        );
+    }
+
+    #[test]
     fn no_rule_has_a_wildcard_and_secrets_are_not_listed() {
         for rule in [rules(), node_rules(), lease_rules()].iter().flat_map(|r| r.as_array().unwrap().clone())
         {

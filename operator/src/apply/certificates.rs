@@ -356,16 +356,16 @@ mod tests {
     /// What members showed about an older CA says nothing about the newest one.
     #[test]
     fn trust_is_measured_against_the_newest_ca() {
-        let fixture = crate::plan::tests::fixture::Fixture::formed(3);
+        let f = crate::plan::tests::fixture::Fixture::formed(3);
         let (old, new) = (ca(), ca());
         let key_pair = || crate::tls::CertifiedKey { certificate: String::new(), key: String::new() };
         let requested = |ca: &String| {
             Access::Tls(vec![crate::members::MemberAccess::new(Trust::Newest, ca.clone(), key_pair())])
         };
-        assert_eq!(least_trust(&requested(&new), &fixture.observed, &new), Some(Trust::Newest));
-        assert_eq!(least_trust(&requested(&old), &fixture.observed, &new), None);
-        assert_eq!(least_trust(&Access::NotYet, &fixture.observed, &new), None);
-        let mut behind = fixture.observed.clone();
+        assert_eq!(least_trust(&requested(&new), &f.observed, &new), Some(Trust::Newest));
+        assert_eq!(least_trust(&requested(&old), &f.observed, &new), None);
+        assert_eq!(least_trust(&Access::NotYet, &f.observed, &new), None);
+        let mut behind = f.observed.clone();
         behind.reports.get_mut(&1).unwrap().trust = Trust::Both;
         assert_eq!(least_trust(&requested(&new), &behind, &new), Some(Trust::Both));
         behind.reports.remove(&1);

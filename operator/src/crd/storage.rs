@@ -120,6 +120,9 @@ pub enum WhenDeleted {
 /// When a member counts as lost. This never applies to a volume that another node can use.
 #[derive(JsonSchema, Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
+// A misspelt field must be rejected, not pruned, or volumes would be given up that should be retained. Both fields have
+// defaults, so a third one is unknown.
+#[schemars(extend("x-kubernetes-preserve-unknown-fields" = true, "maxProperties" = 2))]
 pub struct ReplaceLost {
     /// Who decides that it is lost.
     #[serde(default)]

@@ -99,20 +99,16 @@ pub(super) fn admit(view: &View<'_>, ordinal: u32) -> Decision {
         MemberState::Removed if mutant!(RemovedMemberAddedAgain) => {
             Decision::step(Step::AddLearner(change("add")), kind, ordinal)
         }
-        MemberState::Removed => {
-            let step = Step::Renew { ordinal, member: report.member, left: None };
-            Decision::step(step, kind, ordinal)
-        }
+
         // It makes no difference whether the member still waits for the log or already follows it.
         MemberState::Joining | MemberState::Recovering | MemberState::Active
             if !was_removed(leader, report.member) && !retired(view, ordinal) =>
         {
             Decision::step(Step::AddLearner(change("add")), kind, ordinal)
         }
-        // It was joining when the cluster was scaled down and was never added, so it has no removal to learn of.
-        MemberState::Joining => {
-            let step = Step::Renew { ordinal, member: report.member, left: None };
-            Decision::step(step, kind, ordinal)
+        // A member that was still joining at a scale-down was never added, so it has no removal to learn of.
+        MemberState::Removed | MemberState::Joining => {
+            Decision::step(Step::Renew { ordinal, member: report.member, left: None }, kind, ordinal)
         }
         MemberState::Halted(_) => {
             let why = format!("{} halted: its log says why", view.desired.name.pod(ordinal));

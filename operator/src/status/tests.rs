@@ -6,10 +6,6 @@ use super::*;
 use crate::model::observed::{DiskSpace, FailureKind, PodFailure};
 use crate::plan::tests::fixture::{Fixture, desired};
 
-fn status_of(fixture: &Fixture) -> PaxosClusterStatus {
-    compose(&fixture.desired, &fixture.observed, &fixture.plan(), &Outcome::Nothing, &[])
-}
-
 /// Type, status and reason of a condition.
 fn condition_of<'a>(status: &'a PaxosClusterStatus, kind: &str) -> (&'a str, &'a str) {
     let c = status.conditions.iter().find(|c| c.type_ == kind).unwrap();
@@ -18,8 +14,8 @@ fn condition_of<'a>(status: &'a PaxosClusterStatus, kind: &str) -> (&'a str, &'a
 
 #[test]
 fn stable_cluster_is_ready() {
-    let fixture = Fixture::formed(3);
-    let status = status_of(&fixture);
+    let f = Fixture::formed(3);
+    let status = f.status();
     assert_eq!(condition_of(&status, "Ready"), ("True", "AsDesired"));
     assert_eq!(condition_of(&status, "Available"), ("True", "QuorumAvailable"));
     assert_eq!(condition_of(&status, "Reconciling"), ("False", "Idle"));
@@ -34,16 +30,16 @@ fn stable_cluster_is_ready() {
 /// While the template cannot be written, no pod is restarted, and the cluster is not Ready (seed 43200).
 #[test]
 fn cluster_with_outdated_pods_is_not_ready_even_if_no_roll_is_due() {
-    let mut fixture = Fixture::formed(3);
-    fixture.new_revision("r2");
-    fixture.observed.template_rejected = true;
-    assert_eq!((fixture.plan().step, fixture.plan().blocker), (None, None));
-    assert_eq!(condition_of(&status_of(&fixture), "Ready"), ("False", "Rolling"));
-    fixture.new_revision("r1");
-    assert_eq!(condition_of(&status_of(&fixture), "Ready"), ("True", "AsDesired"));
-    fixture.observed.set.as_mut().unwrap().generation += 1;
+    let mut f = Fixture::formed(3);
+    f.new_revision("r2");
+    f.observed.template_rejected = true;
+    assert_eq!((f.plan().step, f.plan().blocker), (None, None));
+    assert_eq!(condition_of(&f.status(), "Ready"), ("False", "Rolling"));
+    f.new_revision("r1");
+    assert_eq!(condition_of(&f.status(), "Ready"), ("True", "AsDesired"));
+    f.observed.set.as_mut().unwrap().generation += 1;
     assert_eq!(
-        condition_of(&status_of(&fixture), "Ready"),
+        condition_of(&f.status(), "Ready"),
         ("False", "Rolling"),
         "the controller has not seen the set"
     );
@@ -52,24 +48,24 @@ fn cluster_with_outdated_pods_is_not_ready_even_if_no_roll_is_due() {
 /// A fenced member stays connected to the leader, and votes in nothing (seed 71177).
 #[test]
 fn connected_but_inactive_voter_does_not_count_as_available() {
-    let mut fixture = Fixture::formed(3);
-    fixture.set_state(2, crate::model::observed::MemberState::Recovering);
-    let unreachable = fixture.observed.reports.remove(&1).unwrap().member;
+    let mut f = Fixture::formed(3);
+    f.set_state(2, crate::model::observed::MemberState::Recovering);
+    let unreachable = f.observed.reports.remove(&1).unwrap().member;
     assert_eq!(
-        condition_of(&status_of(&fixture), "Available"),
+        condition_of(&f.status(), "Available"),
         ("True", "QuorumAvailable"),
         "the leader says that it keeps up"
     );
-    let leader = fixture.report(0);
+    let leader = f.report(0);
     leader.peers.iter_mut().filter(|p| p.member == unreachable).for_each(|p| p.caught_up = false);
-    assert_eq!(condition_of(&status_of(&fixture), "Available"), ("False", "QuorumLost"));
+    assert_eq!(condition_of(&f.status(), "Available"), ("False", "QuorumLost"));
 }
 
 #[test]
 fn growing_is_not_ready_and_says_what_it_waits_for() {
-    let mut fixture = Fixture::formed(3);
-    fixture.set_replicas(5);
-    let status = status_of(&fixture);
+    let mut f = Fixture::formed(3);
+    f.set_replicas(5);
+    let status = f.status();
     assert_eq!(condition_of(&status, "Ready"), ("False", "Growing"));
     assert_eq!(condition_of(&status, "Available"), ("True", "QuorumAvailable"));
     assert_eq!(status.operation.unwrap().kind, crate::crd::OperationType::Grow);
@@ -77,23 +73,23 @@ fn growing_is_not_ready_and_says_what_it_waits_for() {
 
 #[test]
 fn settings_change_is_reported_until_it_is_applied() {
-    let mut fixture = Fixture::formed(3);
-    fixture.desired.settings.leases = true;
-    let status = status_of(&fixture);
+    let mut f = Fixture::formed(3);
+    f.desired.settings.leases = true;
+    let status = f.status();
     assert_eq!(condition_of(&status, "Ready"), ("False", "Configuring"));
     let ready = status.conditions.iter().find(|c| c.type_ == "Ready").unwrap();
     assert!(ready.message.contains("leases on"), "{}", ready.message);
-    fixture.report(0).settings.as_mut().unwrap().values.leases = true;
-    assert_eq!(condition_of(&status_of(&fixture), "Ready"), ("True", "AsDesired"));
+    f.report(0).settings.as_mut().unwrap().values.leases = true;
+    assert_eq!(condition_of(&f.status(), "Ready"), ("True", "AsDesired"));
 }
 
 #[test]
 fn not_available_after_a_total_loss() {
-    let mut fixture = Fixture::formed(3);
+    let mut f = Fixture::formed(3);
     for ordinal in 0..3 {
-        fixture.make_unreachable(ordinal);
+        f.make_unreachable(ordinal);
     }
-    let status = status_of(&fixture);
+    let status = f.status();
     assert_eq!(condition_of(&status, "Available"), ("False", "QuorumLost"));
     assert_eq!(condition_of(&status, "Ready").0, "False");
     assert_eq!(status.leader, None);
@@ -101,24 +97,24 @@ fn not_available_after_a_total_loss() {
 
 #[test]
 fn lost_quorum_keeps_each_members_last_position() {
-    let mut fixture = Fixture::formed(3);
-    fixture.observed.status = status_of(&fixture);
-    fixture.observed.status.members[1].chosen_through = Some(41);
+    let mut f = Fixture::formed(3);
+    f.observed.status = f.status();
+    f.observed.status.members[1].chosen_through = Some(41);
     for ordinal in 0..3 {
-        fixture.make_unreachable(ordinal);
+        f.make_unreachable(ordinal);
     }
-    assert_eq!(status_of(&fixture).members[1].chosen_through, Some(41));
+    assert_eq!(f.status().members[1].chosen_through, Some(41));
 }
 
 /// The first seconds of a pull, a crash or a Pending pod do not count as Stalled, which tools read as failed.
 #[test]
 fn image_that_does_not_exist_is_named_at_once_and_stalls_after_the_deadline() {
-    let mut fixture = Fixture::formed(3);
-    fixture.observed.status = status_of(&fixture);
-    fixture.make_unreachable(2);
+    let mut f = Fixture::formed(3);
+    f.observed.status = f.status();
+    f.make_unreachable(2);
     let failure = PodFailure { kind: FailureKind::Image, message: "cannot get image nope:1".into() };
-    fixture.pod(2).failure = Some(failure);
-    let status = status_of(&fixture);
+    f.pod(2).failure = Some(failure);
+    let status = f.status();
     assert_eq!(condition_of(&status, "Stalled"), ("False", "NotStalled"));
     assert_eq!(condition_of(&status, "Ready"), ("False", "ImagePullFailed"));
     assert_eq!(condition_of(&status, "Available"), ("True", "QuorumAvailable"), "the quorum is kept");
@@ -128,9 +124,9 @@ fn image_that_does_not_exist_is_named_at_once_and_stalls_after_the_deadline() {
         assert!(condition.message.contains("nope:1"), "{}", condition.message);
     };
     reported(&status, "Ready");
-    fixture.observed.status = status;
-    fixture.observed.now += SignedDuration::from_secs(601);
-    let status = status_of(&fixture);
+    f.observed.status = status;
+    f.observed.now += SignedDuration::from_secs(601);
+    let status = f.status();
     assert_eq!(condition_of(&status, "Stalled"), ("True", "ImagePullFailed"));
     reported(&status, "Stalled");
 }
@@ -138,97 +134,84 @@ fn image_that_does_not_exist_is_named_at_once_and_stalls_after_the_deadline() {
 /// The deadline applies to a lost quorum as well.
 #[test]
 fn lost_quorum_stalls_after_the_deadline() {
-    let mut fixture = Fixture::formed(3);
-    fixture.observed.status = status_of(&fixture);
-    (0..3).for_each(|o| fixture.make_unreachable(o));
-    fixture.observed.status = status_of(&fixture);
-    assert_eq!(condition_of(&fixture.observed.status, "Stalled").0, "False");
-    fixture.observed.now += SignedDuration::from_secs(601);
-    assert_eq!(condition_of(&status_of(&fixture), "Stalled"), ("True", "ProgressDeadlineExceeded"));
-    assert_eq!(condition_of(&status_of(&fixture), "Degraded"), ("True", "QuorumLost"), "not Healthy");
+    let mut f = Fixture::formed(3);
+    f.observed.status = f.status();
+    (0..3).for_each(|o| f.make_unreachable(o));
+    f.observed.status = f.status();
+    assert_eq!(condition_of(&f.observed.status, "Stalled").0, "False");
+    f.observed.now += SignedDuration::from_secs(601);
+    assert_eq!(condition_of(&f.status(), "Stalled"), ("True", "ProgressDeadlineExceeded"));
+    assert_eq!(condition_of(&f.status(), "Degraded"), ("True", "QuorumLost"), "not Healthy");
 }
 
 /// Voters that have just started are connected to the leader before they vote (seed 40538).
 #[test]
 fn starting_voters_do_not_count_as_available() {
-    let mut fixture = Fixture::formed(3);
-    fixture.set_state(1, MemberState::Recovering);
-    assert_eq!(condition_of(&status_of(&fixture), "Available"), ("True", "QuorumAvailable"));
-    fixture.set_state(2, MemberState::Recovering);
-    assert_eq!(condition_of(&status_of(&fixture), "Available"), ("False", "QuorumLost"));
+    let mut f = Fixture::formed(3);
+    f.set_state(1, MemberState::Recovering);
+    assert_eq!(condition_of(&f.status(), "Available"), ("True", "QuorumAvailable"));
+    f.set_state(2, MemberState::Recovering);
+    assert_eq!(condition_of(&f.status(), "Available"), ("False", "QuorumLost"));
 }
 
 /// A new log has nothing to lose: `QuorumLost` would alarm everybody who creates one.
 #[test]
 fn new_log_is_not_reported_as_quorum_lost() {
-    for fixture in [Fixture::empty(3), Fixture::bootstrapping(3)] {
-        assert_eq!(condition_of(&status_of(&fixture), "Available"), ("False", "NotBootstrapped"));
+    for f in [Fixture::empty(3), Fixture::bootstrapping(3)] {
+        assert_eq!(condition_of(&f.status(), "Available"), ("False", "NotBootstrapped"));
     }
 }
 
 /// A full disk at one voter is Degraded; if appends are rejected, the log is not Available.
 #[test]
 fn full_disks_are_reported() {
-    let mut fixture = Fixture::formed(3);
-    let disk_space =
-        |fixture: &mut Fixture, ordinal: u32, disk_space| fixture.report(ordinal).disk_space = disk_space;
-    disk_space(&mut fixture, 1, DiskSpace::Low);
-    assert_eq!(condition_of(&status_of(&fixture), "Degraded"), ("True", "DiskLow"));
-    assert_eq!(condition_of(&status_of(&fixture), "Available").0, "True");
-    disk_space(&mut fixture, 1, DiskSpace::Full);
-    assert_eq!(condition_of(&status_of(&fixture), "Degraded"), ("True", "DiskFull"));
-    assert_eq!(condition_of(&status_of(&fixture), "Available").0, "True", "the others are a quorum");
-    assert_eq!(condition_of(&status_of(&fixture), "Ready").0, "True");
-    disk_space(&mut fixture, 2, DiskSpace::Full);
-    assert_eq!(condition_of(&status_of(&fixture), "Available"), ("False", "DiskFull"));
-    assert_eq!(
-        condition_of(&status_of(&fixture), "Ready"),
-        ("False", "DiskFull"),
-        "the first thing that a user sees"
-    );
-    assert!(View::new(&fixture.desired, &fixture.observed).is_rolled_out(), "another cluster may be rolled");
-    fixture.new_revision("r2");
-    assert!(!View::new(&fixture.desired, &fixture.observed).is_rolled_out());
-    let mut fixture = Fixture::formed(3);
-    disk_space(&mut fixture, 0, DiskSpace::Full);
-    assert_eq!(
-        condition_of(&status_of(&fixture), "Available"),
-        ("False", "DiskFull"),
-        "the leader rejects appends"
-    );
+    let mut f = Fixture::formed(3);
+    let disk_space = |f: &mut Fixture, ordinal: u32, disk_space| f.report(ordinal).disk_space = disk_space;
+    disk_space(&mut f, 1, DiskSpace::Low);
+    assert_eq!(condition_of(&f.status(), "Degraded"), ("True", "DiskLow"));
+    assert_eq!(condition_of(&f.status(), "Available").0, "True");
+    disk_space(&mut f, 1, DiskSpace::Full);
+    assert_eq!(condition_of(&f.status(), "Degraded"), ("True", "DiskFull"));
+    assert_eq!(condition_of(&f.status(), "Available").0, "True", "the others are a quorum");
+    assert_eq!(condition_of(&f.status(), "Ready").0, "True");
+    disk_space(&mut f, 2, DiskSpace::Full);
+    assert_eq!(condition_of(&f.status(), "Available"), ("False", "DiskFull"));
+    assert_eq!(condition_of(&f.status(), "Ready"), ("False", "DiskFull"), "the first thing that a user sees");
+    assert!(View::new(&f.desired, &f.observed).is_rolled_out(), "another cluster may be rolled");
+    f.new_revision("r2");
+    assert!(!View::new(&f.desired, &f.observed).is_rolled_out());
+    let mut f = Fixture::formed(3);
+    disk_space(&mut f, 0, DiskSpace::Full);
+    assert_eq!(condition_of(&f.status(), "Available"), ("False", "DiskFull"), "the leader rejects appends");
 }
 
 /// A volume counts as grown when its capacity shows it.
 #[test]
 fn ready_waits_for_the_capacity() {
-    let mut fixture = Fixture::formed(3);
-    fixture.desired = desired(3, |spec| spec.storage.size = "20Gi".into());
-    assert_eq!(
-        condition_of(&status_of(&fixture), "Ready"),
-        ("False", "Resizing"),
-        "the PVC does not ask for it yet"
-    );
-    fixture.observed.pvcs.values_mut().for_each(|c| (c.requested, c.capacity) = (20 << 30, 10 << 30));
-    assert_eq!(condition_of(&status_of(&fixture), "Ready"), ("False", "Resizing"));
-    let since = fixture.observed.now - SignedDuration::from_mins(4);
-    fixture.pvc(1).resize_pending_since = Some(since);
-    fixture.pod(1).created = Some(since);
-    let status = status_of(&fixture);
+    let mut f = Fixture::formed(3);
+    f.desired = desired(3, |spec| spec.storage.size = "20Gi".into());
+    assert_eq!(condition_of(&f.status(), "Ready"), ("False", "Resizing"), "the PVC does not ask for it yet");
+    f.observed.pvcs.values_mut().for_each(|c| (c.requested, c.capacity) = (20 << 30, 10 << 30));
+    assert_eq!(condition_of(&f.status(), "Ready"), ("False", "Resizing"));
+    let since = f.observed.now - SignedDuration::from_mins(4);
+    f.pvc(1).resize_pending_since = Some(since);
+    f.pod(1).created = Some(since);
+    let status = f.status();
     let reported = &status.conditions.iter().find(|c| c.type_ == "Ready").unwrap().message;
     assert!(
         reported.contains("data-demo-1 has 10240 MiB of 20480 MiB (see the Events of pod demo-1)"),
         "{reported}"
     );
-    fixture.pvc(1).resize_pending_since = None;
-    fixture.observed.pvcs.values_mut().for_each(|c| c.capacity = 20 << 30);
-    assert_eq!(condition_of(&status_of(&fixture), "Ready"), ("True", "AsDesired"));
+    f.pvc(1).resize_pending_since = None;
+    f.observed.pvcs.values_mut().for_each(|c| c.capacity = 20 << 30);
+    assert_eq!(condition_of(&f.status(), "Ready"), ("True", "AsDesired"));
 }
 
 #[test]
 fn terminating_pvcs_are_reported() {
-    let mut fixture = Fixture::formed(3);
-    fixture.pvc(1).deleting = true;
-    let status = status_of(&fixture);
+    let mut f = Fixture::formed(3);
+    f.pvc(1).deleting = true;
+    let status = f.status();
     assert_eq!(condition_of(&status, "Degraded"), ("True", "ClaimTerminating"));
     let degraded = status.conditions.iter().find(|c| c.type_ == "Degraded").unwrap();
     assert!(degraded.message.contains("data-demo-1"), "{}", degraded.message);
@@ -237,12 +220,12 @@ fn terminating_pvcs_are_reported() {
 /// An invalid part of the spec is reported, and hides nothing else.
 #[test]
 fn invalid_template_does_not_hide_a_lost_quorum() {
-    let mut fixture = Fixture::formed(3);
+    let mut f = Fixture::formed(3);
     let template = serde_json::json!({ "spec": { "hostNetwork": true, "containers": [{ "name": "a" }] } });
     let bad = desired(3, |s| s.template = template.as_object().cloned());
-    fixture.desired = bad;
-    (0..3).for_each(|o| fixture.make_unreachable(o));
-    let status = status_of(&fixture);
+    f.desired = bad;
+    (0..3).for_each(|o| f.make_unreachable(o));
+    let status = f.status();
     assert_eq!(condition_of(&status, "Stalled"), ("True", "InvalidTemplate"));
     assert_eq!(condition_of(&status, "Available"), ("False", "QuorumLost"));
 }
@@ -250,26 +233,26 @@ fn invalid_template_does_not_hide_a_lost_quorum() {
 #[test]
 fn one_or_two_voters_say_that_drains_are_blocked() {
     for n in [1, 2] {
-        assert_eq!(condition_of(&status_of(&Fixture::formed(n)), "Degraded"), ("True", "DrainsBlocked"));
+        assert_eq!(condition_of(&Fixture::formed(n).status(), "Degraded"), ("True", "DrainsBlocked"));
     }
 }
 
 #[test]
 fn voters_on_one_node_are_reported() {
-    let mut fixture = Fixture::formed(3);
-    for pod in fixture.observed.pods.values_mut() {
+    let mut f = Fixture::formed(3);
+    for pod in f.observed.pods.values_mut() {
         pod.node = Some("node0".into());
     }
-    assert_eq!(condition_of(&status_of(&fixture), "Degraded"), ("True", "VotersShareNode"));
+    assert_eq!(condition_of(&f.status(), "Degraded"), ("True", "VotersShareNode"));
 }
 
 #[test]
 fn hibernation_is_its_own_state() {
-    let mut fixture = Fixture::formed(3);
-    fixture.set_replicas(0);
-    fixture.scale(0);
-    fixture.next();
-    let status = status_of(&fixture);
+    let mut f = Fixture::formed(3);
+    f.set_replicas(0);
+    f.scale(0);
+    f.next();
+    let status = f.status();
     assert_eq!(condition_of(&status, "Available"), ("False", "Hibernated"));
     assert_eq!(condition_of(&status, "Ready"), ("True", "Hibernated"), "it is as the spec says");
     assert_eq!(condition_of(&status, "Reconciling"), ("False", "Hibernated"));
@@ -277,9 +260,9 @@ fn hibernation_is_its_own_state() {
 
 #[test]
 fn rejection_by_the_server_stalls_and_keeps_the_rest() {
-    let fixture = Fixture::formed(3);
+    let f = Fixture::formed(3);
     let stall = [Rejection { reason: Reason::InvalidTemplate, message: "no such field".into() }];
-    let status = compose(&fixture.desired, &fixture.observed, &fixture.plan(), &Outcome::Nothing, &stall);
+    let status = compose(&f.desired, &f.observed, &f.plan(), &Outcome::Nothing, &stall);
     assert_eq!(condition_of(&status, "Stalled"), ("True", "InvalidTemplate"));
     assert_eq!(condition_of(&status, "Ready"), ("False", "InvalidTemplate"));
     assert_eq!(condition_of(&status, "Available"), ("True", "QuorumAvailable"));
@@ -287,32 +270,32 @@ fn rejection_by_the_server_stalls_and_keeps_the_rest() {
 
 #[test]
 fn transition_times_move_only_with_the_status() {
-    let mut fixture = Fixture::formed(3);
-    fixture.observed.status = status_of(&fixture);
-    let before = fixture.observed.now;
-    fixture.observed.now = before + SignedDuration::from_secs(60);
-    let again = status_of(&fixture);
+    let mut f = Fixture::formed(3);
+    f.observed.status = f.status();
+    let before = f.observed.now;
+    f.observed.now = before + SignedDuration::from_secs(60);
+    let again = f.status();
     assert!(again.conditions.iter().all(|c| c.last_transition_time.0 == before));
-    fixture.set_replicas(5);
-    let grown = status_of(&fixture);
+    f.set_replicas(5);
+    let grown = f.status();
     let ready = grown.conditions.iter().find(|c| c.type_ == "Ready").unwrap();
-    assert_eq!(ready.last_transition_time.0, fixture.observed.now);
+    assert_eq!(ready.last_transition_time.0, f.observed.now);
 }
 
 #[test]
 fn operation_keeps_its_start_while_it_is_the_same() {
-    let mut fixture = Fixture::formed(3);
-    fixture.set_replicas(5);
-    fixture.observed.status = status_of(&fixture);
-    let started = fixture.observed.status.operation.clone().unwrap().started_at;
-    fixture.observed.now += SignedDuration::from_secs(60);
-    assert_eq!(status_of(&fixture).operation.unwrap().started_at, started);
+    let mut f = Fixture::formed(3);
+    f.set_replicas(5);
+    f.observed.status = f.status();
+    let started = f.observed.status.operation.clone().unwrap().started_at;
+    f.observed.now += SignedDuration::from_secs(60);
+    assert_eq!(f.status().operation.unwrap().started_at, started);
 }
 
 #[test]
 fn positions_alone_are_written_every_thirty_seconds() {
-    let fixture = Fixture::formed(3);
-    let old = status_of(&fixture);
+    let f = Fixture::formed(3);
+    let old = f.status();
     let mut moved = old.clone();
     moved.last_index = Some(7);
     moved.members[0].applied_index = Some(7);
@@ -329,70 +312,66 @@ fn positions_alone_are_written_every_thirty_seconds() {
 /// Of three voters one is down and one has a full disk. The leader alone is not a quorum.
 #[test]
 fn not_available_with_a_full_disk_and_a_voter_down() {
-    let mut fixture = Fixture::formed(3);
-    fixture.make_unreachable(2);
-    fixture.report(1).disk_space = DiskSpace::Full;
-    assert_eq!(condition_of(&status_of(&fixture), "Available"), ("False", "DiskFull"));
+    let mut f = Fixture::formed(3);
+    f.make_unreachable(2);
+    f.report(1).disk_space = DiskSpace::Full;
+    assert_eq!(condition_of(&f.status(), "Available"), ("False", "DiskFull"));
 }
 
 /// Makes the member at an ordinal unable to start for lack of disk space.
-fn wait_for_space(fixture: &mut Fixture, ordinal: u32) {
-    fixture.make_unreachable(ordinal);
-    fixture.observed.disk_full.insert(ordinal);
+fn wait_for_space(f: &mut Fixture, ordinal: u32) {
+    f.make_unreachable(ordinal);
+    f.observed.disk_full.insert(ordinal);
 }
 
 /// Members that cannot start on their full disks have lost nothing. `QuorumLost` would lead a user to a recovery.
 #[test]
 fn members_with_full_disks_are_not_a_lost_quorum() {
-    let mut fixture = Fixture::formed(3);
-    wait_for_space(&mut fixture, 2);
-    assert_eq!(condition_of(&status_of(&fixture), "Available"), ("True", "QuorumAvailable"));
-    assert_eq!(condition_of(&status_of(&fixture), "Degraded"), ("True", "DiskFull"));
-    fixture.observed.status = status_of(&fixture);
-    fixture.observed.now += SignedDuration::from_secs(601);
-    assert_eq!(condition_of(&status_of(&fixture), "Stalled"), ("True", "DiskFull"), "only a person can help");
-    fixture.observed.status.conditions.clear();
+    let mut f = Fixture::formed(3);
+    wait_for_space(&mut f, 2);
+    assert_eq!(condition_of(&f.status(), "Available"), ("True", "QuorumAvailable"));
+    assert_eq!(condition_of(&f.status(), "Degraded"), ("True", "DiskFull"));
+    f.observed.status = f.status();
+    f.observed.now += SignedDuration::from_secs(601);
+    assert_eq!(condition_of(&f.status(), "Stalled"), ("True", "DiskFull"), "only a person can help");
+    f.observed.status.conditions.clear();
     for ordinal in [1, 0] {
-        wait_for_space(&mut fixture, ordinal);
-        assert_eq!(condition_of(&status_of(&fixture), "Available"), ("False", "DiskFull"));
-        assert_eq!(condition_of(&status_of(&fixture), "Ready"), ("False", "DiskFull"));
+        wait_for_space(&mut f, ordinal);
+        assert_eq!(condition_of(&f.status(), "Available"), ("False", "DiskFull"));
+        assert_eq!(condition_of(&f.status(), "Ready"), ("False", "DiskFull"));
     }
-    fixture.observed.disk_full.retain(|ordinal| *ordinal == 0);
-    assert_eq!(
-        condition_of(&status_of(&fixture), "Available"),
-        ("False", "QuorumLost"),
-        "space would not be enough"
-    );
+    f.observed.disk_full.retain(|ordinal| *ordinal == 0);
+    assert_eq!(condition_of(&f.status(), "Available"), ("False", "QuorumLost"), "space would not be enough");
 }
 
 /// Voters whose disks hang respond to the leader and the operator, and store nothing.
 #[test]
 fn hung_disks_are_reported() {
-    let mut fixture = Fixture::formed(3);
-    fixture.report(1).disk_hangs = true;
-    assert_eq!(condition_of(&status_of(&fixture), "Available"), ("True", "QuorumAvailable"));
-    assert_eq!(condition_of(&status_of(&fixture), "Degraded"), ("True", "DiskHangs"));
-    fixture.report(2).disk_hangs = true;
-    assert_eq!(condition_of(&status_of(&fixture), "Available"), ("False", "DiskHangs"));
-    assert_eq!(condition_of(&status_of(&fixture), "Ready"), ("False", "DiskHangs"));
+    let mut f = Fixture::formed(3);
+    f.report(1).disk_hangs = true;
+    assert_eq!(condition_of(&f.status(), "Available"), ("True", "QuorumAvailable"));
+    assert_eq!(condition_of(&f.status(), "Degraded"), ("True", "DiskHangs"));
+    f.report(2).disk_hangs = true;
+    assert_eq!(condition_of(&f.status(), "Available"), ("False", "DiskHangs"));
+    assert_eq!(condition_of(&f.status(), "Ready"), ("False", "DiskHangs"));
 }
 
 /// A starting voter does not compensate for a hung disk (seeds 648 and 882).
 #[test]
 fn not_available_with_a_hung_disk_and_a_starting_voter() {
-    let mut fixture = Fixture::formed(3);
-    fixture.set_state(1, MemberState::Recovering);
-    fixture.report(2).disk_hangs = true;
-    assert_eq!(condition_of(&status_of(&fixture), "Available"), ("False", "DiskHangs"));
+    let mut f = Fixture::formed(3);
+    f.set_state(1, MemberState::Recovering);
+    f.report(2).disk_hangs = true;
+    assert_eq!(condition_of(&f.status(), "Available"), ("False", "DiskHangs"));
 }
 
 /// A bootstrapped log whose members all respond, in these states, and know no leader.
 fn leaderless(states: [MemberState; 3]) -> Fixture {
-    let mut fixture = Fixture::formed(3);
-    for (report, state) in fixture.observed.reports.values_mut().zip(states) {
+    let mut f = Fixture::formed(3);
+    for (report, state) in f.observed.reports.values_mut().zip(states) {
         (report.state, report.leads, report.leader) = (state, false, None);
     }
-    fixture
+    f
 }
 
 #[test]
@@ -401,20 +380,20 @@ fn permanent_outages_are_stalled_at_once() {
     let copy = || Halted(format!("halted: {}: from prod", MemberState::RESTORED_COPY));
     let mut election = leaderless([Active, Active, Active]);
     election.observed.leaderless_seconds = 30;
-    assert_eq!(condition_of(&status_of(&election), "Available"), ("False", "NoLeader"));
-    assert_eq!(condition_of(&status_of(&election), "Stalled"), ("False", "NotStalled"));
+    assert_eq!(condition_of(&election.status(), "Available"), ("False", "NoLeader"));
+    assert_eq!(condition_of(&election.status(), "Stalled"), ("False", "NotStalled"));
     election.observed.leaderless_seconds = 31;
-    for (fixture, reason) in [
+    for (f, reason) in [
         (election, "ElectionStuck"),
         (leaderless([copy(), copy(), copy()]), "RestoredCopy"),
         (leaderless([Active, Fenced("old".into()), Halted("differs".into())]), "QuorumLost"),
     ] {
-        let status = status_of(&fixture);
+        let status = f.status();
         assert_eq!(condition_of(&status, "Available"), ("False", reason));
         assert_eq!(condition_of(&status, "Ready"), ("False", reason));
         assert_eq!(condition_of(&status, "Stalled"), ("True", reason));
         assert_eq!(condition_of(&status, "Degraded").0, "True", "{reason}");
     }
     let one_fenced = leaderless([Active, Active, Fenced("old".into())]);
-    assert_eq!(condition_of(&status_of(&one_fenced), "Stalled"), ("False", "NotStalled"));
+    assert_eq!(condition_of(&one_fenced.status(), "Stalled"), ("False", "NotStalled"));
 }

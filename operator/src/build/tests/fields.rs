@@ -91,11 +91,11 @@ fn fields() -> Vec<(&'static str, Change)> {
 
 /// The output of the pure stages for a spec, given a stable cluster of three.
 fn effect(change: impl FnOnce(&mut PaxosClusterSpec)) -> String {
-    let mut fixture = Fixture::formed(3);
-    fixture.desired = desired(3, change);
-    let set = stateful_set(&fixture.desired, 3, None).value;
-    let around: Vec<Value> = supporting_objects(&fixture.desired, 3).into_iter().map(|o| o.value).collect();
-    format!("{set} {around:?} {:?}", fixture.plan())
+    let mut f = Fixture::formed(3);
+    f.desired = desired(3, change);
+    let set = stateful_set(&f.desired, 3, None).value;
+    let around: Vec<Value> = supporting_objects(&f.desired, 3).into_iter().map(|o| o.value).collect();
+    format!("{set} {around:?} {:?}", f.plan())
 }
 
 #[test]

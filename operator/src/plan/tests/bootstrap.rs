@@ -9,28 +9,28 @@ use crate::plan::{BlockerKind, Step};
 #[test]
 fn bootstrap_restarts_after_losing_a_minority() {
     for (initialized, then) in [(0, "record 3 members"), (1, "renew 0"), (2, "renew 0")] {
-        let mut fixture = Fixture::bootstrapping(3);
+        let mut f = Fixture::bootstrapping(3);
         for ordinal in 0..initialized {
-            let report = fixture.report(ordinal);
+            let report = f.report(ordinal);
             (report.state, report.cluster) = (MemberState::Joining, Some(LOG));
         }
-        fixture.wipe(2);
-        fixture.observed.fresh_id = uuid::Uuid::from_u128(99);
-        let step = fixture.next().step;
+        f.wipe(2);
+        f.observed.fresh_id = uuid::Uuid::from_u128(99);
+        let step = f.next().step;
         let Some(Step::RecordBootstrap { cluster, members, .. }) = step else { panic!("{step:?}") };
         assert!(members.is_empty() && cluster != LOG, "the list is abandoned, and its id with it");
-        fixture.observed.status.bootstrap.as_mut().unwrap().members.clear();
-        assert_eq!(fixture.step(), then);
+        f.observed.status.bootstrap.as_mut().unwrap().members.clear();
+        assert_eq!(f.step(), then);
     }
 }
 
 /// The same with swapped volumes: the new disk is not at the ordinal of the lost one (seed 4725).
 #[test]
 fn bootstrap_restarts_when_the_new_disk_is_at_another_ordinal() {
-    let mut fixture = Fixture::bootstrapping(3);
-    fixture.observed.reports.insert(0, fixture.observed.reports[&2].clone());
-    fixture.wipe(2);
-    assert_eq!(fixture.step(), "record 0 members");
+    let mut f = Fixture::bootstrapping(3);
+    f.observed.reports.insert(0, f.observed.reports[&2].clone());
+    f.wipe(2);
+    assert_eq!(f.step(), "record 0 members");
 }
 
 /// Most bootstrap members are lost before the remaining one confirmed the list: they may have
@@ -38,9 +38,9 @@ fn bootstrap_restarts_when_the_new_disk_is_at_another_ordinal() {
 #[test]
 fn bootstrap_waits_for_the_user_after_losing_a_majority() {
     for (n, lost) in [(3, 1..3), (5, 2..5), (1, 0..1)] {
-        let mut fixture = Fixture::bootstrapping(n);
-        lost.for_each(|ordinal| fixture.wipe(ordinal));
-        let blocker = fixture.next().blocker.unwrap();
+        let mut f = Fixture::bootstrapping(n);
+        lost.for_each(|ordinal| f.wipe(ordinal));
+        let blocker = f.next().blocker.unwrap();
         assert_eq!(blocker.kind, BlockerKind::BootstrapAgreement);
         assert!(blocker.message.contains("bring their volumes back"), "{}", blocker.message);
     }
@@ -49,22 +49,22 @@ fn bootstrap_waits_for_the_user_after_losing_a_majority() {
 /// A bootstrap member is lost after others confirmed the list: the log may have entries, so no new one is bootstrapped.
 #[test]
 fn member_lost_after_confirmation_is_replaced() {
-    let mut fixture = Fixture::formed(3);
-    fixture.observed.status.bootstrap.as_mut().unwrap().done = false;
-    fixture.wipe(2);
-    assert_eq!(fixture.step(), "confirm");
-    fixture.observed.status.bootstrap.as_mut().unwrap().done = true;
-    assert_eq!(fixture.step(), "remove 2");
+    let mut f = Fixture::formed(3);
+    f.observed.status.bootstrap.as_mut().unwrap().done = false;
+    f.wipe(2);
+    assert_eq!(f.step(), "confirm");
+    f.observed.status.bootstrap.as_mut().unwrap().done = true;
+    assert_eq!(f.step(), "remove 2");
 }
 
 /// The same during an election: the other two may have chosen entries, so the bootstrap must not start again.
 #[test]
 fn confirmed_bootstrap_is_not_restarted_without_a_leader() {
-    let mut fixture = Fixture::formed(3);
-    fixture.observed.status.bootstrap.as_mut().unwrap().done = false;
-    fixture.observed.reports.values_mut().for_each(|report| (report.leads, report.leader) = (false, None));
-    fixture.observed.reports.insert(2, super::fixture::report(MemberId(777), None));
-    let plan = fixture.next();
+    let mut f = Fixture::formed(3);
+    f.observed.status.bootstrap.as_mut().unwrap().done = false;
+    f.observed.reports.values_mut().for_each(|report| (report.leads, report.leader) = (false, None));
+    f.observed.reports.insert(2, super::fixture::report(MemberId(777), None));
+    let plan = f.next();
     assert_eq!(plan.step, None);
     assert_eq!(plan.blocker.unwrap().kind, BlockerKind::PodsStarting);
 }
@@ -72,28 +72,28 @@ fn confirmed_bootstrap_is_not_restarted_without_a_leader() {
 #[test]
 fn pvcs_are_annotated_before_members_are_initialized() {
     assert_eq!(Fixture::empty(3).step(), "record 3 members");
-    let mut fixture = Fixture::bootstrapping(3);
-    assert!(matches!(fixture.plan().step, Some(Step::SyncMetadata { .. })));
-    assert_eq!(fixture.step(), "initialize [0, 1, 2]");
-    assert!(fixture.observed.pvcs.values().all(|pvc| pvc.cluster == Some(LOG)));
+    let mut f = Fixture::bootstrapping(3);
+    assert!(matches!(f.plan().step, Some(Step::SyncMetadata { .. })));
+    assert_eq!(f.step(), "initialize [0, 1, 2]");
+    assert!(f.observed.pvcs.values().all(|pvc| pvc.cluster == Some(LOG)));
 }
 
 /// The PaxosCluster is deleted and created again before any member was initialized.
 #[test]
 fn interrupted_bootstrap_resumes_from_pvc_annotations() {
-    let mut fixture = Fixture::bootstrapping(3);
-    fixture.next();
-    fixture.observed.status = Default::default();
-    assert_eq!(fixture.step(), "adopt");
-    fixture.observed.status.cluster_id = Some(LOG.to_string());
-    assert_eq!(fixture.step(), "record 3 members");
+    let mut f = Fixture::bootstrapping(3);
+    f.next();
+    f.observed.status = Default::default();
+    assert_eq!(f.step(), "adopt");
+    f.observed.status.cluster_id = Some(LOG.to_string());
+    assert_eq!(f.step(), "record 3 members");
 }
 
 #[test]
 fn corrected_image_reaches_pods_before_the_bootstrap() {
-    let mut fixture = Fixture::empty(3);
-    (0..3).for_each(|ordinal| fixture.fail_pod(ordinal, crate::model::observed::FailureKind::Image));
-    assert_eq!(fixture.blocker(), Some(BlockerKind::PodsStarting));
-    fixture.new_revision("good");
-    assert_eq!(fixture.step(), "delete pod 0");
+    let mut f = Fixture::empty(3);
+    (0..3).for_each(|ordinal| f.fail_pod(ordinal, crate::model::observed::FailureKind::Image));
+    assert_eq!(f.blocker(), Some(BlockerKind::PodsStarting));
+    f.new_revision("good");
+    assert_eq!(f.step(), "delete pod 0");
 }

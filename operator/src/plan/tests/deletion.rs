@@ -29,15 +29,15 @@ fn pvcs_follow_when_deleted_in_every_state() {
     ];
     for (what, arrange) in states {
         for (decided, owned) in [(WhenDeleted::Retain, false), (WhenDeleted::Delete, true)] {
-            let mut fixture = Fixture::formed(3);
-            fixture.desired.spec.storage.when_deleted = WhenDeleted::Delete;
-            assert_eq!(fixture.plan().finalizer, Some(true), "the deletion waits for the operator");
-            assert_eq!(owning(&fixture.plan()), []);
-            fixture.observed.has_finalizer = true;
-            arrange(&mut fixture);
-            fixture.observed.deleting = true;
-            fixture.desired.spec.storage.when_deleted = decided;
-            let plan = fixture.plan();
+            let mut f = Fixture::formed(3);
+            f.desired.spec.storage.when_deleted = WhenDeleted::Delete;
+            assert_eq!(f.plan().finalizer, Some(true), "the deletion waits for the operator");
+            assert_eq!(owning(&f.plan()), []);
+            f.observed.has_finalizer = true;
+            arrange(&mut f);
+            f.observed.deleting = true;
+            f.desired.spec.storage.when_deleted = decided;
+            let plan = f.plan();
             let all = if owned { vec![(0, true), (1, true), (2, true)] } else { Vec::new() };
             assert_eq!((owning(&plan), plan.finalizer), (all, Some(false)), "{what}");
         }
@@ -47,33 +47,32 @@ fn pvcs_follow_when_deleted_in_every_state() {
 /// After `kubectl delete --cascade=orphan` the pods keep running, and need their volumes.
 #[test]
 fn pvcs_stay_when_pods_are_orphaned() {
-    let mut fixture = Fixture::formed(3);
-    fixture.desired.spec.storage.when_deleted = WhenDeleted::Delete;
-    (fixture.observed.has_finalizer, fixture.observed.deleting, fixture.observed.orphans) =
-        (true, true, true);
-    let plan = fixture.plan();
+    let mut f = Fixture::formed(3);
+    f.desired.spec.storage.when_deleted = WhenDeleted::Delete;
+    (f.observed.has_finalizer, f.observed.deleting, f.observed.orphans) = (true, true, true);
+    let plan = f.plan();
     assert_eq!((owning(&plan), plan.finalizer), (Vec::new(), Some(false)));
 }
 
 /// Otherwise a deletion could take the PVC although the spec says `Retain` by then.
 #[test]
 fn pvcs_have_no_owner_before_the_deletion() {
-    let mut fixture = Fixture::formed(3);
-    fixture.pvc(1).owned = true;
-    let plan = fixture.plan();
+    let mut f = Fixture::formed(3);
+    f.pvc(1).owned = true;
+    let plan = f.plan();
     assert_eq!((owning(&plan), plan.finalizer), (vec![(1, false)], None));
 }
 
 #[test]
 fn retired_pvcs_follow_when_deleted_too() {
-    let mut fixture = Fixture::formed(3);
-    fixture.set_replicas(2);
-    fixture.deconfigure(2);
-    fixture.scale(2);
-    fixture.pvc(2).retired = Some("m".into());
-    fixture.desired.spec.storage.when_deleted = WhenDeleted::Delete;
-    fixture.observed.deleting = true;
-    assert_eq!(owning(&fixture.plan()), [(0, true), (1, true), (2, true)]);
+    let mut f = Fixture::formed(3);
+    f.set_replicas(2);
+    f.deconfigure(2);
+    f.scale(2);
+    f.pvc(2).retired = Some("m".into());
+    f.desired.spec.storage.when_deleted = WhenDeleted::Delete;
+    f.observed.deleting = true;
+    assert_eq!(owning(&f.plan()), [(0, true), (1, true), (2, true)]);
 }
 
 /// A PaxosCluster is deleted with its volumes, and recreated while they still exist.
@@ -92,15 +91,15 @@ fn log_on_terminating_pvcs_is_not_adopted() {
         ),
     ];
     for (change, adopted) in changes {
-        let mut fixture = Fixture::formed(3);
-        fixture.observed.status = crate::crd::PaxosClusterStatus::default();
-        change(&mut fixture);
-        let plan = fixture.plan();
+        let mut f = Fixture::formed(3);
+        f.observed.status = crate::crd::PaxosClusterStatus::default();
+        change(&mut f);
+        let plan = f.plan();
         assert_eq!(matches!(plan.step, Some(Step::Adopt { .. })), adopted, "{plan:?}");
     }
-    let mut fixture = Fixture::formed(3);
-    fixture.observed.status = crate::crd::PaxosClusterStatus::default();
-    fixture.observed.pvcs.values_mut().for_each(|pvc| (pvc.inherited, pvc.deleting) = (true, true));
-    let plan = fixture.next();
+    let mut f = Fixture::formed(3);
+    f.observed.status = crate::crd::PaxosClusterStatus::default();
+    f.observed.pvcs.values_mut().for_each(|pvc| (pvc.inherited, pvc.deleting) = (true, true));
+    let plan = f.next();
     assert!(matches!(plan.step, Some(Step::DeletePod { force: false, .. })), "its pod keeps a PVC: {plan:?}");
 }

@@ -8,7 +8,8 @@ use k8s_openapi::jiff::{SignedDuration, Timestamp};
 use uuid::Uuid;
 
 use crate::crd::{
-    BootstrapMember, BootstrapStatus, OperationStatus, OperationType, PaxosCluster, PaxosClusterSpec,
+    BootstrapMember, BootstrapStatus, Condition, OperationStatus, OperationType, PaxosCluster,
+    PaxosClusterSpec, PaxosClusterStatus,
 };
 use crate::model::names::{ClusterId, MemberId};
 use crate::model::observed::{
@@ -16,7 +17,7 @@ use crate::model::observed::{
     ObservedPvc, ObservedSet, Peer, PodFailure, Removed, Report, Trust,
 };
 use crate::model::settings::VersionedSettings;
-use crate::plan::{BlockerKind, Plan, Step, plan};
+use crate::plan::{BlockerKind, Outcome, Plan, Step, plan};
 use crate::validate::{Desired, validate};
 
 /// The cluster's id in these tests.
@@ -45,7 +46,7 @@ pub(crate) fn empty_observation() -> Observed {
         replace: BTreeSet::new(),
         transfer: None,
         rotate: None,
-        status: crate::crd::PaxosClusterStatus::default(),
+        status: PaxosClusterStatus::default(),
         set: None,
         pods: Default::default(),
         pvcs: Default::default(),
@@ -114,7 +115,7 @@ impl Fixture {
     /// A new cluster whose `n` pods run with empty disks.
     pub(crate) fn empty(n: u32) -> Fixture {
         let desired = desired(i32::try_from(n).unwrap(), |_| {});
-        let mut fixture = Fixture {
+        let mut f = Fixture {
             settings: VersionedSettings { version: 1, values: desired.settings },
             desired,
             observed: empty_observation(),
@@ -125,40 +126,40 @@ impl Fixture {
             lagging: BTreeSet::new(),
             stuck: BTreeMap::new(),
         };
-        fixture.scale(n);
-        fixture
+        f.scale(n);
+        f
     }
 
     /// A cluster whose bootstrap members are recorded in the status, but not initialized.
     pub(crate) fn bootstrapping(n: u32) -> Fixture {
-        let mut fixture = Fixture::empty(n);
+        let mut f = Fixture::empty(n);
         let member = |(ordinal, report): (&u32, &Report)| BootstrapMember {
-            pod: fixture.desired.name.pod(*ordinal),
+            pod: f.desired.name.pod(*ordinal),
             member_id: report.member.to_string(),
         };
-        let members = fixture.observed.reports.iter().map(member).collect();
-        fixture.observed.status.cluster_id = Some(LOG.to_string());
-        fixture.observed.status.bootstrap = Some(BootstrapStatus { members, done: false, settings: None });
-        fixture
+        let members = f.observed.reports.iter().map(member).collect();
+        f.observed.status.cluster_id = Some(LOG.to_string());
+        f.observed.status.bootstrap = Some(BootstrapStatus { members, done: false, settings: None });
+        f
     }
 
     /// A stable cluster of `n` voters, led by ordinal 0.
     pub(crate) fn formed(n: u32) -> Fixture {
-        let mut fixture = Fixture::bootstrapping(n);
-        fixture.observed.status.bootstrap.as_mut().unwrap().done = true;
-        (0..n).for_each(|ordinal| fixture.configure(ordinal, true));
-        fixture.lead(0);
-        fixture.next();
-        fixture
+        let mut f = Fixture::bootstrapping(n);
+        f.observed.status.bootstrap.as_mut().unwrap().done = true;
+        (0..n).for_each(|ordinal| f.configure(ordinal, true));
+        f.lead(0);
+        f.next();
+        f
     }
 
     /// A stable cluster of three voters, and a learner at ordinal 3.
     pub(crate) fn with_learner() -> Fixture {
-        let mut fixture = Fixture::formed(3);
-        fixture.set_replicas(4);
-        fixture.scale(4);
-        fixture.configure(3, false);
-        fixture
+        let mut f = Fixture::formed(3);
+        f.set_replicas(4);
+        f.scale(4);
+        f.configure(3, false);
+        f
     }
 
     /// Sets the size of the StatefulSet. New ordinals get a running pod with an empty disk.
@@ -265,6 +266,22 @@ impl Fixture {
                 (pvc.member, pvc.cluster, pvc.retired) = (Some(identity.member), identity.cluster, None);
             }
         }
+    }
+
+    /// The status that a reconcile would write if it took no step.
+    pub(crate) fn status(&self) -> PaxosClusterStatus {
+        crate::status::compose(&self.desired, &self.observed, &self.plan(), &Outcome::Nothing, &[])
+    }
+
+    /// A condition of that status.
+    pub(crate) fn condition(&self, kind: &str) -> Condition {
+        self.status().conditions.into_iter().find(|c| c.type_ == kind).unwrap()
+    }
+
+    /// Writes the status, and lets `seconds` pass.
+    pub(crate) fn advance(&mut self, seconds: i64) {
+        self.observed.status = self.status();
+        self.observed.now += SignedDuration::from_secs(seconds);
     }
 
     /// The next step in short form, or `none`.

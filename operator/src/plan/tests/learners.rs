@@ -5,19 +5,19 @@ use crate::plan::Step;
 
 /// Three voters and maybe a learner; the PVC and the pod of ordinal 1 are gone and cannot be created again.
 fn without_a_pvc(has_learner: bool) -> Fixture {
-    let mut fixture = if has_learner { Fixture::with_learner() } else { Fixture::formed(3) };
-    fixture.desired.max_voters = 3;
-    fixture.next();
-    fixture.make_unreachable(1);
-    fixture.observed.pods.remove(&1);
-    fixture.observed.pvcs.remove(&1);
-    fixture
+    let mut f = if has_learner { Fixture::with_learner() } else { Fixture::formed(3) };
+    f.desired.max_voters = 3;
+    f.next();
+    f.make_unreachable(1);
+    f.observed.pods.remove(&1);
+    f.observed.pvcs.remove(&1);
+    f
 }
 
 #[test]
 fn learner_replaces_a_voter_whose_pvc_cannot_be_created() {
-    let mut fixture = without_a_pvc(true);
-    let plan = fixture.next();
+    let mut f = without_a_pvc(true);
+    let plan = f.next();
     assert!(matches!(&plan.step, Some(Step::RemoveMember(change)) if change.ordinal == 1), "{plan:?}");
 }
 

@@ -9,103 +9,98 @@ use crate::crd::OperationType;
 use crate::model::names::{ClusterId, MemberId};
 use crate::model::observed::{DiskSpace, FailureKind, MemberState, ObservedPod, ObservedPvc};
 use crate::plan::{BlockerKind, Step, View, repair};
-use crate::status;
 
 /// With two voters, each restart stops the appends. If a third one is wanted, it comes first, unless no node can run it.
 #[test]
 fn scale_up_to_three_voters_precedes_a_roll() {
-    let mut fixture = Fixture::formed(2);
-    fixture.set_replicas(3);
-    fixture.new_revision("r2");
-    assert_eq!(fixture.step(), "scale 3");
-    fixture.scale(3);
-    assert_eq!(fixture.step(), "join 2");
-    fixture.make_unreachable(2);
-    (fixture.pod(2).node, fixture.pod(2).ip) = (None, None);
-    assert_eq!(fixture.blocker(), Some(BlockerKind::PodsStarting));
-    fixture.start_operation(OperationType::Grow, 2, 601);
-    assert_eq!(fixture.step(), "evict 1");
+    let mut f = Fixture::formed(2);
+    f.set_replicas(3);
+    f.new_revision("r2");
+    assert_eq!(f.step(), "scale 3");
+    f.scale(3);
+    assert_eq!(f.step(), "join 2");
+    f.make_unreachable(2);
+    (f.pod(2).node, f.pod(2).ip) = (None, None);
+    assert_eq!(f.blocker(), Some(BlockerKind::PodsStarting));
+    f.start_operation(OperationType::Grow, 2, 601);
+    assert_eq!(f.step(), "evict 1");
 }
 
 /// A template names a Secret that does not exist, so that no container ever runs. Correcting the name must be enough.
 #[test]
 fn pod_that_never_ran_gets_the_corrected_template() {
-    let mut fixture = Fixture::formed(3);
-    fixture.make_unreachable(2);
-    fixture.pod(2).ip = None;
-    fixture.new_revision("r2");
-    assert_eq!(fixture.next().step, None, "its node has restarted");
-    let made = fixture.observed.now;
-    let pod = fixture.pod(2);
+    let mut f = Fixture::formed(3);
+    f.make_unreachable(2);
+    f.pod(2).ip = None;
+    f.new_revision("r2");
+    assert_eq!(f.next().step, None, "its node has restarted");
+    let made = f.observed.now;
+    let pod = f.pod(2);
     (pod.has_started, pod.created) = (false, Some(made));
-    assert_eq!(fixture.next().step, None, "it has just been made");
-    fixture.observed.now += SignedDuration::from_secs(61);
-    assert!(matches!(fixture.next().step, Some(Step::DeletePod { ordinal: 2, force: false, .. })));
+    assert_eq!(f.next().step, None, "it has just been made");
+    f.observed.now += SignedDuration::from_secs(61);
+    assert!(matches!(f.next().step, Some(Step::DeletePod { ordinal: 2, force: false, .. })));
 }
 
 /// A machine is switched off, its Node object stays, and so does the pod of a member that was removed.
 #[test]
 fn pod_stuck_in_termination_blocks_no_other_member() {
-    let mut fixture = Fixture::formed(5);
-    fixture.deconfigure(4);
-    fixture.scale(4);
-    fixture.pvc(4).retired = Some("m".into());
-    fixture.set_replicas(3);
+    let mut f = Fixture::formed(5);
+    f.deconfigure(4);
+    f.scale(4);
+    f.pvc(4).retired = Some("m".into());
+    f.set_replicas(3);
     let ends = |seconds| ObservedPod {
         deleting: true,
-        grace_period_end: Some(fixture.observed.now - SignedDuration::from_secs(seconds)),
+        grace_period_end: Some(f.observed.now - SignedDuration::from_secs(seconds)),
         ..ObservedPod::default()
     };
     let (late, lost) = (ends(59), ends(61));
-    fixture.observed.pods.insert(4, late);
-    assert_eq!(fixture.blocker(), Some(BlockerKind::PodsStopping));
-    fixture.observed.pods.insert(4, lost);
-    assert!(matches!(fixture.next().step, Some(Step::RemoveMember(change)) if change.ordinal == 3));
-    fixture.set_replicas(4);
-    fixture.new_revision("r2");
-    assert!(matches!(fixture.next().step, Some(Step::Evict { ordinal: 3, .. })), "{:?}", fixture.next());
+    f.observed.pods.insert(4, late);
+    assert_eq!(f.blocker(), Some(BlockerKind::PodsStopping));
+    f.observed.pods.insert(4, lost);
+    assert!(matches!(f.next().step, Some(Step::RemoveMember(change)) if change.ordinal == 3));
+    f.set_replicas(4);
+    f.new_revision("r2");
+    assert!(matches!(f.next().step, Some(Step::Evict { ordinal: 3, .. })), "{:?}", f.next());
 }
 
 /// A leader with a full disk would reject appends, and transfer leadership back.
 #[test]
 fn leadership_goes_to_a_member_with_space() {
-    let mut fixture = Fixture::formed(3);
-    fixture.report(1).disk_space = DiskSpace::Full;
-    let successor = |fixture: &Fixture| {
-        View::new(&fixture.desired, &fixture.observed).successor(0).map(|(ordinal, _)| ordinal)
-    };
-    assert_eq!(successor(&fixture), Some(2));
-    fixture.report(2).disk_space = DiskSpace::Full;
-    assert_eq!(successor(&fixture), Some(1), "as long as there is one");
+    let mut f = Fixture::formed(3);
+    f.report(1).disk_space = DiskSpace::Full;
+    let successor = |f: &Fixture| View::new(&f.desired, &f.observed).successor(0).map(|(ordinal, _)| ordinal);
+    assert_eq!(successor(&f), Some(2));
+    f.report(2).disk_space = DiskSpace::Full;
+    assert_eq!(successor(&f), Some(1), "as long as there is one");
 }
 
 /// Pods of a kubelet that is unreachable for five minutes are marked for deletion, but their containers keep running.
 #[test]
 fn log_with_terminating_pods_is_available() {
-    let mut fixture = Fixture::formed(3);
+    let mut f = Fixture::formed(3);
     for ordinal in [1, 2] {
-        fixture.pod(ordinal).deleting = true;
+        f.pod(ordinal).deleting = true;
     }
-    let plan = fixture.plan();
+    let plan = f.plan();
     assert!(!matches!(plan.step, Some(Step::Evict { .. } | Step::DeletePod { .. })), "{plan:?}");
-    let status =
-        status::compose(&fixture.desired, &fixture.observed, &plan, &crate::plan::Outcome::Nothing, &[]);
-    let available = status.conditions.iter().find(|c| c.type_ == "Available").unwrap();
+    let available = f.condition("Available");
     assert_eq!(available.status, "True", "{}", available.message);
 }
 
 /// The only disk is being deleted. The status says to raise the number of members, and that helps.
 #[test]
 fn only_member_is_replaced_after_a_scale_up() {
-    let mut fixture = Fixture::formed(1);
-    fixture.pvc(0).deleting = true;
-    let plan = fixture.next();
+    let mut f = Fixture::formed(1);
+    f.pvc(0).deleting = true;
+    let plan = f.next();
     assert!(plan.blocker.as_ref().is_some_and(|g| g.message.contains("raise spec.replicas")), "{plan:?}");
-    fixture.set_replicas(3);
-    assert!(matches!(fixture.next().step, Some(Step::Scale { from: 1, to: 2 })));
-    fixture.desired.max_voters = 1;
-    fixture.set_replicas(1);
-    let plan = fixture.next();
+    f.set_replicas(3);
+    assert!(matches!(f.next().step, Some(Step::Scale { from: 1, to: 2 })));
+    f.desired.max_voters = 1;
+    f.set_replicas(1);
+    let plan = f.next();
     assert!(plan.blocker.as_ref().is_some_and(|g| g.message.contains("spec.maxVoters")), "{plan:?}");
 }
 
@@ -114,20 +109,19 @@ fn only_member_is_replaced_after_a_scale_up() {
 #[test]
 fn member_partitioned_by_its_template_gets_the_corrected_one() {
     for connected in [false, true] {
-        let mut fixture = Fixture::formed(3);
-        fixture.partition(2);
-        fixture.report(2).leader = None;
+        let mut f = Fixture::formed(3);
+        f.partition(2);
+        f.report(2).leader = None;
         if !connected {
-            fixture.make_unreachable(2);
+            f.make_unreachable(2);
         }
-        fixture.new_revision("r2");
-        let follows_no_leader =
-            |fixture: &Fixture| repair::partitioned(&View::new(&fixture.desired, &fixture.observed));
-        assert_eq!(follows_no_leader(&fixture), BTreeSet::new(), "it may still start");
-        fixture.pod(2).sidecar_unready = true;
-        assert_eq!(fixture.next().step, None, "a moment without a leader is no reason");
-        fixture.observed.partitioned = follows_no_leader(&fixture);
-        let step = fixture.next().step;
+        f.new_revision("r2");
+        let follows_no_leader = |f: &Fixture| repair::partitioned(&View::new(&f.desired, &f.observed));
+        assert_eq!(follows_no_leader(&f), BTreeSet::new(), "it may still start");
+        f.pod(2).sidecar_unready = true;
+        assert_eq!(f.next().step, None, "a moment without a leader is no reason");
+        f.observed.partitioned = follows_no_leader(&f);
+        let step = f.next().step;
         assert!(matches!(step, Some(Step::DeletePod { ordinal: 2, force: false, .. })), "{step:?}");
     }
 }
@@ -136,21 +130,20 @@ fn member_partitioned_by_its_template_gets_the_corrected_one() {
 /// be enough.
 #[test]
 fn members_all_partitioned_by_their_template_get_the_corrected_one() {
-    let mut fixture = Fixture::formed(3);
+    let mut f = Fixture::formed(3);
     for ordinal in 0..3 {
-        fixture.pod(ordinal).sidecar_unready = true;
-        let report = fixture.report(ordinal);
+        f.pod(ordinal).sidecar_unready = true;
+        let report = f.report(ordinal);
         (report.leads, report.leader, report.ready, report.state) =
             (false, None, false, MemberState::Recovering);
     }
-    fixture.new_revision("r2");
-    let follows_no_leader =
-        |fixture: &Fixture| repair::partitioned(&View::new(&fixture.desired, &fixture.observed));
-    assert_eq!(follows_no_leader(&fixture), BTreeSet::new(), "they read their disks");
-    fixture.observed.reports.values_mut().for_each(|report| report.state = MemberState::Active);
-    fixture.observed.partitioned = follows_no_leader(&fixture);
-    assert_eq!(fixture.observed.partitioned.len(), 3);
-    let step = fixture.next().step;
+    f.new_revision("r2");
+    let follows_no_leader = |f: &Fixture| repair::partitioned(&View::new(&f.desired, &f.observed));
+    assert_eq!(follows_no_leader(&f), BTreeSet::new(), "they read their disks");
+    f.observed.reports.values_mut().for_each(|report| report.state = MemberState::Active);
+    f.observed.partitioned = follows_no_leader(&f);
+    assert_eq!(f.observed.partitioned.len(), 3);
+    let step = f.next().step;
     assert!(matches!(step, Some(Step::DeletePod { ordinal: 0, force: false, .. })), "{step:?}");
 }
 
@@ -159,21 +152,17 @@ fn members_all_partitioned_by_their_template_get_the_corrected_one() {
 fn unschedulable_replacement_does_not_block_a_scale_down() {
     // Of three voters none may leave, since the new member does not vote yet.
     for (size, wanted, step) in [(5, 3, "remove 4"), (3, 2, "none")] {
-        let mut fixture = Fixture::formed(size);
-        fixture.deconfigure(1);
-        fixture.make_unreachable(1);
-        *fixture.pvc(1) = ObservedPvc::default();
-        (fixture.pod(1).node, fixture.pod(1).ip) = (None, None);
-        fixture.start_operation(OperationType::Replace, 1, 0);
-        fixture.set_replicas(wanted);
-        assert_eq!(
-            fixture.blocker(),
-            Some(BlockerKind::PodsStarting),
-            "a pod that is only starting is awaited"
-        );
-        fixture.fail_pod(1, FailureKind::Unschedulable);
-        fixture.observed.replace.insert(fixture.observed.reports[&2].member);
-        assert_eq!(fixture.step(), step);
+        let mut f = Fixture::formed(size);
+        f.deconfigure(1);
+        f.make_unreachable(1);
+        *f.pvc(1) = ObservedPvc::default();
+        (f.pod(1).node, f.pod(1).ip) = (None, None);
+        f.start_operation(OperationType::Replace, 1, 0);
+        f.set_replicas(wanted);
+        assert_eq!(f.blocker(), Some(BlockerKind::PodsStarting), "a pod that is only starting is awaited");
+        f.fail_pod(1, FailureKind::Unschedulable);
+        f.observed.replace.insert(f.observed.reports[&2].member);
+        assert_eq!(f.step(), step);
     }
 }
 
@@ -181,42 +170,42 @@ fn unschedulable_replacement_does_not_block_a_scale_down() {
 /// can bring it the corrected template.
 #[test]
 fn voter_that_only_the_operator_cannot_reach_is_rolled_too() {
-    let mut fixture = Fixture::formed(3);
-    let member = fixture.observed.reports[&2].member;
-    fixture.make_unreachable(2);
-    fixture.pod(2).ready = true;
-    for report in fixture.observed.reports.values_mut() {
+    let mut f = Fixture::formed(3);
+    let member = f.observed.reports[&2].member;
+    f.make_unreachable(2);
+    f.pod(2).ready = true;
+    for report in f.observed.reports.values_mut() {
         report.peers.iter_mut().filter(|p| p.member == member).for_each(|p| p.connected = true);
     }
-    assert_eq!(fixture.next().step, None);
-    fixture.observed.set.as_mut().unwrap().update_revision = "r2".into();
+    assert_eq!(f.next().step, None);
+    f.observed.set.as_mut().unwrap().update_revision = "r2".into();
     for ordinal in [0, 1] {
-        fixture.pod(ordinal).revision = "r2".into();
+        f.pod(ordinal).revision = "r2".into();
     }
-    let step = fixture.next().step;
+    let step = f.next().step;
     assert!(matches!(step, Some(Step::Evict { ordinal: 2, .. })), "{step:?}");
     // It may also be hung. While it may be down, no other pod restarts.
-    fixture.new_revision("r3");
-    let step = fixture.next().step;
+    f.new_revision("r3");
+    let step = f.next().step;
     assert!(matches!(step, Some(Step::Evict { ordinal: 2, .. })), "{step:?}");
-    fixture.pod(2).revision = "r3".into();
-    assert_eq!(fixture.next().step, None);
+    f.pod(2).revision = "r3".into();
+    assert_eq!(f.next().step, None);
 }
 
 /// After a power outage, the bootstrap member to recover waits for the others. A restart would only cost time.
 #[test]
 fn member_that_waits_for_a_quorum_is_not_restarted() {
-    let mut fixture = Fixture::formed(3);
-    fixture.new_revision("r2");
+    let mut f = Fixture::formed(3);
+    f.new_revision("r2");
     for ordinal in [1, 2] {
-        fixture.make_unreachable(ordinal);
+        f.make_unreachable(ordinal);
     }
-    let first = fixture.report(0);
+    let first = f.report(0);
     (first.leads, first.leader, first.ready, first.state) = (false, None, false, MemberState::Recovering);
-    let pod = fixture.pod(0);
+    let pod = f.pod(0);
     (pod.ready, pod.sidecar_unready) = (false, true);
-    assert_eq!(repair::partitioned(&View::new(&fixture.desired, &fixture.observed)), BTreeSet::new());
-    let plan = fixture.next();
+    assert_eq!(repair::partitioned(&View::new(&f.desired, &f.observed)), BTreeSet::new());
+    let plan = f.next();
     assert_eq!((plan.step, plan.blocker.map(|g| g.kind)), (None, Some(BlockerKind::QuorumLost)));
 }
 
@@ -224,15 +213,15 @@ fn member_that_waits_for_a_quorum_is_not_restarted() {
 #[test]
 fn foreign_disk_is_replaced_once_its_pvc_is_deleted() {
     for retired in [None, Some("7".to_owned())] {
-        let mut fixture = Fixture::formed(2);
-        fixture.set_replicas(3);
-        fixture.scale(3);
+        let mut f = Fixture::formed(2);
+        f.set_replicas(3);
+        f.scale(3);
         let other = Some(ClusterId(9_u128.to_be_bytes()));
-        fixture.observed.reports.insert(2, report(MemberId(7), other));
-        let pvc = fixture.pvc(2);
+        f.observed.reports.insert(2, report(MemberId(7), other));
+        let pvc = f.pvc(2);
         (pvc.member, pvc.cluster, pvc.retired) = (Some(MemberId(7)), other, retired);
-        assert_eq!(fixture.blocker(), Some(BlockerKind::ForeignDisks));
-        fixture.pvc(2).deleting = true;
-        assert_eq!(fixture.step(), "delete pod 2");
+        assert_eq!(f.blocker(), Some(BlockerKind::ForeignDisks));
+        f.pvc(2).deleting = true;
+        assert_eq!(f.step(), "delete pod 2");
     }
 }

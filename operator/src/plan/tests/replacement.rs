@@ -7,35 +7,26 @@ use crate::crd::ReplacePolicy;
 use crate::model::names::MemberId;
 use crate::model::observed::{FailureKind, MemberState, PodFailure};
 use crate::plan::{BlockerKind, Plan, Step};
-use crate::status;
-
-/// Writes the status after a reconcile, and lets `seconds` pass.
-fn advance(fixture: &mut Fixture, seconds: i64) {
-    let plan = fixture.plan();
-    fixture.observed.status =
-        status::compose(&fixture.desired, &fixture.observed, &plan, &crate::plan::Outcome::Nothing, &[]);
-    fixture.observed.now += SignedDuration::from_secs(seconds);
-}
 
 /// The disk of a member is corrupt, its pod crash-loops, and a user requests a replacement.
 #[test]
 fn declared_loss_is_replaced_under_every_policy() {
     for policy in [ReplacePolicy::NodeGone, ReplacePolicy::Manual] {
         for with_nodes in [true, false] {
-            let mut fixture = Fixture::formed(3);
-            fixture.desired.spec.storage.replace_lost.policy = policy;
+            let mut f = Fixture::formed(3);
+            f.desired.spec.storage.replace_lost.policy = policy;
             if with_nodes {
-                fixture.with_nodes();
+                f.with_nodes();
             }
-            let old = fixture.observed.reports[&2].member;
-            fixture.make_unreachable(2);
-            assert_eq!(fixture.step(), "none", "its disk is still there");
-            fixture.observed.replace.insert(old);
-            assert_eq!(fixture.step(), "remove 2");
-            fixture.deconfigure(2);
-            assert_eq!(fixture.step(), "delete pvc 2");
-            fixture.pvc(2).deleting = true;
-            assert_eq!(fixture.step(), "delete pod 2");
+            let old = f.observed.reports[&2].member;
+            f.make_unreachable(2);
+            assert_eq!(f.step(), "none", "its disk is still there");
+            f.observed.replace.insert(old);
+            assert_eq!(f.step(), "remove 2");
+            f.deconfigure(2);
+            assert_eq!(f.step(), "delete pvc 2");
+            f.pvc(2).deleting = true;
+            assert_eq!(f.step(), "delete pod 2");
         }
     }
 }
@@ -44,82 +35,82 @@ fn declared_loss_is_replaced_under_every_policy() {
 /// 41005).
 #[test]
 fn fenced_disk_without_annotations_is_cleaned_up() {
-    let mut fixture = Fixture::formed(4);
-    let pvc = fixture.pvc(3);
+    let mut f = Fixture::formed(4);
+    let pvc = f.pvc(3);
     (pvc.member, pvc.cluster) = (None, None);
-    fixture.set_state(3, MemberState::Fenced(String::new()));
-    fixture.set_replicas(3);
-    assert_eq!(fixture.step(), "remove 3");
-    fixture.deconfigure(3);
-    fixture.scale(3);
-    assert_eq!(fixture.step(), "delete pvc 3");
+    f.set_state(3, MemberState::Fenced(String::new()));
+    f.set_replicas(3);
+    assert_eq!(f.step(), "remove 3");
+    f.deconfigure(3);
+    f.scale(3);
+    assert_eq!(f.step(), "delete pvc 3");
 }
 
 /// A vanished Node object alone deletes nothing; it takes time, and a volume that is bound to that node.
 #[test]
 fn stranded_volume_is_replaced_after_the_timeout() {
-    let mut fixture = Fixture::formed(3);
-    fixture.with_nodes();
-    fixture.lose_node(2, true);
+    let mut f = Fixture::formed(3);
+    f.with_nodes();
+    f.lose_node(2, true);
     for _ in 0..4 {
-        advance(&mut fixture, 60);
-        assert_eq!(fixture.next().step, None, "not before 5 minutes");
+        f.advance(60);
+        assert_eq!(f.next().step, None, "not before 5 minutes");
     }
-    advance(&mut fixture, 60);
-    advance(&mut fixture, 1);
-    assert_eq!(fixture.step(), "remove 2");
+    f.advance(60);
+    f.advance(1);
+    assert_eq!(f.step(), "remove 2");
 }
 
 #[test]
 fn reachable_member_resets_the_replacement_timer() {
-    let mut fixture = Fixture::formed(3);
-    fixture.with_nodes();
-    fixture.lose_node(2, true);
-    advance(&mut fixture, 400);
-    fixture.pvc(2).stranded = false;
-    fixture.observed.reports.insert(2, super::fixture::report(MemberId(103), Some(super::fixture::LOG)));
-    fixture.lead(0);
-    advance(&mut fixture, 1);
-    fixture.pvc(2).stranded = true;
-    fixture.make_unreachable(2);
-    advance(&mut fixture, 200);
-    assert_eq!(fixture.next().step, None);
+    let mut f = Fixture::formed(3);
+    f.with_nodes();
+    f.lose_node(2, true);
+    f.advance(400);
+    f.pvc(2).stranded = false;
+    f.observed.reports.insert(2, super::fixture::report(MemberId(103), Some(super::fixture::LOG)));
+    f.lead(0);
+    f.advance(1);
+    f.pvc(2).stranded = true;
+    f.make_unreachable(2);
+    f.advance(200);
+    assert_eq!(f.next().step, None);
 }
 
 /// The node came back while no operator ran, and is gone again briefly.
 #[test]
 fn replacement_timer_counts_only_observed_time() {
-    let mut fixture = Fixture::formed(3);
-    fixture.with_nodes();
-    fixture.lose_node(2, true);
-    advance(&mut fixture, 4000);
-    fixture.observed.observed_since = fixture.observed.now;
-    advance(&mut fixture, 299);
-    assert_eq!(fixture.next().step, None);
-    advance(&mut fixture, 2);
-    assert!(matches!(fixture.next().step, Some(Step::RemoveMember(change)) if change.ordinal == 2));
+    let mut f = Fixture::formed(3);
+    f.with_nodes();
+    f.lose_node(2, true);
+    f.advance(4000);
+    f.observed.observed_since = f.observed.now;
+    f.advance(299);
+    assert_eq!(f.next().step, None);
+    f.advance(2);
+    assert!(matches!(f.next().step, Some(Step::RemoveMember(change)) if change.ordinal == 2));
 }
 
 #[test]
 fn no_replacement_under_manual_policy_or_while_the_leader_reaches_the_member() {
-    let mut fixture = Fixture::formed(3);
-    fixture.with_nodes();
-    fixture.desired.spec.storage.replace_lost.policy = ReplacePolicy::Manual;
-    fixture.lose_node(2, true);
-    advance(&mut fixture, 4000);
-    advance(&mut fixture, 1);
-    assert_eq!(fixture.next().step, None, "by hand only");
+    let mut f = Fixture::formed(3);
+    f.with_nodes();
+    f.desired.spec.storage.replace_lost.policy = ReplacePolicy::Manual;
+    f.lose_node(2, true);
+    f.advance(4000);
+    f.advance(1);
+    assert_eq!(f.next().step, None, "by hand only");
     // The operator cannot reach the member, but the leader can: its node exists, whatever the API reports.
-    let mut fixture = Fixture::formed(3);
-    fixture.with_nodes();
-    let member = fixture.observed.reports[&2].member;
-    fixture.lose_node(2, true);
-    for report in fixture.observed.reports.values_mut() {
+    let mut f = Fixture::formed(3);
+    f.with_nodes();
+    let member = f.observed.reports[&2].member;
+    f.lose_node(2, true);
+    for report in f.observed.reports.values_mut() {
         report.peers.iter_mut().filter(|p| p.member == member).for_each(|p| p.connected = true);
     }
-    advance(&mut fixture, 4000);
-    advance(&mut fixture, 1);
-    assert_eq!(fixture.next().step, None);
+    f.advance(4000);
+    f.advance(1);
+    assert_eq!(f.next().step, None);
 }
 
 #[test]
@@ -132,49 +123,49 @@ fn pod_with_a_network_volume_is_rescheduled() {
         assert_eq!(w.next().step, None);
         w.observed.pods.get_mut(&2).unwrap().deleting = true;
     }] {
-        let mut fixture = Fixture::formed(3);
-        fixture.with_nodes();
+        let mut f = Fixture::formed(3);
+        f.with_nodes();
 
-        lose(&mut fixture);
-        let plan = fixture.next();
+        lose(&mut f);
+        let plan = f.next();
         let Some(Step::DeletePod { ordinal: 2, force: true, .. }) = plan.step else { panic!("{plan:?}") };
         // Even if this is what restores the quorum.
-        fixture.make_unreachable(1);
-        let plan = fixture.next();
+        f.make_unreachable(1);
+        let plan = f.next();
         assert!(matches!(plan.step, Some(Step::DeletePod { ordinal: 2, force: true, .. })), "{plan:?}");
-        advance(&mut fixture, 4000);
-        assert_eq!(fixture.step(), "delete pod 2", "the PVC and the member stay");
+        f.advance(4000);
+        assert_eq!(f.step(), "delete pod 2", "the PVC and the member stay");
     }
 }
 
 #[test]
 fn pod_with_a_terminating_pvc_is_not_stopped() {
-    let mut fixture = Fixture::formed(3);
-    fixture.pvc(1).deleting = true;
-    fixture.set_replicas(0);
-    assert_eq!(fixture.blocker(), Some(BlockerKind::ClaimTerminating));
+    let mut f = Fixture::formed(3);
+    f.pvc(1).deleting = true;
+    f.set_replicas(0);
+    assert_eq!(f.blocker(), Some(BlockerKind::ClaimTerminating));
     // It is the only copy, so other members must be added first.
-    let mut fixture = Fixture::formed(1);
-    fixture.pvc(0).deleting = true;
-    fixture.new_revision("r2");
-    assert_eq!(fixture.blocker(), Some(BlockerKind::QuorumAtRisk));
+    let mut f = Fixture::formed(1);
+    f.pvc(0).deleting = true;
+    f.new_revision("r2");
+    assert_eq!(f.blocker(), Some(BlockerKind::QuorumAtRisk));
 }
 
 /// A voter that responds to the operator but is partitioned from its peers does not count for a live quorum.
 #[test]
 fn partitioned_voter_is_not_live() {
-    let mut fixture = Fixture::formed(3);
-    fixture.partition(1);
-    fixture.set_replicas(2);
+    let mut f = Fixture::formed(3);
+    f.partition(1);
+    f.set_replicas(2);
     assert_eq!(
-        fixture.blocker(),
+        f.blocker(),
         Some(BlockerKind::QuorumAtRisk),
         "0 would be alone with a voter it does not hear"
     );
-    let mut fixture = Fixture::formed(3);
-    fixture.partition(1);
-    fixture.new_revision("r2");
-    assert_eq!(fixture.blocker(), Some(BlockerKind::MembersNotReady));
+    let mut f = Fixture::formed(3);
+    f.partition(1);
+    f.new_revision("r2");
+    assert_eq!(f.blocker(), Some(BlockerKind::MembersNotReady));
 }
 
 /// A voter that is connected but whose disk hangs does not count for a live quorum: appends would need it.
@@ -186,33 +177,33 @@ fn lagging_or_inactive_voter_does_not_count_for_the_quorum() {
         |w| w.set_state(1, MemberState::Halted(String::new())),
     ];
     for hang in hangs {
-        let mut fixture = Fixture::formed(3);
-        hang(&mut fixture);
-        fixture.set_replicas(2);
-        assert_eq!(fixture.blocker(), Some(BlockerKind::QuorumAtRisk));
-        assert!(!fixture.observed.pods[&1].counted, "nor does the budget count it");
+        let mut f = Fixture::formed(3);
+        hang(&mut f);
+        f.set_replicas(2);
+        assert_eq!(f.blocker(), Some(BlockerKind::QuorumAtRisk));
+        assert!(!f.observed.pods[&1].counted, "nor does the budget count it");
     }
     // A fenced member is itself replaced, and never at the cost of one that works.
-    let mut fixture = Fixture::formed(3);
-    fixture.set_state(1, MemberState::Fenced(String::new()));
-    fixture.set_replicas(2);
-    let plan = fixture.next();
+    let mut f = Fixture::formed(3);
+    f.set_state(1, MemberState::Fenced(String::new()));
+    f.set_replicas(2);
+    let plan = f.next();
     assert!(matches!(&plan.step, Some(Step::RemoveMember(c)) if c.ordinal == 1), "{plan:?}");
 }
 
 /// A user declares a dead member lost while another pod cannot be scheduled.
 #[test]
 fn declared_loss_waits_for_no_other_pod() {
-    let mut fixture = Fixture::formed(3);
-    fixture.set_replicas(4);
-    fixture.scale(4);
-    fixture.make_unreachable(3);
-    fixture.observed.replace = [fixture.observed.reports[&2].member].into();
-    fixture.make_unreachable(2);
-    assert_eq!(fixture.step(), "remove 2");
-    fixture.deconfigure(2);
-    fixture.wipe(2);
-    assert_eq!(fixture.step(), "join 2");
+    let mut f = Fixture::formed(3);
+    f.set_replicas(4);
+    f.scale(4);
+    f.make_unreachable(3);
+    f.observed.replace = [f.observed.reports[&2].member].into();
+    f.make_unreachable(2);
+    assert_eq!(f.step(), "remove 2");
+    f.deconfigure(2);
+    f.wipe(2);
+    assert_eq!(f.step(), "join 2");
 }
 
 /// A pod with a problem is kept as long as its member participates, according to itself or to the leader.
@@ -221,66 +212,66 @@ fn pod_with_an_active_member_is_not_deleted() {
     let failure = || Some(PodFailure { kind: FailureKind::Crash, message: "CrashLoopBackOff".into() });
     let deletes = |plan: &Plan| matches!(plan.step, Some(Step::DeletePod { .. }));
     // It responds, but the leader cannot reach it.
-    let mut fixture = Fixture::formed(3);
-    fixture.partition(1);
-    fixture.new_revision("r2");
-    fixture.pod(1).failure = failure();
-    assert!(!deletes(&fixture.next()), "{:?}", fixture.next());
+    let mut f = Fixture::formed(3);
+    f.partition(1);
+    f.new_revision("r2");
+    f.pod(1).failure = failure();
+    assert!(!deletes(&f.next()), "{:?}", f.next());
     // The leader reaches it, but the operator does not.
-    let mut fixture = Fixture::formed(3);
-    let report = fixture.observed.reports.remove(&1).unwrap();
-    fixture.new_revision("r2");
-    fixture.pod(1).failure = failure();
-    assert!(!deletes(&fixture.next()), "{:?}", fixture.next());
-    fixture.observed.reports.insert(1, report);
-    fixture.make_unreachable(1);
-    assert!(deletes(&fixture.next()), "nobody hears it: {:?}", fixture.next());
+    let mut f = Fixture::formed(3);
+    let report = f.observed.reports.remove(&1).unwrap();
+    f.new_revision("r2");
+    f.pod(1).failure = failure();
+    assert!(!deletes(&f.next()), "{:?}", f.next());
+    f.observed.reports.insert(1, report);
+    f.make_unreachable(1);
+    assert!(deletes(&f.next()), "nobody hears it: {:?}", f.next());
 }
 
 /// The budget counts voters that the leader reaches and that are caught up.
 #[test]
 fn budget_counts_no_partitioned_or_lagging_voter() {
-    let mut fixture = Fixture::formed(3);
-    fixture.partition(2);
-    fixture.next();
-    let counted: Vec<bool> = fixture.observed.pods.values().map(|p| p.counted).collect();
-    assert_eq!((counted, fixture.observed.budget), (vec![true, true, false], Some(2)), "no drain is allowed");
-    assert!(fixture.observed.pods.values().all(|p| p.ready && p.role.as_deref() == Some("voter")));
-    let mut fixture = Fixture::formed(3);
-    let behind = fixture.observed.reports[&1].member;
-    for report in fixture.observed.reports.values_mut() {
+    let mut f = Fixture::formed(3);
+    f.partition(2);
+    f.next();
+    let counted: Vec<bool> = f.observed.pods.values().map(|p| p.counted).collect();
+    assert_eq!((counted, f.observed.budget), (vec![true, true, false], Some(2)), "no drain is allowed");
+    assert!(f.observed.pods.values().all(|p| p.ready && p.role.as_deref() == Some("voter")));
+    let mut f = Fixture::formed(3);
+    let behind = f.observed.reports[&1].member;
+    for report in f.observed.reports.values_mut() {
         report.peers.iter_mut().filter(|p| p.member == behind).for_each(|p| p.caught_up = false);
     }
-    fixture.next();
-    assert!(!fixture.observed.pods[&1].counted, "nor one that lags behind");
+    f.next();
+    assert!(!f.observed.pods[&1].counted, "nor one that lags behind");
 }
 
 /// A phase that is past its deadline yields for every step, not for one step per deadline.
 #[test]
 fn overdue_phase_yields_for_every_step() {
-    let mut fixture = Fixture::formed(3);
-    fixture.make_unreachable(1);
-    fixture.new_revision("r2");
-    fixture.set_replicas(5);
-    fixture.next();
-    advance(&mut fixture, 700);
-    assert_eq!(fixture.step(), "scale 4");
-    advance(&mut fixture, 1);
-    fixture.scale(4);
-    assert_eq!(fixture.step(), "join 3");
+    let mut f = Fixture::formed(3);
+    f.make_unreachable(1);
+    f.new_revision("r2");
+    f.set_replicas(5);
+    f.next();
+    f.advance(700);
+    assert_eq!(f.step(), "scale 4");
+    f.advance(1);
+    f.scale(4);
+    assert_eq!(f.step(), "join 3");
 }
 
 #[test]
 fn lagging_learner_does_not_block_a_roll() {
-    let mut fixture = Fixture::with_learner();
-    fixture.lag(3);
-    fixture.new_revision("r2");
-    let plan = fixture.next();
+    let mut f = Fixture::with_learner();
+    f.lag(3);
+    f.new_revision("r2");
+    let plan = f.next();
     assert!(matches!(plan.step, Some(Step::Evict { .. })), "{plan:?}");
     // Its own pod is restarted first, and is not ready before it has caught up.
-    let pod = fixture.pod(3);
+    let pod = f.pod(3);
     (pod.revision, pod.ready) = ("r2".into(), false);
-    let plan = fixture.next();
+    let plan = f.next();
     assert!(matches!(plan.step, Some(Step::Evict { ordinal: 2, .. })), "{plan:?}");
 }
 
@@ -288,18 +279,18 @@ fn lagging_learner_does_not_block_a_roll() {
 #[test]
 fn roll_waits_until_the_new_pod_has_stayed_ready() {
     let template = serde_json::json!({ "spec": { "containers": [{ "name": "a", "image": "a" }] } });
-    let mut fixture = Fixture::formed(3);
-    fixture.desired = desired(3, |s| s.template = template.as_object().cloned());
-    fixture.new_revision("r2");
-    fixture.pod(2).revision = "r2".into();
-    fixture.pod(2).ready_since = Some(fixture.observed.now);
-    fixture.observed.now += SignedDuration::from_secs(9);
-    assert_eq!(fixture.blocker(), Some(BlockerKind::MembersNotReady));
-    fixture.observed.now += SignedDuration::from_secs(1);
-    assert!(matches!(fixture.next().step, Some(Step::Evict { ordinal: 1, .. })));
+    let mut f = Fixture::formed(3);
+    f.desired = desired(3, |s| s.template = template.as_object().cloned());
+    f.new_revision("r2");
+    f.pod(2).revision = "r2".into();
+    f.pod(2).ready_since = Some(f.observed.now);
+    f.observed.now += SignedDuration::from_secs(9);
+    assert_eq!(f.blocker(), Some(BlockerKind::MembersNotReady));
+    f.observed.now += SignedDuration::from_secs(1);
+    assert!(matches!(f.next().step, Some(Step::Evict { ordinal: 1, .. })));
     // The clock of a node that is ahead does not stop the roll.
-    fixture.pod(2).ready_since = Some(fixture.observed.now + SignedDuration::from_hours(1));
-    assert!(matches!(fixture.next().step, Some(Step::Evict { ordinal: 1, .. })));
+    f.pod(2).ready_since = Some(f.observed.now + SignedDuration::from_hours(1));
+    assert!(matches!(f.next().step, Some(Step::Evict { ordinal: 1, .. })));
 }
 
 /// F22 behind a NetworkPolicy: every application fails, and the operator reaches no member. The kubelets report the members
@@ -307,22 +298,20 @@ fn roll_waits_until_the_new_pod_has_stayed_ready() {
 #[test]
 fn members_unreachable_only_for_the_operator_are_left_alone() {
     for sidecar_ready in [true, false] {
-        let mut fixture = Fixture::formed(3);
-        fixture.new_revision("r2");
-        for pod in fixture.observed.pods.values_mut() {
+        let mut f = Fixture::formed(3);
+        f.new_revision("r2");
+        for pod in f.observed.pods.values_mut() {
             let failure =
                 PodFailure { kind: FailureKind::Crash, message: "container app does not run".into() };
             (pod.ready, pod.failure, pod.sidecar_ready) = (false, Some(failure), sidecar_ready);
         }
-        (0..3).for_each(|ordinal| fixture.make_unreachable(ordinal));
-        let plan = fixture.plan();
+        (0..3).for_each(|ordinal| f.make_unreachable(ordinal));
+        let plan = f.plan();
         assert_eq!(matches!(plan.step, Some(Step::DeletePod { .. })), !sidecar_ready, "{plan:?}");
-        let status =
-            status::compose(&fixture.desired, &fixture.observed, &plan, &crate::plan::Outcome::Nothing, &[]);
-        let available = status.conditions.iter().find(|c| c.type_ == "Available").unwrap();
+        let available = f.condition("Available");
         let expected = if sidecar_ready { ("Unknown", "LeaderUnreachable") } else { ("False", "QuorumLost") };
         assert_eq!((&*available.status, &*available.reason), expected, "{}", available.message);
-        let degraded = status.conditions.iter().find(|c| c.type_ == "Degraded").unwrap();
+        let degraded = f.condition("Degraded");
         assert_eq!(degraded.reason, expected.1, "{}", degraded.message);
     }
 }
@@ -333,20 +322,13 @@ fn majority_of_unreachable_members_is_by_the_current_size() {
     for (wanted, sidecar_ready, reason) in
         [(1, 1, "QuorumLost"), (7, 3, "LeaderUnreachable"), (7, 2, "QuorumLost")]
     {
-        let mut fixture = Fixture::formed(5);
-        for (ordinal, pod) in &mut fixture.observed.pods {
+        let mut f = Fixture::formed(5);
+        for (ordinal, pod) in &mut f.observed.pods {
             pod.sidecar_ready = *ordinal < sidecar_ready;
         }
-        (0..5).for_each(|ordinal| fixture.make_unreachable(ordinal));
-        fixture.set_replicas(wanted);
-        let status = status::compose(
-            &fixture.desired,
-            &fixture.observed,
-            &fixture.plan(),
-            &crate::plan::Outcome::Nothing,
-            &[],
-        );
-        let available = status.conditions.iter().find(|c| c.type_ == "Available").unwrap();
+        (0..5).for_each(|ordinal| f.make_unreachable(ordinal));
+        f.set_replicas(wanted);
+        let available = f.condition("Available");
         assert_eq!(available.reason, reason, "{wanted} {sidecar_ready}: {}", available.message);
     }
 }
@@ -354,24 +336,24 @@ fn majority_of_unreachable_members_is_by_the_current_size() {
 /// A new pod's disk is fenced before its member is added. The ordinal needs another disk, or the log never grows.
 #[test]
 fn disk_lost_before_its_member_was_added_is_replaced() {
-    let mut fixture = Fixture::formed(3);
-    fixture.set_replicas(4);
-    fixture.scale(4);
-    fixture.report(3).state = MemberState::Fenced(String::new());
-    assert_eq!(fixture.step(), "delete pvc 3");
+    let mut f = Fixture::formed(3);
+    f.set_replicas(4);
+    f.scale(4);
+    f.report(3).state = MemberState::Fenced(String::new());
+    assert_eq!(f.step(), "delete pvc 3");
 }
 
 /// The PVC names no member and its pod is unreachable for the operator, so no replacement begins. The leader says that the
 /// voter works; a restart would destroy its disk.
 #[test]
 fn roll_does_not_restart_a_voter_whose_pvc_is_being_deleted() {
-    let mut fixture = Fixture::formed(3);
-    fixture.observed.reports.remove(&2);
-    fixture.recreate_pvc(2);
-    fixture.new_revision("r2");
-    assert!(matches!(fixture.next().step, Some(Step::Evict { ordinal: 2, .. })), "{:?}", fixture.next());
-    fixture.pvc(2).deleting = true;
-    let plan = fixture.next();
+    let mut f = Fixture::formed(3);
+    f.observed.reports.remove(&2);
+    f.recreate_pvc(2);
+    f.new_revision("r2");
+    assert!(matches!(f.next().step, Some(Step::Evict { ordinal: 2, .. })), "{:?}", f.next());
+    f.pvc(2).deleting = true;
+    let plan = f.next();
     assert_eq!(plan.step, None);
     assert_eq!(plan.blocker.unwrap().kind, BlockerKind::ClaimTerminating);
 }

@@ -9,135 +9,127 @@ use crate::plan::{BlockerKind, PvcChange, Step};
 /// A full disk may be the reason why the quorum is lost.
 #[test]
 fn pvcs_grow_without_a_quorum_and_not_while_paused() {
-    let mut fixture = Fixture::formed(3);
-    fixture.desired = desired(3, |spec| spec.storage.size = "20Gi".into());
+    let mut f = Fixture::formed(3);
+    f.desired = desired(3, |spec| spec.storage.size = "20Gi".into());
     for ordinal in 0..3 {
-        fixture.make_unreachable(ordinal);
+        f.make_unreachable(ordinal);
     }
-    assert_eq!(fixture.plan().pvcs.len(), 3);
-    fixture.desired.spec.paused = true;
-    assert_eq!(fixture.plan().pvcs, []);
-    fixture.desired.spec.paused = false;
-    assert_eq!(requested(&mut fixture), [20 << 10; 3]);
-    assert_eq!(fixture.next().blocker.map(|blocker| blocker.kind), Some(BlockerKind::QuorumLost));
+    assert_eq!(f.plan().pvcs.len(), 3);
+    f.desired.spec.paused = true;
+    assert_eq!(f.plan().pvcs, []);
+    f.desired.spec.paused = false;
+    assert_eq!(requested(&mut f), [20 << 10; 3]);
+    assert_eq!(f.next().blocker.map(|blocker| blocker.kind), Some(BlockerKind::QuorumLost));
 }
 
 /// Kubelets get three minutes for online expansion. If a driver fails at it, the pod must not restart endlessly.
 #[test]
 fn pending_file_system_resize_causes_one_roll() {
-    let mut fixture = Fixture::formed(3);
-    let since = fixture.observed.now;
-    fixture.observed.pvcs.values_mut().for_each(|pvc| pvc.resize_pending_since = Some(since));
-    fixture
-        .observed
-        .pods
-        .values_mut()
-        .for_each(|pod| pod.created = Some(since - SignedDuration::from_hours(1)));
-    fixture.observed.now = since + SignedDuration::from_secs(179);
-    assert_eq!(fixture.next().step, None, "its kubelet may still grow it");
-    fixture.observed.now = since + SignedDuration::from_secs(180);
+    let mut f = Fixture::formed(3);
+    let since = f.observed.now;
+    f.observed.pvcs.values_mut().for_each(|pvc| pvc.resize_pending_since = Some(since));
+    f.observed.pods.values_mut().for_each(|pod| pod.created = Some(since - SignedDuration::from_hours(1)));
+    f.observed.now = since + SignedDuration::from_secs(179);
+    assert_eq!(f.next().step, None, "its kubelet may still grow it");
+    f.observed.now = since + SignedDuration::from_secs(180);
     for ordinal in [2, 1] {
-        let plan = fixture.next();
+        let plan = f.next();
         assert!(matches!(plan.step, Some(Step::Evict { ordinal: o, .. }) if o == ordinal), "{plan:?}");
-        fixture.pod(ordinal).created = Some(fixture.observed.now);
+        f.pod(ordinal).created = Some(f.observed.now);
     }
-    let plan = fixture.next();
+    let plan = f.next();
     assert!(
         matches!(plan.step, Some(Step::TransferLeader { from: 0, .. })),
         "the leader comes last: {plan:?}"
     );
-    fixture.pod(0).created = Some(fixture.observed.now);
-    fixture.observed.now = since + SignedDuration::from_hours(1);
-    assert_eq!(fixture.next().step, None, "each pod restarts once");
+    f.pod(0).created = Some(f.observed.now);
+    f.observed.now = since + SignedDuration::from_hours(1);
+    assert_eq!(f.next().step, None, "each pod restarts once");
 }
 
 /// Completes the expansion of a volume, and fills it to a percentage.
-fn fill(fixture: &mut Fixture, ordinal: u32, percent: u64) {
-    let pvc = fixture.observed.pvcs.get_mut(&ordinal).unwrap();
+fn fill(f: &mut Fixture, ordinal: u32, percent: u64) {
+    let pvc = f.observed.pvcs.get_mut(&ordinal).unwrap();
     pvc.capacity = pvc.requested;
-    let report = fixture.observed.reports.get_mut(&ordinal).unwrap();
+    let report = f.observed.reports.get_mut(&ordinal).unwrap();
     // A file system takes a little of its volume for itself.
     report.disk_bytes = pvc.capacity / 100 * 98;
     report.free_bytes = report.disk_bytes - report.disk_bytes / 100 * percent;
 }
 
 /// Applies the planned resizes, and returns the requested sizes in MiB.
-fn requested(fixture: &mut Fixture) -> Vec<u64> {
-    for patch in fixture.plan().pvcs {
+fn requested(f: &mut Fixture) -> Vec<u64> {
+    for patch in f.plan().pvcs {
         let PvcChange::Resize(size) = &patch.change else { panic!("{patch:?}") };
-        fixture.pvc(patch.ordinal).requested = crate::validate::parse_quantity(size).unwrap();
+        f.pvc(patch.ordinal).requested = crate::validate::parse_quantity(size).unwrap();
     }
-    fixture.observed.pvcs.values().map(|pvc| pvc.requested >> 20).collect()
+    f.observed.pvcs.values().map(|pvc| pvc.requested >> 20).collect()
 }
 
 /// `storage.autoGrow`: all volumes grow by half once one of them is too full, up to the limit.
 #[test]
 fn auto_grow_expands_volumes_before_they_are_full() {
-    let mut fixture = Fixture::formed(3);
-    fixture.desired = desired(3, |spec| {
+    let mut f = Fixture::formed(3);
+    f.desired = desired(3, |spec| {
         spec.storage.auto_grow = Some(AutoGrow { at: "80%".into(), max: "20Gi".into() });
     });
-    (0..3).for_each(|ordinal| fill(&mut fixture, ordinal, 79));
-    assert_eq!(requested(&mut fixture), [10 << 10; 3]);
-    fill(&mut fixture, 1, 81);
-    assert_eq!(requested(&mut fixture), [15 << 10; 3]);
-    assert_eq!(requested(&mut fixture), [15 << 10; 3], "no volume has its new size yet");
+    (0..3).for_each(|ordinal| fill(&mut f, ordinal, 79));
+    assert_eq!(requested(&mut f), [10 << 10; 3]);
+    fill(&mut f, 1, 81);
+    assert_eq!(requested(&mut f), [15 << 10; 3]);
+    assert_eq!(requested(&mut f), [15 << 10; 3], "no volume has its new size yet");
     // The PVC reports its new capacity before the member's report shows it.
-    fixture.observed.pvcs.values_mut().for_each(|pvc| pvc.capacity = pvc.requested);
-    assert_eq!(requested(&mut fixture), [15 << 10; 3], "no file system has its new size yet");
-    fill(&mut fixture, 1, 60);
-    assert_eq!(requested(&mut fixture), [15 << 10; 3]);
-    fill(&mut fixture, 2, 95);
-    assert_eq!(requested(&mut fixture), [20 << 10; 3], "the limit is met before a half more");
-    fill(&mut fixture, 2, 95);
-    assert_eq!(requested(&mut fixture), [20 << 10; 3]);
+    f.observed.pvcs.values_mut().for_each(|pvc| pvc.capacity = pvc.requested);
+    assert_eq!(requested(&mut f), [15 << 10; 3], "no file system has its new size yet");
+    fill(&mut f, 1, 60);
+    assert_eq!(requested(&mut f), [15 << 10; 3]);
+    fill(&mut f, 2, 95);
+    assert_eq!(requested(&mut f), [20 << 10; 3], "the limit is met before a half more");
+    fill(&mut f, 2, 95);
+    assert_eq!(requested(&mut f), [20 << 10; 3]);
 }
 
 /// The operator stopped after expanding one PVC: the others follow, but only with `autoGrow`.
 #[test]
 fn auto_grow_keeps_all_volumes_the_same_size() {
     for grows in [true, false] {
-        let mut fixture = Fixture::formed(3);
-        fixture.desired = desired(3, |spec| {
+        let mut f = Fixture::formed(3);
+        f.desired = desired(3, |spec| {
             spec.storage.auto_grow = grows.then(|| AutoGrow { at: "80%".into(), max: "20Gi".into() });
         });
-        fixture.pvc(2).requested = 15 << 30;
+        f.pvc(2).requested = 15 << 30;
         let expected = if grows { [15 << 10; 3] } else { [10 << 10, 10 << 10, 15 << 10] };
-        assert_eq!(requested(&mut fixture), expected);
+        assert_eq!(requested(&mut f), expected);
     }
 }
 
 /// A user has expanded one PVC to a size that is not a whole number of MiB. The others get exactly as much.
 #[test]
 fn pvcs_follow_any_size() {
-    let mut fixture = Fixture::formed(3);
-    fixture.desired = desired(3, |spec| {
+    let mut f = Fixture::formed(3);
+    f.desired = desired(3, |spec| {
         spec.storage.auto_grow = Some(AutoGrow { at: "80%".into(), max: "100Gi".into() });
     });
-    fixture.pvc(1).requested = 20_000_000_000;
-    requested(&mut fixture);
-    assert!(
-        fixture.observed.pvcs.values().all(|pvc| pvc.requested == 20_000_000_000),
-        "{:?}",
-        fixture.observed.pvcs
-    );
-    assert_eq!(fixture.plan().pvcs, []);
+    f.pvc(1).requested = 20_000_000_000;
+    requested(&mut f);
+    assert!(f.observed.pvcs.values().all(|pvc| pvc.requested == 20_000_000_000), "{:?}", f.observed.pvcs);
+    assert_eq!(f.plan().pvcs, []);
 }
 
 /// Full disks have cost the quorum, and their members cannot start. The volumes are expanded on request, and a pod that
 /// needs a restart for it gets one.
 #[test]
 fn volumes_expand_for_members_with_full_disks() {
-    let mut fixture = Fixture::formed(3);
+    let mut f = Fixture::formed(3);
     for ordinal in [1, 2] {
-        fixture.make_unreachable(ordinal);
-        fixture.observed.disk_full.insert(ordinal);
+        f.make_unreachable(ordinal);
+        f.observed.disk_full.insert(ordinal);
     }
-    fixture.desired = desired(3, |spec| spec.storage.size = "15Gi".into());
-    assert_eq!(requested(&mut fixture), [15 << 10; 3]);
-    let since = fixture.observed.now - SignedDuration::from_mins(4);
-    fixture.pvc(2).resize_pending_since = Some(since);
-    fixture.observed.pods.values_mut().for_each(|pod| pod.created = None);
-    let step = fixture.next().step;
+    f.desired = desired(3, |spec| spec.storage.size = "15Gi".into());
+    assert_eq!(requested(&mut f), [15 << 10; 3]);
+    let since = f.observed.now - SignedDuration::from_mins(4);
+    f.pvc(2).resize_pending_since = Some(since);
+    f.observed.pods.values_mut().for_each(|pod| pod.created = None);
+    let step = f.next().step;
     assert!(matches!(step, Some(Step::DeletePod { ordinal: 2, force: false, .. })), "{step:?}");
 }
