@@ -7,7 +7,7 @@ SUITES := test-process test-simulation test-torture test-sdk test-kubernetes tes
 .PHONY: help try demo demo-down cluster cluster-down test $(SUITES) test-all suites lint verify advisories fix tools rust
 .PHONY: sdks chaos bench-operator bench sim sim-explain opsim opsim-explain mutants search fuzz torture volumes powercut
 .PHONY: fault-pairs
-.PHONY: cover sbom
+.PHONY: cover sbom release dist install
 # Targets share target/ and the local Kubernetes.
 .NOTPARALLEL:
 
@@ -94,6 +94,7 @@ test-e2e: sdks $(NEXTEST) ## Suite: all end-to-end tests, on Kubernetes 1.36 or 
 	@sdk/rust/install > /dev/null
 	@sidecar/cli/tests/upgrade/previous > /dev/null
 	@for program in krew olm; do "tests/e2e/tools/$$program" > /dev/null; done
+	@release/programs && release/crane > /dev/null
 	@$(call run,report) --clear
 	@$(call test_cluster,--release); failed=0; \
 	  $(call suite,kubernetes e2e) || failed=1; \
@@ -222,6 +223,22 @@ bench: rust ## Compare with etcd and NATS on this machine: make bench, QUICK=1, 
 	@cargo build --release --locked --package synod-cli --package synod-bench
 	@SYNOD_BENCH_PEERS="$$(tests/bench/peers/build)" SYNOD_SIDECAR=target/release/synod-sidecar \
 	  target/release/synod-bench $(BENCH_ARGS)
+
+release: rust ## Build images, install.yaml, chart, archives, SDK packages and SBOMs in target/dist; REGISTRY=HOST/PATH also pushes
+	@release/programs
+	@$(MAKE) --no-print-directory dist
+
+# Separate, because the release workflow collects the programs of several platforms first.
+dist: sbom
+	@rm -rf target/dist
+	@release/package target/programs target/dist $(REGISTRY)
+	@release/sdks target/dist
+	@cp target/sbom/*.json target/dist/
+	@cd target/dist && find . -maxdepth 1 -type f ! -name SHA256SUMS -printf '%P\n' | LC_ALL=C sort | xargs sha256sum | tee SHA256SUMS
+	@$(if $(REGISTRY),release/push target/dist)
+
+install: rust ## Build and push the images, and install the operator with kubectl: make install REGISTRY=HOST/PATH
+	@release/install '$(REGISTRY)'
 
 sbom: rust $(CYCLONEDX) ## Write the SBOMs (CycloneDX) of the sidecar and the operator to target/sbom
 	@tests/supply/sbom '$(CYCLONEDX)' $(SBOM_ARGS)

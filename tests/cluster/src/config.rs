@@ -209,6 +209,9 @@ socket_dir = {shims}
 [plugins.'io.containerd.cri.v1.images']
 snapshotter = "{snapshotter}"
 
+[plugins.'io.containerd.cri.v1.images'.registry]
+config_path = {registries}
+
 [plugins.'io.containerd.cri.v1.images'.pinned_images]
 sandbox = "{PAUSE_IMAGE}"
 
@@ -233,6 +236,7 @@ Root = {runc}
         socket = run("containerd.sock"),
         ttrpc = run("containerd.sock.ttrpc"),
         shims = run("s"),
+        registries = state("registries"),
         cni = state("cni"),
         runc = run("runc"),
     )

@@ -21,6 +21,7 @@ mod plugin;
 mod quorum;
 mod recovery;
 mod regressions;
+mod release;
 mod restore;
 mod spec_changes;
 mod stalls;

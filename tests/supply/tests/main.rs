@@ -4,3 +4,4 @@ mod citations;
 mod decisions;
 mod images;
 mod imports;
+mod release;

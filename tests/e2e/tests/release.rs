@@ -1,0 +1,51 @@
+//! `make install`: from a clone to a running log, with images that the nodes pull from a real registry.
+
+use std::fs;
+use std::net::TcpStream;
+use std::process::{Child, Command, Stdio};
+
+use synod_cluster::run;
+use synod_e2e::{Test, root};
+
+struct Registry(Child);
+
+impl Drop for Registry {
+    fn drop(&mut self) {
+        // It may have ended by itself.
+        let _ = self.0.kill();
+        let _ = self.0.wait();
+    }
+}
+
+#[test]
+#[ignore = "suite: e2e"]
+fn exclusive_make_install_runs_images_from_a_registry() {
+    let test = Test::new("release");
+    test.uninstall_operator();
+    // In the control plane's network namespace, which both this machine and the nodes can reach.
+    let layout = test.cluster.layout();
+    let address = format!("{}:5000", layout.link.cluster());
+    let crane = run::output(&mut Command::new(root().join("release/crane"))).unwrap();
+    let mut serve = Command::new("ip");
+    serve.args(["netns", "exec", &layout.netns(), crane.trim(), "registry", "serve", "--address", &address]);
+    let _registry = Registry(serve.stderr(Stdio::null()).spawn().unwrap());
+    test.wait("the registry", 30, || TcpStream::connect(&address).ok());
+    for node in test.cluster.nodes() {
+        let folder = node.state.join("registries").join(&address);
+        fs::create_dir_all(&folder).unwrap();
+        fs::write(folder.join("hosts.toml"), format!("server = \"http://{address}\"\n")).unwrap();
+    }
+
+    let path = format!("{}:{}", test.cluster.tools().display(), std::env::var("PATH").unwrap());
+    let mut make = Command::new("make");
+    make.current_dir(root()).args(["install", &format!("REGISTRY={address}/team")]);
+    run::output(make.env("PATH", path).env("KUBECONFIG", test.cluster.kubeconfig())).unwrap();
+
+    test.apply(&fs::read_to_string(root().join("manifests/examples/log.yaml")).unwrap());
+    test.wait_log("log", 3);
+    assert_eq!(test.exec("log-0", "synod", &["synod", "append", "hello"]).trim(), "1");
+    let image = test.get("pod", "log-0")["status"]["containerStatuses"][0]["imageID"].to_string();
+    assert!(image.contains(&format!("{address}/team/synod-sidecar@sha256:")), "{image}");
+    // The other tests install theirs.
+    test.uninstall_operator();
+}
