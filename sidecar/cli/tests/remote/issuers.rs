@@ -8,6 +8,9 @@ use std::sync::{Arc, Mutex};
 use tokio::io::{AsyncBufReadExt, AsyncWriteExt, BufReader};
 use tokio::net::TcpListener;
 
+/// Time that the issuer takes for a response.
+const LATENCY: std::time::Duration = std::time::Duration::from_millis(200);
+
 /// Serves a discovery document and `keys`, and counts the requests for the keys.
 async fn serve(listener: TcpListener, (certificate, key): (String, String), keys: Arc<Mutex<(Value, u32)>>) {
     let issuer = format!("https://{}", listener.local_addr().unwrap());
@@ -27,6 +30,7 @@ async fn serve(listener: TcpListener, (certificate, key): (String, String), keys
             keys.1 += 1;
             json!({"keys": keys.0}).to_string()
         };
+        tokio::time::sleep(LATENCY).await;
         let response = format!("HTTP/1.1 200 OK\r\ncontent-length: {}\r\n\r\n{body}", body.len());
         drop(stream.write_all(response.as_bytes()).await);
         drop(stream.shutdown().await);
@@ -52,6 +56,17 @@ async fn rotated_keys_are_fetched_and_survive_a_restart() {
     let rotated = Signer::generate().unwrap();
     keys.lock().unwrap().0 = json!([{"kty": "unknown"}, rotated.jwk()]);
     let new = rotated.sign(&claims).unwrap();
+    // Regression: the fetch ended with the request that caused it, so a client without a token could prevent every fetch.
+    let (log, unknown) = (secured.log(), Signer::generate().unwrap().sign(&claims).unwrap());
+    log.clone().append(with_token(&old, entry("connected"))).await.unwrap();
+    let attack = tokio::spawn(async move {
+        loop {
+            drop(
+                tokio::time::timeout(LATENCY / 10, log.clone().append(with_token(&unknown, entry("x"))))
+                    .await,
+            );
+        }
+    });
     until("the new key is fetched", || async {
         let appended = secured.log().append(with_token(&new, entry("new key"))).await;
         appended.inspect_err(|status| {
@@ -59,6 +74,7 @@ async fn rotated_keys_are_fetched_and_survive_a_restart() {
         })
     })
     .await;
+    attack.abort();
     assert_eq!(keys.lock().unwrap().1, 2, "each request with an unknown key id caused a fetch");
 
     server.abort();

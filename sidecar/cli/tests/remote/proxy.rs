@@ -175,6 +175,14 @@ async fn clients_leave_a_member_without_a_leader() {
     load.advance(&secured).await;
     let mut plain = plain_stream(&secured).await;
     secured.cluster.members[1..].iter().for_each(crate::common::Member::pause);
+    // Waiting for this member's leader would take the request's whole timeout.
+    let waiting = async {
+        let mut log = LogClient::new(channel(&secured.path("proxy.sock")).unwrap());
+        let mut never = Request::new(AppendRequest { expected_index: Some(0), ..entry("never") });
+        never.set_timeout(crate::common::TIMEOUT * 10);
+        tokio::time::timeout(crate::common::TIMEOUT, log.append(never)).await.unwrap()
+    };
+    assert!(matches!(failure(waiting.await).reason(), Reason::NoLeader | Reason::OutcomeUnknown));
     let ended = loop {
         if let ended @ Err(_) = plain.message().await {
             break failure(ended);

@@ -96,11 +96,7 @@ async fn stream_ends_with_its_token() {
 #[ignore = "suite: process"]
 async fn connection_without_a_token_is_closed() {
     let (dir, port) = (tempfile::tempdir().unwrap(), free_address());
-    let mut member = crate::common::Member::new(dir.path(), "plain");
-    member.extra =
-        vec![format!("--client-listen={port}"), format!("--access-file={}/none", dir.path().display())];
-    member.start();
-    member.status().await;
+    let _member = super::hostile::without_grants(dir.path(), port).await;
     let oversized = format!("CONNECT a:1 HTTP/1.1\r\nauthorization: {}", "x".repeat(16 << 10));
     let beginnings = [
         "",

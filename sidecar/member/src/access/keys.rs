@@ -18,7 +18,7 @@ use std::error::Error;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
-use tokio::sync::Mutex;
+use tokio::sync::{Mutex, Semaphore};
 use tokio::time::Instant;
 
 /// Interval between refreshes.
@@ -27,6 +27,8 @@ const REFRESH_INTERVAL: Duration = Duration::from_secs(600);
 const MIN_FETCH_INTERVAL: Duration = Duration::from_secs(10);
 /// Timeout of a fetch, including discovery. A request that waits for it has 5 s to authenticate.
 const FETCH_TIMEOUT: Duration = Duration::from_secs(3);
+/// Largest number of requests that wait for a fetch; further ones fail at once, and are retried.
+const MAX_WAITERS: usize = 64;
 /// Largest JWKS or discovery document, in bytes.
 const MAX_DOCUMENT_BYTES: usize = 256 << 10;
 
@@ -47,6 +49,7 @@ pub(super) struct KeySet {
     keys: RwLock<Arc<[Jwk]>>,
     /// When the last fetch began, and whether it succeeded. Locked during a fetch.
     last_fetch: Mutex<Option<(Instant, bool)>>,
+    waiters: Arc<Semaphore>,
     cache_file: PathBuf,
     failures: Counter,
 }
@@ -61,7 +64,15 @@ impl KeySet {
         let keys = cached.ok().and_then(|bytes| parse(&bytes).ok()).unwrap_or_default();
         let own_token = || std::fs::read(config.token_file.as_ref()?).ok();
         let iss = RwLock::new(config.issuer.clone().or_else(|| issuer_of(&own_token()?)));
-        KeySet { config, iss, keys: RwLock::new(keys), last_fetch: Mutex::default(), cache_file, failures }
+        KeySet {
+            config,
+            iss,
+            keys: RwLock::new(keys),
+            last_fetch: Mutex::default(),
+            waiters: Arc::new(Semaphore::new(MAX_WAITERS)),
+            cache_file,
+            failures,
+        }
     }
 
     /// Whether tokens with this `iss` are this issuer's.
@@ -81,11 +92,17 @@ impl KeySet {
     ///
     /// # Errors
     /// Whether the issuer certainly has no such key: `false` if the keys cannot be fetched now.
-    pub(super) async fn find(&self, id: Option<&str>) -> Result<Jwk, bool> {
+    pub(super) async fn find(self: &Arc<Self>, id: Option<&str>) -> Result<Jwk, bool> {
         if let Some(key) = self.cached(id) {
             return Ok(key);
         }
-        let is_fresh = self.refresh(MIN_FETCH_INTERVAL).await;
+        let (permit, keys) = (self.waiters.clone().try_acquire_owned().map_err(|_| false)?, self.clone());
+        // In a task of its own: a client that cancels its request must not use up the rate limit without a fetch.
+        let refresh = tokio::spawn(async move {
+            let _permit = permit;
+            keys.refresh(MIN_FETCH_INTERVAL).await
+        });
+        let is_fresh = refresh.await.unwrap_or(false);
         self.cached(id).ok_or(is_fresh)
     }
 
@@ -100,9 +117,7 @@ impl KeySet {
         if last_fetch.is_some_and(|(at, ok)| at.elapsed() < if ok { max_age } else { MIN_FETCH_INTERVAL }) {
             return false;
         }
-        // Recorded first, because a client can cancel the request that waits for this fetch.
-        let began = Instant::now();
-        let was_ok = last_fetch.replace((began, false)).is_none_or(|(_, ok)| ok);
+        let (began, was_ok) = (Instant::now(), last_fetch.is_none_or(|(_, ok)| ok));
         let fetched =
             tokio::time::timeout(FETCH_TIMEOUT, self.fetch()).await.unwrap_or_else(|late| Err(late.into()));
         *last_fetch = Some((began, fetched.is_ok()));

@@ -271,7 +271,8 @@ impl Principal {
         match permission {
             // Keys, sessions and quotas are scoped by the grant, so a request cannot move to another one.
             _ if grant.name != self.grant.name => {
-                Err(self.denial("was moved to another grant: send the request again"))
+                Err(self
+                    .denial("was moved to another grant, whose idempotency keys and sessions are separate"))
             }
             Some(permission) if !grant.allow.contains(&permission) => {
                 Err(self

@@ -5,7 +5,7 @@ use super::policy::Issuer;
 use jsonwebtoken::crypto::{CryptoProvider, JwtVerifier, KeyUtils};
 use jsonwebtoken::errors::{Error, ErrorKind};
 use jsonwebtoken::jwk::Jwk;
-use jsonwebtoken::{Algorithm, AlgorithmFamily, DecodingKey, DecodingKeyKind, Header, Validation, signature};
+use jsonwebtoken::{Algorithm, AlgorithmFamily, DecodingKey, DecodingKeyKind, Validation, signature};
 use ring::signature::{self as ring_signature, RsaPublicKeyComponents, UnparsedPublicKey};
 use serde::Deserialize;
 use std::sync::Arc;
@@ -30,7 +30,8 @@ pub(super) struct Verified<'a> {
 #[derive(Deserialize)]
 struct Claims {
     sub: String,
-    exp: u64,
+    /// Seconds since 1970, which may have a fraction (RFC 7519, section 2).
+    exp: f64,
 }
 
 fn unauthenticated(why: impl Into<String>) -> Box<Failure> {
@@ -43,28 +44,29 @@ pub(super) async fn verify<'a>(
     issuers: &'a [Arc<KeySet>],
     audience: &str,
 ) -> Result<Verified<'a>, Box<Failure>> {
-    let missing = "the request has no bearer token: set SYNOD_TOKEN_FILE, or send the header `Authorization: Bearer TOKEN`";
+    let missing = "the request has no bearer token: set SYNOD_TOKEN_FILE for the SDK or the proxy, or send `Authorization: Bearer TOKEN`";
     let token = token.ok_or_else(|| unauthenticated(missing))?;
-    let (header, iss) = parse(token)?;
+    let (algorithm, key_id, iss) = parse(token)?;
     let keys = issuers.iter().find(|keys| keys.issues(&iss)).ok_or_else(|| {
+        let iss: String = iss.chars().take(200).collect();
         unauthenticated(format!(
             "this log does not trust the token's issuer {iss:?}: add it to spec.access.issuers"
         ))
     })?;
-    let key = keys.find(header.kid.as_deref()).await.map_err(|is_certain| match is_certain {
+    let key = keys.find(key_id.as_deref()).await.map_err(|is_certain| match is_certain {
         true => unauthenticated("the token is not signed by a current key of its issuer: get a new token"),
         false => {
             let message =
-                "the token's signing key is unknown, and its issuer's keys cannot be fetched now: retry";
+                "the token's signing key is unknown: retry when this member has fetched its issuer's keys again";
             Failure::new(Reason::KeysUnavailable, message).retry_after(RETRY_KEYS).into()
         }
     })?;
-    let (subject, lifetime) = check(token, header.alg, &key, audience)?;
+    let (subject, lifetime) = check(token, algorithm, &key, audience)?;
     Ok(Verified { issuer: &keys.config, subject, lifetime })
 }
 
-/// The header and the issuer of a token, which select its key. Nothing is verified yet.
-fn parse(token: &[u8]) -> Result<(Header, String), Box<Failure>> {
+/// The algorithm, key id and issuer of a token, which select its key. Nothing is verified yet.
+fn parse(token: &[u8]) -> Result<(Algorithm, Option<String>, String), Box<Failure>> {
     if token.len() > MAX_TOKEN_BYTES {
         return Err(unauthenticated(format!("the token is larger than {MAX_TOKEN_BYTES} bytes")));
     }
@@ -82,7 +84,7 @@ fn parse(token: &[u8]) -> Result<(Header, String), Box<Failure>> {
     if parsed.header.crit.is_some() {
         return Err(unauthenticated("the token requires JWS extensions (`crit`), and none is supported"));
     }
-    Ok((parsed.header, parsed.claims.iss))
+    Ok((parsed.header.alg, parsed.header.kid, parsed.claims.iss))
 }
 
 /// Returns the subject and the remaining lifetime of a token that `key` has signed.
@@ -113,7 +115,13 @@ fn check(
         _ => unauthenticated("the token's signature is invalid"),
     })?;
     let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
-    Ok((sub, Duration::from_secs(exp).checked_sub(now).ok_or_else(|| unauthenticated(expired))?))
+    Ok((
+        sub,
+        Duration::try_from_secs_f64(exp)
+            .ok()
+            .and_then(|exp| exp.checked_sub(now))
+            .ok_or_else(|| unauthenticated(expired))?,
+    ))
 }
 
 /// Signatures are verified with ring, as for TLS: the JWT library's own backends would add a second cryptography library.
@@ -168,7 +176,7 @@ pub(crate) fn fuzz(token: &[u8]) {
         "kty": "EC", "crv": "P-256",
         "x": "axfR8uEsQkf4vOblY6RA8ncDfYEt6zOg9KE5RdiYwpY", "y": "T-NC4v4af5uO5-tKfA-eFivOM1drMV7Oy7ZAaDe_UfU",
     });
-    if let (Ok((header, _)), Ok(key)) = (parse(token), serde_json::from_value(key)) {
-        assert!(check(token, header.alg, &key, "audience").is_err(), "a forged token was accepted");
+    if let (Ok((algorithm, ..)), Ok(key)) = (parse(token), serde_json::from_value(key)) {
+        assert!(check(token, algorithm, &key, "audience").is_err(), "a forged token was accepted");
     }
 }

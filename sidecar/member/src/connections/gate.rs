@@ -1,13 +1,8 @@
 //! The hooks through which a listener authenticates its connections and requests.
 
-use super::Caller;
-use std::sync::Arc;
 use synod_proto::v1::Failure;
 use tonic::codegen::http::HeaderMap;
 use tonic::codegen::http::request::Parts;
-
-/// Creates the gate of each connection.
-pub type GateFactory = Arc<dyn Fn(Caller) -> Arc<dyn Gate> + Send + Sync>;
 
 /// Decides what one connection may do. It admits the connection once its client is authenticated.
 #[tonic::async_trait]

@@ -17,15 +17,15 @@ pub(crate) mod tunnel;
 
 pub use admission::{ConnectionLimit, ConnectionTable, Source, Usage};
 pub(crate) use authority::AuthorityRewriter;
-pub use gate::{Gate, GateFactory};
+pub use gate::Gate;
 pub(crate) use metrics::REASON_OK;
 pub use metrics::{RequestMetrics, RequestObserver};
 pub use request_body::{
     Budgets, MAX_HTTP_BODY_BYTES, MAX_INCOMING_BYTES, MAX_OPEN_REQUESTS, MAX_OUTGOING_BYTES,
     PagePermitExtension, ResponseMemory, SocketMetrics, SocketRejection, ToStatus,
 };
-pub(crate) use serve::is_grpc;
-pub use serve::{HttpApi, ServeOptions, serve};
+pub use serve::{GateFactory, HttpApi, ServeOptions, serve};
+pub(crate) use serve::{discard_body, is_grpc};
 pub use stream::{Accept, Caller, Connection, Incoming};
 
 use parking_lot::Mutex;

@@ -1,13 +1,15 @@
 //! Serves the connections of a socket or the client port, limits what their requests hold, and ends them with the member.
 
 use super::admission::{Activity, OpenRequest};
-use super::fair_share::CancelToken;
+use super::fair_share::{CancelReason, CancelToken};
 use super::metrics::{RequestObservation, RequestObserver};
 use super::request_body::{Budgets, PagePermitExtension, RequestBody, ResponseMemory, SocketRejection};
 use super::response_body::ResponseBody;
 use super::stall_detector::{PIECE_BYTES, StallDetector};
-use super::{Accept, Caller, Connection, Gate, GateFactory, Incoming};
+use super::{Accept, Caller, Connection, Gate, Incoming};
+use futures::FutureExt;
 use futures::stream::{self, BoxStream, StreamExt};
+use http_body_util::{BodyExt, Limited};
 use hyper::rt::Executor;
 use hyper_util::rt::{TokioIo, TokioTimer};
 use hyper_util::server::conn::auto;
@@ -16,7 +18,7 @@ use std::convert::Infallible;
 use std::future::ready;
 use std::pin::{Pin, pin};
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::task::{Context, Poll};
 use std::time::Duration;
 use tokio::io::{AsyncRead, AsyncWrite};
@@ -43,6 +45,11 @@ const MAX_STREAMS: u32 = 1_280;
 const MAX_HEADER_BYTES: u32 = 8 << 10;
 /// The same on the client port, where a token of up to 8 KiB is among them.
 const MAX_REMOTE_HEADER_BYTES: u32 = 16 << 10;
+/// Largest number of requests that a connection may send before it is authenticated. HPACK lets a few kilobytes encode a
+/// thousand requests, each with a large token.
+const MAX_UNAUTHENTICATED_REQUESTS: usize = 16;
+/// Bounds on discarding the body of a rejected request: bytes and time.
+const DISCARD_LIMITS: (usize, Duration) = (8 << 20, Duration::from_secs(2));
 /// Time for the requests in flight after a client was told to move to a new connection.
 const MIGRATION_TIMEOUT: Duration = Duration::from_secs(60);
 /// Largest size of a request's head over HTTP/1.1, in bytes, and largest number of headers: more
@@ -100,6 +107,9 @@ pub struct HttpApi {
     pub is_streaming: fn(&Parts) -> bool,
 }
 
+/// Creates the gate of each connection.
+pub type GateFactory = Arc<dyn Fn(Caller) -> Arc<dyn Gate> + Send + Sync>;
+
 /// How a socket's connections are served.
 pub struct ServeOptions {
     /// The budgets for what calls hold.
@@ -137,6 +147,8 @@ struct ConnectionService {
     requests: RequestExecutor,
     caller: Caller,
     gate: Option<Arc<dyn Gate>>,
+    /// Number of requests that arrived while the gate had not admitted the connection.
+    unauthenticated: Arc<AtomicUsize>,
     connection: u64,
     detector: Arc<StallDetector>,
     activity: Arc<Activity>,
@@ -181,7 +193,7 @@ impl ConnectionService {
     fn reject(
         &self,
         status: Status,
-        Exchange { open, mut observation, http_api, .. }: Exchange,
+        Exchange { token, open, mut observation, http_api }: Exchange,
     ) -> ResponseFuture {
         let response = match &http_api {
             Some(http_api) => (http_api.problem)(&status),
@@ -189,9 +201,13 @@ impl ConnectionService {
         };
         observation.on_response(response.headers(), response.extensions());
         let (budgets, connection) = (&self.budgets, self.connection);
+        // A client can leave the body of an HTTP error unread, so that of a remote one counts against the budget or is omitted.
+        let is_counted = http_api.is_some() && self.gate.is_some() && self.caller.is_admitted();
+        let permit = is_counted.then(|| budgets.requests.acquire(connection, 1, &token).ok());
+        let response = if let Some(None) = permit { response.map(|_| Body::empty()) } else { response };
         Box::pin(ready(Ok(response.map(|body| {
-            let ends = (Arc::default(), self.detector.clone());
-            let body = ResponseBody::new(body, budgets, connection, ends, None, Some(open));
+            let ends = (token, self.detector.clone());
+            let body = ResponseBody::new(body, budgets, connection, ends, permit.flatten(), Some(open));
             body.http(http_api.is_some()).with_observation(observation)
         }))))
     }
@@ -268,17 +284,42 @@ impl hyper::service::Service<Request<hyper::body::Incoming>> for ConnectionServi
         let observation = self.observer.begin(&mut parts, http_api.is_some());
         let exchange = Exchange { token, open, observation, http_api };
         let Some(gate) = self.gate.clone() else { return self.dispatch(parts, body, exchange) };
+        if !self.admitted.load(Ordering::Relaxed)
+            && !self.caller.is_admitted()
+            && self.unauthenticated.fetch_add(1, Ordering::Relaxed) >= MAX_UNAUTHENTICATED_REQUESTS
+        {
+            exchange.token.cancel(CancelReason::Evicted);
+            self.rejected.notify_one();
+            return Box::pin(std::future::pending());
+        }
         let this = self.clone();
-        Box::pin(async move {
+        let mut responding: ResponseFuture = Box::pin(async move {
             let Err(failure) = gate.authorize(&mut parts, exchange.http_api.is_some()).await else {
                 return this.dispatch(parts, body, exchange).await;
             };
+            discard_body(parts.version, body).await;
             if !this.caller.is_admitted() {
                 this.rejected.notify_one();
             }
             this.reject(failure.into(), exchange).await
-        })
+        });
+        if self.admitted.load(Ordering::Relaxed) {
+            return responding;
+        }
+        // Verifying a token rarely waits, so the first request admits the connection before the transport reads the next one.
+        match (&mut responding).now_or_never() {
+            Some(response) => Box::pin(ready(response)),
+            None => responding,
+        }
     }
+}
+
+/// Reads the body of a rejected HTTP/1 request: a client that is still sending would see a broken connection, and not the response.
+pub(crate) async fn discard_body(version: Version, body: hyper::body::Incoming) {
+    let mut body = Limited::new(body, DISCARD_LIMITS.0);
+    let discard = async { while version != Version::HTTP_2 && matches!(body.frame().await, Some(Ok(_))) {} };
+    // The response is sent in any case.
+    let _ = tokio::time::timeout(DISCARD_LIMITS.1, discard).await;
 }
 
 fn builder(requests: RequestExecutor, serves_http: bool, is_remote: bool) -> auto::Builder<RequestExecutor> {
@@ -349,6 +390,7 @@ impl Socket {
             requests: requests.clone(),
             caller: connection.connect_info(),
             gate: gate.clone(),
+            unauthenticated: Arc::default(),
             connection: connection_id,
             detector: detector.clone(),
             activity: activity.clone(),

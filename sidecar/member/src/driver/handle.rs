@@ -203,11 +203,27 @@ impl Handle {
         operation: Operation,
         deadline: Option<Instant>,
     ) -> Result<Reply, RequestError> {
+        self.propose_or_cancel(operation, deadline, std::future::pending::<()>()).await
+    }
+
+    /// As [`Handle::propose_and_wait`], but also cancels the request when `cancel` resolves.
+    pub(crate) async fn propose_or_cancel(
+        &self,
+        operation: Operation,
+        deadline: Option<Instant>,
+        cancel: impl Future,
+    ) -> Result<Reply, RequestError> {
         let (reply, response) = oneshot::channel();
         let request = self
             .propose(operation, ReplyChannel::Once(reply))
             .map_err(|(rejection, _)| RequestError::Rejected(rejection))?;
-        self.wait(request, response, deadline).await
+        let mut waiting = std::pin::pin!(self.wait(request, response, deadline));
+        tokio::select! {
+            biased;
+            outcome = &mut waiting => return outcome,
+            _ = cancel => self.cancel(request),
+        }
+        waiting.await
     }
 
     async fn wait<T>(

@@ -6,6 +6,7 @@ use futures::StreamExt;
 use futures::future::join_all;
 use futures::stream::FuturesUnordered;
 use hyper::Uri;
+use rustix::net::sockopt;
 use rustls::pki_types::ServerName;
 use std::io;
 use std::net::SocketAddr;
@@ -28,6 +29,8 @@ const RESOLVE_TIMEOUT: Duration = Duration::from_secs(3);
 const FIRST_PASS_TIMEOUT: Duration = Duration::from_secs(2);
 /// Timeout of the second pass, in which every active member accepts.
 const SECOND_PASS_TIMEOUT: Duration = Duration::from_secs(4);
+/// Idle time before a TCP keepalive probe, and between two.
+const KEEPALIVE_INTERVAL: Duration = Duration::from_secs(5);
 /// Retry hint when no tunnel can be opened.
 const RETRY_UNREACHABLE: Duration = Duration::from_millis(200);
 
@@ -231,6 +234,10 @@ impl Dialer {
             }
             let stream = TcpStream::connect(address).await?;
             stream.set_nodelay(true)?;
+            // An HTTP/1 client sends no pings, and would wait forever for a member whose node is gone.
+            sockopt::set_socket_keepalive(&stream, true)?;
+            sockopt::set_tcp_keepidle(&stream, KEEPALIVE_INTERVAL)?;
+            sockopt::set_tcp_keepintvl(&stream, KEEPALIVE_INTERVAL)?;
             let mut stream: Box<dyn Tunnel> = match &self.tls {
                 Some(connector) => {
                     let name = ServerName::try_from(host.to_owned()).map_err(io::Error::other)?;
@@ -246,7 +253,15 @@ impl Dialer {
         match opening.await {
             Ok((stream, None)) => Ok(stream),
             Ok((_, Some(failure))) => Err(failure.into()),
-            Err(error) => Err(unreachable(format!("{address}: {}", error_chain(&error)))),
+            Err(error) => {
+                let advice = match error.kind() {
+                    io::ErrorKind::InvalidData | io::ErrorKind::UnexpectedEof => {
+                        ". Check the endpoint's scheme and name, and the CA"
+                    }
+                    _ => "",
+                };
+                Err(unreachable(format!("{address}: {}{advice}", error_chain(&error))))
+            }
         }
     }
 }

@@ -1,6 +1,6 @@
 //! Responds to the requests of a connection that has no tunnel, so that its client learns the cause.
 
-use crate::connections::{AuthorityRewriter, is_grpc};
+use crate::connections::{AuthorityRewriter, discard_body, is_grpc};
 use crate::server::http::error_response;
 use hyper::Request;
 use hyper::body::Incoming;
@@ -8,9 +8,9 @@ use hyper::service::service_fn;
 use hyper_util::rt::{TokioExecutor, TokioIo};
 use hyper_util::server::conn::auto;
 use std::convert::Infallible;
-use std::future::ready;
 use std::io;
 use std::pin::{Pin, pin};
+use std::sync::Arc;
 use std::task::{Context, Poll};
 use std::time::Duration;
 use synod_proto::v1::Failure;
@@ -21,17 +21,21 @@ use tokio::sync::Notify;
 use tokio::time::timeout;
 
 /// How long the connection waits for a first request, and then for the client to read the responses.
-const LINGER: Duration = Duration::from_secs(1);
+const LINGER: Duration = Duration::from_secs(2);
 
 /// Fails every request with `failure`. The connection closes after the first one, so that a retry opens a tunnel again.
 pub(super) async fn serve(client: UnixStream, failure: Failure) {
-    let requested = Notify::new();
+    let requested = Arc::new(Notify::new());
     let service = service_fn(|request: Request<Incoming>| {
-        requested.notify_one();
         let path = request.uri().path();
         let is_append = path.contains("Log/Append") || (path == "/v1/entries" && request.method() == "POST");
         let failure = if is_append { failure.clone().of_append() } else { failure.clone() };
-        ready(Ok::<_, Infallible>(error_response(failure, !is_grpc(&request))))
+        let (response, requested) = (error_response(failure, !is_grpc(&request)), requested.clone());
+        async move {
+            discard_body(request.version(), request.into_body()).await;
+            requested.notify_one();
+            Ok::<_, Infallible>(response)
+        }
     });
     let (reader, writer) = client.into_split();
     let client = tokio::io::join(RewritingReader(reader, AuthorityRewriter::new()), writer);

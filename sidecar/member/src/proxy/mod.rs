@@ -13,17 +13,23 @@ use parking_lot::Mutex;
 use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
+use synod_proto::v1::{Failure, Reason};
 use tokio::net::UnixStream;
 use tokio::sync::Semaphore;
 use tokio::task::JoinSet;
 
-/// Largest number of open connections; further ones wait in the socket's backlog.
-const MAX_CONNECTIONS: usize = 256;
+/// Largest number of tunnels. Further connections get an error.
+const MAX_TUNNELS: usize = 256;
+/// Largest number of connections, including those that get that error; further ones wait in the socket's backlog.
+const MAX_CONNECTIONS: usize = 2 * MAX_TUNNELS;
+/// Time for the member's last response after it has stopped reading.
+const LAST_RESPONSE_TIMEOUT: Duration = Duration::from_secs(1);
 /// Delay after a failed accept, which is most likely for lack of descriptors.
 const ACCEPT_DELAY: Duration = Duration::from_millis(50);
 
 struct Proxy {
     upstream: Upstream,
+    tunnels: Semaphore,
     /// The last logged reason why no tunnel can be opened; empty while tunnels open.
     logged_error: Mutex<String>,
 }
@@ -40,7 +46,8 @@ pub async fn serve(
 ) -> Result<(), ListenError> {
     let (listener, file) = listen::unix(path, mode).await?;
     tracing::info!(socket = %path.display(), "serving");
-    let proxy = Arc::new(Proxy { upstream, logged_error: Mutex::default() });
+    let proxy =
+        Arc::new(Proxy { upstream, tunnels: Semaphore::new(MAX_TUNNELS), logged_error: Mutex::default() });
     let (permits, mut connections) = (Arc::new(Semaphore::new(MAX_CONNECTIONS)), JoinSet::new());
     let accept = async {
         while let Ok(permit) = permits.clone().acquire_owned().await {
@@ -70,7 +77,12 @@ pub async fn serve(
 
 impl Proxy {
     async fn forward(&self, mut client: UnixStream) {
-        let tunnel = self.upstream.open_tunnel().await;
+        let permit = self.tunnels.try_acquire();
+        let full = || format!("{MAX_TUNNELS} connections to the proxy are open already: close some");
+        let tunnel = match &permit {
+            Ok(_) => self.upstream.open_tunnel().await,
+            Err(_) => Err(Failure::new(Reason::Connections, full()).into()),
+        };
         let error = tunnel.as_ref().err().map(|failure| failure.message.clone()).unwrap_or_default();
         if std::mem::replace(&mut *self.logged_error.lock(), error.clone()) != error {
             match tunnel.is_ok() {
@@ -84,8 +96,15 @@ impl Proxy {
         };
         let (mut from_client, mut to_client) = client.split();
         // If one side closes, so does the other. Only the client knows what it may send again.
+        let upstream = async {
+            let ended = tokio::io::copy(&mut from_client, &mut to_member).await;
+            if ended.is_err() {
+                tokio::time::sleep(LAST_RESPONSE_TIMEOUT).await;
+            }
+            ended
+        };
         let ended = tokio::select! {
-            ended = tokio::io::copy(&mut from_client, &mut to_member) => ended,
+            ended = upstream => ended,
             ended = tokio::io::copy(&mut from_member, &mut to_client) => ended,
         };
         tracing::debug!(?ended, "a tunnel closed");

@@ -30,18 +30,17 @@ async fn run(request: Request, next: Next, is_http: bool) -> Response {
             is_http,
         );
     };
+    let is_append = rule.rpc.contains("Log/Append");
     let mut revocation: BoxFuture<'static, Failure> = Box::pin(async move {
         let failure = tokio::select! {
             biased;
             failure = remote.principal.clone().revoked(rule.permission) => *failure,
             failure = remote.drained(), if rule.delivery == Delivery::Watch => failure,
+            // An append is cancelled by its handler instead, which learns whether it was proposed.
+            failure = remote.leader_lost(), if rule.delivery == Delivery::Unary && !is_append => failure,
         };
         // An append that was authorized may already be proposed.
-        if rule.rpc.contains("Log/Append") {
-            Failure { outcome: Outcome::Unknown.into(), ..failure }
-        } else {
-            failure
-        }
+        if is_append { Failure { outcome: Outcome::Unknown.into(), ..failure } } else { failure }
     });
     let response = tokio::select! {
         biased;

@@ -18,7 +18,7 @@ pub(super) async fn receive(
         let Part::Begin(begin) = next_part(&mut parts).await? else {
             return Err(invalid("the first message must be `begin`").into());
         };
-        let mut upload = service.begin_checkpoint(context, begin).await?;
+        let (mut upload, _permit) = service.begin_checkpoint(context, begin).await?;
         loop {
             match next_part(&mut parts).await? {
                 Part::Begin(_) => return Err(invalid("only the first message may be `begin`").into()),

@@ -138,7 +138,7 @@ async fn receive_state(
     parts: &mut Parts,
 ) -> Result<CheckpointId, Problem> {
     let mut length = begin.offset;
-    let mut upload = service.begin_checkpoint(context, begin).await?;
+    let (mut upload, _permit) = service.begin_checkpoint(context, begin).await?;
     let mut buffer = BytesMut::new();
     loop {
         let part = tokio::time::timeout(CHUNK_TIMEOUT, parts.next()).await.map_err(|_| stalled())?;

@@ -1,5 +1,6 @@
 //! Saving, fetching and listing checkpoints.
 
+use super::permits::Permit;
 use super::read::consistency;
 use super::read::flow_control::{SLOW_READER_TIMEOUT, with_flow_control};
 use super::{RequestContext, ResponseStream, Service};
@@ -16,25 +17,34 @@ use synod_proto::v1::{
 
 /// Number of fetches that one member serves at a time.
 pub(super) const MAX_FETCHES: usize = 64;
+/// Number of a member's concurrent uploads that remote clients may use; the others are reserved for its own pod.
+pub(super) const MAX_REMOTE_UPLOADS: usize = 4;
 /// Timeout for the next chunk of an upload.
 pub(in crate::server) const CHUNK_TIMEOUT: Duration = Duration::from_secs(30);
 /// Retry hint when too many transfers are in progress.
 const RETRY_BUSY: Duration = Duration::from_millis(500);
 
 impl Service {
-    /// Starts or resumes an upload. The adapter feeds it, since the framing of chunks depends on the protocol.
+    /// Starts or resumes an upload. The adapter feeds it, since the framing of chunks depends on the protocol, and holds
+    /// the permit meanwhile.
     pub(in crate::server) async fn begin_checkpoint(
         &self,
-        _: &RequestContext,
+        context: &RequestContext,
         begin: SaveBegin,
-    ) -> Result<Upload> {
+    ) -> Result<(Upload, Option<Permit>)> {
+        let permit = context.grant().map(|grant| self.remote_uploads.try_acquire(Some(grant))).transpose();
+        let permit = permit.map_err(|limit| {
+            let message =
+                format!("{limit} checkpoints are already being saved by remote clients: retry later");
+            failure::rejected(Reason::Backpressure, message).retry_after(RETRY_BUSY)
+        })?;
         let SaveBegin { index, length, digest, offset } = begin;
         let announced = match (length, parse_digest(&digest)?) {
             (Some(length), Some(digest)) => Some((length, digest)),
             (None, None) => None,
             _ => return Err(invalid("give the length and the digest of the state, or neither")),
         };
-        Ok(self.checkpoints.begin(Index(index), announced, offset).await?)
+        Ok((self.checkpoints.begin(Index(index), announced, offset).await?, permit))
     }
 
     pub(in crate::server) async fn resume_checkpoint(

@@ -88,7 +88,12 @@ impl Service {
         };
         let operation =
             trace_headers::inject(operation, context.trace.as_ref(), handle.summary().settings.as_ref());
-        let outcome = handle.propose_and_wait(operation, Some(context.deadline)).await;
+        let outcome = match &context.remote {
+            None => handle.propose_and_wait(operation, Some(context.deadline)).await,
+            Some(remote) => {
+                handle.propose_or_cancel(operation, Some(context.deadline), remote.leader_lost()).await
+            }
+        };
         Ok(convert::appended(outcome.map_err(|error| failure::append_error(&error))?))
     }
 

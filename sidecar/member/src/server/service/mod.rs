@@ -86,6 +86,7 @@ pub(crate) struct Service {
     subscribers: Permits,
     reads: Permits,
     fetches: Permits,
+    remote_uploads: Permits,
     sessions: SessionQuotas,
 }
 
@@ -98,6 +99,7 @@ impl Service {
             subscribers: Permits::new(MAX_SUBSCRIBERS),
             reads: Permits::new(MAX_READS),
             fetches: Permits::new(checkpoints::MAX_FETCHES),
+            remote_uploads: Permits::new(checkpoints::MAX_REMOTE_UPLOADS),
             sessions: SessionQuotas::default(),
         }
     }

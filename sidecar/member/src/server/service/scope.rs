@@ -42,12 +42,23 @@ impl Remote {
         }
     }
 
+    /// Resolves when the connection drains for lack of a leader: a request that waits for one should move to another member.
+    pub(in crate::server) async fn leader_lost(&self) -> Failure {
+        let mut draining = self.draining.clone();
+        let is_lost =
+            |why: &Option<Failure>| why.as_ref().is_some_and(|why| why.reason() == Reason::NoLeader);
+        match draining.wait_for(is_lost).await.ok().and_then(|why| why.clone()) {
+            Some(why) => why,
+            None => failure::stopping(),
+        }
+    }
+
     /// Authorizes an append, and replaces its idempotency key by the one that the log stores.
     pub(super) fn scope_append(&self, request: &mut AppendRequest) -> Result<()> {
         // Each append of a stream is checked on its own.
         self.principal.require("append", Some(Permission::Append))?;
         if request.expected_index.is_some() {
-            // A failed condition reveals the last index.
+            // A condition is a question about the content of the log.
             self.principal.require("conditional append", Some(Permission::Read))?;
         }
         if request.fence.is_some() {
