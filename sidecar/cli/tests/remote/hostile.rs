@@ -71,14 +71,14 @@ async fn denied_http_client_can_finish_sending() {
 async fn stalled_uploads_leave_slots_for_the_own_pod() {
     let secured = Secured::start(1, &[grant("app", &ALL)]).await;
     let token = secured.token("app");
-    let upload = |_| {
+    let start_stalled_upload = || {
         let request =
             http::Request::put("/v1/checkpoints/0").header("authorization", format!("Bearer {token}"));
         let body = axum::body::Body::from_stream(futures::stream::pending::<std::io::Result<Vec<u8>>>());
         tokio::spawn(secured.channel().oneshot(request.body(tonic::body::Body::new(body)).unwrap()))
     };
-    let _stalled: Vec<_> = (0..8).map(upload).collect();
     until("the grant has used up its uploads", || async {
+        start_stalled_upload();
         let status = send(secured.channel(), Some(&token), "PUT", "/v1/checkpoints/0").await.status();
         if status == 429 { Ok(()) } else { Err(status) }
     })
