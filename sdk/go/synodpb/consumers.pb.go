@@ -34,7 +34,7 @@ type RegisterConsumerRequest struct {
 	Index *uint64 `protobuf:"varint,2,opt,name=index,proto3,oneof" json:"index,omitempty"`
 	// How long the consumer may be inactive, in log time, before it is removed: 10 s to 100 years; 0 for no limit. Each
 	// Register, Advance and Seek counts as activity. If unset, a registered consumer keeps its limit and a new one has
-	// none. Needs format level 4.
+	// none.
 	Expiry        *durationpb.Duration `protobuf:"bytes,3,opt,name=expiry,proto3" json:"expiry,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache

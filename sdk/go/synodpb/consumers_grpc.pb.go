@@ -39,7 +39,7 @@ type ConsumersClient interface {
 	Register(ctx context.Context, in *RegisterConsumerRequest, opts ...grpc.CallOption) (*RegisterConsumerResponse, error)
 	// Moves a consumer forward. It never moves one back.
 	Advance(ctx context.Context, in *AdvanceConsumerRequest, opts ...grpc.CallOption) (*AdvanceConsumerResponse, error)
-	// Moves a consumer to any position, also back. Needs format level 4.
+	// Moves a consumer to any position, also back.
 	Seek(ctx context.Context, in *SeekConsumerRequest, opts ...grpc.CallOption) (*SeekConsumerResponse, error)
 	// Removes a consumer. Succeeds if there is none with this name.
 	Remove(ctx context.Context, in *RemoveConsumerRequest, opts ...grpc.CallOption) (*RemoveConsumerResponse, error)
@@ -127,7 +127,7 @@ type ConsumersServer interface {
 	Register(context.Context, *RegisterConsumerRequest) (*RegisterConsumerResponse, error)
 	// Moves a consumer forward. It never moves one back.
 	Advance(context.Context, *AdvanceConsumerRequest) (*AdvanceConsumerResponse, error)
-	// Moves a consumer to any position, also back. Needs format level 4.
+	// Moves a consumer to any position, also back.
 	Seek(context.Context, *SeekConsumerRequest) (*SeekConsumerResponse, error)
 	// Removes a consumer. Succeeds if there is none with this name.
 	Remove(context.Context, *RemoveConsumerRequest) (*RemoveConsumerResponse, error)

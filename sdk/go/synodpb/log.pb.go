@@ -220,7 +220,9 @@ func (x *Sequential) GetAtLeast() uint64 {
 type StaleBounded struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// The maximum age. Required.
-	Max           *durationpb.Duration `protobuf:"bytes,1,opt,name=max,proto3" json:"max,omitempty"`
+	Max *durationpb.Duration `protobuf:"bytes,1,opt,name=max,proto3" json:"max,omitempty"`
+	// As in Sequential: a reader that changes members never goes back in time.
+	AtLeast       uint64 `protobuf:"varint,2,opt,name=at_least,json=atLeast,proto3" json:"at_least,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -262,17 +264,24 @@ func (x *StaleBounded) GetMax() *durationpb.Duration {
 	return nil
 }
 
+func (x *StaleBounded) GetAtLeast() uint64 {
+	if x != nil {
+		return x.AtLeast
+	}
+	return 0
+}
+
 // Entries to append, and how to recognize a retry.
 type AppendRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// The payloads: 1 to 4,096 entries, 1 MiB together.
 	Entries [][]byte `protobuf:"bytes,1,rep,name=entries,proto3" json:"entries,omitempty"`
-	// Entries with headers, instead of `entries`. Headers count against the same limits and need format level 4.
+	// Entries with headers, instead of `entries`. Headers count against the same limits.
 	NewEntries []*NewEntry `protobuf:"bytes,8,rep,name=new_entries,json=newEntries,proto3" json:"new_entries,omitempty"`
 	// Append only if this is the last index of the log; 0 for an empty log.
 	ExpectedIndex *uint64 `protobuf:"varint,2,opt,name=expected_index,json=expectedIndex,proto3,oneof" json:"expected_index,omitempty"`
 	// Append only if no later leadership than this fencing epoch, from WatchRole, has started; otherwise the request fails
-	// with FENCED. Needs format level 3.
+	// with FENCED.
 	Fence *uint64 `protobuf:"varint,7,opt,name=fence,proto3,oneof" json:"fence,omitempty"`
 	// How the log recognizes a retry of this request. If unset, a retry is appended again.
 	//
@@ -959,8 +968,7 @@ type Entry struct {
 	Index uint64 `protobuf:"varint,1,opt,name=index,proto3" json:"index,omitempty"`
 	// The application's data.
 	Payload []byte `protobuf:"bytes,2,opt,name=payload,proto3" json:"payload,omitempty"`
-	// When the leader proposed the entry, by its wall clock; never before the time of the previous entry. Unset for
-	// entries from before format level 4.
+	// When the leader proposed the entry, by its wall clock; never before the time of the previous entry.
 	Time *timestamppb.Timestamp `protobuf:"bytes,3,opt,name=time,proto3" json:"time,omitempty"`
 	// Headers by name.
 	Headers       map[string]string `protobuf:"bytes,4,rep,name=headers,proto3" json:"headers,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"bytes,2,opt,name=value"`
@@ -1786,9 +1794,10 @@ const file_synod_v1_log_proto_rawDesc = "" +
 	"\fLinearizable\"'\n" +
 	"\n" +
 	"Sequential\x12\x19\n" +
-	"\bat_least\x18\x01 \x01(\x04R\aatLeast\";\n" +
+	"\bat_least\x18\x01 \x01(\x04R\aatLeast\"V\n" +
 	"\fStaleBounded\x12+\n" +
-	"\x03max\x18\x01 \x01(\v2\x19.google.protobuf.DurationR\x03max\"\xbb\x02\n" +
+	"\x03max\x18\x01 \x01(\v2\x19.google.protobuf.DurationR\x03max\x12\x19\n" +
+	"\bat_least\x18\x02 \x01(\x04R\aatLeast\"\xbb\x02\n" +
 	"\rAppendRequest\x12\x18\n" +
 	"\aentries\x18\x01 \x03(\fR\aentries\x123\n" +
 	"\vnew_entries\x18\b \x03(\v2\x12.synod.v1.NewEntryR\n" +

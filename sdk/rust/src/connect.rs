@@ -1,14 +1,17 @@
-//! gRPC channels over a Unix socket.
+//! gRPC channels over a Unix socket or to a client port.
 
+use crate::endpoint::{Dialer, Endpoint};
 use crate::error::ConnectError;
-use crate::events::EventSender;
+use crate::events::{EventSender, Io};
 use crate::transport::{Binding, Transport};
 use hyper_util::rt::TokioIo;
-use std::path::Path;
+use std::io;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
+use tokio::net::UnixStream;
 use tokio_util::sync::CancellationToken;
-use tonic::transport::{Channel, Endpoint};
+use tonic::transport::Channel;
 
 /// The environment variable with the socket's path. The operator sets it in every container.
 pub const SOCKET_VARIABLE: &str = "SYNOD_SOCKET";
@@ -22,7 +25,7 @@ const STREAM_WINDOW: u32 = 1 << 20;
 const CONNECTION_WINDOW: u32 = (1 << 31) - 1;
 /// How long a connection with requests in progress may be silent before a keep-alive is sent.
 const KEEP_ALIVE: Duration = Duration::from_secs(10);
-/// How long the member may take to respond a keep-alive.
+/// How long the member may take to respond to a keep-alive.
 const KEEP_ALIVE_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The connections of one client. Appends and checkpoints have separate ones, so that readers cannot block
@@ -43,45 +46,68 @@ pub fn socket_path(address: &Path) -> &Path {
     path.map_or(address, Path::new)
 }
 
-/// Returns the connections to the socket at `path`. Each is opened with its first request.
-///
-/// # Errors
-/// Returns an error if the path is invalid for a socket.
-pub(crate) fn channels(
-    path: &Path,
-    events: &EventSender,
-    binding: &Arc<Binding>,
-) -> Result<Channels, ConnectError> {
-    let channel =
-        || Ok(Transport { channel: channel(path, events, &binding.closed)?, binding: binding.clone() });
-    Ok(Channels { appends: channel()?, requests: channel()?, checkpoints: channel()? })
+/// What a client connects to.
+#[derive(Clone, Debug)]
+pub(crate) enum Target {
+    Socket(PathBuf),
+    Remote(Dialer),
 }
 
-/// Returns a channel to the socket at `path`, which connects with the first request and again after it broke.
-/// Its connection ends when `closed` is cancelled.
-///
-/// # Errors
-/// Returns an error if the path is invalid for a socket.
-pub(crate) fn channel(
-    path: &Path,
-    events: &EventSender,
-    closed: &CancellationToken,
-) -> Result<Channel, ConnectError> {
-    let path = socket_path(path);
-    let length = path.as_os_str().len();
-    if length == 0 || length > PATH_BYTES {
-        return Err(ConnectError::Path { path: path.to_owned(), length });
+impl Target {
+    pub(crate) fn socket(path: &Path) -> Result<Target, ConnectError> {
+        let path = socket_path(path).to_owned();
+        match path.as_os_str().len() {
+            1..=PATH_BYTES => Ok(Target::Socket(path)),
+            length => Err(ConnectError::Path { path, length }),
+        }
     }
-    // The address is not used: HTTP/2 needs an authority, but the connector opens the path.
-    let endpoint = Endpoint::from_static("http://synod.socket")
+
+    async fn dial(&self) -> io::Result<Box<dyn Io>> {
+        match self {
+            Target::Socket(path) => Ok(Box::new(UnixStream::connect(path).await?)),
+            Target::Remote(dialer) => dialer.dial().await,
+        }
+    }
+}
+
+/// Returns an environment variable; an empty one counts as not set.
+fn variable(name: &str) -> Option<PathBuf> {
+    std::env::var_os(name).filter(|value| !value.is_empty()).map(PathBuf::from)
+}
+
+/// Returns the endpoint in the environment, unless that names a socket.
+pub(crate) fn endpoint_from_env() -> Option<Endpoint> {
+    let url = variable("SYNOD_ENDPOINT").filter(|url| socket_path(url) == url)?;
+    let endpoint = Endpoint::new(url.to_string_lossy());
+    let endpoint = variable("SYNOD_TOKEN_FILE").into_iter().fold(endpoint, Endpoint::token_file);
+    Some(variable("SYNOD_CA_FILE").into_iter().fold(endpoint, Endpoint::ca_file))
+}
+
+/// Returns the socket in the environment, if that has no endpoint.
+pub(crate) fn socket_from_env() -> Option<PathBuf> {
+    variable(SOCKET_VARIABLE).or_else(|| variable("SYNOD_ENDPOINT"))
+}
+
+/// Returns the connections of a client. Each is opened with its first request.
+pub(crate) fn channels(target: &Target, events: &EventSender, binding: &Arc<Binding>) -> Channels {
+    let channel =
+        || Transport { channel: channel(target, events, &binding.closed), binding: binding.clone() };
+    Channels { appends: channel(), requests: channel(), checkpoints: channel() }
+}
+
+/// Returns a channel that connects with the first request and again after it broke. Its connection ends when `closed` is
+/// cancelled.
+pub(crate) fn channel(target: &Target, events: &EventSender, closed: &CancellationToken) -> Channel {
+    // The address is not used: HTTP/2 needs an authority, but the connector opens the target.
+    let endpoint = Channel::from_static("http://synod.socket")
         .connect_timeout(Duration::from_secs(5))
         .http2_keep_alive_interval(KEEP_ALIVE)
         .keep_alive_timeout(KEEP_ALIVE_TIMEOUT)
         .initial_stream_window_size(STREAM_WINDOW)
         .initial_connection_window_size(CONNECTION_WINDOW);
-    let (path, events, closed) = (path.to_owned(), events.clone(), closed.clone());
-    Ok(endpoint.connect_with_connector_lazy(tower::service_fn(move |_| {
-        let (path, events, closed) = (path.clone(), events.clone(), closed.clone());
-        async move { events.connect(&path, closed).await.map(TokioIo::new) }
-    })))
+    let (target, events, closed) = (target.clone(), events.clone(), closed.clone());
+    endpoint.connect_with_connector_lazy(tower::service_fn(move |_| {
+        let (target, events, closed) = (target.clone(), events.clone(), closed.clone());
+        async move { events.monitor(target.dial().await, closed).map(TokioIo::new) }
+    }))
 }

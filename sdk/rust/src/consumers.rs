@@ -39,7 +39,7 @@ pub struct RegisterOptions {
     pub index: Option<u64>,
     /// How long it may be inactive, in log time, before it is removed: 10 s or more; zero means never.
     /// Registering, advancing and seeking count as activity. With `None`, a registered consumer keeps its
-    /// expiry, and a new one has none. Needs format level 4.
+    /// expiry, and a new one has none.
     pub expiry: Option<Duration>,
 }
 

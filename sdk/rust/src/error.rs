@@ -5,13 +5,16 @@ use std::time::Duration;
 use synod_proto::v1::{Failure, MemberState, Outcome, Reason};
 use tonic::{Code, Status};
 
-/// Why the path of the socket cannot be used.
+/// Why a client cannot be created.
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum ConnectError {
-    /// The environment variable is not set.
-    #[error("SYNOD_SOCKET is not set: in a pod the operator sets it; elsewhere name a member's socket")]
+    /// Neither `SYNOD_SOCKET` nor `SYNOD_ENDPOINT` is set.
+    #[error("SYNOD_SOCKET is not set: in a pod the operator sets it; elsewhere set it or SYNOD_ENDPOINT")]
     NoVariable,
+    /// The endpoint, its token file or its CA file cannot be used.
+    #[error("{0}")]
+    Endpoint(String),
     /// The path is empty or too long for a socket.
     #[error("{} is {length} bytes long: a socket path has between 1 and 107 bytes", path.display())]
     Path {
@@ -88,7 +91,7 @@ impl RequestError {
     /// Returns whether no member answered: the connection failed, or nothing came before the deadline. A
     /// member that responds says what it waits for, also at the deadline.
     pub fn is_no_response(&self) -> bool {
-        self.reason == Reason::Transport || self.is_late
+        matches!(self.reason, Reason::Transport | Reason::Unreachable) || self.is_late
     }
 
     /// Returns whether the SDK rejected an argument, and sent nothing.
@@ -102,12 +105,17 @@ impl RequestError {
 
     /// Returns the error of every request of a closed client.
     pub(crate) fn closed() -> RequestError {
-        RequestError::from_failure(crate::transport::closed())
+        RequestError::from_failure(closed())
     }
 
     /// Whether no request of this client can succeed any more.
     pub(crate) fn ends_client(&self) -> bool {
         matches!(self.reason, Reason::OtherLog | Reason::Closed)
+    }
+
+    /// Whether the token or the grant does not allow the request. A retry does not help, but a later request may succeed.
+    pub(crate) fn is_denial(&self) -> bool {
+        matches!(self.reason, Reason::Unauthenticated | Reason::PermissionDenied)
     }
 
     /// Returns an error that this client detected.
@@ -149,6 +157,11 @@ impl RequestError {
             _ => matches!(self.code, Code::Unavailable | Code::Aborted | Code::DeadlineExceeded),
         }
     }
+}
+
+/// The failure of every request of a closed client.
+pub(crate) fn closed() -> Failure {
+    Failure::new(Reason::Closed, "the client is closed: create a new one")
 }
 
 /// Converts the status of a failed request. This is not a `From` impl, which would expose the transport's type.

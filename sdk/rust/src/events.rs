@@ -6,7 +6,6 @@ use std::io::{self, IoSlice};
 use std::pin::Pin;
 use std::task::{Context, Poll};
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
-use tokio::net::UnixStream;
 use tokio::sync::broadcast;
 use tokio::sync::broadcast::error::RecvError;
 use tokio_util::sync::{CancellationToken, WaitForCancellationFutureOwned};
@@ -62,13 +61,13 @@ impl EventSender {
         drop(self.0.send(event));
     }
 
-    /// Connects, and reports the result and later the end of the connection.
-    pub(crate) async fn connect(
+    /// Reports the result of an attempt to connect, and later the end of the connection.
+    pub(crate) fn monitor(
         &self,
-        path: &std::path::Path,
+        dialed: io::Result<Box<dyn Io>>,
         closed: CancellationToken,
     ) -> io::Result<MonitoredConnection> {
-        match UnixStream::connect(path).await {
+        match dialed {
             Ok(stream) => {
                 self.send(ConnectionEvent::Connected);
                 Ok(MonitoredConnection {
@@ -97,10 +96,14 @@ impl EventSender {
     }
 }
 
+/// A Unix, TCP or TLS stream.
+pub(crate) trait Io: AsyncRead + AsyncWrite + Unpin + Send {}
+
+impl<S: AsyncRead + AsyncWrite + Unpin + Send> Io for S {}
+
 /// A connection that reports its end.
-#[derive(Debug)]
 pub(crate) struct MonitoredConnection {
-    stream: UnixStream,
+    stream: Box<dyn Io>,
     events: EventSender,
     /// Ends the connection of a closed client, even if the application still holds a subscription on it.
     closed: Pin<Box<WaitForCancellationFutureOwned>>,

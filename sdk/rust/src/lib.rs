@@ -1,4 +1,4 @@
-//! The Rust SDK for a Synod socket.
+//! The Rust SDK for Synod, a replicated log.
 //!
 //! ```no_run
 //! # async fn example() -> Result<(), Box<dyn std::error::Error>> {
@@ -70,8 +70,8 @@
 //!
 //! No feature is on by default. `checkpoints` saves and fetches application states. `machine` has replicated
 //! state machines: a whole replicated application in some forty lines. `testing` runs a real cluster for
-//! your tests, and breaks it. `wire` exposes the generated gRPC clients, which this crate's version does not
-//! cover.
+//! your tests, and injects faults. `tls` connects directly to an `https://` [`Endpoint`]. `wire` exposes the generated gRPC
+//! clients, which this crate's version does not cover.
 #![forbid(unsafe_code)]
 
 mod append;
@@ -79,6 +79,7 @@ mod append;
 mod checkpoints;
 mod connect;
 mod consumers;
+mod endpoint;
 mod error;
 mod events;
 #[cfg(feature = "machine")]
@@ -98,6 +99,7 @@ pub use append::{AppendOptions, Appended, IdempotencyKey, NewEntry, Repeats};
 pub use checkpoints::{Checkpoint, Checkpoints, Fetched, ListedCheckpoint, Progress};
 pub use connect::{SOCKET_VARIABLE, socket_path};
 pub use consumers::{Consumer, ConsumerList, Consumers, RegisterOptions, Registered};
+pub use endpoint::Endpoint;
 #[cfg(feature = "checkpoints")]
 pub use error::CheckpointError;
 pub use error::{AppendError, ConnectError, RequestError};
@@ -108,14 +110,17 @@ pub use status::{MemberState, Role, Status, Tail};
 pub use synod_proto::v1::{Outcome, Reason};
 
 use bytes::Bytes;
+use connect::Target;
 use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
+use synod_proto::v1::cluster_client::ClusterClient;
+use synod_proto::v1::{Failure, ServerInfoRequest, StatusRequest};
 use tonic::codegen::http::HeaderValue;
 use transport::{Binding, LOG_HEADER};
 
-/// A connection to one member's socket. Cheap to clone; clones share the connection.
+/// A connection to a log, through a socket or an [`Endpoint`]. Cheap to clone; clones share the connection.
 #[derive(Clone, Debug)]
 pub struct Client {
     channels: connect::Channels,
@@ -129,15 +134,18 @@ pub struct Client {
 }
 
 impl Client {
-    /// Connects to the socket in the environment variable `SYNOD_SOCKET`.
+    /// Connects to the [`Endpoint`] in `SYNOD_ENDPOINT`, with `SYNOD_TOKEN_FILE` and `SYNOD_CA_FILE`, or else to the socket
+    /// in `SYNOD_SOCKET`. A `unix://` endpoint is used only if `SYNOD_SOCKET` is not set.
     ///
     /// The first request opens the connection, and a later one reopens it if it broke.
     ///
     /// # Errors
-    /// Returns an error if the variable is not set, or contains a path that is invalid for a socket.
+    /// Returns an error if neither variable is set; see also [`Client::connect`] and [`Client::connect_to`].
     pub fn connect_from_env() -> Result<Client, ConnectError> {
-        let path = std::env::var_os(SOCKET_VARIABLE).ok_or(ConnectError::NoVariable)?;
-        Self::connect(path)
+        match connect::endpoint_from_env() {
+            Some(endpoint) => Self::connect_to(endpoint),
+            None => Self::connect(connect::socket_from_env().ok_or(ConnectError::NoVariable)?),
+        }
     }
 
     /// Connects to the socket at `path`, which may begin with `unix://`; see [`Client::connect_from_env`].
@@ -148,13 +156,28 @@ impl Client {
     /// # Panics
     /// Panics outside a Tokio runtime.
     pub fn connect(path: impl AsRef<Path>) -> Result<Client, ConnectError> {
-        let events = events::EventSender::new();
-        let binding = Arc::default();
-        let channels = connect::channels(path.as_ref(), &events, &binding)?;
+        Ok(Self::new(&Target::socket(path.as_ref())?, Binding::default()))
+    }
+
+    /// Connects directly to the client port of a log.
+    ///
+    /// # Errors
+    /// Returns an error if the URL is invalid, a file cannot be used, or the token would cross a network in plaintext.
+    ///
+    /// # Panics
+    /// Panics outside a Tokio runtime.
+    pub fn connect_to(endpoint: Endpoint) -> Result<Client, ConnectError> {
+        let (dialer, token) = endpoint.open()?;
+        Ok(Self::new(&Target::Remote(dialer), Binding { token, ..Binding::default() }))
+    }
+
+    fn new(target: &Target, binding: Binding) -> Client {
+        let (events, binding) = (events::EventSender::new(), Arc::new(binding));
+        let channels = connect::channels(target, &events, &binding);
         let seen = Arc::new(AtomicU64::new(0));
         let appender =
             append::Appender::start(channels.appends.clone(), channels.requests.clone(), seen.clone());
-        Ok(Client { channels, timeout: retry::DEFAULT_TIMEOUT, appender, seen, events, binding })
+        Client { channels, timeout: retry::DEFAULT_TIMEOUT, appender, seen, events, binding }
     }
 
     /// Binds this client and its clones to a log id that was stored with an index. If the member has another log, every
@@ -180,7 +203,14 @@ impl Client {
     /// See [`RequestError`].
     pub async fn log_id(&self) -> Result<String, RequestError> {
         if self.binding.log_id.get().is_none() {
-            read::tail(&self.channels.requests, self.timeout, Some(read::sequential(0))).await?;
+            // Every grant allows this request.
+            let send = |request| async {
+                let response =
+                    ClusterClient::new(self.channels.requests.clone()).server_info(request).await?;
+                let no_log = || Failure::new(Reason::NotActive, "this member belongs to no cluster yet");
+                self.binding.log_id.get().map(|_| response).ok_or_else(|| no_log().to_status())
+            };
+            retry::with_retries(self.timeout, ServerInfoRequest {}, send).await?;
         }
         let id = self.binding.log_id.get().and_then(|id| id.to_str().ok());
         id.map(str::to_owned)
@@ -232,10 +262,10 @@ impl Client {
         self.appender.append(entries, options, self.timeout).await
     }
 
-    /// Appends entries that may have headers, with options. Headers need format level 4 of the log.
+    /// Appends entries that may have headers, with options.
     ///
     /// # Errors
-    /// See [`AppendError`]; `Reason::FormatLevel` if the log is below that level.
+    /// See [`AppendError`].
     pub async fn append_entries(
         &self,
         entries: Vec<NewEntry>,
@@ -335,7 +365,7 @@ impl Client {
     /// # Errors
     /// See [`RequestError`].
     pub async fn status(&self) -> Result<Status, RequestError> {
-        let cluster = synod_proto::v1::cluster_client::ClusterClient::new(self.channels.requests.clone());
+        let cluster = ClusterClient::new(self.channels.requests.clone());
         let send = |request| {
             let mut cluster = cluster.clone();
             async move {
@@ -345,6 +375,6 @@ impl Client {
                 Ok(response.map(|status| Status::new(status, log_id)))
             }
         };
-        retry::with_retries(self.timeout, synod_proto::v1::StatusRequest {}, send).await
+        retry::with_retries(self.timeout, StatusRequest {}, send).await
     }
 }

@@ -3,6 +3,7 @@
 use crate::error::RequestError;
 use backon::{BackoffBuilder, ExponentialBackoff, ExponentialBuilder};
 use std::time::Duration;
+use synod_proto::v1::Reason;
 use tokio::time::Instant;
 use tonic::{Request, Response, Status};
 
@@ -75,8 +76,10 @@ where
             Ok(response) => return Ok(response.into_inner()),
             Err(status) => RequestError::from_status(&status),
         };
-        // The last attempt may be too short for a response. Then the previous error is the more useful one.
-        let error = previous.take().filter(|_| error.is_late && left < SHORT).unwrap_or(error);
+        // The last attempt may be too short for a response. Then the previous error is the more useful one, as is the
+        // cause that a proxy has reported.
+        let is_better = |previous: &RequestError| left < SHORT || previous.reason == Reason::Unreachable;
+        let error = previous.take().filter(|previous| error.is_late && is_better(previous)).unwrap_or(error);
         let wait = error.retry_after.unwrap_or(backoff.next_delay());
         if !error.is_resumable() || Instant::now() + wait >= deadline {
             return Err(error);

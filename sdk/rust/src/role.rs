@@ -23,6 +23,9 @@ pub struct Leadership {
     pub fencing_epoch: u64,
     /// The id of the leader, if known.
     pub leader: Option<u64>,
+    /// The member serves this client through its client port, so the client never leads. False while the member cannot be
+    /// reached.
+    pub remote: bool,
 }
 
 /// A stream that reports whether the member leads, now and after each change. If the connection breaks, it
@@ -93,17 +96,18 @@ impl RoleWatcher {
     async fn advance(&mut self) -> Result<Leadership, RequestError> {
         loop {
             let change = match self.message().await {
-                Ok(Some(WatchRoleResponse { leads, fencing_epoch, leader, .. })) => {
+                Ok(Some(WatchRoleResponse { leads, fencing_epoch, leader, remote, .. })) => {
                     self.backoff.reset();
                     // A member that has just restarted may have applied less than before.
                     // A leader keeps its own epoch: a lower one means that the log was replaced.
                     let fencing_epoch = if leads { fencing_epoch } else { fencing_epoch.max(self.epoch()) };
-                    self.if_changed(Leadership { leads, fencing_epoch, leader })
+                    self.if_changed(Leadership { leads, fencing_epoch, leader, remote })
                 }
                 Err(error) if self.is_final(&error) => return Err(error),
                 Ok(None) | Err(_) => {
                     self.stream = None;
-                    let disconnected = Leadership { leads: false, fencing_epoch: self.epoch(), leader: None };
+                    let disconnected =
+                        Leadership { leads: false, fencing_epoch: self.epoch(), leader: None, remote: false };
                     let change = self.if_changed(disconnected);
                     if change.is_none() {
                         tokio::time::sleep(self.backoff.next_delay()).await;

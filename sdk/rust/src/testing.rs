@@ -69,8 +69,20 @@ impl Cluster {
     /// # Errors
     /// See [`Cluster::start`].
     pub async fn start_with(program: impl Into<OsString>, members: usize) -> Result<Cluster> {
-        let program = program.into();
-        blocking(move || start(program, members)).await
+        Cluster::start_with_options(program, members, &[]).await
+    }
+
+    /// Like [`Cluster::start_with`], with more options of `synod dev`, such as `--listen`.
+    ///
+    /// # Errors
+    /// See [`Cluster::start`].
+    pub async fn start_with_options(
+        program: impl Into<OsString>,
+        members: usize,
+        options: &[String],
+    ) -> Result<Cluster> {
+        let (program, options) = (program.into(), options.to_vec());
+        blocking(move || start(program, members, &options)).await
     }
 
     /// The socket of a member. Members are numbered from 0.
@@ -233,10 +245,10 @@ async fn blocking<T: Send + 'static>(work: impl FnOnce() -> Result<T> + Send + '
     tokio::task::spawn_blocking(work).await.map_err(Error::other)?
 }
 
-fn start(program: OsString, members: usize) -> Result<Cluster> {
+fn start(program: OsString, members: usize, options: &[String]) -> Result<Cluster> {
     let directory = tempfile::Builder::new().prefix("synod-").tempdir()?;
     let mut command = Command::new(&program);
-    command.args(["dev", "--replicas", &members.to_string(), "--dir"]).arg(directory.path());
+    command.args(["dev", "--replicas", &members.to_string(), "--dir"]).arg(directory.path()).args(options);
     let process = command.stdin(Stdio::null()).stdout(Stdio::piped()).spawn().map_err(|error| {
         let advice = "name the program synod in SYNOD, or put it on the PATH";
         Error::new(error.kind(), format!("{}: {error}: {advice}", program.display()))

@@ -1,5 +1,8 @@
-//! The layer under every request: it binds the client to one log, and rejects requests once the client is closed.
+//! The layer under every request: it adds the token, binds the client to one log, and rejects requests once the client is
+//! closed.
 
+use crate::endpoint::TokenFile;
+use crate::error::{RequestError, closed};
 use futures::future::BoxFuture;
 use std::sync::{Arc, OnceLock};
 use std::task::{Context, Poll};
@@ -7,6 +10,7 @@ use synod_proto::v1::{Failure, Reason};
 use tokio_util::sync::CancellationToken;
 use tonic::body::Body;
 use tonic::codegen::StdError;
+use tonic::codegen::http::header::AUTHORIZATION;
 use tonic::codegen::http::{HeaderValue, Request, Response};
 use tonic::transport::Channel;
 use tower::{Service, ServiceExt};
@@ -23,6 +27,8 @@ pub(crate) struct Binding {
     pub(crate) log_id: OnceLock<HeaderValue>,
     /// Cancelled when the client is closed.
     pub(crate) closed: CancellationToken,
+    /// The token of a direct client.
+    pub(crate) token: Option<TokenFile>,
 }
 
 /// One connection of a client, for the generated gRPC clients.
@@ -32,9 +38,10 @@ pub(crate) struct Transport {
     pub(crate) binding: Arc<Binding>,
 }
 
-/// The failure of every request of a closed client.
-pub(crate) fn closed() -> Failure {
-    Failure::new(Reason::Closed, "the client is closed: create a new one")
+/// Whether the member denied a request before it began. Such a response has its status in the headers.
+fn is_denial(response: &Response<Body>) -> bool {
+    let status = tonic::Status::from_header_map(response.headers());
+    status.is_some_and(|status| RequestError::from_status(&status).is_denial())
 }
 
 impl Service<Request<Body>> for Transport {
@@ -54,12 +61,23 @@ impl Service<Request<Body>> for Transport {
         if let Some(id) = &sent {
             request.headers_mut().insert(LOG_HEADER, id.clone());
         }
+        let token = binding.token.as_ref().map(TokenFile::header);
+        if let Some(token) = &token {
+            request.headers_mut().insert(AUTHORIZATION, token.clone());
+        }
         Box::pin(async move {
             let response = tokio::select! {
                 biased;
                 () = binding.closed.cancelled() => return Err(closed().to_status().into()),
                 response = channel.oneshot(request) => response?,
             };
+            if let Some(file) = &binding.token
+                && is_denial(&response)
+                && Some(file.reload()) != token
+            {
+                let message = "the token was replaced during the request: retry";
+                return Err(Failure::new(Reason::TokenExpired, message).to_status().into());
+            }
             // The member has checked an id that was sent. Otherwise another response may have bound the client meanwhile.
             if let Some(id) = response.headers().get(LOG_HEADER).filter(|_| sent.is_none())
                 && binding.log_id.get_or_init(|| id.clone()) != id

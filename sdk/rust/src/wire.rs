@@ -5,6 +5,7 @@
 //! minor version of this crate may therefore break code that uses it. No other part of the crate exposes
 //! them.
 
+use crate::connect::{self, Target};
 use crate::error::failed;
 use crate::events::EventSender;
 use crate::retry::{ATTEMPT_TIMEOUT, deadline_after};
@@ -24,7 +25,7 @@ use tonic::{Request, Status};
 /// # Errors
 /// Returns an error if the path is invalid for a socket.
 pub fn channel(path: &Path) -> Result<Channel, ConnectError> {
-    crate::connect::channel(path, &EventSender::new(), &CancellationToken::new())
+    Ok(connect::channel(&Target::socket(path)?, &EventSender::new(), &CancellationToken::new()))
 }
 
 /// Converts the status of a failed request into an error.

@@ -1,4 +1,4 @@
-//! How the commands find a member on this machine.
+//! How the commands find a member.
 
 use super::failure::FailureKind;
 use super::units;
@@ -9,7 +9,7 @@ use std::os::unix::net::UnixStream;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 use synod_client::wire::channel;
-use synod_client::{Client, Consistency};
+use synod_client::{Client, Consistency, Endpoint, Reason};
 use synod_member::member::ADMIN_SOCKET;
 use synod_paxos::types::{ClusterId, Digest, MemberId, ParseError};
 use synod_proto::admin::v1::admin_client::AdminClient;
@@ -17,22 +17,75 @@ use synod_proto::admin::v1::local_client::LocalClient;
 use tonic::Status;
 use tonic::transport::Channel;
 
-/// A member's socket.
+/// The socket in a pod.
+const DEFAULT_SOCKET: &str = "/run/synod/synod.sock";
+
+/// A member's socket, or the client port of a log.
 #[derive(Clone, Debug, Args)]
 pub(super) struct Socket {
-    /// The member's socket: a path, or unix://PATH.
-    #[arg(long, env = "SYNOD_SOCKET", default_value = "/run/synod/synod.sock", value_name = "PATH", value_parser = parse_socket)]
-    pub(super) socket: PathBuf,
+    /// The member's socket: a path, or unix://PATH. Default: $SYNOD_SOCKET, or /run/synod/synod.sock.
+    #[arg(long, value_name = "PATH", value_parser = parse_socket)]
+    socket: Option<PathBuf>,
+    /// Connect directly to the log's client port instead of a socket. Default: $SYNOD_ENDPOINT.
+    #[arg(long, value_name = "https://HOST:PORT", conflicts_with = "socket")]
+    endpoint: Option<String>,
+    /// A file that contains the bearer token for the endpoint. Default: $SYNOD_TOKEN_FILE.
+    #[arg(long, value_name = "FILE", conflicts_with = "socket")]
+    token_file: Option<PathBuf>,
+    /// A file that contains the log's CA bundle; required for https. Default: $SYNOD_CA_FILE.
+    #[arg(long, value_name = "FILE", conflicts_with = "socket")]
+    ca_file: Option<PathBuf>,
     /// Fail reads and writes with OTHER_LOG unless the log has this id, which `status` shows as the cluster. Store it with any index that a
     /// script keeps: after a restore, the same index is another entry.
     #[arg(long, env = "SYNOD_LOG_ID", value_name = "UUID", value_parser = parse_cluster)]
     log_id: Option<ClusterId>,
 }
 
+/// Returns an environment variable; an empty one counts as not set.
+fn variable(name: &str) -> Option<PathBuf> {
+    std::env::var_os(name).filter(|value| !value.is_empty()).map(PathBuf::from)
+}
+
+/// What a command connects to.
+enum Target {
+    Socket(PathBuf),
+    Endpoint(String),
+}
+
 impl Socket {
+    /// Applies the precedence of the SDKs (docs: sdk-contract.md, "Connecting"), which clap's `env` cannot express.
+    fn target(&self) -> Target {
+        let is_socket = |url: &PathBuf| synod_client::socket_path(url) != url;
+        let given = self.endpoint.clone().map(PathBuf::from);
+        let socket = match (&self.socket, given.clone().or_else(|| variable("SYNOD_ENDPOINT"))) {
+            (Some(socket), _) => socket.clone(),
+            (None, Some(url)) if !is_socket(&url) => return Target::Endpoint(url.display().to_string()),
+            (None, url) => {
+                given.or_else(|| variable("SYNOD_SOCKET")).or(url).unwrap_or(DEFAULT_SOCKET.into())
+            }
+        };
+        Target::Socket(synod_client::socket_path(&socket).to_owned())
+    }
+
+    fn connect(&self) -> anyhow::Result<Client> {
+        let url = match self.target() {
+            Target::Endpoint(url) => url,
+            Target::Socket(path) if self.token_file.is_none() && self.ca_file.is_none() => {
+                return Ok(Client::connect(path)?);
+            }
+            Target::Socket(_) => {
+                anyhow::bail!("--token-file and --ca-file need --endpoint or SYNOD_ENDPOINT")
+            }
+        };
+        let token_file = self.token_file.clone().or_else(|| variable("SYNOD_TOKEN_FILE"));
+        let ca_file = self.ca_file.clone().or_else(|| variable("SYNOD_CA_FILE"));
+        let endpoint = token_file.into_iter().fold(Endpoint::new(url), Endpoint::token_file);
+        Ok(Client::connect_to(ca_file.into_iter().fold(endpoint, Endpoint::ca_file))?)
+    }
+
     /// Returns a client with this request timeout.
     pub(super) fn client(&self, timeout: Duration) -> anyhow::Result<Client> {
-        let client = Client::connect(&self.socket)?.timeout(timeout);
+        let client = self.connect()?.timeout(timeout);
         Ok(match &self.log_id {
             Some(id) => client.with_log_id(&id.to_string())?,
             None => client,
@@ -41,7 +94,14 @@ impl Socket {
 
     /// Adds advice to a request's error if no member responds.
     pub(super) fn explain(&self, error: impl Into<anyhow::Error>) -> anyhow::Error {
-        explain(error.into(), &self.socket, "Name it with --socket or SYNOD_SOCKET")
+        let error = error.into();
+        match self.target() {
+            Target::Socket(path) => explain(error, &path, "Name it with --socket or SYNOD_SOCKET"),
+            Target::Endpoint(url) if FailureKind::of(&error) == FailureKind::Unreachable => {
+                error.context(format!("cannot connect to a member at {url}"))
+            }
+            Target::Endpoint(_) => error,
+        }
     }
 }
 
@@ -71,7 +131,11 @@ impl Member {
 
 /// Waits until the member is active, so that a long-running command fails early if it is not.
 pub(super) async fn wait_until_active(client: &Client, socket: &Socket) -> anyhow::Result<()> {
-    client.tail(Consistency::Sequential).await.map(drop).map_err(|error| socket.explain(error))
+    match client.tail(Consistency::Sequential).await {
+        // A grant without `read` may still allow the command.
+        Err(error) if error.reason != Reason::PermissionDenied => Err(socket.explain(error)),
+        _ => Ok(()),
+    }
 }
 
 fn explain(error: anyhow::Error, socket: &Path, advice: &str) -> anyhow::Error {

@@ -146,6 +146,8 @@ pub(super) async fn append(options: AppendOptions) -> anyhow::Result<()> {
         };
         let appended = append_once(&client, with_headers(entries, &headers), how).await;
         let appended = appended.map_err(|error| options.socket.explain(error))?;
+        // A client without the permission `read` has used a session.
+        client.close().await;
         let printed = print_indexes(&mut std::io::stdout().lock(), &appended, options.output, true);
         return printed.with_context(|| {
             let Appended { first_index, last_index, .. } = appended;

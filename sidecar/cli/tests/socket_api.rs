@@ -201,7 +201,7 @@ async fn serves_nothing(member: &Member, state: MemberState) {
     let kinds = [
         Kind::Linearizable(v1::Linearizable {}),
         Kind::Sequential(v1::Sequential { at_least: 0 }),
-        Kind::StaleBounded(v1::StaleBounded { max }),
+        Kind::StaleBounded(v1::StaleBounded { max, at_least: 0 }),
     ];
     let mut rejections = Vec::new();
     for kind in kinds {

@@ -23,8 +23,7 @@ pub struct JsonEntry {
     /// The payload in base64 with padding, if it is not UTF-8.
     #[serde(skip_serializing_if = "Option::is_none")]
     base64: Option<String>,
-    /// When the leader proposed it (RFC 3339, UTC); never before the previous entry. Absent for entries from
-    /// before format level 4.
+    /// When the leader proposed it (RFC 3339, UTC); never before the previous entry.
     #[serde(skip_serializing_if = "Option::is_none")]
     time: Option<String>,
     /// Headers by name; absent if there are none.

@@ -203,7 +203,7 @@ pub(crate) async fn read(options: &ReadOptions) -> anyhow::Result<Outcome> {
         ReadConsistency::Sequential => Kind::Sequential(v1::Sequential { at_least: from }),
         ReadConsistency::StaleBounded => {
             let max = Some(synod_proto::duration(Duration::from_secs(1)));
-            Kind::StaleBounded(v1::StaleBounded { max })
+            Kind::StaleBounded(v1::StaleBounded { max, at_least: 0 })
         }
     };
     let consistency_wanted = Some(v1::Consistency { kind: Some(kind) });

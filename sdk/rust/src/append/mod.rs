@@ -306,7 +306,13 @@ impl Appender {
         loop {
             if minted_at == 0 || refreshed {
                 let consistency = if refreshed { None } else { Some(read::sequential(0)) };
-                minted_at = self.last_index(consistency, deadline).await?;
+                minted_at = match self.last_index(consistency, deadline).await {
+                    // Without the permission `read` the last index is unknown, and only a session is safe.
+                    Err(AppendError::NotAppended(error)) if error.reason == Reason::PermissionDenied => {
+                        return self.ordered(content, condition, deadline).await;
+                    }
+                    index => index?,
+                };
             }
             let key = v1::IdempotencyKey { key: self.minter.key(), minted_at: Some(minted_at) };
             let request = condition.request(content.clone(), Some(Identity::Key(key)));
@@ -355,7 +361,7 @@ impl Appender {
             return Err(AppendError::NotAppended(too_slow()));
         };
         let mut backoff = append_backoff();
-        let mut maybe_appended = false;
+        let (mut maybe_appended, mut proxy_error) = (false, None);
         loop {
             let error = match self.attempt(request.clone(), deadline).await {
                 Attempt::Appended(appended) => return Ok(appended),
@@ -385,9 +391,15 @@ impl Appender {
                 return Err(AppendError::OutcomeUnknown(error));
             }
             let wake = Instant::now() + retry_delay(&error, &mut backoff);
-            if wake >= deadline || error.ends_client() {
+            if error.ends_client() || error.is_denial() {
                 return Err(final_error(error, maybe_appended));
             }
+            if wake >= deadline {
+                // A proxy that is still dialing says nothing; the cause of its previous failure says more.
+                let cause = proxy_error.filter(|_| error.reason == Reason::OutcomeUnknown);
+                return Err(final_error(cause.unwrap_or(error), maybe_appended));
+            }
+            proxy_error = Some(error).filter(|error| error.reason == Reason::Unreachable);
             tokio::time::sleep_until(wake).await;
         }
     }

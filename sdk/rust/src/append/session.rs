@@ -193,7 +193,9 @@ impl Ordered {
                 drop(job.response.send(Err(AppendError::NotAppended(error.clone()))));
             }
         }
-        self.last_error = Some(error);
+        // A proxy that is still dialing says nothing; the cause of its previous failure says more.
+        let cause = self.last_error.take().filter(|last| error.is_late && last.reason == Reason::Unreachable);
+        self.last_error = cause.or(Some(error));
         is_transient
     }
 

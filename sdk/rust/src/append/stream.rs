@@ -251,6 +251,13 @@ impl Pump {
             }
         }
         self.ordered.on_disconnect(error);
+        if error.ends_client() || error.is_denial() {
+            self.ordered.abandon(error);
+        }
+        if error.is_denial() {
+            // The session may have a gap now, or belong to another grant. It expires by itself.
+            self.ordered = Ordered::new();
+        }
         self.pause_session(None);
     }
 
@@ -263,11 +270,7 @@ impl Pump {
                     // A caller that gave up no longer listens.
                     drop(sessionless.response.send(Attempt::NotSent(error.clone())));
                 }
-                self.ordered.on_disconnect(&error);
-                if error.ends_client() {
-                    self.ordered.abandon(&error);
-                }
-                self.pause_session(None);
+                self.on_disconnect(&error);
             }
         }
     }

@@ -43,7 +43,8 @@ pub trait Machine: Send + Sync + 'static {
     fn restore(&mut self, state: &[u8]) -> Result<(), Box<dyn std::error::Error + Send + Sync>>;
 }
 
-/// When a replica saves checkpoints. Only the one beside the leader saves.
+/// When a replica saves checkpoints. Beside members, only the leader's saves. A remote replica saves if its grant allows it
+/// and no other replica has.
 #[derive(Clone, Copy, Debug)]
 pub struct ReplicaOptions {
     /// After so many entries; `None`: not because of their number. Default: 10,000.

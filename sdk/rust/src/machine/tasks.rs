@@ -6,6 +6,7 @@ use crate::retry::LONGEST;
 use crate::{Client, Entry, Reason, Subscription};
 use futures::TryStreamExt;
 use std::convert::Infallible;
+use std::hash::{BuildHasher, RandomState};
 use std::io::Cursor;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::Arc;
@@ -15,6 +16,8 @@ use tokio::time::Instant;
 
 /// Pause before a failed request of a running replica is retried.
 const PAUSE: Duration = Duration::from_secs(1);
+/// Longest delay of a remote replica before it saves a checkpoint.
+const MAX_JITTER_MS: u64 = 2_000;
 
 /// Runs a method of the machine, and turns its error or panic into the replica's failure.
 fn guarded<T>(
@@ -54,7 +57,11 @@ async fn newest_checkpoint<M: Machine>(
     // Unlike a transfer, this ends at the client's timeout.
     if checkpoints.list().await?.is_empty() {
         let (_, initial) = snapshot(shared)?;
-        match checkpoints.save(0, Cursor::new(initial)).await.map_err(request_error) {
+        match checkpoints.save(0, Cursor::new(initial.clone())).await.map_err(request_error) {
+            Err(error) if error.reason == Reason::PermissionDenied => {
+                tracing::warn!(%error, "the log has no checkpoint, so retention may trim entries that replicas need");
+                return Ok((0, initial));
+            }
             // Another replica may have saved a real one meanwhile.
             Err(error) if error.reason == Reason::Compacted && checkpoints.list().await?.is_empty() => {
                 let message = "the log was trimmed without a checkpoint, so the state cannot be rebuilt: restore a backup, or \
@@ -154,7 +161,7 @@ fn apply_one<M: Machine>(shared: &Shared<M>, entry: &Entry) -> Result<(), Replic
     Ok(())
 }
 
-/// Saves checkpoints while this member leads.
+/// Saves checkpoints while this member leads, or the client is remote.
 pub(super) async fn save<M: Machine>(
     log: Client,
     shared: Arc<Shared<M>>,
@@ -163,19 +170,28 @@ pub(super) async fn save<M: Machine>(
 ) {
     let mut roles = log.watch_role();
     let mut applied = shared.applied.subscribe();
-    let (mut leads, mut saved_at, mut not_before) = (false, Instant::now(), Instant::now());
+    let (mut leads, mut is_remote) = (false, false);
+    let (mut saved_at, mut not_before) = (Instant::now(), Instant::now());
     loop {
         let new = applied.borrow_and_update().saturating_sub(*newest.borrow());
         let due = match options.checkpoint_every {
             Some(every) if new >= every => Some(saved_at),
             _ => options.checkpoint_interval.map(|interval| saved_at + interval.min(LONGEST)),
         };
-        let due = due.filter(|_| leads && new > 0).map(|due| due.max(not_before));
+        let due = due.filter(|_| (leads || is_remote) && new > 0).map(|due| due.max(not_before));
         if due.is_some_and(|due| due <= Instant::now()) {
-            match save_now(&log, &shared).await {
+            let known = *newest.borrow();
+            let saved = match is_remote {
+                true => save_unless_newer(&log, &shared, known).await,
+                false => save_now(&log, &shared).await,
+            };
+            match saved {
                 Ok(index) => {
                     newest.send_modify(|newest| *newest = index.max(*newest));
                     saved_at = Instant::now();
+                }
+                Err(ReplicaError::Request(error)) if error.reason == Reason::PermissionDenied => {
+                    return tracing::warn!(%error, "this replica saves no checkpoints");
                 }
                 Err(ReplicaError::Request(error)) if !error.ends_client() => {
                     tracing::warn!(%error, "a checkpoint could not be saved; the log retains its entries until one is");
@@ -187,12 +203,12 @@ pub(super) async fn save<M: Machine>(
         }
         tokio::select! {
             role = roles.try_next() => match role {
-                Ok(Some(role)) => leads = role.leads,
+                Ok(Some(role)) => (leads, is_remote) = (role.leads, role.remote),
                 Err(error) if error.ends_client() => return shared.stop(error.into()),
                 ended => {
                     tracing::warn!(?ended, "the member's role is unknown, so this replica saves no checkpoints for now");
                     tokio::time::sleep(PAUSE).await;
-                    (leads, roles) = (false, log.watch_role());
+                    (leads, is_remote, roles) = (false, false, log.watch_role());
                 }
             },
             // The sender lives as long as `shared`.
@@ -206,6 +222,20 @@ pub(super) async fn save<M: Machine>(
 fn snapshot<M: Machine>(shared: &Shared<M>) -> Result<(u64, Vec<u8>), ReplicaError> {
     shared
         .read(|state| guarded("snapshot", state.applied, || Ok((state.applied, state.machine.snapshot()))))?
+}
+
+/// Like [`save_now`], unless another replica saves a checkpoint after index `known` first. Remote replicas have no leader, and
+/// are all due at the same entry, so each waits for a random time.
+async fn save_unless_newer<M: Machine>(
+    log: &Client,
+    shared: &Shared<M>,
+    known: u64,
+) -> Result<u64, ReplicaError> {
+    tokio::time::sleep(Duration::from_millis(RandomState::new().hash_one(()) % MAX_JITTER_MS)).await;
+    match log.checkpoints().list().await?.iter().map(|listed| listed.checkpoint.index).max() {
+        Some(index) if index > known => Ok(index),
+        _ => save_now(log, shared).await,
+    }
 }
 
 /// Saves the present state. Returns the index of the log's newest checkpoint.

@@ -46,9 +46,10 @@ impl Consistency {
         let kind = match self {
             Consistency::Linearizable => return None,
             Consistency::Sequential => return Some(sequential(seen.load(Ordering::Relaxed))),
-            Consistency::StaleBounded(max) => {
-                Kind::StaleBounded(v1::StaleBounded { max: Some(synod_proto::duration(max)) })
-            }
+            Consistency::StaleBounded(max) => Kind::StaleBounded(v1::StaleBounded {
+                max: Some(synod_proto::duration(max)),
+                at_least: seen.load(Ordering::Relaxed),
+            }),
         };
         Some(v1::Consistency { kind: Some(kind) })
     }
@@ -79,7 +80,7 @@ pub struct Entry {
     /// The appended data.
     pub payload: Bytes,
     /// When the entry was proposed, by the wall clock of the leader at that time; never before the preceding
-    /// entry. `None` if it was appended below format level 4.
+    /// entry. `None` in an entry from [`Entry::new`].
     pub time: Option<SystemTime>,
     /// The headers, by name.
     pub headers: BTreeMap<String, String>,
@@ -238,16 +239,7 @@ impl Source for ForwardReader {
                 Err(error) if error.reason == Reason::Compacted && self.page.next.is_none() => continue,
                 read => read?,
             };
-            if self.through.is_none() {
-                // A member of the previous version does not report the end of the log, and returns the first
-                // page.
-                let is_before = read.last_index == 0 && !read.entries.is_empty();
-                self.through = Some(if is_before {
-                    tail(&self.channel, self.timeout, None).await?.last_index
-                } else {
-                    read.last_index
-                });
-            }
+            self.through.get_or_insert(read.last_index);
             if read.entries.is_empty() {
                 return Ok(None);
             }

@@ -1,5 +1,6 @@
 //! Remote access with real members and proxies (docs: remote-access.md).
 
+mod direct;
 mod hostile;
 mod issuers;
 mod permissions;

@@ -32,10 +32,12 @@ class Sequential(_message.Message):
     def __init__(self, at_least: _Optional[int] = ...) -> None: ...
 
 class StaleBounded(_message.Message):
-    __slots__ = ("max",)
+    __slots__ = ("max", "at_least")
     MAX_FIELD_NUMBER: _ClassVar[int]
+    AT_LEAST_FIELD_NUMBER: _ClassVar[int]
     max: _duration_pb2.Duration
-    def __init__(self, max: _Optional[_Union[datetime.timedelta, _duration_pb2.Duration, _Mapping]] = ...) -> None: ...
+    at_least: int
+    def __init__(self, max: _Optional[_Union[datetime.timedelta, _duration_pb2.Duration, _Mapping]] = ..., at_least: _Optional[int] = ...) -> None: ...
 
 class AppendRequest(_message.Message):
     __slots__ = ("entries", "new_entries", "expected_index", "fence", "session", "key")

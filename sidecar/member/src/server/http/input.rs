@@ -148,7 +148,7 @@ impl Query {
                         .map_err(|_| Problem::invalid("max_staleness_ms must be at most 4294967295"))?;
                     Ok::<_, Problem>(synod_proto::duration(Duration::from_millis(bound.into())))
                 });
-                Kind::StaleBounded(StaleBounded { max: max.transpose()? })
+                Kind::StaleBounded(StaleBounded { max: max.transpose()?, at_least: 0 })
             }
             Some(_) => {
                 let message = "unknown consistency: use linearizable, sequential or stale-bounded";

@@ -24,13 +24,16 @@ pub(crate) async fn read_point(
     let point = match consistency.and_then(|consistency| consistency.kind) {
         None | Some(Kind::Linearizable(_)) => handle.read_point(Freshness::Linearizable, deadline).await,
         Some(Kind::Sequential(Sequential { at_least })) => handle.applied(Index(at_least), deadline).await,
-        Some(Kind::StaleBounded(StaleBounded { max })) => {
+        Some(Kind::StaleBounded(StaleBounded { max, at_least })) => {
             let Some(bound) = max.as_ref().and_then(synod_proto::span) else {
                 let message = "stale-bounded requires `max`, the maximum staleness: a positive duration";
                 return Err(failure::rejected(Reason::Consistency, message).into());
             };
             let bound = Freshness::StaleBounded(bound.min(MAX_STALENESS));
-            handle.read_point(bound, deadline).await
+            match handle.read_point(bound, deadline).await {
+                Ok(point) if point < Index(at_least) => handle.applied(Index(at_least), deadline).await,
+                point => point,
+            }
         }
     };
     let last = point?;
