@@ -6,10 +6,14 @@ import (
 	"fmt"
 	"io"
 	"log/slog"
+	"math/rand/v2"
 	"time"
 
 	"synod.dev/sdk/go/synod"
 )
+
+// maxJitter is the longest delay of a remote replica before it saves a checkpoint.
+const maxJitter = 2 * time.Second
 
 // follow applies entries until the replica stops, and returns why.
 func (r *Replica[R]) follow(entries *synod.Subscription) error {
@@ -63,7 +67,7 @@ func (r *Replica[R]) applyAll(entries *synod.Subscription) error {
 		if err != nil {
 			return err
 		}
-		if r.leads.Load() && r.unsaved() >= r.set.entries {
+		if r.saves.Load() && r.unsaved() >= r.set.entries {
 			r.remind()
 		}
 	}
@@ -95,10 +99,11 @@ func (r *Replica[R]) apply(entry synod.Entry) error {
 
 func (r *Replica[R]) restoreAndSubscribe(ctx context.Context) (*synod.Subscription, error) {
 	for {
-		if err := r.ensureCheckpoint(ctx); err != nil {
-			return nil, err
+		exists, err := r.ensureCheckpoint(ctx)
+		if exists {
+			err = r.restore(ctx)
 		}
-		if err := r.restore(ctx); err != nil {
+		if err != nil {
 			return nil, err
 		}
 		entries, err := r.client.Subscribe(ctx, synod.FromIndex(r.Applied()+1))
@@ -117,21 +122,25 @@ func trimmed(cause error) error {
 		"or use a new log: %w", cause)
 }
 
-// ensureCheckpoint saves the initial state at index 0 if the log has no checkpoint. Unlike a transfer, its first request
-// ends at the client's timeout if the member cannot be reached.
-func (r *Replica[R]) ensureCheckpoint(ctx context.Context) error {
+// ensureCheckpoint saves the initial state at index 0 if the log has no checkpoint and the grant allows it, and returns
+// whether there is one now. Unlike a transfer, its first request ends at the client's timeout if the member cannot be reached.
+func (r *Replica[R]) ensureCheckpoint(ctx context.Context) (bool, error) {
 	listed, err := r.client.Checkpoints(ctx, synod.Linearizable)
 	if err != nil || len(listed) > 0 {
-		return err
+		return err == nil, err
 	}
 	_, rejection := r.Checkpoint(ctx)
+	if errors.Is(rejection, synod.ErrPermissionDenied) {
+		slog.Warn("synod: the log has no checkpoint, so retention may trim entries that replicas need", "error", rejection)
+		return false, nil
+	}
 	if !errors.Is(rejection, synod.ErrSuperseded) && !errors.Is(rejection, synod.ErrCompacted) {
-		return rejection
+		return rejection == nil, rejection
 	}
 	if listed, err = r.client.Checkpoints(ctx, synod.Linearizable); err != nil || len(listed) > 0 {
-		return err
+		return err == nil, err
 	}
-	return trimmed(rejection)
+	return false, trimmed(rejection)
 }
 
 // restore replaces the state by the newest checkpoint, unless the replica has applied later entries.
@@ -187,7 +196,8 @@ func (r *Replica[R]) remind() {
 func (r *Replica[R]) watchRole() {
 	_ = r.retry("watch the role", func() error {
 		for role, err := range r.client.WatchRole(r.ctx) {
-			r.leads.Store(role.Leads)
+			r.remote.Store(role.Remote)
+			r.saves.Store(role.Leads || role.Remote)
 			if err != nil {
 				return err
 			}
@@ -197,11 +207,11 @@ func (r *Replica[R]) watchRole() {
 	})
 }
 
-// saveCheckpoints saves the state while the member leads, until the replica stops.
+// saveCheckpoints saves the state while the member leads or the client is remote, until the replica stops.
 func (r *Replica[R]) saveCheckpoints() {
 	ticker := time.NewTicker(r.set.interval)
 	defer ticker.Stop()
-	for {
+	for denied := false; !denied; {
 		least := r.set.entries
 		select {
 		case <-r.ctx.Done():
@@ -211,10 +221,19 @@ func (r *Replica[R]) saveCheckpoints() {
 			least = 1
 		}
 		_ = r.retry("save a checkpoint", func() error {
-			if !r.leads.Load() || r.unsaved() < least {
+			if !r.saves.Load() || r.unsaved() < least {
 				return nil
 			}
+			if r.remote.Load() {
+				if found, err := r.awaitOtherReplica(); found || err != nil {
+					return err
+				}
+			}
 			_, err := r.Checkpoint(r.ctx)
+			if denied = errors.Is(err, synod.ErrPermissionDenied); denied {
+				slog.Warn("synod: this replica saves no checkpoints", "error", err)
+				return nil
+			}
 			// Another replica has saved a newer one.
 			if failure, ok := errors.AsType[*synod.Error](err); ok && failure.Checkpoint > 0 {
 				r.saved.Store(failure.Checkpoint)
@@ -223,6 +242,21 @@ func (r *Replica[R]) saveCheckpoints() {
 			return err
 		})
 	}
+}
+
+// awaitOtherReplica returns whether another replica saves a checkpoint first. Remote replicas have no leader, and are all
+// due at the same entry, so each waits for a random time.
+func (r *Replica[R]) awaitOtherReplica() (bool, error) {
+	select {
+	case <-time.After(rand.N(maxJitter)):
+	case <-r.ctx.Done():
+	}
+	listed, err := r.client.Checkpoints(r.ctx, synod.Linearizable)
+	if len(listed) == 0 || listed[len(listed)-1].Index <= r.saved.Load() {
+		return false, err
+	}
+	r.saved.Store(listed[len(listed)-1].Index)
+	return true, nil
 }
 
 // Checkpoint saves the state as it is now, whether or not the member leads. Its timeout is that of

@@ -3,7 +3,7 @@
 //
 // Write a [Machine], and start a [Replica] of it beside each member. [Replica.Propose] appends a command and returns what
 // Apply returned for it. [Replica.Query] reads the state, and sees everything that was acknowledged before. The replica
-// begins with the newest checkpoint, follows the log across faults, and saves checkpoints while its member leads, so that
+// begins with the newest checkpoint, follows the log across faults, and saves checkpoints while its member leads or its client is remote, so that
 // the log can be trimmed.
 package machine
 
@@ -45,10 +45,10 @@ type settings struct {
 	interval time.Duration
 }
 
-// CheckpointEvery saves a checkpoint after so many entries, at least 1. The default is 10,000.
+// CheckpointEvery saves a checkpoint after this many entries, at least 1. The default is 10,000.
 func CheckpointEvery(entries uint64) Option { return func(s *settings) { s.entries = entries } }
 
-// CheckpointInterval saves a checkpoint after so long if there are new entries. It must be more than 0; the default is 5
+// CheckpointInterval saves a checkpoint after this interval if there are new entries. It must be more than 0; the default is 5
 // minutes.
 func CheckpointInterval(interval time.Duration) Option {
 	return func(s *settings) { s.interval = interval }
@@ -88,9 +88,9 @@ type Replica[R any] struct {
 	done       chan struct{}
 	startIndex uint64
 
-	// leads: its member leads, so that it saves checkpoints. due has a token if one may be due.
-	leads atomic.Bool
-	due   chan struct{}
+	// saves: it saves checkpoints, because its member leads or the client is remote. due has a token if one may be due.
+	saves, remote atomic.Bool
+	due           chan struct{}
 	// saved is the index of the newest checkpoint that the replica knows.
 	saved atomic.Uint64
 

@@ -43,7 +43,7 @@ type Pending[R any] struct {
 	err    error
 }
 
-// Done returns a channel that is closed when the result is there.
+// Done returns a channel that is closed when the result is available.
 func (p *Pending[R]) Done() <-chan struct{} { return p.done }
 
 // Wait returns the outcome of the command.

@@ -23,12 +23,12 @@ const (
 // NewEntry is an entry to append.
 type NewEntry struct {
 	Payload []byte
-	// Headers are kept beside the payload: at most 32, a name of 1 to 64 bytes of a-z, 0-9 and '-', a value of at most
-	// 1 KiB. They need format level 4 of the log.
+	// Headers are stored with the payload: at most 32, a name of 1 to 64 bytes of a-z, 0-9 and '-', a value of at most
+	// 1 KiB.
 	Headers map[string]string
 }
 
-// Appended says where entries are in the log.
+// Appended has the indexes of appended entries.
 type Appended struct {
 	// FirstIndex and LastIndex are those of the first and the last entry.
 	FirstIndex, LastIndex uint64
@@ -63,7 +63,7 @@ func WithKey(key string) AppendOption {
 	return func(a *appendOptions) { a.key = &key }
 }
 
-// WithMintedAt gives an index that was in the log when the key was made; keep it beside the key. It needs [WithKey]. A retry that
+// WithMintedAt sets an index that the log had when the key was created; store it with the key. It needs [WithKey]. A retry that
 // comes after the log has forgotten the key fails with [ErrKeyExpired], instead of being appended again.
 func WithMintedAt(index uint64) AppendOption {
 	return func(a *appendOptions) { a.mintedAt = &index }
@@ -211,7 +211,7 @@ type failureKind int
 const (
 	// decided: the log has decided, and this append is not in it.
 	decided failureKind = iota
-	// reused: the name is taken by another append.
+	// reused: the key or number belongs to another append.
 	reused
 	// forgotten: this attempt appended nothing; the log does not remember whether an earlier one did.
 	forgotten

@@ -244,7 +244,7 @@ func (a *appender) connect() {
 			attempt.end(result{err: failure})
 		}
 		a.keyed = nil
-		a.cut(failure)
+		a.disconnect(failure)
 	}
 	a.mu.Unlock()
 	a.signal()
@@ -263,7 +263,7 @@ func (a *appender) receive(stream appendStream) {
 			if err != io.EOF {
 				failure = failed(err)
 			}
-			a.cut(failure)
+			a.disconnect(failure)
 			a.mu.Unlock()
 			a.signal()
 			return
@@ -304,7 +304,7 @@ func (a *appender) take(response *synodpb.AppendStreamResponse) {
 	a.follow(a.ordered.failed(waiter.sequence, failure, true, time.Now()))
 }
 
-// unsent takes requests back that could not be sent.
+// unsent requeues requests that could not be sent.
 func (a *appender) unsent(requests []*synodpb.AppendStreamRequest) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
@@ -329,10 +329,10 @@ func (a *appender) follow(next next) {
 	}
 }
 
-// hold keeps the session's appends back for a while.
+// hold pauses the appends of the session.
 func (a *appender) hold(hint time.Duration) { a.retryAt = time.Now().Add(a.delays.after(hint)) }
 
-func (a *appender) cut(err *Error) {
+func (a *appender) disconnect(err *Error) {
 	a.stream = nil
 	for tag, waiter := range a.waiting {
 		delete(a.waiting, tag)
@@ -341,7 +341,7 @@ func (a *appender) cut(err *Error) {
 		}
 	}
 	a.ordered.cut(err)
-	if err.Reason == ErrOtherLog {
+	if err.endsAppends() {
 		a.ordered.abandon(err)
 	}
 	a.hold(0)
@@ -383,7 +383,10 @@ func (a *appender) byKey(ctx context.Context, deadline time.Time, request *synod
 			if result.err == nil {
 				return result.appended, nil
 			}
-			failure = result.err
+			// An attempt that was never sent says less than the proxy's last cause.
+			if result.left || ctx.Err() == nil || failure.Reason != ErrUnreachable {
+				failure = result.err
+			}
 			if result.left {
 				switch classify(failure) {
 				case decided, reused:
@@ -397,7 +400,7 @@ func (a *appender) byKey(ctx context.Context, deadline time.Time, request *synod
 				}
 			}
 		}
-		if failure.Reason == ErrOtherLog {
+		if failure.endsAppends() {
 			return Appended{}, finalError(failure, maybe)
 		}
 		if !sleep(ctx, delays.after(failure.RetryAfter)) {
@@ -447,7 +450,7 @@ func (a *appender) await(ctx context.Context, attempt *attempt) result {
 	return result{err: neverSent()}
 }
 
-// close waits for the appends in flight until the timeout, and closes the session. One that stays open expires by itself.
+// close waits for the appends in flight until the timeout, and closes the session. One that stays open expires.
 func (a *appender) close(timeout time.Duration) {
 	deadline := time.Now().Add(timeout)
 	a.mu.Lock()

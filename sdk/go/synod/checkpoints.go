@@ -15,7 +15,7 @@ import (
 )
 
 const (
-	// chunkBytes is one message of a state; a member takes up to 1 MiB.
+	// chunkBytes is the size of one message of a state; a member accepts up to 1 MiB.
 	chunkBytes = 512 << 10
 	// transferTimeout fails a transfer without progress. It gets a second more for each slowest bytes of the state.
 	transferTimeout = 2 * time.Minute
@@ -186,7 +186,7 @@ func (c *Client) send(ctx context.Context, wanted Checkpoint, state io.ReadSeeke
 // State is a state that is fetched: its bytes, in their order. A transfer that breaks resumes. The last
 // bytes come only if the whole has the digest that the log names.
 type State struct {
-	// Checkpoint says which state it is.
+	// Checkpoint identifies the state.
 	Checkpoint Checkpoint
 
 	client      *Client

@@ -1,4 +1,4 @@
-// Package synod is the client of a Synod socket: a replicated log beside your application.
+// Package synod is the client of Synod, a replicated log.
 //
 //	client, err := synod.NewClient()
 //	appended, err := client.Append(ctx, []byte("hello"))
@@ -33,6 +33,7 @@ import (
 	"cmp"
 	"context"
 	"fmt"
+	"net"
 	"os"
 	"strings"
 	"sync"
@@ -47,10 +48,10 @@ import (
 // SocketVariable is the environment variable that names the socket. The operator sets it in every container.
 const SocketVariable = "SYNOD_SOCKET"
 
-// socketBytes is the kernel's bound on a socket's path.
+// socketBytes is the kernel's limit on a socket's path.
 const socketBytes = 107
 
-// Client speaks to one member's socket. It is safe for use by many goroutines, and meant to be shared by them.
+// Client is a connection to a log, through a socket or an [Endpoint]. It is safe for concurrent use; share one.
 type Client struct {
 	timeout     time.Duration
 	connections []*grpc.ClientConn
@@ -77,14 +78,18 @@ type Client struct {
 type Option func(*settings)
 
 type settings struct {
-	socket  string
-	timeout time.Duration
-	events  func(ConnectionEvent)
-	logID   *string
+	socket   *string
+	endpoint *Endpoint
+	timeout  time.Duration
+	events   func(ConnectionEvent)
+	logID    *string
 }
 
-// WithSocket names the socket. Without it the environment variable SYNOD_SOCKET does.
-func WithSocket(path string) Option { return func(s *settings) { s.socket = path } }
+// WithSocket connects to this socket, whatever the environment says.
+func WithSocket(path string) Option { return func(s *settings) { s.socket = &path } }
+
+// WithEndpoint connects directly to the client port of a log, whatever the environment says.
+func WithEndpoint(endpoint Endpoint) Option { return func(s *settings) { s.endpoint = &endpoint } }
 
 // WithTimeout bounds requests whose context has no deadline. It must be more than 0; the default is 30 seconds.
 func WithTimeout(timeout time.Duration) Option { return func(s *settings) { s.timeout = timeout } }
@@ -99,34 +104,58 @@ func WithConnectionEvents(listener func(ConnectionEvent)) Option {
 	return func(s *settings) { s.events = listener }
 }
 
-func (s *settings) validate() *Error {
-	s.socket = strings.TrimPrefix(s.socket, "unix://")
+// target applies the precedence in docs/sdk-contract.md.
+func (s *settings) target() (target, *Error) {
+	url := os.Getenv("SYNOD_ENDPOINT")
+	socket := cmp.Or(os.Getenv(SocketVariable), url)
 	switch {
-	case s.socket == "":
-		return invalid("no socket is named: in a pod the operator sets %s; elsewhere set it or use WithSocket", SocketVariable)
-	case len(s.socket) > socketBytes:
-		return invalid("the socket %s is %d bytes long: a socket's path has at most %d", s.socket, len(s.socket), socketBytes)
+	case s.socket != nil && s.endpoint != nil:
+		return target{}, invalid("use either WithSocket or WithEndpoint, not both")
+	case s.socket != nil:
+		socket = *s.socket
+	case s.endpoint != nil:
+		return s.endpoint.open()
+	case url != "" && !strings.HasPrefix(url, "unix:"):
+		return Endpoint{URL: url, TokenFile: os.Getenv("SYNOD_TOKEN_FILE"), CAFile: os.Getenv("SYNOD_CA_FILE")}.open()
+	}
+	socket = strings.TrimPrefix(socket, "unix://")
+	switch {
+	case socket == "":
+		return target{}, invalid("no socket is named: in a pod the operator sets %s; elsewhere set it or SYNOD_ENDPOINT, "+
+			"or use WithSocket or WithEndpoint", SocketVariable)
+	case len(socket) > socketBytes:
+		return target{}, invalid("the socket %s is %d bytes long: a socket's path has at most %d", socket, len(socket), socketBytes)
+	}
+	return target{dial: func(ctx context.Context) (net.Conn, error) { return new(net.Dialer).DialContext(ctx, "unix", socket) }}, nil
+}
+
+func (s *settings) validate() *Error {
+	switch {
 	case s.timeout <= 0:
 		return invalid("WithTimeout must be more than 0, not %v", s.timeout)
-	case s.logID != nil && (*s.logID == "" || strings.ContainsFunc(*s.logID, func(r rune) bool { return r < '!' || r > '~' })):
+	case s.logID != nil && !isPrintable(*s.logID):
 		return invalid("WithLogID must have what LogID returned, not %q", *s.logID)
 	}
 	return nil
 }
 
-// NewClient returns a client of the member behind a socket. It connects at the first request, and reconnects by itself.
-// It fails only with [ErrInvalidArgument].
+// NewClient returns a client of the endpoint in SYNOD_ENDPOINT, with SYNOD_TOKEN_FILE and SYNOD_CA_FILE, or else of the
+// socket in SYNOD_SOCKET. It connects at the first request, and reconnects automatically. It fails only with [ErrInvalidArgument].
 func NewClient(options ...Option) (*Client, error) {
-	set := settings{socket: os.Getenv(SocketVariable), timeout: 30 * time.Second}
+	set := settings{timeout: 30 * time.Second}
 	if err := cmp.Or(applyOptions(&set, options), set.validate()); err != nil {
 		return nil, err
+	}
+	target, failure := set.target()
+	if failure != nil {
+		return nil, failure
 	}
 	client := &Client{timeout: set.timeout}
 	client.binding.id.Store(set.logID)
 	events := &eventQueue{listener: set.events}
 	// Appends and checkpoints have their own connections, so that no reader can block them.
 	for range 3 {
-		connection, err := connect(set.socket, events, &client.binding)
+		connection, err := connect(target, events, &client.binding)
 		if err != nil {
 			return nil, fmt.Errorf("synod: %w", err)
 		}
@@ -187,7 +216,7 @@ func (c *Client) NotBefore(index uint64) {
 	}
 }
 
-// Bounds says where the log begins and ends, at the client's member.
+// Bounds is the range of the log at the client's member.
 type Bounds struct {
 	// FirstIndex is the first index that can be read; one more than LastIndex if there is none.
 	FirstIndex uint64

@@ -14,20 +14,20 @@ import (
 )
 
 const (
-	// streamWindow is what one stream may have sent that was not taken yet.
+	// streamWindow is the maximum number of unread bytes on one stream.
 	streamWindow = 1 << 20
-	// connectionWindow is large, so that streams that are not read never hold up the others.
+	// connectionWindow is large, so that streams that are not read never block the others.
 	connectionWindow = 1 << 30
-	// largestMessage is a page of entries and what is around them.
+	// largestMessage must fit a page of entries.
 	largestMessage = 8 << 20
 )
 
 // ConnectionEvent reports a change of a connection to the member. A client has up to three: appends,
-// checkpoints and all other requests each have their own, made at the first request that needs it.
+// checkpoints and all other requests each have their own, opened by the first request that needs it.
 type ConnectionEvent struct {
 	// State is the new state.
 	State ConnectionState
-	// Err says why a connection could not be made.
+	// Err says why a connection could not be opened.
 	Err error
 }
 
@@ -35,11 +35,11 @@ type ConnectionEvent struct {
 type ConnectionState string
 
 const (
-	// Connected: the connection is there.
+	// Connected: the connection is open.
 	Connected ConnectionState = "connected"
-	// Lost: a connection ended. The next request that needs it makes it again.
+	// Lost: a connection ended. The next request that needs it reopens it.
 	Lost ConnectionState = "lost"
-	// Unreachable: a connection could not be made. Requests that need it are retried until their own deadlines.
+	// Unreachable: a connection could not be opened. Requests that need it are retried until their own deadlines.
 	Unreachable ConnectionState = "unreachable"
 )
 
@@ -88,10 +88,10 @@ func (m *monitoredConn) Close() error {
 	return m.Conn.Close()
 }
 
-// connect returns a connection that dials the socket with its first request.
-func connect(socket string, events *eventQueue, id *binding) (*grpc.ClientConn, error) {
+// connect returns a connection that dials the target with its first request.
+func connect(target target, events *eventQueue, id *binding) (*grpc.ClientConn, error) {
 	dial := func(ctx context.Context, _ string) (net.Conn, error) {
-		connection, err := new(net.Dialer).DialContext(ctx, "unix", socket)
+		connection, err := target.dial(ctx)
 		if err != nil {
 			events.send(ConnectionEvent{State: Unreachable, Err: err})
 			return nil, err
@@ -99,18 +99,23 @@ func connect(socket string, events *eventQueue, id *binding) (*grpc.ClientConn, 
 		events.send(ConnectionEvent{State: Connected})
 		return &monitoredConn{Conn: connection, events: events}, nil
 	}
+	unary, stream := []grpc.UnaryClientInterceptor{id.unary}, []grpc.StreamClientInterceptor{id.stream}
+	if target.token != nil {
+		unary, stream = append(unary, target.token.unary), append(stream, target.token.stream)
+	}
 	return grpc.NewClient("passthrough:///synod.socket",
+		// The target's dialer performs the TLS handshake, if there is one.
 		grpc.WithTransportCredentials(insecure.NewCredentials()),
 		grpc.WithContextDialer(dial),
-		grpc.WithUnaryInterceptor(id.unary),
-		grpc.WithStreamInterceptor(id.stream),
+		grpc.WithChainUnaryInterceptor(unary...),
+		grpc.WithChainStreamInterceptor(stream...),
 		grpc.WithNoProxy(),
 		grpc.WithDisableServiceConfig(),
 		grpc.WithInitialWindowSize(streamWindow),
 		grpc.WithInitialConnWindowSize(connectionWindow),
 		grpc.WithDefaultCallOptions(grpc.MaxCallRecvMsgSize(largestMessage)),
 		grpc.WithKeepaliveParams(keepalive.ClientParameters{Time: 10 * time.Second, Timeout: 5 * time.Second}),
-		// A member on the same machine is back as soon as its socket is.
+		// A short backoff finds a restarted member at once.
 		grpc.WithConnectParams(grpc.ConnectParams{
 			Backoff:           grpcbackoff.Config{BaseDelay: firstDelay, Multiplier: 1.6, Jitter: 0.2, MaxDelay: 250 * time.Millisecond},
 			MinConnectTimeout: 5 * time.Second,

@@ -34,8 +34,7 @@ func AtIndex(index uint64) RegisterOption {
 	return func(r *synodpb.RegisterConsumerRequest) { r.Index = &index }
 }
 
-// WithExpiry has the consumer forgotten after it was silent for so long, in the log's own time: 10 s or more, 0: never. It
-// needs format level 4.
+// WithExpiry removes the consumer after this much inactivity, in the log's time: at least 10 s, or 0 for never.
 func WithExpiry(expiry time.Duration) RegisterOption {
 	return func(r *synodpb.RegisterConsumerRequest) { r.Expiry = durationpb.New(expiry) }
 }
@@ -61,7 +60,7 @@ func (c *Consumer) Register(ctx context.Context, options ...RegisterOption) (Reg
 	return Registered{Index: response.GetIndex(), Created: response.GetCreated()}, err
 }
 
-// Advance says that the consumer has processed every entry up to index. It returns its position, which is further on if
+// Advance records that the consumer has processed every entry up to index. It returns its position, which is further on if
 // another call moved it there.
 func (c *Consumer) Advance(ctx context.Context, index uint64) (uint64, error) {
 	if err := c.validate(); err != nil {

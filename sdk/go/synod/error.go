@@ -32,7 +32,7 @@ type Error struct {
 	FirstIndex uint64
 	// Checkpoint is the index of the newest checkpoint, for ErrSuperseded, and for ErrCompacted if there is one.
 	Checkpoint uint64
-	// Metadata has all numbers and words that come with the reason, by their names in docs/socket.md.
+	// Metadata has all details of the reason, by their names in docs/socket.md.
 	Metadata map[string]string
 
 	code  codes.Code
@@ -100,7 +100,7 @@ func fromFailure(failure *synodpb.Failure) *Error {
 	return err
 }
 
-// local makes the error of something that this side found.
+// local returns an error that the client detected.
 func local(reason Reason, format string, args ...any) *Error {
 	err := &Error{Reason: reason, Message: fmt.Sprintf(format, args...), Metadata: map[string]string{}}
 	switch reason {
@@ -124,7 +124,7 @@ func outOfOrder(got, due uint64) *Error {
 	return local(ErrOutOfOrder, "the member sent entry %d instead of %d", got, due)
 }
 
-// failed makes an *Error of what a gRPC call or a context returned.
+// failed converts the error of a gRPC call or a context.
 func failed(err error) *Error {
 	var known *Error
 	if errors.As(err, &known) {
@@ -176,6 +176,20 @@ func (e *Error) retryable() bool {
 		return e.code == codes.Unavailable || e.code == codes.Unknown || e.code == codes.Canceled || e.code == codes.Internal
 	}
 	return e.code == codes.Unavailable || e.code == codes.Aborted || e.code == codes.DeadlineExceeded
+}
+
+// endsAppends reports whether this error of the append stream fails all appends that wait for it.
+func (e *Error) endsAppends() bool {
+	return e.Reason == ErrOtherLog || e.Reason == ErrUnauthenticated || e.Reason == ErrPermissionDenied
+}
+
+// after returns the error to report when e follows previous, which may be nil. A proxy that is still dialing says nothing;
+// the cause of its previous failure says more.
+func (e *Error) after(previous *Error) *Error {
+	if e.Reason == ErrDeadline && previous != nil && previous.Reason == ErrUnreachable {
+		return previous
+	}
+	return e
 }
 
 func stateName(state synodpb.MemberState) string {

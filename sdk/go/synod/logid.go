@@ -17,9 +17,10 @@ const logHeader = "synod-log"
 // LogID returns the id of the log that the client is bound to, and asks the member if it is not bound yet. Store it with
 // every index that you keep outside the log, and pass it to the next client with [WithLogID].
 func (c *Client) LogID(ctx context.Context) (string, error) {
-	return retry(ctx, c, func(ctx context.Context, request *synodpb.StatusRequest, _ ...grpc.CallOption) (string, error) {
+	return retry(ctx, c, func(ctx context.Context, request *synodpb.ServerInfoRequest, _ ...grpc.CallOption) (string, error) {
 		if c.binding.get() == "" {
-			if _, err := c.cluster.Status(ctx, request); err != nil {
+			// Every grant allows this request.
+			if _, err := c.cluster.ServerInfo(ctx, request); err != nil {
 				return "", err
 			}
 		}
@@ -27,7 +28,7 @@ func (c *Client) LogID(ctx context.Context) (string, error) {
 			return id, ctx.Err()
 		}
 		return "", noLog()
-	}, &synodpb.StatusRequest{})
+	}, &synodpb.ServerInfoRequest{})
 }
 
 func noLog() *Error {

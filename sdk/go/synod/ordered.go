@@ -110,7 +110,7 @@ func (o *ordered) opened(session uint64) { o.session, o.first, o.sendFrom = sess
 
 // notOpened returns whether a retry may help.
 func (o *ordered) notOpened(err *Error) bool {
-	o.last = err
+	o.last = err.after(o.last)
 	if kind := classify(err); kind == transient || kind == ambiguous {
 		return true
 	}
@@ -170,7 +170,7 @@ func (o *ordered) take(now time.Time) (uint64, *synodpb.AppendRequest, time.Time
 	}, deadline
 }
 
-// number gives the next job a number, if there is one and there is room. Those whose callers went away are left out.
+// number assigns a sequence number to the next job, if the window allows it. It skips cancelled jobs.
 func (o *ordered) number() bool {
 	for len(o.waiting) > 0 {
 		next := o.waiting[0]
@@ -262,7 +262,7 @@ func (o *ordered) settle(slot *numbered, appended Appended, err error) next {
 	return o.drained(0)
 }
 
-// cut: the stream broke, and nobody knows what came of the attempts in flight.
+// cut handles a broken stream: the outcome of every attempt in flight is unknown.
 func (o *ordered) cut(err *Error) {
 	for _, slot := range o.slots {
 		if slot.stage == sent {

@@ -29,12 +29,12 @@ const (
 var (
 	// Linearizable covers every append that was acknowledged before the call, anywhere.
 	Linearizable = Consistency{}
-	// Sequential gives what the member has applied, but never less than this client has seen: its own appends, what it
+	// Sequential reads what the member has applied, but never less than this client has seen: its own appends, what it
 	// has read, and [Client.NotBefore]. It works without a leader.
 	Sequential = Consistency{kind: sequential}
 )
 
-// StaleBounded covers every append that was acknowledged at least so long before the call. Many such reads share one
+// StaleBounded covers every append that was acknowledged at least this long before the call. Many such reads share one
 // request to the leader.
 func StaleBounded(most time.Duration) Consistency { return Consistency{kind: staleBounded, max: most} }
 
@@ -54,7 +54,7 @@ func (c *Client) wire(consistency Consistency) *synodpb.Consistency {
 	case sequential:
 		return atLeast(c.seen.Load())
 	case staleBounded:
-		bound := &synodpb.StaleBounded{Max: durationpb.New(consistency.max)}
+		bound := &synodpb.StaleBounded{Max: durationpb.New(consistency.max), AtLeast: c.seen.Load()}
 		return &synodpb.Consistency{Kind: &synodpb.Consistency_StaleBounded{StaleBounded: bound}}
 	}
 	return nil
@@ -66,9 +66,9 @@ type Entry struct {
 	Index uint64
 	// Payload is what was appended.
 	Payload []byte
-	// Time is when the entry was proposed, by the leader's wall clock. It is zero below format level 4.
+	// Time is when the entry was proposed, by the leader's wall clock.
 	Time time.Time
-	// Headers were given beside the payload, by name.
+	// Headers are the entry's headers, by name.
 	Headers map[string]string
 }
 
@@ -94,7 +94,7 @@ func (c Consistency) read(r *readOptions) { r.consistency = c }
 
 func (s Start) read(r *readOptions) { r.start = &s }
 
-// Limit ends a read after so many entries.
+// Limit ends a read after this many entries.
 func Limit(entries uint64) ReadOption { return readOption(func(r *readOptions) { r.limit = entries }) }
 
 // Reverse returns the newest entries first, from [FromIndex] or else from the end of the log.

@@ -10,7 +10,7 @@ type Reason string
 // Error returns the reason's word.
 func (r Reason) Error() string { return string(r) }
 
-// The reasons that an application can meet on its socket. A later version may give others.
+// The reasons that an application can get. A later version may add others.
 const (
 	ErrNoLeader Reason = "NO_LEADER"
 	// ErrUndecided is one of the reasons for the outcome [ErrOutcomeUnknown]: test for that one.
@@ -61,11 +61,18 @@ const (
 	ErrSlowReader        Reason = "SLOW_READER"
 	ErrOtherLog          Reason = "OTHER_LOG"
 	ErrFenced            Reason = "FENCED"
+	// ErrUnauthenticated and ErrPermissionDenied are not retried; a later request may succeed.
+	ErrUnauthenticated  Reason = "UNAUTHENTICATED"
+	ErrPermissionDenied Reason = "PERMISSION_DENIED"
+	ErrTokenExpired     Reason = "TOKEN_EXPIRED"
+	ErrKeysUnavailable  Reason = "KEYS_UNAVAILABLE"
+	// ErrUnreachable: the proxy cannot connect to any member; the message says why.
+	ErrUnreachable Reason = "UNREACHABLE"
 	// ErrClosed: the client or the replica is closed.
 	ErrClosed Reason = "CLOSED"
 	// ErrTransport: the request or its response was lost.
 	ErrTransport Reason = "TRANSPORT"
-	// ErrOutOfOrder: the member gave another entry than the next one.
+	// ErrOutOfOrder: the member sent an entry other than the next one.
 	ErrOutOfOrder Reason = "OUT_OF_ORDER"
 )
 

@@ -105,6 +105,7 @@ func retry[Q, A any](
 	ctx, unlink := linked(ctx, c.ctx)
 	defer unlink()
 	delays := newBackoff()
+	var failure *Error
 	for {
 		attempt, end := context.WithTimeout(ctx, attemptTimeout)
 		response, err := rpc(attempt, request)
@@ -112,7 +113,8 @@ func retry[Q, A any](
 		if err == nil {
 			return response, nil
 		}
-		if err := delays.wait(ctx, failed(err)); err != nil {
+		failure = failed(err).after(failure)
+		if err := delays.wait(ctx, failure); err != nil {
 			return none, err
 		}
 	}

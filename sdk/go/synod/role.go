@@ -11,16 +11,19 @@ import (
 	"synod.dev/sdk/go/synodpb"
 )
 
-// Leadership says whether the member that the client speaks to leads.
+// Leadership reports whether the client's member leads.
 type Leadership struct {
-	// Leads: the application may act as the one that leads, under this epoch. It is false also while the member cannot be
+	// Leads: the application may act as the leader, under this epoch. It is false also while the member cannot be
 	// reached.
 	Leads bool
 	// FencingEpoch is the newest leadership that the member has applied. In one log it only grows. Give it to [WithFence] with all that
 	// the application appends as the leader.
 	FencingEpoch uint64
-	// Leader is the member that leads, 0 if it is not known.
+	// Leader is the leader's id, 0 if it is not known.
 	Leader uint64
+	// Remote: the member serves this client through its client port, so the client never leads. It is false while the member
+	// cannot be reached.
+	Remote bool
 }
 
 // WatchRole iterates over the member's role, now and at each change, until the context ends. While the member cannot be
@@ -61,7 +64,9 @@ func (c *Client) roles(ctx context.Context, report func(Leadership) bool) *Error
 				break
 			}
 			delays, accepted = newBackoff(), true
-			if !report(Leadership{Leads: role.GetLeads(), FencingEpoch: role.GetFencingEpoch(), Leader: role.GetLeader()}) {
+			if !report(Leadership{
+				Leads: role.GetLeads(), FencingEpoch: role.GetFencingEpoch(), Leader: role.GetLeader(), Remote: role.GetRemote(),
+			}) {
 				return nil
 			}
 		}
@@ -90,7 +95,7 @@ type Status struct {
 	State string
 	// Role is NONE, LEARNER, FOLLOWER, CANDIDATE or LEADER.
 	Role string
-	// Leader is the member that leads, 0 if it is not known.
+	// Leader is the leader's id, 0 if it is not known.
 	Leader uint64
 	// FencingEpoch is the newest leadership that it has applied.
 	FencingEpoch uint64
