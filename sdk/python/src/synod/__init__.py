@@ -12,6 +12,7 @@ from synod._append_request import AppendOptions, NewEntry
 from synod._checkpoints import Checkpoint, Checkpoints
 from synod._client import Bounds, Client, Status
 from synod._consumers import Consumer, Consumers, Registered
+from synod._endpoint import Endpoint
 from synod._errors import (
     CompactedError,
     NotAppendedError,
@@ -38,6 +39,7 @@ __all__ = [
     "Consistency",
     "Consumer",
     "Consumers",
+    "Endpoint",
     "Entry",
     "Leadership",
     "NewEntry",

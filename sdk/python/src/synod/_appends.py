@@ -234,7 +234,7 @@ class Appender:
         with self._lock:
             failed.not_appended = self._requests is None
             self._has_stream, self._requests, self._tags = False, None, {}
-            if failed.reason is Reason.OTHER_LOG:
+            if failed.reason is Reason.OTHER_LOG or failed.is_denial:
                 self._abandon(failed)
             else:
                 self._keyed.disconnected(failed, time.monotonic())

@@ -1,4 +1,4 @@
-"""The client of a member's socket."""
+"""The client."""
 
 from __future__ import annotations
 
@@ -15,6 +15,7 @@ from synod._appends import Appender, AppendFuture
 from synod._checkpoints import Checkpoints
 from synod._connection import Connection
 from synod._consumers import Consumers
+from synod._endpoint import Endpoint, Target
 from synod._ordered import Appended
 from synod._reads import Consistency, Entry
 from synod._role import Leadership, role_changes
@@ -28,7 +29,7 @@ if TYPE_CHECKING:
 
 @dataclass(frozen=True)
 class Bounds:
-    """Where the log begins and ends at the client's member."""
+    """The range of the log at the client's member."""
 
     #: The first index that can be read; one more than `last_index` if nothing can be.
     first_index: int
@@ -65,19 +66,27 @@ class Status:
 
 
 class Client:
-    """A connection to a member's socket, for all threads of a process. It follows docs/sdk-contract.md.
+    """A connection to a log, for all threads of a process. It follows docs/sdk-contract.md.
 
     Appends are appended exactly once and in the order of the calls, also if the leader, the member or the connection
     fails. Reads never show less than this client has seen.
 
-    `socket` defaults to $SYNOD_SOCKET. `timeout` is the default of every request, in seconds. The client is bound to
+    Without `socket` or `endpoint` it uses $SYNOD_ENDPOINT, with $SYNOD_TOKEN_FILE and $SYNOD_CA_FILE, or else
+    $SYNOD_SOCKET.
+
+    `timeout` is the default of every request, in seconds. The client is bound to
     `log_id`, or else to the log of its first response; against another log its requests fail with OTHER_LOG. It connects
     at the first request, and reconnects by itself."""
 
     def __init__(
-        self, socket: str | os.PathLike[str] | None = None, *, timeout: float = 30.0, log_id: str | None = None
+        self,
+        socket: str | os.PathLike[str] | None = None,
+        *,
+        endpoint: Endpoint | None = None,
+        timeout: float = 30.0,
+        log_id: str | None = None,
     ) -> None:
-        self._connection = Connection(socket, timeout, log_id)
+        self._connection = Connection(Target(socket, endpoint), timeout, log_id)
         self._appender = Appender(self._connection)
         #: Durable named positions that hold back trimming.
         self.consumers = Consumers(self._connection)

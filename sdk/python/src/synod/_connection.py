@@ -1,4 +1,4 @@
-"""gRPC channels to a member's socket, the log id, and requests with retries."""
+"""gRPC channels, the log id, and requests with retries."""
 
 from __future__ import annotations
 
@@ -7,54 +7,22 @@ import threading
 import time
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
+from dataclasses import dataclass
 from functools import partial
 from typing import Any
-from urllib.parse import quote
 
 import grpc
 
 from synod import _validate
-from synod._errors import UNAVAILABLE, AttemptError, Reason, closed, from_grpc
+from synod._endpoint import Target
+from synod._errors import UNAVAILABLE, AttemptError, Reason, closed, from_grpc, transport
 from synod._retry import Backoff
 from synod._threads import CallbackQueue, Scope, Workers, current_scope
 from synod.v1 import checkpoints_pb2, cluster_pb2, consumers_pb2, log_pb2
 
 #: Maximum duration of one attempt, in seconds.
 _ATTEMPT_TIMEOUT = 10.0
-#: The kernel's limit on a socket's path.
-_PATH_BYTES = 107
 _LOG_HEADER = "synod-log"
-_OPTIONS = [
-    # A restarted member is found at once.
-    ("grpc.initial_reconnect_backoff_ms", 100),
-    ("grpc.min_reconnect_backoff_ms", 1000),
-    ("grpc.max_reconnect_backoff_ms", 1000),
-    # A member that is paused or gone is noticed within 15 s.
-    ("grpc.keepalive_time_ms", 10_000),
-    ("grpc.keepalive_timeout_ms", 5_000),
-    # Newer versions of gRPC time out a keepalive by this option instead, by default after 60 s.
-    ("grpc.http2.ping_timeout_ms", 5_000),
-    ("grpc.http2.max_pings_without_data", 0),
-    # Each channel has a connection of its own, so that readers do not block appends.
-    ("grpc.use_local_subchannel_pool", 1),
-    ("grpc.max_receive_message_length", 8 << 20),
-    ("grpc.max_send_message_length", 8 << 20),
-]
-
-
-def _socket_path(socket: str | os.PathLike[str] | None) -> str:
-    if socket is None:
-        socket = os.environ.get("SYNOD_SOCKET", "")
-        if not socket:
-            raise ValueError("SYNOD_SOCKET is not set: the operator sets it in a pod; elsewhere name a member's socket")
-    path = _validate.text("socket", os.fspath(socket) if isinstance(socket, os.PathLike) else socket)
-    path = path.removeprefix("unix://")
-    if not path or "\0" in path:
-        raise ValueError(f"socket must be a path, not {path!r}")
-    path = os.path.abspath(path)
-    if len(os.fsencode(path)) > _PATH_BYTES:
-        raise ValueError(f"socket {path} is longer than {_PATH_BYTES} bytes: no socket can have this path")
-    return path
 
 
 def _valid_log_id(log_id: str) -> str:
@@ -68,19 +36,75 @@ def log_id_in(metadata: Any) -> str | None:
     return next((str(value) for key, value in metadata or () if key == _LOG_HEADER), None)
 
 
+class Channel:
+    """A gRPC channel, and its listeners. A channel's CAs are fixed, so it is replaced when they change."""
+
+    def __init__(self, target: Target) -> None:
+        self._target, self._cas = target, target.cas()
+        self._channel = target.channel(self._cas)
+        self._stubs: dict[str, Any] = {}
+        self._watchers: list[Callable[[grpc.ChannelConnectivity], None]] = []
+        self._is_closed = False
+        self._lock = threading.Lock()
+
+    def stub(self, method: Any) -> Any:
+        """The callable for a method's descriptor."""
+        with self._lock:
+            if (cas := self._target.cas()) != self._cas and not self._is_closed:
+                # Requests in progress fail as if the connection broke, and are retried.
+                self._stubs = {}
+                self._close()
+                self._cas, self._channel = cas, self._target.channel(cas)
+                for watcher in self._watchers:
+                    self._channel.subscribe(watcher)
+            if method.full_name not in self._stubs:
+                kinds = ["stream" if many else "unary" for many in (method.client_streaming, method.server_streaming)]
+                self._stubs[method.full_name] = getattr(self._channel, "_".join(kinds))(
+                    f"/{method.containing_service.full_name}/{method.name}",
+                    request_serializer=method.input_type._concrete_class.SerializeToString,
+                    response_deserializer=method.output_type._concrete_class.FromString,
+                )
+            return self._stubs[method.full_name]
+
+    def is_current(self, stub: Any) -> bool:
+        """Whether a stub belongs to the channel that is in use."""
+        with self._lock:
+            return stub in self._stubs.values()
+
+    def subscribe(self, watcher: Callable[[grpc.ChannelConnectivity], None]) -> None:
+        with self._lock:
+            self._watchers.append(watcher)
+            self._channel.subscribe(watcher)
+
+    def close(self) -> None:
+        with self._lock:
+            self._is_closed = True
+            self._close()
+
+    def _close(self) -> None:
+        for watcher in self._watchers:
+            self._channel.unsubscribe(watcher)
+        # gRPC's thread that watches a channel crashes if the channel is closed under it. It exits within 0.2 s after
+        # the last listener has left, and no public API waits for that.
+        while getattr(getattr(self._channel, "_connectivity_state", None), "polling", False):
+            time.sleep(0.01)
+        self._channel.close()
+
+
+@dataclass(frozen=True)
+class Method:
+    """A gRPC method on a channel."""
+
+    channel: Channel
+    descriptor: Any
+
+
 class Service:
     """The methods of a gRPC service, as attributes."""
 
-    def __init__(self, channel: grpc.Channel, file: Any, name: str) -> None:
-        service = file.DESCRIPTOR.services_by_name[name]
-        for method in service.methods:
-            streams = ["stream" if is_one else "unary" for is_one in (method.client_streaming, method.server_streaming)]
-            stub = getattr(channel, "_".join(streams))(
-                f"/{service.full_name}/{method.name}",
-                request_serializer=method.input_type._concrete_class.SerializeToString,
-                response_deserializer=method.output_type._concrete_class.FromString,
-            )
-            setattr(self, method.name, stub)
+    def __init__(self, channel: Channel, file: Any, name: str) -> None:
+        for method in file.DESCRIPTOR.services_by_name[name].methods:
+            setattr(self, method.name, Method(channel, method))
 
     def __getattr__(self, name: str) -> Any:
         raise AttributeError(name)
@@ -89,8 +113,8 @@ class Service:
 class Connection:
     """What the parts of a client share. Appends and checkpoints have their own channels, so no reader blocks them."""
 
-    def __init__(self, socket: str | os.PathLike[str] | None, timeout: float, log_id: str | None) -> None:
-        path = _socket_path(socket)
+    def __init__(self, target: Target, timeout: float, log_id: str | None) -> None:
+        self._token = target.token
         self._timeout = _validate.seconds("timeout", timeout)
         #: The id that the client is bound to.
         self.log_id = None if log_id is None else _valid_log_id(log_id)
@@ -102,8 +126,7 @@ class Connection:
         self._root = Scope()
         self.workers = Workers()
         self._events = CallbackQueue(self.workers)
-        self._listeners: list[tuple[grpc.Channel, Callable[[grpc.ChannelConnectivity], None]]] = []
-        self._channels = [grpc.insecure_channel(f"unix:{quote(path)}", options=_OPTIONS) for _ in range(3)]
+        self._channels = [Channel(target) for _ in range(3)]
         appends, requests, checkpoints = self._channels
         self.appends = Service(appends, log_pb2, "Log")
         self.log = Service(requests, log_pb2, "Log")
@@ -148,37 +171,46 @@ class Connection:
         )
         return AttemptError(Reason.OTHER_LOG, message)
 
-    def _headers(self, method: Any) -> list[tuple[str, str]]:
-        return [] if self.log_id is None or method is self.cluster.Status else [(_LOG_HEADER, self.log_id)]
-
     def _verify(self, method: Any, metadata: Any) -> None:
         failed = self._bind(log_id_in(metadata))
         if failed is not None and method is not self.cluster.Status:
             raise failed
 
     @contextmanager
-    def _errors(self, scope: Scope, method: Any) -> Iterator[None]:
-        """Raises the scope's error if it is cancelled, and AttemptError for the errors of gRPC."""
+    def _call(self, scope: Scope, method: Method) -> Iterator[tuple[Any, list[tuple[str, str]]]]:
+        """Yields the stub and the headers of an RPC. Raises the scope's error if it is cancelled, and AttemptError for
+        the errors of gRPC."""
         scope.check()
+        headers = [] if self.log_id is None or method is self.cluster.Status else [(_LOG_HEADER, self.log_id)]
+        token = self._token.get() if self._token else None
+        if token:
+            headers.append(("authorization", f"Bearer {token}"))
+        stub = None
         try:
-            yield
+            stub = method.channel.stub(method.descriptor)
+            yield stub, headers
         except grpc.RpcError as error:
             scope.check()
             self._verify(method, [*(error.initial_metadata() or ()), *(error.trailing_metadata() or ())])
-            raise from_grpc(error) from None
+            failed = from_grpc(error)
+            if failed.is_denial and self._token and self._token.get(max_age=0) != token:
+                failed = transport("the token was replaced during the request")
+            raise failed from None
         except (ValueError, grpc.FutureCancelledError):
             # gRPC raises ValueError on a closed channel.
             scope.check()
+            if not method.channel.is_current(stub):
+                raise transport("the CAs were replaced during the request") from None
             raise
 
     def attempt(self, scope: Scope, method: Any, request: Any, timeout: float) -> tuple[Any, str | None]:
         """One attempt of an RPC with a single response. Returns that, and the id of the member's log."""
-        with self._errors(scope, method):
+        with self._call(scope, method) as (stub, headers):
             if current_scope.get() is None:
                 # Only closing the channel cancels this form, but it needs no second thread.
-                response, rpc = method.with_call(request, timeout=timeout, metadata=self._headers(method))
+                response, rpc = stub.with_call(request, timeout=timeout, metadata=headers)
             else:
-                rpc = method.future(request, timeout=timeout, metadata=self._headers(method))
+                rpc = stub.future(request, timeout=timeout, metadata=headers)
                 with scope.on_cancel(rpc.cancel):
                     response = rpc.result()
         metadata = rpc.initial_metadata()
@@ -188,8 +220,8 @@ class Connection:
     @contextmanager
     def stream(self, scope: Scope, method: Any, request: Any, timeout: float | None = None) -> Iterator[Any]:
         """One attempt of an RPC with a stream of responses, once its headers have arrived."""
-        with self._errors(scope, method):
-            rpc = method(request, timeout=timeout, metadata=self._headers(method))
+        with self._call(scope, method) as (stub, headers):
+            rpc = stub(request, timeout=timeout, metadata=headers)
             try:
                 with scope.on_cancel(rpc.cancel):
                     self._verify(method, rpc.initial_metadata())
@@ -200,14 +232,14 @@ class Connection:
     def retry(self, attempt: Callable[[Scope, float], Any], timeout: float | None) -> Any:
         """Retries an idempotent attempt, which gets its own timeout, until it succeeds or `timeout` has passed."""
         deadline = time.monotonic() + self.timeout(timeout)
-        scope, backoff = self.scope(), Backoff()
+        scope, backoff, cause = self.scope(), Backoff(), None
         while True:
             try:
                 return attempt(scope, min(max(deadline - time.monotonic(), 0.001), _ATTEMPT_TIMEOUT))
             except AttemptError as failed:
-                delay = backoff.next(failed.retry_after)
+                delay, cause = backoff.next(failed.retry_after), failed.after(cause)
                 if not failed.is_retryable or time.monotonic() + delay >= deadline:
-                    raise failed.error() from None
+                    raise cause.error() from None
             scope.sleep(delay)
 
     def request(self, method: Any, request: Any, timeout: float | None) -> Any:
@@ -222,7 +254,8 @@ class Connection:
         """The bound id; makes one attempt to get it if there is none."""
         scope.check()
         if self.log_id is None:
-            self.status(scope, timeout)
+            # Every grant allows this request.
+            self.attempt(scope, self.cluster.ServerInfo, cluster_pb2.ServerInfoRequest(), timeout)
         if self.log_id is None:
             raise AttemptError(Reason.NOT_ACTIVE, "this member belongs to no cluster yet", UNAVAILABLE)
         return self.log_id
@@ -233,9 +266,7 @@ class Connection:
         with self._lock:
             scope.check()
             for channel in self._channels:
-                watcher = _watcher(lambda event: self._events.put(partial(listener, event)))
-                self._listeners.append((channel, watcher))
-                channel.subscribe(watcher)
+                channel.subscribe(_watcher(lambda event: self._events.put(partial(listener, event))))
 
     def begin_close(self) -> bool:
         """Fails all operations but the appends in flight. Returns False if there is nothing to close."""
@@ -248,14 +279,8 @@ class Connection:
     def close(self) -> None:
         """Closes the channels, and ends the threads."""
         with self._lock:
-            for channel, watcher in self._listeners:
-                channel.unsubscribe(watcher)
-        for channel in self._channels:
-            # gRPC's thread that watches a channel crashes if the channel is closed under it. It exits within 0.2 s after
-            # the last listener has left, and no public API waits for that.
-            while getattr(getattr(channel, "_connectivity_state", None), "polling", False):
-                time.sleep(0.01)
-            channel.close()
+            for channel in self._channels:
+                channel.close()
         self.workers.close()
 
 

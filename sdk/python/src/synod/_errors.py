@@ -1,4 +1,4 @@
-"""What can go wrong, sorted by what an application may do about it."""
+"""Errors, grouped by how an application can react."""
 
 from __future__ import annotations
 
@@ -82,6 +82,11 @@ class Reason(str, enum.Enum):
     SLOW_READER = "SLOW_READER"
     OTHER_LOG = "OTHER_LOG"
     FENCED = "FENCED"
+    UNAUTHENTICATED = "UNAUTHENTICATED"
+    PERMISSION_DENIED = "PERMISSION_DENIED"
+    TOKEN_EXPIRED = "TOKEN_EXPIRED"
+    KEYS_UNAVAILABLE = "KEYS_UNAVAILABLE"
+    UNREACHABLE = "UNREACHABLE"
     TRANSPORT = "TRANSPORT"
     OUT_OF_ORDER = "OUT_OF_ORDER"
     CLOSED = "CLOSED"
@@ -106,7 +111,7 @@ class SynodError(Exception):
         self.reason = reason
         #: A sentence that says what to do.
         self.message = message
-        #: The numbers that go with the reason: tail, first_index, checkpoint, next, fencing_epoch, expected_sequence.
+        #: The details of the reason: tail, first_index, checkpoint, next, fencing_epoch, expected_sequence.
         self.metadata = metadata or {}
         #: The seconds to wait at least before a retry, if the member gave a hint.
         self.retry_after = retry_after
@@ -181,10 +186,22 @@ class AttemptError(Exception):
         return _restored, (type(self), self.__dict__)
 
     def error(self, kind: type[SynodError] = SynodError) -> SynodError:
-        """What the caller gets."""
+        """The error for the caller."""
         if kind is SynodError and self.reason is Reason.COMPACTED:
             kind = CompactedError
         return kind(self.reason, self.message, metadata=self.metadata, retry_after=self.retry_after)
+
+    def after(self, previous: AttemptError | None) -> AttemptError:
+        """The failure to report if this one follows `previous`. A proxy that is still dialing says nothing; the cause
+        of its previous failure says more."""
+        if self.reason is Reason.DEADLINE and previous is not None and previous.reason is Reason.UNREACHABLE:
+            return previous
+        return self
+
+    @property
+    def is_denial(self) -> bool:
+        """Whether the token or the grant does not allow the request. A later request may succeed."""
+        return self.reason in (Reason.UNAUTHENTICATED, Reason.PERMISSION_DENIED)
 
     @property
     def is_retryable(self) -> bool:
@@ -198,8 +215,8 @@ class AttemptError(Exception):
 
 _CANCELLED, _UNKNOWN, _DEADLINE_EXCEEDED, _ABORTED, UNIMPLEMENTED, _INTERNAL, UNAVAILABLE = 1, 2, 4, 10, 12, 13, 14
 #: States that a member does not leave by itself.
-_LASTING = (cluster_pb2.MEMBER_STATE_FENCED, cluster_pb2.MEMBER_STATE_REMOVED, cluster_pb2.MEMBER_STATE_HALTED)
-_NUMBERS = ("tail", "first_index", "expected_sequence", "checkpoint", "next", "fencing_epoch")
+_FINAL_STATES = (cluster_pb2.MEMBER_STATE_FENCED, cluster_pb2.MEMBER_STATE_REMOVED, cluster_pb2.MEMBER_STATE_HALTED)
+_DETAILS = ("tail", "first_index", "expected_sequence", "checkpoint", "next", "fencing_epoch")
 
 
 def _reason(number: int) -> Reason:
@@ -215,15 +232,15 @@ def from_failure(failure: errors_pb2.Failure) -> AttemptError:
     """The failure as a member describes it."""
     hint = failure.retry_after if failure.HasField("retry_after") else None
     reason = _reason(failure.reason)
-    # A member that has just started may still be on its way into its cluster: requests wait for it.
-    is_starting = reason is Reason.NOT_ACTIVE and failure.state not in _LASTING
+    # A member that has just started may still be joining its cluster: requests wait for it.
+    is_starting = reason is Reason.NOT_ACTIVE and failure.state not in _FINAL_STATES
     return AttemptError(
         reason,
         failure.message,
         UNAVAILABLE if is_starting else failure.code,
         not_appended=failure.outcome == errors_pb2.OUTCOME_NOT_APPENDED,
         retry_after=None if hint is None else hint.seconds + hint.nanos / 1e9,
-        metadata={name: getattr(failure, name) for name in _NUMBERS if failure.HasField(name)},
+        metadata={name: getattr(failure, name) for name in _DETAILS if failure.HasField(name)},
     )
 
 

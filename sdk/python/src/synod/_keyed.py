@@ -10,7 +10,14 @@ from collections import deque
 from concurrent.futures import Future
 from dataclasses import dataclass, field
 
-from synod._errors import AttemptError, NotAppendedError, OutcomeUnknownError, SynodError, UnexpectedIndexError
+from synod._errors import (
+    UNAVAILABLE,
+    AttemptError,
+    NotAppendedError,
+    OutcomeUnknownError,
+    SynodError,
+    UnexpectedIndexError,
+)
 from synod._ordered import GRACE, Appended, FailureKind, classify, final_error, never_sent, no_response
 from synod._retry import Backoff
 from synod.v1 import log_pb2
@@ -89,7 +96,7 @@ class Keyed:
         self._end_attempt(append)
         kind = classify(failed)
         append.maybe = append.maybe or kind is FailureKind.MAYBE
-        append.last_error = failed
+        append.last_error = failed = failed.after(append.last_error)
         if kind is FailureKind.UNEXPECTED_INDEX:
             return self._end(append, failed.error(UnexpectedIndexError))
         if kind is FailureKind.FORGOTTEN:
@@ -107,6 +114,8 @@ class Keyed:
         """The stream broke, or could not be opened."""
         unsent = copy.copy(failed)
         unsent.not_appended = True
+        if failed.is_retryable:
+            unsent.code = UNAVAILABLE
         for append in list(self.appends):
             if append.is_sent:
                 self.failed(append, failed, now)

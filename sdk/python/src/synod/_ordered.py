@@ -229,7 +229,7 @@ class Ordered:
 
     def not_opened(self, failed: AttemptError) -> bool:
         """No session could be opened. Returns whether a retry may help."""
-        self.last_error = failed
+        self.last_error = failed.after(self.last_error)
         if classify(failed) in (FailureKind.TRANSIENT, FailureKind.MAYBE):
             return True
         while self.waiting:

@@ -41,7 +41,7 @@ class Entry:
     index: int
     #: What was appended.
     payload: bytes
-    #: When it was proposed, by the clock of the leader of that time; None below format level 4.
+    #: When it was proposed, by the leader's wall clock.
     time: datetime | None = None
     #: What was appended beside the payload, by name.
     headers: dict[str, str] = field(default_factory=dict)
@@ -70,7 +70,7 @@ def decode(connection: Connection, page: Sequence[log_pb2.Entry], due: int | Non
 def consistency_of(consistency: Consistency, connection: Connection) -> log_pb2.Consistency | None:
     """The consistency as a request has it."""
     if isinstance(consistency, StaleBounded):
-        bound = log_pb2.StaleBounded()
+        bound = log_pb2.StaleBounded(at_least=connection.seen)
         bound.max.FromTimedelta(timedelta(seconds=consistency.seconds))
         return log_pb2.Consistency(stale_bounded=bound)
     if consistency == "linearizable":

@@ -21,6 +21,8 @@ class Leadership:
     fencing_epoch: int
     #: The id of the leader, if it is known.
     leader: int | None = None
+    #: The member serves this client through its client port, so it never leads. False while there is no connection.
+    remote: bool = False
 
 
 def role_changes(link: Link) -> Source[Leadership]:
@@ -29,7 +31,7 @@ def role_changes(link: Link) -> Source[Leadership]:
     for role in _roles(link):
         if last is not None and not role.leads:
             # A member that has restarted has applied less at first.
-            role = Leadership(False, max(role.fencing_epoch, last.fencing_epoch), role.leader)
+            role = Leadership(False, max(role.fencing_epoch, last.fencing_epoch), role.leader, role.remote)
         if role != last:
             last = role
             yield Page([role])
@@ -46,7 +48,7 @@ def _roles(link: Link) -> Iterator[Leadership]:
                     is_accepted = True
                     backoff.reset()
                     leader = message.leader if message.HasField("leader") else None
-                    yield Leadership(message.leads, message.fencing_epoch, leader)
+                    yield Leadership(message.leads, message.fencing_epoch, leader, message.remote)
         except AttemptError as failure:
             link.failure = failure
             if failure.reason is Reason.NOT_ACTIVE:

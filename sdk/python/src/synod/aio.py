@@ -25,6 +25,7 @@ from synod._checkpoints import Checkpoint, Checkpoints, state_file
 from synod._client import Client
 from synod._connection import Connection
 from synod._consumers import Consumers
+from synod._endpoint import Endpoint
 from synod._errors import closed
 from synod._ordered import Appended
 from synod._reads import Consistency, Entry
@@ -227,9 +228,14 @@ class AsyncClient(_Wrapper[Client]):
     """See `synod.Client`."""
 
     def __init__(
-        self, socket: str | os.PathLike[str] | None = None, *, timeout: float = 30.0, log_id: str | None = None
+        self,
+        socket: str | os.PathLike[str] | None = None,
+        *,
+        endpoint: Endpoint | None = None,
+        timeout: float = 30.0,
+        log_id: str | None = None,
     ) -> None:
-        client = Client(socket, timeout=timeout, log_id=log_id)
+        client = Client(socket, endpoint=endpoint, timeout=timeout, log_id=log_id)
         super().__init__(client, client._connection)
         self.consumers = AsyncConsumers(client.consumers, self._connection)
         self.checkpoints = AsyncCheckpoints(client.checkpoints, self._connection)

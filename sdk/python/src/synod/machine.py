@@ -12,6 +12,7 @@ with synod.Client() as log, Replica(log, Store()) as store:
 from __future__ import annotations
 
 import inspect
+import random
 import threading
 import time
 from abc import ABC, abstractmethod
@@ -39,6 +40,8 @@ if TYPE_CHECKING:
 
 #: Results that are retained for proposals that are retried with a key.
 _RETAINED_RESULTS = 1_024
+#: Longest delay of a remote replica before it saves a checkpoint, in seconds.
+_MAX_JITTER = 2.0
 #: Errors after which a replica cannot continue.
 _FATAL = (Reason.OTHER_LOG, Reason.CLOSED, Reason.COMPACTED, Reason.NOT_ACTIVE, Reason.OUT_OF_ORDER)
 
@@ -107,7 +110,8 @@ class Replica(Generic[M]):
     that was restored, pass a machine in its initial state.
 
     The replica beside the leader saves a checkpoint every `checkpoint_every` entries, and after `checkpoint_interval`
-    seconds if there is a new entry; None turns either off. Warnings go to the logger "synod"."""
+    seconds if there is a new entry; None turns either off. A remote replica does so if its grant allows it and no other
+    replica has. Warnings go to the logger "synod"."""
 
     def __init__(
         self,
@@ -140,7 +144,7 @@ class Replica(Generic[M]):
         #: Their appends. Only `close` cancels them, not a failure of the machine or closing the client.
         self._appends: set[Future[Appended]] = set()
         self._is_closed = False
-        self._leads = False
+        self._leads = self._is_remote = self._is_denied = False
         #: Set when a checkpoint may be due.
         self._due = threading.Event()
         self._start(timeout)
@@ -381,6 +385,9 @@ class Replica(Generic[M]):
             try:
                 checkpoints.save(0, state, timeout=timeout)
             except SynodError as error:
+                if error.reason is Reason.PERMISSION_DENIED:
+                    logger.warning("the log has no checkpoint, so retention may trim needed entries: %s", error)
+                    return 0, state
                 if error.reason not in (Reason.SUPERSEDED, Reason.COMPACTED):
                     raise
             # Another replica may have saved its own first.
@@ -425,12 +432,12 @@ class Replica(Generic[M]):
                 while len(self._results) > _RETAINED_RESULTS and (first := next(iter(self._results))) <= oldest:
                     del self._results[first]
         behind = entry.index - self._checkpoint
-        if behind == 1 or (self._leads and self._every is not None and behind >= self._every):
+        if behind == 1 or (self._saves and self._every is not None and behind >= self._every):
             self._due.set()
 
     def _watch(self, roles: Stream[Leadership]) -> None:
         for role in roles:
-            self._leads = role.leads
+            self._leads, self._is_remote = role.leads, role.remote
             self._due.set()
 
     def _save_checkpoints(self) -> None:
@@ -439,7 +446,7 @@ class Replica(Generic[M]):
             while True:
                 self._due.clear()
                 self._scope.check()
-                behind = self._applied - self._checkpoint if self._leads else 0
+                behind = self._applied - self._checkpoint if self._saves else 0
                 left = time_left(saved_at + self._interval) if behind and self._interval is not None else None
                 if left == 0 or (self._every is not None and behind >= self._every):
                     self._retry("save a checkpoint", self._save)
@@ -447,15 +454,30 @@ class Replica(Generic[M]):
                 else:
                     self._due.wait(left)
 
+    @property
+    def _saves(self) -> bool:
+        return (self._leads or self._is_remote) and not self._is_denied
+
     def _save(self) -> None:
-        if not self._leads:
+        if not self._saves:
             return
+        if self._is_remote:
+            # Remote replicas have no leader, and are all due at the same entry, so each waits for a random time.
+            self._scope.sleep(random.uniform(0, _MAX_JITTER))
+            newest = max((checkpoint.index for checkpoint in self._log.checkpoints.list()), default=0)
+            if newest > self._checkpoint:
+                self._checkpoint = newest
+                return
         with self._using_machine(self._scope):
             index = self._applied
             state = bytes(self._call("snapshot", index))
         try:
             self._log.checkpoints.save(index, state)
         except SynodError as error:
+            if error.reason is Reason.PERMISSION_DENIED:
+                logger.warning("this replica saves no checkpoints: %s", error)
+                self._is_denied = True
+                return
             # Another replica has saved a newer one.
             if error.reason not in (Reason.SUPERSEDED, Reason.COMPACTED):
                 raise
