@@ -1,4 +1,4 @@
-/** The checkpoints of a replica: finding the one to start from, and saving new ones while the member leads. */
+/** The checkpoints of a replica: finding the one to start from, and saving new ones. */
 import type { Client } from "./client.js";
 import type { RequestOptions } from "./context.js";
 import { CompactedError, hasReason, isReconnectable, messageOf, type SynodError, warn } from "./errors.js";
@@ -8,6 +8,8 @@ import { sleep } from "./wait.js";
 /** Milliseconds between a failed save and the next one; it doubles up to the maximum. */
 const MIN_SAVE_BACKOFF = 1_000;
 const MAX_SAVE_BACKOFF = 60_000;
+/** The longest delay of a remote replica before it saves a checkpoint, in milliseconds. */
+const MAX_JITTER = 2_000;
 
 /** The error for entries that were trimmed although no checkpoint includes them. */
 export function unrecoverableError({ metadata }: SynodError): CompactedError {
@@ -19,18 +21,23 @@ export function unrecoverableError({ metadata }: SynodError): CompactedError {
 
 /**
  * Saves the initial state at index 0 if the log has no checkpoint, which stops retention. Unlike a transfer, its first request
- * ends at the client's timeout if the member cannot be reached.
+ * ends at the client's timeout if the member cannot be reached. Returns false if there is none, and the grant does not allow it.
  */
-export async function ensureCheckpoint(log: Client, initialState: () => Buffer, options: RequestOptions): Promise<void> {
+export async function ensureCheckpoint(log: Client, initialState: () => Buffer, options: RequestOptions): Promise<boolean> {
   const exists = async (): Promise<boolean> => (await log.checkpoints.list(options)).length > 0;
-  if (await exists()) return;
+  if (await exists()) return true;
   try {
     await log.checkpoints.save(0, initialState(), options);
   } catch (error) {
+    if (hasReason(error, "PERMISSION_DENIED")) {
+      warn(`the log has no checkpoint, so retention may trim entries that replicas need: ${messageOf(error)}`);
+      return false;
+    }
     if (!hasReason(error, "COMPACTED") && !hasReason(error, "SUPERSEDED")) throw error;
     // Another replica may have saved one in the meantime.
     if (!(await exists())) throw unrecoverableError(error);
   }
+  return true;
 }
 
 /** What a Checkpointer needs from its replica. */
@@ -42,7 +49,7 @@ export interface CheckpointSource {
   fail(error: unknown): void;
 }
 
-/** Saves a checkpoint every so many entries or milliseconds, while the member leads. */
+/** Saves a checkpoint every so many entries or milliseconds, while the member leads or the client is remote. */
 export class Checkpointer {
   /** The index of the newest known checkpoint. */
   newest = 0;
@@ -50,6 +57,8 @@ export class Checkpointer {
   readonly #source: CheckpointSource;
   readonly #every: number;
   #leads = false;
+  #isRemote = false;
+  #isDenied = false;
   /** The interval has passed, or a save has failed: one new entry is enough. */
   #isDue = false;
   #isSaving = false;
@@ -76,8 +85,10 @@ export class Checkpointer {
   }
 
   async #watchRole(signal: AbortSignal): Promise<void> {
-    for await (const { leads } of this.#log.watchRole({ signal })) {
+    for await (const { leads, remote } of this.#log.watchRole({ signal })) {
       this.#leads = false;
+      this.#isRemote = remote;
+      if (remote) this.saveIfDue();
       if (!leads) continue;
       // The previous leader's replica may have saved one.
       this.observe((await this.#log.checkpoints.list({ signal })).at(-1)?.index ?? 0);
@@ -91,12 +102,12 @@ export class Checkpointer {
   }
 
   saveIfDue(): void {
-    if (!this.#leads || this.#isSaving || this.#source.signal.aborted) return;
+    if (!(this.#leads || this.#isRemote) || this.#isDenied || this.#isSaving || this.#source.signal.aborted) return;
     const index = this.#source.applied();
     if (index - this.newest < (this.#isDue ? 1 : this.#every)) return;
     this.#isSaving = true;
     this.#isDue = false;
-    this.#save(index).then(
+    this.#save().then(
       () => {
         this.#isSaving = false;
         this.saveIfDue();
@@ -105,13 +116,30 @@ export class Checkpointer {
     );
   }
 
-  async #save(index: number): Promise<void> {
+  /** Whether another replica saves first. Remote replicas are all due at the same entry, so each waits for a random time. */
+  async #awaitOtherReplica(signal: AbortSignal): Promise<boolean> {
+    const known = this.newest;
+    await sleep(Math.random() * MAX_JITTER, [signal]);
+    // If this fails, so will the save, which reports the error.
+    const listed = await this.#log.checkpoints.list({ signal }).catch(() => []);
+    signal.throwIfAborted();
+    this.observe(listed.at(-1)?.index ?? 0);
+    return this.newest > known;
+  }
+
+  async #save(): Promise<void> {
     const { signal } = this.#source;
+    if (this.#isRemote && (await this.#awaitOtherReplica(signal))) return;
+    const index = this.#source.applied();
     const state = this.#source.snapshot();
     try {
       await this.#log.checkpoints.save(index, state, { signal });
     } catch (error) {
       if (signal.aborted || hasReason(error, "CLOSED") || hasReason(error, "OTHER_LOG")) throw error;
+      if (hasReason(error, "PERMISSION_DENIED")) {
+        this.#isDenied = true;
+        return warn(`this replica saves no checkpoints: ${messageOf(error)}`);
+      }
       if (!hasReason(error, "SUPERSEDED")) {
         warn(`the checkpoint at index ${index} was not saved, retrying in ${this.#backoff} ms: ${messageOf(error)}`);
         await sleep(this.#backoff, [signal]);

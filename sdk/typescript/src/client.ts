@@ -1,10 +1,11 @@
-/** The client of one member's socket. */
+/** The client. */
 import { Appender, type AppendOptions } from "./append/appender.js";
 import type { AppendResult } from "./append/job.js";
 import { Checkpoints } from "./checkpoints.js";
-import { Channel, type ConnectionEvent, socketPath } from "./connect.js";
+import { Channel, type ConnectionEvent } from "./connect.js";
 import { Consumers } from "./consumers.js";
 import { CONSISTENCY_OPTIONS, type ConsistencyOptions, Context, REQUEST_OPTIONS, type RequestOptions } from "./context.js";
+import { type Endpoint, endpointTarget, socketTarget, type Target, targetFromEnvironment } from "./endpoint.js";
 import { type Entry, type NewEntry, validateEntries, validateEntry } from "./entry.js";
 import { messageOf, noClusterError, warn } from "./errors.js";
 import { type ReadOptions, read } from "./read.js";
@@ -17,8 +18,10 @@ const DEFAULT_TIMEOUT = 30_000;
 
 /** The options of a client. */
 export interface ClientOptions {
-  /** The path or `unix://` address of a member's socket; by default `SYNOD_SOCKET`, which the operator sets. */
+  /** The path or `unix://` address of a member's socket. */
   socket?: string | undefined;
+  /** The client port of a log. Without it or `socket`, the client uses `SYNOD_ENDPOINT`, or else `SYNOD_SOCKET`. */
+  endpoint?: Endpoint | undefined;
   /** The default timeout of every request, in milliseconds; 30,000 by default. */
   timeout?: number | undefined;
   /** A stored result of `logId()`. By default the client binds to the log of its first response. */
@@ -32,13 +35,12 @@ function validateLogId(value: unknown, name: string): string {
   return logId;
 }
 
-const CLIENT_OPTIONS = { socket: socketPath, timeout: validate.positiveDuration, logId: validateLogId };
-
-function socketFromEnvironment(): string {
-  const path = process.env["SYNOD_SOCKET"];
-  if (path !== undefined) return socketPath(path, "SYNOD_SOCKET");
-  throw new TypeError("SYNOD_SOCKET is not set: in a pod the operator sets it; elsewhere pass the option socket");
-}
+const CLIENT_OPTIONS = {
+  socket: socketTarget,
+  endpoint: endpointTarget,
+  timeout: validate.positiveDuration,
+  logId: validateLogId,
+};
 
 /** The range of the log at the client's member. */
 export interface Bounds {
@@ -74,7 +76,7 @@ export interface Status {
 }
 
 /**
- * A client of one member's socket, to be shared by a whole process. It connects at the first request, and reconnects.
+ * A client of a log, to be shared by a whole process. It connects at the first request, and reconnects.
  *
  * Arguments are validated and copied before a method returns. An invalid one is a TypeError or RangeError: methods that return
  * a promise reject with it, the others throw it. A failed request is a SynodError.
@@ -92,17 +94,19 @@ export class Client implements AsyncDisposable {
   #closing: Promise<void> | undefined;
 
   constructor(options?: ClientOptions) {
-    const { socket = socketFromEnvironment(), timeout = DEFAULT_TIMEOUT, logId } = validate.options(options, CLIENT_OPTIONS);
+    const { socket, endpoint, timeout = DEFAULT_TIMEOUT, logId } = validate.options(options, CLIENT_OPTIONS);
+    if (socket && endpoint) throw new TypeError("pass either socket or endpoint, not both");
+    const target = socket ?? endpoint ?? targetFromEnvironment();
     this.#context = new Context(timeout, logId);
     // Appends and checkpoints have their own connections, so that readers cannot delay them.
-    this.#requests = this.#addChannel(socket);
-    this.#appender = new Appender(this.#addChannel(socket));
-    this.checkpoints = new Checkpoints(this.#addChannel(socket));
+    this.#requests = this.#addChannel(target);
+    this.#appender = new Appender(this.#addChannel(target));
+    this.checkpoints = new Checkpoints(this.#addChannel(target));
     this.consumers = new Consumers(this.#requests);
   }
 
-  #addChannel(socket: string): Channel {
-    const channel = new Channel(socket, this.#context, (event) => this.#emit(event));
+  #addChannel(target: Target): Channel {
+    const channel = new Channel(target, this.#context, (event) => this.#emit(event));
     this.#channels.push(channel);
     return channel;
   }
@@ -183,7 +187,8 @@ export class Client implements AsyncDisposable {
   async logId(options?: RequestOptions): Promise<string> {
     const checked = validate.options(options, REQUEST_OPTIONS);
     return this.#requests.withRetries(checked, async (timeout) => {
-      if (this.#context.logId === undefined) await this.#requests.unary("Cluster/Status", {}, timeout, checked.signal);
+      // Every grant allows this request.
+      if (this.#context.logId === undefined) await this.#requests.unary("Cluster/ServerInfo", {}, timeout, checked.signal);
       if (this.#context.logId === undefined) throw noClusterError();
       return this.#context.logId;
     });

@@ -1,53 +1,24 @@
-/** gRPC over a Unix socket. Every request but Status carries the client's log id. */
-import { resolve } from "node:path";
-import type { ClientDuplexStream, ClientReadableStream, ClientWritableStream, ServiceError } from "@grpc/grpc-js";
-import { connectivityState, credentials, Client as Grpc, Metadata } from "@grpc/grpc-js";
+/** gRPC connections. Every request but Status carries the client's log id. */
+import type { ClientDuplexStream, ClientReadableStream, ClientWritableStream, Client as Grpc, ServiceError } from "@grpc/grpc-js";
+import { connectivityState, Metadata } from "@grpc/grpc-js";
 import type { Context, LogCheck, RequestOptions } from "./context.js";
+import type { Target } from "./endpoint.js";
 import { deadlineError, fromStatus, type SynodError, transportError } from "./errors.js";
 import { ATTEMPT_TIMEOUT, retry } from "./retry.js";
-import * as validate from "./validate.js";
 import { Notifier, now, onAbort, type Signals, throwIfAborted } from "./wait.js";
 import { type Method, method, type Request, type Response } from "./wire/codec.js";
 
 const LOG_ID_HEADER = "synod-log";
-/** The kernel's limit on the path of a socket, in bytes. */
-const MAX_PATH_BYTES = 107;
 /** Messages of a stream that are buffered for its reader; flow control then stops the member. */
 const BUFFERED_MESSAGES = 4;
 /** A member sends a heartbeat on a stream every 10 s, so a stream that is silent for this long is broken. */
 const SILENCE_TIMEOUT = 30_000;
-
-const GRPC_OPTIONS = {
-  // Channels do not share a connection, so that the streams of one cannot delay another.
-  "grpc.use_local_subchannel_pool": 1,
-  "grpc.enable_http_proxy": 0,
-  "grpc.enable_retries": 0,
-  "grpc.service_config_disable_resolution": 1,
-  "grpc.initial_reconnect_backoff_ms": 20,
-  "grpc.max_reconnect_backoff_ms": 500,
-  "grpc.keepalive_time_ms": 10_000,
-  "grpc.keepalive_timeout_ms": 5_000,
-  "grpc.max_receive_message_length": 8 << 20,
-  "grpc-node.flow_control_window": 1 << 20,
-};
 
 /**
  * A change of a connection to the member. A client has up to three, each opened by the first request that needs it: for
  * appends, for checkpoints, and for all other requests.
  */
 export type ConnectionEvent = "connected" | "lost" | "unreachable";
-
-/** Validates the path or `unix://` address of a socket, and returns its absolute path. */
-export function socketPath(value: unknown, name: string): string {
-  const given = validate.string(value, name).replace(/^unix:(\/\/)?/, "");
-  if (given === "" || given.includes("\0")) throw new RangeError(`${name} must be the path of a member's socket`);
-  const path = resolve(given);
-  const bytes = Buffer.byteLength(path);
-  if (bytes > MAX_PATH_BYTES) {
-    throw new RangeError(`${name} must have at most ${MAX_PATH_BYTES} bytes, but ${path} has ${bytes}`);
-  }
-  return path;
-}
 
 /** The log id in the headers of a response; undefined if the member belongs to no cluster. */
 export function logIdOf(headers: Metadata | undefined): string | undefined {
@@ -68,23 +39,45 @@ interface Reply<M extends Method> {
 /** One connection, which is opened by the first request, and again after it breaks. */
 export class Channel {
   readonly context: Context;
-  readonly #grpc: Grpc;
+  readonly #target: Target;
+  readonly #emit: (event: ConnectionEvent) => void;
+  #cas: string | undefined;
+  #current: Grpc;
 
-  constructor(path: string, context: Context, emit: (event: ConnectionEvent) => void) {
+  constructor(target: Target, context: Context, emit: (event: ConnectionEvent) => void) {
     this.context = context;
-    this.#grpc = new Grpc(`unix:${path}`, credentials.createInsecure(), GRPC_OPTIONS);
-    this.#watch(connectivityState.IDLE, emit);
+    this.#target = target;
+    this.#emit = emit;
+    this.#cas = target.cas();
+    this.#current = this.#open();
   }
 
-  #watch(previous: connectivityState, emit: (event: ConnectionEvent) => void): void {
+  #open(): Grpc {
+    const grpc = this.#target.open(this.#cas);
+    this.#watch(grpc, connectivityState.IDLE);
+    return grpc;
+  }
+
+  /** The gRPC client for a new request. Its CAs are fixed, so it is replaced when they change. */
+  get #grpc(): Grpc {
+    const cas = this.#target.cas();
+    if (cas !== this.#cas && !this.context.closed.aborted) {
+      this.#current.close();
+      this.#cas = cas;
+      this.#current = this.#open();
+    }
+    return this.#current;
+  }
+
+  #watch(grpc: Grpc, previous: connectivityState): void {
     const { READY, TRANSIENT_FAILURE, SHUTDOWN } = connectivityState;
-    const channel = this.#grpc.getChannel();
+    const channel = grpc.getChannel();
     const state = channel.getConnectivityState(false);
     if (state === SHUTDOWN || this.context.closed.aborted) return;
-    if (previous === READY && state !== READY) emit("lost");
-    if (state === READY && previous !== READY) emit("connected");
-    if (state === TRANSIENT_FAILURE && previous !== TRANSIENT_FAILURE) emit("unreachable");
-    channel.watchConnectivityState(state, Infinity, () => this.#watch(state, emit));
+    if (previous === READY && state !== READY) this.#emit("lost");
+    if (state === READY && previous !== READY) this.#emit("connected");
+    if (state === TRANSIENT_FAILURE && previous !== TRANSIENT_FAILURE) this.#emit("unreachable");
+    channel.watchConnectivityState(state, Infinity, () => this.#watch(grpc, state));
   }
 
   /** The headers of a new request. Throws if the client is closed. */
@@ -162,7 +155,7 @@ export class Channel {
   }
 
   close(): void {
-    this.#grpc.close();
+    this.#current.close();
   }
 }
 

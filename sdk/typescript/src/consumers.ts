@@ -20,7 +20,7 @@ export interface Consumer {
 export interface RegisterOptions extends RequestOptions {
   /** The last processed index. By default a new consumer starts at the first retained entry, and an existing one stays. */
   index?: number | undefined;
-  /** Milliseconds of inactivity after which it is removed: at least 10,000, or 0 for never. Needs format level 4. */
+  /** Milliseconds of inactivity after which it is removed: at least 10,000, or 0 for never. */
   expiry?: number | undefined;
 }
 
@@ -55,7 +55,7 @@ export class Consumers {
     return this.#move("Consumers/Advance", name, index, options);
   }
 
-  /** Moves the consumer to any position, also back: it continues after `index`. Needs format level 4. */
+  /** Moves the consumer to any position, also back: it continues after `index`. */
   seek(name: string, index: number, options?: RequestOptions): Promise<number> {
     return this.#move("Consumers/Seek", name, index, options);
   }

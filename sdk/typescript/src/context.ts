@@ -85,7 +85,7 @@ export class Context {
   encodeConsistency(consistency: Consistency = "linearizable"): wire.Consistency | null {
     if (consistency === "linearizable") return null;
     if (consistency === "sequential") return { sequential: { atLeast: this.#highestIndex } };
-    return { staleBounded: { max: fromMilliseconds(consistency.staleBounded) } };
+    return { staleBounded: { max: fromMilliseconds(consistency.staleBounded), atLeast: this.#highestIndex } };
   }
 
   /** Whether `Client.close` was called. New requests are then rejected, while those in flight continue until `closed`. */

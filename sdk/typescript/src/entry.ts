@@ -14,10 +14,7 @@ export class Entry {
   /** The appended bytes. They share memory with neighbouring entries: copy what you retain for long. */
   readonly payload: Buffer;
   readonly headers: Headers;
-  /**
-   * When it was proposed, by the wall clock of the leader, and never before the previous entry; undefined if it was
-   * appended below format level 4.
-   */
+  /** When it was proposed, by the wall clock of the leader, and never before the previous entry. */
   readonly time: Date | undefined;
 
   /** Creates an entry, for the unit tests of a state machine. */
@@ -45,7 +42,7 @@ export function decodeEntry({ index, payload, headers, time }: wire.Entry): Entr
   return entry;
 }
 
-/** An entry to append: a string (as UTF-8), bytes, or either with up to 32 headers, which need format level 4. */
+/** An entry to append: a string (as UTF-8), bytes, or either with up to 32 headers. */
 export type NewEntry = string | Uint8Array | { payload: string | Uint8Array; headers?: Headers | undefined };
 
 /** A validated copy of a NewEntry. */

@@ -14,6 +14,7 @@ export { type Bounds, Client, type ClientOptions, type Status } from "./client.j
 export type { ConnectionEvent } from "./connect.js";
 export type { Consumer, Consumers, RegisterOptions } from "./consumers.js";
 export type { Consistency, ConsistencyOptions, RequestOptions } from "./context.js";
+export type { Endpoint } from "./endpoint.js";
 export { Entry, type Headers, type NewEntry } from "./entry.js";
 export {
   AppendError,

@@ -288,7 +288,7 @@ export class Replica<M extends StateMachine> implements AsyncDisposable {
   }
 
   async #restore(options: RequestOptions): Promise<void> {
-    await ensureCheckpoint(this.#log, () => takeSnapshot(this.#machine, 0), options);
+    if (!(await ensureCheckpoint(this.#log, () => takeSnapshot(this.#machine, 0), options))) return;
     const checkpoint = await this.#log.checkpoints.fetch(undefined, options);
     const { index } = checkpoint;
     const state = await checkpoint.bytes();

@@ -17,6 +17,8 @@ export interface Leadership {
   fencingEpoch: number;
   /** The id of the leader, if it is known. */
   leader: string | undefined;
+  /** The member serves this client through its client port, so it never leads. It is false while the member is unreachable. */
+  remote: boolean;
 }
 
 /** The member's role, now and after each change. A slow reader gets the current role, not the ones that it missed. */
@@ -27,7 +29,7 @@ export function nextRole(previous: Leadership | undefined, response: WatchRoleRe
   const leads = response?.leads ?? false;
   // A member that has just restarted reports an older epoch at first. A leader always reports its own.
   const fencingEpoch = Math.max(toNumber(response?.fencingEpoch), leads ? 0 : (previous?.fencingEpoch ?? 0));
-  return { leads, fencingEpoch, leader: toId(field(response, "leader")) };
+  return { leads, fencingEpoch, leader: toId(field(response, "leader")), remote: response?.remote ?? false };
 }
 
 export function watchRole(channel: Channel, options: unknown): RoleWatch {

@@ -2,7 +2,7 @@
 import type { Channel } from "../connect.js";
 import { type Context, REQUEST_OPTIONS, type RequestOptions } from "../context.js";
 import type { OwnedEntry } from "../entry.js";
-import { closedError, localError } from "../errors.js";
+import { closedError, localError, type SynodError } from "../errors.js";
 import * as validate from "../validate.js";
 import { Notifier, now, onAbort, sleep, timer } from "../wait.js";
 import type { AppendRequest } from "../wire/messages.js";
@@ -14,6 +14,7 @@ import {
   failure,
   GRACE,
   isFatal,
+  lastCause,
   noResponseError,
   notSentError,
   retryDelay,
@@ -138,6 +139,7 @@ export class Appender {
   async #appendWithKey(operation: Operation): Promise<Completion> {
     const { deadline, signal } = operation;
     let mayBeAppended = false;
+    let cause: SynodError | undefined;
     for (let backoff = MIN_BACKOFF; ; backoff = Math.min(backoff * 2, MAX_BACKOFF)) {
       const attempt = await this.#attempt(operation);
       if ("appended" in attempt) return attempt;
@@ -149,7 +151,8 @@ export class Appender {
       if (kind === "ambiguous" || kind === "forgotten") mayBeAppended = true;
       const delay = retryDelay(error.retryAfter, backoff);
       const isFinal = kind === "permanent" || kind === "forgotten" || isFatal(error);
-      if (isFinal || now() + delay >= deadline) return failure(error, mayBeAppended);
+      cause = lastCause(error, cause);
+      if (isFinal || now() + delay >= deadline) return failure(cause, mayBeAppended);
       // After an abort or a close, the next attempt ends at once.
       await sleep(delay, [signal, this.#context.closed]).catch(() => undefined);
     }

@@ -82,7 +82,12 @@ export function isTransient(error: SynodError): boolean {
 
 /** Whether an error of the stream ends every append on it. */
 export function isFatal(error: SynodError): boolean {
-  return error.reason === "OTHER_LOG" || error.reason === "CLOSED";
+  return ["OTHER_LOG", "CLOSED", "UNAUTHENTICATED", "PERMISSION_DENIED"].includes(error.reason);
+}
+
+/** The error to report if `error` follows `previous`. A proxy that is still dialing says nothing; its last cause says more. */
+export function lastCause(error: SynodError, previous: SynodError | undefined): SynodError {
+  return error.reason === "DEADLINE" && previous?.reason === "UNREACHABLE" ? previous : error;
 }
 
 /** The outcome of an append that is not retried any more. */

@@ -20,7 +20,17 @@
 import { type SynodError, transportError } from "../errors.js";
 import { Queue } from "../queue.js";
 import type { AppendRequest, Uint64 } from "../wire/messages.js";
-import { type Attempt, type Completion, classify, failure, GRACE, type Job, noResponseError, notSentError } from "./job.js";
+import {
+  type Attempt,
+  type Completion,
+  classify,
+  failure,
+  GRACE,
+  type Job,
+  lastCause,
+  noResponseError,
+  notSentError,
+} from "./job.js";
 
 /** The number of unacknowledged sequence numbers whose results the log remembers. */
 const WINDOW = 4_096;
@@ -94,7 +104,7 @@ export class Session {
 
   onOpenError(error: SynodError, willRetry: boolean): void {
     if (!willRetry) for (const job of this.#waiting.drain()) job.complete(failure(error, false));
-    this.#lastError = error;
+    this.#lastError = lastCause(error, this.#lastError);
   }
 
   /** The oldest request that can be sent now. It is in flight until `onResponse` or `onDisconnect`. */
