@@ -3,8 +3,8 @@
 use anyhow::{Context, bail};
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
+use std::ffi::OsString;
 use std::io::{BufRead, BufReader, Write};
-use std::path::Path;
 use std::process::{Child, ChildStdin, Command, Stdio};
 use std::sync::mpsc::{Receiver, RecvTimeoutError, channel};
 use std::time::{Duration, Instant};
@@ -32,11 +32,12 @@ impl Drop for Adapter {
 }
 
 impl Adapter {
-    pub(crate) fn start(command: &[String], socket: &Path) -> anyhow::Result<Adapter> {
+    pub(crate) fn start(command: &[String], environment: Vec<(&str, OsString)>) -> anyhow::Result<Adapter> {
         let (program, arguments) = command.split_first().context("there is no adapter")?;
         let mut child = Command::new(program)
             .args(arguments)
-            .env("SYNOD_SOCKET", socket)
+            .env_remove("SYNOD_ENDPOINT")
+            .envs(environment)
             .stdin(Stdio::piped())
             .stdout(Stdio::piped())
             .spawn()

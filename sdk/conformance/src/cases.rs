@@ -1,5 +1,6 @@
-//! The cases as they are written in `cases.json` and `contract.json`.
+//! The cases as they are written in `cases.json`, `contract.json` and `remote.json`.
 
+use crate::remote::{AccessChange, Transport};
 use anyhow::{Context, bail};
 use serde_json::{Map, Value};
 use std::collections::BTreeSet;
@@ -9,6 +10,8 @@ use std::time::Duration;
 pub(crate) const API: &str = include_str!("../cases.json");
 /// The cases of the caller's mistakes, of limits and of life cycles (docs: sdk-contract.md).
 pub(crate) const CONTRACT: &str = include_str!("../contract.json");
+/// The cases of tokens and grants (docs: remote-access.md).
+pub(crate) const REMOTE: &str = include_str!("../remote.json");
 
 /// One case: steps that run in order.
 #[derive(Debug)]
@@ -23,6 +26,8 @@ pub(crate) struct Case {
     pub(crate) name: String,
     /// Whether the member behind the adapter's socket leads when the case begins; none: either way.
     pub(crate) own_leads: Option<bool>,
+    /// The transports to which it does not apply, and why.
+    pub(crate) skips: Vec<(Transport, String)>,
     pub(crate) steps: Vec<Step>,
 }
 
@@ -54,6 +59,7 @@ pub(crate) enum Step {
     },
     /// Options of `synod admin settings`.
     Settings(Map<String, Value>),
+    Access(AccessChange),
     /// For what only time changes, such as an expiry.
     Wait(Duration),
     /// Steps that do not wait for each other's responses.
@@ -79,10 +85,33 @@ pub(crate) fn parse(text: &str) -> anyhow::Result<Vec<Case>> {
             }
             let own_leads = case.get("own_leads").and_then(Value::as_bool);
             let (is_alone, is_slow) = (case["fresh_cluster"] == true, case["slow"] == true);
-            cases.push(Case { group: title.clone(), is_fresh, is_alone, is_slow, name, own_leads, steps });
+            let skips = [skips(group)?, skips(case)?].concat();
+            cases.push(Case {
+                group: title.clone(),
+                is_fresh,
+                is_alone,
+                is_slow,
+                name,
+                own_leads,
+                skips,
+                steps,
+            });
         }
     }
     Ok(cases)
+}
+
+/// Parses `"skip": {TRANSPORT: WHY}`, where `remote` stands for both `proxy` and `direct`.
+fn skips(value: &Value) -> anyhow::Result<Vec<(Transport, String)>> {
+    let mut skips = Vec::new();
+    for name in value["skip"].as_object().into_iter().flat_map(Map::keys) {
+        let why = string(&value["skip"], name)?;
+        match name.as_str() {
+            "remote" => skips.extend([(Transport::Proxy, why.clone()), (Transport::Direct, why)]),
+            name => skips.push((Transport::parse(name)?, why)),
+        }
+    }
+    Ok(skips)
 }
 
 fn list<'a>(value: &'a Value, key: &str) -> anyhow::Result<&'a Vec<Value>> {
@@ -95,9 +124,9 @@ fn string(value: &Value, key: &str) -> anyhow::Result<String> {
 }
 
 fn step(value: &Value) -> anyhow::Result<Step> {
-    const KEYS: [&str; 11] = [
+    const KEYS: [&str; 12] = [
         "call", "args", "gives", "fails", "until", "repeat", "fault", "member", "settings", "together",
-        "wait_ms",
+        "wait_ms", "access",
     ];
     let step = value.as_object().context("a step is an object")?;
     if let Some(other) = step.keys().find(|key| !KEYS.contains(&key.as_str())) {
@@ -112,6 +141,9 @@ fn step(value: &Value) -> anyhow::Result<Step> {
     }
     if let Some(time) = step.get("wait_ms") {
         return Ok(Step::Wait(Duration::from_millis(time.as_u64().context("`wait_ms` is a number")?)));
+    }
+    if let Some(change) = step.get("access") {
+        return Ok(Step::Access(serde_json::from_value(change.clone()).context("`access` is invalid")?));
     }
     if let Some(settings) = step.get("settings") {
         return Ok(Step::Settings(settings.as_object().context("`settings` is an object")?.clone()));
@@ -140,7 +172,7 @@ mod tests {
 
     #[test]
     fn the_own_cases_can_be_read() {
-        for file in [API, CONTRACT] {
+        for file in [API, CONTRACT, REMOTE] {
             assert!(parse(file).expect("well formed").iter().all(|case| !case.steps.is_empty()));
         }
     }

@@ -1,7 +1,9 @@
 //! A real cluster on this machine, and its faults.
 
+use crate::remote::{AccessChange, Remote, Transport, unique_address};
 use anyhow::{Context, bail};
 use serde_json::Value;
+use std::ffi::OsString;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::time::{Duration, Instant};
@@ -17,27 +19,61 @@ const OWN: usize = 0;
 #[derive(Debug)]
 pub(crate) struct Cluster {
     program: PathBuf,
+    /// `None` if the adapter uses the member's socket.
+    remote: Option<Remote>,
     dev: synod_client::testing::Cluster,
     /// Settings were changed that have to be taken back.
     settings_changed: bool,
+    access_changed: bool,
 }
 
 impl Cluster {
-    pub(crate) fn start() -> anyhow::Result<Cluster> {
+    pub(crate) fn start(transport: Transport) -> anyhow::Result<Cluster> {
         let program = PathBuf::from(std::env::var_os("SYNOD").unwrap_or_else(|| "synod".into()));
         let runtime = tokio::runtime::Builder::new_current_thread().build()?;
-        let dev = runtime.block_on(synod_client::testing::Cluster::start_with(&program, 3))?;
-        Ok(Cluster { program, dev, settings_changed: false })
+        let address = (transport != Transport::Socket).then(unique_address);
+        let options = address.iter().flat_map(|address| [format!("--listen={address}"), "--auth".to_owned()]);
+        let options = Vec::from_iter(options);
+        let dev =
+            runtime.block_on(synod_client::testing::Cluster::start_with_options(&program, 3, &options))?;
+        let mut remote = address.map(|address| Remote::new(dev.directory(), &address)).transpose()?;
+        if let Some(remote) = remote.as_mut().filter(|_| transport == Transport::Proxy) {
+            remote.start_proxy(&program)?;
+        }
+        let mut cluster = Cluster { program, remote, dev, settings_changed: false, access_changed: false };
+        cluster.reset_access()?;
+        Ok(cluster)
     }
 
-    /// The socket that the adapter uses.
-    pub(crate) fn own_socket(&self) -> &Path {
-        self.dev.socket(OWN)
+    /// The variables with which the adapter finds its member.
+    pub(crate) fn environment(&self) -> Vec<(&'static str, OsString)> {
+        let local = || vec![("SYNOD_SOCKET", self.dev.socket(OWN).into())];
+        self.remote.as_ref().map_or_else(local, Remote::environment)
+    }
+
+    pub(crate) fn change_access(&mut self, change: &AccessChange) -> anyhow::Result<()> {
+        self.access_changed = true;
+        self.remote.as_mut().context("`access` needs a remote transport")?.change(change)?;
+        if matches!(change, AccessChange::Allow(_)) { self.wait_for_grants() } else { Ok(()) }
+    }
+
+    fn reset_access(&mut self) -> anyhow::Result<()> {
+        self.access_changed = false;
+        self.remote.as_mut().map_or(Ok(()), Remote::reset)?;
+        self.wait_for_grants()
+    }
+
+    fn wait_for_grants(&self) -> anyhow::Result<()> {
+        let Some(version) = self.remote.as_ref().map(Remote::version) else { return Ok(()) };
+        self.until("the own member has loaded the access file", || {
+            (self.status(OWN)?["access_version"] == version).then_some(())
+        })
     }
 
     fn run(&self, arguments: &[&str], socket: &Path) -> anyhow::Result<String> {
         let output = Command::new(&self.program)
             .args(arguments)
+            .env_remove("SYNOD_ENDPOINT")
             .env("SYNOD_SOCKET", socket)
             .env("SYNOD_DEV_DIR", self.dev.directory())
             .output()?;
@@ -142,6 +178,9 @@ impl Cluster {
     /// Undoes what the case has done to the cluster.
     pub(crate) fn restore(&mut self) -> anyhow::Result<()> {
         self.heal()?;
+        if self.access_changed {
+            self.reset_access()?;
+        }
         if self.settings_changed {
             let all = serde_json::json!({"retain-entries": 0, "session-rows": 100_000, "session-idle-ms": 3_600_000});
             self.set(all.as_object().context("settings are an object")?)?;

@@ -5,15 +5,16 @@ mod cases;
 mod cluster;
 mod compare;
 mod expand;
+mod remote;
 mod run;
 
 use anyhow::{Context, bail};
+use remote::Transport;
 use std::path::PathBuf;
 use std::process::ExitCode;
 use std::time::Instant;
 
-const USAGE: &str =
-    "usage: conformance [--cases FILE] [--contract] [--only TEXT] [--slow] [--list] -- ADAPTER [ARGUMENT...]
+const USAGE: &str = "usage: conformance [OPTION...] -- ADAPTER [ARGUMENT...]
 
 Starts `synod dev` and the adapter, and runs each case through it.
 
@@ -22,6 +23,8 @@ Starts `synod dev` and the adapter, and runs each case through it.
   --only TEXT   only cases whose group or name has this text; may be repeated
   --slow        also the cases that wait for a minute
   --list        print the names of the cases
+  --transport socket|proxy|direct
+                how the adapter reaches its member; default: socket
 
 The program `synod` is $SYNOD, or the one on PATH.";
 
@@ -31,6 +34,7 @@ struct Options {
     cases: Option<PathBuf>,
     only: Vec<String>,
     contract: bool,
+    transport: Transport,
     slow: bool,
     list: bool,
     adapter: Vec<String>,
@@ -45,6 +49,7 @@ impl Options {
             match argument.as_str() {
                 "--cases" => options.cases = Some(value()?.into()),
                 "--only" => options.only.push(value()?),
+                "--transport" => options.transport = Transport::parse(&value()?)?,
                 "--contract" => options.contract = true,
                 "--slow" => options.slow = true,
                 "--list" => options.list = true,
@@ -82,7 +87,11 @@ fn run_cases() -> anyhow::Result<bool> {
             cases::parse(&text.with_context(|| format!("{} cannot be read", path.display()))?)?
         }
         None if options.contract => cases::parse(cases::CONTRACT)?,
-        None => cases::parse(cases::API)?.into_iter().chain(cases::parse(cases::CONTRACT)?).collect(),
+        None => {
+            let files =
+                [cases::parse(cases::API)?, cases::parse(cases::CONTRACT)?, cases::parse(cases::REMOTE)?];
+            files.into_iter().flatten().collect()
+        }
     };
     cases.retain(|case| options.slow || !case.is_slow);
     let wanted = |case: &cases::Case| {
@@ -98,11 +107,15 @@ fn run_cases() -> anyhow::Result<bool> {
         }
         return Ok(true);
     }
+    cases.retain(|case| {
+        let skip = case.skips.iter().find(|(transport, _)| *transport == options.transport);
+        skip.inspect(|(_, why)| println!("  skip  {}: {why}", case.name)).is_none()
+    });
     if cases.is_empty() {
         bail!("no case has this text in its name: --list shows them");
     }
     let begin = Instant::now();
-    let failed = run::all(&cases, &options.adapter)?;
+    let failed = run::all(&cases, &options.adapter, options.transport)?;
     let seconds = begin.elapsed().as_secs();
     println!("\n{} of {} cases passed in {seconds} s", cases.len() - failed.len(), cases.len());
     for name in &failed {

@@ -5,6 +5,7 @@ use crate::cases::{Call, Case, Expected, Step};
 use crate::cluster::Cluster;
 use crate::compare::{Bindings, differs, short, substitute_names};
 use crate::expand::expand_shorthand;
+use crate::remote::Transport;
 use anyhow::{Context, bail};
 use serde_json::Value;
 use std::io::Write;
@@ -16,9 +17,9 @@ const UNTIL_TIMEOUT: Duration = Duration::from_secs(30);
 const PAUSE: Duration = Duration::from_millis(50);
 
 /// Runs all cases on one cluster; the names of those that failed.
-pub(crate) fn all(cases: &[Case], command: &[String]) -> anyhow::Result<Vec<String>> {
-    let mut cluster = Cluster::start()?;
-    let mut adapter = Adapter::start(command, cluster.own_socket())?;
+pub(crate) fn all(cases: &[Case], command: &[String], transport: Transport) -> anyhow::Result<Vec<String>> {
+    let mut cluster = Cluster::start(transport)?;
+    let mut adapter = Adapter::start(command, cluster.environment())?;
     let mut failed = Vec::new();
     let mut previous: Option<&Case> = None;
     for case in cases {
@@ -29,8 +30,8 @@ pub(crate) fn all(cases: &[Case], command: &[String]) -> anyhow::Result<Vec<Stri
         let needs_cluster = case.is_alone || is_first_of_group && case.is_fresh;
         if previous.replace(case).is_some_and(|previous| previous.is_alone || needs_cluster) {
             adapter.stop();
-            cluster = Cluster::start()?;
-            adapter = Adapter::start(command, cluster.own_socket())?;
+            cluster = Cluster::start(transport)?;
+            adapter = Adapter::start(command, cluster.environment())?;
         }
         let begin = Instant::now();
         let outcome = run_case(case, &mut cluster, &mut adapter);
@@ -50,7 +51,7 @@ pub(crate) fn all(cases: &[Case], command: &[String]) -> anyhow::Result<Vec<Stri
         if outcome.is_err() {
             // What the case has left open shall not disturb the next one.
             adapter.stop();
-            adapter = Adapter::start(command, cluster.own_socket())?;
+            adapter = Adapter::start(command, cluster.environment())?;
         }
     }
     if let Err(error) = adapter.finish() {
@@ -92,6 +93,7 @@ fn run_step(
         Step::Together(_) | Step::Call(_) => {}
         Step::Fault { fault, member } => return cluster.fault(fault, member),
         Step::Settings(options) => return cluster.set(options),
+        Step::Access(change) => return cluster.change_access(change),
         Step::Wait(time) => {
             std::thread::sleep(*time);
             return Ok(());
@@ -124,6 +126,7 @@ fn send(
         }
         Step::Fault { fault, member } => cluster.fault(fault, member),
         Step::Settings(options) => cluster.set(options),
+        Step::Access(change) => cluster.change_access(change),
         Step::Wait(time) => {
             std::thread::sleep(*time);
             Ok(())

@@ -1,7 +1,7 @@
 //! The conformance suite for each language's SDK.
 
 use crate::{folders_with, root, succeeds};
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::process::Command;
 
 fn conforms(adapter: &Path) {
@@ -40,21 +40,51 @@ fn typescript() {
     conforms(&root().join("sdk/typescript/conformance"));
 }
 
+fn adapters() -> [PathBuf; 4] {
+    let script = |language| root().join("sdk").join(language).join("conformance");
+    [script("go"), script("python"), script("typescript"), env!("CARGO_BIN_EXE_conformance-rust").into()]
+}
+
+/// Runs the suite with these options, in all languages at once.
+fn all_conform(options: &[&str]) {
+    std::thread::scope(|scope| {
+        for adapter in adapters() {
+            let mut runner = Command::new(env!("CARGO_BIN_EXE_conformance"));
+            runner.args(options).arg("--").arg(adapter);
+            scope.spawn(move || succeeds(&mut runner));
+        }
+    });
+}
+
+#[test]
+#[ignore = "suite: sdk"]
+fn tokens_and_grants_through_the_proxy() {
+    all_conform(&["--transport", "proxy", "--only", "Remote access"]);
+}
+
+#[test]
+#[ignore = "suite: sdk"]
+fn tokens_and_grants_over_an_endpoint() {
+    all_conform(&["--transport", "direct", "--only", "Remote access"]);
+}
+
+#[test]
+#[ignore = "suite: interop"]
+fn all_cases_through_the_proxy() {
+    all_conform(&["--transport", "proxy"]);
+}
+
+#[test]
+#[ignore = "suite: interop"]
+fn all_cases_over_an_endpoint() {
+    all_conform(&["--transport", "direct"]);
+}
+
 /// The cases that wait for a minute, in all languages at once.
 #[test]
 #[ignore = "suite: interop"]
 fn slow_cases() {
-    let scripts =
-        ["go", "python", "typescript"].map(|language| root().join("sdk").join(language).join("conformance"));
-    std::thread::scope(|scope| {
-        for adapter in scripts.into_iter().chain([env!("CARGO_BIN_EXE_conformance-rust").into()]) {
-            let mut runner = Command::new(env!("CARGO_BIN_EXE_conformance"));
-            runner
-                .args(["--slow", "--only", "more bytes in flight", "--only", "not read for a minute", "--"])
-                .arg(adapter);
-            scope.spawn(move || succeeds(&mut runner));
-        }
-    });
+    all_conform(&["--slow", "--only", "more bytes in flight", "--only", "not read for a minute"]);
 }
 
 /// What is a language's own: its SDK's tests, its format and what its linters say.
