@@ -97,7 +97,7 @@ async fn numbers_agree_with_their_nouns() {
     let reported = client.append_many(large).await.unwrap_err().to_string();
     assert_eq!(
         reported,
-        "not appended: the call is over its limits, 4096 entries and 1048576 bytes, with 2 and 1228800: split it into \
+        "not appended: the request is over its limits, 4096 entries and 1048576 bytes, with 2 and 1228800: split it into \
          several requests (CALL_TOO_LARGE)"
     );
     let status = binary().arg("status").env("SYNOD_SOCKET", &cluster.members[0].socket).output().unwrap();
