@@ -7,7 +7,7 @@ use futures::stream::{FuturesUnordered, StreamExt};
 use serde::Serialize;
 use sha2::{Digest, Sha256};
 use std::time::Duration;
-use synod_client::{AppendError, AppendOptions, Client, IdempotencyKey, Repeats};
+use synod_client::{AppendError, AppendOptions, Client, Deduplication, IdempotencyKey};
 use tokio::time::{Instant, MissedTickBehavior, interval};
 
 #[derive(Debug, Args)]
@@ -48,15 +48,19 @@ pub(crate) struct Options {
 impl Options {
     /// How to append the entry `seq`; `last` is the last index that is known of.
     fn append_options(&self, seq: u64, payload: &[u8], last: u64) -> AppendOptions {
-        let repeats = if self.keyed {
+        let deduplication = if self.keyed {
             // An earlier start may have tried as many as it had in flight; the others are new now.
             let again = seq < self.first + u64::from(self.in_flight);
             let index = if again { self.minted_at } else { last.max(self.minted_at) };
-            Repeats::Key(IdempotencyKey::new(Sha256::digest(payload).to_vec()).minted_at(index))
+            Deduplication::Key(IdempotencyKey::new(Sha256::digest(payload).to_vec()).minted_at(index))
         } else {
-            Repeats::Session
+            Deduplication::Session
         };
-        AppendOptions { timeout: Some(Duration::from_secs(self.timeout)), repeats, ..Default::default() }
+        AppendOptions {
+            timeout: Some(Duration::from_secs(self.timeout)),
+            deduplication,
+            ..Default::default()
+        }
     }
 }
 

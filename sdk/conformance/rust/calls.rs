@@ -12,8 +12,8 @@ use std::sync::Arc;
 use std::time::Duration;
 use synod_client::machine::{Replica, ReplicaOptions};
 use synod_client::{
-    AppendOptions, Client, ConnectionEvent, IdempotencyKey, NewEntry, ReadOptions, RegisterOptions, Repeats,
-    Subscription,
+    AppendOptions, Client, ConnectionEvent, Deduplication, IdempotencyKey, NewEntry, ReadOptions,
+    RegisterOptions, Subscription,
 };
 
 /// A subscription, and whether it was closed. Closing one is dropping it.
@@ -117,14 +117,14 @@ impl Adapter {
 
     async fn append(&self, arguments: &Arguments) -> Result<Value, Problem> {
         let Arguments { expected_index, fence, minted_at, .. } = *arguments;
-        let repeats = match (&arguments.key, minted_at) {
-            (Some(key), _) => Repeats::Key(
+        let deduplication = match (&arguments.key, minted_at) {
+            (Some(key), _) => Deduplication::Key(
                 minted_at.into_iter().fold(IdempotencyKey::new(key.clone()), IdempotencyKey::minted_at),
             ),
             (None, Some(_)) => return Err(Problem::usage("only a key has a minted_at")),
-            (None, None) => Repeats::Session,
+            (None, None) => Deduplication::Session,
         };
-        let options = AppendOptions { expected_index, fence, repeats, timeout: None };
+        let options = AppendOptions { expected_index, fence, deduplication, timeout: None };
         let entries = arguments.entries.iter().map(Payload::entry).collect();
         let done = self.client(arguments)?.append_entries(entries, options).await?;
         let count = done.last_index - done.first_index + 1;

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::error::Error;
-use synod_client::{AppendOptions, Client, IdempotencyKey, Repeats, Until};
+use synod_client::{AppendOptions, Client, Deduplication, IdempotencyKey, Until};
 
 #[tokio::main]
 async fn main() -> Result<(), Box<dyn Error>> {
@@ -20,7 +20,7 @@ async fn main() -> Result<(), Box<dyn Error>> {
 /// Appends a change once, however often it is called with the same order.
 async fn book(log: &Client, order: &str, change: String) -> Result<(), Box<dyn Error>> {
     let key = IdempotencyKey::new(order.to_owned());
-    let options = AppendOptions { repeats: Repeats::Key(key), ..AppendOptions::default() };
+    let options = AppendOptions { deduplication: Deduplication::Key(key), ..AppendOptions::default() };
     let done = log.append_with(vec![change.into()], options).await?;
     println!("{order} is entry {}{}", done.first_index, if done.repeated { ", as before" } else { "" });
     Ok(())

@@ -26,7 +26,7 @@
 //! | [`AppendError::NotAppended`] | nothing of this request | see the reason; appending again cannot duplicate |
 //! | [`AppendError::OutcomeUnknown`] | perhaps the entries | happens only after the deadline, or if the session expired meanwhile: read the log before you append again |
 //!
-//! A program that appends little and ends soon needs no session. [`Repeats::Minted`] makes a key for each
+//! A program that appends little and ends soon needs no session. [`Deduplication::Minted`] makes a key for each
 //! append, which is as safe, and which the log remembers for an hour. Such appends have no order, and each
 //! takes one of the 100,000 rows of the log's table for that hour, so do not use it for streams.
 //!
@@ -35,17 +35,17 @@
 //! expires; the next append opens a new one automatically.
 //!
 //! An application may be killed before it gets the response to an append. To retry the append safely after a
-//! restart, give it a key ([`Repeats::Key`]) and use the same key again:
+//! restart, give it a key ([`Deduplication::Key`]) and use the same key again:
 //!
 //! ```no_run
 //! # async fn example(log: synod_client::Client) -> Result<(), Box<dyn std::error::Error>> {
-//! use synod_client::{AppendOptions, Consistency, IdempotencyKey, Repeats};
+//! use synod_client::{AppendOptions, Consistency, Deduplication, IdempotencyKey};
 //!
 //! // Kept with the order, before the first try:
 //! let index = log.tail(Consistency::Sequential).await?;
 //! let key = IdempotencyKey::new("order-4711").minted_at(index);
 //! // Now, and again after each restart until it is acknowledged:
-//! let options = AppendOptions { repeats: Repeats::Key(key), ..AppendOptions::default() };
+//! let options = AppendOptions { deduplication: Deduplication::Key(key), ..AppendOptions::default() };
 //! let appended = log.append_with(vec!["4711: 3 screws".into()], options).await?;
 //! println!("entry {}, {}", appended.first_index, if appended.repeated { "repeated" } else { "new" });
 //! # Ok(())
@@ -94,7 +94,7 @@ mod transport;
 #[cfg(feature = "wire")]
 pub mod wire;
 
-pub use append::{AppendOptions, Appended, IdempotencyKey, NewEntry, Repeats};
+pub use append::{AppendOptions, Appended, Deduplication, IdempotencyKey, NewEntry};
 #[cfg(feature = "checkpoints")]
 pub use checkpoints::{Checkpoint, Checkpoints, Fetched, ListedCheckpoint, Progress};
 pub use connect::{SOCKET_VARIABLE, socket_path};

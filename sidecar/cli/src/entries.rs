@@ -15,8 +15,8 @@ use std::path::PathBuf;
 use std::pin::Pin;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 use synod_client::{
-    AppendOptions as ClientAppendOptions, Appended, Client, Consistency, Entry, IdempotencyKey, NewEntry,
-    ReadOptions as ClientReadOptions, Reason, Repeats, RequestError, Start, Until,
+    AppendOptions as ClientAppendOptions, Appended, Client, Consistency, Deduplication, Entry,
+    IdempotencyKey, NewEntry, ReadOptions as ClientReadOptions, Reason, RequestError, Start, Until,
 };
 use synod_member::entry_json::JsonEntry;
 use synod_paxos::{Time, limits};
@@ -130,18 +130,18 @@ pub(super) async fn append(options: AppendOptions) -> anyhow::Result<()> {
     // An append waits for a member that was removed, since it may be replaced. The command fails instead.
     wait_until_active(&client, &options.socket).await?;
     if !entries.is_empty() {
-        let repeats = match &options.key {
+        let deduplication = match &options.key {
             Some(key) => {
                 let key = IdempotencyKey::new(key.clone());
-                Repeats::Key(options.minted_at.into_iter().fold(key, IdempotencyKey::minted_at))
+                Deduplication::Key(options.minted_at.into_iter().fold(key, IdempotencyKey::minted_at))
             }
             // A session for one append would be two entries more in the log.
-            None => Repeats::Minted,
+            None => Deduplication::Minted,
         };
         let how = ClientAppendOptions {
             expected_index,
             timeout: Some(timeout),
-            repeats,
+            deduplication,
             ..ClientAppendOptions::default()
         };
         let appended = append_once(&client, with_headers(entries, &headers), how).await;
@@ -157,7 +157,7 @@ pub(super) async fn append(options: AppendOptions) -> anyhow::Result<()> {
     let how = ClientAppendOptions {
         expected_index,
         timeout: Some(timeout),
-        repeats: Repeats::Session,
+        deduplication: Deduplication::Session,
         ..ClientAppendOptions::default()
     };
     append_lines(&client, how, &headers, options.output).await
@@ -172,10 +172,10 @@ async fn append_once(
     match client.append_entries(entries.clone(), how.clone()).await {
         Err(synod_client::AppendError::NotAppended(error))
             if error.reason == synod_client::Reason::TooManyKeys
-                && matches!(how.repeats, Repeats::Minted) =>
+                && matches!(how.deduplication, Deduplication::Minted) =>
         {
             let appended = client
-                .append_entries(entries, ClientAppendOptions { repeats: Repeats::Session, ..how })
+                .append_entries(entries, ClientAppendOptions { deduplication: Deduplication::Session, ..how })
                 .await;
             client.close().await;
             appended

@@ -7,7 +7,7 @@ use prost::Message;
 use std::time::Duration;
 use synod_client::wire::channel;
 use synod_client::{
-    AppendError, AppendOptions, Consistency, IdempotencyKey, Outcome, Reason, Repeats, RequestError,
+    AppendError, AppendOptions, Consistency, Deduplication, IdempotencyKey, Outcome, Reason, RequestError,
 };
 use synod_proto::v1::append_stream_response::Outcome as Response;
 use synod_proto::v1::log_client::LogClient;
@@ -326,8 +326,8 @@ async fn data_directories() {
 async fn full_disk() {
     let mut cluster = Cluster::of(1).await;
     let key = || {
-        let repeats = Repeats::Key(IdempotencyKey::new("once").minted_at(0));
-        AppendOptions { repeats, ..AppendOptions::default() }
+        let deduplication = Deduplication::Key(IdempotencyKey::new("once").minted_at(0));
+        AppendOptions { deduplication, ..AppendOptions::default() }
     };
     let first = cluster.members[0].client().append_with(vec!["before".into()], key()).await.unwrap();
     assert_eq!(cluster.members[0].terminate(), Some(0));

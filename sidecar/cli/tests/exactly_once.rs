@@ -10,7 +10,7 @@ use serde_json::Value;
 use std::time::Duration;
 use synod_client::wire::channel;
 use synod_client::{
-    AppendError, AppendOptions, Consistency, IdempotencyKey, Outcome, ReadOptions, Reason, Repeats,
+    AppendError, AppendOptions, Consistency, Deduplication, IdempotencyKey, Outcome, ReadOptions, Reason,
     RequestError,
 };
 use synod_proto::v1::append_request::Identity;
@@ -174,7 +174,7 @@ async fn retry_after_expiry_reports_the_expiry() {
     let error = append(member, keyed("key 0", Some(new_key), "key 0")).await.unwrap_err();
     assert_eq!((error.reason, error.outcome), (Reason::KeyExpired, Outcome::Unknown));
     let key = IdempotencyKey::new("key 0").minted_at(new_key);
-    let options = AppendOptions { repeats: Repeats::Key(key), ..long_timeout() };
+    let options = AppendOptions { deduplication: Deduplication::Key(key), ..long_timeout() };
     let outcome = client.append_with(vec!["key 0".into()], options).await;
     assert!(
         matches!(outcome, Err(AppendError::OutcomeUnknown(ref e)) if e.reason == Reason::KeyExpired),

@@ -9,7 +9,7 @@ use bytes::Bytes;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
-use synod_client::{AppendOptions, IdempotencyKey, Repeats};
+use synod_client::{AppendOptions, Deduplication, IdempotencyKey};
 use tokio::task::JoinSet;
 
 /// Largest resident memory of a member, in bytes (docs: reliability.md).
@@ -98,8 +98,8 @@ async fn snapshots_that_a_forgotten_consumer_holds() {
             appends.join_next().await.unwrap().unwrap();
         }
         let client = client.clone();
-        let repeats = Repeats::Key(IdempotencyKey::new(format!("a key of some length {key}")));
-        let options = AppendOptions { repeats, ..options() };
+        let deduplication = Deduplication::Key(IdempotencyKey::new(format!("a key of some length {key}")));
+        let options = AppendOptions { deduplication, ..options() };
         appends.spawn(async move {
             client.append_with(vec!["with a key".into()], options).await.unwrap();
         });

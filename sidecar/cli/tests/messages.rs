@@ -5,7 +5,7 @@ use crate::common::{Cluster, binary, stderr, until};
 use bytes::Bytes;
 use std::process::{Output, Stdio};
 use std::time::Duration;
-use synod_client::{AppendError, AppendOptions, Consistency, ReadOptions, Reason, Repeats};
+use synod_client::{AppendError, AppendOptions, Consistency, Deduplication, ReadOptions, Reason};
 
 fn full() -> Stdio {
     std::fs::File::options().write(true).open("/dev/full").unwrap().into()
@@ -73,9 +73,12 @@ async fn outcome_is_reported_once_and_only_for_appends() {
         }
     });
     assert_eq!(seen.await.to_string(), "no leader right now: try again shortly (NO_LEADER)");
-    for repeats in [Repeats::Session, Repeats::Minted, Repeats::Untold] {
-        let options =
-            AppendOptions { repeats, timeout: Some(Duration::from_millis(300)), ..AppendOptions::default() };
+    for deduplication in [Deduplication::Session, Deduplication::Minted, Deduplication::None] {
+        let options = AppendOptions {
+            deduplication,
+            timeout: Some(Duration::from_millis(300)),
+            ..AppendOptions::default()
+        };
         let error = client.append_with(vec!["entry".into()], options).await.unwrap_err();
         let reported = error.to_string();
         assert!(reported.matches("appended").count() == 1, "{reported}");

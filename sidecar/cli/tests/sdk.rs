@@ -8,13 +8,13 @@ use rustix::process::Signal;
 use std::collections::HashMap;
 use std::time::Duration;
 use synod_client::{
-    AppendError, AppendOptions, ConnectionEvent, Consistency, IdempotencyKey, Reason, Repeats,
+    AppendError, AppendOptions, ConnectionEvent, Consistency, Deduplication, IdempotencyKey, Reason,
     SubscribeOptions,
 };
 
 fn new_key() -> AppendOptions {
     AppendOptions {
-        repeats: Repeats::Minted,
+        deduplication: Deduplication::Minted,
         timeout: Some(Duration::from_secs(60)),
         ..AppendOptions::default()
     }
@@ -82,12 +82,12 @@ async fn a_minted_key_is_as_old_as_the_append() {
     assert!(member.admin(&settings).status.success());
     let busy = member.client();
     let key = || IdempotencyKey::new("an old one").minted_at(1);
-    let passing = || AppendOptions { repeats: Repeats::Untold, ..AppendOptions::default() };
+    let passing = || AppendOptions { deduplication: Deduplication::None, ..AppendOptions::default() };
     until("the log has forgotten keys", || async {
         // Log time advances with appends; the keys of others fill the table.
         busy.append_with(vec![Bytes::new()], passing()).await.map_err(|error| error.to_string())?;
         drop(busy.append_with(vec![Bytes::new()], new_key()).await);
-        let options = AppendOptions { repeats: Repeats::Key(key()), ..AppendOptions::default() };
+        let options = AppendOptions { deduplication: Deduplication::Key(key()), ..AppendOptions::default() };
         match busy.append_with(vec!["old".into()], options).await {
             Err(AppendError::OutcomeUnknown(error)) if error.reason == Reason::KeyExpired => Ok(()),
             other => Err(format!("{other:?}")),

@@ -9,7 +9,7 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
-use synod_client::{Client, IdempotencyKey, Repeats};
+use synod_client::{Client, Deduplication, IdempotencyKey};
 use synod_proto::v1::consistency::Kind;
 use synod_proto::v1::log_client::LogClient;
 use synod_proto::v1::{self, AppendRequest, ReadRequest};
@@ -138,17 +138,17 @@ impl Call for Request {
                 log.append(request).await.map(drop).map_err(|status| status.message().to_owned())
             }
             Request::Stream(client, entries, identity, next_key) => {
-                let repeats = match identity {
-                    Identity::Session => Repeats::Session,
-                    Identity::None => Repeats::Untold,
+                let deduplication = match identity {
+                    Identity::Session => Deduplication::Session,
+                    Identity::None => Deduplication::None,
                     Identity::Key => {
                         let number = next_key.fetch_add(1, Ordering::Relaxed);
                         let key =
                             [std::process::id().to_be_bytes().as_slice(), &number.to_be_bytes()].concat();
-                        Repeats::Key(IdempotencyKey::new(key))
+                        Deduplication::Key(IdempotencyKey::new(key))
                     }
                 };
-                let how = synod_client::AppendOptions { repeats, ..Default::default() };
+                let how = synod_client::AppendOptions { deduplication, ..Default::default() };
                 let outcome = client.append_with(entries.clone(), how).await;
                 outcome.map(drop).map_err(|error| error.to_string())
             }

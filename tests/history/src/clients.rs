@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread::JoinHandle;
 use std::time::Duration;
-use synod_client::{AppendOptions, Client, Repeats};
+use synod_client::{AppendOptions, Client, Deduplication};
 
 /// The beginning of every payload of these clients.
 pub const PREFIX: &str = "history ";
@@ -62,8 +62,8 @@ async fn run(history: &History, number: usize, socket: &Path, pause: Duration, s
     for step in (0_u64..).take_while(|_| !stop.load(Ordering::Relaxed)) {
         tokio::time::sleep(pause).await;
         // Without an identity, an append depends on `NOT_APPENDED` being true: the SDK retries after it.
-        let repeats = if step % 2 == 0 { Repeats::Untold } else { Repeats::Session };
-        let mut options = AppendOptions { timeout: Some(TIMEOUT), repeats, ..AppendOptions::default() };
+        let deduplication = if step % 2 == 0 { Deduplication::None } else { Deduplication::Session };
+        let mut options = AppendOptions { timeout: Some(TIMEOUT), deduplication, ..AppendOptions::default() };
         match step % 5 {
             0 => {
                 read = history.read(&client, read + 1).await.unwrap_or(read);

@@ -12,8 +12,8 @@ use proptest::test_runner::{Config, RngSeed, TestRunner};
 use std::time::Duration;
 use synod_client::testing::Cluster;
 use synod_client::{
-    AppendError, AppendOptions, Client, Consistency, IdempotencyKey, NewEntry, ReadOptions, Reason, Repeats,
-    Start, Subscription,
+    AppendError, AppendOptions, Client, Consistency, Deduplication, IdempotencyKey, NewEntry, ReadOptions,
+    Reason, Start, Subscription,
 };
 
 /// An append that must not reach the log.
@@ -88,7 +88,7 @@ impl Invalid {
             Invalid::ManyHeaders => vec![entry.header("a", "").header("b", "").header("c", ""); 3_000],
             Invalid::HeaderName => vec![entry.header("No Name", "")],
             Invalid::LongKey => {
-                options.repeats = Repeats::Key(IdempotencyKey::new(vec![1; 65]));
+                options.deduplication = Deduplication::Key(IdempotencyKey::new(vec![1; 65]));
                 vec![entry]
             }
             Invalid::WrongIndex => {
@@ -189,7 +189,7 @@ impl<'a> Model<'a> {
         self.barrier().await;
         let (payload, log_id) = (self.payload(0), self.client.log_id().await.expect("the log id"));
         let key = IdempotencyKey::new([log_id.as_bytes(), &payload].concat());
-        let options = AppendOptions { repeats: Repeats::Key(key), ..AppendOptions::default() };
+        let options = AppendOptions { deduplication: Deduplication::Key(key), ..AppendOptions::default() };
         let append = || self.client.append_with(vec![payload.clone()], options.clone());
         let (first, again) = (append().await.expect("a key"), append().await.expect("its retry"));
         assert_eq!((again.first_index, again.repeated), (first.first_index, true));

@@ -78,7 +78,7 @@ impl IdempotencyKey {
 /// How the log recognises a duplicate append.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 #[non_exhaustive]
-pub enum Repeats {
+pub enum Deduplication {
     /// By the client's session. All attempts count as one append, also across a change of the leader, a
     /// broken connection and a restart of the member. All such appends of a [`crate::Client`] and its clones
     /// are appended in the order in which they were called. This is the default.
@@ -93,7 +93,7 @@ pub enum Repeats {
     Minted,
     /// Not at all. An attempt that may have been appended is not retried, and ends as
     /// [`AppendError::OutcomeUnknown`].
-    Untold,
+    None,
 }
 
 /// Options of an append.
@@ -107,7 +107,7 @@ pub struct AppendOptions {
     /// Total time for all attempts. `None`, the default, is the client's timeout.
     pub timeout: Option<Duration>,
     /// How the log detects a duplicate.
-    pub repeats: Repeats,
+    pub deduplication: Deduplication,
 }
 
 /// The indexes of appended entries, which never change.
@@ -250,7 +250,7 @@ impl Appender {
         options: AppendOptions,
         default_timeout: Duration,
     ) -> Result<Appended, AppendError> {
-        let AppendOptions { expected_index, fence, timeout, repeats } = options;
+        let AppendOptions { expected_index, fence, timeout, deduplication } = options;
         let condition = Condition { expected_index, fence };
         let deadline = deadline_after(timeout.unwrap_or(default_timeout));
         let content = content.into();
@@ -259,15 +259,15 @@ impl Appender {
             return Err(final_error(RequestError::closed(), false));
         }
         content.check().map_err(|error| final_error(error, false))?;
-        let outcome = match repeats {
+        let outcome = match deduplication {
             // Do not await anything before the request has its place in the queue.
-            Repeats::Session => self.ordered(content, condition, deadline).await,
-            Repeats::Key(IdempotencyKey { key, minted_at }) => {
+            Deduplication::Session => self.ordered(content, condition, deadline).await,
+            Deduplication::Key(IdempotencyKey { key, minted_at }) => {
                 let identity = Some(Identity::Key(v1::IdempotencyKey { key, minted_at }));
                 self.sessionless(condition.request(content, identity), bytes, deadline, Dedup::UserKey).await
             }
-            Repeats::Minted => self.minted(content, condition, deadline).await,
-            Repeats::Untold => {
+            Deduplication::Minted => self.minted(content, condition, deadline).await,
+            Deduplication::None => {
                 self.sessionless(condition.request(content, None), bytes, deadline, Dedup::Disabled).await
             }
         };

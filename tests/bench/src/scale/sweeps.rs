@@ -6,7 +6,7 @@ use crate::socket::fan_out;
 use crate::storage::load::{Batch, fill};
 use crate::storage::start;
 use futures::{StreamExt, TryStreamExt};
-use synod_client::{AppendOptions, Client, IdempotencyKey, Repeats};
+use synod_client::{AppendOptions, Client, Deduplication, IdempotencyKey};
 
 /// Number of clients, unless it is the swept dimension.
 const CLIENTS: u32 = 64;
@@ -108,8 +108,8 @@ pub(super) async fn keys(options: &Options) -> anyhow::Result<Vec<Point>> {
 /// Appends an entry with each of these numbers as its key.
 async fn append_with_keys(client: &Client, keys: std::ops::Range<u64>) -> anyhow::Result<()> {
     let append = |key: u64| async move {
-        let repeats = Repeats::Key(IdempotencyKey::new(key.to_be_bytes().to_vec()));
-        let how = AppendOptions { repeats, ..AppendOptions::default() };
+        let deduplication = Deduplication::Key(IdempotencyKey::new(key.to_be_bytes().to_vec()));
+        let how = AppendOptions { deduplication, ..AppendOptions::default() };
         client.append_with(vec!["x".into()], how).await.map(drop)
     };
     futures::stream::iter(keys).map(append).buffer_unordered(IN_FLIGHT).try_collect::<()>().await?;

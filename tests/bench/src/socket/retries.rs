@@ -5,7 +5,7 @@ use anyhow::bail;
 use futures::{StreamExt, TryStreamExt};
 use std::collections::HashMap;
 use std::time::Duration;
-use synod_client::{AppendOptions, IdempotencyKey, ReadOptions, Repeats};
+use synod_client::{AppendOptions, Deduplication, IdempotencyKey, ReadOptions};
 use tokio::time::Instant;
 
 /// Number of appends; each is retried until the total number of retries is reached.
@@ -23,9 +23,12 @@ pub(super) async fn run(options: &Options) -> anyhow::Result<()> {
     let tries = futures::stream::iter(0..retries + KEYS).map(|n| {
         let client = clients[usize::try_from(n % 3).unwrap_or(0)].clone();
         let name = format!("append {}", n % KEYS);
-        let repeats = Repeats::Key(IdempotencyKey::new(name.clone()));
-        let how =
-            AppendOptions { repeats, timeout: Some(Duration::from_secs(60)), ..AppendOptions::default() };
+        let deduplication = Deduplication::Key(IdempotencyKey::new(name.clone()));
+        let how = AppendOptions {
+            deduplication,
+            timeout: Some(Duration::from_secs(60)),
+            ..AppendOptions::default()
+        };
         async move { client.append_with(vec![name.into()], how).await }
     });
     let began = Instant::now();

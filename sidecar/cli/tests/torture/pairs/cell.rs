@@ -10,7 +10,8 @@ use std::fs;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 use synod_client::{
-    AppendError, AppendOptions, IdempotencyKey, MemberState, ReadOptions, Reason, Repeats, RequestError, Role,
+    AppendError, AppendOptions, Deduplication, IdempotencyKey, MemberState, ReadOptions, Reason,
+    RequestError, Role,
 };
 
 /// How long a member is away, unless the others commit before. They may vote without it after two election
@@ -303,8 +304,8 @@ impl<'a> Run<'a> {
         // Long enough that a flipped bit in its WAL record hits the record's content.
         let payload = format!("append {:-<100}", self.appends);
         // With a session, the last WAL record could be that of its end.
-        let repeats = Repeats::Key(IdempotencyKey::new(self.appends.to_string()));
-        let options = AppendOptions { timeout: Some(timeout), repeats, ..AppendOptions::default() };
+        let deduplication = Deduplication::Key(IdempotencyKey::new(self.appends.to_string()));
+        let options = AppendOptions { timeout: Some(timeout), deduplication, ..AppendOptions::default() };
         let result =
             self.cluster.members[member].client().append_with(vec![payload.clone().into()], options).await;
         match &result {
