@@ -103,7 +103,7 @@ mod tests {
         save(&root, &row("eviction_is_denied_while_a_voter_is_partitioned", None)).unwrap();
         save(&root, &row("f3", Some(0))).unwrap();
         let rows = write(&root).unwrap();
-        assert_eq!(rows.iter().map(|row| row.name.as_str()).next(), Some("f3"));
+        assert_eq!(rows.iter().map(|row| row.name.as_str()).next_back(), Some("f3"));
         let text = table(&rows);
         assert_eq!(text.lines().count(), 3);
         assert!(text.lines().all(|line| line.len() <= 80), "{text}");
