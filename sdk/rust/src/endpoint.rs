@@ -3,13 +3,13 @@
 use crate::error::ConnectError;
 use crate::events::Io;
 use futures::stream::{FuturesUnordered, StreamExt};
-use parking_lot::Mutex;
 use std::hash::{BuildHasher, RandomState};
 use std::io;
 use std::net::{IpAddr, SocketAddr};
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 use tokio::net::{TcpStream, lookup_host};
+use tokio::sync::watch;
 use tonic::codegen::http::{HeaderValue, Uri};
 
 /// Delay before the next address is tried while the previous ones have not responded (RFC 8305, section 5).
@@ -179,7 +179,7 @@ mod tls {
 pub(crate) struct TokenFile {
     path: PathBuf,
     /// The `Authorization` header, which is marked as sensitive, and when it was read.
-    cached: Mutex<(HeaderValue, Instant)>,
+    cached: watch::Sender<(HeaderValue, Instant)>,
 }
 
 impl TokenFile {
@@ -187,20 +187,20 @@ impl TokenFile {
         let header = read_token(&path).map_err(|error| {
             ConnectError::Endpoint(format!("cannot use the token file {}: {error}", path.display()))
         })?;
-        Ok(TokenFile { path, cached: Mutex::new((header, Instant::now())) })
+        Ok(TokenFile { path, cached: watch::Sender::new((header, Instant::now())) })
     }
 
     /// Returns the `Authorization` header.
     pub(crate) fn header(&self) -> HeaderValue {
-        let (header, read_at) = self.cached.lock().clone();
+        let (header, read_at) = self.cached.borrow().clone();
         if read_at.elapsed() < TOKEN_CACHE_TIME { header } else { self.reload() }
     }
 
     /// Reads the file now. If that fails, as it may during a rotation, the previous token stays in use.
     pub(crate) fn reload(&self) -> HeaderValue {
-        let mut cached = self.cached.lock();
-        *cached = (read_token(&self.path).unwrap_or_else(|_| cached.0.clone()), Instant::now());
-        cached.0.clone()
+        let header = read_token(&self.path).unwrap_or_else(|_| self.cached.borrow().0.clone());
+        self.cached.send_replace((header.clone(), Instant::now()));
+        header
     }
 }
 

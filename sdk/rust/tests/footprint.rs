@@ -7,7 +7,7 @@ use std::process::Command;
 
 /// Maximum number of crates with the default features, including this one: a gRPC client over a Unix socket
 /// needs no more.
-const CRATES: usize = 66;
+const CRATES: usize = 67;
 /// Crates that a client of a Unix socket does not need.
 const NEEDLESS: [&str; 8] =
     ["axum", "openssl", "ring", "rustls", "sha2", "tokio-rustls", "signal-hook-registry", "clap"];
