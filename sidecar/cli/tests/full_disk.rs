@@ -256,7 +256,7 @@ async fn one_member_without_space_and_one_down() {
         append(member, "x".into()).await.err().filter(|error| error.reason == Reason::DiskFull).ok_or(())
     })
     .await;
-    assert!(times(member, "are no quorum") > 0, "{:?}", member.log_tail());
+    assert!(times(member, "are not a quorum") > 0, "{:?}", member.log_tail());
     retain(&cluster, 200 * MIB).await;
     let new = cluster.add().await;
     cluster.join(new, leader).await;

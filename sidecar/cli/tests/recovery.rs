@@ -135,7 +135,7 @@ async fn single_survivor_recovers_and_rejects_old_members() {
     assert_eq!(config.members.iter().map(|member| member.member).collect::<Vec<_>>(), [bootstrap_member]);
     // It is started over only when it is told which log was left.
     let renew = RenewRequest { member: ids[2], ..RenewRequest::default() };
-    rejected(admin(&cluster.members[2]).renew(renew.clone()).await, "takes part in its cluster");
+    rejected(admin(&cluster.members[2]).renew(renew.clone()).await, "is active in its cluster");
     let left_cluster_id = Bytes::copy_from_slice(cluster.cluster_id.as_bytes());
     admin(&cluster.members[2]).renew(RenewRequest { left_cluster_id, ..renew }).await.unwrap();
     assert_eq!(cluster.members[2].status().await.state(), MemberState::Uninitialized);

@@ -148,7 +148,7 @@ fn plugin_recovers_a_log() {
         // The second time it says that it is done.
         let (done, text) = test.shell(command);
         println!("$ {command}\n{text}");
-        assert!(done && text.contains("Recovered: the log goes on in log-0"), "{text}");
+        assert!(done && text.contains("Recovered: the log continues in log-0"), "{text}");
     }
     test.wait_log("log", 3);
     assert_ne!(log(), old);
