@@ -166,7 +166,7 @@ const (
 	Reason_REASON_FENCED Reason = 68
 	// The bearer token is missing or invalid: the message says why. Get a token for this log's audience.
 	Reason_REASON_UNAUTHENTICATED Reason = 70
-	// The client has no grant, or its grant does not allow this request: change `spec.access.grants`.
+	// The client has no grant, or its grant does not allow this request: change the grants in the access file.
 	Reason_REASON_PERMISSION_DENIED Reason = 71
 	// The token of this request or connection expires: retry with a current one. The SDKs and the proxy do so.
 	Reason_REASON_TOKEN_EXPIRED Reason = 72

@@ -88,7 +88,7 @@ async fn requests_fail_with_the_cause_until_the_proxy_can_connect() {
         async || LogClient::new(channel(&secured.path("proxy.sock")).unwrap()).append(entry("x")).await;
     let endpoint = format!("https://{}", secured.ports[0]);
     for (file, content, reason, expected) in [
-        ("unrelated", String::new(), Reason::Unreachable, "synod.dev/log"),
+        ("unrelated", String::new(), Reason::Unreachable, "cannot read the log's address"),
         ("endpoint", "shop".to_owned(), Reason::Unreachable, "not an endpoint"),
         ("endpoint", format!("https://{}", free_address()), Reason::Unreachable, "cannot read its token"),
         ("token", "a.b.c".to_owned(), Reason::Unreachable, "cannot read the log's CA"),

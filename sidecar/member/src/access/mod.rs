@@ -137,7 +137,7 @@ impl Access {
         }
         self.policy.borrow().grant(credential).cloned().ok_or_else(|| {
             let message = format!(
-                "{} has no grant for this log: add it to spec.access.grants; a new grant takes up to two minutes to arrive",
+                "{} has no grant for this log: add it to `grants` in the access file",
                 credential.subject
             );
             Failure::new(Reason::PermissionDenied, message).into()

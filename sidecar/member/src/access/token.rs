@@ -44,13 +44,14 @@ pub(super) async fn verify<'a>(
     issuers: &'a [Arc<KeySet>],
     audience: &str,
 ) -> Result<Verified<'a>, Box<Failure>> {
-    let missing = "the request has no bearer token: set SYNOD_TOKEN_FILE for the SDK or the proxy, or send `Authorization: Bearer TOKEN`";
+    let missing = "the request has no bearer token: set SYNOD_TOKEN_FILE for the SDK or the proxy, or send \
+                   `Authorization: Bearer TOKEN`";
     let token = token.ok_or_else(|| unauthenticated(missing))?;
     let (algorithm, key_id, iss) = parse(token)?;
     let keys = issuers.iter().find(|keys| keys.issues(&iss)).ok_or_else(|| {
         let iss: String = iss.chars().take(200).collect();
         unauthenticated(format!(
-            "this log does not trust the token's issuer {iss:?}: add it to spec.access.issuers"
+            "this log does not trust the token's issuer {iss:?}: add it to `issuers` in the access file"
         ))
     })?;
     let key = keys.find(key_id.as_deref()).await.map_err(|is_certain| match is_certain {

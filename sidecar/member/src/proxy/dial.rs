@@ -126,8 +126,7 @@ fn unreachable(why: impl Into<String>) -> Box<Failure> {
 async fn read(what: &str, path: &Path) -> Result<String, Box<Failure>> {
     tokio::fs::read_to_string(path).await.map_err(|error| {
         unreachable(format!(
-            "the proxy cannot read {what} from {}: {error}. On Kubernetes, check that the labels synod.dev/log and \
-             synod.dev/log-namespace name a PaxosCluster, and that its spec.access.grants has this pod's ServiceAccount",
+            "the proxy cannot read {what} from {}: {error}. Create the file: the next connection reads it",
             path.display()
         ))
     })
