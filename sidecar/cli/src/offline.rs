@@ -163,7 +163,7 @@ fn inspect_report(offline: &Offline) -> anyhow::Result<InspectReport> {
         recoveries: system.as_ref().map_or(0, |system| system.recoveries),
         settings_version: system.as_ref().map(|system| system.settings.version),
         configuration,
-        sessions: system.as_ref().map_or(0, |system| system.sessions.open_sessions()),
+        sessions: system.as_ref().map_or(0, |system| system.sessions.open_session_count()),
         snapshots: state.snapshots.keys().map(|slot| slot.0).collect(),
         segments: offline.segments()?.into_iter().map(segment).collect(),
     })

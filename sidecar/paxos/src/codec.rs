@@ -64,7 +64,7 @@ impl Reader {
         Reader { bytes }
     }
 
-    fn need(&self, n: usize) -> Result<(), DecodeError> {
+    fn ensure_remaining(&self, n: usize) -> Result<(), DecodeError> {
         match n.checked_sub(self.bytes.len()) {
             None | Some(0) => Ok(()),
             Some(missing) => Err(DecodeError::Short { missing }),
@@ -73,19 +73,19 @@ impl Reader {
 
     /// Reads one byte.
     pub fn u8(&mut self) -> Result<u8, DecodeError> {
-        self.need(1)?;
+        self.ensure_remaining(1)?;
         Ok(self.bytes.get_u8())
     }
 
     /// Reads a 32-bit number.
     pub fn u32(&mut self) -> Result<u32, DecodeError> {
-        self.need(4)?;
+        self.ensure_remaining(4)?;
         Ok(self.bytes.get_u32_le())
     }
 
     /// Reads a 64-bit number.
     pub fn u64(&mut self) -> Result<u64, DecodeError> {
-        self.need(8)?;
+        self.ensure_remaining(8)?;
         Ok(self.bytes.get_u64_le())
     }
 
@@ -126,7 +126,7 @@ impl Reader {
 
     /// Reads exactly `N` bytes.
     pub fn array<const N: usize>(&mut self) -> Result<[u8; N], DecodeError> {
-        self.need(N)?;
+        self.ensure_remaining(N)?;
         let mut array = [0; N];
         self.bytes.copy_to_slice(&mut array);
         Ok(array)

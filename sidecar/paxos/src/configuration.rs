@@ -215,7 +215,7 @@ impl ConfigurationHistory {
     }
 
     /// The slot of the entry that removed `member`, if there is one.
-    pub fn removed_in(&self, member: MemberId) -> Option<Slot> {
+    pub fn removal_slot(&self, member: MemberId) -> Option<Slot> {
         self.removed.get(&member).copied()
     }
 
@@ -225,7 +225,7 @@ impl ConfigurationHistory {
     }
 
     /// The configuration that `operation` created, if it is in the history.
-    pub fn created_by(&self, operation: &OperationId) -> Option<&Configuration> {
+    pub fn find_by_operation(&self, operation: &OperationId) -> Option<&Configuration> {
         self.all.iter().rev().find(|c| c.version > 1 && c.operation == *operation)
     }
 

@@ -17,11 +17,11 @@ use crate::messages::Message;
 use crate::settings::Settings;
 use crate::value::{Operation, Value};
 
-const BASE: u32 = Settings::MIN_FORMAT_LEVEL;
+const BASE_LEVEL: u32 = Settings::MIN_FORMAT_LEVEL;
 
 impl Operation {
     /// The level that a member must support to read this. An entry that raises the level needs the new one.
-    fn level_to_read(&self) -> u32 {
+    fn required_read_level(&self) -> u32 {
         match self {
             Operation::ChangeSettings { settings, .. } => self.level().max(settings.format_level),
             other => other.level(),
@@ -33,7 +33,7 @@ impl Change {
     /// The level that the log must have before this is proposed.
     pub fn level(&self) -> u32 {
         match self {
-            Change::AddLearner { .. } | Change::Promote { .. } | Change::Remove { .. } => BASE,
+            Change::AddLearner { .. } | Change::Promote { .. } | Change::Remove { .. } => BASE_LEVEL,
         }
     }
 }
@@ -41,23 +41,23 @@ impl Change {
 impl Value {
     /// The level that the log must have before this is proposed.
     pub fn level(&self) -> u32 {
-        self.highest(Operation::level)
+        self.highest_level(Operation::level)
     }
 
     /// The level that a member must support to read this.
-    pub fn level_to_read(&self) -> u32 {
-        self.highest(Operation::level_to_read)
+    pub fn required_read_level(&self) -> u32 {
+        self.highest_level(Operation::required_read_level)
     }
 
-    fn highest(&self, of: impl Fn(&Operation) -> u32) -> u32 {
+    fn highest_level(&self, of: impl Fn(&Operation) -> u32) -> u32 {
         match self {
             Value::NoOp
             | Value::LeaderStart { .. }
             | Value::SnapshotPoint
             | Value::Trim { .. }
-            | Value::Recovered { .. } => BASE,
+            | Value::Recovered { .. } => BASE_LEVEL,
             Value::Batch { commands, .. } => {
-                commands.iter().map(|command| of(&command.operation)).max().unwrap_or(BASE)
+                commands.iter().map(|command| of(&command.operation)).max().unwrap_or(BASE_LEVEL)
             }
             Value::Configuration(entry) => entry.change.level(),
         }
@@ -93,7 +93,7 @@ impl Message {
             | Message::ReadPointRequest(_)
             | Message::ReadPoint(_)
             | Message::LeaderTransfer(_)
-            | Message::Retire(_) => BASE,
+            | Message::Retire(_) => BASE_LEVEL,
         }
     }
 }

@@ -116,7 +116,7 @@ impl Default for Bounds {
 impl Bounds {
     /// Returns the default bounds divided by `divisor`, each at least one byte: for simulations, whose
     /// entries are that much smaller.
-    pub fn divided(divisor: usize) -> Bounds {
+    pub fn scaled_down(divisor: usize) -> Bounds {
         let divisor = divisor.max(1);
         let part = |bytes: usize| (bytes / divisor).max(1);
         let rate = |bytes: u64| (bytes / divisor as u64).max(1);
@@ -146,7 +146,7 @@ impl Bounds {
 
     /// Time that `bytes` may take on the slowest link, not counting the first small chunk. Timers allow for
     /// it.
-    pub fn transit(&self, bytes: usize) -> Duration {
+    pub fn max_transit_time(&self, bytes: usize) -> Duration {
         let bytes = bytes.saturating_sub(self.small_chunk) as u64;
         Duration::from_nanos(bytes.saturating_mul(1_000_000_000) / self.slowest_link)
     }

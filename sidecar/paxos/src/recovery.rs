@@ -150,7 +150,7 @@ pub fn plan_with(survivors: &[DurableState], choices: &RecoveryOptions) -> Resul
     let top = top.copied().unwrap_or(trim_through).max(base.chosen_through);
     let mut slot = trim_through.next();
     while slot <= top {
-        let Some(mut row) = best_row(survivors, cluster, slot) else { break };
+        let Some(mut row) = select_row_to_keep(survivors, cluster, slot) else { break };
         match (Value::decode(row.value.clone()), skipped.get(&slot)) {
             (Ok(_), None) => {}
             (Err(_), Some(named)) if *named == digest(&row.value) => row.value = Value::NoOp.encode(),
@@ -170,7 +170,7 @@ pub fn plan_with(survivors: &[DurableState], choices: &RecoveryOptions) -> Resul
     let mut lost = Vec::new();
     while slot <= top {
         let chosen = survivors.iter().any(|disk| disk.chosen_through >= slot);
-        let held = best_row(survivors, cluster, slot).is_some();
+        let held = select_row_to_keep(survivors, cluster, slot).is_some();
         lost.push(LostSlot { slot, chosen, held });
         slot = slot.next();
     }
@@ -243,7 +243,7 @@ impl Plan {
     }
 
     /// The kept rows after a slot, as a survivor has them.
-    pub fn retained_after(&self, slot: Slot) -> impl Iterator<Item = &Row> {
+    pub fn retained_rows_after(&self, slot: Slot) -> impl Iterator<Item = &Row> {
         self.rows.iter().filter(move |row| row.slot > slot)
     }
 
@@ -311,7 +311,7 @@ fn digest(value: &[u8]) -> Digest {
 
 /// Returns the value to keep in a slot: one known to be chosen, or else the one accepted under the highest
 /// ballot.
-fn best_row(survivors: &[DurableState], cluster: ClusterId, slot: Slot) -> Option<Row> {
+fn select_row_to_keep(survivors: &[DurableState], cluster: ClusterId, slot: Slot) -> Option<Row> {
     let rows = survivors.iter().filter_map(|disk| {
         let row = disk.rows.get(&slot).filter(|row| row.is_intact(cluster))?;
         Some(((row.chosen || disk.chosen_through >= slot, row.ballot), row))

@@ -36,7 +36,7 @@ fn command(operation: Operation) -> Command {
 
 /// Reads a value back, applies it in the slot in which a leader would have proposed it, and reads the state
 /// back.
-fn round_trips(value: &Value) {
+fn assert_round_trips(value: &Value) {
     let bytes = value.encode_checked().unwrap_or_else(|| panic!("not read back: {value:?}"));
     let mut state = SystemState::new(&genesis());
     state.apply(Slot(1), &bytes).unwrap_or_else(|error| panic!("{error}: {value:?}"));
@@ -48,10 +48,10 @@ fn round_trips_if_valid(operation: Operation) -> bool {
     let accepted = command.validate().is_ok();
     if accepted {
         assert_eq!(Command::decode(command.encode()).as_ref(), Ok(&command));
-        round_trips(&Value::Batch {
+        assert_round_trips(&Value::Batch {
             ballot: BALLOT,
             advance: Duration::from_nanos(u64::MAX),
-            fields: Fields::timed(Some(Time(u64::MAX))),
+            fields: Fields::with_time(Some(Time(u64::MAX))),
             commands: vec![command],
         });
     }
@@ -59,7 +59,7 @@ fn round_trips_if_valid(operation: Operation) -> bool {
 }
 
 /// Returns numbers around the bounds of every width and around `bounds`.
-fn around(bounds: &[u64]) -> Vec<u64> {
+fn boundary_values(bounds: &[u64]) -> Vec<u64> {
     let all = bounds.iter().copied().chain([0, 1, u64::from(u32::MAX), 1 << 62, u64::MAX]);
     let mut all: Vec<u64> = all.flat_map(|n| [n.saturating_sub(1), n, n.saturating_add(1)]).collect();
     all.sort_unstable();
@@ -68,7 +68,7 @@ fn around(bounds: &[u64]) -> Vec<u64> {
 }
 
 /// Returns names around the bounds, with single-byte and multi-byte characters, and whether each is valid.
-fn odd_names() -> Vec<(String, bool)> {
+fn boundary_names() -> Vec<(String, bool)> {
     let bound = limits::NAME_BYTES;
     let mut all = vec![(String::new(), false), ("a".into(), true), ("Zoë's 名".into(), true)];
     all.extend([bound - 1, bound].map(|n| ("x".repeat(n), true)));
@@ -82,7 +82,7 @@ fn odd_names() -> Vec<(String, bool)> {
 
 #[test]
 fn one_rule_validates_all_names() {
-    for (name, good) in odd_names() {
+    for (name, good) in boundary_names() {
         assert_eq!(names::check(&name).is_ok(), good, "{name:?}");
         let index = Index(0);
         assert_eq!(
@@ -96,7 +96,7 @@ fn one_rule_validates_all_names() {
         let entry = ConfigurationEntry { expected_version: 1, operation: [1; 16], change };
         assert_eq!(entry.validate().is_ok(), good, "{name:?}");
         if good {
-            round_trips(&Value::Configuration(entry));
+            assert_round_trips(&Value::Configuration(entry));
         }
         let mut founding = genesis();
         founding.members.insert(MemberId(9), name.clone());
@@ -109,7 +109,7 @@ fn one_rule_validates_all_names() {
 
 #[test]
 fn configuration_changes_round_trip_with_any_numbers() {
-    for number in around(&[]) {
+    for number in boundary_values(&[]) {
         let member = MemberId(number);
         for change in [
             Change::AddLearner { member, name: "n".into() },
@@ -118,15 +118,15 @@ fn configuration_changes_round_trip_with_any_numbers() {
         ] {
             for expected_version in [0, 1, number] {
                 let operation = [0xff; 16];
-                round_trips(&Value::Configuration(ConfigurationEntry {
+                assert_round_trips(&Value::Configuration(ConfigurationEntry {
                     expected_version,
                     operation,
                     change: change.clone(),
                 }));
             }
         }
-        round_trips(&Value::Trim { through: Slot(number) });
-        round_trips(&Value::LeaderStart { ballot: Ballot { round: number, member } });
+        assert_round_trips(&Value::Trim { through: Slot(number) });
+        assert_round_trips(&Value::LeaderStart { ballot: Ballot { round: number, member } });
     }
 }
 
@@ -162,7 +162,7 @@ fn appends_are_bounded_in_each_field() {
             assert_eq!(append(Identity::Key { key, minted_at }, None, &[1]), good, "a key of {bytes} bytes");
         }
     }
-    for number in around(&[]) {
+    for number in boundary_values(&[]) {
         let session = SessionId(number);
         for (sequence, acknowledged) in [(number, 0), (1, number)] {
             let identity = Identity::Session { session, sequence, acknowledged };
@@ -173,7 +173,7 @@ fn appends_are_bounded_in_each_field() {
 
 /// Whether an entry with these headers and this payload size is accepted. Accepted entries must pass all
 /// other steps.
-fn accepts(headers: BTreeMap<String, String>, payload: usize) -> Result<bool, HeaderError> {
+fn is_entry_accepted(headers: BTreeMap<String, String>, payload: usize) -> Result<bool, HeaderError> {
     let entry = Entry::new(vec![7; payload].into(), &headers)?;
     assert_eq!(entry.headers(), headers);
     let append = Append { entries: vec![Bytes::from("plain").into(), entry], ..Append::plain(Vec::new()) };
@@ -185,7 +185,7 @@ fn accepts(headers: BTreeMap<String, String>, payload: usize) -> Result<bool, He
 
 #[test]
 fn headers_are_bounded_in_each_field() {
-    let one = |name: String, value: String| accepts(BTreeMap::from([(name, value)]), 1);
+    let one = |name: String, value: String| is_entry_accepted(BTreeMap::from([(name, value)]), 1);
     let bound = limits::HEADER_NAME_BYTES;
     for (bytes, good) in
         [(0, false), (1, true), (bound - 1, true), (bound, true), (bound + 1, false), (300, false)]
@@ -207,23 +207,23 @@ fn headers_are_bounded_in_each_field() {
     let many = |count: usize| (0..count).map(|n| (format!("h{n}"), String::new())).collect();
     let bound = limits::HEADERS;
     for (count, good) in [(1, true), (bound - 1, true), (bound, true), (bound + 1, false), (5_000, false)] {
-        assert_eq!(accepts(many(count), 0) == Ok(true), good, "{count} headers");
+        assert_eq!(is_entry_accepted(many(count), 0) == Ok(true), good, "{count} headers");
     }
     // Headers count with their encoded size; the other entry has five bytes.
     let headers = || BTreeMap::from([("a".to_owned(), "v".repeat(1_000))]);
     let beside = Entry::new(Bytes::new(), &headers()).unwrap().size();
     assert!((1_001..1_020).contains(&beside), "{beside}");
     for (payload, good) in [(0, true), (1, false)] {
-        assert_eq!(accepts(headers(), limits::ENTRY_BYTES - 5 - beside + payload), Ok(good));
+        assert_eq!(is_entry_accepted(headers(), limits::ENTRY_BYTES - 5 - beside + payload), Ok(good));
     }
 }
 
 #[test]
 fn any_valid_time_round_trips() {
-    for number in around(&[Time::LATEST.0]) {
-        let fields = Fields::timed(Some(Time(number)));
+    for number in boundary_values(&[Time::LATEST.0]) {
+        let fields = Fields::with_time(Some(Time(number)));
         let value = Value::Batch { ballot: BALLOT, advance: Duration::ZERO, fields, commands: Vec::new() };
-        round_trips(&value);
+        assert_round_trips(&value);
         let retained = (number > 0).then(|| Time(number).min(Time::LATEST));
         assert_eq!(value.time(), retained);
     }
@@ -231,7 +231,7 @@ fn any_valid_time_round_trips() {
 
 #[test]
 fn consumers_sessions_and_checkpoints_round_trip_with_any_numbers() {
-    for number in around(&[]) {
+    for number in boundary_values(&[]) {
         let (index, name) = (Index(number), || "c".to_owned());
         assert!(round_trips_if_valid(Operation::Consumer(ConsumerOperation::Set { name: name(), index })));
         assert!(round_trips_if_valid(Operation::Consumer(ConsumerOperation::Advance {
@@ -292,7 +292,7 @@ fn settings_are_bounded_in_each_field() {
         1 << 20,
     ];
     let mut accepted = 0;
-    for number in around(&bounds) {
+    for number in boundary_values(&bounds) {
         let (span, short) = (Duration::from_nanos(number), u32::try_from(number).ok());
         let mut wanted = vec![
             Settings { version: number, ..now },
@@ -333,14 +333,14 @@ fn full_batch_with_the_longest_names_round_trips() {
         limits::BATCH_ENTRIES,
         command(Operation::Consumer(ConsumerOperation::Set { name: name.clone(), index: Index(u64::MAX) })),
     );
-    round_trips(&Value::Batch {
+    assert_round_trips(&Value::Batch {
         ballot: BALLOT,
         advance: Duration::ZERO,
-        fields: Fields::timed(Some(Time::LATEST)),
+        fields: Fields::with_time(Some(Time::LATEST)),
         commands,
     });
     let member = |n| (MemberId(n), name.clone());
-    round_trips(&Value::Recovered { members: (1..=limits::MEMBERS as u64).map(member).collect() });
+    assert_round_trips(&Value::Recovered { members: (1..=limits::MEMBERS as u64).map(member).collect() });
 }
 
 proptest! {

@@ -118,7 +118,7 @@ fn value() -> impl Strategy<Value = Value> {
                 Value::Batch {
                     ballot,
                     advance: Duration::from_nanos(nanos),
-                    fields: Fields::timed(time),
+                    fields: Fields::with_time(time),
                     commands,
                 }
             }
@@ -218,7 +218,7 @@ fn genesis_round_trips_and_is_bounded() {
     }
 }
 
-fn plain(entries: Vec<Entry>) -> Command {
+fn plain_command(entries: Vec<Entry>) -> Command {
     let origin =
         Origin { member: MemberId(u64::MAX), incarnation: Incarnation(40), request: RequestId(70_000) };
     Command { origin, operation: Operation::Append(Append { entries, ..Append::plain(Vec::new()) }) }
@@ -229,14 +229,14 @@ fn plain(entries: Vec<Entry>) -> Command {
 fn entry_time_adds_few_bytes() {
     let now = Some(Time(1_900_000_000_000_000));
     for (bytes, commands) in [(0, 1), (0, 64), (16, 1), (100, 1), (256, 1), (256, 64), (65_536, 1)] {
-        let commands = vec![plain(vec![Bytes::from(vec![7; bytes]).into()]); commands];
+        let commands = vec![plain_command(vec![Bytes::from(vec![7; bytes]).into()]); commands];
         let batch = |round, advance, fields| {
             let ballot = Ballot { round, member: MemberId(u64::MAX) };
             Value::Batch { ballot, advance, fields, commands: commands.clone() }.encode().len()
         };
         for (round, advance) in [(1, Duration::from_micros(80)), (1 << 20, Duration::from_secs(3_600))] {
             let (before, after) =
-                (batch(round, advance, Fields::NONE), batch(round, advance, Fields::timed(now)));
+                (batch(round, advance, Fields::NONE), batch(round, advance, Fields::with_time(now)));
             assert!(after * 100 <= before * 103, "{bytes} bytes: {before} before, {after} with a time");
         }
     }
@@ -247,7 +247,7 @@ fn entry_time_adds_few_bytes() {
 #[test]
 fn unknown_field_is_preserved() {
     let headers = BTreeMap::from([("a".to_owned(), String::new())]);
-    let known = plain(vec![Bytes::from("x").into(), Entry::new(Bytes::from("y"), &headers).unwrap()]);
+    let known = plain_command(vec![Bytes::from("x").into(), Entry::new(Bytes::from("y"), &headers).unwrap()]);
     let mut bytes = known.encode().to_vec();
     let tag = bytes.len() - 5;
     assert_eq!(&bytes[tag - 1..], [5, 1, 3, 1, b'a', 0], "the fields of the last entry");
@@ -261,7 +261,7 @@ fn unknown_field_is_preserved() {
     let digests = [
         append(&known),
         append(&unknown),
-        append(&plain(vec!["x".into(), "y".into()].into_iter().map(Bytes::into).collect())),
+        append(&plain_command(vec!["x".into(), "y".into()].into_iter().map(Bytes::into).collect())),
     ];
     let digests: std::collections::BTreeSet<u128> = digests.iter().map(Append::digest).collect();
     assert_eq!(digests.len(), 3);

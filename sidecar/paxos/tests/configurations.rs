@@ -60,7 +60,7 @@ fn member_id_is_never_reused() {
         history.apply(Slot(20), &entry(2, add(3))).unwrap_err(),
         ChangeRejected::UsedMember(MemberId(3))
     );
-    assert_eq!(history.removed_in(MemberId(3)), Some(Slot(1)));
+    assert_eq!(history.removal_slot(MemberId(3)), Some(Slot(1)));
 }
 
 #[test]
@@ -86,9 +86,9 @@ fn learners_do_not_count_toward_a_quorum() {
 fn retried_change_finds_its_configuration() {
     let mut history = history();
     history.apply(Slot(1), &entry(1, add(4))).unwrap();
-    assert_eq!(history.created_by(&[1; 16]).map(|c| c.version), Some(2));
-    assert_eq!(history.created_by(&[9; 16]), None);
-    assert_eq!(history.created_by(&[0; 16]), None, "no operation created the genesis");
+    assert_eq!(history.find_by_operation(&[1; 16]).map(|c| c.version), Some(2));
+    assert_eq!(history.find_by_operation(&[9; 16]), None);
+    assert_eq!(history.find_by_operation(&[0; 16]), None, "no operation created the genesis");
 }
 
 /// After a recovery, the state of a log whose history of configurations is full can still be decoded.

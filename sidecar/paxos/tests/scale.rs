@@ -42,7 +42,7 @@ fn submit(lab: &mut Lab, n: u64, requests: impl Iterator<Item = u64>, input: fn(
     lab.drain_outputs(n);
 }
 
-fn responses(lab: &mut Lab, n: u64) -> u64 {
+fn count_responses(lab: &mut Lab, n: u64) -> u64 {
     let is_response =
         |output: &&Output| matches!(output, Output::CommandReply { .. } | Output::ReadReady { .. });
     lab.member(n).outputs.iter().filter(is_response).count() as u64
@@ -53,7 +53,7 @@ fn appends_time_out_without_a_leader() {
     let mut lab = Lab::new(3, |_, _| {});
     submit(&mut lab, 1, 0..size(), append);
     submit(&mut lab, 1, 0..size(), cancel);
-    assert_eq!(responses(&mut lab, 1), size());
+    assert_eq!(count_responses(&mut lab, 1), size());
 }
 
 #[test]
@@ -63,7 +63,7 @@ fn appends_time_out_in_the_leaders_queue() {
     lab.input(1, append(size()));
     submit(&mut lab, 1, 0..size(), append);
     submit(&mut lab, 1, (0..size()).rev(), cancel);
-    assert_eq!(responses(&mut lab, 1), size());
+    assert_eq!(count_responses(&mut lab, 1), size());
     lab.settle();
     assert_eq!(lab.status(1).last_index.0, 1, "no cancelled append is proposed");
 }
@@ -74,7 +74,7 @@ fn forwarded_appends_time_out_and_are_chosen() {
     submit(&mut lab, 2, 0..size(), append);
     submit(&mut lab, 2, 0..size(), cancel);
     lab.settle();
-    assert_eq!((responses(&mut lab, 2), lab.status(1).last_index.0), (size(), size()));
+    assert_eq!((count_responses(&mut lab, 2), lab.status(1).last_index.0), (size(), size()));
 }
 
 #[test]
@@ -82,7 +82,7 @@ fn reads_time_out_without_a_leader() {
     let mut lab = Lab::new(3, |_, _| {});
     submit(&mut lab, 1, 0..size(), read);
     submit(&mut lab, 1, 0..size(), cancel);
-    assert_eq!(responses(&mut lab, 1), size());
+    assert_eq!(count_responses(&mut lab, 1), size());
 }
 
 /// The leader remembers the heartbeats of one election timeout, and each read has its own.
@@ -97,11 +97,11 @@ fn reads_take_a_heartbeat_round_each() {
         lab.messages.retain(|incoming| incoming.to == m(2));
         while lab.deliver(|_| true) {}
     }
-    assert_eq!(responses(&mut lab, 1), size());
+    assert_eq!(count_responses(&mut lab, 1), size());
 }
 
 /// The instructions of a scenario with `size` requests.
-fn instructions(scenario: &str, size: u64) -> f64 {
+fn count_instructions(scenario: &str, size: u64) -> f64 {
     let finder = Path::new(env!("CARGO_MANIFEST_DIR")).join("../member/tests/instructions/valgrind");
     let found = Command::new(finder).output().unwrap();
     assert!(found.status.success(), "valgrind is missing: {}", String::from_utf8_lossy(&found.stderr));
@@ -128,7 +128,9 @@ fn work_is_linear_in_the_number_of_requests() {
         "reads_time_out_without_a_leader",
         "reads_take_a_heartbeat_round_each",
     ]
-    .map(|scenario| (scenario, instructions(scenario, 4 * SMALL) / instructions(scenario, SMALL)));
+    .map(|scenario| {
+        (scenario, count_instructions(scenario, 4 * SMALL) / count_instructions(scenario, SMALL))
+    });
     println!("{growth:#.1?}");
     assert!(growth.iter().all(|(_, times)| *times <= MAX_GROWTH), "{growth:#.1?}");
 }

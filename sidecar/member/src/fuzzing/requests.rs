@@ -185,7 +185,7 @@ impl RequestGenerator {
                 (0..self.byte() % 4).map(|_| Command { origin, operation: self.operation(state.settings) });
             let calls = calls.filter(|call| call.validate().is_ok()).collect();
             let ballot = Ballot { round: u64::MAX, member: MemberId(u64::MAX) };
-            let fields = Fields::timed(self.maybe().map(Time));
+            let fields = Fields::with_time(self.maybe().map(Time));
             let advance = Duration::from_nanos(self.number());
             values.push(Value::Batch { ballot, advance, fields, commands: calls });
         }

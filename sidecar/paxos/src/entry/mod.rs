@@ -14,7 +14,7 @@ use bytes::Bytes;
 /// Tag of an entry's headers.
 const HEADERS: u8 = 1;
 /// Tag of a batch's time.
-const TIME: u8 = 1;
+const TIME_TAG: u8 = 1;
 
 /// The header with the caller's trace span. A retried append has another span, so this header does not count
 /// when content is compared.
@@ -88,7 +88,7 @@ impl Entry {
             return Err(HeaderError::TooMany { found: headers.len() });
         }
         for (name, value) in headers {
-            if !is_name(name) {
+            if !is_valid_header_name(name) {
                 let name = name.chars().take(limits::HEADER_NAME_BYTES).collect();
                 return Err(HeaderError::Name { name });
             }
@@ -149,7 +149,7 @@ impl Entry {
 }
 
 /// Whether `name` is a valid header name.
-fn is_name(name: &str) -> bool {
+fn is_valid_header_name(name: &str) -> bool {
     (1..=limits::HEADER_NAME_BYTES).contains(&name.len())
         && name.bytes().all(|byte| matches!(byte, b'a'..=b'z' | b'0'..=b'9' | b'-'))
 }
@@ -170,7 +170,7 @@ fn read_headers(bytes: Bytes) -> Result<BTreeMap<String, String>, DecodeError> {
     while !r.is_at_end() {
         let name = r.short_text("header's name", limits::HEADER_NAME_BYTES)?;
         let is_ascending = headers.last_key_value().is_none_or(|(last, _)| name > *last);
-        if !is_name(&name) || !is_ascending || headers.len() == limits::HEADERS {
+        if !is_valid_header_name(&name) || !is_ascending || headers.len() == limits::HEADERS {
             return Err(DecodeError::OutOfBounds { what: "header", found: headers.len() as u64 });
         }
         headers.insert(name, r.short_text("header's value", limits::HEADER_VALUE_BYTES)?);
@@ -183,23 +183,23 @@ fn read_headers(bytes: Bytes) -> Result<BTreeMap<String, String>, DecodeError> {
 
 impl Fields {
     /// Returns the fields of a batch whose entries have this time; no fields without a time.
-    pub fn timed(time: Option<Time>) -> Fields {
+    pub fn with_time(time: Option<Time>) -> Fields {
         let Some(time) = time.filter(|time| *time > Time(0)) else { return Fields::NONE };
         let mut w = Writer::default();
         w.varint(time.min(Time::LATEST).0);
-        Fields::one(TIME, &w.finish())
+        Fields::one(TIME_TAG, &w.finish())
     }
 }
 
 /// The time in the fields of a batch.
-pub(crate) fn time_of(fields: &Fields) -> Option<Time> {
-    fields.get(TIME).and_then(|bytes| read_time(bytes).ok())
+pub(crate) fn batch_time(fields: &Fields) -> Option<Time> {
+    fields.get(TIME_TAG).and_then(|bytes| read_time(bytes).ok())
 }
 
 /// Decodes the fields of a batch and checks that the time is a valid one.
 pub(crate) fn read_batch_fields(r: &mut Reader) -> Result<Fields, DecodeError> {
     let fields = Fields::read(r, limits::BATCH_FIELDS_BYTES)?;
-    match fields.get(TIME) {
+    match fields.get(TIME_TAG) {
         Some(bytes) => read_time(bytes).map(|_| fields),
         // The time is the first field, and batches without fields use the other encoding.
         None => Err(DecodeError::OutOfBounds { what: "fields of a batch", found: 0 }),

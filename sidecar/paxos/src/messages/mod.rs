@@ -92,7 +92,7 @@ impl Message {
     }
 
     /// Whether only a member that has passed its handshake sends such a message.
-    pub fn proves_handshake(&self) -> bool {
+    pub fn implies_completed_handshake(&self) -> bool {
         matches!(
             self,
             Message::PreVote(_)

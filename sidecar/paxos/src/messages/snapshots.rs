@@ -39,7 +39,7 @@ impl SnapshotChunk {
     }
 
     /// Whether this part directly follows `last`.
-    pub fn follows(&self, last: &SnapshotChunk) -> bool {
+    pub fn directly_follows(&self, last: &SnapshotChunk) -> bool {
         self.is_same_snapshot(last) && self.offset == last.end()
     }
 }

@@ -13,7 +13,7 @@ impl Node {
     pub fn handle(&mut self, now: Instant, input: Input) {
         self.clock = self.clock.max(now);
         if self.halted {
-            return self.reject_halted(input);
+            return self.reject_while_halted(input);
         }
         match input {
             Input::Tick => self.tick(now),
@@ -86,11 +86,11 @@ impl Node {
         if matches!(message, Message::PreVote { .. } | Message::Heartbeat { .. }) {
             self.note_voter_contact(from);
         }
-        self.route(now, from, message);
+        self.dispatch_message(now, from, message);
     }
 
     /// Passes the message to the module that handles it.
-    fn route(&mut self, now: Instant, from: MemberId, message: Message) {
+    fn dispatch_message(&mut self, now: Instant, from: MemberId, message: Message) {
         match message {
             // These need no genesis, so they are answered before.
             Message::Hello(_) | Message::Welcome(_) => {}
@@ -110,7 +110,7 @@ impl Node {
             Message::LearnRequest(request) => self.handle_learn_request(now, from, request),
             Message::Learned(learned) => self.handle_learned(now, from, learned),
             Message::SnapshotRequest(request) => {
-                self.serve_or_wait(now, from, CatchUpRequest::Snapshot(request))
+                self.serve_or_enqueue(now, from, CatchUpRequest::Snapshot(request))
             }
             Message::SnapshotChunk(chunk) => self.handle_snapshot_chunk(now, from, chunk),
             Message::Diverged(diverged) => self.handle_diverged(diverged),
@@ -137,21 +137,23 @@ impl Node {
             self.note_own_durable(chosen);
         }
         for gated in gated {
-            self.release(now, gated);
+            self.release_gated(now, gated);
         }
         self.note_write_completed(now);
-        self.learn_more(now);
+        self.continue_catch_up(now);
     }
 
-    fn release(&mut self, now: Instant, gated: Gated) {
+    fn release_gated(&mut self, now: Instant, gated: Gated) {
         match gated {
             Gated::Send(to, message) => self.shared.emit(to, message),
-            Gated::Promise { to, ballot, from, chosen } => self.open_promise(now, to, ballot, from, chosen),
+            Gated::Promise { to, ballot, from, chosen } => {
+                self.open_promise_view(now, to, ballot, from, chosen)
+            }
             Gated::OwnPromise(ballot) => self.handle_own_promise(now, ballot),
             Gated::OwnVote(ballot, slot) => self.handle_accepted(now, self.shared.me, ballot, &[slot]),
             Gated::Snapshot(slot) => self.snapshots.note_durable(slot),
             Gated::Lease(span) => self.leases.note_durable(span),
-            Gated::Decided => self.note_decided(),
+            Gated::Decided => self.finish_wal_recovery(),
             Gated::Admin(request, outcome) => {
                 self.shared.output(Output::AdminReply { request, outcome: Ok(outcome) });
             }
@@ -171,7 +173,7 @@ impl Node {
     }
 
     /// Rejects every request after a halt.
-    fn reject_halted(&mut self, input: Input) {
+    fn reject_while_halted(&mut self, input: Input) {
         let why = || Rejection::NotActive(self.lifecycle.clone());
         match input {
             Input::Command { request, .. } => {

@@ -16,9 +16,9 @@ impl Node {
             self.shared.chosen_through
         );
         assert!(
-            self.shared.disk.chosen_durable() <= self.shared.chosen_through,
+            self.shared.disk.durable_chosen_through() <= self.shared.chosen_through,
             "durable {:?} <= chosen_through {:?}",
-            self.shared.disk.chosen_durable(),
+            self.shared.disk.durable_chosen_through(),
             self.shared.chosen_through
         );
         if let Some(slot) = self.rows.all().next().map(|row| row.slot) {
@@ -49,7 +49,7 @@ impl Node {
             assert!(*slot < proposer.next_slot, "{slot:?} in flight at or above {:?}", proposer.next_slot);
         }
         let leads = proposer.is_leading();
-        let promisers = proposer.promisers(self.shared.chosen_through);
+        let promisers = proposer.promised_members(self.shared.chosen_through);
         let next = self.shared.chosen_through.next();
         let phase_one = system.configurations.at(next).has_quorum(&promisers);
         assert!(

@@ -44,7 +44,7 @@ pub(crate) struct Membership {
 
 impl Membership {
     /// Begins a leadership transfer, unless the same one is in progress. The target has an election timeout for it.
-    fn leader_transfer(&mut self, shared: &Shared, now: Instant, ballot: Ballot, to: MemberId) {
+    fn begin_transfer(&mut self, shared: &Shared, now: Instant, ballot: Ballot, to: MemberId) {
         if self.leader_transfer.as_ref().is_none_or(|h| h.ballot != ballot || h.to != to) {
             let deadline = now.after(shared.settings().timeout);
             self.leader_transfer =
@@ -53,7 +53,7 @@ impl Membership {
     }
 
     /// Ends requests that have timed out. Returns whether a leadership transfer did.
-    fn beat(&mut self, shared: &mut Shared, now: Instant) -> bool {
+    fn expire_requests(&mut self, shared: &mut Shared, now: Instant) -> bool {
         if self.takeover_requests.as_ref().is_some_and(|(until, _)| now >= *until) {
             self.reply_to_takeovers(shared, &Err(Rejection::NotTransferred));
         }
@@ -113,13 +113,13 @@ impl Node {
         change: Change,
     ) {
         let entry = ConfigurationEntry { expected_version, operation, change };
-        if let Err(Some(rejection)) = self.try_change(now, request, cluster, entry) {
+        if let Err(Some(rejection)) = self.try_queue_change(now, request, cluster, entry) {
             self.shared.output(Output::AdminReply { request, outcome: Err(rejection) });
         }
     }
 
     /// Queues a membership change. `Err(None)` means that the request is answered already.
-    fn try_change(
+    fn try_queue_change(
         &mut self,
         now: Instant,
         request: RequestId,
@@ -133,14 +133,14 @@ impl Node {
         if let Some(actual) = self.shared.cluster.filter(|actual| *actual != cluster) {
             return Err(Some(Rejection::OtherCluster { actual }));
         }
-        if let Some(created) = system.configurations.created_by(&entry.operation) {
-            let outcome = Ok(self.changed(created.clone()));
+        if let Some(created) = system.configurations.find_by_operation(&entry.operation) {
+            let outcome = Ok(self.changed_outcome(created.clone()));
             self.shared.output(Output::AdminReply { request, outcome });
             return Err(None);
         }
         let next = self.shared.chosen_through.next();
         let Some(proposer) = self.proposer.as_ref().filter(|p| p.is_serving()) else {
-            return Err(Some(self.not_leading()));
+            return Err(Some(self.not_leader_rejection()));
         };
         if proposer.pending_change.is_some() {
             let version = system.configurations.latest().version + 1;
@@ -165,7 +165,7 @@ impl Node {
             }
             // A member that would halt at an unreadable entry must not be needed for a quorum.
             let level = system.settings.format_level;
-            if !self.reads_level(now, *member, level) && !mutant!(LevelIgnored) {
+            if !self.member_supports_level(now, *member, level) && !mutant!(LevelIgnored) {
                 return Err(Some(Rejection::NotEveryMember { member: *member, level }));
             }
         }
@@ -179,13 +179,13 @@ impl Node {
     pub(crate) fn reject_unreadable_change(&mut self, slot: Slot) {
         let pending = self.proposer.as_mut().and_then(|proposer| proposer.pending_change.take());
         let Some(PendingChange { request, .. }) = pending else { return };
-        self.shared.notice(Notice::NotProposed { slot });
+        self.shared.emit_notice(Notice::NotProposed { slot });
         self.shared.output(Output::AdminReply { request, outcome: Err(Rejection::Unreadable) });
     }
 
-    fn changed(&self, configuration: Configuration) -> AdminOutcome {
+    fn changed_outcome(&self, configuration: Configuration) -> AdminOutcome {
         let in_force = self.shared.chosen_through.next() >= configuration.effective_from;
-        let retired = configuration.removed.is_some() && self.is_retired(&configuration);
+        let retired = configuration.removed.is_some() && self.can_retire(&configuration);
         AdminOutcome::Changed { configuration, in_force, retired }
     }
 
@@ -197,7 +197,7 @@ impl Node {
     ) {
         self.shared.disk.note_system_changed();
         if let Ok(configuration) = &result {
-            self.shared.notice(Notice::Configured(configuration.clone()));
+            self.shared.emit_notice(Notice::Configured(configuration.clone()));
             if mutant!(RemovedStopsEarly)
                 && configuration.removed.as_ref().is_some_and(|r| r.0 == self.shared.me)
             {
@@ -210,7 +210,7 @@ impl Node {
         }
         let Some(pending) = proposer.pending_change.take() else { return };
         let outcome = match result {
-            Ok(configuration) => Ok(self.changed(configuration)),
+            Ok(configuration) => Ok(self.changed_outcome(configuration)),
             Err(rejected) => Err(Rejection::Change(rejected)),
         };
         self.shared.output(Output::AdminReply { request: pending.request, outcome });
@@ -228,7 +228,7 @@ impl Node {
     /// chosen, and a quorum of a configuration in force without it must durably have that prefix and know it
     /// to be chosen. A later configuration also counts, since the members of the first one without it may be
     /// gone by then.
-    pub(crate) fn is_retired(&self, configuration: &Configuration) -> bool {
+    pub(crate) fn can_retire(&self, configuration: &Configuration) -> bool {
         let Some(proposer) = self.proposer.as_ref().filter(|p| p.is_serving()) else { return false };
         let needed = configuration.effective_from.previous();
         let next = self.shared.chosen_through.next();
@@ -248,7 +248,7 @@ impl Node {
             if let Some((member, _)) = &configuration.removed
                 && *member != self.shared.me
                 && self.shared.connected.contains(member)
-                && self.is_retired(configuration)
+                && self.can_retire(configuration)
             {
                 retired.push((*member, configuration.version, configuration.slot));
             }
@@ -272,7 +272,7 @@ impl Node {
                 Some(leader) if leader.member != self.shared.me => {
                     return self.request_takeover(now, request, leader);
                 }
-                _ => Some(self.not_leading()),
+                _ => Some(self.not_leader_rejection()),
             },
         };
         if let Some(rejection) = rejection {
@@ -286,7 +286,7 @@ impl Node {
     }
 
     /// Rejects what only the leader can do.
-    fn not_leading(&self) -> Rejection {
+    fn not_leader_rejection(&self) -> Rejection {
         let elsewhere = self.election.leader.map(|b| b.member).filter(|m| *m != self.shared.me);
         elsewhere.map_or(Rejection::NoLeader, |leader| Rejection::NotLeader { leader })
     }
@@ -335,8 +335,8 @@ impl Node {
         let Some(ballot) = self.proposer.as_ref().map(|p| p.ballot) else { return };
         self.membership.transfer_requests.extend(requester);
         // For the rest of this ballot, the leader must not rely on leases that its successor may override.
-        self.leases.give_up(ballot);
-        self.membership.leader_transfer(&self.shared, now, ballot, to);
+        self.leases.relinquish(ballot);
+        self.membership.begin_transfer(&self.shared, now, ballot, to);
     }
 
     fn can_take_over(&self, member: MemberId) -> bool {
@@ -390,8 +390,8 @@ impl Node {
 
     /// After a leadership transfer that timed out, a voter continues to lead. A removed leader steps down: it can propose
     /// nothing, its heartbeats prevent an election, and its successor may be unable to campaign.
-    pub(crate) fn beat_membership(&mut self, now: Instant) {
-        let timed_out = self.membership.beat(&mut self.shared, now);
+    pub(crate) fn tick_membership(&mut self, now: Instant) {
+        let timed_out = self.membership.expire_requests(&mut self.shared, now);
         let (me, next) = (self.shared.me, self.shared.chosen_through.next());
         let is_removed =
             || self.shared.system.as_ref().is_some_and(|s| !s.configurations.at(next).is_voter(me));

@@ -135,14 +135,14 @@ impl Node {
         node.load_rows(disk.rows, disk.chosen_through);
         node.shared.disk.note_loaded(node.shared.chosen_through);
         if disk.undecided {
-            node.start_undecided();
+            node.begin_wal_recovery();
         }
         node.init_lifecycle(disk.tombstone.is_some(), disk.fenced);
         node.reset_election_timer(now);
         Ok(node)
     }
 
-    /// Replaces the default bounds, for simulations: see [`limits::Bounds::divided`].
+    /// Replaces the default bounds, for simulations: see [`limits::Bounds::scaled_down`].
     pub fn set_bounds(&mut self, bounds: limits::Bounds) {
         self.shared.bounds = bounds;
     }
@@ -179,8 +179,8 @@ impl Node {
     /// Decodes a value, unless this member's format level is too low for it.
     fn read_value(&self, bytes: &Bytes) -> Result<Value, DecodeError> {
         let value = Value::decode(bytes.clone())?;
-        if self.readable_level < Settings::FORMAT_LEVEL && value.level_to_read() > self.readable_level {
-            let found = u64::from(value.level_to_read());
+        if self.readable_level < Settings::FORMAT_LEVEL && value.required_read_level() > self.readable_level {
+            let found = u64::from(value.required_read_level());
             return Err(DecodeError::Unknown { what: "format level", found });
         }
         Ok(value)
@@ -196,8 +196,8 @@ impl Node {
     pub fn poll_output(&mut self, now: Instant) -> Option<Output> {
         self.clock = self.clock.max(now);
         if !self.shared.has_output() && !self.halted {
-            self.try_decide();
-            self.drive(now);
+            self.try_clear_undecided();
+            self.drive_proposer(now);
             self.flush_disk(now);
         }
         self.shared.next_output()
@@ -215,7 +215,7 @@ impl Node {
             | MemberState::Uninitialized => None,
             _ => {
                 let next = self.next_beat.min(self.election.deadline);
-                [self.rate_limiter.deadline(), self.election.evidence.due()]
+                [self.rate_limiter.deadline(), self.election.evidence.pre_vote_deadline()]
                     .into_iter()
                     .flatten()
                     .chain([next])
@@ -235,29 +235,29 @@ impl Node {
         }
         if now >= self.next_beat {
             self.next_beat = now.after(self.shared.settings().heartbeat);
-            self.beat(now);
+            self.run_periodic_tasks(now);
         }
         if now >= self.election.deadline {
             self.handle_election_timeout(now);
-        } else if self.election.evidence.due().is_some_and(|due| now >= due) {
+        } else if self.election.evidence.pre_vote_deadline().is_some_and(|due| now >= due) {
             self.pre_vote_on_evidence(now);
         }
-        self.serve_waiting(now);
+        self.serve_due_requests(now);
     }
 
     /// Runs periodic work once per heartbeat interval; nothing here is on a hot path.
-    fn beat(&mut self, now: Instant) {
+    fn run_periodic_tasks(&mut self, now: Instant) {
         self.resend_hello(now);
         self.views.expire(&mut self.shared, now);
-        self.beat_proposer(now);
-        self.beat_membership(now);
-        self.beat_retention(now);
-        self.beat_catch_up(now);
-        self.snapshots.beat(&mut self.shared, now);
-        self.appends.resend_late(&mut self.shared, now, self.election.leader);
-        self.reads.beat(&self.shared, now, self.election.leader);
-        self.shared.disk.note_beat();
-        self.rate_limiter.note_beat(self.shared.take_sent());
+        self.tick_proposer(now);
+        self.tick_membership(now);
+        self.tick_retention(now);
+        self.tick_catch_up(now);
+        self.snapshots.tick(&mut self.shared, now);
+        self.appends.resend_overdue(&mut self.shared, now, self.election.leader);
+        self.reads.retry_if_stale(&self.shared, now, self.election.leader);
+        self.shared.disk.note_heartbeat_interval();
+        self.rate_limiter.end_heartbeat_interval(self.shared.take_sent_bytes());
     }
 
     /// Whether this member may vote: its genesis is confirmed and its handshake answered.

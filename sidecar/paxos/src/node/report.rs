@@ -27,7 +27,7 @@ impl Node {
             recoveries: system.map_or(0, |s| s.recoveries),
             trim_through: self.shared.trim_through,
             chosen_through: self.shared.chosen_through,
-            durable_through: self.shared.disk.chosen_durable(),
+            durable_through: self.shared.disk.durable_chosen_through(),
             applied: system.map_or(Slot(0), |s| s.applied),
             last_index: system.map_or(Index(0), |s| s.last_index),
             first_index: self.first_index(),
@@ -38,13 +38,13 @@ impl Node {
             session_rows: system.map_or(0, |s| s.sessions.rows()),
             snapshot_points: system.map_or(0, |s| s.trimming.points.len()),
             chain: system.map_or(0, |s| s.chain.head),
-            caught_up_once: self.catch_up.caught_up_once()
+            caught_up_once: self.catch_up.has_ever_caught_up()
                 || self.proposer.as_ref().is_some_and(|p| p.is_serving()),
-            damaged: self.row_repair.slots().union(self.rows.damaged()).copied().collect(),
+            damaged: self.row_repair.slots().union(self.rows.damaged_slots()).copied().collect(),
             peers: self.peer_statuses(now),
             removed: self.removed_members(),
             waiting_appends: self.appends.len(),
-            unwritten_bytes: self.shared.disk.backlog(),
+            unwritten_bytes: self.shared.disk.backlog_bytes(),
             disk_hangs: self.shared.disk.is_stalled(now, DISK_HANG_TIMEOUT),
             undecided: self.awaited_voters(),
         }
@@ -60,12 +60,12 @@ impl Node {
 
     /// The end of the prefix that is on disk and durably known to be chosen. Cheaper than [`Node::status`].
     pub fn durable_through(&self) -> Slot {
-        self.shared.disk.chosen_durable()
+        self.shared.disk.durable_chosen_through()
     }
 
     /// Bytes of values that wait for this disk. Cheaper than [`Node::status`].
     pub fn unwritten_bytes(&self) -> usize {
-        self.shared.disk.backlog()
+        self.shared.disk.backlog_bytes()
     }
 
     /// Bytes of this disk's snapshots in memory: at most one, plus one that is being healed.
@@ -128,7 +128,7 @@ impl Node {
                 incarnation: self.peers.of(member).incarnation,
                 connected: self.shared.connected.contains(&member),
                 durable_through: progress.map_or(Slot(0), |p| p.durable_through),
-                silent: progress.and_then(|p| p.silent_for(now)),
+                silent: progress.and_then(|p| p.time_since_response(now)),
                 caught_up: progress.is_some_and(|p| p.caught_up),
             }
         };
@@ -143,7 +143,7 @@ impl Node {
                 member: *member,
                 name: name.clone(),
                 version: configuration.version,
-                retired: self.is_retired(configuration),
+                retired: self.can_retire(configuration),
             })
             .collect()
     }

@@ -202,7 +202,7 @@ impl SystemState {
         }
         self.sessions.reserve_row(&identity, &context)?;
         let outcome = self.add_entries(append, fence, entries)?;
-        self.sessions.remember(&identity, digest, outcome, &context);
+        self.sessions.record_outcome(&identity, digest, outcome, &context);
         outcome.reply(false)
     }
 

@@ -6,7 +6,7 @@ use alloc::vec::Vec;
 use xxhash_rust::xxh3::Xxh3;
 
 /// Number of chain points that are retained for comparison.
-const POINTS: usize = 8;
+const MAX_CHAIN_POINTS: usize = 8;
 
 /// The chain's newest value, and its recent values at regular slots.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -44,7 +44,7 @@ impl Chain {
     /// Retains the head as the point of `slot`.
     pub(super) fn add_point(&mut self, slot: Slot) {
         self.points.push((slot, self.head));
-        if self.points.len() > POINTS {
+        if self.points.len() > MAX_CHAIN_POINTS {
             self.points.remove(0);
         }
     }
@@ -60,6 +60,6 @@ impl Chain {
     pub(super) fn read(r: &mut Reader) -> Result<Chain, DecodeError> {
         let head = u128::from_le_bytes(r.array()?);
         let point = |r: &mut Reader| Ok((Slot(r.u64()?), u128::from_le_bytes(r.array()?)));
-        Ok(Chain { head, points: r.list("chain points", POINTS, 24, point)? })
+        Ok(Chain { head, points: r.list("chain points", MAX_CHAIN_POINTS, 24, point)? })
     }
 }

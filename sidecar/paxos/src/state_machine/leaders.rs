@@ -11,7 +11,7 @@ use crate::types::{Ballot, MemberId, Slot};
 use alloc::vec::Vec;
 
 /// Maximum number of leaderships in the history.
-const HISTORY: usize = 1_024;
+const MAX_LEADERSHIPS: usize = 1_024;
 /// Bits of an epoch that hold the slot. Epochs stay below 2^53, and so exact in JSON and JavaScript, for 511 recoveries.
 const SLOT_BITS: u32 = 44;
 
@@ -20,7 +20,7 @@ fn epoch(recoveries: u64, slot: Slot) -> Slot {
 }
 
 /// The slot in an epoch.
-pub(super) fn slot_of(epoch: Slot) -> Slot {
+pub(super) fn epoch_slot(epoch: Slot) -> Slot {
     Slot(epoch.0 % (1 << SLOT_BITS))
 }
 
@@ -45,7 +45,7 @@ impl Leaders {
     pub(super) fn start(&mut self, slot: Slot, ballot: Ballot) {
         let mut starts = core::mem::take(&mut self.starts);
         starts.push((slot, ballot));
-        if starts.len() > HISTORY {
+        if starts.len() > MAX_LEADERSHIPS {
             starts.remove(0);
         }
         *self = Leaders::new(starts);
@@ -62,7 +62,7 @@ impl Leaders {
     pub(super) fn read(r: &mut Reader) -> Result<Leaders, DecodeError> {
         let start =
             |r: &mut Reader| Ok((Slot(r.u64()?), Ballot { round: r.u64()?, member: MemberId(r.u64()?) }));
-        r.list("leaders", HISTORY, 24, start).map(Leaders::new)
+        r.list("leaders", MAX_LEADERSHIPS, 24, start).map(Leaders::new)
     }
 }
 

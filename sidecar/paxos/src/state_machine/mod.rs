@@ -281,7 +281,7 @@ impl SystemState {
 
     /// Whether an applied entry removed `member`.
     pub fn is_removed(&self, member: MemberId) -> bool {
-        self.configurations.removed_in(member).is_some()
+        self.configurations.removal_slot(member).is_some()
     }
 
     /// Encodes the state, as it is stored and as a snapshot contains it.

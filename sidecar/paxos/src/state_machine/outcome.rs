@@ -243,7 +243,7 @@ pub(super) fn write_for_chain(result: &Result<Reply, ApplyError>, w: &mut Writer
         Err(ApplyError::Fenced { epoch }) => {
             w.u8(8);
             // The previous version chains the slot alone.
-            w.u64(super::leaders::slot_of(*epoch).0);
+            w.u64(super::leaders::epoch_slot(*epoch).0);
         }
         Err(
             ApplyError::Invalid(_)

@@ -179,18 +179,18 @@ impl Sessions {
     }
 
     /// Whether sessions may use `more` further rows.
-    fn sessions_fit(&self, more: usize, context: &Context) -> bool {
+    fn has_session_capacity(&self, more: usize, context: &Context) -> bool {
         self.rows + more <= context.limits.session_rows as usize
             || self.rows - self.keys.len() + more <= session_reserve(context)
     }
 
     /// Number of open sessions.
-    pub fn open_sessions(&self) -> usize {
+    pub fn open_session_count(&self) -> usize {
         self.open.len()
     }
 
     /// Only for a mutant: loses the last command of one session.
-    pub(crate) fn lose_one(&mut self) {
+    pub(crate) fn drop_one_outcome(&mut self) {
         if let Some(session) = self.open.values_mut().next() {
             session.last = session.last.saturating_sub(1);
             self.rows -= usize::from(session.commands.pop_last().is_some());
@@ -218,7 +218,7 @@ impl Sessions {
         self.evict_keys(context, 1);
         let id = wanted.unwrap_or(SessionId(self.last_id + 1));
         // Drawing the same random number twice is as unlikely as guessing one.
-        if !self.sessions_fit(1, context) || self.open.contains_key(&id) {
+        if !self.has_session_capacity(1, context) || self.open.contains_key(&id) {
             return Err(IdentityRejected::TooManySessions);
         }
         if wanted.is_none() {
@@ -274,7 +274,7 @@ impl Sessions {
                 }
                 *session.commands.get(sequence).ok_or(IdentityRejected::SequenceForgotten)?
             }
-            Identity::Key { key, minted_at } => match self.row_of(key) {
+            Identity::Key { key, minted_at } => match self.find_key_row(key) {
                 Some(row) => row.cached,
                 None if minted_at.is_some_and(|minted| minted < self.horizon) => {
                     return Err(IdentityRejected::KeyExpired);
@@ -289,7 +289,7 @@ impl Sessions {
         }
     }
 
-    fn row_of(&self, key: &Bytes) -> Option<&KeyRow> {
+    fn find_key_row(&self, key: &Bytes) -> Option<&KeyRow> {
         self.keys.get(self.numbers.get(key)?)
     }
 
@@ -307,7 +307,7 @@ impl Sessions {
 
     /// Records the outcome of a command that [`Sessions::lookup`] found new. `context` is the state before the
     /// append.
-    pub(super) fn remember(
+    pub(super) fn record_outcome(
         &mut self,
         identity: &Identity,
         digest: u128,
@@ -319,7 +319,7 @@ impl Sessions {
             Identity::None => {}
             Identity::Session { session, sequence, .. } => {
                 self.evict_keys(context, 1);
-                let full = !self.sessions_fit(1, context);
+                let full = !self.has_session_capacity(1, context);
                 let Some(session) = self.open.get_mut(session) else { return };
                 session.last = *sequence;
                 session.commands.insert(*sequence, cached);
@@ -349,7 +349,7 @@ impl Sessions {
     /// Frees `wanted` rows by evicting the oldest keys, as long as they are old enough.
     fn evict_keys(&mut self, context: &Context, wanted: usize) {
         while self.rows + wanted > context.limits.session_rows as usize {
-            let Some(oldest) = self.keys.first_entry().filter(|oldest| may_evict(oldest.get(), context))
+            let Some(oldest) = self.keys.first_entry().filter(|oldest| is_evictable(oldest.get(), context))
             else {
                 return;
             };
@@ -429,7 +429,7 @@ fn session_reserve(context: &Context) -> usize {
 }
 
 /// A key is remembered for as long as a session may be idle, even if the table is full.
-fn may_evict(key: &KeyRow, context: &Context) -> bool {
+fn is_evictable(key: &KeyRow, context: &Context) -> bool {
     mutant!(IdleKeyEvicted) || context.now.saturating_sub(key.used) > context.limits.session_idle
 }
 

@@ -146,11 +146,11 @@ impl Value {
     /// Encodes the value if every member can read it back unchanged. `None` means that it must not be
     /// proposed.
     pub fn encode_checked(&self) -> Option<Bytes> {
-        self.encode_and_read().map(|(bytes, _)| bytes)
+        self.encode_and_decode().map(|(bytes, _)| bytes)
     }
 
     /// Like [`Value::encode_checked`], with the value that was read back.
-    pub(crate) fn encode_and_read(&self) -> Option<(Bytes, Result<Value, DecodeError>)> {
+    pub(crate) fn encode_and_decode(&self) -> Option<(Bytes, Result<Value, DecodeError>)> {
         let bytes = self.encode();
         let read = Value::decode(bytes.clone());
         let same = bytes.len() <= limits::VALUE_BYTES && read.as_ref().is_ok_and(|read| read == self);
@@ -238,7 +238,7 @@ impl Value {
     /// When the value was proposed, by the leader's wall clock; `None` if it has no time.
     pub fn time(&self) -> Option<Time> {
         match self {
-            Value::Batch { fields, .. } => entry::time_of(fields),
+            Value::Batch { fields, .. } => entry::batch_time(fields),
             _ => None,
         }
     }

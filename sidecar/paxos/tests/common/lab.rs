@@ -140,7 +140,7 @@ impl Lab {
     pub(crate) fn crash(&mut self, n: u64) {
         self.member(n).writes.clear();
         self.down.insert(m(n));
-        for other in self.others(n) {
+        for other in self.other_members(n) {
             self.input(other, Input::PeerDisconnected(m(n)));
         }
     }
@@ -157,14 +157,14 @@ impl Lab {
 
     /// Connects a member to all running ones.
     pub(crate) fn connect(&mut self, n: u64) {
-        for other in self.others(n) {
+        for other in self.other_members(n) {
             self.input(n, Input::PeerConnected(m(other)));
             self.input(other, Input::PeerConnected(m(n)));
         }
     }
 
     /// Running members without `n`.
-    fn others(&self, n: u64) -> Vec<u64> {
+    fn other_members(&self, n: u64) -> Vec<u64> {
         self.running().into_iter().filter(|other| *other != n).collect()
     }
 
@@ -299,12 +299,12 @@ impl Lab {
     }
 
     /// Lets `count` heartbeat intervals pass, and delivers everything after each.
-    pub(crate) fn beats(&mut self, count: u32) {
+    pub(crate) fn run_heartbeat_intervals(&mut self, count: u32) {
         self.run_for(HEARTBEAT * count);
     }
 
     /// Lets one heartbeat interval pass with a tick only at member 1, and delivers everything.
-    pub(crate) fn leader_beat(&mut self) {
+    pub(crate) fn run_leader_heartbeat(&mut self) {
         self.now = self.now.after(HEARTBEAT);
         self.input(1, Input::Tick);
         self.settle();
@@ -312,7 +312,7 @@ impl Lab {
 
     /// Breaks all connections of member `n`.
     pub(crate) fn disconnect(&mut self, n: u64) {
-        for other in self.others(n) {
+        for other in self.other_members(n) {
             self.input(other, Input::PeerDisconnected(m(n)));
             self.input(n, Input::PeerDisconnected(m(other)));
         }

@@ -1,6 +1,6 @@
 //! T. Chandra, R. Griesemer, J. Redstone: *Paxos Made Live, An Engineering Perspective*, PODC 2007.
 
-use super::{append, elect, lead, run_heartbeats, settle_among, texts};
+use super::{append, campaign_until_leader, elect, payload_texts, run_heartbeats, settle_among};
 use crate::common::lab::{CLUSTER, Lab, accepted, ballot, m};
 use std::time::Duration;
 use synod_paxos::status::{MemberState, Role};
@@ -27,10 +27,10 @@ fn a_replica_with_a_damaged_file_promises_nothing() {
     // With the promise of the intact copy the value is proposed again, which heals the damaged one.
     elect(&mut lab, 1, &[1, 2, 3]);
     assert_eq!(lab.status(1).role, Role::Leader);
-    assert_eq!(texts(&mut lab, 1), ["kept"]);
+    assert_eq!(payload_texts(&mut lab, 1), ["kept"]);
     lab.advance(Duration::from_millis(100));
     lab.settle();
-    assert_eq!(texts(&mut lab, 2), ["kept"]);
+    assert_eq!(payload_texts(&mut lab, 2), ["kept"]);
 }
 
 /// Section 5.1: "a replica with an inaccessible file is indistinguishable from a new replica with an empty
@@ -55,12 +55,12 @@ fn a_replica_with_an_empty_disk_has_no_vote() {
     lab.log.clear();
     append(&mut lab, 1, 1, "x");
     settle_among(&mut lab, &[1, 33]);
-    assert_eq!(texts(&mut lab, 1), [] as [&str; 0]);
+    assert_eq!(payload_texts(&mut lab, 1), [] as [&str; 0]);
     assert!(!lab.log.iter().any(|line| line.contains("1>33 Accept")), "{:?}", lab.log);
     settle_among(&mut lab, &[1, 2, 33]);
     lab.advance(Duration::from_millis(300));
     settle_among(&mut lab, &[1, 2, 33]);
-    assert_eq!(texts(&mut lab, 1), ["x"]);
+    assert_eq!(payload_texts(&mut lab, 1), ["x"]);
 }
 
 /// Section 5.1 lets a replica with a lost disk rejoin as a non-voting member until it has seen a whole
@@ -99,7 +99,7 @@ fn epochs_distinguish_masterships() {
             lab.restart(1);
             lab.settle();
         }
-        lead(&mut lab, leader);
+        campaign_until_leader(&mut lab, leader);
         let first = lab.status(leader).fencing_epoch;
         append(&mut lab, leader, 10 + turn as u64, "x");
         lab.settle();
@@ -120,8 +120,8 @@ fn a_lagging_replica_catches_up_without_consensus() {
         settle_among(&mut lab, &[1, 2]);
     }
     lab.log.clear();
-    lab.beats(6);
-    assert_eq!(texts(&mut lab, 3).len(), 10);
+    lab.run_heartbeat_intervals(6);
+    assert_eq!(payload_texts(&mut lab, 3).len(), 10);
     assert!(lab.log.iter().any(|line| line.contains("Learned")));
     assert!(!lab.messages.iter().any(|i| matches!(i.message, Message::Prepare(_))));
 }
@@ -146,7 +146,7 @@ fn replica_behind_the_log_installs_a_snapshot_and_catches_up() {
     }
     assert!(lab.status(1).trim_through > lab.status(3).chosen_through, "the log begins after it");
     lab.restart(3);
-    lab.beats(20);
+    lab.run_heartbeat_intervals(20);
     let (leader, follower) = (lab.status(1), lab.status(3));
     assert_eq!((follower.chosen_through, follower.last_index), (leader.chosen_through, leader.last_index));
     assert_eq!(follower.promised, promised);

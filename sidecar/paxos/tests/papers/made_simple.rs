@@ -1,7 +1,8 @@
 //! L. Lamport: *Paxos Made Simple*, 2001.
 
 use super::{
-    accept, append, batch, elect, inject, prepare, proposals, response, settle_among, stored_row, texts,
+    accept, append, batch, elect, inject, payload_texts, prepare, proposals, settle_among, stored_row,
+    take_response_kind,
 };
 use crate::common::lab::{CLUSTER, Lab, accepted, ballot, m};
 use synod_paxos::messages::Promise;
@@ -16,7 +17,7 @@ fn p1_the_first_proposal_is_accepted() {
     let mut lab = Lab::new(3, |_, _| {});
     let value = batch("first", ballot(1, 1));
     inject(&mut lab, 1, 2, accept(ballot(1, 1), 1, &value));
-    assert_eq!(response(&mut lab, 2), "Accepted");
+    assert_eq!(take_response_kind(&mut lab, 2), "Accepted");
     assert_eq!(stored_row(&mut lab, 2, 1), Some((ballot(1, 1), value)));
 }
 
@@ -26,16 +27,16 @@ fn p1_the_first_proposal_is_accepted() {
 fn p1_a_an_accept_below_a_promise_is_rejected_and_no_other() {
     let mut lab = Lab::new(3, |_, _| {});
     inject(&mut lab, 3, 2, prepare(ballot(2, 3), 1));
-    assert_eq!(response(&mut lab, 2), "Promise");
+    assert_eq!(take_response_kind(&mut lab, 2), "Promise");
     for slot in [1, 7] {
         inject(&mut lab, 1, 2, accept(ballot(2, 1), slot, &Value::NoOp));
-        assert_eq!(response(&mut lab, 2), "Nack");
+        assert_eq!(take_response_kind(&mut lab, 2), "Nack");
         assert_eq!(stored_row(&mut lab, 2, slot), None);
     }
     inject(&mut lab, 3, 2, accept(ballot(2, 3), 1, &Value::NoOp));
-    assert_eq!(response(&mut lab, 2), "Accepted", "equal to the promise");
+    assert_eq!(take_response_kind(&mut lab, 2), "Accepted", "equal to the promise");
     inject(&mut lab, 1, 2, accept(ballot(3, 1), 2, &Value::NoOp));
-    assert_eq!(response(&mut lab, 2), "Accepted", "above the promise");
+    assert_eq!(take_response_kind(&mut lab, 2), "Accepted", "above the promise");
     assert_eq!(lab.status(2).promised, ballot(3, 1));
 }
 
@@ -93,13 +94,13 @@ fn p2_a_chosen_value_never_changes() {
     elect(&mut lab, 1, &[1, 2]);
     append(&mut lab, 1, 1, "chosen");
     settle_among(&mut lab, &[1, 2]);
-    assert_eq!(texts(&mut lab, 1), ["chosen"]);
+    assert_eq!(payload_texts(&mut lab, 1), ["chosen"]);
     for leader in [3, 2, 3] {
         elect(&mut lab, leader, &[2, 3]);
         lab.advance(std::time::Duration::from_millis(10));
         settle_among(&mut lab, &[2, 3]);
     }
-    assert_eq!(texts(&mut lab, 3), ["chosen"]);
+    assert_eq!(payload_texts(&mut lab, 3), ["chosen"]);
 }
 
 /// Section 2.2: an acceptor "must remember this information even if it fails and then is restarted": the highest
@@ -108,14 +109,14 @@ fn p2_a_chosen_value_never_changes() {
 fn an_acceptor_remembers_across_a_restart() {
     let mut lab = Lab::new(3, |_, _| {});
     inject(&mut lab, 1, 2, accept(ballot(1, 1), 1, &batch("kept", ballot(1, 1))));
-    assert_eq!(response(&mut lab, 2), "Accepted");
+    assert_eq!(take_response_kind(&mut lab, 2), "Accepted");
     inject(&mut lab, 3, 2, prepare(ballot(2, 3), 1));
-    assert_eq!(response(&mut lab, 2), "Promise");
+    assert_eq!(take_response_kind(&mut lab, 2), "Promise");
     lab.crash(2);
     lab.restart(2);
     lab.settle();
     inject(&mut lab, 1, 2, accept(ballot(1, 1), 2, &Value::NoOp));
-    assert_eq!(response(&mut lab, 2), "Nack");
+    assert_eq!(take_response_kind(&mut lab, 2), "Nack");
     inject(&mut lab, 3, 2, prepare(ballot(3, 3), 1));
     lab.sync(2);
     let reported = lab.messages.iter().find_map(|i| match &i.message {
@@ -181,6 +182,6 @@ fn the_example_with_slots_135_to_140() {
         (141, Value::LeaderStart { ballot: ballot(2, 1) }),
     ];
     assert_eq!(proposed, expected);
-    assert_eq!(texts(&mut lab, 1), ["c135", "c138", "c139", "c140"]);
+    assert_eq!(payload_texts(&mut lab, 1), ["c135", "c138", "c139", "c140"]);
     assert_eq!(lab.status(1).role, Role::Leader);
 }

@@ -31,7 +31,7 @@ fn append(lab: &mut Lab, at: u64, request: u64, text: &str) {
 }
 
 /// Returns the kind of a member's last undelivered message, and removes its messages from the queue.
-fn response(lab: &mut Lab, from: u64) -> String {
+fn take_response_kind(lab: &mut Lab, from: u64) -> String {
     lab.sync(from);
     let kinds: Vec<String> = lab
         .messages
@@ -50,7 +50,7 @@ fn elect(lab: &mut Lab, n: u64, quorum: &[u64]) {
 }
 
 /// Makes `n` campaign until it leads; all members are connected.
-fn lead(lab: &mut Lab, n: u64) {
+fn campaign_until_leader(lab: &mut Lab, n: u64) {
     for _ in 0..5 {
         if lab.status(n).role == synod_paxos::status::Role::Leader {
             return;
@@ -99,7 +99,7 @@ fn proposals(lab: &mut Lab, to: u64, members: &[u64]) -> Vec<(u64, Value)> {
     proposed
 }
 
-fn texts(lab: &mut Lab, n: u64) -> Vec<String> {
+fn payload_texts(lab: &mut Lab, n: u64) -> Vec<String> {
     let entries = lab.member(n).applied.iter().flat_map(|a| a.entries.clone());
     entries.map(|e| crate::common::show::text(&e.payload)).collect()
 }

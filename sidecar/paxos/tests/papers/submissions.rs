@@ -2,13 +2,13 @@
 //! another one submits at instance 4. Nodes A, B and C are members 1, 2 and 3; 1(A) is ballot 1.1. The first slot
 //! of a leader is its LeaderStart, so instance n is slot n + 1.
 
-use super::{append, elect, inject, prepare, response, settle_among, texts};
+use super::{append, elect, inject, payload_texts, prepare, settle_among, take_response_kind};
 use crate::common::lab::{Lab, ballot, m};
 use std::time::Duration;
 use synod_paxos::status::Role;
 use synod_paxos::{Ballot, Message, Slot};
 
-fn count(lab: &Lab, what: &str) -> usize {
+fn count_occurrences(lab: &Lab, what: &str) -> usize {
     lab.log.iter().filter(|line| line.contains(what)).count()
 }
 
@@ -22,12 +22,12 @@ fn only_one_node_submits() {
         append(&mut lab, 1, request, &format!("v{request}"));
         settle_among(&mut lab, &[1, 2, 3]);
     }
-    assert_eq!(texts(&mut lab, 1), ["v1", "v2", "v3", "v4", "v5"]);
-    let sent = |what: &str| count(&lab, &format!("  1>2 {what}"));
+    assert_eq!(payload_texts(&mut lab, 1), ["v1", "v2", "v3", "v4", "v5"]);
+    let sent = |what: &str| count_occurrences(&lab, &format!("  1>2 {what}"));
     assert_eq!(sent("Prepare"), 1);
     assert_eq!(sent("Accept s"), 6);
-    assert_eq!(count(&lab, "@b1.1"), count(&lab, "@b"), "one number throughout");
-    assert_eq!(count(&lab, "Nack"), 0);
+    assert_eq!(count_occurrences(&lab, "@b1.1"), count_occurrences(&lab, "@b"), "one number throughout");
+    assert_eq!(count_occurrences(&lab, "Nack"), 0);
 }
 
 /// Picture "node B submits at instance 4": instances 1 to 3 need no Prepare; then Promised(b) becomes 2(B), node
@@ -40,7 +40,7 @@ fn another_node_interrupts_at_instance_4() {
         append(&mut lab, 1, request, &format!("a{request}"));
         settle_among(&mut lab, &[1, 2, 3]);
     }
-    assert_eq!(count(&lab, "  1>2 Prepare"), 1);
+    assert_eq!(count_occurrences(&lab, "  1>2 Prepare"), 1);
     // B learns what is chosen, does not hear a leader for a long time, and prepares.
     lab.advance(Duration::from_millis(100));
     settle_among(&mut lab, &[1, 2, 3]);
@@ -58,14 +58,14 @@ fn another_node_interrupts_at_instance_4() {
     assert!(lab.deliver(|i| i.from == m(1) && i.to == m(3) && matches!(i.message, Message::Accept(_))));
     assert!(lab.deliver(|i| i.to == m(1) && matches!(i.message, Message::Nack(_))));
     assert_ne!(lab.status(1).role, Role::Leader);
-    assert_eq!(texts(&mut lab, 1), ["a1", "a2", "a3"]);
+    assert_eq!(payload_texts(&mut lab, 1), ["a1", "a2", "a3"]);
     // To compete it must raise its number.
     lab.messages.clear();
     lab.campaign(1);
     settle_among(&mut lab, &[1, 3]);
     assert!(lab.status(1).promised > ballot(2, 2));
     assert_eq!(lab.status(1).role, Role::Leader);
-    assert_eq!(texts(&mut lab, 1), ["a1", "a2", "a3", "a4"], "its own disk held a4: recovered");
+    assert_eq!(payload_texts(&mut lab, 1), ["a1", "a2", "a3", "a4"], "its own disk held a4: recovered");
 }
 
 /// Picture "parallel submission of nodes A/B/C": each Prepare raises the ballot that the others have
@@ -90,7 +90,7 @@ fn parallel_submission_raises_numbers_without_end() {
     }
     assert!(numbers.windows(2).all(|pair| pair[0].round < pair[1].round), "{numbers:?}");
     assert!((1..=3).all(|n| lab.status(n).chosen_through == Slot(0)), "nothing was decided");
-    assert!(count(&lab, "Nack") > 0);
+    assert!(count_occurrences(&lab, "Nack") > 0);
     // Without competition, the last one needs one round trip.
     lab.settle();
     assert_eq!(lab.status(3).role, Role::Leader);
@@ -107,9 +107,9 @@ fn an_accept_keeps_others_from_submitting() {
     lab.log.clear();
     lab.advance(Duration::from_millis(900));
     lab.messages.clear();
-    assert_eq!(count(&lab, "PreVote"), 0, "nobody campaigns");
+    assert_eq!(count_occurrences(&lab, "PreVote"), 0, "nobody campaigns");
     lab.advance(Duration::from_millis(2_000));
-    assert!(count(&lab, "PreVote") > 0, "until it has heard nothing for long");
+    assert!(count_occurrences(&lab, "PreVote") > 0, "until it has heard nothing for long");
 }
 
 /// "Skipping Prepare is safe because the number has been promised": an Accept with a number below the
@@ -118,10 +118,10 @@ fn an_accept_keeps_others_from_submitting() {
 fn skipping_prepare_needs_the_promise() {
     let mut lab = Lab::new(3, |_, _| {});
     inject(&mut lab, 2, 3, prepare(ballot(2, 2), 1));
-    assert_eq!(response(&mut lab, 3), "Promise");
+    assert_eq!(take_response_kind(&mut lab, 3), "Promise");
     let value = super::batch("a", ballot(1, 1));
     for slot in 1..=4 {
         inject(&mut lab, 1, 3, super::accept(ballot(1, 1), slot, &value));
-        assert_eq!(response(&mut lab, 3), "Nack");
+        assert_eq!(take_response_kind(&mut lab, 3), "Nack");
     }
 }

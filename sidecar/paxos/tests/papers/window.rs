@@ -1,6 +1,6 @@
 //! The window of α commands: *Paxos Made Simple*, section 3, on getting ahead and on changing the servers.
 
-use super::{append, elect, proposals, response, run_heartbeats, settle_among, texts};
+use super::{append, elect, payload_texts, proposals, run_heartbeats, settle_among, take_response_kind};
 use crate::common::lab::{CLUSTER, Lab, m};
 use synod_paxos::configuration::Change;
 use synod_paxos::messages::Accept;
@@ -19,7 +19,7 @@ fn lab() -> Lab {
 }
 
 /// Returns the slots that were proposed to `to`.
-fn proposed(lab: &Lab, to: u64) -> Vec<u64> {
+fn proposed_slots(lab: &Lab, to: u64) -> Vec<u64> {
     let slots = lab.messages.iter().filter(|i| i.to == m(to)).filter_map(|i| match &i.message {
         Message::Accept(Accept { slot, .. }) => Some(slot.0),
         _ => None,
@@ -40,8 +40,8 @@ fn leader_runs_at_most_alpha_slots_ahead() {
         lab.sync(1);
     }
     let ahead: Vec<u64> = (chosen + 1..=chosen + ALPHA).collect();
-    assert_eq!(proposed(&lab, 2), ahead);
-    assert_eq!(proposed(&lab, 3), ahead);
+    assert_eq!(proposed_slots(&lab, 2), ahead);
+    assert_eq!(proposed_slots(&lab, 3), ahead);
 }
 
 /// "If the leader fails, a gap of up to α - 1 commands could arise": the next leader fills it with no-ops,
@@ -60,14 +60,14 @@ fn gap_of_alpha_minus_one_is_filled() {
     assert!(lab.deliver(|i| {
         i.to == m(2) && matches!(i.message, Message::Accept(Accept { slot, .. }) if slot == Slot(last))
     }));
-    assert_eq!(response(&mut lab, 2), "Accepted");
+    assert_eq!(take_response_kind(&mut lab, 2), "Accepted");
     lab.crash(1);
     lab.messages.clear();
     lab.campaign(2);
     let proposed = proposals(&mut lab, 3, &[2, 3]);
     let gap: Vec<_> = (first..last).map(|slot| (slot, Value::NoOp)).collect();
     assert_eq!(proposed[proposed.len() - gap.len() - 2..][..gap.len()], gap);
-    assert_eq!(texts(&mut lab, 2), [format!("c{ALPHA}")]);
+    assert_eq!(payload_texts(&mut lab, 2), [format!("c{ALPHA}")]);
     assert_eq!(lab.status(2).role, Role::Leader);
 }
 
@@ -85,15 +85,15 @@ fn a_change_in_slot_i_governs_from_i_plus_alpha() {
         change: Change::Remove { member: m(3) },
     };
     lab.input(1, Input::Admin { request: RequestId(90), command: change });
-    let i = proposed(&lab, 3)[0];
+    let i = proposed_slots(&lab, 3)[0];
     // Votes of 1 and 3 alone: a quorum of the three, but not of the remaining two.
     settle_among(&mut lab, &[1, 3]);
     let status = lab.status(1);
     assert_eq!(status.chosen_through, Slot(i + ALPHA - 1), "no-ops fill the window at once");
     append(&mut lab, 1, 1, "new");
-    assert!(proposed(&lab, 2).contains(&(i + ALPHA)));
+    assert!(proposed_slots(&lab, 2).contains(&(i + ALPHA)));
     settle_among(&mut lab, &[1, 3]);
     assert_eq!(lab.status(1).chosen_through, Slot(i + ALPHA - 1), "a removed server's vote");
     run_heartbeats(&mut lab, &[1, 2]);
-    assert_eq!(texts(&mut lab, 1), ["new"]);
+    assert_eq!(payload_texts(&mut lab, 1), ["new"]);
 }

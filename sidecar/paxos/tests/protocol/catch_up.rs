@@ -8,11 +8,11 @@ use synod_paxos::messages::{HeartbeatReply, LearnRequest};
 use synod_paxos::value::{Append, Operation};
 use synod_paxos::{Message, Slot};
 
-const BEAT: Duration = Duration::from_millis(100);
-const LARGE: usize = 1_000_000;
+const HEARTBEAT_INTERVAL: Duration = Duration::from_millis(100);
+const LARGE_ENTRY_BYTES: usize = 1_000_000;
 
 /// Appends entries of `size` bytes at the leader, each in its own slot. All members but `without` get them.
-fn fill(lab: &mut Lab, requests: std::ops::Range<u64>, size: usize, without: u64) {
+fn append_entries(lab: &mut Lab, requests: std::ops::Range<u64>, size: usize, without: u64) {
     for request in requests {
         let append = Append::plain(vec![Bytes::from(vec![7; size])]);
         lab.submit(1, request, Operation::Append(append));
@@ -22,7 +22,7 @@ fn fill(lab: &mut Lab, requests: std::ops::Range<u64>, size: usize, without: u64
 
 /// Delivers all messages except those to `without`. Wherever members report their load, that of `busy` is set
 /// high. Returns the members that were asked for rows, in order.
-fn settle_busy(lab: &mut Lab, busy: u64, without: Option<u64>) -> Vec<u64> {
+fn settle_with_load(lab: &mut Lab, busy: u64, without: Option<u64>) -> Vec<u64> {
     let mut requests = Vec::new();
     loop {
         lab.running().into_iter().for_each(|n| lab.sync(n));
@@ -49,17 +49,17 @@ fn lagging_member_fetches_from_the_least_loaded_peer() {
     for (busy, idle) in [(2, 3), (3, 2)] {
         let mut lab = Lab::with_leader(4);
         lab.disconnect(4);
-        fill(&mut lab, 1..100, 10, 4);
+        append_entries(&mut lab, 1..100, 10, 4);
         // The leader learns how far and how busy the others are.
         for _ in 0..2 {
-            lab.advance(BEAT);
-            settle_busy(&mut lab, busy, Some(4));
+            lab.advance(HEARTBEAT_INTERVAL);
+            settle_with_load(&mut lab, busy, Some(4));
         }
         lab.connect(4);
         let mut requests = Vec::new();
         for _ in 0..5 {
-            lab.advance(BEAT);
-            requests.extend(settle_busy(&mut lab, busy, None));
+            lab.advance(HEARTBEAT_INTERVAL);
+            requests.extend(settle_with_load(&mut lab, busy, None));
         }
         assert_eq!(lab.status(4).chosen_through, lab.status(1).chosen_through);
         assert_eq!(requests, [idle]);
@@ -67,7 +67,7 @@ fn lagging_member_fetches_from_the_least_loaded_peer() {
 }
 
 /// Number of messages with rows that were sent to one member since the message queue was emptied.
-fn served(lab: &mut Lab) -> usize {
+fn count_served_messages(lab: &mut Lab) -> usize {
     let count = lab.count_messages(|message| matches!(message, Message::Learned(_)));
     lab.messages.clear();
     count
@@ -75,7 +75,7 @@ fn served(lab: &mut Lab) -> usize {
 
 /// Member 3 asks for rows from `from` on. Each request has another position, since it has received the
 /// earlier ones.
-fn request(lab: &mut Lab, from: u64, retries: u32) {
+fn request_rows(lab: &mut Lab, from: u64, retries: u32) {
     let message = Message::LearnRequest(LearnRequest { from: Slot(from), through: Slot(40), retries });
 
     crate::common::lab::inject(lab, 3, 2, message);
@@ -89,28 +89,32 @@ fn catch_up_is_rate_limited_during_appends() {
     lab.disconnect(3);
     lab.advance(Duration::from_millis(1));
     lab.settle_without(3);
-    fill(&mut lab, 1..4, LARGE, 3);
+    append_entries(&mut lab, 1..4, LARGE_ENTRY_BYTES, 3);
     lab.connect(3);
     lab.settle_without(3);
     lab.messages.clear();
-    request(&mut lab, 2, 0);
-    assert_eq!(served(&mut lab), 1, "the first is served at once");
+    request_rows(&mut lab, 2, 0);
+    assert_eq!(count_served_messages(&mut lab), 1, "the first is served at once");
     for _ in 0..3 {
-        request(&mut lab, 3, 0);
+        request_rows(&mut lab, 3, 0);
     }
-    assert_eq!(served(&mut lab), 0, "the next one waits");
+    assert_eq!(count_served_messages(&mut lab), 0, "the next one waits");
     let due = lab.member(2).node.next_deadline().unwrap();
-    assert!(due > lab.now && due.since(lab.now) < BEAT / 2, "{due:?}");
+    assert!(due > lab.now && due.since(lab.now) < HEARTBEAT_INTERVAL / 2, "{due:?}");
     lab.advance(due.since(lab.now));
-    assert_eq!(served(&mut lab), 1, "three requests get one response, when the rate limit allows");
+    assert_eq!(
+        count_served_messages(&mut lab),
+        1,
+        "three requests get one response, when the rate limit allows"
+    );
     // No more appends.
     for _ in 0..3 {
-        lab.advance(BEAT);
+        lab.advance(HEARTBEAT_INTERVAL);
     }
     lab.messages.clear();
     for turn in 0..9 {
-        request(&mut lab, 2 + turn % 2, 0);
-        assert_eq!(served(&mut lab), 1);
+        request_rows(&mut lab, 2 + turn % 2, 0);
+        assert_eq!(count_served_messages(&mut lab), 1);
     }
 }
 
@@ -121,19 +125,19 @@ fn rate_limit_rises_for_a_member_that_lags_again() {
         let mut lab = Lab::with_leader(3);
         lab.chunk_rows = 1;
         lab.disconnect(3);
-        fill(&mut lab, 1..4, LARGE, 3);
+        append_entries(&mut lab, 1..4, LARGE_ENTRY_BYTES, 3);
         lab.connect(3);
         lab.settle_without(3);
         lab.messages.clear();
         let began = lab.now;
         for turn in 0..20 {
-            request(&mut lab, 2 + turn % 2, retries);
-            while served(&mut lab) == 0 {
+            request_rows(&mut lab, 2 + turn % 2, retries);
+            while count_served_messages(&mut lab) == 0 {
                 let due = lab.member(2).node.next_deadline().unwrap();
                 lab.advance(due.since(lab.now));
             }
             // Appends continue.
-            fill(&mut lab, 100..101, 10, 3);
+            append_entries(&mut lab, 100..101, 10, 3);
         }
         lab.now.since(began)
     };
@@ -148,12 +152,12 @@ fn slow_disk_throttles_catch_up_requests() {
     let mut lab = Lab::with_leader(3);
     lab.chunk_rows = 1;
     lab.disconnect(3);
-    fill(&mut lab, 1..41, LARGE, 3);
+    append_entries(&mut lab, 1..41, LARGE_ENTRY_BYTES, 3);
     lab.connect(3);
     lab.settle();
     let rounds = |lab: &mut Lab, disk: bool| {
         for _ in 0..10 {
-            lab.advance(BEAT);
+            lab.advance(HEARTBEAT_INTERVAL);
             loop {
                 [1, 2].into_iter().for_each(|n| lab.sync(n));
                 if disk {

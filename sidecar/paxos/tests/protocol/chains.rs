@@ -14,7 +14,7 @@ use synod_paxos::{Consistency, Input, Message, Output, RequestId};
 fn lab(members: u64, differing: &[u64]) -> Lab {
     let mut lab = Lab::with_settings(members, |settings| settings.chain_interval = 4);
     (1..3).for_each(|request| lab.input(1, append(request, None, "x")));
-    lab.beats(4);
+    lab.run_heartbeat_intervals(4);
     for n in differing {
         // A bug or a faulty disk could leave such a state, which was not produced from this log.
         let mut disk = lab.member(*n).disk.clone();
@@ -36,9 +36,9 @@ fn keep_appending(lab: &mut Lab) {
                 lab.input(n, append(request, None, "x"));
             }
         }
-        lab.beats(2);
+        lab.run_heartbeat_intervals(2);
     }
-    lab.beats(30);
+    lab.run_heartbeat_intervals(30);
 }
 
 #[test]
@@ -81,13 +81,13 @@ fn agreeing_members_stay_active() {
 fn with_forked_log() -> Lab {
     let mut lab = Lab::with_leader(3);
     lab.input(1, append(1, None, "common"));
-    lab.beats(8);
+    lab.run_heartbeat_intervals(8);
     let earlier = [2, 3].map(|n| lab.member(n).disk.clone());
     for request in [2, 3] {
         lab.input(1, append(request, None, "only at 1"));
         lab.settle();
     }
-    lab.beats(8);
+    lab.run_heartbeat_intervals(8);
     (1..=3).for_each(|n| lab.crash(n));
     lab.member(1).disk.peers.clear();
     for disk in earlier {
@@ -95,10 +95,10 @@ fn with_forked_log() -> Lab {
         lab.member(n).disk = disk;
         lab.restart(n);
     }
-    lab.beats(60);
+    lab.run_heartbeat_intervals(60);
     for request in [4, 5] {
         lab.input(2, append(request, None, "new"));
-        lab.beats(2);
+        lab.run_heartbeat_intervals(2);
     }
     lab.restart(1);
     lab
@@ -107,7 +107,7 @@ fn with_forked_log() -> Lab {
 #[test]
 fn forked_member_is_fenced_on_connect_and_reports_its_entries() {
     let mut lab = with_forked_log();
-    lab.beats(4);
+    lab.run_heartbeat_intervals(4);
     let MemberState::Fenced(why) = lab.status(1).state else { panic!("{:?}", lab.status(1).state) };
     assert!(why.contains(MemberState::DIVERGED) && why.contains("its entries 2 to "), "{why}");
 }

@@ -1,6 +1,6 @@
 //! Copies of a member's volume (docs: protocol.md, "Identity and amnesia").
 
-use super::{append, texts};
+use super::{append, payload_texts};
 use crate::common::lab::{Lab, m};
 use std::time::Duration;
 use synod_paxos::status::MemberState;
@@ -13,7 +13,7 @@ fn is_fenced(lab: &mut Lab, n: u64) -> bool {
 #[test]
 fn a_copy_that_starts_beside_the_original_changes_nothing() {
     let mut lab = Lab::with_leader(3);
-    lab.beats(10);
+    lab.run_heartbeat_intervals(10);
     let before = [1, 3].map(|n| lab.member(n).disk.clone());
     let mut disk = lab.member(2).disk.clone();
     disk.boot();
@@ -31,14 +31,14 @@ fn a_copy_that_starts_beside_the_original_changes_nothing() {
     lab.input(1, append(1, None, "needs the original"));
     // Its first vote is dropped, until it has proved that it still runs.
     lab.run_for(Duration::from_millis(900));
-    assert_eq!(texts(&mut lab, 1), ["needs the original"]);
+    assert_eq!(payload_texts(&mut lab, 1), ["needs the original"]);
 }
 
 /// A copy that is up to date and starts while the original is cut off is indistinguishable from a restart.
 #[test]
 fn original_is_fenced_after_a_copy_supersedes_it() {
     let mut lab = Lab::with_leader(3);
-    lab.beats(10);
+    lab.run_heartbeat_intervals(10);
     let original = lab.members.remove(&m(2)).unwrap();
     lab.start(original.disk.clone());
     lab.restart(2);
@@ -55,7 +55,7 @@ fn original_is_fenced_after_a_copy_supersedes_it() {
 #[test]
 fn an_old_copy_is_fenced_by_a_follower_after_three_heartbeats() {
     let mut lab = Lab::with_leader(3);
-    lab.beats(10);
+    lab.run_heartbeat_intervals(10);
     let copy = lab.member(2).disk.clone();
     lab.input(1, append(1, None, "x"));
     lab.settle();
@@ -70,7 +70,7 @@ fn an_old_copy_is_fenced_by_a_follower_after_three_heartbeats() {
 #[test]
 fn idle_members_stop_writing_each_others_counters() {
     let mut lab = Lab::with_leader(3);
-    lab.beats(10);
+    lab.run_heartbeat_intervals(10);
     lab.log.clear();
     lab.run_for(Duration::from_secs(2));
     assert!(!lab.log.iter().any(|line| line.contains("has it on disk")), "{:#?}", lab.log);

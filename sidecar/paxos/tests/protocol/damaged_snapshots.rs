@@ -1,6 +1,6 @@
 //! Snapshots that are damaged on the disk (docs: storage.md, "The scrubber").
 
-use super::snapshots::{beat, fill, trimming};
+use super::snapshots::{append_entries, lab_with_retention, run_heartbeat};
 use crate::common::lab::{Lab, inject, m};
 use bytes::Bytes;
 use synod_paxos::messages::{SnapshotChunk, SnapshotRequest};
@@ -10,8 +10,8 @@ use synod_paxos::{Input, Message, Notice, Output, Slot};
 /// docs: storage.md, "The scrubber": a snapshot that is found damaged is rewritten from memory.
 #[test]
 fn a_damaged_snapshot_is_written_again() {
-    let mut lab = trimming();
-    fill(&mut lab, 1..20, None);
+    let mut lab = lab_with_retention();
+    append_entries(&mut lab, 1..20, None);
     let trim = lab.status(2).trim_through;
     let whole = lab.members.get_mut(&m(2)).unwrap().disk.snapshots.insert(trim, "damaged".into());
     let reported = |lab: &mut Lab, slot| {
@@ -31,15 +31,15 @@ fn a_damaged_snapshot_is_written_again() {
 /// A damaged snapshot that is not in memory is fetched from the disk of any peer.
 #[test]
 fn a_damaged_snapshot_that_is_not_served_heals_from_a_peer() {
-    let mut lab = trimming();
-    fill(&mut lab, 1..10, None);
+    let mut lab = lab_with_retention();
+    append_entries(&mut lab, 1..10, None);
     let consumer = Operation::Consumer(ConsumerOperation::Set {
         name: "forgotten".into(),
         index: lab.status(1).first_index,
     });
     lab.submit(1, 90, consumer);
     lab.settle();
-    fill(&mut lab, 100..140, None);
+    append_entries(&mut lab, 100..140, None);
     let last = *lab.member(2).disk.snapshots.keys().next_back().unwrap();
     assert!(last > lab.status(2).trim_through);
     let whole = lab.member(2).disk.snapshots.insert(last, "damaged".into());
@@ -52,11 +52,11 @@ fn a_damaged_snapshot_that_is_not_served_heals_from_a_peer() {
 /// member reports that no peer could help.
 #[test]
 fn snapshot_repair_stops_if_peers_have_other_bytes() {
-    let mut lab = trimming();
-    fill(&mut lab, 1..10, None);
-    fill(&mut lab, 100..140, None);
+    let mut lab = lab_with_retention();
+    append_entries(&mut lab, 1..10, None);
+    append_entries(&mut lab, 100..140, None);
     // Drop it from every member's memory.
-    (0..30).for_each(|_| beat(&mut lab, None));
+    (0..30).for_each(|_| run_heartbeat(&mut lab, None));
     let last = *lab.member(2).disk.snapshots.keys().next_back().unwrap();
     lab.input(2, Input::DamagedSnapshot(last));
     let is_request = |i: &synod_paxos::Incoming| {

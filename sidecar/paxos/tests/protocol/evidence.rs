@@ -7,14 +7,14 @@ use synod_paxos::status::Role;
 use synod_paxos::{Input, Message};
 
 const MILLISECOND: Duration = Duration::from_millis(1);
-const BEAT: Duration = Duration::from_millis(100);
+const HEARTBEAT_INTERVAL: Duration = Duration::from_millis(100);
 const SECOND: Duration = Duration::from_secs(1);
 
 /// Returns three members, of which the first leads.
 fn with_leader(leases: bool) -> Lab {
     let mut lab = Lab::with_settings(3, |settings| settings.leases = leases);
     for _ in 0..3 {
-        lab.leader_beat();
+        lab.run_leader_heartbeat();
     }
     assert_eq!(lab.status(1).role, Role::Leader);
     lab
@@ -27,7 +27,7 @@ fn report_gone(lab: &mut Lab, at: u64, peer: u64) {
     lab.input(at, Input::PeerGone { member: m(peer), incarnation });
 }
 
-fn pre_votes(lab: &Lab) -> usize {
+fn count_pre_votes(lab: &Lab) -> usize {
     lab.count_messages(|message| matches!(message, Message::PreVote(_)))
 }
 
@@ -38,14 +38,14 @@ fn pass_without_the_leader(lab: &mut Lab, span: Duration) -> usize {
     for _ in 0..span.as_millis() {
         lab.advance(MILLISECOND);
         lab.messages.retain(|incoming| incoming.to != m(1));
-        requests += pre_votes(lab);
+        requests += count_pre_votes(lab);
         lab.settle_without(1);
     }
     requests
 }
 
 /// Whether member 2 would promise to member 3.
-fn is_willing(lab: &mut Lab) -> bool {
+fn grants_pre_vote(lab: &mut Lab) -> bool {
     let from = lab.status(2).chosen_through.next();
     inject(lab, 3, 2, PreVote { id: 7, ballot: ballot(90, 3), from, leader_transfer: None });
     let mut replies = lab.messages.iter().filter_map(|incoming| match incoming.message {
@@ -65,7 +65,7 @@ fn killed_leader_is_replaced_immediately() {
     lab.crash(1);
     report_gone(&mut lab, 2, 1);
     report_gone(&mut lab, 3, 1);
-    pass_without_the_leader(&mut lab, BEAT / 4);
+    pass_without_the_leader(&mut lab, HEARTBEAT_INTERVAL / 4);
     let leads = |lab: &mut Lab| [2, 3].into_iter().filter(|n| lab.status(*n).role == Role::Leader).count();
     assert_eq!(leads(&mut lab), 1);
 }
@@ -83,7 +83,7 @@ fn one_refused_connection_causes_no_election() {
             lab.advance(MILLISECOND);
             // The leader reaches only member 3.
             lab.messages.retain(|incoming| (incoming.from, incoming.to) != (m(1), m(2)));
-            requests += pre_votes(&lab);
+            requests += count_pre_votes(&lab);
             lab.settle();
         }
     }
@@ -96,27 +96,27 @@ fn one_refused_connection_causes_no_election() {
 #[test]
 fn message_from_the_leader_withdraws_the_evidence() {
     let mut lab = with_leader(false);
-    assert!(!is_willing(&mut lab), "it hears the leader");
+    assert!(!grants_pre_vote(&mut lab), "it hears the leader");
     report_gone(&mut lab, 2, 1);
-    assert!(is_willing(&mut lab), "it does not any more");
-    lab.leader_beat();
-    assert!(!is_willing(&mut lab), "it hears the leader again");
+    assert!(grants_pre_vote(&mut lab), "it does not any more");
+    lab.run_leader_heartbeat();
+    assert!(!grants_pre_vote(&mut lab), "it hears the leader again");
 }
 
 /// Evidence against a later leader, to which this member promised nothing, does not count against one that it hears.
 #[test]
 fn a_leader_with_a_quorum_withdraws_evidence_against_a_later_one() {
     let mut lab = with_leader(false);
-    lab.now = lab.now.after(BEAT);
+    lab.now = lab.now.after(HEARTBEAT_INTERVAL);
     lab.input(1, Input::Tick);
     let Some(Message::Heartbeat(sent)) = lab.messages.pop_front().map(|incoming| incoming.message) else {
         panic!("the leader sends heartbeats");
     };
     inject(&mut lab, 3, 2, Heartbeat { ballot: ballot(2, 3), has_quorum: false, ..sent });
     report_gone(&mut lab, 2, 3);
-    assert!(is_willing(&mut lab));
-    lab.leader_beat();
-    assert!(!is_willing(&mut lab), "it hears member 1");
+    assert!(grants_pre_vote(&mut lab));
+    lab.run_leader_heartbeat();
+    assert!(!grants_pre_vote(&mut lab), "it hears member 1");
 }
 
 /// "Leases ... bind as without it".
@@ -131,7 +131,7 @@ fn a_lease_outlives_its_holder() {
     pass_without_the_leader(&mut lab, SECOND - MILLISECOND);
     assert_eq!((lab.status(2).promised, lab.status(3).promised), (promised, promised));
     // The lease has expired, so there is nothing left to wait for.
-    pass_without_the_leader(&mut lab, BEAT);
+    pass_without_the_leader(&mut lab, HEARTBEAT_INTERVAL);
     assert!(lab.status(2).promised > promised);
     assert!([2, 3].into_iter().any(|n| lab.status(n).role == Role::Leader));
 }
@@ -149,14 +149,14 @@ fn evidence_about_another_incarnation_or_leader_is_ignored() {
     // Member 1 led before, and is gone again.
     lab.crash(1);
     report_gone(&mut lab, 2, 1);
-    assert!(!is_willing(&mut lab), "member 3 leads, and is heard");
+    assert!(!grants_pre_vote(&mut lab), "member 3 leads, and is heard");
     lab.restart(1);
     lab.settle();
     lab.elect(1);
     assert_eq!(lab.status(1).role, Role::Leader);
     lab.input(2, Input::PeerDisconnected(m(1)));
     lab.input(2, Input::PeerGone { member: m(1), incarnation: former });
-    assert!(!is_willing(&mut lab), "an earlier incarnation of the leader ended, not this one");
+    assert!(!grants_pre_vote(&mut lab), "an earlier incarnation of the leader ended, not this one");
 }
 
 /// "The election timer goes on": a listener that repeatedly disappears does not postpone an election.
@@ -168,11 +168,11 @@ fn flapping_listener_does_not_delay_an_election() {
     for _ in 0..40 {
         report_gone(&mut lab, 2, 1);
         lab.input(2, Input::PeerConnected(m(1)));
-        lab.now = lab.now.after(BEAT / 2);
+        lab.now = lab.now.after(HEARTBEAT_INTERVAL / 2);
         if lab.member(2).node.next_deadline().is_some_and(|due| due <= lab.now) {
             lab.input(2, Input::Tick);
         }
-        requests += pre_votes(&lab);
+        requests += count_pre_votes(&lab);
         lab.messages.clear();
     }
     assert!(requests > 0, "no pre-vote in two election timeouts");

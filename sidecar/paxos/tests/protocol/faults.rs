@@ -1,6 +1,6 @@
 //! Faults of docs: reliability.md that the simulator does not cause.
 
-use super::{batch, texts};
+use super::{batch, payload_texts};
 use crate::common::lab::{CLUSTER, Lab, accepted, ballot, m};
 use std::time::Duration;
 use synod_paxos::messages::{Counters, Prepare};
@@ -20,7 +20,7 @@ fn an_entry_that_is_damaged_on_all_members_stops_the_log() {
         let status = lab.status(n);
         assert_eq!((status.promised, status.chosen_through), (ballot(1, 3), Slot(0)));
         assert_eq!(status.damaged, [Slot(1)]);
-        assert!(texts(&mut lab, n).is_empty());
+        assert!(payload_texts(&mut lab, n).is_empty());
     }
 }
 

@@ -1,6 +1,6 @@
 //! Commands that members forward to the leader.
 
-use super::{append, texts};
+use super::{append, payload_texts};
 use crate::common::lab::Lab;
 use std::time::Duration;
 use synod_paxos::messages::Forward;
@@ -16,14 +16,14 @@ fn cancelled_forward_does_not_block_later_ones() {
     lab.messages.clear();
     lab.input(2, Input::Cancel(RequestId(1)));
     lab.input(2, append(2, None, "behind"));
-    lab.beats(10);
+    lab.run_heartbeat_intervals(10);
     let acknowledged =
         |output: &Output| matches!(output, Output::CommandReply { request: RequestId(2), outcome: Ok(_) });
     assert!(
         lab.member(2).outputs.iter().any(acknowledged),
         "the command after the lost one gets its response"
     );
-    assert_eq!(texts(&mut lab, 1), ["lost", "behind"], "each once, in the order of the commands");
+    assert_eq!(payload_texts(&mut lab, 1), ["lost", "behind"], "each once, in the order of the commands");
     let before = lab.count_messages(|_| true);
     lab.advance(Duration::from_millis(100));
     lab.advance(Duration::from_millis(400));
@@ -47,5 +47,9 @@ fn out_of_order_forwards_are_buffered() {
     lab.messages.push_back(twice);
     // No time passes, so nothing is sent again.
     lab.settle();
-    assert_eq!(texts(&mut lab, 1), ["first", "second", "third"], "each once, in the order of the commands");
+    assert_eq!(
+        payload_texts(&mut lab, 1),
+        ["first", "second", "third"],
+        "each once, in the order of the commands"
+    );
 }

@@ -44,7 +44,7 @@ fn retain_one_entry(lab: &mut Lab) {
 #[test]
 fn spent_member_stores_no_entries_while_a_quorum_has_space() {
     let mut lab = Lab::with_leader(3);
-    lab.beats(20);
+    lab.run_heartbeat_intervals(20);
     set_space(&mut lab, &[3], SpaceLevel::Spent, 1 << 20);
     append_each(&mut lab, 0..50);
     assert_eq!([1, 2, 3].map(|n| lab.status(n).last_index.0), [50, 50, 0]);
@@ -60,7 +60,7 @@ fn spent_member_stores_no_entries_while_a_quorum_has_space() {
 fn repair_is_possible_with_one_member_spent_and_one_down() {
     for behind in [0, 300] {
         let mut lab = Lab::with_leader(3);
-        lab.beats(20);
+        lab.run_heartbeat_intervals(20);
         set_space(&mut lab, &[3], SpaceLevel::Spent, 0);
         append_each(&mut lab, 0..behind);
         lab.crash(2);
@@ -96,7 +96,7 @@ fn repair_is_possible_with_one_member_spent_and_one_down() {
 #[test]
 fn spent_member_votes_for_a_proposal_that_stalls() {
     let mut lab = Lab::with_leader(3);
-    lab.beats(20);
+    lab.run_heartbeat_intervals(20);
     set_space(&mut lab, &[3], SpaceLevel::Spent, 0);
     lab.input(1, append(1, None, "x"));
     for _ in 0..40 {
@@ -114,7 +114,7 @@ fn spent_member_votes_for_a_proposal_that_stalls() {
 #[test]
 fn followers_learn_from_the_leader_that_no_quorum_has_space() {
     let mut lab = Lab::with_leader(5);
-    lab.beats(20);
+    lab.run_heartbeat_intervals(20);
     set_space(&mut lab, &[3, 4, 5], SpaceLevel::Spent, 0);
     (2..=5).for_each(|n| lab.input(n, Input::FullDisks([].into())));
     lab.run_for(SECOND / 2);
@@ -132,7 +132,7 @@ fn followers_learn_from_the_leader_that_no_quorum_has_space() {
 #[test]
 fn spent_member_trims_without_catching_up() {
     let mut lab = Lab::with_leader(3);
-    lab.beats(20);
+    lab.run_heartbeat_intervals(20);
     set_space(&mut lab, &[], SpaceLevel::Plenty, 0);
     append_each(&mut lab, 0..60);
     set_space(&mut lab, &[3], SpaceLevel::Spent, 0);
@@ -152,7 +152,7 @@ fn spent_member_trims_without_catching_up() {
 fn needed_member_catches_up_within_a_quarter_of_its_free_space() {
     for (free, expected) in [(1 << 20, 20..=20), (8 << 10, 1..=8)] {
         let mut lab = Lab::with_leader(3);
-        lab.beats(20);
+        lab.run_heartbeat_intervals(20);
         set_space(&mut lab, &[3], SpaceLevel::Spent, free);
         append_each(&mut lab, 0..20);
         lab.crash(2);
@@ -165,7 +165,7 @@ fn needed_member_catches_up_within_a_quarter_of_its_free_space() {
 #[test]
 fn full_leader_transfers_leadership_to_a_member_with_space() {
     let mut lab = Lab::with_leader(5);
-    lab.beats(20);
+    lab.run_heartbeat_intervals(20);
     set_space(&mut lab, &[1, 5], SpaceLevel::Full, 0);
     lab.run_for(SECOND);
     assert!((2..=4).any(|n| lab.status(n).role == Role::Leader));

@@ -15,7 +15,7 @@ fn with_leader(leader: u64) -> Lab {
     lab
 }
 
-fn forwards(lab: &Lab) -> usize {
+fn count_forwards(lab: &Lab) -> usize {
     lab.count_messages(|message| matches!(message, Message::Forward(_)))
 }
 
@@ -75,7 +75,7 @@ fn commands_are_queued_while_the_leader_is_unreachable() {
     let mut lab = with_leader(1);
     lab.crash(1);
     lab.input(2, append(7, None, "held"));
-    assert_eq!(forwards(&lab), 0);
+    assert_eq!(count_forwards(&lab), 0);
     lab.campaign(3);
     lab.settle_without(1);
     assert_eq!(lab.status(3).role, Role::Leader);
@@ -92,9 +92,9 @@ fn commands_are_queued_while_the_leader_is_silent() {
     let mut lab = with_leader(1);
     lab.advance(SECOND * 2 / 5);
     lab.input(3, append(7, None, "held"));
-    assert_eq!(forwards(&lab), 0);
+    assert_eq!(count_forwards(&lab), 0);
     while lab.deliver(|incoming| incoming.from == m(1) && incoming.to == m(3)) {}
-    assert_eq!(forwards(&lab), 1);
+    assert_eq!(count_forwards(&lab), 1);
     lab.settle();
     let outcome = lab.response(3, 7);
     assert!(matches!(outcome, Some(Ok(Reply::Appended { .. }))), "{outcome:?}");

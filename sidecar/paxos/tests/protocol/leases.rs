@@ -8,21 +8,21 @@ use synod_paxos::status::Role;
 use synod_paxos::{Consistency, Index, Input, Message, Output, RequestId, Slot};
 
 const SECOND: Duration = Duration::from_secs(1);
-const BEAT: Duration = Duration::from_millis(100);
+const HEARTBEAT_INTERVAL: Duration = Duration::from_millis(100);
 
 /// Returns three members with leases enabled, of which the first leads and has its lease.
-fn leased() -> Lab {
+fn lab_with_lease() -> Lab {
     let mut lab = Lab::with_settings(3, |settings| settings.leases = true);
     // After the first heartbeats the followers write the length of the lease to disk; then they grant it.
     for _ in 0..3 {
-        lab.leader_beat();
+        lab.run_leader_heartbeat();
     }
     assert!(lab.status(1).lease, "a quorum has granted");
     lab
 }
 
 /// Sends a Prepare of member `from` to member 2, without a pre-vote before it.
-fn prepare(lab: &mut Lab, from: u64, round: u64) {
+fn send_prepare(lab: &mut Lab, from: u64, round: u64) {
     let next = lab.status(2).chosen_through.next();
     let message =
         Message::Prepare(Prepare { ballot: ballot(round, from), from: next, leader_transfer: None });
@@ -30,7 +30,7 @@ fn prepare(lab: &mut Lab, from: u64, round: u64) {
     crate::common::lab::inject(lab, from, 2, message);
 }
 
-fn reads(lab: &mut Lab, n: u64) -> Vec<(u64, Index)> {
+fn read_responses(lab: &mut Lab, n: u64) -> Vec<(u64, Index)> {
     let outputs = lab.member(n).outputs.iter();
     outputs
         .filter_map(|output| match output {
@@ -47,21 +47,21 @@ fn read(lab: &mut Lab, n: u64, request: u64) {
 /// "while it lives, another's Prepare answers `Busy`", and not a moment longer.
 #[test]
 fn no_promise_to_another_candidate_during_a_lease() {
-    let mut lab = leased();
+    let mut lab = lab_with_lease();
     let promised = lab.status(2).promised;
-    prepare(&mut lab, 3, 9);
+    send_prepare(&mut lab, 3, 9);
     assert_eq!(lab.count_messages(|m| matches!(m, Message::Busy(_))), 1);
     assert_eq!(lab.status(2).promised, promised);
     lab.now = lab.now.after(SECOND);
-    prepare(&mut lab, 3, 9);
+    send_prepare(&mut lab, 3, 9);
     assert_eq!(lab.status(2).promised, ballot(9, 3));
 }
 
 /// "The leader counts T from when it *sent* the heartbeat, shortened by the drift bound".
 #[test]
 fn lease_starts_at_send_time_and_allows_for_drift() {
-    let mut lab = leased();
-    lab.now = lab.now.after(BEAT);
+    let mut lab = lab_with_lease();
+    lab.now = lab.now.after(HEARTBEAT_INTERVAL);
     let sent = lab.now;
     lab.input(1, Input::Tick);
     // The responses take 900 ms.
@@ -81,7 +81,7 @@ fn lease_starts_at_send_time_and_allows_for_drift() {
 /// "the longest T ever granted is durable and is the wait after a restart".
 #[test]
 fn restarted_member_waits_for_its_longest_grant() {
-    let mut lab = leased();
+    let mut lab = lab_with_lease();
     assert_eq!(lab.member(2).disk.lease, SECOND);
     lab.crash(2);
     lab.restart(2);
@@ -89,7 +89,7 @@ fn restarted_member_waits_for_its_longest_grant() {
     let since = lab.now;
     let mut waited = Duration::ZERO;
     while lab.status(2).promised < ballot(9, 3) {
-        prepare(&mut lab, 3, 9);
+        send_prepare(&mut lab, 3, 9);
         waited = lab.now.since(since);
         lab.now = lab.now.after(Duration::from_millis(10));
     }
@@ -109,12 +109,12 @@ fn lease_length_is_durable_before_the_grant() {
     lab.crash(2);
     lab.restart(2);
     lab.settle();
-    lab.now = lab.now.after(BEAT);
+    lab.now = lab.now.after(HEARTBEAT_INTERVAL);
     lab.input(1, Input::Tick);
     while lab.deliver(|i| i.to == m(2)) {}
     assert_eq!(granted(&lab), 0, "the length is on its way to the disk");
     lab.sync(2);
-    lab.now = lab.now.after(BEAT);
+    lab.now = lab.now.after(HEARTBEAT_INTERVAL);
     lab.input(1, Input::Tick);
     while lab.deliver(|i| i.to == m(2)) {}
     assert_eq!(granted(&lab), 1);
@@ -123,11 +123,11 @@ fn lease_length_is_durable_before_the_grant() {
 /// "`linearizable`: with a lease, local at the leader"; a follower asks the leader, one message each way.
 #[test]
 fn a_leader_with_a_lease_reads_without_a_round() {
-    let mut lab = leased();
+    let mut lab = lab_with_lease();
     lab.input(1, append(1, None, "x"));
     lab.settle();
     read(&mut lab, 1, 7);
-    assert_eq!(reads(&mut lab, 1), [(7, Index(1))]);
+    assert_eq!(read_responses(&mut lab, 1), [(7, Index(1))]);
     assert!(lab.messages.is_empty(), "no message was sent: {:?}", lab.messages);
     read(&mut lab, 2, 8);
     assert!(lab.deliver(|i| matches!(i.message, Message::ReadPointRequest(_))));
@@ -139,26 +139,26 @@ fn a_leader_with_a_lease_reads_without_a_round() {
 /// "The lease is checked after the request arrived": an expired lease is not used.
 #[test]
 fn a_leader_without_a_lease_asks_a_quorum() {
-    let mut lab = leased();
+    let mut lab = lab_with_lease();
     lab.now = lab.now.after(SECOND);
     read(&mut lab, 1, 7);
-    assert_eq!(reads(&mut lab, 1), []);
+    assert_eq!(read_responses(&mut lab, 1), []);
     assert_eq!(lab.count_messages(|m| matches!(m, Message::Heartbeat(_))), 2);
     lab.settle();
-    assert_eq!(reads(&mut lab, 1), [(7, Index(0))]);
+    assert_eq!(read_responses(&mut lab, 1), [(7, Index(0))]);
 }
 
 /// "No grant without durable progress."
 #[test]
 fn a_member_whose_disk_hangs_grants_nothing() {
-    let mut lab = leased();
+    let mut lab = lab_with_lease();
     lab.input(1, append(1, None, "x"));
     while lab.deliver(|i| i.to == m(2)) {}
     assert!(!lab.member(2).writes.is_empty());
     // Its disk completes no write for half an election timeout, while it responds to heartbeats.
     let mut granted = true;
     for _ in 0..8 {
-        lab.now = lab.now.after(BEAT);
+        lab.now = lab.now.after(HEARTBEAT_INTERVAL);
         lab.input(1, Input::Tick);
         while lab.deliver(|i| i.to == m(2)) {}
         granted = lab
@@ -176,7 +176,7 @@ fn a_member_whose_disk_hangs_grants_nothing() {
 /// grants of that ballot, and of no other.
 #[test]
 fn a_leader_transfer_ends_the_lease_before_the_successor_is_asked() {
-    let mut lab = leased();
+    let mut lab = lab_with_lease();
     lab.admin(
         1,
         synod_paxos::AdminCommand::TransferLeader { cluster: crate::common::lab::CLUSTER, to: Some(m(2)) },
@@ -192,7 +192,7 @@ fn a_leader_transfer_ends_the_lease_before_the_successor_is_asked() {
 /// cut off loses its lease before any other candidate can get a promise.
 #[test]
 fn an_isolated_leader_stops_reading_before_another_leads() {
-    let mut lab = leased();
+    let mut lab = lab_with_lease();
     for n in [2, 3] {
         lab.input(n, Input::PeerDisconnected(m(1)));
     }
@@ -217,7 +217,7 @@ fn an_isolated_leader_stops_reading_before_another_leads() {
 /// the leader is asked (docs: decisions/0005).
 #[test]
 fn bounded_stale_read_uses_only_a_recent_read_point() {
-    let mut lab = leased();
+    let mut lab = lab_with_lease();
     lab.input(1, append(1, None, "x"));
     lab.settle();
     let bounded = |lab: &mut Lab, request: u64, millis: u64| {
@@ -225,24 +225,24 @@ fn bounded_stale_read_uses_only_a_recent_read_point() {
         lab.input(2, Input::Read { request: RequestId(request), consistency });
     };
     bounded(&mut lab, 1, 500);
-    assert_eq!(reads(&mut lab, 2), [], "no point is known yet");
+    assert_eq!(read_responses(&mut lab, 2), [], "no point is known yet");
     lab.settle();
     for _ in 0..2 {
-        lab.leader_beat();
+        lab.run_leader_heartbeat();
     }
     bounded(&mut lab, 2, 250);
-    assert_eq!(reads(&mut lab, 2).last(), Some(&(2, Index(1))));
+    assert_eq!(read_responses(&mut lab, 2).last(), Some(&(2, Index(1))));
     assert!(lab.messages.is_empty());
     bounded(&mut lab, 3, 150);
     assert_eq!(lab.count_messages(|m| matches!(m, Message::ReadPointRequest(_))), 1);
     lab.settle();
-    assert_eq!(reads(&mut lab, 2).len(), 3);
+    assert_eq!(read_responses(&mut lab, 2).len(), 3);
 }
 
 /// "read before LeaderStart": a leader whose first entry is not applied has no lease, whatever was granted.
 #[test]
 fn no_lease_before_leader_start_is_applied() {
-    let mut lab = leased();
+    let mut lab = lab_with_lease();
     assert!(lab.status(1).fencing_epoch > Slot(0));
     lab.crash(1);
     lab.now = lab.now.after(SECOND * 2);

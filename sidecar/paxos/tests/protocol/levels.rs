@@ -1,6 +1,6 @@
 //! No leader proposes what a member of an older version cannot read (docs: decisions/0013).
 
-use super::{append, texts};
+use super::{append, payload_texts};
 use crate::common::lab::{CLUSTER, Lab, m};
 use std::time::Duration;
 use synod_paxos::codec::DecodeError;
@@ -13,23 +13,23 @@ use synod_paxos::{
     SystemState, Time,
 };
 
-const OLD: u32 = Settings::MIN_FORMAT_LEVEL;
-const NEW: u32 = OLD + 1;
+const OLD_LEVEL: u32 = Settings::MIN_FORMAT_LEVEL;
+const NEW_LEVEL: u32 = OLD_LEVEL + 1;
 
 /// Returns three members of a log at the oldest level. Those in `old` run a version that cannot read a higher level.
 fn lab(old: &[u64]) -> Lab {
     let mut lab = Lab::new(3, |_, disk| {
         if let Some(genesis) = &mut disk.genesis {
-            genesis.settings.format_level = OLD;
+            genesis.settings.format_level = OLD_LEVEL;
         }
     });
-    old.iter().for_each(|n| lab.member(*n).node.set_readable_level(OLD));
+    old.iter().for_each(|n| lab.member(*n).node.set_readable_level(OLD_LEVEL));
     lab.elect(1);
-    lab.beats(3);
+    lab.run_heartbeat_intervals(3);
     lab
 }
 
-fn raise(lab: &mut Lab, n: u64, level: u32) -> Option<Result<u32, Rejection>> {
+fn raise_level(lab: &mut Lab, n: u64, level: u32) -> Option<Result<u32, Rejection>> {
     let now = lab.status(n).settings.expect("it belongs to a cluster");
     let operation = Operation::ChangeSettings {
         expected_version: now.version,
@@ -55,28 +55,28 @@ fn level(lab: &mut Lab, n: u64) -> u32 {
 #[test]
 fn the_level_rises_when_every_member_reads_the_next() {
     let mut lab = lab(&[3]);
-    let behind = Rejection::NotEveryMember { member: m(3), level: NEW };
-    assert_eq!(raise(&mut lab, 1, NEW), Some(Err(behind.clone())));
+    let behind = Rejection::NotEveryMember { member: m(3), level: NEW_LEVEL };
+    assert_eq!(raise_level(&mut lab, 1, NEW_LEVEL), Some(Err(behind.clone())));
     // A member that is down may return with its old version.
     lab.crash(3);
-    assert_eq!(raise(&mut lab, 1, NEW), Some(Err(behind.clone())));
+    assert_eq!(raise_level(&mut lab, 1, NEW_LEVEL), Some(Err(behind.clone())));
     lab.restart(3);
-    lab.beats(3);
-    assert_eq!(raise(&mut lab, 2, NEW), Some(Err(Rejection::NotLeader { leader: m(1) })));
+    lab.run_heartbeat_intervals(3);
+    assert_eq!(raise_level(&mut lab, 2, NEW_LEVEL), Some(Err(Rejection::NotLeader { leader: m(1) })));
     assert_eq!(
-        raise(&mut lab, 1, Settings::FORMAT_LEVEL + 1),
+        raise_level(&mut lab, 1, Settings::FORMAT_LEVEL + 1),
         Some(Err(Rejection::Invalid(SettingsError::FormatLevel { actual: Settings::FORMAT_LEVEL }.into())))
     );
-    assert_eq!(raise(&mut lab, 1, NEW), Some(Ok(NEW)));
+    assert_eq!(raise_level(&mut lab, 1, NEW_LEVEL), Some(Ok(NEW_LEVEL)));
     lab.input(1, append(1, None, "after"));
-    lab.beats(3);
+    lab.run_heartbeat_intervals(3);
     for n in 1..=3 {
-        assert_eq!((level(&mut lab, n), lab.status(n).state), (NEW, MemberState::Active));
-        assert_eq!(texts(&mut lab, n), ["after"]);
+        assert_eq!((level(&mut lab, n), lab.status(n).state), (NEW_LEVEL, MemberState::Active));
+        assert_eq!(payload_texts(&mut lab, n), ["after"]);
     }
     assert_eq!(
-        raise(&mut lab, 1, OLD),
-        Some(Err(Rejection::Settings(SettingsError::FormatLevel { actual: NEW })))
+        raise_level(&mut lab, 1, OLD_LEVEL),
+        Some(Err(Rejection::Settings(SettingsError::FormatLevel { actual: NEW_LEVEL })))
     );
 }
 
@@ -90,8 +90,11 @@ fn silent_member_blocks_a_level_increase() {
         lab.advance(Duration::from_millis(100));
         lab.settle_without(3);
     }
-    assert_eq!(raise(&mut lab, 1, NEW), Some(Err(Rejection::NotEveryMember { member: m(3), level: NEW })));
-    assert_eq!(level(&mut lab, 1), OLD);
+    assert_eq!(
+        raise_level(&mut lab, 1, NEW_LEVEL),
+        Some(Err(Rejection::NotEveryMember { member: m(3), level: NEW_LEVEL }))
+    );
+    assert_eq!(level(&mut lab, 1), OLD_LEVEL);
 }
 
 fn change(lab: &mut Lab, operation: u8, change: Change) -> Result<(), Rejection> {
@@ -100,7 +103,7 @@ fn change(lab: &mut Lab, operation: u8, change: Change) -> Result<(), Rejection>
     lab.member(1).outputs.clear();
     let operation = [operation; 16];
     lab.admin(1, AdminCommand::Change { cluster: CLUSTER, expected_version, operation, change });
-    lab.beats(3);
+    lab.run_heartbeat_intervals(3);
     lab.admin_response(1)
 }
 
@@ -117,10 +120,10 @@ fn join(lab: &mut Lab, member: MemberId, reads: u32) {
 #[test]
 fn a_level_below_the_oldest_is_rejected() {
     let mut genesis = crate::common::lab::genesis(3);
-    genesis.settings.format_level = OLD - 1;
+    genesis.settings.format_level = OLD_LEVEL - 1;
     assert!(genesis.validate().is_err());
     let error = Genesis::decode(genesis.encode()).unwrap_err();
-    assert_eq!(error, DecodeError::ObsoleteLevel(OLD - 1));
+    assert_eq!(error, DecodeError::ObsoleteLevel(OLD_LEVEL - 1));
     assert!(error.to_string().contains("export the log with the version that wrote it"), "{error}");
 }
 
@@ -135,16 +138,16 @@ fn entry_times_are_monotonic() {
     for (request, wall) in [(1, 5_000), (2, 4_000), (3, 6_000)] {
         lab.member(1).node.set_wall_clock(Time(wall));
         lab.input(1, append(request, None, "of the first"));
-        lab.beats(3);
+        lab.run_heartbeat_intervals(3);
     }
     assert_eq!(times(&mut lab), [5_000, 5_000, 6_000]);
     lab.admin(1, AdminCommand::TransferLeader { cluster: CLUSTER, to: Some(m(2)) });
-    lab.beats(3);
+    lab.run_heartbeat_intervals(3);
     assert_eq!(lab.status(3).leader.map(|ballot| ballot.member), Some(m(2)));
     for (request, wall) in [(4, 10), (5, 7_000)] {
         lab.member(2).node.set_wall_clock(Time(wall));
         lab.input(2, append(request, None, "of the second"));
-        lab.beats(3);
+        lab.run_heartbeat_intervals(3);
     }
     assert_eq!(times(&mut lab), [5_000, 5_000, 6_000, 6_000, 7_000]);
 }
@@ -154,23 +157,26 @@ fn entry_times_are_monotonic() {
 #[test]
 fn a_learner_of_an_older_version_is_not_promoted() {
     let mut lab = Lab::with_leader(3);
-    join(&mut lab, m(4), OLD);
+    join(&mut lab, m(4), OLD_LEVEL);
     assert_eq!(change(&mut lab, 1, Change::AddLearner { member: m(4), name: "log-3".into() }), Ok(()));
-    lab.beats(30);
+    lab.run_heartbeat_intervals(30);
     let rejected = Err(Rejection::NotEveryMember { member: m(4), level: Settings::FORMAT_LEVEL });
     assert_eq!(change(&mut lab, 2, Change::Promote { member: m(4) }), rejected);
     lab.crash(4);
     lab.restart(4);
-    lab.beats(30);
+    lab.run_heartbeat_intervals(30);
     assert_eq!(change(&mut lab, 3, Change::Promote { member: m(4) }), Ok(()));
 }
 
 #[test]
 fn old_learner_blocks_a_level_increase() {
     let mut lab = lab(&[]);
-    join(&mut lab, m(4), OLD);
+    join(&mut lab, m(4), OLD_LEVEL);
     assert_eq!(change(&mut lab, 1, Change::AddLearner { member: m(4), name: "log-3".into() }), Ok(()));
-    lab.beats(30);
-    assert_eq!(raise(&mut lab, 1, NEW), Some(Err(Rejection::NotEveryMember { member: m(4), level: NEW })));
+    lab.run_heartbeat_intervals(30);
+    assert_eq!(
+        raise_level(&mut lab, 1, NEW_LEVEL),
+        Some(Err(Rejection::NotEveryMember { member: m(4), level: NEW_LEVEL }))
+    );
     assert_eq!(lab.status(4).state, MemberState::Active);
 }

@@ -9,7 +9,7 @@ use synod_paxos::status::Role;
 use synod_paxos::{Incoming, Input, Message};
 
 /// Returns three members with 40 votes each, which are sent one by one; the first campaigns.
-fn backlog() -> Lab {
+fn lab_with_vote_backlog() -> Lab {
     let mut lab = Lab::new(3, |_, disk| {
         let rows = (1..=40).map(|slot| accepted(slot, ballot(1, 3), &batch("x", 1, 3)));
         disk.rows = rows.map(|row| (row.slot, row)).collect();
@@ -24,7 +24,7 @@ fn backlog() -> Lab {
 /// campaign meanwhile. Otherwise no member could lead after a long backlog.
 #[test]
 fn sender_of_a_long_promise_does_not_campaign() {
-    let mut lab = backlog();
+    let mut lab = lab_with_vote_backlog();
     for _ in 0..10_000 {
         (1..=3).for_each(|n| lab.sync(n));
         if lab.count_messages(|m| matches!(m, Message::PromiseMore(_))) > 0 {
@@ -44,7 +44,7 @@ fn sender_of_a_long_promise_does_not_campaign() {
 /// by the simulator).
 #[test]
 fn a_long_promise_is_not_interrupted_for_another_candidate() {
-    let mut lab = backlog();
+    let mut lab = lab_with_vote_backlog();
     let between = |a: u64, b: u64| move |i: &Incoming| [(m(a), m(b)), (m(b), m(a))].contains(&(i.from, i.to));
     while lab.count_messages(|m| matches!(m, Message::PromiseMore(_))) == 0 {
         (1..=3).for_each(|n| lab.sync(n));

@@ -1,6 +1,6 @@
 //! Rows that one disk has lost and others still have (docs: protocol.md, "Integrity").
 
-use super::{batch, texts};
+use super::{batch, payload_texts};
 use crate::common::lab::{CLUSTER, Lab, accepted, ballot, m};
 use std::time::Duration;
 use synod_paxos::messages::{LearnRequest, Learned, Prepare, Promise};
@@ -29,9 +29,9 @@ fn row_chosen_only_at_the_leader() -> (Lab, Value) {
 }
 
 fn assert_healed(lab: &mut Lab, value: &Value) {
-    lab.beats(100);
+    lab.run_heartbeat_intervals(100);
     for n in 1..=3 {
-        assert_eq!(texts(lab, n), if n == 1 { Vec::new() } else { vec!["x"] }, "member {n}");
+        assert_eq!(payload_texts(lab, n), if n == 1 { Vec::new() } else { vec!["x"] }, "member {n}");
         let row = &lab.member(n).disk.rows[&Slot(1)];
         assert!(row.is_intact(CLUSTER) && row.value == value.encode(), "member {n}: {row:?}");
     }
@@ -64,7 +64,7 @@ fn reelected_leader_without_its_row_steps_down_again() {
 
 /// The first member has applied V and lost its row. The second has V too, and the third has what an older
 /// ballot proposed in that slot.
-fn missing_chosen_row(found: bool) -> (Lab, Value) {
+fn lab_with_missing_chosen_row(found: bool) -> (Lab, Value) {
     let (chosen, old) = (batch("V", 2, 1), batch("old", 1, 3));
     let mut lab = Lab::new(3, |member, disk| {
         let (by, value) = match member.0 {
@@ -96,10 +96,10 @@ fn assert_only_chosen_values(lab: &mut Lab, chosen: &Value) {
     }
     let stored_row = |lab: &mut Lab, n: u64| lab.member(n).disk.rows.get(&Slot(1)).cloned();
     assert!(stored_row(lab, 1).is_none_or(|row| row.value == chosen.encode()), "{:?}", stored_row(lab, 1));
-    assert!(texts(lab, 3).is_empty(), "{:?}", texts(lab, 3));
-    lab.beats(200);
+    assert!(payload_texts(lab, 3).is_empty(), "{:?}", payload_texts(lab, 3));
+    lab.run_heartbeat_intervals(200);
     for n in 1..=3 {
-        assert_eq!(texts(lab, n), if n == 1 { Vec::new() } else { vec!["V"] }, "member {n}");
+        assert_eq!(payload_texts(lab, n), if n == 1 { Vec::new() } else { vec!["V"] }, "member {n}");
         let row = stored_row(lab, n).unwrap_or_else(|| panic!("member {n} has no row"));
         assert!(row.is_intact(CLUSTER) && row.value == chosen.encode(), "member {n}: {row:?}");
     }
@@ -109,14 +109,14 @@ fn assert_only_chosen_values(lab: &mut Lab, chosen: &Value) {
 /// scrubber has found it.
 #[test]
 fn missing_row_prevents_a_promise() {
-    let (mut lab, chosen) = missing_chosen_row(true);
+    let (mut lab, chosen) = lab_with_missing_chosen_row(true);
     assert_only_chosen_values(&mut lab, &chosen);
 }
 
 /// The same without the scrubber: the member notices it when it reads the rows for its promise.
 #[test]
 fn missing_row_is_detected_while_reading_a_promise() {
-    let (mut lab, chosen) = missing_chosen_row(false);
+    let (mut lab, chosen) = lab_with_missing_chosen_row(false);
     assert_only_chosen_values(&mut lab, &chosen);
 }
 
@@ -136,9 +136,9 @@ fn missing_row_below_the_watermark_is_detected_at_start() {
     assert_eq!(lab.status(1).role, Role::Follower);
     lab.elect(2);
     assert_eq!(lab.status(2).role, Role::Leader);
-    lab.beats(40);
+    lab.run_heartbeat_intervals(40);
     assert_eq!(lab.status(1).damaged, []);
-    assert_eq!(texts(&mut lab, 1), ["x"]);
+    assert_eq!(payload_texts(&mut lab, 1), ["x"]);
 }
 
 /// A promise without a row for a slot that its sender knows to be chosen does not count. The sender may run a
@@ -227,7 +227,7 @@ fn stale_row_in_an_applied_slot_is_not_reported() {
         }
     }
     assert_eq!(lab.status(1).damaged, [slot]);
-    lab.beats(10);
+    lab.run_heartbeat_intervals(10);
     assert_eq!(lab.status(1).damaged, []);
     let healed = lab.member(1).disk.rows[&slot].clone();
     let has_v = healed.value.windows(1).any(|byte| byte == b"V");
@@ -273,7 +273,7 @@ fn unreadable_promise_is_not_started() {
     lab.elect(1);
     assert_eq!(lab.status(1).role, Role::Candidate);
     lab.chunk_rows = usize::MAX;
-    lab.beats(100);
+    lab.run_heartbeat_intervals(100);
     let leads = (1..=3).any(|n| lab.status(n).role == Role::Leader);
     assert!(leads, "a leader, once the disks can be read");
 }

@@ -45,10 +45,10 @@ fn second_change_from_the_same_base_is_void() {
         assert!(lab.status(n).applied > Slot(4), "both changes are chosen and applied at {n}");
         let configurations = &lab.member(n).node.system().unwrap().configurations;
         assert!(
-            configurations.created_by(&[8; 16]).is_some_and(|c| c.slot == Slot(3)),
+            configurations.find_by_operation(&[8; 16]).is_some_and(|c| c.slot == Slot(3)),
             "the first took effect"
         );
-        assert!(configurations.created_by(&[9; 16]).is_none(), "the second is void");
+        assert!(configurations.find_by_operation(&[9; 16]).is_none(), "the second is void");
         let latest = configurations.latest();
         assert_eq!(latest.version, 2);
         assert!(latest.members.contains_key(&m(8)) && !latest.members.contains_key(&m(9)));
@@ -98,7 +98,7 @@ fn removed_leader_transfers_without_promises_of_the_new_voters() {
     };
     lab.admin(1, command);
     settle(&mut lab);
-    lab.beats(10);
+    lab.run_heartbeat_intervals(10);
     let leader = lab.status(2).leader.map(|ballot| ballot.member);
     assert!(leader == Some(m(2)) || leader == Some(m(3)), "{leader:?}");
 }
@@ -126,7 +126,7 @@ fn a_removed_leader_steps_down_if_its_successor_cannot_campaign() {
 }
 
 /// Takes the responses to admin requests that a member has given.
-fn transferred(lab: &mut Lab, n: u64) -> Vec<Result<AdminOutcome, Rejection>> {
+fn take_admin_responses(lab: &mut Lab, n: u64) -> Vec<Result<AdminOutcome, Rejection>> {
     let replies = std::mem::take(&mut lab.member(n).outputs).into_iter();
     let outcomes = replies.filter_map(|output| match output {
         Output::AdminReply { outcome, .. } => Some(outcome),
@@ -147,10 +147,10 @@ fn removed_member_rejects_a_pending_transfer_request() {
     }
     lab.admin(3, AdminCommand::TransferLeader { cluster: CLUSTER, to: Some(m(3)) });
     lab.messages.retain(|messages| !matches!(messages.message, Message::LeaderTransfer(_)));
-    assert_eq!(transferred(&mut lab, 3), []);
-    lab.beats(10);
+    assert_eq!(take_admin_responses(&mut lab, 3), []);
+    lab.run_heartbeat_intervals(10);
     assert_eq!(lab.status(3).state, MemberState::Removed);
-    assert_eq!(transferred(&mut lab, 3), [Err(Rejection::NotActive(MemberState::Removed))]);
+    assert_eq!(take_admin_responses(&mut lab, 3), [Err(Rejection::NotActive(MemberState::Removed))]);
 }
 
 /// "Hand-over": "A member that is asked to lead itself sends `LeaderTransfer{b}` to the leader of `b`, which then hands
@@ -163,11 +163,11 @@ fn transfer_target_forwards_the_request_to_the_leader() {
     lab.admin(2, wants.clone());
     lab.settle();
     assert_eq!(lab.status(1).role, Role::Leader);
-    lab.beats(25);
-    assert_eq!(transferred(&mut lab, 2), [Err(Rejection::NotTransferred)]);
+    lab.run_heartbeat_intervals(25);
+    assert_eq!(take_admin_responses(&mut lab, 2), [Err(Rejection::NotTransferred)]);
     lab.admin(3, wants.clone());
     assert_eq!(
-        transferred(&mut lab, 3),
+        take_admin_responses(&mut lab, 3),
         [Err(Rejection::NotLeader { leader: m(1) })],
         "it is about another one"
     );
@@ -175,12 +175,12 @@ fn transfer_target_forwards_the_request_to_the_leader() {
     lab.settle();
     assert_eq!(lab.status(2).role, Role::Leader);
     assert_eq!(lab.status(1).role, Role::Follower);
-    assert_eq!(transferred(&mut lab, 2), [Ok(AdminOutcome::Transferred(m(2)))]);
+    assert_eq!(take_admin_responses(&mut lab, 2), [Ok(AdminOutcome::Transferred(m(2)))]);
 
     // The leader does not respond, so the request fails after a while, and nothing changes.
     lab.admin(1, AdminCommand::TransferLeader { cluster: CLUSTER, to: Some(m(1)) });
     lab.messages.clear();
-    lab.beats(25);
-    assert_eq!(transferred(&mut lab, 1), [Err(Rejection::NotTransferred)]);
+    lab.run_heartbeat_intervals(25);
+    assert_eq!(take_admin_responses(&mut lab, 1), [Err(Rejection::NotTransferred)]);
     assert_eq!(lab.status(2).role, Role::Leader);
 }

@@ -45,7 +45,7 @@ fn append(request: u64, expected: Option<u64>, text: &'static str) -> Input {
     Input::Command { request: RequestId(request), operation: Operation::Append(append) }
 }
 
-fn texts(lab: &mut Lab, n: u64) -> Vec<String> {
+fn payload_texts(lab: &mut Lab, n: u64) -> Vec<String> {
     let entries = lab.member(n).applied.iter().flat_map(|a| a.entries.clone());
     entries.map(|e| String::from_utf8_lossy(&e.payload).into_owned()).collect()
 }
@@ -147,7 +147,7 @@ fn new_leader_reconciles_its_predecessors_slots() {
         (6, Value::LeaderStart { ballot: mine }),
     ];
     assert_eq!(proposed, expected);
-    assert_eq!(texts(&mut lab, 1), ["C0", "C1", "C2", "C4"]);
+    assert_eq!(payload_texts(&mut lab, 1), ["C0", "C1", "C2", "C4"]);
 }
 
 /// "Leader", rule 3: the value accepted under the highest ballot is adopted (P2c of *Paxos Made Simple*).
@@ -165,7 +165,7 @@ fn the_highest_ballot_is_adopted() {
     });
     lab.members.remove(&m(3));
     lab.elect(1);
-    assert_eq!(texts(&mut lab, 1), ["high"]);
+    assert_eq!(payload_texts(&mut lab, 1), ["high"]);
 }
 
 /// "Leader", rule 6: a follower treats a slot as chosen only if its row has *exactly* the ballot of the
@@ -189,10 +189,10 @@ fn row_of_an_older_ballot_is_not_inferred_chosen() {
     lab.advance(Duration::from_millis(100));
     assert!(lab.deliver(|i| i.to == m(2) && matches!(i.message, Message::Heartbeat(_))));
     assert_eq!(lab.status(2).chosen_through, Slot(0));
-    assert!(texts(&mut lab, 2).is_empty());
+    assert!(payload_texts(&mut lab, 2).is_empty());
     // It asks for the value, and learns what was chosen.
-    lab.beats(5);
-    assert_eq!(texts(&mut lab, 2), ["new"]);
+    lab.run_heartbeat_intervals(5);
+    assert_eq!(payload_texts(&mut lab, 2), ["new"]);
 }
 
 /// "Leader", rule 7: a Nack above its current ballot ends a leadership; queued commands are not lost.
@@ -297,11 +297,11 @@ fn joining_bootstrap_member_waits_for_all_others() {
     let genesis = crate::common::lab::genesis(3);
     let join = synod_paxos::AdminCommand::Join { cluster: genesis.cluster, digest: genesis.digest() };
     lab.admin(2, join);
-    lab.beats(100);
+    lab.run_heartbeat_intervals(100);
     let states = [1, 2].map(|n| lab.status(n).state.clone());
     assert_eq!(states, [MemberState::Joining, MemberState::Joining]);
     lab.admin(3, synod_paxos::AdminCommand::Initialize(genesis));
-    lab.beats(100);
+    lab.run_heartbeat_intervals(100);
     assert!((1..=3).any(|n| lab.status(n).role == Role::Leader));
 }
 

@@ -1,6 +1,6 @@
 //! docs: protocol.md, "Disaster recovery".
 
-use super::{append, batch, texts};
+use super::{append, batch, payload_texts};
 use crate::common::lab::{Lab, accepted, ballot, m};
 use std::collections::BTreeMap;
 use synod_paxos::configuration::Change;
@@ -13,15 +13,15 @@ use synod_paxos::{
     SessionId, Slot,
 };
 
-const NEW: ClusterId = ClusterId([8; 16]);
+const NEW_CLUSTER: ClusterId = ClusterId([8; 16]);
 
-fn in_session(request: u64, sequence: u64, text: &'static str) -> Input {
+fn session_append(request: u64, sequence: u64, text: &'static str) -> Input {
     let identity = Identity::Session { session: SessionId(1), sequence, acknowledged: 0 };
     let append = Append { identity, ..Append::plain(vec![text.into()]) };
     Input::Command { request: RequestId(request), operation: Operation::Append(append) }
 }
 
-fn appended(lab: &mut Lab, n: u64, request: u64) -> Option<(Index, bool)> {
+fn append_result(lab: &mut Lab, n: u64, request: u64) -> Option<(Index, bool)> {
     lab.member(n).outputs.iter().find_map(|output| match output {
         Output::CommandReply { request: of, outcome: Ok(Reply::Appended { first, duplicate, .. }) }
             if of.0 == request =>
@@ -33,22 +33,22 @@ fn appended(lab: &mut Lab, n: u64, request: u64) -> Option<(Index, bool)> {
 }
 
 /// Returns the disks of three stopped members after two commands of a session.
-fn survivors() -> Vec<DurableState> {
+fn survivor_disks() -> Vec<DurableState> {
     let mut lab = Lab::with_leader(3);
     lab.submit(1, 1, Operation::Session(SessionOperation::Open));
     lab.settle();
-    lab.input(1, in_session(2, 1, "a"));
+    lab.input(1, session_append(2, 1, "a"));
     lab.settle();
-    lab.input(1, in_session(3, 2, "b"));
+    lab.input(1, session_append(3, 2, "b"));
     lab.settle();
-    lab.beats(4);
+    lab.run_heartbeat_intervals(4);
     (1..=3).map(|n| lab.member(n).disk.clone()).collect()
 }
 
 fn recovered_cluster(plan: &Plan) -> Lab {
     let members = BTreeMap::from([(m(11), "log-0".to_owned())]);
     let mut lab = Lab::empty();
-    for mut disk in plan.bootstrap(NEW, &members).expect("the ids are new") {
+    for mut disk in plan.bootstrap(NEW_CLUSTER, &members).expect("the ids are new") {
         disk.boot();
         lab.start(disk);
     }
@@ -59,34 +59,34 @@ fn recovered_cluster(plan: &Plan) -> Lab {
 /// "New cluster id and member ids; indexes and sessions continue"; a member that joins later has the whole log.
 #[test]
 fn log_is_recovered_from_one_survivor() {
-    let disks = survivors();
+    let disks = survivor_disks();
     let plan = plan(&disks[1..2]).unwrap();
     assert_eq!((plan.last_index, plan.lost.len()), (Index(2), 0));
     assert_eq!(plan.missing, [m(1), m(3)]);
     let mut lab = recovered_cluster(&plan);
     assert_eq!(lab.status(11).role, Role::Leader);
-    assert_eq!((lab.status(11).cluster, lab.status(11).recoveries), (Some(NEW), 1));
-    lab.input(11, in_session(1, 2, "b"));
-    lab.input(11, in_session(2, 3, "c"));
+    assert_eq!((lab.status(11).cluster, lab.status(11).recoveries), (Some(NEW_CLUSTER), 1));
+    lab.input(11, session_append(1, 2, "b"));
+    lab.input(11, session_append(2, 3, "c"));
     lab.settle();
-    assert_eq!(appended(&mut lab, 11, 1), Some((Index(2), true)));
-    assert_eq!(appended(&mut lab, 11, 2), Some((Index(3), false)));
+    assert_eq!(append_result(&mut lab, 11, 1), Some((Index(2), true)));
+    assert_eq!(append_result(&mut lab, 11, 2), Some((Index(3), false)));
     // A learner replays the whole log, including the old configurations, and reaches the state of the others.
     let mut empty = DurableState::empty(m(12));
-    empty.joined = Some((NEW, plan.genesis_digest(NEW)));
+    empty.joined = Some((NEW_CLUSTER, plan.genesis_digest(NEW_CLUSTER)));
     lab.start(empty);
     lab.connect(12);
     let change = |member, name: &str| Change::AddLearner { member, name: name.into() };
     let version = lab.member(11).node.system().unwrap().configurations.latest().version;
     let command = AdminCommand::Change {
-        cluster: NEW,
+        cluster: NEW_CLUSTER,
         expected_version: version,
         operation: [5; 16],
         change: change(m(12), "log-1"),
     };
     lab.admin(11, command);
-    lab.beats(20);
-    assert_eq!(texts(&mut lab, 12), ["a", "b", "c"]);
+    lab.run_heartbeat_intervals(20);
+    assert_eq!(payload_texts(&mut lab, 12), ["a", "b", "c"]);
     assert_eq!(lab.status(12).chain, lab.status(11).chain);
 }
 
@@ -94,7 +94,7 @@ fn log_is_recovered_from_one_survivor() {
 /// reported".
 #[test]
 fn the_highest_ballot_is_kept_up_to_the_first_hole() {
-    let mut disks = survivors();
+    let mut disks = survivor_disks();
     let end = disks[0].chosen_through.0;
     let put = |disk: &mut DurableState, slot: u64, round: u64, text: &'static str| {
         let by = ballot(round, 2);
@@ -111,14 +111,14 @@ fn the_highest_ballot_is_kept_up_to_the_first_hole() {
     let mut lab = recovered_cluster(&found);
     lab.input(11, append(9, None, "after"));
     lab.settle();
-    assert_eq!(texts(&mut lab, 11), ["a", "b", "new", "after"]);
+    assert_eq!(payload_texts(&mut lab, 11), ["a", "b", "new", "after"]);
 }
 
 /// A damaged row has no value. Another survivor's row is kept; without one, the slot is a gap that is
 /// reported as chosen.
 #[test]
 fn a_damaged_row_is_taken_from_another_survivor_or_reported() {
-    let mut disks = survivors();
+    let mut disks = survivor_disks();
     let slot = disks[0].chosen_through;
     for disk in &mut disks[..2] {
         disk.rows.get_mut(&slot).unwrap().checksum ^= 1;
@@ -132,7 +132,7 @@ fn a_damaged_row_is_taken_from_another_survivor_or_reported() {
 /// Slots after the first hole are kept if a disk has a snapshot there, and an administrator confirms it.
 #[test]
 fn recovered_log_may_begin_after_the_first_hole() {
-    let mut disk = survivors().swap_remove(0);
+    let mut disk = survivor_disks().swap_remove(0);
     let (end, mut state) = (disk.chosen_through, SystemState::new(disk.genesis.as_ref().unwrap()));
     for (slot, row) in disk.rows.range(..=end) {
         state.apply(*slot, &row.value).unwrap();
@@ -154,14 +154,14 @@ fn recovered_log_may_begin_after_the_first_hole() {
     let mut lab = recovered_cluster(&found);
     lab.input(11, append(9, None, "after"));
     lab.settle();
-    assert_eq!(texts(&mut lab, 11), ["behind", "after"]);
+    assert_eq!(payload_texts(&mut lab, 11), ["behind", "after"]);
 }
 
 /// An entry that no version can read was chosen. It is reported, and left out only if an administrator names exactly
 /// this one.
 #[test]
 fn undecodable_entry_is_skipped_only_on_request() {
-    let mut disks = survivors();
+    let mut disks = survivor_disks();
     let slot = disks[0].chosen_through.next();
     let value = bytes::Bytes::from_static(&[1, 99]);
     let by = ballot(3, 1);
@@ -191,12 +191,12 @@ fn undecodable_entry_is_skipped_only_on_request() {
     let mut lab = recovered_cluster(&found);
     lab.input(11, append(9, None, "after"));
     lab.settle();
-    assert_eq!(texts(&mut lab, 11), ["a", "b", "behind", "after"]);
+    assert_eq!(payload_texts(&mut lab, 11), ["a", "b", "behind", "after"]);
 }
 
 #[test]
 fn invalid_recovery_inputs_are_rejected() {
-    let disks = survivors();
+    let disks = survivor_disks();
     assert_eq!(plan(&[]), Err(RecoveryError::NoSurvivors));
     assert_eq!(plan(&[DurableState::empty(m(9))]), Err(RecoveryError::NoCluster(m(9))));
     let mut fenced = disks[0].clone();
@@ -208,15 +208,15 @@ fn invalid_recovery_inputs_are_rejected() {
     assert_eq!(plan(&[disks[0].clone(), other]), rejected);
     let found = plan(&disks).unwrap();
     let long = BTreeMap::from([(m(11), "x".repeat(254))]);
-    assert!(matches!(found.bootstrap(NEW, &long), Err(RecoveryError::Name(_))));
+    assert!(matches!(found.bootstrap(NEW_CLUSTER, &long), Err(RecoveryError::Name(_))));
     let old = BTreeMap::from([(m(1), "log-0".to_owned())]);
-    assert_eq!(found.bootstrap(NEW, &old), Err(RecoveryError::Members));
+    assert_eq!(found.bootstrap(NEW_CLUSTER, &old), Err(RecoveryError::Members));
 }
 
 /// The recovered log elects its first leader in a slot that a lost leadership may have had.
 #[test]
 fn fencing_epoch_grows_across_a_recovery() {
-    let mut lab = recovered_cluster(&plan(&survivors()[1..2]).unwrap());
+    let mut lab = recovered_cluster(&plan(&survivor_disks()[1..2]).unwrap());
     let epoch = lab.status(11).fencing_epoch;
     let system = lab.member(11).node.system().unwrap();
     let (slot, _) = system.newest_leader().unwrap();

@@ -1,6 +1,6 @@
 //! What a removed member may still learn (docs: security.md, "Who is trusted").
 
-use super::{append, texts};
+use super::{append, payload_texts};
 use crate::common::lab::{Lab, m};
 use synod_paxos::AdminCommand;
 use synod_paxos::configuration::Change;
@@ -14,12 +14,12 @@ fn removed_member_learns_its_removal_and_no_later_entry() {
     let cluster = lab.status(1).cluster.unwrap();
     let change = Change::Remove { member: m(3) };
     lab.admin(1, AdminCommand::Change { cluster, expected_version: 1, operation: [1; 16], change });
-    lab.beats(20);
+    lab.run_heartbeat_intervals(20);
     lab.input(1, append(2, None, "after"));
-    lab.beats(5);
-    assert_eq!(texts(&mut lab, 2), ["before", "after"]);
+    lab.run_heartbeat_intervals(5);
+    assert_eq!(payload_texts(&mut lab, 2), ["before", "after"]);
     lab.restart(3);
-    lab.beats(100);
+    lab.run_heartbeat_intervals(100);
     assert!(lab.member(3).node.system().unwrap().is_removed(m(3)));
-    assert_eq!(texts(&mut lab, 3), ["before"]);
+    assert_eq!(payload_texts(&mut lab, 3), ["before"]);
 }

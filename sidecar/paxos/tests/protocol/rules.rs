@@ -1,6 +1,6 @@
 //! Rules of docs: protocol.md that none of the longer scenarios covers on its own.
 
-use super::{append, batch, texts};
+use super::{append, batch, payload_texts};
 use crate::common::lab::{CLUSTER, Lab, accepted, ballot, inject, m};
 use bytes::Bytes;
 use std::time::Duration;
@@ -26,7 +26,7 @@ fn promise(ballot: synod_paxos::Ballot, trim: u64, chosen: u64, rows: Vec<Row>) 
 }
 
 /// Returns a candidate of three whose Prepare is sent and not answered yet.
-fn candidate() -> Lab {
+fn lab_with_candidate() -> Lab {
     let mut lab = Lab::new(3, |_, _| {});
     lab.campaign(1);
     while lab.deliver(|i| matches!(i.message, Message::PreVote(_) | Message::PreVoteReply(_))) {}
@@ -36,19 +36,19 @@ fn candidate() -> Lab {
     lab
 }
 
-fn proposals(lab: &Lab) -> usize {
+fn count_proposals(lab: &Lab) -> usize {
     lab.count_messages(|m| matches!(m, Message::Accept(_)))
 }
 
 /// "Acceptor": a promise counts "not while the candidate's own chosen prefix is below that trim point".
 #[test]
 fn a_promise_of_a_member_that_has_trimmed_further_does_not_count() {
-    let mut lab = candidate();
+    let mut lab = lab_with_candidate();
     inject(&mut lab, 2, 1, promise(ballot(1, 1), 9, 9, Vec::new()));
-    assert_eq!(proposals(&lab), 0, "slots 1 to 9 are chosen and unknown here");
-    let mut lab = candidate();
+    assert_eq!(count_proposals(&lab), 0, "slots 1 to 9 are chosen and unknown here");
+    let mut lab = lab_with_candidate();
     inject(&mut lab, 2, 1, promise(ballot(1, 1), 0, 0, Vec::new()));
-    assert!(proposals(&lab) > 0, "the same promise without a trim counts");
+    assert!(count_proposals(&lab) > 0, "the same promise without a trim counts");
 }
 
 /// "Acceptor": "At or below the trim point: `AlreadyChosen{trim}`, which is never a vote."
@@ -86,7 +86,7 @@ fn a_leader_that_learns_another_batch_in_its_slot_steps_down() {
         inject(&mut lab, 2, 1, Learned { from: slot, trim_through, chosen_through, rows });
         assert_eq!(lab.status(1).role == Role::Leader, leads);
         assert_eq!(lab.status(1).chosen_through, slot);
-        assert_eq!(texts(&mut lab, 1), [text]);
+        assert_eq!(payload_texts(&mut lab, 1), [text]);
     }
 }
 
@@ -147,7 +147,7 @@ fn log_time_follows_the_leaders_clock_across_elections() {
     lab.settle();
     lab.advance(Duration::from_millis(100));
     lab.settle();
-    assert_eq!(texts(&mut lab, 1), ["a", "b", "c"]);
+    assert_eq!(payload_texts(&mut lab, 1), ["a", "b", "c"]);
     assert_eq!(time(&mut lab), Duration::from_millis(800), "never more than passed, which is 900 ms");
 }
 
@@ -259,26 +259,26 @@ fn a_vote_of_an_older_ballot_does_not_count() {
 /// "Leader", rule 3: "No slot at or below a reported `chosen_through` is ever given a no-op", nor anything else.
 #[test]
 fn no_proposal_below_a_reported_watermark() {
-    let mut lab = candidate();
+    let mut lab = lab_with_candidate();
     inject(&mut lab, 2, 1, promise(ballot(1, 1), 0, 5, Vec::new()));
-    assert_eq!(proposals(&lab), 0);
-    let mut lab = candidate();
+    assert_eq!(count_proposals(&lab), 0);
+    let mut lab = lab_with_candidate();
     let above = accepted(7, ballot(0, 3), &batch("above", 0, 3));
     inject(&mut lab, 2, 1, promise(ballot(1, 1), 0, 5, vec![above]));
-    assert_eq!(proposals(&lab), 0);
+    assert_eq!(count_proposals(&lab), 0);
 }
 
 /// The same if the member that knows has trimmed, so that its promise does not count, and a quorum of the
 /// others reports nothing because one of them has lost its vote.
 #[test]
 fn no_proposal_below_the_watermark_of_a_trimmed_member() {
-    let mut lab = candidate();
+    let mut lab = lab_with_candidate();
     inject(&mut lab, 2, 1, promise(ballot(1, 1), 5, 5, Vec::new()));
     inject(&mut lab, 3, 1, promise(ballot(1, 1), 0, 0, Vec::new()));
-    assert_eq!(proposals(&lab), 0);
+    assert_eq!(count_proposals(&lab), 0);
 }
 
-fn proposed_in(lab: &Lab, slot: u64) -> Option<Value> {
+fn value_proposed_in(lab: &Lab, slot: u64) -> Option<Value> {
     lab.messages.iter().find_map(|incoming| match &incoming.message {
         Message::Accept(Accept { slot: at, value, .. }) if at.0 == slot => {
             Some(Value::decode(value.clone()).expect("the core encoded it"))
@@ -290,31 +290,31 @@ fn proposed_in(lab: &Lab, slot: u64) -> Option<Value> {
 /// "Leader", rule 3: a promise that arrives while slots are recovered extends the recovery.
 #[test]
 fn a_report_that_comes_during_recovery_extends_it() {
-    let mut lab = candidate();
+    let mut lab = lab_with_candidate();
     let old = |slot, text| accepted(slot, ballot(0, 3), &batch(text, 0, 3));
     inject(&mut lab, 2, 1, promise(ballot(1, 1), 0, 0, vec![old(1, "one")]));
-    assert_eq!(proposed_in(&lab, 1), Some(batch("one", 0, 3)));
+    assert_eq!(value_proposed_in(&lab, 1), Some(batch("one", 0, 3)));
     inject(&mut lab, 3, 1, promise(ballot(1, 1), 0, 0, vec![old(2, "two")]));
     lab.sync(1);
     inject(&mut lab, 2, 1, Accepted { ballot: ballot(1, 1), slots: vec![Slot(1)] });
-    assert_eq!(proposed_in(&lab, 2), Some(batch("two", 0, 3)));
+    assert_eq!(value_proposed_in(&lab, 2), Some(batch("two", 0, 3)));
 }
 
 /// docs: decisions/0002: what a promise reports after LeaderStart was not chosen, and is not adopted.
 #[test]
 fn report_after_leader_start_is_not_adopted() {
-    let mut lab = candidate();
+    let mut lab = lab_with_candidate();
     inject(&mut lab, 2, 1, promise(ballot(1, 1), 0, 0, Vec::new()));
-    assert_eq!(proposed_in(&lab, 1), Some(Value::LeaderStart { ballot: ballot(1, 1) }));
+    assert_eq!(value_proposed_in(&lab, 1), Some(Value::LeaderStart { ballot: ballot(1, 1) }));
     let late = accepted(2, ballot(0, 3), &batch("late", 0, 3));
     inject(&mut lab, 3, 1, promise(ballot(1, 1), 0, 0, vec![late]));
     lab.sync(1);
     inject(&mut lab, 2, 1, Accepted { ballot: ballot(1, 1), slots: vec![Slot(1)] });
     assert_eq!(lab.status(1).role, Role::Leader);
-    assert_eq!(proposed_in(&lab, 2), None);
+    assert_eq!(value_proposed_in(&lab, 2), None);
     lab.input(1, append(1, None, "new"));
-    assert_ne!(proposed_in(&lab, 2), Some(batch("late", 0, 3)));
-    assert!(proposed_in(&lab, 2).is_some());
+    assert_ne!(value_proposed_in(&lab, 2), Some(batch("late", 0, 3)));
+    assert!(value_proposed_in(&lab, 2).is_some());
 }
 
 /// "Leases and reads": "a read never joins a round that began before it arrived", and ignores the response to a
@@ -365,7 +365,7 @@ fn chosen_leader_start(slot: u64, by: synod_paxos::Ballot) -> Row {
 #[test]
 fn a_recovering_leader_that_learns_a_higher_leader_start_steps_down() {
     for in_promise in [true, false] {
-        let mut lab = candidate();
+        let mut lab = lab_with_candidate();
         let rows = vec![chosen_leader_start(1, ballot(2, 3))];
         if in_promise {
             inject(&mut lab, 2, 1, promise(ballot(1, 1), 0, 1, rows));
@@ -376,7 +376,11 @@ fn a_recovering_leader_that_learns_a_higher_leader_start_steps_down() {
             inject(&mut lab, 3, 1, learned);
         }
         assert_eq!(lab.status(1).chosen_through, Slot(1));
-        assert_eq!(proposals(&lab), 0, "a LeaderStart of the lower ballot would revive its void batches");
+        assert_eq!(
+            count_proposals(&lab),
+            0,
+            "a LeaderStart of the lower ballot would revive its void batches"
+        );
         assert_eq!(lab.status(1).role, Role::Follower);
     }
 }
@@ -412,7 +416,7 @@ fn a_leader_outranks_the_highest_leader_start_after_a_disaster_recovery() {
     lab.elect(11);
     lab.input(11, append(1, None, "x"));
     lab.settle();
-    assert_eq!(texts(&mut lab, 11), ["x"]);
+    assert_eq!(payload_texts(&mut lab, 11), ["x"]);
 }
 
 /// "Leader", rule 7: a follower holds requests while the only leader that it hears is superseded in its own log.

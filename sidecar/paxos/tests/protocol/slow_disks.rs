@@ -94,12 +94,18 @@ fn accepts_beyond_the_backlog_limit_are_dropped() {
 
 /// Appends through `leader` every 50 ms for `span`, on disks of which those in `slow` finish a write every
 /// 200 ms and the others at once. Returns the leader in the end.
-fn append_for(lab: &mut Lab, leader: u64, span: Duration, slow: &[u64]) -> u64 {
-    append_without(lab, leader, span, slow, None)
+fn append_for_duration(lab: &mut Lab, leader: u64, span: Duration, slow: &[u64]) -> u64 {
+    append_dropping_transfers(lab, leader, span, slow, None)
 }
 
 /// The same; no `LeaderTransfer` reaches the member `deaf`.
-fn append_without(lab: &mut Lab, leader: u64, span: Duration, slow: &[u64], deaf: Option<u64>) -> u64 {
+fn append_dropping_transfers(
+    lab: &mut Lab,
+    leader: u64,
+    span: Duration,
+    slow: &[u64],
+    deaf: Option<u64>,
+) -> u64 {
     let arrives = |messages: &Incoming| {
         deaf != Some(messages.to.0) || !matches!(messages.message, Message::LeaderTransfer { .. })
     };
@@ -133,9 +139,9 @@ fn append_without(lab: &mut Lab, leader: u64, span: Duration, slow: &[u64], deaf
 fn leader_with_a_slow_disk_transfers_leadership() {
     for (members, slow) in [(3, &[1][..]), (5, &[1, 2]), (5, &[1, 5])] {
         let mut lab = Lab::with_leader(members);
-        let leader = append_for(&mut lab, 1, Duration::from_secs(25), slow);
+        let leader = append_for_duration(&mut lab, 1, Duration::from_secs(25), slow);
         assert!(!slow.contains(&leader), "{leader} leads {members} members, of which {slow:?} are slow");
-        assert_eq!(append_for(&mut lab, leader, Duration::from_secs(60), slow), leader);
+        assert_eq!(append_for_duration(&mut lab, leader, Duration::from_secs(60), slow), leader);
     }
 }
 
@@ -146,11 +152,14 @@ fn the_successor_is_a_member_that_can_lead() {
     for full in [2, 3] {
         let mut lab = Lab::with_leader(3);
         lab.input(1, Input::FullDisks([m(full)].into()));
-        assert_eq!(append_for(&mut lab, 1, Duration::from_secs(25), &[1]), 5 - full);
+        assert_eq!(append_for_duration(&mut lab, 1, Duration::from_secs(25), &[1]), 5 - full);
     }
     for deaf in [2, 3] {
         let mut lab = Lab::with_leader(3);
-        assert_eq!(append_without(&mut lab, 1, Duration::from_secs(45), &[1], Some(deaf)), 5 - deaf);
+        assert_eq!(
+            append_dropping_transfers(&mut lab, 1, Duration::from_secs(45), &[1], Some(deaf)),
+            5 - deaf
+        );
     }
 }
 
@@ -159,7 +168,11 @@ fn the_successor_is_a_member_that_can_lead() {
 fn leader_stays_if_its_slow_disk_delays_no_append() {
     for (members, slow) in [(3, &[1, 2, 3][..]), (3, &[1, 2]), (3, &[2, 3]), (5, &[1, 2, 3]), (2, &[1])] {
         let mut lab = Lab::with_leader(members);
-        assert_eq!(append_for(&mut lab, 1, Duration::from_secs(60), slow), 1, "{members} members, {slow:?}");
+        assert_eq!(
+            append_for_duration(&mut lab, 1, Duration::from_secs(60), slow),
+            1,
+            "{members} members, {slow:?}"
+        );
     }
     let mut lab = Lab::with_leader(3);
     for request in 1..=60 {
@@ -169,7 +182,7 @@ fn leader_stays_if_its_slow_disk_delays_no_append() {
             lab.sync(n);
         });
         lab.settle();
-        lab.beats(10);
+        lab.run_heartbeat_intervals(10);
     }
     assert_eq!(lab.status(1).role, Role::Leader);
 }

@@ -13,7 +13,7 @@ use synod_paxos::{Incoming, Input, Instant, MemberId, Output};
 
 const MEGABYTE: usize = 1_000_000;
 /// Bytes per second, in each direction between two members.
-const RATE: u64 = 1_000_000;
+const LINK_BYTES_PER_SECOND: u64 = 1_000_000;
 const NEAR: Duration = Duration::from_millis(1);
 
 /// Directed links with a limited rate. Small messages have a separate stream.
@@ -34,7 +34,9 @@ impl Links {
                 lab.now
             } else {
                 let busy = self.busy.entry(link).or_insert(lab.now);
-                *busy = (*busy).max(lab.now).after(Duration::from_nanos(bytes as u64 * 1_000_000_000 / RATE));
+                *busy = (*busy)
+                    .max(lab.now)
+                    .after(Duration::from_nanos(bytes as u64 * 1_000_000_000 / LINK_BYTES_PER_SECOND));
                 *busy
             };
             self.in_flight.push((at.after(NEAR), messages));

@@ -1,6 +1,6 @@
 //! However long the trim was held back, the log has a snapshot point to trim to (docs: storage.md, "A full disk").
 
-use super::snapshots::{beat, fill, trimming};
+use super::snapshots::{append_entries, lab_with_retention, run_heartbeat};
 use crate::common::lab::Lab;
 use bytes::Bytes;
 use synod_paxos::space::{SpaceLevel, Volume};
@@ -10,27 +10,27 @@ use synod_paxos::{Index, Input, limits};
 fn submit(lab: &mut Lab, request: u64, operation: Operation) {
     lab.submit(1, request, operation);
     lab.settle();
-    beat(lab, None);
+    run_heartbeat(lab, None);
     lab.log.clear();
 }
 
 /// Nothing is appended after the consumer is removed, as on a full disk.
 #[test]
 fn removing_a_forgotten_consumer_frees_the_log() {
-    let mut lab = trimming();
+    let mut lab = lab_with_retention();
     lab.input(1, Input::Volume(Volume { level: SpaceLevel::Plenty, free: 1 << 20, size: 1 << 20 }));
     submit(
         &mut lab,
         0,
         Operation::Consumer(ConsumerOperation::Set { name: "forgotten".into(), index: Index(0) }),
     );
-    fill(&mut lab, 1..100, None);
+    append_entries(&mut lab, 1..100, None);
     assert_eq!(lab.status(1).snapshot_points, limits::SNAPSHOT_POINTS / 2);
     let large = Bytes::from(vec![7; 2 << 10]);
     (100..200).for_each(|n| submit(&mut lab, n, Operation::Append(Append::plain(vec![large.clone()]))));
     assert_eq!(lab.status(1).first_index, Index(1));
     submit(&mut lab, 200, Operation::Consumer(ConsumerOperation::Remove { name: "forgotten".into() }));
-    (0..5).for_each(|_| beat(&mut lab, None));
+    (0..5).for_each(|_| run_heartbeat(&mut lab, None));
     for n in 1..=3 {
         let status = lab.status(n);
         let retained = status.last_index.0 + 1 - status.first_index.0;

@@ -10,15 +10,15 @@ use synod_paxos::value::{
 };
 use synod_paxos::{Digest, Index, Input, Message, Output, Rejection, Reply, RequestId, SessionId, Slot};
 
-const BEAT: Duration = Duration::from_millis(100);
+const HEARTBEAT_INTERVAL: Duration = Duration::from_millis(100);
 
 /// Returns three members that retain 4 entries; the first leads.
-pub(crate) fn trimming() -> Lab {
+pub(crate) fn lab_with_retention() -> Lab {
     Lab::with_settings(3, |settings| settings.retention.entries = Some(4))
 }
 
-pub(crate) fn beat(lab: &mut Lab, without: Option<u64>) {
-    lab.advance(BEAT);
+pub(crate) fn run_heartbeat(lab: &mut Lab, without: Option<u64>) {
+    lab.advance(HEARTBEAT_INTERVAL);
     match without {
         Some(n) => lab.settle_without(n),
         None => lab.settle(),
@@ -26,14 +26,14 @@ pub(crate) fn beat(lab: &mut Lab, without: Option<u64>) {
 }
 
 /// Appends entries, each in its own slot and followed by a heartbeat.
-pub(crate) fn fill(lab: &mut Lab, requests: std::ops::Range<u64>, without: Option<u64>) {
+pub(crate) fn append_entries(lab: &mut Lab, requests: std::ops::Range<u64>, without: Option<u64>) {
     for request in requests {
         lab.input(1, append(request, None, "entry"));
         match without {
             Some(n) => lab.settle_without(n),
             None => lab.settle(),
         }
-        beat(lab, without);
+        run_heartbeat(lab, without);
     }
 }
 
@@ -41,9 +41,9 @@ pub(crate) fn fill(lab: &mut Lab, requests: std::ops::Range<u64>, without: Optio
 /// snapshot covers.
 #[test]
 fn trim_needs_a_snapshot_on_a_quorum_of_disks() {
-    let mut lab = trimming();
-    fill(&mut lab, 1..40, None);
-    (0..3).for_each(|_| beat(&mut lab, None));
+    let mut lab = lab_with_retention();
+    append_entries(&mut lab, 1..40, None);
+    (0..3).for_each(|_| run_heartbeat(&mut lab, None));
     for n in 1..=3 {
         let status = lab.status(n);
         assert!(status.trim_through > Slot(0), "{n} has trimmed");
@@ -61,19 +61,19 @@ fn trim_needs_a_snapshot_on_a_quorum_of_disks() {
 /// "past only what ... the slowest registered consumer ... allow".
 #[test]
 fn consumer_blocks_a_trim() {
-    let mut lab = trimming();
-    fill(&mut lab, 1..6, None);
+    let mut lab = lab_with_retention();
+    append_entries(&mut lab, 1..6, None);
     let consumer =
         |index| Operation::Consumer(ConsumerOperation::Set { name: "reader".into(), index: Index(index) });
     let standing = lab.status(1).first_index;
     lab.submit(1, 90, consumer(standing.0));
     lab.settle();
-    fill(&mut lab, 100..140, None);
+    append_entries(&mut lab, 100..140, None);
     assert!(lab.status(1).first_index <= standing.next(), "{:?}", lab.status(1).first_index);
     let end = lab.status(1).last_index;
     lab.submit(1, 91, consumer(end.0));
     lab.settle();
-    fill(&mut lab, 140..150, None);
+    append_entries(&mut lab, 140..150, None);
     assert!(lab.status(1).first_index > standing.plus(20));
     // A trim past the consumer has no effect, even if a leader proposes it.
     let system = lab.member(1).node.system().unwrap().clone();
@@ -96,7 +96,7 @@ fn log_without_retention_has_snapshot_points() {
             let operation = Operation::Append(Append::plain(vec![payload.clone()]));
             lab.submit(1, request, operation);
             lab.settle();
-            beat(lab, None);
+            run_heartbeat(lab, None);
         }
     };
     entries(&mut lab, 0..60);
@@ -114,7 +114,7 @@ fn log_without_retention_has_snapshot_points() {
     let operation = Operation::ChangeSettings { expected_version: settings.version, settings };
     lab.submit(1, 900, operation);
     lab.settle();
-    (0..4).for_each(|_| beat(&mut lab, None));
+    (0..4).for_each(|_| run_heartbeat(&mut lab, None));
     for n in 1..=3 {
         assert_eq!(
             lab.status(n).first_index.0,
@@ -128,8 +128,8 @@ fn log_without_retention_has_snapshot_points() {
 /// trims forever, since no owner would move it.
 #[test]
 fn removed_consumer_cannot_be_advanced() {
-    let mut lab = trimming();
-    fill(&mut lab, 1..4, None);
+    let mut lab = lab_with_retention();
+    append_entries(&mut lab, 1..4, None);
     let name = || "reader".to_owned();
     let mut command = |request, operation| {
         lab.submit(1, request, operation);
@@ -159,8 +159,8 @@ fn removed_consumer_cannot_be_advanced() {
 /// is not trimmed past the checkpoint, so that a late application finds the entries after it.
 #[test]
 fn checkpoint_needs_an_applied_index_and_blocks_a_trim() {
-    let mut lab = trimming();
-    fill(&mut lab, 1..6, None);
+    let mut lab = lab_with_retention();
+    append_entries(&mut lab, 1..6, None);
     let save = |lab: &mut Lab, request: u64, index: u64| {
         let checkpoint = Checkpoint { index: Index(index), length: 1, digest: Digest([1; 32]) };
         let operation = Operation::SaveCheckpoint(checkpoint);
@@ -175,11 +175,11 @@ fn checkpoint_needs_an_applied_index_and_blocks_a_trim() {
     assert!(save(&mut lab, 90, 99).is_err());
     let standing = lab.status(1).last_index;
     assert_eq!(save(&mut lab, 91, standing.0), Ok(Reply::CheckpointSaved));
-    fill(&mut lab, 100..130, None);
+    append_entries(&mut lab, 100..130, None);
     assert!(lab.status(1).first_index <= standing.next());
     let end = lab.status(1).last_index;
     assert_eq!(save(&mut lab, 92, end.0), Ok(Reply::CheckpointSaved));
-    fill(&mut lab, 130..140, None);
+    append_entries(&mut lab, 130..140, None);
     assert!(lab.status(1).first_index > standing.plus(10));
 }
 
@@ -187,16 +187,16 @@ fn checkpoint_needs_an_applied_index_and_blocks_a_trim() {
 /// state is then the same as that of the others.
 #[test]
 fn member_behind_the_trim_installs_a_snapshot() {
-    let mut lab = trimming();
-    fill(&mut lab, 1..4, None);
+    let mut lab = lab_with_retention();
+    append_entries(&mut lab, 1..4, None);
     lab.disconnect(3);
-    fill(&mut lab, 4..60, Some(3));
+    append_entries(&mut lab, 4..60, Some(3));
     assert!(lab.status(1).trim_through > lab.status(3).chosen_through, "it is needed");
     let promised = lab.status(3).promised;
     lab.connect(3);
     lab.settle();
     for _ in 0..8 {
-        beat(&mut lab, None);
+        run_heartbeat(&mut lab, None);
     }
     let installed = lab.member(3).outputs.iter().any(|o| matches!(o, Output::Installed { .. }));
     assert!(installed);
@@ -214,10 +214,10 @@ fn member_behind_the_trim_installs_a_snapshot() {
 /// disk.
 #[test]
 fn snapshot_fetch_resumes_after_a_restart() {
-    let mut lab = trimming();
-    fill(&mut lab, 1..4, None);
+    let mut lab = lab_with_retention();
+    append_entries(&mut lab, 1..4, None);
     lab.disconnect(3);
-    fill(&mut lab, 4..60, Some(3));
+    append_entries(&mut lab, 4..60, Some(3));
     let slot = lab.member(1).disk.trim_through;
     let state = lab.member(1).disk.snapshots[&slot].clone();
     let (total, digest) = (state.len() as u64, xxhash_rust::xxh3::xxh3_128(&state));
@@ -233,7 +233,7 @@ fn snapshot_fetch_resumes_after_a_restart() {
     lab.log.clear();
     lab.restart(3);
     lab.settle();
-    (0..8).for_each(|_| beat(&mut lab, None));
+    (0..8).for_each(|_| run_heartbeat(&mut lab, None));
     let requests: Vec<&String> = lab.log.iter().filter(|line| line.contains("from byte")).collect();
     assert!(
         requests.iter().all(|line| line.contains(&format!("{slot:?} from byte {}", second.end))),
@@ -248,10 +248,10 @@ fn snapshot_fetch_resumes_after_a_restart() {
 /// older.
 #[test]
 fn snapshot_fetch_without_a_source_is_abandoned() {
-    let mut lab = trimming();
-    fill(&mut lab, 1..4, None);
+    let mut lab = lab_with_retention();
+    append_entries(&mut lab, 1..4, None);
     lab.disconnect(3);
-    fill(&mut lab, 4..60, Some(3));
+    append_entries(&mut lab, 4..60, Some(3));
     let slot = lab.member(1).disk.trim_through.plus(100);
     let message = SnapshotChunk { slot, total: 9, digest: 9, offset: 0, bytes: "begun".into() };
     inject(&mut lab, 1, 3, message);
@@ -260,7 +260,7 @@ fn snapshot_fetch_without_a_source_is_abandoned() {
     lab.restart(3);
     assert_eq!(lab.member(3).disk.fetched.len(), 1);
     for _ in 0..40 {
-        lab.advance(BEAT);
+        lab.advance(HEARTBEAT_INTERVAL);
         lab.settle();
     }
     assert_eq!(lab.status(3).applied, lab.status(1).applied);
@@ -271,8 +271,8 @@ fn snapshot_fetch_without_a_source_is_abandoned() {
 /// ignored."
 #[test]
 fn install_preserves_the_promise_and_later_votes() {
-    let mut lab = trimming();
-    fill(&mut lab, 1..20, None);
+    let mut lab = lab_with_retention();
+    append_entries(&mut lab, 1..20, None);
     let slot = lab.member(1).disk.trim_through;
     let state = lab.member(1).disk.snapshots[&slot].clone();
     let above = slot.plus(3);
@@ -310,7 +310,7 @@ fn install_preserves_the_promise_and_later_votes() {
 /// fault 34).
 #[test]
 fn installed_state_is_complete() {
-    let mut lab = trimming();
+    let mut lab = lab_with_retention();
     let command = |lab: &mut Lab, request, operation| {
         lab.submit(1, request, operation);
         lab.settle();
@@ -338,7 +338,7 @@ fn installed_state_is_complete() {
     assert!(state.configurations.latest().effective_from > state.applied.next());
     let (slot, bytes) = (state.applied, state.encode());
     let (total, digest) = (bytes.len() as u64, xxhash_rust::xxh3::xxh3_128(&bytes));
-    let mut late = trimming();
+    let mut late = lab_with_retention();
     let chunk = SnapshotChunk { slot, total, digest, offset: 0, bytes };
     inject(&mut late, 1, 3, chunk);
     assert_eq!(late.member(3).node.system(), Some(&state));
@@ -347,8 +347,8 @@ fn installed_state_is_complete() {
 /// reliability.md, fault 5: a damaged snapshot is rejected.
 #[test]
 fn a_damaged_snapshot_is_rejected() {
-    let mut lab = trimming();
-    fill(&mut lab, 1..20, None);
+    let mut lab = lab_with_retention();
+    append_entries(&mut lab, 1..20, None);
     let slot = lab.member(1).disk.trim_through;
     let state = lab.member(1).disk.snapshots[&slot].clone();
     let digest = xxhash_rust::xxh3::xxh3_128(&state);
@@ -367,13 +367,13 @@ fn a_damaged_snapshot_is_rejected() {
 /// "Transfer: it pins entries above its slot until the receiver joins the live stream".
 #[test]
 fn lagging_member_delays_a_trim_within_bounds() {
-    let mut lab = trimming();
-    fill(&mut lab, 1..12, None);
+    let mut lab = lab_with_retention();
+    append_entries(&mut lab, 1..12, None);
     // It is connected and responds, but receives nothing of the log.
     let lag = |lab: &mut Lab, request: u64| {
         lab.input(1, append(request, None, "entry"));
         for _ in 0..3 {
-            lab.advance(BEAT);
+            lab.advance(HEARTBEAT_INTERVAL);
             loop {
                 (1..=3).for_each(|n| lab.sync(n));
                 lab.messages.retain(|i| {
@@ -406,7 +406,7 @@ fn lagging_member_delays_a_trim_within_bounds() {
 
 /// Delivers all messages except `LeaderTransfer` and those to or from member 3. Returns how many trims were
 /// proposed.
-fn settle_two(lab: &mut Lab) -> usize {
+fn settle_without_third_member(lab: &mut Lab) -> usize {
     let mut trims = 0;
     loop {
         lab.running().into_iter().for_each(|n| lab.sync(n));
@@ -429,21 +429,25 @@ fn settle_two(lab: &mut Lab) -> usize {
 #[test]
 fn delayed_trim_is_checked_again() {
     let trims_after = |appends: u64, comes_back: bool| -> usize {
-        let mut lab = trimming();
+        let mut lab = lab_with_retention();
         lab.disconnect(3);
-        fill(&mut lab, 1..appends, Some(3));
+        append_entries(&mut lab, 1..appends, Some(3));
         lab.input(1, append(appends, None, "entry"));
-        let _ = settle_two(&mut lab);
+        let _ = settle_without_third_member(&mut lab);
         lab.admin(1, synod_paxos::AdminCommand::TransferLeader { cluster: CLUSTER, to: Some(m(2)) });
-        lab.advance(BEAT);
-        assert_eq!(settle_two(&mut lab), 0, "nothing is proposed during a leadership transfer");
+        lab.advance(HEARTBEAT_INTERVAL);
+        assert_eq!(
+            settle_without_third_member(&mut lab),
+            0,
+            "nothing is proposed during a leadership transfer"
+        );
         if comes_back {
             lab.input(1, Input::PeerConnected(m(3)));
         }
         // Longer than the leader waits for the leadership transfer.
         let beats = (0..15).map(|_| {
-            lab.advance(BEAT);
-            settle_two(&mut lab)
+            lab.advance(HEARTBEAT_INTERVAL);
+            settle_without_third_member(&mut lab)
         });
         beats.sum()
     };
@@ -460,15 +464,15 @@ fn delayed_trim_is_checked_again() {
 /// memory unless a peer asks for it, also after a start.
 #[test]
 fn snapshots_are_on_the_disk_and_not_in_memory() {
-    let mut lab = trimming();
-    fill(&mut lab, 1..10, None);
+    let mut lab = lab_with_retention();
+    append_entries(&mut lab, 1..10, None);
     let consumer = Operation::Consumer(ConsumerOperation::Set {
         name: "forgotten".into(),
         index: lab.status(1).first_index,
     });
     lab.submit(1, 90, consumer);
     lab.settle();
-    fill(&mut lab, 100..200, None);
+    append_entries(&mut lab, 100..200, None);
     for n in 1..=3 {
         assert!(lab.member(n).disk.snapshots.len() >= 20, "{n}: {}", lab.member(n).disk.snapshots.len());
         assert_eq!(lab.member(n).node.snapshot_bytes(), 0, "{n}");
@@ -489,6 +493,6 @@ fn snapshots_are_on_the_disk_and_not_in_memory() {
     );
     assert!((1..=largest).contains(&lab.member(1).node.snapshot_bytes()));
     lab.settle();
-    (0..30).for_each(|_| beat(&mut lab, None));
+    (0..30).for_each(|_| run_heartbeat(&mut lab, None));
     assert_eq!(lab.member(1).node.snapshot_bytes(), 0);
 }

@@ -1,6 +1,6 @@
 //! Every proposed value can be read back and applied by every member (docs: decisions/0012).
 
-use super::{append, texts};
+use super::{append, payload_texts};
 use crate::common::lab::{CLUSTER, Lab, ballot, inject, m};
 use bytes::Bytes;
 use std::time::Duration;
@@ -30,7 +30,7 @@ fn assert_progress(lab: &mut Lab) {
     lab.advance(Duration::from_millis(200));
     lab.settle();
     for n in 1..=3 {
-        assert_eq!((lab.status(n).state, texts(lab, n)), (MemberState::Active, vec!["after".into()]));
+        assert_eq!((lab.status(n).state, payload_texts(lab, n)), (MemberState::Active, vec!["after".into()]));
     }
 }
 

@@ -86,7 +86,7 @@ fn parse_ballot(word: &str) -> Ballot {
 }
 
 /// Parses which messages a command selects: `1>2 Prepare`.
-fn filter(words: &[&str]) -> impl Fn(&Incoming) -> bool + use<> {
+fn parse_filter(words: &[&str]) -> impl Fn(&Incoming) -> bool + use<> {
     let (from, to) = words.first().and_then(|w| w.split_once('>')).expect("a filter is FROM>TO [KIND]");
     let side = |word: &str| (word != "*").then(|| m(number(word)));
     let (from, to) = (side(from), side(to));
@@ -121,7 +121,7 @@ impl Engine {
                 self.start(number(rest[0]), settings, &lines[1..]);
                 self.lab.chunk_rows = option("chunk").map_or(usize::MAX, |rows| rows as usize);
             }
-            "beats" => self.beats(number(rest[0]), option("without")),
+            "beats" => self.run_heartbeat_intervals(number(rest[0]), option("without")),
             "append" => self.append(number(rest[0]), &rest[1..], option("expect")),
             "settle" => match option("without") {
                 Some(n) => self.lab.settle_without(n),
@@ -134,7 +134,7 @@ impl Engine {
                 self.admin(verb, rest);
             }
             "campaign" => self.lab.campaign(number(rest[0])),
-            "pass" => self.pass(rest),
+            "pass" => self.advance_time(rest),
             "persist" => rest.iter().for_each(|n| self.lab.sync(number(n))),
             "read" => {
                 let request = self.next_request();
@@ -166,7 +166,7 @@ impl Engine {
         });
     }
 
-    fn beats(&mut self, count: u64, without: Option<u64>) {
+    fn run_heartbeat_intervals(&mut self, count: u64, without: Option<u64>) {
         for _ in 0..count {
             self.lab.advance(Duration::from_millis(100));
             match without {
@@ -189,7 +189,7 @@ impl Engine {
                 self.lab.messages.iter().map(|i| format!("  {}", show::incoming(i))).collect();
             return self.lab.log.extend(waiting);
         }
-        let picks = filter(rest);
+        let picks = parse_filter(rest);
         let count = self.lab.messages.iter().filter(|incoming| picks(incoming)).count();
         let count = if rest.contains(&"once") { count.min(1) } else { count };
         match verb {
@@ -257,7 +257,7 @@ impl Engine {
         self.lab.input(at, Input::Admin { request, command });
     }
 
-    fn pass(&mut self, rest: &[&str]) {
+    fn advance_time(&mut self, rest: &[&str]) {
         let span = Duration::from_millis(number(rest[0]));
         if rest.len() == 1 {
             return self.lab.advance(span);
@@ -336,6 +336,6 @@ fn filter_selects_by_sender_receiver_and_kind() {
         (&["*>2", "Prepare"], false),
         (&["1>*", "once"], true),
     ] {
-        assert_eq!(filter(words)(&incoming), picked, "{words:?}");
+        assert_eq!(parse_filter(words)(&incoming), picked, "{words:?}");
     }
 }

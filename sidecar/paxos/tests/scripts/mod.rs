@@ -8,20 +8,20 @@ mod engine;
 
 use std::path::{Path, PathBuf};
 
-fn folder() -> PathBuf {
+fn scripts_dir() -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/scripts")
 }
 
 /// Runs a script and compares its trace, or writes it if `UPDATE` is set.
 fn check(name: &str) {
-    let path = folder().join(format!("{name}.txt"));
+    let path = scripts_dir().join(format!("{name}.txt"));
     let expected = std::fs::read_to_string(&path).expect("the script is there");
     let actual = engine::run(&expected);
     if std::env::var_os("UPDATE").is_some() {
         std::fs::write(&path, actual).expect("the script can be written");
         return;
     }
-    if let Some(difference) = difference(&expected, &actual) {
+    if let Some(difference) = first_difference(&expected, &actual) {
         panic!(
             "{name}.txt differs from the actual trace.\n{difference}\n\
              If the new trace is right: UPDATE=1 cargo test -p synod-paxos --test paxos scripts::"
@@ -30,7 +30,7 @@ fn check(name: &str) {
 }
 
 /// Returns the first lines that differ, with the lines before them.
-fn difference(expected: &str, actual: &str) -> Option<String> {
+fn first_difference(expected: &str, actual: &str) -> Option<String> {
     let (old, new): (Vec<&str>, Vec<&str>) = (expected.lines().collect(), actual.lines().collect());
     let at = (0..old.len().max(new.len())).find(|at| old.get(*at) != new.get(*at))?;
     let mut text = format!("line {}:\n", at + 1);
@@ -47,7 +47,7 @@ macro_rules! scripts {
         /// A script that no test runs would prove nothing.
         #[test]
         fn every_script_is_run() {
-            let mut here: Vec<String> = std::fs::read_dir(folder())
+            let mut here: Vec<String> = std::fs::read_dir(scripts_dir())
                 .expect("the folder is there")
                 .map(|entry| entry.expect("readable").path())
                 .filter(|path| path.extension().is_some_and(|e| e == "txt"))

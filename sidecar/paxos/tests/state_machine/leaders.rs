@@ -12,7 +12,7 @@ fn void_batch_is_not_cached() {
     let slot = state.applied.next();
     state.apply(slot, &Value::LeaderStart { ballot: leader }.encode()).unwrap();
     let origin = Origin { member: MemberId(1), incarnation: Incarnation(1), request: RequestId(1) };
-    let command = Command { origin, operation: append(numbered(session, 1), None, "a") };
+    let command = Command { origin, operation: append(session_identity(session, 1), None, "a") };
     let batch = |ballot| Value::Batch {
         ballot,
         advance: Duration::ZERO,
@@ -23,7 +23,7 @@ fn void_batch_is_not_cached() {
     let Ok(Effect::Batch { commands, .. }) = state.apply(Slot(slot.0 + 2), &batch(leader).encode()) else {
         panic!("the new leader's batch counts");
     };
-    assert_eq!(commands[0].result, at(1, false));
+    assert_eq!(commands[0].result, appended_at(1, false));
 }
 
 /// docs: protocol.md, "Format level 6". A log of a lower level must keep the indexes that it has assigned.
@@ -58,22 +58,30 @@ fn fence_rejects_a_deposed_leader() {
     };
     // Higher rounds would make the batches of this test void.
     let first = start(&mut state, 0);
-    let fenced = |fence: Slot, key: &str, text: &str| match append(keyed(key, None), None, text) {
+    let fenced = |fence: Slot, key: &str, text: &str| match append(key_identity(key, None), None, text) {
         Operation::Append(append) => Operation::FencedAppend { fence, append },
         other => panic!("{other:?}"),
     };
-    assert_eq!(command(&mut state, fenced(first, "1", "a")), (at(1, false), 1));
+    assert_eq!(command(&mut state, fenced(first, "1", "a")), (appended_at(1, false), 1));
     // A fence of a leadership that a recovery has removed, or an invented one, admits no command.
     let later = Slot(first.0 + 1_000);
     assert_eq!(command(&mut state, fenced(later, "3", "z")), (Err(ApplyError::Fenced { epoch: first }), 0));
     let second = start(&mut state, 0);
     let rejected = Err(ApplyError::Fenced { epoch: second });
     assert_eq!(command(&mut state, fenced(first, "2", "b")), (rejected, 0));
-    assert_eq!(command(&mut state, fenced(first, "1", "a")).0, at(1, true), "it is in the log already");
+    assert_eq!(
+        command(&mut state, fenced(first, "1", "a")).0,
+        appended_at(1, true),
+        "it is in the log already"
+    );
     assert_eq!(
         command(&mut state, fenced(second, "2", "b")),
-        (at(2, false), 1),
+        (appended_at(2, false), 1),
         "the rejection did not consume the key"
     );
-    assert_eq!(command(&mut state, append(Identity::None, None, "c")).0, at(3, false), "no fence, no bound");
+    assert_eq!(
+        command(&mut state, append(Identity::None, None, "c")).0,
+        appended_at(3, false),
+        "no fence, no bound"
+    );
 }

@@ -70,15 +70,15 @@ fn append(identity: Identity, expected_index: Option<u64>, text: &str) -> Operat
     Operation::Append(Append { identity, expected_index: expected_index.map(Index), entries })
 }
 
-fn numbered(session: SessionId, sequence: u64) -> Identity {
+fn session_identity(session: SessionId, sequence: u64) -> Identity {
     Identity::Session { session, sequence, acknowledged: 0 }
 }
 
-fn keyed(key: &str, minted_at: Option<u64>) -> Identity {
+fn key_identity(key: &str, minted_at: Option<u64>) -> Identity {
     Identity::Key { key: Bytes::from(key.to_owned()), minted_at: minted_at.map(Index) }
 }
 
-fn at(index: u64, duplicate: bool) -> Result<Reply, ApplyError> {
+fn appended_at(index: u64, duplicate: bool) -> Result<Reply, ApplyError> {
     Ok(Reply::Appended { first: Index(index), last: Index(index), duplicate })
 }
 

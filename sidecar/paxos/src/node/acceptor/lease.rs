@@ -46,7 +46,7 @@ impl Leases {
             if span > self.issued {
                 self.issued = span;
                 shared.disk.write(Write::Lease(span));
-                shared.disk.gate(Gated::Lease(span));
+                shared.disk.defer_until_durable(Gated::Lease(span));
             }
             return false;
         }
@@ -60,7 +60,12 @@ impl Leases {
         self.durable = self.durable.max(span);
     }
 
-    fn wait(&self, now: Instant, candidate: MemberId, leader_transfer: Option<Ballot>) -> Option<Duration> {
+    fn remaining_wait(
+        &self,
+        now: Instant,
+        candidate: MemberId,
+        leader_transfer: Option<Ballot>,
+    ) -> Option<Duration> {
         if mutant!(LeaseForgotten) {
             return None;
         }
@@ -78,7 +83,7 @@ impl Leases {
     }
 
     /// Gives up leases for the rest of this leader's ballot.
-    pub(crate) fn give_up(&mut self, ballot: Ballot) {
+    pub(crate) fn relinquish(&mut self, ballot: Ballot) {
         self.given_up = Some(ballot);
     }
 }
@@ -91,14 +96,14 @@ pub(crate) fn effective_duration(span: Duration, drift: u32) -> Duration {
 impl Node {
     /// How long `candidate` must wait before it can get a promise. A leadership transfer lifts only the grants of the
     /// ballot whose leader asked for it.
-    pub(crate) fn lease_wait(
+    pub(crate) fn remaining_lease_wait(
         &self,
         now: Instant,
         candidate: MemberId,
         leader_transfer: Option<Ballot>,
     ) -> Option<Duration> {
-        let overridden = mutant!(EvidenceOverLease) && self.election.evidence.is_present();
-        self.leases.wait(now, candidate, leader_transfer).filter(|_| !overridden)
+        let overridden = mutant!(EvidenceOverLease) && self.election.evidence.is_leader_suspected();
+        self.leases.remaining_wait(now, candidate, leader_transfer).filter(|_| !overridden)
     }
 
     /// Whether a quorum of conf(chosen_through + 1) promises to no other member now. Each grant counts from

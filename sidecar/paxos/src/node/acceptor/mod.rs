@@ -30,31 +30,31 @@ impl Node {
         if ballot < self.promised {
             return self.shared.send(from, Nack { ballot, promised: self.promised });
         }
-        if !self.rows.damaged().is_empty() || self.has_lost(slot) {
+        if !self.rows.damaged_slots().is_empty() || self.has_lost_row_from(slot) {
             // A damaged or missing row must not be read as empty: do not promise until it is healed.
             return;
         }
-        if let Some(wait) = self.lease_wait(now, from, leader_transfer) {
+        if let Some(wait) = self.remaining_lease_wait(now, from, leader_transfer) {
             return self.shared.send(from, Busy { ballot, wait });
         }
         if ballot > self.promised {
-            self.promise(now, ballot);
+            self.raise_promise(now, ballot);
         }
         let chosen = self.shared.chosen_through;
         if mutant!(StaleView) {
-            return self.open_promise(now, from, ballot, slot, chosen);
+            return self.open_promise_view(now, from, ballot, slot, chosen);
         }
-        self.shared.disk.gate(Gated::Promise { to: from, ballot, from: slot, chosen });
+        self.shared.disk.defer_until_durable(Gated::Promise { to: from, ballot, from: slot, chosen });
     }
 
     /// Whether this disk has lost a row that a promise from slot `from` on would have to show. The candidate
     /// has all chosen values below `from`.
-    pub(crate) fn has_lost(&self, from: Slot) -> bool {
+    pub(crate) fn has_lost_row_from(&self, from: Slot) -> bool {
         self.row_repair.slots().range(from..).next().is_some() && !mutant!(MissingPromised)
     }
 
     /// Raises the promised ballot. A leadership of this member under a lower one ends in the same step.
-    pub(crate) fn promise(&mut self, now: Instant, ballot: Ballot) {
+    pub(crate) fn raise_promise(&mut self, now: Instant, ballot: Ballot) {
         if self.proposer.as_ref().is_some_and(|p| p.ballot < ballot) {
             self.step_down("promised a higher ballot");
         }
@@ -71,7 +71,7 @@ impl Node {
     /// The driver found the row of a slot damaged on the disk, or missing although the slot is durably known
     /// to be chosen.
     pub(crate) fn handle_damaged(&mut self, slot: Slot) {
-        let known = self.row_repair.slots().contains(&slot) || self.rows.damaged().contains(&slot);
+        let known = self.row_repair.slots().contains(&slot) || self.rows.damaged_slots().contains(&slot);
         if self.shared.system.is_some() && slot > self.shared.trim_through && !known {
             self.repair_or_flag_row(slot);
         }
@@ -80,11 +80,11 @@ impl Node {
     /// Heals a damaged row from memory, or blocks promises until it is healed: it must never be read as
     /// empty.
     pub(crate) fn repair_or_flag_row(&mut self, slot: Slot) {
-        self.shared.notice(Notice::Damaged { slot, from: None });
+        self.shared.emit_notice(Notice::Damaged { slot, from: None });
         match self.rows.get(slot).cloned() {
             Some(row) => {
                 self.shared.disk.write(Write::Row(row));
-                self.shared.notice(Notice::Healed { slot });
+                self.shared.emit_notice(Notice::Healed { slot });
             }
             None if slot > self.shared.chosen_through => {
                 self.rows.add_damaged(slot);
@@ -121,7 +121,7 @@ impl Node {
             return;
         }
         if !row.is_intact(cluster) {
-            return self.shared.notice(Notice::Damaged { slot, from: Some(from) });
+            return self.shared.emit_notice(Notice::Damaged { slot, from: Some(from) });
         }
         if !self.is_active() {
             return self.catch_up.note_chosen(from, chosen_through);
@@ -134,20 +134,20 @@ impl Node {
             return self.note_chosen_by_leader(ballot, chosen_through);
         }
         if slot <= self.shared.chosen_through {
-            return self.accept_again(now, from, &row);
+            return self.accept_applied_slot(now, from, &row);
         }
         if self.rows.get(slot).is_some_and(|held| held.chosen && held.value != row.value) {
             return self.send_chosen_position(from);
         }
-        if self.has_space_for_vote(now, &row, chosen_through) && self.can_read(from, &row) {
+        if self.has_space_for_vote(now, &row, chosen_through) && self.check_value_readable(from, &row) {
             if ballot > self.promised {
-                self.promise(now, ballot);
+                self.raise_promise(now, ballot);
             }
             self.rows.accept(&mut self.shared, row);
-            self.shared.disk.gate_accepted(from, ballot, slot);
+            self.shared.disk.defer_accepted(from, ballot, slot);
         }
         self.note_chosen_by_leader(ballot, chosen_through);
-        self.learn_before(now, slot, ballot, chosen_through);
+        self.request_chosen_before(now, slot, ballot, chosen_through);
     }
 
     /// Whether so many bytes wait for the disk that another vote must be dropped, as if it had been lost. The
@@ -157,13 +157,13 @@ impl Node {
         let held = row.slot <= self.shared.chosen_through
             || self.rows.get(row.slot).is_some_and(|held| held.ballot == row.ballot);
         let more = if held { 0 } else { row.value.len() };
-        let backlog = self.shared.disk.memory(&self.shared.bounds);
+        let backlog = self.shared.disk.memory_bytes(&self.shared.bounds);
         backlog > 0 && backlog + more > self.shared.bounds.accept_backlog && !mutant!(BacklogUnbounded)
     }
 
     /// Whether this member could apply the value. If not, it does not vote for it: once chosen, the value
     /// would halt every member.
-    fn can_read(&mut self, from: MemberId, row: &Row) -> bool {
+    fn check_value_readable(&mut self, from: MemberId, row: &Row) -> bool {
         let read = self.read_value(&row.value);
         if read.is_ok() || mutant!(UndecodableProposed) {
             self.decode_cache.insert(row.slot, &row.value, read);
@@ -172,7 +172,7 @@ impl Node {
         let (slot, proposal) = (row.slot, Some((row.ballot, row.slot)));
         let again = self.unreadable == proposal;
         self.unreadable = proposal;
-        self.shared.notice(Notice::Unreadable { slot, from, again });
+        self.shared.emit_notice(Notice::Unreadable { slot, from, again });
         false
     }
 
@@ -180,24 +180,24 @@ impl Node {
     /// again gets a vote: the value is on disk, and no ballot changes that it is chosen. But this member may
     /// have learnt the value under a ballot that it never promised. An older leader that does not know of it
     /// may then propose another value, which gets no vote.
-    fn accept_again(&mut self, now: Instant, from: MemberId, row: &Row) {
+    fn accept_applied_slot(&mut self, now: Instant, from: MemberId, row: &Row) {
         let ballot = row.ballot;
         if mutant!(ChosenOverwritten) {
             self.shared.disk.write(Write::Row(Row { chosen: true, ..row.clone() }));
-            return self.shared.disk.gate_accepted(from, ballot, row.slot);
+            return self.shared.disk.defer_accepted(from, ballot, row.slot);
         }
-        if self.rows.applied(row.slot) != Some(xxh3_128(&row.value)) {
+        if self.rows.applied_value_hash(row.slot) != Some(xxh3_128(&row.value)) {
             let trim_through = self.shared.chosen_through;
             return self.shared.send(from, AlreadyChosen { ballot, trim_through });
         }
         if ballot > self.promised {
-            self.promise(now, ballot);
+            self.raise_promise(now, ballot);
         }
         if self.row_repair.remove(row.slot) {
             // This is the value that the disk had lost.
             self.shared.disk.write(Write::Row(Row { chosen: true, ..row.clone() }));
-            self.shared.notice(Notice::Healed { slot: row.slot });
+            self.shared.emit_notice(Notice::Healed { slot: row.slot });
         }
-        self.shared.disk.gate_accepted(from, ballot, row.slot);
+        self.shared.disk.defer_accepted(from, ballot, row.slot);
     }
 }

@@ -36,12 +36,12 @@ impl Rows {
     }
 
     /// The hash of the value that was applied in a slot, if that slot is recent.
-    pub(crate) fn applied(&self, slot: Slot) -> Option<u128> {
+    pub(crate) fn applied_value_hash(&self, slot: Slot) -> Option<u128> {
         self.recent.get(&slot).copied()
     }
 
     /// Slots whose stored row is damaged.
-    pub(crate) fn damaged(&self) -> &BTreeSet<Slot> {
+    pub(crate) fn damaged_slots(&self) -> &BTreeSet<Slot> {
         &self.damaged
     }
 
@@ -91,7 +91,7 @@ impl Rows {
 
     fn write(&mut self, shared: &mut Shared, row: Row) {
         if self.damaged.remove(&row.slot) {
-            shared.notice(Notice::Healed { slot: row.slot });
+            shared.emit_notice(Notice::Healed { slot: row.slot });
         }
         shared.disk.write(Write::Row(row.clone()));
         self.rows.insert(row.slot, row);
@@ -124,7 +124,7 @@ impl Rows {
         }
         let row = self.rows.remove(&next)?;
         self.recent.insert(next, xxh3_128(&row.value));
-        while self.recent.len() as u64 > shared.window() {
+        while self.recent.len() as u64 > shared.accept_window() {
             self.recent.pop_first();
         }
         Some((next, row.value))

@@ -19,7 +19,7 @@ impl Node {
         let proposer = self.proposer.as_mut()?;
         // If it had been chosen under some ballot, every later ballot would have proposed it too. So all
         // members that voted for it report it now.
-        let promisers = proposer.promisers(chosen_through);
+        let promisers = proposer.promised_members(chosen_through);
         let reported =
             |member: &MemberId| proposer.unreadable.get(&slot).is_some_and(|by| by.contains(member));
         let conf = system.configurations.at(slot);
@@ -28,14 +28,14 @@ impl Node {
             return Some(Value::NoOp.encode());
         }
         if core::mem::replace(&mut proposer.withheld, slot) != slot {
-            self.shared.notice(Notice::Withheld { slot });
+            self.shared.emit_notice(Notice::Withheld { slot });
         }
         None
     }
 
     /// Whether recovery has waited for two election timeouts at a slot whose value this member cannot read. A
     /// member that can read it should lead instead.
-    pub(crate) fn is_recovery_stuck(&mut self, now: Instant) -> bool {
+    pub(crate) fn check_recovery_stuck(&mut self, now: Instant) -> bool {
         let (timeout, next) = (self.shared.settings().timeout, self.shared.chosen_through.next());
         let Some(proposer) = self.proposer.as_mut() else { return false };
         if proposer.withheld < next {

@@ -69,7 +69,8 @@ impl Views {
         let timeout = shared.settings().heartbeat * 2;
         !mutant!(PromiseStartedOver)
             && self.open.values().any(|view| {
-                let fresh = now.since(view.last_activity) < timeout + shared.bounds.transit(view.sent);
+                let fresh =
+                    now.since(view.last_activity) < timeout + shared.bounds.max_transit_time(view.sent);
                 let (to, ballot, from) = match &view.purpose {
                     ViewPurpose::Promise { to, ballot, from, .. } => (*to, *ballot, *from),
                     ViewPurpose::Learn { .. } => return false,
@@ -84,12 +85,12 @@ impl Views {
         let view = ViewId(self.last_id);
         shared.output(Output::OpenView { view });
         shared.output(Output::ReadView { view, from, bytes });
-        let chosen = shared.disk.chosen_durable();
+        let chosen = shared.disk.durable_chosen_through();
         self.open.insert(view, View { purpose, last_activity: now, sent: 0, chosen });
     }
 
     /// Opens a view to answer a learn request.
-    pub(crate) fn open_learn(
+    pub(crate) fn open_learn_view(
         &mut self,
         shared: &mut Shared,
         now: Instant,
@@ -101,7 +102,7 @@ impl Views {
     }
 
     /// Reads the next chunk of a promise at the candidate's request. Returns false if the request is out of order.
-    fn read_more(
+    fn read_next_promise_chunk(
         &mut self,
         shared: &mut Shared,
         now: Instant,
@@ -144,14 +145,16 @@ impl Views {
     /// Closes views that are no longer read: a candidate that went away must not keep one open.
     pub(crate) fn expire(&mut self, shared: &mut Shared, now: Instant) {
         let (timeout, bounds) = (shared.settings().timeout * 8, shared.bounds);
-        self.close_all(shared, |view| now.since(view.last_activity) > timeout + bounds.transit(view.sent));
+        self.close_all(shared, |view| {
+            now.since(view.last_activity) > timeout + bounds.max_transit_time(view.sent)
+        });
     }
 }
 
 impl Node {
     /// Opens the view for a promise. The promise must already be on disk, so that the view has every row that
     /// it covers. A repeated request does not restart a promise that is still being sent.
-    pub(crate) fn open_promise(
+    pub(crate) fn open_promise_view(
         &mut self,
         now: Instant,
         to: MemberId,
@@ -174,7 +177,7 @@ impl Node {
     }
 
     pub(crate) fn handle_promise_more(&mut self, now: Instant, from: MemberId, more: PromiseMore) {
-        if self.views.read_more(&mut self.shared, now, from, more) {
+        if self.views.read_next_promise_chunk(&mut self.shared, now, from, more) {
             self.note_promise_in_transit(now, more.ballot, 0);
         }
     }
@@ -184,7 +187,7 @@ impl Node {
         for row in &mut rows {
             row.chosen |= row.slot
                 <= if mutant!(WatermarkNotDurable) { self.shared.chosen_through } else { open.chosen };
-            let applied = self.rows.applied(row.slot).filter(|_| row.chosen);
+            let applied = self.rows.applied_value_hash(row.slot).filter(|_| row.chosen);
             if applied.is_some_and(|applied| applied != xxh3_128(&row.value)) {
                 // This member applied another value: the disk has lost the row that replaced this one.
                 row.checksum = !row.checksum;
@@ -197,7 +200,7 @@ impl Node {
                 self.views.close(&mut self.shared, view);
                 let bytes = rows.iter().map(|row| row.value.len()).sum();
                 self.rate_limiter.charge(&self.shared, now, bytes, request.retries);
-                self.note_missing(request.from, &rows, end, durable);
+                self.handle_missing_row(request.from, &rows, end, durable);
                 self.send_learned(now, to, request, rows);
             }
         }
@@ -205,7 +208,7 @@ impl Node {
 
     /// Returns the first slot between `from` and `chosen` that has no row, although it must have one. `rows`
     /// are the next rows of a view, or all remaining ones if `end` is set.
-    fn first_missing(&self, from: Slot, rows: &[Row], end: bool, chosen: Slot) -> Option<Slot> {
+    fn first_missing_slot(&self, from: Slot, rows: &[Row], end: bool, chosen: Slot) -> Option<Slot> {
         let first = from.max(self.shared.trim_through.next());
         let mut next = first;
         for row in rows.iter().filter(|row| row.slot >= first) {
@@ -220,7 +223,7 @@ impl Node {
 
     /// Returns the first vote that was on disk before `ballot` was promised and that the same part of a view
     /// does not show.
-    fn lost_vote(&self, from: Slot, rows: &[Row], end: bool, ballot: Ballot) -> Option<Slot> {
+    fn first_lost_vote(&self, from: Slot, rows: &[Row], end: bool, ballot: Ballot) -> Option<Slot> {
         let last = if end { Slot(u64::MAX) } else { rows.last()?.slot };
         let votes = self.rows.range(from..=last.max(from));
         let mut votes = votes.filter(|(slot, row)| **slot <= last && row.ballot < ballot && !row.chosen);
@@ -236,8 +239,8 @@ impl Node {
     }
 
     /// Handles a row that a view should show and does not.
-    fn note_missing(&mut self, from: Slot, rows: &[Row], end: bool, chosen: Slot) {
-        if let Some(slot) = self.first_missing(from, rows, end, chosen) {
+    fn handle_missing_row(&mut self, from: Slot, rows: &[Row], end: bool, chosen: Slot) {
+        if let Some(slot) = self.first_missing_slot(from, rows, end, chosen) {
             self.handle_damaged(slot);
         }
     }
@@ -254,8 +257,8 @@ impl Node {
         let still_promised = self.promised;
         let open = self.views.open.get(&view).map(|view| &view.purpose);
         let Some(&ViewPurpose::Promise { next, chosen, ballot, undecided, .. }) = open else { return };
-        let missing = self.first_missing(next, &rows, last, chosen);
-        let missing = missing.or_else(|| self.lost_vote(next, &rows, last, ballot));
+        let missing = self.first_missing_slot(next, &rows, last, chosen);
+        let missing = missing.or_else(|| self.first_lost_vote(next, &rows, last, ballot));
         let Some(open) = self.views.open.get_mut(&view) else { return };
         let ViewPurpose::Promise { to, ballot, from, chosen, chunk, next, reading, .. } = &mut open.purpose
         else {

@@ -32,7 +32,7 @@ use bytes::Bytes;
 use core::time::Duration;
 
 /// Maximum size of the forwarded commands that their clients cancelled and that are still resent, in bytes.
-const ABANDONED_BYTES: usize = 64 << 20;
+const MAX_ABANDONED_BYTES: usize = 64 << 20;
 
 /// Progress of a command that this member took from a client.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -106,7 +106,7 @@ impl Appends {
     }
 
     /// Records that the leader has taken the command with this sequence number, and so all earlier ones.
-    fn note_taken(&mut self, sequence: u64) {
+    fn note_accepted_through(&mut self, sequence: u64) {
         while let Some(taken) = self.in_flight.pop_front_if(|command| command.sequence <= sequence) {
             self.in_flight_bytes -= taken.bytes;
         }
@@ -118,7 +118,7 @@ impl Appends {
     }
 
     /// Records that the leader has taken the call `request` of this member.
-    fn note_request_taken(&mut self, request: RequestId) {
+    fn note_request_accepted(&mut self, request: RequestId) {
         if self.in_flight.is_empty() && self.abandoned.is_empty() {
             return;
         }
@@ -130,7 +130,7 @@ impl Appends {
         let under = self.forwarded.map(|(ballot, _)| ballot);
         let own = own.filter(|(ballot, _)| Some(*ballot) == under).map(|(_, sequence)| sequence);
         if let Some(sequence) = abandoned.or(own) {
-            self.note_taken(sequence);
+            self.note_accepted_through(sequence);
         }
     }
 
@@ -161,7 +161,7 @@ impl Appends {
     /// Settles the commands that were proposed or forwarded under a ballot below `ballot`, whose LeaderStart is
     /// applied. Those that are not applied by now never will be. They are answered as not appended, and Synod
     /// does not send them again.
-    pub(crate) fn settle_before(&mut self, shared: &mut Shared, ballot: Ballot) {
+    pub(crate) fn resolve_earlier_ballots(&mut self, shared: &mut Shared, ballot: Ballot) {
         let settled = |own: &OwnCommand| match own.stage {
             Stage::Queued | Stage::Waiting(_) => false,
             Stage::Forwarded { ballot: under, .. } | Stage::Proposed(under) => under < ballot,
@@ -272,18 +272,18 @@ impl Node {
         let adding = proposer.pending_change.as_ref().map(|pending| pending.entry.change.member());
         let members = self.shared.state().configurations.latest().members.keys().copied().chain(adding);
         let level = settings.format_level;
-        let mut behind = members.filter(|member| !self.reads_level(now, *member, level));
+        let mut behind = members.filter(|member| !self.member_supports_level(now, *member, level));
         behind.next().map(|member| Rejection::NotEveryMember { member, level })
     }
 
     /// Whether `member` has recently told this leader that it can read `level`.
-    pub(crate) fn reads_level(&self, now: Instant, member: MemberId, level: u32) -> bool {
+    pub(crate) fn member_supports_level(&self, now: Instant, member: MemberId, level: u32) -> bool {
         if member == self.shared.me {
             return self.readable_level >= level;
         }
         let progress = self.proposer.as_ref().and_then(|proposer| proposer.progress.get(&member));
         let is_recent = |span: Duration| span < self.shared.settings().timeout;
-        progress.is_some_and(|p| p.format_level >= level && p.silent_for(now).is_some_and(is_recent))
+        progress.is_some_and(|p| p.format_level >= level && p.time_since_response(now).is_some_and(is_recent))
     }
 
     /// Passes queued commands to the leader, on whatever member it is. They are held while no leader is known or
@@ -328,7 +328,7 @@ impl Node {
     /// log.
     pub(crate) fn reject_unreadable(&mut self, slot: Slot, commands: Vec<Command>) {
         for Command { origin, .. } in commands {
-            self.shared.notice(Notice::NotProposed { slot });
+            self.shared.emit_notice(Notice::NotProposed { slot });
             self.reject_queued(origin, Rejection::Unreadable);
         }
     }
@@ -364,13 +364,13 @@ impl Node {
             return self.shared.send(member, ForwardReply { request, incarnation, ballot, outcome });
         }
         if origin.incarnation == self.shared.incarnation {
-            self.appends.note_request_taken(origin.request);
+            self.appends.note_request_accepted(origin.request);
             self.appends.complete(&mut self.shared, origin.request, result.map_err(Rejection::from));
         }
     }
 
     /// Returns the queue of an ended leadership to its senders, since it was never proposed.
-    pub(crate) fn return_queue(&mut self, ballot: Ballot, queue: Queue) {
+    pub(crate) fn return_queued_commands(&mut self, ballot: Ballot, queue: Queue) {
         for QueuedCommand { command, forwarded } in queue.into_commands() {
             if forwarded {
                 self.reject_forward(command.origin, ballot, "leadership moved");

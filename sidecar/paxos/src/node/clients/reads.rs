@@ -75,7 +75,7 @@ impl Reads {
     }
 
     /// Retries a request whose leader has changed, or that is unanswered for too long.
-    pub(crate) fn beat(&mut self, shared: &Shared, now: Instant, leader: Option<Ballot>) {
+    pub(crate) fn retry_if_stale(&mut self, shared: &Shared, now: Instant, leader: Option<Ballot>) {
         let Some((_, sent, ballot)) = self.outstanding else { return };
         let timeout = shared.settings().heartbeat * 3;
         if leader != Some(ballot) || (ballot.member != shared.me && now.since(sent) >= timeout) {
@@ -88,13 +88,13 @@ impl Reads {
             return;
         }
         match reply.slot {
-            Some(slot) => self.note_point(shared, slot),
+            Some(slot) => self.note_read_point(shared, slot),
             None => self.retry(),
         }
     }
 
     /// Makes the reads of the answered request wait until `point` is applied.
-    pub(crate) fn note_point(&mut self, shared: &mut Shared, point: Slot) {
+    pub(crate) fn note_read_point(&mut self, shared: &mut Shared, point: Slot) {
         if let Some((_, outstanding, _)) = self.outstanding.take() {
             self.known = Some((point, outstanding));
         }
@@ -111,7 +111,7 @@ impl Reads {
 
     /// Answers the reads whose read point is applied.
     pub(crate) fn complete_ready(&mut self, shared: &mut Shared) {
-        if shared.chains.differs() && !mutant!(ChainNotCompared) {
+        if shared.chains.has_diverged() && !mutant!(ChainNotCompared) {
             return;
         }
         let index = shared.system.as_ref().map(|s| s.last_index).unwrap_or_default();
@@ -181,7 +181,7 @@ impl Node {
             // The lease was checked after the reads arrived, so no other leader can have got anything chosen
             // by now.
             self.reads.under_lease += 1;
-            self.reads.note_point(&mut self.shared, point);
+            self.reads.note_read_point(&mut self.shared, point);
         } else {
             proposer.queue_read(point, Reader::Own);
         }

@@ -29,10 +29,10 @@ struct Suspicion {
 /// Divisor of the heartbeat interval that gives the longest random delay of a first pre-vote. All peers of a
 /// killed process notice within milliseconds, and with the delay the first usually pre-votes before the
 /// others begin.
-const STAGGER: u32 = 8;
+const PRE_VOTE_JITTER_DIVISOR: u32 = 8;
 /// Divisor of the heartbeat interval that gives the pause after a first pre-vote without a quorum. The pause
 /// doubles each time, up to an election timeout.
-const FIRST_PAUSE: u32 = 4;
+const FIRST_RETRY_DIVISOR: u32 = 4;
 
 impl FailureEvidence {
     pub(crate) fn none() -> FailureEvidence {
@@ -55,12 +55,12 @@ impl FailureEvidence {
     }
 
     /// Whether the last heard leader appears to be gone.
-    pub(crate) fn is_present(&self) -> bool {
+    pub(crate) fn is_leader_suspected(&self) -> bool {
         self.suspicion.is_some()
     }
 
     /// When a pre-vote is due because of evidence.
-    pub(crate) fn due(&self) -> Option<Instant> {
+    pub(crate) fn pre_vote_deadline(&self) -> Option<Instant> {
         self.suspicion.and_then(|suspicion| suspicion.due)
     }
 
@@ -72,8 +72,9 @@ impl FailureEvidence {
             return;
         }
         // Give a candidate that was promised since then a chance.
-        let due = (promised <= leader).then(|| now.after(shared.random.up_to(heartbeat / STAGGER)));
-        self.suspicion = Some(Suspicion { ballot: leader, due, pause: heartbeat / FIRST_PAUSE });
+        let due = (promised <= leader)
+            .then(|| now.after(shared.random.duration_up_to(heartbeat / PRE_VOTE_JITTER_DIVISOR)));
+        self.suspicion = Some(Suspicion { ballot: leader, due, pause: heartbeat / FIRST_RETRY_DIVISOR });
     }
 
     /// Schedules the pre-vote after one that is due now. If the dead leader has a lease, it is repeated once
@@ -81,10 +82,10 @@ impl FailureEvidence {
     fn schedule_retry(&mut self, shared: &mut Shared, now: Instant, lease: Option<Duration>) {
         let Some(suspicion) = &mut self.suspicion else { return };
         if let Some(wait) = lease {
-            let stagger = shared.settings().heartbeat / STAGGER;
-            suspicion.due = Some(now.after(wait + shared.random.up_to(stagger)));
+            let stagger = shared.settings().heartbeat / PRE_VOTE_JITTER_DIVISOR;
+            suspicion.due = Some(now.after(wait + shared.random.duration_up_to(stagger)));
         } else {
-            let again = now.after(suspicion.pause + shared.random.up_to(suspicion.pause));
+            let again = now.after(suspicion.pause + shared.random.duration_up_to(suspicion.pause));
             suspicion.due = (suspicion.pause < shared.settings().timeout).then_some(again);
             suspicion.pause *= 2;
         }
@@ -92,10 +93,10 @@ impl FailureEvidence {
 
     /// Postpones this member's pre-vote by a heartbeat interval, because it is willing to promise to another
     /// candidate.
-    pub(crate) fn postpone(&mut self, shared: &mut Shared, now: Instant) {
+    pub(crate) fn postpone_pre_vote(&mut self, shared: &mut Shared, now: Instant) {
         let heartbeat = shared.settings().heartbeat;
         if let Some(due) = self.suspicion.as_mut().and_then(|suspicion| suspicion.due.as_mut()) {
-            *due = now.after(heartbeat + shared.random.up_to(heartbeat)).max(*due);
+            *due = now.after(heartbeat + shared.random.duration_up_to(heartbeat)).max(*due);
         }
     }
 
@@ -117,10 +118,10 @@ impl Node {
 
     /// Starts a pre-vote because of failure evidence, if this member may campaign now.
     pub(crate) fn pre_vote_on_evidence(&mut self, now: Instant) {
-        let lease = self.lease_wait(now, self.shared.me, None);
+        let lease = self.remaining_lease_wait(now, self.shared.me, None);
         self.election.evidence.schedule_retry(&mut self.shared, now, lease);
         if self.proposer.is_none() && self.may_campaign(now, None) {
-            self.pre_vote(now);
+            self.start_pre_vote(now);
         }
     }
 }

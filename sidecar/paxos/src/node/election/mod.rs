@@ -53,7 +53,7 @@ const STOP_BAN_DURATION: Duration = Duration::from_secs(120);
 /// other member that could lead would have started an election.
 const STOP_BAN_TIMEOUTS: u32 = 4;
 /// Number of silent heartbeat intervals after which commands are held instead of being sent to the leader.
-const SILENT_HEARTBEATS: u32 = 3;
+const MAX_MISSED_HEARTBEATS: u32 = 3;
 
 /// This member's pre-vote, and who is willing to promise.
 #[derive(Debug)]
@@ -86,7 +86,7 @@ impl Election {
 impl Node {
     pub(crate) fn reset_election_timer(&mut self, now: Instant) {
         let timeout = self.shared.settings().timeout;
-        self.election.deadline = now.after(timeout + self.shared.random.up_to(timeout));
+        self.election.deadline = now.after(timeout + self.shared.random.duration_up_to(timeout));
     }
 
     /// Records a leader's Accept or heartbeat at `ballot` >= promised. Only a leader with a quorum counts as
@@ -123,18 +123,19 @@ impl Node {
     /// candidates would interrupt each other forever.
     pub(crate) fn note_promise_in_transit(&mut self, now: Instant, ballot: Ballot, bytes: usize) {
         if ballot == self.promised {
-            let until = now.after(self.shared.settings().timeout + self.shared.bounds.transit(bytes));
+            let until =
+                now.after(self.shared.settings().timeout + self.shared.bounds.max_transit_time(bytes));
             self.election.promise_in_transit = Some((ballot, until));
             if !mutant!(LongPromiseOvertaken) {
-                self.wait_for_promise(now, bytes);
+                self.postpone_campaign_for_promise(now, bytes);
             }
         }
     }
 
     /// Postpones the next campaign while `bytes` of a promise are in transit, perhaps on a slow link.
-    pub(crate) fn wait_for_promise(&mut self, now: Instant, bytes: usize) {
+    pub(crate) fn postpone_campaign_for_promise(&mut self, now: Instant, bytes: usize) {
         self.reset_election_timer(now);
-        self.election.deadline = self.election.deadline.after(self.shared.bounds.transit(bytes));
+        self.election.deadline = self.election.deadline.after(self.shared.bounds.max_transit_time(bytes));
     }
 
     /// Whether a promise is in transit in chunks: from this member to the candidate that it promised, or to
@@ -147,7 +148,7 @@ impl Node {
     /// Whether a leader was heard within an election timeout, without later evidence that it is gone.
     fn has_recent_leader(&self, now: Instant) -> bool {
         now.since(self.election.heard) < self.shared.settings().timeout
-            && !self.election.evidence.is_present()
+            && !self.election.evidence.is_leader_suspected()
     }
 
     /// Records that this member's pod is about to stop, so that it leaves campaigning to others for a while.
@@ -168,7 +169,7 @@ impl Node {
     /// Whether the leader appears able to take commands. A command that is sent to a dead leader is settled only by
     /// the next LeaderStart, whereas a held command can go to the next leader.
     pub(crate) fn is_leader_reachable(&self, now: Instant, leader: Ballot) -> bool {
-        let silence = self.shared.settings().heartbeat * SILENT_HEARTBEATS;
+        let silence = self.shared.settings().heartbeat * MAX_MISSED_HEARTBEATS;
         let is_silent = now.since(self.election.last_contact) >= silence;
         // A superseded leader may still send heartbeats, but its batches are void.
         let is_able = self.shared.connected.contains(&leader.member) && !self.is_superseded(leader);
@@ -180,8 +181,8 @@ impl Node {
     pub(crate) fn may_campaign(&self, now: Instant, leader_transfer: Option<Ballot>) -> bool {
         self.is_active()
             && !self.is_campaign_banned(now)
-            && self.rows.damaged().is_empty()
-            && self.lease_wait(now, self.shared.me, leader_transfer).is_none()
+            && self.rows.damaged_slots().is_empty()
+            && self.remaining_lease_wait(now, self.shared.me, leader_transfer).is_none()
             && self.shared.system.as_ref().is_some_and(|s| {
                 s.applied == self.shared.chosen_through
                     && s.configurations.at(self.shared.chosen_through.next()).is_voter(self.shared.me)
@@ -203,11 +204,11 @@ impl Node {
             return;
         }
         self.forget_leader();
-        self.pre_vote(now);
+        self.start_pre_vote(now);
     }
 
     /// Asks whether the quorums that phase 1 needs would promise.
-    pub(crate) fn pre_vote(&mut self, now: Instant) {
+    pub(crate) fn start_pre_vote(&mut self, now: Instant) {
         self.election.last_pre_vote += 1;
         let id = self.election.last_pre_vote;
         self.election.pre_vote = Some(PreVoteTally { id, willing: BTreeSet::from([self.shared.me]) });
@@ -246,10 +247,10 @@ impl Node {
             return;
         }
         let transferred = leader_transfer.is_some() && leader_transfer == self.election.leader;
-        let heard = !transferred && (self.has_recent_leader(now) || self.leads_with_quorum(now));
-        let leased = self.lease_wait(now, from, leader_transfer).is_some();
+        let heard = !transferred && (self.has_recent_leader(now) || self.has_responsive_quorum(now));
+        let leased = self.remaining_lease_wait(now, from, leader_transfer).is_some();
         let promise_in_transit = self.is_promise_in_transit(now) && !mutant!(LongPromiseInterrupted);
-        let is_intact = self.rows.damaged().is_empty() && !self.has_lost(first);
+        let is_intact = self.rows.damaged_slots().is_empty() && !self.has_lost_row_from(first);
         let willing = !heard && !leased && !promise_in_transit && ballot > self.promised && is_intact;
         // Do not report slots whose rows this member has lost: a candidate would wait for them before it
         // campaigns.
@@ -257,7 +258,7 @@ impl Node {
             self.row_repair.slots().first().map_or(self.shared.chosen_through, |lost| lost.previous());
         let (promised, chosen_through) = (self.promised, reported);
         if willing && first > self.shared.chosen_through {
-            self.election.evidence.postpone(&mut self.shared, now);
+            self.election.evidence.postpone_pre_vote(&mut self.shared, now);
         }
         self.shared.send(from, PreVoteReply { id, willing, promised, chosen_through });
     }
@@ -277,7 +278,7 @@ impl Node {
             self.election.pre_vote = None;
             self.catch_up.request(&mut self.shared, now, self.election.leader, Some(from));
             let pause = self.shared.settings().heartbeat;
-            self.election.deadline = now.after(pause + self.shared.random.up_to(pause));
+            self.election.deadline = now.after(pause + self.shared.random.duration_up_to(pause));
         } else if willing {
             pre_vote.willing.insert(from);
             self.count_pre_vote(now);
@@ -301,16 +302,18 @@ impl Node {
         }
         let ballot = self.next_ballot();
         self.election.note_round(ballot.round);
-        self.promise(now, ballot);
-        self.shared.notice(Notice::Campaigning(ballot));
+        self.raise_promise(now, ballot);
+        self.shared.emit_notice(Notice::Campaigning(ballot));
         let from = self.shared.chosen_through.next();
         self.proposer = Some(Proposer::new(ballot, from, leader_transfer, now));
-        self.shared.disk.gate(Gated::OwnPromise(ballot));
+        self.shared.disk.defer_until_durable(Gated::OwnPromise(ballot));
         for voter in self.phase_one_voters() {
             if mutant!(PrepareBeforeSync) {
                 self.shared.emit(voter, Prepare { ballot, from, leader_transfer });
             }
-            self.shared.disk.gate(Gated::Send(voter, Prepare { ballot, from, leader_transfer }.into()));
+            self.shared
+                .disk
+                .defer_until_durable(Gated::Send(voter, Prepare { ballot, from, leader_transfer }.into()));
         }
     }
 
@@ -328,12 +331,12 @@ impl Node {
     pub(crate) fn step_down(&mut self, why: &'static str) {
         let Some(proposer) = self.proposer.take() else { return };
         if proposer.is_leading() {
-            self.shared.notice(Notice::SteppedDown { ballot: proposer.ballot, why });
+            self.shared.emit_notice(Notice::SteppedDown { ballot: proposer.ballot, why });
         }
         if self.election.leader == Some(proposer.ballot) {
             self.forget_leader();
         }
-        self.return_queue(proposer.ballot, proposer.queue);
+        self.return_queued_commands(proposer.ballot, proposer.queue);
         self.reject_leader_reads(proposer.reads);
         self.fail_pending_change(proposer.pending_change);
     }

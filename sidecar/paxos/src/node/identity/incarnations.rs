@@ -32,7 +32,7 @@ impl Successors {
     }
 
     /// The nonce that this incarnation of a peer must echo before its votes count; `None` if they count.
-    pub(crate) fn challenge(&self, from: MemberId, incarnation: Incarnation) -> Option<u64> {
+    pub(crate) fn pending_nonce(&self, from: MemberId, incarnation: Incarnation) -> Option<u64> {
         let successor =
             self.0.get(&from).filter(|known| incarnation < known.incarnation && !known.is_copy)?;
         Some(!successor.nonce)
@@ -40,7 +40,7 @@ impl Successors {
 
     /// Records a `Welcome`.
     pub(crate) fn note_welcome(&mut self, from: MemberId, incarnation: Incarnation, nonce: u64) {
-        if self.challenge(from, incarnation) == Some(nonce) {
+        if self.pending_nonce(from, incarnation) == Some(nonce) {
             self.0.entry(from).and_modify(|successor| successor.is_copy = true);
         }
     }

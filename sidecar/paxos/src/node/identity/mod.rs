@@ -80,7 +80,7 @@ impl Handshake {
     }
 
     /// Starts the wait for voters that do not answer again.
-    fn wait_again(&mut self, now: Instant) {
+    fn restart_wait(&mut self, now: Instant) {
         (self.began, self.has_waited) = (now, false);
     }
 }
@@ -94,7 +94,7 @@ impl Node {
             let missing = self.shared.chosen_through.0 + 1..=chosen_through.0;
             for slot in missing.map(Slot).filter(|slot| !rows.contains_key(slot)) {
                 self.rows.add_damaged(slot);
-                self.shared.notice(Notice::Damaged { slot, from: None });
+                self.shared.emit_notice(Notice::Damaged { slot, from: None });
             }
         }
         for (slot, mut row) in rows {
@@ -105,7 +105,7 @@ impl Node {
                 if !mutant!(DamagedReadAsEmpty) {
                     self.rows.add_damaged(slot);
                 }
-                self.shared.notice(Notice::Damaged { slot, from: None });
+                self.shared.emit_notice(Notice::Damaged { slot, from: None });
                 continue;
             }
             row.chosen |= slot <= chosen_through;
@@ -146,7 +146,7 @@ impl Node {
             (None, Ok(())) => {
                 self.adopt_genesis(genesis);
                 self.lifecycle = MemberState::Joining;
-                self.handshake.wait_again(self.clock);
+                self.handshake.restart_wait(self.clock);
                 for peer in self.shared.connected.clone() {
                     self.send_hello(peer);
                 }
@@ -179,7 +179,7 @@ impl Node {
 
     fn reply_when_durable(&mut self, request: RequestId, outcome: Result<AdminOutcome, Rejection>) {
         match outcome {
-            Ok(outcome) => self.shared.disk.gate(Gated::Admin(request, outcome)),
+            Ok(outcome) => self.shared.disk.defer_until_durable(Gated::Admin(request, outcome)),
             Err(_) => self.shared.output(Output::AdminReply { request, outcome }),
         }
     }
@@ -193,9 +193,9 @@ impl Node {
     }
 
     /// Whether a message is dropped because its sender has restarted since, or may have.
-    pub fn is_stale(&self, from: MemberId, counters: Counters, message: &Message) -> bool {
+    pub fn is_from_stale_incarnation(&self, from: MemberId, counters: Counters, message: &Message) -> bool {
         let is_superseded = counters.incarnation < self.peers.of(from).incarnation;
-        let is_challenged = || self.handshake.successors.challenge(from, counters.incarnation).is_some();
+        let is_challenged = || self.handshake.successors.pending_nonce(from, counters.incarnation).is_some();
         // Answer a Hello whatever its counters are: it may be from a disk that was restored from an old copy.
         (is_superseded || message.is_gated() && is_challenged())
             && !matches!(message, Message::Hello(_))
@@ -205,10 +205,10 @@ impl Node {
     /// Records the sender's counters, if it has passed its handshake: until then it may be a copy of a member that
     /// is still running. Returns false if the message is from an earlier incarnation and must be dropped.
     pub(crate) fn note_counters(&mut self, from: MemberId, counters: Counters, message: &Message) -> bool {
-        if self.is_stale(from, counters, message) {
+        if self.is_from_stale_incarnation(from, counters, message) {
             let is_superseded = counters.incarnation < self.peers.of(from).incarnation;
-            let challenge = self.handshake.successors.challenge(from, counters.incarnation);
-            self.report_dropped(from, challenge.filter(|_| !is_superseded));
+            let challenge = self.handshake.successors.pending_nonce(from, counters.incarnation);
+            self.notify_message_dropped(from, challenge.filter(|_| !is_superseded));
             return false;
         }
         let successors = &mut self.handshake.successors;
@@ -217,7 +217,7 @@ impl Node {
             Message::Welcome(welcome) => successors.note_welcome(from, counters.incarnation, welcome.nonce),
             _ => {}
         }
-        if message.proves_handshake() || mutant!(UnconfirmedPeerRemembered) {
+        if message.implies_completed_handshake() || mutant!(UnconfirmedPeerRemembered) {
             self.peers.remember(&mut self.shared, from, counters);
         }
         true
@@ -226,14 +226,14 @@ impl Node {
     /// Tells a peer that its message is dropped, at most once per heartbeat interval: with the incarnation that
     /// has superseded it, or with a challenge to prove that it is running. If the message was only late, the newer
     /// incarnation gets this, and nothing follows.
-    fn report_dropped(&mut self, to: MemberId, challenge: Option<u64>) {
+    fn notify_message_dropped(&mut self, to: MemberId, challenge: Option<u64>) {
         if let Some(genesis) = &self.genesis
             && self.handshake.superseded.insert(to)
         {
             let genesis = genesis.digest();
             match challenge {
                 Some(nonce) => self.send_after_genesis(to, Hello { nonce, genesis, needs_genesis: false }),
-                None => self.send_after_genesis(to, self.welcome(to, 0, genesis)),
+                None => self.send_after_genesis(to, self.build_welcome(to, 0, genesis)),
             }
         }
     }
@@ -245,7 +245,7 @@ impl Node {
     }
 
     /// Records the counters that peer `from` has seen.
-    pub(crate) fn note_gossip(&mut self, from: MemberId, gossip: &[(MemberId, Counters)]) {
+    pub(crate) fn record_gossiped_counters(&mut self, from: MemberId, gossip: &[(MemberId, Counters)]) {
         for &(member, counters) in gossip {
             if member == self.shared.me {
                 self.fence_if_behind(from, counters);
@@ -255,12 +255,12 @@ impl Node {
         }
     }
 
-    fn wants_handshake(&self) -> bool {
+    fn needs_handshake(&self) -> bool {
         matches!(self.lifecycle, MemberState::Recovering | MemberState::Joining)
     }
 
     pub(crate) fn send_hello(&mut self, to: MemberId) {
-        if !self.wants_handshake() || self.shared.cluster.is_none() {
+        if !self.needs_handshake() || self.shared.cluster.is_none() {
             return;
         }
         let digest = self.genesis.as_ref().map(Genesis::digest).or(self.joined.map(|(_, digest)| digest));
@@ -273,9 +273,11 @@ impl Node {
     /// Sends a message that tells a peer that this member holds the genesis. Before that is on disk, the message waits
     /// for it: a crash would make it false, and the peer may vote because of it.
     fn send_after_genesis(&mut self, to: MemberId, message: impl Into<Message>) {
-        if self.lifecycle == MemberState::Joining && self.genesis.is_some() && !self.shared.disk.is_settled()
+        if self.lifecycle == MemberState::Joining
+            && self.genesis.is_some()
+            && !self.shared.disk.is_fully_durable()
         {
-            self.shared.disk.gate(Gated::Send(to, message.into()));
+            self.shared.disk.defer_until_durable(Gated::Send(to, message.into()));
         } else {
             self.shared.send(to, message);
         }
@@ -288,7 +290,7 @@ impl Node {
         // The members whose responses are needed may have changed: a recovering member learns newer
         // configurations.
         self.try_activate();
-        if !self.wants_handshake() {
+        if !self.needs_handshake() {
             return;
         }
         let mut peers = self.handshake.joining_peers.clone();
@@ -321,11 +323,11 @@ impl Node {
             self.handshake.agreed.insert(from);
             self.try_activate();
         }
-        let welcome = Welcome { full_genesis, ..self.welcome(from, nonce, digest) };
+        let welcome = Welcome { full_genesis, ..self.build_welcome(from, nonce, digest) };
         self.send_after_genesis(from, welcome);
     }
 
-    fn welcome(&self, to: MemberId, nonce: u64, genesis: Digest) -> Welcome {
+    fn build_welcome(&self, to: MemberId, nonce: u64, genesis: Digest) -> Welcome {
         Welcome {
             nonce,
             remembered: self.peers.of(to),
@@ -367,7 +369,7 @@ impl Node {
             return;
         }
         self.fence_if_behind(from, remembered);
-        self.note_gossip(from, &welcome.gossip);
+        self.record_gossiped_counters(from, &welcome.gossip);
         self.note_voter_state(from, &welcome);
         self.handshake.agreed.insert(from);
         self.handshake.responders.insert(from);
@@ -377,8 +379,10 @@ impl Node {
     /// Fences this member if a live peer remembers higher counters than this disk shows. The disk was then
     /// restored from an old copy and has forgotten promises, so it must never vote again.
     fn fence_if_behind(&mut self, by: MemberId, remembered: Counters) {
-        let own =
-            Counters { incarnation: self.shared.incarnation, written: self.shared.disk.durable_written() };
+        let own = Counters {
+            incarnation: self.shared.incarnation,
+            written: self.shared.disk.durable_write_counter(),
+        };
         let is_behind = remembered.incarnation > own.incarnation || remembered.written > own.written;
         let is_inactive =
             matches!(self.lifecycle, MemberState::Fenced(_) | MemberState::Halted(_) | MemberState::Removed);
@@ -395,7 +399,7 @@ impl Node {
             own.incarnation, own.written, remembered.incarnation, remembered.written
         );
         self.shared.disk.write(Write::Fenced(why.clone()));
-        self.shared.notice(Notice::Fenced(why.clone()));
+        self.shared.emit_notice(Notice::Fenced(why.clone()));
         self.lifecycle = MemberState::Fenced(why);
         self.deactivate("fenced");
     }
@@ -409,7 +413,7 @@ impl Node {
             self.confirm_genesis();
             self.lifecycle = MemberState::Recovering;
             // The peer that remembers the highest counters of this disk may be slower than a quorum.
-            self.handshake.wait_again(self.clock);
+            self.handshake.restart_wait(self.clock);
             self.try_activate();
         }
     }
@@ -464,7 +468,7 @@ impl Node {
         let campaigns = matches!(message, Message::PreVote(_) | Message::Prepare(_));
         let configurations = &self.shared.state().configurations;
         campaigns
-            && configurations.removed_in(from).is_some()
+            && configurations.removal_slot(from).is_some()
             && configurations.from(self.shared.chosen_through.next()).all(|c| !c.is_voter(from))
     }
 
@@ -480,12 +484,12 @@ impl Node {
     /// Retires this member: the prefix in which it voted is safe without it. Only an applied entry that
     /// removes this very id creates a tombstone.
     pub(crate) fn handle_retire(&mut self, Retire { version, slot }: Retire) {
-        if self.shared.state().configurations.removed_in(self.shared.me) != Some(slot) {
+        if self.shared.state().configurations.removal_slot(self.shared.me) != Some(slot) {
             return;
         }
         self.shared.disk.write(Write::Tombstone { version, slot });
         self.lifecycle = MemberState::Removed;
-        self.shared.notice(Notice::Removed);
+        self.shared.emit_notice(Notice::Removed);
         self.deactivate("removed");
     }
 

@@ -16,7 +16,7 @@ use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::string::String;
 use alloc::vec::Vec;
 
-/// How far an unreadable record is settled.
+/// Progress of the recovery from an unreadable WAL record.
 #[derive(Debug)]
 pub(crate) enum Undecided {
     /// The member collects what each other voter holds.
@@ -37,10 +37,10 @@ pub(crate) struct VoterState {
 
 impl Node {
     /// Handles the durable `undecided` flag at startup.
-    pub(crate) fn start_undecided(&mut self) {
+    pub(crate) fn begin_wal_recovery(&mut self) {
         if self.genesis_confirmed && !mutant!(UndecidedIgnored) {
             self.undecided = Some(Undecided::Polling(BTreeMap::new()));
-            self.shared.notice(Notice::Undecided);
+            self.shared.emit_notice(Notice::Undecided);
         } else {
             // A member that has not confirmed its genesis has never promised or voted.
             self.shared.disk.write(Write::Undecided(false));
@@ -54,7 +54,7 @@ impl Node {
         // After a LeaderStart, no value is chosen under a lower ballot (docs: decisions/0002).
         let floor = started.map(|(_, ballot)| ballot).filter(|ballot| *ballot <= self.promised);
         let row = self.rows.all().rfind(|row| row.chosen || Some(row.ballot) >= floor);
-        let slots = row.map(|row| row.slot).into_iter().chain(self.rows.damaged().last().copied());
+        let slots = row.map(|row| row.slot).into_iter().chain(self.rows.damaged_slots().last().copied());
         slots.fold(self.shared.chosen_through, Slot::max)
     }
 
@@ -90,7 +90,7 @@ impl Node {
         let ballot = responses.values().map(|state| state.promised).fold(self.promised, Ballot::max);
         let last_slot = responses.values().map(|state| state.last_slot).max().unwrap_or_default();
         if ballot > self.promised {
-            self.promise(self.clock, ballot);
+            self.raise_promise(self.clock, ballot);
         }
         // The forgotten promise may have been this member's own next ballot, which must not be used twice.
         self.election.note_round(ballot.round + 1);
@@ -100,21 +100,21 @@ impl Node {
 
     /// Clears the flag once every slot in which a forgotten vote could matter is applied, or a later leader has
     /// recovered the log.
-    pub(crate) fn try_decide(&mut self) {
+    pub(crate) fn try_clear_undecided(&mut self) {
         let Some(Undecided::Bounded { ballot, last_slot }) = self.undecided else { return };
         let recovered = self.shared.state().newest_leader().is_some_and(|(_, started)| started > ballot);
         if recovered || self.shared.chosen_through >= last_slot {
             self.undecided = Some(Undecided::Clearing);
             self.shared.disk.write(Write::Undecided(false));
-            self.shared.disk.gate(Gated::Decided);
+            self.shared.disk.defer_until_durable(Gated::Decided);
         }
     }
 
     /// Ends the state: the learnt rows are durable, so a promise shows them.
-    pub(crate) fn note_decided(&mut self) {
+    pub(crate) fn finish_wal_recovery(&mut self) {
         self.undecided = None;
         let alone = self.phase_one_voters().is_empty();
-        self.shared.notice(Notice::Decided { alone });
+        self.shared.emit_notice(Notice::Decided { alone });
     }
 
     /// The voters that this member waits for, with their names; `None` unless it is undecided.

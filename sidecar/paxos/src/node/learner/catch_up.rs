@@ -11,7 +11,7 @@ use crate::types::{Ballot, Instant, MemberId, Slot};
 use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
 
-/// What this member knows about slots that it does not have.
+/// The state of catch-up: the chosen slots that this member lacks.
 #[derive(Debug, Default)]
 pub(crate) struct CatchUp {
     /// The highest chosen prefix that was reported, and the one that each member reported.
@@ -63,7 +63,7 @@ impl CatchUp {
     }
 
     /// Whether this member has, since it started, reached what a leader or peer reported to be chosen.
-    pub(crate) fn caught_up_once(&self) -> bool {
+    pub(crate) fn has_ever_caught_up(&self) -> bool {
         self.caught_up_once
     }
 
@@ -80,7 +80,7 @@ impl CatchUp {
 
     /// Requests missing slots. A short gap first gets a heartbeat interval, since its Accepts may still be in
     /// transit; a gap wider than the window does not. `has_leader` says whether this member follows a leader.
-    fn beat(&mut self, shared: &mut Shared, now: Instant, leader: Option<Ballot>, has_leader: bool) {
+    fn tick(&mut self, shared: &mut Shared, now: Instant, leader: Option<Ballot>, has_leader: bool) {
         if self.known <= shared.chosen_through {
             self.caught_up_once |= has_leader;
             (self.outstanding, self.next) = (None, None);
@@ -91,7 +91,7 @@ impl CatchUp {
             return self.request_more(shared, now, leader);
         }
         self.idle_beats += 1;
-        let timeout = shared.settings().heartbeat * 3 + shared.bounds.transit(self.last_part_bytes);
+        let timeout = shared.settings().heartbeat * 3 + shared.bounds.max_transit_time(self.last_part_bytes);
         let waiting = self.outstanding.is_some_and(|(_, at)| now.since(at) < timeout);
         if !waiting && (self.is_far_behind(shared) || self.idle_beats >= 2) {
             self.request(shared, now, leader, None);
@@ -160,25 +160,25 @@ impl CatchUp {
 }
 
 impl Node {
-    pub(crate) fn beat_catch_up(&mut self, now: Instant) {
+    pub(crate) fn tick_catch_up(&mut self, now: Instant) {
         if self.shared.system.is_none() {
             return;
         }
-        self.row_repair.beat(&mut self.shared, now, &mut self.catch_up);
+        self.row_repair.tick(&mut self.shared, now, &mut self.catch_up);
         let leader = self.election.leader;
         let has_leader = leader.is_some() && self.is_active();
-        self.catch_up.beat(&mut self.shared, now, leader, has_leader);
+        self.catch_up.tick(&mut self.shared, now, leader, has_leader);
     }
 
     /// Requests more of what is missing, as far as the disk keeps up.
-    pub(crate) fn learn_more(&mut self, now: Instant) {
+    pub(crate) fn continue_catch_up(&mut self, now: Instant) {
         self.row_repair.fetch_more(&mut self.shared, now, &mut self.catch_up);
         self.catch_up.request_more(&mut self.shared, now, self.election.leader);
     }
 
     /// Requests at once what a new leader knows to be chosen and does not propose again. `slot` is that of an Accept
     /// under its `ballot`, which arrive in order: if this is the first, none for an earlier slot follows.
-    pub(crate) fn learn_before(&mut self, now: Instant, slot: Slot, ballot: Ballot, through: Slot) {
+    pub(crate) fn request_chosen_before(&mut self, now: Instant, slot: Slot, ballot: Ballot, through: Slot) {
         let next = self.shared.chosen_through.next();
         if next > through || next >= slot || self.catch_up.outstanding.is_some() {
             return;
@@ -195,16 +195,19 @@ impl Node {
         if self.views.is_serving_learn(from) {
             return;
         }
-        if slot <= self.shared.trim_through || slot > self.shared.chosen_through.min(self.readable_by(from)) {
+        if slot <= self.shared.trim_through
+            || slot > self.shared.chosen_through.min(self.last_slot_readable_by(from))
+        {
             return self.send_learned(now, from, request, Vec::new());
         }
-        self.serve_or_wait(now, from, CatchUpRequest::Rows(request));
+        self.serve_or_enqueue(now, from, CatchUpRequest::Rows(request));
     }
 
     /// The last slot that `member` may learn. A removed member gets the entry that removed it and the slots in which it
     /// still votes, and no later entry (docs: security.md, "Who is trusted").
-    fn readable_by(&self, member: MemberId) -> Slot {
-        let removed = self.shared.system.as_ref().and_then(|system| system.configurations.removed_in(member));
+    fn last_slot_readable_by(&self, member: MemberId) -> Slot {
+        let removed =
+            self.shared.system.as_ref().and_then(|system| system.configurations.removal_slot(member));
         match (removed, &self.genesis) {
             (Some(slot), Some(genesis)) => Slot(slot.0.saturating_add(u64::from(genesis.alpha))).previous(),
             _ => Slot(u64::MAX),
@@ -213,7 +216,7 @@ impl Node {
 
     /// Sends the rows of a view that are known to be chosen, from slot `from` up to the first gap.
     pub(crate) fn send_learned(&mut self, now: Instant, to: MemberId, request: LearnRequest, rows: Vec<Row>) {
-        let (from, through) = (request.from, request.through.min(self.readable_by(to)));
+        let (from, through) = (request.from, request.through.min(self.last_slot_readable_by(to)));
         let Some(cluster) = self.shared.cluster else { return };
         let (trim_through, chosen_through) = (self.shared.trim_through, self.shared.chosen_through);
         let mut next = from;
@@ -248,7 +251,7 @@ impl Node {
         let mut healed = false;
         for row in rows {
             if !row.chosen || !row.is_intact(cluster) {
-                self.shared.notice(Notice::Damaged { slot: row.slot, from: Some(from) });
+                self.shared.emit_notice(Notice::Damaged { slot: row.slot, from: Some(from) });
                 // Let the next member be asked for it.
                 gained = false;
                 break;
@@ -257,7 +260,7 @@ impl Node {
                 gained = false;
                 break;
             }
-            if self.shared.disk.excess_states() > self.shared.bounds.learn_backlog {
+            if self.shared.disk.excess_state_bytes() > self.shared.bounds.learn_backlog {
                 // A small part can have many snapshot points, each with a large snapshot. The rest is requested again.
                 break;
             }
@@ -266,7 +269,7 @@ impl Node {
                 // again.
                 let slot = row.slot;
                 self.shared.disk.write(Write::Row(row));
-                self.shared.notice(Notice::Healed { slot });
+                self.shared.emit_notice(Notice::Healed { slot });
                 healed = true;
                 continue;
             }
@@ -275,7 +278,7 @@ impl Node {
         self.note_peer_trimmed(trim_through);
         if healed {
             self.row_repair.note_received(from);
-            self.learn_more(now);
+            self.continue_catch_up(now);
         }
         if is_response && trim_through > self.shared.chosen_through {
             self.catch_up.outstanding = None;
@@ -284,7 +287,7 @@ impl Node {
             // Send the next request when this response has arrived, as long as the disk keeps up.
             self.catch_up.outstanding = None;
             self.catch_up.next = Some(from);
-            self.learn_more(now);
+            self.continue_catch_up(now);
         }
     }
 }

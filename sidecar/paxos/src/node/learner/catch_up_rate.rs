@@ -11,9 +11,9 @@ use alloc::collections::{BTreeMap, VecDeque};
 use core::time::Duration;
 
 /// Number of heartbeat intervals without an append after which appends count as stopped.
-const QUIET_BEATS: u32 = 2;
+const IDLE_HEARTBEATS: u32 = 2;
 /// How far serving may run ahead of its rate, to make up for late timers.
-const BURST: Duration = Duration::from_millis(20);
+const MAX_BURST: Duration = Duration::from_millis(20);
 /// Maximum number of retries that double the rate.
 const MAX_DOUBLINGS: u32 = 8;
 
@@ -67,7 +67,7 @@ impl RateLimiter {
 
     /// Whether this member has recently applied appends.
     fn is_busy(&self) -> bool {
-        self.quiet_beats < QUIET_BEATS
+        self.quiet_beats < IDLE_HEARTBEATS
     }
 
     pub(crate) fn note_applied(&mut self, bytes: usize, appends: bool) {
@@ -79,7 +79,7 @@ impl RateLimiter {
     }
 
     /// Ends a heartbeat interval, in which `sent` bytes of values were sent.
-    pub(crate) fn note_beat(&mut self, sent: u64) {
+    pub(crate) fn end_heartbeat_interval(&mut self, sent: u64) {
         self.appends = self.appends.midpoint(core::mem::take(&mut self.appended));
         self.load = self.load.midpoint(core::mem::take(&mut self.applied) + sent);
         self.quiet_beats = self.quiet_beats.saturating_add(1);
@@ -104,7 +104,7 @@ impl RateLimiter {
     }
 
     /// Removes the next request that may be served now.
-    fn next_due(&mut self, now: Instant) -> Option<(MemberId, CatchUpRequest)> {
+    fn pop_due_request(&mut self, now: Instant) -> Option<(MemberId, CatchUpRequest)> {
         if self.is_busy() && self.charged_until > now {
             return None;
         }
@@ -121,7 +121,7 @@ impl RateLimiter {
         bytes: usize,
     ) {
         if bytes > 0 {
-            self.served.insert(to, (request, now.after(bounds.transit(bytes))));
+            self.served.insert(to, (request, now.after(bounds.max_transit_time(bytes))));
         }
     }
 
@@ -131,7 +131,7 @@ impl RateLimiter {
     }
 
     /// Maximum size of a part, in bytes.
-    pub(crate) fn part_bytes(&self, bounds: &Bounds) -> usize {
+    pub(crate) fn max_part_bytes(&self, bounds: &Bounds) -> usize {
         let bytes = if self.is_busy() { bounds.small_chunk } else { bounds.chunk };
         self.max_part_bytes.map_or(bytes, |max_part_bytes| bytes.min(max_part_bytes))
     }
@@ -147,26 +147,26 @@ impl RateLimiter {
         let rate = shared.bounds.learn_rate.saturating_add(appends.saturating_mul(2));
         let rate = rate.saturating_mul(1 << retries.min(MAX_DOUBLINGS));
         let cost = (bytes as u64).saturating_mul(1_000_000_000) / rate;
-        let from = self.charged_until.max(Instant(now.0.saturating_sub(BURST.as_nanos() as u64)));
+        let from = self.charged_until.max(Instant(now.0.saturating_sub(MAX_BURST.as_nanos() as u64)));
         self.charged_until = from.after(Duration::from_nanos(cost));
     }
 }
 
 impl Node {
     /// Serves a request now, or queues it.
-    pub(crate) fn serve_or_wait(&mut self, now: Instant, to: MemberId, request: CatchUpRequest) {
+    pub(crate) fn serve_or_enqueue(&mut self, now: Instant, to: MemberId, request: CatchUpRequest) {
         if self.rate_limiter.add(now, to, request) {
-            self.serve_waiting(now);
+            self.serve_due_requests(now);
         }
     }
 
     /// Serves the waiting requests that are due.
-    pub(crate) fn serve_waiting(&mut self, now: Instant) {
-        while let Some((to, request)) = self.rate_limiter.next_due(now) {
+    pub(crate) fn serve_due_requests(&mut self, now: Instant) {
+        while let Some((to, request)) = self.rate_limiter.pop_due_request(now) {
             match request {
                 CatchUpRequest::Rows(request) => {
-                    let bytes = self.rate_limiter.part_bytes(&self.shared.bounds);
-                    self.views.open_learn(&mut self.shared, now, bytes, to, request);
+                    let bytes = self.rate_limiter.max_part_bytes(&self.shared.bounds);
+                    self.views.open_learn_view(&mut self.shared, now, bytes, to, request);
                 }
                 CatchUpRequest::Snapshot(request) => {
                     self.snapshots.send_part(&mut self.shared, &mut self.rate_limiter, now, to, request);
@@ -187,7 +187,7 @@ impl Node {
 
     /// Returns the member that a follower far behind should ask: the least busy of those with nearly the
     /// whole log. It is never this leader, which is busier than any of them.
-    pub(crate) fn source_for(&self, now: Instant, member: MemberId) -> Option<MemberId> {
+    pub(crate) fn catch_up_source_for(&self, now: Instant, member: MemberId) -> Option<MemberId> {
         let (proposer, shared) = (self.proposer.as_ref()?, &self.shared);
         let alpha = shared.state().configurations.alpha();
         let behind = proposer.progress.get(&member).map_or(Slot(0), |progress| progress.chosen_through);
@@ -199,7 +199,7 @@ impl Node {
             **other != member
                 && shared.connected.contains(other)
                 && progress.durable_through.0 + alpha >= shared.chosen_through.0
-                && progress.silent_for(now).is_some_and(|silent| silent < timeout)
+                && progress.time_since_response(now).is_some_and(|silent| silent < timeout)
         });
         others.min_by_key(|(other, progress)| (progress.load, **other)).map(|(other, _)| *other)
     }

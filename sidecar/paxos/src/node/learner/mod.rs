@@ -22,7 +22,7 @@ impl Node {
         if through <= self.shared.chosen_through {
             return;
         }
-        self.rows.note_chosen_through(ballot, through, self.shared.window());
+        self.rows.note_chosen_through(ballot, through, self.shared.accept_window());
         self.advance();
     }
 
@@ -47,7 +47,7 @@ impl Node {
                 self.lifecycle = MemberState::Halted(
                     "it cannot decode a chosen entry: run the version that wrote it, or a newer one".into(),
                 );
-                return self.shared.notice(Notice::Undecodable { slot });
+                return self.shared.emit_notice(Notice::Undecodable { slot });
             }
         };
         self.shared.chosen_through = slot;
@@ -92,8 +92,8 @@ impl Node {
             // Count the time since the last leader's newest batch, as far as this member saw it pass.
             proposer.last_batch_at = proposer.last_batch_at.or(self.log_time_seen);
             let epoch = self.shared.state().fencing_epoch();
-            self.shared.notice(Notice::Leading { ballot, epoch });
+            self.shared.emit_notice(Notice::Leading { ballot, epoch });
         }
-        self.appends.settle_before(&mut self.shared, ballot);
+        self.appends.resolve_earlier_ballots(&mut self.shared, ballot);
     }
 }

@@ -8,9 +8,9 @@ use crate::types::{Instant, MemberId, Slot};
 use alloc::collections::BTreeSet;
 
 /// Lost rows are requested together if at most this number of other rows is between them.
-const GAP: u64 = 8;
+const MAX_GAP_ROWS: u64 = 8;
 /// Maximum number of lost rows in one request. A response holds no more, and each request visits them all.
-const MAX_RUN: usize = 16_384;
+const MAX_ROWS_PER_REQUEST: usize = 16_384;
 /// Maximum number of times that a leader doubles its wait before it steps down because of a lost row.
 const MAX_DOUBLINGS: u32 = 8;
 
@@ -45,12 +45,12 @@ impl RowRepair {
     }
 
     /// The first and last of the next rows to request together. At least one row must be missing.
-    fn run(&self) -> (Slot, Slot) {
+    fn next_missing_range(&self) -> (Slot, Slot) {
         let first = self.slots.range(self.resume_at..).next().or(self.slots.first());
         let first = first.copied().unwrap_or_default();
         let mut last = first;
-        for slot in self.slots.range(first..).take(MAX_RUN) {
-            if slot.0 > last.0 + GAP {
+        for slot in self.slots.range(first..).take(MAX_ROWS_PER_REQUEST) {
+            if slot.0 > last.0 + MAX_GAP_ROWS {
                 break;
             }
             last = *slot;
@@ -59,7 +59,7 @@ impl RowRepair {
     }
 
     /// Requests rows once per heartbeat interval, unless a fetch is paused until this disk catches up.
-    pub(crate) fn beat(&mut self, shared: &mut Shared, now: Instant, catch_up: &mut CatchUp) {
+    pub(crate) fn tick(&mut self, shared: &mut Shared, now: Instant, catch_up: &mut CatchUp) {
         if self.next.is_none() {
             self.fetch(shared, now, catch_up, None);
         }
@@ -89,10 +89,10 @@ impl RowRepair {
         }
         self.since.get_or_insert(now);
         if self.failed_attempts >= shared.connected.len() {
-            let (_, through) = self.run();
+            let (_, through) = self.next_missing_range();
             (self.resume_at, self.failed_attempts) = (through.next(), 0);
         }
-        let (from, through) = self.run();
+        let (from, through) = self.next_missing_range();
         let turn = usize::try_from(catch_up.next_attempt() % shared.connected.len() as u64).unwrap_or(0);
         let source = source.filter(|source| shared.connected.contains(source));
         if let Some(to) = source.or_else(|| shared.connected.iter().nth(turn).copied()) {
@@ -106,7 +106,7 @@ impl RowRepair {
     /// value only as accepted: then a new leader's phase 1 brings it back. This member may be elected again
     /// before the others are ready, so it steps down again, but later each time: if no member has the value,
     /// another leader does not help.
-    pub(crate) fn should_step_down(&mut self, shared: &Shared, now: Instant) -> bool {
+    pub(crate) fn check_step_down(&mut self, shared: &Shared, now: Instant) -> bool {
         let timeout = shared.settings().timeout * (2 << self.step_downs.min(MAX_DOUBLINGS));
         let timed_out = self.since.is_some_and(|since| now.since(since) >= timeout);
         if !timed_out || self.slots.is_empty() {

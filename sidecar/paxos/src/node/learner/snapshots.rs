@@ -21,7 +21,7 @@ use core::time::Duration;
 use xxhash_rust::xxh3::xxh3_128;
 
 /// Number of heartbeat intervals after which an unused snapshot is dropped from memory.
-const IDLE_BEATS: u32 = 20;
+const CACHE_IDLE_HEARTBEATS: u32 = 20;
 /// How often each peer is asked for a damaged snapshot.
 const REPAIR_ROUNDS: usize = 3;
 
@@ -78,7 +78,7 @@ impl Fetch {
     }
 
     /// Whether a part belongs to the same snapshot.
-    fn is_of(&self, part: &SnapshotChunk) -> bool {
+    fn is_same_snapshot(&self, part: &SnapshotChunk) -> bool {
         self.parts.last().is_some_and(|last| part.is_same_snapshot(last))
     }
 
@@ -126,7 +126,7 @@ impl Snapshots {
         }
         self.held.insert(slot, digest);
         shared.disk.write(Write::Snapshot { slot, state });
-        shared.disk.gate(Gated::Snapshot(slot));
+        shared.disk.defer_until_durable(Gated::Snapshot(slot));
     }
 
     /// Heals a snapshot that the driver found damaged on the disk: from memory, whose bytes were checked when
@@ -138,7 +138,7 @@ impl Snapshots {
         let loaded = self.loaded.as_ref();
         let intact = loaded.filter(|l| l.slot == slot && digest.is_none_or(|digest| digest == l.digest));
         if let Some(state) = intact.map(|loaded| loaded.state.clone()) {
-            shared.notice(Notice::DamagedSnapshot { slot, healed: true });
+            shared.emit_notice(Notice::DamagedSnapshot { slot, healed: true });
             return shared.disk.write(Write::Snapshot { slot, state });
         }
         if self.repair.is_none() {
@@ -158,7 +158,7 @@ impl Snapshots {
         (repair.requested_at, repair.tries) = (now, repair.tries + 1);
         if is_exhausted || slot < shared.trim_through {
             self.repair = None;
-            return shared.notice(Notice::DamagedSnapshot { slot, healed: false });
+            return shared.emit_notice(Notice::DamagedSnapshot { slot, healed: false });
         }
         if let Some(to) = shared.connected.iter().nth(turn % peers).copied() {
             shared.send(to, SnapshotRequest { slot, offset });
@@ -196,14 +196,14 @@ impl Snapshots {
         }
         self.repair = None;
         self.held.insert(slot, Some(digest));
-        shared.notice(Notice::DamagedSnapshot { slot, healed: true });
+        shared.emit_notice(Notice::DamagedSnapshot { slot, healed: true });
         shared.disk.write(Write::Snapshot { slot, state });
     }
 
     /// Drops an unused snapshot from memory, and asks the next peer if one does not answer.
-    pub(crate) fn beat(&mut self, shared: &mut Shared, now: Instant) {
+    pub(crate) fn tick(&mut self, shared: &mut Shared, now: Instant) {
         self.loaded.iter_mut().for_each(|loaded| loaded.idle += 1);
-        self.loaded = self.loaded.take().filter(|loaded| loaded.idle < IDLE_BEATS);
+        self.loaded = self.loaded.take().filter(|loaded| loaded.idle < CACHE_IDLE_HEARTBEATS);
         let timeout = shared.settings().heartbeat * 3;
         if self.repair.as_ref().is_some_and(|repair| now.since(repair.requested_at) >= timeout) {
             self.request_repair(shared, now);
@@ -257,7 +257,8 @@ impl Snapshots {
     pub(crate) fn request(&mut self, shared: &mut Shared, now: Instant, from: MemberId) {
         let limit = shared.settings().timeout * 2;
         let bounds = shared.bounds;
-        let transit = |fetch: &Fetch| bounds.transit(fetch.parts.last().map_or(0, |part| part.bytes.len()));
+        let transit =
+            |fetch: &Fetch| bounds.max_transit_time(fetch.parts.last().map_or(0, |part| part.bytes.len()));
         let is_alive =
             |fetch: &Fetch| fetch.since.is_none_or(|since| now.since(since) < limit + transit(fetch));
         self.fetch = self.fetch.take().filter(is_alive);
@@ -301,7 +302,7 @@ impl Snapshots {
         *idle = 0;
         let (digest, state) = (*digest, state.clone());
         let begin = usize::try_from(offset).unwrap_or(usize::MAX).min(state.len());
-        let end = begin.saturating_add(rate_limiter.part_bytes(&shared.bounds)).min(state.len());
+        let end = begin.saturating_add(rate_limiter.max_part_bytes(&shared.bounds)).min(state.len());
         let chunk = SnapshotChunk {
             slot: serves,
             total: state.len() as u64,
@@ -352,9 +353,9 @@ impl Snapshots {
         }
         let begins = offset == 0;
         let next = match &mut self.fetch {
-            Some(fetch) if fetch.parts.last().is_some_and(|last| part.follows(last)) => fetch,
+            Some(fetch) if fetch.parts.last().is_some_and(|last| part.directly_follows(last)) => fetch,
             // A newer snapshot replaces the one that is being fetched. Parts of an older one and duplicates are late.
-            Some(fetch) if !begins || fetch.slot() > slot || fetch.is_of(&part) => return None,
+            Some(fetch) if !begins || fetch.slot() > slot || fetch.is_same_snapshot(&part) => return None,
             None if !begins => return None,
             other => other.insert(Fetch { parts: Vec::new(), requested_at: None, since: None }),
         };
@@ -377,7 +378,7 @@ impl Snapshots {
             return Some((system, state));
         }
         // Use nothing of it: it is fetched again from another member.
-        shared.notice(Notice::Damaged { slot, from: Some(from) });
+        shared.emit_notice(Notice::Damaged { slot, from: Some(from) });
         None
     }
 
@@ -408,7 +409,7 @@ impl Node {
             system.configurations.forget_pending(slot);
         }
         if mutant!(SessionRowLost) {
-            system.sessions.lose_one();
+            system.sessions.drop_one_outcome();
         }
         let index = system.last_index;
         // The snapshot's log time corresponds to now: it includes the time that passed here since the last
@@ -424,11 +425,11 @@ impl Node {
         }
         self.snapshots.note_installed(slot, &state);
         self.shared.disk.write(Write::Install { slot, state });
-        self.shared.disk.gate(Gated::Snapshot(slot));
+        self.shared.disk.defer_until_durable(Gated::Snapshot(slot));
         self.shared.disk.note_installed(slot);
         self.catch_up.note_progress();
         self.catch_up.note_installed();
-        self.shared.notice(Notice::Installed { slot, from });
+        self.shared.emit_notice(Notice::Installed { slot, from });
         self.shared.output(Output::Installed { slot, index });
         // The outcomes of commands in the skipped slots cannot be determined here.
         self.appends.reject_in_flight(&mut self.shared, &Rejection::OutcomeUnknown);

@@ -10,8 +10,8 @@ use alloc::vec::Vec;
 use bytes::Bytes;
 use core::time::Duration;
 
-/// Maximum size of the commands in a leader's queue, in bytes as [`memory`] counts them.
-const QUEUE_BYTES: usize = 64 << 20;
+/// Maximum size of the commands in a leader's queue, in bytes as [`command_memory_bytes`] counts them.
+const MAX_QUEUE_BYTES: usize = 64 << 20;
 
 /// A command that waits to be proposed.
 #[derive(Debug)]
@@ -22,7 +22,7 @@ pub(crate) struct QueuedCommand {
 }
 
 /// Approximate memory of a waiting command, in bytes. A command without a payload counts, too.
-fn memory(command: &Command) -> usize {
+fn command_memory_bytes(command: &Command) -> usize {
     command.payload_bytes() + (limits::REQUEST_ITEMS + command.entry_count()) * limits::ITEM_BYTES
 }
 
@@ -46,8 +46,8 @@ impl Queue {
 
     /// Adds a command. Returns false if the queue is full.
     pub(crate) fn add(&mut self, queued: QueuedCommand) -> bool {
-        let bytes = memory(&queued.command);
-        if self.bytes + bytes > QUEUE_BYTES {
+        let bytes = command_memory_bytes(&queued.command);
+        if self.bytes + bytes > MAX_QUEUE_BYTES {
             return false;
         }
         self.bytes += bytes;
@@ -58,8 +58,8 @@ impl Queue {
     /// Cancels a command of this member's own client, which must be in the queue.
     pub(crate) fn cancel(&mut self, command: &Command) {
         self.cancelled.insert(command.origin.request);
-        self.bytes -= memory(command);
-        self.cancelled_bytes += memory(command);
+        self.bytes -= command_memory_bytes(command);
+        self.cancelled_bytes += command_memory_bytes(command);
         if self.cancelled_bytes > self.bytes {
             self.delete_cancelled();
         }
@@ -77,11 +77,11 @@ impl Queue {
         let (mut commands, mut bytes, mut entries) = (Vec::new(), 0, 0);
         while let Some(queued) = self.commands.front() {
             if !queued.forwarded && self.cancelled.remove(&queued.command.origin.request) {
-                self.cancelled_bytes -= memory(&queued.command);
+                self.cancelled_bytes -= command_memory_bytes(&queued.command);
                 self.commands.pop_front();
                 continue;
             }
-            let (payload, size) = (queued.command.payload_bytes(), memory(&queued.command));
+            let (payload, size) = (queued.command.payload_bytes(), command_memory_bytes(&queued.command));
             bytes += payload;
             entries += queued.command.entry_count().max(1);
             if !commands.is_empty() && (bytes > limits::BATCH_BYTES || entries > limits::BATCH_ENTRIES) {
@@ -106,16 +106,16 @@ impl Queue {
 impl Node {
     /// Forms a batch of waiting commands, within the bounds of a slot. Returns `None` if none of them may be
     /// proposed.
-    pub(crate) fn form_batch(&mut self, now: Instant, slot: Slot) -> Option<Bytes> {
+    pub(crate) fn build_batch(&mut self, now: Instant, slot: Slot) -> Option<Bytes> {
         let (ballot, advance, mut commands) = self.take_commands(now)?;
-        let fields = Fields::timed(self.next_entry_time());
+        let fields = Fields::with_time(self.next_entry_time());
         // Commands may have waited since they were checked: a member may have been added, the level may have
         // changed, or disks may have filled.
         for (origin, rejection) in self.remove_rejected(now, &mut commands) {
             self.reject_queued(origin, rejection);
         }
         let mut batch = Value::Batch { ballot, advance, fields, commands };
-        let mut encoded = batch.encode_and_read();
+        let mut encoded = batch.encode_and_decode();
         if encoded.is_none()
             && let Value::Batch { commands, .. } = &mut batch
         {
@@ -123,7 +123,7 @@ impl Node {
             let (good, bad) = core::mem::take(commands).into_iter().partition(Command::is_readable);
             *commands = good;
             self.reject_unreadable(slot, bad);
-            encoded = batch.encode_and_read();
+            encoded = batch.encode_and_decode();
         }
         let Value::Batch { commands, .. } = &batch else { return None };
         if commands.is_empty() {
@@ -192,7 +192,7 @@ impl Node {
                 *fence = system.slot_of_fence(*fence);
             }
         }
-        let advance = proposer.advance(now, system);
+        let advance = proposer.advance_log_time(now, system);
         Some((proposer.ballot, advance, commands))
     }
 }

@@ -45,8 +45,8 @@ impl Node {
 
     /// Compares the leader's chain with this member's, which answers no read while they differ. Returns false if
     /// they cannot be compared.
-    pub(crate) fn expect_chain(&mut self, leader: ChainPoint) -> bool {
-        let differed = self.shared.chains.differs();
+    pub(crate) fn check_leader_chain(&mut self, leader: ChainPoint) -> bool {
+        let differed = self.shared.chains.has_diverged();
         let compared = self.shared.chains.expect(leader);
         if differed {
             self.reads.complete_ready(&mut self.shared);
@@ -62,7 +62,7 @@ impl Node {
 
     /// Returns the read point, or a rejection if its chain cannot be compared, so that a newer one is requested.
     pub(crate) fn verify_read_point(&mut self, point: ReadPoint) -> ReadPoint {
-        match point.chain.is_none_or(|chain| self.expect_chain(chain)) {
+        match point.chain.is_none_or(|chain| self.check_leader_chain(chain)) {
             true => point,
             false => ReadPoint { slot: None, chain: None, ..point },
         }
@@ -83,7 +83,7 @@ impl Node {
         let (me, timeout) = (self.shared.me, self.shared.settings().timeout);
         let Some(own) = self.chain_at(point.slot) else { return };
         let Some(proposer) = self.proposer.as_mut() else { return };
-        if point.chain == own && proposer.diverged_since.is_none() && !differs(proposer, point) {
+        if point.chain == own && proposer.diverged_since.is_none() && !peer_chain_differs(proposer, point) {
             return;
         }
         let mut groups: BTreeMap<u128, BTreeSet<MemberId>> = BTreeMap::from([(own, BTreeSet::from([me]))]);
@@ -134,7 +134,7 @@ impl Node {
         }
         let quorum = self.shared.state().configurations.at(at.slot.next()).has_quorum(&agreed);
         if own != at.chain && quorum && !agreed.contains(&self.shared.me) {
-            self.fence_as_diverged(at, self.shared.chains.common_index(&history));
+            self.fence_as_diverged(at, self.shared.chains.last_common_index(&history));
         }
     }
 
@@ -153,13 +153,13 @@ impl Node {
             at.slot
         );
         self.shared.disk.write(Write::Fenced(why.clone()));
-        self.shared.notice(Notice::Diverged { slot: at.slot });
+        self.shared.emit_notice(Notice::Diverged { slot: at.slot });
         self.lifecycle = MemberState::Fenced(why);
         self.deactivate("its state differs from a quorum's");
     }
 
     fn halt_as_diverged(&mut self, at: ChainPoint) {
-        self.shared.notice(Notice::Diverged { slot: at.slot });
+        self.shared.emit_notice(Notice::Diverged { slot: at.slot });
         self.lifecycle = MemberState::Halted(format!(
             "the members' states differ at slot {} and no quorum agrees: no member serves requests; keep all volumes and \
              compare the members' exports",
@@ -171,7 +171,7 @@ impl Node {
 }
 
 /// Whether a member's last response has another chain at the slot of `point`.
-fn differs(proposer: &Proposer, point: ChainPoint) -> bool {
+fn peer_chain_differs(proposer: &Proposer, point: ChainPoint) -> bool {
     let mut reported = proposer.progress.values().filter_map(|progress| progress.chain);
     reported.any(|held| held.slot == point.slot && held.chain != point.chain)
 }

@@ -26,7 +26,7 @@ pub(crate) struct ReceivedForwards {
 impl Node {
     /// Sequence number of the last forwarded command that this leader took from a peer, with the peer's
     /// incarnation.
-    pub(crate) fn forwards_taken(&self, peer: MemberId) -> Option<(Incarnation, u64)> {
+    pub(crate) fn last_accepted_forward(&self, peer: MemberId) -> Option<(Incarnation, u64)> {
         let incarnation = self.peers.of(peer).incarnation;
         let taken = self.proposer.as_ref()?.taken.get(&(peer, incarnation))?;
         Some((incarnation, taken.through))
@@ -57,11 +57,11 @@ impl Node {
             commands.push(next);
         }
         for (request, command) in commands {
-            self.take_forwarded(Origin { member: from, incarnation, request }, ballot, command);
+            self.accept_forwarded_command(Origin { member: from, incarnation, request }, ballot, command);
         }
     }
 
-    fn take_forwarded(&mut self, origin: Origin, ballot: Ballot, command: Bytes) {
+    fn accept_forwarded_command(&mut self, origin: Origin, ballot: Ballot, command: Bytes) {
         let decoded = Command::decode(command).ok().filter(|command| command.origin == origin);
         if !decoded.is_some_and(|command| self.enqueue(QueuedCommand { command, forwarded: true })) {
             self.reject_forward(origin, ballot, "the leader's queue is full");

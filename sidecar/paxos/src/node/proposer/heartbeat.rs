@@ -39,12 +39,12 @@ impl PeerProgress {
         self.last_response = self.last_response.max(Some(at));
     }
 
-    pub(crate) fn silent_for(&self, now: Instant) -> Option<core::time::Duration> {
+    pub(crate) fn time_since_response(&self, now: Instant) -> Option<core::time::Duration> {
         self.last_response.map(|at| now.since(at))
     }
 
     fn responded_within(&self, now: Instant, span: core::time::Duration) -> bool {
-        self.silent_for(now).is_some_and(|silent| silent < span)
+        self.time_since_response(now).is_some_and(|silent| silent < span)
     }
 
     /// Updates the catch-up rounds, see docs: protocol.md, "Configurations", learners. A round succeeds if
@@ -70,13 +70,13 @@ impl PeerProgress {
 pub(crate) type SentHeartbeats = BTreeMap<u64, (Instant, Duration)>;
 
 impl Node {
-    pub(crate) fn beat_proposer(&mut self, now: Instant) {
+    pub(crate) fn tick_proposer(&mut self, now: Instant) {
         if self.proposer.is_none() {
             return;
         }
         if self.proposer.as_ref().is_some_and(|p| p.is_leading()) {
             let timeout = self.shared.settings().timeout;
-            let is_stuck = self.is_recovery_stuck(now);
+            let is_stuck = self.check_recovery_stuck(now);
             let why = if !self.quorum_responded_within(now, timeout) {
                 Some("no responses from a quorum")
             } else if self.shared.disk.is_stalled(now, timeout) {
@@ -85,7 +85,7 @@ impl Node {
                 Some("it cannot read what others accepted")
             } else {
                 self.row_repair
-                    .should_step_down(&self.shared, now)
+                    .check_step_down(&self.shared, now)
                     .then_some("one of its rows is damaged, and no peer could supply it")
             };
             if let Some(why) = why {
@@ -98,7 +98,7 @@ impl Node {
                 return;
             }
             self.transfer_if_disk_slow(now);
-            self.beat_space(now);
+            self.tick_space(now);
             self.send_heartbeats(now);
             self.send_retirements();
         }
@@ -117,7 +117,7 @@ impl Node {
     }
 
     pub(crate) fn send_heartbeats(&mut self, now: Instant) {
-        let has_quorum = self.leads_with_quorum(now);
+        let has_quorum = self.has_responsive_quorum(now);
         let targets = self.heartbeat_targets();
         let chosen_through = self.shared.chosen_through;
         let timeout = self.shared.settings().timeout;
@@ -134,8 +134,8 @@ impl Node {
             proposer.sent.pop_first();
         }
         for to in targets {
-            let source = self.source_for(now, to);
-            let taken = self.forwards_taken(to);
+            let source = self.catch_up_source_for(now, to);
+            let taken = self.last_accepted_forward(to);
             let counters = counters.clone();
             let beat = Heartbeat {
                 ballot,
@@ -159,7 +159,7 @@ impl Node {
             return;
         }
         if !mutant!(HeartbeatCountersIgnored) {
-            self.note_gossip(from, &beat.counters);
+            self.record_gossiped_counters(from, &beat.counters);
         }
         if !self.is_active() {
             self.catch_up.note_source(beat.source);
@@ -173,17 +173,17 @@ impl Node {
         if self.election.leader == Some(ballot) {
             self.shared.space.quorum_full = beat.quorum_full;
         }
-        self.appends.note_forwards_taken(&self.shared, ballot, beat.taken);
+        self.appends.note_forwards_accepted(&self.shared, ballot, beat.taken);
         self.note_chosen_by_leader(ballot, beat.chosen_through);
         if let Some(point) = beat.chain {
-            self.expect_chain(point);
+            self.check_leader_chain(point);
         }
         let granted = self.leases.grant(&mut self.shared, now, ballot, beat.lease);
         let reply = HeartbeatReply {
             ballot,
             sequence: beat.sequence,
             chosen_through: self.shared.chosen_through,
-            durable_through: self.shared.disk.chosen_durable(),
+            durable_through: self.shared.disk.durable_chosen_through(),
             granted,
             snapshot_through: self.snapshots.durable_through(),
             chain: self.chain_point_for(beat.chain),
@@ -216,7 +216,7 @@ impl Node {
         progress.load = reply.load;
         progress.chain = reply.chain;
         progress.note_durable(now, reply.durable_through, chosen, timeout);
-        self.note_held(now, from, reply.chosen_through);
+        self.note_replicated_through(now, from, reply.chosen_through);
         self.catch_up.note_chosen(from, reply.chosen_through);
         if let Some(point) = reply.chain {
             self.compare_chains(now, point);
@@ -236,7 +236,7 @@ impl Node {
     }
 
     /// Whether heartbeats and Accepts claim a quorum. This becomes false well before the leader steps down.
-    pub(crate) fn leads_with_quorum(&self, now: Instant) -> bool {
+    pub(crate) fn has_responsive_quorum(&self, now: Instant) -> bool {
         let leading = self.proposer.as_ref().is_some_and(|p| p.is_leading());
         leading && self.quorum_responded_within(now, self.shared.settings().timeout / 2)
     }

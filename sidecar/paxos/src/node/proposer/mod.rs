@@ -149,14 +149,14 @@ impl Proposer {
 
     /// Members whose promise counts: it is complete, and the candidate's chosen prefix reaches that member's
     /// trim point.
-    pub(crate) fn promisers(&self, chosen_through: Slot) -> BTreeSet<MemberId> {
+    pub(crate) fn promised_members(&self, chosen_through: Slot) -> BTreeSet<MemberId> {
         self.promised.iter().filter(|(_, trim)| **trim <= chosen_through).map(|(m, _)| *m).collect()
     }
 
     /// Whether phase 1 is complete for a configuration. The promise of a member that may have forgotten a vote
     /// counts only together with those of all voters, among which is every intact copy of that vote.
-    fn is_promised_by(&self, configuration: &Configuration, chosen_through: Slot) -> bool {
-        let mut promisers = self.promisers(chosen_through);
+    fn has_promise_quorum(&self, configuration: &Configuration, chosen_through: Slot) -> bool {
+        let mut promisers = self.promised_members(chosen_through);
         if configuration.voters().any(|voter| !promisers.contains(&voter)) {
             promisers.retain(|member| !self.undecided.contains(member));
         }
@@ -195,7 +195,7 @@ impl Proposer {
 impl Node {
     /// Does everything that a proposer can do now. It is called before every flush, so that inputs that
     /// arrive together share slots and writes.
-    pub(crate) fn drive(&mut self, now: Instant) {
+    pub(crate) fn drive_proposer(&mut self, now: Instant) {
         self.step_down_if_superseded(now);
         self.become_leader(now);
         self.dispatch_queued(now);
@@ -226,7 +226,7 @@ impl Node {
         let next = self.shared.chosen_through.next();
         let Some(proposer) = self.proposer.as_mut().filter(|p| !p.is_leading()) else { return };
         let Some(system) = &self.shared.system else { return };
-        if !proposer.is_promised_by(system.configurations.at(next), self.shared.chosen_through) {
+        if !proposer.has_promise_quorum(system.configurations.at(next), self.shared.chosen_through) {
             return;
         }
         proposer.phase = Phase::Recovering;
@@ -235,7 +235,7 @@ impl Node {
         self.election.leader = Some(ballot);
         self.shared.output(crate::Output::LeaderChanged { leader: Some(ballot) });
         self.membership.note_leader(&mut self.shared, ballot.member);
-        self.beat_space(now);
+        self.tick_space(now);
         self.send_heartbeats(now);
     }
 
@@ -262,7 +262,7 @@ impl Node {
             return false;
         }
         // Phase 1 for a slot needs a quorum of the slot's own configuration.
-        if !proposer.is_promised_by(system.configurations.at(slot), chosen_through) {
+        if !proposer.has_promise_quorum(system.configurations.at(slot), chosen_through) {
             return false;
         }
         if self.rows.get(slot).is_some_and(|row| row.chosen) {
@@ -300,7 +300,7 @@ impl Node {
                 // must be applied first, and every known configuration must have promised.
                 let chosen_through = self.shared.chosen_through;
                 let covered =
-                    system.configurations.from(slot).all(|c| proposer.is_promised_by(c, chosen_through));
+                    system.configurations.from(slot).all(|c| proposer.has_promise_quorum(c, chosen_through));
                 if slot != self.shared.chosen_through.next() || !covered {
                     return false;
                 }
@@ -348,7 +348,7 @@ impl Node {
         }
         let fits = proposer.in_flight_bytes < self.shared.bounds.proposed;
         if !proposer.queue.is_empty() && self.shared.disk.is_idle() && fits && !transferring {
-            if let Some(value) = self.form_batch(now, slot) {
+            if let Some(value) = self.build_batch(now, slot) {
                 self.propose(now, value);
             }
             // One batch per write of this member's own disk: the next batch collects commands meanwhile.
@@ -370,23 +370,23 @@ impl Node {
         let checksum = row::checksum(cluster, slot, ballot, &value);
         proposer.add_in_flight(slot, value.len());
         self.rows.accept(&mut self.shared, Row { slot, ballot, chosen: false, value, checksum });
-        for to in self.followers_of(slot) {
+        for to in self.followers_for_slot(slot) {
             self.fill_pipeline(now, to);
         }
         if mutant!(SelfVoteBeforeSync) {
             return self.handle_accepted(now, self.shared.me, ballot, &[slot]);
         }
-        self.shared.disk.gate(Gated::OwnVote(ballot, slot));
+        self.shared.disk.defer_until_durable(Gated::OwnVote(ballot, slot));
     }
 
     pub(crate) fn send_accept(&mut self, now: Instant, to: MemberId, row: &Row) {
-        let (chosen_through, has_quorum) = (self.shared.chosen_through, self.leads_with_quorum(now));
+        let (chosen_through, has_quorum) = (self.shared.chosen_through, self.has_responsive_quorum(now));
         let Row { slot, ballot, value, checksum, .. } = row.clone();
         self.shared.send(to, Accept { ballot, slot, value, checksum, chosen_through, has_quorum });
     }
 
     /// Voters of the slot's configuration and all members of the newest one, without this member.
-    pub(crate) fn followers_of(&self, slot: Slot) -> Vec<MemberId> {
+    pub(crate) fn followers_for_slot(&self, slot: Slot) -> Vec<MemberId> {
         let configurations = &self.shared.state().configurations;
         let mut all: BTreeSet<MemberId> = configurations.at(slot).voters().collect();
         all.extend(configurations.latest().members.keys());
@@ -394,7 +394,7 @@ impl Node {
         all.into_iter().collect()
     }
 
-    /// Whether `member` is among [`Node::followers_of`] the slot.
+    /// Whether `member` is among [`Node::followers_for_slot`] the slot.
     pub(crate) fn is_follower(&self, slot: Slot, member: MemberId) -> bool {
         let configurations = &self.shared.state().configurations;
         let follows =
@@ -418,7 +418,7 @@ impl Node {
                 let votes = core::mem::take(&mut flight.votes);
                 proposer.remove_in_flight(*slot);
                 if proposer.in_flight.is_empty() && !votes.contains(&me) {
-                    proposer.disk_monitor.note_chosen_without(now, votes);
+                    proposer.disk_monitor.note_chosen_before_sync(now, votes);
                 }
                 self.rows.note_quorum(*slot, ballot);
             }

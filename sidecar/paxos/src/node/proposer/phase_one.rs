@@ -27,7 +27,7 @@ impl Node {
         let rows: Vec<Row> = self.rows.all().cloned().collect();
         let (trim, chosen_through, me) =
             (self.shared.trim_through, self.shared.chosen_through, self.shared.me);
-        self.note_promise_flag(me, ballot, self.undecided.is_some());
+        self.note_undecided_promise(me, ballot, self.undecided.is_some());
         self.complete_promise(now, me, ballot, trim, chosen_through, rows);
     }
 
@@ -60,18 +60,18 @@ impl Node {
         partial.rows.extend(rows);
         if last || mutant!(LastChunkOptional) {
             let rows = proposer.partial.remove(&from).map(|p| p.rows).unwrap_or_default();
-            if lacks_chosen(&rows, first.max(trim_through.next()), chosen_through) {
+            if lacks_chosen_row(&rows, first.max(trim_through.next()), chosen_through) {
                 // The member has lost a value that it knows to be chosen, and a quorum may not hear of what
                 // others voted for in that slot. The promise is asked for again, but its `chosen_through` is
                 // valid.
                 return self.catch_up.note_chosen(from, chosen_through);
             }
-            self.note_promise_flag(from, ballot, undecided);
+            self.note_undecided_promise(from, ballot, undecided);
             self.complete_promise(now, from, ballot, trim_through, chosen_through, rows);
         } else {
             self.shared.send(from, PromiseMore { ballot, view, chunk: chunk + 1 });
             // A long backlog needs many chunks: the candidacy continues as long as they arrive.
-            self.wait_for_promise(now, expected);
+            self.postpone_campaign_for_promise(now, expected);
         }
     }
 
@@ -81,14 +81,14 @@ impl Node {
         let preparing = self.proposer.as_ref().filter(|p| !p.is_leading());
         preparing.is_some_and(|p| {
             p.partial.values().any(|part| {
-                now.since(part.last_activity) < timeout + self.shared.bounds.transit(part.expected)
+                now.since(part.last_activity) < timeout + self.shared.bounds.max_transit_time(part.expected)
             })
         })
     }
 
     /// Records that a complete promise may lack forgotten votes. That matters only until LeaderStart is proposed,
     /// since later reports are not used.
-    fn note_promise_flag(&mut self, from: MemberId, ballot: Ballot, undecided: bool) {
+    fn note_undecided_promise(&mut self, from: MemberId, ballot: Ballot, undecided: bool) {
         let recovers = |p: &Proposer| matches!(p.phase, Phase::Preparing | Phase::Recovering);
         if let Some(proposer) = self.proposer.as_mut().filter(|p| p.ballot == ballot && recovers(p))
             && undecided
@@ -150,7 +150,9 @@ impl Node {
             let from = if proposer.is_leading() { from } else { proposer.from };
             // This candidate's own promise is on disk, so the Prepare waits only for the order of writes.
             let leader_transfer = self.proposer.as_ref().and_then(|p| p.leader_transfer);
-            self.shared.disk.gate(Gated::Send(member, Prepare { ballot, from, leader_transfer }.into()));
+            self.shared
+                .disk
+                .defer_until_durable(Gated::Send(member, Prepare { ballot, from, leader_transfer }.into()));
         }
     }
 
@@ -179,14 +181,14 @@ impl Node {
         peers.remove(&self.shared.me);
         for peer in peers {
             self.request_promise(now, peer);
-            self.resend_late(now, peer);
+            self.resend_overdue_accepts(now, peer);
         }
     }
 }
 
 /// Whether a promise from `first` on lacks the row of a slot that its sender knows to be chosen. The sender
 /// cannot report what it has lost, so the promise is not complete (docs: decisions/0017).
-fn lacks_chosen(rows: &[Row], first: Slot, chosen_through: Slot) -> bool {
+fn lacks_chosen_row(rows: &[Row], first: Slot, chosen_through: Slot) -> bool {
     let mut next = first;
     for row in rows {
         if row.slot == next {

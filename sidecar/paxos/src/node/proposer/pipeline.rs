@@ -38,7 +38,7 @@ impl Pipeline {
     }
 
     /// Records that the member holds every slot up to `through`.
-    fn note_held(&mut self, through: Slot) {
+    fn note_replicated_through(&mut self, through: Slot) {
         let above = self.sent.split_off(&through.next());
         self.bytes -=
             core::mem::replace(&mut self.sent, above).values().map(|(_, bytes)| bytes).sum::<usize>();
@@ -80,10 +80,10 @@ impl Node {
     }
 
     /// Records that `member` holds every slot up to `through`, from whatever source.
-    pub(crate) fn note_held(&mut self, now: Instant, member: MemberId, through: Slot) {
+    pub(crate) fn note_replicated_through(&mut self, now: Instant, member: MemberId, through: Slot) {
         let Some(proposer) = self.proposer.as_mut() else { return };
         if let Some(pipeline) = proposer.pipelines.get_mut(&member) {
-            pipeline.note_held(through);
+            pipeline.note_replicated_through(through);
         }
         self.fill_pipeline(now, member);
     }
@@ -96,11 +96,11 @@ impl Node {
     }
 
     /// Resends Accepts that the slowest link would have delivered by now, with time for the response.
-    pub(crate) fn resend_late(&mut self, now: Instant, member: MemberId) {
+    pub(crate) fn resend_overdue_accepts(&mut self, now: Instant, member: MemberId) {
         let timeout = self.shared.settings().heartbeat * 2;
         let Some(proposer) = self.proposer.as_mut() else { return };
         let Some(pipeline) = proposer.pipelines.get(&member) else { return self.fill_pipeline(now, member) };
-        let timeout = timeout + self.shared.bounds.transit(pipeline.bytes);
+        let timeout = timeout + self.shared.bounds.max_transit_time(pipeline.bytes);
         let late = pipeline.sent.iter().filter(|(_, (sent, _))| now.since(*sent) >= timeout);
         let late: Vec<Slot> = late.map(|(slot, _)| *slot).collect();
         for slot in late {

@@ -9,7 +9,7 @@ use crate::types::{Instant, MemberId, RequestId, Slot};
 use alloc::collections::{BTreeSet, VecDeque};
 use alloc::vec::Vec;
 
-/// What waits for a read point at a leader.
+/// A requester that waits for a read point at the leader.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Reader {
     /// The leader's own reads.
@@ -33,7 +33,7 @@ impl LeaderReads {
     }
 
     /// Whether to start a round: a read needs a heartbeat after `newest`, and no round for other reads is in flight.
-    fn want_round(&self, confirmed: u64, newest: u64) -> bool {
+    fn should_start_round(&self, confirmed: u64, newest: u64) -> bool {
         let wants = self.0.front().is_some_and(|(first, _, _)| *first > newest);
         let in_flight = confirmed < newest && self.0.iter().any(|(first, _, _)| *first <= newest);
         wants && !in_flight
@@ -99,12 +99,12 @@ impl Node {
         // While chains differ, this leader's log may be the wrong one.
         let disputed = proposer.diverged_since.is_some();
         let ready = if disputed { Vec::new() } else { proposer.reads.take_confirmed(confirmed) };
-        if proposer.reads.want_round(confirmed, proposer.sequence) {
+        if proposer.reads.should_start_round(confirmed, proposer.sequence) {
             self.send_heartbeats(now);
         }
         for (point, reader) in ready {
             match reader {
-                Reader::Own => self.reads.note_point(&mut self.shared, point),
+                Reader::Own => self.reads.note_read_point(&mut self.shared, point),
                 Reader::Peer(to, request) => self.send_read_point(to, request, point),
             }
         }

@@ -14,21 +14,21 @@ use alloc::vec::Vec;
 use core::time::Duration;
 
 /// Number of snapshot points over the retained entries or bytes, approximately.
-const RETENTION_PARTS: u64 = 8;
+const POINTS_PER_RETENTION: u64 = 8;
 /// Number of snapshot points over the whole log, approximately, if there is no retention or one that is larger than the
 /// disk. With them, a lower retention can free space at once.
-const WHOLE_LOG_PARTS: u64 = 3;
-/// Minimum distance between such points, in bytes as [`bytes_after`] counts them.
+const POINTS_PER_WHOLE_LOG: u64 = 3;
+/// Minimum distance between such points, in bytes as [`log_bytes_after`] counts them.
 const MIN_DISTANCE_BYTES: u64 = 64 << 20;
 /// On a small volume that distance is one part in this many of its size.
-const VOLUME_PARTS: u64 = 16;
+const VOLUME_DIVISOR: u64 = 16;
 /// Approximate size that a slot adds to the log beside its entries, in bytes.
-const SLOT_BYTES: u64 = 128;
+const SLOT_OVERHEAD_BYTES: u64 = 128;
 /// Approximate size that an entry adds to the log beside its payload, in bytes.
 const ENTRY_BYTES: u64 = 32;
 /// Number of snapshot points, and of empty batches in an idle log, over a retention by age. So an entry is deleted at
 /// the latest when it is three such parts older than the retention.
-const AGE_PARTS: u32 = 8;
+const POINTS_PER_MAX_AGE: u32 = 8;
 /// Minimum time between two such batches.
 const MIN_BATCH_INTERVAL: Duration = Duration::from_secs(1);
 /// A member that catches up delays the trim until the log holds this many times its retention.
@@ -71,7 +71,9 @@ impl TrimContext<'_> {
         let consumed = |point: &&SnapshotPoint| limit >= point.index || mutant!(TrimPastConsumer);
         let mut snapshot_points = system.trimming.points.iter().filter(beyond).filter(consumed);
         snapshot_points
-            .rfind(|point| self.is_on_quorum(shared, point.slot) && !self.is_pinned(shared, point))
+            .rfind(|point| {
+                self.has_snapshot_on_quorum(shared, point.slot) && !self.is_needed_for_catch_up(shared, point)
+            })
             .copied()
     }
 
@@ -85,7 +87,7 @@ impl TrimContext<'_> {
     }
 
     /// Whether a quorum of the newest configuration has a snapshot at or after `slot` on disk.
-    fn is_on_quorum(&self, shared: &Shared, slot: Slot) -> bool {
+    fn has_snapshot_on_quorum(&self, shared: &Shared, slot: Slot) -> bool {
         let mut holding: BTreeSet<MemberId> =
             self.progress.iter().filter(|(_, p)| p.snapshot_through >= slot).map(|(m, _)| *m).collect();
         if self.own_snapshot >= slot {
@@ -96,7 +98,7 @@ impl TrimContext<'_> {
 
     /// Whether a connected member still needs slots up to `point` to catch up. This delays the trim, within
     /// bounds.
-    fn is_pinned(&self, shared: &Shared, point: &SnapshotPoint) -> bool {
+    fn is_needed_for_catch_up(&self, shared: &Shared, point: &SnapshotPoint) -> bool {
         if mutant!(TrimDuringTransfer) || exceeds_retention(shared.state(), point, MAX_RETENTION_FACTOR) {
             return false;
         }
@@ -109,10 +111,10 @@ impl TrimContext<'_> {
 }
 
 /// Approximate size of the log after a snapshot point, in bytes.
-fn bytes_after(system: &SystemState, point: &SnapshotPoint) -> u64 {
+fn log_bytes_after(system: &SystemState, point: &SnapshotPoint) -> u64 {
     let entries = system.last_index.0 - point.index.0;
     let slots = system.applied.0 - point.slot.0;
-    system.payload_bytes - point.payload_bytes + entries * ENTRY_BYTES + slots * SLOT_BYTES
+    system.payload_bytes - point.payload_bytes + entries * ENTRY_BYTES + slots * SLOT_OVERHEAD_BYTES
 }
 
 /// Whether the log after `point` exceeds `times` its retention.
@@ -139,9 +141,9 @@ fn is_snapshot_point_due(system: &SystemState, volume: u64) -> bool {
     }
     let last = system.trimming.points.last().copied().unwrap_or(system.trimming.base);
     let min_distance =
-        if volume == 0 { MIN_DISTANCE_BYTES } else { MIN_DISTANCE_BYTES.min(volume / VOLUME_PARTS) };
-    if bytes_after(system, &last)
-        >= min_distance.max(bytes_after(system, &system.trimming.base) / WHOLE_LOG_PARTS)
+        if volume == 0 { MIN_DISTANCE_BYTES } else { MIN_DISTANCE_BYTES.min(volume / VOLUME_DIVISOR) };
+    if log_bytes_after(system, &last)
+        >= min_distance.max(log_bytes_after(system, &system.trimming.base) / POINTS_PER_WHOLE_LOG)
     {
         return true;
     }
@@ -149,9 +151,10 @@ fn is_snapshot_point_due(system: &SystemState, volume: u64) -> bool {
         return false;
     }
     let Retention { entries, bytes, age } = system.settings.retention;
-    entries.is_some_and(|n| system.last_index.0 - last.index.0 >= (n / RETENTION_PARTS).max(1))
-        || bytes.is_some_and(|n| system.payload_bytes - last.payload_bytes >= (n / RETENTION_PARTS).max(1))
-        || age.is_some_and(|n| system.log_time.saturating_sub(last.log_time) >= n / AGE_PARTS)
+    entries.is_some_and(|n| system.last_index.0 - last.index.0 >= (n / POINTS_PER_RETENTION).max(1))
+        || bytes
+            .is_some_and(|n| system.payload_bytes - last.payload_bytes >= (n / POINTS_PER_RETENTION).max(1))
+        || age.is_some_and(|n| system.log_time.saturating_sub(last.log_time) >= n / POINTS_PER_MAX_AGE)
 }
 
 impl Proposer {
@@ -160,27 +163,27 @@ impl Proposer {
     ///
     /// Where a consumer may expire, a log with a leader has a batch for each part of the expiry. More time than that
     /// was an outage, in which the consumer's owner could not move it (docs: decisions/0041).
-    pub(crate) fn advance(&mut self, now: Instant, system: &SystemState) -> Duration {
+    pub(crate) fn advance_log_time(&mut self, now: Instant, system: &SystemState) -> Duration {
         let passed =
             self.last_batch_at.replace(now).map_or(Duration::ZERO, |last_batch_at| now.since(last_batch_at));
         let expiry = system.consumers.shortest_expiry();
-        expiry.map_or(passed, |expiry| passed.min(2 * (expiry / AGE_PARTS).max(MIN_BATCH_INTERVAL)))
+        expiry.map_or(passed, |expiry| passed.min(2 * (expiry / POINTS_PER_MAX_AGE).max(MIN_BATCH_INTERVAL)))
     }
 
     /// Returns an empty batch if one is due. Log time advances only with batches, so an idle log needs one
     /// now and then if entries are retained by age, as long as there are any to delete, or if a consumer
     /// expires.
-    fn due_empty_batch(&mut self, now: Instant, system: &SystemState) -> Option<Value> {
+    fn take_due_empty_batch(&mut self, now: Instant, system: &SystemState) -> Option<Value> {
         let age = system.settings.retention.age.filter(|_| system.last_index != system.trimming.base.index);
         let expiry = system.consumers.shortest_expiry();
         let span = age.into_iter().chain(expiry).min()?;
-        let pause = (span / AGE_PARTS).max(MIN_BATCH_INTERVAL);
+        let pause = (span / POINTS_PER_MAX_AGE).max(MIN_BATCH_INTERVAL);
         if !self.queue.is_empty()
             || self.last_batch_at.is_some_and(|last_batch_at| now.since(last_batch_at) < pause)
         {
             return None;
         }
-        let advance = self.advance(now, system);
+        let advance = self.advance_log_time(now, system);
         Some(Value::Batch { ballot: self.ballot, advance, fields: Fields::NONE, commands: Vec::new() })
     }
 }
@@ -188,7 +191,7 @@ impl Proposer {
 impl Node {
     /// Decides once per heartbeat interval whether a snapshot point or trim is due, one at a time. It is proposed in
     /// one of the next slots, even if the window is never empty.
-    pub(crate) fn beat_retention(&mut self, now: Instant) {
+    pub(crate) fn tick_retention(&mut self, now: Instant) {
         let Some(proposer) = self.proposer.as_mut().filter(|p| p.is_serving()) else { return };
         if proposer.housekeeping.due.is_some() || self.shared.chosen_through < proposer.housekeeping.last {
             return;
@@ -200,6 +203,6 @@ impl Node {
         let due = due.or_else(|| {
             is_snapshot_point_due(system, self.shared.space.size).then_some(Value::SnapshotPoint)
         });
-        proposer.housekeeping.due = due.or_else(|| proposer.due_empty_batch(now, system));
+        proposer.housekeeping.due = due.or_else(|| proposer.take_due_empty_batch(now, system));
     }
 }

@@ -8,7 +8,7 @@ use alloc::collections::BTreeSet;
 use core::time::Duration;
 
 /// Number of election timeouts after which the time lost is evaluated.
-const WINDOW: u32 = 10;
+const WINDOW_TIMEOUTS: u32 = 10;
 
 /// Measures how long commands waited only for this leader's own disk. The next batch is formed once
 /// that disk is idle, although the other voters may have been able to choose it long before.
@@ -37,7 +37,7 @@ impl DiskMonitor {
     }
 
     /// Records that everything proposed is chosen while this disk still writes.
-    pub(crate) fn note_chosen_without(&mut self, now: Instant, votes: BTreeSet<MemberId>) {
+    pub(crate) fn note_chosen_before_sync(&mut self, now: Instant, votes: BTreeSet<MemberId>) {
         self.blocked_since.get_or_insert((now, votes));
     }
 
@@ -54,7 +54,7 @@ impl DiskMonitor {
     /// least four times as fast. `None` until the measurement window has ended.
     fn check(&mut self, now: Instant, timeout: Duration) -> Option<bool> {
         let span = now.since(self.window_start);
-        if span < timeout * WINDOW {
+        if span < timeout * WINDOW_TIMEOUTS {
             return None;
         }
         self.window_start = now;
@@ -89,7 +89,7 @@ impl Node {
             if let Some(proposer) = self.proposer.as_mut() {
                 proposer.disk_monitor.tried.insert(to);
             }
-            self.shared.notice(Notice::DiskSlow { ballot, to });
+            self.shared.emit_notice(Notice::DiskSlow { ballot, to });
             self.begin_leader_transfer(now, Some(to), None);
         }
     }

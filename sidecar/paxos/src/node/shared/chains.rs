@@ -7,7 +7,7 @@ use alloc::collections::{BTreeMap, VecDeque};
 use alloc::vec::Vec;
 
 /// Number of slots whose chain is kept, and of the leader's chains that wait for their slot.
-const RECENT: usize = 4_096;
+const MAX_RECENT_SLOTS: usize = 4_096;
 
 /// The chains of the newest applied slots. They are not part of the replicated state.
 #[derive(Debug, Default)]
@@ -27,7 +27,7 @@ impl Chains {
         if self.recent.back().is_some_and(|(last, _)| last.slot.next() != point.slot) {
             self.recent.clear();
         }
-        if self.recent.len() == RECENT {
+        if self.recent.len() == MAX_RECENT_SLOTS {
             self.recent.pop_front();
         }
         self.recent.push_back((point, system.last_index));
@@ -54,14 +54,14 @@ impl Chains {
             Some(own) if own != leader => self.differs_at = self.differs_at.max(Some(leader.slot)),
             Some(_) => self.differs_at = self.differs_at.filter(|slot| *slot > leader.slot),
             None if self.recent.back().is_some_and(|(last, _)| last.slot >= leader.slot) => return false,
-            None if self.expected.len() >= RECENT => return false,
+            None if self.expected.len() >= MAX_RECENT_SLOTS => return false,
             None => drop(self.expected.insert(leader.slot, leader.chain)),
         }
         true
     }
 
     /// Whether this member's log is known to differ from the leader's.
-    pub(crate) fn differs(&self) -> bool {
+    pub(crate) fn has_diverged(&self) -> bool {
         self.differs_at.is_some()
     }
 
@@ -71,7 +71,7 @@ impl Chains {
     }
 
     /// The last index up to which this member's log is known to equal the one with this history.
-    pub(crate) fn common_index(&self, history: &[ChainPoint]) -> Option<Index> {
+    pub(crate) fn last_common_index(&self, history: &[ChainPoint]) -> Option<Index> {
         let common = |other: &ChainPoint| self.get(other.slot).filter(|(own, _)| own == other);
         history.iter().rev().find_map(common).map(|(_, index)| *index)
     }

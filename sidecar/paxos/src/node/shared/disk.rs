@@ -12,7 +12,7 @@ use core::time::Duration;
 
 /// The system state is added to a write at most once per this number of applied slots. A start applies the
 /// slots since then again, from their rows.
-const SYSTEM_EVERY: u64 = 256;
+const SYSTEM_WRITE_INTERVAL_SLOTS: u64 = 256;
 /// The system state is written at least once per this number of slots, however large it is.
 const SYSTEM_AT_LEAST_EVERY: u64 = 8_192;
 
@@ -21,7 +21,7 @@ const SYSTEM_AT_LEAST_EVERY: u64 = 8_192;
 const ROW_ITEMS: usize = 8;
 const BATCH_ITEMS: usize = 24;
 
-/// What stays in memory until writes are durable.
+/// The data that is held in memory until its writes are durable.
 #[derive(Clone, Copy, Debug, Default)]
 struct Backlog {
     /// Bytes of values.
@@ -98,12 +98,12 @@ impl Disk {
     }
 
     /// The write counter as it is on disk, which messages carry.
-    pub(crate) fn durable_written(&self) -> WriteCounter {
+    pub(crate) fn durable_write_counter(&self) -> WriteCounter {
         self.durable_written
     }
 
     /// The end of the prefix that is on disk and durably known to be chosen.
-    pub(crate) fn chosen_durable(&self) -> Slot {
+    pub(crate) fn durable_chosen_through(&self) -> Slot {
         self.chosen_durable
     }
 
@@ -113,26 +113,26 @@ impl Disk {
     }
 
     /// Whether everything that was written is durable.
-    pub(crate) fn is_settled(&self) -> bool {
+    pub(crate) fn is_fully_durable(&self) -> bool {
         self.writes.is_empty() && self.is_idle()
     }
 
     /// Bytes of values that wait for the disk.
-    pub(crate) fn backlog(&self) -> usize {
+    pub(crate) fn backlog_bytes(&self) -> usize {
         self.backlog.values
     }
 
     /// Approximate memory that is held until the disk has finished its writes, in bytes.
-    pub(crate) fn memory(&self, bounds: &Bounds) -> usize {
-        if self.is_settled() {
+    pub(crate) fn memory_bytes(&self, bounds: &Bounds) -> usize {
+        if self.is_fully_durable() {
             return 0;
         }
-        self.backlog.values + self.backlog.items * bounds.item + self.excess_states()
+        self.backlog.values + self.backlog.items * bounds.item + self.excess_state_bytes()
     }
 
     /// Bytes of the system states and snapshots that wait for the disk, beyond two. A healthy disk has two in flight at
     /// times, and they may be larger than any bound: counting them would make all followers drop Accepts at once.
-    pub(crate) fn excess_states(&self) -> usize {
+    pub(crate) fn excess_state_bytes(&self) -> usize {
         self.backlog.states.saturating_sub(2 * self.state_bytes)
     }
 
@@ -170,7 +170,7 @@ impl Disk {
         self.closing = true;
     }
 
-    pub(crate) fn note_beat(&mut self) {
+    pub(crate) fn note_heartbeat_interval(&mut self) {
         self.idle_beats += 1;
     }
 
@@ -199,12 +199,12 @@ impl Disk {
     }
 
     /// Lets `gated` wait until all writes so far are durable.
-    pub(crate) fn gate(&mut self, gated: Gated) {
+    pub(crate) fn defer_until_durable(&mut self, gated: Gated) {
         self.gated.push(gated);
     }
 
     /// Queues an Accepted for the next write, together with others for the same leader.
-    pub(crate) fn gate_accepted(&mut self, leader: MemberId, ballot: Ballot, slot: Slot) {
+    pub(crate) fn defer_accepted(&mut self, leader: MemberId, ballot: Ballot, slot: Slot) {
         self.accepted.push((leader, ballot, slot));
     }
 
@@ -225,12 +225,12 @@ impl Disk {
         if !waiting && !idle {
             return None;
         }
-        self.gather_accepted();
+        self.coalesce_accepted();
         let has_writes = !self.writes.is_empty() || idle;
         if has_writes {
             // Peers' counters alone do not raise this member's, or idle members would keep each other writing.
             let is_own = lagging || !self.writes.is_empty();
-            self.piggyback(chosen_through, system);
+            self.piggyback_metadata(chosen_through, system);
             if is_own && (counts || mutant!(RecoveryCounts)) {
                 // A member that is not active yet must show the counter with which its disk started. Its
                 // writes in the meantime must not hide that the disk was restored from an old copy.
@@ -254,7 +254,7 @@ impl Disk {
         })
     }
 
-    fn gather_accepted(&mut self) {
+    fn coalesce_accepted(&mut self) {
         let mut accepted = core::mem::take(&mut self.accepted);
         accepted.sort_unstable();
         accepted.dedup();
@@ -267,7 +267,7 @@ impl Disk {
         self.accepted = accepted;
     }
 
-    fn piggyback(&mut self, chosen_through: Slot, system: Option<&SystemState>) {
+    fn piggyback_metadata(&mut self, chosen_through: Slot, system: Option<&SystemState>) {
         if chosen_through > self.chosen_issued {
             self.chosen_issued = chosen_through;
             self.writes.push(Write::ChosenThrough(chosen_through));
@@ -276,7 +276,7 @@ impl Disk {
         // then applies more slots again, up to a bound.
         let behind = chosen_through.0.saturating_sub(self.system_issued.0);
         let is_worthwhile = self.value_bytes >= 2 * self.system_bytes;
-        let due = behind >= SYSTEM_EVERY && (is_worthwhile || behind >= SYSTEM_AT_LEAST_EVERY);
+        let due = behind >= SYSTEM_WRITE_INTERVAL_SLOTS && (is_worthwhile || behind >= SYSTEM_AT_LEAST_EVERY);
         if (due || self.system_changed)
             && let Some(system) = system
         {

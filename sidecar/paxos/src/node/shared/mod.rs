@@ -42,7 +42,7 @@ pub(crate) struct Shared {
     pub(crate) random: Random,
     pub(crate) disk: Disk,
     outputs: VecDeque<Output>,
-    /// Bytes of values in the messages since [`Shared::take_sent`].
+    /// Bytes of values in the messages since [`Shared::take_sent_bytes`].
     sent: u64,
 }
 
@@ -96,18 +96,18 @@ impl Shared {
 
     /// Number of slots above the chosen prefix for which a member takes Accepts. It bounds memory; later
     /// slots are learnt.
-    pub(crate) fn window(&self) -> u64 {
+    pub(crate) fn accept_window(&self) -> u64 {
         2 * self.state().configurations.alpha() + 64
     }
 
     /// Whether so much waits for the disk that no more rows may be fetched.
     pub(crate) fn has_learn_backlog(&self) -> bool {
-        self.disk.memory(&self.bounds) > self.bounds.learn_backlog
+        self.disk.memory_bytes(&self.bounds) > self.bounds.learn_backlog
     }
 
     /// The durable counters that every message carries.
     pub(crate) fn counters(&self) -> Counters {
-        Counters { incarnation: self.incarnation, written: self.disk.durable_written() }
+        Counters { incarnation: self.incarnation, written: self.disk.durable_write_counter() }
     }
 
     /// Sends a message that waits for no write, or a promise, whose view was opened after its write.
@@ -131,7 +131,7 @@ impl Shared {
         self.output(Output::Send(Outgoing::new(cluster, self.me, self.counters(), to, message)));
     }
 
-    pub(crate) fn notice(&mut self, notice: Notice) {
+    pub(crate) fn emit_notice(&mut self, notice: Notice) {
         self.output(Output::Notice(notice));
     }
 
@@ -148,7 +148,7 @@ impl Shared {
     }
 
     /// Bytes of values that were sent since the last call, without forwarded commands.
-    pub(crate) fn take_sent(&mut self) -> u64 {
+    pub(crate) fn take_sent_bytes(&mut self) -> u64 {
         core::mem::take(&mut self.sent)
     }
 }

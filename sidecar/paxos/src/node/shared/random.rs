@@ -18,7 +18,7 @@ impl Random {
     }
 
     /// Returns a uniformly distributed duration from 0 to `span`, in nanoseconds.
-    pub(crate) fn up_to(&mut self, span: core::time::Duration) -> core::time::Duration {
+    pub(crate) fn duration_up_to(&mut self, span: core::time::Duration) -> core::time::Duration {
         let nanos = u64::try_from(span.as_nanos()).unwrap_or(u64::MAX);
         core::time::Duration::from_nanos(if nanos == 0 { 0 } else { self.next() % nanos })
     }

@@ -15,8 +15,8 @@ use alloc::collections::BTreeSet;
 /// Minimum time between two attempts to transfer leadership away from a full disk, in election timeouts. An attempt
 /// blocks proposals for up to one, including those that would free space.
 const TRANSFER_INTERVAL: u32 = 3;
-/// A spent member may use one part in this many of its free space to catch up.
-const CATCH_UP_PARTS: u64 = 4;
+/// A member that is out of space may use one part in this many of its free space to catch up.
+const CATCH_UP_SPACE_DIVISOR: u64 = 4;
 /// Disk space of a row beside its value, in units of [`crate::limits::ITEM_BYTES`].
 const ROW_ITEMS: usize = 4;
 
@@ -41,13 +41,13 @@ pub(crate) struct Space {
 impl Space {
     pub(crate) fn note_volume(&mut self, Volume { level, free, size }: Volume) {
         if level != self.level {
-            (self.budget, self.dropped) = (free / CATCH_UP_PARTS, None);
+            (self.budget, self.dropped) = (free / CATCH_UP_SPACE_DIVISOR, None);
         }
         (self.level, self.size) = (level, size);
     }
 
     /// Takes the space for a learnt row from the budget. Returns false if too little is left.
-    fn spend(&mut self, row: &Row, bounds: &Bounds) -> bool {
+    fn try_consume_budget(&mut self, row: &Row, bounds: &Bounds) -> bool {
         let left = self.budget.checked_sub((row.value.len() + ROW_ITEMS * bounds.item) as u64);
         self.budget = left.unwrap_or(self.budget);
         left.is_some()
@@ -81,18 +81,18 @@ impl Node {
     }
 
     /// Whether this member drops entries for lack of space. A proposer needs every value.
-    fn is_spent(&self) -> bool {
+    fn is_out_of_space(&self) -> bool {
         self.shared.space.level == SpaceLevel::Spent && self.proposer.is_none()
     }
 
     /// Whether this member votes for a proposal, as far as its window and its free space decide. `chosen` is the end of
     /// the leader's chosen prefix.
     ///
-    /// A spent member votes for entries only if the quorum needs it. Then it also votes beyond its window, since it has
-    /// no space to catch up; its free space bounds the number of such votes.
+    /// A member that is out of space votes for entries only if the quorum needs it. Then it also votes beyond
+    /// its window, since it has no space to catch up; its free space bounds the number of such votes.
     pub(crate) fn has_space_for_vote(&mut self, now: Instant, row: &Row, chosen: Slot) -> bool {
-        let in_window = row.slot <= self.shared.chosen_through.plus(self.shared.window());
-        if !self.is_spent() {
+        let in_window = row.slot <= self.shared.chosen_through.plus(self.shared.accept_window());
+        if !self.is_out_of_space() {
             return in_window;
         }
         let held = self.rows.get(row.slot).is_some_and(|held| held.ballot == row.ballot);
@@ -108,20 +108,20 @@ impl Node {
         space.quorum_full || now.since(since) >= timeout && !mutant!(AbsentVoterHasSpace)
     }
 
-    /// Whether this member stores a learnt row, as far as its free space decides. A spent member closes a small gap if the
-    /// others need it: so it applies trims and takes snapshots, and can lead.
+    /// Whether this member stores a learnt row, as far as its free space decides. A member that is out of
+    /// space closes a small gap if the others need it: so it applies trims and takes snapshots, and can lead.
     pub(crate) fn has_space_to_learn(&mut self, row: &Row) -> bool {
-        if !self.is_spent() || !has_entries(row) {
+        if !self.is_out_of_space() || !has_entries(row) {
             return true;
         }
         let needed = self.shared.space.quorum_full || self.election.leader.is_none();
-        needed && self.shared.space.spend(row, &self.shared.bounds)
+        needed && self.shared.space.try_consume_budget(row, &self.shared.bounds)
     }
 
-    /// A peer's log begins after `through`, so a trim to that snapshot point is chosen. A spent member carries it out
-    /// at once: it has no space for the entries that precede the trim in the log.
+    /// A peer's log begins after `through`, so a trim to that snapshot point is chosen. A member that is out
+    /// of space carries it out at once: it has no space for the entries that precede the trim in the log.
     pub(crate) fn note_peer_trimmed(&mut self, through: Slot) {
-        if !self.is_spent() || mutant!(SpentMemberIgnoresTrims) {
+        if !self.is_out_of_space() || mutant!(SpentMemberIgnoresTrims) {
             return;
         }
         let point = self.shared.state().trimming.point_at(through);
@@ -131,11 +131,11 @@ impl Node {
     }
 
     /// Decides at a leader, once per heartbeat interval, whether a quorum has space and whether another member should lead.
-    pub(crate) fn beat_space(&mut self, now: Instant) {
-        let quorum_full = self.is_quorum_full(now);
+    pub(crate) fn tick_space(&mut self, now: Instant) {
+        let quorum_full = self.quorum_needs_full_disks(now);
         if core::mem::replace(&mut self.shared.space.quorum_full, quorum_full) != quorum_full {
             let event = if quorum_full { SpaceEvent::QuorumFull } else { SpaceEvent::QuorumHasSpace };
-            self.shared.notice(Notice::Space(event));
+            self.shared.emit_notice(Notice::Space(event));
         }
         if self.shared.space.level >= SpaceLevel::Full && !quorum_full {
             self.transfer_from_full_disk(now);
@@ -143,7 +143,7 @@ impl Node {
     }
 
     /// Whether a quorum is up only if voters with full disks are counted.
-    fn is_quorum_full(&self, now: Instant) -> bool {
+    fn quorum_needs_full_disks(&self, now: Instant) -> bool {
         let (shared, space) = (&self.shared, &self.shared.space);
         let Some(proposer) = &self.proposer else { return false };
         let mut full: BTreeSet<MemberId> = space.full_peers.clone();
@@ -156,7 +156,8 @@ impl Node {
         let is_new = now.since(proposer.since) < timeout;
         let is_up = |member: &MemberId| {
             let progress = proposer.progress.get(member);
-            let responds = progress.and_then(|p| p.silent_for(now)).is_some_and(|silent| silent < timeout);
+            let responds =
+                progress.and_then(|p| p.time_since_response(now)).is_some_and(|silent| silent < timeout);
             let keeps_up = responds && progress.is_some_and(|p| p.caught_up);
             *member == shared.me
                 || shared.connected.contains(member) && (is_new || keeps_up)
@@ -186,7 +187,7 @@ impl Node {
         let other = self.best_successor(|member| can_lead(member) && Some(member) != last);
         let Some(to) = other.or_else(|| self.best_successor(can_lead)) else { return };
         self.shared.space.transfer = Some((now, to));
-        self.shared.notice(Notice::Space(SpaceEvent::Transfer(to)));
+        self.shared.emit_notice(Notice::Space(SpaceEvent::Transfer(to)));
         self.begin_leader_transfer(now, Some(to), None);
     }
 }

@@ -1,6 +1,6 @@
 //! The sender's side of forwarded commands: in order, bounded in bytes, and resent until the leader has them.
 
-use super::{ABANDONED_BYTES, Appends, InFlight, Stage};
+use super::{Appends, InFlight, MAX_ABANDONED_BYTES, Stage};
 use crate::io::Rejection;
 use crate::limits::{ITEM_BYTES, REQUEST_ITEMS};
 use crate::messages::{Forward, ForwardOutcome, ForwardReply};
@@ -21,7 +21,7 @@ impl Appends {
             self.abandoned_sequences.clear();
             (self.in_flight, self.in_flight_bytes) = (VecDeque::new(), 0);
         }
-        if self.abandoned_bytes + self.abandoned.len() * REQUEST_ITEMS * ITEM_BYTES > ABANDONED_BYTES {
+        if self.abandoned_bytes + self.abandoned.len() * REQUEST_ITEMS * ITEM_BYTES > MAX_ABANDONED_BYTES {
             return self.complete(shared, request, Err(Rejection::Backpressure));
         }
         let Some(own) = self.commands.get_mut(&request) else { return };
@@ -38,8 +38,8 @@ impl Appends {
     }
 
     /// Resends commands on a timer, once the slowest link would have delivered them.
-    pub(crate) fn resend_late(&mut self, shared: &mut Shared, now: Instant, leader: Option<Ballot>) {
-        let timeout = shared.settings().heartbeat * 4 + shared.bounds.transit(self.in_flight_bytes);
+    pub(crate) fn resend_overdue(&mut self, shared: &mut Shared, now: Instant, leader: Option<Ballot>) {
+        let timeout = shared.settings().heartbeat * 4 + shared.bounds.max_transit_time(self.in_flight_bytes);
         self.resend(shared, now, leader, timeout);
     }
 
@@ -82,7 +82,7 @@ impl Appends {
     }
 
     /// Records how many of this member's forwarded commands the leader under `ballot` has taken.
-    pub(crate) fn note_forwards_taken(
+    pub(crate) fn note_forwards_accepted(
         &mut self,
         shared: &Shared,
         ballot: Ballot,
@@ -92,7 +92,7 @@ impl Appends {
         if let Some((_, through)) = own
             && self.forwarded.is_some_and(|(under, _)| under == ballot)
         {
-            self.note_taken(through);
+            self.note_accepted_through(through);
         }
     }
 
@@ -108,7 +108,7 @@ impl Appends {
             return;
         }
         if self.forwarded.is_some_and(|(ballot, _)| ballot == under) {
-            self.note_request_taken(request);
+            self.note_request_accepted(request);
         }
         let Some(Stage::Forwarded { ballot, .. }) = self.commands.get(&request).map(|own| own.stage) else {
             return;
