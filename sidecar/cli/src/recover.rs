@@ -259,7 +259,7 @@ fn create_cluster(
     options: &RecoverOptions,
 ) -> anyhow::Result<(ClusterId, MemberId)> {
     let cluster = ClusterId(uuid::Uuid::new_v4().into_bytes());
-    let member = storage::mint_member()?;
+    let member = storage::random_member_id()?;
     // A member may start from the directory as soon as it has a log, so the log comes last: the entries before a
     // checkpoint are gone, and without it nothing has their state.
     storage::check_empty(&options.to)?;

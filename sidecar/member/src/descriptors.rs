@@ -3,7 +3,9 @@
 use std::io;
 use synod_storage::descriptors::{PAUSE, log_shortage};
 
-pub use synod_storage::descriptors::{count_wait, for_connections, is_shortage, limit, raise, wait, waited};
+pub use synod_storage::descriptors::{
+    connection_budget, count_wait, is_shortage, limit, raise, wait, wait_count,
+};
 
 /// Runs `open` again until it no longer fails for lack of a descriptor, without blocking the runtime.
 ///

@@ -240,7 +240,7 @@ impl Member {
         let tls = config.tls_dir.as_deref().map(|dir| Tls::load(dir, &config.name)).transpose()?;
         check_exposure(&config)?;
         let listener_limits = ListenerLimits::of(
-            descriptors::for_connections(descriptors::raise()),
+            descriptors::connection_budget(descriptors::raise()),
             config.client_port.is_some(),
         );
         let mut tasks = Vec::new();

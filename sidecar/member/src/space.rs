@@ -116,7 +116,7 @@ impl Space {
         if now != before {
             log_level_change(before, now, free, &self.0);
         }
-        let few = inodes::left(&self.0.dir).is_some_and(|left| left < FEW_INODES);
+        let few = inodes::free_count(&self.0.dir).is_some_and(|left| left < FEW_INODES);
         if few != self.0.few_inodes.swap(few, Ordering::Relaxed) && few {
             let dir = self.0.dir.display();
             tracing::warn!(%dir, "few inodes are left on the disk: the log needs two for each of its segments");
@@ -176,7 +176,7 @@ impl Space {
     pub fn release_ballast(&self) -> io::Result<bool> {
         let (path, size) = self.ballast();
         let has_space = free(&self.0.dir).is_none_or(|free| free >= size);
-        if has_space && inodes::left(&self.0.dir) != Some(0) {
+        if has_space && inodes::free_count(&self.0.dir) != Some(0) {
             return Ok(false);
         }
         match std::fs::remove_file(&path) {

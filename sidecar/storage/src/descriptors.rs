@@ -12,7 +12,7 @@ use std::time::Duration;
 
 /// Number of descriptors that are reserved for the disk, outgoing connections and the runtime, if the limit
 /// allows it.
-const RESERVED: u64 = 192;
+const RESERVED_DESCRIPTORS: u64 = 192;
 /// Interval between attempts to open a file while no descriptor is free.
 pub const PAUSE: Duration = Duration::from_millis(50);
 
@@ -39,8 +39,8 @@ pub fn limit() -> u64 {
 }
 
 /// Number of descriptors that connections may use, of `limit`.
-pub fn for_connections(limit: u64) -> usize {
-    usize::try_from(limit - RESERVED.min(limit / 2)).unwrap_or(usize::MAX)
+pub fn connection_budget(limit: u64) -> usize {
+    usize::try_from(limit - RESERVED_DESCRIPTORS.min(limit / 2)).unwrap_or(usize::MAX)
 }
 
 /// Whether an operation failed because this process or the machine has no free descriptor.
@@ -50,7 +50,7 @@ pub fn is_shortage(error: &io::Error) -> bool {
 }
 
 /// Number of times that something waited for a descriptor since the process started.
-pub fn waited() -> u64 {
+pub fn wait_count() -> u64 {
     WAITED.load(Ordering::Relaxed)
 }
 
@@ -110,7 +110,7 @@ mod tests {
     #[test]
     fn part_of_any_limit_is_reserved() {
         for (limit, connections) in [(0, 0), (64, 32), (256, 128), (1_024, 832), (65_536, 65_344)] {
-            assert_eq!(for_connections(limit), connections, "{limit}");
+            assert_eq!(connection_budget(limit), connections, "{limit}");
         }
     }
 }

@@ -41,7 +41,7 @@ impl Format {
     /// Returns the format of segments that begin while the log is at this format level; 0 is an unknown level. A
     /// member that cannot read a format must not meet it as long as the log lets the member participate (docs:
     /// decisions/0016).
-    pub(crate) fn at_level(level: u32) -> Format {
+    pub(crate) fn for_level(level: u32) -> Format {
         match level {
             ..5 => Format::Initial,
             5 => Format::PlainWal,
@@ -138,7 +138,7 @@ pub(crate) fn unseal<'a>(name: &str, sealed: &'a [u8]) -> Result<&'a [u8], Stora
 }
 
 /// First byte of a stored snapshot.
-const SEALED: u8 = 0xff;
+const SEALED_SNAPSHOT_TAG: u8 = 0xff;
 
 fn snapshot_checksum(slot: u64, state: &[u8]) -> u64 {
     let mut hash = Xxh3::new();
@@ -151,7 +151,7 @@ fn snapshot_checksum(slot: u64, state: &[u8]) -> u64 {
 /// common state at that slot.
 pub(crate) fn seal_snapshot(slot: u64, state: &[u8]) -> Vec<u8> {
     let mut sealed = Vec::with_capacity(9 + state.len());
-    sealed.push(SEALED);
+    sealed.push(SEALED_SNAPSHOT_TAG);
     sealed.extend_from_slice(&snapshot_checksum(slot, state).to_le_bytes());
     sealed.extend_from_slice(state);
     sealed
@@ -159,7 +159,7 @@ pub(crate) fn seal_snapshot(slot: u64, state: &[u8]) -> Vec<u8> {
 
 /// Verifies the checksum of a snapshot and returns the snapshot.
 pub(crate) fn unseal_snapshot(slot: u64, stored: &[u8]) -> Result<&[u8], StorageError> {
-    match stored.strip_prefix(&[SEALED]).and_then(<[u8]>::split_first_chunk) {
+    match stored.strip_prefix(&[SEALED_SNAPSHOT_TAG]).and_then(<[u8]>::split_first_chunk) {
         Some((checksum, state)) if u64::from_le_bytes(*checksum) == snapshot_checksum(slot, state) => {
             Ok(state)
         }
@@ -190,11 +190,11 @@ pub(crate) struct Summary {
 
 impl Summary {
     pub(crate) fn add_row(&mut self, slot: u64) {
-        self.slots = widened(self.slots, slot);
+        self.slots = widen_span(self.slots, slot);
     }
 
     pub(crate) fn add_extent(&mut self, first: u64, slot: u64) {
-        self.extents = widened(self.extents, first);
+        self.extents = widen_span(self.extents, first);
         self.last_extent_slot = self.last_extent_slot.max(slot);
     }
 
@@ -204,12 +204,12 @@ impl Summary {
     }
 }
 
-fn widened((first, last): (u64, u64), with: u64) -> (u64, u64) {
+fn widen_span((first, last): (u64, u64), with: u64) -> (u64, u64) {
     (if first == 0 { with } else { first.min(with) }, last.max(with))
 }
 
 /// Encodes the list of older segments, oldest first, after the number up to which all were closed cleanly.
-pub(crate) fn segments(closed: u64, segments: &[Summary]) -> Vec<u8> {
+pub(crate) fn encode_segments(closed: u64, segments: &[Summary]) -> Vec<u8> {
     let numbers = segments.iter().flat_map(|segment| {
         let Summary { number, slots, extents, last_extent_slot, bytes } = *segment;
         [number, slots.0, slots.1, extents.0, extents.1, last_extent_slot, bytes]
@@ -235,7 +235,7 @@ pub(crate) fn read_segments(bytes: &[u8]) -> Result<(u64, Vec<Summary>), Storage
 }
 
 /// Encodes the segment number of each snapshot, by slot.
-pub(crate) fn catalog(snapshots: &BTreeMap<u64, u64>) -> Vec<u8> {
+pub(crate) fn encode_catalog(snapshots: &BTreeMap<u64, u64>) -> Vec<u8> {
     snapshots.iter().flat_map(|(slot, number)| pair(*slot, *number)).collect()
 }
 
@@ -246,30 +246,30 @@ pub(crate) fn read_catalog(bytes: &[u8]) -> Result<BTreeMap<u64, u64>, StorageEr
 }
 
 /// Size of a row's header: ballot (16), chosen (1), checksum (8).
-pub(crate) const ROW_HEAD: usize = 25;
+pub(crate) const ROW_HEADER_BYTES: usize = 25;
 /// Offset of the chosen byte in the header.
-const CHOSEN: usize = 16;
+const CHOSEN_OFFSET: usize = 16;
 
-/// Encodes a row into `space`, which must have `ROW_HEAD` bytes plus the length of the value.
+/// Encodes a row into `space`, which must have `ROW_HEADER_BYTES` bytes plus the length of the value.
 pub(crate) fn write_row(row: &Row, space: &mut [u8]) {
     let checksum = row::mask_checksum(row.checksum, u8::from(row.chosen));
     space[0..8].copy_from_slice(&row.ballot.round.to_le_bytes());
-    space[8..CHOSEN].copy_from_slice(&row.ballot.member.0.to_le_bytes());
-    space[CHOSEN] = u8::from(row.chosen);
-    space[CHOSEN + 1..ROW_HEAD].copy_from_slice(&checksum.to_le_bytes());
-    space[ROW_HEAD..].copy_from_slice(&row.value);
+    space[8..CHOSEN_OFFSET].copy_from_slice(&row.ballot.member.0.to_le_bytes());
+    space[CHOSEN_OFFSET] = u8::from(row.chosen);
+    space[CHOSEN_OFFSET + 1..ROW_HEADER_BYTES].copy_from_slice(&checksum.to_le_bytes());
+    space[ROW_HEADER_BYTES..].copy_from_slice(&row.value);
 }
 
 /// Decodes a stored row. An invalid one is returned with a wrong checksum, because every reader checks that
 /// and can handle a damaged row.
 pub(crate) fn read_row(slot: u64, stored: &[u8]) -> Row {
-    let Some((head, value)) = stored.split_at_checked(ROW_HEAD) else { return damaged_row(slot) };
+    let Some((head, value)) = stored.split_at_checked(ROW_HEADER_BYTES) else { return damaged_row(slot) };
     let number = |from: usize| {
         let mut bytes = [0; 8];
         bytes.copy_from_slice(&head[from..from + 8]);
         u64::from_le_bytes(bytes)
     };
-    let (chosen, checksum) = row::unmask_checksum(number(CHOSEN + 1), head[CHOSEN]);
+    let (chosen, checksum) = row::unmask_checksum(number(CHOSEN_OFFSET + 1), head[CHOSEN_OFFSET]);
     let ballot = Ballot { round: number(0), member: MemberId(number(8)) };
     Row { slot: Slot(slot), ballot, chosen, checksum, value: Bytes::copy_from_slice(value) }
 }
@@ -317,7 +317,7 @@ pub(crate) fn pair(first: u64, second: u64) -> [u8; 16] {
     bytes
 }
 
-pub(crate) fn joined(cluster: ClusterId, digest: Digest) -> Bytes {
+pub(crate) fn encode_joined(cluster: ClusterId, digest: Digest) -> Bytes {
     let mut w = Writer::with_capacity(48);
     w.array(&cluster.0);
     w.array(&digest.0);

@@ -17,7 +17,7 @@ struct Failure(Arc<OnceLock<String>>);
 
 impl Failure {
     /// Runs an operation that changes the file `name`, unless an earlier one has failed.
-    fn guard<T>(&self, name: &str, change: impl FnOnce() -> io::Result<T>) -> io::Result<T> {
+    fn run_unless_failed<T>(&self, name: &str, change: impl FnOnce() -> io::Result<T>) -> io::Result<T> {
         if let Some(first) = self.0.get() {
             return Err(io::Error::other(first.clone()));
         }
@@ -70,19 +70,19 @@ impl Files for FailStop {
     }
 
     fn create(&self, name: &str) -> io::Result<Box<dyn StorageBackend>> {
-        Ok(self.file(name, self.failure.guard(name, || self.inner.create(name))?))
+        Ok(self.file(name, self.failure.run_unless_failed(name, || self.inner.create(name))?))
     }
 
     fn rename(&self, from: &str, to: &str) -> io::Result<()> {
-        self.failure.guard(from, || self.inner.rename(from, to))
+        self.failure.run_unless_failed(from, || self.inner.rename(from, to))
     }
 
     fn remove(&self, name: &str) -> io::Result<()> {
-        self.failure.guard(name, || self.inner.remove(name))
+        self.failure.run_unless_failed(name, || self.inner.remove(name))
     }
 
     fn sync(&self) -> io::Result<()> {
-        self.failure.guard("the directory", || self.inner.sync())
+        self.failure.run_unless_failed("the directory", || self.inner.sync())
     }
 }
 
@@ -103,15 +103,15 @@ impl StorageBackend for FailStopFile {
     }
 
     fn set_len(&self, len: u64) -> io::Result<()> {
-        self.failure.guard(&self.name, || self.inner.set_len(len))
+        self.failure.run_unless_failed(&self.name, || self.inner.set_len(len))
     }
 
     fn sync_data(&self) -> io::Result<()> {
-        self.failure.guard(&self.name, || self.inner.sync_data())
+        self.failure.run_unless_failed(&self.name, || self.inner.sync_data())
     }
 
     fn write(&self, offset: u64, data: &[u8]) -> io::Result<()> {
-        self.failure.guard(&self.name, || self.inner.write(offset, data))
+        self.failure.run_unless_failed(&self.name, || self.inner.write(offset, data))
     }
 
     fn close(&self) -> io::Result<()> {

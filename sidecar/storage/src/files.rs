@@ -77,7 +77,7 @@ pub(crate) struct Directory {
 impl Directory {
     /// Opens `dir`, creates it and its [`DIRECTORY`] if they are missing, and takes the lock.
     pub(crate) fn open(dir: &Path) -> Result<Directory, StorageError> {
-        let explain = |error| explain_io(dir, error);
+        let explain = |error| explain_io_error(dir, error);
         reject_obsolete(dir)?;
         std::fs::create_dir_all(dir.join(DIRECTORY)).map_err(explain)?;
         let log = descriptors::wait("the log", || File::open(dir.join(DIRECTORY))).map_err(explain)?;
@@ -96,13 +96,15 @@ impl Directory {
 
     /// Opens `dir` for inspection: creates nothing, and fails if a process has the directory open.
     pub(crate) fn open_read_only(dir: &Path) -> Result<Directory, StorageError> {
-        let explain = |error| explain_io(dir, error);
+        let explain = |error| explain_io_error(dir, error);
         reject_obsolete(dir)?;
-        let log =
-            if_exists(descriptors::wait("the log", || File::open(dir.join(DIRECTORY)))).map_err(explain)?;
+        let log = none_if_missing(descriptors::wait("the log", || File::open(dir.join(DIRECTORY))))
+            .map_err(explain)?;
         // A copy of the segments has no lock file, and no process can have it open.
         let lock = match &log {
-            Some(log) => if_exists(descriptors::wait("the lock", || open_at(log, LOCK, OFlags::RDONLY))),
+            Some(log) => {
+                none_if_missing(descriptors::wait("the lock", || open_at(log, LOCK, OFlags::RDONLY)))
+            }
             None => Ok(None),
         };
         let lock = lock.map_err(explain)?;
@@ -136,7 +138,7 @@ fn open_at(parent: &File, name: &str, flags: OFlags) -> io::Result<File> {
 }
 
 /// A file that may be missing.
-fn if_exists(found: io::Result<File>) -> io::Result<Option<File>> {
+fn none_if_missing(found: io::Result<File>) -> io::Result<Option<File>> {
     match found {
         Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
         found => found.map(Some),
@@ -222,7 +224,7 @@ impl StorageBackend for FileBackend {
 }
 
 /// Converts an error of the system into one that says what the user can do.
-pub(crate) fn explain_io(dir: &Path, error: io::Error) -> StorageError {
+pub(crate) fn explain_io_error(dir: &Path, error: io::Error) -> StorageError {
     match error.kind() {
         io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded => {
             StorageError::Full { dir: dir.to_owned() }

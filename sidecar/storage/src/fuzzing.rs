@@ -1,9 +1,9 @@
 //! Checks of the stored formats, for the fuzz targets and the test over their corpus.
 
 use crate::encoding::{
-    ROW_HEAD, catalog, encode_positions, extent_checksum, joined, number, pair, read_catalog, read_extent,
-    read_joined, read_number, read_pair, read_row, read_segments, seal, seal_snapshot, segments, unseal,
-    unseal_snapshot, write_row,
+    ROW_HEADER_BYTES, encode_catalog, encode_joined, encode_positions, encode_segments, extent_checksum,
+    number, pair, read_catalog, read_extent, read_joined, read_number, read_pair, read_row, read_segments,
+    seal, seal_snapshot, unseal, unseal_snapshot, write_row,
 };
 use crate::snapshot_parts;
 
@@ -15,8 +15,8 @@ use crate::snapshot_parts;
 /// Panics if it is not; the fuzz targets and the test over their corpus call this.
 pub fn check_stored(bytes: &[u8]) {
     let row = read_row(7, bytes);
-    if matches!(bytes.get(16), Some(0 | 1)) && bytes.len() >= ROW_HEAD {
-        let mut again = vec![0; ROW_HEAD + row.value.len()];
+    if matches!(bytes.get(16), Some(0 | 1)) && bytes.len() >= ROW_HEADER_BYTES {
+        let mut again = vec![0; ROW_HEADER_BYTES + row.value.len()];
         write_row(&row, &mut again);
         assert_eq!(again, bytes, "{row:?}");
     }
@@ -27,14 +27,14 @@ pub fn check_stored(bytes: &[u8]) {
         assert_eq!(pair(first, second), bytes);
     }
     if let Ok((cluster, digest)) = read_joined(bytes) {
-        assert_eq!(joined(cluster, digest), bytes);
+        assert_eq!(encode_joined(cluster, digest), bytes);
     }
     if let Ok((closed, found)) = read_segments(bytes) {
-        assert_eq!(segments(closed, &found), bytes);
+        assert_eq!(encode_segments(closed, &found), bytes);
     }
     if let Ok(found) = read_catalog(bytes) {
         // Bytes that were not written by the storage may have a slot twice or out of order.
-        assert_eq!(read_catalog(&catalog(&found)).ok(), Some(found));
+        assert_eq!(read_catalog(&encode_catalog(&found)).ok(), Some(found));
     }
     if let Ok(value) = unseal("a name", bytes) {
         assert_eq!(seal("a name", value), bytes);

@@ -54,7 +54,7 @@ pub use offline::replace::{
 };
 pub use offline::{CheckReport, Offline, SegmentFile};
 pub use open::{Opened, open, open_member, open_on, open_with};
-pub use random::mint_member;
+pub use random::random_member_id;
 pub use read::LogReader;
 pub use scrub::{ScrubPosition, ScrubReport};
 pub use segment::contents::IndexExtent;

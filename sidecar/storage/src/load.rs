@@ -2,9 +2,9 @@
 
 use crate::StorageError;
 use crate::encoding::{self, PEERS, SNAPSHOTS, name};
-use crate::segment::contents::lists;
+use crate::segment::contents::read_lists;
 use crate::segment::layout::Layout;
-use crate::segment::{SegmentState, file_name, in_file, segment_state};
+use crate::segment::{SegmentState, file_name, segment_state, with_file_name};
 use crate::snapshot_parts;
 use crate::view::View;
 use bytes::Bytes;
@@ -38,7 +38,7 @@ pub(crate) struct Loaded {
 /// Loads the contents of a disk.
 pub(crate) fn load(layout: &Layout, which: Rows) -> Result<Loaded, StorageError> {
     let number = layout.current.0;
-    let mut loaded = in_file(&*layout.files, number, load_newest(layout, which == Rows::Start))?;
+    let mut loaded = with_file_name(&*layout.files, number, load_newest(layout, which == Rows::Start))?;
     let from = match which {
         Rows::AboveApplied | Rows::Start => loaded.state.applied,
         Rows::All => loaded.state.trim_through,
@@ -46,7 +46,7 @@ pub(crate) fn load(layout: &Layout, which: Rows) -> Result<Loaded, StorageError>
     };
     let mut rows = BTreeMap::new();
     let view = View::open(Arc::new(layout.clone()))?;
-    view.walk(from.next(), |row| {
+    view.for_each_row(from.next(), |row| {
         rows.insert(row.slot, row);
         Ok(true)
     })?;
@@ -95,7 +95,7 @@ pub(crate) fn load_newest(layout: &Layout, lists_only: bool) -> Result<Loaded, S
         state.peers.insert(MemberId(member), encoding::counters(member, counters.value())?);
     }
     let mut damaged = Vec::new();
-    for (slot, segment) in lists(&meta)?.2 {
+    for (slot, segment) in read_lists(&meta)?.2 {
         match snapshot(layout, slot, segment) {
             // Read them one at a time: there may be many, and each may be as large as the state.
             Ok(snapshot) => {
@@ -123,5 +123,5 @@ pub(crate) fn snapshot(layout: &Layout, slot: u64, segment: u64) -> Result<Bytes
         })?;
         Ok(Bytes::copy_from_slice(encoding::unseal_snapshot(slot, found.value())?))
     };
-    in_file(&*layout.files, segment, read())
+    with_file_name(&*layout.files, segment, read())
 }

@@ -2,19 +2,19 @@
 
 use crate::encoding::{self, Format, META, Summary, name};
 use crate::fail_stop::FailStop;
-use crate::files::{Directory, Files, explain_io};
+use crate::files::{Directory, Files, explain_io_error};
 use crate::load::{Loaded, Rows, load};
-use crate::random::mint_member;
+use crate::random::random_member_id;
 use crate::read::LogReader;
 use crate::segment::checksums;
-use crate::segment::checksums::checksummed;
-use crate::segment::contents::{lists, summarize_damaged, trimmed_files};
+use crate::segment::checksums::checksummed_segment_name;
+use crate::segment::contents::{read_lists, summarize_damaged, trimmed_files};
 use crate::segment::layout::Layout;
 use crate::segment::rows::stored_format;
 use crate::segment::worker::{Job, SegmentWorker};
 use crate::segment::{
-    Db, Segment, SegmentState, Unchecksummed, begin, file_name, in_file, is_unfinished, open_read_only,
-    open_writable, parse_name, prepare, segment_state, summarize,
+    Db, MissingChecksumPolicy, Segment, SegmentState, begin, file_name, is_unfinished, open_read_only,
+    open_writable, parse_name, prepare, segment_state, summarize, with_file_name,
 };
 use crate::transaction::{Manifest, copy_member_state, put};
 use crate::wal;
@@ -105,12 +105,12 @@ pub(crate) fn open_store(
             replay_wal(&files, segment, OnCorruption::Fail).map_err(|error| explain(&*files, error))?
         }
         None => {
-            wal::remove_orphans(&*files).map_err(|error| explain_io(files.path(), error))?;
+            wal::remove_orphans(&*files).map_err(|error| explain_io_error(files.path(), error))?;
             prepare(&files, 1)?
         }
     };
-    boot(&segment).map_err(|error| explain(&*files, error))?;
-    let (state, store) = assemble(files.clone(), segment, options, rows)?;
+    begin_incarnation(&segment).map_err(|error| explain(&*files, error))?;
+    let (state, store) = assemble_opened(files.clone(), segment, options, rows)?;
     if state.fenced.is_none() {
         wal::check_segment(&*files, store.current.number, state.written)?;
     }
@@ -131,7 +131,7 @@ pub(crate) fn replay_wal(
         return Ok(segment);
     }
     let options = Options { background: false, ..Options::default() };
-    let (_, mut store) = assemble(files.clone(), segment, options, Rows::None)?;
+    let (_, mut store) = assemble_opened(files.clone(), segment, options, Rows::None)?;
     wal::replay(&mut store, on_corruption)?;
     Ok(store.current.clone())
 }
@@ -139,18 +139,20 @@ pub(crate) fn replay_wal(
 /// Converts an I/O error into one that says what the user can do.
 fn explain(files: &dyn Files, error: StorageError) -> StorageError {
     match error {
-        StorageError::Database(redb::Error::Io(error)) => explain_io(files.path(), error),
+        StorageError::Database(redb::Error::Io(error)) => explain_io_error(files.path(), error),
         other => other,
     }
 }
 
 /// Returns the numbers of the existing segments, newest last, and removes files that a killed process left
 /// unfinished.
-fn numbers(files: &dyn Files) -> Result<Vec<u64>, StorageError> {
-    let explain = |error| explain_io(files.path(), error);
+fn scan_segment_numbers(files: &dyn Files) -> Result<Vec<u64>, StorageError> {
+    let explain = |error| explain_io_error(files.path(), error);
     let names = files.list().map_err(explain)?;
     // Remove checksums whose file is gone.
-    for name in names.iter().filter(|name| checksummed(name).is_some_and(|of| !names.iter().any(|n| n == of)))
+    for name in names
+        .iter()
+        .filter(|name| checksummed_segment_name(name).is_some_and(|of| !names.iter().any(|n| n == of)))
     {
         files.remove(name).map_err(explain)?;
     }
@@ -167,21 +169,21 @@ pub(crate) fn find(
     shared: &Arc<dyn Files>,
     wanted: Option<ClusterId>,
 ) -> Result<Option<Segment>, StorageError> {
-    let mut numbers = numbers(&**shared)?;
+    let mut numbers = scan_segment_numbers(&**shared)?;
     let files = &**shared;
     while let Some(number) = numbers.pop() {
         let file = file_name(number);
         let damaged =
-            checksums::damaged_blocks(files, &file).map_err(|error| explain_io(files.path(), error))?;
+            checksums::damaged_blocks(files, &file).map_err(|error| explain_io_error(files.path(), error))?;
         if !damaged.is_empty() {
             return roll_past_damage(shared, number, &damaged, wanted).map(Some);
         }
         let (database, file_state) = open_writable(shared, &file)?;
-        let transaction = in_file(files, number, database.begin_read().map_err(StorageError::from))?;
-        let meta = match in_file(files, number, segment_state(files, number, &transaction))? {
+        let transaction = with_file_name(files, number, database.begin_read().map_err(StorageError::from))?;
+        let meta = match with_file_name(files, number, segment_state(files, number, &transaction))? {
             SegmentState::Prepared => {
                 drop((transaction, database));
-                files.remove(&file).map_err(|error| explain_io(files.path(), error))?;
+                files.remove(&file).map_err(|error| explain_io_error(files.path(), error))?;
                 continue;
             }
             SegmentState::Active(meta) => meta,
@@ -208,16 +210,17 @@ fn roll_past_damage(
         blocks = blocks.len(),
         "damaged on the disk: the log continues in the next segment"
     );
-    let db = open_read_only(files, &file, Unchecksummed::KeepInMemory)?;
-    let before = in_file(files, number, db.begin_read().map_err(StorageError::from))?;
-    let SegmentState::Active(meta) = in_file(files, number, segment_state(files, number, &before))? else {
+    let db = open_read_only(files, &file, MissingChecksumPolicy::KeepInMemory)?;
+    let before = with_file_name(files, number, db.begin_read().map_err(StorageError::from))?;
+    let SegmentState::Active(meta) = with_file_name(files, number, segment_state(files, number, &before))?
+    else {
         return Err(StorageError::file(files, &file, "it is damaged, and has no member metadata"));
     };
     let level = meta.get(name::GENESIS).and_then(|genesis| Genesis::decode(genesis.clone().into()).ok());
     let level = level.map_or(0, |genesis| genesis.settings.format_level);
-    let (closed, mut older, snapshots) = in_file(files, number, lists(&meta))?;
+    let (closed, mut older, snapshots) = with_file_name(files, number, read_lists(&meta))?;
     check_cluster(files, meta, wanted)?;
-    let left = in_file(files, number, summarize_damaged(number, &before, &older))?;
+    let left = with_file_name(files, number, summarize_damaged(number, &before, &older))?;
     older.push(left);
     let next = prepare(shared, number + 1)?;
     let transaction = begin(&next.database)?;
@@ -261,7 +264,7 @@ fn fill_required_meta(meta: &mut redb::Table<'_, &'static str, &'static [u8]>) -
         }
         match name {
             name::PROMISED => put(meta, name, &encoding::pair(0, 0))?,
-            name::SEGMENTS => put(meta, name, &encoding::segments(0, &[]))?,
+            name::SEGMENTS => put(meta, name, &encoding::encode_segments(0, &[]))?,
             name::SNAPSHOTS => put(meta, name, &[])?,
             _ => put(meta, name, &zero)?,
         }
@@ -272,12 +275,12 @@ fn fill_required_meta(meta: &mut redb::Table<'_, &'static str, &'static [u8]>) -
 /// Raises the incarnation. On an empty disk it also mints the member id, which makes the first segment valid.
 /// The write counter does not change: a start must not make up for a write that a restored copy lacks (docs:
 /// protocol.md, "Identity and amnesia").
-fn boot(segment: &Segment) -> Result<(), StorageError> {
+fn begin_incarnation(segment: &Segment) -> Result<(), StorageError> {
     let transaction = begin(&segment.database)?;
     {
         let mut meta = transaction.open_table(META)?;
         if meta.remove(name::PREPARED)?.is_some() {
-            put(&mut meta, name::MEMBER, &encoding::number(mint_member()?.0))?;
+            put(&mut meta, name::MEMBER, &encoding::number(random_member_id()?.0))?;
             fill_required_meta(&mut meta)?;
         }
         let counter = name::INCARNATION;
@@ -290,7 +293,7 @@ fn boot(segment: &Segment) -> Result<(), StorageError> {
     Ok(transaction.commit()?)
 }
 
-fn assemble(
+fn assemble_opened(
     files: Arc<dyn Files>,
     segment: Segment,
     options: Options,
@@ -298,7 +301,8 @@ fn assemble(
 ) -> Result<(DurableState, RedbStorage), StorageError> {
     let number = segment.number;
     let transaction = segment.database.begin_read()?;
-    let SegmentState::Active(meta) = in_file(&*files, number, segment_state(&*files, number, &transaction))?
+    let SegmentState::Active(meta) =
+        with_file_name(&*files, number, segment_state(&*files, number, &transaction))?
     else {
         return Err(StorageError::file(
             &*files,
@@ -306,13 +310,13 @@ fn assemble(
             "it has no member metadata after the start",
         ));
     };
-    let (closed, older, snapshots) = in_file(&*files, number, lists(&meta))?;
-    let format = in_file(&*files, number, transaction.open_table(META).map_err(Into::into))?;
-    let format = in_file(&*files, number, stored_format(&format))?;
+    let (closed, older, snapshots) = with_file_name(&*files, number, read_lists(&meta))?;
+    let format = with_file_name(&*files, number, transaction.open_table(META).map_err(Into::into))?;
+    let format = with_file_name(&*files, number, stored_format(&format))?;
     for name in trimmed_files(&*files, &older, number)? {
-        files.remove(&name).map_err(|error| explain_io(files.path(), error))?;
+        files.remove(&name).map_err(|error| explain_io_error(files.path(), error))?;
     }
-    let summary = in_file(&*files, number, summarize(number, &transaction))?;
+    let summary = with_file_name(&*files, number, summarize(number, &transaction))?;
     drop(transaction);
     if format != Format::Initial {
         segment.file_state.store_checksums_on_close();

@@ -7,7 +7,7 @@ use synod_paxos::MemberId;
 ///
 /// # Errors
 /// Returns an error if the system has no randomness.
-pub fn mint_member() -> Result<MemberId, StorageError> {
+pub fn random_member_id() -> Result<MemberId, StorageError> {
     random_u64().map(MemberId)
 }
 

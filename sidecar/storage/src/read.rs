@@ -5,7 +5,7 @@ use crate::encoding::{self, EXTENTS, META, SKIPPED, Summary, name};
 use crate::load::load_newest;
 use crate::segment::layout::{CurrentLayout, Layout, OlderSegment, layout};
 use crate::segment::rows::RowTable;
-use crate::segment::{Db, in_file, trim_through};
+use crate::segment::{Db, trim_through, with_file_name};
 use crate::view::View;
 use crate::wal::{Recent, Shared};
 use bytes::Bytes;
@@ -51,7 +51,7 @@ impl IndexReader {
     fn new(layout: Arc<Layout>) -> Result<IndexReader, StorageError> {
         let (number, db) = layout.current.clone();
         let transaction = db.begin_read()?;
-        let cluster = in_file(&*layout.files, number, cluster(&transaction))?;
+        let cluster = with_file_name(&*layout.files, number, cluster(&transaction))?;
         // The newest segment grows, so it may contain any slot.
         let summary = Summary { number, slots: (0, u64::MAX), extents: (0, u64::MAX), ..Summary::default() };
         let newest = tables(summary, db, &transaction)?;
@@ -66,7 +66,7 @@ impl IndexReader {
         }
         let db = self.layout.open(older)?;
         let transaction = db.begin_read()?;
-        let tables = in_file(&*self.layout.files, number, tables(older.summary, db, &transaction))?;
+        let tables = with_file_name(&*self.layout.files, number, tables(older.summary, db, &transaction))?;
         self.open.push(tables);
         Ok(self.open.len() - 1)
     }
@@ -85,7 +85,7 @@ impl IndexReader {
         {
             let at = older.map_or(Ok(0), |older| self.find(older))?;
             let number = self.open[at].summary.number;
-            if let Some(found) = in_file(&*layout.files, number, lookup(&self.open[at]))? {
+            if let Some(found) = with_file_name(&*layout.files, number, lookup(&self.open[at]))? {
                 return Ok(Some((at, found)));
             }
         }
@@ -108,7 +108,7 @@ impl IndexReader {
     }
 
     /// Returns the extent whose entries include index `wanted`, derived from its neighbours if it is lost.
-    fn locate(&mut self, wanted: Index) -> Result<StoredExtent, StorageError> {
+    fn locate_extent(&mut self, wanted: Index) -> Result<StoredExtent, StorageError> {
         let found = match self.extent(wanted) {
             Err(error) if error.is_damage() => None,
             found => found?,
@@ -121,7 +121,10 @@ impl IndexReader {
     }
 
     /// Returns the entries that an extent's slot added.
-    fn added(&mut self, (_, slot, count, skipped): &StoredExtent) -> Result<Vec<LogEntry>, StorageError> {
+    fn read_added_entries(
+        &mut self,
+        (_, slot, count, skipped): &StoredExtent,
+    ) -> Result<Vec<LogEntry>, StorageError> {
         let slot = *slot;
         let cluster = self.cluster;
         let read = |tables: &Tables| {
@@ -184,7 +187,7 @@ impl IndexReader {
         let mut found = None;
         for slot in below.1 + 1..above.1 {
             // The batch tells whether the slot added entries.
-            let count = self.batch(slot)?.map_or(0, |added| added.len() as u64);
+            let count = self.read_batch_entries(slot)?.map_or(0, |added| added.len() as u64);
             if count > 0 && wanted >= next && wanted < next.plus(count) {
                 found = Some((next, slot, u32::try_from(count).unwrap_or(u32::MAX), Vec::new()));
             }
@@ -194,7 +197,7 @@ impl IndexReader {
     }
 
     /// Returns all entries of a slot's batch.
-    fn batch(&mut self, slot: u64) -> Result<Option<Vec<LogEntry>>, StorageError> {
+    fn read_batch_entries(&mut self, slot: u64) -> Result<Option<Vec<LogEntry>>, StorageError> {
         let cluster = self.cluster;
         let read = |tables: &Tables| {
             let row = match tables.rows.get(slot)? {
@@ -284,7 +287,7 @@ impl LogReader {
             mover.move_all()?;
         }
         let layout = layout(&self.layout);
-        let mut state = in_file(&*layout.files, layout.current.0, load_newest(&layout, true))?.state;
+        let mut state = with_file_name(&*layout.files, layout.current.0, load_newest(&layout, true))?.state;
         let first = state.trim_through;
         if std::mem::take(&mut state.snapshots).contains_key(&first) {
             state.snapshots.insert(first, self.snapshot(first)?);
@@ -299,7 +302,7 @@ impl LogReader {
     pub fn view(&self) -> Result<View, StorageError> {
         // Hold the lock until the database view is open, so that every row is in one of the two.
         let recent = self.recent.lock();
-        View::open_over(layout(&self.layout), recent.clone())
+        View::open_with_recent(layout(&self.layout), recent.clone())
     }
 
     /// Returns the entries `from ..= through`, at most `entries` of them and about `bytes`, but at least one.
@@ -323,7 +326,9 @@ impl LogReader {
         let (mut found, mut total) = (Vec::new(), 0);
         let mut next = from;
         while next <= through {
-            let read = reader.locate(next).and_then(|extent| Ok((reader.added(&extent)?, extent)));
+            let read = reader
+                .locate_extent(next)
+                .and_then(|extent| Ok((reader.read_added_entries(&extent)?, extent)));
             let (added, extent) = match read {
                 // Return what can be read first; the next call reports the error.
                 Err(_) if !found.is_empty() => return Ok(found),

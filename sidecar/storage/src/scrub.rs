@@ -2,11 +2,11 @@
 //! storage.md, "The scrubber").
 
 use crate::StorageError;
-use crate::encoding::{self, EXTENTS, META, ROW_HEAD, SKIPPED, name};
+use crate::encoding::{self, EXTENTS, META, ROW_HEADER_BYTES, SKIPPED, name};
 use crate::load::snapshot;
 use crate::read::{LogReader, cluster};
 use crate::segment::layout::{Layout, layout};
-use crate::segment::{file_name, in_file, trim_through};
+use crate::segment::{file_name, trim_through, with_file_name};
 use crate::view::View;
 use bytes::Bytes;
 use std::collections::BTreeMap;
@@ -57,7 +57,7 @@ impl LogReader {
     /// Returns an error if there is none, or if it cannot be read.
     pub fn snapshot(&self, slot: Slot) -> Result<Bytes, StorageError> {
         let layout = layout(&self.layout);
-        match listed(&layout)?.get(&slot.0) {
+        match snapshot_catalog(&layout)?.get(&slot.0) {
             Some(segment) => snapshot(&layout, slot.0, *segment),
             None => Err(StorageError::damaged("a snapshot", format!("that of slot {slot} is not listed"))),
         }
@@ -70,7 +70,7 @@ impl LogReader {
     /// # Errors
     /// Returns an error if the newest segment cannot be read. Other damage is part of the result.
     pub fn scrub(&self, from: ScrubPosition, bytes: u64) -> Result<ScrubReport, StorageError> {
-        let layout = Arc::new(layout(&self.layout).uncached());
+        let layout = Arc::new(layout(&self.layout).without_cache());
         match from {
             ScrubPosition::Row(slot) => scrub_rows(layout, slot, bytes),
             ScrubPosition::Extents(segment) => scrub_extents(&layout, segment),
@@ -90,12 +90,12 @@ fn scrub_rows(layout: Arc<Layout>, from: Slot, max_bytes: u64) -> Result<ScrubRe
         let chosen = encoding::read_number(name::CHOSEN_THROUGH, chosen)?;
         Ok((cluster(&transaction)?, trim_through(&transaction)?, chosen))
     };
-    let (cluster, trim, chosen) = in_file(&*layout.files, number, read())?;
+    let (cluster, trim, chosen) = with_file_name(&*layout.files, number, read())?;
     // Read the watermark before the view is opened, so that the view has the rows of all slots up to it.
     let view = View::open(layout.clone())?;
     let mut found = ScrubReport::default();
     let mut next = from.max(trim.next()).0;
-    let walked = view.walk(Slot(next), |row| {
+    let walked = view.for_each_row(Slot(next), |row| {
         if found.bytes >= max_bytes {
             return Ok(false);
         }
@@ -103,7 +103,7 @@ fn scrub_rows(layout: Arc<Layout>, from: Slot, max_bytes: u64) -> Result<ScrubRe
         found.damaged.extend((next..slot.min(chosen + 1)).map(Slot));
         next = slot + 1;
         found.rows += 1;
-        found.bytes += (ROW_HEAD + row.value.len()) as u64;
+        found.bytes += (ROW_HEADER_BYTES + row.value.len()) as u64;
         if !cluster.is_some_and(|cluster| row.is_intact(cluster)) {
             found.damaged.push(row.slot);
         }
@@ -150,7 +150,7 @@ fn scrub_extents(layout: &Layout, from: u64) -> Result<ScrubReport, StorageError
         }
         Ok((damaged, bytes))
     };
-    match in_file(&*layout.files, number, read()) {
+    match with_file_name(&*layout.files, number, read()) {
         // Lost extents can often be derived from their neighbours.
         Ok((damaged, bytes)) => (found.broken, found.bytes) = (damaged, bytes),
         Err(StorageError::File { file, why, .. }) => {
@@ -162,7 +162,7 @@ fn scrub_extents(layout: &Layout, from: u64) -> Result<ScrubReport, StorageError
 }
 
 /// Returns the segment of each snapshot, by slot.
-fn listed(layout: &Layout) -> Result<BTreeMap<u64, u64>, StorageError> {
+fn snapshot_catalog(layout: &Layout) -> Result<BTreeMap<u64, u64>, StorageError> {
     let (number, db) = &layout.current;
     let read = || {
         let meta = db.begin_read()?.open_table(META)?;
@@ -171,12 +171,12 @@ fn listed(layout: &Layout) -> Result<BTreeMap<u64, u64>, StorageError> {
             sealed.map(|sealed| encoding::read_catalog(encoding::unseal(name::SNAPSHOTS, sealed.value())?));
         Ok(listed.transpose()?.unwrap_or_default())
     };
-    in_file(&*layout.files, *number, read())
+    with_file_name(&*layout.files, *number, read())
 }
 
 fn scrub_snapshot(layout: &Layout, from: u64) -> Result<ScrubReport, StorageError> {
     let mut found = ScrubReport::default();
-    let listed = listed(layout)?;
+    let listed = snapshot_catalog(layout)?;
     let mut listed = listed.range(from..);
     let Some((slot, segment)) = listed.next() else { return Ok(found) };
     found.next = listed.next().map(|(next, _)| ScrubPosition::Snapshots(*next));

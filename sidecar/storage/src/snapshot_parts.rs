@@ -10,7 +10,7 @@ use synod_paxos::{Slot, SnapshotChunk};
 use xxhash_rust::xxh3::Xxh3;
 
 /// Size of the header: slot, total, digest, checksum.
-const HEAD: usize = 40;
+const HEADER_BYTES: usize = 40;
 
 fn checksum(part: &SnapshotChunk) -> u64 {
     let mut hash = Xxh3::new();
@@ -21,7 +21,7 @@ fn checksum(part: &SnapshotChunk) -> u64 {
 }
 
 pub(crate) fn encode(part: &SnapshotChunk) -> Bytes {
-    let mut w = Writer::with_capacity(HEAD + part.bytes.len());
+    let mut w = Writer::with_capacity(HEADER_BYTES + part.bytes.len());
     w.u64(part.slot.0);
     w.u64(part.total);
     w.array(&part.digest.to_le_bytes());
@@ -32,7 +32,7 @@ pub(crate) fn encode(part: &SnapshotChunk) -> Bytes {
 
 /// Decodes the part at `offset`; `None` if it is damaged.
 pub(crate) fn decode(offset: u64, stored: &[u8]) -> Option<SnapshotChunk> {
-    let (head, bytes) = stored.split_at_checked(HEAD)?;
+    let (head, bytes) = stored.split_at_checked(HEADER_BYTES)?;
     let mut reader = Reader::new(Bytes::copy_from_slice(head));
     let mut read = || {
         let (slot, total) = (Slot(reader.u64()?), reader.u64()?);
@@ -71,7 +71,7 @@ pub(crate) fn load(transaction: &ReadTransaction) -> Result<Vec<SnapshotChunk>, 
     for row in transaction.open_table(FETCHED)?.iter()? {
         let (offset, stored) = row?;
         match decode(offset.value(), stored.value()) {
-            Some(part) if parts.last().map_or(part.offset == 0, |last| part.follows(last)) => {
+            Some(part) if parts.last().map_or(part.offset == 0, |last| part.directly_follows(last)) => {
                 parts.push(part)
             }
             _ => break,
@@ -81,7 +81,10 @@ pub(crate) fn load(transaction: &ReadTransaction) -> Result<Vec<SnapshotChunk>, 
 }
 
 /// Copies the parts into the next segment.
-pub(crate) fn carry(before: &ReadTransaction, transaction: &WriteTransaction) -> Result<(), StorageError> {
+pub(crate) fn copy_to_next_segment(
+    before: &ReadTransaction,
+    transaction: &WriteTransaction,
+) -> Result<(), StorageError> {
     let mut to = transaction.open_table(FETCHED)?;
     for row in before.open_table(FETCHED)?.iter()? {
         let (offset, stored) = row?;

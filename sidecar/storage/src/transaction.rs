@@ -2,12 +2,12 @@
 
 use crate::StorageError;
 use crate::encoding::{
-    self, EXTENTS, Format, META, PEERS, ROW_HEAD, ROWS, SKIPPED, SNAPSHOTS, Summary, name, peer_checksum,
-    seal,
+    self, EXTENTS, Format, META, PEERS, ROW_HEADER_BYTES, ROWS, SKIPPED, SNAPSHOTS, Summary, name,
+    peer_checksum, seal,
 };
 use crate::segment::contents::IndexExtent;
-use crate::segment::rows::format_of;
-use crate::segment::values;
+use crate::segment::read_meta_values;
+use crate::segment::rows::format_from_meta;
 use crate::snapshot_parts;
 use bytes::Bytes;
 use redb::{ReadTransaction, ReadableTable, ReadableTableMetadata, Table, WriteTransaction};
@@ -75,10 +75,10 @@ impl Manifest {
                         Some(rows) => rows,
                         none => none.insert(transaction.open_table(ROWS)?),
                     };
-                    let mut space = rows.insert_reserve(row.slot.0, ROW_HEAD + row.value.len())?;
+                    let mut space = rows.insert_reserve(row.slot.0, ROW_HEADER_BYTES + row.value.len())?;
                     encoding::write_row(row, space.as_mut());
                     self.summary.add_row(row.slot.0);
-                    self.summary.bytes += (ROW_HEAD + row.value.len()) as u64;
+                    self.summary.bytes += (ROW_HEADER_BYTES + row.value.len()) as u64;
                 }
                 Write::Promised(ballot) => last.promised = Some(*ballot),
                 Write::ChosenThrough(slot) => last.chosen_through = Some(*slot),
@@ -113,7 +113,7 @@ impl Manifest {
                     self.raise_format(&mut meta, genesis.settings.format_level)?;
                 }
                 Write::Joined { cluster, digest } => {
-                    put(&mut meta, name::JOINED, &encoding::joined(*cluster, *digest))?;
+                    put(&mut meta, name::JOINED, &encoding::encode_joined(*cluster, *digest))?;
                 }
                 Write::GenesisConfirmed => put(&mut meta, name::CONFIRMED, &[])?,
                 Write::Peer { member, counters } => {
@@ -135,7 +135,7 @@ impl Manifest {
 
     /// Raises the format to that of the log's level, if the segment has no rows yet.
     pub(crate) fn raise_format(&mut self, meta: &mut Meta<'_>, level: u32) -> Result<(), StorageError> {
-        let wanted = Format::at_level(level);
+        let wanted = Format::for_level(level);
         if wanted <= self.format || self.summary.slots.1 > 0 {
             return Ok(());
         }
@@ -192,8 +192,8 @@ impl Manifest {
 
     /// Writes the lists of older segments and of snapshots.
     pub(crate) fn list(&self, meta: &mut Meta<'_>, closed: u64) -> Result<(), StorageError> {
-        put(meta, name::SEGMENTS, &encoding::segments(closed, &self.older))?;
-        put(meta, name::SNAPSHOTS, &encoding::catalog(&self.snapshots))
+        put(meta, name::SEGMENTS, &encoding::encode_segments(closed, &self.older))?;
+        put(meta, name::SNAPSHOTS, &encoding::encode_catalog(&self.snapshots))
     }
 }
 
@@ -207,14 +207,14 @@ pub(crate) fn copy_member_state(
 ) -> Result<(), StorageError> {
     let mut meta = transaction.open_table(META)?;
     meta.remove(name::PREPARED)?;
-    let found = values(&before.open_table(META)?)?;
+    let found = read_meta_values(&before.open_table(META)?)?;
     if let Some(missing) = name::REQUIRED.iter().find(|name| !found.contains_key(**name)) {
         return Err(StorageError::damaged("the member's metadata", format!("`{missing}` is missing")));
     }
     for (name, value) in &found {
         meta.insert(name.as_str(), value.as_slice())?;
     }
-    manifest.format = format_of(&found)?;
+    manifest.format = format_from_meta(&found)?;
     manifest.raise_format(&mut meta, level)?;
     let mut peers = transaction.open_table(PEERS)?;
     let stored = before.open_table(PEERS)?;
@@ -228,5 +228,5 @@ pub(crate) fn copy_member_state(
         // A page is lost, so the promise that is left may be older than the last one given.
         return Err(StorageError::damaged("the member's metadata", "some of it is missing"));
     }
-    snapshot_parts::carry(before, transaction)
+    snapshot_parts::copy_to_next_segment(before, transaction)
 }

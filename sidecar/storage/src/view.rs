@@ -5,7 +5,7 @@ use crate::StorageError;
 use crate::encoding::{self, Summary};
 use crate::segment::layout::{Layout, OlderSegment};
 use crate::segment::rows::{RowTable, RowsFrom};
-use crate::segment::{Db, in_file, trim_through};
+use crate::segment::{Db, trim_through, with_file_name};
 use crate::wal::Rows as Recent;
 use std::iter::Peekable;
 use std::sync::Arc;
@@ -32,7 +32,7 @@ impl std::fmt::Debug for View {
 /// The rows of one segment from some slot on. If the segment has damaged blocks, every slot in its span gets
 /// a row. One that is not found is returned as damaged, because an older segment may have only an outdated
 /// version.
-struct Source {
+struct SegmentRows {
     number: u64,
     /// The rows and their database, which is dropped last; `None` if the segment cannot be opened.
     open: Option<(Peekable<RowsFrom>, Db)>,
@@ -41,17 +41,22 @@ struct Source {
     last: Option<u64>,
 }
 
-impl Source {
-    fn new(summary: &Summary, db: Db, table: &RowTable, from: u64) -> Result<Source, StorageError> {
+impl SegmentRows {
+    fn new(summary: &Summary, db: Db, table: &RowTable, from: u64) -> Result<SegmentRows, StorageError> {
         let rows = table.from(from)?.peekable();
         let last = (summary.slots.1 < u64::MAX).then_some(summary.slots.1);
-        Ok(Source { number: summary.number, open: Some((rows, db)), next: from.max(summary.slots.0), last })
+        Ok(SegmentRows {
+            number: summary.number,
+            open: Some((rows, db)),
+            next: from.max(summary.slots.0),
+            last,
+        })
     }
 
     /// Returns a source for a segment that cannot be opened.
-    fn lost(summary: &Summary, from: u64) -> Source {
+    fn unreadable(summary: &Summary, from: u64) -> SegmentRows {
         let next = from.max(summary.slots.0);
-        Source { number: summary.number, open: None, next, last: Some(summary.slots.1) }
+        SegmentRows { number: summary.number, open: None, next, last: Some(summary.slots.1) }
     }
 
     /// The slot of the next row.
@@ -75,7 +80,7 @@ impl Source {
         Ok(if gap && db.is_damaged() { absent(self.next).or(found) } else { found })
     }
 
-    /// Returns the row that [`Source::slot`] announced.
+    /// Returns the row that [`SegmentRows::slot`] announced.
     fn take(&mut self, slot: u64) -> Result<Row, StorageError> {
         self.next = slot + 1;
         let found = self
@@ -89,11 +94,11 @@ impl Source {
 impl View {
     /// Returns a view of the database.
     pub(crate) fn open(layout: Arc<Layout>) -> Result<View, StorageError> {
-        View::open_over(layout, Arc::default())
+        View::open_with_recent(layout, Arc::default())
     }
 
     /// Returns a view of the database, with `recent` rows that it may not have yet.
-    pub(crate) fn open_over(layout: Arc<Layout>, recent: Arc<Recent>) -> Result<View, StorageError> {
+    pub(crate) fn open_with_recent(layout: Arc<Layout>, recent: Arc<Recent>) -> Result<View, StorageError> {
         let transaction = layout.current.1.begin_read()?;
         let trim_through = trim_through(&transaction)?;
         Ok(View { rows: RowTable::open(&transaction)?, trim_through, recent, layout })
@@ -107,7 +112,7 @@ impl View {
     pub fn read(&self, from: Slot, bytes: usize) -> Result<(Vec<Row>, bool), StorageError> {
         let mut rows = Vec::new();
         let mut total = 0;
-        let end = self.walk(from, |row| {
+        let end = self.for_each_row(from, |row| {
             // A row takes more than its value in a message, which has a maximum size.
             let size = row.value.len() + ITEM_BYTES;
             if !rows.is_empty() && total + size > bytes {
@@ -122,14 +127,14 @@ impl View {
 
     /// Passes the rows from `from` on to `each`, in ascending order, until it returns false. Returns whether
     /// the end was reached.
-    pub(crate) fn walk(
+    pub(crate) fn for_each_row(
         &self,
         from: Slot,
         mut each: impl FnMut(Row) -> Result<bool, StorageError>,
     ) -> Result<bool, StorageError> {
         let first = from.max(self.trim_through.next()).0;
         let mut recent = self.recent.range(first..).peekable();
-        let is_end = self.walk_stored(from, |row| {
+        let is_end = self.for_each_stored_row(from, |row| {
             while let Some((_, (_, before))) = recent.next_if(|(slot, _)| **slot < row.slot.0) {
                 if !each(before.clone())? {
                     return Ok(false);
@@ -149,9 +154,9 @@ impl View {
         Ok(true)
     }
 
-    /// Like [`View::walk`], but only for the database. Each older segment is opened when its first slot is
-    /// reached.
-    fn walk_stored(
+    /// Like [`View::for_each_row`], but only for the database. Each older segment is opened when its first
+    /// slot is reached.
+    fn for_each_stored_row(
         &self,
         from: Slot,
         mut each: impl FnMut(Row) -> Result<bool, StorageError>,
@@ -164,12 +169,12 @@ impl View {
         waiting.sort_by_key(|older| std::cmp::Reverse(older.summary.slots.0));
         let (number, db) = layout.current.clone();
         let current = Summary { number, slots: (0, u64::MAX), ..Summary::default() };
-        let mut open = vec![in_file(files, number, Source::new(&current, db, &self.rows, from))?];
+        let mut open = vec![with_file_name(files, number, SegmentRows::new(&current, db, &self.rows, from))?];
         loop {
             let mut lowest: Option<u64> = None;
             for source in &mut open {
                 let number = source.number;
-                if let Some(slot) = in_file(files, number, source.slot())? {
+                if let Some(slot) = with_file_name(files, number, source.slot())? {
                     lowest = Some(lowest.map_or(slot, |lowest| lowest.min(slot)));
                 }
             }
@@ -177,10 +182,10 @@ impl View {
                 && lowest.is_none_or(|lowest| older.summary.slots.0 <= lowest)
             {
                 let number = older.summary.number;
-                open.push(match in_file(files, number, self.source(older, from)) {
+                open.push(match with_file_name(files, number, self.source(older, from)) {
                     Err(error) if error.is_damage() => {
                         tracing::error!(%error, "its rows are fetched from peers");
-                        Source::lost(&older.summary, from)
+                        SegmentRows::unreadable(&older.summary, from)
                     }
                     source => source?,
                 });
@@ -199,7 +204,7 @@ impl View {
             if let Some((number, row)) = newest {
                 let row =
                     if self.may_be_replaced(number, lowest)? { encoding::damaged_row(lowest) } else { row };
-                if !in_file(files, number, each(row))? {
+                if !with_file_name(files, number, each(row))? {
                     return Ok(false);
                 }
             }
@@ -220,12 +225,12 @@ impl View {
             return Ok(false);
         }
         let before = self.layout.older.iter().map(|older| older.summary.slots.1).max().unwrap_or(0);
-        Ok(slot + crate::segment::contents::window(&db.begin_read()?)? > before)
+        Ok(slot + crate::segment::contents::accept_window(&db.begin_read()?)? > before)
     }
 
-    fn source(&self, older: &Arc<OlderSegment>, from: u64) -> Result<Source, StorageError> {
+    fn source(&self, older: &Arc<OlderSegment>, from: u64) -> Result<SegmentRows, StorageError> {
         let db = self.layout.open(older)?;
         let table = RowTable::open(&db.begin_read()?)?;
-        Source::new(&older.summary, db, &table, from)
+        SegmentRows::new(&older.summary, db, &table, from)
     }
 }

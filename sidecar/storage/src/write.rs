@@ -1,7 +1,7 @@
 //! The database writer: each commit is one transaction in the newest segment.
 
 use crate::encoding::{self, EXTENTS, Format, META, ROWS, SKIPPED, SNAPSHOTS, Summary, name};
-use crate::files::explain_io;
+use crate::files::explain_io_error;
 use crate::segment::contents::{IndexExtent, summarize_damaged};
 use crate::segment::layout::{CurrentLayout, Layout, OlderSegment, layout};
 use crate::segment::worker::{Job, SegmentWorker};
@@ -18,7 +18,7 @@ use synod_paxos::{Slot, Storage, Write, WriteCounter};
 const CARRY_DIVISOR: u64 = 16;
 /// Size that redb writes to a new file at once, in bytes. Below it, the file's size says nothing about its
 /// contents.
-const EMPTY_FILE: u64 = 1_500_000;
+const EMPTY_FILE_BYTES: u64 = 1_500_000;
 /// Divisor of the log's size that gives the size of a segment, and so the share of the log that may be
 /// trimmed and not removed yet.
 const SEGMENT_DIVISOR: u64 = 8;
@@ -81,7 +81,7 @@ impl RedbStorage {
     }
 
     /// Records that the next commit contains the WAL's records up to this one.
-    pub(crate) fn moved_through(&mut self, sequence: u64) {
+    pub(crate) fn set_wal_position(&mut self, sequence: u64) {
         if let Some(position) = &mut self.wal {
             position.moved = sequence;
         }
@@ -100,12 +100,12 @@ impl RedbStorage {
     /// Whether to start the next segment early: little of the current one is needed, or its format is not the
     /// log's.
     fn should_roll_early(&self) -> bool {
-        self.roll_early || self.manifest.format < Format::at_level(self.level)
+        self.roll_early || self.manifest.format < Format::for_level(self.level)
     }
 
     /// Does the work of the background thread, if [`Options::background`] is off.
     pub(crate) fn run_background_work(&mut self) {
-        self.worker.work();
+        self.worker.run_pending_jobs();
     }
 
     /// Size at which the current segment is rolled over, in bytes. It is a fraction of the log's size, so that
@@ -118,7 +118,7 @@ impl RedbStorage {
     /// Approximate size of the current segment's contents, in bytes.
     fn size(&self) -> u64 {
         match self.current.file_state.bytes() {
-            ..EMPTY_FILE => self.manifest.summary.bytes,
+            ..EMPTY_FILE_BYTES => self.manifest.summary.bytes,
             used => used,
         }
     }
@@ -126,7 +126,7 @@ impl RedbStorage {
     /// Returns the next segment, if it is due and ready.
     fn take_next(&mut self) -> Result<Option<Segment>, StorageError> {
         if self.current.file_state.is_damaged() {
-            return self.worker.next_now(self.current.number + 1).map(Some);
+            return self.worker.take_next_blocking(self.current.number + 1).map(Some);
         }
         if !self.should_roll_early() && self.size() < self.target_size() {
             return Ok(None);
@@ -138,7 +138,7 @@ impl RedbStorage {
     fn request_next(&mut self) {
         let size = self.size();
         let wanted = self.should_roll_early() || size >= self.target_size() / 2;
-        if wanted && size >= self.request_at && !self.worker.is_requested() {
+        if wanted && size >= self.request_at && !self.worker.is_next_requested() {
             // If there was no space for it, do not ask again with every commit.
             self.request_at = size + self.options.min_segment_bytes / 16;
             self.worker.submit(Job::Prepare(self.current.number + 1));
@@ -317,7 +317,7 @@ impl Storage for RedbStorage {
         }
         transaction.commit().map_err(|error| match StorageError::from(error) {
             StorageError::Database(redb::Error::Io(error)) => {
-                explain_io(layout(&self.layout).files.path(), error)
+                explain_io_error(layout(&self.layout).files.path(), error)
             }
             other => other,
         })?;

@@ -37,7 +37,7 @@ impl Backup {
     pub(super) fn restore(&self, targets: &[PathBuf]) -> anyhow::Result<()> {
         let mut dirs = BTreeMap::new();
         for dir in targets {
-            dirs.insert(storage::mint_member()?, dir);
+            dirs.insert(storage::random_member_id()?, dir);
         }
         let name = |dir: &Path| dir.file_name().unwrap_or_default().to_string_lossy().into_owned();
         let names = dirs.iter().map(|(member, dir)| (*member, name(dir))).collect();

@@ -71,7 +71,7 @@ impl DiskOpener<'_> {
     /// Resolves when another try may succeed.
     async fn wait_for_space(&self) {
         let dir = &self.config.data_dir;
-        let left = || (space::free(dir), inodes::left(dir));
+        let left = || (space::free(dir), inodes::free_count(dir));
         let ((bytes, files), began) = (left(), Instant::now());
         loop {
             check_space(self.space).await;

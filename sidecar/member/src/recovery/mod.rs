@@ -194,7 +194,7 @@ impl Votes {
 
     /// These votes, and what the plan keeps.
     fn with(self, plan: &Plan) -> Votes {
-        let kept = plan.retained_after(self.after).map(|row| (row.slot, (row.ballot, row.checksum)));
+        let kept = plan.retained_rows_after(self.after).map(|row| (row.slot, (row.ballot, row.checksum)));
         Votes { kept: kept.collect(), ..self }
     }
 
@@ -299,7 +299,7 @@ impl Recovery {
         if !planned.plan.missing.iter().eq(&approval.destroyed) {
             return Err(Rejected::Destroyed(planned.plan.missing));
         }
-        let bootstrap_member = BTreeMap::from([(storage::mint_member()?, self.0.name.clone())]);
+        let bootstrap_member = BTreeMap::from([(storage::random_member_id()?, self.0.name.clone())]);
         let RecoveryPlan { plan, votes, .. } = planned;
         let votes = votes.with(&plan);
         let disks = plan.bootstrap(approval.new_cluster, &bootstrap_member)?;

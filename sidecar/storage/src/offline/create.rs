@@ -1,7 +1,7 @@
 //! Writing a complete state into an empty data directory.
 
 use crate::encoding::{self, META, name};
-use crate::files::{Directory, Files, explain_io};
+use crate::files::{Directory, Files, explain_io_error};
 use crate::load::Rows;
 use crate::open::open_store;
 use crate::segment::{begin, parse_name};
@@ -14,21 +14,21 @@ use std::sync::Arc;
 use synod_paxos::{DurableState, MemberId, Storage, SystemState, Write};
 
 /// Maximum number of rows in one transaction of [`create`].
-const CREATE_ROWS: usize = 256;
+const MAX_TRANSACTION_ROWS: usize = 256;
 /// Size of the values, in bytes, after which a transaction of [`create`] takes no further row: the database keeps
 /// what is not committed in memory.
-const CREATE_BYTES: usize = 8 << 20;
+const MAX_TRANSACTION_BYTES: usize = 8 << 20;
 
 /// Fails if a member is stored in the directory, or a process has it open. Creates nothing.
 ///
 /// # Errors
 /// Returns an error if the directory has a member or cannot be read.
 pub fn check_empty(dir: &Path) -> Result<(), StorageError> {
-    reject_member(&Directory::open_read_only(dir)?)
+    reject_existing_member(&Directory::open_read_only(dir)?)
 }
 
-fn reject_member(files: &dyn Files) -> Result<(), StorageError> {
-    let names = files.list().map_err(|error| explain_io(files.path(), error))?;
+fn reject_existing_member(files: &dyn Files) -> Result<(), StorageError> {
+    let names = files.list().map_err(|error| explain_io_error(files.path(), error))?;
     match names.iter().any(|name| parse_name(name).is_some()) {
         true => Err(StorageError::NotEmpty { dir: files.path().to_owned() }),
         false => Ok(()),
@@ -49,7 +49,7 @@ pub fn create(dir: &Path, state: &DurableState) -> Result<(), StorageError> {
 /// # Errors
 /// Returns the errors of [`create`].
 pub fn create_on(files: Arc<dyn Files>, state: &DurableState, options: Options) -> Result<(), StorageError> {
-    reject_member(&*files)?;
+    reject_existing_member(&*files)?;
     let (_, mut storage) = open_store(files, None, options, Rows::AboveApplied)?;
     if let Ok(system) = SystemState::decode(state.system.clone()) {
         storage.note_level(system.settings.format_level);
@@ -63,7 +63,7 @@ pub fn create_on(files: Arc<dyn Files>, state: &DurableState, options: Options) 
     storage.commit(state.written, &mut writes.iter())?;
     let (mut rows, mut bytes) = (Vec::new(), 0);
     for row in state.rows.values() {
-        if rows.len() >= CREATE_ROWS || bytes >= CREATE_BYTES {
+        if rows.len() >= MAX_TRANSACTION_ROWS || bytes >= MAX_TRANSACTION_BYTES {
             storage.commit(state.written, &mut rows.iter())?;
             (rows, bytes) = (Vec::new(), 0);
         }
@@ -74,12 +74,12 @@ pub fn create_on(files: Arc<dyn Files>, state: &DurableState, options: Options) 
     let mut last = vec![Write::ChosenThrough(state.chosen_through)];
     last.extend(state.genesis_confirmed.then_some(Write::GenesisConfirmed));
     storage.commit(state.written, &mut last.iter())?;
-    storage.become_member(state.member)
+    storage.assign_member_id(state.member)
 }
 
 impl RedbStorage {
     /// Sets the member id of a disk that was never started.
-    fn become_member(&self, member: MemberId) -> Result<(), StorageError> {
+    fn assign_member_id(&self, member: MemberId) -> Result<(), StorageError> {
         let transaction: WriteTransaction = begin(&self.current.database)?;
         {
             let mut meta = transaction.open_table(META)?;

@@ -4,18 +4,18 @@ pub(crate) mod create;
 pub(crate) mod replace;
 
 use crate::StorageError;
-use crate::encoding::{self, EXTENTS, ROW_HEAD, ROWS, SKIPPED, Summary, name};
-use crate::files::{DIRECTORY, Directory, Files, explain_io};
+use crate::encoding::{self, EXTENTS, ROW_HEADER_BYTES, ROWS, SKIPPED, Summary, name};
+use crate::files::{DIRECTORY, Directory, Files, explain_io_error};
 use crate::load::{Loaded, Rows, load};
 use crate::open::{find, replay_wal};
 use crate::read::LogReader;
-use crate::segment::checksums::checksummed;
-use crate::segment::contents::{lists, trimmed_files};
+use crate::segment::checksums::checksummed_segment_name;
+use crate::segment::contents::{read_lists, trimmed_files};
 use crate::segment::layout::Layout;
 use crate::segment::rows::RowTable;
 use crate::segment::{
-    Db, SegmentState, Unchecksummed, file_name, in_file, open_read_only, parse_name, repair, segment_state,
-    summarize,
+    Db, MissingChecksumPolicy, SegmentState, file_name, open_read_only, parse_name, repair, segment_state,
+    summarize, with_file_name,
 };
 use crate::view::View;
 use crate::wal;
@@ -23,7 +23,7 @@ use bytes::Bytes;
 use create::check_empty;
 use parking_lot::RwLock;
 use redb::{ReadTransaction, ReadableTable, ReadableTableMetadata};
-use replace::{DRAFT, discard_draft, install_draft};
+use replace::{DRAFT_DIRECTORY, discard_draft, install_draft};
 use std::path::Path;
 use std::sync::Arc;
 use synod_paxos::state_machine::SystemState;
@@ -70,7 +70,7 @@ impl Offline {
     /// See [`StorageError`]: in use, missing, not closed cleanly, or of another format.
     pub fn open(dir: &Path, copy_to: Option<&Path>) -> Result<Offline, StorageError> {
         let source = Directory::open_read_only(dir)?;
-        let names = source.list().map_err(|error| explain_io(dir, error))?;
+        let names = source.list().map_err(|error| explain_io_error(dir, error))?;
         if !names.iter().any(|name| parse_name(name).is_some()) {
             return Err(StorageError::Missing { dir: dir.to_owned() });
         }
@@ -78,7 +78,7 @@ impl Offline {
         // Copy to a temporary directory first: an interrupted copy must not be mistaken for a shorter log.
         check_empty(to)?;
         discard_draft(to)?;
-        let draft = to.join(DRAFT);
+        let draft = to.join(DRAFT_DIRECTORY);
         copy(&source, &names, &draft)?;
         if let Err(StorageError::Unclean { .. }) = open_dir(&draft) {
             // The database is intact, but lacks the records that are only in its WAL.
@@ -105,10 +105,10 @@ impl Offline {
     /// # Errors
     /// Returns an error if the disk cannot be read.
     pub fn wal_gap(&self) -> Result<Option<String>, StorageError> {
-        Ok(self.gap_in(&self.state(Rows::None)?))
+        Ok(self.find_wal_gap(&self.state(Rows::None)?))
     }
 
-    fn gap_in(&self, state: &DurableState) -> Option<String> {
+    fn find_wal_gap(&self, state: &DurableState) -> Option<String> {
         let undecided = "the last WAL record of this volume is unreadable and may have been acknowledged; start the \
                          member, which settles it with the other voters";
         let corrupt = state.fenced.clone().filter(|why| why.starts_with(wal::GAP));
@@ -132,7 +132,7 @@ impl Offline {
             .map(|Summary { number, slots, .. }| {
                 let file = file_name(number);
                 let length = files.open(&file, false).and_then(|file| file.len());
-                let bytes = length.map_err(|error| explain_io(files.path(), error))?;
+                let bytes = length.map_err(|error| explain_io_error(files.path(), error))?;
                 let slots = (slots.1 > 0).then_some((Slot(slots.0), Slot(slots.1)));
                 Ok(SegmentFile { file, slots, bytes })
             })
@@ -146,34 +146,35 @@ impl Offline {
     /// Returns an error if the disk cannot be read.
     pub fn row_count(&self) -> Result<u64, StorageError> {
         let mut count = 0;
-        self.each_segment(|_, transaction| {
+        self.for_each_segment(|_, transaction| {
             count += transaction.open_table(ROWS)?.len()?;
             Ok(())
         })?;
         Ok(count)
     }
 
-    fn each_segment(
+    fn for_each_segment(
         &self,
         mut each: impl FnMut(u64, &ReadTransaction) -> Result<(), StorageError>,
     ) -> Result<(), StorageError> {
-        self.numbers().try_for_each(|number| self.in_segment(number, |transaction| each(number, transaction)))
+        self.segment_numbers()
+            .try_for_each(|number| self.with_segment(number, |transaction| each(number, transaction)))
     }
 
     /// Numbers of the segments, oldest first.
-    fn numbers(&self) -> impl Iterator<Item = u64> {
+    fn segment_numbers(&self) -> impl Iterator<Item = u64> {
         let older = self.layout.older.iter().map(|older| older.summary.number);
         older.chain([self.layout.current.0])
     }
 
-    fn in_segment(
+    fn with_segment(
         &self,
         number: u64,
         read: impl FnOnce(&ReadTransaction) -> Result<(), StorageError>,
     ) -> Result<(), StorageError> {
         let db = self.layout.find(number)?;
         let transaction = db.begin_read().map_err(StorageError::from);
-        in_file(&*self.layout.files, number, transaction.and_then(|transaction| read(&transaction)))
+        with_file_name(&*self.layout.files, number, transaction.and_then(|transaction| read(&transaction)))
     }
 
     /// Returns a reader of entries by index.
@@ -188,7 +189,7 @@ impl Offline {
     pub fn span(&self) -> Result<Option<(Index, Index)>, StorageError> {
         let trim_through = self.state(Rows::None)?.trim_through;
         let mut span: Option<(u64, u64)> = None;
-        self.each_segment(|_, transaction| {
+        self.for_each_segment(|_, transaction| {
             let extents = transaction.open_table(EXTENTS)?;
             for extent in extents.iter()? {
                 let (first, stored) = extent?;
@@ -225,7 +226,7 @@ impl Offline {
             }
             Err(error) => return Err(error),
         };
-        report.damaged.extend(self.gap_in(&state));
+        report.damaged.extend(self.find_wal_gap(&state));
         if !state.system.is_empty()
             && let Err(error) = SystemState::decode(state.system.clone())
         {
@@ -236,8 +237,8 @@ impl Offline {
             report.snapshots += 1;
             check_snapshot(*slot, state, &mut report);
         }
-        for number in self.numbers() {
-            let read = self.in_segment(number, |transaction| {
+        for number in self.segment_numbers() {
+            let read = self.with_segment(number, |transaction| {
                 let damaged = check_rows(cluster, transaction, state.trim_through, &mut step, &mut report)?;
                 for (slot, why) in damaged {
                     // A healed row is in a newer segment, and this one is no longer used.
@@ -264,7 +265,7 @@ impl Offline {
         report: &mut CheckReport,
     ) -> Result<(), StorageError> {
         let is_reported = !report.damaged.is_empty();
-        self.view()?.walk(Slot(0), |row| {
+        self.view()?.for_each_row(Slot(0), |row| {
             let intact = cluster.is_some_and(|cluster| row.is_intact(cluster));
             if !intact && !is_reported {
                 report.damaged.push(format!("slot {}: its row is lost", row.slot));
@@ -276,7 +277,7 @@ impl Offline {
 
     /// Whether a segment after `number` has a row of `slot`.
     fn is_replaced(&self, slot: u64, number: u64) -> Result<bool, StorageError> {
-        for newer in self.numbers().filter(|newer| *newer > number) {
+        for newer in self.segment_numbers().filter(|newer| *newer > number) {
             if self.layout.find(newer)?.begin_read()?.open_table(ROWS)?.get(slot)?.is_some() {
                 return Ok(true);
             }
@@ -323,16 +324,16 @@ fn open_segments(files: Arc<dyn Files>, names: Vec<String>) -> Result<Offline, S
     let mut numbers: Vec<u64> = names.iter().filter_map(|name| parse_name(name)).collect();
     numbers.sort_unstable();
     while let Some(number) = numbers.pop() {
-        let db: Db = open_read_only(&*files, &file_name(number), Unchecksummed::KeepInMemory)?;
-        let transaction = in_file(&*files, number, db.begin_read().map_err(Into::into))?;
-        let meta = match in_file(&*files, number, segment_state(&*files, number, &transaction))? {
+        let db: Db = open_read_only(&*files, &file_name(number), MissingChecksumPolicy::KeepInMemory)?;
+        let transaction = with_file_name(&*files, number, db.begin_read().map_err(Into::into))?;
+        let meta = match with_file_name(&*files, number, segment_state(&*files, number, &transaction))? {
             SegmentState::Prepared => continue,
             SegmentState::Active(meta) => meta,
         };
         if meta.contains_key(name::PLAIN_WAL) || meta.contains_key(name::WAL) {
             return Err(StorageError::Unclean { dir: dir() });
         }
-        let (_, older, _) = in_file(&*files, number, lists(&meta))?;
+        let (_, older, _) = with_file_name(&*files, number, read_lists(&meta))?;
         trimmed_files(&*files, &older, number)?;
         drop(transaction);
         return Ok(Offline { layout: Arc::new(Layout::new(files.clone(), (number, db), &older, false)) });
@@ -362,7 +363,7 @@ fn check_rows(
         let row = row?;
         step();
         report.rows += 1;
-        report.bytes += (ROW_HEAD + row.value.len()) as u64;
+        report.bytes += (ROW_HEADER_BYTES + row.value.len()) as u64;
         let slot = row.slot.0;
         if let Err(why) = check_row(cluster, row) {
             damaged.push((slot, why));
@@ -423,17 +424,17 @@ fn check_row(cluster: Option<ClusterId>, row: Row) -> Result<(), String> {
 
 fn open_dir(dir: &Path) -> Result<Offline, StorageError> {
     let found = Directory::open_read_only(dir)?;
-    let names = found.list().map_err(|error| explain_io(dir, error))?;
+    let names = found.list().map_err(|error| explain_io_error(dir, error))?;
     open_segments(Arc::new(found), names)
 }
 
 /// Copies a log into an empty directory and lets redb repair the copy.
 fn copy(source: &Directory, names: &[String], to: &Path) -> Result<(), StorageError> {
-    let unwritable = |error| explain_io(to, error);
+    let unwritable = |error| explain_io_error(to, error);
     let target = Directory::open(to)?;
     let is_ours = |name: &str| {
-        let checksummed = checksummed(name).is_some_and(|of| parse_name(of).is_some());
-        parse_name(name).is_some() || checksummed || wal::is_name(name)
+        let checksummed = checksummed_segment_name(name).is_some_and(|of| parse_name(of).is_some());
+        parse_name(name).is_some() || checksummed || wal::is_wal_file_name(name)
     };
     for name in names.iter().filter(|name| is_ours(name)) {
         let path_in = |dir: &Path| dir.join(DIRECTORY).join(name);

@@ -11,7 +11,7 @@
 //! kill at any point leaves the old log in use, or the new one.
 
 use crate::StorageError;
-use crate::files::{DIRECTORY, Directory, LOCK, explain_io};
+use crate::files::{DIRECTORY, Directory, LOCK, explain_io_error};
 use crate::offline::create::{check_empty, create};
 use std::fs;
 use std::io::{self, ErrorKind};
@@ -19,7 +19,7 @@ use std::path::{Path, PathBuf};
 use synod_paxos::{DurableState, MemberId};
 
 /// Where the new log is written.
-pub(crate) const DRAFT: &str = "successor";
+pub(crate) const DRAFT_DIRECTORY: &str = "successor";
 /// Prefix of the name of a new log that is complete; the member whose log it replaces follows.
 const NEXT: &str = "log.next.";
 
@@ -30,7 +30,7 @@ const NEXT: &str = "log.next.";
 /// Returns an error if the log cannot be written; then no part of it is left.
 pub fn draft(dir: &Path, state: &DurableState) -> Result<(), StorageError> {
     discard_draft(dir)?;
-    create(&dir.join(DRAFT), state).inspect_err(|_| {
+    create(&dir.join(DRAFT_DIRECTORY), state).inspect_err(|_| {
         if let Err(error) = discard_draft(dir) {
             tracing::warn!(%error, "an unfinished log cannot be removed: the next start tries again");
         }
@@ -42,8 +42,8 @@ pub fn draft(dir: &Path, state: &DurableState) -> Result<(), StorageError> {
 /// # Errors
 /// Returns an error if it cannot be removed.
 pub fn discard_draft(dir: &Path) -> Result<(), StorageError> {
-    match fs::remove_dir_all(dir.join(DRAFT)) {
-        Err(error) if error.kind() != ErrorKind::NotFound => Err(explain_io(dir, error)),
+    match fs::remove_dir_all(dir.join(DRAFT_DIRECTORY)) {
+        Err(error) if error.kind() != ErrorKind::NotFound => Err(explain_io_error(dir, error)),
         _ => Ok(()),
     }
 }
@@ -61,9 +61,9 @@ pub fn install_draft(dir: &Path) -> Result<(), StorageError> {
             Err(error) if error.kind() != ErrorKind::NotFound => return Err(error),
             _ => {}
         }
-        fs::rename(dir.join(DRAFT).join(DIRECTORY), &log)
+        fs::rename(dir.join(DRAFT_DIRECTORY).join(DIRECTORY), &log)
     };
-    rename().map_err(|error| explain_io(dir, error))?;
+    rename().map_err(|error| explain_io_error(dir, error))?;
     // This also makes the new names durable.
     drop(Directory::open(dir)?);
     discard_draft(dir)
@@ -75,14 +75,14 @@ pub fn install_draft(dir: &Path) -> Result<(), StorageError> {
 /// # Errors
 /// Returns an error if a file cannot be renamed. The next start finishes what was decided.
 pub fn replace_with_draft(dir: &Path, member: MemberId) -> Result<(), StorageError> {
-    let next = commit_replacement(dir, member).map_err(|error| explain_io(dir, error))?;
+    let next = commit_replacement(dir, member).map_err(|error| explain_io_error(dir, error))?;
     replace(dir, &next, member)
 }
 
 /// The commit point: the old log is valid before this rename, and the new one after it.
 fn commit_replacement(dir: &Path, member: MemberId) -> io::Result<PathBuf> {
     let next = dir.join(format!("{NEXT}{member}"));
-    fs::rename(dir.join(DRAFT).join(DIRECTORY), &next)?;
+    fs::rename(dir.join(DRAFT_DIRECTORY).join(DIRECTORY), &next)?;
     sync(dir)?;
     Ok(next)
 }
@@ -93,13 +93,13 @@ fn replace(dir: &Path, next: &Path, member: MemberId) -> Result<(), StorageError
         let log = dir.join(DIRECTORY);
         // Missing: the last process ended between the two renames.
         if log.try_exists()? {
-            fs::rename(&log, aside(dir, member))?;
+            fs::rename(&log, former_log_path(dir, member))?;
             sync(dir)?;
         }
         fs::rename(next, &log)?;
         sync(dir)
     };
-    rename().map_err(|error| explain_io(dir, error))?;
+    rename().map_err(|error| explain_io_error(dir, error))?;
     tracing::warn!(%member, "a recovered log has replaced this member's log, which is retained next to it");
     discard_draft(dir)
 }
@@ -110,7 +110,7 @@ fn replace(dir: &Path, next: &Path, member: MemberId) -> Result<(), StorageError
 /// # Errors
 /// Returns an error if the directory is in use or a file cannot be renamed.
 pub fn finish_replacement(dir: &Path) -> Result<(), StorageError> {
-    match pending_replacement(dir).map_err(|error| explain_io(dir, error))? {
+    match pending_replacement(dir).map_err(|error| explain_io_error(dir, error))? {
         Some((next, member)) => {
             // The lock of the old log: another process may still use it.
             let _old = Directory::open_read_only(dir)?;
@@ -142,7 +142,7 @@ fn pending_replacement(dir: &Path) -> io::Result<Option<(PathBuf, MemberId)>> {
 }
 
 /// The path at which the log of a former member of this directory is kept.
-pub(crate) fn aside(dir: &Path, member: MemberId) -> PathBuf {
+pub(crate) fn former_log_path(dir: &Path, member: MemberId) -> PathBuf {
     dir.join(format!("{DIRECTORY}.{member}"))
 }
 
@@ -151,8 +151,8 @@ pub(crate) fn aside(dir: &Path, member: MemberId) -> PathBuf {
 /// # Errors
 /// Returns an error if the log cannot be renamed.
 pub fn move_aside(dir: &Path, member: MemberId) -> Result<PathBuf, StorageError> {
-    let aside = aside(dir, member);
-    std::fs::rename(dir.join(DIRECTORY), &aside).map_err(|error| explain_io(dir, error))?;
+    let aside = former_log_path(dir, member);
+    std::fs::rename(dir.join(DIRECTORY), &aside).map_err(|error| explain_io_error(dir, error))?;
     Ok(aside)
 }
 
@@ -197,13 +197,13 @@ mod tests {
         state
     }
 
-    fn member_of(dir: &Path) -> MemberId {
+    fn stored_member_id(dir: &Path) -> MemberId {
         finish_replacement(dir).unwrap();
         open_member(dir, None).unwrap().state.member
     }
 
     /// A directory with the log of `OLD` and, beside it, a draft of that of `NEW`.
-    fn drafted() -> tempfile::TempDir {
+    fn directory_with_draft() -> tempfile::TempDir {
         let dir = tempfile::tempdir().unwrap();
         create(dir.path(), &state(OLD)).unwrap();
         draft(dir.path(), &state(NEW)).unwrap();
@@ -213,23 +213,23 @@ mod tests {
     #[test]
     fn a_kill_between_any_two_steps_leaves_one_of_the_logs() {
         // Killed while the new log was written, or right after.
-        let dir = drafted();
-        assert_eq!(member_of(dir.path()), OLD);
-        assert!(!dir.path().join(DRAFT).exists());
+        let dir = directory_with_draft();
+        assert_eq!(stored_member_id(dir.path()), OLD);
+        assert!(!dir.path().join(DRAFT_DIRECTORY).exists());
 
         // Killed after the decision.
-        let dir = drafted();
+        let dir = directory_with_draft();
         commit_replacement(dir.path(), OLD).unwrap();
-        assert_eq!(member_of(dir.path()), NEW);
+        assert_eq!(stored_member_id(dir.path()), NEW);
 
         // Killed between the two renames.
-        let dir = drafted();
+        let dir = directory_with_draft();
         commit_replacement(dir.path(), OLD).unwrap();
-        fs::rename(dir.path().join(DIRECTORY), aside(dir.path(), OLD)).unwrap();
-        assert_eq!(member_of(dir.path()), NEW);
-        assert_eq!(member_of(dir.path()), NEW, "it stays");
+        fs::rename(dir.path().join(DIRECTORY), former_log_path(dir.path(), OLD)).unwrap();
+        assert_eq!(stored_member_id(dir.path()), NEW);
+        assert_eq!(stored_member_id(dir.path()), NEW, "it stays");
         let kept = former_logs(dir.path()).unwrap();
-        assert_eq!(kept, [aside(dir.path(), OLD)]);
+        assert_eq!(kept, [former_log_path(dir.path(), OLD)]);
     }
 
     #[test]
@@ -238,19 +238,19 @@ mod tests {
         draft(dir.path(), &state(NEW)).unwrap();
         check_empty(dir.path()).unwrap();
         install_draft(dir.path()).unwrap();
-        assert_eq!(member_of(dir.path()), NEW);
+        assert_eq!(stored_member_id(dir.path()), NEW);
         draft(dir.path(), &state(OLD)).unwrap();
         assert!(matches!(install_draft(dir.path()), Err(StorageError::NotEmpty { .. })));
-        assert_eq!(member_of(dir.path()), NEW);
+        assert_eq!(stored_member_id(dir.path()), NEW);
     }
 
     #[test]
     fn the_old_log_is_kept_and_can_be_read() {
-        let dir = drafted();
+        let dir = directory_with_draft();
         replace_with_draft(dir.path(), OLD).unwrap();
-        assert_eq!(member_of(dir.path()), NEW);
+        assert_eq!(stored_member_id(dir.path()), NEW);
         let other = tempfile::tempdir().unwrap();
-        fs::rename(aside(dir.path(), OLD), other.path().join(DIRECTORY)).unwrap();
+        fs::rename(former_log_path(dir.path(), OLD), other.path().join(DIRECTORY)).unwrap();
         let old = Offline::open(other.path(), None).unwrap().state(Rows::All).unwrap();
         assert_eq!((old.member, old.trim_through), (OLD, Slot(0)));
     }
@@ -259,7 +259,7 @@ mod tests {
     /// files goes where the old log is now.
     #[test]
     fn a_reader_that_closes_late_leaves_the_new_log_alone() {
-        let dir = drafted();
+        let dir = directory_with_draft();
         let crate::Opened { storage, reader, .. } = crate::open(dir.path(), None).unwrap();
         drop(storage);
         replace_with_draft(dir.path(), OLD).unwrap();
@@ -268,7 +268,7 @@ mod tests {
         let checksums = "segment-0000000001.redb.sums";
         assert!(
             !dir.path().join(DIRECTORY).join(checksums).exists()
-                && aside(dir.path(), OLD).join(checksums).exists()
+                && former_log_path(dir.path(), OLD).join(checksums).exists()
         );
         drop(new);
     }
@@ -276,7 +276,7 @@ mod tests {
     /// A second process must not remove the draft of the first one.
     #[test]
     fn draft_of_another_process_is_not_removed() {
-        let dir = drafted();
+        let dir = directory_with_draft();
         let open = crate::open(dir.path(), None).unwrap();
         assert!(matches!(finish_replacement(dir.path()), Err(StorageError::InUse { .. })));
         commit_replacement(dir.path(), OLD).unwrap();
@@ -285,11 +285,11 @@ mod tests {
 
     #[test]
     fn a_log_that_another_process_uses_is_not_replaced() {
-        let dir = drafted();
+        let dir = directory_with_draft();
         let open = crate::open(dir.path(), None).unwrap();
         commit_replacement(dir.path(), OLD).unwrap();
         assert!(matches!(finish_replacement(dir.path()), Err(StorageError::InUse { .. })));
         drop(open);
-        assert_eq!(member_of(dir.path()), NEW);
+        assert_eq!(stored_member_id(dir.path()), NEW);
     }
 }

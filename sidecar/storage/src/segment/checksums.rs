@@ -9,7 +9,7 @@
 //! when it is opened, and then it gets checksums.
 
 use crate::StorageError;
-use crate::files::{Files, explain_io, is_bad_sector};
+use crate::files::{Files, explain_io_error, is_bad_sector};
 use parking_lot::{Mutex, RwLock};
 use redb::{Builder, DatabaseError, StorageBackend};
 use std::collections::BTreeMap;
@@ -19,13 +19,13 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use xxhash_rust::xxh3::{xxh3_64, xxh3_64_with_seed};
 
-const BLOCK: usize = 4_096;
+const BLOCK_BYTES: usize = 4_096;
 /// Number of bytes per read when a whole file is read.
 const READ_BYTES: usize = 1 << 20;
 /// First bytes of a file with checksums.
 const MAGIC: &[u8; 8] = b"synodsum";
 /// First byte of a leaf page in redb; the rest of an empty one is zeros.
-const LEAF: u8 = 1;
+const LEAF_PAGE_TAG: u8 = 1;
 /// Suffix of a file with checksums.
 const SUFFIX: &str = ".sums";
 
@@ -35,7 +35,7 @@ pub(crate) fn checksums_name(segment: &str) -> String {
 }
 
 /// Returns the segment's name from the name of the file with its checksums.
-pub(crate) fn checksummed(name: &str) -> Option<&str> {
+pub(crate) fn checksummed_segment_name(name: &str) -> Option<&str> {
     name.strip_suffix(SUFFIX)
 }
 
@@ -61,7 +61,7 @@ fn decode(bytes: &[u8]) -> Option<Vec<u64>> {
 }
 
 /// Returns the stored checksums of a file; `None` if they are missing or damaged.
-pub(crate) fn stored(files: &dyn Files, name: &str) -> Option<Vec<u64>> {
+pub(crate) fn load_checksums(files: &dyn Files, name: &str) -> Option<Vec<u64>> {
     let file = files.open(&checksums_name(name), false).ok()?;
     let mut bytes = vec![0; usize::try_from(file.len().ok()?).ok()?];
     file.read(0, &mut bytes).ok()?;
@@ -78,7 +78,7 @@ fn store(files: &dyn Files, name: &str, checksums: &[u64]) -> io::Result<()> {
 }
 
 /// Removes the checksums of a file that is about to be written, so that no crash leaves outdated ones.
-pub(crate) fn remove_stored(files: &dyn Files, name: &str) -> io::Result<()> {
+pub(crate) fn remove_checksums(files: &dyn Files, name: &str) -> io::Result<()> {
     match files.remove(&checksums_name(name)) {
         Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
         Err(error) => Err(error),
@@ -87,20 +87,20 @@ pub(crate) fn remove_stored(files: &dyn Files, name: &str) -> io::Result<()> {
 }
 
 /// Reads a whole file and passes each block to `each`; `None` for one that the disk cannot read.
-fn each_block(file: &dyn StorageBackend, mut each: impl FnMut(usize, Option<&[u8]>)) -> io::Result<()> {
+fn for_each_block(file: &dyn StorageBackend, mut each: impl FnMut(usize, Option<&[u8]>)) -> io::Result<()> {
     let length = file.len()?;
     let mut piece = vec![0; READ_BYTES];
     let mut offset = 0;
     while offset < length {
         let size = usize::try_from(length - offset).unwrap_or(READ_BYTES).min(READ_BYTES);
-        let first = usize::try_from(offset).unwrap_or(usize::MAX) / BLOCK;
+        let first = usize::try_from(offset).unwrap_or(usize::MAX) / BLOCK_BYTES;
         let read = file.read(offset, &mut piece[..size]);
-        let blocks = piece[..size].chunks_mut(BLOCK).enumerate();
+        let blocks = piece[..size].chunks_mut(BLOCK_BYTES).enumerate();
         match read {
             Ok(()) => blocks.for_each(|(at, block)| each(first + at, Some(block))),
             Err(error) if is_bad_sector(&error) => {
                 for (at, block) in blocks {
-                    match file.read(offset + (at * BLOCK) as u64, block) {
+                    match file.read(offset + (at * BLOCK_BYTES) as u64, block) {
                         Ok(()) => each(first + at, Some(block)),
                         Err(error) if is_bad_sector(&error) => each(first + at, None),
                         Err(error) => return Err(error),
@@ -116,20 +116,20 @@ fn each_block(file: &dyn StorageBackend, mut each: impl FnMut(usize, Option<&[u8
 
 /// Returns the blocks of a file that do not match its stored checksums; none if it has no checksums.
 pub(crate) fn damaged_blocks(files: &dyn Files, name: &str) -> io::Result<Vec<usize>> {
-    let Some(checksums) = stored(files, name) else { return Ok(Vec::new()) };
+    let Some(checksums) = load_checksums(files, name) else { return Ok(Vec::new()) };
     let mut damaged = Vec::new();
     let file = files.open(name, false)?;
-    each_block(&*file, |number, block| {
-        if !block.is_some_and(|block| matches(&checksums, number, block)) {
+    for_each_block(&*file, |number, block| {
+        if !block.is_some_and(|block| checksum_matches(&checksums, number, block)) {
             damaged.push(number);
         }
     })?;
-    let whole = usize::try_from(file.len()?).unwrap_or(usize::MAX).div_ceil(BLOCK);
+    let whole = usize::try_from(file.len()?).unwrap_or(usize::MAX).div_ceil(BLOCK_BYTES);
     damaged.extend((whole..checksums.len()).filter(|number| checksums[*number] != 0));
     Ok(damaged)
 }
 
-fn matches(checksums: &[u64], number: usize, block: &[u8]) -> bool {
+fn checksum_matches(checksums: &[u64], number: usize, block: &[u8]) -> bool {
     let known = checksums.get(number).copied().unwrap_or(0);
     known == 0 || known == block_checksum(number, block)
 }
@@ -190,7 +190,7 @@ impl FileState {
     /// Returns an error if the file cannot be read.
     pub(crate) fn fill(&self, file: &dyn StorageBackend) -> io::Result<()> {
         let mut checksums = self.checksums.write();
-        each_block(file, |number, block| {
+        for_each_block(file, |number, block| {
             if checksums.len() <= number {
                 checksums.resize(number + 1, 0);
             }
@@ -225,8 +225,8 @@ impl ChecksummedFile {
         name: &str,
         inner: Box<dyn StorageBackend>,
     ) -> io::Result<(ChecksummedFile, Arc<FileState>)> {
-        let checksums = stored(&**files, name).unwrap_or_default();
-        remove_stored(&**files, name)?;
+        let checksums = load_checksums(&**files, name).unwrap_or_default();
+        remove_checksums(&**files, name)?;
         ChecksummedFile::new(inner, checksums, Some((files.clone(), name.to_owned())))
     }
 
@@ -255,18 +255,23 @@ impl ChecksummedFile {
     }
 
     /// Passes every block that `bytes` at `offset` overlaps to `each`, in full.
-    fn each(&self, offset: u64, bytes: &[u8], mut each: impl FnMut(usize, &[u8])) -> io::Result<()> {
-        let block = BLOCK as u64;
+    fn for_each_overlapping_block(
+        &self,
+        offset: u64,
+        bytes: &[u8],
+        mut each: impl FnMut(usize, &[u8]),
+    ) -> io::Result<()> {
+        let block = BLOCK_BYTES as u64;
         let (first, end) = (offset / block, (offset + bytes.len() as u64).div_ceil(block));
         for number in first..end {
             let from = number * block;
             let at = from.checked_sub(offset).and_then(|at| usize::try_from(at).ok());
             let number = usize::try_from(number).unwrap_or(usize::MAX);
-            match at.and_then(|at| bytes.get(at..at + BLOCK)) {
+            match at.and_then(|at| bytes.get(at..at + BLOCK_BYTES)) {
                 Some(whole) => each(number, whole),
                 None => {
-                    let size = usize::try_from(self.inner.len()?.saturating_sub(from)).unwrap_or(BLOCK);
-                    let mut whole = vec![0; size.min(BLOCK)];
+                    let size = usize::try_from(self.inner.len()?.saturating_sub(from)).unwrap_or(BLOCK_BYTES);
+                    let mut whole = vec![0; size.min(BLOCK_BYTES)];
                     self.inner.read(from, &mut whole)?;
                     each(number, &whole);
                 }
@@ -285,7 +290,9 @@ impl StorageBackend for ChecksummedFile {
         let checked = self.inner.read(offset, out).and_then(|()| {
             let (checksums, mut whole) = (self.checksums(), true);
             if !checksums.is_empty() {
-                self.each(offset, out, |number, block| whole &= matches(&checksums, number, block))?;
+                self.for_each_overlapping_block(offset, out, |number, block| {
+                    whole &= checksum_matches(&checksums, number, block)
+                })?;
             }
             Ok(whole)
         });
@@ -310,14 +317,14 @@ impl StorageBackend for ChecksummedFile {
         }
         out.fill(0);
         if let Some(kind) = out.first_mut() {
-            *kind = LEAF;
+            *kind = LEAF_PAGE_TAG;
         }
         Ok(())
     }
 
     fn set_len(&self, len: u64) -> io::Result<()> {
         self.track_failure(self.inner.set_len(len))?;
-        let blocks = usize::try_from(len).unwrap_or(usize::MAX).div_ceil(BLOCK);
+        let blocks = usize::try_from(len).unwrap_or(usize::MAX).div_ceil(BLOCK_BYTES);
         self.file_state.checksums.write().truncate(blocks);
         Ok(())
     }
@@ -330,7 +337,9 @@ impl StorageBackend for ChecksummedFile {
         self.file_state.used.fetch_max(offset + data.len() as u64, Ordering::Relaxed);
         self.track_failure(self.inner.write(offset, data))?;
         let mut changed = Vec::new();
-        self.each(offset, data, |number, block| changed.push((number, block_checksum(number, block))))?;
+        self.for_each_overlapping_block(offset, data, |number, block| {
+            changed.push((number, block_checksum(number, block)))
+        })?;
         let mut checksums = self.file_state.checksums.write();
         for (number, checksum) in changed {
             if checksums.len() <= number {
@@ -380,9 +389,9 @@ impl StorageBackend for Overlay {
         self.read_base(offset, out)?;
         let end = offset + out.len() as u64;
         let written = self.written.lock();
-        for (number, block) in written.range(offset / BLOCK as u64..end.div_ceil(BLOCK as u64)) {
-            let at = number * BLOCK as u64;
-            let (from, to) = (at.max(offset), (at + BLOCK as u64).min(end));
+        for (number, block) in written.range(offset / BLOCK_BYTES as u64..end.div_ceil(BLOCK_BYTES as u64)) {
+            let at = number * BLOCK_BYTES as u64;
+            let (from, to) = (at.max(offset), (at + BLOCK_BYTES as u64).min(end));
             let relative = |from: u64, base: u64| usize::try_from(from - base).unwrap_or(usize::MAX);
             out[relative(from, offset)..relative(to, offset)]
                 .copy_from_slice(&block[relative(from, at)..relative(to, at)]);
@@ -403,13 +412,14 @@ impl StorageBackend for Overlay {
         let mut written = self.written.lock();
         let (mut at, mut data) = (offset, data);
         while !data.is_empty() {
-            let (number, from) = (at / BLOCK as u64, usize::try_from(at).unwrap_or(usize::MAX) % BLOCK);
-            let (piece, rest) = data.split_at(data.len().min(BLOCK - from));
+            let (number, from) =
+                (at / BLOCK_BYTES as u64, usize::try_from(at).unwrap_or(usize::MAX) % BLOCK_BYTES);
+            let (piece, rest) = data.split_at(data.len().min(BLOCK_BYTES - from));
             let block = match written.entry(number) {
                 Entry::Occupied(occupied) => occupied.into_mut(),
                 Entry::Vacant(none) => {
-                    let mut block = vec![0; BLOCK];
-                    self.read_base(number * BLOCK as u64, &mut block)?;
+                    let mut block = vec![0; BLOCK_BYTES];
+                    self.read_base(number * BLOCK_BYTES as u64, &mut block)?;
                     none.insert(block)
                 }
             };
@@ -437,7 +447,7 @@ impl Overlay {
 /// # Errors
 /// Returns an error if the file cannot be read.
 pub(crate) fn verify_and_compute(files: &dyn Files, name: &str) -> Result<Option<Vec<u64>>, StorageError> {
-    let unusable = |error| explain_io(files.path(), error);
+    let unusable = |error| explain_io_error(files.path(), error);
     let inner = files.open(name, false).map_err(unusable)?;
     let length = AtomicU64::new(inner.len().map_err(unusable)?);
     let overlay = Overlay { inner, length, written: Mutex::default() };
@@ -456,7 +466,7 @@ pub(crate) fn verify_and_compute(files: &dyn Files, name: &str) -> Result<Option
     }
     let mut checksums = Vec::new();
     let file = files.open(name, false).map_err(unusable)?;
-    each_block(&*file, |number, block| checksums.push(block.map(|block| block_checksum(number, block))))
+    for_each_block(&*file, |number, block| checksums.push(block.map(|block| block_checksum(number, block))))
         .map_err(unusable)?;
     // With a sector that cannot be read, it is damaged too.
     Ok(checksums.into_iter().collect())

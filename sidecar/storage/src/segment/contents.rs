@@ -2,7 +2,7 @@
 
 use crate::StorageError;
 use crate::encoding::{self, META, ROWS, Summary, name};
-use crate::files::{Files, explain_io};
+use crate::files::{Files, explain_io_error};
 use crate::segment::{file_name, parse_name, summarize};
 use redb::{ReadTransaction, ReadableTable, ReadableTableMetadata};
 use std::collections::BTreeMap;
@@ -26,7 +26,7 @@ pub struct IndexExtent {
 /// and the snapshots.
 pub(crate) type Lists = (u64, Vec<Summary>, BTreeMap<u64, u64>);
 
-pub(crate) fn lists(meta: &BTreeMap<String, Vec<u8>>) -> Result<Lists, StorageError> {
+pub(crate) fn read_lists(meta: &BTreeMap<String, Vec<u8>>) -> Result<Lists, StorageError> {
     let get = |name: &str| meta.get(name).map(Vec::as_slice).unwrap_or_default();
     let (closed, older) = encoding::read_segments(get(name::SEGMENTS))?;
     Ok((closed, older, encoding::read_catalog(get(name::SNAPSHOTS))?))
@@ -39,7 +39,7 @@ pub(crate) fn trimmed_files(
     older: &[Summary],
     newest: u64,
 ) -> Result<Vec<String>, StorageError> {
-    let names = files.list().map_err(|error| explain_io(files.path(), error))?;
+    let names = files.list().map_err(|error| explain_io_error(files.path(), error))?;
     for summary in older {
         let name = file_name(summary.number);
         if !names.contains(&name) {
@@ -52,7 +52,7 @@ pub(crate) fn trimmed_files(
 }
 
 /// Number of slots above and below a watermark that may get another vote: see the core's window of slots.
-pub(crate) fn window(transaction: &ReadTransaction) -> Result<u64, StorageError> {
+pub(crate) fn accept_window(transaction: &ReadTransaction) -> Result<u64, StorageError> {
     let meta = transaction.open_table(META)?;
     let genesis = meta.get(name::GENESIS)?.map(|sealed| sealed.value().to_vec());
     let alpha = match genesis {
@@ -93,7 +93,7 @@ pub(crate) fn summarize_damaged(
     }
     let lost = rows.len()?.saturating_sub(found);
     if lost > 0 {
-        let window = window(transaction)?;
+        let window = accept_window(transaction)?;
         // The lost rows may include some that replaced rows of an older segment.
         let trimmed = get(name::TRIM_THROUGH)?;
         summary.add_row((before + 1).saturating_sub(window).max(trimmed + 1));

@@ -4,12 +4,12 @@
 use crate::StorageError;
 use crate::encoding::Summary;
 use crate::files::Files;
-use crate::segment::{Db, Unchecksummed, close, file_name, open_read_only, repair};
+use crate::segment::{Db, MissingChecksumPolicy, close, file_name, open_read_only, repair};
 use parking_lot::{Mutex, MutexGuard, RwLock};
 use std::sync::{Arc, Weak};
 
 /// Maximum number of older segments that are kept open, in addition to those that are being read.
-const MAX_OPEN: usize = 4;
+const MAX_OPEN_SEGMENTS: usize = 4;
 
 /// An older segment, open or not.
 #[derive(Debug)]
@@ -40,7 +40,8 @@ impl OlderSegment {
         }
         let files = &*self.files;
         let file = file_name(self.summary.number);
-        let unchecksummed = if may_repair { Unchecksummed::Store } else { Unchecksummed::KeepInMemory };
+        let unchecksummed =
+            if may_repair { MissingChecksumPolicy::Store } else { MissingChecksumPolicy::KeepInMemory };
         let db = match open_read_only(files, &file, unchecksummed) {
             // Its process was killed before it closed the segment.
             Err(StorageError::Unclean { .. }) if may_repair => {
@@ -78,8 +79,11 @@ impl OlderSegment {
                 *open = read_only;
                 Ok(true)
             }
-            None => match open_read_only(&*self.files, &file_name(self.summary.number), Unchecksummed::Store)
-            {
+            None => match open_read_only(
+                &*self.files,
+                &file_name(self.summary.number),
+                MissingChecksumPolicy::Store,
+            ) {
                 Ok(_) => Ok(true),
                 Err(StorageError::Unclean { .. }) => repair(&self.files, self.summary.number).map(|()| true),
                 Err(error) => Err(error),
@@ -97,7 +101,7 @@ impl Recent {
         let mut recent = self.0.lock();
         recent.retain(|other| other.strong_count() > 0 && !std::ptr::eq(other.as_ptr(), Arc::as_ptr(older)));
         recent.push(Arc::downgrade(older));
-        if recent.len() > MAX_OPEN {
+        if recent.len() > MAX_OPEN_SEGMENTS {
             let oldest = recent.remove(0);
             if let Some(oldest) = oldest.upgrade() {
                 oldest.release();
@@ -139,7 +143,7 @@ impl Layout {
     }
 
     /// Returns a layout that reopens each older segment, for readers that check what is on the disk.
-    pub(crate) fn uncached(&self) -> Layout {
+    pub(crate) fn without_cache(&self) -> Layout {
         Layout { reopens: true, ..self.clone() }
     }
 
@@ -149,7 +153,7 @@ impl Layout {
         self.recent.touch(older);
         match db {
             Db::ReadOnly(..) if self.reopens => {
-                open_read_only(&*self.files, &file_name(older.summary.number), Unchecksummed::Store)
+                open_read_only(&*self.files, &file_name(older.summary.number), MissingChecksumPolicy::Store)
             }
             db => Ok(db),
         }

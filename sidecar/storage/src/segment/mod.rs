@@ -9,13 +9,13 @@ pub(crate) mod worker;
 
 use crate::StorageError;
 use crate::encoding::{self, Format, META, PEERS, ROWS, Summary, name};
-use crate::files::{Files, explain_io, is_shortage};
+use crate::files::{Files, explain_io_error, is_shortage};
 use checksums::{ChecksummedFile, FileState};
 use redb::{
     Builder, Database, DatabaseError, ReadOnlyDatabase, ReadTransaction, ReadableDatabase, ReadableTable,
     StorageBackend, TransactionError, WriteTransaction,
 };
-use rows::format_of;
+use rows::format_from_meta;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use synod_paxos::codec::DecodeError;
@@ -91,12 +91,12 @@ impl Db {
 }
 
 /// Converts redb's error from opening a segment, and adds the file's name.
-fn explain_open(files: &dyn Files, name: &str, error: DatabaseError) -> StorageError {
+fn explain_open_error(files: &dyn Files, name: &str, error: DatabaseError) -> StorageError {
     match error {
         DatabaseError::Storage(redb::StorageError::Io(error))
             if error.kind() != std::io::ErrorKind::InvalidData =>
         {
-            explain_io(files.path(), error)
+            explain_io_error(files.path(), error)
         }
         DatabaseError::DatabaseAlreadyOpen => StorageError::InUse { dir: files.path().to_owned() },
         DatabaseError::RepairAborted => StorageError::Unclean { dir: files.path().to_owned() },
@@ -105,7 +105,7 @@ fn explain_open(files: &dyn Files, name: &str, error: DatabaseError) -> StorageE
 }
 
 /// Adds the file's name to an error of reading a segment.
-pub(crate) fn in_file<T>(
+pub(crate) fn with_file_name<T>(
     files: &dyn Files,
     number: u64,
     read: Result<T, StorageError>,
@@ -115,7 +115,7 @@ pub(crate) fn in_file<T>(
             StorageError::file(files, &file_name(number), format!("{what}: {why}"))
         }
         StorageError::Database(redb::Error::Io(error)) if is_shortage(&error) => {
-            explain_io(files.path(), error)
+            explain_io_error(files.path(), error)
         }
         StorageError::Database(error) => StorageError::file(files, &file_name(number), error),
         other => other,
@@ -125,7 +125,7 @@ pub(crate) fn in_file<T>(
 fn open_file(files: &dyn Files, name: &str, write: bool) -> Result<Box<dyn StorageBackend>, StorageError> {
     let explain = |error: std::io::Error| match error.kind() {
         std::io::ErrorKind::NotFound => StorageError::file(files, name, "it is missing"),
-        _ => explain_io(files.path(), error),
+        _ => explain_io_error(files.path(), error),
     };
     let backend = files.open(name, write).map_err(explain)?;
     // redb would turn an empty file into a new database.
@@ -141,7 +141,7 @@ pub(crate) fn open_writable(
     name: &str,
 ) -> Result<(Arc<Database>, Arc<FileState>), StorageError> {
     let file = open_file(&**files, name, true)?;
-    let unusable = |error| explain_io(files.path(), error);
+    let unusable = |error| explain_io_error(files.path(), error);
     let (file, file_state) = ChecksummedFile::writable(files, name, file).map_err(unusable)?;
     // A file without checksums was written by a killed process: redb verifies all of it, and then it
     // gets them.
@@ -150,7 +150,7 @@ pub(crate) fn open_writable(
         .set_cache_size(CACHE_BYTES)
         .set_check_integrity_on_open(!is_checksummed)
         .create_with_backend(file)
-        .map_err(|error| explain_open(&**files, name, error))?;
+        .map_err(|error| explain_open_error(&**files, name, error))?;
     if !is_checksummed {
         files.open(name, false).and_then(|file| file_state.fill(&*file)).map_err(unusable)?;
     }
@@ -159,7 +159,7 @@ pub(crate) fn open_writable(
 
 /// What to do with a file that has no block checksums.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Unchecksummed {
+pub(crate) enum MissingChecksumPolicy {
     /// Compute them and store them next to the file.
     Store,
     /// Compute them and keep them in memory, because the directory must not change.
@@ -173,9 +173,9 @@ pub(crate) enum Unchecksummed {
 pub(crate) fn open_read_only(
     files: &dyn Files,
     name: &str,
-    unchecksummed: Unchecksummed,
+    unchecksummed: MissingChecksumPolicy,
 ) -> Result<Db, StorageError> {
-    let stored = checksums::stored(files, name);
+    let stored = checksums::load_checksums(files, name);
     let known = stored.is_some();
     let opened = open_with(files, name, stored.unwrap_or_default());
     let (database, file_state) = match opened {
@@ -189,8 +189,8 @@ pub(crate) fn open_read_only(
         return Ok(Db::ReadOnly(database, file_state));
     }
     let computed = match unchecksummed {
-        Unchecksummed::Store => checksums::verify_and_store(files, name)?,
-        Unchecksummed::KeepInMemory => checksums::verify_and_compute(files, name)?,
+        MissingChecksumPolicy::Store => checksums::verify_and_store(files, name)?,
+        MissingChecksumPolicy::KeepInMemory => checksums::verify_and_compute(files, name)?,
     };
     let Some(computed) = computed else {
         // Only reading the pages shows which of them are invalid.
@@ -207,11 +207,11 @@ fn open_with(
     checksums: Vec<u64>,
 ) -> Result<(Arc<ReadOnlyDatabase>, Arc<FileState>), StorageError> {
     let opened_file = ChecksummedFile::read_only(open_file(files, name, false)?, checksums);
-    let (file, file_state) = opened_file.map_err(|error| explain_io(files.path(), error))?;
+    let (file, file_state) = opened_file.map_err(|error| explain_io_error(files.path(), error))?;
     let database = Builder::new()
         .set_cache_size(OLDER_CACHE_BYTES)
         .open_read_only_with_backend(file)
-        .map_err(|error| explain_open(files, name, error))?;
+        .map_err(|error| explain_open_error(files, name, error))?;
     Ok((Arc::new(database), file_state))
 }
 
@@ -232,13 +232,13 @@ pub(crate) fn close(
     file_state.store_checksums_on_close();
     // If a reader still has the database, the last one to drop it closes it.
     let Some(database) = Arc::into_inner(database) else { return Ok(()) };
-    database.close().map_err(|error| explain_open(files, &file_name(number), error))
+    database.close().map_err(|error| explain_open_error(files, &file_name(number), error))
 }
 
 /// Creates the next segment. It is complete and durable under its name, and flagged as prepared (not written yet).
 pub(crate) fn prepare(files: &Arc<dyn Files>, number: u64) -> Result<Segment, StorageError> {
     let error = match create_segment(files, number) {
-        Err(StorageError::Database(redb::Error::Io(error))) => explain_io(files.path(), error),
+        Err(StorageError::Database(redb::Error::Io(error))) => explain_io_error(files.path(), error),
         other => return other,
     };
     Err(error)
@@ -251,14 +251,14 @@ pub(crate) fn remove_unfinished(files: &dyn Files, number: u64) {
 }
 
 fn create_segment(files: &Arc<dyn Files>, number: u64) -> Result<Segment, StorageError> {
-    let explain = |error| explain_io(files.path(), error);
+    let explain = |error| explain_io_error(files.path(), error);
     let (name, new) = (file_name(number), format!("{}{NEW}", file_name(number)));
     let created = files.create(&new).map_err(explain)?;
     let (file, file_state) = ChecksummedFile::writable(files, &name, created).map_err(explain)?;
     let database = Builder::new()
         .set_cache_size(CACHE_BYTES)
         .create_with_backend(file)
-        .map_err(|error| explain_open(&**files, &name, error))?;
+        .map_err(|error| explain_open_error(&**files, &name, error))?;
     let transaction = begin(&database)?;
     {
         // Create all tables, so that later code may rely on them.
@@ -321,12 +321,12 @@ pub(crate) fn summarize(number: u64, transaction: &ReadTransaction) -> Result<Su
 pub(crate) enum SegmentState {
     /// It was prepared, but never written.
     Prepared,
-    /// A member's segment, with its meta values by name.
+    /// A segment in use by a member, with its metadata by key.
     Active(BTreeMap<String, Vec<u8>>),
 }
 
 /// Returns the meta values by name, as they are stored.
-pub(crate) fn values(
+pub(crate) fn read_meta_values(
     meta: &impl ReadableTable<&'static str, &'static [u8]>,
 ) -> Result<BTreeMap<String, Vec<u8>>, StorageError> {
     let mut found = BTreeMap::new();
@@ -343,7 +343,7 @@ pub(crate) fn segment_state(
     number: u64,
     transaction: &ReadTransaction,
 ) -> Result<SegmentState, StorageError> {
-    let mut found = values(&transaction.open_table(META)?)?;
+    let mut found = read_meta_values(&transaction.open_table(META)?)?;
     let format =
         found.get(name::FORMAT).ok_or_else(|| StorageError::damaged("the format", "it is missing"))?;
     let (format, known) = (encoding::read_number("the format version", format)?, Format::NEWEST.number());
@@ -358,7 +358,7 @@ pub(crate) fn segment_state(
     {
         return Err(StorageError::OldFormat { dir: dir() });
     }
-    format_of(&found)?;
+    format_from_meta(&found)?;
     if let Some(prepared) = found.get(name::PREPARED) {
         let own = encoding::read_number(name::PREPARED, encoding::unseal(name::PREPARED, prepared)?)?;
         if own != number || found.len() != 2 {

@@ -52,7 +52,7 @@ pub(crate) fn stored_format(
 }
 
 /// Returns a segment's format from meta values that were already read.
-pub(crate) fn format_of(meta: &BTreeMap<String, Vec<u8>>) -> Result<Format, StorageError> {
+pub(crate) fn format_from_meta(meta: &BTreeMap<String, Vec<u8>>) -> Result<Format, StorageError> {
     segment_format(meta.get(name::FORMAT).map(Vec::as_slice), meta.get(name::LAYOUT).map(Vec::as_slice))
 }
 

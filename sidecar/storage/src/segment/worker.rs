@@ -41,7 +41,7 @@ struct WorkerState {
 
 type Shared = Arc<Mutex<WorkerState>>;
 
-/// Runs the jobs in a thread, or in [`SegmentWorker::work`].
+/// Runs the jobs in a thread, or in [`SegmentWorker::run_pending_jobs`].
 #[derive(Debug)]
 pub(crate) struct SegmentWorker {
     state: Shared,
@@ -90,7 +90,7 @@ impl SegmentWorker {
     }
 
     /// Runs the waiting jobs, if there is no thread for them.
-    pub(crate) fn work(&mut self) {
+    pub(crate) fn run_pending_jobs(&mut self) {
         self.runner.run_ready();
     }
 
@@ -115,24 +115,24 @@ impl SegmentWorker {
     ///
     /// # Errors
     /// Returns an error if the segment cannot be created.
-    pub(crate) fn next_now(&mut self, number: u64) -> Result<Segment, StorageError> {
+    pub(crate) fn take_next_blocking(&mut self, number: u64) -> Result<Segment, StorageError> {
         loop {
             if let Some(next) = self.take_next() {
                 return Ok(next);
             }
             self.check()?;
-            if !self.is_requested() {
+            if !self.is_next_requested() {
                 return prepare(&self.runner.files, number);
             }
             match self.thread {
                 Some(_) => thread::sleep(POLL_INTERVAL),
-                None => self.work(),
+                None => self.run_pending_jobs(),
             }
         }
     }
 
     /// Whether the next segment was requested and not taken yet.
-    pub(crate) fn is_requested(&self) -> bool {
+    pub(crate) fn is_next_requested(&self) -> bool {
         self.state.lock().requested
     }
 
@@ -186,7 +186,7 @@ impl JobRunner {
     /// Runs every job that is possible now.
     fn run_ready(&mut self) {
         for job in std::mem::take(&mut self.waiting) {
-            match self.attempt(job) {
+            match self.try_run_job(job) {
                 Ok(later) => self.waiting.extend(later),
                 Err(error) => {
                     // Retry nothing on a disk that failed.
@@ -199,7 +199,7 @@ impl JobRunner {
     }
 
     /// Runs a job, or returns it if it must wait for a reader.
-    fn attempt(&self, job: Job) -> Result<Option<Job>, StorageError> {
+    fn try_run_job(&self, job: Job) -> Result<Option<Job>, StorageError> {
         match job {
             Job::Prepare(number) => match prepare(&self.files, number) {
                 Ok(next) => self.state.lock().next = Some(next),

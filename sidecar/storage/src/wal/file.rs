@@ -4,22 +4,22 @@ use super::record::{self, Entry};
 use super::sector::{self, BLOCK};
 use super::witness;
 use crate::StorageError;
-use crate::files::{Files, explain_io};
+use crate::files::{Files, explain_io_error};
 use crate::wal_position::{WalLayout, WalPosition};
 use redb::StorageBackend;
 
-pub(super) const NAMES: [&str; 2] = ["journal-0", "journal-1"];
+pub(super) const FILE_NAMES: [&str; 2] = ["journal-0", "journal-1"];
 /// Number of blocks per write when a file is created.
 const FILL_BLOCKS: usize = 256;
 
 /// Whether a file belongs to a WAL.
-pub(crate) fn is_name(name: &str) -> bool {
-    NAMES.contains(&name) || name == witness::NAME
+pub(crate) fn is_wal_file_name(name: &str) -> bool {
+    FILE_NAMES.contains(&name) || name == witness::FILE_NAME
 }
 
 /// Removes the files of a WAL whose segments are all gone, so that a new member does not inherit them.
 pub(crate) fn remove_orphans(files: &dyn Files) -> std::io::Result<()> {
-    let orphans: Vec<String> = files.list()?.into_iter().filter(|name| is_name(name)).collect();
+    let orphans: Vec<String> = files.list()?.into_iter().filter(|name| is_wal_file_name(name)).collect();
     if !orphans.is_empty() {
         tracing::warn!(
             "the data directory has a WAL but no segment: its log is lost, and it starts as a new member"
@@ -62,12 +62,13 @@ impl Wal {
         length: u64,
         WalPosition { key, layout, .. }: WalPosition,
     ) -> Result<Wal, StorageError> {
-        let explain = |error| explain_io(files.path(), error);
+        let explain = |error| explain_io_error(files.path(), error);
         let names = files.list().map_err(explain)?;
         let exists = |name: &str| names.iter().any(|found| found == name);
         let mut made = false;
         let mut open = |number: usize| -> std::io::Result<File> {
-            let found = exists(NAMES[number]).then(|| files.open(NAMES[number], true)).transpose()?;
+            let found =
+                exists(FILE_NAMES[number]).then(|| files.open(FILE_NAMES[number], true)).transpose()?;
             let file = match found.filter(|file| is_reusable(&**file, number, length, layout)) {
                 Some(file) => file,
                 None => {
@@ -86,13 +87,13 @@ impl Wal {
         if made {
             files.sync().map_err(explain)?;
         }
-        NAMES.iter().for_each(|name| files.drop_cached(name));
+        FILE_NAMES.iter().for_each(|name| files.drop_cached(name));
         Ok(Wal {
             files: opened,
             layout,
             length,
             current: 0,
-            at: layout.start(),
+            at: layout.first_record_offset(),
             key,
             sequence: 0,
             record_buffer: Vec::new(),
@@ -104,13 +105,13 @@ impl Wal {
     pub(crate) fn exists(files: &dyn Files, length: u64) -> bool {
         let is_whole =
             |name| files.open(name, false).and_then(|file| file.len()).is_ok_and(|found| found == length);
-        NAMES.into_iter().all(is_whole)
+        FILE_NAMES.into_iter().all(is_whole)
     }
 
     /// Removes the files, if there was no space for both.
     pub(crate) fn remove_files(files: &dyn Files) {
         // A file that cannot be removed now is used or replaced at the next start.
-        NAMES.iter().for_each(|name| drop(files.remove(name)));
+        FILE_NAMES.iter().for_each(|name| drop(files.remove(name)));
     }
 
     /// The key in the WAL's records.
@@ -124,7 +125,7 @@ impl Wal {
 
     /// Uses up a sequence number for a commit that goes directly to the database, so that a replay sees a gap if
     /// the database loses that commit.
-    pub(crate) fn skip(&mut self) -> u64 {
+    pub(crate) fn skip_sequence_number(&mut self) -> u64 {
         self.sequence += 1;
         self.sequence
     }
@@ -142,7 +143,7 @@ impl Wal {
     /// Makes an entry durable with one write and one sync. Returns false if the WAL is full until more of
     /// its records are in the database; `moved` is the last one that is.
     pub(crate) fn append(&mut self, entry: &Entry, moved: u64) -> std::io::Result<bool> {
-        let block_content = self.layout.block_content();
+        let block_content = self.layout.block_content_bytes();
         record::write(entry, (self.key, self.sequence + 1), block_content, &mut self.record_buffer);
         let size = (self.record_buffer.len() / block_content * BLOCK) as u64;
         if self.at + size > self.length {
@@ -150,7 +151,7 @@ impl Wal {
             if self.files[next].last > moved && !mutant!(WalReusedEarly) {
                 return Ok(false);
             }
-            (self.current, self.at) = (next, self.layout.start());
+            (self.current, self.at) = (next, self.layout.first_record_offset());
         }
         let file = &mut self.files[self.current];
         file.file.write(
@@ -185,12 +186,12 @@ fn create(
     length: u64,
     layout: WalLayout,
 ) -> std::io::Result<Box<dyn StorageBackend>> {
-    let file = files.create(NAMES[number])?;
+    let file = files.create(FILE_NAMES[number])?;
     file.set_len(length)?;
     let blocks = length as usize / BLOCK;
-    let (zeros, mut sectors) = (vec![0; FILL_BLOCKS.min(blocks) * layout.block_content()], Vec::new());
+    let (zeros, mut sectors) = (vec![0; FILL_BLOCKS.min(blocks) * layout.block_content_bytes()], Vec::new());
     for first in (0..blocks).step_by(FILL_BLOCKS) {
-        let content = &zeros[..FILL_BLOCKS.min(blocks - first) * layout.block_content()];
+        let content = &zeros[..FILL_BLOCKS.min(blocks - first) * layout.block_content_bytes()];
         let at = (first * BLOCK) as u64;
         file.write(at, layout.encode(content, (number, at), &mut sectors))?;
     }

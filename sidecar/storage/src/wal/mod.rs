@@ -18,7 +18,7 @@ mod replay;
 mod sector;
 mod witness;
 
-use crate::files::{Files, explain_io};
+use crate::files::{Files, explain_io_error};
 use crate::segment::contents::IndexExtent;
 use crate::segment::layout::layout;
 use crate::wal_position::{WalLayout, WalPosition};
@@ -32,7 +32,7 @@ use std::time::{Duration, Instant};
 use synod_paxos::{Index, Slot, Storage, Write, WriteCounter};
 use witness::{Witness, WitnessFile};
 
-pub(crate) use file::{is_name, remove_orphans};
+pub(crate) use file::{is_wal_file_name, remove_orphans};
 pub(crate) use recent::{Recent, Rows};
 pub(crate) use record::Entry;
 pub(crate) use replay::{GAP, OnCorruption, replay};
@@ -41,14 +41,16 @@ pub(crate) use witness::check_segment;
 /// Batching delay: how long a record waits for others before it is moved.
 const BATCH_DELAY: Duration = Duration::from_millis(200);
 /// Minimum and maximum length of each file, in bytes. Every length is a multiple of the minimum.
-const LENGTHS: (u64, u64) = (16 << 10, 4 << 20);
+const FILE_LENGTH_BOUNDS: (u64, u64) = (16 << 10, 4 << 20);
 /// Divisor of the free space that gives the maximum size of the WAL, since the log needs the space on a
 /// small volume.
 const FREE_SPACE_DIVISOR: u64 = 8;
 
 /// The length of each of the WAL's two files, in bytes.
-pub(crate) fn length(options: &Options) -> u64 {
-    (options.min_segment_bytes / 3).next_multiple_of(LENGTHS.0).clamp(LENGTHS.0, LENGTHS.1)
+pub(crate) fn wal_file_length(options: &Options) -> u64 {
+    (options.min_segment_bytes / 3)
+        .next_multiple_of(FILE_LENGTH_BOUNDS.0)
+        .clamp(FILE_LENGTH_BOUNDS.0, FILE_LENGTH_BOUNDS.1)
 }
 
 /// Returns a random key, so that bytes written by a client cannot be mistaken for a record.
@@ -166,7 +168,7 @@ impl Shared {
             store.add_extents(std::mem::take(&mut entry.extents), entry.known_through);
             written = entry.written;
         }
-        store.moved_through(through);
+        store.set_wal_position(through);
         if mutant!(PositionMovedEarly) {
             store.commit(store.written, &mut std::iter::empty())?;
         }
@@ -190,11 +192,11 @@ impl Shared {
     }
 
     /// Creates a WAL if one is wanted; the next commit uses it.
-    fn make_wal(&self) -> Result<(), StorageError> {
+    fn create_requested_wal(&self) -> Result<(), StorageError> {
         if !std::mem::take(&mut self.queue().wants_wal) {
             return Ok(());
         }
-        let length = length(&self.options);
+        let length = wal_file_length(&self.options);
         let layout = self.store()?.wal_layout();
         let position = WalPosition { key: random_key()?, moved: 0, layout };
         let made = match self.files.free_bytes() / FREE_SPACE_DIVISOR < 2 * length
@@ -252,7 +254,7 @@ impl Shared {
     /// commit returns the error.
     fn step(&self) -> bool {
         let step = || {
-            self.make_wal()?;
+            self.create_requested_wal()?;
             let mut store = self.store()?;
             self.move_pending(&mut store, None)
         };
@@ -286,7 +288,7 @@ impl LogStorage {
     /// Puts a WAL in front of a newly opened database.
     pub(crate) fn start(store: RedbStorage, recent: Recent) -> Result<LogStorage, StorageError> {
         let options = store.options;
-        let batch_bytes = (length(&options) / 2) as usize;
+        let batch_bytes = (wal_file_length(&options) / 2) as usize;
         let known_through = store.indexed_through();
         let queue = Queue { level: store.level, indexed_through: known_through, ..Queue::default() };
         let files = layout(&store.layout).files.clone();
@@ -383,7 +385,7 @@ impl LogStorage {
         // The mover begins a WAL under the same lock, so no commit after its beginning lacks a number.
         self.take_wal();
         if let Some(wal) = &mut self.wal {
-            shared.queue().sequence = wal.skip();
+            shared.queue().sequence = wal.skip_sequence_number();
         }
         shared.move_pending(&mut store, Some(entry))?;
         drop(store);
@@ -396,7 +398,7 @@ impl LogStorage {
         let Some(file) = &self.witness else { return Ok(()) };
         let (key, sequence) = self.wal.as_ref().map_or((0, 0), |wal| (wal.key(), wal.sequence()));
         let witness = Witness { key, sequence, written, is_record };
-        file.write(witness).map_err(|error| explain_io(self.shared.files.path(), error))
+        file.write(witness).map_err(|error| explain_io_error(self.shared.files.path(), error))
     }
 
     /// Makes an entry durable in the WAL. Returns false if the entry must go to the database.
@@ -412,7 +414,7 @@ impl LogStorage {
         loop {
             let moved = self.shared.queue().moved;
             let appended = wal.append(new, moved);
-            if appended.map_err(|error| explain_io(self.shared.files.path(), error))? {
+            if appended.map_err(|error| explain_io_error(self.shared.files.path(), error))? {
                 return Ok(true);
             }
             // The mover is behind. Move the records here instead of waiting for it.

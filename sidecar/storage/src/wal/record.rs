@@ -21,8 +21,8 @@ use xxhash_rust::xxh3::xxh3_128;
 
 const MAGIC: &[u8; 8] = b"synodjnl";
 /// Offset of the part that the checksum covers.
-const COVERED: usize = 24;
-const HEAD: usize = 48;
+const CHECKSUMMED_OFFSET: usize = 24;
+const HEADER_BYTES: usize = 48;
 
 /// The data that one commit makes durable.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -65,7 +65,7 @@ impl Entry {
             _ => 32,
         });
         let extents = self.extents.iter().map(|extent| 32 + 4 * extent.skipped.len());
-        HEAD + writes.chain(extents).sum::<usize>()
+        HEADER_BYTES + writes.chain(extents).sum::<usize>()
     }
 
     fn encode(&self, w: &mut Writer) {
@@ -168,7 +168,11 @@ fn decode_ballot(r: &mut Reader) -> Result<Ballot, DecodeError> {
 }
 
 fn checksum(covered: &[u8]) -> u128 {
-    xxh3_128(if mutant!(HeaderAloneChecked) { &covered[..HEAD - COVERED] } else { covered })
+    xxh3_128(if mutant!(HeaderAloneChecked) {
+        &covered[..HEADER_BYTES - CHECKSUMMED_OFFSET]
+    } else {
+        covered
+    })
 }
 
 /// Encodes a record into `buffer`, padded to a multiple of `block` bytes. Earlier contents are replaced.
@@ -185,8 +189,8 @@ pub(super) fn write(entry: &Entry, (key, sequence): (u64, u64), block: usize, bu
     buffer.extend_from_slice(&key.to_le_bytes());
     buffer.extend_from_slice(&sequence.to_le_bytes());
     buffer.extend_from_slice(&content);
-    let checksum = checksum(&buffer[COVERED..]);
-    buffer[MAGIC.len()..COVERED].copy_from_slice(&checksum.to_le_bytes());
+    let checksum = checksum(&buffer[CHECKSUMMED_OFFSET..]);
+    buffer[MAGIC.len()..CHECKSUMMED_OFFSET].copy_from_slice(&checksum.to_le_bytes());
     buffer.resize(buffer.len().next_multiple_of(block), 0);
 }
 
@@ -200,25 +204,25 @@ pub(super) struct RawRecord {
 
 /// Returns the sequence number and the length in bytes that the record at the beginning of `bytes` claims, if it
 /// has this key. The record may be incomplete.
-pub(super) fn read_head(bytes: &[u8], key: u64) -> Option<(u64, usize)> {
-    let head = bytes.get(..HEAD)?;
+pub(super) fn read_header(bytes: &[u8], key: u64) -> Option<(u64, usize)> {
+    let head = bytes.get(..HEADER_BYTES)?;
     let number = |from: usize| -> Option<u64> { Some(u64::from_le_bytes(*head[from..].first_chunk()?)) };
     if !head.starts_with(MAGIC) || number(32)? != key {
         return None;
     }
     let length = u32::from_le_bytes(*head[28..].first_chunk()?) as usize;
-    Some((number(40)?, HEAD.checked_add(length)?))
+    Some((number(40)?, HEADER_BYTES.checked_add(length)?))
 }
 
 /// Decodes the record at the beginning of `bytes`, if it is intact and has this key.
 pub(super) fn read(bytes: &Bytes, key: u64) -> Option<RawRecord> {
-    let (sequence, length) = read_head(bytes, key)?;
-    let covered = bytes.get(COVERED..length)?;
+    let (sequence, length) = read_header(bytes, key)?;
+    let covered = bytes.get(CHECKSUMMED_OFFSET..length)?;
     let is_intact = u128::from_le_bytes(*bytes[MAGIC.len()..].first_chunk()?) == checksum(covered);
     if !is_intact && !mutant!(TornRecordReplayed) {
         return None;
     }
-    Some(RawRecord { sequence, content: bytes.slice(HEAD..length), length })
+    Some(RawRecord { sequence, content: bytes.slice(HEADER_BYTES..length), length })
 }
 
 impl RawRecord {

@@ -2,13 +2,13 @@
 //!
 //! Source: Alagappan et al., "Protocol-Aware Recovery for Consensus-Based Storage", FAST 2018.
 
-use super::LENGTHS;
-use super::file::{NAMES, read_all};
+use super::FILE_LENGTH_BOUNDS;
+use super::file::{FILE_NAMES, read_all};
 use super::record::{self, Entry, RawRecord};
 use super::sector::{self, BLOCK};
 use super::witness::Witness;
 use crate::StorageError;
-use crate::files::{Files, explain_io};
+use crate::files::{Files, explain_io_error};
 use crate::segment::layout::layout;
 use crate::wal_position::{WalLayout, WalPosition};
 use crate::write::RedbStorage;
@@ -30,14 +30,14 @@ pub(crate) enum OnCorruption {
 
 /// The content of one file.
 #[derive(Default)]
-struct Content {
+struct FileContent {
     bytes: Bytes,
     /// Numbers of the blocks with an invalid sector.
     invalid: Vec<usize>,
 }
 
 /// An intact record, its file, and the number of the block after it.
-struct Located {
+struct LocatedRecord {
     record: RawRecord,
     file: usize,
     next_block: usize,
@@ -57,7 +57,7 @@ struct Scan {
 }
 
 impl Scan {
-    fn corrupt(&mut self, file: usize, why: impl Into<String>) {
+    fn mark_corrupt(&mut self, file: usize, why: impl Into<String>) {
         self.corruption.get_or_insert_with(|| (file, why.into()));
     }
 }
@@ -74,12 +74,12 @@ pub(crate) fn replay(store: &mut RedbStorage, on_corruption: OnCorruption) -> Re
     let mut scan = scan(&*files, position)?;
     let last = match scan.corruption {
         Some((file, why)) if on_corruption == OnCorruption::Fail => {
-            return Err(StorageError::file(&*files, NAMES[file], format!("the WAL is corrupt: {why}")));
+            return Err(StorageError::file(&*files, FILE_NAMES[file], format!("the WAL is corrupt: {why}")));
         }
         Some((file, why)) => Some(Write::Fenced(format!(
             "{GAP} ({}: {why}); this copy has the database and the {} WAL records before the gap, and may lack \
              later acknowledged entries; it must not rejoin its cluster, but `export` and `recover --fenced` read it",
-            NAMES[file],
+            FILE_NAMES[file],
             scan.entries.len()
         ))),
         None => scan.undecided.then_some(Write::Undecided(true)),
@@ -99,7 +99,7 @@ fn scan(files: &dyn Files, position: WalPosition) -> Result<Scan, StorageError> 
     let mut scan = Scan::default();
     let contents = [load(files, 0, position, &mut scan)?, load(files, 1, position, &mut scan)?];
     if contents[0].bytes.len() != contents[1].bytes.len() && !mutant!(WalDamageIgnored) {
-        scan.corrupt(usize::from(contents[1].bytes.len() < contents[0].bytes.len()), "it is too short");
+        scan.mark_corrupt(usize::from(contents[1].bytes.len() < contents[0].bytes.len()), "it is too short");
     }
     let mut found = find_records(&contents, position);
     let mut last = moved;
@@ -109,13 +109,13 @@ fn scan(files: &dyn Files, position: WalPosition) -> Result<Scan, StorageError> 
     }
     for (&sequence, located) in found.range(moved + 1..) {
         if sequence != last + 1 && !mutant!(RecordGapIgnored) {
-            scan.corrupt(located.file, format!("record {} is missing before {sequence}", last + 1));
+            scan.mark_corrupt(located.file, format!("record {} is missing before {sequence}", last + 1));
             break;
         }
         match located.record.entry() {
             Ok(entry) => scan.entries.push(entry),
             Err(error) => {
-                scan.corrupt(located.file, format!("record {sequence}: {error}"));
+                scan.mark_corrupt(located.file, format!("record {sequence}: {error}"));
                 break;
             }
         }
@@ -126,8 +126,9 @@ fn scan(files: &dyn Files, position: WalPosition) -> Result<Scan, StorageError> 
     }
     // Commits that went directly to the database have a sequence number and no record.
     let newest = found.range(..=last).next_back();
-    let end =
-        newest.map_or((0, layout.start() as usize / BLOCK), |(_, found)| (found.file, found.next_block));
+    let end = newest.map_or((0, layout.first_record_offset() as usize / BLOCK), |(_, found)| {
+        (found.file, found.next_block)
+    });
     scan.undecided = is_tail_damaged(&contents, end, position, last + 1);
     match Witness::read(files) {
         Some(witness) if witness.key != key || witness.sequence <= last => {}
@@ -136,7 +137,7 @@ fn scan(files: &dyn Files, position: WalPosition) -> Result<Scan, StorageError> 
         {
             (scan.undecided, scan.written) = (true, Some(witness.written));
         }
-        Some(witness) => scan.corrupt(
+        Some(witness) => scan.mark_corrupt(
             end.0,
             format!(
                 "records {} to {} were synced, and neither the WAL nor the newest segment has them",
@@ -157,32 +158,32 @@ fn load(
     file: usize,
     position: WalPosition,
     scan: &mut Scan,
-) -> Result<Content, StorageError> {
-    let bytes = match files.open(NAMES[file], false).and_then(|opened| read_all(&*opened)) {
+) -> Result<FileContent, StorageError> {
+    let bytes = match files.open(FILE_NAMES[file], false).and_then(|opened| read_all(&*opened)) {
         Ok(bytes) => bytes,
         Err(error) if error.kind() == std::io::ErrorKind::NotFound => {
-            scan.corrupt(file, "it is missing");
-            return Ok(Content::default());
+            scan.mark_corrupt(file, "it is missing");
+            return Ok(FileContent::default());
         }
-        Err(error) => return Err(explain_io(files.path(), error)),
+        Err(error) => return Err(explain_io_error(files.path(), error)),
     };
     let length = bytes.len() as u64;
     let (content, invalid) = position.layout.decode(bytes, file);
     let has_header = position.layout == WalLayout::Plain
         || content.starts_with(&sector::header(file, length, position.key));
     if !mutant!(WalDamageIgnored) {
-        if length == 0 || !length.is_multiple_of(LENGTHS.0) {
-            scan.corrupt(file, format!("it was truncated to {length} bytes"));
+        if length == 0 || !length.is_multiple_of(FILE_LENGTH_BOUNDS.0) {
+            scan.mark_corrupt(file, format!("it was truncated to {length} bytes"));
         } else if !has_header {
-            scan.corrupt(file, "its header is damaged, or the file was truncated or replaced");
+            scan.mark_corrupt(file, "its header is damaged, or the file was truncated or replaced");
         }
     }
-    Ok(Content { bytes: content.into(), invalid })
+    Ok(FileContent { bytes: content.into(), invalid })
 }
 
 /// Returns the intact records with the WAL's key, by sequence number.
-fn find_records(contents: &[Content; 2], position: WalPosition) -> BTreeMap<u64, Located> {
-    let size = position.layout.block_content();
+fn find_records(contents: &[FileContent; 2], position: WalPosition) -> BTreeMap<u64, LocatedRecord> {
+    let size = position.layout.block_content_bytes();
     let mut found = BTreeMap::new();
     for (file, content) in contents.iter().enumerate() {
         let mut block = 0;
@@ -191,7 +192,7 @@ fn find_records(contents: &[Content; 2], position: WalPosition) -> BTreeMap<u64,
             match record::read(&content.bytes.slice(block * size..), position.key) {
                 Some(record) => {
                     block += record.length.div_ceil(size);
-                    found.insert(record.sequence, Located { record, file, next_block: block });
+                    found.insert(record.sequence, LocatedRecord { record, file, next_block: block });
                 }
                 None => block += 1,
             }
@@ -204,16 +205,19 @@ fn find_records(contents: &[Content; 2], position: WalPosition) -> BTreeMap<u64,
 /// the last intact one, or else at the start of the other file. Valid sectors there that are not a whole record are
 /// stale or a torn write, which was never acknowledged.
 fn is_tail_damaged(
-    contents: &[Content; 2],
+    contents: &[FileContent; 2],
     (file, block): (usize, usize),
     position: WalPosition,
     sequence: u64,
 ) -> bool {
-    let size = position.layout.block_content();
-    [(file, block), (1 - file, position.layout.start() as usize / BLOCK)].into_iter().any(|(file, block)| {
-        let Content { bytes, invalid } = &contents[file];
-        let head = bytes.get(block * size..).and_then(|bytes| record::read_head(bytes, position.key));
-        let blocks = head.filter(|head| head.0 == sequence).map_or(1, |(_, length)| length.div_ceil(size));
-        invalid.iter().any(|invalid| (block..block + blocks).contains(invalid))
-    })
+    let size = position.layout.block_content_bytes();
+    [(file, block), (1 - file, position.layout.first_record_offset() as usize / BLOCK)].into_iter().any(
+        |(file, block)| {
+            let FileContent { bytes, invalid } = &contents[file];
+            let head = bytes.get(block * size..).and_then(|bytes| record::read_header(bytes, position.key));
+            let blocks =
+                head.filter(|head| head.0 == sequence).map_or(1, |(_, length)| length.div_ceil(size));
+            invalid.iter().any(|invalid| (block..block + blocks).contains(invalid))
+        },
+    )
 }

@@ -17,13 +17,13 @@ pub(super) const BLOCK: usize = 4 << 10;
 /// The least that a disk writes atomically, in bytes.
 const SECTOR: usize = 512;
 /// Bytes of content in a sector.
-const CONTENT: usize = SECTOR - 8;
+const SECTOR_CONTENT_BYTES: usize = SECTOR - 8;
 const MAGIC: &[u8; 8] = b"synodwal";
 const VERSION: u64 = 1;
 
 impl WalLayout {
     /// Offset of the first record in a file, in bytes.
-    pub(super) fn start(self) -> u64 {
+    pub(super) fn first_record_offset(self) -> u64 {
         match self {
             WalLayout::Plain => 0,
             WalLayout::Sectors => BLOCK as u64,
@@ -31,10 +31,10 @@ impl WalLayout {
     }
 
     /// Bytes of a record that fit into one block.
-    pub(super) fn block_content(self) -> usize {
+    pub(super) fn block_content_bytes(self) -> usize {
         match self {
             WalLayout::Plain => BLOCK,
-            WalLayout::Sectors => BLOCK / SECTOR * CONTENT,
+            WalLayout::Sectors => BLOCK / SECTOR * SECTOR_CONTENT_BYTES,
         }
     }
 
@@ -49,7 +49,7 @@ impl WalLayout {
             return content;
         }
         buffer.clear();
-        for part in content.chunks(CONTENT) {
+        for part in content.chunks(SECTOR_CONTENT_BYTES) {
             let checksum = checksum(part, file, at + buffer.len() as u64);
             buffer.extend_from_slice(part);
             buffer.extend_from_slice(&checksum);
@@ -64,7 +64,7 @@ impl WalLayout {
         }
         let (mut content, mut invalid) = (Vec::with_capacity(bytes.len()), Vec::new());
         for (number, sector) in bytes.chunks_exact(SECTOR).enumerate() {
-            let (part, stored) = sector.split_at(CONTENT);
+            let (part, stored) = sector.split_at(SECTOR_CONTENT_BYTES);
             content.extend_from_slice(part);
             if stored != checksum(part, file, (number * SECTOR) as u64) {
                 invalid.push(number * SECTOR / BLOCK);
@@ -77,8 +77,8 @@ impl WalLayout {
 
 fn checksum(content: &[u8], file: usize, at: u64) -> [u8; 8] {
     // Most sectors of a small record's block are padding.
-    static OF_ZEROS: LazyLock<u64> = LazyLock::new(|| xxh3_64(&[0; CONTENT]));
-    let hash = if content == [0; CONTENT] { *OF_ZEROS } else { xxh3_64(content) };
+    static OF_ZEROS: LazyLock<u64> = LazyLock::new(|| xxh3_64(&[0; SECTOR_CONTENT_BYTES]));
+    let hash = if content == [0; SECTOR_CONTENT_BYTES] { *OF_ZEROS } else { xxh3_64(content) };
     hash.wrapping_add(at + file as u64).to_le_bytes()
 }
 
@@ -88,6 +88,6 @@ pub(super) fn header(file: usize, length: u64, key: u64) -> Vec<u8> {
     for number in [VERSION, length, file as u64, key] {
         content.extend_from_slice(&number.to_le_bytes());
     }
-    content.resize(WalLayout::Sectors.block_content(), 0);
+    content.resize(WalLayout::Sectors.block_content_bytes(), 0);
     content
 }

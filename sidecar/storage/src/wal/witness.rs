@@ -5,14 +5,14 @@
 //! is invalid: an older copy of a file, or a database that fell back to its previous transaction.
 
 use crate::StorageError;
-use crate::files::{Files, explain_io};
+use crate::files::{Files, explain_io_error};
 use crate::segment::file_name;
 use redb::StorageBackend;
 use synod_paxos::WriteCounter;
 use xxhash_rust::xxh3::xxh3_64;
 
-pub(super) const NAME: &str = "journal-witness";
-const LENGTH: usize = 40;
+pub(super) const FILE_NAME: &str = "journal-witness";
+const FILE_BYTES: usize = 40;
 
 /// The last commit that is known to have been synced.
 #[derive(Clone, Copy, Debug, Default)]
@@ -36,14 +36,14 @@ impl WitnessFile {
     pub(super) fn open(files: &dyn Files) -> Result<Option<WitnessFile>, StorageError> {
         let open = || {
             if Witness::read(files).is_some() {
-                return files.open(NAME, true);
+                return files.open(FILE_NAME, true);
             }
-            let file = files.create(NAME)?;
+            let file = files.create(FILE_NAME)?;
             file.write(0, &Witness::default().encode())?;
             file.sync_data()?;
             files.sync().map(|()| file)
         };
-        match open().map_err(|error| explain_io(files.path(), error)) {
+        match open().map_err(|error| explain_io_error(files.path(), error)) {
             Ok(file) => Ok(Some(WitnessFile(file))),
             Err(StorageError::Full { .. }) => Ok(None),
             Err(error) => Err(error),
@@ -59,8 +59,8 @@ impl WitnessFile {
 impl Witness {
     /// Returns the stored witness; `None` if the file is missing or damaged.
     pub(super) fn read(files: &dyn Files) -> Option<Witness> {
-        let mut bytes = [0; LENGTH];
-        files.open(NAME, false).ok()?.read(0, &mut bytes).ok()?;
+        let mut bytes = [0; FILE_BYTES];
+        files.open(FILE_NAME, false).ok()?.read(0, &mut bytes).ok()?;
         let number = |from: usize| bytes[from..].first_chunk().copied().map(u64::from_le_bytes);
         let witness = Witness {
             key: number(0)?,
@@ -71,8 +71,8 @@ impl Witness {
         (witness.encode() == bytes).then_some(witness)
     }
 
-    fn encode(self) -> [u8; LENGTH] {
-        let mut bytes = [0; LENGTH];
+    fn encode(self) -> [u8; FILE_BYTES] {
+        let mut bytes = [0; FILE_BYTES];
         let numbers = [self.key, self.sequence, self.written.0, u64::from(self.is_record)];
         for (field, number) in bytes.chunks_exact_mut(8).zip(numbers) {
             field.copy_from_slice(&number.to_le_bytes());

@@ -436,7 +436,7 @@ fn descriptors(registry: &mut Registry) {
         registry,
         "descriptor_waits",
         "Times that a file or a connection had to wait for a descriptor",
-        descriptors::waited(),
+        descriptors::wait_count(),
     );
 }
 
