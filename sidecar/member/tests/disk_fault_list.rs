@@ -89,7 +89,7 @@ impl TestMember {
         let mut cuts = Vec::new();
         for operation in &operations {
             power.record(operation);
-            cuts.extend(power.cuts());
+            cuts.extend(power.power_cut_images());
         }
         (acknowledged, cuts)
     }

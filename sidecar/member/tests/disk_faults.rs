@@ -159,7 +159,7 @@ fn cut_everywhere(name: &str, disk: &Disk, every: usize) {
     for at in 0..=operations.len() {
         let acknowledged = run.states.iter().rev().find(|(by, _)| *by <= at).map(|(_, state)| state);
         let in_flight = run.states.iter().find(|(by, _)| *by > at).map(|(_, state)| state);
-        for (fault, image) in power.cuts() {
+        for (fault, image) in power.power_cut_images() {
             points += 1;
             check(image, acknowledged, in_flight, &format!("{name}: cut before operation {at}, {fault}"));
         }

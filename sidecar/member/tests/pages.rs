@@ -39,7 +39,7 @@ fn batch(slot: u64, chosen: u64) -> Row {
     let headers = (0..slot % 3).map(|n| (format!("h{n}"), slot.to_string())).collect();
     let headed = Entry::new(entry(2 * slot), &headers).unwrap();
     let append = Append { entries: vec![entry(2 * slot - 1).into(), headed], ..Append::plain(Vec::new()) };
-    let fields = Fields::timed(Some(Time(slot)));
+    let fields = Fields::with_time(Some(Time(slot)));
     let commands = vec![Command { origin, operation: Operation::Append(append) }];
     let value = Value::Batch { ballot, advance: Duration::ZERO, fields, commands }.encode();
     let checksum = row::checksum(CLUSTER, Slot(slot), ballot, &value);
@@ -189,7 +189,7 @@ impl Flips {
     /// Changes one byte of a file, and checks what the member shows then.
     fn flip(&mut self, name: &str, at: usize, bits: u8) {
         let mut damaged = self.image.clone();
-        let Some(byte) = damaged.named(name).get_mut(at) else { return };
+        let Some(byte) = damaged.named_file_mut(name).get_mut(at) else { return };
         *byte ^= bits;
         let _silent = SilentPanics::begin();
         let what = format!("{name}, byte {at}, bits {bits:#010b}");
@@ -316,7 +316,7 @@ fn a_sector_that_cannot_be_read_is_like_a_damaged_one() {
     for (name, file) in image.names.iter().filter(|(name, _)| name.ends_with(".redb")) {
         for page in 0..image.files[file].len().div_ceil(PAGE) {
             let mut damaged = image.clone();
-            damaged.named(name)[page * PAGE + 700] ^= 1;
+            damaged.named_file_mut(name)[page * PAGE + 700] ^= 1;
             if !starts(&Disk::with(damaged)) {
                 continue;
             }
@@ -336,7 +336,7 @@ fn a_sector_that_cannot_be_read_is_like_a_damaged_one() {
             }));
             // What the first start wrote may be there, and no member starts without that.
             let mut twin = meanwhile.medium().image.clone();
-            twin.named(name)[page * PAGE + 700] ^= 1;
+            twin.named_file_mut(name)[page * PAGE + 700] ^= 1;
             let second = starts(&meanwhile) || !starts(&Disk::with(twin));
             if !first || ran.is_err() || !second {
                 worse.push(format!("{name}, page {page}: {first} {} {second}", ran.is_ok()));

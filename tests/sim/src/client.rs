@@ -85,7 +85,7 @@ impl PendingRequest {
 pub(crate) fn entries(client: usize, operation: &Operation, padding: usize) -> Vec<Entry> {
     let Operation::Append { number, entries, .. } = operation else { return Vec::new() };
     let entry = |part| {
-        let payload = padded(payload(client, *number, part), padding);
+        let payload = padded_payload(payload(client, *number, part), padding);
         let headers = if number % 3 == 1 { part % 3 + part / 3 % 2 } else { 0 };
         let header = |n| (format!("header-{n}"), format!("{client}-{number}-{part}"));
         Entry::new(payload, &(0..headers).map(header).collect()).expect("headers within their bounds")
@@ -114,7 +114,7 @@ pub fn payload(client: usize, number: u64, part: usize) -> Bytes {
 }
 
 /// Returns the payload followed by `padding` more bytes.
-fn padded(payload: Bytes, padding: usize) -> Bytes {
+fn padded_payload(payload: Bytes, padding: usize) -> Bytes {
     if padding == 0 {
         return payload;
     }

@@ -233,7 +233,7 @@ impl Default for Coverage {
 
 impl Coverage {
     /// Counts a fault.
-    pub fn fault(&mut self, fault: impl Into<AnyFault>) {
+    pub fn count_fault(&mut self, fault: impl Into<AnyFault>) {
         match fault.into() {
             AnyFault::World(fault) => self.faults[fault as usize] += 1,
             AnyFault::Disk(fault) => self.disk[fault as usize] += 1,
@@ -241,17 +241,17 @@ impl Coverage {
     }
 
     /// Counts a message that reached its receiver.
-    pub fn message(&mut self, kind: MessageKind) {
+    pub fn count_message(&mut self, kind: MessageKind) {
         self.messages[kind as usize] += 1;
     }
 
     /// Counts an occurrence of a rule.
-    pub fn rule(&mut self, rule: Rule) {
+    pub fn count_rule(&mut self, rule: Rule) {
         self.rules[rule as usize] += 1;
     }
 
     /// Total number of faults.
-    pub fn faults(&self) -> u64 {
+    pub fn total_faults(&self) -> u64 {
         self.faults.iter().chain(&self.disk).sum()
     }
 
@@ -265,7 +265,7 @@ impl Coverage {
     }
 
     /// All counts by name.
-    pub fn named(&self) -> BTreeMap<String, u64> {
+    pub fn counts_by_name(&self) -> BTreeMap<String, u64> {
         let faults = Fault::ALL.iter().zip(self.faults).map(|(k, n)| (format!("fault.{}", k.name()), n));
         let disk = DiskFault::ALL.iter().zip(self.disk).map(|(k, n)| (format!("disk.{}", k.name()), n));
         let messages =

@@ -137,7 +137,7 @@ impl SimDisk {
         drop(self.commit_all(syncing));
         self.real = real;
         if let Some(slot) = last {
-            self.damage(slot);
+            self.damage_row(slot);
             self.fresh.retain(|row| row.slot != slot);
         }
         if let Some(image) = self.rollback.take() {
@@ -173,7 +173,7 @@ impl SimDisk {
 
     /// Flips one bit of the files, determined by `chance`. Returns whether there are files.
     pub fn flip_byte(&mut self, chance: u64) -> bool {
-        self.real.as_mut().is_some_and(|real| real.flip(chance))
+        self.real.as_mut().is_some_and(|real| real.flip_bit(chance))
     }
 
     /// Damages the end of a stopped member's WAL. Returns whether that was possible.
@@ -205,9 +205,9 @@ impl SimDisk {
     }
 
     /// Records an applied slot and the log's format level.
-    pub fn applied(&mut self, applied: &Applied, level: u32) {
+    pub fn record_applied(&mut self, applied: &Applied, level: u32) {
         if let Some(real) = &mut self.real {
-            real.applied(applied, level);
+            real.record_applied(applied, level);
         }
     }
 
@@ -248,7 +248,7 @@ impl SimDisk {
     }
 
     /// Damages the last bytes of a row. Returns whether there is such a row.
-    pub fn damage(&mut self, slot: Slot) -> bool {
+    pub fn damage_row(&mut self, slot: Slot) -> bool {
         let Some(row) = Rc::make_mut(&mut self.image.rows).get_mut(&slot) else { return false };
         row.checksum = !row.checksum;
         self.image.damaged.insert(slot);
@@ -257,7 +257,7 @@ impl SimDisk {
 
     /// Flips the bit that says whether a row is chosen. The stored checksum covers it, as in the storage
     /// engine's format. Returns whether there is such a row.
-    pub fn flip_flag(&mut self, slot: Slot) -> bool {
+    pub fn flip_chosen_flag(&mut self, slot: Slot) -> bool {
         let Some(row) = Rc::make_mut(&mut self.image.rows).get_mut(&slot) else { return false };
         let before = row.checksum;
         let stored = row::mask_checksum(row.checksum, u8::from(row.chosen));
@@ -269,7 +269,7 @@ impl SimDisk {
     }
 
     /// Removes the row of a slot that the disk knows to be chosen. Returns whether there was one.
-    pub fn lose(&mut self, slot: Slot) -> bool {
+    pub fn lose_row(&mut self, slot: Slot) -> bool {
         let known = slot <= self.image.state.chosen_through;
         let lost = known && Rc::make_mut(&mut self.image.rows).remove(&slot).is_some();
         if lost {
@@ -279,7 +279,7 @@ impl SimDisk {
     }
 
     /// Copies the row of `slot` over that of `over`. Returns whether both exist.
-    pub fn misdirect(&mut self, slot: Slot, over: Slot) -> bool {
+    pub fn misdirect_write(&mut self, slot: Slot, over: Slot) -> bool {
         let Some(row) = self.image.rows.get(&slot).filter(|_| slot != over).cloned() else { return false };
         let rows = Rc::make_mut(&mut self.image.rows);
         // The engine derives the slot from the row's place, and the rest from its bytes.
@@ -291,7 +291,7 @@ impl SimDisk {
     }
 
     /// Slots whose row has a wrong checksum or is missing.
-    pub fn damaged(&self) -> &BTreeSet<Slot> {
+    pub fn damaged_slots(&self) -> &BTreeSet<Slot> {
         &self.image.damaged
     }
 
@@ -313,9 +313,9 @@ impl SimDisk {
     }
 
     /// Makes syncs durable again, including the earlier ones.
-    pub fn keep_syncs(&mut self) {
+    pub fn restore_syncs(&mut self) {
         if let Some(real) = &mut self.real {
-            real.keep_syncs();
+            real.restore_syncs();
         }
         self.rollback = None;
     }

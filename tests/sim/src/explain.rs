@@ -27,7 +27,7 @@ const SYMBOLS: &[(char, &str)] = &[
 ///   m7   ^--------cLLLLLLLLLx.....^------
 ///   m12  ^-----------------------cLLLLLLL
 /// ```
-pub fn time_line(setup: &Setup, steps: &[Step]) -> Vec<String> {
+pub fn timeline(setup: &Setup, steps: &[Step]) -> Vec<String> {
     let (Some(first), Some(last)) = (steps.first(), steps.last()) else { return Vec::new() };
     let span = (last.at - first.at).max(1);
     let column = |at: u64| {
@@ -41,10 +41,10 @@ pub fn time_line(setup: &Setup, steps: &[Step]) -> Vec<String> {
         let here = column(at);
         if let Some((since, steady)) = state.insert(member, (here, then)) {
             for cell in row.iter_mut().take(here).skip(since) {
-                *cell = stronger(*cell, steady);
+                *cell = higher_ranked_symbol(*cell, steady);
             }
         }
-        row[here] = stronger(row[here], now);
+        row[here] = higher_ranked_symbol(row[here], now);
     };
     for (at, member, now, then) in transitions(setup, steps) {
         mark(member, at, now, then);
@@ -52,7 +52,7 @@ pub fn time_line(setup: &Setup, steps: &[Step]) -> Vec<String> {
     for (member, (since, steady)) in state {
         if let Some(row) = rows.get_mut(&member) {
             for cell in row.iter_mut().skip(since) {
-                *cell = stronger(*cell, steady);
+                *cell = higher_ranked_symbol(*cell, steady);
             }
         }
     }
@@ -66,12 +66,12 @@ pub fn time_line(setup: &Setup, steps: &[Step]) -> Vec<String> {
     lines
 }
 
-fn rank(mark: char) -> usize {
+fn symbol_rank(mark: char) -> usize {
     SYMBOLS.iter().position(|(c, _)| *c == mark).unwrap_or(0)
 }
 
-fn stronger(a: char, b: char) -> char {
-    if rank(b) > rank(a) { b } else { a }
+fn higher_ranked_symbol(a: char, b: char) -> char {
+    if symbol_rank(b) > symbol_rank(a) { b } else { a }
 }
 
 /// Returns when the state of a member changed, with the characters for that moment and for the time after it.

@@ -25,7 +25,7 @@ pub struct Image {
 
 impl Image {
     /// Removes the row of a slot.
-    pub(crate) fn lose(&mut self, slot: Slot) {
+    pub(crate) fn lose_row(&mut self, slot: Slot) {
         Rc::make_mut(&mut self.rows).remove(&slot);
         self.damaged.insert(slot);
     }

@@ -6,7 +6,7 @@
 //! reliability.md, "Layers of testing", 2).
 //!
 //! ```text
-//!   seed --> Director (chance: order, faults, clients, operator) --steps--> World (members: core + disk)
+//!   seed --> FaultScheduler (random order, faults and requests) --steps--> World (members: core + disk)
 //!                                    |                                        |              |
 //!   event file <--write-- typed steps + --read--> replay, shrink --steps----->+   invariants +   oracle on
 //!                                                                                 every step     every response

@@ -6,8 +6,8 @@ use indicatif::ProgressBar;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 use synod_sim::action::Step;
-use synod_sim::director::FILES;
-use synod_sim::director::space::SMALL_VOLUMES;
+use synod_sim::director::REAL_STORAGE_ONE_IN;
+use synod_sim::director::space::SMALL_VOLUMES_ONE_IN;
 use synod_sim::explain;
 use synod_sim::progress::Progress;
 use synod_sim::replay::{read_events, replay, write_events};
@@ -111,7 +111,7 @@ pub(crate) fn main() -> anyhow::Result<()> {
     enable_mutant(arguments.mutant.as_deref())?;
     match arguments.command {
         Command::Sweep(sweep) => sweep_seeds(&sweep),
-        Command::Seed { seed, trace, events, history } => one_seed(seed, trace, events, history),
+        Command::Seed { seed, trace, events, history } => run_one_seed(seed, trace, events, history),
         Command::Explain { seed, timeout, events } => explain_seed(seed, timeout, events.as_deref()),
         Command::Replay { file, shrink } => replay_file(&file, shrink),
         Command::Topologies { seeds } => measure_topologies(seeds),
@@ -120,8 +120,8 @@ pub(crate) fn main() -> anyhow::Result<()> {
 
 fn sweep_seeds(arguments: &Sweep) -> anyhow::Result<()> {
     let cores = std::thread::available_parallelism().map_or(1, std::num::NonZero::get);
-    let step = if arguments.files { FILES } else { 1 };
-    let step = if arguments.small_volumes { step * SMALL_VOLUMES } else { step };
+    let step = if arguments.files { REAL_STORAGE_ONE_IN } else { 1 };
+    let step = if arguments.small_volumes { step * SMALL_VOLUMES_ONE_IN } else { step };
     let seeds = Seeds {
         first: arguments.first.next_multiple_of(step),
         step,
@@ -170,7 +170,12 @@ fn silence_panics() {
     std::panic::set_hook(Box::new(|_| {}));
 }
 
-fn one_seed(seed: u64, trace: bool, events: Option<PathBuf>, history: Option<PathBuf>) -> anyhow::Result<()> {
+fn run_one_seed(
+    seed: u64,
+    trace: bool,
+    events: Option<PathBuf>,
+    history: Option<PathBuf>,
+) -> anyhow::Result<()> {
     silence_panics();
     let keep = Keep { trace, steps: events.is_some(), history: history.is_some() };
     let outcome = run(seed, Effort::default(), keep);
@@ -182,15 +187,15 @@ fn one_seed(seed: u64, trace: bool, events: Option<PathBuf>, history: Option<Pat
         let lines: Result<Vec<String>, _> = outcome.history.iter().map(serde_json::to_string).collect();
         write(&path, &(lines?.join("\n") + "\n"))?;
     }
-    conclude_one(&outcome)
+    report_outcome(&outcome)
 }
 
-fn conclude_one(outcome: &Outcome) -> anyhow::Result<()> {
+fn report_outcome(outcome: &Outcome) -> anyhow::Result<()> {
     println!(
         "seed {}: {} operations, {} faults, {:.1} s simulated, {} entries, hash {:016x}",
         outcome.seed,
         outcome.operations,
-        outcome.coverage.faults(),
+        outcome.coverage.total_faults(),
         outcome.simulated.as_secs_f64(),
         outcome.entries,
         outcome.hash
@@ -255,7 +260,7 @@ fn show(setup: &Setup, steps: &[Step], violation: Option<&Violation>) -> anyhow:
     println!();
     explain::trace(setup, steps).iter().for_each(|line| println!("{line}"));
     println!();
-    explain::time_line(setup, steps).iter().for_each(|line| println!("{line}"));
+    explain::timeline(setup, steps).iter().for_each(|line| println!("{line}"));
     match violation {
         Some(violation) => bail!("{}: {}", violation.property, violation.evidence),
         None => {

@@ -76,7 +76,7 @@ impl Image {
     }
 
     /// Removes files without a name, because no process has them open.
-    pub fn forget_nameless(&mut self) {
+    pub fn drop_unlinked_files(&mut self) {
         let names = &self.names;
         self.files.retain(|file, _| names.values().any(|named| named == file));
     }
@@ -111,7 +111,7 @@ impl Image {
     }
 
     /// The bytes of the file with this name, for changes.
-    pub fn named(&mut self, name: &str) -> &mut Vec<u8> {
+    pub fn named_file_mut(&mut self, name: &str) -> &mut Vec<u8> {
         self.bytes_mut(self.names[name])
     }
 }
@@ -309,7 +309,7 @@ impl PageCache {
     }
 
     /// Returns contents that a power cut may leave: everything synced, with some of the later operations.
-    pub fn cuts(&self) -> Vec<(&'static str, Image)> {
+    pub fn power_cut_images(&self) -> Vec<(&'static str, Image)> {
         let with = |operations: &mut dyn Iterator<Item = &Operation>| {
             let mut image = self.synced.clone();
             operations.for_each(|operation| image.apply(operation));

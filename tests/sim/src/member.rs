@@ -16,7 +16,7 @@ pub struct Clock {
 
 impl Clock {
     /// What it shows at simulated time `at`.
-    pub fn local(&self, at: u64) -> Instant {
+    pub fn local_time(&self, at: u64) -> Instant {
         if self.drift == 0 {
             return Instant(self.offset + at);
         }
@@ -26,14 +26,14 @@ impl Clock {
 
     /// What the machine's wall clock shows at simulated time `at`. It differs from the others' by seconds,
     /// and is changed now and then, also backwards.
-    pub fn wall(&self, at: u64) -> Time {
+    pub fn wall_time(&self, at: u64) -> Time {
         let set = (at / 3_000_000_000).wrapping_add(self.offset).wrapping_mul(0x9e37_79b9_7f4a_7c15);
         let ahead = (set >> 32) % 4_000_000;
         Time(1_700_000_000_000_000 + at / 1_000 + ahead)
     }
 
     /// The simulated time at which it shows `local`, or a moment later.
-    pub fn global(&self, local: Instant) -> u64 {
+    pub fn simulated_time_at(&self, local: Instant) -> u64 {
         if self.drift == 0 {
             return local.0.saturating_sub(self.offset);
         }

@@ -58,7 +58,7 @@ pub struct Oracle {
 
 impl Oracle {
     /// The highest index in any response so far, which every new operation must respect.
-    pub fn floor(&self) -> Index {
+    pub fn highest_reported_index(&self) -> Index {
         self.floor
     }
 
@@ -67,7 +67,7 @@ impl Oracle {
     /// # Errors
     /// Returns a violation if it differs from what another member applied, repeats an entry, or contains a
     /// rejected one.
-    pub fn applied(&mut self, by: MemberId, applied: &Applied) -> Result<(), Violation> {
+    pub fn check_applied(&mut self, by: MemberId, applied: &Applied) -> Result<(), Violation> {
         for (i, entry) in applied.entries.iter().enumerate() {
             let index = applied.first.plus(i as u64);
             let (payload, time) = (&entry.payload, applied.time);
@@ -106,7 +106,7 @@ impl Oracle {
     ///
     /// # Errors
     /// Returns a violation if an index below the newest is missing.
-    pub fn dense(&self, slot: Slot) -> Result<(), Violation> {
+    pub fn check_dense(&self, slot: Slot) -> Result<(), Violation> {
         match self.log.last_key_value() {
             Some((last, _)) if last.0 != self.log.len() as u64 => violation(
                 "dense indexes",
@@ -135,7 +135,7 @@ impl Oracle {
     }
 
     /// The highest index in any response up to `moment`.
-    fn floor_at(&self, moment: u64) -> Index {
+    fn highest_reported_index_at(&self, moment: u64) -> Index {
         let before = self.floors.partition_point(|(at, _)| *at <= moment);
         before.checked_sub(1).map_or(Index(0), |position| self.floors[position].1)
     }
@@ -165,7 +165,7 @@ impl Oracle {
             }
             (Operation::ReadStale { bound }, Outcome::Read(index)) => {
                 // The bound is measured by the member's own clock, which is at most 1 % slow.
-                let floor = self.floor_at(open.begun.saturating_sub(bound + bound / 100));
+                let floor = self.highest_reported_index_at(open.begun.saturating_sub(bound + bound / 100));
                 if *index < floor {
                     let evidence = format!("read {index:?}, {floor:?} had been returned {bound} ns before");
                     return violation("reads of bounded staleness", evidence);

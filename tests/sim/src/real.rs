@@ -82,7 +82,7 @@ impl Debug for RealDisk {
 fn catch_panic<T>(work: impl FnOnce() -> Result<T, StorageError>) -> Result<T, DiskError> {
     match catch_unwind(AssertUnwindSafe(work)) {
         Ok(done) => done.map_err(DiskError::from),
-        Err(panic) => Err(DiskError::Damaged(crate::violation::assertion(&*panic).evidence)),
+        Err(panic) => Err(DiskError::Damaged(crate::violation::from_failed_assertion(&*panic).evidence)),
     }
 }
 
@@ -96,7 +96,7 @@ fn open_and_read(files: Arc<dyn Files>) -> Result<(Opened, Vec<Row>), DiskError>
 }
 
 /// Returns a pseudo-random number derived from another.
-fn mix(number: u64) -> u64 {
+fn mix_bits(number: u64) -> u64 {
     let number = (number ^ number >> 30).wrapping_mul(0xbf58_476d_1ce4_e5b9);
     (number ^ number >> 27).wrapping_mul(0x94d0_49bb_1331_11eb) ^ number >> 31
 }
@@ -110,7 +110,7 @@ impl RealDisk {
         let disk = Disk::default();
         create_on(disk.files(), &DurableState::empty(member), OPTIONS)?;
         let mut image = disk.medium().image.clone();
-        image.forget_nameless();
+        image.drop_unlinked_files();
         Ok(RealDisk {
             disk: Disk::with(image.clone()),
             power: PageCache { synced: image, unsynced: Vec::new() },
@@ -157,7 +157,7 @@ impl RealDisk {
     }
 
     /// Passes the entries that an applied slot added to the engine, as the driver does.
-    pub fn applied(&mut self, applied: &Applied, level: u32) {
+    pub fn record_applied(&mut self, applied: &Applied, level: u32) {
         let Some(opened) = &mut self.opened else { return };
         let count = u32::try_from(applied.entries.len()).unwrap_or(u32::MAX);
         let extent =
@@ -199,9 +199,9 @@ impl RealDisk {
             operations[..position].iter().for_each(|operation| power.record(operation));
         }
         self.views.clear();
-        let cuts = power.cuts();
-        let (_, mut image) = cuts[usize::try_from(mix(chance) % cuts.len() as u64).unwrap_or(0)].clone();
-        image.forget_nameless();
+        let cuts = power.power_cut_images();
+        let (_, mut image) = cuts[usize::try_from(mix_bits(chance) % cuts.len() as u64).unwrap_or(0)].clone();
+        image.drop_unlinked_files();
         // When the engine is dropped, it must write to files that are no longer used.
         let disk = Disk::with(image.clone());
         self.disk = disk;
@@ -251,7 +251,7 @@ impl RealDisk {
             }
             (true, false) => Ok(true),
             (false, true) => Ok(false),
-            _ => violation("a commit is atomic", differences(before, &actual)),
+            _ => violation("a commit is atomic", describe_differences(before, &actual)),
         }
     }
 
@@ -266,7 +266,7 @@ impl RealDisk {
     }
 
     /// Makes syncs durable again, including the earlier ones.
-    pub fn keep_syncs(&mut self) {
+    pub fn restore_syncs(&mut self) {
         self.rollback = None;
     }
 
@@ -292,7 +292,7 @@ impl RealDisk {
     }
 
     /// Flips one bit of the written data. `chance` determines the file and the position.
-    pub fn flip(&mut self, chance: u64) -> bool {
+    pub fn flip_bit(&mut self, chance: u64) -> bool {
         // The WAL has faults of its own, which the model must follow: see `damage_wal`.
         let names = self.power.synced.names.iter().filter(|(name, _)| !name.starts_with("journal"));
         let names: Vec<usize> = names.map(|(_, file)| *file).collect();
@@ -300,12 +300,12 @@ impl RealDisk {
             return false;
         };
         let found = self.power.synced.files.get(file).and_then(|bytes| {
-            let from = usize::try_from(mix(chance) % bytes.len().max(1) as u64).unwrap_or(0);
+            let from = usize::try_from(mix_bits(chance) % bytes.len().max(1) as u64).unwrap_or(0);
             let written = |position: &usize| bytes[*position] != 0;
             (from..bytes.len()).find(written).or_else(|| (0..from).find(written))
         });
         let Some(position) = found else { return false };
-        let bit = 1 << (mix(chance ^ 1) % 8);
+        let bit = 1 << (mix_bits(chance ^ 1) % 8);
         self.power.synced.bytes_mut(*file)[position] ^= bit;
         if let Some(byte) = self.disk.medium().image.bytes_mut(*file).get_mut(position) {
             *byte ^= bit;
@@ -367,7 +367,7 @@ pub fn reconcile(model: &mut Model, actual: &BootState, cluster: ClusterId) -> R
     let (state, expected) = (&actual.state, &model.state);
     let same = with_model_lists(expected, state);
     if same != *expected {
-        return violation("a start finds what was acknowledged", differences(expected, &same));
+        return violation("a start finds what was acknowledged", describe_differences(expected, &same));
     }
     let mut written = std::mem::take(&mut model.unread);
     written.extend(expected.snapshots.clone());
@@ -387,7 +387,7 @@ pub fn reconcile(model: &mut Model, actual: &BootState, cluster: ClusterId) -> R
         if slot > model.state.chosen_through {
             return violation("no vote is lost silently", format!("the row of {slot:?}"));
         }
-        model.lose(slot);
+        model.lose_row(slot);
     }
     for row in found.values() {
         model.check_row(row, cluster)?;
@@ -406,7 +406,7 @@ fn with_model_lists(expected: &DurableState, actual: &DurableState) -> DurableSt
     }
 }
 
-fn differences(expected: &DurableState, actual: &DurableState) -> String {
+fn describe_differences(expected: &DurableState, actual: &DurableState) -> String {
     let text = |state: &DurableState| {
         format!(
             "{:?} {:?} {:?} {:?} {:?} chosen {:?} trim {:?} applied {:?} {} bytes of state, lease {:?}, peers {:?}, {:?} {:?}",

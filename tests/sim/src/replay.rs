@@ -8,7 +8,7 @@ use crate::disk_faults::DiskFault;
 use crate::member::Clock;
 use crate::setup::Setup;
 use crate::violation::Violation;
-use crate::violation::assertion;
+use crate::violation::from_failed_assertion;
 use crate::world::{Effect, World};
 use std::collections::{BTreeMap, VecDeque};
 use std::panic::{AssertUnwindSafe, catch_unwind};
@@ -36,12 +36,12 @@ pub fn replay(setup: &Setup, steps: &[Step], keep_trace: bool) -> ReplayResult {
     let mut violation = None;
     for (position, step) in steps.iter().enumerate() {
         world.now = world.now.max(step.at);
-        let done = catch_unwind(AssertUnwindSafe(|| perform(&mut world, &mut pool, &step.action)));
+        let done = catch_unwind(AssertUnwindSafe(|| perform_step(&mut world, &mut pool, &step.action)));
         match done {
             Ok(Ok(false)) => {}
             Ok(Ok(true)) => effective.push(position),
             Ok(Err(broken)) => violation = Some(broken),
-            Err(panic) => violation = Some(assertion(&*panic)),
+            Err(panic) => violation = Some(from_failed_assertion(&*panic)),
         }
         if violation.is_some() {
             effective.push(position);
@@ -58,7 +58,7 @@ pub fn replay(setup: &Setup, steps: &[Step], keep_trace: bool) -> ReplayResult {
 }
 
 /// Performs one step. Returns false if it was impossible.
-fn perform(world: &mut World, pool: &mut Pool, action: &Action) -> Result<bool, Violation> {
+fn perform_step(world: &mut World, pool: &mut Pool, action: &Action) -> Result<bool, Violation> {
     let id = |number: &u64| MemberId(*number);
     match action {
         Action::Add { member } => world.add(id(member)),
@@ -86,7 +86,7 @@ fn perform(world: &mut World, pool: &mut Pool, action: &Action) -> Result<bool, 
             Ok(pool.entry((*from, *to, *kind)).or_default().remove(*nth).is_some())
         }
         Action::Tick { member } => world.tick(id(member)),
-        Action::Synced { member } => world.synced(id(member)),
+        Action::Synced { member } => world.complete_sync(id(member)),
         Action::Read { member, rows } => world.read_rows(id(member), *rows),
         Action::Call { client, member, request, operation } => {
             world.call(*client, id(member), RequestId(*request), operation)
@@ -95,32 +95,34 @@ fn perform(world: &mut World, pool: &mut Pool, action: &Action) -> Result<bool, 
         Action::Admin { member, request, command } => world.admin(id(member), RequestId(*request), command),
         Action::Destroy { member } => world.destroy(id(member)),
         Action::Flip { member, slot } => {
-            Ok(world.disk(id(member), DiskFault::FlippedRow, |m| m.disk.damage(Slot(*slot))))
+            Ok(world.apply_disk_fault(id(member), DiskFault::FlippedRow, |m| m.disk.damage_row(Slot(*slot))))
         }
         Action::FlipFlag { member, slot } => {
-            Ok(world.disk(id(member), DiskFault::FlippedFlag, |m| m.disk.flip_flag(Slot(*slot))))
+            Ok(world.apply_disk_fault(id(member), DiskFault::FlippedFlag, |m| {
+                m.disk.flip_chosen_flag(Slot(*slot))
+            }))
         }
         Action::Lose { member, slot } => {
-            Ok(world.disk(id(member), DiskFault::LostRow, |m| m.disk.lose(Slot(*slot))))
+            Ok(world.apply_disk_fault(id(member), DiskFault::LostRow, |m| m.disk.lose_row(Slot(*slot))))
         }
         Action::FlipByte { member, chance } => {
-            Ok(world.disk(id(member), DiskFault::FlippedByte, |m| m.disk.flip_byte(*chance)))
+            Ok(world.apply_disk_fault(id(member), DiskFault::FlippedByte, |m| m.disk.flip_byte(*chance)))
         }
         Action::Scrub { member, slot } => world.scrub(id(member), Slot(*slot)),
         Action::Misdirect { member, slot, over } => {
-            Ok(world.disk(id(member), DiskFault::MisdirectedWrite, |m| {
-                m.disk.misdirect(Slot(*slot), Slot(*over))
+            Ok(world.apply_disk_fault(id(member), DiskFault::MisdirectedWrite, |m| {
+                m.disk.misdirect_write(Slot(*slot), Slot(*over))
             }))
         }
         Action::LoseSyncs { member } => Ok(with_disk(world, id(member), |m| m.disk.lose_syncs())),
-        Action::KeepSyncs { member } => Ok(with_disk(world, id(member), |m| m.disk.keep_syncs())),
+        Action::KeepSyncs { member } => Ok(with_disk(world, id(member), |m| m.disk.restore_syncs())),
         Action::Copy { member } => Ok(with_disk(world, id(member), |m| m.disk.save_copy())),
         Action::Restore { member } => Ok(world.restore(id(member))),
         Action::DamageWal { member, damage, chance } => Ok(world.damage_wal(id(member), *damage, *chance)),
         Action::StartCopy { member, seed } => Ok(world.start_copy(id(member), *seed)),
         Action::Diverge { member } => Ok(world.diverge(id(member))),
-        Action::Space { member, action } => world.space(id(member), action),
-        Action::Jump { member, by } => world.jump(id(member), *by),
+        Action::Space { member, action } => world.apply_space_action(id(member), action),
+        Action::Jump { member, by } => world.jump_clock(id(member), *by),
         Action::Note { text, .. } => {
             world.trace.line(world.now, || format!("-- {text}"));
             Ok(true)

@@ -3,11 +3,11 @@
 use crate::action::Step;
 use crate::coverage::Coverage;
 use crate::director::swarm::{Mode, Swarm};
-use crate::director::{Director, Event};
+use crate::director::{Event, FaultScheduler};
 use crate::history;
 use crate::random::Random;
 use crate::setup::Setup;
-use crate::violation::{Violation, assertion, violation};
+use crate::violation::{Violation, from_failed_assertion, violation};
 use crate::world::World;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::time::Duration;
@@ -86,15 +86,15 @@ pub fn run(seed: u64, effort: Effort, keep: Keep) -> Outcome {
     run_kind(seed, swarm, random, effort, keep)
 }
 
-/// Runs a kind of run with the caller's random generator; `seed` only names it. A failed assertion of the
-/// core counts as a violation.
+/// Runs a simulation of the given kind with the caller's random generator; `seed` only names it. A failed
+/// assertion of the core counts as a violation.
 pub fn run_kind(seed: u64, swarm: Swarm, random: Random, effort: Effort, keep: Keep) -> Outcome {
     // After a panic, the state of the oracle and the invariants is only used for reports.
-    let begun = catch_unwind(|| Director::new(seed, swarm, random, keep.trace, keep.steps));
+    let begun = catch_unwind(|| FaultScheduler::new(seed, swarm, random, keep.trace, keep.steps));
     let mut director = match begun {
         Ok(Ok(director)) => director,
-        Ok(Err(violation)) => return Outcome::failed(seed, violation),
-        Err(panic) => return Outcome::failed(seed, assertion(&*panic)),
+        Ok(Err(violation)) => return Outcome::failed_outcome(seed, violation),
+        Err(panic) => return Outcome::failed_outcome(seed, from_failed_assertion(&*panic)),
     };
     if keep.history {
         director.world.history = Some(Vec::new());
@@ -102,9 +102,9 @@ pub fn run_kind(seed: u64, swarm: Swarm, random: Random, effort: Effort, keep: K
     let ended = catch_unwind(AssertUnwindSafe(|| drive(&mut director, effort)));
     let violation = match ended {
         Ok(result) => result.err(),
-        Err(panic) => Some(assertion(&*panic)),
+        Err(panic) => Some(from_failed_assertion(&*panic)),
     };
-    let steps = director.steps();
+    let steps = director.take_steps();
     let world = &mut director.world;
     Outcome {
         seed,
@@ -124,7 +124,7 @@ pub fn run_kind(seed: u64, swarm: Swarm, random: Random, effort: Effort, keep: K
 }
 
 impl Outcome {
-    fn failed(seed: u64, violation: Violation) -> Outcome {
+    fn failed_outcome(seed: u64, violation: Violation) -> Outcome {
         Outcome {
             seed,
             violation: Some(violation),
@@ -143,13 +143,13 @@ impl Outcome {
     }
 }
 
-fn drive(director: &mut Director, effort: Effort) -> Result<(), Violation> {
+fn drive(director: &mut FaultScheduler, effort: Effort) -> Result<(), Violation> {
     director.schedule(director.swarm.timeout * 3 / 2, Event::NextFault);
     director.start_operator();
     // Few operations succeed while every leader is hit, and elections among seven members are expensive.
     let longest = if director.swarm.leader_faults > 0 { effort.longest / 2 } else { effort.longest };
     let enough = |world: &World| {
-        world.oracle.checked >= effort.operations && world.coverage.faults() >= effort.faults
+        world.oracle.checked >= effort.operations && world.coverage.total_faults() >= effort.faults
             || Duration::from_nanos(world.now) > longest
     };
     while !enough(&director.world) {
@@ -159,13 +159,13 @@ fn drive(director: &mut Director, effort: Effort) -> Result<(), Violation> {
         }
     }
     match director.swarm.mode {
-        Mode::Bounded => settle(director),
+        Mode::Bounded => heal_and_converge(director),
         Mode::Unbounded => director.world.oracle.check_acknowledged(),
     }
 }
 
 /// Heals everything, then requires that every operation is answered and all members agree.
-fn settle(director: &mut Director) -> Result<(), Violation> {
+fn heal_and_converge(director: &mut FaultScheduler) -> Result<(), Violation> {
     director.heal()?;
     director.check_space_liveness()?;
     let until = director.world.now + u64::try_from(LIVENESS_TIMEOUT.as_nanos()).unwrap_or(u64::MAX);
@@ -173,12 +173,12 @@ fn settle(director: &mut Director) -> Result<(), Violation> {
         if director.world.now > until {
             return violation("liveness after healing", director.describe());
         }
-        director.pass(POLL_INTERVAL)?;
+        director.run_for(POLL_INTERVAL)?;
     }
     director.world.oracle.finish()
 }
 
-impl Director {
+impl FaultScheduler {
     /// Whether every operation is answered, a leader serves, and every member of its configuration has all
     /// chosen slots.
     fn has_converged(&self) -> bool {
@@ -189,7 +189,7 @@ impl Director {
         let Some(system) = self.world.node(leader).and_then(|n| n.system()) else { return false };
         // All members that were ever removed must be retired by now, so that their disks may be deleted.
         let leading = self.world.members.get(&leader);
-        let leading = leading.and_then(|m| Some(m.node.as_ref()?.status(m.clock.local(self.world.now))));
+        let leading = leading.and_then(|m| Some(m.node.as_ref()?.status(m.clock.local_time(self.world.now))));
         if leading.is_none_or(|status| status.removed.iter().any(|removed| !removed.retired)) {
             return false;
         }
@@ -203,19 +203,20 @@ impl Director {
         configuration.effective_from <= next
             && configuration.members.keys().all(|id| {
                 let other = self.world.node(*id).and_then(|n| n.system());
-                self.is_lost(*id) || other.is_some_and(|o| o.applied == system.applied && !differs(o))
+                self.needs_replacement(*id)
+                    || other.is_some_and(|o| o.applied == system.applied && !differs(o))
             })
     }
 
     pub(crate) fn describe(&self) -> String {
         let now = self.world.now;
         let members = self.world.members.values().filter_map(|m| {
-            let status = m.node.as_ref()?.status(m.clock.local(now));
+            let status = m.node.as_ref()?.status(m.clock.local_time(now));
             Some(format!("{:?} {:?} {:?} {:?}", m.id, status.state, status.role, status.chosen_through))
         });
         let open = self.world.clients.iter().filter(|c| c.open.is_some()).count();
         let leader = self.serving_leader().and_then(|id| self.world.members.get(&id));
-        let status = leader.and_then(|m| Some(m.node.as_ref()?.status(m.clock.local(now))));
+        let status = leader.and_then(|m| Some(m.node.as_ref()?.status(m.clock.local_time(now))));
         let waiting: Vec<MemberId> =
             status.iter().flat_map(|s| &s.removed).filter(|r| !r.retired).map(|r| r.member).collect();
         let configurations = self.world.configurations();

@@ -91,7 +91,7 @@ pub fn shrink(mut failure: Failure, end: Instant, progress: &dyn Fn(usize)) -> F
         let before = shrinker.failure.steps.len();
         shrinker.remove_groups();
         shrinker.remove_chunks();
-        if shrinker.is_over() || shrinker.failure.steps.len() == before {
+        if shrinker.is_past_deadline() || shrinker.failure.steps.len() == before {
             return shrinker.failure;
         }
     }
@@ -104,12 +104,12 @@ struct Shrinker<'a> {
 }
 
 impl Shrinker<'_> {
-    fn is_over(&self) -> bool {
+    fn is_past_deadline(&self) -> bool {
         Instant::now() > self.end
     }
 
     /// Keeps `fewer` if it has the same violation.
-    fn take(&mut self, fewer: &[Step]) -> bool {
+    fn keep_if_failing(&mut self, fewer: &[Step]) -> bool {
         let tried = replay(&self.failure.setup, fewer, false);
         match tried.violation {
             Some(violation) if violation.property == self.failure.violation.property => {
@@ -125,14 +125,14 @@ impl Shrinker<'_> {
     fn remove_groups(&mut self) {
         let groups: BTreeSet<StepGroup> = self.failure.steps.iter().flat_map(StepGroup::of).collect();
         for group in groups {
-            if self.is_over() {
+            if self.is_past_deadline() {
                 return;
             }
             let steps = self.failure.steps.iter();
             let fewer: Vec<Step> =
                 steps.filter(|step| !StepGroup::of(step).contains(&group)).cloned().collect();
             if fewer.len() < self.failure.steps.len() {
-                self.take(&fewer);
+                self.keep_if_failing(&fewer);
             }
         }
     }
@@ -144,13 +144,13 @@ impl Shrinker<'_> {
             // Start at the end: later steps depend on earlier ones, so they are easier to remove.
             let mut until = before;
             while until > 0 {
-                if self.is_over() {
+                if self.is_past_deadline() {
                     return;
                 }
                 let from = until.saturating_sub(piece);
                 let mut fewer = self.failure.steps.clone();
                 fewer.drain(from..until);
-                self.take(&fewer);
+                self.keep_if_failing(&fewer);
                 until = from.min(self.failure.steps.len());
             }
             // Repeat the finest size as long as it still removes steps.

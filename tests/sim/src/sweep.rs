@@ -86,7 +86,7 @@ impl Totals {
 
     /// Returns the results as they are written to a file.
     pub fn report(&self) -> Report {
-        let coverage = self.coverage.named();
+        let coverage = self.coverage.counts_by_name();
         let unreached = coverage.iter().filter(|(_, count)| **count == 0).map(|(name, _)| name.clone());
         Report {
             seeds: self.seeds,
@@ -133,11 +133,11 @@ pub fn sweep(seeds: Seeds, effort: Effort, progress: &(dyn Fn(&Outcome) + Sync))
 }
 
 /// One seed in this many is run twice, to check that a run depends only on its seed.
-const SAMPLE: u64 = 64;
+const DETERMINISM_CHECK_ONE_IN: u64 = 64;
 
 fn run_and_sample(seed: u64, effort: Effort) -> Outcome {
     let mut outcome = run(seed, effort, Keep::default());
-    if seed.is_multiple_of(SAMPLE) && outcome.violation.is_none() {
+    if seed.is_multiple_of(DETERMINISM_CHECK_ONE_IN) && outcome.violation.is_none() {
         let again = run(seed, effort, Keep::default());
         if again.hash != outcome.hash {
             let evidence = format!("hashes {:016x} and {:016x}", outcome.hash, again.hash);

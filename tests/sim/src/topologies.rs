@@ -11,7 +11,7 @@
 //!   chained       a - H - b  the leader a and b do not see each other: b must not unseat a for ever
 //! ```
 
-use crate::director::Director;
+use crate::director::FaultScheduler;
 use crate::director::swarm::Swarm;
 use crate::random::Random;
 use crate::violation::Violation;
@@ -123,19 +123,19 @@ const RECOVERY_TIMEOUT: Duration = Duration::from_secs(60);
 /// # Errors
 /// Returns a violation, also if there is no recovery.
 pub fn recover(topology: Topology, seed: u64) -> Result<Recovery, Violation> {
-    let swarm = Swarm::calm(topology.members(), 6);
-    let mut director = Director::new(seed, swarm, Random::new(seed ^ 0x746f_706f), false, false)?;
+    let swarm = Swarm::without_faults(topology.members(), 6);
+    let mut director = FaultScheduler::new(seed, swarm, Random::new(seed ^ 0x746f_706f), false, false)?;
     let pause = director.random.between(Duration::from_secs(2), Duration::from_secs(4));
-    director.pass(pause)?;
-    let Some(leader) = director.serving_leader() else { return stuck("no leader without a fault") };
+    director.run_for(pause)?;
+    let Some(leader) = director.serving_leader() else { return stuck_violation("no leader without a fault") };
     let all = director.world.running();
     let others: Vec<MemberId> = all.iter().copied().filter(|m| *m != leader).collect();
-    let Some(&hub) = director.random.pick(&others) else { return stuck("no other member") };
+    let Some(&hub) = director.random.pick(&others) else { return stuck_violation("no other member") };
     if topology == Topology::Constrained {
         // The hub misses messages for less than an election timeout.
         director.network.cut((leader, hub));
         let pause = director.random.between(Duration::from_millis(100), Duration::from_millis(600));
-        director.pass(pause)?;
+        director.run_for(pause)?;
     }
     director.network.heal();
     for &a in &all {
@@ -149,20 +149,20 @@ pub fn recover(topology: Topology, seed: u64) -> Result<Recovery, Violation> {
     let cut = director.world.now;
     while director.world.last_acked_append_start.is_none_or(|begun| begun <= cut) {
         if director.world.now - cut > u64::try_from(RECOVERY_TIMEOUT.as_nanos()).unwrap_or(u64::MAX) {
-            return stuck(&director.describe());
+            return stuck_violation(&director.describe());
         }
         director.step()?;
     }
     let after = Duration::from_nanos(director.world.now - cut);
-    let epochs = |director: &Director| {
+    let epochs = |director: &FaultScheduler| {
         director.world.node(hub).and_then(|n| n.system()).map_or(0, |s| s.leaders.as_slice().len())
     };
     let before = epochs(&director);
     director.settling = true;
-    director.pass(director.swarm.timeout * 10)?;
+    director.run_for(director.swarm.timeout * 10)?;
     Ok(Recovery { after, later_leaders: (epochs(&director) - before) as u64 })
 }
 
-fn stuck<T>(evidence: &str) -> Result<T, Violation> {
+fn stuck_violation<T>(evidence: &str) -> Result<T, Violation> {
     Err(Violation { property: "a leader under partial connectivity", evidence: evidence.to_owned() })
 }

@@ -15,7 +15,7 @@ pub fn violation<T>(property: &'static str, evidence: impl Into<String>) -> Resu
 }
 
 /// Converts a failed assertion of the core into a violation.
-pub fn assertion(panic: &(dyn std::any::Any + Send)) -> Violation {
+pub fn from_failed_assertion(panic: &(dyn std::any::Any + Send)) -> Violation {
     let message = panic.downcast_ref::<String>().cloned();
     let message = message.or_else(|| panic.downcast_ref::<&str>().map(|s| (*s).to_owned()));
     Violation { property: "the core's own assertions", evidence: message.unwrap_or_default() }

@@ -35,7 +35,7 @@ impl WalDamage {
     /// format without sector checksums.
     pub fn apply(self, image: &mut Image, chance: u64) -> bool {
         let Some((name, at)) = last_record(image) else { return false };
-        let bytes = image.named(name);
+        let bytes = image.named_file_mut(name);
         let offset = (chance >> 3) as usize % BLOCK;
         match self {
             WalDamage::Flip => bytes[at + offset] ^= 1 << (chance % 8),

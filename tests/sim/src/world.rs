@@ -133,7 +133,7 @@ impl World {
             diverged: BTreeSet::new(),
             padding: setup.padding,
             largest_value: 0,
-            bounds: Bounds::divided(setup.divisor),
+            bounds: Bounds::scaled_down(setup.divisor),
             files: setup.files,
             volumes: space::Volumes::new(setup.volume),
             agreement: Agreement::default(),
@@ -186,35 +186,35 @@ impl World {
             return Ok(false);
         };
         if member.boot > 0 {
-            self.coverage.fault(Fault::Restart);
+            self.coverage.count_fault(Fault::Restart);
         }
         if clock.drift != 0 {
-            self.coverage.fault(Fault::ClockRate);
+            self.coverage.count_fault(Fault::ClockRate);
         }
-        self.coverage.fault(Fault::ClockOffset);
+        self.coverage.count_fault(Fault::ClockOffset);
         member.boot += 1;
         member.clock = clock;
         member.tick_at = None;
         member.was_active = false;
         let state = match member.disk.boot(self.genesis.cluster) {
             Ok(state) => state,
-            Err(why) => return self.unusable(id, why).map(|()| false),
+            Err(why) => return self.handle_unusable_disk(id, why).map(|()| false),
         };
         member.removed_at_start = state.tombstone.is_some();
         if member.removed_at_start {
-            self.coverage.fault(Fault::RemovedReturns);
+            self.coverage.count_fault(Fault::RemovedReturns);
         }
         // A bit that was flipped twice may be right again.
         let lost = |slot: &&Slot| {
             member.disk.rows().get(slot).is_none_or(|row| !row.is_intact(self.genesis.cluster))
         };
-        let damaged = member.disk.damaged().range(state.applied.next()..);
+        let damaged = member.disk.damaged_slots().range(state.applied.next()..);
         member.damaged_at_start = damaged.filter(lost).copied().collect();
         // The last process may have ended before it knew that its last write was durable.
         self.retirement.record_prefix(id, state.chosen_through);
-        self.trims.started(id);
+        self.trims.on_start(id);
         member.fetched_at_start = state.fetched.last().map(SnapshotChunk::end);
-        let node = Node::new(state, clock.local(now), seed);
+        let node = Node::new(state, clock.local_time(now), seed);
         let mut node = node.expect("a simulated disk holds what the core wrote");
         node.set_bounds(self.bounds);
         if !seed.is_multiple_of(4) {
@@ -228,7 +228,7 @@ impl World {
         member.node = Some(node);
         self.trace.step(now, 6, id.0, seed);
         self.trace.line(now, || format!("{id:?} starts"));
-        self.pump(id)?;
+        self.drain_outputs(id)?;
         Ok(true)
     }
 
@@ -244,31 +244,31 @@ impl World {
             return Ok(false);
         }
         member.boot += 1;
-        self.stickiness.died(id);
-        self.counters.died(id);
+        self.stickiness.on_crash(id);
+        self.counters.on_crash(id);
         member.reads.clear();
         let syncing = member.disk.syncing.len();
         let lied = member.disk.rollback_state().is_some();
         let lost = member.disk.crash(kept, torn)?;
         let fresh = std::mem::take(&mut member.disk.fresh);
-        self.coverage.fault(Fault::Crash);
+        self.coverage.count_fault(Fault::Crash);
         if lied {
-            self.coverage.fault(DiskFault::LostSync);
+            self.coverage.count_fault(DiskFault::LostSync);
             self.promises.forget(id);
-            self.counters.forgot(id);
+            self.counters.on_data_loss(id);
             self.rolled_back.insert(id);
         } else {
             for row in &fresh {
-                self.chosen.voted(id, row)?;
+                self.chosen.record_vote(id, row)?;
             }
         }
         if torn && syncing > 0 && kept > 0 {
-            self.coverage.fault(DiskFault::TornWrite);
+            self.coverage.count_fault(DiskFault::TornWrite);
         } else if syncing > 0 && kept >= syncing {
-            self.coverage.fault(DiskFault::UnreportedSync);
+            self.coverage.count_fault(DiskFault::UnreportedSync);
         }
         if lost > 0 {
-            self.coverage.fault(DiskFault::LostUnsynced);
+            self.coverage.count_fault(DiskFault::LostUnsynced);
         }
         self.trace.line(now, || {
             let note = if lied { ", and what it had acknowledged" } else { "" };
@@ -323,7 +323,7 @@ impl World {
         }
         let lives = self.members.get(&peer).filter(|m| m.node.is_some()).map(|m| m.disk.state().incarnation);
         let is_true = lives != Some(Incarnation(incarnation));
-        self.coverage.fault(if is_true {
+        self.coverage.count_fault(if is_true {
             Fault::ConnectionRefused
         } else {
             Fault::ConnectionRefusedWhileAlive
@@ -355,7 +355,7 @@ impl World {
         if !self.is_running(to) {
             return Ok(());
         }
-        self.coverage.message(MessageKind::of(&incoming.message));
+        self.coverage.count_message(MessageKind::of(&incoming.message));
         self.note_delivered(&incoming);
         self.trace.step(self.now, 2, incoming.from.0 ^ to.0.rotate_left(7), incoming.counters.written.0);
         self.trace.line(self.now, || format!("{:?} -> {to:?} {:?}", incoming.from, incoming.message));
@@ -364,32 +364,33 @@ impl World {
 
     fn note_delivered(&mut self, incoming: &Incoming) {
         let (from, message) = (incoming.from, &incoming.message);
-        self.stickiness.delivered(incoming.to, message);
-        self.trims.delivered(from, message);
-        self.volumes.delivered(from, incoming.to);
-        self.proposals.delivered(from, incoming.to, message);
-        let Some(node) = self.node(incoming.to).filter(|n| !n.is_stale(from, incoming.counters, message))
+        self.stickiness.on_delivered(incoming.to, message);
+        self.trims.on_delivered(from, message);
+        self.volumes.on_delivered(from, incoming.to);
+        self.proposals.on_delivered(from, incoming.to, message);
+        let Some(node) =
+            self.node(incoming.to).filter(|n| !n.is_from_stale_incarnation(from, incoming.counters, message))
         else {
             return;
         };
         if *node.member_state() == MemberState::Active {
-            self.counters.delivered(incoming);
+            self.counters.on_delivered(incoming);
         }
-        self.recovery.delivered(from, message);
+        self.recovery.on_delivered(from, message);
     }
 
     /// Makes a clock jump forward.
     ///
     /// # Errors
     /// Returns the first violation.
-    pub fn jump(&mut self, id: MemberId, by: u64) -> Result<bool, Violation> {
+    pub fn jump_clock(&mut self, id: MemberId, by: u64) -> Result<bool, Violation> {
         let Some(member) = self.members.get_mut(&id).filter(|m| m.node.is_some()) else { return Ok(false) };
         member.clock.offset += by;
         member.tick_at = None;
-        self.coverage.fault(Fault::ClockJump);
+        self.coverage.count_fault(Fault::ClockJump);
         self.trace.step(self.now, 9, id.0, by);
         self.trace.line(self.now, || format!("{id:?} clock jumps by {} ms", by / 1_000_000));
-        self.pump(id)?;
+        self.drain_outputs(id)?;
         Ok(true)
     }
 
@@ -438,10 +439,10 @@ impl World {
     /// Returns the first violation.
     pub fn input(&mut self, id: MemberId, input: Input) -> Result<(), Violation> {
         let Some(member) = self.members.get_mut(&id) else { return Ok(()) };
-        let local = member.clock.local(self.now);
+        let local = member.clock.local_time(self.now);
         let Some(node) = member.node.as_mut() else { return Ok(()) };
         node.handle(local, input);
-        self.pump(id)
+        self.drain_outputs(id)
     }
 
     pub(crate) fn start_sync(&mut self, id: MemberId) {
@@ -482,11 +483,11 @@ impl World {
 
     fn count_admin(&mut self, outcome: &Result<AdminOutcome, Rejection>) {
         match outcome {
-            Ok(AdminOutcome::Changed { .. }) => self.coverage.rule(Rule::ChangeConfirmed),
-            Ok(AdminOutcome::Transferred(_)) => self.coverage.rule(Rule::Transferred),
-            Ok(AdminOutcome::StopPrepared) => self.coverage.rule(Rule::StopPrepared),
+            Ok(AdminOutcome::Changed { .. }) => self.coverage.count_rule(Rule::ChangeConfirmed),
+            Ok(AdminOutcome::Transferred(_)) => self.coverage.count_rule(Rule::Transferred),
+            Ok(AdminOutcome::StopPrepared) => self.coverage.count_rule(Rule::StopPrepared),
             Err(Rejection::Change(_) | Rejection::NotCaughtUp { .. }) => {
-                self.coverage.rule(Rule::ChangeRejected)
+                self.coverage.count_rule(Rule::ChangeRejected)
             }
             Ok(AdminOutcome::Initialized(_) | AdminOutcome::Joined) | Err(_) => {}
         }
@@ -498,7 +499,7 @@ impl World {
     }
 
     /// The last index that a client has seen.
-    pub fn seen(&self, client: usize) -> u64 {
+    pub fn last_seen_index(&self, client: usize) -> u64 {
         self.clients.get(client).map_or(0, |client| client.seen.0)
     }
 }

@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 use synod_sim::mutant_table::SEEDS;
 
-fn workspace() -> PathBuf {
+fn workspace_root() -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("../..")
 }
 
@@ -15,11 +15,11 @@ fn build() -> PathBuf {
         // Name the whole workspace, so that dependencies are not rebuilt with other features.
         .args(["build", "--quiet", "--locked", "--workspace", "--bin", "synod-sim-mutants"])
         .args(["--features", "synod-sim/mutants"])
-        .current_dir(workspace())
+        .current_dir(workspace_root())
         .status()
         .expect("cargo runs: it runs this test");
     assert!(status.success(), "the simulator with mutants does not build");
-    workspace().join("target/debug/synod-sim-mutants")
+    workspace_root().join("target/debug/synod-sim-mutants")
 }
 
 /// Returns the first seed that fails with `bug` in the core.

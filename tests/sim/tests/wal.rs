@@ -59,7 +59,7 @@ fn commit(opened: &mut Opened, state: &mut DurableState, writes: &[Write]) {
 }
 
 /// The state that a start finds in the files of a killed process.
-fn after_a_kill(image: Image) -> Result<DurableState, StorageError> {
+fn state_after_kill(image: Image) -> Result<DurableState, StorageError> {
     let opened = open_on(Disk::with(image).files(), None, SMALL)?;
     let (rows, _) = opened.reader.view()?.read(Slot(0), usize::MAX)?;
     Ok(DurableState { rows: rows.into_iter().map(|row| (row.slot, row)).collect(), ..opened.state.clone() })
@@ -104,17 +104,17 @@ proptest! {
             }
             let mut expected = state.clone();
             expected.boot();
-            prop_assert_eq!(after_a_kill(image(&disk)).unwrap(), expected);
+            prop_assert_eq!(state_after_kill(image(&disk)).unwrap(), expected);
         }
     }
 }
 
 /// Three commits that are only in the WAL, each in one block of `journal-0`.
-fn three_records(disk: &Disk) -> (Opened, Vec<DurableState>) {
-    three_records_at(disk, Settings::FORMAT_LEVEL)
+fn member_with_three_records(disk: &Disk) -> (Opened, Vec<DurableState>) {
+    member_with_three_records_at(disk, Settings::FORMAT_LEVEL)
 }
 
-fn three_records_at(disk: &Disk, level: u32) -> (Opened, Vec<DurableState>) {
+fn member_with_three_records_at(disk: &Disk, level: u32) -> (Opened, Vec<DurableState>) {
     let (mut opened, mut state) = member_at(disk, level);
     let mut states = vec![state.clone()];
     for slot in 1..=3 {
@@ -126,14 +126,14 @@ fn three_records_at(disk: &Disk, level: u32) -> (Opened, Vec<DurableState>) {
 }
 
 /// The files after a power cut, which loses the unsynced updates of the witness.
-fn without_witness(disk: &Disk) -> Image {
+fn image_without_witness(disk: &Disk) -> Image {
     let mut image = image(disk);
     image.names.remove("journal-witness").unwrap();
     image
 }
 
-fn corruption(image: Image) -> String {
-    let error = after_a_kill(image).unwrap_err();
+fn corruption_message(image: Image) -> String {
+    let error = state_after_kill(image).unwrap_err();
     assert!(matches!(error, StorageError::File { .. }), "{error}");
     error.to_string()
 }
@@ -143,20 +143,20 @@ fn corruption(image: Image) -> String {
 #[test]
 fn an_unreadable_last_record_is_undecided() {
     let disk = Disk::default();
-    let (_opened, states) = three_records(&disk);
+    let (_opened, states) = member_with_three_records(&disk);
     let flips = [0, 9, 30, 33, 41, 200, 700].map(|at| (at..at + 1, None));
     for (range, fill) in flips.into_iter().chain([(0..BLOCK, Some(0)), (0..SECTOR, Some(0x55))]) {
         for (mut damaged, written) in
-            [(image(&disk), states[3].written), (without_witness(&disk), states[2].written)]
+            [(image(&disk), states[3].written), (image_without_witness(&disk), states[2].written)]
         {
-            for byte in &mut damaged.named("journal-0")[3 * BLOCK..][range.clone()] {
+            for byte in &mut damaged.named_file_mut("journal-0")[3 * BLOCK..][range.clone()] {
                 *byte = fill.unwrap_or(*byte ^ 4);
             }
             let expected = DurableState { undecided: true, written, ..states[2].clone() };
-            assert_eq!(after_a_kill(damaged.clone()).unwrap(), expected, "{range:?}");
+            assert_eq!(state_after_kill(damaged.clone()).unwrap(), expected, "{range:?}");
             let damaged = Disk::with(damaged);
             drop(open_on(damaged.files(), None, SMALL).unwrap());
-            assert!(after_a_kill(image(&damaged)).unwrap().undecided, "{range:?}");
+            assert!(state_after_kill(image(&damaged)).unwrap().undecided, "{range:?}");
         }
     }
 }
@@ -169,15 +169,15 @@ fn a_torn_write_is_dropped() {
     let (mut before, mut expected) = (image(&disk), state.clone());
     expected.boot();
     commit(&mut opened, &mut state, &[row(1, 1, 1_200)]);
-    let after = image(&disk).named("journal-0").clone();
-    assert_ne!(&after, before.named("journal-0"));
+    let after = image(&disk).named_file_mut("journal-0").clone();
+    assert_ne!(&after, before.named_file_mut("journal-0"));
     // The record takes three sectors.
     for written in 0..0b111 {
         let mut torn = before.clone();
         for at in (0..3).filter(|sector| written >> sector & 1 == 1).map(|sector| BLOCK + sector * SECTOR) {
-            torn.named("journal-0")[at..at + SECTOR].copy_from_slice(&after[at..at + SECTOR]);
+            torn.named_file_mut("journal-0")[at..at + SECTOR].copy_from_slice(&after[at..at + SECTOR]);
         }
-        assert_eq!(after_a_kill(torn).unwrap(), expected, "sectors {written:03b}");
+        assert_eq!(state_after_kill(torn).unwrap(), expected, "sectors {written:03b}");
     }
 }
 
@@ -185,10 +185,10 @@ fn a_torn_write_is_dropped() {
 #[test]
 fn damage_to_unused_sectors_is_harmless() {
     let disk = Disk::default();
-    let (_opened, states) = three_records(&disk);
+    let (_opened, states) = member_with_three_records(&disk);
     let mut damaged = image(&disk);
-    damaged.named("journal-1")[2 * BLOCK] ^= 1;
-    assert_eq!(after_a_kill(damaged.clone()).unwrap(), states[3]);
+    damaged.named_file_mut("journal-1")[2 * BLOCK] ^= 1;
+    assert_eq!(state_after_kill(damaged.clone()).unwrap(), states[3]);
     let disk = Disk::with(damaged);
     let mut opened = open_on(disk.files(), None, SMALL).unwrap();
     opened.storage.run_background_work();
@@ -196,30 +196,30 @@ fn damage_to_unused_sectors_is_harmless() {
     // The last of these is in front of the block that was damaged.
     (4..=7).for_each(|slot| commit(&mut opened, &mut state, &[row(slot, 1, 700)]));
     state.boot();
-    assert_eq!(after_a_kill(image(&disk)).unwrap(), state);
+    assert_eq!(state_after_kill(image(&disk)).unwrap(), state);
 }
 
 #[test]
 fn a_gap_before_an_intact_record_is_corruption() {
     let disk = Disk::default();
-    let (_opened, _) = three_records(&disk);
-    let mut damaged = without_witness(&disk);
-    damaged.named("journal-0")[2 * BLOCK + 200] ^= 4;
-    let error = corruption(damaged);
+    let (_opened, _) = member_with_three_records(&disk);
+    let mut damaged = image_without_witness(&disk);
+    damaged.named_file_mut("journal-0")[2 * BLOCK + 200] ^= 4;
+    let error = corruption_message(damaged);
     assert!(error.contains("record 2 is missing"), "{error}");
 }
 
 #[test]
 fn a_short_empty_or_zeroed_file_is_corruption() {
     let disk = Disk::default();
-    let (_opened, _) = three_records(&disk);
+    let (_opened, _) = member_with_three_records(&disk);
     let damages: [fn(&mut Vec<u8>); 4] =
         [Vec::clear, |file| file.truncate(3 * BLOCK), |file| file.fill(0), |file| file[33] ^= 1];
     for name in ["journal-0", "journal-1"] {
         for damage in damages {
-            let mut damaged = without_witness(&disk);
-            damage(damaged.named(name));
-            let error = corruption(damaged);
+            let mut damaged = image_without_witness(&disk);
+            damage(damaged.named_file_mut(name));
+            let error = corruption_message(damaged);
             assert!(error.contains(name), "{error}");
         }
     }
@@ -230,16 +230,16 @@ fn a_short_empty_or_zeroed_file_is_corruption() {
 fn an_older_copy_of_a_file_is_detected() {
     let disk = Disk::default();
     let (mut opened, mut state) = member(&disk);
-    let older = image(&disk).named("journal-0").clone();
+    let older = image(&disk).named_file_mut("journal-0").clone();
     let replaced = || {
         let mut image = image(&disk);
-        image.named("journal-0").clone_from(&older);
+        image.named_file_mut("journal-0").clone_from(&older);
         image
     };
     commit(&mut opened, &mut state, &[row(1, 1, 700)]);
-    assert!(after_a_kill(replaced()).unwrap().undecided);
+    assert!(state_after_kill(replaced()).unwrap().undecided);
     commit(&mut opened, &mut state, &[row(2, 1, 700)]);
-    let error = corruption(replaced());
+    let error = corruption_message(replaced());
     assert!(error.contains("records 1 to 2 were synced"), "{error}");
 }
 
@@ -247,22 +247,22 @@ fn an_older_copy_of_a_file_is_detected() {
 #[test]
 fn a_segment_that_is_older_than_the_wal_is_detected() {
     let disk = Disk::default();
-    let (opened, states) = three_records(&disk);
+    let (opened, states) = member_with_three_records(&disk);
     drop(opened);
     let mut older = image(&disk);
     let mut opened = open_on(disk.files(), None, SMALL).unwrap();
     opened.storage.run_background_work();
     commit(&mut opened, &mut states[3].clone(), &[row(4, 1, 700)]);
     for name in ["journal-0", "journal-1", "journal-witness"] {
-        older.named(name).clone_from(image(&disk).named(name));
+        older.named_file_mut(name).clone_from(image(&disk).named_file_mut(name));
     }
-    let error = corruption(older.clone());
+    let error = corruption_message(older.clone());
     assert!(error.contains("segment-") && error.contains("older copy"), "{error}");
     // Without any segment the volume is as good as empty, at every start.
     older.names.retain(|name, _| name.starts_with("journal"));
     let disk = Disk::with(older);
     drop(open_on(disk.files(), None, SMALL).unwrap());
-    assert_eq!(after_a_kill(image(&disk)).unwrap().genesis, None);
+    assert_eq!(state_after_kill(image(&disk)).unwrap().genesis, None);
 }
 
 /// A large commit bypasses the WAL. One flipped bit can make the database fall back to the transaction before.
@@ -275,16 +275,16 @@ fn a_lost_commit_of_the_database_is_detected() {
     let with_older_database = || {
         let mut damaged = before.clone();
         for name in ["journal-0", "journal-1", "journal-witness"] {
-            damaged.named(name).clone_from(image(&disk).named(name));
+            damaged.named_file_mut(name).clone_from(image(&disk).named_file_mut(name));
         }
         damaged
     };
     commit(&mut opened, &mut state, &[row(2, 1, 5_000)]);
-    let error = corruption(with_older_database());
+    let error = corruption_message(with_older_database());
     assert!(error.contains("records 2 to 2 were synced"), "{error}");
     // A later record has a higher write counter, and must not hide the hole.
     commit(&mut opened, &mut state, &[row(3, 1, 700)]);
-    let error = corruption(with_older_database());
+    let error = corruption_message(with_older_database());
     assert!(error.contains("record 2 is missing before 3"), "{error}");
 }
 
@@ -296,11 +296,11 @@ fn a_running_member_changes_the_layout_when_the_level_is_raised() {
         commit(&mut opened, &mut state, &[row(slot, 1, 700)]);
         let mut expected = state.clone();
         expected.boot();
-        assert_eq!(after_a_kill(image(&disk)).unwrap(), expected, "slot {slot}");
+        assert_eq!(state_after_kill(image(&disk)).unwrap(), expected, "slot {slot}");
         opened.storage.note_level(6);
         opened.storage.run_background_work();
     }
-    let file = image(&disk).named("journal-0").clone();
+    let file = image(&disk).named_file_mut("journal-0").clone();
     assert!(file.starts_with(b"synodwal") && file[BLOCK..].starts_with(b"synodjnl"));
 }
 
@@ -308,14 +308,14 @@ fn a_running_member_changes_the_layout_when_the_level_is_raised() {
 #[test]
 fn the_previous_format_fails_for_a_lost_record() {
     let disk = Disk::default();
-    let (_opened, states) = three_records_at(&disk, 5);
-    assert!(image(&disk).named("journal-0").starts_with(b"synodjnl"));
-    assert_eq!(after_a_kill(without_witness(&disk)).unwrap(), states[3]);
+    let (_opened, states) = member_with_three_records_at(&disk, 5);
+    assert!(image(&disk).named_file_mut("journal-0").starts_with(b"synodjnl"));
+    assert_eq!(state_after_kill(image_without_witness(&disk)).unwrap(), states[3]);
     let damages: [fn(&mut Vec<u8>); 3] = [Vec::clear, |file| file.fill(0), |file| file[2 * BLOCK + 200] ^= 1];
     for damage in damages {
         let mut damaged = image(&disk);
-        damage(damaged.named("journal-0"));
-        corruption(damaged);
+        damage(damaged.named_file_mut("journal-0"));
+        corruption_message(damaged);
     }
 }
 
@@ -323,11 +323,11 @@ fn the_previous_format_fails_for_a_lost_record() {
 #[test]
 fn missing_wal_is_an_error_unless_the_stop_was_clean() {
     let disk = Disk::default();
-    let (opened, states) = three_records(&disk);
+    let (opened, states) = member_with_three_records(&disk);
     let without = |disk: &Disk| {
         let mut image = image(disk);
         image.names.retain(|name, _| !name.starts_with("journal"));
-        after_a_kill(image)
+        state_after_kill(image)
     };
     let error = without(&disk).unwrap_err().to_string();
     assert!(error.contains("journal-0") && error.contains("it is missing"), "{error}");
@@ -354,7 +354,7 @@ fn a_kill_while_records_are_moved_loses_none() {
     let operations = disk.medium().recorded.take().unwrap();
     for (at, operation) in operations.iter().enumerate() {
         let (_, slots) = *acknowledged.iter().rfind(|(count, _)| *count <= at).unwrap();
-        let found = after_a_kill(left.clone()).unwrap();
+        let found = state_after_kill(left.clone()).unwrap();
         assert!(found.rows.len() as u64 >= slots, "before operation {at}: {} of {slots}", found.rows.len());
         left.apply(operation);
     }
@@ -364,7 +364,7 @@ fn a_kill_while_records_are_moved_loses_none() {
 #[test]
 fn records_of_an_earlier_run_are_not_replayed() {
     let disk = Disk::default();
-    let (opened, states) = three_records(&disk);
+    let (opened, states) = member_with_three_records(&disk);
     drop(opened);
     let mut opened = open_on(disk.files(), None, SMALL).unwrap();
     opened.storage.run_background_work();
@@ -372,7 +372,7 @@ fn records_of_an_earlier_run_are_not_replayed() {
     // One record, followed by the two that are left from the earlier run.
     commit(&mut opened, &mut state, &[row(1, 5, 700)]);
     state.boot();
-    assert_eq!(after_a_kill(image(&disk)).unwrap(), state);
+    assert_eq!(state_after_kill(image(&disk)).unwrap(), state);
 }
 
 /// Returns the directory of a killed member whose last two of 50 rows are only in its WAL, and its state.

@@ -59,15 +59,15 @@ struct Line {
     detector: Option<Detector>,
 }
 
-fn names() -> Vec<String> {
+fn mutant_names() -> Vec<String> {
     let quoted = |line: &str| {
         line.split_once(" = \"").and_then(|(_, rest)| rest.strip_suffix("\",").map(str::to_owned))
     };
     LIST.lines().filter_map(quoted).collect()
 }
 
-fn chosen(wanted: &[String]) -> anyhow::Result<Vec<String>> {
-    let all = names();
+fn selected_mutants(wanted: &[String]) -> anyhow::Result<Vec<String>> {
+    let all = mutant_names();
     for name in wanted {
         if !all.contains(name) {
             bail!("no mutant is named {name}; they are:\n  {}", all.join("\n  "));
@@ -80,18 +80,18 @@ fn chosen(wanted: &[String]) -> anyhow::Result<Vec<String>> {
 fn write_table(lines: &[Line]) -> anyhow::Result<()> {
     let comment = mutant_table::TABLE.lines().take_while(|line| line.starts_with('#'));
     let mut text: String = comment.flat_map(|line| [line, "\n"]).collect();
-    for name in names() {
+    for name in mutant_names() {
         let found = lines.iter().find(|line| line.name == name).and_then(|line| line.detector.clone());
         if let Some(detector) = found.or_else(|| mutant_table::detector(&name)) {
             text += &format!("{name:<58} {detector}\n");
         }
     }
-    std::fs::write(programs::workspace().join("tests/sim/mutants.txt"), text)
+    std::fs::write(programs::workspace_root().join("tests/sim/mutants.txt"), text)
         .context("cannot write the table")
 }
 
 /// Tries the bugs in order, on the requested number of cores.
-fn try_all(programs: &Programs, bugs: &[String], options: &Options) -> anyhow::Result<Vec<Line>> {
+fn try_all_mutants(programs: &Programs, bugs: &[String], options: &Options) -> anyhow::Result<Vec<Line>> {
     let progress = ProgressBar::new(bugs.len() as u64);
     progress.set_style(ProgressStyle::with_template("{bar:20} {pos} of {len}  {wide_msg}")?);
     let next = AtomicUsize::new(0);
@@ -107,7 +107,7 @@ fn try_all(programs: &Programs, bugs: &[String], options: &Options) -> anyhow::R
                         true => programs.verify(name),
                         false => programs.try_mutant(name, options.timeout),
                     };
-                    let line = detection.map(|detection| line(name, detection));
+                    let line = detection.map(|detection| report_line(name, detection));
                     if let Ok(line) = &line {
                         let text = format!("{:<58} {:>6.1} s  {}", line.name, line.seconds, line.caught_by);
                         // A hidden progress bar prints no lines.
@@ -128,7 +128,7 @@ fn try_all(programs: &Programs, bugs: &[String], options: &Options) -> anyhow::R
     lines.into_iter().map(|(_, line)| line).collect()
 }
 
-fn line(name: &str, detection: Option<Detection>) -> Line {
+fn report_line(name: &str, detection: Option<Detection>) -> Line {
     let name = name.to_owned();
     match detection {
         Some(Detection { by, property, seconds }) => {
@@ -159,7 +159,7 @@ fn print(lines: &[Line]) {
 
 fn main() -> anyhow::Result<()> {
     let options = Options::parse();
-    let bugs = chosen(&options.bugs)?;
+    let bugs = selected_mutants(&options.bugs)?;
     let programs = Programs::build()?;
     if options.build {
         return Ok(());
@@ -167,7 +167,7 @@ fn main() -> anyhow::Result<()> {
     if !options.verify {
         programs.check_baseline()?;
     }
-    let lines = try_all(&programs, &bugs, &options)?;
+    let lines = try_all_mutants(&programs, &bugs, &options)?;
     if let Some(folder) = options.report.parent() {
         std::fs::create_dir_all(folder)?;
     }
@@ -188,13 +188,13 @@ mod tests {
     /// docs: protocol.md, "Mutants": at least forty.
     #[test]
     fn mutant_list_parses() {
-        let names = super::names();
+        let names = super::mutant_names();
         assert!(names.len() >= 40, "{names:?}");
         assert!(
             names.iter().all(|name| name.chars().all(|c| c.is_ascii_lowercase() || c == '-')),
             "{names:?}"
         );
-        assert!(super::chosen(&["no-such-bug".to_owned()]).is_err());
+        assert!(super::selected_mutants(&["no-such-bug".to_owned()]).is_err());
         assert!(
             names.iter().all(|name| super::mutant_table::detector(name).is_some()),
             "`make mutants` searches for seeds that kill them"

@@ -39,12 +39,12 @@ pub(crate) struct Programs {
 
 /// Returns a build command with mutants, in a separate target directory. It names the whole workspace,
 /// so that dependencies are not rebuilt with other features.
-fn cargo(arguments: &[&str]) -> Command {
+fn cargo_command(arguments: &[&str]) -> Command {
     let mut command = Command::new(env!("CARGO"));
     command
         .args(arguments)
         .args(["--workspace", "--locked", "--message-format=json"])
-        .current_dir(workspace())
+        .current_dir(workspace_root())
         .stderr(Stdio::inherit());
     command
 }
@@ -67,10 +67,10 @@ fn executables(mut command: Command) -> anyhow::Result<Vec<(String, PathBuf)>> {
 impl Programs {
     pub(crate) fn build() -> anyhow::Result<Programs> {
         let simulator = ["build", "--bin", "synod-sim-mutants", "--features", "synod-sim/mutants"];
-        let simulator = executables(cargo(&simulator))?.pop();
+        let simulator = executables(cargo_command(&simulator))?.pop();
         let (_, simulator) = simulator.context("the simulator was built, and cargo does not say where")?;
         let tests = ["test", "--no-run", "--features", "synod-sim/mutants", "--test=paxos", "--test=sim"];
-        let built = executables(cargo(&tests))?;
+        let built = executables(cargo_command(&tests))?;
         let locate = |(module, executable): &(&str, &str)| {
             let (_, path) = built.iter().find(|(name, _)| name == executable)?;
             Some(((*module).to_owned(), path.clone()))
@@ -89,7 +89,7 @@ impl Programs {
         for (name, path) in &self.tests {
             if !Command::new(path)
                 .args([&format!("{name}::"), "--include-ignored"])
-                .current_dir(core())
+                .current_dir(core_crate_dir())
                 .output()?
                 .status
                 .success()
@@ -182,8 +182,12 @@ fn run_test(
 ) -> anyhow::Result<Option<Detection>> {
     let began = Instant::now();
     let mutant = bug.map(|bug| ("SYNOD_MUTANT", bug));
-    let run =
-        Command::new(path).arg("--include-ignored").args(only).envs(mutant).current_dir(core()).output()?;
+    let run = Command::new(path)
+        .arg("--include-ignored")
+        .args(only)
+        .envs(mutant)
+        .current_dir(core_crate_dir())
+        .output()?;
     let text = String::from_utf8_lossy(&run.stdout);
     let prefix = format!("test {name}::");
     let failed = text.lines().find_map(|line| line.strip_prefix(&prefix)?.strip_suffix(" ... FAILED"));
@@ -194,11 +198,11 @@ fn run_test(
     }))
 }
 
-pub(crate) fn workspace() -> PathBuf {
+pub(crate) fn workspace_root() -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("../../..")
 }
 
 /// The directory in which cargo runs the core's tests.
-fn core() -> PathBuf {
-    workspace().join("sidecar/paxos")
+fn core_crate_dir() -> PathBuf {
+    workspace_root().join("sidecar/paxos")
 }

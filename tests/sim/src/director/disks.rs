@@ -1,7 +1,7 @@
 //! Faults of members' disks, within what is survivable by design.
 
 use super::swarm::InjectedFault;
-use super::{Director, Event};
+use super::{Event, FaultScheduler};
 use crate::action::Action;
 use crate::disk_faults::DiskFault;
 use crate::violation::Violation;
@@ -10,10 +10,10 @@ use std::time::Duration;
 use synod_paxos::state_machine::SystemState;
 use synod_paxos::{DurableState, MemberId, Slot};
 
-impl Director {
-    pub(super) fn tear(&mut self, victim: MemberId) -> Result<(), Violation> {
+impl FaultScheduler {
+    pub(super) fn tear_write(&mut self, victim: MemberId) -> Result<(), Violation> {
         let member = self.world.members.get(&victim);
-        if !self.can_spare(victim) || member.is_none_or(|m| m.disk.syncing.is_empty()) {
+        if !self.has_quorum_without(victim) || member.is_none_or(|m| m.disk.syncing.is_empty()) {
             return Ok(());
         }
         self.crash(victim, true)?;
@@ -27,7 +27,7 @@ impl Director {
         let lasting = self.random.between(timeout / 5, self.swarm.lasting);
         let until = now + u64::try_from(lasting.as_nanos()).unwrap_or(0);
         let floor = self.random.between(timeout / 100, timeout / 2);
-        let condition = self.condition(victim);
+        let condition = self.machine_faults_mut(victim);
         let fault = match trouble {
             InjectedFault::SlowDisk => {
                 condition.sync_floor = floor;
@@ -43,21 +43,21 @@ impl Director {
             }
         };
         if trouble != InjectedFault::FailWrite {
-            self.world.coverage.fault(fault);
+            self.world.coverage.count_fault(fault);
             self.schedule(lasting, Event::DiskRecovered(victim));
         }
         self.note(victim, || format!("disk: {}", fault.name()));
     }
 
     /// Ends the current transaction: it becomes durable, or it fails and ends the process.
-    pub(crate) fn synced(&mut self, member: MemberId) -> Result<(), Violation> {
+    pub(crate) fn finish_sync(&mut self, member: MemberId) -> Result<(), Violation> {
         if self.conditions.get(&member).is_some_and(|c| c.fails) {
-            self.condition(member).fails = false;
-            self.world.coverage.fault(DiskFault::FailedWrite);
+            self.machine_faults_mut(member).fails = false;
+            self.world.coverage.count_fault(DiskFault::FailedWrite);
             return self.crash_and_restart(member);
         }
         self.record(|| Action::Synced { member: member.0 });
-        self.world.synced(member).map(drop)
+        self.world.complete_sync(member).map(drop)
     }
 
     pub(super) fn fill_disk(&mut self, victim: MemberId) -> Result<(), Violation> {
@@ -65,13 +65,13 @@ impl Director {
             return self.fill_volume(victim, options);
         }
         let lasting = self.random.between(self.swarm.timeout / 5, self.swarm.lasting);
-        self.condition(victim).full = true;
-        self.world.coverage.fault(DiskFault::Full);
+        self.machine_faults_mut(victim).full = true;
+        self.world.coverage.count_fault(DiskFault::Full);
         self.note(victim, || "disk: full".into());
         self.schedule(lasting, Event::DiskRecovered(victim));
         if self.random.chance(250) {
             // It cannot start again before there is space.
-            self.world.coverage.fault(DiskFault::FullBeyondReserve);
+            self.world.coverage.count_fault(DiskFault::FullBeyondReserve);
             self.crash(victim, false)?;
             self.schedule(lasting, Event::Restart(victim));
         }
@@ -79,8 +79,8 @@ impl Director {
     }
 
     /// Damages or overwrites a row of one member, if no other member's row of that slot is damaged.
-    pub(super) fn damage(&mut self, trouble: InjectedFault, victim: MemberId) -> Result<(), Violation> {
-        if !self.can_spare(victim) {
+    pub(super) fn damage_row(&mut self, trouble: InjectedFault, victim: MemberId) -> Result<(), Violation> {
+        if !self.has_quorum_without(victim) {
             return Ok(());
         }
         if self.setup.files {
@@ -95,15 +95,17 @@ impl Director {
         let (Some(&slot), Some(&other)) = (self.random.pick(&slots), self.random.pick(&slots)) else {
             return Ok(());
         };
-        let elsewhere = self.world.members.values().any(|m| m.disk.damaged().contains(&slot));
+        let elsewhere = self.world.members.values().any(|m| m.disk.damaged_slots().contains(&slot));
         if elsewhere {
             return Ok(());
         }
         if trouble == InjectedFault::Flip {
-            self.flip(victim, slot);
+            self.flip_row_bit(victim, slot);
         } else if slot != other {
             self.record(|| Action::Misdirect { member: victim.0, slot: other.0, over: slot.0 });
-            self.world.disk(victim, DiskFault::MisdirectedWrite, |m| m.disk.misdirect(other, slot));
+            self.world.apply_disk_fault(victim, DiskFault::MisdirectedWrite, |m| {
+                m.disk.misdirect_write(other, slot)
+            });
         }
         match self.random.below(10) {
             // Usually the damage is found when the member restarts.
@@ -132,7 +134,7 @@ impl Director {
         for _ in 0..1 + self.random.below(3) {
             let chance = self.random.below(u64::MAX);
             self.record(|| Action::FlipByte { member: victim.0, chance });
-            self.world.disk(victim, DiskFault::FlippedByte, |m| m.disk.flip_byte(chance));
+            self.world.apply_disk_fault(victim, DiskFault::FlippedByte, |m| m.disk.flip_byte(chance));
         }
         if !is_stopped && self.random.chance(500) {
             self.record(|| Action::Scrub { member: victim.0, slot: 0 });
@@ -142,28 +144,29 @@ impl Director {
     }
 
     /// Flips a bit of a stored row, or removes the row.
-    fn flip(&mut self, victim: MemberId, slot: Slot) {
+    fn flip_row_bit(&mut self, victim: MemberId, slot: Slot) {
         let member = victim.0;
         let known = self.world.members.get(&victim).is_some_and(|m| slot <= m.disk.state().chosen_through);
         match self.random.below(4) {
             0 => {
                 self.record(|| Action::FlipFlag { member, slot: slot.0 });
-                self.world.disk(victim, DiskFault::FlippedFlag, |m| m.disk.flip_flag(slot));
+                self.world
+                    .apply_disk_fault(victim, DiskFault::FlippedFlag, |m| m.disk.flip_chosen_flag(slot));
             }
             1 if known => {
                 self.record(|| Action::Lose { member, slot: slot.0 });
-                self.world.disk(victim, DiskFault::LostRow, |m| m.disk.lose(slot));
+                self.world.apply_disk_fault(victim, DiskFault::LostRow, |m| m.disk.lose_row(slot));
             }
             _ => {
                 self.record(|| Action::Flip { member, slot: slot.0 });
-                self.world.disk(victim, DiskFault::FlippedRow, |m| m.disk.damage(slot));
+                self.world.apply_disk_fault(victim, DiskFault::FlippedRow, |m| m.disk.damage_row(slot));
             }
         }
     }
 
     /// Makes the disk acknowledge syncs that are not durable; usually a crash soon reveals it.
     pub(super) fn lose_syncs(&mut self, victim: MemberId) -> Result<(), Violation> {
-        if !self.can_spare(victim) || !self.others_are_healthy(victim) {
+        if !self.has_quorum_without(victim) || !self.others_are_healthy(victim) {
             return Ok(());
         }
         self.record(|| Action::LoseSyncs { member: victim.0 });
@@ -178,11 +181,11 @@ impl Director {
     }
 
     /// Saves a copy of a member's volume, or replaces the volume by an earlier copy.
-    pub(super) fn old_copy(&mut self, victim: MemberId) -> Result<(), Violation> {
+    pub(super) fn save_or_restore_copy(&mut self, victim: MemberId) -> Result<(), Violation> {
         let Some(member) = self.world.members.get(&victim) else { return Ok(()) };
         let copy = member.disk.copy().cloned();
         let fenced = copy.is_some_and(|copy| self.would_be_fenced(victim, &copy));
-        if !fenced || !self.can_spare(victim) || !self.others_are_healthy(victim) {
+        if !fenced || !self.has_quorum_without(victim) || !self.others_are_healthy(victim) {
             self.record(|| Action::Copy { member: victim.0 });
             if let Some(member) = self.world.members.get_mut(&victim) {
                 member.disk.save_copy();
@@ -240,7 +243,7 @@ impl Director {
             self.world.members.get(member).is_some_and(|m| {
                 let known = m.disk.rollback_state().unwrap_or(m.disk.state()).peers.get(&id).copied();
                 let reported = m.disk.rollback_state().is_none()
-                    && self.world.counters.must_remember(*member, id) > written;
+                    && self.world.counters.required_write_counter(*member, id) > written;
                 reported || known.is_some_and(|known| known.incarnation > boot || known.written > written)
             })
         };
@@ -252,9 +255,9 @@ impl Director {
         })
     }
 
-    pub(super) fn wipe(&mut self, victim: MemberId) -> Result<(), Violation> {
-        if self.can_spare(victim) && self.swarm.operator.is_some() {
-            self.world.coverage.fault(DiskFault::Wiped);
+    pub(super) fn wipe_volume(&mut self, victim: MemberId) -> Result<(), Violation> {
+        if self.has_quorum_without(victim) && self.swarm.operator.is_some() {
+            self.world.coverage.count_fault(DiskFault::Wiped);
             self.destroy(victim)?;
         }
         Ok(())
@@ -263,7 +266,7 @@ impl Director {
     /// Changes a member's state while it is stopped.
     pub(super) fn diverge(&mut self, victim: MemberId) -> Result<(), Violation> {
         // With real files it would be a fault of the engine.
-        if self.setup.files || !self.can_spare(victim) || !self.others_are_healthy(victim) {
+        if self.setup.files || !self.has_quorum_without(victim) || !self.others_are_healthy(victim) {
             return Ok(());
         }
         self.crash_and_restart(victim)?;

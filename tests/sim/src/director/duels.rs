@@ -6,7 +6,7 @@
 //! | a leader that is cut off and the next one get a change from one base, and both are chosen | docs: protocol.md, "Configurations", validity |
 
 use super::network::Link;
-use super::{Director, Event};
+use super::{Event, FaultScheduler};
 use crate::action::Command;
 use crate::coverage::MessageKind;
 use crate::random::nanos;
@@ -42,16 +42,16 @@ struct DeposedLeader {
     until: u64,
 }
 
-impl Director {
+impl FaultScheduler {
     /// Makes peers find that the leader's address refuses connections, so that they elect another. The leader
     /// returns before it has noticed.
-    pub(super) fn depose(&mut self) {
+    pub(super) fn depose_leader(&mut self) {
         let Some(leader) = self.serving_leader() else { return };
         let timeout = self.swarm.timeout;
         let others: Vec<MemberId> = self.world.running().into_iter().filter(|m| *m != leader).collect();
         let Some(&witness) = self.random.pick(&others) else { return };
         self.note(leader, || "isolated while another leader is elected".into());
-        let links = self.cut_off(leader);
+        let links = self.isolate_member(leader);
         let back = self.random.between(timeout / 8, timeout / 3);
         self.schedule(back, Event::HealLinks(links));
         self.duels.deposed = Some(DeposedLeader { leader, witness, until: self.world.now + nanos(timeout) });
@@ -60,13 +60,13 @@ impl Director {
     /// Gives the leader a change that reaches no other member. The next leader will get one with the same
     /// base. The change follows one or two calls, because otherwise the next leader's LeaderStart would take
     /// its slot.
-    pub(super) fn contest(&mut self, leader: MemberId, change: Command) {
+    pub(super) fn begin_contested_change(&mut self, leader: MemberId, change: Command) {
         let timeout = self.swarm.timeout;
         let later = self.random.between(timeout / 8, timeout / 2);
         self.schedule(later, Event::Admin(leader, change.clone()));
         if self.duels.contested.is_none() {
             self.note(leader, || "isolated with a pending change".into());
-            let links = self.cut_off(leader);
+            let links = self.isolate_member(leader);
             self.schedule(timeout, Event::RivalChange);
             // If there is no next leader by then, this ends like any cut.
             self.schedule(timeout * 6, Event::EndContest);
@@ -75,7 +75,7 @@ impl Director {
     }
 
     /// Tells the next leader the same change as another operation, as soon as there is one.
-    pub(super) fn rival(&mut self) -> Result<(), Violation> {
+    pub(super) fn submit_rival_change(&mut self) -> Result<(), Violation> {
         let Some(ContestedChange { leader: first, change, .. }) = &self.duels.contested else {
             return Ok(());
         };
@@ -83,7 +83,7 @@ impl Director {
         match self.serving_leader() {
             Some(second) if second != first => {
                 if let Command::Change { operation, .. } = &mut change {
-                    *operation = self.operator.next_operation();
+                    *operation = self.operator.next_operation_id();
                 }
                 self.admin(second, change)
             }
@@ -99,13 +99,13 @@ impl Director {
         let Some(ContestedChange { leader: first, links, .. }) = self.duels.contested.take() else { return };
         self.heal_links(&links);
         if let Some(second) = self.serving_leader().filter(|leader| *leader != first && !self.settling) {
-            let links = self.cut_off(second);
+            let links = self.isolate_member(second);
             self.schedule(self.swarm.timeout, Event::HealLinks(links));
         }
     }
 
     /// Cuts all links of a member; its peers find at once that its address refuses connections.
-    pub(super) fn cut_off(&mut self, victim: MemberId) -> Vec<Link> {
+    pub(super) fn isolate_member(&mut self, victim: MemberId) -> Vec<Link> {
         let peers = self.world.running().into_iter().filter(|peer| *peer != victim);
         let links: Vec<Link> = peers.flat_map(|peer| [(victim, peer), (peer, victim)]).collect();
         links.iter().for_each(|link| self.network.cut(*link));
@@ -118,7 +118,7 @@ impl Director {
     }
 
     /// Whether a duel needs this message to be lost.
-    pub(super) fn is_withheld(&mut self, incoming: &Incoming) -> bool {
+    pub(super) fn withhold_if_needed(&mut self, incoming: &Incoming) -> bool {
         let kind = MessageKind::of(&incoming.message);
         if let Some(DeposedLeader { leader, witness, until }) = self.duels.deposed
             && self.world.now < until

@@ -4,7 +4,7 @@
 //! Random loss is repaired by the next retry, and a cut link carries nothing. Only a filter lets a member learn
 //! one fact while it stays ignorant of another.
 
-use super::{Director, Event};
+use super::{Event, FaultScheduler};
 use crate::coverage::MessageKind;
 use crate::faults::Fault;
 use crate::random::nanos;
@@ -14,10 +14,10 @@ use synod_paxos::value::Value;
 use synod_paxos::{Ballot, Incoming, MemberId, Message, Slot};
 
 /// The types that tell a leader of a higher ballot.
-const PREEMPTING: &[MessageKind] =
+const PREEMPTING_KINDS: &[MessageKind] =
     &[MessageKind::Prepare, MessageKind::Accept, MessageKind::Nack, MessageKind::Heartbeat];
 /// The types that raise an acceptor's promise.
-const BINDING: &[MessageKind] = &[MessageKind::Prepare, MessageKind::Accept];
+const PROMISE_RAISING_KINDS: &[MessageKind] = &[MessageKind::Prepare, MessageKind::Accept];
 
 /// The phases in which a new leader gets its fault, repeated by weight.
 const PHASES: &[Phase] =
@@ -51,9 +51,9 @@ enum Phase {
     Serving,
 }
 
-impl Director {
+impl FaultScheduler {
     /// Whether a filter drops this message.
-    pub(super) fn is_filtered(&mut self, incoming: &Incoming) -> bool {
+    pub(super) fn apply_filters(&mut self, incoming: &Incoming) -> bool {
         if self.filters.active.is_empty() || self.settling {
             return false;
         }
@@ -80,7 +80,7 @@ impl Director {
     }
 
     /// Follows the newest leader through its messages, and causes its fault in a randomly chosen phase.
-    pub(super) fn watch_leaders(&mut self, incoming: &Incoming) {
+    pub(super) fn track_leader_phase(&mut self, incoming: &Incoming) {
         if self.swarm.leader_faults == 0 || self.settling {
             return;
         }
@@ -120,7 +120,7 @@ impl Director {
     /// minority may stay with it. Each part is drawn independently.
     pub(super) fn target_leader(&mut self, leader: MemberId) {
         let peers: Vec<MemberId> = self.world.running().into_iter().filter(|m| *m != leader).collect();
-        let span = self.filter_span();
+        let span = self.draw_filter_duration();
         match self.random.chance(500) {
             true => self.add_filter(vec![leader], peers.clone(), vec![MessageKind::Accept], span),
             false => self.add_filter(peers.clone(), vec![leader], vec![MessageKind::Accepted], span),
@@ -130,36 +130,37 @@ impl Director {
         let delay = self.swarm.near * 2 + self.random.between(Duration::ZERO, latest);
         self.schedule(delay, Event::Suspect(leader));
         if self.random.chance(850) {
-            let (kinds, span) = (self.mostly(PREEMPTING), self.filter_span());
+            let (kinds, span) = (self.sample_mostly_from(PREEMPTING_KINDS), self.draw_filter_duration());
             self.add_filter(peers.clone(), vec![leader], kinds, span);
         }
         // The leader and these followers together are a minority.
         for _ in 1..peers.len() / 2 {
             if self.random.chance(850) {
                 let follower = self.random.pick(&peers).into_iter().copied().collect();
-                let (kinds, span) = (self.mostly(BINDING), self.filter_span());
+                let (kinds, span) =
+                    (self.sample_mostly_from(PROMISE_RAISING_KINDS), self.draw_filter_duration());
                 self.add_filter(peers.clone(), follower, kinds, span);
             }
         }
     }
 
     /// Breaks a member's connections for a moment, so that its peers suspect that it is dead.
-    pub(super) fn suspect(&mut self, member: MemberId) {
+    pub(super) fn provoke_suspicion(&mut self, member: MemberId) {
         if self.settling || !self.world.is_running(member) {
             return;
         }
         self.note(member, || "is suspected to be dead".into());
-        let links = self.cut_off(member);
+        let links = self.isolate_member(member);
         let back = self.random.between(self.swarm.heartbeat / 4, self.swarm.heartbeat * 2);
         self.schedule(back, Event::HealLinks(links));
     }
 
-    fn filter_span(&mut self) -> Duration {
+    fn draw_filter_duration(&mut self) -> Duration {
         self.random.between(self.swarm.timeout / 2, self.swarm.timeout * 3 / 2)
     }
 
     /// Returns most of `kinds`, and a few other types.
-    fn mostly(&mut self, kinds: &[MessageKind]) -> Vec<MessageKind> {
+    fn sample_mostly_from(&mut self, kinds: &[MessageKind]) -> Vec<MessageKind> {
         [self.sample(kinds, 950), self.sample(MessageKind::ALL, 30)].concat()
     }
 

@@ -2,7 +2,7 @@
 
 use super::duels::Duels;
 use super::swarm::InjectedFault;
-use super::{Condition, Director, Event};
+use super::{Condition, Event, FaultScheduler};
 use crate::action::{Action, Command};
 use crate::faults::Fault;
 use crate::violation::Violation;
@@ -12,7 +12,7 @@ use synod_paxos::MemberId;
 use synod_paxos::state_machine::SystemState;
 use synod_paxos::status::MemberState;
 
-impl Director {
+impl FaultScheduler {
     /// Causes a fault and schedules the next one.
     pub(crate) fn inject_next_fault(&mut self) -> Result<(), Violation> {
         if self.settling {
@@ -23,7 +23,7 @@ impl Director {
         let running = self.world.running();
         let Some(&victim) = self.random.pick(&running) else { return Ok(()) };
         if self.swarm.refusals > 0 && self.random.chance(self.swarm.refusals) {
-            self.refuse_while_alive(victim);
+            self.inject_proxy_refusals(victim);
         }
         if self.swarm.leader_faults > 0 && self.random.chance(self.swarm.leader_faults) {
             if let Some(leader) = self.serving_leader() {
@@ -32,7 +32,7 @@ impl Director {
             return Ok(());
         }
         if self.swarm.duels > 0 && self.random.chance(self.swarm.duels) {
-            self.depose();
+            self.depose_leader();
             return Ok(());
         }
         let Some(trouble) = self.swarm.draw_fault(&mut self.random) else { return Ok(()) };
@@ -76,8 +76,8 @@ impl Director {
         }
         match trouble {
             InjectedFault::Crash => self.crash_and_restart(victim),
-            InjectedFault::TornWrite => self.tear(victim),
-            InjectedFault::PowerLoss => self.power_loss(),
+            InjectedFault::TornWrite => self.tear_write(victim),
+            InjectedFault::PowerLoss => self.inject_power_loss(),
             InjectedFault::Isolate
             | InjectedFault::OneWay
             | InjectedFault::Split
@@ -96,15 +96,15 @@ impl Director {
                 Ok(())
             }
             InjectedFault::FullDisk => self.fill_disk(victim),
-            InjectedFault::Flip | InjectedFault::Misdirect => self.damage(trouble, victim),
+            InjectedFault::Flip | InjectedFault::Misdirect => self.damage_row(trouble, victim),
             InjectedFault::LoseSyncs => self.lose_syncs(victim),
-            InjectedFault::OldCopy => self.old_copy(victim),
+            InjectedFault::OldCopy => self.save_or_restore_copy(victim),
             InjectedFault::DamageWal => self.damage_wal(victim),
             InjectedFault::StartCopy => {
                 self.start_copy(victim);
                 Ok(())
             }
-            InjectedFault::Wipe => self.wipe(victim),
+            InjectedFault::Wipe => self.wipe_volume(victim),
             InjectedFault::Pause | InjectedFault::Suspend => {
                 self.pause(trouble, victim);
                 Ok(())
@@ -113,7 +113,7 @@ impl Director {
                 let by = self.random.between(Duration::from_millis(1), self.swarm.timeout * 3);
                 let by = u64::try_from(by.as_nanos()).unwrap_or(0);
                 self.record(|| Action::Jump { member: victim.0, by });
-                self.world.jump(victim, by).map(drop)
+                self.world.jump_clock(victim, by).map(drop)
             }
             InjectedFault::Drain => self.drain(victim),
             InjectedFault::Hold => {
@@ -128,7 +128,7 @@ impl Director {
                 self.begin_flapping(victim, &running);
                 Ok(())
             }
-            InjectedFault::Transfer => self.transfer_somewhere(),
+            InjectedFault::Transfer => self.transfer_to_any_member(),
             InjectedFault::Diverge => self.diverge(victim),
         }
     }
@@ -139,18 +139,18 @@ impl Director {
     }
 
     /// Whether its volume is destroyed or fenced, so that it must be replaced.
-    pub(crate) fn is_lost(&self, id: MemberId) -> bool {
+    pub(crate) fn needs_replacement(&self, id: MemberId) -> bool {
         self.world.members.get(&id).is_none_or(|m| m.destroyed || m.disk.state().fenced.is_some())
     }
 
     /// Whether it may be unable to participate in a quorum for longer than a restart takes.
     pub(crate) fn is_impaired(&self, id: MemberId) -> bool {
         let Some(member) = self.world.members.get(&id) else { return true };
-        self.is_lost(id)
+        self.needs_replacement(id)
             || member.disk.rollback_state().is_some()
             || self.world.rolled_back.contains(&id)
             || self.world.diverged.contains(&id)
-            || !member.disk.damaged().is_empty()
+            || !member.disk.damaged_slots().is_empty()
             || member.disk.has_bit_rot()
             || member.disk.wal_damaged
             || member.disk.state().undecided
@@ -158,14 +158,14 @@ impl Director {
 
     /// Whether every configuration in force or pending, and the one that the operator is about to make, has a
     /// quorum of healthy members without this one.
-    pub(super) fn can_spare(&self, id: MemberId) -> bool {
+    pub(super) fn has_quorum_without(&self, id: MemberId) -> bool {
         let mut configurations = self.world.configurations();
         let Some(newest) = configurations.last().cloned() else { return false };
         let mut larger: BTreeSet<MemberId> = newest.iter().copied().collect();
         larger.extend(self.world.members.keys().copied().filter(|m| self.is_future_voter(*m)));
         // A member that knows less, or would after a restart, still needs a quorum of the configuration that
         // it knows.
-        for member in self.world.members.values().filter(|m| !self.is_lost(m.id)) {
+        for member in self.world.members.values().filter(|m| !self.needs_replacement(m.id)) {
             let held = member.disk.rollback_state().unwrap_or(member.disk.state());
             let Ok(system) = SystemState::decode(held.system.clone()) else { continue };
             if system.configurations.latest().members.contains_key(&member.id) {
@@ -213,7 +213,7 @@ impl Director {
         if lying.is_some_and(|kept| !self.would_be_fenced(victim, &kept)) {
             self.record(|| Action::KeepSyncs { member: victim.0 });
             if let Some(member) = self.world.members.get_mut(&victim) {
-                member.disk.keep_syncs();
+                member.disk.restore_syncs();
             }
         }
         self.record(|| Action::Crash { member: victim.0, kept, torn });
@@ -241,7 +241,7 @@ impl Director {
     /// Restarts a halted member, after a person has checked it.
     pub(crate) fn restart_halted(&mut self, id: MemberId) -> Result<(), Violation> {
         let Some(member) = self.world.members.get(&id) else { return Ok(()) };
-        let state = member.node.as_ref().map(|n| n.status(member.clock.local(self.world.now)).state);
+        let state = member.node.as_ref().map(|n| n.status(member.clock.local_time(self.world.now)).state);
         if matches!(state, Some(MemberState::Halted(_))) {
             self.crash(id, false)?;
             self.schedule(Duration::from_millis(1), Event::Restart(id));
@@ -249,9 +249,9 @@ impl Director {
         Ok(())
     }
 
-    fn power_loss(&mut self) -> Result<(), Violation> {
+    fn inject_power_loss(&mut self) -> Result<(), Violation> {
         self.world.count_fault(Fault::PowerLoss);
-        let tears = self.may_tear_everywhere();
+        let tears = self.can_tear_all_wals();
         for id in self.world.running() {
             self.crash(id, false)?;
             if tears {
@@ -272,7 +272,7 @@ impl Director {
         self.world.count_fault(fault);
         let span = self.random.between(span.0, span.1);
         let until = self.world.now + u64::try_from(span.as_nanos()).unwrap_or(0);
-        self.condition(victim).paused_until = until;
+        self.machine_faults_mut(victim).paused_until = until;
         self.note(victim, || format!("{} for {} ms", fault.name(), span.as_millis()));
         if fault == Fault::Suspend {
             for peer in self.world.running() {
@@ -306,10 +306,10 @@ impl Director {
         self.network.heal();
         let members: Vec<MemberId> = self.world.members.keys().copied().collect();
         for id in &members {
-            *self.condition(*id) = Condition::default();
+            *self.machine_faults_mut(*id) = Condition::default();
             self.record(|| Action::KeepSyncs { member: id.0 });
             if let Some(member) = self.world.members.get_mut(id) {
-                member.disk.keep_syncs();
+                member.disk.restore_syncs();
             }
         }
         self.note(MemberId::NONE, || "all faults are healed".into());

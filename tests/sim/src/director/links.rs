@@ -2,7 +2,7 @@
 
 use super::network::{FaultRates, Link};
 use super::swarm::InjectedFault;
-use super::{Director, Event};
+use super::{Event, FaultScheduler};
 use crate::action::Action;
 use crate::faults::Fault;
 use crate::violation::Violation;
@@ -11,7 +11,7 @@ use std::time::Duration;
 use synod_paxos::MemberId;
 use synod_paxos::messages::Lane;
 
-impl Director {
+impl FaultScheduler {
     pub(super) fn partition(&mut self, trouble: InjectedFault, victim: MemberId, running: &[MemberId]) {
         let (fault, permille) = match trouble {
             InjectedFault::Isolate => (Fault::Isolation, 1_000),
@@ -50,7 +50,7 @@ impl Director {
                 self.schedule(delay, Event::Connection { at: link.0, peer: link.1, is_up: false });
             }
         }
-        self.note(victim, || format!("{}: cut {}", fault.name(), named(&links)));
+        self.note(victim, || format!("{}: cut {}", fault.name(), format_links(&links)));
         let lasting = self.random.between(self.swarm.timeout / 5, self.swarm.lasting);
         self.schedule(lasting, Event::HealLinks(links));
     }
@@ -81,7 +81,7 @@ impl Director {
     }
 
     /// Makes a proxy in front of a member refuse some of its peers, while the member is alive and heard.
-    pub(super) fn refuse_while_alive(&mut self, victim: MemberId) {
+    pub(super) fn inject_proxy_refusals(&mut self, victim: MemberId) {
         let permille = if self.random.chance(500) { 1_000 } else { 400 };
         for peer in self.world.running() {
             if peer != victim && self.random.chance(permille) {
@@ -137,7 +137,7 @@ impl Director {
                 }
             }
         }
-        self.note(victim, || format!("{lanes:?} stand still: {}", named(&links)));
+        self.note(victim, || format!("{lanes:?} stand still: {}", format_links(&links)));
         let lasting = self.random.between(self.swarm.timeout / 5, self.swarm.lasting * 2);
         self.schedule(lasting, Event::Release(links));
     }
@@ -164,12 +164,12 @@ impl Director {
             }
         }
         let times = 2 * (1 + u32::try_from(self.random.below(6)).unwrap_or(0));
-        self.note(victim, || format!("flapping: {}", named(&links)));
-        self.flap(links, times);
+        self.note(victim, || format!("flapping: {}", format_links(&links)));
+        self.toggle_links(links, times);
     }
 
     /// Cuts the links if an even number of turns is left, and repairs them otherwise.
-    pub(super) fn flap(&mut self, links: Vec<Link>, left: u32) {
+    pub(super) fn toggle_links(&mut self, links: Vec<Link>, left: u32) {
         let longest = match left.is_multiple_of(2) {
             true if left == 0 || self.settling => return,
             true => {
@@ -188,6 +188,6 @@ impl Director {
 }
 
 /// Formats links by the members at their ends.
-fn named(links: &[Link]) -> String {
+fn format_links(links: &[Link]) -> String {
     links.iter().map(|(a, b)| format!("{}>{}", a.0, b.0)).collect::<Vec<_>>().join(" ")
 }

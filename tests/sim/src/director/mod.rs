@@ -35,7 +35,7 @@ use std::collections::{BTreeMap, BinaryHeap};
 use std::time::Duration;
 use swarm::Swarm;
 use synod_paxos::{Incoming, MemberId, RequestId};
-use workload::Identities;
+use workload::DeduplicationMode;
 
 /// Faults of a member's machine.
 #[derive(Clone, Copy, Debug, Default)]
@@ -54,7 +54,7 @@ pub(crate) struct Condition {
 
 /// The random scheduler and fault injector, with the world that it drives.
 #[derive(Debug)]
-pub struct Director {
+pub struct FaultScheduler {
     /// The members, and everything that is checked.
     pub world: World,
     /// The initial conditions of the world.
@@ -69,7 +69,7 @@ pub struct Director {
     pub(crate) conditions: BTreeMap<MemberId, Condition>,
     /// Number of operations that each client has begun.
     begun: Vec<u64>,
-    identities: Vec<Identities>,
+    identities: Vec<DeduplicationMode>,
     /// For clients that stay with a member, the current one.
     homes: Vec<Option<MemberId>>,
     created_members: u64,
@@ -87,12 +87,12 @@ pub struct Director {
 }
 
 /// One seed in this many uses the real storage engine.
-pub const FILES: u64 = 20;
+pub const REAL_STORAGE_ONE_IN: u64 = 20;
 
 /// In runs with padded entries, a kilobyte represents a megabyte.
-const DIVISOR: usize = 1_024;
+const BOUNDS_DIVISOR: usize = 1_024;
 
-impl Director {
+impl FaultScheduler {
     /// Creates the bootstrap members with empty volumes, starts them, and tells them to form a cluster.
     ///
     /// # Errors
@@ -103,7 +103,7 @@ impl Director {
         mut random: Random,
         keep_trace: bool,
         record: bool,
-    ) -> Result<Director, Violation> {
+    ) -> Result<FaultScheduler, Violation> {
         let mut bootstrap_members: Vec<u64> = Vec::new();
         while bootstrap_members.len() < swarm.bootstrap_members {
             let id = 1 + random.below(99);
@@ -128,13 +128,13 @@ impl Director {
             clients: swarm.clients + swarm.watchers,
             padding: swarm.padding,
             volume: swarm.space.map(|space| space.size),
-            divisor: if swarm.padding > 0 { DIVISOR } else { 1 },
-            files: seed.is_multiple_of(FILES),
+            divisor: if swarm.padding > 0 { BOUNDS_DIVISOR } else { 1 },
+            files: seed.is_multiple_of(REAL_STORAGE_ONE_IN),
         };
-        let mut director = Director {
+        let mut director = FaultScheduler {
             world: World::new(&setup, keep_trace),
             begun: vec![0; setup.clients],
-            identities: vec![Identities::None; setup.clients],
+            identities: vec![DeduplicationMode::None; setup.clients],
             homes: vec![None; setup.clients],
             setup,
             network: Network::new(swarm.rate),
@@ -154,7 +154,7 @@ impl Director {
             filters: Filters::default(),
             rotten: None,
         };
-        director.draw_identities();
+        director.draw_deduplication_modes();
         if director.swarm.space.is_some() {
             director.schedule(Duration::ZERO, Event::Space(event::SpaceEvent::Measure));
         }
@@ -170,7 +170,7 @@ impl Director {
     }
 
     /// Returns the recorded steps, if there are any.
-    pub fn steps(&mut self) -> Vec<Step> {
+    pub fn take_steps(&mut self) -> Vec<Step> {
         self.recorder.take().map(Recorder::into_steps).unwrap_or_default()
     }
 
@@ -221,7 +221,7 @@ impl Director {
         self.heap.push(Scheduled { at, number: self.scheduled, event });
     }
 
-    pub(crate) fn condition(&mut self, id: MemberId) -> &mut Condition {
+    pub(crate) fn machine_faults_mut(&mut self, id: MemberId) -> &mut Condition {
         self.conditions.entry(id).or_default()
     }
 
@@ -233,7 +233,7 @@ impl Director {
         let Some(Scheduled { at, event, .. }) = self.heap.pop() else { return Ok(false) };
         self.world.now = at;
         self.events += 1;
-        if let Some(resumed) = self.paused(&event) {
+        if let Some(resumed) = self.paused_until(&event) {
             self.schedule_at(resumed, event);
             return Ok(true);
         }
@@ -246,14 +246,14 @@ impl Director {
     ///
     /// # Errors
     /// Returns the first violation.
-    pub fn pass(&mut self, span: Duration) -> Result<(), Violation> {
+    pub fn run_for(&mut self, span: Duration) -> Result<(), Violation> {
         let until = self.world.now + u64::try_from(span.as_nanos()).unwrap_or(u64::MAX);
         while self.world.now < until && self.step()? {}
         Ok(())
     }
 
     /// When a paused process will see this event; `None` if no pause delays it.
-    fn paused(&self, event: &Event) -> Option<u64> {
+    fn paused_until(&self, event: &Event) -> Option<u64> {
         let member = match event {
             Event::Deliver(incoming, _) => incoming.to,
             Event::Tick(member, _) | Event::Synced(member, _) | Event::Read(member, _) => *member,
@@ -274,7 +274,7 @@ impl Director {
                 }
                 Ok(())
             }
-            Event::Synced(member, boot) if self.is_same_process(member, boot) => self.synced(member),
+            Event::Synced(member, boot) if self.is_same_process(member, boot) => self.finish_sync(member),
             Event::Read(member, boot) if self.is_same_process(member, boot) => {
                 let rows = self.swarm.rows;
                 self.record(|| Action::Read { member: member.0, rows });
@@ -307,11 +307,11 @@ impl Director {
                 Ok(())
             }
             Event::DiskRecovered(member) => {
-                let paused_until = self.condition(member).paused_until;
-                *self.condition(member) = Condition { paused_until, ..Condition::default() };
+                let paused_until = self.machine_faults_mut(member).paused_until;
+                *self.machine_faults_mut(member) = Condition { paused_until, ..Condition::default() };
                 Ok(())
             }
-            Event::Space(event) => self.space_event(&event),
+            Event::Space(event) => self.handle_space_event(&event),
             Event::Operate => self.operate_and_reschedule(),
             Event::InjectFault(victim, fault) => self.inject_at(victim, fault),
             Event::Release(links) => {
@@ -319,16 +319,16 @@ impl Director {
                 Ok(())
             }
             Event::Flap(links, left) => {
-                self.flap(links, left);
+                self.toggle_links(links, left);
                 Ok(())
             }
             Event::Admin(..) if self.settling => Ok(()),
             Event::Admin(member, command) => self.admin(member, command),
             Event::Suspect(member) => {
-                self.suspect(member);
+                self.provoke_suspicion(member);
                 Ok(())
             }
-            Event::RivalChange => self.rival(),
+            Event::RivalChange => self.submit_rival_change(),
             Event::EndContest => {
                 self.end_contest();
                 Ok(())
@@ -396,18 +396,23 @@ impl Director {
     fn send(&mut self, incoming: Box<Incoming>) {
         let link = (incoming.from, incoming.to);
         let mut delays = [None, None];
-        self.watch_leaders(&incoming);
+        self.track_leader_phase(&incoming);
         if self.world.is_running(incoming.to)
-            && !self.is_filtered(&incoming)
-            && !(self.swarm.duels > 0 && self.is_withheld(&incoming))
+            && !self.apply_filters(&incoming)
+            && !(self.swarm.duels > 0 && self.withhold_if_needed(&incoming))
         {
-            delays = self.network.route(link, &self.swarm, &mut self.random, &mut self.world.coverage);
+            delays = self.network.draw_delivery_delays(
+                link,
+                &self.swarm,
+                &mut self.random,
+                &mut self.world.coverage,
+            );
             let queued = self.network.queue(self.world.now, &incoming, &mut self.world.coverage);
             delays = delays.map(|delay| delay.zip(queued).map(|(delay, queued)| delay + queued));
         }
         let mut number = 0;
         if let Some(recorder) = &mut self.recorder {
-            number = recorder.sent(self.world.now, &incoming, delays.iter().flatten().count());
+            number = recorder.record_sent(self.world.now, &incoming, delays.iter().flatten().count());
         }
         if let Some(delay) = delays[1] {
             self.schedule(delay, Event::Deliver(incoming.clone(), number));
@@ -423,7 +428,7 @@ impl Director {
     fn deliver(&mut self, incoming: Incoming, number: u64) -> Result<(), Violation> {
         let arrives = self.network.is_open(incoming.from, incoming.to) && self.world.is_running(incoming.to);
         if let Some(recorder) = &mut self.recorder {
-            recorder.ended(self.world.now, &incoming, number, arrives);
+            recorder.record_arrived_or_lost(self.world.now, &incoming, number, arrives);
         }
         if arrives { self.world.deliver(incoming) } else { Ok(()) }
     }

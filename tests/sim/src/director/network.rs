@@ -26,7 +26,7 @@ pub struct FaultRates {
 
 /// Maximum number of bytes that wait on a lane of a link with a limited rate, like the transport's queue; a
 /// kilobyte represents a megabyte.
-const LANE_BYTES: u64 = 16 << 10;
+const MAX_LANE_BYTES: u64 = 16 << 10;
 
 /// A message in transit, with its number in the record.
 pub type Packet = (Box<Incoming>, u64);
@@ -110,12 +110,12 @@ impl Network {
         let bytes = incoming.message.value_bytes() as u64;
         let busy = self.busy.entry(((incoming.from, incoming.to), lane)).or_default();
         let begins = (*busy).max(now);
-        if (begins - now) * rate / 1_000_000_000 > LANE_BYTES {
-            coverage.fault(Fault::FullQueue);
+        if (begins - now) * rate / 1_000_000_000 > MAX_LANE_BYTES {
+            coverage.count_fault(Fault::FullQueue);
             return None;
         }
         if begins > now {
-            coverage.fault(Fault::NarrowLink);
+            coverage.count_fault(Fault::NarrowLink);
         }
         *busy = begins + bytes * 1_000_000_000 / rate;
         Some(Duration::from_nanos(*busy - now))
@@ -135,7 +135,7 @@ impl Network {
     }
 
     /// Returns the delays after which a message that is sent now arrives: none, one, or two.
-    pub fn route(
+    pub fn draw_delivery_delays(
         &self,
         link: Link,
         swarm: &Swarm,
@@ -151,21 +151,21 @@ impl Network {
             return [Some(near), None];
         }
         if random.chance(drop) {
-            coverage.fault(Fault::Drop);
+            coverage.count_fault(Fault::Drop);
             return [None, None];
         }
         let mut delays = [Some(near), None];
         if random.chance(duplicate) {
-            coverage.fault(Fault::Duplicate);
+            coverage.count_fault(Fault::Duplicate);
             delays[1] = Some(random.between(Duration::from_micros(50), swarm.late));
         }
         if random.chance(delay) {
             // Long enough to be overtaken by later messages.
-            coverage.fault(Fault::Delay);
-            coverage.fault(Fault::Reorder);
+            coverage.count_fault(Fault::Delay);
+            coverage.count_fault(Fault::Reorder);
             let late = random.between(swarm.near, swarm.late);
             if late > swarm.timeout {
-                coverage.fault(Fault::Stale);
+                coverage.count_fault(Fault::Stale);
             }
             delays[0] = Some(near + late);
         }

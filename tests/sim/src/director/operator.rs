@@ -1,7 +1,7 @@
 //! The simulated operator: adds, promotes, removes and replaces members, one step at a time, and transfers
 //! leadership.
 
-use super::{Director, Event};
+use super::{Event, FaultScheduler};
 use crate::action::{Action, Change, Command};
 use crate::faults::Fault;
 use crate::violation::Violation;
@@ -34,7 +34,7 @@ impl Operator {
     }
 
     /// A number for another operation.
-    pub(crate) fn next_operation(&mut self) -> u64 {
+    pub(crate) fn next_operation_id(&mut self) -> u64 {
         self.operations += 1;
         self.operations
     }
@@ -45,18 +45,18 @@ impl Operator {
     }
 }
 
-impl Director {
+impl FaultScheduler {
     pub(crate) fn operate_and_reschedule(&mut self) -> Result<(), Violation> {
         let Some(interval) = self.swarm.operator.filter(|_| !self.settling) else { return Ok(()) };
         self.destroy_retired()?;
-        self.operate()?;
+        self.step_operator()?;
         let pause = self.random.between(interval / 8, interval * 2);
         self.schedule(pause, Event::Operate);
         Ok(())
     }
 
     /// Makes one random step that is possible now.
-    fn operate(&mut self) -> Result<(), Violation> {
+    fn step_operator(&mut self) -> Result<(), Violation> {
         let Some(leader) = self.serving_leader() else { return Ok(()) };
         if let Some(last) = self.operator.last.clone().filter(|_| self.random.chance(100)) {
             // It did not receive the response.
@@ -68,11 +68,11 @@ impl Director {
         let learner = configuration.members.iter().find(|(_, m)| !m.voter).map(|(id, _)| *id);
         let voters: Vec<MemberId> = configuration.voters().collect();
         let joiner = self.operator.joiner.filter(|j| !configuration.members.contains_key(j));
-        let lost = voters.iter().copied().find(|v| self.is_lost(*v));
+        let lost = voters.iter().copied().find(|v| self.needs_replacement(*v));
         let (change, subject) = match (learner, joiner) {
-            (Some(member), _) if self.is_lost(member) => (Change::Remove, member),
+            (Some(member), _) if self.needs_replacement(member) => (Change::Remove, member),
             (Some(member), _) => (Change::Promote, member),
-            (None, Some(member)) if self.is_lost(member) => {
+            (None, Some(member)) if self.needs_replacement(member) => {
                 self.operator.joiner = None;
                 return Ok(());
             }
@@ -82,13 +82,13 @@ impl Director {
             (None, None)
                 if voters.len() < MAX_VOTERS && (voters.len() <= MIN_VOTERS || self.random.chance(450)) =>
             {
-                return self.start_joiner();
+                return self.start_joining_member();
             }
             (None, None) => match lost {
                 Some(member) => (Change::Remove, member),
                 None if self.random.chance(250) => return self.transfer(leader, &voters),
                 None => match self.random.pick(&voters) {
-                    Some(&member) if voters.len() > MIN_VOTERS && self.may_remove(member, &voters) => {
+                    Some(&member) if voters.len() > MIN_VOTERS && self.can_remove_safely(member, &voters) => {
                         (Change::Remove, member)
                     }
                     _ => return Ok(()),
@@ -110,7 +110,7 @@ impl Director {
             Change::Promote => Fault::Promote,
             Change::Remove => Fault::Remove,
         });
-        let operation = self.operator.next_operation();
+        let operation = self.operator.next_operation_id();
         let stale = self.random.chance(60) && version > 1;
         let version = if stale { version - 1 } else { version };
         if stale {
@@ -125,28 +125,28 @@ impl Director {
         self.operator.last = Some(command.clone());
         let competes = self.random.chance(80);
         if self.swarm.duels > 0 && change == Change::AddLearner && !stale && self.random.chance(500) {
-            self.contest(leader, command);
+            self.begin_contested_change(leader, command);
             return Ok(());
         }
         self.admin(leader, command)?;
         if competes {
-            self.compete(version)?;
+            self.submit_competing_change(version)?;
         }
         Ok(())
     }
 
     /// Acts as a second operator, which makes another change with the same base, at any running member.
-    fn compete(&mut self, version: u64) -> Result<(), Violation> {
+    fn submit_competing_change(&mut self, version: u64) -> Result<(), Violation> {
         let running = self.world.running();
         let Some(&at) = self.random.pick(&running) else { return Ok(()) };
         let Some(voters) = self.world.configurations().pop() else { return Ok(()) };
         let Some(&subject) = self.random.pick(&voters) else { return Ok(()) };
-        if voters.len() <= MIN_VOTERS || !self.may_remove(subject, &voters) {
+        if voters.len() <= MIN_VOTERS || !self.can_remove_safely(subject, &voters) {
             return Ok(());
         }
         self.world.count_fault(Fault::CompetingChange);
         self.operator.removals.insert(subject);
-        let operation = self.operator.next_operation();
+        let operation = self.operator.next_operation_id();
         let (change, subject) = (Change::Remove, subject.0);
         self.admin(at, Command::Change { version, operation, change, subject, name: None })
     }
@@ -162,13 +162,13 @@ impl Director {
     }
 
     /// Whether the remaining voters would have a live quorum. A careful operator removes no member otherwise.
-    fn may_remove(&self, member: MemberId, voters: &[MemberId]) -> bool {
+    fn can_remove_safely(&self, member: MemberId, voters: &[MemberId]) -> bool {
         let healthy = |v: &&MemberId| self.world.is_running(**v) && !self.is_impaired(**v);
         let live = voters.iter().filter(|v| **v != member).filter(healthy).count();
         live > (voters.len() - 1) / 2
     }
 
-    fn start_joiner(&mut self) -> Result<(), Violation> {
+    fn start_joining_member(&mut self) -> Result<(), Violation> {
         let id = self.create_member()?;
         self.operator.joiner = Some(id);
         self.start(id)?;
@@ -190,7 +190,7 @@ impl Director {
     }
 
     /// Transfers leadership to a certain member, or to the most suitable one.
-    pub(crate) fn transfer_somewhere(&mut self) -> Result<(), Violation> {
+    pub(crate) fn transfer_to_any_member(&mut self) -> Result<(), Violation> {
         let Some(leader) = self.serving_leader() else { return Ok(()) };
         let voters = self.world.configurations().pop().unwrap_or_default();
         if self.random.chance(300) {
@@ -205,10 +205,10 @@ impl Director {
     fn destroy_retired(&mut self) -> Result<(), Violation> {
         let Some(leader) = self.serving_leader() else { return Ok(()) };
         let Some(member) = self.world.members.get(&leader) else { return Ok(()) };
-        let local = member.clock.local(self.world.now);
+        let local = member.clock.local_time(self.world.now);
         let Some(status) = member.node.as_ref().map(|n| n.status(local)) else { return Ok(()) };
         if status.lease {
-            self.world.coverage.rule(crate::coverage::Rule::LeaseHeld);
+            self.world.coverage.count_rule(crate::coverage::Rule::LeaseHeld);
         }
         for removed in status.removed {
             let gone = self.world.members.get(&removed.member).is_none_or(|m| m.destroyed);

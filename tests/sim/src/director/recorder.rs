@@ -33,7 +33,7 @@ impl Recorder {
 
     /// Records that a message was sent, with the number of copies that will arrive or be lost. Returns its
     /// number.
-    pub(super) fn sent(&mut self, at: u64, incoming: &Incoming, copies: usize) -> u64 {
+    pub(super) fn record_sent(&mut self, at: u64, incoming: &Incoming, copies: usize) -> u64 {
         self.last += 1;
         let key = (incoming.from.0, incoming.to.0, MessageKind::of(&incoming.message));
         let flights = self.flights.entry(key).or_default();
@@ -48,7 +48,13 @@ impl Recorder {
     }
 
     /// Records that a copy arrived or was lost.
-    pub(super) fn ended(&mut self, at: u64, incoming: &Incoming, number: u64, arrived: bool) {
+    pub(super) fn record_arrived_or_lost(
+        &mut self,
+        at: u64,
+        incoming: &Incoming,
+        number: u64,
+        arrived: bool,
+    ) {
         let (from, to, kind) = (incoming.from.0, incoming.to.0, MessageKind::of(&incoming.message));
         let Some(flights) = self.flights.get_mut(&(from, to, kind)) else { return };
         let Some(nth) = flights.iter().position(|flight| flight.number == number) else { return };

@@ -10,7 +10,7 @@
 
 use super::event::SpaceEvent;
 use super::swarm::{InjectedFault, SpaceOptions, Swarm};
-use super::{Director, Event};
+use super::{Event, FaultScheduler};
 use crate::action::{Action, SpaceAction};
 use crate::coverage::Rule;
 use crate::disk_faults::DiskFault;
@@ -22,17 +22,17 @@ use synod_paxos::status::MemberState;
 use synod_paxos::{MemberId, SystemState};
 
 /// One seed in this many has small volumes, unless its entries are padded.
-pub const SMALL_VOLUMES: u64 = 7;
+pub const SMALL_VOLUMES_ONE_IN: u64 = 7;
 /// Simulated time within which each property must hold.
 const DEADLINE: Duration = Duration::from_secs(60);
 /// The name of the consumer that is never advanced.
-const FORGOTTEN: &str = "forgotten";
+const STALLED_CONSUMER: &str = "forgotten";
 
 impl Swarm {
     /// Gives the runs of some seeds small volumes.
     #[must_use]
     pub fn with_random_volumes(mut self, seed: u64) -> Swarm {
-        if self.padding > 0 || !seed.is_multiple_of(SMALL_VOLUMES) {
+        if self.padding > 0 || !seed.is_multiple_of(SMALL_VOLUMES_ONE_IN) {
             return self;
         }
         let mut random = Random::new(!seed);
@@ -55,10 +55,10 @@ impl Swarm {
     }
 }
 
-impl Director {
-    fn space_action(&mut self, member: MemberId, action: SpaceAction) -> Result<(), Violation> {
+impl FaultScheduler {
+    fn apply_space_action(&mut self, member: MemberId, action: SpaceAction) -> Result<(), Violation> {
         self.record(|| Action::Space { member: member.0, action: action.clone() });
-        self.world.space(member, &action)?;
+        self.world.apply_space_action(member, &action)?;
         self.schedule_effects();
         Ok(())
     }
@@ -67,7 +67,7 @@ impl Director {
     fn request(&mut self, action: impl FnOnce(u64) -> SpaceAction) -> Result<(), Violation> {
         let Some(leader) = self.serving_leader().filter(|id| !self.is_paused(*id)) else { return Ok(()) };
         let request = self.new_request();
-        self.space_action(leader, action(request.0))
+        self.apply_space_action(leader, action(request.0))
     }
 
     fn is_paused(&self, id: MemberId) -> bool {
@@ -78,21 +78,26 @@ impl Director {
         self.world.node(self.serving_leader()?)?.system()
     }
 
-    pub(super) fn space_event(&mut self, event: &SpaceEvent) -> Result<(), Violation> {
+    pub(super) fn handle_space_event(&mut self, event: &SpaceEvent) -> Result<(), Violation> {
         let Some(options) = self.swarm.space else { return Ok(()) };
         if let SpaceEvent::Free(member) = event {
-            return if self.settling { Ok(()) } else { self.space_action(*member, SpaceAction::Fill(0)) };
+            return if self.settling {
+                Ok(())
+            } else {
+                self.apply_space_action(*member, SpaceAction::Fill(0))
+            };
         }
         self.schedule(self.swarm.heartbeat, Event::Space(SpaceEvent::Measure));
         for id in self.world.running() {
             if !self.is_paused(id) {
-                self.space_action(id, SpaceAction::Measure)?;
+                self.apply_space_action(id, SpaceAction::Measure)?;
             }
         }
-        let is_missing =
-            self.leader_state().is_some_and(|system| !system.consumers.positions.contains_key(FORGOTTEN));
+        let is_missing = self
+            .leader_state()
+            .is_some_and(|system| !system.consumers.positions.contains_key(STALLED_CONSUMER));
         if options.forgotten_consumer && is_missing && !self.settling {
-            self.request(|request| SpaceAction::AddConsumer { request, name: FORGOTTEN.into() })?;
+            self.request(|request| SpaceAction::AddConsumer { request, name: STALLED_CONSUMER.into() })?;
         }
         Ok(())
     }
@@ -101,15 +106,15 @@ impl Director {
     pub(super) fn fill_volume(&mut self, victim: MemberId, options: SpaceOptions) -> Result<(), Violation> {
         let left = self.random.below(self.world.volumes.reserve() * 5 / 4);
         let bytes = options.size.saturating_sub(self.world.log_bytes(victim) + left);
-        self.world.coverage.fault(DiskFault::Full);
+        self.world.coverage.count_fault(DiskFault::Full);
         if !self.random.chance(options.lasting_files) {
             let lasting = self.random.between(self.swarm.timeout, self.swarm.lasting * 4);
             self.schedule(lasting, Event::Space(SpaceEvent::Free(victim)));
         }
-        self.space_action(victim, SpaceAction::Fill(bytes))
+        self.apply_space_action(victim, SpaceAction::Fill(bytes))
     }
 
-    /// Checks the properties of this module after [`Director::heal`], then makes all volumes large.
+    /// Checks the properties of this module after [`FaultScheduler::heal`], then makes all volumes large.
     ///
     /// # Errors
     /// Returns the first violation.
@@ -117,28 +122,29 @@ impl Director {
         let Some(options) = self.swarm.space else { return Ok(()) };
         self.require_progress("all up")?;
         self.require_progress_without_a_voter()?;
-        self.remove_causes()?;
-        self.pass(self.swarm.timeout * 3)?;
-        self.require("every member applies a trim", |director| {
+        self.release_retained_space()?;
+        self.run_for(self.swarm.timeout * 3)?;
+        self.require_eventually("every member applies a trim", |director| {
             let Some(trim) = director.leader_state().map(|system| system.trimming.base.slot) else {
                 return Ok(false);
             };
-            Ok(director.all_members(|id| director.world.members[&id].disk.state().trim_through >= trim))
+            Ok(director
+                .holds_for_all_members(|id| director.world.members[&id].disk.state().trim_through >= trim))
         })?;
-        self.on_all_volumes(&SpaceAction::Fill(0))?;
-        self.require("space is freed once the cause is removed", |director| {
-            Ok(director.all_members(|id| director.world.trimmable_bytes(id) <= options.size / 2))
+        self.apply_to_all_volumes(&SpaceAction::Fill(0))?;
+        self.require_eventually("space is freed once the cause is removed", |director| {
+            Ok(director.holds_for_all_members(|id| director.world.trimmable_bytes(id) <= options.size / 2))
         })?;
-        self.on_all_volumes(&SpaceAction::Grow)
+        self.apply_to_all_volumes(&SpaceAction::Grow)
     }
 
-    fn on_all_volumes(&mut self, action: &SpaceAction) -> Result<(), Violation> {
+    fn apply_to_all_volumes(&mut self, action: &SpaceAction) -> Result<(), Violation> {
         let members: Vec<MemberId> = self.world.members.keys().copied().collect();
-        members.into_iter().try_for_each(|id| self.space_action(id, action.clone()))
+        members.into_iter().try_for_each(|id| self.apply_space_action(id, action.clone()))
     }
 
     /// Whether there is a leader, and `holds` for every active member of its configuration.
-    fn all_members(&self, holds: impl Fn(MemberId) -> bool) -> bool {
+    fn holds_for_all_members(&self, holds: impl Fn(MemberId) -> bool) -> bool {
         let is_active =
             |id: &MemberId| self.world.node(*id).is_some_and(|n| *n.member_state() == MemberState::Active);
         self.leader_state().is_some_and(|system| {
@@ -147,10 +153,10 @@ impl Director {
     }
 
     /// Lets time pass until `attempt` returns true.
-    fn require(
+    fn require_eventually(
         &mut self,
         property: &'static str,
-        mut attempt: impl FnMut(&mut Director) -> Result<bool, Violation>,
+        mut attempt: impl FnMut(&mut FaultScheduler) -> Result<bool, Violation>,
     ) -> Result<(), Violation> {
         let until = self.world.now + nanos(DEADLINE);
         while !attempt(self)? {
@@ -167,7 +173,7 @@ impl Director {
             if self.world.now + nanos(DEADLINE / 2) > until {
                 self.grow_blocked_members()?;
             }
-            self.pass(self.swarm.timeout / 4)?;
+            self.run_for(self.swarm.timeout / 4)?;
         }
         Ok(())
     }
@@ -179,7 +185,7 @@ impl Director {
             let is_starting =
                 self.world.node(id).is_some_and(|n| *n.member_state() == MemberState::Recovering);
             if is_starting && self.world.volumes.level(id) == SpaceLevel::Spent {
-                self.space_action(id, SpaceAction::Grow)?;
+                self.apply_space_action(id, SpaceAction::Grow)?;
             }
         }
         Ok(())
@@ -187,7 +193,7 @@ impl Director {
 
     /// Requires that a request which adds no entry is chosen: a new consumer `name`.
     fn require_progress(&mut self, name: &str) -> Result<(), Violation> {
-        self.require("a quorum can repair its log, whichever disks are full", |director| {
+        self.require_eventually("a quorum can repair its log, whichever disks are full", |director| {
             if director.leader_state().is_some_and(|system| system.consumers.positions.contains_key(name)) {
                 return Ok(true);
             }
@@ -199,17 +205,19 @@ impl Director {
 
     /// The same while a random voter is down or its disk hangs, if the others are a quorum. Clients continue for a while.
     fn require_progress_without_a_voter(&mut self) -> Result<(), Violation> {
-        self.pass(self.swarm.timeout * 2)?;
+        self.run_for(self.swarm.timeout * 2)?;
         let voters = self.world.configurations().pop().unwrap_or_default();
-        let all_active = voters.iter().copied().filter(|id| !self.is_lost(*id)).all(|id| {
+        let all_active = voters.iter().copied().filter(|id| !self.needs_replacement(*id)).all(|id| {
             self.world.node(id).is_some_and(|node| *node.member_state() != MemberState::Recovering)
         });
         let victim = self.random.pick(&voters).copied();
-        let Some(victim) = victim.filter(|id| all_active && self.can_spare(*id)) else { return Ok(()) };
-        self.world.coverage.rule(Rule::RepairWithoutAVoter);
+        let Some(victim) = victim.filter(|id| all_active && self.has_quorum_without(*id)) else {
+            return Ok(());
+        };
+        self.world.coverage.count_rule(Rule::RepairWithoutAVoter);
         if self.random.chance(300) {
             self.note(victim, || "disk: hangs".into());
-            self.condition(victim).stalled_until = u64::MAX;
+            self.machine_faults_mut(victim).stalled_until = u64::MAX;
         } else {
             self.crash(victim, false)?;
         }
@@ -219,21 +227,21 @@ impl Director {
             self.settling = true;
             turn?;
             self.schedule_effects();
-            self.pass(self.swarm.heartbeat)?;
+            self.run_for(self.swarm.heartbeat)?;
         }
         self.require_progress("one down")?;
-        self.condition(victim).stalled_until = 0;
+        self.machine_faults_mut(victim).stalled_until = 0;
         self.crash(victim, false)?;
         self.schedule_effects();
         self.schedule(self.swarm.timeout, Event::Restart(victim));
-        self.pass(self.swarm.timeout * 2)
+        self.run_for(self.swarm.timeout * 2)
     }
 
     /// Does what the runbook says: removes all consumers, and lowers the retention.
-    fn remove_causes(&mut self) -> Result<(), Violation> {
+    fn release_retained_space(&mut self) -> Result<(), Violation> {
         // A client's last request may still register its consumer or change the retention.
-        self.pass(self.swarm.client_timeouts.1)?;
-        self.require("a quorum can repair its log, whichever disks are full", |director| {
+        self.run_for(self.swarm.client_timeouts.1)?;
+        self.require_eventually("a quorum can repair its log, whichever disks are full", |director| {
             let Some(system) = director.leader_state() else { return Ok(false) };
             let names: Vec<String> = system.consumers.positions.keys().cloned().collect();
             let is_low = system.settings.retention.entries == Some(1);

@@ -252,7 +252,7 @@ impl Swarm {
     }
 
     /// Returns parameters without faults, for scenarios that cause their own.
-    pub fn calm(bootstrap_members: usize, clients: usize) -> Swarm {
+    pub fn without_faults(bootstrap_members: usize, clients: usize) -> Swarm {
         Swarm {
             mode: Mode::Bounded,
             bootstrap_members,

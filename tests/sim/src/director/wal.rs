@@ -1,27 +1,27 @@
 //! Damage to the end of a member's WAL.
 
 use super::swarm::InjectedFault;
-use super::{Director, Event};
+use super::{Event, FaultScheduler};
 use crate::action::Action;
 use crate::violation::Violation;
 use crate::wal::WalDamage;
 use std::time::Duration;
 use synod_paxos::MemberId;
 
-impl Director {
+impl FaultScheduler {
     /// Ends a process, and destroys the last record that it has made durable.
     pub(super) fn damage_wal(&mut self, victim: MemberId) -> Result<(), Violation> {
         // The record may also hold the counters by which an old copy is about to be fenced.
-        let is_needed = self.world.rolled_back.iter().any(|id| !self.is_lost(*id));
+        let is_needed = self.world.rolled_back.iter().any(|id| !self.needs_replacement(*id));
         if is_needed
             || self.is_impaired(victim)
-            || !self.can_spare(victim)
+            || !self.has_quorum_without(victim)
             || !self.others_are_healthy(victim)
         {
             return Ok(());
         }
         if self.random.chance(500) {
-            return self.thin_quorum(victim, InjectedFault::DamageWal);
+            return self.crash_with_minimal_quorum(victim, InjectedFault::DamageWal);
         }
         self.crash(victim, false)?;
         if let Some(&damage) = self.random.pick(&WalDamage::LOSSES) {
@@ -32,9 +32,13 @@ impl Director {
         self.maybe_stop_leader()
     }
 
-    /// Stops as many followers as the log can spare, and strikes `victim` a little later, when its latest votes
-    /// have no other holders than a bare quorum.
-    fn thin_quorum(&mut self, victim: MemberId, trouble: InjectedFault) -> Result<(), Violation> {
+    /// Stops as many followers as the quorum allows, and injects a fault at `victim` a little later, when its
+    /// latest votes have no other holders than a bare quorum.
+    fn crash_with_minimal_quorum(
+        &mut self,
+        victim: MemberId,
+        trouble: InjectedFault,
+    ) -> Result<(), Violation> {
         let (leader, voters) = (self.serving_leader(), self.world.configurations().pop().unwrap_or_default());
         let delay = self.random.between(self.swarm.heartbeat / 10, self.swarm.timeout);
         let followers = voters.iter().filter(|voter| **voter != victim && Some(**voter) != leader);
@@ -47,7 +51,7 @@ impl Director {
     }
 
     /// Whether a power cut may leave every member undecided: all of them must be able to return.
-    pub(super) fn may_tear_everywhere(&self) -> bool {
+    pub(super) fn can_tear_all_wals(&self) -> bool {
         let running = || self.world.members.values().filter(|m| m.node.is_some());
         let systems = running().filter_map(|m| m.node.as_ref()?.system());
         let Some(system) = systems.max_by_key(|system| system.applied) else { return false };

@@ -1,7 +1,7 @@
 //! The choices of the simulated applications: what they ask, where, and when.
 
 use super::swarm::InjectedFault;
-use super::{Director, Event};
+use super::{Event, FaultScheduler};
 use crate::action::{Action, Identity, Operation, RequestedSettings};
 use crate::coverage::Rule;
 use crate::faults::Fault;
@@ -9,7 +9,7 @@ use crate::violation::Violation;
 use std::time::Duration;
 use synod_paxos::{MemberId, Settings, limits};
 
-impl Director {
+impl FaultScheduler {
     pub(crate) fn schedule_client(&mut self, client: usize) {
         let pause = match client < self.swarm.clients {
             true => self.random.between(Duration::from_micros(200), self.swarm.think),
@@ -33,7 +33,7 @@ impl Director {
             || self.world.node(at).is_some_and(|node| node.disk_full().is_some());
         if full && matches!(operation, Operation::Append { .. }) {
             // The call was rejected before it reached the core, so it had no effect.
-            self.world.coverage.rule(Rule::AppendDiskFull);
+            self.world.coverage.count_rule(Rule::AppendDiskFull);
             self.schedule_client(client);
             return Ok(());
         }
@@ -55,7 +55,7 @@ impl Director {
         // At the end of a run, only a member that is active can respond.
         let serves = |home: &MemberId| {
             let votes = || self.world.configurations().iter().any(|voters| voters.contains(home));
-            !self.settling || votes() && !self.is_lost(*home)
+            !self.settling || votes() && !self.needs_replacement(*home)
         };
         let home = self.homes[client].filter(|home| self.world.is_running(*home)).filter(serves);
         if let Some(home) = home.filter(|_| !self.random.chance(10)) {
@@ -75,7 +75,7 @@ impl Director {
         if client >= self.swarm.clients || self.random.chance(self.swarm.reads) {
             return self.new_read();
         }
-        let seen = self.world.seen(client);
+        let seen = self.world.last_seen_index(client);
         if self.swarm.retention.is_some() && self.random.chance(60) {
             return Operation::SetConsumer { index: seen };
         }
@@ -88,9 +88,9 @@ impl Director {
             return change;
         }
         let identity = match self.identities[client] {
-            Identities::None => None,
-            Identities::Keys => Some(Identity::Key { minted: seen }),
-            Identities::Session => match self.world.clients[client].session {
+            DeduplicationMode::None => None,
+            DeduplicationMode::Keys => Some(Identity::Key { minted: seen }),
+            DeduplicationMode::Session => match self.world.clients[client].session {
                 // Sometimes a client does not close its session and opens another.
                 Some((session, last)) if !self.random.chance(30) => {
                     Some(Identity::Session { session, sequence: last + 1 })
@@ -166,12 +166,12 @@ impl Director {
     }
 
     /// Decides for each client how the log deduplicates its retries.
-    pub(crate) fn draw_identities(&mut self) {
+    pub(crate) fn draw_deduplication_modes(&mut self) {
         for client in 0..self.swarm.clients {
             let one = match (self.random.chance(self.swarm.identities), self.random.chance(500)) {
-                (false, _) => Identities::None,
-                (true, true) => Identities::Keys,
-                (true, false) => Identities::Session,
+                (false, _) => DeduplicationMode::None,
+                (true, true) => DeduplicationMode::Keys,
+                (true, false) => DeduplicationMode::Session,
             };
             self.identities[client] = one;
         }
@@ -180,7 +180,7 @@ impl Director {
 
 /// How the log deduplicates retries of a client's appends.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(crate) enum Identities {
+pub(crate) enum DeduplicationMode {
     /// Not at all.
     #[default]
     None,

@@ -25,7 +25,7 @@ impl Chosen {
     /// # Errors
     /// Returns a violation if another value was chosen in the slot under a lower ballot, or if the row marks
     /// a wrong value as chosen.
-    pub fn voted(&mut self, member: MemberId, row: &Row) -> Result<(), Violation> {
+    pub fn record_vote(&mut self, member: MemberId, row: &Row) -> Result<(), Violation> {
         if row.chosen {
             return self.check_row(member, row);
         }
@@ -46,7 +46,7 @@ impl Chosen {
 
     /// Whether a quorum of the slot's configuration has voted for `row`, in a slot that no member had applied
     /// before this step.
-    pub fn is_winner(&self, node: &Node, row: &Row) -> bool {
+    pub fn has_quorum_of_votes(&self, node: &Node, row: &Row) -> bool {
         let voters = self.votes.get(&row.slot).and_then(|v| v.get(&(row.ballot, xxh3_64(&row.value))));
         let configuration = node.system().map(|system| system.configurations.at(row.slot));
         voters.zip(configuration).is_some_and(|(voters, configuration)| configuration.has_quorum(voters))

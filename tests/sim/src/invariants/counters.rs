@@ -41,7 +41,7 @@ fn raise(table: &mut Table, other: impl IntoIterator<Item = (MemberId, WriteCoun
 
 impl Counters {
     /// Records a message that a member sends.
-    pub fn sent(&mut self, from: MemberId, node: &Node, message: &Message) {
+    pub fn on_sent(&mut self, from: MemberId, node: &Node, message: &Message) {
         let (Message::Heartbeat(Heartbeat { ballot, sequence, .. }), Some(system)) = (message, node.system())
         else {
             return;
@@ -55,7 +55,7 @@ impl Counters {
     }
 
     /// Records a message that an active member receives and does not drop.
-    pub fn delivered(&mut self, Incoming { from, to, counters, message, .. }: &Incoming) {
+    pub fn on_delivered(&mut self, Incoming { from, to, counters, message, .. }: &Incoming) {
         match message {
             Message::Accepted(_) | Message::HeartbeatReply(_) => {
                 raise(&mut self.members.entry(*to).or_default().heard, [(*from, counters.written)]);
@@ -71,31 +71,31 @@ impl Counters {
     }
 
     /// Records that a member has issued a write.
-    pub fn writes(&mut self, member: MemberId) {
+    pub fn on_write(&mut self, member: MemberId) {
         let stages = self.members.entry(member).or_default();
         raise(&mut stages.writing, std::mem::take(&mut stages.received));
     }
 
     /// Records that every write of a member is durable.
-    pub fn synced(&mut self, member: MemberId) {
+    pub fn on_synced(&mut self, member: MemberId) {
         let stages = self.members.entry(member).or_default();
         raise(&mut stages.durable, std::mem::take(&mut stages.writing));
     }
 
     /// Forgets what a member had in memory.
-    pub fn died(&mut self, member: MemberId) {
+    pub fn on_crash(&mut self, member: MemberId) {
         let stages = self.members.entry(member).or_default();
         *stages = Stages { durable: std::mem::take(&mut stages.durable), ..Stages::default() };
     }
 
     /// Records that a member's disk has lost acknowledged data.
-    pub fn forgot(&mut self, member: MemberId) {
+    pub fn on_data_loss(&mut self, member: MemberId) {
         self.members.remove(&member);
         self.forgetful.insert(member);
     }
 
     /// The write counter of `of` that must be on the disk of `member`.
-    pub fn must_remember(&self, member: MemberId, of: MemberId) -> WriteCounter {
+    pub fn required_write_counter(&self, member: MemberId, of: MemberId) -> WriteCounter {
         self.members.get(&member).and_then(|stages| stages.durable.get(&of).copied()).unwrap_or_default()
     }
 

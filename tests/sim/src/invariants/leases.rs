@@ -13,7 +13,7 @@ use synod_paxos::{Ballot, MemberId};
 pub fn check(members: &BTreeMap<MemberId, Member>, now: u64, ballot: Ballot) -> Result<(), Violation> {
     for member in members.values().filter(|m| m.id != ballot.member) {
         let Some(node) = &member.node else { continue };
-        let status = node.status(member.clock.local(now));
+        let status = node.status(member.clock.local_time(now));
         if status.lease && status.leader.is_some_and(|under| under < ballot) {
             let evidence = format!("{:?} holds one under {:?}, {ballot:?} leads", member.id, status.leader);
             return violation("a lease ends before another member leads", evidence);

@@ -6,11 +6,11 @@ use synod_paxos::limits::Bounds;
 use synod_paxos::{MemberId, Node};
 
 /// Maximum size of a call without its entries, in bytes.
-const OVERHEAD: usize = 256;
+const REQUEST_OVERHEAD_BYTES: usize = 256;
 
 /// Maximum size of a slot's batch, if each of `clients` has one call with three entries in progress.
-fn batch(clients: usize, padding: usize) -> usize {
-    clients * (3 * (padding + 32) + OVERHEAD)
+fn max_batch_bytes(clients: usize, padding: usize) -> usize {
+    clients * (3 * (padding + 32) + REQUEST_OVERHEAD_BYTES)
 }
 
 /// Checks a member after its step. `largest` is the size of the largest value so far: calls that clients gave up
@@ -24,7 +24,7 @@ pub fn check(
     bounds: &Bounds,
     (clients, padding, largest): (usize, usize, usize),
 ) -> Result<(), Violation> {
-    let batch = batch(clients, padding).max(largest);
+    let batch = max_batch_bytes(clients, padding).max(largest);
     // The bound includes Accepts up to their limit, a part that was requested before them, a leader's own
     // proposals, and those of earlier leaders that it recovers.
     let accepted = bounds.accept_backlog + bounds.chunk + batch;

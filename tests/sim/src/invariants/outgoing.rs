@@ -38,7 +38,7 @@ pub fn check(
             };
             let less = |slot: &Slot| match disk.rows().get(slot) {
                 Some(row) => lower(row),
-                None => !disk.damaged().contains(slot),
+                None => !disk.damaged_slots().contains(slot),
             };
             let missing = slots.iter().find(|slot| **slot > trimmed && less(slot));
             match missing {
@@ -68,7 +68,7 @@ pub fn check_blocked(member: &Member, message: &Message) -> Result<(), Violation
     if !promises || member.damaged_at_start.is_empty() {
         return Ok(());
     }
-    match member.damaged_at_start.intersection(disk.damaged()).next() {
+    match member.damaged_at_start.intersection(disk.damaged_slots()).next() {
         Some(slot) => {
             violation("a lost row prevents promises", format!("{id:?} lost {slot:?} and sends {message:?}"))
         }

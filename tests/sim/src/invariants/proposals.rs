@@ -28,7 +28,7 @@ impl Proposals {
     ///
     /// # Errors
     /// Returns a violation if it proposes a second value, or uses another member's ballot.
-    pub fn sent(&mut self, member: MemberId, message: &Message) -> Result<(), Violation> {
+    pub fn on_sent(&mut self, member: MemberId, message: &Message) -> Result<(), Violation> {
         let (ballot, through) = match message {
             Message::Accept(Accept { ballot, slot, value, chosen_through, .. }) => {
                 let hash = xxh3_64(value);
@@ -49,7 +49,7 @@ impl Proposals {
     }
 
     /// Records a message that is delivered to `to`. The caller omits messages that the receiver may drop.
-    pub fn delivered(&mut self, from: MemberId, to: MemberId, message: &Message) {
+    pub fn on_delivered(&mut self, from: MemberId, to: MemberId, message: &Message) {
         match message {
             Message::Accepted(Accepted { ballot, slots }) => {
                 for slot in slots {
@@ -64,7 +64,7 @@ impl Proposals {
     }
 
     /// Records a row that became durable at `member`.
-    pub fn voted(&mut self, member: MemberId, row: &Row) {
+    pub fn record_vote(&mut self, member: MemberId, row: &Row) {
         if row.ballot.member == member {
             self.votes.entry((row.slot, row.ballot)).or_default().insert(member);
         }

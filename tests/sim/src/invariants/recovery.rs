@@ -47,7 +47,7 @@ fn report(row: &Row) -> Report {
 impl Recovery {
     /// Records a chunk of a promise that is delivered to its candidate. The caller omits chunks that the
     /// candidate may drop.
-    pub fn delivered(&mut self, from: MemberId, message: &Message) {
+    pub fn on_delivered(&mut self, from: MemberId, message: &Message) {
         let Message::Promise(Promise { ballot, view, chunk, last, rows, .. }) = message else { return };
         let candidacy = self.candidacies.entry(*ballot).or_default();
         if candidacy.whole.contains(&from) {
@@ -77,7 +77,7 @@ impl Recovery {
     ///
     /// # Errors
     /// Returns a violation if recovery omits the value that it must propose again.
-    pub fn proposed(&mut self, member: MemberId, disk: &SimDisk, row: &Row) -> Result<(), Violation> {
+    pub fn check_proposal(&mut self, member: MemberId, disk: &SimDisk, row: &Row) -> Result<(), Violation> {
         let Row { slot, ballot, value, .. } = row;
         if row.chosen || ballot.member != member {
             return Ok(());
@@ -92,7 +92,8 @@ impl Recovery {
             return Ok(());
         }
         // A candidate still has in memory what is damaged on its disk; otherwise it could not campaign.
-        let own = disk.rows().get(slot).filter(|row| row.ballot < *ballot && !disk.damaged().contains(slot));
+        let own =
+            disk.rows().get(slot).filter(|row| row.ballot < *ballot && !disk.damaged_slots().contains(slot));
         let best = own.map(report).max(candidacy.best.get(slot).copied());
         candidacy.started = value.len() < 32
             && matches!(Value::decode(value.clone()), Ok(Value::LeaderStart { ballot: b }) if b == *ballot);

@@ -24,7 +24,7 @@ impl RequestIds {
     ///
     /// # Errors
     /// Returns a violation if it reuses a request id of an earlier incarnation.
-    pub fn sent(
+    pub fn on_sent(
         &mut self,
         member: MemberId,
         incarnation: Incarnation,

@@ -27,7 +27,7 @@ impl Retirement {
         };
         let Some(without) = history.all().iter().find(gone) else {
             // Either the removal is older than the history, or it never happened.
-            return match history.removed_in(member) {
+            return match history.removal_slot(member) {
                 Some(_) => Ok(()),
                 None => violation("only removed members retire", format!("{member:?} was never removed")),
             };

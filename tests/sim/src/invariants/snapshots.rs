@@ -14,7 +14,7 @@ impl Snapshots {
     ///
     /// # Errors
     /// Returns a violation if it is a snapshot that differs from an earlier one of the same slot.
-    pub fn written(&mut self, member: MemberId, write: &Write) -> Result<(), Violation> {
+    pub fn check_write(&mut self, member: MemberId, write: &Write) -> Result<(), Violation> {
         let (Write::Snapshot { slot, state } | Write::Install { slot, state }) = write else { return Ok(()) };
         let hash = xxh3_128(state);
         let (held, first) = *self.0.entry(*slot).or_insert((hash, member));
@@ -31,7 +31,7 @@ impl Snapshots {
     ///
     /// # Errors
     /// Returns a violation if the state differs from the snapshot.
-    pub fn installed(&self, member: MemberId, slot: Slot, node: &Node) -> Result<(), Violation> {
+    pub fn check_installed(&self, member: MemberId, slot: Slot, node: &Node) -> Result<(), Violation> {
         let Some(system) = node.system().filter(|system| system.applied == slot) else { return Ok(()) };
         match self.0.get(&slot) {
             Some((held, from)) if *held != xxh3_128(&system.encode()) => violation(

@@ -28,7 +28,7 @@ pub struct LeaderStickiness {
 
 impl LeaderStickiness {
     /// Records a message that is delivered to `to`.
-    pub fn delivered(&mut self, to: MemberId, message: &Message) {
+    pub fn on_delivered(&mut self, to: MemberId, message: &Message) {
         self.beat = None;
         if let Message::Heartbeat(Heartbeat { ballot, has_quorum, .. })
         | Message::Accept(Accept { ballot, has_quorum, .. }) = message
@@ -50,7 +50,7 @@ impl LeaderStickiness {
     }
 
     /// Forgets what a member had heard, because its process ended.
-    pub fn died(&mut self, member: MemberId) {
+    pub fn on_crash(&mut self, member: MemberId) {
         self.heard.remove(&member);
         self.speakers.remove(&member);
     }
@@ -59,7 +59,7 @@ impl LeaderStickiness {
     ///
     /// # Errors
     /// Returns a violation if it would promise to another candidate while it hears a leader.
-    pub fn sent(
+    pub fn on_sent(
         &mut self,
         from: MemberId,
         (now, timeout): (Instant, Duration),

@@ -32,12 +32,12 @@ impl Trims {
     }
 
     /// Records the start of a process, which has no connections yet.
-    pub fn started(&mut self, member: MemberId) {
+    pub fn on_start(&mut self, member: MemberId) {
         self.connected.retain(|(at, _)| *at != member);
     }
 
     /// Records a response that is delivered to a leader.
-    pub fn delivered(&mut self, from: MemberId, message: &Message) {
+    pub fn on_delivered(&mut self, from: MemberId, message: &Message) {
         if let Message::HeartbeatReply(HeartbeatReply { ballot, chosen_through, snapshot_through, .. }) =
             message
         {
@@ -53,7 +53,7 @@ impl Trims {
     ///
     /// # Errors
     /// Returns a violation if too few members have the snapshot, or if the trim should have waited.
-    pub fn proposed(
+    pub fn check_proposal(
         &mut self,
         leader: MemberId,
         members: &BTreeMap<MemberId, Member>,

@@ -13,7 +13,7 @@ use synod_paxos::value::Entry;
 use synod_paxos::{Index, Input, MemberId, Rejection, RequestId};
 
 /// Whether the response decides the outcome of an append with an identity.
-fn is_settled(outcome: &Outcome) -> bool {
+fn is_definite_outcome(outcome: &Outcome) -> bool {
     match outcome {
         Outcome::Rejected(rejection) => {
             matches!(
@@ -54,7 +54,7 @@ impl World {
             Some(earlier) if earlier.operation == *operation => earlier,
             earlier => {
                 state.unresolved = earlier;
-                let (floor, begun) = (self.oracle.floor(), self.now);
+                let (floor, begun) = (self.oracle.highest_reported_index(), self.now);
                 let entries = entries(client, operation, self.padding);
                 let operation = operation.clone();
                 PendingRequest { at, request, operation, entries, begun, floor, tries: 0 }
@@ -63,7 +63,7 @@ impl World {
         (open.at, open.request) = (at, request);
         open.tries += 1;
         if open.entries.iter().any(Entry::has_fields) {
-            self.coverage.rule(Rule::HeadersSent);
+            self.coverage.count_rule(Rule::HeadersSent);
         }
         let input = open.input(client);
         self.trace.step(self.now, 5, client as u64, request.0);
@@ -89,7 +89,7 @@ impl World {
             return Ok(false);
         };
         let at = open.at;
-        self.coverage.fault(Fault::ClientTimeout);
+        self.coverage.count_fault(Fault::ClientTimeout);
         self.input(at, Input::Cancel(request))?;
         // A member that does not even answer a cancellation can no longer answer at all.
         if self.clients[client].open.as_ref().is_some_and(|open| open.request == request) {
@@ -118,13 +118,13 @@ impl World {
         self.trace.line(self.now, || format!("client {client} {:?} gets {outcome:?}", open.request));
         self.count_response(outcome, &open);
         self.effects.push(Effect::Responded(client));
-        if open.has_identity() && !is_settled(outcome) {
+        if open.has_identity() && !is_definite_outcome(outcome) {
             // Whatever the result of this attempt, an earlier one may have been appended.
             self.clients[client].unresolved = Some(open);
             return Ok(());
         }
         if open.tries > 1 && matches!(outcome, Outcome::Appended(..)) {
-            self.coverage.rule(Rule::RetryAnswered);
+            self.coverage.count_rule(Rule::RetryAnswered);
         }
         self.record_response(client, &open, outcome);
         self.oracle.record_response(&open, outcome, self.now)?;
@@ -168,21 +168,21 @@ impl World {
     }
 
     /// Whether the operation requests a higher format level than the initial one.
-    fn raises(&self, operation: &Operation) -> bool {
+    fn raises_format_level(&self, operation: &Operation) -> bool {
         let began = self.genesis.settings.format_level;
         matches!(operation, Operation::ChangeSettings { wanted, .. } if wanted.format_level > began)
     }
 
     fn count_response(&mut self, outcome: &Outcome, open: &PendingRequest) {
         let read = matches!(open.operation, Operation::Read | Operation::ReadStale { .. });
-        self.coverage.rule(match outcome {
+        self.coverage.count_rule(match outcome {
             Outcome::Appended(..) => Rule::AppendAcknowledged,
             Outcome::Read(_) if open.operation == Operation::Read => Rule::ReadAnswered,
             Outcome::Read(_) => Rule::StaleReadAnswered,
             Outcome::Session(_) => Rule::SessionOpened,
             Outcome::Consumer(_) => Rule::ConsumerSet,
             Outcome::Checkpoint => Rule::CheckpointSaved,
-            Outcome::Settings(_) if self.raises(&open.operation) => Rule::LevelRaised,
+            Outcome::Settings(_) if self.raises_format_level(&open.operation) => Rule::LevelRaised,
             Outcome::Settings(_) => Rule::SettingsChanged,
             Outcome::Rejected(Rejection::NotEveryMember { .. }) => Rule::LevelHeldBack,
             Outcome::Rejected(Rejection::Settings(_)) => Rule::SettingsMoved,

@@ -15,7 +15,7 @@ impl World {
     ///
     /// # Errors
     /// Returns the first violation.
-    pub fn synced(&mut self, id: MemberId) -> Result<bool, Violation> {
+    pub fn complete_sync(&mut self, id: MemberId) -> Result<bool, Violation> {
         let Some(member) = self.members.get_mut(&id).filter(|m| m.node.is_some()) else { return Ok(false) };
         let batches = std::mem::take(&mut member.disk.syncing);
         let completed = match member.disk.commit_all(batches) {
@@ -27,14 +27,14 @@ impl World {
         };
         let disk = &member.disk;
         // A row that is written again is intact, even if it is damaged later.
-        member.damaged_at_start.retain(|slot| disk.damaged().contains(slot));
+        member.damaged_at_start.retain(|slot| disk.damaged_slots().contains(slot));
         self.retirement.record_prefix(id, member.disk.state().chosen_through);
         for row in std::mem::take(&mut member.disk.fresh) {
-            self.chosen.voted(id, &row)?;
-            self.proposals.voted(id, &row);
+            self.chosen.record_vote(id, &row)?;
+            self.proposals.record_vote(id, &row);
         }
         if member.disk.pending.is_empty() {
-            self.counters.synced(id);
+            self.counters.on_synced(id);
         }
         self.promises.check(id, member.disk.state().promised)?;
         self.input(id, Input::Persisted(completed))?;
@@ -58,13 +58,18 @@ impl World {
     }
 
     /// Applies a fault to a disk. Returns whether it was possible.
-    pub fn disk(&mut self, id: MemberId, fault: DiskFault, change: impl FnOnce(&mut Member) -> bool) -> bool {
+    pub fn apply_disk_fault(
+        &mut self,
+        id: MemberId,
+        fault: DiskFault,
+        change: impl FnOnce(&mut Member) -> bool,
+    ) -> bool {
         let Some(member) = self.members.get_mut(&id).filter(|m| !m.destroyed) else { return false };
         let done = change(member);
         if done {
             self.trace.step(self.now, 8, id.0, fault as u64);
             self.trace.line(self.now, || format!("{id:?} disk: {}", fault.name()));
-            self.coverage.fault(fault);
+            self.coverage.count_fault(fault);
         }
         done
     }
@@ -77,7 +82,7 @@ impl World {
         let cluster = self.genesis.cluster;
         let Some(member) = self.members.get_mut(&id).filter(|m| m.node.is_some()) else { return Ok(false) };
         if let Some(found) = member.disk.scrub() {
-            return self.scrubbed(id, found);
+            return self.handle_scrub_result(id, found);
         }
         let (disk, row) = (&member.disk, member.disk.rows().get(&slot));
         let found = match row {
@@ -92,7 +97,11 @@ impl World {
         Ok(found)
     }
 
-    fn scrubbed(&mut self, id: MemberId, found: Result<ScrubFindings, DiskError>) -> Result<bool, Violation> {
+    fn handle_scrub_result(
+        &mut self,
+        id: MemberId,
+        found: Result<ScrubFindings, DiskError>,
+    ) -> Result<bool, Violation> {
         let (rows, snapshots) = match found {
             Ok(found) => found,
             Err(DiskError::Wrong(violation)) => return Err(violation),
@@ -113,12 +122,12 @@ impl World {
     }
 
     /// Handles a member that cannot start on its files, as if they were lost.
-    pub(super) fn unusable(&mut self, id: MemberId, why: DiskError) -> Result<(), Violation> {
+    pub(super) fn handle_unusable_disk(&mut self, id: MemberId, why: DiskError) -> Result<(), Violation> {
         let Some(member) = self.members.get_mut(&id) else { return Ok(()) };
         match why {
             DiskError::Damaged(why) if member.disk.has_bit_rot() || member.disk.wal_damaged => {
                 self.trace.line(self.now, || format!("{id:?} cannot start: {why}"));
-                self.coverage.rule(Rule::DiskUnusable);
+                self.coverage.count_rule(Rule::DiskUnusable);
                 member.destroyed = true;
                 Ok(())
             }
@@ -130,10 +139,11 @@ impl World {
     /// Replaces the volume of a stopped member by an older copy.
     pub fn restore(&mut self, id: MemberId) -> bool {
         let stopped = !self.is_running(id);
-        let done = self.disk(id, DiskFault::RestoredCopy, |member| stopped && member.disk.restore());
+        let done =
+            self.apply_disk_fault(id, DiskFault::RestoredCopy, |member| stopped && member.disk.restore());
         if done {
             self.promises.forget(id);
-            self.counters.forgot(id);
+            self.counters.on_data_loss(id);
             self.rolled_back.insert(id);
         }
         done
@@ -142,10 +152,11 @@ impl World {
     /// Damages the end of a stopped member's WAL.
     pub fn damage_wal(&mut self, id: MemberId, damage: WalDamage, chance: u64) -> bool {
         let stopped = !self.is_running(id);
-        let done = self.disk(id, DiskFault::DamagedWal, |m| stopped && m.disk.damage_wal(damage, chance));
+        let done = self
+            .apply_disk_fault(id, DiskFault::DamagedWal, |m| stopped && m.disk.damage_wal(damage, chance));
         if done && damage != WalDamage::TornSector {
             self.promises.forget(id);
-            self.counters.forgot(id);
+            self.counters.on_data_loss(id);
         }
         done
     }
@@ -154,7 +165,7 @@ impl World {
     pub fn start_copy(&mut self, id: MemberId, seed: u64) -> bool {
         let Some(member) = self.members.get(&id).filter(|m| !m.destroyed) else { return false };
         let Ok(mut copy) = Node::new(member.disk.boot_copy(), Instant(0), seed) else { return false };
-        self.coverage.fault(Fault::Cloned);
+        self.coverage.count_fault(Fault::Cloned);
         self.trace.step(self.now, 21, id.0, seed);
         self.trace.line(self.now, || format!("a copy of {id:?} starts"));
         for peer in self.running() {
@@ -176,7 +187,7 @@ impl World {
         let done = member.disk.diverge();
         if done {
             self.diverged.insert(id);
-            self.coverage.fault(Fault::SilentDivergence);
+            self.coverage.count_fault(Fault::SilentDivergence);
             self.trace.step(self.now, 11, id.0, 0);
             self.trace.line(self.now, || format!("{id:?} diverges from now on"));
         }

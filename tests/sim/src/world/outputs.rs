@@ -17,12 +17,12 @@ use synod_paxos::{
 
 impl World {
     /// Processes a member's outputs, then checks the invariants.
-    pub(crate) fn pump(&mut self, id: MemberId) -> Result<(), Violation> {
+    pub(crate) fn drain_outputs(&mut self, id: MemberId) -> Result<(), Violation> {
         let mut applied = false;
         loop {
             let Some(member) = self.members.get_mut(&id) else { return Ok(()) };
-            let local = member.clock.local(self.now);
-            let wall = member.clock.wall(self.now);
+            let local = member.clock.local_time(self.now);
+            let wall = member.clock.wall_time(self.now);
             let output = member.node.as_mut().and_then(|node| {
                 node.set_wall_clock(wall);
                 node.poll_output(local)
@@ -37,7 +37,7 @@ impl World {
 
     fn check(&mut self, id: MemberId, applied: bool) -> Result<(), Violation> {
         let Some(member) = self.members.get(&id) else { return Ok(()) };
-        let (local, removed_at_start) = (member.clock.local(self.now), member.removed_at_start);
+        let (local, removed_at_start) = (member.clock.local_time(self.now), member.removed_at_start);
         let Some(node) = &member.node else { return Ok(()) };
         node.check_invariants();
         memory::check(id, node, &self.bounds, (self.clients.len(), self.padding, self.largest_value))?;
@@ -48,7 +48,7 @@ impl World {
             epochs::check(node)?;
             if let Some(system) = node.system() {
                 self.chosen.check(node, system.applied)?;
-                self.oracle.dense(system.applied)?;
+                self.oracle.check_dense(system.applied)?;
             }
             self.oracle.check_acknowledged()?;
             let rests = node.next_deadline().is_none() && !removed_at_start;
@@ -63,7 +63,7 @@ impl World {
         let now = self.now;
         let Some(member) = self.members.get_mut(&id) else { return };
         let Some(deadline) = member.node.as_ref().and_then(Node::next_deadline) else { return };
-        let at = member.clock.global(deadline).max(now);
+        let at = member.clock.simulated_time_at(deadline).max(now);
         if member.tick_at.is_none_or(|scheduled| at < scheduled) {
             member.tick_at = Some(at);
             self.effects.push(Effect::Tick(id, at));
@@ -96,7 +96,7 @@ impl World {
             Output::ReadSnapshot { slot } => {
                 if let Some(member) = self.members.get_mut(&id) {
                     let state = member.disk.snapshot(slot)?;
-                    let local = member.clock.local(self.now);
+                    let local = member.clock.local_time(self.now);
                     if let Some(node) = member.node.as_mut() {
                         node.handle(local, synod_paxos::Input::SnapshotRead { slot, state });
                     }
@@ -140,19 +140,19 @@ impl World {
     fn handle_persist(&mut self, id: MemberId, batch: WriteBatch) -> Result<(), Violation> {
         let diverged = self.diverged.contains(&id);
         for write in batch.writes().iter().filter(|_| !diverged) {
-            self.snapshots.written(id, write)?;
+            self.snapshots.check_write(id, write)?;
             if let Write::Row(row) = write {
-                self.trims.proposed(id, &self.members, &self.rolled_back, row)?;
+                self.trims.check_proposal(id, &self.members, &self.rolled_back, row)?;
             }
         }
         if !batch.writes().is_empty() {
-            self.counters.writes(id);
+            self.counters.on_write(id);
         }
         if let Some(member) = self.members.get_mut(&id) {
             for write in batch.writes() {
                 if let Write::Row(row) = write {
                     self.largest_value = self.largest_value.max(row.value.len());
-                    self.recovery.proposed(id, &member.disk, row)?;
+                    self.recovery.check_proposal(id, &member.disk, row)?;
                 }
             }
             member.disk.pending.push_back(batch);
@@ -163,10 +163,10 @@ impl World {
 
     fn handle_installed(&mut self, id: MemberId, slot: Slot, index: Index) -> Result<(), Violation> {
         self.trace.line(self.now, || format!("{id:?} installs a snapshot at {slot:?}, {index:?}"));
-        self.coverage.rule(Rule::Installed);
+        self.coverage.count_rule(Rule::Installed);
         if let Some(member) = self.members.get_mut(&id) {
             if let Some(node) = &member.node {
-                self.snapshots.installed(id, slot, node)?;
+                self.snapshots.check_installed(id, slot, node)?;
                 votes::check_retained(id, self.genesis.cluster, &member.disk, node)?;
             }
             // A subscriber that was behind is told that the log now begins later.
@@ -177,7 +177,7 @@ impl World {
 
     fn handle_trimmed(&mut self, id: MemberId, slot: Slot, index: Index) -> Result<(), Violation> {
         self.trace.line(self.now, || format!("{id:?} trims to {slot:?}, {index:?}"));
-        self.coverage.rule(Rule::Trimmed);
+        self.coverage.count_rule(Rule::Trimmed);
         let newest = self.node(id).and_then(|n| n.system()?.checkpoints.as_slice().last().copied());
         if self.check_trim_source(id, slot)? && newest.is_some_and(|saved| saved.index < index) {
             let evidence = format!("trimmed to {index:?}, saved is {newest:?}");
@@ -199,34 +199,36 @@ impl World {
         outgoing::check_blocked(member, message)?;
         self.chosen.check_reported(id, message)?;
         if !self.rolled_back.contains(&id) {
-            self.names.sent(id, member.disk.state().incarnation, message)?;
+            self.names.on_sent(id, member.disk.state().incarnation, message)?;
         }
         self.complete_promises.check(id, &member.disk, message)?;
-        self.proposals.sent(id, message)?;
+        self.proposals.on_sent(id, message)?;
         if let Some(node) = &member.node {
-            self.counters.sent(id, node, message);
+            self.counters.on_sent(id, node, message);
         }
         if let Some(system) = member.node.as_ref().and_then(Node::system) {
             let timeout = system.settings.election.timeout;
-            self.stickiness.sent(id, (member.clock.local(self.now), timeout), message)?;
+            self.stickiness.on_sent(id, (member.clock.local_time(self.now), timeout), message)?;
         }
         match message {
             Message::Promise(Promise { chunk, rows, .. }) => {
                 if *chunk > 0 {
-                    self.coverage.rule(Rule::PromiseInChunks);
+                    self.coverage.count_rule(Rule::PromiseInChunks);
                 }
                 if rows.iter().any(|row| !row.chosen) {
-                    self.coverage.rule(Rule::PromiseWithRows);
+                    self.coverage.count_rule(Rule::PromiseWithRows);
                 }
             }
             Message::SnapshotRequest(SnapshotRequest { offset, .. }) if *offset > 0 => {
                 let resumes = member.fetched_at_start == Some(*offset);
-                self.coverage.rule(if resumes { Rule::FetchResumed } else { Rule::FetchedInParts });
+                self.coverage.count_rule(if resumes { Rule::FetchResumed } else { Rule::FetchedInParts });
             }
             Message::Learned(Learned { rows, .. }) if !rows.is_empty() => {
-                self.coverage.rule(Rule::ChosenSent)
+                self.coverage.count_rule(Rule::ChosenSent)
             }
-            Message::Welcome(Welcome { full_genesis: Some(_), .. }) => self.coverage.rule(Rule::GenesisSent),
+            Message::Welcome(Welcome { full_genesis: Some(_), .. }) => {
+                self.coverage.count_rule(Rule::GenesisSent)
+            }
             _ => {}
         }
         Ok(())
@@ -238,24 +240,24 @@ impl World {
         if let Some(member) = self.members.get_mut(&id) {
             let level = member.node.as_ref().and_then(|node| node.system());
             let level = level.map_or(0, |system| system.settings.format_level);
-            member.disk.applied(applied, level);
+            member.disk.record_applied(applied, level);
             let behind = member.streamed;
             stream::check(member, applied)?;
             if member.boot > 2 && behind.0 > 0 && behind < member.streamed && !member.was_active {
-                self.coverage.rule(Rule::StreamResumed);
+                self.coverage.count_rule(Rule::StreamResumed);
             }
             let state = member.node.as_ref().filter(|_| !member.was_active);
             if state.is_some_and(|node| *node.member_state() == MemberState::Active) {
                 member.was_active = true;
                 if member.boot > 2 {
-                    self.coverage.rule(Rule::RecoveredMember);
+                    self.coverage.count_rule(Rule::RecoveredMember);
                 }
             }
         }
         if !applied.entries.is_empty() {
             self.volumes.note_entries(applied.slot);
         }
-        self.oracle.applied(id, applied)?;
+        self.oracle.check_applied(id, applied)?;
         if self.chosen.value(applied.slot).is_none() {
             self.count_value(id, applied)?;
         }
@@ -267,31 +269,33 @@ impl World {
         let Some(node) = self.node(id) else { return Ok(()) };
         // The member's own disk may not have the row yet, or may have lost it.
         let mut rows = self.members.values().filter_map(|m| m.disk.rows().get(&applied.slot));
-        let row = rows.find(|row| row.slot == applied.slot && self.chosen.is_winner(node, row));
+        let row = rows.find(|row| row.slot == applied.slot && self.chosen.has_quorum_of_votes(node, row));
         let Some(value) = row.and_then(|row| Value::decode(row.value.clone()).ok()) else { return Ok(()) };
         let ballot = row.map(|row| row.ballot);
         match value {
-            Value::NoOp => self.coverage.rule(Rule::NoOpChosen),
+            Value::NoOp => self.coverage.count_rule(Rule::NoOpChosen),
             Value::LeaderStart { .. }
             | Value::SnapshotPoint
             | Value::Trim { .. }
             | Value::Recovered { .. } => {}
             Value::Batch { ballot: taken, .. } => {
                 if ballot.is_some_and(|under| taken < under) {
-                    self.coverage.rule(Rule::ValueAdopted);
+                    self.coverage.count_rule(Rule::ValueAdopted);
                 }
                 if let (Some(system), Some(under)) = (self.node(id).and_then(Node::system), ballot) {
                     epochs::check_batch(system, applied, taken, under)?;
                 }
                 let void = applied.entries.is_empty() && self.is_void(id, applied.slot, taken);
-                self.coverage.rule(if void { Rule::VoidBatchChosen } else { Rule::BatchChosen });
+                self.coverage.count_rule(if void { Rule::VoidBatchChosen } else { Rule::BatchChosen });
             }
             Value::Configuration(entry) => {
                 let made = self.node(id).and_then(|n| n.system()).is_some_and(|s| {
-                    s.configurations.created_by(&entry.operation).is_some_and(|c| c.slot == applied.slot)
+                    s.configurations
+                        .find_by_operation(&entry.operation)
+                        .is_some_and(|c| c.slot == applied.slot)
                 });
                 let rule = if made { Rule::ConfigurationChosen } else { Rule::ConfigurationVoid };
-                self.coverage.rule(rule);
+                self.coverage.count_rule(rule);
             }
         }
         Ok(())
@@ -358,7 +362,7 @@ impl World {
                 let removed = configuration.removed.as_ref().map(|(member, _)| *member);
                 let leads = self.node(id).is_some_and(|n| n.role() == synod_paxos::status::Role::Leader);
                 if removed == Some(id) && leads {
-                    self.coverage.rule(Rule::LeaderRemoved);
+                    self.coverage.count_rule(Rule::LeaderRemoved);
                 }
                 return;
             }
@@ -368,7 +372,7 @@ impl World {
             Notice::Decided { .. } => Rule::Decided,
             Notice::Damaged { from: None, .. } => {
                 if self.members.get(&id).is_some_and(|m| m.tick_at.is_none()) {
-                    self.coverage.rule(Rule::DamageBars);
+                    self.coverage.count_rule(Rule::DamageBars);
                 }
                 Rule::DamageMet
             }
@@ -382,11 +386,11 @@ impl World {
             | Notice::Withheld { .. }
             | Notice::Installed { .. } => return,
         };
-        self.coverage.rule(rule);
+        self.coverage.count_rule(rule);
     }
 
     /// Counts a fault that only the driver of the world can detect.
     pub fn count_fault(&mut self, fault: Fault) {
-        self.coverage.fault(fault);
+        self.coverage.count_fault(fault);
     }
 }

@@ -12,9 +12,9 @@ use synod_paxos::value::{ConsumerOperation, Operation};
 use synod_paxos::{Index, Input, MemberId, RequestId, Slot};
 
 /// Space of a row beside its value, in bytes.
-const ROW_BYTES: u64 = 64;
+const ROW_OVERHEAD_BYTES: u64 = 64;
 /// The reserve is one part in this many of a volume.
-const RESERVE_PARTS: u64 = 8;
+const RESERVE_DIVISOR: u64 = 8;
 
 #[derive(Debug, Default)]
 struct Disk {
@@ -47,7 +47,7 @@ impl Volumes {
 
     /// Free bytes below which appends are rejected.
     pub(crate) fn reserve(&self) -> u64 {
-        self.size.unwrap_or(0) / RESERVE_PARTS
+        self.size.unwrap_or(0) / RESERVE_DIVISOR
     }
 
     pub(crate) fn level(&self, id: MemberId) -> SpaceLevel {
@@ -55,7 +55,7 @@ impl Volumes {
     }
 
     /// Records a delivered message, whose envelope says whether the sender's disk is full.
-    pub(crate) fn delivered(&mut self, from: MemberId, to: MemberId) {
+    pub(crate) fn on_delivered(&mut self, from: MemberId, to: MemberId) {
         if self.size.is_some() {
             let full = self.level(from) >= SpaceLevel::Full;
             let peers = &mut self.disks.entry(to).or_default().full_peers;
@@ -76,7 +76,7 @@ impl World {
     /// Bytes of a member's rows up to `through`.
     fn row_bytes(&self, id: MemberId, through: Slot) -> u64 {
         let rows = self.members.get(&id).into_iter().flat_map(|m| m.disk.rows().range(..=through));
-        rows.map(|(_, row)| row.value.len() as u64 + ROW_BYTES).sum()
+        rows.map(|(_, row)| row.value.len() as u64 + ROW_OVERHEAD_BYTES).sum()
     }
 
     /// Bytes of a member's log.
@@ -93,11 +93,11 @@ impl World {
     ///
     /// # Errors
     /// Returns the first violation.
-    pub fn space(&mut self, id: MemberId, action: &SpaceAction) -> Result<bool, Violation> {
+    pub fn apply_space_action(&mut self, id: MemberId, action: &SpaceAction) -> Result<bool, Violation> {
         let system = self.node(id).and_then(|node| node.system());
         let (index, settings) = (system.map_or(Index(0), |s| s.last_index), system.map(|s| s.settings));
         let (request, operation) = match action.clone() {
-            SpaceAction::Measure => return self.measure(id),
+            SpaceAction::Measure => return self.report_free_space(id),
             SpaceAction::Fill(bytes) => {
                 self.trace.line(self.now, || format!("{id:?} disk: another program takes {bytes} bytes"));
                 self.volumes.disks.entry(id).or_default().foreign = bytes;
@@ -126,7 +126,7 @@ impl World {
     }
 
     /// Tells a core its level of free space and its peers' reports, if they have changed.
-    fn measure(&mut self, id: MemberId) -> Result<bool, Violation> {
+    fn report_free_space(&mut self, id: MemberId) -> Result<bool, Violation> {
         let boot = self.members.get(&id).filter(|m| m.node.is_some()).map(|m| m.boot);
         let (Some(size), Some(boot)) = (self.volumes.size, boot) else { return Ok(false) };
         let (used, reserve) = (self.log_bytes(id), self.volumes.reserve());
@@ -166,7 +166,7 @@ impl World {
         if slot > self.volumes.trimmed {
             return violation("a member trims only what the log has trimmed", format!("{id:?} to {slot:?}"));
         }
-        self.coverage.rule(Rule::TrimFromPeer);
+        self.coverage.count_rule(Rule::TrimFromPeer);
         Ok(false)
     }
 }

@@ -73,7 +73,8 @@ fn run_all(template: &Template, cells: &[Cell]) -> Vec<Option<Outcome>> {
         let run = |number: usize| {
             let (cell, began) = (&cells[number], Instant::now());
             let outcome = catch_unwind(AssertUnwindSafe(|| block_on(cell.run(template))));
-            let outcome = outcome.map_err(|panic| synod_sim::violation::assertion(&*panic).evidence);
+            let outcome =
+                outcome.map_err(|panic| synod_sim::violation::from_failed_assertion(&*panic).evidence);
             println!("{}/{} {} ({:.1?}): {outcome:?}", number + 1, cells.len(), name(cell), began.elapsed());
             (number, outcome.ok())
         };
