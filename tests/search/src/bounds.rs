@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use synod_paxos::MemberId;
 
-/// The bounds of a search: who may do what, and how often.
+/// The bounds of a search: which events are allowed, and how often.
 #[derive(Clone, Debug)]
 pub struct Bounds {
     /// How often each member's election timeout may pass.

@@ -103,7 +103,7 @@ impl Cache {
     }
 
     /// Interns a message: the first one represents all that are equal.
-    pub(crate) fn mail(&self, mut incoming: Incoming) -> Mail {
+    pub(crate) fn intern_message(&self, mut incoming: Incoming) -> Mail {
         let print = Mail::normalize(&mut incoming);
         self.with(|tables| {
             let next = u32::try_from(tables.mail.len() + 1).expect("memory runs out before the numbers do");
@@ -116,16 +116,16 @@ impl Cache {
         self.with(|tables| tables.outcomes.get(&key).cloned())
     }
 
-    pub(crate) fn note_outcome(&self, key: (u32, u32), outcome: Arc<Outcome>) {
+    pub(crate) fn store_outcome(&self, key: (u32, u32), outcome: Arc<Outcome>) {
         self.with(|tables| tables.outcomes.insert(key, outcome));
     }
 
-    /// The same, after all writes of the member are durable.
-    pub(crate) fn settled(&self, key: (u32, u32)) -> Option<Arc<Outcome>> {
+    /// Returns the cached effect of an event after all writes of the member are durable.
+    pub(crate) fn settled_outcome(&self, key: (u32, u32)) -> Option<Arc<Outcome>> {
         self.with(|tables| tables.settled.get(&key).cloned())
     }
 
-    pub(crate) fn note_settled(&self, key: (u32, u32), outcome: Arc<Outcome>) {
+    pub(crate) fn store_settled_outcome(&self, key: (u32, u32), outcome: Arc<Outcome>) {
         self.with(|tables| tables.settled.insert(key, outcome));
     }
 
@@ -133,7 +133,7 @@ impl Cache {
         self.with(|tables| tables.verdicts.get(&key).copied())
     }
 
-    pub(crate) fn note_verdict(&self, key: (u32, u32, u32), verdict: Verdict, bounded: u128) {
+    pub(crate) fn store_verdict(&self, key: (u32, u32, u32), verdict: Verdict, bounded: u128) {
         self.with(|tables| {
             tables.verdicts.insert(key, verdict);
             tables.checked.insert(bounded);
@@ -142,7 +142,7 @@ impl Cache {
 
     /// Number of different verdicts within the bound, and the sum of their fingerprints: two searches that
     /// checked the same have the same sum.
-    pub(crate) fn checked(&self) -> (usize, u128) {
+    pub(crate) fn checked_summary(&self) -> (usize, u128) {
         self.with(|tables| {
             (tables.checked.len(), tables.checked.iter().fold(0, |sum: u128, n| sum.wrapping_add(*n)))
         })

@@ -5,7 +5,7 @@ use xxhash_rust::xxh3::Xxh3;
 
 /// Fields of the core that only count or time events; no rule of agreement reads them (see the crate's
 /// documentation). All fields that are not listed here, or below for a [`Depth`], distinguish states.
-const MASKED: &[&str] = &[
+const MASKED_FIELDS: &[&str] = &[
     "random",
     "nonce",
     "last_pre_vote",
@@ -34,7 +34,7 @@ const MASKED: &[&str] = &[
 
 /// Traces of past events that only rules outside the search read. The incarnation of a member, and what peers
 /// remember of it, must not be listed: a start that waits for every voter may depend on a write of one.
-const TRACES: &[&str] = &[
+const TRACE_FIELDS: &[&str] = &[
     // A timer.
     "waiting_since",
     // They determine when the system state is written: after a million bytes, not after fifty.
@@ -52,10 +52,10 @@ const TRACES: &[&str] = &[
 
 /// Fields that a promise changes if it arrives after its candidate stopped adopting values: who has promised,
 /// and how far others are. `promised` is masked where it is a map.
-const LATE: &[&str] = &["reported_chosen", "known"];
+const LATE_PROMISE_FIELDS: &[&str] = &["reported_chosen", "known"];
 
 /// Fields that only candidates, leaders and clients use; see [`Depth::Quiet`].
-const QUIET: &[&str] = &[
+const PROPOSER_FIELDS: &[&str] = &[
     "election",
     "appends",
     "catch_up",
@@ -90,15 +90,16 @@ pub enum Depth {
 }
 
 impl Depth {
-    fn masks(self, name: &str, value: &str) -> bool {
-        let traces = MASKED.contains(&name);
-        let full = || traces || TRACES.contains(&name);
-        let late = || full() || LATE.contains(&name) || name == "promised" && value.starts_with('{');
+    fn is_masked(self, name: &str, value: &str) -> bool {
+        let traces = MASKED_FIELDS.contains(&name);
+        let full = || traces || TRACE_FIELDS.contains(&name);
+        let late =
+            || full() || LATE_PROMISE_FIELDS.contains(&name) || name == "promised" && value.starts_with('{');
         match self {
             Depth::Traces => traces,
             Depth::Full => full(),
             Depth::Late => late(),
-            Depth::Quiet => late() || QUIET.contains(&name),
+            Depth::Quiet => late() || PROPOSER_FIELDS.contains(&name),
         }
     }
 }
@@ -112,18 +113,18 @@ pub struct Fingerprint {
 
 impl Default for Fingerprint {
     fn default() -> Fingerprint {
-        Fingerprint::to(Depth::Full)
+        Fingerprint::with_depth(Depth::Full)
     }
 }
 
 impl Fingerprint {
     /// Returns an empty fingerprint of this depth.
-    pub fn to(depth: Depth) -> Fingerprint {
+    pub fn with_depth(depth: Depth) -> Fingerprint {
         Fingerprint { hash: Xxh3::new(), text: String::new(), depth }
     }
 
     /// Adds the `Debug` text of `value`, without masked fields.
-    pub fn masked(&mut self, value: &dyn fmt::Debug) {
+    pub fn add_masked(&mut self, value: &dyn fmt::Debug) {
         self.text.clear();
         // Writing into a string cannot fail.
         let _ = write!(self.text, "{value:?}");
@@ -132,7 +133,7 @@ impl Fingerprint {
         while let Some(colon) = rest.find(": ") {
             let name_at = rest[..colon].rfind([' ', '{', '(', '[']).map_or(0, |at| at + 1);
             self.hash.update(&rest.as_bytes()[..colon]);
-            let masked = self.depth.masks(&rest[name_at..colon], &rest[colon + 2..]);
+            let masked = self.depth.is_masked(&rest[name_at..colon], &rest[colon + 2..]);
             rest = &rest[colon + 2..];
             if masked {
                 rest = &rest[value_length(rest)..];
@@ -187,9 +188,13 @@ mod tests {
         last: Option<u64>,
     }
 
-    fn print(kept: u64, written: u64, random: u64, last: Option<u64>) -> u128 {
+    fn fingerprint_of(kept: u64, written: u64, random: u64, last: Option<u64>) -> u128 {
         let mut print = Fingerprint::default();
-        print.masked(&Outer { random: (random, [random; 2]), inner: vec![Inner { kept, written }], last });
+        print.add_masked(&Outer {
+            random: (random, [random; 2]),
+            inner: vec![Inner { kept, written }],
+            last,
+        });
         print.finish()
     }
 
@@ -205,7 +210,7 @@ mod tests {
                 Err(_) => sources += &std::fs::read_to_string(path).unwrap().replace("pub(crate) ", ""),
             }
         }
-        for name in [MASKED, TRACES, LATE, QUIET].concat() {
+        for name in [MASKED_FIELDS, TRACE_FIELDS, LATE_PROMISE_FIELDS, PROPOSER_FIELDS].concat() {
             assert!(
                 sources.contains(&format!("\n    {name}: ")),
                 "no struct of the core has a field `{name}`"
@@ -215,9 +220,9 @@ mod tests {
 
     #[test]
     fn masked_fields_do_not_change_the_fingerprint() {
-        let one = print(1, 2, 3, None);
-        assert_eq!(one, print(1, 7, 8, None));
-        assert_ne!(one, print(2, 2, 3, None));
-        assert_ne!(one, print(1, 2, 3, Some(4)));
+        let one = fingerprint_of(1, 2, 3, None);
+        assert_eq!(one, fingerprint_of(1, 7, 8, None));
+        assert_ne!(one, fingerprint_of(2, 2, 3, None));
+        assert_ne!(one, fingerprint_of(1, 2, 3, Some(4)));
     }
 }

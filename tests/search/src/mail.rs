@@ -49,7 +49,7 @@ impl Mail {
 
     /// Clears the fields of a message that no rule of agreement reads, and returns its fingerprint.
     pub(crate) fn normalize(incoming: &mut Incoming) -> u128 {
-        let mut print = Fingerprint::to(Depth::Traces);
+        let mut print = Fingerprint::with_depth(Depth::Traces);
         // Two views with the same rows make the same promise.
         match &mut incoming.message {
             Message::Promise(Promise { view, rows, .. }) => {
@@ -66,7 +66,7 @@ impl Mail {
             }
             _ => {}
         }
-        print.masked(&(incoming.from, incoming.to, &incoming.message));
+        print.add_masked(&(incoming.from, incoming.to, &incoming.message));
         print.finish()
     }
 

@@ -101,8 +101,8 @@ pub(crate) fn main() -> anyhow::Result<()> {
         reports.push(report);
     }
     if arguments.output == "json" {
-        let all: Vec<_> = reports.iter().map(synod_search::report::Report::json).collect();
+        let all: Vec<_> = reports.iter().map(synod_search::report::Report::to_json).collect();
         println!("{:#}", serde_json::Value::from(all));
     }
-    std::process::exit(i32::from(!reports.iter().all(|report| report.holds())));
+    std::process::exit(i32::from(!reports.iter().all(|report| report.is_success())));
 }

@@ -19,7 +19,7 @@ use synod_paxos::{
 /// The cluster of every search.
 pub const CLUSTER: ClusterId = ClusterId([5; 16]);
 /// Longer than any election timeout.
-const LONG: Duration = Duration::from_secs(3);
+const PAST_ELECTION_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// An event of one member.
 #[derive(Clone, Debug)]
@@ -110,13 +110,13 @@ impl Default for Facts {
 
 impl Facts {
     /// Returns a fingerprint of the votes up to a slot and of the applied log.
-    pub(crate) fn print(&self, through: Slot) -> u128 {
+    pub(crate) fn fingerprint(&self, through: Slot) -> u128 {
         let mut print = Fingerprint::default();
         for ((slot, ballot), value) in self.votes.iter().filter(|((slot, _), _)| *slot <= through) {
-            print.masked(&(slot, ballot));
+            print.add_masked(&(slot, ballot));
             print.bytes(value);
         }
-        print.masked(&(&self.applied, &self.broken));
+        print.add_masked(&(&self.applied, &self.broken));
         print.finish()
     }
 }
@@ -229,7 +229,7 @@ impl Member {
                     self.input(Input::Persisted(completed));
                 }
             }
-            Event::Timeout => self.time_out(),
+            Event::Timeout => self.force_election(),
             Event::Tick(span) => {
                 self.now = self.now.after(*span);
                 self.input(Input::Tick);
@@ -271,12 +271,12 @@ impl Member {
             Ok(node) => self.node = node,
             Err(error) => self.disk.facts.broken = Some(format!("cannot restart: {error}")),
         }
-        self.take();
+        self.drain_outputs();
     }
 
     /// Makes the member campaign: all others agree, and report no chosen slots.
-    fn time_out(&mut self) {
-        self.now = self.now.after(LONG);
+    fn force_election(&mut self) {
+        self.now = self.now.after(PAST_ELECTION_TIMEOUT);
         self.input(Input::Tick);
         let me = self.disk.state.member;
         let pre_vote = |i: &Incoming| match i.message {
@@ -307,10 +307,10 @@ impl Member {
 
     fn input(&mut self, input: Input) {
         self.node.handle(self.now, input);
-        self.take();
+        self.drain_outputs();
     }
 
-    fn take(&mut self) {
+    fn drain_outputs(&mut self) {
         let mut answers = Vec::new();
         while let Some(output) = self.node.poll_output(self.now) {
             match output {
@@ -337,7 +337,7 @@ impl Member {
     }
 
     /// Returns the inputs of the properties.
-    pub fn facts(&self) -> Facts {
+    pub fn property_inputs(&self) -> Facts {
         let status = self.node.status(self.now);
         let proposes = matches!(status.role, Role::Candidate | Role::Leader);
         Facts {
@@ -351,17 +351,17 @@ impl Member {
 
     /// Returns a fingerprint of this member: its core, its disk, its unfinished writes, all its votes, and
     /// the applied log.
-    pub fn print(&self, depth: Depth) -> u128 {
-        let mut print = Fingerprint::to(depth);
-        print.masked(&self.node);
-        print.masked(&self.disk.state);
-        print.masked(&self.incarnations);
+    pub fn fingerprint(&self, depth: Depth) -> u128 {
+        let mut print = Fingerprint::with_depth(depth);
+        print.add_masked(&self.node);
+        print.add_masked(&self.disk.state);
+        print.add_masked(&self.incarnations);
         for row in self.disk.state.rows.values() {
-            print.masked(row);
+            print.add_masked(row);
             print.bytes(&row.value);
         }
         for batch in &self.writes {
-            print.masked(&batch);
+            print.add_masked(&batch);
             for write in batch.writes() {
                 if let Write::Row(row) = write {
                     print.bytes(&row.value);
@@ -369,10 +369,10 @@ impl Member {
             }
         }
         for ((slot, ballot), value) in &self.disk.facts.votes {
-            print.masked(&(slot, ballot));
+            print.add_masked(&(slot, ballot));
             print.bytes(value);
         }
-        print.masked(&self.disk.facts.applied);
+        print.add_masked(&self.disk.facts.applied);
         print.finish()
     }
 }

@@ -54,8 +54,8 @@ impl Case {
     /// Returns the case with these bounds.
     pub fn model(self, bounds: Bounds) -> Model {
         match self {
-            Case::Leaders => Model::leaders(bounds),
-            Case::Growth => Model::growth(bounds),
+            Case::Leaders => Model::competing_leaders(bounds),
+            Case::Growth => Model::growing_cluster(bounds),
         }
     }
 }
@@ -162,12 +162,12 @@ fn watch(case: Case, limits: Limits, began: Instant, checker: &impl Checker<Mode
 
 impl Report {
     /// Whether no property is violated, and everything that should be reached was.
-    pub fn holds(&self) -> bool {
+    pub fn is_success(&self) -> bool {
         self.broken.is_empty() && self.unreached.is_empty()
     }
 
     /// Returns the report as JSON, for scripts.
-    pub fn json(&self) -> serde_json::Value {
+    pub fn to_json(&self) -> serde_json::Value {
         let broken: BTreeMap<_, _> = self.broken.iter().cloned().collect();
         serde_json::json!({
             "case": self.case.name(), "states": self.states, "steps": self.steps, "judged": self.checked.0, "depth": self.depth,

@@ -41,7 +41,7 @@ impl Verdict {
     }
 
     /// Whether no property is violated.
-    pub fn holds(self) -> bool {
+    pub fn is_success(self) -> bool {
         self.agreement && self.chosen_stays && self.applied_is_chosen && self.validity && self.unbroken
     }
 }

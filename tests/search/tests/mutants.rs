@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 
 /// Bugs, with the arguments of the search that finds each within seconds.
-const CAUGHT: &[(&str, &[&str])] = &[
+const DETECTED_MUTANTS: &[(&str, &[&str])] = &[
     ("quorum-minus-one", &["leaders"]),
     ("inference-with-at-least-for-equal", &["leaders"]),
     ("ballot-reused-after-restart", &["leaders"]),
@@ -17,7 +17,7 @@ const CAUGHT: &[(&str, &[&str])] = &[
     ("configuration-governs-from-one-slot-early", &["growth"]),
 ];
 
-fn workspace() -> PathBuf {
+fn workspace_root() -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("../..")
 }
 
@@ -26,11 +26,11 @@ fn build() -> PathBuf {
         // Name the whole workspace, so that dependencies are not rebuilt with other features.
         .args(["build", "--quiet", "--locked", "--workspace", "--bin", "synod-search-mutants"])
         .args(["--features", "synod-search/mutants"])
-        .current_dir(workspace())
+        .current_dir(workspace_root())
         .status()
         .expect("cargo runs: it runs this test");
     assert!(status.success(), "the search with mutants does not build");
-    workspace().join("target/debug/synod-search-mutants")
+    workspace_root().join("target/debug/synod-search-mutants")
 }
 
 /// Property: the search finds each of these bugs (docs: protocol.md, "Mutants"), and the same program
@@ -50,7 +50,7 @@ fn mutants_are_found() {
     };
     let (holds, said) = search(&["growth"]);
     assert!(holds, "the build without a mutant must hold:\n{said}");
-    for (bug, arguments) in CAUGHT {
+    for (bug, arguments) in DETECTED_MUTANTS {
         let (holds, said) = search(&[arguments, &["--plant", bug][..]].concat());
         assert!(!holds && said.contains("BROKEN"), "{bug} is not found:\n{said}");
         let way = said.lines().find(|line| line.contains("BROKEN")).unwrap_or_default();

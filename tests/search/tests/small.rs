@@ -9,7 +9,7 @@ fn check(case: Case, crashes: u8, slow_disks: bool) {
     bounds.slow_disks = slow_disks;
     let report = search(case, bounds, Limits::default());
     println!("{report}");
-    assert!(report.holds(), "{report}");
+    assert!(report.is_success(), "{report}");
     assert!(report.complete, "every state within the bounds is visited");
 }
 
@@ -34,12 +34,12 @@ fn two_members_become_three() {
     check(Case::Growth, 1, false);
 }
 
-fn checked(case: Case, change: impl Fn(&mut Bounds)) -> Report {
+fn checked_report(case: Case, change: impl Fn(&mut Bounds)) -> Report {
     let mut bounds = case.bounds(false);
     change(&mut bounds);
     let report = search(case, bounds, Limits { depth_first: true, ..Limits::default() });
     println!("{report}");
-    assert!(report.holds() && report.complete, "{report}");
+    assert!(report.is_success() && report.complete, "{report}");
     report
 }
 
@@ -58,7 +58,9 @@ fn reductions_hide_nothing() {
     ];
     for (slots, crashes) in [(2, 0), (1, 1)] {
         let search = |reductions| {
-            checked(Case::Leaders, |b| (b.slots, b.crashes, b.reductions) = (slots, crashes, reductions))
+            checked_report(Case::Leaders, |b| {
+                (b.slots, b.crashes, b.reductions) = (slots, crashes, reductions)
+            })
         };
         let with = search(all);
         for reductions in fewer {
@@ -85,7 +87,7 @@ fn reductions_hide_nothing_in_later_rounds() {
         ([2, 1], 0, Reductions { mail: false, ..all }),
     ] {
         let search = |reductions| {
-            checked(Case::Leaders, |b| {
+            checked_report(Case::Leaders, |b| {
                 (b.slots, b.crashes, b.reductions) = (1, crashes, reductions);
                 b.timeouts.values_mut().zip(rounds).for_each(|(left, rounds)| *left = rounds);
             })
@@ -100,7 +102,7 @@ fn reductions_hide_nothing_in_later_rounds() {
 #[test]
 #[ignore = "suite: search"]
 fn reductions_hide_nothing_during_a_promotion() {
-    let search = |reductions| checked(Case::Growth, |b| (b.crashes, b.reductions) = (0, reductions));
+    let search = |reductions| checked_report(Case::Growth, |b| (b.crashes, b.reductions) = (0, reductions));
     let (with, without) = (search(Reductions::ALL), search(Reductions::NONE));
     assert_eq!(with.checked, without.checked);
     assert!(with.states < without.states);

@@ -58,21 +58,21 @@ impl State {
         seat.quiet != 0 && self.timeouts[position] == 0 && (seat.facts.proposes.is_none() || seat.spent)
     }
 
-    fn parts(&self) -> impl PartialEq + Hash {
+    fn comparison_key(&self) -> impl PartialEq + Hash {
         let keys = [self.key(0), self.key(1), self.key(2)];
-        (keys, self.timeouts, self.crashes, self.promotions, self.verdict.holds())
+        (keys, self.timeouts, self.crashes, self.promotions, self.verdict.is_success())
     }
 }
 
 impl PartialEq for State {
     fn eq(&self, other: &State) -> bool {
-        self.parts() == other.parts() && self.mail == other.mail
+        self.comparison_key() == other.comparison_key() && self.mail == other.mail
     }
 }
 
 impl Hash for State {
     fn hash<H: Hasher>(&self, hasher: &mut H) {
-        self.parts().hash(hasher);
+        self.comparison_key().hash(hasher);
         self.mail.iter().for_each(|mail| mail.number().hash(hasher));
     }
 }
@@ -129,7 +129,7 @@ impl Model {
 
     fn take(&self, state: &mut State, id: MemberId, outcome: &Outcome) {
         state.seats[position(id)] = outcome.seat.clone();
-        outcome.sent.iter().for_each(|mail| self.post(state, mail.clone()));
+        outcome.sent.iter().for_each(|mail| self.send_messages(state, mail.clone()));
     }
 
     /// Returns the effect of `event` on a member, computed once for each member state.
@@ -141,15 +141,15 @@ impl Model {
         let key = (seat.number, code);
         self.cache.outcome(key).unwrap_or_else(|| {
             let outcome = Arc::new(self.execute(seat, id, event.clone()));
-            self.cache.note_outcome(key, outcome.clone());
+            self.cache.store_outcome(key, outcome.clone());
             outcome
         })
     }
 
-    /// The same, after all resulting writes of the member are durable.
+    /// Returns the effect of an event after all resulting writes of the member are durable.
     pub(crate) fn settled(&self, seat: &MemberState, id: MemberId, event: &Event) -> Arc<Outcome> {
         let key = (seat.number, event.code().unwrap_or(u32::MAX));
-        self.cache.settled(key).unwrap_or_else(|| {
+        self.cache.settled_outcome(key).unwrap_or_else(|| {
             let mut last = self.outcome(seat, id, event);
             let (mut sent, mut between) = (last.sent.clone(), Vec::new());
             while last.seat.facts.writes && last.seat.facts.broken.is_none() {
@@ -161,7 +161,7 @@ impl Model {
             let ends = [seat.facts_number, last.seat.facts_number];
             between.retain(|seat| !ends.contains(&seat.facts_number));
             let outcome = Arc::new(Outcome { seat: last.seat.clone(), sent, between });
-            self.cache.note_settled(key, outcome.clone());
+            self.cache.store_settled_outcome(key, outcome.clone());
             outcome
         })
     }
@@ -171,7 +171,7 @@ impl Model {
         let searching = seat.number != 0;
         let built = std::panic::catch_unwind(AssertUnwindSafe(|| {
             let member = Member::build(&self.disks[position(id)], history.as_ref());
-            (self.seat(&member, history.clone(), searching), member.sent)
+            (self.intern_member(&member, history.clone(), searching), member.sent)
         }));
         let (seat, mut sent) = built.unwrap_or_else(|panic| {
             let why = panic.downcast_ref::<String>().cloned();
@@ -191,21 +191,22 @@ impl Model {
         // No member remembers others' write counters, and two histories with the same end may have counted
         // differently.
         sent.iter_mut().for_each(|incoming| incoming.counters.written = WriteCounter(0));
-        let mail = |incoming| if searching { self.cache.mail(incoming) } else { Mail::new(0, incoming) };
+        let mail =
+            |incoming| if searching { self.cache.intern_message(incoming) } else { Mail::new(0, incoming) };
         Outcome { seat: Arc::new(seat), sent: sent.into_iter().map(mail).collect(), between: Vec::new() }
     }
 
-    pub(crate) fn seat(
+    pub(crate) fn intern_member(
         &self,
         member: &Member,
         history: Option<Arc<History>>,
         searching: bool,
     ) -> MemberState {
-        let facts = member.facts();
+        let facts = member.property_inputs();
         if !searching {
             return MemberState { history, facts, ..MemberState::default() };
         }
-        let number = |depth| self.cache.number(member.print(depth));
+        let number = |depth| self.cache.number(member.fingerprint(depth));
         let Reductions { traces, quiet, .. } = self.bounds.reductions;
         // Its own votes under its current ballot: it votes for everything that it proposes.
         let own = facts.votes.iter().filter(|((_, under), _)| Some(*under) == facts.proposes);
@@ -219,8 +220,8 @@ impl Model {
             number: number(if traces { Depth::Full } else { Depth::Traces }),
             late: number(Depth::Late),
             quiet: if quiet && !self.bounds.promote { number(Depth::Quiet) } else { 0 },
-            facts_number: self.cache.number(facts.print(Slot(u64::MAX))),
-            bounded: facts.print(Slot(self.bounds.slots)),
+            facts_number: self.cache.number(facts.fingerprint(Slot(u64::MAX))),
+            bounded: facts.fingerprint(Slot(self.bounds.slots)),
             spent,
             settled,
             history,
@@ -245,7 +246,7 @@ impl Model {
     /// Number of different combinations of the members' votes and applied logs that were checked within the
     /// bound, and a sum that shows whether two searches checked the same.
     pub fn checked(&self) -> (usize, u128) {
-        self.cache.checked()
+        self.cache.checked_summary()
     }
 
     /// Checks a state by its members' votes and applied logs, once for each combination.
@@ -256,13 +257,13 @@ impl Model {
             let verdict = properties::check(self, state);
             let mut bounded = Fingerprint::default();
             state.seats.iter().for_each(|seat| bounded.bytes(&seat.bounded.to_le_bytes()));
-            self.cache.note_verdict(key, verdict, bounded.finish());
+            self.cache.store_verdict(key, verdict, bounded.finish());
             verdict
         });
         state.verdict = state.verdict.and(verdict);
     }
 
-    fn post(&self, state: &mut State, mail: Mail) {
+    fn send_messages(&self, state: &mut State, mail: Mail) {
         let incoming = mail.incoming();
         if matches!(incoming.message, Message::Hello(_) | Message::Welcome(_)) {
             // A handshake is answered at once.

@@ -23,7 +23,7 @@ type Chosen = BTreeMap<Slot, Vec<(Ballot, Bytes)>>;
 
 /// Counts votes. A value is chosen in a slot when a majority of the slot's voters has had it on disk under
 /// one ballot. If an entry chosen in slot i makes a member a voter, its votes count from slot i + alpha on.
-fn chosen(model: &Model, state: &State) -> Chosen {
+fn chosen_values(model: &Model, state: &State) -> Chosen {
     let mut ballots: BTreeMap<(Slot, Ballot), (BTreeSet<MemberId>, &Bytes)> = BTreeMap::new();
     for (member, slot, ballot, value) in state.votes() {
         ballots.entry((slot, ballot)).or_insert((BTreeSet::new(), value)).0.insert(member);
@@ -49,22 +49,22 @@ fn chosen(model: &Model, state: &State) -> Chosen {
 
 /// Checks a state.
 pub fn check(model: &Model, state: &State) -> Verdict {
-    let chosen = chosen(model, state);
+    let chosen = chosen_values(model, state);
     Verdict {
-        agreement: agreement(&chosen),
-        chosen_stays: chosen_stays(&chosen, state),
+        agreement: agreement_holds(&chosen),
+        chosen_stays: chosen_is_stable(&chosen, state),
         applied_is_chosen: applied_is_chosen(model, &chosen, state),
-        validity: validity(state),
+        validity: validity_holds(state),
         unbroken: state.seats.iter().all(|seat| seat.facts.broken.is_none()),
         last_slot_chosen: chosen.contains_key(&Slot(model.bounds.slots)),
     }
 }
 
-fn agreement(chosen: &Chosen) -> bool {
+fn agreement_holds(chosen: &Chosen) -> bool {
     chosen.values().all(|all| all.windows(2).all(|pair| pair[0].1 == pair[1].1))
 }
 
-fn chosen_stays(chosen: &Chosen, state: &State) -> bool {
+fn chosen_is_stable(chosen: &Chosen, state: &State) -> bool {
     state.votes().all(|(_, slot, ballot, value)| {
         chosen
             .get(&slot)
@@ -88,7 +88,7 @@ fn applied_is_chosen(model: &Model, chosen: &Chosen, state: &State) -> bool {
 
 /// Whether every vote is for a value that was proposed: an append, a no-op, the LeaderStart of a ballot at or
 /// below the vote's, or the only change of the search.
-fn validity(state: &State) -> bool {
+fn validity_holds(state: &State) -> bool {
     state.votes().all(|(_, _, ballot, value)| match Value::decode(value.clone()) {
         Ok(Value::NoOp | Value::Configuration(_)) => true,
         Ok(Value::LeaderStart { ballot: started }) => started <= ballot,

@@ -16,21 +16,22 @@ impl Model {
         // Whether a message is dead depends on its receiver, and on what its sender would do with the response.
         let touched =
             |mail: &Mail| actor.is_none_or(|id| [mail.incoming().to, mail.incoming().from].contains(&id));
-        let dead = |mail: &Mail| touched(mail) && self.is_dead(state, mail);
+        let dead = |mail: &Mail| touched(mail) && self.is_discardable(state, mail);
         if state.mail.iter().any(dead) {
             let kept = state.mail.iter().filter(|mail| !dead(mail)).cloned().collect();
             state.mail = kept;
         }
     }
 
-    fn is_dead(&self, state: &State, mail: &Mail) -> bool {
-        self.is_over(state, mail) || self.stays_idle(state, mail) && self.does_nothing(state, mail)
+    fn is_discardable(&self, state: &State, mail: &Mail) -> bool {
+        self.is_below_promise(state, mail)
+            || self.stays_without_effect(state, mail) && self.has_no_effect(state, mail)
     }
 
     /// Whether the message is a Prepare or Accept below the promise on its receiver's disk (promises never
     /// decrease, which every search checks), or a response to a candidacy or leadership that is over (no
     /// ballot is resumed).
-    fn is_over(&self, state: &State, mail: &Mail) -> bool {
+    fn is_below_promise(&self, state: &State, mail: &Mail) -> bool {
         let incoming = mail.incoming();
         let facts = &state.seats[position(incoming.to)].facts;
         match &incoming.message {
@@ -45,7 +46,7 @@ impl Model {
     }
 
     /// Whether a message without an effect now will have none later.
-    fn stays_idle(&self, state: &State, mail: &Mail) -> bool {
+    fn stays_without_effect(&self, state: &State, mail: &Mail) -> bool {
         let incoming = mail.incoming();
         let seat = &state.seats[position(incoming.to)];
         if self.bounds.promote {
@@ -66,7 +67,7 @@ impl Model {
 
     /// Whether a message changes nothing at its receiver, and causes only answers that are already in transit
     /// or dead.
-    fn does_nothing(&self, state: &State, mail: &Mail) -> bool {
+    fn has_no_effect(&self, state: &State, mail: &Mail) -> bool {
         let incoming = mail.incoming();
         let seat = &state.seats[position(incoming.to)];
         if seat.facts.writes {
@@ -83,9 +84,9 @@ impl Model {
         same && outcome.sent.iter().all(|answer| {
             !answer.is_explored(&self.bounds)
                 || state.mail.contains(answer)
-                || self.is_over(state, answer)
+                || self.is_below_promise(state, answer)
                 || matches!(answer.incoming().message, Message::Promise(_) | Message::Accepted(_))
-                    && self.is_dead(state, answer)
+                    && self.is_discardable(state, answer)
         })
     }
 }

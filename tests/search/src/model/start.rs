@@ -25,7 +25,7 @@ fn bootstrap_member(genesis: &Genesis, id: MemberId) -> DurableState {
 
 impl Model {
     /// Three voters. Members 1 and 2 compete, each with its own append.
-    pub fn leaders(bounds: Bounds) -> Model {
+    pub fn competing_leaders(bounds: Bounds) -> Model {
         let genesis = genesis(member_ids().collect(), Genesis::DEFAULT_ALPHA);
         let disks = member_ids().map(|m| bootstrap_member(&genesis, m)).collect();
         let mut model = Model::at(bounds, genesis, disks);
@@ -40,7 +40,7 @@ impl Model {
 
     /// Two voters, one of which leads, and a learner that has caught up; alpha is 2. Member 3 may be
     /// promoted.
-    pub fn growth(bounds: Bounds) -> Model {
+    pub fn growing_cluster(bounds: Bounds) -> Model {
         let genesis = genesis([1, 2].map(member).into(), 2);
         let disks = member_ids().map(|m| bootstrap_member(&genesis, m)).collect();
         let mut model = Model::at(bounds, genesis, disks);
@@ -80,7 +80,7 @@ impl Model {
         }
         for (seat, first) in state.seats.iter_mut().zip(&self.disks) {
             let member = Member::build(first, seat.history.as_ref());
-            *seat = Arc::new(self.seat(&member, seat.history.clone(), true));
+            *seat = Arc::new(self.intern_member(&member, seat.history.clone(), true));
         }
         self.check(&mut state);
         self.start = state;
