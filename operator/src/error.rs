@@ -114,7 +114,7 @@ impl Error {
 
     /// Whether another client wrote in between. The reconcile is then retried at once, without a warning.
     pub fn is_conflict(&self) -> bool {
-        matches!(self, Error::Api { source, .. } if code(source) == Some(409))
+        matches!(self, Error::Api { source, .. } if http_status(source) == Some(409))
     }
 
     /// Whether a step failed because the state changed since it was planned, so that the next plan is due at once.
@@ -176,7 +176,7 @@ impl Error {
 }
 
 /// The HTTP status of an API error.
-pub(crate) fn code(error: &kube::Error) -> Option<u16> {
+pub(crate) fn http_status(error: &kube::Error) -> Option<u16> {
     match error {
         kube::Error::Api(status) => Some(status.code),
         _ => None,
@@ -187,7 +187,7 @@ pub(crate) fn code(error: &kube::Error) -> Option<u16> {
 pub(crate) fn ignore_not_found<T>(result: Result<T, kube::Error>) -> Result<Option<T>, kube::Error> {
     match result {
         Ok(value) => Ok(Some(value)),
-        Err(e) if code(&e) == Some(404) => Ok(None),
+        Err(e) if http_status(&e) == Some(404) => Ok(None),
         Err(e) => Err(e),
     }
 }

@@ -96,22 +96,22 @@ impl Mutant {
     }
 
     /// The mutant with this name.
-    pub fn named(name: &str) -> Option<Mutant> {
+    pub fn from_name(name: &str) -> Option<Mutant> {
         name.parse().ok()
     }
 }
 
 thread_local! {
-    static ACTIVE: Cell<Option<Mutant>> = Cell::new(initial());
+    static ACTIVE: Cell<Option<Mutant>> = Cell::new(initial_mutant());
 }
 
 /// The mutant with which each thread starts: none, except in this crate's unit tests, where `SYNOD_MUTANT` may name one.
-fn initial() -> Option<Mutant> {
+fn initial_mutant() -> Option<Mutant> {
     if !cfg!(test) {
         return None;
     }
     let name = std::env::var("SYNOD_MUTANT").ok()?;
-    let bug = Mutant::named(&name);
+    let bug = Mutant::from_name(&name);
     assert!(bug.is_some(), "SYNOD_MUTANT: no mutant is named {name}");
     bug
 }

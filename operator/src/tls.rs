@@ -21,7 +21,7 @@ const MEMBER_LIFETIME: Duration = Duration::days(90);
 /// Validity of the operator's client certificate. docs: operator-rules.md, "TLS".
 const OPERATOR_LIFETIME: Duration = Duration::hours(24);
 /// Largest expected difference between clocks: certificates are valid from this long before they are issued.
-const SKEW: Duration = Duration::hours(1);
+const MAX_CLOCK_SKEW: Duration = Duration::hours(1);
 
 /// What precedes [`ClusterName::tls_id`] in the common name of a CA.
 const CA_NAME_PREFIX: &str = "synod ";
@@ -82,7 +82,7 @@ impl CertificateAuthority {
         let failed = |source| TlsError::Make { name: name.name.clone(), source };
         let key = KeyPair::generate_for(&PKCS_ECDSA_P256_SHA256).map_err(failed)?;
         let mut params = ca_params(name);
-        params.not_before = now - SKEW;
+        params.not_before = now - MAX_CLOCK_SKEW;
         params.not_after = now + CA_LIFETIME;
         let certificate = params.self_signed(&key).map_err(failed)?.pem();
         let key_pair = CertifiedKey { certificate, key: key.serialize_pem() };
@@ -93,7 +93,7 @@ impl CertificateAuthority {
     ///
     /// # Errors
     /// If the key or the certificate cannot be parsed, or they do not match.
-    pub fn stored(name: &ClusterName, key_pair: CertifiedKey) -> Result<CertificateAuthority, TlsError> {
+    pub fn load(name: &ClusterName, key_pair: CertifiedKey) -> Result<CertificateAuthority, TlsError> {
         let failed = |why: String| TlsError::Stored { secret: name.ca_secret(), why };
         let key = KeyPair::from_pem(&key_pair.key).map_err(|e| failed(e.to_string()))?;
         let (_, pem) = x509_parser::pem::parse_x509_pem(key_pair.certificate.as_bytes())
@@ -121,7 +121,11 @@ impl CertificateAuthority {
     ///
     /// # Errors
     /// If the system cannot provide random bytes.
-    pub fn member(&self, ordinal: u32, now: OffsetDateTime) -> Result<CertifiedKey, TlsError> {
+    pub fn issue_member_certificate(
+        &self,
+        ordinal: u32,
+        now: OffsetDateTime,
+    ) -> Result<CertifiedKey, TlsError> {
         let names = member_hosts(&self.name, ordinal);
         let usages = vec![ExtendedKeyUsagePurpose::ServerAuth, ExtendedKeyUsagePurpose::ClientAuth];
         let pod = self.name.pod(ordinal);
@@ -132,7 +136,7 @@ impl CertificateAuthority {
     ///
     /// # Errors
     /// If the system cannot provide random bytes.
-    pub fn operator(&self, now: OffsetDateTime) -> Result<CertifiedKey, TlsError> {
+    pub fn issue_operator_certificate(&self, now: OffsetDateTime) -> Result<CertifiedKey, TlsError> {
         let usages = vec![ExtendedKeyUsagePurpose::ClientAuth];
         self.issue("synod-operator", &self.name.operator_uri(), &[], usages, OPERATOR_LIFETIME, now)
     }
@@ -150,14 +154,14 @@ impl CertificateAuthority {
         let key = KeyPair::generate_for(&PKCS_ECDSA_P256_SHA256).map_err(failed)?;
         let mut params = CertificateParams::default();
         params.distinguished_name = distinguished_name(common_name);
-        params.not_before = now - SKEW;
+        params.not_before = now - MAX_CLOCK_SKEW;
         params.not_after = now + lifetime;
         params.key_usages = vec![KeyUsagePurpose::DigitalSignature];
         params.extended_key_usages = usages;
         params.use_authority_key_identifier_extension = true;
-        params.subject_alt_names.push(SanType::URI(ia5(uri).map_err(failed)?));
+        params.subject_alt_names.push(SanType::URI(to_ia5_string(uri).map_err(failed)?));
         for host in hosts {
-            params.subject_alt_names.push(SanType::DnsName(ia5(host).map_err(failed)?));
+            params.subject_alt_names.push(SanType::DnsName(to_ia5_string(host).map_err(failed)?));
         }
         let certificate = params.signed_by(&key, &self.issuer).map_err(failed)?;
         Ok(CertifiedKey { certificate: certificate.pem(), key: key.serialize_pem() })
@@ -172,7 +176,7 @@ fn member_hosts(name: &ClusterName, ordinal: u32) -> [String; 5] {
     [name.verified_host(ordinal), name.host(ordinal), namespaced, format!("{pod}.{service}"), pod]
 }
 
-fn ia5(text: &str) -> Result<Ia5String, rcgen::Error> {
+fn to_ia5_string(text: &str) -> Result<Ia5String, rcgen::Error> {
     Ia5String::try_from(text)
 }
 
@@ -214,7 +218,7 @@ fn is_in_last_third((from, to): (OffsetDateTime, OffsetDateTime), now: OffsetDat
 }
 
 /// Whether a certificate must be replaced: it cannot be parsed, or less than a third of its validity is left.
-pub fn is_due(certificate: &str, now: OffsetDateTime) -> bool {
+pub fn is_renewal_due(certificate: &str, now: OffsetDateTime) -> bool {
     validity(certificate).is_none_or(|valid| is_in_last_third(valid, now))
 }
 
@@ -237,7 +241,7 @@ pub fn is_stale(certificate: &str, name: &ClusterName, ordinal: u32, now: Offset
 }
 
 /// The certificates of a bundle, each in PEM format. Anything else in the text is ignored.
-pub fn bundle(text: &str) -> Vec<String> {
+pub fn split_bundle(text: &str) -> Vec<String> {
     const END: &str = "-----END CERTIFICATE-----";
     let text = text.replace("\r\n", "\n");
     let parts = text.split_inclusive(END).filter(|part| part.contains(END));
@@ -259,8 +263,8 @@ mod tests {
     #[test]
     fn member_certificate_names_its_pod_and_cluster() {
         let ca = CertificateAuthority::new(&name(), at(0)).unwrap();
-        let stored = CertificateAuthority::stored(&name(), ca.key_pair().clone()).unwrap();
-        let key_pair = stored.member(2, at(0)).unwrap();
+        let stored = CertificateAuthority::load(&name(), ca.key_pair().clone()).unwrap();
+        let key_pair = stored.issue_member_certificate(2, at(0)).unwrap();
         let (_, pem) = x509_parser::pem::parse_x509_pem(key_pair.certificate.as_bytes()).unwrap();
         let cert = pem.parse_x509().unwrap();
         let (_, issuer) = x509_parser::pem::parse_x509_pem(ca.key_pair().certificate.as_bytes()).unwrap();
@@ -274,8 +278,8 @@ mod tests {
         );
         assert!(text.iter().any(|n| n.contains("demo-2.demo-peers.ns.svc")), "{text:?}");
         assert!(text.iter().any(|n| n.contains("demo-2.demo-peers.ns.svc.cluster.local")), "{text:?}");
-        assert!(!is_due(&key_pair.certificate, at(59)));
-        assert!(is_due(&key_pair.certificate, at(61)));
+        assert!(!is_renewal_due(&key_pair.certificate, at(59)));
+        assert!(is_renewal_due(&key_pair.certificate, at(61)));
         assert!(!is_stale(&key_pair.certificate, &name(), 2, at(0)));
         assert!(is_stale(&key_pair.certificate, &name(), 2, at(-1)), "the clock was ahead");
     }
@@ -284,7 +288,7 @@ mod tests {
     #[test]
     fn certificate_of_another_name_is_stale() {
         let ca = CertificateAuthority::new(&name(), at(0)).unwrap();
-        let key_pair = ca.member(2, at(0)).unwrap();
+        let key_pair = ca.issue_member_certificate(2, at(0)).unwrap();
         assert!(!is_stale(&key_pair.certificate, &name(), 2, at(0)));
         assert!(is_stale(&key_pair.certificate, &name(), 1, at(0)));
         assert!(is_stale(&key_pair.certificate, &ClusterName { tls_id: "other".into(), ..name() }, 2, at(0)));
@@ -300,20 +304,20 @@ mod tests {
     fn bundle_is_read_certificate_by_certificate() {
         let make = || CertificateAuthority::new(&name(), at(0)).unwrap().key_pair().certificate.clone();
         let (a, b) = (make(), make());
-        assert_eq!(bundle(&format!("{a}{b}")), [a.replace("\r\n", "\n"), b.replace("\r\n", "\n")]);
-        assert_eq!(bundle("nothing"), [""; 0]);
+        assert_eq!(split_bundle(&format!("{a}{b}")), [a.replace("\r\n", "\n"), b.replace("\r\n", "\n")]);
+        assert_eq!(split_bundle("nothing"), [""; 0]);
     }
 
     #[test]
     fn operator_certificate_lasts_a_day_and_names_no_host() {
         let ca = CertificateAuthority::new(&name(), at(0)).unwrap();
-        let key_pair = ca.operator(at(0)).unwrap();
+        let key_pair = ca.issue_operator_certificate(at(0)).unwrap();
         let (_, pem) = x509_parser::pem::parse_x509_pem(key_pair.certificate.as_bytes()).unwrap();
         let cert = pem.parse_x509().unwrap();
         let names = cert.subject_alternative_name().unwrap().unwrap().value.general_names.clone();
         assert_eq!(names.len(), 1);
         assert!(names[0].to_string().contains("spiffe://synod.dev/ns/ns/cluster/0b9c/operator"));
-        assert!(is_due(&key_pair.certificate, at(1)));
+        assert!(is_renewal_due(&key_pair.certificate, at(1)));
     }
 
     #[test]
@@ -324,12 +328,12 @@ mod tests {
         );
         let mixed =
             CertifiedKey { certificate: a.key_pair().certificate.clone(), key: b.key_pair().key.clone() };
-        assert!(matches!(CertificateAuthority::stored(&name(), mixed), Err(TlsError::Stored { .. })));
+        assert!(matches!(CertificateAuthority::load(&name(), mixed), Err(TlsError::Stored { .. })));
     }
 
     #[test]
     fn unparsable_certificate_is_due() {
-        assert!(is_due("no certificate", at(0)));
+        assert!(is_renewal_due("no certificate", at(0)));
     }
 
     #[test]

@@ -20,7 +20,7 @@ fn free_address() -> SocketAddr {
 }
 
 /// Records the state of a log that is unavailable and stalled.
-fn trouble(metrics: &Metrics) {
+fn record_stalled_cluster(metrics: &Metrics) {
     let cluster = json!({
         "apiVersion": "synod.dev/v1alpha1", "kind": "PaxosCluster",
         "metadata": { "name": "shop", "namespace": "ns" }, "spec": { "replicas": 3 },
@@ -42,12 +42,12 @@ fn trouble(metrics: &Metrics) {
 #[ignore = "suite: process"]
 async fn operator_exports_what_the_page_the_alerts_and_the_dashboard_name() {
     let (metrics, address) = (Arc::new(Metrics::new()), free_address());
-    metrics.leading(true);
-    metrics.reconcile();
-    metrics.error("conflict");
-    metrics.step("scale");
-    metrics.blocker(BlockerKind::QuorumLost);
-    trouble(&metrics);
+    metrics.set_leader(true);
+    metrics.count_reconcile();
+    metrics.count_error("conflict");
+    metrics.count_step("scale");
+    metrics.count_blocker(BlockerKind::QuorumLost);
+    record_stalled_cluster(&metrics);
     let (_stop, stopping) = watch::channel(false);
     let (_ready, is_ready) = watch::channel(true);
     tokio::spawn(http::serve(address, Arc::clone(&metrics), is_ready, stopping));

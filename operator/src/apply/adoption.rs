@@ -16,7 +16,7 @@ use crate::observe::ownership::{Ownership, check_owner};
 use crate::validate::Desired;
 
 /// Fails unless the operator may write an object, and adopts it if it is an orphan. Returns whether it did.
-pub(super) async fn acquire(
+pub(super) async fn check_owner_or_adopt(
     ctx: &Context,
     desired: &Desired,
     kind: Kind,
@@ -27,13 +27,13 @@ pub(super) async fn acquire(
     }
     check_not_deleted(ctx, desired).await?;
     let mut owners: Vec<_> = meta.owner_references.iter().flatten().map(|owner| json!(owner)).collect();
-    owners.push(build::owner(&desired.name));
+    owners.push(build::owner_reference(&desired.name));
     let mut patch = json!({ "metadata": {
         "resourceVersion": meta.resource_version,
         "ownerReferences": owners,
         "annotations": { ANNOTATION_NAMESPACE: desired.name.namespace },
     } });
-    if let Some(fields) = reassigned_fields(meta) {
+    if let Some(fields) = managed_fields_after_restore(meta) {
         patch["metadata"]["managedFields"] = json!(fields);
     }
     let name = meta.name.as_deref().unwrap_or_default();
@@ -53,7 +53,7 @@ pub(super) async fn adopt_all(ctx: &Context, desired: &Desired) -> Result<(), Er
         let live = api(ctx, desired, kind).get_metadata_opt(&name).await;
         let live = live.map_err(Error::api(format!("reading {kind:?} {name}")))?;
         if let Some(live) = live.filter(|live| check_owner(&live.metadata, desired, kind).is_ok()) {
-            acquire(ctx, desired, kind, &live.metadata).await?;
+            check_owner_or_adopt(ctx, desired, kind, &live.metadata).await?;
         }
     }
     Ok(())
@@ -77,7 +77,7 @@ pub(super) async fn check_not_deleted(ctx: &Context, desired: &Desired) -> Resul
 
 /// The managed fields of a StatefulSet that a restore tool has created, with the operator as the creator; `None` for any
 /// other object. Otherwise no apply could remove a field from the template. docs: decisions/0060.
-fn reassigned_fields(meta: &ObjectMeta) -> Option<Vec<ManagedFieldsEntry>> {
+fn managed_fields_after_restore(meta: &ObjectMeta) -> Option<Vec<ManagedFieldsEntry>> {
     let mut fields = meta.managed_fields.clone()?;
     if fields.iter().any(|entry| entry.manager.as_deref() == Some(FIELD_MANAGER)) {
         return None;

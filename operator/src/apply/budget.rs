@@ -13,7 +13,7 @@ use crate::context::Context;
 use crate::error::{Error, ignore_not_found};
 use crate::model::names::{ANNOTATION_COUNTED, LABEL_COUNTED, LABEL_ROLE};
 use crate::model::observed::Observed;
-use crate::observe::ownership::owned;
+use crate::observe::ownership::is_owned_by;
 use crate::plan::RoleLabel;
 use crate::validate::Desired;
 
@@ -21,11 +21,11 @@ use super::Applier;
 use super::api::merge_params;
 
 /// Key of the annotation in the operator's memory.
-const KEY: &str = "Counted";
+const COUNTED_CACHE_KEY: &str = "Counted";
 
 /// Brings the annotation up to date; `written` are the labels that have changed since the reads. Every reconcile calls this,
 /// since the one that wrote a label may have ended right after it.
-pub(super) async fn recount(
+pub(super) async fn update_counted_pods(
     applier: &mut Applier<'_>,
     observed: &Observed,
     written: &[RoleLabel],
@@ -60,14 +60,14 @@ pub(crate) async fn remove_from_budget(
 async fn annotate(applier: &mut Applier<'_>, counted: Vec<u32>) -> Result<(), Error> {
     let (ctx, name) = (applier.ctx, &applier.desired.name);
     let pods = counted.into_iter().map(|ordinal| name.pod(ordinal)).collect::<Vec<_>>().join(",");
-    if ctx.applied_within(&name.uid, KEY, &pods, i64::MAX) || mutant!(BudgetNotRecounted) {
+    if ctx.was_applied_within(&name.uid, COUNTED_CACHE_KEY, &pods, i64::MAX) || mutant!(BudgetNotRecounted) {
         return Ok(());
     }
     let work = async {
         let budgets: Api<PodDisruptionBudget> = Api::namespaced(ctx.client.clone(), &name.namespace);
         let failed = || Error::api(format!("annotating the disruption budget {}", name.name));
         let live = budgets.get_opt(&name.name).await.map_err(failed())?;
-        if let Some(live) = live.filter(|live| owned(&live.metadata, &name.uid))
+        if let Some(live) = live.filter(|live| is_owned_by(&live.metadata, &name.uid))
             && live.annotations().get(ANNOTATION_COUNTED).map_or("", String::as_str) != pods
         {
             let patch =
@@ -75,10 +75,10 @@ async fn annotate(applier: &mut Applier<'_>, counted: Vec<u32>) -> Result<(), Er
             ignore_not_found(budgets.patch(&name.name, &merge_params(), &Patch::Merge(&patch)).await)
                 .map_err(failed())?;
         }
-        ctx.applied(&name.uid, KEY, &pods, None);
+        ctx.record_applied(&name.uid, COUNTED_CACHE_KEY, &pods, None);
         Ok(())
     };
-    applier.attempt(KEY, &pods, work).await.map(drop)
+    applier.attempt(COUNTED_CACHE_KEY, &pods, work).await.map(drop)
 }
 
 pub(super) async fn label_pod(ctx: &Context, desired: &Desired, label: &RoleLabel) -> Result<(), Error> {

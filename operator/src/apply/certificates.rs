@@ -12,22 +12,22 @@ use kube::api::{Patch, PostParams};
 use kube::{Api, ResourceExt};
 use serde_json::{Value, json};
 
-use crate::build::{self, content_hash, prepared_ordinals};
+use crate::build::{self, content_hash, provisioned_ordinal_count};
 use crate::context::Context;
 use crate::error::Error;
 use crate::members::Access;
 use crate::model::names::{ANNOTATION_ISSUER, ANNOTATION_ROTATE};
 use crate::model::observed::{Observed, Trust};
-use crate::observe::{Observation, ca, offset, secret, text};
-use crate::tls::{CertificateAuthority, bundle, is_due, is_stale};
+use crate::observe::{Observation, ca, read_secret, secret_field, to_offset_date_time};
+use crate::tls::{CertificateAuthority, is_renewal_due, is_stale, split_bundle};
 use crate::validate::Desired;
 
-use super::adoption::acquire;
+use super::adoption::check_owner_or_adopt;
 
 use super::api::{apply_params, merge_params};
 
 /// Seconds between two reads of the Secrets, which are read by name only and never watched.
-const CHECK_SECONDS: i64 = 60;
+const SECRET_CHECK_INTERVAL_SECONDS: i64 = 60;
 /// The component labels of the two Secrets.
 const CA_COMPONENT: &str = "authority";
 const TLS_COMPONENT: &str = "tls";
@@ -39,15 +39,15 @@ pub(super) async fn ensure(
     observation: &Observation,
     size: u32,
 ) -> Result<(), Error> {
-    let count = prepared_ordinals(desired, size);
+    let count = provisioned_ordinal_count(desired, size);
     let rotate = observation.observed.rotate.clone().unwrap_or_default();
     let (uid, key, hash) =
         (&desired.name.uid, "Certificates", format!("{count}/{rotate}/{:?}", desired.metadata));
-    if ctx.applied_within(uid, key, &hash, CHECK_SECONDS) {
+    if ctx.was_applied_within(uid, key, &hash, SECRET_CHECK_INTERVAL_SECONDS) {
         return Ok(());
     }
     let mut stored = ca(ctx, desired).await?;
-    let mut live = secret(ctx, desired, &desired.name.tls_secret()).await?;
+    let mut live = read_secret(ctx, desired, &desired.name.tls_secret()).await?;
     let secrets =
         [(stored.as_mut().map(|stored| &mut stored.secret), CA_COMPONENT), (live.as_mut(), TLS_COMPONENT)];
     for (secret, component) in secrets {
@@ -61,9 +61,10 @@ pub(super) async fn ensure(
         Some(stored) => {
             let done = stored.secret.annotations().get(ANNOTATION_ROTATE).cloned().unwrap_or_default();
             let requested = !rotate.is_empty() && rotate != done;
-            let is_expiring = is_due(&stored.ca.key_pair().certificate, offset(ctx.now()));
+            let is_expiring =
+                is_renewal_due(&stored.ca.key_pair().certificate, to_offset_date_time(ctx.now()));
             // One rotation at a time: the members must complete the previous one first.
-            let settled = mounted.bundle == bundle(&stored.ca.key_pair().certificate);
+            let settled = mounted.bundle == split_bundle(&stored.ca.key_pair().certificate);
             match (requested || is_expiring) && settled {
                 true => rotate_ca(ctx, desired, &stored, &rotate).await?,
                 false => stored.ca,
@@ -72,7 +73,7 @@ pub(super) async fn ensure(
     };
     let settled = issue_certificates(ctx, desired, &ca, mounted, live.as_ref(), observation, count).await?;
     if settled {
-        ctx.applied(uid, key, &hash, None);
+        ctx.record_applied(uid, key, &hash, None);
     } else {
         // The members must be queried again, with credentials from the updated Secrets.
         ctx.invalidate_reads(&desired.name.namespace, &desired.name.name);
@@ -88,7 +89,7 @@ async fn update_metadata(
     component: &str,
 ) -> Result<(), Error> {
     let name = secret.name_any();
-    let is_adopted = acquire(ctx, desired, build::Kind::Secret, &secret.metadata).await?;
+    let is_adopted = check_owner_or_adopt(ctx, desired, build::Kind::Secret, &secret.metadata).await?;
     let patch = build::metadata_patch(&build::metadata(desired, &name, component), &secret.metadata);
     let api: Api<Secret> = Api::namespaced(ctx.client.clone(), &desired.name.namespace);
     let updated = match patch {
@@ -119,7 +120,7 @@ struct MountedCertificates {
 impl MountedCertificates {
     fn of(live: Option<&Secret>) -> MountedCertificates {
         MountedCertificates {
-            bundle: live.map(|s| bundle(&text(s, "ca.crt"))).unwrap_or_default(),
+            bundle: live.map(|s| split_bundle(&secret_field(s, "ca.crt"))).unwrap_or_default(),
             issuer: live.and_then(|s| s.annotations().get(ANNOTATION_ISSUER).cloned()),
         }
     }
@@ -145,7 +146,7 @@ fn next_rotation_step(
     newest: &str,
     least_trust: Option<Trust>,
 ) -> RotationStep {
-    let own = bundle(newest);
+    let own = split_bundle(newest);
     let issued = mounted.issuer == Some(fingerprint(newest));
     let old = mounted.bundle.iter().filter(|c| !own.contains(c)).cloned();
     let both: Vec<String> = own.iter().cloned().chain(old).collect();
@@ -170,12 +171,12 @@ fn next_rotation_step(
 }
 
 fn fingerprint(certificate: &str) -> String {
-    content_hash(&Value::String(bundle(certificate).concat()))
+    content_hash(&Value::String(split_bundle(certificate).concat()))
 }
 
 /// The least progress of any running member in the CA rotation; `None` if a member is unreachable, or if the members were
 /// queried before this CA was the newest.
-fn least_trust(access: &Access, observed: &Observed, newest: &str) -> Option<Trust> {
+fn slowest_rotation_progress(access: &Access, observed: &Observed, newest: &str) -> Option<Trust> {
     match access {
         Access::Tls(candidates)
             if candidates.first().is_some_and(|candidate| candidate.credentials.ca == newest) => {}
@@ -192,7 +193,7 @@ fn least_trust(access: &Access, observed: &Observed, newest: &str) -> Option<Tru
 /// two operators do this, one fails here and then reads the other's CA.
 async fn create_ca(ctx: &Context, desired: &Desired, rotate: &str) -> Result<CertificateAuthority, Error> {
     let name = &desired.name;
-    let new_ca = CertificateAuthority::new(name, offset(ctx.now()))?;
+    let new_ca = CertificateAuthority::new(name, to_offset_date_time(ctx.now()))?;
     let value = ca_secret(desired, &new_ca, None, rotate);
     let api: Api<Secret> = Api::namespaced(ctx.client.clone(), &name.namespace);
     let params = PostParams {
@@ -214,7 +215,7 @@ async fn rotate_ca(
     rotate: &str,
 ) -> Result<CertificateAuthority, Error> {
     let name = &desired.name;
-    let new_ca = CertificateAuthority::new(stored.ca.cluster(), offset(ctx.now()))?;
+    let new_ca = CertificateAuthority::new(stored.ca.cluster(), to_offset_date_time(ctx.now()))?;
     let mut value = ca_secret(desired, &new_ca, Some(&stored.ca), rotate);
     value["metadata"]["resourceVersion"] = stored.secret.resource_version().into();
     let api: Api<Secret> = Api::namespaced(ctx.client.clone(), &name.namespace);
@@ -236,7 +237,7 @@ fn ca_secret(
         data["previous.crt"] = previous.key_pair().certificate.clone().into();
         data["previous.key"] = previous.key_pair().key.clone().into();
     }
-    let mut value = secret_value(desired, &desired.name.ca_secret(), CA_COMPONENT, data);
+    let mut value = secret_manifest(desired, &desired.name.ca_secret(), CA_COMPONENT, data);
     if !rotate.is_empty() {
         value["metadata"]["annotations"][ANNOTATION_ROTATE] = rotate.into();
     }
@@ -256,19 +257,22 @@ async fn issue_certificates(
 ) -> Result<bool, Error> {
     let name = &desired.name;
     let newest = &ca.key_pair().certificate;
-    let next =
-        next_rotation_step(&mounted, newest, least_trust(&observation.access, &observation.observed, newest));
-    let now = offset(ctx.now());
+    let next = next_rotation_step(
+        &mounted,
+        newest,
+        slowest_rotation_progress(&observation.access, &observation.observed, newest),
+    );
+    let now = to_offset_date_time(ctx.now());
     let mut data = json!({ "ca.crt": next.bundle.concat() });
     let mut changed = next.bundle != mounted.bundle || next.reissue;
     for ordinal in 0..count {
         let (crt, key) = (format!("{}.crt", name.pod(ordinal)), format!("{}.key", name.pod(ordinal)));
-        let existing = |field: &str| live.map(|s| text(s, field)).unwrap_or_default();
+        let existing = |field: &str| live.map(|s| secret_field(s, field)).unwrap_or_default();
         let (old_crt, old_key) = (existing(&crt), existing(&key));
         let stale = old_key.is_empty() || is_stale(&old_crt, ca.cluster(), ordinal, now);
         (data[&crt], data[&key]) = if next.reissue || stale {
             changed = true;
-            let key_pair = ca.member(ordinal, now)?;
+            let key_pair = ca.issue_member_certificate(ordinal, now)?;
             (key_pair.certificate.into(), key_pair.key.into())
         } else {
             (old_crt.into(), old_key.into())
@@ -278,7 +282,7 @@ async fn issue_certificates(
         return Ok(next.settled);
     }
     let secret = name.tls_secret();
-    let mut value = secret_value(desired, &secret, TLS_COMPONENT, data);
+    let mut value = secret_manifest(desired, &secret, TLS_COMPONENT, data);
     if next.issued {
         value["metadata"]["annotations"][ANNOTATION_ISSUER] = fingerprint(newest).into();
     } else if let Some(issuer) = mounted.issuer {
@@ -294,7 +298,7 @@ async fn issue_certificates(
 }
 
 /// A Secret whose data is given as text.
-fn secret_value(desired: &Desired, name: &str, component: &str, data: Value) -> Value {
+fn secret_manifest(desired: &Desired, name: &str, component: &str, data: Value) -> Value {
     let fields = data.as_object().into_iter().flatten();
     let bytes: BTreeMap<String, ByteString> = fields
         .map(|(key, text)| (key.clone(), ByteString(text.as_str().unwrap_or_default().as_bytes().to_vec())))
@@ -321,7 +325,7 @@ mod tests {
 
     fn mounted(trusted: &[&String], issuer: Option<&String>) -> MountedCertificates {
         MountedCertificates {
-            bundle: trusted.iter().flat_map(|c| bundle(c)).collect(),
+            bundle: trusted.iter().flat_map(|c| split_bundle(c)).collect(),
             issuer: issuer.map(|c| fingerprint(c)),
         }
     }
@@ -330,7 +334,7 @@ mod tests {
     #[test]
     fn ca_rotation_takes_three_steps() {
         let (old, new) = (ca(), ca());
-        let both = [bundle(&new), bundle(&old)].concat();
+        let both = [split_bundle(&new), split_bundle(&old)].concat();
         let first_step = next_rotation_step(&mounted(&[&old], Some(&old)), &new, Some(Trust::Old));
         assert_eq!(
             first_step,
@@ -348,9 +352,15 @@ mod tests {
             assert_eq!((waiting.reissue, waiting.bundle), (false, both.clone()), "{waits:?}");
         }
         let out = next_rotation_step(&mounted(&[&new, &old], Some(&new)), &new, Some(Trust::Newest));
-        assert_eq!(out, RotationStep { bundle: bundle(&new), reissue: false, issued: true, settled: true });
+        assert_eq!(
+            out,
+            RotationStep { bundle: split_bundle(&new), reissue: false, issued: true, settled: true }
+        );
         let rest = next_rotation_step(&mounted(&[&new], Some(&new)), &new, None);
-        assert_eq!(rest, RotationStep { bundle: bundle(&new), reissue: false, issued: true, settled: true });
+        assert_eq!(
+            rest,
+            RotationStep { bundle: split_bundle(&new), reissue: false, issued: true, settled: true }
+        );
     }
 
     /// What members showed about an older CA says nothing about the newest one.
@@ -362,20 +372,23 @@ mod tests {
         let requested = |ca: &String| {
             Access::Tls(vec![crate::members::MemberAccess::new(Trust::Newest, ca.clone(), key_pair())])
         };
-        assert_eq!(least_trust(&requested(&new), &f.observed, &new), Some(Trust::Newest));
-        assert_eq!(least_trust(&requested(&old), &f.observed, &new), None);
-        assert_eq!(least_trust(&Access::NotYet, &f.observed, &new), None);
+        assert_eq!(slowest_rotation_progress(&requested(&new), &f.observed, &new), Some(Trust::Newest));
+        assert_eq!(slowest_rotation_progress(&requested(&old), &f.observed, &new), None);
+        assert_eq!(slowest_rotation_progress(&Access::NotYet, &f.observed, &new), None);
         let mut behind = f.observed.clone();
         behind.reports.get_mut(&1).unwrap().trust = Trust::Both;
-        assert_eq!(least_trust(&requested(&new), &behind, &new), Some(Trust::Both));
+        assert_eq!(slowest_rotation_progress(&requested(&new), &behind, &new), Some(Trust::Both));
         behind.reports.remove(&1);
-        assert_eq!(least_trust(&requested(&new), &behind, &new), None, "one says nothing");
+        assert_eq!(slowest_rotation_progress(&requested(&new), &behind, &new), None, "one says nothing");
     }
 
     #[test]
     fn first_ca_needs_no_rotation() {
         let own = ca();
         let first = next_rotation_step(&mounted(&[], None), &own, None);
-        assert_eq!(first, RotationStep { bundle: bundle(&own), reissue: true, issued: true, settled: true });
+        assert_eq!(
+            first,
+            RotationStep { bundle: split_bundle(&own), reissue: true, issued: true, settled: true }
+        );
     }
 }

@@ -36,7 +36,11 @@ pub(crate) async fn update(
         return Ok(false);
     }
     applier
-        .attempt("Finalizer", if has_finalizer { "held" } else { "free" }, set(ctx, cluster, has_finalizer))
+        .attempt(
+            "Finalizer",
+            if has_finalizer { "held" } else { "free" },
+            patch_finalizer(ctx, cluster, has_finalizer),
+        )
         .await
 }
 
@@ -49,13 +53,13 @@ pub(crate) async fn release(ctx: &Context, cluster: &ObjectMeta) -> Result<bool,
     let has_finalizer = cluster.finalizers.iter().flatten().any(|finalizer| finalizer == FINALIZER);
     let goes = has_finalizer && cluster.deletion_timestamp.is_some();
     if goes {
-        set(ctx, cluster, false).await?;
+        patch_finalizer(ctx, cluster, false).await?;
     }
     Ok(goes)
 }
 
 /// Adds or removes the finalizer, on the condition that the PaxosCluster has not changed since it was read.
-async fn set(ctx: &Context, cluster: &ObjectMeta, has_finalizer: bool) -> Result<(), Error> {
+async fn patch_finalizer(ctx: &Context, cluster: &ObjectMeta, has_finalizer: bool) -> Result<(), Error> {
     let others = cluster.finalizers.iter().flatten().filter(|finalizer| *finalizer != FINALIZER);
     let finalizers: Vec<&str> =
         others.map(String::as_str).chain(has_finalizer.then_some(FINALIZER)).collect();

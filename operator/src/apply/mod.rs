@@ -15,7 +15,7 @@ mod steps;
 
 use crate::context::Context;
 use crate::context::budget_key;
-use crate::context::set_key;
+use crate::context::stateful_set_key;
 use crate::crd::{OperationType, TlsMode};
 use crate::error::Error;
 use crate::model::observed::Write;
@@ -56,9 +56,9 @@ pub async fn execute(
     if desired.has_orphaned_set && applier.attempt("Adoption", "", adoption::adopt_all(ctx, desired)).await? {
         return Ok(Outcome::Adopted);
     }
-    let budget = ctx.rejected(&desired.name.uid, &budget_key(desired), "");
+    let budget = ctx.recent_rejection(&desired.name.uid, &budget_key(desired), "");
     applier.rejections.extend(budget.filter(|_| observation.observed.budget_rejected));
-    budget::recount(&mut applier, &observation.observed, &[]).await?;
+    budget::update_counted_pods(&mut applier, &observation.observed, &[]).await?;
     let set_write = stateful_set::write(&mut applier, observation, plan.size).await?;
     if set_write == SetWrite::SizeRejected {
         return Ok(Outcome::Deferred);
@@ -72,19 +72,21 @@ pub async fn execute(
             observation.observed.pods.keys().map(|ordinal| Write::Stop(*ordinal).key(&observation.observed));
         applier
             .rejections
-            .extend(stops.filter_map(|(key, uid)| ctx.rejected_or_due(&desired.name.uid, &key, uid)));
+            .extend(stops.filter_map(|(key, uid)| ctx.last_rejection(&desired.name.uid, &key, uid)));
     }
     let rolls = plan.operation.as_ref().is_some_and(|o| o.kind == OperationType::Roll);
     match (set_write, step) {
         // The plan did not know yet that the new template must wait for a rollout slot.
         _ if rolls && ctx.awaits_rollout_slot(&desired.name.uid) => Ok(Outcome::SetWritten),
         // Nor did it know that the API server rejects the template: someone else may have changed the live one.
-        _ if rolls && ctx.recently_rejected(&desired.name.uid, &set_key(desired)) => Ok(Outcome::Nothing),
+        _ if rolls && ctx.was_recently_rejected(&desired.name.uid, &stateful_set_key(desired)) => {
+            Ok(Outcome::Nothing)
+        }
         (SetWrite::Missing, Step::Scale { .. }) => Ok(Outcome::Nothing),
         (_, Step::Scale { .. }) => Ok(Outcome::Done),
         // If someone edited the StatefulSet, no pod may restart before the edit is reverted.
         (SetWrite::Changed, _) => Ok(Outcome::SetWritten),
-        _ => match steps::take(&mut applier, observation, plan, step).await {
+        _ => match steps::execute_step(&mut applier, observation, plan, step).await {
             Err(error) => match error.rejection() {
                 Some(rejection) => {
                     applier.rejections.push(rejection.clone());
@@ -130,7 +132,7 @@ impl Applier<'_> {
         work: impl Future<Output = Result<(), Error>>,
     ) -> Result<bool, Error> {
         let uid = &self.desired.name.uid;
-        if let Some(rejection) = self.ctx.rejected(uid, object, hash) {
+        if let Some(rejection) = self.ctx.recent_rejection(uid, object, hash) {
             self.rejections.push(rejection);
             return Ok(false);
         }

@@ -4,7 +4,7 @@ use kube::ResourceExt;
 use kube::api::{DeleteParams, Patch, Preconditions};
 
 use super::Applier;
-use super::adoption::{acquire, check_not_deleted};
+use super::adoption::{check_not_deleted, check_owner_or_adopt};
 use super::api::{api, apply_params};
 use crate::build::{self, Kind, Object};
 use crate::context::watch_cache::stamp;
@@ -44,7 +44,7 @@ pub(super) async fn ensure_now(ctx: &Context, desired: &Desired, object: &Object
     let seen = ctx.watch_cache.stamp(object.kind, &desired.name.namespace, &object.name);
     let live = api.get_metadata_opt(&object.name).await.map_err(Error::api(operation()))?;
     if let Some(live) = &live {
-        acquire(ctx, desired, object.kind, &live.metadata).await?;
+        check_owner_or_adopt(ctx, desired, object.kind, &live.metadata).await?;
     }
     let applied = api.patch(&object.name, &apply_params(), &Patch::Apply(&object.value)).await;
     let left = stamp(&applied.map_err(Error::api(operation()))?);
@@ -52,9 +52,9 @@ pub(super) async fn ensure_now(ctx: &Context, desired: &Desired, object: &Object
     if let (Some(live), Some(seen)) = (live, seen)
         && stamp(&live) == left
     {
-        ctx.watch_cache.correct(object.kind, &desired.name.namespace, &object.name, &seen, &left);
+        ctx.watch_cache.replace_stale_stamp(object.kind, &desired.name.namespace, &object.name, &seen, &left);
     }
-    ctx.applied(uid, &key, object.hash(), Some(left));
+    ctx.record_applied(uid, &key, object.hash(), Some(left));
     Ok(())
 }
 
@@ -82,6 +82,6 @@ pub(super) async fn remove(ctx: &Context, desired: &Desired, kind: Kind, name: &
         // Someone else's object is not ours to delete.
         live => live.map(|l| stamp(&l)),
     };
-    ctx.applied(uid, &key, "absent", Some(left.unwrap_or_else(|| "absent".into())));
+    ctx.record_applied(uid, &key, "absent", Some(left.unwrap_or_else(|| "absent".into())));
     Ok(())
 }

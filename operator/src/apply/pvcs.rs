@@ -27,7 +27,7 @@ pub(super) async fn patch(applier: &mut Applier<'_>, plan: &Plan) -> Result<bool
         };
         match &patch.change {
             PvcChange::Own(owned) => {
-                let work = own(ctx, desired, patch.ordinal, &patch.uid, *owned);
+                let work = set_owner_reference(ctx, desired, patch.ordinal, &patch.uid, *owned);
                 owners_patched &= applier.attempt(&key, &hash, work).await?;
             }
             PvcChange::Metadata(metadata) => {
@@ -69,7 +69,13 @@ pub(super) async fn write(
     Ok(())
 }
 
-async fn own(ctx: &Context, desired: &Desired, ordinal: u32, uid: &str, owned: bool) -> Result<(), Error> {
+async fn set_owner_reference(
+    ctx: &Context,
+    desired: &Desired,
+    ordinal: u32,
+    uid: &str,
+    owned: bool,
+) -> Result<(), Error> {
     let name = desired.name.pvc(ordinal);
     let operation = format!("reading PVC {name}");
     let pvc = api(ctx, desired).get_opt(&name).await.map_err(Error::api(operation))?;
@@ -78,7 +84,7 @@ async fn own(ctx: &Context, desired: &Desired, ordinal: u32, uid: &str, owned: b
     let others = pvc.owner_references().iter().filter(|o| o.uid != *ours);
     let mut owners: Vec<Value> = others.filter_map(|o| serde_json::to_value(o).ok()).collect();
     if owned {
-        owners.push(build::owner(&desired.name));
+        owners.push(build::owner_reference(&desired.name));
     }
     let version = pvc.resource_version();
     let patch = json!({ "metadata": { "ownerReferences": owners, "resourceVersion": version } });

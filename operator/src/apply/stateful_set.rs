@@ -9,9 +9,9 @@ use serde_json::{Value, json};
 use super::api::{api, apply_params, merge_params, owns_template};
 use super::{Applier, SetWrite};
 use crate::build::{self, Object};
-use crate::context::{Context, key, set_key};
+use crate::context::{Context, key, stateful_set_key};
 use crate::crd::{ConditionType, Reason};
-use crate::error::{Error, code};
+use crate::error::{Error, http_status};
 use crate::model::names::{
     ANNOTATION_GENERATION, ANNOTATION_ROLLOUT_SLOT, ANNOTATION_SIZE, ANNOTATION_TEMPLATE, FIELD_MANAGER,
 };
@@ -44,7 +44,7 @@ pub(super) async fn write(
     if has_slot {
         ctx.rollout_slots.restore(uid);
     }
-    let is_current = unchanged && has_slot == ctx.rollout_slots.holds(uid);
+    let is_current = unchanged && has_slot == ctx.rollout_slots.has_slot(uid);
     if is_current && generation.is_some() && ctx.is_applied(uid, &key, &requested, generation.as_deref()) {
         // The StatefulSet is as desired. A write that was rejected since then had other content, perhaps from a stale read.
         ctx.clear_rejection(uid, &key);
@@ -59,7 +59,7 @@ pub(super) async fn write(
     if let Some(set) = waiting {
         return resize(applier, &observation.observed, set, size).await;
     }
-    if ctx.rollout_slots.holds(uid) {
+    if ctx.rollout_slots.has_slot(uid) {
         object.value["metadata"]["annotations"][ANNOTATION_ROLLOUT_SLOT] = "true".into();
     }
     if let Some(set) = set.filter(|_| !mutant!(SetWrittenWithoutVersion)) {
@@ -91,7 +91,7 @@ pub(super) async fn write(
     match (taken, after, set) {
         (true, Some(after), _) => {
             let after = after.map(|g| g.to_string());
-            ctx.applied(uid, &key, &requested, after.clone());
+            ctx.record_applied(uid, &key, &requested, after.clone());
             Ok(if after == generation { SetWrite::Unchanged } else { SetWrite::Changed })
         }
         (_, _, None) => Ok(SetWrite::Missing),
@@ -134,7 +134,7 @@ async fn create(ctx: &Context, desired: &Desired, object: &Object) -> Result<Opt
     match api.create(&params, &new).await {
         Ok(created_set) => Ok(created_set.metadata.generation),
         Err(kube::Error::Api(status)) if status.code == 422 => Err(Error::Template(status.message.clone())),
-        Err(error) if code(&error) == Some(409) => {
+        Err(error) if http_status(&error) == Some(409) => {
             let operation = "reading the existing StatefulSet";
             if let Some(live) = api.get_metadata_opt(&object.name).await.map_err(Error::api(operation))? {
                 check_owner(&live.metadata, desired, object.kind)?;
@@ -253,7 +253,7 @@ async fn resize(
         return Ok(SetWrite::Unchanged);
     }
     // The whole StatefulSet may have been rejected only for its size, so retry its template with the old size.
-    ctx.clear_rejection(&desired.name.uid, &set_key(desired));
+    ctx.clear_rejection(&desired.name.uid, &stateful_set_key(desired));
     Ok(SetWrite::SizeRejected)
 }
 
@@ -263,7 +263,7 @@ async fn dry_run(api: &Api<StatefulSet>, object: &Object) -> Result<(), Error> {
     match api.patch(&object.name, &apply_params().dry_run(), &Patch::Apply(&object.value)).await {
         Ok(_) => Ok(()),
         Err(kube::Error::Api(status)) if status.code == 422 => Err(Error::Template(status.message.clone())),
-        Err(e) if code(&e) == Some(404) => Ok(()),
+        Err(e) if http_status(&e) == Some(404) => Ok(()),
         Err(e) => Err(Error::Api { operation: "validating the StatefulSet in a dry run".into(), source: e }),
     }
 }
@@ -277,7 +277,7 @@ mod tests {
             "fieldsType": "FieldsV1", "fieldsV1": fields })
     }
 
-    fn taken(entries: &[Value]) -> Option<Value> {
+    fn converted_fields(entries: &[Value]) -> Option<Value> {
         let meta = serde_json::from_value(json!({ "managedFields": entries })).unwrap();
         creation_as_apply(meta).map(|fields| serde_json::to_value(fields).unwrap())
     }
@@ -291,10 +291,10 @@ mod tests {
         status["subresource"] = "status".into();
         let created_set = entry(FIELD_MANAGER, "Update", whole.clone());
         let applied = entry(FIELD_MANAGER, "Apply", whole.clone());
-        assert_eq!(taken(&[status.clone(), created_set]), Some(json!([status, applied])));
+        assert_eq!(converted_fields(&[status.clone(), created_set]), Some(json!([status, applied])));
         let resized = entry(FIELD_MANAGER, "Update", json!({ "f:spec": { "f:replicas": {} } }));
-        assert_eq!(taken(&[applied, resized.clone()]), None);
-        assert_eq!(taken(&[resized, entry("kubectl", "Update", whole)]), None);
-        assert_eq!(taken(&[]), None);
+        assert_eq!(converted_fields(&[applied, resized.clone()]), None);
+        assert_eq!(converted_fields(&[resized, entry("kubectl", "Update", whole)]), None);
+        assert_eq!(converted_fields(&[]), None);
     }
 }

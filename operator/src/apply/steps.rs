@@ -20,12 +20,12 @@ use crate::observe::Observation;
 use crate::plan::{Plan, PvcIdentity, RoleLabel, Step};
 use crate::validate::Desired;
 
-use super::budget::{label_pod, recount};
+use super::budget::{label_pod, update_counted_pods};
 use super::{Applier, Outcome, objects, pvcs};
 
 /// Executes a step. Scaling is already done, because the StatefulSet was applied with the plan's size. Steps that only
 /// record something are left to the status stage.
-pub(super) async fn take(
+pub(super) async fn execute_step(
     applier: &mut Applier<'_>,
     observation: &Observation,
     plan: &Plan,
@@ -119,7 +119,7 @@ async fn sync_metadata(
             written.push(label.clone());
         }
     }
-    recount(applier, observed, &written).await?;
+    update_counted_pods(applier, observed, &written).await?;
     let mut complete = written.len() == labels.len();
     for (identity, result) in identities
         .iter()
@@ -130,7 +130,8 @@ async fn sync_metadata(
     }
     // This budget assumes that all labels were written. After a rejection, the next plan corrects it.
     if let Some(plan) = budget.filter(|_| complete) {
-        complete = applier.attempt(&budget_key(step_ctx.desired), "", step_ctx.budget(plan.budget)).await?;
+        complete =
+            applier.attempt(&budget_key(step_ctx.desired), "", step_ctx.write_budget(plan.budget)).await?;
     }
     Ok(if complete { Outcome::Done } else { Outcome::Deferred })
 }
@@ -170,7 +171,7 @@ impl StepContext<'_> {
         self.patch_pvc(identity.ordinal, &identity.uid, patch).await
     }
 
-    async fn budget(&self, min_available: Option<u32>) -> Result<(), Error> {
+    async fn write_budget(&self, min_available: Option<u32>) -> Result<(), Error> {
         match min_available {
             Some(n) => {
                 let object = build::disruption_budget(self.desired, n);
@@ -197,7 +198,7 @@ impl StepContext<'_> {
     /// the plan was made.
     async fn delete_pvc(&self, ordinal: u32, uid: &str, version: &str) -> Result<(), Error> {
         let pvc = self.desired.name.pvc(ordinal);
-        let mut params = with_uid(uid);
+        let mut params = uid_precondition(uid);
         if let Some(conditions) = params.preconditions.as_mut().filter(|_| !mutant!(PvcDeletedByStalePlan)) {
             conditions.resource_version = Some(version.to_owned());
         }
@@ -208,7 +209,7 @@ impl StepContext<'_> {
 
     async fn delete_pod(&self, ordinal: u32, uid: &str, force: bool) -> Result<(), Error> {
         let pod = self.desired.name.pod(ordinal);
-        let params = if force { with_uid(uid).grace_period(0) } else { with_uid(uid) };
+        let params = if force { uid_precondition(uid).grace_period(0) } else { uid_precondition(uid) };
         let deleted = self.pods().delete(&pod, &params).await;
         ignore_not_found(deleted).map_err(Error::api(format!("deleting pod {pod}")))?;
         Ok(())
@@ -237,7 +238,7 @@ impl StepContext<'_> {
 }
 
 /// Restricts a delete to this one object.
-fn with_uid(uid: &str) -> DeleteParams {
+fn uid_precondition(uid: &str) -> DeleteParams {
     if mutant!(DeletesWithoutUid) {
         return DeleteParams::default();
     }

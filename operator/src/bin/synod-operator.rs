@@ -179,7 +179,7 @@ async fn run(arguments: Arguments) -> Result<(), String> {
         if elector.has_connected() {
             ready.send_replace(true);
         }
-        metrics.leading(current == LeaseRole::Leader);
+        metrics.set_leader(current == LeaseRole::Leader);
         match (current, &controllers) {
             (LeaseRole::Leader, None) => {
                 info!("acquired the lease; starting the controllers");

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 use serde_json::{Value, json};
 
-use super::{labels, owner};
+use super::{labels, owner_reference};
 use crate::crd::CustomMetadata;
 use crate::model::names::{ANNOTATION_CUSTOM_KEYS, ANNOTATION_NAMESPACE, LABEL_CLUSTER, PVC};
 use crate::validate::Desired;
@@ -18,16 +18,16 @@ pub(crate) fn metadata(desired: &Desired, object: &str, component: &str) -> Valu
         "namespace": name.namespace,
         "labels": labels(name, component),
         "annotations": { ANNOTATION_NAMESPACE: name.namespace },
-        "ownerReferences": [owner(name)],
+        "ownerReferences": [owner_reference(name)],
     });
-    add_custom(&mut metadata, &desired.metadata);
+    add_custom_metadata(&mut metadata, &desired.metadata);
     metadata
 }
 
 /// Metadata of the volumeClaimTemplate. The StatefulSet controller adds the cluster's label.
 pub(crate) fn pvc_template_metadata(desired: &Desired) -> Value {
     let mut metadata = json!({ "name": PVC });
-    add_custom(&mut metadata, &desired.pvc_metadata);
+    add_custom_metadata(&mut metadata, &desired.pvc_metadata);
     metadata
 }
 
@@ -38,7 +38,7 @@ pub(crate) fn pvc_patch(desired: &Desired, live: &ObjectMeta) -> Option<Value> {
     metadata_patch(&wanted, live)
 }
 
-fn add_custom(metadata: &mut Value, custom: &CustomMetadata) {
+fn add_custom_metadata(metadata: &mut Value, custom: &CustomMetadata) {
     let mut keys = BTreeMap::new();
     for (field, entries) in [("labels", &custom.labels), ("annotations", &custom.annotations)] {
         for (key, value) in entries {

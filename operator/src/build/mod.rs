@@ -52,7 +52,7 @@ pub struct Object {
 impl Object {
     /// Stores the hash of an object's content in an annotation, so that a later reconcile can tell without a
     /// write that nothing has changed.
-    pub(crate) fn seal(kind: Kind, name: String, mut value: Value) -> Object {
+    pub(crate) fn with_content_hash(kind: Kind, name: String, mut value: Value) -> Object {
         let hash = content_hash(&value);
         value["metadata"]["annotations"][ANNOTATION_APPLIED] = Value::String(hash);
         Object { kind, name, value }
@@ -103,12 +103,12 @@ pub fn obsolete_objects(desired: &Desired) -> Vec<(Kind, String)> {
 
 /// Number of ordinals whose pods may exist before the next reconcile. Their addresses are listed and their certificates
 /// issued in advance. docs: operator-rules.md, "TLS": a certificate exists before its pod.
-pub fn prepared_ordinals(desired: &Desired, size: u32) -> u32 {
+pub fn provisioned_ordinal_count(desired: &Desired, size: u32) -> u32 {
     desired.replicas.max(desired.max_voters).max(size.saturating_add(1)).min(crate::model::names::MAX_MEMBERS)
 }
 
 /// The owner reference, which lets Kubernetes delete an object with its PaxosCluster.
-pub(crate) fn owner(name: &ClusterName) -> Value {
+pub(crate) fn owner_reference(name: &ClusterName) -> Value {
     json!({
         "apiVersion": "synod.dev/v1alpha1",
         "kind": "PaxosCluster",

@@ -21,15 +21,15 @@ const SOCKET_VOLUME: &str = "synod-socket";
 const TLS_VOLUME: &str = "synod-tls";
 const SOCKET_DIR: &str = "/run/synod";
 const SOCKET_PATH: &str = "/run/synod/synod.sock";
-/// The same, in the form of a target that most gRPC libraries expect.
+/// The socket's path as a gRPC target, in the form that most libraries expect.
 const ENDPOINT: &str = "unix:///run/synod/synod.sock";
 /// User and group id of the sidecar, which no distribution assigns.
 const UID: i64 = 65532;
 /// Shortest grace period in seconds: up to 10 s for the leadership transfer, and the rest for draining requests.
-const MIN_GRACE: i64 = 60;
+const MIN_GRACE_PERIOD_SECONDS: i64 = 60;
 
 /// The parts of the spec that determine a pod.
-pub(super) struct Parts<'a> {
+pub(super) struct PodInputs<'a> {
     pub(super) template: Option<&'a PodTemplate>,
     pub(super) socket: &'a Socket,
     pub(super) resources: Option<&'a Resources>,
@@ -39,28 +39,28 @@ pub(super) struct Parts<'a> {
 }
 
 /// The pod template of the StatefulSet.
-pub(super) fn template(desired: &Desired, parts: &Parts<'_>) -> Value {
+pub(super) fn template(desired: &Desired, parts: &PodInputs<'_>) -> Value {
     let restricted = parts.pod_security == PodSecurity::Restricted;
     let user = parts.template.cloned().unwrap_or_default();
-    let mut metadata = object(user.get("metadata"));
+    let mut metadata = object_or_empty(user.get("metadata"));
     let mut merged = labels(&desired.name, "member");
-    merged.extend(strings(&desired.metadata.labels));
-    merged.extend(object(metadata.get("labels")));
+    merged.extend(to_json_map(&desired.metadata.labels));
+    merged.extend(object_or_empty(metadata.get("labels")));
     merged.insert(LABEL_CLUSTER.into(), desired.name.name.clone().into());
     metadata.insert("labels".into(), merged.into());
-    let mut annotations = strings(&desired.metadata.annotations);
-    annotations.extend(object(metadata.get("annotations")));
+    let mut annotations = to_json_map(&desired.metadata.annotations);
+    annotations.extend(object_or_empty(metadata.get("annotations")));
     let mut annotations = mark_safe_to_evict(annotations);
     annotations.insert(ANNOTATION_NAMESPACE.into(), desired.name.namespace.clone().into());
     metadata.insert("annotations".into(), annotations.into());
 
-    let mut spec = object(user.get("spec"));
-    let mut containers: Vec<Value> = array(spec.get("containers"));
-    let mut init: Vec<Value> = array(spec.get("initContainers"));
+    let mut spec = object_or_empty(user.get("spec"));
+    let mut containers: Vec<Value> = array_or_empty(spec.get("containers"));
+    let mut init: Vec<Value> = array_or_empty(spec.get("initContainers"));
     for container in containers.iter_mut().chain(init.iter_mut()) {
         inject_socket(container, restricted);
     }
-    let mut sidecar = sidecar(desired, parts);
+    let mut sidecar = sidecar_container(desired, parts);
     if !containers.is_empty() {
         sidecar["restartPolicy"] = "Always".into();
         init.insert(0, sidecar);
@@ -70,12 +70,12 @@ pub(super) fn template(desired: &Desired, parts: &Parts<'_>) -> Value {
     }
     spec.insert("containers".into(), containers.into());
 
-    let mut volumes = array(spec.get("volumes"));
-    volumes.extend(own_volumes(desired, parts.tls));
+    let mut volumes = array_or_empty(spec.get("volumes"));
+    volumes.extend(sidecar_volumes(desired, parts.tls));
     spec.insert("volumes".into(), volumes.into());
 
     if restricted {
-        let mut context = object(spec.get("securityContext"));
+        let mut context = object_or_empty(spec.get("securityContext"));
         context.entry("runAsNonRoot").or_insert(true.into());
         context.entry("runAsUser").or_insert(UID.into());
         context.entry("runAsGroup").or_insert(UID.into());
@@ -92,8 +92,8 @@ pub(super) fn template(desired: &Desired, parts: &Parts<'_>) -> Value {
     spec.entry("automountServiceAccountToken").or_insert(false.into());
     spec.entry("enableServiceLinks").or_insert(false.into());
     let grace = spec.get("terminationGracePeriodSeconds").and_then(Value::as_i64).unwrap_or(0);
-    spec.insert("terminationGracePeriodSeconds".into(), grace.max(MIN_GRACE).into());
-    let mut affinity = object(spec.get("affinity"));
+    spec.insert("terminationGracePeriodSeconds".into(), grace.max(MIN_GRACE_PERIOD_SECONDS).into());
+    let mut affinity = object_or_empty(spec.get("affinity"));
     affinity.entry("podAntiAffinity").or_insert_with(|| anti_affinity(desired));
     spec.insert("affinity".into(), affinity.into());
     let mut whole = user;
@@ -146,7 +146,7 @@ fn anti_affinity(desired: &Desired) -> Value {
 /// Mounts the socket in an application container, and fills in the defaults that Pod Security `restricted` requires.
 fn inject_socket(container: &mut Value, restricted: bool) {
     let Some(container) = container.as_object_mut() else { return };
-    let mut env = array(container.get("env"));
+    let mut env = array_or_empty(container.get("env"));
     // Only the last variable of a name has an effect. Kubernetes accepts duplicates when it creates a StatefulSet, but
     // rejects every later update.
     let mut names = BTreeSet::new();
@@ -156,19 +156,19 @@ fn inject_socket(container: &mut Value, restricted: bool) {
     env.push(json!({ "name": "SYNOD_SOCKET", "value": SOCKET_PATH }));
     env.push(json!({ "name": "SYNOD_ENDPOINT", "value": ENDPOINT }));
     container.insert("env".into(), env.into());
-    let mut mounts = array(container.get("volumeMounts"));
+    let mut mounts = array_or_empty(container.get("volumeMounts"));
     // Read-only: the container can connect to the socket, but not replace it.
     mounts.push(json!({ "name": SOCKET_VOLUME, "mountPath": SOCKET_DIR, "readOnly": true }));
     container.insert("volumeMounts".into(), mounts.into());
     if restricted {
-        let mut context = object(container.get("securityContext"));
+        let mut context = object_or_empty(container.get("securityContext"));
         context.entry("allowPrivilegeEscalation").or_insert(false.into());
         context.entry("capabilities").or_insert(json!({ "drop": ["ALL"] }));
         container.insert("securityContext".into(), context.into());
     }
 }
 
-fn own_volumes(desired: &Desired, tls: &Tls) -> Vec<Value> {
+fn sidecar_volumes(desired: &Desired, tls: &Tls) -> Vec<Value> {
     let mut volumes = vec![
         json!({ "name": SOCKET_VOLUME, "emptyDir": {} }),
         json!({ "name": CONFIG_VOLUME, "configMap": { "name": desired.name.config_map() } }),
@@ -190,7 +190,7 @@ fn tls_secret(desired: &Desired, tls: &Tls) -> Option<String> {
 }
 
 /// The sidecar's container.
-fn sidecar(desired: &Desired, parts: &Parts<'_>) -> Value {
+fn sidecar_container(desired: &Desired, parts: &PodInputs<'_>) -> Value {
     let probe = |path: &str, period: u32, failures: u32| {
         json!({
             "httpGet": { "path": path, "port": PORT_HEALTH, "scheme": "HTTP" },
@@ -216,8 +216,8 @@ fn sidecar(desired: &Desired, parts: &Parts<'_>) -> Value {
         "name": CONTAINER,
         "image": desired.image,
         "command": ["synod-sidecar"],
-        "args": arguments(desired, parts.tls),
-        "env": environment(parts, &desired.sidecar),
+        "args": sidecar_arguments(desired, parts.tls),
+        "env": sidecar_environment(parts, &desired.sidecar),
         "ports": [port("peer", PORT_PEER), port("admin", PORT_ADMIN), port("health", PORT_HEALTH)],
         "volumeMounts": mounts,
         "resources": resources,
@@ -242,7 +242,7 @@ fn sidecar(desired: &Desired, parts: &Parts<'_>) -> Value {
     container
 }
 
-fn environment(parts: &Parts, more: &[(&str, String)]) -> Value {
+fn sidecar_environment(parts: &PodInputs, more: &[(&str, String)]) -> Value {
     let Socket { mode, allowed_uids } = parts.socket;
     let field = |name: &str, path: &str| json!({ "name": name, "valueFrom": { "fieldRef": { "apiVersion": "v1", "fieldPath": path } } });
     let mut env = vec![
@@ -275,7 +275,7 @@ fn environment(parts: &Parts, more: &[(&str, String)]) -> Value {
 }
 
 /// The arguments for `synod-sidecar run`.
-fn arguments(desired: &Desired, tls: &Tls) -> Vec<String> {
+fn sidecar_arguments(desired: &Desired, tls: &Tls) -> Vec<String> {
     let name = &desired.name;
     let host = format!("$(POD_NAME).{}.{}.svc.{}", name.peer_service(), name.namespace, name.domain);
     let mut arguments: Vec<String> = vec![
@@ -297,14 +297,14 @@ fn arguments(desired: &Desired, tls: &Tls) -> Vec<String> {
     arguments
 }
 
-fn object(value: Option<&Value>) -> Map<String, Value> {
+fn object_or_empty(value: Option<&Value>) -> Map<String, Value> {
     value.and_then(Value::as_object).cloned().unwrap_or_default()
 }
 
-fn strings(entries: &BTreeMap<String, String>) -> Map<String, Value> {
+fn to_json_map(entries: &BTreeMap<String, String>) -> Map<String, Value> {
     entries.iter().map(|(key, value)| (key.clone(), value.clone().into())).collect()
 }
 
-fn array(value: Option<&Value>) -> Vec<Value> {
+fn array_or_empty(value: Option<&Value>) -> Vec<Value> {
     value.and_then(Value::as_array).cloned().unwrap_or_default()
 }

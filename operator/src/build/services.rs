@@ -6,20 +6,20 @@ use crate::crd::{AppNetworkPolicy, ClientService, Tracing};
 use crate::model::names::{PORT_ADMIN, PORT_HEALTH, PORT_PEER};
 use crate::validate::Desired;
 
-use super::{Kind, Object, metadata, prepared_ordinals, selector};
+use super::{Kind, Object, metadata, provisioned_ordinal_count, selector};
 
 /// The addresses of all ordinals that may exist soon, one per line. The members reread the file.
 pub(super) fn config_map(desired: &Desired, size: u32) -> Object {
     let name = desired.name.config_map();
-    let hosts =
-        (0..prepared_ordinals(desired, size)).map(|o| format!("{}:{PORT_PEER}\n", desired.name.host(o)));
+    let hosts = (0..provisioned_ordinal_count(desired, size))
+        .map(|o| format!("{}:{PORT_PEER}\n", desired.name.host(o)));
     let value = json!({
         "apiVersion": "v1",
         "kind": "ConfigMap",
         "metadata": metadata(desired, &name, "config"),
         "data": { "peers": hosts.collect::<String>() },
     });
-    Object::seal(Kind::ConfigMap, name, value)
+    Object::with_content_hash(Kind::ConfigMap, name, value)
 }
 
 /// The headless Service, which gives every pod a DNS name as soon as it has an address: members must find
@@ -40,7 +40,7 @@ pub(super) fn peer_service(desired: &Desired) -> Object {
             ],
         },
     });
-    Object::seal(Kind::Service, name, value)
+    Object::with_content_hash(Kind::Service, name, value)
 }
 
 /// The application's own Service, if it has ports.
@@ -65,12 +65,12 @@ pub(super) fn client_service(desired: &Desired) -> Option<Object> {
         "metadata": metadata(desired, &name, "service"),
         "spec": { "selector": selector(&desired.name), "ports": ports },
     });
-    Some(Object::seal(Kind::Service, name, value))
+    Some(Object::with_content_hash(Kind::Service, name, value))
 }
 
 /// The ports of DNS servers. Where they run in pods, most network plugins compare the pods' own port, which is 5353
 /// on OpenShift.
-fn dns() -> Value {
+fn dns_ports() -> Value {
     let port = |port: u16| ["UDP", "TCP"].map(|protocol| json!({ "protocol": protocol, "port": port }));
     [port(53), port(5353)].concat().into()
 }
@@ -111,12 +111,12 @@ pub(super) fn network_policy(desired: &Desired) -> Option<Object> {
             "to": [{ "podSelector": { "matchLabels": selector(&desired.name) } }],
             "ports": tcp(PORT_PEER),
         }));
-        egress.push(json!({ "ports": dns() }));
+        egress.push(json!({ "ports": dns_ports() }));
         if let Some(port) = desired.spec.tracing.as_ref().and_then(Tracing::port) {
             egress.push(json!({ "ports": tcp(port) }));
         }
         value["spec"]["policyTypes"] = json!(["Ingress", "Egress"]);
         value["spec"]["egress"] = egress.into();
     }
-    Some(Object::seal(Kind::NetworkPolicy, name, value))
+    Some(Object::with_content_hash(Kind::NetworkPolicy, name, value))
 }

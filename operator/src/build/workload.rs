@@ -40,7 +40,7 @@ pub fn stateful_set(desired: &Desired, size: u32, existing: Option<&PvcTemplate>
         paused: _,
     } = &desired.spec;
     let _: &Option<Retention> = _retention;
-    let parts = pod::Parts {
+    let parts = pod::PodInputs {
         template: template.as_ref(),
         socket,
         resources: resources.as_ref(),
@@ -68,7 +68,7 @@ pub fn stateful_set(desired: &Desired, size: u32, existing: Option<&PvcTemplate>
     let mut value = value;
     value["metadata"]["annotations"][ANNOTATION_SIZE] = Value::String(size.to_string());
     value["metadata"]["annotations"][ANNOTATION_TLS_ID] = desired.name.tls_id.clone().into();
-    Object::seal(Kind::StatefulSet, name, value)
+    Object::with_content_hash(Kind::StatefulSet, name, value)
 }
 
 fn pvc_template(desired: &Desired, storage: &Storage, existing: Option<&PvcTemplate>) -> Value {
@@ -111,5 +111,5 @@ pub fn disruption_budget(desired: &Desired, min_available: u32) -> Object {
             "unhealthyPodEvictionPolicy": "IfHealthyBudget",
         },
     });
-    Object::seal(Kind::PodDisruptionBudget, name, value)
+    Object::with_content_hash(Kind::PodDisruptionBudget, name, value)
 }

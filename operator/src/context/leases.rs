@@ -7,10 +7,10 @@ use k8s_openapi::jiff::Timestamp;
 use parking_lot::Mutex;
 
 /// Seconds after which an operator that has released its lease counts as uninstalled. A restart takes less.
-const RELEASED_SECONDS: i64 = 60;
+const RELEASED_LEASE_TIMEOUT_SECONDS: i64 = 60;
 
-/// The same for an operator that holds its lease without renewing it.
-const UNRENEWED_SECONDS: i64 = 600;
+/// Seconds after which an operator that holds its lease without renewing it counts as uninstalled.
+const UNRENEWED_LEASE_TIMEOUT_SECONDS: i64 = 600;
 
 /// The leases of other operators, with the time of the last change that was seen.
 #[derive(Debug, Default)]
@@ -21,8 +21,11 @@ impl Leases {
     /// differ.
     pub(crate) fn is_in_use(&self, name: &str, lease: Option<LeaseSpec>, now: Timestamp) -> bool {
         let holder = lease.as_ref().and_then(|lease| lease.holder_identity.as_deref());
-        let timeout =
-            if holder.is_some_and(|h| !h.is_empty()) { UNRENEWED_SECONDS } else { RELEASED_SECONDS };
+        let timeout = if holder.is_some_and(|h| !h.is_empty()) {
+            UNRENEWED_LEASE_TIMEOUT_SECONDS
+        } else {
+            RELEASED_LEASE_TIMEOUT_SECONDS
+        };
         let mut leases = self.0.lock();
         let seen = leases.entry(name.to_owned()).or_insert_with(|| (lease.clone(), now));
         if seen.0 != lease {
@@ -47,10 +50,13 @@ mod tests {
         let at = |second| Timestamp::from_second(second).unwrap();
         let (held, renewed, released) = (lease(Some("a"), 1), lease(Some("a"), 2), lease(None, 2));
         assert!(leases.is_in_use("a/o", held.clone(), at(0)));
-        assert!(leases.is_in_use("a/o", held.clone(), at(UNRENEWED_SECONDS - 1)));
-        assert!(leases.is_in_use("a/o", renewed.clone(), at(UNRENEWED_SECONDS)), "it was renewed");
-        assert!(!leases.is_in_use("a/o", renewed, at(2 * UNRENEWED_SECONDS)));
+        assert!(leases.is_in_use("a/o", held.clone(), at(UNRENEWED_LEASE_TIMEOUT_SECONDS - 1)));
+        assert!(
+            leases.is_in_use("a/o", renewed.clone(), at(UNRENEWED_LEASE_TIMEOUT_SECONDS)),
+            "it was renewed"
+        );
+        assert!(!leases.is_in_use("a/o", renewed, at(2 * UNRENEWED_LEASE_TIMEOUT_SECONDS)));
         assert!(leases.is_in_use("a/o", released.clone(), at(5_000)), "the operator may be restarting");
-        assert!(!leases.is_in_use("a/o", released, at(5_000 + RELEASED_SECONDS)));
+        assert!(!leases.is_in_use("a/o", released, at(5_000 + RELEASED_LEASE_TIMEOUT_SECONDS)));
     }
 }

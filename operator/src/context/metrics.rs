@@ -70,7 +70,7 @@ impl Metrics {
     }
 
     /// Counts a reconcile that starts.
-    pub fn reconcile(&self) {
+    pub fn count_reconcile(&self) {
         self.reconciles.inc();
     }
 
@@ -80,22 +80,22 @@ impl Metrics {
     }
 
     /// Counts a failed reconcile.
-    pub fn error(&self, kind: &str) {
+    pub fn count_error(&self, kind: &str) {
         self.errors.get_or_create(&NameLabel { name: kind.to_owned() }).inc();
     }
 
     /// Counts a step.
-    pub fn step(&self, kind: &str) {
+    pub fn count_step(&self, kind: &str) {
         self.steps.get_or_create(&NameLabel { name: kind.to_owned() }).inc();
     }
 
     /// Counts a reconcile whose plan was blocked.
-    pub fn blocker(&self, kind: BlockerKind) {
+    pub fn count_blocker(&self, kind: BlockerKind) {
         self.blockers.get_or_create(&NameLabel { name: kind.as_str().to_owned() }).inc();
     }
 
     /// Records whether this process holds the lease. Without it, the process knows no cluster's state.
-    pub fn leading(&self, leading: bool) {
+    pub fn set_leader(&self, leading: bool) {
         self.leading.set(i64::from(leading));
         if !leading {
             self.clusters.lock().clear();
@@ -174,9 +174,9 @@ mod tests {
     #[test]
     fn blockers_and_steps_are_counted_by_name() {
         let metrics = Metrics::new();
-        metrics.blocker(BlockerKind::QuorumLost);
-        metrics.blocker(BlockerKind::QuorumLost);
-        metrics.step("scale");
+        metrics.count_blocker(BlockerKind::QuorumLost);
+        metrics.count_blocker(BlockerKind::QuorumLost);
+        metrics.count_step("scale");
         let text = metrics.text();
         assert!(text.contains("synod_operator_gates_total{name=\"quorum_lost\"} 2"), "{text}");
         assert!(text.contains("synod_operator_steps_total{name=\"scale\"} 1"), "{text}");
@@ -208,7 +208,7 @@ mod tests {
         metrics.forget("ns", "shop");
         assert!(!metrics.text().contains("shop"));
         metrics.cluster(&cluster, &status);
-        metrics.leading(false);
+        metrics.set_leader(false);
         assert!(!metrics.text().contains("shop"));
     }
 }

@@ -32,18 +32,18 @@ pub(crate) use cache::{Inherited, LeaderPoll};
 pub use leases::Leases;
 
 /// Seconds for which an applied object that is not watched is assumed to be unchanged.
-const UNWATCHED_SECONDS: i64 = 600;
+const UNWATCHED_TTL_SECONDS: i64 = 600;
 /// Seconds for which earlier reads are reused while no watch reports a change.
 const CACHED_READS_SECONDS: i64 = 1_800;
 /// Seconds for which the list of nodes is reused.
-const NODES_SECONDS: i64 = 10;
+const NODE_CACHE_TTL_SECONDS: i64 = 10;
 /// A gap between two reconciles of more than this many seconds restarts the observation of a cluster. A cluster with an
 /// unreachable member is reconciled every ten seconds.
 const MAX_GAP_SECONDS: i64 = 30;
 /// Seconds for which a member must follow no leader before its pod counts as cut off.
 const PARTITION_SECONDS: i64 = 60;
 /// Seconds for which a rejected write is not retried, since a user has to act first.
-const REJECTED_SECONDS: i64 = 30;
+const REJECTION_BACKOFF_SECONDS: i64 = 30;
 
 /// The operator's settings, given at its start.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -155,7 +155,7 @@ struct Applied {
 impl Context {
     /// A context for one run of the controller.
     pub fn new(client: Client, settings: Settings, metrics: Arc<Metrics>) -> Context {
-        Context::with(
+        Context::with_dependencies(
             client,
             settings,
             metrics,
@@ -165,7 +165,7 @@ impl Context {
     }
 
     /// A context with the given members, time and randomness.
-    pub fn with(
+    pub fn with_dependencies(
         client: Client,
         settings: Settings,
         metrics: Arc<Metrics>,
@@ -192,7 +192,7 @@ impl Context {
         }
     }
 
-    fn memory<T>(&self, uid: &str, update: impl FnOnce(&mut Memory) -> T) -> T {
+    fn with_memory<T>(&self, uid: &str, update: impl FnOnce(&mut Memory) -> T) -> T {
         update(self.memory.lock().entry(uid.to_owned()).or_default())
     }
 
@@ -215,7 +215,7 @@ impl Context {
         self.polls.lock().insert((namespace.to_owned(), name.to_owned()), poll);
     }
 
-    /// Removes and returns it.
+    /// Removes and returns the state that the next poll of a cluster's leader compares with.
     pub(crate) fn take_poll(&self, namespace: &str, name: &str) -> Option<LeaderPoll> {
         self.polls.lock().remove(&(namespace.to_owned(), name.to_owned()))
     }
@@ -254,11 +254,12 @@ impl Context {
     }
 
     /// The nodes, if they were read recently.
-    pub fn nodes(&self) -> Option<Option<Nodes>> {
+    pub fn cached_nodes(&self) -> Option<Option<Nodes>> {
         let now = self.now();
         let known = self.nodes.lock();
         let (at, nodes) = known.as_ref()?;
-        (now.duration_since(*at).as_secs() < NODES_SECONDS || mutant!(NodesReadOnce)).then(|| nodes.clone())
+        (now.duration_since(*at).as_secs() < NODE_CACHE_TTL_SECONDS || mutant!(NodesReadOnce))
+            .then(|| nodes.clone())
     }
 
     /// Remembers the nodes.
@@ -268,18 +269,18 @@ impl Context {
 
     /// Records whether a cluster waits for a rollout slot.
     pub fn set_awaits_rollout_slot(&self, uid: &str, waits: bool) {
-        self.memory(uid, |m| m.awaits_rollout_slot = waits);
+        self.with_memory(uid, |m| m.awaits_rollout_slot = waits);
     }
 
     /// Whether a cluster waits for a rollout slot.
     pub fn awaits_rollout_slot(&self, uid: &str) -> bool {
-        self.memory(uid, |m| m.awaits_rollout_slot)
+        self.with_memory(uid, |m| m.awaits_rollout_slot)
     }
 
     /// Records a reconcile of a cluster. Returns the time of the first one since the last long gap.
-    pub fn observed_since(&self, uid: &str) -> Timestamp {
+    pub fn record_observation(&self, uid: &str) -> Timestamp {
         let now = self.now();
-        self.memory(uid, |m| {
+        self.with_memory(uid, |m| {
             let continues =
                 |(_, last): &(_, Timestamp)| now.duration_since(*last).as_secs() <= MAX_GAP_SECONDS;
             let since = m.reconciles.filter(continues).map_or(now, |(since, _)| since);
@@ -289,9 +290,9 @@ impl Context {
     }
 
     /// Records the pods whose members follow no leader. Returns those that have been found so for a while.
-    pub fn partitioned(&self, uid: &str, pods: BTreeSet<String>) -> BTreeSet<String> {
+    pub fn track_partitioned_pods(&self, uid: &str, pods: BTreeSet<String>) -> BTreeSet<String> {
         let now = self.now();
-        self.memory(uid, |m| {
+        self.with_memory(uid, |m| {
             m.partitioned.retain(|pod, _| pods.contains(pod));
             let since = pods.into_iter().map(|pod| (*m.partitioned.entry(pod.clone()).or_insert(now), pod));
             since
@@ -302,18 +303,18 @@ impl Context {
     }
 
     /// Records whether a quorum responds without a leader. Returns for how many seconds that has been so.
-    pub fn leaderless(&self, uid: &str, is_leaderless: bool) -> i64 {
+    pub fn track_leaderless_seconds(&self, uid: &str, is_leaderless: bool) -> i64 {
         let now = self.now();
-        self.memory(uid, |m| {
+        self.with_memory(uid, |m| {
             m.leaderless_since = is_leaderless.then(|| m.leaderless_since.unwrap_or(now));
             m.leaderless_since.map_or(0, |since| now.duration_since(since).as_secs())
         })
     }
 
     /// Records whether the StatefulSet has all its pods. Returns the last time at which it had.
-    pub fn last_complete(&self, uid: &str, is_complete: bool) -> Option<Timestamp> {
+    pub fn track_last_complete(&self, uid: &str, is_complete: bool) -> Option<Timestamp> {
         let now = self.now();
-        self.memory(uid, |m| {
+        self.with_memory(uid, |m| {
             m.complete_at = is_complete.then_some(now).or(m.complete_at);
             m.complete_at
         })
@@ -323,11 +324,11 @@ impl Context {
     /// one; without it (the object is not watched, or not yet) the write is trusted for a while.
     pub fn is_applied(&self, uid: &str, object: &str, hash: &str, stamp: Option<&str>) -> bool {
         let now = self.now();
-        self.memory(uid, |m| {
+        self.with_memory(uid, |m| {
             m.applied.get(object).is_some_and(|a| {
                 let same = match stamp {
                     Some(stamp) => a.stamp.as_deref() == Some(stamp),
-                    None => now.duration_since(a.at).as_secs() < UNWATCHED_SECONDS,
+                    None => now.duration_since(a.at).as_secs() < UNWATCHED_TTL_SECONDS,
                 };
                 a.hash == hash && same
             })
@@ -335,36 +336,36 @@ impl Context {
     }
 
     /// Whether exactly this content was applied by us less than `seconds` ago.
-    pub fn applied_within(&self, uid: &str, object: &str, hash: &str, seconds: i64) -> bool {
+    pub fn was_applied_within(&self, uid: &str, object: &str, hash: &str, seconds: i64) -> bool {
         let now = self.now();
-        self.memory(uid, |m| {
+        self.with_memory(uid, |m| {
             let applied = m.applied.get(object);
             applied.is_some_and(|a| a.hash == hash && now.duration_since(a.at).as_secs() < seconds)
         })
     }
 
     /// Remembers an applied object, and its stamp after the write.
-    pub fn applied(&self, uid: &str, object: &str, hash: &str, stamp: Option<String>) {
+    pub fn record_applied(&self, uid: &str, object: &str, hash: &str, stamp: Option<String>) {
         let applied = Applied { hash: hash.to_owned(), stamp, at: self.now() };
-        self.memory(uid, |m| {
+        self.with_memory(uid, |m| {
             m.rejected.remove(object);
             m.applied.insert(object.to_owned(), applied)
         });
     }
 
     /// The API server's rejection of exactly this content, if there was one recently.
-    pub fn rejected(&self, uid: &str, object: &str, hash: &str) -> Option<Rejection> {
-        self.rejected_within(uid, object, hash, REJECTED_SECONDS)
+    pub fn recent_rejection(&self, uid: &str, object: &str, hash: &str) -> Option<Rejection> {
+        self.rejection_within(uid, object, hash, REJECTION_BACKOFF_SECONDS)
     }
 
-    /// The same, but also while the retry is due.
-    pub fn rejected_or_due(&self, uid: &str, object: &str, hash: &str) -> Option<Rejection> {
-        self.rejected_within(uid, object, hash, 2 * REJECTED_SECONDS)
+    /// The API server's last rejection of exactly this content, even if a retry is already due.
+    pub fn last_rejection(&self, uid: &str, object: &str, hash: &str) -> Option<Rejection> {
+        self.rejection_within(uid, object, hash, 2 * REJECTION_BACKOFF_SECONDS)
     }
 
-    fn rejected_within(&self, uid: &str, object: &str, hash: &str, seconds: i64) -> Option<Rejection> {
+    fn rejection_within(&self, uid: &str, object: &str, hash: &str, seconds: i64) -> Option<Rejection> {
         let now = self.now();
-        self.memory(uid, |m| {
+        self.with_memory(uid, |m| {
             let (tried, at, rejection) = m.rejected.get(object)?;
             let is_recent = now.duration_since(*at).as_secs() < seconds;
             (tried == hash && is_recent).then(|| rejection.clone())
@@ -372,76 +373,76 @@ impl Context {
     }
 
     /// Whether the API server has recently rejected any write of this object.
-    pub fn recently_rejected(&self, uid: &str, object: &str) -> bool {
+    pub fn was_recently_rejected(&self, uid: &str, object: &str) -> bool {
         let now = self.now();
-        self.memory(uid, |m| {
+        self.with_memory(uid, |m| {
             m.rejected
                 .get(object)
-                .is_some_and(|(_, at, _)| now.duration_since(*at).as_secs() < REJECTED_SECONDS)
+                .is_some_and(|(_, at, _)| now.duration_since(*at).as_secs() < REJECTION_BACKOFF_SECONDS)
         })
     }
 
     /// Remembers a rejection.
     pub fn record_rejection(&self, uid: &str, object: &str, hash: &str, rejection: Rejection) {
         let now = self.now();
-        self.memory(uid, |m| m.rejected.insert(object.to_owned(), (hash.to_owned(), now, rejection)));
+        self.with_memory(uid, |m| m.rejected.insert(object.to_owned(), (hash.to_owned(), now, rejection)));
     }
 
     /// Forgets a rejection after a success, or when the object is no longer wanted.
     pub fn clear_rejection(&self, uid: &str, object: &str) {
-        self.memory(uid, |m| m.rejected.remove(object));
+        self.with_memory(uid, |m| m.rejected.remove(object));
     }
 
-    /// Counts how many times in a row the same step was taken, including this time.
-    pub fn repeats(&self, uid: &str, step: &str) -> u32 {
-        self.memory(uid, |m| count(&mut m.last_step, step))
+    /// Records a step. Returns how many times in a row it was taken, including this time.
+    pub fn record_repeated_step(&self, uid: &str, step: &str) -> u32 {
+        self.with_memory(uid, |m| count_consecutive(&mut m.last_step, step))
     }
 
-    /// Counts how many reconciles in a row had the same blocker, including this one.
-    pub fn waits(&self, uid: &str, blocker: &str) -> u32 {
-        self.memory(uid, |m| count(&mut m.last_blocker, blocker))
+    /// Records a blocked reconcile. Returns how many in a row had the same blocker, including this one.
+    pub fn record_blocked_reconcile(&self, uid: &str, blocker: &str) -> u32 {
+        self.with_memory(uid, |m| count_consecutive(&mut m.last_blocker, blocker))
     }
 
     /// The operator's client certificate for this cluster, if this CA issued it.
     pub fn key_pair(&self, uid: &str, ca: &str) -> Option<CertifiedKey> {
-        self.memory(uid, |m| m.key_pair.as_ref().filter(|(a, _)| a == ca).map(|(_, p)| p.clone()))
+        self.with_memory(uid, |m| m.key_pair.as_ref().filter(|(a, _)| a == ca).map(|(_, p)| p.clone()))
     }
 
     /// The operator's client certificate for this cluster, whichever CA issued it. It still works after the CA is lost.
     pub fn last_key_pair(&self, uid: &str) -> Option<CertifiedKey> {
-        self.memory(uid, |m| m.key_pair.as_ref().map(|(_, p)| p.clone()))
+        self.with_memory(uid, |m| m.key_pair.as_ref().map(|(_, p)| p.clone()))
     }
 
     /// Caches the operator's client certificate for this cluster.
     pub fn cache_key_pair(&self, uid: &str, ca: &str, key_pair: CertifiedKey) {
-        self.memory(uid, |m| m.key_pair = Some((ca.to_owned(), key_pair)));
+        self.with_memory(uid, |m| m.key_pair = Some((ca.to_owned(), key_pair)));
     }
 
     /// Time of the operator's last write of the status.
-    pub fn status_written(&self, uid: &str) -> Option<Timestamp> {
-        self.memory(uid, |m| m.status_written)
+    pub fn last_status_write(&self, uid: &str) -> Option<Timestamp> {
+        self.with_memory(uid, |m| m.status_written)
     }
 
     /// Remembers that the status was written.
     pub fn record_status_write(&self, uid: &str, at: Timestamp) {
-        self.memory(uid, |m| m.status_written = Some(at));
+        self.with_memory(uid, |m| m.status_written = Some(at));
     }
 
     /// Counts a failure, and returns the number of consecutive ones.
-    pub fn failed(&self, uid: &str) -> u32 {
-        self.memory(uid, |m| {
+    pub fn record_failure(&self, uid: &str) -> u32 {
+        self.with_memory(uid, |m| {
             m.failures = m.failures.saturating_add(1);
             m.failures
         })
     }
 
     /// Resets the number of consecutive failures.
-    pub fn succeeded(&self, uid: &str) {
-        self.memory(uid, |m| m.failures = 0);
+    pub fn reset_failures(&self, uid: &str) {
+        self.with_memory(uid, |m| m.failures = 0);
     }
 }
 
-fn count(row: &mut (String, u32), what: &str) -> u32 {
+fn count_consecutive(row: &mut (String, u32), what: &str) -> u32 {
     if row.0 == what {
         row.1 = row.1.saturating_add(1);
     } else {
@@ -466,6 +467,6 @@ pub(crate) fn budget_key(desired: &Desired) -> String {
 }
 
 /// Key of the StatefulSet.
-pub(crate) fn set_key(desired: &Desired) -> String {
+pub(crate) fn stateful_set_key(desired: &Desired) -> String {
     key(Kind::StatefulSet, &desired.name.name)
 }

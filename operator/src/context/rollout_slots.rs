@@ -7,7 +7,7 @@ use kube::ResourceExt;
 use kube::runtime::watcher::{Error, Event};
 use parking_lot::Mutex;
 
-use crate::error::code;
+use crate::error::http_status;
 use crate::model::names::ANNOTATION_ROLLOUT_SLOT;
 
 /// The rollout slots of all clusters, by their UIDs.
@@ -31,7 +31,7 @@ impl RolloutSlots {
     }
 
     /// Grants no new slot until the watch of `scope`, a namespace or empty for all, has listed its StatefulSets.
-    pub fn await_list(&self, scope: &str) {
+    pub fn block_until_listed(&self, scope: &str) {
         self.state.lock().unlisted.insert(scope.to_owned());
     }
 
@@ -46,7 +46,7 @@ impl RolloutSlots {
             Ok(Event::Delete(set)) => owner(set).iter().for_each(|uid| self.forget(uid)),
             Ok(Event::InitDone) => drop(self.state.lock().unlisted.remove(scope)),
             // No cluster is rolled in a namespace without permissions.
-            Err(Error::InitialListFailed(error)) if code(error) == Some(403) => {
+            Err(Error::InitialListFailed(error)) if http_status(error) == Some(403) => {
                 self.state.lock().unlisted.remove(scope);
             }
             _ => {}
@@ -59,7 +59,7 @@ impl RolloutSlots {
     }
 
     /// Whether a cluster has a slot.
-    pub fn holds(&self, uid: &str) -> bool {
+    pub fn has_slot(&self, uid: &str) -> bool {
         self.state.lock().held.get(uid) == Some(&true)
     }
 
@@ -101,7 +101,7 @@ mod tests {
     #[test]
     fn held_slot_survives_operator_restart() {
         let rollout_slots = RolloutSlots::new(1);
-        rollout_slots.await_list("");
+        rollout_slots.block_until_listed("");
         assert!(!rollout_slots.try_acquire("b"), "the sets are not listed yet");
         rollout_slots.record("", &Ok(Event::InitApply(set_with_slot("a"))));
         rollout_slots.record("", &Ok(Event::<StatefulSet>::InitDone));

@@ -35,7 +35,7 @@ struct ChangeCounts {
 }
 
 /// Number of watches that report changes of a cluster: PaxosClusters, StatefulSets, pods, PVCs and budgets.
-const WATCHES: usize = 5;
+const WATCH_COUNT: usize = 5;
 
 /// The objects of one kind that one watch has reported.
 #[derive(Default)]
@@ -118,12 +118,12 @@ impl WatchCache {
         let covers = |scope: &str| scope.is_empty() || scope == namespace;
         let complete = change_count.complete.iter().filter(|(_, scope)| covers(scope)).count();
         let count = change_count.counts.get(&(namespace.to_owned(), name.to_owned()));
-        (complete >= WATCHES).then(|| count.copied().unwrap_or(0))
+        (complete >= WATCH_COUNT).then(|| count.copied().unwrap_or(0))
     }
 
     /// Replaces the stale stamp `old`, which a watch has repeated after a newer one, unless the watch has reported another
     /// since. Nothing else would replace it while the object does not change.
-    pub fn correct(&self, kind: Kind, namespace: &str, name: &str, old: &str, stamp: &str) {
+    pub fn replace_stale_stamp(&self, kind: Kind, namespace: &str, name: &str, old: &str, stamp: &str) {
         let mut kinds = self.kinds.lock();
         let key = (namespace.to_owned(), name.to_owned());
         for scope in [namespace, ""] {
@@ -203,7 +203,7 @@ mod tests {
         watch_cache.record(Kind::ConfigMap, "", &Event::<ConfigMap>::Init);
         watch_cache.record(Kind::ConfigMap, "", &Event::<ConfigMap>::InitDone);
         watch_cache.record(Kind::ConfigMap, "", &Event::Apply(map("1")));
-        let correct = || watch_cache.correct(Kind::ConfigMap, "ns", "a", "u/1", "u/2");
+        let correct = || watch_cache.replace_stale_stamp(Kind::ConfigMap, "ns", "a", "u/1", "u/2");
         correct();
         assert_eq!(watch_cache.stamp(Kind::ConfigMap, "ns", "a").as_deref(), Some("u/2"));
         watch_cache.record(Kind::ConfigMap, "", &Event::Delete(map("2")));

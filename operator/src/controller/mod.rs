@@ -17,7 +17,9 @@ pub async fn run(ctx: Arc<Context>, stop: watch::Receiver<bool>) {
         [] => vec![None],
         some => some.iter().cloned().map(Some).collect(),
     };
-    scopes.iter().for_each(|scope| ctx.rollout_slots.await_list(scope.as_deref().unwrap_or_default()));
+    scopes
+        .iter()
+        .for_each(|scope| ctx.rollout_slots.block_until_listed(scope.as_deref().unwrap_or_default()));
     let recoveries = scopes.clone().into_iter();
     let recoveries = recoveries.map(|scope| recovery::run(Arc::clone(&ctx), scope, stop.clone()));
     let controllers = scopes.into_iter().map(|scope| cluster::run(Arc::clone(&ctx), scope, stop.clone()));

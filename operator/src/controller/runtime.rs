@@ -11,7 +11,7 @@ use crate::context::Context;
 use crate::error::Error;
 
 /// The API of one namespace, or of all.
-pub(crate) fn scoped<K>(ctx: &Context, namespace: Option<&str>) -> Api<K>
+pub(crate) fn scoped_api<K>(ctx: &Context, namespace: Option<&str>) -> Api<K>
 where
     K: Resource<Scope = NamespaceResourceScope>,
     K::DynamicType: Default,
@@ -32,7 +32,7 @@ pub(crate) async fn catch_panic<T>(work: impl Future<Output = Result<T, Error>>)
 }
 
 /// Completes when `stop` becomes true, or its sender is dropped.
-pub(crate) async fn stopped(mut stop: watch::Receiver<bool>) {
+pub(crate) async fn wait_for_stop(mut stop: watch::Receiver<bool>) {
     let _ = stop.wait_for(|stop| *stop).await;
 }
 

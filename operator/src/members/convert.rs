@@ -12,7 +12,7 @@ use crate::model::settings::{Retention, Settings, VersionedSettings};
 use super::MemberError;
 
 /// A cluster id in the form of the API: 16 bytes.
-pub(super) fn cluster_bytes(cluster: ClusterId) -> Vec<u8> {
+pub(super) fn cluster_id_bytes(cluster: ClusterId) -> Vec<u8> {
     cluster.0.to_vec()
 }
 
@@ -55,7 +55,7 @@ pub(super) fn report(response: wire::StatusResponse) -> Result<Report, MemberErr
         config: response.configuration.as_ref().map(config),
         in_force: response.configuration_in_force,
         peers: response.peers.iter().map(peer).collect(),
-        removed: response.removed.iter().map(removed).collect(),
+        removed: response.removed.iter().map(removed_member).collect(),
         ready: response.ready,
         reason: response.reason,
         version: response.version,
@@ -64,7 +64,7 @@ pub(super) fn report(response: wire::StatusResponse) -> Result<Report, MemberErr
         disk_bytes: response.disk.as_ref().map_or(0, |d| d.total_bytes),
         disk_hangs: response.disk.as_ref().is_some_and(|d| d.hangs),
         trust: Trust::Newest,
-        settings: response.settings.as_ref().map(in_force),
+        settings: response.settings.as_ref().map(versioned_settings),
     })
 }
 
@@ -76,7 +76,7 @@ fn disk_space(disk: &wire::Disk) -> DiskSpace {
     }
 }
 
-fn in_force(s: &wire::Settings) -> VersionedSettings {
+fn versioned_settings(s: &wire::Settings) -> VersionedSettings {
     let election = s.election.unwrap_or_default();
     let reads = s.reads.unwrap_or_default();
     let retention = s.retention.unwrap_or_default();
@@ -118,6 +118,6 @@ fn peer(p: &wire::PeerStatus) -> Peer {
     Peer { member: MemberId(p.member), connected: p.connected, caught_up: p.caught_up }
 }
 
-fn removed(r: &wire::RemovedMember) -> Removed {
+fn removed_member(r: &wire::RemovedMember) -> Removed {
     Removed { member: MemberId(r.member), version: r.version, retired: r.retired }
 }

@@ -163,7 +163,7 @@ pub enum MemberRequest {
 
 impl MemberRequest {
     /// Whether the request reads or writes the whole log.
-    fn is_long(&self) -> bool {
+    fn is_long_running(&self) -> bool {
         matches!(self, MemberRequest::PlanRecovery { .. } | MemberRequest::Recover { .. })
     }
 }
@@ -205,17 +205,18 @@ impl Members for GrpcMembers {
         member_request: MemberRequest,
     ) -> BoxFuture<'a, Result<MemberResponse, MemberError>> {
         Box::pin(async move {
-            if member_request.is_long() {
+            if member_request.is_long_running() {
                 return dispatch(connect(target, RECOVERY_TIMEOUT).await?, target, member_request).await;
             }
             // A pod that returns with another address replaces its earlier connection.
             let key = target.host.clone();
-            let known = self.with(|open| open.get(&key).filter(|(t, _)| t == target).map(|(_, c)| c.clone()));
+            let known =
+                self.with_pool(|open| open.get(&key).filter(|(t, _)| t == target).map(|(_, c)| c.clone()));
             let client = match known {
                 Some(client) => client,
                 None => {
                     let client = connect(target, TRANSFER_TIMEOUT).await?;
-                    self.with(|open| {
+                    self.with_pool(|open| {
                         if open.len() >= MAX_CONNECTIONS {
                             // Most of these belong to deleted clusters; the others connect again.
                             open.clear();
@@ -226,8 +227,8 @@ impl Members for GrpcMembers {
                 }
             };
             let response = dispatch(client, target, member_request).await;
-            if matches!(&response, Err(e) if e.closes_connection()) {
-                self.with(|open| open.remove(&key));
+            if matches!(&response, Err(e) if e.should_close_connection()) {
+                self.with_pool(|open| open.remove(&key));
             }
             response
         })
@@ -235,14 +236,14 @@ impl Members for GrpcMembers {
 }
 
 impl GrpcMembers {
-    fn with<T>(&self, act: impl FnOnce(&mut BTreeMap<String, (Target, AdminClient)>) -> T) -> T {
+    fn with_pool<T>(&self, act: impl FnOnce(&mut BTreeMap<String, (Target, AdminClient)>) -> T) -> T {
         act(&mut self.open.lock())
     }
 }
 
 impl MemberError {
     /// Whether the connection should be closed.
-    fn closes_connection(&self) -> bool {
+    fn should_close_connection(&self) -> bool {
         match self {
             MemberError::Unreachable { .. } | MemberError::Malformed(_) => true,
             // A member that starts closes this connection.
@@ -267,7 +268,7 @@ async fn connect(target: &Target, timeout: Duration) -> Result<AdminClient, Memb
     let address = format!("{scheme}://{host}:{PORT_ADMIN}");
     let unreachable = |why: String| MemberError::Unreachable { address: address.clone(), why };
     let mut endpoint = Endpoint::from_shared(address.clone())
-        .map_err(|e| unreachable(chain(&e)))?
+        .map_err(|e| unreachable(format_error_chain(&e)))?
         .connect_timeout(CONNECT_TIMEOUT)
         // A recovery may take an hour, so keepalives must detect a node that has lost power.
         .http2_keep_alive_interval(KEEPALIVE)
@@ -279,9 +280,9 @@ async fn connect(target: &Target, timeout: Duration) -> Result<AdminClient, Memb
             .identity(Identity::from_pem(&credentials.key_pair.certificate, &credentials.key_pair.key))
             .domain_name(&target.host)
             .timeout(CONNECT_TIMEOUT);
-        endpoint = endpoint.tls_config(tls).map_err(|e| unreachable(chain(&e)))?;
+        endpoint = endpoint.tls_config(tls).map_err(|e| unreachable(format_error_chain(&e)))?;
     }
-    let channel = endpoint.connect().await.map_err(|e| unreachable(chain(&e)))?;
+    let channel = endpoint.connect().await.map_err(|e| unreachable(format_error_chain(&e)))?;
     Ok(AdminClient::new(channel))
 }
 
@@ -290,7 +291,7 @@ async fn dispatch(
     target: &Target,
     member_request: MemberRequest,
 ) -> Result<MemberResponse, MemberError> {
-    let bytes = convert::cluster_bytes;
+    let bytes = convert::cluster_id_bytes;
     match member_request {
         MemberRequest::Status => return status(client, target).await,
         MemberRequest::Initialize { cluster, members, settings } => {
@@ -299,23 +300,26 @@ async fn dispatch(
             let settings = Some(convert::settings(&settings));
             let cluster_id = bytes(cluster).into();
             let request = InitializeRequest { cluster_id, members, alpha: 0, settings };
-            client.initialize(with_timeout(request, CHANGE_TIMEOUT)).await.map_err(rejected("Initialize"))?;
+            client
+                .initialize(with_timeout(request, CHANGE_TIMEOUT))
+                .await
+                .map_err(rpc_error("Initialize"))?;
         }
         MemberRequest::Join { cluster, digest } => {
             let request = JoinRequest { cluster_id: bytes(cluster).into(), genesis_digest: digest.into() };
-            client.join(with_timeout(request, STATUS_TIMEOUT)).await.map_err(rejected("Join"))?;
+            client.join(with_timeout(request, STATUS_TIMEOUT)).await.map_err(rpc_error("Join"))?;
         }
         MemberRequest::AddLearner(change, pod) => {
             let request = with_timeout(change_request(&change, pod), CHANGE_TIMEOUT);
-            client.add_learner(request).await.map_err(rejected("AddLearner"))?;
+            client.add_learner(request).await.map_err(rpc_error("AddLearner"))?;
         }
         MemberRequest::Promote(change) => {
             let request = with_timeout(change_request(&change, String::new()), CHANGE_TIMEOUT);
-            client.promote(request).await.map_err(rejected("Promote"))?;
+            client.promote(request).await.map_err(rpc_error("Promote"))?;
         }
         MemberRequest::Remove(change) => {
             let request = with_timeout(change_request(&change, String::new()), CHANGE_TIMEOUT);
-            client.remove_member(request).await.map_err(rejected("RemoveMember"))?;
+            client.remove_member(request).await.map_err(rpc_error("RemoveMember"))?;
         }
         MemberRequest::ChangeSettings { cluster, version, settings } => {
             let settings = Some(convert::settings(&settings));
@@ -324,24 +328,24 @@ async fn dispatch(
             client
                 .change_settings(with_timeout(request, CHANGE_TIMEOUT))
                 .await
-                .map_err(rejected("ChangeSettings"))?;
+                .map_err(rpc_error("ChangeSettings"))?;
         }
         MemberRequest::Transfer { cluster, to } => {
             let request = TransferLeaderRequest { cluster_id: bytes(cluster).into(), to: Some(to.0) };
             let request = with_timeout(request, TRANSFER_TIMEOUT);
-            client.transfer_leader(request).await.map_err(rejected("TransferLeader"))?;
+            client.transfer_leader(request).await.map_err(rpc_error("TransferLeader"))?;
         }
         MemberRequest::Renew(member, left) => {
             let left_cluster_id = left.map(bytes).unwrap_or_default().into();
             let request = with_timeout(RenewRequest { member: member.0, left_cluster_id }, CHANGE_TIMEOUT);
-            client.renew(request).await.map_err(rejected("Renew"))?;
+            client.renew(request).await.map_err(rpc_error("Renew"))?;
         }
         MemberRequest::PlanRecovery { cluster, survivors } => {
             let survivors = survivors.iter().map(|member| member.0).collect();
             let request = PlanRecoveryRequest { cluster_id: bytes(cluster).into(), survivors };
             let planned = client.plan_recovery(with_timeout(request, RECOVERY_TIMEOUT)).await;
             return Ok(MemberResponse::Recovery(Box::new(
-                planned.map_err(rejected("PlanRecovery"))?.into_inner(),
+                planned.map_err(rpc_error("PlanRecovery"))?.into_inner(),
             )));
         }
         MemberRequest::Recover { cluster, survivors, digest, destroyed, new } => {
@@ -352,7 +356,7 @@ async fn dispatch(
                 destroyed: destroyed.iter().map(|member| member.0).collect(),
                 new_cluster_id: bytes(new).into(),
             };
-            client.recover(with_timeout(request, RECOVERY_TIMEOUT)).await.map_err(rejected("Recover"))?;
+            client.recover(with_timeout(request, RECOVERY_TIMEOUT)).await.map_err(rpc_error("Recover"))?;
         }
     }
     Ok(MemberResponse::Done)
@@ -370,7 +374,7 @@ async fn status(mut client: AdminClient, target: &Target) -> Result<MemberRespon
 
 fn change_request(change: &Change, name: String) -> ChangeRequest {
     ChangeRequest {
-        cluster_id: convert::cluster_bytes(change.cluster).into(),
+        cluster_id: convert::cluster_id_bytes(change.cluster).into(),
         expected_version: change.version,
         operation_id: change.operation.as_bytes().to_vec().into(),
         member: change.member.0,
@@ -384,7 +388,7 @@ fn with_timeout<T>(message: T, timeout: Duration) -> tonic::Request<T> {
     request
 }
 
-fn rejected(rpc: &'static str) -> impl Fn(tonic::Status) -> MemberError {
+fn rpc_error(rpc: &'static str) -> impl Fn(tonic::Status) -> MemberError {
     move |status| MemberError::Rejected { rpc, code: status.code(), message: status.message().to_owned() }
 }
 
@@ -393,12 +397,12 @@ fn rejected(rpc: &'static str) -> impl Fn(tonic::Status) -> MemberError {
 fn status_error(status: tonic::Status) -> MemberError {
     match Failure::from_status(&status) {
         Some(failure) if failure.reason() == Reason::DiskFull => MemberError::DiskFull,
-        _ => rejected("Status")(status),
+        _ => rpc_error("Status")(status),
     }
 }
 
 /// Formats an error and its causes on one line.
-fn chain(error: &dyn std::error::Error) -> String {
+fn format_error_chain(error: &dyn std::error::Error) -> String {
     let mut text = error.to_string();
     let mut next = error.source();
     while let Some(cause) = next {

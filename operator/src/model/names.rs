@@ -103,11 +103,11 @@ impl ClusterName {
     }
 
     /// The same cluster with the names of earlier versions.
-    pub fn legacy(&self) -> ClusterName {
+    pub fn with_legacy_names(&self) -> ClusterName {
         ClusterName { has_legacy_names: true, ..self.clone() }
     }
 
-    fn suffixed(&self, suffix: &str) -> String {
+    fn name_with_suffix(&self, suffix: &str) -> String {
         let infix = if self.has_legacy_names { "" } else { "-synod" };
         format!("{}{infix}-{suffix}", self.name)
     }
@@ -145,17 +145,17 @@ impl ClusterName {
 
     /// The ConfigMap with the peers' addresses.
     pub fn config_map(&self) -> String {
-        self.suffixed("config")
+        self.name_with_suffix("config")
     }
 
     /// The Secret that the pods mount.
     pub fn tls_secret(&self) -> String {
-        self.suffixed("tls")
+        self.name_with_suffix("tls")
     }
 
     /// The Secret that holds the CA's key; no pod mounts it.
     pub fn ca_secret(&self) -> String {
-        self.suffixed("ca")
+        self.name_with_suffix("ca")
     }
 
     /// DNS name of the pod at an ordinal.

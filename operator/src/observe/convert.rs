@@ -14,7 +14,7 @@ use crate::model::observed::{FailureKind, ObservedPod, ObservedPvc, ObservedSet,
 use crate::validate::parse_quantity;
 
 /// What the planner needs to know about a StatefulSet.
-pub(super) fn set(set: &StatefulSet) -> ObservedSet {
+pub(super) fn stateful_set(set: &StatefulSet) -> ObservedSet {
     let spec = set.spec.as_ref();
     let status = set.status.as_ref();
     let pvcs = spec.and_then(|s| s.volume_claim_templates.as_ref());
@@ -87,7 +87,7 @@ fn pod(pod: &Pod) -> ObservedPod {
         has_started: containers().any(|container| container.container_id.is_some()),
         sidecar_ready: !node_unreachable && own.is_some_and(|container| container.ready),
         sidecar_unready: own.is_some_and(|container| container.started == Some(true) && !container.ready),
-        failure: failure(pod),
+        failure: pod_failure(pod),
         warning: None,
         node_unreachable: node_unreachable && pod.spec.as_ref().is_none_or(|s| s.readiness_gates.is_none()),
         tolerations: pod.spec.as_ref().and_then(|s| s.tolerations.clone()).unwrap_or_default(),
@@ -96,7 +96,7 @@ fn pod(pod: &Pod) -> ObservedPod {
 }
 
 /// Why a pod cannot run: the scheduler's message, or else the first container that cannot run.
-fn failure(pod: &Pod) -> Option<PodFailure> {
+fn pod_failure(pod: &Pod) -> Option<PodFailure> {
     let status = pod.status.as_ref()?;
     if status.phase.as_deref() == Some("Failed") {
         let message = status.message.clone().or_else(|| status.reason.clone()).unwrap_or_default();
@@ -144,7 +144,7 @@ fn container_failure(container: &ContainerStatus) -> Option<PodFailure> {
         | "PostStartHookError" => FailureKind::Crash,
         _ => return None,
     };
-    let detail = shorten(waiting.message.as_deref().unwrap_or_default());
+    let detail = shorten_message(waiting.message.as_deref().unwrap_or_default());
     let message = match kind {
         // The kubelet alternates between two reasons while it retries. Omit them, so that the status does not change.
         FailureKind::Image => {
@@ -156,7 +156,7 @@ fn container_failure(container: &ContainerStatus) -> Option<PodFailure> {
 }
 
 /// The end of the kubelet's message, which names the cause, in at most 160 characters.
-fn shorten(message: &str) -> String {
+fn shorten_message(message: &str) -> String {
     let cause = message.rsplit_once("ErrImagePull: ").map_or(message, |(_, cause)| cause);
     let skipped = cause.chars().count().saturating_sub(160);
     let tail: String = cause.chars().skip(skipped).collect();
@@ -198,7 +198,7 @@ fn pvc(name: &ClusterName, pvc: &PersistentVolumeClaim) -> ObservedPvc {
         cluster: identity(ANNOTATION_CLUSTER).and_then(|c| c.parse().ok()),
         identity_lacks_volume: of.is_none() && volume.is_some(),
         requested: requests.and_then(|r| r.get("storage")).and_then(|q| parse_quantity(&q.0)).unwrap_or(0),
-        owned: crate::observe::ownership::owned(meta, &name.uid),
+        owned: crate::observe::ownership::is_owned_by(meta, &name.uid),
         inherited: meta
             .owner_references
             .iter()

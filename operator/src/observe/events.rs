@@ -12,13 +12,13 @@ use crate::model::names::ClusterName;
 use crate::model::observed::{FailureKind, ObservedPod, ObservedPvc, ObservedSet};
 
 /// Maximum number of Events that are read of one object.
-const EVENTS: u32 = 100;
+const MAX_EVENTS: u32 = 100;
 
 /// Seconds after which an Event is obsolete. Controllers repeat the Event of a lasting failure at least every 17 minutes.
-const EVENT_SECONDS: i64 = 1_200;
+const EVENT_MAX_AGE_SECONDS: i64 = 1_200;
 
 /// Why the StatefulSet controller cannot create a missing pod, newest first.
-pub(super) async fn failed_creates(
+pub(super) async fn pod_creation_failures(
     ctx: &Context,
     name: &ClusterName,
     set: Option<&ObservedSet>,
@@ -26,9 +26,9 @@ pub(super) async fn failed_creates(
 ) -> Vec<String> {
     let short = set.filter(|set| usize::try_from(set.replicas).unwrap_or(0) > pods);
     // A failure from before all pods existed says nothing about the one that is missing now.
-    let since = ctx.last_complete(&name.uid, short.is_none());
+    let since = ctx.track_last_complete(&name.uid, short.is_none());
     match short {
-        Some(set) => events(ctx, &name.namespace, &set.uid, Some("FailedCreate"), since).await,
+        Some(set) => read_warnings(ctx, &name.namespace, &set.uid, Some("FailedCreate"), since).await,
         None => Vec::new(),
     }
 }
@@ -36,7 +36,7 @@ pub(super) async fn failed_creates(
 /// Sets [`ObservedPod::warning`]: the kubelet reports mounts and sandboxes only in Events.
 pub(super) async fn add_warnings(ctx: &Context, name: &ClusterName, pods: &mut BTreeMap<u32, ObservedPod>) {
     for pod in pods.values_mut().filter(|p| p.node.is_some() && p.ip.is_none() && p.failure.is_none()) {
-        let warnings = events(ctx, &name.namespace, &pod.uid, None, None).await;
+        let warnings = read_warnings(ctx, &name.namespace, &pod.uid, None, None).await;
         pod.warning = warnings.into_iter().find(|warning| !warning.starts_with("FailedScheduling"));
     }
 }
@@ -55,7 +55,7 @@ pub(super) async fn add_pvc_warning(
         && failure.message.contains("PersistentVolumeClaim")
         && let Some(pvc) = pvcs.get(&ordinal)
         && let Some(warning_text) =
-            events(ctx, &name.namespace, &pvc.uid, None, None).await.into_iter().next()
+            read_warnings(ctx, &name.namespace, &pvc.uid, None, None).await.into_iter().next()
     {
         failure.message = format!("{}; {}: {warning_text}", failure.message, name.pvc(ordinal));
     }
@@ -64,7 +64,7 @@ pub(super) async fn add_pvc_warning(
 /// The warnings about an object, newest first and none from before `since`. Quota and admission are reported only on the
 /// StatefulSet, mounts and sandboxes only on the pod. Best effort: without permission to read Events, the status
 /// contains less detail.
-async fn events(
+async fn read_warnings(
     ctx: &Context,
     namespace: &str,
     uid: &str,
@@ -76,10 +76,10 @@ async fn events(
     if let Some(reason) = reason {
         selector.push_str(&format!(",reason={reason}"));
     }
-    let Ok(list) = events.list(&ListParams::default().fields(&selector).limit(EVENTS)).await else {
+    let Ok(list) = events.list(&ListParams::default().fields(&selector).limit(MAX_EVENTS)).await else {
         return Vec::new();
     };
-    let oldest = (ctx.now().as_second() - EVENT_SECONDS).max(since.map_or(0, Timestamp::as_second));
+    let oldest = (ctx.now().as_second() - EVENT_MAX_AGE_SECONDS).max(since.map_or(0, Timestamp::as_second));
     let warning_text = |e: Event| {
         // An old Event is obsolete: controllers repeat those that still apply.
         if e.last_timestamp.as_ref().is_some_and(|at| at.0.as_second() < oldest) {

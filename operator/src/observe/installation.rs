@@ -9,13 +9,13 @@ use kube::Api;
 
 use crate::context::Context;
 use crate::crd::PaxosClusterStatus;
-use crate::error::{Error, code};
+use crate::error::{Error, http_status};
 
 /// The name of the other operator that runs this cluster; `None` if this one runs it, or may begin to.
 ///
 /// # Errors
 /// If the API server does not respond.
-pub async fn other(ctx: &Context, status: &PaxosClusterStatus) -> Result<Option<String>, Error> {
+pub async fn other_operator(ctx: &Context, status: &PaxosClusterStatus) -> Result<Option<String>, Error> {
     let Some(other) = status.operator.as_ref().filter(|name| **name != ctx.settings.lease) else {
         return Ok(None);
     };
@@ -25,7 +25,7 @@ pub async fn other(ctx: &Context, status: &PaxosClusterStatus) -> Result<Option<
         Ok(Some(lease)) => ctx.leases.is_in_use(other, lease.spec, ctx.now()),
         Ok(None) => false,
         // Without permission to read the lease, only a user can tell that the other operator is gone.
-        Err(error) if code(&error) == Some(403) => true,
+        Err(error) if http_status(&error) == Some(403) => true,
         Err(error) => return Err(Error::api("reading the lease of another operator")(error)),
     };
     Ok(in_use.then(|| other.clone()))

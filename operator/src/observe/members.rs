@@ -25,9 +25,9 @@ pub(super) async fn query_all(
     pods: &BTreeMap<u32, ObservedPod>,
     access: &Access,
 ) -> StatusReports {
-    let requests = pods
-        .iter()
-        .map(|(ordinal, pod)| async move { (*ordinal, report(ctx, desired, *ordinal, pod, access).await) });
+    let requests = pods.iter().map(|(ordinal, pod)| async move {
+        (*ordinal, query_member(ctx, desired, *ordinal, pod, access).await)
+    });
     let mut responses = StatusReports::default();
     for (ordinal, response) in join_all(requests).await {
         match response {
@@ -43,7 +43,7 @@ pub(super) async fn query_all(
 }
 
 /// Queries one member, trying each set of credentials in turn. The error is `None` if it has no address yet.
-async fn report(
+async fn query_member(
     ctx: &Context,
     desired: &Desired,
     ordinal: u32,

@@ -15,7 +15,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use k8s_openapi::api::core::v1::ConfigMap;
 use kube::{Api, ResourceExt};
 
-use crate::context::{ClusterObjects, Context, budget_key, set_key, status_of};
+use crate::context::{ClusterObjects, Context, budget_key, stateful_set_key, status_of};
 use crate::crd::PaxosCluster;
 use crate::members::{Access, MemberError, MemberRequest, MemberResponse, target};
 use crate::model::names::{
@@ -27,11 +27,11 @@ use crate::plan::{self, BlockerKind};
 use crate::validate::Desired;
 use ownership::is_orphan;
 
-use events::{add_pvc_warning, add_warnings, failed_creates};
+use events::{add_pvc_warning, add_warnings, pod_creation_failures};
 use members::{StatusReports, query_all};
 pub use objects::read;
 use placement::{list_nodes, read_volume};
-pub(crate) use secrets::{StoredCa, ca, offset, secret, text};
+pub(crate) use secrets::{StoredCa, ca, read_secret, secret_field, to_offset_date_time};
 
 /// The result of the observe stage, including what only the apply stage needs.
 pub struct Observation {
@@ -89,7 +89,7 @@ pub async fn observe(
     } = cluster_objects;
     let now = ctx.now();
     let StatusReports { reports, unreachable, disk_full } = query_all(ctx, desired, &pods, &access).await;
-    let failed_creates = failed_creates(ctx, name, set.as_ref(), pods.len()).await;
+    let failed_creates = pod_creation_failures(ctx, name, set.as_ref(), pods.len()).await;
     add_warnings(ctx, name, &mut pods).await;
     add_pvc_warning(ctx, name, &mut pods, &pvcs).await;
     let has_unreachable = (0..set.as_ref().map_or(0, |s| s.replicas)).any(|o| !reports.contains_key(&o));
@@ -101,13 +101,13 @@ pub async fn observe(
         for (_, pvc) in pvcs.iter_mut().filter(|(ordinal, _)| !reports.contains_key(ordinal)) {
             // A volume that cannot be read is not considered stranded.
             let volume = read_volume(ctx, pvc.volume.as_deref()).await;
-            pvc.stranded = volume.is_some_and(|volume| nodes::stranded(&volume, nodes));
+            pvc.stranded = volume.is_some_and(|volume| nodes::is_stranded(&volume, nodes));
         }
     }
     let annotation = |key: &str| cluster.annotations().get(key);
     let mut observed = Observed {
         now,
-        observed_since: ctx.observed_since(&name.uid),
+        observed_since: ctx.record_observation(&name.uid),
         fresh_id: ctx.environment.fresh_id(),
         generation: cluster.metadata.generation.unwrap_or(0),
         deleting: cluster.metadata.deletion_timestamp.is_some(),
@@ -125,12 +125,12 @@ pub async fn observe(
         disk_full,
         budget,
         budget_outdated,
-        budget_rejected: ctx.recently_rejected(&name.uid, &budget_key(desired)),
+        budget_rejected: ctx.was_recently_rejected(&name.uid, &budget_key(desired)),
         rejected: BTreeMap::new(),
         awaits_rollout_slot: ctx.awaits_rollout_slot(&name.uid),
         partitioned: BTreeSet::new(),
         leaderless_seconds: 0,
-        template_rejected: ctx.recently_rejected(&name.uid, &set_key(desired)),
+        template_rejected: ctx.was_recently_rejected(&name.uid, &stateful_set_key(desired)),
         failed_creates,
         nodes: nodes.map(|n| (*n).clone()),
     };
@@ -147,7 +147,7 @@ fn rejected_writes(ctx: &Context, name: &ClusterName, observed: &Observed) -> Ve
     let pods = observed.pods.keys().flat_map(|ordinal| [Write::Label(*ordinal), Write::Stop(*ordinal)]);
     let rejected = |write: Write| {
         let (key, uid) = write.key(observed);
-        Some((write, ctx.rejected(&name.uid, &key, uid)?))
+        Some((write, ctx.recent_rejection(&name.uid, &key, uid)?))
     };
     let pvcs = observed.pvcs.keys().copied().map(Write::Pvc);
     pods.chain(pvcs).chain([Write::Size]).filter_map(rejected).collect()
@@ -171,7 +171,7 @@ async fn is_orphaning(
     }
     let maps: Api<ConfigMap> = Api::namespaced(ctx.client.clone(), &name.namespace);
     // Without the StatefulSet and its pods, it is unknown which name the ConfigMap has.
-    for map in [name.config_map(), name.legacy().config_map()] {
+    for map in [name.config_map(), name.with_legacy_names().config_map()] {
         match maps.get_metadata_opt(&map).await {
             Ok(map) if map.as_ref().is_none_or(|map| !is_orphan(&map.metadata, name)) => {}
             _ => return true,
@@ -189,8 +189,8 @@ fn parse_member_ids(ids: &str) -> BTreeSet<MemberId> {
 pub(crate) fn add_durations(ctx: &Context, desired: &Desired, observed: &mut Observed) {
     let view = plan::View::new(desired, observed);
     let is_leaderless = view.unreachable_leader.is_none()
-        && view.no_quorum().is_some_and(|blocker| blocker.kind == BlockerKind::NoLeader);
-    let partitioned = plan::partitioned(&view);
-    observed.partitioned = ctx.partitioned(&desired.name.uid, partitioned);
-    observed.leaderless_seconds = ctx.leaderless(&desired.name.uid, is_leaderless);
+        && view.quorum_blocker().is_some_and(|blocker| blocker.kind == BlockerKind::NoLeader);
+    let partitioned = plan::partitioned_pods(&view);
+    observed.partitioned = ctx.track_partitioned_pods(&desired.name.uid, partitioned);
+    observed.leaderless_seconds = ctx.track_leaderless_seconds(&desired.name.uid, is_leaderless);
 }

@@ -13,25 +13,25 @@ use k8s_openapi::api::core::v1::{
 use crate::model::observed::{ObservedNode, Obstacle, ObstacleKind};
 
 /// The taint with which a user declares a node to be shut down permanently.
-const OUT_OF_SERVICE: &str = "node.kubernetes.io/out-of-service";
+const OUT_OF_SERVICE_TAINT: &str = "node.kubernetes.io/out-of-service";
 
 /// The taint of a cordoned node.
-const CORDON: &str = "node.kubernetes.io/unschedulable";
+const CORDON_TAINT: &str = "node.kubernetes.io/unschedulable";
 
 /// What the planner needs to know about the nodes, by name.
 pub(super) fn convert_all(nodes: &[Node]) -> BTreeMap<String, ObservedNode> {
     nodes.iter().filter_map(|node| Some((node.metadata.name.clone()?, convert_node(node)))).collect()
 }
 
-/// The same for one node.
+/// What the planner needs to know about one node.
 pub(super) fn convert_node(node: &Node) -> ObservedNode {
     let spec = node.spec.clone().unwrap_or_default();
     let mut taints = spec.taints.unwrap_or_default();
-    let out_of_service = taints.iter().any(|t| t.key == OUT_OF_SERVICE);
+    let out_of_service = taints.iter().any(|t| t.key == OUT_OF_SERVICE_TAINT);
     // The taint follows a cordon with a delay, so the field decides.
-    taints.retain(|taint| taint.effect != "PreferNoSchedule" && taint.key != CORDON);
+    taints.retain(|taint| taint.effect != "PreferNoSchedule" && taint.key != CORDON_TAINT);
     if spec.unschedulable == Some(true) {
-        taints.insert(0, Taint { key: CORDON.into(), effect: "NoSchedule".into(), ..Taint::default() });
+        taints.insert(0, Taint { key: CORDON_TAINT.into(), effect: "NoSchedule".into(), ..Taint::default() });
     }
     let mut conditions = node.status.iter().flat_map(|status| status.conditions.iter().flatten());
     ObservedNode {
@@ -47,7 +47,7 @@ pub(super) fn obstacle(name: &str, node: &ObservedNode, tolerations: &[Toleratio
     let taint = node.taints.iter().find(|taint| !tolerations.iter().any(|t| tolerates(t, taint)));
     let kind = match taint {
         _ if node.not_ready => ObstacleKind::NotReady,
-        Some(taint) if taint.key == CORDON => ObstacleKind::Cordoned,
+        Some(taint) if taint.key == CORDON_TAINT => ObstacleKind::Cordoned,
         Some(taint) => ObstacleKind::Tainted(taint.key.clone()),
         None => return None,
     };
@@ -67,14 +67,15 @@ fn tolerates(toleration: &Toleration, taint: &Taint) -> bool {
 }
 
 /// Whether a node can use a volume.
-pub(super) fn can_use(volume: &PersistentVolume, name: &str, node: &ObservedNode) -> bool {
+pub(super) fn can_use_volume(volume: &PersistentVolume, name: &str, node: &ObservedNode) -> bool {
     let required = volume.spec.as_ref().and_then(|s| s.node_affinity.as_ref()?.required.as_ref());
-    required.is_none_or(|required| required.node_selector_terms.iter().any(|term| fits(term, name, node)))
+    required
+        .is_none_or(|required| required.node_selector_terms.iter().any(|term| matches_term(term, name, node)))
 }
 
 /// Whether a volume is bound to a node, and no such node exists. A volume that is bound to a zone, or to
 /// nothing, is never stranded, because a new node may fit.
-pub(super) fn stranded(volume: &PersistentVolume, nodes: &BTreeMap<String, ObservedNode>) -> bool {
+pub(super) fn is_stranded(volume: &PersistentVolume, nodes: &BTreeMap<String, ObservedNode>) -> bool {
     let affinity = volume.spec.as_ref().and_then(|s| s.node_affinity.as_ref());
     let Some(required) = affinity.and_then(|a| a.required.as_ref()) else {
         return mutant!(NetworkVolumeStranded);
@@ -82,7 +83,7 @@ pub(super) fn stranded(volume: &PersistentVolume, nodes: &BTreeMap<String, Obser
     let terms = &required.node_selector_terms;
     !terms.is_empty()
         && terms.iter().all(selects_single_node)
-        && !nodes.iter().any(|(name, node)| can_use(volume, name, node))
+        && !nodes.iter().any(|(name, node)| can_use_volume(volume, name, node))
 }
 
 /// Whether a term selects a single node: by its host name, its name, or a CSI driver's own topology key.
@@ -97,22 +98,22 @@ fn selects_single_node(term: &NodeSelectorTerm) -> bool {
 }
 
 /// Whether a node meets every requirement of a term. Source: the Kubernetes API, NodeSelectorTerm.
-fn fits(term: &NodeSelectorTerm, name: &str, node: &ObservedNode) -> bool {
+fn matches_term(term: &NodeSelectorTerm, name: &str, node: &ObservedNode) -> bool {
     let labels = term.match_expressions.iter().flatten();
     let fields = term.match_fields.iter().flatten();
     let empty = labels.clone().next().is_none() && fields.clone().next().is_none();
     !empty
-        && labels.clone().all(|e| meets(e, value(node, name, &e.key)))
-        && fields.clone().all(|e| e.key == "metadata.name" && meets(e, Some(name)))
+        && labels.clone().all(|e| meets_requirement(e, label_value(node, name, &e.key)))
+        && fields.clone().all(|e| e.key == "metadata.name" && meets_requirement(e, Some(name)))
 }
 
 /// The value of a node's label.
-fn value<'a>(node: &'a ObservedNode, name: &'a str, key: &str) -> Option<&'a str> {
+fn label_value<'a>(node: &'a ObservedNode, name: &'a str, key: &str) -> Option<&'a str> {
     if mutant!(NodeNameComparedWithLabel) { Some(name) } else { node.labels.get(key).map(String::as_str) }
 }
 
 /// Whether a value meets one requirement. An unknown operator counts as met, so that no volume is given up because of it.
-fn meets(requirement: &NodeSelectorRequirement, value: Option<&str>) -> bool {
+fn meets_requirement(requirement: &NodeSelectorRequirement, value: Option<&str>) -> bool {
     let values = requirement.values.as_deref().unwrap_or_default();
     let listed = value.is_some_and(|v| values.iter().any(|w| w == v));
     let number = |text: Option<&str>| text.and_then(|t| t.parse::<i64>().ok());
@@ -138,7 +139,7 @@ mod tests {
         serde_json::from_value(json!({ "spec": { "nodeAffinity": affinity } })).unwrap()
     }
 
-    fn on(key: &str, operator: &str, values: Value) -> PersistentVolume {
+    fn volume_with_affinity(key: &str, operator: &str, values: Value) -> PersistentVolume {
         volume(json!([{ "matchExpressions": [{ "key": key, "operator": operator, "values": values }] }]))
     }
 
@@ -156,25 +157,34 @@ mod tests {
     #[test]
     fn host_name_is_matched_against_labels_not_node_names() {
         let there = nodes(&[("ip-10-0-0-1", &[(HOST, "a")])]);
-        assert!(!stranded(&on(HOST, "In", json!(["a"])), &there));
-        assert!(!stranded(&on(HOST, "In", json!(["b", "a"])), &there));
-        assert!(stranded(&on(HOST, "In", json!(["ip-10-0-0-1"])), &there), "a name is no label");
-        assert!(stranded(&on(HOST, "In", json!(["b"])), &there));
-        assert!(stranded(&on("topology.topolvm.io/node", "In", json!(["b"])), &there));
+        assert!(!is_stranded(&volume_with_affinity(HOST, "In", json!(["a"])), &there));
+        assert!(!is_stranded(&volume_with_affinity(HOST, "In", json!(["b", "a"])), &there));
+        assert!(
+            is_stranded(&volume_with_affinity(HOST, "In", json!(["ip-10-0-0-1"])), &there),
+            "a name is no label"
+        );
+        assert!(is_stranded(&volume_with_affinity(HOST, "In", json!(["b"])), &there));
+        assert!(is_stranded(&volume_with_affinity("topology.topolvm.io/node", "In", json!(["b"])), &there));
     }
 
     #[test]
     fn volume_that_other_nodes_can_use_is_never_stranded() {
         let there = nodes(&[("n", &[(HOST, "n")])]);
-        assert!(!stranded(&PersistentVolume::default(), &there), "a network volume");
-        assert!(!stranded(&on("topology.kubernetes.io/zone", "In", json!(["gone"])), &there), "a zone");
-        assert!(!stranded(&on(HOST, "NotIn", json!(["x"])), &nodes(&[])), "any node but one");
+        assert!(!is_stranded(&PersistentVolume::default(), &there), "a network volume");
+        assert!(
+            !is_stranded(&volume_with_affinity("topology.kubernetes.io/zone", "In", json!(["gone"])), &there),
+            "a zone"
+        );
+        assert!(
+            !is_stranded(&volume_with_affinity(HOST, "NotIn", json!(["x"])), &nodes(&[])),
+            "any node but one"
+        );
         let either = json!([
             { "matchExpressions": [{ "key": HOST, "operator": "In", "values": ["gone"] }] },
             { "matchExpressions": [{ "key": "topology.kubernetes.io/zone", "operator": "In", "values": ["z"] }] },
         ]);
-        assert!(!stranded(&volume(either), &there), "one of two terms is a zone");
-        assert!(!stranded(&volume(json!([])), &there), "no term is no binding");
+        assert!(!is_stranded(&volume(either), &there), "one of two terms is a zone");
+        assert!(!is_stranded(&volume(json!([])), &there), "no term is no binding");
     }
 
     #[test]
@@ -198,15 +208,15 @@ mod tests {
             ("Lt", json!(["8"]), true),
             ("Lt", json!(["7"]), false),
         ] {
-            assert_eq!(!stranded(&with(operator, values.clone()), &there), usable, "{operator} {values}");
+            assert_eq!(!is_stranded(&with(operator, values.clone()), &there), usable, "{operator} {values}");
         }
         let by_field = |name: &str| {
             volume(
                 json!([{ "matchFields": [{ "key": "metadata.name", "operator": "In", "values": [name] }] }]),
             )
         };
-        assert!(!stranded(&by_field("n"), &there));
-        assert!(stranded(&by_field("m"), &there));
+        assert!(!is_stranded(&by_field("n"), &there));
+        assert!(is_stranded(&by_field("m"), &there));
     }
 
     #[test]
@@ -237,7 +247,7 @@ mod tests {
     fn out_of_service_taint_is_detected() {
         let node: Node = serde_json::from_value(json!({
             "metadata": { "name": "n" },
-            "spec": { "taints": [{ "key": OUT_OF_SERVICE, "effect": "NoExecute", "value": "nodeshutdown" }] },
+            "spec": { "taints": [{ "key": OUT_OF_SERVICE_TAINT, "effect": "NoExecute", "value": "nodeshutdown" }] },
         }))
         .unwrap();
         assert!(convert_all(&[node, Node::default()])["n"].out_of_service);

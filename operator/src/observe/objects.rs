@@ -19,12 +19,12 @@ use crate::model::names::{
     ANNOTATION_APPLIED, ANNOTATION_TLS_ID, CONFIG_VOLUME, ClusterName, LABEL_COUNTED, MAX_MEMBERS,
 };
 use crate::model::observed::ObservedPvc;
-use crate::observe::ownership::{Ownership, check_origin, check_owner, owned};
+use crate::observe::ownership::{Ownership, check_origin, check_owner, is_owned_by};
 
 use crate::validate::Desired;
 
 /// Seconds between two searches for unlabelled PVCs at ordinals without a pod.
-const SEARCH_SECONDS: i64 = 600;
+const PVC_SEARCH_INTERVAL_SECONDS: i64 = 600;
 /// Key of the last search in the operator's memory.
 const SEARCH_KEY: &str = "UnlabelledPvcs";
 
@@ -64,26 +64,27 @@ pub async fn read(ctx: &Context, desired: &Desired, is_deleting: bool) -> Result
     };
     let desired = &inherited.apply_to(desired.clone());
     let mut rejections = Vec::new();
-    let (access, tls_id) = secrets::access(ctx, desired).await.or_else(|error| match error.rejection() {
-        Some(rejection) if !matches!(error, Error::RestoredCopy { .. }) => {
-            rejections.push(rejection);
-            Ok((Access::NotYet, None))
-        }
-        _ => Err(error),
-    })?;
+    let (access, tls_id) =
+        secrets::load_access(ctx, desired).await.or_else(|error| match error.rejection() {
+            Some(rejection) if !matches!(error, Error::RestoredCopy { .. }) => {
+                rejections.push(rejection);
+                Ok((Access::NotYet, None))
+            }
+            _ => Err(error),
+        })?;
     inherited.tls_id = tls_id.or(inherited.tls_id);
     // Keep only what is used: the objects of many stable clusters would fill the operator's memory.
-    let (observed_set, pods) = (own_set.map(convert::set), convert::pods(name, &pods));
+    let (observed_set, pods) = (own_set.map(convert::stateful_set), convert::pods(name, &pods));
     // Another application's StatefulSet of this name has PVCs of these names, too.
     if ownership != Some(None) && !mutant!(UnlabelledPvcsIgnored) {
         let pod_count = pods.keys().last().map_or(0, |ordinal| ordinal + 1);
         let in_use = observed_set.as_ref().filter(|_| !is_deleting).map(|set| set.replicas.max(pod_count));
-        pvcs.extend(unlabelled_pvcs(ctx, desired, &pvcs, in_use).await?);
+        pvcs.extend(read_unlabelled_pvcs(ctx, desired, &pvcs, in_use).await?);
     }
     let budget = budget.filter(|b| check_owner(&b.metadata, desired, Kind::PodDisruptionBudget).is_ok());
     Ok(ClusterObjects {
         set: observed_set,
-        is_foreign: set.as_ref().is_some_and(|s| !owned(&s.metadata, &name.uid)),
+        is_foreign: set.as_ref().is_some_and(|s| !is_owned_by(&s.metadata, &name.uid)),
         set_hash: set.as_ref().and_then(|s| s.annotations().get(ANNOTATION_APPLIED)).cloned(),
         pods,
         pvcs: observed_pvcs(desired, &pvcs),
@@ -103,12 +104,12 @@ fn has_legacy_names(name: &ClusterName, set: Option<&StatefulSet>, pods: &[Pod])
         specs.flat_map(|spec| spec.volumes.iter().flatten()).find(|volume| volume.name == CONFIG_VOLUME);
     volume
         .and_then(|volume| volume.config_map.as_ref())
-        .is_some_and(|map| map.name == name.legacy().config_map())
+        .is_some_and(|map| map.name == name.with_legacy_names().config_map())
 }
 
 /// Reads by name the PVCs that are not among the `labelled` ones: a StatefulSet uses a PVC whatever its labels are. Ordinals
 /// from `in_use` on are searched only at intervals; `None` searches all.
-async fn unlabelled_pvcs(
+async fn read_unlabelled_pvcs(
     ctx: &Context,
     desired: &Desired,
     labelled: &[PersistentVolumeClaim],
@@ -118,15 +119,16 @@ async fn unlabelled_pvcs(
     let api: Api<PersistentVolumeClaim> = Api::namespaced(ctx.client.clone(), &name.namespace);
     // A change of the size starts a new search, so that a PVC is not lost from view when its pod is deleted.
     let scope = format!("{in_use:?}/{}", desired.replicas);
-    let limit = in_use.filter(|_| ctx.applied_within(&name.uid, SEARCH_KEY, &scope, SEARCH_SECONDS));
+    let limit =
+        in_use.filter(|_| ctx.was_applied_within(&name.uid, SEARCH_KEY, &scope, PVC_SEARCH_INTERVAL_SECONDS));
     let names = (0..limit.unwrap_or(MAX_MEMBERS)).map(|ordinal| name.pvc(ordinal));
     let missing: Vec<String> = names.filter(|name| !labelled.iter().any(|c| c.name_any() == *name)).collect();
     let found = try_join_all(missing.iter().map(|name| api.get_opt(name))).await;
     let found: Vec<_> = found.map_err(Error::api("reading a PVC"))?.into_iter().flatten().collect();
     if !found.is_empty() {
-        ctx.applied(&name.uid, SEARCH_KEY, "", None);
+        ctx.record_applied(&name.uid, SEARCH_KEY, "", None);
     } else if limit.is_none() {
-        ctx.applied(&name.uid, SEARCH_KEY, &scope, None);
+        ctx.record_applied(&name.uid, SEARCH_KEY, &scope, None);
     }
     Ok(found)
 }
@@ -155,7 +157,7 @@ fn min_available(budget: &PodDisruptionBudget) -> Option<i32> {
 fn is_outdated(desired: &Desired, budget: &PodDisruptionBudget) -> bool {
     min_available(budget).and_then(|n| u32::try_from(n).ok()).is_some_and(|n| {
         let applied = budget.annotations().get(ANNOTATION_APPLIED).map(String::as_str);
-        !owned(&budget.metadata, &desired.name.uid)
+        !is_owned_by(&budget.metadata, &desired.name.uid)
             || applied != Some(build::disruption_budget(desired, n).hash())
     })
 }

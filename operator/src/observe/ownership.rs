@@ -17,7 +17,7 @@ pub(crate) enum Ownership {
 }
 
 /// Whether the PaxosCluster with this UID owns an object.
-pub(crate) fn owned(meta: &ObjectMeta, uid: &str) -> bool {
+pub(crate) fn is_owned_by(meta: &ObjectMeta, uid: &str) -> bool {
     meta.owner_references.iter().flatten().any(|owner| owner.uid == uid)
 }
 
@@ -32,13 +32,13 @@ pub(crate) fn is_orphan(meta: &ObjectMeta, name: &ClusterName) -> bool {
 }
 
 /// The namespace for which an object was built; `None` for objects of earlier versions.
-fn origin(meta: &ObjectMeta) -> Option<&String> {
+fn origin_namespace(meta: &ObjectMeta) -> Option<&String> {
     meta.annotations.as_ref()?.get(ANNOTATION_NAMESPACE)
 }
 
 /// Fails if an object was built for another namespace than the cluster's. docs: decisions/0110.
 pub(crate) fn check_origin(meta: &ObjectMeta, name: &ClusterName) -> Result<(), Error> {
-    match origin(meta) {
+    match origin_namespace(meta) {
         Some(origin) if *origin != name.namespace => Err(Error::RestoredCopy {
             object: meta.name.clone().unwrap_or_default(),
             origin: origin.clone(),
@@ -52,7 +52,7 @@ pub(crate) fn check_origin(meta: &ObjectMeta, name: &ClusterName) -> Result<(), 
 /// to a deleted cluster of the same name.
 pub(crate) fn check_owner(meta: &ObjectMeta, desired: &Desired, kind: Kind) -> Result<Ownership, Error> {
     let cluster = &desired.name;
-    if owned(meta, &cluster.uid) {
+    if is_owned_by(meta, &cluster.uid) {
         return Ok(Ownership::Owned);
     }
     check_origin(meta, cluster)?;
@@ -62,7 +62,7 @@ pub(crate) fn check_owner(meta: &ObjectMeta, desired: &Desired, kind: Kind) -> R
         Err(Error::Leftover { kind, name })
     } else if !is_orphan(meta, cluster) || mutant!(OrphansNotAdopted) {
         Err(Error::NameConflict { kind, name })
-    } else if origin(meta).is_some() || desired.has_orphaned_set {
+    } else if origin_namespace(meta).is_some() || desired.has_orphaned_set {
         Ok(Ownership::Orphaned)
     } else {
         Err(Error::UnknownOrigin { kind, name, namespace: cluster.namespace.clone() })

@@ -9,7 +9,7 @@ use kube::api::ListParams;
 
 use super::nodes;
 use crate::context::Context;
-use crate::error::code;
+use crate::error::http_status;
 use crate::model::observed::{FailureKind, Observed, ObservedNode, ObservedPod, Obstacle, ObstacleKind};
 use crate::plan::View;
 use crate::validate::Desired;
@@ -22,7 +22,7 @@ pub(super) async fn add_obstacles(ctx: &Context, desired: &Desired, observed: &m
         let is_unschedulable = pod.failure.as_ref().is_some_and(|t| t.kind == FailureKind::Unschedulable);
         if is_unschedulable || (pod.node.is_some() && view.needs_restart(*ordinal)) {
             let volume = observed.pvcs.get(ordinal).and_then(|pvc| pvc.volume.as_deref());
-            found.push((*ordinal, obstacle(ctx, desired, observed, pod, volume).await));
+            found.push((*ordinal, find_obstacle(ctx, desired, observed, pod, volume).await));
         }
     }
     for (ordinal, obstacle) in found {
@@ -30,7 +30,7 @@ pub(super) async fn add_obstacles(ctx: &Context, desired: &Desired, observed: &m
     }
 }
 
-async fn obstacle(
+async fn find_obstacle(
     ctx: &Context,
     desired: &Desired,
     observed: &Observed,
@@ -45,9 +45,9 @@ async fn obstacle(
     };
     let Some(all) = list_nodes(ctx, &observed.pods, false).await else { return own };
     let Some(volume) = read_volume(ctx, volume).await else { return own };
-    let others = all
-        .iter()
-        .filter(|(name, node)| pod.node.as_ref() != Some(*name) && nodes::can_use(&volume, name, node));
+    let others = all.iter().filter(|(name, node)| {
+        pod.node.as_ref() != Some(*name) && nodes::can_use_volume(&volume, name, node)
+    });
     let obstacles: Option<Vec<Obstacle>> =
         others.map(|(name, node)| nodes::obstacle(name, node, &tolerations)).collect();
     own.into_iter().chain(obstacles?).next()
@@ -58,7 +58,7 @@ async fn node_obstacle(ctx: &Context, name: &str, tolerations: &[Toleration]) ->
     match Api::<Node>::all(ctx.client.clone()).get_opt(name).await {
         Ok(node) => nodes::obstacle(name, &nodes::convert_node(&node?), tolerations),
         // An installation without permission to read nodes must still be able to restart pods.
-        Err(error) if code(&error) == Some(403) => None,
+        Err(error) if http_status(&error) == Some(403) => None,
         Err(_) => Some(Obstacle { node: name.to_owned(), kind: ObstacleKind::Unreadable }),
     }
 }
@@ -86,7 +86,7 @@ pub(super) async fn list_nodes(
     pods: &BTreeMap<u32, ObservedPod>,
     lost: bool,
 ) -> Option<Arc<BTreeMap<String, ObservedNode>>> {
-    if let Some(known) = ctx.nodes().filter(|_| !lost || mutant!(NodesReadOnce)) {
+    if let Some(known) = ctx.cached_nodes().filter(|_| !lost || mutant!(NodesReadOnce)) {
         let lacks = |nodes: &BTreeMap<String, ObservedNode>| {
             pods.values().filter_map(|p| p.node.as_ref()).any(|node| !nodes.contains_key(node))
         };
@@ -100,7 +100,7 @@ pub(super) async fn list_nodes(
         Ok(list) if list.items.is_empty() => None,
         Ok(list) => Some(Arc::new(nodes::convert_all(&list.items))),
         Err(e) => {
-            if code(&e) != Some(403) {
+            if http_status(&e) != Some(403) {
                 tracing::debug!(error = %e, "nodes cannot be read");
             }
             None

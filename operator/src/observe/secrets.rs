@@ -11,29 +11,32 @@ use crate::crd::TlsMode;
 use crate::error::Error;
 use crate::model::observed::Trust;
 use crate::observe::ownership::check_owner;
-use crate::tls::{CertificateAuthority, CertifiedKey, bundle, needs_reissue, tls_id};
+use crate::tls::{CertificateAuthority, CertifiedKey, needs_reissue, split_bundle, tls_id};
 use crate::validate::Desired;
 
 use crate::members::{Access, MemberAccess};
 
 /// The operator's credentials for the members of this cluster, and the id in its managed certificates, if there are any.
-pub(super) async fn access(ctx: &Context, desired: &Desired) -> Result<(Access, Option<String>), Error> {
+pub(super) async fn load_access(ctx: &Context, desired: &Desired) -> Result<(Access, Option<String>), Error> {
     match desired.spec.tls.mode {
         TlsMode::Disabled => Ok((Access::Plain, None)),
-        TlsMode::Provided => Ok((provided(ctx, desired).await?, None)),
+        TlsMode::Provided => Ok((provided_access(ctx, desired).await?, None)),
         TlsMode::Managed => {
             let stored = ca(ctx, desired).await?;
-            let pairs = secret(ctx, desired, &desired.name.tls_secret()).await?;
-            let trusted = pairs.map(|secret| text(&secret, "ca.crt")).unwrap_or_default();
+            let pairs = read_secret(ctx, desired, &desired.name.tls_secret()).await?;
+            let trusted = pairs.map(|secret| secret_field(&secret, "ca.crt")).unwrap_or_default();
             let id = stored.as_ref().map(|stored| stored.ca.cluster().tls_id.clone());
-            Ok((managed(ctx, desired, stored, bundle(&trusted))?, id.or_else(|| tls_id(&trusted))))
+            Ok((
+                managed_access(ctx, desired, stored, split_bundle(&trusted))?,
+                id.or_else(|| tls_id(&trusted)),
+            ))
         }
     }
 }
 
 /// Credentials for the members of a cluster with managed TLS, newest first. During a CA rotation, the credentials that a
 /// member accepts show how far it is. docs: operator-rules.md, "TLS".
-fn managed(
+fn managed_access(
     ctx: &Context,
     desired: &Desired,
     stored: Option<StoredCa>,
@@ -50,22 +53,22 @@ fn managed(
         });
     };
     let newest = stored.ca.key_pair().certificate.clone();
-    let now = offset(ctx.now());
+    let now = to_offset_date_time(ctx.now());
     let old = match &stored.previous {
-        Some(previous) => Some(previous.operator(now)?),
+        Some(previous) => Some(previous.issue_operator_certificate(now)?),
         None => ctx.last_key_pair(&name.uid),
     };
     let key_pair = match ctx.key_pair(&name.uid, &newest).filter(|p| !needs_reissue(&p.certificate, now)) {
         Some(key_pair) => key_pair,
-        None => stored.ca.operator(now)?,
+        None => stored.ca.issue_operator_certificate(now)?,
     };
-    let settled = mounted.is_empty() || mounted == bundle(&newest);
+    let settled = mounted.is_empty() || mounted == split_bundle(&newest);
     let mut candidates = vec![MemberAccess::new(Trust::Newest, newest.clone(), key_pair.clone())];
     if settled {
         ctx.cache_key_pair(&name.uid, &newest, key_pair);
     } else {
-        let mut both = bundle(&newest);
-        both.extend(mounted.into_iter().filter(|c| !bundle(&newest).contains(c)));
+        let mut both = split_bundle(&newest);
+        both.extend(mounted.into_iter().filter(|c| !split_bundle(&newest).contains(c)));
         candidates.push(MemberAccess::new(Trust::Both, both.concat(), key_pair));
         candidates.extend(old.map(|key_pair| MemberAccess::new(Trust::Old, both.concat(), key_pair)));
     }
@@ -84,17 +87,22 @@ pub(crate) struct StoredCa {
 
 /// The stored CA of a cluster, if there is one.
 pub(crate) async fn ca(ctx: &Context, desired: &Desired) -> Result<Option<StoredCa>, Error> {
-    let Some(secret) = secret(ctx, desired, &desired.name.ca_secret()).await? else { return Ok(None) };
-    let key_pair = |crt, key| CertifiedKey { certificate: text(&secret, crt), key: text(&secret, key) };
-    let ca = CertificateAuthority::stored(&desired.name, key_pair("ca.crt", "ca.key"))?;
+    let Some(secret) = read_secret(ctx, desired, &desired.name.ca_secret()).await? else { return Ok(None) };
+    let key_pair =
+        |crt, key| CertifiedKey { certificate: secret_field(&secret, crt), key: secret_field(&secret, key) };
+    let ca = CertificateAuthority::load(&desired.name, key_pair("ca.crt", "ca.key"))?;
     let previous = key_pair("previous.crt", "previous.key");
     let previous = Some(previous).filter(|p| !p.key.is_empty());
-    let previous = previous.and_then(|key_pair| CertificateAuthority::stored(&desired.name, key_pair).ok());
+    let previous = previous.and_then(|key_pair| CertificateAuthority::load(&desired.name, key_pair).ok());
     Ok(Some(StoredCa { ca, previous, secret }))
 }
 
 /// A Secret of this cluster, if there is one.
-pub(crate) async fn secret(ctx: &Context, desired: &Desired, name: &str) -> Result<Option<Secret>, Error> {
+pub(crate) async fn read_secret(
+    ctx: &Context,
+    desired: &Desired,
+    name: &str,
+) -> Result<Option<Secret>, Error> {
     let secrets: Api<Secret> = Api::namespaced(ctx.client.clone(), &desired.name.namespace);
     let secret = secrets.get_opt(name).await.map_err(Error::api(format!("reading the Secret {name}")))?;
     if let Some(secret) = &secret {
@@ -104,11 +112,11 @@ pub(crate) async fn secret(ctx: &Context, desired: &Desired, name: &str) -> Resu
 }
 
 /// Converts the time to the type that certificates use.
-pub(crate) fn offset(now: Timestamp) -> OffsetDateTime {
+pub(crate) fn to_offset_date_time(now: Timestamp) -> OffsetDateTime {
     OffsetDateTime::from_unix_timestamp(now.as_second()).unwrap_or(OffsetDateTime::UNIX_EPOCH)
 }
 
-async fn provided(ctx: &Context, desired: &Desired) -> Result<Access, Error> {
+async fn provided_access(ctx: &Context, desired: &Desired) -> Result<Access, Error> {
     let hint = "it must hold ca.crt, operator.crt and operator.key, and <pod>.crt and <pod>.key for each pod";
     let name = desired.spec.tls.secret_name.clone().unwrap_or_default();
     let secrets: Api<Secret> = Api::namespaced(ctx.client.clone(), &desired.name.namespace);
@@ -116,8 +124,11 @@ async fn provided(ctx: &Context, desired: &Desired) -> Result<Access, Error> {
     let Some(secret) = secret else {
         return Err(Error::Secret { secret: name, why: "does not exist".into(), hint });
     };
-    let (ca, certificate, key) =
-        (text(&secret, "ca.crt"), text(&secret, "operator.crt"), text(&secret, "operator.key"));
+    let (ca, certificate, key) = (
+        secret_field(&secret, "ca.crt"),
+        secret_field(&secret, "operator.crt"),
+        secret_field(&secret, "operator.key"),
+    );
     for (field, value) in [("ca.crt", &ca), ("operator.crt", &certificate), ("operator.key", &key)] {
         if value.is_empty() {
             return Err(Error::Secret { secret: name, why: format!("has no {field}"), hint });
@@ -127,7 +138,7 @@ async fn provided(ctx: &Context, desired: &Desired) -> Result<Access, Error> {
 }
 
 /// A field of a Secret as text; empty if it is missing or not text.
-pub(crate) fn text(secret: &Secret, field: &str) -> String {
+pub(crate) fn secret_field(secret: &Secret, field: &str) -> String {
     let bytes = secret.data.as_ref().and_then(|d| d.get(field)).map(|b| b.0.clone()).unwrap_or_default();
     String::from_utf8(bytes).unwrap_or_default()
 }

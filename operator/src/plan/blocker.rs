@@ -88,7 +88,7 @@ impl Blocker {
     }
 
     /// Whether later phases may continue; `overdue` says whether the deadline has passed.
-    pub(super) fn yields(&self, overdue: bool) -> bool {
+    pub(super) fn allows_later_phases(&self, overdue: bool) -> bool {
         match self.kind {
             BlockerKind::Refused | BlockerKind::RestartBlocked => true,
             BlockerKind::ChangePending | BlockerKind::Retiring | BlockerKind::ForeignDisks => false,

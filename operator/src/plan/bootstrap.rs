@@ -34,7 +34,7 @@ pub(super) fn decide(view: &View<'_>) -> Decision {
     }
     match view.cluster {
         None => adopt_or_record(view),
-        Some(cluster) => complete(view, cluster),
+        Some(cluster) => complete_bootstrap(view, cluster),
     }
 }
 
@@ -96,10 +96,10 @@ fn restart_outdated(view: &View<'_>, n: u32) -> Option<Decision> {
     let is_empty = |ordinal: &u32| {
         o.reports.get(ordinal).is_some_and(|report| report.state == MemberState::Uninitialized)
     };
-    if !(0..n).filter(is_empty).any(|ordinal| view.outdated(ordinal) == Some(false)) {
+    if !(0..n).filter(is_empty).any(|ordinal| view.is_outdated(ordinal) == Some(false)) {
         return None;
     }
-    let old = |ordinal: &u32| is_empty(ordinal) && view.outdated(*ordinal) == Some(true);
+    let old = |ordinal: &u32| is_empty(ordinal) && view.is_outdated(*ordinal) == Some(true);
     let (ordinal, pod) = (0..n).filter(old).find_map(|ordinal| Some((ordinal, o.pods.get(&ordinal)?)))?;
     if pod.deleting {
         return None;
@@ -109,7 +109,7 @@ fn restart_outdated(view: &View<'_>, n: u32) -> Option<Decision> {
 }
 
 /// The ids of the first `n` members, if all of them report an empty disk.
-fn empty_members(view: &View<'_>, n: u32) -> Result<Vec<(u32, MemberId)>, String> {
+fn members_with_empty_disks(view: &View<'_>, n: u32) -> Result<Vec<(u32, MemberId)>, String> {
     let mut members = Vec::new();
     let mut missing = Vec::new();
     for ordinal in 0..n {
@@ -131,7 +131,7 @@ fn empty_members(view: &View<'_>, n: u32) -> Result<Vec<(u32, MemberId)>, String
 }
 
 /// The status names a log: completes its bootstrap, if necessary.
-fn complete(view: &View<'_>, cluster: ClusterId) -> Decision {
+fn complete_bootstrap(view: &View<'_>, cluster: ClusterId) -> Decision {
     let o = view.observed;
     let Some(bootstrap) = &o.status.bootstrap else { return resume_adopted(view, cluster) };
     if bootstrap.done {
@@ -239,7 +239,7 @@ fn record_new_list(view: &View<'_>) -> Decision {
     if let Some(restart) = restart_outdated(view, first) {
         return restart;
     }
-    match empty_members(view, first) {
+    match members_with_empty_disks(view, first) {
         Ok(members) => {
             let cluster = ClusterId(o.fresh_id.into_bytes());
             let step = Step::RecordBootstrap { cluster, members, settings: None };
@@ -258,7 +258,7 @@ fn resume_adopted(view: &View<'_>, cluster: ClusterId) -> Decision {
         return act(Step::ConfirmBootstrap);
     }
     if o.reports.values().any(|r| r.cluster == Some(cluster)) {
-        return match list_from_members(view, cluster).filter(|_| !mutant!(BootstrapListNotRecovered)) {
+        return match record_list_from_members(view, cluster).filter(|_| !mutant!(BootstrapListNotRecovered)) {
             Some(step) => act(step),
             None => Decision::Idle,
         };
@@ -283,7 +283,7 @@ fn resume_adopted(view: &View<'_>, cluster: ClusterId) -> Decision {
 
 /// Records the list and the settings of an initialized bootstrap member, if all reachable members still wait for the others.
 /// Without the list, the operator would wait forever for a lost bootstrap member.
-fn list_from_members(view: &View<'_>, cluster: ClusterId) -> Option<Step> {
+fn record_list_from_members(view: &View<'_>, cluster: ClusterId) -> Option<Step> {
     let mut own = view.observed.reports.values().filter(|r| r.cluster == Some(cluster));
     if own.clone().any(|r| r.state != MemberState::Joining) {
         return None;

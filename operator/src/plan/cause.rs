@@ -38,7 +38,7 @@ impl fmt::Display for Obstacle {
 }
 
 impl Obstacle {
-    /// How to remove it.
+    /// Advice on how to fix the cause.
     pub(super) fn advice(&self) -> String {
         let node = &self.node;
         match &self.kind {
@@ -70,7 +70,7 @@ impl View<'_> {
     }
 
     /// Why the member at an ordinal is not ready, with its pod's name.
-    pub(crate) fn unreadiness(&self, ordinal: u32) -> String {
+    pub(crate) fn not_ready_reason(&self, ordinal: u32) -> String {
         let report = self.observed.reports.get(&ordinal);
         let pod = self.observed.pods.get(&ordinal).filter(|pod| !pod.deleting);
         let (Some(report), Some(_)) = (report, pod) else { return unreachable_reason(self, ordinal) };
@@ -83,7 +83,7 @@ impl View<'_> {
             format!(
                 "{name}: it is not connected to the leader; check the network between the pods on port 7400"
             )
-        } else if !self.caught_up(report.member) {
+        } else if !self.is_caught_up(report.member) {
             format!("{name}: it is catching up")
         } else {
             format!(

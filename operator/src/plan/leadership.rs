@@ -22,7 +22,7 @@ pub(super) fn decide(view: &View<'_>) -> Decision {
         return Decision::Idle;
     }
     let to = match &request.to {
-        None => view.successor(from),
+        None => view.next_leader(from),
         Some(pod) => {
             let named = view.desired.name.ordinal_of_pod(pod).filter(|ordinal| *ordinal != from);
             let fit = |ordinal| {
@@ -40,7 +40,7 @@ pub(super) fn decide(view: &View<'_>) -> Decision {
 /// Handles a cluster in which no reachable member leads. All changes go through the leader, so one that only its followers
 /// can reach would block them forever, for instance on a node that was given up but still runs. A reachable follower then
 /// requests the leadership.
-pub(super) fn without_a_leader(view: &View<'_>, blocker: Blocker) -> Decision {
+pub(super) fn decide_without_leader(view: &View<'_>, blocker: Blocker) -> Decision {
     let Some(leader) = view.unreachable_leader.filter(|_| blocker.kind == BlockerKind::NoLeader) else {
         return Decision::Wait(blocker, None);
     };

@@ -12,7 +12,7 @@ use super::{PvcIdentity, RoleLabel, Step, View};
 /// is being restarted on purpose, it is a quorum of the current voters, since a target that is not
 /// reached yet would forbid every roll; with one or two voters it is one less, since no new revision
 /// could reach them otherwise.
-pub(super) fn budget(view: &View<'_>, leaving: Option<MemberId>, rolling: bool) -> Option<u32> {
+pub(super) fn min_available(view: &View<'_>, leaving: Option<MemberId>, rolling: bool) -> Option<u32> {
     if view.desired.spec.disruption.budget == Budget::None || view.desired.replicas == 0 {
         return None;
     }
@@ -37,13 +37,13 @@ pub(super) fn budget(view: &View<'_>, leaving: Option<MemberId>, rolling: bool) 
     let quorum = if mutant!(BudgetTooLow) { quorum.saturating_sub(1) } else { quorum };
     // Never lower the budget without a leader: only a leader can report that a voter is back.
     let floor = view.observed.budget.filter(|_| view.leader.is_none()).and_then(|b| u32::try_from(b).ok());
-    let quorum = if is_locked(view) { quorum.max(voters.len()) } else { quorum };
-    u32::try_from(quorum + miscounted(view, leaving)).ok().max(floor)
+    let quorum = if is_budget_locked(view) { quorum.max(voters.len()) } else { quorum };
+    u32::try_from(quorum + miscounted_pods(view, leaving)).ok().max(floor)
 }
 
 /// Whether the budget must cover every voter and allow no eviction, because no leader reports a healthy quorum. A partitioned
 /// leader takes all others for lost, and any voter may be the one with which a quorum returns. docs: decisions/0122.
-fn is_locked(view: &View<'_>) -> bool {
+fn is_budget_locked(view: &View<'_>) -> bool {
     let is_formed = view.observed.status.bootstrap.as_ref().is_some_and(|bootstrap| bootstrap.done);
     let voters = view.voters();
     let healthy = voters.iter().filter(|member| view.is_healthy(**member)).count();
@@ -55,7 +55,7 @@ fn is_locked(view: &View<'_>) -> bool {
 
 /// The number of pods that the budget counts only because their new labels are rejected. `minAvailable` is raised by as
 /// many.
-fn miscounted(view: &View<'_>, leaving: Option<MemberId>) -> usize {
+fn miscounted_pods(view: &View<'_>, leaving: Option<MemberId>) -> usize {
     let counts = |label: &&RoleLabel| {
         let counted = view.observed.pods.get(&label.ordinal).is_some_and(|pod| pod.counted);
         counted
@@ -63,12 +63,16 @@ fn miscounted(view: &View<'_>, leaving: Option<MemberId>) -> usize {
             && view.is_rejected(Write::Label(label.ordinal))
             && !mutant!(BudgetIgnoresRejectedLabel)
     };
-    labels(view, leaving).iter().filter(counts).count()
+    changed_labels(view, leaving).iter().filter(counts).count()
 }
 
 /// The labels, annotations and budget to write before the plan's step; `None` if all are up to date or rejected.
-pub(super) fn due(view: &View<'_>, leaving: Option<MemberId>, budget: Option<u32>) -> Option<Step> {
-    let (mut labels, mut identities) = (labels(view, leaving), identities(view));
+pub(super) fn pending_update(
+    view: &View<'_>,
+    leaving: Option<MemberId>,
+    budget: Option<u32>,
+) -> Option<Step> {
+    let (mut labels, mut identities) = (changed_labels(view, leaving), changed_pvc_identities(view));
     labels.retain(|label| !view.is_rejected(Write::Label(label.ordinal)));
     identities.retain(|identity| !view.is_rejected(Write::Pvc(identity.ordinal)));
     let current = view.observed.budget.and_then(|b| u32::try_from(b).ok());
@@ -82,7 +86,7 @@ pub(super) fn due(view: &View<'_>, leaving: Option<MemberId>, budget: Option<u32
 
 /// Labels that differ. Roles stay unchanged if no configuration is known, and a locked budget counts every voter. With an
 /// unreachable leader, its followers are counted: one too many only blocks a drain, but one too few could cost the quorum.
-fn labels(view: &View<'_>, leaving: Option<MemberId>) -> Vec<RoleLabel> {
+fn changed_labels(view: &View<'_>, leaving: Option<MemberId>) -> Vec<RoleLabel> {
     let mut labels = Vec::new();
     for (ordinal, pod) in view.observed.pods.iter().filter(|(_, p)| !p.deleting) {
         let role = match (role(view, *ordinal, leaving), &pod.role) {
@@ -92,7 +96,7 @@ fn labels(view: &View<'_>, leaving: Option<MemberId>) -> Vec<RoleLabel> {
         };
         let mut members = view.members_at(*ordinal).into_iter();
         let connected = match view.leader {
-            _ if mutant!(BudgetCountsPartitionedVoters) || is_locked(view) => true,
+            _ if mutant!(BudgetCountsPartitionedVoters) || is_budget_locked(view) => true,
             Some(_) => members.any(|m| view.is_healthy(m)),
             None => {
                 pod.counted || (view.unreachable_leader.is_some() && members.any(|m| view.live.contains(&m)))
@@ -125,7 +129,7 @@ fn role(view: &View<'_>, ordinal: u32, leaving: Option<MemberId>) -> Option<&'st
 
 /// PVCs whose identity annotations differ from what is on the disk. A PVC is annotated before its member joins a cluster, so
 /// it shows whose disk it is even without a pod.
-fn identities(view: &View<'_>) -> Vec<PvcIdentity> {
+fn changed_pvc_identities(view: &View<'_>) -> Vec<PvcIdentity> {
     let mut identities = Vec::new();
     for (ordinal, report) in &view.observed.reports {
         let Some(pvc) = view.observed.pvcs.get(ordinal) else { continue };

@@ -56,7 +56,7 @@ use crate::validate::Desired;
 
 pub use blocker::{Blocker, BlockerKind};
 pub(crate) use cause::Cause;
-pub(crate) use repair::partitioned;
+pub(crate) use repair::partitioned_pods;
 pub use step::{
     Change, Operation, Outcome, Plan, PvcChange, PvcIdentity, PvcPatch, RoleLabel, Step, describe,
 };
@@ -115,17 +115,17 @@ pub fn plan(desired: &Desired, observed: &Observed) -> Plan {
         _ => None,
     };
     let rolling = matches!(&decision, Decision::Do(Step::Evict { .. }, _));
-    let budget = metadata::budget(&view, leaving, rolling);
+    let budget = metadata::min_available(&view, leaving, rolling);
     let is_suspended = matches!(&decision, Decision::Wait(blocker, _) if blocker.forbids_writes());
     let pvcs = match &decision {
         Decision::Do(..) | Decision::Wait(..) if mutant!(WhenDeletedAppliedLast) => Vec::new(),
         _ => pvcs::patches(&view, is_suspended),
     };
     let size = current_size(&view, &decision);
-    let finalizer = pvcs::finalizer(&view);
+    let finalizer = pvcs::finalizer_change(&view);
     let plan = |step, blocker, operation| Plan { size, budget, step, blocker, operation, pvcs, finalizer };
     // Phase 5: before a membership change or a restart, labels and budget must match the state that it leaves.
-    let sync_step = if is_suspended { None } else { metadata::due(&view, leaving, budget) };
+    let sync_step = if is_suspended { None } else { metadata::pending_update(&view, leaving, budget) };
     match (sync_step, decision) {
         (Some(step), Decision::Do(_, operation)) => plan(Some(step), None, Some(operation)),
         (Some(step), Decision::Wait(_, operation)) => plan(Some(step), None, operation),
@@ -151,14 +151,14 @@ fn current_size(view: &View<'_>, decision: &Decision) -> u32 {
         _ => {}
     }
     let live = view.observed.set.as_ref().map_or(own, |set| set.replicas);
-    let uncertain = (own..live).filter(|ordinal| view.may_hold(*ordinal).is_some()).max();
+    let uncertain = (own..live).filter(|ordinal| view.possible_member_at(*ordinal).is_some()).max();
     own.max(size::floor(view)).max(uncertain.map_or(0, |ordinal| ordinal + 1))
 }
 
 /// Evaluates the phases in their order; the first one that has something to do or to wait for decides.
 fn decide(view: &View<'_>) -> Decision {
     let repair_decision = repair::decide(view);
-    match view.unless_rejected(bootstrap::decide(view)) {
+    match view.wait_if_rejected(bootstrap::decide(view)) {
         Decision::Idle => {}
         // Otherwise a bootstrap pod with a bad image would block the bootstrap forever.
         Decision::Wait(blocker, _)
@@ -171,10 +171,10 @@ fn decide(view: &View<'_>) -> Decision {
     if repair_decision != Decision::Idle {
         return repair_decision;
     }
-    if let Some(blocker) = view.no_quorum() {
-        return leadership::without_a_leader(view, blocker);
+    if let Some(blocker) = view.quorum_blocker() {
+        return leadership::decide_without_leader(view, blocker);
     }
-    if let Some(blocker) = view.change_pending() {
+    if let Some(blocker) = view.pending_change_blocker() {
         return Decision::Wait(blocker, view.running_operation());
     }
     let phases: [fn(&View<'_>) -> Decision; 8] = [
@@ -189,17 +189,17 @@ fn decide(view: &View<'_>) -> Decision {
     ];
     let mut stuck: Option<(Blocker, Option<Operation>)> = None;
     for phase in phases {
-        match view.unless_rejected(phase(view)) {
+        match view.wait_if_rejected(phase(view)) {
             Decision::Idle => {}
             Decision::Wait(blocker, operation)
-                if stuck.is_none() && blocker.yields(view.overdue(operation.as_ref())) =>
+                if stuck.is_none() && blocker.allows_later_phases(view.is_overdue(operation.as_ref())) =>
             {
                 stuck = Some((blocker, operation));
             }
             Decision::Wait(..) if stuck.is_some() => {}
             // After a stuck phase, only steps are allowed that do not reduce the number of healthy
             // voters. docs: rule 12.
-            Decision::Do(step, _) if stuck.is_some() && view.may_lower_voters(&step) => {}
+            Decision::Do(step, _) if stuck.is_some() && view.can_reduce_healthy_voters(&step) => {}
             // The stuck operation stays recorded, so its deadline keeps running until it is unblocked.
             Decision::Do(step, own) => {
                 let recorded = stuck.and_then(|(_, operation)| operation).unwrap_or(own);

@@ -12,7 +12,7 @@ const ONLINE_RESIZE_SECONDS: i64 = 180;
 
 /// Whether the finalizer must be added or removed. With it, the spec at the moment of the deletion decides about the
 /// volumes; only a PaxosCluster whose volumes would be deleted needs it.
-pub(super) fn finalizer(view: &View<'_>) -> Option<bool> {
+pub(super) fn finalizer_change(view: &View<'_>) -> Option<bool> {
     let wanted = view.desired.spec.storage.when_deleted == WhenDeleted::Delete && !view.observed.deleting;
     (view.observed.has_finalizer != wanted).then_some(wanted)
 }
@@ -78,13 +78,13 @@ impl View<'_> {
 
     /// Whether an ordinal's file system needs a restart of its pod to grow. Most are expanded online; the others can be
     /// recognised only by a timeout.
-    pub(super) fn waits_for_restart(&self, ordinal: u32) -> bool {
+    pub(super) fn resize_needs_restart(&self, ordinal: u32) -> bool {
         self.restarted_since_resize(ordinal).is_some_and(|restarted| !restarted)
     }
 
     /// Whether the file system of an ordinal's volume did not grow with a restart of its pod either. Another
     /// restart would not help.
-    pub(crate) fn fails_to_grow(&self, ordinal: u32) -> bool {
+    pub(crate) fn has_resize_failed(&self, ordinal: u32) -> bool {
         self.restarted_since_resize(ordinal).is_some_and(|restarted| restarted)
     }
 

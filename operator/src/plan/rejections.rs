@@ -23,7 +23,7 @@ impl View<'_> {
     }
 
     /// Turns a step into a wait if it needs a write that is rejected.
-    pub(super) fn unless_rejected(&self, decision: Decision) -> Decision {
+    pub(super) fn wait_if_rejected(&self, decision: Decision) -> Decision {
         let Decision::Do(step, operation) = &decision else { return decision };
         let needs = |write: Write| match write {
             Write::Pvc(ordinal) => self.relies_on_pvc(step, ordinal),
@@ -76,9 +76,9 @@ impl View<'_> {
     }
 
     /// The first decision that is not idle. Rejected steps come last, so one pod or PVC does not block the others.
-    pub(super) fn first_of(&self, decisions: impl IntoIterator<Item = Decision>) -> Decision {
+    pub(super) fn first_actionable(&self, decisions: impl IntoIterator<Item = Decision>) -> Decision {
         let due = decisions.into_iter().filter(|decision| *decision != Decision::Idle);
-        due.map(|decision| self.unless_rejected(decision))
+        due.map(|decision| self.wait_if_rejected(decision))
             .min_by_key(Decision::is_rejected)
             .unwrap_or(Decision::Idle)
     }

@@ -28,10 +28,10 @@ pub(super) fn decide(view: &View<'_>) -> Decision {
         let stuck = broken && !is_active_member || is_cut_off;
         // A roll would restart it too, but waits for this pod and for a quorum.
         let due = stuck && !pod.deleting && view.needs_restart(*ordinal);
-        let abandoned = abandoned(view, *ordinal, pod);
+        let abandoned = should_force_delete(view, *ordinal, pod);
         if due || abandoned {
             let step = Step::DeletePod { ordinal: *ordinal, uid: pod.uid.clone(), force: abandoned };
-            let decision = view.unless_rejected(Decision::step(step, OperationType::Repair, *ordinal));
+            let decision = view.wait_if_rejected(Decision::step(step, OperationType::Repair, *ordinal));
             if !decision.is_rejected() {
                 return decision;
             }
@@ -43,7 +43,7 @@ pub(super) fn decide(view: &View<'_>) -> Decision {
 /// UIDs of the pods whose members run but follow no leader, although there is one. Their template may have partitioned them,
 /// for instance by a label that a NetworkPolicy selects. Without a leader, a restart would only delay the election; then
 /// pods count only once all have finished recovery, since they may be partitioned from each other.
-pub(crate) fn partitioned(view: &View<'_>) -> BTreeSet<String> {
+pub(crate) fn partitioned_pods(view: &View<'_>) -> BTreeSet<String> {
     let follows_no_leader = |ordinal: &u32| {
         let leads = view.leader.is_some();
         let connected = leads && view.members_at(*ordinal).iter().any(|m| view.connected.contains(m));
@@ -77,7 +77,7 @@ fn is_participating(view: &View<'_>, ordinal: u32) -> bool {
 
 /// Whether a pod should be force-deleted: it is unreachable, its node is gone or out of service, and other nodes can use its
 /// volume.
-fn abandoned(view: &View<'_>, ordinal: u32, pod: &ObservedPod) -> bool {
+fn should_force_delete(view: &View<'_>, ordinal: u32, pod: &ObservedPod) -> bool {
     let (Some(nodes), Some(node)) = (&view.observed.nodes, &pod.node) else { return false };
     let gone = nodes.get(node).is_none_or(|n| n.out_of_service && pod.deleting)
         || mutant!(PodForceDeletedOnLiveNode);

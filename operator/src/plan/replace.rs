@@ -21,7 +21,7 @@ pub(super) fn restore_voters(view: &View<'_>) -> Decision {
         return Decision::Idle;
     }
     let mut promotions =
-        spare_learners(view).map(|ordinal| view.unless_rejected(scale_up::admit(view, ordinal)));
+        spare_learners(view).map(|ordinal| view.wait_if_rejected(scale_up::admit(view, ordinal)));
     match promotions.find(|decision| matches!(decision, Decision::Do(..))) {
         // An operation in progress keeps its record, and so its deadline.
         Some(Decision::Do(step, own)) => Decision::Do(step, view.running_operation().unwrap_or(own)),
@@ -48,15 +48,18 @@ fn spare_learners(view: &View<'_>) -> impl Iterator<Item = u32> {
 /// Continues a replacement in progress: cleans up after the removed member, then admits the new disk until it votes. No
 /// other member is removed before that.
 pub(super) fn resume(view: &View<'_>) -> Decision {
-    let leftovers = (0..view.size().min(view.desired.replicas)).map(|ordinal| leftover(view, ordinal));
-    view.first_of(leftovers.chain([admit_new_disk(view)]))
+    let leftovers =
+        (0..view.size().min(view.desired.replicas)).map(|ordinal| clean_up_removed_member(view, ordinal));
+    view.first_actionable(leftovers.chain([admit_new_disk(view)]))
 }
 
 /// Admits the new disk of the recorded replacement.
 fn admit_new_disk(view: &View<'_>) -> Decision {
     let ordinal = view.running_operation().filter(|op| op.kind == KIND).and_then(|op| op.ordinal);
     // There is no new disk to wait for while the deletion of the old one is rejected.
-    match ordinal.filter(|ordinal| !view.unless_rejected(leftover(view, *ordinal)).is_rejected()) {
+    match ordinal
+        .filter(|ordinal| !view.wait_if_rejected(clean_up_removed_member(view, *ordinal)).is_rejected())
+    {
         // Wait until the old member is removed: two members at one ordinal would be one too many for its pod.
         Some(ordinal)
             if ordinal < view.size().min(view.desired.replicas) && !awaits_removal(view, ordinal) =>
@@ -66,7 +69,9 @@ fn admit_new_disk(view: &View<'_>) -> Decision {
                     scale_down_for_capacity(view).unwrap_or(Decision::Wait(blocker, operation))
                 }
                 // A learner has taken the vote, so the next lost member need not wait for this disk.
-                Decision::Wait(..) if has_all_voters(view) && !lost(view).is_empty() => Decision::Idle,
+                Decision::Wait(..) if has_all_voters(view) && !lost_members(view).is_empty() => {
+                    Decision::Idle
+                }
                 other => other,
             }
         }
@@ -93,15 +98,15 @@ fn scale_down_for_capacity(view: &View<'_>) -> Option<Decision> {
 }
 
 fn awaits_removal(view: &View<'_>, ordinal: u32) -> bool {
-    view.members_at(ordinal).into_iter().any(|m| cause(view, m, ordinal).is_some())
+    view.members_at(ordinal).into_iter().any(|m| loss_cause(view, m, ordinal).is_some())
 }
 
 /// Removes the next lost member.
 pub(super) fn begin(view: &View<'_>) -> Decision {
     let removals =
-        lost(view).into_iter().map(|(cause, member, ordinal)| remove(view, cause, member, ordinal));
+        lost_members(view).into_iter().map(|(cause, member, ordinal)| remove(view, cause, member, ordinal));
     // If one removal yields to later phases, so do the ones after it.
-    view.first_of(removals.take_while(|decision| *decision != Decision::Idle))
+    view.first_actionable(removals.take_while(|decision| *decision != Decision::Idle))
 }
 
 /// Removes a lost member, unless other steps must come first.
@@ -122,7 +127,7 @@ fn remove(view: &View<'_>, cause: Cause, member: MemberId, ordinal: u32) -> Deci
         }
     }
     // If the quorum needs it and a scale-up is pending, the scale-up comes first.
-    let is_needed = view.voters().contains(&member) && !view.quorum_without(member);
+    let is_needed = view.voters().contains(&member) && !view.has_quorum_without(member);
     if is_needed && view.size() < view.desired.replicas {
         return Decision::Idle;
     }
@@ -131,30 +136,35 @@ fn remove(view: &View<'_>, cause: Cause, member: MemberId, ordinal: u32) -> Deci
 
 /// Cleans up after a removed member: deletes its PVC, then its pod, both by UID. If the member is reachable and its disk
 /// works, the disk is reused instead (`scale_up`).
-fn leftover(view: &View<'_>, ordinal: u32) -> Decision {
+fn clean_up_removed_member(view: &View<'_>, ordinal: u32) -> Decision {
     let o = view.observed;
     let Some(pvc) = o.pvcs.get(&ordinal) else { return Decision::Idle };
     let report = o.reports.get(&ordinal);
     let member = report.map(|r| r.member).or(pvc.member);
     // A disk of the log before a recovery is reused by `scale_up`, which preserves the old data.
-    if member.is_some_and(|m| view.configured(m)) || view.former_log(ordinal).is_some() {
+    if member.is_some_and(|m| view.is_configured(m)) || view.former_log(ordinal).is_some() {
         return Decision::Idle;
     }
     let declared = member.is_some_and(|member| o.replace.contains(&member));
     let fenced = report.is_some_and(|r| matches!(r.state, MemberState::Fenced(_)));
     // A retained disk that no node can use any more would keep its ordinal from ever having a member again.
-    let retained = pvc.retired.is_some() && !declared && !has_timed_out(view, ordinal, member);
-    let unreachable = report.is_none() && view.may_hold(ordinal).is_none();
+    let retained =
+        pvc.retired.is_some() && !declared && !is_volume_stranded_past_timeout(view, ordinal, member);
+    let unreachable = report.is_none() && view.possible_member_at(ordinal).is_none();
     // The user has deleted the PVC of a disk of another log. It disappears once no pod uses it.
     let foreign = pvc.deleting && report.is_some_and(|r| r.cluster.is_some() && r.cluster != view.cluster);
     let is_obsolete = match member.filter(|m| view.was_removed(*m)) {
         Some(member) => {
-            view.retired(member)
+            view.is_retired(member)
                 && (fenced || unreachable || (report.is_some() && (declared || pvc.deleting)))
         }
         // The disk never belonged to a member. It is deleted only if no member can use it.
         None if mutant!(LostDiskWithoutMemberRetained) => false,
-        None => fenced || (unreachable && (declared || pvc.deleting || has_timed_out(view, ordinal, member))),
+        None => {
+            fenced
+                || (unreachable
+                    && (declared || pvc.deleting || is_volume_stranded_past_timeout(view, ordinal, member)))
+        }
     };
     if !foreign && (retained || !is_obsolete) {
         return Decision::Idle;
@@ -190,19 +200,19 @@ enum Cause {
 
 /// The configured members that will not recover by themselves, each with the reason and its ordinal.
 /// The leader comes last.
-fn lost(view: &View<'_>) -> Vec<(Cause, MemberId, u32)> {
+fn lost_members(view: &View<'_>) -> Vec<(Cause, MemberId, u32)> {
     let leader = view.leader.map(|(_, r)| r.member);
     let members = view.config.map(|c| c.members.as_slice()).unwrap_or_default();
     let found = members.iter().filter_map(|m| {
         let ordinal = *view.member_ordinals.get(&m.member)?;
-        let cause = cause(view, m.member, ordinal)?;
+        let cause = loss_cause(view, m.member, ordinal)?;
         Some((cause, leader == Some(m.member), ordinal, m.member))
     });
     let ordered: BTreeSet<_> = found.collect();
     ordered.into_iter().map(|(cause, _, ordinal, member)| (cause, member, ordinal)).collect()
 }
 
-fn cause(view: &View<'_>, member: MemberId, ordinal: u32) -> Option<Cause> {
+fn loss_cause(view: &View<'_>, member: MemberId, ordinal: u32) -> Option<Cause> {
     let o = view.observed;
     let report = o.reports.get(&ordinal);
     let answers = report.is_some_and(|r| r.member == member);
@@ -210,20 +220,24 @@ fn cause(view: &View<'_>, member: MemberId, ordinal: u32) -> Option<Cause> {
         && !mutant!(FencedMemberNotReplaced);
     // The ordinal reports another disk, either unused or of another member: the old one is gone.
     let other = |r: &Report| {
-        matches!(r.state, MemberState::Uninitialized | MemberState::Joining) || view.configured(r.member)
+        matches!(r.state, MemberState::Uninitialized | MemberState::Joining) || view.is_configured(r.member)
     };
-    let emptied = !answers && report.is_some_and(other) && is_nowhere(view, member);
+    let emptied = !answers && report.is_some_and(other) && has_no_possible_pod(view, member);
     // The PVC is gone, and its successor may never get a volume. Removing a voter helps only if a learner takes its vote.
     let has_no_volume = ordinal < view.size()
         && o.pvcs.get(&ordinal).is_none_or(|c| c.volume.is_none() && c.member.is_none());
     let is_replaceable = || {
-        let is_elsewhere = o.pvcs.keys().any(|other| view.may_be_at(member, *other));
+        let is_elsewhere = o.pvcs.keys().any(|other| view.may_have_disk_at(member, *other));
         view.voters().contains(&member)
             && view.is_missing(member)
             && !is_elsewhere
             && spare_learners(view).next().is_some()
     };
-    if fenced || emptied || stranded(view, member, ordinal) || (has_no_volume && is_replaceable()) {
+    if fenced
+        || emptied
+        || is_stranded_past_timeout(view, member, ordinal)
+        || (has_no_volume && is_replaceable())
+    {
         return Some(Cause::Gone);
     }
     if o.replace.contains(&member) && !mutant!(DeclaredLossIgnored) {
@@ -240,20 +254,22 @@ fn cause(view: &View<'_>, member: MemberId, ordinal: u32) -> Option<Cause> {
 }
 
 /// Whether no pod can run the member: none reports its id, and no unreachable pod can have its disk.
-fn is_nowhere(view: &View<'_>, member: MemberId) -> bool {
-    let elsewhere = |ordinal| view.may_be_at(member, ordinal) && !has_timed_out(view, ordinal, None);
+fn has_no_possible_pod(view: &View<'_>, member: MemberId) -> bool {
+    let elsewhere = |ordinal| {
+        view.may_have_disk_at(member, ordinal) && !is_volume_stranded_past_timeout(view, ordinal, None)
+    };
     mutant!(SwappedDiskConsideredLost) || (view.is_missing(member) && !(0..view.size()).any(elsewhere))
 }
 
 /// Whether no node has been able to use the member's volume for longer than `replaceLost.after`.
-fn stranded(view: &View<'_>, member: MemberId, ordinal: u32) -> bool {
-    view.is_missing(member) && has_timed_out(view, ordinal, Some(member))
+fn is_stranded_past_timeout(view: &View<'_>, member: MemberId, ordinal: u32) -> bool {
+    view.is_missing(member) && is_volume_stranded_past_timeout(view, ordinal, Some(member))
 }
 
-/// The same for the volume of an unreachable pod.
-fn has_timed_out(view: &View<'_>, ordinal: u32, member: Option<MemberId>) -> bool {
+/// Whether the volume of an unreachable pod has been stranded for longer than `replaceLost.after`.
+fn is_volume_stranded_past_timeout(view: &View<'_>, ordinal: u32, member: Option<MemberId>) -> bool {
     if view.desired.spec.storage.replace_lost.policy != ReplacePolicy::NodeGone
-        || !view.stranded(ordinal, member)
+        || !view.is_stranded(ordinal, member)
     {
         return false;
     }

@@ -28,13 +28,13 @@ pub(super) fn decide(view: &View<'_>) -> Decision {
         if pod.deleting && !view.members_at(*ordinal).iter().any(|m| view.voters().contains(m)) {
             continue;
         }
-        match view.outdated(*ordinal) {
+        match view.is_outdated(*ordinal) {
             None => {
                 let why = "the StatefulSet controller has not processed the new template yet";
                 return Decision::wait(BlockerKind::RevisionUnknown, why, kind, None);
             }
             Some(true) => outdated.push((*ordinal, pod)),
-            Some(false) if view.waits_for_restart(*ordinal) => outdated.push((*ordinal, pod)),
+            Some(false) if view.resize_needs_restart(*ordinal) => outdated.push((*ordinal, pod)),
             Some(false) => {}
         }
     }
@@ -44,11 +44,12 @@ pub(super) fn decide(view: &View<'_>) -> Decision {
     // With one or two voters, appends stop during a restart. So a pending scale-up comes first.
     let voters = view.voters().len();
     if voters < 3 && usize::try_from(view.desired.voters()).is_ok_and(|wanted| wanted > voters) {
-        match view.unless_rejected(scale_up::decide(view)) {
+        match view.wait_if_rejected(scale_up::decide(view)) {
             Decision::Idle => {}
             Decision::Wait(..) if view.is_rejected(Write::Size) => {}
             // The new pods cannot start. A roll that has begun for that reason continues.
-            Decision::Wait(_, operation) if view.overdue(operation.as_ref()) || has_begun(view) => {}
+            Decision::Wait(_, operation) if view.is_overdue(operation.as_ref()) || has_roll_started(view) => {
+            }
             other => return other,
         }
     }
@@ -58,7 +59,7 @@ pub(super) fn decide(view: &View<'_>) -> Decision {
     // A bad template may keep the operator from a voter that the leader reports as healthy, so that pod restarts first. It
     // may also be hung, so no other pod may restart.
     let unreachable_voter = outdated.iter().find(|(ordinal, _)| is_healthy_but_unreachable(view, *ordinal));
-    if let Some(blocker) = others_not_ready(view, unreachable_voter.map(|(ordinal, _)| *ordinal))
+    if let Some(blocker) = wait_for_other_pods(view, unreachable_voter.map(|(ordinal, _)| *ordinal))
         .filter(|_| !mutant!(RestartIgnoresQuorum))
     {
         return blocker;
@@ -100,7 +101,7 @@ fn restart(view: &View<'_>, ordinal: u32, pod: &ObservedPod) -> Decision {
     let leader = view.leader.map(|(ordinal, _)| ordinal);
     let voters = view.voters().len();
     // Only the disk of a configured member is needed.
-    let needed = !view.members_at(ordinal).is_empty() || view.may_hold(ordinal).is_some();
+    let needed = !view.members_at(ordinal).is_empty() || view.possible_member_at(ordinal).is_some();
     if view.is_pvc_terminating(ordinal) && needed && !mutant!(RestartWithTerminatingPvc) {
         let pvc = view.desired.name.pvc(ordinal);
         let why = format!("PVC {pvc} is being deleted: a restart would destroy its data");
@@ -110,7 +111,7 @@ fn restart(view: &View<'_>, ordinal: u32, pod: &ObservedPod) -> Decision {
     let member = member.or_else(|| view.members_at(ordinal).first().copied());
     let votes = member.is_some_and(|m| view.voters().contains(&m));
     if let (Some(member), true) = (member, votes && voters > 2)
-        && !view.quorum_while_down(member)
+        && !view.has_quorum_while_down(member)
         && !mutant!(RestartIgnoresQuorum)
     {
         let why = format!(
@@ -120,7 +121,7 @@ fn restart(view: &View<'_>, ordinal: u32, pod: &ObservedPod) -> Decision {
         return Decision::wait(BlockerKind::QuorumAtRisk, why, kind, ordinal);
     }
     if Some(ordinal) == leader && voters > 1 && !mutant!(LeaderEvictedWithoutTransfer) {
-        return match (view.successor(ordinal), view.cluster) {
+        return match (view.next_leader(ordinal), view.cluster) {
             (Some((to, member)), Some(cluster)) => {
                 Decision::step(Step::TransferLeader { from: ordinal, to, member, cluster }, kind, ordinal)
             }
@@ -141,15 +142,15 @@ fn restart(view: &View<'_>, ordinal: u32, pod: &ObservedPod) -> Decision {
     }
     // A budget may never allow the eviction. docs: operator-rules.md, rule 12.
     let operation = Operation { kind, ordinal: Some(ordinal) };
-    if view.overdue(Some(&operation))
-        && let Decision::Do(step, _) = view.unless_rejected(scale_up::decide(view))
+    if view.is_overdue(Some(&operation))
+        && let Decision::Do(step, _) = view.wait_if_rejected(scale_up::decide(view))
     {
         return Decision::Do(step, operation);
     }
     Decision::Do(Step::Evict { ordinal, uid }, operation)
 }
 
-fn has_begun(view: &View<'_>) -> bool {
+fn has_roll_started(view: &View<'_>) -> bool {
     let running = view.running_operation();
     running.is_some_and(|running| running.kind == OperationType::Roll && running.ordinal.is_some())
 }
@@ -165,7 +166,7 @@ fn is_healthy_but_unreachable(view: &View<'_>, ordinal: u32) -> bool {
 /// new revision must have been ready for a while, so that a bad revision stops at its first pod. Members
 /// without a vote do not delay this, and a pod that no node can run says nothing about its revision.
 /// docs: operator-rules.md, rule 9.
-fn others_not_ready(view: &View<'_>, unreachable_voter: Option<u32>) -> Option<Decision> {
+fn wait_for_other_pods(view: &View<'_>, unreachable_voter: Option<u32>) -> Option<Decision> {
     let kind = OperationType::Roll;
     let wait = |blocker, why: String, ordinal| Some(Decision::wait(blocker, why, kind, ordinal));
     for ordinal in 0..view.size() {
@@ -182,17 +183,20 @@ fn others_not_ready(view: &View<'_>, unreachable_voter: Option<u32>) -> Option<D
             None if votes => {
                 return wait(BlockerKind::MembersNotReady, unreachable_reason(view, ordinal), ordinal);
             }
-            Some(report) if votes && !(report.ready && view.caught_up(report.member)) => {
+            Some(report) if votes && !(report.ready && view.is_caught_up(report.member)) => {
                 let why = if report.reason.is_empty() { "it is catching up" } else { &report.reason };
                 return wait(BlockerKind::MembersNotReady, format!("{name}: {why}"), ordinal);
             }
             _ => {}
         }
         // A member outside the configuration is not ready, whatever its revision, nor is a lagging learner.
-        let lags = |member| !view.configured(member) || (!votes && !view.caught_up(member));
+        let lags = |member| !view.is_configured(member) || (!votes && !view.is_caught_up(member));
         let waits = view.observed.reports.get(&ordinal).is_some_and(|r| lags(r.member));
         let is_exempt = waits && pod.failure.is_none() && !mutant!(RollWaitsForUnaddedMember);
-        if view.outdated(ordinal) == Some(false) && pod.node.is_some() && !is_settled(view, pod) && !is_exempt
+        if view.is_outdated(ordinal) == Some(false)
+            && pod.node.is_some()
+            && !is_pod_stable(view, pod)
+            && !is_exempt
         {
             let why = pod.failure.as_ref().map_or("it has not been ready for long enough", |t| &t.message);
             return wait(BlockerKind::MembersNotReady, format!("{name}: {why}"), ordinal);
@@ -203,7 +207,7 @@ fn others_not_ready(view: &View<'_>, unreachable_voter: Option<u32>) -> Option<D
 
 /// Whether a pod with the new revision counts as stable: an application that fails after some seconds is
 /// ready for a moment in each pod.
-fn is_settled(view: &View<'_>, pod: &ObservedPod) -> bool {
+fn is_pod_stable(view: &View<'_>, pod: &ObservedPod) -> bool {
     let wait = if view.desired.has_application() { MIN_READY_SECONDS } else { 0 };
     // The time is the kubelet's. A node whose clock is ahead says nothing about how long the pod has been ready.
     let ready_for = pod.ready_since.map(|since| view.observed.now.duration_since(since).as_secs().abs());

@@ -14,7 +14,7 @@ const TERMINATION_SLACK_SECONDS: i64 = 60;
 
 /// The next step of a scale-down.
 pub(super) fn decide(view: &View<'_>) -> Decision {
-    match leftovers(view) {
+    match clean_up_leftover_pvcs(view) {
         Decision::Idle => {}
         other => return other,
     }
@@ -28,7 +28,8 @@ pub(super) fn decide(view: &View<'_>) -> Decision {
             Decision::step(Step::Scale { from: size, to: ordinal }, OperationType::Shrink, ordinal)
         }
         Some(member) => remove(view, *member, ordinal, OperationType::Shrink),
-        None => match missing(view, ordinal).filter(|_| !mutant!(UnidentifiedDiskScaledDown)) {
+        None => match wait_for_missing_member(view, ordinal).filter(|_| !mutant!(UnidentifiedDiskScaledDown))
+        {
             Some(blocker) => blocker,
             None => Decision::step(Step::Scale { from: size, to: ordinal }, OperationType::Shrink, ordinal),
         },
@@ -36,8 +37,8 @@ pub(super) fn decide(view: &View<'_>) -> Decision {
 }
 
 /// Waits if this pod and a configured member are both unreachable, because the member's disk may be this pod's.
-fn missing(view: &View<'_>, ordinal: u32) -> Option<Decision> {
-    let member = view.may_hold(ordinal)?;
+fn wait_for_missing_member(view: &View<'_>, ordinal: u32) -> Option<Decision> {
+    let member = view.possible_member_at(ordinal)?;
     let pod = view.desired.name.pod(ordinal);
     let why =
         format!("{pod} is unreachable, and may have the disk of member {member}, which is also unreachable");
@@ -50,7 +51,7 @@ pub(super) fn remove(view: &View<'_>, member: MemberId, ordinal: u32, kind: Oper
     let (Some((via, leader)), Some(cluster), Some(config)) = (view.leader, view.cluster, view.config) else {
         return Decision::wait(BlockerKind::NoLeader, "a leader is being elected", kind, ordinal);
     };
-    if config.get(member).is_some_and(|m| m.voter) && !view.quorum_without(member) {
+    if config.get(member).is_some_and(|m| m.voter) && !view.has_quorum_without(member) {
         let hint = match config.voters().count() {
             3.. => "",
             // More voters are requested already.
@@ -62,7 +63,7 @@ pub(super) fn remove(view: &View<'_>, member: MemberId, ordinal: u32, kind: Oper
         return Decision::wait(BlockerKind::QuorumAtRisk, why, kind, ordinal);
     }
     if leader.member == member && !mutant!(LeaderRemovedWithoutTransfer) {
-        return match view.successor(ordinal) {
+        return match view.next_leader(ordinal) {
             Some((to, member)) => {
                 Decision::step(Step::TransferLeader { from: ordinal, to, member, cluster }, kind, ordinal)
             }
@@ -80,7 +81,7 @@ pub(super) fn remove(view: &View<'_>, member: MemberId, ordinal: u32, kind: Oper
 }
 
 /// Cleans up PVCs beyond the StatefulSet's size whose pods are gone and whose members are removed.
-fn leftovers(view: &View<'_>) -> Decision {
+fn clean_up_leftover_pvcs(view: &View<'_>) -> Decision {
     let Some(config) = view.config.filter(|_| !mutant!(LeftoverPvcsIgnored)) else { return Decision::Idle };
     for (ordinal, pvc) in view.observed.pvcs.iter().filter(|(o, _)| **o >= view.size()) {
         if let Some(pod) = view.observed.pods.get(ordinal) {
@@ -103,7 +104,7 @@ fn leftovers(view: &View<'_>) -> Decision {
         if pvc.deleting || pvc.retired.is_some() || config.get(member).is_some() {
             continue;
         }
-        if view.may_hold(*ordinal).is_some() || view.is_rejected(Write::Pvc(*ordinal)) {
+        if view.possible_member_at(*ordinal).is_some() || view.is_rejected(Write::Pvc(*ordinal)) {
             continue;
         }
         let (ordinal, uid, version) = (*ordinal, pvc.uid.clone(), pvc.version.clone());

@@ -13,7 +13,7 @@ use super::{BlockerKind, Change, Decision, Step, View, operation_id};
 pub(super) fn decide(view: &View<'_>) -> Decision {
     let mut starting = None;
     for ordinal in 0..view.size().min(view.desired.replicas) {
-        match view.unless_rejected(admit(view, ordinal)) {
+        match view.wait_if_rejected(admit(view, ordinal)) {
             Decision::Idle => {}
             // The pod does not start or its PVC is rejected, so its member cannot be admitted. That must not
             // block the members of other pods.
@@ -32,7 +32,7 @@ pub(super) fn decide(view: &View<'_>) -> Decision {
     if from >= view.desired.replicas {
         return Decision::Idle;
     }
-    let kind = view.grow_kind(from);
+    let kind = view.add_operation_type(from);
     if view.observed.pvcs.get(&from).is_some_and(|c| c.deleting) {
         let why = format!("the old PVC {} is still being deleted", view.desired.name.pvc(from));
         return Decision::wait(BlockerKind::ClaimTerminating, why, kind, from);
@@ -46,7 +46,7 @@ pub(super) fn decide(view: &View<'_>) -> Decision {
 
 /// Adds the member of one ordinal to the configuration.
 pub(super) fn admit(view: &View<'_>, ordinal: u32) -> Decision {
-    let kind = view.grow_kind(ordinal);
+    let kind = view.add_operation_type(ordinal);
     let Some(report) = view.observed.reports.get(&ordinal) else {
         // A configured member that is unreachable is handled elsewhere, not by a scale-up.
         if view.members_at(ordinal).is_empty() {
@@ -82,14 +82,14 @@ pub(super) fn admit(view: &View<'_>, ordinal: u32) -> Decision {
         if voters >= view.desired.voters() && !mutant!(MaxVotersExceeded) {
             return Decision::Idle;
         }
-        if !view.caught_up(report.member) {
+        if !view.is_caught_up(report.member) {
             let why = format!("{} catches up with the log", view.desired.name.pod(ordinal));
             return Decision::wait(BlockerKind::CatchingUp, why, kind, ordinal);
         }
         return Decision::step(Step::Promote(change("promote")), kind, ordinal);
     }
     if report.cluster.is_some_and(|c| c != cluster) {
-        return foreign_disk(view, ordinal, report);
+        return handle_foreign_disk(view, ordinal, report);
     }
     match report.state {
         MemberState::Uninitialized => {
@@ -102,7 +102,7 @@ pub(super) fn admit(view: &View<'_>, ordinal: u32) -> Decision {
 
         // It makes no difference whether the member still waits for the log or already follows it.
         MemberState::Joining | MemberState::Recovering | MemberState::Active
-            if !was_removed(leader, report.member) && !retired(view, ordinal) =>
+            if !was_removed(leader, report.member) && !is_pvc_retired(view, ordinal) =>
         {
             Decision::step(Step::AddLearner(change("add")), kind, ordinal)
         }
@@ -124,7 +124,7 @@ pub(super) fn admit(view: &View<'_>, ordinal: u32) -> Decision {
 
 /// Whether the PVC is labelled as belonging to a removed member, whose disk must not be added
 /// again under that id.
-fn retired(view: &View<'_>, ordinal: u32) -> bool {
+fn is_pvc_retired(view: &View<'_>, ordinal: u32) -> bool {
     view.observed.pvcs.get(&ordinal).is_some_and(|c| c.retired.is_some())
 }
 
@@ -133,8 +133,8 @@ fn was_removed(leader: &Report, member: MemberId) -> bool {
 }
 
 /// Handles a disk of another log: one that a recovery has replaced is reused, and any other is left to the user.
-fn foreign_disk(view: &View<'_>, ordinal: u32, report: &Report) -> Decision {
-    let kind = view.grow_kind(ordinal);
+fn handle_foreign_disk(view: &View<'_>, ordinal: u32, report: &Report) -> Decision {
+    let kind = view.add_operation_type(ordinal);
     if let Some(left) = view.former_log(ordinal) {
         if view.observed.reports.values().any(|r| r.cluster == Some(left) && r.leads) {
             let why = format!(

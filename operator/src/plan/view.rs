@@ -106,7 +106,7 @@ impl<'a> View<'a> {
     }
 
     /// Whether the member is in the newest configuration.
-    pub fn configured(&self, member: MemberId) -> bool {
+    pub fn is_configured(&self, member: MemberId) -> bool {
         self.config.is_some_and(|c| c.get(member).is_some())
     }
 
@@ -118,7 +118,7 @@ impl<'a> View<'a> {
 
     /// Whether a live quorum of the voters would remain if `without` left the configuration.
     /// docs: operator-rules.md, rule 3.
-    pub fn quorum_without(&self, without: MemberId) -> bool {
+    pub fn has_quorum_without(&self, without: MemberId) -> bool {
         let mut rest = self.voters();
         rest.remove(&without);
         if mutant!(RemovalIgnoresQuorum) {
@@ -128,14 +128,14 @@ impl<'a> View<'a> {
     }
 
     /// Whether a live quorum of the voters would remain while `down` restarts.
-    pub fn quorum_while_down(&self, down: MemberId) -> bool {
+    pub fn has_quorum_while_down(&self, down: MemberId) -> bool {
         let voters = self.voters();
         let up = voters.iter().filter(|m| **m != down && self.is_healthy(**m)).count();
         up >= majority(voters.len())
     }
 
     /// Whether the leader reports the member as connected and caught up, which includes the leader itself.
-    pub fn caught_up(&self, member: MemberId) -> bool {
+    pub fn is_caught_up(&self, member: MemberId) -> bool {
         let is_caught_up = |p: &Peer| p.member == member && p.connected && p.caught_up;
         self.leader.is_some_and(|(_, r)| r.member == member || r.peers.iter().any(is_caught_up))
     }
@@ -143,7 +143,7 @@ impl<'a> View<'a> {
     /// Whether appends can rely on the member: it is live, active and caught up. Being connected is not enough, since its
     /// disk may hang.
     pub fn is_healthy(&self, member: MemberId) -> bool {
-        self.is_participating(member) && self.caught_up(member)
+        self.is_participating(member) && self.is_caught_up(member)
     }
 
     /// Whether the member is live and, if it is reachable, reports itself as active.
@@ -160,13 +160,13 @@ impl<'a> View<'a> {
 
     /// Whether each pod is ready with the newest revision, and its member has caught up.
     pub fn is_rolled_out(&self) -> bool {
-        (0..self.size()).all(|ordinal| self.is_ready(ordinal) && self.outdated(ordinal) == Some(false))
+        (0..self.size()).all(|ordinal| self.is_ready(ordinal) && self.is_outdated(ordinal) == Some(false))
     }
 
     /// Whether the pod at an ordinal is ready, and its member has caught up.
     pub fn is_ready(&self, ordinal: u32) -> bool {
         let report = self.observed.reports.get(&ordinal);
-        report.is_some_and(|r| r.ready && self.caught_up(r.member))
+        report.is_some_and(|r| r.ready && self.is_caught_up(r.member))
             && self.observed.pods.get(&ordinal).is_some_and(|p| p.ready && !p.deleting)
     }
 
@@ -190,7 +190,7 @@ impl<'a> View<'a> {
     /// Whether the unreachable pod at `ordinal` may have the disk of `member`, which the operator cannot reach either; the
     /// leader may. Only the annotation on the PVC names the disk's member. Without it, the disk can be any member's, since
     /// volumes can be swapped.
-    pub fn may_be_at(&self, member: MemberId, ordinal: u32) -> bool {
+    pub fn may_have_disk_at(&self, member: MemberId, ordinal: u32) -> bool {
         let o = self.observed;
         if o.reports.contains_key(&ordinal) || o.reports.values().any(|r| r.member == member) {
             return false;
@@ -208,7 +208,7 @@ impl<'a> View<'a> {
     }
 
     /// A configured member whose disk may be that of an unreachable pod.
-    pub fn may_hold(&self, ordinal: u32) -> Option<MemberId> {
+    pub fn possible_member_at(&self, ordinal: u32) -> Option<MemberId> {
         let o = self.observed;
         if o.pvcs.get(&ordinal).is_none_or(|c| c.stranded) {
             return None;
@@ -218,11 +218,11 @@ impl<'a> View<'a> {
             home_ordinal.and_then(|home_ordinal| o.pvcs.get(home_ordinal)).is_some_and(|c| c.stranded)
         };
         let mut members = self.config?.members.iter().map(|m| m.member);
-        members.find(|m| self.may_be_at(*m, ordinal) && !at_home(*m))
+        members.find(|m| self.may_have_disk_at(*m, ordinal) && !at_home(*m))
     }
 
     /// Whether a volume is bound to nodes that do not exist, and its member, if known, is unreachable.
-    pub fn stranded(&self, ordinal: u32, member: Option<MemberId>) -> bool {
+    pub fn is_stranded(&self, ordinal: u32, member: Option<MemberId>) -> bool {
         member.is_none_or(|m| self.is_missing(m))
             && self.observed.pvcs.get(&ordinal).is_some_and(|c| c.stranded && !c.deleting)
     }
@@ -237,7 +237,7 @@ impl<'a> View<'a> {
 
     /// Whether the operator reaches no member, although the kubelets report enough of them as ready. The problem is then the
     /// network, not the log.
-    fn all_unreachable(&self) -> bool {
+    fn are_all_unreachable(&self) -> bool {
         let sidecar_ready =
             self.observed.pods.values().filter(|pod| pod.sidecar_ready && !pod.deleting).count();
         self.observed.reports.is_empty() && sidecar_ready >= majority(self.max_possible_voters())
@@ -250,8 +250,8 @@ impl<'a> View<'a> {
     }
 
     /// Why the membership cannot be changed now: too few voters respond, or there is no leader.
-    pub fn no_quorum(&self) -> Option<Blocker> {
-        if self.all_unreachable() {
+    pub fn quorum_blocker(&self) -> Option<Blocker> {
+        if self.are_all_unreachable() {
             let first = self.observed.unreachable.iter().next();
             let why = first.map(|(o, why)| format!(" ({}: {why})", self.desired.name.pod(*o)));
             let why = format!(
@@ -308,7 +308,7 @@ impl<'a> View<'a> {
     }
 
     /// Why the next change must wait for the previous one.
-    pub fn change_pending(&self) -> Option<Blocker> {
+    pub fn pending_change_blocker(&self) -> Option<Blocker> {
         let (_, leader) = self.leader?;
         if !leader.in_force {
             let version = leader.config.as_ref().map_or(0, |c| c.version);
@@ -350,7 +350,7 @@ impl<'a> View<'a> {
     }
 
     /// Whether the log records this member as removed and retired.
-    pub fn retired(&self, member: MemberId) -> bool {
+    pub fn is_retired(&self, member: MemberId) -> bool {
         self.leader.is_some_and(|(_, r)| {
             let done = |gone: &&Removed| gone.retired || mutant!(PvcDeletedBeforeRetirement);
             r.removed.iter().filter(done).any(|gone| gone.member == member)
@@ -365,7 +365,7 @@ impl<'a> View<'a> {
     }
 
     /// Whether this is the recorded operation, and it has exceeded the deadline.
-    pub fn overdue(&self, operation: Option<&Operation>) -> bool {
+    pub fn is_overdue(&self, operation: Option<&Operation>) -> bool {
         operation.is_some_and(|operation| self.has_run_for(operation, self.desired.deadline_seconds))
     }
 
@@ -388,12 +388,12 @@ impl<'a> View<'a> {
 
     /// Whether the member at an ordinal is about to leave, or to restart: others are preferred as leaders, in this order.
     pub(super) fn is_leaving_or_restarting(&self, ordinal: u32) -> (bool, bool) {
-        (ordinal >= self.desired.replicas, self.outdated(ordinal) == Some(true))
+        (ordinal >= self.desired.replicas, self.is_outdated(ordinal) == Some(true))
     }
 
     /// The voter that should take over leadership from the member at `from`: one that appends can rely on,
     /// preferably with space on its disk, with the newest revision and one that stays; among those, the lowest ordinal.
-    pub fn successor(&self, from: u32) -> Option<(u32, MemberId)> {
+    pub fn next_leader(&self, from: u32) -> Option<(u32, MemberId)> {
         let fit = self.voters().into_iter().filter(|m| self.can_lead(*m));
         let candidates =
             fit.filter_map(|m| self.member_ordinals.get(&m).map(|o| (*o, m))).filter(|(o, _)| *o != from);
@@ -403,7 +403,7 @@ impl<'a> View<'a> {
 
     /// Whether the pod has an older revision; `None` if that cannot be known yet.
     /// docs: operator-rules.md, rule 9.
-    pub fn outdated(&self, ordinal: u32) -> Option<bool> {
+    pub fn is_outdated(&self, ordinal: u32) -> Option<bool> {
         let set = self.observed.set.as_ref()?;
         let seen = set.observed_generation == set.generation || mutant!(StaleRevisionTrusted);
         if !seen || set.update_revision.is_empty() {
@@ -414,11 +414,11 @@ impl<'a> View<'a> {
 
     /// Whether a pod must restart, for a new revision or for its file system to grow.
     pub(crate) fn needs_restart(&self, ordinal: u32) -> bool {
-        self.outdated(ordinal) == Some(true) || self.waits_for_restart(ordinal)
+        self.is_outdated(ordinal) == Some(true) || self.resize_needs_restart(ordinal)
     }
 
     /// Whether the step may cost a healthy voter. Removing a learner, or a voter that is down, does not.
-    pub(super) fn may_lower_voters(&self, step: &Step) -> bool {
+    pub(super) fn can_reduce_healthy_voters(&self, step: &Step) -> bool {
         match step {
             Step::RemoveMember(change) => self.is_live_voter(change.member),
             Step::Evict { ordinal, .. } | Step::DeletePod { ordinal, .. } => {
@@ -434,7 +434,7 @@ impl<'a> View<'a> {
     }
 
     /// The operation under which a new member at an ordinal is added.
-    pub fn grow_kind(&self, ordinal: u32) -> OperationType {
+    pub fn add_operation_type(&self, ordinal: u32) -> OperationType {
         match self.observed.status.operation.as_ref() {
             Some(op)
                 if op.kind == OperationType::Replace

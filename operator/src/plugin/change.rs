@@ -31,11 +31,12 @@ impl Transfer {
         let cluster = &self.args.cluster;
         let status = cluster.query_leader("status")?;
         let leads =
-            |pod: &str| Ok(self.args.output.of(|| format!("{pod} leads\n"), &json!({ "leader": pod })));
+            |pod: &str| Ok(self.args.output.render(|| format!("{pod} leads\n"), &json!({ "leader": pod })));
         if let Some(to) = self.to.as_deref().filter(|to| status["leader_name"] == **to) {
             return leads(to);
         }
-        let (leader, annotation) = request(&status, self.to.as_deref()).map_err(PluginError::Rejected)?;
+        let (leader, annotation) =
+            transfer_request(&status, self.to.as_deref()).map_err(PluginError::Rejected)?;
         cluster.annotate(ANNOTATION_TRANSFER, &annotation)?;
         let next = poll_until(|| {
             let now = cluster.query_leader("status")?;
@@ -58,7 +59,7 @@ impl Transfer {
 }
 
 /// The leader's pod, and the value of the annotation that requests the transfer.
-fn request(status: &Value, to: Option<&str>) -> Result<(String, String), String> {
+fn transfer_request(status: &Value, to: Option<&str>) -> Result<(String, String), String> {
     let (Some(leader), Some(ballot)) = (status["leader_name"].as_str(), status["leader_ballot"].as_str())
     else {
         return Err("no member leads now: there is no leadership to transfer".into());
@@ -88,7 +89,7 @@ impl Replace {
     /// Declares a member lost.
     pub(super) fn run(&self) -> Result<String, PluginError> {
         let object = self.cluster.object()?;
-        let (pod, member) = named(&object["status"], &self.member).map_err(PluginError::Rejected)?;
+        let (pod, member) = find_member(&object["status"], &self.member).map_err(PluginError::Rejected)?;
         let before = object["metadata"]["annotations"][ANNOTATION_REPLACE].as_str().unwrap_or_default();
         self.cluster.annotate(ANNOTATION_REPLACE, &append_member(before, &member))?;
         Ok(format!(
@@ -99,18 +100,18 @@ impl Replace {
 }
 
 /// Maximum number of members in one annotation: more than a log has.
-const MAX_LISTED: usize = 16;
+const MAX_MEMBERS_PER_ANNOTATION: usize = 16;
 
 /// Adds a member to a list. Earlier requests stay, since they may still be pending.
 fn append_member(listed: &str, member: &str) -> String {
     let earlier = listed.split(',').map(str::trim).filter(|id| !id.is_empty() && *id != member);
     let mut all: Vec<&str> = earlier.chain([member]).collect();
-    all.drain(..all.len().saturating_sub(MAX_LISTED));
+    all.drain(..all.len().saturating_sub(MAX_MEMBERS_PER_ANNOTATION));
     all.join(",")
 }
 
 /// The pod and the id of a member, given one of them.
-fn named(status: &Value, wanted: &str) -> Result<(String, String), String> {
+fn find_member(status: &Value, wanted: &str) -> Result<(String, String), String> {
     let members = status["members"].as_array().cloned().unwrap_or_default();
     let text = |value: &Value| value.as_str().unwrap_or_default().to_owned();
     let all: Vec<_> = members.iter().map(|m| (text(&m["pod"]), text(&m["memberId"]))).collect();
@@ -120,7 +121,7 @@ fn named(status: &Value, wanted: &str) -> Result<(String, String), String> {
 }
 
 /// Requests a new certificate authority.
-pub(super) fn rotate(cluster: &Cluster) -> Result<String, PluginError> {
+pub(super) fn rotate_ca(cluster: &Cluster) -> Result<String, PluginError> {
     let object = cluster.object()?;
     let mode = object["spec"]["tls"]["mode"].as_str().unwrap_or("Managed");
     if mode != "Managed" {
@@ -151,27 +152,29 @@ mod tests {
         assert_eq!(append_member("a1, b2", "c3"), "a1,b2,c3");
         assert_eq!(append_member("a1,b2", "a1"), "b2,a1");
         let many = (0..20).fold(String::new(), |all, id| append_member(&all, &id.to_string()));
-        assert_eq!((many.split(',').count(), many.ends_with(",19")), (MAX_LISTED, true));
+        assert_eq!((many.split(',').count(), many.ends_with(",19")), (MAX_MEMBERS_PER_ANNOTATION, true));
     }
 
     #[test]
     fn transfer_request_names_the_current_ballot() {
-        let (leader, annotation) = request(&status(), Some("shop-1")).unwrap();
+        let (leader, annotation) = transfer_request(&status(), Some("shop-1")).unwrap();
         let parsed: TransferRequest = annotation.parse().unwrap();
         assert_eq!((leader.as_str(), parsed.ballot.round, parsed.ballot.member.0), ("shop-0", 3, 0xa1));
         assert_eq!(parsed.to.as_deref(), Some("shop-1"));
-        assert!(request(&status(), None).unwrap().1.parse::<TransferRequest>().unwrap().to.is_none());
+        assert!(
+            transfer_request(&status(), None).unwrap().1.parse::<TransferRequest>().unwrap().to.is_none()
+        );
         for (to, why) in [("shop-2", "shop-1"), ("x", "shop-1")] {
-            assert!(request(&status(), Some(to)).unwrap_err().contains(why), "{to}");
+            assert!(transfer_request(&status(), Some(to)).unwrap_err().contains(why), "{to}");
         }
-        assert!(request(&json!({}), None).unwrap_err().contains("no member leads"));
+        assert!(transfer_request(&json!({}), None).unwrap_err().contains("no member leads"));
     }
 
     #[test]
     fn member_is_found_by_its_pod_and_by_its_id() {
         let status = json!({ "members": [{ "pod": "shop-0", "memberId": "a1" }, { "pod": "shop-1" }] });
         let first = Ok(("shop-0".to_owned(), "a1".to_owned()));
-        assert_eq!((named(&status, "shop-0"), named(&status, "a1")), (first.clone(), first));
-        assert!(named(&status, "").is_err() && named(&status, "shop-1").is_err());
+        assert_eq!((find_member(&status, "shop-0"), find_member(&status, "a1")), (first.clone(), first));
+        assert!(find_member(&status, "").is_err() && find_member(&status, "shop-1").is_err());
     }
 }

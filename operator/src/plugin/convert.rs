@@ -36,25 +36,25 @@ impl Convert {
         let name = self.name.trim_start_matches("deployment/").trim_start_matches("deploy/");
         let deployment = self.kubectl.json(&["get", "deployments.apps", name])?;
         let to = self.to.as_deref().unwrap_or(name);
-        let (object, notes) = converted(&deployment, to, &self.size).map_err(PluginError::Rejected)?;
+        let (object, notes) = to_paxos_cluster(&deployment, to, &self.size).map_err(PluginError::Rejected)?;
         // On standard error, so that they are seen when the output goes to a file or to `kubectl apply`.
-        self.collisions(to).iter().for_each(|warning| eprintln!("warning: {warning}"));
+        self.collision_warnings(to).iter().for_each(|warning| eprintln!("warning: {warning}"));
         let text = || {
             let notes: String = notes.iter().map(|note| format!("# - {note}\n")).collect();
             // Maps with text keys, lists and scalars always have a YAML form.
             let yaml = serde_yaml::to_string(&object).unwrap_or_default();
             format!("# Made from the Deployment {name}, which stays as it is.\n{notes}{yaml}")
         };
-        Ok(self.output.of(text, &object))
+        Ok(self.output.render(text, &object))
     }
 
     /// A warning for each existing object whose name the operator needs.
-    fn collisions(&self, name: &str) -> Vec<String> {
+    fn collision_warnings(&self, name: &str) -> Vec<String> {
         let check = |(kind, names): (&str, Vec<String>)| {
             let mut get = vec!["get", kind, "--ignore-not-found", "-o", "name"];
             get.extend(names.iter().map(String::as_str));
             match self.kubectl.run(&get) {
-                Ok(found) => found.lines().map(|object| collision(kind, object)).collect(),
+                Ok(found) => found.lines().map(|object| collision_warning(kind, object)).collect(),
                 Err(error) => {
                     vec![format!("cannot check whether {kind} {} exists: {error}", names.join(" or "))]
                 }
@@ -77,14 +77,14 @@ fn reserved_names(name: &str) -> [(&'static str, Vec<String>); 6] {
     ]
 }
 
-fn collision(kind: &str, object: &str) -> String {
+fn collision_warning(kind: &str, object: &str) -> String {
     let effect =
         if kind == "pvc" { "a member would use it as its volume" } else { "the operator needs that name" };
     format!("{object} exists, and {effect}: delete it, or choose another name with --to")
 }
 
 /// The PaxosCluster, and notes for the user.
-fn converted(deployment: &Value, name: &str, size: &str) -> Result<(Value, Vec<String>), String> {
+fn to_paxos_cluster(deployment: &Value, name: &str, size: &str) -> Result<(Value, Vec<String>), String> {
     let spec = &deployment["spec"];
     let mut template = spec["template"].clone();
     let replicas = spec["replicas"].as_u64().unwrap_or(1);
@@ -166,7 +166,7 @@ mod tests {
 
     #[test]
     fn pods_are_the_same_without_what_the_api_server_adds() {
-        let (object, notes) = converted(&deployment("web"), "web", "1Gi").unwrap();
+        let (object, notes) = to_paxos_cluster(&deployment("web"), "web", "1Gi").unwrap();
         let template = &object["spec"]["template"];
         assert_eq!(template["metadata"], json!({ "labels": { "app": "web" } }));
         assert_eq!(template["spec"]["containers"], json!([{ "name": "web", "image": "web:1" }]));
@@ -180,8 +180,8 @@ mod tests {
 
     #[test]
     fn invalid_template_is_rejected() {
-        let rejected = converted(&deployment("synod"), "web", "1Gi").unwrap_err();
+        let rejected = to_paxos_cluster(&deployment("synod"), "web", "1Gi").unwrap_err();
         assert!(rejected.contains("synod"), "{rejected}");
-        assert!(converted(&deployment("web"), "web", "much").is_err());
+        assert!(to_paxos_cluster(&deployment("web"), "web", "much").is_err());
     }
 }

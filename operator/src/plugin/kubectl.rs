@@ -56,10 +56,10 @@ impl Kubectl {
     /// # Errors
     /// If kubectl cannot be run, or fails.
     pub fn run(&self, arguments: &[&str]) -> Result<String, PluginError> {
-        self.run_with(arguments, None)
+        self.run_with_input(arguments, None)
     }
 
-    fn run_with(&self, arguments: &[&str], input: Option<&str>) -> Result<String, PluginError> {
+    fn run_with_input(&self, arguments: &[&str], input: Option<&str>) -> Result<String, PluginError> {
         let mut command = Command::new("kubectl");
         command.args(self.flags()).args(arguments).stdout(Stdio::piped()).stderr(Stdio::piped());
         command.stdin(if input.is_some() { Stdio::piped() } else { Stdio::null() });
@@ -135,8 +135,11 @@ impl Kubectl {
     /// If kubectl cannot be run, or the API server rejects the object.
     pub fn apply(&self, object: &Value) -> Result<(), PluginError> {
         let text = object.to_string();
-        self.run_with(&["apply", "--server-side", "--field-manager=kubectl-synod", "-f", "-"], Some(&text))
-            .map(drop)
+        self.run_with_input(
+            &["apply", "--server-side", "--field-manager=kubectl-synod", "-f", "-"],
+            Some(&text),
+        )
+        .map(drop)
     }
 }
 
@@ -147,7 +150,7 @@ fn exit_code(line: &str) -> Option<u8> {
 
 /// Returns the output of a child process, which is killed after the timeout.
 fn wait_with_timeout(mut child: Child, timeout: Duration) -> Result<Output, PluginError> {
-    fn reader(stream: Option<impl Read + Send + 'static>) -> JoinHandle<Vec<u8>> {
+    fn spawn_reader(stream: Option<impl Read + Send + 'static>) -> JoinHandle<Vec<u8>> {
         std::thread::spawn(move || {
             let mut text = Vec::new();
             // After an error, the text that was read before is all there is.
@@ -155,7 +158,7 @@ fn wait_with_timeout(mut child: Child, timeout: Duration) -> Result<Output, Plug
             text
         })
     }
-    let (stdout, stderr) = (reader(child.stdout.take()), reader(child.stderr.take()));
+    let (stdout, stderr) = (spawn_reader(child.stdout.take()), spawn_reader(child.stderr.take()));
     let started = Instant::now();
     let status = loop {
         if let Some(status) = child.try_wait().map_err(PluginError::NoKubectl)? {

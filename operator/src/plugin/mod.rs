@@ -31,7 +31,7 @@ const WAIT_TIMEOUT: Duration = Duration::from_secs(60);
 /// Exit code of a command whose outcome is unknown.
 const OUTCOME_UNKNOWN: u8 = 3;
 /// Time between two polls.
-const PERIOD: Duration = Duration::from_millis(500);
+const POLL_INTERVAL: Duration = Duration::from_millis(500);
 
 /// Inspects and manages Synod's replicated logs.
 ///
@@ -171,7 +171,7 @@ enum Format {
 
 impl Format {
     /// Chooses between a text and JSON.
-    fn of(self, text: impl FnOnce() -> String, json: &Value) -> String {
+    fn render(self, text: impl FnOnce() -> String, json: &Value) -> String {
         if self == Format::Json { format!("{json:#}\n") } else { text() }
     }
 }
@@ -231,11 +231,11 @@ pub fn run(arguments: &Arguments) -> Result<String, PluginError> {
         Command::Why(args) => why::run(args),
         Command::Members(args) => {
             let response = args.cluster.query_leader("members")?;
-            Ok(args.output.of(|| tables::members(&response), &response))
+            Ok(args.output.render(|| tables::members(&response), &response))
         }
         Command::History(args) => {
             let response = args.cluster.query_leader("history")?;
-            Ok(args.output.of(|| tables::history(&response), &response))
+            Ok(args.output.render(|| tables::history(&response), &response))
         }
         Command::Append(append) => {
             let mut command = vec!["append", "-o", append.args.format(), "--"];
@@ -252,7 +252,7 @@ pub fn run(arguments: &Arguments) -> Result<String, PluginError> {
         Command::TransferLeader(transfer) => transfer.run(),
         Command::Restart(cluster) => change::restart(cluster),
         Command::Replace(replace) => replace.run(),
-        Command::RotateCertificates(cluster) => change::rotate(cluster),
+        Command::RotateCertificates(cluster) => change::rotate_ca(cluster),
         Command::Recover(recover) => recover.run(),
         Command::Fork(cluster) => recover::fork::run(cluster),
         Command::Convert(convert) => convert.run(),
@@ -265,13 +265,13 @@ fn status(args: &ClusterArgs) -> Result<String, PluginError> {
     let responses = args.cluster.query_all(&args.cluster.pods()?, "status");
     let all = json!({
         "cluster": { "spec": object["spec"], "status": object["status"] },
-        "members": by_pod(&responses),
+        "members": responses_by_pod(&responses),
     });
-    Ok(args.output.of(|| tables::status(&object, &responses), &all))
+    Ok(args.output.render(|| tables::status(&object, &responses), &all))
 }
 
 /// The responses as JSON, by pod.
-fn by_pod(responses: &[tables::Response]) -> BTreeMap<&String, Value> {
+fn responses_by_pod(responses: &[tables::Response]) -> BTreeMap<&String, Value> {
     let response = |response: &Result<Value, PluginError>| match response {
         Ok(status) => status.clone(),
         Err(why) => json!({ "error": why.to_string() }),
@@ -284,7 +284,7 @@ fn poll_until<T>(poll: impl FnMut() -> Result<Option<T>, PluginError>) -> Result
     poll_for(WAIT_TIMEOUT, poll)
 }
 
-/// The same with another time limit.
+/// As [`poll_until`], with a custom timeout.
 fn poll_for<T>(
     timeout: Duration,
     mut poll: impl FnMut() -> Result<Option<T>, PluginError>,
@@ -294,7 +294,7 @@ fn poll_for<T>(
         if let Some(found) = poll()? {
             return Ok(Some(found));
         }
-        std::thread::sleep(PERIOD);
+        std::thread::sleep(POLL_INTERVAL);
     }
     Ok(None)
 }
@@ -341,7 +341,7 @@ impl Cluster {
             &["kubectl".into(), "synod".into(), command.into(), self.name.clone()][..],
             &self.kubectl.flags(),
         ];
-        words.concat().iter().map(|word| quoted(word)).collect::<Vec<_>>().join(" ")
+        words.concat().iter().map(|word| shell_quote(word)).collect::<Vec<_>>().join(" ")
     }
 
     /// Sets an annotation of the PaxosCluster, which the operator acts upon.
@@ -422,7 +422,7 @@ fn has_no_log(response: &Value) -> bool {
 }
 
 /// Quotes a word for a shell.
-fn quoted(word: &str) -> String {
+fn shell_quote(word: &str) -> String {
     let is_plain = |c: char| c.is_ascii_alphanumeric() || "-_=./:@".contains(c);
     if word.chars().all(is_plain) { word.to_owned() } else { format!("'{}'", word.replace('\'', r"'\''")) }
 }

@@ -42,7 +42,7 @@ impl Recover {
         let cluster = &self.args.cluster;
         let object = cluster.object()?;
         let Some(log) = object["status"]["clusterId"].as_str() else {
-            return rejected(format!("{} has no log yet: there is nothing to recover", cluster.name));
+            return rejection_error(format!("{} has no log yet: there is nothing to recover", cluster.name));
         };
         match &self.approve {
             Some(digest) => self.approve(log, digest),
@@ -61,9 +61,9 @@ impl Recover {
             return self.watch(&name);
         }
         let responses = cluster.query_all(&cluster.pods()?, "status");
-        let survivors = survivors(&cluster.name, log, &responses).or_else(rejected)?;
+        let survivors = survivors(&cluster.name, log, &responses).or_else(rejection_error)?;
         let survivors = json!(survivors);
-        let known = cluster.known(&name)?;
+        let known = cluster.fetch_recovery(&name)?;
         // If the survivors differ from the approved ones, a new report is needed.
         if is_approved(&known) && known["spec"]["survivors"] == survivors {
             return self.watch(&name);
@@ -78,25 +78,25 @@ impl Recover {
         let result = poll_for(WATCH_TIMEOUT, || {
             status = cluster.kubectl.json(&["get", RESOURCE, &name])?["status"].take();
             if status.is_null() && started.elapsed() >= HINT_AFTER {
-                progress(&mut last_message, &json!({ "message": NO_REPORT_HINT }));
+                print_progress(&mut last_message, &json!({ "message": NO_REPORT_HINT }));
             }
             let is_over = matches!(status["phase"].as_str(), Some(phase) if phase != "Waiting");
             if !is_over {
-                progress(&mut last_message, &status);
+                print_progress(&mut last_message, &status);
             }
             Ok(is_over.then_some(()))
         })?;
         let message = status["message"].as_str().unwrap_or_default();
         match (result, status["phase"].as_str()) {
-            (None, None) => rejected(format!(
+            (None, None) => rejection_error(format!(
                 "there is no report after {} s: {NO_REPORT_HINT}. To keep waiting: {}",
                 WATCH_TIMEOUT.as_secs(),
                 cluster.command("recover")
             )),
-            (None, _) => rejected(format!("there is no report yet: {message}")),
-            (_, Some("Refused" | "GivenUp")) => rejected(message.to_owned()),
+            (None, _) => rejection_error(format!("there is no report yet: {message}")),
+            (_, Some("Refused" | "GivenUp")) => rejection_error(message.to_owned()),
             (_, Some("Reported")) => {
-                Ok(self.args.output.of(|| text::report(cluster, &status["report"], &responses), &status))
+                Ok(self.args.output.render(|| text::report(cluster, &status["report"], &responses), &status))
             }
             _ => self.watch(&name),
         }
@@ -107,10 +107,13 @@ impl Recover {
         let cluster = &self.args.cluster;
         let all = cluster.kubectl.json(&["get", RESOURCE])?;
         let destroyed: BTreeSet<&str> = self.destroyed.iter().map(String::as_str).collect();
-        let found = approved(&all, cluster, log, digest, &destroyed).or_else(rejected)?;
+        let found = approved(&all, cluster, log, digest, &destroyed).or_else(rejection_error)?;
         if found["status"]["phase"] == "Recovered" {
-            let text = || text::done(cluster, &found["status"]) + &text::done_before(cluster);
-            return Ok(self.args.output.of(text, &found["status"]));
+            let text = || {
+                text::completion_message(cluster, &found["status"])
+                    + &text::already_completed_message(cluster)
+            };
+            return Ok(self.args.output.render(text, &found["status"]));
         }
         let name = found["metadata"]["name"].as_str().unwrap_or_default();
         let patch = json!({ "spec": { "approve": digest, "acknowledgedLoss": destroyed } }).to_string();
@@ -128,23 +131,23 @@ impl Recover {
                 // The API server may be unavailable for a while; keep polling.
                 return Ok(None);
             };
-            let (is_current, is_over) = (is_current(&object), is_over(&object));
+            let (is_current, is_over) = (is_spec_observed(&object), is_finished(&object));
             let status = object["status"].take();
             if !is_over && is_current {
-                progress(&mut last_message, &status);
+                print_progress(&mut last_message, &status);
             }
             Ok(is_over.then_some(status))
         })?;
         let again = cluster.command("recover");
         match ended {
             Some(status) if status["phase"] == "Recovered" => {
-                Ok(self.args.output.of(|| text::done(cluster, &status), &status))
+                Ok(self.args.output.render(|| text::completion_message(cluster, &status), &status))
             }
             Some(status) => {
                 let why = status["message"].as_str().unwrap_or_default();
-                rejected(format!("nothing was recovered: {why}\nStart again with: {again}"))
+                rejection_error(format!("nothing was recovered: {why}\nStart again with: {again}"))
             }
-            None => rejected(format!(
+            None => rejection_error(format!(
                 "the recovery continues, but takes longer than usual. Watch it again with: {again}"
             )),
         }
@@ -152,28 +155,28 @@ impl Recover {
 }
 
 /// Whether the operator has seen the newest spec of a PaxosRecovery.
-fn is_current(recovery: &Value) -> bool {
+fn is_spec_observed(recovery: &Value) -> bool {
     recovery["status"]["observedGeneration"] == recovery["metadata"]["generation"]
 }
 
 /// Whether the operator has finished with the current spec of a PaxosRecovery.
-fn is_over(recovery: &Value) -> bool {
+fn is_finished(recovery: &Value) -> bool {
     match recovery["status"]["phase"].as_str() {
         Some("Recovered" | "GivenUp") => true,
         // An approval that was accepted is being executed.
-        Some("Refused" | "Reported") => is_current(recovery),
+        Some("Refused" | "Reported") => is_spec_observed(recovery),
         _ => false,
     }
 }
 
 /// Whether a PaxosRecovery has an approval that the operator carries out, or has not seen yet.
 fn is_approved(recovery: &Value) -> bool {
-    recovery["spec"]["approve"].is_string() && !is_over(recovery)
+    recovery["spec"]["approve"].is_string() && !is_finished(recovery)
 }
 
 impl Cluster {
     /// The PaxosRecovery of this name; null if there is none.
-    fn known(&self, name: &str) -> Result<Value, PluginError> {
+    fn fetch_recovery(&self, name: &str) -> Result<Value, PluginError> {
         match self.kubectl.json(&["get", RESOURCE, name]) {
             Err(PluginError::Kubectl(why)) if why.contains("(NotFound)") => Ok(Value::Null),
             other => other,
@@ -189,12 +192,12 @@ impl Cluster {
     }
 }
 
-fn rejected<T>(why: String) -> Result<T, PluginError> {
+fn rejection_error<T>(why: String) -> Result<T, PluginError> {
     Err(PluginError::Rejected(why))
 }
 
 /// Prints what a recovery waits for, once for each message.
-fn progress(last: &mut String, status: &Value) {
+fn print_progress(last: &mut String, status: &Value) {
     if let Some(message) = status["message"].as_str().filter(|message| *message != last) {
         message.clone_into(last);
         eprintln!("... {message}");
@@ -208,8 +211,9 @@ fn survivors(name: &str, log: &str, responses: &[Response]) -> Result<Vec<String
     if let Some((pod, _)) = ours.iter().find(|(_, member)| member["role"] == "leader") {
         return Err(format!("{pod} leads {name}: it has a quorum, and nothing has to be recovered"));
     }
-    let usable =
-        ours.iter().filter(|(_, m)| m["state"] == "active" || m["state"] == "recovering" || fork::is_copy(m));
+    let usable = ours
+        .iter()
+        .filter(|(_, m)| m["state"] == "active" || m["state"] == "recovering" || fork::is_restored_copy(m));
     let ids: Vec<String> =
         usable.filter_map(|(_, member)| member["member"].as_str().map(str::to_owned)).collect();
     if !ids.is_empty() {

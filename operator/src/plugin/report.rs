@@ -15,7 +15,7 @@ use super::{Cluster, Format, PluginError, why};
 use crate::model::names::{CONTAINER, LABEL_CLUSTER, PORT_HEALTH};
 
 /// Lines of each container's log.
-const LINES: &str = "--tail=5000";
+const LOG_TAIL_FLAG: &str = "--tail=5000";
 /// Kinds of the objects that belong to a cluster.
 const OBJECTS: [&str; 6] =
     ["statefulsets", "pods", "persistentvolumeclaims", "services", "poddisruptionbudgets", "networkpolicies"];
@@ -39,11 +39,11 @@ pub(super) fn run(cluster: &Cluster, to: Option<&Path>) -> Result<String, Plugin
     bundle.add("collected.txt", Ok(format!("{}\n", Timestamp::now())))?;
     let namespace = object["metadata"]["namespace"].as_str().unwrap_or_default();
     let qualified_name = format!("{namespace}/{}", cluster.name);
-    bundle.add("paxoscluster.json", Ok(pretty(object.clone())))?;
+    bundle.add("paxoscluster.json", Ok(to_pretty_json(object.clone())))?;
     bundle.add("why.txt", why::explain(cluster))?;
     let args = super::ClusterArgs { cluster: cluster.clone(), output: Format::Text };
     bundle.add("status.txt", super::status(&args))?;
-    let history = cluster.query_leader("history").map(pretty);
+    let history = cluster.query_leader("history").map(to_pretty_json);
     bundle.add("history.json", history)?;
     let kubectl = &cluster.kubectl;
     let selector = format!("{LABEL_CLUSTER}={}", cluster.name);
@@ -58,29 +58,29 @@ pub(super) fn run(cluster: &Cluster, to: Option<&Path>) -> Result<String, Plugin
         }
     }
     let mut names: BTreeSet<String> = objects.iter().filter_map(name_of).collect();
-    bundle.add("objects.json", Ok(pretty(Value::Array(objects))))?;
+    bundle.add("objects.json", Ok(to_pretty_json(Value::Array(objects))))?;
     let recoveries = kubectl.json(&["get", "paxosrecoveries.synod.dev"]).map(|mut list| {
         let mut all = list["items"].as_array_mut().map(std::mem::take).unwrap_or_default();
         all.retain(|recovery| recovery["spec"]["clusterRef"]["name"] == *cluster.name);
         names.extend(all.iter().filter_map(name_of));
-        pretty(Value::Array(all))
+        to_pretty_json(Value::Array(all))
     });
     bundle.add("recoveries.json", recoveries)?;
     let listed = kubectl.json(&["get", "events", "--sort-by=.metadata.creationTimestamp"]);
-    bundle.add("events.txt", listed.map(|list| events(&list, &cluster.name, &names)))?;
+    bundle.add("events.txt", listed.map(|list| format_events(&list, &cluster.name, &names)))?;
     bundle.add("nodes.txt", kubectl.run(&["get", "nodes", "-o", "wide"]))?;
     match cluster.pods() {
-        Ok(pods) => pods.iter().try_for_each(|pod| bundle.member(cluster, pod))?,
+        Ok(pods) => pods.iter().try_for_each(|pod| bundle.collect_member(cluster, pod))?,
         Err(why) => bundle.missing.push(format!("what the members say: {why}")),
     }
     let operators = kubectl.json(&["get", "pods", "-A", "-l", "app.kubernetes.io/name=synod-operator"]);
     for pod in operators.iter().filter_map(|found| found["items"].as_array()).flatten() {
         let text = |key: &str| pod["metadata"][key].as_str().unwrap_or_default().to_owned();
         let (name, namespace) = (text("name"), text("namespace"));
-        let log = kubectl.in_namespace(&namespace).run(&["logs", &name, LINES]);
+        let log = kubectl.in_namespace(&namespace).run(&["logs", &name, LOG_TAIL_FLAG]);
         bundle.add(&format!("operator-{name}.log"), log.map(|log| filter_log(&log, &qualified_name)))?;
     }
-    bundle.add("operator.json", operators.map(pretty))?;
+    bundle.add("operator.json", operators.map(to_pretty_json))?;
     bundle.finish(&cluster.name)
 }
 
@@ -90,7 +90,7 @@ fn name_of(object: &Value) -> Option<String> {
 
 /// The Events of a cluster and its objects, of which `names` are those that exist now, a line each. Times can be compared
 /// with those of the logs.
-fn events(list: &Value, cluster: &str, names: &BTreeSet<String>) -> String {
+fn format_events(list: &Value, cluster: &str, names: &BTreeSet<String>) -> String {
     // Matches the names of this cluster's pods and PVCs, including deleted ones.
     let numbered = |name: &str| {
         let rest = name.strip_prefix("data-").unwrap_or(name).strip_prefix(cluster)?.strip_prefix('-')?;
@@ -158,12 +158,12 @@ impl Bundle {
     }
 
     /// Collects the status, logs and metrics of one member.
-    fn member(&mut self, cluster: &Cluster, pod: &str) -> Result<(), PluginError> {
+    fn collect_member(&mut self, cluster: &Cluster, pod: &str) -> Result<(), PluginError> {
         let kubectl = &cluster.kubectl;
-        self.add(&format!("{pod}.status.json"), cluster.query(pod, "status").map(pretty))?;
-        self.add(&format!("{pod}.log"), kubectl.run(&["logs", pod, "-c", CONTAINER, LINES]))?;
+        self.add(&format!("{pod}.status.json"), cluster.query(pod, "status").map(to_pretty_json))?;
+        self.add(&format!("{pod}.log"), kubectl.run(&["logs", pod, "-c", CONTAINER, LOG_TAIL_FLAG]))?;
         // A container that has not ended before has no such log.
-        if let Ok(log) = kubectl.run(&["logs", pod, "-c", CONTAINER, LINES, "--previous"]) {
+        if let Ok(log) = kubectl.run(&["logs", pod, "-c", CONTAINER, LOG_TAIL_FLAG, "--previous"]) {
             self.add(&format!("{pod}.previous.log"), Ok(log))?;
         }
         let metrics = kubectl.json(&["get", "pod", pod]).and_then(|found| {
@@ -187,7 +187,7 @@ impl Bundle {
     }
 }
 
-fn pretty(mut value: Value) -> String {
+fn to_pretty_json(mut value: Value) -> String {
     redact(&mut value);
     format!("{value:#}\n")
 }
@@ -258,7 +258,7 @@ mod tests {
             event("Pod", "shop-eu-1", "Killing", "", "of another team"),
             event("Pod", "shopping-1", "Killing", "", "of another team"),
         ] });
-        let text = events(&list, "shop", &["shop-peers".to_owned()].into());
+        let text = format_events(&list, "shop", &["shop-peers".to_owned()].into());
         assert!(!text.contains("hunter2") && !text.contains("another team"), "{text}");
         for kept in ["Unhealthy Pod/shop-7: (left out)", "it is behind", "it grows", "no address"] {
             assert!(text.contains(kept), "{kept}: {text}");
@@ -272,7 +272,7 @@ mod tests {
         let applied = json!({ "kubectl.kubernetes.io/last-applied-configuration": "hunter2" });
         let probe = json!({ "httpGet": { "httpHeaders": [{ "value": "hunter2" }] } });
         let ended = json!({ "terminated": { "exitCode": 1, "message": "postgres://me:hunter2@db" } });
-        let text = pretty(json!({
+        let text = to_pretty_json(json!({
             "status": { "containerStatuses": [{ "name": "web", "lastState": ended }] },
             "metadata": { "annotations": applied, "managedFields": ["hunter2"] },
             "spec": { "containers": [container("web"), { "livenessProbe": probe }] },
@@ -281,6 +281,6 @@ mod tests {
             !text.contains("hunter2") && text.contains("valueFrom") && text.contains("exitCode"),
             "{text}"
         );
-        assert!(pretty(container("synod")).contains("--key"), "the sidecar's arguments stay");
+        assert!(to_pretty_json(container("synod")).contains("--key"), "the sidecar's arguments stay");
     }
 }

@@ -23,12 +23,12 @@ fn unwrapped_table() -> Table {
     table
 }
 
-pub(super) fn finish(table: &Table) -> String {
+pub(super) fn render_table(table: &Table) -> String {
     format!("{}\n", table.trim_fmt())
 }
 
 /// Formats a scalar as text; `-` for an empty one.
-fn word(value: &Value) -> String {
+fn format_scalar(value: &Value) -> String {
     match value {
         Value::Null => "-".into(),
         Value::String(text) if text.is_empty() => "-".into(),
@@ -37,7 +37,7 @@ fn word(value: &Value) -> String {
     }
 }
 
-fn yes(value: &Value) -> &'static str {
+fn yes_or_no(value: &Value) -> &'static str {
     match value.as_bool() {
         Some(true) => "yes",
         Some(false) => "no",
@@ -57,7 +57,10 @@ pub(super) fn status(object: &Value, responses: &[Response]) -> String {
     let mut row = |name: &str, value: String| {
         summary.add_row(vec![name.to_owned(), value]);
     };
-    row("Cluster", format!("{} ({})", word(&object["metadata"]["name"]), word(&status["clusterId"])));
+    row(
+        "Cluster",
+        format!("{} ({})", format_scalar(&object["metadata"]["name"]), format_scalar(&status["clusterId"])),
+    );
     if is_unreconciled(object) {
         row("Operator", "none has reconciled the current spec yet; the following may be stale".into());
     }
@@ -65,13 +68,16 @@ pub(super) fn status(object: &Value, responses: &[Response]) -> String {
         ["Ready", "Available", "Stalled", "Degraded"].map(|kind| condition(status, kind));
     let is = |c: &Option<&Value>| c.is_some_and(|c| c["status"] == "True");
     let describe = |c: &Option<&Value>| {
-        c.map_or_else(|| "-".into(), |c| format!("{}: {}", word(&c["reason"]), word(&c["message"])))
+        c.map_or_else(
+            || "-".into(),
+            |c| format!("{}: {}", format_scalar(&c["reason"]), format_scalar(&c["message"])),
+        )
     };
     row("Ready", if is(&ready) { "yes".into() } else { describe(&ready) });
     row(
         "Available",
         if is(&available) {
-            word(&available.unwrap_or(&Value::Null)["message"])
+            format_scalar(&available.unwrap_or(&Value::Null)["message"])
         } else {
             describe(&available)
         },
@@ -85,17 +91,17 @@ pub(super) fn status(object: &Value, responses: &[Response]) -> String {
         "Members",
         format!(
             "{} wanted, {} vote, {} pods ready",
-            word(&spec["replicas"]),
-            word(&status["voters"]),
-            word(&status["readyReplicas"])
+            format_scalar(&spec["replicas"]),
+            format_scalar(&status["voters"]),
+            format_scalar(&status["readyReplicas"])
         ),
     );
     let members = status["members"].as_array().into_iter().flatten();
     let zone = members.filter(|m| m["leader"] == true).find_map(|m| m["zone"].as_str());
     let zone = zone.map(|zone| format!(" in zone {zone}")).unwrap_or_default();
-    row("Leader", format!("{}{zone}", word(&status["leader"])));
-    row("Configuration", format!("version {}", word(&status["configVersion"])));
-    row("Last index", word(&status["lastIndex"]));
+    row("Leader", format!("{}{zone}", format_scalar(&status["leader"])));
+    row("Configuration", format!("version {}", format_scalar(&status["configVersion"])));
+    row("Last index", format_scalar(&status["lastIndex"]));
     let operation = &status["operation"];
     if operation.is_object() {
         let at = match operation["member"].as_str() {
@@ -104,38 +110,44 @@ pub(super) fn status(object: &Value, responses: &[Response]) -> String {
         };
         row(
             "Operation",
-            format!("{}{at}, since {}", word(&operation["type"]), word(&operation["startedAt"])),
+            format!(
+                "{}{at}, since {}",
+                format_scalar(&operation["type"]),
+                format_scalar(&operation["startedAt"])
+            ),
         );
-        row("Waits for", word(&operation["waitingFor"]));
+        row("Waits for", format_scalar(&operation["waitingFor"]));
     } else {
         row("Operation", "none".into());
     }
-    format!("{}\n{}", finish(&summary), pods(responses))
+    format!("{}\n{}", render_table(&summary), pods_table(responses))
 }
 
 /// A row for each pod, and below them why a member is not ready.
-fn pods(responses: &[Response]) -> String {
+fn pods_table(responses: &[Response]) -> String {
     let mut pods = unwrapped_table();
     pods.set_header(vec!["POD", "MEMBER", "STATE", "ROLE", "READY", "STARTS", "INDEX"]);
     for (pod, response) in responses {
         match response {
             Ok(m) => pods.add_row(vec![
                 pod.clone(),
-                word(&m["member"]),
-                word(&m["state"]),
-                word(&m["role"]),
-                yes(&m["ready"]).into(),
-                word(&m["incarnation"]),
-                word(&m["last_index"]),
+                format_scalar(&m["member"]),
+                format_scalar(&m["state"]),
+                format_scalar(&m["role"]),
+                yes_or_no(&m["ready"]).into(),
+                format_scalar(&m["incarnation"]),
+                format_scalar(&m["last_index"]),
             ]),
             Err(_) => pods.add_row(vec![pod.as_str(), "-", "no answer", "-", "no", "-", "-"]),
         };
     }
-    let mut text = finish(&pods);
+    let mut text = render_table(&pods);
     for (pod, response) in responses {
         match response {
             Err(why) => text.push_str(&format!("{pod}: {why}\n")),
-            Ok(m) if m["ready"] == false => text.push_str(&format!("{pod}: {}\n", word(&m["reason"]))),
+            Ok(m) if m["ready"] == false => {
+                text.push_str(&format!("{pod}: {}\n", format_scalar(&m["reason"])))
+            }
             Ok(_) => {}
         }
     }
@@ -147,7 +159,7 @@ pub(super) fn condition<'a>(status: &'a Value, kind: &str) -> Option<&'a Value> 
 }
 
 /// Sort key for pod names that puts demo-2 before demo-10.
-fn by_ordinal(name: &Value) -> (usize, String) {
+fn ordinal_sort_key(name: &Value) -> (usize, String) {
     let name = name.as_str().unwrap_or_default();
     (name.len(), name.to_owned())
 }
@@ -155,7 +167,7 @@ fn by_ordinal(name: &Value) -> (usize, String) {
 /// The members, as one of them reports them.
 pub(super) fn members(response: &Value) -> String {
     let mut list = response.as_array().cloned().unwrap_or_default();
-    list.sort_by_key(|m| by_ordinal(&m["name"]));
+    list.sort_by_key(|m| ordinal_sort_key(&m["name"]));
     if list.is_empty() {
         return "The cluster has not been bootstrapped yet.\n".into();
     }
@@ -168,16 +180,16 @@ pub(super) fn members(response: &Value) -> String {
             _ => "learner",
         };
         members.add_row(vec![
-            word(&m["name"]),
-            word(&m["member"]),
+            format_scalar(&m["name"]),
+            format_scalar(&m["member"]),
             role.into(),
-            yes(&m["connected"]).into(),
-            yes(&m["caught_up"]).into(),
-            word(&m["incarnation"]),
-            word(&m["durable_through"]),
+            yes_or_no(&m["connected"]).into(),
+            yes_or_no(&m["caught_up"]).into(),
+            format_scalar(&m["incarnation"]),
+            format_scalar(&m["durable_through"]),
         ]);
     }
-    finish(&members)
+    render_table(&members)
 }
 
 /// All configurations and leaderships.
@@ -192,25 +204,29 @@ pub(super) fn history(response: &Value) -> String {
     for c in &configurations {
         let learners = c["learners"].as_array().cloned().unwrap_or_default();
         let mut named = c["names"].as_array().cloned().unwrap_or_default();
-        named.sort_by_key(|n| by_ordinal(&n["name"]));
+        named.sort_by_key(|n| ordinal_sort_key(&n["name"]));
         let names = named.iter().map(|n| {
             let learner = learners.contains(&n["member"]);
-            format!("{}{}", word(&n["name"]), if learner { " (learner)" } else { "" })
+            format!("{}{}", format_scalar(&n["name"]), if learner { " (learner)" } else { "" })
         });
         let names = names.collect::<Vec<_>>().join(", ");
         table_of_configurations.add_row(vec![
-            word(&c["version"]),
-            word(&c["slot"]),
-            word(&c["effective_from"]),
+            format_scalar(&c["version"]),
+            format_scalar(&c["slot"]),
+            format_scalar(&c["effective_from"]),
             names,
         ]);
     }
     let mut leaders = table();
     leaders.set_header(vec!["FENCING EPOCH", "BALLOT", "MEMBER"]);
     for l in list("leaders") {
-        leaders.add_row(vec![word(&l["fencing_epoch"]), word(&l["ballot"]), word(&l["member"])]);
+        leaders.add_row(vec![
+            format_scalar(&l["fencing_epoch"]),
+            format_scalar(&l["ballot"]),
+            format_scalar(&l["member"]),
+        ]);
     }
-    format!("{}\n{}", finish(&table_of_configurations), finish(&leaders))
+    format!("{}\n{}", render_table(&table_of_configurations), render_table(&leaders))
 }
 
 #[cfg(test)]

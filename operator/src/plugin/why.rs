@@ -8,7 +8,7 @@ use super::tables::Response;
 use super::{Cluster, ClusterArgs, PluginError};
 
 /// The page that explains every reason. Its advice is what this command prints.
-const PAGE: &str = include_str!("../../../docs/guides/troubleshooting.md");
+const TROUBLESHOOTING_PAGE: &str = include_str!("../../../docs/guides/troubleshooting.md");
 
 /// The bad status of each condition and its effect, worst first.
 const PROBLEMS: [(&str, &str, &str); 5] = [
@@ -26,26 +26,26 @@ const NO_OPERATOR_HINT: &str = "if that lasts: does one run, and does it watch t
 /// Runs the command.
 pub(super) fn run(args: &ClusterArgs) -> Result<String, PluginError> {
     let found = fetch(&args.cluster)?;
-    Ok(args.output.of(|| text(&args.cluster.name, &found, Timestamp::now()), &found))
+    Ok(args.output.render(|| format_problems(&args.cluster.name, &found, Timestamp::now()), &found))
 }
 
-/// The same as text.
+/// The output of `why` as text.
 pub(super) fn explain(cluster: &Cluster) -> Result<String, PluginError> {
-    Ok(text(&cluster.name, &fetch(cluster)?, Timestamp::now()))
+    Ok(format_problems(&cluster.name, &fetch(cluster)?, Timestamp::now()))
 }
 
 fn fetch(cluster: &Cluster) -> Result<Value, PluginError> {
     let object = cluster.object()?;
-    Ok(find(&object, &cluster.query_all(&cluster.pods()?, "status")))
+    Ok(find_problems(&object, &cluster.query_all(&cluster.pods()?, "status")))
 }
 
 /// What `why` prints for a PaxosCluster at the time `now`, without the members' own responses.
 pub fn explain_status(object: &Value, now: Timestamp) -> String {
-    text(object["metadata"]["name"].as_str().unwrap_or_default(), &find(object, &[]), now)
+    format_problems(object["metadata"]["name"].as_str().unwrap_or_default(), &find_problems(object, &[]), now)
 }
 
 /// All problems of a cluster.
-fn find(object: &Value, responses: &[Response]) -> Value {
+fn find_problems(object: &Value, responses: &[Response]) -> Value {
     let status = &object["status"];
     let mut problems = Vec::new();
     if tables::is_unreconciled(object) {
@@ -65,7 +65,7 @@ fn find(object: &Value, responses: &[Response]) -> Value {
             let reason = condition["reason"].as_str().unwrap_or_default();
             problems.push(json!({
                 "condition": kind, "effect": effect, "reason": reason, "message": condition["message"],
-                "since": condition["lastTransitionTime"], "help": help(reason),
+                "since": condition["lastTransitionTime"], "help": advice_for(reason),
             }));
         }
     }
@@ -85,9 +85,9 @@ fn find(object: &Value, responses: &[Response]) -> Value {
 }
 
 /// The page's advice for a reason, without markup; `None` if it has none.
-fn help(reason: &str) -> Option<String> {
+fn advice_for(reason: &str) -> Option<String> {
     let named = format!("`{reason}`");
-    let rows = PAGE.lines().map(|line| line.split(" | ").collect::<Vec<_>>());
+    let rows = TROUBLESHOOTING_PAGE.lines().map(|line| line.split(" | ").collect::<Vec<_>>());
     let mut rows = rows.filter(|cells| cells.len() == 3 && cells[0].contains(&named));
     let advice = rows.next()?[2].trim_end_matches('|').trim();
     let mut text = String::new();
@@ -106,7 +106,7 @@ fn help(reason: &str) -> Option<String> {
     Some(text).filter(|text| !text.is_empty())
 }
 
-fn text(name: &str, found: &Value, now: Timestamp) -> String {
+fn format_problems(name: &str, found: &Value, now: Timestamp) -> String {
     let list = |key: &str| found[key].as_array().cloned().unwrap_or_default();
     let word = |value: &Value| value.as_str().unwrap_or("-").to_owned();
     let (problems, members) = (list("troubles"), list("members"));
@@ -115,7 +115,7 @@ fn text(name: &str, found: &Value, now: Timestamp) -> String {
         text.push_str(&format!("{name} is as desired, and waits for nothing.\n"));
     }
     for problem in &problems {
-        let since = ago(&problem["since"], now);
+        let since = format_age(&problem["since"], now);
         text.push_str(&format!("{}{since} ({}):\n", word(&problem["effect"]), word(&problem["reason"])));
         text.push_str(&format!("  {}\n", word(&problem["message"])));
         if let Some(help) = problem["help"].as_str() {
@@ -125,7 +125,7 @@ fn text(name: &str, found: &Value, now: Timestamp) -> String {
     let operation = &found["operation"];
     if operation.is_object() {
         let of = operation["member"].as_str().map(|pod| format!(" of {pod}")).unwrap_or_default();
-        let since = ago(&operation["startedAt"], now);
+        let since = format_age(&operation["startedAt"], now);
         text.push_str(&format!("In progress{since}: {}{of}\n", word(&operation["type"])));
         if let Some(waits) = operation["waitingFor"].as_str() {
             text.push_str(&format!("  It waits for: {waits}\n"));
@@ -146,7 +146,7 @@ fn text(name: &str, found: &Value, now: Timestamp) -> String {
 }
 
 /// Time since a timestamp, such as ` for 5 min`; nothing if it cannot be read.
-fn ago(since: &Value, now: Timestamp) -> String {
+fn format_age(since: &Value, now: Timestamp) -> String {
     let Some(since) = since.as_str().and_then(|text| text.parse::<Timestamp>().ok()) else {
         return String::new();
     };
@@ -176,9 +176,9 @@ mod tests {
             condition("Stalled", "False", "NotStalled", "nothing blocks the operator"),
         ] } });
         let responses = vec![("shop-1".to_owned(), Err(PluginError::Kubectl("its node is down".into())))];
-        let found = find(&object, &responses);
+        let found = find_problems(&object, &responses);
         assert_eq!(found["troubles"].as_array().unwrap().len(), 1, "the same is not said twice: {found}");
-        let text = text("shop", &found, "2026-12-01T10:05:00Z".parse().unwrap());
+        let text = format_problems("shop", &found, "2026-12-01T10:05:00Z".parse().unwrap());
         assert!(text.starts_with("It accepts no appends for 5 min (QuorumLost):\n  1 of 3 voters"), "{text}");
         assert!(text.contains("What helps: bring their pods back") && !text.contains(']'), "{text}");
         assert!(text.ends_with("shop-1: its node is down\n"), "{text}");
@@ -187,8 +187,8 @@ mod tests {
     #[test]
     fn healthy_cluster_waits_for_nothing() {
         let status = json!({ "conditions": [{ "type": "Ready", "status": "True", "reason": "AsDesired" }] });
-        let found = find(&json!({ "status": status }), &[]);
-        assert!(text("shop", &found, Timestamp::UNIX_EPOCH).contains("waits for nothing"));
+        let found = find_problems(&json!({ "status": status }), &[]);
+        assert!(format_problems("shop", &found, Timestamp::UNIX_EPOCH).contains("waits for nothing"));
     }
 
     /// The status that an operator wrote for an earlier spec is not trusted.
@@ -196,7 +196,7 @@ mod tests {
     fn unreconciled_spec_is_reported() {
         let result = |status: Value| {
             let object = json!({ "metadata": { "generation": 2 }, "status": status });
-            text("shop", &find(&object, &[]), Timestamp::UNIX_EPOCH)
+            format_problems("shop", &find_problems(&object, &[]), Timestamp::UNIX_EPOCH)
         };
         let ready = json!([{ "type": "Ready", "status": "True", "reason": "AsDesired" }]);
         for status in [Value::Null, json!({ "observedGeneration": 1, "conditions": ready })] {
@@ -215,8 +215,11 @@ mod tests {
     #[test]
     fn every_reason_is_on_the_page() {
         for name in Reason::VARIANTS.iter().map(|reason| reason.as_str()) {
-            assert!(PAGE.contains(&format!("`{name}`")), "docs/guides/troubleshooting.md lacks {name}");
+            assert!(
+                TROUBLESHOOTING_PAGE.contains(&format!("`{name}`")),
+                "docs/guides/troubleshooting.md lacks {name}"
+            );
         }
-        assert!(!PAGE.contains("| the same |"), "a row is shown without the one before it");
+        assert!(!TROUBLESHOOTING_PAGE.contains("| the same |"), "a row is shown without the one before it");
     }
 }

@@ -13,7 +13,7 @@ use k8s_openapi::jiff::Timestamp;
 use kube::api::PostParams;
 use kube::{Api, Client};
 
-use crate::error::code;
+use crate::error::http_status;
 
 /// Time without a renewal after which the lease is free.
 const LEASE_DURATION: Duration = Duration::from_secs(15);
@@ -35,7 +35,7 @@ pub enum LeaseRole {
 
 /// What is known about the lease from earlier attempts.
 #[derive(Debug, Default)]
-struct Seen {
+struct ObservedLease {
     /// Holder and time of renewal, as last read.
     record: Option<(Option<String>, Option<Timestamp>)>,
     /// When this record was first read.
@@ -47,7 +47,7 @@ pub struct Elector {
     api: Api<Lease>,
     name: String,
     identity: String,
-    seen: Seen,
+    seen: ObservedLease,
     renewed: Option<Instant>,
     has_connected: bool,
 }
@@ -59,7 +59,7 @@ impl Elector {
             api: Api::namespaced(client, namespace),
             name: name.into(),
             identity,
-            seen: Seen::default(),
+            seen: ObservedLease::default(),
             renewed: None,
             has_connected: false,
         }
@@ -71,7 +71,7 @@ impl Elector {
     /// follower.
     pub async fn attempt(&mut self) -> LeaseRole {
         let sent_at = Instant::now();
-        let response = tokio::time::timeout(REQUEST_TIMEOUT, self.write()).await;
+        let response = tokio::time::timeout(REQUEST_TIMEOUT, self.try_write_lease()).await;
         self.has_connected |= matches!(response, Ok(Ok(_)));
         match response {
             // Counted from before the write, since other processes count from when they see it.
@@ -95,19 +95,19 @@ impl Elector {
     }
 
     /// Makes one attempt, and returns whether this process now holds the lease.
-    async fn write(&mut self) -> Result<bool, kube::Error> {
+    async fn try_write_lease(&mut self) -> Result<bool, kube::Error> {
         let Some(mut lease) = self.api.get_opt(&self.name).await? else {
             let metadata = ObjectMeta { name: Some(self.name.clone()), ..ObjectMeta::default() };
             let lease = Lease { metadata, spec: Some(self.spec(None)) };
-            return won(self.api.create(&PostParams::default(), &lease).await);
+            return is_write_accepted(self.api.create(&PostParams::default(), &lease).await);
         };
         let held = lease.spec.clone().unwrap_or_default();
-        if !is_available(&mut self.seen, &held, &self.identity, Instant::now()) {
+        if !can_take_lease(&mut self.seen, &held, &self.identity, Instant::now()) {
             return Ok(false);
         }
         // The resourceVersion from the read makes this fail if another process wrote in between.
         lease.spec = Some(self.spec(Some(&held)));
-        won(self.api.replace(&self.name, &PostParams::default(), &lease).await)
+        is_write_accepted(self.api.replace(&self.name, &PostParams::default(), &lease).await)
     }
 
     fn spec(&self, held: Option<&LeaseSpec>) -> LeaseSpec {
@@ -149,24 +149,24 @@ impl Elector {
 }
 
 /// Whether a write of the lease succeeded. A conflict means that another process won, and is not an error.
-fn won(result: Result<Lease, kube::Error>) -> Result<bool, kube::Error> {
+fn is_write_accepted(result: Result<Lease, kube::Error>) -> Result<bool, kube::Error> {
     match result {
         Ok(_) => Ok(true),
-        Err(e) if code(&e) == Some(409) => Ok(false),
+        Err(e) if http_status(&e) == Some(409) => Ok(false),
         Err(e) => Err(e),
     }
 }
 
 /// Whether `identity` may write the lease: it already holds it, nobody does, or the holder has not renewed it
 /// for its whole duration by the local clock.
-fn is_available(seen: &mut Seen, held: &LeaseSpec, identity: &str, now: Instant) -> bool {
+fn can_take_lease(seen: &mut ObservedLease, held: &LeaseSpec, identity: &str, now: Instant) -> bool {
     let holder = held.holder_identity.clone().filter(|h| !h.is_empty());
     if holder.as_deref().is_none_or(|h| h == identity) {
         return true;
     }
     let record = (holder, held.renew_time.as_ref().map(|t| t.0));
     if seen.record.as_ref() != Some(&record) {
-        *seen = Seen { record: Some(record), since: Some(now) };
+        *seen = ObservedLease { record: Some(record), since: Some(now) };
         return false;
     }
     let duration = held
@@ -180,7 +180,7 @@ fn is_available(seen: &mut Seen, held: &LeaseSpec, identity: &str, now: Instant)
 mod tests {
     use super::*;
 
-    fn held(by: &str, at: i64) -> LeaseSpec {
+    fn lease_held_by(by: &str, at: i64) -> LeaseSpec {
         LeaseSpec {
             holder_identity: Some(by.into()),
             renew_time: Some(MicroTime(Timestamp::from_second(at).unwrap())),
@@ -191,30 +191,40 @@ mod tests {
 
     #[test]
     fn lease_expires_by_the_local_clock() {
-        let mut seen = Seen::default();
+        let mut seen = ObservedLease::default();
         let start = Instant::now();
         // The holder's clock is years behind, but its record was seen for the first time just now.
-        assert!(!is_available(&mut seen, &held("other", 0), "me", start));
-        assert!(!is_available(&mut seen, &held("other", 0), "me", start + Duration::from_secs(15)));
-        assert!(is_available(&mut seen, &held("other", 0), "me", start + Duration::from_secs(16)));
+        assert!(!can_take_lease(&mut seen, &lease_held_by("other", 0), "me", start));
+        assert!(!can_take_lease(
+            &mut seen,
+            &lease_held_by("other", 0),
+            "me",
+            start + Duration::from_secs(15)
+        ));
+        assert!(can_take_lease(&mut seen, &lease_held_by("other", 0), "me", start + Duration::from_secs(16)));
     }
 
     #[test]
     fn holder_that_renews_keeps_the_lease() {
-        let mut seen = Seen::default();
+        let mut seen = ObservedLease::default();
         let start = Instant::now();
         for i in 0..10 {
             let later = start + Duration::from_secs(10 * i);
-            assert!(!is_available(&mut seen, &held("other", i64::try_from(i).unwrap()), "me", later));
+            assert!(!can_take_lease(
+                &mut seen,
+                &lease_held_by("other", i64::try_from(i).unwrap()),
+                "me",
+                later
+            ));
         }
     }
 
     #[test]
     fn released_lease_and_our_own_are_free_at_once() {
-        let mut seen = Seen::default();
-        let released = LeaseSpec { holder_identity: None, ..held("", 3) };
-        assert!(is_available(&mut seen, &released, "me", Instant::now()));
-        assert!(is_available(&mut seen, &held("", 3), "me", Instant::now()));
-        assert!(is_available(&mut seen, &held("me", 3), "me", Instant::now()));
+        let mut seen = ObservedLease::default();
+        let released = LeaseSpec { holder_identity: None, ..lease_held_by("", 3) };
+        assert!(can_take_lease(&mut seen, &released, "me", Instant::now()));
+        assert!(can_take_lease(&mut seen, &lease_held_by("", 3), "me", Instant::now()));
+        assert!(can_take_lease(&mut seen, &lease_held_by("me", 3), "me", Instant::now()));
     }
 }

@@ -36,7 +36,7 @@ pub async fn serve(
         .route("/healthz", get(async || "ok\n"))
         .route("/readyz", get(readyz))
         .with_state(ready)
-        .route("/metrics", get(text).with_state(metrics));
+        .route("/metrics", get(metrics_text).with_state(metrics));
     let stopped = async move {
         // An error means that the sender is gone, which is a stop as well.
         let _ = stop.wait_for(|stop| *stop).await;
@@ -52,7 +52,7 @@ async fn readyz(State(ready): State<watch::Receiver<bool>>) -> impl IntoResponse
     }
 }
 
-async fn text(State(metrics): State<Arc<Metrics>>) -> impl IntoResponse {
+async fn metrics_text(State(metrics): State<Arc<Metrics>>) -> impl IntoResponse {
     let kind = "application/openmetrics-text; version=1.0.0; charset=utf-8";
     ([(header::CONTENT_TYPE, kind)], metrics.text())
 }

@@ -16,9 +16,9 @@ use crate::model::observed::MemberState;
 use crate::plan::Outcome;
 use crate::plan::{BlockerKind, Cause, Plan, Step, View, majority};
 
-use super::{Rejection, whole_seconds};
+use super::{Rejection, truncate_to_seconds};
 
-pub use unplanned::{contested, invalid, restored, unreadable};
+pub use unplanned::{contested_status, invalid_spec_status, restored_status, unreadable_status};
 
 /// Seconds for which the condition `Contested` is retained.
 const CONTESTED_SECONDS: i64 = 1_800;
@@ -30,62 +30,70 @@ struct ConditionValue {
     message: String,
 }
 
-fn value(holds: impl Into<Option<bool>>, reason: Reason, message: impl Into<String>) -> ConditionValue {
+fn condition_value(
+    holds: impl Into<Option<bool>>,
+    reason: Reason,
+    message: impl Into<String>,
+) -> ConditionValue {
     ConditionValue { holds: holds.into(), reason, message: message.into() }
 }
 
 /// Sets all conditions.
-pub(super) fn set(
+pub(super) fn set_all(
     status: &mut PaxosClusterStatus,
     view: &View<'_>,
     plan: &Plan,
     outcome: &Outcome,
     rejected: &Option<Rejection>,
 ) {
-    let stalled = stalled(view, plan, rejected.as_ref());
-    let available = available(status, view);
-    let unready = unready(view, plan, outcome);
+    let stalled = stalled_condition(view, plan, rejected.as_ref());
+    let available = available_condition(status, view);
+    let unready = not_ready_reason(view, plan, outcome);
     let reconciling = match (&unready, plan.blocker.as_ref().map(|g| g.kind)) {
-        (_, Some(BlockerKind::Paused)) => value(false, Reason::Paused, "spec.paused is true"),
+        (_, Some(BlockerKind::Paused)) => condition_value(false, Reason::Paused, "spec.paused is true"),
         (_, Some(BlockerKind::Hibernated)) => {
-            value(false, Reason::Hibernated, "replicas is 0: every disk is kept")
+            condition_value(false, Reason::Hibernated, "replicas is 0: every disk is kept")
         }
         // If only a user can make the work continue, it is not in progress.
         (Some(_), _) if plan.step.is_none() && rejected.is_some() => {
-            value(false, stalled.reason, stalled.message.clone())
+            condition_value(false, stalled.reason, stalled.message.clone())
         }
-        (Some((reason, message)), _) => value(true, *reason, message.clone()),
-        (None, _) if view.observed.awaits_rollout_slot => value(
+        (Some((reason, message)), _) => condition_value(true, *reason, message.clone()),
+        (None, _) if view.observed.awaits_rollout_slot => condition_value(
             true,
             Reason::UpgradeWaits,
             "an operator upgrade changes the pods: other clusters are rolled first",
         ),
-        (None, _) => value(false, Reason::Idle, "nothing is due"),
+        (None, _) => condition_value(false, Reason::Idle, "nothing is due"),
     };
     let ready = match (&unready, stalled.holds) {
-        (_, Some(true)) => value(false, stalled.reason, stalled.message.clone()),
+        (_, Some(true)) => condition_value(false, stalled.reason, stalled.message.clone()),
         // Hibernated is what the spec requests. Otherwise a tool that waits for Ready would wait forever.
-        (Some((Reason::Hibernated, message)), _) => value(true, Reason::Hibernated, message.clone()),
+        (Some((Reason::Hibernated, message)), _) => {
+            condition_value(true, Reason::Hibernated, message.clone())
+        }
         // Users read Ready first, so it must name the root cause.
         (None | Some((Reason::QuorumLost | Reason::NoLeader | Reason::MembersNotReady, _)), _)
             if matches!(available.reason, Reason::DiskFull | Reason::DiskHangs) =>
         {
-            value(false, available.reason, available.message.clone())
+            condition_value(false, available.reason, available.message.clone())
         }
-        (Some((reason, message)), _) => value(false, *reason, message.clone()),
-        (None, _) => value(true, Reason::AsDesired, "all members are as desired and have caught up"),
+        (Some((reason, message)), _) => condition_value(false, *reason, message.clone()),
+        (None, _) => {
+            condition_value(true, Reason::AsDesired, "all members are as desired and have caught up")
+        }
     };
     let mut all = [
         (ConditionType::Ready, ready),
         (ConditionType::Available, available),
         (ConditionType::Reconciling, reconciling),
         (ConditionType::Stalled, stalled),
-        (ConditionType::Degraded, degraded(view)),
-        (ConditionType::Bootstrapped, bootstrapped(status)),
+        (ConditionType::Degraded, degraded_condition(view)),
+        (ConditionType::Bootstrapped, bootstrapped_condition(status)),
     ];
-    outage::report(view, plan, &mut all);
+    outage::override_conditions(view, plan, &mut all);
     let generation = view.observed.generation;
-    let contested = recently_contested(status, view.observed.now);
+    let contested = recent_contested_condition(status, view.observed.now);
     status.conditions = all
         .into_iter()
         .map(|(kind, value)| condition(status, kind, value, generation, view.observed.now))
@@ -94,7 +102,7 @@ pub(super) fn set(
 }
 
 /// The condition `Contested`, if it is recent. The other operator sets it again if it still exists.
-fn recently_contested(status: &PaxosClusterStatus, now: Timestamp) -> Option<Condition> {
+fn recent_contested_condition(status: &PaxosClusterStatus, now: Timestamp) -> Option<Condition> {
     let reported = status.conditions.iter().find(|c| c.type_ == ConditionType::Contested.as_str())?;
     let is_recent = now.duration_since(reported.last_transition_time.0).as_secs() < CONTESTED_SECONDS;
     is_recent.then(|| reported.clone())
@@ -116,7 +124,7 @@ fn condition(
     let old = status.conditions.iter().find(|c| c.type_ == kind.as_str());
     let since = match old {
         Some(old) if old.status == text => old.last_transition_time.clone(),
-        _ => Time(whole_seconds(now)),
+        _ => Time(truncate_to_seconds(now)),
     };
     Condition {
         type_: kind.as_str().to_owned(),
@@ -129,7 +137,7 @@ fn condition(
 }
 
 /// Why the cluster is not Ready; `None` if it is.
-fn unready(view: &View<'_>, plan: &Plan, outcome: &Outcome) -> Option<(Reason, String)> {
+fn not_ready_reason(view: &View<'_>, plan: &Plan, outcome: &Outcome) -> Option<(Reason, String)> {
     if *outcome == Outcome::Adopted {
         return Some((
             Reason::Adopted,
@@ -138,7 +146,7 @@ fn unready(view: &View<'_>, plan: &Plan, outcome: &Outcome) -> Option<(Reason, S
     }
     if let Some(blocker) = &plan.blocker {
         if let (BlockerKind::PodsStarting | BlockerKind::MembersNotReady, Some(reported)) =
-            (blocker.kind, failure(view))
+            (blocker.kind, pod_failure(view))
         {
             return Some(reported);
         }
@@ -160,7 +168,7 @@ fn unready(view: &View<'_>, plan: &Plan, outcome: &Outcome) -> Option<(Reason, S
     if let Outcome::Blocked(why) = outcome {
         return Some((operation_reason(plan), why.clone()));
     }
-    if let (Some(Step::SyncMetadata { .. }), Some(reported)) = (&plan.step, failure(view)) {
+    if let (Some(Step::SyncMetadata { .. }), Some(reported)) = (&plan.step, pod_failure(view)) {
         return Some(reported);
     }
     if let Some(step) = &plan.step {
@@ -173,9 +181,9 @@ fn unready(view: &View<'_>, plan: &Plan, outcome: &Outcome) -> Option<(Reason, S
     let voters = view.voters();
     let unready_members: Vec<String> = (0..view.desired.replicas)
         .filter(|ordinal| !view.is_ready(*ordinal))
-        .map(|ordinal| view.unreadiness(ordinal))
+        .map(|ordinal| view.not_ready_reason(ordinal))
         .collect();
-    if let (false, Some(reported)) = (unready_members.is_empty(), failure(view)) {
+    if let (false, Some(reported)) = (unready_members.is_empty(), pod_failure(view)) {
         return Some(reported);
     }
     if let Some(small) = pending_resizes(view) {
@@ -189,7 +197,7 @@ fn unready(view: &View<'_>, plan: &Plan, outcome: &Outcome) -> Option<(Reason, S
     }
     // Outdated pods may wait for a template that cannot be written now.
     let old: Vec<String> = (0..view.desired.replicas)
-        .filter(|ordinal| view.outdated(*ordinal) != Some(false))
+        .filter(|ordinal| view.is_outdated(*ordinal) != Some(false))
         .map(|ordinal| view.desired.name.pod(ordinal))
         .collect();
     (!old.is_empty() && !mutant!(ReadyWhileOutdated))
@@ -208,7 +216,7 @@ fn pending_resizes(view: &View<'_>) -> Option<String> {
         })
         .map(|(ordinal, c)| {
             let (pvc, mib) = (view.desired.name.pvc(*ordinal), |bytes: u64| bytes >> 20);
-            let hint = match view.fails_to_grow(*ordinal) {
+            let hint = match view.has_resize_failed(*ordinal) {
                 true => format!(" (see the Events of pod {})", view.desired.name.pod(*ordinal)),
                 false => String::new(),
             };
@@ -238,58 +246,66 @@ fn operation_reason(plan: &Plan) -> Reason {
 /// Whether a member is active. A fenced one stays connected to the leader, so one that the operator cannot reach must also
 /// be caught up.
 fn is_up(view: &View<'_>, member: MemberId) -> bool {
-    view.is_active(member) && (view.is_reachable(member) || view.caught_up(member))
+    view.is_active(member) && (view.is_reachable(member) || view.is_caught_up(member))
 }
 
-fn available(status: &PaxosClusterStatus, view: &View<'_>) -> ConditionValue {
+fn available_condition(status: &PaxosClusterStatus, view: &View<'_>) -> ConditionValue {
     let voters = view.voters();
     let live = voters.intersection(&view.connected).count();
     if view.observed.status.cluster_id.is_none() {
         let mut active = view.observed.reports.values().filter(|r| r.state == MemberState::Active);
         if let Some(log) = active.find_map(|report| report.cluster) {
-            return value(
+            return condition_value(
                 None,
                 Reason::Adopted,
                 format!("members of the log {log} run, and it is not adopted yet"),
             );
         }
-        return value(false, Reason::NotBootstrapped, "the log has not been bootstrapped yet");
+        return condition_value(false, Reason::NotBootstrapped, "the log has not been bootstrapped yet");
     }
     if view.desired.replicas == 0 && view.observed.pods.values().all(|pod| pod.deleting) {
-        return value(false, Reason::Hibernated, "replicas is 0: every disk is kept");
+        return condition_value(false, Reason::Hibernated, "replicas is 0: every disk is kept");
     }
-    if let Some((reason, message)) = disks::stop_appends(view) {
-        return value(false, reason, message);
+    if let Some((reason, message)) = disks::append_blocker(view) {
+        return condition_value(false, reason, message);
     }
     let active = voters.iter().filter(|m| is_up(view, **m)).count();
-    let blocker = view.no_quorum();
+    let blocker = view.quorum_blocker();
     // A log that is still being bootstrapped has lost nothing.
     let is_bootstrapping = status.bootstrap.as_ref().is_some_and(|bootstrap| !bootstrap.done);
     if is_bootstrapping
         && !mutant!(BootstrapReportedAsQuorumLost)
         && (blocker.is_some() || active < majority(voters.len()))
     {
-        return value(false, Reason::NotBootstrapped, "the log has not been bootstrapped yet");
+        return condition_value(false, Reason::NotBootstrapped, "the log has not been bootstrapped yet");
     }
     match (blocker, view.leader) {
-        (None, Some(_)) if active < majority(voters.len()) && !mutant!(AvailableWhileStarting) => value(
-            false,
-            Reason::QuorumLost,
-            format!("{active} of {} voters are active, the others are starting", voters.len()),
-        ),
+        (None, Some(_)) if active < majority(voters.len()) && !mutant!(AvailableWhileStarting) => {
+            condition_value(
+                false,
+                Reason::QuorumLost,
+                format!("{active} of {} voters are active, the others are starting", voters.len()),
+            )
+        }
         (Some(blocker), _) if mutant!(AvailableWithoutQuorum) => {
-            value(true, Reason::QuorumAvailable, blocker.message)
+            condition_value(true, Reason::QuorumAvailable, blocker.message)
         }
         // Only the leader knows whether it accepts appends: its disk may be full.
         (Some(blocker), _) => match blocker.kind {
-            BlockerKind::Unreachable => value(None, Reason::LeaderUnreachable, blocker.message),
+            BlockerKind::Unreachable => condition_value(None, Reason::LeaderUnreachable, blocker.message),
             BlockerKind::NoLeader if view.unreachable_leader.is_some() => {
-                value(None, Reason::LeaderUnreachable, blocker.message)
+                condition_value(None, Reason::LeaderUnreachable, blocker.message)
             }
-            BlockerKind::NoLeader => value(false, Reason::NoLeader, with_undecided(view, blocker.message)),
-            _ => value(false, Reason::QuorumLost, with_undecided(view, blocker.message)),
+            BlockerKind::NoLeader => {
+                condition_value(false, Reason::NoLeader, append_unreadable_wal_reasons(view, blocker.message))
+            }
+            _ => condition_value(
+                false,
+                Reason::QuorumLost,
+                append_unreadable_wal_reasons(view, blocker.message),
+            ),
         },
-        (None, Some((ordinal, _))) => value(
+        (None, Some((ordinal, _))) => condition_value(
             true,
             Reason::QuorumAvailable,
             format!(
@@ -298,43 +314,43 @@ fn available(status: &PaxosClusterStatus, view: &View<'_>) -> ConditionValue {
                 view.desired.name.pod(ordinal)
             ),
         ),
-        (None, None) => value(false, Reason::NoLeader, "a leader is being elected"),
+        (None, None) => condition_value(false, Reason::NoLeader, "a leader is being elected"),
     }
 }
 
 /// Whether only a user can solve the problem: a rejection, foreign disks, or an obstacle that has lasted longer than the
 /// deadline. The first seconds of an image pull, a crash or a Pending pod do not count.
-fn stalled(view: &View<'_>, plan: &Plan, rejected: Option<&Rejection>) -> ConditionValue {
+fn stalled_condition(view: &View<'_>, plan: &Plan, rejected: Option<&Rejection>) -> ConditionValue {
     if let Some(rejection) = rejected {
-        return value(true, rejection.reason, rejection.message.clone());
+        return condition_value(true, rejection.reason, rejection.message.clone());
     }
     if let Some(blocker) = plan.blocker.as_ref().filter(|g| g.kind == BlockerKind::ForeignDisks) {
-        return value(true, Reason::ForeignDisks, blocker.message.clone());
+        return condition_value(true, Reason::ForeignDisks, blocker.message.clone());
     }
-    let is_overdue = view.overdue(plan.operation.as_ref()) || unavailable_for_long(view);
+    let is_overdue = view.is_overdue(plan.operation.as_ref()) || is_unavailable_past_deadline(view);
     if !is_overdue {
-        return value(false, Reason::NotStalled, "nothing blocks the operator");
+        return condition_value(false, Reason::NotStalled, "nothing blocks the operator");
     }
-    if let Some((reason, message)) = failure(view) {
-        return value(true, reason, message);
+    if let Some((reason, message)) = pod_failure(view) {
+        return condition_value(true, reason, message);
     }
     if let Some(blocker) = plan.blocker.as_ref().filter(|g| g.kind == BlockerKind::RestartBlocked) {
-        return value(true, Reason::RestartBlocked, blocker.message.clone());
+        return condition_value(true, Reason::RestartBlocked, blocker.message.clone());
     }
     let what = plan.blocker.as_ref().map_or("a step", |g| &g.message);
     let message = format!("no progress for {} s: {what}", view.desired.deadline_seconds);
-    value(true, Reason::ProgressDeadlineExceeded, message)
+    condition_value(true, Reason::ProgressDeadlineExceeded, message)
 }
 
 /// What keeps a pod from running, as Kubernetes reports it.
-fn failure(view: &View<'_>) -> Option<(Reason, String)> {
+fn pod_failure(view: &View<'_>) -> Option<(Reason, String)> {
     let o = view.observed;
     if let Some(message) = o.failed_creates.first() {
         let advice = pvc_template_advice(view, message).unwrap_or_default();
         return Some((Reason::FailedCreate, format!("a pod cannot be created: {message}{advice}")));
     }
     if !o.disk_full.is_empty()
-        && let Some(full) = disks::full(view)
+        && let Some(full) = disks::full_disks(view)
     {
         return Some(full);
     }
@@ -357,7 +373,7 @@ fn pvc_template_advice(view: &View<'_>, failure: &str) -> Option<String> {
 
 /// Whether the log is bootstrapped and should have pods, and Ready or Available have been false for longer than the deadline
 /// while something keeps a pod from running or no quorum responds.
-fn unavailable_for_long(view: &View<'_>) -> bool {
+fn is_unavailable_past_deadline(view: &View<'_>) -> bool {
     if view.desired.replicas == 0 || view.desired.spec.paused || view.observed.deleting {
         return false;
     }
@@ -368,12 +384,12 @@ fn unavailable_for_long(view: &View<'_>) -> bool {
             c.status == "False" && since > view.desired.deadline_seconds
         })
     };
-    (failure(view).is_some() && for_long(ConditionType::Ready))
-        || (view.no_quorum().is_some() && for_long(ConditionType::Available))
+    (pod_failure(view).is_some() && for_long(ConditionType::Ready))
+        || (view.quorum_blocker().is_some() && for_long(ConditionType::Available))
 }
 
 /// Whether the cluster works with less fault tolerance than requested. The most serious cause is reported.
-fn degraded(view: &View<'_>) -> ConditionValue {
+fn degraded_condition(view: &View<'_>) -> ConditionValue {
     let o = view.observed;
     let voters = view.voters();
     let at = |m| view.member_ordinals.get(m).map_or_else(|| "?".to_owned(), |o| view.desired.name.pod(*o));
@@ -384,7 +400,7 @@ fn degraded(view: &View<'_>) -> ConditionValue {
         .map(|r| at(&r.member))
         .collect();
     if !fenced.is_empty() {
-        return value(true, Reason::MemberFenced, format!("fenced: {}", fenced.join(", ")));
+        return condition_value(true, Reason::MemberFenced, format!("fenced: {}", fenced.join(", ")));
     }
     let terminating: Vec<String> = (o.pvcs.iter())
         .filter(|(ordinal, c)| c.deleting && !view.members_at(**ordinal).is_empty())
@@ -395,37 +411,43 @@ fn degraded(view: &View<'_>) -> ConditionValue {
             "PVCs are being deleted: {}; their members are replaced one at a time",
             terminating.join(", ")
         );
-        return value(true, Reason::ClaimTerminating, message);
+        return condition_value(true, Reason::ClaimTerminating, message);
     }
-    if let Some((reason, message)) = disks::full(view).or_else(|| disks::hanging(view)) {
-        return value(true, reason, message);
+    if let Some((reason, message)) = disks::full_disks(view).or_else(|| disks::hung_disks(view)) {
+        return condition_value(true, reason, message);
     }
     let down: Vec<String> =
-        voters.iter().filter(|m| !view.live.contains(*m)).map(|m| why_down(view, *m)).collect();
+        voters.iter().filter(|m| !view.live.contains(*m)).map(|m| describe_down_voter(view, *m)).collect();
     if !down.is_empty() && view.desired.replicas > 0 {
-        return value(true, Reason::VoterDown, format!("inactive voters: {}", down.join(", ")));
+        return condition_value(true, Reason::VoterDown, format!("inactive voters: {}", down.join(", ")));
     }
-    if let Some((reason, message)) = disks::low(view) {
-        return value(true, reason, message);
+    if let Some((reason, message)) = disks::nearly_full_disks(view) {
+        return condition_value(true, reason, message);
     }
-    if let Some(value) = voters::share_a_node(view).or_else(|| voters::block_drains(view)) {
+    if let Some(value) =
+        voters::shared_node_condition(view).or_else(|| voters::blocked_drains_condition(view))
+    {
         return value;
     }
-    if let Some(blocker) = view.no_quorum().filter(|blocker| blocker.kind == BlockerKind::Unreachable) {
-        return value(None, Reason::LeaderUnreachable, blocker.message);
+    if let Some(blocker) = view.quorum_blocker().filter(|blocker| blocker.kind == BlockerKind::Unreachable) {
+        return condition_value(None, Reason::LeaderUnreachable, blocker.message);
     }
     let formed = o.status.bootstrap.as_ref().is_some_and(|b| b.done);
     if voters.is_empty() && formed && view.desired.replicas > 0 {
-        return value(true, Reason::QuorumLost, "no member that knows the configuration is reachable");
+        return condition_value(
+            true,
+            Reason::QuorumLost,
+            "no member that knows the configuration is reachable",
+        );
     }
     if voters.is_empty() {
-        return value(false, Reason::Healthy, "there are no voters at the moment");
+        return condition_value(false, Reason::Healthy, "there are no voters at the moment");
     }
-    value(false, Reason::Healthy, "every voter is active, each on its own node")
+    condition_value(false, Reason::Healthy, "every voter is active, each on its own node")
 }
 
 /// Describes a voter that is down, and what will happen to it if its node is gone.
-fn why_down(view: &View<'_>, member: MemberId) -> String {
+fn describe_down_voter(view: &View<'_>, member: MemberId) -> String {
     let Some(ordinal) = view.member_ordinals.get(&member) else { return format!("member {member}") };
     let pod = view.desired.name.pod(*ordinal);
     match view.stranded_since(*ordinal, Some(member)) {
@@ -451,7 +473,7 @@ fn why_down(view: &View<'_>, member: MemberId) -> String {
 }
 
 /// Appends the reasons of members with an unreadable WAL record, which name the voters that the log waits for.
-fn with_undecided(view: &View<'_>, message: String) -> String {
+fn append_unreadable_wal_reasons(view: &View<'_>, message: String) -> String {
     let undecided =
         view.observed.reports.iter().filter(|(_, r)| r.reason.starts_with(MemberState::UNDECIDED));
     undecided.fold(message, |message, (ordinal, report)| {
@@ -459,14 +481,18 @@ fn with_undecided(view: &View<'_>, message: String) -> String {
     })
 }
 
-fn bootstrapped(status: &PaxosClusterStatus) -> ConditionValue {
+fn bootstrapped_condition(status: &PaxosClusterStatus) -> ConditionValue {
     match (&status.cluster_id, &status.bootstrap) {
         (Some(id), Some(b)) if b.done && b.members.is_empty() => {
-            value(true, Reason::Adopted, format!("the existing log {id} was adopted"))
+            condition_value(true, Reason::Adopted, format!("the existing log {id} was adopted"))
         }
-        (Some(id), Some(b)) if b.done => value(true, Reason::Formed, format!("the log is {id}")),
-        (Some(id), Some(_)) => value(false, Reason::Bootstrapping, format!("log {id} is being bootstrapped")),
-        (Some(id), None) => value(None, Reason::Adopted, format!("the existing log {id} is being adopted")),
-        (None, _) => value(false, Reason::NotBootstrapped, "the log has not been bootstrapped yet"),
+        (Some(id), Some(b)) if b.done => condition_value(true, Reason::Formed, format!("the log is {id}")),
+        (Some(id), Some(_)) => {
+            condition_value(false, Reason::Bootstrapping, format!("log {id} is being bootstrapped"))
+        }
+        (Some(id), None) => {
+            condition_value(None, Reason::Adopted, format!("the existing log {id} is being adopted"))
+        }
+        (None, _) => condition_value(false, Reason::NotBootstrapped, "the log has not been bootstrapped yet"),
     }
 }

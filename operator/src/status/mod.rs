@@ -23,10 +23,10 @@ use crate::plan::Outcome;
 use crate::plan::{Operation, Plan, Step, View};
 use crate::validate::{Desired, Part};
 
-pub use conditions::{contested, invalid, restored, unreadable};
+pub use conditions::{contested_status, invalid_spec_status, restored_status, unreadable_status};
 
 /// Shortest time between two writes that change only positions, in seconds.
-const POSITIONS_SECONDS: i64 = 30;
+const POSITION_WRITE_INTERVAL_SECONDS: i64 = 30;
 
 /// The status after this reconcile.
 pub fn compose(
@@ -39,9 +39,9 @@ pub fn compose(
     let view = View::new(desired, observed);
     let mut status = observed.status.clone();
     if *outcome == Outcome::Done {
-        record(&mut status, desired, plan);
+        record_step(&mut status, desired, plan);
     }
-    status.operation = operation(desired, observed, plan, outcome);
+    status.operation = operation_status(desired, observed, plan, outcome);
     let config = view.config;
     if let Some(config) = config {
         status.config_version = i64::try_from(config.version).ok();
@@ -56,21 +56,21 @@ pub fn compose(
     if let Some(last) = last {
         status.last_index = i64::try_from(last).ok();
     }
-    status.members = members(&view);
+    status.members = member_statuses(&view);
     status.leftover_pvcs = leftover_pvcs(&view);
     let count = |n: usize| i32::try_from(n).unwrap_or(i32::MAX);
     status.replicas = count(observed.pods.len());
     status.ready_replicas = count(observed.pods.values().filter(|p| p.ready && !p.deleting).count());
-    let updated = observed.pods.keys().filter(|o| view.outdated(**o) == Some(false)).count();
+    let updated = observed.pods.keys().filter(|o| view.is_outdated(**o) == Some(false)).count();
     status.updated_replicas = count(updated);
     status.selector = desired.name.selector();
     status.observed_generation = Some(observed.generation);
-    conditions::set(&mut status, &view, plan, outcome, &rejected(desired, rejections));
+    conditions::set_all(&mut status, &view, plan, outcome, &combine_rejections(desired, rejections));
     status
 }
 
 /// Combines the invalid parts of the spec and the rejections into one message, most serious first.
-fn rejected(desired: &Desired, rejections: &[Rejection]) -> Option<Rejection> {
+fn combine_rejections(desired: &Desired, rejections: &[Rejection]) -> Option<Rejection> {
     let errors = desired.errors.iter().map(|spec_error| {
         let reason = match spec_error.part {
             Part::Template => Reason::InvalidTemplate,
@@ -87,7 +87,7 @@ fn rejected(desired: &Desired, rejections: &[Rejection]) -> Option<Rejection> {
 }
 
 /// Records a step in the status, before its result is used. docs: operator-rules.md, rules 1 and 5.
-fn record(status: &mut PaxosClusterStatus, desired: &Desired, plan: &Plan) {
+fn record_step(status: &mut PaxosClusterStatus, desired: &Desired, plan: &Plan) {
     match &plan.step {
         Some(Step::Adopt { cluster }) => status.cluster_id = Some(cluster.to_string()),
         Some(Step::RecordBootstrap { cluster, members, settings }) => {
@@ -108,7 +108,7 @@ fn record(status: &mut PaxosClusterStatus, desired: &Desired, plan: &Plan) {
 }
 
 /// The operation in progress; its start time stays as long as it is the same operation.
-fn operation(
+fn operation_status(
     desired: &Desired,
     observed: &Observed,
     plan: &Plan,
@@ -131,12 +131,12 @@ fn operation(
         Some(Step::AddLearner(c) | Step::Promote(c) | Step::RemoveMember(c)) => c.operation.to_string(),
         _ => previous.map_or_else(|| observed.fresh_id.to_string(), |p| p.id.clone()),
     };
-    let started_at = previous.map_or(Time(whole_seconds(observed.now)), |p| p.started_at.clone());
+    let started_at = previous.map_or(Time(truncate_to_seconds(observed.now)), |p| p.started_at.clone());
     Some(OperationStatus { id, kind, member, started_at, waiting_for })
 }
 
 /// The API stores whole seconds; with fractions, the status would differ from what is read back.
-fn whole_seconds(at: Timestamp) -> Timestamp {
+fn truncate_to_seconds(at: Timestamp) -> Timestamp {
     Timestamp::from_second(at.as_second()).unwrap_or(at)
 }
 
@@ -146,7 +146,7 @@ fn leftover_pvcs(view: &View<'_>) -> Vec<LeftoverPvc> {
     let leftover = |(ordinal, pvc): (&u32, &ObservedPvc)| {
         let may_be_needed = view.config.is_none()
             || !view.members_at(*ordinal).is_empty()
-            || view.may_hold(*ordinal).is_some();
+            || view.possible_member_at(*ordinal).is_some();
         let reason = match (&pvc.retired, pvc.member) {
             (Some(_), _) => LeftoverReason::Retained,
             _ if may_be_needed => return None,
@@ -159,16 +159,20 @@ fn leftover_pvcs(view: &View<'_>) -> Vec<LeftoverPvc> {
 }
 
 /// The status of every pod, and of every configured member without one.
-fn members(view: &View<'_>) -> Vec<MemberStatus> {
+fn member_statuses(view: &View<'_>) -> Vec<MemberStatus> {
     let o = view.observed;
     let mut ordinals: Vec<u32> = o.pods.keys().chain(view.member_ordinals.values()).copied().collect();
     ordinals.sort_unstable();
     ordinals.dedup();
     let known = |ordinal: u32| o.pods.contains_key(&ordinal) || !view.members_at(ordinal).is_empty();
-    ordinals.into_iter().filter(|ordinal| known(*ordinal)).map(|ordinal| member(view, ordinal)).collect()
+    ordinals
+        .into_iter()
+        .filter(|ordinal| known(*ordinal))
+        .map(|ordinal| member_status(view, ordinal))
+        .collect()
 }
 
-fn member(view: &View<'_>, ordinal: u32) -> MemberStatus {
+fn member_status(view: &View<'_>, ordinal: u32) -> MemberStatus {
     let o = view.observed;
     let report = o.reports.get(&ordinal);
     let id = report.map(|r| r.member).or_else(|| view.members_at(ordinal).first().copied());
@@ -184,9 +188,9 @@ fn member(view: &View<'_>, ordinal: u32) -> MemberStatus {
     let healthy = report.is_some_and(|r| r.state == MemberState::Active && r.ready);
     let before = o.status.members.iter().find(|m| m.pod == view.desired.name.pod(ordinal));
     // Starts the timer for `replaceLost.after`. It is reset when the member is reachable again.
-    let lost_since = view.stranded(ordinal, id).then(|| {
+    let lost_since = view.is_stranded(ordinal, id).then(|| {
         let since = view.stranded_since(ordinal, id);
-        Time(since.unwrap_or_else(|| whole_seconds(o.now)))
+        Time(since.unwrap_or_else(|| truncate_to_seconds(o.now)))
     });
     MemberStatus {
         pod: view.desired.name.pod(ordinal),
@@ -218,7 +222,7 @@ pub fn needs_write(
     if has_changed(old, new) {
         return true;
     }
-    written.is_none_or(|at| now.duration_since(at).as_secs() >= POSITIONS_SECONDS)
+    written.is_none_or(|at| now.duration_since(at).as_secs() >= POSITION_WRITE_INTERVAL_SECONDS)
 }
 
 /// Whether the new status differs in more than positions.

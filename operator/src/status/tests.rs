@@ -251,7 +251,7 @@ fn hibernation_is_its_own_state() {
     let mut f = Fixture::formed(3);
     f.set_replicas(0);
     f.scale(0);
-    f.next();
+    f.next_plan();
     let status = f.status();
     assert_eq!(condition_of(&status, "Available"), ("False", "Hibernated"));
     assert_eq!(condition_of(&status, "Ready"), ("True", "Hibernated"), "it is as the spec says");
@@ -366,7 +366,7 @@ fn not_available_with_a_hung_disk_and_a_starting_voter() {
 }
 
 /// A bootstrapped log whose members all respond, in these states, and know no leader.
-fn leaderless(states: [MemberState; 3]) -> Fixture {
+fn leaderless_fixture(states: [MemberState; 3]) -> Fixture {
     let mut f = Fixture::formed(3);
     for (report, state) in f.observed.reports.values_mut().zip(states) {
         (report.state, report.leads, report.leader) = (state, false, None);
@@ -378,15 +378,15 @@ fn leaderless(states: [MemberState; 3]) -> Fixture {
 fn permanent_outages_are_stalled_at_once() {
     use MemberState::{Active, Fenced, Halted};
     let copy = || Halted(format!("halted: {}: from prod", MemberState::RESTORED_COPY));
-    let mut election = leaderless([Active, Active, Active]);
+    let mut election = leaderless_fixture([Active, Active, Active]);
     election.observed.leaderless_seconds = 30;
     assert_eq!(condition_of(&election.status(), "Available"), ("False", "NoLeader"));
     assert_eq!(condition_of(&election.status(), "Stalled"), ("False", "NotStalled"));
     election.observed.leaderless_seconds = 31;
     for (f, reason) in [
         (election, "ElectionStuck"),
-        (leaderless([copy(), copy(), copy()]), "RestoredCopy"),
-        (leaderless([Active, Fenced("old".into()), Halted("differs".into())]), "QuorumLost"),
+        (leaderless_fixture([copy(), copy(), copy()]), "RestoredCopy"),
+        (leaderless_fixture([Active, Fenced("old".into()), Halted("differs".into())]), "QuorumLost"),
     ] {
         let status = f.status();
         assert_eq!(condition_of(&status, "Available"), ("False", reason));
@@ -394,6 +394,6 @@ fn permanent_outages_are_stalled_at_once() {
         assert_eq!(condition_of(&status, "Stalled"), ("True", reason));
         assert_eq!(condition_of(&status, "Degraded").0, "True", "{reason}");
     }
-    let one_fenced = leaderless([Active, Active, Fenced("old".into())]);
+    let one_fenced = leaderless_fixture([Active, Active, Fenced("old".into())]);
     assert_eq!(condition_of(&one_fenced.status(), "Stalled"), ("False", "NotStalled"));
 }

@@ -33,9 +33,9 @@ fn check(field: &'static str, metadata: Option<&CustomMetadata>) -> (CustomMetad
         entries.retain(|key, value| {
             let hint = if key.starts_with("synod.dev/") || (is_label && key == LABEL_MANAGED_BY) {
                 "this key is reserved"
-            } else if !is_key(key) {
+            } else if !is_valid_key(key) {
                 "a key is an optional DNS name with a slash, and 1 to 63 letters, digits, '-', '_' or '.'"
-            } else if is_label && !value.is_empty() && !is_name(value) {
+            } else if is_label && !value.is_empty() && !is_valid_name(value) {
                 "a label value has at most 63 letters, digits, '-', '_' or '.', and a letter or digit at both ends"
             } else {
                 return true;
@@ -47,20 +47,22 @@ fn check(field: &'static str, metadata: Option<&CustomMetadata>) -> (CustomMetad
     (valid, error)
 }
 
-fn is_key(key: &str) -> bool {
-    let is_dns_label = |part: &str| is_word(part, "-") && part == part.to_ascii_lowercase();
+fn is_valid_key(key: &str) -> bool {
+    let is_dns_label = |part: &str| is_alphanumeric_with(part, "-") && part == part.to_ascii_lowercase();
     match key.split_once('/') {
-        Some((prefix, name)) => prefix.len() <= 253 && prefix.split('.').all(is_dns_label) && is_name(name),
-        None => is_name(key),
+        Some((prefix, name)) => {
+            prefix.len() <= 253 && prefix.split('.').all(is_dns_label) && is_valid_name(name)
+        }
+        None => is_valid_name(key),
     }
 }
 
-fn is_name(text: &str) -> bool {
-    text.len() <= 63 && is_word(text, "-_.")
+fn is_valid_name(text: &str) -> bool {
+    text.len() <= 63 && is_alphanumeric_with(text, "-_.")
 }
 
 /// Whether a text consists of letters and digits, with `inner` characters only between them.
-fn is_word(text: &str, inner: &str) -> bool {
+fn is_alphanumeric_with(text: &str, inner: &str) -> bool {
     let is_alphanumeric = |c: char| c.is_ascii_alphanumeric();
     text.starts_with(is_alphanumeric)
         && text.ends_with(is_alphanumeric)

@@ -104,7 +104,7 @@ impl Desired {
 
     /// Switches to the object names of earlier versions. The template must not use the Secrets under these names either.
     pub(crate) fn use_legacy_names(&mut self) {
-        self.name = self.name.legacy();
+        self.name = self.name.with_legacy_names();
         if !self.is_invalid(Part::Template) {
             let error = check_template(&self.spec, &self.name).err();
             self.errors.extend(error.map(|why| SpecError { part: Part::Template, why }));
@@ -114,7 +114,7 @@ impl Desired {
     /// Whether the pods contain containers of the user's.
     pub fn has_application(&self) -> bool {
         let spec = self.spec.template.as_ref().and_then(|t| t.get("spec")).and_then(Value::as_object);
-        spec.is_some_and(|spec| objects(spec, "containers").next().is_some())
+        spec.is_some_and(|spec| objects_in_array(spec, "containers").next().is_some())
     }
 }
 
@@ -177,15 +177,15 @@ pub fn validate(cluster: &PaxosCluster, image: &str, domain: &str) -> Result<Des
         meta.uid.as_deref().ok_or(Invalid::NoMetadata("uid"))?,
         domain,
     );
-    let replicas = bounded("replicas", spec.replicas.into(), 0, 15)?;
-    let max_voters = bounded("maxVoters", spec.max_voters.into(), 1, 15)?;
+    let replicas = check_range("replicas", spec.replicas.into(), 0, 15)?;
+    let max_voters = check_range("maxVoters", spec.max_voters.into(), 1, 15)?;
     let mut errors = Vec::new();
     let mut spec_error = |part, why| errors.push(SpecError { part, why });
     let storage_bytes = storage_bytes(&spec).unwrap_or_else(|why| {
         spec_error(Part::Storage, why);
         0
     });
-    let sidecar = sidecar(&spec).unwrap_or_else(|why| {
+    let sidecar = sidecar_variables(&spec).unwrap_or_else(|why| {
         spec_error(Part::Template, why);
         Vec::new()
     });
@@ -248,7 +248,7 @@ fn storage_bytes(spec: &PaxosClusterSpec) -> Result<u64, Invalid> {
     })
 }
 
-fn sidecar(spec: &PaxosClusterSpec) -> Result<Vec<(&'static str, String)>, Invalid> {
+fn sidecar_variables(spec: &PaxosClusterSpec) -> Result<Vec<(&'static str, String)>, Invalid> {
     let Some(Sidecar { log_level, disk_reserve, scrub }) = &spec.sidecar else { return Ok(Vec::new()) };
     let Scrub { every, rate } = scrub.clone().unwrap_or_default();
     let number = |field, text: &String, unit: u64, value: Option<u64>, hint| {
@@ -272,7 +272,8 @@ fn sidecar(spec: &PaxosClusterSpec) -> Result<Vec<(&'static str, String)>, Inval
     }
     if let Some(text) = &every {
         let hint = "it must be a duration in s, m or h, such as 6h";
-        variables.push(("SYNOD_SCRUB_EVERY", number("sidecar.scrub.every", text, 1_000, age(text), hint)?));
+        variables
+            .push(("SYNOD_SCRUB_EVERY", number("sidecar.scrub.every", text, 1_000, parse_age(text), hint)?));
     }
     if let Some(text) = &rate {
         let value = number("sidecar.scrub.rate", text, 1 << 20, parse_quantity(text), bytes)?;
@@ -295,29 +296,29 @@ fn auto_grow(spec: &PaxosClusterSpec) -> Result<Option<AutoGrowRule>, Invalid> {
 }
 
 fn settings(spec: &PaxosClusterSpec) -> Result<Settings, Invalid> {
-    let heartbeat_ms = millis("election.heartbeat", &spec.election.heartbeat)?;
-    let election_timeout_ms = millis("election.timeout", &spec.election.timeout)?;
+    let heartbeat_ms = parse_millis("election.heartbeat", &spec.election.heartbeat)?;
+    let election_timeout_ms = parse_millis("election.timeout", &spec.election.timeout)?;
     let [heartbeat, timeout] = [heartbeat_ms, election_timeout_ms].map(|ms| Duration::from_millis(ms.into()));
     ElectionSettings { heartbeat, timeout }.validate().map_err(|_| Invalid::Election)?;
     Ok(Settings {
         heartbeat_ms,
         election_timeout_ms,
         leases: spec.reads.leases,
-        clock_drift_percent: percent("reads.maxClockDrift", &spec.reads.max_clock_drift, 20)?,
+        clock_drift_percent: parse_percent("reads.maxClockDrift", &spec.reads.max_clock_drift, 20)?,
         retention: retention(spec)?,
     })
 }
 
 fn replace_after(spec: &PaxosClusterSpec) -> Result<u64, Invalid> {
     let text = &spec.storage.replace_lost.after;
-    age(text).ok_or_else(|| Invalid::Malformed {
+    parse_age(text).ok_or_else(|| Invalid::Malformed {
         field: "storage.replaceLost.after",
         value: text.clone(),
         hint: "it must be a duration in s, m or h, such as 5m",
     })
 }
 
-fn bounded(field: &'static str, value: i64, low: u32, high: u32) -> Result<u32, Invalid> {
+fn check_range(field: &'static str, value: i64, low: u32, high: u32) -> Result<u32, Invalid> {
     let range = i64::from(low)..=i64::from(high);
     match u32::try_from(value) {
         Ok(v) if range.contains(&value) => Ok(v),
@@ -325,7 +326,7 @@ fn bounded(field: &'static str, value: i64, low: u32, high: u32) -> Result<u32, 
     }
 }
 
-fn percent(field: &'static str, text: &str, high: u32) -> Result<u32, Invalid> {
+fn parse_percent(field: &'static str, text: &str, high: u32) -> Result<u32, Invalid> {
     let number = text.strip_suffix('%').and_then(|n| n.parse::<u32>().ok());
     number.filter(|n| *n <= high).ok_or(Invalid::Malformed {
         field,
@@ -348,17 +349,17 @@ fn retention(spec: &PaxosClusterSpec) -> Result<Retention, Invalid> {
     let age_ms = wanted.max_age.as_deref().map(|text| {
         let hint = "it must be a duration above zero in ms, s, m or h, such as 168h, and at most 876000h";
         let fits = |ms: &u64| *ms > 0 && Duration::from_millis(*ms) <= MAX_DURATION;
-        age(text).filter(fits).ok_or_else(|| malformed("retention.maxAge", text, hint))
+        parse_age(text).filter(fits).ok_or_else(|| malformed("retention.maxAge", text, hint))
     });
     Ok(Retention { entries: entries.transpose()?, bytes: bytes.transpose()?, age_ms: age_ms.transpose()? })
 }
 
 /// Parses a duration and returns milliseconds.
-fn age(text: &str) -> Option<u64> {
+fn parse_age(text: &str) -> Option<u64> {
     u64::try_from(parse_duration(text)?.as_millis()).ok()
 }
 
-fn millis(field: &'static str, text: &str) -> Result<u32, Invalid> {
+fn parse_millis(field: &'static str, text: &str) -> Result<u32, Invalid> {
     let parsed = match text.strip_suffix("ms") {
         Some(n) => n.parse::<u32>().ok(),
         None => text.strip_suffix('s').and_then(|n| n.parse::<u32>().ok()).and_then(|n| n.checked_mul(1000)),
@@ -370,14 +371,14 @@ fn millis(field: &'static str, text: &str) -> Result<u32, Invalid> {
     })
 }
 
-pub(crate) fn objects<'a>(
+pub(crate) fn objects_in_array<'a>(
     parent: &'a serde_json::Map<String, Value>,
     key: &str,
 ) -> impl Iterator<Item = &'a serde_json::Map<String, Value>> {
     parent.get(key).and_then(Value::as_array).into_iter().flatten().filter_map(Value::as_object)
 }
 
-pub(crate) fn text<'a>(parent: &'a serde_json::Map<String, Value>, key: &str) -> &'a str {
+pub(crate) fn string_field<'a>(parent: &'a serde_json::Map<String, Value>, key: &str) -> &'a str {
     parent.get(key).and_then(Value::as_str).unwrap_or_default()
 }
 

@@ -11,14 +11,14 @@ pub fn parse_quantity(text: &str) -> Option<u64> {
         return None;
     }
     let digits: u128 = format!("{whole}{fraction}").parse().ok()?;
-    let (numerator, denominator) = scale(suffix)?;
+    let (numerator, denominator) = suffix_factor(suffix)?;
     let denominator = denominator * 10u128.pow(u32::try_from(fraction.len()).ok()?);
     let scaled = digits.checked_mul(numerator)?;
     u64::try_from(scaled.div_ceil(denominator)).ok()
 }
 
 /// The factor of a suffix, as a fraction.
-fn scale(suffix: &str) -> Option<(u128, u128)> {
+fn suffix_factor(suffix: &str) -> Option<(u128, u128)> {
     const K: u128 = 1024;
     Some(match suffix {
         "" => (1, 1),

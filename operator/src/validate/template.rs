@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 
 use serde_json::{Map, Value};
 
-use super::{objects, text};
+use super::{objects_in_array, string_field};
 use crate::model::names::{CONTAINER, ClusterName, PVC};
 
 /// Rejects reserved names and fields. `secrets` are the Secrets that contain the members' keys.
@@ -36,14 +36,16 @@ pub(super) fn check(
     if spec.get("hostNetwork").and_then(Value::as_bool) == Some(true) {
         return Err("hostNetwork is not allowed: members find each other by pod addresses; remove it".into());
     }
-    for volume in objects(spec, "volumes") {
+    for volume in objects_in_array(spec, "volumes") {
         check_volume(volume, name, secrets)?;
     }
-    if objects(spec, "containers").next().is_none() && objects(spec, "initContainers").next().is_some() {
+    if objects_in_array(spec, "containers").next().is_none()
+        && objects_in_array(spec, "initContainers").next().is_some()
+    {
         return Err("spec.initContainers need spec.containers: name at least one container".into());
     }
     let mut seen = BTreeSet::new();
-    for container in objects(spec, "containers").chain(objects(spec, "initContainers")) {
+    for container in objects_in_array(spec, "containers").chain(objects_in_array(spec, "initContainers")) {
         check_container(container, secrets, &mut seen)?;
         check_mounts(container, spec)?;
     }
@@ -53,10 +55,11 @@ pub(super) fn check(
 /// Rejects mounts of volumes that are not there. Kubernetes before 1.34 notices them only when it creates a pod, and by then
 /// the old pod is gone.
 fn check_mounts(container: &Map<String, Value>, spec: &Map<String, Value>) -> Result<(), String> {
-    let mounts = ["volumeMounts", "volumeDevices"].into_iter().flat_map(|list| objects(container, list));
-    for volume in mounts.map(|mount| text(mount, "name")) {
-        if !objects(spec, "volumes").any(|known| text(known, "name") == volume) {
-            let name = text(container, "name");
+    let mounts =
+        ["volumeMounts", "volumeDevices"].into_iter().flat_map(|list| objects_in_array(container, list));
+    for volume in mounts.map(|mount| string_field(mount, "name")) {
+        if !objects_in_array(spec, "volumes").any(|known| string_field(known, "name") == volume) {
+            let name = string_field(container, "name");
             return Err(format!("container '{name}': there is no volume '{volume}': add it to spec.volumes"));
         }
     }
@@ -65,22 +68,23 @@ fn check_mounts(container: &Map<String, Value>, spec: &Map<String, Value>) -> Re
 
 /// Rejects volumes with reserved names, and the members' keys and disks under any name.
 fn check_volume(volume: &Map<String, Value>, name: &ClusterName, secrets: &[String]) -> Result<(), String> {
-    let volume_name = text(volume, "name");
+    let volume_name = string_field(volume, "name");
     if is_reserved(volume_name) {
         return Err(format!(
             "the volume name '{volume_name}' is reserved (data, synod-*): rename the volume"
         ));
     }
     let part = |key: &str| volume.get(key).and_then(Value::as_object);
-    let whole = part("secret").map(|s| text(s, "secretName"));
-    let projected = part("projected").into_iter().flat_map(|p| objects(p, "sources"));
-    let parts = projected.filter_map(|s| s.get("secret").and_then(Value::as_object)).map(|s| text(s, "name"));
+    let whole = part("secret").map(|s| string_field(s, "secretName"));
+    let projected = part("projected").into_iter().flat_map(|p| objects_in_array(p, "sources"));
+    let parts =
+        projected.filter_map(|s| s.get("secret").and_then(Value::as_object)).map(|s| string_field(s, "name"));
     if let Some(secret) = whole.into_iter().chain(parts).find(|s| secrets.iter().any(|own| own == s)) {
         return Err(format!(
             "the volume '{volume_name}' mounts the Secret {secret}, which holds the members' keys: remove it"
         ));
     }
-    let pvc = part("persistentVolumeClaim").map(|c| text(c, "claimName")).unwrap_or_default();
+    let pvc = part("persistentVolumeClaim").map(|c| string_field(c, "claimName")).unwrap_or_default();
     if name.ordinal_of_pvc(pvc).is_some() {
         return Err(format!("the volume '{volume_name}' mounts {pvc}, a member's own disk: remove it"));
     }
@@ -96,7 +100,7 @@ fn check_container(
     secrets: &[String],
     seen: &mut BTreeSet<String>,
 ) -> Result<(), String> {
-    let name = text(container, "name");
+    let name = string_field(container, "name");
     if name == CONTAINER {
         return Err(format!("the container name '{name}' is reserved for the sidecar: rename the container"));
     }
@@ -104,19 +108,22 @@ fn check_container(
         return Err(format!("two containers are called '{name}': rename one"));
     }
     let holds_keys = |reference: Option<&Value>| {
-        let secret = reference.and_then(Value::as_object).map(|r| text(r, "name")).unwrap_or_default();
+        let secret =
+            reference.and_then(Value::as_object).map(|r| string_field(r, "name")).unwrap_or_default();
         secrets.iter().any(|own| own == secret)
     };
     // Kubernetes accepts duplicate ports when it creates a StatefulSet, but rejects every later update.
     let mut ports = BTreeSet::new();
-    for port in objects(container, "ports") {
+    for port in objects_in_array(container, "ports") {
         let number = port.get("containerPort").and_then(Value::as_i64).unwrap_or_default();
-        if !ports.insert((number, Some(text(port, "protocol")).filter(|p| !p.is_empty()).unwrap_or("TCP"))) {
+        if !ports
+            .insert((number, Some(string_field(port, "protocol")).filter(|p| !p.is_empty()).unwrap_or("TCP")))
+        {
             return Err(format!("container '{name}': the port {number} is listed twice: remove one"));
         }
     }
-    for variable in objects(container, "env") {
-        let key = text(variable, "name");
+    for variable in objects_in_array(container, "env") {
+        let key = string_field(variable, "name");
         if key.starts_with("SYNOD_") {
             return Err(format!("container '{name}': the variable '{key}' is reserved (SYNOD_*): remove it"));
         }
@@ -126,19 +133,21 @@ fn check_container(
             ));
         }
     }
-    if objects(container, "envFrom").any(|source| holds_keys(source.get("secretRef"))) {
+    if objects_in_array(container, "envFrom").any(|source| holds_keys(source.get("secretRef"))) {
         return Err(format!("container '{name}': envFrom reads the members' keys: remove it"));
     }
     for list in ["volumeMounts", "volumeDevices"] {
-        if let Some(volume) = objects(container, list).map(|m| text(m, "name")).find(|v| is_reserved(v)) {
+        if let Some(volume) =
+            objects_in_array(container, list).map(|m| string_field(m, "name")).find(|v| is_reserved(v))
+        {
             return Err(format!(
                 "container '{name}': the volume '{volume}' is the sidecar's (data, synod-*): remove the mount; \
                  the socket is mounted automatically"
             ));
         }
     }
-    for mount in objects(container, "volumeMounts") {
-        let path = text(mount, "mountPath").trim_end_matches('/');
+    for mount in objects_in_array(container, "volumeMounts") {
+        let path = string_field(mount, "mountPath").trim_end_matches('/');
         if path == "/run/synod" || path.starts_with("/run/synod/") || path == "/var/run/synod" {
             return Err(format!(
                 "container '{name}': the path '{path}' is reserved for the socket: mount elsewhere"

@@ -15,7 +15,7 @@ use crate::plan::tests::fixture::{Fixture, desired};
 type Change = fn(&mut PaxosClusterSpec);
 
 /// Fields whose effect appears only with time or after other steps, and the tests that cover them.
-const ELSEWHERE: [(&str, &str); 6] = [
+const FIELDS_TESTED_ELSEWHERE: [(&str, &str); 6] = [
     ("storage.autoGrow.at", "auto_grow_expands_volumes_before_they_are_full"),
     ("storage.autoGrow.max", "auto_grow_expands_volumes_before_they_are_full"),
     ("storage.whenScaled", "retained_disks_rejoin_with_new_ids"),
@@ -35,7 +35,7 @@ fn metadata(field: &str) -> Option<CustomMetadata> {
     serde_json::from_value(json!({ field: { "team": "a" } })).expect("labels or annotations")
 }
 
-fn fields() -> Vec<(&'static str, Change)> {
+fn field_changes() -> Vec<(&'static str, Change)> {
     vec![
         ("replicas", |s| s.replicas = 5),
         ("maxVoters", |s| s.max_voters = 9),
@@ -90,7 +90,7 @@ fn fields() -> Vec<(&'static str, Change)> {
 }
 
 /// The output of the pure stages for a spec, given a stable cluster of three.
-fn effect(change: impl FnOnce(&mut PaxosClusterSpec)) -> String {
+fn pipeline_output(change: impl FnOnce(&mut PaxosClusterSpec)) -> String {
     let mut f = Fixture::formed(3);
     f.desired = desired(3, change);
     let set = stateful_set(&f.desired, 3, None).value;
@@ -100,11 +100,11 @@ fn effect(change: impl FnOnce(&mut PaxosClusterSpec)) -> String {
 
 #[test]
 fn each_field_has_an_effect() {
-    let nothing = effect(|_| {});
-    assert_eq!(nothing, effect(|_| {}), "equal specs have equal effects");
+    let nothing = pipeline_output(|_| {});
+    assert_eq!(nothing, pipeline_output(|_| {}), "equal specs have equal effects");
     let mut seen = BTreeSet::new();
-    for (field, change) in fields() {
-        let effect = effect(change);
+    for (field, change) in field_changes() {
+        let effect = pipeline_output(change);
         assert_ne!(effect, nothing, "spec.{field} changes nothing");
         assert!(seen.insert(effect), "spec.{field} does what another field does");
     }
@@ -116,9 +116,10 @@ fn every_field_of_the_schema_has_a_test() {
     let crd = serde_json::to_value(PaxosCluster::crd()).unwrap();
     let spec = &crd["spec"]["versions"][0]["schema"]["openAPIV3Schema"]["properties"]["spec"];
     let mut leaves = BTreeSet::new();
-    collect(spec, "", &mut leaves);
-    let tested = fields().into_iter().map(|(f, _)| f.to_owned());
-    let tested: BTreeSet<String> = tested.chain(ELSEWHERE.iter().map(|(f, _)| (*f).to_owned())).collect();
+    collect_leaf_paths(spec, "", &mut leaves);
+    let tested = field_changes().into_iter().map(|(f, _)| f.to_owned());
+    let tested: BTreeSet<String> =
+        tested.chain(FIELDS_TESTED_ELSEWHERE.iter().map(|(f, _)| (*f).to_owned())).collect();
     assert_eq!(leaves, tested);
     let tests = [
         include_str!("../../../../tests/opsim/tests/scenarios/membership.rs"),
@@ -126,7 +127,7 @@ fn every_field_of_the_schema_has_a_test() {
         include_str!("../../plan/tests/volumes.rs"),
         include_str!("../../status/tests.rs"),
     ];
-    for (field, test) in ELSEWHERE {
+    for (field, test) in FIELDS_TESTED_ELSEWHERE {
         assert!(
             tests.iter().any(|t| t.contains(&format!("fn {test}("))),
             "{field}: no test is called {test}"
@@ -136,13 +137,13 @@ fn every_field_of_the_schema_has_a_test() {
 
 /// Collects the paths of the schema's leaves. Free-form parts (templates, ports, resources)
 /// count as one leaf.
-fn collect(schema: &Value, path: &str, leaves: &mut BTreeSet<String>) {
+fn collect_leaf_paths(schema: &Value, path: &str, leaves: &mut BTreeSet<String>) {
     let open = ["template", "resources"].contains(&path);
     match schema["properties"].as_object().filter(|p| !p.is_empty() && !open) {
         Some(properties) => {
             for (name, part) in properties {
                 let dot = if path.is_empty() { "" } else { "." };
-                collect(part, &format!("{path}{dot}{name}"), leaves);
+                collect_leaf_paths(part, &format!("{path}{dot}{name}"), leaves);
             }
         }
         None => {

@@ -48,7 +48,7 @@ pub(crate) async fn load(
     };
     // Cached reads exist only for clusters that this operator runs.
     if cached.is_none()
-        && let Some(other) = installation::other(ctx, &status_of(&cluster)).await?
+        && let Some(other) = installation::other_operator(ctx, &status_of(&cluster)).await?
     {
         // Its rollout slot, if it has one, counts against the other operator's limit.
         ctx.rollout_slots.release(&cluster.uid().unwrap_or_default());
@@ -117,8 +117,8 @@ async fn reject(
     let generation = cluster.metadata.generation.unwrap_or(0);
     let (old, now) = (status_of(cluster), ctx.now());
     let mut new = match rejection.reason {
-        Reason::RestoredCopy => status::restored(&old, generation, now, &rejection.message),
-        reason => status::invalid(&old, generation, now, reason, &rejection.message),
+        Reason::RestoredCopy => status::restored_status(&old, generation, now, &rejection.message),
+        reason => status::invalid_spec_status(&old, generation, now, reason, &rejection.message),
     };
     new.operator = Some(ctx.settings.lease.clone());
     publish_condition_events(ctx, cluster, &new).await;

@@ -26,7 +26,7 @@ use crate::status;
 use crate::validate::Desired;
 
 use input::Input;
-use publish::{is_due, publish_condition_events, publish_step, write_status};
+use publish::{is_status_write_due, publish_condition_events, publish_step, write_status};
 pub use requeue::requeue_after;
 pub(super) use watches::run;
 
@@ -41,7 +41,7 @@ pub async fn reconcile(ctx: &Context, ns: &str, name: &str) -> Result<Option<Dur
         return Ok(Some(delay));
     }
     let started = Instant::now();
-    ctx.metrics.reconcile();
+    ctx.metrics.count_reconcile();
     let result = run_pipeline(ctx, ns, name).await;
     ctx.metrics.observe_duration(started.elapsed().as_secs_f64());
     result
@@ -83,7 +83,7 @@ async fn run_pipeline(ctx: &Context, ns: &str, name: &str) -> Result<Option<Dura
     // Status. Never write it from cached reads: it would keep reporting health while a watch lags.
     let mut status = status::compose(&desired, &observation.observed, &plan, &outcome, &rejections);
     status.operator = Some(ctx.settings.lease.clone());
-    if is_cached && is_due(ctx, &cluster, &status) && !mutant!(StatusFromCachedReads) {
+    if is_cached && is_status_write_due(ctx, &cluster, &status) && !mutant!(StatusFromCachedReads) {
         return reread();
     }
     let is_ready = status.conditions.iter().any(|c| c.type_ == "Ready" && c.status == "True");
@@ -108,7 +108,7 @@ async fn run_pipeline(ctx: &Context, ns: &str, name: &str) -> Result<Option<Dura
     if is_rollout_over(&desired, &observation.observed, &plan, is_idle) {
         ctx.rollout_slots.release(&desired.name.uid);
     }
-    let delay = requeue::after_success(ctx, &desired, &observation.observed, &plan, &outcome, is_ready);
+    let delay = requeue::delay_after_success(ctx, &desired, &observation.observed, &plan, &outcome, is_ready);
     Ok(Some(poll::start(ctx, desired, &observation, change_count, delay)))
 }
 
@@ -125,7 +125,7 @@ fn is_rollout_over(desired: &Desired, observed: &Observed, plan: &Plan, nothing_
 
 fn log_plan(ctx: &Context, desired: &Desired, plan: &Plan) {
     if let Some(blocker) = &plan.blocker {
-        ctx.metrics.blocker(blocker.kind);
+        ctx.metrics.count_blocker(blocker.kind);
         debug!(blocker = blocker.kind.as_str(), size = plan.size, "waits: {}", blocker.message);
     } else if let Some(step) = &plan.step {
         debug!(step = step.as_str(), size = plan.size, "next: {}", plan::describe(desired, step));

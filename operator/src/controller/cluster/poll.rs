@@ -18,7 +18,7 @@ use crate::validate::Desired;
 /// Time between two polls. The leader needs an election timeout, by default as long, to notice a partition.
 const INTERVAL: Duration = Duration::from_secs(1);
 
-fn healthy(leader: &Report) -> BTreeSet<MemberId> {
+fn healthy_members(leader: &Report) -> BTreeSet<MemberId> {
     let peers = leader.peers.iter().filter(|peer| peer.connected && peer.caught_up);
     peers.map(|peer| peer.member).chain([leader.member]).collect()
 }
@@ -57,7 +57,7 @@ pub(crate) async fn run(ctx: &Context, namespace: &str, name: &str) -> Result<Op
         return Ok(None);
     }
     let now_healthy = match ctx.members.send(&poll.leader, MemberRequest::Status).await {
-        Ok(MemberResponse::Report(report)) if report.leads => healthy(&report),
+        Ok(MemberResponse::Report(report)) if report.leads => healthy_members(&report),
         // Only a reconcile finds the new leader.
         Ok(_) => BTreeSet::new(),
         Err(_) => poll.healthy.iter().copied().filter(|member| *member != poll.leader_id).collect(),
@@ -114,7 +114,7 @@ impl LeaderPoll {
         let stamps = build::supporting_names(&desired.name).map(stamp).into();
         let next_reconcile = ctx.now().checked_add(delay).ok()?;
         Some(LeaderPoll {
-            healthy: healthy(report),
+            healthy: healthy_members(report),
             leader,
             leader_id: report.member,
             counted,

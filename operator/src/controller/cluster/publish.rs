@@ -26,7 +26,7 @@ pub(crate) async fn report_other_operator(
         ctx.settings.lease
     );
     let old = status_of(cluster);
-    let new = status::contested(&old, cluster.metadata.generation.unwrap_or(0), ctx.now(), &message);
+    let new = status::contested_status(&old, cluster.metadata.generation.unwrap_or(0), ctx.now(), &message);
     if new != old {
         publish_condition_events(ctx, cluster, &new).await;
         write_status(ctx, api, cluster, new).await?;
@@ -45,10 +45,10 @@ pub(crate) async fn report_unparsable(ctx: &Context, ns: &str, name: &str, why: 
         format!("the PaxosCluster cannot be read ({why}): edit it; it is not reconciled until then");
     let generation = object.metadata.generation.unwrap_or(0);
     let old: PaxosClusterStatus = serde_json::from_value(object.data["status"].clone()).unwrap_or_default();
-    if installation::other(ctx, &old).await?.is_some() {
+    if installation::other_operator(ctx, &old).await?.is_some() {
         return Ok(());
     }
-    let new = status::invalid(&old, generation, ctx.now(), Reason::InvalidSpec, &message);
+    let new = status::invalid_spec_status(&old, generation, ctx.now(), Reason::InvalidSpec, &message);
     if old == new {
         return Ok(());
     }
@@ -72,7 +72,7 @@ pub(crate) async fn report_read_error(
         matches!(&error, Error::Api { source: kube::Error::Api(status), .. } if status.code == 403);
     let Some(rejection) = error.rejection().filter(|_| is_forbidden) else { return error };
     let generation = cluster.metadata.generation.unwrap_or(0);
-    let new = status::unreadable(&status_of(cluster), generation, ctx.now(), &rejection);
+    let new = status::unreadable_status(&status_of(cluster), generation, ctx.now(), &rejection);
     publish_condition_events(ctx, cluster, &new).await;
     match write_status(ctx, api, cluster, new).await {
         Ok(_) => error,
@@ -89,7 +89,7 @@ pub(crate) async fn write_status(
     new: PaxosClusterStatus,
 ) -> Result<Option<PaxosCluster>, Error> {
     ctx.metrics.cluster(cluster, &new);
-    if !is_due(ctx, cluster, &new) {
+    if !is_status_write_due(ctx, cluster, &new) {
         return Ok(None);
     }
     let mut object = cluster.clone();
@@ -109,8 +109,8 @@ pub(crate) async fn write_status(
 }
 
 /// Whether a status is to be written now.
-pub(crate) fn is_due(ctx: &Context, cluster: &PaxosCluster, new: &PaxosClusterStatus) -> bool {
-    let written = ctx.status_written(&cluster.uid().unwrap_or_default());
+pub(crate) fn is_status_write_due(ctx: &Context, cluster: &PaxosCluster, new: &PaxosClusterStatus) -> bool {
+    let written = ctx.last_status_write(&cluster.uid().unwrap_or_default());
     status::needs_write(&status_of(cluster), new, written, ctx.now())
 }
 
@@ -165,7 +165,7 @@ fn truncate(text: &str, max: usize) -> String {
 
 /// Counts a step that was taken, and reports it in an Event.
 pub(crate) async fn publish_step(ctx: &Context, cluster: &PaxosCluster, desired: &Desired, step: &Step) {
-    ctx.metrics.step(step.as_str());
+    ctx.metrics.count_step(step.as_str());
     let message = plan::describe(desired, step);
     info!(step = step.as_str(), "{message}");
     if !matches!(step, Step::SyncMetadata { .. }) {

@@ -13,15 +13,15 @@ use crate::validate::Desired;
 
 /// Time between two reconciles of a cluster whose members run, so that one that is partitioned or full is reported soon.
 const POLL_INTERVAL: Duration = Duration::from_secs(10);
-/// The same for a cluster whose members do not run.
+/// Time between two reconciles of a cluster whose members do not run.
 const IDLE_INTERVAL: Duration = Duration::from_secs(30);
-/// The same for a cluster about which only the watches can report anything new.
+/// Time between two reconciles of a cluster about which only the watches can report anything new.
 const WATCHED_INTERVAL: Duration = Duration::from_secs(900);
 /// Longest delay after consecutive failures.
 pub(crate) const MAX_BACKOFF: Duration = Duration::from_secs(60);
 
 /// Time until the next reconcile after one that succeeded.
-pub(crate) fn after_success(
+pub(crate) fn delay_after_success(
     ctx: &Context,
     desired: &Desired,
     observed: &Observed,
@@ -29,7 +29,7 @@ pub(crate) fn after_success(
     outcome: &Outcome,
     is_ready: bool,
 ) -> Duration {
-    ctx.succeeded(&desired.name.uid);
+    ctx.reset_failures(&desired.name.uid);
     match plan.blocker.as_ref().filter(|blocker| is_covered_by_watches(blocker.kind, observed)) {
         Some(blocker) => fallback_interval(ctx, desired, blocker.kind, observed),
         None => delay(ctx, desired, plan, outcome, is_ready),
@@ -41,21 +41,25 @@ pub(crate) fn after_success(
 fn delay(ctx: &Context, desired: &Desired, plan: &Plan, outcome: &Outcome, is_ready: bool) -> Duration {
     let uid = &desired.name.uid;
     match (outcome, &plan.blocker, &plan.step) {
-        (Outcome::Blocked(_), _, _) => {
-            backoff(Duration::from_secs(2), ctx.waits(uid, "eviction").saturating_sub(1) / 4, MAX_BACKOFF)
-        }
+        (Outcome::Blocked(_), _, _) => backoff(
+            Duration::from_secs(2),
+            ctx.record_blocked_reconcile(uid, "eviction").saturating_sub(1) / 4,
+            MAX_BACKOFF,
+        ),
         (Outcome::SetWritten | Outcome::Adopted | Outcome::Deferred, _, _) => Duration::from_millis(100),
         // A step that has no effect must not be repeated twenty times a second.
         (Outcome::Done, _, Some(step)) => {
-            let repeats = ctx.repeats(uid, &plan::describe(desired, step)).saturating_sub(1);
+            let repeats = ctx.record_repeated_step(uid, &plan::describe(desired, step)).saturating_sub(1);
             backoff(Duration::from_millis(50), repeats, IDLE_INTERVAL)
         }
         (_, Some(blocker), _) => {
             let (base, max) = backoff_range(blocker.kind);
-            backoff(base, ctx.waits(uid, blocker.kind.as_str()) / 8, max)
+            backoff(base, ctx.record_blocked_reconcile(uid, blocker.kind.as_str()) / 8, max)
         }
         // Nothing is due; a member is still starting by itself.
-        _ if !is_ready => backoff(Duration::from_secs(1), ctx.waits(uid, "ready") / 8, POLL_INTERVAL),
+        _ if !is_ready => {
+            backoff(Duration::from_secs(1), ctx.record_blocked_reconcile(uid, "ready") / 8, POLL_INTERVAL)
+        }
         _ => POLL_INTERVAL,
     }
 }
@@ -85,7 +89,7 @@ fn fallback_interval(
     blocker: BlockerKind,
     observed: &Observed,
 ) -> Duration {
-    let waits = ctx.waits(&desired.name.uid, blocker.as_str()).saturating_sub(1);
+    let waits = ctx.record_blocked_reconcile(&desired.name.uid, blocker.as_str()).saturating_sub(1);
     let delay = backoff(Duration::from_secs(1), waits, WATCHED_INTERVAL);
     let started_at = observed.status.operation.as_ref().map(|o| o.started_at.0);
     let left = started_at.map(|at| desired.deadline_seconds - observed.now.duration_since(at).as_secs() + 1);
@@ -123,21 +127,21 @@ fn backoff_range(blocker: BlockerKind) -> (Duration, Duration) {
 }
 
 /// Adds ±25% of jitter, so that many clusters are not reconciled in lockstep.
-pub(crate) fn jittered(base: Duration) -> Duration {
+pub(crate) fn add_jitter(base: Duration) -> Duration {
     let random = uuid::Uuid::new_v4().as_bytes()[0];
     base.mul_f64(0.75 + f64::from(random) / 255.0 / 2.0)
 }
 
 /// Time until the next try after a failure: none if something changed in the
 /// meantime, else increasingly long.
-fn after_failure(ctx: &Context, ns: &str, name: &str, uid: &str, error: &Error) -> Duration {
-    ctx.metrics.error(error.kind());
+fn delay_after_failure(ctx: &Context, ns: &str, name: &str, uid: &str, error: &Error) -> Duration {
+    ctx.metrics.count_error(error.kind());
     let object = format!("paxoscluster/{ns}/{name}");
     if error.is_stale_plan() {
         debug!(object, %error, "the plan is stale; replanning");
         return Duration::from_millis(300);
     }
-    let failures = ctx.failed(uid);
+    let failures = ctx.record_failure(uid);
     warn!(object, %error, failures, "the reconcile failed; retrying");
     backoff(Duration::from_millis(500), failures.saturating_sub(1), MAX_BACKOFF)
 }
@@ -168,7 +172,7 @@ pub fn requeue_after(
         }
         Err(error) => {
             ctx.invalidate_reads(ns, name);
-            after_failure(ctx, ns, name, uid, error)
+            delay_after_failure(ctx, ns, name, uid, error)
         }
     }
 }

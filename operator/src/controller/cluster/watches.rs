@@ -19,11 +19,11 @@ use tokio::sync::watch;
 use tracing::{Instrument, debug, info_span};
 
 use super::reconcile;
-use super::requeue::{jittered, requeue_after};
+use super::requeue::{add_jitter, requeue_after};
 use crate::build::Kind;
 use crate::context::Context;
 use crate::context::watch_cache::spec_hash;
-use crate::controller::runtime::{catch_panic, scoped, stopped};
+use crate::controller::runtime::{catch_panic, scoped_api, wait_for_stop};
 use crate::crd::PaxosCluster;
 use crate::error::Error;
 use crate::model::names::LABEL_CLUSTER;
@@ -38,7 +38,7 @@ const RECONCILE_TIMEOUT: Duration = Duration::from_secs(60);
 /// The controller of one namespace, or of all.
 pub(crate) async fn run(ctx: Arc<Context>, namespace: Option<String>, stop: watch::Receiver<bool>) {
     // Watch metadata only: one resource that cannot be parsed must not keep the others from being reconciled.
-    let clusters: Api<PartialObjectMeta<PaxosCluster>> = scoped(&ctx, namespace.as_deref());
+    let clusters: Api<PartialObjectMeta<PaxosCluster>> = scoped_api(&ctx, namespace.as_deref());
     let (reader, writer) = reflector::store();
     // Changes of the status must not trigger a reconcile, only what users may
     // change. docs: operator-rules.md, "status".
@@ -60,17 +60,17 @@ pub(crate) async fn run(ctx: Arc<Context>, namespace: Option<String>, stop: watc
     // Everything that the operator owns except Secrets, which it may read by name only.
     Controller::for_stream(wanted, reader)
         .with_config(controller::Config::default().concurrency(MAX_CONCURRENT_RECONCILES))
-        .watches_stream(watch_labelled::<StatefulSet>(&ctx, ns, Some(Kind::StatefulSet)), of_cluster)
-        .watches_stream(watch_labelled::<Pod>(&ctx, ns, None), of_cluster)
-        .watches_stream(watch_labelled::<PersistentVolumeClaim>(&ctx, ns, None), of_cluster)
-        .watches_stream(watch_labelled::<Service>(&ctx, ns, Some(Kind::Service)), of_cluster)
-        .watches_stream(watch_labelled::<ConfigMap>(&ctx, ns, Some(Kind::ConfigMap)), of_cluster)
-        .watches_stream(watch_labelled::<NetworkPolicy>(&ctx, ns, Some(Kind::NetworkPolicy)), of_cluster)
+        .watches_stream(watch_labelled::<StatefulSet>(&ctx, ns, Some(Kind::StatefulSet)), owning_cluster)
+        .watches_stream(watch_labelled::<Pod>(&ctx, ns, None), owning_cluster)
+        .watches_stream(watch_labelled::<PersistentVolumeClaim>(&ctx, ns, None), owning_cluster)
+        .watches_stream(watch_labelled::<Service>(&ctx, ns, Some(Kind::Service)), owning_cluster)
+        .watches_stream(watch_labelled::<ConfigMap>(&ctx, ns, Some(Kind::ConfigMap)), owning_cluster)
+        .watches_stream(watch_labelled::<NetworkPolicy>(&ctx, ns, Some(Kind::NetworkPolicy)), owning_cluster)
         .watches_stream(
             watch_labelled::<PodDisruptionBudget>(&ctx, ns, Some(Kind::PodDisruptionBudget)),
-            of_cluster,
+            owning_cluster,
         )
-        .graceful_shutdown_on(stopped(stop))
+        .graceful_shutdown_on(wait_for_stop(stop))
         .run(reconcile_and_requeue, on_error, ctx)
         .for_each(|result| {
             match result {
@@ -105,7 +105,7 @@ where
         + Sync
         + 'static,
 {
-    let api: Api<PartialObjectMeta<K>> = scoped(ctx, namespace);
+    let api: Api<PartialObjectMeta<K>> = scoped_api(ctx, namespace);
     let (ctx, scope) = (Arc::clone(ctx), namespace.unwrap_or_default().to_owned());
     let plural = std::any::type_name::<K>();
     watcher(api, watcher::Config::default().labels(LABEL_CLUSTER))
@@ -129,7 +129,7 @@ where
 }
 
 /// The cluster an object belongs to.
-fn of_cluster<K: Resource>(
+fn owning_cluster<K: Resource>(
     object: PartialObjectMeta<K>,
 ) -> Option<ObjectRef<PartialObjectMeta<PaxosCluster>>> {
     let name = object.metadata.labels.as_ref()?.get(LABEL_CLUSTER)?;
@@ -149,7 +149,7 @@ async fn reconcile_and_requeue(
         Err(Error::Timeout)
     });
     let delay = requeue_after(&ctx, &ns, &name, &cluster.uid().unwrap_or_default(), &result);
-    Ok(Action::requeue(jittered(delay)))
+    Ok(Action::requeue(add_jitter(delay)))
 }
 
 /// Never called: a failed reconcile logs its error and requeues itself.

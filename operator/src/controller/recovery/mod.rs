@@ -21,7 +21,7 @@ use tracing::{Instrument, debug, info, info_span, warn};
 
 use crate::context::{Context, status_of};
 use crate::controller::cluster::publish::publish_event;
-use crate::controller::runtime::{catch_panic, scoped, stopped};
+use crate::controller::runtime::{catch_panic, scoped_api, wait_for_stop};
 use crate::crd::{
     PaxosCluster, PaxosRecovery, PaxosRecoveryStatus, Phase, RecoveryOrder, RecoveryReport, SurvivorStatus,
 };
@@ -45,7 +45,7 @@ const RECONCILE_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Runs the controller of one namespace, or of all, until `stop` becomes true.
 pub async fn run(ctx: Arc<Context>, namespace: Option<String>, stop: watch::Receiver<bool>) {
-    let recoveries: Api<PartialObjectMeta<PaxosRecovery>> = scoped(&ctx, namespace.as_deref());
+    let recoveries: Api<PartialObjectMeta<PaxosRecovery>> = scoped_api(&ctx, namespace.as_deref());
     let (reader, writer) = reflector::store();
     let wanted = watcher(recoveries, watcher::Config::default())
         .default_backoff()
@@ -53,7 +53,7 @@ pub async fn run(ctx: Arc<Context>, namespace: Option<String>, stop: watch::Rece
         .applied_objects()
         .predicate_filter(predicates::generation, kube::runtime::PredicateConfig::default());
     Controller::for_stream(wanted, reader)
-        .graceful_shutdown_on(stopped(stop))
+        .graceful_shutdown_on(wait_for_stop(stop))
         .run(reconcile_and_requeue, on_error, ctx)
         .for_each(|result| async move {
             if let Err(error) = result {
@@ -112,10 +112,10 @@ pub async fn reconcile(ctx: &Context, ns: &str, name: &str) -> Result<Option<Dur
     };
     let plan = plan::plan(&input);
     let outcome = match (&plan.step, &target) {
-        (Some(step), Ok(target)) => target.take(ctx, &input, step).await?,
+        (Some(step), Ok(target)) => target.execute_step(ctx, &input, step).await?,
         _ => Outcome::Nothing,
     };
-    let new = compose(&input, &plan, &outcome);
+    let new = compose_status(&input, &plan, &outcome);
     if new != status {
         publish_phase(ctx, &recovery, &new).await;
         let mut object = recovery.clone();
@@ -158,7 +158,7 @@ enum Outcome {
 }
 
 /// The status after this reconcile.
-fn compose(input: &Input, plan: &Plan, outcome: &Outcome) -> PaxosRecoveryStatus {
+fn compose_status(input: &Input, plan: &Plan, outcome: &Outcome) -> PaxosRecoveryStatus {
     let mut status = input.status.clone();
     status.observed_generation = Some(input.generation);
     (status.phase, status.message) = (Some(plan.phase), plan.message.clone());
@@ -222,7 +222,7 @@ impl TargetCluster {
         let Some(cluster) = cluster else {
             return Ok(Err(format!("there is no PaxosCluster {name} in this namespace")));
         };
-        if let Some(other) = installation::other(ctx, &status_of(&cluster)).await? {
+        if let Some(other) = installation::other_operator(ctx, &status_of(&cluster)).await? {
             return Ok(Err(format!("the operator {other} runs PaxosCluster {name}, and has to recover it")));
         }
         if cluster.metadata.deletion_timestamp.is_some() {
@@ -261,7 +261,7 @@ impl TargetCluster {
         }
     }
 
-    async fn take(&self, ctx: &Context, input: &Input, step: &Step) -> Result<Outcome, Error> {
+    async fn execute_step(&self, ctx: &Context, input: &Input, step: &Step) -> Result<Outcome, Error> {
         let old = self
             .observation
             .observed
@@ -272,11 +272,11 @@ impl TargetCluster {
         let Some(cluster) = old else { return Ok(Outcome::Nothing) };
         match step {
             Step::Begin(order) => {
-                self.write(ctx, json!({ "recovery": order })).await?;
+                self.patch_cluster_status(ctx, json!({ "recovery": order })).await?;
                 Ok(Outcome::Done)
             }
             Step::GiveUp => {
-                self.write(ctx, json!({ "recovery": null })).await?;
+                self.patch_cluster_status(ctx, json!({ "recovery": null })).await?;
                 Ok(Outcome::Done)
             }
             Step::SwitchLog { cluster: new } => self.switch_log(ctx, cluster, *new).await,
@@ -301,7 +301,7 @@ impl TargetCluster {
                 let outcome = outcome.map_or_else(|error| failure_outcome(&error), |_| Outcome::Done);
                 if matches!(outcome, Outcome::Rejected(_)) {
                     // Nothing has changed on its disk, so that another plan may be approved.
-                    self.write(ctx, json!({ "recovery": null })).await?;
+                    self.patch_cluster_status(ctx, json!({ "recovery": null })).await?;
                 }
                 Ok(outcome)
             }
@@ -309,7 +309,7 @@ impl TargetCluster {
     }
 
     /// Changes the status of the PaxosCluster, if nobody has written it since it was read.
-    async fn write(&self, ctx: &Context, status: serde_json::Value) -> Result<(), Error> {
+    async fn patch_cluster_status(&self, ctx: &Context, status: serde_json::Value) -> Result<(), Error> {
         let (ns, name) = (&self.desired.name.namespace, &self.desired.name.name);
         let patch =
             json!({ "metadata": { "resourceVersion": self.cluster.resource_version() }, "status": status });
@@ -345,7 +345,7 @@ impl TargetCluster {
         let mut former = status_of(&self.cluster).former_cluster_ids;
         former.push(old.to_string());
         let status = json!({ "clusterId": new.to_string(), "formerClusterIds": former, "recovery": null });
-        self.write(ctx, status).await?;
+        self.patch_cluster_status(ctx, status).await?;
         Ok(Outcome::Done)
     }
 

@@ -122,13 +122,14 @@ pub fn plan(input: &Input) -> Plan {
             "this recovery was given up after its approval".to_owned() + RETRY_ADVICE,
         );
     }
-    if let Some(rejected) = rejection(spec, cluster) {
+    if let Some(rejected) = check_survivors(spec, cluster) {
         return rejected;
     }
     match &status.report {
         Some(report)
             if cluster.reports.contains_key(&report.pod)
-                && (status.observed_generation == Some(input.generation) || approves(spec, report)) =>
+                && (status.observed_generation == Some(input.generation)
+                    || is_report_approved(spec, report)) =>
         {
             check_approval(input, report)
         }
@@ -152,7 +153,7 @@ fn withdraw_command(spec: &PaxosRecoverySpec) -> String {
 /// to the new log, the old one may regain its quorum, which voids the approval.
 fn resume(spec: &PaxosRecoverySpec, cluster: &Cluster, order: &RecoveryOrder) -> Plan {
     let pod = &order.pod;
-    let old = match named(spec, cluster) {
+    let old = match requested_log_id(spec, cluster) {
         Ok(old) => old,
         Err(why) => return Plan::wait(Phase::Refused, why),
     };
@@ -160,7 +161,7 @@ fn resume(spec: &PaxosRecoverySpec, cluster: &Cluster, order: &RecoveryOrder) ->
         return Plan::wait(Phase::Refused, "status.recovery of the PaxosCluster has no id: remove it");
     };
     let is_there = cluster.reports.values().any(|r| r.cluster == Some(new));
-    if let Some(quorum_message) = quorum(cluster, old) {
+    if let Some(quorum_message) = describe_quorum(cluster, old) {
         let has_begun = match is_there {
             true => format!(
                 ". But {pod} has begun the new log {new}: delete its PVC, so that it joins the old log"
@@ -201,7 +202,7 @@ fn resume(spec: &PaxosRecoverySpec, cluster: &Cluster, order: &RecoveryOrder) ->
 }
 
 /// The id of the log that the spec names; else why it is not the PaxosCluster's.
-fn named(spec: &PaxosRecoverySpec, cluster: &Cluster) -> Result<ClusterId, String> {
+fn requested_log_id(spec: &PaxosRecoverySpec, cluster: &Cluster) -> Result<ClusterId, String> {
     cluster.id.filter(|id| id.to_string() == spec.cluster_id).ok_or_else(|| {
         let found = cluster.id.map_or("no log yet".to_owned(), |id| format!("the log {id}"));
         let name = &spec.cluster_ref.name;
@@ -209,7 +210,7 @@ fn named(spec: &PaxosRecoverySpec, cluster: &Cluster) -> Result<ClusterId, Strin
     })
 }
 
-fn members(cluster: &Cluster, id: ClusterId) -> impl Iterator<Item = (&String, &Report)> {
+fn member_reports(cluster: &Cluster, id: ClusterId) -> impl Iterator<Item = (&String, &Report)> {
     cluster.reports.iter().filter(move |(_, r)| r.cluster == Some(id))
 }
 
@@ -218,25 +219,27 @@ fn is_participating(report: &Report) -> bool {
 }
 
 /// A message if the log has a quorum; `None` otherwise.
-fn quorum(cluster: &Cluster, id: ClusterId) -> Option<String> {
-    if let Some((pod, _)) = members(cluster, id).find(|(_, r)| r.leads && r.state == MemberState::Active) {
+fn describe_quorum(cluster: &Cluster, id: ClusterId) -> Option<String> {
+    if let Some((pod, _)) =
+        member_reports(cluster, id).find(|(_, r)| r.leads && r.state == MemberState::Active)
+    {
         return Some(format!("{pod} leads the log: it has a quorum, and nothing has to be recovered"));
     }
-    let config = members(cluster, id).filter_map(|(_, r)| r.config.as_ref()).max_by_key(|c| c.version);
+    let config = member_reports(cluster, id).filter_map(|(_, r)| r.config.as_ref()).max_by_key(|c| c.version);
     let votes = |r: &Report| config.is_none_or(|c: &Config| c.get(r.member).is_some_and(|m| m.voter));
-    let reachable = members(cluster, id).filter(|(_, r)| votes(r) && is_participating(r)).count();
+    let reachable = member_reports(cluster, id).filter(|(_, r)| votes(r) && is_participating(r)).count();
     let voters = config.map(|c| c.voters().count()).filter(|voters| reachable >= majority(*voters))?;
     Some(format!("{reachable} of {voters} voters are reachable: that is a quorum, which will elect a leader"))
 }
 
 /// Why these survivors cannot be recovered from now; `None` if they can.
-fn rejection(spec: &PaxosRecoverySpec, cluster: &Cluster) -> Option<Plan> {
+fn check_survivors(spec: &PaxosRecoverySpec, cluster: &Cluster) -> Option<Plan> {
     let reject = |message: String| Some(Plan::wait(Phase::Refused, message));
-    let id = match named(spec, cluster) {
+    let id = match requested_log_id(spec, cluster) {
         Ok(id) => id,
         Err(why) => return reject(why),
     };
-    if let Some(quorum_message) = quorum(cluster, id) {
+    if let Some(quorum_message) = describe_quorum(cluster, id) {
         return match &spec.approve {
             Some(_) => Some(Plan::wait(Phase::GivenUp, quorum_message + RETRY_ADVICE)),
             None => reject(quorum_message),
@@ -257,14 +260,16 @@ fn rejection(spec: &PaxosRecoverySpec, cluster: &Cluster) -> Option<Plan> {
     }
     let named = survivors(spec);
     // This includes learners, which may have entries that no surviving voter has.
-    let unnamed = members(cluster, id).find(|(_, r)| is_participating(r) && !named.contains(&r.member));
+    let unnamed =
+        member_reports(cluster, id).find(|(_, r)| is_participating(r) && !named.contains(&r.member));
     if let Some((pod, r)) = unnamed {
         return reject(format!(
             "member {} in {pod} has also survived: add it to spec.survivors, or entries that only it has would be lost",
             r.member
         ));
     }
-    let missing = named.into_iter().find(|member| !members(cluster, id).any(|(_, r)| r.member == *member))?;
+    let missing =
+        named.into_iter().find(|member| !member_reports(cluster, id).any(|(_, r)| r.member == *member))?;
     let unreachable: Vec<String> =
         cluster.unreachable.iter().map(|(pod, why)| format!("{pod}: {why}")).collect();
     let unreachable =
@@ -290,7 +295,7 @@ fn request_report(spec: &PaxosRecoverySpec, cluster: &Cluster) -> Plan {
     }
 }
 
-fn approves(spec: &PaxosRecoverySpec, report: &RecoveryReport) -> bool {
+fn is_report_approved(spec: &PaxosRecoverySpec, report: &RecoveryReport) -> bool {
     spec.approve.as_ref() == Some(&report.digest)
 }
 

@@ -14,9 +14,9 @@ fn bootstrap_restarts_after_losing_a_minority() {
             let report = f.report(ordinal);
             (report.state, report.cluster) = (MemberState::Joining, Some(LOG));
         }
-        f.wipe(2);
+        f.wipe_disk(2);
         f.observed.fresh_id = uuid::Uuid::from_u128(99);
-        let step = f.next().step;
+        let step = f.next_plan().step;
         let Some(Step::RecordBootstrap { cluster, members, .. }) = step else { panic!("{step:?}") };
         assert!(members.is_empty() && cluster != LOG, "the list is abandoned, and its id with it");
         f.observed.status.bootstrap.as_mut().unwrap().members.clear();
@@ -29,7 +29,7 @@ fn bootstrap_restarts_after_losing_a_minority() {
 fn bootstrap_restarts_when_the_new_disk_is_at_another_ordinal() {
     let mut f = Fixture::bootstrapping(3);
     f.observed.reports.insert(0, f.observed.reports[&2].clone());
-    f.wipe(2);
+    f.wipe_disk(2);
     assert_eq!(f.step(), "record 0 members");
 }
 
@@ -39,8 +39,8 @@ fn bootstrap_restarts_when_the_new_disk_is_at_another_ordinal() {
 fn bootstrap_waits_for_the_user_after_losing_a_majority() {
     for (n, lost) in [(3, 1..3), (5, 2..5), (1, 0..1)] {
         let mut f = Fixture::bootstrapping(n);
-        lost.for_each(|ordinal| f.wipe(ordinal));
-        let blocker = f.next().blocker.unwrap();
+        lost.for_each(|ordinal| f.wipe_disk(ordinal));
+        let blocker = f.next_plan().blocker.unwrap();
         assert_eq!(blocker.kind, BlockerKind::BootstrapAgreement);
         assert!(blocker.message.contains("bring their volumes back"), "{}", blocker.message);
     }
@@ -51,7 +51,7 @@ fn bootstrap_waits_for_the_user_after_losing_a_majority() {
 fn member_lost_after_confirmation_is_replaced() {
     let mut f = Fixture::formed(3);
     f.observed.status.bootstrap.as_mut().unwrap().done = false;
-    f.wipe(2);
+    f.wipe_disk(2);
     assert_eq!(f.step(), "confirm");
     f.observed.status.bootstrap.as_mut().unwrap().done = true;
     assert_eq!(f.step(), "remove 2");
@@ -64,7 +64,7 @@ fn confirmed_bootstrap_is_not_restarted_without_a_leader() {
     f.observed.status.bootstrap.as_mut().unwrap().done = false;
     f.observed.reports.values_mut().for_each(|report| (report.leads, report.leader) = (false, None));
     f.observed.reports.insert(2, super::fixture::report(MemberId(777), None));
-    let plan = f.next();
+    let plan = f.next_plan();
     assert_eq!(plan.step, None);
     assert_eq!(plan.blocker.unwrap().kind, BlockerKind::PodsStarting);
 }
@@ -82,7 +82,7 @@ fn pvcs_are_annotated_before_members_are_initialized() {
 #[test]
 fn interrupted_bootstrap_resumes_from_pvc_annotations() {
     let mut f = Fixture::bootstrapping(3);
-    f.next();
+    f.next_plan();
     f.observed.status = Default::default();
     assert_eq!(f.step(), "adopt");
     f.observed.status.cluster_id = Some(LOG.to_string());

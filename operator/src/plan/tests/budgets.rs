@@ -7,13 +7,13 @@ use super::fixture::Fixture;
 fn budget_allows_no_eviction_without_a_healthy_quorum() {
     let mut f = Fixture::formed(3);
     f.partition(2);
-    f.next();
+    f.next_plan();
     f.report(0).peers.iter_mut().for_each(|peer| peer.connected = false);
-    f.next();
+    f.next_plan();
     assert!(f.observed.pods.values().all(|pod| pod.counted));
     assert_eq!(f.observed.budget, Some(3));
     // The quorum returns, without the first voter.
     f.partition(2);
-    f.next();
+    f.next_plan();
     assert_eq!((f.observed.pods[&2].counted, f.observed.budget), (false, Some(2)));
 }

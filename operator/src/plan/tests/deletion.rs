@@ -67,7 +67,7 @@ fn pvcs_have_no_owner_before_the_deletion() {
 fn retired_pvcs_follow_when_deleted_too() {
     let mut f = Fixture::formed(3);
     f.set_replicas(2);
-    f.deconfigure(2);
+    f.remove_from_config(2);
     f.scale(2);
     f.pvc(2).retired = Some("m".into());
     f.desired.spec.storage.when_deleted = WhenDeleted::Delete;
@@ -100,6 +100,6 @@ fn log_on_terminating_pvcs_is_not_adopted() {
     let mut f = Fixture::formed(3);
     f.observed.status = crate::crd::PaxosClusterStatus::default();
     f.observed.pvcs.values_mut().for_each(|pvc| (pvc.inherited, pvc.deleting) = (true, true));
-    let plan = f.next();
+    let plan = f.next_plan();
     assert!(matches!(plan.step, Some(Step::DeletePod { force: false, .. })), "its pod keeps a PVC: {plan:?}");
 }

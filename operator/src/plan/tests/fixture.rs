@@ -147,9 +147,9 @@ impl Fixture {
     pub(crate) fn formed(n: u32) -> Fixture {
         let mut f = Fixture::bootstrapping(n);
         f.observed.status.bootstrap.as_mut().unwrap().done = true;
-        (0..n).for_each(|ordinal| f.configure(ordinal, true));
-        f.lead(0);
-        f.next();
+        (0..n).for_each(|ordinal| f.add_to_config(ordinal, true));
+        f.set_leader(0);
+        f.next_plan();
         f
     }
 
@@ -158,7 +158,7 @@ impl Fixture {
         let mut f = Fixture::formed(3);
         f.set_replicas(4);
         f.scale(4);
-        f.configure(3, false);
+        f.add_to_config(3, false);
         f
     }
 
@@ -191,30 +191,30 @@ impl Fixture {
             self.observed.pods.insert(ordinal, pod);
             self.observed.reports.insert(ordinal, report(MemberId(101 + u64::from(ordinal)), None));
         }
-        self.refresh();
+        self.refresh_reports();
     }
 
     /// Adds the member at an ordinal to the configuration.
-    pub(crate) fn configure(&mut self, ordinal: u32, voter: bool) {
+    pub(crate) fn add_to_config(&mut self, ordinal: u32, voter: bool) {
         let (member, name) = (self.observed.reports[&ordinal].member, self.desired.name.pod(ordinal));
         self.config.members.push(ConfigMember { member, name, voter });
         self.config.version += 1;
-        self.refresh();
+        self.refresh_reports();
     }
 
     /// Removes the member that was added at an ordinal from the configuration, and retires it.
-    pub(crate) fn deconfigure(&mut self, ordinal: u32) {
+    pub(crate) fn remove_from_config(&mut self, ordinal: u32) {
         let at = self.config.members.iter().position(|m| m.name == self.desired.name.pod(ordinal)).unwrap();
         let member = self.config.members.remove(at).member;
         self.config.version += 1;
         self.removed.push(Removed { member, version: self.config.version, retired: true });
-        self.refresh();
+        self.refresh_reports();
     }
 
     /// The member at an ordinal is replaced by a new one with an empty disk.
-    pub(crate) fn wipe(&mut self, ordinal: u32) {
+    pub(crate) fn wipe_disk(&mut self, ordinal: u32) {
         self.observed.reports.insert(ordinal, report(MemberId(900 + u64::from(ordinal)), None));
-        self.refresh();
+        self.refresh_reports();
     }
 
     /// The pod at an ordinal cannot run, so its member is unreachable.
@@ -250,7 +250,7 @@ impl Fixture {
     }
 
     /// The plan once role labels, PVC annotations and the budget are up to date.
-    pub(crate) fn next(&mut self) -> Plan {
+    pub(crate) fn next_plan(&mut self) -> Plan {
         loop {
             let plan = self.plan();
             let Some(Step::SyncMetadata { labels, identities, budget }) = &plan.step else { return plan };
@@ -286,12 +286,12 @@ impl Fixture {
 
     /// The next step in short form, or `none`.
     pub(crate) fn step(&mut self) -> String {
-        self.next().step.as_ref().map_or("none".into(), short)
+        self.next_plan().step.as_ref().map_or("none".into(), step_summary)
     }
 
     /// What the next plan waits for.
     pub(crate) fn blocker(&mut self) -> Option<BlockerKind> {
-        self.next().blocker.map(|blocker| blocker.kind)
+        self.next_plan().blocker.map(|blocker| blocker.kind)
     }
 
     pub(crate) fn plan(&self) -> Plan {
@@ -303,9 +303,9 @@ impl Fixture {
         self.observed.set.as_mut().unwrap().update_revision = revision.into();
     }
 
-    pub(crate) fn lead(&mut self, ordinal: u32) {
+    pub(crate) fn set_leader(&mut self, ordinal: u32) {
         self.leader = Some(self.observed.reports[&ordinal].member);
-        self.refresh();
+        self.refresh_reports();
     }
 
     pub(crate) fn config(&self) -> &Config {
@@ -318,12 +318,12 @@ impl Fixture {
     }
 
     /// Makes a member fall behind while it stays connected.
-    pub(crate) fn lag(&mut self, ordinal: u32) {
+    pub(crate) fn make_lagging(&mut self, ordinal: u32) {
         let member = self.observed.reports[&ordinal].member;
         if self.leader != Some(member) {
             self.lagging.insert(member);
         }
-        self.refresh();
+        self.refresh_reports();
     }
 
     /// Makes a member report that it does not participate, while it stays connected.
@@ -332,7 +332,7 @@ impl Fixture {
         if self.leader != Some(member) {
             self.stuck.insert(member, state);
         }
-        self.refresh();
+        self.refresh_reports();
     }
 
     /// The pod runs, but its member is unreachable.
@@ -344,7 +344,7 @@ impl Fixture {
             let reachable: BTreeSet<MemberId> = self.observed.reports.values().map(|r| r.member).collect();
             self.leader = self.config.voters().map(|m| m.member).find(|m| reachable.contains(m));
         }
-        self.refresh();
+        self.refresh_reports();
     }
 
     /// Cuts the leader off from the operator only. If `gone`, its pod was deleted and a new one finds no node, while the
@@ -364,11 +364,11 @@ impl Fixture {
     /// Cuts a member off from its peers; the operator can still reach it.
     pub(crate) fn partition(&mut self, ordinal: u32) {
         self.cut.insert(self.observed.reports[&ordinal].member);
-        self.refresh();
+        self.refresh_reports();
     }
 
     /// Creates a node for each pod. Its name differs from its host name label.
-    pub(crate) fn with_nodes(&mut self) {
+    pub(crate) fn add_nodes(&mut self) {
         let nodes = self.observed.pods.values().filter_map(|p| p.node.clone());
         self.observed.nodes = Some(nodes.map(|n| (n, ObservedNode::default())).collect());
     }
@@ -382,7 +382,7 @@ impl Fixture {
     }
 
     /// Updates every report to the state of the log.
-    fn refresh(&mut self) {
+    fn refresh_reports(&mut self) {
         let (config, removed, leader, settings) = (&self.config, &self.removed, self.leader, self.settings);
         // The leader reaches all members that run and are not cut off.
         let running: BTreeSet<MemberId> = self.observed.reports.values().map(|r| r.member).collect();
@@ -414,7 +414,7 @@ impl Fixture {
 }
 
 /// A step in one or two words.
-fn short(step: &Step) -> String {
+fn step_summary(step: &Step) -> String {
     match step {
         Step::Scale { to, .. } => format!("scale {to}"),
         Step::Initialize { targets, .. } => format!("initialize {targets:?}"),

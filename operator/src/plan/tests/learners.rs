@@ -7,7 +7,7 @@ use crate::plan::Step;
 fn without_a_pvc(has_learner: bool) -> Fixture {
     let mut f = if has_learner { Fixture::with_learner() } else { Fixture::formed(3) };
     f.desired.max_voters = 3;
-    f.next();
+    f.next_plan();
     f.make_unreachable(1);
     f.observed.pods.remove(&1);
     f.observed.pvcs.remove(&1);
@@ -17,12 +17,12 @@ fn without_a_pvc(has_learner: bool) -> Fixture {
 #[test]
 fn learner_replaces_a_voter_whose_pvc_cannot_be_created() {
     let mut f = without_a_pvc(true);
-    let plan = f.next();
+    let plan = f.next_plan();
     assert!(matches!(&plan.step, Some(Step::RemoveMember(change)) if change.ordinal == 1), "{plan:?}");
 }
 
 /// The old volume may yet be bound to a new PVC, and two voters are no safer than two of three.
 #[test]
 fn without_a_learner_the_voter_stays_until_its_pod_reports() {
-    assert_eq!(without_a_pvc(false).next().step, None);
+    assert_eq!(without_a_pvc(false).next_plan().step, None);
 }

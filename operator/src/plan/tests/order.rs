@@ -7,7 +7,7 @@ use crate::plan::{BlockerKind, Step};
 #[test]
 fn leader_transfers_leadership_before_its_removal() {
     let mut f = Fixture::formed(5);
-    f.lead(4);
+    f.set_leader(4);
     f.set_replicas(4);
     assert_eq!(f.step(), "transfer 4->0");
 }
@@ -30,7 +30,7 @@ fn unready_pod_rolls_first_even_if_it_leads() {
     f.pod(0).ready = false;
     f.new_revision("r2");
     assert_eq!(f.step(), "transfer 0->1");
-    f.lead(1);
+    f.set_leader(1);
     assert_eq!(f.step(), "delete pod 0");
 }
 
@@ -70,7 +70,7 @@ fn fenced_member_is_removed_before_its_pvc_is_deleted() {
     let mut f = Fixture::formed(3);
     f.report(2).state = MemberState::Fenced(String::new());
     assert_eq!(f.step(), "remove 2");
-    f.deconfigure(2);
+    f.remove_from_config(2);
     f.report(2).state = MemberState::Fenced(String::new());
     assert_eq!(f.step(), "delete pvc 2");
 }
@@ -78,10 +78,10 @@ fn fenced_member_is_removed_before_its_pvc_is_deleted() {
 #[test]
 fn settings_change_in_one_request_to_the_leader() {
     let mut f = Fixture::formed(3);
-    f.lead(1);
+    f.set_leader(1);
     let wanted = &mut f.desired.settings;
     (wanted.leases, wanted.retention.entries, wanted.heartbeat_ms) = (true, Some(1_000), 50);
-    let plan = f.next();
+    let plan = f.next_plan();
     let Some(Step::ChangeSettings { via, version, settings, .. }) = plan.step else { panic!("{plan:?}") };
     assert_eq!((via, version, settings), (1, 1, f.desired.settings));
 }
@@ -99,7 +99,7 @@ fn members_beyond_max_voters_stay_learners() {
 fn budget_none_removes_the_budget() {
     let mut f = Fixture::formed(3);
     f.desired.spec.disruption.budget = crate::crd::Budget::None;
-    assert_eq!((f.next().budget, f.observed.budget), (None, None));
+    assert_eq!((f.next_plan().budget, f.observed.budget), (None, None));
 }
 
 /// After a recovery the new log may be on one disk only, and a survivor beyond the desired size has the only other copy.
@@ -113,7 +113,7 @@ fn disk_of_a_former_log_is_always_retained() {
             pvc.cluster = Some(synod_types::ClusterId([9; 16]));
         }
         f.observed.pvcs.insert(3, pvc);
-        let step = f.next().step;
+        let step = f.next_plan().step;
         let retained = matches!(step, Some(Step::RetirePvc { ordinal: 3, .. }));
         assert!(
             retained == former && (retained || matches!(step, Some(Step::DeletePvc { ordinal: 3, .. }))),
@@ -134,5 +134,5 @@ fn settings_wait_for_a_leader_that_reports_them() {
     f.desired.settings.leases = true;
     f.make_unreachable(0);
     f.make_unreachable(1);
-    assert_eq!(f.next().blocker.map(|g| g.kind), Some(BlockerKind::QuorumLost));
+    assert_eq!(f.next_plan().blocker.map(|g| g.kind), Some(BlockerKind::QuorumLost));
 }

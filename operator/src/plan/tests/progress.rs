@@ -33,20 +33,20 @@ fn pod_that_never_ran_gets_the_corrected_template() {
     f.make_unreachable(2);
     f.pod(2).ip = None;
     f.new_revision("r2");
-    assert_eq!(f.next().step, None, "its node has restarted");
+    assert_eq!(f.next_plan().step, None, "its node has restarted");
     let made = f.observed.now;
     let pod = f.pod(2);
     (pod.has_started, pod.created) = (false, Some(made));
-    assert_eq!(f.next().step, None, "it has just been made");
+    assert_eq!(f.next_plan().step, None, "it has just been made");
     f.observed.now += SignedDuration::from_secs(61);
-    assert!(matches!(f.next().step, Some(Step::DeletePod { ordinal: 2, force: false, .. })));
+    assert!(matches!(f.next_plan().step, Some(Step::DeletePod { ordinal: 2, force: false, .. })));
 }
 
 /// A machine is switched off, its Node object stays, and so does the pod of a member that was removed.
 #[test]
 fn pod_stuck_in_termination_blocks_no_other_member() {
     let mut f = Fixture::formed(5);
-    f.deconfigure(4);
+    f.remove_from_config(4);
     f.scale(4);
     f.pvc(4).retired = Some("m".into());
     f.set_replicas(3);
@@ -59,10 +59,10 @@ fn pod_stuck_in_termination_blocks_no_other_member() {
     f.observed.pods.insert(4, late);
     assert_eq!(f.blocker(), Some(BlockerKind::PodsStopping));
     f.observed.pods.insert(4, lost);
-    assert!(matches!(f.next().step, Some(Step::RemoveMember(change)) if change.ordinal == 3));
+    assert!(matches!(f.next_plan().step, Some(Step::RemoveMember(change)) if change.ordinal == 3));
     f.set_replicas(4);
     f.new_revision("r2");
-    assert!(matches!(f.next().step, Some(Step::Evict { ordinal: 3, .. })), "{:?}", f.next());
+    assert!(matches!(f.next_plan().step, Some(Step::Evict { ordinal: 3, .. })), "{:?}", f.next_plan());
 }
 
 /// A leader with a full disk would reject appends, and transfer leadership back.
@@ -70,7 +70,8 @@ fn pod_stuck_in_termination_blocks_no_other_member() {
 fn leadership_goes_to_a_member_with_space() {
     let mut f = Fixture::formed(3);
     f.report(1).disk_space = DiskSpace::Full;
-    let successor = |f: &Fixture| View::new(&f.desired, &f.observed).successor(0).map(|(ordinal, _)| ordinal);
+    let successor =
+        |f: &Fixture| View::new(&f.desired, &f.observed).next_leader(0).map(|(ordinal, _)| ordinal);
     assert_eq!(successor(&f), Some(2));
     f.report(2).disk_space = DiskSpace::Full;
     assert_eq!(successor(&f), Some(1), "as long as there is one");
@@ -94,13 +95,13 @@ fn log_with_terminating_pods_is_available() {
 fn only_member_is_replaced_after_a_scale_up() {
     let mut f = Fixture::formed(1);
     f.pvc(0).deleting = true;
-    let plan = f.next();
+    let plan = f.next_plan();
     assert!(plan.blocker.as_ref().is_some_and(|g| g.message.contains("raise spec.replicas")), "{plan:?}");
     f.set_replicas(3);
-    assert!(matches!(f.next().step, Some(Step::Scale { from: 1, to: 2 })));
+    assert!(matches!(f.next_plan().step, Some(Step::Scale { from: 1, to: 2 })));
     f.desired.max_voters = 1;
     f.set_replicas(1);
-    let plan = f.next();
+    let plan = f.next_plan();
     assert!(plan.blocker.as_ref().is_some_and(|g| g.message.contains("spec.maxVoters")), "{plan:?}");
 }
 
@@ -116,12 +117,12 @@ fn member_partitioned_by_its_template_gets_the_corrected_one() {
             f.make_unreachable(2);
         }
         f.new_revision("r2");
-        let follows_no_leader = |f: &Fixture| repair::partitioned(&View::new(&f.desired, &f.observed));
+        let follows_no_leader = |f: &Fixture| repair::partitioned_pods(&View::new(&f.desired, &f.observed));
         assert_eq!(follows_no_leader(&f), BTreeSet::new(), "it may still start");
         f.pod(2).sidecar_unready = true;
-        assert_eq!(f.next().step, None, "a moment without a leader is no reason");
+        assert_eq!(f.next_plan().step, None, "a moment without a leader is no reason");
         f.observed.partitioned = follows_no_leader(&f);
-        let step = f.next().step;
+        let step = f.next_plan().step;
         assert!(matches!(step, Some(Step::DeletePod { ordinal: 2, force: false, .. })), "{step:?}");
     }
 }
@@ -138,12 +139,12 @@ fn members_all_partitioned_by_their_template_get_the_corrected_one() {
             (false, None, false, MemberState::Recovering);
     }
     f.new_revision("r2");
-    let follows_no_leader = |f: &Fixture| repair::partitioned(&View::new(&f.desired, &f.observed));
+    let follows_no_leader = |f: &Fixture| repair::partitioned_pods(&View::new(&f.desired, &f.observed));
     assert_eq!(follows_no_leader(&f), BTreeSet::new(), "they read their disks");
     f.observed.reports.values_mut().for_each(|report| report.state = MemberState::Active);
     f.observed.partitioned = follows_no_leader(&f);
     assert_eq!(f.observed.partitioned.len(), 3);
-    let step = f.next().step;
+    let step = f.next_plan().step;
     assert!(matches!(step, Some(Step::DeletePod { ordinal: 0, force: false, .. })), "{step:?}");
 }
 
@@ -153,7 +154,7 @@ fn unschedulable_replacement_does_not_block_a_scale_down() {
     // Of three voters none may leave, since the new member does not vote yet.
     for (size, wanted, step) in [(5, 3, "remove 4"), (3, 2, "none")] {
         let mut f = Fixture::formed(size);
-        f.deconfigure(1);
+        f.remove_from_config(1);
         f.make_unreachable(1);
         *f.pvc(1) = ObservedPvc::default();
         (f.pod(1).node, f.pod(1).ip) = (None, None);
@@ -177,19 +178,19 @@ fn voter_that_only_the_operator_cannot_reach_is_rolled_too() {
     for report in f.observed.reports.values_mut() {
         report.peers.iter_mut().filter(|p| p.member == member).for_each(|p| p.connected = true);
     }
-    assert_eq!(f.next().step, None);
+    assert_eq!(f.next_plan().step, None);
     f.observed.set.as_mut().unwrap().update_revision = "r2".into();
     for ordinal in [0, 1] {
         f.pod(ordinal).revision = "r2".into();
     }
-    let step = f.next().step;
+    let step = f.next_plan().step;
     assert!(matches!(step, Some(Step::Evict { ordinal: 2, .. })), "{step:?}");
     // It may also be hung. While it may be down, no other pod restarts.
     f.new_revision("r3");
-    let step = f.next().step;
+    let step = f.next_plan().step;
     assert!(matches!(step, Some(Step::Evict { ordinal: 2, .. })), "{step:?}");
     f.pod(2).revision = "r3".into();
-    assert_eq!(f.next().step, None);
+    assert_eq!(f.next_plan().step, None);
 }
 
 /// After a power outage, the bootstrap member to recover waits for the others. A restart would only cost time.
@@ -204,8 +205,8 @@ fn member_that_waits_for_a_quorum_is_not_restarted() {
     (first.leads, first.leader, first.ready, first.state) = (false, None, false, MemberState::Recovering);
     let pod = f.pod(0);
     (pod.ready, pod.sidecar_unready) = (false, true);
-    assert_eq!(repair::partitioned(&View::new(&f.desired, &f.observed)), BTreeSet::new());
-    let plan = f.next();
+    assert_eq!(repair::partitioned_pods(&View::new(&f.desired, &f.observed)), BTreeSet::new());
+    let plan = f.next_plan();
     assert_eq!((plan.step, plan.blocker.map(|g| g.kind)), (None, Some(BlockerKind::QuorumLost)));
 }
 

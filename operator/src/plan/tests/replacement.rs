@@ -16,14 +16,14 @@ fn declared_loss_is_replaced_under_every_policy() {
             let mut f = Fixture::formed(3);
             f.desired.spec.storage.replace_lost.policy = policy;
             if with_nodes {
-                f.with_nodes();
+                f.add_nodes();
             }
             let old = f.observed.reports[&2].member;
             f.make_unreachable(2);
             assert_eq!(f.step(), "none", "its disk is still there");
             f.observed.replace.insert(old);
             assert_eq!(f.step(), "remove 2");
-            f.deconfigure(2);
+            f.remove_from_config(2);
             assert_eq!(f.step(), "delete pvc 2");
             f.pvc(2).deleting = true;
             assert_eq!(f.step(), "delete pod 2");
@@ -41,7 +41,7 @@ fn fenced_disk_without_annotations_is_cleaned_up() {
     f.set_state(3, MemberState::Fenced(String::new()));
     f.set_replicas(3);
     assert_eq!(f.step(), "remove 3");
-    f.deconfigure(3);
+    f.remove_from_config(3);
     f.scale(3);
     assert_eq!(f.step(), "delete pvc 3");
 }
@@ -50,11 +50,11 @@ fn fenced_disk_without_annotations_is_cleaned_up() {
 #[test]
 fn stranded_volume_is_replaced_after_the_timeout() {
     let mut f = Fixture::formed(3);
-    f.with_nodes();
+    f.add_nodes();
     f.lose_node(2, true);
     for _ in 0..4 {
         f.advance(60);
-        assert_eq!(f.next().step, None, "not before 5 minutes");
+        assert_eq!(f.next_plan().step, None, "not before 5 minutes");
     }
     f.advance(60);
     f.advance(1);
@@ -64,45 +64,45 @@ fn stranded_volume_is_replaced_after_the_timeout() {
 #[test]
 fn reachable_member_resets_the_replacement_timer() {
     let mut f = Fixture::formed(3);
-    f.with_nodes();
+    f.add_nodes();
     f.lose_node(2, true);
     f.advance(400);
     f.pvc(2).stranded = false;
     f.observed.reports.insert(2, super::fixture::report(MemberId(103), Some(super::fixture::LOG)));
-    f.lead(0);
+    f.set_leader(0);
     f.advance(1);
     f.pvc(2).stranded = true;
     f.make_unreachable(2);
     f.advance(200);
-    assert_eq!(f.next().step, None);
+    assert_eq!(f.next_plan().step, None);
 }
 
 /// The node came back while no operator ran, and is gone again briefly.
 #[test]
 fn replacement_timer_counts_only_observed_time() {
     let mut f = Fixture::formed(3);
-    f.with_nodes();
+    f.add_nodes();
     f.lose_node(2, true);
     f.advance(4000);
     f.observed.observed_since = f.observed.now;
     f.advance(299);
-    assert_eq!(f.next().step, None);
+    assert_eq!(f.next_plan().step, None);
     f.advance(2);
-    assert!(matches!(f.next().step, Some(Step::RemoveMember(change)) if change.ordinal == 2));
+    assert!(matches!(f.next_plan().step, Some(Step::RemoveMember(change)) if change.ordinal == 2));
 }
 
 #[test]
 fn no_replacement_under_manual_policy_or_while_the_leader_reaches_the_member() {
     let mut f = Fixture::formed(3);
-    f.with_nodes();
+    f.add_nodes();
     f.desired.spec.storage.replace_lost.policy = ReplacePolicy::Manual;
     f.lose_node(2, true);
     f.advance(4000);
     f.advance(1);
-    assert_eq!(f.next().step, None, "by hand only");
+    assert_eq!(f.next_plan().step, None, "by hand only");
     // The operator cannot reach the member, but the leader can: its node exists, whatever the API reports.
     let mut f = Fixture::formed(3);
-    f.with_nodes();
+    f.add_nodes();
     let member = f.observed.reports[&2].member;
     f.lose_node(2, true);
     for report in f.observed.reports.values_mut() {
@@ -110,7 +110,7 @@ fn no_replacement_under_manual_policy_or_while_the_leader_reaches_the_member() {
     }
     f.advance(4000);
     f.advance(1);
-    assert_eq!(f.next().step, None);
+    assert_eq!(f.next_plan().step, None);
 }
 
 #[test]
@@ -120,18 +120,18 @@ fn pod_with_a_network_volume_is_rescheduled() {
         w.observed.nodes.as_mut().unwrap().get_mut(&node).unwrap().out_of_service = true;
         w.make_unreachable(2);
         // A pod that tolerates the taint may be starting on a node that has returned.
-        assert_eq!(w.next().step, None);
+        assert_eq!(w.next_plan().step, None);
         w.observed.pods.get_mut(&2).unwrap().deleting = true;
     }] {
         let mut f = Fixture::formed(3);
-        f.with_nodes();
+        f.add_nodes();
 
         lose(&mut f);
-        let plan = f.next();
+        let plan = f.next_plan();
         let Some(Step::DeletePod { ordinal: 2, force: true, .. }) = plan.step else { panic!("{plan:?}") };
         // Even if this is what restores the quorum.
         f.make_unreachable(1);
-        let plan = f.next();
+        let plan = f.next_plan();
         assert!(matches!(plan.step, Some(Step::DeletePod { ordinal: 2, force: true, .. })), "{plan:?}");
         f.advance(4000);
         assert_eq!(f.step(), "delete pod 2", "the PVC and the member stay");
@@ -172,7 +172,7 @@ fn partitioned_voter_is_not_live() {
 #[test]
 fn lagging_or_inactive_voter_does_not_count_for_the_quorum() {
     let hangs: [fn(&mut Fixture); 3] = [
-        |w| w.lag(1),
+        |w| w.make_lagging(1),
         |w| w.set_state(1, MemberState::Recovering),
         |w| w.set_state(1, MemberState::Halted(String::new())),
     ];
@@ -187,7 +187,7 @@ fn lagging_or_inactive_voter_does_not_count_for_the_quorum() {
     let mut f = Fixture::formed(3);
     f.set_state(1, MemberState::Fenced(String::new()));
     f.set_replicas(2);
-    let plan = f.next();
+    let plan = f.next_plan();
     assert!(matches!(&plan.step, Some(Step::RemoveMember(c)) if c.ordinal == 1), "{plan:?}");
 }
 
@@ -201,8 +201,8 @@ fn declared_loss_waits_for_no_other_pod() {
     f.observed.replace = [f.observed.reports[&2].member].into();
     f.make_unreachable(2);
     assert_eq!(f.step(), "remove 2");
-    f.deconfigure(2);
-    f.wipe(2);
+    f.remove_from_config(2);
+    f.wipe_disk(2);
     assert_eq!(f.step(), "join 2");
 }
 
@@ -216,16 +216,16 @@ fn pod_with_an_active_member_is_not_deleted() {
     f.partition(1);
     f.new_revision("r2");
     f.pod(1).failure = failure();
-    assert!(!deletes(&f.next()), "{:?}", f.next());
+    assert!(!deletes(&f.next_plan()), "{:?}", f.next_plan());
     // The leader reaches it, but the operator does not.
     let mut f = Fixture::formed(3);
     let report = f.observed.reports.remove(&1).unwrap();
     f.new_revision("r2");
     f.pod(1).failure = failure();
-    assert!(!deletes(&f.next()), "{:?}", f.next());
+    assert!(!deletes(&f.next_plan()), "{:?}", f.next_plan());
     f.observed.reports.insert(1, report);
     f.make_unreachable(1);
-    assert!(deletes(&f.next()), "nobody hears it: {:?}", f.next());
+    assert!(deletes(&f.next_plan()), "nobody hears it: {:?}", f.next_plan());
 }
 
 /// The budget counts voters that the leader reaches and that are caught up.
@@ -233,7 +233,7 @@ fn pod_with_an_active_member_is_not_deleted() {
 fn budget_counts_no_partitioned_or_lagging_voter() {
     let mut f = Fixture::formed(3);
     f.partition(2);
-    f.next();
+    f.next_plan();
     let counted: Vec<bool> = f.observed.pods.values().map(|p| p.counted).collect();
     assert_eq!((counted, f.observed.budget), (vec![true, true, false], Some(2)), "no drain is allowed");
     assert!(f.observed.pods.values().all(|p| p.ready && p.role.as_deref() == Some("voter")));
@@ -242,7 +242,7 @@ fn budget_counts_no_partitioned_or_lagging_voter() {
     for report in f.observed.reports.values_mut() {
         report.peers.iter_mut().filter(|p| p.member == behind).for_each(|p| p.caught_up = false);
     }
-    f.next();
+    f.next_plan();
     assert!(!f.observed.pods[&1].counted, "nor one that lags behind");
 }
 
@@ -253,7 +253,7 @@ fn overdue_phase_yields_for_every_step() {
     f.make_unreachable(1);
     f.new_revision("r2");
     f.set_replicas(5);
-    f.next();
+    f.next_plan();
     f.advance(700);
     assert_eq!(f.step(), "scale 4");
     f.advance(1);
@@ -264,14 +264,14 @@ fn overdue_phase_yields_for_every_step() {
 #[test]
 fn lagging_learner_does_not_block_a_roll() {
     let mut f = Fixture::with_learner();
-    f.lag(3);
+    f.make_lagging(3);
     f.new_revision("r2");
-    let plan = f.next();
+    let plan = f.next_plan();
     assert!(matches!(plan.step, Some(Step::Evict { .. })), "{plan:?}");
     // Its own pod is restarted first, and is not ready before it has caught up.
     let pod = f.pod(3);
     (pod.revision, pod.ready) = ("r2".into(), false);
-    let plan = f.next();
+    let plan = f.next_plan();
     assert!(matches!(plan.step, Some(Step::Evict { ordinal: 2, .. })), "{plan:?}");
 }
 
@@ -287,10 +287,10 @@ fn roll_waits_until_the_new_pod_has_stayed_ready() {
     f.observed.now += SignedDuration::from_secs(9);
     assert_eq!(f.blocker(), Some(BlockerKind::MembersNotReady));
     f.observed.now += SignedDuration::from_secs(1);
-    assert!(matches!(f.next().step, Some(Step::Evict { ordinal: 1, .. })));
+    assert!(matches!(f.next_plan().step, Some(Step::Evict { ordinal: 1, .. })));
     // The clock of a node that is ahead does not stop the roll.
     f.pod(2).ready_since = Some(f.observed.now + SignedDuration::from_hours(1));
-    assert!(matches!(f.next().step, Some(Step::Evict { ordinal: 1, .. })));
+    assert!(matches!(f.next_plan().step, Some(Step::Evict { ordinal: 1, .. })));
 }
 
 /// F22 behind a NetworkPolicy: every application fails, and the operator reaches no member. The kubelets report the members
@@ -318,7 +318,7 @@ fn members_unreachable_only_for_the_operator_are_left_alone() {
 
 /// A majority is counted by the current size, not by the size in the spec.
 #[test]
-fn majority_of_unreachable_members_is_by_the_current_size() {
+fn outage_reason_uses_current_size_not_desired_replicas() {
     for (wanted, sidecar_ready, reason) in
         [(1, 1, "QuorumLost"), (7, 3, "LeaderUnreachable"), (7, 2, "QuorumLost")]
     {
@@ -351,9 +351,9 @@ fn roll_does_not_restart_a_voter_whose_pvc_is_being_deleted() {
     f.observed.reports.remove(&2);
     f.recreate_pvc(2);
     f.new_revision("r2");
-    assert!(matches!(f.next().step, Some(Step::Evict { ordinal: 2, .. })), "{:?}", f.next());
+    assert!(matches!(f.next_plan().step, Some(Step::Evict { ordinal: 2, .. })), "{:?}", f.next_plan());
     f.pvc(2).deleting = true;
-    let plan = f.next();
+    let plan = f.next_plan();
     assert_eq!(plan.step, None);
     assert_eq!(plan.blocker.unwrap().kind, BlockerKind::ClaimTerminating);
 }

@@ -23,9 +23,9 @@ fn reverting_a_manual_scale_up_keeps_every_members_pod() {
 fn voter_displaced_by_another_member_is_removed() {
     let mut f = Fixture::formed(3);
     let gone = f.observed.reports[&2].member;
-    f.wipe(2);
-    f.configure(2, false);
-    assert!(matches!(f.next().step, Some(Step::RemoveMember(change)) if change.member == gone));
+    f.wipe_disk(2);
+    f.add_to_config(2, false);
+    assert!(matches!(f.next_plan().step, Some(Step::RemoveMember(change)) if change.member == gone));
 }
 
 /// F6: two volumes were swapped, and one of the two pods is not running yet: its disk is intact. Its PVC was recreated, so
@@ -37,12 +37,12 @@ fn member_whose_disk_may_be_at_an_unreachable_pod_is_not_lost() {
     let first = f.observed.reports.insert(1, second).unwrap();
     f.make_unreachable(2);
     f.recreate_pvc(2);
-    let plan = f.next();
+    let plan = f.next_plan();
     assert!(!matches!(plan.step, Some(Step::RemoveMember(_))), "{plan:?}");
     f.observed.unreachable.remove(&2);
     f.observed.reports.insert(2, first);
-    f.lead(0);
-    let plan = f.next();
+    f.set_leader(0);
+    let plan = f.next_plan();
     assert!(!matches!(plan.step, Some(Step::RemoveMember(_))), "both are there: {plan:?}");
     assert_eq!(f.config().voters().count(), 5);
 }
@@ -53,7 +53,7 @@ fn member_whose_disk_may_be_at_an_unreachable_pod_is_not_lost() {
 fn empty_disk_proves_no_loss_while_another_disk_is_unidentified() {
     for known in [false, true] {
         let mut f = Fixture::formed(5);
-        f.lead(1);
+        f.set_leader(1);
 
         f.observed.reports.insert(2, super::fixture::report(MemberId(777), None));
         f.make_unreachable(0);
@@ -82,7 +82,7 @@ fn new_member_is_not_confused_with_that_of_a_stale_pvc() {
 fn scale_down_keeps_an_unidentified_disk_while_a_member_is_unreachable() {
     let mut f = Fixture::formed(5);
     f.set_replicas(4);
-    f.deconfigure(4);
+    f.remove_from_config(4);
     let missing = f.observed.reports[&2].member;
     for ordinal in [2, 4] {
         f.make_unreachable(ordinal);
@@ -100,12 +100,12 @@ fn scale_down_keeps_an_unidentified_disk_while_a_member_is_unreachable() {
 fn scale_down_keeps_a_member_that_only_the_leader_reaches() {
     let mut f = Fixture::formed(5);
     f.set_replicas(4);
-    f.deconfigure(4);
+    f.remove_from_config(4);
     let (first, last) = (f.observed.reports.remove(&0).unwrap(), f.observed.reports.remove(&4).unwrap());
     f.observed.reports.insert(0, last);
     f.recreate_pvc(0);
     f.recreate_pvc(4);
-    f.lead(1);
+    f.set_leader(1);
     f.observed
         .reports
         .get_mut(&1)
@@ -113,7 +113,7 @@ fn scale_down_keeps_a_member_that_only_the_leader_reaches() {
         .peers
         .iter_mut()
         .for_each(|p| p.connected |= p.member == first.member);
-    assert_eq!(f.next().size, 5);
+    assert_eq!(f.next_plan().size, 5);
     assert_eq!(f.blocker(), Some(BlockerKind::MembersNotReady));
 }
 
@@ -130,7 +130,7 @@ fn terminating_pvc_without_annotations_removes_no_member() {
                 f.recreate_pvc(ordinal);
             }
         }
-        let plan = f.next();
+        let plan = f.next_plan();
         assert_eq!(matches!(plan.step, Some(Step::RemoveMember(_))), known, "{plan:?}");
     }
 }

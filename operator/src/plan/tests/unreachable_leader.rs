@@ -9,15 +9,15 @@ use crate::plan::{BlockerKind, Step, View};
 #[test]
 fn leader_without_a_pod_loses_leadership_at_once() {
     let mut f = Fixture::formed(3);
-    f.lead(2);
+    f.set_leader(2);
     let old = f.isolate_leader_from_operator(2, true);
     let Condition { status: available, message, .. } = f.condition("Available");
     assert_eq!(available, "Unknown", "only the leader knows");
     assert!(message.contains("demo-2 leads, but the operator cannot reach it"), "{message}");
-    let plan = f.next();
+    let plan = f.next_plan();
     assert!(matches!(plan.step, Some(Step::TakeLeadership { ordinal: 0, .. })), "{plan:?}");
     f.observed.replace.insert(old);
-    f.lead(0);
+    f.set_leader(0);
     assert_eq!(f.step(), "remove 2");
 }
 
@@ -31,7 +31,7 @@ fn unreachable_leader_counts_for_the_quorum() {
             f.observed.reports.remove(&down);
         }
         assert_eq!(f.condition("Available").status, "Unknown");
-        let plan = f.next();
+        let plan = f.next_plan();
         assert!(matches!(plan.step, Some(Step::TakeLeadership { from, .. }) if from == old), "{plan:?}");
     }
 }
@@ -57,11 +57,11 @@ fn member_that_does_not_follow_an_unreachable_leader_is_not_live() {
 #[test]
 fn pod_of_an_unreachable_leader_is_not_force_deleted() {
     let mut f = Fixture::formed(3);
-    f.with_nodes();
+    f.add_nodes();
     let node = f.observed.pods[&0].node.clone().unwrap();
     f.observed.nodes.as_mut().unwrap().remove(&node);
     f.isolate_leader_from_operator(0, false);
-    let plan = f.next();
+    let plan = f.next_plan();
     assert_eq!((plan.step, plan.blocker.map(|g| g.kind)), (None, Some(BlockerKind::NoLeader)));
 }
 
@@ -73,7 +73,7 @@ fn full_or_lagging_member_does_not_take_over() {
     f.report(1).disk_space = crate::model::observed::DiskSpace::Full;
     f.report(2).chosen_through = 7;
     f.report(3).chosen_through = 900;
-    let plan = f.next();
+    let plan = f.next_plan();
     assert!(matches!(plan.step, Some(Step::TakeLeadership { ordinal: 3, .. })), "{plan:?}");
 }
 
@@ -82,12 +82,12 @@ fn full_or_lagging_member_does_not_take_over() {
 fn unreachable_leader_with_a_pod_loses_leadership_after_a_timeout() {
     let mut f = Fixture::formed(3);
     f.isolate_leader_from_operator(0, false);
-    let waits = |f: &mut Fixture| f.next().blocker.map(|g| g.kind) == Some(BlockerKind::NoLeader);
+    let waits = |f: &mut Fixture| f.next_plan().blocker.map(|g| g.kind) == Some(BlockerKind::NoLeader);
     assert!(waits(&mut f));
     f.advance(20);
     assert!(waits(&mut f), "after 20 s");
     f.advance(20);
-    let plan = f.next();
+    let plan = f.next_plan();
     assert!(matches!(plan.step, Some(Step::TakeLeadership { ordinal: 1, .. })), "{plan:?}");
 }
 
@@ -95,13 +95,13 @@ fn unreachable_leader_with_a_pod_loses_leadership_after_a_timeout() {
 #[test]
 fn leader_without_a_quorum_is_not_relied_on() {
     let mut f = Fixture::formed(5);
-    f.lead(4);
+    f.set_leader(4);
     f.isolate_leader_from_operator(4, false);
     for ordinal in [0, 1, 2] {
         f.report(ordinal).leader = None;
     }
     assert_eq!(f.condition("Available").status, "False");
-    assert!(f.next().step.is_none());
+    assert!(f.next_plan().step.is_none());
 }
 
 /// A drain must not evict voters that came back while the leader was unreachable (seed 500816).

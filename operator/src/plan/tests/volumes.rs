@@ -18,8 +18,8 @@ fn pvcs_grow_without_a_quorum_and_not_while_paused() {
     f.desired.spec.paused = true;
     assert_eq!(f.plan().pvcs, []);
     f.desired.spec.paused = false;
-    assert_eq!(requested(&mut f), [20 << 10; 3]);
-    assert_eq!(f.next().blocker.map(|blocker| blocker.kind), Some(BlockerKind::QuorumLost));
+    assert_eq!(apply_resizes(&mut f), [20 << 10; 3]);
+    assert_eq!(f.next_plan().blocker.map(|blocker| blocker.kind), Some(BlockerKind::QuorumLost));
 }
 
 /// Kubelets get three minutes for online expansion. If a driver fails at it, the pod must not restart endlessly.
@@ -30,25 +30,25 @@ fn pending_file_system_resize_causes_one_roll() {
     f.observed.pvcs.values_mut().for_each(|pvc| pvc.resize_pending_since = Some(since));
     f.observed.pods.values_mut().for_each(|pod| pod.created = Some(since - SignedDuration::from_hours(1)));
     f.observed.now = since + SignedDuration::from_secs(179);
-    assert_eq!(f.next().step, None, "its kubelet may still grow it");
+    assert_eq!(f.next_plan().step, None, "its kubelet may still grow it");
     f.observed.now = since + SignedDuration::from_secs(180);
     for ordinal in [2, 1] {
-        let plan = f.next();
+        let plan = f.next_plan();
         assert!(matches!(plan.step, Some(Step::Evict { ordinal: o, .. }) if o == ordinal), "{plan:?}");
         f.pod(ordinal).created = Some(f.observed.now);
     }
-    let plan = f.next();
+    let plan = f.next_plan();
     assert!(
         matches!(plan.step, Some(Step::TransferLeader { from: 0, .. })),
         "the leader comes last: {plan:?}"
     );
     f.pod(0).created = Some(f.observed.now);
     f.observed.now = since + SignedDuration::from_hours(1);
-    assert_eq!(f.next().step, None, "each pod restarts once");
+    assert_eq!(f.next_plan().step, None, "each pod restarts once");
 }
 
 /// Completes the expansion of a volume, and fills it to a percentage.
-fn fill(f: &mut Fixture, ordinal: u32, percent: u64) {
+fn fill_volume(f: &mut Fixture, ordinal: u32, percent: u64) {
     let pvc = f.observed.pvcs.get_mut(&ordinal).unwrap();
     pvc.capacity = pvc.requested;
     let report = f.observed.reports.get_mut(&ordinal).unwrap();
@@ -58,7 +58,7 @@ fn fill(f: &mut Fixture, ordinal: u32, percent: u64) {
 }
 
 /// Applies the planned resizes, and returns the requested sizes in MiB.
-fn requested(f: &mut Fixture) -> Vec<u64> {
+fn apply_resizes(f: &mut Fixture) -> Vec<u64> {
     for patch in f.plan().pvcs {
         let PvcChange::Resize(size) = &patch.change else { panic!("{patch:?}") };
         f.pvc(patch.ordinal).requested = crate::validate::parse_quantity(size).unwrap();
@@ -73,20 +73,20 @@ fn auto_grow_expands_volumes_before_they_are_full() {
     f.desired = desired(3, |spec| {
         spec.storage.auto_grow = Some(AutoGrow { at: "80%".into(), max: "20Gi".into() });
     });
-    (0..3).for_each(|ordinal| fill(&mut f, ordinal, 79));
-    assert_eq!(requested(&mut f), [10 << 10; 3]);
-    fill(&mut f, 1, 81);
-    assert_eq!(requested(&mut f), [15 << 10; 3]);
-    assert_eq!(requested(&mut f), [15 << 10; 3], "no volume has its new size yet");
+    (0..3).for_each(|ordinal| fill_volume(&mut f, ordinal, 79));
+    assert_eq!(apply_resizes(&mut f), [10 << 10; 3]);
+    fill_volume(&mut f, 1, 81);
+    assert_eq!(apply_resizes(&mut f), [15 << 10; 3]);
+    assert_eq!(apply_resizes(&mut f), [15 << 10; 3], "no volume has its new size yet");
     // The PVC reports its new capacity before the member's report shows it.
     f.observed.pvcs.values_mut().for_each(|pvc| pvc.capacity = pvc.requested);
-    assert_eq!(requested(&mut f), [15 << 10; 3], "no file system has its new size yet");
-    fill(&mut f, 1, 60);
-    assert_eq!(requested(&mut f), [15 << 10; 3]);
-    fill(&mut f, 2, 95);
-    assert_eq!(requested(&mut f), [20 << 10; 3], "the limit is met before a half more");
-    fill(&mut f, 2, 95);
-    assert_eq!(requested(&mut f), [20 << 10; 3]);
+    assert_eq!(apply_resizes(&mut f), [15 << 10; 3], "no file system has its new size yet");
+    fill_volume(&mut f, 1, 60);
+    assert_eq!(apply_resizes(&mut f), [15 << 10; 3]);
+    fill_volume(&mut f, 2, 95);
+    assert_eq!(apply_resizes(&mut f), [20 << 10; 3], "the limit is met before a half more");
+    fill_volume(&mut f, 2, 95);
+    assert_eq!(apply_resizes(&mut f), [20 << 10; 3]);
 }
 
 /// The operator stopped after expanding one PVC: the others follow, but only with `autoGrow`.
@@ -99,7 +99,7 @@ fn auto_grow_keeps_all_volumes_the_same_size() {
         });
         f.pvc(2).requested = 15 << 30;
         let expected = if grows { [15 << 10; 3] } else { [10 << 10, 10 << 10, 15 << 10] };
-        assert_eq!(requested(&mut f), expected);
+        assert_eq!(apply_resizes(&mut f), expected);
     }
 }
 
@@ -111,7 +111,7 @@ fn pvcs_follow_any_size() {
         spec.storage.auto_grow = Some(AutoGrow { at: "80%".into(), max: "100Gi".into() });
     });
     f.pvc(1).requested = 20_000_000_000;
-    requested(&mut f);
+    apply_resizes(&mut f);
     assert!(f.observed.pvcs.values().all(|pvc| pvc.requested == 20_000_000_000), "{:?}", f.observed.pvcs);
     assert_eq!(f.plan().pvcs, []);
 }
@@ -126,10 +126,10 @@ fn volumes_expand_for_members_with_full_disks() {
         f.observed.disk_full.insert(ordinal);
     }
     f.desired = desired(3, |spec| spec.storage.size = "15Gi".into());
-    assert_eq!(requested(&mut f), [15 << 10; 3]);
+    assert_eq!(apply_resizes(&mut f), [15 << 10; 3]);
     let since = f.observed.now - SignedDuration::from_mins(4);
     f.pvc(2).resize_pending_since = Some(since);
     f.observed.pods.values_mut().for_each(|pod| pod.created = None);
-    let step = f.next().step;
+    let step = f.next_plan().step;
     assert!(matches!(step, Some(Step::DeletePod { ordinal: 2, force: false, .. })), "{step:?}");
 }

@@ -73,7 +73,7 @@ fn missing_voters_are_searched_on_retained_disks() {
     (first.leads, first.leader, first.peers) = (false, None, Vec::new());
     f.observed.reports.insert(1, report(MemberId(998), None));
     f.observed.reports.insert(2, report(MemberId(999), None));
-    assert_eq!(f.next().step, Some(Step::Scale { from: 3, to: 4 }));
+    assert_eq!(f.next_plan().step, Some(Step::Scale { from: 3, to: 4 }));
     // A pod that is unreachable may have one of them.
     f.make_unreachable(2);
     assert_eq!(f.blocker(), Some(BlockerKind::QuorumLost));
@@ -103,7 +103,7 @@ fn disks_of_several_clusters_stall() {
     for (ordinal, pvc) in o.pvcs {
         f.report(ordinal).cluster = pvc.cluster;
     }
-    let end = f.next();
+    let end = f.next_plan();
     assert_eq!(end.blocker.map(|g| g.kind), Some(BlockerKind::ForeignDisks));
     assert_eq!(end.step, None);
 }
@@ -127,7 +127,7 @@ fn invalid_template_does_not_block_waking() {
     f.scale(0);
     f.desired.errors.push(SpecError { part: Part::Template, why: Invalid::Template("bad".into()) });
     f.set_replicas(3);
-    assert_eq!(f.next().step, Some(Step::Scale { from: 0, to: 3 }));
+    assert_eq!(f.next_plan().step, Some(Step::Scale { from: 0, to: 3 }));
 }
 
 /// Someone else may have changed the template in the set, and the operator cannot restore it now.
@@ -151,7 +151,7 @@ fn pod_that_does_not_start_blocks_no_other_member() {
     f.set_replicas(5);
     f.scale(5);
     f.make_unreachable(3);
-    assert!(matches!(f.next().step, Some(Step::Join { ordinal: 4, .. })));
+    assert!(matches!(f.next_plan().step, Some(Step::Join { ordinal: 4, .. })));
 }
 
 /// The PaxosCluster was recreated during the bootstrap, and one bootstrap member is lost. The others know the member list
@@ -159,7 +159,7 @@ fn pod_that_does_not_start_blocks_no_other_member() {
 #[test]
 fn interrupted_bootstrap_resumes_from_the_members_list() {
     let mut f = Fixture::bootstrapping(3);
-    f.next();
+    f.next_plan();
     let reported = Settings { leases: true, ..f.desired.settings };
     let list: Vec<(u32, MemberId)> = f.observed.reports.iter().map(|(o, r)| (*o, r.member)).collect();
     let member = |(o, member): &(u32, MemberId)| ConfigMember {
@@ -177,13 +177,13 @@ fn interrupted_bootstrap_resumes_from_the_members_list() {
     f.observed.reports.insert(2, report(MemberId(999), None));
     (f.observed.status.bootstrap, f.observed.status.operation) = (None, None);
     let mut formed = f.observed.clone();
-    let plan = f.next();
+    let plan = f.next_plan();
     let recorded = Step::RecordBootstrap { cluster: LOG, members: list, settings: Some(reported) };
     assert_eq!(plan.step, Some(recorded.clone()));
     f.observed.status =
         crate::status::compose(&f.desired, &f.observed, &plan, &crate::plan::Outcome::Done, &[]);
     f.observed.fresh_id = uuid::Uuid::from_u128(8);
-    let over = f.next().step;
+    let over = f.next_plan().step;
     assert!(matches!(&over, Some(Step::RecordBootstrap { members, .. }) if members.is_empty()), "{over:?}");
     // If one of them has confirmed the list, the log may hold entries.
     formed.reports.get_mut(&1).unwrap().state = MemberState::Recovering;
@@ -196,7 +196,7 @@ fn interrupted_bootstrap_resumes_from_the_members_list() {
 fn bootstrap_member_with_a_terminating_pvc_is_initialized() {
     let mut f = Fixture::bootstrapping(3);
     f.pvc(1).deleting = true;
-    let plan = f.next();
+    let plan = f.next_plan();
     assert!(matches!(plan.step, Some(Step::Initialize { .. })), "{plan:?}");
 }
 
@@ -226,7 +226,7 @@ fn removal_never_costs_the_quorum() {
     let mut f = Fixture::formed(4);
     f.make_unreachable(0);
     f.set_replicas(3);
-    assert!(matches!(f.next().step, Some(Step::RemoveMember(_))));
+    assert!(matches!(f.next_plan().step, Some(Step::RemoveMember(_))));
     let mut f = Fixture::formed(5);
     f.make_unreachable(0);
     f.make_unreachable(1);
@@ -251,7 +251,7 @@ fn pod_outside_the_configuration_does_not_block_a_roll() {
     f.new_revision("r2");
     let pod = f.pod(3);
     (pod.revision, pod.ready) = ("r2".into(), false);
-    assert!(matches!(f.next().step, Some(Step::Evict { ordinal: 2, .. })));
+    assert!(matches!(f.next_plan().step, Some(Step::Evict { ordinal: 2, .. })));
     let failure = PodFailure { kind: FailureKind::Crash, message: "it ended".into() };
     f.pod(3).failure = Some(failure);
     assert_eq!(f.blocker(), Some(BlockerKind::MembersNotReady));
@@ -269,7 +269,7 @@ fn retained_disk_that_was_never_added_is_added() {
     (follower.state, follower.cluster, follower.config) = (MemberState::Active, Some(LOG), Some(config));
     let (member, pvc) = (follower.member, f.pvc(3));
     (pvc.member, pvc.cluster, pvc.retired) = (Some(member), Some(LOG), Some(member.to_string()));
-    assert!(matches!(f.next().step, Some(Step::AddLearner(change)) if change.member == member));
+    assert!(matches!(f.next_plan().step, Some(Step::AddLearner(change)) if change.member == member));
     assert_eq!(f.observed.pvcs[&3].retired, None);
     // A removed member still finds itself in its configuration until it learns of its removal.
     f.pvc(3).retired = Some(member.to_string());
@@ -302,18 +302,18 @@ fn scale_up_pauses_while_the_only_voter_restarts() {
     f.set_replicas(3);
     f.scale(2);
     f.make_unreachable(0);
-    assert_eq!(f.next().step, None);
-    assert_eq!(f.next().size, 2);
+    assert_eq!(f.next_plan().step, None);
+    assert_eq!(f.next_plan().size, 2);
 }
 
 #[test]
 fn learner_that_never_catches_up_can_be_removed() {
     let mut f = Fixture::with_learner();
-    f.lag(3);
+    f.make_lagging(3);
     assert_eq!(f.blocker(), Some(BlockerKind::CatchingUp));
     // The user reduces the size: the member is removed without any wait.
     f.set_replicas(3);
-    let plan = f.next();
+    let plan = f.next_plan();
     assert!(matches!(plan.step, Some(Step::RemoveMember(_))), "{plan:?}");
 }
 
@@ -325,7 +325,7 @@ fn unready_pods_do_not_block_a_scale_up() {
         pod.ready = false;
     }
     f.set_replicas(4);
-    assert_eq!(f.next().step, Some(Step::Scale { from: 3, to: 4 }));
+    assert_eq!(f.next_plan().step, Some(Step::Scale { from: 3, to: 4 }));
 }
 
 #[test]
@@ -336,15 +336,15 @@ fn overdue_roll_yields_to_a_scale_up() {
     f.set_replicas(4);
     assert_eq!(f.blocker(), Some(BlockerKind::MembersNotReady));
     f.start_operation(crate::crd::OperationType::Roll, 1, 601);
-    assert_eq!(f.next().step, Some(Step::Scale { from: 3, to: 4 }));
+    assert_eq!(f.next_plan().step, Some(Step::Scale { from: 3, to: 4 }));
 }
 
 #[test]
 fn retried_change_keeps_its_operation_id() {
     let mut f = Fixture::formed(3);
     f.set_replicas(2);
-    let first = f.next().step;
+    let first = f.next_plan().step;
     assert!(matches!(first, Some(Step::RemoveMember(_))));
     f.observed.fresh_id = uuid::Uuid::from_u128(8);
-    assert_eq!(f.next().step, first);
+    assert_eq!(f.next_plan().step, first);
 }

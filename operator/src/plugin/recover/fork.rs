@@ -6,7 +6,7 @@
 use serde_json::Value;
 use synod_types::MemberState;
 
-use super::{Recover, WATCH_TIMEOUT, progress, rejected};
+use super::{Recover, WATCH_TIMEOUT, print_progress, rejection_error};
 use crate::model::names::{ANNOTATION_NAMESPACE, LABEL_CLUSTER, LABEL_MANAGED_BY, MANAGED_BY};
 use crate::plugin::{Cluster, ClusterArgs, Format, PluginError, poll_for, tables};
 
@@ -14,7 +14,7 @@ use crate::plugin::{Cluster, ClusterArgs, Format, PluginError, poll_for, tables}
 const KINDS: &str = "secrets,configmaps,services,networkpolicies,poddisruptionbudgets,statefulsets,pods";
 
 /// Whether a member's status says that its volume is a restored copy.
-pub(super) fn is_copy(member: &Value) -> bool {
+pub(super) fn is_restored_copy(member: &Value) -> bool {
     member["reason"].as_str().is_some_and(|reason| reason.contains(MemberState::RESTORED_COPY))
 }
 
@@ -22,12 +22,12 @@ pub(super) fn is_copy(member: &Value) -> bool {
 pub(in crate::plugin) fn run(cluster: &Cluster) -> Result<String, PluginError> {
     let (object, name) = (cluster.object()?, &cluster.name);
     if object["spec"]["paused"] == true || object["spec"]["replicas"] == 0 {
-        return rejected(format!(
+        return rejection_error(format!(
             "{name} is paused or hibernated: set spec.paused to false and spec.replicas above 0"
         ));
     }
     let selector = format!("{LABEL_CLUSTER}={name}");
-    let restored = restored(&cluster.kubectl.json(&["get", KINDS, "-l", &selector])?);
+    let restored = restored_objects(&cluster.kubectl.json(&["get", KINDS, "-l", &selector])?);
     if !restored.is_empty() {
         eprintln!("Deleting the restored objects; the volumes stay: {}", restored.join(" "));
         let delete = ["delete", "--ignore-not-found", "--wait=false"].into_iter();
@@ -35,8 +35,10 @@ pub(in crate::plugin) fn run(cluster: &Cluster) -> Result<String, PluginError> {
     }
     match (has_copied_volumes(cluster)?, restored.is_empty()) {
         (true, _) => recover(cluster),
-        (false, true) => rejected(format!("{name} is not a copy from another namespace. Nothing is changed")),
-        (false, false) => rejected(format!(
+        (false, true) => {
+            rejection_error(format!("{name} is not a copy from another namespace. Nothing is changed"))
+        }
+        (false, false) => rejection_error(format!(
             "the restored objects were replaced, but no volume of {name} has a log from another namespace: check that the \
              backup includes the volumes"
         )),
@@ -45,7 +47,7 @@ pub(in crate::plugin) fn run(cluster: &Cluster) -> Result<String, PluginError> {
 
 /// The restored objects in a list, as `KIND/NAME`. Objects from before the operator recorded namespaces count if they have no
 /// owner, but only beside one whose record shows a restore.
-fn restored(list: &Value) -> Vec<String> {
+fn restored_objects(list: &Value) -> Vec<String> {
     let items = || list["items"].as_array().into_iter().flatten();
     let is_from_elsewhere = |meta: &Value| {
         let origin = &meta["annotations"][ANNOTATION_NAMESPACE];
@@ -93,9 +95,11 @@ fn has_copied_volumes(cluster: &Cluster) -> Result<bool, PluginError> {
                 .map(|set| set["spec"]["replicas"].clone())
         };
         if log.is_string() && all_answer && size().is_ok_and(|size| size == members.len()) {
-            return Ok(Some(members.iter().any(|member| member["cluster_id"] == *log && is_copy(member))));
+            return Ok(Some(
+                members.iter().any(|member| member["cluster_id"] == *log && is_restored_copy(member)),
+            ));
         }
-        progress(
+        print_progress(
             &mut last_message,
             &serde_json::json!({ "message": "waiting until the operator reaches the members of all pods" }),
         );
@@ -103,7 +107,11 @@ fn has_copied_volumes(cluster: &Cluster) -> Result<bool, PluginError> {
     })?;
     let why = cluster.command("why");
     found.map_or_else(
-        || rejected(format!("not every member is reachable: `{why}` says why. Then run this command again")),
+        || {
+            rejection_error(format!(
+                "not every member is reachable: `{why}` says why. Then run this command again"
+            ))
+        },
         Ok,
     )
 }
@@ -120,7 +128,7 @@ fn recover(cluster: &Cluster) -> Result<String, PluginError> {
     if status["phase"] == "Reported" {
         let report = &status["report"];
         if report["lostChosenSlots"] != 0 || report["lostCheckpoints"].is_array() {
-            return rejected(format!(
+            return rejection_error(format!(
                 "the copied volumes lack entries or checkpoints that their log names. Read the report, and approve it if that \
                  is acceptable: {}",
                 cluster.command("recover")
@@ -157,8 +165,8 @@ mod tests {
             object("provided", None, "helm", Value::Null),
             object("old", None, MANAGED_BY, Value::Null),
         ];
-        assert_eq!(restored(&json!({ "items": items })), [""; 0]);
+        assert_eq!(restored_objects(&json!({ "items": items })), [""; 0]);
         items.push(object("copy", Some("prod"), MANAGED_BY, Value::Null));
-        assert_eq!(restored(&json!({ "items": items })), ["Secret/old", "Secret/copy"]);
+        assert_eq!(restored_objects(&json!({ "items": items })), ["Secret/old", "Secret/copy"]);
     }
 }

@@ -40,10 +40,10 @@ pub(super) fn report(cluster: &Cluster, report: &Value, responses: &[Response]) 
         list("mustBeDestroyed").iter().filter_map(|id| id.as_str().map(str::to_owned)).collect();
     let mut missing = tables::table();
     missing.set_header(vec!["POD", "MEMBER", "WHAT IS THERE NOW"]);
-    let mut homes: Vec<_> = destroyed.iter().map(|id| (home(id, responses), id)).collect();
+    let mut homes: Vec<_> = destroyed.iter().map(|id| (former_pod(id, responses), id)).collect();
     homes.sort_by_key(|(pod, _)| pod.as_ref().map(|pod| (pod.len(), pod.clone())));
     for (pod, id) in homes {
-        let now = now(pod.as_deref(), responses);
+        let now = describe_current_pod(pod.as_deref(), responses);
         missing.add_row(vec![pod.unwrap_or_else(|| "-".into()), id.clone(), now]);
     }
     format!(
@@ -52,22 +52,22 @@ pub(super) fn report(cluster: &Cluster, report: &Value, responses: &[Response]) 
          the log continues by itself, and nothing is lost. Only if all of them are\n\
          permanently destroyed, continue with:\n\n  {} \\\n    --approve {digest} --destroyed {}\n",
         cluster.name,
-        tables::finish(&table),
-        tables::finish(&missing),
+        tables::render_table(&table),
+        tables::render_table(&missing),
         cluster.command("recover"),
         destroyed.join(","),
     )
 }
 
 /// The pod that a member had, as the members that are left know it.
-fn home(id: &str, responses: &[Response]) -> Option<String> {
+fn former_pod(id: &str, responses: &[Response]) -> Option<String> {
     let known = responses.iter().filter_map(|(_, response)| response.as_ref().ok());
     let mut names = known.flat_map(|m| m["configuration"]["names"].as_array().into_iter().flatten());
     names.find(|named| named["member"] == id)?["name"].as_str().map(str::to_owned)
 }
 
 /// What runs in the pod of a missing member now.
-fn now(pod: Option<&str>, responses: &[Response]) -> String {
+fn describe_current_pod(pod: Option<&str>, responses: &[Response]) -> String {
     match responses.iter().find(|(name, _)| Some(name.as_str()) == pod) {
         None => "no pod".into(),
         Some((_, Err(why))) if why.to_string().contains("does not have a host assigned") => {
@@ -82,7 +82,7 @@ fn now(pod: Option<&str>, responses: &[Response]) -> String {
 }
 
 /// The result of the recovery, and the next steps.
-pub(super) fn done(cluster: &Cluster, status: &Value) -> String {
+pub(super) fn completion_message(cluster: &Cluster, status: &Value) -> String {
     let message = status["message"].as_str().unwrap_or_default();
     format!(
         "Recovered: {message}.\n\nProgress: {}\nClients that name the log's id in their requests are rejected with \
@@ -92,7 +92,7 @@ pub(super) fn done(cluster: &Cluster, status: &Value) -> String {
 }
 
 /// The note for a recovery that had completed before this command was run.
-pub(super) fn done_before(cluster: &Cluster) -> String {
+pub(super) fn already_completed_message(cluster: &Cluster) -> String {
     format!(
         "\nThis was done before, and nothing has been changed now. If the log has lost its quorum\n\
          again since, get a new report with: {}\n",

@@ -6,16 +6,16 @@ use crate::model::observed::{DiskSpace, Report};
 use crate::plan::{View, majority};
 
 /// A reason and its message.
-type Found = Option<(Reason, String)>;
+type Finding = Option<(Reason, String)>;
 
 /// Advice for a disk without free space.
 const EXPAND_ADVICE: &str = "raise spec.storage.size, or let the log be trimmed (spec.retention)";
-/// The same if something other than the log has filled the disk.
+/// Advice for a disk that something other than the log has filled.
 const FREE_SPACE_ADVICE: &str = "raise spec.storage.size, or delete the other files on the volumes";
 
 /// Why the log accepts no appends, if disks are the cause: the leader's is full, or the voters that can write are not a
 /// quorum but would be one with working disks. The last condition keeps a lost quorum from being blamed on a disk.
-pub(super) fn stop_appends(view: &View<'_>) -> Found {
+pub(super) fn append_blocker(view: &View<'_>) -> Finding {
     let voters = view.voters();
     let up = || voters.iter().filter(|m| is_up(view, **m) || view.unreachable_leader == Some(**m));
     let cannot_write =
@@ -25,12 +25,12 @@ pub(super) fn stop_appends(view: &View<'_>) -> Found {
     // If no member has started, none can say who votes.
     let count = if voters.is_empty() { view.max_possible_voters() } else { voters.len() };
     let needed = majority(count);
-    let too_few = writing.count() < needed && up().count() + waiting(view).count() >= needed;
+    let too_few = writing.count() < needed && up().count() + voters_waiting_for_space(view).count() >= needed;
     let leader_is_full = view.leader.is_some_and(|(_, leader)| leader.disk_space == DiskSpace::Full);
     if !leader_is_full && !too_few {
         return None;
     }
-    match (full(view), hanging(view)) {
+    match (full_disks(view), hung_disks(view)) {
         (Some((reason, message)), _) => Some((reason, format!("appends are rejected, {message}"))),
         (None, Some((reason, message))) => Some((reason, format!("appends wait, {message}"))),
         (None, None) => None,
@@ -38,47 +38,49 @@ pub(super) fn stop_appends(view: &View<'_>) -> Found {
 }
 
 /// Voters whose disks are full.
-pub(super) fn full(view: &View<'_>) -> Found {
-    let waits =
-        waiting(view).map(|o| format!("{} (it starts when there is space)", view.desired.name.pod(o)));
-    let pods = with_disk_space(view, DiskSpace::Full).chain(waits);
+pub(super) fn full_disks(view: &View<'_>) -> Finding {
+    let waits = voters_waiting_for_space(view)
+        .map(|o| format!("{} (it starts when there is space)", view.desired.name.pod(o)));
+    let pods = pods_with_disk_space(view, DiskSpace::Full).chain(waits);
     // A member that has not started trims nothing.
-    let advice = if waiting(view).next().is_some() { FREE_SPACE_ADVICE } else { EXPAND_ADVICE };
-    listed(pods).map(|pods| (Reason::DiskFull, format!("disks are full: {pods}; {advice}")))
+    let advice =
+        if voters_waiting_for_space(view).next().is_some() { FREE_SPACE_ADVICE } else { EXPAND_ADVICE };
+    join_names(pods).map(|pods| (Reason::DiskFull, format!("disks are full: {pods}; {advice}")))
 }
 
 /// Voters whose disks are nearly full.
-pub(super) fn low(view: &View<'_>) -> Found {
-    let pods = listed(with_disk_space(view, DiskSpace::Low))?;
+pub(super) fn nearly_full_disks(view: &View<'_>) -> Finding {
+    let pods = join_names(pods_with_disk_space(view, DiskSpace::Low))?;
     Some((Reason::DiskLow, format!("disks are nearly full: {pods}; {EXPAND_ADVICE}")))
 }
 
 /// Voters whose disks complete no writes.
-pub(super) fn hanging(view: &View<'_>) -> Found {
-    let pods = listed(reports(view).filter(|(_, r)| r.disk_hangs).map(|(o, _)| view.desired.name.pod(o)))?;
+pub(super) fn hung_disks(view: &View<'_>) -> Finding {
+    let pods =
+        join_names(voter_reports(view).filter(|(_, r)| r.disk_hangs).map(|(o, _)| view.desired.name.pod(o)))?;
     Some((
         Reason::DiskHangs,
         format!("disks complete no writes: {pods}; check their storage and their nodes"),
     ))
 }
 
-fn listed(pods: impl Iterator<Item = String>) -> Option<String> {
+fn join_names(pods: impl Iterator<Item = String>) -> Option<String> {
     Some(pods.collect::<Vec<_>>().join(", ")).filter(|pods| !pods.is_empty())
 }
 
-fn with_disk_space(view: &View<'_>, disk_space: DiskSpace) -> impl Iterator<Item = String> {
-    let found = reports(view).filter(move |(_, r)| r.disk_space == disk_space);
+fn pods_with_disk_space(view: &View<'_>, disk_space: DiskSpace) -> impl Iterator<Item = String> {
+    let found = voter_reports(view).filter(move |(_, r)| r.disk_space == disk_space);
     found.map(|(o, r)| format!("{} ({} MiB free)", view.desired.name.pod(o), r.free_bytes >> 20))
 }
 
 /// The ordinals and reports of the voters that respond.
-fn reports<'a>(view: &View<'a>) -> impl Iterator<Item = (u32, &'a Report)> + use<'a> {
+fn voter_reports<'a>(view: &View<'a>) -> impl Iterator<Item = (u32, &'a Report)> + use<'a> {
     let voters = view.voters();
     view.observed.reports.iter().filter(move |(_, r)| voters.contains(&r.member)).map(|(o, r)| (*o, r))
 }
 
 /// The ordinals of the voters that wait for space before they start; all that wait if the voters are not known.
-fn waiting(view: &View<'_>) -> impl Iterator<Item = u32> {
+fn voters_waiting_for_space(view: &View<'_>) -> impl Iterator<Item = u32> {
     let voters = view.voters();
     let votes = move |o: &u32| voters.is_empty() || view.members_at(*o).iter().any(|m| voters.contains(m));
     view.observed.disk_full.iter().copied().filter(votes)

@@ -1,7 +1,7 @@
 //! Outages that do not end by themselves. They are reported as `Stalled` at once, not after the progress deadline, and never
 //! with the advice to wait.
 
-use super::{ConditionValue, value, with_undecided};
+use super::{ConditionValue, append_unreadable_wal_reasons, condition_value};
 use crate::crd::{ConditionType, Reason};
 use crate::model::observed::{MemberState, Report};
 use crate::plan::{BlockerKind, Plan, View, majority};
@@ -11,7 +11,11 @@ const ELECTION_TIMEOUTS: i64 = 10;
 const MIN_ELECTION_SECONDS: i64 = 30;
 
 /// Replaces the conditions that a permanent outage contradicts.
-pub(super) fn report(view: &View<'_>, plan: &Plan, conditions: &mut [(ConditionType, ConditionValue)]) {
+pub(super) fn override_conditions(
+    view: &View<'_>,
+    plan: &Plan,
+    conditions: &mut [(ConditionType, ConditionValue)],
+) {
     let blocker = plan.blocker.as_ref().map(|blocker| blocker.kind);
     let has_leader = view.leader.is_some() || view.unreachable_leader.is_some();
     if has_leader || view.desired.replicas == 0 || blocker == Some(BlockerKind::Deleting) {
@@ -33,12 +37,12 @@ pub(super) fn report(view: &View<'_>, plan: &Plan, conditions: &mut [(ConditionT
             }
             _ => continue,
         };
-        *condition = value(holds, reason, message.clone());
+        *condition = condition_value(holds, reason, message.clone());
     }
 }
 
 /// The pods whose members of this log match, separated by commas, and their number.
-fn pods(view: &View<'_>, matches: impl Fn(&Report) -> bool) -> (String, usize) {
+fn matching_pods(view: &View<'_>, matches: impl Fn(&Report) -> bool) -> (String, usize) {
     let of_log = |report: &Report| view.cluster.is_none() || report.cluster == view.cluster;
     let found = view.observed.reports.iter().filter(|(_, report)| of_log(report) && matches(report));
     let names: Vec<String> = found.map(|(ordinal, _)| view.desired.name.pod(*ordinal)).collect();
@@ -46,7 +50,7 @@ fn pods(view: &View<'_>, matches: impl Fn(&Report) -> bool) -> (String, usize) {
 }
 
 fn restored_copy(view: &View<'_>) -> Option<(Reason, String)> {
-    let (names, count) = pods(view, |report| report.state.is_restored_copy());
+    let (names, count) = matching_pods(view, |report| report.state.is_restored_copy());
     let name = &view.desired.name;
     let message = format!(
         "the volumes of {names} were restored from another namespace: run `kubectl synod fork {} --namespace {}` to turn \
@@ -59,7 +63,7 @@ fn restored_copy(view: &View<'_>) -> Option<(Reason, String)> {
 /// So many voters are fenced or halted that the others are not a quorum.
 fn stopped_majority(view: &View<'_>) -> Option<(Reason, String)> {
     let voters = view.voters();
-    let (names, count) = pods(view, |report| {
+    let (names, count) = matching_pods(view, |report| {
         voters.contains(&report.member)
             && matches!(report.state, MemberState::Fenced(_) | MemberState::Halted(_))
     });
@@ -80,6 +84,6 @@ fn stuck_election(view: &View<'_>) -> Option<(Reason, String)> {
         "a quorum is reachable, but has elected no leader for over {limit} s: the members do not reach or do not \
          accept each other, or the election timeout is too short"
     );
-    let message = with_undecided(view, message);
+    let message = append_unreadable_wal_reasons(view, message);
     (view.observed.leaderless_seconds > limit).then_some((Reason::ElectionStuck, message))
 }

@@ -3,11 +3,11 @@
 
 use k8s_openapi::jiff::Timestamp;
 
-use super::{ConditionValue, Rejection, condition, value};
+use super::{ConditionValue, Rejection, condition, condition_value};
 use crate::crd::{ConditionType, PaxosClusterStatus, Reason};
 
 /// The status of a cluster that this operator leaves to another one.
-pub fn contested(
+pub fn contested_status(
     old: &PaxosClusterStatus,
     generation: i64,
     now: Timestamp,
@@ -17,7 +17,7 @@ pub fn contested(
     set_condition(
         &mut status,
         ConditionType::Contested,
-        value(true, Reason::TwoOperators, message),
+        condition_value(true, Reason::TwoOperators, message),
         generation,
         now,
     );
@@ -25,7 +25,7 @@ pub fn contested(
 }
 
 /// The status for an invalid spec: nothing else changes.
-pub fn invalid(
+pub fn invalid_spec_status(
     old: &PaxosClusterStatus,
     generation: i64,
     now: Timestamp,
@@ -37,34 +37,40 @@ pub fn invalid(
     for (kind, holds) in
         [(ConditionType::Ready, false), (ConditionType::Reconciling, false), (ConditionType::Stalled, true)]
     {
-        set_condition(&mut status, kind, value(holds, reason, message), generation, now);
+        set_condition(&mut status, kind, condition_value(holds, reason, message), generation, now);
     }
     status
 }
 
 /// The status of a cluster whose objects were restored from another namespace.
-pub fn restored(
+pub fn restored_status(
     old: &PaxosClusterStatus,
     generation: i64,
     now: Timestamp,
     message: &str,
 ) -> PaxosClusterStatus {
-    let mut status = invalid(old, generation, now, Reason::RestoredCopy, message);
+    let mut status = invalid_spec_status(old, generation, now, Reason::RestoredCopy, message);
     for (kind, holds) in [(ConditionType::Available, false), (ConditionType::Degraded, true)] {
-        set_condition(&mut status, kind, value(holds, Reason::RestoredCopy, message), generation, now);
+        set_condition(
+            &mut status,
+            kind,
+            condition_value(holds, Reason::RestoredCopy, message),
+            generation,
+            now,
+        );
     }
     status
 }
 
 /// The status of a cluster whose objects the operator is forbidden to read: its availability is unknown.
-pub fn unreadable(
+pub fn unreadable_status(
     old: &PaxosClusterStatus,
     generation: i64,
     now: Timestamp,
     rejection: &Rejection,
 ) -> PaxosClusterStatus {
-    let mut status = invalid(old, generation, now, rejection.reason, &rejection.message);
-    let unknown = value(None, rejection.reason, rejection.message.clone());
+    let mut status = invalid_spec_status(old, generation, now, rejection.reason, &rejection.message);
+    let unknown = condition_value(None, rejection.reason, rejection.message.clone());
     set_condition(&mut status, ConditionType::Available, unknown, generation, now);
     status
 }

@@ -37,18 +37,18 @@ fn input() -> Input {
     }
 }
 
-fn lost() -> Vec<String> {
+fn lost_members() -> Vec<String> {
     vec![MemberId(2).to_string(), MemberId(3).to_string()]
 }
 
-fn reported() -> Input {
+fn input_with_report() -> Input {
     let mut input = input();
     input.status.observed_generation = Some(1);
     input.status.report = Some(RecoveryReport {
         digest: DIGEST.into(),
         pod: "demo-0".into(),
         last_index: 5,
-        must_be_destroyed: lost(),
+        must_be_destroyed: lost_members(),
         ..RecoveryReport::default()
     });
     input
@@ -58,7 +58,7 @@ fn cluster(input: &mut Input) -> &mut Cluster {
     input.cluster.as_mut().unwrap()
 }
 
-fn rejected(input: &Input, text: &str) {
+fn assert_rejected(input: &Input, text: &str) {
     let plan = plan(input);
     assert!(plan.message.contains(text), "{text}: {plan:?}");
     assert_eq!((plan.phase, plan.step), (Phase::Refused, None), "{text}");
@@ -68,53 +68,53 @@ fn rejected(input: &Input, text: &str) {
 fn nothing_is_done_before_the_report_is_approved() {
     let mut input = input();
     assert_eq!(plan(&input).step, Some(Step::RequestReport { pod: "demo-0".into() }));
-    input = reported();
+    input = input_with_report();
     let waits = plan(&input);
     assert_eq!((waits.phase, &waits.step), (Phase::Reported, &None));
-    assert!(waits.message.contains(DIGEST) && waits.message.contains(&lost()[1]), "{waits:?}");
+    assert!(waits.message.contains(DIGEST) && waits.message.contains(&lost_members()[1]), "{waits:?}");
     // An approval is invalid if it names another plan, or other lost members.
     input.spec.approve = Some("0000000000000001".into());
-    input.spec.acknowledged_loss = lost();
+    input.spec.acknowledged_loss = lost_members();
     assert!(plan(&input).message.contains("of plan 00c0ffee00c0ffee"), "{:?}", plan(&input));
     input.spec.approve = Some(DIGEST.into());
     input.spec.acknowledged_loss.pop();
     assert!(plan(&input).message.contains("spec.acknowledgedLoss"), "{:?}", plan(&input));
     assert_eq!(plan(&input).step, None);
-    input.spec.acknowledged_loss = lost();
-    assert_eq!(plan(&input).step, Some(Step::Begin(order())));
+    input.spec.acknowledged_loss = lost_members();
+    assert_eq!(plan(&input).step, Some(Step::Begin(recovery_order())));
 }
 
 #[test]
 fn changed_spec_gets_a_new_report() {
-    let mut input = reported();
+    let mut input = input_with_report();
     input.generation = 2;
     assert_eq!(plan(&input).step, Some(Step::RequestReport { pod: "demo-0".into() }));
     // The approval itself is such a change.
-    (input.spec.approve, input.spec.acknowledged_loss) = (Some(DIGEST.into()), lost());
-    assert_eq!(plan(&input).step, Some(Step::Begin(order())));
+    (input.spec.approve, input.spec.acknowledged_loss) = (Some(DIGEST.into()), lost_members());
+    assert_eq!(plan(&input).step, Some(Step::Begin(recovery_order())));
 }
 
 /// The approved recovery, as the PaxosCluster has it.
-fn order() -> RecoveryOrder {
+fn recovery_order() -> RecoveryOrder {
     RecoveryOrder {
         new_cluster_id: NEW.to_string(),
         pod: "demo-0".into(),
         digest: DIGEST.into(),
         survivors: vec![MemberId(1).to_string()],
-        destroyed: lost(),
+        destroyed: lost_members(),
     }
 }
 
 #[test]
 fn each_step_is_repeated_until_its_effect_is_seen() {
     // Another PaxosRecovery, without a report, also continues it if it approves the digest.
-    for mut input in [reported(), input()] {
-        cluster(&mut input).order = Some(order());
+    for mut input in [input_with_report(), input()] {
+        cluster(&mut input).order = Some(recovery_order());
         let withdrawn = plan(&input);
         assert_eq!((withdrawn.phase, &withdrawn.step), (Phase::Refused, &None));
         assert!(withdrawn.message.contains(DIGEST), "{withdrawn:?}");
         input.spec.approve = Some(DIGEST.into());
-        assert_eq!(plan(&input).step, Some(Step::Recover(order())));
+        assert_eq!(plan(&input).step, Some(Step::Recover(recovery_order())));
         let unreachable = cluster(&mut input).reports.remove("demo-0").unwrap();
         let waits = plan(&input);
         assert_eq!((waits.phase, waits.step), (Phase::Recovering, None), "the pod restarts");
@@ -135,9 +135,9 @@ fn each_step_is_repeated_until_its_effect_is_seen() {
 #[test]
 fn regained_quorum_ends_the_recovery() {
     for has_begun in [false, true] {
-        let mut input = reported();
-        (input.spec.approve, input.spec.acknowledged_loss) = (Some(DIGEST.into()), lost());
-        cluster(&mut input).order = Some(order());
+        let mut input = input_with_report();
+        (input.spec.approve, input.spec.acknowledged_loss) = (Some(DIGEST.into()), lost_members());
+        cluster(&mut input).order = Some(recovery_order());
         for id in [2, 3] {
             cluster(&mut input).reports.insert(format!("demo-{}", id - 1), member(id, 12));
         }
@@ -152,14 +152,17 @@ fn regained_quorum_ends_the_recovery() {
         cluster(&mut input).reports.retain(|pod, _| pod == "demo-0");
         // The operator may be killed before it writes that into the status.
         let killed = PaxosRecoveryStatus { phase: Some(Phase::Recovering), ..input.status.clone() };
-        let written =
-            crate::controller::recovery::compose(&input, &ends, &crate::controller::recovery::Outcome::Done);
+        let written = crate::controller::recovery::compose_status(
+            &input,
+            &ends,
+            &crate::controller::recovery::Outcome::Done,
+        );
         for status in [written, killed] {
             input.status = status;
             assert_eq!((plan(&input).phase, plan(&input).step), (Phase::GivenUp, None));
         }
         // It stays given up when another recovery is approved, and while the cluster is paused.
-        cluster(&mut input).order = Some(order());
+        cluster(&mut input).order = Some(recovery_order());
         input.status.phase = Some(Phase::GivenUp);
         assert_eq!((plan(&input).phase, plan(&input).step), (Phase::GivenUp, None));
         input.cluster = Err("PaxosCluster demo is paused".into());
@@ -170,13 +173,16 @@ fn regained_quorum_ends_the_recovery() {
 /// The old log may also regain its quorum before the recovery has begun.
 #[test]
 fn approval_is_void_once_there_was_a_quorum() {
-    let mut input = reported();
-    (input.spec.approve, input.spec.acknowledged_loss) = (Some(DIGEST.into()), lost());
+    let mut input = input_with_report();
+    (input.spec.approve, input.spec.acknowledged_loss) = (Some(DIGEST.into()), lost_members());
     cluster(&mut input).reports.insert("demo-1".into(), member(2, 12));
     let ends = plan(&input);
     assert_eq!((ends.phase, &ends.step), (Phase::GivenUp, &None));
-    input.status =
-        crate::controller::recovery::compose(&input, &ends, &crate::controller::recovery::Outcome::Nothing);
+    input.status = crate::controller::recovery::compose_status(
+        &input,
+        &ends,
+        &crate::controller::recovery::Outcome::Nothing,
+    );
     cluster(&mut input).reports.remove("demo-1");
     assert_eq!((plan(&input).phase, plan(&input).step), (Phase::GivenUp, None));
 }
@@ -185,20 +191,20 @@ fn approval_is_void_once_there_was_a_quorum() {
 fn rejections_say_what_to_do() {
     let mut other = input();
     other.spec.cluster_id = NEW.to_string();
-    rejected(&other, &format!("has the log {OLD}, not {NEW}"));
+    assert_rejected(&other, &format!("has the log {OLD}, not {NEW}"));
 
     let mut missing = input();
     missing.cluster = Err("there is no PaxosCluster demo in this namespace".into());
-    rejected(&missing, "no PaxosCluster demo");
+    assert_rejected(&missing, "no PaxosCluster demo");
 
     let mut led = input();
     let leader = cluster(&mut led).reports.get_mut("demo-0").unwrap();
     (leader.leads, leader.state) = (true, MemberState::Active);
-    rejected(&led, "demo-0 leads the log");
+    assert_rejected(&led, "demo-0 leads the log");
 
     let mut quorum = input();
     cluster(&mut quorum).reports.insert("demo-1".into(), member(2, 9));
-    rejected(&quorum, "2 of 3 voters are reachable");
+    assert_rejected(&quorum, "2 of 3 voters are reachable");
 }
 
 #[test]
@@ -213,13 +219,13 @@ fn every_survivor_counts() {
     };
     cluster(&mut input).reports =
         BTreeMap::from([("demo-0".to_owned(), five(1, 9)), ("demo-3".to_owned(), five(4, 11))]);
-    rejected(&input, "add it to spec.survivors");
+    assert_rejected(&input, "add it to spec.survivors");
     input.spec.survivors.push(MemberId(4).to_string());
     assert_eq!(plan(&input).step, Some(Step::RequestReport { pod: "demo-3".into() }), "it knows the most");
     // A learner with entries counts too.
     let learner = five(9, 12);
     cluster(&mut input).reports.insert("demo-4".into(), learner);
-    rejected(&input, "add it to spec.survivors");
+    assert_rejected(&input, "add it to spec.survivors");
     cluster(&mut input).reports.remove("demo-4");
     // The recovery waits for a listed survivor that is unreachable.
     cluster(&mut input).reports.remove("demo-3");
