@@ -12,8 +12,8 @@ use serde_json::{Value, json};
 use synod_operator::build::content_hash;
 
 use patch::{
-    apply_fields, begin, check_strategy, check_version, completes_deletion, has_finalizers, merge_patch,
-    record_creation, records_apply, split,
+    apply_fields, check_strategy, check_version, completes_deletion, has_finalizers, merge_patch,
+    record_creation, records_apply, set_first_generation, split_subresource,
 };
 
 /// The namespace of all objects.
@@ -130,13 +130,13 @@ fn error<T>(code: u16, message: impl Into<String>) -> ApiResult<T> {
 
 impl Server {
     /// Whether a request only reads.
-    pub fn reads(request: &Request) -> bool {
+    pub fn is_read(request: &Request) -> bool {
         request.method == "GET"
     }
 
     /// Serves a request and returns JSON text. Reads use the snapshot `at`, if one is given.
     pub fn serve(&mut self, request: &Request, at: Option<&Objects>) -> ApiResult<Vec<u8>> {
-        let (path, sub) = split(&request.path);
+        let (path, sub) = split_subresource(&request.path);
         match (request.method.as_str(), sub) {
             ("GET", _) => read(at.unwrap_or(&self.objects), path, &request.query),
             ("POST", _) if path.ends_with("/events") => Ok(request.body.to_string().into_bytes()),
@@ -174,7 +174,7 @@ impl Server {
         }
         self.created.insert(path.clone(), object.clone());
         object["metadata"]["uid"] = self.next_id().into();
-        begin(&mut object);
+        set_first_generation(&mut object);
         record_creation(&mut object, query);
         Ok(self.store(&path, object))
     }
@@ -197,7 +197,7 @@ impl Server {
         match live {
             None => {
                 next["metadata"]["uid"] = self.next_id().into();
-                begin(&mut next);
+                set_first_generation(&mut next);
                 Ok(self.store(path, next))
             }
             Some(live) => Ok(self.replace(path, &live, next)),
@@ -211,7 +211,7 @@ impl Server {
         if uid.is_string() && *uid != live["metadata"]["uid"] {
             return error(409, "another uid");
         }
-        self.take_over(path, body);
+        self.take_field_ownership(path, body);
         let mut next = (**live).clone();
         merge_patch(&mut next, body);
         check_strategy(&next)?;
@@ -223,7 +223,7 @@ impl Server {
         Ok(self.replace(path, &live, next))
     }
 
-    fn take_over(&mut self, path: &str, patch: &Value) {
+    fn take_field_ownership(&mut self, path: &str, patch: &Value) {
         if records_apply(patch)
             && let Some(created) = self.created.remove(path)
         {
@@ -265,7 +265,7 @@ impl Server {
         if graceful || path.starts_with(PVCS) || has_finalizers(&live) {
             if live["metadata"]["deletionTimestamp"].is_null() {
                 let mut next = (**live).clone();
-                next["metadata"]["deletionTimestamp"] = stamp(self.now).into();
+                next["metadata"]["deletionTimestamp"] = format_timestamp(self.now).into();
                 self.store(path, next);
             }
             return Ok(live);
@@ -283,7 +283,7 @@ impl Server {
             return error(409, "another uid");
         }
         let exempt = !pod["metadata"]["deletionTimestamp"].is_null() || pod["status"]["phase"] == "Pending";
-        let budget = self.object(BUDGET).filter(|b| selects(b, &pod));
+        let budget = self.object(BUDGET).filter(|b| budget_selects_pod(b, &pod));
         if let (Some(budget), false) = (budget, exempt) {
             let status = &budget["status"];
             let number = |key: &str| status[key].as_i64().unwrap_or(0);
@@ -298,7 +298,7 @@ impl Server {
                 let mut next = (**budget).clone();
                 next["status"]["disruptionsAllowed"] = (number("disruptionsAllowed") - 1).into();
                 next["status"]["disruptedPods"][pod["metadata"]["name"].as_str().unwrap_or_default()] =
-                    stamp(self.now).into();
+                    format_timestamp(self.now).into();
                 self.store(BUDGET, next);
             }
         }
@@ -316,7 +316,7 @@ impl Server {
         value["metadata"]["resourceVersion"] = self.counter.to_string().into();
         let known = self.objects.get_key_value(path).map(|(path, _)| Arc::clone(path));
         if known.is_none() {
-            value["metadata"]["creationTimestamp"] = stamp(self.now).into();
+            value["metadata"]["creationTimestamp"] = format_timestamp(self.now).into();
         }
         let object = Arc::new(Object::new(value));
         let path = known.unwrap_or_else(|| path.into());
@@ -328,7 +328,7 @@ impl Server {
     /// Creates an object, as a controller would.
     pub fn insert(&mut self, path: &str, mut object: Value) {
         object["metadata"]["uid"] = self.next_id().into();
-        begin(&mut object);
+        set_first_generation(&mut object);
         self.store(path, object);
     }
 
@@ -365,8 +365,10 @@ impl Server {
     }
 
     /// The paths and objects in a collection.
-    pub fn under(&self, collection: &str) -> Vec<(Arc<str>, Arc<Object>)> {
-        below(&self.objects, collection).map(|(p, o)| (Arc::clone(p), Arc::clone(o))).collect()
+    pub fn list_collection(&self, collection: &str) -> Vec<(Arc<str>, Arc<Object>)> {
+        objects_in_collection(&self.objects, collection)
+            .map(|(p, o)| (Arc::clone(p), Arc::clone(o)))
+            .collect()
     }
 
     /// All paths and objects.
@@ -375,7 +377,7 @@ impl Server {
     }
 }
 
-fn below<'a>(
+fn objects_in_collection<'a>(
     objects: &'a Objects,
     collection: &str,
 ) -> impl Iterator<Item = (&'a Arc<str>, &'a Arc<Object>)> + use<'a> {
@@ -385,12 +387,12 @@ fn below<'a>(
 }
 
 /// A time in the format of the API.
-pub fn stamp(second: i64) -> String {
+pub fn format_timestamp(second: i64) -> String {
     k8s_openapi::jiff::Timestamp::from_second(second).map(|t| t.to_string()).unwrap_or_default()
 }
 
 /// Whether a budget selects a pod.
-pub fn selects(budget: &Value, pod: &Value) -> bool {
+pub fn budget_selects_pod(budget: &Value, pod: &Value) -> bool {
     let (selector, labels) = (&budget["spec"]["selector"], &pod["metadata"]["labels"]);
     let wanted = selector["matchLabels"].as_object();
     let excluded = |rule: &Value| {
@@ -423,7 +425,7 @@ fn read(objects: &Objects, path: &str, query: &str) -> ApiResult<Vec<u8>> {
     let involved =
         query.split_once("involvedObject.uid%3D").and_then(|(_, rest)| rest.split(['%', '&']).next());
     let is_about = |event: &Object| involved.is_none_or(|uid| event["involvedObject"]["uid"] == uid);
-    let found = below(objects, path).filter(|(_, object)| fits(object) && is_about(object));
+    let found = objects_in_collection(objects, path).filter(|(_, object)| fits(object) && is_about(object));
     let items: Vec<&[u8]> = found.map(|(_, object)| object.text()).collect();
     let mut text = br#"{"kind":"List","apiVersion":"v1","metadata":{},"items":["#.to_vec();
     text.extend(items.join(&b','));

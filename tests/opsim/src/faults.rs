@@ -158,12 +158,12 @@ impl FaultCounts {
     }
 
     /// The name and the count of every kind.
-    pub fn named(&self) -> impl Iterator<Item = (&'static str, u64)> {
+    pub fn counts_by_name(&self) -> impl Iterator<Item = (&'static str, u64)> {
         Fault::VARIANTS.iter().map(|fault| (fault.into(), self.0.get(fault).copied().unwrap_or(0)))
     }
 
     /// The names of the kinds that never took effect.
-    pub fn unreached(&self) -> Vec<&'static str> {
-        self.named().filter(|(_, count)| *count == 0).map(|(name, _)| name).collect()
+    pub fn unreached_kinds(&self) -> Vec<&'static str> {
+        self.counts_by_name().filter(|(_, count)| *count == 0).map(|(name, _)| name).collect()
     }
 }

@@ -1,5 +1,5 @@
-//! The invariants. They are checked at every request of an operator, against the true state. Changes less than [`LAG`]
-//! before the operator's reads do not count against it, since it cannot have known them.
+//! The invariants. They are checked at every request of an operator, against the true state.
+//! Changes less than [`MAX_REPORTING_LAG`] before the operator's reads do not count against it, since it cannot have known them.
 
 mod causes;
 mod deletion;
@@ -15,13 +15,13 @@ use synod_operator::model::names::{ClusterId, MemberId};
 use crate::api::{CLUSTER, Objects, PODS, PVCS, Request, SET};
 use crate::members::majority;
 use crate::operator::ReadHorizon;
-use crate::world::{LAG, Node, World, has_crashing_application, ordinal};
+use crate::world::{MAX_REPORTING_LAG, Node, World, has_crashing_application, ordinal};
 
-pub use causes::why;
+pub use causes::why_output;
 pub use drains::RECOUNT_TIMEOUT;
 pub use readiness::{is_available, is_ready};
 
-use deletion::is_former;
+use deletion::is_owned_by_former_cluster;
 
 /// Time that an unobstructed operator may need to act, in milliseconds.
 const REACTION_TIMEOUT: i64 = 60_000;
@@ -61,7 +61,7 @@ pub struct Invariants {
 
 /// The state before a request.
 #[derive(Debug)]
-pub struct Before {
+pub struct StateBeforeRequest {
     log: Option<ClusterId>,
     voters: BTreeSet<MemberId>,
     healthy: BTreeSet<MemberId>,
@@ -77,7 +77,7 @@ impl Invariants {
     }
 
     /// Records that an operator is obstructed until at least this time.
-    pub fn obstruct(&mut self, until: i64) {
+    pub fn mark_obstructed_until(&mut self, until: i64) {
         self.free_since = self.free_since.max(until);
     }
 
@@ -112,7 +112,7 @@ impl Invariants {
             // Facts about the previous spec say nothing about this one.
             self.true_at.remove("Ready");
         }
-        let leads = world.log().is_some_and(|id| world.members.leading(id).is_some());
+        let leads = world.log().is_some_and(|id| world.members.leader_process(id).is_some());
         for (what, holds) in
             [("Ready", is_ready(world).is_ok()), ("Available", is_available(world)), ("quorum", leads)]
         {
@@ -126,16 +126,16 @@ impl Invariants {
         {
             self.true_at.insert("Available", at);
         }
-        self.one_log(world);
+        self.check_single_log(world);
     }
 
-    fn one_log(&mut self, world: &World) {
+    fn check_single_log(&mut self, world: &World) {
         if world.members.logs.len() < 2 {
             return;
         }
         // Disks that were deleted with their PaxosCluster may take a while to go.
-        let pvcs = world.server.under(PVCS);
-        let former = pvcs.iter().filter(|(_, pvc)| is_former(world, pvc));
+        let pvcs = world.server.list_collection(PVCS);
+        let former = pvcs.iter().filter(|(_, pvc)| is_owned_by_former_cluster(world, pvc));
         let former: BTreeSet<&str> = former.filter_map(|(_, c)| c["spec"]["volumeName"].as_str()).collect();
         let alive = |id: &ClusterId| {
             let log = &world.members.logs[id];
@@ -161,18 +161,18 @@ impl Invariants {
         (all.iter().copied().min().unwrap_or(0), all.iter().copied().max().unwrap_or(0))
     }
 
-    fn known_down(&self, member: MemberId, seen: &ReadHorizon) -> bool {
-        self.unhealthy.get(&member).is_some_and(|since| *since < seen.since - LAG)
+    fn is_known_down(&self, member: MemberId, seen: &ReadHorizon) -> bool {
+        self.unhealthy.get(&member).is_some_and(|since| *since < seen.since - MAX_REPORTING_LAG)
     }
 
     /// The state before a request.
-    pub fn before(&self, world: &World) -> Before {
+    pub fn capture_state(&self, world: &World) -> StateBeforeRequest {
         let id = world.log();
         let log = id.and_then(|id| world.members.logs.get(&id));
         let voters = log.map(|l| l.voters()).unwrap_or_default();
-        Before {
+        StateBeforeRequest {
             healthy: voters.iter().copied().filter(|m| world.is_healthy(*m)).collect(),
-            leader: id.and_then(|id| world.members.leading(id)).map(|(_, p)| p.member),
+            leader: id.and_then(|id| world.members.leader_process(id)).map(|(_, p)| p.member),
             configured: log
                 .map(|l| l.config().members.iter().map(|m| m.member).collect())
                 .unwrap_or_default(),
@@ -187,7 +187,7 @@ impl Invariants {
         &mut self,
         world: &World,
         seen: &ReadHorizon,
-        before: &Before,
+        before: &StateBeforeRequest,
         request: &Request,
     ) {
         if request.method == "GET" || request.query.contains("dryRun") || request.path.contains("/events") {
@@ -206,7 +206,7 @@ impl Invariants {
             self.fail("the operator writes no spec", format!("{} {}", request.method, request.body));
         }
         if let Some(object) = path.strip_suffix("/status").filter(|p| *p == CLUSTER) {
-            self.status(
+            self.check_status(
                 world,
                 seen,
                 &world.server.get(object).map(|c| c["status"].clone()).unwrap_or_default(),
@@ -228,46 +228,58 @@ impl Invariants {
             self.fail("deletes and evictions carry the UID", format!("{} {path}", request.method));
         }
         if path == SET && !deletes {
-            self.set_written(world, seen, before, body);
+            self.check_stateful_set_write(world, seen, before, body);
         }
         if deletes && object.starts_with(PVCS) {
-            self.pvc_deleted(world, seen, before, object);
+            self.check_pvc_deletion(world, seen, before, object);
         }
         if (deletes || evicts) && object.starts_with(PODS) {
             let force = options["gracePeriodSeconds"] == 0;
-            self.pod_deleted(world, seen, before, object, evicts, force);
+            self.check_pod_deletion(world, seen, before, object, evicts, force);
         }
         let pvc = object.replace("pods/", "persistentvolumeclaims/data-");
-        if !before.objects.get(pvc.as_str()).is_some_and(|pvc| is_former(world, pvc)) {
-            self.quorum(world, seen, before, &format!("{} {path}", request.method));
+        if !before.objects.get(pvc.as_str()).is_some_and(|pvc| is_owned_by_former_cluster(world, pvc)) {
+            self.check_quorum_preserved(world, seen, before, &format!("{} {path}", request.method));
         }
     }
 
     /// Checks that a quorum that existed, as far as the operator can know, still exists after its request.
-    fn quorum(&mut self, world: &World, seen: &ReadHorizon, before: &Before, what: &str) {
+    fn check_quorum_preserved(
+        &mut self,
+        world: &World,
+        seen: &ReadHorizon,
+        before: &StateBeforeRequest,
+        what: &str,
+    ) {
         let Some(log) = before.log.and_then(|id| world.members.logs.get(&id)) else { return };
         let voters = log.voters();
-        let had = before.voters.iter().filter(|m| !self.known_down(**m, seen)).count();
+        let had = before.voters.iter().filter(|m| !self.is_known_down(**m, seen)).count();
         let taken: BTreeSet<MemberId> =
             before.healthy.iter().copied().filter(|m| voters.contains(m) && !world.is_healthy(*m)).collect();
         if (taken.is_empty() && voters == before.voters) || had < majority(before.voters.len()) {
             return;
         }
-        let left = voters.iter().filter(|m| !self.known_down(**m, seen) && !taken.contains(m)).count();
+        let left = voters.iter().filter(|m| !self.is_known_down(**m, seen) && !taken.contains(m)).count();
         let hibernates = self.specs_since(seen.since).any(|s| s["replicas"] == 0);
         let restarts_few = voters.len() <= 2 && voters == before.voters;
         if left < majority(voters.len()) && !hibernates && !restarts_few {
             let evidence = format!("{what}: {left} of {} voters are left", voters.len());
             self.fail("the operator never breaks a quorum", evidence);
         }
-        let others = voters.iter().filter(|m| !taken.contains(m) && self.known_down(**m, seen));
+        let others = voters.iter().filter(|m| !taken.contains(m) && self.is_known_down(**m, seen));
         let second = !taken.is_empty() && others.count() > 0 && voters == before.voters;
         if second && !hibernates && !restarts_few {
             self.fail("one disruption at a time", format!("{what}: {taken:?} while others are down"));
         }
     }
 
-    fn set_written(&mut self, world: &World, seen: &ReadHorizon, before: &Before, body: &Value) {
+    fn check_stateful_set_write(
+        &mut self,
+        world: &World,
+        seen: &ReadHorizon,
+        before: &StateBeforeRequest,
+        body: &Value,
+    ) {
         let Some(old) = before.objects.get(SET) else {
             self.revision = world.server.object(SET).map(|s| s.revision().to_owned());
             return;
@@ -310,7 +322,13 @@ impl Invariants {
         }
     }
 
-    fn pvc_deleted(&mut self, world: &World, seen: &ReadHorizon, before: &Before, path: &str) {
+    fn check_pvc_deletion(
+        &mut self,
+        world: &World,
+        seen: &ReadHorizon,
+        before: &StateBeforeRequest,
+        path: &str,
+    ) {
         let Some(pvc) = before.objects.get(path) else { return };
         let Some(disk) = pvc["spec"]["volumeName"].as_str().and_then(|v| world.members.disks.get(v)) else {
             return;
@@ -332,11 +350,11 @@ impl Invariants {
         }
     }
 
-    fn pod_deleted(
+    fn check_pod_deletion(
         &mut self,
         world: &World,
         seen: &ReadHorizon,
-        before: &Before,
+        before: &StateBeforeRequest,
         path: &str,
         evicts: bool,
         force: bool,
@@ -344,7 +362,7 @@ impl Invariants {
         let Some(pod) = before.objects.get(path) else { return };
         let pvc = path.replace("pods/", "persistentvolumeclaims/data-");
         // The garbage collector is deleting this PVC and its data anyway.
-        if before.objects.get(pvc.as_str()).is_some_and(|pvc| is_former(world, pvc)) {
+        if before.objects.get(pvc.as_str()).is_some_and(|pvc| is_owned_by_former_cluster(world, pvc)) {
             return;
         }
         let volume = before.objects.get(pvc.as_str()).and_then(|c| c["spec"]["volumeName"].as_str());
@@ -352,7 +370,7 @@ impl Invariants {
         let node = pod["spec"]["nodeName"].as_str().and_then(|n| world.nodes.get(n));
         let configured = member.is_some_and(|m| before.configured.contains(&m));
         // The node may be missing in the operator's list for as long as such a list is reused.
-        let present = node.is_some_and(|n| n.listed && n.since < seen.since - LAG - 10_000);
+        let present = node.is_some_and(|n| n.listed && n.since < seen.since - MAX_REPORTING_LAG - 10_000);
         if force && configured && present {
             self.fail("removal is the fence", format!("{path} is force-deleted, its node is there"));
         }
@@ -361,9 +379,9 @@ impl Invariants {
         }
         let Some(member) = member.filter(|m| before.healthy.contains(m)) else { return };
         if configured && !force && (evicts || has_crashing_application(pod)) {
-            self.check_return(world, seen, path, volume);
+            self.check_reschedulable(world, seen, path, volume);
         }
-        let ready = crate::api::is_ready(pod) && since(pod) < seen.since - LAG;
+        let ready = crate::api::is_ready(pod) && since(pod) < seen.since - MAX_REPORTING_LAG;
         // Kubernetes itself deletes the pods of a node whose object is gone.
         if !evicts && ready && configured && (present || !force) {
             self.fail("a healthy voter is restarted by eviction only", path.to_owned());
@@ -394,7 +412,7 @@ impl Invariants {
         &mut self,
         world: &World,
         seen: &ReadHorizon,
-        before: &Before,
+        before: &StateBeforeRequest,
         request: &MemberRequest,
     ) {
         if *request == MemberRequest::Status {
@@ -419,11 +437,17 @@ impl Invariants {
             _ => {}
         }
         let what = format!("{request:?}");
-        self.quorum(world, seen, before, what.get(..60).unwrap_or(&what));
+        self.check_quorum_preserved(world, seen, before, what.get(..60).unwrap_or(&what));
     }
 
     /// Checks that a member was removed for a reason: a scale-down, a lost disk, or a user's request.
-    fn check_removal(&mut self, world: &World, seen: &ReadHorizon, before: &Before, member: MemberId) {
+    fn check_removal(
+        &mut self,
+        world: &World,
+        seen: &ReadHorizon,
+        before: &StateBeforeRequest,
+        member: MemberId,
+    ) {
         let (least, _) = self.replicas_since(seen.since);
         let members = &world.members;
         let volume = members.disks.iter().find(|(_, d)| d.member == member).map(|(v, _)| v.clone());
@@ -444,7 +468,7 @@ impl Invariants {
         let node = volume.as_ref().and_then(|volume| world.node_of_volume(volume));
         let after = replace_after(world.spec());
         // The node may have returned after the operator's reads.
-        let away = |n: &Node| !n.listed || n.listed_since > seen.since - LAG;
+        let away = |n: &Node| !n.listed || n.listed_since > seen.since - MAX_REPORTING_LAG;
         let lost = node.is_some_and(|n| away(n) && world.now - n.absent_since >= after - 1_000);
         // A user has moved the volume to a PVC for which there is no pod.
         let size = before.objects.get(SET).and_then(|s| s["spec"]["replicas"].as_u64()).unwrap_or(0);
@@ -456,7 +480,7 @@ impl Invariants {
 
     /// Checks that Ready and Available were true shortly before the operator's reads if it
     /// reports them as true.
-    fn status(&mut self, world: &World, seen: &ReadHorizon, status: &Value) {
+    fn check_status(&mut self, world: &World, seen: &ReadHorizon, status: &Value) {
         let generation = world.server.get(CLUSTER).map(|c| c["metadata"]["generation"].clone());
         let current = generation.as_ref() == Some(&status["observedGeneration"]);
         let forming = status["bootstrap"].is_object() && status["bootstrap"]["done"] != true;
@@ -472,7 +496,7 @@ impl Invariants {
             let conditions = status["conditions"].as_array().into_iter().flatten();
             let reported = conditions.filter(|c| c["type"] == kind && c["status"] == "True").count() > 0;
             let last = self.true_at.get(kind).copied().unwrap_or(0);
-            if reported && current && last < seen.since - LAG {
+            if reported && current && last < seen.since - MAX_REPORTING_LAG {
                 let why = match kind {
                     "Ready" => is_ready(world).err().unwrap_or_default(),
                     _ => "nobody leads with a quorum".to_owned(),

@@ -64,20 +64,20 @@ struct Sweep {
 
 fn main() -> anyhow::Result<()> {
     let arguments = Arguments::parse();
-    let mutant = arguments.mutant.as_deref().map(mutant_named).transpose()?;
+    let mutant = arguments.mutant.as_deref().map(parse_mutant).transpose()?;
     match arguments.command {
         Command::Sweep(sweep) => sweep_seeds(&sweep, mutant),
-        Command::Explain { seed } => explain(seed, mutant),
-        Command::Mutants { seeds, names } => mutants(seeds, &names),
+        Command::Explain { seed } => explain_seed(seed, mutant),
+        Command::Mutants { seeds, names } => print_mutant_kills(seeds, &names),
     }
 }
 
-fn mutant_named(name: &str) -> anyhow::Result<Mutant> {
-    Mutant::named(name).with_context(|| format!("no mutant is named {name}"))
+fn parse_mutant(name: &str) -> anyhow::Result<Mutant> {
+    Mutant::from_name(name).with_context(|| format!("no mutant is named {name}"))
 }
 
 /// Prints one line per mutant: the first seed that kills it, the violated invariant, and the number of seeds tried.
-fn mutants(count: u64, names: &[String]) -> anyhow::Result<()> {
+fn print_mutant_kills(count: u64, names: &[String]) -> anyhow::Result<()> {
     std::panic::set_hook(Box::new(|_| {}));
     let cores = std::thread::available_parallelism().map_or(1, std::num::NonZero::get);
     let seeds = Seeds { first: 1, count, end: None, threads: cores, stop: true };
@@ -126,7 +126,7 @@ fn sweep_seeds(arguments: &Sweep, mutant: Option<Mutant>) -> anyhow::Result<()> 
         totals.destroyed,
         totals.failed.len()
     );
-    let unreached = totals.faults.unreached();
+    let unreached = totals.faults.unreached_kinds();
     if !unreached.is_empty() {
         println!("never reached: {}", unreached.join(", "));
     }
@@ -136,7 +136,7 @@ fn sweep_seeds(arguments: &Sweep, mutant: Option<Mutant>) -> anyhow::Result<()> 
     }
 }
 
-fn explain(seed: u64, mutant: Option<Mutant>) -> anyhow::Result<()> {
+fn explain_seed(seed: u64, mutant: Option<Mutant>) -> anyhow::Result<()> {
     mutants::activate(mutant);
     let outcome = run(seed, true);
     outcome.lines.iter().for_each(|line| println!("{line}"));

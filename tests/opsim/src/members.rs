@@ -252,7 +252,7 @@ impl Members {
     }
 
     /// Empties a disk: a process that starts with it becomes a new member.
-    pub fn empty(&mut self, volume: &str) {
+    pub fn wipe_disk(&mut self, volume: &str) {
         self.disks.remove(volume);
     }
 
@@ -262,15 +262,15 @@ impl Members {
     }
 
     /// Whether a member is active, has a working disk, and can reach its peers, if it has any.
-    pub fn serves(&self, member: MemberId) -> bool {
+    pub fn is_serving(&self, member: MemberId) -> bool {
         self.process_of(member).is_some_and(|(uid, p)| {
-            let is_connected = !self.partitioned.contains(uid) || self.leads_with_a_quorum(uid);
+            let is_connected = !self.partitioned.contains(uid) || self.is_leader_with_quorum(uid);
             p.state == MemberState::Active && is_connected && !self.hung.contains(uid)
         })
     }
 
-    fn leads_with_a_quorum(&self, uid: &str) -> bool {
-        self.logs.keys().any(|log| self.leading(*log).is_some_and(|(leader, _)| leader == uid))
+    fn is_leader_with_quorum(&self, uid: &str) -> bool {
+        self.logs.keys().any(|log| self.leader_process(*log).is_some_and(|(leader, _)| leader == uid))
     }
 
     fn can_connect(&self, a: &str, b: &str) -> bool {
@@ -283,7 +283,7 @@ impl Members {
     }
 
     /// The leader's process, if a quorum follows it.
-    pub fn leading(&self, cluster: ClusterId) -> Option<(&String, &Process)> {
+    pub fn leader_process(&self, cluster: ClusterId) -> Option<(&String, &Process)> {
         let log = self.logs.get(&cluster)?;
         let (uid, process) = self.process_of(log.leader?)?;
         let leads = process.state == MemberState::Active && process.leads == Some(log.ballot);
@@ -291,10 +291,10 @@ impl Members {
     }
 
     fn has_quorum(&self, log: &Log, uid: &str) -> bool {
-        self.quorum_where(log, |member| self.acks(uid, member))
+        self.has_quorum_where(log, |member| self.is_acknowledging(uid, member))
     }
 
-    fn quorum_where(&self, log: &Log, counts: impl Fn(MemberId) -> bool) -> bool {
+    fn has_quorum_where(&self, log: &Log, counts: impl Fn(MemberId) -> bool) -> bool {
         let voters = log.voters();
         voters.iter().filter(|m| counts(**m)).count() >= majority(voters.len())
     }
@@ -306,14 +306,14 @@ impl Members {
     }
 
     /// Whether a voter acknowledges proposals of the process at `uid`.
-    fn acks(&self, uid: &str, member: MemberId) -> bool {
+    fn is_acknowledging(&self, uid: &str, member: MemberId) -> bool {
         self.reachable_uid(uid, member).is_some_and(|other| !self.hung.contains(other))
     }
 
     /// Advances the members by one second. `coin` decides who is elected.
     pub fn tick(&mut self, now: i64, coin: u64) {
         self.bootstrap(coin);
-        self.learn();
+        self.learn_chosen_entries();
         self.wake(now);
         let ids: Vec<ClusterId> = self.logs.keys().copied().collect();
         for id in ids {

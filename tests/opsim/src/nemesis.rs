@@ -16,9 +16,9 @@ use crate::world::{World, uid};
 
 pub use advice::follow_advice;
 pub use disks::declare;
-use disks::{members_on, terminating};
+use disks::{members_being_replaced, members_on};
 use profile::template;
-pub use profile::{Profile, behaviour, first_spec};
+pub use profile::{Profile, random_behaviour, random_initial_spec};
 
 /// A kind of event: it changes the world, and describes the change.
 type Kind = fn(&mut Nemesis, &mut World, &mut Invariants) -> Option<String>;
@@ -81,7 +81,7 @@ impl Nemesis {
 
     /// Descriptions of the events in this second; usually there are none.
     pub fn tick(&mut self, world: &mut World, invariants: &mut Invariants) -> Vec<String> {
-        let mut events = self.pending(world, false);
+        let mut events = self.advance_active_faults(world, false);
         events.extend(self.drain(world, invariants));
         if !world.random.chance(1_000 / self.profile.event_interval) {
             return events;
@@ -89,16 +89,16 @@ impl Nemesis {
         let p = self.profile;
         let mut kinds: Vec<Kind> = Vec::new();
         if p.members {
-            kinds.extend([Self::member as Kind; 2]);
+            kinds.extend([Self::inject_member_fault as Kind; 2]);
         }
         if p.nodes {
-            kinds.push(Self::node);
+            kinds.push(Self::inject_node_fault);
         }
         if p.disks {
-            kinds.push(Self::disk);
+            kinds.push(Self::inject_disk_fault);
         }
         if p.edits {
-            kinds.extend([Self::edit as Kind; 2]);
+            kinds.extend([Self::edit_spec as Kind; 2]);
         }
         if p.manual_edits {
             kinds.push(Self::manual_edit);
@@ -107,7 +107,7 @@ impl Nemesis {
             kinds.push(Self::begin_drain);
         }
         if p.rejections {
-            kinds.push(Self::reject);
+            kinds.push(Self::inject_rejection);
         }
         if let Some(kind) = world.random.pick(&kinds).copied() {
             events.extend(kind(self, world, invariants));
@@ -116,7 +116,7 @@ impl Nemesis {
     }
 
     /// Continues earlier events: nodes return, faults end.
-    fn pending(&mut self, world: &mut World, all: bool) -> Vec<String> {
+    fn advance_active_faults(&mut self, world: &mut World, all: bool) -> Vec<String> {
         let (now, mut events) = (world.now, Vec::new());
         let due: Vec<String> =
             self.back.iter().filter(|(at, _)| all || *at <= now).map(|(_, name)| name.clone()).collect();
@@ -125,7 +125,7 @@ impl Nemesis {
             if let Some(node) = world.nodes.get_mut(&name) {
                 (node.up, node.since) = (true, now);
             }
-            world.list_node(&name);
+            world.create_node_object(&name);
             events.push(format!("node {name} is back"));
         }
         for (_, name) in self.cordons.extract_if(.., |(at, _)| all || *at <= now) {
@@ -153,16 +153,16 @@ impl Nemesis {
         world.now + 2_000 + i64::try_from(world.random.below(most * 1_000)).unwrap_or(0)
     }
 
-    fn any_process(world: &mut World) -> Option<String> {
+    fn random_process(world: &mut World) -> Option<String> {
         let all: Vec<String> = world.members.processes.keys().cloned().collect();
         world.random.pick(&all).cloned()
     }
 
-    fn member(&mut self, world: &mut World, _: &mut Invariants) -> Option<String> {
-        let pod = Self::any_process(world)?;
+    fn inject_member_fault(&mut self, world: &mut World, _: &mut Invariants) -> Option<String> {
+        let pod = Self::random_process(world)?;
         let process = world.members.processes.get(&pod)?.clone();
         let until = Self::random_deadline(world, 120);
-        let serves = world.members.serves(process.member);
+        let serves = world.members.is_serving(process.member);
         let what = match world.random.below(7) {
             0 | 1 => {
                 world.members.stop(&pod);
@@ -199,12 +199,12 @@ impl Nemesis {
         Some(format!("{} {what} until {}", process.pod, until / 1000 % 100_000))
     }
 
-    fn node(&mut self, world: &mut World, _: &mut Invariants) -> Option<String> {
+    fn inject_node_fault(&mut self, world: &mut World, _: &mut Invariants) -> Option<String> {
         let up: Vec<String> =
             world.nodes.iter().filter(|(_, n)| n.up && n.listed).map(|(n, _)| n.clone()).collect();
         let name = world.random.pick(&up)?.clone();
         let until = Self::random_deadline(world, 150);
-        let in_use = world.runs_a_member(&name);
+        let in_use = world.has_running_member(&name);
         match world.random.below(4) {
             0 | 1 => {
                 world.stop_node(&name, false);
@@ -213,7 +213,7 @@ impl Nemesis {
                 Some(format!("node {name} stops for a while"))
             }
             2 => {
-                world.unlist_node(&name);
+                world.delete_node_object(&name);
                 world.stop_node(&name, false);
                 self.back.push((until, name.clone()));
                 world.faults.count_if(in_use, Fault::NodeObjectDeleted);
@@ -224,11 +224,11 @@ impl Nemesis {
                     true => members_on(world, &world.volumes_on(&name)),
                     false => Vec::new(),
                 };
-                if !self.may_lose(world, &hit) {
+                if !self.can_survive_loss_of(world, &hit) {
                     return None;
                 }
                 world.stop_node(&name, true);
-                world.unlist_node(&name);
+                world.delete_node_object(&name);
                 world.add_node();
                 world.faults.count_if(in_use, Fault::NodeDestroyed);
                 Some(format!("node {name} is permanently lost"))
@@ -236,7 +236,7 @@ impl Nemesis {
         }
     }
 
-    fn edit(&mut self, world: &mut World, invariants: &mut Invariants) -> Option<String> {
+    fn edit_spec(&mut self, world: &mut World, invariants: &mut Invariants) -> Option<String> {
         let spec = world.spec().clone();
         if spec.is_null() {
             return None;
@@ -296,7 +296,7 @@ impl Nemesis {
         if world.recreate_at.is_some() || world.random.chance(500) {
             return None;
         }
-        invariants.deletes_cluster(world);
+        invariants.check_cluster_deletion(world);
         invariants.declared.clear();
         let span = i64::try_from(world.random.below(60_000)).unwrap_or(0);
         if world.server.get(SET).is_some() && world.random.chance(400) {
@@ -353,7 +353,7 @@ impl Nemesis {
         })
     }
 
-    fn reject(&mut self, world: &mut World, _: &mut Invariants) -> Option<String> {
+    fn inject_rejection(&mut self, world: &mut World, _: &mut Invariants) -> Option<String> {
         let paths = [
             ("PATCH", "/services/"),
             ("PATCH", "/configmaps/"),
@@ -389,7 +389,7 @@ impl Nemesis {
         world.cordon(&name, true);
         if world.random.chance(400) {
             self.cordons.push((Self::random_deadline(world, 200), name.clone()));
-            world.faults.count_if(world.runs_a_member(&name), Fault::NodeCordoned);
+            world.faults.count_if(world.has_running_member(&name), Fault::NodeCordoned);
             return Some(format!("node {name} is cordoned"));
         }
         world.drains.insert(name.clone());
@@ -401,7 +401,7 @@ impl Nemesis {
     fn drain(&mut self, world: &mut World, invariants: &mut Invariants) -> Vec<String> {
         let mut events = Vec::new();
         for node in world.drains.clone() {
-            let pods = world.server.under(PODS);
+            let pods = world.server.list_collection(PODS);
             for (path, pod) in pods.into_iter().filter(|(_, p)| p["spec"]["nodeName"] == node.as_str()) {
                 let pvc = path.replace("pods/", "persistentvolumeclaims/data-");
                 let is_deleted =
@@ -409,13 +409,13 @@ impl Nemesis {
                 if is_deleted || !pod["metadata"]["deletionTimestamp"].is_null() {
                     continue;
                 }
-                let before = invariants.before(world);
+                let before = invariants.capture_state(world);
                 let eviction = world.server.evict(&path, &Value::Null);
                 world.faults.count_if(matches!(eviction, Err((429, _))), Fault::DrainBlocked);
                 if eviction.is_ok() {
                     world.faults.count(Fault::DrainEvicted);
                     invariants.observe(world);
-                    invariants.drained(world, &before, &path);
+                    invariants.check_drain_eviction(world, &before, &path);
                     events.push(format!("{path} is evicted by a drain"));
                 }
             }
@@ -429,7 +429,7 @@ impl Nemesis {
 
     /// Heals every fault that can be healed, and makes the spec satisfiable.
     pub fn heal_all(&mut self, world: &mut World) -> Vec<String> {
-        let mut events = self.pending(world, true);
+        let mut events = self.advance_active_faults(world, true);
         for node in std::mem::take(&mut world.drains) {
             world.cordon(&node, false);
         }
@@ -440,7 +440,7 @@ impl Nemesis {
         }
         world.members.disks.values_mut().for_each(|d| d.full = false);
         let spec = world.recreate_at.as_ref().map_or(world.spec(), |(_, spec)| spec).clone();
-        let (replicas, terminating) = (spec["replicas"].as_u64().unwrap_or(3), terminating(world));
+        let (replicas, terminating) = (spec["replicas"].as_u64().unwrap_or(3), members_being_replaced(world));
         let stays_hibernated = replicas == 0 && terminating.is_empty() && world.random.chance(300);
         let small = replicas < 3 && !terminating.is_empty();
         let wanted = if (replicas == 0 && !stays_hibernated) || small { 3 } else { replicas };

@@ -171,7 +171,7 @@ impl Operator {
             lease: "system/synod-operator".into(),
         };
         let metrics = Arc::new(Metrics::new());
-        let context = Context::with(client(&queue), settings, metrics, given(), given());
+        let context = Context::with_dependencies(client(&queue), settings, metrics, given(), given());
         let mut operator = Operator {
             context: Arc::new(context),
             seen: None,
@@ -186,7 +186,7 @@ impl Operator {
             last_spec_hash: 0,
             uid: String::new(),
         };
-        operator.list(server);
+        operator.start_watches(server);
         operator
     }
 
@@ -240,14 +240,14 @@ impl Operator {
     }
 
     /// Starts the watches with complete lists.
-    pub fn list(&mut self, server: &Server) {
+    pub fn start_watches(&mut self, server: &Server) {
         for (kind, _) in KINDS {
             self.deliver(*kind, &Event::Init);
         }
         for (path, object) in server.all() {
             if let Some(kind) = kind_of(path) {
                 self.deliver(kind, &Event::InitApply(metadata(object)));
-                self.wake(path, object);
+                self.triggers_reconcile(path, object);
             }
         }
         for (kind, _) in KINDS {
@@ -265,7 +265,7 @@ impl Operator {
                 let missed =
                     server.changes.iter().skip(self.delivered).any(|change| kind_of(&change.path).is_some());
                 faults.count_if(missed, Fault::WatchBroken);
-                self.list(server);
+                self.start_watches(server);
                 self.due = Some(now);
                 return;
             }
@@ -281,7 +281,7 @@ impl Operator {
             let Some(kind) = kind_of(path) else { continue };
             let news = metadata(object);
             self.deliver(kind, &if *gone { Event::Delete(news) } else { Event::Apply(news) });
-            if self.wake(path, object) {
+            if self.triggers_reconcile(path, object) {
                 self.due = Some(self.due.map_or(now, |due| due.min(now)));
                 self.again |= self.reconcile.is_some();
             }
@@ -289,7 +289,7 @@ impl Operator {
     }
 
     /// Delivers an old event again.
-    pub fn replay(&mut self, server: &Server, back: usize, faults: &mut FaultCounts) {
+    pub fn replay_old_event(&mut self, server: &Server, back: usize, faults: &mut FaultCounts) {
         let Some(change) = self.delivered.checked_sub(back + 1).and_then(|at| server.changes.get(at)) else {
             return;
         };
@@ -300,7 +300,7 @@ impl Operator {
     }
 
     /// Whether a change of an object triggers a reconcile. For a PaxosCluster, only changes by users do.
-    fn wake(&mut self, path: &str, object: &Object) -> bool {
+    fn triggers_reconcile(&mut self, path: &str, object: &Object) -> bool {
         if path != crate::api::CLUSTER {
             return object["metadata"]["labels"][LABEL_CLUSTER] == "demo";
         }
@@ -311,7 +311,7 @@ impl Operator {
         news
     }
 
-    fn deliver(&self, kind: Watched, event: &Event<DynamicObject>) {
+    fn deliver(&self, kind: WatchedKind, event: &Event<DynamicObject>) {
         if let Some(kind) = kind.noted {
             self.context.watch_cache.record(kind, "", event);
         }
@@ -329,23 +329,26 @@ impl Operator {
 
 /// How events of a kind are processed, as in the controller.
 #[derive(Clone, Copy)]
-struct Watched {
+struct WatchedKind {
     noted: Option<Kind>,
     counted: Option<&'static str>,
 }
 
-const KINDS: &[(Watched, &str)] = &[
-    (Watched { noted: None, counted: Some("paxosclusters") }, "/paxosclusters/"),
-    (Watched { noted: Some(Kind::StatefulSet), counted: Some("statefulsets") }, "/statefulsets/"),
-    (Watched { noted: None, counted: Some("pods") }, "/pods/"),
-    (Watched { noted: None, counted: Some("claims") }, "/persistentvolumeclaims/"),
-    (Watched { noted: Some(Kind::PodDisruptionBudget), counted: Some("budgets") }, "/poddisruptionbudgets/"),
-    (Watched { noted: Some(Kind::Service), counted: None }, "/services/"),
-    (Watched { noted: Some(Kind::ConfigMap), counted: None }, "/configmaps/"),
-    (Watched { noted: Some(Kind::NetworkPolicy), counted: None }, "/networkpolicies/"),
+const KINDS: &[(WatchedKind, &str)] = &[
+    (WatchedKind { noted: None, counted: Some("paxosclusters") }, "/paxosclusters/"),
+    (WatchedKind { noted: Some(Kind::StatefulSet), counted: Some("statefulsets") }, "/statefulsets/"),
+    (WatchedKind { noted: None, counted: Some("pods") }, "/pods/"),
+    (WatchedKind { noted: None, counted: Some("claims") }, "/persistentvolumeclaims/"),
+    (
+        WatchedKind { noted: Some(Kind::PodDisruptionBudget), counted: Some("budgets") },
+        "/poddisruptionbudgets/",
+    ),
+    (WatchedKind { noted: Some(Kind::Service), counted: None }, "/services/"),
+    (WatchedKind { noted: Some(Kind::ConfigMap), counted: None }, "/configmaps/"),
+    (WatchedKind { noted: Some(Kind::NetworkPolicy), counted: None }, "/networkpolicies/"),
 ];
 
-fn kind_of(path: &str) -> Option<Watched> {
+fn kind_of(path: &str) -> Option<WatchedKind> {
     KINDS.iter().find(|(_, part)| path.contains(part)).map(|(kind, _)| *kind)
 }
 

@@ -12,7 +12,7 @@ use parking_lot::Mutex;
 use synod_operator::members::{MemberError, MemberRequest};
 use synod_sim::random::Random;
 
-use crate::api::patch::rejection;
+use crate::api::patch::error_response;
 use crate::api::{CLUSTER, Objects, Request, Server};
 use crate::faults::{Fault, FaultCounts};
 use crate::invariants::{Invariants, Violation};
@@ -20,13 +20,13 @@ use crate::members::Process;
 use crate::nemesis;
 use crate::nemesis::{Nemesis, Profile};
 use crate::operator::{Call, Clock, Operator, Progress, ReadHorizon};
-use crate::trace::{Trace, short, summary};
+use crate::trace::{Trace, strip_namespace, summarize_write};
 use crate::world::World;
 
 pub use scenario::Scenario;
 
 /// Number of caches that are kept, one per second.
-const CACHES: usize = 12;
+const MAX_CACHED_SNAPSHOTS: usize = 12;
 
 /// The result of a seed.
 #[derive(Clone, Debug)]
@@ -78,9 +78,9 @@ fn runtime() -> tokio::runtime::Runtime {
 
 async fn simulate(seed: u64, keep: bool) -> Outcome {
     let mut random = Random::new(seed);
-    let (behaviour, profile) = (nemesis::behaviour(&mut random), Profile::of(&mut random));
+    let (behaviour, profile) = (nemesis::random_behaviour(&mut random), Profile::of(&mut random));
     let nodes = 4 + random.below(6);
-    let spec = nemesis::first_spec(&mut random);
+    let spec = nemesis::random_initial_spec(&mut random);
     let (force, retirement, catch_up) = (random.below(4_000), random.below(8_000), random.below(12_000));
     let mut world = World::new(random, behaviour, nodes);
     let millis = |n: u64| i64::try_from(n).unwrap_or(0);
@@ -162,14 +162,14 @@ impl Run {
                     false => o.due.map_or(i64::MAX, |due| due.max(o.paused_until)),
                 });
                 let next = soon.min().unwrap_or(i64::MAX).min(self.next_tick).max(now + 1);
-                self.at(next);
+                self.advance_to(next);
                 continue;
             };
             self.step(i).await;
         }
     }
 
-    fn at(&mut self, now: i64) {
+    fn advance_to(&mut self, now: i64) {
         self.world.now = now;
         self.clock.lock().now = now;
     }
@@ -190,17 +190,17 @@ impl Run {
                 self.disrupt_watches();
             }
             if self.nemesis.rejections.iter().any(|r| r.until < i64::MAX) {
-                self.invariants.obstruct(self.world.now);
+                self.invariants.mark_obstructed_until(self.world.now);
             }
             let now = self.world.now;
             self.caches.push_back((now, self.world.server.snapshot()));
-            if self.caches.len() > CACHES {
+            if self.caches.len() > MAX_CACHED_SNAPSHOTS {
                 self.caches.pop_front();
             }
             for operator in &mut self.operators {
                 operator.deliver_events(&self.world.server, now, &mut self.world.faults);
                 if operator.watch_down_until.is_some() || operator.lag > 0 {
-                    self.invariants.obstruct(now);
+                    self.invariants.mark_obstructed_until(now);
                 }
             }
         }
@@ -242,7 +242,7 @@ impl Run {
                 1 => operator.lag = i64::try_from(self.world.random.below(6)).unwrap_or(0),
                 2 | 3 => {
                     let back = usize::try_from(self.world.random.below(20)).unwrap_or(0);
-                    operator.replay(server, back, &mut self.world.faults);
+                    operator.replay_old_event(server, back, &mut self.world.faults);
                 }
                 _ => {}
             }
@@ -258,7 +258,7 @@ impl Run {
                 let caches: Vec<_> = self.caches.iter().cloned().collect();
                 if let Some((since, objects)) = self.world.random.pick(&caches).cloned() {
                     seen = ReadHorizon { since, stale: Some(objects) };
-                    self.invariants.obstruct(now);
+                    self.invariants.mark_obstructed_until(now);
                 }
             }
             self.reconciles += 1;
@@ -271,7 +271,7 @@ impl Run {
             Progress::Calls(call) => self.call(i, call),
             Progress::Ends(pause, why) => {
                 if let Some(why) = why {
-                    self.invariants.obstruct(now);
+                    self.invariants.mark_obstructed_until(now);
                     self.trace.line(now, || format!("  {i}  fails: {why}"));
                 }
                 let Some(pause) = pause else { return };
@@ -288,7 +288,7 @@ impl Run {
         let now = self.world.now;
         let away = 1_000 + i64::try_from(self.world.random.below(10_000)).unwrap_or(0);
         self.operators[i] = Operator::new(&self.clock, &self.world.server, now + away);
-        self.invariants.obstruct(now + away);
+        self.invariants.mark_obstructed_until(now + away);
         self.trace.line(now, || format!("  {i}  is killed"));
     }
 
@@ -309,7 +309,7 @@ impl Run {
         if odds(&mut self.world.random, p.pauses) {
             let pause_ms = 1_000 + i64::try_from(self.world.random.below(90_000)).unwrap_or(0);
             self.trace.line(self.world.now, || format!("  {i}  is paused for {} s", pause_ms / 1000));
-            self.invariants.obstruct(self.world.now + pause_ms);
+            self.invariants.mark_obstructed_until(self.world.now + pause_ms);
             let until = self.world.now + pause_ms;
             self.operators[i].paused_until = until;
             self.operators[i].push_back(call);
@@ -320,7 +320,7 @@ impl Run {
         self.perform(i, call, lost);
         self.world.faults.count_if(lost, Fault::ResponseLost);
         let took = 1 + i64::try_from(self.world.random.below(8)).unwrap_or(0);
-        self.at(self.world.now + took);
+        self.advance_to(self.world.now + took);
     }
 
     /// Executes a request; with `lost`, its response is dropped.
@@ -328,7 +328,7 @@ impl Run {
         let seen = self.operators[i].seen.clone();
         let seen = seen.unwrap_or(ReadHorizon { since: self.world.now, stale: None });
         if lost {
-            self.invariants.obstruct(self.world.now);
+            self.invariants.mark_obstructed_until(self.world.now);
         }
         match call {
             Call::Api(request, reply) => {
@@ -348,7 +348,7 @@ impl Run {
     }
 
     fn api(&mut self, i: usize, seen: &ReadHorizon, request: &Request) -> (u16, Vec<u8>) {
-        let reads = Server::reads(request);
+        let reads = Server::is_read(request);
         let now = self.world.now;
         let rejected = self
             .nemesis
@@ -367,11 +367,11 @@ impl Run {
                 response
             }
             None => {
-                let before = self.invariants.before(&self.world);
+                let before = self.invariants.capture_state(&self.world);
                 let cluster = self.world.server.object(CLUSTER);
                 let response = self.world.server.serve(request, None);
                 if let Some(cluster) = cluster.filter(|_| self.world.server.get(CLUSTER).is_none()) {
-                    self.invariants.released(&self.world, &cluster);
+                    self.invariants.check_finalizer_removal(&self.world, &cluster);
                 }
                 if response.is_ok() {
                     self.invariants.check_api_request(&self.world, seen, &before, request);
@@ -387,13 +387,13 @@ impl Run {
         }
         if !reads && !events && !request.query.contains("dryRun") {
             self.trace.line(now, || {
-                let body = summary(&request.path, &request.body);
-                format!("  {i}  {} {} -> {code} {body}", request.method, short(&request.path))
+                let body = summarize_write(&request.path, &request.body);
+                format!("  {i}  {} {} -> {code} {body}", request.method, strip_namespace(&request.path))
             });
         }
         match response {
             Ok(text) => (200, text),
-            Err((code, message)) => (code, rejection(code, &message).to_string().into_bytes()),
+            Err((code, message)) => (code, error_response(code, &message).to_string().into_bytes()),
         }
     }
 
@@ -413,7 +413,7 @@ impl Run {
         if *request == MemberRequest::Status {
             return self.world.members.send(now, pod, ip, request);
         }
-        let before = self.invariants.before(&self.world);
+        let before = self.invariants.capture_state(&self.world);
         let response = self.world.members.send(now, pod, ip, request);
         if response.is_ok() {
             self.invariants.check_member_request(&self.world, seen, &before, request);

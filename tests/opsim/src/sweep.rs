@@ -11,7 +11,7 @@ use crate::invariants::Violation;
 use crate::run::{Outcome, run};
 
 /// One in this many seeds is run twice, because a run must be a function of its seed.
-const SAMPLE: u64 = 32;
+const DETERMINISM_CHECK_INTERVAL: u64 = 32;
 
 /// Which seeds to run.
 #[derive(Clone, Copy, Debug)]
@@ -63,7 +63,7 @@ pub fn sweep(
             if seed >= last {
                 break;
             }
-            let outcome = sampled(seed);
+            let outcome = run_with_determinism_check(seed);
             on_outcome(&outcome);
             let mut totals = totals.lock();
             totals.seeds += 1;
@@ -88,9 +88,9 @@ pub fn sweep(
     totals.into_inner()
 }
 
-fn sampled(seed: u64) -> Outcome {
-    let mut outcome = guarded(seed);
-    if seed.is_multiple_of(SAMPLE) && outcome.violation.is_none() {
+fn run_with_determinism_check(seed: u64) -> Outcome {
+    let mut outcome = run_catching_panics(seed);
+    if seed.is_multiple_of(DETERMINISM_CHECK_INTERVAL) && outcome.violation.is_none() {
         let again = run(seed, false);
         if again.hash != outcome.hash {
             let evidence = format!("hashes {:016x} and {:016x}", outcome.hash, again.hash);
@@ -101,7 +101,7 @@ fn sampled(seed: u64) -> Outcome {
 }
 
 /// Runs a seed. A panic of the operator counts as a violation.
-pub fn guarded(seed: u64) -> Outcome {
+pub fn run_catching_panics(seed: u64) -> Outcome {
     std::panic::catch_unwind(|| run(seed, false)).unwrap_or_else(|panic| {
         let text = panic.downcast_ref::<String>().cloned();
         let text = text.or_else(|| panic.downcast_ref::<&str>().map(|t| (*t).to_owned()));

@@ -58,12 +58,12 @@ impl Trace {
 }
 
 /// A path without its namespace.
-pub(crate) fn short(path: &str) -> &str {
+pub(crate) fn strip_namespace(path: &str) -> &str {
     path.split_once("/namespaces/ns/").map_or(path, |(_, rest)| rest)
 }
 
 /// The content of a write, shortened to one line.
-pub(crate) fn summary(path: &str, body: &Value) -> String {
+pub(crate) fn summarize_write(path: &str, body: &Value) -> String {
     if let Some(conditions) = body["status"]["conditions"].as_array().filter(|_| path.ends_with("/status")) {
         let each = conditions.iter().map(|c| {
             format!(

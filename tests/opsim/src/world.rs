@@ -11,16 +11,18 @@ use serde_json::{Value, json};
 use synod_operator::model::names::{ANNOTATION_REPLACE, ClusterId, MemberId};
 use synod_sim::random::Random;
 
-use crate::api::{BUDGET, CLUSTER, NODES, PODS, SET, Server, VOLUMES, is_ready, selects, stamp};
+use crate::api::{
+    BUDGET, CLUSTER, NODES, PODS, SET, Server, VOLUMES, budget_selects_pod, format_timestamp, is_ready,
+};
 use crate::faults::{Fault, FaultCounts};
 use crate::members::Members;
 
 /// Time that members and controllers may need to report the true state, in milliseconds.
-pub const LAG: i64 = 8_000;
+pub const MAX_REPORTING_LAG: i64 = 8_000;
 /// Marks PVCs that a user created without the operator's identity annotations.
 pub const USER_CREATED: &str = "example.com/by-hand";
 /// Time that a pod needs to stop, in milliseconds.
-const GRACE: i64 = 2_000;
+const POD_STOP_DURATION: i64 = 2_000;
 
 /// A machine.
 #[derive(Clone, Debug)]
@@ -159,11 +161,11 @@ impl World {
             destroyed: false,
         };
         self.nodes.insert(name.clone(), node);
-        self.list_node(&name);
+        self.create_node_object(&name);
     }
 
     /// Creates a machine's Node object.
-    pub fn list_node(&mut self, name: &str) {
+    pub fn create_node_object(&mut self, name: &str) {
         let Some(node) = self.nodes.get_mut(name) else { return };
         if !node.listed {
             (node.listed, node.listed_since) = (true, self.now);
@@ -176,10 +178,10 @@ impl World {
     }
 
     /// Deletes a machine's Node object.
-    pub fn unlist_node(&mut self, name: &str) {
+    pub fn delete_node_object(&mut self, name: &str) {
         if let Some(node) = self.nodes.get_mut(name) {
             (node.listed, node.since) = (false, self.now);
-            if self.now - node.listed_since >= LAG {
+            if self.now - node.listed_since >= MAX_REPORTING_LAG {
                 node.absent_since = self.now;
             }
         }
@@ -195,25 +197,25 @@ impl World {
         }
         if destroyed {
             let bound: Vec<String> = self.volumes_on(name);
-            bound.iter().for_each(|volume| self.members.empty(volume));
+            bound.iter().for_each(|volume| self.members.wipe_disk(volume));
         }
     }
 
     /// The volumes that are bound to a machine.
     pub fn volumes_on(&self, name: &str) -> Vec<String> {
-        let volumes = self.server.under(VOLUMES);
+        let volumes = self.server.list_collection(VOLUMES);
         let on = volumes.iter().filter(|(_, v)| v["metadata"]["annotations"]["node"] == name);
         on.filter_map(|(p, _)| p.rsplit('/').next().map(str::to_owned)).collect()
     }
 
     /// Whether the process of a member runs on a machine.
-    pub fn runs_a_member(&self, name: &str) -> bool {
+    pub fn has_running_member(&self, name: &str) -> bool {
         self.pods_on(name).iter().any(|(uid, _)| self.members.processes.contains_key(uid))
     }
 
     /// The UIDs and paths of the pods on a machine.
     pub fn pods_on(&self, name: &str) -> Vec<(String, Arc<str>)> {
-        let pods = self.server.under(PODS);
+        let pods = self.server.list_collection(PODS);
         let on = pods.iter().filter(|(_, p)| p["spec"]["nodeName"] == name);
         on.map(|(path, p)| (uid(p), Arc::clone(path))).collect()
     }
@@ -226,16 +228,16 @@ impl World {
         {
             self.create_cluster(spec);
         }
-        self.node_controller();
+        self.run_node_controller();
         self.collect_garbage();
-        self.volume_controller();
-        self.set_controller();
-        self.scheduler();
-        self.kubelets();
+        self.run_volume_controller();
+        self.run_stateful_set_controller();
+        self.run_scheduler();
+        self.run_kubelets();
         let coin = self.random.bits();
         self.members.tick(self.now, coin);
-        self.statuses();
-        self.budget_controller();
+        self.update_pod_statuses();
+        self.run_budget_controller();
     }
 
     /// Deletes objects whose owners are gone.
@@ -254,9 +256,9 @@ impl World {
     }
 
     /// Starts and stops sidecars with their pods.
-    fn kubelets(&mut self) {
+    fn run_kubelets(&mut self) {
         let mut present = BTreeSet::new();
-        for (path, pod) in self.server.under(PODS) {
+        for (path, pod) in self.server.list_collection(PODS) {
             let uid = uid(&pod);
             present.insert(uid.clone());
             let node = pod["spec"]["nodeName"].as_str().and_then(|n| self.nodes.get(n));
@@ -272,7 +274,7 @@ impl World {
             if !pod["metadata"]["deletionTimestamp"].is_null() {
                 self.members.transfer_on_shutdown(&uid);
                 let since = *self.ended.entry(uid.clone()).or_insert(self.now);
-                if self.now - since >= GRACE {
+                if self.now - since >= POD_STOP_DURATION {
                     self.members.stop(&uid);
                     self.server.remove(&path);
                 }
@@ -280,7 +282,7 @@ impl World {
             }
             let since = *self.started.entry(uid.clone()).or_insert(self.now);
             let runs = self.members.processes.contains_key(&uid);
-            if runs || self.now - since < 1_000 || is_bad(&sidecar_image(&pod)) {
+            if runs || self.now - since < 1_000 || is_unpullable(&sidecar_image(&pod)) {
                 continue;
             }
             let pvc = path.replace("pods/", "persistentvolumeclaims/data-");
@@ -288,7 +290,7 @@ impl World {
                 self.server.get(&pvc).and_then(|c| c["spec"]["volumeName"].as_str()).map(str::to_owned);
             if let Some(volume) = volume.as_ref().filter(|volume| self.unmountable.contains(*volume)) {
                 let message = format!("MountVolume.NewMounter initialization failed for volume \"{volume}\"");
-                self.warn(&uid, "FailedMount", &message);
+                self.record_warning(&uid, "FailedMount", &message);
             } else if let Some(volume) = volume {
                 let ip = match pod["status"]["podIP"].as_str() {
                     Some(ip) => ip.to_owned(),
@@ -309,9 +311,9 @@ impl World {
     }
 
     /// Updates the status of the pods, as kubelets do.
-    fn statuses(&mut self) {
+    fn update_pod_statuses(&mut self) {
         let now = self.now;
-        for (path, pod) in self.server.under(PODS) {
+        for (path, pod) in self.server.list_collection(PODS) {
             let node = pod["spec"]["nodeName"].as_str().and_then(|n| self.nodes.get(n));
             if node.is_none_or(|n| !n.up || !n.listed) {
                 continue;
@@ -324,7 +326,7 @@ impl World {
             let ready = serves && !crashes;
             let ip = process.map(|p| p.ip.clone());
             let has_flipped = is_ready(&pod) != ready || pod["status"]["conditions"][0]["type"] != "Ready";
-            let waiting = if is_bad(&image) {
+            let waiting = if is_unpullable(&image) {
                 Some(("synod", image, "ImagePullBackOff"))
             } else if crashes && process.is_some() {
                 Some(("app", "app:crash".to_owned(), "CrashLoopBackOff"))
@@ -372,21 +374,26 @@ impl World {
 
     /// The disruption controller: it checks a budget when the budget or a pod that it selects changes, but
     /// not when a pod stops being selected.
-    fn budget_controller(&mut self) {
+    fn run_budget_controller(&mut self) {
         let Some(budget) = self.server.object(BUDGET) else {
             self.seen = self.server.changes.len();
             return;
         };
         let news = &self.server.changes[self.seen..];
         let touches = |path: &str, object: &Value| {
-            *path == *BUDGET || (path.starts_with(PODS) && selects(&budget, object))
+            *path == *BUDGET || (path.starts_with(PODS) && budget_selects_pod(&budget, object))
         };
         let dirty = news.iter().any(|c| touches(&c.path, &c.object));
         self.seen = self.server.changes.len();
         if !dirty {
             return;
         }
-        let pods: Vec<_> = self.server.under(PODS).into_iter().filter(|(_, p)| selects(&budget, p)).collect();
+        let pods: Vec<_> = self
+            .server
+            .list_collection(PODS)
+            .into_iter()
+            .filter(|(_, p)| budget_selects_pod(&budget, p))
+            .collect();
         let terminating = |name: &str| {
             let live = pods.iter().find(|(p, _)| p.ends_with(&format!("/{name}")));
             live.is_some_and(|(_, p)| p["metadata"]["deletionTimestamp"].is_null())
@@ -416,7 +423,7 @@ impl World {
     }
 
     /// The members that a user has declared lost.
-    pub fn declared(&self) -> BTreeSet<MemberId> {
+    pub fn members_declared_lost(&self) -> BTreeSet<MemberId> {
         let listed = self.server.get(CLUSTER).map(|c| &c["metadata"]["annotations"][ANNOTATION_REPLACE]);
         let listed = listed.and_then(Value::as_str).unwrap_or_default().split(',');
         listed.filter_map(|member| member.parse().ok()).collect()
@@ -443,7 +450,7 @@ impl World {
     /// Whether a member is active, and its pod is not about to be removed.
     pub fn is_healthy(&self, member: MemberId) -> bool {
         let size = self.server.get(SET).map(|s| s["spec"]["replicas"].as_u64().unwrap_or(0));
-        self.members.serves(member)
+        self.members.is_serving(member)
             && self.pod_of(member).is_some_and(|(path, pod)| {
                 pod["metadata"]["deletionTimestamp"].is_null() && size.is_some_and(|s| ordinal(&path) < s)
             })
@@ -467,7 +474,7 @@ const ACTIVE: synod_operator::model::observed::MemberState =
 
 fn condition(kind: &str, holds: bool, now: i64) -> Value {
     let word = if holds { "True" } else { "False" };
-    json!({ "type": kind, "status": word, "lastTransitionTime": stamp(now / 1000) })
+    json!({ "type": kind, "status": word, "lastTransitionTime": format_timestamp(now / 1000) })
 }
 
 /// An object's UID.
@@ -492,7 +499,7 @@ pub fn sidecar_image(pod: &Value) -> String {
 }
 
 /// Whether an image cannot be pulled.
-pub fn is_bad(image: &str) -> bool {
+pub fn is_unpullable(image: &str) -> bool {
     image.ends_with(":bad")
 }
 

@@ -8,7 +8,7 @@ use std::process::{Command, Stdio};
 use parking_lot::Mutex;
 use serde_json::Value;
 use synod_operator::mutants::{self, Mutant};
-use synod_opsim::sweep::guarded;
+use synod_opsim::sweep::run_catching_panics;
 
 const OPERATOR: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../../operator");
 
@@ -41,7 +41,7 @@ impl Row {
             }
             _ => return None,
         };
-        Some(Row { mutant: Mutant::named(name)?, check, invariant })
+        Some(Row { mutant: Mutant::from_name(name)?, check, invariant })
     }
 }
 
@@ -61,12 +61,12 @@ fn table() -> Vec<Row> {
 }
 
 /// The Rust code in a folder and its subfolders, without comment lines.
-fn code(folder: &Path) -> String {
+fn read_source_code(folder: &Path) -> String {
     let mut all = String::new();
     for entry in std::fs::read_dir(folder).expect("the folder is readable") {
         let path = entry.expect("the folder is readable").path();
         if path.is_dir() {
-            all += &code(&path);
+            all += &read_source_code(&path);
         } else if path.extension().is_some_and(|extension| extension == "rs") {
             let text = std::fs::read_to_string(&path).expect("the file is readable");
             all.extend(text.lines().filter(|line| !line.trim_start().starts_with("//")));
@@ -78,7 +78,8 @@ fn code(folder: &Path) -> String {
 #[test]
 fn every_mutant_has_one_row_and_a_hook() {
     let (table, operator) = (table(), Path::new(OPERATOR));
-    let code = code(&operator.join("src")) + &code(&operator.join("../tests/opsim/tests/scenarios"));
+    let code = read_source_code(&operator.join("src"))
+        + &read_source_code(&operator.join("../tests/opsim/tests/scenarios"));
     for mutant in Mutant::ALL {
         let rows = table.iter().filter(|row| row.mutant == *mutant).count();
         assert_eq!(rows, 1, "rows of {} in mutants.txt: name one seed or test that kills it", mutant.name());
@@ -116,11 +117,11 @@ fn build_unit_tests() -> PathBuf {
 }
 
 /// Runs a check. Returns `None` if it passes, else the violated invariant, which is empty for a test.
-fn failure(unit_tests: &Path, check: Check, mutant: Option<Mutant>) -> Option<&'static str> {
+fn run_check(unit_tests: &Path, check: Check, mutant: Option<Mutant>) -> Option<&'static str> {
     match check {
         Check::Seed(seed) => {
             mutants::activate(mutant);
-            guarded(seed).violation.map(|violation| violation.invariant)
+            run_catching_panics(seed).violation.map(|violation| violation.invariant)
         }
         Check::Test(name) => {
             let this = std::env::current_exe().expect("the test executable has a path");
@@ -161,8 +162,8 @@ fn map_in_parallel<T: Sync, R: Send>(items: &[T], map: impl Fn(&T) -> R + Sync) 
 fn every_mutant_is_killed_by_its_row() {
     let (table, unit_tests) = (table(), build_unit_tests());
     let checks = Vec::from_iter(table.iter().map(|row| row.check).collect::<BTreeSet<_>>());
-    let violation = map_in_parallel(&checks, |check| failure(&unit_tests, *check, None).map(|_| *check));
-    let results = map_in_parallel(&table, |row| match failure(&unit_tests, row.check, Some(row.mutant)) {
+    let violation = map_in_parallel(&checks, |check| run_check(&unit_tests, *check, None).map(|_| *check));
+    let results = map_in_parallel(&table, |row| match run_check(&unit_tests, row.check, Some(row.mutant)) {
         _ if violation.contains(&Some(row.check)) => Err("FAILS WITHOUT THE MUTANT".to_owned()),
         None => Err("SURVIVED".to_owned()),
         Some(invariant) if invariant != row.invariant => {

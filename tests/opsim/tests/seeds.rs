@@ -28,10 +28,10 @@ fn small_fixed_range_of_seeds_violates_no_invariant() {
 #[ignore = "suite: simulation"]
 fn fixed_range_of_seeds_reaches_every_fault_and_violates_no_invariant() {
     let faults = run_range(100).faults;
-    for (name, count) in faults.named() {
+    for (name, count) in faults.counts_by_name() {
         println!("{name:<30} {count:>7}");
     }
-    assert_eq!(faults.unreached(), [""; 0], "faults that never took effect");
+    assert_eq!(faults.unreached_kinds(), [""; 0], "faults that never took effect");
 }
 
 /// Property: a run is a function of its seed.

@@ -3,7 +3,7 @@
 use serde_json::{Map, Value, json};
 
 /// An error response of the API server.
-pub fn rejection(code: u16, message: &str) -> Value {
+pub fn error_response(code: u16, message: &str) -> Value {
     let reason = match code {
         403 => "Forbidden",
         404 => "NotFound",
@@ -19,7 +19,7 @@ pub fn rejection(code: u16, message: &str) -> Value {
 }
 
 /// Splits a path into that of the object and the subresource, if any.
-pub(super) fn split(path: &str) -> (&str, Option<&str>) {
+pub(super) fn split_subresource(path: &str) -> (&str, Option<&str>) {
     for sub in ["status", "eviction"] {
         if let Some(object) = path.strip_suffix(&format!("/{sub}")) {
             return (object, Some(sub));
@@ -29,7 +29,7 @@ pub(super) fn split(path: &str) -> (&str, Option<&str>) {
 }
 
 /// Sets the first generation. Only objects with a spec have one.
-pub(super) fn begin(object: &mut Value) {
+pub(super) fn set_first_generation(object: &mut Value) {
     if !object["spec"].is_null() {
         object["metadata"]["generation"] = 1.into();
     }

@@ -3,23 +3,23 @@
 use k8s_openapi::jiff::Timestamp;
 use synod_operator::plugin::explain_status;
 
-use super::{Invariants, LAG, is_available, is_ready};
+use super::{Invariants, MAX_REPORTING_LAG, is_available, is_ready};
 use crate::api::{CLUSTER, PODS, PVCS};
 use crate::members::majority;
 use crate::operator::ReadHorizon;
-use crate::world::{World, has_crashing_application, is_bad, sidecar_image};
+use crate::world::{World, has_crashing_application, is_unpullable, sidecar_image};
 
 /// Time for which the operator reuses its list of nodes, in milliseconds.
-const NODES_CACHED: i64 = 10_000;
+const NODE_CACHE_TTL: i64 = 10_000;
 
 /// What `kubectl synod why` prints now.
-pub fn why(world: &World) -> String {
+pub fn why_output(world: &World) -> String {
     let now = Timestamp::from_millisecond(world.now).unwrap_or_default();
     world.server.get(CLUSTER).map(|cluster| explain_status(cluster, now)).unwrap_or_default()
 }
 
 /// The reasons and messages in the output of `why`.
-fn problems(text: &str) -> impl Iterator<Item = (&str, &str)> {
+fn parse_problems(text: &str) -> impl Iterator<Item = (&str, &str)> {
     let lines = text.lines().zip(text.lines().skip(1));
     lines.filter_map(|(head, message)| Some((head.strip_suffix("):")?.rsplit_once('(')?.1, message.trim())))
 }
@@ -27,7 +27,7 @@ fn problems(text: &str) -> impl Iterator<Item = (&str, &str)> {
 impl Invariants {
     /// Records the causes that hold now.
     pub fn record_causes(&mut self, world: &World) {
-        for cause in log_causes(world).map(str::to_owned).chain(pod_causes(world)) {
+        for cause in log_problems(world).map(str::to_owned).chain(pod_and_node_problems(world)) {
             self.causes.insert(cause, world.now);
         }
     }
@@ -35,22 +35,23 @@ impl Invariants {
     /// Checks after a write of the status that `why` names a cause unless the log is Ready, and only causes that held
     /// around the operator's reads. An obstructed operator may take a lost response for a lost member.
     pub(super) fn check_why(&mut self, world: &World, seen: &ReadHorizon, is_ready: bool) {
-        if self.free_since >= seen.since - LAG {
+        if self.free_since >= seen.since - MAX_REPORTING_LAG {
             return;
         }
         self.record_causes(world);
-        let text = why(world);
-        if !is_ready && problems(&text).all(|(_, message)| message.is_empty()) {
+        let text = why_output(world);
+        if !is_ready && parse_problems(&text).all(|(_, message)| message.is_empty()) {
             self.fail("why names a true cause", format!("none is named: {text}"));
         }
-        for (reason, message) in problems(&text) {
-            for assertion in assertions(reason, message) {
+        for (reason, message) in parse_problems(&text) {
+            for assertion in claimed_problems(reason, message) {
                 let cached = if assertion.contains("ip-") || assertion.starts_with("stranded") {
-                    NODES_CACHED
+                    NODE_CACHE_TTL
                 } else {
                     0
                 };
-                if self.causes.get(&assertion).is_none_or(|at| *at < seen.since - LAG - cached) {
+                if self.causes.get(&assertion).is_none_or(|at| *at < seen.since - MAX_REPORTING_LAG - cached)
+                {
                     self.fail(
                         "why names a true cause",
                         format!("`{assertion}` is false: {reason}: {message}"),
@@ -61,8 +62,8 @@ impl Invariants {
     }
 }
 
-/// What a reason and its message claim about the world, in the words of [`log_causes`] and [`pod_causes`].
-fn assertions(reason: &str, message: &str) -> Vec<String> {
+/// What a reason and its message claim about the world, in the words of [`log_problems`] and [`pod_and_node_problems`].
+fn claimed_problems(reason: &str, message: &str) -> Vec<String> {
     let pod = message.split([':', ' ']).next().unwrap_or_default();
     let mut assertions = match reason {
         "ImagePullFailed" | "CrashLooping" | "MountFailed" | "Unschedulable" => {
@@ -99,8 +100,8 @@ fn assertions(reason: &str, message: &str) -> Vec<String> {
     assertions
 }
 
-/// The reasons about the whole log that are true.
-fn log_causes(world: &World) -> impl Iterator<Item = &'static str> {
+/// The problems that the log as a whole really has, as condition reasons.
+fn log_problems(world: &World) -> impl Iterator<Item = &'static str> {
     let (members, spec) = (&world.members, world.spec());
     let cluster = world.server.get(CLUSTER);
     let voters = world.log().and_then(|id| members.logs.get(&id)).map(|log| log.voters()).unwrap_or_default();
@@ -126,7 +127,7 @@ fn log_causes(world: &World) -> impl Iterator<Item = &'static str> {
         ("MemberFenced", members.disks.values().any(|disk| disk.fenced)),
         ("DiskFull", members.disks.values().any(|disk| disk.full)),
         ("DiskHangs", !members.hung.is_empty()),
-        ("ClaimTerminating", world.server.under(PVCS).iter().any(|(_, pvc)| is_deleting(pvc))),
+        ("ClaimTerminating", world.server.list_collection(PVCS).iter().any(|(_, pvc)| is_deleting(pvc))),
         ("FailedCreate", world.quota_exceeded),
         ("Paused", spec["paused"] == true),
         ("Hibernated", wanted == 0),
@@ -136,14 +137,14 @@ fn log_causes(world: &World) -> impl Iterator<Item = &'static str> {
     causes.into_iter().filter(|(_, holds)| *holds).map(|(reason, _)| reason)
 }
 
-/// What is true of single pods and nodes.
-fn pod_causes(world: &World) -> Vec<String> {
+/// The problems that individual pods and nodes really have.
+fn pod_and_node_problems(world: &World) -> Vec<String> {
     let mut causes = Vec::new();
-    for (path, pod) in world.server.under(PODS) {
+    for (path, pod) in world.server.list_collection(PODS) {
         let name = path.rsplit('/').next().unwrap_or_default();
         let volume = world.volume_of(&format!("{PVCS}/data-{name}")).unwrap_or_default();
         let all = [
-            ("ImagePullFailed", is_bad(&sidecar_image(&pod))),
+            ("ImagePullFailed", is_unpullable(&sidecar_image(&pod))),
             ("CrashLooping", has_crashing_application(&pod)),
             ("MountFailed", world.unmountable.contains(&volume)),
             ("Unschedulable", pod["spec"]["nodeName"].is_null()),

@@ -8,18 +8,18 @@ use crate::world::World;
 
 impl Invariants {
     /// Checks that no PVC has an owner when a user deletes the PaxosCluster: the spec may still change.
-    pub fn deletes_cluster(&mut self, world: &World) {
+    pub fn check_cluster_deletion(&mut self, world: &World) {
         if let (Some(cluster), true) =
             (world.server.get(CLUSTER), self.free_since < world.now - REACTION_TIMEOUT)
         {
-            self.released(world, &json!({ "metadata": cluster["metadata"] }));
+            self.check_finalizer_removal(world, &json!({ "metadata": cluster["metadata"] }));
         }
     }
 
     /// Checks that the PVCs follow `whenDeleted` as it is when the PaxosCluster disappears.
-    pub fn released(&mut self, world: &World, cluster: &Value) {
+    pub fn check_finalizer_removal(&mut self, world: &World, cluster: &Value) {
         let is_deleted = cluster["spec"]["storage"]["whenDeleted"] == "Delete" && !has_orphans(world);
-        let wrong = world.server.under(PVCS).into_iter().find(|(path, c)| {
+        let wrong = world.server.list_collection(PVCS).into_iter().find(|(path, c)| {
             let owners = c["metadata"]["ownerReferences"].as_array();
             let is_owned = owners.into_iter().flatten().any(|o| o["uid"] == cluster["metadata"]["uid"]);
             // An unlabelled PVC that no pod uses may be someone else's.
@@ -47,7 +47,7 @@ fn has_orphans(world: &World) -> bool {
 }
 
 /// Whether a PVC is owned by an earlier PaxosCluster of the same name.
-pub(super) fn is_former(world: &World, pvc: &Value) -> bool {
+pub(super) fn is_owned_by_former_cluster(world: &World, pvc: &Value) -> bool {
     let cluster = world.server.get(CLUSTER).map_or(&Value::Null, |c| &c["metadata"]["uid"]);
     let owners = pvc["metadata"]["ownerReferences"].as_array();
     owners.into_iter().flatten().any(|owner| owner["uid"] != *cluster)

@@ -2,7 +2,7 @@
 
 use synod_operator::model::names::MemberId;
 
-use super::{Before, Invariants, LAG, REACTION_TIMEOUT};
+use super::{Invariants, MAX_REPORTING_LAG, REACTION_TIMEOUT, StateBeforeRequest};
 use crate::api::{PODS, is_ready};
 use crate::members::majority;
 use crate::operator::ReadHorizon;
@@ -13,7 +13,7 @@ pub const RECOUNT_TIMEOUT: i64 = 4_000;
 
 impl Invariants {
     /// Checks an eviction that was allowed: the budget must have kept a quorum of active members.
-    pub fn drained(&mut self, world: &World, before: &Before, path: &str) {
+    pub fn check_drain_eviction(&mut self, world: &World, before: &StateBeforeRequest, path: &str) {
         let spec = world.spec();
         let voters = before.voters.len();
         let exempt = spec["disruption"]["budget"] == "None" || spec["paused"] == true || voters < 3;
@@ -22,7 +22,7 @@ impl Invariants {
         let since = world.now - REACTION_TIMEOUT;
         // Kubernetes counts an unready pod as down at once. Only the operator can report a partitioned one.
         let counts = |m: &MemberId| {
-            world.server.under(PODS).into_iter().any(|(path, pod)| {
+            world.server.list_collection(PODS).into_iter().any(|(path, pod)| {
                 let pvc = world.server.get(&path.replace("pods/", "persistentvolumeclaims/data-"));
                 let volume = pvc.and_then(|c| c["spec"]["volumeName"].as_str());
                 let disk = volume.and_then(|volume| world.members.disks.get(volume));
@@ -41,7 +41,7 @@ impl Invariants {
     }
 
     /// Checks that a pod that the operator has restarted voluntarily can be scheduled again.
-    pub(super) fn check_return(
+    pub(super) fn check_reschedulable(
         &mut self,
         world: &World,
         seen: &ReadHorizon,
@@ -51,7 +51,7 @@ impl Invariants {
         let cordoned_since = volume.and_then(|volume| world.node_of_volume(volume)?.cordoned_since);
         // While reading nodes is forbidden, the operator cannot know of a cordon.
         if cordoned_since.is_some_and(|since| since < seen.since - 1_000)
-            && self.free_since < seen.since - LAG
+            && self.free_since < seen.since - MAX_REPORTING_LAG
         {
             self.fail("a restarted pod can come back", format!("{path} has its volume on a cordoned node"));
         }

@@ -4,7 +4,7 @@ use serde_json::Value;
 use synod_operator::model::names::{ANNOTATION_MEMBER, ANNOTATION_VOLUME, LABEL_RETIRED};
 use synod_operator::model::observed::MemberState;
 
-use crate::api::{CLUSTER, PODS, PVCS, SET, stamp};
+use crate::api::{CLUSTER, PODS, PVCS, SET, format_timestamp};
 
 use crate::world::{USER_CREATED, World, ordinal, uid};
 
@@ -13,7 +13,7 @@ const SEARCH_SECONDS: i64 = 660;
 
 /// Whether appends are acknowledged.
 pub fn is_available(world: &World) -> bool {
-    let leading = world.log().and_then(|id| world.members.leading(id));
+    let leading = world.log().and_then(|id| world.members.leader_process(id));
     leading.is_some_and(|(_, p)| world.members.disks.get(&p.volume).is_some_and(|d| !d.full))
 }
 
@@ -37,13 +37,13 @@ pub fn is_ready(world: &World) -> Result<(), String> {
     let spec = world.spec();
     let wanted = spec["replicas"].as_u64().unwrap_or(0);
     if wanted == 0 {
-        let pods = world.server.under(PODS).len();
+        let pods = world.server.list_collection(PODS).len();
         return if pods == 0 { Ok(()) } else { Err(format!("{pods} pods run, none is wanted")) };
     }
     let most = spec["maxVoters"].as_u64().unwrap_or(7);
     let id = world.log().ok_or("no log was formed")?;
     let log = &world.members.logs[&id];
-    world.members.leading(id).ok_or("nobody leads")?;
+    world.members.leader_process(id).ok_or("nobody leads")?;
     let (members, voters) = (log.config().members.len() as u64, log.voters());
     if members != wanted || voters.len() as u64 != wanted.min(most) {
         return Err(format!("{members} members, {} voters, {wanted} wanted", voters.len()));
@@ -55,7 +55,7 @@ pub fn is_ready(world: &World) -> Result<(), String> {
     if log.settings.values.leases != (spec["reads"]["leases"] == true) {
         return Err("the log has other settings".into());
     }
-    if let Some(member) = world.declared().into_iter().find(|m| log.config().get(*m).is_some()) {
+    if let Some(member) = world.members_declared_lost().into_iter().find(|m| log.config().get(*m).is_some()) {
         return Err(format!("{member} was declared lost"));
     }
     let set = world.server.object(SET).ok_or("no set")?;
@@ -89,7 +89,7 @@ pub fn is_ready(world: &World) -> Result<(), String> {
             return Err(format!("the PVC of demo-{ordinal} is terminating"));
         }
     }
-    let beyond = world.server.under(PVCS).into_iter().filter(|(path, _)| ordinal(path) >= wanted);
+    let beyond = world.server.list_collection(PVCS).into_iter().filter(|(path, _)| ordinal(path) >= wanted);
     for (path, pvc) in beyond.filter(|(_, pvc)| pvc["metadata"]["deletionTimestamp"].is_null()) {
         check_leftover(world, &path, &pvc)?;
     }
@@ -102,7 +102,8 @@ fn check_leftover(world: &World, path: &str, pvc: &Value) -> Result<(), String> 
     let listed = world.server.get(CLUSTER).and_then(|cluster| cluster["status"]["leftoverPVCs"].as_array());
     let is_listed = listed.into_iter().flatten().any(|pvc| pvc["name"] == meta["name"]);
     // No watch reports a new PVC without labels. It is empty, and the next search by name finds it.
-    let is_new = meta["creationTimestamp"].as_str() > Some(&stamp(world.now / 1000 - SEARCH_SECONDS));
+    let is_new =
+        meta["creationTimestamp"].as_str() > Some(&format_timestamp(world.now / 1000 - SEARCH_SECONDS));
     let is_undiscovered = is_new && volume.is_null() && meta["labels"].is_null();
     if !is_listed && !is_undiscovered {
         return Err(format!("{path} is left over, and the status does not list it"));

@@ -44,7 +44,7 @@ impl Members {
 
     /// Recovering members learn what was chosen from every member that they reach, without a leader: the voters may
     /// have changed since they stopped.
-    pub(super) fn learn(&mut self) {
+    pub(super) fn learn_chosen_entries(&mut self) {
         let holds = |p: &Process| self.disks.get(&p.volume).and_then(|d| Some((d.log()?, d.position)));
         let knows = |p: &Process| matches!(p.state, MemberState::Active | MemberState::Recovering);
         let mut learned = Vec::new();

@@ -19,7 +19,7 @@ impl Members {
             }
             let newer = process.leads != Some(log.ballot);
             // A voter whose disk hangs still responds to heartbeats.
-            let quorum = self.quorum_where(log, |member| self.reachable_uid(uid, member).is_some());
+            let quorum = self.has_quorum_where(log, |member| self.reachable_uid(uid, member).is_some());
             let has_timed_out = process.alone_since.is_some_and(|since| now - since >= ELECTION_TIMEOUT);
             if process.state != MemberState::Active
                 || (newer && !self.partitioned.contains(uid))
@@ -40,14 +40,14 @@ impl Members {
                 process.alone_since = if quorum { None } else { Some(process.alone_since.unwrap_or(now)) };
             }
         }
-        let leads = self.leading(id).is_some();
+        let leads = self.leader_process(id).is_some();
         let Some(log) = self.logs.get(&id) else { return };
         let since = log.leaderless_since;
         let voters = log.voters();
         let able: Vec<(String, MemberId)> = voters
             .iter()
             .filter_map(|m| self.process_of(*m))
-            .filter(|(uid, p)| p.state == MemberState::Active && self.acks(uid, p.member))
+            .filter(|(uid, p)| p.state == MemberState::Active && self.is_acknowledging(uid, p.member))
             .filter(|(uid, _)| self.has_quorum(log, uid))
             .map(|(uid, p)| (uid.clone(), p.member))
             .collect();
@@ -71,7 +71,7 @@ impl Members {
         (log.leader, log.leaderless_since) = (Some(member), None);
         let (ballot, end) = (log.ballot, log.end);
         let voters = log.voters();
-        let known = voters.iter().filter(|m| self.acks(uid, **m));
+        let known = voters.iter().filter(|m| self.is_acknowledging(uid, **m));
         let known = known.filter_map(|m| self.disk_of(*m)).map(|d| d.position).max().unwrap_or(0);
         if known < end {
             self.violations.push(format!("chosen entries are lost: a quorum holds {known} of {end}"));
@@ -87,7 +87,7 @@ impl Members {
 
     /// The log grows while a quorum acknowledges, and the other members follow.
     pub(super) fn append(&mut self, now: i64, id: ClusterId) {
-        let Some(leader) = self.leading(id).map(|(uid, _)| uid.clone()) else {
+        let Some(leader) = self.leader_process(id).map(|(uid, _)| uid.clone()) else {
             return;
         };
         let Some(log) = self.logs.get_mut(&id) else { return };
@@ -121,7 +121,7 @@ impl Members {
 
     /// Removed members are retired once a quorum without them holds what they voted for, and learn it.
     pub(super) fn retire(&mut self, now: i64, id: ClusterId) {
-        let Some(leader) = self.leading(id).map(|(uid, _)| uid.clone()) else { return };
+        let Some(leader) = self.leader_process(id).map(|(uid, _)| uid.clone()) else { return };
         let Some(log) = self.logs.get(&id) else { return };
         let voters = log.voters();
         let held = |at: u64| {
@@ -157,11 +157,12 @@ impl Members {
     pub fn transfer_on_shutdown(&mut self, uid: &str) {
         let Some(process) = self.processes.get(uid).filter(|p| p.leads.is_some()) else { return };
         let (member, id) = (process.member, self.disks.get(&process.volume).and_then(Disk::log));
-        let Some(id) = id.filter(|id| self.leading(*id).is_some_and(|(leader, _)| leader == uid)) else {
+        let Some(id) = id.filter(|id| self.leader_process(*id).is_some_and(|(leader, _)| leader == uid))
+        else {
             return;
         };
         let Some(log) = self.logs.get(&id) else { return };
-        let next = log.voters().into_iter().find(|m| *m != member && self.acks(uid, *m));
+        let next = log.voters().into_iter().find(|m| *m != member && self.is_acknowledging(uid, *m));
         if let Some((to, next)) = next.and_then(|m| self.process_of(m)).map(|(u, p)| (u.clone(), p.member)) {
             self.step_down(uid);
             self.take_over(id, &to, next);

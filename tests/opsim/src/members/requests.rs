@@ -43,7 +43,7 @@ impl Members {
                 let (_, volume) = self.follower(change.member)?;
                 let end = self.logs.get(&change.cluster).map_or(0, |l| l.end);
                 let behind = self.disks.get(&volume).is_none_or(|d| end - d.position.min(end) > 3);
-                let cut = !self.serves(change.member);
+                let cut = !self.is_serving(change.member);
                 if behind || cut {
                     return Err(rejected("Promote", Code::FailedPrecondition, "it has not caught up"));
                 }
@@ -53,7 +53,7 @@ impl Members {
                 self.change(now, &uid, "RemoveMember", change, |log| remove(log, change.member, now))?;
             }
             MemberRequest::ChangeSettings { cluster, version, settings } => {
-                self.leader_only(&uid, *cluster, "ChangeSettings")?;
+                self.require_leader(&uid, *cluster, "ChangeSettings")?;
                 let Some(log) = self.logs.get_mut(cluster) else { return Ok(MemberResponse::Done) };
                 if log.settings.version != *version {
                     return Err(rejected("ChangeSettings", Code::FailedPrecondition, "the version moved"));
@@ -93,8 +93,8 @@ impl Members {
         found.ok_or_else(|| rejected("Promote", Code::FailedPrecondition, "it is not connected"))
     }
 
-    fn leader_only(&self, uid: &str, cluster: ClusterId, call: &'static str) -> Result<(), MemberError> {
-        match self.leading(cluster) {
+    fn require_leader(&self, uid: &str, cluster: ClusterId, call: &'static str) -> Result<(), MemberError> {
+        match self.leader_process(cluster) {
             Some((leader, _)) if leader == uid => Ok(()),
             Some(_) => Err(rejected(call, Code::FailedPrecondition, "another member leads")),
             None => Err(rejected(call, Code::Unavailable, "nobody leads")),
@@ -142,7 +142,7 @@ impl Members {
         if self.logs.get(&change.cluster).is_some_and(|l| l.operations.contains(&change.operation)) {
             return Ok(());
         }
-        self.leader_only(uid, change.cluster, call)?;
+        self.require_leader(uid, change.cluster, call)?;
         let force = self.reconfiguration_ms;
         let Some(log) = self.logs.get_mut(&change.cluster) else { return Ok(()) };
         if log.config().version != change.version || now < log.pending_until {
@@ -156,7 +156,7 @@ impl Members {
         log.operations.insert(change.operation);
         log.pending_until = now + force;
         let (end, voters) = (log.end, log.voters());
-        let acks: Vec<MemberId> = voters.into_iter().filter(|m| self.acks(uid, *m)).collect();
+        let acks: Vec<MemberId> = voters.into_iter().filter(|m| self.is_acknowledging(uid, *m)).collect();
         for disk in self.disks.values_mut().filter(|d| acks.contains(&d.member)) {
             disk.position = end;
         }
@@ -166,12 +166,13 @@ impl Members {
     fn transfer(&mut self, uid: &str, cluster: ClusterId, to: MemberId) -> Result<(), MemberError> {
         // A follower that is asked to lead forwards the request to its leader.
         let wants = self.processes.get(uid).is_some_and(|p| p.member == to);
-        let leader = self.leading(cluster).map(|(leader, _)| leader.clone());
+        let leader = self.leader_process(cluster).map(|(leader, _)| leader.clone());
         let uid =
             &leader.filter(|leader| wants && self.can_connect(uid, leader)).unwrap_or_else(|| uid.to_owned());
-        self.leader_only(uid, cluster, "TransferLeader")?;
+        self.require_leader(uid, cluster, "TransferLeader")?;
         let voter = self.logs.get(&cluster).is_some_and(|l| l.voters().contains(&to));
-        let target = self.process_of(to).filter(|_| voter && self.acks(uid, to)).map(|(u, _)| u.clone());
+        let target =
+            self.process_of(to).filter(|_| voter && self.is_acknowledging(uid, to)).map(|(u, _)| u.clone());
         let Some(target) = target else {
             return Err(rejected("TransferLeader", Code::Aborted, "nobody took it"));
         };
@@ -218,8 +219,10 @@ impl Members {
         let waits = disk.genesis.as_ref().filter(|_| process.state == MemberState::Joining);
         let config = config.or(waits.map(Genesis::config));
         let ballot = if leads { process.leads } else { log.map(|l| l.ballot) };
-        let followed =
-            disk.log().and_then(|id| self.leading(id)).filter(|(leader, _)| self.can_connect(uid, leader));
+        let followed = disk
+            .log()
+            .and_then(|id| self.leader_process(id))
+            .filter(|(leader, _)| self.can_connect(uid, leader));
         let leader = if leads { Some(process.member) } else { followed.map(|(_, p)| p.member) };
         let peers = config.iter().filter(|_| leads).flat_map(|c| &c.members).map(|m| self.peer(uid, m, log));
         let ready = process.state == MemberState::Active && process.caught_up_once;
@@ -236,7 +239,7 @@ impl Members {
             last_index: disk.position,
             in_force: !leads || log.is_none_or(|l| now >= l.pending_until),
             peers: peers.collect(),
-            removed: log.map(|l| self.removed(l, disk, leads)).unwrap_or_default(),
+            removed: log.map(|l| self.removed_members(l, disk, leads)).unwrap_or_default(),
             settings: log.map(|l| l.settings).or(waits.map(Genesis::settings)),
             config,
             ready,
@@ -264,7 +267,7 @@ impl Members {
         Peer { member: member.member, connected: present.is_some(), caught_up }
     }
 
-    fn removed(&self, log: &Log, disk: &Disk, leads: bool) -> Vec<Removed> {
+    fn removed_members(&self, log: &Log, disk: &Disk, leads: bool) -> Vec<Removed> {
         let known = log.removed.iter().filter(|r| r.at <= disk.position);
         known.map(|r| Removed { member: r.member, version: r.version, retired: leads && r.retired }).collect()
     }
@@ -274,7 +277,7 @@ fn rejected(call: &'static str, code: Code, message: impl Into<String>) -> Membe
     MemberError::Rejected { rpc: call, code, message: message.into() }
 }
 
-fn next(log: &mut Log, change: impl FnOnce(&mut Config)) {
+fn push_config(log: &mut Log, change: impl FnOnce(&mut Config)) {
     let mut config = log.config().clone();
     config.version += 1;
     change(&mut config);
@@ -287,7 +290,7 @@ fn add(log: &mut Log, member: MemberId, name: &str) -> Result<(), String> {
         return Err(format!("{member} was a member already"));
     }
     let added = ConfigMember { member, name: name.to_owned(), voter: false };
-    next(log, |c| c.members.push(added));
+    push_config(log, |c| c.members.push(added));
     Ok(())
 }
 
@@ -295,7 +298,7 @@ fn promote(log: &mut Log, member: MemberId) -> Result<(), String> {
     if log.config().get(member).is_none_or(|m| m.voter) {
         return Err(format!("{member} is no learner"));
     }
-    next(log, |c| c.members.iter_mut().filter(|m| m.member == member).for_each(|m| m.voter = true));
+    push_config(log, |c| c.members.iter_mut().filter(|m| m.member == member).for_each(|m| m.voter = true));
     Ok(())
 }
 
@@ -304,7 +307,7 @@ fn remove(log: &mut Log, member: MemberId, now: i64) -> Result<(), String> {
     if log.config().get(member).is_none() || rest == 0 {
         return Err(format!("{member} cannot be removed"));
     }
-    next(log, |c| c.members.retain(|m| m.member != member));
+    push_config(log, |c| c.members.retain(|m| m.member != member));
     let (version, at) = (log.config().version, log.end);
     log.removed.push(RemovedMember { member, version, at, since: now, retired: false });
     Ok(())

@@ -4,12 +4,12 @@ use serde_json::Value;
 
 use super::disks::declare;
 use crate::api::{CLUSTER, PVCS};
-use crate::invariants::{Invariants, why};
+use crate::invariants::{Invariants, why_output};
 use crate::world::World;
 
 /// Runs the commands in the output of `why` whose conditions hold. Returns their descriptions.
 pub fn follow_advice(world: &mut World, invariants: &mut Invariants) -> Vec<String> {
-    let text = why(world);
+    let text = why_output(world);
     let commands = text.split('`').skip(1).step_by(2);
     let done = commands.filter(|command| run(world, invariants, command).is_some());
     done.map(|command| format!("a user runs: {command}")).collect()
@@ -18,7 +18,9 @@ pub fn follow_advice(world: &mut World, invariants: &mut Invariants) -> Vec<Stri
 fn run(world: &mut World, invariants: &mut Invariants, command: &str) -> Option<()> {
     match command.split(' ').collect::<Vec<_>>()[..] {
         ["kubectl", "uncordon", node] => world.cordon(node, false),
-        ["kubectl", "delete", "node", node] if world.nodes.get(node)?.destroyed => world.unlist_node(node),
+        ["kubectl", "delete", "node", node] if world.nodes.get(node)?.destroyed => {
+            world.delete_node_object(node)
+        }
         ["kubectl", "delete", "pvc", pvc] if is_lost(world, pvc) => {
             world.server.delete(&format!("{PVCS}/{pvc}"), &Value::Null).ok()?;
         }

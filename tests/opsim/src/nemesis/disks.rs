@@ -14,7 +14,7 @@ use crate::world::{USER_CREATED, World};
 
 impl Nemesis {
     /// Whether the log can continue without these disks and those that are already lost or being deleted.
-    pub(super) fn may_lose(&mut self, world: &World, hit: &[MemberId]) -> bool {
+    pub(super) fn can_survive_loss_of(&mut self, world: &World, hit: &[MemberId]) -> bool {
         if hit.is_empty() || self.profile.may_destroy_quorum {
             return true;
         }
@@ -22,7 +22,7 @@ impl Nemesis {
             return !std::mem::replace(&mut self.lost_during_bootstrap, true);
         };
         let voters = log.voters();
-        let terminating = terminating(world);
+        let terminating = members_being_replaced(world);
         let safe = |m: &&MemberId| {
             world.members.has_intact_disk(**m) && !hit.contains(m) && !terminating.contains(m)
         };
@@ -30,22 +30,26 @@ impl Nemesis {
         voters.iter().filter(safe).count() >= majority(voters.len() + 1).max(majority(voters.len()))
     }
 
-    pub(super) fn disk(&mut self, world: &mut World, invariants: &mut Invariants) -> Option<String> {
-        let pod = Self::any_process(world)?;
+    pub(super) fn inject_disk_fault(
+        &mut self,
+        world: &mut World,
+        invariants: &mut Invariants,
+    ) -> Option<String> {
+        let pod = Self::random_process(world)?;
         let process = world.members.processes.get(&pod)?.clone();
         match world.random.below(5) {
-            0 if self.may_lose(world, &[process.member]) => {
+            0 if self.can_survive_loss_of(world, &[process.member]) => {
                 world.members.stop(&pod);
-                world.members.empty(&process.volume);
+                world.members.wipe_disk(&process.volume);
                 world.faults.count(Fault::DiskEmptied);
                 Some(format!("the disk of {} is emptied", process.pod))
             }
-            1 if self.may_lose(world, &[process.member]) => {
+            1 if self.can_survive_loss_of(world, &[process.member]) => {
                 let pvc = format!("{PVCS}/data-{}", process.pod);
                 world.inject(Fault::PvcDeleted, |server| drop(server.delete(&pvc, &Value::Null)));
                 Some(format!("the PVC of {} is deleted", process.pod))
             }
-            2 if self.may_lose(world, &[process.member]) => {
+            2 if self.can_survive_loss_of(world, &[process.member]) => {
                 let disk = world.members.disks.get_mut(&process.volume)?;
                 if disk.genesis.is_none() || !disk.confirmed {
                     return None;
@@ -56,7 +60,7 @@ impl Nemesis {
                 Some(format!("the disk of {} is rolled back", process.pod))
             }
             3 if !world.behaviour.local => {
-                let other = Self::any_process(world).filter(|o| *o != pod)?;
+                let other = Self::random_process(world).filter(|o| *o != pod)?;
                 let second = world.members.processes.get(&other)?.pod.clone();
                 swap_volumes(world, &process.pod, &second)?;
                 world.members.stop(&pod);
@@ -64,13 +68,13 @@ impl Nemesis {
                 world.faults.count(Fault::DisksSwapped);
                 Some(format!("the disks of {} and {second} are swapped", process.pod))
             }
-            4 if self.may_lose(world, &[process.member]) => {
+            4 if self.can_survive_loss_of(world, &[process.member]) => {
                 let log = world.log().and_then(|id| world.members.logs.get(&id))?;
                 log.config().get(process.member)?;
                 invariants.declared.insert(process.member);
-                let was_declared = world.declared().contains(&process.member);
+                let was_declared = world.members_declared_lost().contains(&process.member);
                 declare(world, process.member);
-                let is_declared = world.declared().contains(&process.member);
+                let is_declared = world.members_declared_lost().contains(&process.member);
                 world.faults.count_if(is_declared && !was_declared, Fault::MemberDeclaredLost);
                 Some(format!("a user declares {} at {} lost", process.member, process.pod))
             }
@@ -126,19 +130,19 @@ pub(super) fn members_on(world: &World, volumes: &[String]) -> Vec<MemberId> {
 }
 
 /// Members whose PVCs are terminating, or that were declared lost.
-pub(super) fn terminating(world: &World) -> BTreeSet<MemberId> {
-    let pvcs = world.server.under(PVCS);
+pub(super) fn members_being_replaced(world: &World) -> BTreeSet<MemberId> {
+    let pvcs = world.server.list_collection(PVCS);
     let terminating = pvcs.iter().filter(|(_, c)| !c["metadata"]["deletionTimestamp"].is_null());
     let volumes = terminating.filter_map(|(_, c)| c["spec"]["volumeName"].as_str().map(str::to_owned));
     let mut members: BTreeSet<MemberId> =
         members_on(world, &volumes.collect::<Vec<_>>()).into_iter().collect();
-    members.extend(world.declared());
+    members.extend(world.members_declared_lost());
     members
 }
 
 /// Requests the replacement of a member, as `kubectl synod replace` does. Earlier requests stay.
 pub fn declare(world: &mut World, member: MemberId) {
-    let declared = world.declared().into_iter().chain([member]);
+    let declared = world.members_declared_lost().into_iter().chain([member]);
     let listed: Vec<String> = declared.map(|m| m.to_string()).collect();
     let annotation = json!({ ANNOTATION_REPLACE: listed.join(",") });
     world.server.edit(CLUSTER, &json!({ "metadata": { "annotations": annotation } }));

@@ -74,7 +74,7 @@ impl Profile {
 }
 
 /// Draws the behaviour of Kubernetes.
-pub fn behaviour(random: &mut Random) -> Behaviour {
+pub fn random_behaviour(random: &mut Random) -> Behaviour {
     Behaviour {
         local: random.chance(500),
         grows_at_restart: random.chance(200),
@@ -84,7 +84,7 @@ pub fn behaviour(random: &mut Random) -> Behaviour {
 }
 
 /// Draws the initial spec.
-pub fn first_spec(random: &mut Random) -> Value {
+pub fn random_initial_spec(random: &mut Random) -> Value {
     let replicas = [1, 2, 3, 3, 3, 3, 4, 5, 5, 7][usize::try_from(random.below(10)).unwrap_or(0)];
     let after = format!("{}s", 30 + random.below(60));
     let word = |random: &mut Random, odds, a: &str, b: &str| {

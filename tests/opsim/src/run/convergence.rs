@@ -13,7 +13,7 @@ pub(super) const CONVERGENCE_SECONDS: i64 = 3_600;
 /// Time for which everything must then stay unchanged, in seconds.
 const STABLE_SECONDS: i64 = 45;
 /// Time after which a user follows the advice in the status, in seconds.
-pub(super) const HELP_AFTER: i64 = 300;
+pub(super) const FOLLOW_ADVICE_AFTER_SECONDS: i64 = 300;
 
 impl Run {
     pub(super) fn status(&self) -> &Value {
@@ -42,7 +42,7 @@ impl Run {
             return false;
         }
         if self.is_hibernated() {
-            let pods = self.world.server.under(crate::api::PODS).is_empty();
+            let pods = self.world.server.list_collection(crate::api::PODS).is_empty();
             let reported = self.condition("Ready").1 == "Hibernated" || self.nemesis.profile.rejects_service;
             return pods && reported;
         }
@@ -62,7 +62,7 @@ impl Run {
     }
 
     /// Whether the faults left no quorum of disks, or of bootstrap members.
-    fn is_destroyed(&self) -> bool {
+    fn is_quorum_destroyed(&self) -> bool {
         if self.world.recreate_at.is_some() {
             return false;
         }
@@ -86,14 +86,14 @@ impl Run {
             operator.watch_down_until = operator.watch_down_until.map(|_| self.world.now);
         }
         let end = self.world.now + CONVERGENCE_SECONDS * 1_000;
-        while self.world.now < end && self.invariants.violation.is_none() && !self.is_destroyed() {
-            self.run_until(end.min(self.world.now + HELP_AFTER * 1_000), true).await;
+        while self.world.now < end && self.invariants.violation.is_none() && !self.is_quorum_destroyed() {
+            self.run_until(end.min(self.world.now + FOLLOW_ADVICE_AFTER_SECONDS * 1_000), true).await;
             if self.is_converged() {
                 break;
             }
-            self.help();
+            self.follow_user_advice();
         }
-        if self.is_destroyed() {
+        if self.is_quorum_destroyed() {
             self.run_until(self.world.now + 120_000, false).await;
             // Without pods, Ready says nothing about the disks.
             let ready = self.condition("Ready").0 == "True" && !self.is_hibernated();
@@ -119,7 +119,7 @@ impl Run {
     }
 
     /// Has a user follow the advice of `kubectl synod why`. The operator gets no other help.
-    pub(super) fn help(&mut self) {
+    pub(super) fn follow_user_advice(&mut self) {
         let done = follow_advice(&mut self.world, &mut self.invariants);
         self.trace_events(done);
     }

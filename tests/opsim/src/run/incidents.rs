@@ -4,10 +4,10 @@
 use serde_json::{Value, json};
 
 use super::Run;
-use super::convergence::HELP_AFTER;
+use super::convergence::FOLLOW_ADVICE_AFTER_SECONDS;
 use crate::api::{CLUSTER, PODS, PVCS};
 use crate::faults::Fault;
-use crate::invariants::{RECOUNT_TIMEOUT, why};
+use crate::invariants::{RECOUNT_TIMEOUT, why_output};
 use crate::members::Process;
 use crate::nemesis::orphan_objects;
 use crate::world::uid;
@@ -68,18 +68,18 @@ impl Run {
             }
         }
         for _ in 0..ROUNDS {
-            self.help();
-            self.run_until(self.world.now + HELP_AFTER * 1_000, true).await;
+            self.follow_user_advice();
+            self.run_until(self.world.now + FOLLOW_ADVICE_AFTER_SECONDS * 1_000, true).await;
         }
         if self.invariants.violation.is_none() && !self.is_converged() {
-            self.fail("the advice of why makes progress", why(&self.world));
+            self.fail("the advice of why makes progress", why_output(&self.world));
         }
     }
 
     async fn expect_cause(&mut self, reason: &str, detail: &str) {
         self.trace_events(vec![format!("an incident: {reason}, {detail}")]);
         self.run_until(self.world.now + DIAGNOSIS_TIMEOUT, false).await;
-        let text = why(&self.world);
+        let text = why_output(&self.world);
         self.trace.line(self.world.now, || format!("     why:\n{text}"));
         if self.invariants.violation.is_none()
             && !(text.contains(&format!("({reason})")) && text.contains(detail))
@@ -90,7 +90,8 @@ impl Run {
 
     async fn orphan_and_adopt(&mut self) {
         let identity = |run: &Run| {
-            let pods: Vec<String> = run.world.server.under(PODS).iter().map(|(_, pod)| uid(pod)).collect();
+            let pods: Vec<String> =
+                run.world.server.list_collection(PODS).iter().map(|(_, pod)| uid(pod)).collect();
             (pods, run.world.log())
         };
         let before = identity(self);
@@ -114,7 +115,7 @@ impl Run {
     async fn lose_a_pvc_under_a_quota(&mut self, pod: &str) {
         let wanted = self.world.spec()["maxVoters"].as_u64().unwrap_or(0);
         self.world.server.edit(CLUSTER, &json!({ "spec": { "replicas": wanted + 1 } }));
-        self.run_until(self.world.now + HELP_AFTER * 1_000, true).await;
+        self.run_until(self.world.now + FOLLOW_ADVICE_AFTER_SECONDS * 1_000, true).await;
         if !self.is_converged() {
             // The scale-up has met a retained PVC whose node is gone, which needs a user.
             return;

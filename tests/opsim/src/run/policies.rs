@@ -4,7 +4,7 @@
 use serde_json::{Value, json};
 
 use super::Run;
-use super::convergence::{CONVERGENCE_SECONDS, HELP_AFTER};
+use super::convergence::{CONVERGENCE_SECONDS, FOLLOW_ADVICE_AFTER_SECONDS};
 use crate::api::{CLUSTER, PODS};
 use crate::faults::Fault;
 use crate::nemesis::Rejection;
@@ -22,9 +22,9 @@ const LABELS: (&str, &str, Fault) = ("PATCH", "/pods/", Fault::LabelDenied);
 /// The policy that denies the deletion of PVCs.
 const PVC_DELETION: (&str, &str, Fault) = ("DELETE", "/persistentvolumeclaims/", Fault::PvcDeletionDenied);
 /// Permille of the runs that end with a policy.
-const ODDS: u64 = 150;
-/// The same for [`PVC_DELETION`], where it has an effect.
-const PVC_ODDS: u64 = 300;
+const POLICY_PERMILLE: u64 = 150;
+/// Permille of the runs that end with [`PVC_DELETION`], among those where it has an effect.
+const PVC_POLICY_PERMILLE: u64 = 300;
 
 impl Run {
     /// Scales and rolls a converged cluster under a policy, and then lifts the policy.
@@ -33,9 +33,9 @@ impl Run {
         // Few runs end with a log whose scale-down deletes a PVC, so those meet that policy more often.
         let deletes_pvcs = replicas >= 5 && self.world.spec()["storage"]["whenScaled"] == "Delete";
         let random = &mut self.world.random;
-        let (method, path, fault) = if deletes_pvcs && random.chance(PVC_ODDS) {
+        let (method, path, fault) = if deletes_pvcs && random.chance(PVC_POLICY_PERMILLE) {
             PVC_DELETION
-        } else if replicas >= 3 && random.chance(ODDS) {
+        } else if replicas >= 3 && random.chance(POLICY_PERMILLE) {
             random.pick(&POLICIES).copied().unwrap_or(LABELS)
         } else {
             return;
@@ -54,9 +54,9 @@ impl Run {
         let mut helped = self.world.now;
         while self.invariants.violation.is_none() && self.members() != wanted {
             // A scale-up may meet a retained PVC whose node is gone. Under `Manual`, only a user can give it up (seed 3077).
-            if self.world.now >= helped + HELP_AFTER * 1_000 {
+            if self.world.now >= helped + FOLLOW_ADVICE_AFTER_SECONDS * 1_000 {
                 helped = self.world.now;
-                self.help();
+                self.follow_user_advice();
             }
             if self.world.now >= end {
                 let evidence =
@@ -85,11 +85,13 @@ impl Run {
         self.trace_events(vec![format!("{cut} is cut off from its peers")]);
         self.world.members.partitioned.insert(uid);
         self.run_until(self.world.now + after, false).await;
-        for (path, _) in self.world.server.under(PODS).into_iter().filter(|(path, _)| !path.ends_with(&cut)) {
-            let before = self.invariants.before(&self.world);
+        for (path, _) in
+            self.world.server.list_collection(PODS).into_iter().filter(|(path, _)| !path.ends_with(&cut))
+        {
+            let before = self.invariants.capture_state(&self.world);
             if self.world.server.evict(&path, &Value::Null).is_ok() {
                 self.invariants.observe(&self.world);
-                self.invariants.drained(&self.world, &before, &path);
+                self.invariants.check_drain_eviction(&self.world, &before, &path);
             }
         }
         self.world.members.partitioned.clear();

@@ -71,16 +71,16 @@ impl Scenario {
         let mut run = runtime.block_on(async { Run::new(world, profile, trace) });
         run.chaos = false;
         // Scenarios delay and obstruct the operator at will, so invariants with a time limit do not apply.
-        run.invariants.obstruct(i64::MAX);
+        run.invariants.mark_obstructed_until(i64::MAX);
         let (writes, steps, handshake) = (Vec::new(), Vec::new(), Box::new(|_: &Target| true));
         Scenario { run, runtime, writes, reads: 0, steps, race: None, handshake, checks_invariants: true }
     }
 
-    /// The same once it is Ready and led by `demo-0`, with empty records.
+    /// A scenario whose cluster is Ready and led by `demo-0`, with no requests recorded yet.
     pub fn formed(spec: Value) -> Scenario {
         let mut scenario = Scenario::new(spec);
         scenario.run_until(|s| s.condition("Ready").0 == "True");
-        scenario.lead(0);
+        scenario.set_leader(0);
         scenario.run_for(12);
         scenario.assert_ready();
         (scenario.writes, scenario.steps) = (Vec::new(), Vec::new());
@@ -197,7 +197,7 @@ impl Scenario {
             if due <= self.now && self.now < self.run.next_tick {
                 self.reconcile();
             } else {
-                self.run.at(due.min(self.run.next_tick).max(self.now));
+                self.run.advance_to(due.min(self.run.next_tick).max(self.now));
                 self.run.tick_if_due();
                 let violation = self.run.invariants.violation.take().filter(|_| self.checks_invariants);
                 assert_eq!(violation, None, "after {:?}", self.steps);
@@ -222,7 +222,7 @@ impl Scenario {
 
     /// Moves the clock forward while the operator is paused.
     pub fn skip(&mut self, seconds: i64) {
-        self.run.at(self.now + seconds * 1_000);
+        self.run.advance_to(self.now + seconds * 1_000);
         self.run.next_tick = self.now;
     }
 
@@ -238,14 +238,14 @@ impl Scenario {
         self.settle();
     }
 
-    /// Rejects requests whose path contains `path`, until [`Scenario::accept_all`].
+    /// Rejects requests whose path contains `path`, until [`Scenario::clear_rejections`].
     pub fn reject(&mut self, method: &'static str, path: &'static str, code: u16) {
         let rejection = Rejection { method, path, code, until: i64::MAX, fault: Fault::RequestRejected };
         self.run.nemesis.rejections.push(rejection);
     }
 
     /// Ends all rejections.
-    pub fn accept_all(&mut self) {
+    pub fn clear_rejections(&mut self) {
         self.run.nemesis.rejections.clear();
     }
 
@@ -257,14 +257,14 @@ impl Scenario {
     }
 
     /// Empties the disk at an ordinal. Its pod starts a new member.
-    pub fn wipe(&mut self, ordinal: u32) {
+    pub fn wipe_disk_at(&mut self, ordinal: u32) {
         let (pod, volume) = (self.pod_uid(ordinal), self.volume_of(&format!("{PVCS}/data-demo-{ordinal}")));
         self.members.stop(&pod);
-        self.members.empty(&volume.unwrap_or_default());
+        self.members.wipe_disk(&volume.unwrap_or_default());
     }
 
     /// Makes the member at an ordinal the leader.
-    pub fn lead(&mut self, ordinal: u32) {
+    pub fn set_leader(&mut self, ordinal: u32) {
         let (process, now) = (self.members.processes[&self.pod_uid(ordinal)].clone(), self.now);
         let Some(cluster) = self.log() else { return };
         let result = self.members.send(
@@ -288,7 +288,7 @@ impl Scenario {
 
     /// The UIDs of all pods.
     pub fn pods(&self) -> Vec<String> {
-        self.server.under(PODS).iter().map(|(_, pod)| uid(pod)).collect()
+        self.server.list_collection(PODS).iter().map(|(_, pod)| uid(pod)).collect()
     }
 
     /// The member that runs at an ordinal.

@@ -8,7 +8,7 @@ use crate::api::{NODES, PODS, is_ready};
 /// Time after which an unreachable node and its pods no longer count as ready, in milliseconds.
 const NODE_GRACE: i64 = 40_000;
 /// Time after which the pods of an unreachable node are evicted, in milliseconds.
-const NODE_EVICTS: i64 = 120_000;
+const NODE_EVICTION_TIMEOUT: i64 = 120_000;
 
 impl World {
     /// Cordons or uncordons a node.
@@ -35,16 +35,16 @@ impl World {
         }
     }
 
-    pub(super) fn node_controller(&mut self) {
+    pub(super) fn run_node_controller(&mut self) {
         self.update_node_objects();
-        for (path, pod) in self.server.under(PODS) {
+        for (path, pod) in self.server.list_collection(PODS) {
             let Some(node) = pod["spec"]["nodeName"].as_str().and_then(|n| self.nodes.get(n)) else {
                 continue;
             };
             let silent = self.now - node.since;
             if !node.listed && silent >= NODE_GRACE {
                 self.server.remove(&path);
-            } else if !node.up && node.listed && silent >= NODE_EVICTS {
+            } else if !node.up && node.listed && silent >= NODE_EVICTION_TIMEOUT {
                 let _ = self.server.delete(&path, &Value::Null);
             } else if !node.up && silent >= NODE_GRACE && is_ready(&pod) {
                 // The other condition stays as the kubelet last wrote it.

@@ -3,11 +3,11 @@
 use serde_json::{Value, json};
 
 use super::{World, ordinal, uid};
-use crate::api::{EVENTS, PODS, PVCS, SET, VOLUMES, stamp};
+use crate::api::{EVENTS, PODS, PVCS, SET, VOLUMES, format_timestamp};
 use crate::faults::Fault;
 
 impl World {
-    pub(super) fn set_controller(&mut self) {
+    pub(super) fn run_stateful_set_controller(&mut self) {
         let Some(set) = self.server.object(SET) else {
             self.set_changed = None;
             return;
@@ -27,7 +27,7 @@ impl World {
             self.server.update(SET, |s| s["status"] = status);
         }
         let replicas = set["spec"]["replicas"].as_u64().unwrap_or(0);
-        for (path, pod) in self.server.under(PODS) {
+        for (path, pod) in self.server.list_collection(PODS) {
             if pod["metadata"]["ownerReferences"][0]["uid"] != set["metadata"]["uid"] {
                 continue;
             }
@@ -58,7 +58,7 @@ impl World {
             None if self.quota_exceeded => {
                 let message =
                     format!("create Claim data-demo-{ordinal} for Pod demo-{ordinal} failed: exceeded quota");
-                return self.warn(&uid(set), "FailedCreate", &message);
+                return self.record_warning(&uid(set), "FailedCreate", &message);
             }
             None => {
                 let requests = &set["spec"]["volumeClaimTemplates"][0]["spec"]["resources"];
@@ -86,8 +86,8 @@ impl World {
     }
 
     /// Removes deleted PVCs, and their volumes, once no pod uses them; lets the others grow.
-    pub(super) fn volume_controller(&mut self) {
-        for (path, pvc) in self.server.under(PVCS) {
+    pub(super) fn run_volume_controller(&mut self) {
+        for (path, pvc) in self.server.list_collection(PVCS) {
             let pod = path.replace("persistentvolumeclaims/data-", "pods/");
             let volume = pvc["spec"]["volumeName"].as_str().map(str::to_owned);
             if !pvc["metadata"]["deletionTimestamp"].is_null() {
@@ -97,7 +97,7 @@ impl World {
                     self.server.remove(&path);
                     if let Some(volume) = volume {
                         self.server.remove(&format!("{VOLUMES}/{volume}"));
-                        self.members.empty(&volume);
+                        self.members.wipe_disk(&volume);
                     }
                 }
                 continue;
@@ -113,7 +113,7 @@ impl World {
             }
             let pending = pvc["status"]["conditions"][0]["lastTransitionTime"].as_str();
             if self.behaviour.grows_at_restart && pending.is_none() {
-                let at = stamp(self.now / 1000);
+                let at = format_timestamp(self.now / 1000);
                 let waits = json!([{ "type": "FileSystemResizePending", "status": "True", "lastTransitionTime": at }]);
                 self.server.update(&path, |c| c["status"]["conditions"] = waits);
                 continue;
@@ -135,8 +135,8 @@ impl World {
         }
     }
 
-    pub(super) fn scheduler(&mut self) {
-        for (path, pod) in self.server.under(PODS) {
+    pub(super) fn run_scheduler(&mut self) {
+        for (path, pod) in self.server.list_collection(PODS) {
             let is_pending =
                 pod["spec"]["nodeName"].is_null() && pod["metadata"]["deletionTimestamp"].is_null();
             if !is_pending {
@@ -175,10 +175,10 @@ impl World {
     }
 
     /// Records a warning Event about an object, or that it has occurred again.
-    pub(super) fn warn(&mut self, uid: &str, reason: &str, message: &str) {
+    pub(super) fn record_warning(&mut self, uid: &str, reason: &str, message: &str) {
         let event = json!({
             "metadata": {}, "involvedObject": { "uid": uid }, "reason": reason, "message": message,
-            "lastTimestamp": stamp(self.now / 1000),
+            "lastTimestamp": format_timestamp(self.now / 1000),
         });
         self.server.store(&format!("{EVENTS}/{uid}"), event);
     }

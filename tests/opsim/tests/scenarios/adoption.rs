@@ -53,7 +53,8 @@ fn certificates_keep_their_id_after_adoption() {
         lost.iter().for_each(|path| s.server.remove(path));
         s.apply(json!({ "maxVoters": 9 }));
         for ordinal in [0, 8] {
-            let certificate = super::certificates::field(&s, KEY_PAIRS, &format!("demo-{ordinal}.crt"));
+            let certificate =
+                super::certificates::secret_field(&s, KEY_PAIRS, &format!("demo-{ordinal}.crt"));
             let now = (std::time::UNIX_EPOCH + std::time::Duration::from_millis(s.now.unsigned_abs())).into();
             assert!(!synod_operator::tls::is_stale(&certificate, &name, ordinal, now), "{lost:?}, {ordinal}");
         }

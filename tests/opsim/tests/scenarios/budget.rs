@@ -6,7 +6,7 @@ use synod_opsim::run::Scenario;
 
 use super::{annotate, disconnect, formed, new, pod};
 
-fn counted(s: &Scenario) -> Value {
+fn counted_annotation(s: &Scenario) -> Value {
     s.object(BUDGET)["metadata"]["annotations"]["synod.dev/counted"].clone()
 }
 
@@ -26,15 +26,15 @@ fn foreign_budget_is_reported_and_blocks_nothing() {
 #[test]
 fn budget_is_written_when_the_counted_pods_change() {
     let mut s = formed(json!({}));
-    assert_eq!(counted(&s), "demo-0,demo-1,demo-2");
+    assert_eq!(counted_annotation(&s), "demo-0,demo-1,demo-2");
     s.apply(json!({ "replicas": 2 }));
-    assert_eq!(counted(&s), "demo-0,demo-1");
+    assert_eq!(counted_annotation(&s), "demo-0,demo-1");
 
     // An operator was killed between the labels and the budget.
     annotate(&mut s, BUDGET, "synod.dev/counted", "demo-0,demo-1,demo-2");
     s.restart_operator();
     s.settle();
-    assert_eq!(counted(&s), "demo-0,demo-1");
+    assert_eq!(counted_annotation(&s), "demo-0,demo-1");
 }
 
 #[test]
@@ -44,5 +44,5 @@ fn leader_poll_removes_a_partitioned_voter_from_the_budget() {
     s.run_for(2);
     s.writes.retain(|write| !write.ends_with("/status"));
     assert_eq!(s.writes[..2], [format!("PATCH {}", pod(2)), format!("PATCH {BUDGET}")]);
-    assert_eq!(counted(&s), "demo-0,demo-1");
+    assert_eq!(counted_annotation(&s), "demo-0,demo-1");
 }

@@ -3,7 +3,7 @@
 use k8s_openapi::api::core::v1::Secret;
 use serde_json::json;
 use std::collections::BTreeMap;
-use synod_operator::tls::bundle;
+use synod_operator::tls::split_bundle;
 use synod_opsim::api::{CLUSTER, SET};
 use synod_opsim::run::Scenario;
 use x509_parser::extensions::ParsedExtension;
@@ -11,10 +11,10 @@ use x509_parser::extensions::ParsedExtension;
 use super::{CA, KEY_PAIRS, annotate, new, with_tls};
 
 /// The CA bundle and the certificate that each member has loaded, by pod.
-type Loaded = BTreeMap<String, (String, String)>;
+type LoadedCertificates = BTreeMap<String, (String, String)>;
 
 /// A field of a Secret as text.
-pub(super) fn field(s: &Scenario, secret: &str, name: &str) -> String {
+pub(super) fn secret_field(s: &Scenario, secret: &str, name: &str) -> String {
     let secret: Secret = serde_json::from_value(s.object(secret)).unwrap();
     String::from_utf8(secret.data.unwrap()[name].0.clone()).unwrap()
 }
@@ -37,12 +37,13 @@ fn key_ids(pem: &str) -> (Vec<u8>, Vec<u8>) {
 
 fn trusts(cas: &str, certificate: &str) -> bool {
     let (_, issuer) = key_ids(certificate);
-    !issuer.is_empty() && bundle(cas).iter().any(|ca| key_ids(ca).0 == issuer)
+    !issuer.is_empty() && split_bundle(cas).iter().any(|ca| key_ids(ca).0 == issuer)
 }
 
 /// The kubelet updates the files of a pod, and its member loads them.
-fn reload(s: &mut Scenario, loaded: &mut Loaded, ordinal: u32) {
-    let files = (field(s, KEY_PAIRS, "ca.crt"), field(s, KEY_PAIRS, &format!("demo-{ordinal}.crt")));
+fn reload(s: &mut Scenario, loaded: &mut LoadedCertificates, ordinal: u32) {
+    let files =
+        (secret_field(s, KEY_PAIRS, "ca.crt"), secret_field(s, KEY_PAIRS, &format!("demo-{ordinal}.crt")));
     loaded.insert(format!("demo-{ordinal}"), files);
     let loaded = loaded.clone();
     s.handshake = Box::new(move |target| {
@@ -63,8 +64,8 @@ fn certificates_are_issued_while_paused() {
 #[test]
 fn ca_rotation_never_breaks_trust_between_members() {
     for (is_deleted, restarts) in [(true, false), (true, true), (false, false), (false, true)] {
-        let (mut s, mut loaded) = (with_tls(), Loaded::new());
-        let (pods, old) = (s.pods(), field(&s, CA, "ca.crt"));
+        let (mut s, mut loaded) = (with_tls(), LoadedCertificates::new());
+        let (pods, old) = (s.pods(), secret_field(&s, CA, "ca.crt"));
         (0..3).for_each(|ordinal| reload(&mut s, &mut loaded, ordinal));
         if is_deleted {
             s.server.remove(CA);
@@ -80,10 +81,10 @@ fn ca_rotation_never_breaks_trust_between_members() {
             reload(&mut s, &mut loaded, round % 3);
             let is_trusted = |certificate: &str| loaded.values().all(|(cas, _)| trusts(cas, certificate));
             assert!(loaded.values().all(|(_, certificate)| is_trusted(certificate)), "round {round}");
-            sizes.push(loaded.values().map(|(cas, _)| bundle(cas).len()).collect::<Vec<_>>());
+            sizes.push(loaded.values().map(|(cas, _)| split_bundle(cas).len()).collect::<Vec<_>>());
         }
         assert!(sizes.contains(&vec![2; 3]) && sizes.last() == Some(&vec![1; 3]), "{sizes:?}");
-        assert_ne!(field(&s, CA, "ca.crt"), old);
+        assert_ne!(secret_field(&s, CA, "ca.crt"), old);
         assert_eq!(s.pods(), pods);
         s.assert_ready();
     }

@@ -12,7 +12,7 @@ fn delete(s: &mut Scenario) -> usize {
     (0..3).for_each(|_| drop(s.reconcile()));
     assert!(s.server.get(CLUSTER).is_none(), "the finalizer is removed");
     s.server
-        .under(PVCS)
+        .list_collection(PVCS)
         .iter()
         .filter(|(_, pvc)| pvc["metadata"]["ownerReferences"][0]["kind"] == "PaxosCluster")
         .count()
@@ -86,7 +86,7 @@ fn unlabelled_pvcs_follow_the_retention_policies_once_used() {
     s.apply(json!({ "replicas": 3 }));
     assert_eq!(s.object(&pvc(3)), Value::Null);
     assert_eq!(s.status()["leftoverPVCs"], json!([{ "name": "data-demo-6", "reason": "Unidentified" }]));
-    assert!(synod_opsim::invariants::why(&s).contains("`kubectl delete pvc data-demo-6`"));
+    assert!(synod_opsim::invariants::why_output(&s).contains("`kubectl delete pvc data-demo-6`"));
     assert_eq!(delete(&mut s), 3);
     assert_eq!(s.object(&pvc(6)), unused, "it may be another application's");
 }

@@ -78,7 +78,7 @@ fn roll_restarts_the_leader_last() {
     ] {
         let mut s = formed(json!({ "replicas": replicas }));
         let budget = s.object(BUDGET)["spec"].clone();
-        s.lead(leader);
+        s.set_leader(leader);
         s.edit(json!({ "image": "sidecar:2" }));
         s.reconcile();
         assert_eq!(s.condition("Ready").0, "False", "not Ready by the pods from before the edit");
@@ -93,7 +93,7 @@ fn roll_restarts_the_leader_last() {
 fn hibernation_keeps_all_disks_and_resumes_at_the_old_size() {
     let mut s = formed(json!({}));
     s.apply(json!({ "replicas": 0 }));
-    assert_eq!((s.condition("Ready").1, s.server.under(PVCS).len()), ("Hibernated", 3));
+    assert_eq!((s.condition("Ready").1, s.server.list_collection(PVCS).len()), ("Hibernated", 3));
     s.server.remove(SET);
     s.apply(json!({ "replicas": 4 }));
     assert_eq!(s.steps, ["scale 0", "scale 3", "scale 4", "join 3", "add 3", "promote 3"]);
@@ -115,7 +115,7 @@ fn retained_pvcs_are_adopted_without_a_bootstrap() {
 #[test]
 fn empty_disk_becomes_a_new_member() {
     let mut s = formed(json!({}));
-    s.wipe(1);
+    s.wipe_disk_at(1);
     s.settle();
     assert_eq!(s.steps, ["remove 1", "join 1", "add 1", "promote 1"]);
 }
@@ -123,7 +123,7 @@ fn empty_disk_becomes_a_new_member() {
 #[test]
 fn members_declared_lost_are_replaced_one_at_a_time() {
     let mut s = formed(json!({}));
-    let (voters, volumes) = (s.voters(), s.server.under(VOLUMES));
+    let (voters, volumes) = (s.voters(), s.server.list_collection(VOLUMES));
     for ordinal in 0..3 {
         s.declare_lost(ordinal);
         s.run_until(|s| s.steps.len() > usize::try_from(ordinal).unwrap());

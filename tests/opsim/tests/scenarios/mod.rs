@@ -23,7 +23,7 @@ const PEERS: &str = "/api/v1/namespaces/ns/services/demo-peers";
 
 /// Activates the mutant that the mutation test names in `SYNOD_MUTANT`.
 fn activate_mutant() {
-    mutants::activate(std::env::var("SYNOD_MUTANT").ok().map(|name| Mutant::named(&name).unwrap()));
+    mutants::activate(std::env::var("SYNOD_MUTANT").ok().map(|name| Mutant::from_name(&name).unwrap()));
 }
 
 fn new(spec: Value) -> Scenario {

@@ -101,7 +101,7 @@ fn long_gap_between_reconciles_restarts_the_observation() {
     let mut s = new(json!({}));
     let after = |s: &mut Scenario, seconds| {
         s.skip(seconds);
-        s.operator().context.observed_since("uid")
+        s.operator().context.record_observation("uid")
     };
     let first = after(&mut s, 0);
     assert_eq!([after(&mut s, 30), after(&mut s, 30)], [first; 2]);
@@ -118,7 +118,8 @@ fn pod_counts_as_partitioned_after_a_full_minute() {
         [(0, "a b", ""), (59, "a", ""), (1, "a b", "a"), (59, "a b", "a"), (1, "a b", "a b")]
     {
         s.skip(seconds);
-        let found = s.operator().context.partitioned("uid", pods.split(' ').map(str::to_owned).collect());
+        let found =
+            s.operator().context.track_partitioned_pods("uid", pods.split(' ').map(str::to_owned).collect());
         assert_eq!(Vec::from_iter(found).join(" "), expected);
     }
 }
@@ -128,6 +129,6 @@ fn leaderless_time_restarts_with_a_leader() {
     let mut s = new(json!({}));
     for (seconds, is_leaderless, expected) in [(0, true, 0), (40, true, 40), (1, false, 0), (1, true, 0)] {
         s.skip(seconds);
-        assert_eq!(s.operator().context.leaderless("uid", is_leaderless), expected);
+        assert_eq!(s.operator().context.track_leaderless_seconds("uid", is_leaderless), expected);
     }
 }

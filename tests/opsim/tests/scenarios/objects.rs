@@ -116,19 +116,19 @@ fn pvc_metadata_changes_without_a_restart_or_a_new_pvc_template() {
 }
 
 /// The name that the previous version gives an object. docs: decisions/0121.
-fn legacy(text: &str) -> String {
+fn legacy_name(text: &str) -> String {
     text.replace("demo-synod-", "demo-")
 }
 
-fn mounts_demo_tls() -> Value {
+fn template_mounting_demo_tls() -> Value {
     let volumes = json!([{ "name": "own", "secret": { "secretName": "demo-tls" } }]);
     json!({ "spec": { "containers": [{ "name": "app", "image": "app:1" }], "volumes": volumes } })
 }
 
 #[test]
 fn application_keeps_its_own_config_and_tls_objects() {
-    let mut s = new(json!({ "tls": { "mode": "Managed" }, "template": mounts_demo_tls() }));
-    let paths = [CONFIG_MAP, KEY_PAIRS, CA].map(legacy);
+    let mut s = new(json!({ "tls": { "mode": "Managed" }, "template": template_mounting_demo_tls() }));
+    let paths = [CONFIG_MAP, KEY_PAIRS, CA].map(legacy_name);
     paths.iter().for_each(|path| s.server.insert(path, json!({ "metadata": {} })));
     let before = paths.clone().map(|path| s.object(&path));
     s.settle();
@@ -141,21 +141,21 @@ fn cluster_of_the_previous_version_keeps_its_names() {
     let mut s = new(json!({ "tls": { "mode": "Managed" } }));
     s.reconcile();
     for path in [CONFIG_MAP, KEY_PAIRS, CA, SET] {
-        let renamed = serde_json::from_str(&legacy(&s.object(path).to_string())).unwrap();
+        let renamed = serde_json::from_str(&legacy_name(&s.object(path).to_string())).unwrap();
         s.server.remove(path);
-        s.server.store(&legacy(path), renamed);
+        s.server.store(&legacy_name(path), renamed);
     }
-    let ca = s.object(&legacy(CA))["data"].clone();
+    let ca = s.object(&legacy_name(CA))["data"].clone();
     s.restart_operator();
     for replicas in [3, 0, 4] {
         s.apply(json!({ "replicas": replicas }));
         s.assert_ready();
     }
     assert!(s.steps.iter().all(|step| !step.starts_with("evict")), "{:?}", s.steps);
-    assert_eq!(s.object(&legacy(CA))["data"], ca);
+    assert_eq!(s.object(&legacy_name(CA))["data"], ca);
     assert!([CONFIG_MAP, KEY_PAIRS, CA].iter().all(|path| s.server.get(path).is_none()));
 
     // The application may not mount the members' keys under the old name either.
-    s.apply(json!({ "template": mounts_demo_tls() }));
+    s.apply(json!({ "template": template_mounting_demo_tls() }));
     assert_eq!(s.condition("Stalled"), ("True", "InvalidTemplate"));
 }

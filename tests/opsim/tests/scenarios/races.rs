@@ -48,7 +48,7 @@ fn status_is_not_written_from_cached_reads() {
     // With a budget, a poll of the leader would drop the cached reads first.
     let mut s = formed(json!({ "disruption": { "budget": "None" } }));
     s.operator().watch_down_until = Some(i64::MAX);
-    s.lead(1);
+    s.set_leader(1);
     s.server.edit(&pod(2), &json!({ "status": { "conditions": [{ "type": "Ready", "status": "False" }] } }));
     s.reconcile();
     assert_eq!(s.writes, [""; 0]);
@@ -62,7 +62,7 @@ fn cluster_that_is_not_found_is_requeued() {
     let mut s = new(json!({}));
     s.reject("GET", CLUSTER, 404);
     assert_eq!(s.reconcile(), None);
-    s.accept_all();
+    s.clear_rejections();
     let in_a_minute = s.now + 60_000;
     assert_eq!(s.operator().due, Some(in_a_minute));
 }

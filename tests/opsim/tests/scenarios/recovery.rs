@@ -22,8 +22,8 @@ fn approved_recovery_restores_three_voters_from_one_disk() {
     s.checks_invariants = false;
     let (old, voters, volume) = (s.status()["clusterId"].clone(), s.voters(), s.volume_of(&pvc(2)).unwrap());
     let old_disk = s.members.disks[&volume].clone();
-    s.wipe(1);
-    s.wipe(2);
+    s.wipe_disk_at(1);
+    s.wipe_disk_at(2);
     s.settle();
     assert_eq!(s.condition("Available"), ("False", "QuorumLost"));
 
@@ -47,7 +47,7 @@ fn approved_recovery_restores_three_voters_from_one_disk() {
     s.assert_ready();
 
     // A disk of the former log comes back, and rejoins under a new id.
-    s.wipe(2);
+    s.wipe_disk_at(2);
     s.members.disks.insert(volume, old_disk);
     s.settle();
     s.assert_ready();

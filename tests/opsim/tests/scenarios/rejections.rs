@@ -17,7 +17,7 @@ fn rejected_service_or_size_blocks_no_replacement() {
         let mut s = formed(json!({}));
         s.reject("PATCH", path, code);
         s.apply(edit);
-        s.wipe(2);
+        s.wipe_disk_at(2);
         s.settle();
         assert_eq!(s.steps, ["remove 2", "join 2", "add 2", "promote 2"]);
         assert_eq!(
@@ -26,7 +26,7 @@ fn rejected_service_or_size_blocks_no_replacement() {
         );
         assert_eq!(s.condition("Available").0, "True");
         s.assert_message("Stalled", DENIED);
-        s.accept_all();
+        s.clear_rejections();
         s.run_for(90);
         s.assert_ready();
     }
@@ -44,7 +44,7 @@ fn invalid_template_blocks_no_replacement_and_no_scaling() {
         code.into_iter().for_each(|code| s.reject("PATCH", SET, code));
         let replicas = if code.is_none() { 4 } else { 3 };
         s.edit(json!({ "replicas": replicas, "template": { "spec": { "hostNetwork": code.is_none() } } }));
-        s.wipe(1);
+        s.wipe_disk_at(1);
         s.settle();
         assert!(s.voters().len() == replicas && !s.voters().contains(&lost), "{:?}", s.steps);
         assert_eq!(s.condition("Stalled"), ("True", reason));
@@ -98,7 +98,7 @@ fn availability_is_unknown_while_reads_are_forbidden() {
     assert!(s.reconcile().is_some());
     assert_eq!((s.condition("Available").0, s.condition("Ready").0), ("Unknown", "False"));
     s.assert_message("Available", "listing the pods");
-    s.accept_all();
+    s.clear_rejections();
     s.settle();
     s.assert_ready();
 }
