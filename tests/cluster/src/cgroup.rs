@@ -53,15 +53,15 @@ pub(crate) fn ensure(layout: &Layout, nodes: &[Node]) -> Result<()> {
         Hierarchies::Split(roots) => roots,
     };
     for root in roots {
-        make(&root, &layout.cgroup())?;
+        create_cgroup(&root, &layout.cgroup())?;
         for node in nodes {
-            make(&root, &node.cgroup)?;
+            create_cgroup(&root, &node.cgroup)?;
         }
     }
     Ok(())
 }
 
-fn make(root: &Path, path: &str) -> Result<()> {
+fn create_cgroup(root: &Path, path: &str) -> Result<()> {
     let folder = root.join(path.trim_start_matches('/'));
     let parent = folder.parent().unwrap_or(root).to_path_buf();
     if let Ok(controllers) = fs::read_to_string(parent.join("cgroup.controllers")) {

@@ -18,46 +18,46 @@ pub(crate) struct Components<'a> {
 impl Components<'_> {
     /// The store of the control plane.
     pub(crate) fn etcd(&self) -> Process {
-        self.outer("etcd", "server", config::etcd(self.layout))
+        self.control_plane_process("etcd", "server", config::etcd(self.layout))
     }
 
     /// The API server.
     pub(crate) fn api_server(&self) -> Process {
-        self.outer("apiserver", "kube-apiserver", config::api_server(self.layout))
+        self.control_plane_process("apiserver", "kube-apiserver", config::api_server(self.layout))
     }
 
     /// The controllers beside the API server, which can start in any order.
     pub(crate) fn controllers(&self) -> Vec<Process> {
         vec![
-            self.outer(
+            self.control_plane_process(
                 "controller-manager",
                 "kube-controller-manager",
                 config::controller_manager(self.layout),
             ),
-            self.outer("scheduler", "kube-scheduler", config::scheduler(self.layout)),
+            self.control_plane_process("scheduler", "kube-scheduler", config::scheduler(self.layout)),
         ]
     }
 
     /// The storage provisioner.
     pub(crate) fn provisioner(&self) -> Process {
         let args = config::local_path_provisioner(self.layout);
-        self.outer("local-path-provisioner", "local-path-provisioner", args)
+        self.control_plane_process("local-path-provisioner", "local-path-provisioner", args)
     }
 
     /// A node's container runtime.
     pub(crate) fn containerd(&self, node: &Node) -> Process {
         let config = node.state.join("containerd.toml").display().to_string();
-        self.on_node(node, "containerd", vec!["--config".into(), config])
+        self.node_process(node, "containerd", vec!["--config".into(), config])
     }
 
     /// A node's agent.
     pub(crate) fn kubelet(&self, node: &Node) -> Process {
-        self.on_node(node, "kubelet", config::kubelet(self.layout, node))
+        self.node_process(node, "kubelet", config::kubelet(self.layout, node))
     }
 
     /// A node's service proxy.
     pub(crate) fn proxy(&self, node: &Node) -> Process {
-        self.on_node(node, "kube-proxy", config::proxy(self.layout, node))
+        self.node_process(node, "kube-proxy", config::proxy(self.layout, node))
     }
 
     /// A node's NetworkPolicy agent, which [`crate::Cluster::enforce_policies`] starts.
@@ -67,7 +67,7 @@ impl Components<'_> {
     }
 
     /// All processes of a node except its containers.
-    pub(crate) fn of_node(&self, node: &Node) -> Vec<Process> {
+    pub(crate) fn node_processes(&self, node: &Node) -> Vec<Process> {
         vec![self.containerd(node), self.kubelet(node), self.proxy(node)]
     }
 
@@ -76,15 +76,15 @@ impl Components<'_> {
         let mut all = vec![self.etcd(), self.api_server()];
         all.extend(self.controllers());
         all.push(self.provisioner());
-        all.extend(nodes.iter().flat_map(|node| self.of_node(node)));
+        all.extend(nodes.iter().flat_map(|node| self.node_processes(node)));
         all
     }
 
-    fn outer(&self, name: &str, program: &str, args: Vec<String>) -> Process {
+    fn control_plane_process(&self, name: &str, program: &str, args: Vec<String>) -> Process {
         self.process(name.to_owned(), program, args, self.layout.netns(), None)
     }
 
-    fn on_node(&self, node: &Node, program: &str, args: Vec<String>) -> Process {
+    fn node_process(&self, node: &Node, program: &str, args: Vec<String>) -> Process {
         let name = format!("{program}-{}", node.name);
         self.process(name, program, args, node.netns.clone(), Some(node.mountns.clone()))
     }

@@ -10,7 +10,7 @@ use serde_json::{Value, json};
 use crate::layout::{Layout, Node};
 
 /// Number of the netfilter queue. Queues belong to a network namespace, so every node can use the same number.
-pub(crate) const QUEUE: u16 = 100;
+pub(crate) const NETFILTER_QUEUE: u16 = 100;
 
 /// The image of pod sandboxes.
 const PAUSE_IMAGE: &str = "localhost/pause:1";
@@ -75,7 +75,7 @@ pub(crate) fn api_server(layout: &Layout) -> Vec<String> {
 /// The controller manager's arguments.
 pub(crate) fn controller_manager(layout: &Layout) -> Vec<String> {
     let pki = |file: &str| layout.pki().join(file).display().to_string();
-    let mut args = as_client(layout, "controller-manager");
+    let mut args = client_flags(layout, "controller-manager");
     args.extend([
         flag("bind-address", "127.0.0.1"),
         flag("use-service-account-credentials", true),
@@ -93,7 +93,7 @@ pub(crate) fn controller_manager(layout: &Layout) -> Vec<String> {
 
 /// The scheduler's arguments.
 pub(crate) fn scheduler(layout: &Layout) -> Vec<String> {
-    let mut args = as_client(layout, "scheduler");
+    let mut args = client_flags(layout, "scheduler");
     args.extend([flag("bind-address", "127.0.0.1"), flag("leader-elect", false)]);
     args
 }
@@ -189,8 +189,8 @@ pub(crate) fn cni(node: &Node) -> Value {
 /// containerd's configuration file. `snapshotter` is `overlayfs`, or `native` if the state directory is
 /// itself on an overlay.
 pub(crate) fn containerd(node: &Node, snapshotter: &str) -> String {
-    let state = |part: &str| quoted(&node.state.join(part));
-    let run = |part: &str| quoted(&node.run.join(part));
+    let state = |part: &str| toml_string(&node.state.join(part));
+    let run = |part: &str| toml_string(&node.run.join(part));
     format!(
         r#"version = 3
 root = {root}
@@ -280,11 +280,11 @@ pub(crate) fn policies(layout: &Layout, node: &Node) -> Vec<String> {
     vec![
         flag("kubeconfig", layout.pki().join("admin.kubeconfig").display()),
         flag("node", &node.name),
-        flag("queue", QUEUE),
+        flag("queue", NETFILTER_QUEUE),
     ]
 }
 
-fn as_client(layout: &Layout, file: &str) -> Vec<String> {
+fn client_flags(layout: &Layout, file: &str) -> Vec<String> {
     let config = layout.pki().join(format!("{file}.kubeconfig"));
     ["kubeconfig", "authentication-kubeconfig", "authorization-kubeconfig"]
         .map(|name| flag(name, config.display()))
@@ -296,7 +296,7 @@ fn flag(name: &str, value: impl std::fmt::Display) -> String {
 }
 
 /// Formats a TOML basic string.
-fn quoted(path: &Path) -> String {
+fn toml_string(path: &Path) -> String {
     let mut text = String::from("\"");
     for c in path.display().to_string().chars() {
         match c {
@@ -325,7 +325,7 @@ mod tests {
         for line in text.lines().filter(|line| line.contains("= \"/")) {
             let path = line.split_once("= ").unwrap().1;
             let own = path.starts_with(&format!("\"{}/", node.run.display()))
-                || path.starts_with(&format!("{}/", quoted(&node.state).trim_end_matches('"')));
+                || path.starts_with(&format!("{}/", toml_string(&node.state).trim_end_matches('"')));
             assert!(own, "{line}");
         }
         assert!(text.contains(r#"\"b\""#), "a quote in a path must be escaped");
@@ -360,7 +360,7 @@ mod tests {
     fn every_component_has_the_clusters_own_domain_and_addresses() {
         let config =
             ClusterConfig { domain: "example.internal".into(), ipv6: true, ..ClusterConfig::default() };
-        let layout = layout().with(&config).unwrap();
+        let layout = layout().with_config(&config).unwrap();
         let node = layout.node(1);
         let configs = [
             api_server(&layout).join(" "),

@@ -2,11 +2,11 @@
 //!
 //! | fault | what is cut | observable with |
 //! |---|---|---|
-//! | [`Cluster::node_cut`] | everything between the node and the rest | [`Cluster::exec_on_node`], [`Cluster::container_logs`] |
-//! | [`Cluster::pod_isolate`] | one pod from everything but its own node | kubectl |
-//! | [`Cluster::port_cut`] | one port of one pod, in both directions | kubectl |
-//! | [`Cluster::container_kill`] | one container's process, by SIGKILL | kubectl |
-//! | [`Cluster::node_stop`] | the machine loses power | - |
+//! | [`Cluster::partition_node`] | everything between the node and the rest | [`Cluster::exec_on_node`], [`Cluster::container_logs`] |
+//! | [`Cluster::isolate_pod`] | one pod from everything but its own node | kubectl |
+//! | [`Cluster::block_port`] | one port of one pod, in both directions | kubectl |
+//! | [`Cluster::kill_container`] | one container's process, by SIGKILL | kubectl |
+//! | [`Cluster::stop_node`] | the machine loses power | - |
 //!
 //! Every fault may be injected twice, and healed twice.
 
@@ -56,7 +56,7 @@ impl Cluster {
     ///
     /// # Errors
     /// If the node does not exist, or its link cannot be changed.
-    pub fn node_cut(&self, name: &str) -> Result<()> {
+    pub fn partition_node(&self, name: &str) -> Result<()> {
         let node = self.node(name)?;
         network::run_ip(Some(&self.layout().netns()), &["link", "set", &node.port, "down"])
     }
@@ -64,8 +64,8 @@ impl Cluster {
     /// Reconnects a node.
     ///
     /// # Errors
-    /// As [`Cluster::node_cut`].
-    pub fn node_heal(&self, name: &str) -> Result<()> {
+    /// As [`Cluster::partition_node`].
+    pub fn heal_node(&self, name: &str) -> Result<()> {
         let node = self.node(name)?;
         network::run_ip(Some(&self.layout().netns()), &["link", "set", &node.port, "up"])
     }
@@ -75,49 +75,49 @@ impl Cluster {
     ///
     /// # Errors
     /// If the pod does not run or a rule cannot be set.
-    pub fn pod_isolate(&self, namespace: &str, pod: &str) -> Result<()> {
-        self.isolation(namespace, pod, true)
+    pub fn isolate_pod(&self, namespace: &str, pod: &str) -> Result<()> {
+        self.set_isolation(namespace, pod, true)
     }
 
-    /// Reverts [`Cluster::pod_isolate`].
+    /// Reverts [`Cluster::isolate_pod`].
     ///
     /// # Errors
-    /// As [`Cluster::pod_isolate`].
-    pub fn pod_rejoin(&self, namespace: &str, pod: &str) -> Result<()> {
-        self.isolation(namespace, pod, false)
+    /// As [`Cluster::isolate_pod`].
+    pub fn reconnect_pod(&self, namespace: &str, pod: &str) -> Result<()> {
+        self.set_isolation(namespace, pod, false)
     }
 
-    fn isolation(&self, namespace: &str, pod: &str, cut: bool) -> Result<()> {
+    fn set_isolation(&self, namespace: &str, pod: &str, cut: bool) -> Result<()> {
         let sandbox = self.find(namespace, pod, &Part::Sandbox)?;
         let gateway = self.node(&sandbox.node)?.gateway.to_string();
         let target = format!("--net=/proc/{}/ns/net", sandbox.pid);
-        rule(&target, cut, &["INPUT", "-i", "eth0", "!", "-s", &gateway])?;
-        rule(&target, cut, &["OUTPUT", "-o", "eth0", "!", "-d", &gateway])
+        set_drop_rule(&target, cut, &["INPUT", "-i", "eth0", "!", "-s", &gateway])?;
+        set_drop_rule(&target, cut, &["OUTPUT", "-o", "eth0", "!", "-d", &gateway])
     }
 
     /// Blocks one TCP port of a pod in both directions: inbound to that port, and outbound to that port of other pods.
     ///
     /// # Errors
-    /// As [`Cluster::pod_isolate`].
-    pub fn port_cut(&self, namespace: &str, pod: &str, port: u16) -> Result<()> {
-        self.port_rules(namespace, pod, port, true)
+    /// As [`Cluster::isolate_pod`].
+    pub fn block_port(&self, namespace: &str, pod: &str, port: u16) -> Result<()> {
+        self.set_port_rules(namespace, pod, port, true)
     }
 
-    /// Reverts [`Cluster::port_cut`].
+    /// Reverts [`Cluster::block_port`].
     ///
     /// # Errors
-    /// As [`Cluster::pod_isolate`].
-    pub fn port_heal(&self, namespace: &str, pod: &str, port: u16) -> Result<()> {
-        self.port_rules(namespace, pod, port, false)
+    /// As [`Cluster::isolate_pod`].
+    pub fn unblock_port(&self, namespace: &str, pod: &str, port: u16) -> Result<()> {
+        self.set_port_rules(namespace, pod, port, false)
     }
 
-    fn port_rules(&self, namespace: &str, pod: &str, port: u16, cut: bool) -> Result<()> {
+    fn set_port_rules(&self, namespace: &str, pod: &str, port: u16, cut: bool) -> Result<()> {
         let sandbox = self.find(namespace, pod, &Part::Sandbox)?;
         let target = format!("--net=/proc/{}/ns/net", sandbox.pid);
         let port = port.to_string();
         for (chain, way) in [("INPUT", "-i"), ("OUTPUT", "-o")] {
             for end in ["--sport", "--dport"] {
-                rule(&target, cut, &[chain, way, "eth0", "-p", "tcp", end, &port])?;
+                set_drop_rule(&target, cut, &[chain, way, "eth0", "-p", "tcp", end, &port])?;
             }
         }
         Ok(())
@@ -128,9 +128,9 @@ impl Cluster {
     ///
     /// # Errors
     /// If the node does not exist, or a process cannot be killed.
-    pub fn node_stop(&self, name: &str) -> Result<()> {
+    pub fn stop_node(&self, name: &str) -> Result<()> {
         let node = self.node(name)?;
-        self.node_cut(name)?;
+        self.partition_node(name)?;
         ProcessGroup::of_node(node).kill()?;
         network::remove_mount_namespace(node)?;
         match fs::remove_dir_all(&node.run) {
@@ -143,12 +143,12 @@ impl Cluster {
     ///
     /// # Errors
     /// If a process does not start.
-    pub fn node_start(&self, name: &str) -> Result<()> {
+    pub fn start_node(&self, name: &str) -> Result<()> {
         let node = self.node(name)?;
         network::ensure_mount_namespace(node)?;
         node::write_files(&self.components(), node)?;
         node::start(&self.components(), node, &[])?;
-        self.node_heal(name)
+        self.heal_node(name)
     }
 
     /// Mounts an empty file system of this size in a node's memory, for a volume that can really become full, and
@@ -157,7 +157,7 @@ impl Cluster {
     ///
     /// # Errors
     /// If the node does not exist, or the file system cannot be mounted.
-    pub fn small_disk(&self, node: &str, name: &str, mebibytes: u64) -> Result<PathBuf> {
+    pub fn mount_small_disk(&self, node: &str, name: &str, mebibytes: u64) -> Result<PathBuf> {
         let node = self.node(node)?;
         let at = node.state.join("volumes").join(name);
         fs::create_dir_all(&at).at("create", &at)?;
@@ -172,11 +172,11 @@ impl Cluster {
         Ok(at)
     }
 
-    /// Kills only a node's kubelet; its containers continue. [`Cluster::kubelet_start`] starts it again.
+    /// Kills only a node's kubelet; its containers continue. [`Cluster::start_kubelet`] starts it again.
     ///
     /// # Errors
     /// If the node does not exist, or the process cannot be killed.
-    pub fn kubelet_stop(&self, name: &str) -> Result<()> {
+    pub fn stop_kubelet(&self, name: &str) -> Result<()> {
         let node = self.node(name)?;
         self.components().kubelet(node).kill()
     }
@@ -185,7 +185,7 @@ impl Cluster {
     ///
     /// # Errors
     /// If it does not start.
-    pub fn kubelet_start(&self, name: &str) -> Result<()> {
+    pub fn start_kubelet(&self, name: &str) -> Result<()> {
         let node = self.node(name)?;
         self.components().kubelet(node).ensure(self.layout()).map(drop)
     }
@@ -194,7 +194,7 @@ impl Cluster {
     ///
     /// # Errors
     /// If the process cannot be killed.
-    pub fn api_server_stop(&self) -> Result<()> {
+    pub fn stop_api_server(&self) -> Result<()> {
         self.components().api_server().kill()
     }
 
@@ -202,7 +202,7 @@ impl Cluster {
     ///
     /// # Errors
     /// If it does not start or respond.
-    pub fn api_server_start(&self) -> Result<()> {
+    pub fn start_api_server(&self) -> Result<()> {
         self.start_control_plane()
     }
 
@@ -241,10 +241,10 @@ impl Cluster {
     ///
     /// # Errors
     /// If the container does not run.
-    pub fn container_kill(&self, namespace: &str, pod: &str, container: &str) -> Result<Container> {
+    pub fn kill_container(&self, namespace: &str, pod: &str, container: &str) -> Result<Container> {
         let found = self.container(namespace, pod, container)?;
         let node = ProcessGroup::of_node(self.node(&found.node)?);
-        if process::kill_if(found.pid, || node.has(found.pid)) {
+        if process::kill_if(found.pid, || node.contains_pid(found.pid)) {
             return Ok(found);
         }
         Err(Error::Invalid(format!("process {} of container {container} of {pod} has ended", found.pid)))
@@ -279,9 +279,9 @@ impl Cluster {
         let mut files = Vec::new();
         for node in self.nodes() {
             let pods = node.state.join("pods");
-            for folder in process::names_in(&pods).iter().filter(|name| name.starts_with(&prefix)) {
+            for folder in process::dir_entry_names(&pods).iter().filter(|name| name.starts_with(&prefix)) {
                 let folder = pods.join(folder).join(container);
-                for name in process::names_in(&folder) {
+                for name in process::dir_entry_names(&folder) {
                     let number: Option<u32> = name.strip_suffix(".log").and_then(|n| n.parse().ok());
                     files.extend(number.map(|number| (number, folder.join(name))));
                 }
@@ -292,9 +292,9 @@ impl Cluster {
     }
 
     fn find(&self, namespace: &str, pod: &str, part: &Part<'_>) -> Result<Container> {
-        let filter = filter(namespace, pod, part);
+        let filter = container_filter(namespace, pod, part);
         for node in self.nodes() {
-            if let Some(found) = self.find_on(node, &filter)? {
+            if let Some(found) = self.find_on_node(node, &filter)? {
                 return Ok(found);
             }
         }
@@ -305,7 +305,7 @@ impl Cluster {
         Err(Error::Invalid(format!("no node runs {what} {namespace}/{pod}")))
     }
 
-    fn find_on(&self, node: &Node, filter: &str) -> Result<Option<Container>> {
+    fn find_on_node(&self, node: &Node, filter: &str) -> Result<Option<Container>> {
         if !node.socket().exists() {
             return Ok(None);
         }
@@ -315,12 +315,12 @@ impl Cluster {
             return Ok(None);
         }
         let tasks = ctr(&["tasks", "ls"])?;
-        Ok(running(&ids, &tasks).map(|(id, pid)| Container { node: node.name.clone(), id, pid }))
+        Ok(first_running_task(&ids, &tasks).map(|(id, pid)| Container { node: node.name.clone(), id, pid }))
     }
 }
 
 /// containerd's filter for one container of one pod, by the labels that kubelet sets.
-fn filter(namespace: &str, pod: &str, part: &Part<'_>) -> String {
+fn container_filter(namespace: &str, pod: &str, part: &Part<'_>) -> String {
     let kind = match part {
         Part::Named(container) => format!(
             "labels.\"io.cri-containerd.kind\"==container,labels.\"io.kubernetes.container.name\"==\"{container}\""
@@ -333,7 +333,7 @@ fn filter(namespace: &str, pod: &str, part: &Part<'_>) -> String {
 }
 
 /// The first of `ids` that the task table (`TASK PID STATUS`) shows running.
-fn running(ids: &str, tasks: &str) -> Option<(String, u32)> {
+fn first_running_task(ids: &str, tasks: &str) -> Option<(String, u32)> {
     tasks.lines().find_map(|line| {
         let mut fields = line.split_whitespace();
         let (id, pid, status) = (fields.next()?, fields.next()?, fields.next()?);
@@ -343,7 +343,7 @@ fn running(ids: &str, tasks: &str) -> Option<(String, u32)> {
 }
 
 /// Adds (at the top) or removes a rule that drops the packets that match, in the namespace `target`.
-fn rule(target: &str, add: bool, matching: &[&str]) -> Result<()> {
+fn set_drop_rule(target: &str, add: bool, matching: &[&str]) -> Result<()> {
     let program = if matching.iter().any(|word| word.contains(':')) { "ip6tables" } else { "iptables" };
     let iptables = |verb: &str| {
         let mut command = Command::new("nsenter");
@@ -365,15 +365,15 @@ mod tests {
     #[test]
     fn only_a_running_task_is_found() {
         let tasks = "TASK    PID    STATUS\naaa     10     STOPPED\nbbb     20     RUNNING\nccc 30 RUNNING\n";
-        assert_eq!(running("aaa\nbbb\n", tasks), Some(("bbb".into(), 20)));
-        assert_eq!(running("aaa\n", tasks), None);
-        assert_eq!(running("", tasks), None);
+        assert_eq!(first_running_task("aaa\nbbb\n", tasks), Some(("bbb".into(), 20)));
+        assert_eq!(first_running_task("aaa\n", tasks), None);
+        assert_eq!(first_running_task("", tasks), None);
     }
 
     #[test]
     fn container_and_sandbox_filters_differ() {
-        let named = filter("ns", "pod-0", &Part::Named("synod"));
+        let named = container_filter("ns", "pod-0", &Part::Named("synod"));
         assert!(named.contains("\"io.kubernetes.container.name\"==\"synod\""));
-        assert!(!filter("ns", "pod-0", &Part::Sandbox).contains("container.name"));
+        assert!(!container_filter("ns", "pod-0", &Part::Sandbox).contains("container.name"));
     }
 }

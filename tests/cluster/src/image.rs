@@ -142,12 +142,12 @@ impl ImageSpec {
         let mut programs = Vec::new();
         for content in content.values() {
             if let Content::File(source) = content
-                && is_program(source)?
+                && is_elf_file(source)?
             {
                 programs.push(source.clone());
             }
         }
-        for library in libraries(&programs)? {
+        for library in shared_libraries(&programs)? {
             content.entry(library.clone()).or_insert(Content::File(library));
         }
         let links = self.links.iter().map(|(link, target)| (link.into(), Content::Link(target.into())));
@@ -183,21 +183,22 @@ fn add(source: &Path, target: &Path, content: &mut BTreeMap<PathBuf, Content>) -
 }
 
 /// Whether a file is a program or a library for Linux.
-fn is_program(file: &Path) -> Result<bool> {
+fn is_elf_file(file: &Path) -> Result<bool> {
     let mut start = Vec::new();
     fs::File::open(file).and_then(|file| file.take(4).read_to_end(&mut start)).at("read", file)?;
     Ok(start == b"\x7fELF")
 }
 
 /// The loader and the libraries of programs, at the paths where they expect them.
-fn libraries(programs: &[PathBuf]) -> Result<Vec<PathBuf>> {
+fn shared_libraries(programs: &[PathBuf]) -> Result<Vec<PathBuf>> {
     if programs.is_empty() {
         return Ok(Vec::new());
     }
     let mut command = Command::new("ldd");
     command.args(programs);
     // It says so, and fails, if one of them is static. Such a program loads nothing.
-    let output = command.output().map_err(|source| Error::Spawn { command: run::show(&command), source })?;
+    let output =
+        command.output().map_err(|source| Error::Spawn { command: run::format_command(&command), source })?;
     // `\tlibc.so.6 => /lib/libc.so.6 (0x7f..)`, and the loader as `\t/lib64/ld-linux.so.2 (0x7f..)`.
     let text = String::from_utf8_lossy(&output.stdout).into_owned();
     let needed = text.lines().filter(|line| line.starts_with('\t'));

@@ -48,7 +48,7 @@ pub enum Profile {
 
 /// The target for static programs. It is given explicitly, so that procedural macros, which are built for the
 /// machine itself, remain dynamic.
-fn target() -> &'static str {
+fn static_target() -> &'static str {
     if cfg!(target_arch = "aarch64") { "aarch64-unknown-linux-gnu" } else { "x86_64-unknown-linux-gnu" }
 }
 
@@ -66,17 +66,17 @@ pub fn build(
 ) -> Result<()> {
     let bins: Vec<&str> =
         products.iter().map(|product| product.bin).chain(plugin.then_some(PLUGIN)).collect();
-    let folders: BTreeSet<&str> = bins.iter().map(|bin| folder(bin, profile)).collect();
+    let folders: BTreeSet<&str> = bins.iter().map(|bin| profile_dir(bin, profile)).collect();
     for destination in folders {
         let bins: Vec<&str> =
-            bins.iter().filter(|bin| folder(bin, profile) == destination).copied().collect();
-        cargo(root, &bins, destination, log, &at)?;
+            bins.iter().filter(|bin| profile_dir(bin, profile) == destination).copied().collect();
+        cargo_build(root, &bins, destination, log, &at)?;
     }
     Ok(())
 }
 
 /// The folder of cargo for a program, which has the name of cargo's profile, or `debug`.
-fn folder(bin: &str, profile: Profile) -> &'static str {
+fn profile_dir(bin: &str, profile: Profile) -> &'static str {
     match profile {
         Profile::Dev => "debug",
         Profile::Release if bin == "synod-operator" || bin == PLUGIN => "operator",
@@ -85,13 +85,13 @@ fn folder(bin: &str, profile: Profile) -> &'static str {
 }
 
 /// Builds programs of one cargo profile.
-fn cargo(root: &Path, bins: &[&str], folder: &str, log: &Path, at: &impl Fn(&str)) -> Result<()> {
+fn cargo_build(root: &Path, bins: &[&str], folder: &str, log: &Path, at: &impl Fn(&str)) -> Result<()> {
     let mut command = Command::new("cargo");
     // Build the whole workspace, so that all programs use the same features of a library and it
     // is built only once.
     command.current_dir(root).args(["build", "--locked", "--workspace"]);
     if folder != "debug" {
-        let target = target();
+        let target = static_target();
         command.args(["--profile", folder, "--target", target, "--config"]);
         command.arg(format!("target.{target}.rustflags=[\"-C\",\"target-feature=+crt-static\"]"));
     }
@@ -104,7 +104,7 @@ fn cargo(root: &Path, bins: &[&str], folder: &str, log: &Path, at: &impl Fn(&str
     let file = fs::File::create(log).at("create", log)?;
     command.env("CARGO_TERM_COLOR", "never").stdin(Stdio::null()).stdout(Stdio::null()).stderr(file);
     let mut child =
-        command.spawn().map_err(|source| Error::Spawn { command: run::show(&command), source })?;
+        command.spawn().map_err(|source| Error::Spawn { command: run::format_command(&command), source })?;
     loop {
         let ended = child.try_wait().at("wait for", Path::new("cargo"))?;
         let text = fs::read_to_string(log).unwrap_or_default();
@@ -113,7 +113,11 @@ fn cargo(root: &Path, bins: &[&str], folder: &str, log: &Path, at: &impl Fn(&str
                 Ok(())
             } else {
                 let output = crate::error::Output(text);
-                Err(Error::Command { command: run::show(&command), status: status.to_string(), output })
+                Err(Error::Command {
+                    command: run::format_command(&command),
+                    status: status.to_string(),
+                    output,
+                })
             };
         }
         at(text.lines().last().unwrap_or("").trim());
@@ -122,16 +126,16 @@ fn cargo(root: &Path, bins: &[&str], folder: &str, log: &Path, at: &impl Fn(&str
 }
 
 /// The path of a program after [`build`].
-pub fn built(root: &Path, bin: &str, profile: Profile) -> PathBuf {
+pub fn program_path(root: &Path, bin: &str, profile: Profile) -> PathBuf {
     let target_dir = std::env::var_os("CARGO_TARGET_DIR").map_or_else(|| root.join("target"), PathBuf::from);
     match profile {
         Profile::Dev => target_dir.join("debug").join(bin),
-        Profile::Release => target_dir.join(target()).join(folder(bin, profile)).join(bin),
+        Profile::Release => target_dir.join(static_target()).join(profile_dir(bin, profile)).join(bin),
     }
 }
 
 /// Builds all of the project's programs, packs them in `target/images`, and records the names of the
-/// images there for [`listed`].
+/// images there for [`last_built`].
 ///
 /// # Errors
 /// The failed step, with cargo's log.
@@ -153,7 +157,7 @@ pub fn build_all(root: &Path, profile: Profile, progress: &Progress) -> Result<V
 ///
 /// # Errors
 /// [`Error::Missing`] if it never ran in this checkout.
-pub fn listed(root: &Path) -> Result<Vec<Image>> {
+pub fn last_built(root: &Path) -> Result<Vec<Image>> {
     let file = root.join("target/images/images.json");
     let text = fs::read(&file).map_err(|_| {
         Error::Missing(format!("no images are built in {}; run `synod-cluster images`", root.display()))
@@ -168,8 +172,9 @@ pub fn listed(root: &Path) -> Result<Vec<Image>> {
 /// # Errors
 /// If a program is missing or an archive cannot be written.
 pub fn pack(root: &Path, products: &[ProjectImage], profile: Profile, folder: &Path) -> Result<Vec<Image>> {
-    let image =
-        |product: &ProjectImage| pack_program(&built(root, product.bin, profile), product, profile, folder);
+    let image = |product: &ProjectImage| {
+        pack_program(&program_path(root, product.bin, profile), product, profile, folder)
+    };
     products.iter().map(image).collect()
 }
 
@@ -184,7 +189,7 @@ pub fn pack_program(
     folder: &Path,
 ) -> Result<Image> {
     let image_path = format!("/bin/{}", product.bin);
-    let program = if profile == Profile::Dev { stripped(program, folder)? } else { program.to_owned() };
+    let program = if profile == Profile::Dev { strip_symbols(program, folder)? } else { program.to_owned() };
     ImageSpec {
         name: product.image.into(),
         files: vec![(program, image_path.clone())],
@@ -196,7 +201,7 @@ pub fn pack_program(
 }
 
 /// A copy of `program` in `folder` without symbols, which take most of the space in a development build.
-fn stripped(program: &Path, folder: &Path) -> Result<PathBuf> {
+fn strip_symbols(program: &Path, folder: &Path) -> Result<PathBuf> {
     fs::create_dir_all(folder).at("create", folder)?;
     let copy = folder.join(program.file_name().unwrap_or_default());
     run::output(Command::new("strip").arg("-o").arg(&copy).arg(program))?;
@@ -207,7 +212,7 @@ fn stripped(program: &Path, folder: &Path) -> Result<PathBuf> {
 ///
 /// # Errors
 /// If a program is missing or cannot be compiled.
-pub fn base(programs: &Programs, layout: &Layout) -> Result<Vec<Image>> {
+pub fn base_images(programs: &Programs, layout: &Layout) -> Result<Vec<Image>> {
     let folder = layout.state.join("images");
     let fixed = |name: &str, source: PathBuf, target: &str, links: Vec<(String, String)>, entry: &[&str]| {
         ImageSpec {
@@ -228,7 +233,7 @@ pub fn base(programs: &Programs, layout: &Layout) -> Result<Vec<Image>> {
         .map(|applet| (format!("/bin/{applet}"), "busybox".to_owned()))
         .collect();
     Ok(vec![
-        fixed("pause", pause()?, "/pause", Vec::new(), &["/pause"])?,
+        fixed("pause", build_pause()?, "/pause", Vec::new(), &["/pause"])?,
         fixed("coredns", programs.path("coredns"), "/coredns", Vec::new(), &["/coredns"])?,
         fixed("busybox", busybox, "/bin/busybox", applets, &["/bin/sh"])?,
     ])
@@ -243,7 +248,7 @@ fn busybox() -> Result<PathBuf> {
 }
 
 /// Compiles the sandbox's program, once.
-fn pause() -> Result<PathBuf> {
+fn build_pause() -> Result<PathBuf> {
     const SOURCE: &str = include_str!("../programs/pause/pause.c");
     let folder = cache_dir()?.join("programs");
     fs::create_dir_all(&folder).at("create", &folder)?;

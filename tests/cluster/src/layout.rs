@@ -159,12 +159,12 @@ impl Link {
 
     /// This machine's address on the link.
     pub fn host(&self) -> Ipv4Addr {
-        self.plus(1)
+        self.address_at(1)
     }
 
     /// The cluster's address on the link, at which the user's kubectl reaches the API server.
     pub fn cluster(&self) -> Ipv4Addr {
-        self.plus(2)
+        self.address_at(2)
     }
 
     /// The range in CIDR notation.
@@ -179,7 +179,7 @@ impl Link {
         u32::from(address) & mask == u32::from(self.base) & mask
     }
 
-    fn plus(&self, n: u32) -> Ipv4Addr {
+    fn address_at(&self, n: u32) -> Ipv4Addr {
         Ipv4Addr::from(u32::from(self.base) + n)
     }
 }
@@ -244,7 +244,7 @@ impl Layout {
     ///
     /// # Errors
     /// [`Error::Invalid`] for an invalid domain.
-    pub fn with(self, config: &ClusterConfig) -> Result<Self> {
+    pub fn with_config(self, config: &ClusterConfig) -> Result<Self> {
         check_domain(&config.domain)?;
         Ok(Layout { config: config.clone(), ..self })
     }
@@ -422,7 +422,7 @@ mod tests {
     fn an_ipv6_cluster_has_no_other_addresses() {
         let config =
             ClusterConfig { domain: "example.internal".into(), ipv6: true, ..ClusterConfig::default() };
-        let layout = layout("/a", "demo").with(&config).unwrap();
+        let layout = layout("/a", "demo").with_config(&config).unwrap();
         let (addresses, nodes) = (layout.addresses(), layout.nodes(MAX_NODES));
         let all = nodes.iter().flat_map(|node| [node.address, node.gateway]);
         let fixed = [addresses.api, addresses.api_service, addresses.dns];
@@ -436,7 +436,7 @@ mod tests {
     fn invalid_domain_is_rejected() {
         for domain in ["", "Example.internal", "a..b", "a.", "-a.b", "a b"] {
             let config = ClusterConfig { domain: domain.into(), ..ClusterConfig::default() };
-            assert!(layout("/a", "demo").with(&config).is_err(), "{domain}");
+            assert!(layout("/a", "demo").with_config(&config).is_err(), "{domain}");
         }
     }
 

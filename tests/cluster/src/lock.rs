@@ -26,7 +26,7 @@ impl Lock {
     ///
     /// # Errors
     /// If the file cannot be created or locked.
-    pub(crate) fn wait(path: &Path) -> Result<Self> {
+    pub(crate) fn acquire(path: &Path) -> Result<Self> {
         let file = open(path)?;
         flock(&file, FlockOperation::LockExclusive).map_err(std::io::Error::from).at("lock", path)?;
         Ok(Lock { file })
@@ -35,8 +35,8 @@ impl Lock {
     /// Takes the lock, or reports who holds it. `what` is the name of the locked thing.
     ///
     /// # Errors
-    /// [`Error::Invalid`] with the holder's process id if it is held; otherwise as [`Lock::wait`].
-    pub(crate) fn take(path: &Path, what: &str) -> Result<Self> {
+    /// [`Error::Invalid`] with the holder's process id if it is held; otherwise as [`Lock::acquire`].
+    pub(crate) fn try_acquire(path: &Path, what: &str) -> Result<Self> {
         let mut file = open(path)?;
         if flock(&file, FlockOperation::NonBlockingLockExclusive).is_err() {
             let mut holder = String::new();
@@ -68,10 +68,10 @@ mod tests {
     fn contended_lock_names_its_holder() {
         let folder = tempfile::tempdir().unwrap();
         let path = folder.path().join("lock");
-        let held = Lock::take(&path, "cluster `demo`").unwrap();
-        let rejected = Lock::take(&path, "cluster `demo`").err().unwrap().to_string();
+        let held = Lock::try_acquire(&path, "cluster `demo`").unwrap();
+        let rejected = Lock::try_acquire(&path, "cluster `demo`").err().unwrap().to_string();
         assert!(rejected.contains(&std::process::id().to_string()), "{rejected}");
         drop(held);
-        assert!(Lock::take(&path, "cluster `demo`").is_ok());
+        assert!(Lock::try_acquire(&path, "cluster `demo`").is_ok());
     }
 }

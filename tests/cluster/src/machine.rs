@@ -12,7 +12,7 @@ use crate::progress::Step;
 use crate::run;
 
 /// The oldest Go version that can build the programs, according to their go.mod files.
-const GO: (u32, u32) = (1, 26);
+const MIN_GO_VERSION: (u32, u32) = (1, 26);
 
 /// Debian's packages, and the files that each one installs.
 const PACKAGES: &[(&str, &[&str])] = &[
@@ -46,10 +46,10 @@ pub struct Check {
 /// Checks all requirements without changing anything.
 pub fn doctor() -> Vec<Check> {
     let mut checks = vec![check("root", check_root().map(|()| "yes".to_owned()))];
-    checks.push(check("Rust", rust()));
-    checks.push(check("Go", go().map(|(major, minor)| format!("{major}.{minor}"))));
+    checks.push(check("Rust", rust_version()));
+    checks.push(check("Go", go_version().map(|(major, minor)| format!("{major}.{minor}"))));
     for (package, files) in PACKAGES {
-        let note = if present(files) {
+        let note = if all_files_exist(files) {
             Ok("installed".to_owned())
         } else {
             Err(Error::Missing(format!("`apt-get install {package}`; `up` does it where it can")))
@@ -75,10 +75,10 @@ pub fn doctor() -> Vec<Check> {
 pub fn ensure(programs: &Programs, step: &Step) -> Result<()> {
     check_root()?;
     if !programs.missing_for_cluster().is_empty() {
-        go()?;
+        go_version()?;
     }
     let missing: Vec<&str> =
-        PACKAGES.iter().filter(|(_, files)| !present(files)).map(|(package, _)| *package).collect();
+        PACKAGES.iter().filter(|(_, files)| !all_files_exist(files)).map(|(package, _)| *package).collect();
     if !missing.is_empty() {
         install(&missing, step)?;
     }
@@ -120,7 +120,7 @@ fn install(packages: &[&str], step: &Step) -> Result<()> {
     }
     let still: Vec<&str> = PACKAGES
         .iter()
-        .filter(|(name, files)| packages.contains(name) && !present(files))
+        .filter(|(name, files)| packages.contains(name) && !all_files_exist(files))
         .map(|p| p.0)
         .collect();
     if still.is_empty() {
@@ -129,15 +129,15 @@ fn install(packages: &[&str], step: &Step) -> Result<()> {
     Err(Error::Missing(format!("still missing after apt-get installed them: {}", still.join(", "))))
 }
 
-fn go() -> Result<(u32, u32)> {
+fn go_version() -> Result<(u32, u32)> {
     let how = format!(
         "building Kubernetes needs Go {}.{} or newer in the PATH: see https://go.dev/doc/install",
-        GO.0, GO.1
+        MIN_GO_VERSION.0, MIN_GO_VERSION.1
     );
     let text = run::output(Command::new("go").args(["env", "GOVERSION"]).env("GOTOOLCHAIN", "local"))
         .map_err(|error| Error::Missing(format!("{how} ({error})")))?;
     match parse_go(&text) {
-        Some(version) if version >= GO => Ok(version),
+        Some(version) if version >= MIN_GO_VERSION => Ok(version),
         _ => Err(Error::Missing(format!("{how}; found {}", text.trim()))),
     }
 }
@@ -148,13 +148,13 @@ fn parse_go(text: &str) -> Option<(u32, u32)> {
     Some((parts.next()?.parse().ok()?, parts.next()?.parse().ok()?))
 }
 
-fn rust() -> Result<String> {
+fn rust_version() -> Result<String> {
     run::output(Command::new("cargo").arg("--version"))
         .map(|text| text.trim().to_owned())
         .map_err(|_| Error::Missing("Synod's own programs need Rust: see https://rustup.rs".into()))
 }
 
-fn present(files: &[&str]) -> bool {
+fn all_files_exist(files: &[&str]) -> bool {
     files.iter().any(|file| Path::new(file).exists())
 }
 

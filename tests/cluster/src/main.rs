@@ -147,7 +147,7 @@ fn run(cli: &Cli) -> Result<ExitCode> {
                     status.kubernetes_version,
                     status.nodes.len(),
                     status.kubeconfig.display(),
-                    cluster.tools().display(),
+                    cluster.tools_dir().display(),
                 )
             });
         }
@@ -169,7 +169,7 @@ fn run(cli: &Cli) -> Result<ExitCode> {
         Action::Images { load, release, no_build } => {
             let profile = if *release { Profile::Release } else { Profile::Dev };
             let list = match no_build {
-                true => images::listed(&root(cli)?)?,
+                true => images::last_built(&root(cli)?)?,
                 false => images::build_all(&root(cli)?, profile, &progress)?,
             };
             load_images(cli, &progress, load.as_deref(), &list)?;

@@ -12,7 +12,7 @@ use serde_json::Value;
 
 use crate::error::{Error, IoContext, Result};
 use crate::layout::{Layout, Link, Node};
-use crate::process::{names_in, network_namespace, pinned};
+use crate::process::{dir_entry_names, network_namespace, pinned_namespace};
 use crate::run;
 
 /// Creates all namespaces, links, addresses and routes that are missing.
@@ -20,9 +20,9 @@ use crate::run;
 /// # Errors
 /// [`Error::AddressesInUse`] before anything is changed; otherwise the error of the failed command.
 pub(crate) fn ensure(layout: &Layout, nodes: &[Node]) -> Result<()> {
-    check_free(layout)?;
+    check_addresses_free(layout)?;
     fs::create_dir_all(&layout.run).at("create", &layout.run)?;
-    ensure_outer(layout)?;
+    ensure_control_plane_namespace(layout)?;
     for node in nodes {
         ensure_node(layout, node)?;
     }
@@ -36,14 +36,14 @@ pub(crate) fn ensure(layout: &Layout, nodes: &[Node]) -> Result<()> {
 ///
 /// # Errors
 /// [`Error::AddressesInUse`].
-pub(crate) fn check_free(layout: &Layout) -> Result<()> {
+pub(crate) fn check_addresses_free(layout: &Layout) -> Result<()> {
     let read = |what: &[&str]| -> Result<Value> {
         let text = run::output(Command::new("ip").arg("-j").args(what))?;
         Ok(serde_json::from_str(text.trim()).unwrap_or(Value::Null))
     };
     let addresses = read(&["-4", "address", "show"])?;
     let routes = read(&["-4", "route", "show", "table", "all"])?;
-    match find_user(&layout.link, &layout.host_link(), &addresses, &routes) {
+    match find_address_conflict(&layout.link, &layout.host_link(), &addresses, &routes) {
         Some(user) => Err(Error::AddressesInUse { wanted: layout.link.cidr(), user }),
         None => Ok(()),
     }
@@ -52,7 +52,7 @@ pub(crate) fn check_free(layout: &Layout) -> Result<()> {
 /// Finds a user of `link`'s addresses other than `own` in the output of `ip -j`. Routes wider than a
 /// /16, such as a default route or a company's whole private range, do not count: more specific
 /// routes may override them.
-fn find_user(link: &Link, own: &str, addresses: &Value, routes: &Value) -> Option<String> {
+fn find_address_conflict(link: &Link, own: &str, addresses: &Value, routes: &Value) -> Option<String> {
     for interface in addresses.as_array().into_iter().flatten() {
         let name = interface["ifname"].as_str().unwrap_or("?");
         for info in interface["addr_info"].as_array().into_iter().flatten() {
@@ -75,7 +75,7 @@ fn find_user(link: &Link, own: &str, addresses: &Value, routes: &Value) -> Optio
     None
 }
 
-fn ensure_outer(layout: &Layout) -> Result<()> {
+fn ensure_control_plane_namespace(layout: &Layout) -> Result<()> {
     let outer = layout.netns();
     let host = layout.host_link();
     ensure_namespace(&outer)?;
@@ -157,7 +157,7 @@ const NODE_PATHS: &[(&str, &str)] =
 /// Creates a mount namespace for a node. The mounts of its kubelet and containers end with it, and the paths
 /// that are fixed in kubelet (`/var/lib/kubelet`, `/var/log/containers`) are separate for each node.
 pub(crate) fn ensure_mount_namespace(node: &Node) -> Result<()> {
-    if pinned(&node.mountns).is_some() {
+    if pinned_namespace(&node.mountns).is_some() {
         return Ok(());
     }
     let folder = node.mountns.parent().unwrap_or(Path::new("/run"));
@@ -193,7 +193,7 @@ pub(crate) fn ensure_mount_namespace(node: &Node) -> Result<()> {
 /// The first error.
 pub(crate) fn remove(layout: &Layout) -> Result<()> {
     let pins = layout.run.join("mnt");
-    for name in names_in(&pins) {
+    for name in dir_entry_names(&pins) {
         unpin(&pins.join(name))?;
     }
     for mount in mounts_under(&layout.run)? {
@@ -205,7 +205,7 @@ pub(crate) fn remove(layout: &Layout) -> Result<()> {
         run_ip(None, &["link", "del", &layout.host_link()])?;
     }
     let own = layout.netns();
-    for name in names_in(Path::new("/run/netns")) {
+    for name in dir_entry_names(Path::new("/run/netns")) {
         if name == own || name.starts_with(&format!("{own}-n")) {
             let file = Path::new("/run/netns").join(&name);
             if network_namespace(&name).is_some() {
@@ -227,13 +227,13 @@ pub(crate) fn remove_mount_namespace(node: &Node) -> Result<()> {
 }
 
 fn unpin(pin: &Path) -> Result<()> {
-    while pinned(pin).is_some() {
+    while pinned_namespace(pin).is_some() {
         unmount(pin, UnmountFlags::DETACH).map_err(std::io::Error::from).at("unmount", pin)?;
     }
     Ok(())
 }
 
-/// Removes empty directories that were created for [`COVERED`]. This is done only when no cluster is left,
+/// Removes empty directories that were created for [`NODE_PATHS`]. This is done only when no cluster is left,
 /// because removing a directory also removes another namespace's mount on it.
 pub(crate) fn remove_node_paths() {
     for (destination, _) in NODE_PATHS.iter().filter(|(destination, _)| *destination != "/var/log") {
@@ -312,21 +312,21 @@ mod tests {
 
     use super::*;
 
-    fn user(addresses: Value, routes: Value) -> Option<String> {
-        find_user(&Link::parse("172.30.8.4/30").unwrap(), "sy01234567", &addresses, &routes)
+    fn address_conflict(addresses: Value, routes: Value) -> Option<String> {
+        find_address_conflict(&Link::parse("172.30.8.4/30").unwrap(), "sy01234567", &addresses, &routes)
     }
 
     #[test]
     fn an_interface_with_the_addresses_is_named() {
         let addresses =
             json!([{"ifname": "docker0", "addr_info": [{"local": "172.30.0.1", "prefixlen": 16}]}]);
-        assert_eq!(user(addresses, json!([])).unwrap(), "the interface docker0 (172.30.0.1)");
+        assert_eq!(address_conflict(addresses, json!([])).unwrap(), "the interface docker0 (172.30.0.1)");
     }
 
     #[test]
     fn a_route_to_the_addresses_is_named() {
         let routes = json!([{"dst": "default", "dev": "eth0"}, {"dst": "172.30.8.0/24", "dev": "tun0"}]);
-        assert_eq!(user(json!([]), routes).unwrap(), "the route to 172.30.8.0/24 by tun0");
+        assert_eq!(address_conflict(json!([]), routes).unwrap(), "the route to 172.30.8.0/24 by tun0");
     }
 
     #[test]
@@ -338,7 +338,7 @@ mod tests {
             {"dst": "172.16.0.0/12", "dev": "tun0"},
             {"type": "local", "dst": "172.30.8.5", "dev": "sy01234567"},
         ]);
-        assert_eq!(user(addresses, routes), None);
+        assert_eq!(address_conflict(addresses, routes), None);
     }
 
     #[test]

@@ -8,7 +8,7 @@ use std::process::Command;
 use std::time::Duration;
 
 use crate::cluster::Cluster;
-use crate::config::QUEUE;
+use crate::config::NETFILTER_QUEUE;
 use crate::error::Result;
 use crate::layout::Node;
 use crate::network::in_namespace;
@@ -27,10 +27,10 @@ impl Cluster {
             let process = self.components().policies(node);
             process.ensure(self.layout())?;
             wait_until(Duration::from_secs(60), &format!("{} to decide", process.name), || {
-                process.running().is_ok_and(|pids| pids.iter().any(|pid| has_queue(*pid)))
+                process.running_pids().is_ok_and(|pids| pids.iter().any(|pid| has_queue_listener(*pid)))
             })?;
-            if !run::succeeds(&mut rule(node, "-C")) {
-                run::output(&mut rule(node, "-I"))?;
+            if !run::succeeds(&mut queue_rule(node, "-C")) {
+                run::output(&mut queue_rule(node, "-I"))?;
             }
         }
         Ok(())
@@ -42,8 +42,8 @@ impl Cluster {
     /// If a rule cannot be removed, or a program cannot be ended.
     pub fn ignore_policies(&self) -> Result<()> {
         for node in self.nodes() {
-            if run::succeeds(&mut rule(node, "-C")) {
-                run::output(&mut rule(node, "-D"))?;
+            if run::succeeds(&mut queue_rule(node, "-C")) {
+                run::output(&mut queue_rule(node, "-D"))?;
             }
             self.components().policies(node).kill()?;
         }
@@ -52,18 +52,18 @@ impl Cluster {
 }
 
 /// Whether a process takes packets from its namespace's queue. The first column is the queue's number.
-fn has_queue(pid: u32) -> bool {
+fn has_queue_listener(pid: u32) -> bool {
     let table = fs::read_to_string(format!("/proc/{pid}/net/netfilter/nfnetlink_queue")).unwrap_or_default();
-    table.lines().any(|line| line.split_whitespace().next() == Some(&QUEUE.to_string()))
+    table.lines().any(|line| line.split_whitespace().next() == Some(&NETFILTER_QUEUE.to_string()))
 }
 
 /// The rule that queues the first packet of each connection, except those of the node itself: kubelet's probes
 /// reach pods whatever the policies say.
-fn rule(node: &Node, verb: &str) -> Command {
+fn queue_rule(node: &Node, verb: &str) -> Command {
     let program = if node.address.is_ipv6() { "ip6tables" } else { "iptables" };
     let mut command = in_namespace(&node.netns, program, &["-w", "-t", "mangle", verb, "POSTROUTING"]);
     command.args(["-m", "addrtype", "!", "--src-type", "LOCAL", "-m", "conntrack", "--ctstate", "NEW"]);
     // Packets pass if the agent is not running.
-    command.args(["-j", "NFQUEUE", "--queue-bypass", "--queue-num", &QUEUE.to_string()]);
+    command.args(["-j", "NFQUEUE", "--queue-bypass", "--queue-num", &NETFILTER_QUEUE.to_string()]);
     command
 }

@@ -45,11 +45,12 @@ impl Process {
     /// # Errors
     /// If the log cannot be created or the program cannot be started.
     pub(crate) fn ensure(&self, layout: &Layout) -> Result<bool> {
-        let running = self.running()?;
-        let (same, other): (Vec<u32>, Vec<u32>) =
-            running.into_iter().partition(|pid| command_line(*pid).as_deref() == Some(&self.line()));
+        let running = self.running_pids()?;
+        let (same, other): (Vec<u32>, Vec<u32>) = running
+            .into_iter()
+            .partition(|pid| command_line(*pid).as_deref() == Some(&self.display_command()));
         for pid in other.iter().chain(same.iter().skip(1)) {
-            self.end(*pid)?;
+            self.kill_pid(*pid)?;
         }
         if !same.is_empty() {
             return Ok(false);
@@ -63,10 +64,10 @@ impl Process {
     ///
     /// # Errors
     /// If the namespace cannot be read.
-    pub(crate) fn running(&self) -> Result<Vec<u32>> {
+    pub(crate) fn running_pids(&self) -> Result<Vec<u32>> {
         let Some(namespace) = network_namespace(&self.netns) else { return Ok(Vec::new()) };
         let program = self.program.to_string_lossy();
-        Ok(all()
+        Ok(all_pids()
             .into_iter()
             .filter(|pid| namespace_of(*pid, "net") == Some(namespace))
             .filter(|pid| command_line(*pid).is_some_and(|line| line.split('\0').next() == Some(&*program)))
@@ -78,8 +79,8 @@ impl Process {
     /// # Errors
     /// If one cannot be signalled.
     pub(crate) fn kill(&self) -> Result<()> {
-        for pid in self.running()? {
-            self.end(pid)?;
+        for pid in self.running_pids()? {
+            self.kill_pid(pid)?;
         }
         Ok(())
     }
@@ -89,7 +90,7 @@ impl Process {
     /// # Errors
     /// [`Error::Command`] with the last lines of its log.
     pub(crate) fn check(&self, layout: &Layout) -> Result<()> {
-        if !self.running()?.is_empty() {
+        if !self.running_pids()?.is_empty() {
             return Ok(());
         }
         let log = fs::read_to_string(layout.log(&self.name)).unwrap_or_default();
@@ -113,18 +114,19 @@ impl Process {
         command.arg("--").arg(&self.program).args(&self.args);
         command.env_clear().env("PATH", &self.search_path).env("HOME", "/root");
         command.stdin(Stdio::null()).stdout(log).stderr(errors).current_dir("/");
-        let mut child =
-            command.spawn().map_err(|source| Error::Spawn { command: run::show(&command), source })?;
+        let mut child = command
+            .spawn()
+            .map_err(|source| Error::Spawn { command: run::format_command(&command), source })?;
         // Reaps the child if it ends while this program still runs.
         std::thread::spawn(move || child.wait());
         let deadline = Instant::now() + Duration::from_secs(5);
-        while self.running()?.is_empty() && Instant::now() < deadline {
+        while self.running_pids()?.is_empty() && Instant::now() < deadline {
             std::thread::sleep(Duration::from_millis(5));
         }
         Ok(())
     }
 
-    fn line(&self) -> String {
+    fn display_command(&self) -> String {
         let mut line = self.program.to_string_lossy().into_owned();
         for arg in &self.args {
             line.push('\0');
@@ -133,7 +135,7 @@ impl Process {
         line
     }
 
-    fn end(&self, pid: u32) -> Result<()> {
+    fn kill_pid(&self, pid: u32) -> Result<()> {
         let Some(namespace) = network_namespace(&self.netns) else { return Ok(()) };
         let gone = || namespace_of(pid, "net") != Some(namespace);
         kill_if(pid, || !gone());
@@ -161,13 +163,14 @@ impl ProcessGroup {
     pub(crate) fn of_cluster(layout: &Layout) -> Self {
         let own = layout.netns();
         let nodes = format!("{own}-n");
-        let net = names_in(Path::new("/run/netns"))
+        let net = dir_entry_names(Path::new("/run/netns"))
             .into_iter()
             .filter(|name| *name == own || name.starts_with(&nodes))
             .filter_map(|name| network_namespace(&name))
             .collect();
         let pins = layout.run.join("mnt");
-        let mount = names_in(&pins).iter().filter_map(|name| pinned(&pins.join(name))).collect();
+        let mount =
+            dir_entry_names(&pins).iter().filter_map(|name| pinned_namespace(&pins.join(name))).collect();
         ProcessGroup { net, mount, cgroup: format!("{}/", layout.cgroup()) }
     }
 
@@ -175,22 +178,22 @@ impl ProcessGroup {
     pub(crate) fn of_node(node: &crate::layout::Node) -> Self {
         ProcessGroup {
             net: network_namespace(&node.netns).into_iter().collect(),
-            mount: pinned(&node.mountns).into_iter().collect(),
+            mount: pinned_namespace(&node.mountns).into_iter().collect(),
             cgroup: format!("{}/", node.cgroup),
         }
     }
 
     /// Whether a process belongs to it.
-    pub(crate) fn has(&self, pid: u32) -> bool {
+    pub(crate) fn contains_pid(&self, pid: u32) -> bool {
         pid != std::process::id()
             && (namespace_of(pid, "net").is_some_and(|id| self.net.contains(&id))
                 || namespace_of(pid, "mnt").is_some_and(|id| self.mount.contains(&id))
-                || in_cgroup(pid, &self.cgroup))
+                || is_in_cgroup(pid, &self.cgroup))
     }
 
     /// All processes that belong to it.
     pub(crate) fn processes(&self) -> Vec<u32> {
-        all().into_iter().filter(|pid| self.has(*pid)).collect()
+        all_pids().into_iter().filter(|pid| self.contains_pid(*pid)).collect()
     }
 
     /// Kills all of them with SIGKILL, and waits until none is left.
@@ -205,7 +208,7 @@ impl ProcessGroup {
                 return Ok(());
             }
             for pid in &left {
-                kill_if(*pid, || self.has(*pid));
+                kill_if(*pid, || self.contains_pid(*pid));
             }
             if Instant::now() > deadline {
                 let names: Vec<String> =
@@ -242,11 +245,11 @@ pub(crate) fn wait_until(limit: Duration, what: &str, mut done: impl FnMut() -> 
 
 /// The identity of a network namespace that `ip netns` created.
 pub(crate) fn network_namespace(name: &str) -> Option<NamespaceId> {
-    pinned(&Path::new("/run/netns").join(name))
+    pinned_namespace(&Path::new("/run/netns").join(name))
 }
 
 /// The identity of the namespace that a file pins; `None` if it is a plain file.
-pub(crate) fn pinned(path: &Path) -> Option<NamespaceId> {
+pub(crate) fn pinned_namespace(path: &Path) -> Option<NamespaceId> {
     let meta = fs::metadata(path).ok()?;
     let own = fs::metadata("/proc/self/ns/net").ok()?;
     // All namespace files are on one device, which a file without its mount is not.
@@ -259,7 +262,7 @@ pub(crate) fn namespace_of(pid: u32, kind: &str) -> Option<NamespaceId> {
     Some((meta.dev(), meta.ino()))
 }
 
-fn in_cgroup(pid: u32, prefix: &str) -> bool {
+fn is_in_cgroup(pid: u32, prefix: &str) -> bool {
     fs::read_to_string(format!("/proc/{pid}/cgroup")).is_ok_and(|text| {
         text.lines().any(|line| line.splitn(3, ':').nth(2).is_some_and(|p| p.starts_with(prefix)))
     })
@@ -274,12 +277,12 @@ fn short_name(pid: u32) -> String {
     fs::read_to_string(format!("/proc/{pid}/comm")).unwrap_or_default().trim().to_owned()
 }
 
-fn all() -> Vec<u32> {
-    names_in(Path::new("/proc")).iter().filter_map(|name| name.parse().ok()).collect()
+fn all_pids() -> Vec<u32> {
+    dir_entry_names(Path::new("/proc")).iter().filter_map(|name| name.parse().ok()).collect()
 }
 
 /// The names in a directory; empty if it cannot be read.
-pub(crate) fn names_in(folder: &Path) -> Vec<String> {
+pub(crate) fn dir_entry_names(folder: &Path) -> Vec<String> {
     let Ok(entries) = fs::read_dir(folder) else { return Vec::new() };
     entries.flatten().filter_map(|entry| entry.file_name().into_string().ok()).collect()
 }
@@ -307,8 +310,8 @@ mod tests {
         let folder = tempfile::tempdir().unwrap();
         let file = folder.path().join("n1");
         fs::write(&file, "").unwrap();
-        assert_eq!(pinned(&file), None);
-        assert!(pinned(Path::new("/proc/self/ns/mnt")).is_some());
+        assert_eq!(pinned_namespace(&file), None);
+        assert!(pinned_namespace(Path::new("/proc/self/ns/mnt")).is_some());
     }
 
     #[test]

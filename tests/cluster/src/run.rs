@@ -7,7 +7,7 @@ use std::process::{Command, Stdio};
 use crate::error::{Error, Output, Result};
 
 /// The command line as a user would type it, cut at 160 characters.
-pub fn show(command: &Command) -> String {
+pub fn format_command(command: &Command) -> String {
     let program = Path::new(command.get_program());
     let program = program.file_name().unwrap_or(command.get_program()).to_string_lossy().into_owned();
     let mut line = program;
@@ -27,7 +27,7 @@ pub fn show(command: &Command) -> String {
 /// [`Error::Spawn`] if it could not be started, [`Error::Command`] if it failed; the latter contains the last
 /// lines of its standard error (or of its output, if that is empty).
 pub fn output(command: &mut Command) -> Result<String> {
-    finish(command, None)
+    run_to_completion(command, None)
 }
 
 /// Like [`output`], with `input` on the command's standard input.
@@ -35,7 +35,7 @@ pub fn output(command: &mut Command) -> Result<String> {
 /// # Errors
 /// As [`output`].
 pub fn output_with_input(command: &mut Command, input: &[u8]) -> Result<String> {
-    finish(command, Some(input))
+    run_to_completion(command, Some(input))
 }
 
 /// Whether the command succeeds; its output is discarded.
@@ -48,24 +48,30 @@ pub fn succeeds(command: &mut Command) -> bool {
         .is_ok_and(|status| status.success())
 }
 
-fn finish(command: &mut Command, input: Option<&[u8]>) -> Result<String> {
+fn run_to_completion(command: &mut Command, input: Option<&[u8]>) -> Result<String> {
     let stdin = if input.is_some() { Stdio::piped() } else { Stdio::null() };
     let mut child = command
         .stdin(stdin)
         .stdout(Stdio::piped())
         .stderr(Stdio::piped())
         .spawn()
-        .map_err(|source| Error::Spawn { command: show(command), source })?;
+        .map_err(|source| Error::Spawn { command: format_command(command), source })?;
     if let (Some(input), Some(mut stdin)) = (input, child.stdin.take()) {
         // The exit status explains why a program ended without reading its input.
         let _ = stdin.write_all(input);
     }
-    let done = child.wait_with_output().map_err(|source| Error::Spawn { command: show(command), source })?;
+    let done = child
+        .wait_with_output()
+        .map_err(|source| Error::Spawn { command: format_command(command), source })?;
     let stdout = String::from_utf8_lossy(&done.stdout).into_owned();
     if done.status.success() {
         return Ok(stdout);
     }
     let stderr = String::from_utf8_lossy(&done.stderr).into_owned();
     let text = if stderr.trim().is_empty() { stdout } else { stderr };
-    Err(Error::Command { command: show(command), status: done.status.to_string(), output: Output(text) })
+    Err(Error::Command {
+        command: format_command(command),
+        status: done.status.to_string(),
+        output: Output(text),
+    })
 }

@@ -92,7 +92,7 @@ impl Cluster {
                 options.nodes
             )));
         }
-        let layout = Layout::new(&options.root, &options.name, options.link)?.with(&options.config)?;
+        let layout = Layout::new(&options.root, &options.name, options.link)?.with_config(&options.config)?;
         let nodes = layout.nodes(options.nodes);
         Ok(Cluster { layout, nodes, programs: Programs::cached_for(options.config.kubernetes)? })
     }
@@ -175,7 +175,8 @@ impl Cluster {
         let _lock = self.lock()?;
         self.clear_if_changed(progress)?;
         let log = |name: &str| Some(self.layout.log(name));
-        let base = progress.step("Base images", None, |_| images::base(&self.programs, &self.layout))?;
+        let base =
+            progress.step("Base images", None, |_| images::base_images(&self.programs, &self.layout))?;
         progress.step("Network namespaces and cgroups", None, |_| {
             network::ensure(&self.layout, &self.nodes)?;
             self.write_descriptor()?;
@@ -194,7 +195,7 @@ impl Cluster {
     /// # Errors
     /// [`Error::AddressesInUse`] with the current user of the addresses.
     pub fn check_addresses(&self) -> Result<()> {
-        network::check_free(&self.layout)
+        network::check_addresses_free(&self.layout)
     }
 
     /// Removes the cluster with all its processes, mounts, links, namespaces, cgroups and rules. Its logs
@@ -215,7 +216,7 @@ impl Cluster {
     pub fn status(&self) -> Result<Status> {
         let mut processes = Vec::new();
         for process in self.components().all(&self.nodes) {
-            let pid = process.running()?.first().copied();
+            let pid = process.running_pids()?.first().copied();
             processes.push(ProcessStatus { log: self.layout.log(&process.name), name: process.name, pid });
         }
         let version =
@@ -242,7 +243,7 @@ impl Cluster {
     /// If a node's runtime rejects it.
     pub fn load_archive(&self, archive: &Path) -> Result<()> {
         let archive = fs::canonicalize(archive).at("read", archive)?;
-        self.on_nodes(|node| node::import(&self.components(), node, &archive))
+        self.for_each_node(|node| node::import(&self.components(), node, &archive))
     }
 
     /// Loads images on every node that lacks them.
@@ -250,7 +251,7 @@ impl Cluster {
     /// # Errors
     /// If a node's runtime rejects one.
     pub fn load_images(&self, images: &[Image]) -> Result<()> {
-        self.on_nodes(|node| node::load(&self.components(), node, images))
+        self.for_each_node(|node| node::load(&self.components(), node, images))
     }
 
     pub(crate) fn start_control_plane(&self) -> Result<()> {
@@ -279,7 +280,7 @@ impl Cluster {
 
     fn start_nodes(&self, base: &[Image]) -> Result<()> {
         let components = self.components();
-        self.on_nodes(|node| {
+        self.for_each_node(|node| {
             node::write_files(&components, node)?;
             node::start(&components, node, base)
         })
@@ -313,7 +314,7 @@ impl Cluster {
     }
 
     /// The directory with links to kubectl, helm and the programs that [`Cluster::link_tool`] added.
-    pub fn tools(&self) -> PathBuf {
+    pub fn tools_dir(&self) -> PathBuf {
         self.layout.state.join("bin")
     }
 
@@ -322,8 +323,8 @@ impl Cluster {
     /// # Errors
     /// If the link cannot be created.
     pub fn link_tool(&self, name: &str, program: &Path) -> Result<()> {
-        fs::create_dir_all(self.tools()).at("create", &self.tools())?;
-        let link = self.tools().join(name);
+        fs::create_dir_all(self.tools_dir()).at("create", &self.tools_dir())?;
+        let link = self.tools_dir().join(name);
         let _ = fs::remove_file(&link);
         std::os::unix::fs::symlink(program, &link).at("create", &link)
     }
@@ -334,7 +335,7 @@ impl Cluster {
         let deadline = Instant::now() + limit;
         loop {
             let ready = self.ready_nodes();
-            let dns = self.dns_ready();
+            let dns = self.count_ready_dns_pods();
             if ready.len() == self.nodes.len() && dns >= self.nodes.len() {
                 return Ok(());
             }
@@ -371,14 +372,14 @@ impl Cluster {
             .collect()
     }
 
-    fn dns_ready(&self) -> usize {
+    fn count_ready_dns_pods(&self) -> usize {
         let mut command = self.kubectl();
         command.args(["-n", "kube-system", "get", "daemonset", "coredns", "--request-timeout=5s"]);
         command.args(["-o", "jsonpath={.status.numberAvailable}"]);
         run::output(&mut command).ok().and_then(|text| text.trim().parse().ok()).unwrap_or(0)
     }
 
-    pub(crate) fn on_nodes(&self, work: impl Fn(&Node) -> Result<()> + Sync) -> Result<()> {
+    pub(crate) fn for_each_node(&self, work: impl Fn(&Node) -> Result<()> + Sync) -> Result<()> {
         std::thread::scope(|scope| {
             let running: Vec<_> = self.nodes.iter().map(|node| scope.spawn(|| work(node))).collect();
             running.into_iter().try_for_each(|thread| match thread.join() {
@@ -390,7 +391,7 @@ impl Cluster {
 
     fn lock(&self) -> Result<Lock> {
         let path = PathBuf::from("/run/lock").join(format!("synod-{}.lock", self.layout.id));
-        Lock::take(&path, &format!("cluster `{}`", self.layout.name))
+        Lock::try_acquire(&path, &format!("cluster `{}`", self.layout.name))
     }
 
     /// Removes an existing cluster unless it has the same programs and configuration and was started since
@@ -415,13 +416,13 @@ impl Cluster {
             ProcessGroup::of_cluster(&self.layout).kill()?;
             network::remove(&self.layout)?;
             cgroup::remove(&self.layout)?;
-            for name in process::names_in(&self.layout.state) {
+            for name in process::dir_entry_names(&self.layout.state) {
                 if name != "log" {
                     remove_all(&self.layout.state.join(name))?;
                 }
             }
             remove_all(&self.layout.run)?;
-            if !others_run() {
+            if !is_any_cluster_running() {
                 sysctl::restore()?;
                 network::remove_node_paths();
             }
@@ -431,8 +432,8 @@ impl Cluster {
 }
 
 /// Whether any cluster of any checkout runs on this machine.
-fn others_run() -> bool {
-    process::names_in(Path::new("/run"))
+fn is_any_cluster_running() -> bool {
+    process::dir_entry_names(Path::new("/run"))
         .iter()
         .any(|name| name.starts_with("synod-") && Path::new("/run").join(name).join("about.json").is_file())
 }

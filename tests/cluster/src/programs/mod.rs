@@ -72,7 +72,7 @@ impl Programs {
 
     /// The sets that a cluster needs and that are not installed yet.
     pub(crate) fn missing_for_cluster(&self) -> Vec<&'static Set> {
-        self.needed().filter(|set| !self.is_installed(set)).collect()
+        self.required_sets().filter(|set| !self.is_installed(set)).collect()
     }
 
     fn is_installed(&self, set: &Set) -> bool {
@@ -80,12 +80,12 @@ impl Programs {
     }
 
     /// The sets that every cluster needs.
-    fn needed(&self) -> impl Iterator<Item = &'static Set> {
+    fn required_sets(&self) -> impl Iterator<Item = &'static Set> {
         [sets::kubernetes(self.kubernetes), &RUNTIME, &HELM].into_iter()
     }
 
     fn all(&self) -> impl Iterator<Item = &'static Set> {
-        self.needed().chain([&POLICIES])
+        self.required_sets().chain([&POLICIES])
     }
 
     /// Hash of everything from which the programs are built.
@@ -99,7 +99,7 @@ impl Programs {
     /// # Errors
     /// The error of the first set that cannot be built, with the log of its build.
     pub fn ensure(&self, progress: &Progress) -> Result<()> {
-        self.ensure_sets(self.needed(), progress)
+        self.ensure_sets(self.required_sets(), progress)
     }
 
     /// Installs all that is missing, also what only some tests need, but no other version of Kubernetes than this one.
@@ -113,7 +113,7 @@ impl Programs {
     fn ensure_sets(&self, sets: impl Iterator<Item = &'static Set>, progress: &Progress) -> Result<()> {
         for set in sets.filter(|set| !self.is_installed(set)) {
             fs::create_dir_all(&self.dir).at("create", &self.dir)?;
-            let _lock = Lock::wait(&self.dir.join("lock"))?;
+            let _lock = Lock::acquire(&self.dir.join("lock"))?;
             // Another run may have held the lock to install the same set.
             if !self.is_installed(set) {
                 self.install(set, progress)?;
@@ -183,8 +183,9 @@ impl Programs {
             .args(set.packages);
         command.envs(ENVIRONMENT.iter().copied()).stdin(Stdio::null()).stdout(Stdio::null());
         command.stderr(Stdio::piped());
-        let mut child =
-            command.spawn().map_err(|source| Error::Spawn { command: run::show(&command), source })?;
+        let mut child = command
+            .spawn()
+            .map_err(|source| Error::Spawn { command: run::format_command(&command), source })?;
         let mut lines = Vec::new();
         if let Some(stderr) = child.stderr.take() {
             for line in BufReader::new(stderr).lines().map_while(std::io::Result::ok) {
@@ -192,7 +193,8 @@ impl Programs {
                 lines.push(line);
             }
         }
-        let status = child.wait().map_err(|source| Error::Spawn { command: run::show(&command), source })?;
+        let status =
+            child.wait().map_err(|source| Error::Spawn { command: run::format_command(&command), source })?;
         let text = lines.join("\n");
         fs::write(log, &text).at("write", log)?;
         if !status.success() {
