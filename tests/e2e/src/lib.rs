@@ -91,11 +91,11 @@ impl Test {
         run::output(self.cluster.kubectl().args(["-n", &self.namespace]).args(args))
     }
 
-    /// The same with standard input.
+    /// As [`Test::try_kubectl`], with standard input.
     ///
     /// # Errors
     /// kubectl's error.
-    pub fn try_kubectl_with(&self, args: &[&str], input: &[u8]) -> synod_cluster::Result<String> {
+    pub fn try_kubectl_with_input(&self, args: &[&str], input: &[u8]) -> synod_cluster::Result<String> {
         run::output_with_input(self.cluster.kubectl().args(["-n", &self.namespace]).args(args), input)
     }
 
@@ -113,7 +113,7 @@ impl Test {
     /// The API server's error.
     pub fn try_apply(&self, manifest: &str) -> synod_cluster::Result<String> {
         let apply = ["apply", "--server-side", "--force-conflicts", "-f", "-"];
-        self.try_kubectl_with(&apply, manifest.as_bytes())
+        self.try_kubectl_with_input(&apply, manifest.as_bytes())
     }
 
     /// An object as JSON. Retries for 30 s if the API server does not respond.
@@ -170,7 +170,7 @@ impl Test {
     /// # Panics
     /// If the images are not built.
     pub fn image(&self, name: &str) -> String {
-        let list = images::listed(&root()).or_panic();
+        let list = images::last_built(&root()).or_panic();
         let prefix = format!("localhost/{name}:");
         let found = list.into_iter().find(|image| image.reference.starts_with(&prefix));
         found.unwrap_or_else(|| panic!("no image is named {name}")).reference
@@ -181,7 +181,7 @@ impl Test {
     ///
     /// # Panics
     /// If the program is not built, or a node rejects the image.
-    pub fn next_version(&self, program: &'static str, image: &'static str) -> String {
+    pub fn load_next_version_image(&self, program: &'static str, image: &'static str) -> String {
         let product = ProjectImage { bin: program, image };
         let folder = root().join("target/e2e/images");
         let list = images::pack(&root(), &[product], Profile::Dev, &folder).or_panic();
@@ -261,7 +261,7 @@ mod tests {
     use std::fs;
 
     /// The source of the end-to-end tests, and a page of the documentation.
-    fn tests_and(page: &str) -> (String, String) {
+    fn test_sources_and_page(page: &str) -> (String, String) {
         let root = super::root();
         let files = fs::read_dir(root.join("tests/e2e/tests")).unwrap().map(|entry| entry.unwrap().path());
         let rust = files.filter(|path| path.extension().is_some_and(|ending| ending == "rs"));
@@ -272,7 +272,7 @@ mod tests {
     /// Every test that docs/capabilities.md names exists.
     #[test]
     fn each_capability_has_a_test() {
-        let (tests, page) = tests_and("docs/capabilities.md");
+        let (tests, page) = test_sources_and_page("docs/capabilities.md");
         let cells = page.lines().filter_map(|line| line.strip_suffix("` |")?.rsplit_once("| `"));
         let named: Vec<&str> = cells.map(|(_, name)| name).collect();
         assert!(named.len() > 15, "{named:?}");
@@ -284,7 +284,7 @@ mod tests {
     /// Each failure mode in docs/operator-rules.md has a test whose name begins with its number.
     #[test]
     fn each_failure_mode_has_a_test() {
-        let (tests, rules) = tests_and("docs/operator-rules.md");
+        let (tests, rules) = test_sources_and_page("docs/operator-rules.md");
         let modes = rules.lines().filter_map(|line| line.strip_prefix("| F")?.split_once(" | "));
         let modes: Vec<&str> = modes.map(|(number, _)| number).collect();
         assert_eq!(modes.len(), 23, "{modes:?}");

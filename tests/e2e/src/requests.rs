@@ -13,7 +13,7 @@ pub struct Requests<'a> {
 
 impl<'a> Requests<'a> {
     /// Counts requests about the test's own namespace.
-    pub fn about(test: &'a Test) -> Self {
+    pub fn in_test_namespace(test: &'a Test) -> Self {
         Self::count(test, &test.namespace, false)
     }
 

@@ -125,7 +125,7 @@ impl Test {
     }
 
     /// Values of the chart for the operator and the sidecar in these images.
-    pub fn images(operator: &str, sidecar: &str) -> Value {
+    pub fn image_values(operator: &str, sidecar: &str) -> Value {
         json!({ "image": image_value(operator), "sidecarImage": image_value(sidecar) })
     }
 
@@ -201,7 +201,7 @@ impl Test {
     /// # Panics
     /// If it fails.
     pub fn plugin(&self, args: &[&str]) -> String {
-        let mut command = self.with_plugin(&root().join("target/debug/kubectl-synod"));
+        let mut command = self.command_with_plugin(&root().join("target/debug/kubectl-synod"));
         command.args(args).args(["-n", &self.namespace]);
         run::output(&mut command).or_panic()
     }
@@ -231,13 +231,13 @@ impl Test {
     /// # Panics
     /// If there is no shell.
     pub fn shell(&self, line: &str) -> (bool, String) {
-        let mut shell = self.with_plugin(Path::new("bash"));
+        let mut shell = self.command_with_plugin(Path::new("bash"));
         let ended = shell.args(["-c", &format!("exec 2>&1; {line}")]).output().expect("bash can be run");
         (ended.status.success(), String::from_utf8_lossy(&ended.stdout).into_owned())
     }
 
     /// A program that finds the tests' cluster, its version of kubectl, and the plugin.
-    fn with_plugin(&self, program: &Path) -> Command {
+    fn command_with_plugin(&self, program: &Path) -> Command {
         let kubectl = self.cluster.kubectl();
         let mut command = Command::new(program);
         for (name, value) in kubectl.get_envs() {
@@ -319,7 +319,7 @@ impl Test {
         let path = format!("/api/v1/namespaces/{}/pods/{pod}/eviction", self.namespace);
         let eviction =
             format!(r#"{{"apiVersion":"policy/v1","kind":"Eviction","metadata":{{"name":"{pod}"}}}}"#);
-        self.try_kubectl_with(&["create", "--raw", &path, "-f", "-"], eviction.as_bytes())
+        self.try_kubectl_with_input(&["create", "--raw", &path, "-f", "-"], eviction.as_bytes())
     }
 
     /// The UIDs of the existing pods.
@@ -425,7 +425,7 @@ impl Test {
     /// If the volume is not writable, or the member does not run.
     pub fn empty_disk(&self, pod: &str) {
         self.empty_volume(pod);
-        self.cluster.container_kill(&self.namespace, pod, "synod").expect("the member runs");
+        self.cluster.kill_container(&self.namespace, pod, "synod").expect("the member runs");
     }
 
     /// Deletes all files on a pod's local volume.
@@ -473,7 +473,7 @@ impl Test {
     }
 
     /// The pods of the operator.
-    pub fn operators(&self) -> Vec<String> {
+    pub fn operator_pods(&self) -> Vec<String> {
         let get = ["-n", SYSTEM, "get", "pods", "-l", "app.kubernetes.io/name=synod-operator", "-o", "name"];
         self.kubectl(&get).lines().map(|line| line.trim_start_matches("pod/").to_owned()).collect()
     }
@@ -486,7 +486,7 @@ impl Test {
         let get = ["-n", SYSTEM, "get", "lease", "-o", r"jsonpath={.items[0].spec.holderIdentity}"];
         self.wait("an operator that leads", 120, || {
             let holder = self.try_kubectl(&get).ok()?;
-            self.operators().into_iter().find(|pod| holder.contains(pod.as_str()))
+            self.operator_pods().into_iter().find(|pod| holder.contains(pod.as_str()))
         })
     }
 }

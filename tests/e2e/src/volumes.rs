@@ -27,21 +27,21 @@ impl<'a> StaticVolume<'a> {
     /// # Panics
     /// If the node does not run.
     pub fn small(test: &'a Test, pod: &str, node: &str, mebibytes: u64) -> Self {
-        Self::of_class(test, pod, node, "standard", mebibytes)
+        Self::small_with_class(test, pod, node, "standard", mebibytes)
     }
 
-    /// The same for PVCs of another storage class.
+    /// As [`StaticVolume::small`], for PVCs of another storage class.
     ///
     /// # Panics
     /// If the node does not run.
-    pub fn of_class(test: &'a Test, pod: &str, node: &str, class: &str, mebibytes: u64) -> Self {
+    pub fn small_with_class(test: &'a Test, pod: &str, node: &str, class: &str, mebibytes: u64) -> Self {
         let name = format!("{}-{pod}", test.namespace);
-        let path = test.cluster.small_disk(node, &name, mebibytes).expect("the node runs");
-        let mut target = local(&path, "kubernetes.io/hostname", node);
+        let path = test.cluster.mount_small_disk(node, &name, mebibytes).expect("the node runs");
+        let mut target = local_volume_spec(&path, "kubernetes.io/hostname", node);
         target["storageClassName"] = class.into();
         // Kubernetes does not bind a PVC to a PV with a smaller declared capacity.
         target["capacity"] = json!({"storage": format!("{}Mi", mebibytes.max(PVC_MIB))});
-        Self::make(test, pod, &target)
+        Self::create(test, pod, &target)
     }
 
     /// A volume on one node, with an ext4 file system of its own that [`FrozenDisk`] can freeze. It needs loop devices.
@@ -56,29 +56,29 @@ impl<'a> StaticVolume<'a> {
         let made = File::create(&image).and_then(|file| file.set_len(mebibytes << 20));
         made.expect("the node's folder is writable");
         let mut format = Command::new("mkfs.ext4");
-        let mut mount = on_node(found, "mount");
+        let mut mount = command_on_node(found, "mount");
         // The loop device is freed with its last use, which is when the node's mounts end.
         let commands =
             [format.args(["-q", "-m", "0"]).arg(&image), mount.args(["-o", "loop"]).arg(&image).arg(&at)];
         for command in commands {
             run::output(command).expect("this machine has ext4 and loop devices");
         }
-        let mut target = local(&at, "kubernetes.io/hostname", node);
+        let mut target = local_volume_spec(&at, "kubernetes.io/hostname", node);
         target["capacity"] = json!({"storage": format!("{}Mi", mebibytes.max(PVC_MIB))});
-        Self::make(test, pod, &target)
+        Self::create(test, pod, &target)
     }
 
     /// A volume that is bound to the node with this label. Until there is one, no node can run the pod.
-    pub fn at(test: &'a Test, pod: &str, label: &str, value: &str) -> Self {
-        Self::make(test, pod, &local(&folder(test, pod), label, value))
+    pub fn on_labelled_node(test: &'a Test, pod: &str, label: &str, value: &str) -> Self {
+        Self::create(test, pod, &local_volume_spec(&folder(test, pod), label, value))
     }
 
     /// A volume that every node can use, as network storage is.
-    pub fn anywhere(test: &'a Test, pod: &str) -> Self {
-        Self::make(test, pod, &json!({"hostPath": {"path": folder(test, pod)}}))
+    pub fn network_attached(test: &'a Test, pod: &str) -> Self {
+        Self::create(test, pod, &json!({"hostPath": {"path": folder(test, pod)}}))
     }
 
-    fn make(test: &'a Test, pod: &str, target: &Value) -> Self {
+    fn create(test: &'a Test, pod: &str, target: &Value) -> Self {
         let name = format!("{}-{pod}", test.namespace);
         let mut volume = json!({
             "apiVersion": "v1", "kind": "PersistentVolume", "metadata": {"name": name},
@@ -96,14 +96,14 @@ impl<'a> StaticVolume<'a> {
 }
 
 /// A program that sees a node's mounts.
-fn on_node(node: &Node, program: &str) -> Command {
+fn command_on_node(node: &Node, program: &str) -> Command {
     let mut command = Command::new("nsenter");
     command.arg(format!("--mount={}", node.mountns.display())).arg(program);
     command
 }
 
 /// Freezes a file system until its input ends, so that it is thawed even if this process is killed.
-const HANG: &str = r#"fsfreeze -f "$0" && { read -r; fsfreeze -u "$0"; }"#;
+const FREEZE_SCRIPT: &str = r#"fsfreeze -f "$0" && { read -r; fsfreeze -u "$0"; }"#;
 
 /// Blocks all writes to a pod's [`StaticVolume::disk`], until it is dropped.
 pub struct FrozenDisk(Child);
@@ -116,7 +116,8 @@ impl FrozenDisk {
     pub fn new(test: &Test, pod: &str) -> FrozenDisk {
         let at = crate::synod::volume(test, &format!("data-{pod}"));
         let node = test.cluster.node(&test.node_of(pod)).expect("the pod's node exists");
-        let freezing = on_node(node, "bash").args(["-c", HANG]).arg(&at).stdin(Stdio::piped()).spawn();
+        let freezing =
+            command_on_node(node, "bash").args(["-c", FREEZE_SCRIPT]).arg(&at).stdin(Stdio::piped()).spawn();
         FrozenDisk(freezing.expect("bash can be run"))
     }
 }
@@ -129,7 +130,7 @@ impl Drop for FrozenDisk {
 }
 
 /// A local volume on the node with this label.
-fn local(path: &PathBuf, label: &str, value: &str) -> Value {
+fn local_volume_spec(path: &PathBuf, label: &str, value: &str) -> Value {
     let node = json!({"key": label, "operator": "In", "values": [value]});
     json!({
         "local": {"path": path},

@@ -20,7 +20,7 @@ fn assert_all_owned(test: &Test) {
 #[ignore = "suite: e2e"]
 fn orphans_are_adopted_without_a_restart() {
     let test = Test::with_log("orphans");
-    let load = Load::on_host(&test, &PODS[..2]);
+    let load = Load::start_on_host(&test, &PODS[..2]);
     let before = identities(&test);
     test.kubectl(&["delete", "paxos", "log", "--cascade=orphan"]);
     // As the previous version may have left them.

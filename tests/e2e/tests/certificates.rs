@@ -50,7 +50,7 @@ impl Ca {
 }
 
 /// Writes the Secret `own`: the trusted CAs, and a key pair for each of `pods` and the operator.
-fn provide(test: &Test, trusted: &[&Ca], issuer: &Ca, lives: &[(&str, Duration)]) {
+fn write_tls_secret(test: &Test, trusted: &[&Ca], issuer: &Ca, lives: &[(&str, Duration)]) {
     let mut data = Map::new();
     data.insert("ca.crt".into(), trusted.iter().map(|a| a.pem.as_str()).collect::<String>().into());
     let members = lives.iter().map(|(pod, life)| (*pod, format!("member/{pod}"), *life));
@@ -75,16 +75,16 @@ fn metric(test: &Test, pod: &str, name: &str) -> f64 {
 }
 
 /// How often a member has loaded new certificate files.
-fn reloads(test: &Test, pod: &str) -> f64 {
+fn reload_count(test: &Test, pod: &str) -> f64 {
     metric(test, pod, "synod_certificate_reloads_total")
 }
 
 /// Writes the Secret again, and waits until every member has loaded it.
-fn provide_and_wait(test: &Test, trusted: &[&Ca], issuer: &Ca) {
-    let before = PODS.map(|pod| reloads(test, pod));
-    provide(test, trusted, issuer, &PODS.map(|pod| (pod, DAY)));
+fn write_tls_secret_and_wait(test: &Test, trusted: &[&Ca], issuer: &Ca) {
+    let before = PODS.map(|pod| reload_count(test, pod));
+    write_tls_secret(test, trusted, issuer, &PODS.map(|pod| (pod, DAY)));
     test.wait("every member to reload the Secret", 240, || {
-        PODS.iter().zip(before).all(|(pod, before)| reloads(test, pod) > before).then_some(())
+        PODS.iter().zip(before).all(|(pod, before)| reload_count(test, pod) > before).then_some(())
     });
 }
 
@@ -102,11 +102,11 @@ fn tls_provided_ca_is_rotated_under_load() {
     let test = Test::new("provided");
     test.install_operator();
     let (old, new) = (Ca::new("old"), Ca::new("new"));
-    provide(&test, &[&old], &old, &PODS.map(|pod| (pod, DAY)));
+    write_tls_secret(&test, &[&old], &old, &PODS.map(|pod| (pod, DAY)));
     let load = apply_provided(&test);
-    provide_and_wait(&test, &[&old, &new], &old);
-    provide_and_wait(&test, &[&old, &new], &new);
-    provide_and_wait(&test, &[&new], &new);
+    write_tls_secret_and_wait(&test, &[&old, &new], &old);
+    write_tls_secret_and_wait(&test, &[&old, &new], &new);
+    write_tls_secret_and_wait(&test, &[&new], &new);
     test.replace_pod("log-2");
     load.finish(&test, &PODS);
 }
@@ -118,14 +118,14 @@ fn tls_member_with_an_expired_certificate_rejoins_after_renewal() {
     let test = Test::new("expired");
     test.install_operator();
     let ca = Ca::new("own");
-    provide(&test, &[&ca], &ca, &PODS.map(|pod| (pod, DAY)));
+    write_tls_secret(&test, &[&ca], &ca, &PODS.map(|pod| (pod, DAY)));
     let load = apply_provided(&test);
-    let before = reloads(&test, "log-2");
+    let before = reload_count(&test, "log-2");
     let lives = [("log-0", DAY), ("log-1", DAY), ("log-2", -Duration::minutes(1))];
-    provide(&test, &[&ca], &ca, &lives);
+    write_tls_secret(&test, &[&ca], &ca, &lives);
     test.wait("the member to read an expired certificate", 240, || {
         let stale = metric(&test, "log-2", "synod_certificate_stale") > 0.0;
-        (reloads(&test, "log-2") > before || stale).then_some(())
+        (reload_count(&test, "log-2") > before || stale).then_some(())
     });
     let uids = test.pod_uids(&PODS[2..]);
     test.kubectl(&["delete", "pod", "log-2", "--wait=false"]);
@@ -137,7 +137,7 @@ fn tls_member_with_an_expired_certificate_rejoins_after_renewal() {
     });
     load.wait_for_progress(&test);
     let uids = test.pod_uids(&PODS[2..]);
-    provide(&test, &[&ca], &ca, &PODS.map(|pod| (pod, DAY)));
+    write_tls_secret(&test, &[&ca], &ca, &PODS.map(|pod| (pod, DAY)));
     test.wait_log("log", 3);
     assert_eq!(test.pod_uids(&PODS[2..]), uids, "the pod was replaced");
     load.finish(&test, &PODS);

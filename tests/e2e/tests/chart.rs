@@ -11,7 +11,7 @@ use synod_cluster::{Programs, run};
 use synod_e2e::root;
 
 /// A non-default value for each key of values.yaml, to be applied with all of `monitoring` enabled.
-fn others() -> BTreeMap<&'static str, Value> {
+fn non_default_values() -> BTreeMap<&'static str, Value> {
     BTreeMap::from([
         ("image.repository", json!("registry.example/operator")),
         ("image.tag", json!("9.9.9")),
@@ -53,16 +53,16 @@ fn render(values: &Value) -> synod_cluster::Result<String> {
 }
 
 /// `{"a": {"b": value}}` for the path `a.b`.
-fn nested(path: &str, value: &Value) -> Value {
+fn value_at_path(path: &str, value: &Value) -> Value {
     path.rsplit('.').fold(value.clone(), |inner, key| json!({ key: inner }))
 }
 
-fn merged(mut into: Value, from: &Value) -> Value {
+fn merge_values(mut into: Value, from: &Value) -> Value {
     match (into.as_object_mut(), from.as_object()) {
         (Some(fields), Some(more)) => {
             for (key, value) in more {
                 let old = fields.remove(key).unwrap_or(Value::Null);
-                fields.insert(key.clone(), merged(old, value));
+                fields.insert(key.clone(), merge_values(old, value));
             }
             into
         }
@@ -71,12 +71,12 @@ fn merged(mut into: Value, from: &Value) -> Value {
 }
 
 /// The paths of all values in the schema: an object without listed properties counts as one value.
-fn leaves(schema: &Value, at: &str, found: &mut BTreeSet<String>) {
+fn collect_leaf_paths(schema: &Value, at: &str, found: &mut BTreeSet<String>) {
     match schema["properties"].as_object() {
         Some(properties) => {
             for (key, inner) in properties {
                 let path = if at.is_empty() { key.clone() } else { format!("{at}.{key}") };
-                leaves(inner, &path, found);
+                collect_leaf_paths(inner, &path, found);
             }
         }
         None => drop(found.insert(at.to_owned())),
@@ -88,15 +88,15 @@ fn leaves(schema: &Value, at: &str, found: &mut BTreeSet<String>) {
 fn each_value_of_the_schema_has_an_effect() {
     let schema = fs::read_to_string(root().join("charts/synod/values.schema.json")).unwrap();
     let mut known = BTreeSet::new();
-    leaves(&serde_json::from_str(&schema).unwrap(), "", &mut known);
+    collect_leaf_paths(&serde_json::from_str(&schema).unwrap(), "", &mut known);
     // Helm gives these to every chart.
     known.remove("global");
-    let others = others();
+    let others = non_default_values();
     assert_eq!(known, others.keys().map(ToString::to_string).collect(), "give each value another one here");
     let all = json!({ "monitoring": { "scrape": true, "alerts": true, "dashboard": true } });
     let usual = render(&all).unwrap();
     for (path, value) in &others {
-        let changed = render(&merged(all.clone(), &nested(path, value))).unwrap();
+        let changed = render(&merge_values(all.clone(), &value_at_path(path, value))).unwrap();
         assert!(changed != usual, "{path} has no effect");
     }
 }
@@ -118,7 +118,7 @@ fn invalid_values_are_rejected_by_name() {
         ("monitoring.scrapes", json!(true)),
     ];
     for (path, value) in wrong {
-        let rejected = render(&nested(path, &value)).expect_err(path).to_string();
+        let rejected = render(&value_at_path(path, &value)).expect_err(path).to_string();
         assert!(rejected.contains(path.rsplit('.').next().unwrap()), "{path}: {rejected}");
     }
 }

@@ -19,7 +19,7 @@ fn when_deleted_policy_is_read_at_deletion() {
     let pause = || test.patch("paxos", "log", &json!({"spec": {"paused": true}}));
     let isolate = || {
         for pod in &PODS[1..] {
-            test.cluster.pod_isolate(&test.namespace, pod).expect("the pod runs");
+            test.cluster.isolate_pod(&test.namespace, pod).expect("the pod runs");
         }
         test.wait_condition("Available", "QuorumLost", "");
     };
@@ -27,7 +27,7 @@ fn when_deleted_policy_is_read_at_deletion() {
         [("hibernated", &|| test.hibernate()), ("paused", &pause), ("without a quorum", &isolate)];
     test.apply(&deleting);
     test.wait_log("log", 3);
-    let load = Load::on_host(&test, &PODS[..1]);
+    let load = Load::start_on_host(&test, &PODS[..1]);
     for (state, bring) in states {
         test.append("log-0", &[state]);
         bring();
@@ -57,12 +57,12 @@ fn member_with_a_corrupt_disk_is_replaced_manually() {
     test.apply(&manual);
     test.wait_log("log", 3);
     assert_eq!(test.append("log-0", &["one", "two"]), [1, 2]);
-    let load = Load::on_host(&test, &PODS[..1]);
+    let load = Load::start_on_host(&test, &PODS[..1]);
     let (old, pvc) = (test.members("log")["log-2"].clone(), test.get("pvc", "data-log-2"));
     let folder = volume(&test, "data-log-2");
-    let damaged = damage(&folder);
+    let damaged = corrupt_files(&folder);
     assert!(damaged > 0, "no file in {}", folder.display());
-    test.cluster.container_kill(&test.namespace, "log-2", "synod").unwrap();
+    test.cluster.kill_container(&test.namespace, "log-2", "synod").unwrap();
     test.wait_condition("Ready", "CrashLooping", "`kubectl synod replace log log-2`");
     // The command in that message has the file, and what is wrong with it.
     test.wait("the reason why the member ended", 60, || {
@@ -82,27 +82,27 @@ fn member_with_a_corrupt_disk_is_replaced_manually() {
 #[ignore = "suite: kubernetes"]
 fn eviction_is_denied_while_a_voter_is_partitioned() {
     let test = Test::with_log("drain");
-    let load = Load::on_host(&test, &PODS[..1]);
+    let load = Load::start_on_host(&test, &PODS[..1]);
     test.wait_budget(1);
-    test.cluster.pod_isolate(&test.namespace, "log-2").unwrap();
+    test.cluster.isolate_pod(&test.namespace, "log-2").unwrap();
     test.wait_budget(0);
     let rejected = test.evict("log-1").unwrap_err().to_string();
     assert!(rejected.contains("disruption budget"), "{rejected}");
     load.wait_for_progress(&test);
-    test.cluster.pod_rejoin(&test.namespace, "log-2").unwrap();
+    test.cluster.reconnect_pod(&test.namespace, "log-2").unwrap();
     test.wait_budget(1);
     test.wait_log("log", 3);
     load.finish(&test, &PODS);
 }
 
 /// Overwrites every file below a directory, and returns their number.
-fn damage(folder: &Path) -> usize {
+fn corrupt_files(folder: &Path) -> usize {
     let mut damaged = 0;
     for entry in fs::read_dir(folder).expect("the volume is a folder of this machine") {
         let path = entry.expect("the folder can be read").path();
         let meta = fs::symlink_metadata(&path).expect("the file is there");
         if meta.is_dir() {
-            damaged += damage(&path);
+            damaged += corrupt_files(&path);
         } else if meta.is_file() {
             fs::write(&path, [0xa5; 4096]).expect("the tests may write to their nodes' volumes");
             damaged += 1;

@@ -33,7 +33,7 @@ fn f2_a_member_with_an_empty_disk_is_replaced() {
 }
 
 /// F3: from seven to three and to five. No old disk gets a vote again, and no id is reused.
-fn seven_three_five(name: &str, when_scaled: &str) {
+fn scale_seven_three_five(name: &str, when_scaled: &str) {
     let test = Test::new(name);
     let load = Load::with_new_log(&test, &format!(", whenScaled: {when_scaled}"));
     test.scale(7);
@@ -56,13 +56,13 @@ fn seven_three_five(name: &str, when_scaled: &str) {
 #[test]
 #[ignore = "suite: e2e"]
 fn f3_scale_seven_three_five_with_deleted_pvcs() {
-    seven_three_five("delete", "Delete");
+    scale_seven_three_five("delete", "Delete");
 }
 
 #[test]
 #[ignore = "suite: e2e"]
 fn f3_scale_seven_three_five_with_retained_pvcs() {
-    seven_three_five("retain", "Retain");
+    scale_seven_three_five("retain", "Retain");
 }
 
 /// F8: all pods are deleted at once, and return with other addresses.
@@ -98,7 +98,7 @@ fn f9_the_leaders_pod_is_evicted() {
 fn exclusive_f12_hibernated_log_resumes_with_five_members() {
     let test = Test::with_log("nothing");
     assert_eq!(test.append("log-1", &["one", "two"]), [1, 2]);
-    let load = Load::on_host(&test, &PODS[..1]);
+    let load = Load::start_on_host(&test, &PODS[..1]);
     let cluster = test.get("paxos", "log")["status"]["clusterId"].clone();
     assert!(cluster.is_string());
     test.hibernate();
@@ -143,7 +143,7 @@ fn f22_crashing_application_does_not_affect_the_log() {
     });
     assert_eq!(test.append("log-1", &["meanwhile"]), [1]);
     assert_eq!(test.log("log-0"), "1\tmeanwhile\n");
-    let load = Load::on_host(&test, &PODS[2..]);
+    let load = Load::start_on_host(&test, &PODS[2..]);
     // Pods that are not Ready could all go at once if the budget did not protect them.
     let evicted = PODS.iter().filter(|pod| test.evict(pod).is_ok()).count();
     assert!(evicted <= 1, "{evicted} of three voters were evicted");
@@ -151,7 +151,7 @@ fn f22_crashing_application_does_not_affect_the_log() {
 }
 
 /// The length and text of the members' CA bundle. It is twice as long during a CA rotation.
-fn bundle(test: &Test) -> (usize, String) {
+fn ca_bundle(test: &Test) -> (usize, String) {
     let get = ["get", "secret", "log-synod-tls", "-o", r"jsonpath={.data.ca\.crt}"];
     let text = test.try_kubectl(&get).unwrap_or_default();
     (text.len(), text)
@@ -169,14 +169,14 @@ fn f23_ca_rotation_during_a_rolling_restart() {
     test.wait_log("log", 3);
     assert_eq!(test.get("pod", "log-0")["spec"]["securityContext"]["runAsUser"], 1000);
     let load = Load::start(&test, &PODS[..2]);
-    let (length, before) = bundle(&test);
+    let (length, before) = ca_bundle(&test);
     let pods = test.pod_uids(&PODS);
     test.kubectl(&["annotate", "paxos", "log", "synod.dev/rotate-ca=now"]);
     test.kubectl(&["rollout", "restart", "statefulset/log"]);
     test.wait_replaced(&PODS, &pods);
     // The new CA is added to the bundle, the certificates are replaced, and the old CA is removed.
     test.wait("a bundle with only the new CA", 300, || {
-        let (now, text) = bundle(&test);
+        let (now, text) = ca_bundle(&test);
         (text != before && now > 0 && now < length * 3 / 2).then_some(())
     });
     test.wait_log("log", 3);
@@ -190,13 +190,13 @@ fn f23_ca_rotation_during_a_rolling_restart() {
 fn deleted_secrets_are_reissued() {
     let test = Test::new("secret");
     let load = Load::with_new_log(&test, "");
-    let (length, before) = bundle(&test);
+    let (length, before) = ca_bundle(&test);
     test.kubectl(&["delete", "secret", "log-synod-tls"]);
-    test.wait("the same bundle", 120, || (bundle(&test).1 == before).then_some(()));
+    test.wait("the same bundle", 120, || (ca_bundle(&test).1 == before).then_some(()));
     test.kubectl(&["delete", "secret", "log-synod-ca"]);
     // Both CAs for a while, then only the new one.
     test.wait("a bundle with only the new CA", 300, || {
-        let (now, text) = bundle(&test);
+        let (now, text) = ca_bundle(&test);
         (text != before && now > 0 && now < length * 3 / 2).then_some(())
     });
     test.wait_log("log", 3);
@@ -208,7 +208,7 @@ fn deleted_secrets_are_reissued() {
 #[ignore = "suite: e2e"]
 fn hibernated_log_changes_its_tls_mode() {
     let test = Test::with_log("mode");
-    let load = Load::on_host(&test, &PODS[..1]);
+    let load = Load::start_on_host(&test, &PODS[..1]);
     for mode in ["Disabled", "Managed"] {
         test.hibernate();
         test.patch("paxos", "log", &json!({"spec": {"tls": {"mode": mode}}}));

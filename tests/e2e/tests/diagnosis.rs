@@ -20,7 +20,7 @@ fn a_learner_is_promoted_while_a_quota_denies_the_new_pvc() {
     test.install_operator();
     test.apply_log("log", 4, ", maxVoters: 3");
     test.wait_log("log", 3);
-    let load = Load::on_host(&test, &PODS[..1]);
+    let load = Load::start_on_host(&test, &PODS[..1]);
     test.kubectl(&["create", "quota", "pvcs", "--hard=persistentvolumeclaims=3"]);
     test.wait("the quota to be in force", 60, || {
         test.get("quota", "pvcs")["status"]["used"].as_object().map(drop)
@@ -65,8 +65,8 @@ fn node_fault_not_ready_node_is_reported_and_its_member_replaced() {
     let operator = test.kubectl(&["-n", SYSTEM, "get", "pod", &operator, "-o", "jsonpath={.spec.nodeName}"]);
     let pod = PODS.into_iter().find(|pod| test.node_of(pod) != operator).unwrap();
     let (node, old) = (test.node_of(pod), test.members("log")[pod].clone());
-    let gone = NodeGuard { test: &test, node: node.clone(), start: Cluster::node_start };
-    test.cluster.node_stop(&node).unwrap();
+    let gone = NodeGuard { test: &test, node: node.clone(), start: Cluster::start_node };
+    test.cluster.stop_node(&node).unwrap();
     test.wait_condition("Ready", "NodeNotReady", &format!("{pod}: node {node} is not ready"));
     test.follow_advice("kubectl delete node");
     test.wait_member_replaced(pod, &old, 240);
@@ -78,7 +78,7 @@ fn node_fault_not_ready_node_is_reported_and_its_member_replaced() {
 #[ignore = "suite: e2e"]
 fn node_fault_rollout_skips_the_pod_on_a_cordoned_node() {
     let test = Test::with_log("cordon");
-    let load = Load::on_host(&test, &PODS[..1]);
+    let load = Load::start_on_host(&test, &PODS[..1]);
     let (node, before) = (test.node_of("log-1"), test.pod_uids(&PODS));
     let uncordon =
         |cluster: &Cluster, node: &str| run::output(cluster.kubectl().args(["uncordon", node])).map(drop);
@@ -111,8 +111,8 @@ fn exclusive_budget_closes_after_each_kind_of_partition() {
         let mut values = BufReader::new(watch.stdout.take().unwrap()).lines().map(Result::unwrap);
         assert_eq!(values.next().as_deref(), Some("1"));
         match is_whole_pod {
-            true => cluster.pod_isolate(namespace, pod).unwrap(),
-            false => cluster.port_cut(namespace, pod, PEER_PORT).unwrap(),
+            true => cluster.isolate_pod(namespace, pod).unwrap(),
+            false => cluster.block_port(namespace, pod, PEER_PORT).unwrap(),
         }
         let start = Instant::now();
         assert!(values.any(|allowed| allowed == "0"), "the budget stays open");
@@ -125,8 +125,8 @@ fn exclusive_budget_closes_after_each_kind_of_partition() {
             assert!(test.evict(other).unwrap_err().to_string().contains("disruption budget"));
         }
         match is_whole_pod {
-            true => cluster.pod_rejoin(namespace, pod).unwrap(),
-            false => cluster.port_heal(namespace, pod, PEER_PORT).unwrap(),
+            true => cluster.reconnect_pod(namespace, pod).unwrap(),
+            false => cluster.unblock_port(namespace, pod, PEER_PORT).unwrap(),
         }
     }
 }

@@ -14,7 +14,7 @@ struct Store<'a> {
 
 impl Store<'_> {
     /// Writes through the leader's pod, deletes it, writes through another one, and reads both in every pod.
-    fn survives_a_deleted_leader(&self) {
+    fn assert_survives_leader_deletion(&self) {
         let pods = [0, 1, 2].map(|number| format!("{}-{number}", self.name));
         let leader = self.test.leader(self.name);
         let other = pods.iter().find(|pod| **pod != leader).unwrap();
@@ -51,7 +51,7 @@ fn request(test: &Test, pod: &str, path: &str, body: Option<&str>) -> Result<Str
 }
 
 /// For a store that has its keys and values in the request's path.
-fn survives_a_deleted_leader_by_path(language: &str) {
+fn assert_http_store_survives_leader_deletion(language: &str) {
     let test = Test::new(&format!("recipe-{language}"));
     test.install_operator();
     let name = format!("kv-{language}");
@@ -62,19 +62,19 @@ fn survives_a_deleted_leader_by_path(language: &str) {
         set: &|pod, key, value| request(&test, pod, &format!("{key}/{value}"), Some("")),
         get: &|pod, key| request(&test, pod, key, None),
     };
-    store.survives_a_deleted_leader();
+    store.assert_survives_leader_deletion();
 }
 
 #[test]
 #[ignore = "suite: e2e"]
 fn go_survives_a_deleted_leader() {
-    survives_a_deleted_leader_by_path("go");
+    assert_http_store_survives_leader_deletion("go");
 }
 
 #[test]
 #[ignore = "suite: e2e"]
 fn rust_survives_a_deleted_leader() {
-    survives_a_deleted_leader_by_path("rust");
+    assert_http_store_survives_leader_deletion("rust");
 }
 
 #[test]
@@ -93,7 +93,7 @@ fn python_survives_a_deleted_leader() {
         set: &|pod, key, value| run(pod, &["set", key, value]),
         get: &|pod, key| run(pod, &["get", key]),
     };
-    store.survives_a_deleted_leader();
+    store.assert_survives_leader_deletion();
 }
 
 #[test]
@@ -112,5 +112,5 @@ fn typescript_survives_a_deleted_leader() {
             Ok(response["value"].as_str().unwrap_or_default().to_owned())
         },
     };
-    store.survives_a_deleted_leader();
+    store.assert_survives_leader_deletion();
 }

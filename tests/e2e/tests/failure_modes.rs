@@ -22,7 +22,7 @@ fn f4_first_member_restarts_while_the_third_is_pending() {
     let test = Test::new("first");
     test.install_operator();
     let label = "e2e.synod.dev/third";
-    let _volume = StaticVolume::at(&test, "log-2", label, &test.namespace);
+    let _volume = StaticVolume::on_labelled_node(&test, "log-2", label, &test.namespace);
     test.apply_journal("log", 1, "", "");
     test.wait_log("log", 1);
     let load = Load::start(&test, &PODS[..1]);
@@ -133,8 +133,8 @@ fn node_fault_f15_force_deleted_pod_that_still_runs_gets_no_vote() {
     let old = test.members("log")["log-2"].clone();
     let process = test.cluster.container(&test.namespace, "log-2", "synod").unwrap();
     let runs = || Path::new(&format!("/proc/{}", process.pid)).exists();
-    let gone = NodeGuard { test: &test, node: node.clone(), start: Cluster::kubelet_start };
-    test.cluster.kubelet_stop(&node).unwrap();
+    let gone = NodeGuard { test: &test, node: node.clone(), start: Cluster::start_kubelet };
+    test.cluster.stop_kubelet(&node).unwrap();
     test.kubectl(&["delete", "node", &node]);
     test.kubectl(&["delete", "pod", "log-2", "--force", "--grace-period=0"]);
     test.wait("a pod that finds no node", 120, || {
@@ -164,8 +164,8 @@ fn node_fault_f21_member_on_a_lost_node_is_replaced() {
     let load = Load::with_new_log(&test, ", replaceLost: {after: 20s}");
     let node = third_node(&test);
     let old = test.members("log")["log-2"].clone();
-    let gone = NodeGuard { test: &test, node: node.clone(), start: Cluster::node_start };
-    test.cluster.node_stop(&node).unwrap();
+    let gone = NodeGuard { test: &test, node: node.clone(), start: Cluster::start_node };
+    test.cluster.stop_node(&node).unwrap();
     test.kubectl(&["delete", "node", &node]);
     test.wait_member_replaced("log-2", &old, 300);
     test.wait_log("log", 3);
@@ -183,7 +183,7 @@ fn node_fault_f21_member_on_a_lost_node_is_replaced() {
 fn node_fault_deleted_node_object_loses_no_disk() {
     let test = Test::new("vanished");
     test.install_operator();
-    let _volume = StaticVolume::anywhere(&test, "log-5");
+    let _volume = StaticVolume::network_attached(&test, "log-5");
     test.apply_journal("log", 6, ", replaceLost: {after: 15m}", "");
     test.wait_log("log", 6);
     let (members, node) = (test.members("log"), test.node_of("log-5"));
@@ -191,8 +191,8 @@ fn node_fault_deleted_node_object_loses_no_disk() {
         members.keys().map(String::as_str).partition(|pod| test.node_of(pod) == node);
     let [bound, "log-5"] = lost[..] else { panic!("on the node of log-5 are {lost:?}") };
     let load = Load::start(&test, &others[..2]);
-    let gone = NodeGuard { test: &test, node: node.clone(), start: Cluster::node_start };
-    test.cluster.node_stop(&node).unwrap();
+    let gone = NodeGuard { test: &test, node: node.clone(), start: Cluster::start_node };
+    test.cluster.stop_node(&node).unwrap();
     // The command must not wait for unreachable members.
     let shown = test.plugin(&["status", "log"]);
     assert!(members.keys().all(|pod| shown.contains(pod)), "{shown}");
@@ -222,12 +222,12 @@ fn node_fault_operator_upgrade_restarts_one_log_at_a_time() {
     logs.iter().for_each(|name| test.apply_log(name, 1, ""));
     logs.iter().for_each(|name| test.wait_log(name, 1));
     let pods = ["one-0", "two-0", "three-0"];
-    let loads = pods.map(|pod| (pod, Load::on_host(&test, &[pod])));
-    let image = test.next_version("synod-sidecar", "synod-sidecar-next");
+    let loads = pods.map(|pod| (pod, Load::start_on_host(&test, &[pod])));
+    let image = test.load_next_version_image("synod-sidecar", "synod-sidecar-next");
     let run_operator = |change: &[&str]| {
         test.kubectl(&[&["-n", SYSTEM, "set", "env", "deployment/synod-operator"], change].concat());
         test.kubectl(&["-n", SYSTEM, "rollout", "status", "deployment/synod-operator", "--timeout=180s"]);
-        test.wait("one operator", 120, || (test.operators().len() == 1).then_some(()));
+        test.wait("one operator", 120, || (test.operator_pods().len() == 1).then_some(()));
         test.leading_operator();
     };
     run_operator(&["SYNOD_SIDECAR_IMAGE=localhost/not-there:1"]);

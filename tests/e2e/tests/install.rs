@@ -37,26 +37,26 @@ fn permissions<'a>(rules: impl Iterator<Item = &'a Value>) -> BTreeSet<Permissio
     all
 }
 
-fn documents(text: &str) -> Vec<Value> {
+fn parse_yaml_documents(text: &str) -> Vec<Value> {
     let documents = serde_yaml::Deserializer::from_str(text);
     let values = documents.map(|one| serde::Deserialize::deserialize(one).expect("a manifest is YAML"));
     values.filter(|value: &Value| !value.is_null()).collect()
 }
 
 /// Makes equal numbers equal values, however they are written: Helm writes 0.0 as 0.
-fn with_plain_numbers(value: Value) -> Value {
+fn normalize_numbers(value: Value) -> Value {
     match value {
         Value::Number(number) => number.as_f64().map_or(Value::Null, Value::from),
-        Value::Array(items) => items.into_iter().map(with_plain_numbers).collect(),
+        Value::Array(items) => items.into_iter().map(normalize_numbers).collect(),
         Value::Object(fields) => {
-            fields.into_iter().map(|(key, field)| (key, with_plain_numbers(field))).collect()
+            fields.into_iter().map(|(key, field)| (key, normalize_numbers(field))).collect()
         }
         Value::Null | Value::Bool(_) | Value::String(_) => value,
     }
 }
 
 fn manifest() -> Vec<Value> {
-    documents(include_str!("../../../manifests/install.yaml"))
+    parse_yaml_documents(include_str!("../../../manifests/install.yaml"))
 }
 
 /// Excepts the self-review APIs, which everyone may use (docs: operator-rules.md, "Rights").
@@ -97,7 +97,7 @@ fn the_chart_and_the_manifest_are_the_same() {
     let mut helm = test.cluster.helm();
     helm.current_dir(root).args(["template", "synod", "charts/synod", "--namespace", "synod-system"]);
     helm.arg("--skip-tests");
-    let chart = documents(&run::output(&mut helm).unwrap());
+    let chart = parse_yaml_documents(&run::output(&mut helm).unwrap());
     let by_name = |objects: Vec<Value>| -> BTreeMap<String, Value> {
         let named = objects.into_iter().filter(|object| object["kind"] != "Namespace").map(|mut object| {
             let name = format!("{} {}", object["kind"], object["metadata"]["name"]);
@@ -105,7 +105,7 @@ fn the_chart_and_the_manifest_are_the_same() {
                 // Only Helm needs an annotation, which makes it keep the object.
                 object["metadata"] = Value::Null;
             }
-            (name, with_plain_numbers(object))
+            (name, normalize_numbers(object))
         });
         named.collect()
     };
@@ -157,7 +157,7 @@ fn second_operator_for_a_namespace_changes_nothing() {
 }
 
 /// Runs one of the repository's scripts that build something once, and returns what it prints.
-fn script(path: &str, arguments: &[&str]) -> String {
+fn run_script(path: &str, arguments: &[&str]) -> String {
     let root = synod_e2e::root();
     run::output(Command::new(root.join(path)).args(arguments)).unwrap().trim().to_owned()
 }
@@ -169,7 +169,7 @@ fn script(path: &str, arguments: &[&str]) -> String {
 fn exclusive_log_survives_reinstalling_the_chart() {
     let test = Test::new("upgrade");
     test.uninstall_operator();
-    let values = Test::images(&test.image("synod-operator"), &test.image("synod-sidecar"));
+    let values = Test::image_values(&test.image("synod-operator"), &test.image("synod-sidecar"));
     let helm = |command: &[&str]| {
         test.try_helm(&[command, &["--values", "-", "--wait", "--timeout", "180s"]].concat(), &values)
     };
@@ -202,7 +202,7 @@ fn exclusive_log_survives_reinstalling_the_chart() {
 fn olm_bundle_is_valid() {
     let test = Test::new("bundle");
     test.install_operator();
-    let tools = script("tests/e2e/tools/olm", &[]);
+    let tools = run_script("tests/e2e/tools/olm", &[]);
     let root = synod_e2e::root();
     let bundle = root.join("manifests/olm/manifests");
     let (done, output) = test.shell(&format!("{tools}/operator-verify manifests {}", bundle.display()));
@@ -220,7 +220,7 @@ fn olm_bundle_is_valid() {
     let examples: Vec<Value> = serde_json::from_str(examples.as_str().unwrap()).unwrap();
     for example in examples {
         let create = ["create", "--dry-run=server", "--validate=strict", "-f", "-"];
-        test.try_kubectl_with(&create, example.to_string().as_bytes()).unwrap();
+        test.try_kubectl_with_input(&create, example.to_string().as_bytes()).unwrap();
     }
     test.kubectl(&["delete", "-f", &definition]);
 }

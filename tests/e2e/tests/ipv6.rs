@@ -18,7 +18,7 @@ impl SecondCluster {
         // Its Kubernetes is that of the other tests, if their cluster runs.
         let shared = synod_e2e::cluster().map(|cluster| cluster.layout().config.clone());
         let config = ClusterConfig { domain: DOMAIN.into(), ipv6: true, ..shared.unwrap_or_default() };
-        let images = images::listed(&root).expect("`synod-cluster images` has built them");
+        let images = images::last_built(&root).expect("`synod-cluster images` has built them");
         let options = Options { name: "ipv6".into(), nodes: 2, root, link: None, config };
         let second = SecondCluster(Cluster::new(&options).expect("the options are valid"));
         let up = second.0.up(&Progress::silent()).and_then(|()| second.0.load_images(&images));
@@ -59,7 +59,7 @@ fn exclusive_log_runs_on_ipv6_with_a_custom_cluster_domain() {
     test.wait_log("log", 3);
 
     assert_eq!(test.append("log-0", &["one"]), [1]);
-    let load = Load::on_host(&test, &PODS[..1]);
+    let load = Load::start_on_host(&test, &PODS[..1]);
     test.scale(4);
     assert_eq!(test.append("log-3", &["two"]).len(), 1);
     assert_eq!(test.test_entries("log-1"), ["one", "two"]);

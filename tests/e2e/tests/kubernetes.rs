@@ -10,7 +10,7 @@ use synod_e2e::Test;
 
 /// Three pods similar to Synod's: a native sidecar with a volume, a container beside
 /// it, one headless Service.
-fn members(test: &Test) {
+fn create_member_pods(test: &Test) {
     let restricted = "{readOnlyRootFilesystem: true, allowPrivilegeEscalation: false, \
                       capabilities: {drop: [ALL]}, seccompProfile: {type: RuntimeDefault}}";
     test.apply(&format!(
@@ -60,7 +60,7 @@ spec:
 }
 
 /// Whether `pod` can reach the sidecar of `other` by name.
-fn reaches(test: &Test, pod: &str, other: &str) -> bool {
+fn can_reach(test: &Test, pod: &str, other: &str) -> bool {
     let url = format!("http://{other}.web:8080/");
     test.try_kubectl(&["exec", pod, "-c", "app", "--", "timeout", "2", "wget", "-q", "-O", "-", &url]).is_ok()
 }
@@ -69,11 +69,11 @@ fn reaches(test: &Test, pod: &str, other: &str) -> bool {
 #[ignore = "suite: e2e"]
 fn volumes_belong_to_the_group_and_names_resolve() {
     let test = Test::new("members");
-    members(&test);
+    create_member_pods(&test);
     let owner = test.exec("web-0", "sidecar", &["stat", "-c", "%g", "/data"]);
     assert_eq!(owner.trim(), "65532");
     for (pod, other) in [("web-0", "web-1"), ("web-1", "web-2"), ("web-2", "web-0")] {
-        test.wait("names", 60, || reaches(&test, pod, other).then_some(()));
+        test.wait("names", 60, || can_reach(&test, pod, other).then_some(()));
     }
     let log = test.kubectl(&["logs", "web-0", "-c", "app"]);
     assert!(!log.is_empty());
@@ -97,11 +97,11 @@ fn unrestricted_pod_is_rejected() {
 #[ignore = "suite: e2e"]
 fn isolated_pod_reaches_no_peer_until_healed() {
     let test = Test::new("isolate");
-    members(&test);
-    test.wait("names", 60, || reaches(&test, "web-0", "web-1").then_some(()));
+    create_member_pods(&test);
+    test.wait("names", 60, || can_reach(&test, "web-0", "web-1").then_some(()));
     let cluster = &test.cluster;
     for _ in 0..2 {
-        cluster.pod_isolate(&test.namespace, "web-0").unwrap();
+        cluster.isolate_pod(&test.namespace, "web-0").unwrap();
     }
     let address = test.get("pod", "web-1")["status"]["podIP"].as_str().unwrap().to_owned();
     let url = format!("http://{address}:8080/");
@@ -111,16 +111,19 @@ fn isolated_pod_reaches_no_peer_until_healed() {
     // Commands can still run in it, and its own node still probes it.
     assert_eq!(test.exec("web-0", "app", &["echo", "here"]).trim(), "here");
     for _ in 0..2 {
-        cluster.pod_rejoin(&test.namespace, "web-0").unwrap();
+        cluster.reconnect_pod(&test.namespace, "web-0").unwrap();
     }
     test.wait("the pod to reach its peer again", 60, || {
         test.try_kubectl(&exec).is_ok_and(|text| text.trim() == "here").then_some(())
     });
-    cluster.port_cut(&test.namespace, "web-1", 8080).unwrap();
-    assert!(!reaches(&test, "web-0", "web-1") && !reaches(&test, "web-1", "web-0"), "a port that is cut off");
-    cluster.port_heal(&test.namespace, "web-1", 8080).unwrap();
+    cluster.block_port(&test.namespace, "web-1", 8080).unwrap();
+    assert!(
+        !can_reach(&test, "web-0", "web-1") && !can_reach(&test, "web-1", "web-0"),
+        "a port that is cut off"
+    );
+    cluster.unblock_port(&test.namespace, "web-1", 8080).unwrap();
     for (pod, other) in [("web-0", "web-1"), ("web-1", "web-0")] {
-        test.wait("the port", 60, || reaches(&test, pod, other).then_some(()));
+        test.wait("the port", 60, || can_reach(&test, pod, other).then_some(()));
     }
 }
 
@@ -128,8 +131,8 @@ fn isolated_pod_reaches_no_peer_until_healed() {
 #[ignore = "suite: e2e"]
 fn killed_container_is_restarted() {
     let test = Test::new("kill");
-    members(&test);
-    let killed = test.cluster.container_kill(&test.namespace, "web-1", "sidecar").unwrap();
+    create_member_pods(&test);
+    let killed = test.cluster.kill_container(&test.namespace, "web-1", "sidecar").unwrap();
     let again = test.wait("another process", 60, || {
         test.cluster.container(&test.namespace, "web-1", "sidecar").ok().filter(|found| found.id != killed.id)
     });
@@ -144,7 +147,7 @@ fn killed_container_is_restarted() {
 #[ignore = "suite: e2e"]
 fn node_fault_partitioned_node_runs_and_is_observable() {
     let test = Test::new("cut");
-    members(&test);
+    create_member_pods(&test);
     let node = test.node_of("web-0");
     let cluster = &test.cluster;
     let script = "i=0; while [ $i -lt 600 ]; do i=$((i+1)); echo $i; sleep 0.1; done";
@@ -157,7 +160,7 @@ fn node_fault_partitioned_node_runs_and_is_observable() {
         .unwrap();
     let mut lines = BufReader::new(inside.stdout.take().unwrap()).lines();
     assert_eq!(lines.next().unwrap().unwrap(), "1");
-    cluster.node_cut(&node).unwrap();
+    cluster.partition_node(&node).unwrap();
     let cut = std::panic::catch_unwind(std::panic::AssertUnwindSafe(|| {
         let other = if node == "node1" { "node2" } else { "node1" };
         cluster.wait_node(&node, false, Duration::from_secs(60)).unwrap();
@@ -171,26 +174,26 @@ fn node_fault_partitioned_node_runs_and_is_observable() {
             cluster.exec_on_node(&test.namespace, "web-0", "app", &["echo", "in"]).unwrap().command;
         assert_eq!(String::from_utf8(echo.output().unwrap().stdout).unwrap().trim(), "in");
     }));
-    cluster.node_heal(&node).unwrap();
+    cluster.heal_node(&node).unwrap();
     let _ = inside.kill();
     let _ = inside.wait();
     cluster.wait_node(&node, true, Duration::from_secs(60)).unwrap();
     if let Err(panic) = cut {
         std::panic::resume_unwind(panic);
     }
-    test.wait("the pods to reach each other", 60, || reaches(&test, "web-0", "web-1").then_some(()));
+    test.wait("the pods to reach each other", 60, || can_reach(&test, "web-0", "web-1").then_some(()));
 }
 
 #[test]
 #[ignore = "suite: e2e"]
 fn node_fault_stopped_node_restarts_with_its_volumes() {
     let test = Test::new("stop");
-    members(&test);
+    create_member_pods(&test);
     let node = test.node_of("web-2");
     test.exec("web-2", "sidecar", &["sh", "-c", "echo kept > /data/kept"]);
-    test.cluster.node_stop(&node).unwrap();
+    test.cluster.stop_node(&node).unwrap();
     test.cluster.wait_node(&node, false, Duration::from_secs(60)).unwrap();
-    test.cluster.node_start(&node).unwrap();
+    test.cluster.start_node(&node).unwrap();
     test.cluster.wait_node(&node, true, Duration::from_secs(60)).unwrap();
     test.wait("the pod to run again", 120, || {
         let reported =

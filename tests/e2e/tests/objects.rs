@@ -75,7 +75,7 @@ fn pvcs_get_the_label_that_an_admission_policy_requires() {
     let probe = "{apiVersion: v1, kind: PersistentVolumeClaim, metadata: {name: probe, labels: {a: b}}, spec: \
                  {accessModes: [ReadWriteOnce], resources: {requests: {storage: 1Mi}}}}";
     test.wait("the policy to be in force", 60, || {
-        test.try_kubectl_with(&["create", "--dry-run=server", "-f", "-"], probe.as_bytes()).err()
+        test.try_kubectl_with_input(&["create", "--dry-run=server", "-f", "-"], probe.as_bytes()).err()
     });
     let storage = json!({ "metadata": { "labels": { "backup": "daily" } } });
     test.patch("paxos", "log", &json!({ "spec": { "replicas": 4, "storage": storage } }));

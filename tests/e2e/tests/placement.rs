@@ -37,7 +37,7 @@ fn f7_member_ids_are_independent_of_ordinals() {
     test.apply_log("log", 11, ", maxVoters: 11");
     test.wait_log("log", 11);
     assert_eq!(test.append("log-10", &["one"]), [1]);
-    let load = Load::on_host(&test, &PODS[..1]);
+    let load = Load::start_on_host(&test, &PODS[..1]);
     let mut members = test.members("log");
     let last = members.remove("log-10").unwrap();
     test.empty_disk("log-10");
@@ -55,7 +55,7 @@ const HOSTNAME: &str = "kubernetes.io/hostname";
 struct HostnameOverride<'a>(&'a Test, &'static str);
 
 impl<'a> HostnameOverride<'a> {
-    fn to(test: &'a Test, node: &'static str, name: &str) -> Self {
+    fn set(test: &'a Test, node: &'static str, name: &str) -> Self {
         let renamed = HostnameOverride(test, node);
         test.kubectl(&["label", "node", node, "--overwrite", &format!("{HOSTNAME}={name}")]);
         renamed
@@ -79,8 +79,8 @@ impl Drop for HostnameOverride<'_> {
 fn node_fault_placement_follows_node_labels() {
     let test = Test::new("labels");
     test.install_operator();
-    let _name = HostnameOverride::to(&test, "node3", "host-of-node3");
-    let _volume = StaticVolume::at(&test, "log-2", HOSTNAME, "host-of-node3");
+    let _name = HostnameOverride::set(&test, "node3", "host-of-node3");
+    let _volume = StaticVolume::on_labelled_node(&test, "log-2", HOSTNAME, "host-of-node3");
     let hosts = json!([{"key": HOSTNAME, "operator": "In", "values": ["node2", "host-of-node3"]}]);
     let nodes = json!({"nodeSelectorTerms": [{"matchExpressions": hosts}]});
     let template = json!({"spec": {
@@ -90,7 +90,7 @@ fn node_fault_placement_follows_node_labels() {
     let manifest = log_manifest("log", 3, &format!(", template: {template}"));
     test.apply(&manifest.replace("size: 64Mi", "size: 64Mi, replaceLost: {after: 1s}"));
     test.wait_log("log", 3);
-    let load = Load::on_host(&test, &PODS[..1]);
+    let load = Load::start_on_host(&test, &PODS[..1]);
     for pod in PODS.map(|pod| test.get("pod", pod)) {
         assert_ne!(pod["spec"]["nodeName"], "node1");
         assert_eq!(pod["spec"]["imagePullSecrets"], json!([{"name": "registry"}]));
@@ -98,10 +98,10 @@ fn node_fault_placement_follows_node_labels() {
     }
 
     let (members, pvc) = (test.members("log"), test.get("pvc", "data-log-2")["metadata"]["uid"].clone());
-    test.cluster.pod_isolate(&test.namespace, "log-2").unwrap();
+    test.cluster.isolate_pod(&test.namespace, "log-2").unwrap();
     let log = test.wait_condition("Degraded", "VoterDown", "log-2");
     assert_eq!(log["status"]["members"][2]["lostSince"], Value::Null, "its node is there");
-    test.cluster.pod_rejoin(&test.namespace, "log-2").unwrap();
+    test.cluster.reconnect_pod(&test.namespace, "log-2").unwrap();
     test.replace_pod("log-2");
     assert_eq!(test.members("log"), members);
     assert_eq!(test.get("pvc", "data-log-2")["metadata"]["uid"], pvc);

@@ -14,23 +14,23 @@ use synod_e2e::synod::{PODS, SYSTEM, condition};
 /// Admission policies that assign users to the pods of one namespace and reject all others.
 const PLATFORM: &str = include_str!("platforms/platform.yaml");
 /// The first user and group of the namespace's range.
-const FIRST: i64 = 1_000_680_000;
+const FIRST_UID: i64 = 1_000_680_000;
 
 /// What Pod Security `restricted` demands of each container.
-fn restricted() -> Value {
+fn restricted_security_context() -> Value {
     json!({"allowPrivilegeEscalation": false, "capabilities": {"drop": ["ALL"]}})
 }
 
 /// The user that a pod would get, or why it is rejected.
 fn user_of_a_pod(test: &Test, wanted: Option<i64>) -> synod_cluster::Result<Value> {
-    let container = json!({"name": "a", "image": "a", "securityContext": restricted()});
+    let container = json!({"name": "a", "image": "a", "securityContext": restricted_security_context()});
     let security = wanted.map_or(json!({}), |user| json!({"runAsUser": user}));
     let pod = json!({
         "apiVersion": "v1", "kind": "Pod", "metadata": {"name": "asks"},
         "spec": {"securityContext": security, "containers": [container]},
     });
     let create = ["create", "--dry-run=server", "-o", "json", "-f", "-"];
-    let created = test.try_kubectl_with(&create, pod.to_string().as_bytes())?;
+    let created = test.try_kubectl_with_input(&create, pod.to_string().as_bytes())?;
     let created: Value = serde_json::from_str(&created).expect("kubectl prints JSON");
     Ok(created["spec"]["securityContext"]["runAsUser"].clone())
 }
@@ -47,7 +47,7 @@ fn log_and_operator_run_with_platform_assigned_uids() {
     let policies = policies.replace("/v1\nkind: Mutating", &format!("/{version}\nkind: Mutating"));
     let _policies = ExternalObjects::new(&test, policies);
     test.wait("the platform to assign users", 60, || {
-        let assigned = user_of_a_pod(&test, None).is_ok_and(|user| user == FIRST);
+        let assigned = user_of_a_pod(&test, None).is_ok_and(|user| user == FIRST_UID);
         (assigned && user_of_a_pod(&test, Some(65_532)).is_err()).then_some(())
     });
 
@@ -57,13 +57,13 @@ fn log_and_operator_run_with_platform_assigned_uids() {
         "FailedCreate",
         "unable to validate against any security context constraint",
     );
-    test.patch_application("securityContext", restricted());
+    test.patch_application("securityContext", restricted_security_context());
     test.patch("paxos", "log", &json!({"spec": {"podSecurity": "Platform"}}));
     test.wait_log("log", 3);
     for container in ["synod", "journal"] {
         let pid = test.cluster.container(&test.namespace, "log-1", container).expect("it runs").pid;
         let status = fs::read_to_string(format!("/proc/{pid}/status")).expect("the process runs");
-        assert!(status.contains(&format!("Uid:\t{FIRST}\t")), "{container}: {status}");
+        assert!(status.contains(&format!("Uid:\t{FIRST_UID}\t")), "{container}: {status}");
     }
     assert_eq!(test.append("log-0", &["one"]), [1]);
     assert_eq!(test.exec("log-2", "journal", &["journal", "cat"]).trim(), "one", "the application may call");
@@ -151,7 +151,7 @@ fn exclusive_voters_are_spread_over_three_zones() {
 }
 
 /// A policy that denies all connections of a namespace's pods.
-fn deny_all(namespace: &str) -> String {
+fn deny_all_policy(namespace: &str) -> String {
     format!(
         "{{apiVersion: networking.k8s.io/v1, kind: NetworkPolicy, metadata: {{name: deny, namespace: {namespace}}}, \
          spec: {{podSelector: {{}}, policyTypes: [Ingress, Egress]}}}}"
@@ -179,8 +179,8 @@ fn exclusive_log_works_under_default_deny_policies() {
     test.cluster.enforce_policies().expect("the nodes run");
     let root = synod_e2e::root();
     let shipped = fs::read_to_string(root.join("manifests/network-policy.yaml")).expect("it is shipped");
-    let _operators = ExternalObjects::new(&test, format!("{shipped}---\n{}", deny_all(SYSTEM)));
-    test.apply(&deny_all(&test.namespace));
+    let _operators = ExternalObjects::new(&test, format!("{shipped}---\n{}", deny_all_policy(SYSTEM)));
+    test.apply(&deny_all_policy(&test.namespace));
 
     test.apply_log("log", 3, "");
     test.wait_condition("Ready", "Bootstrapping", "deadline has elapsed");
@@ -198,7 +198,7 @@ fn exclusive_log_works_under_default_deny_policies() {
             "securityContext": {"runAsNonRoot": true, "runAsUser": 1000, "seccompProfile": {"type": "RuntimeDefault"}},
             "containers": [{
                 "name": "outsider", "image": BUSYBOX_IMAGE, "command": ["sleep", "3600"],
-                "securityContext": restricted(),
+                "securityContext": restricted_security_context(),
             }],
         },
     });
@@ -227,7 +227,7 @@ fn kstatus(object: &Value) -> &'static str {
 }
 
 /// What a GitOps tool would change if it applied the manifest again.
-fn difference(test: &Test, manifest: &str) -> String {
+fn gitops_diff(test: &Test, manifest: &str) -> String {
     let mut diff = test.cluster.kubectl();
     diff.args(["diff", "--server-side", "-f", "-"]);
     run::output_with_input(&mut diff, manifest.as_bytes()).unwrap_or_else(|error| error.to_string())
@@ -239,7 +239,7 @@ fn difference(test: &Test, manifest: &str) -> String {
 fn gitops_sees_no_drift_and_correct_health() {
     let test = Test::new("gitops");
     test.install_operator();
-    assert_eq!(difference(&test, &test.operator_manifest()), "");
+    assert_eq!(gitops_diff(&test, &test.operator_manifest()), "");
     let image = test.image("journal");
     let manifest = |replicas: u32| {
         let application =
@@ -265,6 +265,6 @@ fn gitops_sees_no_drift_and_correct_health() {
             (kstatus(&test.get("paxos", "log")) == "Current").then_some(())
         });
         assert_eq!(test.pod_uids(&PODS).len(), pods);
-        assert_eq!(difference(&test, &manifest(replicas)), "");
+        assert_eq!(gitops_diff(&test, &manifest(replicas)), "");
     }
 }

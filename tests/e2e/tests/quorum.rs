@@ -18,14 +18,14 @@ fn bootstrap_member_is_lost_before_bootstrap_completes() {
     test.install_operator();
     // No node can run this pod until the others are cut off from each other.
     let label = "e2e.synod.dev/founder";
-    let volume = StaticVolume::at(&test, "log-2", label, &test.namespace);
+    let volume = StaticVolume::on_labelled_node(&test, "log-2", label, &test.namespace);
     test.apply_log("log", 3, "");
     let bootstrap_pods = &PODS[..2];
     for pod in bootstrap_pods {
         test.wait(&format!("a member in {pod}"), 240, || {
             test.cluster.container(&test.namespace, pod, "synod").ok()
         });
-        test.cluster.port_cut(&test.namespace, pod, PEER_PORT).unwrap();
+        test.cluster.block_port(&test.namespace, pod, PEER_PORT).unwrap();
     }
     test.kubectl(&["label", "node", "node3", "--overwrite", &format!("{label}={}", test.namespace)]);
     let listed = |pod: &str| {
@@ -38,12 +38,12 @@ fn bootstrap_member_is_lost_before_bootstrap_completes() {
     test.kubectl(&["delete", "pod", "log-2", "--wait=false"]);
     test.wait("a list with the new disk", 240, || listed("log-2").filter(|member| *member != lost));
     for pod in bootstrap_pods {
-        test.cluster.port_heal(&test.namespace, pod, PEER_PORT).unwrap();
+        test.cluster.unblock_port(&test.namespace, pod, PEER_PORT).unwrap();
     }
     test.wait_log("log", 3);
     assert_ne!(test.members("log")["log-2"], lost);
     assert_eq!(test.append("log-2", &["one"]), [1]);
-    Load::on_host(&test, &PODS[2..]).finish(&test, &PODS);
+    Load::start_on_host(&test, &PODS[2..]).finish(&test, &PODS);
     drop(volume);
 }
 
@@ -61,9 +61,9 @@ fn volumes_expand_without_a_quorum() {
     let manifest = log_manifest("log", 3, "");
     test.apply(&manifest.replace("size: 64Mi", "size: 64Mi, storageClassName: growing"));
     test.wait_log("log", 3);
-    let load = Load::on_host(&test, &PODS[..1]);
+    let load = Load::start_on_host(&test, &PODS[..1]);
     let cut = &PODS[1..];
-    cut.iter().for_each(|pod| test.cluster.pod_isolate(&test.namespace, pod).unwrap());
+    cut.iter().for_each(|pod| test.cluster.isolate_pod(&test.namespace, pod).unwrap());
     test.wait_condition("Available", "QuorumLost", "");
     test.patch("paxos", "log", &json!({"spec": {"storage": {"size": "128Mi"}}}));
     let pvcs = PODS.map(|pod| format!("data-{pod}"));
@@ -71,7 +71,7 @@ fn volumes_expand_without_a_quorum() {
         let asks = |pvc: &String| test.get("pvc", pvc)["spec"]["resources"]["requests"]["storage"] == "128Mi";
         pvcs.iter().all(asks).then_some(())
     });
-    cut.iter().for_each(|pod| test.cluster.pod_rejoin(&test.namespace, pod).unwrap());
+    cut.iter().for_each(|pod| test.cluster.reconnect_pod(&test.namespace, pod).unwrap());
     test.wait_condition("Available", "QuorumAvailable", "3 of 3");
     test.wait_condition("Ready", "Resizing", "data-log-0 has 64 MiB of 128 MiB");
     let grown = json!({"status": {"capacity": {"storage": "128Mi"}}}).to_string();
@@ -89,12 +89,12 @@ fn voter_reachable_only_by_the_operator_is_not_live() {
     let test = Test::with_journal("heard");
     let [writer, cut] = if test.leader("log") == "log-1" { ["log-1", "log-0"] } else { ["log-0", "log-1"] };
     let load = Load::start(&test, &[writer]);
-    test.cluster.port_cut(&test.namespace, cut, PEER_PORT).unwrap();
+    test.cluster.block_port(&test.namespace, cut, PEER_PORT).unwrap();
     test.wait_condition("Degraded", "VoterDown", cut);
     test.kubectl(&["scale", "paxos/log", "--replicas=2"]);
     test.wait_condition("Ready", "Shrinking", "no live quorum");
     load.wait_for_progress(&test);
-    test.cluster.port_heal(&test.namespace, cut, PEER_PORT).unwrap();
+    test.cluster.unblock_port(&test.namespace, cut, PEER_PORT).unwrap();
     test.wait_log("log", 2);
     load.finish(&test, &PODS[..2]);
 }
@@ -105,7 +105,7 @@ fn voter_reachable_only_by_the_operator_is_not_live() {
 fn f13_not_ready_after_total_data_loss() {
     let test = Test::with_log("total");
     // Nothing can be compared after the loss.
-    Load::on_host(&test, &PODS[..1]).finish(&test, &PODS);
+    Load::start_on_host(&test, &PODS[..1]).finish(&test, &PODS);
     let (members, cluster) = (test.members("log"), test.get("paxos", "log")["status"]["clusterId"].clone());
     test.hibernate();
     PODS.iter().for_each(|pod| test.empty_volume(pod));

@@ -15,7 +15,7 @@ fn copy(from: &Path, to: &Path) {
 }
 
 /// The status of the recovery, once it is in this phase.
-fn reaches(test: &Test, phase: &str) -> Value {
+fn wait_for_phase(test: &Test, phase: &str) -> Value {
     test.wait(&format!("the phase {phase}"), 180, || {
         let status = test.get("paxosrecovery", "log")["status"].clone();
         (status["phase"] == phase).then_some(status)
@@ -45,7 +45,7 @@ fn recovery_from_one_of_three_volumes_keeps_every_entry() {
     let test = Test::with_log("recovery");
     assert_eq!(test.append("log-0", &["one", "two", "three"]), [1, 2, 3]);
     // The writers end before the loss: an entry that only the two lost members have is lost with them.
-    Load::on_host(&test, &PODS).finish(&test, &PODS);
+    Load::start_on_host(&test, &PODS).finish(&test, &PODS);
     let kept = test.log("log-0");
     let last = kept.lines().count() as u64;
     let (members, old) = (test.members("log"), test.get("paxos", "log")["status"]["clusterId"].clone());
@@ -64,12 +64,12 @@ fn recovery_from_one_of_three_volumes_keeps_every_entry() {
     };
     let other = json!("00000000-0000-0000-0000-000000000001");
     test.apply(&recovery(&other).to_string());
-    let rejected = reaches(&test, "Refused");
+    let rejected = wait_for_phase(&test, "Refused");
     assert!(rejected["message"].as_str().unwrap().contains(old.as_str().unwrap()), "{rejected}");
     test.kubectl(&["delete", "paxosrecovery", "log"]);
 
     test.apply(&recovery(&old).to_string());
-    let report = reaches(&test, "Reported")["report"].clone();
+    let report = wait_for_phase(&test, "Reported")["report"].clone();
     assert_eq!((&report["lastIndex"], &report["lostSlots"]), (&json!(last), &json!(0)), "{report}");
     let mut lost = vec![members["log-1"].clone(), members["log-2"].clone()];
     lost.sort();
@@ -82,7 +82,7 @@ fn recovery_from_one_of_three_volumes_keeps_every_entry() {
     });
     assert_eq!(test.get("paxos", "log")["status"]["clusterId"], old);
     test.patch("paxosrecovery", "log", &approve(&report["digest"]));
-    let done = reaches(&test, "Recovered");
+    let done = wait_for_phase(&test, "Recovered");
     test.wait_log("log", 3);
     let status = test.get("paxos", "log")["status"].clone();
     assert_eq!((&status["clusterId"], &status["formerClusterIds"]), (&done["newClusterId"], &json!([old])));
@@ -92,12 +92,12 @@ fn recovery_from_one_of_three_volumes_keeps_every_entry() {
         assert_eq!(test.log(pod), kept, "{pod}");
     }
     assert_eq!(test.append("log-1", &["four"]), [last + 1]);
-    let load = Load::on_host(&test, &PODS[..1]);
+    let load = Load::start_on_host(&test, &PODS[..1]);
 
     // The member that was said to be destroyed comes back with its disk.
     test.empty_volume("log-2");
     copy(&copied, &volume(&test, "data-log-2"));
-    test.cluster.container_kill(&test.namespace, "log-2", "synod").unwrap();
+    test.cluster.kill_container(&test.namespace, "log-2", "synod").unwrap();
     test.wait("a third member that is a new one", 240, || {
         let now = test.members("log").remove("log-2").filter(|id| !id.is_empty())?;
         (now != members["log-2"] && now != voters["log-2"]).then_some(())

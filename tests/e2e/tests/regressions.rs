@@ -13,7 +13,7 @@ use synod_e2e::synod::{PODS, condition, lose_disk, wait_event};
 use synod_e2e::volumes::{FrozenDisk, StaticVolume};
 
 /// The creation time of each pod, and the restart counts of its containers.
-fn starts(test: &Test, pods: &[&str]) -> Vec<Value> {
+fn pod_start_history(test: &Test, pods: &[&str]) -> Vec<Value> {
     let reported = |pod: &&str| {
         let pod = test.get("pod", pod);
         let count = |list: &str| -> Vec<Value> {
@@ -31,7 +31,7 @@ fn starts(test: &Test, pods: &[&str]) -> Vec<Value> {
 #[ignore = "suite: e2e"]
 fn rejected_service_is_reported_and_blocks_nothing() {
     let test = Test::with_log("refusal");
-    let load = Load::on_host(&test, &PODS[..1]);
+    let load = Load::start_on_host(&test, &PODS[..1]);
     let twice = json!([{"name": "one", "port": 80}, {"name": "two", "port": 80}]);
     test.patch("paxos", "log", &json!({"spec": {"service": {"ports": twice}}}));
     test.wait_condition("Ready", "Refused", "duplicate entries");
@@ -50,15 +50,15 @@ fn rejected_service_is_reported_and_blocks_nothing() {
 #[ignore = "suite: e2e"]
 fn denied_pod_labels_block_nothing() {
     let test = Test::with_log("labels");
-    let load = Load::on_host(&test, &PODS[..1]);
+    let load = Load::start_on_host(&test, &PODS[..1]);
     test.wait_budget(1);
     let policy = ExternalObjects::deny(&test, "UPDATE", "pods", &["label", "pod", "log-0", "some=label"]);
-    test.cluster.pod_isolate(&test.namespace, "log-2").expect("the pod runs");
+    test.cluster.isolate_pod(&test.namespace, "log-2").expect("the pod runs");
     test.wait_condition("Stalled", "Refused", FORBIDDEN);
     test.wait_budget(0);
     let rejected = test.evict("log-1").expect_err("one voter would be left").to_string();
     assert!(rejected.contains("disruption budget"), "{rejected}");
-    test.cluster.pod_rejoin(&test.namespace, "log-2").expect("the pod runs");
+    test.cluster.reconnect_pod(&test.namespace, "log-2").expect("the pod runs");
     lose_disk(&test, "log-2");
     test.kubectl(&["scale", "paxos/log", "--replicas=4"]);
     test.wait_voters(4);
@@ -73,7 +73,7 @@ fn denied_pod_labels_block_nothing() {
 #[ignore = "suite: e2e"]
 fn denied_pvc_deletion_does_not_block_scale_down() {
     let test = Test::with_log("protected");
-    let load = Load::on_host(&test, &PODS[..1]);
+    let load = Load::start_on_host(&test, &PODS[..1]);
     let policy =
         ExternalObjects::deny(&test, "DELETE", "persistentvolumeclaims", &["delete", "pvc", "data-log-2"]);
     test.kubectl(&["scale", "paxos/log", "--replicas=1"]);
@@ -91,7 +91,7 @@ fn denied_pvc_deletion_does_not_block_scale_down() {
 #[ignore = "suite: e2e"]
 fn denied_statefulset_update_does_not_block_repair() {
     let test = Test::with_log("frozen");
-    let load = Load::on_host(&test, &PODS[..1]);
+    let load = Load::start_on_host(&test, &PODS[..1]);
     let policy =
         ExternalObjects::deny(&test, "UPDATE", "statefulsets", &["annotate", "statefulset", "log", "a=b"]);
     test.kubectl(&["scale", "paxos/log", "--replicas=4"]);
@@ -110,7 +110,7 @@ fn denied_statefulset_update_does_not_block_repair() {
 #[ignore = "suite: e2e"]
 fn rejected_volume_expansion_is_reported() {
     let test = Test::with_log("size");
-    let load = Load::on_host(&test, &PODS[..1]);
+    let load = Load::start_on_host(&test, &PODS[..1]);
     test.patch("paxos", "log", &json!({"spec": {"storage": {"size": "128Mi"}}}));
     test.wait_condition("Ready", "Refused", "resize");
     load.finish(&test, &PODS);
@@ -121,7 +121,7 @@ fn rejected_volume_expansion_is_reported() {
 #[ignore = "suite: e2e"]
 fn invalid_template_does_not_block_repair_or_scaling() {
     let test = Test::with_journal("template");
-    let load = Load::on_host(&test, &PODS[..1]);
+    let load = Load::start_on_host(&test, &PODS[..1]);
     let good = test.get("paxos", "log")["spec"]["template"].clone();
     test.patch_application("volumeMounts", json!([{"name": "no-such-volume", "mountPath": "/x"}]));
     test.wait_condition("Stalled", "InvalidTemplate", "no-such-volume");
@@ -180,7 +180,7 @@ fn full_disks_are_reported_and_lose_nothing() {
         .map(|(pod, node)| StaticVolume::small(&test, pod, node, 112));
     test.apply_log("log", 3, "");
     test.wait_log("log", 3);
-    let load = Load::on_host(&test, &PODS[2..]);
+    let load = Load::start_on_host(&test, &PODS[2..]);
     test.wait_condition("Degraded", "DiskLow", "log-0");
     let mut fillers = ["log-0", "log-1"].map(|pod| DiskFiller::fill(&test, pod, u64::MAX));
     test.wait_condition("Available", "DiskFull", "appends are rejected");
@@ -189,7 +189,7 @@ fn full_disks_are_reported_and_lose_nothing() {
 
     fillers[1].fill_reserve();
     // The full disk may have ended it already.
-    let _ = test.cluster.container_kill(&test.namespace, "log-1", "synod");
+    let _ = test.cluster.kill_container(&test.namespace, "log-1", "synod");
     fillers[1].write(u64::MAX);
     test.wait_condition("Available", "DiskFull", "log-1 (it starts when there is space)");
     println!("{}", test.plugin(&["why", "log"]));
@@ -213,7 +213,7 @@ fn hung_disks_are_reported() {
         [("log-0", "node1"), ("log-1", "node2")].map(|(pod, node)| StaticVolume::disk(&test, pod, node, 512));
     test.apply_log("log", 3, "");
     test.wait_log("log", 3);
-    let load = Load::on_host(&test, &PODS[2..]);
+    let load = Load::start_on_host(&test, &PODS[2..]);
     let first = FrozenDisk::new(&test, "log-0");
     test.wait_condition("Degraded", "DiskHangs", "log-0");
     load.wait_for_progress(&test);
@@ -240,14 +240,14 @@ fn volumes_grow_automatically() {
     let volumes: Vec<_> = PODS
         .iter()
         .zip(nodes)
-        .map(|(pod, node)| StaticVolume::of_class(&test, pod, node, &class, 256))
+        .map(|(pod, node)| StaticVolume::small_with_class(&test, pod, node, &class, 256))
         .collect();
     let storage = format!("{{size: 256Mi, storageClassName: {class}, autoGrow: {{at: 50%, max: 384Mi}}}}");
     test.apply(&format!(
         "{{apiVersion: synod.dev/v1alpha1, kind: PaxosCluster, metadata: {{name: log}}, spec: {{storage: {storage}}}}}"
     ));
     test.wait_log("log", 3);
-    let load = Load::on_host(&test, &PODS[1..2]);
+    let load = Load::start_on_host(&test, &PODS[1..2]);
     let requested = || {
         let pvcs = PODS.iter().map(|pod| test.get("pvc", &format!("data-{pod}")));
         pvcs.map(|pvc| pvc["spec"]["resources"]["requests"]["storage"].clone()).collect::<Vec<_>>()
@@ -257,7 +257,7 @@ fn volumes_grow_automatically() {
     test.wait("larger claims", 180, || (requested() == ["384Mi"; 3]).then_some(()));
     test.wait_condition("Ready", "Resizing", "log-");
     for (volume, (pod, node)) in volumes.iter().zip(PODS.iter().zip(nodes)) {
-        test.cluster.small_disk(node, &volume.name, 384).expect("the node runs");
+        test.cluster.mount_small_disk(node, &volume.name, 384).expect("the node runs");
         let grown = json!({"capacity": {"storage": "384Mi"}});
         test.patch("pv", &volume.name, &json!({"spec": grown}));
         let grown = json!({"status": grown}).to_string();
@@ -282,8 +282,8 @@ fn volumes_grow_automatically() {
 #[ignore = "suite: e2e"]
 fn statefulset_drift_is_reverted_without_a_restart() {
     let test = Test::with_log("hand");
-    let load = Load::on_host(&test, &PODS[..1]);
-    let before = starts(&test, &PODS);
+    let load = Load::start_on_host(&test, &PODS[..1]);
+    let before = pod_start_history(&test, &PODS);
     let template = || test.get("statefulset", "log")["spec"]["template"].clone();
     let own = template();
     let grace = json!({"spec": {"template": {"spec": {"terminationGracePeriodSeconds": 7}}}});
@@ -296,7 +296,7 @@ fn statefulset_drift_is_reverted_without_a_restart() {
         (strategy() == json!({"type": "OnDelete"})).then_some(())
     });
     test.wait_log("log", 3);
-    assert_eq!(starts(&test, &PODS), before, "pods were restarted");
+    assert_eq!(pod_start_history(&test, &PODS), before, "pods were restarted");
     load.finish(&test, &PODS);
 }
 
@@ -304,8 +304,8 @@ fn statefulset_drift_is_reverted_without_a_restart() {
 #[ignore = "suite: e2e"]
 fn deleted_objects_are_recreated() {
     let test = Test::with_log("deleted");
-    let load = Load::on_host(&test, &PODS[..1]);
-    let before = starts(&test, &PODS);
+    let load = Load::start_on_host(&test, &PODS[..1]);
+    let before = pod_start_history(&test, &PODS);
     for (kind, name) in [
         ("service", "log-peers"),
         ("poddisruptionbudget", "log"),
@@ -315,7 +315,7 @@ fn deleted_objects_are_recreated() {
         test.delete_and_wait_recreated(kind, name);
     }
     test.wait_log("log", 3);
-    assert_eq!(starts(&test, &PODS), before, "pods were restarted");
+    assert_eq!(pod_start_history(&test, &PODS), before, "pods were restarted");
     load.finish(&test, &PODS);
 }
 
@@ -324,8 +324,8 @@ fn deleted_objects_are_recreated() {
 #[ignore = "suite: e2e"]
 fn application_cannot_mount_keys_or_data() {
     let test = Test::with_log("mounts");
-    let load = Load::on_host(&test, &PODS[..1]);
-    let before = starts(&test, &PODS);
+    let load = Load::start_on_host(&test, &PODS[..1]);
+    let before = pod_start_history(&test, &PODS);
     let image = test.image("journal");
     let log = |name: &str, mounts: &str, volumes: &str| {
         format!(
@@ -360,14 +360,14 @@ fn application_cannot_mount_keys_or_data() {
     ));
     test.wait_condition("Stalled", "InvalidTemplate", "log-synod-tls");
     load.finish(&test, &PODS);
-    assert_eq!(starts(&test, &PODS), before, "pods were restarted");
+    assert_eq!(pod_start_history(&test, &PODS), before, "pods were restarted");
 }
 
 #[test]
 #[ignore = "suite: e2e"]
 fn voters_are_spread_over_nodes_without_zones() {
     let test = Test::with_log("spread");
-    let load = Load::on_host(&test, &PODS[..1]);
+    let load = Load::start_on_host(&test, &PODS[..1]);
     for name in ["second", "third"] {
         test.apply_log(name, 3, "");
         test.wait_log(name, 3);
@@ -404,7 +404,7 @@ fn manual_statefulset_scaling_is_reverted() {
 #[ignore = "suite: e2e"]
 fn crashing_revision_stops_the_rollout_at_the_first_pod() {
     let test = Test::with_journal("revision");
-    let load = Load::on_host(&test, &PODS[..1]);
+    let load = Load::start_on_host(&test, &PODS[..1]);
     let before = test.pod_uids(&PODS);
     // Each start appends an entry a second, and ends after the fifth.
     test.patch_application("args", json!(["write", "--id", "bad", "--rate", "1", "--count", "5"]));
@@ -446,7 +446,7 @@ fn terminating_pvcs_are_reported_and_replaced_one_by_one() {
 #[ignore = "suite: e2e"]
 fn mount_failure_is_reported_and_pauses_the_rollout() {
     let test = Test::with_journal("mount");
-    let load = Load::on_host(&test, &PODS[..1]);
+    let load = Load::start_on_host(&test, &PODS[..1]);
     let before = test.pod_uids(&PODS);
     let mut template = test.get("paxos", "log")["spec"]["template"].clone();
     template["spec"]["volumes"] = json!([{"name": "settings", "configMap": {"name": "not-there-yet"}}]);

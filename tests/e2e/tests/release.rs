@@ -36,7 +36,7 @@ fn exclusive_make_install_runs_images_from_a_registry() {
         fs::write(folder.join("hosts.toml"), format!("server = \"http://{address}\"\n")).unwrap();
     }
 
-    let path = format!("{}:{}", test.cluster.tools().display(), std::env::var("PATH").unwrap());
+    let path = format!("{}:{}", test.cluster.tools_dir().display(), std::env::var("PATH").unwrap());
     let mut make = Command::new("make");
     make.current_dir(root()).args(["install", &format!("REGISTRY={address}/team")]);
     run::output(make.env("PATH", path).env("KUBECONFIG", test.cluster.kubeconfig())).unwrap();

@@ -13,7 +13,7 @@ use synod_e2e::synod::{PODS, condition, volume};
 use synod_e2e::volumes::StaticVolume;
 
 /// The processes that have this volume mounted at `/data`.
-fn users_of(volume: &Path) -> Vec<String> {
+fn processes_using_volume(volume: &Path) -> Vec<String> {
     let id = |path: &Path| fs::metadata(path).ok().map(|meta| (meta.dev(), meta.ino()));
     let processes = fs::read_dir("/proc").unwrap().flatten();
     let users = processes.filter(|process| id(&process.path().join("root/data")) == id(volume));
@@ -23,7 +23,7 @@ fn users_of(volume: &Path) -> Vec<String> {
 /// Copies the volume of a running member as of one moment, like a volume snapshot: its process is stopped meanwhile.
 fn snapshot(test: &Test, pod: &str, to: &Path) {
     let from = volume(test, &format!("data-{pod}"));
-    let users = users_of(&from);
+    let users = processes_using_volume(&from);
     let signal =
         |name: &str| assert!(Command::new("kill").arg(name).args(&users).status().unwrap().success());
     signal("-STOP");
@@ -64,7 +64,7 @@ pub(crate) fn back_up(test: &Test, kind: &str) -> Vec<Value> {
 
 pub(crate) fn restore(test: &Test, objects: &[Value]) {
     let list = json!({ "apiVersion": "v1", "kind": "List", "items": objects });
-    test.try_kubectl_with(&["create", "-f", "-"], list.to_string().as_bytes()).unwrap();
+    test.try_kubectl_with_input(&["create", "-f", "-"], list.to_string().as_bytes()).unwrap();
 }
 
 fn member_status(test: &Test, pod: &str) -> Value {
@@ -88,12 +88,12 @@ pub(crate) fn identities(test: &Test) -> (Vec<String>, [Value; 3]) {
 fn restore_into_another_namespace_does_not_affect_production() {
     let production = Test::with_log("production");
     production.append("log-0", &["one", "two", "three"]);
-    let load = Load::on_host(&production, &PODS[..2]);
+    let load = Load::start_on_host(&production, &PODS[..2]);
     let before = identities(&production);
 
     let drill = Test::new("drill");
     let _volumes = PODS.map(|pod| {
-        let own = StaticVolume::anywhere(&drill, pod);
+        let own = StaticVolume::network_attached(&drill, pod);
         let path = drill.get("pv", &own.name)["spec"]["hostPath"]["path"].clone();
         snapshot(&production, pod, Path::new(path.as_str().unwrap()));
         load.wait_for_progress(&production);

@@ -12,7 +12,7 @@ use synod_e2e::synod::{PODS, condition, log_manifest};
 fn f10_labels_replicas_and_image_change_in_one_edit() {
     let test = Test::new("edit");
     let load = Load::with_new_log(&test, "");
-    let image = test.next_version("journal", "journal-next");
+    let image = test.load_next_version_image("journal", "journal-next");
     let mut template = test.get("paxos", "log")["spec"]["template"].clone();
     template["metadata"]["labels"]["tier"] = "gold".into();
     template["spec"]["containers"][0]["image"] = image.as_str().into();
@@ -58,7 +58,7 @@ fn spec_fields_are_validated_and_take_effect() {
     test.apply_log("log", 1, ", socket: {allowedUids: [0, 1000]}, networkPolicy: {appIngress: []}");
     test.wait_log("log", 1);
     assert_eq!(test.append("log-0", &["one"]), [1]);
-    let load = Load::on_host(&test, &PODS[..1]);
+    let load = Load::start_on_host(&test, &PODS[..1]);
     assert_eq!(test.get("networkpolicy", "log")["spec"]["ingress"].as_array().map(Vec::len), Some(3));
     for (name, _, why) in bad {
         test.wait(&format!("{name} to report {why}"), 120, || {
@@ -82,7 +82,7 @@ fn unparsable_resource_does_not_block_others() {
     for name in ["log", "other"] {
         test.wait_log(name, 1);
     }
-    let load = Load::on_host(&test, &PODS[..1]);
+    let load = Load::start_on_host(&test, &PODS[..1]);
     let heartbeat = |millis: u64| {
         let status = json!({"status": {"bootstrap": {"settings": {"heartbeatMs": millis}}}}).to_string();
         test.kubectl(&["patch", "paxos", "log", "--subresource=status", "--type=merge", "-p", &status]);
@@ -107,7 +107,7 @@ fn terminating_namespace_is_not_an_invalid_template() {
     test.install_operator();
     test.apply_log("log", 1, "");
     test.wait_log("log", 1);
-    let load = Load::on_host(&test, &PODS[..1]);
+    let load = Load::start_on_host(&test, &PODS[..1]);
     let kept = [("paxosclusters", "log"), ("pods", "log-0")].map(|(resource, name)| {
         ExternalObjects::deny(&test, "DELETE", resource, &["delete", resource, name])
     });

@@ -16,7 +16,7 @@ fn assert_fourth_pod_blocks_nothing(test: &Test, reason: &str, why: &str, entrie
     test.wait_log("log", 3);
     let load = Load::start(test, &PODS[..2]);
     let append = ["exec", "-i", "log-0", "-c", "synod", "--", "synod-sidecar", "append", "--timeout=100"];
-    test.try_kubectl_with(&append, entries).expect("the log takes entries");
+    test.try_kubectl_with_input(&append, entries).expect("the log takes entries");
     test.kubectl(&["scale", "paxos/log", "--replicas=4"]);
     let reported = test.wait_condition("Ready", reason, why);
     let stalled = condition(&reported, "Stalled").map(|stalled| stalled["status"].clone());
@@ -43,7 +43,7 @@ fn f5_learner_that_never_catches_up_blocks_nothing() {
 #[ignore = "suite: e2e"]
 fn pending_pod_blocks_nothing() {
     let test = Test::new("pending");
-    let _volume = StaticVolume::at(&test, "log-3", "e2e.synod.dev/hostname", "no-such-host");
+    let _volume = StaticVolume::on_labelled_node(&test, "log-3", "e2e.synod.dev/hostname", "no-such-host");
     assert_fourth_pod_blocks_nothing(&test, "Unschedulable", "log-3: the pod cannot be scheduled", b"one\n");
 }
 
@@ -62,10 +62,10 @@ fn foreign_budget_is_left_unchanged() {
         let budget = test.get("pdb", "log");
         (budget["metadata"]["uid"].clone(), budget["metadata"]["generation"].clone())
     };
-    let (foreign, requests) = (budget(), Requests::about(&test));
+    let (foreign, requests) = (budget(), Requests::in_test_namespace(&test));
     test.apply_log("log", 1, ", disruption: {budget: None}");
     test.wait_log("log", 1);
-    let load = Load::on_host(&test, &PODS[..1]);
+    let load = Load::start_on_host(&test, &PODS[..1]);
     test.scale(2);
     test.patch("paxos", "log", &json!({"spec": {"disruption": {"budget": "Quorum"}, "replicas": 3}}));
     let log = test.wait_condition("Ready", "NameConflict", "log");
@@ -86,7 +86,7 @@ fn foreign_budget_is_left_unchanged() {
 fn missing_image_stalls_only_after_the_deadline() {
     let test = Test::new("patience");
     test.install_operator();
-    let requests = Requests::about(&test);
+    let requests = Requests::in_test_namespace(&test);
     test.apply_log("log", 1, ", image: \"localhost/not-there:1\", progressDeadlineSeconds: 90");
     let log = test.wait_condition("Ready", "ImagePullFailed", "not-there");
     let stalled = |log: &Value| condition(log, "Stalled").map(|reported| reported["status"].clone());
@@ -97,5 +97,5 @@ fn missing_image_stalls_only_after_the_deadline() {
     assert!(during < 300.0, "{during} requests in a minute and a half");
     test.patch("paxos", "log", &json!({"spec": {"image": test.image("synod-sidecar")}}));
     test.wait_log("log", 1);
-    Load::on_host(&test, &PODS[..1]).finish(&test, &PODS[..1]);
+    Load::start_on_host(&test, &PODS[..1]).finish(&test, &PODS[..1]);
 }

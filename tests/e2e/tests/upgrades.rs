@@ -40,7 +40,7 @@ fn exclusive_chart_upgrade_and_rollback_under_load() {
         test.try_helm(&[command, &timeout].concat(), values).or_panic();
     };
     let chart = previous::source("charts/synod");
-    helm(&["install", "synod", &chart, "--values", "-"], &Test::images(&old.operator, &old.sidecar));
+    helm(&["install", "synod", &chart, "--values", "-"], &Test::image_values(&old.operator, &old.sidecar));
     test.apply_journal("log", 3, "", "");
     test.wait_log("log", 3);
     let load = Load::start(&test, &PODS[..2]);

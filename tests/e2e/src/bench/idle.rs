@@ -16,7 +16,7 @@ const IDLE_RATE: f64 = 20.0;
 /// Time until the operator is idle: its reconcile interval has reached the maximum, and the progress deadline has passed.
 const SETTLE_TIME: Duration = Duration::from_secs(720);
 /// Clock ticks per second in which Linux counts the processor time of processes.
-const TICKS: f64 = 100.0;
+const CLOCK_TICKS_PER_SECOND: f64 = 100.0;
 
 /// Processor time that a process has used, in seconds.
 fn cpu_seconds(pid: u32) -> f64 {
@@ -24,7 +24,7 @@ fn cpu_seconds(pid: u32) -> f64 {
     // After the name, which may contain spaces: user and system time are fields 12 and 13.
     let fields: Vec<&str> = stat.rsplit(") ").next().unwrap_or_default().split(' ').collect();
     let ticks = |at: usize| fields.get(at).and_then(|field| field.parse::<f64>().ok()).unwrap_or_default();
-    (ticks(11) + ticks(12)) / TICKS
+    (ticks(11) + ticks(12)) / CLOCK_TICKS_PER_SECOND
 }
 
 /// Resident memory of a process in MiB.
@@ -34,8 +34,8 @@ fn resident_mib(pid: u32) -> f64 {
     line.split_whitespace().next().and_then(|kib| kib.parse::<f64>().ok()).unwrap_or_default() / 1024.0
 }
 
-fn operator(test: &Test) -> u32 {
-    let pod = test.operators().pop().unwrap_or_default();
+fn operator_pid(test: &Test) -> u32 {
+    let pod = test.operator_pods().pop().unwrap_or_default();
     test.cluster.container(SYSTEM, &pod, "operator").or_panic().pid
 }
 
@@ -75,7 +75,7 @@ pub fn measure(clusters: usize) -> Vec<Measurement> {
     });
     eprintln!("measuring in {} minutes, when the operator is idle", SETTLE_TIME.as_secs() / 60);
     std::thread::sleep(SETTLE_TIME);
-    let pid = operator(&test);
+    let pid = operator_pid(&test);
     let (began, requested, used) = (Instant::now(), requests.total(), cpu_seconds(pid));
     std::thread::sleep(WINDOW);
     let seconds = began.elapsed().as_secs_f64();

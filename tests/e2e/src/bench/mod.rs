@@ -25,7 +25,7 @@ impl Measurement {
     }
 
     /// The median, the smallest and the largest measured value.
-    fn spread(&self) -> Option<(f64, f64, f64)> {
+    fn median_min_max(&self) -> Option<(f64, f64, f64)> {
         let mut sorted = self.measured.clone();
         sorted.sort_by(f64::total_cmp);
         Some((*sorted.get(sorted.len() / 2)?, *sorted.first()?, *sorted.last()?))
@@ -37,7 +37,7 @@ pub fn table(measurements: &[Measurement]) -> String {
     let mut text =
         format!("{:<40}{:>8}{:>8}{:>8}{:>8}  {}\n", "MEASUREMENT", "TARGET", "MEDIAN", "MIN", "MAX", "UNIT");
     for measurement in measurements {
-        let Some((median, least, most)) = measurement.spread() else { continue };
+        let Some((median, least, most)) = measurement.median_min_max() else { continue };
         let name: String = measurement.name.chars().take(39).collect();
         // Writing to a String cannot fail.
         let _ = writeln!(

@@ -9,7 +9,7 @@ use crate::Test;
 use crate::load::{Load, now_ms};
 use crate::nodes::NodeGuard;
 
-const FIVE: [&str; 5] = ["log-0", "log-1", "log-2", "log-3", "log-4"];
+const FIVE_PODS: [&str; 5] = ["log-0", "log-1", "log-2", "log-3", "log-4"];
 /// How long after a step a write gap is still attributed to it.
 const GAP_WINDOW: Duration = Duration::from_secs(2);
 /// Leadership transfers per round. One is so short that a single slow sync near it decides its gap.
@@ -45,7 +45,7 @@ impl Step {
 /// Transfers leadership of the log `log` to another member.
 pub(crate) fn transfer_leader(test: &Test) {
     let leader = test.leader("log");
-    let other = FIVE[..3].iter().find(|pod| **pod != leader).copied().unwrap_or(FIVE[0]);
+    let other = FIVE_PODS[..3].iter().find(|pod| **pod != leader).copied().unwrap_or(FIVE_PODS[0]);
     let id = test.members("log").get(other).cloned().unwrap_or_default();
     let arguments = ["synod-sidecar", "admin", "transfer-leader", "--data-dir", "/data", "--to", &id];
     test.exec(&leader, "synod", &arguments);
@@ -53,14 +53,14 @@ pub(crate) fn transfer_leader(test: &Test) {
 }
 
 fn restart_all(test: &Test) {
-    let before = test.pod_uids(&FIVE);
+    let before = test.pod_uids(&FIVE_PODS);
     test.kubectl(&["rollout", "restart", "statefulset/log"]);
-    test.wait_replaced(&FIVE, &before);
+    test.wait_replaced(&FIVE_PODS, &before);
     test.wait_log("log", 5);
 }
 
 /// Measures how many seconds a deleted Service is missing.
-fn lose_a_service(test: &Test) -> f64 {
+fn measure_service_recreation(test: &Test) -> f64 {
     let began = Instant::now();
     test.delete_and_wait_recreated("service", "log-peers");
     began.elapsed().as_secs_f64()
@@ -68,11 +68,11 @@ fn lose_a_service(test: &Test) -> f64 {
 
 /// Measures how long it takes to replace a member whose node is lost with its volume: from the end of `LOST_AFTER`, which is
 /// counted from the loss, until the log has three voters again.
-fn lose_a_node(test: &Test) -> f64 {
+fn measure_node_replacement(test: &Test) -> f64 {
     let (node, old) = (test.node_of("log-2"), test.members("log").remove("log-2").unwrap_or_default());
-    let gone = NodeGuard { test, node: node.clone(), start: Cluster::node_start };
+    let gone = NodeGuard { test, node: node.clone(), start: Cluster::start_node };
     let began = Instant::now();
-    if let Err(error) = test.cluster.node_stop(&node) {
+    if let Err(error) = test.cluster.stop_node(&node) {
         panic!("{node} does not stop: {error}");
     }
     test.kubectl(&["delete", "node", &node]);
@@ -105,14 +105,14 @@ pub fn measure(rounds: usize) -> Vec<Measurement> {
         test.apply_journal("log", 3, &format!(", replaceLost: {{after: {}s}}", LOST_AFTER.as_secs()), "");
         test.wait_log("log", 3);
         ready.measured.push(began.elapsed().as_secs_f64());
-        let load = Load::start(&test, &FIVE[..2]);
+        let load = Load::start(&test, &FIVE_PODS[..2]);
         (0..TRANSFERS).for_each(|_| transfer.measure(&load, || transfer_leader(&test)));
         grow.measure(&load, || test.scale(5));
         roll.measure(&load, || restart_all(&test));
-        back.measured.push(lose_a_service(&test));
+        back.measured.push(measure_service_recreation(&test));
         shrink.measure(&load, || test.scale(3));
-        lost.measured.push(lose_a_node(&test));
-        let result = load.verify(&test, &FIVE[..3]);
+        lost.measured.push(measure_node_replacement(&test));
+        let result = load.verify(&test, &FIVE_PODS[..3]);
         result.assert_no_loss();
         #[allow(clippy::cast_precision_loss)]
         failed.measured.push((result.rejected + result.unknown) as f64);

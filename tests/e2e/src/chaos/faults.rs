@@ -68,8 +68,8 @@ impl DesiredState {
     pub fn initial(test: &Test) -> DesiredState {
         let installed = ["synod-operator", "synod-sidecar"].map(|name| test.image(name));
         let next = [
-            test.next_version("synod-operator", "synod-operator-next"),
-            test.next_version("synod-sidecar", "synod-sidecar-next"),
+            test.load_next_version_image("synod-operator", "synod-operator-next"),
+            test.load_next_version_image("synod-sidecar", "synod-sidecar-next"),
         ];
         DesiredState { replicas: 3, versions: [installed, next] }
     }
@@ -140,7 +140,7 @@ pub struct ActiveFault {
 }
 
 impl ActiveFault {
-    fn done(victim: impl Into<String>) -> ActiveFault {
+    fn instantaneous(victim: impl Into<String>) -> ActiveFault {
         ActiveFault { victim: victim.into(), reaction: None, undo: None }
     }
 
@@ -148,12 +148,12 @@ impl ActiveFault {
         ActiveFault { victim, reaction: Some(reaction), undo: None }
     }
 
-    fn until(victim: impl Into<String>, undo: impl FnOnce() -> Result<()> + 'static) -> ActiveFault {
+    fn with_undo(victim: impl Into<String>, undo: impl FnOnce() -> Result<()> + 'static) -> ActiveFault {
         ActiveFault { victim: victim.into(), reaction: None, undo: Some(Box::new(undo)) }
     }
 
     /// Whether it lasts until [`ActiveFault::end`].
-    pub fn lasts(&self) -> bool {
+    pub fn needs_explicit_end(&self) -> bool {
         self.undo.is_some()
     }
 
@@ -235,14 +235,14 @@ impl Fault {
         Ok(match self {
             Fault::MemberKilled | Fault::ApplicationKilled => {
                 let container = if self == Fault::MemberKilled { "synod" } else { "journal" };
-                let killed = cluster.container_kill(&namespace, &pod, container)?;
+                let killed = cluster.kill_container(&namespace, &pod, container)?;
                 ActiveFault::with_reaction(pod.clone(), Reaction::Process(pod, container, killed.pid))
             }
             Fault::MemberPaused => {
                 let pid = cluster.container(&namespace, &pod, "synod")?.pid;
-                signal("STOP", pid)?;
-                ActiveFault::until(pod, move || match Path::new(&format!("/proc/{pid}")).exists() {
-                    true => signal("CONT", pid),
+                send_signal("STOP", pid)?;
+                ActiveFault::with_undo(pod, move || match Path::new(&format!("/proc/{pid}")).exists() {
+                    true => send_signal("CONT", pid),
                     // Its kubelet has ended it.
                     false => Ok(()),
                 })
@@ -255,10 +255,10 @@ impl Fault {
                 ActiveFault::with_reaction(pod.clone(), Reaction::Pod(pod, vec![uid]))
             }
             Fault::PodCut => {
-                cluster.pod_isolate(&namespace, &pod)?;
+                cluster.isolate_pod(&namespace, &pod)?;
                 let cut = pod.clone();
-                ActiveFault::until(pod, move || match cluster.container(&namespace, &cut, "synod") {
-                    Ok(_) => cluster.pod_rejoin(&namespace, &cut),
+                ActiveFault::with_undo(pod, move || match cluster.container(&namespace, &cut, "synod") {
+                    Ok(_) => cluster.reconnect_pod(&namespace, &cut),
                     // The network went with the pod.
                     Err(_) => Ok(()),
                 })
@@ -267,15 +267,15 @@ impl Fault {
                 self.begin_node_fault(test, rng)?
             }
             Fault::ApiServerStopped => {
-                cluster.api_server_stop()?;
-                ActiveFault::until("", move || cluster.api_server_start())
+                cluster.stop_api_server()?;
+                ActiveFault::with_undo("", move || cluster.start_api_server())
             }
             Fault::OperatorKilled => {
                 let by_force = ["--force", "--grace-period=0", "--wait=false"];
                 let operators =
                     ["-n", SYSTEM, "delete", "pods", "-l", "app.kubernetes.io/name=synod-operator"];
                 test.try_kubectl(&[&operators[..], &by_force].concat())?;
-                ActiveFault::done("")
+                ActiveFault::instantaneous("")
             }
             Fault::DiskEmptied => {
                 // Without its container the disk is not in use, and emptying it shows nothing.
@@ -290,7 +290,7 @@ impl Fault {
             }
             Fault::CertificatesDeleted => {
                 test.try_kubectl(&["delete", "secret", "log-synod-tls"])?;
-                ActiveFault::done("log-synod-tls")
+                ActiveFault::instantaneous("log-synod-tls")
             }
             Fault::Upgraded => ActiveFault::with_reaction(wanted.upgrade(test)?, Reaction::Sidecars),
         })
@@ -301,14 +301,14 @@ impl Fault {
         let nodes = cluster.nodes();
         let node = nodes[usize::try_from(rng.below(nodes.len() as u64)).unwrap_or(0)].name.clone();
         let (begin, end): (Change, Change) = match self {
-            Fault::NodeCut => (Cluster::node_cut, Cluster::node_heal),
-            Fault::NodeStopped => (Cluster::node_stop, Cluster::node_start),
-            _ => (Cluster::kubelet_stop, Cluster::kubelet_start),
+            Fault::NodeCut => (Cluster::partition_node, Cluster::heal_node),
+            Fault::NodeStopped => (Cluster::stop_node, Cluster::start_node),
+            _ => (Cluster::stop_kubelet, Cluster::start_kubelet),
         };
         begin(&cluster, &node)?;
         // The API server may be down, too, and starts after this node: its state can be awaited only then.
         let reaction = Some(Reaction::Node(node.clone()));
-        let undo = ActiveFault::until(node.clone(), move || end(&cluster, &node));
+        let undo = ActiveFault::with_undo(node.clone(), move || end(&cluster, &node));
         Ok(ActiveFault { reaction, ..undo })
     }
 
@@ -329,29 +329,29 @@ impl Fault {
                 let wanted = if *replicas == 3 { 5 } else { 3 };
                 patch(json!({ "spec": { "replicas": wanted } }))?;
                 *replicas = wanted;
-                ActiveFault::done(wanted.to_string())
+                ActiveFault::instantaneous(wanted.to_string())
             }
             Fault::Rolled => {
                 let value = number.to_string();
                 patch(template("env", json!([{ "name": "CHANGED", "value": value }]))?)?;
-                ActiveFault::done(format!("CHANGED={value}"))
+                ActiveFault::instantaneous(format!("CHANGED={value}"))
             }
             Fault::BadImage => {
                 let right = template("image", test.image("journal").into())?.to_string();
                 patch(template("image", "localhost/not-there:1".into())?)?;
                 let mut back = test.cluster.kubectl();
                 back.args(["-n", &test.namespace, "patch", "paxos", "log", "--type=merge", "-p", &right]);
-                ActiveFault::until("", move || run::output(&mut back).map(drop))
+                ActiveFault::with_undo("", move || run::output(&mut back).map(drop))
             }
             _ => {
                 let entries = 1_000_000 + number;
                 patch(json!({ "spec": { "retention": { "maxEntries": entries } } }))?;
-                ActiveFault::done(format!("{entries} entries"))
+                ActiveFault::instantaneous(format!("{entries} entries"))
             }
         })
     }
 }
 
-fn signal(name: &str, pid: u32) -> Result<()> {
+fn send_signal(name: &str, pid: u32) -> Result<()> {
     run::output(Command::new("sh").args(["-c", &format!("kill -{name} {pid}")])).map(drop)
 }

@@ -59,7 +59,7 @@ impl Recorder {
         let result = load.verify_with(test, &PODS, |outcomes, logs| {
             record_writers(&history, outcomes);
             for digests in logs {
-                let values = digests.iter().map(|digest| value(digest)).collect();
+                let values = digests.iter().map(|digest| digest_to_value(digest)).collect();
                 history.record(history.now(), Operation::Read { from: 1, values });
             }
         });
@@ -71,7 +71,7 @@ impl Recorder {
 }
 
 /// Converts a SHA-256 in hexadecimal as [`synod_history::value_of`] does.
-fn value(sha256: &str) -> u64 {
+fn digest_to_value(sha256: &str) -> u64 {
     u64::from_str_radix(&sha256[..16], 16).expect("a digest in hexadecimal")
 }
 
@@ -82,7 +82,8 @@ fn record_writers(history: &History, outcomes: &Outcomes) {
         outcomes.acknowledged.iter().map(|entry| (&entry.sha256, Outcome::Appended { index: entry.index }));
     for (sha256, outcome) in appended.chain(outcomes.unknown.iter().map(|sha256| (sha256, Outcome::Unknown)))
     {
-        let append = Operation::Append { value: value(sha256), expected: None, fence: None, outcome };
+        let append =
+            Operation::Append { value: digest_to_value(sha256), expected: None, fence: None, outcome };
         history.record(Duration::ZERO, append);
     }
 }

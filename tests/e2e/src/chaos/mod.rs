@@ -114,13 +114,13 @@ impl Round<'_> {
             // One fault may have made the other impossible: there is no kubectl without an API server.
             match fault.begin(self.test, rng, &mut self.wanted) {
                 Ok(active_fault) => {
-                    self.say(&format!("{} {}", fault.description(), active_fault.victim));
+                    self.print_progress(&format!("{} {}", fault.description(), active_fault.victim));
                     active.push((fault, active_fault));
                 }
-                Err(error) => self.say(&format!("could not {}: {error}", fault.description())),
+                Err(error) => self.print_progress(&format!("could not {}: {error}", fault.description())),
             }
         }
-        if active.iter().any(|(_, active_fault)| active_fault.lasts()) {
+        if active.iter().any(|(_, active_fault)| active_fault.needs_explicit_end()) {
             std::thread::sleep(Duration::from_millis(1_000 + rng.below(MAX_FAULT_MS)));
         }
         let faults: Vec<Fault> = active.iter().map(|(fault, _)| *fault).collect();
@@ -141,7 +141,10 @@ impl Round<'_> {
         self.wait("the log to be Ready again", bound, || self.is_ready());
         self.load.wait_for_progress(self.test);
         let (took, gap) = (ended.elapsed(), self.load.longest_gap(from, now_ms()));
-        self.say(&format!("  Ready after {:.1} s; at most {gap} ms without an append", took.as_secs_f64()));
+        self.print_progress(&format!(
+            "  Ready after {:.1} s; at most {gap} ms without an append",
+            took.as_secs_f64()
+        ));
         for fault in faults {
             let stats = report.faults.entry(fault).or_default();
             stats.times += 1;
@@ -164,7 +167,7 @@ impl Round<'_> {
         self.test.find("paxos", "log").is_some_and(|log| is_ready(&log, self.wanted.replicas))
     }
 
-    fn say(&self, text: &str) {
+    fn print_progress(&self, text: &str) {
         let seconds = self.began.elapsed().as_secs();
         println!("{:>3}:{:02}  {text}", seconds / 60, seconds % 60);
     }

@@ -91,7 +91,7 @@ impl Load {
 
     /// As [`Load::start`], for pods without an application that works: the writers run on this machine, and connect to the
     /// sockets in the pods.
-    pub fn on_host(test: &Test, pods: &[&str]) -> Load {
+    pub fn start_on_host(test: &Test, pods: &[&str]) -> Load {
         Load::begin(test, pods, None)
     }
 

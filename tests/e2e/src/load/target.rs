@@ -42,7 +42,7 @@ impl Target {
             None => {
                 let root =
                     PathBuf::from(format!("/proc/{}/root", cluster.container(namespace, pod, "synod")?.pid));
-                let mut command = Command::new(images::built(&crate::root(), "journal", Profile::Dev));
+                let mut command = Command::new(images::program_path(&crate::root(), "journal", Profile::Dev));
                 command.args(args).env("SYNOD_SOCKET", root.join("run/synod/synod.sock"));
                 Journal { command, terminate: None, sidecar: Some(root) }
             }

@@ -21,8 +21,8 @@ use super::{OutcomeLog, now_ms};
 /// Entries per second of each writer. The log remembers 100,000 keys, each for an hour: at this rate two
 /// writers can run for a quarter of an hour before a new key is rejected.
 const RATE: &str = "50";
-/// The same for a writer on this machine. Most tests have one, and several tests share the processors.
-const RATE_AT_A_SOCKET: &str = "20";
+/// Entries per second of a writer on this machine. Most tests have one, and several tests share the processors.
+const HOST_WRITER_RATE: &str = "20";
 /// Maximum number of in-flight appends of each writer.
 const IN_FLIGHT: &str = "4";
 /// Seconds for which a writer retries each append: longer than any fault of the job lasts, so that it always
@@ -79,7 +79,7 @@ impl Writer {
         Writer { stopping, running, thread }
     }
 
-    /// Lets the writer finish its open appends, and waits until all of them are in the ledger.
+    /// Lets the writer finish its open appends, and waits until all of them are in the outcome log.
     pub fn stop(self) {
         self.stopping.store(true, Ordering::SeqCst);
         while !self.thread.is_finished() {
@@ -102,7 +102,7 @@ struct ReportedSeqs {
 }
 
 impl ReportedSeqs {
-    fn note(&mut self, seq: u64) {
+    fn record(&mut self, seq: u64) {
         if seq > self.through {
             self.beyond.insert(seq);
         }
@@ -127,7 +127,7 @@ impl WriterState {
     /// reported. Returns whether it ended by itself with all outcomes reported.
     fn start(&mut self, last: bool, running: &Mutex<Option<Command>>) -> Result<bool> {
         let first = (self.reported.through + 1).to_string();
-        let rate = if self.target.container.is_some() { RATE } else { RATE_AT_A_SOCKET };
+        let rate = if self.target.container.is_some() { RATE } else { HOST_WRITER_RATE };
         let mut args = vec!["write", "--id", &self.name, "--rate", rate];
         args.extend(["--in-flight", IN_FLIGHT, "--timeout", TIMEOUT]);
         let minted_at;
@@ -168,7 +168,7 @@ impl WriterState {
         // A killed writer may leave an incomplete line, whose outcome does not count as reported.
         while reader.read_line(&mut line).is_ok_and(|read| read > 0) && line.ends_with('\n') {
             if let Some(seq) = self.outcome_log.record(line.trim_end()) {
-                self.reported.note(seq);
+                self.reported.record(seq);
             }
             line.clear();
         }
@@ -188,12 +188,12 @@ mod tests {
     fn writer_resumes_at_the_first_unreported_entry() {
         let mut reported = ReportedSeqs::default();
         for seq in [1, 2, 5, 4] {
-            reported.note(seq);
+            reported.record(seq);
         }
         assert_eq!(reported.through, 2);
-        reported.note(3);
+        reported.record(3);
         assert_eq!((reported.through, reported.beyond.len()), (5, 0));
-        reported.note(3);
+        reported.record(3);
         assert_eq!((reported.through, reported.beyond.len()), (5, 0));
     }
 }
