@@ -14,12 +14,12 @@ const EXAMPLE: &str = "manifests/examples/demo.yaml";
 const EXAMPLE_IMAGE: &str = "synod/journal:";
 
 /// Installs the operator with the chart.
-pub(crate) fn operator(context: &Context, root: &Path, images: &[Image]) -> Result<()> {
+pub(crate) fn install_operator(context: &Context, root: &Path, images: &[Image]) -> Result<()> {
     let mut command = context.cluster.helm();
     command.current_dir(root).args(["upgrade", "--install", "synod", "charts/synod"]);
     command.args(["--namespace", SYSTEM, "--create-namespace", "--wait", "--timeout", "120s"]);
     for (value, name) in [("image", "synod-operator"), ("sidecarImage", "synod-sidecar")] {
-        let (repository, tag) = split(find(images, name)?)?;
+        let (repository, tag) = split_reference(find_image(images, name)?)?;
         command.args(["--set-string", &format!("{value}.repository={repository}")]);
         command.args(["--set-string", &format!("{value}.tag={tag}")]);
     }
@@ -27,12 +27,17 @@ pub(crate) fn operator(context: &Context, root: &Path, images: &[Image]) -> Resu
 }
 
 /// Applies the example with the application image that was built here, and returns the manifest.
-pub(crate) fn cluster(context: &Context, root: &Path, folder: &Path, images: &[Image]) -> Result<PathBuf> {
+pub(crate) fn apply_example(
+    context: &Context,
+    root: &Path,
+    folder: &Path,
+    images: &[Image],
+) -> Result<PathBuf> {
     let source = root.join(EXAMPLE);
     let read = |path: &Path| {
         fs::read_to_string(path).map_err(|source| Error::Io { action: "read", path: path.into(), source })
     };
-    let manifest = with_image(&read(&source)?, find(images, "journal")?)?;
+    let manifest = with_image(&read(&source)?, find_image(images, "journal")?)?;
     let target = folder.join("demo.yaml");
     fs::write(&target, manifest).map_err(|source| Error::Io {
         action: "write",
@@ -58,7 +63,7 @@ pub(crate) fn wait_ready(context: &Context) -> Result<()> {
     context.wait_ready(3, Duration::from_secs(timeout))
 }
 
-fn find<'a>(images: &'a [Image], name: &str) -> Result<&'a str> {
+fn find_image<'a>(images: &'a [Image], name: &str) -> Result<&'a str> {
     let prefix = format!("localhost/{name}:");
     let found = images.iter().find(|image| image.reference.starts_with(&prefix));
     found
@@ -66,7 +71,7 @@ fn find<'a>(images: &'a [Image], name: &str) -> Result<&'a str> {
         .ok_or_else(|| Error::Invalid(format!("the image {name} was not built")))
 }
 
-fn split(reference: &str) -> Result<(&str, &str)> {
+fn split_reference(reference: &str) -> Result<(&str, &str)> {
     reference.rsplit_once(':').ok_or_else(|| Error::Invalid(format!("the image {reference} has no tag")))
 }
 

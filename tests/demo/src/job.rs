@@ -16,7 +16,7 @@ use crate::text::Text;
 use crate::verdict::{Entry, Evidence, MIN_ACKNOWLEDGED};
 
 /// Time for which the leader's node is cut off.
-const PARTITION: Duration = Duration::from_secs(30);
+const PARTITION_DURATION: Duration = Duration::from_secs(30);
 /// Time limit of a membership change while the operator is being killed.
 const SCALE_TIMEOUT: Duration = Duration::from_secs(300);
 /// Time limit for all the entries that the verdict needs.
@@ -39,15 +39,16 @@ pub(crate) struct JobResult {
 pub(crate) fn run(context: &Context, progress: &Progress) -> Result<JobResult> {
     let pods = Context::pods(3);
     let mut evidence = Evidence { members: 3, ..Evidence::default() };
-    let text =
-        progress.step("Fetch a text: this Kubernetes' API description", None, |_| Text::of_api(context))?;
+    let text = progress.step("Fetch a text: this Kubernetes' API description", None, |_| {
+        Text::from_api_description(context)
+    })?;
     let name = format!("Append its {} lines through {}", text.lines, pods[0]);
     evidence.text = progress.step(&name, None, |_| text.append(context, &pods[0]))?;
     evidence.sha256_in.clone_from(&text.sha256);
     progress.step("Read them back through the other pods", None, |_| {
         let (from, to) = (evidence.text[0].index, evidence.text[text.lines - 1].index);
         for pod in &pods[1..] {
-            let digest = Text::read_back(context, pod, from, to)?;
+            let digest = Text::read_back_digest(context, pod, from, to)?;
             evidence.sha256_out.insert(pod.clone(), digest);
         }
         Ok(())
@@ -70,7 +71,7 @@ pub(crate) fn run(context: &Context, progress: &Progress) -> Result<JobResult> {
     }
     evidence.writers = outcomes.acknowledged;
     evidence.unknown = outcomes.unknown;
-    let (configurations, leaders) = histories(&context.history(&pods[0])?);
+    let (configurations, leaders) = parse_history(&context.history(&pods[0])?);
     for pod in &pods {
         let name = format!("Cut {pod} off from its peers and read its log");
         let log = progress.step(&name, None, |_| read_isolated(context, pod, &evidence))?;
@@ -112,14 +113,14 @@ fn inject_faults(
     })?;
     let leader_killed = during("Kill the leader's sidecar with SIGKILL", &mut |_| {
         let leader = context.leader(pods)?;
-        let killed = context.cluster.container_kill(NAMESPACE, &leader, SIDECAR)?;
+        let killed = context.cluster.kill_container(NAMESPACE, &leader, SIDECAR)?;
         let again =
             || context.cluster.container(NAMESPACE, &leader, SIDECAR).ok().filter(|now| now.id != killed.id);
         wait("the sidecar to run again", Duration::from_secs(120), again)?;
         context.wait_ready(3, Duration::from_secs(120))
     })?;
     let partition = during("Cut the leader's node off for 30 s, a writer inside", &mut |step| {
-        partition(context, outcome_log, pods, evidence, step)
+        partition_leader(context, outcome_log, pods, evidence, step)
     })?;
     if outcome_log.count() < MIN_ACKNOWLEDGED {
         // The verdict is about what was acknowledged, never about how fast this machine is.
@@ -163,7 +164,7 @@ fn scale(context: &Context, replicas: usize) -> Result<()> {
 fn kill_operator(context: &Context, done: &AtomicBool) -> usize {
     let mut kills = 0;
     for _ in 0..2 {
-        let mut left = 1_000 + random(7_000);
+        let mut left = 1_000 + random_below(7_000);
         while left > 0 && !done.load(Ordering::SeqCst) {
             let nap = left.min(50);
             std::thread::sleep(Duration::from_millis(nap));
@@ -180,11 +181,11 @@ fn kill_operator(context: &Context, done: &AtomicBool) -> usize {
 }
 
 /// A number below `bound` that differs from run to run.
-fn random(bound: u64) -> u64 {
+fn random_below(bound: u64) -> u64 {
     RandomState::new().build_hasher().finish() % bound
 }
 
-fn partition(
+fn partition_leader(
     context: &Context,
     outcome_log: &OutcomeLog,
     pods: &[String],
@@ -204,11 +205,11 @@ fn partition(
     let count = outcome_log.count();
     wait("the writer inside", Duration::from_secs(30), || (outcome_log.count() > count + 50).then_some(()))?;
     step.at(&format!("{node} with {leader} is cut off"));
-    let cut = context.cluster.node_cut(&node).and_then(|()| {
-        std::thread::sleep(PARTITION);
+    let cut = context.cluster.partition_node(&node).and_then(|()| {
+        std::thread::sleep(PARTITION_DURATION);
         context.history(other)
     });
-    context.cluster.node_heal(&node)?;
+    context.cluster.heal_node(&node)?;
     let history = cut?;
     for leadership in history["leaders"].as_array().into_iter().flatten() {
         if leadership["fencing_epoch"].as_u64().is_some_and(|slot| slot > epoch) {
@@ -230,10 +231,10 @@ fn read_isolated(context: &Context, pod: &str, evidence: &Evidence) -> Result<Ve
         let status = context.status(pod).ok()?;
         (status["last_index"].as_u64()? >= last).then_some(())
     })?;
-    context.cluster.pod_isolate(NAMESPACE, pod)?;
+    context.cluster.isolate_pod(NAMESPACE, pod)?;
     let read =
         context.exec(pod, APPLICATION, &["journal", "cat", "--consistency", "sequential", "-o", "json"]);
-    context.cluster.pod_rejoin(NAMESPACE, pod)?;
+    context.cluster.reconnect_pod(NAMESPACE, pod)?;
     read?
         .lines()
         .map(|line| {
@@ -244,7 +245,7 @@ fn read_isolated(context: &Context, pod: &str, evidence: &Evidence) -> Result<Ve
 }
 
 /// The configurations and leaderships of a history, with members by their pods' names.
-fn histories(history: &Value) -> (Vec<Configuration>, Vec<Leader>) {
+fn parse_history(history: &Value) -> (Vec<Configuration>, Vec<Leader>) {
     let text = |value: &Value| value.as_str().unwrap_or_default().to_owned();
     let number = |value: &Value| value.as_u64().unwrap_or(0);
     let list = |value: &Value| value.as_array().cloned().unwrap_or_default();
@@ -287,7 +288,7 @@ mod tests {
 
     #[test]
     fn history_uses_pod_names() {
-        let (configurations, leaders) = histories(&json!({
+        let (configurations, leaders) = parse_history(&json!({
             "configurations": [{
                 "version": 2, "slot": 7, "voters": ["a"], "learners": ["b"],
                 "names": [{"member": "a", "name": "demo-0"}, {"member": "b", "name": ""}],

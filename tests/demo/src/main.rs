@@ -81,7 +81,11 @@ fn run(cli: &Cli) -> Result<bool> {
         })?;
         progress.step("Addresses", None, |_| context.cluster.check_addresses())?;
         context.cluster.programs().ensure(&progress)?;
-        if cli.no_build { images::listed(&root) } else { images::build_all(&root, Profile::Dev, &progress) }
+        if cli.no_build {
+            images::last_built(&root)
+        } else {
+            images::build_all(&root, Profile::Dev, &progress)
+        }
     })?;
     timed(&mut seconds.cluster, || {
         // An earlier run may have been interrupted at any point: start from scratch.
@@ -93,7 +97,7 @@ fn run(cli: &Cli) -> Result<bool> {
     let (manifest, found) = shown.inspect_err(|_| {
         let report = folder.join("failure.log");
         if context::write_report(&context, &report).is_ok() {
-            eprintln!("Cluster state at the failure: {}", shorten(&root, &report));
+            eprintln!("Cluster state at the failure: {}", relative_path(&root, &report));
         }
     })?;
 
@@ -120,9 +124,9 @@ fn run(cli: &Cli) -> Result<bool> {
     let file = folder.join("summary.json");
     let text = serde_json::to_string_pretty(&summary).unwrap_or_default();
     fs::write(&file, text + "\n").map_err(io("write", &file))?;
-    println!("\n{}\nSummary: {}", summary.table(), shorten(&root, &file));
-    println!("{}", next(&context, &root, &manifest));
-    Ok(verdict.holds())
+    println!("\n{}\nSummary: {}", summary.table(), relative_path(&root, &file));
+    println!("{}", next_steps(&context, &root, &manifest));
+    Ok(verdict.is_success())
 }
 
 /// Installs Synod, applies the example, waits, and runs the job on a running cluster.
@@ -135,11 +139,14 @@ fn show(
     seconds: &mut Seconds,
 ) -> Result<(PathBuf, JobResult)> {
     let manifest = timed(&mut seconds.install, || {
-        context.cluster.link_tool(images::PLUGIN, &images::built(root, images::PLUGIN, Profile::Dev))?;
-        progress
-            .step("helm install synod charts/synod", None, |_| install::operator(context, root, images))?;
+        context
+            .cluster
+            .link_tool(images::PLUGIN, &images::program_path(root, images::PLUGIN, Profile::Dev))?;
+        progress.step("helm install synod charts/synod", None, |_| {
+            install::install_operator(context, root, images)
+        })?;
         progress.step("kubectl apply -f manifests/examples/demo.yaml", None, |_| {
-            install::cluster(context, root, folder, images)
+            install::apply_example(context, root, folder, images)
         })
     })?;
     timed(&mut seconds.ready, || {
@@ -158,9 +165,9 @@ fn timed<T>(seconds: &mut f64, body: impl FnOnce() -> Result<T>) -> Result<T> {
 }
 
 /// Suggestions for what to try while everything runs.
-fn next(context: &Context, root: &Path, manifest: &Path) -> String {
-    let tools: PathBuf = context.cluster.tools();
-    let show = |path: &Path| shorten(root, path);
+fn next_steps(context: &Context, root: &Path, manifest: &Path) -> String {
+    let tools: PathBuf = context.cluster.tools_dir();
+    let show = |path: &Path| relative_path(root, path);
     format!(
         "\nEverything is left running. Try:\n\
          \x20 export KUBECONFIG=$PWD/{config} PATH=$PWD/{tools}:$PATH\n\
@@ -178,6 +185,6 @@ fn next(context: &Context, root: &Path, manifest: &Path) -> String {
     )
 }
 
-fn shorten(root: &Path, path: &Path) -> String {
+fn relative_path(root: &Path, path: &Path) -> String {
     path.strip_prefix(root).unwrap_or(path).display().to_string()
 }

@@ -75,7 +75,7 @@ pub(crate) struct Seconds {
 impl Summary {
     /// Adds the verdict.
     pub(crate) fn with_verdict(mut self, verdict: &Verdict) -> Self {
-        self.verdict = if verdict.holds() { "holds" } else { "FAILS" }.to_owned();
+        self.verdict = if verdict.is_success() { "holds" } else { "FAILS" }.to_owned();
         self.failures.clone_from(&verdict.failures);
         self.found = verdict.found;
         self.lost = verdict.lost;

@@ -26,7 +26,7 @@ struct Line {
 
 impl Text {
     /// The API description of the running Kubernetes.
-    pub(crate) fn of_api(context: &Context) -> Result<Self> {
+    pub(crate) fn from_api_description(context: &Context) -> Result<Self> {
         let description = run::output(context.cluster.kubectl().args(["get", "--raw", "/openapi/v2"]))?;
         let content = format!("{:#}", parse(&description)?);
         let text =
@@ -57,7 +57,7 @@ impl Text {
     }
 
     /// The digest that a pod's member calculates from its log between two indexes.
-    pub(crate) fn read_back(context: &Context, pod: &str, from: u64, to: u64) -> Result<String> {
+    pub(crate) fn read_back_digest(context: &Context, pod: &str, from: u64, to: u64) -> Result<String> {
         let (from, to) = (from.to_string(), to.to_string());
         let args = ["journal", "digest", "--from", &from, "--to", &to];
         context.exec(pod, APPLICATION, &args).map(|digest| digest.trim().to_owned())

@@ -63,7 +63,7 @@ pub(crate) struct Verdict {
 
 impl Verdict {
     /// Whether all checks passed.
-    pub(crate) fn holds(&self) -> bool {
+    pub(crate) fn is_success(&self) -> bool {
         self.failures.is_empty()
     }
 }
@@ -73,14 +73,14 @@ pub(crate) fn verify(evidence: &Evidence) -> Verdict {
     let mut verdict = Verdict::default();
     let mut violations = Violations::default();
     for (pod, log) in &evidence.logs {
-        check_density(pod, log, &mut verdict.failures);
+        check_contiguous(pod, log, &mut verdict.failures);
         let index = LogIndex::of(log);
         for entry in evidence.text.iter().chain(&evidence.writers) {
-            violations.note(entry, index.presence(entry));
+            violations.record(entry, index.presence(entry));
         }
     }
     let text: HashSet<u64> = evidence.text.iter().map(|entry| entry.index).collect();
-    let duplicates_in = |log: &Vec<Entry>| -> BTreeSet<String> { duplicates(log, &text) };
+    let duplicates_in = |log: &Vec<Entry>| -> BTreeSet<String> { duplicate_digests(log, &text) };
     let doubled: BTreeSet<String> = evidence.logs.values().flat_map(duplicates_in).collect();
     verdict.duplicated = doubled.len();
     verdict.lost = violations.lost.len();
@@ -95,12 +95,12 @@ pub(crate) fn verify(evidence: &Evidence) -> Verdict {
         evidence.text.iter().filter(|entry| !wrong.contains(&(entry.index, entry.sha256.clone()))).count()
             + evidence.writers.iter().filter(right).count()
     };
-    verdict.unknown_outcome = unknown(evidence, &text);
-    verdict.failures.extend(reasons(evidence, &verdict));
+    verdict.unknown_outcome = count_unknown_outcomes(evidence, &text);
+    verdict.failures.extend(failure_reasons(evidence, &verdict));
     verdict
 }
 
-fn reasons(evidence: &Evidence, verdict: &Verdict) -> Vec<String> {
+fn failure_reasons(evidence: &Evidence, verdict: &Verdict) -> Vec<String> {
     let mut reasons = Vec::new();
     let mut say = |wrong: bool, text: String| {
         if wrong {
@@ -112,9 +112,12 @@ fn reasons(evidence: &Evidence, verdict: &Verdict) -> Vec<String> {
     say(verdict.lost > 0, format!("{} acknowledged entries are lost", verdict.lost));
     say(verdict.duplicated > 0, format!("{} entries occur more than once", verdict.duplicated));
     say(verdict.reordered > 0, format!("{} entries are at the wrong index", verdict.reordered));
-    say(returned_twice(evidence) > 0, format!("{} indexes were returned twice", returned_twice(evidence)));
+    say(
+        count_duplicate_indexes(evidence) > 0,
+        format!("{} indexes were returned twice", count_duplicate_indexes(evidence)),
+    );
     let logs: Vec<&Vec<Entry>> = evidence.logs.values().collect();
-    say(!agree(&logs), "the members' logs differ where they overlap".into());
+    say(!are_logs_equal(&logs), "the members' logs differ where they overlap".into());
     let writers = evidence.writers.len();
     say(
         writers < MIN_ACKNOWLEDGED,
@@ -167,7 +170,7 @@ struct Violations {
 }
 
 impl Violations {
-    fn note(&mut self, entry: &Acknowledged, presence: Presence) {
+    fn record(&mut self, entry: &Acknowledged, presence: Presence) {
         let violations = match presence {
             Presence::Right => return,
             Presence::Elsewhere => &mut self.reordered,
@@ -178,14 +181,14 @@ impl Violations {
 }
 
 /// Checks that indexes have no gaps and begin at 1.
-fn check_density(pod: &str, log: &[Entry], failures: &mut Vec<String>) {
+fn check_contiguous(pod: &str, log: &[Entry], failures: &mut Vec<String>) {
     if let Some((wanted, entry)) = (1..).zip(log).find(|(wanted, entry)| entry.index != *wanted) {
         failures.push(format!("the log of {pod} has index {} where {wanted} belongs", entry.index));
     }
 }
 
 /// The digests that occur more than once, except for those of the text.
-fn duplicates(log: &[Entry], text: &HashSet<u64>) -> BTreeSet<String> {
+fn duplicate_digests(log: &[Entry], text: &HashSet<u64>) -> BTreeSet<String> {
     let mut seen = HashSet::new();
     log.iter()
         .filter(|entry| !text.contains(&entry.index))
@@ -196,7 +199,7 @@ fn duplicates(log: &[Entry], text: &HashSet<u64>) -> BTreeSet<String> {
 
 /// Entries with an unknown outcome: those that were reported as such, and those in a log without any report,
 /// because the writer was killed first.
-fn unknown(evidence: &Evidence, text: &HashSet<u64>) -> usize {
+fn count_unknown_outcomes(evidence: &Evidence, text: &HashSet<u64>) -> usize {
     let reported: HashSet<&str> = evidence.writers.iter().map(|entry| entry.sha256.as_str()).collect();
     let mut unknown: HashSet<&str> = evidence.unknown.iter().map(String::as_str).collect();
     for entry in evidence.logs.values().flatten() {
@@ -207,12 +210,12 @@ fn unknown(evidence: &Evidence, text: &HashSet<u64>) -> usize {
     unknown.len()
 }
 
-fn returned_twice(evidence: &Evidence) -> usize {
+fn count_duplicate_indexes(evidence: &Evidence) -> usize {
     let mut seen = HashSet::new();
     evidence.text.iter().chain(&evidence.writers).filter(|entry| !seen.insert(entry.index)).count()
 }
 
-fn agree(logs: &[&Vec<Entry>]) -> bool {
+fn are_logs_equal(logs: &[&Vec<Entry>]) -> bool {
     logs.iter().all(|log| log.iter().zip(logs[0]).all(|(one, other)| one == other))
 }
 
@@ -232,7 +235,7 @@ mod tests {
         (from..=to).map(|index| Acknowledged { index, sha256: digest(index), at_ms: index }).collect()
     }
 
-    fn good() -> Evidence {
+    fn passing_evidence() -> Evidence {
         let log: Vec<Entry> =
             (1..=TEXT + WRITERS).map(|index| Entry { index, sha256: digest(index) }).collect();
         Evidence {
@@ -260,9 +263,9 @@ mod tests {
     }
 
     #[test]
-    fn a_good_run_holds() {
-        let verdict = verify(&good());
-        assert!(verdict.holds(), "{:?}", verdict.failures);
+    fn valid_run_passes() {
+        let verdict = verify(&passing_evidence());
+        assert!(verdict.is_success(), "{:?}", verdict.failures);
         assert_eq!(verdict.found, (TEXT + WRITERS) as usize);
         assert_eq!(
             (verdict.lost, verdict.duplicated, verdict.reordered, verdict.unknown_outcome),
@@ -273,12 +276,12 @@ mod tests {
     #[test]
     fn one_entry_dropped_in_one_copy_fails() {
         for target in [0, 50, TEXT as usize, 5_000] {
-            let mut evidence = good();
+            let mut evidence = passing_evidence();
             log(&mut evidence).remove(target);
-            assert!(!verify(&evidence).holds(), "a hole at {target}");
+            assert!(!verify(&evidence).is_success(), "a hole at {target}");
             renumber(log(&mut evidence));
             let verdict = verify(&evidence);
-            assert!(!verdict.holds(), "closed up at {target}");
+            assert!(!verdict.is_success(), "closed up at {target}");
             assert!(verdict.lost + verdict.reordered > 0);
             assert!(verdict.found < (TEXT + WRITERS) as usize);
         }
@@ -286,60 +289,60 @@ mod tests {
 
     #[test]
     fn the_last_entry_dropped_is_lost() {
-        let mut evidence = good();
+        let mut evidence = passing_evidence();
         log(&mut evidence).pop();
         let verdict = verify(&evidence);
         assert_eq!((verdict.lost, verdict.reordered), (1, 0));
-        assert!(!verdict.holds());
+        assert!(!verdict.is_success());
     }
 
     #[test]
     fn one_entry_doubled_in_one_copy_fails() {
         let last = (TEXT + WRITERS) as usize - 1;
         for (from, to) in [(5_000, 5_001), (5_000, last + 1), (last, last + 1)] {
-            let mut evidence = good();
+            let mut evidence = passing_evidence();
             let again = log(&mut evidence)[from].clone();
             log(&mut evidence).insert(to, again);
             renumber(log(&mut evidence));
             let verdict = verify(&evidence);
             assert_eq!(verdict.duplicated, 1, "{from} again at {to}");
-            assert!(!verdict.holds());
+            assert!(!verdict.is_success());
         }
     }
 
     #[test]
     fn one_line_of_the_text_doubled_fails() {
-        let mut evidence = good();
+        let mut evidence = passing_evidence();
         let again = log(&mut evidence)[3].clone();
         log(&mut evidence).insert(4, again);
         renumber(log(&mut evidence));
-        assert!(!verify(&evidence).holds());
+        assert!(!verify(&evidence).is_success());
     }
 
     #[test]
     fn two_entries_swapped_in_one_copy_fail() {
         for (one, other) in [(5_000, 5_001), (200, 9_000), (3, 4)] {
-            let mut evidence = good();
+            let mut evidence = passing_evidence();
             log(&mut evidence).swap(one, other);
             renumber(log(&mut evidence));
             let verdict = verify(&evidence);
             assert_eq!(verdict.reordered, 2, "{one} and {other}");
-            assert!(!verdict.holds());
+            assert!(!verdict.is_success());
         }
     }
 
     #[test]
     fn an_entry_with_another_content_fails() {
-        let mut evidence = good();
+        let mut evidence = passing_evidence();
         log(&mut evidence)[5_000].sha256 = "other".into();
         let verdict = verify(&evidence);
         assert_eq!(verdict.lost, 1);
-        assert!(!verdict.holds());
+        assert!(!verdict.is_success());
     }
 
     #[test]
     fn logs_that_differ_where_nothing_was_acknowledged_fail() {
-        let mut evidence = good();
+        let mut evidence = passing_evidence();
         evidence.unknown = ["maybe".to_owned(), "perhaps".to_owned()].into();
         for (pod, tail) in [("demo-0", "maybe"), ("demo-1", "perhaps")] {
             let log = evidence.logs.get_mut(pod).unwrap();
@@ -352,25 +355,25 @@ mod tests {
 
     #[test]
     fn a_member_whose_log_was_not_read_fails() {
-        let mut evidence = good();
+        let mut evidence = passing_evidence();
         evidence.logs.remove("demo-2");
-        assert!(!verify(&evidence).holds());
+        assert!(!verify(&evidence).is_success());
         evidence.logs.clear();
         let verdict = verify(&evidence);
         assert_eq!(verdict.found, 0);
-        assert!(!verdict.holds());
+        assert!(!verdict.is_success());
     }
 
     #[test]
     fn too_few_acknowledgements_fail() {
-        let mut evidence = good();
+        let mut evidence = passing_evidence();
         evidence.writers.truncate(MIN_ACKNOWLEDGED - 1);
-        assert!(!verify(&evidence).holds());
+        assert!(!verify(&evidence).is_success());
     }
 
     #[test]
     fn unknown_outcomes_are_counted_once_and_fail() {
-        let mut evidence = good();
+        let mut evidence = passing_evidence();
         // One entry was reported and is in the logs. Another is only in the logs, without a report.
         evidence.unknown = ["reported".to_owned()].into();
         for log in evidence.logs.values_mut() {
@@ -380,33 +383,33 @@ mod tests {
         let verdict = verify(&evidence);
         assert_eq!(verdict.unknown_outcome, 2);
         assert_eq!(verdict.failures, ["2 outcomes stayed unknown"]);
-        let mut evidence = good();
+        let mut evidence = passing_evidence();
         evidence.unknown = ["in no log".to_owned()].into();
-        assert!(!verify(&evidence).holds());
+        assert!(!verify(&evidence).is_success());
     }
 
     #[test]
     fn an_index_returned_to_two_writers_fails() {
-        let mut evidence = good();
+        let mut evidence = passing_evidence();
         evidence.writers[10].index = evidence.writers[11].index;
-        assert!(!verify(&evidence).holds());
+        assert!(!verify(&evidence).is_success());
     }
 
     #[test]
     fn a_partition_without_another_leader_fails() {
-        let mut evidence = good();
+        let mut evidence = passing_evidence();
         evidence.led_during_partition = vec![evidence.led_before_partition.clone()];
-        assert!(!verify(&evidence).holds());
+        assert!(!verify(&evidence).is_success());
         evidence.led_during_partition.clear();
-        assert!(!verify(&evidence).holds());
+        assert!(!verify(&evidence).is_success());
     }
 
     #[test]
-    fn a_text_that_came_back_changed_fails() {
-        let mut evidence = good();
+    fn changed_text_digest_fails() {
+        let mut evidence = passing_evidence();
         evidence.sha256_out.insert("demo-2".into(), "other".into());
-        assert!(!verify(&evidence).holds());
+        assert!(!verify(&evidence).is_success());
         evidence.sha256_out.clear();
-        assert!(!verify(&evidence).holds());
+        assert!(!verify(&evidence).is_success());
     }
 }
