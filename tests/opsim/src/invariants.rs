@@ -1,5 +1,6 @@
 //! The invariants. They are checked at every request of an operator, against the true state.
-//! Changes less than [`MAX_REPORTING_LAG`] before the operator's reads do not count against it, since it cannot have known them.
+//! Changes less than [`MAX_REPORTING_LAG`] before the operator's reads do not count against it,
+//! since it cannot have known them.
 
 mod causes;
 mod deletion;
