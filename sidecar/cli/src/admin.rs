@@ -18,7 +18,7 @@ use synod_proto::v1::{Election, Reads, Settings, StatusRequest, StatusResponse};
 use tokio::time::{Instant, sleep};
 use tonic::{Request, Status};
 
-const PAUSE: Duration = Duration::from_millis(100);
+const RETRY_DELAY: Duration = Duration::from_millis(100);
 
 #[derive(Clone, Debug, Subcommand)]
 pub(super) enum Command {
@@ -51,10 +51,10 @@ pub(super) struct Initialize {
     #[arg(long = "member", required = true, value_parser = parse_bootstrap_member, value_name = "ID=NAME")]
     members: Vec<(u64, String)>,
     /// The time between two heartbeats, in milliseconds; at least 20.
-    #[arg(long, default_value_t = 100, value_name = "MS", value_parser = units::millis::<u32>)]
+    #[arg(long, default_value_t = 100, value_name = "MS", value_parser = units::parse_millis::<u32>)]
     heartbeat_ms: u32,
     /// How long members wait for a silent leader, in milliseconds; ten heartbeats to 60,000.
-    #[arg(long, default_value_t = 1_000, value_name = "MS", value_parser = units::millis::<u32>)]
+    #[arg(long, default_value_t = 1_000, value_name = "MS", value_parser = units::parse_millis::<u32>)]
     election_timeout_ms: u32,
     /// Let the leader serve reads under a lease, without a round trip to its peers.
     #[arg(long)]
@@ -93,7 +93,7 @@ pub(super) struct Change {
     expected_version: Option<u64>,
     /// How long to retry while the member has not caught up, or an earlier change is not in force yet, such
     /// as 30s or 5m.
-    #[arg(long, default_value_t = 60, value_name = "TIME", value_parser = units::wait)]
+    #[arg(long, default_value_t = 60, value_name = "TIME", value_parser = units::parse_wait)]
     timeout: u64,
 }
 
@@ -126,25 +126,25 @@ pub(super) struct ChangeSettings {
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u32).range(0..=20))]
     clock_drift_percent: Option<u32>,
     /// The time between two heartbeats, in milliseconds; at least 20.
-    #[arg(long, value_name = "MS", value_parser = units::positive_millis::<u32>)]
+    #[arg(long, value_name = "MS", value_parser = units::parse_positive_millis::<u32>)]
     heartbeat_ms: Option<u32>,
     /// How long members wait for a silent leader, in milliseconds; ten heartbeats to 60,000.
-    #[arg(long, value_name = "MS", value_parser = units::positive_millis::<u32>)]
+    #[arg(long, value_name = "MS", value_parser = units::parse_positive_millis::<u32>)]
     election_timeout_ms: Option<u32>,
     /// Size of the session table: sessions, their responses and idempotency keys together.
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u32).range(1..))]
     session_rows: Option<u32>,
     /// How long a session may be idle before it expires, in milliseconds or with a unit, such as 10m.
-    #[arg(long, value_name = "MS", value_parser = units::positive_millis::<u64>)]
+    #[arg(long, value_name = "MS", value_parser = units::parse_positive_millis::<u64>)]
     session_idle_ms: Option<u64>,
     /// Retain this many of the newest entries; 0: all.
     #[arg(long, value_name = "N")]
     retain_entries: Option<u64>,
     /// Retain this many bytes of the newest entries, such as 10GiB; 0: all.
-    #[arg(long, value_name = "SIZE", value_parser = units::bytes)]
+    #[arg(long, value_name = "SIZE", value_parser = units::parse_bytes)]
     retain_bytes: Option<u64>,
     /// Retain entries that are younger than this, in milliseconds or with a unit, such as 7d; 0: all.
-    #[arg(long, value_name = "MS", value_parser = units::millis::<u64>)]
+    #[arg(long, value_name = "MS", value_parser = units::parse_millis::<u64>)]
     retain_age_ms: Option<u64>,
     /// Raise the format level by one, once every member runs a version that reads it. It never falls, and older versions
     /// can no longer start on the log. Run it at the leader.
@@ -170,8 +170,8 @@ pub(super) async fn run(command: Command) -> anyhow::Result<()> {
         }
         Command::Promote(options) => change_members(options, Kind::Promote).await,
         Command::Remove(options) => change_members(options, Kind::Remove).await,
-        Command::TransferLeader(options) => transfer(options).await,
-        Command::Settings(options) => settings(options).await,
+        Command::TransferLeader(options) => transfer_leadership(options).await,
+        Command::Settings(options) => show_or_change_settings(options).await,
         Command::Renew(options) => renew(options).await,
     }
 }
@@ -290,15 +290,15 @@ async fn change_members(options: Change, kind: Kind) -> anyhow::Result<()> {
         };
         // An earlier attempt may be in flight, and be the change that this one waits for.
         decided &= is_rejected;
-        if Instant::now() + PAUSE >= deadline {
+        if Instant::now() + RETRY_DELAY >= deadline {
             let message = format!("gave up after {} s (operation {operation}): {waits_for}", options.timeout);
             return Err(if decided { anyhow::anyhow!(message) } else { UnknownOutcome(message).into() });
         }
-        sleep(PAUSE).await;
+        sleep(RETRY_DELAY).await;
     }
 }
 
-async fn transfer(options: TransferLeader) -> anyhow::Result<()> {
+async fn transfer_leadership(options: TransferLeader) -> anyhow::Result<()> {
     let cluster_id = status(&options.data_dir).await?.cluster_id;
     let request = TransferLeaderRequest { cluster_id, to: options.to };
     let response =
@@ -307,7 +307,7 @@ async fn transfer(options: TransferLeader) -> anyhow::Result<()> {
 }
 
 /// Shows what is in force; with anything to change, changes that first.
-async fn settings(options: ChangeSettings) -> anyhow::Result<()> {
+async fn show_or_change_settings(options: ChangeSettings) -> anyhow::Result<()> {
     let current = status(&options.data_dir).await?;
     let now = current.settings.context("this member knows no settings yet: it belongs to no cluster")?;
     let mut wanted = now;

@@ -3,7 +3,7 @@
 use super::Format;
 use super::connect::{Member, Socket, print_json, wait_until_active};
 use super::failure::{OutputFailed, print_line, print_stderr};
-use super::status::{bytes_bar, print, table};
+use super::status::{byte_progress_bar, print, table};
 use super::{stop_signal, units};
 use anyhow::{Context, bail};
 use clap::{Args, Subcommand};
@@ -40,7 +40,7 @@ struct CommonOptions {
     #[command(flatten)]
     socket: Socket,
     /// Give up a transfer that makes no progress for so long, such as 2m.
-    #[arg(long, default_value_t = 120, value_name = "TIME", value_parser = units::timeout)]
+    #[arg(long, default_value_t = 120, value_name = "TIME", value_parser = units::parse_timeout)]
     timeout: u64,
     /// text for people, json for programs.
     #[arg(short, long, value_enum, default_value_t = Format::Text)]
@@ -181,7 +181,7 @@ async fn save(Save { common, index, file }: Save) -> anyhow::Result<()> {
         saved
     } else {
         let state = File::open(&file).await.with_context(|| format!("cannot read {}", file.display()))?;
-        let bar = bytes_bar(state.metadata().await?.len())?;
+        let bar = byte_progress_bar(state.metadata().await?.len())?;
         let observed_bar = bar.clone();
         let checkpoints =
             common.checkpoints().await?.observe(move |progress| show_progress(&observed_bar, progress));
@@ -193,7 +193,7 @@ async fn save(Save { common, index, file }: Save) -> anyhow::Result<()> {
 }
 
 async fn fetch(Fetch { common, index, file }: Fetch) -> anyhow::Result<()> {
-    let bar = bytes_bar(0)?;
+    let bar = byte_progress_bar(0)?;
     let observed_bar = bar.clone();
     let checkpoints =
         common.checkpoints().await?.observe(move |progress| show_progress(&observed_bar, progress));

@@ -42,7 +42,7 @@ pub(super) struct Socket {
 }
 
 /// Returns an environment variable; an empty one counts as not set.
-fn variable(name: &str) -> Option<PathBuf> {
+fn path_from_env(name: &str) -> Option<PathBuf> {
     std::env::var_os(name).filter(|value| !value.is_empty()).map(PathBuf::from)
 }
 
@@ -57,11 +57,11 @@ impl Socket {
     fn target(&self) -> Target {
         let is_socket = |url: &PathBuf| synod_client::socket_path(url) != url;
         let given = self.endpoint.clone().map(PathBuf::from);
-        let socket = match (&self.socket, given.clone().or_else(|| variable("SYNOD_ENDPOINT"))) {
+        let socket = match (&self.socket, given.clone().or_else(|| path_from_env("SYNOD_ENDPOINT"))) {
             (Some(socket), _) => socket.clone(),
             (None, Some(url)) if !is_socket(&url) => return Target::Endpoint(url.display().to_string()),
             (None, url) => {
-                given.or_else(|| variable("SYNOD_SOCKET")).or(url).unwrap_or(DEFAULT_SOCKET.into())
+                given.or_else(|| path_from_env("SYNOD_SOCKET")).or(url).unwrap_or(DEFAULT_SOCKET.into())
             }
         };
         Target::Socket(synod_client::socket_path(&socket).to_owned())
@@ -77,8 +77,8 @@ impl Socket {
                 anyhow::bail!("--token-file and --ca-file need --endpoint or SYNOD_ENDPOINT")
             }
         };
-        let token_file = self.token_file.clone().or_else(|| variable("SYNOD_TOKEN_FILE"));
-        let ca_file = self.ca_file.clone().or_else(|| variable("SYNOD_CA_FILE"));
+        let token_file = self.token_file.clone().or_else(|| path_from_env("SYNOD_TOKEN_FILE"));
+        let ca_file = self.ca_file.clone().or_else(|| path_from_env("SYNOD_CA_FILE"));
         let endpoint = token_file.into_iter().fold(Endpoint::new(url), Endpoint::token_file);
         Ok(Client::connect_to(ca_file.into_iter().fold(endpoint, Endpoint::ca_file))?)
     }
@@ -97,7 +97,7 @@ impl Socket {
         let error = error.into();
         match self.target() {
             Target::Socket(path) => explain(error, &path, "Name it with --socket or SYNOD_SOCKET"),
-            Target::Endpoint(url) if FailureKind::of(&error) == FailureKind::Unreachable => {
+            Target::Endpoint(url) if FailureKind::from_error(&error) == FailureKind::Unreachable => {
                 error.context(format!("cannot connect to a member at {url}"))
             }
             Target::Endpoint(_) => error,
@@ -111,7 +111,7 @@ pub(super) struct Member {
     #[command(flatten)]
     pub(super) socket: Socket,
     /// Timeout, including retries, such as 30s or 5m.
-    #[arg(long, default_value_t = 10, value_name = "TIME", value_parser = units::timeout)]
+    #[arg(long, default_value_t = 10, value_name = "TIME", value_parser = units::parse_timeout)]
     timeout: u64,
 }
 
@@ -139,7 +139,7 @@ pub(super) async fn wait_until_active(client: &Client, socket: &Socket) -> anyho
 }
 
 fn explain(error: anyhow::Error, socket: &Path, advice: &str) -> anyhow::Error {
-    match FailureKind::of(&error) {
+    match FailureKind::from_error(&error) {
         FailureKind::Unreachable => error.context(unreachable_message(socket, advice)),
         _ => error,
     }

@@ -55,7 +55,7 @@ pub(super) struct Register {
     #[arg(long, value_name = "INDEX")]
     index: Option<u64>,
     /// Remove it automatically when it has been inactive for this long, 10s or more; 0: never.
-    #[arg(long, value_name = "TIME", value_parser = units::seconds)]
+    #[arg(long, value_name = "TIME", value_parser = units::parse_seconds)]
     expiry: Option<u64>,
 }
 

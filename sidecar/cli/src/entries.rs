@@ -23,9 +23,9 @@ use synod_paxos::{Time, limits};
 use tokio::io::{AsyncBufReadExt, AsyncReadExt, BufReader};
 
 /// Lines and bytes of standard input that are appended together, with their headers.
-const BATCH: (usize, usize) = (2_048, 512 << 10);
+const BATCH_LIMITS: (usize, usize) = (2_048, 512 << 10);
 /// Longer lines are not read to their end.
-const LONGEST_LINE: u64 = 4 << 20;
+const MAX_LINE_BYTES: u64 = 4 << 20;
 
 #[derive(Clone, Debug, Args)]
 pub(super) struct AppendOptions {
@@ -44,10 +44,10 @@ pub(super) struct AppendOptions {
     #[arg(long, value_name = "INDEX", requires = "key")]
     minted_at: Option<u64>,
     /// Add a header to each entry: a name of a-z, 0-9 and '-', and a value. May be given up to 32 times.
-    #[arg(long = "header", value_name = "NAME=VALUE", value_parser = header)]
+    #[arg(long = "header", value_name = "NAME=VALUE", value_parser = parse_header)]
     headers: Vec<(String, String)>,
     /// Timeout of each append, including retries, such as 30s or 5m.
-    #[arg(long, default_value_t = 10, value_name = "TIME", value_parser = units::timeout)]
+    #[arg(long, default_value_t = 10, value_name = "TIME", value_parser = units::parse_timeout)]
     timeout: u64,
     /// text: the index of each entry. json: an object a line.
     #[arg(short, long, value_enum, default_value_t = Format::Text)]
@@ -76,7 +76,7 @@ impl AppendOptions {
     }
 
     /// The entries of a single batch; empty if the lines of standard input are to be appended.
-    fn together(&self) -> anyhow::Result<Vec<Bytes>> {
+    fn single_batch(&self) -> anyhow::Result<Vec<Bytes>> {
         if let Some(path) = &self.file {
             let file =
                 std::fs::File::open(path).with_context(|| format!("{} cannot be read", path.display()))?;
@@ -92,7 +92,7 @@ impl AppendOptions {
 }
 
 /// Parses NAME=VALUE, split at the first '='.
-fn header(text: &str) -> Result<(String, String), String> {
+fn parse_header(text: &str) -> Result<(String, String), String> {
     let (name, value) = text.split_once('=').ok_or("a header is given as NAME=VALUE")?;
     Ok((name.to_owned(), value.to_owned()))
 }
@@ -106,9 +106,9 @@ fn with_headers(payloads: Vec<Bytes>, headers: &BTreeMap<String, String>) -> Vec
 /// Reads to the end; fails if the input is larger than any entry can be.
 fn read_bounded(from: impl Read) -> std::io::Result<Bytes> {
     let mut bytes = Vec::new();
-    from.take(LONGEST_LINE + 1).read_to_end(&mut bytes)?;
-    if bytes.len() as u64 > LONGEST_LINE {
-        let message = format!("it has more than {} MiB: no entry can be as large", LONGEST_LINE >> 20);
+    from.take(MAX_LINE_BYTES + 1).read_to_end(&mut bytes)?;
+    if bytes.len() as u64 > MAX_LINE_BYTES {
+        let message = format!("it has more than {} MiB: no entry can be as large", MAX_LINE_BYTES >> 20);
         return Err(std::io::Error::new(std::io::ErrorKind::InvalidData, message));
     }
     Ok(bytes.into())
@@ -126,7 +126,7 @@ pub(super) async fn append(options: AppendOptions) -> anyhow::Result<()> {
     let expected_index = options.expected_index;
     let timeout = Duration::from_secs(options.timeout);
     let client = options.socket.client(timeout)?;
-    let (entries, headers) = (options.together()?, options.headers()?);
+    let (entries, headers) = (options.single_batch()?, options.headers()?);
     // An append waits for a member that was removed, since it may be replaced. The command fails instead.
     wait_until_active(&client, &options.socket).await?;
     if !entries.is_empty() {
@@ -192,10 +192,10 @@ async fn append_lines(
     headers: &BTreeMap<String, String>,
     output: Format,
 ) -> anyhow::Result<()> {
-    let mut lines = BufReader::with_capacity(BATCH.1, tokio::io::stdin());
-    let progress = progress()?;
+    let mut lines = BufReader::with_capacity(BATCH_LIMITS.1, tokio::io::stdin());
+    let progress = progress_bar()?;
     let (mut count, mut last, mut stdout_open) = (0, 0, true);
-    let max_lines = BATCH.0.min(limits::CALL_HEADERS / headers.len().max(1));
+    let max_lines = BATCH_LIMITS.0.min(limits::CALL_HEADERS / headers.len().max(1));
     let header_bytes = headers.iter().map(|(name, value)| name.len() + value.len()).sum();
     loop {
         let batch = next_lines(&mut lines, max_lines, header_bytes).await.with_context(|| match count {
@@ -232,7 +232,7 @@ async fn append_lines(
 }
 
 /// Returns a progress bar, hidden if standard input or output is a terminal.
-fn progress() -> anyhow::Result<ProgressBar> {
+fn progress_bar() -> anyhow::Result<ProgressBar> {
     if std::io::stdin().is_terminal() || std::io::stdout().is_terminal() {
         return Ok(ProgressBar::hidden());
     }
@@ -250,11 +250,12 @@ async fn next_lines(
     let (mut batch, mut bytes) = (Vec::new(), 0);
     loop {
         let mut line = Vec::new();
-        if (&mut *lines).take(LONGEST_LINE + 1).read_until(b'\n', &mut line).await? == 0 {
+        if (&mut *lines).take(MAX_LINE_BYTES + 1).read_until(b'\n', &mut line).await? == 0 {
             return Ok(batch);
         }
-        if line.len() as u64 > LONGEST_LINE {
-            let message = format!("a line has more than {} MiB: no entry can be as long", LONGEST_LINE >> 20);
+        if line.len() as u64 > MAX_LINE_BYTES {
+            let message =
+                format!("a line has more than {} MiB: no entry can be as long", MAX_LINE_BYTES >> 20);
             return Err(std::io::Error::new(std::io::ErrorKind::InvalidData, message));
         }
         if line.last() == Some(&b'\n') {
@@ -263,7 +264,7 @@ async fn next_lines(
         bytes += line.len() + header_bytes;
         batch.push(line.into());
         let next = lines.buffer().iter().position(|byte| *byte == b'\n');
-        if batch.len() == max_lines || next.is_none_or(|next| bytes + next + header_bytes > BATCH.1) {
+        if batch.len() == max_lines || next.is_none_or(|next| bytes + next + header_bytes > BATCH_LIMITS.1) {
             return Ok(batch);
         }
     }
@@ -312,7 +313,7 @@ pub(super) struct TailOptions {
     #[arg(long, value_name = "INDEX", value_parser = clap::value_parser!(u64).range(1..))]
     from: Option<u64>,
     /// Begin at the first entry of this time or later: an age such as 1h, a date in UTC, or 2026-12-01T09:30:00Z.
-    #[arg(long, value_name = "TIME", conflicts_with_all = ["from", "count"], value_parser = units::time)]
+    #[arg(long, value_name = "TIME", conflicts_with_all = ["from", "count"], value_parser = units::parse_time)]
     since: Option<SystemTime>,
     /// Continue with new entries.
     #[arg(short, long)]
@@ -321,7 +322,7 @@ pub(super) struct TailOptions {
     #[arg(long, value_enum, default_value_t = Freshness::Linearizable)]
     consistency: Freshness,
     /// How old the view may be, in milliseconds; stale-bounded only.
-    #[arg(long, default_value_t = 1_000, value_name = "MS", value_parser = units::millis::<u32>)]
+    #[arg(long, default_value_t = 1_000, value_name = "MS", value_parser = units::parse_millis::<u32>)]
     max_staleness: u32,
     /// text: index and entry, with invisible characters escaped. json: an object a line.
     #[arg(short, long, value_enum, default_value_t = Format::Text)]
@@ -427,7 +428,7 @@ pub(super) enum EntryFormat {
 }
 
 /// Escapes any bytes into one line, so that an entry cannot look like two or send control codes to the terminal.
-fn escaped(bytes: &[u8]) -> String {
+fn escape_bytes(bytes: &[u8]) -> String {
     let mut text = String::new();
     for chunk in bytes.utf8_chunks() {
         for character in chunk.valid().chars() {
@@ -462,7 +463,7 @@ pub(super) fn write_entry(out: &mut impl Write, entry: &Entry, form: EntryFormat
             out.write_all(&entry.payload)?;
             out.write_all(b"\n")
         }
-        EntryFormat::As(Format::Text) => writeln!(out, "{}\t{}", entry.index, escaped(&entry.payload)),
+        EntryFormat::As(Format::Text) => writeln!(out, "{}\t{}", entry.index, escape_bytes(&entry.payload)),
         EntryFormat::As(Format::Json) => {
             let time = entry.time.and_then(|time| time.duration_since(UNIX_EPOCH).ok());
             let time = time.and_then(|since| u64::try_from(since.as_micros()).ok()).map(Time);
@@ -474,11 +475,14 @@ pub(super) fn write_entry(out: &mut impl Write, entry: &Entry, form: EntryFormat
 
 #[cfg(test)]
 mod tests {
-    use super::escaped;
+    use super::escape_bytes;
 
     #[test]
     fn an_entry_is_one_line() {
-        assert_eq!(escaped(b"a\tb\nc\\n\x1b[31m\xff\xc3\xa9\r"), "a\\tb\\nc\\\\n\\u{1b}[31m\\xff\u{e9}\\r");
-        assert_eq!(escaped(b""), "");
+        assert_eq!(
+            escape_bytes(b"a\tb\nc\\n\x1b[31m\xff\xc3\xa9\r"),
+            "a\\tb\\nc\\\\n\\u{1b}[31m\\xff\u{e9}\\r"
+        );
+        assert_eq!(escape_bytes(b""), "");
     }
 }

@@ -6,7 +6,7 @@ use std::fmt::Display;
 use std::io::Write;
 use synod_client::{AppendError, CheckpointError, MemberState, Reason, RequestError};
 
-/// How a command ended that did not succeed.
+/// The class of a failure, which determines the exit code.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum FailureKind {
     /// Rejected or failed: it was not done.
@@ -15,16 +15,16 @@ pub(super) enum FailureKind {
     Unknown,
     /// No member responds.
     Unreachable,
-    /// It was done, but the result could not be printed.
+    /// The operation succeeded, but its result could not be printed.
     OutputFailed,
 }
 
-/// It was done, but the result could not be printed.
+/// The operation succeeded, but its result could not be printed.
 #[derive(Debug, thiserror::Error)]
 #[error("{0}, but that cannot be printed")]
 pub(super) struct OutputFailed(pub(super) String);
 
-/// It may have been done, or may still be in a moment.
+/// The operation may have taken effect, or may still do so.
 #[derive(Debug, thiserror::Error)]
 #[error("{0}")]
 pub(super) struct UnknownOutcome(pub(super) String);
@@ -73,8 +73,8 @@ fn find_request_error(error: &anyhow::Error) -> Option<&RequestError> {
 }
 
 impl FailureKind {
-    /// What an error means.
-    pub(super) fn of(error: &anyhow::Error) -> FailureKind {
+    /// Classifies an error.
+    pub(super) fn from_error(error: &anyhow::Error) -> FailureKind {
         let is_unknown = |cause: &(dyn std::error::Error + 'static)| {
             matches!(cause.downcast_ref(), Some(AppendError::OutcomeUnknown(_)))
         };
@@ -109,7 +109,7 @@ impl FailureKind {
 impl ErrorJson {
     pub(super) fn new(error: &anyhow::Error) -> ErrorJson {
         let json = ErrorJson {
-            outcome: FailureKind::of(error).word(),
+            outcome: FailureKind::from_error(error).word(),
             message: error_chain(error),
             ..ErrorJson::default()
         };
@@ -170,6 +170,9 @@ mod tests {
         assert_eq!((json.outcome, json.reason, json.tail), ("refused", Some("EXPECTED_INDEX"), Some(7)));
         let full = std::io::Error::from(std::io::ErrorKind::StorageFull);
         let unprinted = anyhow::Error::new(full).context(OutputFailed("it is there".to_owned())).context("x");
-        assert_eq!((FailureKind::of(&unprinted).code(), ErrorJson::new(&unprinted).outcome), (5, "done"));
+        assert_eq!(
+            (FailureKind::from_error(&unprinted).code(), ErrorJson::new(&unprinted).outcome),
+            (5, "done")
+        );
     }
 }

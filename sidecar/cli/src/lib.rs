@@ -156,7 +156,7 @@ pub fn main() -> ExitCode {
                 drop(writeln!(std::io::stdout(), "{error}"));
             }
             print_stderr(format_args!("synod: {}", error_chain(&error)));
-            ExitCode::from(FailureKind::of(&error).code())
+            ExitCode::from(FailureKind::from_error(&error).code())
         }
     }
 }

@@ -18,7 +18,7 @@ use synod_member::checkpoints::{self, Integrity};
 use synod_member::storage::{self, CheckReport, Offline, Rows, SegmentFile, StorageError};
 
 /// Entries of one read while exporting.
-const PAGE: (usize, usize) = (4_096, 4 << 20);
+const EXPORT_PAGE_ENTRIES: (usize, usize) = (4_096, 4 << 20);
 
 #[derive(Clone, Debug, Args)]
 pub(super) struct Directory {
@@ -111,11 +111,11 @@ struct ConfigurationJson {
     learners: BTreeMap<String, String>,
 }
 
-fn ballot(ballot: Ballot) -> String {
+fn format_ballot(ballot: Ballot) -> String {
     if ballot == Ballot::ZERO { "none".to_owned() } else { ballot.to_string() }
 }
 
-fn state_word(state: &DurableState) -> String {
+fn state_name(state: &DurableState) -> String {
     match (&state.fenced, &state.tombstone) {
         (Some(why), _) => format!("fenced: {why}"),
         (None, Some((version, _))) => format!("removed by configuration {version}"),
@@ -152,8 +152,8 @@ fn inspect_report(offline: &Offline) -> anyhow::Result<InspectReport> {
         starts: state.incarnation.0,
         writes: state.written.0,
         cluster_id: state.genesis.as_ref().map(|genesis| genesis.cluster.to_string()),
-        state: state_word(&state),
-        promised: ballot(state.promised),
+        state: state_name(&state),
+        promised: format_ballot(state.promised),
         trim_through: state.trim_through.0,
         applied: state.applied.0,
         chosen_through: state.chosen_through.0,
@@ -165,11 +165,11 @@ fn inspect_report(offline: &Offline) -> anyhow::Result<InspectReport> {
         configuration,
         sessions: system.as_ref().map_or(0, |system| system.sessions.open_session_count()),
         snapshots: state.snapshots.keys().map(|slot| slot.0).collect(),
-        segments: offline.segments()?.into_iter().map(segment).collect(),
+        segments: offline.segments()?.into_iter().map(segment_report).collect(),
     })
 }
 
-fn segment(segment: SegmentFile) -> Segment {
+fn segment_report(segment: SegmentFile) -> Segment {
     let SegmentFile { file, slots, bytes } = segment;
     Segment {
         file,
@@ -187,7 +187,7 @@ pub(super) fn print(rows: &[(&str, String)]) -> anyhow::Result<()> {
     status::print(&table)
 }
 
-fn files(segments: &[Segment]) -> String {
+fn describe_segments(segments: &[Segment]) -> String {
     let mib = segments.iter().map(|segment| segment.bytes).sum::<u64>() >> 20;
     match segments {
         [] => "none".to_owned(),
@@ -235,7 +235,7 @@ pub(super) fn inspect(options: &InspectOptions) -> anyhow::Result<()> {
             ),
         ),
         ("Rows", found.rows.to_string()),
-        ("Files", files(&found.segments)),
+        ("Files", describe_segments(&found.segments)),
         ("Sessions", found.sessions.to_string()),
         ("Starts", found.starts.to_string()),
         ("Writes", found.writes.to_string()),
@@ -281,8 +281,9 @@ fn system_at_chosen(state: &DurableState) -> Option<SystemState> {
 fn verify_checkpoints(offline: &Offline, dir: &Path) -> anyhow::Result<CheckpointReport> {
     let mut report = CheckpointReport::default();
     let Some(system) = system_at_chosen(&offline.state(Rows::AboveApplied)?) else { return Ok(report) };
-    let progress =
-        status::bytes_bar(system.checkpoints.as_slice().iter().map(|checkpoint| checkpoint.length).sum())?;
+    let progress = status::byte_progress_bar(
+        system.checkpoints.as_slice().iter().map(|checkpoint| checkpoint.length).sum(),
+    )?;
     for checkpoint in system.checkpoints.as_slice() {
         progress.set_message(format!("checkpoint {}", checkpoint.index));
         match checkpoints::verify(dir, checkpoint, |read| progress.inc(read)) {
@@ -358,13 +359,13 @@ pub(super) fn export(options: &ExportOptions) -> anyhow::Result<()> {
     let mut out = BufWriter::new(std::io::stdout().lock());
     let mut next = first.max(Index(options.from));
     while next <= last {
-        let found = reader.entries((next, last), PAGE.0, PAGE.1)?;
+        let found = reader.entries((next, last), EXPORT_PAGE_ENTRIES.0, EXPORT_PAGE_ENTRIES.1)?;
         if found.is_empty() {
             bail!("entry {next} is missing on this disk: run `synod-sidecar verify` for details");
         }
         for entry in found {
             // Convert to an I/O error, so that a closed pipe is recognised and ignored.
-            serde_json::to_writer(&mut out, &JsonEntry::logged(next.0, &entry))
+            serde_json::to_writer(&mut out, &JsonEntry::from_logged(next.0, &entry))
                 .map_err(std::io::Error::from)?;
             out.write_all(b"\n")?;
             next = next.next();

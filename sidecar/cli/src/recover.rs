@@ -130,7 +130,7 @@ pub(super) fn recover(options: &RecoverOptions) -> anyhow::Result<()> {
         begin_after: options.begin_after.map(Slot),
     };
     let plan = recovery::plan_with(&survivors, &choices).map_err(|error| explain(error, &survivors))?;
-    let sources = sources(&plan.checkpoints, &options.from)?;
+    let sources = find_checkpoint_sources(&plan.checkpoints, &options.from)?;
     let undecided = survivors.iter().filter(|disk| disk.undecided && !plan.missing.is_empty());
     let mut report = RecoveryReport {
         done: false,
@@ -229,8 +229,11 @@ fn check_destroyed(plan: &Plan, destroyed: &[String]) -> anyhow::Result<()> {
 type Source<'a> = (Checkpoint, Option<&'a Path>);
 
 /// Finds for each checkpoint a directory that has every byte of it.
-fn sources<'a>(checkpoints: &[Checkpoint], dirs: &'a [PathBuf]) -> anyhow::Result<Vec<Source<'a>>> {
-    let progress = status::bytes_bar(checkpoints.iter().map(|checkpoint| checkpoint.length).sum())?;
+fn find_checkpoint_sources<'a>(
+    checkpoints: &[Checkpoint],
+    dirs: &'a [PathBuf],
+) -> anyhow::Result<Vec<Source<'a>>> {
+    let progress = status::byte_progress_bar(checkpoints.iter().map(|checkpoint| checkpoint.length).sum())?;
     let is_intact = |dir: &&PathBuf, checkpoint: &Checkpoint| {
         progress.set_message(format!("reading checkpoint {}", checkpoint.index));
         checkpoints::verify(dir, checkpoint, |read| progress.inc(read)) == Integrity::Intact
@@ -263,7 +266,7 @@ fn create_cluster(
     // A member may start from the directory as soon as it has a log, so the log comes last: the entries before a
     // checkpoint are gone, and without it nothing has their state.
     storage::check_empty(&options.to)?;
-    copy(sources, &options.to)?;
+    copy_checkpoints(sources, &options.to)?;
     for disk in plan.bootstrap(cluster, &BTreeMap::from([(member, options.name.clone())]))? {
         storage::draft(&options.to, &disk)?;
     }
@@ -271,9 +274,9 @@ fn create_cluster(
     Ok((cluster, member))
 }
 
-fn copy(sources: &[Source<'_>], to: &Path) -> anyhow::Result<()> {
+fn copy_checkpoints(sources: &[Source<'_>], to: &Path) -> anyhow::Result<()> {
     let sources = sources.iter().filter_map(|(checkpoint, from)| Some((checkpoint, (*from)?)));
-    let progress = status::bytes_bar(sources.clone().map(|(checkpoint, _)| checkpoint.length).sum())?;
+    let progress = status::byte_progress_bar(sources.clone().map(|(checkpoint, _)| checkpoint.length).sum())?;
     for (checkpoint, from) in sources {
         progress.set_message(format!("copying checkpoint {}", checkpoint.index));
         checkpoints::copy(from, to, checkpoint, |read| progress.inc(read)).with_context(|| {

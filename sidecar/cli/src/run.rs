@@ -93,14 +93,14 @@ pub(super) struct Options {
     cluster_id: Option<synod_paxos::ClusterId>,
     /// Reject appends while less than this many bytes are free on the disk. By default a quarter of the disk, from 16 to
     /// 64 MiB.
-    #[arg(long, env = "SYNOD_DISK_RESERVE", value_name = "SIZE", value_parser = units::bytes)]
+    #[arg(long, env = "SYNOD_DISK_RESERVE", value_name = "SIZE", value_parser = units::parse_bytes)]
     disk_reserve: Option<u64>,
     /// Use this election timing instead of the log's own, in milliseconds: for a log under whose timing no member can
     /// lead. Give it to every member, change the settings, and start the members without it (docs/settings.md).
     #[arg(long, env = "SYNOD_ELECTION_OVERRIDE", value_parser = parse_election, value_name = "HEARTBEAT:TIMEOUT")]
     election_override: Option<ElectionSettings>,
     /// Interval between scrubs of the whole log, which find and repair corruption, such as 6h.
-    #[arg(long, env = "SYNOD_SCRUB_EVERY", default_value_t = 21_600, value_name = "TIME", value_parser = units::interval)]
+    #[arg(long, env = "SYNOD_SCRUB_EVERY", default_value_t = 21_600, value_name = "TIME", value_parser = units::parse_interval)]
     scrub_every: u64,
     /// Rate limit of the scrubber, in MiB per second.
     #[arg(long, env = "SYNOD_SCRUB_RATE", default_value_t = 16, value_name = "MIB", value_parser = clap::value_parser!(u64).range(1..=100_000))]
@@ -179,7 +179,7 @@ pub(super) async fn run(options: Options) -> anyhow::Result<()> {
     start_logging(options.log_format, &options.log)?;
     let parent = options.end_with;
     if let Some(parent) = parent {
-        end_with(parent)?;
+        exit_with_parent(parent)?;
     }
     let exporting = match &options.otlp_endpoint {
         Some(endpoint) => Some(spans::export(endpoint, &options.name).context("cannot send spans")?),
@@ -214,7 +214,7 @@ pub(super) async fn run(options: Options) -> anyhow::Result<()> {
 }
 
 /// Arranges for SIGTERM when the parent process exits.
-fn end_with(parent: i32) -> anyhow::Result<()> {
+fn exit_with_parent(parent: i32) -> anyhow::Result<()> {
     set_parent_process_death_signal(Some(Signal::TERM)).context("cannot watch the parent process")?;
     // It may have ended before.
     anyhow::ensure!(

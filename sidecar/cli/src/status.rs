@@ -30,24 +30,24 @@ pub(super) fn print(table: &Table) -> anyhow::Result<()> {
     Ok(writeln!(std::io::stdout().lock(), "{}", table.trim_fmt())?)
 }
 
-/// Progress through so many bytes: shown on a terminal only, on standard error.
-pub(super) fn bytes_bar(length: u64) -> anyhow::Result<ProgressBar> {
+/// A progress bar for `length` bytes on standard error; hidden unless that is a terminal.
+pub(super) fn byte_progress_bar(length: u64) -> anyhow::Result<ProgressBar> {
     let bar = ProgressBar::new(length);
     bar.set_style(ProgressStyle::with_template("{msg:9} {bar:30} {bytes} of {total_bytes}, {eta} left")?);
     Ok(bar)
 }
 
-fn yes(value: bool) -> &'static str {
+fn yes_or_no(value: bool) -> &'static str {
     if value { "yes" } else { "no" }
 }
 
-async fn fetch(options: &Options) -> anyhow::Result<synod_proto::v1::StatusResponse> {
+async fn fetch_status(options: &Options) -> anyhow::Result<synod_proto::v1::StatusResponse> {
     let status = synod_client::wire::status(&options.member.client()?).await;
     status.map_err(|error| options.member.explain(error))
 }
 
 pub(super) async fn status(options: Options) -> anyhow::Result<()> {
-    let status = Status::from(&fetch(&options).await?);
+    let status = Status::from(&fetch_status(&options).await?);
     if options.output == Format::Json {
         return print_json(&status);
     }
@@ -75,8 +75,8 @@ pub(super) async fn status(options: Options) -> anyhow::Result<()> {
             format!(
                 "version {}: {}, {}{pending}",
                 configuration.version,
-                counted(voters, "voter"),
-                counted(learners, "learner")
+                pluralize(voters, "voter"),
+                pluralize(learners, "learner")
             ),
         );
     }
@@ -98,7 +98,7 @@ pub(super) async fn status(options: Options) -> anyhow::Result<()> {
 }
 
 pub(super) async fn members(options: Options) -> anyhow::Result<()> {
-    let members = views::members(&fetch(&options).await?);
+    let members = views::members(&fetch_status(&options).await?);
     if options.output == Format::Json {
         return print_json(&members);
     }
@@ -117,8 +117,8 @@ pub(super) async fn members(options: Options) -> anyhow::Result<()> {
             member.name.clone(),
             member.member.clone(),
             role.to_owned(),
-            if member.this { "this one" } else { yes(member.connected) }.to_owned(),
-            member.caught_up.map_or("-", yes).to_owned(),
+            if member.this { "this one" } else { yes_or_no(member.connected) }.to_owned(),
+            member.caught_up.map_or("-", yes_or_no).to_owned(),
             member.durable_through.map_or_else(|| "-".to_owned(), |slot| slot.to_string()),
         ]);
     }
@@ -160,6 +160,6 @@ pub(super) async fn history(options: Options) -> anyhow::Result<()> {
     print(&leaders)
 }
 
-fn counted(number: usize, what: &str) -> String {
+fn pluralize(number: usize, what: &str) -> String {
     format!("{number} {what}{}", if number == 1 { "" } else { "s" })
 }

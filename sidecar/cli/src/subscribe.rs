@@ -49,7 +49,7 @@ impl Options {
         let (Some(first), Some(last)) = (entries.first(), entries.last()) else { return Ok(()) };
         let Some((program, arguments)) = self.command.split_first() else {
             let mut out = std::io::stdout().lock();
-            out.write_all(&self.lines(entries)?)?;
+            out.write_all(&self.format_lines(entries)?)?;
             return Ok(out.flush()?);
         };
         let mut command = tokio::process::Command::new(program);
@@ -58,7 +58,7 @@ impl Options {
             .args(arguments)
             .env("SYNOD_ENTRY_INDEX", last.index.to_string())
             .env("SYNOD_ENTRY_LOG_ID", log_id);
-        execute(command, &self.input(entries)?).await.with_context(|| {
+        execute(command, &self.command_input(entries)?).await.with_context(|| {
             format!(
                 "{} failed on entry {}; consumer {} stays before it",
                 program.display(),
@@ -69,7 +69,7 @@ impl Options {
     }
 
     /// Formats entries as they are printed.
-    fn lines(&self, entries: &[Entry]) -> std::io::Result<Vec<u8>> {
+    fn format_lines(&self, entries: &[Entry]) -> std::io::Result<Vec<u8>> {
         let form =
             if self.raw { EntryFormat::Raw } else { EntryFormat::As(self.output.unwrap_or(Format::Text)) };
         let mut lines = Vec::new();
@@ -78,12 +78,12 @@ impl Options {
     }
 
     /// The standard input of the command: the bare payload, unless the options ask for lines.
-    fn input(&self, entries: &[Entry]) -> std::io::Result<Vec<u8>> {
+    fn command_input(&self, entries: &[Entry]) -> std::io::Result<Vec<u8>> {
         match entries {
             [entry] if self.batch.is_none() && self.output.is_none() && !self.raw => {
                 Ok(entry.payload.to_vec())
             }
-            _ => self.lines(entries),
+            _ => self.format_lines(entries),
         }
     }
 }

@@ -9,11 +9,11 @@ use std::time::Duration;
 use synod_proto::admin::v1::PrepareStopRequest;
 use tokio::time::{Instant, sleep, timeout};
 
-const PAUSE: Duration = Duration::from_millis(100);
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
 /// Shortest timeout of a status request.
 const MIN_REQUEST_TIMEOUT: Duration = Duration::from_secs(1);
 /// docs: operator-rules.md, "Pod".
-const PRESTOP: Duration = Duration::from_secs(10);
+const PRESTOP_TIMEOUT: Duration = Duration::from_secs(10);
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 enum Condition {
@@ -33,7 +33,7 @@ pub(super) struct WaitOptions {
     #[arg(long = "for", value_enum, default_value_t = Condition::Ready)]
     what: Condition,
     /// How long to wait, such as 30s or 5m; 0: check once.
-    #[arg(long, default_value_t = 60, value_name = "TIME", value_parser = units::wait)]
+    #[arg(long, default_value_t = 60, value_name = "TIME", value_parser = units::parse_wait)]
     timeout: u64,
 }
 
@@ -51,10 +51,10 @@ pub(super) async fn wait(options: WaitOptions) -> anyhow::Result<()> {
             },
             Err(error) => options.socket.explain(error),
         };
-        if Instant::now() + PAUSE >= deadline {
+        if Instant::now() + POLL_INTERVAL >= deadline {
             return Err(why_not.context(format!("gave up after {} s", options.timeout)));
         }
-        sleep(PAUSE).await;
+        sleep(POLL_INTERVAL).await;
     }
 }
 
@@ -66,7 +66,7 @@ pub(super) struct ProbeOptions {
     #[arg(long)]
     ready: bool,
     /// Timeout of the request, such as 3s.
-    #[arg(long, default_value_t = 3, value_name = "TIME", value_parser = units::timeout)]
+    #[arg(long, default_value_t = 3, value_name = "TIME", value_parser = units::parse_timeout)]
     timeout: u64,
 }
 
@@ -90,13 +90,16 @@ pub(super) struct PrestopOptions {
 /// election.
 pub(super) async fn prestop(options: PrestopOptions) -> anyhow::Result<()> {
     let mut local = options.data_dir.local()?;
-    match timeout(PRESTOP, local.prepare_stop(PrepareStopRequest {})).await {
+    match timeout(PRESTOP_TIMEOUT, local.prepare_stop(PrepareStopRequest {})).await {
         Ok(Ok(_)) => print_stderr("this member does not lead, and will not campaign for two minutes"),
         Ok(Err(status)) => {
             let why = error_chain(&options.data_dir.explain(status));
             print_stderr(format_args!("leadership was not transferred: {why}"));
         }
-        Err(_) => print_stderr(format_args!("leadership was not transferred within {} s", PRESTOP.as_secs())),
+        Err(_) => print_stderr(format_args!(
+            "leadership was not transferred within {} s",
+            PRESTOP_TIMEOUT.as_secs()
+        )),
     }
     Ok(())
 }

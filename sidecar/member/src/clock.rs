@@ -13,7 +13,7 @@ pub fn now() -> Instant {
 }
 
 /// The wall clock's time. It may go backwards, and no decision depends on it (docs: decisions/0040).
-pub fn wall() -> Time {
+pub fn wall_time() -> Time {
     let since = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
     Time(u64::try_from(since.as_micros()).unwrap_or(u64::MAX).min(Time::LATEST.0))
 }
@@ -63,8 +63,8 @@ impl EntryClock {
 }
 
 /// How far `time` is ahead of the wall clock; zero up to a minute, which is ordinary skew.
-pub fn ahead(time: Time) -> Duration {
-    Some(Duration::from_micros(time.0.saturating_sub(wall().0)))
+pub fn ahead_of_wall_clock(time: Time) -> Duration {
+    Some(Duration::from_micros(time.0.saturating_sub(wall_time().0)))
         .filter(|ahead| *ahead > MAX_STEP)
         .unwrap_or_default()
 }
@@ -73,7 +73,7 @@ pub fn ahead(time: Time) -> Duration {
 ///
 /// # Errors
 /// If the system cannot provide random bytes.
-pub fn seed() -> std::io::Result<u64> {
+pub fn random_seed() -> std::io::Result<u64> {
     let mut bytes = [0_u8; 8];
     let filled = rustix::rand::getrandom(&mut bytes, rustix::rand::GetRandomFlags::empty())?;
     if filled == bytes.len() {

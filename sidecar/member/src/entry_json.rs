@@ -47,7 +47,7 @@ impl JsonEntry {
     }
 
     /// An entry read from a disk.
-    pub fn logged(index: u64, logged: &LogEntry) -> JsonEntry {
+    pub fn from_logged(index: u64, logged: &LogEntry) -> JsonEntry {
         JsonEntry::new(index, &logged.entry.payload, logged.time, logged.entry.headers())
     }
 }

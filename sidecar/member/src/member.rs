@@ -5,7 +5,7 @@ mod disk_space;
 mod origin;
 mod supervisor;
 
-use crate::checkpoints::{CheckpointWorker, Checkpoints, PeerCheckpointsService, blocking};
+use crate::checkpoints::{CheckpointWorker, Checkpoints, PeerCheckpointsService, run_blocking};
 use crate::connections::{
     self, Accept, Budgets, Incoming, KnownPeers, Limits, ListenerLimits, RequestMetrics, ServeOptions,
     SocketMetrics,
@@ -193,14 +193,14 @@ async fn open_disk(config: &Config) -> Result<Opened, StorageError> {
 /// Finishes a recovery that was decided when the last process ended.
 async fn finish_recovery(config: &Config) -> Result<(), StorageError> {
     let dir = config.data_dir.clone();
-    blocking(move || storage::finish_replacement(&dir)).await
+    run_blocking(move || storage::finish_replacement(&dir)).await
 }
 
 /// Why the member must halt, if its volume was restored from another namespace.
 async fn check_origin(config: &Config, disk: &Opened) -> Option<String> {
     let (dir, namespace) = (config.data_dir.clone(), config.namespace.clone());
     let (member, has_log) = (disk.state.member, disk.state.genesis.is_some());
-    let why = blocking(move || origin::check(&dir, &namespace, member, has_log)).await?;
+    let why = run_blocking(move || origin::check(&dir, &namespace, member, has_log)).await?;
     tracing::warn!("{why}");
     Some(why)
 }
@@ -246,11 +246,11 @@ impl Member {
         let mut tasks = Vec::new();
         let health = Health::default();
         if let Some(address) = config.health_listen {
-            let (listener, limits) = (listen::tcp(address).await?, listener_limits.health);
+            let (listener, limits) = (listen::listen_tcp(address).await?, listener_limits.health);
             let incoming = Incoming::new(listener, limits, None, KnownPeers::default());
             tasks.push(tokio::spawn(health::serve(incoming, health.clone())));
         }
-        let peer_listener = listen::tcp(config.peer_listen).await?;
+        let peer_listener = listen::listen_tcp(config.peer_listen).await?;
         let peer_address = peer_listener
             .local_addr()
             .map_err(|source| ListenError::System { address: config.peer_listen.to_string(), source })?;
@@ -300,7 +300,7 @@ impl Member {
             return Err(error);
         }
         member.start_background_tasks(&context, services, metrics.clone());
-        health.started(&context, &metrics);
+        health.mark_started(&context, &metrics);
         Ok(member)
     }
 
@@ -327,12 +327,13 @@ impl Member {
             let router = server().add_service(admin);
             let shared = self.shared.clone();
             let stopped = async move { shared.stopped().await };
-            let incoming = secured(listen::tcp(address).await?, listener_limits.admin);
+            let incoming = secured(listen::listen_tcp(address).await?, listener_limits.admin);
             self.servers.push(serve(router, incoming, stopped));
         }
         let (reporter, health) = tonic_health::server::health_reporter();
-        self.tasks
-            .push(tokio::spawn(standard_services::report(reporter, self.shared.clone()).in_current_span()));
+        self.tasks.push(tokio::spawn(
+            standard_services::report_health(reporter, self.shared.clone()).in_current_span(),
+        ));
         let service = Arc::new(Service::new(checkpoints.clone()));
         let applications = server::grpc::routes(&service, requests).add_service(health);
         // No check by user id: only the sidecar's own user can open the file.
@@ -360,7 +361,7 @@ impl Member {
         limits: Limits,
         options: ServeOptions,
     ) -> Result<(), StartError> {
-        let (listener, bound) = listen::unix(&path, mode).await?;
+        let (listener, bound) = listen::listen_unix(&path, mode).await?;
         self.bound.push(bound);
         let shared = self.shared.clone();
         let incoming = Incoming::new(listener, limits, None, KnownPeers::default());

@@ -48,7 +48,7 @@ impl Scrubber {
         tokio::select! {
             () = self.shared.stopped() => {}
             () = self.scrub() => {}
-            () = self.watch() => {}
+            () = self.report_unhealed_rows() => {}
         }
     }
 
@@ -56,7 +56,7 @@ impl Scrubber {
         let limiter = RateLimiter::new(self.options.rate);
         loop {
             let began = Instant::now();
-            match self.pass(&limiter).await {
+            match self.scrub_once(&limiter).await {
                 Ok(()) => drop(self.metrics.scrub_passes.inc()),
                 // The scrubber only reports an unreadable log. The member fails when it needs the data itself.
                 Err(error) => tracing::error!(%error, "the log cannot be scrubbed; {}", self.advice()),
@@ -66,7 +66,7 @@ impl Scrubber {
     }
 
     /// Reads the whole log once.
-    async fn pass(&self, limiter: &RateLimiter) -> Result<(), StorageError> {
+    async fn scrub_once(&self, limiter: &RateLimiter) -> Result<(), StorageError> {
         let mut next = Some(ScrubPosition::default());
         while let Some(position) = next {
             let handle = self.shared.handle();
@@ -76,8 +76,8 @@ impl Scrubber {
             if let Some(ScrubPosition::Row(slot)) = found.next {
                 self.metrics.scrub_slot.set(i64::try_from(slot.0).unwrap_or(i64::MAX));
             }
-            found.damaged.into_iter().for_each(|slot| handle.damaged(slot));
-            found.snapshots.into_iter().for_each(|slot| handle.damaged_snapshot(slot));
+            found.damaged.into_iter().for_each(|slot| handle.report_damaged_row(slot));
+            found.snapshots.into_iter().for_each(|slot| handle.report_damaged_snapshot(slot));
             for what in found.broken {
                 self.metrics.scrub_broken.inc();
                 tracing::error!(what, "damaged, and cannot be repaired from peers; {}", self.advice());
@@ -89,7 +89,7 @@ impl Scrubber {
     }
 
     /// Reports damaged rows that no peer has supplied.
-    async fn watch(&self) {
+    async fn report_unhealed_rows(&self) {
         let mut known: BTreeSet<Slot> = BTreeSet::new();
         let mut since = Instant::now();
         loop {

@@ -88,12 +88,12 @@ impl Shared {
     }
 
     /// Number of such connections since the start.
-    pub(crate) fn duplicates(&self) -> u64 {
+    pub(crate) fn duplicate_count(&self) -> u64 {
         self.duplicates.lock().count
     }
 
     /// The description of a duplicate identity that was seen lately.
-    pub(crate) fn duplicate(&self) -> Option<String> {
+    pub(crate) fn recent_duplicate(&self) -> Option<String> {
         let logged = self.duplicates.lock().logged.clone();
         logged.filter(|(at, _)| at.elapsed() < DUPLICATE_INTERVAL * 2).map(|(_, message)| message)
     }
@@ -168,15 +168,15 @@ impl Shared {
 
     /// Resolves when the process begins to stop.
     pub async fn stopped(&self) {
-        self.reached(Phase::Draining).await;
+        self.wait_for_phase(Phase::Draining).await;
     }
 
     /// Resolves when connections to peers must end.
     pub async fn closed(&self) {
-        self.reached(Phase::Closing).await;
+        self.wait_for_phase(Phase::Closing).await;
     }
 
-    async fn reached(&self, wanted: Phase) {
+    async fn wait_for_phase(&self, wanted: Phase) {
         let mut phase = self.phase.subscribe();
         // The sender lives as long as `self`.
         drop(phase.wait_for(|phase| *phase >= wanted).await);

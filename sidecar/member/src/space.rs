@@ -30,9 +30,9 @@ const BALLAST_DIVISOR: u64 = 4;
 /// Free bytes that a member needs to start.
 const MIN_FREE_TO_START: u64 = 1 << 20;
 /// Free inodes below which a warning is logged.
-const FEW_INODES: u64 = 16;
+const LOW_INODE_THRESHOLD: u64 = 16;
 /// Name of the ballast file in the data directory.
-const BALLAST: &str = "reserve";
+const BALLAST_FILE: &str = "reserve";
 
 #[derive(Debug)]
 struct Inner {
@@ -74,7 +74,7 @@ impl Space {
     }
 
     /// The level at the last check.
-    pub fn room(&self) -> SpaceLevel {
+    pub fn level(&self) -> SpaceLevel {
         SpaceLevel::ALL[usize::from(self.0.room.load(Ordering::Relaxed)).min(SpaceLevel::ALL.len() - 1)]
     }
 
@@ -95,7 +95,7 @@ impl Space {
 
     /// Why appends are rejected now; `None` if they are accepted.
     pub fn rejection_reason(&self) -> Option<DiskFull> {
-        if self.room() >= SpaceLevel::Full {
+        if self.level() >= SpaceLevel::Full {
             return Some(DiskFull::Own);
         }
         match self.0.others.load(Ordering::Relaxed) {
@@ -110,13 +110,13 @@ impl Space {
         let Some((free, total)) = bytes(&self.0.dir) else { return };
         self.0.free.store(free, Ordering::Relaxed);
         self.0.total.store(total, Ordering::Relaxed);
-        let before = self.room();
+        let before = self.level();
         let now = SpaceLevel::of(free, self.0.reserve, before);
         self.0.room.store(now as u8, Ordering::Relaxed);
         if now != before {
             log_level_change(before, now, free, &self.0);
         }
-        let few = inodes::free_count(&self.0.dir).is_some_and(|left| left < FEW_INODES);
+        let few = inodes::free_count(&self.0.dir).is_some_and(|left| left < LOW_INODE_THRESHOLD);
         if few != self.0.few_inodes.swap(few, Ordering::Relaxed) && few {
             let dir = self.0.dir.display();
             tracing::warn!(%dir, "few inodes are left on the disk: the log needs two for each of its segments");
@@ -145,7 +145,7 @@ impl Space {
     /// The last measurement, for the core.
     pub(crate) fn volume(&self) -> Volume {
         let (free, size) = self.bytes();
-        Volume { level: self.room(), free, size }
+        Volume { level: self.level(), free, size }
     }
 
     /// Records the core's decision on whether appends are rejected.
@@ -159,13 +159,14 @@ impl Space {
         self.0.others.store(others, Ordering::Relaxed);
     }
 
-    fn ballast(&self) -> (PathBuf, u64) {
-        (self.0.dir.join(BALLAST), self.0.reserve / BALLAST_DIVISOR)
+    fn ballast_path_and_size(&self) -> (PathBuf, u64) {
+        (self.0.dir.join(BALLAST_FILE), self.0.reserve / BALLAST_DIVISOR)
     }
 
     /// Whether there is enough free space for a member's first writes. Without a reserve it may always try.
     pub(crate) fn is_enough_to_start(&self) -> bool {
-        free(&self.0.dir).is_none_or(|free| free >= (self.ballast().1 / 2).min(MIN_FREE_TO_START))
+        free_bytes(&self.0.dir)
+            .is_none_or(|free| free >= (self.ballast_path_and_size().1 / 2).min(MIN_FREE_TO_START))
     }
 
     /// Removes the ballast file if the disk has less free space than the file takes, or no inode for another
@@ -174,8 +175,8 @@ impl Space {
     /// # Errors
     /// If the file cannot be removed.
     pub fn release_ballast(&self) -> io::Result<bool> {
-        let (path, size) = self.ballast();
-        let has_space = free(&self.0.dir).is_none_or(|free| free >= size);
+        let (path, size) = self.ballast_path_and_size();
+        let has_space = free_bytes(&self.0.dir).is_none_or(|free| free >= size);
         if has_space && inodes::free_count(&self.0.dir) != Some(0) {
             return Ok(false);
         }
@@ -195,7 +196,7 @@ impl Space {
     /// # Errors
     /// If the log cannot be removed.
     pub fn remove_former_log(&self) -> io::Result<bool> {
-        if self.room() < SpaceLevel::Full {
+        if self.level() < SpaceLevel::Full {
             return Ok(false);
         }
         let Some(oldest) = synod_storage::former_logs(&self.0.dir)?.into_iter().next() else {
@@ -209,7 +210,7 @@ impl Space {
     /// Creates the ballast file again once there is space for it beside the rest of the reserve. Returns
     /// `false` if the file is missing and could be created later.
     pub fn ensure_ballast(&self) -> bool {
-        let (path, size) = self.ballast();
+        let (path, size) = self.ballast_path_and_size();
         if size == 0 || path.metadata().is_ok_and(|found| found.len() == size) {
             return true;
         }
@@ -230,15 +231,15 @@ impl Space {
 /// small disk would accept no append, or have no space for the ballast. The directory need not exist yet.
 pub fn default_reserve(dir: &Path) -> u64 {
     let dir = std::path::absolute(dir).unwrap_or_default();
-    dir.ancestors().find_map(bytes).map_or(DISK_RESERVE, |(_, size)| reserve_for(size))
+    dir.ancestors().find_map(bytes).map_or(DISK_RESERVE, |(_, size)| reserve_for_size(size))
 }
 
-fn reserve_for(size: u64) -> u64 {
+fn reserve_for_size(size: u64) -> u64 {
     (size / RESERVE_DIVISOR).clamp(MIN_RESERVE, DISK_RESERVE)
 }
 
 /// Free bytes on the disk of `dir`; `None` if the system does not say.
-pub(crate) fn free(dir: &Path) -> Option<u64> {
+pub(crate) fn free_bytes(dir: &Path) -> Option<u64> {
     bytes(dir).map(|(free, _)| free)
 }
 
@@ -282,11 +283,11 @@ fn log_level_change(before: SpaceLevel, now: SpaceLevel, free: u64, inner: &Inne
 
 /// Number of former members' logs that a volume retains. Two, so that the log from before a recovery survives a renewal
 /// of the member that succeeds it.
-const FORMER_LOGS: usize = 2;
+const MAX_FORMER_LOGS: usize = 2;
 
-/// Removes all logs of former members from a data directory except the newest [`FORMER_LOGS`]. Blocks.
+/// Removes all logs of former members from a data directory except the newest [`MAX_FORMER_LOGS`]. Blocks.
 pub(crate) fn prune_former_logs(dir: &Path) -> io::Result<()> {
-    for log in synod_storage::former_logs(dir)?.iter().rev().skip(FORMER_LOGS) {
+    for log in synod_storage::former_logs(dir)?.iter().rev().skip(MAX_FORMER_LOGS) {
         std::fs::remove_dir_all(log)?;
         tracing::info!(log = %log.display(), "removed the log of a former member");
     }
@@ -325,7 +326,7 @@ mod tests {
     #[test]
     fn default_reserve_fits_every_volume() {
         for size in (64..=1_024).map(|mebibytes: u64| (mebibytes << 20) / 5 * 4) {
-            let reserve = reserve_for(size);
+            let reserve = reserve_for_size(size);
             assert!(size >= 2 * reserve, "no ballast on {size} bytes");
             assert!(
                 SpaceLevel::of(size - reserve / BALLAST_DIVISOR, reserve, SpaceLevel::Plenty)
@@ -333,7 +334,7 @@ mod tests {
                 "{size}"
             );
         }
-        assert_eq!(reserve_for(10 << 30), DISK_RESERVE);
+        assert_eq!(reserve_for_size(10 << 30), DISK_RESERVE);
     }
 
     #[test]
@@ -364,14 +365,14 @@ mod tests {
     fn ballast_exists_only_while_there_is_space() {
         let dir = tempfile::tempdir().unwrap();
         let space = Space::new(dir.path(), 4 << 20);
-        let path = dir.path().join(BALLAST);
+        let path = dir.path().join(BALLAST_FILE);
         space.refresh();
         assert!(space.ensure_ballast());
         assert_eq!(path.metadata().unwrap().len(), 1 << 20);
         assert!(!space.release_ballast().unwrap() && path.exists());
         let huge = Space::new(dir.path(), u64::MAX);
         huge.refresh();
-        assert_eq!((huge.room(), huge.rejection_reason()), (SpaceLevel::Spent, Some(DiskFull::Own)));
+        assert_eq!((huge.level(), huge.rejection_reason()), (SpaceLevel::Spent, Some(DiskFull::Own)));
         assert!(huge.release_ballast().unwrap() && !path.exists());
         assert!(!huge.ensure_ballast() && !path.exists() && !huge.release_ballast().unwrap());
     }

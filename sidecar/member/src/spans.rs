@@ -17,7 +17,7 @@ use tonic::codegen::http::HeaderMap;
 /// The header that names the caller's span (W3C Trace Context).
 pub const TRACEPARENT: &str = "traceparent";
 /// Name of the span for the delivery of a traced entry to a subscriber.
-const DELIVERED: &str = "Log.Subscribe (one entry)";
+const DELIVERY_SPAN: &str = "Log.Subscribe (one entry)";
 /// Timeout for flushing spans at exit.
 const FLUSH_TIMEOUT: Duration = Duration::from_secs(1);
 
@@ -79,7 +79,7 @@ pub struct Span(opentelemetry_sdk::trace::Span);
 
 impl Span {
     /// Starts the span of a request; `None` if its caller does not trace it.
-    pub(crate) fn of_request(call: &'static str, headers: &HeaderMap) -> Option<Span> {
+    pub(crate) fn for_request(call: &'static str, headers: &HeaderMap) -> Option<Span> {
         let tracer = TRACER.get()?;
         headers.get(TRACEPARENT)?;
         let parent = TraceContextPropagator::new().extract_with_context(&Context::new(), &Headers(headers));
@@ -112,32 +112,32 @@ impl Trace {
 impl Trace {
     /// Whether the trace is valid and sampled.
     pub(crate) fn is_sampled(&self) -> bool {
-        context(&self.0).is_some_and(|context| context.span().span_context().is_sampled())
+        parse_traceparent(&self.0).is_some_and(|context| context.span().span_context().is_sampled())
     }
 }
 
-fn context(traceparent: &str) -> Option<Context> {
+fn parse_traceparent(traceparent: &str) -> Option<Context> {
     let carrier = HashMap::from([(TRACEPARENT.to_owned(), traceparent.to_owned())]);
     let context = TraceContextPropagator::new().extract_with_context(&Context::new(), &carrier);
     context.span().span_context().is_valid().then_some(context)
 }
 
 /// Whether spans are exported.
-pub(crate) fn is_on() -> bool {
+pub(crate) fn is_exporting() -> bool {
     TRACER.get().is_some()
 }
 
 /// Records the delivery of an entry to a subscriber. If the entry's append was traced, this is a span of that
 /// trace, linked to the subscriber's own request.
-pub(crate) fn delivered(traceparent: &str, index: u64, call: Option<&Trace>) {
-    let (Some(tracer), Some(parent)) = (TRACER.get(), context(traceparent)) else { return };
+pub(crate) fn record_delivery(traceparent: &str, index: u64, call: Option<&Trace>) {
+    let (Some(tracer), Some(parent)) = (TRACER.get(), parse_traceparent(traceparent)) else { return };
     if !parent.span().span_context().is_sampled() {
         return;
     }
-    let of_request = call.and_then(|call| context(&call.0));
+    let of_request = call.and_then(|call| parse_traceparent(&call.0));
     let links = of_request.map(|call| Link::with_context(call.span().span_context().clone()));
     let index = i64::try_from(index).unwrap_or(i64::MAX);
-    let builder = tracer.span_builder(DELIVERED).with_kind(SpanKind::Consumer);
+    let builder = tracer.span_builder(DELIVERY_SPAN).with_kind(SpanKind::Consumer);
     let builder = builder.with_attributes([KeyValue::new("synod.index", index)]);
     builder.with_links(links.into_iter().collect()).start_with_context(tracer, &parent).end();
 }

@@ -33,7 +33,7 @@ use x509_parser::prelude::{FromDer, X509Certificate};
 /// Server name sent to a peer in the TLS handshake; no decision depends on it.
 const SERVER_NAME: &str = "synod.peer";
 /// ALPN protocol that both sides of a connection name: HTTP/2.
-const PROTOCOL: &[u8] = b"h2";
+const ALPN_PROTOCOL: &[u8] = b"h2";
 /// Interval between checks of the files.
 const RELOAD_INTERVAL: Duration = Duration::from_secs(1);
 
@@ -168,7 +168,7 @@ pub(crate) fn client_config(roots: RootCertStore) -> io::Result<ClientConfig> {
 }
 
 /// The expiry time of a certificate, in seconds since 1970.
-fn expiry(certificate: &CertificateDer<'_>) -> Result<i64, String> {
+fn expiry_time(certificate: &CertificateDer<'_>) -> Result<i64, String> {
     let (_, parsed) = X509Certificate::from_der(certificate).map_err(|e| e.to_string())?;
     Ok(parsed.validity().not_after.timestamp())
 }
@@ -184,7 +184,7 @@ impl Paths {
         let mut last = i64::MIN;
         for root in CertificateDer::pem_slice_iter(&files.ca) {
             let root = root.map_err(|e| content_error(&self.ca, e))?;
-            last = last.max(expiry(&root).map_err(|why| content_error(&self.ca, why))?);
+            last = last.max(expiry_time(&root).map_err(|why| content_error(&self.ca, why))?);
             roots.add(root).map_err(|e| content_error(&self.ca, e))?;
         }
         if roots.is_empty() {
@@ -198,9 +198,9 @@ impl Paths {
         let chain: Result<Vec<_>, _> = CertificateDer::pem_slice_iter(&files.certificate).collect();
         let chain = chain.map_err(|e| content_error(path, e))?;
         let own = chain.first().ok_or_else(|| content_error(path, "no certificate in it"))?;
-        let prefix = prefix(own).map_err(|why| content_error(path, why))?;
+        let prefix = member_uri_prefix(own).map_err(|why| content_error(path, why))?;
         let prefix = prefix.ok_or_else(|| TlsError::NoUri { path: path.clone() })?;
-        let expires = expiry(own).map_err(|why| content_error(path, why))?;
+        let expires = expiry_time(own).map_err(|why| content_error(path, why))?;
         let key = PrivateKeyDer::from_pem_slice(&files.key).map_err(|e| content_error(&self.key, e))?;
         let (roots, ca_expires) = self.roots(files)?;
         let roots = Arc::new(roots);
@@ -219,7 +219,7 @@ impl Paths {
                 builder.with_client_cert_verifier(clients).with_single_cert(chain.clone(), key.clone_key())
             })
             .map_err(|e| content_error(path, e))?;
-        server.alpn_protocols = vec![PROTOCOL.to_vec()];
+        server.alpn_protocols = vec![ALPN_PROTOCOL.to_vec()];
         // No session resumption: the current CAs verify each connection, never an earlier handshake.
         server.session_storage = Arc::new(NoServerSessionStorage {});
         server.send_tls13_tickets = 0;
@@ -228,7 +228,7 @@ impl Paths {
             .map_err(|e| content_error(path, e))?
             .with_no_client_auth()
             .with_cert_resolver(server.cert_resolver.clone());
-        client_port.alpn_protocols = vec![PROTOCOL.to_vec(), b"http/1.1".to_vec()];
+        client_port.alpn_protocols = vec![ALPN_PROTOCOL.to_vec(), b"http/1.1".to_vec()];
         let verifier = Arc::new(Verifier { roots, provider: provider.clone(), prefix: prefix.clone() });
         let mut client = ClientConfig::builder_with_provider(provider)
             .with_safe_default_protocol_versions()
@@ -237,7 +237,7 @@ impl Paths {
                 builder.with_client_auth_cert(chain, key)
             })
             .map_err(|e| content_error(path, e))?;
-        client.alpn_protocols = vec![PROTOCOL.to_vec()];
+        client.alpn_protocols = vec![ALPN_PROTOCOL.to_vec()];
         client.resumption = Resumption::disabled();
         let (server, client_port, client) = (Arc::new(server), Arc::new(client_port), Arc::new(client));
         Ok(TlsConfigs { digest: files.digest(), prefix, server, client_port, client, expires, ca_expires })
@@ -418,8 +418,8 @@ impl Tls {
 }
 
 /// The member URI in a certificate, up to its cluster's UID and including the slash after it.
-fn prefix(own: &CertificateDer<'_>) -> Result<Option<Arc<str>>, String> {
-    let prefix = uris(own)?.iter().find_map(|uri| {
+fn member_uri_prefix(own: &CertificateDer<'_>) -> Result<Option<Arc<str>>, String> {
+    let prefix = san_uris(own)?.iter().find_map(|uri| {
         let end = uri.find("/member/")?;
         let is_ours = uri.starts_with("spiffe://") && uri[..end].contains("/cluster/");
         is_ours.then(|| format!("{}/", &uri[..end]).into())
@@ -428,7 +428,7 @@ fn prefix(own: &CertificateDer<'_>) -> Result<Option<Arc<str>>, String> {
 }
 
 fn certificate_role(prefix: &str, certificate: &CertificateDer<'_>) -> CertificateRole {
-    let Ok(uris) = uris(certificate) else { return CertificateRole::Unknown };
+    let Ok(uris) = san_uris(certificate) else { return CertificateRole::Unknown };
     let roles: Vec<&str> = uris.iter().filter_map(|uri| uri.strip_prefix(prefix)).collect();
     match roles.as_slice() {
         ["operator"] => CertificateRole::Operator,
@@ -438,7 +438,7 @@ fn certificate_role(prefix: &str, certificate: &CertificateDer<'_>) -> Certifica
 }
 
 /// The URIs among the subject alternative names of a certificate.
-fn uris(certificate: &CertificateDer<'_>) -> Result<Vec<String>, String> {
+fn san_uris(certificate: &CertificateDer<'_>) -> Result<Vec<String>, String> {
     let (_, parsed) = X509Certificate::from_der(certificate).map_err(|e| e.to_string())?;
     let names = parsed.subject_alternative_name().map_err(|e| e.to_string())?;
     let names = names.map(|extension| extension.value.general_names.as_slice()).unwrap_or_default();

@@ -33,7 +33,7 @@ fn stored_state(opened: &Opened) -> DurableState {
     DurableState { rows: rows.into_iter().map(|row| (row.slot, row)).collect(), ..opened.state.clone() }
 }
 
-fn booted(mut state: DurableState) -> DurableState {
+fn state_after_boot(mut state: DurableState) -> DurableState {
     state.boot();
     state
 }
@@ -73,7 +73,7 @@ impl TestMember {
     }
 
     /// Makes one more commit, and returns the disk's previous content and the operations of the commit.
-    fn recorded(&mut self) -> (Image, Vec<Operation>) {
+    fn record_commit(&mut self) -> (Image, Vec<Operation>) {
         let before = self.disk.medium().image.clone();
         self.disk.medium().recorded = Some(Vec::new());
         self.append(ROWS + 1).unwrap();
@@ -84,7 +84,7 @@ impl TestMember {
     /// The named images that a power cut right before the end of one more commit can leave.
     fn cuts(&mut self) -> (DurableState, Vec<(&'static str, Image)>) {
         let acknowledged = self.acknowledged.clone();
-        let (synced, operations) = self.recorded();
+        let (synced, operations) = self.record_commit();
         let mut power = PageCache { synced, ..PageCache::default() };
         let mut cuts = Vec::new();
         for operation in &operations {
@@ -104,13 +104,13 @@ fn reopen(image: Image) -> Result<DurableState, StorageError> {
 fn assert_durable(image: Image, acknowledged: &DurableState, in_flight: &DurableState) {
     let state = reopen(image).unwrap();
     assert!(
-        state == booted(acknowledged.clone()) || state == booted(in_flight.clone()),
+        state == state_after_boot(acknowledged.clone()) || state == state_after_boot(in_flight.clone()),
         "neither what was acknowledged nor what was in flight: {state:?}"
     );
 }
 
 /// Checks that after every cut of this kind, the acknowledged state is there.
-fn cut(kind: &str) {
+fn check_power_cut(kind: &str) {
     let mut member = TestMember::start();
     let (acknowledged, cuts) = member.cuts();
     let images: Vec<_> = cuts.into_iter().filter(|(name, _)| name.starts_with(kind)).collect();
@@ -128,7 +128,7 @@ fn locate(image: &Image, slot: u64) -> (usize, usize) {
 }
 
 /// Damages a disk while its member is down: the row of slot 2 must never be returned as intact.
-fn damaged(damage: impl Fn(&mut Image)) {
+fn check_damaged_row(damage: impl Fn(&mut Image)) {
     let member = TestMember::start();
     let disk = member.disk.clone();
     let acknowledged = member.acknowledged.clone();
@@ -152,7 +152,7 @@ fn damaged(damage: impl Fn(&mut Image)) {
 }
 
 /// Makes a write or sync fail: that commit returns the error, and so does every later one on the same handle.
-fn fails(break_disk: impl Fn(&Disk), repair_disk: impl Fn(&Disk)) -> StorageError {
+fn check_failed_commit(break_disk: impl Fn(&Disk), repair_disk: impl Fn(&Disk)) -> StorageError {
     let mut member = TestMember::start();
     let acknowledged = member.acknowledged.clone();
     break_disk(&member.disk);
@@ -166,43 +166,43 @@ fn fails(break_disk: impl Fn(&Disk), repair_disk: impl Fn(&Disk)) -> StorageErro
         in_flight.rows.insert(row.slot, row.clone());
         in_flight.written = in_flight.written.next();
     }
-    assert!([acknowledged, in_flight].map(booted).contains(&state), "{state:?}");
+    assert!([acknowledged, in_flight].map(state_after_boot).contains(&state), "{state:?}");
     error
 }
 
 /// A start on an older image has a lower write counter than was acknowledged, by which the peers recognise it.
 fn assert_rolled_back(older: Image, older_state: &DurableState, acknowledged: &DurableState) {
     let state = reopen(older).unwrap();
-    assert_eq!(state, booted(older_state.clone()));
+    assert_eq!(state, state_after_boot(older_state.clone()));
     assert!(state.written < acknowledged.written && state.member == acknowledged.member);
 }
 
 fn inject(fault: DiskFault) {
     match fault {
-        DiskFault::LostUnsynced => cut("lost"),
-        DiskFault::UnreportedSync => cut("kept"),
-        DiskFault::TornWrite => cut("torn"),
-        DiskFault::FlippedRow => damaged(|image| {
+        DiskFault::LostUnsynced => check_power_cut("lost"),
+        DiskFault::UnreportedSync => check_power_cut("kept"),
+        DiskFault::TornWrite => check_power_cut("torn"),
+        DiskFault::FlippedRow => check_damaged_row(|image| {
             let (file, offset) = locate(image, 2);
             image.bytes_mut(file)[offset + 300] ^= 1;
         }),
-        DiskFault::FlippedFlag => damaged(|image| {
+        DiskFault::FlippedFlag => check_damaged_row(|image| {
             // In front of the value: the byte that says whether it is chosen, and the checksum.
             let (file, offset) = locate(image, 2);
             image.bytes_mut(file)[offset - 9] ^= 1;
         }),
-        DiskFault::LostRow => damaged(|image| {
+        DiskFault::LostRow => check_damaged_row(|image| {
             // Clear the page with the value, so that it appears to contain none.
             let (file, offset) = locate(image, 2);
             let page = offset / 4_096 * 4_096;
             image.bytes_mut(file)[page..page + 4_096].fill(0);
         }),
-        DiskFault::FlippedByte => damaged(|image| {
+        DiskFault::FlippedByte => check_damaged_row(|image| {
             // Change the type of the page with the value.
             let (file, offset) = locate(image, 2);
             image.bytes_mut(file)[offset / 4_096 * 4_096] ^= 1;
         }),
-        DiskFault::MisdirectedWrite => damaged(|image| {
+        DiskFault::MisdirectedWrite => check_damaged_row(|image| {
             let ((file, from), (over, to)) = (locate(image, 5), locate(image, 2));
             let bytes = image.files[&file][from..from + 700].to_vec();
             image.bytes_mut(over)[to..to + 700].copy_from_slice(&bytes);
@@ -212,13 +212,15 @@ fn inject(fault: DiskFault) {
                 let mut medium = disk.medium();
                 medium.fails_at = Some(medium.operation_count);
             };
-            let error = fails(break_disk, |disk| disk.medium().fails_at = None);
+            let error = check_failed_commit(break_disk, |disk| disk.medium().fails_at = None);
             assert!(matches!(error, StorageError::Database(_) | StorageError::Unusable { .. }), "{error}");
         }
-        DiskFault::Full => full(),
+        DiskFault::Full => check_full_disk(),
         DiskFault::FullBeyondReserve => {
-            let error =
-                fails(|disk| disk.medium().out_of_space = true, |disk| disk.medium().out_of_space = false);
+            let error = check_failed_commit(
+                |disk| disk.medium().out_of_space = true,
+                |disk| disk.medium().out_of_space = false,
+            );
             assert!(matches!(error, StorageError::Full { .. }), "{error}");
         }
         DiskFault::Slow => {
@@ -226,9 +228,9 @@ fn inject(fault: DiskFault) {
             member.disk.medium().sync_latency = Duration::from_millis(3);
             member.append(ROWS + 1).unwrap();
             let image = member.disk.medium().image.clone();
-            assert_eq!(reopen(image).unwrap(), booted(member.acknowledged));
+            assert_eq!(reopen(image).unwrap(), state_after_boot(member.acknowledged));
         }
-        DiskFault::Stalled => stalled(),
+        DiskFault::Stalled => check_stalled_sync(),
         DiskFault::LostSync => lost_sync(),
         DiskFault::RestoredCopy => {
             let mut member = TestMember::start();
@@ -247,7 +249,7 @@ fn inject(fault: DiskFault) {
 }
 
 /// The member rejects appends by then; necessary writes still succeed, in files that do not grow.
-fn full() {
+fn check_full_disk() {
     let mut member = TestMember::start();
     member.disk.medium().full = true;
     for slot in ROWS + 1..ROWS + 5 {
@@ -255,14 +257,14 @@ fn full() {
         member.opened.storage.run_background_work();
     }
     let image = member.disk.medium().image.clone();
-    assert_eq!(reopen(image).unwrap(), booted(member.acknowledged));
+    assert_eq!(reopen(image).unwrap(), state_after_boot(member.acknowledged));
 }
 
 /// The disk acknowledges syncs that it does not perform.
 fn lost_sync() {
     let mut member = TestMember::start();
     let older = member.acknowledged.clone();
-    let (synced, operations) = member.recorded();
+    let (synced, operations) = member.record_commit();
     // The disk reported each of its syncs as done, and then lost power.
     assert_rolled_back(synced.clone(), &older, &member.acknowledged);
     // It may have kept any part of the unsynced operations: a start detects that, or finds the older
@@ -272,7 +274,7 @@ fn lost_sync() {
         operations[..kept].iter().for_each(|operation| image.apply(operation));
         match reopen(image) {
             Ok(state) => {
-                assert!([&older, &member.acknowledged].map(|s| booted(s.clone())).contains(&state))
+                assert!([&older, &member.acknowledged].map(|s| state_after_boot(s.clone())).contains(&state))
             }
             Err(error) => assert!(matches!(error, StorageError::File { .. }), "{error}"),
         }
@@ -299,7 +301,7 @@ fn damaged_wal() {
 }
 
 /// Nothing is acknowledged while a sync does not return; afterwards everything is.
-fn stalled() {
+fn check_stalled_sync() {
     let mut member = TestMember::start();
     let disk = member.disk.clone();
     disk.medium().syncs_hang = true;
@@ -315,7 +317,7 @@ fn stalled() {
     disk.medium().syncs_hang = false;
     let member = committing.join().unwrap();
     let image = disk.medium().image.clone();
-    assert_eq!(reopen(image).unwrap(), booted(member.acknowledged));
+    assert_eq!(reopen(image).unwrap(), state_after_boot(member.acknowledged));
 }
 
 /// Every fault of the list, with the reaction of the storage (docs: reliability.md, "Layers of testing", 4).

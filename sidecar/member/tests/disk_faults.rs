@@ -16,13 +16,14 @@ use synod_sim::medium::{Disk, Image, Operation, PageCache};
 const CLUSTER: ClusterId = ClusterId([7; 16]);
 
 /// Options with which a new segment begins every few commits.
-const SMALL: Options = Options { max_segment_bytes: 16 << 10, min_segment_bytes: 2 << 10, background: false };
+const SMALL_SEGMENTS: Options =
+    Options { max_segment_bytes: 16 << 10, min_segment_bytes: 2 << 10, background: false };
 
 fn open(disk: &Disk) -> Result<Opened, StorageError> {
-    open_on(disk.files(), None, SMALL)
+    open_on(disk.files(), None, SMALL_SEGMENTS)
 }
 
-fn stored(slot: u64, round: u64, size: usize) -> Write {
+fn row_write(slot: u64, round: u64, size: usize) -> Write {
     let (slot, ballot) = (Slot(slot), Ballot { round, member: MemberId(1) });
     let value = Bytes::from(vec![slot.0 as u8; size]);
     let checksum = row::checksum(CLUSTER, slot, ballot, &value);
@@ -34,7 +35,7 @@ fn snapshot(slot: u64) -> Bytes {
 }
 
 /// A part of the snapshot that is installed at the end.
-fn part(offset: u64, length: usize) -> Write {
+fn snapshot_part(offset: u64, length: usize) -> Write {
     let (slot, bytes) = (Slot(18), Bytes::from(vec![18; length]));
     Write::SnapshotPart(SnapshotChunk { slot, total: 900, digest: 5, offset, bytes })
 }
@@ -51,20 +52,20 @@ fn script() -> [Vec<Vec<Write>>; 2] {
     let first = vec![
         vec![Write::Genesis(genesis), Write::GenesisConfirmed],
         vec![Write::Promised(Ballot { round: 1, member: MemberId(1) })],
-        (1..5).map(|slot| stored(slot, 1, 700)).collect(),
-        vec![stored(5, 1, 20_000), Write::ChosenThrough(Slot(4)), system(4, 400)],
-        vec![Write::Snapshot { slot: Slot(4), state: snapshot(4) }, stored(6, 1, 50)],
+        (1..5).map(|slot| row_write(slot, 1, 700)).collect(),
+        vec![row_write(5, 1, 20_000), Write::ChosenThrough(Slot(4)), system(4, 400)],
+        vec![Write::Snapshot { slot: Slot(4), state: snapshot(4) }, row_write(6, 1, 50)],
         vec![Write::Peer { member: MemberId(2), counters }, Write::Lease(Duration::from_secs(1))],
-        vec![Write::Trim { through: Slot(4) }, stored(7, 1, 3_000)],
+        vec![Write::Trim { through: Slot(4) }, row_write(7, 1, 3_000)],
     ];
     let second = vec![
-        vec![Write::Promised(Ballot { round: 4, member: MemberId(2) }), stored(7, 4, 100)],
-        (8..20).map(|slot| stored(slot, 4, 900)).collect(),
+        vec![Write::Promised(Ballot { round: 4, member: MemberId(2) }), row_write(7, 4, 100)],
+        (8..20).map(|slot| row_write(slot, 4, 900)).collect(),
         vec![Write::ChosenThrough(Slot(15)), system(15, 5_000)],
-        vec![part(0, 400)],
-        vec![part(400, 300), stored(20, 4, 40)],
-        vec![Write::Install { slot: Slot(18), state: snapshot(18) }, stored(21, 4, 10)],
-        vec![stored(22, 4, 60_000)],
+        vec![snapshot_part(0, 400)],
+        vec![snapshot_part(400, 300), row_write(20, 4, 40)],
+        vec![Write::Install { slot: Slot(18), state: snapshot(18) }, row_write(21, 4, 10)],
+        vec![row_write(22, 4, 60_000)],
         vec![Write::Tombstone { version: 3, slot: Slot(16) }],
     ];
     [first, second]
@@ -97,14 +98,14 @@ fn run_script(disk: &Disk, every: usize) -> Acknowledged {
         let mut opened = match open(disk) {
             Ok(opened) => opened,
             Err(error) => {
-                run.next = model.map(booted);
+                run.next = model.map(state_after_boot);
                 run.failed = Some(error);
                 return run;
             }
         };
         let mut state = stored_state(&opened);
         if let Some(model) = model {
-            assert_eq!(state, booted(model));
+            assert_eq!(state, state_after_boot(model));
         }
         run.states.push((disk.medium().operation_count, state.clone()));
         for (number, mut writes) in (1..).zip(commits) {
@@ -128,14 +129,19 @@ fn run_script(disk: &Disk, every: usize) -> Acknowledged {
     run
 }
 
-fn booted(mut state: DurableState) -> DurableState {
+fn state_after_boot(mut state: DurableState) -> DurableState {
     state.boot();
     state
 }
 
 /// Opens the disk after a fault: it must contain the last acknowledged state, or the complete one
 /// that was in progress.
-fn check(image: Image, acknowledged: Option<&DurableState>, in_flight: Option<&DurableState>, what: &str) {
+fn check_recovery(
+    image: Image,
+    acknowledged: Option<&DurableState>,
+    in_flight: Option<&DurableState>,
+    what: &str,
+) {
     let opened = match open(&Disk::with(image)) {
         Ok(opened) => opened,
         // Before the first acknowledgement, no one has heard of this member.
@@ -144,7 +150,7 @@ fn check(image: Image, acknowledged: Option<&DurableState>, in_flight: Option<&D
     };
     let Some(acknowledged) = acknowledged else { return };
     let state = stored_state(&opened);
-    let whole = [Some(acknowledged), in_flight].into_iter().flatten().cloned().map(booted);
+    let whole = [Some(acknowledged), in_flight].into_iter().flatten().cloned().map(state_after_boot);
     assert!(whole.into_iter().any(|whole| whole == state), "{what}: {state:?}");
 }
 
@@ -161,7 +167,12 @@ fn cut_everywhere(name: &str, disk: &Disk, every: usize) {
         let in_flight = run.states.iter().find(|(by, _)| *by > at).map(|(_, state)| state);
         for (fault, image) in power.power_cut_images() {
             points += 1;
-            check(image, acknowledged, in_flight, &format!("{name}: cut before operation {at}, {fault}"));
+            check_recovery(
+                image,
+                acknowledged,
+                in_flight,
+                &format!("{name}: cut before operation {at}, {fault}"),
+            );
         }
         operations.get(at).into_iter().for_each(|operation| power.record(operation));
     }
@@ -200,7 +211,7 @@ fn every_error_is_returned_and_loses_no_acknowledged_commit() {
         assert!(run.failed.is_some(), "operation {at} failed and no error was returned");
         let acknowledged = run.states.last().map(|(_, state)| state);
         let image = std::mem::take(&mut disk.medium().image);
-        check(image, acknowledged, run.next.as_ref(), &format!("operation {at} fails"));
+        check_recovery(image, acknowledged, run.next.as_ref(), &format!("operation {at} fails"));
     }
     println!("{operations} operations, each failed once");
 }
@@ -233,10 +244,10 @@ fn no_commit_succeeds_after_one_failed_sync() {
 /// The same for a start that discards a prepared segment: redb closes it, and reports no error of that.
 #[test]
 fn no_start_succeeds_after_one_failed_operation() {
-    let options = Options { min_segment_bytes: SMALL.max_segment_bytes, ..SMALL };
+    let options = Options { min_segment_bytes: SMALL_SEGMENTS.max_segment_bytes, ..SMALL_SEGMENTS };
     let disk = Disk::default();
     let mut opened = open_on(disk.files(), None, options).unwrap();
-    opened.storage.commit(WriteCounter(1), &mut [stored(1, 1, 10_000)].iter()).unwrap();
+    opened.storage.commit(WriteCounter(1), &mut [row_write(1, 1, 10_000)].iter()).unwrap();
     opened.storage.run_background_work();
     let killed = disk.medium().image.clone();
     assert!(killed.names.contains_key("segment-0000000002.redb"), "{:?}", killed.names);
@@ -259,7 +270,7 @@ fn no_space_for_the_next_segment_is_no_failure() {
     let mut append = |opened: &mut Opened, slots: std::ops::Range<u64>| {
         for slot in slots {
             state.written = state.written.next();
-            let writes = [stored(slot, 1, 900)];
+            let writes = [row_write(slot, 1, 900)];
             writes.iter().for_each(|write| state.apply(write));
             opened.storage.commit(state.written, &mut writes.iter()).unwrap();
             opened.storage.run_background_work();

@@ -61,7 +61,7 @@ fn every_decoder_is_fuzzed() {
 /// seeds of the corpus. What members compare and chain must keep its bytes: an update may only add such seeds.
 #[test]
 fn seeds_decode_and_keep_their_bytes() {
-    for (target, name, bytes) in crate::fuzz_seeds::all() {
+    for (target, name, bytes) in crate::fuzz_seeds::all_seeds() {
         let (_, decode) =
             DECODERS.iter().find(|(decoder, _)| *decoder == target).expect("seeds are for decoders");
         decode(&bytes);

@@ -25,7 +25,7 @@ const CLUSTER: ClusterId = ClusterId([7; 16]);
 pub(crate) type Seed = (&'static str, String, Vec<u8>);
 
 /// All seeds.
-pub(crate) fn all() -> Vec<Seed> {
+pub(crate) fn all_seeds() -> Vec<Seed> {
     let mut seeds = Vec::new();
     for (at, operation) in operations().into_iter().enumerate() {
         let command = command(operation);
@@ -268,10 +268,10 @@ impl Recorder {
         self.start(DurableState::empty(MemberId(4)));
         let digest = genesis().digest();
         self.admin(4, AdminCommand::Join { cluster: CLUSTER, digest });
-        self.beats(3);
+        self.run_heartbeats(3);
         self.now += 3_000;
         self.input(1, Input::Tick);
-        self.beats(3);
+        self.run_heartbeats(3);
         let change = Change::AddLearner { member: MemberId(4), name: "log-4".into() };
         let command =
             AdminCommand::Change { cluster: CLUSTER, expected_version: 1, operation: [1; 16], change };
@@ -279,13 +279,13 @@ impl Recorder {
         for (n, operation) in operations().into_iter().enumerate() {
             let request = RequestId(n as u64 + 10);
             self.input(n as u64 % 3 + 1, Input::Command { request, operation });
-            self.beats(1);
+            self.run_heartbeats(1);
         }
         let consistency = synod_paxos::io::Consistency::Linearizable;
         self.input(2, Input::Read { request: RequestId(50), consistency });
-        self.beats(8);
+        self.run_heartbeats(8);
         self.admin(1, AdminCommand::TransferLeader { cluster: CLUSTER, to: Some(MemberId(2)) });
-        self.beats(6);
+        self.run_heartbeats(6);
         let seeds = self.seeds.into_iter();
         seeds.map(|(kind, bytes)| ("peer_message", format!("seed-{kind}"), bytes)).collect()
     }
@@ -305,7 +305,7 @@ impl Recorder {
     }
 
     /// Advances the time, delivers all messages and completes all writes.
-    fn beats(&mut self, count: usize) {
+    fn run_heartbeats(&mut self, count: usize) {
         for _ in 0..count {
             self.now += 100;
             for id in self.members.keys().copied().collect::<Vec<_>>() {

@@ -20,14 +20,14 @@ const SLOTS: u64 = 400;
 const VOTES: u64 = 7;
 const PAGE: usize = 4_096;
 /// Size of a row's header in bytes: ballot, chosen flag and checksum.
-const HEAD: usize = 25;
+const ROW_HEADER_BYTES: usize = 25;
 
 /// Options with which a member of this size has a few segments.
-const SMALL: Options =
+const SMALL_SEGMENTS: Options =
     Options { max_segment_bytes: 120 << 10, min_segment_bytes: 120 << 10, background: false };
 
 fn open(disk: &Disk) -> Result<Opened, StorageError> {
-    open_on(disk.files(), None, SMALL)
+    open_on(disk.files(), None, SMALL_SEGMENTS)
 }
 
 /// A row with two entries, which knows that the slots up to `chosen` are chosen.
@@ -46,7 +46,7 @@ fn batch(slot: u64, chosen: u64) -> Row {
     Row { slot: Slot(slot), ballot, chosen: slot <= chosen, value, checksum }
 }
 
-fn random(seed: u64, length: u64) -> Bytes {
+fn random_bytes(seed: u64, length: u64) -> Bytes {
     (0..length).map(|n| (n.wrapping_mul(seed + 31) >> 3) as u8).collect()
 }
 
@@ -61,7 +61,7 @@ enum End {
 
 /// The files of a member with two entries per slot, accepted values after the chosen ones, two snapshots, and
 /// parts of one that it is fetching.
-fn member(slots: u64, end: End) -> Image {
+fn member_image(slots: u64, end: End) -> Image {
     let disk = Disk::default();
     let mut opened = open(&disk).unwrap();
     let members = BTreeMap::from([(opened.state.member, "log-0".to_owned())]);
@@ -89,12 +89,12 @@ fn member(slots: u64, end: End) -> Image {
     written = written.next();
     opened.storage.commit(written, &mut votes.iter()).unwrap();
     for slot in [slots / 2, slots] {
-        let snapshot = Write::Snapshot { slot: Slot(slot), state: random(slot, 9_000) };
+        let snapshot = Write::Snapshot { slot: Slot(slot), state: random_bytes(slot, 9_000) };
         written = written.next();
         opened.storage.commit(written, &mut [snapshot].iter()).unwrap();
     }
     for offset in [0, 5_000] {
-        let (slot, bytes) = (Slot(2 * slots), random(offset, 5_000));
+        let (slot, bytes) = (Slot(2 * slots), random_bytes(offset, 5_000));
         let part = Write::SnapshotPart(SnapshotChunk { slot, total: 15_000, digest: 7, offset, bytes });
         written = written.next();
         opened.storage.commit(written, &mut [part].iter()).unwrap();
@@ -161,7 +161,7 @@ fn read(image: Image, whole: &DurableState, entries: &[LogEntry], what: &str) ->
 }
 
 /// Changes a member's files, and collects the effects.
-struct Flips {
+struct BitFlipper {
     image: Image,
     whole: DurableState,
     entries: Vec<LogEntry>,
@@ -170,9 +170,9 @@ struct Flips {
     failures: Vec<String>,
 }
 
-impl Flips {
-    fn of(slots: u64, end: End) -> Flips {
-        let image = member(slots, end);
+impl BitFlipper {
+    fn of(slots: u64, end: End) -> BitFlipper {
+        let image = member_image(slots, end);
         let opened = open(&Disk::with(image.clone())).unwrap();
         let (rows, _) = opened.reader.view().unwrap().read(Slot(0), usize::MAX).unwrap();
         assert_eq!(rows.len() as u64, slots + VOTES + 1);
@@ -183,7 +183,7 @@ impl Flips {
         assert_eq!(entries.len() as u64, 2 * slots);
         drop(opened);
         assert_eq!(read(image.clone(), &whole, &entries, "nothing"), Found::Same);
-        Flips { image, whole, entries, same: 0, detected: 0, failures: Vec::new() }
+        BitFlipper { image, whole, entries, same: 0, detected: 0, failures: Vec::new() }
     }
 
     /// Changes one byte of a file, and checks what the member shows then.
@@ -216,13 +216,13 @@ impl Flips {
 /// row with another ballot.
 #[test]
 fn every_flipped_bit_of_a_row_header_is_detected() {
-    let mut flips = Flips::of(40, End::Closed);
+    let mut flips = BitFlipper::of(40, End::Closed);
     let ballot = [1_u64.to_le_bytes(), 1_u64.to_le_bytes()].concat();
     let mut heads = Vec::new();
     for (name, file) in &flips.image.names {
         let bytes = &flips.image.files[file];
         let found = bytes
-            .windows(HEAD)
+            .windows(ROW_HEADER_BYTES)
             .enumerate()
             .filter(|(_, head)| head.starts_with(&ballot) && head[16] <= 1 && head[17..] != [0; 8]);
         heads.extend(found.map(|(at, _)| (name.clone(), at)));
@@ -230,8 +230,8 @@ fn every_flipped_bit_of_a_row_header_is_detected() {
     assert!(heads.len() as u64 >= 40 + VOTES, "{} heads", heads.len());
     for (number, (name, at)) in heads.iter().enumerate() {
         // All bits in a share of the rows, and the first bit of each byte in the others.
-        let step = if number % 8 == corrupt() % 8 { 1 } else { 8 };
-        for bit in (0..HEAD * 8).step_by(step) {
+        let step = if number % 8 == shard_number() % 8 { 1 } else { 8 };
+        for bit in (0..ROW_HEADER_BYTES * 8).step_by(step) {
             flips.flip(name, at + bit / 8, 1 << (bit % 8));
         }
         for bits in [0x02, 0x03, 0x80, 0xff] {
@@ -243,7 +243,7 @@ fn every_flipped_bit_of_a_row_header_is_detected() {
 }
 
 /// The share of the flips in this run; runs with the numbers from 0 on cover all of them together.
-fn corrupt() -> usize {
+fn shard_number() -> usize {
     std::env::var("SYNOD_FLIP_TURN").ok().and_then(|corrupt| corrupt.parse().ok()).unwrap_or(0)
 }
 
@@ -253,7 +253,7 @@ fn corrupt() -> usize {
 #[test]
 fn any_byte_changed_is_detected_or_harmless() {
     const SHARE: usize = 32;
-    let mut flips = Flips::of(40, End::Closed);
+    let mut flips = BitFlipper::of(40, End::Closed);
     let image = flips.image.clone();
     let (mut bytes, mut flipped) = (0, 0);
     for (name, file) in &image.names {
@@ -261,8 +261,8 @@ fn any_byte_changed_is_detected_or_harmless() {
             image.files[file].chunks(PAGE).enumerate().filter(|(_, page)| page.iter().any(|b| *b != 0));
         for (page, held) in written {
             bytes += held.len();
-            for at in (0..held.len()).filter(|at| (page * PAGE + at) % SHARE == corrupt() % SHARE) {
-                flips.flip(name, page * PAGE + at, 1 << ((corrupt() / SHARE + at / SHARE) % 8));
+            for at in (0..held.len()).filter(|at| (page * PAGE + at) % SHARE == shard_number() % SHARE) {
+                flips.flip(name, page * PAGE + at, 1 << ((shard_number() / SHARE + at / SHARE) % 8));
                 flipped += 1;
             }
         }
@@ -272,7 +272,7 @@ fn any_byte_changed_is_detected_or_harmless() {
 
 /// Property: a flipped bit is detected or has no visible effect; no wrong byte is served.
 fn every_page_is_flipped(end: End) {
-    let mut flips = Flips::of(SLOTS, end);
+    let mut flips = BitFlipper::of(SLOTS, end);
     let image = flips.image.clone();
     let mut pages = 0;
     for (name, file) in &image.names {
@@ -310,7 +310,7 @@ fn every_page_flipped_after_a_kill_is_detected_or_harmless() {
 #[test]
 fn a_sector_that_cannot_be_read_is_like_a_damaged_one() {
     let silent = SilentPanics::begin();
-    let image = member(SLOTS, End::Closed);
+    let image = member_image(SLOTS, End::Closed);
     let starts = |disk: &Disk| catch_unwind(AssertUnwindSafe(|| open(disk).is_ok())).unwrap_or(false);
     let (mut sectors, mut worse) = (0, Vec::new());
     for (name, file) in image.names.iter().filter(|(name, _)| name.ends_with(".redb")) {

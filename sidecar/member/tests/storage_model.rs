@@ -64,7 +64,8 @@ fn writes() -> impl Strategy<Value = Write> {
 }
 
 /// Options with which almost every commit begins a new segment.
-const SMALL: Options = Options { max_segment_bytes: 16 << 10, min_segment_bytes: 8 << 10, background: false };
+const SMALL_SEGMENTS: Options =
+    Options { max_segment_bytes: 16 << 10, min_segment_bytes: 8 << 10, background: false };
 
 fn all_rows(opened: &Opened) -> BTreeMap<Slot, Row> {
     let (rows, end) = opened.reader.view().unwrap().read(Slot(0), usize::MAX).unwrap();
@@ -230,20 +231,20 @@ fn a_directory_has_one_owner_and_one_cluster() {
     assert_eq!((opened.state.member, opened.state.written), (member, written.next()));
 }
 
-fn segment(dir: &Path, number: u64) -> std::path::PathBuf {
+fn segment_path(dir: &Path, number: u64) -> std::path::PathBuf {
     dir.join(DIRECTORY).join(format!("segment-{number:010}.redb"))
 }
 
 /// Numbers of the existing segments.
-fn segments(dir: &Path) -> Vec<u64> {
-    (1..99).filter(|number| segment(dir, *number).exists()).collect()
+fn segment_numbers(dir: &Path) -> Vec<u64> {
+    (1..99).filter(|number| segment_path(dir, *number).exists()).collect()
 }
 
 #[test]
 fn an_unknown_format_is_rejected() {
     let dir = tempfile::tempdir().unwrap();
     drop(open(dir.path(), None).unwrap());
-    let database = redb::Database::open(segment(dir.path(), 1)).unwrap();
+    let database = redb::Database::open(segment_path(dir.path(), 1)).unwrap();
     let transaction = database.begin_write().unwrap();
     let meta: redb::TableDefinition<'_, &str, &[u8]> = redb::TableDefinition::new("meta");
     transaction.open_table(meta).unwrap().insert("format", 99_u64.to_le_bytes().as_slice()).unwrap();
@@ -255,8 +256,8 @@ fn an_unknown_format_is_rejected() {
 
 /// A directory in which a new segment begins every few commits. Each commit has a row of 3 kB and an extent, and
 /// there is a snapshot at `snapshot`.
-fn in_segments(dir: &Path, slots: u64, snapshot: u64) -> Opened {
-    let mut opened = open_with(dir, None, SMALL).unwrap();
+fn open_segmented_log(dir: &Path, slots: u64, snapshot: u64) -> Opened {
+    let mut opened = open_with(dir, None, SMALL_SEGMENTS).unwrap();
     let genesis = Genesis::new(CLUSTER, BTreeMap::from([(MemberId(1), "a".to_owned())]));
     opened.storage.commit(WriteCounter(1), &mut [Write::Genesis(genesis)].iter()).unwrap();
     for slot in 1..=slots {
@@ -277,24 +278,24 @@ fn in_segments(dir: &Path, slots: u64, snapshot: u64) -> Opened {
 #[test]
 fn a_trim_removes_whole_segments() {
     let dir = tempfile::tempdir().unwrap();
-    let mut opened = in_segments(dir.path(), 60, 40);
-    let before = segments(dir.path());
+    let mut opened = open_segmented_log(dir.path(), 60, 40);
+    let before = segment_numbers(dir.path());
     assert!(before.len() > 6, "{before:?}");
     let view = opened.reader.view().unwrap();
     let trim = [Write::Trim { through: Slot(40) }, Write::ChosenThrough(Slot(60))];
     opened.storage.commit(WriteCounter(61), &mut trim.iter()).unwrap();
     opened.storage.run_background_work();
-    assert!(segments(dir.path()).starts_with(&before), "a reader still uses them");
+    assert!(segment_numbers(dir.path()).starts_with(&before), "a reader still uses them");
     assert_eq!(view.read(Slot(0), usize::MAX).unwrap().0.len(), 60);
     drop(view);
     opened.storage.run_background_work();
-    let after = segments(dir.path());
+    let after = segment_numbers(dir.path());
     assert!(after.len() < before.len() / 2, "{after:?} of {before:?}");
     assert_eq!(all_rows(&opened).into_keys().collect::<Vec<_>>(), (41..=60).map(Slot).collect::<Vec<_>>());
     let entries = opened.reader.entries((Index(41), Index(60)), 99, 1 << 20).unwrap();
     assert_eq!(entries.len(), 20);
     drop(opened);
-    let opened = open_with(dir.path(), None, SMALL).unwrap();
+    let opened = open_with(dir.path(), None, SMALL_SEGMENTS).unwrap();
     assert_eq!(opened.state.snapshots.keys().collect::<Vec<_>>(), [&Slot(40)]);
     assert_eq!((opened.state.trim_through, all_rows(&opened).len()), (Slot(40), 20));
 }
@@ -316,7 +317,7 @@ fn rest_of_a_trimmed_segment_is_copied_into_the_next() {
     let kept = all_rows(&opened);
     opened.storage.commit(WriteCounter(3), &mut [Write::ChosenThrough(Slot(2_000))].iter()).unwrap();
     opened.storage.run_background_work();
-    assert_eq!(segments(dir.path()), [2]);
+    assert_eq!(segment_numbers(dir.path()), [2]);
     assert_eq!((kept.len(), all_rows(&opened)), (10, kept));
     drop(opened);
     let opened = open_with(dir.path(), None, options).unwrap();
@@ -328,8 +329,8 @@ fn rest_of_a_trimmed_segment_is_copied_into_the_next() {
 #[test]
 fn entries_are_read_across_segments() {
     let dir = tempfile::tempdir().unwrap();
-    drop(in_segments(dir.path(), 50, 1));
-    let opened = open_with(dir.path(), None, SMALL).unwrap();
+    drop(open_segmented_log(dir.path(), 50, 1));
+    let opened = open_with(dir.path(), None, SMALL_SEGMENTS).unwrap();
     for from in 1..=50 {
         let found = opened.reader.entries((Index(from), Index(50)), 99, 1 << 20).unwrap();
         assert_eq!(found.len() as u64, 51 - from);
@@ -349,7 +350,7 @@ fn a_part_of_small_rows_is_bounded() {
     let row = |slot| Row { slot, ballot: Ballot::ZERO, chosen: false, value: value.clone(), checksum: 0 };
     state.rows = (1..=1_000).map(|slot| (Slot(slot), row(Slot(slot)))).collect();
     synod_member::storage::create(dir.path(), &state).unwrap();
-    let opened = open_with(dir.path(), None, SMALL).unwrap();
+    let opened = open_with(dir.path(), None, SMALL_SEGMENTS).unwrap();
     let (rows, end) = opened.reader.view().unwrap().read(Slot(1), 6_400).unwrap();
     assert!(!end && (1..=100).contains(&rows.len()), "{} rows", rows.len());
 }
@@ -358,11 +359,11 @@ fn a_part_of_small_rows_is_bounded() {
 #[test]
 fn missing_segment_is_reported_by_name() {
     let dir = tempfile::tempdir().unwrap();
-    drop(in_segments(dir.path(), 30, 1));
-    std::fs::write(segment(dir.path(), 98).with_extension("redb.new"), "half").unwrap();
-    drop(open_with(dir.path(), None, SMALL).unwrap());
-    std::fs::remove_file(segment(dir.path(), 2)).unwrap();
-    let error = open_with(dir.path(), None, SMALL).unwrap_err();
+    drop(open_segmented_log(dir.path(), 30, 1));
+    std::fs::write(segment_path(dir.path(), 98).with_extension("redb.new"), "half").unwrap();
+    drop(open_with(dir.path(), None, SMALL_SEGMENTS).unwrap());
+    std::fs::remove_file(segment_path(dir.path(), 2)).unwrap();
+    let error = open_with(dir.path(), None, SMALL_SEGMENTS).unwrap_err();
     assert!(error.to_string().contains("segment-0000000002.redb cannot be read: it is missing"), "{error}");
 }
 

@@ -24,7 +24,7 @@ use tokio::task::spawn_blocking;
 use tokio::time::Instant;
 
 const STARTUP_TIMEOUT: Duration = Duration::from_secs(30);
-const PAUSE: Duration = Duration::from_millis(10);
+const POLL_INTERVAL: Duration = Duration::from_millis(10);
 /// Timeout of a request for a member's role.
 const ROLE_TIMEOUT: Duration = Duration::from_secs(1);
 
@@ -288,7 +288,7 @@ impl Cluster {
     }
 
     /// Returns the members that have exited on their own since the last poll, with their exit statuses.
-    pub(super) async fn ended(&self) -> Vec<(usize, ExitStatus)> {
+    pub(super) async fn take_exited_members(&self) -> Vec<(usize, ExitStatus)> {
         let mut ended = Vec::new();
         for (number, member) in self.members.iter().enumerate() {
             let mut member = member.lock().await;
@@ -307,13 +307,13 @@ impl Cluster {
             if let Ok(status) = client.status().await {
                 return Ok(status);
             }
-            if let Some((number, how)) = self.ended().await.first() {
+            if let Some((number, how)) = self.take_exited_members().await.first() {
                 bail!("member {number} ended ({how}): see its log");
             }
             if Instant::now() > deadline {
                 bail!("member {number} did not respond within {} s", STARTUP_TIMEOUT.as_secs());
             }
-            tokio::time::sleep(PAUSE).await;
+            tokio::time::sleep(POLL_INTERVAL).await;
         }
     }
 
@@ -348,7 +348,7 @@ impl Cluster {
                         STARTUP_TIMEOUT.as_secs()
                     );
                 }
-                tokio::time::sleep(PAUSE).await;
+                tokio::time::sleep(POLL_INTERVAL).await;
             }
         }
         Ok(())

@@ -19,17 +19,17 @@ pub(super) async fn serve(listener: UnixListener, cluster: Arc<Cluster>) {
     let router = Router::new()
         .route("/members", get(show))
         .route("/members/{number}/{fault}", post(inject_fault))
-        .route("/members/{number}/slow/{by}", post(slow))
+        .route("/members/{number}/slow/{by}", post(slow_down_links))
         .route(
             "/backup",
             post(async |State(cluster): State<Arc<Cluster>>| {
-                detached(async move { cluster.backup().await }).await
+                run_detached(async move { cluster.backup().await }).await
             }),
         )
         .route(
             "/restore",
             post(async |State(cluster): State<Arc<Cluster>>| {
-                detached(async move { cluster.restore().await }).await
+                run_detached(async move { cluster.restore().await }).await
             }),
         )
         .with_state(cluster);
@@ -46,7 +46,7 @@ async fn show(State(cluster): State<Arc<Cluster>>) -> Response {
 }
 
 /// Runs `work` to its end even if the caller disconnects: it stops all members in between.
-async fn detached(work: impl Future<Output = anyhow::Result<()>> + Send + 'static) -> Response {
+async fn run_detached(work: impl Future<Output = anyhow::Result<()>> + Send + 'static) -> Response {
     match tokio::spawn(work).await.unwrap_or_else(|error| Err(error.into())) {
         Ok(()) => StatusCode::NO_CONTENT.into_response(),
         Err(error) => (StatusCode::CONFLICT, format!("{error:#}\n")).into_response(),
@@ -74,7 +74,7 @@ async fn inject_fault(
     apply(&cluster, &target, action).await
 }
 
-async fn slow(
+async fn slow_down_links(
     State(cluster): State<Arc<Cluster>>,
     Segments((target, by)): Segments<(String, u32)>,
 ) -> Response {

@@ -15,10 +15,10 @@ pub(super) const MEMBER_PORT: u16 = 7400;
 pub(super) const PROXY_PORT: u16 = 7401;
 /// The first member's last byte.
 const FIRST: u8 = 10;
-/// How often addresses are looked for.
-const TRIES: usize = 64;
+/// Number of attempts to find free addresses.
+const MAX_BIND_ATTEMPTS: usize = 64;
 /// Chunks in flight on a slow link, each way.
-const IN_FLIGHT: usize = 256;
+const MAX_CHUNKS_IN_FLIGHT: usize = 256;
 const CHUNK_BYTES: usize = 16 << 10;
 
 /// A member's links to all others.
@@ -45,7 +45,7 @@ impl Links {
         let (hosts, listeners) = loop {
             tries += 1;
             match listen(count).await {
-                Err(error) if error.kind() == io::ErrorKind::AddrInUse && tries < TRIES => {}
+                Err(error) if error.kind() == io::ErrorKind::AddrInUse && tries < MAX_BIND_ATTEMPTS => {}
                 found => break found?,
             }
         };
@@ -75,7 +75,7 @@ impl Links {
     }
 }
 
-/// A host of its own for each member; all of them are free.
+/// Binds an unused loopback address for each member.
 async fn listen(count: u8) -> io::Result<(Vec<Ipv4Addr>, Vec<TcpListener>)> {
     let [second, third, ..] = uuid::Uuid::new_v4().into_bytes();
     let (mut hosts, mut listeners) = (Vec::new(), Vec::new());
@@ -158,7 +158,7 @@ async fn forward(
     (one, other): (usize, usize),
     links: &watch::Receiver<Vec<Link>>,
 ) -> io::Result<()> {
-    let (chunks, mut due) = mpsc::channel::<(Instant, Vec<u8>)>(IN_FLIGHT);
+    let (chunks, mut due) = mpsc::channel::<(Instant, Vec<u8>)>(MAX_CHUNKS_IN_FLIGHT);
     let reading = async move {
         loop {
             let mut chunk = Vec::with_capacity(CHUNK_BYTES);

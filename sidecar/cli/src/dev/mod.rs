@@ -20,7 +20,7 @@ use std::time::Duration;
 use synod_member::storage::{self, StorageError};
 
 /// The control socket's name in the directory.
-const CONTROL: &str = "control.sock";
+const CONTROL_SOCKET: &str = "control.sock";
 /// Interval between polls for members that have exited on their own.
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
@@ -122,7 +122,7 @@ impl fmt::Display for Target {
 }
 
 fn parse_delay(text: &str) -> Result<u32, String> {
-    let millis = crate::units::millis(text)?;
+    let millis = crate::units::parse_millis(text)?;
     if millis <= 60_000 { Ok(millis) } else { Err("at most 1m".to_owned()) }
 }
 
@@ -130,7 +130,7 @@ pub(super) async fn run(options: Options) -> anyhow::Result<()> {
     match options.fault {
         Some(fault) => {
             let dir = options.dir.context("select the cluster with --dir DIR, as printed by `synod dev`")?;
-            control::call(&dir.join(CONTROL), fault).await
+            control::call(&dir.join(CONTROL_SOCKET), fault).await
         }
         None => serve(options).await,
     }
@@ -154,7 +154,8 @@ async fn serve(options: Options) -> anyhow::Result<()> {
     }
     std::fs::create_dir_all(&dir).with_context(|| format!("cannot create {}", dir.display()))?;
     // First of all: a second cluster in the same directory is rejected before it touches anything.
-    let (listener, bound) = synod_member::server::listen::unix(&dir.join(CONTROL), 0o600).await?;
+    let (listener, bound) =
+        synod_member::server::listen::listen_unix(&dir.join(CONTROL_SOCKET), 0o600).await?;
     options.remote.prepare(&dir, options.replicas).inspect_err(|_| bound.remove())?;
     let mut stop = std::pin::pin!(stop_signal());
     let cluster = Arc::new(Cluster::start(&dir, &options).await?);
@@ -182,7 +183,7 @@ async fn serve(options: Options) -> anyhow::Result<()> {
 /// Reports members that exit on their own; the others continue.
 async fn report_exits(cluster: &Cluster) -> std::convert::Infallible {
     loop {
-        for (number, how) in cluster.ended().await {
+        for (number, how) in cluster.take_exited_members().await {
             print_stderr(format_args!(
                 "member {number} ended ({how}); the others keep running. To start it: synod dev start {number}"
             ));
@@ -192,7 +193,7 @@ async fn report_exits(cluster: &Cluster) -> std::convert::Infallible {
 }
 
 /// How this program is called in a terminal: by its name where PATH leads to it, otherwise by its path.
-fn program() -> String {
+fn program_name() -> String {
     let Ok(path) = std::env::current_exe() else { return "synod".to_owned() };
     let name = path.file_name().unwrap_or_default();
     let on_path = std::env::var_os("PATH").is_some_and(|folders| {
@@ -208,7 +209,7 @@ fn print_usage(dir: &Path, options: &Options) {
         (options.replicas, options.dir.is_some(), options.remote.usage(dir));
     let socket = |number| dir.join(format!("dev-{number}.sock")).display().to_string();
     let sockets: String = (0..replicas).map(|number| format!("  {}\n", socket(number))).collect();
-    let (synod, place) = (program(), dir.display());
+    let (synod, place) = (program_name(), dir.display());
     let end = if is_persistent { "the data is kept" } else { "the data is deleted" };
     drop(print_line(format_args!(
         "A cluster of {replicas} runs. Its sockets:\n{sockets}\n\

@@ -11,7 +11,7 @@ use std::path::{Path, PathBuf};
 use synod_member::access::Signer;
 
 /// The directory of the credentials, within the cluster's.
-const CREDENTIALS: &str = "access";
+const CREDENTIALS_DIR: &str = "access";
 /// Lifetime of the token, in seconds. Its key ends with the cluster anyway.
 const TOKEN_SECONDS: u64 = 365 * 24 * 3_600;
 
@@ -43,7 +43,7 @@ impl RemoteOptions {
         if !self.auth {
             return Ok(());
         }
-        let dir = dir.join(CREDENTIALS);
+        let dir = dir.join(CREDENTIALS_DIR);
         let created = DirBuilder::new().recursive(true).mode(0o700).create(&dir).map_err(anyhow::Error::from);
         let written = created
             .and_then(|()| write_certificates(&dir, address, replicas))
@@ -62,7 +62,7 @@ impl RemoteOptions {
             Vec::from_iter(self.address(number).map(|at| ("SYNOD_CLIENT_LISTEN", at.to_string().into())));
         variables.extend(self.insecure.then(|| ("SYNOD_INSECURE", "true".into())));
         if self.auth {
-            let dir = dir.join(CREDENTIALS);
+            let dir = dir.join(CREDENTIALS_DIR);
             variables.extend([("SYNOD_ACCESS_FILE", dir.join("access.json")), ("SYNOD_TLS_DIR", dir)]);
         }
         variables
@@ -76,7 +76,7 @@ impl RemoteOptions {
         } else {
             address.to_string()
         };
-        let dir = dir.join(CREDENTIALS);
+        let dir = dir.join(CREDENTIALS_DIR);
         let dir = dir.display();
         let variables = match self.auth {
             true => format!("https://{host} SYNOD_TOKEN_FILE={dir}/token SYNOD_CA_FILE={dir}/ca.crt"),

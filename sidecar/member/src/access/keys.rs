@@ -76,12 +76,12 @@ impl KeySet {
     }
 
     /// Whether tokens with this `iss` are this issuer's.
-    pub(super) fn issues(&self, iss: &str) -> bool {
+    pub(super) fn matches_issuer(&self, iss: &str) -> bool {
         self.iss.read().as_deref() == Some(iss)
     }
 
     /// The key with this id. A token without a key id needs an issuer with a single key.
-    fn cached(&self, id: Option<&str>) -> Option<Jwk> {
+    fn cached_key(&self, id: Option<&str>) -> Option<Jwk> {
         let keys = self.keys.read();
         keys.iter()
             .find(|key| id.map_or(keys.len() == 1, |id| key.common.key_id.as_deref() == Some(id)))
@@ -93,7 +93,7 @@ impl KeySet {
     /// # Errors
     /// Whether the issuer certainly has no such key: `false` if the keys cannot be fetched now.
     pub(super) async fn find(self: &Arc<Self>, id: Option<&str>) -> Result<Jwk, bool> {
-        if let Some(key) = self.cached(id) {
+        if let Some(key) = self.cached_key(id) {
             return Ok(key);
         }
         let (permit, keys) = (self.waiters.clone().try_acquire_owned().map_err(|_| false)?, self.clone());
@@ -103,7 +103,7 @@ impl KeySet {
             keys.refresh(MIN_FETCH_INTERVAL).await
         });
         let is_fresh = refresh.await.unwrap_or(false);
-        self.cached(id).ok_or(is_fresh)
+        self.cached_key(id).ok_or(is_fresh)
     }
 
     /// Refreshes the keys if they are old, or if the last attempt failed.

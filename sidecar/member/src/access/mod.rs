@@ -309,7 +309,7 @@ impl Principal {
     }
 
     /// Resolves with the reason as soon as [`Principal::check`] fails.
-    pub(crate) async fn revoked(self, permission: Option<Permission>) -> Box<Failure> {
+    pub(crate) async fn wait_for_revocation(self, permission: Option<Permission>) -> Box<Failure> {
         let mut policy = self.access.policy.subscribe();
         loop {
             if let Err(failure) = self.check(permission) {

@@ -17,10 +17,10 @@ const MAX_TOKEN_BYTES: usize = 8 << 10;
 /// Clock skew that is tolerated for `nbf`, in seconds. None is tolerated for `exp`.
 const LEEWAY_SECONDS: u64 = 60;
 /// Retry hint while an issuer's keys cannot be fetched.
-const RETRY_KEYS: Duration = Duration::from_secs(1);
+const KEYS_RETRY_HINT: Duration = Duration::from_secs(1);
 
 /// What a valid token says.
-pub(super) struct Verified<'a> {
+pub(super) struct VerifiedToken<'a> {
     pub(super) issuer: &'a Issuer,
     pub(super) subject: String,
     /// Time until it expires.
@@ -43,12 +43,12 @@ pub(super) async fn verify<'a>(
     token: Option<&[u8]>,
     issuers: &'a [Arc<KeySet>],
     audience: &str,
-) -> Result<Verified<'a>, Box<Failure>> {
+) -> Result<VerifiedToken<'a>, Box<Failure>> {
     let missing = "the request has no bearer token: set SYNOD_TOKEN_FILE for the SDK or the proxy, or send \
                    `Authorization: Bearer TOKEN`";
     let token = token.ok_or_else(|| unauthenticated(missing))?;
     let (algorithm, key_id, iss) = parse(token)?;
-    let keys = issuers.iter().find(|keys| keys.issues(&iss)).ok_or_else(|| {
+    let keys = issuers.iter().find(|keys| keys.matches_issuer(&iss)).ok_or_else(|| {
         let iss: String = iss.chars().take(200).collect();
         unauthenticated(format!(
             "this log does not trust the token's issuer {iss:?}: add it to `issuers` in the access file"
@@ -59,11 +59,11 @@ pub(super) async fn verify<'a>(
         false => {
             let message =
                 "the token's signing key is unknown: retry when this member has fetched its issuer's keys again";
-            Failure::new(Reason::KeysUnavailable, message).retry_after(RETRY_KEYS).into()
+            Failure::new(Reason::KeysUnavailable, message).retry_after(KEYS_RETRY_HINT).into()
         }
     })?;
-    let (subject, lifetime) = check(token, algorithm, &key, audience)?;
-    Ok(Verified { issuer: &keys.config, subject, lifetime })
+    let (subject, lifetime) = verify_with_key(token, algorithm, &key, audience)?;
+    Ok(VerifiedToken { issuer: &keys.config, subject, lifetime })
 }
 
 /// The algorithm, key id and issuer of a token, which select its key. Nothing is verified yet.
@@ -89,7 +89,7 @@ fn parse(token: &[u8]) -> Result<(Algorithm, Option<String>, String), Box<Failur
 }
 
 /// Returns the subject and the remaining lifetime of a token that `key` has signed.
-fn check(
+fn verify_with_key(
     token: &[u8],
     algorithm: Algorithm,
     key: &Jwk,
@@ -178,6 +178,6 @@ pub(crate) fn fuzz(token: &[u8]) {
         "x": "axfR8uEsQkf4vOblY6RA8ncDfYEt6zOg9KE5RdiYwpY", "y": "T-NC4v4af5uO5-tKfA-eFivOM1drMV7Oy7ZAaDe_UfU",
     });
     if let (Ok((algorithm, ..)), Ok(key)) = (parse(token), serde_json::from_value(key)) {
-        assert!(check(token, algorithm, &key, "audience").is_err(), "a forged token was accepted");
+        assert!(verify_with_key(token, algorithm, &key, "audience").is_err(), "a forged token was accepted");
     }
 }

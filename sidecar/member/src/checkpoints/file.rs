@@ -25,11 +25,11 @@ use tokio::sync::OwnedMutexGuard;
 use xxhash_rust::xxh3::{Xxh3, xxh3_64_with_seed};
 
 /// The unit of checksums and of messages, in bytes.
-pub(super) const BLOCK: u64 = 1 << 20;
+pub(super) const BLOCK_BYTES: u64 = 1 << 20;
 const MAGIC: &[u8; 8] = b"SYNODCP1";
-const FOOTER: u64 = 64;
+const FOOTER_BYTES: u64 = 64;
 /// Bytes written between two syncs: syncing a whole state at once would delay the log's own syncs for long.
-const SYNC_EVERY: u64 = 16 << 20;
+const SYNC_INTERVAL_BYTES: u64 = 16 << 20;
 
 /// An exclusive lock on writing the file of one checkpoint. The writer holds it as well, because
 /// its thread continues when the caller that waits for it goes away.
@@ -94,18 +94,18 @@ impl CheckpointReader {
     pub(super) fn open(path: &Path, name: &FileId) -> Result<CheckpointReader, ReadError> {
         let file = descriptors::wait("a checkpoint", || File::open(path))?;
         let size = file.metadata()?.len();
-        let start = size.checked_sub(FOOTER).ok_or(ReadError::Footer)?;
-        let mut footer = [0; FOOTER as usize];
+        let start = size.checked_sub(FOOTER_BYTES).ok_or(ReadError::Footer)?;
+        let mut footer = [0; FOOTER_BYTES as usize];
         file.read_exact_at(&mut footer, start)?;
         let length = u64::from_le_bytes(footer[16..24].try_into().map_err(|_| ReadError::Footer)?);
-        let blocks = length.div_ceil(BLOCK);
+        let blocks = length.div_ceil(BLOCK_BYTES);
         let checksums_bytes = blocks.checked_mul(8).ok_or(ReadError::Footer)?;
-        if length.checked_add(checksums_bytes).and_then(|n| n.checked_add(FOOTER)) != Some(size) {
+        if length.checked_add(checksums_bytes).and_then(|n| n.checked_add(FOOTER_BYTES)) != Some(size) {
             return Err(ReadError::Footer);
         }
         let mut checksums = vec![0; usize::try_from(checksums_bytes).map_err(|_| ReadError::Footer)?];
         file.read_exact_at(&mut checksums, length)?;
-        if footer_of(name, length, &checksums) != footer {
+        if encode_footer(name, length, &checksums) != footer {
             return Err(ReadError::Footer);
         }
         let (checksums, _) = checksums.as_chunks();
@@ -118,7 +118,7 @@ impl CheckpointReader {
     }
 
     /// Whether this is the file that is at `path` now.
-    pub(super) fn is_at(&self, path: &Path) -> bool {
+    pub(super) fn is_same_file(&self, path: &Path) -> bool {
         let same = |here: &fs::Metadata, there: &fs::Metadata| {
             (here.dev(), here.ino()) == (there.dev(), there.ino())
         };
@@ -131,9 +131,9 @@ impl CheckpointReader {
         if offset >= self.length {
             return Ok(Bytes::new());
         }
-        let number = offset / BLOCK;
-        let start = number * BLOCK;
-        let mut block = vec![0; to_usize((self.length - start).min(BLOCK))];
+        let number = offset / BLOCK_BYTES;
+        let start = number * BLOCK_BYTES;
+        let mut block = vec![0; to_usize((self.length - start).min(BLOCK_BYTES))];
         self.file.read_exact_at(&mut block, start)?;
         let sum = usize::try_from(number).ok().and_then(|number| self.checksums.get(number));
         if sum != Some(&xxh3_64_with_seed(&block, number)) {
@@ -148,8 +148,8 @@ fn to_usize(bytes: u64) -> usize {
     usize::try_from(bytes).unwrap_or(usize::MAX)
 }
 
-fn footer_of(name: &FileId, length: u64, checksums: &[u8]) -> [u8; FOOTER as usize] {
-    let mut footer = [0; FOOTER as usize];
+fn encode_footer(name: &FileId, length: u64, checksums: &[u8]) -> [u8; FOOTER_BYTES as usize] {
+    let mut footer = [0; FOOTER_BYTES as usize];
     footer[..8].copy_from_slice(MAGIC);
     footer[8..16].copy_from_slice(&name.index.0.to_le_bytes());
     footer[16..24].copy_from_slice(&length.to_le_bytes());
@@ -204,7 +204,7 @@ impl CheckpointWriter {
             file.set_len(length)?;
         }
         let mut writer = CheckpointWriter::new(file, path, Some(write_lock));
-        let mut buffer = vec![0; to_usize(BLOCK)];
+        let mut buffer = vec![0; to_usize(BLOCK_BYTES)];
         loop {
             let count = writer.file.read(&mut buffer)?;
             if count == 0 {
@@ -240,11 +240,11 @@ impl CheckpointWriter {
     fn hash_bytes(&mut self, mut bytes: &[u8]) {
         self.digest.update(bytes);
         while !bytes.is_empty() {
-            let length_in_block = to_usize(BLOCK - self.length % BLOCK).min(bytes.len());
+            let length_in_block = to_usize(BLOCK_BYTES - self.length % BLOCK_BYTES).min(bytes.len());
             let (now, rest) = bytes.split_at(length_in_block);
             self.block.update(now);
             self.length += now.len() as u64;
-            if self.length.is_multiple_of(BLOCK) {
+            if self.length.is_multiple_of(BLOCK_BYTES) {
                 self.end_block();
             }
             bytes = rest;
@@ -260,7 +260,7 @@ impl CheckpointWriter {
     pub(super) fn push(&mut self, bytes: &[u8]) -> io::Result<()> {
         self.file.write_all(bytes)?;
         self.hash_bytes(bytes);
-        if self.length - self.synced >= SYNC_EVERY {
+        if self.length - self.synced >= SYNC_INTERVAL_BYTES {
             // The part must not be resumed, for the reason given in `finish`.
             self.file.sync_data().inspect_err(|_| self.temporary = true)?;
             self.synced = self.length;
@@ -281,18 +281,18 @@ impl CheckpointWriter {
         self.temporary = true;
         let checkpoint = Checkpoint { index, length: self.length, digest: self.digest() };
         let name = FileId::of(&checkpoint);
-        if !self.length.is_multiple_of(BLOCK) {
+        if !self.length.is_multiple_of(BLOCK_BYTES) {
             self.end_block();
         }
-        let footer = footer_of(&name, self.length, &self.checksums);
+        let footer = encode_footer(&name, self.length, &self.checksums);
         self.file.write_all(&self.checksums)?;
         self.file.write_all(&footer)?;
         self.file.sync_all()?;
-        let complete = dir.join(name.file(COMPLETE));
+        let complete = dir.join(name.file(COMPLETE_EXTENSION));
         fs::rename(&self.path, &complete)?;
         self.temporary = false;
         // A file that a crash could still remove must not count as durable for the next reader.
-        sync(dir).inspect_err(|_| drop(fs::remove_file(&complete)))?;
+        sync_dir(dir).inspect_err(|_| drop(fs::remove_file(&complete)))?;
         Ok(checkpoint)
     }
 
@@ -303,21 +303,21 @@ impl CheckpointWriter {
 }
 
 /// Extension of a complete checkpoint's file.
-pub(super) const COMPLETE: &str = "checkpoint";
+pub(super) const COMPLETE_EXTENSION: &str = "checkpoint";
 /// Extension of a part that can be resumed.
-pub(super) const PART: &str = "part";
+pub(super) const PART_EXTENSION: &str = "part";
 /// Extension of a file whose state has no known digest yet.
-pub(super) const TEMPORARY: &str = "tmp";
+pub(super) const TEMPORARY_EXTENSION: &str = "tmp";
 /// Extension of a file that failed a checksum.
 pub(super) const DAMAGED: &str = "damaged";
 
 /// Makes the names in a directory durable.
-pub(super) fn sync(dir: &Path) -> io::Result<()> {
+pub(super) fn sync_dir(dir: &Path) -> io::Result<()> {
     descriptors::wait("the directory", || File::open(dir))?.sync_all()
 }
 
 /// Removes a file; succeeds if it does not exist.
-pub(super) fn remove(path: &Path) -> io::Result<()> {
+pub(super) fn remove_if_exists(path: &Path) -> io::Result<()> {
     match fs::remove_file(path) {
         Err(error) if error.kind() != ErrorKind::NotFound => Err(error),
         _ => Ok(()),
@@ -346,7 +346,7 @@ mod tests {
         let name = FileId::of(&checkpoint);
         assert_eq!(checkpoint.length, bytes.len() as u64);
         assert_eq!(checkpoint.digest.0, <[u8; 32]>::from(Sha256::digest(bytes)));
-        (dir.join(name.file(COMPLETE)), name)
+        (dir.join(name.file(COMPLETE_EXTENSION)), name)
     }
 
     fn read(path: &Path, name: &FileId) -> Result<Vec<u8>, ReadError> {
@@ -364,11 +364,16 @@ mod tests {
     #[test]
     fn write_and_read_round_trip() {
         let dir = tempfile::tempdir().unwrap();
-        for length in [0, 1, BLOCK as usize - 1, BLOCK as usize, BLOCK as usize + 1, 3 << 20] {
+        for length in
+            [0, 1, BLOCK_BYTES as usize - 1, BLOCK_BYTES as usize, BLOCK_BYTES as usize + 1, 3 << 20]
+        {
             let bytes = state(length);
             let (path, name) = write(dir.path(), &bytes);
             assert!(read(&path, &name).unwrap() == bytes, "{length}");
-            assert_eq!(FileId::parse(path.file_name().unwrap().to_str().unwrap()), Some((name, COMPLETE)));
+            assert_eq!(
+                FileId::parse(path.file_name().unwrap().to_str().unwrap()),
+                Some((name, COMPLETE_EXTENSION))
+            );
             let middle = CheckpointReader::open(&path, &name).unwrap().read(length as u64 / 2).unwrap();
             assert!(bytes[length / 2..].starts_with(&middle));
         }
@@ -380,10 +385,10 @@ mod tests {
     #[test]
     fn a_flipped_byte_is_never_served() {
         let dir = tempfile::tempdir().unwrap();
-        let bytes = state(BLOCK as usize + 1_000);
+        let bytes = state(BLOCK_BYTES as usize + 1_000);
         let (path, name) = write(dir.path(), &bytes);
         let size = fs::metadata(&path).unwrap().len();
-        let offsets = (0..size).step_by(50_021).chain(BLOCK + 1_000..size);
+        let offsets = (0..size).step_by(50_021).chain(BLOCK_BYTES + 1_000..size);
         let file = OpenOptions::new().read(true).write(true).open(&path).unwrap();
         for offset in offsets {
             let mut byte = [0];
@@ -404,12 +409,12 @@ mod tests {
     #[test]
     fn part_is_resumed() {
         let dir = tempfile::tempdir().unwrap();
-        let bytes = state(2 * BLOCK as usize + 5);
+        let bytes = state(2 * BLOCK_BYTES as usize + 5);
         let length = bytes.len() as u64;
         let part = dir.path().join("x.part");
         let write_lock: WriteLock = Arc::new(Arc::new(tokio::sync::Mutex::new(())).try_lock_owned().unwrap());
         let resume = |length| CheckpointWriter::resume(part.clone(), length, write_lock.clone()).unwrap();
-        for stop in [0, 10, BLOCK as usize, bytes.len()] {
+        for stop in [0, 10, BLOCK_BYTES as usize, bytes.len()] {
             let mut writer = resume(length);
             let from = writer.length() as usize;
             writer.push(&bytes[from..stop]).unwrap();
@@ -418,7 +423,7 @@ mod tests {
         let writer = resume(length);
         let checkpoint = writer.finish(dir.path(), Index(3)).unwrap();
         let name = FileId::of(&checkpoint);
-        assert!(read(&dir.path().join(name.file(COMPLETE)), &name).unwrap() == bytes);
+        assert!(read(&dir.path().join(name.file(COMPLETE_EXTENSION)), &name).unwrap() == bytes);
         let mut writer = resume(length);
         writer.push(b"wrong").unwrap();
         writer.discard();

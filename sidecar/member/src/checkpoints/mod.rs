@@ -225,7 +225,7 @@ impl Checkpoints {
     /// Opens the checkpoint on this disk; `None` if it is not here, or damaged.
     async fn open_local(&self, checkpoint: Checkpoint) -> Option<LocalCheckpoint> {
         let this = self.clone();
-        match blocking(move || this.open_reader(&checkpoint)).await {
+        match run_blocking(move || this.open_reader(&checkpoint)).await {
             Ok(reader) => {
                 Some(LocalCheckpoint { checkpoints: self.clone(), checkpoint, reader: Arc::new(reader?) })
             }
@@ -273,7 +273,7 @@ impl LocalCheckpoint {
     /// The checked bytes from `offset` to the end of their block; `None` if they are damaged or unreadable.
     async fn read(&self, offset: u64) -> Option<Bytes> {
         let this = self.clone();
-        let reading = blocking(move || match this.reader.read(offset) {
+        let reading = run_blocking(move || match this.reader.read(offset) {
             Ok(bytes) => Ok(Some(bytes)),
             Err(bad) if bad.is_damage() => {
                 this.checkpoints.quarantine(&this.checkpoint, Some(&this.reader), &bad).map(|()| None)
@@ -294,7 +294,7 @@ impl std::fmt::Debug for Checkpoints {
 }
 
 /// Runs blocking work on a thread that may block.
-pub(crate) async fn blocking<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> T {
+pub(crate) async fn run_blocking<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> T {
     match tokio::task::spawn_blocking(work).await {
         Ok(done) => done,
         Err(error) if error.is_panic() => std::panic::resume_unwind(error.into_panic()),

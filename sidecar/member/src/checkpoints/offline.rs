@@ -1,6 +1,6 @@
 //! Checkpoints in data directories that no process uses: checks them and copies them to a new directory.
 
-use super::file::{COMPLETE, CheckpointReader, CheckpointWriter, FileId, sync};
+use super::file::{COMPLETE_EXTENSION, CheckpointReader, CheckpointWriter, FileId, sync_dir};
 use super::store::FOLDER;
 use crate::storage::is_bad_sector;
 use sha2::{Digest as _, Sha256};
@@ -23,11 +23,11 @@ pub enum Integrity {
 /// Reads the whole checkpoint in `data_dir`. `progress` is called with the number of bytes read.
 #[must_use]
 pub fn verify(data_dir: &Path, checkpoint: &Checkpoint, progress: impl FnMut(u64)) -> Integrity {
-    let path = data_dir.join(FOLDER).join(FileId::of(checkpoint).file(COMPLETE));
+    let path = data_dir.join(FOLDER).join(FileId::of(checkpoint).file(COMPLETE_EXTENSION));
     if !path.exists() {
         return Integrity::Missing;
     }
-    match each_block(&path, checkpoint, progress, |_| Ok(())) {
+    match for_each_block(&path, checkpoint, progress, |_| Ok(())) {
         Ok(()) => Integrity::Intact,
         Err(error) => Integrity::Damaged(format!("{}: {error}", path.display())),
     }
@@ -46,11 +46,11 @@ pub fn copy(
 ) -> Result<(), io::Error> {
     let folder = to.join(FOLDER);
     fs::create_dir_all(&folder)?;
-    sync(to)?;
+    sync_dir(to)?;
     let name = FileId::of(checkpoint);
     let mut writer = CheckpointWriter::temporary(folder.join("copy.tmp"))?;
-    let source = from.join(FOLDER).join(name.file(COMPLETE));
-    each_block(&source, checkpoint, progress, |block| writer.push(block))?;
+    let source = from.join(FOLDER).join(name.file(COMPLETE_EXTENSION));
+    for_each_block(&source, checkpoint, progress, |block| writer.push(block))?;
     writer.finish(&folder, checkpoint.index)?;
     Ok(())
 }
@@ -68,7 +68,7 @@ pub fn copy_all(from: &Path, to: &Path) -> io::Result<()> {
     fs::create_dir_all(&folder)?;
     for file in files {
         let file = file?.file_name();
-        if file.to_str().and_then(FileId::parse).is_some_and(|(_, kind)| kind == COMPLETE) {
+        if file.to_str().and_then(FileId::parse).is_some_and(|(_, kind)| kind == COMPLETE_EXTENSION) {
             let copy = folder.join(&file);
             match fs::copy(from.join(FOLDER).join(&file), &copy) {
                 // The log can still be saved.
@@ -83,10 +83,10 @@ pub fn copy_all(from: &Path, to: &Path) -> io::Result<()> {
             }
         }
     }
-    sync(&folder)
+    sync_dir(&folder)
 }
 
-fn each_block(
+fn for_each_block(
     path: &Path,
     checkpoint: &Checkpoint,
     mut progress: impl FnMut(u64),

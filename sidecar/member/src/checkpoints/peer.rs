@@ -1,6 +1,6 @@
 //! The service through which members request checkpoints from each other.
 
-use super::file::BLOCK;
+use super::file::BLOCK_BYTES;
 use super::{Checkpoints, Error, from_proto};
 use futures::Stream;
 use std::pin::Pin;
@@ -81,7 +81,7 @@ impl PeerCheckpoints for PeerCheckpointsService {
                 checkpoints
                     .0
                     .limiter
-                    .acquire(usize::try_from(BLOCK.min(wanted.length - offset)).unwrap_or(0))
+                    .acquire(usize::try_from(BLOCK_BYTES.min(wanted.length - offset)).unwrap_or(0))
                     .await;
                 let bytes = local.read(offset).await;
                 let bytes = bytes

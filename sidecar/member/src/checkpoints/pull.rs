@@ -1,7 +1,7 @@
 //! Gets a checkpoint from a peer that has it: to this disk, or through to a client.
 
 use super::file::{CheckpointWriter, FileId, WriteLock};
-use super::{Checkpoints, Error, LocalCheckpoint, blocking, to_proto};
+use super::{Checkpoints, Error, LocalCheckpoint, run_blocking, to_proto};
 use bytes::Bytes;
 use futures::Stream;
 use std::time::Duration;
@@ -23,14 +23,17 @@ impl Checkpoints {
     }
 
     /// Opens a separate connection to `peer`: a large transfer must not delay a heartbeat.
-    pub(super) async fn peer(&self, peer: MemberId) -> Result<PeerCheckpointsClient<Channel>, Status> {
+    pub(super) async fn connect_to_peer(
+        &self,
+        peer: MemberId,
+    ) -> Result<PeerCheckpointsClient<Channel>, Status> {
         let channel = self.0.context.channel(peer).await?;
         Ok(PeerCheckpointsClient::new(channel))
     }
 
     /// Reachable members that may have a checkpoint: `first`, then the others, with the leader last because
     /// it has the most work.
-    fn sources(&self, first: Option<MemberId>, leader: Option<MemberId>) -> Vec<MemberId> {
+    fn candidate_sources(&self, first: Option<MemberId>, leader: Option<MemberId>) -> Vec<MemberId> {
         let mut others = self.0.context.linked_members();
         others.retain(|member| Some(*member) != first);
         others.sort_by_key(|member| Some(*member) == leader);
@@ -43,7 +46,7 @@ impl Checkpoints {
     }
 
     /// Opens a peer's copy of a checkpoint.
-    async fn open_at(
+    async fn open_at_peer(
         &self,
         peer: MemberId,
         checkpoint: &Checkpoint,
@@ -52,7 +55,7 @@ impl Checkpoints {
         let between = self.between(peer).map_err(|error| Status::failed_precondition(error.to_string()))?;
         let request =
             ReadCheckpointRequest { between: Some(between), checkpoint: Some(to_proto(checkpoint)), offset };
-        let opening = async { Ok(self.peer(peer).await?.read(request).await?.into_inner()) };
+        let opening = async { Ok(self.connect_to_peer(peer).await?.read(request).await?.into_inner()) };
         tokio::time::timeout(CHUNK_TIMEOUT, opening)
             .await
             .unwrap_or_else(|_| Err(Status::deadline_exceeded("the request timed out")))
@@ -68,13 +71,13 @@ impl Checkpoints {
         let write_lock = self.0.store.lock_for_write(FileId::of(&checkpoint)).await;
         self.0.store.mark_expected(&checkpoint);
         let this = self.clone();
-        let reader = blocking(move || this.open_reader(&checkpoint)).await;
+        let reader = run_blocking(move || this.open_reader(&checkpoint)).await;
         if reader.map_err(|error| self.0.store.failed(error))?.is_some() {
             return Ok(());
         }
         let leader = self.leader().await;
         let mut why = "no peer is connected".to_owned();
-        for peer in self.sources(first, leader) {
+        for peer in self.candidate_sources(first, leader) {
             match self.pull(&checkpoint, peer, write_lock.clone()).await {
                 Ok(()) => {
                     tracing::info!(index = checkpoint.index.0, bytes = checkpoint.length, %peer, "a checkpoint was fetched");
@@ -95,9 +98,9 @@ impl Checkpoints {
         write_lock: WriteLock,
     ) -> Result<(), PullError> {
         let (this, wanted) = (self.clone(), *checkpoint);
-        let mut writer = blocking(move || this.0.store.resume(&wanted, write_lock)).await?;
+        let mut writer = run_blocking(move || this.0.store.resume(&wanted, write_lock)).await?;
         if writer.length() < checkpoint.length {
-            let mut chunks = self.open_at(peer, checkpoint, writer.length()).await?;
+            let mut chunks = self.open_at_peer(peer, checkpoint, writer.length()).await?;
             while let Some(bytes) = next_chunk(&mut chunks).await? {
                 self.0.metrics.checkpoint_bytes_received.inc_by(bytes.len() as u64);
                 writer = self.push(writer, bytes, checkpoint.length).await?;
@@ -117,7 +120,7 @@ impl Checkpoints {
         length: u64,
     ) -> Result<CheckpointWriter, Error> {
         let this = self.clone();
-        blocking(move || {
+        run_blocking(move || {
             if writer.length() + bytes.len() as u64 > length {
                 writer.discard();
                 return Err(Error::Mismatch);
@@ -145,7 +148,7 @@ impl Checkpoints {
         checkpoint: &Checkpoint,
     ) -> Result<(), Error> {
         let (this, wanted) = (self.clone(), *checkpoint);
-        blocking(move || {
+        run_blocking(move || {
             if writer.length() != wanted.length || writer.digest() != wanted.digest {
                 writer.discard();
                 return Err(Error::Mismatch);
@@ -210,9 +213,9 @@ impl CheckpointStream {
         }
         let mut why = "no peer is connected".to_owned();
         let leader = self.checkpoints.leader().await;
-        for peer in self.checkpoints.sources(None, leader) {
+        for peer in self.checkpoints.candidate_sources(None, leader) {
             let opened = async {
-                let mut chunks = self.checkpoints.open_at(peer, &self.checkpoint, self.offset).await?;
+                let mut chunks = self.checkpoints.open_at_peer(peer, &self.checkpoint, self.offset).await?;
                 Ok::<_, Status>((next_chunk(&mut chunks).await?, chunks))
             };
             match opened.await {

@@ -2,7 +2,7 @@
 
 use super::file::{CheckpointWriter, FileId, WriteLock};
 use super::store::PENDING_TIMEOUT;
-use super::{CHUNK_BYTES, Checkpoints, Error, blocking, to_proto};
+use super::{CHUNK_BYTES, Checkpoints, Error, run_blocking, to_proto};
 use crate::backoff::Backoff;
 use crate::driver::{ApplicationState, RequestError};
 use bytes::Bytes;
@@ -115,12 +115,12 @@ impl Checkpoints {
             if offset != 0 {
                 return Err(Error::Offset { received: 0 });
             }
-            upload.writer = Some(blocking(move || this.0.store.begin()).await?);
+            upload.writer = Some(run_blocking(move || this.0.store.begin()).await?);
             return Ok(upload);
         };
         let write_lock = self.0.store.lock_for_write(FileId::of(&announced)).await;
         upload.write_lock = Some(write_lock.clone());
-        let writer = blocking(move || {
+        let writer = run_blocking(move || {
             let store = &this.0.store;
             if this.open_reader(&announced).map_err(|error| store.failed(error))?.is_some() {
                 return Ok(None);
@@ -161,7 +161,7 @@ impl Checkpoints {
                 let between = self.between(member).map_err(|e| Status::failed_precondition(e.to_string()))?;
                 let request =
                     HoldCheckpointRequest { between: Some(between), checkpoint: Some(to_proto(&checkpoint)) };
-                self.peer(member).await?.hold(request).await
+                self.connect_to_peer(member).await?.hold(request).await
             };
             match replicating.await {
                 Ok(_) => return member,
@@ -188,7 +188,7 @@ impl Checkpoints {
         let (mut requested, mut since) = (BTreeSet::new(), Instant::now());
         let shared = self.0.shared.clone();
         loop {
-            // A newer checkpoint may appear in the meantime; then the others do not need this one.
+            // Stop replicating if a newer checkpoint has superseded this one in the meantime.
             self.check_index(checkpoint.index, Some(checkpoint.digest)).await?;
             let configuration = self.application().await?.configuration.ok_or(Error::NotActive)?;
             if configuration.has_quorum(holders) {
@@ -311,7 +311,7 @@ impl Upload {
                 let checkpoint =
                     Checkpoint { index: self.index, length: writer.length(), digest: writer.digest() };
                 if !fits(&checkpoint) {
-                    blocking(move || writer.discard()).await;
+                    run_blocking(move || writer.discard()).await;
                     return Err(Error::Mismatch);
                 }
                 if self.write_lock.is_none() {

@@ -2,8 +2,8 @@
 
 use super::Error;
 use super::file::{
-    self, COMPLETE, CheckpointReader, CheckpointWriter, DAMAGED, FileId, PART, ReadError, TEMPORARY,
-    WriteLock, sync,
+    self, COMPLETE_EXTENSION, CheckpointReader, CheckpointWriter, DAMAGED, FileId, PART_EXTENSION, ReadError,
+    TEMPORARY_EXTENSION, WriteLock, sync_dir,
 };
 use crate::storage::StorageError;
 use crate::{descriptors, space};
@@ -53,7 +53,7 @@ pub(crate) fn sync_existing(data_dir: &Path) -> Result<(), StorageError> {
     if !dir.is_dir() {
         return Ok(());
     }
-    sync(data_dir).and_then(|()| sync(&dir)).map_err(|error| StorageError::Unusable { dir, error })
+    sync_dir(data_dir).and_then(|()| sync_dir(&dir)).map_err(|error| StorageError::Unusable { dir, error })
 }
 
 impl Store {
@@ -61,8 +61,9 @@ impl Store {
     /// that the last process left.
     pub(super) fn open(data_dir: &Path, reserve: u64) -> Store {
         let dir = data_dir.join(FOLDER);
-        for (path, _) in files(&dir).into_iter().filter(|(path, _)| has_kind(path, TEMPORARY)) {
-            if let Err(error) = file::remove(&path) {
+        for (path, _) in list_files(&dir).into_iter().filter(|(path, _)| has_kind(path, TEMPORARY_EXTENSION))
+        {
+            if let Err(error) = file::remove_if_exists(&path) {
                 tracing::warn!(%error, path = %path.display(), "a leftover file cannot be removed");
             }
         }
@@ -79,7 +80,7 @@ impl Store {
         if !self.dir.is_dir() {
             fs::create_dir_all(&self.dir)?;
             // A directory that stayed would count as durable at the next request.
-            self.dir.parent().map_or(Ok(()), sync).inspect_err(|_| drop(fs::remove_dir(&self.dir)))?;
+            self.dir.parent().map_or(Ok(()), sync_dir).inspect_err(|_| drop(fs::remove_dir(&self.dir)))?;
         }
         Ok(())
     }
@@ -112,13 +113,13 @@ impl Store {
 
     /// Whether the complete file is here; its blocks are checked when they are read.
     pub(super) fn has(&self, checkpoint: &Checkpoint) -> bool {
-        self.path(&FileId::of(checkpoint), COMPLETE).is_file()
+        self.path(&FileId::of(checkpoint), COMPLETE_EXTENSION).is_file()
     }
 
     /// Opens the complete checkpoint.
     pub(super) fn open_reader(&self, checkpoint: &Checkpoint) -> Result<CheckpointReader, ReadError> {
         let name = FileId::of(checkpoint);
-        CheckpointReader::open(&self.path(&name, COMPLETE), &name)
+        CheckpointReader::open(&self.path(&name, COMPLETE_EXTENSION), &name)
     }
 
     /// Moves a damaged file aside, so that it is never read again and an intact copy can replace
@@ -131,9 +132,9 @@ impl Store {
         bad: &ReadError,
     ) -> io::Result<bool> {
         let name = FileId::of(checkpoint);
-        let path = self.path(&name, COMPLETE);
+        let path = self.path(&name, COMPLETE_EXTENSION);
         // Another reader may have found the damage first, and an intact copy may already be in its place.
-        if reader.is_some_and(|reader| !reader.is_at(&path)) {
+        if reader.is_some_and(|reader| !reader.is_same_file(&path)) {
             return Ok(false);
         }
         tracing::error!(path = %path.display(), %bad, "a checkpoint is damaged: it is fetched again from a peer");
@@ -150,7 +151,7 @@ impl Store {
         if self.has(checkpoint) {
             return checkpoint.length;
         }
-        let part = fs::metadata(self.path(&name, PART));
+        let part = fs::metadata(self.path(&name, PART_EXTENSION));
         part.map_or(0, |part| part.len().min(checkpoint.length))
     }
 
@@ -160,7 +161,7 @@ impl Store {
         checkpoint: &Checkpoint,
         write_lock: WriteLock,
     ) -> Result<CheckpointWriter, Error> {
-        let path = self.path(&FileId::of(checkpoint), PART);
+        let path = self.path(&FileId::of(checkpoint), PART_EXTENSION);
         let begin =
             self.ensure_dir().and_then(|()| CheckpointWriter::resume(path, checkpoint.length, write_lock));
         let writer = begin.map_err(|error| self.failed(error))?;
@@ -179,14 +180,14 @@ impl Store {
     /// Creates the file of a checkpoint whose digest is not known yet.
     pub(super) fn begin(&self) -> Result<CheckpointWriter, Error> {
         let number = self.next_temporary.fetch_add(1, Ordering::Relaxed);
-        let path = self.dir.join(format!("{number}.{TEMPORARY}"));
+        let path = self.dir.join(format!("{number}.{TEMPORARY_EXTENSION}"));
         let begin = self.ensure_dir().and_then(|()| CheckpointWriter::temporary(path));
         begin.map_err(|error| self.failed(error))
     }
 
     /// Checks that `bytes` more leave the log its reserve.
     pub(super) fn check_space(&self, bytes: u64) -> Result<(), Error> {
-        let Some(free) = space::free(&self.dir) else { return Ok(()) };
+        let Some(free) = space::free_bytes(&self.dir) else { return Ok(()) };
         let free = free.saturating_sub(self.reserve);
         if bytes > free { Err(Error::Full { needed: bytes, free }) } else { Ok(()) }
     }
@@ -195,9 +196,9 @@ impl Store {
     fn drop_parts(&self, keep: usize) {
         let is_free = |path: &Path| {
             let found = path.file_name().and_then(|file| file.to_str()).and_then(FileId::parse);
-            found.is_some_and(|(name, kind)| kind == PART && !self.is_locked(&name))
+            found.is_some_and(|(name, kind)| kind == PART_EXTENSION && !self.is_locked(&name))
         };
-        let mut parts: Vec<_> = files(&self.dir).into_iter().filter(|(path, _)| is_free(path)).collect();
+        let mut parts: Vec<_> = list_files(&self.dir).into_iter().filter(|(path, _)| is_free(path)).collect();
         parts.sort_by_key(|(_, modified)| std::cmp::Reverse(*modified));
         parts.iter().skip(keep).for_each(|(path, _)| self.remove(path));
     }
@@ -224,7 +225,7 @@ impl Store {
         let mut seen = HashMap::new();
         let mut before = self.named.lock();
         let mut pending = self.pending.lock();
-        for (path, modified) in files(&self.dir) {
+        for (path, modified) in list_files(&self.dir) {
             let Some(file) = path.file_name().and_then(|file| file.to_str()) else { continue };
             let Some((name, kind)) = FileId::parse(file) else { continue };
             if self.is_locked(&name) {
@@ -232,16 +233,18 @@ impl Store {
             }
             let superseded = !is_named(&name) && (name.index < newest || before.contains(&name));
             let gone = match kind {
-                COMPLETE if superseded => true,
-                COMPLETE => {
+                COMPLETE_EXTENSION if superseded => true,
+                COMPLETE_EXTENSION => {
                     if !is_named(&name) {
                         let since = pending.get(&name).copied().unwrap_or_else(Instant::now);
                         seen.insert(name, since);
                     }
                     false
                 }
-                PART => superseded || self.path(&name, COMPLETE).is_file() || is_old(modified),
-                DAMAGED => !is_named(&name) || self.path(&name, COMPLETE).is_file(),
+                PART_EXTENSION => {
+                    superseded || self.path(&name, COMPLETE_EXTENSION).is_file() || is_old(modified)
+                }
+                DAMAGED => !is_named(&name) || self.path(&name, COMPLETE_EXTENSION).is_file(),
                 _ => false,
             };
             if gone {
@@ -264,12 +267,12 @@ impl Store {
     /// Removes a complete checkpoint that the log certainly does not name.
     pub(super) fn forget(&self, name: &FileId) {
         if !self.is_locked(name) {
-            self.remove(&self.path(name, COMPLETE));
+            self.remove(&self.path(name, COMPLETE_EXTENSION));
         }
     }
 
     fn remove(&self, path: &Path) {
-        match file::remove(path) {
+        match file::remove_if_exists(path) {
             Ok(()) => tracing::info!(path = %path.display(), "a checkpoint that is not needed was removed"),
             Err(error) => tracing::warn!(%error, path = %path.display(), "a checkpoint cannot be removed"),
         }
@@ -286,7 +289,7 @@ fn is_old(modified: Option<SystemTime>) -> bool {
 }
 
 /// The files of a directory and their modification times; none if the directory does not exist.
-fn files(dir: &Path) -> Vec<(PathBuf, Option<SystemTime>)> {
+fn list_files(dir: &Path) -> Vec<(PathBuf, Option<SystemTime>)> {
     let Ok(entries) = descriptors::wait("the checkpoints", || fs::read_dir(dir)) else { return Vec::new() };
     let file = |entry: fs::DirEntry| {
         let modified = entry.metadata().and_then(|metadata| metadata.modified()).ok();
@@ -307,7 +310,7 @@ mod tests {
     }
 
     fn file_names(store: &Store) -> Vec<String> {
-        let mut names: Vec<_> = files(store.dir())
+        let mut names: Vec<_> = list_files(store.dir())
             .iter()
             .map(|(path, _)| path.file_name().unwrap().to_str().unwrap().into())
             .collect();
@@ -323,7 +326,7 @@ mod tests {
         for round in 0..20_u8 {
             let saved = save(&store, 1, &[round; 100]);
             store.sweep(&[saved]);
-            assert_eq!(file_names(&store), [FileId::of(&saved).file(COMPLETE)], "round {round}");
+            assert_eq!(file_names(&store), [FileId::of(&saved).file(COMPLETE_EXTENSION)], "round {round}");
         }
         // A state that is saved once more must stay until the log has named it.
         let (one, other) = (save(&store, 1, b"one"), save(&store, 1, b"other"));
@@ -370,7 +373,7 @@ mod tests {
         // While the log names nothing, no file is old.
         assert!(store.sweep(&[]).is_empty() && file_names(&store).len() == 4);
         assert!(store.sweep(&[named]).is_empty());
-        let mut expected = [&named, &same, &newer].map(|checkpoint| file(checkpoint, COMPLETE));
+        let mut expected = [&named, &same, &newer].map(|checkpoint| file(checkpoint, COMPLETE_EXTENSION));
         expected.sort();
         assert_eq!(file_names(&store), expected);
         assert!(!store.has(&old) && store.has(&newer));
@@ -379,7 +382,7 @@ mod tests {
             |index, digest| Checkpoint { index: Index(index), length: 9, digest: Digest([digest; 32]) };
         let (late, coming, written) = (part(2, 1), part(9, 2), part(3, 3));
         for checkpoint in [&named, &late, &coming, &written] {
-            fs::write(store.dir().join(file(checkpoint, PART)), b"some").unwrap();
+            fs::write(store.dir().join(file(checkpoint, PART_EXTENSION)), b"some").unwrap();
         }
         fs::write(store.dir().join(file(&named, DAMAGED)), b"bad").unwrap();
         let write_lock = store.lock_for_write(FileId::of(&written)).await;
@@ -391,7 +394,11 @@ mod tests {
         );
         drop(write_lock);
         store.sweep(&[named, newer]);
-        let mut expected = vec![file(&named, COMPLETE), file(&newer, COMPLETE), file(&coming, PART)];
+        let mut expected = vec![
+            file(&named, COMPLETE_EXTENSION),
+            file(&newer, COMPLETE_EXTENSION),
+            file(&coming, PART_EXTENSION),
+        ];
         expected.sort();
         assert_eq!(file_names(&store), expected);
     }

@@ -2,7 +2,7 @@
 //! it no longer names, and rereads the others at intervals to see that they are still readable.
 
 use super::file::FileId;
-use super::{Checkpoints, blocking};
+use super::{Checkpoints, run_blocking};
 use crate::backoff::Backoff;
 use crate::rate_limit::RateLimiter;
 use std::collections::HashMap;
@@ -78,7 +78,7 @@ impl CheckpointWorker {
 
     async fn sweep(&self, named: &[Checkpoint]) {
         let (this, names) = (self.checkpoints.clone(), named.to_vec());
-        let old = blocking(move || this.0.store.sweep(&names)).await;
+        let old = run_blocking(move || this.0.store.sweep(&names)).await;
         if old.is_empty() {
             return;
         }
@@ -93,7 +93,7 @@ impl CheckpointWorker {
             let is_named = named.iter().any(|listed| FileId::of(&listed.checkpoint) == name);
             if !is_named {
                 let this = self.checkpoints.clone();
-                blocking(move || this.0.store.forget(&name)).await;
+                run_blocking(move || this.0.store.forget(&name)).await;
             }
         }
     }

@@ -73,18 +73,18 @@ impl Activity {
     }
 
     /// Whether the member waits only for the connection's callers.
-    pub(super) fn waits_for_callers(&self) -> bool {
+    pub(super) fn is_waiting_for_callers(&self) -> bool {
         self.working.load(Ordering::Acquire) == 0
     }
 
     /// Records that the member works on a request, until the returned value says otherwise.
-    pub(super) fn work(self: &Arc<Self>) -> WorkGuard {
+    pub(super) fn begin_work(self: &Arc<Self>) -> WorkGuard {
         self.working.fetch_add(1, Ordering::AcqRel);
         WorkGuard(Arc::new(WorkState { works: AtomicBool::new(true), activity: self.clone() }))
     }
 
     /// Resolves when the connection has lost its slot.
-    pub(super) async fn displaced(&self) {
+    pub(super) async fn wait_until_displaced(&self) {
         self.displaced.notified().await;
     }
 
@@ -291,7 +291,7 @@ impl ConnectionTable {
         Ok(())
     }
 
-    fn leave(&self, id: u64) {
+    fn release_slot(&self, id: u64) {
         let mut state = self.state.lock();
         let Some(TableEntry { source, is_known, waiting, displaced, .. }) = state.connections.remove(&id)
         else {
@@ -392,7 +392,7 @@ impl ConnectionSlot {
 
 impl Drop for ConnectionSlot {
     fn drop(&mut self) {
-        self.table.leave(self.id);
+        self.table.release_slot(self.id);
     }
 }
 
@@ -450,7 +450,7 @@ mod tests {
             slot.ticket().admit().unwrap();
         }
         slots[4].ticket().admit().unwrap();
-        slots[1].activity().displaced().await;
+        slots[1].activity().wait_until_displaced().await;
         let usage = Usage { admitted: 4, displaced: 1, ..Usage::default() };
         assert_eq!(table.usage(), usage);
         let open: Vec<_> = slots[2..].iter().map(|slot| slot.activity().open()).collect();

@@ -14,7 +14,7 @@
 
 /// The first bytes that every HTTP/2 client sends.
 const PREFACE: &[u8] = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n";
-const FRAME_HEADER: usize = 9;
+const FRAME_HEADER_BYTES: usize = 9;
 /// The field's name, plain and in Huffman code.
 const NAME: &[u8] = b":authority";
 const NAME_HUFFMAN: &[u8] = &[0xb8, 0x3b, 0x53, 0x39, 0xec, 0x32, 0x7d, 0x7f];
@@ -40,7 +40,7 @@ enum Position {
     Preface(usize),
     /// The connection does not use HTTP/2, and its bytes are left alone.
     Untouched,
-    FrameHeader([u8; FRAME_HEADER], usize),
+    FrameHeader([u8; FRAME_HEADER_BYTES], usize),
     Frame(Frame),
 }
 
@@ -70,7 +70,7 @@ impl AuthorityRewriter {
                 Position::Preface(seen) if bytes[0] == PREFACE[*seen] => {
                     *seen += 1;
                     if *seen == PREFACE.len() {
-                        self.position = Position::FrameHeader([0; FRAME_HEADER], 0);
+                        self.position = Position::FrameHeader([0; FRAME_HEADER_BYTES], 0);
                     }
                     1
                 }
@@ -81,7 +81,7 @@ impl AuthorityRewriter {
                 Position::FrameHeader(header, seen) => {
                     header[*seen] = bytes[0];
                     *seen += 1;
-                    if *seen == FRAME_HEADER {
+                    if *seen == FRAME_HEADER_BYTES {
                         let frame = Frame::of(header);
                         if header[3] == HEADERS {
                             self.block = Block::new();
@@ -93,7 +93,7 @@ impl AuthorityRewriter {
                 Position::Frame(frame) => frame.consume(&mut self.block, bytes),
             };
             if matches!(&self.position, Position::Frame(frame) if frame.left == 0) {
-                self.position = Position::FrameHeader([0; FRAME_HEADER], 0);
+                self.position = Position::FrameHeader([0; FRAME_HEADER_BYTES], 0);
             }
             bytes = &mut bytes[consumed..];
         }
@@ -101,7 +101,7 @@ impl AuthorityRewriter {
 }
 
 impl Frame {
-    fn of(header: &[u8; FRAME_HEADER]) -> Frame {
+    fn of(header: &[u8; FRAME_HEADER_BYTES]) -> Frame {
         let [high, middle, low, kind, flags, ..] = *header;
         let is_first = kind == HEADERS;
         Frame {
@@ -203,11 +203,11 @@ impl Block {
                     0x20.. => (5, Integer::Alone),
                     _ => (4, Integer::Name),
                 };
-                self.integer(*byte, bits, of);
+                self.begin_integer(*byte, bits, of);
             }
             ParserState::Length { is_name } => {
                 let of = Integer::Length { is_name: *is_name, is_huffman: *byte & 0x80 != 0 };
-                self.integer(*byte, 7, of);
+                self.begin_integer(*byte, 7, of);
             }
             ParserState::Integer { value, shift, of } => {
                 let more =
@@ -245,7 +245,7 @@ impl Block {
     }
 
     /// Starts an integer in the lowest `bits` of this byte.
-    fn integer(&mut self, byte: u8, bits: u32, of: Integer) {
+    fn begin_integer(&mut self, byte: u8, bits: u32, of: Integer) {
         let max = (1 << bits) - 1;
         let value = byte & max;
         self.at = ParserState::Integer { value: u32::from(value), shift: 0, of };

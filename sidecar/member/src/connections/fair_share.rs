@@ -15,7 +15,7 @@ use std::time::{Duration, Instant};
 
 /// Largest part of a cancelled share that stays in memory, in bytes: a piece that the transport has, and
 /// the one before it.
-const LEFTOVER: usize = 2 * PIECE_BYTES;
+const MAX_LEFTOVER_BYTES: usize = 2 * PIECE_BYTES;
 
 /// Why work is cancelled.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -38,7 +38,7 @@ pub(super) struct CancelToken {
 
 impl CancelToken {
     /// For work whose results go through a connection.
-    pub(super) fn of(detector: &Arc<StallDetector>) -> Arc<CancelToken> {
+    pub(super) fn for_connection(detector: &Arc<StallDetector>) -> Arc<CancelToken> {
         Arc::new(CancelToken { detector: Some(detector.clone()), ..CancelToken::default() })
     }
 
@@ -174,7 +174,7 @@ impl State {
     fn evict_oldest(&mut self, connection: u64) {
         let oldest = self.by_connection.get(&connection).and_then(|holder| holder.shares.keys().next());
         if let Some(share) = oldest.copied().and_then(|id| self.release(connection, id)) {
-            self.lingering += share.amount.min(LEFTOVER);
+            self.lingering += share.amount.min(MAX_LEFTOVER_BYTES);
             share.token.cancel(CancelReason::Evicted);
             if let Some(detector) = &share.token.detector {
                 detector.on_cancelled();
@@ -211,7 +211,7 @@ impl Drop for SharePermit {
             return;
         }
         // The share was evicted earlier.
-        state.lingering -= self.amount.min(LEFTOVER);
+        state.lingering -= self.amount.min(MAX_LEFTOVER_BYTES);
         if let Some(detector) = &self.token.detector {
             detector.on_freed();
         }

@@ -92,7 +92,7 @@ impl FieldCounter {
                 }
                 ParserState::Tag(integer) => {
                     if let Some(tag) = integer.take(*byte) {
-                        self.begin(tag)?;
+                        self.begin_field(tag)?;
                     }
                 }
                 ParserState::Value(integer) => {
@@ -104,7 +104,7 @@ impl FieldCounter {
                     let field = *field;
                     match integer.take(*byte) {
                         Some(Some(0)) => self.at = tag(),
-                        Some(Some(length)) => self.at = self.enter(field, length),
+                        Some(Some(length)) => self.at = self.enter_field(field, length),
                         Some(None) => self.at = ParserState::Invalid,
                         None => {}
                     }
@@ -118,8 +118,8 @@ impl FieldCounter {
 
     /// Enters the value of a field, which has this length. The last byte of the length is the next
     /// one to be counted.
-    fn enter(&mut self, field: u64, length: u64) -> ParserState {
-        let (_, shape) = self.innermost();
+    fn enter_field(&mut self, field: u64, length: u64) -> ParserState {
+        let (_, shape) = self.innermost_message();
         match shape.nested.iter().find(|(number, _)| *number == field) {
             Some((_, nested)) => {
                 self.within.push(((self.offset + 1).saturating_add(length), nested));
@@ -129,16 +129,16 @@ impl FieldCounter {
         }
     }
 
-    fn innermost(&self) -> (u64, &'static Shape) {
+    fn innermost_message(&self) -> (u64, &'static Shape) {
         self.within.last().copied().unwrap_or((u64::MAX, &ANY))
     }
 
     /// Starts a field. The byte at `offset` is the last one of its tag.
-    fn begin(&mut self, tag: Option<u64>) -> Result<(), TooMany> {
-        while self.within.len() > 1 && self.offset >= self.innermost().0 {
+    fn begin_field(&mut self, tag: Option<u64>) -> Result<(), TooMany> {
+        while self.within.len() > 1 && self.offset >= self.innermost_message().0 {
             self.within.pop();
         }
-        let (depth, (_, shape)) = (self.within.len(), self.innermost());
+        let (depth, (_, shape)) = (self.within.len(), self.innermost_message());
         if self.counts.len() < depth {
             self.counts.resize(depth, 0);
         }

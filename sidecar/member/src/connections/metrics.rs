@@ -74,7 +74,7 @@ impl RequestObserver {
     pub(super) fn begin(&self, request: &mut Parts, is_http: bool) -> RequestObservation {
         let call = (self.name)(request, is_http);
         self.requests.open.inc();
-        let span = Span::of_request(call, &request.headers);
+        let span = Span::for_request(call, &request.headers);
         if let Some(trace) = crate::spans::Trace::of(span.as_ref(), &request.headers) {
             request.extensions.insert(trace);
         }

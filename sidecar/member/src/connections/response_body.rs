@@ -128,7 +128,7 @@ impl<B> ResponseBody<B> {
     }
 
     /// The next piece of the current part.
-    fn piece(&mut self) -> Option<Bytes> {
+    fn next_piece(&mut self) -> Option<Bytes> {
         let rest = self.rest.as_mut()?;
         let piece = rest.split_to(rest.len().min(PIECE_BYTES));
         let piece = Piece { bytes: Box::from(&*piece), _permits: self.permits.clone() };
@@ -170,7 +170,7 @@ impl<B: Body<Data = Bytes, Error = Status> + Unpin> Body for ResponseBody<B> {
         mut self: Pin<&mut Self>,
         context: &mut Context<'_>,
     ) -> Poll<Option<Result<Frame<Bytes>, Status>>> {
-        if let Some(piece) = self.piece() {
+        if let Some(piece) = self.next_piece() {
             return Poll::Ready(Some(Ok(Frame::data(piece))));
         }
         if self.ended {
@@ -205,7 +205,7 @@ impl<B: Body<Data = Bytes, Error = Status> + Unpin> Body for ResponseBody<B> {
             self.permits.part = Some(Arc::new(permit));
         }
         self.rest = Some(bytes);
-        let piece = self.piece().unwrap_or_default();
+        let piece = self.next_piece().unwrap_or_default();
         Poll::Ready(Some(Ok(Frame::data(piece))))
     }
 

@@ -37,7 +37,7 @@ use tonic::transport::server::Connected;
 /// Receive windows in bytes: of a request, and of a connection. Larger ones would gain nothing over a local
 /// socket. The transport holds back small frames until half of the connection's window is used, and counts
 /// 256 bytes for each: this is exactly enough for [`MAX_STREAMS`] small requests at once.
-const WINDOWS: (u32, u32) = (64 << 10, 512 * MAX_STREAMS);
+const RECEIVE_WINDOWS: (u32, u32) = (64 << 10, 512 * MAX_STREAMS);
 /// Largest number of open requests of one connection. gRPC libraries queue further ones without an error, so this exceeds the
 /// limit of subscriptions: a client reaches that limit and its error first, and has streams left for other requests.
 const MAX_STREAMS: u32 = 1_280;
@@ -231,7 +231,7 @@ impl ConnectionService {
             Some(_) => RequestBody::http(body, &self.budgets, self.connection),
             None => RequestBody::new(body, &self.budgets, self.connection, parts.uri.path()),
         };
-        let work = self.activity.work();
+        let work = self.activity.begin_work();
         let body = match counted {
             Ok(body) => body.with_work(work.clone()).with_version(parts.version),
             Err(why) => return self.reject(to_status(why), exchange),
@@ -276,7 +276,7 @@ impl hyper::service::Service<Request<hyper::body::Incoming>> for ConnectionServi
     type Future = ResponseFuture;
 
     fn call(&self, request: Request<hyper::body::Incoming>) -> ResponseFuture {
-        let token = CancelToken::of(&self.detector);
+        let token = CancelToken::for_connection(&self.detector);
         self.requests.next(token.clone());
         let open = self.activity.open();
         let http_api = if is_grpc(&request) { None } else { self.http_api.clone() };
@@ -322,7 +322,11 @@ pub(crate) async fn discard_body(version: Version, body: hyper::body::Incoming) 
     let _ = tokio::time::timeout(DISCARD_LIMITS.1, discard).await;
 }
 
-fn builder(requests: RequestExecutor, serves_http: bool, is_remote: bool) -> auto::Builder<RequestExecutor> {
+fn connection_builder(
+    requests: RequestExecutor,
+    serves_http: bool,
+    is_remote: bool,
+) -> auto::Builder<RequestExecutor> {
     let mut builder = auto::Builder::new(requests);
     if !serves_http {
         builder = builder.http2_only();
@@ -336,8 +340,8 @@ fn builder(requests: RequestExecutor, serves_http: bool, is_remote: bool) -> aut
     builder
         .http2()
         .timer(TokioTimer::new())
-        .initial_stream_window_size(WINDOWS.0)
-        .initial_connection_window_size(WINDOWS.1)
+        .initial_stream_window_size(RECEIVE_WINDOWS.0)
+        .initial_connection_window_size(RECEIVE_WINDOWS.1)
         .max_concurrent_streams(MAX_STREAMS)
         // The default, 20, ends the connection of a client that cancels many requests at once on a busy machine.
         .max_pending_accept_reset_streams(MAX_STREAMS as usize)
@@ -381,7 +385,7 @@ impl Socket {
         let (admitted, rejected) = (Arc::<AtomicBool>::default(), Arc::<Notify>::default());
         let (activity, detector) = (connection.activity(), Arc::<StallDetector>::default());
         let connection_id = budgets.connection();
-        let builder = builder(requests.clone(), http_api.is_some(), gate.is_some());
+        let builder = connection_builder(requests.clone(), http_api.is_some(), gate.is_some());
         let service = ConnectionService {
             routes,
             http_api,
@@ -400,7 +404,7 @@ impl Socket {
         };
         let mut serving = pin!(builder.serve_connection(TokioIo::new(connection), service));
         let serve = std::future::poll_fn({
-            let mut migration = migration(gate);
+            let mut migration = migration_signals(gate);
             let (requests, mut serving) = (&requests, serving.as_mut());
             move |context| {
                 while let Poll::Ready(event) = migration.poll_next_unpin(context) {
@@ -420,8 +424,8 @@ impl Socket {
             // A connection that has not identified itself loses nothing when it is closed.
             _ = end.wait_for(|end| *end) => if !admitted.load(Ordering::Relaxed) { return },
             () = rejected.notified() => {}
-            () = activity.displaced() => drop(socket_metrics.connections_displaced.inc()),
-            () = detector.stalled() => {
+            () = activity.wait_until_displaced() => drop(socket_metrics.connections_displaced.inc()),
+            () = detector.wait_for_stall() => {
                 socket_metrics.connections_stalled.inc();
                 return;
             }
@@ -432,14 +436,14 @@ impl Socket {
             biased;
             // The outcome no longer matters.
             _ = requests.serve(serving.as_mut()) => {}
-            () = detector.stalled() => {}
+            () = detector.wait_for_stall() => {}
             () = drained_or_timed_out(&activity, &detector) => {}
         }
     }
 }
 
 /// Yields once when the client should move to a new connection (GOAWAY), and ends when the old one must close.
-fn migration(gate: Option<Arc<dyn Gate>>) -> BoxStream<'static, ()> {
+fn migration_signals(gate: Option<Arc<dyn Gate>>) -> BoxStream<'static, ()> {
     let Some(gate) = gate else { return stream::pending().boxed() };
     let timeout = stream::pending().take_until(async { tokio::time::sleep(MIGRATION_TIMEOUT).await });
     stream::once(async move { gate.drain().await }).chain(timeout).boxed()
@@ -447,14 +451,14 @@ fn migration(gate: Option<Arc<dyn Gate>>) -> BoxStream<'static, ()> {
 
 /// Resolves once a closing connection is idle, or has waited too long for its own client.
 async fn drained_or_timed_out(activity: &Activity, detector: &StallDetector) {
-    let (mut pieces, mut last) = (detector.pieces(), Instant::now() + DRAIN_TIMEOUT);
+    let (mut pieces, mut last) = (detector.piece_count(), Instant::now() + DRAIN_TIMEOUT);
     loop {
         tokio::time::sleep(CLOSE_GRACE).await;
-        let before = std::mem::replace(&mut pieces, detector.pieces());
+        let before = std::mem::replace(&mut pieces, detector.piece_count());
         if activity.is_idle() {
             return;
         }
-        if !activity.waits_for_callers() {
+        if !activity.is_waiting_for_callers() {
             last = Instant::now() + DRAIN_TIMEOUT;
         } else if pieces == before || Instant::now() >= last {
             return;

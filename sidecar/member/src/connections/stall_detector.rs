@@ -40,12 +40,12 @@ impl StallDetector {
     }
 
     /// How many pieces the transport has taken.
-    pub(super) fn pieces(&self) -> u64 {
+    pub(super) fn piece_count(&self) -> u64 {
         self.pieces.load(Ordering::Relaxed)
     }
 
     /// Resolves once a cancelled share has stayed in memory for too long.
-    pub(super) async fn stalled(&self) {
+    pub(super) async fn wait_for_stall(&self) {
         loop {
             self.changed.notified().await;
             let cancelled = self.cancelled.load(Ordering::Acquire);
@@ -67,9 +67,9 @@ mod tests {
         let detector = StallDetector::default();
         detector.on_cancelled();
         detector.on_freed();
-        let waited = tokio::time::timeout(GRACE * 2, detector.stalled()).await;
+        let waited = tokio::time::timeout(GRACE * 2, detector.wait_for_stall()).await;
         assert!(waited.is_err(), "what left was taken for what stays");
         detector.on_cancelled();
-        detector.stalled().await;
+        detector.wait_for_stall().await;
     }
 }

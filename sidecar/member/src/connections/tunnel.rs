@@ -9,9 +9,9 @@ use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 use tonic::codegen::http::{HeaderMap, HeaderName, HeaderValue};
 
 /// Request header: the client has other members to try, so this one should decline unless it is a good choice.
-pub(crate) const MAY_DECLINE: &str = "synod-may-decline";
+pub(crate) const MAY_DECLINE_HEADER: &str = "synod-may-decline";
 /// Response header: why the tunnel was not opened, as a `Failure` in base64.
-const FAILURE: &str = "synod-failure";
+const FAILURE_HEADER: &str = "synod-failure";
 /// Largest request or response head, in bytes.
 const MAX_HEAD_BYTES: usize = 16 << 10;
 /// Largest number of headers.
@@ -69,7 +69,7 @@ pub(super) async fn respond(
             };
             let failure = STANDARD.encode(failure.encode_to_vec());
             format!(
-                "HTTP/1.1 {status}\r\n{FAILURE}: {failure}\r\ncontent-length: 0\r\nconnection: close\r\n\r\n"
+                "HTTP/1.1 {status}\r\n{FAILURE_HEADER}: {failure}\r\ncontent-length: 0\r\nconnection: close\r\n\r\n"
             )
         },
     );
@@ -85,7 +85,7 @@ pub(crate) async fn request(
     may_decline: bool,
 ) -> io::Result<Option<Failure>> {
     let token = token.map(|token| format!("authorization: Bearer {token}\r\n")).unwrap_or_default();
-    let may_decline = if may_decline { format!("{MAY_DECLINE}: 1\r\n") } else { String::new() };
+    let may_decline = if may_decline { format!("{MAY_DECLINE_HEADER}: 1\r\n") } else { String::new() };
     let head = format!("CONNECT {authority} HTTP/1.1\r\nhost: {authority}\r\n{token}{may_decline}\r\n");
     stream.write_all(head.as_bytes()).await?;
     stream.flush().await?;
@@ -96,7 +96,7 @@ pub(crate) async fn request(
     if response.code == Some(200) {
         return Ok(None);
     }
-    let header = response.headers.iter().find(|header| header.name.eq_ignore_ascii_case(FAILURE));
+    let header = response.headers.iter().find(|header| header.name.eq_ignore_ascii_case(FAILURE_HEADER));
     let header = header.ok_or_else(|| invalid("the server is not a Synod member: it rejected CONNECT"))?;
     Failure::decode(STANDARD.decode(header.value).map_err(invalid)?.as_slice()).map(Some).map_err(invalid)
 }

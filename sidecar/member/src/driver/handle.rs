@@ -401,8 +401,8 @@ impl Handle {
             // The rows after a damaged one are often damaged as well: request all of them at once.
             let more =
                 self.scrub(ScrubPosition::Row(slot), SCRUB_AHEAD_BYTES).await.map(|found| found.damaged);
-            self.damaged(slot);
-            more.unwrap_or_default().into_iter().for_each(|slot| self.damaged(slot));
+            self.report_damaged_row(slot);
+            more.unwrap_or_default().into_iter().for_each(|slot| self.report_damaged_row(slot));
             match tokio::time::timeout_at(until, healed.changed()).await {
                 Ok(Ok(())) => {}
                 // No peer has the row, or the driver has ended.
@@ -422,12 +422,12 @@ impl Handle {
     }
 
     /// Reports the row of `slot` as damaged on this disk, so that it is repaired.
-    pub(crate) fn damaged(&self, slot: Slot) {
+    pub(crate) fn report_damaged_row(&self, slot: Slot) {
         self.send_command(Command::Damaged(slot));
     }
 
     /// Reports the snapshot at `slot` as damaged on this disk, so that it is rewritten.
-    pub(crate) fn damaged_snapshot(&self, slot: Slot) {
+    pub(crate) fn report_damaged_snapshot(&self, slot: Slot) {
         self.send_command(Command::DamagedSnapshot(slot));
     }
 

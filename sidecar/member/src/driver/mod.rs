@@ -152,7 +152,7 @@ impl Driver {
                 Position { slot: system.applied, index: system.last_index }
             }
         };
-        let mut node = Node::new(state, clock::now(), clock::seed()?)?;
+        let mut node = Node::new(state, clock::now(), clock::random_seed()?)?;
         if let Some(election) = election {
             tracing::warn!(?election, "overriding the log's election timing");
             node.override_election(clock::now(), election);
@@ -178,7 +178,7 @@ impl Driver {
             inbox: Arc::new(Semaphore::new(handle::INBOX_BYTES)),
             // A random start: no two runs of a member may use the same request ids, not even on a restored
             // disk, where the count of boots repeats.
-            next_request: Arc::new(AtomicU64::new(clock::seed()? >> 1)),
+            next_request: Arc::new(AtomicU64::new(clock::random_seed()? >> 1)),
             in_flight: Arc::new(Semaphore::new(APPENDS_IN_FLIGHT_BYTES)),
             cache: cache.clone(),
             checkpoints: checkpoints.subscribe(),
@@ -209,7 +209,7 @@ impl Driver {
             healed,
             healing: 0,
             threads: vec![writer_thread, view_thread],
-            entry_clock: clock::EntryClock::new(clock::wall(), clock::now()),
+            entry_clock: clock::EntryClock::new(clock::wall_time(), clock::now()),
             time_is_ahead: false,
             stopping: false,
         };
@@ -256,7 +256,7 @@ impl Driver {
             tokio::select! {
                 biased;
                 command = self.commands.recv() => match command {
-                    Some(command) => self.command(command)?,
+                    Some(command) => self.handle_command(command)?,
                     None => return Ok(()),
                 },
                 Some((message, _)) = self.messages.recv() => self.handle(Input::Message(message)),
@@ -264,7 +264,7 @@ impl Driver {
             }
             for _ in 0..MAX_INPUTS {
                 let Ok(command) = self.commands.try_recv() else { break };
-                self.command(command)?;
+                self.handle_command(command)?;
             }
             self.take_messages();
             if deadline.is_some_and(|deadline| deadline <= clock::now()) {
@@ -279,7 +279,7 @@ impl Driver {
 
     /// Gives a new session a number that no one can guess.
     fn with_random_session_id(operation: Operation) -> Operation {
-        match (operation, clock::seed()) {
+        match (operation, clock::random_seed()) {
             (Operation::Session(SessionOperation::Open), Ok(number)) if number != 0 => {
                 Operation::Session(SessionOperation::OpenAs { session: SessionId(number) })
             }
@@ -289,13 +289,14 @@ impl Driver {
 
     fn handle(&mut self, input: Input) {
         let now = clock::now();
-        self.node.set_wall_clock(self.entry_clock.read(clock::wall(), now));
+        self.node.set_wall_clock(self.entry_clock.read(clock::wall_time(), now));
         self.node.handle(now, input);
     }
 
     /// Warns once when entry times get ahead of this member's clock.
     fn check_entry_time(&mut self) {
-        let ahead = self.node.system().map_or(Duration::ZERO, |system| clock::ahead(system.entry_time));
+        let ahead =
+            self.node.system().map_or(Duration::ZERO, |system| clock::ahead_of_wall_clock(system.entry_time));
         if !ahead.is_zero() && !self.time_is_ahead {
             tracing::warn!(
                 seconds = ahead.as_secs(),
@@ -313,7 +314,7 @@ impl Driver {
         }
     }
 
-    fn command(&mut self, command: Command) -> Result<(), Fatal> {
+    fn handle_command(&mut self, command: Command) -> Result<(), Fatal> {
         match command {
             Command::Propose { request, operation, reply, permit } => {
                 let appends = if let Some(append) = operation.as_append() {
@@ -362,19 +363,19 @@ impl Driver {
                     self.handle(Input::PeerConnected(member));
                 }
             }
-            Command::LinkDown(member, id) => self.link_down(member, id),
+            Command::LinkDown(member, id) => self.on_link_down(member, id),
             Command::PeerGone(member, incarnation) => {
                 // The peer's last messages must be handled before its end.
                 self.take_messages();
                 self.handle(Input::PeerGone { member, incarnation });
             }
-            Command::Disk(event) => self.disk_event(event)?,
+            Command::Disk(event) => self.handle_disk_event(event)?,
             Command::Stop => self.stopping = true,
         }
         Ok(())
     }
 
-    fn disk_event(&mut self, event: DiskEvent) -> Result<(), Fatal> {
+    fn handle_disk_event(&mut self, event: DiskEvent) -> Result<(), Fatal> {
         match event {
             DiskEvent::Persisted(completed, indexed_through) => {
                 self.extents.durable = self.extents.durable.max(indexed_through);
@@ -398,7 +399,7 @@ impl Driver {
         Ok(())
     }
 
-    fn link_down(&mut self, member: MemberId, id: u64) {
+    fn on_link_down(&mut self, member: MemberId, id: u64) {
         let Some(links) = self.links.get_mut(&member) else { return };
         links.retain(|link| link.id() != id);
         if links.is_empty() {
@@ -455,7 +456,7 @@ impl Driver {
                     if matches!(notice, Notice::Healed { .. }) {
                         self.healing = HEALING_WRITES;
                     }
-                    notices::log(notice)?;
+                    notices::log_notice(notice)?;
                 }
             }
         }

@@ -5,7 +5,7 @@ use synod_paxos::Notice;
 use synod_paxos::space::SpaceEvent;
 
 /// Logs a notice. Returns an error if the member must not continue.
-pub(super) fn log(notice: Notice) -> Result<(), Fatal> {
+pub(super) fn log_notice(notice: Notice) -> Result<(), Fatal> {
     match notice {
         Notice::Campaigning(ballot) => tracing::info!(%ballot, "started an election"),
         Notice::Leading { ballot, epoch } => tracing::info!(%ballot, epoch = epoch.0, "leads"),

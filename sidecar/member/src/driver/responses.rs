@@ -21,7 +21,7 @@ impl Pending {
         match self {
             Pending::Proposal(reply, ..) => reply.send(Err(Rejection::OutcomeUnknown)),
             Pending::Read(reply) => drop(reply.send(Err(Rejection::NotConfirmed))),
-            // The caller reports its own deadline.
+            // Dropping the sender wakes the caller, which then reports that its deadline has passed.
             Pending::Admin(reply) => drop(reply),
         }
     }
@@ -63,7 +63,7 @@ impl Driver {
         let system = self.node.system();
         let session_rows_in_use =
             system.map_or(0, |s| s.sessions.rows_in_use(s.log_time, &s.settings.limits));
-        let entry_time_ahead = system.map(|s| clock::ahead(s.entry_time)).unwrap_or_default();
+        let entry_time_ahead = system.map(|s| clock::ahead_of_wall_clock(s.entry_time)).unwrap_or_default();
         StatusReport { status, configuration, session_rows_in_use, entry_time_ahead }
     }
 

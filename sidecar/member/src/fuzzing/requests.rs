@@ -19,7 +19,7 @@ use synod_paxos::{
 pub(super) struct RequestGenerator(Bytes);
 
 /// Largest number of values generated from one input.
-const VALUES: usize = 16;
+const MAX_VALUES: usize = 16;
 
 impl RequestGenerator {
     /// Consumes the first byte; `None` if there is none.
@@ -42,11 +42,11 @@ impl RequestGenerator {
         }
     }
 
-    fn short(&mut self) -> u32 {
+    fn number_u32(&mut self) -> u32 {
         u32::try_from(self.number()).unwrap_or(u32::MAX)
     }
 
-    fn maybe(&mut self) -> Option<u64> {
+    fn optional_number(&mut self) -> Option<u64> {
         (self.byte() % 2 == 1).then(|| self.number())
     }
 
@@ -70,17 +70,18 @@ impl RequestGenerator {
                 settings.election = ElectionSettings { heartbeat, timeout };
             }
             1 => settings.limits = Limits { session_idle: bound(self.number()), ..base.limits },
-            2 => settings.limits = Limits { session_rows: self.short(), ..base.limits },
+            2 => settings.limits = Limits { session_rows: self.number_u32(), ..base.limits },
             3 => {
                 settings.limits =
-                    Limits { entry_bytes: self.short(), call_bytes: self.short(), ..base.limits }
+                    Limits { entry_bytes: self.number_u32(), call_bytes: self.number_u32(), ..base.limits }
             }
-            4 => settings.clock_drift_percent = self.short(),
-            5 => settings.chain_interval = self.short(),
-            6 => settings.format_level = self.short(),
+            4 => settings.clock_drift_percent = self.number_u32(),
+            5 => settings.chain_interval = self.number_u32(),
+            6 => settings.format_level = self.number_u32(),
             7 => settings.version = self.number(),
             _ => {
-                let (entries, bytes, age) = (self.maybe(), self.maybe(), self.maybe().map(bound));
+                let (entries, bytes, age) =
+                    (self.optional_number(), self.optional_number(), self.optional_number().map(bound));
                 settings.retention = Retention { entries, bytes, age };
             }
         }
@@ -116,10 +117,10 @@ impl RequestGenerator {
                 sequence: self.number(),
                 acknowledged: self.number(),
             },
-            _ => Identity::Key { key: self.name().into(), minted_at: self.maybe().map(Index) },
+            _ => Identity::Key { key: self.name().into(), minted_at: self.optional_number().map(Index) },
         };
         let entries = (0..self.byte() % 5).map(|_| self.entry()).collect();
-        Append { identity, expected_index: self.maybe().map(Index), entries }
+        Append { identity, expected_index: self.optional_number().map(Index), entries }
     }
 
     fn operation(&mut self, settings: Settings) -> Operation {
@@ -169,7 +170,7 @@ impl RequestGenerator {
     /// Values made of accepted requests, until the bytes are used up: changes and batches of requests.
     pub(super) fn values(&mut self, state: &SystemState) -> Vec<Value> {
         let mut values = Vec::new();
-        while self.0.has_remaining() && values.len() < VALUES {
+        while self.0.has_remaining() && values.len() < MAX_VALUES {
             if self.byte().is_multiple_of(4) {
                 let (expected_version, operation) = (self.number(), [self.byte(); 16]);
                 let entry = ConfigurationEntry { expected_version, operation, change: self.change() };
@@ -185,7 +186,7 @@ impl RequestGenerator {
                 (0..self.byte() % 4).map(|_| Command { origin, operation: self.operation(state.settings) });
             let calls = calls.filter(|call| call.validate().is_ok()).collect();
             let ballot = Ballot { round: u64::MAX, member: MemberId(u64::MAX) };
-            let fields = Fields::with_time(self.maybe().map(Time));
+            let fields = Fields::with_time(self.optional_number().map(Time));
             let advance = Duration::from_nanos(self.number());
             values.push(Value::Batch { ballot, advance, fields, commands: calls });
         }

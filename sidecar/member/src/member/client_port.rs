@@ -3,7 +3,7 @@
 use super::{Member, Services, StartError};
 use crate::access::AccessSource;
 use crate::connections::{self, Budgets, HttpApi, Incoming, ServeOptions};
-use crate::server::client_port::{enforce, gates};
+use crate::server::client_port::{enforce, gate_factory};
 use crate::server::metric_labels::observer;
 use crate::server::{failure, listen};
 use crate::tls::Tls;
@@ -40,14 +40,14 @@ impl Member {
             access.allow_anonymous();
         }
         let incoming =
-            Incoming::for_clients(listen::tcp(*address).await?, services.listener_limits.client, tls);
+            Incoming::for_clients(listen::listen_tcp(*address).await?, services.listener_limits.client, tls);
         let options = ServeOptions {
             // Not the sockets' budgets, so that remote clients cannot starve the member's own pod.
             budgets: Budgets::new(failure::rejection_status, &services.socket_metrics),
             allowed: Vec::new(),
             http_api: Some(HttpApi { routes: enforce(http_api.routes, true), ..http_api }),
             observer: observer(&services.requests),
-            gates: Some(gates(shared.clone())),
+            gates: Some(gate_factory(shared.clone())),
         };
         self.servers.push(tokio::spawn(async move {
             connections::serve(enforce(routes, false), incoming, options, shared.stopped()).await;

@@ -2,7 +2,7 @@
 //! (docs: storage.md, "A full disk").
 
 use super::{Config, StartError, finish_recovery, open_disk, server};
-use crate::checkpoints::blocking;
+use crate::checkpoints::run_blocking;
 use crate::connections::{Incoming, KnownPeers, Limits};
 use crate::server::admin::Access;
 use crate::server::health::Health;
@@ -71,7 +71,7 @@ impl DiskOpener<'_> {
     /// Resolves when another try may succeed.
     async fn wait_for_space(&self) {
         let dir = &self.config.data_dir;
-        let left = || (space::free(dir), inodes::free_count(dir));
+        let left = || (space::free_bytes(dir), inodes::free_count(dir));
         let ((bytes, files), began) = (left(), Instant::now());
         loop {
             check_space(self.space).await;
@@ -90,7 +90,8 @@ impl DiskOpener<'_> {
         let Some(address) = self.config.admin_listen else { return Ok(()) };
         let tls = self.tls.cloned();
         let service = Access::for_port(tls.as_ref()).disk_full_service(why);
-        let incoming = Incoming::new(listen::tcp(address).await?, self.limits, tls, KnownPeers::default());
+        let incoming =
+            Incoming::new(listen::listen_tcp(address).await?, self.limits, tls, KnownPeers::default());
         // Only a server with a shutdown signal closes its connections when it is dropped.
         let serving =
             server().serve_with_incoming_shutdown(service, incoming.stream(), std::future::pending());
@@ -104,9 +105,9 @@ impl DiskOpener<'_> {
 /// Measures the free space, and removes a former member's log if the disk is full.
 async fn check_space(space: &Space) {
     space.refresh();
-    if space.room() >= SpaceLevel::Full {
+    if space.level() >= SpaceLevel::Full {
         let space = space.clone();
-        if let Err(error) = blocking(move || space.remove_former_log()).await {
+        if let Err(error) = run_blocking(move || space.remove_former_log()).await {
             tracing::warn!(%error, "the log of a former member cannot be removed");
         }
     }

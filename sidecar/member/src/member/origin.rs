@@ -14,7 +14,7 @@ use xxhash_rust::xxh3::xxh3_64;
 /// Name of the file in the data directory.
 const FILE: &str = "namespace";
 
-fn line(member: MemberId, namespace: &str) -> String {
+fn format_record(member: MemberId, namespace: &str) -> String {
     let text = format!("{member} {namespace}");
     format!("{text} {:016x}\n", xxh3_64(text.as_bytes()))
 }
@@ -23,13 +23,13 @@ fn line(member: MemberId, namespace: &str) -> String {
 fn read(dir: &Path, member: MemberId) -> Option<String> {
     let text = fs::read_to_string(dir.join(FILE)).ok()?;
     let namespace = text.split(' ').nth(1)?;
-    (text == line(member, namespace)).then(|| namespace.to_owned())
+    (text == format_record(member, namespace)).then(|| namespace.to_owned())
 }
 
 fn write(dir: &Path, member: MemberId, namespace: &str) -> io::Result<()> {
     let temporary = dir.join(format!("{FILE}.new"));
     let mut file = File::create(&temporary)?;
-    file.write_all(line(member, namespace).as_bytes())?;
+    file.write_all(format_record(member, namespace).as_bytes())?;
     file.sync_all()?;
     fs::rename(temporary, dir.join(FILE))?;
     File::open(dir)?.sync_all()

@@ -1,7 +1,7 @@
 //! Owns the core's task, and starts another core when the disk gets another log.
 
 use super::{Config, StartError, check_origin, identity, open_disk};
-use crate::checkpoints::blocking;
+use crate::checkpoints::run_blocking;
 use crate::driver::{Driver, Fatal};
 use crate::recovery::LogReplacement;
 use crate::server::admin::Renewal;
@@ -40,7 +40,7 @@ impl Supervisor {
                     let reader = self.shared.handle().reader();
                     self.shared.begin_replacing();
                     finish((&mut running).await)?;
-                    if !blocking(move || votes.are_unchanged(&reader)).await? {
+                    if !run_blocking(move || votes.are_unchanged(&reader)).await? {
                         // The next start continues with the old log.
                         return Err(StartError::Voted);
                     }
@@ -50,7 +50,7 @@ impl Supervisor {
                     let _ = reply.send(member);
                 }
                 Some(Renewal { member, left_cluster, reply }) = renewals.recv() => {
-                    if let Err(why) = self.may_renew(member, left_cluster).await {
+                    if let Err(why) = self.check_may_renew(member, left_cluster).await {
                         drop(reply.send(Err(why)));
                         continue;
                     }
@@ -65,7 +65,7 @@ impl Supervisor {
     }
 
     /// Allows a member to give up its identity only if it has no vote, or no longer has one.
-    async fn may_renew(&self, member: MemberId, left_cluster: Option<ClusterId>) -> Result<(), String> {
+    async fn check_may_renew(&self, member: MemberId, left_cluster: Option<ClusterId>) -> Result<(), String> {
         let report = self.shared.handle().status().await.map_err(|e| e.to_string())?;
         let own = report.status.member;
         if member != own {
@@ -96,7 +96,7 @@ impl Supervisor {
     async fn replace_log(&self) -> Result<(Driver, MemberId), StartError> {
         let old = self.shared.identity().borrow().member;
         let dir = self.config.data_dir.clone();
-        blocking(move || storage::replace_with_draft(&dir, old)).await?;
+        run_blocking(move || storage::replace_with_draft(&dir, old)).await?;
         let (driver, member) = self.restart_core().await?;
         tracing::warn!(%old, new = %member, "the recovered log is in use");
         Ok((driver, member))
@@ -106,7 +106,7 @@ impl Supervisor {
     async fn restart_core(&self) -> Result<(Driver, MemberId), StartError> {
         let config = Config { cluster: None, ..self.config.clone() };
         let dir = config.data_dir.clone();
-        if let Err(error) = blocking(move || prune_former_logs(&dir)).await {
+        if let Err(error) = run_blocking(move || prune_former_logs(&dir)).await {
             tracing::warn!(%error, "the logs of former members cannot be removed");
         }
         let disk = open_disk(&config).await?;

@@ -86,9 +86,9 @@ impl Endpoint {
                 }
             }
         }
-        let seed = clock::seed().unwrap_or_default();
+        let seed = clock::random_seed().unwrap_or_default();
         targets.sort_by_cached_key(|(address, _)| xxh3_64_with_seed(address.to_string().as_bytes(), seed));
-        if targets.is_empty() { Err(unreachable(why)) } else { Ok(targets) }
+        if targets.is_empty() { Err(unreachable_failure(why)) } else { Ok(targets) }
     }
 }
 
@@ -119,13 +119,13 @@ struct Dialer {
     tls: Option<TlsConnector>,
 }
 
-fn unreachable(why: impl Into<String>) -> Box<Failure> {
+fn unreachable_failure(why: impl Into<String>) -> Box<Failure> {
     Failure::new(Reason::Unreachable, why).retry_after(RETRY_UNREACHABLE).into()
 }
 
 async fn read(what: &str, path: &Path) -> Result<String, Box<Failure>> {
     tokio::fs::read_to_string(path).await.map_err(|error| {
-        unreachable(format!(
+        unreachable_failure(format!(
             "the proxy cannot read {what} from {}: {error}. Create the file: the next connection reads it",
             path.display()
         ))
@@ -142,7 +142,7 @@ impl Upstream {
         for (may_decline, limit) in [(true, FIRST_PASS_TIMEOUT), (false, SECOND_PASS_TIMEOUT)] {
             failures.clear();
             if let Ok(Some(tunnel)) =
-                timeout(limit, dialer.race(&addresses, may_decline, &mut failures)).await
+                timeout(limit, dialer.race_addresses(&addresses, may_decline, &mut failures)).await
             {
                 return Ok(tunnel);
             }
@@ -161,9 +161,9 @@ impl Upstream {
             }
             // The next attempt may reach another member, so this one's state is not final.
             Some(failure) => {
-                unreachable(format!("no member of {host} accepts a connection: {}", failure.message))
+                unreachable_failure(format!("no member of {host} accepts a connection: {}", failure.message))
             }
-            None => unreachable(format!(
+            None => unreachable_failure(format!(
                 "no member of {host} responds on port {port}: check its pods and the NetworkPolicies"
             )),
         })
@@ -173,7 +173,7 @@ impl Upstream {
         let endpoint = match &self.endpoint {
             EndpointSource::Fixed(endpoint) => endpoint.clone(),
             EndpointSource::File(path) => {
-                read("the log's address", path).await?.trim().parse().map_err(unreachable)?
+                read("the log's address", path).await?.trim().parse().map_err(unreachable_failure)?
             }
         };
         let token = match &self.token_file {
@@ -193,18 +193,19 @@ impl Upstream {
         let path = self
             .ca_file
             .as_deref()
-            .ok_or_else(|| unreachable("the proxy needs --ca-file for an https endpoint"))?;
+            .ok_or_else(|| unreachable_failure("the proxy needs --ca-file for an https endpoint"))?;
         let config =
             tls::parse_roots(read("the log's CA", path).await?.as_bytes()).and_then(tls::client_config);
-        let config =
-            config.map_err(|error| unreachable(format!("{} is not a CA bundle: {error}", path.display())))?;
+        let config = config.map_err(|error| {
+            unreachable_failure(format!("{} is not a CA bundle: {error}", path.display()))
+        })?;
         Ok(Dialer { endpoint, token, tls: Some(TlsConnector::from(Arc::new(config))) })
     }
 }
 
 impl Dialer {
     /// Starts an attempt per address, the next one after a delay or a failure. Returns the first tunnel.
-    async fn race(
+    async fn race_addresses(
         &self,
         addresses: &[Target<'_>],
         may_decline: bool,
@@ -259,7 +260,7 @@ impl Dialer {
                     }
                     _ => "",
                 };
-                Err(unreachable(format!("{address}: {}{advice}", error_chain(&error))))
+                Err(unreachable_failure(format!("{address}: {}{advice}", error_chain(&error))))
             }
         }
     }

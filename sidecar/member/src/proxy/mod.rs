@@ -44,7 +44,7 @@ pub async fn serve(
     upstream: Upstream,
     end: impl Future<Output = ()>,
 ) -> Result<(), ListenError> {
-    let (listener, file) = listen::unix(path, mode).await?;
+    let (listener, file) = listen::listen_unix(path, mode).await?;
     tracing::info!(socket = %path.display(), "serving");
     let proxy =
         Arc::new(Proxy { upstream, tunnels: Semaphore::new(MAX_TUNNELS), logged_error: Mutex::default() });

@@ -20,9 +20,9 @@ const MAX_QUEUED_PARTS: usize = 2;
 const PART_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Returns everything on this member's disk that a recovery needs. Blocks.
-pub(super) fn own(reader: &LogReader) -> Result<DurableState, StorageError> {
+pub(super) fn read_own_disk(reader: &LogReader) -> Result<DurableState, StorageError> {
     let mut state = reader.head()?;
-    each_part(reader, state.trim_through.next(), |rows| {
+    for_each_part(reader, state.trim_through.next(), |rows| {
         state.rows.extend(rows.into_iter().map(|row| (row.slot, row)));
         true
     })?;
@@ -30,7 +30,7 @@ pub(super) fn own(reader: &LogReader) -> Result<DurableState, StorageError> {
 }
 
 /// Passes the rows from a slot on to `each`, in parts, until it returns false. Blocks.
-pub(super) fn each_part(
+pub(super) fn for_each_part(
     reader: &LogReader,
     mut from: Slot,
     mut each: impl FnMut(Vec<Row>) -> bool,
@@ -68,13 +68,15 @@ pub(super) async fn fetch(
                 return Err(Status::data_loss("it belongs to another cluster"));
             }
             disk.genesis = Some(genesis.clone());
-            disk.promised = wire::ballot(head.promised).map_err(malformed)?;
-            disk.trim_through = wire::slot(head.trim_through).map_err(malformed)?;
-            disk.chosen_through = wire::slot(head.chosen_through).map_err(malformed)?;
+            disk.promised = wire::ballot_from_wire(head.promised).map_err(malformed)?;
+            disk.trim_through = wire::slot_from_wire(head.trim_through).map_err(malformed)?;
+            disk.chosen_through = wire::slot_from_wire(head.chosen_through).map_err(malformed)?;
             disk.fenced = Some(head.fenced).filter(|why| !why.is_empty());
         }
         snapshot.extend_from_slice(&part.snapshot);
-        disk.rows.extend(wire::rows(part.rows).map_err(malformed)?.into_iter().map(|row| (row.slot, row)));
+        disk.rows.extend(
+            wire::rows_from_wire(part.rows).map_err(malformed)?.into_iter().map(|row| (row.slot, row)),
+        );
     }
     if disk.genesis.is_none() {
         return Err(Status::data_loss("it sent nothing"));
@@ -121,7 +123,8 @@ impl PeerDisk for PeerDiskService {
 
     async fn read(&self, request: Request<ReadDiskRequest>) -> Result<Response<Self::ReadStream>, Status> {
         self.authorize(&request).await?;
-        let from = wire::slot(request.get_ref().from).map_err(|e| Status::invalid_argument(e.to_string()))?;
+        let from = wire::slot_from_wire(request.get_ref().from)
+            .map_err(|e| Status::invalid_argument(e.to_string()))?;
         let permit = self.reads.clone().acquire_owned().await;
         let permit = permit.map_err(|_| Status::unavailable("this member is stopping"))?;
         let reader = self.context.shared.handle().reader();
@@ -144,7 +147,7 @@ fn send_disk(reader: &LogReader, from: Slot, send: impl Fn(DiskPart) -> bool) ->
     let digest = state.genesis.as_ref().map(|genesis| bytes::Bytes::copy_from_slice(&genesis.digest().0));
     let head = DiskHead {
         genesis_digest: digest.unwrap_or_default(),
-        promised: Some(wire::ballot_out(state.promised)),
+        promised: Some(wire::ballot_to_wire(state.promised)),
         trim_through: state.trim_through.0,
         chosen_through: state.chosen_through.0,
         fenced: state.fenced.take().unwrap_or_default(),
@@ -160,7 +163,7 @@ fn send_disk(reader: &LogReader, from: Slot, send: impl Fn(DiskPart) -> bool) ->
         }
     }
     let from = from.max(state.trim_through.next());
-    each_part(reader, from, |rows| {
-        send(DiskPart { rows: rows.iter().map(wire::row_out).collect(), ..DiskPart::default() })
+    for_each_part(reader, from, |rows| {
+        send(DiskPart { rows: rows.iter().map(wire::row_to_wire).collect(), ..DiskPart::default() })
     })
 }

@@ -12,7 +12,7 @@ mod disks;
 
 pub use disks::PeerDiskService;
 
-use crate::checkpoints::{Checkpoints, blocking};
+use crate::checkpoints::{Checkpoints, run_blocking};
 use crate::driver::{RequestError, StatusReport};
 use crate::storage::{self, LogReader, StorageError};
 use crate::transport::Context;
@@ -24,7 +24,7 @@ use synod_paxos::{Ballot, ClusterId, DurableState, Genesis, Index, MemberId, Slo
 use tokio::sync::{Mutex, mpsc, oneshot};
 
 /// Memory that a member needs besides the log that it reads, in bytes.
-const OTHER_MEMORY: u64 = 128 << 20;
+const BASE_MEMORY_BYTES: u64 = 128 << 20;
 
 /// Reasons why a recovery is not planned or not carried out. Nothing has changed then.
 #[derive(Debug, thiserror::Error)]
@@ -64,7 +64,7 @@ pub enum Rejected {
         found: String,
     },
     /// The voters declared destroyed differ from those that the plan requires.
-    #[error("the plan needs exactly these voters to be destroyed: {}", listed(.0))]
+    #[error("the plan needs exactly these voters to be destroyed: {}", format_members(.0))]
     Destroyed(Vec<MemberId>),
     /// The new log does not fit on the disk beside the old one.
     #[error(
@@ -108,7 +108,7 @@ impl Rejected {
     }
 }
 
-fn listed(members: &[MemberId]) -> String {
+fn format_members(members: &[MemberId]) -> String {
     if members.is_empty() {
         return "none".to_owned();
     }
@@ -193,13 +193,13 @@ impl Votes {
     }
 
     /// These votes, and what the plan keeps.
-    fn with(self, plan: &Plan) -> Votes {
+    fn with_plan(self, plan: &Plan) -> Votes {
         let kept = plan.retained_rows_after(self.after).map(|row| (row.slot, (row.ballot, row.checksum)));
         Votes { kept: kept.collect(), ..self }
     }
 
     /// Whether a disk with this promise and these rows has voted for nothing that the new log lacks.
-    fn cover(&self, promised: Ballot, rows: &BTreeMap<Slot, (Ballot, u64)>) -> bool {
+    fn covers_disk(&self, promised: Ballot, rows: &BTreeMap<Slot, (Ballot, u64)>) -> bool {
         let is_known = |(slot, row)| self.rows.get(slot) == Some(row) || self.kept.get(slot) == Some(row);
         promised == self.promised
             && rows.iter().all(is_known)
@@ -212,11 +212,11 @@ impl Votes {
     /// If the disk cannot be read.
     pub fn are_unchanged(&self, reader: &LogReader) -> Result<bool, StorageError> {
         let mut rows = BTreeMap::new();
-        disks::each_part(reader, self.after.next(), |part| {
+        disks::for_each_part(reader, self.after.next(), |part| {
             rows.extend(part.into_iter().map(|row| (row.slot, (row.ballot, row.checksum))));
             true
         })?;
-        Ok(self.cover(reader.head()?.promised, &rows))
+        Ok(self.covers_disk(reader.head()?.promised, &rows))
     }
 }
 
@@ -301,12 +301,12 @@ impl Recovery {
         }
         let bootstrap_member = BTreeMap::from([(storage::random_member_id()?, self.0.name.clone())]);
         let RecoveryPlan { plan, votes, .. } = planned;
-        let votes = votes.with(&plan);
+        let votes = votes.with_plan(&plan);
         let disks = plan.bootstrap(approval.new_cluster, &bootstrap_member)?;
         drop(plan);
         self.check_space(&disks)?;
         let dir = self.0.data_dir.clone();
-        blocking(move || disks.iter().try_for_each(|disk| storage::draft(&dir, disk))).await?;
+        run_blocking(move || disks.iter().try_for_each(|disk| storage::draft(&dir, disk))).await?;
         tracing::warn!(from = %approval.cluster, to = %approval.new_cluster, "recovered the log after the loss of its quorum");
         let (reply, response) = oneshot::channel();
         let replacement = LogReplacement { votes, reply };
@@ -344,7 +344,7 @@ impl Recovery {
         }
         check_memory(&self.0.data_dir)?;
         let reader = handle.reader();
-        let own = blocking(move || disks::own(&reader)).await?;
+        let own = run_blocking(move || disks::read_own_disk(&reader)).await?;
         let genesis = own.genesis.clone().ok_or(RecoveryError::NoCluster(own.member))?;
         let votes = Votes::of(&own);
         let (mut positions, mut disks) = (vec![Survivor::of(&own)], vec![own]);
@@ -354,7 +354,7 @@ impl Recovery {
             disks.push(align_trim_point(disk, &disks[0]));
         }
         positions.sort_by_key(|survivor| survivor.member);
-        let plan = blocking(move || recovery::plan(&disks)).await?;
+        let plan = run_blocking(move || recovery::plan(&disks)).await?;
         // Learners count, too: one of them may have rows that no surviving voter has.
         let configured = configuration.map(|(latest, _)| latest.members).unwrap_or_default();
         let is_left_out = |member: &MemberId| {
@@ -363,7 +363,7 @@ impl Recovery {
         if let Some(alive) = context.linked_members().into_iter().find(is_left_out) {
             return Err(Rejected::Alive(alive));
         }
-        let lost_checkpoints = self.lost_checkpoints(&plan).await;
+        let lost_checkpoints = self.fetch_missing_checkpoints(&plan).await;
         Ok(RecoveryPlan { plan, survivors: positions, lost_checkpoints, votes })
     }
 
@@ -385,7 +385,7 @@ impl Recovery {
     }
 
     /// Fetches checkpoints that the kept log names and this disk lacks; returns those that no survivor has.
-    async fn lost_checkpoints(&self, plan: &Plan) -> Vec<Index> {
+    async fn fetch_missing_checkpoints(&self, plan: &Plan) -> Vec<Index> {
         let mut lost = Vec::new();
         for checkpoint in &plan.checkpoints {
             if let Err(error) = self.0.checkpoints.ensure_local(*checkpoint, None).await {
@@ -422,7 +422,7 @@ fn check_memory(data_dir: &Path) -> Result<(), Rejected> {
     let Some(limit) = limit.and_then(|text| text.trim().parse::<u64>().ok()) else { return Ok(()) };
     let files = std::fs::read_dir(data_dir.join(storage::DIRECTORY)).into_iter().flatten().flatten();
     let log: u64 = files.filter_map(|file| file.metadata().ok()).map(|file| file.len()).sum();
-    let needed = log + OTHER_MEMORY;
+    let needed = log + BASE_MEMORY_BYTES;
     if needed > limit { Err(Rejected::Memory { needed, limit }) } else { Ok(()) }
 }
 

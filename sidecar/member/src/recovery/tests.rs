@@ -24,7 +24,7 @@ fn disk(member: u64, chosen_through: u64, slots: impl IntoIterator<Item = (u64, 
 }
 
 /// The rows that a plan keeps.
-fn kept(disks: &[DurableState]) -> BTreeMap<Slot, Row> {
+fn retained_rows(disks: &[DurableState]) -> BTreeMap<Slot, Row> {
     let plan = recovery::plan(disks).unwrap();
     let bootstrap_member = BTreeMap::from([(MemberId(9), "m9".to_owned())]);
     plan.bootstrap(ClusterId([9; 16]), &bootstrap_member).unwrap().remove(0).rows
@@ -42,8 +42,8 @@ fn fetching_rows_after_the_intact_prefix_is_enough() {
         assert_eq!(intact_through(&own, CLUSTER), Slot(intact));
         let mut part = other.clone();
         part.rows = part.rows.split_off(&Slot(intact + 1));
-        let whole = kept(&[own.clone(), other.clone()]);
-        let partly = kept(&[own.clone(), align_trim_point(part, &own)]);
+        let whole = retained_rows(&[own.clone(), other.clone()]);
+        let partly = retained_rows(&[own.clone(), align_trim_point(part, &own)]);
         assert!(whole.keys().eq((1..=10).map(Slot).collect::<Vec<_>>().iter()), "{whole:?}");
         assert!(whole.keys().eq(partly.keys()), "{partly:?}");
         assert!(whole.range(Slot(intact + 1)..).eq(partly.range(Slot(intact + 1)..)), "{whole:?} {partly:?}");
@@ -63,15 +63,15 @@ fn votes_are_those_above_the_chosen_slots() {
 fn a_survivor_may_learn_what_is_kept_and_vote_for_nothing_else() {
     let (own, other) = (disk(1, 6, (1..=7).map(|slot| (slot, 1))), disk(2, 9, (1..=9).map(|slot| (slot, 1))));
     let plan = recovery::plan(&[own.clone(), other.clone()]).unwrap();
-    let votes = Votes::of(&own).with(&plan);
+    let votes = Votes::of(&own).with_plan(&plan);
     let open =
         |disk: &DurableState| Votes::of(&DurableState { chosen_through: Slot(6), ..disk.clone() }).rows;
-    assert!(votes.cover(own.promised, &open(&own)));
-    assert!(votes.cover(own.promised, &open(&other)), "it has caught up");
+    assert!(votes.covers_disk(own.promised, &open(&own)));
+    assert!(votes.covers_disk(own.promised, &open(&other)), "it has caught up");
     let voted = disk(1, 6, (1..=10).map(|slot| (slot, 1)));
-    assert!(!votes.cover(own.promised, &open(&voted)), "slot 10 is new");
+    assert!(!votes.covers_disk(own.promised, &open(&voted)), "slot 10 is new");
     let other_value = disk(1, 6, (1..=8).map(|slot| (slot, 1 + slot / 8)));
-    assert!(!votes.cover(own.promised, &open(&other_value)), "slot 8 has another vote");
-    assert!(!votes.cover(own.promised.max(Ballot { round: 9, member: MemberId(2) }), &open(&own)));
-    assert!(!votes.cover(own.promised, &BTreeMap::new()), "a vote is gone");
+    assert!(!votes.covers_disk(own.promised, &open(&other_value)), "slot 8 has another vote");
+    assert!(!votes.covers_disk(own.promised.max(Ballot { round: 9, member: MemberId(2) }), &open(&own)));
+    assert!(!votes.covers_disk(own.promised, &BTreeMap::new()), "a vote is gone");
 }

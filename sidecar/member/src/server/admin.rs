@@ -3,7 +3,7 @@
 //! It has two listeners: a Unix socket in the data directory, which only the sidecar's own user can open, and
 //! the admin port, which accepts only this cluster's operator. Every request passes the same check.
 
-use super::grpc::split;
+use super::grpc::split_request;
 use super::service::{RequestContext, cluster};
 use super::{convert, failure};
 use crate::connections::Caller;
@@ -134,10 +134,10 @@ impl AdminService {
         request: Request<ChangeRequest>,
         change: impl FnOnce(MemberId, String) -> Change,
     ) -> Result<Response<ChangeResponse>, Status> {
-        let (RequestContext { deadline, .. }, request) = split(request);
+        let (RequestContext { deadline, .. }, request) = split_request(request);
         let ChangeRequest { cluster_id, expected_version, operation_id, member, name } = request;
         let command = AdminCommand::Change {
-            cluster: cluster_id_of(&cluster_id)?,
+            cluster: parse_cluster_id(&cluster_id)?,
             expected_version,
             operation: operation_id
                 .as_ref()
@@ -147,11 +147,11 @@ impl AdminService {
         };
         match self.execute(command, deadline).await? {
             AdminOutcome::Changed { configuration, in_force, retired } => Ok(Response::new(ChangeResponse {
-                configuration: Some(convert::configuration(&configuration)),
+                configuration: Some(convert::configuration_to_proto(&configuration)),
                 in_force,
                 retired,
             })),
-            other => Err(unexpected(&other)),
+            other => Err(unexpected_outcome(&other)),
         }
     }
 }
@@ -160,17 +160,17 @@ fn invalid(message: &str) -> Status {
     Status::from(failure::rejected(Reason::Invalid, message))
 }
 
-fn cluster_id_of(bytes: &[u8]) -> Result<ClusterId, Status> {
-    wire::cluster(bytes).map_err(|_| invalid("a cluster id has 16 bytes"))
+fn parse_cluster_id(bytes: &[u8]) -> Result<ClusterId, Status> {
+    wire::cluster_from_wire(bytes).map_err(|_| invalid("a cluster id has 16 bytes"))
 }
 
-fn unexpected(outcome: &AdminOutcome) -> Status {
+fn unexpected_outcome(outcome: &AdminOutcome) -> Status {
     tracing::error!(?outcome, "the core returned an unexpected kind of response");
     Status::from(failure::rejected(Reason::Internal, "the core returned an unexpected kind of response"))
 }
 
-pub(super) fn genesis(request: InitializeRequest) -> Result<Genesis, Status> {
-    let cluster = cluster_id_of(&request.cluster_id)?;
+pub(super) fn genesis_from_request(request: InitializeRequest) -> Result<Genesis, Status> {
+    let cluster = parse_cluster_id(&request.cluster_id)?;
     let count = request.members.len();
     let members: BTreeMap<MemberId, String> =
         request.members.into_iter().map(|listed| (MemberId(listed.member), listed.name)).collect();
@@ -201,26 +201,27 @@ impl Admin for AdminService {
         &self,
         request: Request<InitializeRequest>,
     ) -> Result<Response<InitializeResponse>, Status> {
-        let (RequestContext { deadline, .. }, request) = split(request);
-        let command = AdminCommand::Initialize(genesis(request)?);
+        let (RequestContext { deadline, .. }, request) = split_request(request);
+        let command = AdminCommand::Initialize(genesis_from_request(request)?);
         match self.execute(command, deadline).await? {
             AdminOutcome::Initialized(digest) => Ok(Response::new(InitializeResponse {
                 genesis_digest: bytes::Bytes::copy_from_slice(&digest.0),
             })),
-            other => Err(unexpected(&other)),
+            other => Err(unexpected_outcome(&other)),
         }
     }
 
     async fn join(&self, request: Request<JoinRequest>) -> Result<Response<JoinResponse>, Status> {
-        let (RequestContext { deadline, .. }, request) = split(request);
+        let (RequestContext { deadline, .. }, request) = split_request(request);
         let JoinRequest { cluster_id, genesis_digest } = request;
         let command = AdminCommand::Join {
-            cluster: cluster_id_of(&cluster_id)?,
-            digest: wire::digest(&genesis_digest).map_err(|_| invalid("a genesis digest has 32 bytes"))?,
+            cluster: parse_cluster_id(&cluster_id)?,
+            digest: wire::digest_from_wire(&genesis_digest)
+                .map_err(|_| invalid("a genesis digest has 32 bytes"))?,
         };
         match self.execute(command, deadline).await? {
             AdminOutcome::Joined => Ok(Response::new(JoinResponse {})),
-            other => Err(unexpected(&other)),
+            other => Err(unexpected_outcome(&other)),
         }
     }
 
@@ -243,15 +244,15 @@ impl Admin for AdminService {
         &self,
         request: Request<TransferLeaderRequest>,
     ) -> Result<Response<TransferLeaderResponse>, Status> {
-        let (RequestContext { deadline, .. }, request) = split(request);
+        let (RequestContext { deadline, .. }, request) = split_request(request);
         let TransferLeaderRequest { cluster_id, to } = request;
         let command =
-            AdminCommand::TransferLeader { cluster: cluster_id_of(&cluster_id)?, to: to.map(MemberId) };
+            AdminCommand::TransferLeader { cluster: parse_cluster_id(&cluster_id)?, to: to.map(MemberId) };
         match self.execute(command, deadline).await? {
             AdminOutcome::Transferred(leader) => {
                 Ok(Response::new(TransferLeaderResponse { leader: leader.0 }))
             }
-            other => Err(unexpected(&other)),
+            other => Err(unexpected_outcome(&other)),
         }
     }
 
@@ -259,12 +260,12 @@ impl Admin for AdminService {
         &self,
         request: Request<ChangeSettingsRequest>,
     ) -> Result<Response<ChangeSettingsResponse>, Status> {
-        let (RequestContext { deadline, .. }, request) = split(request);
+        let (RequestContext { deadline, .. }, request) = split_request(request);
         let ChangeSettingsRequest { cluster_id, expected_version, settings } = request;
         let handle = self.shared.handle();
         let failed = |error| Status::from(failure::request_error(&error));
         let current = handle.status().await.map_err(failed)?.status;
-        let cluster = cluster_id_of(&cluster_id)?;
+        let cluster = parse_cluster_id(&cluster_id)?;
         let (Some(actual), Some(base)) = (current.cluster, current.settings) else {
             let message = "this member knows no settings yet: it belongs to no cluster, or waits for the log";
             return Err(Status::from(failure::rejected(Reason::NotActive, message)));
@@ -283,7 +284,7 @@ impl Admin for AdminService {
         let operation = Operation::ChangeSettings { expected_version, settings };
         match handle.propose_and_wait(operation, Some(deadline)).await.map_err(failed)? {
             Reply::SettingsChanged(settings) => {
-                let settings = Some(convert::settings(&settings));
+                let settings = Some(convert::settings_to_proto(&settings));
                 Ok(Response::new(ChangeSettingsResponse { settings }))
             }
             other => unreachable!("the core changed settings with {other:?}"),
@@ -295,7 +296,7 @@ impl Admin for AdminService {
         let member = MemberId(member);
         let left_cluster = match left_cluster_id.is_empty() {
             true => None,
-            false => Some(cluster_id_of(&left_cluster_id)?),
+            false => Some(parse_cluster_id(&left_cluster_id)?),
         };
         let (reply, response) = oneshot::channel();
         let stopping = || Status::from(failure::stopping());
@@ -313,12 +314,12 @@ impl Admin for AdminService {
         let PlanRecoveryRequest { cluster_id, survivors } = request.into_inner();
         let survivors = survivors.into_iter().map(MemberId).collect();
         let planned =
-            self.recovery.plan(cluster_id_of(&cluster_id)?, &survivors).await.map_err(recovery_error)?;
+            self.recovery.plan(parse_cluster_id(&cluster_id)?, &survivors).await.map_err(recovery_error)?;
         let plan = &planned.plan;
         let lost = plan.lost.iter().filter(|lost| lost.chosen).count();
         Ok(Response::new(PlanRecoveryResponse {
             digest: planned.digest(),
-            survivors: planned.survivors.iter().map(survivor).collect(),
+            survivors: planned.survivors.iter().map(survivor_to_proto).collect(),
             last_index: plan.last_index.0,
             kept_through: plan.kept_through.0,
             chosen_through: plan.chosen_through.0,
@@ -333,18 +334,18 @@ impl Admin for AdminService {
         let RecoverRequest { cluster_id, survivors, digest, destroyed, new_cluster_id } =
             request.into_inner();
         let approval = ApprovedRecovery {
-            cluster: cluster_id_of(&cluster_id)?,
+            cluster: parse_cluster_id(&cluster_id)?,
             survivors: survivors.into_iter().map(MemberId).collect(),
             digest,
             destroyed: destroyed.into_iter().map(MemberId).collect(),
-            new_cluster: cluster_id_of(&new_cluster_id)?,
+            new_cluster: parse_cluster_id(&new_cluster_id)?,
         };
         let member = self.recovery.recover(approval).await.map_err(recovery_error)?;
         Ok(Response::new(RecoverResponse { member: member.0 }))
     }
 }
 
-fn survivor(survivor: &Survivor) -> synod_proto::admin::v1::Survivor {
+fn survivor_to_proto(survivor: &Survivor) -> synod_proto::admin::v1::Survivor {
     synod_proto::admin::v1::Survivor {
         member: survivor.member.0,
         trim_through: survivor.trim_through.0,
@@ -371,7 +372,7 @@ impl Local for AdminService {
     ) -> Result<Response<PrepareStopResponse>, Status> {
         match self.execute(AdminCommand::PrepareStop, Instant::now() + PREPARE_STOP_TIMEOUT).await? {
             AdminOutcome::StopPrepared => Ok(Response::new(PrepareStopResponse {})),
-            other => Err(unexpected(&other)),
+            other => Err(unexpected_outcome(&other)),
         }
     }
 }

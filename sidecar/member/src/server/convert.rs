@@ -4,7 +4,7 @@ use super::failure;
 use crate::driver::{History, Identity, StatusReport};
 use crate::shared::Shared;
 use crate::space::{Space, SpaceLevel};
-use crate::transport::wire::ballot_out;
+use crate::transport::wire::ballot_to_wire;
 use bytes::Bytes;
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -23,7 +23,7 @@ fn millis(span: Duration) -> u64 {
     u64::try_from(span.as_millis()).unwrap_or(u64::MAX)
 }
 
-pub(super) fn configuration(configuration: &Configuration) -> v1::Configuration {
+pub(super) fn configuration_to_proto(configuration: &Configuration) -> v1::Configuration {
     let members = configuration.members.iter().map(|(member, configured)| v1::ConfiguredMember {
         member: member.0,
         name: configured.name.clone(),
@@ -49,7 +49,9 @@ pub(super) fn readiness(status: &Status) -> Result<(), String> {
             Err("this member is in no configuration that it knows".to_owned())
         }
         MemberState::Active if status.caught_up_once => Ok(()),
-        MemberState::Active | MemberState::Recovering if status.undecided.is_some() => Err(undecided(status)),
+        MemberState::Active | MemberState::Recovering if status.undecided.is_some() => {
+            Err(describe_awaited_voters(status))
+        }
         MemberState::Active => Err("has not caught up with a leader since it started".to_owned()),
         MemberState::Uninitialized => Err("belongs to no cluster yet".to_owned()),
         MemberState::Joining => Err("waits for its peers, or for the log".to_owned()),
@@ -61,7 +63,7 @@ pub(super) fn readiness(status: &Status) -> Result<(), String> {
 }
 
 /// Lists the voters that a member with an unreadable last WAL record waits for.
-fn undecided(status: &Status) -> String {
+fn describe_awaited_voters(status: &Status) -> String {
     let awaited: Vec<String> =
         status.undecided.iter().flatten().map(|(id, name)| format!("{name} ({id})")).collect();
     match awaited.is_empty() {
@@ -75,7 +77,7 @@ fn undecided(status: &Status) -> String {
     }
 }
 
-pub(super) fn role(role: Role) -> v1::Role {
+pub(super) fn role_to_proto(role: Role) -> v1::Role {
     match role {
         Role::None => v1::Role::None,
         Role::Learner => v1::Role::Learner,
@@ -85,7 +87,11 @@ pub(super) fn role(role: Role) -> v1::Role {
     }
 }
 
-pub(super) fn status(report: &StatusReport, identity: &Identity, shared: &Shared) -> v1::StatusResponse {
+pub(super) fn status_to_proto(
+    report: &StatusReport,
+    identity: &Identity,
+    shared: &Shared,
+) -> v1::StatusResponse {
     let status = &report.status;
     let (latest, in_force) = match &report.configuration {
         Some((latest, in_force)) => (Some(latest), *in_force),
@@ -113,36 +119,36 @@ pub(super) fn status(report: &StatusReport, identity: &Identity, shared: &Shared
         member: status.member.0,
         name: identity.name.clone(),
         incarnation: status.incarnation.0,
-        state: failure::state(&status.state).into(),
+        state: failure::state_to_proto(&status.state).into(),
         cluster_id: status.cluster.map_or_else(Bytes::new, |id| Bytes::copy_from_slice(&id.0)),
         genesis_digest: status.genesis.map_or_else(Bytes::new, |digest| Bytes::copy_from_slice(&digest.0)),
-        role: role(status.role).into(),
-        promised: Some(ballot_out(status.promised)),
+        role: role_to_proto(status.role).into(),
+        promised: Some(ballot_to_wire(status.promised)),
         leader: status.leader.map(|ballot| ballot.member.0),
-        leader_ballot: status.leader.map(ballot_out),
+        leader_ballot: status.leader.map(ballot_to_wire),
         fencing_epoch: status.fencing_epoch.0,
         trim_through: status.trim_through.0,
         chosen_through: status.chosen_through.0,
         durable_through: status.durable_through.0,
         applied_slot: status.applied.0,
         last_index: status.last_index.0,
-        configuration: latest.map(configuration),
+        configuration: latest.map(configuration_to_proto),
         configuration_in_force: in_force,
         peers: peers.collect(),
         removed: removed.collect(),
         ready: ready.is_ok(),
         reason: ready.err().unwrap_or_default(),
         version: VERSION.to_owned(),
-        settings: status.settings.as_ref().map(settings),
+        settings: status.settings.as_ref().map(settings_to_proto),
         lease: status.lease,
         reads_under_lease: status.reads_under_lease,
-        disk: Some(disk(shared.space(), status.disk_hangs)),
+        disk: Some(disk_to_proto(shared.space(), status.disk_hangs)),
         access_version: shared.access().version(),
     }
 }
 
-fn disk(space: &Space, hangs: bool) -> v1::Disk {
-    let room = match space.room() {
+fn disk_to_proto(space: &Space, hangs: bool) -> v1::Disk {
+    let room = match space.level() {
         SpaceLevel::Plenty => v1::Room::Plenty,
         SpaceLevel::Low => v1::Room::Low,
         SpaceLevel::Full => v1::Room::Full,
@@ -153,7 +159,7 @@ fn disk(space: &Space, hangs: bool) -> v1::Disk {
 }
 
 /// The settings in force, as a message.
-pub(super) fn settings(settings: &Settings) -> v1::Settings {
+pub(super) fn settings_to_proto(settings: &Settings) -> v1::Settings {
     let Settings {
         version,
         election,
@@ -225,7 +231,7 @@ fn or_default_value<T: Default + PartialEq>(wanted: T, default: T) -> T {
 }
 
 /// The entries of a request, in the core's form.
-fn entries(payloads: Vec<Bytes>, new: Vec<v1::NewEntry>) -> Result<Vec<Entry>, Box<Failure>> {
+fn entries_from_proto(payloads: Vec<Bytes>, new: Vec<v1::NewEntry>) -> Result<Vec<Entry>, Box<Failure>> {
     if new.is_empty() {
         return Ok(payloads.into_iter().map(Entry::from).collect());
     }
@@ -256,7 +262,7 @@ pub(super) fn entry(index: u64, logged: LogEntry) -> v1::Entry {
 /// An append, in the core's form.
 pub(super) fn append(request: v1::AppendRequest) -> Result<Operation, Box<Failure>> {
     let v1::AppendRequest { entries: payloads, new_entries, expected_index, identity, fence } = request;
-    let entries = entries(payloads, new_entries)?;
+    let entries = entries_from_proto(payloads, new_entries)?;
     let identity = match identity {
         None => value::Identity::None,
         Some(append_request::Identity::Session(call)) => value::Identity::Session {
@@ -276,20 +282,20 @@ pub(super) fn append(request: v1::AppendRequest) -> Result<Operation, Box<Failur
 }
 
 /// The response to an append.
-pub(super) fn appended(reply: Reply) -> v1::AppendResponse {
+pub(super) fn append_response(reply: Reply) -> v1::AppendResponse {
     let Reply::Appended { first, last, duplicate: repeat } = reply else {
         unreachable!("the core replied to an append with {reply:?}")
     };
     v1::AppendResponse { first_index: first.0, last_index: last.0, repeated: repeat }
 }
 
-pub(super) fn history(history: &History) -> v1::HistoryResponse {
+pub(super) fn history_to_proto(history: &History) -> v1::HistoryResponse {
     let leaders = history.leaders.iter().map(|(slot, ballot)| v1::LeadershipRecord {
         fencing_epoch: slot.0,
-        ballot: Some(ballot_out(*ballot)),
+        ballot: Some(ballot_to_wire(*ballot)),
     });
     v1::HistoryResponse {
-        configurations: history.configurations.iter().map(configuration).collect(),
+        configurations: history.configurations.iter().map(configuration_to_proto).collect(),
         leaders: leaders.collect(),
     }
 }

@@ -20,11 +20,11 @@ use tonic::Status;
 pub(super) type Result<T, E = Box<Failure>> = std::result::Result<T, E>;
 
 /// Retry hint when there is no leader.
-const RETRY_LEADER: Duration = Duration::from_millis(50);
+const NO_LEADER_RETRY_HINT: Duration = Duration::from_millis(50);
 /// Retry hint for an append that failed when the next leader took over: that leader accepts calls already.
-const RETRY_NEXT_LEADER: Duration = Duration::from_millis(5);
+const NEW_LEADER_RETRY_HINT: Duration = Duration::from_millis(5);
 /// Retry hint when too much is waiting.
-pub(super) const RETRY_BACKPRESSURE: Duration = Duration::from_millis(20);
+pub(super) const BACKPRESSURE_RETRY_HINT: Duration = Duration::from_millis(20);
 
 /// A failure with the given reason.
 pub fn rejected(reason: Reason, message: impl ToString) -> Failure {
@@ -51,7 +51,7 @@ pub(super) fn ensure_active(shared: &Shared) -> Result<()> {
 
 /// The status for what a listener rejects before the service sees it, in the same form as the service's errors.
 pub fn rejection_status(why: SocketRejection) -> Status {
-    let busy = rejected(Reason::Backpressure, why).retry_after(RETRY_BACKPRESSURE);
+    let busy = rejected(Reason::Backpressure, why).retry_after(BACKPRESSURE_RETRY_HINT);
     Status::from(match why {
         SocketRejection::Connection(_) => rejected(Reason::Connections, why),
         SocketRejection::User(_) | SocketRejection::UnknownUser => rejected(Reason::Uid, why),
@@ -65,11 +65,12 @@ pub fn rejection_status(why: SocketRejection) -> Status {
 
 /// The member is stopping.
 pub fn stopping() -> Failure {
-    rejected(Reason::Stopping, "this member is stopping: try again in a moment").retry_after(RETRY_LEADER)
+    rejected(Reason::Stopping, "this member is stopping: try again in a moment")
+        .retry_after(NO_LEADER_RETRY_HINT)
 }
 
 /// Converts a member's state for failures and for its status.
-pub(super) fn state(state: &MemberState) -> v1::MemberState {
+pub(super) fn state_to_proto(state: &MemberState) -> v1::MemberState {
     match state {
         MemberState::Uninitialized => v1::MemberState::Uninitialized,
         MemberState::Joining => v1::MemberState::Joining,
@@ -113,7 +114,7 @@ fn invalid_command(error: &CommandError) -> Failure {
     }
 }
 
-fn change(error: &ChangeRejected) -> Failure {
+fn change_error(error: &ChangeRejected) -> Failure {
     let reason = match error {
         ChangeRejected::VersionMoved { .. } => Reason::VersionMoved,
         ChangeRejected::Pending { .. } => Reason::ChangePending,
@@ -127,7 +128,7 @@ fn change(error: &ChangeRejected) -> Failure {
     rejected(reason, error)
 }
 
-fn identity(error: &IdentityRejected) -> Failure {
+fn identity_error(error: &IdentityRejected) -> Failure {
     let reason = match error {
         IdentityRejected::SessionExpired => Reason::SessionExpired,
         IdentityRejected::SequenceGap { .. } => Reason::SequenceGap,
@@ -148,8 +149,8 @@ fn identity(error: &IdentityRejected) -> Failure {
 pub fn rejection(rejection: &Rejection) -> Failure {
     let with_reason = |reason| rejected(reason, rejection);
     match rejection {
-        Rejection::NoLeader => with_reason(Reason::NoLeader).retry_after(RETRY_LEADER),
-        Rejection::NotConfirmed => with_reason(Reason::Deadline).retry_after(RETRY_LEADER),
+        Rejection::NoLeader => with_reason(Reason::NoLeader).retry_after(NO_LEADER_RETRY_HINT),
+        Rejection::NotConfirmed => with_reason(Reason::Deadline).retry_after(NO_LEADER_RETRY_HINT),
         Rejection::OutcomeUnknown => with_reason(Reason::OutcomeUnknown),
         Rejection::UnexpectedIndex { tail } => {
             Failure { tail: Some(tail.0), ..with_reason(Reason::ExpectedIndex) }
@@ -157,10 +158,10 @@ pub fn rejection(rejection: &Rejection) -> Failure {
         Rejection::Fenced { epoch } => {
             Failure { fencing_epoch: Some(epoch.0), ..with_reason(Reason::Fenced) }
         }
-        Rejection::Backpressure => with_reason(Reason::Backpressure).retry_after(RETRY_BACKPRESSURE),
+        Rejection::Backpressure => with_reason(Reason::Backpressure).retry_after(BACKPRESSURE_RETRY_HINT),
         Rejection::QuorumFull => with_reason(Reason::DiskFull),
         Rejection::Invalid(error) => invalid_command(error),
-        Rejection::Identity(error) => identity(error),
+        Rejection::Identity(error) => identity_error(error),
         Rejection::Settings(SettingsError::VersionMoved { .. }) => with_reason(Reason::VersionMoved),
         Rejection::Settings(_) => with_reason(Reason::InvalidSettings),
         Rejection::Consumer(ApplyError::Compacted { first }) => compacted(*first, None),
@@ -170,7 +171,7 @@ pub fn rejection(rejection: &Rejection) -> Failure {
         Rejection::Consumer(ApplyError::NoSuchConsumer { .. }) => with_reason(Reason::UnknownConsumer),
         Rejection::Consumer(_) => with_reason(Reason::TooManyConsumers),
         Rejection::NotActive(state) => not_active(state, state.explanation()),
-        Rejection::Change(error) => change(error),
+        Rejection::Change(error) => change_error(error),
         Rejection::NotCaughtUp { .. } => with_reason(Reason::NotCaughtUp),
         Rejection::NotLeader { .. } => with_reason(Reason::NotLeader),
         Rejection::OtherCluster { .. } => with_reason(Reason::OtherCluster),
@@ -192,7 +193,7 @@ pub fn request_error(error: &RequestError) -> Failure {
             rejected(Reason::Deadline, "the deadline passed before this member could respond")
         }
         RequestError::Behind { applied } => {
-            let failure = rejected(Reason::Behind, error).retry_after(RETRY_LEADER);
+            let failure = rejected(Reason::Behind, error).retry_after(NO_LEADER_RETRY_HINT);
             Failure { tail: Some(applied.0), ..failure }
         }
         RequestError::Stopping => stopping(),
@@ -213,13 +214,13 @@ pub fn append_rejection(inner: &Rejection) -> Failure {
                         otherwise read the log first";
             rejected(Reason::OutcomeUnknown, message)
         }
-        Rejection::NoLeader => rejection(inner).retry_after(RETRY_NEXT_LEADER),
+        Rejection::NoLeader => rejection(inner).retry_after(NEW_LEADER_RETRY_HINT),
         inner => rejection(inner),
     }
     .of_append()
 }
 
-/// Converts an error of the driver for an append.
+/// Converts a driver error into the failure of an append, which also says whether it may have been appended.
 pub fn append_error(error: &RequestError) -> Failure {
     match error {
         // The core received the append, and may have proposed it.
@@ -247,11 +248,11 @@ pub fn compacted(first: Index, checkpoint: Option<Index>) -> Failure {
 }
 
 /// The log cannot be read.
-pub fn storage(error: &StorageError) -> Failure {
+pub fn storage_error(error: &StorageError) -> Failure {
     match error {
         error if error.is_damage() => rejected(Reason::Damaged, error),
         // The error says nothing about the data on disk: a retry may succeed, here or at another member.
-        error => rejected(Reason::DiskUnavailable, error).retry_after(RETRY_LEADER),
+        error => rejected(Reason::DiskUnavailable, error).retry_after(NO_LEADER_RETRY_HINT),
     }
 }
 
@@ -265,7 +266,7 @@ mod tests {
         let states = [MemberState::Uninitialized, MemberState::Recovering, MemberState::Removed];
         for state in states {
             let failure = rejection(&Rejection::NotActive(state.clone()));
-            assert_eq!(failure.state(), super::state(&state));
+            assert_eq!(failure.state(), super::state_to_proto(&state));
             assert!(!failure.message.is_empty());
         }
     }

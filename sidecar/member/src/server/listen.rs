@@ -37,7 +37,7 @@ pub enum ListenError {
         path: PathBuf,
     },
     /// The system reported an error.
-    #[error("cannot listen on {address}: {source}{}", advice(address))]
+    #[error("cannot listen on {address}: {source}{}", path_advice(address))]
     System {
         /// A path or an address.
         address: String,
@@ -47,11 +47,11 @@ pub enum ListenError {
 }
 
 /// Advice about the path, to be added to the system's error.
-fn advice(address: &str) -> &'static str {
+fn path_advice(address: &str) -> &'static str {
     Path::new(address).parent().filter(|folder| folder.is_dir()).map_or("", synod_storage::inodes::advice)
 }
 
-fn system(address: impl ToString, source: io::Error) -> ListenError {
+fn system_error(address: impl ToString, source: io::Error) -> ListenError {
     ListenError::System { address: address.to_string(), source }
 }
 
@@ -89,11 +89,11 @@ impl SocketFile {
 ///
 /// # Errors
 /// See [`ListenError`].
-pub async fn unix(path: &Path, mode: u32) -> Result<(UnixListener, SocketFile), ListenError> {
+pub async fn listen_unix(path: &Path, mode: u32) -> Result<(UnixListener, SocketFile), ListenError> {
     if path.as_os_str().len() > SOCKET_PATH_BYTES {
         return Err(ListenError::PathTooLong { path: path.to_owned() });
     }
-    let failed = |source| system(path.display(), source);
+    let failed = |source| system_error(path.display(), source);
     if let Some(folder) = path.parent() {
         std::fs::create_dir_all(folder).map_err(failed)?;
     }
@@ -137,7 +137,7 @@ async fn stale_socket(path: &Path) -> Result<Option<Inode>, ListenError> {
         Err(error) if error.kind() == io::ErrorKind::WouldBlock => {
             Err(ListenError::InUse { path: path.to_owned() })
         }
-        Err(error) => Err(system(path.display(), error)),
+        Err(error) => Err(system_error(path.display(), error)),
     }
 }
 
@@ -184,15 +184,15 @@ fn move_into_place(temporary: &Path, path: &Path, stale: Option<Inode>) -> io::R
 ///
 /// # Errors
 /// See [`ListenError`].
-pub async fn tcp(address: SocketAddr) -> Result<TcpListener, ListenError> {
+pub async fn listen_tcp(address: SocketAddr) -> Result<TcpListener, ListenError> {
     let bound = descriptors::wait_in_task("a listener", || TcpListener::bind(address)).await;
     match bound {
         Err(error) if address.ip() == Ipv6Addr::UNSPECIFIED && lacks_ipv6(&error) => {
             let address = SocketAddr::from((Ipv4Addr::UNSPECIFIED, address.port()));
             let bound = descriptors::wait_in_task("a listener", || TcpListener::bind(address)).await;
-            bound.map_err(|source| system(address, source))
+            bound.map_err(|source| system_error(address, source))
         }
-        bound => bound.map_err(|source| system(address, source)),
+        bound => bound.map_err(|source| system_error(address, source)),
     }
 }
 
@@ -223,10 +223,10 @@ mod tests {
         let dir = tempfile::tempdir().unwrap();
         let path = socket(&dir);
         drop(std::os::unix::net::UnixListener::bind(&path).unwrap());
-        let (listener, bound) = unix(&path, 0o600).await.unwrap();
+        let (listener, bound) = listen_unix(&path, 0o600).await.unwrap();
         assert_eq!(names(&dir), ["a.sock"]);
         assert_eq!(std::fs::metadata(&path).unwrap().permissions().mode() & 0o777, 0o600);
-        assert!(matches!(unix(&path, 0o600).await, Err(ListenError::InUse { .. })));
+        assert!(matches!(listen_unix(&path, 0o600).await, Err(ListenError::InUse { .. })));
         drop(listener);
         bound.remove();
         assert!(names(&dir).is_empty());
@@ -247,7 +247,7 @@ mod tests {
         while let Ok(stream) = UnixStream::connect(&path).await {
             waiting.push(stream);
         }
-        assert!(matches!(unix(&path, 0o600).await, Err(ListenError::InUse { .. })));
+        assert!(matches!(listen_unix(&path, 0o600).await, Err(ListenError::InUse { .. })));
         assert_eq!(names(&dir), ["a.sock"]);
     }
 
@@ -258,13 +258,13 @@ mod tests {
         for name in ["a.new", "b"] {
             std::fs::write(dir.path().join(name), name).unwrap();
         }
-        let (_listener, bound) = unix(&path, 0o600).await.unwrap();
+        let (_listener, bound) = listen_unix(&path, 0o600).await.unwrap();
         assert_eq!(names(&dir), ["a.new", "a.sock", "b"]);
         // Another process has moved its own socket to the path.
         std::fs::rename(dir.path().join("b"), &path).unwrap();
         bound.remove();
         assert_eq!(names(&dir), ["a.new", "a.sock"]);
-        assert!(matches!(unix(&path, 0o600).await, Err(ListenError::NotASocket { .. })));
+        assert!(matches!(listen_unix(&path, 0o600).await, Err(ListenError::NotASocket { .. })));
     }
 
     /// Another process has started to listen there since the check.

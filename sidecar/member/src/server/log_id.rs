@@ -19,7 +19,7 @@ pub(crate) fn log_id(shared: &Shared) -> Option<String> {
 }
 
 /// The error for a request that needs a log, at a member that has none yet.
-pub(super) fn no_log(shared: &Shared) -> Box<Failure> {
+pub(super) fn no_log_failure(shared: &Shared) -> Box<Failure> {
     // The member may have joined a cluster just now.
     let joining = || failure::rejected(Reason::NotActive, "this member is joining its cluster").into();
     failure::ensure_active(shared).err().unwrap_or_else(joining)
@@ -28,7 +28,7 @@ pub(super) fn no_log(shared: &Shared) -> Box<Failure> {
 /// Checks that this member has the log `wanted`. A member without a log may be about to join that one, so it does not report
 /// `OTHER_LOG`, which is final for a client.
 pub(super) fn check(shared: &Shared, wanted: &str) -> Result<()> {
-    let actual = shared.cluster().ok_or_else(|| no_log(shared))?;
+    let actual = shared.cluster().ok_or_else(|| no_log_failure(shared))?;
     // Earlier versions added a dot and a counter, which applications may have stored.
     let id = wanted.split_once('.').map_or(wanted, |(id, _)| id);
     let invalid = |_| {
@@ -64,7 +64,7 @@ impl LogHeader {
         check(self.0.as_ref()?, &wanted).err().map(|failure| *failure)
     }
 
-    pub(super) fn put(&self, response: &mut HeaderMap) {
+    pub(super) fn add_to_response(&self, response: &mut HeaderMap) {
         let id = self.0.as_deref().and_then(log_id);
         if let Some(value) = id.and_then(|id| HeaderValue::try_from(id).ok()) {
             response.insert(HEADER, value);

@@ -14,7 +14,7 @@ use tonic::codegen::http::{Extensions, HeaderMap};
 use tonic::{Code, Status};
 
 /// Name for anything that is not a known call.
-const OTHER: &str = "other";
+const OTHER_CALL: &str = "other";
 
 /// How the requests on a member's sockets are counted.
 ///
@@ -30,7 +30,7 @@ pub(crate) fn observer(requests: &RequestMetrics) -> RequestObserver {
 }
 
 /// Every method by its path, named like `Log.Append`. The map is created once and never freed.
-fn methods() -> &'static BTreeMap<String, &'static str> {
+fn method_labels() -> &'static BTreeMap<String, &'static str> {
     static METHODS: OnceLock<BTreeMap<String, &'static str>> = OnceLock::new();
     METHODS.get_or_init(|| {
         let files = FileDescriptorSet::decode(synod_proto::DESCRIPTORS).unwrap_or_default().file;
@@ -50,12 +50,12 @@ fn methods() -> &'static BTreeMap<String, &'static str> {
 
 fn name(request: &Parts, is_http: bool) -> &'static str {
     match is_http {
-        true => route_name(&request.method, request.uri.path()).unwrap_or(OTHER),
-        false => methods().get(request.uri.path()).copied().unwrap_or(OTHER),
+        true => route_name(&request.method, request.uri.path()).unwrap_or(OTHER_CALL),
+        false => method_labels().get(request.uri.path()).copied().unwrap_or(OTHER_CALL),
     }
 }
 
-fn reason(headers: &HeaderMap, extensions: &Extensions) -> Option<&'static str> {
+fn reason_label(headers: &HeaderMap, extensions: &Extensions) -> Option<&'static str> {
     if let Some(FailureReason(reason)) = extensions.get() {
         return Some(reason.word());
     }
@@ -63,7 +63,7 @@ fn reason(headers: &HeaderMap, extensions: &Extensions) -> Option<&'static str> 
     if status.code() == Code::Ok {
         return Some(REASON_OK);
     }
-    Some(Failure::from_status(&status).map_or(OTHER, |failure| failure.reason().word()))
+    Some(Failure::from_status(&status).map_or(OTHER_CALL, |failure| failure.reason().word()))
 }
 
 #[cfg(test)]
@@ -73,25 +73,25 @@ mod tests {
 
     #[test]
     fn requests_have_names() {
-        assert_eq!(methods()["/synod.v1.Log/AppendStream"], "Log.AppendStream");
+        assert_eq!(method_labels()["/synod.v1.Log/AppendStream"], "Log.AppendStream");
         let request = |path: &str| tonic::codegen::http::Request::get(path).body(()).unwrap().into_parts().0;
         assert_eq!(name(&request("/synod.v1.Log/Read"), false), "Log.Read");
         assert_eq!(name(&request("/v1/consumers/billing"), true), "GET /v1/consumers/{name}");
         // An unknown request does not create a name.
         for (path, is_http) in [("/synod.v1.Log/Read", true), ("/v1/entries", false), ("/x", true)] {
-            assert_eq!(name(&request(path), is_http), OTHER, "{path}");
+            assert_eq!(name(&request(path), is_http), OTHER_CALL, "{path}");
         }
     }
 
     #[test]
     fn responses_have_reasons() {
         let (mut headers, none) = (HeaderMap::new(), Extensions::new());
-        assert_eq!(reason(&headers, &none), None);
+        assert_eq!(reason_label(&headers, &none), None);
         let failure = Failure::new(Reason::ExpectedIndex, "the last index is 7");
         failure.to_status().add_header(&mut headers).unwrap();
-        assert_eq!(reason(&headers, &none), Some("EXPECTED_INDEX"));
+        assert_eq!(reason_label(&headers, &none), Some("EXPECTED_INDEX"));
         let mut plain = Extensions::new();
         plain.insert(FailureReason(Reason::Invalid));
-        assert_eq!(reason(&HeaderMap::new(), &plain), Some("INVALID"));
+        assert_eq!(reason_label(&HeaderMap::new(), &plain), Some("INVALID"));
     }
 }

@@ -1,6 +1,6 @@
 //! The checks of a client's request before it reaches the core, for fuzzing.
 
-use super::admin::genesis;
+use super::admin::genesis_from_request;
 use super::convert;
 use prost::Message as _;
 use synod_paxos::value::{Command, ConsumerOperation, Operation, Origin};
@@ -36,7 +36,7 @@ pub(crate) fn check_request(bytes: &[u8]) {
         }
     }
     if let Ok(request) = InitializeRequest::decode(bytes)
-        && let Ok(genesis) = genesis(request)
+        && let Ok(genesis) = genesis_from_request(request)
         && genesis.validate().is_ok()
     {
         assert_eq!(Genesis::decode(genesis.encode()).as_ref(), Ok(&genesis));

@@ -52,7 +52,7 @@ impl PeerService {
             drop(
                 self.context
                     .contacts
-                    .send(Contact { member, addresses: addresses(greeting.address, remote) }),
+                    .send(Contact { member, addresses: peer_addresses(greeting.address, remote) }),
             );
             tokio::spawn(receive(self.context.clone(), own.member, member, frames, response));
         }
@@ -62,7 +62,7 @@ impl PeerService {
 
 /// Addresses of a peer that has dialled this member: the one that it advertises, and the advertised port at
 /// the address it came from, because a name may not resolve for a while (docs: operator-rules.md, "Network").
-fn addresses(advertised: String, remote: Option<SocketAddr>) -> Vec<String> {
+fn peer_addresses(advertised: String, remote: Option<SocketAddr>) -> Vec<String> {
     let port = advertised.rsplit_once(':').and_then(|(_, port)| port.parse().ok());
     let direct = remote.zip(port).map(|(remote, port)| SocketAddr::new(remote.ip(), port).to_string());
     let mut all: Vec<String> = direct.into_iter().chain([advertised]).filter(|a| !a.is_empty()).collect();
@@ -81,7 +81,7 @@ async fn receive(
 ) {
     let identity = context.identity();
     // The peer then greets this member again, and drops the connection if this is a stray copy.
-    let mut fenced = std::pin::pin!(context.becomes_fenced());
+    let mut fenced = std::pin::pin!(context.wait_until_fenced());
     loop {
         let frame = tokio::select! {
             frame = frames.message() => frame,

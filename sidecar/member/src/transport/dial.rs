@@ -195,7 +195,7 @@ async fn dial_loop(context: Context, address: String, timeout: Option<Duration>)
         if timeout.is_some_and(|timeout| reached.elapsed() > timeout) {
             return;
         }
-        let wait = jittered(wait);
+        let wait = with_jitter(wait);
         let wake = tokio::time::sleep(wait);
         tokio::pin!(wake);
         loop {
@@ -217,8 +217,8 @@ async fn dial_loop(context: Context, address: String, timeout: Option<Duration>)
 }
 
 /// A random time between half and all of `span`, so that members that start together do not dial in lockstep.
-fn jittered(span: Duration) -> Duration {
-    let random = crate::clock::seed().unwrap_or(0) % 512;
+fn with_jitter(span: Duration) -> Duration {
+    let random = crate::clock::random_seed().unwrap_or(0) % 512;
     span * (512 + u32::try_from(random).unwrap_or(0)) / 1_024
 }
 
@@ -293,7 +293,7 @@ pub(super) async fn connect_to(
 
 /// The greeting, and then the queued frames once the peer has greeted: a peer that does not know the service
 /// must not consume any.
-fn outgoing(greeting: Greeting, greeted: oneshot::Receiver<Frames>) -> impl Stream<Item = PeerFrame> {
+fn outgoing_frames(greeting: Greeting, greeted: oneshot::Receiver<Frames>) -> impl Stream<Item = PeerFrame> {
     let first = PeerFrame { frame: Some(Frame::Greeting(greeting)) };
     let rest = futures::stream::once(greeted).flat_map(|frames| {
         futures::stream::unfold(frames.ok(), |frames| async move {
@@ -323,7 +323,7 @@ struct GreetedStream {
 
 /// Opens one stream on a separate connection, so that neither HTTP/2 nor TCP delays one
 /// stream because of another.
-async fn greet(
+async fn open_greeted_stream(
     context: &Context,
     (address, listed): (&str, bool),
     kind: StreamKind,
@@ -336,7 +336,7 @@ async fn greet(
     let (channel, remote) = connect_to(context, address, listed, ping_timeout).await?;
     let mut client = PeerClient::new(channel);
     let (greeted, queued) = oneshot::channel();
-    let frames = outgoing(context.greeting(own), queued);
+    let frames = outgoing_frames(context.greeting(own), queued);
     let opening = async {
         let responses = match kind {
             StreamKind::Control => client.control(frames).await,
@@ -368,7 +368,8 @@ async fn open(
     own: &Identity,
     frames: Frames,
 ) -> Result<(Peer, Streaming<Greeting>), DialError> {
-    let GreetedStream { greeting, responses, remote, greeted } = greet(context, target, kind, own).await?;
+    let GreetedStream { greeting, responses, remote, greeted } =
+        open_greeted_stream(context, target, kind, own).await?;
     let greeting = greeting.ok_or(GreetingError::Malformed)?;
     let member = check_greeting(own, context.format_level(), &greeting)?;
     if greeting.fenced && !target.1 {
@@ -437,7 +438,7 @@ async fn connect(context: &Context, address: &str, listed: bool) -> Result<(), D
         end = control.message() => close_reason(end),
         end = data.message() => close_reason(end),
         end = bulk.message() => close_reason(end),
-        () = identity_changed(&mut identity, own.member) => "this member was renewed".to_owned(),
+        () = wait_for_identity_change(&mut identity, own.member) => "this member was renewed".to_owned(),
         () = context.shared.closed() => "stopping".to_owned(),
     };
     handle.send_command(Command::LinkDown(member, id));
@@ -464,7 +465,7 @@ fn close_reason(end: Result<Option<Greeting>, Status>) -> String {
     }
 }
 
-async fn identity_changed(identity: &mut tokio::sync::watch::Receiver<Identity>, own: MemberId) {
+async fn wait_for_identity_change(identity: &mut tokio::sync::watch::Receiver<Identity>, own: MemberId) {
     // The sender is gone only when the process stops, which another branch reports.
     if identity.wait_for(|identity| identity.member != own).await.is_err() {
         std::future::pending::<()>().await;

@@ -26,12 +26,12 @@ pub(crate) struct Outbox {
 
 impl Outbox {
     /// Number of messages that were dropped because a queue was full.
-    pub(crate) fn dropped(&self) -> u64 {
+    pub(crate) fn dropped_messages(&self) -> u64 {
         self.dropped.load(Ordering::Relaxed)
     }
 
     /// Bytes in the fullest queue, and the limit of each.
-    pub(crate) fn fullest(&self) -> (usize, usize) {
+    pub(crate) fn fullest_queue_usage(&self) -> (usize, usize) {
         let queues = self.waiting.lock();
         let bytes = queues.iter().filter_map(Weak::upgrade).map(|queue| queue.load(Ordering::Relaxed));
         (bytes.max().unwrap_or(0), QUEUE_BYTES)
@@ -126,7 +126,7 @@ impl driver::Link for Link {
             Lane::Data => &self.data,
             Lane::Bulk => &self.bulk,
         };
-        let disk_full = self.space.room() >= SpaceLevel::Full;
+        let disk_full = self.space.level() >= SpaceLevel::Full;
         let envelope = Envelope { disk_full, ..wire::encode(message) };
         if !queue.send(PeerFrame { frame: Some(Frame::Envelope(envelope)) }) {
             self.outbox.dropped.fetch_add(1, Ordering::Relaxed);
@@ -147,10 +147,10 @@ mod tests {
         let frame = PeerFrame { frame: Some(Frame::Envelope(envelope)) };
         let size = frame.encoded_len() + size_of::<PeerFrame>();
         assert!(size > 0 && queue.send(frame.clone()) && queue.send(frame.clone()) && other.send(frame));
-        assert_eq!(outbox.fullest(), (2 * size, QUEUE_BYTES));
+        assert_eq!(outbox.fullest_queue_usage(), (2 * size, QUEUE_BYTES));
         frames.next().await;
-        assert_eq!(outbox.fullest().0, size);
+        assert_eq!(outbox.fullest_queue_usage().0, size);
         drop((queue, frames, other, _frames));
-        assert_eq!(outbox.fullest().0, 0);
+        assert_eq!(outbox.fullest_queue_usage().0, 0);
     }
 }

@@ -41,7 +41,7 @@ pub(crate) const MAX_MESSAGE_BYTES: usize = 8 << 20;
 const STREAM_WINDOW: u32 = 2 << 20;
 const CONNECTION_WINDOW: u32 = 4 << 20;
 
-fn greeting_of(identity: &Identity) -> Greeting {
+fn build_greeting(identity: &Identity) -> Greeting {
     let (cluster, digest) = match &identity.cluster {
         Some((cluster, digest)) => (cluster.0.as_slice(), digest.0.as_slice()),
         None => ([].as_slice(), [].as_slice()),
@@ -134,7 +134,7 @@ fn check_greeting(own: &Identity, level: u32, greeting: &Greeting) -> Result<Mem
     if let Some((own, _)) = own.cluster
         && !greeting.cluster_id.is_empty()
     {
-        let found = wire::cluster(&greeting.cluster_id).map_err(|_| GreetingError::Malformed)?;
+        let found = wire::cluster_from_wire(&greeting.cluster_id).map_err(|_| GreetingError::Malformed)?;
         if found != own {
             return Err(GreetingError::Cluster { member, found, own });
         }
@@ -182,7 +182,7 @@ impl Context {
         let contacts = broadcast::Sender::new(64);
         let known = KnownPeers::default();
         // The core has drawn its seed in the same way, so this does not fail; 0 would only disable the check.
-        let process = crate::clock::seed().unwrap_or(0);
+        let process = crate::clock::random_seed().unwrap_or(0);
         Context {
             shared,
             tls,
@@ -197,7 +197,7 @@ impl Context {
 
     /// This process's greeting.
     fn greeting(&self, own: &Identity) -> Greeting {
-        Greeting { process: self.process, fenced: self.is_fenced(), ..greeting_of(own) }
+        Greeting { process: self.process, fenced: self.is_fenced(), ..build_greeting(own) }
     }
 
     fn is_fenced(&self) -> bool {
@@ -205,7 +205,7 @@ impl Context {
     }
 
     /// Resolves when this member becomes fenced; never if it already is.
-    async fn becomes_fenced(&self) {
+    async fn wait_until_fenced(&self) {
         let mut summary = self.handle().watch_summary();
         let is_fenced =
             |summary: &crate::driver::StatusSummary| matches!(summary.state, MemberState::Fenced(_));
@@ -266,7 +266,7 @@ mod tests {
     fn other_namespaces_are_rejected_and_upgrades_are_not() {
         let accepts = |own: &str, level, found: Option<&str>| {
             let greeting =
-                Greeting { namespace: found.map(str::to_owned), ..greeting_of(&identity(2, Some(7))) };
+                Greeting { namespace: found.map(str::to_owned), ..build_greeting(&identity(2, Some(7))) };
             check_greeting(&Identity { namespace: own.into(), ..identity(1, Some(7)) }, level, &greeting)
                 .is_ok()
         };
@@ -280,17 +280,17 @@ mod tests {
     fn invalid_greetings_are_rejected() {
         let own = identity(1, Some(7));
         let check = |greeting: &Greeting| check_greeting(&own, 5, greeting);
-        assert_eq!(check(&greeting_of(&identity(2, Some(7)))), Ok(MemberId(2)));
+        assert_eq!(check(&build_greeting(&identity(2, Some(7)))), Ok(MemberId(2)));
         // A member without a cluster may be about to join this one.
-        assert_eq!(check(&greeting_of(&identity(2, None))), Ok(MemberId(2)));
-        assert!(matches!(check(&greeting_of(&identity(2, Some(8)))), Err(GreetingError::Cluster { .. })));
-        assert_eq!(check(&greeting_of(&identity(0, Some(7)))), Err(GreetingError::Malformed));
-        let newer = Greeting { format_version: 2, ..greeting_of(&identity(2, Some(7))) };
+        assert_eq!(check(&build_greeting(&identity(2, None))), Ok(MemberId(2)));
+        assert!(matches!(check(&build_greeting(&identity(2, Some(8)))), Err(GreetingError::Cluster { .. })));
+        assert_eq!(check(&build_greeting(&identity(0, Some(7)))), Err(GreetingError::Malformed));
+        let newer = Greeting { format_version: 2, ..build_greeting(&identity(2, Some(7))) };
         assert_eq!(check(&newer), Err(GreetingError::Format { found: 2 }));
-        let garbled = Greeting { cluster_id: vec![7; 3].into(), ..greeting_of(&identity(2, None)) };
+        let garbled = Greeting { cluster_id: vec![7; 3].into(), ..build_greeting(&identity(2, None)) };
         assert_eq!(check(&garbled), Err(GreetingError::Malformed));
         assert_eq!(
-            check_greeting(&identity(1, None), 5, &greeting_of(&identity(2, Some(8)))),
+            check_greeting(&identity(1, None), 5, &build_greeting(&identity(2, Some(8)))),
             Ok(MemberId(2))
         );
     }

@@ -7,14 +7,14 @@ use std::time::Duration;
 use tokio::net::{TcpSocket, TcpStream};
 
 /// Pauses before the attempts. A dying process may close its connections a moment before its listener.
-const PAUSES: [Duration; 4] =
+const ATTEMPT_DELAYS: [Duration; 4] =
     [Duration::ZERO, Duration::from_millis(5), Duration::from_millis(20), Duration::from_millis(60)];
 /// Timeout of one attempt: longer than a round trip around the world.
 const PROBE_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Whether `remote` refuses connections from this member, which dials from the address `from`.
 pub(super) async fn is_refused(remote: SocketAddr, from: Option<IpAddr>) -> bool {
-    for pause in PAUSES {
+    for pause in ATTEMPT_DELAYS {
         tokio::time::sleep(pause).await;
         match tokio::time::timeout(PROBE_TIMEOUT, dial(remote, from)).await {
             Ok(Err(error)) if error.kind() == ErrorKind::ConnectionRefused => return true,

@@ -13,21 +13,21 @@ use std::path::Path;
 use std::{env, fs};
 
 /// Percentage by which a count may differ from the expected one.
-const TOLERANCE: f64 = 10.0;
+const TOLERANCE_PERCENT: f64 = 10.0;
 /// Slots, and the calls in each.
-const ALONE: (u64, u64) = (128, 1);
-const TOGETHER: (u64, u64) = (32, 64);
+const UNBATCHED: (u64, u64) = (128, 1);
+const BATCHED: (u64, u64) = (32, 64);
 
 /// Each call comes when the one before it is answered, so it has a slot of its own.
 #[test]
 fn alone() {
-    Members::start().append(ALONE);
+    Members::start().append(UNBATCHED);
 }
 
 /// Calls that come at once share a slot.
 #[test]
 fn together() {
-    Members::start().append(TOGETHER);
+    Members::start().append(BATCHED);
 }
 
 /// The instructions of a step for each entry.
@@ -43,7 +43,7 @@ fn count() -> Vec<Row> {
         let entries = (slots * calls) as f64;
         callgrind::count(test).map(|count| count as f64 / entries)
     };
-    let (alone, together) = (each("alone", ALONE), each("together", TOGETHER));
+    let (alone, together) = (each("alone", UNBATCHED), each("together", BATCHED));
     let rows = phases::ALL.iter().zip(alone.iter().zip(&together));
     let rows = rows.map(|(step, (alone, together))| Row {
         step: step.to_string(),
@@ -71,7 +71,7 @@ fn read(table: &str) -> Vec<Row> {
 /// Compares two counts in a line, and returns whether they differ by more than the tolerance.
 fn compare(name: &str, before: f64, now: f64) -> (String, bool) {
     let percent = 100.0 * (now - before) / before;
-    let differs = percent.abs() > TOLERANCE;
+    let differs = percent.abs() > TOLERANCE_PERCENT;
     let mark = if differs { "  <--" } else { "" };
     (format!("{name:<20}{before:>10.0}{now:>10.0}{percent:>+9.1}%{mark}\n"), differs)
 }
@@ -99,7 +99,7 @@ fn an_append_takes_as_many_instructions_as_expected() {
     println!("{table}");
     assert!(
         !differ.contains(&true),
-        "the instructions for each entry are not as expected, by more than {TOLERANCE}%:\n\n{table}\nIf the change is worth \
+        "the instructions for each entry are not as expected, by more than {TOLERANCE_PERCENT}%:\n\n{table}\nIf the change is worth \
          it, or if they are fewer now, accept them and commit expected.txt:\n\
          UPDATE=1 cargo test -p synod-member --test member -- --ignored instructions::"
     );

@@ -23,38 +23,38 @@ enum Field {
 }
 
 /// Huffman codes of up to 8 bits (RFC 7541, appendix B), in the order of the codes.
-const CODES: [(u32, u32, &[u8]); 4] = [
+const HUFFMAN_CODES: [(u32, u32, &[u8]); 4] = [
     (5, 0x0, b"012aceiost"),
     (6, 0x14, b" %-./3456789=A_bdfghlmnpru"),
     (7, 0x5c, b":BCDEFGHIJKLMNOPQRSTUVWYjkqvwxyz"),
     (8, 0xf8, b"&*,;XZ"),
 ];
 
-fn code(byte: u8) -> (u32, u32) {
+fn huffman_code(byte: u8) -> (u32, u32) {
     let find = |(length, first, bytes): &(u32, u32, &[u8])| {
         let position = bytes.iter().position(|other| *other == byte)?;
         Some((*length, first + u32::try_from(position).unwrap()))
     };
-    CODES.iter().find_map(find).unwrap()
+    HUFFMAN_CODES.iter().find_map(find).unwrap()
 }
 
-fn coded(text: &[u8]) -> Vec<u8> {
+fn huffman_encode(text: &[u8]) -> Vec<u8> {
     let mut bits: Vec<u8> = Vec::new();
     for byte in text {
-        let (length, code) = code(*byte);
+        let (length, code) = huffman_code(*byte);
         bits.extend((0..length).rev().map(|position| u8::from(code >> position & 1 == 1)));
     }
     bits.resize(bits.len().next_multiple_of(8), 1);
     bits.chunks(8).map(|bits| bits.iter().fold(0, |byte, bit| byte << 1 | bit)).collect()
 }
 
-fn decoded(bytes: &[u8]) -> Vec<u8> {
+fn huffman_decode(bytes: &[u8]) -> Vec<u8> {
     let mut text = Vec::new();
     let (mut length, mut bits) = (0, 0);
     for position in 0..8 * bytes.len() {
         bits = bits << 1 | u32::from(bytes[position / 8] >> (7 - position % 8) & 1);
         length += 1;
-        let known = CODES.iter().find(|(long, first, all)| {
+        let known = HUFFMAN_CODES.iter().find(|(long, first, all)| {
             *long == length && (*first..first + u32::try_from(all.len()).unwrap()).contains(&bits)
         });
         if let Some((_, first, all)) = known {
@@ -65,7 +65,7 @@ fn decoded(bytes: &[u8]) -> Vec<u8> {
     text
 }
 
-fn integer(out: &mut Vec<u8>, pattern: u8, bits: u32, value: u32) {
+fn encode_integer(out: &mut Vec<u8>, pattern: u8, bits: u32, value: u32) {
     let max = (1 << bits) - 1;
     if value < max {
         out.push(pattern | u8::try_from(value).unwrap());
@@ -80,12 +80,12 @@ fn integer(out: &mut Vec<u8>, pattern: u8, bits: u32, value: u32) {
     out.push(u8::try_from(rest).unwrap());
 }
 
-fn string(out: &mut Vec<u8>, form: Form, text: &[u8]) -> std::ops::Range<usize> {
+fn encode_string(out: &mut Vec<u8>, form: Form, text: &[u8]) -> std::ops::Range<usize> {
     let (mark, bytes) = match form {
         Form::Plain => (0, text.to_vec()),
-        Form::Coded => (0x80, coded(text)),
+        Form::Coded => (0x80, huffman_encode(text)),
     };
-    integer(out, mark, 7, u32::try_from(bytes.len()).unwrap());
+    encode_integer(out, mark, 7, u32::try_from(bytes.len()).unwrap());
     let begin = out.len();
     out.extend(bytes);
     begin..out.len()
@@ -96,21 +96,21 @@ fn block(fields: &[Field]) -> (Vec<u8>, Vec<(Form, std::ops::Range<usize>)>) {
     let (mut out, mut values) = (Vec::new(), Vec::new());
     for field in fields {
         match field {
-            Field::Indexed(index) => integer(&mut out, 0x80, 7, *index),
-            Field::Size(size) => integer(&mut out, 0x20, 5, *size),
+            Field::Indexed(index) => encode_integer(&mut out, 0x80, 7, *index),
+            Field::Size(size) => encode_integer(&mut out, 0x20, 5, *size),
             Field::Literal { how: (pattern, bits), name, form, value } => {
                 let is_authority = match name {
                     Name::Index(index) => {
-                        integer(&mut out, *pattern, *bits, *index);
+                        encode_integer(&mut out, *pattern, *bits, *index);
                         *index == NAME_INDEX
                     }
                     Name::Text(form, text) => {
-                        integer(&mut out, *pattern, *bits, 0);
-                        string(&mut out, *form, text);
+                        encode_integer(&mut out, *pattern, *bits, 0);
+                        encode_string(&mut out, *form, text);
                         text == NAME
                     }
                 };
-                let range = string(&mut out, *form, value);
+                let range = encode_string(&mut out, *form, value);
                 if is_authority {
                     values.push((*form, range));
                 }
@@ -128,7 +128,7 @@ fn frame(kind: u8, flags: u8, payload: &[u8]) -> Vec<u8> {
 }
 
 /// The output for these bytes, passed on in pieces of these sizes.
-fn edited(bytes: &[u8], pieces: &[usize]) -> Vec<u8> {
+fn rewrite_in_pieces(bytes: &[u8], pieces: &[usize]) -> Vec<u8> {
     let (mut rewriter, mut bytes) = (AuthorityRewriter::new(), bytes.to_vec());
     let mut sizes = pieces.iter().cycle();
     let mut begin = 0;
@@ -145,7 +145,7 @@ fn form() -> impl Strategy<Value = Form> {
 }
 
 fn text() -> impl Strategy<Value = Vec<u8>> {
-    let bytes: Vec<u8> = CODES.iter().flat_map(|(_, _, bytes)| bytes.to_vec()).collect();
+    let bytes: Vec<u8> = HUFFMAN_CODES.iter().flat_map(|(_, _, bytes)| bytes.to_vec()).collect();
     prop::collection::vec(prop::sample::select(bytes), 0..200)
 }
 
@@ -181,9 +181,9 @@ fn connection(block: &[u8], cut: usize, padding: Option<u8>, priority: bool) -> 
     let flags = if padding.is_some() { PADDED } else { 0 } | if priority { WITH_PRIORITY } else { 0 };
     let mut bytes = PREFACE.to_vec();
     bytes.extend(frame(4, 0, &[0, 5, 0, 0, b'%', b'/']));
-    let at = bytes.len() + FRAME_HEADER + begin;
+    let at = bytes.len() + FRAME_HEADER_BYTES + begin;
     bytes.extend(frame(HEADERS, flags, &payload));
-    let then = bytes.len() + FRAME_HEADER;
+    let then = bytes.len() + FRAME_HEADER_BYTES;
     bytes.extend(frame(CONTINUATION, 4, second));
     bytes.extend(frame(0, 1, b"data: 100% /, A%2F"));
     let positions = (0..first.len())
@@ -204,8 +204,8 @@ proptest! {
     ) {
         let (block, values) = block(&fields);
         let (bytes, positions) = connection(&block, cut, padding, priority);
-        let after = edited(&bytes, &pieces);
-        prop_assert_eq!(&edited(&bytes, &[]), &after);
+        let after = rewrite_in_pieces(&bytes, &pieces);
+        prop_assert_eq!(&rewrite_in_pieces(&bytes, &[]), &after);
         let mut expected = bytes.clone();
         for (form, range) in values {
             let is_empty = range.is_empty();
@@ -215,7 +215,7 @@ proptest! {
             let value: Vec<u8> = range.map(|position| after[positions[position]]).collect();
             let value = match form {
                 Form::Plain => value,
-                Form::Coded => decoded(&value),
+                Form::Coded => huffman_decode(&value),
             };
             prop_assert!(value.iter().all(|byte| is_allowed(*byte)), "{}", String::from_utf8_lossy(&value));
             prop_assert_eq!(value.is_empty(), is_empty);
@@ -226,11 +226,11 @@ proptest! {
     /// Bytes that are no HTTP/2 connection, and frames without a header block, pass unchanged.
     #[test]
     fn garbage_is_passed_on(bytes in prop::collection::vec(any::<u8>(), 0..2_000), pieces in prop::collection::vec(1..99_usize, 1..4)) {
-        prop_assert_eq!(edited(&bytes, &pieces), bytes.clone());
+        prop_assert_eq!(rewrite_in_pieces(&bytes, &pieces), bytes.clone());
         let mut connection = PREFACE.to_vec();
         connection.extend(frame(HEADERS, 0x2d, &bytes));
         connection.extend(&bytes);
-        prop_assert_eq!(edited(&connection, &pieces).len(), connection.len());
+        prop_assert_eq!(rewrite_in_pieces(&connection, &pieces).len(), connection.len());
     }
 }
 
@@ -241,11 +241,11 @@ fn paths_become_authorities() {
         let field = Field::Literal { how: (0x40, 6), name, form, value: value.as_bytes().to_vec() };
         let (bytes, values) = block(&[Field::Indexed(2), field, Field::Indexed(62)]);
         let (bytes, positions) = connection(&bytes, 9, None, false);
-        let after = edited(&bytes, &[7]);
+        let after = rewrite_in_pieces(&bytes, &[7]);
         let value: Vec<u8> = values[0].1.clone().map(|position| after[positions[position]]).collect();
         String::from_utf8(match form {
             Form::Plain => value,
-            Form::Coded => decoded(&value),
+            Form::Coded => huffman_decode(&value),
         })
         .unwrap()
     };

@@ -23,7 +23,7 @@ use xxhash_rust::xxh3::xxh3_64;
 pub(crate) use revocation::enforce;
 
 /// The gates of the client port's connections.
-pub(crate) fn gates(shared: Arc<Shared>) -> GateFactory {
+pub(crate) fn gate_factory(shared: Arc<Shared>) -> GateFactory {
     Arc::new(move |caller| {
         Arc::new(ClientGate {
             shared: shared.clone(),
@@ -52,7 +52,7 @@ struct ClientGate {
 }
 
 /// The token of an `Authorization` header (RFC 6750).
-fn bearer(header: &HeaderValue) -> Option<&[u8]> {
+fn bearer_token(header: &HeaderValue) -> Option<&[u8]> {
     let (scheme, token) = header.as_bytes().split_at_checked("Bearer ".len())?;
     scheme.eq_ignore_ascii_case(b"Bearer ").then(|| token.trim_ascii())
 }
@@ -80,8 +80,9 @@ impl ClientGate {
         if let Some(Ok(principal)) = cached.map(|cached| self.access.principal(cached.credential)) {
             return Ok(principal);
         }
-        let principal =
-            self.access.principal(Arc::new(self.access.authenticate(header.and_then(bearer)).await?))?;
+        let principal = self
+            .access
+            .principal(Arc::new(self.access.authenticate(header.and_then(bearer_token)).await?))?;
         let source = Source::Grant(xxh3_64(principal.grant.name.as_bytes()));
         self.caller.admit_as(source).map_err(|limit| failure::rejected(Reason::Connections, limit))?;
         *self.last_token.lock() = Some((header.cloned(), principal.clone()));
@@ -114,7 +115,7 @@ impl ClientGate {
     }
 
     /// Resolves when the last client's token is about to expire, or its grant is removed.
-    async fn credential_ends(&self) -> Failure {
+    async fn wait_for_credential_end(&self) -> Failure {
         let mut principals = self.principal.subscribe();
         loop {
             let principal = principals.borrow_and_update().clone();
@@ -122,7 +123,7 @@ impl ClientGate {
                 let Some(principal) = principal else { return std::future::pending().await };
                 tokio::select! {
                     failure = Remote::renewal_due(&principal) => failure,
-                    failure = principal.clone().revoked(None) => *failure,
+                    failure = principal.clone().wait_for_revocation(None) => *failure,
                 }
             };
             tokio::select! {
@@ -133,7 +134,7 @@ impl ClientGate {
     }
 
     /// Resolves when this member has had no leader for two election timeouts, or its core has ended.
-    async fn leader_lost(&self) -> Failure {
+    async fn wait_for_leader_loss(&self) -> Failure {
         let mut summary = self.shared.handle().watch_summary();
         while let Ok(settings) =
             summary.wait_for(|summary| summary.leader.is_none()).await.map(|summary| summary.settings)
@@ -155,7 +156,7 @@ impl Gate for ClientGate {
     async fn open_tunnel(&self, headers: &HeaderMap) -> Result<()> {
         let principal = self.authenticate(headers, "CONNECT").await?;
         ensure_active(&self.shared)?;
-        if headers.contains_key(tunnel::MAY_DECLINE) {
+        if headers.contains_key(tunnel::MAY_DECLINE_HEADER) {
             self.ensure_preferred(&principal).await?;
         }
         self.tunnel.get_or_init(|| principal.credential);
@@ -163,7 +164,7 @@ impl Gate for ClientGate {
     }
 
     async fn authorize(&self, request: &mut Parts, is_http: bool) -> Result<()> {
-        let rpc = if is_http { http::rpc_of(request) } else { request.uri.path() };
+        let rpc = if is_http { http::rpc_path(request) } else { request.uri.path() };
         let rule = rules::find(rpc);
         let name = rule.map_or("unknown", |rule| rule.rpc);
         let authorized = async {
@@ -186,8 +187,8 @@ impl Gate for ClientGate {
 
     async fn drain(&self) {
         let why = tokio::select! {
-            failure = self.credential_ends() => failure,
-            failure = self.leader_lost() => failure,
+            failure = self.wait_for_credential_end() => failure,
+            failure = self.wait_for_leader_loss() => failure,
         };
         self.draining.send_replace(Some(why));
     }

@@ -34,10 +34,10 @@ async fn run(request: Request, next: Next, is_http: bool) -> Response {
     let mut revocation: BoxFuture<'static, Failure> = Box::pin(async move {
         let failure = tokio::select! {
             biased;
-            failure = remote.principal.clone().revoked(rule.permission) => *failure,
+            failure = remote.principal.clone().wait_for_revocation(rule.permission) => *failure,
             failure = remote.drained(), if rule.delivery == Delivery::Watch => failure,
             // An append is cancelled by its handler instead, which learns whether it was proposed.
-            failure = remote.leader_lost(), if rule.delivery == Delivery::Unary && !is_append => failure,
+            failure = remote.wait_for_leader_loss(), if rule.delivery == Delivery::Unary && !is_append => failure,
         };
         // An append that was authorized may already be proposed.
         if is_append { Failure { outcome: Outcome::Unknown.into(), ..failure } } else { failure }

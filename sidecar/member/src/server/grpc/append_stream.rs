@@ -197,7 +197,7 @@ impl StreamWorker {
             self.deadlines.remove(&(at, tag));
         }
         let outcome = match outcome {
-            Ok(reply) => Outcome::Appended(convert::appended(reply)),
+            Ok(reply) => Outcome::Appended(convert::append_response(reply)),
             Err(rejection) => Outcome::Failure(failure::append_rejection(&rejection)),
         };
         self.respond(tag, outcome).await

@@ -126,7 +126,7 @@ impl<F: Future<Output = ResponseResult>> Future for ResponseFuture<F> {
         let result = self.poll_response(context);
         result.map(|result| {
             result.map(|mut response| {
-                self.log.put(response.headers_mut());
+                self.log.add_to_response(response.headers_mut());
                 response
             })
         })

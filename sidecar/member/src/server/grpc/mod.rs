@@ -52,16 +52,16 @@ pub(crate) fn routes(service: &Arc<Service>, metrics: &RequestMetrics) -> Routes
         .add_service(WithErrorDetails::new(consumers, shared()))
         .add_service(WithErrorDetails::new(checkpoints, shared()))
         .add_service(WithErrorDetails::new(cluster, shared()));
-    standard_services::reflection().into_iter().fold(routes, Routes::add_service)
+    standard_services::reflection_service().into_iter().fold(routes, Routes::add_service)
 }
 
 /// Splits a request into its context and its message.
-pub(super) fn split<T>(request: Request<T>) -> (RequestContext, T) {
+pub(super) fn split_request<T>(request: Request<T>) -> (RequestContext, T) {
     let timeout = deadline::requested_timeout(request.metadata().as_ref());
     (RequestContext::new(request.extensions(), timeout), request.into_inner())
 }
 
-fn streaming<T>(messages: ResponseStream<T>) -> Response<RpcStream<T>> {
+fn streaming_response<T>(messages: ResponseStream<T>) -> Response<RpcStream<T>> {
     Response::new(messages.map_err(Status::from as fn(_) -> _))
 }
 
@@ -71,7 +71,7 @@ macro_rules! adapt {
         #[tonic::async_trait]
         impl $service for Adapter {
             $(async fn $rpc(&self, request: Request<$request>) -> RpcResult<$response> {
-                let (context, request) = split(request);
+                let (context, request) = split_request(request);
                 Ok(Response::new(self.service.$method(&context, request).await?))
             })*
             $($others)*
@@ -92,14 +92,14 @@ adapt! {
     async fn append_stream(&self, request: Request<Streaming<AppendStreamRequest>>) -> RpcResult<append_stream::Responses> {
         // The response's headers would name no log, and the stream's later appends would go to an unknown one.
         if self.service.shared.cluster().is_none() {
-            return Err(log_id::no_log(&self.service.shared).of_append().into());
+            return Err(log_id::no_log_failure(&self.service.shared).of_append().into());
         }
-        let (context, requests) = split(request);
+        let (context, requests) = split_request(request);
         Ok(Response::new(append_stream::serve(self.clone(), context, requests)))
     }
 
     async fn read(&self, request: Request<ReadRequest>) -> RpcResult<ReadResponse> {
-        let (context, request) = split(request);
+        let (context, request) = split_request(request);
         let page = self.service.read(&context, request).await?;
         let mut response = Response::new(page.response);
         response.extensions_mut().insert(page.memory);
@@ -110,8 +110,8 @@ adapt! {
     }
 
     async fn subscribe(&self, request: Request<SubscribeRequest>) -> RpcResult<Self::SubscribeStream> {
-        let (context, request) = split(request);
-        Ok(streaming(self.service.subscribe(&context, request).await?))
+        let (context, request) = split_request(request);
+        Ok(streaming_response(self.service.subscribe(&context, request).await?))
     }
 }
 
@@ -134,13 +134,13 @@ adapt! {
     type FetchStream = RpcStream<FetchCheckpointResponse>;
 
     async fn save(&self, request: Request<Streaming<SaveCheckpointRequest>>) -> RpcResult<SaveCheckpointResponse> {
-        let (context, parts) = split(request);
+        let (context, parts) = split_request(request);
         checkpoint_upload::receive(&self.service, &context, parts).await.map(Response::new)
     }
 
     async fn fetch(&self, request: Request<FetchCheckpointRequest>) -> RpcResult<Self::FetchStream> {
-        let (context, request) = split(request);
-        Ok(streaming(self.service.fetch_checkpoint(&context, request).await?))
+        let (context, request) = split_request(request);
+        Ok(streaming_response(self.service.fetch_checkpoint(&context, request).await?))
     }
 }
 
@@ -154,7 +154,7 @@ adapt! {
     type WatchRoleStream = RpcStream<WatchRoleResponse>;
 
     async fn watch_role(&self, request: Request<WatchRoleRequest>) -> RpcResult<Self::WatchRoleStream> {
-        let (context, request) = split(request);
-        Ok(streaming(self.service.watch_role(&context, request).await?))
+        let (context, request) = split_request(request);
+        Ok(streaming_response(self.service.watch_role(&context, request).await?))
     }
 }

@@ -7,12 +7,12 @@ use tonic_health::server::HealthReporter;
 use tonic_reflection::server::v1::{ServerReflection, ServerReflectionServer};
 
 /// The services whose health is reported; the empty name stands for the member as a whole.
-const NAMES: [&str; 5] =
+const SERVICE_NAMES: [&str; 5] =
     ["", "synod.v1.Log", "synod.v1.Consumers", "synod.v1.Checkpoints", "synod.v1.Cluster"];
 
 /// The reflection service for every service of the socket and the details of failures; `None` if the
 /// descriptors cannot be read, which is logged.
-pub(crate) fn reflection() -> Option<ServerReflectionServer<impl ServerReflection>> {
+pub(crate) fn reflection_service() -> Option<ServerReflectionServer<impl ServerReflection>> {
     let descriptor_sets = [
         synod_proto::SOCKET_DESCRIPTORS,
         synod_proto::ERROR_DESCRIPTORS,
@@ -27,14 +27,14 @@ pub(crate) fn reflection() -> Option<ServerReflectionServer<impl ServerReflectio
 }
 
 async fn set_status(reporter: &HealthReporter, status: ServingStatus) {
-    for name in NAMES {
+    for name in SERVICE_NAMES {
         reporter.set_service_status(name, status).await;
     }
 }
 
 /// Keeps the health service up to date: a member that is not active in its cluster is not serving. Ends
 /// when the process stops.
-pub(crate) async fn report(reporter: HealthReporter, shared: Arc<Shared>) {
+pub(crate) async fn report_health(reporter: HealthReporter, shared: Arc<Shared>) {
     let mut identity = shared.identity();
     loop {
         identity.mark_unchanged();

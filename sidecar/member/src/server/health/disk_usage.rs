@@ -1,6 +1,6 @@
 //! The space that a member's data directory takes, by category.
 
-use crate::checkpoints::blocking;
+use crate::checkpoints::run_blocking;
 use parking_lot::Mutex;
 use std::fs::{self, Metadata};
 use std::io;
@@ -40,7 +40,7 @@ impl DiskUsage {
     pub(crate) async fn scan(&self, timeout: Duration) -> Vec<(&'static str, u64)> {
         if !self.0.is_scanning.swap(true, Ordering::AcqRel) {
             let inner = self.0.clone();
-            let scanning = blocking(move || {
+            let scanning = run_blocking(move || {
                 let found = measure(&inner.dir);
                 inner.is_scanning.store(false, Ordering::Release);
                 *inner.last.lock() = found.ok();

@@ -62,7 +62,7 @@ impl Health {
     }
 
     /// Records that the disk is recovered and the socket is open.
-    pub(crate) fn started(&self, context: &Context, metrics: &Metrics) {
+    pub(crate) fn mark_started(&self, context: &Context, metrics: &Metrics) {
         let Context { shared, tls, outbox, .. } = context.clone();
         // This happens once; a second call has no effect.
         let live_registry = live_metrics(metrics);
@@ -97,7 +97,7 @@ impl Listener for Incoming<TcpListener> {
 }
 
 /// Allows one request per connection: none stays open, and one without a request is closed.
-async fn close(mut response: Response) -> Response {
+async fn close_after_response(mut response: Response) -> Response {
     response.headers_mut().insert(header::CONNECTION, HeaderValue::from_static("close"));
     response
 }
@@ -105,12 +105,13 @@ async fn close(mut response: Response) -> Response {
 /// Serves until the process ends.
 pub async fn serve(listener: Incoming<TcpListener>, health: Health) {
     let router = Router::new()
-        .route("/startupz", get(startup))
-        .route("/readyz", get(ready))
-        .route("/livez", get(live))
+        .route("/startupz", get(startup_probe))
+        .route("/readyz", get(readiness_probe))
+        .route("/livez", get(liveness_probe))
         .route("/metrics", get(metrics))
         .with_state(health);
-    let router = router.layer(axum::extract::DefaultBodyLimit::max(0)).layer(map_response(close));
+    let router =
+        router.layer(axum::extract::DefaultBodyLimit::max(0)).layer(map_response(close_after_response));
     if let Err(error) = axum::serve(listener, router).await {
         tracing::error!(%error, "the health port ended");
     }
@@ -122,7 +123,7 @@ fn probe_response(ok: bool, text: impl Into<String>) -> Response {
 }
 
 /// Reports whether storage is recovered and the socket is open, not whether there is a quorum.
-async fn startup(State(health): State<Health>) -> Response {
+async fn startup_probe(State(health): State<Health>) -> Response {
     match health.running.get() {
         Some(_) => probe_response(true, "started"),
         None => probe_response(
@@ -132,7 +133,7 @@ async fn startup(State(health): State<Health>) -> Response {
     }
 }
 
-async fn ready(State(health): State<Health>) -> Response {
+async fn readiness_probe(State(health): State<Health>) -> Response {
     match health.report().await {
         Some(report) => match convert::readiness(&report.status) {
             Ok(()) => probe_response(true, "ready"),
@@ -144,7 +145,7 @@ async fn ready(State(health): State<Health>) -> Response {
 
 /// Reports whether the driver's loop makes progress, and nothing else. Before the start, and while another log is read,
 /// there is no loop that could hang.
-async fn live(State(health): State<Health>) -> Response {
+async fn liveness_probe(State(health): State<Health>) -> Response {
     match health.running.get() {
         Some(running) if !running.shared.is_stopping() => match health.report().await {
             Some(_) => probe_response(true, "alive"),
@@ -163,8 +164,8 @@ async fn metrics(State(health): State<Health>) -> Response {
     };
     let mut text = String::new();
     let mut now = sampled_metrics(running, &report);
-    consumers(&mut now, &application);
-    replicated_state(&mut now, &report);
+    register_consumers(&mut now, &application);
+    register_replicated_state(&mut now, &report);
     register_disk_usage(&mut now, running.usage.scan(LOOP_TIMEOUT).await);
     let encoded = encode_registry(&mut text, &running.live_registry)
         .and_then(|()| encode_registry(&mut text, &now))
@@ -243,9 +244,9 @@ fn live_metrics(metrics: &Metrics) -> Registry {
     registry.register("turns", "Iterations of the driver's loop", metrics.loop_iterations.clone());
     registry.register("commit_batches", "Write batches of the core", metrics.commit_batches.clone());
     registry.register("commit_seconds", "Time of a disk transaction", metrics.commit_seconds.clone());
-    rows(&mut registry, metrics);
-    checkpoints(&mut registry, metrics);
-    sockets(&mut registry, &metrics.sockets);
+    register_rows(&mut registry, metrics);
+    register_checkpoints(&mut registry, metrics);
+    register_sockets(&mut registry, &metrics.sockets);
     let version = Family::<[(&str, &str); 1], Gauge>::default();
     version.get_or_create(&[("version", env!("CARGO_PKG_VERSION"))]).set(1);
     registry.register("build_info", "1, with the version of this program", version);
@@ -253,7 +254,7 @@ fn live_metrics(metrics: &Metrics) -> Registry {
 }
 
 /// Gauges of the replicated state that show a problem before requests do.
-fn replicated_state(registry: &mut Registry, report: &StatusReport) {
+fn register_replicated_state(registry: &mut Registry, report: &StatusReport) {
     let limit = report.status.settings.map_or(0, |settings| settings.limits.session_rows);
     let gauges = [
         (
@@ -320,23 +321,23 @@ fn sampled_metrics(running: &Running, report: &StatusReport) -> Registry {
     gauge("first_index", "The first index that can be read here", running.shared.handle().first_index().0);
     let waiting = status.damaged.len() as u64;
     gauge("rows_unhealed", "Damaged rows on this disk that await repair from a peer", waiting);
-    peer_counters(&mut registry, running, report);
-    state(&mut registry, &status.state);
-    disk(&mut registry, running.shared.space());
-    queues(&mut registry, running, status.unwritten_bytes);
+    register_peer_counters(&mut registry, running, report);
+    register_member_state(&mut registry, &status.state);
+    register_disk_space(&mut registry, running.shared.space());
+    register_queues(&mut registry, running, status.unwritten_bytes);
     descriptors(&mut registry);
     if let Some(tls) = &running.tls {
-        certificates(&mut registry, tls.validity());
+        register_certificates(&mut registry, tls.validity());
     }
     registry
 }
 
-fn peer_counters(registry: &mut Registry, running: &Running, report: &StatusReport) {
+fn register_peer_counters(registry: &mut Registry, running: &Running, report: &StatusReport) {
     counter(
         registry,
         "messages_dropped",
         "Messages to peers dropped at full queues",
-        running.outbox.dropped(),
+        running.outbox.dropped_messages(),
     );
     counter(
         registry,
@@ -354,13 +355,13 @@ fn peer_counters(registry: &mut Registry, running: &Running, report: &StatusRepo
         registry,
         "duplicate_identities",
         "Peer connections rejected because two processes have one member id",
-        running.shared.duplicates(),
+        running.shared.duplicate_count(),
     );
 }
 
 /// Positions of consumers. A log may have a thousand of them; those furthest behind are what keeps entries
 /// from being trimmed.
-fn consumers(registry: &mut Registry, application: &ApplicationState) {
+fn register_consumers(registry: &mut Registry, application: &ApplicationState) {
     let count = Gauge::<i64>::default();
     count.set(i64::try_from(application.consumers.len()).unwrap_or(i64::MAX));
     registry.register("consumers", "Registered consumers", count);
@@ -375,7 +376,7 @@ fn consumers(registry: &mut Registry, application: &ApplicationState) {
     registry.register("consumer_lag_entries", help, lags);
 }
 
-fn certificates(registry: &mut Registry, validity: Validity) {
+fn register_certificates(registry: &mut Registry, validity: Validity) {
     let Validity { expires, ca_expires, loads, is_stale } = validity;
     let mut gauge = |name: &str, help: &str, value: i64| {
         let gauge = Gauge::<i64>::default();
@@ -396,7 +397,7 @@ fn certificates(registry: &mut Registry, validity: Validity) {
     counter(registry, "certificate_reloads", "Certificate reloads", loads);
 }
 
-fn sockets(registry: &mut Registry, socket_metrics: &SocketMetrics) {
+fn register_sockets(registry: &mut Registry, socket_metrics: &SocketMetrics) {
     let SocketMetrics {
         connections_rejected,
         connections_displaced,
@@ -441,7 +442,7 @@ fn descriptors(registry: &mut Registry) {
 }
 
 /// A gauge with a value for each of `values`, named by `label`.
-fn labelled_gauge(
+fn register_labelled_gauge(
     registry: &mut Registry,
     (name, help, label): (&str, &str, &'static str),
     values: impl IntoIterator<Item = (&'static str, u64)>,
@@ -454,21 +455,25 @@ fn labelled_gauge(
 }
 
 /// The size and the limit of each queue.
-fn queues(registry: &mut Registry, running: &Running, unwritten: usize) {
+fn register_queues(registry: &mut Registry, running: &Running, unwritten: usize) {
     let [appends, inbox] = running.shared.handle().queue_usage();
     let writes = (unwritten, limits::ACCEPT_BACKLOG_BYTES);
-    let queues =
-        [("appends", appends), ("inbox", inbox), ("writes", writes), ("outbox", running.outbox.fullest())];
+    let queues = [
+        ("appends", appends),
+        ("inbox", inbox),
+        ("writes", writes),
+        ("outbox", running.outbox.fullest_queue_usage()),
+    ];
     let help =
         "Queued bytes: appends in flight, messages from peers, disk writes, and the longest queue to a peer";
-    labelled_gauge(
+    register_labelled_gauge(
         registry,
         ("queue_bytes", help, "queue"),
         queues.map(|(name, (bytes, _))| (name, bytes as u64)),
     );
     let help =
         "Queue limits in bytes; beyond them appends are rejected, and peer messages wait or are resent";
-    labelled_gauge(
+    register_labelled_gauge(
         registry,
         ("queue_limit_bytes", help, "queue"),
         queues.map(|(name, (_, limit))| (name, limit as u64)),
@@ -477,10 +482,10 @@ fn queues(registry: &mut Registry, running: &Running, unwritten: usize) {
 
 /// Disk usage by category.
 fn register_disk_usage(registry: &mut Registry, bytes: Vec<(&'static str, u64)>) {
-    labelled_gauge(registry, ("kept_bytes", "Disk usage in bytes, by purpose", "part"), bytes);
+    register_labelled_gauge(registry, ("kept_bytes", "Disk usage in bytes, by purpose", "part"), bytes);
 }
 
-fn disk(registry: &mut Registry, space: &Space) {
+fn register_disk_space(registry: &mut Registry, space: &Space) {
     let mut gauge = |name: &str, help: &str, value: u64| {
         let gauge = Gauge::<i64>::default();
         gauge.set(i64::try_from(value).unwrap_or(i64::MAX));
@@ -493,21 +498,21 @@ fn disk(registry: &mut Registry, space: &Space) {
     gauge(
         "disk_low",
         "Whether less than four times the reserve is free",
-        u64::from(space.room() >= SpaceLevel::Low),
+        u64::from(space.level() >= SpaceLevel::Low),
     );
     gauge(
         "disk_full",
         "Whether appends are rejected because of this disk",
-        u64::from(space.room() >= SpaceLevel::Full),
+        u64::from(space.level() >= SpaceLevel::Full),
     );
     let rejected = u64::from(space.rejection_reason().is_some());
     gauge("appends_refused_disk_full", "Whether appends are rejected here because of any disk", rejected);
 }
 
 /// Reports 1 for the current state, and 0 for each other one.
-fn state(registry: &mut Registry, state: &MemberState) {
+fn register_member_state(registry: &mut Registry, state: &MemberState) {
     let states = Family::<[(&str, &str); 1], Gauge>::default();
-    let now = failure::state(state);
+    let now = failure::state_to_proto(state);
     for name in ["UNINITIALIZED", "JOINING", "RECOVERING", "ACTIVE", "FENCED", "REMOVED", "HALTED"] {
         let is_now = now.as_str_name().strip_prefix("MEMBER_STATE_") == Some(name);
         states.get_or_create(&[("state", name)]).set(i64::from(is_now));
@@ -515,7 +520,7 @@ fn state(registry: &mut Registry, state: &MemberState) {
     registry.register("member_state", "1 for the state that this member is in", states);
 }
 
-fn rows(registry: &mut Registry, metrics: &Metrics) {
+fn register_rows(registry: &mut Registry, metrics: &Metrics) {
     let mut counter = |name: &str, help: &str, counter: &Counter| {
         registry.register(name, help, counter.clone());
     };
@@ -532,7 +537,7 @@ fn rows(registry: &mut Registry, metrics: &Metrics) {
     registry.register("scrub_slot", "The slot that the scrubber has reached", metrics.scrub_slot.clone());
 }
 
-fn checkpoints(registry: &mut Registry, metrics: &Metrics) {
+fn register_checkpoints(registry: &mut Registry, metrics: &Metrics) {
     registry.register(
         "checkpoints_missing",
         "Checkpoints that the log lists and this disk lacks",

@@ -1,7 +1,7 @@
 //! Checkpoints over HTTP: the list, and states as the bodies of requests and responses.
 
 use super::problem::Problem;
-use super::{ApiRequest, ApiResult, Service, json};
+use super::{ApiRequest, ApiResult, Service, json_response};
 use crate::checkpoints::CHUNK_BYTES;
 use crate::server::failure;
 use crate::server::service::checkpoints::{CHUNK_TIMEOUT, stalled};
@@ -67,23 +67,23 @@ pub(super) async fn list(service: &Service, incoming: ApiRequest) -> ApiResult {
     let checkpoints = listed.checkpoints.iter();
     let checkpoints =
         checkpoints.filter_map(|listed| Some(to_json(listed.checkpoint.as_ref()?, listed.here)));
-    json(&Checkpoints { checkpoints: checkpoints.collect() })
+    json_response(&Checkpoints { checkpoints: checkpoints.collect() })
 }
 
 /// The index from the path.
-fn index(incoming: &ApiRequest) -> Result<u64, Problem> {
+fn index_from_path(incoming: &ApiRequest) -> Result<u64, Problem> {
     let is_number = !incoming.name.is_empty() && incoming.name.bytes().all(|byte| byte.is_ascii_digit());
     let index = incoming.name.parse().ok().filter(|_| is_number);
     index.ok_or_else(|| Problem::invalid("the index in the path is not a number from 0 to 2^64 - 1"))
 }
 
 /// Reports how many bytes of a state are already here. The state is identified by index, length and digest.
-pub(super) async fn resume(service: &Service, incoming: ApiRequest) -> ApiResult {
+pub(super) async fn upload_progress(service: &Service, incoming: ApiRequest) -> ApiResult {
     let digest = incoming.query.digest("digest")?.unwrap_or(Digest([0; 32]));
     let length = incoming.query.number("length")?.unwrap_or_default();
     let checkpoint =
-        Some(v1::Checkpoint { index: index(&incoming)?, length, digest: digest.0.to_vec().into() });
-    json(&UploadProgress {
+        Some(v1::Checkpoint { index: index_from_path(&incoming)?, length, digest: digest.0.to_vec().into() });
+    json_response(&UploadProgress {
         bytes: service.resume_checkpoint(&incoming.context, ResumeRequest { checkpoint }).await?.bytes,
     })
 }
@@ -101,7 +101,7 @@ pub(super) async fn save(service: &Service, incoming: ApiRequest) -> ApiResult {
         }
     };
     match saved.await {
-        Ok(saved) => json(&to_json(&crate::checkpoints::to_proto(&saved), true)),
+        Ok(saved) => json_response(&to_json(&crate::checkpoints::to_proto(&saved), true)),
         Err(problem) => {
             drain(&mut parts).await;
             Err(problem)
@@ -114,7 +114,7 @@ type Parts = axum::body::BodyDataStream;
 /// The checkpoint to save, and its digest. If the length is given as well, an interrupted
 /// transfer can be resumed.
 fn parse_save(incoming: &ApiRequest) -> Result<(SaveBegin, Option<Digest>), Problem> {
-    let index = index(incoming)?;
+    let index = index_from_path(incoming)?;
     let digest = incoming.query.digest("digest")?;
     let offset = incoming.query.number("offset")?.unwrap_or_default();
     let length =
@@ -143,7 +143,7 @@ async fn receive_state(
     loop {
         let part = tokio::time::timeout(CHUNK_TIMEOUT, parts.next()).await.map_err(|_| stalled())?;
         let Some(part) = part else { break };
-        let part = part.map_err(|error| Problem::of_body(&error))?;
+        let part = part.map_err(|error| Problem::from_body_error(&error))?;
         upload.check_rate(part.len())?;
         length += part.len() as u64;
         buffer.extend_from_slice(&part);
@@ -191,7 +191,7 @@ async fn open(
 pub(super) async fn fetch(service: &Service, incoming: ApiRequest) -> ApiResult {
     let index = match incoming.name.as_str() {
         "" => None,
-        _ => Some(index(&incoming)?),
+        _ => Some(index_from_path(&incoming)?),
     };
     let (consistency, context) = (Some(incoming.query.consistency()?), &incoming.context);
     let request = FetchCheckpointRequest { index, consistency, ..FetchCheckpointRequest::default() };
@@ -209,7 +209,7 @@ pub(super) async fn fetch(service: &Service, incoming: ApiRequest) -> ApiResult 
                 .1
         }
     };
-    let mut response = Response::new(Body::from_stream(up_to(chunks, end - start)));
+    let mut response = Response::new(Body::from_stream(take_bytes(chunks, end - start)));
     let mut head = |name: &'static str, value: &str| {
         if let Ok(value) = HeaderValue::from_str(value) {
             response.headers_mut().insert(name, value);
@@ -231,7 +231,7 @@ pub(super) async fn fetch(service: &Service, incoming: ApiRequest) -> ApiResult 
 const INDEX_HEADER: &str = "synod-checkpoint-index";
 
 /// The first `bytes` bytes of a stream.
-fn up_to(chunks: Chunks, bytes: u64) -> impl Stream<Item = Result<Bytes, Status>> {
+fn take_bytes(chunks: Chunks, bytes: u64) -> impl Stream<Item = Result<Bytes, Status>> {
     let parts = chunks.scan(bytes, |left, chunk| {
         let chunk = match chunk {
             Ok(FetchCheckpointResponse { mut chunk, .. }) => {
@@ -320,7 +320,7 @@ mod tests {
             let chunks = ["abc", "def"].map(|chunk| {
                 Ok(FetchCheckpointResponse { checkpoint: None, chunk: Bytes::from_static(chunk.as_bytes()) })
             });
-            let received: Vec<_> = up_to(Box::pin(futures::stream::iter(chunks)), bytes).collect().await;
+            let received: Vec<_> = take_bytes(Box::pin(futures::stream::iter(chunks)), bytes).collect().await;
             let received: Vec<u8> = received.into_iter().flat_map(|chunk| chunk.unwrap()).collect();
             assert_eq!(received, expected.as_bytes(), "{bytes}");
         }

@@ -1,6 +1,6 @@
 //! Consumers over HTTP.
 
-use super::{ApiRequest, ApiResult, Service, json};
+use super::{ApiRequest, ApiResult, Service, json_response};
 use schemars::JsonSchema;
 use serde::Serialize;
 use std::time::Duration;
@@ -71,13 +71,15 @@ pub(super) async fn list(service: &Service, incoming: ApiRequest) -> ApiResult {
     let ListConsumersResponse { consumers, first_index, last_index } =
         service.list_consumers(&incoming.context, request).await?;
     let consumers = consumers.into_iter().map(to_json);
-    json(&Consumers { consumers: consumers.collect(), first_index, last_index })
+    json_response(&Consumers { consumers: consumers.collect(), first_index, last_index })
 }
 
 pub(super) async fn get(service: &Service, incoming: ApiRequest) -> ApiResult {
     let request =
         GetConsumerRequest { consistency: Some(incoming.query.consistency()?), name: incoming.name };
-    json(&to_json(service.get_consumer(&incoming.context, request).await?.consumer.unwrap_or_default()))
+    json_response(&to_json(
+        service.get_consumer(&incoming.context, request).await?.consumer.unwrap_or_default(),
+    ))
 }
 
 pub(super) async fn register(service: &Service, incoming: ApiRequest) -> ApiResult {
@@ -87,25 +89,25 @@ pub(super) async fn register(service: &Service, incoming: ApiRequest) -> ApiResu
         RegisterConsumerRequest { index: incoming.query.number("index")?, name: incoming.name, expiry };
     let RegisterConsumerResponse { index, created, lag } =
         service.register_consumer(&incoming.context, request).await?;
-    json(&Registered { index, created, lag })
+    json_response(&Registered { index, created, lag })
 }
 
 pub(super) async fn advance(service: &Service, incoming: ApiRequest) -> ApiResult {
     let index = incoming.query.number("index")?.unwrap_or_default();
     let request = AdvanceConsumerRequest { name: incoming.name, index };
     let AdvanceConsumerResponse { index, lag } = service.advance_consumer(&incoming.context, request).await?;
-    json(&Position { index, lag })
+    json_response(&Position { index, lag })
 }
 
 pub(super) async fn seek(service: &Service, incoming: ApiRequest) -> ApiResult {
     let index = incoming.query.number("index")?.unwrap_or_default();
     let request = SeekConsumerRequest { name: incoming.name, index };
     let SeekConsumerResponse { index, lag } = service.seek_consumer(&incoming.context, request).await?;
-    json(&Position { index, lag })
+    json_response(&Position { index, lag })
 }
 
 pub(super) async fn remove(service: &Service, incoming: ApiRequest) -> ApiResult {
     let request = RemoveConsumerRequest { name: incoming.name };
     service.remove_consumer(&incoming.context, request).await?;
-    json(&Removed {})
+    json_response(&Removed {})
 }

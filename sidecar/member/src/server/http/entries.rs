@@ -2,7 +2,7 @@
 
 use super::input::IndexOrKeyword;
 use super::problem::Problem;
-use super::{ApiRequest, ApiResult, Service, events, input, json};
+use super::{ApiRequest, ApiResult, Service, events, input, json_response};
 use crate::entry_json::JsonEntry;
 use crate::server::{failure, log_id};
 use axum::http::HeaderValue;
@@ -19,7 +19,7 @@ use synod_proto::v1::{
 };
 
 /// Entries in one page: the default and the maximum.
-const PAGE: (u64, u64) = (1_024, 4_096);
+const PAGE_ENTRIES: (u64, u64) = (1_024, 4_096);
 /// Approximate payload bytes in one page: the default and the maximum.
 const PAGE_BYTES: (u64, u64) = (256 << 10, 1 << 20);
 
@@ -63,7 +63,7 @@ pub(super) async fn append(service: &Service, incoming: ApiRequest) -> ApiResult
 async fn try_append(service: &Service, incoming: ApiRequest) -> ApiResult {
     let is_json = input::is_json(&incoming.headers);
     let body = input::read_body(incoming.body).await?;
-    let key = input::key(&incoming.headers)?;
+    let key = input::idempotency_key(&incoming.headers)?;
     let minted_at = incoming.query.number("minted_at")?;
     if minted_at.is_some() && key.is_none() {
         return Err(Problem::invalid("minted_at requires the header Idempotency-Key"));
@@ -77,7 +77,7 @@ async fn try_append(service: &Service, incoming: ApiRequest) -> ApiResult {
                 "with a JSON body, put each entry's headers in the body: {\"text\": ..., \"headers\": {...}}";
             return Err(Problem::invalid(message));
         }
-        true => input::entries(&body)?,
+        true => input::parse_entries(&body)?,
         // An empty body is more likely a forgotten one than an entry.
         false if body.is_empty() => {
             let message = "the body is the entry, and it is empty: append an empty entry as JSON";
@@ -89,13 +89,13 @@ async fn try_append(service: &Service, incoming: ApiRequest) -> ApiResult {
     let request = AppendRequest { new_entries, expected_index, identity, fence, ..AppendRequest::default() };
     let v1::AppendResponse { first_index, last_index, repeated } =
         service.append(&incoming.context, request).await?;
-    json(&Appended { first_index, last_index, repeated })
+    json_response(&Appended { first_index, last_index, repeated })
 }
 
 pub(super) async fn tail(service: &Service, incoming: ApiRequest) -> ApiResult {
     let request = TailRequest { consistency: Some(incoming.query.consistency()?) };
     let tail = service.tail(&incoming.context, request).await?;
-    json(&Tail { first_index: tail.first_index, last_index: tail.last_index })
+    json_response(&Tail { first_index: tail.first_index, last_index: tail.last_index })
 }
 
 pub(super) async fn read(service: &Service, incoming: ApiRequest) -> ApiResult {
@@ -103,8 +103,8 @@ pub(super) async fn read(service: &Service, incoming: ApiRequest) -> ApiResult {
     let requested = start(incoming.query.number("from")?)?;
     let mut request = ReadRequest {
         from: 0,
-        limit: incoming.query.bounded("limit", PAGE.0, PAGE.1)?,
-        max_bytes: u32::try_from(incoming.query.bounded("max_bytes", PAGE_BYTES.0, PAGE_BYTES.1)?)
+        limit: incoming.query.bounded_number("limit", PAGE_ENTRIES.0, PAGE_ENTRIES.1)?,
+        max_bytes: u32::try_from(incoming.query.bounded_number("max_bytes", PAGE_BYTES.0, PAGE_BYTES.1)?)
             .unwrap_or(u32::MAX),
         reverse,
         consistency: Some(incoming.query.consistency()?),
@@ -121,7 +121,7 @@ pub(super) async fn read(service: &Service, incoming: ApiRequest) -> ApiResult {
     };
     let ReadResponse { entries, next, first_index, last_index } = page;
     let entries = entries.into_iter().map(JsonEntry::from).collect();
-    json(&Page { entries, next, first_index, last_index })
+    json_response(&Page { entries, next, first_index, last_index })
 }
 
 /// The index to begin at, if the request gives one.
@@ -173,7 +173,7 @@ pub(super) async fn follow(service: &Service, incoming: ApiRequest) -> ApiResult
         IndexOrKeyword::Keyword => End::Tail(AtTail {}),
     });
     let resume_from = incoming.headers.get("last-event-id").map(|id| resume_index(service, id));
-    let log = log_id::log_id(&service.shared).ok_or_else(|| log_id::no_log(&service.shared))?;
+    let log = log_id::log_id(&service.shared).ok_or_else(|| log_id::no_log_failure(&service.shared))?;
     let first = service.shared.handle().first_index().0;
     let start = resume_from.transpose()?.map(Start::From).or(beginning).unwrap_or(Start::From(first));
     if matches!(start, Start::From(from) if from < first) {

@@ -38,5 +38,5 @@ fn events<T: 'static>(
 
 /// The event that ends a stream with an error.
 pub(in crate::server) fn failure_event(failure: Box<Failure>) -> Bytes {
-    Bytes::from(format!("event: failure\ndata: {}\n\n", Problem::from(failure).line()))
+    Bytes::from(format!("event: failure\ndata: {}\n\n", Problem::from(failure).to_json_line()))
 }

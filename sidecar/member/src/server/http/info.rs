@@ -1,6 +1,6 @@
 //! The version of a member, its features and its limits.
 
-use super::{ApiRequest, ApiResult, Service, json};
+use super::{ApiRequest, ApiResult, Service, json_response};
 use crate::connections::MAX_HTTP_BODY_BYTES;
 use crate::views;
 use schemars::JsonSchema;
@@ -97,7 +97,7 @@ pub(super) async fn get(service: &Service, incoming: ApiRequest) -> ApiResult {
     let status = service.status(&incoming.context, StatusRequest {}).await?;
     let in_log = status.settings.and_then(|settings| settings.limits);
     let info = service.server_info(&incoming.context, ServerInfoRequest {}).await?;
-    json(&Info {
+    json_response(&Info {
         state: views::state(info.state()),
         version: info.version,
         api: vec!["v1".to_owned()],

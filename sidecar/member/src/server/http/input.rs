@@ -113,7 +113,7 @@ impl Query {
     }
 
     /// A number from 1 to `max`.
-    pub(super) fn bounded(&self, name: &str, default: u64, max: u64) -> Result<u64, Problem> {
+    pub(super) fn bounded_number(&self, name: &str, default: u64, max: u64) -> Result<u64, Problem> {
         match self.number(name)? {
             None => Ok(default),
             Some(number) if (1..=max).contains(&number) => Ok(number),
@@ -124,7 +124,7 @@ impl Query {
     /// The timeout of the request.
     pub(super) fn timeout(&self) -> Result<Duration, Problem> {
         let default = u64::try_from(DEFAULT_TIMEOUT.as_millis()).unwrap_or(MAX_TIMEOUT_MS);
-        Ok(Duration::from_millis(self.bounded("timeout_ms", default, MAX_TIMEOUT_MS)?))
+        Ok(Duration::from_millis(self.bounded_number("timeout_ms", default, MAX_TIMEOUT_MS)?))
     }
 
     /// A boolean parameter; absent means no.
@@ -189,20 +189,20 @@ pub(super) async fn read_body(body: Body) -> Result<Bytes, Problem> {
     let mut parts = body.into_data_stream();
     let mut buffer = BytesMut::new();
     while let Some(part) = parts.next().await {
-        buffer.extend_from_slice(&part.map_err(|error| Problem::of_body(&error))?);
+        buffer.extend_from_slice(&part.map_err(|error| Problem::from_body_error(&error))?);
     }
     Ok(buffer.freeze())
 }
 
 /// Reads and discards an unexpected body, so that its sender gets to read the response.
-pub(super) async fn discard(body: Body) -> Body {
+pub(super) async fn discard_body(body: Body) -> Body {
     let mut parts = body.into_data_stream();
     while let Some(Ok(_)) = parts.next().await {}
     Body::empty()
 }
 
 /// The idempotency key, which identifies retries of a request.
-pub(super) fn key(headers: &HeaderMap) -> Result<Option<Bytes>, Problem> {
+pub(super) fn idempotency_key(headers: &HeaderMap) -> Result<Option<Bytes>, Problem> {
     let mut keys = headers.get_all("idempotency-key").iter();
     let Some(key) = keys.next() else { return Ok(None) };
     if keys.next().is_some() {
@@ -332,7 +332,7 @@ pub(super) fn entry_headers(headers: &HeaderMap) -> Result<BTreeMap<String, Stri
 }
 
 /// The entries of a JSON body.
-pub(super) fn entries(body: &[u8]) -> Result<Vec<NewEntry>, Problem> {
+pub(super) fn parse_entries(body: &[u8]) -> Result<Vec<NewEntry>, Problem> {
     let many: NewEntries = serde_json::from_slice(body).map_err(|error| {
         let message = format!(
             "the body is not {{\"entries\": [{{\"text\": ...}} or {{\"base64\": ...}}, ...]}}: {error}; to append a JSON \

@@ -49,11 +49,11 @@ type ApiResult = Result<Response<Body>, Problem>;
 /// The interface that a member serves besides gRPC.
 pub(crate) fn http_api(service: &Arc<Service>) -> HttpApi {
     let router = Router::new().fallback(serve).with_state(service.clone());
-    HttpApi { routes: Routes::from(router), problem: rejection, is_streaming }
+    HttpApi { routes: Routes::from(router), problem: rejection_response, is_streaming }
 }
 
-fn rejection(status: &Status) -> Response<tonic::body::Body> {
-    Problem::of_status(status).into_response().map(tonic::body::Body::new)
+fn rejection_response(status: &Status) -> Response<tonic::body::Body> {
+    Problem::from_status(status).into_response().map(tonic::body::Body::new)
 }
 
 /// The response for a failure. `is_http` is unset for gRPC.
@@ -63,7 +63,7 @@ pub(crate) fn error_response(failure: Failure, is_http: bool) -> Response<Body> 
 
 /// The path of the RPC whose permission a request needs. A request without a route needs only a grant, and then gets its
 /// 404 or 405 from [`dispatch`].
-pub(super) fn rpc_of(request: &Parts) -> &'static str {
+pub(super) fn rpc_path(request: &Parts) -> &'static str {
     routes::find(&request.method, request.uri.path())
         .map_or(Endpoint::Openapi, |(route, _)| route.endpoint)
         .rpc()
@@ -78,7 +78,7 @@ fn is_streaming(request: &Parts) -> bool {
 async fn serve(State(service): State<Arc<Service>>, request: Request) -> Response<Body> {
     let log = LogHeader::new(service.shared.clone());
     let mut response = dispatch(&service, &log, request).await.unwrap_or_else(Problem::into_response);
-    log.put(response.headers_mut());
+    log.add_to_response(response.headers_mut());
     response
 }
 
@@ -91,7 +91,7 @@ async fn dispatch(service: &Service, log: &LogHeader, request: Request) -> ApiRe
     let body = match endpoint {
         Some(Endpoint::Append | Endpoint::SaveCheckpoint) if rejected.is_none() => body,
         Some(Endpoint::SaveCheckpoint) => checkpoints::discard(body).await,
-        _ => input::discard(body).await,
+        _ => input::discard_body(body).await,
     };
     let (route, name, query) = found?;
     if let Some(failure) = rejected {
@@ -123,8 +123,8 @@ async fn dispatch(service: &Service, log: &LogHeader, request: Request) -> ApiRe
             checkpoints::fetch(service, incoming).await
         }
         Endpoint::SaveCheckpoint => checkpoints::save(service, incoming).await,
-        Endpoint::ResumeCheckpoint => checkpoints::resume(service, incoming).await,
-        Endpoint::Openapi => json(&openapi::document()),
+        Endpoint::ResumeCheckpoint => checkpoints::upload_progress(service, incoming).await,
+        Endpoint::Openapi => json_response(&openapi::document()),
     }
 }
 
@@ -136,13 +136,13 @@ fn parse_request(parts: &Parts) -> Result<(&'static Route, String, input::Query)
         Endpoint::Append => problem.of_append(),
         _ => problem,
     })?;
-    if let Some((missing, _, meaning)) = route.missing(&query) {
+    if let Some((missing, _, meaning)) = route.missing_parameter(&query) {
         return Err(Problem::invalid(format!("{missing} is missing: {meaning}")));
     }
     Ok((route, name, query))
 }
 
-fn json(value: &impl Serialize) -> ApiResult {
+fn json_response(value: &impl Serialize) -> ApiResult {
     let mut text = serde_json::to_vec(value).map_err(|error| Problem::new(Reason::Internal, error))?;
     // curl prints the response as it is, and the shell puts its next prompt right after it.
     text.push(b'\n');
@@ -156,9 +156,9 @@ fn json(value: &impl Serialize) -> ApiResult {
 
 async fn status(service: &Service, incoming: ApiRequest) -> ApiResult {
     let status = service.status(&incoming.context, StatusRequest {}).await?;
-    json(&views::status(&status).map_err(|error| Problem::new(Reason::Internal, error))?)
+    json_response(&views::status(&status).map_err(|error| Problem::new(Reason::Internal, error))?)
 }
 
 async fn history(service: &Service, incoming: ApiRequest) -> ApiResult {
-    json(&views::History::from(&service.history(&incoming.context, HistoryRequest {}).await?))
+    json_response(&views::History::from(&service.history(&incoming.context, HistoryRequest {}).await?))
 }

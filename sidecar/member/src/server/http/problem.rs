@@ -70,7 +70,7 @@ pub(super) struct ProblemDetails {
 }
 
 /// The HTTP status for a reason.
-fn status_of(reason: Reason) -> StatusCode {
+fn http_status(reason: Reason) -> StatusCode {
     match reason {
         Reason::ExpectedIndex => StatusCode::PRECONDITION_FAILED,
         Reason::Compacted => StatusCode::GONE,
@@ -100,7 +100,7 @@ impl Problem {
     }
 
     /// The problem for a status with which the listener rejected a request.
-    pub(super) fn of_status(status: &Status) -> Problem {
+    pub(super) fn from_status(status: &Status) -> Problem {
         Failure::from_status(status)
             .map_or_else(|| Problem::new(Reason::Internal, status.message()), Problem::from)
     }
@@ -127,7 +127,7 @@ impl Problem {
     }
 
     /// The body of the request could not be read. If this member rejected it, the cause is its own error.
-    pub(super) fn of_body(error: &(dyn Error + 'static)) -> Problem {
+    pub(super) fn from_body_error(error: &(dyn Error + 'static)) -> Problem {
         let mut cause = Some(error);
         while let Some(error) = cause {
             let rejected = error.downcast_ref::<Status>().and_then(Failure::from_status);
@@ -148,12 +148,12 @@ impl Problem {
     }
 
     /// The problem as one line of JSON, for a response that has already begun.
-    pub(super) fn line(&self) -> String {
+    pub(super) fn to_json_line(&self) -> String {
         serde_json::to_string(&self.body(self.status())).unwrap_or_default()
     }
 
     fn status(&self) -> StatusCode {
-        self.status.unwrap_or_else(|| status_of(self.failure.reason()))
+        self.status.unwrap_or_else(|| http_status(self.failure.reason()))
     }
 
     fn body(&self, status: StatusCode) -> ProblemDetails {
@@ -194,7 +194,7 @@ impl<E: Into<Box<Failure>>> From<E> for Problem {
 impl IntoResponse for Problem {
     fn into_response(self) -> Response<Body> {
         let status = self.status();
-        let mut response = Response::new(Body::from(self.line() + "\n"));
+        let mut response = Response::new(Body::from(self.to_json_line() + "\n"));
         *response.status_mut() = status;
         response.extensions_mut().insert(FailureReason(self.failure.reason()));
         let headers = response.headers_mut();
@@ -228,7 +228,7 @@ mod tests {
         assert_eq!(response.status(), StatusCode::PRECONDITION_FAILED);
         assert_eq!(response.headers()[header::RETRY_AFTER], "1");
         let problem = Problem::from(failure.clone());
-        let body: serde_json::Value = serde_json::from_str(&problem.line()).unwrap();
+        let body: serde_json::Value = serde_json::from_str(&problem.to_json_line()).unwrap();
         let expected = serde_json::json!({
             "title": "Precondition Failed", "status": 412, "detail": "the last index is 7",
             "reason": "EXPECTED_INDEX", "outcome": "NOT_APPENDED", "tail": 7, "retry_after_ms": 50,
@@ -251,7 +251,7 @@ mod tests {
             ..failure::rejected(Reason::Fenced, "a later leadership has begun")
         };
         let problem = Problem::from(failure.retry_after(Duration::from_millis(7)));
-        let body: serde_json::Value = serde_json::from_str(&problem.line()).unwrap();
+        let body: serde_json::Value = serde_json::from_str(&problem.to_json_line()).unwrap();
         let set = prost_types::FileDescriptorSet::decode(synod_proto::DESCRIPTORS).unwrap();
         let messages =
             set.file.iter().filter(|file| file.package() == "synod.v1").flat_map(|file| &file.message_type);

@@ -21,10 +21,10 @@ struct RoleEvent {
 
 pub(super) async fn watch(service: &Service, incoming: ApiRequest) -> ApiResult {
     let roles = service.watch_role(&incoming.context, WatchRoleRequest {}).await?;
-    Ok(events::response(roles, text))
+    Ok(events::response(roles, event_text))
 }
 
-fn text(now: WatchRoleResponse) -> Bytes {
+fn event_text(now: WatchRoleResponse) -> Bytes {
     let role = RoleEvent {
         role: views::role(now.role()),
         leads: now.leads,

@@ -389,13 +389,13 @@ impl Route {
     }
 
     /// A required parameter that is missing, with its description.
-    pub(super) fn missing(&self, query: &input::Query) -> Option<&'static Parameter> {
+    pub(super) fn missing_parameter(&self, query: &input::Query) -> Option<&'static Parameter> {
         let mut specs = self.query.iter().flat_map(|group| group.iter());
         specs.find(|(name, ..)| self.required.contains(name) && !query.has(name))
     }
 
     /// The variable part of `path` if it matches this route; empty if the route has none.
-    fn name<'a>(&self, path: &'a str) -> Option<&'a str> {
+    fn path_variable<'a>(&self, path: &'a str) -> Option<&'a str> {
         let Some((before, after)) = self.path.split_once('{') else {
             return (self.path == path).then_some("");
         };
@@ -412,7 +412,8 @@ impl Route {
 /// The routes that match a path, and the name in it. A literal route takes precedence over one
 /// with a variable part.
 fn matching_routes(path: &str) -> Vec<(&'static Route, &str)> {
-    let mut matching: Vec<_> = ROUTES.iter().filter_map(|route| Some((route, route.name(path)?))).collect();
+    let mut matching: Vec<_> =
+        ROUTES.iter().filter_map(|route| Some((route, route.path_variable(path)?))).collect();
     if matching.iter().any(|(route, _)| !route.has_name()) {
         matching.retain(|(route, _)| !route.has_name());
     }

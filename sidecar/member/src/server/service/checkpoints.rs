@@ -22,7 +22,7 @@ pub(super) const MAX_REMOTE_UPLOADS: usize = 4;
 /// Timeout for the next chunk of an upload.
 pub(in crate::server) const CHUNK_TIMEOUT: Duration = Duration::from_secs(30);
 /// Retry hint when too many transfers are in progress.
-const RETRY_BUSY: Duration = Duration::from_millis(500);
+const BUSY_RETRY_HINT: Duration = Duration::from_millis(500);
 
 impl Service {
     /// Starts or resumes an upload. The adapter feeds it, since the framing of chunks depends on the protocol, and holds
@@ -36,7 +36,7 @@ impl Service {
         let permit = permit.map_err(|limit| {
             let message =
                 format!("{limit} checkpoints are already being saved by remote clients: retry later");
-            failure::rejected(Reason::Backpressure, message).retry_after(RETRY_BUSY)
+            failure::rejected(Reason::Backpressure, message).retry_after(BUSY_RETRY_HINT)
         })?;
         let SaveBegin { index, length, digest, offset } = begin;
         let announced = match (length, parse_digest(&digest)?) {
@@ -68,7 +68,7 @@ impl Service {
         let permit = self.fetches.try_acquire(context.grant()).map_err(|limit| {
             let message =
                 format!("{limit} checkpoints are already being fetched from this member: retry later");
-            failure::rejected(Reason::Backpressure, message).retry_after(RETRY_BUSY)
+            failure::rejected(Reason::Backpressure, message).retry_after(BUSY_RETRY_HINT)
         })?;
         let fresh = || consistency::read_point(&self.shared, consistency, context.deadline);
         let found = match digest {
@@ -158,10 +158,10 @@ fn to_failure(error: &Error) -> Failure {
         Error::Superseded { newest } => {
             Failure { checkpoint: Some(newest.0), ..with_reason(Reason::Superseded) }
         }
-        Error::Busy => with_reason(Reason::Backpressure).retry_after(RETRY_BUSY),
+        Error::Busy => with_reason(Reason::Backpressure).retry_after(BUSY_RETRY_HINT),
         Error::TooSlow => with_reason(Reason::Stalled),
         Error::Unknown => with_reason(Reason::NoCheckpoint),
-        Error::Behind => with_reason(Reason::Behind).retry_after(RETRY_BUSY),
+        Error::Behind => with_reason(Reason::Behind).retry_after(BUSY_RETRY_HINT),
         Error::NoSource(_) => with_reason(Reason::NoSource),
         Error::Request(error) => failure::request_error(error),
         Error::NotActive => with_reason(Reason::NotActive),

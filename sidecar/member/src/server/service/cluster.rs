@@ -36,9 +36,9 @@ const RESEND_INTERVAL: Duration = Duration::from_secs(10);
 pub(crate) async fn status(shared: &Shared) -> Result<StatusResponse> {
     let report = shared.handle().status().await?;
     let identity = shared.identity().borrow().clone();
-    let mut status = convert::status(&report, &identity, shared);
+    let mut status = convert::status_to_proto(&report, &identity, shared);
     if status.state() == v1::MemberState::Recovering
-        && let Some(duplicate) = shared.duplicate()
+        && let Some(duplicate) = shared.recent_duplicate()
     {
         status.reason = duplicate;
     }
@@ -46,15 +46,15 @@ pub(crate) async fn status(shared: &Shared) -> Result<StatusResponse> {
 }
 
 pub(crate) async fn history(shared: &Shared) -> Result<HistoryResponse> {
-    Ok(convert::history(&shared.handle().history().await?))
+    Ok(convert::history_to_proto(&shared.handle().history().await?))
 }
 
 /// A member's role, as applications use it.
-fn role(summary: &StatusSummary, remote: bool) -> WatchRoleResponse {
+fn role_response(summary: &StatusSummary, remote: bool) -> WatchRoleResponse {
     // Otherwise every pod that is connected to the leader would act as the leader.
     let role = if remote && summary.role == Role::Leader { Role::Follower } else { summary.role };
     WatchRoleResponse {
-        role: convert::role(role).into(),
+        role: convert::role_to_proto(role).into(),
         leads: summary.leads && !remote,
         remote,
         fencing_epoch: summary.epoch.0,
@@ -73,7 +73,7 @@ struct RoleWatcher {
 impl RoleWatcher {
     async fn next(&mut self) -> Result<WatchRoleResponse> {
         loop {
-            let now = role(&self.summary.borrow_and_update(), self.is_remote);
+            let now = role_response(&self.summary.borrow_and_update(), self.is_remote);
             ensure_active(&self.shared)?;
             // Before it has applied any leadership, as after a start, the member knows neither its
             // own role nor another's.
@@ -157,7 +157,7 @@ impl Service {
             limits: Some(limits),
             reads_format_level: Settings::FORMAT_LEVEL,
             log: log_id::log_id(&self.shared).unwrap_or_default(),
-            state: failure::state(&summary.state).into(),
+            state: failure::state_to_proto(&summary.state).into(),
         })
     }
 

@@ -94,7 +94,7 @@ impl Service {
                 handle.propose_or_cancel(operation, Some(context.deadline), remote.leader_lost()).await
             }
         };
-        Ok(convert::appended(outcome.map_err(|error| failure::append_error(&error))?))
+        Ok(convert::append_response(outcome.map_err(|error| failure::append_error(&error))?))
     }
 
     async fn execute(&self, context: &RequestContext, operation: Operation) -> Result<Reply> {
@@ -110,18 +110,19 @@ impl Service {
     ) -> Result<OpenSessionResponse> {
         let owner = context.grant().map_or(Owner::User(context.uid), |grant| Owner::Grant(grant.to_owned()));
         if let Some(settings) = &self.shared.handle().status().await?.status.settings {
-            self.sessions.may_open(owner.clone(), settings)?;
+            self.sessions.check_quota(owner.clone(), settings)?;
         }
         let operation = match &context.remote {
             None => SessionOperation::Open,
             Some(remote) => {
-                let random = clock::seed().map_err(|error| failure::rejected(Reason::Internal, error))?;
+                let random =
+                    clock::random_seed().map_err(|error| failure::rejected(Reason::Internal, error))?;
                 SessionOperation::OpenAs { session: remote.session_id(random) }
             }
         };
         match self.execute(context, Operation::Session(operation)).await? {
             Reply::SessionOpened(session) => {
-                self.sessions.opened(owner, session);
+                self.sessions.record_open(owner, session);
                 Ok(OpenSessionResponse { session: session.0 })
             }
             other => unreachable!("the core opened a session with {other:?}"),
@@ -199,11 +200,11 @@ impl Service {
         let messages = futures::stream::try_unfold(state, |(mut subscription, trace)| async move {
             let message = subscription.message().await?;
             if let Some((message, _)) = &message {
-                trace_headers::delivered(message, trace.as_ref());
+                trace_headers::record_deliveries(message, trace.as_ref());
             }
             Ok(message.map(|message| (message, (subscription, trace))))
         });
-        let messages = with_flow_control(messages, SLOW_READER_TIMEOUT, subscription::slow_reader);
+        let messages = with_flow_control(messages, SLOW_READER_TIMEOUT, subscription::slow_reader_failure);
         Ok(Box::pin(messages.map_ok(|(message, _page_permit)| message)))
     }
 
@@ -222,7 +223,7 @@ impl Service {
 /// The original response, if the append is a duplicate of one in the log.
 async fn duplicate_response(handle: &Handle, operation: &Operation) -> Option<AppendResponse> {
     let append = operation.as_append().filter(|append| append.identity != Identity::None)?;
-    handle.duplicate_reply(append.clone()).await.map(convert::appended)
+    handle.duplicate_reply(append.clone()).await.map(convert::append_response)
 }
 
 /// Approximate memory that an entry of a page takes, in bytes.

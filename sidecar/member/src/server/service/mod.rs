@@ -113,7 +113,9 @@ impl Service {
     fn read_permit(&self, context: &RequestContext) -> Result<Permit> {
         self.reads.try_acquire(context.grant()).map_err(|limit| {
             let message = format!("{limit} reads are already in flight: read their responses, or retry");
-            failure::rejected(Reason::Backpressure, message).retry_after(failure::RETRY_BACKPRESSURE).into()
+            failure::rejected(Reason::Backpressure, message)
+                .retry_after(failure::BACKPRESSURE_RETRY_HINT)
+                .into()
         })
     }
 

@@ -32,13 +32,13 @@ impl Permits {
     /// A permit for a remote client with this grant, or for a local one. The error is the limit that is reached.
     pub(super) fn try_acquire(&self, grant: Option<&str>) -> Result<Permit, usize> {
         let share = grant
-            .map(|grant| self.share(grant).try_acquire_owned().map_err(|_| self.limit / 2))
+            .map(|grant| self.grant_semaphore(grant).try_acquire_owned().map_err(|_| self.limit / 2))
             .transpose()?;
         let pool = if grant.is_some() { &self.remote } else { &self.local };
         Ok(Permit { _pool: pool.clone().try_acquire_owned().map_err(|_| self.limit)?, _grant: share })
     }
 
-    fn share(&self, grant: &str) -> Arc<Semaphore> {
+    fn grant_semaphore(&self, grant: &str) -> Arc<Semaphore> {
         let mut by_grant = self.by_grant.lock();
         by_grant.get(grant).and_then(Weak::upgrade).unwrap_or_else(|| {
             by_grant.retain(|_, share| share.strong_count() > 0);

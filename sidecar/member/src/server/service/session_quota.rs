@@ -32,7 +32,7 @@ pub(super) struct SessionQuotas {
 impl SessionQuotas {
     /// Checks whether `user` may open one more session. Sessions that were opened longer ago than the idle
     /// limit do not count.
-    pub(super) fn may_open(&self, user: Owner, settings: &Settings) -> Result<()> {
+    pub(super) fn check_quota(&self, user: Owner, settings: &Settings) -> Result<()> {
         let quota = (settings.limits.session_rows / QUOTA_DIVISOR).max(MIN_QUOTA) as usize;
         let mut by_user = self.by_user.lock();
         let opened = by_user.entry(user).or_default();
@@ -47,7 +47,7 @@ impl SessionQuotas {
         Err(Box::new(failure::rejected(Reason::TooManySessions, message)))
     }
 
-    pub(super) fn opened(&self, user: Owner, session: SessionId) {
+    pub(super) fn record_open(&self, user: Owner, session: SessionId) {
         let mut by_user = self.by_user.lock();
         by_user.entry(user).or_default().insert(session, Instant::now());
     }
@@ -75,15 +75,15 @@ mod tests {
         settings.limits.session_rows = 160;
         let quotas = SessionQuotas::default();
         for session in 1..=20 {
-            assert!(quotas.may_open(Owner::User(Some(1_000)), &settings).is_ok());
-            quotas.opened(Owner::User(Some(1_000)), SessionId(session));
+            assert!(quotas.check_quota(Owner::User(Some(1_000)), &settings).is_ok());
+            quotas.record_open(Owner::User(Some(1_000)), SessionId(session));
         }
         let rejected =
-            quotas.may_open(Owner::User(Some(1_000)), &settings).map_err(|failure| failure.reason());
+            quotas.check_quota(Owner::User(Some(1_000)), &settings).map_err(|failure| failure.reason());
         assert_eq!(rejected, Err(Reason::TooManySessions));
-        assert!(quotas.may_open(Owner::User(Some(1_001)), &settings).is_ok());
-        assert!(quotas.may_open(Owner::User(None), &settings).is_ok());
+        assert!(quotas.check_quota(Owner::User(Some(1_001)), &settings).is_ok());
+        assert!(quotas.check_quota(Owner::User(None), &settings).is_ok());
         quotas.closed(SessionId(2));
-        assert!(quotas.may_open(Owner::User(Some(1_000)), &settings).is_ok());
+        assert!(quotas.check_quota(Owner::User(Some(1_000)), &settings).is_ok());
     }
 }

@@ -43,13 +43,13 @@ fn with(append: Append, Trace(trace): &Trace, settings: &Settings) -> Append {
 }
 
 /// Records the delivery of entries to a subscriber, whose own request may be traced.
-pub(super) fn delivered(message: &SubscribeResponse, call: Option<&Trace>) {
-    if !spans::is_on() {
+pub(super) fn record_deliveries(message: &SubscribeResponse, call: Option<&Trace>) {
+    if !spans::is_exporting() {
         return;
     }
     for entry in &message.entries {
         if let Some(trace) = entry.headers.get(TRACE) {
-            spans::delivered(trace, entry.index, call);
+            spans::record_delivery(trace, entry.index, call);
         }
     }
 }

@@ -1,6 +1,6 @@
 //! Fetching chosen values and snapshots.
 
-use super::common::{hash, hash_out, row_out, rows, slot};
+use super::common::{hash_from_wire, hash_to_wire, row_to_wire, rows_from_wire, slot_from_wire};
 use super::{Malformed, OnWire};
 use synod_paxos::messages::{LearnRequest, Learned, SnapshotChunk, SnapshotRequest};
 use synod_proto::peer::v1 as peer;
@@ -13,7 +13,11 @@ impl OnWire for LearnRequest {
     }
 
     fn from_wire(m: peer::LearnRequest) -> Result<LearnRequest, Malformed> {
-        Ok(LearnRequest { from: slot(m.from)?, through: slot(m.through)?, retries: m.retries })
+        Ok(LearnRequest {
+            from: slot_from_wire(m.from)?,
+            through: slot_from_wire(m.through)?,
+            retries: m.retries,
+        })
     }
 }
 
@@ -25,16 +29,16 @@ impl OnWire for Learned {
             from: self.from.0,
             trim_through: self.trim_through.0,
             chosen_through: self.chosen_through.0,
-            rows: self.rows.iter().map(row_out).collect(),
+            rows: self.rows.iter().map(row_to_wire).collect(),
         }
     }
 
     fn from_wire(m: peer::Learned) -> Result<Learned, Malformed> {
         Ok(Learned {
-            from: slot(m.from)?,
-            trim_through: slot(m.trim_through)?,
-            chosen_through: slot(m.chosen_through)?,
-            rows: rows(m.rows)?,
+            from: slot_from_wire(m.from)?,
+            trim_through: slot_from_wire(m.trim_through)?,
+            chosen_through: slot_from_wire(m.chosen_through)?,
+            rows: rows_from_wire(m.rows)?,
         })
     }
 }
@@ -47,7 +51,7 @@ impl OnWire for SnapshotRequest {
     }
 
     fn from_wire(m: peer::SnapshotRequest) -> Result<SnapshotRequest, Malformed> {
-        Ok(SnapshotRequest { slot: slot(m.slot)?, offset: m.offset })
+        Ok(SnapshotRequest { slot: slot_from_wire(m.slot)?, offset: m.offset })
     }
 }
 
@@ -58,7 +62,7 @@ impl OnWire for SnapshotChunk {
         peer::SnapshotChunk {
             slot: self.slot.0,
             total: self.total,
-            digest: hash_out(self.digest),
+            digest: hash_to_wire(self.digest),
             offset: self.offset,
             bytes: self.bytes.clone(),
         }
@@ -66,9 +70,9 @@ impl OnWire for SnapshotChunk {
 
     fn from_wire(m: peer::SnapshotChunk) -> Result<SnapshotChunk, Malformed> {
         Ok(SnapshotChunk {
-            slot: slot(m.slot)?,
+            slot: slot_from_wire(m.slot)?,
             total: m.total,
-            digest: hash(&m.digest)?,
+            digest: hash_from_wire(&m.digest)?,
             offset: m.offset,
             bytes: m.bytes,
         })

@@ -13,89 +13,89 @@ use synod_proto::v1;
 const MAX_COUNT: u64 = 1 << 62;
 
 /// Checks that a counter is below the bound.
-pub(super) fn count(number: u64) -> Result<u64, Malformed> {
+pub(super) fn check_count(number: u64) -> Result<u64, Malformed> {
     if number < MAX_COUNT { Ok(number) } else { Err(Malformed("number below 2^62")) }
 }
 
-pub(crate) fn slot(number: u64) -> Result<Slot, Malformed> {
-    count(number).map(Slot)
+pub(crate) fn slot_from_wire(number: u64) -> Result<Slot, Malformed> {
+    check_count(number).map(Slot)
 }
 
-pub(crate) fn ballot_out(ballot: Ballot) -> v1::Ballot {
+pub(crate) fn ballot_to_wire(ballot: Ballot) -> v1::Ballot {
     v1::Ballot { round: ballot.round, member: ballot.member.0 }
 }
 
-pub(crate) fn ballot(wire: Option<v1::Ballot>) -> Result<Ballot, Malformed> {
-    maybe_ballot(wire)?.ok_or(Malformed("ballot"))
+pub(crate) fn ballot_from_wire(wire: Option<v1::Ballot>) -> Result<Ballot, Malformed> {
+    optional_ballot_from_wire(wire)?.ok_or(Malformed("ballot"))
 }
 
-pub(super) fn maybe_ballot(wire: Option<v1::Ballot>) -> Result<Option<Ballot>, Malformed> {
-    wire.map(|b| Ok(Ballot { round: count(b.round)?, member: MemberId(b.member) })).transpose()
+pub(super) fn optional_ballot_from_wire(wire: Option<v1::Ballot>) -> Result<Option<Ballot>, Malformed> {
+    wire.map(|b| Ok(Ballot { round: check_count(b.round)?, member: MemberId(b.member) })).transpose()
 }
 
-pub(crate) fn cluster(bytes: &[u8]) -> Result<ClusterId, Malformed> {
+pub(crate) fn cluster_from_wire(bytes: &[u8]) -> Result<ClusterId, Malformed> {
     bytes.try_into().map(ClusterId).map_err(|_| Malformed("cluster id"))
 }
 
-pub(super) fn digest_out(digest: Digest) -> Bytes {
+pub(super) fn digest_to_wire(digest: Digest) -> Bytes {
     Bytes::copy_from_slice(&digest.0)
 }
 
-pub(crate) fn digest(bytes: &[u8]) -> Result<Digest, Malformed> {
+pub(crate) fn digest_from_wire(bytes: &[u8]) -> Result<Digest, Malformed> {
     bytes.try_into().map(Digest).map_err(|_| Malformed("genesis digest"))
 }
 
-pub(crate) fn row_out(row: &Row) -> peer::Row {
+pub(crate) fn row_to_wire(row: &Row) -> peer::Row {
     peer::Row {
         slot: row.slot.0,
-        ballot: Some(ballot_out(row.ballot)),
+        ballot: Some(ballot_to_wire(row.ballot)),
         chosen: row.chosen,
         value: row.value.clone(),
         checksum: row.checksum,
     }
 }
 
-fn row(wire: peer::Row) -> Result<Row, Malformed> {
+fn row_from_wire(wire: peer::Row) -> Result<Row, Malformed> {
     Ok(Row {
-        slot: slot(wire.slot)?,
-        ballot: ballot(wire.ballot)?,
+        slot: slot_from_wire(wire.slot)?,
+        ballot: ballot_from_wire(wire.ballot)?,
         chosen: wire.chosen,
         value: wire.value,
         checksum: wire.checksum,
     })
 }
 
-pub(crate) fn rows(wire: Vec<peer::Row>) -> Result<Vec<Row>, Malformed> {
-    wire.into_iter().map(row).collect()
+pub(crate) fn rows_from_wire(wire: Vec<peer::Row>) -> Result<Vec<Row>, Malformed> {
+    wire.into_iter().map(row_from_wire).collect()
 }
 
-pub(super) fn counters_out(member: MemberId, counters: Counters) -> peer::PeerCounter {
+pub(super) fn counters_to_wire(member: MemberId, counters: Counters) -> peer::PeerCounter {
     peer::PeerCounter { member: member.0, incarnation: counters.incarnation.0, written: counters.written.0 }
 }
 
-pub(super) fn counters(wire: &peer::PeerCounter) -> Result<Counters, Malformed> {
-    let (incarnation, written) = (count(wire.incarnation)?, count(wire.written)?);
+pub(super) fn counters_from_wire(wire: &peer::PeerCounter) -> Result<Counters, Malformed> {
+    let (incarnation, written) = (check_count(wire.incarnation)?, check_count(wire.written)?);
     Ok(Counters { incarnation: Incarnation(incarnation), written: WriteCounter(written) })
 }
 
-pub(super) fn gossip(wire: &peer::PeerCounter) -> Result<(MemberId, Counters), Malformed> {
-    Ok((MemberId(wire.member), counters(wire)?))
+pub(super) fn gossip_from_wire(wire: &peer::PeerCounter) -> Result<(MemberId, Counters), Malformed> {
+    Ok((MemberId(wire.member), counters_from_wire(wire)?))
 }
 
-pub(super) fn hash_out(hash: u128) -> Bytes {
+pub(super) fn hash_to_wire(hash: u128) -> Bytes {
     Bytes::copy_from_slice(&hash.to_le_bytes())
 }
 
-pub(super) fn hash(bytes: &[u8]) -> Result<u128, Malformed> {
+pub(super) fn hash_from_wire(bytes: &[u8]) -> Result<u128, Malformed> {
     bytes.try_into().map(u128::from_le_bytes).map_err(|_| Malformed("hash of 16 bytes"))
 }
 
-pub(super) fn chain_out(point: ChainPoint) -> peer::ChainPoint {
-    peer::ChainPoint { slot: point.slot.0, chain: hash_out(point.chain) }
+pub(super) fn chain_to_wire(point: ChainPoint) -> peer::ChainPoint {
+    peer::ChainPoint { slot: point.slot.0, chain: hash_to_wire(point.chain) }
 }
 
-pub(super) fn chain(wire: &peer::ChainPoint) -> Result<ChainPoint, Malformed> {
-    Ok(ChainPoint { slot: slot(wire.slot)?, chain: hash(&wire.chain)? })
+pub(super) fn chain_from_wire(wire: &peer::ChainPoint) -> Result<ChainPoint, Malformed> {
+    Ok(ChainPoint { slot: slot_from_wire(wire.slot)?, chain: hash_from_wire(&wire.chain)? })
 }
 
 pub(super) fn nanos(span: Duration) -> u64 {

@@ -1,6 +1,9 @@
 //! Pre-vote and phase 1.
 
-use super::common::{ballot, ballot_out, maybe_ballot, nanos, row_out, rows, slot};
+use super::common::{
+    ballot_from_wire, ballot_to_wire, nanos, optional_ballot_from_wire, row_to_wire, rows_from_wire,
+    slot_from_wire,
+};
 use super::{Malformed, OnWire};
 use std::time::Duration;
 use synod_paxos::messages::{Busy, Nack, PreVote, PreVoteReply, Prepare, Promise, PromiseMore, ViewId};
@@ -12,18 +15,18 @@ impl OnWire for PreVote {
     fn to_wire(&self) -> peer::PreVote {
         peer::PreVote {
             id: self.id,
-            ballot: Some(ballot_out(self.ballot)),
+            ballot: Some(ballot_to_wire(self.ballot)),
             from: self.from.0,
-            leader_transfer: self.leader_transfer.map(ballot_out),
+            leader_transfer: self.leader_transfer.map(ballot_to_wire),
         }
     }
 
     fn from_wire(m: peer::PreVote) -> Result<PreVote, Malformed> {
         Ok(PreVote {
             id: m.id,
-            ballot: ballot(m.ballot)?,
-            from: slot(m.from)?,
-            leader_transfer: maybe_ballot(m.leader_transfer)?,
+            ballot: ballot_from_wire(m.ballot)?,
+            from: slot_from_wire(m.from)?,
+            leader_transfer: optional_ballot_from_wire(m.leader_transfer)?,
         })
     }
 }
@@ -35,7 +38,7 @@ impl OnWire for PreVoteReply {
         peer::PreVoteReply {
             id: self.id,
             willing: self.willing,
-            promised: Some(ballot_out(self.promised)),
+            promised: Some(ballot_to_wire(self.promised)),
             chosen_through: self.chosen_through.0,
         }
     }
@@ -44,8 +47,8 @@ impl OnWire for PreVoteReply {
         Ok(PreVoteReply {
             id: m.id,
             willing: m.willing,
-            promised: ballot(m.promised)?,
-            chosen_through: slot(m.chosen_through)?,
+            promised: ballot_from_wire(m.promised)?,
+            chosen_through: slot_from_wire(m.chosen_through)?,
         })
     }
 }
@@ -55,17 +58,17 @@ impl OnWire for Prepare {
 
     fn to_wire(&self) -> peer::Prepare {
         peer::Prepare {
-            ballot: Some(ballot_out(self.ballot)),
+            ballot: Some(ballot_to_wire(self.ballot)),
             from: self.from.0,
-            leader_transfer: self.leader_transfer.map(ballot_out),
+            leader_transfer: self.leader_transfer.map(ballot_to_wire),
         }
     }
 
     fn from_wire(m: peer::Prepare) -> Result<Prepare, Malformed> {
         Ok(Prepare {
-            ballot: ballot(m.ballot)?,
-            from: slot(m.from)?,
-            leader_transfer: maybe_ballot(m.leader_transfer)?,
+            ballot: ballot_from_wire(m.ballot)?,
+            from: slot_from_wire(m.from)?,
+            leader_transfer: optional_ballot_from_wire(m.leader_transfer)?,
         })
     }
 }
@@ -75,29 +78,29 @@ impl OnWire for Promise {
 
     fn to_wire(&self) -> peer::Promise {
         peer::Promise {
-            ballot: Some(ballot_out(self.ballot)),
+            ballot: Some(ballot_to_wire(self.ballot)),
             from: self.from.0,
             view: self.view.0,
             chunk: self.chunk,
             last: self.last,
             trim_through: self.trim_through.0,
             chosen_through: self.chosen_through.0,
-            rows: self.rows.iter().map(row_out).collect(),
+            rows: self.rows.iter().map(row_to_wire).collect(),
             undecided: self.undecided,
         }
     }
 
     fn from_wire(m: peer::Promise) -> Result<Promise, Malformed> {
         Ok(Promise {
-            ballot: ballot(m.ballot)?,
-            from: slot(m.from)?,
+            ballot: ballot_from_wire(m.ballot)?,
+            from: slot_from_wire(m.from)?,
             view: ViewId(m.view),
             chunk: m.chunk,
             last: m.last,
             undecided: m.undecided,
-            trim_through: slot(m.trim_through)?,
-            chosen_through: slot(m.chosen_through)?,
-            rows: rows(m.rows)?,
+            trim_through: slot_from_wire(m.trim_through)?,
+            chosen_through: slot_from_wire(m.chosen_through)?,
+            rows: rows_from_wire(m.rows)?,
         })
     }
 }
@@ -106,11 +109,11 @@ impl OnWire for PromiseMore {
     type Wire = peer::PromiseMore;
 
     fn to_wire(&self) -> peer::PromiseMore {
-        peer::PromiseMore { ballot: Some(ballot_out(self.ballot)), view: self.view.0, chunk: self.chunk }
+        peer::PromiseMore { ballot: Some(ballot_to_wire(self.ballot)), view: self.view.0, chunk: self.chunk }
     }
 
     fn from_wire(m: peer::PromiseMore) -> Result<PromiseMore, Malformed> {
-        Ok(PromiseMore { ballot: ballot(m.ballot)?, view: ViewId(m.view), chunk: m.chunk })
+        Ok(PromiseMore { ballot: ballot_from_wire(m.ballot)?, view: ViewId(m.view), chunk: m.chunk })
     }
 }
 
@@ -118,11 +121,14 @@ impl OnWire for Nack {
     type Wire = peer::Nack;
 
     fn to_wire(&self) -> peer::Nack {
-        peer::Nack { ballot: Some(ballot_out(self.ballot)), promised: Some(ballot_out(self.promised)) }
+        peer::Nack {
+            ballot: Some(ballot_to_wire(self.ballot)),
+            promised: Some(ballot_to_wire(self.promised)),
+        }
     }
 
     fn from_wire(m: peer::Nack) -> Result<Nack, Malformed> {
-        Ok(Nack { ballot: ballot(m.ballot)?, promised: ballot(m.promised)? })
+        Ok(Nack { ballot: ballot_from_wire(m.ballot)?, promised: ballot_from_wire(m.promised)? })
     }
 }
 
@@ -130,10 +136,10 @@ impl OnWire for Busy {
     type Wire = peer::Busy;
 
     fn to_wire(&self) -> peer::Busy {
-        peer::Busy { ballot: Some(ballot_out(self.ballot)), wait_nanos: nanos(self.wait) }
+        peer::Busy { ballot: Some(ballot_to_wire(self.ballot)), wait_nanos: nanos(self.wait) }
     }
 
     fn from_wire(m: peer::Busy) -> Result<Busy, Malformed> {
-        Ok(Busy { ballot: ballot(m.ballot)?, wait: Duration::from_nanos(m.wait_nanos) })
+        Ok(Busy { ballot: ballot_from_wire(m.ballot)?, wait: Duration::from_nanos(m.wait_nanos) })
     }
 }

@@ -1,6 +1,8 @@
 //! Clients' calls and reads on their way to the leader, leadership transfer and retirement.
 
-use super::common::{ballot, ballot_out, chain, chain_out, count, slot};
+use super::common::{
+    ballot_from_wire, ballot_to_wire, chain_from_wire, chain_to_wire, check_count, slot_from_wire,
+};
 use super::{Malformed, OnWire};
 use synod_paxos::messages::{
     Forward, ForwardOutcome, ForwardReply, LeaderTransfer, ReadPoint, ReadPointRequest, Retire,
@@ -15,7 +17,7 @@ impl OnWire for Forward {
     fn to_wire(&self) -> peer::Forward {
         peer::Forward {
             request: self.request.0,
-            ballot: Some(ballot_out(self.ballot)),
+            ballot: Some(ballot_to_wire(self.ballot)),
             sequence: self.sequence,
             call: self.command.clone(),
         }
@@ -24,7 +26,7 @@ impl OnWire for Forward {
     fn from_wire(m: peer::Forward) -> Result<Forward, Malformed> {
         Ok(Forward {
             request: RequestId(m.request),
-            ballot: ballot(m.ballot)?,
+            ballot: ballot_from_wire(m.ballot)?,
             sequence: m.sequence,
             command: m.call,
         })
@@ -38,17 +40,17 @@ impl OnWire for ForwardReply {
         peer::ForwardReply {
             request: self.request.0,
             incarnation: self.incarnation.0,
-            ballot: Some(ballot_out(self.ballot)),
-            outcome: Some(outcome_out(&self.outcome)),
+            ballot: Some(ballot_to_wire(self.ballot)),
+            outcome: Some(outcome_to_wire(&self.outcome)),
         }
     }
 
     fn from_wire(m: peer::ForwardReply) -> Result<ForwardReply, Malformed> {
         Ok(ForwardReply {
             request: RequestId(m.request),
-            incarnation: Incarnation(count(m.incarnation)?),
-            ballot: ballot(m.ballot)?,
-            outcome: outcome(m.outcome.ok_or(Malformed("outcome"))?)?,
+            incarnation: Incarnation(check_count(m.incarnation)?),
+            ballot: ballot_from_wire(m.ballot)?,
+            outcome: outcome_from_wire(m.outcome.ok_or(Malformed("outcome"))?)?,
         })
     }
 }
@@ -57,11 +59,11 @@ impl OnWire for ReadPointRequest {
     type Wire = peer::ReadPointRequest;
 
     fn to_wire(&self) -> peer::ReadPointRequest {
-        peer::ReadPointRequest { request: self.request.0, ballot: Some(ballot_out(self.ballot)) }
+        peer::ReadPointRequest { request: self.request.0, ballot: Some(ballot_to_wire(self.ballot)) }
     }
 
     fn from_wire(m: peer::ReadPointRequest) -> Result<ReadPointRequest, Malformed> {
-        Ok(ReadPointRequest { request: RequestId(m.request), ballot: ballot(m.ballot)? })
+        Ok(ReadPointRequest { request: RequestId(m.request), ballot: ballot_from_wire(m.ballot)? })
     }
 }
 
@@ -72,15 +74,15 @@ impl OnWire for ReadPoint {
         peer::ReadPoint {
             request: self.request.0,
             slot: self.slot.map(|slot| slot.0),
-            chain: self.chain.map(chain_out),
+            chain: self.chain.map(chain_to_wire),
         }
     }
 
     fn from_wire(m: peer::ReadPoint) -> Result<ReadPoint, Malformed> {
         Ok(ReadPoint {
             request: RequestId(m.request),
-            slot: m.slot.map(slot).transpose()?,
-            chain: m.chain.as_ref().map(chain).transpose()?,
+            slot: m.slot.map(slot_from_wire).transpose()?,
+            chain: m.chain.as_ref().map(chain_from_wire).transpose()?,
         })
     }
 }
@@ -89,11 +91,11 @@ impl OnWire for LeaderTransfer {
     type Wire = peer::LeaderTransfer;
 
     fn to_wire(&self) -> peer::LeaderTransfer {
-        peer::LeaderTransfer { ballot: Some(ballot_out(self.ballot)) }
+        peer::LeaderTransfer { ballot: Some(ballot_to_wire(self.ballot)) }
     }
 
     fn from_wire(m: peer::LeaderTransfer) -> Result<LeaderTransfer, Malformed> {
-        Ok(LeaderTransfer { ballot: ballot(m.ballot)? })
+        Ok(LeaderTransfer { ballot: ballot_from_wire(m.ballot)? })
     }
 }
 
@@ -105,11 +107,11 @@ impl OnWire for Retire {
     }
 
     fn from_wire(m: peer::Retire) -> Result<Retire, Malformed> {
-        Ok(Retire { version: count(m.version)?, slot: slot(m.slot)? })
+        Ok(Retire { version: check_count(m.version)?, slot: slot_from_wire(m.slot)? })
     }
 }
 
-fn outcome_out(outcome: &ForwardOutcome) -> Outcome {
+fn outcome_to_wire(outcome: &ForwardOutcome) -> Outcome {
     match outcome {
         ForwardOutcome::Appended { first, last, duplicate: repeat } => {
             Outcome::Appended(peer::Appended { first_index: first.0, last_index: last.0, repeat: *repeat })
@@ -120,15 +122,15 @@ fn outcome_out(outcome: &ForwardOutcome) -> Outcome {
     }
 }
 
-fn outcome(wire: Outcome) -> Result<ForwardOutcome, Malformed> {
+fn outcome_from_wire(wire: Outcome) -> Result<ForwardOutcome, Malformed> {
     Ok(match wire {
         Outcome::Appended(m) => ForwardOutcome::Appended {
-            first: Index(count(m.first_index)?),
-            last: Index(count(m.last_index)?),
+            first: Index(check_count(m.first_index)?),
+            last: Index(check_count(m.last_index)?),
             duplicate: m.repeat,
         },
         Outcome::SessionOpened(session) => ForwardOutcome::SessionOpened(SessionId(session)),
-        Outcome::UnexpectedTail(tail) => ForwardOutcome::UnexpectedIndex { tail: Index(count(tail)?) },
+        Outcome::UnexpectedTail(tail) => ForwardOutcome::UnexpectedIndex { tail: Index(check_count(tail)?) },
         Outcome::Rejected(why) => ForwardOutcome::Rejected(why),
     })
 }

@@ -1,6 +1,9 @@
 //! The handshake.
 
-use super::common::{ballot, ballot_out, counters, counters_out, digest, digest_out, gossip, slot};
+use super::common::{
+    ballot_from_wire, ballot_to_wire, counters_from_wire, counters_to_wire, digest_from_wire, digest_to_wire,
+    gossip_from_wire, slot_from_wire,
+};
 use super::{Malformed, OnWire};
 use synod_paxos::MemberId;
 use synod_paxos::messages::{Hello, Welcome};
@@ -12,13 +15,17 @@ impl OnWire for Hello {
     fn to_wire(&self) -> peer::Hello {
         peer::Hello {
             nonce: self.nonce,
-            genesis_digest: digest_out(self.genesis),
+            genesis_digest: digest_to_wire(self.genesis),
             needs_genesis: self.needs_genesis,
         }
     }
 
     fn from_wire(m: peer::Hello) -> Result<Hello, Malformed> {
-        Ok(Hello { nonce: m.nonce, genesis: digest(&m.genesis_digest)?, needs_genesis: m.needs_genesis })
+        Ok(Hello {
+            nonce: m.nonce,
+            genesis: digest_from_wire(&m.genesis_digest)?,
+            needs_genesis: m.needs_genesis,
+        })
     }
 }
 
@@ -29,12 +36,16 @@ impl OnWire for Welcome {
         peer::Welcome {
             nonce: self.nonce,
             // Its member is the receiver, which `encode` fills in.
-            remembered: Some(counters_out(MemberId(0), self.remembered)),
-            gossip: self.gossip.iter().map(|(member, counters)| counters_out(*member, *counters)).collect(),
-            genesis_digest: digest_out(self.genesis),
+            remembered: Some(counters_to_wire(MemberId(0), self.remembered)),
+            gossip: self
+                .gossip
+                .iter()
+                .map(|(member, counters)| counters_to_wire(*member, *counters))
+                .collect(),
+            genesis_digest: digest_to_wire(self.genesis),
             genesis: self.full_genesis.clone().unwrap_or_default(),
             chosen_through: self.chosen_through.0,
-            promised: Some(ballot_out(self.promised)),
+            promised: Some(ballot_to_wire(self.promised)),
             last_slot: self.last_slot.0,
         }
     }
@@ -42,14 +53,14 @@ impl OnWire for Welcome {
     fn from_wire(m: peer::Welcome) -> Result<Welcome, Malformed> {
         Ok(Welcome {
             nonce: m.nonce,
-            remembered: m.remembered.as_ref().map(counters).transpose()?.unwrap_or_default(),
-            gossip: m.gossip.iter().map(gossip).collect::<Result<_, _>>()?,
-            genesis: digest(&m.genesis_digest)?,
+            remembered: m.remembered.as_ref().map(counters_from_wire).transpose()?.unwrap_or_default(),
+            gossip: m.gossip.iter().map(gossip_from_wire).collect::<Result<_, _>>()?,
+            genesis: digest_from_wire(&m.genesis_digest)?,
             full_genesis: Some(m.genesis).filter(|genesis| !genesis.is_empty()),
-            chosen_through: slot(m.chosen_through)?,
+            chosen_through: slot_from_wire(m.chosen_through)?,
             // The previous version sends none, and no member of its log is undecided.
-            promised: ballot(m.promised.or(Some(Default::default())))?,
-            last_slot: slot(m.last_slot)?,
+            promised: ballot_from_wire(m.promised.or(Some(Default::default())))?,
+            last_slot: slot_from_wire(m.last_slot)?,
         })
     }
 }

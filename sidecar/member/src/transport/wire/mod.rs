@@ -8,9 +8,12 @@ mod forwarding;
 mod handshake;
 mod replication;
 
-pub(crate) use common::{ballot, ballot_out, cluster, digest, row_out, rows, slot};
+pub(crate) use common::{
+    ballot_from_wire, ballot_to_wire, cluster_from_wire, digest_from_wire, row_to_wire, rows_from_wire,
+    slot_from_wire,
+};
 
-use common::count;
+use common::check_count;
 use synod_paxos::messages::{Counters, Incoming, Message, Outgoing};
 use synod_paxos::{Incarnation, MemberId, WriteCounter};
 use synod_proto::peer::v1 as peer;
@@ -85,11 +88,11 @@ pub fn encode(outgoing: &Outgoing) -> peer::Envelope {
 /// If a part is missing or has the wrong length, a number is out of range, or the kind is unknown.
 pub fn decode(envelope: peer::Envelope) -> Result<Incoming, Malformed> {
     Ok(Incoming {
-        cluster: cluster(&envelope.cluster_id)?,
+        cluster: cluster_from_wire(&envelope.cluster_id)?,
         from: MemberId(envelope.from),
         counters: Counters {
-            incarnation: Incarnation(count(envelope.incarnation)?),
-            written: WriteCounter(count(envelope.written)?),
+            incarnation: Incarnation(check_count(envelope.incarnation)?),
+            written: WriteCounter(check_count(envelope.written)?),
         },
         to: MemberId(envelope.to),
         message: Message::from_wire(envelope.message.ok_or(UNKNOWN)?)?,

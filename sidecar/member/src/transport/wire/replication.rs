@@ -1,6 +1,9 @@
 //! Phase 2, and the heartbeats of a leader.
 
-use super::common::{ballot, ballot_out, chain, chain_out, count, counters_out, gossip, nanos, slot};
+use super::common::{
+    ballot_from_wire, ballot_to_wire, chain_from_wire, chain_to_wire, check_count, counters_to_wire,
+    gossip_from_wire, nanos, slot_from_wire,
+};
 use super::{Malformed, OnWire};
 use std::time::Duration;
 use synod_paxos::messages::{Accept, Accepted, AlreadyChosen, Diverged, Heartbeat, HeartbeatReply};
@@ -12,7 +15,7 @@ impl OnWire for Accept {
 
     fn to_wire(&self) -> peer::Accept {
         peer::Accept {
-            ballot: Some(ballot_out(self.ballot)),
+            ballot: Some(ballot_to_wire(self.ballot)),
             slot: self.slot.0,
             value: self.value.clone(),
             checksum: self.checksum,
@@ -23,11 +26,11 @@ impl OnWire for Accept {
 
     fn from_wire(m: peer::Accept) -> Result<Accept, Malformed> {
         Ok(Accept {
-            ballot: ballot(m.ballot)?,
-            slot: slot(m.slot)?,
+            ballot: ballot_from_wire(m.ballot)?,
+            slot: slot_from_wire(m.slot)?,
             value: m.value,
             checksum: m.checksum,
-            chosen_through: slot(m.chosen_through)?,
+            chosen_through: slot_from_wire(m.chosen_through)?,
             has_quorum: m.has_quorum,
         })
     }
@@ -38,15 +41,15 @@ impl OnWire for Accepted {
 
     fn to_wire(&self) -> peer::Accepted {
         peer::Accepted {
-            ballot: Some(ballot_out(self.ballot)),
+            ballot: Some(ballot_to_wire(self.ballot)),
             slots: self.slots.iter().map(|slot| slot.0).collect(),
         }
     }
 
     fn from_wire(m: peer::Accepted) -> Result<Accepted, Malformed> {
         Ok(Accepted {
-            ballot: ballot(m.ballot)?,
-            slots: m.slots.into_iter().map(slot).collect::<Result<_, _>>()?,
+            ballot: ballot_from_wire(m.ballot)?,
+            slots: m.slots.into_iter().map(slot_from_wire).collect::<Result<_, _>>()?,
         })
     }
 }
@@ -55,11 +58,14 @@ impl OnWire for AlreadyChosen {
     type Wire = peer::AlreadyChosen;
 
     fn to_wire(&self) -> peer::AlreadyChosen {
-        peer::AlreadyChosen { ballot: Some(ballot_out(self.ballot)), trim_through: self.trim_through.0 }
+        peer::AlreadyChosen { ballot: Some(ballot_to_wire(self.ballot)), trim_through: self.trim_through.0 }
     }
 
     fn from_wire(m: peer::AlreadyChosen) -> Result<AlreadyChosen, Malformed> {
-        Ok(AlreadyChosen { ballot: ballot(m.ballot)?, trim_through: slot(m.trim_through)? })
+        Ok(AlreadyChosen {
+            ballot: ballot_from_wire(m.ballot)?,
+            trim_through: slot_from_wire(m.trim_through)?,
+        })
     }
 }
 
@@ -68,18 +74,18 @@ impl OnWire for Heartbeat {
 
     fn to_wire(&self) -> peer::Heartbeat {
         peer::Heartbeat {
-            ballot: Some(ballot_out(self.ballot)),
+            ballot: Some(ballot_to_wire(self.ballot)),
             sequence: self.sequence,
             chosen_through: self.chosen_through.0,
             has_quorum: self.has_quorum,
             lease_nanos: nanos(self.lease),
-            chain: self.chain.map(chain_out),
+            chain: self.chain.map(chain_to_wire),
             source: self.source.map(|member| member.0),
-            taken: self.taken.map(taken_out),
+            taken: self.taken.map(last_forward_to_wire),
             counters: self
                 .counters
                 .iter()
-                .map(|(member, counters)| counters_out(*member, *counters))
+                .map(|(member, counters)| counters_to_wire(*member, *counters))
                 .collect(),
             quorum_full: self.quorum_full,
         }
@@ -87,15 +93,15 @@ impl OnWire for Heartbeat {
 
     fn from_wire(m: peer::Heartbeat) -> Result<Heartbeat, Malformed> {
         Ok(Heartbeat {
-            ballot: ballot(m.ballot)?,
+            ballot: ballot_from_wire(m.ballot)?,
             sequence: m.sequence,
-            chosen_through: slot(m.chosen_through)?,
+            chosen_through: slot_from_wire(m.chosen_through)?,
             has_quorum: m.has_quorum,
             lease: Duration::from_nanos(m.lease_nanos),
-            chain: m.chain.as_ref().map(chain).transpose()?,
+            chain: m.chain.as_ref().map(chain_from_wire).transpose()?,
             source: m.source.map(MemberId),
-            taken: m.taken.map(taken).transpose()?,
-            counters: m.counters.iter().map(gossip).collect::<Result<_, _>>()?,
+            taken: m.taken.map(last_forward_from_wire).transpose()?,
+            counters: m.counters.iter().map(gossip_from_wire).collect::<Result<_, _>>()?,
             quorum_full: m.quorum_full,
         })
     }
@@ -106,13 +112,13 @@ impl OnWire for HeartbeatReply {
 
     fn to_wire(&self) -> peer::HeartbeatReply {
         peer::HeartbeatReply {
-            ballot: Some(ballot_out(self.ballot)),
+            ballot: Some(ballot_to_wire(self.ballot)),
             sequence: self.sequence,
             chosen_through: self.chosen_through.0,
             durable_through: self.durable_through.0,
             granted: self.granted,
             snapshot_through: self.snapshot_through.0,
-            chain: self.chain.map(chain_out),
+            chain: self.chain.map(chain_to_wire),
             format_level: self.format_level,
             load: self.load,
         }
@@ -120,13 +126,13 @@ impl OnWire for HeartbeatReply {
 
     fn from_wire(m: peer::HeartbeatReply) -> Result<HeartbeatReply, Malformed> {
         Ok(HeartbeatReply {
-            ballot: ballot(m.ballot)?,
+            ballot: ballot_from_wire(m.ballot)?,
             sequence: m.sequence,
-            chosen_through: slot(m.chosen_through)?,
-            durable_through: slot(m.durable_through)?,
+            chosen_through: slot_from_wire(m.chosen_through)?,
+            durable_through: slot_from_wire(m.durable_through)?,
             granted: m.granted,
-            snapshot_through: slot(m.snapshot_through)?,
-            chain: m.chain.as_ref().map(chain).transpose()?,
+            snapshot_through: slot_from_wire(m.snapshot_through)?,
+            chain: m.chain.as_ref().map(chain_from_wire).transpose()?,
             format_level: m.format_level,
             load: m.load,
         })
@@ -138,25 +144,25 @@ impl OnWire for Diverged {
 
     fn to_wire(&self) -> peer::Diverged {
         peer::Diverged {
-            at: Some(chain_out(self.at)),
+            at: Some(chain_to_wire(self.at)),
             agreed: self.agreed.iter().map(|member| member.0).collect(),
-            history: self.history.iter().copied().map(chain_out).collect(),
+            history: self.history.iter().copied().map(chain_to_wire).collect(),
         }
     }
 
     fn from_wire(m: peer::Diverged) -> Result<Diverged, Malformed> {
         Ok(Diverged {
-            at: chain(&m.at.ok_or(Malformed("chain point"))?)?,
+            at: chain_from_wire(&m.at.ok_or(Malformed("chain point"))?)?,
             agreed: m.agreed.into_iter().map(MemberId).collect(),
-            history: m.history.iter().map(chain).collect::<Result<_, _>>()?,
+            history: m.history.iter().map(chain_from_wire).collect::<Result<_, _>>()?,
         })
     }
 }
 
-fn taken_out((incarnation, through): (Incarnation, u64)) -> peer::ForwardsTaken {
+fn last_forward_to_wire((incarnation, through): (Incarnation, u64)) -> peer::ForwardsTaken {
     peer::ForwardsTaken { incarnation: incarnation.0, through }
 }
 
-fn taken(wire: peer::ForwardsTaken) -> Result<(Incarnation, u64), Malformed> {
-    Ok((Incarnation(count(wire.incarnation)?), wire.through))
+fn last_forward_from_wire(wire: peer::ForwardsTaken) -> Result<(Incarnation, u64), Malformed> {
+    Ok((Incarnation(check_count(wire.incarnation)?), wire.through))
 }

@@ -38,7 +38,7 @@ impl PageReader {
         self.check_retained()?;
         let found = found.map_err(|error| {
             tracing::error!(%error, index = self.next.0, "the log cannot be read");
-            failure::storage(&error)
+            failure::storage_error(&error)
         })?;
         if found.is_empty() {
             tracing::error!(

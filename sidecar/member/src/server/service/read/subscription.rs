@@ -65,7 +65,7 @@ impl Subscription {
             false => handle.position().index,
         };
         let not_before = match &request.start {
-            Some(Start::Time(time)) => Some(time_of(time)?),
+            Some(Start::Time(time)) => Some(parse_time(time)?),
             _ => None,
         };
         let next = match request.start {
@@ -79,7 +79,7 @@ impl Subscription {
             Some(Start::Now(_)) => last.next(),
             Some(Start::Consumer(name)) => {
                 // Another owner may have moved it since the tail was read.
-                let done = position_of(&handle, &name).await?;
+                let done = consumer_position(&handle, &name).await?;
                 last = last.max(done);
                 done.next()
             }
@@ -164,7 +164,7 @@ impl Subscription {
 }
 
 /// Parses the time in a request.
-fn time_of(wire: &Timestamp) -> Result<Time> {
+fn parse_time(wire: &Timestamp) -> Result<Time> {
     synod_proto::micros(wire).map(Time).ok_or_else(|| {
         let message = "the time is invalid or before 1970";
         failure::rejected(Reason::Invalid, message).into()
@@ -172,13 +172,13 @@ fn time_of(wire: &Timestamp) -> Result<Time> {
 }
 
 /// The position of a consumer.
-async fn position_of(handle: &Handle, name: &str) -> Result<Index> {
+async fn consumer_position(handle: &Handle, name: &str) -> Result<Index> {
     let index = handle.application().await?.consumers.get(name).copied();
     Ok(index.ok_or_else(|| failure::unknown_consumer(name))?)
 }
 
 /// The reason for ending the stream of a reader that does not read.
-pub(crate) fn slow_reader((unread, _): &Message) -> Failure {
+pub(crate) fn slow_reader_failure((unread, _): &Message) -> Failure {
     let next = unread.entries.first().map(|entry| entry.index);
     let from =
         next.map_or_else(|| "after the last entry received".to_owned(), |next| format!("from index {next}"));
