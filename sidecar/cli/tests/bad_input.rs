@@ -20,7 +20,7 @@ use tonic::Code;
 use tonic::codec::{BufferSettings, Codec, EncodeBuf, Encoder};
 use tonic_prost::ProstDecoder;
 
-async fn rejected(cluster: &Cluster, entries: Vec<Bytes>) -> RequestError {
+async fn append_expecting_error(cluster: &Cluster, entries: Vec<Bytes>) -> RequestError {
     // Rejections that may be temporary are retried until the deadline.
     let options = AppendOptions { timeout: Some(Duration::from_secs(1)), ..AppendOptions::default() };
     match cluster.members[0].client().append_with(entries, options).await {
@@ -32,17 +32,17 @@ async fn rejected(cluster: &Cluster, entries: Vec<Bytes>) -> RequestError {
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "suite: process"]
 async fn oversized_requests_are_rejected() {
-    let cluster = Cluster::of(1).await;
+    let cluster = Cluster::start_formed(1).await;
     let large = Bytes::from(vec![b'x'; (1 << 20) + 1]);
-    let error = rejected(&cluster, vec![large]).await;
+    let error = append_expecting_error(&cluster, vec![large]).await;
     assert_eq!(error.reason, Reason::EntryTooLarge);
-    let error = rejected(&cluster, vec![Bytes::from(vec![b'x'; 600 << 10]); 2]).await;
+    let error = append_expecting_error(&cluster, vec![Bytes::from(vec![b'x'; 600 << 10]); 2]).await;
     assert_eq!(error.reason, Reason::CallTooLarge);
-    let error = rejected(&cluster, vec![Bytes::new(); 4_097]).await;
+    let error = append_expecting_error(&cluster, vec![Bytes::new(); 4_097]).await;
     assert_eq!(error.reason, Reason::CallTooLarge);
-    let error = rejected(&cluster, vec![Bytes::from(vec![b'x'; 5 << 20])]).await;
+    let error = append_expecting_error(&cluster, vec![Bytes::from(vec![b'x'; 5 << 20])]).await;
     assert_eq!(error.reason, Reason::CallTooLarge);
-    let error = rejected(&cluster, Vec::new()).await;
+    let error = append_expecting_error(&cluster, Vec::new()).await;
     assert_eq!(error.reason, Reason::EmptyCall);
     assert_eq!(error.outcome, Outcome::NotAppended);
     // Far beyond the bounds: not even decoded.
@@ -72,7 +72,7 @@ async fn oversized_requests_are_rejected() {
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "suite: process"]
 async fn unfinished_stream_reports_an_error() {
-    let mut cluster = Cluster::of(1).await;
+    let mut cluster = Cluster::start_formed(1).await;
     let mut log = LogClient::new(channel(&cluster.members[0].socket).unwrap());
     let append = AppendRequest { entries: vec![Bytes::from("one")], ..Default::default() };
     let first = AppendStreamRequest { tag: 1, append: Some(append), timeout_ms: 0 };
@@ -89,7 +89,7 @@ async fn unfinished_stream_reports_an_error() {
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "suite: process"]
 async fn headers_out_of_their_bounds() {
-    let cluster = Cluster::of(1).await;
+    let cluster = Cluster::start_formed(1).await;
     let mut log = LogClient::new(channel(&cluster.members[0].socket).unwrap());
     let entry = |payload: usize, headers: &[(&str, usize)]| {
         let headers = headers.iter().map(|(name, value)| ((*name).to_owned(), "v".repeat(*value))).collect();
@@ -182,7 +182,7 @@ impl Encoder for Raw {
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "suite: process"]
 async fn malformed_messages() {
-    let cluster = Cluster::of(1).await;
+    let cluster = Cluster::start_formed(1).await;
     for garbage in [&b"\xff\xff\xff\xff"[..], b"\x0a\xff\xff\xff\xff\x0f", b"\x0a\x05ab"] {
         let mut client = tonic::client::Grpc::new(channel(&cluster.members[0].socket).unwrap());
         client.ready().await.unwrap();
@@ -200,7 +200,7 @@ async fn malformed_messages() {
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "suite: process"]
 async fn malformed_append_fails_only_its_request() {
-    let cluster = Cluster::of(1).await;
+    let cluster = Cluster::start_formed(1).await;
     let good = |tag| {
         let append = AppendRequest { entries: vec!["fine".into()], ..AppendRequest::default() };
         Bytes::from(AppendStreamRequest { tag, append: Some(append), timeout_ms: 0 }.encode_to_vec())
@@ -226,7 +226,7 @@ async fn malformed_append_fails_only_its_request() {
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "suite: process"]
 async fn deadline_has_the_same_code_on_every_rpc() {
-    let mut cluster = Cluster::of(3).await;
+    let mut cluster = Cluster::start_formed(3).await;
     let stays = cluster.leader().await;
     for n in (0..3).filter(|n| *n != stays) {
         cluster.members[n].kill();
@@ -293,7 +293,7 @@ async fn socket_paths() {
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "suite: process"]
 async fn data_directories() {
-    let cluster = Cluster::of(1).await;
+    let cluster = Cluster::start_formed(1).await;
     let owner = &cluster.members[0];
     let mut second = Member::new(cluster.dir.path(), "second");
     second.data_dir = owner.data_dir.clone();
@@ -324,7 +324,7 @@ async fn data_directories() {
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "suite: process"]
 async fn full_disk() {
-    let mut cluster = Cluster::of(1).await;
+    let mut cluster = Cluster::start_formed(1).await;
     let key = || {
         let deduplication = Deduplication::Key(IdempotencyKey::new("once").minted_at(0));
         AppendOptions { deduplication, ..AppendOptions::default() }
@@ -334,7 +334,7 @@ async fn full_disk() {
     cluster.members[0].extra = vec!["--disk-reserve".to_owned(), u64::MAX.to_string()];
     cluster.members[0].start();
     cluster.members[0].ready().await;
-    let error = rejected(&cluster, vec!["after".into()]).await;
+    let error = append_expecting_error(&cluster, vec!["after".into()]).await;
     assert_eq!(error.reason, Reason::DiskFull);
     // Regression: a repeat of an append that is in the log needs no space.
     let again = cluster.members[0].client().append_with(vec!["before".into()], key()).await.unwrap();
@@ -407,7 +407,7 @@ fn command_lines() {
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "suite: process"]
 async fn admin_calls() {
-    let cluster = Cluster::of(1).await;
+    let cluster = Cluster::start_formed(1).await;
     let member = &cluster.members[0];
     let own = id(member.status().await.member);
     // Another genesis: first another cluster id, then another list.
@@ -435,7 +435,7 @@ async fn admin_calls() {
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "suite: process"]
 async fn names_are_rejected_before_the_log() {
-    let mut cluster = Cluster::of(3).await;
+    let mut cluster = Cluster::start_formed(3).await;
     let leader = cluster.leader().await;
     let long = "x".repeat(254);
     for (name, why) in [
@@ -465,13 +465,13 @@ async fn names_are_rejected_before_the_log() {
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "suite: process"]
 async fn uninitialized_member_reports_its_state() {
-    let cluster = Cluster::empty(1).await;
-    let error = rejected(&cluster, vec!["early".into()]).await;
+    let cluster = Cluster::start_uninitialized(1).await;
+    let error = append_expecting_error(&cluster, vec!["early".into()]).await;
     assert_eq!(error.reason, Reason::NotActive);
     assert!(error.message.contains("initialize it"), "{error}");
     let health = |path: &'static str| {
         let address = cluster.members[0].health;
-        async move { http(address, path).await }
+        async move { http_get(address, path).await }
     };
     assert!(health("/startupz").await.starts_with("HTTP/1.1 200"));
     assert!(health("/livez").await.starts_with("HTTP/1.1 200"));
@@ -496,7 +496,7 @@ async fn uninitialized_member_reports_its_state() {
     assert!(health("/metrics").await.contains("synod_last_index 0"));
 }
 
-async fn http(address: std::net::SocketAddr, path: &str) -> String {
+async fn http_get(address: std::net::SocketAddr, path: &str) -> String {
     use tokio::io::{AsyncReadExt, AsyncWriteExt};
     let requesting = async {
         let mut stream = tokio::net::TcpStream::connect(address).await?;

@@ -38,7 +38,7 @@ impl Appends {
 }
 
 /// Waits until the log of `leader` is trimmed past a slot.
-async fn trimmed_past(leader: &Member, slot: u64) {
+async fn wait_until_trimmed_past(leader: &Member, slot: u64) {
     until("the log goes on without it", || async {
         let trimmed = leader.status().await.trim_through;
         if trimmed > slot { Ok(()) } else { Err((trimmed, slot)) }
@@ -47,7 +47,7 @@ async fn trimmed_past(leader: &Member, slot: u64) {
 }
 
 /// Waits until a member has on disk everything that the leader now knows to be chosen.
-async fn has_caught_up(member: &Member, leader: &Member) {
+async fn wait_until_caught_up(member: &Member, leader: &Member) {
     let target = leader.status().await.chosen_through;
     until("it is there", || async {
         let durable = member.status().await.durable_through;
@@ -75,7 +75,7 @@ async fn entries(member: &Member, from: u64) -> Result<Vec<Entry>, RequestError>
 /// trim": each retry is faster).
 #[tokio::test(flavor = "multi_thread")]
 async fn lagging_follower_catches_up() {
-    let mut cluster = Cluster::of(3).await;
+    let mut cluster = Cluster::start_formed(3).await;
     let leader = cluster.leader().await;
     let late = (leader + 1) % 3;
     let reported = cluster.members[leader].admin(&["settings", "--retain-bytes", "1000000"]);
@@ -84,7 +84,7 @@ async fn lagging_follower_catches_up() {
     for round in 0..6 {
         let before = cluster.members[late].status().await;
         cluster.members[late].kill();
-        trimmed_past(&cluster.members[leader], before.chosen_through).await;
+        wait_until_trimmed_past(&cluster.members[leader], before.chosen_through).await;
         cluster.members[late].start();
         if round % 2 == 0 {
             // Kill it again, wherever it is by then.
@@ -100,10 +100,10 @@ async fn lagging_follower_catches_up() {
     }
     let (leader, late) = (&cluster.members[leader], &cluster.members[late]);
     for _ in 0..3 {
-        has_caught_up(late, leader).await;
+        wait_until_caught_up(late, leader).await;
     }
     appends.end().await;
-    has_caught_up(late, leader).await;
+    wait_until_caught_up(late, leader).await;
     // The last trim may still be in progress.
     let (has, should) = until("both read from where the log begins", || async {
         let first = first_index(leader).await;

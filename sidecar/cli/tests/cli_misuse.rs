@@ -27,7 +27,7 @@ async fn position(client: &Client) -> u64 {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_consumer_advances_only_after_its_command_succeeded() {
-    let cluster = Cluster::of(1).await;
+    let cluster = Cluster::start_formed(1).await;
     let (socket, client) = (&cluster.members[0].socket, cluster.members[0].client());
     stdout(&synod(socket, &["append", "a", "b", "poison", "d"]));
 
@@ -70,7 +70,7 @@ async fn a_consumer_advances_only_after_its_command_succeeded() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn options_take_units_and_errors_name_the_right_one() {
-    let cluster = Cluster::of(1).await;
+    let cluster = Cluster::start_formed(1).await;
     let member = &cluster.members[0];
     let target = format!("unix://{}", member.socket.display());
     assert_eq!(stdout(&synod(Path::new(&target), &["append", "a"])), "1\n");
@@ -103,7 +103,7 @@ async fn options_take_units_and_errors_name_the_right_one() {
 /// A member whose volume was replaced is about to join the same log, so that a bound client must not give up.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_member_without_a_log_is_not_another_log() {
-    let mut cluster = Cluster::of(1).await;
+    let mut cluster = Cluster::start_formed(1).await;
     let client = cluster.members[0].client();
     client.append("a").await.unwrap();
     let member = &mut cluster.members[0];
@@ -119,7 +119,7 @@ async fn a_member_without_a_log_is_not_another_log() {
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "suite: process"]
 async fn an_idle_subscriber_keeps_its_consumer_and_finishes_its_command_at_sigterm() {
-    let cluster = Cluster::of(1).await;
+    let cluster = Cluster::start_formed(1).await;
     let (socket, client) = (&cluster.members[0].socket, cluster.members[0].client());
     for name in ["c", "witness"] {
         stdout(&synod(socket, &["consumers", "register", name, "--expiry", "10s"]));

@@ -12,7 +12,7 @@ use synod_client::{AppendOptions, Client, Consistency, ReadOptions, Reason, Star
 
 /// Appends `count` entries in parallel, and returns their indexes in the order in which the
 /// futures were first polled.
-async fn together(client: &Client, count: usize) -> Vec<u64> {
+async fn append_concurrently(client: &Client, count: usize) -> Vec<u64> {
     let polled = AtomicUsize::new(0);
     let one = |n: usize| {
         let polled = &polled;
@@ -31,10 +31,10 @@ async fn together(client: &Client, count: usize) -> Vec<u64> {
 /// Regression: a request awaited twice before it took its place, so that later requests overtook it.
 #[tokio::test(flavor = "multi_thread")]
 async fn appends_keep_submission_order() {
-    let cluster = Cluster::of(1).await;
+    let cluster = Cluster::start_formed(1).await;
     let client = cluster.members[0].client();
     for count in [300, 10_000] {
-        let indexes = together(&client, count).await;
+        let indexes = append_concurrently(&client, count).await;
         let inversions = indexes.windows(2).filter(|pair| pair[0] > pair[1]).count();
         assert_eq!((inversions, indexes.len()), (0, count));
     }
@@ -44,7 +44,7 @@ async fn appends_keep_submission_order() {
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "suite: process"]
 async fn appends_do_not_wait_for_readers() {
-    let cluster = Cluster::of(1).await;
+    let cluster = Cluster::start_formed(1).await;
     let client = cluster.members[0].client();
     for _ in 0..12 {
         client.append_many(vec![Bytes::from(vec![b'x'; 1 << 10]); 1_000]).await.unwrap();
@@ -68,7 +68,7 @@ async fn appends_do_not_wait_for_readers() {
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "suite: process"]
 async fn any_timeout_is_accepted() {
-    let cluster = Cluster::of(1).await;
+    let cluster = Cluster::start_formed(1).await;
     let client = cluster.members[0].client().timeout(Duration::MAX);
     let options = AppendOptions { timeout: Some(Duration::MAX), ..AppendOptions::default() };
     client.append_with(vec!["entry".into()], options).await.unwrap();
@@ -81,7 +81,7 @@ async fn any_timeout_is_accepted() {
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "suite: process"]
 async fn requests_to_a_paused_member_time_out() {
-    let cluster = Cluster::of(1).await;
+    let cluster = Cluster::start_formed(1).await;
     let member = &cluster.members[0];
     let client = member.client();
     client.append("entry").await.unwrap();
@@ -99,14 +99,14 @@ async fn requests_to_a_paused_member_time_out() {
 }
 
 /// A stream does not need the client that created it.
-async fn subscribed(client: Client) -> Subscription {
+async fn open_subscription(client: Client) -> Subscription {
     client.subscribe_until(Start::First, Until::Index(3)).await.unwrap()
 }
 
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "suite: process"]
 async fn subscriptions_honor_start_and_end() {
-    let cluster = Cluster::of(1).await;
+    let cluster = Cluster::start_formed(1).await;
     let client = cluster.members[0].client();
     for n in 1..=5 {
         client.append(format!("{n}")).await.unwrap();
@@ -114,7 +114,7 @@ async fn subscriptions_honor_start_and_end() {
     async fn indexes(subscription: Subscription) -> Vec<u64> {
         subscription.map_ok(|entry| entry.index).try_collect().await.unwrap()
     }
-    assert_eq!(indexes(subscribed(cluster.members[0].client()).await).await, [1, 2, 3]);
+    assert_eq!(indexes(open_subscription(cluster.members[0].client()).await).await, [1, 2, 3]);
     assert_eq!(indexes(client.subscribe_until(2, Until::Tail).await.unwrap()).await, [2, 3, 4, 5]);
     let consumers = client.consumers();
     consumers.register_at("reader", 3).await.unwrap();
@@ -136,7 +136,7 @@ async fn subscriptions_honor_start_and_end() {
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "suite: process"]
 async fn a_subscription_beyond_the_tail_waits_across_a_crash() {
-    let mut cluster = Cluster::of(1).await;
+    let mut cluster = Cluster::start_formed(1).await;
     let client = cluster.members[0].client();
     let future = tokio::spawn(
         client.subscribe(4).await.unwrap().take(2).map_ok(|entry| entry.payload).try_collect::<Vec<_>>(),
@@ -156,7 +156,7 @@ async fn a_subscription_beyond_the_tail_waits_across_a_crash() {
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "suite: process"]
 async fn a_subscription_from_a_time_does_not_skip_trimmed_entries() {
-    let mut cluster = Cluster::of(1).await;
+    let mut cluster = Cluster::start_formed(1).await;
     let client = cluster.members[0].client();
     let mut subscription = client.subscribe(Start::Time(std::time::SystemTime::now())).await.unwrap();
     cluster.members[0].kill();

@@ -27,7 +27,7 @@ async fn read_all(client: &Client, consistency: Consistency) -> Vec<String> {
 /// docs: architecture.md, "How data flows on an append".
 #[tokio::test(flavor = "multi_thread")]
 async fn three_members_keep_one_log() {
-    let cluster = Cluster::of(3).await;
+    let cluster = Cluster::start_formed(3).await;
     let mut expected = Vec::new();
     for round in 0..5 {
         for (number, member) in cluster.members.iter().enumerate() {
@@ -50,7 +50,7 @@ async fn three_members_keep_one_log() {
 /// (docs: protocol.md, "Sessions").
 #[tokio::test(flavor = "multi_thread")]
 async fn batch_appends_are_atomic() {
-    let cluster = Cluster::of(1).await;
+    let cluster = Cluster::start_formed(1).await;
     let client = cluster.members[0].client();
     let many = client.append_many((0..100).map(|n| Bytes::from(format!("{n}"))).collect()).await.unwrap();
     assert_eq!((many.first_index, many.last_index), (1, 100));
@@ -67,7 +67,7 @@ async fn batch_appends_are_atomic() {
 /// it, and what was in progress is retried until it is there.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_killed_leader_loses_nothing() {
-    let mut cluster = Cluster::of(3).await;
+    let mut cluster = Cluster::start_formed(3).await;
     let leader = cluster.leader().await;
     let other = (leader + 1) % 3;
     let client = cluster.members[other].client();
@@ -97,7 +97,7 @@ async fn a_killed_leader_loses_nothing() {
 /// (docs: socket.md, "Subscribing").
 #[tokio::test(flavor = "multi_thread")]
 async fn a_subscription_resumes() {
-    let mut cluster = Cluster::of(3).await;
+    let mut cluster = Cluster::start_formed(3).await;
     let writer = cluster.members[0].client();
     let mut entries = cluster.members[1].client().subscribe(1).await.unwrap();
     for round in 0..3 {
@@ -123,7 +123,7 @@ async fn a_subscription_resumes() {
 /// comes from the log.
 #[tokio::test(flavor = "multi_thread")]
 async fn members_are_added_and_removed() {
-    let mut cluster = Cluster::of(3).await;
+    let mut cluster = Cluster::start_formed(3).await;
     append(&cluster.members[0].client(), "before").await;
     let new = cluster.add().await;
     cluster.join(new, 0).await;
@@ -178,7 +178,7 @@ async fn members_are_added_and_removed() {
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "suite: process"]
 async fn a_bootstrap_member_that_waits_for_a_lost_one_starts_over() {
-    let cluster = Cluster::empty(1).await;
+    let cluster = Cluster::start_uninitialized(1).await;
     let member = &cluster.members[0];
     let own = id(member.status().await.member);
     let here = format!("--cluster-id={}", cluster.cluster_id);
@@ -202,7 +202,7 @@ async fn a_bootstrap_member_that_waits_for_a_lost_one_starts_over() {
 /// docs: protocol.md, "Leadership transfer"; operator-rules.md, "Pod": the preStop hook.
 #[tokio::test(flavor = "multi_thread")]
 async fn leadership_is_transferred() {
-    let cluster = Cluster::of(3).await;
+    let cluster = Cluster::start_formed(3).await;
     let leader = cluster.leader().await;
     let target = (leader + 1) % 3;
     let target_id = id(cluster.members[target].status().await.member);
@@ -220,7 +220,7 @@ async fn leadership_is_transferred() {
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "suite: process"]
 async fn a_lone_member_still_reads() {
-    let mut cluster = Cluster::of(3).await;
+    let mut cluster = Cluster::start_formed(3).await;
     append(&cluster.members[0].client(), "kept").await;
     for member in &cluster.members {
         assert_eq!(member.client().tail(Consistency::Linearizable).await.unwrap(), 1);
@@ -246,7 +246,7 @@ async fn a_lone_member_still_reads() {
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "suite: process"]
 async fn stopping_leader_transfers_leadership() {
-    let mut cluster = Cluster::of(3).await;
+    let mut cluster = Cluster::start_formed(3).await;
     for _ in 0..3 {
         let leader = cluster.leader().await;
         append(&cluster.members[leader].client(), "before").await;
@@ -266,7 +266,7 @@ async fn stopping_leader_transfers_leadership() {
 #[ignore = "suite: process"]
 async fn requests_wait_for_the_next_leader() {
     const REQUESTS: usize = 300;
-    let mut cluster = Cluster::of(3).await;
+    let mut cluster = Cluster::start_formed(3).await;
     let leader = cluster.leader().await;
     let follower = (leader + 1) % 3;
     let dead = cluster.members[leader].status().await.member;

@@ -6,7 +6,7 @@ use std::io::{BufRead, BufReader, Write};
 use std::path::Path;
 use std::process::{Child, Stdio};
 
-fn at(socket: &Path, arguments: &[&str]) -> String {
+fn run_at_socket(socket: &Path, arguments: &[&str]) -> String {
     let output = binary().args(arguments).arg("--socket").arg(socket).stdin(Stdio::null()).output().unwrap();
     assert!(output.status.success(), "{arguments:?}: {}", stderr(&output));
     String::from_utf8(output.stdout).unwrap()
@@ -18,14 +18,14 @@ fn json(text: &str) -> Value {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn commands_print_expected_output() {
-    let cluster = Cluster::of(3).await;
+    let cluster = Cluster::start_formed(3).await;
     let socket = cluster.members[0].socket.as_path();
     for what in ["ready", "leader", "socket"] {
-        at(socket, &["wait", "--for", what]);
+        run_at_socket(socket, &["wait", "--for", what]);
     }
-    at(socket, &["probe", "--ready"]);
-    assert_eq!(at(socket, &["append", "one", ""]), "1\n2\n");
-    assert_eq!(json(&at(socket, &["append", "-o", "json", "three"]))["last_index"], 3);
+    run_at_socket(socket, &["probe", "--ready"]);
+    assert_eq!(run_at_socket(socket, &["append", "one", ""]), "1\n2\n");
+    assert_eq!(json(&run_at_socket(socket, &["append", "-o", "json", "three"]))["last_index"], 3);
     let mut lines = binary();
     lines.args(["append", "--socket"]).arg(socket).stdin(Stdio::piped()).stdout(Stdio::piped());
     let mut lines = lines.spawn().unwrap();
@@ -34,29 +34,29 @@ async fn commands_print_expected_output() {
     let rejected = ["append", "--expected-index", "5", "late"];
     let output = binary().args(rejected).arg("--socket").arg(socket).output().unwrap();
     assert!(stderr(&output).contains("the last index is 6"), "{}", stderr(&output));
-    assert_eq!(at(socket, &["tail", "-n", "3"]), "4\tfour\n5\t\n6\tsix\n");
-    let first = at(socket, &["tail", "--from", "1", "-o", "json"]);
+    assert_eq!(run_at_socket(socket, &["tail", "-n", "3"]), "4\tfour\n5\t\n6\tsix\n");
+    let first = run_at_socket(socket, &["tail", "--from", "1", "-o", "json"]);
     assert_eq!(json(first.lines().next().unwrap())["text"], "one");
-    at(socket, &["append", "--header", "content-type=text/plain", "--header", "x==", "a", "b"]);
-    let headed = at(socket, &["tail", "-n", "2", "-o", "json"]);
+    run_at_socket(socket, &["append", "--header", "content-type=text/plain", "--header", "x==", "a", "b"]);
+    let headed = run_at_socket(socket, &["tail", "-n", "2", "-o", "json"]);
     let second = json(headed.lines().nth(1).unwrap());
     // Both entries are from one batch, so they have the same time.
-    let since = at(socket, &["tail", "--since", second["time"].as_str().unwrap(), "-o", "json"]);
+    let since = run_at_socket(socket, &["tail", "--since", second["time"].as_str().unwrap(), "-o", "json"]);
     assert_eq!(since, headed);
     for line in headed.lines().map(json) {
         assert_eq!(line["headers"], serde_json::json!({"content-type": "text/plain", "x": "="}));
         assert!(line["time"].as_str().is_some_and(|time| time.ends_with('Z')), "{line}");
     }
 
-    let status = json(&at(socket, &["status", "-o", "json"]));
+    let status = json(&run_at_socket(socket, &["status", "-o", "json"]));
     assert_eq!(status["cluster_id"], cluster.cluster_id.to_string());
     assert_eq!((&status["ready"], &status["last_index"]), (&Value::from(true), &Value::from(8)));
-    let members = json(&at(socket, &["members", "-o", "json"]));
+    let members = json(&run_at_socket(socket, &["members", "-o", "json"]));
     assert_eq!(members.as_array().unwrap().len(), 3);
-    let history = json(&at(socket, &["history", "-o", "json"]));
+    let history = json(&run_at_socket(socket, &["history", "-o", "json"]));
     assert_eq!(history["configurations"][0]["voters"].as_array().unwrap().len(), 3);
     for command in ["status", "members", "history"] {
-        let text = at(socket, &[command]);
+        let text = run_at_socket(socket, &[command]);
         assert!(text.contains("n0") && text.lines().all(|line| line.chars().count() <= 80), "{text}");
     }
     let help = command(&["--help"]);
@@ -98,13 +98,13 @@ fn dev_runs_a_cluster() {
     let (dev, sockets) = start_dev(dir.path(), "3");
     assert_eq!(sockets.len(), 3);
     for (number, socket) in (1..).zip(&sockets) {
-        assert_eq!(at(Path::new(socket), &["append", socket]), format!("{number}\n"));
+        assert_eq!(run_at_socket(Path::new(socket), &["append", socket]), format!("{number}\n"));
     }
     interrupt(dev);
     // The data is still there.
     let (dev, sockets) = start_dev(dir.path(), "3");
     for socket in &sockets {
-        let log = at(Path::new(socket), &["tail"]);
+        let log = run_at_socket(Path::new(socket), &["tail"]);
         assert_eq!(log.lines().count(), 3, "{log}");
     }
     interrupt(dev);
@@ -134,7 +134,7 @@ fn dev_injects_faults() {
     let mut number = 0;
     let mut goes_on = |at_member: usize| {
         number += 1;
-        let appended = at(sockets[at_member], &["append", "--timeout", "60", "x"]);
+        let appended = run_at_socket(sockets[at_member], &["append", "--timeout", "60", "x"]);
         assert_eq!(appended, format!("{number}\n"));
     };
     goes_on(0);
@@ -142,7 +142,7 @@ fn dev_injects_faults() {
     goes_on(1);
     assert_eq!(inject(dir.path(), &["kill", "0"]).status.code(), Some(1));
     inject_ok(dir.path(), &["start", "0"]);
-    assert!(at(sockets[0], &["wait", "--for", "ready"]).is_empty());
+    assert!(run_at_socket(sockets[0], &["wait", "--for", "ready"]).is_empty());
     goes_on(0);
     inject_ok(dir.path(), &["pause", "1"]);
     goes_on(2);
@@ -160,7 +160,7 @@ fn dev_injects_faults() {
         (&printed[0]["slow_ms"], &printed[2]["is_cut"], &printed[1]["state"]),
         (&20.into(), &false.into(), &"running".into())
     );
-    at(sockets[0], &["append", "--timeout", "60", "slow"]);
+    run_at_socket(sockets[0], &["append", "--timeout", "60", "slow"]);
     let missing = inject(dir.path(), &["kill", "3"]);
     assert!(stderr(&missing).contains("the members are 0 to 2"), "{}", stderr(&missing));
     interrupt(dev);
@@ -184,13 +184,13 @@ fn a_killed_leader_loses_nothing() {
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "suite: process"]
 async fn lines_are_appended_together() {
-    let cluster = Cluster::of(1).await;
+    let cluster = Cluster::start_formed(1).await;
     let socket = cluster.members[0].socket.to_str().unwrap();
     let program = env!("CARGO_BIN_EXE_synod");
     let script = format!("seq 50000 | {program} append --socket {socket} | head -1");
     let output = std::process::Command::new("bash").args(["-o", "pipefail", "-c", &script]).output().unwrap();
     assert_eq!((output.status.code(), &output.stdout[..]), (Some(0), &b"1\n"[..]));
-    let log = at(&cluster.members[0].socket, &["tail", "--raw", "--from", "1"]);
+    let log = run_at_socket(&cluster.members[0].socket, &["tail", "--raw", "--from", "1"]);
     assert!(log.lines().map(str::to_owned).eq((1..=50_000).map(|number: u32| number.to_string())));
 }
 
@@ -202,7 +202,7 @@ fn start(socket: &Path, arguments: &[&str]) -> Child {
 }
 
 /// The exit code of a command, and its failure as data if it printed that.
-fn failure(command: Child) -> (Option<i32>, Value) {
+fn exit_code_and_error(command: Child) -> (Option<i32>, Value) {
     let output = command.wait_with_output().unwrap();
     let text = String::from_utf8(output.stdout).unwrap();
     (output.status.code(), if text.is_empty() { Value::Null } else { json(&text)["error"].clone() })
@@ -227,7 +227,7 @@ const LOG_COMMANDS: [&[&str]; 11] = [
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "suite: process"]
 async fn unreachable_member_differs_from_rejection() {
-    let cluster = Cluster::of(1).await;
+    let cluster = Cluster::start_formed(1).await;
     let member = &cluster.members[0];
     let missing = cluster.dir.path().join("missing.sock");
     let signal = |signal| {
@@ -244,14 +244,14 @@ async fn unreachable_member_differs_from_rejection() {
         }
     }
     for (command, arguments, socket) in request {
-        assert_eq!(failure(command), (Some(4), Value::Null), "{arguments:?} {socket:?}");
+        assert_eq!(exit_code_and_error(command), (Some(4), Value::Null), "{arguments:?} {socket:?}");
     }
-    assert_eq!(failure(start(&member.socket, &["wait", "--timeout", "0"])).0, Some(4));
+    assert_eq!(exit_code_and_error(start(&member.socket, &["wait", "--timeout", "0"])).0, Some(4));
     signal(rustix::process::Signal::CONT);
-    at(&member.socket, &["wait", "--for", "socket", "--timeout", "0"]);
+    run_at_socket(&member.socket, &["wait", "--for", "socket", "--timeout", "0"]);
     // The timeout is that of the whole command: the first one keeps retrying when the second has given up.
     let mut long = start(&missing, &["append", "x", "--timeout", "3600"]);
-    assert_eq!(failure(start(&missing, &["append", "x", "--timeout", "1"])).0, Some(4));
+    assert_eq!(exit_code_and_error(start(&missing, &["append", "x", "--timeout", "1"])).0, Some(4));
     assert!(long.try_wait().unwrap().is_none());
     long.kill().unwrap();
     long.wait().unwrap();
@@ -261,7 +261,7 @@ async fn unreachable_member_differs_from_rejection() {
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "suite: process"]
 async fn inactive_member_reports_its_state() {
-    let mut cluster = Cluster::of(2).await;
+    let mut cluster = Cluster::start_formed(2).await;
     let leader = cluster.leader().await;
     let gone = 1 - leader;
     let id = crate::common::id(cluster.members[gone].status().await.member);
@@ -282,7 +282,7 @@ async fn inactive_member_reports_its_state() {
         }
     }
     for (command, arguments, state) in request {
-        let (code, error) = failure(command);
+        let (code, error) = exit_code_and_error(command);
         assert_eq!((code, &error["reason"]), (Some(1), &"NOT_ACTIVE".into()), "{arguments:?} {error}");
         assert_eq!(error["state"], state, "{arguments:?}");
     }
@@ -297,28 +297,28 @@ async fn inactive_member_reports_its_state() {
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "suite: process"]
 async fn the_last_entries_of_a_trimmed_log_are_printed() {
-    let cluster = Cluster::of(1).await;
+    let cluster = Cluster::start_formed(1).await;
     let (member, socket) = (&cluster.members[0], &cluster.members[0].socket);
     let settings = member.admin(&["settings", "--retain-entries", "1"]);
     assert!(settings.status.success(), "{}", stderr(&settings));
     let many = vec!["x"; 1_000];
     let first = crate::common::until("the log is trimmed", || async {
-        at(socket, &[&["append"], &many[..]].concat());
+        run_at_socket(socket, &[&["append"], &many[..]].concat());
         let first =
             member.client().bounds(synod_client::Consistency::Linearizable).await.unwrap().first_index;
         if first > 1 { Ok(first) } else { Err(first) }
     })
     .await;
-    let last = at(socket, &["tail", "-n", "1000000"]);
+    let last = run_at_socket(socket, &["tail", "-n", "1000000"]);
     let index = |line: &str| line.split_once('\t').unwrap().0.parse::<u64>().unwrap();
     let (begins, ends) = (index(last.lines().next().unwrap()), index(last.lines().last().unwrap()));
     assert!(begins >= first && ends % 1_000 == 0, "{first} {begins} {ends}");
     for command in [&["tail", "--from", "1", "-o", "json"][..], &["read", "1", "-o", "json"]] {
-        let (code, error) = failure(start(socket, command));
+        let (code, error) = exit_code_and_error(start(socket, command));
         assert_eq!((code, &error["reason"]), (Some(1), &"COMPACTED".into()), "{error}");
         assert!(error["first_index"].as_u64().unwrap() >= first, "{error}");
     }
-    let (_, error) = failure(start(socket, &["read", "1", "9999999", "-o", "json"]));
+    let (_, error) = exit_code_and_error(start(socket, &["read", "1", "9999999", "-o", "json"]));
     assert_eq!((&error["reason"], &error["tail"]), (&"BEYOND_TAIL".into(), &ends.into()));
 }
 
@@ -326,7 +326,7 @@ async fn the_last_entries_of_a_trimmed_log_are_printed() {
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "suite: process"]
 async fn exit_codes_report_the_outcome() {
-    let cluster = Cluster::of(1).await;
+    let cluster = Cluster::start_formed(1).await;
     let (socket, nobody) = (cluster.members[0].socket.clone(), cluster.dir.path().join("nobody.sock"));
     let run = |socket: &Path, arguments: &[&str]| {
         let output =
@@ -366,7 +366,7 @@ async fn exit_codes_report_the_outcome() {
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "suite: process"]
 async fn lines_before_an_invalid_one_are_reported() {
-    let cluster = Cluster::of(1).await;
+    let cluster = Cluster::start_formed(1).await;
     let headers: String = (0..9).map(|n| format!(" --header h{n}=1")).collect();
     let typed = format!(
         "(seq 3000; head -c 5000000 /dev/zero) | SYNOD_SOCKET={} {} append{headers} > /dev/null",
@@ -382,7 +382,7 @@ async fn lines_before_an_invalid_one_are_reported() {
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "suite: process"]
 async fn a_leader_may_be_asked_to_remove_itself() {
-    let cluster = Cluster::of(3).await;
+    let cluster = Cluster::start_formed(3).await;
     let leader = &cluster.members[cluster.leader().await];
     let id = crate::common::id(leader.status().await.member);
     let removed = leader.admin(&["remove", "--member", &id]);
@@ -393,15 +393,15 @@ async fn a_leader_may_be_asked_to_remove_itself() {
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "suite: process"]
 async fn entries_are_escaped() {
-    let cluster = Cluster::of(1).await;
+    let cluster = Cluster::start_formed(1).await;
     let socket = &cluster.members[0].socket;
-    at(socket, &["append", "a\n2\tb\u{1b}[31m"]);
-    assert_eq!(at(socket, &["tail"]), "1\ta\\n2\\tb\\u{1b}[31m\n");
-    assert_eq!(at(socket, &["tail", "--raw"]), "a\n2\tb\u{1b}[31m\n");
+    run_at_socket(socket, &["append", "a\n2\tb\u{1b}[31m"]);
+    assert_eq!(run_at_socket(socket, &["tail"]), "1\ta\\n2\\tb\\u{1b}[31m\n");
+    assert_eq!(run_at_socket(socket, &["tail", "--raw"]), "a\n2\tb\u{1b}[31m\n");
     // The bytes of a file form one entry, and a consumer gets each entry once.
     let file = cluster.dir.path().join("file");
     std::fs::write(&file, b"two\nlines\xff").unwrap();
-    assert_eq!(at(socket, &["append", "--file", file.to_str().unwrap()]), "2\n");
+    assert_eq!(run_at_socket(socket, &["append", "--file", file.to_str().unwrap()]), "2\n");
     let reads = |expected: &[&str]| {
         let mut reader = binary();
         reader
@@ -413,12 +413,14 @@ async fn entries_are_escaped() {
         let lines: Vec<String> = lines.map(Result::unwrap).collect();
         assert_eq!(lines, expected);
         let last: u64 = expected.last().unwrap().split_once('\t').unwrap().0.parse().unwrap();
-        while json(&at(socket, &["consumers", "list", "-o", "json"]))["consumers"][0]["index"] != last {}
+        while json(&run_at_socket(socket, &["consumers", "list", "-o", "json"]))["consumers"][0]["index"]
+            != last
+        {}
         reader.kill().unwrap();
         reader.wait().unwrap();
     };
     reads(&["1\ta\\n2\\tb\\u{1b}[31m", "2\ttwo\\nlines\\xff"]);
-    at(socket, &["append", "three"]);
+    run_at_socket(socket, &["append", "three"]);
     reads(&["3\tthree"]);
     assert!(without_member(&["completion", "bash"]).contains("consumers"));
 }
@@ -428,10 +430,10 @@ async fn entries_are_escaped() {
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "suite: process"]
 async fn the_disk_of_a_stopped_leader_shows_what_it_acknowledged() {
-    let mut cluster = Cluster::of(1).await;
+    let mut cluster = Cluster::start_formed(1).await;
     let member = &mut cluster.members[0];
     for entries in 1..=5_usize {
-        at(&member.socket, &["append", "one more"]);
+        run_at_socket(&member.socket, &["append", "one more"]);
         assert_eq!(member.terminate(), Some(0));
         let exported = command(&["export", member.data_dir.to_str().unwrap()]);
         assert_eq!(String::from_utf8_lossy(&exported.stdout).lines().count(), entries);
@@ -444,11 +446,11 @@ async fn the_disk_of_a_stopped_leader_shows_what_it_acknowledged() {
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "suite: process"]
 async fn read_by_index_and_print_role() {
-    let cluster = Cluster::of(1).await;
+    let cluster = Cluster::start_formed(1).await;
     let socket = &cluster.members[0].socket;
-    at(socket, &["append", "a", "b", "c"]);
-    assert_eq!(at(socket, &["read", "2"]), "2\tb\n3\tc\n");
-    assert_eq!(at(socket, &["read", "1", "2", "--raw"]), "a\nb\n");
+    run_at_socket(socket, &["append", "a", "b", "c"]);
+    assert_eq!(run_at_socket(socket, &["read", "2"]), "2\tb\n3\tc\n");
+    assert_eq!(run_at_socket(socket, &["read", "1", "2", "--raw"]), "a\nb\n");
     for range in [&["4"][..], &["3", "4"]] {
         let beyond = binary().arg("read").args(range).arg("--socket").arg(socket).output().unwrap();
         assert!(
@@ -457,10 +459,10 @@ async fn read_by_index_and_print_role() {
             stderr(&beyond)
         );
     }
-    let role = json(&at(socket, &["role", "-o", "json"]));
+    let role = json(&run_at_socket(socket, &["role", "-o", "json"]));
     let epoch = role["fencing_epoch"].as_u64().unwrap();
     assert!(role["leads"] == true && epoch > 0, "{role}");
-    assert_eq!(at(socket, &["role"]), format!("leader\t{epoch}\n"));
+    assert_eq!(run_at_socket(socket, &["role"]), format!("leader\t{epoch}\n"));
 }
 
 fn without_member(arguments: &[&str]) -> String {

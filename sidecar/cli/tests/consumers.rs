@@ -6,7 +6,7 @@ use futures::TryStreamExt;
 use serde_json::Value;
 use synod_client::{Consistency, Consumer, ReadOptions, Reason, RequestError};
 
-async fn retain(cluster: &Cluster, entries: &str) {
+async fn set_retention(cluster: &Cluster, entries: &str) {
     let output = cluster.members[0].admin(&["settings", "--retain-entries", entries]);
     assert!(output.status.success(), "{}", stderr(&output));
 }
@@ -16,7 +16,7 @@ async fn first_index(member: &Member) -> u64 {
 }
 
 /// Appends until the log is trimmed past `index` at every member.
-async fn trimmed_past(cluster: &Cluster, index: u64) {
+async fn append_until_trimmed_past(cluster: &Cluster, index: u64) {
     let client = cluster.members[0].client();
     until("the log is trimmed", || async {
         append_numbers(&client, 10).await;
@@ -34,7 +34,7 @@ fn reason<T: std::fmt::Debug>(outcome: Result<T, RequestError>) -> Reason {
 }
 
 /// Name, position and lag of each consumer, none of which expires.
-fn listed(consumers: &[Consumer]) -> Vec<(&str, u64, u64)> {
+fn consumer_rows(consumers: &[Consumer]) -> Vec<(&str, u64, u64)> {
     assert!(consumers.iter().all(|consumer| consumer.expiry.is_none()), "{consumers:?}");
     consumers.iter().map(|consumer| (consumer.name.as_str(), consumer.index, consumer.lag)).collect()
 }
@@ -42,7 +42,7 @@ fn listed(consumers: &[Consumer]) -> Vec<(&str, u64, u64)> {
 /// docs: socket.md, "Consumers": a position is the same at every member and never moves back.
 #[tokio::test(flavor = "multi_thread")]
 async fn positions_are_durable_and_only_advance() {
-    let mut cluster = Cluster::of(3).await;
+    let mut cluster = Cluster::start_formed(3).await;
     append_numbers(&cluster.members[0].client(), 20).await;
     let consumers: Vec<_> = cluster.members.iter().map(|member| member.client().consumers()).collect();
     assert_eq!(consumers[0].register("b").await.unwrap(), 0);
@@ -63,21 +63,21 @@ async fn positions_are_durable_and_only_advance() {
     }
     for consumers in &consumers {
         let list = consumers.list(Consistency::Linearizable).await.unwrap();
-        assert_eq!(listed(&list.consumers), [("a", 20, 0), ("b", 9, 11)]);
+        assert_eq!(consumer_rows(&list.consumers), [("a", 20, 0), ("b", 9, 11)]);
         assert_eq!((list.first_index, list.last_index), (1, 20));
     }
     consumers[0].remove("a").await.unwrap();
     // A repeat, as after a lost response.
     consumers[1].remove("a").await.unwrap();
     let list = consumers[2].list(Consistency::Linearizable).await.unwrap();
-    assert_eq!(listed(&list.consumers), [("b", 9, 11)]);
+    assert_eq!(consumer_rows(&list.consumers), [("b", 9, 11)]);
 }
 
 /// Invalid input never reaches the log, and each rejection has a reason (docs: docs/socket.md).
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "suite: process"]
 async fn rejections_have_reasons() {
-    let cluster = Cluster::of(1).await;
+    let cluster = Cluster::start_formed(1).await;
     let client = cluster.members[0].client();
     append_numbers(&client, 3).await;
     let consumers = client.consumers();
@@ -103,13 +103,13 @@ async fn rejections_have_reasons() {
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "suite: process"]
 async fn the_slowest_consumer_holds_back_the_trim() {
-    let cluster = Cluster::of(3).await;
+    let cluster = Cluster::start_formed(3).await;
     let client = cluster.members[0].client();
     let consumers = client.consumers();
     append_numbers(&client, 50).await;
     consumers.register_at("slow", 40).await.unwrap();
     consumers.register_at("fast", 50).await.unwrap();
-    retain(&cluster, "16").await;
+    set_retention(&cluster, "16").await;
     for _ in 0..100 {
         append_numbers(&client, 10).await;
         consumers.advance("fast", client.tail(Consistency::Sequential).await.unwrap()).await.unwrap();
@@ -121,14 +121,14 @@ async fn the_slowest_consumer_holds_back_the_trim() {
         assert_eq!(entries[0].index, 41);
     }
     consumers.advance("slow", 900).await.unwrap();
-    trimmed_past(&cluster, 50).await;
+    append_until_trimmed_past(&cluster, 50).await;
     assert!(first_index(&cluster.members[0]).await <= 901);
     let gone = consumers.register_at("late", 3).await.unwrap_err();
     assert_eq!(gone.reason, Reason::Compacted);
     assert!(gone.first_index.unwrap() > 50 && gone.checkpoint.is_none());
     consumers.remove("slow").await.unwrap();
     consumers.remove("fast").await.unwrap();
-    trimmed_past(&cluster, 901).await;
+    append_until_trimmed_past(&cluster, 901).await;
     // The consumer begins where the log does, though this member may learn of a trim
     // only during the registration.
     let begins = consumers.register("new").await.unwrap();
@@ -142,7 +142,7 @@ fn run(member: &Member, arguments: &[&str]) -> std::process::Output {
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "suite: process"]
 async fn cli_matches_the_api() {
-    let cluster = Cluster::of(1).await;
+    let cluster = Cluster::start_formed(1).await;
     let member = &cluster.members[0];
     append_numbers(&member.client(), 5).await;
     let output = |arguments: &[&str]| {

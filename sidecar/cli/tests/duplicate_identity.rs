@@ -12,7 +12,7 @@ async fn append(member: &Member) {
 
 /// Returns a cluster, and a member on a copy of the volume of its member 1, which has written more since.
 async fn with_copy() -> (Cluster, Member) {
-    let mut cluster = Cluster::of(3).await;
+    let mut cluster = Cluster::start_formed(3).await;
     let copy = Member::new(cluster.dir.path(), "copy");
     cluster.members[1].terminate();
     copy_log(&cluster.members[1].data_dir, &copy.data_dir);

@@ -29,7 +29,7 @@ fn call(session: u64, sequence: u64, text: &str) -> AppendRequest {
     AppendRequest { entries, identity: Some(Identity::Session(identity)), ..AppendRequest::default() }
 }
 
-fn keyed(key: &str, minted_at: Option<u64>, text: &str) -> AppendRequest {
+fn keyed_request(key: &str, minted_at: Option<u64>, text: &str) -> AppendRequest {
     let identity = v1::IdempotencyKey { key: Bytes::from(key.to_owned()), minted_at };
     let entries = vec![Bytes::from(text.to_owned())];
     AppendRequest { entries, identity: Some(Identity::Key(identity)), ..AppendRequest::default() }
@@ -40,7 +40,10 @@ async fn append(member: &Member, request: AppendRequest) -> Result<AppendRespons
 }
 
 /// Repeats a request until the log has decided it, as a client may do if its requests have an identity.
-async fn decided(member: &Member, request: AppendRequest) -> Result<AppendResponse, RequestError> {
+async fn retry_until_decided(
+    member: &Member,
+    request: AppendRequest,
+) -> Result<AppendResponse, RequestError> {
     until("the log decides", || async {
         match append(member, request.clone()).await {
             Err(error) if matches!(error.reason, Reason::NoLeader | Reason::OutcomeUnknown) => Err(error),
@@ -67,22 +70,22 @@ fn settings(member: &Member, change: &[&str]) -> Value {
 /// whichever member receives it.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_retry_across_a_leader_kill_is_one_entry() {
-    let mut cluster = Cluster::of(3).await;
+    let mut cluster = Cluster::start_formed(3).await;
     let leader = cluster.leader().await;
     let (one, other) = ((leader + 1) % 3, (leader + 2) % 3);
     let session = open_session(&cluster.members[one]).await;
     let numbered = append(&cluster.members[one], call(session, 1, "numbered")).await.unwrap();
-    let named = append(&cluster.members[leader], keyed("k", Some(0), "named")).await.unwrap();
+    let named = append(&cluster.members[leader], keyed_request("k", Some(0), "named")).await.unwrap();
     assert!(!numbered.repeated && !named.repeated);
     cluster.members[leader].kill();
     for through in [one, other] {
         let member = &cluster.members[through];
-        let again = decided(member, call(session, 1, "numbered")).await.unwrap();
+        let again = retry_until_decided(member, call(session, 1, "numbered")).await.unwrap();
         assert_eq!((again.first_index, again.repeated), (numbered.first_index, true));
-        let again = decided(member, keyed("k", Some(0), "named")).await.unwrap();
+        let again = retry_until_decided(member, keyed_request("k", Some(0), "named")).await.unwrap();
         assert_eq!((again.first_index, again.repeated), (named.first_index, true));
     }
-    let next = decided(&cluster.members[other], call(session, 2, "next")).await.unwrap();
+    let next = retry_until_decided(&cluster.members[other], call(session, 2, "next")).await.unwrap();
     assert_eq!((next.first_index, next.repeated), (3, false));
     assert_eq!(read_all(&cluster.members[other].client()).await, ["numbered", "named", "next"]);
 }
@@ -92,7 +95,7 @@ async fn a_retry_across_a_leader_kill_is_one_entry() {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_killed_member_costs_no_append() {
     const REQUESTS: usize = 200;
-    let mut cluster = Cluster::of(3).await;
+    let mut cluster = Cluster::start_formed(3).await;
     let client = cluster.members[0].client();
     let mut in_flight = futures::stream::FuturesOrdered::new();
     let mut indexes = Vec::new();
@@ -122,7 +125,7 @@ async fn a_killed_member_costs_no_append() {
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "suite: process"]
 async fn retry_after_expiry_reports_the_expiry() {
-    let cluster = Cluster::of(1).await;
+    let cluster = Cluster::start_formed(1).await;
     let member = &cluster.members[0];
     let session = open_session(member).await;
     let first = append(member, call(session, 1, "first")).await.unwrap();
@@ -157,7 +160,7 @@ async fn retry_after_expiry_reports_the_expiry() {
         seen = until("there is a row for the key", || {
             let key = &key;
             async move {
-                let error = match append(member, keyed(key, Some(before), key)).await {
+                let error = match append(member, keyed_request(key, Some(before), key)).await {
                     Ok(appended) => return Ok(appended.last_index),
                     Err(error) => error,
                 };
@@ -171,7 +174,7 @@ async fn retry_after_expiry_reports_the_expiry() {
         })
         .await;
     }
-    let error = append(member, keyed("key 0", Some(new_key), "key 0")).await.unwrap_err();
+    let error = append(member, keyed_request("key 0", Some(new_key), "key 0")).await.unwrap_err();
     assert_eq!((error.reason, error.outcome), (Reason::KeyExpired, Outcome::Unknown));
     let key = IdempotencyKey::new("key 0").minted_at(new_key);
     let options = AppendOptions { deduplication: Deduplication::Key(key), ..long_timeout() };
@@ -186,13 +189,16 @@ async fn retry_after_expiry_reports_the_expiry() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn clients_without_keys_append_while_keys_fill_the_table() {
-    let cluster = Cluster::of(1).await;
+    let cluster = Cluster::start_formed(1).await;
     let member = &cluster.members[0];
     settings(member, &["--session-rows", "16"]);
     for n in 0..16 {
-        append(member, keyed(&n.to_string(), None, "keyed")).await.unwrap();
+        append(member, keyed_request(&n.to_string(), None, "keyed")).await.unwrap();
     }
-    assert_eq!(append(member, keyed("16", None, "keyed")).await.unwrap_err().reason, Reason::TooManyKeys);
+    assert_eq!(
+        append(member, keyed_request("16", None, "keyed")).await.unwrap_err().reason,
+        Reason::TooManyKeys
+    );
     assert_eq!(
         ["synod_session_rows_in_use", "synod_session_rows_limit"].map(|name| member.metric(name)),
         [16, 16]
@@ -200,7 +206,7 @@ async fn clients_without_keys_append_while_keys_fill_the_table() {
     let output = crate::common::command(&["append", "--socket", member.socket.to_str().unwrap(), "cli"]);
     assert!(output.status.success(), "{}", crate::common::stderr(&output));
     assert_eq!(member.client().append("sdk").await.unwrap().first_index, 18);
-    let error = append(member, keyed("future", Some(19), "keyed")).await.unwrap_err();
+    let error = append(member, keyed_request("future", Some(19), "keyed")).await.unwrap_err();
     assert_eq!(
         (error.reason, error.outcome, error.tail),
         (Reason::BeyondTail, Outcome::NotAppended, Some(18))
@@ -211,7 +217,7 @@ async fn clients_without_keys_append_while_keys_fill_the_table() {
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "suite: process"]
 async fn a_closed_client_is_forgotten() {
-    let cluster = Cluster::of(1).await;
+    let cluster = Cluster::start_formed(1).await;
     let member = &cluster.members[0];
     for n in 1..=2 {
         let client = member.client();
@@ -234,12 +240,12 @@ async fn a_closed_client_is_forgotten() {
 /// docs: protocol.md, "Sessions": rows contain the payload's digest; a number beyond the next one is rejected.
 #[tokio::test(flavor = "multi_thread")]
 async fn other_content_and_gaps_are_rejected() {
-    let cluster = Cluster::of(3).await;
+    let cluster = Cluster::start_formed(3).await;
     let member = &cluster.members[0];
     let session = open_session(member).await;
     append(member, call(session, 1, "content")).await.unwrap();
-    append(member, keyed("k", None, "content")).await.unwrap();
-    for request in [call(session, 1, "other"), keyed("k", None, "other")] {
+    append(member, keyed_request("k", None, "content")).await.unwrap();
+    for request in [call(session, 1, "other"), keyed_request("k", None, "other")] {
         let error = append(member, request).await.unwrap_err();
         assert_eq!(error.reason, Reason::KeyReused);
         assert_eq!(error.outcome, Outcome::NotAppended);
@@ -256,7 +262,9 @@ async fn other_content_and_gaps_are_rejected() {
         assert_eq!((error.reason, error.tail), (Reason::ExpectedIndex, Some(2)));
         append(member, AppendRequest { entries: vec!["between".into()], ..Default::default() }).await.ok();
     }
-    for bad in [keyed("", None, "x"), keyed(&"k".repeat(65), None, "x"), call(session, 0, "x")] {
+    for bad in
+        [keyed_request("", None, "x"), keyed_request(&"k".repeat(65), None, "x"), call(session, 0, "x")]
+    {
         let error = append(member, bad).await.unwrap_err();
         assert_eq!(error.reason, Reason::Invalid, "{error}");
     }
@@ -267,7 +275,7 @@ async fn other_content_and_gaps_are_rejected() {
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "suite: process"]
 async fn sequential_never_goes_back() {
-    let mut cluster = Cluster::of(3).await;
+    let mut cluster = Cluster::start_formed(3).await;
     let leader = cluster.leader().await;
     let (one, other) = ((leader + 1) % 3, (leader + 2) % 3);
     let sequential = v1::consistency::Kind::Sequential(v1::Sequential { at_least: 2 });
@@ -305,7 +313,7 @@ async fn sequential_never_goes_back() {
 /// docs: protocol.md, "Leases and reads": linearizable and stale-bounded reads after a change of the leader.
 #[tokio::test(flavor = "multi_thread")]
 async fn reads_after_a_leader_change() {
-    let mut cluster = Cluster::of(3).await;
+    let mut cluster = Cluster::start_formed(3).await;
     for round in 1..=2 {
         let leader = cluster.leader().await;
         let through = cluster.members[leader].client();
@@ -327,7 +335,7 @@ async fn reads_after_a_leader_change() {
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "suite: process"]
 async fn leases_are_switched_by_a_log_entry() {
-    let cluster = Cluster::of(3).await;
+    let cluster = Cluster::start_formed(3).await;
     let leader = cluster.leader().await;
     let member = &cluster.members[leader];
     let under_lease = || member.metric("synod_reads_under_lease_total");
@@ -372,7 +380,7 @@ async fn leases_are_switched_by_a_log_entry() {
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "suite: process"]
 async fn trimmed_entries_are_reported() {
-    let cluster = Cluster::of(3).await;
+    let cluster = Cluster::start_formed(3).await;
     let session = open_session(&cluster.members[0]).await;
     let first = append(&cluster.members[0], call(session, 1, "first")).await.unwrap();
     settings(&cluster.members[0], &["--retain-entries", "100"]);

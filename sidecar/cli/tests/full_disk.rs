@@ -1,7 +1,7 @@
 //! Disks that are really full: appends are rejected, reads and trimming continue, and nothing is lost
 //! (docs: reliability.md, fault 11).
 
-use crate::common::mounts::{Filler, Mounts, free};
+use crate::common::mounts::{Filler, Mounts, free_bytes};
 use crate::common::{Cluster, Member, free_address, id, stderr, until};
 use bytes::Bytes;
 use futures::TryStreamExt;
@@ -19,16 +19,16 @@ const RESERVE: u64 = 16 * MIB;
 /// Size of an entry in bytes: with its header it fills 256 KiB in redb.
 const ENTRY: usize = 250 << 10;
 /// Part of the last message of a member that ends because its disk is completely full.
-const FULL: &str = "is full: make the volume larger";
+const DISK_FULL_MESSAGE: &str = "is full: make the volume larger";
 
 /// A cluster whose disks are in memory and have this size in MiB.
 async fn cluster(mounts: &Mounts, mebibytes: u64) -> (Cluster, Vec<PathBuf>) {
     let mut places = Vec::new();
-    let cluster = Cluster::prepared(3, |member| {
+    let cluster = Cluster::start_with(3, |member| {
         let at = member.data_dir.clone();
-        member.log_file = Some(output(member));
+        member.log_file = Some(log_path(member));
         member.extra = vec!["--disk-reserve".to_owned(), RESERVE.to_string()];
-        member.data_dir = mounts.memory(&at, mebibytes);
+        member.data_dir = mounts.mount_tmpfs(&at, mebibytes);
         places.push(at);
     })
     .await;
@@ -36,13 +36,13 @@ async fn cluster(mounts: &Mounts, mebibytes: u64) -> (Cluster, Vec<PathBuf>) {
     (cluster, places)
 }
 
-fn output(member: &Member) -> PathBuf {
+fn log_path(member: &Member) -> PathBuf {
     member.socket.with_extension("said")
 }
 
 /// How often a member has logged these words.
-fn times(member: &Member, words: &str) -> usize {
-    std::fs::read_to_string(output(member)).unwrap().matches(words).count()
+fn count_in_log(member: &Member, words: &str) -> usize {
+    std::fs::read_to_string(log_path(member)).unwrap().matches(words).count()
 }
 
 /// Appends one entry. Its outcome must be known, or the test fails.
@@ -89,17 +89,17 @@ async fn fill(cluster: &Cluster) -> u64 {
     last
 }
 
-fn reading(consistency: Consistency) -> ReadOptions {
+fn read_options(consistency: Consistency) -> ReadOptions {
     ReadOptions { consistency, ..ReadOptions::default() }
 }
 
 /// Number of entries in a member's log, and its first index.
-async fn length(member: &Member) -> (usize, u64) {
+async fn log_length_and_start(member: &Member) -> (usize, u64) {
     let client = member.client();
     let last = client.tail(Consistency::Linearizable).await.unwrap();
     let mut from = 1;
     let entries: Vec<_> = loop {
-        match client.read(from, reading(Consistency::Linearizable)).try_collect().await {
+        match client.read(from, read_options(Consistency::Linearizable)).try_collect().await {
             Ok(entries) => break entries,
             Err(error) => from = error.first_index.filter(|first| *first > from).expect("compacted"),
         }
@@ -109,7 +109,7 @@ async fn length(member: &Member) -> (usize, u64) {
 }
 
 /// Sets the retention of the log, as an administrator would.
-async fn retain(cluster: &Cluster, bytes: u64) {
+async fn set_retention(cluster: &Cluster, bytes: u64) {
     let leader = &cluster.members[cluster.leader().await];
     let output = leader.admin(&["settings", "--retain-bytes", &bytes.to_string()]);
     assert!(output.status.success(), "{}", stderr(&output));
@@ -124,19 +124,19 @@ async fn full_disks_reject_appends_only() {
     let mounts = Mounts::new();
     let (mut cluster, places) = cluster(&mounts, 96).await;
     // More than the disks can hold.
-    retain(&cluster, 200 * MIB).await;
+    set_retention(&cluster, 200 * MIB).await;
     let last = fill(&cluster).await;
     assert!(last > 100, "{last} entries filled the disks");
     for member in &mut cluster.members {
         assert!(!member.has_ended(), "{} ended", member.name);
-        assert!(free(&member.data_dir) < 2 * RESERVE);
+        assert!(free_bytes(&member.data_dir) < 2 * RESERVE);
     }
     // Logged once, with the warning first.
     let full: Vec<&Member> = cluster.members.iter().filter(|m| m.metric("synod_disk_full") == 1).collect();
     assert!(full.len() > 1, "a quorum has no space");
     for member in &full {
-        assert_eq!(times(member, "the disk is getting full"), 1);
-        assert_eq!(times(member, "the disk is almost full: appends are rejected"), 1);
+        assert_eq!(count_in_log(member, "the disk is getting full"), 1);
+        assert_eq!(count_in_log(member, "the disk is almost full: appends are rejected"), 1);
         assert_eq!(member.metric("synod_disk_low"), 1);
         assert!(member.metric("synod_disk_free_bytes") < RESERVE);
         let disk = member.status().await.disk.unwrap();
@@ -145,7 +145,7 @@ async fn full_disks_reject_appends_only() {
     }
     for member in &cluster.members {
         assert_eq!(member.metric("synod_appends_refused_disk_full"), 1);
-        assert_eq!(length(member).await, (last as usize, 1));
+        assert_eq!(log_length_and_start(member).await, (last as usize, 1));
     }
     // Space from a larger volume.
     places.iter().for_each(|place| mounts.enlarge(place, 128));
@@ -153,18 +153,22 @@ async fn full_disks_reject_appends_only() {
     assert_eq!(more, last + 1);
     let last = fill(&cluster).await;
     // Space from a trim.
-    retain(&cluster, 8 * MIB).await;
+    set_retention(&cluster, 8 * MIB).await;
     let more = until("appends are accepted again", || append(&cluster.members[1], "more".into())).await;
     assert_eq!(more, last + 1);
     for member in &mut cluster.members {
         assert!(!member.has_ended(), "{} ended", member.name);
         until("the trim gives space back", || async {
-            if free(&member.data_dir) > 4 * RESERVE { Ok(()) } else { Err(free(&member.data_dir)) }
+            if free_bytes(&member.data_dir) > 4 * RESERVE {
+                Ok(())
+            } else {
+                Err(free_bytes(&member.data_dir))
+            }
         })
         .await;
     }
     // All remaining entries are there at every member, also after a restart.
-    let lengths: Vec<_> = futures::future::join_all(cluster.members.iter().map(length)).await;
+    let lengths: Vec<_> = futures::future::join_all(cluster.members.iter().map(log_length_and_start)).await;
     assert!(lengths.iter().all(|one| *one == lengths[0] && one.0 as u64 + one.1 - 1 == more), "{lengths:?}");
     for member in &mut cluster.members {
         assert_eq!(member.terminate(), Some(0));
@@ -172,7 +176,7 @@ async fn full_disks_reject_appends_only() {
     }
     for member in &cluster.members {
         member.ready().await;
-        assert_eq!(length(member).await, lengths[0]);
+        assert_eq!(log_length_and_start(member).await, lengths[0]);
     }
 }
 
@@ -185,10 +189,10 @@ async fn log_without_retention_frees_space() {
     let (cluster, _) = cluster(&mounts, 160).await;
     let last = fill(&cluster).await;
     let kept = (8 * MIB) / ENTRY as u64;
-    retain(&cluster, 8 * MIB).await;
+    set_retention(&cluster, 8 * MIB).await;
     let more = until("appends are accepted again", || append(&cluster.members[0], "more".into())).await;
     assert_eq!(more, last + 1);
-    let (entries, first) = length(&cluster.members[1]).await;
+    let (entries, first) = log_length_and_start(&cluster.members[1]).await;
     assert_eq!(entries as u64 + first - 1, more);
     // Marks are a third of the log apart, plus what is appended within a heartbeat interval.
     assert!(
@@ -202,9 +206,9 @@ async fn log_without_retention_frees_space() {
 #[ignore = "suite: process"]
 async fn removing_a_forgotten_consumer_frees_a_full_disk() {
     let mounts = Mounts::new();
-    let cluster = Cluster::prepared(1, |member| {
+    let cluster = Cluster::start_with(1, |member| {
         member.extra = vec![format!("--disk-reserve={RESERVE}")];
-        member.data_dir = mounts.memory(&member.data_dir, 64);
+        member.data_dir = mounts.mount_tmpfs(&member.data_dir, 64);
     })
     .await;
     cluster.form().await;
@@ -228,10 +232,12 @@ async fn removing_a_forgotten_consumer_frees_a_full_disk() {
 }
 
 /// Fills a member's disk to less than half of its reserve, and waits until the member has noticed.
-async fn spend(member: &Member) -> Filler {
+async fn exhaust_reserve(member: &Member) -> Filler {
     let filler = Filler::new(&member.data_dir, RESERVE * 3 / 8);
-    until("it notices", || async { if times(member, "half of the reserve") > 0 { Ok(()) } else { Err(()) } })
-        .await;
+    until("it notices", || async {
+        if count_in_log(member, "half of the reserve") > 0 { Ok(()) } else { Err(()) }
+    })
+    .await;
     filler
 }
 
@@ -244,7 +250,7 @@ async fn one_member_without_space_and_one_down() {
     let (mut cluster, _) = cluster(&mounts, 96).await;
     let leader = cluster.leader().await;
     let (spent, down) = ((leader + 1) % 3, (leader + 2) % 3);
-    let filler = spend(&cluster.members[spent]).await;
+    let filler = exhaust_reserve(&cluster.members[spent]).await;
     for _ in 0..250 {
         append(&cluster.members[leader], vec![b'x'; 20_000].into()).await.unwrap();
     }
@@ -256,8 +262,8 @@ async fn one_member_without_space_and_one_down() {
         append(member, "x".into()).await.err().filter(|error| error.reason == Reason::DiskFull).ok_or(())
     })
     .await;
-    assert!(times(member, "are not a quorum") > 0, "{:?}", member.log_tail());
-    retain(&cluster, 200 * MIB).await;
+    assert!(count_in_log(member, "are not a quorum") > 0, "{:?}", member.log_tail());
+    set_retention(&cluster, 200 * MIB).await;
     let new = cluster.add().await;
     cluster.join(new, leader).await;
     let new = id(cluster.members[new].status().await.member);
@@ -269,7 +275,7 @@ async fn one_member_without_space_and_one_down() {
     let last = until("appends are accepted again", || append(&cluster.members[leader], "y".into())).await;
     assert!(!cluster.members[spent].has_ended());
     drop(filler);
-    assert_eq!(length(&cluster.members[spent]).await, (last as usize, 1));
+    assert_eq!(log_length_and_start(&cluster.members[spent]).await, (last as usize, 1));
 }
 
 /// A member that drops entries for lack of space still deletes what the others have trimmed.
@@ -280,14 +286,14 @@ async fn a_trim_frees_a_member_that_drops_entries() {
     let (cluster, _) = cluster(&mounts, 128).await;
     let leader = cluster.leader().await;
     let (member, spent) = (&cluster.members[leader], &cluster.members[(leader + 1) % 3]);
-    retain(&cluster, 64 * MIB).await;
+    set_retention(&cluster, 64 * MIB).await;
     for _ in 0..200 {
         append(member, vec![b'x'; ENTRY].into()).await.unwrap();
     }
-    length(spent).await;
-    let _filler = spend(spent).await;
+    log_length_and_start(spent).await;
+    let _filler = exhaust_reserve(spent).await;
     let last = append(member, "dropped".into()).await.unwrap();
-    retain(&cluster, MIB).await;
+    set_retention(&cluster, MIB).await;
     until("it has space and catches up", || async {
         let state = (spent.metric("synod_disk_full"), spent.metric("synod_last_index"));
         if state == (0, last) { Ok(()) } else { Err(state) }
@@ -308,7 +314,7 @@ async fn one_disk_without_a_byte_left() {
         let leader = cluster.leader().await;
         let victim = if round % 2 == 0 { leader } else { (leader + 1) % 3 };
         let member = &cluster.members[victim];
-        let (reported, starts) = (times(member, FULL), member.starts);
+        let (reported, starts) = (count_in_log(member, DISK_FULL_MESSAGE), member.starts);
         let filler = Filler::new(&member.data_dir, 0);
         let other = (victim + 1) % 3;
         for _ in 0..8 {
@@ -329,9 +335,13 @@ async fn one_disk_without_a_byte_left() {
         member.until_with_restarts("it refuses appends", rejects).await;
         // It starts with its reserve, and does not end again.
         let ends = member.starts - starts + usize::from(member.has_ended());
-        assert!(ends <= 1 && ends == times(member, FULL) - reported, "{ends} ends; {:?}", member.log_tail());
+        assert!(
+            ends <= 1 && ends == count_in_log(member, DISK_FULL_MESSAGE) - reported,
+            "{ends} ends; {:?}",
+            member.log_tail()
+        );
         let read: Result<Vec<_>, _> =
-            member.client().read(1, reading(Consistency::Sequential)).try_collect().await;
+            member.client().read(1, read_options(Consistency::Sequential)).try_collect().await;
         assert!(read.unwrap().len() as u64 + 8 * 2 > last, "what it had is read");
         drop(filler);
         let takes = |client: Client| async move {
@@ -340,7 +350,7 @@ async fn one_disk_without_a_byte_left() {
         member.until_with_restarts("it takes appends again", takes).await;
         member.ready().await;
         for member in &cluster.members {
-            assert_eq!(length(member).await.1, 1);
+            assert_eq!(log_length_and_start(member).await.1, 1);
         }
     }
 }
@@ -350,10 +360,10 @@ async fn one_disk_without_a_byte_left() {
 #[ignore = "suite: process"]
 async fn a_member_starts_without_an_inode_left() {
     let mounts = Mounts::new();
-    let mut cluster = Cluster::prepared(1, |member| {
+    let mut cluster = Cluster::start_with(1, |member| {
         let at = member.data_dir.clone();
         member.extra = vec!["--disk-reserve".to_owned(), RESERVE.to_string()];
-        member.data_dir = mounts.memory_for(&at, 256, 200);
+        member.data_dir = mounts.mount_tmpfs_with_inodes(&at, 256, 200);
     })
     .await;
     cluster.form().await;
@@ -381,10 +391,10 @@ async fn a_member_starts_without_an_inode_left() {
 #[ignore = "suite: process"]
 async fn the_smallest_volume_takes_appends() {
     let mounts = Mounts::new();
-    let cluster = Cluster::prepared(1, |member| {
-        member.log_file = Some(output(member));
+    let cluster = Cluster::start_with(1, |member| {
+        member.log_file = Some(log_path(member));
         member.wrapper = ["env", "-u", "SYNOD_DISK_RESERVE"].map(String::from).into();
-        member.data_dir = mounts.memory(&member.data_dir, 64);
+        member.data_dir = mounts.mount_tmpfs(&member.data_dir, 64);
     })
     .await;
     cluster.form().await;
@@ -400,10 +410,10 @@ async fn the_smallest_volume_takes_appends() {
 async fn a_member_without_space_waits_for_it() {
     let mounts = Mounts::new();
     let admin = free_address();
-    let mut cluster = Cluster::prepared(1, |member| {
-        member.log_file = Some(output(member));
+    let mut cluster = Cluster::start_with(1, |member| {
+        member.log_file = Some(log_path(member));
         member.extra = vec![format!("--disk-reserve={RESERVE}"), format!("--admin-listen={admin}")];
-        member.data_dir = mounts.memory(&member.data_dir, 96);
+        member.data_dir = mounts.mount_tmpfs(&member.data_dir, 96);
     })
     .await;
     cluster.form().await;
@@ -432,5 +442,5 @@ async fn a_member_without_space_waits_for_it() {
     until("it tells its status", status).await;
     member.ready().await;
     assert_eq!(append(member, "after".into()).await.unwrap(), 2);
-    assert_eq!(times(member, "the member starts when there is space"), 2, "once for each start");
+    assert_eq!(count_in_log(member, "the member starts when there is space"), 2, "once for each start");
 }

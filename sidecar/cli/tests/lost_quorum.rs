@@ -15,11 +15,11 @@ use synod_paxos::configuration::{Change, ConfigurationEntry};
 use synod_paxos::value::Value as Entry;
 use synod_paxos::{MemberId, Row, row};
 
-fn printed(output: &Output) -> Value {
+fn stdout_json(output: &Output) -> Value {
     serde_json::from_slice(&output.stdout).unwrap_or_else(|_| panic!("{}", stderr(output)))
 }
 
-fn verified(dir: &Path) -> Output {
+fn run_verify(dir: &Path) -> Output {
     command(&["verify", dir.to_str().unwrap(), "-o", "json"])
 }
 
@@ -29,8 +29,8 @@ fn checkpoint_file(dir: &Path) -> PathBuf {
 }
 
 /// Three stopped members whose log names a checkpoint of `state` at index 3, followed by an entry.
-async fn stopped(state: &[u8]) -> Cluster {
-    let mut cluster = Cluster::of(3).await;
+async fn stopped_cluster(state: &[u8]) -> Cluster {
+    let mut cluster = Cluster::start_formed(3).await;
     let client = cluster.members[0].client();
     for entry in ["one", "two", "three"] {
         client.append(Bytes::from(entry)).await.unwrap();
@@ -55,21 +55,21 @@ async fn stopped(state: &[u8]) -> Cluster {
 #[ignore = "suite: process"]
 async fn recovery_keeps_application_checkpoints() {
     let state: Vec<u8> = (0..3_000_000_u32).flat_map(u32::to_le_bytes).take(3_000_000).collect();
-    let cluster = stopped(&state).await;
+    let cluster = stopped_cluster(&state).await;
     let dirs: Vec<&Path> = cluster.members.iter().map(|member| member.data_dir.as_path()).collect();
-    let sound = printed(&verified(dirs[2]));
+    let sound = stdout_json(&run_verify(dirs[2]));
     assert_eq!((&sound["healthy"], &sound["checkpoints"]), (&json!(true), &json!(1)));
 
     // One member has lost the file, and another has it with a flipped byte.
     fs::remove_file(checkpoint_file(dirs[0])).unwrap();
-    let missing = printed(&verified(dirs[0]));
+    let missing = stdout_json(&run_verify(dirs[0]));
     assert_eq!((&missing["healthy"], &missing["missing_checkpoints"]), (&json!(true), &json!(1)));
     let flipped = checkpoint_file(dirs[1]);
     let file = fs::File::options().write(true).open(&flipped).unwrap();
     file.write_all_at(&[state[1_500_000] ^ 1], 1_500_000).unwrap();
-    let damaged = verified(dirs[1]);
+    let damaged = run_verify(dirs[1]);
     assert!(!damaged.status.success());
-    let damaged = printed(&damaged)["damaged"].to_string();
+    let damaged = stdout_json(&damaged)["damaged"].to_string();
     assert!(damaged.contains("block 1 fails its checksum") && damaged.contains("checkpoints/"), "{damaged}");
 
     let to = cluster.dir.path().join("new");
@@ -79,10 +79,10 @@ async fn recovery_keeps_application_checkpoints() {
         command(&[&base[..], &["--name", "new", "-o", "json"], more].concat())
     };
     // Without an intact copy, the checkpoint is reported as lost; nothing is done yet.
-    let lost = printed(&recover([0, 1], &[]));
+    let lost = stdout_json(&recover([0, 1], &[]));
     assert_eq!((&lost["done"], &lost["checkpoints"][0]["from"]), (&json!(false), &Value::Null));
     assert_eq!(lost["checkpoints"][0]["index"], json!(3));
-    let plan = printed(&recover([0, 2], &[]));
+    let plan = stdout_json(&recover([0, 2], &[]));
     assert_eq!(plan["checkpoints"][0]["from"], json!(dirs[2]));
     // A copy, as a member that was killed needs it, has the checkpoint as well.
     let closed = cluster.dir.path().join("closed");
@@ -90,10 +90,10 @@ async fn recovery_keeps_application_checkpoints() {
     assert!(command(&["inspect", from, "--copy-to", copy]).status.success());
     let of_copy =
         command(&["recover", "--from", copy, "--to", to.to_str().unwrap(), "--name", "new", "-o", "json"]);
-    assert_eq!(printed(&of_copy)["checkpoints"][0]["from"], json!(copy));
+    assert_eq!(stdout_json(&of_copy)["checkpoints"][0]["from"], json!(copy));
     let destroyed = plan["must_be_destroyed"][0].as_str().unwrap();
     let confirm = plan["confirm"].as_str().unwrap();
-    let done = printed(&recover([0, 2], &["--destroyed", destroyed, "--confirm", confirm]));
+    let done = stdout_json(&recover([0, 2], &["--destroyed", destroyed, "--confirm", confirm]));
     assert_eq!(done["done"], json!(true));
 
     // The new member serves the state and the entries after it, and accepts appends.
@@ -116,7 +116,7 @@ async fn recovery_keeps_application_checkpoints() {
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "suite: process"]
 async fn undecodable_entry_is_skipped_only_on_request() {
-    let cluster = stopped(b"state").await;
+    let cluster = stopped_cluster(b"state").await;
     let old = synod_member::storage::Offline::open(&cluster.members[0].data_dir, None).unwrap();
     let mut disk = old.state(synod_member::storage::Rows::All).unwrap();
     drop(old);
@@ -145,13 +145,13 @@ async fn undecodable_entry_is_skipped_only_on_request() {
     let other = recover(&["--skip", &format!("{}:{}", slot.0, "0".repeat(64))]);
     assert!(stderr(&other).contains("holds no entry that can be left out"), "{}", stderr(&other));
 
-    let plan = printed(&recover(&["--skip", &named]));
+    let plan = stdout_json(&recover(&["--skip", &named]));
     assert_eq!((&plan["done"], &plan["skipped_slots"][0]["slot"]), (&json!(false), &json!(slot.0)));
     let lost: Vec<&str> =
         plan["must_be_destroyed"].as_array().unwrap().iter().map(|member| member.as_str().unwrap()).collect();
     let confirm = plan["confirm"].as_str().unwrap();
     let attested = ["--skip", &named, "--destroyed", lost[0], "--destroyed", lost[1], "--confirm", confirm];
-    assert_eq!(printed(&recover(&attested))["done"], json!(true));
+    assert_eq!(stdout_json(&recover(&attested))["done"], json!(true));
     let mut new = Member::new(cluster.dir.path(), "new");
     new.start();
     new.ready().await;
@@ -164,17 +164,17 @@ async fn undecodable_entry_is_skipped_only_on_request() {
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "suite: process"]
 async fn nothing_is_recovered_without_a_report() {
-    let cluster = stopped(b"a state").await;
+    let cluster = stopped_cluster(b"a state").await;
     let to = cluster.dir.path().join("new");
     let mut all = vec!["recover", "--to", to.to_str().unwrap(), "--name", "new", "-o", "json"];
     for member in &cluster.members {
         all.extend(["--from", member.data_dir.to_str().unwrap()]);
     }
-    let report = printed(&command(&all));
+    let report = stdout_json(&command(&all));
     assert_eq!((&report["done"], &report["must_be_destroyed"]), (&json!(false), &json!([])));
     assert!(!to.exists());
     all.extend(["--confirm", report["confirm"].as_str().unwrap()]);
-    assert_eq!(printed(&command(&all))["done"], json!(true));
+    assert_eq!(stdout_json(&command(&all))["done"], json!(true));
 }
 
 /// Copies of the members that were taken one after the other while the log continued. If they are started
@@ -183,7 +183,7 @@ async fn nothing_is_recovered_without_a_report() {
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "suite: process"]
 async fn recovery_from_copies_of_different_times() {
-    let mut cluster = Cluster::of(3).await;
+    let mut cluster = Cluster::start_formed(3).await;
     let place = cluster.dir.path().to_owned();
     let mut copies: Vec<PathBuf> = Vec::new();
     let mut appended = 0_u64;
@@ -216,7 +216,7 @@ async fn recovery_from_copies_of_different_times() {
         from.iter().for_each(|dir| all.extend(["--from", dir.to_str().unwrap()]));
         command(&[&all[..], more].concat())
     };
-    let report = printed(&recover(&copies[2..], &to, &[]));
+    let report = stdout_json(&recover(&copies[2..], &to, &[]));
     let destroyed: Vec<String> = report["must_be_destroyed"]
         .as_array()
         .unwrap()
@@ -225,7 +225,7 @@ async fn recovery_from_copies_of_different_times() {
         .collect();
     let mut more: Vec<&str> = destroyed.iter().map(String::as_str).collect();
     more.extend(["--confirm", report["confirm"].as_str().unwrap()]);
-    assert_eq!(printed(&recover(&copies[2..], &to, &more))["done"], json!(true));
+    assert_eq!(stdout_json(&recover(&copies[2..], &to, &more))["done"], json!(true));
     let mut new = Member::new(&place, "from-one");
     new.data_dir = to;
     new.start();
@@ -244,9 +244,9 @@ async fn recovery_from_copies_of_different_times() {
     let to = place.join("from-all");
     let rejected = stderr(&recover(&copies, &to, &[]));
     assert!(rejected.contains("--fenced"), "{rejected}");
-    let report = printed(&recover(&copies, &to, &["--fenced"]));
+    let report = stdout_json(&recover(&copies, &to, &["--fenced"]));
     assert_eq!((&report["last_index"], &report["must_be_destroyed"]), (&json!(appended), &json!([])));
     assert_eq!(report["fenced"].as_array().unwrap().len(), 1);
     let confirm = report["confirm"].as_str().unwrap();
-    assert_eq!(printed(&recover(&copies, &to, &["--fenced", "--confirm", confirm]))["done"], json!(true));
+    assert_eq!(stdout_json(&recover(&copies, &to, &["--fenced", "--confirm", confirm]))["done"], json!(true));
 }

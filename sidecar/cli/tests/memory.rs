@@ -18,13 +18,13 @@ const CLIENTS: usize = 16;
 const ENTRY: usize = 500_000;
 /// Number of snapshot points that a log keeps while a forgotten consumer prevents trimming.
 const SNAPSHOT_POINTS: u64 = 32;
-/// Appends between two looks at the snapshot points.
+/// Appends between two checks of the snapshot points.
 const ROUNDS: usize = 50;
 /// Keyed appends in progress at the same time.
 const IN_FLIGHT: usize = 256;
 const APPEND_TIMEOUT: Duration = Duration::from_secs(60);
 
-fn number(variable: &str, usual: u64) -> u64 {
+fn env_number(variable: &str, usual: u64) -> u64 {
     std::env::var(variable).map_or(usual, |text| text.parse().expect("a number"))
 }
 
@@ -33,7 +33,7 @@ fn options() -> AppendOptions {
 }
 
 /// Prints and checks each member's peak memory, in MiB.
-fn verify(what: &str, members: &[Member]) {
+fn check_peak_memory(what: &str, members: &[Member]) {
     let peaks: Vec<u64> = members.iter().map(|member| member.peak_memory() >> 20).collect();
     println!("{what}: at most {peaks:?} MiB resident");
     assert!(peaks.iter().all(|peak| (1..=MEMORY >> 20).contains(peak)), "{what}: {peaks:?} MiB");
@@ -44,9 +44,9 @@ fn verify(what: &str, members: &[Member]) {
 #[ignore = "suite: process"]
 async fn follower_with_a_hung_disk() {
     let mounts = Mounts::new();
-    let seconds = number("SYNOD_MEMORY_SECONDS", 8);
-    let cluster = Cluster::prepared(3, |member| {
-        member.data_dir = mounts.disk(&member.data_dir.clone(), 16_384);
+    let seconds = env_number("SYNOD_MEMORY_SECONDS", 8);
+    let cluster = Cluster::start_with(3, |member| {
+        member.data_dir = mounts.mount_ext4(&member.data_dir.clone(), 16_384);
     })
     .await;
     cluster.form().await;
@@ -79,15 +79,15 @@ async fn follower_with_a_hung_disk() {
     let what = format!("{} MB appended in {seconds} s", meanwhile * ENTRY as u64 / 1_000_000);
     // More than the queue could hold without its bound.
     assert!(meanwhile as usize * ENTRY > 16 << 20, "{what}: the others did not go on");
-    verify(&what, &cluster.members);
+    check_peak_memory(&what, &cluster.members);
 }
 
 /// A forgotten consumer and a full table of keys: every snapshot point has a snapshot, which is kept on disk.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "suite: process"]
 async fn snapshots_that_a_forgotten_consumer_holds() {
-    let keys = number("SYNOD_MEMORY_KEYS", 10_000);
-    let mut cluster = Cluster::of(3).await;
+    let keys = env_number("SYNOD_MEMORY_KEYS", 10_000);
+    let mut cluster = Cluster::start_formed(3).await;
     let leader = cluster.leader().await;
     let client = cluster.members[leader].client();
     client.append("the first").await.unwrap();
@@ -113,7 +113,7 @@ async fn snapshots_that_a_forgotten_consumer_holds() {
             client.append_with(vec![Bytes::from_static(b"on"); 60], options()).await.unwrap();
         }
     }
-    verify(&format!("{keys} keys"), &cluster.members);
+    check_peak_memory(&format!("{keys} keys"), &cluster.members);
     for member in &mut cluster.members {
         member.terminate();
         let output = crate::common::command(&["verify", member.data_dir.to_str().unwrap()]);
@@ -128,5 +128,5 @@ async fn snapshots_that_a_forgotten_consumer_holds() {
     for member in &cluster.members {
         member.ready().await;
     }
-    verify(&format!("{keys} keys, started again"), &cluster.members);
+    check_peak_memory(&format!("{keys} keys, started again"), &cluster.members);
 }

@@ -7,29 +7,29 @@ use std::process::{Output, Stdio};
 use std::time::Duration;
 use synod_client::{AppendError, AppendOptions, Consistency, Deduplication, ReadOptions, Reason};
 
-fn full() -> Stdio {
+fn dev_full() -> Stdio {
     std::fs::File::options().write(true).open("/dev/full").unwrap().into()
 }
 
 /// Runs a command whose output cannot be written.
-fn unprinted(socket: &std::path::Path, arguments: &[&str]) -> Output {
+fn run_with_full_stdout(socket: &std::path::Path, arguments: &[&str]) -> Output {
     let mut command = binary();
-    command.args(arguments).env("SYNOD_SOCKET", socket).stdin(Stdio::null()).stdout(full());
+    command.args(arguments).env("SYNOD_SOCKET", socket).stdin(Stdio::null()).stdout(dev_full());
     command.output().unwrap()
 }
 
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "suite: process"]
 async fn full_output_is_not_reported_as_full_disk() {
-    let cluster = Cluster::of(1).await;
+    let cluster = Cluster::start_formed(1).await;
     let socket = &cluster.members[0].socket;
-    let appended = stderr(&unprinted(socket, &["append", "entry"]));
+    let appended = stderr(&run_with_full_stdout(socket, &["append", "entry"]));
     assert!(
         appended.starts_with("synod: the entries are in the log at 1 to 1, but that cannot be printed: "),
         "{appended}"
     );
     for arguments in [&["tail"][..], &["status"], &["status", "-o", "json"], &["completion", "bash"]] {
-        let output = unprinted(socket, arguments);
+        let output = run_with_full_stdout(socket, arguments);
         let errors = stderr(&output);
         assert_eq!(output.status.code(), Some(1), "{errors}");
         assert!(errors.starts_with("synod: cannot print the response: "), "{arguments:?}: {errors}");
@@ -48,7 +48,7 @@ async fn a_member_outlives_a_full_output() {
         member.args([port, "127.0.0.1:0"]);
     }
     member.arg("--data-dir").arg(dir.path().join("data")).arg("--socket").arg(&socket);
-    let mut member = member.stdout(full()).stderr(full()).spawn().unwrap();
+    let mut member = member.stdout(dev_full()).stderr(dev_full()).spawn().unwrap();
     let waited =
         binary().args(["wait", "--for", "socket", "--timeout", "60", "--socket"]).arg(&socket).output();
     assert!(waited.unwrap().status.success());
@@ -61,7 +61,7 @@ async fn a_member_outlives_a_full_output() {
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "suite: process"]
 async fn outcome_is_reported_once_and_only_for_appends() {
-    let mut cluster = Cluster::of(3).await;
+    let mut cluster = Cluster::start_formed(3).await;
     for member in 1..3 {
         cluster.members[member].kill();
     }
@@ -94,7 +94,7 @@ async fn outcome_is_reported_once_and_only_for_appends() {
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "suite: process"]
 async fn numbers_agree_with_their_nouns() {
-    let cluster = Cluster::of(1).await;
+    let cluster = Cluster::start_formed(1).await;
     let client = cluster.members[0].client();
     let large = vec![Bytes::from(vec![b'x'; 600 << 10]); 2];
     let reported = client.append_many(large).await.unwrap_err().to_string();

@@ -45,7 +45,7 @@ fn curl(member: &Member, path: &str, arguments: &[&str]) {
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "suite: process"]
 async fn requests_are_counted_by_name_and_reason() {
-    let cluster = Cluster::of(1).await;
+    let cluster = Cluster::start_formed(1).await;
     let member = &cluster.members[0];
     let client = member.client();
     for _ in 0..3 {

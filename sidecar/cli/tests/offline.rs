@@ -17,12 +17,12 @@ fn run(arguments: &[&str]) -> Output {
 }
 
 /// Content of every file of a log, by path.
-fn bytes(dir: &Path) -> BTreeMap<std::path::PathBuf, Vec<u8>> {
+fn file_contents(dir: &Path) -> BTreeMap<std::path::PathBuf, Vec<u8>> {
     let entries = std::fs::read_dir(dir.join(DIRECTORY)).unwrap().map(|entry| entry.unwrap().path());
     entries.map(|path| (path.clone(), std::fs::read(path).unwrap())).collect()
 }
 
-fn text(dir: &Path) -> &str {
+fn path_str(dir: &Path) -> &str {
     dir.to_str().unwrap()
 }
 
@@ -44,7 +44,7 @@ fn batch(slot: u64, entry: &str) -> Row {
 }
 
 /// The directory of one of three members, with three entries; the checksums of the `damaged` slots are wrong.
-fn directory(damaged: &[u64]) -> tempfile::TempDir {
+fn create_data_dir(damaged: &[u64]) -> tempfile::TempDir {
     let dir = tempfile::tempdir().unwrap();
     let mut opened = open(dir.path(), None).unwrap();
     let members = BTreeMap::from([
@@ -69,34 +69,34 @@ fn directory(damaged: &[u64]) -> tempfile::TempDir {
 
 #[test]
 fn a_directory_is_shown_checked_and_exported_without_a_change() {
-    let dir = directory(&[]);
-    let before = bytes(dir.path());
-    let printed = json(&run(&["inspect", text(dir.path()), "-o", "json"]));
+    let dir = create_data_dir(&[]);
+    let before = file_contents(dir.path());
+    let printed = json(&run(&["inspect", path_str(dir.path()), "-o", "json"]));
     assert_eq!((&printed["last_index"], &printed["chosen_through"]), (&Json::from(3), &Json::from(3)));
     assert_eq!(printed["configuration"]["voters"].as_object().unwrap().len(), 3);
-    let people = run(&["inspect", text(dir.path())]);
+    let people = run(&["inspect", path_str(dir.path())]);
     let people = String::from_utf8(people.stdout).unwrap();
     assert!(people.lines().all(|line| line.chars().count() <= 80), "{people}");
-    let verified = json(&run(&["verify", text(dir.path()), "-o", "json"]));
+    let verified = json(&run(&["verify", path_str(dir.path()), "-o", "json"]));
     assert_eq!(
         (&verified["healthy"], &verified["rows"], &verified["entries"]),
         (&Json::from(true), &Json::from(3), &Json::from(3))
     );
-    let exported = run(&["export", text(dir.path()), "--from", "2"]);
+    let exported = run(&["export", path_str(dir.path()), "--from", "2"]);
     let exported = String::from_utf8(exported.stdout).unwrap();
     assert_eq!(exported, "{\"index\":2,\"text\":\"two\"}\n{\"index\":3,\"text\":\"three\"}\n");
-    assert_eq!(bytes(dir.path()), before);
+    assert_eq!(file_contents(dir.path()), before);
 }
 
 /// reliability.md, fault 4: damage is found and named, and never exported.
 #[test]
 fn damage_is_named_and_never_exported() {
-    let dir = directory(&[2]);
-    let verified = run(&["verify", text(dir.path()), "-o", "json"]);
+    let dir = create_data_dir(&[2]);
+    let verified = run(&["verify", path_str(dir.path()), "-o", "json"]);
     assert!(!verified.status.success());
     let found: Json = serde_json::from_slice(&verified.stdout).unwrap();
     assert_eq!(found["damaged"], Json::from(vec!["slot 2 in segment-0000000001.redb: fails its checksum"]));
-    let exported = run(&["export", text(dir.path())]);
+    let exported = run(&["export", path_str(dir.path())]);
     assert!(!exported.status.success());
     assert!(!String::from_utf8(exported.stdout).unwrap().contains("two"));
 }
@@ -106,7 +106,7 @@ fn damage_is_named_and_never_exported() {
 #[test]
 #[ignore = "suite: process"]
 fn a_damaged_snapshot_is_named_and_not_used() {
-    let dir = directory(&[]);
+    let dir = create_data_dir(&[]);
     let mut opened = open(dir.path(), None).unwrap();
     let mut system = SystemState::new(opened.state.genesis.as_ref().unwrap());
     for (slot, entry) in [(1, "one"), (2, "two"), (3, "three")] {
@@ -116,7 +116,7 @@ fn a_damaged_snapshot_is_named_and_not_used() {
     let snapshot = Write::Snapshot { slot: Slot(3), state: state.clone() };
     opened.storage.commit(opened.state.written.next(), &mut [snapshot].iter()).unwrap();
     drop(opened);
-    assert_eq!(json(&run(&["verify", text(dir.path()), "-o", "json"]))["snapshots"], Json::from(1));
+    assert_eq!(json(&run(&["verify", path_str(dir.path()), "-o", "json"]))["snapshots"], Json::from(1));
     let path = dir.path().join(DIRECTORY).join("segment-0000000001.redb");
     let mut file = std::fs::read(&path).unwrap();
     let places: Vec<usize> =
@@ -124,15 +124,16 @@ fn a_damaged_snapshot_is_named_and_not_used() {
     assert!(!places.is_empty());
     places.iter().for_each(|place| file[place + state.len() / 2] ^= 1);
     std::fs::write(&path, file).unwrap();
-    let verified = run(&["verify", text(dir.path())]);
+    let verified = run(&["verify", path_str(dir.path())]);
     assert!(!verified.status.success());
     let output = String::from_utf8(verified.stdout).unwrap();
     assert!(output.contains("slot 3 fails its checksum"), "{output}");
-    let printed = json(&run(&["inspect", text(dir.path()), "-o", "json"]));
+    let printed = json(&run(&["inspect", path_str(dir.path()), "-o", "json"]));
     assert_eq!((&printed["last_index"], &printed["snapshots"]), (&Json::from(3), &Json::Array(Vec::new())));
     // The log begins at the first slot, and needs no snapshot.
     let to = dir.path().join("new");
-    let recover = ["recover", "--from", text(dir.path()), "--to", text(&to), "--name", "log-0", "-o", "json"];
+    let recover =
+        ["recover", "--from", path_str(dir.path()), "--to", path_str(&to), "--name", "log-0", "-o", "json"];
     assert_eq!(json(&run(&recover))["last_index"], Json::from(3));
     let opened = open(dir.path(), None).unwrap();
     assert!(opened.state.snapshots.is_empty() && opened.state.rows.len() == 3);
@@ -142,34 +143,34 @@ fn a_damaged_snapshot_is_named_and_not_used() {
 #[test]
 #[ignore = "suite: process"]
 fn copy_is_atomic() {
-    let (dir, other) = (directory(&[]), tempfile::tempdir().unwrap());
+    let (dir, other) = (create_data_dir(&[]), tempfile::tempdir().unwrap());
     let half = other.path().join("successor").join(DIRECTORY);
     std::fs::create_dir_all(&half).unwrap();
     let segment = "segment-0000000001.redb";
     std::fs::copy(dir.path().join(DIRECTORY).join(segment), half.join(segment)).unwrap();
-    let rejected = run(&["inspect", text(other.path())]);
+    let rejected = run(&["inspect", path_str(other.path())]);
     assert!(String::from_utf8(rejected.stderr).unwrap().contains("holds no member"));
-    let copied = run(&["inspect", text(dir.path()), "--copy-to", text(other.path()), "-o", "json"]);
+    let copied = run(&["inspect", path_str(dir.path()), "--copy-to", path_str(other.path()), "-o", "json"]);
     assert_eq!(json(&copied)["last_index"], Json::from(3));
     assert!(!half.exists());
-    assert_eq!(json(&run(&["inspect", text(other.path()), "-o", "json"]))["last_index"], Json::from(3));
+    assert_eq!(json(&run(&["inspect", path_str(other.path()), "-o", "json"]))["last_index"], Json::from(3));
 }
 
 #[test]
 #[ignore = "suite: process"]
 fn unusable_directory_is_rejected_with_a_hint() {
     let empty = tempfile::tempdir().unwrap();
-    let rejected = run(&["inspect", text(empty.path())]);
+    let rejected = run(&["inspect", path_str(empty.path())]);
     assert!(String::from_utf8(rejected.stderr).unwrap().contains("holds no member"));
-    let dir = directory(&[]);
+    let dir = create_data_dir(&[]);
     let held = open(dir.path(), None).unwrap();
-    let rejected = run(&["verify", text(dir.path())]);
+    let rejected = run(&["verify", path_str(dir.path())]);
     assert!(String::from_utf8(rejected.stderr).unwrap().contains("in use by another process"));
     drop(held);
-    let rejected = run(&["inspect", text(dir.path()), "--copy-to", text(dir.path())]);
+    let rejected = run(&["inspect", path_str(dir.path()), "--copy-to", path_str(dir.path())]);
     assert!(String::from_utf8(rejected.stderr).unwrap().contains("name an empty directory"));
     let copied = empty.path().join("copy");
-    assert!(run(&["inspect", text(dir.path()), "--copy-to", text(&copied)]).status.success());
+    assert!(run(&["inspect", path_str(dir.path()), "--copy-to", path_str(&copied)]).status.success());
 }
 
 /// docs: decisions/0009: all segments are shown, checked and exported; a damaged one is named with
@@ -177,7 +178,7 @@ fn unusable_directory_is_rejected_with_a_hint() {
 #[test]
 #[ignore = "suite: process"]
 fn every_segment_is_checked_and_damage_is_named() {
-    let dir = directory(&[]);
+    let dir = create_data_dir(&[]);
     let options = Options { max_segment_bytes: 8 << 10, min_segment_bytes: 4 << 10, background: false };
     let mut opened = open_with(dir.path(), None, options).unwrap();
     for slot in 4..=40 {
@@ -191,32 +192,32 @@ fn every_segment_is_checked_and_damage_is_named() {
         opened.storage.run_background_work();
     }
     drop(opened);
-    let before = bytes(dir.path());
-    let printed = json(&run(&["inspect", text(dir.path()), "-o", "json"]));
+    let before = file_contents(dir.path());
+    let printed = json(&run(&["inspect", path_str(dir.path()), "-o", "json"]));
     let segments = printed["segments"].as_array().unwrap();
     assert!(segments.len() > 4, "{segments:?}");
     assert_eq!((&printed["last_index"], &printed["rows"]), (&Json::from(40), &Json::from(40)));
-    let verified = json(&run(&["verify", text(dir.path()), "-o", "json"]));
+    let verified = json(&run(&["verify", path_str(dir.path()), "-o", "json"]));
     assert_eq!((&verified["rows"], &verified["entries"]), (&Json::from(40), &Json::from(40)));
-    let exported = run(&["export", text(dir.path())]);
+    let exported = run(&["export", path_str(dir.path())]);
     assert_eq!(String::from_utf8(exported.stdout).unwrap().lines().count(), 40);
     // A reader that stops reading is no failure.
     let (reader, writer) = std::io::pipe().unwrap();
     drop(reader);
     let mut unread = Command::new(env!("CARGO_BIN_EXE_synod-sidecar"));
-    let unread = unread.args(["export", text(dir.path())]).stdout(writer).output().unwrap();
+    let unread = unread.args(["export", path_str(dir.path())]).stdout(writer).output().unwrap();
     assert!(unread.status.success() && unread.stderr.is_empty(), "{unread:?}");
-    assert_eq!(bytes(dir.path()), before);
+    assert_eq!(file_contents(dir.path()), before);
     // The first bytes of a file identify it as a database.
     let second = segments[1]["file"].as_str().unwrap();
     let path = dir.path().join(DIRECTORY).join(second);
     let mut damaged = std::fs::read(&path).unwrap();
     damaged[0] ^= 1;
     std::fs::write(&path, damaged).unwrap();
-    let verified = run(&["verify", text(dir.path())]);
+    let verified = run(&["verify", path_str(dir.path())]);
     assert!(!verified.status.success());
     assert!(String::from_utf8(verified.stdout).unwrap().contains(second));
-    let exported = String::from_utf8(run(&["export", text(dir.path())]).stderr).unwrap();
+    let exported = String::from_utf8(run(&["export", path_str(dir.path())]).stderr).unwrap();
     assert!(exported.contains(second) && exported.contains("`synod-sidecar verify "), "{exported}");
 }
 
@@ -225,10 +226,10 @@ fn every_segment_is_checked_and_damage_is_named() {
 #[test]
 #[ignore = "suite: process"]
 fn a_lost_quorum_is_recovered_only_with_every_attestation() {
-    let (dir, target) = (directory(&[]), tempfile::tempdir().unwrap());
+    let (dir, target) = (create_data_dir(&[]), tempfile::tempdir().unwrap());
     let to = target.path().join("new");
-    let before = bytes(dir.path());
-    let base = ["recover", "--from", text(dir.path()), "--to", text(&to), "--name", "log-0"];
+    let before = file_contents(dir.path());
+    let base = ["recover", "--from", path_str(dir.path()), "--to", path_str(&to), "--name", "log-0"];
     let with = |more: &[&str]| run(&[&base[..], more].concat());
     let plan = json(&with(&["-o", "json"]));
     assert_eq!((&plan["done"], &plan["last_index"]), (&Json::from(false), &Json::from(3)));
@@ -250,7 +251,7 @@ fn a_lost_quorum_is_recovered_only_with_every_attestation() {
     assert!(String::from_utf8(rejected.stderr).unwrap().contains(&missing[0]) && !to.exists());
     let done = json(&confirmed(code));
     assert_eq!(done["done"], Json::from(true));
-    assert_eq!(bytes(dir.path()), before);
+    assert_eq!(file_contents(dir.path()), before);
     assert!(!confirmed(code).status.success(), "not twice");
     // The new member starts, leads by itself and has every entry.
     let mut opened = open(&to, None).unwrap();

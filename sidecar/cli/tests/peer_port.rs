@@ -11,7 +11,7 @@ use tonic::transport::Endpoint;
 
 #[tokio::test(flavor = "multi_thread")]
 async fn removed_member_is_denied_by_every_data_service() {
-    let cluster = Cluster::of(3).await;
+    let cluster = Cluster::start_formed(3).await;
     let leader = cluster.leader().await;
     let [server, member, removed] = [0, 1, 2].map(|n| &cluster.members[(leader + n) % 3]);
     let (member, removed) = (member.status().await.member, removed.status().await.member);

@@ -26,7 +26,7 @@ use tonic::{Code, Request, Status};
 /// How often each request is made.
 const ROUNDS: usize = 150;
 /// Largest number of messages that are sent and read on a stream.
-const STREAMED: usize = 4;
+const MAX_STREAM_MESSAGES: usize = 4;
 
 /// Passes messages through as bytes.
 #[derive(Clone, Copy, Default)]
@@ -70,7 +70,7 @@ impl Decoder for Raw {
 struct Generator(u64);
 
 impl Generator {
-    fn roll(&mut self) -> u64 {
+    fn next_u64(&mut self) -> u64 {
         self.0 ^= self.0 << 13;
         self.0 ^= self.0 >> 7;
         self.0 ^= self.0 << 17;
@@ -78,18 +78,18 @@ impl Generator {
     }
 
     /// A number from 0 to `sides` - 1.
-    fn of(&mut self, sides: usize) -> usize {
-        usize::try_from(self.roll() % sides as u64).unwrap()
+    fn below(&mut self, sides: usize) -> usize {
+        usize::try_from(self.next_u64() % sides as u64).unwrap()
     }
 
-    fn one<T: Copy>(&mut self, of: &[T]) -> T {
-        of[self.of(of.len())]
+    fn choose<T: Copy>(&mut self, of: &[T]) -> T {
+        of[self.below(of.len())]
     }
 }
 
 fn number(generator: &mut Generator) -> u64 {
-    let any = generator.roll();
-    generator.one(&[
+    let any = generator.next_u64();
+    generator.choose(&[
         0,
         1,
         1,
@@ -108,25 +108,25 @@ fn number(generator: &mut Generator) -> u64 {
 }
 
 fn text(generator: &mut Generator) -> Vec<u8> {
-    let long = "x".repeat(generator.one(&[1, 64, 65, 253, 254, 5_000]));
+    let long = "x".repeat(generator.choose(&[1, 64, 65, 253, 254, 5_000]));
     let words = ["", "a", "billing", "gr\u{fc}n", "a\nb", "\u{0}", "\u{1f980}", "a/b", long.as_str()];
-    generator.one(&words).as_bytes().to_vec()
+    generator.choose(&words).as_bytes().to_vec()
 }
 
 fn bytes(generator: &mut Generator) -> Vec<u8> {
-    let length = match generator.of(60) {
+    let length = match generator.below(60) {
         // Occasionally beyond the limit for an entry.
         0 => (1 << 20) + 1,
-        _ => generator.one(&[0, 1, 15, 16, 17, 32, 64, 65, 1_000]),
+        _ => generator.choose(&[0, 1, 15, 16, 17, 32, 64, 65, 1_000]),
     };
-    let filler = u8::try_from(generator.of(256)).unwrap();
+    let filler = u8::try_from(generator.below(256)).unwrap();
     vec![filler; length]
 }
 
 /// Every message by its full name, with a leading dot as in descriptors.
 struct Descriptors(HashMap<String, DescriptorProto>);
 
-fn varint(mut number: u64, into: &mut Vec<u8>) {
+fn put_varint(mut number: u64, into: &mut Vec<u8>) {
     while number >= 0x80 {
         into.push(number as u8 | 0x80);
         number >>= 7;
@@ -134,13 +134,13 @@ fn varint(mut number: u64, into: &mut Vec<u8>) {
     into.push(number as u8);
 }
 
-fn key(field: &FieldDescriptorProto, wire: u64, into: &mut Vec<u8>) {
-    varint(u64::try_from(field.number()).unwrap() << 3 | wire, into);
+fn put_field_key(field: &FieldDescriptorProto, wire: u64, into: &mut Vec<u8>) {
+    put_varint(u64::try_from(field.number()).unwrap() << 3 | wire, into);
 }
 
-fn delimited(field: &FieldDescriptorProto, bytes: &[u8], into: &mut Vec<u8>) {
-    key(field, 2, into);
-    varint(bytes.len() as u64, into);
+fn put_delimited(field: &FieldDescriptorProto, bytes: &[u8], into: &mut Vec<u8>) {
+    put_field_key(field, 2, into);
+    put_varint(bytes.len() as u64, into);
     into.extend(bytes);
 }
 
@@ -153,27 +153,29 @@ impl Descriptors {
         into: &mut Vec<u8>,
     ) {
         match field.r#type() {
-            Type::Message => delimited(field, &self.message(field.type_name(), generator, depth + 1), into),
+            Type::Message => {
+                put_delimited(field, &self.message(field.type_name(), generator, depth + 1), into)
+            }
             Type::String => {
                 let mut value = text(generator);
-                if generator.of(12) == 0 {
+                if generator.below(12) == 0 {
                     // Invalid UTF-8.
                     value.push(0xff);
                 }
-                delimited(field, &value, into);
+                put_delimited(field, &value, into);
             }
-            Type::Bytes => delimited(field, &bytes(generator), into),
+            Type::Bytes => put_delimited(field, &bytes(generator), into),
             Type::Fixed64 | Type::Sfixed64 | Type::Double => {
-                key(field, 1, into);
+                put_field_key(field, 1, into);
                 into.extend(number(generator).to_le_bytes());
             }
             Type::Fixed32 | Type::Sfixed32 | Type::Float => {
-                key(field, 5, into);
+                put_field_key(field, 5, into);
                 into.extend((number(generator) as u32).to_le_bytes());
             }
             _ => {
-                key(field, 0, into);
-                varint(number(generator), into);
+                put_field_key(field, 0, into);
+                put_varint(number(generator), into);
             }
         }
     }
@@ -189,20 +191,20 @@ impl Descriptors {
             // Of mutually exclusive fields mostly one, and occasionally several.
             if let Some(group) = field.oneof_index.filter(|_| !field.proto3_optional()) {
                 let members = message.field.iter().filter(|f| f.oneof_index == Some(group)).count();
-                let wanted = *chosen.entry(group).or_insert_with(|| generator.of(members + 1));
+                let wanted = *chosen.entry(group).or_insert_with(|| generator.below(members + 1));
                 let place = message.field.iter().filter(|f| f.oneof_index == Some(group));
                 let place = place.take_while(|f| f.number() != field.number()).count();
-                if place != wanted && generator.of(20) > 0 {
+                if place != wanted && generator.below(20) > 0 {
                     continue;
                 }
-            } else if generator.of(2) == 0 {
+            } else if generator.below(2) == 0 {
                 continue;
             }
             let count = match field.label() {
-                Label::Repeated if generator.of(40) == 0 => 5_000,
-                Label::Repeated => generator.one(&[0, 1, 1, 2, 5]),
+                Label::Repeated if generator.below(40) == 0 => 5_000,
+                Label::Repeated => generator.choose(&[0, 1, 1, 2, 5]),
                 // If a field is repeated, the last one counts.
-                _ => 1 + usize::from(generator.of(30) == 0),
+                _ => 1 + usize::from(generator.below(30) == 0),
             };
             // Either many small ones, or few that try the limit on bytes.
             let before = out.len();
@@ -213,11 +215,11 @@ impl Descriptors {
                 }
             }
         }
-        match generator.of(25) {
+        match generator.below(25) {
             // An unknown field, a missing end, or additional bytes.
             0 => out.extend([0xf8, 0x7f, 0x01]),
-            1 => out.truncate(generator.of(out.len() + 1)),
-            2 => out.extend((0..generator.of(9)).map(|n| n as u8 ^ 0xa5)),
+            1 => out.truncate(generator.below(out.len() + 1)),
+            2 => out.extend((0..generator.below(9)).map(|n| n as u8 ^ 0xa5)),
             _ => {}
         }
         out
@@ -233,19 +235,19 @@ struct Method {
 }
 
 /// Registers a message by its full name, and its nested messages, which include the pairs of a map.
-fn note(name: String, message: &DescriptorProto, into: &mut HashMap<String, DescriptorProto>) {
+fn register_message(name: String, message: &DescriptorProto, into: &mut HashMap<String, DescriptorProto>) {
     for nested in &message.nested_type {
-        note(format!("{name}.{}", nested.name()), nested, into);
+        register_message(format!("{name}.{}", nested.name()), nested, into);
     }
     into.insert(name, message.clone());
 }
 
-fn described() -> (Descriptors, Vec<Method>) {
+fn load_descriptors() -> (Descriptors, Vec<Method>) {
     let files = FileDescriptorSet::decode(synod_proto::DESCRIPTORS).unwrap().file;
     let (mut messages, mut methods) = (HashMap::new(), Vec::new());
     for file in files {
         for message in &file.message_type {
-            note(format!(".{}.{}", file.package(), message.name()), message, &mut messages);
+            register_message(format!(".{}.{}", file.package(), message.name()), message, &mut messages);
         }
         for service in file.service.iter().filter(|_| file.package() == "synod.v1") {
             methods.extend(service.method.iter().map(|method| Method {
@@ -259,7 +261,7 @@ fn described() -> (Descriptors, Vec<Method>) {
 }
 
 /// A channel that counts its connections.
-fn counted(socket: &Path) -> (Channel, Arc<AtomicUsize>) {
+fn counting_channel(socket: &Path) -> (Channel, Arc<AtomicUsize>) {
     let connections = Arc::new(AtomicUsize::new(0));
     let (path, count) = (socket.to_owned(), connections.clone());
     let connect = tower::service_fn(move |_| {
@@ -282,7 +284,7 @@ async fn call(
     let mut request = Request::new(futures::stream::iter(messages));
     request.set_timeout(timeout);
     let response = grpc.streaming(request, method.path.clone(), Raw).await?;
-    let (mut status, mut taken) = (response.into_inner().take(STREAMED), Vec::new());
+    let (mut status, mut taken) = (response.into_inner().take(MAX_STREAM_MESSAGES), Vec::new());
     // An endless stream pauses once it has sent everything.
     while let Ok(Some(response)) = tokio::time::timeout(Duration::from_millis(100), status.next()).await {
         taken.push(response?);
@@ -297,7 +299,7 @@ fn is_local(status: &Status) -> bool {
 }
 
 /// What is wrong with the error of a request; `None` if it is as it should be.
-fn fault(method: &Method, status: &Status) -> Option<&'static str> {
+fn error_defect(method: &Method, status: &Status) -> Option<&'static str> {
     let Some(failure) = Failure::from_status(status) else { return Some("it has no details") };
     let is_append = method.path.path().ends_with("Log/Append");
     match failure.reason() {
@@ -314,7 +316,7 @@ fn fault(method: &Method, status: &Status) -> Option<&'static str> {
 }
 
 /// The reason of a failed append on a stream.
-fn streamed(response: Bytes) -> Option<&'static str> {
+fn streamed_failure_reason(response: Bytes) -> Option<&'static str> {
     match AppendStreamResponse::decode(response).unwrap().outcome.expect("an answer has an outcome") {
         Response::Appended(_) => None,
         Response::Failure(failure) => {
@@ -330,11 +332,11 @@ fn streamed(response: Bytes) -> Option<&'static str> {
 async fn random_requests_fail_only_with_a_reason() {
     let seed = std::env::var("SYNOD_CALLS_SEED").map_or(0x5eed_0fca_1105_eed5, |seed| seed.parse().unwrap());
     println!("SYNOD_CALLS_SEED={seed}");
-    let cluster = Cluster::of(1).await;
+    let cluster = Cluster::start_formed(1).await;
     let socket = &cluster.members[0].socket;
-    let (descriptors, methods) = described();
-    let (channel, connections) = counted(socket);
-    let (other, others) = counted(socket);
+    let (descriptors, methods) = load_descriptors();
+    let (channel, connections) = counting_channel(socket);
+    let (other, others) = counting_channel(socket);
     // Provide something to read and to fetch.
     let client = cluster.members[0].client();
     client.append("the first entry").await.unwrap();
@@ -345,10 +347,10 @@ async fn random_requests_fail_only_with_a_reason() {
     let mut done = BTreeSet::new();
     for round in 0..ROUNDS {
         for method in &methods {
-            let count = if method.takes_stream { generator.of(STREAMED + 1) } else { 1 };
+            let count = if method.takes_stream { generator.below(MAX_STREAM_MESSAGES + 1) } else { 1 };
             let messages: Vec<Bytes> =
                 (0..count).map(|_| descriptors.message(&method.request, &mut generator, 0).into()).collect();
-            let timeout = Duration::from_millis(generator.one(&[20, 2_000, 2_000, 2_000, 2_000]));
+            let timeout = Duration::from_millis(generator.choose(&[20, 2_000, 2_000, 2_000, 2_000]));
             let printed = || -> Vec<BytesMut> {
                 messages.iter().map(|message| message[..message.len().min(200)].into()).collect()
             };
@@ -358,14 +360,16 @@ async fn random_requests_fail_only_with_a_reason() {
                 Ok(status) => {
                     done.insert(method.path.path());
                     if method.path.path().ends_with("/AppendStream") {
-                        status.into_iter().for_each(|response| reasons.extend(streamed(response)));
+                        status
+                            .into_iter()
+                            .for_each(|response| reasons.extend(streamed_failure_reason(response)));
                     }
                     judged += 1;
                 }
                 Err(status) if is_local(&status) => local += 1,
                 Err(status) => {
                     judged += 1;
-                    let fault = fault(method, &status);
+                    let fault = error_defect(method, &status);
                     assert_eq!(fault, None, "round {round}: {method:?} {:?}: {status:?}", printed());
                     reasons.insert(Failure::from_status(&status).unwrap().reason().word());
                 }

@@ -49,19 +49,19 @@ ssize_t read(int fd, void *to, size_t size) {
 "#;
 
 /// Controls the reads of a member that runs with this wrapper.
-struct Reads {
+struct ReadFaults {
     wrapper: Vec<String>,
     fail: PathBuf,
     met: PathBuf,
 }
 
-impl Reads {
-    fn new(member: &Member) -> Reads {
+impl ReadFaults {
+    fn new(member: &Member) -> ReadFaults {
         let dir = member.data_dir.parent().unwrap();
         let [library, fail, met] =
             ["reads.so", "fail", "met"].map(|name| dir.join(format!("{}-{name}", member.name)));
         let wrapper = preload::wrapper(SOURCE, &library, &[("FAIL", &fail), ("MET", &met)]);
-        Reads { wrapper, fail, met }
+        ReadFaults { wrapper, fail, met }
     }
 
     /// From now on, reads of the member's oldest segment fail.
@@ -82,7 +82,7 @@ impl Reads {
         fs::remove_file(&self.fail).unwrap();
     }
 
-    fn met(&self) -> u64 {
+    fn injected_error_count(&self) -> u64 {
         fs::metadata(&self.met).map_or(0, |meta| meta.len())
     }
 }
@@ -106,7 +106,7 @@ async fn read_all(member: &Member) -> Result<usize, String> {
     Ok(entries.len())
 }
 
-async fn reads_all(member: &Member) {
+async fn assert_reads_all(member: &Member) {
     until("a read of all entries", || async {
         match read_all(member).await {
             Ok(ENTRIES) => Ok(()),
@@ -116,13 +116,13 @@ async fn reads_all(member: &Member) {
     .await;
 }
 
-async fn failing(errno: i32) {
+async fn check_read_error(errno: i32) {
     let output = [(); 3].map(|()| tempfile::NamedTempFile::new().unwrap());
-    let mut cluster = Cluster::empty(3).await;
+    let mut cluster = Cluster::start_uninitialized(3).await;
     let mut reads = Vec::new();
     for (member, output) in cluster.members.iter_mut().zip(&output) {
         member.kill();
-        let its = Reads::new(member);
+        let its = ReadFaults::new(member);
         member.wrapper.clone_from(&its.wrapper);
         member.log_file = Some(output.path().to_owned());
         // The scrubber is affected by the failing reads, too.
@@ -136,7 +136,7 @@ async fn failing(errno: i32) {
     cluster.members[behind].ready().await;
     cluster.members[behind].kill();
     append_all(&cluster.members[leader].client()).await;
-    reads_all(&cluster.members[victim]).await;
+    assert_reads_all(&cluster.members[victim]).await;
     // At the member that the returning one will ask, and at the one where a client reads.
     for at in [leader, victim] {
         reads[at].fail(&cluster.members[at], errno);
@@ -145,7 +145,7 @@ async fn failing(errno: i32) {
     let attempt = read_all(&cluster.members[victim]).await;
     println!("errno {errno}: a read at that member while its disk fails: {attempt:?}");
     until("reads that fail", || async {
-        let met = [leader, victim].map(|at| reads[at].met());
+        let met = [leader, victim].map(|at| reads[at].injected_error_count());
         if met.iter().all(|met| *met > 0) { Ok(()) } else { Err(met) }
     })
     .await;
@@ -184,12 +184,12 @@ async fn failing(errno: i32) {
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "suite: process"]
 async fn member_survives_io_error_in_old_segment() {
-    failing(5).await;
+    check_read_error(5).await;
 }
 
 /// A kernel that is short of memory for a while (`ENOMEM`).
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "suite: process"]
 async fn member_survives_out_of_memory_read() {
-    failing(12).await;
+    check_read_error(12).await;
 }

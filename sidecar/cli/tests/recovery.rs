@@ -26,12 +26,12 @@ async fn append(member: &Member, entries: std::ops::RangeInclusive<u64>) {
     }
 }
 
-async fn log(member: &Member) -> Vec<Bytes> {
+async fn read_log(member: &Member) -> Vec<Bytes> {
     let read: Vec<_> = member.client().read(1, ReadOptions::default()).try_collect().await.unwrap();
     read.into_iter().map(|entry| entry.payload).collect()
 }
 
-fn expected(through: u64) -> Vec<Bytes> {
+fn expected_entries(through: u64) -> Vec<Bytes> {
     (1..=through).map(|entry| Bytes::from(format!("entry {entry}"))).collect()
 }
 
@@ -41,7 +41,7 @@ fn request(cluster: &Cluster, survivors: &[u64]) -> PlanRecoveryRequest {
 }
 
 /// The plan, once the member knows that its leader is gone.
-async fn planned(cluster: &Cluster, at: usize, survivors: &[u64]) -> PlanRecoveryResponse {
+async fn wait_for_plan(cluster: &Cluster, at: usize, survivors: &[u64]) -> PlanRecoveryResponse {
     until("a plan", || async {
         let response = admin(&cluster.members[at]).plan_recovery(request(cluster, survivors)).await;
         response.map(tonic::Response::into_inner)
@@ -49,7 +49,7 @@ async fn planned(cluster: &Cluster, at: usize, survivors: &[u64]) -> PlanRecover
     .await
 }
 
-fn order(cluster: &Cluster, plan: &PlanRecoveryResponse, new: uuid::Uuid) -> RecoverRequest {
+fn recover_request(cluster: &Cluster, plan: &PlanRecoveryResponse, new: uuid::Uuid) -> RecoverRequest {
     RecoverRequest {
         cluster_id: Bytes::copy_from_slice(cluster.cluster_id.as_bytes()),
         survivors: plan.survivors.iter().map(|survivor| survivor.member).collect(),
@@ -59,7 +59,7 @@ fn order(cluster: &Cluster, plan: &PlanRecoveryResponse, new: uuid::Uuid) -> Rec
     }
 }
 
-fn rejected<T: std::fmt::Debug>(response: Result<T, Status>, words: &str) {
+fn assert_rejected<T: std::fmt::Debug>(response: Result<T, Status>, words: &str) {
     let status = response.unwrap_err();
     assert!(status.message().contains(words), "{status:?}");
     assert_eq!(status.code(), Code::FailedPrecondition, "{status:?}");
@@ -85,11 +85,11 @@ fn copy(from: &Path, to: &Path) {
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "suite: process"]
 async fn single_survivor_recovers_and_rejects_old_members() {
-    let mut cluster = Cluster::of(3).await;
+    let mut cluster = Cluster::start_formed(3).await;
     let ids = ids(&cluster).await;
     append(&cluster.members[0], 1..=20).await;
     let plan = request(&cluster, &ids[..1]);
-    rejected(admin(&cluster.members[0]).plan_recovery(plan).await, "nothing has to be recovered");
+    assert_rejected(admin(&cluster.members[0]).plan_recovery(plan).await, "nothing has to be recovered");
     // A copy of a disk that is said to be destroyed.
     assert_eq!(cluster.members[2].terminate(), Some(0));
     let copied = cluster.dir.path().join("copied");
@@ -97,27 +97,27 @@ async fn single_survivor_recovers_and_rejects_old_members() {
     destroy(&mut cluster.members[1]);
     destroy(&mut cluster.members[2]);
 
-    let plan = planned(&cluster, 0, &ids[..1]).await;
+    let plan = wait_for_plan(&cluster, 0, &ids[..1]).await;
     assert_eq!((plan.last_index, plan.lost_slots), (20, 0), "{plan:?}");
     let mut lost = ids[1..].to_vec();
     lost.sort_unstable();
     assert_eq!(plan.must_be_destroyed, lost);
     let new = uuid::Uuid::new_v4();
-    let order = order(&cluster, &plan, new);
+    let order = recover_request(&cluster, &plan, new);
     let survivor = || admin(&cluster.members[0]);
     let other = RecoverRequest { digest: "0000000000000001".into(), ..order.clone() };
-    rejected(survivor().recover(other).await, "review the new report");
+    assert_rejected(survivor().recover(other).await, "review the new report");
     let fewer = RecoverRequest { destroyed: lost[..1].to_vec(), ..order.clone() };
-    rejected(survivor().recover(fewer).await, "exactly these voters");
+    assert_rejected(survivor().recover(fewer).await, "exactly these voters");
     let elsewhere = RecoverRequest { cluster_id: Bytes::from(vec![9; 16]), ..order.clone() };
-    rejected(survivor().recover(elsewhere).await, "does not belong to cluster");
+    assert_rejected(survivor().recover(elsewhere).await, "does not belong to cluster");
 
     let bootstrap_member = survivor().recover(order.clone()).await.unwrap().into_inner().member;
     assert_ne!(bootstrap_member, ids[0]);
     let status = cluster.members[0].ready().await;
     assert_eq!((&status.cluster_id[..], status.member), (&new.as_bytes()[..], bootstrap_member));
     assert_eq!(survivor().recover(order).await.unwrap().into_inner().member, bootstrap_member, "a repeat");
-    assert_eq!(log(&cluster.members[0]).await, expected(20));
+    assert_eq!(read_log(&cluster.members[0]).await, expected_entries(20));
     append(&cluster.members[0], 21..=21).await;
     // The old log is kept beside the new one.
     let kept = cluster.members[0].data_dir.join(format!("log.{}", crate::common::id(ids[0])));
@@ -135,7 +135,7 @@ async fn single_survivor_recovers_and_rejects_old_members() {
     assert_eq!(config.members.iter().map(|member| member.member).collect::<Vec<_>>(), [bootstrap_member]);
     // It is started over only when it is told which log was left.
     let renew = RenewRequest { member: ids[2], ..RenewRequest::default() };
-    rejected(admin(&cluster.members[2]).renew(renew.clone()).await, "is active in its cluster");
+    assert_rejected(admin(&cluster.members[2]).renew(renew.clone()).await, "is active in its cluster");
     let left_cluster_id = Bytes::copy_from_slice(cluster.cluster_id.as_bytes());
     admin(&cluster.members[2]).renew(RenewRequest { left_cluster_id, ..renew }).await.unwrap();
     assert_eq!(cluster.members[2].status().await.state(), MemberState::Uninitialized);
@@ -145,7 +145,7 @@ async fn single_survivor_recovers_and_rejects_old_members() {
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "suite: process"]
 async fn what_only_another_survivor_has_is_kept() {
-    let mut cluster = Cluster::of(5).await;
+    let mut cluster = Cluster::start_formed(5).await;
     let ids = ids(&cluster).await;
     let leader = cluster.leader().await;
     let (behind, ahead) = ((leader + 1) % 5, (leader + 2) % 5);
@@ -171,13 +171,13 @@ async fn what_only_another_survivor_has_is_kept() {
     });
     assert!(response.await.message().contains(&crate::common::id(ids[ahead])));
     let survivors = [ids[behind], ids[ahead]];
-    let plan = planned(&cluster, behind, &survivors).await;
+    let plan = wait_for_plan(&cluster, behind, &survivors).await;
     assert_eq!((plan.last_index, plan.survivors.len(), plan.must_be_destroyed.len()), (40, 2, 3), "{plan:?}");
     // By now it may have caught up with the other one, in part or whole: the plan is the same.
     let new = uuid::Uuid::new_v4();
-    admin(&cluster.members[behind]).recover(order(&cluster, &plan, new)).await.unwrap();
+    admin(&cluster.members[behind]).recover(recover_request(&cluster, &plan, new)).await.unwrap();
     cluster.members[behind].ready().await;
-    assert_eq!(log(&cluster.members[behind]).await, expected(40));
+    assert_eq!(read_log(&cluster.members[behind]).await, expected_entries(40));
     append(&cluster.members[behind], 41..=41).await;
 }
 
@@ -186,14 +186,14 @@ async fn what_only_another_survivor_has_is_kept() {
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "suite: process"]
 async fn a_kill_at_any_moment_leaves_the_old_log_or_the_new_one() {
-    let mut cluster = Cluster::of(3).await;
+    let mut cluster = Cluster::start_formed(3).await;
     let ids = ids(&cluster).await;
     append(&cluster.members[0], 1..=50).await;
     destroy(&mut cluster.members[1]);
     destroy(&mut cluster.members[2]);
-    let plan = planned(&cluster, 0, &ids[..1]).await;
+    let plan = wait_for_plan(&cluster, 0, &ids[..1]).await;
     let new = uuid::Uuid::new_v4();
-    let order = order(&cluster, &plan, new);
+    let order = recover_request(&cluster, &plan, new);
     let mut olds = 0;
     for attempt in 0_u64.. {
         let (mut client, order) = (admin(&cluster.members[0]), order.clone());
@@ -212,7 +212,7 @@ async fn a_kill_at_any_moment_leaves_the_old_log_or_the_new_one() {
     }
     assert!(olds > 0, "it was never killed before the end");
     cluster.members[0].ready().await;
-    assert_eq!(log(&cluster.members[0]).await, expected(50));
+    assert_eq!(read_log(&cluster.members[0]).await, expected_entries(50));
     append(&cluster.members[0], 51..=51).await;
 }
 
@@ -221,7 +221,7 @@ async fn a_kill_at_any_moment_leaves_the_old_log_or_the_new_one() {
 #[ignore = "suite: process"]
 async fn a_recovery_has_the_log_in_memory_once() {
     const ENTRIES: u64 = 96;
-    let mut cluster = Cluster::of(3).await;
+    let mut cluster = Cluster::start_formed(3).await;
     let ids = ids(&cluster).await;
     for entry in 0..ENTRIES {
         let payload = Bytes::from(vec![u8::try_from(entry).unwrap(); 1_000_000]);
@@ -234,9 +234,9 @@ async fn a_recovery_has_the_log_in_memory_once() {
     cluster.members[0].start();
     cluster.members[0].status().await;
     let before = cluster.members[0].peak_memory();
-    let plan = planned(&cluster, 0, &ids[..1]).await;
+    let plan = wait_for_plan(&cluster, 0, &ids[..1]).await;
     let new = uuid::Uuid::new_v4();
-    admin(&cluster.members[0]).recover(order(&cluster, &plan, new)).await.unwrap();
+    admin(&cluster.members[0]).recover(recover_request(&cluster, &plan, new)).await.unwrap();
     let more = cluster.members[0].peak_memory() - before;
     assert!(more < (ENTRIES + 64) << 20, "{} MiB more than {}", more >> 20, before >> 20);
 }
@@ -245,15 +245,15 @@ async fn a_recovery_has_the_log_in_memory_once() {
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "suite: process"]
 async fn leader_can_use_its_fence_after_a_recovery_and_in_a_new_log() {
-    let mut cluster = Cluster::of(3).await;
+    let mut cluster = Cluster::start_formed(3).await;
     let ids = ids(&cluster).await;
     append(&cluster.members[0], 1..=3).await;
     let client = cluster.members[0].client();
     let socket = cluster.members[0].socket.clone();
     let old = cluster.members[0].status().await.fencing_epoch;
     cluster.members.drain(1..).for_each(|mut member| destroy(&mut member));
-    let plan = planned(&cluster, 0, &ids[..1]).await;
-    admin(&cluster.members[0]).recover(order(&cluster, &plan, uuid::Uuid::new_v4())).await.unwrap();
+    let plan = wait_for_plan(&cluster, 0, &ids[..1]).await;
+    admin(&cluster.members[0]).recover(recover_request(&cluster, &plan, uuid::Uuid::new_v4())).await.unwrap();
     cluster.members[0].ready().await;
     let next_leadership = async |roles: &mut synod_client::Leaderships| loop {
         let role = roles.try_next().await?.unwrap();
@@ -281,7 +281,7 @@ async fn leader_can_use_its_fence_after_a_recovery_and_in_a_new_log() {
 
 /// A restore drill without Kubernetes: copies of all volumes run in another namespace, with the original's peers.
 async fn restored_copy_becomes_its_own_log(size: usize) {
-    let mut original = Cluster::prepared(size, |member| member.extra.push("--namespace=prod".into())).await;
+    let mut original = Cluster::start_with(size, |member| member.extra.push("--namespace=prod".into())).await;
     original.form().await;
     let ids = ids(&original).await;
     append(&original.members[0], 1..=5).await;
@@ -321,19 +321,19 @@ async fn restored_copy_becomes_its_own_log(size: usize) {
         ..Greeting::default()
     };
     let frames = futures::stream::iter([PeerFrame { frame: Some(Frame::Greeting(greeting)) }]);
-    rejected(peer.control(frames).await.map(drop), "runs in namespace drill");
+    assert_rejected(peer.control(frames).await.map(drop), "runs in namespace drill");
     append(&original.members[0], 6..=8).await;
 
-    let plan = planned(&drill, 0, &ids).await;
+    let plan = wait_for_plan(&drill, 0, &ids).await;
     assert_eq!((plan.last_index, plan.must_be_destroyed.len()), (5, 0), "{plan:?}");
     let new = uuid::Uuid::new_v4();
-    admin(&drill.members[0]).recover(order(&drill, &plan, new)).await.unwrap();
+    admin(&drill.members[0]).recover(recover_request(&drill, &plan, new)).await.unwrap();
     drill.members[0].kill();
     drill.members[0].start();
     assert_eq!(drill.members[0].ready().await.cluster_id, new.as_bytes()[..]);
-    assert_eq!(log(&drill.members[0]).await, expected(5));
+    assert_eq!(read_log(&drill.members[0]).await, expected_entries(5));
     for member in &original.members {
-        assert_eq!(log(member).await, expected(8));
+        assert_eq!(read_log(member).await, expected_entries(8));
         assert!(member.ready().await.peers.iter().all(|peer| peer.incarnation <= 2));
     }
 }

@@ -28,7 +28,7 @@ fn segments(member: &Member) -> Vec<PathBuf> {
 
 /// Flips a bit at each occurrence of `wanted` in a file, except for the first `skipped`; returns
 /// the number of flips.
-fn flip(path: &Path, wanted: &str, skipped: usize) -> usize {
+fn flip_bits(path: &Path, wanted: &str, skipped: usize) -> usize {
     // A trim may have removed the file.
     let Ok(mut file) = fs::OpenOptions::new().read(true).write(true).open(path) else { return 0 };
     let mut text = Vec::new();
@@ -43,8 +43,8 @@ fn flip(path: &Path, wanted: &str, skipped: usize) -> usize {
 }
 
 /// Three members that scrub continuously, and the number of a follower.
-async fn scrubbed() -> (Cluster, usize) {
-    let mut cluster = Cluster::empty(3).await;
+async fn scrubbing_cluster() -> (Cluster, usize) {
+    let mut cluster = Cluster::start_uninitialized(3).await;
     for member in &mut cluster.members {
         member.kill();
         member.extra = ["--scrub-every", "1", "--scrub-rate", "1000"].map(str::to_owned).to_vec();
@@ -62,7 +62,7 @@ async fn append_all(client: &Client) {
     }
 }
 
-async fn two_passes(member: &Member) {
+async fn wait_for_two_passes(member: &Member) {
     let passes = member.metric("synod_scrub_passes_total");
     until("two more passes", || async {
         let now = member.metric("synod_scrub_passes_total");
@@ -83,7 +83,7 @@ fn verify(mut cluster: Cluster, member: usize) {
 /// runs, and the member serves what was appended.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_flipped_bit_is_found_and_healed() {
-    let (cluster, follower) = scrubbed().await;
+    let (cluster, follower) = scrubbing_cluster().await;
     let victim = &cluster.members[follower];
     let client = victim.client();
     append_all(&client).await;
@@ -97,7 +97,10 @@ async fn a_flipped_bit_is_found_and_healed() {
     .await;
     assert_eq!(victim.metric("synod_rows_damaged_total"), 0);
     // In the middle of the row.
-    assert!(flip(&segments[0], "payload 0003 ", 20_000) > 0, "the fourth entry is in the oldest segment");
+    assert!(
+        flip_bits(&segments[0], "payload 0003 ", 20_000) > 0,
+        "the fourth entry is in the oldest segment"
+    );
     until("the damage is found and healed", || async {
         let names = ["synod_rows_damaged_total", "synod_rows_healed_total", "synod_rows_unhealed"];
         match names.map(|name| victim.metric(name)) {
@@ -107,9 +110,9 @@ async fn a_flipped_bit_is_found_and_healed() {
     })
     .await;
     // The row is on disk by now. Before that, it may have been found once more.
-    two_passes(victim).await;
+    wait_for_two_passes(victim).await;
     let damaged = victim.metric("synod_rows_damaged_total");
-    two_passes(victim).await;
+    wait_for_two_passes(victim).await;
     assert_eq!(victim.metric("synod_rows_damaged_total"), damaged, "what is healed is not found again");
     let options = ReadOptions { consistency: Consistency::Sequential, ..ReadOptions::default() };
     let entries: Vec<_> = client.read(1, options).try_collect().await.unwrap();
@@ -121,7 +124,7 @@ async fn a_flipped_bit_is_found_and_healed() {
 
 /// Overwrites blocks of 4 KiB in a file with zeros: those in which `wanted` begins, or all but the first
 /// block. Returns their number.
-fn zero(path: &Path, wanted: Option<&str>) -> usize {
+fn zero_blocks(path: &Path, wanted: Option<&str>) -> usize {
     let mut file = fs::OpenOptions::new().read(true).write(true).open(path).unwrap();
     let mut text = Vec::new();
     file.read_to_end(&mut text).unwrap();
@@ -137,7 +140,7 @@ fn zero(path: &Path, wanted: Option<&str>) -> usize {
     blocks.len()
 }
 
-async fn reads_all(client: &Client) {
+async fn assert_reads_all(client: &Client) {
     let options = ReadOptions { consistency: Consistency::Sequential, ..ReadOptions::default() };
     let entries: Vec<_> = client.read(1, options).try_collect().await.unwrap();
     assert_eq!(entries.len(), ENTRIES);
@@ -149,7 +152,7 @@ async fn reads_all(client: &Client) {
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "suite: process"]
 async fn a_reader_of_lost_pages_waits_while_they_heal() {
-    let cluster = Cluster::of(3).await;
+    let cluster = Cluster::start_formed(3).await;
     let follower = (cluster.leader().await + 1) % 3;
     let victim = &cluster.members[follower];
     victim.ready().await;
@@ -162,8 +165,8 @@ async fn a_reader_of_lost_pages_waits_while_they_heal() {
         if segments[..1].iter().all(checksums) { Ok(()) } else { Err("not yet") }
     })
     .await;
-    assert!(zero(&segments[0], Some("payload 0003 ")) > 0);
-    reads_all(&client).await;
+    assert!(zero_blocks(&segments[0], Some("payload 0003 ")) > 0);
+    assert_reads_all(&client).await;
     assert!(victim.metric("synod_rows_healed_total") > 0);
     verify(cluster, follower);
 }
@@ -172,16 +175,16 @@ async fn a_reader_of_lost_pages_waits_while_they_heal() {
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "suite: process"]
 async fn a_segment_of_which_nothing_is_left_heals() {
-    let mut cluster = Cluster::of(3).await;
+    let mut cluster = Cluster::start_formed(3).await;
     let follower = (cluster.leader().await + 1) % 3;
     let victim = &mut cluster.members[follower];
     victim.ready().await;
     append_all(&victim.client()).await;
     assert_eq!(victim.terminate(), Some(0));
-    assert!(zero(&segments(victim)[0], None) > 0);
+    assert!(zero_blocks(&segments(victim)[0], None) > 0);
     victim.start();
     victim.ready().await;
-    reads_all(&victim.client()).await;
+    assert_reads_all(&victim.client()).await;
     assert!(victim.metric("synod_rows_healed_total") > 0);
 }
 
@@ -190,7 +193,7 @@ async fn a_segment_of_which_nothing_is_left_heals() {
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "suite: process"]
 async fn start_on_damaged_newest_segment_opens_a_new_one() {
-    let mut cluster = Cluster::of(3).await;
+    let mut cluster = Cluster::start_formed(3).await;
     let follower = (cluster.leader().await + 1) % 3;
     let client = cluster.members[follower].client();
     for number in 0..200 {
@@ -200,7 +203,7 @@ async fn start_on_damaged_newest_segment_opens_a_new_one() {
     victim.ready().await;
     assert_eq!(victim.terminate(), Some(0));
     let newest = segments(victim).into_iter().rfind(|path| path.with_extension("redb.sums").exists());
-    assert!(zero(&newest.unwrap(), Some("small 0100")) > 0);
+    assert!(zero_blocks(&newest.unwrap(), Some("small 0100")) > 0);
     victim.start();
     victim.ready().await;
     let options = ReadOptions { consistency: Consistency::Linearizable, ..ReadOptions::default() };
@@ -215,7 +218,7 @@ async fn start_on_damaged_newest_segment_opens_a_new_one() {
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "suite: process"]
 async fn a_flipped_bit_in_a_snapshot_is_found_and_healed() {
-    let (cluster, follower) = scrubbed().await;
+    let (cluster, follower) = scrubbing_cluster().await;
     let victim = &cluster.members[follower];
     // A snapshot point after every tenth entry, and nothing to trim.
     let reported = cluster.members[0].admin(&["settings", "--retain-entries", &(2 * ENTRIES).to_string()]);
@@ -223,7 +226,7 @@ async fn a_flipped_bit_in_a_snapshot_is_found_and_healed() {
     let name = "a consumer that is in each snapshot";
     victim.client().consumers().register(name).await.unwrap();
     append_all(&victim.client()).await;
-    two_passes(victim).await;
+    wait_for_two_passes(victim).await;
     assert_eq!(victim.metric("synod_snapshots_healed_total"), 0);
     // When its snapshot point was chosen determines which segment contains a snapshot.
     let mut flipped = 0;
@@ -232,7 +235,7 @@ async fn a_flipped_bit_in_a_snapshot_is_found_and_healed() {
         let segments = segments(victim);
         // The last two are the one being written and usually one that is prepared.
         let closed = &segments[..segments.len().saturating_sub(2)];
-        flipped += closed.iter().map(|segment| flip(segment, name, 0)).sum::<usize>();
+        flipped += closed.iter().map(|segment| flip_bits(segment, name, 0)).sum::<usize>();
         let client = &client;
         async move {
             if victim.metric("synod_snapshots_healed_total") > 0 {
@@ -243,9 +246,9 @@ async fn a_flipped_bit_in_a_snapshot_is_found_and_healed() {
         }
     })
     .await;
-    two_passes(victim).await;
+    wait_for_two_passes(victim).await;
     let healed = victim.metric("synod_snapshots_healed_total");
-    two_passes(victim).await;
+    wait_for_two_passes(victim).await;
     assert_eq!(victim.metric("synod_snapshots_healed_total"), healed, "what is healed is not found again");
     verify(cluster, follower);
 }

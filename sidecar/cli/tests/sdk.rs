@@ -29,7 +29,7 @@ async fn next<S: Stream + Unpin>(stream: &mut S) -> S::Item {
 #[tokio::test(flavor = "multi_thread")]
 async fn minted_keys_append_exactly_once() {
     const REQUESTS: usize = 100;
-    let mut cluster = Cluster::of(3).await;
+    let mut cluster = Cluster::start_formed(3).await;
     let leader = cluster.leader().await;
     let through = (leader + 1) % 3;
     let client = cluster.members[through].client();
@@ -57,7 +57,7 @@ async fn minted_keys_append_exactly_once() {
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "suite: process"]
 async fn an_append_by_a_minted_key_needs_no_session() {
-    let cluster = Cluster::of(1).await;
+    let cluster = Cluster::start_formed(1).await;
     let member = &cluster.members[0];
     let client = member.client();
     assert_eq!(client.append_with(vec!["first".into()], new_key()).await.unwrap().first_index, 1);
@@ -74,7 +74,7 @@ async fn an_append_by_a_minted_key_needs_no_session() {
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "suite: process"]
 async fn a_minted_key_is_as_old_as_the_append() {
-    let cluster = Cluster::of(1).await;
+    let cluster = Cluster::start_formed(1).await;
     let member = &cluster.members[0];
     let quiet = member.client();
     assert_eq!(quiet.append_with(vec!["first".into()], new_key()).await.unwrap().first_index, 1);
@@ -111,7 +111,7 @@ async fn a_minted_key_is_as_old_as_the_append() {
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "suite: process"]
 async fn connection_events_are_reported() {
-    let mut cluster = Cluster::of(1).await;
+    let mut cluster = Cluster::start_formed(1).await;
     let client = cluster.members[0].client();
     let mut events = client.connection_events();
     client.tail(Consistency::Linearizable).await.unwrap();
@@ -135,7 +135,7 @@ async fn connection_events_are_reported() {
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "suite: process"]
 async fn roles_are_reported_and_silent_member_is_not_leader() {
-    let mut cluster = Cluster::of(3).await;
+    let mut cluster = Cluster::start_formed(3).await;
     let leader = cluster.leader().await;
     let mut watched: Vec<_> = cluster.members.iter().map(|member| member.client().watch_role()).collect();
     let mut old = next(&mut watched[leader]).await.unwrap();
@@ -171,7 +171,7 @@ async fn roles_are_reported_and_silent_member_is_not_leader() {
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "suite: process"]
 async fn subscription_honors_give_up_after() {
-    let mut cluster = Cluster::of(1).await;
+    let mut cluster = Cluster::start_formed(1).await;
     let client = cluster.members[0].client();
     client.append("entry").await.unwrap();
     let timeout = Some(Duration::from_millis(200));
@@ -195,7 +195,7 @@ async fn subscription_honors_give_up_after() {
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "suite: process"]
 async fn close_does_not_wait_for_a_paused_member() {
-    let cluster = Cluster::of(1).await;
+    let cluster = Cluster::start_formed(1).await;
     let client = cluster.members[0].client();
     client.append("entry").await.unwrap();
     let client = client.timeout(Duration::from_millis(300));

@@ -19,7 +19,7 @@ const APPEND_TIMEOUT: Duration = Duration::from_secs(240);
 const MAX_SENT: f64 = 3.5;
 
 /// Rate of a link in each direction, in bytes per second; `SYNOD_LINK_RATE` overrides it.
-fn rate() -> u64 {
+fn link_rate() -> u64 {
     std::env::var("SYNOD_LINK_RATE").map_or(4_000_000, |rate| rate.parse().expect("bytes a second"))
 }
 
@@ -29,10 +29,10 @@ async fn cluster() -> (Cluster, Vec<ThrottledLink>) {
     let mut links = Vec::new();
     let listens: Vec<_> = (0..3).map(|_| free_address()).collect();
     for member in &listens {
-        links.push(ThrottledLink::to(*member, rate()).await);
+        links.push(ThrottledLink::to(*member, link_rate()).await);
     }
     let mut places = listens.iter().zip(&links);
-    let cluster = Cluster::prepared(3, |member| {
+    let cluster = Cluster::start_with(3, |member| {
         let (listens, link) = places.next().unwrap();
         (member.peer, member.reached) = (*listens, Some(link.address));
     })
@@ -63,8 +63,8 @@ fn append_all(cluster: &Cluster, at: usize) -> JoinSet<(usize, Result<u64, Appen
     appends
 }
 
-fn sent(links: &[ThrottledLink]) -> u64 {
-    links.iter().map(ThrottledLink::passed).sum()
+fn total_bytes_sent(links: &[ThrottledLink]) -> u64 {
+    links.iter().map(ThrottledLink::bytes_transferred).sum()
 }
 
 /// Property: every value crosses a narrow link once (docs: reliability.md, "Slow links"; in the reported
@@ -74,16 +74,16 @@ fn sent(links: &[ThrottledLink]) -> u64 {
 async fn a_value_crosses_a_narrow_link_once() {
     let (cluster, links) = cluster().await;
     let follower = (cluster.leader().await + 1) % 3;
-    let (before, began) = (sent(&links), Instant::now());
+    let (before, began) = (total_bytes_sent(&links), Instant::now());
     let results = append_all(&cluster, follower).join_all().await;
     let mut indexes: Vec<u64> = results.into_iter().map(|(_, appended)| appended.unwrap()).collect();
     indexes.sort_unstable();
     indexes.dedup();
     assert_eq!(indexes.len(), APPENDS, "each has an index of its own");
-    let share = (sent(&links) - before) as f64 / (APPENDS * ENTRY) as f64;
+    let share = (total_bytes_sent(&links) - before) as f64 / (APPENDS * ENTRY) as f64;
     println!(
         "{} bytes/s: {:.1} s, {share:.2} bytes sent for each acknowledged",
-        rate(),
+        link_rate(),
         began.elapsed().as_secs_f64()
     );
     assert!(share <= MAX_SENT, "{share:.2} bytes were sent for each that was acknowledged");
@@ -97,7 +97,7 @@ async fn a_value_crosses_a_narrow_link_once() {
 async fn a_leader_is_found_over_narrow_links_with_large_values_undecided() {
     let (mut cluster, links) = cluster().await;
     let leader = cluster.leader().await;
-    let (follower, before) = ((leader + 1) % 3, sent(&links));
+    let (follower, before) = ((leader + 1) % 3, total_bytes_sent(&links));
     let mut appends = append_all(&cluster, follower);
     // Some are decided, most are not.
     let first = appends.join_next().await.unwrap().unwrap();
@@ -108,10 +108,13 @@ async fn a_leader_is_found_over_narrow_links_with_large_values_undecided() {
         if next == leader { Err(next) } else { Ok(next) }
     })
     .await;
-    println!("{} bytes/s: another leader after {:.1} s", rate(), began.elapsed().as_secs_f64());
+    println!("{} bytes/s: another leader after {:.1} s", link_rate(), began.elapsed().as_secs_f64());
     let mut results = appends.join_all().await;
     results.push(first);
-    println!("{:.2} bytes sent for each appended", (sent(&links) - before) as f64 / (APPENDS * ENTRY) as f64);
+    println!(
+        "{:.2} bytes sent for each appended",
+        (total_bytes_sent(&links) - before) as f64 / (APPENDS * ENTRY) as f64
+    );
     let page = cluster.members[next].client();
     let mut acknowledged = 0;
     for (number, appended) in results {

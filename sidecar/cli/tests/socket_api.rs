@@ -36,7 +36,7 @@ async fn append(member: &Member, entries: usize) {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn pages_read_both_ways_and_report_log_bounds() {
-    let cluster = Cluster::of(1).await;
+    let cluster = Cluster::start_formed(1).await;
     let member = &cluster.members[0];
     let read = |request| {
         let mut log = log(member);
@@ -71,7 +71,7 @@ async fn pages_read_both_ways_and_report_log_bounds() {
     assert_eq!((tail.first_index, tail.last_index), (1, 7));
 }
 
-async fn all(member: &Member, start: Start, end: End) -> Vec<SubscribeResponse> {
+async fn subscribe_range(member: &Member, start: Start, end: End) -> Vec<SubscribeResponse> {
     let request = SubscribeRequest { start: Some(start), end: Some(end) };
     let messages = log(member).subscribe(request).await.unwrap().into_inner();
     messages.try_collect().await.unwrap()
@@ -82,7 +82,7 @@ async fn all(member: &Member, start: Start, end: End) -> Vec<SubscribeResponse> 
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "suite: process"]
 async fn a_subscription_begins_at_a_time() {
-    let cluster = Cluster::of(1).await;
+    let cluster = Cluster::start_formed(1).await;
     let member = &cluster.members[0];
     for _ in 0..7 {
         append(member, 3).await;
@@ -93,7 +93,7 @@ async fn a_subscription_begins_at_a_time() {
     let times: Vec<u64> = read.entries.iter().map(micros).collect();
     assert!(times.len() == 21 && times.is_sorted(), "{times:?}");
     let from = async |micros: u64, end: End| {
-        let messages = all(member, Start::Time(synod_proto::timestamp(micros)), end).await;
+        let messages = subscribe_range(member, Start::Time(synod_proto::timestamp(micros)), end).await;
         let entries = messages.iter().flat_map(|message| &message.entries);
         entries.map(|entry| entry.index).collect::<Vec<_>>()
     };
@@ -129,14 +129,14 @@ async fn a_subscription_begins_at_a_time() {
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "suite: process"]
 async fn a_subscription_says_when_it_has_caught_up() {
-    let cluster = Cluster::of(1).await;
+    let cluster = Cluster::start_formed(1).await;
     let member = &cluster.members[0];
     append(member, 3).await;
     let caught_up = |message: &SubscribeResponse| match &message.event {
         Some(Event::CaughtUp(caught_up)) => Some(caught_up.last_index),
         _ => None,
     };
-    let messages = all(member, Start::FirstRetained(FirstRetained {}), End::Until(3)).await;
+    let messages = subscribe_range(member, Start::FirstRetained(FirstRetained {}), End::Until(3)).await;
     assert_eq!(messages.iter().map(|m| m.entries.len()).sum::<usize>(), 3);
     let mut live = log(member)
         .subscribe(SubscribeRequest { start: Some(Start::Now(Now {})), end: None })
@@ -165,7 +165,7 @@ async fn a_subscription_says_when_it_has_caught_up() {
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "suite: process"]
 async fn inactive_member_serves_nothing() {
-    let mut cluster = Cluster::of(3).await;
+    let mut cluster = Cluster::start_formed(3).await;
     append(&cluster.members[0], 2).await;
     let leader = cluster.leader().await;
     let (gone, stays) = ((leader + 1) % 3, leader);
@@ -192,11 +192,11 @@ async fn inactive_member_serves_nothing() {
     cluster.members.push(empty);
     let last = cluster.members.len() - 1;
     for (n, state) in [(gone, MemberState::Removed), (last, MemberState::Uninitialized)] {
-        serves_nothing(&cluster.members[n], state).await;
+        assert_serves_nothing(&cluster.members[n], state).await;
     }
 }
 
-async fn serves_nothing(member: &Member, state: MemberState) {
+async fn assert_serves_nothing(member: &Member, state: MemberState) {
     let max = Some(synod_proto::duration(Duration::from_secs(60)));
     let kinds = [
         Kind::Linearizable(v1::Linearizable {}),
@@ -228,7 +228,7 @@ async fn serves_nothing(member: &Member, state: MemberState) {
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "suite: process"]
 async fn responses_carry_log_id_and_mismatch_is_rejected() {
-    let cluster = Cluster::of(1).await;
+    let cluster = Cluster::start_formed(1).await;
     let member = &cluster.members[0];
     append(member, 1).await;
     let name = cluster.cluster_id.to_string();
@@ -256,7 +256,7 @@ async fn responses_carry_log_id_and_mismatch_is_rejected() {
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "suite: process"]
 async fn a_role_is_watched_across_a_change() {
-    let cluster = Cluster::of(3).await;
+    let cluster = Cluster::start_formed(3).await;
     let leader = cluster.leader().await;
     let next = (leader + 1) % 3;
     let watch = |n: usize| {
@@ -305,7 +305,7 @@ async fn a_role_is_watched_across_a_change() {
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "suite: process"]
 async fn restarted_member_reports_no_role_before_a_leader_is_known() {
-    let mut cluster = Cluster::of(3).await;
+    let mut cluster = Cluster::start_formed(3).await;
     cluster.leader().await;
     let watch = |member: &Member| {
         let mut cluster = cluster_of(member);
@@ -328,7 +328,7 @@ async fn restarted_member_reports_no_role_before_a_leader_is_known() {
 async fn consumer_reports_its_lag() {
     use synod_proto::v1::consumers_client::ConsumersClient;
     use synod_proto::v1::{GetConsumerRequest, RegisterConsumerRequest};
-    let cluster = Cluster::of(1).await;
+    let cluster = Cluster::start_formed(1).await;
     let member = &cluster.members[0];
     append(member, 5).await;
     let mut consumers = ConsumersClient::new(channel(&member.socket).unwrap());
@@ -354,7 +354,7 @@ async fn health_and_descriptors_are_served() {
     use tonic_reflection::pb::v1::server_reflection_response::MessageResponse;
     use tonic_reflection::pb::v1::{ServerReflectionRequest, ServerReflectionResponse};
 
-    let mut cluster = Cluster::of(1).await;
+    let mut cluster = Cluster::start_formed(1).await;
     let mut empty = Member::new(cluster.dir.path(), "empty");
     std::fs::write(&empty.peers_file, "").unwrap();
     empty.start();

@@ -32,7 +32,7 @@ int fdatasync(int fd) { return call(SYS_fdatasync, fd); }
 /// Returns a cluster of one member with one entry, and the path of `FAIL`.
 async fn start() -> (Cluster, PathBuf) {
     let mut fail = PathBuf::new();
-    let cluster = Cluster::prepared(1, |member| {
+    let cluster = Cluster::start_with(1, |member| {
         fail = member.data_dir.with_extension("fail");
         member.wrapper = preload::wrapper(SOURCE, &member.data_dir.with_extension("so"), &[("FAIL", &fail)]);
         member.log_file = Some(member.data_dir.with_extension("said"));

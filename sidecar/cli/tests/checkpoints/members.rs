@@ -1,6 +1,9 @@
 //! Which members have the checkpoints, whatever happens to members and disks.
 
-use super::{MIB, append_numbers, call, fetched, files, has_all, listed, state, whole};
+use super::{
+    MIB, append_numbers, call, complete_files, fetch_checkpoint, files, list_checkpoints, state,
+    wait_for_all_checkpoints,
+};
 use crate::common::{Cluster, Member, TIMEOUT, binary, id, stderr, until};
 use futures::TryStreamExt;
 use std::cell::RefCell;
@@ -11,28 +14,28 @@ use std::path::PathBuf;
 use std::process::Stdio;
 use synod_client::{Consistency, ReadOptions, Reason};
 
-fn change(cluster: &Cluster, leader: usize, arguments: &[&str]) {
+fn change_membership(cluster: &Cluster, leader: usize, arguments: &[&str]) {
     let output = cluster.members[leader].admin(arguments);
     assert!(output.status.success(), "{arguments:?}: {}", stderr(&output));
 }
 
 /// Adds a member and makes it a voter.
-async fn join(cluster: &mut Cluster) -> usize {
+async fn add_voter(cluster: &mut Cluster) -> usize {
     let new = cluster.add().await;
     cluster.join(new, 0).await;
     let new_id = id(cluster.members[new].status().await.member);
     let leader = cluster.leader().await;
-    change(cluster, leader, &["add-learner", "--member", &new_id, "--name", "n3"]);
-    change(cluster, leader, &["promote", "--member", &new_id]);
+    change_membership(cluster, leader, &["add-learner", "--member", &new_id, "--name", "n3"]);
+    change_membership(cluster, leader, &["promote", "--member", &new_id]);
     new
 }
 
 /// docs: protocol.md, "Snapshots": a new member gets the checkpoint, also if the log before it is trimmed.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_new_member_gets_the_checkpoint() {
-    let mut cluster = Cluster::of(3).await;
+    let mut cluster = Cluster::start_formed(3).await;
     let client = cluster.members[0].client();
-    change(&cluster, 0, &["settings", "--retain-entries", "16"]);
+    change_membership(&cluster, 0, &["settings", "--retain-entries", "16"]);
     let state = state(6, 5 * MIB);
     // The log is trimmed to snapshot points, which are set every so many entries, so one will
     // soon precede a checkpoint.
@@ -49,11 +52,11 @@ async fn a_new_member_gets_the_checkpoint() {
     assert_eq!(gone.reason, Reason::Compacted);
     assert_eq!(gone.checkpoint, Some(index));
     assert!(gone.first_index.unwrap() <= index + 1, "trimmed past the checkpoint");
-    let new = join(&mut cluster).await;
+    let new = add_voter(&mut cluster).await;
     let member = &cluster.members[new];
-    let (checkpoint, bytes) = fetched(member).await;
+    let (checkpoint, bytes) = fetch_checkpoint(member).await;
     assert!(checkpoint.index == index && bytes == state);
-    has_all(member).await;
+    wait_for_all_checkpoints(member).await;
     assert!(member.metric("synod_checkpoint_bytes_taken_total") >= state.len() as u64);
     assert_eq!(member.metric("synod_checkpoints_missing"), 0);
     // It now reads the checkpoint from its own disk, and what follows from its own log.
@@ -70,21 +73,21 @@ async fn a_new_member_gets_the_checkpoint() {
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "suite: process"]
 async fn a_flipped_byte_is_healed() {
-    let mut cluster = Cluster::of(3).await;
+    let mut cluster = Cluster::start_formed(3).await;
     append_numbers(&cluster.members[0].client(), 10).await;
     let state = state(7, 3 * MIB + 100);
     cluster.members[0].client().checkpoints().save(10, Cursor::new(state.clone())).await.unwrap();
     for member in &cluster.members {
-        has_all(member).await;
+        wait_for_all_checkpoints(member).await;
     }
-    let path = whole(&cluster.members[1])[0].clone();
+    let path = complete_files(&cluster.members[1])[0].clone();
     let good = fs::read(&path).unwrap();
     // In the first block, in the last one, in the checksums after it, and in the footer.
     let places = [7, 3 * MIB + 50, state.len() + 3, good.len() - 20];
     for (flips, place) in (1..).zip(places) {
         let file = fs::OpenOptions::new().write(true).open(&path).unwrap();
         file.write_all_at(&[good[place] ^ 4], place as u64).unwrap();
-        assert!(fetched(&cluster.members[1]).await.1 == state, "byte {place}");
+        assert!(fetch_checkpoint(&cluster.members[1]).await.1 == state, "byte {place}");
         until("it is healed", || async {
             let healed = fs::read(&path).is_ok_and(|bytes| bytes == good);
             let damaged = cluster.members[1].metric("synod_checkpoints_damaged_total");
@@ -96,13 +99,14 @@ async fn a_flipped_byte_is_healed() {
     cluster.members[1].kill();
     let file = fs::OpenOptions::new().write(true).open(&path).unwrap();
     file.write_all_at(&[good[MIB] ^ 1], MIB as u64).unwrap();
-    let other = fs::OpenOptions::new().write(true).open(&whole(&cluster.members[2])[0]).unwrap();
+    let other = fs::OpenOptions::new().write(true).open(&complete_files(&cluster.members[2])[0]).unwrap();
     other.write_all_at(&[good[2 * MIB] ^ 1], 2 * MIB as u64).unwrap();
     cluster.members[1].start();
-    assert!(fetched(&cluster.members[2]).await.1 == state);
+    assert!(fetch_checkpoint(&cluster.members[2]).await.1 == state);
     // The member finds the first one by itself, without a reader.
     until("both are healed", || async {
-        let same = |member: &Member| whole(member).first().is_some_and(|p| fs::read(p).unwrap() == good);
+        let same =
+            |member: &Member| complete_files(member).first().is_some_and(|p| fs::read(p).unwrap() == good);
         let healed = (same(&cluster.members[1]), same(&cluster.members[2]));
         if healed == (true, true) { Ok(()) } else { Err(healed) }
     })
@@ -114,7 +118,7 @@ async fn a_flipped_byte_is_healed() {
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "suite: process"]
 async fn kill_leaves_no_partial_checkpoint() {
-    let mut cluster = Cluster::of(3).await;
+    let mut cluster = Cluster::start_formed(3).await;
     append_numbers(&cluster.members[0].client(), 10).await;
     let state = state(8, 24 * MIB);
     let file = cluster.dir.path().join("state");
@@ -145,14 +149,18 @@ async fn kill_leaves_no_partial_checkpoint() {
         let ended = save.into_inner().wait_with_output().unwrap();
         assert!(ended.status.success(), "round {round}: {}", stderr(&ended));
         for member in &cluster.members {
-            let (checkpoint, bytes) = fetched(member).await;
+            let (checkpoint, bytes) = fetch_checkpoint(member).await;
             assert!(checkpoint.index == round as u64 + 1 && bytes == state, "round {round}");
         }
     }
     for member in &cluster.members {
-        has_all(member).await;
+        wait_for_all_checkpoints(member).await;
         until("only whole ones stay", || async {
-            if files(member).len() == 6 && whole(member).len() == 6 { Ok(()) } else { Err(files(member)) }
+            if files(member).len() == 6 && complete_files(member).len() == 6 {
+                Ok(())
+            } else {
+                Err(files(member))
+            }
         })
         .await;
     }
@@ -164,23 +172,23 @@ async fn kill_leaves_no_partial_checkpoint() {
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "suite: process"]
 async fn the_log_waits_for_a_quorum() {
-    let cluster = Cluster::of(3).await;
+    let cluster = Cluster::start_formed(3).await;
     let client = cluster.members[0].client();
     append_numbers(&client, 20).await;
     client.checkpoints().save(10, Cursor::new(state(9, 1_000))).await.unwrap();
     for member in &cluster.members {
-        has_all(member).await;
+        wait_for_all_checkpoints(member).await;
     }
     for member in &cluster.members[1..] {
         fs::remove_dir_all(member.data_dir.join("checkpoints")).unwrap();
         fs::write(member.data_dir.join("checkpoints"), "in the way").unwrap();
     }
-    change(&cluster, 0, &["settings", "--retain-entries", "16"]);
+    change_membership(&cluster, 0, &["settings", "--retain-entries", "16"]);
     let index = append_numbers(&client, 10).await;
     let (checkpoints, newer) = (client.checkpoints(), state(10, MIB));
     let saving = tokio::spawn(async move { checkpoints.save(index, Cursor::new(newer)).await });
     until("it is whole at one member", || async {
-        if whole(&cluster.members[0]).len() == 2 { Ok(()) } else { Err(files(&cluster.members[0])) }
+        if complete_files(&cluster.members[0]).len() == 2 { Ok(()) } else { Err(files(&cluster.members[0])) }
     })
     .await;
     for _ in 0..50 {
@@ -188,7 +196,7 @@ async fn the_log_waits_for_a_quorum() {
     }
     assert!(!saving.is_finished());
     for member in &cluster.members {
-        let list = listed(member).await;
+        let list = list_checkpoints(member).await;
         assert_eq!(list.last().unwrap().checkpoint.index, 10, "the log names what one disk has");
         let first = member.client().consumers().list(Consistency::Linearizable).await.unwrap().first_index;
         assert!(first <= 11, "trimmed up to {first}");
@@ -196,7 +204,10 @@ async fn the_log_waits_for_a_quorum() {
     // With one more member there is a quorum.
     fs::remove_file(cluster.members[1].data_dir.join("checkpoints")).unwrap();
     assert_eq!(tokio::time::timeout(TIMEOUT, saving).await.unwrap().unwrap().unwrap().index, index);
-    assert_eq!(whole(&cluster.members[1]).last().unwrap().metadata().unwrap().len(), MIB as u64 + 8 + 64);
+    assert_eq!(
+        complete_files(&cluster.members[1]).last().unwrap().metadata().unwrap().len(),
+        MIB as u64 + 8 + 64
+    );
     // The log is trimmed to snapshot points, which are set every so many entries, so one will
     // soon precede a checkpoint.
     until("the log is trimmed up to there", || async {
@@ -212,7 +223,7 @@ async fn the_log_waits_for_a_quorum() {
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "suite: process"]
 async fn checkpoint_quorum_uses_current_configuration() {
-    let mut cluster = Cluster::of(3).await;
+    let mut cluster = Cluster::start_formed(3).await;
     let client = cluster.members[0].client();
     append_numbers(&client, 20).await;
     for member in &cluster.members[1..] {
@@ -221,20 +232,24 @@ async fn checkpoint_quorum_uses_current_configuration() {
     let checkpoints = client.checkpoints();
     let saving = tokio::spawn(async move { checkpoints.save(20, Cursor::new(state(15, 2 * MIB))).await });
     until("it is whole at one member", || async {
-        if whole(&cluster.members[0]).len() == 1 { Ok(()) } else { Err(files(&cluster.members[0])) }
+        if complete_files(&cluster.members[0]).len() == 1 { Ok(()) } else { Err(files(&cluster.members[0])) }
     })
     .await;
-    let new = join(&mut cluster).await;
+    let new = add_voter(&mut cluster).await;
     until("the new member is asked, too", || async {
-        if whole(&cluster.members[new]).len() == 1 { Ok(()) } else { Err(files(&cluster.members[new])) }
+        if complete_files(&cluster.members[new]).len() == 1 {
+            Ok(())
+        } else {
+            Err(files(&cluster.members[new]))
+        }
     })
     .await;
     // Two of four are not a quorum.
     append_numbers(&client, 20).await;
-    assert!(!saving.is_finished() && listed(&cluster.members[0]).await.is_empty());
+    assert!(!saving.is_finished() && list_checkpoints(&cluster.members[0]).await.is_empty());
     fs::remove_file(cluster.members[2].data_dir.join("checkpoints")).unwrap();
     tokio::time::timeout(TIMEOUT, saving).await.unwrap().unwrap().unwrap();
-    assert_eq!(whole(&cluster.members[2]).len(), 1);
+    assert_eq!(complete_files(&cluster.members[2]).len(), 1);
 }
 
 /// docs: reliability.md, fault 11, for checkpoints: a Save that fills the disk leaves nothing,
@@ -286,7 +301,7 @@ async fn a_full_disk_ends_the_save_only() {
     })
     .await;
     client.checkpoints().save(5, Cursor::new(large[..25 * MIB].to_vec())).await.unwrap();
-    assert!(fetched(&member).await.1 == large[..25 * MIB]);
+    assert!(fetch_checkpoint(&member).await.1 == large[..25 * MIB]);
     append_numbers(&client, 10).await;
 }
 
@@ -294,7 +309,7 @@ async fn a_full_disk_ends_the_save_only() {
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "suite: process"]
 async fn unreferenced_checkpoints_are_removed() {
-    let mut cluster = Cluster::of(3).await;
+    let mut cluster = Cluster::start_formed(3).await;
     let client = cluster.members[0].client();
     append_numbers(&client, 20).await;
     for index in 1..=10 {

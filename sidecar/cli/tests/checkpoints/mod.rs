@@ -33,20 +33,20 @@ fn digest(state: &[u8]) -> Bytes {
     Bytes::copy_from_slice(&Sha256::digest(state))
 }
 
-async fn fetched(member: &Member) -> (Checkpoint, Vec<u8>) {
+async fn fetch_checkpoint(member: &Member) -> (Checkpoint, Vec<u8>) {
     let fetched = member.client().checkpoints().fetch_newest().await.unwrap().unwrap();
     let mut state = Vec::new();
     (fetched.copy_to(&mut state).await.unwrap(), state)
 }
 
-async fn listed(member: &Member) -> Vec<ListedCheckpoint> {
+async fn list_checkpoints(member: &Member) -> Vec<ListedCheckpoint> {
     member.client().checkpoints().list().await.unwrap()
 }
 
 /// Waits until this member has every checkpoint that the log names on its own disk.
-async fn has_all(member: &Member) {
+async fn wait_for_all_checkpoints(member: &Member) {
     until("every checkpoint is here", || async {
-        let list = listed(member).await;
+        let list = list_checkpoints(member).await;
         if list.iter().all(|listed| listed.here) { Ok(()) } else { Err(list) }
     })
     .await;
@@ -64,7 +64,7 @@ fn is_complete(path: &Path) -> bool {
     path.extension().unwrap() == "checkpoint"
 }
 
-fn whole(member: &Member) -> Vec<PathBuf> {
+fn complete_files(member: &Member) -> Vec<PathBuf> {
     files(member).into_iter().filter(|path| is_complete(path)).collect()
 }
 

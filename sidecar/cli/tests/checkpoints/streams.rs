@@ -1,8 +1,8 @@
 //! Saves and fetches through the socket: complete, interrupted and rejected.
 
 use super::{
-    MIB, append_numbers, begin, call, chunk, digest, fetched, files, finish, has_all, listed, reason,
-    received_bytes, save_parts, service, state, whole,
+    MIB, append_numbers, begin, call, chunk, complete_files, digest, fetch_checkpoint, files, finish,
+    list_checkpoints, reason, received_bytes, save_parts, service, state, wait_for_all_checkpoints,
 };
 use crate::common::{Cluster, binary, stderr, until};
 use bytes::Bytes;
@@ -22,7 +22,7 @@ use tokio_stream::wrappers::ReceiverStream;
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "suite: process"]
 async fn saved_checkpoint_is_fetched_from_every_member() {
-    let cluster = Cluster::of(3).await;
+    let cluster = Cluster::start_formed(3).await;
     append_numbers(&cluster.members[0].client(), 100).await;
     assert!(cluster.members[1].client().checkpoints().fetch_newest().await.unwrap().is_none());
     let first = state(1, 3 * MIB + 17);
@@ -30,12 +30,12 @@ async fn saved_checkpoint_is_fetched_from_every_member() {
     assert_eq!((saved.index, saved.length), (40, first.len() as u64));
     assert_eq!(saved.digest.as_slice(), digest(&first).as_ref());
     // A quorum has the state by now, and every member serves it, from its own disk or another's.
-    let holding = cluster.members.iter().filter(|member| whole(member).len() == 1).count();
+    let holding = cluster.members.iter().filter(|member| complete_files(member).len() == 1).count();
     assert!(holding >= 2, "{holding}");
     for member in &cluster.members {
-        let (checkpoint, bytes) = fetched(member).await;
+        let (checkpoint, bytes) = fetch_checkpoint(member).await;
         assert!(checkpoint == saved && bytes == first, "{}", member.name);
-        has_all(member).await;
+        wait_for_all_checkpoints(member).await;
     }
     // A stream of unknown length, an empty state, and the first state again: a repeat is harmless.
     let other = state(2, 2 * MIB);
@@ -44,9 +44,9 @@ async fn saved_checkpoint_is_fetched_from_every_member() {
     assert_eq!(checkpoints.save(60, Cursor::new(Vec::new())).await.unwrap().length, 0);
     assert_eq!(checkpoints.save(40, Cursor::new(first.clone())).await.unwrap(), saved);
     for member in &cluster.members {
-        let list = listed(member).await;
+        let list = list_checkpoints(member).await;
         assert_eq!(list.iter().map(|listed| listed.checkpoint.index).collect::<Vec<_>>(), [40, 50, 60]);
-        assert!(fetched(member).await.1.is_empty());
+        assert!(fetch_checkpoint(member).await.1.is_empty());
         let mut old = Vec::new();
         let at = member.client().checkpoints().fetch(Some(50)).await.unwrap();
         at.copy_to(&mut old).await.unwrap();
@@ -60,7 +60,7 @@ async fn saved_checkpoint_is_fetched_from_every_member() {
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "suite: process"]
 async fn interrupted_save_resumes() {
-    let mut cluster = Cluster::of(3).await;
+    let mut cluster = Cluster::start_formed(3).await;
     append_numbers(&cluster.members[0].client(), 10).await;
     let state = state(3, 8 * MIB + 5);
     let (parts, queue) = mpsc::channel(1);
@@ -94,7 +94,7 @@ async fn interrupted_save_resumes() {
     });
     checkpoints.save(10, Cursor::new(state.clone())).await.unwrap();
     assert!(*least.lock().unwrap() > 5 * MIB as u64, "what stood was sent again");
-    assert!(fetched(&cluster.members[2]).await.1 == state);
+    assert!(fetch_checkpoint(&cluster.members[2]).await.1 == state);
 }
 
 /// docs: reliability.md, faults 3 and 5, for checkpoints: an incomplete state, or one that was not
@@ -102,7 +102,7 @@ async fn interrupted_save_resumes() {
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "suite: process"]
 async fn incomplete_checkpoint_is_not_saved() {
-    let mut cluster = Cluster::of(1).await;
+    let mut cluster = Cluster::start_formed(1).await;
     let member = &cluster.members[0];
     append_numbers(&member.client(), 10).await;
     let state = state(4, 2 * MIB);
@@ -120,7 +120,7 @@ async fn incomplete_checkpoint_is_not_saved() {
     assert_eq!(reason(wrong), Reason::Mismatch);
     let long = save_parts(member, vec![begin(9, one), chunk(one), chunk(b"x"), finish(one)]).await;
     assert_eq!(reason(long), Reason::Mismatch);
-    assert!(files(member).is_empty() && listed(member).await.is_empty());
+    assert!(files(member).is_empty() && list_checkpoints(member).await.is_empty());
     // A part that a crash has damaged: the SDK starts again by itself.
     let cut = save_parts(member, vec![begin(9, &state), chunk(one)]).await;
     assert_eq!(reason(cut), Reason::Invalid);
@@ -133,16 +133,16 @@ async fn incomplete_checkpoint_is_not_saved() {
     member.ready().await;
     assert_eq!(received_bytes(member, 9, &state).await, MIB as u64);
     member.client().checkpoints().save(9, Cursor::new(state.clone())).await.unwrap();
-    assert!(fetched(member).await.1 == state);
+    assert!(fetch_checkpoint(member).await.1 == state);
     // Parts without a name were removed at the start.
-    assert!(files(member).len() == 1 && whole(member).len() == 1, "{:?}", files(member));
+    assert!(files(member).len() == 1 && complete_files(member).len() == 1, "{:?}", files(member));
 }
 
 /// An interrupted fetch is resumed over another connection and from another source.
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "suite: process"]
 async fn interrupted_fetch_resumes() {
-    let mut cluster = Cluster::of(3).await;
+    let mut cluster = Cluster::start_formed(3).await;
     append_numbers(&cluster.members[0].client(), 10).await;
     let state = state(5, 24 * MIB);
     cluster.members[0].client().checkpoints().save(10, Cursor::new(state.clone())).await.unwrap();
@@ -173,7 +173,7 @@ async fn interrupted_fetch_resumes() {
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "suite: process"]
 async fn rejections_have_reasons() {
-    let mut cluster = Cluster::of(1).await;
+    let mut cluster = Cluster::start_formed(1).await;
     let client = cluster.members[0].client();
     append_numbers(&client, 20).await;
     let member = &cluster.members[0];
@@ -202,8 +202,8 @@ async fn rejections_have_reasons() {
     // Another state at the same index replaces it.
     let other = state(12, 2_000);
     client.checkpoints().save(15, Cursor::new(other.clone())).await.unwrap();
-    assert!(fetched(member).await.1 == other);
-    assert_eq!(listed(member).await.len(), 1);
+    assert!(fetch_checkpoint(member).await.1 == other);
+    assert_eq!(list_checkpoints(member).await.len(), 1);
     // If the disk has no space for a state, none of it stays, and the existing one is still served.
     let member = &mut cluster.members[0];
     assert_eq!(member.terminate(), Some(0));
@@ -222,13 +222,13 @@ async fn rejections_have_reasons() {
         if files(member) == before { Ok(()) } else { Err(files(member)) }
     })
     .await;
-    assert!(fetched(member).await.1 == other);
+    assert!(fetch_checkpoint(member).await.1 == other);
 }
 
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "suite: process"]
 async fn cli_matches_the_api() {
-    let cluster = Cluster::of(1).await;
+    let cluster = Cluster::start_formed(1).await;
     let member = &cluster.members[0];
     append_numbers(&member.client(), 5).await;
     let run = |arguments: &[&str]| {
@@ -278,7 +278,7 @@ async fn cli_matches_the_api() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn different_states_at_one_index_are_reported() {
-    let cluster = Cluster::of(1).await;
+    let cluster = Cluster::start_formed(1).await;
     let member = &cluster.members[0];
     append_numbers(&member.client(), 2).await;
     for (index, seed, conflicts) in [(1, 1, 0), (1, 1, 0), (1, 2, 1), (2, 1, 1)] {
@@ -290,7 +290,7 @@ async fn different_states_at_one_index_are_reported() {
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "suite: process"]
 async fn trickling_upload_gives_way_to_another_save() {
-    let cluster = Cluster::of(1).await;
+    let cluster = Cluster::start_formed(1).await;
     let member = &cluster.members[0];
     append_numbers(&member.client(), 1).await;
     let whole_state = state(1, MIB);
@@ -310,7 +310,7 @@ async fn trickling_upload_gives_way_to_another_save() {
     let checkpoints = member.client().checkpoints();
     let saving = checkpoints.save(1, Cursor::new(whole_state.clone()));
     tokio::time::timeout(crate::common::TIMEOUT, saving).await.unwrap().unwrap();
-    assert!(fetched(member).await.1 == whole_state);
+    assert!(fetch_checkpoint(member).await.1 == whole_state);
     let ended = slow.await.unwrap().unwrap_err();
     assert!(ended.message().contains("blocks other transfers"), "{ended}");
 }

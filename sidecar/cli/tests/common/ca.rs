@@ -8,7 +8,7 @@ use tonic::transport::{Certificate, ClientTlsConfig, Identity};
 /// DNS name in a server's certificate, besides its role: members listen on many addresses here.
 const SERVER: &str = "member.synod.test";
 /// Validity of a pair that must not expire during a test.
-pub const LONG: Duration = Duration::days(1);
+pub const LONG_VALIDITY: Duration = Duration::days(1);
 
 /// A cluster's certificate authority.
 pub struct Ca {
@@ -30,7 +30,7 @@ impl Ca {
     }
 
     /// A certificate and its key, valid from now on for this time.
-    pub fn pair(&self, role: &str, valid: Duration) -> (String, String) {
+    pub fn issue_key_pair(&self, role: &str, valid: Duration) -> (String, String) {
         let key = KeyPair::generate().unwrap();
         let mut params = CertificateParams::default();
         params.not_before = OffsetDateTime::now_utc() - Duration::hours(1);
@@ -47,7 +47,7 @@ impl Ca {
 
     /// The client configuration for this role.
     pub fn client(&self, role: &str) -> ClientTlsConfig {
-        let (certificate, key) = self.pair(role, LONG);
+        let (certificate, key) = self.issue_key_pair(role, LONG_VALIDITY);
         ClientTlsConfig::new()
             .ca_certificate(Certificate::from_pem(&self.pem))
             .domain_name(SERVER)
@@ -56,13 +56,13 @@ impl Ca {
 
     /// Writes a member's files.
     pub fn write(&self, dir: &Path, name: &str) {
-        self.write_valid(dir, name, LONG, &self.pem);
+        self.write_valid(dir, name, LONG_VALIDITY, &self.pem);
     }
 
     /// Writes a member's files: a pair with this validity, and a bundle of authorities.
     pub fn write_valid(&self, dir: &Path, name: &str, valid: Duration, bundle: &str) {
         std::fs::create_dir_all(dir).unwrap();
-        let (certificate, key) = self.pair(&format!("member/{name}"), valid);
+        let (certificate, key) = self.issue_key_pair(&format!("member/{name}"), valid);
         std::fs::write(dir.join("ca.crt"), bundle).unwrap();
         std::fs::write(dir.join(format!("{name}.crt")), certificate).unwrap();
         std::fs::write(dir.join(format!("{name}.key")), key).unwrap();

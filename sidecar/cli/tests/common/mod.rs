@@ -24,10 +24,10 @@ use synod_proto::v1::{MemberState, Role};
 pub const TIMEOUT: Duration = Duration::from_secs(60);
 
 pub fn binary() -> Command {
-    of_program(Path::new(env!("CARGO_BIN_EXE_synod-sidecar")))
+    command_for(Path::new(env!("CARGO_BIN_EXE_synod-sidecar")))
 }
 
-fn of_program(program: &Path) -> Command {
+fn command_for(program: &Path) -> Command {
     let mut command = Command::new(program);
     for (name, _) in std::env::vars().filter(|(name, _)| name.starts_with("SYNOD_")) {
         command.env_remove(name);
@@ -161,7 +161,7 @@ impl Member {
                 command.args(arguments).arg(env!("CARGO_BIN_EXE_synod-sidecar"));
                 command
             }
-            None => self.program.as_deref().map_or_else(binary, of_program),
+            None => self.program.as_deref().map_or_else(binary, command_for),
         };
         command
             .arg("run")
@@ -338,12 +338,12 @@ pub struct Cluster {
 
 impl Cluster {
     /// Starts `count` members that know each other's addresses, without initializing them.
-    pub async fn empty(count: usize) -> Cluster {
-        Cluster::prepared(count, |_| {}).await
+    pub async fn start_uninitialized(count: usize) -> Cluster {
+        Cluster::start_with(count, |_| {}).await
     }
 
     /// The same, with a change to each member before its start.
-    pub async fn prepared(count: usize, mut prepare: impl FnMut(&mut Member)) -> Cluster {
+    pub async fn start_with(count: usize, mut prepare: impl FnMut(&mut Member)) -> Cluster {
         let dir = tempfile::tempdir().unwrap();
         let mut cluster = Cluster { dir, members: Vec::new(), cluster_id: uuid::Uuid::new_v4() };
         for _ in 0..count {
@@ -372,8 +372,8 @@ impl Cluster {
     }
 
     /// Starts and initializes a cluster.
-    pub async fn of(count: usize) -> Cluster {
-        let cluster = Cluster::empty(count).await;
+    pub async fn start_formed(count: usize) -> Cluster {
+        let cluster = Cluster::start_uninitialized(count).await;
         cluster.form().await;
         cluster
     }

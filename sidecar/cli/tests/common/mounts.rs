@@ -10,7 +10,7 @@ use std::process::{Child, Command, Stdio};
 
 /// Mount options of a disk whose power can be cut: its WAL commits only at a sync, and file data is
 /// written neither with the commit nor with a rename.
-const CUTTABLE: &str = "loop,data=writeback,noauto_da_alloc,commit=600";
+const POWER_CUT_OPTIONS: &str = "loop,data=writeback,noauto_da_alloc,commit=600";
 
 /// A mount namespace, held by a process that ends with the test.
 pub struct Mounts {
@@ -48,7 +48,7 @@ impl Mounts {
     }
 
     /// Creates a directory, and mounts a file system in memory there.
-    pub fn memory(&self, at: &Path, mebibytes: u64) -> PathBuf {
+    pub fn mount_tmpfs(&self, at: &Path, mebibytes: u64) -> PathBuf {
         std::fs::create_dir(at).unwrap();
         let size = format!("size={mebibytes}m");
         self.run("mount", &["-t", "tmpfs", "-o", &size, "tmpfs", at.to_str().unwrap()]);
@@ -56,7 +56,7 @@ impl Mounts {
     }
 
     /// The same, with a limit on the number of files.
-    pub fn memory_for(&self, at: &Path, mebibytes: u64, files: u64) -> PathBuf {
+    pub fn mount_tmpfs_with_inodes(&self, at: &Path, mebibytes: u64, files: u64) -> PathBuf {
         std::fs::create_dir(at).unwrap();
         let bounds = format!("size={mebibytes}m,nr_inodes={files}");
         self.run("mount", &["-t", "tmpfs", "-o", &bounds, "tmpfs", at.to_str().unwrap()]);
@@ -76,7 +76,7 @@ impl Mounts {
     }
 
     /// Creates a directory, and mounts a separate ext4 file system there, whose image is a file beside it.
-    pub fn disk(&self, at: &Path, mebibytes: u64) -> PathBuf {
+    pub fn mount_ext4(&self, at: &Path, mebibytes: u64) -> PathBuf {
         self.require_loop_devices();
         std::fs::create_dir(at).unwrap();
         let image = at.with_extension("image");
@@ -89,9 +89,9 @@ impl Mounts {
     }
 
     /// The same with the image in memory, for [`Mounts::cut`].
-    pub fn cuttable(&self, at: &Path, mebibytes: u64) -> PathBuf {
+    pub fn mount_for_power_cut(&self, at: &Path, mebibytes: u64) -> PathBuf {
         self.require_loop_devices();
-        let medium = self.memory(&at.with_extension("medium"), mebibytes + 16);
+        let medium = self.mount_tmpfs(&at.with_extension("medium"), mebibytes + 16);
         File::create(medium.join("image")).unwrap().set_len(mebibytes << 20).unwrap();
         std::fs::create_dir(at).unwrap();
         self.run("mkfs.ext4", &["-q", "-m", "0", image_of(at).to_str().unwrap()]);
@@ -115,7 +115,7 @@ impl Mounts {
     }
 
     fn attach(&self, at: &Path) {
-        self.run("mount", &["-o", CUTTABLE, image_of(at).to_str().unwrap(), at.to_str().unwrap()]);
+        self.run("mount", &["-o", POWER_CUT_OPTIONS, image_of(at).to_str().unwrap(), at.to_str().unwrap()]);
     }
 }
 
@@ -145,7 +145,7 @@ pub fn freeze(dir: &Path, seconds: f64) -> Child {
 }
 
 /// Free bytes.
-pub fn free(dir: &Path) -> u64 {
+pub fn free_bytes(dir: &Path) -> u64 {
     let space = statvfs(dir).unwrap();
     space.f_bavail * space.f_frsize
 }
@@ -161,7 +161,7 @@ impl Filler {
         let mut chunk = 256 << 20;
         while chunk >= 4_096 {
             let taken = file.metadata().unwrap().len();
-            let wanted = chunk.min(free(dir).saturating_sub(left) & !4_095);
+            let wanted = chunk.min(free_bytes(dir).saturating_sub(left) & !4_095);
             if wanted == 0 || fallocate(&file, FallocateFlags::empty(), taken, wanted).is_err() {
                 chunk /= 2;
             }

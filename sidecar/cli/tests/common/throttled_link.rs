@@ -13,9 +13,9 @@ use tokio::task::{JoinHandle, JoinSet};
 use tokio::time::Instant;
 
 /// Bytes that are read at a time: at one megabyte per second, about 16 ms of the link.
-const PIECE: usize = 16 << 10;
+const READ_BYTES: usize = 16 << 10;
 /// Buffer size of a link in bytes. If a socket buffered more, the sender would consider the data sent.
-const BUFFER: u32 = 64 << 10;
+const BUFFER_BYTES: u32 = 64 << 10;
 
 /// One direction of the link: the time until which it is busy.
 type Direction = Arc<Mutex<Instant>>;
@@ -25,7 +25,7 @@ type Direction = Arc<Mutex<Instant>>;
 struct Gauge {
     /// Bytes per second in each direction; 0: unlimited.
     rate: AtomicU64,
-    passed: AtomicU64,
+    bytes_transferred: AtomicU64,
 }
 
 /// A link to one member, which closes when it is dropped.
@@ -46,7 +46,7 @@ impl ThrottledLink {
         socket.bind(super::free_address()).unwrap();
         let listener = socket.listen(1_024).unwrap();
         let address = listener.local_addr().unwrap();
-        let gauge = Arc::new(Gauge { rate: AtomicU64::new(rate), passed: AtomicU64::new(0) });
+        let gauge = Arc::new(Gauge { rate: AtomicU64::new(rate), bytes_transferred: AtomicU64::new(0) });
         let listening = tokio::spawn(listen(listener, member, gauge.clone()));
         ThrottledLink { address, gauge, listening }
     }
@@ -57,8 +57,8 @@ impl ThrottledLink {
     }
 
     /// Number of bytes so far, in both directions.
-    pub fn passed(&self) -> u64 {
-        self.gauge.passed.load(Ordering::Relaxed)
+    pub fn bytes_transferred(&self) -> u64 {
+        self.gauge.bytes_transferred.load(Ordering::Relaxed)
     }
 }
 
@@ -71,8 +71,8 @@ impl Drop for ThrottledLink {
 /// A socket with the buffer of a link; accepted sockets inherit it from the listener.
 fn socket() -> TcpSocket {
     let socket = TcpSocket::new_v4().unwrap();
-    socket.set_recv_buffer_size(BUFFER).unwrap();
-    socket.set_send_buffer_size(BUFFER).unwrap();
+    socket.set_recv_buffer_size(BUFFER_BYTES).unwrap();
+    socket.set_send_buffer_size(BUFFER_BYTES).unwrap();
     socket
 }
 
@@ -99,19 +99,19 @@ async fn connect(stream: TcpStream, member: SocketAddr, [there, back]: [Directio
     let ((from_peer, to_peer), (from_member, to_member)) = (stream.into_split(), other.into_split());
     // When one end closes, both directions end.
     tokio::select! {
-        _ = carry(from_peer, to_member, there, &gauge) => {}
-        _ = carry(from_member, to_peer, back, &gauge) => {}
+        _ = copy_throttled(from_peer, to_member, there, &gauge) => {}
+        _ = copy_throttled(from_member, to_peer, back, &gauge) => {}
     }
 }
 
 /// Copies bytes in one direction, each piece after the link has carried the previous ones.
-async fn carry(
+async fn copy_throttled(
     mut from: OwnedReadHalf,
     mut to: OwnedWriteHalf,
     way: Direction,
     gauge: &Gauge,
 ) -> std::io::Result<()> {
-    let mut piece = vec![0; PIECE];
+    let mut piece = vec![0; READ_BYTES];
     loop {
         let bytes = from.read(&mut piece).await?;
         if bytes == 0 {
@@ -128,6 +128,6 @@ async fn carry(
             tokio::time::sleep_until(passes).await;
         }
         to.write_all(&piece[..bytes]).await?;
-        gauge.passed.fetch_add(bytes as u64, Ordering::Relaxed);
+        gauge.bytes_transferred.fetch_add(bytes as u64, Ordering::Relaxed);
     }
 }

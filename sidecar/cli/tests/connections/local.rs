@@ -1,7 +1,9 @@
 //! Hostile and broken processes beside an application: they cost a bounded amount of memory, and do not
 //! affect other clients' calls.
 
-use super::{PREFACE, closed, long_timeout, many_descriptors, stops_at_once, with_log_file};
+use super::{
+    PREFACE, assert_stops_promptly, long_timeout, raise_descriptor_limit, wait_until_closed, with_log_file,
+};
 use crate::common::{Cluster, Member, until};
 use bytes::{BufMut, Bytes, BytesMut};
 use h2::client::{ResponseFuture, SendRequest};
@@ -60,13 +62,13 @@ impl Raw {
 }
 
 /// A message with gRPC's length prefix.
-pub(super) fn framed(message: &impl Message) -> Bytes {
-    let mut bytes = prefix(message.encoded_len());
+pub(super) fn grpc_frame(message: &impl Message) -> Bytes {
+    let mut bytes = length_prefix(message.encoded_len());
     message.encode(&mut bytes).unwrap();
     bytes.freeze()
 }
 
-pub(super) fn prefix(length: usize) -> BytesMut {
+pub(super) fn length_prefix(length: usize) -> BytesMut {
     let mut bytes = BytesMut::new();
     bytes.put_u8(0);
     bytes.put_u32(u32::try_from(length).unwrap());
@@ -114,7 +116,7 @@ pub(super) async fn well_behaved_client<F: Future>(member: &Member, inject: F) -
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "suite: process"]
 async fn stalled_request_bodies() {
-    let cluster = Cluster::of(1).await;
+    let cluster = Cluster::start_formed(1).await;
     let member = &cluster.members[0];
     let inject = async {
         let mut held = Vec::new();
@@ -122,7 +124,7 @@ async fn stalled_request_bodies() {
             let mut raw = Raw::connect(&member.socket).await;
             for _ in 0..STREAMS {
                 let Some((response, mut body)) = raw.call("Append", false).await else { break };
-                let mut bytes = prefix(4 << 20);
+                let mut bytes = length_prefix(4 << 20);
                 bytes.resize(16 << 10, 7);
                 // The member may already have rejected the request.
                 drop(body.send_data(bytes.freeze(), false));
@@ -155,14 +157,14 @@ async fn stalled_request_bodies() {
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "suite: process"]
 async fn unread_responses() {
-    let cluster = Cluster::of(1).await;
+    let cluster = Cluster::start_formed(1).await;
     let member = &cluster.members[0];
     let inject = async {
         let mut held = Vec::new();
         for _ in 0..2 {
             for (method, message) in [
-                ("Read", framed(&ReadRequest { from: 1, ..ReadRequest::default() })),
-                ("Subscribe", framed(&SubscribeRequest { start: Some(Start::From(1)), end: None })),
+                ("Read", grpc_frame(&ReadRequest { from: 1, ..ReadRequest::default() })),
+                ("Subscribe", grpc_frame(&SubscribeRequest { start: Some(Start::From(1)), end: None })),
             ] {
                 let mut raw = Raw::connect(&member.socket).await;
                 for _ in 0..STREAMS {
@@ -190,10 +192,10 @@ async fn unread_responses() {
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "suite: process"]
 async fn empty_entries_are_counted_before_they_are_decoded() {
-    let cluster = Cluster::of(1).await;
+    let cluster = Cluster::start_formed(1).await;
     let member = &cluster.members[0];
     let message =
-        framed(&AppendRequest { entries: vec![Bytes::new(); 2_000_000], ..AppendRequest::default() });
+        grpc_frame(&AppendRequest { entries: vec![Bytes::new(); 2_000_000], ..AppendRequest::default() });
     let inject = async {
         let mut raw = Raw::connect(&member.socket).await;
         let mut outcomes = Vec::new();
@@ -222,7 +224,7 @@ async fn tonic_channel(path: &Path) -> tonic::transport::Channel {
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "suite: process"]
 async fn silent_connections_do_not_delay_shutdown() {
-    many_descriptors();
+    raise_descriptor_limit();
     let (mut cluster, output) = with_log_file().await;
     let member = &mut cluster.members[0];
     let mut held = tokio::task::JoinSet::new();
@@ -232,17 +234,17 @@ async fn silent_connections_do_not_delay_shutdown() {
             if number % 2 == 0 {
                 drop(stream.write_all(PREFACE).await);
             }
-            held.spawn(closed(stream));
+            held.spawn(wait_until_closed(stream));
         }
     };
     well_behaved_client(member, silent).await;
     let mut raw = Raw::connect(&member.socket).await;
     let (response, mut body) = raw.call("Tail", false).await.unwrap();
-    body.send_data(prefix(0).freeze(), true).unwrap();
+    body.send_data(length_prefix(0).freeze(), true).unwrap();
     assert_eq!(outcome(response).await.unwrap().0, Code::Ok);
     // From here on its pings are not answered, and the connection is not closed.
     raw.serving.abort();
-    stops_at_once(member, &output);
+    assert_stops_promptly(member, &output);
     held.join_all().await;
 }
 
@@ -250,8 +252,8 @@ async fn silent_connections_do_not_delay_shutdown() {
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "suite: process"]
 async fn idle_connections_are_evicted() {
-    many_descriptors();
-    let cluster = Cluster::of(1).await;
+    raise_descriptor_limit();
+    let cluster = Cluster::start_formed(1).await;
     let member = &cluster.members[0];
     let mut idle = Vec::new();
     for _ in 0..1_100 {

@@ -24,14 +24,14 @@ use tokio::task::JoinHandle;
 /// The first bytes of an HTTP/2 client: its preface and empty settings.
 const PREFACE: &[u8] = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n\0\0\0\x04\0\0\0\0\0";
 /// Silent connections opened per second.
-const RATE: u32 = 205;
+const FLOOD_RATE: u32 = 205;
 /// Silent connections to one port: more than any port accepts.
-const HELD: usize = 1_500;
+const FLOOD_CONNECTIONS: usize = 1_500;
 /// Largest number of silent connections to one port that are open at the same time.
 const MAX_DESCRIPTORS: usize = 4_000;
 
 /// Raises this process's limit of open files to the hard limit.
-fn many_descriptors() {
+fn raise_descriptor_limit() {
     let Rlimit { maximum, .. } = getrlimit(Resource::Nofile);
     setrlimit(Resource::Nofile, Rlimit { current: maximum, maximum }).unwrap();
 }
@@ -48,7 +48,7 @@ impl Flood {
         let count = opened.clone();
         let task = tokio::spawn(async move {
             let mut held = VecDeque::new();
-            let mut next = tokio::time::interval(Duration::from_secs(1) / RATE);
+            let mut next = tokio::time::interval(Duration::from_secs(1) / FLOOD_RATE);
             loop {
                 next.tick().await;
                 // A connection that the member does not accept in time counts as well, because
@@ -69,7 +69,7 @@ impl Flood {
         Flood { opened, task }
     }
 
-    async fn holds(&self, count: usize) {
+    async fn wait_until_open(&self, count: usize) {
         until("silent connections are held", || async {
             let opened = self.opened.load(Ordering::Relaxed);
             if opened >= count { Ok(()) } else { Err(opened) }
@@ -86,10 +86,10 @@ impl Drop for Flood {
 
 /// A restarted member can connect although there are more silent connections than its peers accept.
 async fn a_restarted_member_gets_in(cluster: &mut Cluster) {
-    many_descriptors();
+    raise_descriptor_limit();
     let floods: Vec<Flood> = cluster.members.iter().map(|member| Flood::start(member.peer)).collect();
     for flood in &floods {
-        flood.holds(HELD).await;
+        flood.wait_until_open(FLOOD_CONNECTIONS).await;
     }
     let leader = cluster.leader().await;
     cluster.members[leader].kill();
@@ -103,14 +103,14 @@ async fn a_restarted_member_gets_in(cluster: &mut Cluster) {
         let status = member.status().await;
         let peers = status.peers.iter().filter(|peer| peer.member != status.member);
         assert!(peers.clone().all(|peer| peer.connected), "{status:?}");
-        assert!(floods.iter().all(|flood| flood.opened.load(Ordering::Relaxed) > HELD));
+        assert!(floods.iter().all(|flood| flood.opened.load(Ordering::Relaxed) > FLOOD_CONNECTIONS));
     }
 }
 
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "suite: process"]
 async fn silent_connections_do_not_block_peers() {
-    let mut cluster = Cluster::of(3).await;
+    let mut cluster = Cluster::start_formed(3).await;
     a_restarted_member_gets_in(&mut cluster).await;
 }
 
@@ -124,13 +124,13 @@ async fn silent_connections_do_not_block_peers_with_tls() {
         ca.write(&dir, &member.name);
         member.extra = vec![format!("--tls-dir={}", dir.display())];
     };
-    let mut cluster = Cluster::prepared(3, prepare).await;
+    let mut cluster = Cluster::start_with(3, prepare).await;
     cluster.form().await;
     a_restarted_member_gets_in(&mut cluster).await;
 }
 
 /// Resolves when the member has closed the connection.
-async fn closed(mut stream: impl AsyncReadExt + Unpin) {
+async fn wait_until_closed(mut stream: impl AsyncReadExt + Unpin) {
     let mut bytes = [0; 1_024];
     loop {
         match stream.read(&mut bytes).await {
@@ -144,25 +144,25 @@ async fn closed(mut stream: impl AsyncReadExt + Unpin) {
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "suite: process"]
 async fn silent_connections_are_closed() {
-    many_descriptors();
+    raise_descriptor_limit();
     let admin = free_address();
     let prepare = |member: &mut Member| member.extra = vec![format!("--admin-listen={admin}")];
-    let cluster = Cluster::prepared(1, prepare).await;
+    let cluster = Cluster::start_with(1, prepare).await;
     cluster.form().await;
     let member = &cluster.members[0];
     let mut held = tokio::task::JoinSet::new();
     for address in [member.peer, member.health, admin] {
-        for number in 0..HELD {
+        for number in 0..FLOOD_CONNECTIONS {
             let mut stream = TcpStream::connect(address).await.unwrap();
             if number.is_multiple_of(2) {
                 drop(stream.write_all(PREFACE).await);
             }
-            held.spawn(closed(stream));
+            held.spawn(wait_until_closed(stream));
         }
     }
     for path in [member.socket.clone(), member.data_dir.join("admin.sock")] {
-        for _ in 0..HELD {
-            held.spawn(closed(UnixStream::connect(&path).await.unwrap()));
+        for _ in 0..FLOOD_CONNECTIONS {
+            held.spawn(wait_until_closed(UnixStream::connect(&path).await.unwrap()));
         }
     }
     member.client().append("beside them").await.unwrap();
@@ -176,19 +176,19 @@ async fn silent_connections_are_closed() {
 /// A member, and the file with its output.
 async fn with_log_file() -> (Cluster, NamedTempFile) {
     let output = NamedTempFile::new().unwrap();
-    let cluster = Cluster::prepared(1, |member| member.log_file = Some(output.path().to_owned())).await;
+    let cluster = Cluster::start_with(1, |member| member.log_file = Some(output.path().to_owned())).await;
     cluster.form().await;
     (cluster, output)
 }
 
 /// Stops a member with SIGTERM: no request that it has received delays it.
-fn stops_at_once(member: &mut Member, output: &NamedTempFile) {
+fn assert_stops_promptly(member: &mut Member, output: &NamedTempFile) {
     assert_eq!(member.terminate(), Some(0));
     let output = std::fs::read_to_string(output.path()).unwrap();
     assert!(!output.contains("did not finish in time"), "{output}");
 }
 
-fn limited(limit: &str) -> Vec<String> {
+fn descriptor_limit_wrapper(limit: &str) -> Vec<String> {
     ["sh", "-c", &format!("ulimit {limit} && exec \"$@\""), "sh"].map(str::to_owned).to_vec()
 }
 
@@ -198,10 +198,10 @@ fn limited(limit: &str) -> Vec<String> {
 async fn idle_connections_leave_the_disk_its_descriptors() {
     let output = NamedTempFile::new().unwrap();
     let prepare = |member: &mut Member| {
-        member.wrapper = limited("-n 256");
+        member.wrapper = descriptor_limit_wrapper("-n 256");
         member.log_file = Some(output.path().to_owned());
     };
-    let mut cluster = Cluster::prepared(1, prepare).await;
+    let mut cluster = Cluster::start_with(1, prepare).await;
     cluster.form().await;
     let member = &mut cluster.members[0];
     let mut idle = Vec::new();
@@ -227,10 +227,10 @@ async fn idle_connections_leave_the_disk_its_descriptors() {
 async fn the_limit_of_open_files_is_raised() {
     let output = NamedTempFile::new().unwrap();
     let prepare = |member: &mut Member| {
-        member.wrapper = limited("-S -n 100");
+        member.wrapper = descriptor_limit_wrapper("-S -n 100");
         member.log_file = Some(output.path().to_owned());
     };
-    let cluster = Cluster::prepared(1, prepare).await;
+    let cluster = Cluster::start_with(1, prepare).await;
     cluster.form().await;
     let hard = getrlimit(Resource::Nofile).maximum.map_or(i64::MAX as u64, |hard| hard);
     assert_eq!(cluster.members[0].metric("synod_open_files_limit"), hard);
@@ -269,7 +269,7 @@ async fn a_segment_waits_for_a_descriptor() {
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "suite: process"]
 async fn reads_that_wait() {
-    let cluster = Cluster::of(1).await;
+    let cluster = Cluster::start_formed(1).await;
     let member = &cluster.members[0];
     member.client().append("an entry").await.unwrap();
     let connect = || LogClient::new(channel(&member.socket).unwrap());

@@ -1,7 +1,7 @@
 //! Clients that request a lot, with windows for all of it, and never read from their sockets.
 
-use super::local::{Raw, framed, prefix, well_behaved_client};
-use super::{long_timeout, stops_at_once, with_log_file};
+use super::local::{Raw, grpc_frame, length_prefix, well_behaved_client};
+use super::{assert_stops_promptly, long_timeout, with_log_file};
 use crate::common::{Member, until};
 use bytes::Bytes;
 use std::path::Path;
@@ -15,7 +15,7 @@ use tokio::net::UnixStream;
 use tonic::codegen::tokio_stream::StreamExt;
 
 /// Window of every stream and connection: the bytes that may be sent before the reader confirms any.
-const WIDE: u32 = 1 << 30;
+const WINDOW_BYTES: u32 = 1 << 30;
 /// Calls on each connection.
 const REQUESTS: usize = 256;
 /// Connections of each kind.
@@ -57,8 +57,8 @@ async fn non_reader(path: &Path) -> Raw {
     let stream = NonReader(UnixStream::connect(path).await.unwrap());
     let mut builder = h2::client::Builder::new();
     builder
-        .initial_window_size(WIDE)
-        .initial_connection_window_size(WIDE)
+        .initial_window_size(WINDOW_BYTES)
+        .initial_connection_window_size(WINDOW_BYTES)
         .max_frame_size((1 << 24) - 1)
         .initial_max_send_streams(REQUESTS);
     let (calls, connection) = builder.handshake(stream).await.unwrap();
@@ -75,20 +75,20 @@ async fn fill(member: &Member) {
     }
 }
 
-fn reads(max_bytes: u32) -> Bytes {
-    framed(&ReadRequest { from: 1, max_bytes, ..ReadRequest::default() })
+fn read_request(max_bytes: u32) -> Bytes {
+    grpc_frame(&ReadRequest { from: 1, max_bytes, ..ReadRequest::default() })
 }
 
 fn subscriptions() -> Bytes {
-    framed(&SubscribeRequest { start: Some(Start::From(1)), end: None })
+    grpc_frame(&SubscribeRequest { start: Some(Start::From(1)), end: None })
 }
 
 /// Opens calls on connections that are never read, and waits until the member has answered each request
 /// or closed its connection.
-async fn query(member: &Member, held: &mut Vec<Box<dyn std::any::Any + Send>>) {
+async fn send_unread_requests(member: &Member, held: &mut Vec<Box<dyn std::any::Any + Send>>) {
     let mut sent = 0;
     for _ in 0..CONNECTIONS {
-        for (method, message) in [("Read", reads(300 << 10)), ("Subscribe", subscriptions())] {
+        for (method, message) in [("Read", read_request(300 << 10)), ("Subscribe", subscriptions())] {
             let mut raw = non_reader(&member.socket).await;
             for _ in 0..REQUESTS {
                 let Some((response, mut body)) = raw.call(method, false).await else { break };
@@ -100,20 +100,20 @@ async fn query(member: &Member, held: &mut Vec<Box<dyn std::any::Any + Send>>) {
         }
     }
     until("each call is answered, or its connection closed", || async {
-        let begun: u64 = ["Log.Read", "Log.Subscribe"].iter().map(|call| responded(member, call)).sum();
-        let closed = number(member, "synod_socket_connections_stalled_total ");
+        let begun: u64 = ["Log.Read", "Log.Subscribe"].iter().map(|call| response_count(member, call)).sum();
+        let closed = metric_or_zero(member, "synod_socket_connections_stalled_total ");
         let seen = begun + closed * REQUESTS as u64;
         if seen >= sent as u64 { Ok(()) } else { Err((begun, closed, sent)) }
     })
     .await;
 }
 
-fn responded(member: &Member, call: &str) -> u64 {
-    number(member, &format!("synod_call_seconds_count{{call=\"{call}\"}} "))
+fn response_count(member: &Member, call: &str) -> u64 {
+    metric_or_zero(member, &format!("synod_call_seconds_count{{call=\"{call}\"}} "))
 }
 
 /// 0 if the metric does not exist yet.
-fn number(member: &Member, name: &str) -> u64 {
+fn metric_or_zero(member: &Member, name: &str) -> u64 {
     let text = member.metrics();
     text.lines().find_map(|line| line.strip_prefix(name)?.parse().ok()).unwrap_or_default()
 }
@@ -125,8 +125,8 @@ async fn responses_to_stalled_clients_stay_bounded() {
     let member = &mut cluster.members[0];
     fill(member).await;
     let mut held = Vec::new();
-    well_behaved_client(member, query(member, &mut held)).await;
-    stops_at_once(member, &output);
+    well_behaved_client(member, send_unread_requests(member, &mut held)).await;
+    assert_stops_promptly(member, &output);
 }
 
 /// Few calls, so that there is memory for all of them. Their clients read nothing, or read everything but
@@ -145,13 +145,13 @@ async fn stalled_clients_do_not_delay_shutdown() {
     let mut held: Vec<Box<dyn std::any::Any + Send>> = Vec::new();
     for mut raw in [non_reader(&member.socket).await, Raw::connect(&member.socket).await] {
         // A smaller response could fit into the socket's buffers: its request would end, and then its connection.
-        for (method, message) in [("Read", reads(4 << 20)), ("Subscribe", subscriptions())] {
+        for (method, message) in [("Read", read_request(4 << 20)), ("Subscribe", subscriptions())] {
             let (response, mut body) = raw.call(method, false).await.unwrap();
             body.send_data(message, true).unwrap();
             held.push(Box::new((response, body)));
         }
         let (response, mut body) = raw.call("Append", false).await.unwrap();
-        body.send_data(prefix(1 << 10).freeze(), false).unwrap();
+        body.send_data(length_prefix(1 << 10).freeze(), false).unwrap();
         held.push(Box::new((response, body)));
         held.push(Box::new(raw));
     }
@@ -166,7 +166,7 @@ async fn stalled_clients_do_not_delay_shutdown() {
     }
     until("all calls are open", || async {
         // A page is handed to the transport as a whole, which ends its request.
-        let ended = number(member, "synod_calls_total{call=\"GET /v1/entries\",reason=\"OK\"} ");
+        let ended = metric_or_zero(member, "synod_calls_total{call=\"GET /v1/entries\",reason=\"OK\"} ");
         let open = member.metric("synod_calls_open") + ended;
         if open >= 9 { Ok(()) } else { Err((open, ended)) }
     })
@@ -177,5 +177,5 @@ async fn stalled_clients_do_not_delay_shutdown() {
     let read: Vec<_> = client.read(appended.first_index, ReadOptions::default()).collect().await;
     assert!(read.iter().all(Result::is_ok) && !read.is_empty(), "{:?}", read.last());
     drop(client);
-    stops_at_once(member, &output);
+    assert_stops_promptly(member, &output);
 }

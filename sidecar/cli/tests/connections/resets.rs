@@ -16,8 +16,8 @@ const HEADERS: [u8; 6] = [0x83, 0x86, 0x84, 0x01, 0x01, b'a'];
 
 /// Sends the frames of a request for each id, waits for a response to a ping after each hundred, and fails if the member
 /// ends the connection.
-async fn stays_open(calls: u32, frames: impl Fn(u32, &mut Vec<u8>)) {
-    let cluster = Cluster::of(1).await;
+async fn assert_stays_open(calls: u32, frames: impl Fn(u32, &mut Vec<u8>)) {
+    let cluster = Cluster::start_formed(1).await;
     let mut stream = UnixStream::connect(&cluster.members[0].socket).await.unwrap();
     stream.write_all(PREFACE).await.unwrap();
     for first in (0..calls).step_by(100) {
@@ -25,12 +25,12 @@ async fn stays_open(calls: u32, frames: impl Fn(u32, &mut Vec<u8>)) {
         (first..first + 100).for_each(|call| frames(2 * call + 1, &mut bytes));
         bytes.extend(frame(6, 0, 0, &u64::from(first).to_be_bytes()));
         stream.write_all(&bytes).await.unwrap();
-        pinged(&mut stream, first).await;
+        wait_for_ping_ack(&mut stream, first).await;
     }
 }
 
 /// Reads frames until the response to a ping.
-async fn pinged(stream: &mut UnixStream, ping: u32) {
+async fn wait_for_ping_ack(stream: &mut UnixStream, ping: u32) {
     loop {
         let mut head = [0; 9];
         stream.read_exact(&mut head).await.unwrap();
@@ -50,7 +50,7 @@ async fn pinged(stream: &mut UnixStream, ping: u32) {
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "suite: process"]
 async fn cancelled_requests_do_not_affect_others() {
-    stays_open(500, |id, bytes| {
+    assert_stays_open(500, |id, bytes| {
         bytes.extend(frame(1, 4, id, &HEADERS));
         bytes.extend(frame(3, 0, id, &8_u32.to_be_bytes()));
     })
@@ -63,7 +63,7 @@ async fn cancelled_requests_do_not_affect_others() {
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "suite: process"]
 async fn reset_requests_do_not_affect_others() {
-    stays_open(3_000, |id, bytes| {
+    assert_stays_open(3_000, |id, bytes| {
         bytes.extend(frame(1, 4, id, &HEADERS));
         bytes.extend(frame(8, 0, id, &(u32::MAX >> 1).to_be_bytes()));
     })

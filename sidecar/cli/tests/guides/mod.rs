@@ -12,7 +12,7 @@ use tempfile::TempDir;
 
 /// Replacements for cargo, docker and npm: the programs and packages are already there, and the
 /// remaining commands are only checked.
-const STAND_INS: [(&str, &str); 3] =
+const TOOL_STUBS: [(&str, &str); 3] =
     [("cargo", include_str!("cargo")), ("docker", include_str!("docker")), ("npm", include_str!("npm"))];
 
 fn root() -> PathBuf {
@@ -26,7 +26,7 @@ fn works(name: &str) -> TempDir {
     fs::create_dir_all(folder.join("target")).unwrap();
     symlink(Path::new(env!("CARGO_BIN_EXE_synod")).parent().unwrap(), folder.join("target/debug")).unwrap();
     fs::create_dir(&tools).unwrap();
-    for (tool, script) in STAND_INS {
+    for (tool, script) in TOOL_STUBS {
         fs::write(tools.join(tool), script).unwrap();
         fs::set_permissions(tools.join(tool), fs::Permissions::from_mode(0o755)).unwrap();
     }
@@ -161,8 +161,9 @@ fn commands_in_sentences_exist() {
 }
 
 /// The value of a numeric expression in the code; a duration is converted to milliseconds.
-fn number(expression: &str) -> u64 {
-    let within = |name: &str| expression.trim().strip_prefix(name)?.strip_suffix(')').map(number);
+fn evaluate_expression(expression: &str) -> u64 {
+    let within =
+        |name: &str| expression.trim().strip_prefix(name)?.strip_suffix(')').map(evaluate_expression);
     if let Some(seconds) = within("Duration::from_secs(") {
         return seconds * 1_000;
     }
@@ -170,14 +171,14 @@ fn number(expression: &str) -> u64 {
         return milliseconds;
     }
     if let Some((number_of, bits)) = expression.split_once("<<") {
-        return number(number_of) << number(bits);
+        return evaluate_expression(number_of) << evaluate_expression(bits);
     }
     expression.trim().replace('_', "").parse().unwrap_or_else(|_| panic!("{expression} is no number"))
 }
 
 /// The number at the beginning of a table cell such as `1 MiB of ...`; a duration is
 /// converted to milliseconds.
-fn quantity(cell: &str) -> u64 {
+fn parse_quantity(cell: &str) -> u64 {
     let mut words = cell.split([' ', ';']).filter(|word| !word.is_empty());
     let count: u64 = words.next().unwrap().trim_end_matches(',').replace(',', "").parse().unwrap();
     count
@@ -201,8 +202,8 @@ fn limits_are_those_of_the_code() {
             code.split_once(&format!("const {name}: ")).unwrap_or_else(|| panic!("{file} has no {name}"));
         let expression = constant.1.split_once(" = ").unwrap().1.split_once(';').unwrap().0;
         assert_eq!(
-            quantity(row.split('|').nth(2).unwrap()),
-            number(expression),
+            parse_quantity(row.split('|').nth(2).unwrap()),
+            evaluate_expression(expression),
             "{row}: {name} = {expression}"
         );
         count += 1;

@@ -137,7 +137,7 @@ fn file(dir: &Path, name: &str, content: &[u8]) -> String {
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "suite: process"]
 async fn bad_requests_have_reasons_and_change_nothing() {
-    let cluster = Cluster::of(1).await;
+    let cluster = Cluster::start_formed(1).await;
     let (socket, dir) = (&cluster.members[0].socket, cluster.dir.path());
     let large = file(dir, "large", &vec![b'x'; (1 << 20) + 1]);
     let huge = file(dir, "huge", &vec![b'x'; (4 << 20) + 1]);
@@ -187,7 +187,7 @@ async fn bad_requests_have_reasons_and_change_nothing() {
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "suite: process"]
 async fn broken_requests_end_their_connection_only() {
-    let cluster = Cluster::of(1).await;
+    let cluster = Cluster::start_formed(1).await;
     let socket = &cluster.members[0].socket;
     for (request, status) in [
         ("nonsense\r\n\r\n", "400 Bad Request"),
@@ -198,21 +198,21 @@ async fn broken_requests_end_their_connection_only() {
             "400 Bad Request",
         ),
     ] {
-        let response = raw(socket, request.as_bytes(), false).await;
+        let response = raw_exchange(socket, request.as_bytes(), false).await;
         assert!(response.starts_with(&format!("HTTP/1.1 {status}")), "{request}: {response}");
     }
     let many = format!("GET /v1/tail HTTP/1.1\r\n{}\r\n", "a: b\r\n".repeat(65));
     let long = format!("GET /v1/tail HTTP/1.1\r\na: {}\r\n\r\n", "b".repeat(17 << 10));
     for request in [many, long] {
-        let response = raw(socket, request.as_bytes(), false).await;
+        let response = raw_exchange(socket, request.as_bytes(), false).await;
         assert!(response.starts_with("HTTP/1.1 431"), "{response}");
     }
     // Half of a body is not an entry.
     let half = b"POST /v1/entries HTTP/1.1\r\nhost: a\r\ncontent-length: 10\r\n\r\nhalf";
-    let response = raw(socket, half, true).await;
+    let response = raw_exchange(socket, half, true).await;
     assert!(response.is_empty() || response.contains("MALFORMED"), "{response}");
     // A request that takes too long gets a reason.
-    let response = raw(socket, half, false).await;
+    let response = raw_exchange(socket, half, false).await;
     assert!(response.starts_with("HTTP/1.1 408") && response.contains("STALLED"), "{response}");
     assert_eq!(curl_ok(socket, "/v1/tail", &[]).await["last_index"], 0, "nothing reached the log");
 }

@@ -11,18 +11,18 @@ fn digest(state: &[u8]) -> String {
 }
 
 /// Larger than any body that is kept in memory as a whole.
-fn large() -> Vec<u8> {
+fn large_state() -> Vec<u8> {
     (0..6_000_000_u32).map(|number| u8::try_from(number % 251).unwrap()).collect()
 }
 
-async fn bytes(socket: &Path, path: &str, arguments: &[&str]) -> Vec<u8> {
+async fn curl_bytes(socket: &Path, path: &str, arguments: &[&str]) -> Vec<u8> {
     let output = curl_command(socket, path, arguments).output().await.unwrap();
     assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
     output.stdout
 }
 
 async fn with_entries() -> Cluster {
-    let cluster = Cluster::of(1).await;
+    let cluster = Cluster::start_formed(1).await;
     for text in ["a", "b", "c"] {
         curl_ok(&cluster.members[0].socket, "/v1/entries", &["-d", text]).await;
     }
@@ -35,7 +35,7 @@ async fn checkpoint_round_trips() {
     let cluster = with_entries().await;
     let (member, dir) = (&cluster.members[0], cluster.dir.path());
     let socket = &member.socket;
-    let state = large();
+    let state = large_state();
     let (file, sent) = (dir.join("state"), format!("@{}", dir.join("state").display()));
     std::fs::write(&file, &state).unwrap();
     for (index, version) in (1..).zip(HTTP_VERSIONS) {
@@ -54,14 +54,15 @@ async fn checkpoint_round_trips() {
             assert_eq!(saved, expected);
         }
         for path in [format!("/v1/checkpoints/{index}"), "/v1/checkpoints/newest".to_owned()] {
-            assert!(bytes(socket, &path, &[version]).await == state, "{path}");
+            assert!(curl_bytes(socket, &path, &[version]).await == state, "{path}");
         }
         // curl does not request the part that it already has.
         let part = dir.join("part");
         std::fs::write(&part, &state[..4_000_000]).unwrap();
-        bytes(socket, "/v1/checkpoints/newest", &[version, "-C", "-", "-o", part.to_str().unwrap()]).await;
+        curl_bytes(socket, "/v1/checkpoints/newest", &[version, "-C", "-", "-o", part.to_str().unwrap()])
+            .await;
         assert!(std::fs::read(&part).unwrap() == state);
-        let head = bytes(socket, "/v1/checkpoints/newest", &[version, "-r", "10-19", "-D", "-"]).await;
+        let head = curl_bytes(socket, "/v1/checkpoints/newest", &[version, "-r", "10-19", "-D", "-"]).await;
         let head = String::from_utf8_lossy(&head).into_owned();
         assert!(head.contains(" 206"), "{head}");
         for header in [
@@ -88,7 +89,7 @@ async fn interrupted_upload_resumes() {
     let cluster = with_entries().await;
     let (member, dir) = (&cluster.members[0], cluster.dir.path());
     let socket = &member.socket;
-    let state = large();
+    let state = large_state();
     let named = format!("digest={}&length={}", digest(&state), state.len());
     let received_bytes = || async {
         let response = curl_ok(socket, &format!("/v1/checkpoints/3/standing?{named}"), &[]).await;
@@ -117,7 +118,7 @@ async fn interrupted_upload_resumes() {
     let path = format!("/v1/checkpoints/3?digest={}&offset={stands}", digest(&state));
     let saved = curl_ok(socket, &path, &["-T", rest.to_str().unwrap()]).await;
     assert_eq!((saved["index"].as_u64(), saved["length"].as_u64()), (Some(3), Some(6_000_000)));
-    assert!(bytes(socket, "/v1/checkpoints/3", &[]).await == state);
+    assert!(curl_bytes(socket, "/v1/checkpoints/3", &[]).await == state);
     // Over gRPC, the same question begins a save, which ends at once.
     let mut grpc = CheckpointsClient::new(synod_client::wire::channel(socket).unwrap());
     let begin = Part::Begin(SaveBegin { index: 3, offset: 9, ..SaveBegin::default() });

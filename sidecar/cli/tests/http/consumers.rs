@@ -6,7 +6,7 @@ use crate::common::{Member, stderr};
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "suite: process"]
 async fn consumers_block_trimming_and_trims_are_reported() {
-    let cluster = Cluster::of(1).await;
+    let cluster = Cluster::start_formed(1).await;
     let socket = &cluster.members[0].socket;
     let many = json!({"entries": vec![json!({"text": "x"}); 50]}).to_string();
     for _ in 0..2 {
@@ -82,7 +82,7 @@ async fn consumers_block_trimming_and_trims_are_reported() {
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "suite: process"]
 async fn a_stream_goes_from_a_position_to_an_end() {
-    let cluster = Cluster::of(1).await;
+    let cluster = Cluster::start_formed(1).await;
     let socket = &cluster.members[0].socket;
     for text in ["a", "b", "c", "d"] {
         curl_ok(socket, "/v1/entries", &["-d", text]).await;
@@ -117,7 +117,7 @@ async fn a_stream_goes_from_a_position_to_an_end() {
 async fn member_reports_features_limits_and_history() {
     use synod_proto::v1::ServerInfoRequest;
     use synod_proto::v1::cluster_client::ClusterClient;
-    let cluster = Cluster::of(1).await;
+    let cluster = Cluster::start_formed(1).await;
     let socket = &cluster.members[0].socket;
     let info = curl_ok(socket, "/v1/info", &[]).await;
     let mut grpc = ClusterClient::new(synod_client::wire::channel(socket).unwrap());
@@ -135,7 +135,7 @@ async fn member_reports_features_limits_and_history() {
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "suite: process"]
 async fn member_without_cluster_reports_its_state() {
-    let cluster = Cluster::empty(1).await;
+    let cluster = Cluster::start_uninitialized(1).await;
     let socket = &cluster.members[0].socket;
     assert_eq!(curl_ok(socket, "/v1/status", &[]).await["state"], "uninitialized");
     let info = curl_ok(socket, "/v1/info", &[]).await;
@@ -162,7 +162,7 @@ async fn other_users_are_rejected() {
     }
 }
 
-fn descriptors(member: &Member) -> usize {
+fn open_descriptor_count(member: &Member) -> usize {
     std::fs::read_dir(format!("/proc/{}/fd", member.process())).unwrap().count()
 }
 
@@ -170,7 +170,7 @@ fn descriptors(member: &Member) -> usize {
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "suite: process"]
 async fn stream_ends_when_client_disconnects() {
-    let cluster = Cluster::of(1).await;
+    let cluster = Cluster::start_formed(1).await;
     let member = &cluster.members[0];
     curl_ok(&member.socket, "/v1/entries", &["-d", "x"]).await;
     let mut streams = Vec::new();
@@ -181,10 +181,10 @@ async fn stream_ends_when_client_disconnects() {
         streams.push(events);
     }
     // A few other descriptors come and go: files, and calls that have just ended.
-    let held = descriptors(member);
+    let held = open_descriptor_count(member);
     drop(streams);
     until("their connections end", || async {
-        let now = descriptors(member);
+        let now = open_descriptor_count(member);
         if now + 15 <= held { Ok(()) } else { Err((now, held)) }
     })
     .await;
@@ -194,7 +194,7 @@ async fn stream_ends_when_client_disconnects() {
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "suite: process"]
 async fn unread_responses_are_evicted() {
-    let cluster = Cluster::of(1).await;
+    let cluster = Cluster::start_formed(1).await;
     let member = &cluster.members[0];
     let dir = cluster.dir.path();
     for size in [1_000, 800] {
@@ -202,7 +202,7 @@ async fn unread_responses_are_evicted() {
         std::fs::write(&entry, vec![b'x'; size << 10]).unwrap();
         curl_ok(&member.socket, "/v1/entries", &["--data-binary", &format!("@{}", entry.display())]).await;
     }
-    let before = descriptors(member);
+    let before = open_descriptor_count(member);
     let ended = || member.metric("synod_socket_answers_ended_total");
     let rejected = || member.metric("synod_socket_answers_refused_total");
     let mut held = Vec::new();
@@ -220,7 +220,7 @@ async fn unread_responses_are_evicted() {
     assert_eq!(page["entries"][0]["text"].as_str().map(str::len), Some(800 << 10));
     assert_eq!(ended(), 1);
     until("one that was refused and one that was ended are closed", || async {
-        let now = descriptors(member);
+        let now = open_descriptor_count(member);
         if now <= before + held.len() - 2 { Ok(()) } else { Err((now, before, held.len())) }
     })
     .await;

@@ -64,7 +64,7 @@ async fn curl_ok(socket: &Path, path: &str, arguments: &[&str]) -> Value {
 }
 
 /// Everything that the member sends on one connection until it closes it.
-async fn raw(socket: &Path, request: &[u8], closes: bool) -> String {
+async fn raw_exchange(socket: &Path, request: &[u8], closes: bool) -> String {
     let mut stream = UnixStream::connect(socket).await.unwrap();
     stream.write_all(request).await.unwrap();
     if closes {
@@ -93,7 +93,7 @@ fn without_times(entries: &mut Value) {
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "suite: process"]
 async fn entries_round_trip() {
-    let cluster = Cluster::of(1).await;
+    let cluster = Cluster::start_formed(1).await;
     let socket = &cluster.members[0].socket;
     for (round, version) in (0..).zip(HTTP_VERSIONS) {
         let base = round * 4;
@@ -134,7 +134,7 @@ async fn entries_round_trip() {
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "suite: process"]
 async fn headers_round_trip() {
-    let cluster = Cluster::of(1).await;
+    let cluster = Cluster::start_formed(1).await;
     let socket = &cluster.members[0].socket;
     let named = ["-H", "Synod-Header-Content-Type: text/csv", "-H", "synod-header-x: gr\u{fc}n"];
     for (round, version) in (0..).zip(HTTP_VERSIONS) {
@@ -166,7 +166,7 @@ async fn headers_round_trip() {
 #[ignore = "suite: process"]
 async fn another_log_is_rejected() {
     const OTHER: &str = "00000000-0000-4000-8000-000000000000";
-    let cluster = Cluster::of(1).await;
+    let cluster = Cluster::start_formed(1).await;
     let socket = &cluster.members[0].socket;
     let named = async |path: &str| {
         let show = ["-o", "/dev/null", "-w", "%header{synod-log}"];
@@ -196,7 +196,7 @@ async fn another_log_is_rejected() {
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "suite: process"]
 async fn idempotency_key_deduplicates_retries() {
-    let cluster = Cluster::of(1).await;
+    let cluster = Cluster::start_formed(1).await;
     let socket = &cluster.members[0].socket;
     for (version, key, repeated) in
         [(HTTP_VERSIONS[0], "a", false), (HTTP_VERSIONS[1], "a", true), (HTTP_VERSIONS[0], "\"a\"", true)]
@@ -220,7 +220,7 @@ async fn idempotency_key_deduplicates_retries() {
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "suite: process"]
 async fn exceeded_deadline_is_reported() {
-    let mut cluster = Cluster::of(3).await;
+    let mut cluster = Cluster::start_formed(3).await;
     cluster.members[1].kill();
     cluster.members[2].kill();
     let socket = &cluster.members[0].socket;
@@ -274,7 +274,7 @@ impl Events {
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "suite: process"]
 async fn roles_come_as_events() {
-    let mut cluster = Cluster::of(3).await;
+    let mut cluster = Cluster::start_formed(3).await;
     let leader = cluster.leader().await;
     let watch = |n: usize| Events::open(&cluster.members[n].socket, "/v1/role", &[HTTP_VERSIONS[n % 2]]);
     let (mut old, mut first, mut second) = (watch(leader), watch((leader + 1) % 3), watch((leader + 2) % 3));
@@ -309,7 +309,7 @@ async fn roles_come_as_events() {
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "suite: process"]
 async fn events_continue_after_leader_kill() {
-    let mut cluster = Cluster::of(3).await;
+    let mut cluster = Cluster::start_formed(3).await;
     let leader = cluster.leader().await;
     let socket = cluster.members[(leader + 1) % 3].socket.clone();
     let mut streams: Vec<_> = HTTP_VERSIONS
@@ -349,11 +349,11 @@ async fn events_continue_after_leader_kill() {
 /// An entry appended over HTTP/1.1 at one member is read at another. This test needs no curl.
 #[tokio::test(flavor = "multi_thread")]
 async fn an_append_is_read_at_another_member() {
-    let cluster = Cluster::of(3).await;
+    let cluster = Cluster::start_formed(3).await;
     let request = async |member: usize, line: &str, body: &str| -> Value {
         let headers = format!("host: a\r\nconnection: close\r\ncontent-length: {}", body.len());
         let request = format!("{line} HTTP/1.1\r\n{headers}\r\n\r\n{body}");
-        let response = raw(&cluster.members[member].socket, request.as_bytes(), false).await;
+        let response = raw_exchange(&cluster.members[member].socket, request.as_bytes(), false).await;
         assert!(response.starts_with("HTTP/1.1 200"), "{response}");
         serde_json::from_str(response.split_once("\r\n\r\n").unwrap().1).unwrap()
     };

@@ -89,7 +89,7 @@ fn a_difference_is_found() {
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "suite: process"]
 async fn responses_match_the_api_description() {
-    let cluster = Cluster::of(1).await;
+    let cluster = Cluster::start_formed(1).await;
     let socket = &cluster.members[0].socket;
     let document = curl_ok(socket, "/openapi.json", &[]).await;
     assert_eq!(document["openapi"], "3.1.0");
@@ -118,7 +118,8 @@ async fn responses_match_the_api_description() {
         }
         let content = operation["responses"]["200"]["content"].as_object().unwrap();
         if content.contains_key("text/event-stream") {
-            let head = head(socket, &format!("{method} {real} HTTP/1.1\r\nhost: a\r\n\r\n")).await;
+            let head =
+                response_headers(socket, &format!("{method} {real} HTTP/1.1\r\nhost: a\r\n\r\n")).await;
             assert!(head.contains("content-type: text/event-stream"), "{head}");
         } else if content.contains_key("application/octet-stream") {
             let output = curl_command(socket, &format!("{real}{query}"), &arguments).output().await.unwrap();
@@ -155,7 +156,7 @@ async fn responses_match_the_api_description() {
 }
 
 /// The headers of an endless response.
-async fn head(socket: &Path, request: &str) -> String {
+async fn response_headers(socket: &Path, request: &str) -> String {
     let mut stream = BufReader::new(UnixStream::connect(socket).await.unwrap());
     stream.write_all(request.as_bytes()).await.unwrap();
     let mut head = String::new();
@@ -170,7 +171,7 @@ async fn head(socket: &Path, request: &str) -> String {
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "suite: process"]
 async fn the_documented_commands_work() {
-    let cluster = Cluster::of(1).await;
+    let cluster = Cluster::start_formed(1).await;
     let (socket, dir) = (&cluster.members[0].socket, cluster.dir.path());
     std::fs::write(dir.join("file"), b"from a file").unwrap();
     let documented =

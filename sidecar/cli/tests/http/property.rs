@@ -13,7 +13,7 @@ const CHECKS: &str = "says_why,status_code_conformance,content_type_conformance,
                       response_schema_conformance,negative_data_rejection,unsupported_method,allow_header_conformance";
 
 /// An address on loopback that forwards to the socket, because the tester does not support Unix sockets.
-async fn problem_for(socket: &Path) -> std::net::SocketAddr {
+async fn tcp_proxy_for(socket: &Path) -> std::net::SocketAddr {
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let (address, socket) = (listener.local_addr().unwrap(), socket.to_owned());
     tokio::spawn(async move {
@@ -36,8 +36,8 @@ async fn all_responses_conform_to_the_schema() {
     let installed = Command::new(here.join("schemathesis")).stderr(Stdio::inherit()).output().await.unwrap();
     assert!(installed.status.success());
     let program = String::from_utf8(installed.stdout).unwrap();
-    let cluster = Cluster::of(1).await;
-    let address = problem_for(&cluster.members[0].socket).await;
+    let cluster = Cluster::start_formed(1).await;
+    let address = tcp_proxy_for(&cluster.members[0].socket).await;
     let mut tester = Command::new(program.trim());
     tester.arg("--config-file").arg(here.join("schemathesis.toml"));
     tester.arg("run").arg(format!("http://{address}/openapi.json")).args(["--checks", CHECKS]);

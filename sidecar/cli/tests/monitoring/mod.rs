@@ -8,7 +8,7 @@ use std::fs;
 use std::process::Command;
 
 use crate::common::free_address;
-use crate::remote::{Secured, entry, grant, with_token};
+use crate::remote::{SecuredCluster, entry, grant, with_token};
 use live::{Prometheus, dashboard, document, get, metrics_in, programs, root};
 use synod_client::AppendOptions;
 
@@ -71,9 +71,9 @@ fn the_dashboard_shows_what_the_guide_names() {
 #[ignore = "suite: process"]
 async fn a_member_exports_what_the_page_the_alerts_and_the_dashboard_name() {
     let dir = tempfile::tempdir().unwrap();
-    let secured = Secured::start(1, &[grant("billing", &["append"])]).await;
+    let secured = SecuredCluster::start(1, &[grant("billing", &["append"])]).await;
     secured.log().append(with_token(&secured.token("billing"), entry("remote"))).await.unwrap();
-    secured.denial("invalid").await;
+    secured.denial_reason("invalid").await;
     let member = &secured.cluster.members[0];
     let client = member.client();
     client.consumers().register("billing").await.unwrap();

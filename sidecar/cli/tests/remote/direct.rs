@@ -1,13 +1,13 @@
 //! The CLI and the Rust SDK on a client port, without a proxy. The conformance suite covers tokens in all SDKs.
 
-use super::{ALL, Secured, failure, grant, with_token};
+use super::{ALL, SecuredCluster, failure, grant, with_token};
 use crate::common::binary;
 use std::time::Duration;
 use synod_proto::v1::consistency::Kind;
 use synod_proto::v1::{Consistency, Reason, StaleBounded, TailRequest};
 
 /// Runs `synod` with the first member's endpoint in the environment; returns its exit code and all its output.
-fn synod(secured: &Secured, arguments: &[&str]) -> (i32, String) {
+fn synod(secured: &SecuredCluster, arguments: &[&str]) -> (i32, String) {
     let mut command = binary();
     command
         .env("SYNOD_ENDPOINT", format!("https://{}", secured.ports[0]))
@@ -21,7 +21,7 @@ fn synod(secured: &Secured, arguments: &[&str]) -> (i32, String) {
 
 #[tokio::test]
 async fn commands_use_an_endpoint() {
-    let secured = Secured::start(1, &[grant("writer", &["append"])]).await;
+    let secured = SecuredCluster::start(1, &[grant("writer", &["append"])]).await;
     let token = secured.token("writer");
     secured.write("token", &token);
     secured.write("client-ca.crt", &secured.ca.pem);
@@ -49,7 +49,7 @@ async fn commands_use_an_endpoint() {
 /// A client that comes from a member that was further ahead must not see an older state.
 #[tokio::test]
 async fn stale_read_waits_for_what_the_client_has_seen() {
-    let secured = Secured::start(1, &[grant("app", &ALL)]).await;
+    let secured = SecuredCluster::start(1, &[grant("app", &ALL)]).await;
     let tail = |at_least| {
         let bound = StaleBounded { max: Some(synod_proto::duration(Duration::from_secs(60))), at_least };
         let consistency = Some(Consistency { kind: Some(Kind::StaleBounded(bound)) });

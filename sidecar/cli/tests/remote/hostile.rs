@@ -13,7 +13,7 @@ use tower::ServiceExt;
 /// Hundreds of requests at the start of a connection: all are served with a token, and only a few are looked at without one.
 #[tokio::test]
 async fn connection_without_a_token_gets_few_requests() {
-    let secured = Secured::start(1, &[grant("app", &ALL)]).await;
+    let secured = SecuredCluster::start(1, &[grant("app", &ALL)]).await;
     for (token, succeeds) in [(secured.token("app"), true), ("invalid".to_owned(), false)] {
         let log = secured.log();
         let appends =
@@ -47,7 +47,8 @@ pub(super) async fn without_grants(dir: &std::path::Path, port: SocketAddr) -> M
 /// Regression: the client saw a broken connection, so a rejected append had an unknown outcome.
 #[tokio::test]
 async fn denied_http_client_can_finish_sending() {
-    let (secured, dir, port) = (Secured::start(1, &[]).await, tempfile::tempdir().unwrap(), free_address());
+    let (secured, dir, port) =
+        (SecuredCluster::start(1, &[]).await, tempfile::tempdir().unwrap(), free_address());
     let (_member, _proxy) = (without_grants(dir.path(), port).await, secured.proxy("stranger"));
     let proxied = until("the proxy listens", || UnixStream::connect(secured.path("proxy.sock"))).await;
     let direct = TcpStream::connect(port).await.unwrap();
@@ -69,7 +70,7 @@ async fn denied_http_client_can_finish_sending() {
 
 #[tokio::test]
 async fn stalled_uploads_leave_slots_for_the_own_pod() {
-    let secured = Secured::start(1, &[grant("app", &ALL)]).await;
+    let secured = SecuredCluster::start(1, &[grant("app", &ALL)]).await;
     let token = secured.token("app");
     let start_stalled_upload = || {
         let request =
@@ -91,7 +92,7 @@ async fn stalled_uploads_leave_slots_for_the_own_pod() {
 #[tokio::test]
 #[ignore = "suite: process"]
 async fn full_proxy_responds_with_an_error() {
-    let secured = Secured::start(1, &[grant("app", &ALL)]).await;
+    let secured = SecuredCluster::start(1, &[grant("app", &ALL)]).await;
     let (_proxy, socket, mut idle) = (secured.proxy("app"), secured.path("proxy.sock"), Vec::new());
     for _ in 0..256 {
         let mut stream = until("the proxy listens", || UnixStream::connect(&socket)).await;

@@ -1,7 +1,7 @@
 //! Keys from an OpenID Connect issuer over HTTPS: discovery, rotation, and an outage.
 
 use super::*;
-use crate::common::ca::LONG;
+use crate::common::ca::LONG_VALIDITY;
 use rustls::pki_types::pem::PemObject;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 use std::sync::{Arc, Mutex};
@@ -40,12 +40,15 @@ async fn serve(listener: TcpListener, (certificate, key): (String, String), keys
 #[tokio::test]
 #[ignore = "suite: process"]
 async fn rotated_keys_are_fetched_and_survive_a_restart() {
-    let mut secured = Secured::start(1, &[]).await;
+    let mut secured = SecuredCluster::start(1, &[]).await;
     let (address, mut ca) = (free_address(), Ca::new("issuer"));
     ca.address = Some(address.ip());
     let keys = Arc::new(Mutex::new((json!([secured.signer.jwk()]), 0)));
-    let server =
-        tokio::spawn(serve(TcpListener::bind(address).await.unwrap(), ca.pair("issuer", LONG), keys.clone()));
+    let server = tokio::spawn(serve(
+        TcpListener::bind(address).await.unwrap(),
+        ca.issue_key_pair("issuer", LONG_VALIDITY),
+        keys.clone(),
+    ));
     let mut claims = claims("app");
     claims["iss"] = format!("https://{address}").into();
     secured.issuer = json!({"name": "test", "issuer": claims["iss"], "caBundle": ca.pem});
@@ -82,18 +85,21 @@ async fn rotated_keys_are_fetched_and_survive_a_restart() {
     secured.cluster.members[0].start();
     secured.cluster.members[0].ready().await;
     secured.log().append(with_token(&new, entry("cached key"))).await.unwrap();
-    assert_eq!(secured.denial(&old).await, Reason::KeysUnavailable);
+    assert_eq!(secured.denial_reason(&old).await, Reason::KeysUnavailable);
 }
 
 /// Most cloud providers use RS256. The key and the token are from OpenSSL.
 #[tokio::test]
 async fn rs256_is_accepted() {
     let fixture: Value = serde_json::from_str(include_str!("rs256.json")).unwrap();
-    let mut secured = Secured::start(1, &[]).await;
+    let mut secured = SecuredCluster::start(1, &[]).await;
     secured.write("rsa.json", &json!({"keys": [fixture["key"]]}).to_string());
     secured.issuer["jwksFile"] = json!(secured.path("rsa.json"));
     secured.set_grants(&[grant("app", &ALL)]).await;
     let token = fixture["token"].as_str().unwrap();
     secured.log().append(with_token(token, entry("x"))).await.unwrap();
-    assert_eq!(secured.denial(&format!("{}AAAA", &token[..token.len() - 4])).await, Reason::Unauthenticated);
+    assert_eq!(
+        secured.denial_reason(&format!("{}AAAA", &token[..token.len() - 4])).await,
+        Reason::Unauthenticated
+    );
 }

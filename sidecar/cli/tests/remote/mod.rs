@@ -56,7 +56,7 @@ pub(crate) fn entry(payload: &'static str) -> AppendRequest {
 }
 
 /// A cluster whose members have client ports with TLS and tokens.
-pub(crate) struct Secured {
+pub(crate) struct SecuredCluster {
     pub(crate) cluster: Cluster,
     ports: Vec<SocketAddr>,
     ca: Ca,
@@ -64,10 +64,10 @@ pub(crate) struct Secured {
     issuer: Value,
 }
 
-impl Secured {
-    pub(crate) async fn start(count: usize, grants: &[Value]) -> Secured {
+impl SecuredCluster {
+    pub(crate) async fn start(count: usize, grants: &[Value]) -> SecuredCluster {
         let (mut ca, mut ports, signer) = (Ca::new("remote"), Vec::new(), Signer::generate().unwrap());
-        let cluster = Cluster::prepared(count, |member| {
+        let cluster = Cluster::start_with(count, |member| {
             let (dir, port) = (member.data_dir.parent().unwrap(), free_address());
             ca.address = Some(port.ip());
             ca.write(dir, &member.name);
@@ -84,7 +84,7 @@ impl Secured {
         cluster.form().await;
         let issuer =
             json!({"name": "test", "issuer": ISSUER, "jwksFile": cluster.dir.path().join("jwks.json")});
-        let secured = Secured { cluster, ports, ca, signer, issuer };
+        let secured = SecuredCluster { cluster, ports, ca, signer, issuer };
         secured.write("jwks.json", &json!({"keys": [secured.signer.jwk()]}).to_string());
         secured.set_grants(grants).await;
         secured
@@ -134,7 +134,7 @@ impl Secured {
     }
 
     /// The reason for which an append with this token fails.
-    pub(crate) async fn denial(&self, token: &str) -> Reason {
+    pub(crate) async fn denial_reason(&self, token: &str) -> Reason {
         failure(self.log().append(with_token(token, entry("denied"))).await).reason()
     }
 

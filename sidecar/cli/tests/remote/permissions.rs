@@ -37,7 +37,7 @@ pub(super) async fn body_text(response: http::Response<axum::body::Body>) -> Str
 }
 
 /// Every RPC of every package, and every HTTP route that the member describes.
-async fn all_requests(secured: &Secured) -> Vec<(String, String)> {
+async fn all_requests(secured: &SecuredCluster) -> Vec<(String, String)> {
     let mut requests = Vec::new();
     for file in prost_types::FileDescriptorSet::decode(synod_proto::DESCRIPTORS).unwrap().file {
         for service in &file.service {
@@ -62,7 +62,7 @@ async fn all_requests(secured: &Secured) -> Vec<(String, String)> {
 async fn member_exports_what_the_permission_table_says() {
     let mut grants = ALL.map(|permission| grant(permission, &[permission]));
     grants[2]["allConsumers"] = true.into();
-    let secured = Secured::start(1, &grants).await;
+    let secured = SecuredCluster::start(1, &grants).await;
     let mut table = format!("| request | {} |\n|---|---|---|---|---|\n", ALL.join(" | "));
     for (method, path) in all_requests(&secured).await {
         let uri = path.replace("{name}", "x").replace("{index}", "0");
@@ -98,7 +98,7 @@ async fn member_exports_what_the_permission_table_says() {
 
 #[tokio::test]
 async fn keys_sessions_and_consumers_belong_to_their_grant() {
-    let secured = Secured::start(1, &[grant("bill", &ALL), grant("billing", &ALL)]).await;
+    let secured = SecuredCluster::start(1, &[grant("bill", &ALL), grant("billing", &ALL)]).await;
     let (bill, billing, mut log) = (secured.token("bill"), secured.token("billing"), secured.log());
     let key = |key: &'static str| Some(Identity::Key(IdempotencyKey { key: key.into(), minted_at: None }));
     for (token, index) in [(&bill, 1), (&billing, 2), (&bill, 1)] {
@@ -156,7 +156,7 @@ async fn keys_sessions_and_consumers_belong_to_their_grant() {
 
 #[tokio::test]
 async fn remote_client_is_never_the_leader() {
-    let secured = Secured::start(1, &[grant("app", &ALL), grant("writer", &["append"])]).await;
+    let secured = SecuredCluster::start(1, &[grant("app", &ALL), grant("writer", &["append"])]).await;
     let (app, mut log) = (secured.token("app"), secured.log());
     secured.cluster.leader().await;
     let roles = ClusterClient::new(secured.channel()).watch_role(with_token(&app, WatchRoleRequest {})).await;
@@ -181,7 +181,7 @@ async fn remote_client_is_never_the_leader() {
 
 #[tokio::test]
 async fn streams_end_with_their_permission() {
-    let secured = Secured::start(1, &[grant("app", &ALL), grant("other", &ALL)]).await;
+    let secured = SecuredCluster::start(1, &[grant("app", &ALL), grant("other", &ALL)]).await;
     let (app, other) = (secured.token("app"), secured.token("other"));
     let subscribe = SubscribeRequest { start: Some(Start::From(1)), end: None };
     let mut entries = secured.log().subscribe(with_token(&app, subscribe)).await.unwrap().into_inner();
@@ -221,5 +221,5 @@ async fn streams_end_with_their_permission() {
     std::fs::remove_file(secured.path("access.json")).unwrap();
     let ended = failure(appends.message().await);
     assert_eq!((ended.reason(), ended.outcome()), (Reason::PermissionDenied, Outcome::Unknown));
-    assert_eq!(secured.denial(&app).await, Reason::Unauthenticated);
+    assert_eq!(secured.denial_reason(&app).await, Reason::Unauthenticated);
 }

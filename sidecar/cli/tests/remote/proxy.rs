@@ -25,7 +25,7 @@ async fn append_until(client: Client, stop: Arc<AtomicBool>) -> u64 {
 }
 
 /// A subscription through the proxy that gets no entries, and that no SDK resumes.
-async fn plain_stream(secured: &Secured) -> tonic::Streaming<SubscribeResponse> {
+async fn plain_stream(secured: &SecuredCluster) -> tonic::Streaming<SubscribeResponse> {
     let request = SubscribeRequest { start: Some(Start::From(u64::MAX)), end: None };
     LogClient::new(channel(&secured.path("proxy.sock")).unwrap())
         .subscribe(request)
@@ -43,7 +43,7 @@ struct Load {
 }
 
 impl Load {
-    async fn start(secured: &Secured) -> Load {
+    async fn start(secured: &SecuredCluster) -> Load {
         let (client, stop) = (secured.proxied_client(), Arc::<AtomicBool>::default());
         let entries = client.subscribe(1).await.unwrap();
         Load { writer: tokio::spawn(append_until(client, stop.clone())), stop, entries, received: 0 }
@@ -62,12 +62,12 @@ impl Load {
     }
 
     /// Waits for entries that are appended after now.
-    async fn advance(&mut self, secured: &Secured) {
+    async fn advance(&mut self, secured: &SecuredCluster) {
         let tail = secured.proxied_client().tail(Consistency::Linearizable).await.unwrap();
         self.receive_through(tail + 9).await;
     }
 
-    async fn verify(mut self, secured: &Secured) {
+    async fn verify(mut self, secured: &SecuredCluster) {
         self.stop.store(true, Ordering::Relaxed);
         let count = (&mut self.writer).await.unwrap();
         self.receive_through(count).await;
@@ -77,7 +77,7 @@ impl Load {
 
 #[tokio::test]
 async fn requests_fail_with_the_cause_until_the_proxy_can_connect() {
-    let secured = Secured::start(1, &[grant("app", &ALL)]).await;
+    let secured = SecuredCluster::start(1, &[grant("app", &ALL)]).await;
     let _proxy = secured.spawn_proxy();
     assert!(
         command(&["proxy", "--wait", "--socket", secured.path("proxy.sock").to_str().unwrap()])
@@ -110,7 +110,7 @@ async fn requests_fail_with_the_cause_until_the_proxy_can_connect() {
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "suite: process"]
 async fn token_rotation_fails_no_request() {
-    let secured = Secured::start(1, &[grant("app", &ALL)]).await;
+    let secured = SecuredCluster::start(1, &[grant("app", &ALL)]).await;
     let rotate = || {
         let mut claims = claims("app");
         claims["exp"] = (now() + 4).into();
@@ -147,7 +147,7 @@ async fn token_rotation_fails_no_request() {
 #[ignore = "suite: process"]
 async fn killed_proxies_and_members_lose_and_duplicate_nothing() {
     let kills: usize = std::env::var("SYNOD_PROXY_KILLS").map_or(12, |kills| kills.parse().unwrap());
-    let mut secured = Secured::start(3, &[grant("app", &ALL)]).await;
+    let mut secured = SecuredCluster::start(3, &[grant("app", &ALL)]).await;
     let mut proxy = secured.proxy("app");
     let mut load = Load::start(&secured).await;
     for kill in 0..kills {
@@ -168,7 +168,7 @@ async fn killed_proxies_and_members_lose_and_duplicate_nothing() {
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "suite: process"]
 async fn clients_leave_a_member_without_a_leader() {
-    let secured = Secured::start(3, &[grant("app", &ALL)]).await;
+    let secured = SecuredCluster::start(3, &[grant("app", &ALL)]).await;
     let _proxy = secured.proxy("app");
     secured.write_endpoint([0]);
     let mut load = Load::start(&secured).await;

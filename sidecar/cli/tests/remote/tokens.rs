@@ -10,7 +10,7 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 
 /// Tokens that must be rejected, and a part of the message for each.
-fn invalid_tokens(secured: &Secured) -> Vec<(String, &'static str)> {
+fn invalid_tokens(secured: &SecuredCluster) -> Vec<(String, &'static str)> {
     let with = |name: &str, value: Value| {
         let mut claims = claims("app");
         claims[name] = value;
@@ -51,7 +51,7 @@ fn invalid_tokens(secured: &Secured) -> Vec<(String, &'static str)> {
 
 #[tokio::test]
 async fn invalid_tokens_have_a_clear_error_and_no_effect() {
-    let secured = Secured::start(1, &[grant("app", &ALL)]).await;
+    let secured = SecuredCluster::start(1, &[grant("app", &ALL)]).await;
     // On a connection that a valid token has used before.
     let mut log = secured.log();
     log.append(with_token(&secured.token("app"), entry("valid"))).await.unwrap();
@@ -71,7 +71,7 @@ async fn invalid_tokens_have_a_clear_error_and_no_effect() {
 
 #[tokio::test]
 async fn stream_ends_with_its_token() {
-    let secured = Secured::start(1, &[grant("app", &ALL)]).await;
+    let secured = SecuredCluster::start(1, &[grant("app", &ALL)]).await;
     let mut short = claims("app");
     short["exp"] = (now() + 4).into();
     let (token, mut log) = (secured.signer.sign(&short).unwrap(), secured.log());

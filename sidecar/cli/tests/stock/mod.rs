@@ -19,12 +19,12 @@ fn folder() -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/stock")
 }
 
-fn protos() -> PathBuf {
+fn proto_dir() -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("../../proto/proto")
 }
 
 /// Runs one of the directory's scripts that install a library, and returns the path that it prints.
-async fn installed(script: &str, arguments: &[&Path]) -> PathBuf {
+async fn install_library(script: &str, arguments: &[&Path]) -> PathBuf {
     let output = Command::new(folder().join(script)).args(arguments).stderr(Stdio::inherit()).output().await;
     let output = output.unwrap();
     assert!(output.status.success(), "{script} failed");
@@ -66,7 +66,7 @@ impl Program {
 
 /// A cluster of three, its leader, and a follower.
 async fn cluster() -> (Cluster, usize, usize) {
-    let cluster = Cluster::of(3).await;
+    let cluster = Cluster::start_formed(3).await;
     let leader = cluster.leader().await;
     (cluster, leader, (leader + 1) % 3)
 }
@@ -76,7 +76,7 @@ fn target(path: &Path) -> String {
 }
 
 /// The test for every program: `writer` and `reader` are two instances of it, connected to a follower.
-async fn works(mut cluster: Cluster, leader: usize, mut writer: Program, mut reader: Program) {
+async fn check_client_program(mut cluster: Cluster, leader: usize, mut writer: Program, mut reader: Program) {
     assert_eq!(writer.query("append first").await, "appended 1");
     let reason = if DETAILS { REASON } else { "" };
     let rejected = writer.query("refused").await;
@@ -92,67 +92,70 @@ async fn works(mut cluster: Cluster, leader: usize, mut writer: Program, mut rea
     }
 }
 
-async fn python(script: &str) {
+async fn check_python_program(script: &str) {
     let (cluster, leader, follower) = cluster().await;
     let generated = cluster.dir.path().join("generated");
-    let interpreter = installed("python", &[&generated]).await;
+    let interpreter = install_library("python", &[&generated]).await;
     let start = || {
         let mut command = Command::new(&interpreter);
         command.arg(folder().join(script)).arg(target(&cluster.members[follower].socket));
         Program::start(command.env("PYTHONPATH", &generated).env("PYTHONUNBUFFERED", "1"))
     };
     let (writer, reader) = (start(), start());
-    works(cluster, leader, writer, reader).await;
+    check_client_program(cluster, leader, writer, reader).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "suite: interop"]
 async fn python_grpcio() {
-    python("client.py").await;
+    check_python_program("client.py").await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "suite: interop"]
 async fn python_grpc_aio() {
-    python("client_aio.py").await;
+    check_python_program("client_aio.py").await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "suite: interop"]
 async fn node_grpc_js() {
     let (cluster, leader, follower) = cluster().await;
-    let packages = installed("node", &[]).await;
+    let packages = install_library("node", &[]).await;
     let start = || {
         let mut command = Command::new("node");
-        command.arg(folder().join("client.js")).arg(target(&cluster.members[follower].socket)).arg(protos());
+        command
+            .arg(folder().join("client.js"))
+            .arg(target(&cluster.members[follower].socket))
+            .arg(proto_dir());
         Program::start(command.env("NODE_PATH", &packages))
     };
     let (writer, reader) = (start(), start());
-    works(cluster, leader, writer, reader).await;
+    check_client_program(cluster, leader, writer, reader).await;
 }
 
 /// Tests a client program that is built in the test's directory; the script prints how to run it.
-async fn built(script: &str, command: impl Fn(&Path) -> Command) {
+async fn check_built_program(script: &str, command: impl Fn(&Path) -> Command) {
     let (cluster, leader, follower) = cluster().await;
-    let place = installed(script, &[&cluster.dir.path().join("client")]).await;
+    let place = install_library(script, &[&cluster.dir.path().join("client")]).await;
     let start = || {
         let mut command = command(&place);
         Program::start(command.arg(target(&cluster.members[follower].socket)))
     };
     let (writer, reader) = (start(), start());
-    works(cluster, leader, writer, reader).await;
+    check_client_program(cluster, leader, writer, reader).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "suite: interop"]
 async fn go_grpc_go() {
-    built("grpc-go", |program| Command::new(program)).await;
+    check_built_program("grpc-go", |program| Command::new(program)).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "suite: interop"]
 async fn java_grpc_java() {
-    built("grpc-java", |classes| {
+    check_built_program("grpc-java", |classes| {
         let mut java = Command::new("java");
         java.arg("-cp").arg(classes).arg("Client");
         java
@@ -181,7 +184,7 @@ fn grpcurl_command(program: &Path, socket: &Path, method: &str, request: &str) -
 #[ignore = "suite: interop"]
 async fn go_grpcurl() {
     let (mut cluster, leader, follower) = cluster().await;
-    let program = installed("go", &[]).await;
+    let program = install_library("go", &[]).await;
     let socket = cluster.members[follower].socket.clone();
     let rejected =
         grpcurl(&program, &socket, "Append", r#"{"entries": ["aGk="], "expected_index": 1000000}"#);

@@ -12,7 +12,7 @@ use synod_proto::v1::{Checkpoint, StatusRequest};
 use tonic::Code;
 use tonic::transport::Endpoint;
 
-async fn secure(cluster: &mut Cluster, authorities: &[&Ca]) -> Vec<std::net::SocketAddr> {
+async fn enable_tls(cluster: &mut Cluster, authorities: &[&Ca]) -> Vec<std::net::SocketAddr> {
     let mut addresses = Vec::new();
     for (number, member) in cluster.members.iter_mut().enumerate() {
         let dir = cluster.dir.path().join(format!("tls-{number}"));
@@ -42,10 +42,10 @@ async fn admin_status(ca: &Ca, address: std::net::SocketAddr, role: &str) -> Res
 
 #[tokio::test(flavor = "multi_thread")]
 async fn members_trust_their_own_cluster_only() {
-    let mut cluster = Cluster::empty(3).await;
+    let mut cluster = Cluster::start_uninitialized(3).await;
     let (ours, theirs) = (Ca::new("aaaa"), Ca::new("bbbb"));
     // The third member has a certificate of another cluster.
-    let addresses = secure(&mut cluster, &[&ours, &ours, &theirs]).await;
+    let addresses = enable_tls(&mut cluster, &[&ours, &ours, &theirs]).await;
     cluster.initialize().await;
     // It never reaches an agreement with its peers, and gets nothing from them.
     let stranger = cluster.members[2].status().await;
@@ -71,8 +71,8 @@ async fn members_trust_their_own_cluster_only() {
 /// docs: reliability.md, fault 44: an address that leads to another cluster's member, without TLS.
 #[tokio::test(flavor = "multi_thread")]
 async fn an_address_of_another_cluster() {
-    let one = Cluster::of(1).await;
-    let mut two = Cluster::of(1).await;
+    let one = Cluster::start_formed(1).await;
+    let mut two = Cluster::start_formed(1).await;
     let peers = format!("{}\n{}\n", one.members[0].peer, two.members[0].peer);
     std::fs::write(two.dir.path().join("peers"), peers).unwrap();
     two.add().await;
@@ -96,9 +96,9 @@ async fn an_address_of_another_cluster() {
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "suite: process"]
 async fn checkpoints_are_for_members() {
-    let mut cluster = Cluster::empty(2).await;
+    let mut cluster = Cluster::start_uninitialized(2).await;
     let ca = Ca::new("1");
-    secure(&mut cluster, &[&ca, &ca]).await;
+    enable_tls(&mut cluster, &[&ca, &ca]).await;
     cluster.initialize().await;
     for member in &cluster.members {
         member.ready().await;

@@ -1,7 +1,7 @@
 //! Certificates and authorities that are renewed, expire and are replaced while members run.
 
 use super::admin_status;
-use crate::common::ca::{Ca, LONG};
+use crate::common::ca::{Ca, LONG_VALIDITY};
 use crate::common::{Cluster, Member, free_address, until};
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
@@ -12,7 +12,7 @@ use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::watch;
 
 /// Validity of a short-lived pair: long enough for members to load it before it expires.
-const SHORT: Duration = Duration::seconds(15);
+const SHORT_VALIDITY: Duration = Duration::seconds(15);
 
 /// Forwards connections to a member until they are cut.
 struct Proxy {
@@ -42,7 +42,7 @@ impl Proxy {
     }
 }
 
-struct Secured {
+struct TlsCluster {
     cluster: Cluster,
     proxies: Vec<Proxy>,
     admin: SocketAddr,
@@ -59,11 +59,11 @@ fn metric(member: &Member, name: &str) -> i64 {
     line.map_or(i64::MIN, |number| number.parse().unwrap())
 }
 
-impl Secured {
+impl TlsCluster {
     /// Three members that reach each other through proxies, formed with pairs that do not
     /// expire during the test.
-    async fn form(ca: &Ca) -> Secured {
-        let cluster = Cluster::empty(3).await;
+    async fn form(ca: &Ca) -> TlsCluster {
+        let cluster = Cluster::start_uninitialized(3).await;
         let mut proxies = Vec::new();
         for member in &cluster.members {
             proxies.push(Proxy::to(member.peer).await);
@@ -71,7 +71,7 @@ impl Secured {
         let addresses: String = proxies.iter().map(|proxy| format!("{}\n", proxy.address)).collect();
         std::fs::write(cluster.dir.path().join("peers"), addresses).unwrap();
         let admin = free_address();
-        let mut secured = Secured { cluster, proxies, admin };
+        let mut secured = TlsCluster { cluster, proxies, admin };
         for number in 0..3 {
             let dir = folder(&secured.cluster, &secured.cluster.members[number]);
             let member = &mut secured.cluster.members[number];
@@ -99,10 +99,10 @@ impl Secured {
         let member = &self.cluster.members[number];
         let before = metric(member, "synod_certificate_reloads_total");
         write(&folder(&self.cluster, member), &member.name);
-        self.reloaded(number, before).await;
+        self.wait_for_reload(number, before).await;
     }
 
-    async fn reloaded(&self, number: usize, before: i64) {
+    async fn wait_for_reload(&self, number: usize, before: i64) {
         let member = &self.cluster.members[number];
         until("the member has taken its files over", || async {
             // The member may load half of the files first: only the last reload counts.
@@ -115,15 +115,15 @@ impl Secured {
     }
 
     /// Checks that every member is ready and accepts an append.
-    async fn works(&self) {
+    async fn assert_healthy(&self) {
         for member in &self.cluster.members {
             member.ready().await;
             member.client().append(member.name.clone()).await.unwrap();
         }
-        self.linked(true).await;
+        self.wait_for_links(true).await;
     }
 
-    async fn linked(&self, linked: bool) {
+    async fn wait_for_links(&self, linked: bool) {
         for member in &self.cluster.members {
             until("the peers are connected or not", || async {
                 let status = member.status().await;
@@ -135,7 +135,7 @@ impl Secured {
         }
     }
 
-    fn expired(&self) -> bool {
+    fn has_expired(&self) -> bool {
         self.cluster.members.iter().all(|member| metric(member, "synod_certificate_expires_seconds") < 0)
     }
 }
@@ -145,18 +145,18 @@ impl Secured {
 #[tokio::test(flavor = "multi_thread")]
 async fn certificates_are_renewed_while_members_run() {
     let ca = Ca::new("aaaa");
-    let mut secured = Secured::form(&ca).await;
+    let mut secured = TlsCluster::form(&ca).await;
     let processes: Vec<u32> = secured.cluster.members[..2].iter().map(Member::process).collect();
-    let short = |dir: &Path, name: &str| ca.write_valid(dir, name, SHORT, &ca.pem);
+    let short = |dir: &Path, name: &str| ca.write_valid(dir, name, SHORT_VALIDITY, &ca.pem);
     for number in 0..3 {
         secured.renew(number, short).await;
     }
     let valid = metric(&secured.cluster.members[0], "synod_certificate_expires_seconds");
-    assert!(valid <= SHORT.whole_seconds(), "{valid}");
+    assert!(valid <= SHORT_VALIDITY.whole_seconds(), "{valid}");
     assert!(metric(&secured.cluster.members[0], "synod_ca_certificate_expires_seconds") > 1_000_000);
 
     // Renewed in time. The old pairs expire, and every connection is opened again.
-    let expires = time::OffsetDateTime::now_utc() + SHORT;
+    let expires = time::OffsetDateTime::now_utc() + SHORT_VALIDITY;
     for number in 0..3 {
         secured.renew(number, |dir, name| ca.write(dir, name)).await;
     }
@@ -168,20 +168,20 @@ async fn certificates_are_renewed_while_members_run() {
     secured.cluster.members[2].kill();
     secured.cluster.members[2].start();
     secured.cut();
-    secured.works().await;
+    secured.assert_healthy().await;
 
     // Not renewed in time: no connection can be opened with an expired pair.
     for number in 0..3 {
         secured.renew(number, short).await;
     }
-    until("the pairs have expired", || async { if secured.expired() { Ok(()) } else { Err("not yet") } })
+    until("the pairs have expired", || async { if secured.has_expired() { Ok(()) } else { Err("not yet") } })
         .await;
     secured.cut();
-    secured.linked(false).await;
+    secured.wait_for_links(false).await;
     for number in 0..3 {
         secured.renew(number, |dir, name| ca.write(dir, name)).await;
     }
-    secured.works().await;
+    secured.assert_healthy().await;
     let now: Vec<u32> = secured.cluster.members[..2].iter().map(Member::process).collect();
     assert_eq!(now, processes);
     assert!(!secured.cluster.members.iter_mut().any(Member::has_ended));
@@ -192,13 +192,13 @@ async fn certificates_are_renewed_while_members_run() {
 #[ignore = "suite: process"]
 async fn failed_reload_keeps_the_old_certificate() {
     let (ca, other) = (Ca::new("aaaa"), Ca::new("bbbb"));
-    let secured = Secured::form(&ca).await;
+    let secured = TlsCluster::form(&ca).await;
     let member = &secured.cluster.members[0];
     let dir = folder(&secured.cluster, member);
     let before = metric(member, "synod_certificate_reloads_total");
     let key = std::fs::read(dir.join("n0.key")).unwrap();
     let broken: [&dyn Fn(); 4] = [
-        &|| std::fs::write(dir.join("n0.key"), ca.pair("member/n0", LONG).1).unwrap(),
+        &|| std::fs::write(dir.join("n0.key"), ca.issue_key_pair("member/n0", LONG_VALIDITY).1).unwrap(),
         &|| std::fs::write(dir.join("ca.crt"), "no certificate").unwrap(),
         &|| std::fs::remove_file(dir.join("n0.crt")).unwrap(),
         // Files of another cluster.
@@ -215,7 +215,7 @@ async fn failed_reload_keeps_the_old_certificate() {
         })
         .await;
         secured.cut();
-        secured.works().await;
+        secured.assert_healthy().await;
         std::fs::write(dir.join("n0.key"), &key).unwrap();
         std::fs::write(dir.join("n0.crt"), &certificate).unwrap();
         std::fs::write(dir.join("ca.crt"), &ca).unwrap();
@@ -235,7 +235,7 @@ async fn failed_reload_keeps_the_old_certificate() {
 #[ignore = "suite: process"]
 async fn ca_rotation_fails_no_request() {
     let (old, new) = (Ca::new("aaaa"), Ca::new("aaaa"));
-    let secured = Secured::form(&old).await;
+    let secured = TlsCluster::form(&old).await;
     let (stop, appended) = (Arc::new(AtomicBool::new(false)), Arc::new(AtomicU64::new(0)));
     let load: Vec<_> = (0..3)
         .map(|number| {
@@ -257,9 +257,9 @@ async fn ca_rotation_fails_no_request() {
     let stages = [(&old, &both), (&new, &both), (&new, &new.pem)];
     for (signer, bundle) in stages {
         for number in 0..3 {
-            secured.renew(number, |dir, name| signer.write_valid(dir, name, LONG, bundle)).await;
+            secured.renew(number, |dir, name| signer.write_valid(dir, name, LONG_VALIDITY, bundle)).await;
             secured.proxies[number].cuts.send_replace(());
-            secured.linked(true).await;
+            secured.wait_for_links(true).await;
             let seen = appended.load(Ordering::Relaxed);
             until("appends go on", || async {
                 if appended.load(Ordering::Relaxed) > seen + 3 { Ok(()) } else { Err(seen) }

@@ -1,8 +1,8 @@
 //! The faults that are injected into the processes and their disks.
 
 use super::load::{Load, Report};
-use super::syncs::Syncs;
-use crate::common::mounts::{Filler, Mounts, free, freeze};
+use super::syncs::SyncFaults;
+use crate::common::mounts::{Filler, Mounts, free_bytes, freeze};
 use crate::common::throttled_link::ThrottledLink;
 use crate::common::{Cluster, Member, free_address, is_ready, until};
 use rustix::process::Signal;
@@ -14,7 +14,7 @@ use std::time::Duration;
 
 pub(crate) const MEMBERS: usize = 3;
 /// Sizes of the disks in MiB; unwritten space costs nothing.
-const MEMORY: u64 = 2_048;
+const TMPFS_MIB: u64 = 2_048;
 const DISK: u64 = 4_096;
 /// Reserve on each disk, in bytes.
 const RESERVE: u64 = 8 << 20;
@@ -36,7 +36,7 @@ pub(crate) struct Torture {
     /// The link to each member from its peers.
     links: Vec<ThrottledLink>,
     /// Controls the syncs of the last member.
-    syncs: Syncs,
+    syncs: SyncFaults,
     /// The directory with the library for that.
     _dir: tempfile::TempDir,
     seed: u64,
@@ -65,14 +65,14 @@ impl Torture {
     pub(crate) async fn start(seed: u64) -> Torture {
         let mounts = Mounts::new();
         let dir = tempfile::tempdir().unwrap();
-        let syncs = Syncs::new(dir.path());
+        let syncs = SyncFaults::new(dir.path());
         let listens: Vec<_> = (0..MEMBERS).map(|_| free_address()).collect();
         let mut links = Vec::new();
         for member in &listens {
             links.push(ThrottledLink::to(*member, 0).await);
         }
         let mut number = 0;
-        let cluster = Cluster::prepared(MEMBERS, |member| {
+        let cluster = Cluster::start_with(MEMBERS, |member| {
             let at = member.data_dir.clone();
             (member.peer, member.reached) = (listens[number], Some(links[number].address));
             if number + 1 == MEMBERS {
@@ -81,9 +81,9 @@ impl Torture {
             member.log_file = Some(at.with_extension("said"));
             member.extra = vec!["--disk-reserve".to_owned(), RESERVE.to_string()];
             if number == 0 {
-                member.data_dir = mounts.memory(&at, MEMORY);
+                member.data_dir = mounts.mount_tmpfs(&at, TMPFS_MIB);
             } else {
-                member.data_dir = mounts.disk(&at, DISK);
+                member.data_dir = mounts.mount_ext4(&at, DISK);
             }
             number += 1;
         })
@@ -109,7 +109,7 @@ impl Torture {
             0..=2 => self.power_loss(),
             3..=6 => self.freeze(victim).await,
             7..=8 => self.stall(1 + victim % 2).await,
-            9 => self.fill_one(victim, load).await,
+            9 => self.fill_one_disk(victim, load).await,
             15..=16 => self.flood(victim, load).await,
             17..=18 => self.slow_link(victim, load).await,
             19..=20 => self.slow_disk(load).await,
@@ -196,7 +196,7 @@ impl Torture {
 
     /// Fills one disk completely: whatever its member does, the others continue, and it becomes active again when
     /// there is space (docs: reliability.md, fault 11).
-    pub(crate) async fn fill_one(&mut self, victim: usize, load: &Load) {
+    pub(crate) async fn fill_one_disk(&mut self, victim: usize, load: &Load) {
         let member = &mut self.cluster.members[victim];
         let filler = Filler::new(&member.data_dir, 0);
         self.report.full_disks += 1;
@@ -278,7 +278,7 @@ impl Torture {
     }
 
     /// The least free space of any disk, for the progress output.
-    pub(crate) fn space(&self) -> u64 {
-        self.cluster.members.iter().map(|member| free(&member.data_dir)).min().unwrap_or_default()
+    pub(crate) fn min_free_space(&self) -> u64 {
+        self.cluster.members.iter().map(|member| free_bytes(&member.data_dir)).min().unwrap_or_default()
     }
 }

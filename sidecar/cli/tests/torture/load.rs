@@ -1,6 +1,6 @@
 //! Writers that put load on the cluster, and the check of every member's log against their responses.
 
-use super::readers::{Known, Seen};
+use super::readers::{KnownLog, Seen};
 use crate::common::{Member, until};
 use futures::TryStreamExt;
 use serde::Serialize;
@@ -65,7 +65,7 @@ pub(crate) struct Load {
     stop: Arc<AtomicBool>,
     acknowledged: Arc<AtomicU64>,
     rejected: Arc<AtomicU64>,
-    pub(crate) known: Arc<Known>,
+    pub(crate) known: Arc<KnownLog>,
     pub(crate) history: History,
 }
 
@@ -86,7 +86,7 @@ async fn write(
     writer: usize,
     stop: Arc<AtomicBool>,
     counts: [Arc<AtomicU64>; 2],
-    known: Arc<Known>,
+    known: Arc<KnownLog>,
     history: History,
 ) -> Vec<Outcomes> {
     let options = || AppendOptions { timeout: Some(APPEND_TIMEOUT), ..AppendOptions::default() };
@@ -99,7 +99,7 @@ async fn write(
         outcomes.push(match history.append(&client, entry, options()).await {
             Ok(appended) => {
                 acknowledged.fetch_add(1, Ordering::Relaxed);
-                known.cover(appended.first_index);
+                known.extend_through(appended.first_index);
                 Outcomes::Acknowledged(appended.first_index)
             }
             Err(AppendError::OutcomeUnknown(_)) => Outcomes::Unknown,
@@ -123,7 +123,7 @@ impl Load {
     pub(crate) fn start(members: &[Member], writers: usize) -> Load {
         let stop = Arc::new(AtomicBool::new(false));
         let (acknowledged, rejected) = (Arc::new(AtomicU64::new(0)), Arc::new(AtomicU64::new(0)));
-        let (known, history) = (Arc::new(Known::default()), History::default());
+        let (known, history) = (Arc::new(KnownLog::default()), History::default());
         let start = |writer: usize| {
             let client = members[writer % members.len()].client();
             let counts = [acknowledged.clone(), rejected.clone()];
@@ -157,13 +157,13 @@ impl Load {
     }
 
     /// Stops the writers.
-    pub(crate) async fn end(self) -> Ended {
+    pub(crate) async fn end(self) -> WriterResults {
         self.stop.store(true, Ordering::Relaxed);
         let mut outcomes = Vec::new();
         for writer in self.writers {
             outcomes.push(writer.await.unwrap());
         }
-        Ended { outcomes, known: self.known }
+        WriterResults { outcomes, known: self.known }
     }
 
     /// Stops the writers and checks every member's log. Returns the number of rejected requests.
@@ -173,15 +173,15 @@ impl Load {
 }
 
 /// An entry that does not come from the writers.
-pub(crate) const BESIDE: &[u8] = b"beside the load";
+pub(crate) const NON_WRITER_ENTRY: &[u8] = b"beside the load";
 
 /// The responses that the writers of a run received.
-pub(crate) struct Ended {
+pub(crate) struct WriterResults {
     outcomes: Vec<Vec<Outcomes>>,
-    known: Arc<Known>,
+    known: Arc<KnownLog>,
 }
 
-impl Ended {
+impl WriterResults {
     /// Reads and checks every member's log; all logs must be equal. Returns the number of rejected requests.
     pub(crate) async fn verify(&self, members: &[Member], report: &mut Report) -> u64 {
         let outcomes = &self.outcomes;
@@ -194,7 +194,7 @@ impl Ended {
         for member in members {
             // An interrupted read starts again.
             let read = until("the log is read", || async {
-                let mut one = OneLog::new(outcomes, &self.known);
+                let mut one = LogChecker::new(outcomes, &self.known);
                 one.read(&member.client()).await.map_err(|error| format!("{}: {error:?}", member.name))?;
                 Ok::<_, String>(one)
             })
@@ -214,9 +214,9 @@ impl Ended {
 }
 
 /// One member's log while it is being read.
-struct OneLog<'a> {
+struct LogChecker<'a> {
     outcomes: &'a [Vec<Outcomes>],
-    known: &'a Known,
+    known: &'a KnownLog,
     /// For each writer, which of its requests were found, and the last acknowledged one.
     seen: Vec<Vec<bool>>,
     newest: Vec<Option<usize>>,
@@ -228,9 +228,9 @@ struct OneLog<'a> {
     rejected: u64,
 }
 
-impl OneLog<'_> {
-    fn new<'a>(outcomes: &'a [Vec<Outcomes>], known: &'a Known) -> OneLog<'a> {
-        OneLog {
+impl LogChecker<'_> {
+    fn new<'a>(outcomes: &'a [Vec<Outcomes>], known: &'a KnownLog) -> LogChecker<'a> {
+        LogChecker {
             outcomes,
             known,
             seen: outcomes.iter().map(|calls| vec![false; calls.len()]).collect(),
@@ -250,7 +250,7 @@ impl OneLog<'_> {
         while let Some(entry) = entries.try_next().await? {
             self.last += 1;
             assert_eq!(entry.index, self.last, "the log has no gaps");
-            self.known.show(entry.index, &entry.payload);
+            self.known.record_delivery(entry.index, &entry.payload);
             self.entry(&entry.payload);
         }
         Ok(())
@@ -258,7 +258,7 @@ impl OneLog<'_> {
 
     fn entry(&mut self, payload: &[u8]) {
         payload.hash(&mut self.digest);
-        if payload == BESIDE || payload.starts_with(synod_history::PREFIX.as_bytes()) {
+        if payload == NON_WRITER_ENTRY || payload.starts_with(synod_history::PREFIX.as_bytes()) {
             return;
         }
         let (writer, call) = parse(payload);

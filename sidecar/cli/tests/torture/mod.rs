@@ -24,26 +24,26 @@ use readers::Readers;
 use serde::Serialize;
 use std::path::Path;
 use std::time::{Duration, Instant};
-use syncs::Syncs;
+use syncs::SyncFaults;
 use synod_sim::sweep::parse_time;
 use volumes::{Kind, Outcome};
 
 const WRITERS: usize = 6;
-/// Number of kills without `SYNOD_TORTURE`.
-const KILLS: u64 = 12;
+/// Number of kills if `SYNOD_TORTURE` is not set.
+const DEFAULT_KILLS: u64 = 12;
 /// Number of rounds with leases, and then without.
-const LEASES: u64 = 6;
+const LEASE_ROUNDS: u64 = 6;
 /// Largest resident memory of a member at any time, in bytes (docs: reliability.md).
-const MEMORY: u64 = 256 << 20;
-/// Number of volumes of each kind without `SYNOD_VOLUMES`.
-const VOLUMES: u64 = 3;
-/// Number of power cuts without `SYNOD_POWERCUT`.
-const CUTS: u64 = 6;
+const MAX_RESIDENT_BYTES: u64 = 256 << 20;
+/// Number of volumes of each kind if `SYNOD_VOLUMES` is not set.
+const DEFAULT_VOLUME_ROUNDS: u64 = 3;
+/// Number of power cuts if `SYNOD_POWERCUT` is not set.
+const DEFAULT_POWER_CUTS: u64 = 6;
 /// Time between two lines of progress.
-const PROGRESS: Duration = Duration::from_secs(15);
+const PROGRESS_INTERVAL: Duration = Duration::from_secs(15);
 
 /// Writes a report below `target`, where `make` expects it.
-fn save(name: &str, report: &impl Serialize) {
+fn save_report(name: &str, report: &impl Serialize) {
     let json = serde_json::to_string_pretty(report).unwrap();
     println!("{json}");
     let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../target").join(name);
@@ -76,13 +76,13 @@ async fn nothing_acknowledged_is_lost_when_processes_die() {
         torture.slow_disk(&load).await;
         torture.stall(2).await;
         torture.fill_all(&load).await;
-        torture.fill_one(0, &load).await;
+        torture.fill_one_disk(0, &load).await;
     }
     let mut rounds = 0;
     loop {
         let over = match wanted {
             Some(seconds) => began.elapsed().as_secs() >= seconds,
-            None => torture.report.kills >= KILLS,
+            None => torture.report.kills >= DEFAULT_KILLS,
         };
         if over {
             break;
@@ -90,14 +90,14 @@ async fn nothing_acknowledged_is_lost_when_processes_die() {
         load.advance().await;
         rounds += 1;
         // Leases are on in half of the rounds.
-        if rounds % LEASES == 0 {
+        if rounds % LEASE_ROUNDS == 0 {
             torture.switch_leases(&load).await;
         }
         match wanted {
             Some(_) => torture.inject_random_fault(&load).await,
             None => torture.kill(usize::try_from(torture.report.kills).unwrap() % faults::MEMBERS),
         }
-        if wanted.is_some() && last_progress.elapsed() > PROGRESS {
+        if wanted.is_some() && last_progress.elapsed() > PROGRESS_INTERVAL {
             last_progress = Instant::now();
             print_progress(&torture, &load, began);
         }
@@ -112,7 +112,7 @@ async fn nothing_acknowledged_is_lost_when_processes_die() {
     report.seconds = began.elapsed().as_secs();
     println!("{report:?}");
     if wanted.is_some() {
-        save("torture/report.json", &report);
+        save_report("torture/report.json", &report);
     }
     println!("{}", linearizable.unwrap());
     assert_eq!((report.lost, report.duplicated, report.reordered), (0, 0, 0));
@@ -120,11 +120,11 @@ async fn nothing_acknowledged_is_lost_when_processes_die() {
     let readers = report.readers;
     assert_eq!((readers.stale, readers.holes, readers.differing), (0, 0, 0));
     assert!(readers.reads > 0 && report.under_leases > 0 && report.memory > 0);
-    assert!(report.memory <= MEMORY, "a member had {} MiB resident", report.memory >> 20);
+    assert!(report.memory <= MAX_RESIDENT_BYTES, "a member had {} MiB resident", report.memory >> 20);
 }
 
 fn print_progress(torture: &Torture, load: &Load, began: Instant) {
-    let (report, free) = (&torture.report, torture.space() >> 20);
+    let (report, free) = (&torture.report, torture.min_free_space() >> 20);
     println!(
         "{:>5} s: {} kills, {} pauses, {} stalls, {} slow links, {} slow disks, {} full disks, \
                  {} acknowledged, {free} MiB free",
@@ -154,7 +154,7 @@ struct VolumesReport {
 #[ignore = "suite: torture"]
 async fn volumes_that_change_under_their_members() {
     let wanted = std::env::var("SYNOD_VOLUMES").ok().map(|runs| runs.parse().expect("a number"));
-    let (runs, began) = (wanted.unwrap_or(VOLUMES), Instant::now());
+    let (runs, began) = (wanted.unwrap_or(DEFAULT_VOLUME_ROUNDS), Instant::now());
     let (wiped, rolled_back, swapped) = tokio::join!(
         volumes::run(Kind::Wiped, runs),
         volumes::run(Kind::RolledBack, runs),
@@ -163,7 +163,7 @@ async fn volumes_that_change_under_their_members() {
     let report = VolumesReport { wiped, rolled_back, swapped, seconds: began.elapsed().as_secs() };
     println!("{report:?}");
     if wanted.is_some() {
-        save("torture/volumes.json", &report);
+        save_report("torture/volumes.json", &report);
     }
     for outcome in [&report.wiped, &report.rolled_back, &report.swapped] {
         assert_eq!((outcome.unsafe_votes, outcome.complete_again), (0, runs));
@@ -178,7 +178,7 @@ async fn volumes_that_change_under_their_members() {
 #[ignore = "suite: torture"]
 async fn power_cuts_lose_nothing_acknowledged() {
     let wanted = std::env::var("SYNOD_POWERCUT").ok().map(|runs| runs.parse().expect("a number"));
-    let (runs, began) = (wanted.unwrap_or(CUTS), Instant::now());
+    let (runs, began) = (wanted.unwrap_or(DEFAULT_POWER_CUTS), Instant::now());
     let mut power = PowerCut::start(&[]).await;
     let load = Load::start(&power.cluster.members, WRITERS);
     let readers = Readers::start(&power.cluster.members, &load.known);
@@ -186,7 +186,7 @@ async fn power_cuts_lose_nothing_acknowledged() {
     let mut last_progress = Instant::now();
     while power.report.cuts < runs {
         power.round(&load).await;
-        if wanted.is_some() && last_progress.elapsed() > PROGRESS {
+        if wanted.is_some() && last_progress.elapsed() > PROGRESS_INTERVAL {
             last_progress = Instant::now();
             let seconds = began.elapsed().as_secs();
             println!("{seconds:>5} s: {} cuts, {} acknowledged", power.report.cuts, load.acknowledged());
@@ -200,12 +200,12 @@ async fn power_cuts_lose_nothing_acknowledged() {
     report.load.seconds = began.elapsed().as_secs();
     println!("{report:?}");
     if wanted.is_some() {
-        save("powercut/report.json", &report);
+        save_report("powercut/report.json", &report);
     }
     println!("{}", linearizable.unwrap());
     assert!(report.forgotten > 0, "no cut took what was not synced");
     let (readers, load) = (report.load.readers, report.load);
-    assert!(load.memory <= MEMORY, "a member had {} MiB resident", load.memory >> 20);
+    assert!(load.memory <= MAX_RESIDENT_BYTES, "a member had {} MiB resident", load.memory >> 20);
     assert!(readers.reads > 0 && load.under_leases > 0);
     // What readers saw is still there, too.
     assert_eq!((readers.stale, readers.holes, readers.differing), (0, 0, 0));
@@ -219,13 +219,13 @@ async fn power_cuts_lose_nothing_acknowledged() {
 #[ignore = "suite: torture"]
 async fn a_power_cut_finds_a_sync_that_does_nothing() {
     let dir = tempfile::tempdir().unwrap();
-    let syncs = Syncs::new(dir.path());
+    let syncs = SyncFaults::new(dir.path());
     let mut power = PowerCut::start(&syncs.wrapper).await;
     let load = Load::start(&power.cluster.members, WRITERS);
     let known = load.known.clone();
     let _readers = Readers::start(&power.cluster.members, &known);
     load.advance().await;
-    syncs.forget();
+    syncs.skip_syncs();
     load.advance().await;
     let ended = load.end().await;
     power.cut();

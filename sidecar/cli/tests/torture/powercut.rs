@@ -2,7 +2,7 @@
 //! (docs: reliability.md, faults 10 and 13).
 
 use super::faults::set_leases;
-use super::load::{Ended, Load, Report};
+use super::load::{Load, Report, WriterResults};
 use crate::common::mounts::Mounts;
 use crate::common::{Cluster, Member};
 use serde::Serialize;
@@ -13,7 +13,7 @@ use std::time::Duration;
 /// Size of each member's disk in MiB; unwritten space costs nothing.
 const DISK: u64 = 2_048;
 /// Longest pause before a cut, in milliseconds.
-const PAUSE: u64 = 300;
+const MAX_PAUSE_MS: u64 = 300;
 
 /// The content of `target/powercut/report.json`.
 #[derive(Debug, Default, Serialize)]
@@ -44,11 +44,11 @@ impl PowerCut {
     /// Starts the members.
     pub(crate) async fn start(wrapper: &[String]) -> PowerCut {
         let (mounts, mut disks) = (Mounts::new(), Vec::new());
-        let cluster = Cluster::prepared(3, |member| {
+        let cluster = Cluster::start_with(3, |member| {
             let at = member.data_dir.clone();
             member.log_file = Some(at.with_extension("said"));
             member.wrapper = wrapper.to_vec();
-            member.data_dir = mounts.cuttable(&at, DISK);
+            member.data_dir = mounts.mount_for_power_cut(&at, DISK);
             disks.push(at);
         })
         .await;
@@ -97,10 +97,10 @@ impl PowerCut {
         }
         load.advance().await;
         // Avoids a fixed rhythm with the writers.
-        tokio::time::sleep(Duration::from_millis(number * 37 % PAUSE)).await;
+        tokio::time::sleep(Duration::from_millis(number * 37 % MAX_PAUSE_MS)).await;
         self.cut();
         if number % 3 == 2 {
-            tokio::time::sleep(Duration::from_millis(number * 53 % PAUSE)).await;
+            tokio::time::sleep(Duration::from_millis(number * 53 % MAX_PAUSE_MS)).await;
             self.cut();
             self.report.in_recovery += 1;
         }
@@ -117,7 +117,7 @@ impl PowerCut {
     }
 
     /// Checks every log against the responses that the writers received.
-    pub(crate) async fn verify(self, ended: &Ended) -> Cuts {
+    pub(crate) async fn verify(self, ended: &WriterResults) -> Cuts {
         let mut report = self.report;
         ended.verify(&self.cluster.members, &mut report.load).await;
         report

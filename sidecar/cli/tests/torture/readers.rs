@@ -14,7 +14,7 @@ const PAUSE: Duration = Duration::from_millis(20);
 
 /// What the writers and readers of a run know about the log.
 #[derive(Default)]
-pub(crate) struct Known {
+pub(crate) struct KnownLog {
     /// The highest index that was acknowledged or shown to a reader.
     through: AtomicU64,
     /// Digest of the entry shown at each index, from 1.
@@ -38,17 +38,17 @@ pub(crate) struct Seen {
     pub(crate) differing: u64,
 }
 
-impl Known {
+impl KnownLog {
     pub(crate) fn through(&self) -> u64 {
         self.through.load(Ordering::SeqCst)
     }
 
-    pub(crate) fn cover(&self, index: u64) {
+    pub(crate) fn extend_through(&self, index: u64) {
         self.through.fetch_max(index, Ordering::SeqCst);
     }
 
     /// Records that an entry was shown. All later ones at its index must be equal.
-    pub(crate) fn show(&self, index: u64, payload: &[u8]) {
+    pub(crate) fn record_delivery(&self, index: u64, payload: &[u8]) {
         let mut digest = DefaultHasher::new();
         payload.hash(&mut digest);
         let mut printed = self.printed.lock().unwrap();
@@ -84,7 +84,7 @@ enum Kind {
 /// One reader, which begins with the first entry.
 struct Reader {
     client: Client,
-    known: Arc<Known>,
+    known: Arc<KnownLog>,
     /// The last index that it has seen.
     last: u64,
     calls: u64,
@@ -96,8 +96,8 @@ impl Reader {
             self.known.holes.fetch_add(1, Ordering::Relaxed);
         }
         self.last = entry.index;
-        self.known.show(entry.index, &entry.payload);
-        self.known.cover(entry.index);
+        self.known.record_delivery(entry.index, &entry.payload);
+        self.known.extend_through(entry.index);
     }
 
     /// Reads new entries and checks that none is missing: a read must contain everything that was known
@@ -168,7 +168,7 @@ pub(crate) struct Readers {
 }
 
 impl Readers {
-    pub(crate) fn start(members: &[Member], known: &Arc<Known>) -> Readers {
+    pub(crate) fn start(members: &[Member], known: &Arc<KnownLog>) -> Readers {
         let (mut tasks, stop) = (Vec::new(), Arc::new(AtomicBool::new(false)));
         for member in members {
             for kind in [Kind::Linearizable, Kind::Sequential, Kind::Subscribed] {

@@ -25,23 +25,23 @@ int fdatasync(int fd) { return call(SYS_fdatasync, fd); }
 "#;
 
 /// Controls the syncs of the members that run with this wrapper.
-pub(crate) struct Syncs {
+pub(crate) struct SyncFaults {
     /// The command that runs a member.
     pub(crate) wrapper: Vec<String>,
     forget: PathBuf,
     slow: PathBuf,
 }
 
-impl Syncs {
+impl SyncFaults {
     /// Builds the library in `dir`. Syncs work normally at first.
-    pub(crate) fn new(dir: &Path) -> Syncs {
+    pub(crate) fn new(dir: &Path) -> SyncFaults {
         let [library, forget, slow] = ["syncs.so", "forget", "slow"].map(|name| dir.join(name));
         let wrapper = preload::wrapper(SOURCE, &library, &[("FORGET", &forget), ("SLOW", &slow)]);
-        Syncs { wrapper, forget, slow }
+        SyncFaults { wrapper, forget, slow }
     }
 
     /// From now on, syncs do nothing.
-    pub(crate) fn forget(&self) {
+    pub(crate) fn skip_syncs(&self) {
         std::fs::write(&self.forget, "").unwrap();
     }
 

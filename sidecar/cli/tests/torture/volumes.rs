@@ -70,7 +70,7 @@ struct Volumes {
 
 impl Volumes {
     async fn start() -> Volumes {
-        let cluster = Cluster::prepared(3, |member| {
+        let cluster = Cluster::start_with(3, |member| {
             member.log_file = Some(member.data_dir.with_extension("said"));
         })
         .await;
@@ -121,7 +121,7 @@ impl Volumes {
         self.admin_at_leader(&["promote", "--member", &new]).await;
     }
 
-    async fn wiped(&mut self, victim: usize) {
+    async fn wipe_volume(&mut self, victim: usize) {
         let lost = self.cluster.members[victim].status().await.member;
         let member = self.member(victim);
         member.kill();
@@ -130,7 +130,7 @@ impl Volumes {
         self.replace(victim, lost).await;
     }
 
-    async fn rolled_back(&mut self, victim: usize) {
+    async fn roll_back_volume(&mut self, victim: usize) {
         let aside = self.cluster.dir.path().join("copy");
         let member = self.member(victim);
         let lost = member.status().await.member;
@@ -173,7 +173,7 @@ impl Volumes {
         self.replace(victim, lost).await;
     }
 
-    async fn swapped(&mut self, victim: usize) {
+    async fn swap_volumes(&mut self, victim: usize) {
         let other = (victim + 1) % 3;
         // In the state that killed processes leave, which a start repairs.
         let dirs = [victim, other].map(|place| {
@@ -234,9 +234,9 @@ pub(crate) async fn run(kind: Kind, runs: u64) -> Outcome {
         let victim = if number % 2 == 0 { leader } else { (leader + 1) % 3 };
         let ids_before = volumes.ids().await;
         match kind {
-            Kind::Wiped => volumes.wiped(victim).await,
-            Kind::RolledBack => volumes.rolled_back(victim).await,
-            Kind::Swapped => volumes.swapped(victim).await,
+            Kind::Wiped => volumes.wipe_volume(victim).await,
+            Kind::RolledBack => volumes.roll_back_volume(victim).await,
+            Kind::Swapped => volumes.swap_volumes(victim).await,
         }
         volumes.is_complete().await;
         if let Kind::Swapped = kind {

@@ -67,7 +67,7 @@ impl Collector {
         spans
     }
 
-    async fn has(&self, names: &[&str]) -> BTreeMap<String, Value> {
+    async fn wait_for_spans(&self, names: &[&str]) -> BTreeMap<String, Value> {
         until("the collector has the spans", || async {
             let spans = self.spans();
             if names.iter().all(|name| spans.contains_key(*name)) { Ok(spans) } else { Err(spans) }
@@ -81,7 +81,7 @@ fn attributes(of: &Value) -> BTreeMap<&str, &str> {
     attributes.map(|a| (a["key"].as_str().unwrap(), a["value"]["stringValue"].as_str().unwrap())).collect()
 }
 
-fn traced<T>(message: T, flags: &str) -> Request<T> {
+fn traced_request<T>(message: T, flags: &str) -> Request<T> {
     in_trace(message, TRACE, flags)
 }
 
@@ -97,9 +97,9 @@ fn log(member: &Member) -> LogClient<Channel> {
 }
 
 /// A member that sends its spans to this collector.
-async fn sending_to(collector: SocketAddr) -> Cluster {
+async fn cluster_exporting_to(collector: SocketAddr) -> Cluster {
     let endpoint = format!("--otlp-endpoint=http://{collector}");
-    let cluster = Cluster::prepared(1, |member| member.extra.push(endpoint.clone())).await;
+    let cluster = Cluster::start_with(1, |member| member.extra.push(endpoint.clone())).await;
     cluster.form().await;
     cluster
 }
@@ -116,15 +116,15 @@ async fn curl(member: &Member, path: &str, arguments: &[&str]) {
 async fn requests_join_their_callers_traces() {
     let dir = tempfile::tempdir().unwrap();
     let collector = Collector::start(dir.path()).await;
-    let mut cluster = sending_to(collector.address).await;
+    let mut cluster = cluster_exporting_to(collector.address).await;
     let member = &cluster.members[0];
     let append = |expected_index| AppendRequest {
         entries: vec!["traced".into()],
         expected_index,
         ..AppendRequest::default()
     };
-    log(member).append(traced(append(Some(9)), "01")).await.unwrap_err();
-    let rejected = collector.has(&["Log.Append"]).await.remove("Log.Append").unwrap();
+    log(member).append(traced_request(append(Some(9)), "01")).await.unwrap_err();
+    let rejected = collector.wait_for_spans(&["Log.Append"]).await.remove("Log.Append").unwrap();
     assert_eq!((&rejected["traceId"], &rejected["parentSpanId"]), (&TRACE.into(), &CALLER.into()));
     // SERVER; ERROR.
     assert_eq!((rejected["kind"].as_u64(), rejected["status"]["code"].as_u64()), (Some(2), Some(2)));
@@ -133,14 +133,14 @@ async fn requests_join_their_callers_traces() {
     assert_eq!(attributes(&rejected["resource"])["service.instance.id"], "n0");
     // A request without a trace, or with an unsampled one, makes no span; the same holds over HTTP.
     log(member).tail(TailRequest::default()).await.unwrap();
-    log(member).tail(traced(TailRequest::default(), "00")).await.unwrap();
+    log(member).tail(traced_request(TailRequest::default(), "00")).await.unwrap();
     let parent = format!("traceparent: 00-{TRACE}-{CALLER}-01");
     curl(member, "/v1/status", &[]).await;
     curl(member, "/v1/entries", &["-H", &parent, "-d", "traced"]).await;
     // Unsent spans are sent at the end.
-    log(member).append(traced(append(None), "01")).await.unwrap();
+    log(member).append(traced_request(append(None), "01")).await.unwrap();
     assert_eq!(cluster.members[0].terminate(), Some(0));
-    let spans = collector.has(&["POST /v1/entries"]).await;
+    let spans = collector.wait_for_spans(&["POST /v1/entries"]).await;
     let names: Vec<_> = spans.keys().collect();
     assert_eq!(names, ["Log.Append", "POST /v1/entries"]);
     for span in spans.values() {
@@ -157,21 +157,21 @@ async fn a_trace_goes_through_the_log_to_subscribers() {
     const OTHER: &str = "0af7651916cd43dd8448eb211c80319c";
     let dir = tempfile::tempdir().unwrap();
     let collector = Collector::start(dir.path()).await;
-    let mut cluster = sending_to(collector.address).await;
+    let mut cluster = cluster_exporting_to(collector.address).await;
     let member = &cluster.members[0];
     let keyed = || AppendRequest {
         entries: vec!["traced".into()],
         identity: Some(Identity::Key(IdempotencyKey { key: "k".into(), minted_at: None })),
         ..AppendRequest::default()
     };
-    let first = log(member).append(traced(keyed(), "01")).await.unwrap().into_inner();
+    let first = log(member).append(traced_request(keyed(), "01")).await.unwrap().into_inner();
     // A retry may have another span, or none: it is the same append.
     for request in [in_trace(keyed(), OTHER, "01"), Request::new(keyed())] {
         let again = log(member).append(request).await.unwrap().into_inner();
         assert_eq!((again.repeated, again.first_index), (true, first.first_index));
     }
     // An untraced append gets no header.
-    log(member).append(traced(AppendRequest { identity: None, ..keyed() }, "00")).await.unwrap();
+    log(member).append(traced_request(AppendRequest { identity: None, ..keyed() }, "00")).await.unwrap();
     let parent = format!("traceparent: 00-{TRACE}-{CALLER}-01");
     curl(member, "/v1/entries", &["-H", &parent, "-d", "over HTTP"]).await;
     let whole = SubscribeRequest { start: Some(Start::From(1)), end: Some(End::Until(3)) };
@@ -183,7 +183,7 @@ async fn a_trace_goes_through_the_log_to_subscribers() {
     let parents: Vec<_> = entries.iter().map(|entry| entry.headers.get("traceparent")).collect();
     assert_eq!(cluster.members[0].terminate(), Some(0));
     let names = ["Log.Append", "POST /v1/entries", "Log.Subscribe", "Log.Subscribe (one entry)"];
-    let spans = collector.has(&names).await;
+    let spans = collector.wait_for_spans(&names).await;
     let named = |span: &Value| format!("00-{TRACE}-{}-01", span["spanId"].as_str().unwrap());
     let over_http = named(&spans["POST /v1/entries"]);
     assert_eq!(parents[1..], [None, Some(&over_http)]);
@@ -204,10 +204,10 @@ async fn a_trace_goes_through_the_log_to_subscribers() {
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "suite: interop"]
 async fn missing_collector_fails_no_request() {
-    let mut cluster = sending_to(free_address()).await;
+    let mut cluster = cluster_exporting_to(free_address()).await;
     for _ in 0..10 {
         let append = AppendRequest { entries: vec!["traced".into()], ..AppendRequest::default() };
-        log(&cluster.members[0]).append(traced(append, "01")).await.unwrap();
+        log(&cluster.members[0]).append(traced_request(append, "01")).await.unwrap();
     }
     assert_eq!(cluster.members[0].terminate(), Some(0));
 }

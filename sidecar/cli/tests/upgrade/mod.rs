@@ -17,7 +17,7 @@ const LEVEL: u32 = synod_paxos::Settings::FORMAT_LEVEL;
 const PREVIOUS_LEVEL: u32 = 5;
 
 /// The program of the previous version, which is built if it does not exist.
-fn previous() -> PathBuf {
+fn previous_binary() -> PathBuf {
     let script = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/upgrade/previous");
     let built = Command::new(script).stdin(Stdio::null()).stderr(Stdio::inherit()).output().unwrap();
     assert!(built.status.success(), "the previous version is missing: what it takes is said above");
@@ -25,7 +25,7 @@ fn previous() -> PathBuf {
 }
 
 /// Replaces the version of every member, one after the other and the leader last, as a rolling update does.
-async fn roll(cluster: &mut Cluster, load: &Load, program: Option<&Path>) {
+async fn rolling_update(cluster: &mut Cluster, load: &Load, program: Option<&Path>) {
     let leader = cluster.leader().await;
     let order: Vec<usize> = (0..cluster.members.len()).filter(|n| *n != leader).chain([leader]).collect();
     for n in order {
@@ -35,12 +35,12 @@ async fn roll(cluster: &mut Cluster, load: &Load, program: Option<&Path>) {
         member.start();
         member.ready().await;
         load.advance().await;
-        check(cluster).await;
+        assert_all_active(cluster).await;
     }
 }
 
 /// Checks that every member is active.
-async fn check(cluster: &mut Cluster) {
+async fn assert_all_active(cluster: &mut Cluster) {
     for member in &mut cluster.members {
         assert!(!member.has_ended(), "{} has ended: {:?}", member.name, member.log_tail());
         let status = member.status().await;
@@ -48,7 +48,7 @@ async fn check(cluster: &mut Cluster) {
     }
 }
 
-async fn raise(cluster: &Cluster, level: u32) -> Result<(), String> {
+async fn raise_level(cluster: &Cluster, level: u32) -> Result<(), String> {
     let level = level.to_string();
     let output = cluster.members[cluster.leader().await].admin(&["settings", "--format-level", &level]);
     if output.status.success() { Ok(()) } else { Err(stderr(&output)) }
@@ -61,8 +61,8 @@ async fn level(cluster: &Cluster, n: usize) -> Option<u32> {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "suite: upgrade"]
 async fn a_rolling_upgrade_goes_up_and_back_down_under_load() {
-    let previous = previous();
-    let mut cluster = Cluster::prepared(3, |member| {
+    let previous = previous_binary();
+    let mut cluster = Cluster::start_with(3, |member| {
         member.program = Some(previous.clone());
         member.log_file = Some(member.data_dir.with_extension("log"));
     })
@@ -74,9 +74,9 @@ async fn a_rolling_upgrade_goes_up_and_back_down_under_load() {
     let consumers = |cluster: &Cluster| cluster.members[0].client().consumers();
     consumers(&cluster).register_at("reader", 0).await.unwrap();
 
-    roll(&mut cluster, &load, None).await;
+    rolling_update(&mut cluster, &load, None).await;
     consumers(&cluster).advance("reader", 5).await.unwrap();
-    roll(&mut cluster, &load, Some(&previous)).await;
+    rolling_update(&mut cluster, &load, Some(&previous)).await;
     consumers(&cluster).advance("reader", 9).await.unwrap();
 
     // Halfway through the upgrade: a member with the current version leads, and one of the others
@@ -101,15 +101,15 @@ async fn a_rolling_upgrade_goes_up_and_back_down_under_load() {
         Ok(())
     })
     .await;
-    let rejected = raise(&cluster, LEVEL).await.unwrap_err();
+    let rejected = raise_level(&cluster, LEVEL).await.unwrap_err();
     assert!(rejected.contains("run this version on every member") && rejected.contains(&old), "{rejected}");
-    check(&mut cluster).await;
+    assert_all_active(&mut cluster).await;
 
-    roll(&mut cluster, &load, None).await;
+    rolling_update(&mut cluster, &load, None).await;
     for n in 0..3 {
         assert_eq!(level(&cluster, n).await, Some(PREVIOUS_LEVEL));
     }
-    until("every member has said that it reads the next level", || raise(&cluster, LEVEL)).await;
+    until("every member has said that it reads the next level", || raise_level(&cluster, LEVEL)).await;
     load.advance().await;
     for n in 0..3 {
         let here = || async {
@@ -119,7 +119,7 @@ async fn a_rolling_upgrade_goes_up_and_back_down_under_load() {
         until("the level has risen", here).await;
     }
     // They start with the data that they wrote at the new level, and continue.
-    roll(&mut cluster, &load, None).await;
+    rolling_update(&mut cluster, &load, None).await;
 
     let mut report = Report::default();
     let ended = load.end().await;

@@ -16,11 +16,11 @@ use synod_client::{
 
 /// How long a member is away, unless the others commit before. They may vote without it after two election
 /// timeouts, and need up to two more for an election; the rest is for a busy machine.
-const AWAY: Duration = ELECTION_TIMEOUT.saturating_mul(10);
+const DOWNTIME: Duration = ELECTION_TIMEOUT.saturating_mul(10);
 /// Time limit of one request that is retried.
-const REQUEST: Duration = Duration::from_secs(1);
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(1);
 /// A message says what to do if it has one of these.
-const ADVICE: [&str; 5] =
+const ADVICE_PHRASES: [&str; 5] =
     ["remove this member", "replace this member", "replace it", "admin renew", "admin join"];
 
 /// The fault that accompanies the damage. The damaged member is always killed first.
@@ -47,7 +47,7 @@ impl Second {
 }
 
 #[derive(Clone, Debug)]
-pub(super) struct Cell {
+pub(super) struct FaultCase {
     /// Relative to the data directory.
     pub(super) file: PathBuf,
     pub(super) damage: Damage,
@@ -84,7 +84,7 @@ struct Run<'a> {
     laggard: usize,
 }
 
-impl Cell {
+impl FaultCase {
     pub(super) async fn run(&self, template: &Template) -> Outcome {
         let mut run = Run::start(template).await;
         let mut recent =
@@ -117,7 +117,7 @@ impl Cell {
 }
 
 /// Returns the files of a member that was killed as in a cell, each with the kinds of damage that change it.
-pub(super) async fn survey(template: &Template) -> Vec<(PathBuf, Damage)> {
+pub(super) async fn list_possible_damage(template: &Template) -> Vec<(PathBuf, Damage)> {
     let mut run = Run::start(template).await;
     let names = files(&run.cluster.members[0].data_dir);
     let recent = run.last_appends(false, Second::AllKilled, &names).await;
@@ -222,8 +222,8 @@ impl<'a> Run<'a> {
     /// Gives the victim and one other member the time to form a quorum. They may also wait for the third.
     async fn serve_without(&mut self, away: usize) {
         let (other, began) = (3 - away - self.victim, Instant::now());
-        while began.elapsed() < AWAY && !self.cluster.members[self.victim].has_ended() {
-            if self.append(other, REQUEST).await.is_ok() {
+        while began.elapsed() < DOWNTIME && !self.cluster.members[self.victim].has_ended() {
+            if self.append(other, REQUEST_TIMEOUT).await.is_ok() {
                 // A read may fail, but one that succeeds must be right.
                 drop(self.read(other).await);
                 return;
@@ -253,7 +253,10 @@ impl<'a> Run<'a> {
                 self.must_read(self.victim).await;
             }
             Outcome::Exited(message) | Outcome::Fenced(message) | Outcome::Degraded(message) => {
-                assert!(ADVICE.iter().any(|advice| message.contains(advice)), "no advice: {outcome:?}");
+                assert!(
+                    ADVICE_PHRASES.iter().any(|advice| message.contains(advice)),
+                    "no advice: {outcome:?}"
+                );
             }
         }
         outcome
@@ -265,7 +268,7 @@ impl<'a> Run<'a> {
             let output = fs::read_to_string(member.log_file.as_ref().unwrap()).unwrap();
             return Ok(Outcome::Exited(output.lines().last().unwrap_or_default().to_owned()));
         }
-        let client = member.client().timeout(REQUEST);
+        let client = member.client().timeout(REQUEST_TIMEOUT);
         let status = client.status().await.map_err(|error| error.to_string())?;
         if matches!(status.state, MemberState::Fenced | MemberState::Halted | MemberState::Uninitialized) {
             return Ok(Outcome::Fenced(status.reason));
@@ -277,8 +280,12 @@ impl<'a> Run<'a> {
             Err(error) if error.reason == Reason::Damaged => return Ok(Outcome::Degraded(error.message)),
             read => read.map_err(|error| error.to_string())?,
         }
-        let fetched =
-            client.checkpoints().timeout(REQUEST).fetch_newest().await.map_err(|error| error.to_string())?;
+        let fetched = client
+            .checkpoints()
+            .timeout(REQUEST_TIMEOUT)
+            .fetch_newest()
+            .await
+            .map_err(|error| error.to_string())?;
         let mut state = Vec::new();
         fetched
             .expect("the checkpoint is lost")
@@ -293,7 +300,7 @@ impl<'a> Run<'a> {
         self.cluster.members.iter().map(Member::log_tail).collect()
     }
 
-    fn note(&mut self, index: u64, payload: String) {
+    fn record_acknowledged(&mut self, index: u64, payload: String) {
         assert!(!self.rejected.contains(&payload), "{payload} was rejected, and is at index {index}");
         let known = self.known.entry(index).or_insert_with(|| payload.clone());
         assert_eq!(*known, payload, "lost or diverged: two entries at index {index}");
@@ -309,7 +316,7 @@ impl<'a> Run<'a> {
         let result =
             self.cluster.members[member].client().append_with(vec![payload.clone().into()], options).await;
         match &result {
-            Ok(appended) => self.note(appended.first_index, payload),
+            Ok(appended) => self.record_acknowledged(appended.first_index, payload),
             Err(AppendError::OutcomeUnknown(_)) => {}
             Err(_) => drop(self.rejected.insert(payload)),
         }
@@ -324,7 +331,7 @@ impl<'a> Run<'a> {
 
     /// Reads the whole log linearizably, and checks it against everything that clients were told.
     async fn read(&mut self, member: usize) -> Result<(), RequestError> {
-        let client = self.cluster.members[member].client().timeout(REQUEST);
+        let client = self.cluster.members[member].client().timeout(REQUEST_TIMEOUT);
         let entries: Vec<_> = client.read(1, ReadOptions::default()).try_collect().await?;
         self.check(member, &entries);
         Ok(())
@@ -347,7 +354,7 @@ impl<'a> Run<'a> {
         let unique: BTreeSet<_> = entries.iter().map(|entry| &entry.payload).collect();
         assert_eq!(unique.len(), entries.len(), "member {member} has an entry twice");
         for (index, entry) in (1..).zip(entries) {
-            self.note(index, String::from_utf8_lossy(&entry.payload).into_owned());
+            self.record_acknowledged(index, String::from_utf8_lossy(&entry.payload).into_owned());
         }
     }
 }

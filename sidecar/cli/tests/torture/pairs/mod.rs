@@ -1,7 +1,7 @@
 //! Pairs of faults: one damaged file of a data directory, and a member that is away (docs: reliability.md, "Pairs of
 //! faults").
 //!
-//! `make test-torture` runs [`SAMPLE`]. `make fault-pairs` sets `SYNOD_FAULT_PAIRS` to words that the name of a cell
+//! `make test-torture` runs [`SAMPLE_CASES`]. `make fault-pairs` sets `SYNOD_FAULT_PAIRS` to words that the name of a cell
 //! must all contain; without words it runs every cell and writes the table into the documentation.
 //! `SYNOD_FAULT_PAIRS_SIDECAR` names another program to test.
 
@@ -9,7 +9,7 @@ mod cell;
 mod damage;
 mod template;
 
-use cell::{Cell, Outcome, Second};
+use cell::{FaultCase, Outcome, Second};
 use std::fmt::Write;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::path::Path;
@@ -18,7 +18,7 @@ use std::time::Instant;
 use template::Template;
 
 /// The cells of the gate: every kind of damage, mostly while the only other holder of an append is away.
-const SAMPLE: [&str; 12] = [
+const SAMPLE_CASES: [&str; 12] = [
     "log/journal-0 truncate on-follower leader-away",
     "log/journal-0 zero on-leader follower-away",
     "log/journal-0 flip-last on-follower leader-away",
@@ -33,7 +33,7 @@ const SAMPLE: [&str; 12] = [
     "checkpoints/*.checkpoint truncate on-leader follower-away",
 ];
 /// Cells that run at once for each core. A cell mostly waits for elections.
-const CELLS_PER_CORE: usize = 3;
+const CASES_PER_CORE: usize = 3;
 const TABLE_BEGIN: &str = "<!-- fault pairs: written by `make fault-pairs` -->\n";
 const TABLE_END: &str = "<!-- end of fault pairs -->";
 
@@ -41,7 +41,7 @@ fn block_on<T>(future: impl Future<Output = T>) -> T {
     tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap().block_on(future)
 }
 
-fn file_name(cell: &Cell) -> &str {
+fn file_name(cell: &FaultCase) -> &str {
     if cell.file.starts_with("checkpoints") {
         "checkpoints/*.checkpoint"
     } else {
@@ -49,24 +49,29 @@ fn file_name(cell: &Cell) -> &str {
     }
 }
 
-fn name(cell: &Cell) -> String {
+fn name(cell: &FaultCase) -> String {
     let role = if cell.on_leader { "on-leader" } else { "on-follower" };
     format!("{} {} {role} {}", file_name(cell), cell.damage.name(), cell.second.name())
 }
 
 /// Returns all cells, row by row of the table.
-fn matrix(template: &Template) -> Vec<Cell> {
+fn all_cases(template: &Template) -> Vec<FaultCase> {
     let mut cells = Vec::new();
-    for (file, damage) in block_on(cell::survey(template)) {
+    for (file, damage) in block_on(cell::list_possible_damage(template)) {
         for on_leader in [true, false] {
-            cells.extend(Second::ALL.map(|second| Cell { file: file.clone(), damage, on_leader, second }));
+            cells.extend(Second::ALL.map(|second| FaultCase {
+                file: file.clone(),
+                damage,
+                on_leader,
+                second,
+            }));
         }
     }
     cells
 }
 
 /// Returns the outcome of each cell; `None` for one that failed.
-fn run_all(template: &Template, cells: &[Cell]) -> Vec<Option<Outcome>> {
+fn run_all(template: &Template, cells: &[FaultCase]) -> Vec<Option<Outcome>> {
     let next = AtomicUsize::new(0);
     let work = || {
         let numbers = std::iter::repeat_with(|| next.fetch_add(1, Ordering::Relaxed));
@@ -80,7 +85,7 @@ fn run_all(template: &Template, cells: &[Cell]) -> Vec<Option<Outcome>> {
         };
         numbers.take_while(|number| *number < cells.len()).map(run).collect::<Vec<_>>()
     };
-    let workers = std::thread::available_parallelism().unwrap().get() * CELLS_PER_CORE;
+    let workers = std::thread::available_parallelism().unwrap().get() * CASES_PER_CORE;
     let mut outcomes: Vec<_> = std::thread::scope(|scope| {
         let threads: Vec<_> = (0..workers).map(|_| scope.spawn(work)).collect();
         threads.into_iter().flat_map(|thread| thread.join().unwrap()).collect()
@@ -90,7 +95,7 @@ fn run_all(template: &Template, cells: &[Cell]) -> Vec<Option<Outcome>> {
 }
 
 /// Returns the Markdown table of the whole matrix. Kinds of damage to one file with equal outcomes share a row.
-fn table(cells: &[Cell], outcomes: &[Option<Outcome>]) -> String {
+fn table(cells: &[FaultCase], outcomes: &[Option<Outcome>]) -> String {
     let word = |outcome: &Option<Outcome>| match outcome {
         Some(Outcome::Healed) => "healed",
         Some(Outcome::Exited(_)) => "exits",
@@ -133,13 +138,13 @@ fn write_table(table: &str) {
 #[ignore = "suite: torture"]
 fn a_damaged_file_and_an_absent_member_lose_nothing() {
     let template = block_on(Template::create());
-    let mut cells = matrix(&template);
+    let mut cells = all_cases(&template);
     let words = std::env::var("SYNOD_FAULT_PAIRS").ok();
     match &words {
         Some(words) => cells.retain(|cell| words.split_whitespace().all(|word| name(cell).contains(word))),
         None => {
-            cells.retain(|cell| SAMPLE.contains(&name(cell).as_str()));
-            assert_eq!(cells.len(), SAMPLE.len(), "the matrix lacks a cell of the sample: {cells:?}");
+            cells.retain(|cell| SAMPLE_CASES.contains(&name(cell).as_str()));
+            assert_eq!(cells.len(), SAMPLE_CASES.len(), "the matrix lacks a cell of the sample: {cells:?}");
         }
     }
     assert!(!cells.is_empty(), "no cell's name has all of {words:?}");

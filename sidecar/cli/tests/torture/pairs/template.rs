@@ -60,7 +60,7 @@ fn stop(cluster: &mut Cluster) {
 
 impl Template {
     pub(super) async fn create() -> Template {
-        let mut cluster = Cluster::prepared(3, configure).await;
+        let mut cluster = Cluster::start_with(3, configure).await;
         cluster.form().await;
         let [timeout, heartbeat] = [1, 10].map(|part| (ELECTION_TIMEOUT / part).as_millis().to_string());
         let change = ["settings", "--election-timeout-ms", &timeout, "--heartbeat-ms", &heartbeat];
