@@ -149,7 +149,7 @@ pub(crate) enum End {
     Index(u64),
 }
 
-pub(crate) fn entry(entry: Entry) -> Value {
+pub(crate) fn entry_to_json(entry: Entry) -> Value {
     let mut formatted = json!({"index": entry.index});
     match std::str::from_utf8(&entry.payload) {
         Ok(text) => formatted["text"] = text.into(),
@@ -164,18 +164,18 @@ pub(crate) fn entry(entry: Entry) -> Value {
     formatted
 }
 
-pub(crate) fn consumer(consumer: &Consumer) -> Value {
+pub(crate) fn consumer_to_json(consumer: &Consumer) -> Value {
     let expiry = consumer.expiry.map(|expiry| u64::try_from(expiry.as_millis()).unwrap_or(u64::MAX));
     json!({"name": consumer.name, "index": consumer.index, "lag": consumer.lag, "expiry_ms": expiry})
 }
 
-pub(crate) fn checkpoint(checkpoint: &Checkpoint) -> Value {
+pub(crate) fn checkpoint_to_json(checkpoint: &Checkpoint) -> Value {
     let digest = hex::encode(checkpoint.digest);
     json!({"index": checkpoint.index, "size": checkpoint.length, "sha256": digest})
 }
 
 /// The state of a fetched checkpoint, if it is small enough to be shown.
-pub(crate) fn state(bytes: &[u8]) -> Value {
+pub(crate) fn state_to_json(bytes: &[u8]) -> Value {
     match std::str::from_utf8(bytes) {
         _ if bytes.len() > 1_024 => Value::Null,
         Ok(text) => text.into(),

@@ -90,7 +90,7 @@ impl Adapter {
                 _ => self.cluster(call, &arguments).await,
             }
         };
-        within(arguments.cancel_after_ms.map(Duration::from_millis), result)
+        run_with_timeout(arguments.cancel_after_ms.map(Duration::from_millis), result)
             .await
             .ok_or(Problem::Cancelled)?
     }
@@ -110,7 +110,7 @@ impl Adapter {
             "on_connection" => {
                 self.state().on_lost = Some(arguments.entries.iter().map(Payload::entry).collect())
             }
-            _ => return unknown(call),
+            _ => return unknown_call(call),
         }
         Ok(json!({}))
     }
@@ -139,11 +139,16 @@ impl Adapter {
             "read" => {
                 let Arguments { limit, reverse, consistency, .. } = *arguments;
                 let options = ReadOptions { limit, reverse, consistency: consistency.into() };
-                let entries: Vec<Value> =
-                    client.read(arguments.from, options).map_ok(arguments::entry).try_collect().await?;
+                let entries: Vec<Value> = client
+                    .read(arguments.from, options)
+                    .map_ok(arguments::entry_to_json)
+                    .try_collect()
+                    .await?;
                 Ok(json!({"entries": entries}))
             }
-            "subscribe" => take(&mut open.await?, arguments.take.unwrap_or(usize::MAX), arguments).await,
+            "subscribe" => {
+                take_entries(&mut open.await?, arguments.take.unwrap_or(usize::MAX), arguments).await
+            }
             "subscribe_open" => {
                 let stream = Arc::new(tokio::sync::Mutex::new(Some(open.await?)));
                 let mut state = self.state();
@@ -154,7 +159,7 @@ impl Adapter {
                 let stream =
                     arguments.stream.and_then(stream).ok_or_else(|| Problem::usage("no such stream"))?;
                 match stream.lock().await.as_mut() {
-                    Some(subscription) => take(subscription, arguments.count, arguments).await,
+                    Some(subscription) => take_entries(subscription, arguments.count, arguments).await,
                     None => Ok(json!({"entries": []})),
                 }
             }
@@ -168,7 +173,7 @@ impl Adapter {
                 }
                 Ok(json!({}))
             }
-            _ => unknown(call),
+            _ => unknown_call(call),
         }
     }
 
@@ -192,7 +197,7 @@ impl Adapter {
             },
             "log_id" => Ok(json!({"log_id": client.log_id().await?})),
             "events" => Ok(json!(self.state().events)),
-            _ => unknown(call),
+            _ => unknown_call(call),
         }
     }
 
@@ -214,14 +219,14 @@ impl Adapter {
             }
             "consumer_get" => {
                 let found = consumers.get(name, arguments.consistency.into()).await?;
-                Ok(arguments::consumer(&found))
+                Ok(arguments::consumer_to_json(&found))
             }
             "consumers" => {
                 let list = consumers.list(arguments.consistency.into()).await?;
-                let list: Vec<Value> = list.consumers.iter().map(arguments::consumer).collect();
+                let list: Vec<Value> = list.consumers.iter().map(arguments::consumer_to_json).collect();
                 Ok(json!({"consumers": list}))
             }
-            _ => unknown(call),
+            _ => unknown_call(call),
         }
     }
 
@@ -234,7 +239,7 @@ impl Adapter {
             "checkpoint_save" => {
                 let state = Cursor::new(arguments.state());
                 let saved = checkpoints.save(arguments.index.unwrap_or(0), state).await?;
-                Ok(arguments::checkpoint(&saved))
+                Ok(arguments::checkpoint_to_json(&saved))
             }
             "checkpoint_fetch" => {
                 let fetched = match arguments.index {
@@ -245,17 +250,17 @@ impl Adapter {
                     },
                 };
                 let mut state = Vec::new();
-                let mut formatted = arguments::checkpoint(&fetched.copy_to(&mut state).await?);
-                formatted["state"] = arguments::state(&state);
+                let mut formatted = arguments::checkpoint_to_json(&fetched.copy_to(&mut state).await?);
+                formatted["state"] = arguments::state_to_json(&state);
                 Ok(formatted)
             }
             "checkpoints" => {
                 let list = checkpoints.list().await?;
                 let list: Vec<Value> =
-                    list.iter().map(|listed| arguments::checkpoint(&listed.checkpoint)).collect();
+                    list.iter().map(|listed| arguments::checkpoint_to_json(&listed.checkpoint)).collect();
                 Ok(json!({"checkpoints": list}))
             }
-            _ => unknown(call),
+            _ => unknown_call(call),
         }
     }
 
@@ -289,32 +294,33 @@ impl Adapter {
                 replica.close();
                 Ok(json!({}))
             }
-            _ => unknown(call),
+            _ => unknown_call(call),
         }
     }
 }
 
 /// Takes `count` entries, fewer if the subscription ends.
-async fn take(
+async fn take_entries(
     subscription: &mut Subscription,
     count: usize,
     arguments: &Arguments,
 ) -> Result<Value, Problem> {
     let mut entries = Vec::new();
     while entries.len() < count {
-        let entry = within(arguments.timeout(), subscription.recv()).await.ok_or(Problem::Timeout)??;
+        let entry =
+            run_with_timeout(arguments.timeout(), subscription.recv()).await.ok_or(Problem::Timeout)??;
         let Some(entry) = entry else { break };
-        entries.push(arguments::entry(entry));
+        entries.push(arguments::entry_to_json(entry));
     }
     Ok(json!({"entries": entries, "caught_up": subscription.caught_up()}))
 }
 
-fn unknown(call: &str) -> Result<Value, Problem> {
+fn unknown_call(call: &str) -> Result<Value, Problem> {
     Err(Problem::usage(format!("there is no call {call}")))
 }
 
 /// Drops `work` after `limit`.
-async fn within<T>(limit: Option<Duration>, work: impl Future<Output = T>) -> Option<T> {
+async fn run_with_timeout<T>(limit: Option<Duration>, work: impl Future<Output = T>) -> Option<T> {
     match limit {
         None => Some(work.await),
         Some(limit) => tokio::time::timeout(limit, work).await.ok(),

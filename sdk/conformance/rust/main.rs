@@ -41,7 +41,7 @@ async fn main() -> Result<(), Box<dyn std::error::Error>> {
                 Poll::Ready(result) => result,
                 Poll::Pending => result.await,
             };
-            response(id, result)
+            write_response(id, result)
         });
     }
     while let Some(done) = calls.join_next().await {
@@ -51,7 +51,7 @@ async fn main() -> Result<(), Box<dyn std::error::Error>> {
     Ok(())
 }
 
-fn response(id: u64, result: Result<Value, Problem>) -> std::io::Result<()> {
+fn write_response(id: u64, result: Result<Value, Problem>) -> std::io::Result<()> {
     let line = match result {
         Ok(ok) => json!({"id": id, "ok": ok}),
         Err(problem) => json!({"id": id, "error": problem.to_json()}),

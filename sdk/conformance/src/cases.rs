@@ -73,19 +73,19 @@ pub(crate) fn parse(text: &str) -> anyhow::Result<Vec<Case>> {
     let file: Value = serde_json::from_str(text).context("the cases are not JSON")?;
     let mut cases = Vec::new();
     let mut names = BTreeSet::new();
-    for group in list(&file, "groups")? {
-        let title = string(group, "group")?;
+    for group in list_field(&file, "groups")? {
+        let title = string_field(group, "group")?;
         let is_fresh = group["fresh_cluster"] == true;
-        for case in list(group, "cases").with_context(|| format!("in the group {title}"))? {
-            let name = string(case, "name").with_context(|| format!("in the group {title}"))?;
-            let steps = list(case, "steps")?.iter().map(step).collect::<anyhow::Result<_>>();
+        for case in list_field(group, "cases").with_context(|| format!("in the group {title}"))? {
+            let name = string_field(case, "name").with_context(|| format!("in the group {title}"))?;
+            let steps = list_field(case, "steps")?.iter().map(parse_step).collect::<anyhow::Result<_>>();
             let steps = steps.with_context(|| format!("in the case {name:?}"))?;
             if !names.insert(name.clone()) {
                 bail!("two cases have the name {name:?}");
             }
             let own_leads = case.get("own_leads").and_then(Value::as_bool);
             let (is_alone, is_slow) = (case["fresh_cluster"] == true, case["slow"] == true);
-            let skips = [skips(group)?, skips(case)?].concat();
+            let skips = [parse_skips(group)?, parse_skips(case)?].concat();
             cases.push(Case {
                 group: title.clone(),
                 is_fresh,
@@ -102,10 +102,10 @@ pub(crate) fn parse(text: &str) -> anyhow::Result<Vec<Case>> {
 }
 
 /// Parses `"skip": {TRANSPORT: WHY}`, where `remote` stands for both `proxy` and `direct`.
-fn skips(value: &Value) -> anyhow::Result<Vec<(Transport, String)>> {
+fn parse_skips(value: &Value) -> anyhow::Result<Vec<(Transport, String)>> {
     let mut skips = Vec::new();
     for name in value["skip"].as_object().into_iter().flat_map(Map::keys) {
-        let why = string(&value["skip"], name)?;
+        let why = string_field(&value["skip"], name)?;
         match name.as_str() {
             "remote" => skips.extend([(Transport::Proxy, why.clone()), (Transport::Direct, why)]),
             name => skips.push((Transport::parse(name)?, why)),
@@ -114,16 +114,16 @@ fn skips(value: &Value) -> anyhow::Result<Vec<(Transport, String)>> {
     Ok(skips)
 }
 
-fn list<'a>(value: &'a Value, key: &str) -> anyhow::Result<&'a Vec<Value>> {
+fn list_field<'a>(value: &'a Value, key: &str) -> anyhow::Result<&'a Vec<Value>> {
     value.get(key).and_then(Value::as_array).with_context(|| format!("there is no list `{key}`"))
 }
 
-fn string(value: &Value, key: &str) -> anyhow::Result<String> {
+fn string_field(value: &Value, key: &str) -> anyhow::Result<String> {
     let text = value.get(key).and_then(Value::as_str).with_context(|| format!("there is no text `{key}`"))?;
     Ok(text.to_owned())
 }
 
-fn step(value: &Value) -> anyhow::Result<Step> {
+fn parse_step(value: &Value) -> anyhow::Result<Step> {
     const KEYS: [&str; 12] = [
         "call", "args", "gives", "fails", "until", "repeat", "fault", "member", "settings", "together",
         "wait_ms", "access",
@@ -132,7 +132,8 @@ fn step(value: &Value) -> anyhow::Result<Step> {
     if let Some(other) = step.keys().find(|key| !KEYS.contains(&key.as_str())) {
         bail!("a step has no `{other}`");
     }
-    let steps = |key: &str| list(value, key)?.iter().map(self::step).collect::<anyhow::Result<Vec<_>>>();
+    let steps =
+        |key: &str| list_field(value, key)?.iter().map(self::step).collect::<anyhow::Result<Vec<_>>>();
     if step.contains_key("together") {
         return Ok(Step::Together(steps("together")?));
     }
@@ -150,7 +151,7 @@ fn step(value: &Value) -> anyhow::Result<Step> {
     }
     if step.contains_key("fault") {
         let member = step.get("member").and_then(Value::as_str).unwrap_or_default().to_owned();
-        return Ok(Step::Fault { fault: string(value, "fault")?, member });
+        return Ok(Step::Fault { fault: string_field(value, "fault")?, member });
     }
     let wanted = match (step.get("gives"), step.get("fails")) {
         (Some(_), Some(_)) => bail!("a call either gives or fails"),
@@ -158,7 +159,7 @@ fn step(value: &Value) -> anyhow::Result<Step> {
         (gives, None) => Expected::Gives(gives.cloned().unwrap_or_else(|| Value::Object(Map::new()))),
     };
     let call = Step::Call(Call {
-        name: string(value, "call")?,
+        name: string_field(value, "call")?,
         arguments: step.get("args").cloned().unwrap_or_else(|| Value::Object(Map::new())),
         wanted,
         repeat: step.get("repeat").and_then(Value::as_u64).unwrap_or(1),

@@ -13,7 +13,7 @@ const WAIT_TIMEOUT: Duration = Duration::from_secs(60);
 /// Interval between polls.
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
 /// The member behind the adapter's socket.
-const OWN: usize = 0;
+const OWN_MEMBER: usize = 0;
 
 /// `synod dev` with three members.
 #[derive(Debug)]
@@ -47,7 +47,7 @@ impl Cluster {
 
     /// The variables with which the adapter finds its member.
     pub(crate) fn environment(&self) -> Vec<(&'static str, OsString)> {
-        let local = || vec![("SYNOD_SOCKET", self.dev.socket(OWN).into())];
+        let local = || vec![("SYNOD_SOCKET", self.dev.socket(OWN_MEMBER).into())];
         self.remote.as_ref().map_or_else(local, Remote::environment)
     }
 
@@ -66,7 +66,7 @@ impl Cluster {
     fn wait_for_grants(&self) -> anyhow::Result<()> {
         let Some(version) = self.remote.as_ref().map(Remote::version) else { return Ok(()) };
         self.until("the own member has loaded the access file", || {
-            (self.status(OWN)?["access_version"] == version).then_some(())
+            (self.status(OWN_MEMBER)?["access_version"] == version).then_some(())
         })
     }
 
@@ -104,12 +104,12 @@ impl Cluster {
         }
     }
 
-    fn states(&self) -> anyhow::Result<Vec<Value>> {
+    fn member_states(&self) -> anyhow::Result<Vec<Value>> {
         Ok(serde_json::from_str(&self.run(&["dev", "show"], Path::new(""))?)?)
     }
 
     fn is_running(&self, member: usize) -> bool {
-        let states = self.states().unwrap_or_default();
+        let states = self.member_states().unwrap_or_default();
         states.get(member).is_some_and(|state| state["state"] == "running" && state["is_cut"] == false)
     }
 
@@ -122,18 +122,19 @@ impl Cluster {
         })
     }
 
-    /// Has the adapter's member lead, or another.
-    pub(crate) fn lead(&self, own: bool) -> anyhow::Result<()> {
+    /// Moves the leadership to the adapter's member if `own` is set, otherwise to another one.
+    pub(crate) fn move_leadership(&self, own: bool) -> anyhow::Result<()> {
         self.until(if own { "the own member leads" } else { "another member leads" }, || {
             let leader = self.leader().ok()?;
-            if (leader == OWN) == own {
+            if (leader == OWN_MEMBER) == own {
                 // The others know it, too.
                 let leads = self.status(leader)?["member"].clone();
                 return (0..3)
                     .all(|member| self.status(member).is_some_and(|s| s["leader"] == leads))
                     .then_some(());
             }
-            let to = self.status(if own { OWN } else { OWN + 1 })?["member"].as_str()?.to_owned();
+            let to =
+                self.status(if own { OWN_MEMBER } else { OWN_MEMBER + 1 })?["member"].as_str()?.to_owned();
             let dir = self.dev.directory().join(format!("dev-{leader}"));
             let dir = dir.to_str()?;
             // If it is rejected, the next poll retries.
@@ -143,18 +144,20 @@ impl Cluster {
     }
 
     /// A fault of `synod dev`, at the member that is meant: `own`, `leader`, or `follower`, which is not the own one.
-    pub(crate) fn fault(&self, fault: &str, member: &str) -> anyhow::Result<()> {
+    pub(crate) fn inject_fault(&self, fault: &str, member: &str) -> anyhow::Result<()> {
         match fault {
             "heal_all" => return self.heal(),
             "backup" | "restore" => return self.run(&["dev", fault], Path::new("")).map(drop),
             _ => {}
         }
         let number = match member {
-            "own" => OWN,
+            "own" => OWN_MEMBER,
             "leader" => self.leader()?,
             "follower" => {
                 let leader = self.leader()?;
-                (0..3).find(|member| *member != leader && *member != OWN).context("there is no follower")?
+                (0..3)
+                    .find(|member| *member != leader && *member != OWN_MEMBER)
+                    .context("there is no follower")?
             }
             other => bail!("{other:?} is no member: own, leader or follower"),
         };
@@ -191,7 +194,7 @@ impl Cluster {
 
     fn heal(&self) -> anyhow::Result<()> {
         let mut had_fault = false;
-        for (number, state) in self.states()?.iter().enumerate() {
+        for (number, state) in self.member_states()?.iter().enumerate() {
             let number = number.to_string();
             let mut repair = |fault: &str| {
                 had_fault = true;

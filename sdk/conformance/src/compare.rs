@@ -20,7 +20,7 @@ use std::collections::BTreeMap;
 pub(crate) struct Bindings(BTreeMap<String, Value>);
 
 /// `$x+3-1` as `x` and 2.
-fn parts(expression: &str) -> anyhow::Result<(&str, i64)> {
+fn split_expression(expression: &str) -> anyhow::Result<(&str, i64)> {
     let text = expression.trim_start_matches('$');
     let Some(at) = text.find(['+', '-']) else { return Ok((text, 0)) };
     let (name, mut rest) = text.split_at(at);
@@ -40,7 +40,7 @@ fn number(value: &Value) -> Option<i64> {
 impl Bindings {
     /// The value of `$x+1`; none if `x` has none.
     pub(crate) fn value(&self, expression: &str) -> anyhow::Result<Option<Value>> {
-        let (name, more) = parts(expression)?;
+        let (name, more) = split_expression(expression)?;
         let Some(value) = self.0.get(name) else { return Ok(None) };
         if more == 0 {
             return Ok(Some(value.clone()));
@@ -51,7 +51,7 @@ impl Bindings {
 
     /// Gives `x` the value with which `$x+1` is `value`.
     fn name(&mut self, expression: &str, value: &Value) -> anyhow::Result<()> {
-        let (name, more) = parts(expression)?;
+        let (name, more) = split_expression(expression)?;
         let value = match number(value) {
             Some(number) => (number - more).into(),
             None => value.clone(),
@@ -80,7 +80,7 @@ pub(crate) fn substitute_names(value: &Value, names: &Bindings) -> anyhow::Resul
 }
 
 /// Returns a description of the first difference, if any.
-pub(crate) fn differs(
+pub(crate) fn first_difference(
     wanted: &Value,
     got: &Value,
     names: &mut Bindings,
@@ -89,19 +89,19 @@ pub(crate) fn differs(
     let at = if path.is_empty() { String::new() } else { format!("{path}: ") };
     match wanted {
         Value::String(text) if text.starts_with('$') => match names.value(text)? {
-            Some(value) => differs(&value, got, names, path),
+            Some(value) => first_difference(&value, got, names, path),
             None if got.is_null() => Ok(Some(format!("{at}there is no value for {text}"))),
             None => names.name(text, got).map(|()| None),
         },
         Value::Array(items) => {
             let Some(list) = got.as_array() else {
-                return Ok(Some(format!("{at}{} is no list", short(got))));
+                return Ok(Some(format!("{at}{} is no list", abbreviate(got))));
             };
             if list.len() != items.len() {
                 return Ok(Some(format!("{at}{} items, not {}", list.len(), items.len())));
             }
             for (number, (item, got)) in items.iter().zip(list).enumerate() {
-                if let Some(difference) = differs(item, got, names, &format!("{path}[{number}]"))? {
+                if let Some(difference) = first_difference(item, got, names, &format!("{path}[{number}]"))? {
                     return Ok(Some(difference));
                 }
             }
@@ -109,14 +109,16 @@ pub(crate) fn differs(
         }
         Value::Object(fields) => {
             if let Some((word, value)) = fields.iter().next().filter(|(word, _)| word.starts_with('$')) {
-                return special(word, value, got, names, &at);
+                return match_special_form(word, value, got, names, &at);
             }
             if !got.is_object() && !fields.is_empty() {
-                return Ok(Some(format!("{at}{} is no object", short(got))));
+                return Ok(Some(format!("{at}{} is no object", abbreviate(got))));
             }
             for (key, item) in fields {
                 let path = if path.is_empty() { key.clone() } else { format!("{path}.{key}") };
-                if let Some(difference) = differs(item, got.get(key).unwrap_or(&Value::Null), names, &path)? {
+                if let Some(difference) =
+                    first_difference(item, got.get(key).unwrap_or(&Value::Null), names, &path)?
+                {
                     return Ok(Some(difference));
                 }
             }
@@ -124,11 +126,11 @@ pub(crate) fn differs(
         }
         Value::Number(_) if number(wanted).is_some() && number(wanted) == number(got) => Ok(None),
         other if other == got => Ok(None),
-        other => Ok(Some(format!("{at}{}, not {}", short(got), short(other)))),
+        other => Ok(Some(format!("{at}{}, not {}", abbreviate(got), abbreviate(other)))),
     }
 }
 
-fn special(
+fn match_special_form(
     word: &str,
     value: &Value,
     got: &Value,
@@ -139,11 +141,11 @@ fn special(
         "$at_least" => {
             let least = substitute_names(value, names)?;
             let holds = number(got).zip(number(&least)).is_some_and(|(got, least)| got >= least);
-            Ok((!holds).then(|| format!("{at}{}, not at least {least}", short(got))))
+            Ok((!holds).then(|| format!("{at}{}, not at least {least}", abbreviate(got))))
         }
         "$other" => {
-            let same = differs(value, got, &mut names.clone(), "")?.is_none();
-            Ok(same.then(|| format!("{at}{} again", short(got))))
+            let same = first_difference(value, got, &mut names.clone(), "")?.is_none();
+            Ok(same.then(|| format!("{at}{} again", abbreviate(got))))
         }
         "$has" => {
             let list = got.as_array().cloned().unwrap_or_default();
@@ -151,13 +153,13 @@ fn special(
                 let mut found = false;
                 for got in &list {
                     let mut tried = names.clone();
-                    if differs(item, got, &mut tried, "")?.is_none() {
+                    if first_difference(item, got, &mut tried, "")?.is_none() {
                         (*names, found) = (tried, true);
                         break;
                     }
                 }
                 if !found {
-                    return Ok(Some(format!("{at}there is no {}", short(item))));
+                    return Ok(Some(format!("{at}there is no {}", abbreviate(item))));
                 }
             }
             Ok(None)
@@ -166,8 +168,8 @@ fn special(
     }
 }
 
-/// A value as it can be read in one line.
-pub(crate) fn short(value: &Value) -> String {
+/// Formats a value, shortened to fit one line.
+pub(crate) fn abbreviate(value: &Value) -> String {
     const MAX_CHARS: usize = 300;
     let text = value.to_string();
     if text.len() <= MAX_CHARS {
@@ -183,7 +185,7 @@ mod tests {
     use serde_json::json;
 
     fn check(wanted: Value, got: Value, names: &mut Bindings) -> Option<String> {
-        differs(&wanted, &got, names, "").expect("the comparison is well formed")
+        first_difference(&wanted, &got, names, "").expect("the comparison is well formed")
     }
 
     #[test]

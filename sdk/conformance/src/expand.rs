@@ -13,10 +13,10 @@ use serde_json::{Map, Value};
 
 /// A value with its lists and long texts written out, and `{n}` as `number`.
 pub(crate) fn expand_shorthand(value: &Value, number: u64) -> anyhow::Result<Value> {
-    replaced(value, "{n}", number)
+    replace_placeholder(value, "{n}", number)
 }
 
-fn replaced(value: &Value, placeholder: &str, number: u64) -> anyhow::Result<Value> {
+fn replace_placeholder(value: &Value, placeholder: &str, number: u64) -> anyhow::Result<Value> {
     Ok(match value {
         Value::String(text) if text.contains(placeholder) => {
             Value::String(text.replace(placeholder, &number.to_string()))
@@ -27,13 +27,16 @@ fn replaced(value: &Value, placeholder: &str, number: u64) -> anyhow::Result<Val
                 match item.get("$times") {
                     Some(times) => {
                         let times = times.as_u64().context("`$times` is a number")?;
-                        let one =
-                            replaced(item.get("of").context("`$times` needs `of`")?, placeholder, number)?;
+                        let one = replace_placeholder(
+                            item.get("of").context("`$times` needs `of`")?,
+                            placeholder,
+                            number,
+                        )?;
                         for number in 0..times {
-                            list.push(replaced(&one, "{i}", number)?);
+                            list.push(replace_placeholder(&one, "{i}", number)?);
                         }
                     }
-                    None => list.push(replaced(item, placeholder, number)?),
+                    None => list.push(replace_placeholder(item, placeholder, number)?),
                 }
             }
             Value::Array(list)
@@ -50,7 +53,10 @@ fn replaced(value: &Value, placeholder: &str, number: u64) -> anyhow::Result<Val
             }
             None => {
                 let field = |(key, value): (&String, &Value)| {
-                    Ok((key.replace(placeholder, &number.to_string()), replaced(value, placeholder, number)?))
+                    Ok((
+                        key.replace(placeholder, &number.to_string()),
+                        replace_placeholder(value, placeholder, number)?,
+                    ))
                 };
                 Value::Object(fields.iter().map(field).collect::<anyhow::Result<Map<_, _>>>()?)
             }

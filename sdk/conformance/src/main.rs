@@ -115,7 +115,7 @@ fn run_cases() -> anyhow::Result<bool> {
         bail!("no case has this text in its name: --list shows them");
     }
     let begin = Instant::now();
-    let failed = run::all(&cases, &options.adapter, options.transport)?;
+    let failed = run::run_all_cases(&cases, &options.adapter, options.transport)?;
     let seconds = begin.elapsed().as_secs();
     println!("\n{} of {} cases passed in {seconds} s", cases.len() - failed.len(), cases.len());
     for name in &failed {

@@ -3,7 +3,7 @@
 use crate::adapter::Adapter;
 use crate::cases::{Call, Case, Expected, Step};
 use crate::cluster::Cluster;
-use crate::compare::{Bindings, differs, short, substitute_names};
+use crate::compare::{Bindings, abbreviate, first_difference, substitute_names};
 use crate::expand::expand_shorthand;
 use crate::remote::Transport;
 use anyhow::{Context, bail};
@@ -14,10 +14,14 @@ use std::time::{Duration, Instant};
 /// How long a step with `until` is tried.
 const UNTIL_TIMEOUT: Duration = Duration::from_secs(30);
 /// Between two tries.
-const PAUSE: Duration = Duration::from_millis(50);
+const RETRY_DELAY: Duration = Duration::from_millis(50);
 
 /// Runs all cases on one cluster; the names of those that failed.
-pub(crate) fn all(cases: &[Case], command: &[String], transport: Transport) -> anyhow::Result<Vec<String>> {
+pub(crate) fn run_all_cases(
+    cases: &[Case],
+    command: &[String],
+    transport: Transport,
+) -> anyhow::Result<Vec<String>> {
     let mut cluster = Cluster::start(transport)?;
     let mut adapter = Adapter::start(command, cluster.environment())?;
     let mut failed = Vec::new();
@@ -63,7 +67,7 @@ pub(crate) fn all(cases: &[Case], command: &[String], transport: Transport) -> a
 
 fn run_case(case: &Case, cluster: &mut Cluster, adapter: &mut Adapter) -> anyhow::Result<()> {
     if let Some(own) = case.own_leads {
-        cluster.lead(own)?;
+        cluster.move_leadership(own)?;
     }
     let mut names = Bindings::default();
     for (number, step) in case.steps.iter().enumerate() {
@@ -89,9 +93,9 @@ fn run_step(
     names: &mut Bindings,
 ) -> anyhow::Result<()> {
     match step {
-        Step::Until(steps) => return until(steps, cluster, adapter, names),
+        Step::Until(steps) => return retry_steps(steps, cluster, adapter, names),
         Step::Together(_) | Step::Call(_) => {}
-        Step::Fault { fault, member } => return cluster.fault(fault, member),
+        Step::Fault { fault, member } => return cluster.inject_fault(fault, member),
         Step::Settings(options) => return cluster.set(options),
         Step::Access(change) => return cluster.change_access(change),
         Step::Wait(time) => {
@@ -103,7 +107,7 @@ fn run_step(
     send(step, tried, cluster, adapter, names, &mut sent)?;
     for sent in sent {
         let response = adapter.receive(sent.id);
-        let response = response.with_context(|| format!("{} {}", sent.name, short(&sent.arguments)))?;
+        let response = response.with_context(|| format!("{} {}", sent.name, abbreviate(&sent.arguments)))?;
         check_response(&sent, &response, names)?;
     }
     Ok(())
@@ -124,7 +128,7 @@ fn send(
             }
             Ok(())
         }
-        Step::Fault { fault, member } => cluster.fault(fault, member),
+        Step::Fault { fault, member } => cluster.inject_fault(fault, member),
         Step::Settings(options) => cluster.set(options),
         Step::Access(change) => cluster.change_access(change),
         Step::Wait(time) => {
@@ -159,17 +163,17 @@ fn check_response(sent: &PendingRequest, response: &Value, names: &mut Bindings)
         Expected::Fails(value) => ("error", value),
     };
     let difference = match response.get(word) {
-        Some(got) => differs(wanted, got, names, "")?,
+        Some(got) => first_difference(wanted, got, names, "")?,
         None if word == "ok" => Some("it failed".to_owned()),
         None => Some("it did not fail".to_owned()),
     };
     let Some(difference) = difference else { return Ok(()) };
-    let call = format!("{} {}", sent.name, short(&sent.arguments));
-    bail!("{call}\n{difference}\nwanted  {word}: {}\nanswer  {}", short(wanted), short(response))
+    let call = format!("{} {}", sent.name, abbreviate(&sent.arguments));
+    bail!("{call}\n{difference}\nwanted  {word}: {}\nanswer  {}", abbreviate(wanted), abbreviate(response))
 }
 
 /// Retries steps until they succeed.
-fn until(
+fn retry_steps(
     steps: &[Step],
     cluster: &mut Cluster,
     adapter: &mut Adapter,
@@ -187,7 +191,7 @@ fn until(
             Err(error) if Instant::now() > end => {
                 return Err(error.context(format!("not in {} s", UNTIL_TIMEOUT.as_secs())));
             }
-            Err(_) => std::thread::sleep(PAUSE),
+            Err(_) => std::thread::sleep(RETRY_DELAY),
         }
     }
     Ok(())

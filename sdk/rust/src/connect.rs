@@ -17,7 +17,7 @@ use tonic::transport::Channel;
 pub const SOCKET_VARIABLE: &str = "SYNOD_SOCKET";
 
 /// Maximum length of a socket path in the kernel, in bytes (`sun_path` without its terminating zero).
-const PATH_BYTES: usize = 107;
+const MAX_SOCKET_PATH_BYTES: usize = 107;
 /// Maximum number of unread bytes on one stream.
 const STREAM_WINDOW: u32 = 1 << 20;
 /// The largest window of HTTP/2. Streams that are not read cannot use it up, so they never block other
@@ -57,7 +57,7 @@ impl Target {
     pub(crate) fn socket(path: &Path) -> Result<Target, ConnectError> {
         let path = socket_path(path).to_owned();
         match path.as_os_str().len() {
-            1..=PATH_BYTES => Ok(Target::Socket(path)),
+            1..=MAX_SOCKET_PATH_BYTES => Ok(Target::Socket(path)),
             length => Err(ConnectError::Path { path, length }),
         }
     }
@@ -71,21 +71,21 @@ impl Target {
 }
 
 /// Returns an environment variable; an empty one counts as not set.
-fn variable(name: &str) -> Option<PathBuf> {
+fn path_from_env(name: &str) -> Option<PathBuf> {
     std::env::var_os(name).filter(|value| !value.is_empty()).map(PathBuf::from)
 }
 
 /// Returns the endpoint in the environment, unless that names a socket.
 pub(crate) fn endpoint_from_env() -> Option<Endpoint> {
-    let url = variable("SYNOD_ENDPOINT").filter(|url| socket_path(url) == url)?;
+    let url = path_from_env("SYNOD_ENDPOINT").filter(|url| socket_path(url) == url)?;
     let endpoint = Endpoint::new(url.to_string_lossy());
-    let endpoint = variable("SYNOD_TOKEN_FILE").into_iter().fold(endpoint, Endpoint::token_file);
-    Some(variable("SYNOD_CA_FILE").into_iter().fold(endpoint, Endpoint::ca_file))
+    let endpoint = path_from_env("SYNOD_TOKEN_FILE").into_iter().fold(endpoint, Endpoint::token_file);
+    Some(path_from_env("SYNOD_CA_FILE").into_iter().fold(endpoint, Endpoint::ca_file))
 }
 
 /// Returns the socket in the environment, if that has no endpoint.
 pub(crate) fn socket_from_env() -> Option<PathBuf> {
-    variable(SOCKET_VARIABLE).or_else(|| variable("SYNOD_ENDPOINT"))
+    path_from_env(SOCKET_VARIABLE).or_else(|| path_from_env("SYNOD_ENDPOINT"))
 }
 
 /// Returns the connections of a client. Each is opened with its first request.

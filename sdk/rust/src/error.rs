@@ -165,7 +165,7 @@ pub(crate) fn closed() -> Failure {
 }
 
 /// Converts the status of a failed request. This is not a `From` impl, which would expose the transport's type.
-pub(crate) fn failed(status: Status) -> RequestError {
+pub(crate) fn status_to_error(status: Status) -> RequestError {
     RequestError::from_status(&status)
 }
 

@@ -14,11 +14,11 @@ pub(crate) const DEFAULT_TIMEOUT: Duration = Duration::from_secs(30);
 /// Maximum time of one attempt, so that a request to a member that hangs is retried.
 pub(crate) const ATTEMPT_TIMEOUT: Duration = Duration::from_secs(10);
 /// A member may need longer than this for a response.
-const SHORT: Duration = Duration::from_secs(1);
+const SHORT_TIMEOUT: Duration = Duration::from_secs(1);
 /// A live member sends something on each stream every 10 s. After this much silence it counts as dead.
 pub(crate) const IDLE_TIMEOUT: Duration = Duration::from_secs(30);
 /// Maximum time of a request, so that a larger timeout cannot overflow the clock.
-pub(crate) const LONGEST: Duration = Duration::from_secs(10 * 365 * 24 * 3_600);
+pub(crate) const MAX_TIMEOUT: Duration = Duration::from_secs(10 * 365 * 24 * 3_600);
 
 /// Exponential backoff: each delay is twice the previous one, up to a maximum.
 #[derive(Debug)]
@@ -53,7 +53,7 @@ impl Default for Backoff {
 
 /// Returns the time after `span`, at most ten years from now.
 pub(crate) fn deadline_after(span: Duration) -> Instant {
-    Instant::now() + span.min(LONGEST)
+    Instant::now() + span.min(MAX_TIMEOUT)
 }
 
 /// Retries an idempotent request, until it succeeds or `timeout` expires.
@@ -78,7 +78,8 @@ where
         };
         // The last attempt may be too short for a response. Then the previous error is the more useful one, as is the
         // cause that a proxy has reported.
-        let is_better = |previous: &RequestError| left < SHORT || previous.reason == Reason::Unreachable;
+        let is_better =
+            |previous: &RequestError| left < SHORT_TIMEOUT || previous.reason == Reason::Unreachable;
         let error = previous.take().filter(|previous| error.is_late && is_better(previous)).unwrap_or(error);
         let wait = error.retry_after.unwrap_or(backoff.next_delay());
         if !error.is_resumable() || Instant::now() + wait >= deadline {

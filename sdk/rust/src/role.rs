@@ -1,6 +1,6 @@
 //! Watching whether the member leads.
 
-use crate::error::{RequestError, failed};
+use crate::error::{RequestError, status_to_error};
 use crate::retry::{ATTEMPT_TIMEOUT, Backoff, IDLE_TIMEOUT};
 use crate::transport::Transport;
 use futures::stream::{BoxStream, Stream};
@@ -62,12 +62,12 @@ impl RoleWatcher {
                 // The timeout is for the beginning of the response; the stream itself has no end.
                 request.set_timeout(ATTEMPT_TIMEOUT);
                 let mut service = ClusterClient::new(self.channel.clone());
-                let response = service.watch_role(request).await.map_err(failed)?;
+                let response = service.watch_role(request).await.map_err(status_to_error)?;
                 empty.insert(response.into_inner())
             }
         };
         match tokio::time::timeout(IDLE_TIMEOUT, stream.message()).await {
-            Ok(message) => message.map_err(failed),
+            Ok(message) => message.map_err(status_to_error),
             Err(_) => Err(RequestError::local(Reason::Transport, "the member sends nothing on the stream")),
         }
     }
@@ -89,7 +89,7 @@ impl RoleWatcher {
     }
 
     /// Returns `now` if it differs from the last reported state.
-    fn if_changed(&mut self, now: Leadership) -> Option<Leadership> {
+    fn report_if_changed(&mut self, now: Leadership) -> Option<Leadership> {
         (self.last.replace(now) != Some(now)).then_some(now)
     }
 
@@ -101,14 +101,14 @@ impl RoleWatcher {
                     // A member that has just restarted may have applied less than before.
                     // A leader keeps its own epoch: a lower one means that the log was replaced.
                     let fencing_epoch = if leads { fencing_epoch } else { fencing_epoch.max(self.epoch()) };
-                    self.if_changed(Leadership { leads, fencing_epoch, leader, remote })
+                    self.report_if_changed(Leadership { leads, fencing_epoch, leader, remote })
                 }
                 Err(error) if self.is_final(&error) => return Err(error),
                 Ok(None) | Err(_) => {
                     self.stream = None;
                     let disconnected =
                         Leadership { leads: false, fencing_epoch: self.epoch(), leader: None, remote: false };
-                    let change = self.if_changed(disconnected);
+                    let change = self.report_if_changed(disconnected);
                     if change.is_none() {
                         tokio::time::sleep(self.backoff.next_delay()).await;
                     }

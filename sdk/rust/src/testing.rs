@@ -82,7 +82,7 @@ impl Cluster {
         options: &[String],
     ) -> Result<Cluster> {
         let (program, options) = (program.into(), options.to_vec());
-        blocking(move || start(program, members, &options)).await
+        run_blocking(move || start(program, members, &options)).await
     }
 
     /// The socket of a member. Members are numbered from 0.
@@ -121,7 +121,7 @@ impl Cluster {
             let mut newest = None;
             for member in 0..self.sockets.len() {
                 let is_cut = self.cut.lock().contains(&member);
-                if !is_cut && let Some(epoch) = self.leads(member).await {
+                if !is_cut && let Some(epoch) = self.leadership_epoch(member).await {
                     newest = newest.max(Some((epoch, member)));
                 }
             }
@@ -136,7 +136,7 @@ impl Cluster {
     }
 
     /// The leadership of a member; none if it does not lead or does not respond.
-    async fn leads(&self, member: usize) -> Option<u64> {
+    async fn leadership_epoch(&self, member: usize) -> Option<u64> {
         let client = self.client(member).ok()?;
         let status = tokio::time::timeout(STATUS_TIMEOUT, client.status()).await.ok()?.ok()?;
         (status.role == Role::Leader).then_some(status.fencing_epoch)
@@ -147,7 +147,7 @@ impl Cluster {
     /// # Errors
     /// `synod dev` rejects the fault; so with all other faults.
     pub async fn kill(&self, member: usize) -> Result<()> {
-        self.fault("kill", member).await
+        self.inject_fault("kill", member).await
     }
 
     /// Starts a member that was killed.
@@ -155,7 +155,7 @@ impl Cluster {
     /// # Errors
     /// It runs.
     pub async fn restart(&self, member: usize) -> Result<()> {
-        self.fault("start", member).await
+        self.inject_fault("start", member).await
     }
 
     /// Pauses a member: it does nothing until it is resumed.
@@ -163,7 +163,7 @@ impl Cluster {
     /// # Errors
     /// It does not run.
     pub async fn pause(&self, member: usize) -> Result<()> {
-        self.fault("pause", member).await
+        self.inject_fault("pause", member).await
     }
 
     /// Resumes a paused member.
@@ -171,7 +171,7 @@ impl Cluster {
     /// # Errors
     /// It does not run.
     pub async fn resume(&self, member: usize) -> Result<()> {
-        self.fault("resume", member).await
+        self.inject_fault("resume", member).await
     }
 
     /// Cuts a member's links to all others.
@@ -179,7 +179,7 @@ impl Cluster {
     /// # Errors
     /// There is no such member.
     pub async fn cut(&self, member: usize) -> Result<()> {
-        self.fault("cut", member).await?;
+        self.inject_fault("cut", member).await?;
         self.cut.lock().insert(member);
         Ok(())
     }
@@ -189,7 +189,7 @@ impl Cluster {
     /// # Errors
     /// There is no such member.
     pub async fn slow(&self, member: usize, by: Duration) -> Result<()> {
-        self.dev(&["slow", &member.to_string(), "--by", &by.as_millis().to_string()]).await
+        self.run_dev_command(&["slow", &member.to_string(), "--by", &by.as_millis().to_string()]).await
     }
 
     /// Restores a member's links: neither cut nor slow.
@@ -197,7 +197,7 @@ impl Cluster {
     /// # Errors
     /// There is no such member.
     pub async fn heal(&self, member: usize) -> Result<()> {
-        self.fault("heal", member).await?;
+        self.inject_fault("heal", member).await?;
         self.cut.lock().remove(&member);
         Ok(())
     }
@@ -220,19 +220,19 @@ impl Cluster {
     }
 
     async fn restart_all(&self, command: &str) -> Result<()> {
-        self.dev(&[command]).await?;
+        self.run_dev_command(&[command]).await?;
         self.cut.lock().clear();
         Ok(())
     }
 
-    async fn fault(&self, name: &str, member: usize) -> Result<()> {
-        self.dev(&[name, &member.to_string()]).await
+    async fn inject_fault(&self, name: &str, member: usize) -> Result<()> {
+        self.run_dev_command(&[name, &member.to_string()]).await
     }
 
-    async fn dev(&self, arguments: &[&str]) -> Result<()> {
+    async fn run_dev_command(&self, arguments: &[&str]) -> Result<()> {
         let mut command = Command::new(&self.program);
         command.args(["dev", "--dir"]).arg(self.directory()).args(arguments);
-        let output = blocking(move || command.output()).await?;
+        let output = run_blocking(move || command.output()).await?;
         if output.status.success() {
             return Ok(());
         }
@@ -241,7 +241,7 @@ impl Cluster {
     }
 }
 
-async fn blocking<T: Send + 'static>(work: impl FnOnce() -> Result<T> + Send + 'static) -> Result<T> {
+async fn run_blocking<T: Send + 'static>(work: impl FnOnce() -> Result<T> + Send + 'static) -> Result<T> {
     tokio::task::spawn_blocking(work).await.map_err(Error::other)?
 }
 

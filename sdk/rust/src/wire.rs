@@ -6,7 +6,7 @@
 //! them.
 
 use crate::connect::{self, Target};
-use crate::error::failed;
+use crate::error::status_to_error;
 use crate::events::EventSender;
 use crate::retry::{ATTEMPT_TIMEOUT, deadline_after};
 use crate::{Client, ConnectError, RequestError};
@@ -47,7 +47,7 @@ fn once<Q>(client: &Client, request: Q) -> Request<Q> {
 pub async fn status(client: &Client) -> Result<StatusResponse, RequestError> {
     let response =
         ClusterClient::new(client.channels.requests.clone()).status(once(client, StatusRequest {})).await;
-    response.map(tonic::Response::into_inner).map_err(failed)
+    response.map(tonic::Response::into_inner).map_err(status_to_error)
 }
 
 /// Returns the history of configurations and leaderships, with a single attempt.
@@ -57,7 +57,7 @@ pub async fn status(client: &Client) -> Result<StatusResponse, RequestError> {
 pub async fn history(client: &Client) -> Result<HistoryResponse, RequestError> {
     let response =
         ClusterClient::new(client.channels.requests.clone()).history(once(client, HistoryRequest {})).await;
-    response.map(tonic::Response::into_inner).map_err(failed)
+    response.map(tonic::Response::into_inner).map_err(status_to_error)
 }
 
 /// Returns whether the member leads, with a single attempt. Unlike [`Client::watch_role`], this fails if the
@@ -68,11 +68,12 @@ pub async fn history(client: &Client) -> Result<HistoryResponse, RequestError> {
 pub async fn role(client: &Client) -> Result<WatchRoleResponse, RequestError> {
     let mut service = ClusterClient::new(client.channels.requests.clone());
     let deadline = deadline_after(client.timeout.min(ATTEMPT_TIMEOUT));
-    let mut roles = service.watch_role(once(client, WatchRoleRequest {})).await.map_err(failed)?.into_inner();
+    let mut roles =
+        service.watch_role(once(client, WatchRoleRequest {})).await.map_err(status_to_error)?.into_inner();
     match tokio::time::timeout_at(deadline, roles.message()).await {
         Ok(Ok(Some(role))) => Ok(role),
         Ok(Ok(None)) => Err(RequestError::local(Reason::Transport, "the member ended the stream")),
-        Ok(Err(status)) => Err(failed(status)),
+        Ok(Err(status)) => Err(status_to_error(status)),
         Err(_) => Err(RequestError::local(Reason::NoLeader, "this member does not know of any leader yet")),
     }
 }

@@ -1,12 +1,12 @@
 //! The contract, the limits and the cases agree with each other and with the SDKs.
 
-use crate::root;
+use crate::repository_root;
 use serde_json::Value;
 use std::collections::BTreeSet;
 use std::path::Path;
 
 /// Limits that no case reaches, and why.
-const UNREACHED: [(&str, &str); 6] = [
+const UNTESTED_LIMITS: [(&str, &str); 6] = [
     (
         "the size of a checkpoint",
         "needs a small file system; the process suite reaches it through the Rust SDK",
@@ -19,24 +19,24 @@ const UNREACHED: [(&str, &str); 6] = [
 ];
 
 fn read(path: &str) -> String {
-    std::fs::read_to_string(root().join(path)).expect(path)
+    std::fs::read_to_string(repository_root().join(path)).expect(path)
 }
 
 /// The part of a document between two headings.
-fn between<'a>(text: &'a str, from: &str, to: &str) -> &'a str {
+fn text_between<'a>(text: &'a str, from: &str, to: &str) -> &'a str {
     let rest = text.split_once(from).expect(from).1;
     rest.split_once(to).map_or(rest, |(part, _)| part)
 }
 
 /// The cells of all tables in `text`, without their headers.
-fn rows(text: &str) -> Vec<Vec<&str>> {
+fn table_rows(text: &str) -> Vec<Vec<&str>> {
     let tables = text.split("\n\n").filter(|paragraph| paragraph.starts_with('|'));
     let lines = tables.flat_map(|table| table.lines().skip(2));
     lines.map(|line| line.trim_matches('|').split('|').map(str::trim).collect()).collect()
 }
 
 /// The values that the cases give for `field`.
-fn cited(field: &str) -> BTreeSet<String> {
+fn cited_values(field: &str) -> BTreeSet<String> {
     let files = ["sdk/conformance/cases.json", "sdk/conformance/contract.json"];
     let files = files.map(|file| serde_json::from_str::<Value>(&read(file)).expect("JSON"));
     let list = |value: &Value| value.as_array().cloned().unwrap_or_default();
@@ -47,28 +47,29 @@ fn cited(field: &str) -> BTreeSet<String> {
 #[test]
 fn every_rule_has_a_case() {
     let contract = read("docs/sdk-contract.md");
-    let rules = between(&contract, "## Rules", "\n## ").lines().filter_map(|line| {
+    let rules = text_between(&contract, "## Rules", "\n## ").lines().filter_map(|line| {
         let title = line.split_once(". **").filter(|(number, _)| number.parse::<u8>().is_ok())?.1;
         Some(title.split_once(".**")?.0.to_owned())
     });
-    assert_eq!(rules.collect::<BTreeSet<_>>(), cited("rules"));
+    assert_eq!(rules.collect::<BTreeSet<_>>(), cited_values("rules"));
 }
 
 #[test]
 fn every_limit_of_the_socket_has_a_case() {
     let page = read("docs/guides/limits.md");
-    let limits =
-        rows(between(&page, "## Appending", "## The volume")).into_iter().map(|row| row[0].to_owned());
-    let mut covered = cited("limits");
-    covered.extend(UNREACHED.map(|(limit, _)| limit.to_owned()));
+    let limits = table_rows(text_between(&page, "## Appending", "## The volume"))
+        .into_iter()
+        .map(|row| row[0].to_owned());
+    let mut covered = cited_values("limits");
+    covered.extend(UNTESTED_LIMITS.map(|(limit, _)| limit.to_owned()));
     assert_eq!(limits.collect::<BTreeSet<_>>(), covered);
 }
 
 /// The identifiers in the source files below `folder`.
-fn identifiers(folder: &Path, found: &mut BTreeSet<String>) {
+fn collect_identifiers(folder: &Path, found: &mut BTreeSet<String>) {
     for file in std::fs::read_dir(folder).expect("a folder").map(|file| file.expect("a file").path()) {
         if file.is_dir() {
-            identifiers(&file, found);
+            collect_identifiers(&file, found);
         } else if let Ok(text) = std::fs::read_to_string(&file) {
             found.extend(text.split(|c: char| !c.is_alphanumeric() && c != '_').map(str::to_owned));
         }
@@ -78,7 +79,7 @@ fn identifiers(folder: &Path, found: &mut BTreeSet<String>) {
 #[test]
 fn every_name_of_the_table_is_in_its_sdk() {
     let contract = read("docs/sdk-contract.md");
-    let table = rows(between(&contract, "## Names", "\n## "));
+    let table = table_rows(text_between(&contract, "## Names", "\n## "));
     assert!(table.len() > 20);
     let sources: [&[&str]; 4] = [
         &["sdk/rust/src"],
@@ -88,7 +89,7 @@ fn every_name_of_the_table_is_in_its_sdk() {
     ];
     for (column, folders) in (1..).zip(sources) {
         let mut found = BTreeSet::new();
-        folders.iter().for_each(|folder| identifiers(&root().join(folder), &mut found));
+        folders.iter().for_each(|folder| collect_identifiers(&repository_root().join(folder), &mut found));
         let names = table.iter().flat_map(|row| row[column].split('`').skip(1).step_by(2));
         let missing: Vec<&str> =
             names.filter(|name| !found.contains(name.trim_end_matches(['(', ')', '=', ':']))).collect();

@@ -1,23 +1,23 @@
 //! The conformance suite for each language's SDK.
 
-use crate::{folders_with, root, succeeds};
+use crate::{assert_succeeds, folders_with, repository_root};
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
-fn conforms(adapter: &Path) {
-    succeeds(Command::new(env!("CARGO_BIN_EXE_conformance")).arg("--").arg(adapter));
+fn assert_conforms(adapter: &Path) {
+    assert_succeeds(Command::new(env!("CARGO_BIN_EXE_conformance")).arg("--").arg(adapter));
 }
 
 #[test]
 #[ignore = "suite: sdk"]
 fn go() {
-    conforms(&root().join("sdk/go/conformance"));
+    assert_conforms(&repository_root().join("sdk/go/conformance"));
 }
 
 #[test]
 #[ignore = "suite: sdk"]
 fn python() {
-    conforms(&root().join("sdk/python/conformance"));
+    assert_conforms(&repository_root().join("sdk/python/conformance"));
 }
 
 /// `synod.aio` shares the client, but has its own waits and cancellation.
@@ -25,33 +25,38 @@ fn python() {
 #[ignore = "suite: sdk"]
 fn python_asyncio() {
     let mut conformance = Command::new(env!("CARGO_BIN_EXE_conformance"));
-    succeeds(conformance.args(["--contract", "--"]).arg(root().join("sdk/python/conformance")).arg("--aio"));
+    assert_succeeds(
+        conformance
+            .args(["--contract", "--"])
+            .arg(repository_root().join("sdk/python/conformance"))
+            .arg("--aio"),
+    );
 }
 
 #[test]
 #[ignore = "suite: sdk"]
 fn rust() {
-    conforms(Path::new(env!("CARGO_BIN_EXE_conformance-rust")));
+    assert_conforms(Path::new(env!("CARGO_BIN_EXE_conformance-rust")));
 }
 
 #[test]
 #[ignore = "suite: sdk"]
 fn typescript() {
-    conforms(&root().join("sdk/typescript/conformance"));
+    assert_conforms(&repository_root().join("sdk/typescript/conformance"));
 }
 
 fn adapters() -> [PathBuf; 4] {
-    let script = |language| root().join("sdk").join(language).join("conformance");
+    let script = |language| repository_root().join("sdk").join(language).join("conformance");
     [script("go"), script("python"), script("typescript"), env!("CARGO_BIN_EXE_conformance-rust").into()]
 }
 
 /// Runs the suite with these options, in all languages at once.
-fn all_conform(options: &[&str]) {
+fn assert_all_conform(options: &[&str]) {
     std::thread::scope(|scope| {
         for adapter in adapters() {
             let mut runner = Command::new(env!("CARGO_BIN_EXE_conformance"));
             runner.args(options).arg("--").arg(adapter);
-            scope.spawn(move || succeeds(&mut runner));
+            scope.spawn(move || assert_succeeds(&mut runner));
         }
     });
 }
@@ -59,37 +64,37 @@ fn all_conform(options: &[&str]) {
 #[test]
 #[ignore = "suite: sdk"]
 fn tokens_and_grants_through_the_proxy() {
-    all_conform(&["--transport", "proxy", "--only", "Remote access"]);
+    assert_all_conform(&["--transport", "proxy", "--only", "Remote access"]);
 }
 
 #[test]
 #[ignore = "suite: sdk"]
 fn tokens_and_grants_over_an_endpoint() {
-    all_conform(&["--transport", "direct", "--only", "Remote access"]);
+    assert_all_conform(&["--transport", "direct", "--only", "Remote access"]);
 }
 
 #[test]
 #[ignore = "suite: interop"]
 fn all_cases_through_the_proxy() {
-    all_conform(&["--transport", "proxy"]);
+    assert_all_conform(&["--transport", "proxy"]);
 }
 
 #[test]
 #[ignore = "suite: interop"]
 fn all_cases_over_an_endpoint() {
-    all_conform(&["--transport", "direct"]);
+    assert_all_conform(&["--transport", "direct"]);
 }
 
 /// The cases that wait for a minute, in all languages at once.
 #[test]
 #[ignore = "suite: interop"]
 fn slow_cases() {
-    all_conform(&["--slow", "--only", "more bytes in flight", "--only", "not read for a minute"]);
+    assert_all_conform(&["--slow", "--only", "more bytes in flight", "--only", "not read for a minute"]);
 }
 
 /// What is a language's own: its SDK's tests, its format and what its linters say.
 fn is_sound(language: &str) {
-    succeeds(&mut Command::new(root().join("sdk").join(language).join("check")));
+    assert_succeeds(&mut Command::new(repository_root().join("sdk").join(language).join("check")));
 }
 
 #[test]
@@ -102,7 +107,7 @@ fn go_is_sound() {
 #[test]
 #[ignore = "suite: interop"]
 fn go_modules_are_as_published() {
-    succeeds(&mut Command::new(root().join("sdk/go/check-published")));
+    assert_succeeds(&mut Command::new(repository_root().join("sdk/go/check-published")));
 }
 
 #[test]
@@ -121,15 +126,15 @@ fn typescript_is_sound() {
 #[test]
 #[ignore = "suite: sdk"]
 fn generated_code_is_current() {
-    let sdk = root().join("sdk");
+    let sdk = repository_root().join("sdk");
     let languages = folders_with(&sdk, "generate");
     assert_eq!(languages, ["go", "python", "typescript"]);
     for language in languages {
-        succeeds(Command::new(sdk.join(language).join("generate")).arg("--check"));
+        assert_succeeds(Command::new(sdk.join(language).join("generate")).arg("--check"));
     }
 }
 
 #[test]
 fn every_sdk_has_a_test() {
-    assert_eq!(folders_with(&root().join("sdk"), "conformance"), ["go", "python", "typescript"]);
+    assert_eq!(folders_with(&repository_root().join("sdk"), "conformance"), ["go", "python", "typescript"]);
 }

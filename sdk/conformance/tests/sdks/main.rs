@@ -10,12 +10,12 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 
 /// The repository's folder.
-fn root() -> PathBuf {
+fn repository_root() -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("../..").canonicalize().expect("the repository")
 }
 
 /// The program `synod` of this build: beside the folder of this test's own program.
-fn synod() -> PathBuf {
+fn synod_binary() -> PathBuf {
     if let Some(path) = std::env::var_os("SYNOD") {
         return path.into();
     }
@@ -26,8 +26,8 @@ fn synod() -> PathBuf {
 }
 
 /// Runs a program that finds `synod` in $SYNOD, and shows its output if it fails.
-fn succeeds(command: &mut Command) {
-    let status = command.env("SYNOD", synod()).status().expect("the program starts");
+fn assert_succeeds(command: &mut Command) {
+    let status = command.env("SYNOD", synod_binary()).status().expect("the program starts");
     assert!(status.success(), "{command:?} ended with {status}: its output above says why");
 }
 

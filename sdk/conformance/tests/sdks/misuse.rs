@@ -3,7 +3,7 @@
 //!
 //! `SYNOD_MISUSE_RUNS=N` runs N sequences from a fresh seed.
 
-use crate::synod;
+use crate::synod_binary;
 use bytes::Bytes;
 use futures::TryStreamExt;
 use futures::future::join_all;
@@ -185,7 +185,7 @@ impl<'a> Model<'a> {
         self.client.tail(Consistency::Linearizable).await.expect("the tail")
     }
 
-    async fn keyed(&mut self) {
+    async fn append_keyed(&mut self) {
         self.barrier().await;
         let (payload, log_id) = (self.payload(0), self.client.log_id().await.expect("the log id"));
         let key = IdempotencyKey::new([log_id.as_bytes(), &payload].concat());
@@ -244,7 +244,7 @@ impl<'a> Model<'a> {
     async fn step(&mut self, step: Step) {
         match step {
             Step::Appends(appends, fault) => self.append_all(&appends, fault).await,
-            Step::Keyed => self.keyed().await,
+            Step::Keyed => self.append_keyed().await,
             Step::InvalidRequests => self.invalid_requests().await,
             Step::Subscribe => {
                 let tail = self.barrier().await;
@@ -293,7 +293,7 @@ fn rust_valid_calls_are_unaffected_by_misuse() {
         ..Config::default()
     };
     let runtime = tokio::runtime::Runtime::new().expect("a runtime");
-    let cluster = runtime.block_on(Cluster::start_with(synod(), 3)).expect("a cluster");
+    let cluster = runtime.block_on(Cluster::start_with(synod_binary(), 3)).expect("a cluster");
     let outcome = TestRunner::new(config).run(&steps(), |steps| {
         runtime.block_on(async {
             let mut model = Model::new(&cluster).await;

@@ -1,7 +1,7 @@
 //! Each recipe in examples/, run by its own program `test`, which kills the leader on the way, and the key-value
 //! store of the Rust SDK.
 
-use crate::{folders_with, root, succeeds, synod};
+use crate::{assert_succeeds, folders_with, repository_root, synod_binary};
 use std::process::Command;
 use synod_client::testing::Cluster;
 
@@ -10,12 +10,12 @@ macro_rules! recipes {
         $(#[test]
         #[ignore = "suite: interop"]
         fn $name() {
-            succeeds(&mut Command::new(root().join("examples").join($folder).join("test")));
+            assert_succeeds(&mut Command::new(repository_root().join("examples").join($folder).join("test")));
         })*
 
         #[test]
         fn every_recipe_has_a_test() {
-            assert_eq!(folders_with(&root().join("examples"), "test"), [$($folder),*]);
+            assert_eq!(folders_with(&repository_root().join("examples"), "test"), [$($folder),*]);
         }
     };
 }
@@ -35,8 +35,8 @@ recipes! {
 #[tokio::test]
 #[ignore = "suite: sdk"]
 async fn kv_of_the_crate() {
-    let cluster = Cluster::start_with(synod(), 3).await.expect("a cluster");
-    let program = synod().with_file_name("examples").join("kv");
+    let cluster = Cluster::start_with(synod_binary(), 3).await.expect("a cluster");
+    let program = synod_binary().with_file_name("examples").join("kv");
     assert!(program.exists(), "cargo build --workspace --example kv");
     let leader = cluster.leader().await.expect("a leader");
     let kv = |arguments: &[&str]| {

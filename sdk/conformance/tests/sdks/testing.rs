@@ -1,6 +1,6 @@
 //! What the Rust SDK gives to an application's own tests: a cluster, and its faults.
 
-use crate::synod;
+use crate::synod_binary;
 use std::time::{Duration, Instant};
 use synod_client::testing::Cluster;
 use synod_client::{AppendError, AppendOptions, Client, Reason};
@@ -21,7 +21,7 @@ async fn append_within(log: &Client, timeout: Duration) -> Result<u64, AppendErr
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "suite: sdk"]
 async fn each_fault_has_its_effect() {
-    let cluster = Cluster::start_with(synod(), 3).await.expect("a cluster");
+    let cluster = Cluster::start_with(synod_binary(), 3).await.expect("a cluster");
     let leader = cluster.leader().await.expect("a leader");
     let log = cluster.client(leader).expect("a client");
     append_within(&log, Duration::from_secs(60)).await.expect("an append without a fault");
@@ -70,7 +70,7 @@ async fn a_program_that_is_missing_is_named() {
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "suite: sdk"]
 async fn the_rates_have_a_table() {
-    let cluster = Cluster::start_with(synod(), 3).await.expect("a cluster");
+    let cluster = Cluster::start_with(synod_binary(), 3).await.expect("a cluster");
     let table = rates::table(&cluster, Duration::from_millis(100)).await.expect("the rates");
     let figures: Vec<f64> = table.split('|').filter_map(|cell| cell.trim().parse().ok()).skip(2).collect();
     assert!(figures.len() == 9 && figures.iter().all(|rate| *rate > 0.0), "{table}");
@@ -79,9 +79,9 @@ async fn the_rates_have_a_table() {
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "suite: sdk"]
 async fn a_fault_finds_the_leader() {
-    let cluster = Cluster::start_with(synod(), 3).await.expect("a cluster");
+    let cluster = Cluster::start_with(synod_binary(), 3).await.expect("a cluster");
     let leader = cluster.leader().await.expect("a leader");
-    let mut kill = std::process::Command::new(synod());
+    let mut kill = std::process::Command::new(synod_binary());
     let output =
         kill.args(["dev", "kill", "leader", "--dir"]).arg(cluster.directory()).output().expect("it runs");
     assert_eq!(String::from_utf8_lossy(&output.stdout), format!("{leader}\n"));

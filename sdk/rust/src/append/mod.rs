@@ -42,7 +42,7 @@ const IN_FLIGHT_BYTES: u32 = 32 << 20;
 /// Maximum size of other requests in flight, in bytes.
 const SESSIONLESS_BYTES: u32 = 16 << 20;
 /// How long after the deadline the client waits for the member's response.
-const GRACE: Duration = Duration::from_secs(1);
+const RESPONSE_GRACE: Duration = Duration::from_secs(1);
 const MIN_BACKOFF: Duration = Duration::from_millis(10);
 const MAX_BACKOFF: Duration = Duration::from_millis(500);
 
@@ -261,14 +261,26 @@ impl Appender {
         content.check().map_err(|error| final_error(error, false))?;
         let outcome = match deduplication {
             // Do not await anything before the request has its place in the queue.
-            Deduplication::Session => self.ordered(content, condition, deadline).await,
+            Deduplication::Session => self.append_in_session(content, condition, deadline).await,
             Deduplication::Key(IdempotencyKey { key, minted_at }) => {
                 let identity = Some(Identity::Key(v1::IdempotencyKey { key, minted_at }));
-                self.sessionless(condition.request(content, identity), bytes, deadline, Dedup::UserKey).await
+                self.append_without_session(
+                    condition.request(content, identity),
+                    bytes,
+                    deadline,
+                    Dedup::UserKey,
+                )
+                .await
             }
-            Deduplication::Minted => self.minted(content, condition, deadline).await,
+            Deduplication::Minted => self.append_with_new_key(content, condition, deadline).await,
             Deduplication::None => {
-                self.sessionless(condition.request(content, None), bytes, deadline, Dedup::Disabled).await
+                self.append_without_session(
+                    condition.request(content, None),
+                    bytes,
+                    deadline,
+                    Dedup::Disabled,
+                )
+                .await
             }
         };
         if let Ok(appended) = &outcome {
@@ -277,7 +289,7 @@ impl Appender {
         outcome
     }
 
-    async fn ordered(
+    async fn append_in_session(
         &self,
         content: Content,
         condition: Condition,
@@ -294,7 +306,7 @@ impl Appender {
 
     /// Appends with a new key. `minted_at` is the highest index that this client has seen. If the log has
     /// forgotten keys since then, or is shorter after a recovery, a new key is made with the log's last index.
-    async fn minted(
+    async fn append_with_new_key(
         &self,
         content: Content,
         condition: Condition,
@@ -309,14 +321,14 @@ impl Appender {
                 minted_at = match self.last_index(consistency, deadline).await {
                     // Without the permission `read` the last index is unknown, and only a session is safe.
                     Err(AppendError::NotAppended(error)) if error.reason == Reason::PermissionDenied => {
-                        return self.ordered(content, condition, deadline).await;
+                        return self.append_in_session(content, condition, deadline).await;
                     }
                     index => index?,
                 };
             }
             let key = v1::IdempotencyKey { key: self.minter.key(), minted_at: Some(minted_at) };
             let request = condition.request(content.clone(), Some(Identity::Key(key)));
-            match self.sessionless(request, bytes, deadline, Dedup::Minted).await {
+            match self.append_without_session(request, bytes, deadline, Dedup::Minted).await {
                 Err(AppendError::NotAppended(error))
                     if matches!(error.reason, Reason::KeyExpired | Reason::BeyondTail) && !refreshed =>
                 {
@@ -348,7 +360,7 @@ impl Appender {
         }
     }
 
-    async fn sessionless(
+    async fn append_without_session(
         &self,
         request: AppendRequest,
         bytes: usize,
@@ -358,7 +370,7 @@ impl Appender {
         let size = u32::try_from(bytes).unwrap_or(u32::MAX).min(SESSIONLESS_BYTES);
         let acquire = self.sessionless_bytes.clone().acquire_many_owned(size);
         let Ok(Ok(_permit)) = tokio::time::timeout_at(deadline, acquire).await else {
-            return Err(AppendError::NotAppended(too_slow()));
+            return Err(AppendError::NotAppended(too_slow_error()));
         };
         let mut backoff = append_backoff();
         let (mut maybe_appended, mut proxy_error) = (false, None);
@@ -410,9 +422,9 @@ impl Appender {
         if self.commands.send(sessionless).is_err() {
             return Attempt::NotSent(RequestError::closed());
         }
-        match tokio::time::timeout_at(deadline + GRACE, reply).await {
+        match tokio::time::timeout_at(deadline + RESPONSE_GRACE, reply).await {
             Ok(Ok(attempt)) => attempt,
-            Ok(Err(_)) => Attempt::Lost(transport("the connection broke before the response arrived")),
+            Ok(Err(_)) => Attempt::Lost(transport_error("the connection broke before the response arrived")),
             Err(_) => Attempt::Lost(no_response()),
         }
     }
@@ -486,7 +498,7 @@ fn retry_delay(error: &RequestError, backoff: &mut Backoff) -> Duration {
     least + least * jitter / 2_048
 }
 
-fn transport(message: &str) -> RequestError {
+fn transport_error(message: &str) -> RequestError {
     RequestError::local(Reason::Transport, message).of_append(Outcome::Unknown)
 }
 
@@ -495,7 +507,7 @@ fn no_response() -> RequestError {
     RequestError::local(Reason::OutcomeUnknown, message).of_append(Outcome::Unknown)
 }
 
-fn too_slow() -> RequestError {
+fn too_slow_error() -> RequestError {
     let message = "the deadline passed before the append could be sent";
     RequestError::local(Reason::Backpressure, message).of_append(Outcome::NotAppended)
 }

@@ -22,8 +22,8 @@
 //! This module has no I/O and no clock: [`super::stream`] does what it decides.
 
 use super::{
-    Appended, Attempt, Condition, Content, ErrorClass, GRACE, IN_FLIGHT, IN_FLIGHT_BYTES, Job, classify,
-    final_error, no_response, too_slow, transport,
+    Appended, Attempt, Condition, Content, ErrorClass, IN_FLIGHT, IN_FLIGHT_BYTES, Job, RESPONSE_GRACE,
+    classify, final_error, no_response, too_slow_error, transport_error,
 };
 use crate::error::{AppendError, RequestError};
 use bytes::Bytes;
@@ -38,7 +38,7 @@ use tokio::time::{Duration, Instant};
 mod tests;
 
 /// An impossible index: a request that expects it is always rejected when it is applied.
-const NEVER: u64 = u64::MAX;
+const IMPOSSIBLE_INDEX: u64 = u64::MAX;
 /// Timeout of a filler at the member.
 const FILLER_TIMEOUT: Duration = Duration::from_secs(5);
 
@@ -82,7 +82,7 @@ impl SessionAppend {
     /// Turns the request into a filler: its caller has its response, but its number must still be used up.
     fn make_filler(&mut self) {
         self.content = vec![Bytes::new()].into();
-        self.condition = Condition { expected_index: Some(NEVER), fence: None };
+        self.condition = Condition { expected_index: Some(IMPOSSIBLE_INDEX), fence: None };
     }
 
     fn end(&mut self, outcome: Result<Appended, AppendError>) {
@@ -281,7 +281,7 @@ impl Ordered {
         self.in_flight -= 1;
         append.stage = Stage::Pending;
         let error = match attempt {
-            Attempt::Appended(appended) => return self.settle(sequence, Ok(appended)),
+            Attempt::Appended(appended) => return self.record_outcome(sequence, Ok(appended)),
             Attempt::NotSent(error) => error,
             Attempt::OutOfSequence { due, error } => {
                 // A log that was recovered without its last entries knows fewer of the session's numbers than were
@@ -295,17 +295,19 @@ impl Ordered {
             }
             Attempt::Failed(error) => match classify(&error) {
                 ErrorClass::UnexpectedIndex { tail } => {
-                    return self.settle(sequence, Err(AppendError::UnexpectedIndex { tail }));
+                    return self.record_outcome(sequence, Err(AppendError::UnexpectedIndex { tail }));
                 }
                 // Either this is a filler, and the original request has used its number; or another client uses
                 // the same session.
-                ErrorClass::Reused => return self.settle(sequence, Err(AppendError::NotAppended(error))),
+                ErrorClass::Reused => {
+                    return self.record_outcome(sequence, Err(AppendError::NotAppended(error)));
+                }
                 ErrorClass::Forgotten if error.reason == Reason::SessionExpired => {
                     self.expired = true;
                     error
                 }
                 ErrorClass::Forgotten => {
-                    return self.settle(sequence, Err(AppendError::OutcomeUnknown(error)));
+                    return self.record_outcome(sequence, Err(AppendError::OutcomeUnknown(error)));
                 }
                 ErrorClass::Rejected => {
                     let maybe_appended = append.maybe_appended;
@@ -331,12 +333,12 @@ impl Ordered {
         self.last_error = Some(error);
         self.flow = Flow::Draining;
         self.release_numbers();
-        self.drained(hint)
+        self.resume_if_drained(hint)
     }
 
     /// Records the log's decision about a request. Requests are dropped here, and soon forgotten by the log, once
     /// all earlier ones are decided too.
-    fn settle(&mut self, sequence: u64, outcome: Result<Appended, AppendError>) -> Next {
+    fn record_outcome(&mut self, sequence: u64, outcome: Result<Appended, AppendError>) -> Next {
         let at = sequence.checked_sub(self.first).and_then(|at| usize::try_from(at).ok());
         if let Some(append) = at.and_then(|at| self.appends.get_mut(at)) {
             append.stage = Stage::Settled;
@@ -346,7 +348,7 @@ impl Ordered {
             self.appends.pop_front();
             self.first += 1;
         }
-        self.drained(None)
+        self.resume_if_drained(None)
     }
 
     /// Handles a broken stream: the outcome of every request in flight is unknown.
@@ -362,7 +364,7 @@ impl Ordered {
         self.flow = Flow::Draining;
         self.last_error = Some(error.clone());
         // The pump waits before it opens the next stream.
-        let _ = self.drained(None);
+        let _ = self.resume_if_drained(None);
     }
 
     /// When [`Ordered::expire`] must run next.
@@ -378,7 +380,11 @@ impl Ordered {
         for append in &mut self.appends {
             let Some(caller) = &append.caller else { continue };
             // The member responds at the deadline, so wait a moment for what it says.
-            let at = if append.stage == Stage::InFlight { caller.deadline + GRACE } else { caller.deadline };
+            let at = if append.stage == Stage::InFlight {
+                caller.deadline + RESPONSE_GRACE
+            } else {
+                caller.deadline
+            };
             if at > now {
                 later(at);
                 continue;
@@ -399,7 +405,7 @@ impl Ordered {
                 later(job.deadline);
                 remaining.push_back(job);
             } else {
-                let error = last.clone().unwrap_or_else(too_slow);
+                let error = last.clone().unwrap_or_else(too_slow_error);
                 drop(job.response.send(Err(AppendError::NotAppended(error))));
             }
         }
@@ -430,7 +436,7 @@ impl Ordered {
     }
 
     /// After a failure, resumes sending once all attempts in flight have their responses.
-    fn drained(&mut self, hint: Option<Duration>) -> Next {
+    fn resume_if_drained(&mut self, hint: Option<Duration>) -> Next {
         if self.in_flight > 0 || self.flow == Flow::Open {
             return Next::Continue;
         }
@@ -441,7 +447,7 @@ impl Ordered {
         }
         self.expired = false;
         self.session = None;
-        let error = self.last_error.clone().unwrap_or_else(|| transport("the session has expired"));
+        let error = self.last_error.clone().unwrap_or_else(|| transport_error("the session has expired"));
         let mut requeued = VecDeque::new();
         for mut append in std::mem::take(&mut self.appends) {
             if append.maybe_appended {

@@ -2,8 +2,8 @@
 //! through.
 
 use super::session::{Next, Ordered};
-use super::{Attempt, Command, IN_FLIGHT, Sessionless, append_backoff, retry_delay, transport};
-use crate::error::{RequestError, failed};
+use super::{Attempt, Command, IN_FLIGHT, Sessionless, append_backoff, retry_delay, transport_error};
+use crate::error::{RequestError, status_to_error};
 use crate::read::log;
 use crate::retry::Backoff;
 use crate::transport::Transport;
@@ -25,7 +25,7 @@ const OPEN_TIMEOUT: Duration = Duration::from_secs(2);
 /// How long a member may take to close a session.
 const CLOSE_TIMEOUT: Duration = Duration::from_secs(5);
 /// Maximum number of queued commands that are handled together.
-const COMMANDS: usize = 128;
+const MAX_COMMAND_BATCH: usize = 128;
 
 /// Who waits for the response to a tag.
 enum Waiting {
@@ -39,7 +39,7 @@ struct Connection {
     responses: Streaming<AppendStreamResponse>,
 }
 
-struct Pump {
+struct StreamWorker {
     channel: Transport,
     ordered: Ordered,
     sessionless: VecDeque<Sessionless>,
@@ -58,7 +58,7 @@ struct Pump {
 /// Runs until the client is closed, or all its clones are dropped.
 pub(super) async fn run(channel: Transport, mut commands: mpsc::UnboundedReceiver<Command>) {
     let mut closed = std::pin::pin!(channel.binding.closed.clone().cancelled_owned());
-    let mut pump = Pump::new(channel);
+    let mut pump = StreamWorker::new(channel);
     loop {
         pump.advance();
         let response = OptionFuture::from(pump.connection.as_mut().map(|c| c.responses.message()));
@@ -66,19 +66,19 @@ pub(super) async fn run(channel: Transport, mut commands: mpsc::UnboundedReceive
         tokio::select! {
             command = commands.recv() => match command {
                 Some(command) => {
-                    pump.command(command);
-                    for _ in 0..COMMANDS {
+                    pump.handle_command(command);
+                    for _ in 0..MAX_COMMAND_BATCH {
                         let Ok(command) = commands.try_recv() else { break };
-                        pump.command(command);
+                        pump.handle_command(command);
                     }
                 }
                 None => break,
             },
             () = &mut closed => break,
             Some(response) = response => pump.take(response),
-            Some(connected) = OptionFuture::from(pump.connecting.as_mut()) => pump.connected(connected),
+            Some(connected) = OptionFuture::from(pump.connecting.as_mut()) => pump.on_connected(connected),
             Some(opened) = OptionFuture::from(pump.opening.as_mut()) => pump.opened(opened),
-            () = until(wake) => {
+            () = sleep_until_deadline(wake) => {
                 let now = Instant::now();
                 pump.paused = pump.paused.filter(|at| *at > now);
                 pump.ordered.expire(now);
@@ -89,7 +89,7 @@ pub(super) async fn run(channel: Transport, mut commands: mpsc::UnboundedReceive
     close_session(pump.channel, pump.ordered.session()).await;
 }
 
-async fn until(moment: Option<Instant>) {
+async fn sleep_until_deadline(moment: Option<Instant>) {
     match moment {
         Some(at) => tokio::time::sleep_until(at).await,
         None => std::future::pending().await,
@@ -108,7 +108,7 @@ async fn open_session(channel: Transport) -> Result<u64, RequestError> {
     let mut request = Request::new(OpenSessionRequest {});
     request.set_timeout(OPEN_TIMEOUT);
     let opened = log(channel).open_session(request).await.map_err(|status| {
-        let error = failed(status);
+        let error = status_to_error(status);
         // Nothing was appended. After a connection failure or a timeout, the next attempt may succeed.
         let again = matches!(error.reason, Reason::Transport | Reason::Deadline);
         let outcome = if again { Known::Unknown } else { Known::NotAppended };
@@ -121,13 +121,13 @@ async fn connect(channel: Transport) -> Result<Connection, RequestError> {
     // Bounded by `IN_FLIGHT` and by the callers' permits for bytes.
     let (requests, stream) = mpsc::unbounded_channel();
     let responses = log(channel).append_stream(UnboundedReceiverStream::new(stream)).await;
-    let responses = responses.map_err(failed)?;
+    let responses = responses.map_err(status_to_error)?;
     Ok(Connection { requests, responses: responses.into_inner() })
 }
 
-impl Pump {
-    fn new(channel: Transport) -> Pump {
-        Pump {
+impl StreamWorker {
+    fn new(channel: Transport) -> StreamWorker {
+        StreamWorker {
             channel,
             ordered: Ordered::new(),
             sessionless: VecDeque::new(),
@@ -142,7 +142,7 @@ impl Pump {
         }
     }
 
-    fn command(&mut self, command: Command) {
+    fn handle_command(&mut self, command: Command) {
         match command {
             Command::Ordered(job) => self.ordered.push(job),
             Command::Sessionless(sessionless) => self.sessionless.push_back(sessionless),
@@ -199,7 +199,7 @@ impl Pump {
         let request = AppendStreamRequest { tag, append: Some(append), timeout_ms };
         let sent = self.connection.as_ref().is_some_and(|c| c.requests.send(request).is_ok());
         if !sent {
-            self.respond(tag, Attempt::NotSent(transport("the connection broke")));
+            self.respond(tag, Attempt::NotSent(transport_error("the connection broke")));
         }
     }
 
@@ -221,15 +221,15 @@ impl Pump {
 
     /// Pauses the requests of the session.
     fn pause_session(&mut self, hint: Option<Duration>) {
-        let error = RequestError { retry_after: hint, ..transport("") };
+        let error = RequestError { retry_after: hint, ..transport_error("") };
         self.paused = Some(Instant::now() + retry_delay(&error, &mut self.backoff));
     }
 
     fn take(&mut self, response: Result<Option<AppendStreamResponse>, Status>) {
         let response = match response {
             Ok(Some(response)) => response,
-            Ok(None) => return self.on_disconnect(&transport("the member closed the stream")),
-            Err(status) => return self.on_disconnect(&failed(status)),
+            Ok(None) => return self.on_disconnect(&transport_error("the member closed the stream")),
+            Err(status) => return self.on_disconnect(&status_to_error(status)),
         };
         let attempt = match response.outcome {
             Some(Outcome::Appended(appended)) => Attempt::Appended(appended.into()),
@@ -237,7 +237,9 @@ impl Pump {
                 Some(due) => Attempt::OutOfSequence { due, error: RequestError::from_failure(failure) },
                 None => Attempt::Failed(RequestError::from_failure(failure)),
             },
-            None => Attempt::Lost(transport("the member sent a response that this client does not know")),
+            None => {
+                Attempt::Lost(transport_error("the member sent a response that this client does not know"))
+            }
         };
         self.respond(response.tag, attempt);
     }
@@ -261,7 +263,7 @@ impl Pump {
         self.pause_session(None);
     }
 
-    fn connected(&mut self, connected: Result<Connection, RequestError>) {
+    fn on_connected(&mut self, connected: Result<Connection, RequestError>) {
         self.connecting = None;
         match connected {
             Ok(connection) => self.connection = Some(connection),
@@ -307,7 +309,7 @@ mod tests {
         let mut codec = ProstCodec::<AppendStreamRequest, AppendStreamResponse>::default();
         let responses = Streaming::new_empty(codec.decoder(), tonic::body::Body::empty());
         let channel = Endpoint::from_static("http://[::1]:1").connect_lazy();
-        let mut pump = Pump::new(Transport { channel, binding: Default::default() });
+        let mut pump = StreamWorker::new(Transport { channel, binding: Default::default() });
         pump.connection = Some(Connection { requests, responses });
         pump.ordered.opened(7);
         let (response, _reply) = oneshot::channel();

@@ -1,7 +1,7 @@
 //! Receiving a saved state.
 
 use super::{Checkpoint, Checkpoints, Progress, StallTimer};
-use crate::error::{CheckpointError, RequestError, failed};
+use crate::error::{CheckpointError, RequestError, status_to_error};
 use crate::retry::Backoff;
 use bytes::Bytes;
 use sha2::{Digest as _, Sha256};
@@ -65,13 +65,13 @@ impl Fetched {
 
     async fn advance(&mut self) -> Result<Bytes, RequestError> {
         let Checkpoint { index, length, digest } = self.checkpoint;
-        let chunk = self.timeout.bound(async {
+        let chunk = self.timeout.run_unless_stalled(async {
             if self.chunks.is_none() {
                 let digest = Bytes::copy_from_slice(&digest);
                 self.chunks = Some(self.checkpoints.open(Some(index), digest, self.offset).await?.1);
             }
             match &mut self.chunks {
-                Some(chunks) => chunks.message().await.map_err(failed),
+                Some(chunks) => chunks.message().await.map_err(status_to_error),
                 None => Ok(None),
             }
         });

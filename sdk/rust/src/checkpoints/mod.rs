@@ -4,8 +4,8 @@ mod download;
 
 pub use download::Fetched;
 
-use crate::error::{CheckpointError, RequestError, failed};
-use crate::retry::{Backoff, LONGEST};
+use crate::error::{CheckpointError, RequestError, status_to_error};
+use crate::retry::{Backoff, MAX_TIMEOUT};
 use crate::transport::Transport;
 use crate::{Client, Consistency, retry};
 use bytes::{Bytes, BytesMut};
@@ -33,13 +33,13 @@ const STALL_TIMEOUT: Duration = Duration::from_secs(120);
 /// Size of a chunk, in bytes; the member accepts up to 1 MiB.
 const CHUNK: usize = 512 << 10;
 /// Maximum size of a received message, which must fit a chunk.
-const LARGEST_MESSAGE: usize = 2 << 20;
+const MAX_MESSAGE_BYTES: usize = 2 << 20;
 /// The lowest rate at which a member is expected to receive, verify and replicate a state, in bytes per
 /// second.
-const SLOWEST: u64 = 8 << 20;
+const MIN_TRANSFER_RATE: u64 = 8 << 20;
 /// How often a state is sent again if it arrived with another digest: a crash of the member may have damaged
 /// the part that it had stored.
-const MISMATCHES: u32 = 2;
+const MAX_DIGEST_RETRIES: u32 = 2;
 
 /// A saved state.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -138,7 +138,7 @@ fn to_wire(checkpoint: &Checkpoint) -> v1::Checkpoint {
     v1::Checkpoint { index, length, digest: Bytes::copy_from_slice(&digest) }
 }
 
-fn checkpoint(wire: Option<v1::Checkpoint>) -> Result<Checkpoint, RequestError> {
+fn checkpoint_from_wire(wire: Option<v1::Checkpoint>) -> Result<Checkpoint, RequestError> {
     let named = wire.and_then(|v1::Checkpoint { index, length, digest }| {
         Some(Checkpoint { index, length, digest: digest.as_ref().try_into().ok()? })
     });
@@ -167,17 +167,17 @@ impl StallTimer {
 
     /// Records the length of the state. A member verifies a stored part before it accepts more, and after the
     /// last byte other members fetch the state; both take longer for a large one.
-    fn record_length(&self, length: u64) {
+    fn set_length(&self, length: u64) {
         *self.last_progress() = (Instant::now(), length);
     }
 
     fn end(&self) -> Instant {
         let (last_progress, length) = *self.last_progress();
-        last_progress + self.span.min(LONGEST) + Duration::from_secs(length / SLOWEST)
+        last_progress + self.span.min(MAX_TIMEOUT) + Duration::from_secs(length / MIN_TRANSFER_RATE)
     }
 
     /// Runs `work`, unless there is no progress for too long.
-    async fn bound<T, E: From<RequestError>>(
+    async fn run_unless_stalled<T, E: From<RequestError>>(
         &self,
         work: impl Future<Output = Result<T, E>>,
     ) -> Result<T, E> {
@@ -222,7 +222,7 @@ impl Checkpoints {
 
     fn service(&self) -> CheckpointsClient<Transport> {
         CheckpointsClient::new(self.client.channels.checkpoints.clone())
-            .max_decoding_message_size(LARGEST_MESSAGE)
+            .max_decoding_message_size(MAX_MESSAGE_BYTES)
     }
 
     /// Saves a state that includes every entry up to `index`, which this client must have read. Returns when
@@ -252,10 +252,10 @@ impl Checkpoints {
         }
         let wanted = Checkpoint { index, length, digest: digest.finalize().into() };
         let timeout = StallTimer::new(self.timeout);
-        timeout.record_length(length);
+        timeout.set_length(length);
         let (mut backoff, mut mismatches) = (Backoff::default(), 0);
         loop {
-            let error = match timeout.bound(self.send(&wanted, &mut state, &timeout)).await {
+            let error = match timeout.run_unless_stalled(self.send(&wanted, &mut state, &timeout)).await {
                 Err(CheckpointError::Request(error)) => error,
                 done => return done,
             };
@@ -278,7 +278,7 @@ impl Checkpoints {
         let timeout = StallTimer::new(self.timeout);
         let mut whole = None;
         let begin = SaveBegin { index, length: None, digest: Bytes::new(), offset: 0 };
-        let sent = timeout.bound(self.stream(begin, &mut state, &timeout, &mut whole)).await;
+        let sent = timeout.run_unless_stalled(self.stream(begin, &mut state, &timeout, &mut whole)).await;
         let mut error = match sent {
             Err(CheckpointError::Request(error)) => error,
             done => return done,
@@ -292,7 +292,10 @@ impl Checkpoints {
             if self.resume_offset(&wanted).await.is_ok_and(|offset| offset < wanted.length) {
                 break;
             }
-            match timeout.bound(self.send(&wanted, &mut std::io::Cursor::new([]), &timeout)).await {
+            match timeout
+                .run_unless_stalled(self.send(&wanted, &mut std::io::Cursor::new([]), &timeout))
+                .await
+            {
                 Err(CheckpointError::Request(again)) => error = again,
                 done => return done,
             }
@@ -311,7 +314,7 @@ impl Checkpoints {
         let wait = error.retry_after.unwrap_or(backoff.next_delay());
         let is_final =
             !error.is_resumable() || error.reason == Reason::Stalled && Instant::now() >= timeout.end();
-        if is_final || mismatches > MISMATCHES || Instant::now() + wait >= timeout.end() {
+        if is_final || mismatches > MAX_DIGEST_RETRIES || Instant::now() + wait >= timeout.end() {
             return false;
         }
         tokio::time::sleep(wait).await;
@@ -320,7 +323,7 @@ impl Checkpoints {
 
     async fn resume_offset(&self, wanted: &Checkpoint) -> Result<u64, RequestError> {
         let request = ResumeRequest { checkpoint: Some(to_wire(wanted)) };
-        Ok(self.service().resume(request).await.map_err(failed)?.into_inner().bytes)
+        Ok(self.service().resume(request).await.map_err(status_to_error)?.into_inner().bytes)
     }
 
     /// Sends the part of the state that the member does not have.
@@ -353,7 +356,7 @@ impl Checkpoints {
         R: AsyncRead + Unpin,
     {
         let (parts, queue) = mpsc::channel(2);
-        let feed = self.feed(begin, state, timeout, whole, parts);
+        let feed = self.send_chunks(begin, state, timeout, whole, parts);
         let mut service = self.service();
         let call = service.save(ReceiverStream::new(queue));
         tokio::pin!(feed, call);
@@ -364,10 +367,10 @@ impl Checkpoints {
                 call.await
             }
         };
-        Ok(checkpoint(response.map_err(failed)?.into_inner().checkpoint)?)
+        Ok(checkpoint_from_wire(response.map_err(status_to_error)?.into_inner().checkpoint)?)
     }
 
-    async fn feed<R>(
+    async fn send_chunks<R>(
         &self,
         begin: SaveBegin,
         state: &mut R,
@@ -403,7 +406,7 @@ impl Checkpoints {
         let digest = Bytes::copy_from_slice(&whole.digest);
         // If the state is now shorter than when its digest was computed, the member rejects it.
         drop(send_part(Part::Finish(SaveFinish { length: whole.length, digest })).await);
-        timeout.record_length(length);
+        timeout.set_length(length);
         (self.observer)(Progress::Replicating);
         Ok(())
     }
@@ -421,7 +424,7 @@ impl Checkpoints {
         let request = ListCheckpointsRequest { consistency: self.consistency.to_wire(&self.client.seen) };
         let list = retry::with_retries(self.client.timeout.min(self.timeout), request, call).await?;
         let listed = list.checkpoints.into_iter().map(|listed| {
-            Ok(ListedCheckpoint { checkpoint: checkpoint(listed.checkpoint)?, here: listed.here })
+            Ok(ListedCheckpoint { checkpoint: checkpoint_from_wire(listed.checkpoint)?, here: listed.here })
         });
         listed.collect()
     }
@@ -446,7 +449,7 @@ impl Checkpoints {
         let timeout = StallTimer::new(self.timeout);
         let mut backoff = Backoff::default();
         loop {
-            let error = match timeout.bound(self.open(index, Bytes::new(), 0)).await {
+            let error = match timeout.run_unless_stalled(self.open(index, Bytes::new(), 0)).await {
                 Ok((checkpoint, chunks)) => {
                     return Ok(Fetched::new(self.clone(), checkpoint, chunks, timeout));
                 }
@@ -466,8 +469,8 @@ impl Checkpoints {
     ) -> Result<(Checkpoint, Streaming<FetchCheckpointResponse>), RequestError> {
         let consistency = self.consistency.to_wire(&self.client.seen);
         let request = FetchCheckpointRequest { index, digest, offset, consistency };
-        let mut chunks = self.service().fetch(request).await.map_err(failed)?.into_inner();
-        let head = chunks.message().await.map_err(failed)?.and_then(|head| head.checkpoint);
-        Ok((checkpoint(head)?, chunks))
+        let mut chunks = self.service().fetch(request).await.map_err(status_to_error)?.into_inner();
+        let head = chunks.message().await.map_err(status_to_error)?.and_then(|head| head.checkpoint);
+        Ok((checkpoint_from_wire(head)?, chunks))
     }
 }

@@ -157,7 +157,7 @@ impl<M: Machine> Shared<M> {
     }
 
     /// Waits until the entry at `index` is applied.
-    async fn reach(&self, index: u64) -> Result<(), ReplicaError> {
+    async fn wait_until_applied(&self, index: u64) -> Result<(), ReplicaError> {
         let mut applied = self.applied.subscribe();
         self.ended.run_until_cancelled(applied.wait_for(|applied| *applied >= index)).await;
         self.read(|_| ())
@@ -269,7 +269,7 @@ impl<M: Machine> Replica<M> {
             error = self.closed() => return Err(AppendError::OutcomeUnknown(error.of_append(Outcome::Unknown)).into()),
         };
         // The result shows whether the entry was applied in time.
-        drop(timeout_at(deadline, self.shared.reach(index)).await);
+        drop(timeout_at(deadline, self.shared.wait_until_applied(index)).await);
         match self.shared.read(|state| state.proposals.result(index)) {
             Ok(Some(result)) => result.map_err(|message| ProposeError::InvalidEntry { index, message }),
             Ok(None) => Err(ProposeError::ResultUnknown { index }),
@@ -297,7 +297,7 @@ impl<M: Machine> Replica<M> {
         let deadline = deadline_after(self.log.timeout);
         self.query_local(|_| ())?;
         let tail = self.log.tail(Consistency::Linearizable).await?;
-        timeout_at(deadline, self.shared.reach(tail)).await.map_err(|_| {
+        timeout_at(deadline, self.shared.wait_until_applied(tail)).await.map_err(|_| {
             RequestError::local(
                 Reason::Behind,
                 format!("this replica has not applied entry {tail} yet: try again"),
@@ -329,7 +329,7 @@ impl<M: Machine> Replica<M> {
 
     /// Waits until the replica stops, and returns why.
     pub async fn stopped(&self) -> ReplicaError {
-        match self.shared.reach(u64::MAX).await {
+        match self.shared.wait_until_applied(u64::MAX).await {
             Err(error) => error,
             Ok(()) => RequestError::local(Reason::Internal, "the log is full").into(),
         }

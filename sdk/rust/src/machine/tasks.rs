@@ -2,7 +2,7 @@
 
 use super::{ApplyError, Machine, ReplicaError, ReplicaOptions, Shared};
 use crate::error::{CheckpointError, RequestError};
-use crate::retry::LONGEST;
+use crate::retry::MAX_TIMEOUT;
 use crate::{Client, Entry, Reason, Subscription};
 use futures::TryStreamExt;
 use std::convert::Infallible;
@@ -15,12 +15,12 @@ use tokio::sync::watch;
 use tokio::time::Instant;
 
 /// Pause before a failed request of a running replica is retried.
-const PAUSE: Duration = Duration::from_secs(1);
+const RETRY_DELAY: Duration = Duration::from_secs(1);
 /// Longest delay of a remote replica before it saves a checkpoint.
 const MAX_JITTER_MS: u64 = 2_000;
 
 /// Runs a method of the machine, and turns its error or panic into the replica's failure.
-fn guarded<T>(
+fn run_catching_panics<T>(
     method: &'static str,
     index: u64,
     run: impl FnOnce() -> Result<T, Box<dyn std::error::Error + Send + Sync>>,
@@ -88,7 +88,7 @@ pub(super) async fn resume<M: Machine>(
         let (index, bytes) = newest_checkpoint(log, shared).await?;
         shared.write(|state| {
             state.applied = index;
-            guarded("restore", index, || state.machine.restore(&bytes))
+            run_catching_panics("restore", index, || state.machine.restore(&bytes))
         })?;
         shared.applied.send_replace(index);
         match log.subscribe(index + 1).await {
@@ -134,7 +134,7 @@ async fn apply_all<M: Machine>(
                     if error.is_resumable() || error.reason == Reason::Subscribers =>
                 {
                     tracing::warn!(%error, "the replica cannot resume from a checkpoint yet");
-                    tokio::time::sleep(PAUSE).await;
+                    tokio::time::sleep(RETRY_DELAY).await;
                 }
                 Err(error) => return Err(error),
             },
@@ -145,7 +145,7 @@ async fn apply_all<M: Machine>(
 
 fn apply_one<M: Machine>(shared: &Shared<M>, entry: &Entry) -> Result<(), ReplicaError> {
     shared.write(|state| {
-        let result = guarded("apply", entry.index, || match state.machine.apply(entry) {
+        let result = run_catching_panics("apply", entry.index, || match state.machine.apply(entry) {
             Ok(output) => Ok(Ok(output)),
             Err(ApplyError::InvalidEntry(message)) => Ok(Err(message)),
             Err(ApplyError::Fatal(error)) => Err(error),
@@ -176,7 +176,7 @@ pub(super) async fn save<M: Machine>(
         let new = applied.borrow_and_update().saturating_sub(*newest.borrow());
         let due = match options.checkpoint_every {
             Some(every) if new >= every => Some(saved_at),
-            _ => options.checkpoint_interval.map(|interval| saved_at + interval.min(LONGEST)),
+            _ => options.checkpoint_interval.map(|interval| saved_at + interval.min(MAX_TIMEOUT)),
         };
         let due = due.filter(|_| (leads || is_remote) && new > 0).map(|due| due.max(not_before));
         if due.is_some_and(|due| due <= Instant::now()) {
@@ -195,7 +195,7 @@ pub(super) async fn save<M: Machine>(
                 }
                 Err(ReplicaError::Request(error)) if !error.ends_client() => {
                     tracing::warn!(%error, "a checkpoint could not be saved; the log retains its entries until one is");
-                    not_before = Instant::now() + PAUSE;
+                    not_before = Instant::now() + RETRY_DELAY;
                 }
                 Err(error) => return shared.stop(error),
             }
@@ -207,7 +207,7 @@ pub(super) async fn save<M: Machine>(
                 Err(error) if error.ends_client() => return shared.stop(error.into()),
                 ended => {
                     tracing::warn!(?ended, "the member's role is unknown, so this replica saves no checkpoints for now");
-                    tokio::time::sleep(PAUSE).await;
+                    tokio::time::sleep(RETRY_DELAY).await;
                     (leads, is_remote, roles) = (false, false, log.watch_role());
                 }
             },
@@ -220,8 +220,9 @@ pub(super) async fn save<M: Machine>(
 
 /// Returns the last applied index, and the state as bytes.
 fn snapshot<M: Machine>(shared: &Shared<M>) -> Result<(u64, Vec<u8>), ReplicaError> {
-    shared
-        .read(|state| guarded("snapshot", state.applied, || Ok((state.applied, state.machine.snapshot()))))?
+    shared.read(|state| {
+        run_catching_panics("snapshot", state.applied, || Ok((state.applied, state.machine.snapshot())))
+    })?
 }
 
 /// Like [`save_now`], unless another replica saves a checkpoint after index `known` first. Remote replicas have no leader, and

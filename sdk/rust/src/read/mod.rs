@@ -23,7 +23,7 @@ use synod_proto::v1::log_client::LogClient;
 use synod_proto::v1::{self, ReadRequest, Reason, TailRequest, TailResponse};
 
 /// Maximum size of a message, which must fit a page of entries.
-const LARGEST_MESSAGE: usize = 8 << 20;
+const MAX_MESSAGE_BYTES: usize = 8 << 20;
 
 /// How fresh a read must be.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -125,7 +125,7 @@ pub(crate) async fn tail(
 }
 
 pub(crate) fn log(channel: Transport) -> LogClient<Transport> {
-    LogClient::new(channel).max_decoding_message_size(LARGEST_MESSAGE)
+    LogClient::new(channel).max_decoding_message_size(MAX_MESSAGE_BYTES)
 }
 
 /// A stream of entries up to a limit or the tail. It ends with the first error.

@@ -1,7 +1,7 @@
 //! Subscriptions: their start and end are fixed when they are opened, and they resume after a disconnection.
 
 use super::{Entry, Page, Source, entries, log, tail};
-use crate::error::{RequestError, failed};
+use crate::error::{RequestError, status_to_error};
 use crate::retry::{ATTEMPT_TIMEOUT, Backoff, IDLE_TIMEOUT, deadline_after, with_retries};
 use crate::transport::Transport;
 use futures::stream::{BoxStream, Stream, StreamExt};
@@ -39,7 +39,7 @@ impl From<u64> for Start {
 }
 
 /// Returns microseconds since 1970, rounded up; 0 for earlier times.
-fn micros(time: SystemTime) -> u64 {
+fn micros_since_epoch(time: SystemTime) -> u64 {
     let nanos = time.duration_since(UNIX_EPOCH).unwrap_or_default().as_nanos();
     u64::try_from(nanos.div_ceil(1_000)).unwrap_or(u64::MAX)
 }
@@ -162,11 +162,13 @@ impl Subscriber {
                 }
                 // The timeout is for the beginning of the response; the stream itself has no end.
                 request.set_timeout(ATTEMPT_TIMEOUT);
-                empty.insert(log(self.channel.clone()).subscribe(request).await.map_err(failed)?.into_inner())
+                empty.insert(
+                    log(self.channel.clone()).subscribe(request).await.map_err(status_to_error)?.into_inner(),
+                )
             }
         };
         match tokio::time::timeout(IDLE_TIMEOUT, stream.message()).await {
-            Ok(message) => message.map_err(failed),
+            Ok(message) => message.map_err(status_to_error),
             Err(_) => Err(RequestError::local(Reason::Transport, "the member sends nothing on the stream")),
         }
     }
@@ -258,7 +260,7 @@ pub(crate) async fn subscribe(
         Start::First => (Wire::FirstRetained(v1::FirstRetained {}), None),
         Start::Now => (Wire::Now(v1::Now {}), None),
         Start::Consumer(name) => (Wire::Consumer(name), None),
-        Start::Time(time) => (Wire::Time(synod_proto::timestamp(micros(time))), None),
+        Start::Time(time) => (Wire::Time(synod_proto::timestamp(micros_since_epoch(time))), None),
     };
     let end = match options.until {
         Until::Never => None,

@@ -182,7 +182,7 @@ impl World {
             }
             Action::Cut => {
                 self.connection += 1;
-                self.ordered.on_disconnect(&transport("cut"));
+                self.ordered.on_disconnect(&transport_error("cut"));
             }
             Action::ExpireSession => self.log.sessions.clear(),
             Action::Leave(at) => {
@@ -308,7 +308,10 @@ fn filler_replaces_timed_out_append() {
     job(&mut world, 1_000);
     world.send();
     let filler = &world.in_transit[1].request;
-    assert_eq!((filler.expected_index, filler.entries.as_slice()), (Some(NEVER), &[Bytes::new()][..]));
+    assert_eq!(
+        (filler.expected_index, filler.entries.as_slice()),
+        (Some(IMPOSSIBLE_INDEX), &[Bytes::new()][..])
+    );
     world.heal();
     let first = world.reported[0].response.as_mut().unwrap().try_recv().unwrap();
     assert!(matches!(first, Err(AppendError::OutcomeUnknown(_))), "{first:?}");
