@@ -39,27 +39,27 @@ impl Setup {
 }
 
 /// A directory that is removed when it is dropped.
-pub(crate) fn directory(within: Option<&Path>) -> std::io::Result<tempfile::TempDir> {
+pub(crate) fn temp_dir(within: Option<&Path>) -> std::io::Result<tempfile::TempDir> {
     let mut builder = tempfile::Builder::new();
     builder.prefix("synod-bench-");
     within.map_or_else(|| builder.tempdir(), |within| builder.tempdir_in(within))
 }
 
 /// A number from the system's information about a process; 0 if it is missing.
-fn number(text: &str, name: &str) -> u64 {
+fn proc_field(text: &str, name: &str) -> u64 {
     let line = text.lines().find_map(|line| line.strip_prefix(name));
     line.and_then(|rest| rest.split_whitespace().next()?.parse().ok()).unwrap_or(0)
 }
 
 /// Bytes that a process has written to disks. `process` is its name in `/proc`.
-pub(crate) fn written(process: &str) -> u64 {
-    number(&fs::read_to_string(format!("/proc/{process}/io")).unwrap_or_default(), "write_bytes:")
+pub(crate) fn bytes_written(process: &str) -> u64 {
+    proc_field(&fs::read_to_string(format!("/proc/{process}/io")).unwrap_or_default(), "write_bytes:")
 }
 
 /// Time limit of a step that is not measured.
 const TIMEOUT: Duration = Duration::from_secs(60);
 /// Pause between two checks.
-pub(crate) const PAUSE: Duration = Duration::from_millis(20);
+pub(crate) const POLL_INTERVAL: Duration = Duration::from_millis(20);
 
 /// A member's directory and its process, which is killed when this is dropped.
 pub(crate) struct Member {
@@ -94,9 +94,9 @@ pub(crate) fn usage(process: &str) -> Usage {
     let ticks: u64 = fields.split_whitespace().skip(11).take(2).filter_map(|t| t.parse::<u64>().ok()).sum();
     Usage {
         cpu: ticks as f64 / 100.0,
-        written: written(process),
-        resident: number(&status, "VmHWM:") << 10,
-        resident_now: number(&status, "VmRSS:") << 10,
+        written: bytes_written(process),
+        resident: proc_field(&status, "VmHWM:") << 10,
+        resident_now: proc_field(&status, "VmRSS:") << 10,
     }
 }
 
@@ -195,7 +195,7 @@ fn member_id(id: u64) -> String {
 }
 
 /// Repeats a check until it returns a value.
-pub(crate) async fn until<T, F: Future<Output = Option<T>>>(
+pub(crate) async fn poll_until<T, F: Future<Output = Option<T>>>(
     what: &str,
     mut poll: impl FnMut() -> F,
 ) -> anyhow::Result<T> {
@@ -207,7 +207,7 @@ pub(crate) async fn until<T, F: Future<Output = Option<T>>>(
         if began.elapsed() > TIMEOUT {
             bail!("{what}: not within {} s", TIMEOUT.as_secs());
         }
-        sleep(PAUSE).await;
+        sleep(POLL_INTERVAL).await;
     }
 }
 
@@ -224,12 +224,12 @@ pub(crate) struct Cluster {
 impl Cluster {
     /// Starts and forms a cluster of three.
     pub(crate) async fn start(setup: &Setup) -> anyhow::Result<Cluster> {
-        Cluster::of(setup, 3).await
+        Cluster::start_formed(setup, 3).await
     }
 
     /// Starts and forms a cluster of `voters` members.
-    pub(crate) async fn of(setup: &Setup, voters: usize) -> anyhow::Result<Cluster> {
-        let dir = directory(setup.dir.as_deref())?;
+    pub(crate) async fn start_formed(setup: &Setup, voters: usize) -> anyhow::Result<Cluster> {
+        let dir = temp_dir(setup.dir.as_deref())?;
         let (members, id) = (Vec::new(), uuid::Uuid::new_v4());
         let mut cluster = Cluster { members, dir, sidecar: setup.sidecar.clone(), id, started: 0 };
         for _ in 0..voters {
@@ -253,7 +253,7 @@ impl Cluster {
         let mut member = Member::start(&self.sidecar, self.dir.path(), &name, free_address()?)?;
         let peers = self.members.iter().chain([&member]).map(|m| format!("{}\n", m.peer)).collect::<String>();
         fs::write(self.dir.path().join("peers"), peers)?;
-        member.id = until("the member starts", || async { member.status().await.ok() }).await?.member;
+        member.id = poll_until("the member starts", || async { member.status().await.ok() }).await?.member;
         self.members.push(member);
         Ok(self.members.len() - 1)
     }
@@ -287,7 +287,7 @@ impl Cluster {
 
     /// The index of the leader.
     pub(crate) async fn leader(&self) -> anyhow::Result<usize> {
-        until("a member leads", || async {
+        poll_until("a member leads", || async {
             for (number, member) in self.members.iter().enumerate() {
                 if member.status().await.is_ok_and(|status| status.role() == Role::Leader) {
                     return Some(number);
@@ -302,7 +302,7 @@ impl Cluster {
     pub(crate) async fn wait_replicated(&self) -> anyhow::Result<()> {
         let through = self.members[self.leader().await?].status().await?.chosen_through;
         for member in &self.members {
-            until("a follower has it on its disk", || async {
+            poll_until("a follower has it on its disk", || async {
                 member.status().await.is_ok_and(|status| status.durable_through >= through).then_some(())
             })
             .await?;
@@ -311,10 +311,10 @@ impl Cluster {
     }
 
     /// Waits until every member has its connection to every other one.
-    pub(crate) async fn connected(&self) -> anyhow::Result<()> {
+    pub(crate) async fn wait_until_connected(&self) -> anyhow::Result<()> {
         for member in &self.members {
             let others = self.members.len() - 1;
-            until("the members are connected", || async {
+            poll_until("the members are connected", || async {
                 let peers = member.status().await.ok()?.peers;
                 (peers.iter().filter(|peer| peer.connected).count() == others).then_some(())
             })

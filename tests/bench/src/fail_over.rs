@@ -1,7 +1,7 @@
 //! How long writers wait when the leader's process is killed, or it transfers leadership.
 
 use crate::Format;
-use crate::cluster::{Cluster, Setup, until};
+use crate::cluster::{Cluster, Setup, poll_until};
 use clap::{Args, ValueEnum};
 use parking_lot::Mutex;
 use serde::Serialize;
@@ -38,7 +38,7 @@ enum By {
 }
 
 /// Time for which clients write before the next kill.
-const WARM: Duration = Duration::from_millis(500);
+const WARM_UP: Duration = Duration::from_millis(500);
 
 /// Number of gaps between responses among which the one caused by the kill must be.
 const GAPS_AROUND_KILL: usize = 3;
@@ -66,7 +66,7 @@ impl Writer {
 
     /// The longest time between two responses of which the later one came after `from` and the earlier one before
     /// `to`; `None` until a response came after `to`.
-    fn longest(&self, from: Instant, to: Instant) -> Option<Duration> {
+    fn longest_gap(&self, from: Instant, to: Instant) -> Option<Duration> {
         let completed = self.completed.lock();
         completed.last().filter(|last| **last >= to)?;
         let during = completed.windows(2).filter(|pair| pair[1] > from && pair[0] < to);
@@ -108,12 +108,12 @@ pub(crate) async fn run(options: Options) -> anyhow::Result<()> {
     let mut gaps = Vec::new();
     for number in 1..=options.kills {
         cluster.wait_replicated().await?;
-        cluster.connected().await?;
+        cluster.wait_until_connected().await?;
         let leader = cluster.leader().await?;
         let others = cluster.members.iter().enumerate().filter(|(member, _)| *member != leader);
         let clients: Result<Vec<Client>, _> = others.map(|(_, member)| member.client()).collect();
         let writers: Vec<Writer> = clients?.into_iter().map(Writer::start).collect();
-        sleep(WARM).await;
+        sleep(WARM_UP).await;
         let killed = Instant::now();
         match options.by {
             By::Kill => cluster.members[leader].end(),
@@ -125,11 +125,11 @@ pub(crate) async fn run(options: Options) -> anyhow::Result<()> {
         }
         let done = Instant::now();
         let gap_of = |writer: &Writer| match options.by {
-            By::HandOver => writer.longest(killed, done),
+            By::HandOver => writer.longest_gap(killed, done),
             By::Kill | By::Pause => writer.gap(killed),
         };
         let gaps_of_all = || async { writers.iter().map(gap_of).collect::<Option<Vec<_>>>() };
-        let gap = until("appends resume", gaps_of_all).await?.into_iter().max().unwrap_or_default();
+        let gap = poll_until("appends resume", gaps_of_all).await?.into_iter().max().unwrap_or_default();
         drop(writers);
         let gap = gap.as_secs_f64() * 1_000.0;
         match options.output {

@@ -162,7 +162,7 @@ impl Call for Request {
 }
 
 /// Opens as many connections to each socket as the options specify.
-fn connections(load: &Load) -> anyhow::Result<Vec<LogClient<Channel>>> {
+fn open_connections(load: &Load) -> anyhow::Result<Vec<LogClient<Channel>>> {
     let mut all = Vec::new();
     for _ in 0..load.connections.min(load.clients) {
         for socket in &load.socket {
@@ -178,7 +178,8 @@ pub(crate) async fn append(options: &AppendOptions) -> anyhow::Result<Outcome> {
     let entries = vec![entry; *batch as usize];
     let (what, all) = match mode {
         Mode::Unary => {
-            let workloads = connections(load)?.into_iter().map(|log| Request::Unary(log, entries.clone()));
+            let workloads =
+                open_connections(load)?.into_iter().map(|log| Request::Unary(log, entries.clone()));
             ("append, unary".to_owned(), workloads.collect())
         }
         Mode::Stream => {
@@ -208,7 +209,7 @@ pub(crate) async fn read(options: &ReadOptions) -> anyhow::Result<Outcome> {
     };
     let consistency_wanted = Some(v1::Consistency { kind: Some(kind) });
     let request = ReadRequest { from, limit: 1, consistency: consistency_wanted, ..ReadRequest::default() };
-    let all = connections(load)?.into_iter().map(|log| Request::Read(log, request)).collect();
+    let all = open_connections(load)?.into_iter().map(|log| Request::Read(log, request)).collect();
     let what = format!("read, {consistency:?}").to_lowercase();
     run(load, all, Shape { what, entry_bytes: 7, batch: 1 }).await
 }

@@ -56,7 +56,7 @@ enum Command {
 #[tokio::main]
 async fn main() -> anyhow::Result<()> {
     let command = Cli::parse().command;
-    report::Run::this();
+    report::Run::current();
     match command {
         Command::Append(options) => load::append(&options).await?.print(options.load.output),
         Command::Read(options) => load::read(&options).await?.print(options.load.output),

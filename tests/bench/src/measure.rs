@@ -69,7 +69,7 @@ impl LoadStats {
 
 /// What one client saw.
 #[derive(Default)]
-struct Record {
+struct ClientStats {
     completed: u64,
     failed: u64,
     /// In microseconds.
@@ -110,8 +110,12 @@ fn schedule(rate: f64, (start, end): (Instant, Instant)) -> Schedule {
     Arc::new(Mutex::new(calls))
 }
 
-async fn client<C: Call>(mut call: C, (begin, end): (Instant, Instant), due: Option<Schedule>) -> Record {
-    let mut record = Record::default();
+async fn run_client<C: Call>(
+    mut call: C,
+    (begin, end): (Instant, Instant),
+    due: Option<Schedule>,
+) -> ClientStats {
+    let mut record = ClientStats::default();
     loop {
         let sent = match &due {
             None => Instant::now(),
@@ -158,7 +162,7 @@ pub(crate) async fn measure<C: Call>(calls: Vec<C>, clients: u32, span: Span) ->
     let due = span.rate.map(|rate| schedule(rate, (start, end)));
     let mut all = JoinSet::new();
     for call in calls.iter().cycle().take(clients as usize) {
-        all.spawn(client(call.clone(), (begin, end), due.clone()));
+        all.spawn(run_client(call.clone(), (begin, end), due.clone()));
     }
     drop(calls);
     let records = all.join_all().await;

@@ -65,7 +65,7 @@ pub(crate) struct Measurement {
 
 impl Measurement {
     /// Microseconds of CPU time per entry, in all processes together.
-    pub(crate) fn all_us(&self) -> f64 {
+    pub(crate) fn total_cpu_us(&self) -> f64 {
         self.client_us + self.leader_us + 2.0 * self.follower_us
     }
 
@@ -119,7 +119,7 @@ fn stdout_of(program: &str, arguments: &[&str]) -> String {
     output.map(|output| String::from_utf8_lossy(&output.stdout).trim().to_owned()).unwrap_or_default()
 }
 
-fn machine() -> String {
+fn describe_machine() -> String {
     let line = |file: &str, name: &str| {
         let text = fs::read_to_string(file).unwrap_or_default();
         let value = text.lines().find(|line| line.starts_with(name)).and_then(|line| line.split_once(':'));
@@ -138,7 +138,7 @@ fn machine() -> String {
 
 impl Run {
     /// The run of this process. The first call must come before the measurement: commits may follow while it runs.
-    pub(crate) fn this() -> Run {
+    pub(crate) fn current() -> Run {
         static THIS: OnceLock<Run> = OnceLock::new();
         THIS.get_or_init(Run::new).clone()
     }
@@ -150,7 +150,7 @@ impl Run {
             commit: stdout_of("git", &["describe", "--always", "--dirty", "--exclude=*"]),
             command: format!("make bench BENCH_ARGS='{}'", arguments.join(" ")),
             date: stdout_of("date", &["-u", "+%Y-%m-%d"]),
-            machine: machine(),
+            machine: describe_machine(),
         }
     }
 }
@@ -185,7 +185,7 @@ impl Report {
 /// Adds the results of another command to the report.
 pub(crate) fn record(name: &str, results: &impl Serialize) -> anyhow::Result<()> {
     let mut report = Report::load()?;
-    report.runs.insert(name.to_owned(), Run::this());
+    report.runs.insert(name.to_owned(), Run::current());
     report.others.insert(name.to_owned(), serde_json::to_value(results)?);
     report.save()
 }

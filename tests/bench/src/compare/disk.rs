@@ -11,7 +11,7 @@ const BLOCK: usize = 4_096;
 
 /// The median duration of one small durable write into a preallocated file, in milliseconds.
 pub(crate) fn durable_write(within: Option<&Path>) -> anyhow::Result<f64> {
-    let folder = crate::cluster::directory(within)?;
+    let folder = crate::cluster::temp_dir(within)?;
     let file = File::create(folder.path().join("file"))?;
     let block = [1; BLOCK];
     for at in 0..WRITES {

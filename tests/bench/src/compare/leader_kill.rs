@@ -30,7 +30,7 @@ const SYSTEMS: [(System, ClientMode); 3] = [
 
 pub(super) async fn run(systems: &mut Systems, options: &Options, report: &mut Report) -> anyhow::Result<()> {
     report.leader_kills.clear();
-    report.runs.insert(LEADER_KILL.name.to_owned(), Run::this());
+    report.runs.insert(LEADER_KILL.name.to_owned(), Run::current());
     let bar = bar(SYSTEMS.len() * options.rounds as usize)?;
     for round in 1..=options.rounds {
         for by in SYSTEMS {

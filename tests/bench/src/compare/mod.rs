@@ -21,7 +21,7 @@ use clap::{Args, ValueEnum};
 use indicatif::{ProgressBar, ProgressStyle};
 use std::path::PathBuf;
 use systems::{LoadShape, Systems};
-use workloads::{OPEN, WORKLOADS, Workload};
+use workloads::{OPEN_LOOP, WORKLOADS, Workload};
 
 /// A system is offered the next rate only if it completes this fraction of the current one.
 const MIN_COMPLETED: f64 = 0.9;
@@ -106,7 +106,7 @@ async fn closed(systems: &Systems, options: &Options, report: &mut Report) -> an
     let workloads: Vec<&Workload> = WORKLOADS.iter().filter(wanted).collect();
     for work in &workloads {
         report.results.retain(|measurement| measurement.work != work.name);
-        report.runs.insert(work.name.to_owned(), Run::this());
+        report.runs.insert(work.name.to_owned(), Run::current());
     }
     let bar = bar(workloads.iter().map(|work| systems.installed(work.by).len()).sum::<usize>()
         * options.rounds as usize)?;
@@ -129,12 +129,12 @@ async fn closed(systems: &Systems, options: &Options, report: &mut Report) -> an
 }
 
 async fn open(systems: &Systems, options: &Options, report: &mut Report) -> anyhow::Result<()> {
-    report.results.retain(|measurement| measurement.work != OPEN.name);
-    report.runs.insert(OPEN.name.to_owned(), Run::this());
-    let bar = bar(OPEN.by.len() * options.rates.len() * options.rounds as usize)?;
+    report.results.retain(|measurement| measurement.work != OPEN_LOOP.name);
+    report.runs.insert(OPEN_LOOP.name.to_owned(), Run::current());
+    let bar = bar(OPEN_LOOP.by.len() * options.rates.len() * options.rounds as usize)?;
     for round in 1..=options.rounds {
         let disk = disk::durable_write(options.setup.dir())?;
-        for by in order(systems, &OPEN, round) {
+        for by in order(systems, &OPEN_LOOP, round) {
             let mut keeps_up = true;
             for rate in &options.rates {
                 bar.inc(1);
@@ -144,7 +144,7 @@ async fn open(systems: &Systems, options: &Options, report: &mut Report) -> anyh
                 bar.set_message(format!("{rate} appends a second: {:?}", by.0));
                 let rate = f64::from(*rate);
                 let shape = LoadShape { seconds: options.seconds, rate: Some(rate), times: false };
-                let measurement = systems.measure(by, &OPEN, options, (round, disk, shape)).await?;
+                let measurement = systems.measure(by, &OPEN_LOOP, options, (round, disk, shape)).await?;
                 keeps_up = measurement.per_second >= MIN_COMPLETED * rate;
                 report.results.push(measurement);
             }

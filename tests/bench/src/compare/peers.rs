@@ -2,7 +2,7 @@
 
 use super::postgres;
 use super::server::{Server, Servers, TIMEOUT};
-use crate::cluster::{directory, free_address};
+use crate::cluster::{free_address, temp_dir};
 use crate::report::System;
 use anyhow::{Context, bail};
 use std::fs;
@@ -26,7 +26,7 @@ pub(super) struct Peers {
 impl Peers {
     /// Starts all servers, and waits until each system has a leader.
     pub(super) async fn start(programs: &Path, within: Option<&Path>) -> anyhow::Result<Peers> {
-        let dir = directory(within)?;
+        let dir = temp_dir(within)?;
         let etcd = start_etcd(programs, dir.path())?;
         let nats = start_nats(programs, dir.path())?;
         let (mut postgres, mut dirs) = (Servers::default(), vec![dir]);

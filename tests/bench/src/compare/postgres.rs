@@ -1,7 +1,7 @@
 //! A PostgreSQL primary with two standbys, one of which must have synced a row before it is acknowledged.
 
 use super::server::{Server, Servers, TIMEOUT};
-use crate::cluster::{directory, free_address};
+use crate::cluster::{free_address, temp_dir};
 use anyhow::{Context, bail};
 use std::os::unix::fs::{MetadataExt, chown};
 use std::path::{Path, PathBuf};
@@ -48,7 +48,7 @@ pub(super) async fn start(
     programs: PathBuf,
     within: Option<&Path>,
 ) -> anyhow::Result<(Servers, tempfile::TempDir)> {
-    let dir = directory(within)?;
+    let dir = temp_dir(within)?;
     let mut start = Installation { programs, user: None };
     if std::fs::metadata(dir.path())?.uid() == 0 {
         let id = Command::new("id").args(["-u", USER]).output()?.stdout;

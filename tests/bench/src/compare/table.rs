@@ -1,6 +1,6 @@
 //! Result tables: medians over all rounds, and each system's rate relative to etcd's in the same round.
 
-use super::workloads::{OPEN, Workload};
+use super::workloads::{OPEN_LOOP, Workload};
 use crate::report::{ClientMode, Measurement, Report, System};
 use comfy_table::{Table, presets};
 
@@ -104,7 +104,7 @@ pub(crate) fn closed(report: &Report, workloads: &[&Workload], medium: Medium) -
                 format!("{:.2}", median_of(&all, |measurement| measurement.latency(0.5))),
                 format!("{:.2}", median_of(&all, |measurement| measurement.latency(0.99))),
                 format!("{client:.0} / {leader:.0} / {follower:.0}"),
-                spread(&ratios(&etcd, &all, Measurement::all_us), 2),
+                spread(&ratios(&etcd, &all, Measurement::total_cpu_us), 2),
                 written,
             ]);
         }
@@ -123,7 +123,7 @@ pub(crate) fn footnote(report: &Report, workloads: &[&Workload]) -> String {
 
 /// The rates that were offered to a system, with the results of all rounds at each.
 pub(crate) fn offered(report: &Report, by: (System, ClientMode)) -> Vec<(f64, Vec<&Measurement>)> {
-    let all = report.of(OPEN.name, by.0, by.1);
+    let all = report.of(OPEN_LOOP.name, by.0, by.1);
     let mut rates: Vec<f64> = all.iter().filter_map(|measurement| measurement.rate).collect();
     rates.sort_unstable_by(f64::total_cmp);
     rates.dedup();
@@ -134,7 +134,7 @@ pub(crate) fn offered(report: &Report, by: (System, ClientMode)) -> Vec<(f64, Ve
 /// The table of the open-loop results.
 pub(crate) fn open(report: &Report, medium: Medium) -> Table {
     let mut table = table(medium, &["system", "offered a second", "completed a second", "p50 ms", "p99 ms"]);
-    for by in OPEN.by {
+    for by in OPEN_LOOP.by {
         for (rate, all) in offered(report, *by) {
             table.add_row([
                 name(by.0, by.1).to_owned(),

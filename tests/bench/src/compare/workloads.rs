@@ -34,7 +34,7 @@ const APPENDS: &[(System, ClientMode)] = &[
     (System::Synod, ClientMode::Shared),
 ];
 /// The ways to append that are the fastest for many entries.
-const MANY: &[(System, ClientMode)] = &[
+const BULK_APPENDS: &[(System, ClientMode)] = &[
     (System::Etcd, ClientMode::Calls),
     (System::Nats, ClientMode::Shared),
     (System::Postgres, ClientMode::Calls),
@@ -66,7 +66,7 @@ pub(crate) const WORKLOADS: &[Workload] = &[
     append("append, 64 clients", 64),
     append("append, 256 clients", 256),
     append("append, 1000 clients", 1_000),
-    Workload { batch: 100, by: MANY, ..append("append, 16 clients, 100 entries a call", 16) },
+    Workload { batch: 100, by: BULK_APPENDS, ..append("append, 16 clients, 100 entries a call", 16) },
     Workload { follower: true, by: CALLS, ..append("append at a follower, 1 client", 1) },
     read("linearizable read, 1 client", 1),
     read("linearizable read, 256 clients", 256),
@@ -74,7 +74,7 @@ pub(crate) const WORKLOADS: &[Workload] = &[
 ];
 
 /// Appends that are due at fixed times.
-pub(crate) const OPEN: Workload = Workload {
+pub(crate) const OPEN_LOOP: Workload = Workload {
     by: &[
         (System::Etcd, ClientMode::Calls),
         (System::Nats, ClientMode::Shared),

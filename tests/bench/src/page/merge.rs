@@ -14,7 +14,7 @@ struct Part<'a> {
     rest: String,
 }
 
-fn part<'a>(text: &'a str, title: &str) -> Part<'a> {
+fn find_part<'a>(text: &'a str, title: &str) -> Part<'a> {
     let begin = format!("## {title}\n");
     let Some((_, text)) = text.split_once(&begin) else { return Part::default() };
     let text = text.split("\n## ").next().unwrap_or_default();
@@ -26,7 +26,7 @@ fn part<'a>(text: &'a str, title: &str) -> Part<'a> {
 }
 
 /// The cells that name a row.
-fn name(row: &str, cells: usize) -> Vec<&str> {
+fn row_key(row: &str, cells: usize) -> Vec<&str> {
     row.split('|').skip(1).take(cells).map(str::trim).collect()
 }
 
@@ -34,13 +34,13 @@ fn name(row: &str, cells: usize) -> Vec<&str> {
 pub(super) fn merge(old: &str, new: &str) -> String {
     let mut page = String::new();
     for (title, cells) in PARTS {
-        let (old, mut new) = (part(old, title), part(new, title));
+        let (old, mut new) = (find_part(old, title), find_part(new, title));
         let measured: Vec<&str> =
             new.rows.iter().filter(|row| !row.contains(NOT_MEASURED)).copied().collect();
         if measured.is_empty() && !old.rows.is_empty() {
             new = old;
         } else {
-            let same = |one: &str, other: &str| name(one, cells) == name(other, cells);
+            let same = |one: &str, other: &str| row_key(one, cells) == row_key(other, cells);
             let kept = old.rows.iter().map(|row| *measured.iter().find(|new| same(new, row)).unwrap_or(row));
             let added = new.rows.iter().filter(|row| !old.rows.iter().any(|old| same(old, row)));
             new.rows = kept.chain(added.copied()).collect();

@@ -6,7 +6,7 @@ mod svg;
 mod targets;
 
 use crate::compare::table::{self, median, name, offered};
-use crate::compare::workloads::{OPEN, WORKLOADS, Workload};
+use crate::compare::workloads::{OPEN_LOOP, WORKLOADS, Workload};
 use crate::measure::QUANTILES;
 use crate::report::{ClientMode, Report, Run, System};
 use anyhow::Context;
@@ -15,11 +15,11 @@ use std::path::Path;
 use svg::{Axis, Line, Scale, chart};
 
 const FOLDER: &str = "docs/benchmarks";
-const BEGIN: &str = "<!-- figures: written by `synod-bench page` -->\n";
+const BEGIN_MARKER: &str = "<!-- figures: written by `synod-bench page` -->\n";
 const END: &str = "<!-- end of figures -->\n";
 
 /// The workload whose latencies are plotted.
-const SPREAD: &str = "append, 256 clients";
+const PLOTTED_WORKLOAD: &str = "append, 256 clients";
 
 /// Lines of one system have one colour.
 fn line((system, client_mode): (System, ClientMode), points: Vec<(f64, f64)>) -> Line {
@@ -38,8 +38,8 @@ fn line((system, client_mode): (System, ClientMode), points: Vec<(f64, f64)>) ->
 }
 
 /// Latency against throughput, with requests at fixed times.
-fn throughput(report: &Report) -> anyhow::Result<String> {
-    let lines: Vec<Line> = OPEN
+fn throughput_chart(report: &Report) -> anyhow::Result<String> {
+    let lines: Vec<Line> = OPEN_LOOP
         .by
         .iter()
         .map(|by| {
@@ -53,14 +53,14 @@ fn throughput(report: &Report) -> anyhow::Result<String> {
         })
         .collect();
     let points = || lines.iter().flat_map(|line| &line.points);
-    let x_axis = Axis::powers("appends completed a second", points().map(|point| point.0));
-    let y_axis = Axis::powers("p99 in ms", points().map(|point| point.1));
+    let x_axis = Axis::logarithmic("appends completed a second", points().map(|point| point.0));
+    let y_axis = Axis::logarithmic("p99 in ms", points().map(|point| point.1));
     Ok(chart("Appends at fixed times: p99 against throughput", &x_axis, &y_axis, &lines)?)
 }
 
 /// Latencies of a workload at all quantiles.
-fn percentiles(report: &Report) -> anyhow::Result<String> {
-    let work = WORKLOADS.iter().find(|work| work.name == SPREAD).context("no such work")?;
+fn percentile_chart(report: &Report) -> anyhow::Result<String> {
+    let work = WORKLOADS.iter().find(|work| work.name == PLOTTED_WORKLOAD).context("no such work")?;
     let below = &QUANTILES[..QUANTILES.len() - 1];
     // One more nine takes as much space as the one before.
     let nines = |quantile: f64| 1.0 / (1.0 - quantile);
@@ -77,12 +77,12 @@ fn percentiles(report: &Report) -> anyhow::Result<String> {
     let ticks =
         [0.0, 0.5, 0.9, 0.99, 0.999].map(|quantile| (nines(quantile), format!("{}%", quantile * 100.0)));
     let x_axis = Axis { title: "part of all appends", scale: Scale::Logarithmic, ticks: ticks.into() };
-    let y_axis = Axis::powers("ms", lines.iter().flat_map(|line| &line.points).map(|point| point.1));
+    let y_axis = Axis::logarithmic("ms", lines.iter().flat_map(|line| &line.points).map(|point| point.1));
     Ok(chart("Latency of appends, 256 clients", &x_axis, &y_axis, &lines)?)
 }
 
 /// Responses while the leader is killed, in the round with the median gap.
-fn leader_kills(report: &Report) -> anyhow::Result<String> {
+fn leader_kill_chart(report: &Report) -> anyhow::Result<String> {
     let mut lines = Vec::new();
     for by in [
         (System::Etcd, ClientMode::Calls),
@@ -151,12 +151,13 @@ fn tables(report: &Report) -> String {
 }
 
 /// Writes the part of a page that has results.
-fn replace(page: &str, new: impl FnOnce(&str) -> String) -> anyhow::Result<()> {
+fn replace_results(page: &str, new: impl FnOnce(&str) -> String) -> anyhow::Result<()> {
     let page = Path::new(FOLDER).join(page);
     let text = fs::read_to_string(&page).with_context(|| format!("{} cannot be read", page.display()))?;
-    let (before, rest) = text.split_once(BEGIN).context("the page has no begin marker for the results")?;
+    let (before, rest) =
+        text.split_once(BEGIN_MARKER).context("the page has no begin marker for the results")?;
     let (results, after) = rest.split_once(END).context("the page has no end marker for the results")?;
-    fs::write(&page, format!("{before}{BEGIN}{}{END}{after}", new(results)))?;
+    fs::write(&page, format!("{before}{BEGIN_MARKER}{}{END}{after}", new(results)))?;
     println!("wrote {}", page.display());
     Ok(())
 }
@@ -166,15 +167,15 @@ pub(crate) fn run() -> anyhow::Result<()> {
     let report = Report::load()?;
     let folder = Path::new(FOLDER);
     let has = |work: &str| report.results.iter().any(|measurement| measurement.work == work);
-    if has(OPEN.name) {
-        fs::write(folder.join("throughput.svg"), throughput(&report)?)?;
+    if has(OPEN_LOOP.name) {
+        fs::write(folder.join("throughput.svg"), throughput_chart(&report)?)?;
     }
-    if has(SPREAD) {
-        fs::write(folder.join("percentiles.svg"), percentiles(&report)?)?;
+    if has(PLOTTED_WORKLOAD) {
+        fs::write(folder.join("percentiles.svg"), percentile_chart(&report)?)?;
     }
     if !report.leader_kills.is_empty() {
-        fs::write(folder.join("leader-killed.svg"), leader_kills(&report)?)?;
+        fs::write(folder.join("leader-killed.svg"), leader_kill_chart(&report)?)?;
     }
-    replace("README.md", |results| merge::merge(results, &tables(&report)))?;
+    replace_results("README.md", |results| merge::merge(results, &tables(&report)))?;
     scale::run(&report)
 }

@@ -1,9 +1,9 @@
 //! Writes docs/benchmarks/scale.md: how costs grow, and what that says about larger machines.
 
 use super::svg::{Axis, Line, chart};
-use super::{FOLDER, replace};
+use super::{FOLDER, replace_results};
 use crate::report::Report;
-use crate::scale::{Dimension, Point, SoakSample, name};
+use crate::scale::{Dimension, Point, SoakSample, measurement_name};
 use std::fmt::Write;
 use std::fs;
 use std::path::Path;
@@ -30,16 +30,16 @@ struct Machine {
 const MACHINE: Machine = Machine { cores: 8.0, network: 25e9 / 8.0, disk: 1e9 };
 /// The part of the leader's CPU time that a single thread must spend: the core, which decides one message after the
 /// other (docs/benchmarks/log.md has the profile).
-const SERIAL: f64 = 0.2;
+const SERIAL_FRACTION: f64 = 0.2;
 /// Bytes that go over the network with each entry, beside its own.
-const FRAME: f64 = 40.0;
+const FRAME_OVERHEAD_BYTES: f64 = 40.0;
 
 fn points(report: &Report, dimension: Dimension) -> Vec<Point> {
-    let found = report.others.get(&name(dimension));
+    let found = report.others.get(&measurement_name(dimension));
     found.and_then(|value| serde_json::from_value(value.clone()).ok()).unwrap_or_default()
 }
 
-fn number(value: f64) -> String {
+fn format_number(value: f64) -> String {
     if value >= 100.0 { format!("{value:.0}") } else { format!("{value:.2}") }
 }
 
@@ -58,7 +58,7 @@ fn table(unit: &str, points: &[Point]) -> Result<String, std::fmt::Error> {
     );
     for point in points {
         let Point { at, per_second, p50_ms, p99_ms, client_us, leader_us, follower_us, .. } = point;
-        let latency = |ms: &f64| if *ms > 0.0 { number(*ms) } else { String::new() };
+        let latency = |ms: &f64| if *ms > 0.0 { format_number(*ms) } else { String::new() };
         write!(
             text,
             "| {at} | {per_second:.0} | {} | {} | {client_us:.0} / {leader_us:.0} / {follower_us:.0} | {:.0} | {:.0} |",
@@ -77,12 +77,12 @@ fn table(unit: &str, points: &[Point]) -> Result<String, std::fmt::Error> {
 }
 
 /// Entries a second that each part of the three machines allows, lowest first.
-fn bounds(point: &Point, machine: &Machine) -> Vec<(f64, &'static str)> {
+fn throughput_bounds(point: &Point, machine: &Machine) -> Vec<(f64, &'static str)> {
     let core = 1e6;
     let mut all = vec![
         (machine.cores * core / (point.leader_us + point.client_us), "the leader's cores"),
-        (core / (point.leader_us * SERIAL), "the core's one thread"),
-        (machine.network / (2.0 * (point.at + FRAME)), "the leader's network"),
+        (core / (point.leader_us * SERIAL_FRACTION), "the core's one thread"),
+        (machine.network / (2.0 * (point.at + FRAME_OVERHEAD_BYTES)), "the leader's network"),
         (machine.disk / point.written.max(1.0), "the disk"),
     ];
     all.sort_by(|one, other| one.0.total_cmp(&other.0));
@@ -90,14 +90,14 @@ fn bounds(point: &Point, machine: &Machine) -> Vec<(f64, &'static str)> {
 }
 
 /// The model's estimate for this machine, beside the measured rate, and for three larger machines.
-fn model(sizes: &[Point]) -> Result<String, std::fmt::Error> {
+fn model_table(sizes: &[Point]) -> Result<String, std::fmt::Error> {
     let cores = std::thread::available_parallelism().map_or(1, usize::from) as f64;
     let mut text = String::from(
         "| bytes an entry | here, by the model | here, measured | three machines | bound by |\n|---|---|---|---|---|\n",
     );
     for point in sizes {
         let here = cores * 1e6 / (point.client_us + point.leader_us + 2.0 * point.follower_us);
-        let Some((most, bound)) = bounds(point, &MACHINE).into_iter().next() else { continue };
+        let Some((most, bound)) = throughput_bounds(point, &MACHINE).into_iter().next() else { continue };
         writeln!(text, "| {} | {here:.0} | {:.0} | {most:.0} | {bound} |", point.at, point.per_second)?;
     }
     Ok(text)
@@ -120,8 +120,8 @@ fn plot(
         .filter(|line| !line.points.is_empty())
         .collect();
     let of = || lines.iter().flat_map(|line| &line.points);
-    let x_axis = Axis::powers("number of what grows", of().map(|point| point.0));
-    let y_axis = Axis::powers(y_axis, of().map(|point| point.1));
+    let x_axis = Axis::logarithmic("number of what grows", of().map(|point| point.0));
+    let y_axis = Axis::logarithmic(y_axis, of().map(|point| point.1));
     Ok(chart(title, &x_axis, &y_axis, &lines)?)
 }
 
@@ -140,7 +140,7 @@ fn soak_chart(all: &[SoakSample]) -> anyhow::Result<String> {
     ];
     let ticks = (0..=6).map(|ten| (f64::from(ten * 10), (ten * 10).to_string())).collect();
     let x_axis = Axis { title: "minutes", scale: super::Scale::Linear, ticks };
-    let y_axis = Axis::powers("", lines.iter().flat_map(|line| &line.points).map(|point| point.1));
+    let y_axis = Axis::logarithmic("", lines.iter().flat_map(|line| &line.points).map(|point| point.1));
     Ok(chart("An hour of full load", &x_axis, &y_axis, &lines)?)
 }
 
@@ -195,12 +195,12 @@ pub(super) fn run(report: &Report) -> anyhow::Result<()> {
         "\n## An hour of full load\n\n![An hour of full load](hour.svg)\n\n{}",
         hour_table(&samples)?
     )?;
-    write!(text, "\n## Three machines, on paper\n\n{}\n", model(&points(report, Dimension::Sizes))?)?;
-    let run = report.runs.get(&name(Dimension::Clients));
+    write!(text, "\n## Three machines, on paper\n\n{}\n", model_table(&points(report, Dimension::Sizes))?)?;
+    let run = report.runs.get(&measurement_name(Dimension::Clients));
     if let Some(run) = run {
         write!(text, "Measured on {} at commit {}: {}.\n\n", run.date, run.commit, run.machine)?;
     }
-    replace("scale.md", |_| text)
+    replace_results("scale.md", |_| text)
 }
 
 fn title(dimension: Dimension) -> &'static str {

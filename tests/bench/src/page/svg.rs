@@ -33,7 +33,7 @@ pub(super) struct Line {
 
 impl Axis {
     /// An axis with a mark at each power of ten that the values need.
-    pub(super) fn powers(title: &'static str, values: impl Iterator<Item = f64>) -> Axis {
+    pub(super) fn logarithmic(title: &'static str, values: impl Iterator<Item = f64>) -> Axis {
         let powers: Vec<f64> = values.filter(|value| *value > 0.0).map(f64::log10).collect();
         let least = powers.iter().copied().fold(f64::INFINITY, f64::min).floor().clamp(-9.0, 12.0) as i32;
         let most = powers.iter().copied().fold(f64::NEG_INFINITY, f64::max).ceil().clamp(-9.0, 12.0) as i32;
@@ -114,7 +114,7 @@ mod tests {
 
     #[test]
     fn points_follow_the_axis_scale() -> Result<(), std::fmt::Error> {
-        let x_axis = Axis::powers("a second", [20.0, 900.0].into_iter());
+        let x_axis = Axis::logarithmic("a second", [20.0, 900.0].into_iter());
         let ticks: Vec<f64> = x_axis.ticks.iter().map(|tick| tick.0).collect();
         assert_eq!(ticks, [10.0, 100.0, 1_000.0]);
         let y_axis = Axis {

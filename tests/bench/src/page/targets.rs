@@ -39,40 +39,40 @@ fn p99(measurement: &Measurement) -> f64 {
 struct Measured<'a>(&'a Report);
 
 impl Measured<'_> {
-    fn times(&self, work: &str, ours: By, theirs: By, value: fn(&Measurement) -> f64) -> Vec<f64> {
+    fn ratios(&self, work: &str, ours: By, theirs: By, value: fn(&Measurement) -> f64) -> Vec<f64> {
         ratios(&self.0.of(work, ours.0, ours.1), &self.0.of(work, theirs.0, theirs.1), value)
     }
 
-    fn each(&self, work: &str, by: By, value: impl Fn(&Measurement) -> f64) -> Vec<f64> {
+    fn per_round(&self, work: &str, by: By, value: impl Fn(&Measurement) -> f64) -> Vec<f64> {
         self.0.of(work, by.0, by.1).into_iter().map(value).collect()
     }
 
     /// Results of another command, selected by JSON pointers.
-    fn other(&self, name: &str, pointers: &[&str]) -> Vec<f64> {
+    fn other_results(&self, name: &str, pointers: &[&str]) -> Vec<f64> {
         let results = self.0.others.get(name);
         pointers.iter().filter_map(|pointer| results?.pointer(pointer).and_then(Value::as_f64)).collect()
     }
 
-    /// Entries a second of the batched appends, for each one of etcd's fastest work.
-    fn batched(&self, work: &str) -> Vec<f64> {
+    /// Entries a second of the batched appends, as a multiple of etcd's fastest workload.
+    fn batched_speedup(&self, work: &str) -> Vec<f64> {
         let etcd = self.0.results.iter().filter(|measurement| measurement.system == System::Etcd);
         let appends =
             etcd.filter(|measurement| measurement.work.starts_with("append") && measurement.rate.is_none());
         let best = appends.map(rate).fold(0.0, f64::max);
-        self.each(work, SDK, rate).into_iter().map(|ours| ours / best).collect()
+        self.per_round(work, SDK, rate).into_iter().map(|ours| ours / best).collect()
     }
 
     /// The part of its rate that a writer loses to 100 subscribers, in percent.
-    fn lost(&self) -> Vec<f64> {
-        let rates = self.other("fan-out", &["/0/appended_per_second", "/2/appended_per_second"]);
+    fn rate_loss_percent(&self) -> Vec<f64> {
+        let rates = self.other_results("fan-out", &["/0/appended_per_second", "/2/appended_per_second"]);
         rates.windows(2).map(|pair| (1.0 - pair[1] / pair[0]) * 100.0).collect()
     }
 }
 
-fn appends(measured: &Measured<'_>) -> Vec<Target> {
+fn append_targets(measured: &Measured<'_>) -> Vec<Target> {
     use Bound::{AtLeast, AtMost};
     let times = |work: &'static str, metric, target_bound, ours, theirs, value| {
-        let values = measured.times(work, ours, theirs, value);
+        let values = measured.ratios(work, ours, theirs, value);
         Target { work, metric, target_bound, values }
     };
     let [one, some, many, most] =
@@ -86,7 +86,7 @@ fn appends(measured: &Measured<'_>) -> Vec<Target> {
             metric: "p50 in durable writes of the disk",
             target_bound: AtMost(2.5),
             values: measured
-                .each(one, CALLS, |measurement| measurement.latency(0.5) / measurement.durable_write_ms),
+                .per_round(one, CALLS, |measurement| measurement.latency(0.5) / measurement.durable_write_ms),
         },
         times(some, "calls, times etcd", AtLeast(3.0), CALLS, ETCD, rate),
         times(many, "calls, times etcd", AtLeast(4.0), CALLS, ETCD, rate),
@@ -100,30 +100,30 @@ fn appends(measured: &Measured<'_>) -> Vec<Target> {
             work: batched,
             metric: "entries a second",
             target_bound: AtLeast(500_000.0),
-            values: measured.each(batched, SDK, rate),
+            values: measured.per_round(batched, SDK, rate),
         },
         Target {
             work: batched,
             metric: "times etcd's best workload",
             target_bound: AtLeast(10.0),
-            values: measured.batched(batched),
+            values: measured.batched_speedup(batched),
         },
     ]
 }
 
-fn all(report: &Report) -> Vec<Target> {
+fn all_targets(report: &Report) -> Vec<Target> {
     use Bound::{AtLeast, AtMost};
     let measured = Measured(report);
     let times = |work: &'static str, metric, target_bound, ours| {
-        let values = measured.times(work, ours, ETCD, rate);
+        let values = measured.ratios(work, ours, ETCD, rate);
         Target { work, metric, target_bound, values }
     };
     let other = |work, metric, target_bound, name, pointers: &[&str]| {
-        let values = measured.other(name, pointers);
+        let values = measured.other_results(name, pointers);
         Target { work, metric, target_bound, values }
     };
     let written = |work, by, target_bound| {
-        let values = measured.each(work, by, |measurement| measurement.written);
+        let values = measured.per_round(work, by, |measurement| measurement.written);
         Target { work, metric: "bytes written for each of payload", target_bound, values }
     };
     let [read, reads, local] =
@@ -133,7 +133,7 @@ fn all(report: &Report) -> Vec<Target> {
     // Results of two runs cannot be compared: the machine may have been busy in one of them.
     let is_one_run = report.runs.get(at) == report.runs.get("append, 1 client");
     let leaders = if is_one_run { report.of("append, 1 client", CALLS.0, CALLS.1) } else { Vec::new() };
-    let mut targets = appends(&measured);
+    let mut targets = append_targets(&measured);
     targets.extend([
         times(read, "times etcd", AtLeast(2.0), CALLS),
         times(reads, "times etcd", AtLeast(3.5), CALLS),
@@ -154,7 +154,7 @@ fn all(report: &Report) -> Vec<Target> {
             work: "100 subscribers",
             metric: "percent of its rate that the writer loses",
             target_bound: AtMost(10.0),
-            values: measured.lost(),
+            values: measured.rate_loss_percent(),
         },
         other(
             "100 subscribers",
@@ -184,7 +184,7 @@ fn all(report: &Report) -> Vec<Target> {
 /// The table of all targets, in Markdown.
 pub(super) fn table(report: &Report) -> String {
     let mut rows = "| work | figure | target | measured | |\n|---|---|---|---|---|\n".to_owned();
-    for Target { work, metric, target_bound, values } in all(report) {
+    for Target { work, metric, target_bound, values } in all_targets(report) {
         let middle = median(values.clone());
         let digits = if middle >= 100.0 { 0 } else { 2 };
         let (bound, met) = match target_bound {

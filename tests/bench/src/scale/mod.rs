@@ -82,7 +82,7 @@ impl Point {
 }
 
 /// The name of a measurement in the report.
-pub(crate) fn name(dimension: Dimension) -> String {
+pub(crate) fn measurement_name(dimension: Dimension) -> String {
     format!("scale, {}", format!("{dimension:?}").to_lowercase())
 }
 
@@ -91,14 +91,14 @@ pub(crate) async fn run(options: Options) -> anyhow::Result<()> {
     let all = if options.dimension.is_empty() { Dimension::value_variants() } else { &options.dimension };
     for dimension in all {
         let points = match dimension {
-            Dimension::Clients => sweeps::clients(&options).await?,
-            Dimension::Sizes => sweeps::sizes(&options).await?,
-            Dimension::Members => sweeps::members(&options).await?,
-            Dimension::Entries => sweeps::entries(&options).await?,
-            Dimension::Subscribers => sweeps::subscribers(&options).await?,
-            Dimension::Keys => sweeps::keys(&options).await?,
+            Dimension::Clients => sweeps::sweep_clients(&options).await?,
+            Dimension::Sizes => sweeps::sweep_sizes(&options).await?,
+            Dimension::Members => sweeps::sweep_members(&options).await?,
+            Dimension::Entries => sweeps::sweep_entries(&options).await?,
+            Dimension::Subscribers => sweeps::sweep_subscribers(&options).await?,
+            Dimension::Keys => sweeps::sweep_keys(&options).await?,
         };
-        crate::report::record(&name(*dimension), &points)?;
+        crate::report::record(&measurement_name(*dimension), &points)?;
     }
     Ok(())
 }
@@ -130,7 +130,7 @@ impl Costs {
 }
 
 /// Appends through the SDK at a member, with so many clients and bytes, for so many seconds of warm-up and of measurement.
-async fn stream(
+async fn run_appends(
     cluster: &Cluster,
     member: usize,
     (clients, size): (u32, u32),
@@ -150,14 +150,14 @@ async fn stream(
 }
 
 /// Appends through the SDK at the leader for a while, and returns what it cost.
-async fn appends(
+async fn measure_appends(
     cluster: &Cluster,
     options: &Options,
     at: f64,
     (clients, size): (u32, u32),
 ) -> anyhow::Result<Point> {
     let costs = Costs::begin(cluster).await?;
-    let outcome = stream(cluster, costs.leader, (clients, size), (1, options.seconds)).await?;
+    let outcome = run_appends(cluster, costs.leader, (clients, size), (1, options.seconds)).await?;
     let entries = outcome.stats.all as f64;
     let mut point = Point {
         at,

@@ -1,13 +1,13 @@
 //! A soak test: memory, open files and throughput must stay constant under full load.
 
 use crate::cluster::{Cluster, Member, Setup};
-use crate::storage::trim::on_disk;
+use crate::storage::trim::bytes_on_disk;
 use clap::Args;
 use serde::{Deserialize, Serialize};
 use std::fs;
 
 /// Number of entries that the log retains. With a limit, the size of its files can stay constant.
-const RETAINED: &str = "1000000";
+const RETAINED_ENTRIES: &str = "1000000";
 
 #[derive(Clone, Debug, Args)]
 pub(crate) struct Options {
@@ -41,11 +41,11 @@ fn open_files(member: &Member) -> usize {
 /// Appends at full speed, and prints a line a minute.
 pub(crate) async fn run(options: Options) -> anyhow::Result<()> {
     let cluster = Cluster::start(&options.setup).await?;
-    cluster.admin(cluster.leader().await?, &["settings", "--retain-entries", RETAINED])?;
+    cluster.admin(cluster.leader().await?, &["settings", "--retain-entries", RETAINED_ENTRIES])?;
     let mut all = Vec::new();
     for minute in 1..=options.minutes {
         let leader = cluster.leader().await?;
-        let outcome = super::stream(&cluster, leader, (options.clients, 100), (0, 60)).await?;
+        let outcome = super::run_appends(&cluster, leader, (options.clients, 100), (0, 60)).await?;
         let most = |of: &dyn Fn(&Member) -> f64| cluster.members.iter().map(of).fold(0.0, f64::max);
         let endured = SoakSample {
             minute,
@@ -53,7 +53,7 @@ pub(crate) async fn run(options: Options) -> anyhow::Result<()> {
             p99_ms: outcome.p99_ms,
             failed: outcome.failed,
             resident_mib: most(&|member| member.usage().resident_now as f64 / 1_048_576.0),
-            disk_mib: most(&|member| on_disk(&member.dir).unwrap_or(0) as f64 / 1_048_576.0),
+            disk_mib: most(&|member| bytes_on_disk(&member.dir).unwrap_or(0) as f64 / 1_048_576.0),
             open_files: cluster.members.iter().map(open_files).max().unwrap_or(0),
         };
         let SoakSample { per_second, p99_ms, failed, resident_mib, disk_mib, open_files, .. } = &endured;

@@ -1,6 +1,6 @@
 //! One sweep for each dimension.
 
-use super::{Costs, Dimension, Options, Point, appends};
+use super::{Costs, Dimension, Options, Point, measure_appends};
 use crate::cluster::Cluster;
 use crate::socket::fan_out;
 use crate::storage::load::{Batch, fill};
@@ -20,16 +20,16 @@ fn record(points: &mut Vec<Point>, dimension: Dimension, point: Point) {
     points.push(point);
 }
 
-pub(super) async fn clients(options: &Options) -> anyhow::Result<Vec<Point>> {
+pub(super) async fn sweep_clients(options: &Options) -> anyhow::Result<Vec<Point>> {
     let (cluster, mut points) = (Cluster::start(&options.setup).await?, Vec::new());
     for clients in [1, 4, 16, 64, 256, 1_000, 4_000] {
-        let point = appends(&cluster, options, f64::from(clients), (clients, SIZE)).await?;
+        let point = measure_appends(&cluster, options, f64::from(clients), (clients, SIZE)).await?;
         record(&mut points, Dimension::Clients, point);
     }
     Ok(points)
 }
 
-pub(super) async fn sizes(options: &Options) -> anyhow::Result<Vec<Point>> {
+pub(super) async fn sweep_sizes(options: &Options) -> anyhow::Result<Vec<Point>> {
     let mut points = Vec::new();
     for size in [16, 100, 1_000, 10_000, 100_000, 1 << 20] {
         // Each point has its own log, so that it does not pay for pending writes of another one.
@@ -37,26 +37,26 @@ pub(super) async fn sizes(options: &Options) -> anyhow::Result<Vec<Point>> {
         record(
             &mut points,
             Dimension::Sizes,
-            appends(&cluster, options, f64::from(size), (CLIENTS, size)).await?,
+            measure_appends(&cluster, options, f64::from(size), (CLIENTS, size)).await?,
         );
     }
     Ok(points)
 }
 
-pub(super) async fn members(options: &Options) -> anyhow::Result<Vec<Point>> {
+pub(super) async fn sweep_members(options: &Options) -> anyhow::Result<Vec<Point>> {
     let mut points = Vec::new();
     for members in [1, 3, 5, 7] {
-        let cluster = Cluster::of(&options.setup, members).await?;
+        let cluster = Cluster::start_formed(&options.setup, members).await?;
         record(
             &mut points,
             Dimension::Members,
-            appends(&cluster, options, members as f64, (CLIENTS, SIZE)).await?,
+            measure_appends(&cluster, options, members as f64, (CLIENTS, SIZE)).await?,
         );
     }
     Ok(points)
 }
 
-pub(super) async fn entries(options: &Options) -> anyhow::Result<Vec<Point>> {
+pub(super) async fn sweep_entries(options: &Options) -> anyhow::Result<Vec<Point>> {
     let mut points = Vec::new();
     for entries in [10_000_u64, 100_000, 1_000_000, 10_000_000] {
         // Each point has its own log, since the measurement appends more than the smallest logs hold.
@@ -65,13 +65,13 @@ pub(super) async fn entries(options: &Options) -> anyhow::Result<Vec<Point>> {
         fill(&client, entries / 100, 16, Batch { entry_bytes: SIZE as usize, entries: 100 }).await?;
         cluster.wait_replicated().await?;
         let start_s = start::measure(&mut cluster, entries).await?.follower_seconds;
-        let point = appends(&cluster, options, entries as f64, (CLIENTS, SIZE)).await?;
+        let point = measure_appends(&cluster, options, entries as f64, (CLIENTS, SIZE)).await?;
         record(&mut points, Dimension::Entries, Point { start_s: Some(start_s), ..point });
     }
     Ok(points)
 }
 
-pub(super) async fn subscribers(options: &Options) -> anyhow::Result<Vec<Point>> {
+pub(super) async fn sweep_subscribers(options: &Options) -> anyhow::Result<Vec<Point>> {
     let mut points = Vec::new();
     for readers in [1, 10, 100, 1_000] {
         let cluster = Cluster::start(&options.setup).await?;
@@ -90,7 +90,7 @@ pub(super) async fn subscribers(options: &Options) -> anyhow::Result<Vec<Point>>
     Ok(points)
 }
 
-pub(super) async fn keys(options: &Options) -> anyhow::Result<Vec<Point>> {
+pub(super) async fn sweep_keys(options: &Options) -> anyhow::Result<Vec<Point>> {
     let (cluster, mut points, mut has) = (Cluster::start(&options.setup).await?, Vec::new(), 0_u64);
     let leader = cluster.leader().await?;
     cluster.admin(leader, &["settings", "--session-rows", "1000000"])?;
@@ -100,7 +100,11 @@ pub(super) async fn keys(options: &Options) -> anyhow::Result<Vec<Point>> {
         append_with_keys(&client, has..keys).await?;
         has = keys;
         cluster.wait_replicated().await?;
-        record(&mut points, Dimension::Keys, appends(&cluster, options, keys as f64, (CLIENTS, SIZE)).await?);
+        record(
+            &mut points,
+            Dimension::Keys,
+            measure_appends(&cluster, options, keys as f64, (CLIENTS, SIZE)).await?,
+        );
     }
     Ok(points)
 }

@@ -1,6 +1,6 @@
 //! Measures one writer with many readers.
 
-use super::{Options, cluster, report};
+use super::{Options, cluster, print_results};
 use crate::cluster::Cluster;
 use bytes::Bytes;
 use futures::StreamExt;
@@ -16,7 +16,7 @@ use tokio::time::Instant;
 const IN_FLIGHT: usize = 1_024;
 
 /// The most subscriptions that share a client's connection.
-const SHARED: usize = 8;
+const SUBSCRIPTIONS_PER_CONNECTION: usize = 8;
 
 /// What a writer and its readers did.
 #[derive(Debug, Serialize)]
@@ -57,7 +57,7 @@ pub(crate) async fn measure(
     let (given, end) = (Arc::new(AtomicU64::new(0)), Arc::new(AtomicU64::new(u64::MAX)));
     let mut all = JoinSet::new();
     // The readers are distributed over the members, each with a connection of its own as far as members take them.
-    let clients = readers.min(100).max(readers / SHARED);
+    let clients = readers.min(100).max(readers / SUBSCRIPTIONS_PER_CONNECTION);
     let clients: Result<Vec<Client>, _> =
         (0..clients).map(|n| Client::connect(&cluster.members[n % cluster.members.len()].socket)).collect();
     for client in clients?.iter().cycle().take(readers) {
@@ -92,7 +92,7 @@ pub(super) async fn run(options: &Options) -> anyhow::Result<()> {
     let mut all = Vec::new();
     for readers in [0, 10, 100] {
         let fan = measure(&cluster(options).await?, readers, options.span()).await?;
-        report("fan-out", &fan)?;
+        print_results("fan-out", &fan)?;
         all.push(fan);
     }
     crate::report::record("fan-out", &all)

@@ -1,6 +1,6 @@
 //! Measures lines appended with the command.
 
-use super::{Options, cluster, report};
+use super::{Options, cluster, print_results};
 use anyhow::ensure;
 use std::io::Write;
 use std::process::Stdio;
@@ -24,5 +24,8 @@ pub(super) async fn run(options: &Options) -> anyhow::Result<()> {
     let last_index = member.status().await?.last_index;
     ensure!(last_index == options.lines, "{last_index} of {} lines are in the log", options.lines);
     let lines_per_second = options.lines as f64 / seconds;
-    report("append < file", &serde_json::json!({ "lines": options.lines, "per_second": lines_per_second }))
+    print_results(
+        "append < file",
+        &serde_json::json!({ "lines": options.lines, "per_second": lines_per_second }),
+    )
 }

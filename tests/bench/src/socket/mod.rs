@@ -91,7 +91,7 @@ struct LatencyStats {
 }
 
 impl LatencyStats {
-    fn of(mut latencies: Vec<u32>, failed: u64, span: Duration) -> LatencyStats {
+    fn from_latencies(mut latencies: Vec<u32>, failed: u64, span: Duration) -> LatencyStats {
         latencies.sort_unstable();
         let at = |permille: usize| {
             let setup = (latencies.len() * permille / 1_000).min(latencies.len().saturating_sub(1));
@@ -108,11 +108,11 @@ impl LatencyStats {
 }
 
 /// Prints one line of JSON for each result, which both scripts and people can read.
-fn report(what: &str, results: &impl Serialize) -> anyhow::Result<()> {
+fn print_results(what: &str, results: &impl Serialize) -> anyhow::Result<()> {
     println!("{}", serde_json::json!({ "what": what, "figures": serde_json::to_value(results)? }));
     Ok(())
 }
 
-fn micros(began: Instant) -> u32 {
+fn elapsed_micros(began: Instant) -> u32 {
     u32::try_from(began.elapsed().as_micros()).unwrap_or(u32::MAX)
 }

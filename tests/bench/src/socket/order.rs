@@ -1,6 +1,6 @@
 //! Checks that the appends of one client keep the order of their requests.
 
-use super::{Options, cluster, report};
+use super::{Options, cluster, print_results};
 use anyhow::ensure;
 use bytes::Bytes;
 use futures::stream::FuturesOrdered;
@@ -33,7 +33,7 @@ pub(super) async fn run(options: &Options) -> anyhow::Result<()> {
         indexes.push(appended.first_index);
     }
     let inversions = indexes.windows(2).filter(|pair| pair[0] > pair[1]).count();
-    report(
+    print_results(
         "order",
         &serde_json::json!({ "under_way": IN_FLIGHT, "appended": indexes.len(), "inversions": inversions }),
     )

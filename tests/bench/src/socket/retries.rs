@@ -1,6 +1,6 @@
 //! Repeats the same appends many times through every member, while leaders are killed.
 
-use super::{Options, cluster, report};
+use super::{Options, cluster, print_results};
 use anyhow::bail;
 use futures::{StreamExt, TryStreamExt};
 use std::collections::HashMap;
@@ -13,7 +13,7 @@ const KEYS: u64 = 20_000;
 /// Number of parallel retries.
 const IN_FLIGHT: usize = 512;
 /// Time between two kills of a leader.
-const BETWEEN: Duration = Duration::from_secs(4);
+const KILL_INTERVAL: Duration = Duration::from_secs(4);
 
 pub(super) async fn run(options: &Options) -> anyhow::Result<()> {
     let mut cluster = cluster(options).await?;
@@ -35,7 +35,7 @@ pub(super) async fn run(options: &Options) -> anyhow::Result<()> {
     let mut tries = Box::pin(tries.buffer_unordered(IN_FLIGHT));
     let (mut completed, mut repeated, mut unknown, mut changes) = (0_u64, 0_u64, 0_u64, 0_u64);
     let mut indexes: HashMap<u64, u64> = HashMap::new();
-    let mut next_kill = began + BETWEEN;
+    let mut next_kill = began + KILL_INTERVAL;
     while let Some(outcome) = tries.next().await {
         match outcome {
             Ok(appended) => {
@@ -52,7 +52,7 @@ pub(super) async fn run(options: &Options) -> anyhow::Result<()> {
             let leader = cluster.leader().await?;
             cluster.restart(leader..leader + 1)?;
             changes += 1;
-            next_kill = Instant::now() + BETWEEN;
+            next_kill = Instant::now() + KILL_INTERVAL;
         }
     }
     drop(tries);
@@ -66,7 +66,7 @@ pub(super) async fn run(options: &Options) -> anyhow::Result<()> {
         "retries": retries, "answered": completed, "answered_as_repeats": repeated, "unknown": unknown, "leaders_killed": changes,
         "entries": entries.len(), "duplicates": duplicates, "seconds": began.elapsed().as_secs_f64(),
     });
-    report("retries", &results)?;
+    print_results("retries", &results)?;
     if duplicates > 0 || indexes.len() as u64 != KEYS {
         bail!("{duplicates} duplicates, {} indexes for {KEYS} appends", indexes.len());
     }

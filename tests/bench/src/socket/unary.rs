@@ -1,7 +1,7 @@
 //! Measures single requests in a closed loop: each client has one request at a time.
 
 use super::http::Http;
-use super::{LatencyStats, Options, cluster, micros, report};
+use super::{LatencyStats, Options, cluster, elapsed_micros, print_results};
 use anyhow::bail;
 use bytes::Bytes;
 use futures::future::BoxFuture;
@@ -17,7 +17,7 @@ use tonic::transport::Channel;
 /// Size of an entry in bytes.
 const SIZE: usize = 100;
 /// Number of gRPC clients that share a connection.
-const SHARED: usize = 8;
+const CLIENTS_PER_CONNECTION: usize = 8;
 
 #[derive(Clone, Copy, Debug)]
 enum Operation {
@@ -66,7 +66,7 @@ impl Client {
     }
 }
 
-async fn client(mut client: Client, (begin, end): (Instant, Instant)) -> (Vec<u32>, u64) {
+async fn run_client(mut client: Client, (begin, end): (Instant, Instant)) -> (Vec<u32>, u64) {
     let (mut latencies, mut failed) = (Vec::new(), 0);
     loop {
         let sent = Instant::now();
@@ -74,7 +74,7 @@ async fn client(mut client: Client, (begin, end): (Instant, Instant)) -> (Vec<u3
             return (latencies, failed);
         }
         match client.once().await {
-            Ok(()) if sent >= begin => latencies.push(micros(sent)),
+            Ok(()) if sent >= begin => latencies.push(elapsed_micros(sent)),
             Ok(()) => {}
             Err(error) => {
                 failed += 1;
@@ -90,24 +90,26 @@ async fn client(mut client: Client, (begin, end): (Instant, Instant)) -> (Vec<u3
 async fn measure(all: Vec<Client>, span: Duration) -> LatencyStats {
     let begin = Instant::now() + Duration::from_millis(500);
     let window = (begin, begin + span);
-    let mut clients: JoinSet<_> = all.into_iter().map(|one| client(one, window)).collect();
+    let mut clients: JoinSet<_> = all.into_iter().map(|one| run_client(one, window)).collect();
     let (mut latencies, mut failed) = (Vec::new(), 0);
     while let Some(done) = clients.join_next().await {
         let (more, failures) = done.unwrap_or_default();
         latencies.extend(more);
         failed += failures;
     }
-    LatencyStats::of(latencies, failed, span)
+    LatencyStats::from_latencies(latencies, failed, span)
 }
 
-fn grpc(operation: Operation, socket: &Path, count: usize) -> anyhow::Result<Vec<Client>> {
+fn grpc_clients(operation: Operation, socket: &Path, count: usize) -> anyhow::Result<Vec<Client>> {
     let channels: Result<Vec<_>, _> =
-        (0..count.div_ceil(SHARED)).map(|_| synod_client::wire::channel(socket)).collect();
+        (0..count.div_ceil(CLIENTS_PER_CONNECTION)).map(|_| synod_client::wire::channel(socket)).collect();
     let channels = channels?;
-    Ok((0..count).map(|n| Client::Grpc(operation, LogClient::new(channels[n / SHARED].clone()))).collect())
+    Ok((0..count)
+        .map(|n| Client::Grpc(operation, LogClient::new(channels[n / CLIENTS_PER_CONNECTION].clone())))
+        .collect())
 }
 
-async fn http(operation: Operation, socket: &Path, count: usize) -> anyhow::Result<Vec<Client>> {
+async fn http_clients(operation: Operation, socket: &Path, count: usize) -> anyhow::Result<Vec<Client>> {
     let mut clients = Vec::new();
     for _ in 0..count {
         clients.push(Client::Http(operation, Http::connect(socket).await?, socket.to_owned()));
@@ -116,8 +118,8 @@ async fn http(operation: Operation, socket: &Path, count: usize) -> anyhow::Resu
 }
 
 /// The 99th percentile of appends by a few clients, in milliseconds.
-pub(super) async fn appends(socket: &Path, span: Duration) -> anyhow::Result<LatencyStats> {
-    Ok(measure(grpc(Operation::Append, socket, SHARED)?, span).await)
+pub(super) async fn measure_appends(socket: &Path, span: Duration) -> anyhow::Result<LatencyStats> {
+    Ok(measure(grpc_clients(Operation::Append, socket, CLIENTS_PER_CONNECTION)?, span).await)
 }
 
 pub(super) async fn run(options: &Options) -> anyhow::Result<()> {
@@ -127,8 +129,14 @@ pub(super) async fn run(options: &Options) -> anyhow::Result<()> {
     for operation in [Operation::Append, Operation::Read, Operation::Subscribe] {
         for count in &options.clients {
             let name = |protocol: &str| format!("{operation:?}, {protocol}, {count} clients").to_lowercase();
-            report(&name("gRPC"), &measure(grpc(operation, socket, *count)?, options.span()).await)?;
-            report(&name("HTTP"), &measure(http(operation, socket, *count).await?, options.span()).await)?;
+            print_results(
+                &name("gRPC"),
+                &measure(grpc_clients(operation, socket, *count)?, options.span()).await,
+            )?;
+            print_results(
+                &name("HTTP"),
+                &measure(http_clients(operation, socket, *count).await?, options.span()).await,
+            )?;
         }
     }
     Ok(())

@@ -1,7 +1,7 @@
 //! Measures redb's commit modes, with transactions like ours (docs: decisions/0003).
 
 use crate::Format;
-use crate::cluster::{directory, written};
+use crate::cluster::{bytes_written, temp_dir};
 use clap::Args;
 use redb::{Database, Durability, ReadableDatabase, TableDefinition};
 use serde::Serialize;
@@ -83,7 +83,7 @@ struct Round {
 }
 
 pub(crate) fn run(options: &Options) -> anyhow::Result<()> {
-    let dir = directory(options.dir.as_deref())?;
+    let dir = temp_dir(options.dir.as_deref())?;
     for &rows in &options.rows {
         let mut rounds: [Vec<Round>; 3] = Default::default();
         for _ in 0..options.rounds {
@@ -115,14 +115,14 @@ fn measure(dir: &Path, options: &Options, phases: Phases, rows: u64) -> anyhow::
     // the tree that a commit changes.
     let many = (SEGMENT / 2 / (u64::from(options.size) + 64)).min(200_000);
     commit(&db, phases, (&mut next, many), &value)?;
-    let (began, before) = (Instant::now(), written("self"));
+    let (began, before) = (Instant::now(), bytes_written("self"));
     let mut commits = 0;
     while began.elapsed() < Duration::from_secs(options.seconds) {
         commit(&db, phases, (&mut next, rows), &value)?;
         commits += 1;
     }
     let seconds = began.elapsed().as_secs_f64();
-    let written = (written("self") - before) as f64 / f64::from(commits);
+    let written = (bytes_written("self") - before) as f64 / f64::from(commits);
     // The current file without closing it is what a kill leaves.
     std::fs::copy(&path, &crashed)?;
     let began = Instant::now();

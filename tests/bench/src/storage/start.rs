@@ -2,7 +2,7 @@
 
 use super::load::{Batch, fill};
 use crate::Format;
-use crate::cluster::{Cluster, Member, PAUSE, Setup};
+use crate::cluster::{Cluster, Member, POLL_INTERVAL, Setup};
 use clap::Args;
 use serde::Serialize;
 use std::time::Duration;
@@ -58,7 +58,7 @@ pub(crate) struct Round {
 
 pub(crate) async fn run(options: Options) -> anyhow::Result<()> {
     let mut cluster = Cluster::start(&options.setup).await?;
-    let empty_mib = resident(&cluster);
+    let empty_mib = max_resident_memory(&cluster);
     let leader = cluster.leader().await?;
     let shape = Batch { entry_bytes: options.size as usize, entries: options.batch as usize };
     let client = cluster.members[leader].client()?;
@@ -66,7 +66,8 @@ pub(crate) async fn run(options: Options) -> anyhow::Result<()> {
     fill(&client, requests, options.fillers, shape).await?;
     cluster.wait_replicated().await?;
     let slots = cluster.members[leader].status().await?.chosen_through;
-    let memory = Memory { entries: options.entries, slots, empty_mib, filled_mib: resident(&cluster) };
+    let memory =
+        Memory { entries: options.entries, slots, empty_mib, filled_mib: max_resident_memory(&cluster) };
     match options.output {
         Format::Json => println!("{}", serde_json::to_string(&memory)?),
         Format::Text => println!(
@@ -89,7 +90,7 @@ pub(crate) async fn run(options: Options) -> anyhow::Result<()> {
     crate::report::record("start", &serde_json::json!({ "memory": memory, "rounds": rounds }))
 }
 
-fn resident(cluster: &Cluster) -> f64 {
+fn max_resident_memory(cluster: &Cluster) -> f64 {
     let most = cluster.members.iter().map(|member| member.usage().resident_now).max();
     most.unwrap_or(0) as f64 / 1_048_576.0
 }
@@ -97,7 +98,7 @@ fn resident(cluster: &Cluster) -> f64 {
 pub(crate) async fn measure(cluster: &mut Cluster, entries: u64) -> anyhow::Result<Round> {
     let follower = (cluster.leader().await? + 1) % cluster.members.len();
     let began = cluster.restart(follower..follower + 1)?;
-    reads(&cluster.members[follower], entries).await?;
+    wait_until_readable(&cluster.members[follower], entries).await?;
     let follower_seconds = began.elapsed().as_secs_f64();
     let everyone = 0..cluster.members.len();
     let began = cluster.restart(everyone)?;
@@ -105,18 +106,18 @@ pub(crate) async fn measure(cluster: &mut Cluster, entries: u64) -> anyhow::Resu
     cluster.members[follower].client()?.append_with(vec!["first".into()], long_timeout).await?;
     let cluster_seconds = began.elapsed().as_secs_f64();
     cluster.wait_replicated().await?;
-    Ok(Round { follower_seconds, cluster_seconds, started_mib: resident(cluster) })
+    Ok(Round { follower_seconds, cluster_seconds, started_mib: max_resident_memory(cluster) })
 }
 
 /// Waits until clients can read this many entries from a member.
-async fn reads(member: &Member, entries: u64) -> anyhow::Result<()> {
+async fn wait_until_readable(member: &Member, entries: u64) -> anyhow::Result<()> {
     let client = member.client()?;
     let began = Instant::now();
     loop {
         match client.tail(Consistency::Sequential).await {
             Ok(last) if last >= entries => return Ok(()),
             Err(error) if began.elapsed() > Duration::from_secs(60) => return Err(error.into()),
-            _ => sleep(PAUSE).await,
+            _ => sleep(POLL_INTERVAL).await,
         }
     }
 }

@@ -78,14 +78,14 @@ pub(crate) async fn run(options: Options) -> anyhow::Result<()> {
     let load = Load::start(&client, options.clients, shape);
     let (warmed, mut sizes) = (Instant::now(), Vec::new());
     let lowered = warmed + Duration::from_secs(options.before);
-    watch(&cluster.members[leader].dir, lowered, lowered, &mut sizes).await?;
+    sample_dir_size(&cluster.members[leader].dir, lowered, lowered, &mut sizes).await?;
     let retain = bytes / 100 * options.retain;
     cluster.admin(leader, &["settings", "--retain-bytes", &retain.to_string()])?;
     let end = lowered + Duration::from_secs(options.after);
-    watch(&cluster.members[leader].dir, lowered, end, &mut sizes).await?;
+    sample_dir_size(&cluster.members[leader].dir, lowered, end, &mut sizes).await?;
     let samples = load.stop().await;
 
-    let retained = retained(&client).await? * u64::from(options.size);
+    let retained = retained_entries(&client).await? * u64::from(options.size);
     let before = append_stats(&samples, (warmed, lowered)).context("no append was acknowledged before")?;
     let meanwhile = append_stats(&samples, (lowered, end)).context("no append was acknowledged meanwhile")?;
     let last = sizes.last().context("nothing was seen")?;
@@ -102,7 +102,7 @@ pub(crate) async fn run(options: Options) -> anyhow::Result<()> {
 }
 
 /// Number of entries that the log still has.
-async fn retained(client: &Client) -> anyhow::Result<u64> {
+async fn retained_entries(client: &Client) -> anyhow::Result<u64> {
     let one = ReadOptions { limit: Some(1), ..ReadOptions::default() };
     let first = match client.read(1, one).next().await.context("the log is empty")? {
         Ok(entry) => entry.index,
@@ -112,28 +112,33 @@ async fn retained(client: &Client) -> anyhow::Result<u64> {
 }
 
 /// Records the size of a directory twice per second.
-async fn watch(dir: &Path, zero: Instant, until: Instant, sizes: &mut Vec<Size>) -> anyhow::Result<()> {
+async fn sample_dir_size(
+    dir: &Path,
+    zero: Instant,
+    until: Instant,
+    sizes: &mut Vec<Size>,
+) -> anyhow::Result<()> {
     while Instant::now() < until {
         let now = Instant::now();
         let seconds = match now.checked_duration_since(zero) {
             Some(since) => since.as_secs_f64(),
             None => -(zero - now).as_secs_f64(),
         };
-        sizes.push(Size { seconds, disk_mib: on_disk(dir)? as f64 / MIB });
+        sizes.push(Size { seconds, disk_mib: bytes_on_disk(dir)? as f64 / MIB });
         sleep(Duration::from_millis(500)).await;
     }
     Ok(())
 }
 
 /// Bytes that the files of a directory occupy on disk.
-pub(crate) fn on_disk(dir: &Path) -> anyhow::Result<u64> {
+pub(crate) fn bytes_on_disk(dir: &Path) -> anyhow::Result<u64> {
     use std::os::unix::fs::MetadataExt;
     let mut bytes = 0;
     for file in std::fs::read_dir(dir)? {
         let file = file?;
         // The file may have been removed since the directory was listed.
         let Ok(data) = file.metadata() else { continue };
-        bytes += if data.is_dir() { on_disk(&file.path())? } else { data.blocks() * 512 };
+        bytes += if data.is_dir() { bytes_on_disk(&file.path())? } else { data.blocks() * 512 };
     }
     Ok(bytes)
 }
