@@ -1,8 +1,8 @@
 //! Pairs of faults: one damaged file of a data directory, and a member that is away (docs: reliability.md, "Pairs of
 //! faults").
 //!
-//! `make test-torture` runs [`SAMPLE_CASES`]. `make fault-pairs` sets `SYNOD_FAULT_PAIRS` to words that the name of a cell
-//! must all contain; without words it runs every cell and writes the table into the documentation.
+//! `make test-torture` runs [`SAMPLE_CASES`]. `make fault-pairs` sets `SYNOD_FAULT_PAIRS` to words that the name of
+//! a cell must all contain; without words it runs every cell and writes the table into the documentation.
 //! `SYNOD_FAULT_PAIRS_SIDECAR` names another program to test.
 
 mod cell;
