@@ -300,10 +300,8 @@ async fn dispatch(
             let settings = Some(convert::settings(&settings));
             let cluster_id = bytes(cluster).into();
             let request = InitializeRequest { cluster_id, members, alpha: 0, settings };
-            client
-                .initialize(with_timeout(request, CHANGE_TIMEOUT))
-                .await
-                .map_err(rpc_error("Initialize"))?;
+            let request = with_timeout(request, CHANGE_TIMEOUT);
+            client.initialize(request).await.map_err(rpc_error("Initialize"))?;
         }
         MemberRequest::Join { cluster, digest } => {
             let request = JoinRequest { cluster_id: bytes(cluster).into(), genesis_digest: digest.into() };

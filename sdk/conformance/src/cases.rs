@@ -133,7 +133,7 @@ fn parse_step(value: &Value) -> anyhow::Result<Step> {
         bail!("a step has no `{other}`");
     }
     let steps =
-        |key: &str| list_field(value, key)?.iter().map(self::step).collect::<anyhow::Result<Vec<_>>>();
+        |key: &str| list_field(value, key)?.iter().map(parse_step).collect::<anyhow::Result<Vec<_>>>();
     if step.contains_key("together") {
         return Ok(Step::Together(steps("together")?));
     }

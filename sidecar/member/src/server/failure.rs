@@ -84,7 +84,7 @@ pub(super) fn state_to_proto(state: &MemberState) -> v1::MemberState {
 
 /// The member is not active in a cluster.
 pub fn not_active(state: &MemberState, why: &str) -> Failure {
-    let state = self::state(state).into();
+    let state = state_to_proto(state).into();
     Failure { state, ..rejected(Reason::NotActive, why) }
 }
 

@@ -26,7 +26,7 @@ pub(crate) fn observer(requests: &RequestMetrics) -> RequestObserver {
             let _ = requests.completed.get_or_create(&[("call", call), ("reason", reason.word())]);
         }
     }
-    RequestObserver { requests: requests.clone(), name, reason }
+    RequestObserver { requests: requests.clone(), name, reason: reason_label }
 }
 
 /// Every method by its path, named like `Log.Append`. The map is created once and never freed.

@@ -91,7 +91,9 @@ impl Service {
         let outcome = match &context.remote {
             None => handle.propose_and_wait(operation, Some(context.deadline)).await,
             Some(remote) => {
-                handle.propose_or_cancel(operation, Some(context.deadline), remote.leader_lost()).await
+                handle
+                    .propose_or_cancel(operation, Some(context.deadline), remote.wait_for_leader_loss())
+                    .await
             }
         };
         Ok(convert::append_response(outcome.map_err(|error| failure::append_error(&error))?))

@@ -43,7 +43,7 @@ impl Remote {
     }
 
     /// Resolves when the connection drains for lack of a leader: a request that waits for one should move to another member.
-    pub(in crate::server) async fn leader_lost(&self) -> Failure {
+    pub(in crate::server) async fn wait_for_leader_loss(&self) -> Failure {
         let mut draining = self.draining.clone();
         let is_lost =
             |why: &Option<Failure>| why.as_ref().is_some_and(|why| why.reason() == Reason::NoLeader);
