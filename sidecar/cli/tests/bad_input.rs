@@ -272,7 +272,7 @@ async fn socket_paths() {
     member.socket = dir.path().join("file");
     std::fs::write(&member.socket, "mine").unwrap();
     let output = member.run_to_end();
-    assert!(stderr(&output).contains("is no socket"), "{}", stderr(&output));
+    assert!(stderr(&output).contains("is not a socket"), "{}", stderr(&output));
     assert_eq!(std::fs::read(&member.socket).unwrap(), b"mine");
     // The socket of a dead process is replaced.
     member.socket = dir.path().join("m.sock");
