@@ -33,8 +33,11 @@ pub mod views;
 /// The log on disk.
 pub use synod_storage as storage;
 
-/// An error and its causes, in one line.
+/// An error and its causes, in one line. A cause that its error already quotes is omitted.
 fn error_chain(error: &(dyn std::error::Error + 'static)) -> String {
-    let causes = std::iter::successors(Some(error), |error| error.source());
-    causes.map(ToString::to_string).collect::<Vec<_>>().join(": ")
+    let causes = std::iter::successors(error.source(), |error| error.source()).map(ToString::to_string);
+    causes.fold(
+        error.to_string(),
+        |text, cause| if text.contains(&cause) { text } else { format!("{text}: {cause}") },
+    )
 }

@@ -7,6 +7,7 @@ use super::{
 };
 use crate::backoff::Backoff;
 use crate::driver::{Command, Identity, Link as _};
+use crate::error_chain;
 use crate::tls::Tls;
 use futures::{Stream, StreamExt};
 use hyper_util::client::legacy::connect::HttpConnector;
@@ -185,7 +186,7 @@ async fn dial_loop(context: Context, address: String, timeout: Option<Duration>)
                 backoff.next_delay()
             }
             Err(error) => {
-                let why = describe(&error);
+                let why = error_chain(&error);
                 // A repeated reason is logged once until the peer was reached.
                 if !logged.contains(&why) && logged.len() < MAX_LOGGED_REASONS {
                     tracing::info!(address, why, "a peer cannot be reached; retrying");
@@ -223,19 +224,6 @@ async fn dial_loop(context: Context, address: String, timeout: Option<Duration>)
 fn with_jitter(span: Duration) -> Duration {
     let random = crate::clock::random_seed().unwrap_or(0) % 512;
     span * (512 + u32::try_from(random).unwrap_or(0)) / 1_024
-}
-
-fn describe(error: &dyn std::error::Error) -> String {
-    let mut text = error.to_string();
-    let mut source = error.source();
-    while let Some(cause) = source {
-        let more = cause.to_string();
-        if !text.contains(&more) {
-            text = format!("{text}: {more}");
-        }
-        source = cause.source();
-    }
-    text
 }
 
 fn endpoint(tls: Option<&Tls>, address: &str) -> Result<Endpoint, tonic::transport::Error> {
