@@ -41,7 +41,7 @@ const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(5);
 /// Each replica runs `synod-sidecar run`; applications connect to its Unix socket. On Kubernetes the operator
 /// starts it in every pod of a PaxosCluster. To try it on this machine: `synod dev`. Both names are the same program.
 #[derive(Debug, Parser)]
-#[command(name = "synod-sidecar", version, max_term_width = 80)]
+#[command(name = "synod", version, max_term_width = 80)]
 struct Cli {
     #[command(subcommand)]
     command: Command,

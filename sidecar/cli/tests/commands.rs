@@ -62,6 +62,7 @@ async fn commands_print_expected_output() {
     let help = command(&["--help"]);
     let help = String::from_utf8(help.stdout).unwrap();
     assert!(help.contains("`synod dev`") && help.lines().all(|line| line.len() <= 80), "{help}");
+    assert_eq!(command(&["--version"]).stdout, concat!("synod ", env!("CARGO_PKG_VERSION"), "\n").as_bytes());
 }
 
 fn start_dev(dir: &Path, replicas: &str) -> (Child, Vec<String>) {
