@@ -32,6 +32,8 @@ pub struct Scenario {
     runtime: Runtime,
     /// The operator's writes to the API server as `METHOD path`, without Events and dry runs.
     pub writes: Vec<String>,
+    /// The operator's Events of type Warning, as `reason: note`.
+    pub warnings: Vec<String>,
     /// Number of the operator's reads from the API server.
     pub reads: usize,
     /// The steps taken, in short form: `scale 4`, `promote 3`, `evict 2`.
@@ -73,7 +75,17 @@ impl Scenario {
         // Scenarios delay and obstruct the operator at will, so invariants with a time limit do not apply.
         run.invariants.mark_obstructed_until(i64::MAX);
         let (writes, steps, handshake) = (Vec::new(), Vec::new(), Box::new(|_: &Target| true));
-        Scenario { run, runtime, writes, reads: 0, steps, race: None, handshake, checks_invariants: true }
+        Scenario {
+            run,
+            runtime,
+            writes,
+            warnings: Vec::new(),
+            reads: 0,
+            steps,
+            race: None,
+            handshake,
+            checks_invariants: true,
+        }
     }
 
     /// A scenario whose cluster is Ready and led by `demo-0`, with no requests recorded yet.
@@ -175,6 +187,10 @@ impl Scenario {
     fn record(&mut self, request: &Request) -> Option<String> {
         let Request { method, path, query, .. } = request;
         self.reads += usize::from(method == "GET");
+        if path.ends_with("/events") && request.body["type"] == "Warning" {
+            let field = |name: &str| request.body[name].as_str().unwrap_or_default();
+            self.warnings.push(format!("{}: {}", field("reason"), field("note")));
+        }
         if method == "GET" || query.contains("dryRun") || path.contains("/events") {
             return None;
         }

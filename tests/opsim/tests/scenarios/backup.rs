@@ -157,6 +157,18 @@ fn one_manifest_serves_for_the_first_day_and_for_the_disaster() {
     assert_eq!(s.steps[..3], ["scale 1", "restore 0", "settings"]);
 }
 
+/// A restore begins with one voter, which is worth a Warning. Its adoption and its first election are not.
+#[test]
+fn successful_restore_warns_only_about_missing_voters() {
+    let mut s = with_archive(json!({}), OWN, 100);
+    wait_until_restored(&mut s, 100);
+    s.settle();
+    assert_eq!(
+        s.warnings,
+        ["Degraded: VotersMissing: 1 of 3 members vote: drains are blocked until three do"]
+    );
+}
+
 #[test]
 fn restore_survives_lost_status_writes_and_restarts_of_the_operator_and_the_member() {
     let mut s = with_archive(json!({}), OWN, 100);
@@ -190,6 +202,7 @@ fn blocked_restore_names_the_field_and_continues_once_it_is_corrected() {
     s.assert_message("Stalled", "SeveralArchives (check spec.restoreFrom.clusterId)");
     s.apply(json!({ "restoreFrom": { "clusterId": SOURCE.to_string() } }));
     s.assert_message("Stalled", "TargetOutOfRange (check spec.restoreFrom.until)");
+    assert!(s.warnings.iter().any(|warning| warning.contains("SeveralArchives")), "{:?}", s.warnings);
     s.edit(json!({ "restoreFrom": { "until": { "index": 12 } } }));
     wait_until_restored(&mut s, 12);
 }
