@@ -333,8 +333,14 @@ fn available_condition(status: &PaxosClusterStatus, view: &View<'_>) -> Conditio
 /// Whether only a user can solve the problem: a rejection, foreign disks, or an obstacle that has lasted longer than the
 /// deadline. The first seconds of an image pull, a crash or a Pending pod do not count.
 fn stalled_condition(view: &View<'_>, plan: &Plan, rejected: Option<&Rejection>) -> ConditionValue {
+    let is_overdue = view.is_overdue(plan.operation.as_ref()) || is_unavailable_past_deadline(view);
     if let Some(rejection) = rejected {
-        return condition_value(true, rejection.reason, rejection.message.clone());
+        // A rejection may be permanent, and no other condition names a failed pod that is not a voter.
+        let message = match pod_failure(view).filter(|_| is_overdue) {
+            Some((_, failure)) => format!("{}; also, {failure}", rejection.message),
+            None => rejection.message.clone(),
+        };
+        return condition_value(true, rejection.reason, message);
     }
     if let Some(blocker) = plan.blocker.as_ref().filter(|g| g.kind == BlockerKind::ForeignDisks) {
         return condition_value(true, Reason::ForeignDisks, blocker.message.clone());
@@ -351,7 +357,6 @@ fn stalled_condition(view: &View<'_>, plan: &Plan, rejected: Option<&Rejection>)
             return condition_value(true, reason, blocker.message.clone());
         }
     }
-    let is_overdue = view.is_overdue(plan.operation.as_ref()) || is_unavailable_past_deadline(view);
     if !is_overdue {
         return condition_value(false, Reason::NotStalled, "nothing blocks the operator");
     }

@@ -28,6 +28,20 @@ fn node_that_is_down_is_named_in_the_status() {
     }
 }
 
+/// `Degraded` names only voters, so the rejection's message must name the learner's node.
+#[test]
+fn rejection_does_not_hide_a_learner_whose_node_is_down() {
+    let mut s = formed(json!({ "replicas": 4, "maxVoters": 3, "progressDeadlineSeconds": 30 }));
+    s.reject("PATCH", "services/demo", 422);
+    s.apply(json!({ "service": { "ports": [{ "port": 80 }] } }));
+    let node = s.object(&pod(3))["spec"]["nodeName"].as_str().unwrap().to_owned();
+    s.stop_node(&node, false);
+    s.run_for(120);
+    assert_eq!(s.condition("Stalled"), ("True", "Refused"));
+    s.assert_message("Stalled", "applying Service demo");
+    s.assert_message("Stalled", &format!("`kubectl delete node {node}`"));
+}
+
 #[test]
 fn roll_skips_only_pods_known_to_be_unschedulable() {
     for (is_local, may_read_nodes, is_blocked) in
