@@ -136,7 +136,10 @@ pub(crate) async fn publish_condition_events(
         {
             continue;
         }
+        let is_first_election = now.reason == Reason::NoLeader.as_str()
+            && before.as_ref().is_some_and(|c| c.reason == Reason::Adopted.as_str());
         let is_expected = kind == "Ready"
+            || is_first_election
             || [Reason::GrantsPending, Reason::BackupPending, Reason::Adopted]
                 .iter()
                 .any(|r| r.as_str() == now.reason);
