@@ -14,12 +14,14 @@ use crate::run;
 /// The oldest Go version that can build the programs, according to their go.mod files.
 const MIN_GO_VERSION: (u32, u32) = (1, 26);
 
+const IPROUTE2: (&str, &[&str]) = ("iproute2", &["/usr/sbin/ip", "/sbin/ip", "/usr/bin/ip"]);
+
 /// Debian's packages, and the files that each one installs.
 const PACKAGES: &[(&str, &[&str])] = &[
     ("runc", &["/usr/sbin/runc", "/usr/bin/runc"]),
     ("containernetworking-plugins", &["/usr/lib/cni/bridge"]),
     ("iptables", &["/usr/sbin/iptables"]),
-    ("iproute2", &["/usr/sbin/ip", "/sbin/ip", "/usr/bin/ip"]),
+    IPROUTE2,
     ("conntrack", &["/usr/sbin/conntrack"]),
     ("ethtool", &["/usr/sbin/ethtool", "/sbin/ethtool"]),
     ("socat", &["/usr/bin/socat"]),
@@ -68,11 +70,17 @@ pub fn doctor() -> Vec<Check> {
     checks
 }
 
+/// Requires root and installs only iproute2, so that addresses can be checked before anything else is installed.
+pub(crate) fn ensure_ip(step: &Step) -> Result<()> {
+    check_root()?;
+    if all_files_exist(IPROUTE2.1) { Ok(()) } else { install(&[IPROUTE2.0], step) }
+}
+
 /// Makes sure that the machine can build and run a cluster with these programs, and installs missing Debian packages.
 ///
 /// # Errors
 /// [`Error::Missing`] with what is missing and how to get it.
-pub fn ensure(programs: &Programs, step: &Step) -> Result<()> {
+pub(crate) fn ensure(programs: &Programs, step: &Step) -> Result<()> {
     check_root()?;
     if !programs.missing_for_cluster().is_empty() {
         go_version()?;

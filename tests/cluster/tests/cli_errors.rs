@@ -37,6 +37,7 @@ fn addresses_in_use_are_named_and_nothing_is_changed() {
     assert!(text.contains("10.255.254.4/30") && text.contains("in use by the interface taken"), "{text}");
     assert!(text.contains("SYNOD_CLUSTER_LINK="), "{text}");
     assert!(!text.contains(": sy"), "a link was made: {text}");
+    assert!(!text.contains("packages"), "packages come before the addresses: {text}");
     let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("../..");
     assert!(!root.join("target/cluster/refused").exists());
 }

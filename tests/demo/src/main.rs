@@ -17,7 +17,7 @@ use clap::Parser;
 use synod_cluster::image::Image;
 use synod_cluster::images::{self, Profile};
 use synod_cluster::{
-    Cluster, ClusterConfig, Error, Kubernetes, Link, Options, Progress, Result, find_root, machine, run,
+    Cluster, ClusterConfig, Error, Kubernetes, Link, Options, Progress, Result, find_root, run,
 };
 
 use crate::context::{Context, NAME, NAMESPACE};
@@ -77,11 +77,7 @@ fn run(cli: &Cli) -> Result<bool> {
     let mut seconds = Seconds::default();
 
     let images = timed(&mut seconds.build, || {
-        progress.step("Machine: root, Go, packages", None, |step| {
-            machine::ensure(context.cluster.programs(), step)
-        })?;
-        progress.step("Addresses", None, |_| context.cluster.check_addresses())?;
-        context.cluster.programs().ensure(&progress)?;
+        context.cluster.prepare_machine(&progress)?;
         if cli.no_build {
             images::last_built(&root)
         } else {

@@ -169,9 +169,7 @@ impl Cluster {
     /// the log; started processes then stay for inspection, and the next `up` or `down` handles them.
     pub fn up(&self, progress: &Progress) -> Result<()> {
         self.check_kubernetes()?;
-        progress.step("Machine: root, Go, packages", None, |step| machine::ensure(&self.programs, step))?;
-        progress.step("Addresses", None, |_| self.check_addresses())?;
-        self.programs.ensure(progress)?;
+        self.prepare_machine(progress)?;
         let _lock = self.lock()?;
         self.clear_if_changed(progress)?;
         let log = |name: &str| Some(self.layout.log(name));
@@ -190,12 +188,17 @@ impl Cluster {
         progress.step("Nodes Ready", log("kubelet-node1"), |step| self.wait_ready(|text| step.at(text)))
     }
 
-    /// Fails if this machine's addresses for the cluster are in use by anything else.
+    /// Checks that the cluster's addresses are free, then installs the missing packages and programs.
     ///
     /// # Errors
-    /// [`Error::AddressesInUse`] with the current user of the addresses.
-    pub fn check_addresses(&self) -> Result<()> {
-        network::check_addresses_free(&self.layout)
+    /// [`Error::Step`] with the step and the reason, such as the current user of the addresses.
+    pub fn prepare_machine(&self, progress: &Progress) -> Result<()> {
+        progress.step("Root and addresses", None, |step| {
+            machine::ensure_ip(step)?;
+            network::check_addresses_free(&self.layout)
+        })?;
+        progress.step("Machine: Go, packages", None, |step| machine::ensure(&self.programs, step))?;
+        self.programs.ensure(progress)
     }
 
     /// Removes the cluster with all its processes, mounts, links, namespaces, cgroups and rules. Its logs
