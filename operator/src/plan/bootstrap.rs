@@ -162,7 +162,8 @@ fn complete_bootstrap(view: &View<'_>, cluster: ClusterId) -> Decision {
     )
 }
 
-/// Handles the loss of a bootstrap member before all have agreed, after which the list can never be confirmed.
+/// Handles the loss of a bootstrap member before all have agreed, after which the list can never be confirmed. A member
+/// is also lost to the list if a delayed `Initialize` gave it one that was abandoned earlier.
 ///
 /// If no member has confirmed the list, nothing can have been chosen, since a member promises nothing before that. So the
 /// list is abandoned: an empty one is recorded, and the members are reset. A lost majority, however, may have chosen entries
@@ -175,7 +176,13 @@ fn abandon_if_member_lost(view: &View<'_>, members: &[(u32, MemberId)]) -> Decis
     let gone = members.iter().filter(|(_, id)| !is_reachable(*id)).count();
     // Volumes may have been swapped, so every pod must be reachable, and there must be a new disk for each missing one.
     let all_answer = members.iter().all(|(ordinal, _)| o.reports.contains_key(ordinal));
-    if gone == 0 || !all_answer || o.reports.values().filter(is_new).count() < gone {
+    let has_stale_list = |r: &Report| {
+        listed(r.member)
+            && r.state == MemberState::Joining
+            && r.cluster.is_some_and(|c| Some(c) != view.cluster)
+    };
+    let can_be_confirmed = gone == 0 && !o.reports.values().any(has_stale_list);
+    if can_be_confirmed || !all_answer || o.reports.values().filter(is_new).count() < gone {
         return Decision::Idle;
     }
     // This includes members that are not listed: they joined a log that was bootstrapped.

@@ -1,7 +1,7 @@
 //! Bootstrap, and the loss of members during it.
 
 use super::fixture::{Fixture, LOG};
-use crate::model::names::MemberId;
+use crate::model::names::{ClusterId, MemberId};
 use crate::model::observation::MemberState;
 use crate::plan::{BlockerKind, Step};
 
@@ -31,6 +31,25 @@ fn bootstrap_restarts_when_the_new_disk_is_at_another_ordinal() {
     f.observed.reports.insert(0, f.observed.reports[&2].clone());
     f.wipe_disk(2);
     assert_eq!(f.step(), "record 0 members");
+}
+
+/// A paused operator resumes and initializes members with a list that its successor has replaced (seed 3932857757).
+#[test]
+fn bootstrap_restarts_after_a_delayed_initialize() {
+    let abandoned = ClusterId([7; 16]);
+    for (first, then) in [(MemberState::Joining, Some("record 0 members")), (MemberState::Recovering, None)] {
+        let mut f = Fixture::bootstrapping(3);
+        for (ordinal, state, cluster) in
+            [(0, first, LOG), (1, MemberState::Joining, abandoned), (2, MemberState::Joining, abandoned)]
+        {
+            let report = f.report(ordinal);
+            (report.state, report.cluster) = (state, Some(cluster));
+        }
+        match then {
+            Some(step) => assert_eq!(f.step(), step),
+            None => assert_eq!(f.next_plan().step, None, "a confirmed list is never abandoned"),
+        }
+    }
 }
 
 /// Most bootstrap members are lost before the remaining one confirmed the list: they may have
