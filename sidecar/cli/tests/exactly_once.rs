@@ -397,7 +397,19 @@ async fn trimmed_entries_are_reported() {
         assert_eq!(error.outcome, Outcome::Unspecified, "only an append has an outcome");
         begins = error.first_index.unwrap();
         let last = client.tail(Consistency::Linearizable).await.unwrap();
-        let kept: Vec<_> = client.read(begins, ReadOptions::default()).try_collect().await.unwrap();
+        // A further trim may be in progress; it must then name a later index.
+        let kept: Vec<_> = loop {
+            match client.read(begins, ReadOptions::default()).try_collect().await {
+                Ok(kept) => break kept,
+                Err(error) => {
+                    assert!(
+                        error.reason == Reason::Compacted && error.first_index > Some(begins),
+                        "{error:?}"
+                    );
+                    begins = error.first_index.unwrap();
+                }
+            }
+        };
         assert_eq!((kept[0].index, kept.len() as u64), (begins, last - begins + 1));
         assert!(kept.len() >= 100, "{}", kept.len());
         let cut = client.subscribe(1).await.unwrap_err();
