@@ -51,7 +51,7 @@ pub fn doctor() -> Vec<Check> {
     checks.push(check("Rust", rust_version()));
     checks.push(check("Go", go_version().map(|(major, minor)| format!("{major}.{minor}"))));
     for (package, files) in PACKAGES {
-        let note = if all_files_exist(files) {
+        let note = if any_file_exists(files) {
             Ok("installed".to_owned())
         } else {
             Err(Error::Missing(format!("`apt-get install {package}`; `up` does it where it can")))
@@ -73,7 +73,7 @@ pub fn doctor() -> Vec<Check> {
 /// Requires root and installs only iproute2, so that addresses can be checked before anything else is installed.
 pub(crate) fn ensure_ip(step: &Step) -> Result<()> {
     check_root()?;
-    if all_files_exist(IPROUTE2.1) { Ok(()) } else { install(&[IPROUTE2.0], step) }
+    if any_file_exists(IPROUTE2.1) { Ok(()) } else { install(&[IPROUTE2.0], step) }
 }
 
 /// Makes sure that the machine can build and run a cluster with these programs, and installs missing Debian packages.
@@ -86,7 +86,7 @@ pub(crate) fn ensure(programs: &Programs, step: &Step) -> Result<()> {
         go_version()?;
     }
     let missing: Vec<&str> =
-        PACKAGES.iter().filter(|(_, files)| !all_files_exist(files)).map(|(package, _)| *package).collect();
+        PACKAGES.iter().filter(|(_, files)| !any_file_exists(files)).map(|(package, _)| *package).collect();
     if !missing.is_empty() {
         install(&missing, step)?;
     }
@@ -128,7 +128,7 @@ fn install(packages: &[&str], step: &Step) -> Result<()> {
     }
     let still: Vec<&str> = PACKAGES
         .iter()
-        .filter(|(name, files)| packages.contains(name) && !all_files_exist(files))
+        .filter(|(name, files)| packages.contains(name) && !any_file_exists(files))
         .map(|p| p.0)
         .collect();
     if still.is_empty() {
@@ -162,7 +162,7 @@ fn rust_version() -> Result<String> {
         .map_err(|_| Error::Missing("Synod's own programs need Rust: see https://rustup.rs".into()))
 }
 
-fn all_files_exist(files: &[&str]) -> bool {
+fn any_file_exists(files: &[&str]) -> bool {
     files.iter().any(|file| Path::new(file).exists())
 }
 
