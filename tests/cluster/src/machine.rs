@@ -77,11 +77,11 @@ pub(crate) fn ensure_ip(step: &Step) -> Result<()> {
 }
 
 /// Makes sure that the machine can build and run a cluster with these programs, and installs missing Debian packages.
+/// Call it after [`ensure_ip`], which checks for root.
 ///
 /// # Errors
 /// [`Error::Missing`] with what is missing and how to get it.
 pub(crate) fn ensure(programs: &Programs, step: &Step) -> Result<()> {
-    check_root()?;
     if !programs.missing_for_cluster().is_empty() {
         go_version()?;
     }
