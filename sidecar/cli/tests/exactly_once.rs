@@ -3,7 +3,7 @@
 
 use crate::common::long_timeout;
 use crate::common::read_all;
-use crate::common::{Cluster, Member, stderr, until};
+use crate::common::{Cluster, Member, read_retained, stderr, until};
 use bytes::Bytes;
 use futures::TryStreamExt;
 use serde_json::Value;
@@ -397,19 +397,8 @@ async fn trimmed_entries_are_reported() {
         assert_eq!(error.outcome, Outcome::Unspecified, "only an append has an outcome");
         begins = error.first_index.unwrap();
         let last = client.tail(Consistency::Linearizable).await.unwrap();
-        // A further trim may be in progress; it must then name a later index.
-        let kept: Vec<_> = loop {
-            match client.read(begins, ReadOptions::default()).try_collect().await {
-                Ok(kept) => break kept,
-                Err(error) => {
-                    assert!(
-                        error.reason == Reason::Compacted && error.first_index > Some(begins),
-                        "{error:?}"
-                    );
-                    begins = error.first_index.unwrap();
-                }
-            }
-        };
+        let kept;
+        (begins, kept) = read_retained(&client, begins).await;
         assert_eq!((kept[0].index, kept.len() as u64), (begins, last - begins + 1));
         assert!(kept.len() >= 100, "{}", kept.len());
         let cut = client.subscribe(1).await.unwrap_err();

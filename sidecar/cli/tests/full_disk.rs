@@ -2,7 +2,7 @@
 //! (docs: reliability.md, fault 11).
 
 use crate::common::mounts::{Filler, Mounts, free_bytes};
-use crate::common::{Cluster, Member, free_address, id, stderr, until};
+use crate::common::{Cluster, Member, free_address, id, read_retained, stderr, until};
 use bytes::Bytes;
 use futures::TryStreamExt;
 use std::path::PathBuf;
@@ -89,22 +89,12 @@ async fn fill(cluster: &Cluster) -> u64 {
     last
 }
 
-fn read_options(consistency: Consistency) -> ReadOptions {
-    ReadOptions { consistency, ..ReadOptions::default() }
-}
-
 /// Number of entries in a member's log, and its first index.
 async fn log_length_and_start(member: &Member) -> (usize, u64) {
     let client = member.client();
     let last = client.tail(Consistency::Linearizable).await.unwrap();
-    let mut from = 1;
-    let entries: Vec<_> = loop {
-        match client.read(from, read_options(Consistency::Linearizable)).try_collect().await {
-            Ok(entries) => break entries,
-            Err(error) => from = error.first_index.filter(|first| *first > from).expect("compacted"),
-        }
-    };
-    assert_eq!(entries.last().map_or(from - 1, |entry: &synod_client::Entry| entry.index), last);
+    let (from, entries) = read_retained(&client, 1).await;
+    assert_eq!(entries.last().map_or(from - 1, |entry| entry.index), last);
     (entries.len(), from)
 }
 
@@ -340,8 +330,11 @@ async fn one_disk_without_a_byte_left() {
             "{ends} ends; {:?}",
             member.log_tail()
         );
-        let read: Result<Vec<_>, _> =
-            member.client().read(1, read_options(Consistency::Sequential)).try_collect().await;
+        let read: Result<Vec<_>, _> = member
+            .client()
+            .read(1, ReadOptions { consistency: Consistency::Sequential, ..ReadOptions::default() })
+            .try_collect()
+            .await;
         assert!(read.unwrap().len() as u64 + 8 * 2 > last, "what it had is read");
         drop(filler);
         let takes = |client: Client| async move {

@@ -16,7 +16,7 @@ use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Output, Stdio};
 use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::{Duration, Instant};
-use synod_client::{AppendOptions, Client, ReadOptions};
+use synod_client::{AppendOptions, Client, ReadOptions, Reason};
 use synod_proto::v1::StatusResponse;
 use synod_proto::v1::{MemberState, Role};
 
@@ -88,6 +88,20 @@ pub async fn append_numbers(client: &Client, count: usize) -> u64 {
 pub async fn read_all(client: &Client) -> Vec<String> {
     let text = |entry: synod_client::Entry| String::from_utf8(entry.payload.to_vec()).unwrap();
     client.read(1, ReadOptions::default()).map_ok(text).try_collect().await.unwrap()
+}
+
+/// The first retained index at or after `from`, and the entries from there on, read linearizably. A trim may be in progress,
+/// so `COMPACTED` is followed, but only to a strictly later index.
+pub async fn read_retained(client: &Client, mut from: u64) -> (u64, Vec<synod_client::Entry>) {
+    loop {
+        match client.read(from, ReadOptions::default()).try_collect().await {
+            Ok(entries) => return (from, entries),
+            Err(error) => {
+                assert!(error.reason == Reason::Compacted && error.first_index > Some(from), "{error:?}");
+                from = error.first_index.unwrap();
+            }
+        }
+    }
 }
 
 /// Copies the log of a data directory, without its sockets and checkpoints.
