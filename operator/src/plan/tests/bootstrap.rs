@@ -33,23 +33,26 @@ fn bootstrap_restarts_when_the_new_disk_is_at_another_ordinal() {
     assert_eq!(f.step(), "record 0 members");
 }
 
-/// A paused operator resumes and initializes members with a list that its successor has replaced (seed 3932857757).
+/// A paused operator resumed, and initialized all members but the first with a list that its successor had replaced.
+fn split_by_delayed_initialize(state_of_first: MemberState) -> Fixture {
+    let abandoned = (MemberState::Joining, ClusterId([7; 16]));
+    let mut f = Fixture::bootstrapping(3);
+    for (ordinal, (state, cluster)) in [(0, (state_of_first, LOG)), (1, abandoned.clone()), (2, abandoned)] {
+        let report = f.report(ordinal);
+        (report.state, report.cluster) = (state, Some(cluster));
+    }
+    f
+}
+
+/// Seed 3932857757.
 #[test]
 fn bootstrap_restarts_after_a_delayed_initialize() {
-    let abandoned = ClusterId([7; 16]);
-    for (first, then) in [(MemberState::Joining, Some("record 0 members")), (MemberState::Recovering, None)] {
-        let mut f = Fixture::bootstrapping(3);
-        for (ordinal, state, cluster) in
-            [(0, first, LOG), (1, MemberState::Joining, abandoned), (2, MemberState::Joining, abandoned)]
-        {
-            let report = f.report(ordinal);
-            (report.state, report.cluster) = (state, Some(cluster));
-        }
-        match then {
-            Some(step) => assert_eq!(f.step(), step),
-            None => assert_eq!(f.next_plan().step, None, "a confirmed list is never abandoned"),
-        }
-    }
+    assert_eq!(split_by_delayed_initialize(MemberState::Joining).step(), "record 0 members");
+}
+
+#[test]
+fn confirmed_list_is_kept_after_a_delayed_initialize() {
+    assert_eq!(split_by_delayed_initialize(MemberState::Recovering).next_plan().step, None);
 }
 
 /// Most bootstrap members are lost before the remaining one confirmed the list: they may have
