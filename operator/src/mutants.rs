@@ -90,6 +90,8 @@ pub enum Mutant {
     AbandonedRestoreStartsEmpty,
     RestoreIdReused,
     RunningSourceIgnored,
+    PollTrustsCachedSpec,
+    DelayedInitializeIgnored,
 }
 
 impl Mutant {

@@ -180,6 +180,7 @@ fn abandon_if_member_lost(view: &View<'_>, members: &[(u32, MemberId)]) -> Decis
         listed(r.member)
             && r.state == MemberState::Joining
             && r.cluster.is_some_and(|c| Some(c) != view.cluster)
+            && !mutant!(DelayedInitializeIgnored)
     };
     let can_be_confirmed = gone == 0 && !o.reports.values().any(has_stale_list);
     if can_be_confirmed || !all_answer || o.reports.values().filter(is_new).count() < gone {

@@ -4,9 +4,12 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
+use kube::Api;
+
 use crate::apply;
 use crate::build::{self, Kind};
 use crate::context::{Context, LeaderPoll};
+use crate::crd::PaxosCluster;
 use crate::error::Error;
 use crate::members::{MemberRequest, MemberResponse, target};
 use crate::model::names::MemberId;
@@ -76,11 +79,19 @@ pub(crate) async fn run(ctx: &Context, namespace: &str, name: &str) -> Result<Op
     };
     let labels: Vec<RoleLabel> = poll.counted.iter().map(relabel).collect();
     // A leader without a quorum may be the one that is partitioned.
-    if labels.iter().filter(|label| label.counted).count() >= poll.quorum {
+    let has_quorum = labels.iter().filter(|label| label.counted).count() >= poll.quorum;
+    ctx.invalidate_reads(namespace, name);
+    if has_quorum && (mutant!(PollTrustsCachedSpec) || is_writable(ctx, namespace, name).await?) {
         apply::remove_from_budget(ctx, &poll.desired, &labels).await?;
     }
-    ctx.invalidate_reads(namespace, name);
     Ok(None)
+}
+
+/// Whether the cluster is neither paused nor being deleted now. A broken watch would not have reported either.
+async fn is_writable(ctx: &Context, namespace: &str, name: &str) -> Result<bool, Error> {
+    let api: Api<PaxosCluster> = Api::namespaced(ctx.client.clone(), namespace);
+    let cluster = api.get_opt(name).await.map_err(Error::api("reading the PaxosCluster"))?;
+    Ok(cluster.is_some_and(|cluster| !cluster.spec.paused && cluster.metadata.deletion_timestamp.is_none()))
 }
 
 impl LeaderPoll {

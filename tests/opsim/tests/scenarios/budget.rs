@@ -46,3 +46,15 @@ fn leader_poll_removes_a_partitioned_voter_from_the_budget() {
     assert_eq!(s.writes[..2], [format!("PATCH {}", pod(2)), format!("PATCH {BUDGET}")]);
     assert_eq!(counted_annotation(&s), "demo-0,demo-1");
 }
+
+/// The watch is broken, so the poll goes on with the spec from before the pause (seed 1583474692).
+#[test]
+fn leader_poll_writes_nothing_after_an_unreported_pause() {
+    let mut s = formed(json!({}));
+    s.operator().watch_down_until = Some(i64::MAX);
+    s.edit(json!({ "paused": true }));
+    disconnect(&mut s, 2);
+    s.run_until(|s| s.condition("Reconciling").1 == "Paused");
+    s.writes.retain(|write| !write.ends_with("/status"));
+    assert_eq!(s.writes, [""; 0]);
+}
