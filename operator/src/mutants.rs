@@ -92,6 +92,7 @@ pub enum Mutant {
     RunningSourceIgnored,
     PollTrustsCachedSpec,
     DelayedInitializeIgnored,
+    ObjectsWrittenFromCachedSpec,
 }
 
 impl Mutant {

@@ -6,7 +6,7 @@ use kube::api::Patch;
 use kube::{Api, ResourceExt};
 use serde_json::json;
 
-use super::api::{api, merge_params, owns_template};
+use super::api::{api, merge_params, owns_template, require_fresh_spec};
 use crate::build::{self, Kind};
 use crate::context::Context;
 use crate::crd::PaxosCluster;
@@ -47,6 +47,7 @@ pub(super) async fn check_owner_or_adopt(
 /// record of the namespace.
 pub(super) async fn adopt_all(ctx: &Context, desired: &Desired) -> Result<(), Error> {
     let names = &desired.name;
+    require_fresh_spec(desired)?;
     let secrets = [names.ca_secret(), names.tls_secret()].map(|name| (Kind::Secret, name));
     let workload = [Kind::PodDisruptionBudget, Kind::StatefulSet].map(|kind| (kind, names.name.clone()));
     for (kind, name) in secrets.into_iter().chain(build::supporting_names(desired)).chain(workload) {

@@ -7,8 +7,18 @@ use kube::core::GroupVersionKind;
 
 use crate::build::Kind;
 use crate::context::Context;
+use crate::error::Error;
 use crate::model::names::FIELD_MANAGER;
 use crate::validate::Desired;
+
+/// Fails with [`Error::Changed`] if the spec is cached: the user may have paused or deleted the cluster since. Call it once
+/// a write is known to be due, so that an idle cluster costs no request.
+pub(super) fn require_fresh_spec(desired: &Desired) -> Result<(), Error> {
+    if desired.is_cached && !mutant!(ObjectsWrittenFromCachedSpec) {
+        return Err(Error::Changed { object: format!("PaxosCluster {}", desired.name.name) });
+    }
+    Ok(())
+}
 
 /// Parameters of every apply: one field manager, whose values win for the fields that it names.
 pub(super) fn apply_params() -> PatchParams {

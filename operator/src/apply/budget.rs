@@ -18,7 +18,7 @@ use crate::plan::RoleLabel;
 use crate::validate::Desired;
 
 use super::Applier;
-use super::api::merge_params;
+use super::api::{merge_params, require_fresh_spec};
 
 /// Key of the annotation in the operator's memory.
 const COUNTED_CACHE_KEY: &str = "Counted";
@@ -58,12 +58,14 @@ pub(crate) async fn remove_from_budget(
 }
 
 async fn annotate(applier: &mut Applier<'_>, counted: Vec<u32>) -> Result<(), Error> {
-    let (ctx, name) = (applier.ctx, &applier.desired.name);
+    let (ctx, desired) = (applier.ctx, applier.desired);
+    let name = &desired.name;
     let pods = counted.into_iter().map(|ordinal| name.pod(ordinal)).collect::<Vec<_>>().join(",");
     if ctx.was_applied_within(&name.uid, COUNTED_CACHE_KEY, &pods, i64::MAX) || mutant!(BudgetNotRecounted) {
         return Ok(());
     }
     let work = async {
+        require_fresh_spec(desired)?;
         let budgets: Api<PodDisruptionBudget> = Api::namespaced(ctx.client.clone(), &name.namespace);
         let failed = || Error::api(format!("annotating the disruption budget {}", name.name));
         let live = budgets.get_opt(&name.name).await.map_err(failed())?;

@@ -58,7 +58,7 @@ pub async fn execute(
         return Ok(Outcome::Nothing);
     }
     objects::apply_supporting_objects(&mut applier, plan.size).await?;
-    reload::trigger(ctx, desired, &observation.observed).await;
+    reload::trigger(ctx, desired, &observation.observed).await?;
     if desired.has_orphaned_set && applier.attempt("Adoption", "", adoption::adopt_all(ctx, desired)).await? {
         return Ok(Outcome::Adopted);
     }

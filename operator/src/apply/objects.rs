@@ -5,7 +5,7 @@ use kube::api::{DeleteParams, Patch, Preconditions};
 
 use super::Applier;
 use super::adoption::{check_not_deleted, check_owner_or_adopt};
-use super::api::{api, apply_params};
+use super::api::{api, apply_params, require_fresh_spec};
 use crate::build::{self, Kind, Object};
 use crate::context::watch_cache::{ABSENT, stamp};
 use crate::context::{Context, key};
@@ -43,6 +43,7 @@ async fn ensure(ctx: &Context, desired: &Desired, object: &Object) -> Result<(),
     if ctx.is_applied(uid, &key, object.hash(), stamp.as_deref()) {
         return Ok(());
     }
+    require_fresh_spec(desired)?;
     ensure_now(ctx, desired, object).await
 }
 
@@ -75,6 +76,7 @@ pub(super) async fn remove(ctx: &Context, desired: &Desired, kind: Kind, name: &
     if ctx.is_applied(uid, &key, "absent", seen.as_deref()) {
         return Ok(());
     }
+    require_fresh_spec(desired)?;
     let api = api(ctx, desired, kind);
     let operation = || format!("removing {kind:?} {name}");
     let live = api.get_metadata_opt(name).await.map_err(Error::api(operation()))?;

@@ -6,7 +6,7 @@ use kube::api::{DynamicObject, Patch, PostParams};
 use kube::{Api, ResourceExt};
 use serde_json::{Value, json};
 
-use super::api::{api, apply_params, merge_params, owns_template};
+use super::api::{api, apply_params, merge_params, owns_template, require_fresh_spec};
 use super::{Applier, SetWrite};
 use crate::build::{self, Object};
 use crate::context::{Context, key, stateful_set_key};
@@ -70,6 +70,7 @@ pub(super) async fn write(
         false
     } else {
         let work = async {
+            require_fresh_spec(desired)?;
             after = Some(match set {
                 None if !mutant!(SetCreatedByApply) => create(ctx, desired, &object).await?,
                 _ => {
@@ -242,6 +243,7 @@ async fn resize(
     });
     let operation = format!("changing the size of StatefulSet {}", desired.name.name);
     let work = async {
+        require_fresh_spec(desired)?;
         let patched = api.patch(&desired.name.name, &merge_params(), &Patch::Merge(&patch)).await;
         patched.map(drop).map_err(Error::api(operation))
     };

@@ -66,6 +66,9 @@ pub struct Desired {
     pub pvc_metadata: CustomMetadata,
     /// Whether the StatefulSet is an orphan from this namespace. If so, orphans that record no namespace are adopted too.
     pub has_orphaned_set: bool,
+    /// Whether the PaxosCluster and its objects were read by an earlier reconcile. A broken watch would not have reported
+    /// a change since then, so a write that is due needs fresh reads first. docs: decisions/0038.
+    pub is_cached: bool,
     /// Invalid parts of the spec. They are reported and keep their current state,
     /// while everything else continues.
     pub errors: Vec<SpecError>,
@@ -268,6 +271,7 @@ pub fn validate(cluster: &PaxosCluster, image: &str, domain: &str) -> Result<Des
         metadata,
         pvc_metadata,
         has_orphaned_set: false,
+        is_cached: false,
         errors,
         name,
         spec,

@@ -13,7 +13,7 @@ use serde_json::Value;
 use synod_operator::members::MemberRequest;
 use synod_operator::model::names::{ClusterId, MemberId};
 
-use crate::api::{CLUSTER, Objects, PODS, PVCS, Request, SET};
+use crate::api::{BUDGET, CLUSTER, CONFIG_MAP, Objects, PODS, PVCS, Request, SET};
 use crate::members::majority;
 use crate::operator::ReadHorizon;
 use crate::world::{MAX_REPORTING_LAG, Node, World, has_crashing_application, ordinal};
@@ -217,9 +217,12 @@ impl Invariants {
         let evicts = path.ends_with("/eviction");
         let deletes = request.method == "DELETE";
         let object = path.trim_end_matches("/eviction");
-        let paused = self.specs_since(seen.since).all(|s| s["paused"] == true);
-        let is_disruptive = evicts || deletes || path == SET || path.starts_with(PODS);
-        if paused && is_disruptive {
+        // A scenario may reconcile before the first spec is recorded.
+        let paused = !self.wanted.is_empty() && self.specs_since(seen.since).all(|s| s["paused"] == true);
+        // Certificates, connection ConfigMaps and the owners of PVCs are managed while paused.
+        let is_suspended = [SET, BUDGET, CONFIG_MAP].contains(&path)
+            || ["/pods/", "/services/", "/networkpolicies/"].iter().any(|kind| path.contains(kind));
+        if paused && (is_suspended || deletes) {
             self.fail("a paused cluster is left alone", format!("{} {path}", request.method));
         }
         let body = &request.body;

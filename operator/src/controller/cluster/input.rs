@@ -25,8 +25,6 @@ pub(crate) struct Input {
     pub(crate) cluster: PaxosCluster,
     pub(crate) desired: Desired,
     pub(crate) cluster_objects: ClusterObjects,
-    /// Whether `cluster` and `raw` were read by an earlier reconcile. Nothing may be written based on them.
-    pub(crate) is_cached: bool,
     /// Number of changes that the watches had reported before the reads.
     pub(crate) change_count: Option<u64>,
 }
@@ -70,8 +68,8 @@ pub(crate) async fn load(
             Err(error) => return Err(report_read_error(ctx, &api, &cluster, error).await),
         },
     };
-    let (desired, is_cached) = (cluster_objects.resolve(desired), cached.is_some());
-    Ok(ControlFlow::Continue(Input { api, cluster, desired, cluster_objects, is_cached, change_count }))
+    let desired = Desired { is_cached: cached.is_some(), ..cluster_objects.resolve(desired) };
+    Ok(ControlFlow::Continue(Input { api, cluster, desired, cluster_objects, change_count }))
 }
 
 /// Fetches the PaxosCluster. Breaks with the time until the next reconcile if it is gone or cannot be parsed.

@@ -56,11 +56,12 @@ async fn run_pipeline(ctx: &Context, ns: &str, name: &str) -> Result<Option<Dura
     };
 
     // Validate.
-    let Input { api, cluster, desired, cluster_objects, is_cached, change_count } =
+    let Input { api, cluster, desired, cluster_objects, change_count } =
         match input::load(ctx, ns, name).await? {
             ControlFlow::Continue(input) => input,
             ControlFlow::Break(delay) => return Ok(delay),
         };
+    let is_cached = desired.is_cached;
 
     // Observe.
     let mut observation = observe(ctx, &cluster, &desired, cluster_objects.clone()).await;
@@ -80,6 +81,9 @@ async fn run_pipeline(ctx: &Context, ns: &str, name: &str) -> Result<Option<Dura
         return reread();
     }
     let result = apply::execute(ctx, &desired, &observation, &plan, &mut rejections).await;
+    if is_cached && matches!(result, Err(Error::Changed { .. })) {
+        return reread();
+    }
     let outcome = result.as_ref().cloned().unwrap_or(Outcome::Nothing);
     observation.observed.awaits_rollout_slot = ctx.awaits_rollout_slot(&desired.name.uid);
     observation.observed.publication = ctx.publication(&desired.name.uid);

@@ -82,7 +82,8 @@ pub(crate) async fn run(ctx: &Context, namespace: &str, name: &str) -> Result<Op
     let has_quorum = labels.iter().filter(|label| label.counted).count() >= poll.quorum;
     ctx.invalidate_reads(namespace, name);
     if has_quorum && (mutant!(PollTrustsCachedSpec) || is_writable(ctx, namespace, name).await?) {
-        apply::remove_from_budget(ctx, &poll.desired, &labels).await?;
+        let desired = Desired { is_cached: false, ..poll.desired };
+        apply::remove_from_budget(ctx, &desired, &labels).await?;
     }
     Ok(None)
 }

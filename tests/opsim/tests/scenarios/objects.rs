@@ -66,14 +66,21 @@ fn kubectl_rollout_restart_restarts_all_pods() {
 }
 
 #[test]
-fn deleted_or_changed_object_is_restored_by_the_next_reconcile() {
+fn deleted_or_changed_object_is_restored_without_delay() {
+    // The first reconcile only drops the cached spec; the clock stands still.
+    let reconcile_twice = |s: &mut Scenario| {
+        s.reconcile();
+        let now = s.now;
+        assert_eq!(s.operator().due, Some(now));
+        s.reconcile();
+    };
     let mut s = formed(json!({}));
     let data = s.object(CONFIG_MAP)["data"].clone();
     s.server.remove(CONFIG_MAP);
-    s.reconcile();
+    reconcile_twice(&mut s);
     assert_eq!(s.object(CONFIG_MAP)["data"], data);
     s.server.edit(CONFIG_MAP, &json!({ "data": { "peers": "nonsense" } }));
-    s.reconcile();
+    reconcile_twice(&mut s);
     assert_eq!(s.object(CONFIG_MAP)["data"], data);
 }
 

@@ -56,6 +56,28 @@ fn status_is_not_written_from_cached_reads() {
     assert_eq!((&s.status()["leader"], s.condition("Ready").0), (&json!("demo-1"), "False"));
 }
 
+/// The retry of a rejected write is due without any watch event.
+#[test]
+fn rejected_write_is_not_retried_after_an_unreported_pause() {
+    let containers = json!([{ "name": "app", "image": "app:2" }]);
+    for (path, edit) in [
+        ("services/demo", json!({ "service": { "ports": [{ "port": 80 }] } })),
+        (SET, json!({ "template": { "spec": { "containers": containers } } })),
+    ] {
+        let mut s = formed(json!({}));
+        s.reject("PATCH", path, 403);
+        s.edit(edit);
+        s.run_for(15);
+        s.operator().watch_down_until = Some(i64::MAX);
+        s.edit(json!({ "paused": true }));
+        s.clear_rejections();
+        s.writes.clear();
+        s.run_until(|s| s.condition("Reconciling").1 == "Paused");
+        s.writes.retain(|write| !write.ends_with("/status"));
+        assert_eq!(s.writes, [""; 0], "{path}");
+    }
+}
+
 /// An API server that has just started may not serve the resource yet.
 #[test]
 fn cluster_that_is_not_found_is_requeued() {
