@@ -93,6 +93,7 @@ pub enum Mutant {
     PollTrustsCachedSpec,
     DelayedInitializeIgnored,
     ObjectsWrittenFromCachedSpec,
+    NoSearchWithoutConfiguration,
 }
 
 impl Mutant {

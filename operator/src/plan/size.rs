@@ -3,7 +3,7 @@
 
 use super::{Blocker, BlockerKind, Decision, Step, View, majority};
 use crate::crd::OperationType;
-use crate::model::observation::ObservedPvc;
+use crate::model::observation::{MemberState, ObservedPvc};
 
 /// Creates, hibernates, wakes or restores the StatefulSet.
 pub(super) fn decide(view: &View<'_>) -> Decision {
@@ -90,7 +90,11 @@ fn search_size(view: &View<'_>) -> u32 {
     let all_reachable = (0..size).all(|ordinal| o.reports.contains_key(&ordinal));
     let voters = view.voters();
     let found = voters.iter().filter(|member| !view.is_missing(**member)).count();
-    let enough = voters.is_empty() || found >= majority(voters.len());
+    // If all disks are empty, nobody reports the voters of a log that was bootstrapped.
+    let are_all_missing = o.status.bootstrap.as_ref().is_some_and(|b| b.done)
+        && o.reports.values().all(|r| r.state == MemberState::Uninitialized)
+        && !mutant!(NoSearchWithoutConfiguration);
+    let enough = if voters.is_empty() { !are_all_missing } else { found >= majority(voters.len()) };
     if !all_reachable || enough || mutant!(RetainedDisksNotSearched) {
         return 0;
     }

@@ -79,6 +79,16 @@ fn missing_voters_are_searched_on_retained_disks() {
     assert_eq!(f.blocker(), Some(BlockerKind::QuorumLost));
 }
 
+/// Its volume was swapped with that of a pod that had just been scaled away (seed 1025237111).
+#[test]
+fn only_voter_is_searched_on_retained_disks() {
+    let mut f = Fixture::formed(1);
+    f.observed.reports.insert(0, report(MemberId(999), None));
+    assert_eq!(f.blocker(), Some(BlockerKind::QuorumLost));
+    f.observed.pvcs.insert(1, ObservedPvc { volume: Some("pv".into()), ..ObservedPvc::default() });
+    assert_eq!(f.next_plan().step, Some(Step::Scale { from: 1, to: 2 }));
+}
+
 #[test]
 fn nothing_changes_while_no_member_is_reachable() {
     let mut f = Fixture::formed(3);
