@@ -1,7 +1,7 @@
 //! The conformance suite for each language's SDK.
 
 use crate::{assert_succeeds, folders_with, repository_root};
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::process::Command;
 
 /// Quiet, so that a failure is not buried under the cases that passed.
@@ -11,57 +11,55 @@ fn runner() -> Command {
     runner
 }
 
-fn assert_conforms(adapter: &Path) {
-    assert_succeeds(runner().arg("--").arg(adapter));
+/// The program that drives a language's SDK for the runner.
+fn adapter(language: &str) -> PathBuf {
+    match language {
+        "rust" => env!("CARGO_BIN_EXE_conformance-rust").into(),
+        _ => repository_root().join("sdk").join(language).join("conformance"),
+    }
+}
+
+fn assert_conforms(language: &str) {
+    assert_succeeds(runner().arg("--").arg(adapter(language)));
 }
 
 #[test]
 #[ignore = "suite: sdk"]
 fn go() {
-    assert_conforms(&repository_root().join("sdk/go/conformance"));
+    assert_conforms("go");
 }
 
 #[test]
 #[ignore = "suite: sdk"]
 fn python() {
-    assert_conforms(&repository_root().join("sdk/python/conformance"));
+    assert_conforms("python");
 }
 
 /// `synod.aio` shares the client, but has its own waits and cancellation.
 #[test]
 #[ignore = "suite: sdk"]
 fn python_asyncio() {
-    assert_succeeds(
-        runner()
-            .args(["--contract", "--"])
-            .arg(repository_root().join("sdk/python/conformance"))
-            .arg("--aio"),
-    );
+    assert_succeeds(runner().args(["--contract", "--"]).arg(adapter("python")).arg("--aio"));
 }
 
 #[test]
 #[ignore = "suite: sdk"]
 fn rust() {
-    assert_conforms(Path::new(env!("CARGO_BIN_EXE_conformance-rust")));
+    assert_conforms("rust");
 }
 
 #[test]
 #[ignore = "suite: sdk"]
 fn typescript() {
-    assert_conforms(&repository_root().join("sdk/typescript/conformance"));
-}
-
-fn adapters() -> [PathBuf; 4] {
-    let script = |language| repository_root().join("sdk").join(language).join("conformance");
-    [script("go"), script("python"), script("typescript"), env!("CARGO_BIN_EXE_conformance-rust").into()]
+    assert_conforms("typescript");
 }
 
 /// Runs the suite with these options, in all languages at once.
 fn assert_all_conform(options: &[&str]) {
     std::thread::scope(|scope| {
-        for adapter in adapters() {
+        for language in ["go", "python", "rust", "typescript"] {
             let mut runner = runner();
-            runner.args(options).arg("--").arg(adapter);
+            runner.args(options).arg("--").arg(adapter(language));
             scope.spawn(move || assert_succeeds(&mut runner));
         }
     });
@@ -79,16 +77,58 @@ fn tokens_and_grants_over_an_endpoint() {
     assert_all_conform(&["--transport", "direct", "--only", "Remote access"]);
 }
 
-#[test]
-#[ignore = "suite: interop"]
-fn all_cases_through_the_proxy() {
-    assert_all_conform(&["--transport", "proxy"]);
+/// Runs all cases over a remote transport. Each SDK has a test of its own: a full run is bound by the CPU, so eight at once
+/// would only wait for each other.
+fn assert_conforms_over(transport: &str, language: &str) {
+    assert_succeeds(runner().args(["--transport", transport, "--"]).arg(adapter(language)));
 }
 
 #[test]
 #[ignore = "suite: interop"]
-fn all_cases_over_an_endpoint() {
-    assert_all_conform(&["--transport", "direct"]);
+fn go_through_the_proxy() {
+    assert_conforms_over("proxy", "go");
+}
+
+#[test]
+#[ignore = "suite: interop"]
+fn python_through_the_proxy() {
+    assert_conforms_over("proxy", "python");
+}
+
+#[test]
+#[ignore = "suite: interop"]
+fn rust_through_the_proxy() {
+    assert_conforms_over("proxy", "rust");
+}
+
+#[test]
+#[ignore = "suite: interop"]
+fn typescript_through_the_proxy() {
+    assert_conforms_over("proxy", "typescript");
+}
+
+#[test]
+#[ignore = "suite: interop"]
+fn go_over_an_endpoint() {
+    assert_conforms_over("direct", "go");
+}
+
+#[test]
+#[ignore = "suite: interop"]
+fn python_over_an_endpoint() {
+    assert_conforms_over("direct", "python");
+}
+
+#[test]
+#[ignore = "suite: interop"]
+fn rust_over_an_endpoint() {
+    assert_conforms_over("direct", "rust");
+}
+
+#[test]
+#[ignore = "suite: interop"]
+fn typescript_over_an_endpoint() {
+    assert_conforms_over("direct", "typescript");
 }
 
 /// The cases that wait for a minute, in all languages at once.
