@@ -489,7 +489,9 @@ impl Invariants {
         let current = generation.as_ref() == Some(&status["observedGeneration"]);
         let forming = status["bootstrap"].is_object() && status["bootstrap"]["done"] != true;
         let lost = |c: &Value| c["type"] == "Available" && c["reason"] == "QuorumLost";
-        if forming && status["conditions"].as_array().into_iter().flatten().any(lost) {
+        // Only a member that has confirmed the list is fenced: the log exists, although the operator has not seen a leader.
+        let is_fenced = world.members.disks.values().any(|disk| disk.fenced);
+        if forming && !is_fenced && status["conditions"].as_array().into_iter().flatten().any(lost) {
             self.fail("a bootstrap is not reported as QuorumLost", "the status says QuorumLost".to_owned());
         }
         let is_reported_ready = status["conditions"][0]["status"] == "True";
