@@ -22,9 +22,19 @@ function parseState(parameters) {
   return { filter, position, isLive, entry: index("entry"), format: parameters.get("format") };
 }
 
+/** Describes a position that is outside a non-empty log; false if it is inside. */
+async function rangeWarning({ to, from, at, time }, { first_index: first, last_index: last }, signal) {
+  const index = to ?? from ?? at;
+  if (index !== null) return (index < first || index > last) && `The log has no entry ${count(index)}.`;
+  const [oldest, newest] = await Promise.all([first, last].map(async (index) => (await readEntry(index, signal))?.time));
+  if (Date.parse(time) < Date.parse(oldest)) return `The log has no entries before ${timestamp(oldest)}.`;
+  return Date.parse(time) > Date.parse(newest) && `The log has no entries after ${timestamp(newest)}.`;
+}
+
 /**
  * Returns a page: its `entries`, the range of indexes from `low` to `high` that was searched for them, the `target` of a jump,
- * and the range of the log. A live page reads only what is newer than `previous`, and skips what would not fit.
+ * the range of the log, and a `warning` if the position is outside it. A live page reads only what is newer than `previous`, and
+ * skips what would not fit.
  */
 async function loadPage({ filter, position, isLive }, previous, signal) {
   const logId = cluster.logId;
@@ -32,7 +42,9 @@ async function loadPage({ filter, position, isLive }, previous, signal) {
   const { first_index: first, last_index: last } = bounds;
   const older = (from, until = first, limit = PAGE_ENTRIES) => scan({ filter, from, until, limit, reverse: true }, signal);
   const newer = (from, limit) => scan({ filter, from, until: last, limit, reverse: false }, signal);
-  const page = (entries, low, high, target) => ({ entries, low: Math.max(low, first), high: Math.min(high, last), target, first, last, logId });
+  const warning = !isLive && last >= first && await rangeWarning(position, bounds, signal);
+  const page = (entries, low, high, target) =>
+    ({ entries, low: Math.max(low, first), high: Math.min(high, last), target, first, last, logId, warning });
   const clamp = (index) => Math.max(first, Math.min(index, last));
   if (last < first) return page([], first, last);
   if (isLive) {
@@ -112,13 +124,12 @@ export function entries(root) {
   function drawList() {
     drawControls();
     if (!page) return render(list, error ? notice(error.message) : emptyState("Loading"));
-    const { entries, first, last, low, high } = page;
-    const isOutside = state.position.at !== null && last >= first && (state.position.at < first || state.position.at > last);
+    const { entries, first, last, low, high, warning } = page;
     render(list,
       element("header", {}, element("h2", {}, state.isLive ? element("span.dot.good.pulse", {}, "Live tail") : "Entries"),
         element("span.note", {}, last >= first && `${count(low)} to ${count(high)}; the log has ${count(first)} to ${count(last)}`)),
       error && notice(error.message),
-      isOutside && notice(`The log has no entry ${count(state.position.at)}. These are the nearest.`, "warning"),
+      warning && notice(`${warning} These are the nearest.`, "warning"),
       entries.length ? table("entries", ["Index.index.number", "Time.time", "Type.type", "Tags.tags", "Payload", "Size.size.number"], entries.map(row))
         : last < first ? emptyState("The log is empty", "Append an entry with ", element("code", {}, "synod append hello"), ".")
           : emptyState("No entry matches", `The indexes ${count(low)} to ${count(high)} were searched.`));

@@ -100,6 +100,11 @@ test("entries are tailed, paged, filtered and found, each at its own URL", async
   await expectText(page, "tr.target .index", "250");
   await submit(page, "Go to index", "9,999");
   await expectText(page, ".list .notice", /no entry 9,999/);
+  const outside = { "to=0": /no entry 0\./, "from=401": /no entry 401/, "time=2001-01-01": /no entries before/, "time=9999-01-01": /no entries after/ };
+  for (const [position, warning] of Object.entries(outside)) {
+    await page.goto(new URL(`/entries?${position}`, dev.url).href);
+    await expectText(page, ".list .notice", warning);
+  }
 
   // The input has whole seconds.
   const second = new Date(Math.ceil(Date.now() / 1000) * 1000);
@@ -107,6 +112,7 @@ test("entries are tailed, paged, filtered and found, each at its own URL", async
   await dev.append(shopEntries(400, 20));
   await submit(page, "Go to time", second.toISOString().slice(0, 19).replace(/:00$/, ""));
   await expectText(page, "tr.target .index", "401");
+  assert.equal(await page.locator(".list .notice").count(), 0);
 
   await click(page, "Live tail");
   await submit(page, "Type", "order-placed");
