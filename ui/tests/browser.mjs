@@ -140,10 +140,13 @@ test("entries are tailed, paged, filtered and found, each at its own URL", async
   execFileSync(SYNOD, ["dev", "backup", "--dir", dev.dir]);
   await dev.append([{ text: "lost" }, { text: "lost" }]);
   await expectIndexes(page, descending(430, 331));
+  const details = await open(t, dev.url.replace("/#", "/entries?at=429&entry=429#"));
+  await expectText(details, "pre", "lost");
   execFileSync(SYNOD, ["dev", "restore", "--dir", dev.dir]);
   await dev.append([{ text: "new" }]);
   await expectIndexes(page, descending(429, 330));
   await expectText(page, "td.payload", "new");
+  await expectText(details, "pre", "new");
   await dev.stop();
   await expectText(page, "#banner", /does not respond/);
 });
@@ -252,7 +255,11 @@ test("synod ui reports no election when only its own member is killed, and keeps
   await expectText(page, tileValue("Leader"), /^dev-\d$/);
   execFileSync(SYNOD, ["dev", "kill", String(follower), "--dir", dev.dir]);
   await expectText(page, tileValue("Leader"), "Unknown");
-  assert.doesNotMatch(await page.locator("main").textContent(), /There is no leader|became the leader/);
+  const assertNoElection = async () => assert.doesNotMatch(await page.locator("main").textContent(), /There is no leader|became the leader/);
+  await assertNoElection();
+  execFileSync(SYNOD, ["dev", "start", String(follower), "--dir", dev.dir]);
+  await expectText(page, tileValue("Leader"), /^dev-\d$/);
+  await assertNoElection();
 });
 
 test("kubectl synod ui reuses its connections, and shows why a pod is unreachable", async (t) => {
