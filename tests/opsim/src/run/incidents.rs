@@ -41,7 +41,7 @@ impl Run {
                 self.run_until(self.world.now + 10_000, false).await;
                 self.drain_during_partition(RECOUNT_TIMEOUT + 1_500).await;
             }
-            2 => self.lose_a_pvc_under_a_quota(&pod).await,
+            2 => self.lose_a_pvc_under_a_quota().await,
             3 if self.world.pods_on(&node).len() == 1 => {
                 self.world.stop_node(&node, true);
                 self.world.add_node();
@@ -112,7 +112,7 @@ impl Run {
     }
 
     /// A voter's PVC cannot be created again, so the learner must take its vote.
-    async fn lose_a_pvc_under_a_quota(&mut self, pod: &str) {
+    async fn lose_a_pvc_under_a_quota(&mut self) {
         let wanted = self.world.spec()["maxVoters"].as_u64().unwrap_or(0);
         self.world.server.edit(CLUSTER, &json!({ "spec": { "replicas": wanted + 1 } }));
         self.run_until(self.world.now + FOLLOW_ADVICE_AFTER_SECONDS * 1_000, true).await;
@@ -120,6 +120,8 @@ impl Run {
             // The scale-up has met a retained PVC whose node is gone, which needs a user.
             return;
         }
+        // Chosen only now, because the new size may have removed voters.
+        let Some((_, Process { pod, .. })) = self.following_voter() else { return };
         self.world.quota_exceeded = true;
         self.world.inject(Fault::QuotaExceeded, |server| {
             let _ = server.delete(&format!("{PVCS}/data-{pod}"), &Value::Null);
