@@ -56,6 +56,8 @@ pub struct Invariants {
     /// Time of the last change of the set of voters.
     pub voters_changed: i64,
     voters: BTreeSet<MemberId>,
+    /// The most recent leader, and the time at which it replaced another.
+    leader: Option<(MemberId, i64)>,
     /// Number of the operators' writes and requests that change something.
     pub writes: u64,
 }
@@ -113,7 +115,11 @@ impl Invariants {
             // Facts about the previous spec say nothing about this one.
             self.true_at.remove("Ready");
         }
-        let leads = world.log().is_some_and(|id| world.members.leader_process(id).is_some());
+        let leader = leader_of(world);
+        if let Some(new) = leader.filter(|new| self.leader.is_none_or(|(known, _)| known != *new)) {
+            self.leader = Some((new, now));
+        }
+        let leads = leader.is_some();
         for (what, holds) in
             [("Ready", is_ready(world).is_ok()), ("Available", is_available(world)), ("quorum", leads)]
         {
@@ -173,7 +179,7 @@ impl Invariants {
         let voters = log.map(|l| l.voters()).unwrap_or_default();
         StateBeforeRequest {
             healthy: voters.iter().copied().filter(|m| world.is_healthy(*m)).collect(),
-            leader: id.and_then(|id| world.members.leader_process(id)).map(|(_, p)| p.member),
+            leader: leader_of(world),
             configured: log
                 .map(|l| l.config().members.iter().map(|m| m.member).collect())
                 .unwrap_or_default(),
@@ -390,7 +396,9 @@ impl Invariants {
         if !evicts && ready && configured && (present || !force) {
             self.fail("a healthy voter is restarted by eviction only", path.to_owned());
         }
-        if before.leader == Some(member) && before.voters.len() > 1 && evicts {
+        // An eviction has no precondition on leadership. docs: operator-rules.md, rule 9.
+        let is_elected_after_reads = self.leader.is_some_and(|(_, elected)| elected > seen.since);
+        if before.leader == Some(member) && before.voters.len() > 1 && evicts && !is_elected_after_reads {
             self.fail("leadership is transferred before a restart", path.to_owned());
         }
         let revision = pod["metadata"]["labels"]["controller-revision-hash"].as_str();
@@ -516,6 +524,11 @@ impl Invariants {
             }
         }
     }
+}
+
+/// The member that leads the log with a quorum.
+fn leader_of(world: &World) -> Option<MemberId> {
+    world.members.leader_process(world.log()?).map(|(_, process)| process.member)
 }
 
 /// Whether a PVC was already terminating when the operator read it.
