@@ -34,6 +34,23 @@ fn fixed_range_of_seeds_reaches_every_fault_and_violates_no_invariant() {
     assert_eq!(faults.unreached_kinds(), [""; 0], "faults that never took effect");
 }
 
+/// Seeds that once violated an invariant. A change of the operator's requests may lead them elsewhere.
+#[test]
+#[ignore = "suite: simulation"]
+fn regression_seeds_violate_no_invariant() {
+    for seed in [
+        928_742_942,
+        1_025_237_111,
+        1_583_474_692,
+        2_522_348_528,
+        2_522_348_666,
+        2_854_053_809,
+        3_932_857_757,
+    ] {
+        assert_eq!(run(seed, false).violation, None, "make opsim-explain SEED={seed}");
+    }
+}
+
 /// Property: a run is a function of its seed.
 #[test]
 fn seed_replays_to_the_same_trace() {
