@@ -14,26 +14,36 @@ import { download, formatPayload, formatsOf, payloadSize, preview } from "./payl
 const CONTEXT_ENTRIES = 5;
 const MAX_ROW_TAGS = 2;
 
+/** Accepts an index as the page prints it, with commas. Returns NaN for anything else. */
+const parseIndex = (text) => (/^\d[\d,]{0,24}$/.test(text) ? Number(text.replaceAll(",", "")) : NaN);
+
 function parseState(parameters) {
-  const index = (name) => (/^\d{1,19}$/.test(parameters.get(name)) ? Number(parameters.get(name)) : null);
+  const index = (name) => (parameters.has(name) ? parseIndex(parameters.get(name)) : null);
   const filter = { tag: parameters.getAll("tag"), type: parameters.getAll("type"), query: parameters.get("query") };
   const position = { to: index("to"), from: index("from"), at: index("at"), time: parameters.get("time") };
   const isLive = Object.values(position).every((value) => value === null);
   return { filter, position, isLive, entry: index("entry"), format: parameters.get("format") };
 }
 
-/** Describes a position that is outside a non-empty log; false if it is inside. */
-async function rangeWarning({ to, from, at, time }, { first_index: first, last_index: last }, signal) {
+/** Returns null if a position is inside a non-empty log; else a `warning`, and whether the position `isAfterEnd`. */
+async function outsideOfLog({ to, from, at, time }, { first_index: first, last_index: last }, signal) {
   const index = to ?? from ?? at;
-  if (index !== null) return (index < first || index > last) && `The log has no entry ${count(index)}.`;
+  if (index !== null) {
+    if (Number.isNaN(index)) throw new Error("The index in the address is not valid.");
+    if (index >= first && index <= last) return null;
+    const warning = index > 0 && index < first ? `Entry ${count(index)} was trimmed.` : `The log has no entry ${count(index)}.`;
+    return { warning, isAfterEnd: index > last };
+  }
+  if (Number.isNaN(Date.parse(time))) throw new Error("The time in the address is not valid.");
   const [oldest, newest] = await Promise.all([first, last].map(async (index) => (await readEntry(index, signal))?.time));
-  if (Date.parse(time) < Date.parse(oldest)) return `The log has no entries before ${timestamp(oldest)}.`;
-  return Date.parse(time) > Date.parse(newest) && `The log has no entries after ${timestamp(newest)}.`;
+  if (Date.parse(time) < Date.parse(oldest)) return { warning: `The log has no entries before ${timestamp(oldest)}.`, isAfterEnd: false };
+  if (Date.parse(time) > Date.parse(newest)) return { warning: `The log has no entries after ${timestamp(newest)}.`, isAfterEnd: true };
+  return null;
 }
 
 /**
  * Returns a page: its `entries`, the range of indexes from `low` to `high` that was searched for them, the `target` of a jump,
- * the range of the log, and a `warning` if the position is outside it. A live page reads only what is newer than `previous`, and
+ * the range of the log, and whether the position is `outside` it. A live page reads only what is newer than `previous`, and
  * skips what would not fit.
  */
 async function loadPage({ filter, position, isLive }, previous, signal) {
@@ -42,31 +52,32 @@ async function loadPage({ filter, position, isLive }, previous, signal) {
   const { first_index: first, last_index: last } = bounds;
   const older = (from, until = first, limit = PAGE_ENTRIES) => scan({ filter, from, until, limit, reverse: true }, signal);
   const newer = (from, limit) => scan({ filter, from, until: last, limit, reverse: false }, signal);
-  const warning = !isLive && last >= first && await rangeWarning(position, bounds, signal);
+  const outside = isLive || last < first ? null : await outsideOfLog(position, bounds, signal);
   const page = (entries, low, high, target) =>
-    ({ entries, low: Math.max(low, first), high: Math.min(high, last), target, first, last, logId, warning });
-  const clamp = (index) => Math.max(first, Math.min(index, last));
+    ({ entries, low: Math.max(low, first), high: Math.min(high, last), target, first, last, logId, outside });
   if (last < first) return page([], first, last);
   if (isLive) {
     const known = previous?.logId === logId && previous.high >= first ? previous : { entries: [], low: first, high: first - 1 };
+    const retained = known.entries.filter(({ index }) => index >= first);
     // After a failover, the new member may lag behind for a moment.
-    if (last <= known.high) return known;
+    if (last <= known.high) return { ...known, entries: retained, first, low: Math.max(known.low, first) };
     const { entries, next } = await older(last, known.high + 1);
     if (next > known.high) return page(entries, next + 1, last);
-    const all = [...entries, ...known.entries];
+    const all = [...entries, ...retained];
     const shown = firstPage(all);
     return page(shown, shown.length < all.length ? shown.at(-1).index : known.low, last);
   }
-  if (position.to !== null) {
-    const { entries, next } = await older(clamp(position.to));
-    return page(entries, next + 1, clamp(position.to));
+  const nearestEnd = outside?.isAfterEnd ? { to: last, from: null } : { to: null, from: first };
+  const { to, from, at, time } = outside ? nearestEnd : position;
+  if (to !== null) {
+    const { entries, next } = await older(to);
+    return page(entries, next + 1, to);
   }
-  if (position.from !== null) {
-    const { entries, next } = await newer(clamp(position.from), PAGE_ENTRIES);
-    return page(entries.reverse(), clamp(position.from), next - 1);
+  if (from !== null) {
+    const { entries, next } = await newer(from, PAGE_ENTRIES);
+    return page(entries.reverse(), from, next - 1);
   }
-  if (position.at === null && Number.isNaN(Date.parse(position.time))) throw new Error("The time in the address is not valid.");
-  const start = position.at === null ? await indexAt(Date.parse(position.time), bounds, signal) : clamp(position.at);
+  const start = at ?? await indexAt(Date.parse(time), bounds, signal);
   const after = await newer(start, CONTEXT_ENTRIES + 1);
   const before = await older(start - 1, first, PAGE_ENTRIES - after.entries.length);
   const target = after.entries[0]?.index;
@@ -124,15 +135,14 @@ export function entries(root) {
   function drawList() {
     drawControls();
     if (!page) return render(list, error ? notice(error.message) : emptyState("Loading"));
-    const { entries, first, last, low, high, warning } = page;
+    const { entries, first, last, low, high, outside } = page;
     render(list,
       element("header", {}, element("h2", {}, state.isLive ? element("span.dot.good.pulse", {}, "Live tail") : "Entries"),
         element("span.note", {}, last >= first && `${count(low)} to ${count(high)}; the log has ${count(first)} to ${count(last)}`)),
       error && notice(error.message),
-      warning && notice(`${warning} These are the nearest.`, "warning"),
+      outside && notice(`${outside.warning}${entries.length ? " These are the nearest." : ""}`, "warning"),
       entries.length ? table("entries", ["Index.index.number", "Time.time", "Type.type", "Tags.tags", "Payload", "Size.size.number"], entries.map(row))
-        : last < first ? emptyState("The log is empty", "Append an entry with ", element("code", {}, "synod append hello"), ".")
-          : emptyState("No entry matches", `The indexes ${count(low)} to ${count(high)} were searched.`));
+        : emptyPage(page));
   }
 
   function drawDetails() {
@@ -163,7 +173,7 @@ export function entries(root) {
     async show(parameters, signal) {
       const previous = state;
       state = parseState(parameters);
-      const isSame = (key) => JSON.stringify(state[key]) === JSON.stringify(previous?.[key]);
+      const isSame = (key) => url("", state[key]) === (previous && url("", previous[key]));
       const isPause = previous?.isLive && state.position.to === page?.high;
       if (!isSame("filter") || !(isSame("position") || isPause)) [page, error] = [null, null];
       drawList();
@@ -172,13 +182,20 @@ export function entries(root) {
     },
     async poll(signal) {
       const isStale = !page || page.logId !== cluster.logId;
-      if (state.isLive || isStale) await load(signal);
+      const isAfterEnd = page && (page.last < page.first || page.outside?.isAfterEnd);
+      if (state.isLive || isStale || (isAfterEnd && cluster.lastIndex > page.last)) await load(signal);
       // After a restore, the selected index may be another entry.
       if (isStale || selected instanceof Error) await loadSelected(signal);
     },
     draw: drawControls,
     pollMs: 500,
   };
+}
+
+function emptyPage({ first, last, low, high }) {
+  if (last === 0) return emptyState("The log is empty", "Append an entry with ", element("code", {}, "synod append hello"), ".");
+  if (last < first) return emptyState("All entries were trimmed", `The last index is ${count(last)}.`);
+  return emptyState("No entry matches", `The indexes ${count(low)} to ${count(high)} were searched.`);
 }
 
 /** An input with a button. `target` returns the URL for its value. */

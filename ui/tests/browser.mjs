@@ -151,6 +151,42 @@ test("entries are tailed, paged, filtered and found, each at its own URL", async
   await expectText(page, "#banner", /does not respond/);
 });
 
+test("an open page follows the ends of the log as it grows and is trimmed", async (t) => {
+  const dev = await startDev(t, 1);
+  const page = await open(t, dev.url.replace("/#", "/entries?at=35#"));
+  const visit = (parameters) => page.goto(new URL(`/entries?${parameters}`, dev.url).href);
+  await expectText(page, ".empty strong", "The log is empty");
+  await dev.append(shopEntries(0, 32));
+  await expectText(page, ".list .notice", /no entry 35/);
+  await dev.append(shopEntries(32, 8));
+  await expectText(page, "tr.target .index", "35");
+  assert.equal(await page.locator(".list .notice").count(), 0);
+  await visit("tag=order-1000&from=1,200");
+  await expectText(page, ".list .notice", /no entry 1,200/);
+  await expectIndexes(page, descending(4, 1));
+  await visit("at=-5");
+  await expectText(page, ".list .notice", /not valid/);
+
+  const configure = (...settings) => execFileSync(SYNOD, ["admin", "settings", "--data-dir", join(dev.dir, "dev-0"), ...settings]);
+  await visit("tag=order-1000");
+  await expectIndexes(page, descending(4, 1));
+  configure("--retain-entries", "500", "--deduplication-window", "0");
+  const appendAndWait = async () => {
+    const { last_index: last } = await dev.append(shopEntries(40, 200));
+    // A page that falls behind the trim starts again, which would hide stale rows.
+    await expectText(page, ".list header .note", new RegExp(`to ${last.toLocaleString("en")}$`));
+    return dev.call("GET", "/v1/tail");
+  };
+  await until(appendAndWait, (tail) => tail.first_index > 4);
+  await expectText(page, ".empty strong", "No entry matches");
+  await visit("at=2");
+  await expectText(page, ".list .notice", /Entry 2 was trimmed/);
+  await screenshot(page, "trimmed");
+  await click(page, "Live tail");
+  configure("--retain-age-ms", "1000");
+  await expectText(page, ".empty strong", "All entries were trimmed");
+});
+
 test("hostile payloads and names are shown as text", async (t) => {
   const dev = await startDev(t, 1);
   const markup = `"'><img src=x onerror=alert(1)><script>alert(2)</script><a href="javascript:alert(3)">&amp;`;
