@@ -53,7 +53,8 @@ async function refreshCluster() {
   const advice = cluster.error?.status === 401
     ? "This page needs the token of this session. Open the whole address that the command printed in the terminal."
     : "The command that serves this page does not respond. If it has ended, start it again and open the new address.";
-  render(document.querySelector("#banner"), cluster.error && notice(advice));
+  const newLog = "The log was restored or created again since this page was opened. An index may now be another entry.";
+  render(document.querySelector("#banner"), cluster.error ? notice(advice) : cluster.isNewLog && notice(newLog, "warning"));
   main.classList.toggle("stale", Boolean(cluster.error));
   main.hidden = Boolean(cluster.error) && !cluster.members.length;
   view?.draw?.();

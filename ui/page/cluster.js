@@ -21,6 +21,8 @@ export const cluster = {
   /** The member that entries are read from: the leader, or else the one with the longest log. */
   reference: null,
   logId: null,
+  /** Whether the log id has changed since the page was opened. */
+  isNewLog: false,
   lastIndex: null,
   /** Oldest first: {time, rate, latency, lag, sync}. The time is in seconds; the others are values by series. */
   history: [],
@@ -143,7 +145,10 @@ function peersOf(member) {
 
 function recordEvents(previous) {
   const add = (text, tone, isElection = false) => cluster.events.unshift({ time: Date.now(), text, tone, isElection });
-  if (previous.logId && previous.logId !== cluster.logId) add("The log was restored or created again", "warning");
+  if (previous.logId && previous.logId !== cluster.logId) {
+    cluster.isNewLog = true;
+    add("The log was restored or created again", "warning");
+  }
   for (const member of cluster.members) {
     const before = previous.members.find(({ name }) => name === member.name);
     if (!before || before.isConnecting || before.problem === member.problem) continue;

@@ -147,6 +147,7 @@ test("entries are tailed, paged, filtered and found, each at its own URL", async
   await expectIndexes(page, descending(429, 330));
   await expectText(page, "td.payload", "new");
   await expectText(details, "pre", "new");
+  await expectText(details, "#banner", /was restored/);
   await dev.stop();
   await expectText(page, "#banner", /does not respond/);
 });
