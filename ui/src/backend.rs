@@ -47,6 +47,11 @@ pub trait Backend: Send + Sync {
     /// Returns the name of the cluster, for the page's header.
     fn title(&self) -> String;
 
+    /// Returns the id of the only log that may be shown. A member of another log then rejects each request.
+    fn log_id(&self) -> Option<&str> {
+        None
+    }
+
     /// Returns the current members. It is called for each request of the page, so it must not wait for the network.
     async fn members(&self) -> Vec<Member>;
 

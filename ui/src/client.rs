@@ -66,8 +66,11 @@ impl Client {
     }
 
     async fn send(&self, mut sender: Sender, path: &str) -> Result<(StatusCode, Bytes), String> {
-        let request = Request::get(path).header(header::HOST, "synod").body(Empty::new());
-        let request = request.map_err(|error| error.to_string())?;
+        let mut request = Request::get(path).header(header::HOST, "synod");
+        if let Some(log_id) = self.backend.log_id() {
+            request = request.header("synod-log", log_id);
+        }
+        let request = request.body(Empty::new()).map_err(|error| error.to_string())?;
         sender.ready().await.map_err(connection_error)?;
         let (head, body) = sender.send_request(request).await.map_err(connection_error)?.into_parts();
         let body = Limited::new(body, MAX_RESPONSE_BYTES).collect().await.map_err(connection_error)?;

@@ -299,6 +299,17 @@ test("synod ui reports no election when only its own member is killed, and keeps
   await assertNoElection();
 });
 
+test("synod ui --log-id does not show a restored log", async (t) => {
+  const dev = await startDev(t, 1);
+  await dev.append(shopEntries(0, 4));
+  const { cluster_id: logId } = await dev.call("GET", "/v1/status");
+  const { url } = await serve(t, SYNOD, ["ui", "--socket", dev.socket(), "--log-id", logId]);
+  const page = await open(t, url);
+  await expectText(page, "#health", "Healthy");
+  for (const command of ["backup", "restore"]) execFileSync(SYNOD, ["dev", command, "--dir", dev.dir]);
+  await expectText(page, "[data-member] .state", new RegExp(`the request is for log ${logId}`));
+});
+
 test("kubectl synod ui reuses its connections, and shows why a pod is unreachable", async (t) => {
   const healthPort = "27402";
   const dev = await startDev(t, 3, () => ["--health-port", healthPort]);

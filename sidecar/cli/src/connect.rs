@@ -89,8 +89,8 @@ impl Socket {
         (token_file, self.ca_file.clone().or_else(|| path_from_env("SYNOD_CA_FILE")))
     }
 
-    pub(super) fn has_log_id(&self) -> bool {
-        self.log_id.is_some()
+    pub(super) fn log_id(&self) -> Option<ClusterId> {
+        self.log_id
     }
 
     /// Returns a client with this request timeout.

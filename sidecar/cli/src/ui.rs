@@ -54,6 +54,7 @@ impl Addresses {
 /// A cluster, as one socket shows it.
 struct SocketBackend {
     title: String,
+    log_id: Option<String>,
     addresses: Addresses,
 }
 
@@ -61,6 +62,10 @@ struct SocketBackend {
 impl Backend for SocketBackend {
     fn title(&self) -> String {
         self.title.clone()
+    }
+
+    fn log_id(&self) -> Option<&str> {
+        self.log_id.as_deref()
     }
 
     async fn members(&self) -> Vec<Member> {
@@ -80,13 +85,14 @@ pub(super) async fn run(Options { socket, port, metrics }: Options) -> anyhow::R
     let client = socket.client(CHECK_TIMEOUT)?;
     // The status, because the page is also for a member that is not active. Only a read checks --log-id.
     synod_client::wire::status(&client).await.map_err(|error| socket.explain(error))?;
-    if socket.has_log_id() {
+    let log_id = socket.log_id().map(|id| id.to_string());
+    if log_id.is_some() {
         client.tail(Consistency::Sequential).await?;
     }
     client.close().await;
     let server = Server::bind(port.unwrap_or(0)).await?;
     let serve = async move |title: String, socket: PathBuf| -> anyhow::Result<()> {
-        let backend = Arc::new(SocketBackend { title, addresses: Addresses { socket, metrics } });
+        let backend = Arc::new(SocketBackend { title, log_id, addresses: Addresses { socket, metrics } });
         server.print_url()?;
         tokio::select! {
             served = server.serve(backend, None) => Ok(served?),
