@@ -100,6 +100,16 @@ async fn options_take_units_and_errors_name_the_right_one() {
     assert!(!member.data_dir.join("dev-0").exists());
 }
 
+#[test]
+fn dev_rejects_a_directory_too_long_for_its_sockets() {
+    let parent = tempfile::tempdir().unwrap();
+    // 91 bytes: the control socket fits, but the admin socket of a member does not.
+    let dir = format!("{:d<91}", format!("{}/", parent.path().display()));
+    let dev = binary().args(["dev", "--dir", &dir]).output().unwrap();
+    assert!(stderr(&dev).contains("choose a shorter --dir"), "{dev:?}");
+    assert!(!Path::new(&dir).exists());
+}
+
 /// A member whose volume was replaced is about to join the same log, so that a bound client must not give up.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_member_without_a_log_is_not_another_log() {

@@ -18,6 +18,8 @@ use std::path::{Path, PathBuf};
 use std::str::FromStr;
 use std::sync::Arc;
 use std::time::Duration;
+use synod_member::member::ADMIN_SOCKET;
+use synod_member::server::listen::{SOCKET_PATH_BYTES, listen_unix};
 use synod_member::storage::{self, StorageError};
 
 /// The control socket's name in the directory.
@@ -156,10 +158,14 @@ async fn serve(options: Options) -> anyhow::Result<()> {
              it: mkdir cluster && mv {dir} cluster/dev-0 && synod dev --dir cluster --replicas 1"
         );
     }
+    let longest_socket = dir.join(format!("dev-{}", options.replicas - 1)).join(ADMIN_SOCKET);
+    if longest_socket.as_os_str().len() > SOCKET_PATH_BYTES {
+        let path = longest_socket.display();
+        bail!("the socket {path} would have more than {SOCKET_PATH_BYTES} bytes: choose a shorter --dir");
+    }
     std::fs::create_dir_all(&dir).with_context(|| format!("cannot create {}", dir.display()))?;
     // First of all: a second cluster in the same directory is rejected before it touches anything.
-    let (listener, bound) =
-        synod_member::server::listen::listen_unix(&dir.join(CONTROL_SOCKET), 0o600).await?;
+    let (listener, bound) = listen_unix(&dir.join(CONTROL_SOCKET), 0o600).await?;
     options.remote.prepare(&dir, options.replicas).inspect_err(|_| bound.remove())?;
     let ui = synod_ui::Server::bind(options.ui_port.unwrap_or(0)).await.inspect_err(|_| bound.remove())?;
     let mut stop = std::pin::pin!(stop_signal());
