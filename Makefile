@@ -268,7 +268,7 @@ dist: sbom
 install: rust ## Build and push the images, and install the operator with kubectl: make install REGISTRY=HOST/PATH
 	@release/install '$(REGISTRY)'
 
-sbom: rust $(CYCLONEDX) ## Write the SBOMs (CycloneDX) of the sidecar and the operator to target/sbom
+sbom: rust $(CYCLONEDX) ## Write the SBOMs (CycloneDX) of the sidecar and the operator to target/sbom; needs Node
 	@tests/supply/sbom '$(CYCLONEDX)' $(SBOM_ARGS)
 
 tools: rust $(NEXTEST) $(DENY) ## Install the test runner and the dependency checker, once
