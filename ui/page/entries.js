@@ -25,20 +25,25 @@ function parseState(parameters) {
   return { filter, position, isLive, entry: index("entry"), format: parameters.get("format") };
 }
 
-/** Returns null if a position is inside a non-empty log; else a `warning`, and whether the position `isAfterEnd`. */
-async function outsideOfLog({ to, from, at, time }, { first_index: first, last_index: last }, signal) {
+/** Returns the `index` of a position in a non-empty log. If it is `outside`, that has a `warning` and `isAfterEnd`. */
+async function locate({ to, from, at, time }, bounds, signal) {
+  const { first_index: first, last_index: last } = bounds;
   const index = to ?? from ?? at;
-  if (index !== null) {
-    if (Number.isNaN(index)) throw new Error("The index in the address is not valid.");
-    if (index >= first && index <= last) return null;
-    const warning = index > 0 && index < first ? `Entry ${count(index)} was trimmed.` : `The log has no entry ${count(index)}.`;
-    return { warning, isAfterEnd: index > last };
-  }
-  if (Number.isNaN(Date.parse(time))) throw new Error("The time in the address is not valid.");
-  const [oldest, newest] = await Promise.all([first, last].map(async (index) => (await readEntry(index, signal))?.time));
-  if (Date.parse(time) < Date.parse(oldest)) return { warning: `The log has no entries before ${timestamp(oldest)}.`, isAfterEnd: false };
-  if (Date.parse(time) > Date.parse(newest)) return { warning: `The log has no entries after ${timestamp(newest)}.`, isAfterEnd: true };
-  return null;
+  if (index === null) return locateTime(Date.parse(time), bounds, signal);
+  if (Number.isNaN(index)) throw new Error("The index in the address is not valid.");
+  if (index >= first && index <= last) return { index };
+  const warning = index > 0 && index < first ? `Entry ${count(index)} was trimmed.` : `The log has no entry ${count(index)}.`;
+  return { outside: { warning, isAfterEnd: index > last } };
+}
+
+async function locateTime(time, bounds, signal) {
+  if (Number.isNaN(time)) throw new Error("The time in the address is not valid.");
+  const index = await indexAt(time, bounds, signal);
+  if (index > bounds.first_index && index < bounds.last_index) return { index };
+  const found = (await readEntry(index, signal))?.time;
+  const [isBeforeStart, isAfterEnd] = [index === bounds.first_index && time < Date.parse(found), time > Date.parse(found)];
+  if (!isBeforeStart && !isAfterEnd) return { index };
+  return { outside: { warning: `The log has no entries ${isAfterEnd ? "after" : "before"} ${timestamp(found)}.`, isAfterEnd } };
 }
 
 /**
@@ -52,7 +57,7 @@ async function loadPage({ filter, position, isLive }, previous, signal) {
   const { first_index: first, last_index: last } = bounds;
   const older = (from, until = first, limit = PAGE_ENTRIES) => scan({ filter, from, until, limit, reverse: true }, signal);
   const newer = (from, limit) => scan({ filter, from, until: last, limit, reverse: false }, signal);
-  const outside = isLive || last < first ? null : await outsideOfLog(position, bounds, signal);
+  const { index: start, outside } = isLive || last < first ? {} : await locate(position, bounds, signal);
   const page = (entries, low, high, target) =>
     ({ entries, low: Math.max(low, first), high: Math.min(high, last), target, first, last, logId, outside });
   if (last < first) return page([], first, last);
@@ -68,7 +73,7 @@ async function loadPage({ filter, position, isLive }, previous, signal) {
     return page(shown, shown.length < all.length ? shown.at(-1).index : known.low, last);
   }
   const nearestEnd = outside?.isAfterEnd ? { to: last, from: null } : { to: null, from: first };
-  const { to, from, at, time } = outside ? nearestEnd : position;
+  const { to, from } = outside ? nearestEnd : position;
   if (to !== null) {
     const { entries, next } = await older(to);
     return page(entries, next + 1, to);
@@ -77,7 +82,6 @@ async function loadPage({ filter, position, isLive }, previous, signal) {
     const { entries, next } = await newer(from, PAGE_ENTRIES);
     return page(entries.reverse(), from, next - 1);
   }
-  const start = at ?? await indexAt(Date.parse(time), bounds, signal);
   const after = await newer(start, CONTEXT_ENTRIES + 1);
   const before = await older(start - 1, first, PAGE_ENTRIES - after.entries.length);
   const target = after.entries[0]?.index;
