@@ -58,6 +58,8 @@ pub struct Invariants {
     voters: BTreeSet<MemberId>,
     /// The most recent leader, and the time at which it replaced another.
     leader: Option<(MemberId, i64)>,
+    /// The time at which an operator added each learner.
+    added_at: BTreeMap<MemberId, i64>,
     /// Number of the operators' writes and requests that change something.
     pub writes: u64,
 }
@@ -325,7 +327,10 @@ impl Invariants {
         }
         let without_pod = before.configured.iter().filter(|m| {
             let home = world.members.process_of(**m).map(|(_, p)| ordinal(&p.pod));
-            home.is_some_and(|home| home >= size)
+            // Another operator's delayed request may add one after the reads. docs: operator-rules.md, rule 4.
+            let is_new_learner =
+                !before.voters.contains(m) && self.added_at.get(m).is_some_and(|at| *at > seen.since);
+            home.is_some_and(|home| home >= size) && !is_new_learner
         });
         if let Some(member) = without_pod.copied().next() {
             self.fail("a configured member keeps its pod", format!("{member} at a size of {size}"));
@@ -442,6 +447,9 @@ impl Invariants {
                 if before.configured.contains(&change.member) {
                     self.check_removal(world, seen, before, change.member);
                 }
+            }
+            MemberRequest::AddLearner(change, ..) if !before.configured.contains(&change.member) => {
+                self.added_at.insert(change.member, world.now);
             }
             MemberRequest::Renew(member, _) if before.configured.contains(member) => {
                 self.fail("a configured disk is not renewed", format!("{member}"));
