@@ -241,12 +241,12 @@ BENCH_ARGS ?= all $(if $(QUICK),--short --report target/bench/short.json)
 
 bench: rust ## Compare with etcd and NATS on this machine: make bench, QUICK=1, or BENCH_ARGS='--help' for more
 	@cargo build --release --locked --package synod-cli --package synod-bench
-	@SYNOD_BENCH_PEERS="$$(tests/bench/peers/build)" SYNOD_SIDECAR=target/release/synod-sidecar \
+	@SYNOD_BENCH_PEERS="$$(tests/bench/peers/build)" SYNOD_BENCH_PROGRAM=target/release/synod \
 	  target/release/synod-bench $(BENCH_ARGS)
 
 bench-backup: rust ## Measure backup and restore, beside PostgreSQL's WAL replay; needs Go and Debian's postgresql
 	@cargo build --release --locked --package synod-cli --package synod-bench
-	@SYNOD_BENCH_S3="$$(tests/tools/s3 gofakes3)" SYNOD_SIDECAR=target/release/synod-sidecar target/release/synod-bench backup
+	@SYNOD_BENCH_S3="$$(tests/tools/s3 gofakes3)" SYNOD_BENCH_PROGRAM=target/release/synod target/release/synod-bench backup
 
 docs: rust $(MDBOOK) $(LYCHEE) ## Build the documentation site in target/docs/site, and check its links; needs Go, Python and Node
 	@cargo build --locked --workspace --bin synod --bin kubectl-synod

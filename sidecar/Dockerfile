@@ -7,14 +7,13 @@ COPY . .
 RUN target="$(uname -m)-unknown-linux-gnu" \
  && cargo build --release --locked --target "$target" \
       --config "target.$target.rustflags=['-C','target-feature=+crt-static']" \
-      -p synod-cli --bin synod-sidecar \
+      -p synod-cli --bin synod \
  && mkdir -p /image/bin \
- && cp "target/$target/release/synod-sidecar" /image/bin/ \
- && ln -s synod-sidecar /image/bin/synod
+ && cp "target/$target/release/synod" /image/bin/
 
 FROM scratch
 COPY --from=build /image /
 ENV PATH=/bin
 USER 65532:65532
-ENTRYPOINT ["synod-sidecar"]
+ENTRYPOINT ["synod"]
 CMD ["run"]

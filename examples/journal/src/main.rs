@@ -15,7 +15,7 @@ use synod_client::Client;
 /// Keep a journal in a replicated log.
 ///
 /// Connects to a member's socket: SYNOD_SOCKET in a pod, or --socket PATH
-/// (`synod-sidecar dev` prints the paths of a cluster on this machine).
+/// (`synod dev` prints the paths of a cluster on this machine).
 #[derive(Debug, Parser)]
 #[command(name = "journal", version, max_term_width = 80)]
 struct Cli {

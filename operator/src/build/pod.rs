@@ -245,7 +245,7 @@ fn sidecar_container(desired: &Desired, parts: &PodInputs<'_>) -> Value {
     let mut container = json!({
         "name": CONTAINER,
         "image": desired.image,
-        "command": ["synod-sidecar"],
+        "command": ["synod"],
         "args": sidecar_arguments(desired, parts.tls),
         "env": sidecar_environment(parts, &variables),
         "ports": ports,
@@ -255,7 +255,7 @@ fn sidecar_container(desired: &Desired, parts: &PodInputs<'_>) -> Value {
         "startupProbe": probe("/startupz", 1, 1800),
         "readinessProbe": probe("/readyz", 2, 2),
         "livenessProbe": probe("/livez", 10, 6),
-        "lifecycle": { "preStop": { "exec": { "command": ["synod-sidecar", "prestop"] } } },
+        "lifecycle": { "preStop": { "exec": { "command": ["synod", "prestop"] } } },
         "securityContext": {
             "allowPrivilegeEscalation": false,
             "readOnlyRootFilesystem": true,
@@ -306,7 +306,7 @@ fn sidecar_environment(parts: &PodInputs, more: &[(&str, String)]) -> Value {
     env.into()
 }
 
-/// The arguments for `synod-sidecar run`.
+/// The arguments for `synod run`.
 fn sidecar_arguments(desired: &Desired, tls: &Tls) -> Vec<String> {
     let name = &desired.name;
     let host = format!("$(POD_NAME).{}.{}.svc.{}", name.peer_service(), name.namespace, name.domain);

@@ -63,7 +63,7 @@ impl Proxy {
             "name": self.with_alias(CONTAINER),
             "image": image,
             "restartPolicy": "Always",
-            "command": ["synod-sidecar", "proxy"],
+            "command": ["synod", "proxy"],
             "env": [
                 variable(LOG_VARIABLE, self.log.to_string()),
                 variable("SYNOD_SOCKET", self.socket_path()),
@@ -79,7 +79,7 @@ impl Proxy {
                 { "name": self.with_alias(CREDENTIALS_VOLUME), "mountPath": CREDENTIALS_DIR, "readOnly": true },
             ],
             // Holds the next container until the socket exists, without the delay of a probe's period.
-            "lifecycle": { "postStart": { "exec": { "command": ["synod-sidecar", "proxy", "--wait"] } } },
+            "lifecycle": { "postStart": { "exec": { "command": ["synod", "proxy", "--wait"] } } },
             "resources": { "requests": { "cpu": "10m", "memory": "16Mi" }, "limits": { "memory": "128Mi" } },
             "securityContext": {
                 "allowPrivilegeEscalation": false,

@@ -52,7 +52,7 @@ impl Cluster {
     /// Has a member upload every acknowledged entry. Returns the last archived index.
     pub(super) fn flush_backup(&self) -> Result<u64, PluginError> {
         let (pod, _) = self.query_any("status")?;
-        let text = self.kubectl.exec(&pod, CONTAINER, &["synod-sidecar", "backup", "flush", "-o", "json"])?;
+        let text = self.kubectl.exec(&pod, CONTAINER, &["synod", "backup", "flush", "-o", "json"])?;
         Ok(u64::deserialize(&serde_json::from_str::<Value>(&text)?["last_index"])?)
     }
 }

@@ -403,7 +403,7 @@ impl Cluster {
 
     /// Runs a sidecar command in one pod.
     fn query(&self, pod: &str, command: &str) -> Result<Value, PluginError> {
-        let sidecar = ["synod-sidecar", command, "-o", "json"];
+        let sidecar = ["synod", command, "-o", "json"];
         let text = self.kubectl.exec(pod, CONTAINER, &sidecar)?;
         Ok(serde_json::from_str(&text)?)
     }
@@ -450,7 +450,7 @@ impl Cluster {
     /// in the log twice.
     fn exec_streaming(&self, command: &[&str]) -> Result<String, PluginError> {
         let (pod, _) = self.query_any("status")?;
-        let sidecar: Vec<&str> = ["synod-sidecar"].iter().chain(command).copied().collect();
+        let sidecar: Vec<&str> = ["synod"].iter().chain(command).copied().collect();
         self.kubectl.exec_streaming(&pod, CONTAINER, &sidecar)?;
         Ok(String::new())
     }

@@ -92,7 +92,7 @@ impl Backend for PodBackend {
     async fn connect(&self, pod: &str, port: Port) -> io::Result<Box<dyn Stream>> {
         let mut command = tokio::process::Command::new("kubectl");
         command.args(self.cluster.kubectl.flags());
-        command.args(["exec", "--stdin", pod, "-c", CONTAINER, "--", "synod-sidecar", "relay"]);
+        command.args(["exec", "--stdin", pod, "-c", CONTAINER, "--", "synod", "relay"]);
         if port == Port::Metrics {
             command.arg(format!("--metrics=127.0.0.1:{PORT_HEALTH}"));
         }

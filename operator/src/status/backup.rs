@@ -94,7 +94,7 @@ pub(super) fn backup_condition(view: &View<'_>, status: &PaxosClusterStatus) -> 
     if state.hold == TrimHold::NeedsFormatLevel {
         let message = format!(
             "entries are archived, but trimming does not wait for that below format level {level}: once you will not roll \
-             back the upgrade, run `kubectl exec {name} -c synod -- synod-sidecar admin settings --format-level {level}`",
+             back the upgrade, run `kubectl exec {name} -c synod -- synod admin settings --format-level {level}`",
             level = Settings::ARCHIVE_HOLD
         );
         return fails(Reason::FormatLevelTooLow, message);

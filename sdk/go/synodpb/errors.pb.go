@@ -66,7 +66,7 @@ const (
 	Reason_REASON_BEYOND_TAIL Reason = 16
 	// There is no such consumer: register it first. It may have been removed, or have expired.
 	Reason_REASON_UNKNOWN_CONSUMER Reason = 17
-	// There are too many consumers: remove one. `synod-sidecar consumers list` shows them.
+	// There are too many consumers: remove one. `synod consumers list` shows them.
 	Reason_REASON_TOO_MANY_CONSUMERS Reason = 18
 	// There is a newer checkpoint, at `checkpoint`: this one is not needed.
 	Reason_REASON_SUPERSEDED Reason = 19

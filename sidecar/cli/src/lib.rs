@@ -1,4 +1,4 @@
-//! The commands of `synod`, which `synod-sidecar` has, too.
+//! The commands of `synod`.
 #![forbid(unsafe_code)]
 
 mod admin;
@@ -38,8 +38,8 @@ const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// A replicated log beside your application.
 ///
-/// Each replica runs `synod-sidecar run`; applications connect to its Unix socket. On Kubernetes the operator
-/// starts it in every pod of a PaxosCluster. To try it on this machine: `synod dev`. Both names are the same program.
+/// Each replica runs `synod run`; applications connect to its Unix socket. On Kubernetes the operator
+/// starts it in every pod of a PaxosCluster. To try it on this machine: `synod dev`.
 #[derive(Debug, Parser)]
 #[command(name = "synod", version, max_term_width = 80)]
 struct Cli {
@@ -152,7 +152,7 @@ pub fn main() -> ExitCode {
     let runtime = match builder.enable_all().thread_name("synod").max_blocking_threads(32).build() {
         Ok(runtime) => runtime,
         Err(error) => {
-            print_stderr(format_args!("synod-sidecar: cannot start: {error}"));
+            print_stderr(format_args!("synod: cannot start: {error}"));
             return ExitCode::FAILURE;
         }
     };
@@ -167,7 +167,7 @@ pub fn main() -> ExitCode {
     }
     match result {
         Ok(()) => ExitCode::SUCCESS,
-        // A closed pipe (`synod-sidecar tail | head`) is not an error.
+        // A closed pipe (`synod tail | head`) is not an error.
         Err(error) if is_broken_pipe(&error) => ExitCode::SUCCESS,
         Err(error) => {
             let error = add_output_context(error);
@@ -226,11 +226,8 @@ async fn dispatch(command: Command) -> anyhow::Result<()> {
         Command::Recover(options) => recover::recover(&options),
         Command::Admin(command) => admin::run(command).await,
         Command::Completion { shell } => {
-            let name = std::env::args_os().next().unwrap_or_default();
-            let name = std::path::Path::new(&name).file_name().and_then(|name| name.to_str());
-            let name = name.unwrap_or("synod");
             let mut text = Vec::new();
-            clap_complete::generate(shell, &mut Cli::command(), name, &mut text);
+            clap_complete::generate(shell, &mut Cli::command(), "synod", &mut text);
             Ok(std::io::stdout().write_all(&text)?)
         }
     }

@@ -361,7 +361,7 @@ pub(super) fn export(options: &ExportOptions) -> anyhow::Result<()> {
     while next <= last {
         let found = reader.entries((next, last), EXPORT_PAGE_ENTRIES.0, EXPORT_PAGE_ENTRIES.1)?;
         if found.is_empty() {
-            bail!("entry {next} is missing on this disk: run `synod-sidecar verify` for details");
+            bail!("entry {next} is missing on this disk: run `synod verify` for details");
         }
         for entry in found {
             // Convert to an I/O error, so that a closed pipe is recognised and ignored.

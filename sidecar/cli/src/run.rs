@@ -1,4 +1,4 @@
-//! `synod-sidecar run`.
+//! `synod run`.
 
 use super::backup::BackupOptions;
 use super::connect::{parse_cluster, parse_name};

@@ -1,4 +1,4 @@
-//! Tests that start the programs `synod` and `synod-sidecar` as real processes.
+//! Tests that start the program `synod` as real processes.
 #![allow(clippy::unwrap_used)]
 
 mod backup;

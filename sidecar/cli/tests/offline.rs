@@ -13,7 +13,7 @@ use synod_paxos::{Incarnation, Index, RequestId};
 const CLUSTER: ClusterId = ClusterId([7; 16]);
 
 fn run(arguments: &[&str]) -> Output {
-    Command::new(env!("CARGO_BIN_EXE_synod-sidecar")).args(arguments).output().unwrap()
+    Command::new(env!("CARGO_BIN_EXE_synod")).args(arguments).output().unwrap()
 }
 
 /// Content of every file of a log, by path.
@@ -204,7 +204,7 @@ fn every_segment_is_checked_and_damage_is_named() {
     // A reader that stops reading is no failure.
     let (reader, writer) = std::io::pipe().unwrap();
     drop(reader);
-    let mut unread = Command::new(env!("CARGO_BIN_EXE_synod-sidecar"));
+    let mut unread = Command::new(env!("CARGO_BIN_EXE_synod"));
     let unread = unread.args(["export", path_str(dir.path())]).stdout(writer).output().unwrap();
     assert!(unread.status.success() && unread.stderr.is_empty(), "{unread:?}");
     assert_eq!(file_contents(dir.path()), before);
@@ -218,7 +218,7 @@ fn every_segment_is_checked_and_damage_is_named() {
     assert!(!verified.status.success());
     assert!(String::from_utf8(verified.stdout).unwrap().contains(second));
     let exported = String::from_utf8(run(&["export", path_str(dir.path())]).stderr).unwrap();
-    assert!(exported.contains(second) && exported.contains("`synod-sidecar verify "), "{exported}");
+    assert!(exported.contains(second) && exported.contains("`synod verify "), "{exported}");
 }
 
 /// docs: protocol.md, "Disaster recovery": a dry run first, an attestation for each missing voter, an

@@ -120,8 +120,8 @@ impl Scrubber {
     fn advice(&self) -> String {
         let dir = self.data_dir.display();
         format!(
-            "stop this member and run `synod-sidecar verify {dir}` to see all of it; then remove it from its cluster \
-             with `synod-sidecar admin remove` and give it an empty volume"
+            "stop this member and run `synod verify {dir}` to see all of it; then remove it from its cluster \
+             with `synod admin remove` and give it an empty volume"
         )
     }
 }

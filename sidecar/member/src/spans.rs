@@ -36,7 +36,7 @@ pub struct ExportGuard(SdkTracerProvider);
 pub fn export(endpoint: &str, member: &str) -> Result<ExportGuard, ExporterBuildError> {
     let exporter = SpanExporter::builder().with_tonic().with_endpoint(endpoint).build()?;
     let resource = Resource::builder_empty()
-        .with_service_name("synod-sidecar")
+        .with_service_name("synod")
         .with_attribute(KeyValue::new("service.instance.id", member.to_owned()))
         .with_attribute(KeyValue::new("service.version", env!("CARGO_PKG_VERSION")))
         .build();

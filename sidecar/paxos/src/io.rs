@@ -189,7 +189,7 @@ pub enum Rejection {
     /// Not appended: the log's format level is too low.
     #[error(
         "this needs format level {needed}, and the log is at {actual}: when every member runs a version that reads it, \
-         raise the level with `synod-sidecar admin settings --format-level {needed}`"
+         raise the level with `synod admin settings --format-level {needed}`"
     )]
     FormatLevel {
         /// The level that the request needs.

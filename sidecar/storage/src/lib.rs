@@ -142,7 +142,7 @@ pub enum StorageError {
     /// The directory has a disk format or a format level that is no longer supported.
     #[error(
         "{} was written by an older version, whose format is no longer supported: export the log with that version \
-         (`synod-sidecar export`), and append the entries to a new cluster with empty volumes",
+         (`synod export`), and append the entries to a new cluster with empty volumes",
         dir.display()
     )]
     OldFormat {
@@ -151,8 +151,8 @@ pub enum StorageError {
     },
     /// A file of the log cannot be read.
     #[error(
-        "{} cannot be read: {why}; `synod-sidecar verify {} --copy-to EMPTY_DIR` lists what else is damaged; remove \
-         this member and give it an empty volume if the others are a quorum, or else run `synod-sidecar recover` on that copy", file.display(), dir.display()
+        "{} cannot be read: {why}; `synod verify {} --copy-to EMPTY_DIR` lists what else is damaged; remove \
+         this member and give it an empty volume if the others are a quorum, or else run `synod recover` on that copy", file.display(), dir.display()
     )]
     File {
         /// The data directory.

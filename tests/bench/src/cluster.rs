@@ -18,7 +18,7 @@ use tokio::time::{Instant, sleep};
 #[derive(Clone, Debug, Args)]
 pub(crate) struct Setup {
     /// The sidecar executable.
-    #[arg(long, env = "SYNOD_SIDECAR", value_name = "PATH")]
+    #[arg(long, env = "SYNOD_BENCH_PROGRAM", value_name = "PATH")]
     sidecar: PathBuf,
     /// Parent of the members' data directories; by default the temporary directory. Bytes written are counted for real
     /// disks only.

@@ -26,7 +26,7 @@ use load::{AppendOptions, Format, ReadOptions};
 use std::path::PathBuf;
 use std::time::Duration;
 
-/// Benchmark a cluster. To start one: `synod-sidecar dev`.
+/// Benchmark a cluster. To start one: `synod dev`.
 #[derive(Debug, Parser)]
 #[command(name = "synod-bench", version, max_term_width = 80)]
 struct Cli {

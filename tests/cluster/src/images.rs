@@ -24,7 +24,7 @@ pub struct ProjectImage {
 
 /// All of the project's images. Each contains one program, which runs as user 65532.
 pub const PROJECT_IMAGES: &[ProjectImage] = &[
-    ProjectImage { bin: "synod-sidecar", image: "synod-sidecar" },
+    ProjectImage { bin: "synod", image: "synod-sidecar" },
     ProjectImage { bin: "synod-operator", image: "synod-operator" },
     ProjectImage { bin: "journal", image: "journal" },
 ];
@@ -33,7 +33,7 @@ pub const PROJECT_IMAGES: &[ProjectImage] = &[
 pub const PLUGIN: &str = "kubectl-synod";
 
 /// The programs that `release/programs` builds.
-const RELEASED: [&str; 3] = ["synod-sidecar", "synod-operator", PLUGIN];
+const RELEASED: [&str; 3] = ["synod", "synod-operator", PLUGIN];
 
 /// The user in the images, which is numeric so that Kubernetes can recognise that it is not root.
 pub const USER: &str = "65532";

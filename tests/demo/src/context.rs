@@ -63,12 +63,12 @@ impl Context {
 
     /// The status of a pod's member.
     pub(crate) fn status(&self, pod: &str) -> Result<Value> {
-        parse(&self.exec(pod, SIDECAR, &["synod-sidecar", "status", "-o", "json"])?)
+        parse(&self.exec(pod, SIDECAR, &["synod", "status", "-o", "json"])?)
     }
 
     /// The configurations and leaderships so far, as a pod's member knows them.
     pub(crate) fn history(&self, pod: &str) -> Result<Value> {
-        parse(&self.exec(pod, SIDECAR, &["synod-sidecar", "history", "-o", "json"])?)
+        parse(&self.exec(pod, SIDECAR, &["synod", "history", "-o", "json"])?)
     }
 
     /// The pods `demo-0` to `demo-(n-1)`.

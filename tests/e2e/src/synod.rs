@@ -160,9 +160,9 @@ impl Test {
         });
     }
 
-    /// The output of `synod-sidecar history` in a pod.
+    /// The output of `synod history` in a pod.
     pub fn history(&self, pod: &str) -> Value {
-        serde_json::from_str(&self.exec(pod, "synod", &["synod-sidecar", "history", "-o", "json"])).or_panic()
+        serde_json::from_str(&self.exec(pod, "synod", &["synod", "history", "-o", "json"])).or_panic()
     }
 
     /// Applies a PaxosCluster without a template, with `more` added to its spec.
@@ -180,13 +180,13 @@ impl Test {
 
     /// Appends entries through a pod's socket, and returns their indexes.
     pub fn append(&self, pod: &str, entries: &[&str]) -> Vec<u64> {
-        let output = self.exec(pod, "synod", &[&["synod-sidecar", "append"][..], entries].concat());
+        let output = self.exec(pod, "synod", &[&["synod", "append"][..], entries].concat());
         output.lines().map(|line| line.trim().parse().expect("an index a line")).collect()
     }
 
     /// The whole log from a linearizable read at a pod's own member, with index, tab and entry in each line.
     pub fn log(&self, pod: &str) -> String {
-        self.exec(pod, "synod", &["synod-sidecar", "tail", "--from", "1"])
+        self.exec(pod, "synod", &["synod", "tail", "--from", "1"])
     }
 
     /// The entries of a pod's log in their order, without those of a load's writers.

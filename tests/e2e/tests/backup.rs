@@ -186,7 +186,7 @@ fn planned_switchover_to_a_standby_loses_nothing() {
     let stopped = Instant::now();
     test.kubectl(&["scale", "paxos/log", "--replicas=0"]);
     test.wait("an append to the standby", 150, || {
-        test.try_kubectl(&["exec", "next-0", "-c", "synod", "--", "synod-sidecar", "append", "after"]).ok()
+        test.try_kubectl(&["exec", "next-0", "-c", "synod", "--", "synod", "append", "after"]).ok()
     });
     println!("the standby accepted an append {:?} after the source was scaled to 0", stopped.elapsed());
     log.run("promote next");

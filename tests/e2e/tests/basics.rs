@@ -45,7 +45,7 @@ fn leases_are_enabled_on_a_running_log() {
     test.apply_log("log", 3, ", retention: {maxEntries: 1000}");
     test.wait_log("log", 3);
     let status = |pod: &str| -> serde_json::Value {
-        let output = test.exec(pod, "synod", &["synod-sidecar", "status", "-o", "json"]);
+        let output = test.exec(pod, "synod", &["synod", "status", "-o", "json"]);
         serde_json::from_str(&output).unwrap()
     };
     let started = || {
@@ -148,8 +148,7 @@ fn a_missing_image_is_reported_and_keeps_the_quorum() {
     let ready = test.get("paxos", "log")["status"]["readyReplicas"].as_u64();
     assert!(ready >= Some(2), "{ready:?}");
     let pod = ["log-0", "log-1", "log-2"].into_iter().find(|pod| {
-        test.try_kubectl(&["exec", pod, "-c", "synod", "--", "synod-sidecar", "append", "while broken"])
-            .is_ok()
+        test.try_kubectl(&["exec", pod, "-c", "synod", "--", "synod", "append", "while broken"]).is_ok()
     });
     assert!(pod.is_some(), "no member takes an append");
     patch(&test.image("synod-sidecar"));

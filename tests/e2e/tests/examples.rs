@@ -128,7 +128,7 @@ fn workers_of_a_deployment_survive_a_deleted_leader() {
     test.kubectl(&["wait", "--for=condition=AccessReady", "paxos/jobs", "--timeout=5m"]);
     test.apply(&test.plugin(&["inject", "-f", manifest.to_str().unwrap()]));
     test.kubectl(&["rollout", "status", "deployment/jobs-app", "--timeout=5m"]);
-    let in_member = |pod: &str, args: &[&str]| test.exec(pod, "synod", &[&["synod-sidecar"], args].concat());
+    let in_member = |pod: &str, args: &[&str]| test.exec(pod, "synod", &[&["synod"], args].concat());
     let submit = |pod: &str, count: usize| {
         in_member(pod, &[vec!["append", "--type", "submitted"], vec!["text"; count]].concat());
     };

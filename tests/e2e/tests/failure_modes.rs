@@ -223,7 +223,7 @@ fn node_fault_operator_upgrade_restarts_one_log_at_a_time() {
     logs.iter().for_each(|name| test.wait_log(name, 1));
     let pods = ["one-0", "two-0", "three-0"];
     let loads = pods.map(|pod| (pod, Load::start_on_host(&test, &[pod])));
-    let image = test.load_next_version_image("synod-sidecar", "synod-sidecar-next");
+    let image = test.load_next_version_image("synod", "synod-sidecar-next");
     let run_operator = |change: &[&str]| {
         test.kubectl(&[&["-n", SYSTEM, "set", "env", "deployment/synod-operator"], change].concat());
         test.kubectl(&["-n", SYSTEM, "rollout", "status", "deployment/synod-operator", "--timeout=180s"]);

@@ -23,7 +23,7 @@ fn plugin_commands_work_on_one_log() {
     assert_eq!(test.plugin(&["append", "log", "one", "two"]).trim(), "1\n2");
     let tail = test.plugin(&["tail", "log", "--from", "2", "-o", "json"]);
     assert_eq!(json(tail.trim())["text"], "two", "{tail}");
-    test.exec("log-0", "synod", &["synod-sidecar", "consumers", "register", "billing"]);
+    test.exec("log-0", "synod", &["synod", "consumers", "register", "billing"]);
     assert!(test.plugin(&["consumers", "log"]).contains("billing"));
     test.plugin(&["consumers", "log", "--remove", "billing"]);
     assert_eq!(

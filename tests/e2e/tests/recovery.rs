@@ -33,7 +33,7 @@ fn destroy_two_members(test: &Test) {
     });
     // The quorum is also lost while the pods start.
     for pod in ["log-0", "log-1", "log-2"] {
-        let status = ["exec", pod, "-c", "synod", "--", "synod-sidecar", "status"];
+        let status = ["exec", pod, "-c", "synod", "--", "synod", "status"];
         test.wait("a member to respond", 180, || test.try_kubectl(&status).ok());
     }
 }

@@ -119,7 +119,7 @@ impl Remote {
 
     /// The error of an append in an idle pod.
     fn append_error(&self, pod: &str) -> String {
-        let append = ["exec", pod, "-c", "cli", "--", "synod-sidecar", "append", "--timeout=3s", "denied"];
+        let append = ["exec", pod, "-c", "cli", "--", "synod", "append", "--timeout=3s", "denied"];
         self.clients.try_kubectl(&append).expect_err("the append must fail").to_string()
     }
 
@@ -190,12 +190,12 @@ fn deployment_and_job_in_another_namespace_use_the_log() {
     let unknown = remote.append_error("mislabelled");
     assert!(unknown.contains(&format!("PaxosCluster {}/other exists", log.namespace)), "{unknown}");
     remote.finish(load);
-    let entries = clients.exec("granted", "cli", &["synod-sidecar", "tail", "--from=1"]);
+    let entries = clients.exec("granted", "cli", &["synod", "tail", "--from=1"]);
     assert_eq!(entries.matches("writer=job-").count(), 10);
 
     // A revocation ends a running subscription, and restarts no member.
     let members = log.pod_uids(&PODS);
-    let follow = ["synod-sidecar", "tail", "--follow", "-n", "1"];
+    let follow = ["synod", "tail", "--follow", "-n", "1"];
     let mut follow = log.cluster.exec_on_node(&clients.namespace, "granted", "cli", &follow).unwrap().command;
     let mut follower = follow.stdout(Stdio::piped()).stderr(Stdio::piped()).spawn().unwrap();
     follower.stdout.as_mut().unwrap().read_exact(&mut [0]).unwrap();
@@ -352,7 +352,7 @@ fn exclusive_only_granted_namespaces_reach_the_log_in_a_default_deny_network() {
     let _enforcement = PolicyEnforcement::start(log);
     remote.apply_injected(&remote.idle_pod("granted"));
     remote.wait_until_ready("pod/granted");
-    let status = ["exec", "granted", "-c", "cli", "--", "synod-sidecar", "status", "--timeout=12s"];
+    let status = ["exec", "granted", "-c", "cli", "--", "synod", "status", "--timeout=12s"];
     log.wait("the policies to be in force", 120, || clients.try_kubectl(&status).err());
 
     let allow =
@@ -378,17 +378,8 @@ fn exclusive_only_granted_namespaces_reach_the_log_in_a_default_deny_network() {
     other.wait("the ServiceAccount", 60, || other.find("serviceaccount", "default"));
     other.apply(&remote.inject(&remote.idle_pod("outsider"), &[]));
     other.kubectl(&["wait", "pod/outsider", "--for=condition=Ready", "--timeout=240s"]);
-    let blocked = other.try_kubectl(&[
-        "exec",
-        "outsider",
-        "-c",
-        "cli",
-        "--",
-        "synod-sidecar",
-        "append",
-        "--timeout=10s",
-        "a",
-    ]);
+    let blocked =
+        other.try_kubectl(&["exec", "outsider", "-c", "cli", "--", "synod", "append", "--timeout=10s", "a"]);
     assert!(
         blocked.as_ref().is_err_and(|error| error.to_string().contains("NetworkPolicies")),
         "{blocked:?}"
@@ -411,17 +402,17 @@ fn one_pod_uses_two_logs_and_a_direct_client_the_external_service() {
     remote.wait_until_ready("pod/both");
     let variable = &pod["spec"]["containers"][0]["env"][2];
     assert_eq!(variable["name"], "SYNOD_SOCKET_AUDIT");
-    clients.exec("both", "cli", &["synod-sidecar", "append", "order"]);
+    clients.exec("both", "cli", &["synod", "append", "order"]);
     clients.exec(
         "both",
         "cli",
-        &["synod-sidecar", "append", "--socket", variable["value"].as_str().unwrap(), "login"],
+        &["synod", "append", "--socket", variable["value"].as_str().unwrap(), "login"],
     );
 
     // The proxies' containers have the tokens and the CAs.
     let port = &log.get("service", "log-external")["spec"]["ports"][0]["nodePort"];
     let endpoint = format!("--endpoint=https://shop.example:{port}");
-    clients.exec("both", "synod", &["synod-sidecar", "append", &endpoint, "direct"]);
+    clients.exec("both", "synod", &["synod", "append", &endpoint, "direct"]);
     assert_eq!(log.test_entries("log-0"), ["order", "direct"]);
     assert_eq!(log.test_entries("audit-0"), ["login"]);
 

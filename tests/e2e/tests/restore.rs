@@ -69,7 +69,7 @@ pub(crate) fn restore(test: &Test, objects: &[Value]) {
 
 fn member_status(test: &Test, pod: &str) -> Value {
     test.wait("a member to respond", 180, || {
-        let status = ["exec", pod, "-c", "synod", "--", "synod-sidecar", "status", "-o", "json"];
+        let status = ["exec", pod, "-c", "synod", "--", "synod", "status", "-o", "json"];
         serde_json::from_str(&test.try_kubectl(&status).ok()?).ok()
     })
 }

@@ -25,7 +25,7 @@ fn same_programs_give_the_same_release() {
             dir,
             &format!(
                 "umask {umask}
-                 for program in {name}/linux-{{amd64,arm64}}/{{synod-sidecar,synod-operator,kubectl-synod}}; do
+                 for program in {name}/linux-{{amd64,arm64}}/{{synod,synod-operator,kubectl-synod}}; do
                    mkdir -p $(dirname $program); echo ${{program#*/}} > $program; touch -d {year}-01-01 $program
                  done
                  $0 {name} {name}-out registry.test/team"

@@ -149,7 +149,7 @@ async fn a_restore_streams_and_starts_over_after_a_kill() {
     assert_eq!(source.members[0].terminate(), Some(0));
     let limited = |arguments: &[&str]| {
         let mut command = std::process::Command::new("sh");
-        command.args(["-c", "ulimit -d 200000 && exec \"$0\" \"$@\"", env!("CARGO_BIN_EXE_synod-sidecar")]);
+        command.args(["-c", "ulimit -d 200000 && exec \"$0\" \"$@\"", env!("CARGO_BIN_EXE_synod")]);
         command
             .args(arguments)
             .env("TOKIO_WORKER_THREADS", "1")

@@ -27,7 +27,7 @@ pub const TIMEOUT: Duration = Duration::from_secs(60);
 pub const PROGRAM_VARIABLE: &str = "SYNOD_TEST_PROGRAM";
 
 pub fn binary() -> Command {
-    let program = std::env::var_os(PROGRAM_VARIABLE).unwrap_or(env!("CARGO_BIN_EXE_synod-sidecar").into());
+    let program = std::env::var_os(PROGRAM_VARIABLE).unwrap_or(env!("CARGO_BIN_EXE_synod").into());
     command_for(Path::new(&program))
 }
 
@@ -176,7 +176,7 @@ impl Member {
         let mut command = match self.wrapper.split_first() {
             Some((program, arguments)) => {
                 let mut command = Command::new(program);
-                command.args(arguments).arg(env!("CARGO_BIN_EXE_synod-sidecar"));
+                command.args(arguments).arg(env!("CARGO_BIN_EXE_synod"));
                 command
             }
             None => self.program.as_deref().map_or_else(binary, command_for),

@@ -203,7 +203,7 @@ fn commands_in_sentences_exist() {
         for (code, words) in outside.map(|code| (code, code.split_whitespace().collect::<Vec<_>>())) {
             match words[..] {
                 ["make", target, ..] => assert!(makefile.contains(&format!("\n{target}:")), "{page}: {code}"),
-                ["synod" | "synod-sidecar", ref words @ ..] if !words.is_empty() => {
+                ["synod", ref words @ ..] if !words.is_empty() => {
                     let name = |word: &&&str| word.chars().all(|c| c.is_ascii_lowercase());
                     let mut command = Command::new(env!("CARGO_BIN_EXE_synod"));
                     let help = command.args(words.iter().take_while(name)).arg("--help").output().unwrap();

@@ -102,18 +102,12 @@ fn build(home: &Path) -> PathBuf {
     // A target directory of its own: in a shared one, Cargo would give the mutated crates the names of the real ones.
     // Through rustup's proxy, which pins the toolchain: redb has a toolchain file of its own.
     let mut cargo = Command::new("cargo");
-    cargo.current_dir(&source).args([
-        "build",
-        "--locked",
-        "--workspace",
-        "--bin=synod-sidecar",
-        "--target-dir",
-    ]);
+    cargo.current_dir(&source).args(["build", "--locked", "--workspace", "--bin=synod", "--target-dir"]);
     assert!(
         cargo.arg(home).env("CARGO_INCREMENTAL", "0").status().unwrap().success(),
         "the mutants do not build"
     );
-    home.join("debug/synod-sidecar")
+    home.join("debug/synod")
 }
 
 /// Whether a test passes with this program and mutant.

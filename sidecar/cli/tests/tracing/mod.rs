@@ -129,7 +129,7 @@ async fn requests_join_their_callers_traces() {
     // SERVER; ERROR.
     assert_eq!((rejected["kind"].as_u64(), rejected["status"]["code"].as_u64()), (Some(2), Some(2)));
     assert_eq!(attributes(&rejected)["synod.reason"], "EXPECTED_INDEX");
-    assert_eq!(attributes(&rejected["resource"])["service.name"], "synod-sidecar");
+    assert_eq!(attributes(&rejected["resource"])["service.name"], "synod");
     assert_eq!(attributes(&rejected["resource"])["service.instance.id"], "n0");
     // A request without a trace, or with an unsampled one, makes no span; the same holds over HTTP.
     log(member).tail(TailRequest::default()).await.unwrap();

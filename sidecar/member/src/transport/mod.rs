@@ -1,5 +1,5 @@
 //! Connections between members: three outgoing streams for each peer, so that a large response never delays a
-//! heartbeat (docs: architecture.md, "synod-sidecar").
+//! heartbeat (docs: architecture.md, "The member").
 //!
 //! Each member dials every address that it knows, and learns from the greeting who is there: an
 //! address is never an identity. Incoming streams carry the other direction. Any message may be lost;

@@ -25,7 +25,7 @@ pub use snapshots::{SnapshotChunk, SnapshotRequest};
 use crate::row::Row;
 use core::fmt;
 
-/// Which of the three streams to a peer carries a message (docs: architecture.md, "synod-sidecar").
+/// Which of the three streams to a peer carries a message (docs: architecture.md, "The member").
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Lane {
     /// Small, urgent messages.

@@ -47,7 +47,7 @@ pub(crate) fn transfer_leader(test: &Test) {
     let leader = test.leader("log");
     let other = FIVE_PODS[..3].iter().find(|pod| **pod != leader).copied().unwrap_or(FIVE_PODS[0]);
     let id = test.members("log").get(other).cloned().unwrap_or_default();
-    let arguments = ["synod-sidecar", "admin", "transfer-leader", "--data-dir", "/data", "--to", &id];
+    let arguments = ["synod", "admin", "transfer-leader", "--data-dir", "/data", "--to", &id];
     test.exec(&leader, "synod", &arguments);
     test.wait("another leader", 60, || (test.leader("log") == other).then_some(()));
 }

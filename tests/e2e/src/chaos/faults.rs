@@ -69,7 +69,7 @@ impl DesiredState {
         let installed = ["synod-operator", "synod-sidecar"].map(|name| test.image(name));
         let next = [
             test.load_next_version_image("synod-operator", "synod-operator-next"),
-            test.load_next_version_image("synod-sidecar", "synod-sidecar-next"),
+            test.load_next_version_image("synod", "synod-sidecar-next"),
         ];
         DesiredState { replicas: 3, versions: [installed, next] }
     }

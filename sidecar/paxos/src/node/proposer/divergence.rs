@@ -147,7 +147,7 @@ impl Node {
             None => format!("some of its entries up to index {last} may exist on no other member"),
         };
         let why = format!(
-            "{} at slot {}: {entries}; its volume is kept until a person decides: save it with `synod-sidecar \
+            "{} at slot {}: {entries}; its volume is kept until a person decides: save it with `synod \
              export`, then replace this member",
             MemberState::DIVERGED,
             at.slot
