@@ -34,7 +34,7 @@ const FULL: &[Plan] = &[
     ("latency", 55, "compare latency --rounds 3 --seconds 1"),
     ("large", 70, "compare large --rounds 3 --seconds 2"),
     ("languages", 130, "compare languages --rounds 3 --seconds 1"),
-    ("fan-out", 30, "socket fan-out --rounds 3 --seconds 2"),
+    ("fan-out", 30, "fan-out --rounds 3 --seconds 2"),
     ("open", 95, "compare open --rounds 3 --seconds 1 --rates 1000,4000,16000,32000,64000"),
     ("deaths", 100, "compare deaths --rounds 3"),
     ("fail-over", 90, "fail-over --kills 100"),
@@ -52,7 +52,7 @@ const SHORT: &[Plan] = &[
     ),
     ("latency", 45, "compare latency --rounds 3 --seconds 1 --without NATS"),
     ("large", 20, "compare large --rounds 3 --seconds 1 --without NATS"),
-    ("fan-out", 15, "socket fan-out --rounds 3 --seconds 1"),
+    ("fan-out", 15, "fan-out --rounds 3 --seconds 1"),
     ("languages", 25, "compare languages --rounds 1 --seconds 1 --without NATS"),
 ];
 
@@ -69,7 +69,7 @@ impl Options {
         arguments.extend(self.setup.dir().map(|dir| path("dir", dir)));
         match arguments[0].as_str() {
             "compare" | "remote" | "streams" => arguments.push(path("peers", &self.peers)),
-            "socket" => arguments.extend(self.baseline.as_deref().map(|old| path("baseline", old))),
+            "fan-out" => arguments.extend(self.baseline.as_deref().map(|old| path("baseline", old))),
             _ => {}
         }
         arguments

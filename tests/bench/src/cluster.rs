@@ -50,6 +50,19 @@ pub(crate) fn temp_dir(within: Option<&Path>) -> std::io::Result<tempfile::TempD
     within.map_or_else(|| builder.tempdir(), |within| builder.tempdir_in(within))
 }
 
+/// Bytes that the files of a directory occupy on disk.
+pub(crate) fn bytes_on_disk(dir: &Path) -> anyhow::Result<u64> {
+    use std::os::unix::fs::MetadataExt;
+    let mut bytes = 0;
+    for file in std::fs::read_dir(dir)? {
+        let file = file?;
+        // The file may have been removed since the directory was listed.
+        let Ok(data) = file.metadata() else { continue };
+        bytes += if data.is_dir() { bytes_on_disk(&file.path())? } else { data.blocks() * 512 };
+    }
+    Ok(bytes)
+}
+
 /// A number from the system's information about a process; 0 if it is missing.
 fn proc_field(text: &str, name: &str) -> u64 {
     let line = text.lines().find_map(|line| line.strip_prefix(name));
@@ -186,19 +199,6 @@ impl Member {
         Ok(())
     }
 
-    /// Stops the process and waits for its end, for at most `timeout`. Returns whether it has ended.
-    pub(crate) fn terminate(&mut self, timeout: Duration) -> bool {
-        let result = Command::new("kill").args(["-TERM", &self.process.id().to_string()]).status();
-        let until = std::time::Instant::now() + timeout;
-        while result.as_ref().is_ok_and(|result| result.success()) && std::time::Instant::now() < until {
-            if matches!(self.process.try_wait(), Ok(Some(_))) {
-                return true;
-            }
-            std::thread::sleep(Duration::from_millis(1));
-        }
-        false
-    }
-
     /// Kills the process.
     pub(crate) fn end(&mut self) {
         // It may have ended by itself.
@@ -244,7 +244,6 @@ pub(crate) struct Cluster {
     pub(crate) members: Vec<Member>,
     dir: tempfile::TempDir,
     sidecar: PathBuf,
-    id: uuid::Uuid,
     started: usize,
     /// The directory with the certificates and the access file, if the members have client ports.
     credentials: Option<PathBuf>,
@@ -272,8 +271,7 @@ impl Cluster {
     async fn form(setup: &Setup, voters: usize, credentials: Option<PathBuf>) -> anyhow::Result<Cluster> {
         let dir = temp_dir(setup.dir.as_deref())?;
         let (members, id) = (Vec::new(), uuid::Uuid::new_v4());
-        let mut cluster =
-            Cluster { members, dir, sidecar: setup.sidecar.clone(), id, started: 0, credentials };
+        let mut cluster = Cluster { members, dir, sidecar: setup.sidecar.clone(), started: 0, credentials };
         for _ in 0..voters {
             cluster.add().await?;
         }
@@ -297,9 +295,13 @@ impl Cluster {
 
     /// Starts one member on the data directory `dev-0` in `dir`, or on an empty one.
     pub(crate) async fn start_in(setup: &Setup, dir: tempfile::TempDir) -> anyhow::Result<Cluster> {
-        let (members, id) = (Vec::new(), uuid::Uuid::new_v4());
-        let mut cluster =
-            Cluster { members, dir, sidecar: setup.sidecar.clone(), id, started: 0, credentials: None };
+        let mut cluster = Cluster {
+            members: Vec::new(),
+            dir,
+            sidecar: setup.sidecar.clone(),
+            started: 0,
+            credentials: None,
+        };
         cluster.add().await?;
         Ok(cluster)
     }
@@ -390,26 +392,6 @@ impl Cluster {
             })
             .await?;
         }
-        Ok(())
-    }
-
-    /// Adds an empty member to the cluster, which then begins to catch up.
-    pub(crate) async fn join(&self, new: usize, leader: usize) -> anyhow::Result<()> {
-        let digest = self.members[leader].status().await?.genesis_digest;
-        let digest = hex::encode(digest);
-        let cluster = format!("--cluster-id={}", self.id);
-        self.admin(new, &["join", &cluster, &format!("--genesis-digest={digest}")])?;
-        let (id, name) = (member_id(self.members[new].id), &self.members[new].name);
-        self.admin(leader, &["add-learner", "--member", &id, "--name", name])?;
-        Ok(())
-    }
-
-    /// Removes the newest member and its data.
-    pub(crate) async fn remove_last(&mut self, leader: usize) -> anyhow::Result<()> {
-        let Some(mut last) = self.members.pop() else { return Ok(()) };
-        self.admin(leader, &["remove", "--member", &member_id(last.id)])?;
-        last.end();
-        fs::remove_dir_all(&last.dir)?;
         Ok(())
     }
 }

@@ -1,4 +1,4 @@
-//! A load generator for a member's socket, and measurements of its storage.
+//! A load generator for a member's socket, and the benchmarks of docs/benchmarks.
 //!
 //! By default the load is a closed loop: each client has one request at a time. The warm-up of a run is not counted.
 //! Latencies are those of single requests, from the request to its response.
@@ -10,6 +10,7 @@ mod cluster;
 mod compare;
 mod disturbance;
 mod fail_over;
+mod fan_out;
 mod figure;
 mod load;
 mod measure;
@@ -17,8 +18,6 @@ mod page;
 mod probe;
 mod report;
 mod scale;
-mod socket;
-mod storage;
 mod streams;
 
 use clap::{Parser, Subcommand};
@@ -64,12 +63,8 @@ enum Command {
     /// Start three sidecars, append at full speed for an hour, and watch memory and files.
     #[command(alias = "endure")]
     Soak(scale::SoakOptions),
-    /// Start sidecars and benchmark their socket API.
-    #[command(subcommand)]
-    Socket(socket::Command),
-    /// Start sidecars and measure their storage.
-    #[command(subcommand)]
-    Storage(storage::Command),
+    /// Start three sidecars, and measure their CPU time for each entry that they deliver to 100 subscribers.
+    FanOut(fan_out::Options),
     /// Measure streams, conditional appends, idempotency keys and work queues, beside NATS JetStream.
     Streams(streams::Options),
     /// A worker process of `streams`.
@@ -106,8 +101,7 @@ async fn run(command: Command) -> anyhow::Result<()> {
         Command::FailOver(options) => fail_over::run(options).await,
         Command::Scale(options) => scale::run(options).await,
         Command::Soak(options) => scale::soak(options).await,
-        Command::Socket(command) => socket::run(command).await,
-        Command::Storage(command) => storage::run(command).await,
+        Command::FanOut(options) => fan_out::run(&options).await,
         Command::Streams(options) => streams::run(options).await,
         Command::QueueWorker(options) => streams::work(options).await,
     }

@@ -1,5 +1,6 @@
 //! Measures how the cost of an append grows with the log, its entries, its members and its clients.
 
+mod restart;
 mod soak;
 mod sweeps;
 

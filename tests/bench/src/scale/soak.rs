@@ -1,7 +1,6 @@
 //! A soak test: memory, open files and throughput must stay constant under full load.
 
-use crate::cluster::{Cluster, Member, Setup};
-use crate::storage::trim::bytes_on_disk;
+use crate::cluster::{Cluster, Member, Setup, bytes_on_disk};
 use clap::Args;
 use serde::{Deserialize, Serialize};
 use std::fs;

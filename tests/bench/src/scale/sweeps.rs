@@ -1,11 +1,10 @@
 //! One sweep for each dimension.
 
+use super::restart::{self, Batch, fill};
 use super::{Costs, Dimension, Options, Point, measure_appends, measurement_name};
 use crate::cluster::Cluster;
 use crate::disturbance::undisturbed;
-use crate::socket::fan_out;
-use crate::storage::load::{Batch, fill};
-use crate::storage::start;
+use crate::fan_out;
 use futures::{StreamExt, TryStreamExt};
 use synod_client::{AppendOptions, Client, Deduplication, IdempotencyKey};
 
@@ -70,7 +69,7 @@ pub(super) async fn sweep_entries(options: &Options) -> anyhow::Result<Vec<Point
         let client = cluster.members[cluster.leader().await?].client()?;
         fill(&client, entries / 100, 16, Batch { entry_bytes: SIZE as usize, entries: 100 }).await?;
         cluster.wait_replicated().await?;
-        let start = start::measure(&mut cluster, entries).await?;
+        let start = restart::measure(&mut cluster, entries).await?;
         let (start_s, cluster_start_s) = (Some(start.follower_seconds), Some(start.cluster_seconds));
         let point =
             measure_appends(&cluster, options, (Dimension::Entries, entries as f64), (CLIENTS, SIZE)).await?;

@@ -3,8 +3,8 @@
 use super::nats::Nats;
 use super::results::{Results, Stage, Target};
 use super::{Options, PAYLOAD, PlainAppend, random, stream_tag};
+use crate::cluster::bytes_on_disk;
 use crate::figure::median;
-use crate::storage::trim::bytes_on_disk;
 use anyhow::{Context, ensure};
 use futures::TryStreamExt;
 use std::ops::Range;

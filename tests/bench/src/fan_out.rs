@@ -1,12 +1,12 @@
 //! Measures one writer with many readers.
 
-use super::Options;
 use crate::cluster::{Cluster, Setup};
 use crate::disturbance::undisturbed;
 use crate::figure::Bound::AtMost;
 use crate::figure::{self, Figure};
 use anyhow::ensure;
 use bytes::Bytes;
+use clap::Args;
 use futures::StreamExt;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -25,6 +25,21 @@ const TARGET_NS: f64 = 112.0;
 
 /// The most subscriptions that share a client's connection.
 const SUBSCRIPTIONS_PER_CONNECTION: usize = 8;
+
+#[derive(Clone, Debug, Args)]
+pub(crate) struct Options {
+    #[command(flatten)]
+    setup: Setup,
+    /// How long each figure is measured, in seconds.
+    #[arg(long, default_value_t = 5, value_name = "SECONDS", value_parser = clap::value_parser!(u64).range(1..=600))]
+    seconds: u64,
+    /// Number of rounds.
+    #[arg(long, default_value_t = 3, value_name = "N", value_parser = clap::value_parser!(u32).range(1..=100))]
+    rounds: u32,
+    /// An older sidecar executable, with which each round is compared.
+    #[arg(long, value_name = "PATH")]
+    baseline: Option<std::path::PathBuf>,
+}
 
 /// What a writer and its readers did.
 #[derive(Debug)]
@@ -107,11 +122,12 @@ async fn measure_delivery_cost(setup: &Setup, span: Duration) -> anyhow::Result<
     Ok((shared, added_ns))
 }
 
-pub(super) async fn run(options: &Options) -> anyhow::Result<()> {
+pub(crate) async fn run(options: &Options) -> anyhow::Result<()> {
+    let span = Duration::from_secs(options.seconds);
     let (work, mut figures) = (format!("{SUBSCRIBERS} subscribers"), Vec::new());
     let figure = |metric, target, value| Figure::new(&work, metric, target, vec![value]);
     for _ in 0..options.rounds {
-        let (fan, added_ns) = measure_delivery_cost(&options.setup, options.span()).await?;
+        let (fan, added_ns) = measure_delivery_cost(&options.setup, span).await?;
         let mut round = vec![
             figure("entries appended a second", None, fan.appended_per_second),
             figure("entries delivered a second", None, fan.given_per_second),
@@ -121,8 +137,7 @@ pub(super) async fn run(options: &Options) -> anyhow::Result<()> {
         let absolute = options.baseline.is_none().then_some(AtMost(TARGET_NS));
         round.push(figure("members' CPU per delivered entry, ns", absolute, added_ns));
         if let Some(baseline) = &options.baseline {
-            let (_, old_ns) =
-                measure_delivery_cost(&options.setup.with_program(baseline), options.span()).await?;
+            let (_, old_ns) = measure_delivery_cost(&options.setup.with_program(baseline), span).await?;
             round.push(figure("the baseline's CPU per delivered entry, ns", None, old_ns));
             let metric = "members' CPU per delivered entry, in times of the baseline's";
             round.push(figure(metric, Some(AtMost(0.25)), added_ns / old_ns));
