@@ -101,7 +101,7 @@ fn set_address(namespace: Option<&str>, layout: &Layout, address: IpAddr, link: 
     let address_and_prefix = format!("{address}/{}", layout.addresses().prefix);
     let mut args = vec!["address", "replace", &address_and_prefix, "dev", link];
     if address.is_ipv6() {
-        // Otherwise, the kernel looks for a second owner for a second, and programs cannot listen there yet.
+        // Skip IPv6 duplicate address detection: it takes a second, during which no program can bind the address.
         args.push("nodad");
     }
     run_ip(namespace, &args)
