@@ -1678,12 +1678,12 @@ spec:
               phase:
                 description: Phases of a recovery.
                 enum:
-                - Refused
+                - Rejected
                 - Waiting
                 - Reported
                 - Recovering
                 - Recovered
-                - GivenUp
+                - Aborted
                 nullable: true
                 type: string
               report:

@@ -142,7 +142,7 @@ impl Error {
             Error::Api { operation, source: kube::Error::Api(status) }
                 if matches!(status.code, 400 | 402 | 403 | 405 | 406 | 410 | 413 | 415 | 422 | 500) =>
             {
-                (Reason::Refused, format!("{operation}: the API server says: {}", status.message))
+                (Reason::Rejected, format!("{operation}: the API server says: {}", status.message))
             }
             Error::Api { .. }
             | Error::Member { .. }

@@ -33,7 +33,7 @@ fn record_stalled_cluster(metrics: &Metrics) {
     };
     let status = json!({
         "voters": 3,
-        "conditions": [condition("Available", "False", "QuorumLost"), condition("Stalled", "True", "Refused")],
+        "conditions": [condition("Available", "False", "QuorumLost"), condition("Stalled", "True", "Rejected")],
     });
     metrics.cluster(&serde_json::from_value(cluster).unwrap(), &serde_json::from_value(status).unwrap());
 }

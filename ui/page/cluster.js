@@ -10,7 +10,7 @@ const MIN_POINT_SECONDS = 0.7;
 /** A member whose status has been pending this long counts as not responding. */
 const SILENCE_MS = 1_500;
 /** The requests that append, as the metrics label them. */
-const APPEND_SERIES = /^synod_call_seconds_(sum|count|bucket)\{(?:le="([^"]+)",)?call="(?:Log\.Append|Log\.AppendStream \(one append\)|POST \/v1\/(?:entries|streams\/\{tag\}))"\}$/;
+const APPEND_SERIES = /^synod_request_seconds_(sum|count|bucket)\{(?:le="([^"]+)",)?method="(?:Log\.Append|Log\.AppendStream \(one append\)|POST \/v1\/(?:entries|streams\/\{tag\}))"\}$/;
 
 export const cluster = {
   title: "",

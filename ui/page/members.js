@@ -22,7 +22,7 @@ export function membersPanel(onFault) {
 function row(member, buttons) {
   const { name, id, role, problem, status, faults } = member;
   const cell = (kind, label, ...content) => element(`td.${kind}`, { "data-label": label }, content);
-  const sizes = Object.entries(member.metrics).filter(([series]) => series.startsWith("synod_kept_bytes"));
+  const sizes = Object.entries(member.metrics).filter(([series]) => series.startsWith("synod_disk_usage_bytes"));
   const tone = member.isConnecting ? "" : !problem ? "good" : member.isUp ? "warning" : "bad";
   const detail = member.detail || (member.metricsError && `No metrics: ${member.metricsError}`);
   return element(`tr.${member.isUp ? "" : "down"}`, { "data-member": name },

@@ -19,11 +19,11 @@ const REFRESH_INTERVAL: Duration = Duration::from_millis(200);
 /// The prefixes of the metrics that the page uses.
 const METRICS: [&str; 6] = [
     "synod_backup_",
-    "synod_call_seconds_",
+    "synod_request_seconds_",
     "synod_commit_seconds_sum",
     "synod_commit_seconds_count",
     "synod_first_index",
-    "synod_kept_bytes",
+    "synod_disk_usage_bytes",
 ];
 
 /// The result of the last refresh.

@@ -15,9 +15,9 @@ groups:
         annotations:
           summary: The log {{ $labels.namespace }}/{{ $labels.paxoscluster }} accepts no appends.
           description: No leader is known, or too few members are reachable. Appends and linearizable reads wait or fail.
-      - alert: SynodAppendsRefused
+      - alert: SynodAppendsRejected
         expr: >-
-          max by (namespace, paxoscluster) (synod_appends_refused_disk_full
+          max by (namespace, paxoscluster) (synod_appends_rejected_disk_full
           and on (namespace, paxoscluster, pod) synod_is_leader == 1) == 1
           or max by (namespace, paxoscluster) (
           synod_operator_cluster_condition{condition="Available", reason="DiskFull"}) == 0
@@ -26,17 +26,17 @@ groups:
         annotations:
           summary: The log {{ $labels.namespace }}/{{ $labels.paxoscluster }} rejects appends because a disk is full.
           description: Less than the reserve is free on the leader's disk, or on those of too many voters.
-      - alert: SynodCallsFail
+      - alert: SynodRequestsFailing
         expr: >-
-          sum by (namespace, paxoscluster) (rate(synod_calls_total{reason=~
+          sum by (namespace, paxoscluster) (rate(synod_requests_total{reason=~
           "NO_LEADER|OUTCOME_UNKNOWN|DEADLINE|STALLED|BACKPRESSURE|SUBSCRIBERS|CONNECTIONS|DISK.*|DAMAGED|UNREADABLE|INTERNAL"}[5m]))
-          / sum by (namespace, paxoscluster) (rate(synod_calls_total[5m])) > 0.01
+          / sum by (namespace, paxoscluster) (rate(synod_requests_total[5m])) > 0.01
         for: 5m
         labels: {severity: warning}
         annotations:
           summary: >-
             {{ $value | humanizePercentage }} of the requests to {{ $labels.namespace }}/{{ $labels.paxoscluster }} fail.
-          description: These are failures that the client did not cause. The label reason of synod_calls_total names them.
+          description: These are failures that the client did not cause. The label reason of synod_requests_total names them.
       - alert: SynodStalled
         expr: >-
           max by (namespace, paxoscluster, reason) (synod_operator_cluster_condition{condition="Stalled"}) == 1
@@ -52,7 +52,7 @@ groups:
           unless on (namespace, paxoscluster) synod_operator_cluster_condition{condition="Ready",
           reason=~"Standby|Restoring"}
           or on (namespace, paxoscluster) max by (namespace, paxoscluster) (
-          synod_operator_cluster_condition{condition="Degraded", reason=~"VoterDown|DiskFull|DiskHangs"}) == 1
+          synod_operator_cluster_condition{condition="Degraded", reason=~"VoterDown|DiskFull|DiskStalled"}) == 1
         for: 10m
         labels: {severity: warning}
         annotations:
@@ -82,7 +82,7 @@ groups:
           summary: The disk of {{ $labels.namespace }}/{{ $labels.pod }} takes {{ $value | humanizeDuration }} for a write.
           description: If it is the leader's, or one of a majority, each append waits for it.
       - alert: SynodDiskDamaged
-        expr: max by (namespace, paxoscluster, pod) (synod_rows_unhealed) > 0
+        expr: max by (namespace, paxoscluster, pod) (synod_rows_awaiting_repair) > 0
         for: 15m
         labels: {severity: warning}
         annotations:

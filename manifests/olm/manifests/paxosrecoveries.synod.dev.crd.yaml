@@ -102,12 +102,12 @@ spec:
               phase:
                 description: Phases of a recovery.
                 enum:
-                - Refused
+                - Rejected
                 - Waiting
                 - Reported
                 - Recovering
                 - Recovered
-                - GivenUp
+                - Aborted
                 nullable: true
                 type: string
               report:

@@ -111,7 +111,7 @@ fn awaits_rollout_slot(
     let by_the_user = set.source_generation.is_some_and(|from| from != observation.observed.generation);
     // A slot is released when the cluster is stable, so a stalled cluster would hold it forever and rolls without one. A
     // rejected write does not count as stalled: it says nothing about the pods, and this version may be its cause.
-    let rejections = [Reason::Refused, Reason::InvalidTemplate, Reason::InvalidSpec, Reason::NameConflict];
+    let rejections = [Reason::Rejected, Reason::InvalidTemplate, Reason::InvalidSpec, Reason::NameConflict];
     let stalled = observation.observed.status.conditions.iter().any(|c| {
         let rejected = rejections.iter().any(|reason| c.reason == reason.as_str());
         c.type_ == ConditionType::Stalled.as_str() && c.status == "True" && !rejected

@@ -189,7 +189,7 @@ mod tests {
         }));
         let status = serde_json::from_value(serde_json::json!({
             "voters": 2, "conditions": [{
-                "type": "Stalled", "status": "True", "reason": "Refused", "message": "no",
+                "type": "Stalled", "status": "True", "reason": "Rejected", "message": "no",
                 "lastTransitionTime": "2026-12-01T00:00:00Z",
             }],
         }));
@@ -200,7 +200,7 @@ mod tests {
     fn cluster_gauges_end_with_the_cluster_or_the_lease() {
         let (metrics, (cluster, status)) = (Metrics::new(), cluster());
         let condition = "synod_operator_cluster_condition{namespace=\"ns\",paxoscluster=\"shop\",\
-                         condition=\"Stalled\",reason=\"Refused\"} 1";
+                         condition=\"Stalled\",reason=\"Rejected\"} 1";
         let members = "{namespace=\"ns\",paxoscluster=\"shop\",state=\"voting\"} 2";
         metrics.cluster(&cluster, &status);
         let text = metrics.text();

@@ -98,7 +98,7 @@ pub struct PaxosRecoveryStatus {
 #[derive(JsonSchema, Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Phase {
     /// The recovery is not possible as specified; the message says what to change.
-    Refused,
+    Rejected,
     /// A survivor is not reachable yet.
     Waiting,
     /// The report is ready and awaits approval.
@@ -108,7 +108,7 @@ pub enum Phase {
     /// The log is available again. The operator adds the other members.
     Recovered,
     /// The old log regained its quorum after the approval, which voided it.
-    GivenUp,
+    Aborted,
 }
 
 /// What a recovery would do.

@@ -435,17 +435,17 @@ pub enum Reason {
     /// A voter is not active.
     VoterDown,
     /// A member's PVC is terminating: its data is deleted with its pod.
-    ClaimTerminating,
+    PvcTerminating,
     /// A member's disk has no space for appends.
     DiskFull,
     /// A member's disk will soon have no space for appends.
     DiskLow,
     /// A member's disk completes no writes.
-    DiskHangs,
+    DiskStalled,
     /// The API server rejects a write; everything else continues.
-    Refused,
+    Rejected,
     /// An operator upgrade changes the pods, and other clusters are rolled first.
-    UpgradeWaits,
+    UpgradePending,
     /// Two operators are installed for this namespace.
     TwoOperators,
     /// Some members have not loaded the current grants.

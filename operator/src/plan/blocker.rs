@@ -41,11 +41,11 @@ pub enum BlockerKind {
     /// No member is able to take over leadership.
     NoSuccessor,
     /// A PVC is still being deleted.
-    ClaimTerminating,
+    PvcTerminating,
     /// The StatefulSet controller has not processed the last write.
     RevisionUnknown,
     /// The API server rejects a write that the step needs.
-    Refused,
+    Rejected,
     /// No node would accept a pod after its restart.
     RestartBlocked,
     /// An earlier log of this name has an archive, and the spec does not restore it.
@@ -113,7 +113,7 @@ impl Blocker {
     /// Whether later phases may continue; `overdue` says whether the deadline has passed.
     pub(super) fn allows_later_phases(&self, overdue: bool) -> bool {
         match self.kind {
-            BlockerKind::Refused | BlockerKind::RestartBlocked => true,
+            BlockerKind::Rejected | BlockerKind::RestartBlocked => true,
             BlockerKind::ChangePending | BlockerKind::Retiring | BlockerKind::ForeignDisks => false,
             _ => overdue,
         }

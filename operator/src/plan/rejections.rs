@@ -35,7 +35,7 @@ impl View<'_> {
         };
         match self.observed.rejected.iter().find(|(write, _)| self.is_rejected(**write) && needs(**write)) {
             Some((_, why)) => {
-                Decision::Wait(Blocker::new(BlockerKind::Refused, why), Some(operation.clone()))
+                Decision::Wait(Blocker::new(BlockerKind::Rejected, why), Some(operation.clone()))
             }
             None => decision,
         }
@@ -91,6 +91,6 @@ impl View<'_> {
 impl Decision {
     /// Whether it waits for a write that is rejected.
     pub(super) fn is_rejected(&self) -> bool {
-        matches!(self, Decision::Wait(blocker, _) if blocker.kind == BlockerKind::Refused)
+        matches!(self, Decision::Wait(blocker, _) if blocker.kind == BlockerKind::Rejected)
     }
 }

@@ -182,7 +182,7 @@ fn clean_up_removed_member(view: &View<'_>, ordinal: u32) -> Decision {
         }
         _ => {
             let why = format!("the old PVC {} is still being deleted", view.desired.name.pvc(ordinal));
-            Decision::wait(BlockerKind::ClaimTerminating, why, KIND, ordinal)
+            Decision::wait(BlockerKind::PvcTerminating, why, KIND, ordinal)
         }
     }
 }

@@ -105,7 +105,7 @@ fn restart(view: &View<'_>, ordinal: u32, pod: &ObservedPod) -> Decision {
     if view.is_pvc_terminating(ordinal) && needed && !mutant!(RestartWithTerminatingPvc) {
         let pvc = view.desired.name.pvc(ordinal);
         let why = format!("PVC {pvc} is being deleted: a restart would destroy its data");
-        return Decision::wait(BlockerKind::ClaimTerminating, why, kind, ordinal);
+        return Decision::wait(BlockerKind::PvcTerminating, why, kind, ordinal);
     }
     let member = view.observed.reports.get(&ordinal).map(|r| r.member);
     let member = member.or_else(|| view.members_at(ordinal).first().copied());

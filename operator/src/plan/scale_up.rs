@@ -18,7 +18,7 @@ pub(super) fn decide(view: &View<'_>) -> Decision {
             // The pod does not start or its PVC is rejected, so its member cannot be admitted. That must not
             // block the members of other pods.
             Decision::Wait(blocker, operation)
-                if matches!(blocker.kind, BlockerKind::PodsStarting | BlockerKind::Refused) =>
+                if matches!(blocker.kind, BlockerKind::PodsStarting | BlockerKind::Rejected) =>
             {
                 starting.get_or_insert(Decision::Wait(blocker, operation));
             }
@@ -35,7 +35,7 @@ pub(super) fn decide(view: &View<'_>) -> Decision {
     let kind = view.add_operation_type(from);
     if view.observed.pvcs.get(&from).is_some_and(|c| c.deleting) {
         let why = format!("the old PVC {} is still being deleted", view.desired.name.pvc(from));
-        return Decision::wait(BlockerKind::ClaimTerminating, why, kind, from);
+        return Decision::wait(BlockerKind::PvcTerminating, why, kind, from);
     }
     if view.observed.pods.contains_key(&from) {
         let why = format!("the old pod {} is still stopping", view.desired.name.pod(from));

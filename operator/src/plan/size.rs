@@ -19,7 +19,7 @@ pub(super) fn decide(view: &View<'_>) -> Decision {
                 "{}: being deleted, so stopping the pods would destroy their data; raise spec.replicas to have them replaced",
                 terminating.join(", ")
             );
-            return Decision::wait(BlockerKind::ClaimTerminating, why, OperationType::Hibernate, None);
+            return Decision::wait(BlockerKind::PvcTerminating, why, OperationType::Hibernate, None);
         }
         return match (current, running) {
             (0, 0) => Decision::Wait(

@@ -94,7 +94,7 @@ impl Recover {
                 cluster.command("recover")
             )),
             (None, _) => rejection_error(format!("there is no report yet: {message}")),
-            (_, Some("Refused" | "GivenUp")) => rejection_error(message.to_owned()),
+            (_, Some("Rejected" | "Aborted")) => rejection_error(message.to_owned()),
             (_, Some("Reported")) => {
                 Ok(self.args.output.render(|| text::report(cluster, &status["report"], &responses), &status))
             }
@@ -162,9 +162,9 @@ fn is_spec_observed(recovery: &Value) -> bool {
 /// Whether the operator has finished with the current spec of a PaxosRecovery.
 fn is_finished(recovery: &Value) -> bool {
     match recovery["status"]["phase"].as_str() {
-        Some("Recovered" | "GivenUp") => true,
+        Some("Recovered" | "Aborted") => true,
         // An approval that was accepted is being executed.
-        Some("Refused" | "Reported") => is_spec_observed(recovery),
+        Some("Rejected" | "Reported") => is_spec_observed(recovery),
         _ => false,
     }
 }
@@ -319,8 +319,8 @@ mod tests {
             })
         };
         let approved = |phase, seen| is_approved(&recovery("d1".into(), phase, seen));
-        assert!(approved("Reported", 1) && approved("Recovering", 2) && approved("Refused", 1));
-        assert!(!approved("Reported", 2) && !approved("GivenUp", 1) && !approved("Recovered", 2));
+        assert!(approved("Reported", 1) && approved("Recovering", 2) && approved("Rejected", 1));
+        assert!(!approved("Reported", 2) && !approved("Aborted", 1) && !approved("Recovered", 2));
         assert!(!is_approved(&recovery(Value::Null, "Reported", 1)) && !is_approved(&Value::Null));
     }
 

@@ -253,7 +253,7 @@ mod tests {
             event("Pod", "shop-7", "Unhealthy", "web", "probe said hunter2"),
             event("Pod", "shop-1", "Unhealthy", "synod", "it is behind"),
             event("PersistentVolumeClaim", "data-shop-1", "Resizing", "", "it grows"),
-            event("Service", "shop-peers", "Refused", "", "no address"),
+            event("Service", "shop-peers", "Rejected", "", "no address"),
             event("PaxosCluster", "shop-1", "Growing", "", "of another team"),
             event("Pod", "shop-eu-1", "Killing", "", "of another team"),
             event("Pod", "shopping-1", "Killing", "", "of another team"),

@@ -52,7 +52,7 @@ pub(super) fn set_all(
         (Some((reason, message)), _) => condition_value(true, *reason, message.clone()),
         (None, _) if view.observed.awaits_rollout_slot => condition_value(
             true,
-            Reason::UpgradeWaits,
+            Reason::UpgradePending,
             "an operator upgrade changes the pods: other clusters are rolled first",
         ),
         (None, _) => condition_value(false, Reason::Idle, "nothing is due"),
@@ -65,7 +65,7 @@ pub(super) fn set_all(
         }
         // Users read Ready first, so it must name the root cause.
         (None | Some((Reason::QuorumLost | Reason::NoLeader | Reason::MembersNotReady, _)), _)
-            if matches!(available.reason, Reason::DiskFull | Reason::DiskHangs) =>
+            if matches!(available.reason, Reason::DiskFull | Reason::DiskStalled) =>
         {
             condition_value(false, available.reason, available.message.clone())
         }
@@ -445,7 +445,7 @@ fn degraded_condition(view: &View<'_>) -> ConditionValue {
             "PVCs are being deleted: {}; their members are replaced one at a time",
             terminating.join(", ")
         );
-        return condition_value(true, Reason::ClaimTerminating, message);
+        return condition_value(true, Reason::PvcTerminating, message);
     }
     if let Some((reason, message)) = disks::full_disks(view).or_else(|| disks::hung_disks(view)) {
         return condition_value(true, reason, message);

@@ -212,7 +212,7 @@ fn terminating_pvcs_are_reported() {
     let mut f = Fixture::formed(3);
     f.pvc(1).deleting = true;
     let status = f.status();
-    assert_eq!(condition_of(&status, "Degraded"), ("True", "ClaimTerminating"));
+    assert_eq!(condition_of(&status, "Degraded"), ("True", "PvcTerminating"));
     let degraded = status.conditions.iter().find(|c| c.type_ == "Degraded").unwrap();
     assert!(degraded.message.contains("data-demo-1"), "{}", degraded.message);
 }
@@ -350,10 +350,10 @@ fn hung_disks_are_reported() {
     let mut f = Fixture::formed(3);
     f.report(1).disk_hangs = true;
     assert_eq!(condition_of(&f.status(), "Available"), ("True", "QuorumAvailable"));
-    assert_eq!(condition_of(&f.status(), "Degraded"), ("True", "DiskHangs"));
+    assert_eq!(condition_of(&f.status(), "Degraded"), ("True", "DiskStalled"));
     f.report(2).disk_hangs = true;
-    assert_eq!(condition_of(&f.status(), "Available"), ("False", "DiskHangs"));
-    assert_eq!(condition_of(&f.status(), "Ready"), ("False", "DiskHangs"));
+    assert_eq!(condition_of(&f.status(), "Available"), ("False", "DiskStalled"));
+    assert_eq!(condition_of(&f.status(), "Ready"), ("False", "DiskStalled"));
 }
 
 /// A starting voter does not compensate for a hung disk (seeds 648 and 882).
@@ -362,7 +362,7 @@ fn not_available_with_a_hung_disk_and_a_starting_voter() {
     let mut f = Fixture::formed(3);
     f.set_state(1, MemberState::Recovering);
     f.report(2).disk_hangs = true;
-    assert_eq!(condition_of(&f.status(), "Available"), ("False", "DiskHangs"));
+    assert_eq!(condition_of(&f.status(), "Available"), ("False", "DiskStalled"));
 }
 
 /// A bootstrapped log whose members all respond, in these states, and know no leader.

@@ -40,7 +40,7 @@ pub(super) struct BeyondTail {
 /// A failure for programs. The fields have the names that they have over HTTP.
 #[derive(Debug, Default, Serialize)]
 pub(super) struct ErrorJson {
-    /// `refused`, `unknown`, `unreachable` or `done`.
+    /// `rejected`, `unknown`, `unreachable` or `done`.
     outcome: &'static str,
     /// What happened and what to do, for people.
     message: String,
@@ -100,7 +100,7 @@ impl FailureKind {
 
     fn word(self) -> &'static str {
         match self {
-            FailureKind::Rejected => "refused",
+            FailureKind::Rejected => "rejected",
             FailureKind::Unknown => "unknown",
             FailureKind::Unreachable => "unreachable",
             FailureKind::OutputFailed => "done",
@@ -176,7 +176,7 @@ mod tests {
     fn failure_is_found_under_added_context() {
         let unexpected = anyhow::Error::new(AppendError::UnexpectedIndex { tail: 7 }).context("no line");
         let json = ErrorJson::new(&unexpected);
-        assert_eq!((json.outcome, json.reason, json.tail), ("refused", Some("EXPECTED_INDEX"), Some(7)));
+        assert_eq!((json.outcome, json.reason, json.tail), ("rejected", Some("EXPECTED_INDEX"), Some(7)));
         let full = std::io::Error::from(std::io::ErrorKind::StorageFull);
         let unprinted = anyhow::Error::new(full).context(OutputFailed("it is there".to_owned())).context("x");
         assert_eq!(

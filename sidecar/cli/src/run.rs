@@ -90,7 +90,7 @@ pub(super) struct Options {
     /// can read the log and change the cluster.
     #[arg(long, env = "SYNOD_INSECURE")]
     insecure: bool,
-    /// Refuse to start on a disk of another cluster.
+    /// Do not start on a disk of another cluster.
     #[arg(long, env = "SYNOD_CLUSTER_ID", value_parser = parse_cluster, value_name = "UUID")]
     cluster_id: Option<synod_paxos::ClusterId>,
     /// Reject appends while less than this many bytes are free on the disk. By default a quarter of the disk, from 16 to

@@ -478,7 +478,7 @@ async fn uninitialized_member_reports_its_state() {
     assert!(health("/readyz").await.starts_with("HTTP/1.1 503"));
     // It waits without spinning: each scrape causes one turn, and little else does.
     let turns = |text: String| -> u64 {
-        let line = text.lines().find_map(|line| line.strip_prefix("synod_turns_total ")).unwrap();
+        let line = text.lines().find_map(|line| line.strip_prefix("synod_loop_iterations_total ")).unwrap();
         line.parse().unwrap()
     };
     let before = turns(health("/metrics").await);

@@ -337,7 +337,7 @@ async fn exit_codes_report_the_outcome() {
     assert_eq!(run(&socket, &["append", "a"]).0, Some(0));
     let (code, output) = run(&socket, &["append", "-o", "json", "--expected-index", "7", "b"]);
     let error = &json(&output)["error"];
-    assert_eq!((code, &error["outcome"]), (Some(1), &"refused".into()));
+    assert_eq!((code, &error["outcome"]), (Some(1), &"rejected".into()));
     assert_eq!((&error["reason"], &error["tail"]), (&"EXPECTED_INDEX".into(), &1.into()));
     let (_, output) = run(&nobody, &["append", "-o", "json", "--timeout", "1", "b"]);
     assert_eq!(json(&output)["error"]["outcome"], "unreachable");

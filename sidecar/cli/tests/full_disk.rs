@@ -134,7 +134,7 @@ async fn full_disks_reject_appends_only() {
         assert!(member.ready().await.ready, "reads go on");
     }
     for member in &cluster.members {
-        assert_eq!(member.metric("synod_appends_refused_disk_full"), 1);
+        assert_eq!(member.metric("synod_appends_rejected_disk_full"), 1);
         assert_eq!(log_length_and_start(member).await, (last as usize, 1));
     }
     // Space from a larger volume.
@@ -206,7 +206,7 @@ async fn removing_a_forgotten_consumer_frees_a_full_disk() {
     consumers.register("forgotten").await.unwrap();
     let output = member.admin(&["settings", "--retain-entries", "8"]);
     assert!(output.status.success(), "{}", stderr(&output));
-    while member.metric("synod_marks") < 32 {
+    while member.metric("synod_snapshot_points") < 32 {
         append(member, "small".into()).await.unwrap();
     }
     let error = loop {

@@ -108,7 +108,7 @@ async fn snapshots_that_a_forgotten_consumer_holds() {
     let output = cluster.members[leader].admin(&["settings", "--retain-entries", "1000"]);
     assert!(output.status.success(), "{}", stderr(&output));
     // At most one snapshot point per heartbeat, and only after a number of entries.
-    while cluster.members.iter().any(|member| member.metric("synod_marks") < SNAPSHOT_POINTS) {
+    while cluster.members.iter().any(|member| member.metric("synod_snapshot_points") < SNAPSHOT_POINTS) {
         for _ in 0..ROUNDS {
             client.append_with(vec![Bytes::from_static(b"on"); 60], options()).await.unwrap();
         }

@@ -62,7 +62,8 @@ async fn requests_are_counted_by_name_and_reason() {
     curl(member, "/v1/nothing/of/the/kind", &[]);
     curl(member, &format!("/v1/{}", "x".repeat(100)), &[]);
     client.close().await;
-    let call = |call: &str, reason: &str| format!("synod_calls_total{{call=\"{call}\",reason=\"{reason}\"}}");
+    let call =
+        |call: &str, reason: &str| format!("synod_requests_total{{method=\"{call}\",reason=\"{reason}\"}}");
     let expected = [
         (call("Log.AppendStream (one append)", "OK"), 3),
         (call("Log.AppendStream (one append)", "EXPECTED_INDEX"), 1),
@@ -73,9 +74,9 @@ async fn requests_are_counted_by_name_and_reason() {
         (call("POST /v1/entries", "EXPECTED_INDEX"), 1),
         // An unknown request does not create a label.
         (call("other", "INVALID"), 2),
-        ("synod_call_seconds_count{call=\"Log.AppendStream (one append)\"}".to_owned(), 4),
-        ("synod_call_seconds_count{call=\"Consumers.Advance\"}".to_owned(), 1),
-        ("synod_call_seconds_count{call=\"POST /v1/entries\"}".to_owned(), 2),
+        ("synod_request_seconds_count{method=\"Log.AppendStream (one append)\"}".to_owned(), 4),
+        ("synod_request_seconds_count{method=\"Consumers.Advance\"}".to_owned(), 1),
+        ("synod_request_seconds_count{method=\"POST /v1/entries\"}".to_owned(), 2),
         ("synod_member_state{state=\"ACTIVE\"}".to_owned(), 1),
         ("synod_member_state{state=\"FENCED\"}".to_owned(), 0),
         ("synod_first_index".to_owned(), 1),

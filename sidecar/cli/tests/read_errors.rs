@@ -168,7 +168,7 @@ async fn check_read_error(errno: i32) {
         println!("errno {errno}: {} damaged {}", member.name, member.metric("synod_rows_damaged_total"));
         // A row that could not be read is compared with the peers' first, which may take longer than the reads.
         until("no row stays unhealed", || async {
-            match member.metric("synod_rows_unhealed") {
+            match member.metric("synod_rows_awaiting_repair") {
                 0 => Ok(()),
                 unhealed => Err((unhealed, member.log_tail())),
             }

@@ -102,7 +102,7 @@ async fn a_flipped_bit_is_found_and_healed() {
         "the fourth entry is in the oldest segment"
     );
     until("the damage is found and healed", || async {
-        let names = ["synod_rows_damaged_total", "synod_rows_healed_total", "synod_rows_unhealed"];
+        let names = ["synod_rows_damaged_total", "synod_rows_repaired_total", "synod_rows_awaiting_repair"];
         match names.map(|name| victim.metric(name)) {
             [damaged, healed, 0] if damaged > 0 && healed > 0 => Ok(()),
             other => Err(other),
@@ -167,7 +167,7 @@ async fn a_reader_of_lost_pages_waits_while_they_heal() {
     .await;
     assert!(zero_blocks(&segments[0], Some("payload 0003 ")) > 0);
     assert_reads_all(&client).await;
-    assert!(victim.metric("synod_rows_healed_total") > 0);
+    assert!(victim.metric("synod_rows_repaired_total") > 0);
     verify(cluster, follower);
 }
 
@@ -185,7 +185,7 @@ async fn a_segment_of_which_nothing_is_left_heals() {
     victim.start();
     victim.ready().await;
     assert_reads_all(&victim.client()).await;
-    assert!(victim.metric("synod_rows_healed_total") > 0);
+    assert!(victim.metric("synod_rows_repaired_total") > 0);
 }
 
 /// Property: if the newest segment is damaged while its member is down, the member continues in the next one,
@@ -227,7 +227,7 @@ async fn a_flipped_bit_in_a_snapshot_is_found_and_healed() {
     victim.client().consumers().register(name).await.unwrap();
     append_all(&victim.client()).await;
     wait_for_two_passes(victim).await;
-    assert_eq!(victim.metric("synod_snapshots_healed_total"), 0);
+    assert_eq!(victim.metric("synod_snapshots_repaired_total"), 0);
     // When its snapshot point was chosen determines which segment contains a snapshot.
     let mut flipped = 0;
     let client = victim.client();
@@ -238,7 +238,7 @@ async fn a_flipped_bit_in_a_snapshot_is_found_and_healed() {
         flipped += closed.iter().map(|segment| flip_bits(segment, name, 0)).sum::<usize>();
         let client = &client;
         async move {
-            if victim.metric("synod_snapshots_healed_total") > 0 {
+            if victim.metric("synod_snapshots_repaired_total") > 0 {
                 return Ok(());
             }
             client.append(payload(ENTRIES)).await.map_err(|error| error.to_string())?;
@@ -247,8 +247,8 @@ async fn a_flipped_bit_in_a_snapshot_is_found_and_healed() {
     })
     .await;
     wait_for_two_passes(victim).await;
-    let healed = victim.metric("synod_snapshots_healed_total");
+    let healed = victim.metric("synod_snapshots_repaired_total");
     wait_for_two_passes(victim).await;
-    assert_eq!(victim.metric("synod_snapshots_healed_total"), healed, "what is healed is not found again");
+    assert_eq!(victim.metric("synod_snapshots_repaired_total"), healed, "what is healed is not found again");
     verify(cluster, follower);
 }

@@ -29,7 +29,7 @@ async fn batched_read_at_a_follower_includes_the_append_before_it() {
         }
     };
     join_all((0..64).map(append_and_read)).await;
-    assert!(follower.metrics().contains(r#"call="Log.ReadBatch",reason="OK""#), "{}", follower.metrics());
+    assert!(follower.metrics().contains(r#"method="Log.ReadBatch",reason="OK""#), "{}", follower.metrics());
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -80,7 +80,7 @@ impl Scrubber {
             found.damaged.into_iter().for_each(|slot| handle.report_damaged_row(slot));
             found.snapshots.into_iter().for_each(|slot| handle.report_damaged_snapshot(slot));
             for what in found.broken {
-                self.metrics.scrub_broken.inc();
+                self.metrics.scrub_unrepairable.inc();
                 tracing::error!(what, "damaged, and cannot be repaired from peers; {}", self.advice());
             }
             limiter.acquire(usize::try_from(found.bytes).unwrap_or(usize::MAX)).await;

@@ -40,11 +40,11 @@ pub struct Metrics {
     /// Rows on this disk that failed their checksum or were missing.
     pub rows_damaged: Counter,
     /// Damaged rows that were rewritten, from memory or from a peer's copy.
-    pub rows_healed: Counter,
+    pub rows_repaired: Counter,
     /// Proposals that got no vote from this member because this version cannot read them.
     pub proposals_unreadable: Counter,
     /// Damaged snapshots on this disk that were rewritten from memory.
-    pub snapshots_healed: Counter,
+    pub snapshots_repaired: Counter,
     /// Complete passes of the scrubber over the log.
     pub scrub_passes: Counter,
     /// Rows read by the scrubber.
@@ -52,7 +52,7 @@ pub struct Metrics {
     /// Bytes read by the scrubber.
     pub scrub_bytes: Counter,
     /// Damage found by the scrubber that peers cannot heal: in files and index extents.
-    pub scrub_broken: Counter,
+    pub scrub_unrepairable: Counter,
     /// The slot that the scrubber has reached.
     pub scrub_slot: Gauge,
     /// Times that a file of the tag index was found damaged or missing.
@@ -90,13 +90,13 @@ impl Default for Metrics {
             commit_seconds: Histogram::new(exponential_buckets(0.000_1, 2.0, 16)),
             loop_iterations: Counter::default(),
             rows_damaged: Counter::default(),
-            rows_healed: Counter::default(),
+            rows_repaired: Counter::default(),
             proposals_unreadable: Counter::default(),
-            snapshots_healed: Counter::default(),
+            snapshots_repaired: Counter::default(),
             scrub_passes: Counter::default(),
             scrub_rows: Counter::default(),
             scrub_bytes: Counter::default(),
-            scrub_broken: Counter::default(),
+            scrub_unrepairable: Counter::default(),
             scrub_slot: Gauge::default(),
             index_damaged: Counter::default(),
             index_mismatches: Counter::default(),
@@ -116,8 +116,8 @@ impl Metrics {
         match notice {
             Notice::Damaged { from: None, .. } => drop(self.rows_damaged.inc()),
             Notice::Unreadable { .. } => drop(self.proposals_unreadable.inc()),
-            Notice::Healed { .. } => drop(self.rows_healed.inc()),
-            Notice::DamagedSnapshot { healed: true, .. } => drop(self.snapshots_healed.inc()),
+            Notice::Healed { .. } => drop(self.rows_repaired.inc()),
+            Notice::DamagedSnapshot { healed: true, .. } => drop(self.snapshots_repaired.inc()),
             _ => {}
         }
     }

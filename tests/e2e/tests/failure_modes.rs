@@ -234,7 +234,7 @@ fn node_fault_operator_upgrade_restarts_one_log_at_a_time() {
     let waiting = test.wait("two logs to wait for the rollout slot", 120, || {
         let waits = |name: &&str| {
             let log = test.get("paxos", name);
-            condition(&log, "Reconciling").is_some_and(|reported| reported["reason"] == "UpgradeWaits")
+            condition(&log, "Reconciling").is_some_and(|reported| reported["reason"] == "UpgradePending")
         };
         Some(logs.into_iter().filter(waits).collect::<Vec<_>>()).filter(|waiting| waiting.len() == 2)
     });

@@ -64,7 +64,7 @@ fn recovery_from_one_of_three_volumes_keeps_every_entry() {
     };
     let other = json!("00000000-0000-0000-0000-000000000001");
     test.apply(&recovery(&other).to_string());
-    let rejected = wait_for_phase(&test, "Refused");
+    let rejected = wait_for_phase(&test, "Rejected");
     assert!(rejected["message"].as_str().unwrap().contains(old.as_str().unwrap()), "{rejected}");
     test.kubectl(&["delete", "paxosrecovery", "log"]);
 

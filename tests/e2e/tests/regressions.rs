@@ -34,7 +34,7 @@ fn rejected_service_is_reported_and_blocks_nothing() {
     let load = Load::start_on_host(&test, &PODS[..1]);
     let twice = json!([{"name": "one", "port": 80}, {"name": "two", "port": 80}]);
     test.patch("paxos", "log", &json!({"spec": {"service": {"ports": twice}}}));
-    test.wait_condition("Ready", "Refused", "duplicate entries");
+    test.wait_condition("Ready", "Rejected", "duplicate entries");
     wait_event(&test, "duplicate entries");
     lose_disk(&test, "log-2");
     test.kubectl(&["scale", "paxos/log", "--replicas=4"]);
@@ -54,7 +54,7 @@ fn denied_pod_labels_block_nothing() {
     test.wait_budget(1);
     let policy = ExternalObjects::deny(&test, "UPDATE", "pods", &["label", "pod", "log-0", "some=label"]);
     test.cluster.isolate_pod(&test.namespace, "log-2").expect("the pod runs");
-    test.wait_condition("Stalled", "Refused", FORBIDDEN);
+    test.wait_condition("Stalled", "Rejected", FORBIDDEN);
     test.wait_budget(0);
     let rejected = test.evict("log-1").expect_err("one voter would be left").to_string();
     assert!(rejected.contains("disruption budget"), "{rejected}");
@@ -78,7 +78,7 @@ fn denied_pvc_deletion_does_not_block_scale_down() {
         ExternalObjects::deny(&test, "DELETE", "persistentvolumeclaims", &["delete", "pvc", "data-log-2"]);
     test.kubectl(&["scale", "paxos/log", "--replicas=1"]);
     test.wait_voters(1);
-    test.wait_condition("Stalled", "Refused", "deleting PVC data-log-1");
+    test.wait_condition("Stalled", "Rejected", "deleting PVC data-log-1");
     drop(policy);
     test.wait("one claim", 120, || {
         (test.kubectl(&["get", "pvc", "-o", "name"]).lines().count() == 1).then_some(())
@@ -95,7 +95,7 @@ fn denied_statefulset_update_does_not_block_repair() {
     let policy =
         ExternalObjects::deny(&test, "UPDATE", "statefulsets", &["annotate", "statefulset", "log", "a=b"]);
     test.kubectl(&["scale", "paxos/log", "--replicas=4"]);
-    test.wait_condition("Stalled", "Refused", "changing the size of StatefulSet log");
+    test.wait_condition("Stalled", "Rejected", "changing the size of StatefulSet log");
     lose_disk(&test, "log-2");
     test.wait("three healthy voters", 240, || {
         let members = test.get("paxos", "log")["status"]["members"].as_array()?.clone();
@@ -112,7 +112,7 @@ fn rejected_volume_expansion_is_reported() {
     let test = Test::with_log("size");
     let load = Load::start_on_host(&test, &PODS[..1]);
     test.patch("paxos", "log", &json!({"spec": {"storage": {"size": "128Mi"}}}));
-    test.wait_condition("Ready", "Refused", "resize");
+    test.wait_condition("Ready", "Rejected", "resize");
     load.finish(&test, &PODS);
 }
 
@@ -215,10 +215,10 @@ fn hung_disks_are_reported() {
     test.wait_log("log", 3);
     let load = Load::start_on_host(&test, &PODS[2..]);
     let first = FrozenDisk::new(&test, "log-0");
-    test.wait_condition("Degraded", "DiskHangs", "log-0");
+    test.wait_condition("Degraded", "DiskStalled", "log-0");
     load.wait_for_progress(&test);
     let second = FrozenDisk::new(&test, "log-1");
-    test.wait_condition("Available", "DiskHangs", "log-0, log-1");
+    test.wait_condition("Available", "DiskStalled", "log-0, log-1");
     drop((first, second));
     test.wait_log("log", 3);
     load.finish(&test, &PODS);
@@ -430,7 +430,7 @@ fn terminating_pvcs_are_reported_and_replaced_one_by_one() {
     let load = Load::with_new_log(&test, "");
     let old = test.members("log");
     test.kubectl(&["delete", "pvc", "data-log-0", "data-log-1", "data-log-2", "--wait=false"]);
-    test.wait_condition("Degraded", "ClaimTerminating", "data-log-");
+    test.wait_condition("Degraded", "PvcTerminating", "data-log-");
     test.wait("another member at each pod", 480, || {
         let now = test.members("log");
         PODS.iter()

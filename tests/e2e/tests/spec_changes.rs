@@ -112,7 +112,7 @@ fn terminating_namespace_is_not_an_invalid_template() {
         ExternalObjects::deny(&test, "DELETE", resource, &["delete", resource, name])
     });
     test.kubectl(&["delete", "namespace", &test.namespace, "--wait=false"]);
-    test.wait_condition("Stalled", "Refused", "being terminated");
+    test.wait_condition("Stalled", "Rejected", "being terminated");
     load.finish(&test, &PODS[..1]);
     drop(kept);
     test.wait("the namespace to go", 120, || test.try_kubectl(&["get", "namespace", &test.namespace]).err());

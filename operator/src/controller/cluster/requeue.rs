@@ -120,10 +120,10 @@ fn backoff_range(blocker: BlockerKind) -> (Duration, Duration) {
         | BlockerKind::NoSuccessor => (Duration::from_millis(400), Duration::from_secs(5)),
         BlockerKind::PodsStarting
         | BlockerKind::PodsStopping
-        | BlockerKind::ClaimTerminating
+        | BlockerKind::PvcTerminating
         | BlockerKind::QuorumAtRisk
         | BlockerKind::QuorumLost
-        | BlockerKind::Refused
+        | BlockerKind::Rejected
         | BlockerKind::RestartBlocked
         | BlockerKind::RestoreBlocked
         | BlockerKind::StoreUnavailable

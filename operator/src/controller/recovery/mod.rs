@@ -99,7 +99,7 @@ pub async fn reconcile(ctx: &Context, ns: &str, name: &str) -> Result<Option<Dur
         return Ok(None);
     };
     let status = recovery.status.clone().unwrap_or_default();
-    if matches!(status.phase, Some(Phase::Recovered | Phase::GivenUp)) {
+    if matches!(status.phase, Some(Phase::Recovered | Phase::Aborted)) {
         return Ok(None);
     }
     let target = with_timeout(TargetCluster::of(ctx, ns, &recovery)).await?;
@@ -130,8 +130,8 @@ pub async fn reconcile(ctx: &Context, ns: &str, name: &str) -> Result<Option<Dur
     }
     Ok(match (&outcome, plan.phase) {
         (Outcome::Done | Outcome::Reported(_), _) => Some(Duration::ZERO),
-        (_, Phase::Recovered | Phase::GivenUp) => None,
-        (_, Phase::Refused) => Some(REQUEUE_AFTER_REJECTION),
+        (_, Phase::Recovered | Phase::Aborted) => None,
+        (_, Phase::Rejected) => Some(REQUEUE_AFTER_REJECTION),
         _ => Some(REQUEUE_INTERVAL),
     })
 }
@@ -163,7 +163,7 @@ fn compose_status(input: &Input, plan: &Plan, outcome: &Outcome) -> PaxosRecover
     status.observed_generation = Some(input.generation);
     (status.phase, status.message) = (Some(plan.phase), plan.message.clone());
     let order = input.cluster.as_ref().ok().and_then(|cluster| cluster.order.as_ref());
-    if let Some(order) = order.filter(|_| plan.phase != Phase::GivenUp) {
+    if let Some(order) = order.filter(|_| plan.phase != Phase::Aborted) {
         // Another PaxosRecovery may have begun it, and is gone.
         status.new_cluster_id = Some(order.new_cluster_id.clone());
     }
@@ -176,11 +176,11 @@ fn compose_status(input: &Input, plan: &Plan, outcome: &Outcome) -> PaxosRecover
         (Outcome::Rejected(why), _) => {
             // The log is as it was: the next report shows what has changed.
             (status.report, status.new_cluster_id) = (None, None);
-            (status.phase, status.message) = (Some(Phase::Refused), why.clone());
+            (status.phase, status.message) = (Some(Phase::Rejected), why.clone());
         }
         (Outcome::Retry(why), _) => status.message = format!("{}: {why}", plan.message),
         // A report is valid only while these survivors are reachable.
-        _ if !has_begun && matches!(plan.phase, Phase::Refused | Phase::Waiting | Phase::GivenUp) => {
+        _ if !has_begun && matches!(plan.phase, Phase::Rejected | Phase::Waiting | Phase::Aborted) => {
             status.report = None
         }
         _ => {}
@@ -195,8 +195,11 @@ async fn publish_phase(ctx: &Context, recovery: &PaxosRecovery, new: &PaxosRecov
     else {
         return;
     };
-    let type_ =
-        if matches!(phase, Phase::Refused | Phase::GivenUp) { EventType::Warning } else { EventType::Normal };
+    let type_ = if matches!(phase, Phase::Rejected | Phase::Aborted) {
+        EventType::Warning
+    } else {
+        EventType::Normal
+    };
     let reason = format!("{phase:?}");
     info!(phase = reason, "{}", new.message);
     publish_event(ctx, recovery, type_, &reason, &reason, &new.message).await;

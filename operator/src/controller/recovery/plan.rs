@@ -95,12 +95,12 @@ pub fn survivors(spec: &PaxosRecoverySpec) -> BTreeSet<MemberId> {
 /// Derives the next step, and what to report.
 pub fn plan(input: &Input) -> Plan {
     let Input { spec, status, .. } = input;
-    if let Some(over @ (Phase::Recovered | Phase::GivenUp)) = status.phase {
+    if let Some(over @ (Phase::Recovered | Phase::Aborted)) = status.phase {
         return Plan::wait(over, status.message.clone());
     }
     let cluster = match &input.cluster {
         Ok(cluster) => cluster,
-        Err(why) => return Plan::wait(Phase::Refused, why),
+        Err(why) => return Plan::wait(Phase::Rejected, why),
     };
     if let Some(order) = &cluster.order {
         return resume(spec, cluster, order);
@@ -118,7 +118,7 @@ pub fn plan(input: &Input) -> Plan {
     if status.phase == Some(Phase::Recovering) {
         // The operator was killed before it wrote the phase, or a user has removed the approval.
         return Plan::wait(
-            Phase::GivenUp,
+            Phase::Aborted,
             "this recovery was given up after its approval".to_owned() + RETRY_ADVICE,
         );
     }
@@ -155,10 +155,10 @@ fn resume(spec: &PaxosRecoverySpec, cluster: &Cluster, order: &RecoveryOrder) ->
     let pod = &order.pod;
     let old = match requested_log_id(spec, cluster) {
         Ok(old) => old,
-        Err(why) => return Plan::wait(Phase::Refused, why),
+        Err(why) => return Plan::wait(Phase::Rejected, why),
     };
     let Ok(new) = order.new_cluster_id.parse::<ClusterId>() else {
-        return Plan::wait(Phase::Refused, "status.recovery of the PaxosCluster has no id: remove it");
+        return Plan::wait(Phase::Rejected, "status.recovery of the PaxosCluster has no id: remove it");
     };
     let is_there = cluster.reports.values().any(|r| r.cluster == Some(new));
     if let Some(quorum_message) = describe_quorum(cluster, old) {
@@ -169,7 +169,7 @@ fn resume(spec: &PaxosRecoverySpec, cluster: &Cluster, order: &RecoveryOrder) ->
             false => String::new(),
         };
         return Plan::step(
-            Phase::GivenUp,
+            Phase::Aborted,
             format!("{quorum_message}{has_begun}{RETRY_ADVICE}"),
             Step::GiveUp,
         );
@@ -186,7 +186,7 @@ fn resume(spec: &PaxosRecoverySpec, cluster: &Cluster, order: &RecoveryOrder) ->
             order.digest,
             withdraw_command(spec)
         );
-        return Plan::wait(Phase::Refused, message);
+        return Plan::wait(Phase::Rejected, message);
     }
     if !cluster.reports.contains_key(pod) {
         let message = format!(
@@ -234,14 +234,14 @@ fn describe_quorum(cluster: &Cluster, id: ClusterId) -> Option<String> {
 
 /// Why these survivors cannot be recovered from now; `None` if they can.
 fn check_survivors(spec: &PaxosRecoverySpec, cluster: &Cluster) -> Option<Plan> {
-    let reject = |message: String| Some(Plan::wait(Phase::Refused, message));
+    let reject = |message: String| Some(Plan::wait(Phase::Rejected, message));
     let id = match requested_log_id(spec, cluster) {
         Ok(id) => id,
         Err(why) => return reject(why),
     };
     if let Some(quorum_message) = describe_quorum(cluster, id) {
         return match &spec.approve {
-            Some(_) => Some(Plan::wait(Phase::GivenUp, quorum_message + RETRY_ADVICE)),
+            Some(_) => Some(Plan::wait(Phase::Aborted, quorum_message + RETRY_ADVICE)),
             None => reject(quorum_message),
         };
     }

@@ -21,7 +21,7 @@ fn rejected_size_is_not_planned_again() {
     let mut f = with_rejected_writes(3, &[Write::Size]);
     f.set_replicas(5);
     let plan = f.next_plan();
-    assert_eq!((plan.size, plan.blocker.map(|blocker| blocker.kind)), (3, Some(BlockerKind::Refused)));
+    assert_eq!((plan.size, plan.blocker.map(|blocker| blocker.kind)), (3, Some(BlockerKind::Rejected)));
 }
 
 /// A single voter is rolled alone if the cluster cannot scale up.
@@ -66,7 +66,7 @@ fn voter_stays_if_neither_its_label_nor_the_budget_can_be_written() {
     let mut f = with_rejected_writes(5, &[Write::Label(4)]);
     f.set_replicas(4);
     f.observed.budget_rejected = true;
-    assert_eq!(f.blocker(), Some(BlockerKind::Refused));
+    assert_eq!(f.blocker(), Some(BlockerKind::Rejected));
     f.observed.budget_rejected = false;
     assert!(matches!(f.next_plan().step, Some(Step::RemoveMember(_))));
     assert_eq!(f.observed.budget, Some(4));
@@ -111,7 +111,7 @@ fn rejected_pvc_annotation_blocks_only_its_own_member() {
     let mut f = with_rejected_writes(5, &[Write::Pvc(1)]);
     f.remove_from_config(1);
     f.wipe_disk(1);
-    assert_eq!(f.blocker(), Some(BlockerKind::Refused));
+    assert_eq!(f.blocker(), Some(BlockerKind::Rejected));
     f.wipe_disk(3);
     assert_eq!(f.step(), "remove 3");
     f.remove_from_config(3);
@@ -124,7 +124,7 @@ fn member_is_not_removed_while_the_pvc_of_another_one_names_it() {
     let mut f = with_rejected_writes(5, &[Write::Pvc(1)]);
     f.pvc(1).member = Some(f.observed.reports[&4].member);
     f.set_replicas(4);
-    assert_eq!(f.blocker(), Some(BlockerKind::Refused));
+    assert_eq!(f.blocker(), Some(BlockerKind::Rejected));
 }
 
 #[test]

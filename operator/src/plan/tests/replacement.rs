@@ -143,7 +143,7 @@ fn pod_with_a_terminating_pvc_is_not_stopped() {
     let mut f = Fixture::formed(3);
     f.pvc(1).deleting = true;
     f.set_replicas(0);
-    assert_eq!(f.blocker(), Some(BlockerKind::ClaimTerminating));
+    assert_eq!(f.blocker(), Some(BlockerKind::PvcTerminating));
     // It is the only copy, so other members must be added first.
     let mut f = Fixture::formed(1);
     f.pvc(0).deleting = true;
@@ -355,5 +355,5 @@ fn roll_does_not_restart_a_voter_whose_pvc_is_being_deleted() {
     f.pvc(2).deleting = true;
     let plan = f.next_plan();
     assert_eq!(plan.step, None);
-    assert_eq!(plan.blocker.unwrap().kind, BlockerKind::ClaimTerminating);
+    assert_eq!(plan.blocker.unwrap().kind, BlockerKind::PvcTerminating);
 }

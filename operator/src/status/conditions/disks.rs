@@ -66,7 +66,7 @@ pub(super) fn hung_disks(view: &View<'_>) -> Finding {
     let pods =
         join_names(voter_reports(view).filter(|(_, r)| r.disk_hangs).map(|(o, _)| view.desired.name.pod(o)))?;
     Some((
-        Reason::DiskHangs,
+        Reason::DiskStalled,
         format!("disks complete no writes: {pods}; check their storage and their nodes"),
     ))
 }

@@ -61,7 +61,11 @@ async fn the_log_is_not_trimmed_past_the_archive_until_the_backup_is_removed() {
     // Without the hold, a trim would come before the third snapshot point.
     until("there are snapshot points", || async {
         append_numbers(&member.client(), 20).await;
-        if member.metric("synod_marks") >= 3 { Ok(()) } else { Err(member.metric("synod_first_index")) }
+        if member.metric("synod_snapshot_points") >= 3 {
+            Ok(())
+        } else {
+            Err(member.metric("synod_first_index"))
+        }
     })
     .await;
     let state = backup_until(member, "it reports the failure", |s| {
@@ -190,7 +194,7 @@ async fn a_follower_uploads_if_only_the_leader_cannot() {
     change_settings(&cluster.members[leader], "--retain-entries=1");
     append_numbers(&cluster.members[leader].client(), 1).await;
     until("there is a snapshot point", || async {
-        (cluster.members[leader].metric("synod_marks") > 0).then_some(()).ok_or(())
+        (cluster.members[leader].metric("synod_snapshot_points") > 0).then_some(()).ok_or(())
     })
     .await;
     let last = append_numbers(&cluster.members[leader].client(), 5).await;

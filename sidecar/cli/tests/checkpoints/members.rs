@@ -57,7 +57,7 @@ async fn a_new_member_gets_the_checkpoint() {
     let (checkpoint, bytes) = fetch_checkpoint(member).await;
     assert!(checkpoint.index == index && bytes == state);
     wait_for_all_checkpoints(member).await;
-    assert!(member.metric("synod_checkpoint_bytes_taken_total") >= state.len() as u64);
+    assert!(member.metric("synod_checkpoint_received_bytes_total") >= state.len() as u64);
     assert_eq!(member.metric("synod_checkpoints_missing"), 0);
     // It now reads the checkpoint from its own disk, and what follows from its own log.
     let next: Vec<_> = member

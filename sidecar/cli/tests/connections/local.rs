@@ -148,7 +148,7 @@ async fn stalled_request_bodies() {
         }
     }
     assert!(late > 0 && busy > 0, "{late} {busy}");
-    for name in ["messages_ended", "messages_refused"] {
+    for name in ["messages_aborted", "messages_rejected"] {
         assert!(member.metric(&format!("synod_socket_{name}_total")) > 0, "{name}");
     }
 }
@@ -185,7 +185,7 @@ async fn unread_responses() {
     };
     let status = well_behaved_client(member, inject).await;
     assert!(status.len() > 8, "{}", status.len());
-    assert!(member.metric("synod_socket_answers_refused_total") > 0);
+    assert!(member.metric("synod_socket_responses_rejected_total") > 0);
 }
 
 /// Entries that take almost nothing on the wire but much in memory.
@@ -272,8 +272,8 @@ async fn idle_connections_are_evicted() {
     };
     assert_eq!(rejected.code(), Code::ResourceExhausted, "{rejected}");
     assert!(rejected.message().contains("connections"), "{rejected}");
-    assert!(member.metric("synod_socket_connections_displaced_total") > 0);
-    assert!(member.metric("synod_socket_connections_refused_total") > 0);
+    assert!(member.metric("synod_socket_connections_evicted_total") > 0);
+    assert!(member.metric("synod_socket_connections_rejected_total") > 0);
     drop(busy.pop());
     until("there is room again", || async { member.client().status().await }).await;
 }
@@ -303,5 +303,5 @@ async fn foreign_certificates_are_rejected() {
     // The connection ends although this side does not close it.
     raw.serving.await.unwrap();
     assert!(raw.calls.ready().await.is_err());
-    assert!(member.metric("synod_socket_connections_refused_total") > 0);
+    assert!(member.metric("synod_socket_connections_rejected_total") > 0);
 }

@@ -109,7 +109,7 @@ async fn send_unread_requests(member: &Member, held: &mut Vec<Box<dyn std::any::
 }
 
 fn response_count(member: &Member, call: &str) -> u64 {
-    metric_or_zero(member, &format!("synod_call_seconds_count{{call=\"{call}\"}} "))
+    metric_or_zero(member, &format!("synod_request_seconds_count{{method=\"{call}\"}} "))
 }
 
 /// 0 if the metric does not exist yet.
@@ -138,7 +138,7 @@ async fn stalled_clients_do_not_delay_shutdown() {
     let member = &mut cluster.members[0];
     fill(member).await;
     until("the calls that filled the log have ended", || async {
-        let open = member.metric("synod_calls_open");
+        let open = member.metric("synod_requests_in_flight");
         if open == 0 { Ok(()) } else { Err(open) }
     })
     .await;
@@ -166,8 +166,8 @@ async fn stalled_clients_do_not_delay_shutdown() {
     }
     until("all calls are open", || async {
         // A page is handed to the transport as a whole, which ends its request.
-        let ended = metric_or_zero(member, "synod_calls_total{call=\"GET /v1/entries\",reason=\"OK\"} ");
-        let open = member.metric("synod_calls_open") + ended;
+        let ended = metric_or_zero(member, "synod_requests_total{method=\"GET /v1/entries\",reason=\"OK\"} ");
+        let open = member.metric("synod_requests_in_flight") + ended;
         if open >= 9 { Ok(()) } else { Err((open, ended)) }
     })
     .await;

@@ -203,8 +203,8 @@ async fn unread_responses_are_evicted() {
         curl_ok(&member.socket, "/v1/entries", &["--data-binary", &format!("@{}", entry.display())]).await;
     }
     let before = open_descriptor_count(member);
-    let ended = || member.metric("synod_socket_answers_ended_total");
-    let rejected = || member.metric("synod_socket_answers_refused_total");
+    let ended = || member.metric("synod_socket_responses_aborted_total");
+    let rejected = || member.metric("synod_socket_responses_rejected_total");
     let mut held = Vec::new();
     while rejected() == 0 {
         assert!(held.len() < 100, "more than 20 MiB are held");

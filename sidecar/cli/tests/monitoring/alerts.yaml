@@ -37,19 +37,19 @@ tests:
       - {series: 'synod_operator_cluster_condition{namespace="ns", paxoscluster="shop", condition="Available", reason="NotBootstrapped"}', values: '0x10'}
     alert_rule_test:
       - {eval_time: 5m, alertname: SynodUnavailable, exp_alerts: []}
-  - name: "SynodAppendsRefused: the leader's disk; a follower with a full disk stops no other"
+  - name: "SynodAppendsRejected: the leader's disk; a follower with a full disk stops no other"
     interval: 1m
     input_series:
-      - {series: 'synod_appends_refused_disk_full{namespace="ns", paxoscluster="shop", pod="shop-0"}', values: '0 0 1x10'}
+      - {series: 'synod_appends_rejected_disk_full{namespace="ns", paxoscluster="shop", pod="shop-0"}', values: '0 0 1x10'}
       - {series: 'synod_is_leader{namespace="ns", paxoscluster="shop", pod="shop-0"}', values: '1x12'}
-      - {series: 'synod_appends_refused_disk_full{namespace="ns", paxoscluster="web", pod="web-0"}', values: '1x12'}
+      - {series: 'synod_appends_rejected_disk_full{namespace="ns", paxoscluster="web", pod="web-0"}', values: '1x12'}
       - {series: 'synod_is_leader{namespace="ns", paxoscluster="web", pod="web-0"}', values: '0x12'}
       - {series: 'synod_is_leader{namespace="ns", paxoscluster="web", pod="web-1"}', values: '1x12'}
-      - {series: 'synod_appends_refused_disk_full{namespace="ns", paxoscluster="web", pod="web-1"}', values: '0x12'}
+      - {series: 'synod_appends_rejected_disk_full{namespace="ns", paxoscluster="web", pod="web-1"}', values: '0x12'}
     alert_rule_test:
-      - {eval_time: 1m, alertname: SynodAppendsRefused, exp_alerts: []}
+      - {eval_time: 1m, alertname: SynodAppendsRejected, exp_alerts: []}
       - eval_time: 3m
-        alertname: SynodAppendsRefused
+        alertname: SynodAppendsRejected
         exp_alerts:
           - exp_labels: {severity: critical, namespace: ns, paxoscluster: shop}
             exp_annotations:
@@ -62,7 +62,7 @@ tests:
       - {series: 'synod_operator_cluster_condition{namespace="ns", paxoscluster="web", condition="Degraded", reason="DiskFull"}', values: '1x22'}
     alert_rule_test:
       - eval_time: 3m
-        alertname: SynodAppendsRefused
+        alertname: SynodAppendsRejected
         exp_alerts:
           - exp_labels: {severity: critical, namespace: ns, paxoscluster: shop}
             exp_annotations:
@@ -75,34 +75,34 @@ tests:
             exp_annotations:
               summary: "A member of ns/web is not active."
               description: "The log continues without it. The next loss may stop the log."
-  - name: "SynodCallsFail: a refused condition is the caller's business; a missing leader is not"
+  - name: "SynodRequestsFailing: a failed condition is the caller's business; a missing leader is not"
     interval: 1m
     input_series:
-      - {series: 'synod_calls_total{namespace="ns", paxoscluster="shop", pod="shop-0", call="Log.Append", reason="OK"}', values: '0+80x40'}
-      - {series: 'synod_calls_total{namespace="ns", paxoscluster="shop", pod="shop-0", call="Log.Append", reason="EXPECTED_INDEX"}', values: '0+10x40'}
-      - {series: 'synod_calls_total{namespace="ns", paxoscluster="shop", pod="shop-0", call="Log.Append", reason="NO_LEADER"}', values: '0x15 10+10x24'}
+      - {series: 'synod_requests_total{namespace="ns", paxoscluster="shop", pod="shop-0", method="Log.Append", reason="OK"}', values: '0+80x40'}
+      - {series: 'synod_requests_total{namespace="ns", paxoscluster="shop", pod="shop-0", method="Log.Append", reason="EXPECTED_INDEX"}', values: '0+10x40'}
+      - {series: 'synod_requests_total{namespace="ns", paxoscluster="shop", pod="shop-0", method="Log.Append", reason="NO_LEADER"}', values: '0x15 10+10x24'}
     alert_rule_test:
-      - {eval_time: 15m, alertname: SynodCallsFail, exp_alerts: []}
+      - {eval_time: 15m, alertname: SynodRequestsFailing, exp_alerts: []}
       - eval_time: 30m
-        alertname: SynodCallsFail
+        alertname: SynodRequestsFailing
         exp_alerts:
           - exp_labels: {severity: warning, namespace: ns, paxoscluster: shop}
             exp_annotations:
               summary: "10% of the requests to ns/shop fail."
-              description: "These are failures that the client did not cause. The label reason of synod_calls_total names them."
+              description: "These are failures that the client did not cause. The label reason of synod_requests_total names them."
   - name: "SynodStalled"
     interval: 1m
     input_series:
       - {series: 'synod_operator_cluster_condition{namespace="ns", paxoscluster="shop", condition="Stalled", reason="NotStalled"}', values: '0 0 _x10'}
-      - {series: 'synod_operator_cluster_condition{namespace="ns", paxoscluster="shop", condition="Stalled", reason="Refused"}', values: '_ _ 1x10'}
+      - {series: 'synod_operator_cluster_condition{namespace="ns", paxoscluster="shop", condition="Stalled", reason="Rejected"}', values: '_ _ 1x10'}
     alert_rule_test:
       - {eval_time: 1m, alertname: SynodStalled, exp_alerts: []}
       - eval_time: 8m
         alertname: SynodStalled
         exp_alerts:
-          - exp_labels: {severity: warning, namespace: ns, paxoscluster: shop, reason: Refused}
+          - exp_labels: {severity: warning, namespace: ns, paxoscluster: shop, reason: Rejected}
             exp_annotations:
-              summary: "The operator is stalled on ns/shop: Refused."
+              summary: "The operator is stalled on ns/shop: Rejected."
               description: "This needs manual action; the condition Stalled says which."
   - name: "SynodMemberNotReady: the member says it"
     interval: 1m
@@ -229,7 +229,7 @@ tests:
   - name: "SynodDiskDamaged: damage that peers heal within minutes is no alert"
     interval: 1m
     input_series:
-      - {series: 'synod_rows_unhealed{namespace="ns", paxoscluster="shop", pod="shop-0"}', values: '2x9 0x5 3x30'}
+      - {series: 'synod_rows_awaiting_repair{namespace="ns", paxoscluster="shop", pod="shop-0"}', values: '2x9 0x5 3x30'}
     alert_rule_test:
       - {eval_time: 12m, alertname: SynodDiskDamaged, exp_alerts: []}
       - eval_time: 32m

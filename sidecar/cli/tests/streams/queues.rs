@@ -174,7 +174,7 @@ async fn jobs_are_claimed_and_settled_on_a_full_disk() {
     add_jobs(&client, &["done", "retried", "dead"]).await;
     let _filler = Filler::new(&member.data_dir, RESERVE * 3 / 4);
     until("the disk is full", || async {
-        (member.metric("synod_appends_refused_disk_full") == 1).then_some(()).ok_or(())
+        (member.metric("synod_appends_rejected_disk_full") == 1).then_some(()).ok_or(())
     })
     .await;
 

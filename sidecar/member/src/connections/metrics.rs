@@ -1,4 +1,4 @@
-//! Outcomes of the requests on a member's sockets: counted by call and reason, timed, and traced.
+//! Outcomes of the requests on a member's sockets: counted by method and reason, timed, and traced.
 
 use crate::spans::Span;
 use prometheus_client::metrics::counter::Counter;
@@ -9,20 +9,20 @@ use tokio::time::Instant;
 use tonic::codegen::http::request::Parts;
 use tonic::codegen::http::{Extensions, HeaderMap};
 
-/// The reason of a successful call.
+/// The reason of a successful request.
 pub(crate) const REASON_OK: &str = "OK";
 /// The reason of a request whose caller went away or was disconnected before it had the whole response.
 const REASON_GONE: &str = "GONE";
 
-/// The labels `call` and `reason`.
+/// The labels `method` and `reason`.
 type ByReason = [(&'static str, &'static str); 2];
-/// The label `call`.
+/// The label `method`.
 type ByCall = [(&'static str, &'static str); 1];
 
 /// Counts and times calls. Clones share the counters.
 #[derive(Clone, Debug)]
 pub struct RequestMetrics {
-    /// Requests that have ended, by call and reason.
+    /// Requests that have ended, by method and reason.
     pub completed: Family<ByReason, Counter>,
     /// Seconds until the response; for a stream, until the response began.
     pub seconds: Family<ByCall, Histogram, fn() -> Histogram>,
@@ -46,13 +46,13 @@ impl Default for RequestMetrics {
 
 impl RequestMetrics {
     /// Counts a request that has ended.
-    pub(crate) fn count(&self, call: &'static str, reason: &'static str) {
-        self.completed.get_or_create(&[("call", call), ("reason", reason)]).inc();
+    pub(crate) fn count(&self, method: &'static str, reason: &'static str) {
+        self.completed.get_or_create(&[("method", method), ("reason", reason)]).inc();
     }
 
     /// Records the latency of a request that started at `began`.
-    pub(crate) fn time(&self, call: &'static str, began: Instant) {
-        self.seconds.get_or_create(&[("call", call)]).observe(began.elapsed().as_secs_f64());
+    pub(crate) fn time(&self, method: &'static str, began: Instant) {
+        self.seconds.get_or_create(&[("method", method)]).observe(began.elapsed().as_secs_f64());
     }
 }
 
@@ -72,13 +72,13 @@ pub struct RequestObserver {
 impl RequestObserver {
     /// Starts to observe a request.
     pub(super) fn begin(&self, request: &mut Parts, is_http: bool) -> RequestObservation {
-        let call = (self.name)(request, is_http);
+        let method = (self.name)(request, is_http);
         self.requests.open.inc();
-        let span = Span::for_request(call, &request.headers);
+        let span = Span::for_request(method, &request.headers);
         if let Some(trace) = crate::spans::Trace::of(span.as_ref(), &request.headers) {
             request.extensions.insert(trace);
         }
-        RequestObservation { observer: self.clone(), call, span, began: Instant::now(), ended: false }
+        RequestObservation { observer: self.clone(), method, span, began: Instant::now(), ended: false }
     }
 }
 
@@ -86,7 +86,7 @@ impl RequestObserver {
 #[derive(Debug)]
 pub(super) struct RequestObservation {
     observer: RequestObserver,
-    call: &'static str,
+    method: &'static str,
     span: Option<Span>,
     began: Instant,
     ended: bool,
@@ -95,7 +95,7 @@ pub(super) struct RequestObservation {
 impl RequestObservation {
     /// Handles the headers of the response.
     pub(super) fn on_response(&mut self, headers: &HeaderMap, extensions: &Extensions) {
-        self.observer.requests.time(self.call, self.began);
+        self.observer.requests.time(self.method, self.began);
         if let Some(reason) = (self.observer.reason)(headers, extensions) {
             self.end(reason);
         }
@@ -112,7 +112,7 @@ impl RequestObservation {
             return;
         }
         self.observer.requests.open.dec();
-        self.observer.requests.count(self.call, reason);
+        self.observer.requests.count(self.method, reason);
         if let Some(span) = self.span.take() {
             span.end(reason, reason == REASON_OK);
         }

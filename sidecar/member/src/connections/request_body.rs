@@ -84,7 +84,7 @@ pub struct SocketMetrics {
     /// Connections that found no free slot.
     pub connections_rejected: Counter,
     /// Connections without an open request that were closed in favour of others.
-    pub connections_displaced: Counter,
+    pub connections_evicted: Counter,
     /// Connections that read nothing from the socket while others needed the memory, or the member stopped.
     pub connections_stalled: Counter,
     /// Requests that were evicted for those of other connections.
@@ -92,11 +92,11 @@ pub struct SocketMetrics {
     /// Requests that were rejected because the limit was reached.
     pub requests_rejected: Counter,
     /// Messages that were not complete in time, or were evicted for others.
-    pub messages_ended: Counter,
+    pub messages_aborted: Counter,
     /// Messages that were rejected for lack of memory.
     pub messages_rejected: Counter,
     /// Responses that were not read in time, or were evicted for others.
-    pub responses_ended: Counter,
+    pub responses_aborted: Counter,
     /// Responses that were rejected for lack of memory.
     pub responses_rejected: Counter,
 }
@@ -118,8 +118,8 @@ impl Budgets {
     /// Unused budgets.
     pub fn new(to_status: ToStatus, socket_metrics: &SocketMetrics) -> Budgets {
         let requests = (&socket_metrics.requests_evicted, &socket_metrics.requests_rejected);
-        let incoming = (&socket_metrics.messages_ended, &socket_metrics.messages_rejected);
-        let outgoing = (&socket_metrics.responses_ended, &socket_metrics.responses_rejected);
+        let incoming = (&socket_metrics.messages_aborted, &socket_metrics.messages_rejected);
+        let outgoing = (&socket_metrics.responses_aborted, &socket_metrics.responses_rejected);
         Budgets {
             requests: FairBudget::new((MAX_OPEN_REQUESTS, MAX_OPEN_REQUESTS / 4), None, requests),
             incoming: FairBudget::new(

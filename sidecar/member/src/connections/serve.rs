@@ -424,7 +424,7 @@ impl Socket {
             // A connection that has not identified itself loses nothing when it is closed.
             _ = end.wait_for(|end| *end) => if !admitted.load(Ordering::Relaxed) { return },
             () = rejected.notified() => {}
-            () = activity.wait_until_displaced() => drop(socket_metrics.connections_displaced.inc()),
+            () = activity.wait_until_displaced() => drop(socket_metrics.connections_evicted.inc()),
             () = detector.wait_for_stall() => {
                 socket_metrics.connections_stalled.inc();
                 return;

@@ -13,17 +13,17 @@ use tonic::codegen::http::request::Parts;
 use tonic::codegen::http::{Extensions, HeaderMap};
 use tonic::{Code, Status};
 
-/// Name for anything that is not a known call.
-const OTHER_CALL: &str = "other";
+/// Name for anything that is not a known method.
+const OTHER_METHOD: &str = "other";
 
 /// How the requests on a member's sockets are counted.
 ///
 /// The failures of appends are exported from the start. A counter that first appears with a value has no rate,
 /// and the first failures are those that matter.
 pub(crate) fn observer(requests: &RequestMetrics) -> RequestObserver {
-    for call in ["Log.Append", STREAMED_APPEND, "POST /v1/entries"] {
+    for method in ["Log.Append", STREAMED_APPEND, "POST /v1/entries"] {
         for reason in [Reason::NoLeader, Reason::OutcomeUnknown, Reason::Deadline, Reason::Backpressure] {
-            let _ = requests.completed.get_or_create(&[("call", call), ("reason", reason.word())]);
+            let _ = requests.completed.get_or_create(&[("method", method), ("reason", reason.word())]);
         }
     }
     RequestObserver { requests: requests.clone(), name, reason: reason_label }
@@ -50,8 +50,8 @@ fn method_labels() -> &'static BTreeMap<String, &'static str> {
 
 fn name(request: &Parts, is_http: bool) -> &'static str {
     match is_http {
-        true => route_name(&request.method, request.uri.path()).unwrap_or(OTHER_CALL),
-        false => method_labels().get(request.uri.path()).copied().unwrap_or(OTHER_CALL),
+        true => route_name(&request.method, request.uri.path()).unwrap_or(OTHER_METHOD),
+        false => method_labels().get(request.uri.path()).copied().unwrap_or(OTHER_METHOD),
     }
 }
 
@@ -63,7 +63,7 @@ fn reason_label(headers: &HeaderMap, extensions: &Extensions) -> Option<&'static
     if status.code() == Code::Ok {
         return Some(REASON_OK);
     }
-    Some(Failure::from_status(&status).map_or(OTHER_CALL, |failure| failure.reason().word()))
+    Some(Failure::from_status(&status).map_or(OTHER_METHOD, |failure| failure.reason().word()))
 }
 
 #[cfg(test)]
@@ -79,7 +79,7 @@ mod tests {
         assert_eq!(name(&request("/v1/consumers/billing"), true), "GET /v1/consumers/{name}");
         // An unknown request does not create a name.
         for (path, is_http) in [("/synod.v1.Log/Read", true), ("/v1/entries", false), ("/x", true)] {
-            assert_eq!(name(&request(path), is_http), OTHER_CALL, "{path}");
+            assert_eq!(name(&request(path), is_http), OTHER_METHOD, "{path}");
         }
     }
 

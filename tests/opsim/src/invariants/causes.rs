@@ -83,7 +83,7 @@ fn claimed_problems(reason: &str, message: &str) -> Vec<String> {
         | "Resizing"
         | "Configuring"
         | "ProgressDeadlineExceeded"
-        | "Refused"
+        | "Rejected"
         | "Unseen" => Vec::new(),
         "MembersNotReady" if !message.starts_with("not ready: ") => Vec::new(),
         _ => vec![reason.to_owned()],
@@ -126,8 +126,8 @@ fn log_problems(world: &World) -> impl Iterator<Item = &'static str> {
         ("VotersShareNode", world.nodes.keys().any(|node| world.pods_on(node).len() > 1)),
         ("MemberFenced", members.disks.values().any(|disk| disk.fenced)),
         ("DiskFull", members.disks.values().any(|disk| disk.full)),
-        ("DiskHangs", !members.hung.is_empty()),
-        ("ClaimTerminating", world.server.list_collection(PVCS).iter().any(|(_, pvc)| is_deleting(pvc))),
+        ("DiskStalled", !members.hung.is_empty()),
+        ("PvcTerminating", world.server.list_collection(PVCS).iter().any(|(_, pvc)| is_deleting(pvc))),
         ("FailedCreate", world.quota_exceeded),
         ("Paused", spec["paused"] == true),
         ("Hibernated", wanted == 0),

@@ -53,7 +53,7 @@ impl Run {
         };
         let (_, reason, message) = self.condition("Stalled");
         // Only Services are rejected permanently. Any other rejection is still to be retried.
-        let rejected = reason == "Refused" && message.split("; ").all(|part| part.contains("Service"));
+        let rejected = reason == "Rejected" && message.split("; ").all(|part| part.contains("Service"));
         rejected == self.nemesis.profile.rejects_service
             && self.condition("Ready").0 == ready
             && self.condition("Available").0 == "True"

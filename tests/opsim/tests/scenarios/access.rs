@@ -101,7 +101,7 @@ fn access_is_not_ready_while_a_change_is_paused_or_rejected() {
     s.reject("PATCH", "/services/demo-external", 422);
     s.apply(json!({ "access": { "external": { "dnsNames": ["shop.example"] } } }));
     load_grants(&mut s);
-    assert_eq!(s.condition("AccessReady"), ("False", "Refused"));
+    assert_eq!(s.condition("AccessReady"), ("False", "Rejected"));
     s.apply(json!({ "paused": true, "access": null }));
     assert_eq!(s.condition("AccessReady"), ("False", "Paused"));
     assert!(s.server.get(&copy("web")).is_some());

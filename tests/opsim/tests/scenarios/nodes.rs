@@ -37,7 +37,7 @@ fn rejection_does_not_hide_a_learner_whose_node_is_down() {
     let node = s.object(&pod(3))["spec"]["nodeName"].as_str().unwrap().to_owned();
     s.stop_node(&node, false);
     s.run_for(120);
-    assert_eq!(s.condition("Stalled"), ("True", "Refused"));
+    assert_eq!(s.condition("Stalled"), ("True", "Rejected"));
     s.assert_message("Stalled", "applying Service demo");
     s.assert_message("Stalled", &format!("`kubectl delete node {node}`"));
 }

@@ -22,7 +22,7 @@ fn rejected_service_or_size_blocks_no_replacement() {
         assert_eq!(s.steps, ["remove 2", "join 2", "add 2", "promote 2"]);
         assert_eq!(
             [s.condition("Stalled"), s.condition("Ready")],
-            [("True", "Refused"), ("False", "Refused")]
+            [("True", "Rejected"), ("False", "Rejected")]
         );
         assert_eq!(s.condition("Available").0, "True");
         s.assert_message("Stalled", DENIED);
@@ -35,7 +35,7 @@ fn rejected_service_or_size_blocks_no_replacement() {
 /// The last valid template stays, whether the operator or the API server finds the error.
 #[test]
 fn invalid_template_blocks_no_replacement_and_no_scaling() {
-    for (code, reason) in [(None, "InvalidTemplate"), (Some(422), "InvalidTemplate"), (Some(403), "Refused")]
+    for (code, reason) in [(None, "InvalidTemplate"), (Some(422), "InvalidTemplate"), (Some(403), "Rejected")]
     {
         let mut s = formed(json!({}));
         // The first apply also takes over the fields, which the API server would not reject.
@@ -59,7 +59,7 @@ fn forbidden_creation_is_not_an_invalid_template() {
     s.reject("PATCH", "/namespaces/ns/", 403);
     s.reject("POST", "/namespaces/ns/", 403);
     s.settle();
-    assert_eq!((s.condition("Stalled"), s.pods().len()), (("True", "Refused"), 0));
+    assert_eq!((s.condition("Stalled"), s.pods().len()), (("True", "Rejected"), 0));
     s.assert_message("Stalled", DENIED);
 }
 
@@ -84,7 +84,7 @@ fn rejected_eviction_is_reported_continuously() {
     s.run_for(10);
     let end = s.now + 100_000;
     s.run_until(|s| {
-        assert_eq!(s.condition("Stalled"), ("True", "Refused"), "{}", s.status());
+        assert_eq!(s.condition("Stalled"), ("True", "Rejected"), "{}", s.status());
         s.now >= end
     });
 }

@@ -37,7 +37,7 @@ fn evictions(s: &Scenario) -> usize {
 #[test]
 fn upgrade_waits_for_a_rollout_slot_that_survives_a_restart() {
     let mut s = built_by_previous_version();
-    assert_eq!(s.condition("Reconciling"), ("True", "UpgradeWaits"));
+    assert_eq!(s.condition("Reconciling"), ("True", "UpgradePending"));
     s.assert_ready();
     release_slot(&mut s);
     let is_annotated =
@@ -73,7 +73,7 @@ fn lasting_rejection_does_not_hold_the_slot() {
     // Not by an edit of the spec, which would start the roll without a slot.
     s.server.edit(&pvc(0), &json!({ "spec": { "resources": { "requests": { "storage": "512Mi" } } } }));
     s.settle();
-    assert_eq!((evictions(&s), s.condition("Stalled").1), (0, "Refused"));
+    assert_eq!((evictions(&s), s.condition("Stalled").1), (0, "Rejected"));
     release_slot(&mut s);
     s.settle();
     assert_eq!((evictions(&s), s.condition("Ready").0), (3, "False"));

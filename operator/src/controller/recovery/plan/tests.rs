@@ -61,7 +61,7 @@ fn cluster(input: &mut Input) -> &mut Cluster {
 fn assert_rejected(input: &Input, text: &str) {
     let plan = plan(input);
     assert!(plan.message.contains(text), "{text}: {plan:?}");
-    assert_eq!((plan.phase, plan.step), (Phase::Refused, None), "{text}");
+    assert_eq!((plan.phase, plan.step), (Phase::Rejected, None), "{text}");
 }
 
 #[test]
@@ -111,7 +111,7 @@ fn each_step_is_repeated_until_its_effect_is_seen() {
     for mut input in [input_with_report(), input()] {
         cluster(&mut input).order = Some(recovery_order());
         let withdrawn = plan(&input);
-        assert_eq!((withdrawn.phase, &withdrawn.step), (Phase::Refused, &None));
+        assert_eq!((withdrawn.phase, &withdrawn.step), (Phase::Rejected, &None));
         assert!(withdrawn.message.contains(DIGEST), "{withdrawn:?}");
         input.spec.approve = Some(DIGEST.into());
         assert_eq!(plan(&input).step, Some(Step::Recover(recovery_order())));
@@ -146,7 +146,7 @@ fn regained_quorum_ends_the_recovery() {
             cluster(&mut input).reports.insert("demo-0".into(), new);
         }
         let ends = plan(&input);
-        assert_eq!((ends.phase, &ends.step), (Phase::GivenUp, &Some(Step::GiveUp)));
+        assert_eq!((ends.phase, &ends.step), (Phase::Aborted, &Some(Step::GiveUp)));
         assert_eq!(ends.message.contains("demo-0 has begun the new log"), has_begun, "{}", ends.message);
         cluster(&mut input).order = None;
         cluster(&mut input).reports.retain(|pod, _| pod == "demo-0");
@@ -159,14 +159,14 @@ fn regained_quorum_ends_the_recovery() {
         );
         for status in [written, killed] {
             input.status = status;
-            assert_eq!((plan(&input).phase, plan(&input).step), (Phase::GivenUp, None));
+            assert_eq!((plan(&input).phase, plan(&input).step), (Phase::Aborted, None));
         }
         // It stays given up when another recovery is approved, and while the cluster is paused.
         cluster(&mut input).order = Some(recovery_order());
-        input.status.phase = Some(Phase::GivenUp);
-        assert_eq!((plan(&input).phase, plan(&input).step), (Phase::GivenUp, None));
+        input.status.phase = Some(Phase::Aborted);
+        assert_eq!((plan(&input).phase, plan(&input).step), (Phase::Aborted, None));
         input.cluster = Err("PaxosCluster demo is paused".into());
-        assert_eq!(plan(&input).phase, Phase::GivenUp);
+        assert_eq!(plan(&input).phase, Phase::Aborted);
     }
 }
 
@@ -177,14 +177,14 @@ fn approval_is_void_once_there_was_a_quorum() {
     (input.spec.approve, input.spec.acknowledged_loss) = (Some(DIGEST.into()), lost_members());
     cluster(&mut input).reports.insert("demo-1".into(), member(2, 12));
     let ends = plan(&input);
-    assert_eq!((ends.phase, &ends.step), (Phase::GivenUp, &None));
+    assert_eq!((ends.phase, &ends.step), (Phase::Aborted, &None));
     input.status = crate::controller::recovery::compose_status(
         &input,
         &ends,
         &crate::controller::recovery::Outcome::Nothing,
     );
     cluster(&mut input).reports.remove("demo-1");
-    assert_eq!((plan(&input).phase, plan(&input).step), (Phase::GivenUp, None));
+    assert_eq!((plan(&input).phase, plan(&input).step), (Phase::Aborted, None));
 }
 
 #[test]
@@ -241,7 +241,7 @@ fn active_but_unreachable_members_stop_the_recovery() {
     let mut input = input();
     cluster(&mut input).sidecar_ready.insert("demo-2".into());
     let plan = plan(&input);
-    assert_eq!((plan.phase, plan.step), (Phase::Refused, None));
+    assert_eq!((plan.phase, plan.step), (Phase::Rejected, None));
     assert!(plan.message.contains("cannot reach demo-2"), "{}", plan.message);
 }
 
@@ -251,6 +251,6 @@ fn member_that_waits_for_space_stops_the_recovery() {
     let mut input = input();
     cluster(&mut input).disk_full.insert("demo-2".into());
     let plan = plan(&input);
-    assert_eq!((plan.phase, plan.step), (Phase::Refused, None));
+    assert_eq!((plan.phase, plan.step), (Phase::Rejected, None));
     assert!(plan.message.contains("demo-2 only waits for space"), "{}", plan.message);
 }

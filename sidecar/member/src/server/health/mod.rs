@@ -219,25 +219,25 @@ fn live_metrics(metrics: &Metrics) -> Registry {
     let requests = &metrics.requests;
     register_access(&mut registry, &metrics.access);
     registry.register(
-        "calls",
+        "requests",
         "Completed requests, by RPC or route and by reason; OK: success",
         requests.completed.clone(),
     );
     registry.register(
-        "call_seconds",
+        "request_seconds",
         "Request latency; for a stream, the time until its response began",
         requests.seconds.clone(),
     );
-    registry.register("calls_open", "Requests in flight", requests.open.clone());
+    registry.register("requests_in_flight", "Requests in flight", requests.open.clone());
     registry.register(
-        "append_calls",
+        "append_requests",
         "Append requests received from clients",
         metrics.append_requests.clone(),
     );
     registry.register("append_entries", "Entries in append requests", metrics.append_entries.clone());
     registry.register("appended", "Append requests that succeeded", metrics.appended.clone());
     registry.register(
-        "append_repeats",
+        "append_duplicates",
         "Append requests that were duplicates of an earlier attempt",
         metrics.append_duplicates.clone(),
     );
@@ -247,7 +247,7 @@ fn live_metrics(metrics: &Metrics) -> Registry {
         metrics.append_rechecks.clone(),
     );
     registry.register(
-        "append_refused",
+        "append_rejected",
         "Append requests that were rejected and not appended",
         metrics.append_rejected.clone(),
     );
@@ -256,7 +256,7 @@ fn live_metrics(metrics: &Metrics) -> Registry {
         "Append requests with unknown outcome",
         metrics.append_unknown.clone(),
     );
-    registry.register("turns", "Iterations of the driver's loop", metrics.loop_iterations.clone());
+    registry.register("loop_iterations", "Iterations of the driver's loop", metrics.loop_iterations.clone());
     registry.register("commit_batches", "Write batches of the core", metrics.commit_batches.clone());
     registry.register("commit_seconds", "Time of a disk transaction", metrics.commit_seconds.clone());
     register_rows(&mut registry, metrics);
@@ -329,17 +329,17 @@ fn sampled_metrics(running: &Running, report: &StatusReport) -> Registry {
         "Rows of the session table: sessions, their responses and idempotency keys",
         status.session_rows as u64,
     );
-    gauge("marks", "Snapshot points that the log can be trimmed to", status.snapshot_points as u64);
-    gauge("waiting_appends", "Appends in flight", status.waiting_appends as u64);
+    gauge("snapshot_points", "Snapshot points that the log can be trimmed to", status.snapshot_points as u64);
+    gauge("appends_in_flight", "Appends in flight", status.waiting_appends as u64);
     let connected = status.peers.iter().filter(|peer| peer.connected).count();
     gauge("peers_connected", "Peers with a connection", connected as u64);
     gauge("first_index", "The first index that can be read here", running.shared.handle().first_index().0);
     let waiting = status.damaged.len() as u64;
-    gauge("rows_unhealed", "Damaged rows on this disk that await repair from a peer", waiting);
+    gauge("rows_awaiting_repair", "Damaged rows on this disk that await repair from a peer", waiting);
     register_peer_counters(&mut registry, running, report);
     register_member_state(&mut registry, &status.state);
     register_disk_space(&mut registry, running.shared.space());
-    register_queues(&mut registry, running, status.unwritten_bytes);
+    register_buffers(&mut registry, running, status.unwritten_bytes);
     descriptors(&mut registry);
     if let Some(tls) = &running.tls {
         register_certificates(&mut registry, tls.validity());
@@ -415,29 +415,37 @@ fn register_certificates(registry: &mut Registry, validity: Validity) {
 fn register_sockets(registry: &mut Registry, socket_metrics: &SocketMetrics) {
     let SocketMetrics {
         connections_rejected,
-        connections_displaced,
+        connections_evicted,
         connections_stalled,
         requests_evicted,
         requests_rejected,
-        messages_ended,
+        messages_aborted,
         messages_rejected,
-        responses_ended,
+        responses_aborted,
         responses_rejected,
     } = socket_metrics;
     let counters = [
-        ("socket_connections_refused", "Connections rejected at the connection limit", connections_rejected),
-        ("socket_connections_displaced", "Idle connections evicted for new ones", connections_displaced),
+        ("socket_connections_rejected", "Connections rejected at the connection limit", connections_rejected),
+        ("socket_connections_evicted", "Idle connections evicted for new ones", connections_evicted),
         (
             "socket_connections_stalled",
             "Connections closed because the client stopped reading",
             connections_stalled,
         ),
-        ("socket_calls_ended", "Requests evicted for those of other connections", requests_evicted),
-        ("socket_calls_refused", "Requests rejected at the limit of requests in flight", requests_rejected),
-        ("socket_messages_ended", "Request messages that timed out or were evicted", messages_ended),
-        ("socket_messages_refused", "Request messages rejected for lack of memory", messages_rejected),
-        ("socket_answers_ended", "Responses that were not read in time or were evicted", responses_ended),
-        ("socket_answers_refused", "Responses rejected for lack of memory", responses_rejected),
+        ("socket_requests_evicted", "Requests evicted for those of other connections", requests_evicted),
+        (
+            "socket_requests_rejected",
+            "Requests rejected at the limit of requests in flight",
+            requests_rejected,
+        ),
+        ("socket_messages_aborted", "Request messages that timed out or were evicted", messages_aborted),
+        ("socket_messages_rejected", "Request messages rejected for lack of memory", messages_rejected),
+        (
+            "socket_responses_aborted",
+            "Responses that were not read in time or were evicted",
+            responses_aborted,
+        ),
+        ("socket_responses_rejected", "Responses rejected for lack of memory", responses_rejected),
     ];
     for (name, help, counter) in counters {
         registry.register(name, help, counter.clone());
@@ -459,7 +467,9 @@ fn descriptors(registry: &mut Registry) {
 /// A gauge with a value for each of `values`, named by `label`.
 fn register_labelled_gauge(
     registry: &mut Registry,
-    (name, help, label): (&str, &str, &'static str),
+    name: &str,
+    help: &str,
+    label: &'static str,
     values: impl IntoIterator<Item = (&'static str, u64)>,
 ) {
     let gauges = Family::<[(&str, &str); 1], Gauge>::default();
@@ -469,35 +479,38 @@ fn register_labelled_gauge(
     registry.register(name, help, gauges);
 }
 
-/// The size and the limit of each queue.
-fn register_queues(registry: &mut Registry, running: &Running, unwritten: usize) {
+/// The size and the limit of each buffer.
+fn register_buffers(registry: &mut Registry, running: &Running, unwritten: usize) {
     let [appends, inbox] = running.shared.handle().queue_usage();
     let writes = (unwritten, limits::ACCEPT_BACKLOG_BYTES);
-    let queues = [
+    let buffers = [
         ("appends", appends),
         ("inbox", inbox),
         ("writes", writes),
         ("outbox", running.outbox.fullest_queue_usage()),
     ];
-    let help =
-        "Queued bytes: appends in flight, messages from peers, disk writes, and the longest queue to a peer";
+    let help = "Buffered bytes: appends in flight, messages from peers, disk writes, and the longest queue to a peer";
     register_labelled_gauge(
         registry,
-        ("queue_bytes", help, "queue"),
-        queues.map(|(name, (bytes, _))| (name, bytes as u64)),
+        "buffer_bytes",
+        help,
+        "buffer",
+        buffers.map(|(name, (bytes, _))| (name, bytes as u64)),
     );
     let help =
-        "Queue limits in bytes; beyond them appends are rejected, and peer messages wait or are resent";
+        "Buffer limits in bytes; beyond them appends are rejected, and peer messages wait or are resent";
     register_labelled_gauge(
         registry,
-        ("queue_limit_bytes", help, "queue"),
-        queues.map(|(name, (_, limit))| (name, limit as u64)),
+        "buffer_limit_bytes",
+        help,
+        "buffer",
+        buffers.map(|(name, (_, limit))| (name, limit as u64)),
     );
 }
 
 /// Disk usage by category.
 fn register_disk_usage(registry: &mut Registry, bytes: Vec<(&'static str, u64)>) {
-    register_labelled_gauge(registry, ("kept_bytes", "Disk usage in bytes, by purpose", "part"), bytes);
+    register_labelled_gauge(registry, "disk_usage_bytes", "Disk usage in bytes, by purpose", "part", bytes);
 }
 
 fn register_disk_space(registry: &mut Registry, space: &Space) {
@@ -521,7 +534,7 @@ fn register_disk_space(registry: &mut Registry, space: &Space) {
         u64::from(space.level() >= SpaceLevel::Full),
     );
     let rejected = u64::from(space.rejection_reason().is_some());
-    gauge("appends_refused_disk_full", "Whether appends are rejected here because of any disk", rejected);
+    gauge("appends_rejected_disk_full", "Whether appends are rejected here because of any disk", rejected);
 }
 
 /// Reports 1 for the current state, and 0 for each other one.
@@ -540,15 +553,19 @@ fn register_rows(registry: &mut Registry, metrics: &Metrics) {
         registry.register(name, help, counter.clone());
     };
     counter("rows_damaged", "Rows of this disk found damaged or missing", &metrics.rows_damaged);
-    counter("rows_healed", "Damaged rows that were repaired", &metrics.rows_healed);
+    counter("rows_repaired", "Damaged rows that were repaired", &metrics.rows_repaired);
     let unreadable = "Proposals not accepted because this version cannot decode them";
     counter("proposals_unreadable", unreadable, &metrics.proposals_unreadable);
     let healed = "Damaged snapshots that were repaired";
-    counter("snapshots_healed", healed, &metrics.snapshots_healed);
+    counter("snapshots_repaired", healed, &metrics.snapshots_repaired);
     counter("scrub_passes", "Passes of the scrubber through the whole log", &metrics.scrub_passes);
     counter("scrub_rows", "Rows that the scrubber read", &metrics.scrub_rows);
     counter("scrub_bytes", "Bytes that the scrubber read", &metrics.scrub_bytes);
-    counter("scrub_broken", "Damage found by the scrubber that peers cannot repair", &metrics.scrub_broken);
+    counter(
+        "scrub_unrepairable",
+        "Damage found by the scrubber that peers cannot repair",
+        &metrics.scrub_unrepairable,
+    );
     registry.register("scrub_slot", "The slot that the scrubber has reached", metrics.scrub_slot.clone());
 }
 
@@ -574,12 +591,12 @@ fn register_checkpoints(registry: &mut Registry, metrics: &Metrics) {
         metrics.checkpoints_damaged.clone(),
     );
     registry.register(
-        "checkpoint_bytes_given",
+        "checkpoint_sent_bytes",
         "Checkpoint bytes sent to peers",
         metrics.checkpoint_bytes_sent.clone(),
     );
     registry.register(
-        "checkpoint_bytes_taken",
+        "checkpoint_received_bytes",
         "Checkpoint bytes received from peers",
         metrics.checkpoint_bytes_received.clone(),
     );
