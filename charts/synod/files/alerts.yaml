@@ -88,14 +88,14 @@ groups:
         annotations:
           summary: Entries on the disk of {{ $labels.namespace }}/{{ $labels.pod }} are damaged and not healed.
           description: No peer has supplied them. Reads of these entries fail at this member.
-      - alert: SynodKeyTableFull
+      - alert: SynodSessionTableFull
         expr: >-
-          max by (namespace, paxoscluster) (synod_session_rows_in_use / (synod_session_rows_limit > 0)) > 0.8
+          max by (namespace, paxoscluster) (synod_session_rows / (synod_session_rows_limit > 0)) > 0.8
         for: 5m
         labels: {severity: warning}
         annotations:
-          summary: The key table of {{ $labels.namespace }}/{{ $labels.paxoscluster }} is {{ $value | humanizePercentage }} full.
-          description: At 100%, appends with a new idempotency key fail with TOO_MANY_KEYS.
+          summary: The session table of {{ $labels.namespace }}/{{ $labels.paxoscluster }} is {{ $value | humanizePercentage }} full.
+          description: At 100%, new clients fail with TOO_MANY_SESSIONS.
       - alert: SynodQueueFailing
         expr: >-
           max by (namespace, paxoscluster, queue) (

@@ -131,7 +131,7 @@ pub(super) struct ChangeSettings {
     /// How long members wait for a silent leader, in milliseconds; ten heartbeats to 60,000.
     #[arg(long, value_name = "MS", value_parser = units::parse_positive_millis::<u32>)]
     election_timeout_ms: Option<u32>,
-    /// Size of the session table: sessions, their responses and idempotency keys together.
+    /// Size of the session table: sessions and their responses together.
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u32).range(1..))]
     session_rows: Option<u32>,
     /// How long a session may be idle before it expires, in milliseconds or with a unit, such as 10m.

@@ -176,24 +176,14 @@ async fn retry_after_expiry_reports_the_expiry() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn clients_without_keys_append_while_keys_fill_the_table() {
+async fn keys_take_no_rows_of_the_session_table() {
     let cluster = Cluster::start_formed(1).await;
     let member = &cluster.members[0];
     settings(member, &["--session-rows", "16"]);
-    // Of keyed appends, only a rejection that a longer log could reverse takes a row.
-    let early = |n: u32| AppendRequest {
-        expected_index: Some(1_000),
-        ..keyed_request(&n.to_string(), None, "early")
-    };
     for n in 0..16 {
-        assert_eq!(append(member, early(n)).await.unwrap_err().reason, Reason::ExpectedIndex);
         append(member, keyed_request(&format!("key-{n}"), None, "keyed")).await.unwrap();
     }
-    assert_eq!(append(member, early(16)).await.unwrap_err().reason, Reason::TooManyKeys);
-    assert_eq!(
-        ["synod_session_rows_in_use", "synod_session_rows_limit"].map(|name| member.metric(name)),
-        [16, 16]
-    );
+    assert_eq!(["synod_session_rows", "synod_session_rows_limit"].map(|name| member.metric(name)), [0, 16]);
     let output = crate::common::command(&["append", "--socket", member.socket.to_str().unwrap(), "cli"]);
     assert!(output.status.success(), "{}", crate::common::stderr(&output));
     assert_eq!(member.client().append("sdk").await.unwrap().first_index, 18);

@@ -9,7 +9,8 @@ use synod_paxos::configuration::{Change, ConfigurationEntry};
 use synod_paxos::settings::Settings;
 use synod_paxos::state_machine::SystemState;
 use synod_paxos::value::{
-    Append, Command, ConsumerOperation, Entry, Fields, Identity, Operation, Origin, SessionOperation, Value,
+    Append, Command, Condition, ConsumerOperation, Entry, Fields, Identity, Operation, Origin,
+    SessionOperation, Value,
 };
 use synod_paxos::{
     AdminCommand, Ballot, ClusterId, DurableState, Genesis, Incarnation, Index, Input, Instant, MemberId,
@@ -91,13 +92,9 @@ fn operations() -> Vec<Operation> {
     let headers = headers.map(|(name, value)| (name.to_owned(), value.to_owned())).into();
     let headed = Entry::new(Bytes::from_static(b"headed"), &headers).expect("within its bounds");
     let headed = Append { entries: vec![entries[0].clone(), headed], ..Append::plain(Vec::new()) };
-    let append = |identity, expected| {
-        Operation::Append(Append {
-            identity,
-            expected_index: expected,
-            entries: entries.clone(),
-            preconditions: None,
-        })
+    let append = |identity, tail: Option<Index>| {
+        let append = Append { identity, entries: entries.clone(), preconditions: None };
+        Operation::Append(append.with_condition(tail.map(Condition::at_tail)))
     };
     let key = Bytes::from_static(b"a key");
     vec![

@@ -8,7 +8,7 @@ use std::path::Path;
 use std::time::Duration;
 use synod_member::storage::{DIRECTORY, IndexExtent, Opened, Options, StorageError, open, open_with};
 use synod_paxos::messages::Counters;
-use synod_paxos::value::{Append, Command, Fields, Operation, Origin, Value};
+use synod_paxos::value::{Append, Command, Condition, Fields, Operation, Origin, Value};
 use synod_paxos::{
     Ballot, ClusterId, Digest, DurableState, Genesis, Incarnation, Index, MemberId, RequestId, Row, Slot,
     SnapshotChunk, Storage, Write, WriteCounter, row,
@@ -144,8 +144,9 @@ fn batch(slot: u64, expected: Option<u64>, entries: &[&str]) -> Row {
     let origin = Origin { member: MemberId(1), incarnation: Incarnation(1), request: RequestId(1) };
     let entries = entries.iter().map(|entry| Bytes::copy_from_slice(entry.as_bytes())).collect();
     let command = |append| Command { origin, operation: Operation::Append(append) };
-    let rejected = Append { expected_index: Some(Index(99)), ..Append::plain(vec![Bytes::from("never")]) };
-    let added = Append { expected_index: expected.map(Index), ..Append::plain(entries) };
+    let rejected =
+        Append::plain(vec![Bytes::from("never")]).with_condition(Some(Condition::at_tail(Index(99))));
+    let added = Append::plain(entries).with_condition(expected.map(Index).map(Condition::at_tail));
     let commands = vec![command(rejected), command(added)];
     let value = Value::Batch { ballot, advance: Duration::ZERO, fields: Fields::NONE, commands }.encode();
     let checksum = row::checksum(CLUSTER, slot, ballot, &value);

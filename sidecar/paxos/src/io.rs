@@ -116,12 +116,6 @@ pub enum Rejection {
     /// The command was proposed, and this member can no longer learn whether it is chosen.
     #[error("the outcome is unknown: the request may have been applied, or may still be")]
     OutcomeUnknown,
-    /// Not appended: the last index differs from the expected one.
-    #[error("the last index is {tail}, not the expected one: read the new entries and retry")]
-    UnexpectedIndex {
-        /// The actual last index.
-        tail: Index,
-    },
     /// Not appended: the newest leadership is not the one that the command is fenced to.
     #[error(
         "the fence is outdated, the current fencing epoch is {epoch}: only the current leader may append"
@@ -219,7 +213,6 @@ pub enum Rejection {
 impl From<ApplyError> for Rejection {
     fn from(rejected: ApplyError) -> Rejection {
         match rejected {
-            ApplyError::UnexpectedIndex { tail } => Rejection::UnexpectedIndex { tail },
             ApplyError::Fenced { epoch } => Rejection::Fenced { epoch },
             ApplyError::Identity(why) => Rejection::Identity(why),
             ApplyError::Invalid(why) => Rejection::Invalid(why),

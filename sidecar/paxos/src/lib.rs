@@ -51,6 +51,7 @@ pub mod names;
 mod node;
 pub mod query;
 pub mod recovery;
+pub mod resolver;
 pub mod row;
 pub mod settings;
 pub mod space;

@@ -10,8 +10,8 @@ use synod_paxos::configuration::{Change, ConfigurationEntry};
 use synod_paxos::settings::{ElectionSettings, Limits, Retention};
 use synod_paxos::state_machine::SystemState;
 use synod_paxos::value::{
-    Append, Checkpoint, Command, ConsumerOperation, Entry, Fields, HeaderError, Identity, Operation, Origin,
-    SessionOperation, Value,
+    Append, Checkpoint, Command, Condition, ConsumerOperation, Entry, Fields, HeaderError, Identity,
+    Operation, Origin, SessionOperation, Value,
 };
 use synod_paxos::{
     Ballot, ClusterId, Digest, Genesis, Incarnation, Index, MemberId, RequestId, SessionId, Settings, Slot,
@@ -134,12 +134,10 @@ fn configuration_changes_round_trip_with_any_numbers() {
 fn appends_are_bounded_in_each_field() {
     let append = |identity, expected: Option<u64>, sizes: &[usize]| {
         let entries = sizes.iter().map(|n| Bytes::from(vec![7; *n]).into()).collect();
-        round_trips_if_valid(Operation::Append(Append {
-            identity,
-            expected_index: expected.map(Index),
-            entries,
-            preconditions: None,
-        }))
+        round_trips_if_valid(Operation::Append(
+            Append { identity, entries, preconditions: None }
+                .with_condition(expected.map(Index).map(Condition::at_tail)),
+        ))
     };
     let most = limits::ENTRY_BYTES;
     for (sizes, good) in [

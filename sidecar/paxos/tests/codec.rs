@@ -9,7 +9,7 @@ use synod_paxos::configuration::{Change, ConfigurationEntry};
 use synod_paxos::settings::{Limits, Retention};
 use synod_paxos::state_machine::SystemState;
 use synod_paxos::value::{
-    Append, Checkpoint, Command, ConsumerOperation, Entry, Fields, Identity, Operation, Origin,
+    Append, Checkpoint, Command, Condition, ConsumerOperation, Entry, Fields, Identity, Operation, Origin,
     SessionOperation, Value,
 };
 use synod_paxos::{
@@ -59,7 +59,8 @@ fn operation() -> impl Strategy<Value = Operation> {
     let append = || {
         let entries = prop::collection::vec(entry(), 1..6);
         (identity(), prop::option::of(any::<u64>()), entries).prop_map(|(identity, expected, entries)| {
-            Append { identity, expected_index: expected.map(Index), entries, preconditions: None }
+            Append { identity, entries, preconditions: None }
+                .with_condition(expected.map(Index).map(Condition::at_tail))
         })
     };
     prop_oneof![

@@ -42,6 +42,11 @@ pub enum Action {
         /// How much faster than simulated time its clock runs, in parts per million.
         drift: i64,
     },
+    /// The searches of a member's tag index end.
+    Search {
+        /// The member.
+        member: u64,
+    },
     /// A process dies.
     Crash {
         /// The member.
@@ -385,7 +390,10 @@ impl RequestedSettings {
         settings.retention.entries = self.retention;
         settings.limits.session_rows = self.session_rows;
         settings.limits.session_idle = Duration::from_nanos(self.session_idle);
-        if let Some(streams) = self.streams.filter(|_| self.format_level >= Settings::STREAMS) {
+        // Every run has keys, and the defaults would keep them from being trimmed for as long as it lasts.
+        let streams =
+            self.streams.unwrap_or(StreamSettings { conflict_window: 64, deduplication_window: 200_000_000 });
+        if self.format_level >= Settings::STREAMS {
             settings.conflict_window = streams.conflict_window;
             settings.deduplication_window = Duration::from_nanos(streams.deduplication_window);
         }

@@ -1,12 +1,12 @@
 //! Simulated applications: each sends one operation after the other to a member, and gives up after a while.
 
 use crate::action::{Identity, Operation};
-use crate::streams::first_step;
-use crate::streams::requests::HeldJob;
+use crate::streams::requests::{HeldJob, queue_name};
 use bytes::Bytes;
 use std::time::Duration;
-use synod_paxos::value::{self, Append, Entry};
-use synod_paxos::{Consistency, Digest, Index, Input, MemberId, RequestId, SessionId, SystemState, limits};
+use synod_paxos::state_machine::queues::QueueOperation;
+use synod_paxos::value::{self, Append, Condition, Entry};
+use synod_paxos::{Consistency, Digest, Index, Input, MemberId, RequestId, SessionId, limits};
 
 /// An operation in flight.
 #[derive(Clone, Debug)]
@@ -28,8 +28,8 @@ pub struct PendingRequest {
 }
 
 impl PendingRequest {
-    /// The input for a member with this state, whose entries are in `log`.
-    pub(crate) fn input(&self, client: usize, system: Option<&SystemState>, log: &first_step::Log) -> Input {
+    /// The input for its member; `None` for a claim, which the resolver prepares.
+    pub(crate) fn input(&self, client: usize) -> Option<Input> {
         let request = self.request;
         let operation = match &self.operation {
             Operation::Append { number, expected, identity, events, .. } => {
@@ -45,17 +45,14 @@ impl PendingRequest {
                         minted_at: Some(Index(*minted)),
                     },
                 };
-                let entries = self.entries.clone();
-                value::Operation::Append(Append {
-                    identity,
-                    expected_index: expected.map(Index),
-                    entries,
-                    preconditions: events.and_then(|events| events.preconditions()),
-                })
+                let preconditions = events.and_then(|events| events.preconditions());
+                let append = Append { identity, entries: self.entries.clone(), preconditions };
+                value::Operation::Append(append.with_condition(expected.map(Index).map(Condition::at_tail)))
             }
-            Operation::Queue { queue, request: wanted } => value::Operation::Queue(Box::new(
-                first_step::queue_operation((*queue, *wanted), request, system, log),
-            )),
+            Operation::Queue { queue, request } => {
+                let action = request.action(*queue)?;
+                value::Operation::Queue(Box::new(QueueOperation { name: queue_name(*queue), action }))
+            }
             // The driver chooses a random session id.
             Operation::OpenSession => {
                 let number = self.request.0.wrapping_mul(0x9e37_79b9_7f4a_7c15) | 1;
@@ -77,13 +74,19 @@ impl PendingRequest {
             Operation::ChangeSettings { version, wanted } => {
                 value::Operation::ChangeSettings { expected_version: *version, settings: wanted.settings() }
             }
-            Operation::Read => return Input::Read { request, consistency: Consistency::Linearizable },
+            Operation::Read => return Some(Input::Read { request, consistency: Consistency::Linearizable }),
             Operation::ReadStale { bound } => {
                 let consistency = Consistency::StaleBounded(Duration::from_nanos(*bound));
-                return Input::Read { request, consistency };
+                return Some(Input::Read { request, consistency });
             }
         };
-        Input::Command { request, operation }
+        Some(Input::Command { request, operation })
+    }
+
+    /// Whether this retries an append with an idempotency key.
+    pub(crate) fn is_keyed_retry(&self) -> bool {
+        self.tries > 1
+            && matches!(self.operation, Operation::Append { identity: Some(Identity::Key { .. }), .. })
     }
 
     /// Whether the operation is safe to retry.

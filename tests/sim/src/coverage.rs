@@ -134,7 +134,7 @@ kinds! {
         /// An append was acknowledged.
         AppendAcknowledged = "append_acknowledged",
         /// A conditional append was rejected.
-        AppendUnexpected = "append_refused_expected_index",
+        AppendUnexpected = "append_rejected_at_tail",
         /// An append with headers was sent.
         HeadersSent = "headers_sent",
         /// An append was rejected without a leader.
@@ -183,6 +183,18 @@ kinds! {
         ConditionCompacted = "condition_compacted",
         /// Streams: the conflict window could not decide a condition or key.
         Rechecked = "rechecked",
+        /// Resolver: an append was proposed again after a recheck.
+        Resubmitted = "resubmitted_after_recheck",
+        /// Resolver: a search was repeated with the full budget.
+        ExpensiveSearch = "expensive_search",
+        /// Resolver: a search found an earlier attempt of a keyed append.
+        KeyFound = "key_found",
+        /// Resolver: a claim was applied after another one that had the same jobs in its scan.
+        StaleClaim = "stale_claim",
+        /// Streams: an append expected its stream's version.
+        VersionHeld = "version_held",
+        /// Streams: an append expected a version that its stream never had.
+        VersionUnknown = "version_unknown",
         /// Queues: a job was leased for the first time.
         JobLeased = "job_leased",
         /// Queues: a job was leased again.

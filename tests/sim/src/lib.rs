@@ -34,6 +34,7 @@ pub mod progress;
 pub mod random;
 pub mod real;
 pub mod replay;
+mod resolver;
 pub mod run;
 pub mod setup;
 pub mod shrink;

@@ -1,6 +1,7 @@
 //! A simulated member: a disk, and the core while its process runs.
 
 use crate::disk::SimDisk;
+use crate::resolver::ResolverState;
 use std::collections::{BTreeSet, VecDeque};
 use synod_paxos::messages::ViewId;
 use synod_paxos::{Index, Instant, MemberId, Node, Slot, Time};
@@ -63,6 +64,8 @@ pub struct Member {
     pub disk: SimDisk,
     /// The core, while the process runs.
     pub node: Option<Node>,
+    /// The resolver of the process.
+    pub(crate) resolver: ResolverState,
     /// Number of the process; events that were scheduled for an earlier one are dropped.
     pub boot: u64,
     /// The clock of this process.
@@ -92,6 +95,7 @@ impl Member {
             id,
             disk,
             node: None,
+            resolver: ResolverState::default(),
             boot: 0,
             clock: Clock::default(),
             tick_at: None,

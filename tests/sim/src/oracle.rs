@@ -13,7 +13,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use synod_paxos::state_machine::queues::{QueueReply, Receipt};
 use synod_paxos::state_machine::sessions::IdentityRejected;
 use synod_paxos::value::Entry;
-use synod_paxos::{Applied, Index, MemberId, Rejection, Reply, Slot, Time};
+use synod_paxos::{Applied, ApplyError, Index, MemberId, Rejection, Reply, Slot, Time};
 
 /// The result of an operation.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -244,7 +244,7 @@ impl Oracle {
             return violation("real-time order", evidence);
         }
         if expected.is_some_and(|expected| expected.next() != first) {
-            return violation("expected_index", format!("{first:?}, expected after {expected:?}"));
+            return violation("conditions on the tail", format!("{first:?}, expected after {expected:?}"));
         }
         self.floor = self.floor.max(last);
         self.unverified.push((first, entries.to_vec()));
@@ -258,10 +258,13 @@ impl Oracle {
         expected: Option<Index>,
         rejection: &Rejection,
     ) -> Result<(), Violation> {
-        if let Rejection::UnexpectedIndex { tail } = rejection
-            && (expected.is_none_or(|expected| expected == *tail) || *tail < open.floor)
+        if let Rejection::State(ApplyError::ConditionFailed { conflict: tail }) = rejection
+            && expected.is_some_and(|expected| expected >= *tail || *tail < open.floor)
         {
-            return violation("expected_index", format!("rejected at tail {tail:?}, expected {expected:?}"));
+            return violation(
+                "conditions on the tail",
+                format!("rejected at tail {tail:?}, expected {expected:?}"),
+            );
         }
         for Entry { payload, .. } in entries {
             if let Some(index) = self.indexes.get(payload) {

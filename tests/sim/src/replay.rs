@@ -86,6 +86,7 @@ fn perform_step(world: &mut World, pool: &mut Pool, action: &Action) -> Result<b
             Ok(pool.entry((*from, *to, *kind)).or_default().remove(*nth).is_some())
         }
         Action::Tick { member } => world.tick(id(member)),
+        Action::Search { member } => world.finish_searches(id(member)),
         Action::Synced { member } => world.complete_sync(id(member)),
         Action::Read { member, rows } => world.read_rows(id(member), *rows),
         Action::Call { client, member, request, operation } => {

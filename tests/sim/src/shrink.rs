@@ -225,6 +225,7 @@ impl StepGroup {
             | Action::Tick { member }
             | Action::Synced { member }
             | Action::Read { member, .. }
+            | Action::Search { member }
             | Action::Destroy { member } => vec![StepGroup::Member(*member)],
             _ => Vec::new(),
         }

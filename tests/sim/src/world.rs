@@ -7,6 +7,7 @@
 mod clients;
 mod disks;
 pub(crate) mod outputs;
+mod resolver;
 mod space;
 
 use crate::action::{self, Command};
@@ -52,6 +53,8 @@ pub enum Effect {
     Syncing(MemberId),
     /// A member waits for rows of a view.
     Reading(MemberId),
+    /// A member waits for searches of its tag index.
+    Searching(MemberId),
     /// A member wants a tick at this simulated time.
     Tick(MemberId, u64),
     /// A member's process died.
@@ -252,6 +255,7 @@ impl World {
         self.stickiness.on_crash(id);
         self.counters.on_crash(id);
         member.reads.clear();
+        member.resolver = Default::default();
         let syncing = member.disk.syncing.len();
         let lied = member.disk.rollback_state().is_some();
         let lost = member.disk.crash(kept, torn)?;

@@ -153,20 +153,20 @@ tests:
             exp_annotations:
               summary: "The member ns/shop-0 is fenced."
               description: "Its disk has lost acknowledged data (fenced), or continuing would be unsafe (halted)."
-  - name: "SynodKeyTableFull"
+  - name: "SynodSessionTableFull"
     interval: 1m
     input_series:
-      - {series: 'synod_session_rows_in_use{namespace="ns", paxoscluster="shop", pod="shop-0"}', values: '700x9 900x20'}
+      - {series: 'synod_session_rows{namespace="ns", paxoscluster="shop", pod="shop-0"}', values: '700x9 900x20'}
       - {series: 'synod_session_rows_limit{namespace="ns", paxoscluster="shop", pod="shop-0"}', values: '1000x30'}
     alert_rule_test:
-      - {eval_time: 9m, alertname: SynodKeyTableFull, exp_alerts: []}
+      - {eval_time: 9m, alertname: SynodSessionTableFull, exp_alerts: []}
       - eval_time: 17m
-        alertname: SynodKeyTableFull
+        alertname: SynodSessionTableFull
         exp_alerts:
           - exp_labels: {severity: warning, namespace: ns, paxoscluster: shop}
             exp_annotations:
-              summary: "The key table of ns/shop is 90% full."
-              description: "At 100%, appends with a new idempotency key fail with TOO_MANY_KEYS."
+              summary: "The session table of ns/shop is 90% full."
+              description: "At 100%, new clients fail with TOO_MANY_SESSIONS."
   - name: "SynodQueueFailing: dead letters, across a change of the leader"
     interval: 1m
     input_series:

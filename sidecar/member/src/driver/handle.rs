@@ -2,17 +2,17 @@
 
 use super::disk::DiskEvent;
 use super::peers::Link;
-use super::probe::{Probe, ProbeResult};
 use super::reports::{ApplicationState, History, StatusReport, StatusSummary};
 use crate::entry_cache::{EntryCache, Position};
 use crate::page_cache::PageCache;
 use crate::storage::{LogReader, ScrubPosition, ScrubReport, StorageError};
 use crate::tag_index::TagIndex;
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 use synod_archive::LogView;
+use synod_paxos::resolver::{Search, SearchResult};
 use synod_paxos::space::Volume;
 use synod_paxos::state_machine::{Reply, SystemState};
 use synod_paxos::value::{Append, Checkpoint, LogEntry, Operation};
@@ -92,7 +92,7 @@ pub(crate) enum Command {
     LogView(oneshot::Sender<Option<LogView>>),
     Inspect(Inspection),
     /// The results of a batch of searches, and where the next batch goes.
-    Probed(Vec<(RequestId, ProbeResult)>, oneshot::Sender<Vec<Probe>>),
+    SearchResults(BTreeMap<RequestId, SearchResult>, oneshot::Sender<Vec<Search>>),
     LinkUp(MemberId, Box<dyn Link>),
     LinkDown(MemberId, u64),
     /// That incarnation of the peer has ended: nothing listens any more at the
@@ -381,9 +381,12 @@ impl Handle {
     }
 
     /// Delivers the results of the last batch of searches, and waits for the next batch; `None` once the driver has ended.
-    pub(crate) async fn next_probes(&self, results: Vec<(RequestId, ProbeResult)>) -> Option<Vec<Probe>> {
+    pub(crate) async fn next_searches(
+        &self,
+        results: BTreeMap<RequestId, SearchResult>,
+    ) -> Option<Vec<Search>> {
         let (reply, response) = oneshot::channel();
-        self.send_command(Command::Probed(results, reply));
+        self.send_command(Command::SearchResults(results, reply));
         response.await.ok()
     }
 

@@ -9,13 +9,11 @@
 //! Each iteration takes all waiting inputs, then all outputs. This batches under load: more work
 //! shares a slot, a message and a sync.
 
-mod checks;
 mod disk;
 mod handle;
 mod notices;
 mod peers;
 mod pending;
-mod probe;
 mod reports;
 mod responses;
 
@@ -25,7 +23,6 @@ pub use handle::{APPENDS_IN_FLIGHT_BYTES, CommandOutcome, Handle, ReplyChannel, 
 pub(crate) use handle::{Command, TailReader};
 pub use peers::Identity;
 pub(crate) use peers::Link;
-pub(crate) use probe::{Probe, ProbeResult};
 pub use reports::{ApplicationState, History, StatusReport, StatusSummary};
 
 use crate::clock;
@@ -33,7 +30,6 @@ use crate::page_cache::PageCache;
 use crate::storage::{IndexExtent, LogReader, Opened, StorageError};
 use crate::tag_index::TagIndex;
 use crate::telemetry::Metrics;
-use checks::Checks;
 use disk::{DiskEvent, ViewJob, WriteJob};
 use pending::{Pending, Reply};
 use std::collections::HashMap;
@@ -42,13 +38,14 @@ use std::sync::{Arc, mpsc as blocking};
 use std::thread::JoinHandle;
 use std::time::Duration;
 use synod_paxos::codec::DecodeError;
+use synod_paxos::resolver::{Resolver, Search, Step};
 use synod_paxos::state_machine::SystemState;
 use synod_paxos::value::{Checkpoint, Operation, SessionOperation};
 use synod_paxos::{
     Applied, ElectionSettings, Incoming, Input, Instant, MemberId, Node, Notice, Output, RequestId,
     SessionId, Slot, Write, WriteBatch,
 };
-use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc, watch};
+use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc, oneshot, watch};
 
 /// Largest number of inputs of each kind that one iteration takes before it polls the core.
 const MAX_INPUTS: usize = 1_024;
@@ -127,7 +124,9 @@ pub struct Driver {
     links: HashMap<MemberId, Vec<Box<dyn Link>>>,
     pending: HashMap<RequestId, Pending>,
     cancelled: Vec<RequestId>,
-    checks: Checks,
+    resolver: Resolver,
+    /// Takes the next batch of searches; set while no batch runs.
+    searcher: Option<oneshot::Sender<Vec<Search>>>,
     /// Responses that are sent once what they refer to is published.
     replies: Vec<(RequestId, Reply)>,
     next_request: Arc<AtomicU64>,
@@ -214,7 +213,8 @@ impl Driver {
             links: HashMap::new(),
             pending: HashMap::new(),
             cancelled: Vec::new(),
-            checks: Checks::default(),
+            resolver: Resolver::default(),
+            searcher: None,
             replies: Vec::new(),
             next_request: handle.0.next_request.clone(),
             tail_readers: handle.0.tail_readers.clone(),
@@ -311,6 +311,26 @@ impl Driver {
         self.node.handle(now, input);
     }
 
+    fn take_step(&mut self, step: Step) {
+        match step {
+            Step::Propose { request, operation } => self.handle(Input::Command { request, operation }),
+            Step::Reply { request, outcome } => {
+                self.replies.push((request, Reply::Proposal(outcome.map_err(Into::into))));
+            }
+        }
+    }
+
+    /// Hands the next batch of searches to the indexer, if that is idle.
+    fn dispatch_searches(&mut self) {
+        if self.searcher.is_some()
+            && let Some(searches) = self.resolver.next_searches()
+            && let Some(searcher) = self.searcher.take()
+        {
+            // The indexer ends only after the driver.
+            drop(searcher.send(searches));
+        }
+    }
+
     /// Warns once when entry times get ahead of this member's clock.
     fn check_entry_time(&mut self) {
         let ahead =
@@ -341,13 +361,18 @@ impl Driver {
                     self.metrics.append_entries.inc_by(append.entries.len() as u64);
                 }
                 let is_append = append.is_some();
-                self.pending.insert(
-                    request,
-                    Pending::Proposal { reply, is_append, resubmission: None, _permit: permit },
-                );
-                self.submit(request, Self::with_random_session_id(operation));
+                self.pending.insert(request, Pending::Proposal { reply, is_append, _permit: permit });
+                let operation = Self::with_random_session_id(operation);
+                if let Some(step) = self.resolver.submit(request, operation, self.node.system()) {
+                    self.take_step(step);
+                }
             }
-            Command::Probed(results, searcher) => self.finish_probes(results, searcher),
+            Command::SearchResults(results, searcher) => {
+                self.searcher = Some(searcher);
+                for step in self.resolver.finish_searches(results, self.node.system()) {
+                    self.take_step(step);
+                }
+            }
             Command::Inspect(inspection) => (inspection.0)(self.node.system()),
             Command::Read(request, consistency, reply) => {
                 self.pending.insert(request, Pending::Read(reply));
@@ -492,11 +517,11 @@ impl Driver {
             self.respond(request, reply);
         }
         for request in std::mem::take(&mut self.cancelled) {
-            if let Some(pending) = self.take_pending(request) {
+            if let Some(pending) = self.pending.remove(&request) {
                 pending.fail_cancelled();
             }
         }
-        self.checks.dispatch();
+        self.dispatch_searches();
         if self.cache.is_over_limit() {
             // Both the rows and the index extents must be on disk before an entry can be read from there.
             self.cache.evict(self.node.durable_through().min(self.extents.durable));

@@ -1,17 +1,8 @@
 //! The requests that wait for the core.
 
 use super::handle::{CommandOutcome, ReplyChannel};
-use synod_paxos::value::Operation;
-use synod_paxos::{AdminOutcome, Index, Rejection, RequestId};
+use synod_paxos::{AdminOutcome, Index, Rejection};
 use tokio::sync::{OwnedSemaphorePermit, oneshot};
-
-/// What is needed to propose an append again.
-pub(super) struct Resubmission {
-    pub(super) operation: Operation,
-    /// The id under which the caller knows the request.
-    pub(super) original: RequestId,
-    pub(super) rechecks: u8,
-}
 
 /// A request that waits for the core.
 pub(super) enum Pending {
@@ -19,8 +10,6 @@ pub(super) enum Pending {
         reply: ReplyChannel,
         /// Appends are counted.
         is_append: bool,
-        /// Set once an append with a condition or key has been proposed.
-        resubmission: Option<Box<Resubmission>>,
         _permit: OwnedSemaphorePermit,
     },
     Read(oneshot::Sender<Result<Index, Rejection>>),

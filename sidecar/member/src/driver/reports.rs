@@ -16,8 +16,6 @@ pub struct StatusReport {
     pub status: Status,
     /// The newest configuration, and whether it governs the next slot.
     pub configuration: Option<(Configuration, bool)>,
-    /// Rows of the session table that cannot be evicted yet.
-    pub session_rows_in_use: usize,
     /// How far the newest entry's time is ahead of this member's clock; zero up to a minute.
     pub entry_time_ahead: Duration,
 }

@@ -4,39 +4,33 @@ use super::Driver;
 use super::pending::{Pending, Reply};
 use super::reports::{ApplicationState, History, StatusReport};
 use crate::clock;
+use std::sync::atomic::Ordering;
+use synod_paxos::resolver::{Cancellation, Completion};
 use synod_paxos::{ApplyError, Input, Rejection, RequestId};
 
 impl Driver {
-    /// Removes a request that is about to get its response.
-    pub(super) fn take_pending(&mut self, request: RequestId) -> Option<Pending> {
-        let pending = self.pending.remove(&request)?;
-        if let Pending::Proposal { resubmission: Some(resubmission), .. } = &pending {
-            self.checks.finish(resubmission);
-        }
-        Some(pending)
-    }
-
     pub(super) fn cancel(&mut self, request: RequestId) {
-        let request = self.checks.current_id(request);
-        if self.checks.cancel(request) {
-            // It was not proposed, or only without effect.
-            self.replies.push((request, Reply::Proposal(Err(ApplyError::Recheck.into()))));
-        } else if self.pending.contains_key(&request) {
-            self.handle(Input::Cancel(request));
-        } else {
+        if !self.pending.contains_key(&request) {
             return;
+        }
+        match self.resolver.cancel(request) {
+            Cancellation::Withdrawn => {
+                self.replies.push((request, Reply::Proposal(Err(ApplyError::Recheck.into()))));
+            }
+            Cancellation::Proposed(attempt) => self.handle(Input::Cancel(attempt)),
         }
         self.cancelled.push(request);
     }
 
-    pub(super) fn respond(&mut self, request: RequestId, reply: Reply) {
-        if matches!(reply, Reply::Proposal(Err(Rejection::State(ApplyError::Recheck))))
-            && self.recheck(request)
-        {
+    pub(super) fn respond(&mut self, attempt: RequestId, reply: Reply) {
+        let is_undecided = matches!(reply, Reply::Proposal(Err(Rejection::State(ApplyError::Recheck))));
+        let next_id = || RequestId(self.next_request.fetch_add(1, Ordering::Relaxed));
+        let Completion::Respond(request) = self.resolver.complete(attempt, is_undecided, next_id) else {
+            self.metrics.append_rechecks.inc();
             return;
-        }
+        };
         // A cancelled request needs no response.
-        let Some(pending) = self.take_pending(request) else { return };
+        let Some(pending) = self.pending.remove(&request) else { return };
         match (pending, reply) {
             (Pending::Proposal { reply, is_append, .. }, Reply::Proposal(outcome)) => {
                 if is_append {
@@ -60,10 +54,8 @@ impl Driver {
             (latest.clone(), governing.version == latest.version)
         });
         let system = self.node.system();
-        let session_rows_in_use =
-            system.map_or(0, |s| s.sessions.rows_in_use(s.log_time, &s.settings.limits));
         let entry_time_ahead = system.map(|s| clock::ahead_of_wall_clock(s.entry_time)).unwrap_or_default();
-        StatusReport { status, configuration, session_rows_in_use, entry_time_ahead }
+        StatusReport { status, configuration, entry_time_ahead }
     }
 
     pub(super) fn application(&self) -> ApplicationState {

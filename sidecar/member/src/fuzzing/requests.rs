@@ -8,7 +8,7 @@ use synod_paxos::configuration::{Change, ConfigurationEntry};
 use synod_paxos::settings::{ElectionSettings, Limits, Retention};
 use synod_paxos::state_machine::SystemState;
 use synod_paxos::value::{
-    Append, Checkpoint, Command, ConsumerOperation, Entry, Fields, Identity, Operation, Origin,
+    Append, Checkpoint, Command, Condition, ConsumerOperation, Entry, Fields, Identity, Operation, Origin,
     SessionOperation, Value,
 };
 use synod_paxos::{
@@ -122,7 +122,8 @@ impl RequestGenerator {
             _ => Identity::Key { key: self.name().into(), minted_at: self.optional_number().map(Index) },
         };
         let entries = (0..self.byte() % 5).map(|_| self.entry()).collect();
-        Append { identity, expected_index: self.optional_number().map(Index), entries, preconditions: None }
+        Append { identity, entries, preconditions: None }
+            .with_condition(self.optional_number().map(Index).map(Condition::at_tail))
     }
 
     fn operation(&mut self, settings: Settings) -> Operation {

@@ -53,6 +53,7 @@ impl RequestGenerator {
             fail_if: self.query().terms(),
             after: Index(self.likely_number()),
             retained_only: options & 2 != 0,
+            exact: options & 32 != 0,
         });
         let ack = (options & 4 != 0)
             .then(|| Acknowledgement { queue: self.common_name(), receipts: self.receipts() });

@@ -8,11 +8,11 @@
 //! No write of the log waits for any of this.
 
 mod page;
-mod probes;
 mod scrub;
+mod searches;
 
-pub(crate) use probes::find_key;
 pub(crate) use scrub::compare_with_log;
+pub(crate) use searches::find_key;
 
 use crate::blocking::run_blocking;
 use crate::driver::Handle;
@@ -40,7 +40,7 @@ pub(crate) async fn run(shared: Arc<Shared>) {
     loop {
         identity.mark_unchanged();
         let handle = shared.handle();
-        tokio::join!(maintain(&handle, shared.space()), probes::answer_probes(&handle));
+        tokio::join!(maintain(&handle, shared.space()), searches::run_searches(&handle));
         // Another log has another identity. The sender lives as long as `shared`.
         drop(identity.changed().await);
     }

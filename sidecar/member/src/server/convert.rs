@@ -260,7 +260,7 @@ fn events(events: v1::Events, log: Option<ClusterId>) -> Result<(Vec<Entry>, Opt
         entry.with_tags(&r#type, &tags).map_err(failure::invalid)
     };
     let condition = |v1::Condition { fail_if, after, retained_only }| -> Result<_> {
-        Ok(Condition { fail_if: query(fail_if)?.terms(), after: Index(after), retained_only })
+        Ok(Condition { fail_if: query(fail_if)?.terms(), after: Index(after), retained_only, exact: false })
     };
     let condition = events.condition.map(condition).transpose()?;
     let ack = events.ack.map(|ack| receipts::acknowledgement(ack, log)).transpose()?;
@@ -311,7 +311,8 @@ pub(super) fn append(
             value::Identity::Key { key, minted_at: minted_at.map(Index) }
         }
     };
-    let append = Append { identity, expected_index: expected_index.map(Index), entries, preconditions };
+    let append = Append { identity, entries, preconditions }
+        .with_condition(expected_index.map(Index).map(Condition::at_tail));
     Ok(match fence {
         None => Operation::Append(append),
         Some(fence) => Operation::FencedAppend { fence: Slot(fence), append },

@@ -141,7 +141,6 @@ fn identity_error(error: &IdentityRejected) -> Failure {
         IdentityRejected::SequenceForgotten => Reason::SequenceForgotten,
         IdentityRejected::Reused => Reason::KeyReused,
         IdentityRejected::KeyExpired => Reason::KeyExpired,
-        IdentityRejected::TooManyKeys => Reason::TooManyKeys,
         IdentityRejected::TooManySessions => Reason::TooManySessions,
     };
     let expected_sequence = match error {
@@ -167,8 +166,7 @@ fn state_error(error: &ApplyError) -> Failure {
         ApplyError::QueueExists { .. } => with_reason(Reason::QueueExists),
         ApplyError::TooManyQueues => with_reason(Reason::TooManyQueues),
         // These have rejections of their own.
-        ApplyError::UnexpectedIndex { .. }
-        | ApplyError::Fenced { .. }
+        ApplyError::Fenced { .. }
         | ApplyError::Identity(_)
         | ApplyError::Invalid(_)
         | ApplyError::Settings(_) => rejection(&error.clone().into()),
@@ -182,9 +180,6 @@ pub fn rejection(rejection: &Rejection) -> Failure {
         Rejection::NoLeader => with_reason(Reason::NoLeader).retry_after(NO_LEADER_RETRY_HINT),
         Rejection::NotConfirmed => with_reason(Reason::Deadline).retry_after(NO_LEADER_RETRY_HINT),
         Rejection::OutcomeUnknown => with_reason(Reason::OutcomeUnknown),
-        Rejection::UnexpectedIndex { tail } => {
-            Failure { tail: Some(tail.0), ..with_reason(Reason::ExpectedIndex) }
-        }
         Rejection::Fenced { epoch } => {
             Failure { fencing_epoch: Some(epoch.0), ..with_reason(Reason::Fenced) }
         }

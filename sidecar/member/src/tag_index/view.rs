@@ -4,6 +4,7 @@ use super::state::State;
 use std::sync::Arc;
 use synod_index::{Direction, Item, Matches, Span};
 use synod_paxos::query::{QueryItem, Term, TermQuery};
+use synod_paxos::resolver::FirstMatch;
 use synod_paxos::{Index, limits};
 
 /// Why a search failed. After damage, a rebuild is under way, and a later view can be searched again.
@@ -13,20 +14,6 @@ pub(crate) type IndexError = synod_index::Error;
 const COUNT_PAGE: u64 = 4_096;
 /// A count's budget for each match that it may find.
 const COUNT_BUDGET_PER_MATCH: u64 = 4;
-
-/// The result of a search for the first match.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Search {
-    /// This entry has the query's hashes.
-    Found(Index),
-    /// No entry matches.
-    Clear,
-    /// The budget is used up.
-    Exhausted {
-        /// No entry up to this one matches.
-        searched_through: Index,
-    },
-}
 
 /// The index at one moment. It covers every retained entry up to [`IndexView::through`], without a hole.
 ///
@@ -99,12 +86,12 @@ impl IndexView {
         query: &TermQuery,
         after: Index,
         budget: &mut usize,
-    ) -> Result<Search, IndexError> {
+    ) -> Result<FirstMatch, IndexError> {
         let found = self.search(query, ((after, self.through), Direction::Forward), 1, budget)?;
         Ok(match (found.indexes.first(), found.resume_at) {
-            (Some(index), _) => Search::Found(Index(*index)),
-            (None, Some(next)) => Search::Exhausted { searched_through: Index(next).previous() },
-            (None, None) => Search::Clear,
+            (Some(index), _) => FirstMatch::Found(Index(*index)),
+            (None, Some(_)) => FirstMatch::Exhausted,
+            (None, None) => FirstMatch::Clear,
         })
     }
 

@@ -46,11 +46,6 @@ pub enum ForwardOutcome {
     },
     /// The command was applied and opened this session.
     SessionOpened(SessionId),
-    /// The command was applied and rejected, because the last index differs from the expected one.
-    UnexpectedIndex {
-        /// The actual last index.
-        tail: Index,
-    },
     /// The leader took the command under that ballot and never proposed it: nothing was appended.
     Rejected(String),
 }

@@ -2,8 +2,8 @@
 
 use super::SystemState;
 use super::outcome::{ApplyError, CommandError, Reply};
-use super::preconditions::Preconditions;
-use super::sessions::{Identity, IdentityRejected, Lookup, Outcome};
+use super::preconditions::{Condition, Preconditions};
+use super::sessions::{CachedOutcome, Identity, IdentityRejected, Outcome};
 use crate::codec::{DecodeError, Reader, Writer};
 use crate::entry::{Entry, Fields};
 use crate::limits;
@@ -15,23 +15,20 @@ use bytes::Bytes;
 use xxhash_rust::xxh3::Xxh3;
 
 // The flags in the first byte of an encoded append.
-const EXPECTED_INDEX: u8 = 1;
-const WITH_SESSION: u8 = 2;
-const WITH_KEY: u8 = 4;
-const MINTED_AT: u8 = 8;
-const WITH_FIELDS: u8 = 16;
-const WITH_PRECONDITIONS: u8 = 32;
+const WITH_SESSION: u8 = 1;
+const WITH_KEY: u8 = 2;
+const MINTED_AT: u8 = 4;
+const WITH_FIELDS: u8 = 8;
+const WITH_PRECONDITIONS: u8 = 16;
 
 /// Entries that share a slot and get consecutive indexes.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Append {
     /// How duplicates of this command are detected.
     pub identity: Identity,
-    /// The last index that the client expects before the command, if any; checked at apply.
-    pub expected_index: Option<Index>,
     /// At least one entry.
     pub entries: Vec<Entry>,
-    /// A condition, an acknowledgement or the check of an indexed key, if it has any. Needs format level 8.
+    /// A condition, an acknowledgement or the check of an indexed key, if it has any.
     pub preconditions: Option<Box<Preconditions>>,
 }
 
@@ -39,7 +36,16 @@ impl Append {
     /// Returns an append without an identity, condition or headers.
     pub fn plain(payloads: Vec<Bytes>) -> Append {
         let entries = payloads.into_iter().map(Entry::from).collect();
-        Append { identity: Identity::None, expected_index: None, entries, preconditions: None }
+        Append { identity: Identity::None, entries, preconditions: None }
+    }
+
+    /// Returns this append with the condition, if there is one.
+    #[must_use]
+    pub fn with_condition(mut self, condition: Option<Condition>) -> Append {
+        if condition.is_some() {
+            self.preconditions.get_or_insert_default().condition = condition;
+        }
+        self
     }
 
     /// Whether any entry has optional fields, such as headers.
@@ -69,7 +75,6 @@ impl Append {
     /// the payloads with their lengths, and the optional fields without [`TRACE`](crate::value::TRACE).
     pub fn digest(&self) -> u128 {
         let mut hash = Xxh3::new();
-        hash.update(&self.expected_index.map_or(u64::MAX, |index| index.0).to_le_bytes());
         for entry in &self.entries {
             hash.update(&(entry.payload.len() as u64).to_le_bytes());
             hash.update(&entry.payload);
@@ -152,15 +157,11 @@ impl Append {
             Identity::Session { .. } => WITH_SESSION,
             Identity::Key { minted_at, .. } => WITH_KEY | if minted_at.is_some() { MINTED_AT } else { 0 },
         };
-        let expected = if self.expected_index.is_some() { EXPECTED_INDEX } else { 0 };
         let with_fields = self.has_fields();
         let preconditions = if self.preconditions.is_some() { WITH_PRECONDITIONS } else { 0 };
-        w.u8(identity | expected | preconditions | if with_fields { WITH_FIELDS } else { 0 });
+        w.u8(identity | preconditions | if with_fields { WITH_FIELDS } else { 0 });
         if let Some(preconditions) = &self.preconditions {
             preconditions.write(w);
-        }
-        if let Some(index) = self.expected_index {
-            w.u64(index.0);
         }
         match &self.identity {
             Identity::None => {}
@@ -190,9 +191,8 @@ impl Append {
         let unknown = || DecodeError::Unknown { what: "append flags", found: u64::from(flags) };
         let preconditions =
             if flags & WITH_PRECONDITIONS != 0 { Some(Box::new(Preconditions::read(r)?)) } else { None };
-        let expected_index = if flags & EXPECTED_INDEX != 0 { Some(Index(r.u64()?)) } else { None };
         let with_fields = flags & WITH_FIELDS != 0;
-        let identity = match flags & !(EXPECTED_INDEX | WITH_FIELDS | WITH_PRECONDITIONS) {
+        let identity = match flags & !(WITH_FIELDS | WITH_PRECONDITIONS) {
             0 => Identity::None,
             WITH_SESSION => {
                 Identity::Session { session: SessionId(r.u64()?), sequence: r.u64()?, acknowledged: r.u64()? }
@@ -209,7 +209,7 @@ impl Append {
         for _ in 0..count {
             entries.push(Entry::read(r, with_fields)?);
         }
-        let append = Append { identity, expected_index, entries, preconditions };
+        let append = Append { identity, entries, preconditions };
         // Each append has only one valid encoding.
         if append.has_fields() == with_fields { Ok(append) } else { Err(unknown()) }
     }
@@ -224,62 +224,55 @@ impl SystemState {
         fence: Option<Slot>,
         entries: &mut Vec<Entry>,
     ) -> Result<Reply, ApplyError> {
-        if append.identity == Identity::None {
-            return self.add_entries(append, fence, entries)?.reply(false);
+        match append.identity {
+            Identity::None => self.add_entries(append, fence, entries)?.reply(false),
+            Identity::Key { minted_at, .. } => {
+                self.check_key(&append, minted_at)?;
+                self.add_entries(append, fence, entries)?.reply(false)
+            }
+            Identity::Session { session, sequence, acknowledged } => {
+                if mutant!(ConditionBeforeDeduplication)
+                    && let Some(rejection) = self.decide_condition(&append)?
+                {
+                    return rejection.reply(false);
+                }
+                let digest = append.digest();
+                self.sessions.touch(session, acknowledged, self.log_time);
+                if let Some(outcome) = self.sessions.lookup(session, sequence, digest)?
+                    && !mutant!(DedupWhenProposing)
+                {
+                    return outcome.reply(true);
+                }
+                let outcome = self.add_entries(append, fence, entries)?;
+                self.sessions.record_outcome(
+                    session,
+                    sequence,
+                    CachedOutcome { digest, outcome },
+                    &self.settings.limits,
+                );
+                outcome.reply(false)
+            }
         }
-        let tail = self.last_index;
-        let digest = append.indexed_key().map_or_else(|| append.digest(), |record| record.digest);
-        if mutant!(ConditionBeforeDeduplication)
-            && let Some(rejection) = self.decide_condition(&append)?
-        {
-            return rejection.reply(false);
-        }
-        if mutant!(ConditionBeforeLookup) && append.expected_index.is_some_and(|expected| expected != tail) {
-            return Err(ApplyError::UnexpectedIndex { tail });
-        }
-        self.sessions.touch(&append.identity, self.log_time);
-        if let Lookup::Duplicate(outcome) = self.sessions.lookup(&append.identity, digest)?
-            && !mutant!(DedupWhenProposing)
-        {
-            return outcome.reply(true);
-        }
-        let (identity, context) = (append.identity.clone(), self.context());
-        // Such a key would pass the check for evicted keys, and a retry could append it twice.
-        let is_future = matches!(identity, Identity::Key { minted_at: Some(minted), .. } if minted > tail);
-        if is_future && context.level >= Settings::SESSION_RESERVE {
-            return Err(ApplyError::BeyondTail { tail });
-        }
-        if matches!(identity, Identity::Key { .. }) && !self.needs_key_row(&append)? {
-            return self.add_entries(append, fence, entries)?.reply(false);
-        }
-        self.sessions.reserve_row(&identity, &context)?;
-        let outcome = self.add_entries(append, fence, entries)?;
-        self.sessions.record_outcome(&identity, digest, outcome, &context);
-        outcome.reply(false)
     }
 
-    /// Checks a key that the session table does not have, and returns whether the table must record its outcome.
-    fn needs_key_row(&self, append: &Append) -> Result<bool, ApplyError> {
+    /// Fails unless it is certain that no earlier attempt with the append's key was appended.
+    fn check_key(&self, append: &Append, minted_at: Option<Index>) -> Result<(), ApplyError> {
+        // Such a key would pass the check for trimmed keys, and a retry could append it twice.
+        if minted_at > Some(self.last_index) {
+            return Err(ApplyError::BeyondTail { tail: self.last_index });
+        }
+        // Without its record, no retry could find this attempt. The resolver adds it.
         if append.indexed_key().is_none() {
-            // Its member had not applied format level 8 yet, and did not search its index for an earlier attempt.
-            return if self.keys.is_in_use() { Err(ApplyError::Recheck) } else { Ok(true) };
+            return Err(ApplyError::Recheck);
         }
         self.check_key_unused(append)?;
-        if self.is_key_expired(append) {
-            return Err(IdentityRejected::KeyExpired.into());
-        }
-        // A delayed attempt must not succeed after its retry was rejected. Every other rejection is permanent by itself,
-        // but the log may still reach an index beyond its tail.
-        let after = append.condition().map(|condition| condition.after);
-        Ok(append.expected_index.max(after) > Some(self.last_index))
+        if self.is_key_expired(append) { Err(IdentityRejected::KeyExpired.into()) } else { Ok(()) }
     }
 
-    /// The earlier response to an append, if it is a duplicate whose entries were appended. Changes nothing.
+    /// The earlier response to an append, if its session has appended its entries already. Changes nothing.
     pub fn duplicate_reply(&self, append: &Append) -> Option<Reply> {
-        match self.sessions.lookup(&append.identity, append.digest()) {
-            Ok(Lookup::Duplicate(outcome)) => outcome.reply(true).ok(),
-            Ok(Lookup::New) | Err(_) => None,
-        }
+        let Identity::Session { session, sequence, .. } = append.identity else { return None };
+        self.sessions.lookup(session, sequence, append.digest()).ok()??.reply(true).ok()
     }
 
     fn add_entries(
@@ -294,9 +287,6 @@ impl SystemState {
         let newest = self.newest_leader().map_or(Slot(0), |(slot, _)| slot);
         if fence.is_some_and(|fence| fence != newest) {
             return Err(ApplyError::Fenced { epoch: self.fencing_epoch() });
-        }
-        if append.expected_index.is_some_and(|expected| expected != tail) {
-            return Ok(Outcome::UnexpectedIndex { tail });
         }
         if append.preconditions.is_some()
             && let Some(rejection) = self.decide_preconditions(&append)?
@@ -335,9 +325,6 @@ impl SystemState {
     /// Adds the terms of appended entries, of which the first is at `first`, to the conflict window.
     #[inline(never)]
     pub(super) fn index_entries(&mut self, first: Index, entries: &[Entry]) {
-        if self.settings.format_level < Settings::STREAMS {
-            return;
-        }
         let count = if mutant!(OnlyFirstEntryInWindow) { 1 } else { entries.len() };
         for (index, entry) in (first.0..).map(Index).zip(entries).take(count) {
             self.conflicts.add(index, entry.terms(), self.settings.conflict_window);

@@ -1,6 +1,6 @@
 //! Decides conditions and indexed keys (docs: protocol.md, "Conditions and keys").
 //!
-//! A condition or key is decided in two steps. The member that receives the request searches its tag index, and writes
+//! A condition or key is decided in two steps. The resolver has its member's tag index searched, and writes
 //! the result into the command as an [`IndexCheck`]. Apply searches the rest of the log in the conflict window. So apply
 //! never reads the index, and every member decides alike.
 
@@ -20,8 +20,12 @@ impl Append {
         self.preconditions.as_ref()?.condition.as_ref()
     }
 
-    /// Records the idempotency key, if there is one, in the first entry, so that the tag index remembers it instead of
-    /// the session table. Needs format level 8.
+    /// The append's condition, unless the last index alone decides it.
+    pub(crate) fn searched_condition(&self) -> Option<&Condition> {
+        self.condition().filter(|condition| !condition.fail_if.matches_all())
+    }
+
+    /// Records the idempotency key, if there is one, in the first entry, so that the tag index remembers it.
     pub fn index_key(&mut self) {
         let Identity::Key { key, .. } = &self.identity else { return };
         let (digest, entries) = (self.digest(), u16::try_from(self.entries.len()).unwrap_or(u16::MAX));
@@ -55,7 +59,7 @@ impl Append {
 
     /// Whether the append needs a search of the tag index or the conflict window.
     pub fn needs_check(&self) -> bool {
-        self.condition().is_some() || self.indexed_key().is_some()
+        self.searched_condition().is_some() || self.indexed_key().is_some()
     }
 
     /// The result of the last search.
@@ -101,28 +105,37 @@ impl SystemState {
         if condition.after > tail {
             return Ok(Some(Outcome::BeyondTail { tail }));
         }
+        if condition.fail_if.matches_all() {
+            let after = if condition.retained_only { condition.after.max(trimmed) } else { condition.after };
+            return Ok((after < tail).then_some(Outcome::ConditionFailed { conflict: tail }));
+        }
         if condition.after < trimmed && !condition.retained_only && !mutant!(TrimmedRangePasses) {
             return Ok(Some(Outcome::Compacted { first: trimmed.next() }));
         }
-        let (check, after) = (append.check(), condition.after.max(trimmed));
+        let check = append.check();
         let conflict = match check.conflict {
-            _ if condition.fail_if.matches_all() => (after < tail).then_some(tail),
-            Some(conflict) if conflict <= after => return Err(Undecided),
-            Some(conflict) => Some(conflict),
-            None => {
-                self.conflicts.search(after.max(self.searched_through(check)?))?.find(&condition.fail_if)?
+            Some(Condition::UNKNOWN_VERSION) if condition.after > trimmed.max(check.trimmed) => {
+                check.conflict
             }
+            // Once a version is trimmed, nobody can tell whether the stream had it.
+            Some(Condition::UNKNOWN_VERSION) | None => {
+                self.search_window(condition, self.searched_through(check)?)?
+            }
+            Some(conflict) if conflict <= condition.after.max(trimmed) => return Err(Undecided),
+            Some(conflict) => Some(conflict),
         };
         Ok(conflict.map(|conflict| Outcome::ConditionFailed { conflict }))
     }
 
-    /// After a successful [`SystemState::refresh_check`], the conflict because of which neither this attempt of the append
-    /// nor any other can succeed, so that it need not be proposed.
-    pub fn certain_conflict(&self, append: &Append) -> Option<Index> {
-        // A session must record the outcome, and a trim may remove the conflict of a `retained_only` condition.
-        let is_final =
-            !matches!(append.identity, Identity::Session { .. }) && !append.condition()?.retained_only;
-        append.check().conflict.filter(|_| is_final)
+    /// Finds a conflict among the entries after `searched`.
+    fn search_window(&self, condition: &Condition, searched: Index) -> Result<Option<Index>, Undecided> {
+        let Condition { fail_if, after, exact, .. } = condition;
+        let conflict = self.conflicts.search(searched.max(*after))?.find(fail_if)?;
+        if conflict.is_some() || !exact || *after <= searched || mutant!(VersionUnchecked) {
+            return Ok(conflict);
+        }
+        let is_version = self.conflicts.search(after.previous())?.matches_at(fail_if, *after)?;
+        Ok((!is_version).then_some(Condition::UNKNOWN_VERSION))
     }
 
     /// Extends the append's check to the end of the log, if the conflict window allows it. Returns false if the tag index

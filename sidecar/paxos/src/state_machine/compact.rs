@@ -38,7 +38,7 @@ impl History {
             .origin
             .is_some_and(|last| (last.member, last.incarnation) == (origin.member, origin.incarnation));
         let shape = match operation {
-            Operation::Append(append @ Append { expected_index: None, preconditions: None, .. })
+            Operation::Append(append @ Append { preconditions: None, .. })
                 if append.entries.len() == 1 && !append.has_fields() =>
             {
                 match append.identity {
@@ -102,7 +102,7 @@ impl History {
                 None => Identity::None,
             };
             let entries = vec![r.short_bytes("entry", limits::ENTRY_BYTES)?.into()];
-            Operation::Append(Append { identity, expected_index: None, entries, preconditions: None })
+            Operation::Append(Append { identity, entries, preconditions: None })
         };
         let command = Command { origin, operation }.within_bounds()?;
         match self.flags(&command) == flags {

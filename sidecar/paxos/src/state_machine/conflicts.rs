@@ -161,6 +161,20 @@ impl Search<'_> {
         Ok(None)
     }
 
+    /// Whether the entry at `index`, which is within the search, matches a query with at least one item.
+    pub(super) fn matches_at(&mut self, query: &TermQuery, index: Index) -> Result<bool, Undecided> {
+        let postings = &self.window.postings;
+        let position = postings.partition_point(|posting| posting.index < index);
+        if postings.get(position).is_some_and(|posting| posting.index == index) {
+            for item in &query.items {
+                if self.entry_matches(position, item)? {
+                    return Ok(true);
+                }
+            }
+        }
+        Ok(false)
+    }
+
     pub(super) fn contains(&mut self, term: Term) -> Result<bool, Undecided> {
         Ok(self.newest(term)?.is_some())
     }

@@ -26,11 +26,6 @@ pub struct IndexedKeys {
 }
 
 impl IndexedKeys {
-    /// Whether any entry of the log has had an indexed key.
-    pub(super) fn is_in_use(&self) -> bool {
-        self.newest.index > Index(0)
-    }
-
     /// Whether a key that was minted at this index may have been used and trimmed.
     pub(super) fn may_be_trimmed(&self, minted_at: Index) -> bool {
         minted_at < self.trimmed

@@ -86,7 +86,7 @@ pub struct SystemState {
     /// How often the cluster was recovered from a lost quorum. Fencing epochs are ordered by (recoveries,
     /// slot).
     pub recoveries: u32,
-    /// The table of sessions and keys, which makes appends exactly once.
+    /// The table of sessions, which makes appends exactly once.
     pub sessions: Sessions,
     /// The terms of the newest entries.
     pub conflicts: ConflictWindow,
@@ -413,7 +413,7 @@ impl SystemState {
             state.archive = Some(ArchiveHold::read(&mut r)?);
         }
         r.end()?;
-        // Each state has only one valid encoding: a repeated session or key would make its tables
+        // Each state has only one valid encoding: a repeated session would make its tables
         // inconsistent.
         if state.encode() == bytes { Ok(state) } else { Err(DecodeError::OutOfOrder) }
     }

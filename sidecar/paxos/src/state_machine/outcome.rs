@@ -7,6 +7,7 @@ use crate::names::NameError;
 use crate::query::QueryError;
 use crate::settings::{Settings, SettingsError};
 use crate::types::{Incarnation, Index, MemberId, RequestId, SessionId, Slot};
+use alloc::format;
 use alloc::string::String;
 use alloc::vec::Vec;
 use core::time::Duration;
@@ -99,12 +100,6 @@ pub enum QueueReply {
 /// Why an applied command changed nothing.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum ApplyError {
-    /// The last index differs from the expected one.
-    #[error("the last index is {tail}, not the expected one: read the new entries and retry")]
-    UnexpectedIndex {
-        /// The actual last index.
-        tail: Index,
-    },
     /// The newest leadership is not the one that the command is fenced to.
     #[error(
         "the fence is outdated, the current fencing epoch is {epoch}: only the current leader may append"
@@ -144,11 +139,9 @@ pub enum ApplyError {
         name: String,
     },
     /// An entry matches the append's condition.
-    #[error(
-        "the entry at index {conflict} conflicts with this append: read the new entries and decide again"
-    )]
+    #[error("{}", describe_conflict(*.conflict))]
     ConditionFailed {
-        /// Its index.
+        /// Its index; 0 if the stream never had the version that an exact condition expects.
         conflict: Index,
     },
     /// The append's condition or key cannot be decided from its check and the conflict window. Nothing is remembered of
@@ -185,6 +178,18 @@ pub enum ApplyError {
     TooManyQueues,
 }
 
+fn describe_conflict(conflict: Index) -> String {
+    match conflict {
+        Index(0) => {
+            "the stream never had the expected version: load it, and pass the version that the load returns"
+                .into()
+        }
+        index => format!(
+            "the entry at index {index} conflicts with this append: read the new entries and decide again"
+        ),
+    }
+}
+
 /// Why a command with an identity was rejected.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum IdentityRejected {
@@ -205,17 +210,11 @@ pub enum IdentityRejected {
     /// The same key or number was used with other content.
     #[error("this key or sequence number was used with other content: choose a new one")]
     Reused,
-    /// The key may have been used and evicted since.
+    /// The key may have been used, and its entry trimmed since.
     #[error(
         "this key may have been used already and forgotten: read the log before appending under a new one"
     )]
     KeyExpired,
-    /// The table is full of sessions in use and of keys that are too young to be forgotten.
-    #[error(
-        "the table of sessions and keys is full, and no key in it is old enough to be forgotten: \
-         try again later, or raise the limit of session rows"
-    )]
-    TooManyKeys,
     /// The table is full of sessions in use.
     #[error("the session table is full: close sessions, or raise the limit of session rows")]
     TooManySessions,
@@ -324,10 +323,6 @@ pub(super) fn write_for_chain(result: &Result<Reply, ApplyError>, w: &mut Writer
             w.u8(4);
             w.u64(settings.version);
         }
-        Err(ApplyError::UnexpectedIndex { tail }) => {
-            w.u8(5);
-            w.u64(tail.0);
-        }
         Err(ApplyError::Identity(why)) => {
             w.u8(6);
             w.u8(why.chain_code());
@@ -366,7 +361,6 @@ impl IdentityRejected {
             IdentityRejected::Reused => 3,
             IdentityRejected::KeyExpired => 4,
             IdentityRejected::TooManySessions => 5,
-            IdentityRejected::TooManyKeys => 6,
         }
     }
 }

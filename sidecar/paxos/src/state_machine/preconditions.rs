@@ -5,6 +5,7 @@ use super::queues::Acknowledgement;
 use crate::codec::{DecodeError, Reader, Writer};
 use crate::query::{Query, Term, TermQuery};
 use crate::types::Index;
+use alloc::vec::Vec;
 
 /// No entry after `after` may match `fail_if`.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -15,21 +16,39 @@ pub struct Condition {
     pub after: Index,
     /// Ignore trimmed entries, instead of failing if any of them is after `after`.
     pub retained_only: bool,
+    /// The entry at `after` must match `fail_if` too, unless `after` is 0 or trimmed: it is a stream's version.
+    pub exact: bool,
+}
+
+impl Condition {
+    /// The conflict of an `exact` condition whose entry at `after` does not match, if no later entry does.
+    pub const UNKNOWN_VERSION: Index = Index(0);
+
+    /// The condition that `last_index` is the last index of the log.
+    pub fn at_tail(last_index: Index) -> Condition {
+        Condition {
+            fail_if: Query { items: Vec::new() },
+            after: last_index,
+            retained_only: false,
+            exact: false,
+        }
+    }
 }
 
 /// The result of a search of a member's tag index, in the entries after `trimmed` up to `through`: none of them has the
-/// append's key, and none but `conflict` was found to match its condition. Clients cannot set it.
+/// append's key, and none but `conflict` was found to match its condition. If the version of an `exact` condition is
+/// in that range, it was checked too. Clients cannot set it.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct IndexCheck {
     /// The last index that was trimmed at that member when the search ended.
     pub trimmed: Index,
     /// The end of the search.
     pub through: Index,
-    /// An entry that matches the condition.
+    /// An entry that matches the condition, or [`Condition::UNKNOWN_VERSION`].
     pub conflict: Option<Index>,
 }
 
-/// What must hold for an append to take effect, beyond its expected index and its fence.
+/// What must hold for an append to take effect, beyond its fence.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Preconditions {
     /// The client's condition.
@@ -62,6 +81,7 @@ impl Preconditions {
             condition.fail_if.write(w, |w, term| w.u64(term.0));
             w.varint(condition.after.0);
             w.bool(condition.retained_only);
+            w.bool(condition.exact);
         });
         w.option(self.ack.as_ref(), |w, ack| ack.write(w));
     }
@@ -78,7 +98,7 @@ impl Preconditions {
         let index = |r: &mut Reader| Ok(Index(r.varint()?));
         let condition = |r: &mut Reader| {
             let fail_if = Query::read(r, |r| Ok(Term(r.u64()?)))?;
-            Ok(Condition { fail_if, after: index(r)?, retained_only: r.bool()? })
+            Ok(Condition { fail_if, after: index(r)?, retained_only: r.bool()?, exact: r.bool()? })
         };
         Ok(Preconditions {
             condition: r.option(condition)?,

@@ -33,7 +33,7 @@ use bytes::Bytes;
 use std::time::Duration;
 use synod_paxos::messages::{Accept, Nack};
 use synod_paxos::status::{MemberState, Role};
-use synod_paxos::value::{Append, Operation, Value};
+use synod_paxos::value::{Append, Condition, Operation, Value};
 use synod_paxos::{Incarnation, Index, Input, Message, Output, Rejection, Reply, RequestId, Slot};
 
 fn batch(text: &'static str, round: u64, member: u64) -> Value {
@@ -43,7 +43,7 @@ fn batch(text: &'static str, round: u64, member: u64) -> Value {
 /// Returns a client's append of one entry.
 fn append(request: u64, expected: Option<u64>, text: &'static str) -> Input {
     let entries = vec![Bytes::from(text)];
-    let append = Append { expected_index: expected.map(Index), ..Append::plain(entries) };
+    let append = Append::plain(entries).with_condition(expected.map(Index).map(Condition::at_tail));
     Input::Command { request: RequestId(request), operation: Operation::Append(append) }
 }
 
@@ -217,9 +217,9 @@ fn a_nack_ends_leadership() {
     assert_eq!((status.role, status.promised.round), (Role::Leader, 8), "a ballot above every round seen");
 }
 
-/// "Sessions": `expected_index` is checked at apply, against the last index before the command.
+/// "Conditions and keys": a condition on the whole log is checked at apply, against the last index before the command.
 #[test]
-fn an_unexpected_index_is_rejected_at_apply() {
+fn condition_on_the_tail_is_decided_at_apply() {
     let mut lab = Lab::with_leader(1);
     lab.input(1, append(1, Some(0), "x"));
     lab.input(1, append(2, Some(0), "x"));
@@ -234,7 +234,7 @@ fn an_unexpected_index_is_rejected_at_apply() {
             _ => None,
         })
         .collect();
-    let rejected = Err(Rejection::UnexpectedIndex { tail: Index(1) });
+    let rejected = Err(Rejection::State(synod_paxos::ApplyError::ConditionFailed { conflict: Index(1) }));
     let at = |index| Ok(Reply::Appended { first: Index(index), last: Index(index), duplicate: false });
     assert_eq!(replies, [(1, at(1)), (2, rejected), (3, at(2))]);
 }

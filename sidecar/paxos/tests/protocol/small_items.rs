@@ -4,7 +4,7 @@ use super::append;
 use crate::common::lab::{Lab, m};
 use bytes::Bytes;
 use std::time::Duration;
-use synod_paxos::value::{Append, Identity, Operation};
+use synod_paxos::value::{Append, Operation, SessionOperation};
 use synod_paxos::{Input, Output, Rejection, RequestId, Write, limits};
 
 fn request(request: u64, append: Append) -> Input {
@@ -64,10 +64,10 @@ fn hung_disk_bounds_the_snapshots_that_wait() {
     });
     lab.elect(1);
     let now = lab.now;
-    for number in 0..10_000_u64 {
-        let identity = Identity::Key { key: format!("{number:064}").into(), minted_at: None };
-        let keyed = Append { identity, ..Append::plain(vec![Bytes::new()]) };
-        lab.member(1).node.handle(now, request(number, keyed));
+    // Sessions make the state large.
+    for number in 0..40_000 {
+        let (request, operation) = (RequestId(1 << 20 | number), Operation::Session(SessionOperation::Open));
+        lab.member(1).node.handle(now, Input::Command { request, operation });
     }
     lab.drain_outputs(1);
     lab.settle();

@@ -29,7 +29,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 use synod_paxos::configuration::Change;
 use synod_paxos::messages::LeaderTransfer;
-use synod_paxos::value::{Append, Command, Fields, Operation, Origin, Value};
+use synod_paxos::value::{Append, Command, Condition, Fields, Operation, Origin, Value};
 use synod_paxos::{
     AdminCommand, Ballot, Consistency, DurableState, Incarnation, Incoming, Index, Input, RequestId, Slot,
 };
@@ -179,7 +179,7 @@ impl Engine {
     fn append(&mut self, at: u64, texts: &[&str], expected: Option<u64>) {
         let request = self.next_request();
         let entries = texts.iter().map(|text| bytes::Bytes::from(text.to_string())).collect();
-        let append = Append { expected_index: expected.map(Index), ..Append::plain(entries) };
+        let append = Append::plain(entries).with_condition(expected.map(Index).map(Condition::at_tail));
         self.lab.input(at, Input::Command { request, operation: Operation::Append(append) });
     }
 

@@ -2,7 +2,7 @@
 
 use super::*;
 use synod_paxos::query::{Query, QueryItem};
-use synod_paxos::value::{Condition, IndexCheck, Preconditions};
+use synod_paxos::value::IndexCheck;
 
 pub(super) fn query(tags: &[&str]) -> Query {
     Query::new(vec![QueryItem { types: Vec::new(), tags: tags.iter().map(|tag| (*tag).into()).collect() }])
@@ -17,12 +17,20 @@ pub(super) fn tagged(tags: &[&str]) -> Append {
     }
 }
 
-fn conditional(tags: &[&str], after: u64, retained_only: bool) -> Append {
-    let condition = Some(Condition { fail_if: query(tags).terms(), after: Index(after), retained_only });
-    Append {
-        preconditions: Some(Box::new(Preconditions { condition, ..Preconditions::default() })),
-        ..tagged(tags)
-    }
+pub(super) fn conditional(tags: &[&str], after: u64, retained_only: bool) -> Append {
+    let fail_if = query(tags).terms();
+    tagged(tags).with_condition(Some(Condition { fail_if, after: Index(after), retained_only, exact: false }))
+}
+
+/// An append to a stream that expects its version.
+pub(super) fn versioned(stream: &str, version: u64) -> Append {
+    let fail_if = query(&[stream]).terms();
+    tagged(&[stream]).with_condition(Some(Condition {
+        fail_if,
+        after: Index(version),
+        retained_only: false,
+        exact: true,
+    }))
 }
 
 fn keyed(key: &str, minted_at: Option<u64>, append: Append) -> Append {
@@ -87,12 +95,31 @@ fn a_trimmed_range_fails_unless_the_condition_is_about_retained_entries() {
 }
 
 #[test]
-fn a_keyed_rejection_that_the_log_could_reverse_is_remembered() {
+fn exact_condition_accepts_only_the_version_of_its_stream() {
     let mut state = state(Limits::default());
-    let early = keyed("key", None, conditional(&["a"], 1, false));
-    assert_eq!(run(&mut state, early.clone()), Err(ApplyError::BeyondTail { tail: Index(0) }));
+    assert_eq!(run(&mut state, versioned("a", 0)), appended_at(1, false));
     run(&mut state, tagged(&["b"])).unwrap();
-    assert_eq!(run(&mut state, early), Err(ApplyError::BeyondTail { tail: Index(0) }));
+    run(&mut state, tagged(&[])).unwrap();
+    let failed = |conflict| Err(ApplyError::ConditionFailed { conflict });
+    for (stream, version) in [("a", 2), ("a", 3), ("absent", 1)] {
+        assert_eq!(run(&mut state, versioned(stream, version)), failed(Condition::UNKNOWN_VERSION));
+    }
+    assert_eq!(run(&mut state, versioned("b", 1)), failed(Index(2)));
+    assert_eq!(run(&mut state, versioned("a", 1)), appended_at(4, false));
+    assert!(trim_all(&mut state));
+    assert_eq!(run(&mut state, versioned("b", 2)), Err(ApplyError::Compacted { first: Index(5) }));
+    assert_eq!(run(&mut state, versioned("b", 4)), appended_at(5, false));
+}
+
+#[test]
+fn condition_on_the_tail_fails_with_the_tail_also_after_a_trim() {
+    let mut state = state(Limits::default());
+    assert_eq!(command(&mut state, append(Identity::None, Some(0), "a")).0, appended_at(1, false));
+    assert!(trim_all(&mut state));
+    let mut at_tail = |tail| command(&mut state, append(Identity::None, Some(tail), "b")).0;
+    assert_eq!(at_tail(0), Err(ApplyError::ConditionFailed { conflict: Index(1) }));
+    assert_eq!(at_tail(2), Err(ApplyError::BeyondTail { tail: Index(1) }));
+    assert_eq!(at_tail(1), appended_at(2, false));
 }
 
 #[test]
@@ -109,16 +136,7 @@ fn a_key_holds_back_the_trim_for_its_window_and_then_expires() {
 }
 
 #[test]
-fn keys_of_the_session_table_are_honoured_after_the_level_is_raised() {
-    let mut state = state_at(Settings::STREAMS - 1, Limits::default());
-    let old = |key| Append { identity: key_identity(key, None), ..tagged(&[]) };
-    assert_eq!(run(&mut state, old("before")), appended_at(1, false));
-    let settings = Settings { format_level: Settings::STREAMS, ..state.settings };
-    command(&mut state, Operation::ChangeSettings { expected_version: settings.version, settings })
-        .0
-        .unwrap();
-    assert_eq!(run(&mut state, keyed("before", None, tagged(&[]))), appended_at(1, true));
-    assert_eq!(run(&mut state, keyed("after", None, tagged(&[]))), appended_at(2, false));
-    // From a member that has not applied the new level, and so has not searched its index.
-    assert_eq!(run(&mut state, old("after")), Err(ApplyError::Recheck));
+fn key_without_its_record_is_not_appended() {
+    let append = Append { identity: key_identity("key", None), ..tagged(&[]) };
+    assert_eq!(run(&mut state(Limits::default()), append), Err(ApplyError::Recheck));
 }

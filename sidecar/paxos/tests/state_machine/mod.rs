@@ -6,6 +6,7 @@ mod consumers;
 mod leaders;
 mod model;
 mod queues;
+mod resolver;
 mod sessions;
 mod settings;
 
@@ -15,7 +16,8 @@ use synod_paxos::settings::{Limits, SettingsError};
 use synod_paxos::state_machine::sessions::IdentityRejected;
 use synod_paxos::state_machine::{ApplyError, Effect, Reply};
 use synod_paxos::value::{
-    Append, Command, CommandError, Entry, Fields, Identity, Operation, Origin, SessionOperation, Value,
+    Append, Command, CommandError, Condition, Entry, Fields, Identity, Operation, Origin, SessionOperation,
+    Value,
 };
 use synod_paxos::{
     Ballot, ClusterId, Genesis, Incarnation, Index, MemberId, RequestId, SessionId, Settings, Slot,
@@ -68,14 +70,11 @@ fn open(state: &mut SystemState) -> SessionId {
     }
 }
 
-fn append(identity: Identity, expected_index: Option<u64>, text: &str) -> Operation {
-    let entries = vec![Bytes::from(text.to_owned()).into()];
-    Operation::Append(Append {
-        identity,
-        expected_index: expected_index.map(Index),
-        entries,
-        preconditions: None,
-    })
+fn append(identity: Identity, tail: Option<u64>, text: &str) -> Operation {
+    let append = Append { identity, ..Append::plain(vec![Bytes::from(text.to_owned())]) };
+    let mut append = append.with_condition(tail.map(Index).map(Condition::at_tail));
+    append.index_key();
+    Operation::Append(append)
 }
 
 fn session_identity(session: SessionId, sequence: u64) -> Identity {

@@ -1,7 +1,6 @@
 //! Random client histories, checked against a model of the allowed responses.
 
 use super::{append, apply, state};
-use bytes::Bytes;
 use proptest::prelude::*;
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -20,11 +19,6 @@ enum Step {
         back: u64,
         acknowledge: bool,
     },
-    /// A command with one of a few keys, which remembers the log's length when it was minted.
-    Key {
-        key: u8,
-        fresh: bool,
-    },
     Pass {
         seconds: u64,
     },
@@ -37,20 +31,18 @@ fn step() -> impl Strategy<Value = Step> {
         1 => Just(Step::Open),
         6 => (0..4_usize, 0..4_u64, any::<bool>())
             .prop_map(|(client, back, acknowledge)| Step::Command { client, back, acknowledge }),
-        4 => (0..40_u8, any::<bool>()).prop_map(|(key, fresh)| Step::Key { key, fresh }),
         1 => (0..8_u64).prop_map(|seconds| Step::Pass { seconds }),
         1 => Just(Step::Snapshot),
     ]
 }
 
 proptest! {
-    /// Property: a command with an identity adds its entries at most once; every later response to it is the first
+    /// Property: a command in a session adds its entries at most once; every later response to it is the first
     /// one or an explicit rejection; the table stays within its bounds. Source: docs: protocol.md, "Sessions".
     #[test]
     fn append_with_an_identity_takes_effect_at_most_once(acts in prop::collection::vec(step(), 1..300)) {
         let mut state = state(Limits { session_rows: 16, session_idle: Duration::from_secs(9), ..Limits::default() });
         let mut sessions: Vec<(SessionId, u64)> = Vec::new();
-        let mut minted: BTreeMap<u8, Index> = BTreeMap::new();
         let mut first: BTreeMap<String, Index> = BTreeMap::new();
         let mut advance = Duration::ZERO;
         for step in acts {
@@ -76,14 +68,6 @@ proptest! {
                     let acknowledged = if acknowledge { sequence.saturating_sub(2) } else { 0 };
                     let text = format!("{session:?}/{sequence}");
                     (Identity::Session { session: *session, sequence, acknowledged }, text)
-                }
-                Step::Key { key, fresh } => {
-                    if fresh {
-                        // Each key is minted once, with the last index seen then.
-                        minted.entry(key).or_insert(state.last_index);
-                    }
-                    let Some(at) = minted.get(&key) else { continue };
-                    (Identity::Key { key: Bytes::from(vec![key]), minted_at: Some(*at) }, format!("key {key}"))
                 }
             };
             let operation = append(identity, None, &text);

@@ -13,6 +13,7 @@ pub(crate) enum Event {
     Tick(MemberId, u64),
     Synced(MemberId, u64),
     Read(MemberId, u64),
+    Search(MemberId, u64),
     Connection {
         at: MemberId,
         peer: MemberId,

@@ -258,7 +258,10 @@ impl FaultScheduler {
     fn paused_until(&self, event: &Event) -> Option<u64> {
         let member = match event {
             Event::Deliver(incoming, _) => incoming.to,
-            Event::Tick(member, _) | Event::Synced(member, _) | Event::Read(member, _) => *member,
+            Event::Tick(member, _)
+            | Event::Synced(member, _)
+            | Event::Read(member, _)
+            | Event::Search(member, _) => *member,
             Event::Connection { at, .. } | Event::ConnectionRefused { at, .. } => *at,
             _ => return None,
         };
@@ -282,13 +285,17 @@ impl FaultScheduler {
                 self.record(|| Action::Read { member: member.0, rows });
                 self.world.read_rows(member, rows).map(drop)
             }
+            Event::Search(member, boot) if self.is_same_process(member, boot) => {
+                self.record(|| Action::Search { member: member.0 });
+                self.world.finish_searches(member).map(drop)
+            }
             Event::Crash(member, boot, recovering) if self.is_same_process(member, boot) => {
                 if recovering {
                     self.world.count_fault(Fault::CrashInRecovery);
                 }
                 self.crash_and_restart(member)
             }
-            Event::Synced(..) | Event::Read(..) | Event::Crash(..) => Ok(()),
+            Event::Synced(..) | Event::Read(..) | Event::Search(..) | Event::Crash(..) => Ok(()),
             Event::Connection { at, peer, is_up } => self.connection(at, peer, is_up),
             Event::ConnectionRefused { at, peer, incarnation } => {
                 self.connection_refused(at, peer, incarnation)
@@ -373,6 +380,13 @@ impl FaultScheduler {
                 let delay = self.random.between(Duration::from_micros(20), Duration::from_micros(900));
                 let boot = self.world.members.get(&member).map_or(0, |m| m.boot);
                 self.schedule(delay, Event::Read(member, boot));
+            }
+            Effect::Searching(member) => {
+                // A slow search lets the conflict window move past its result.
+                let longest = Duration::from_micros(if self.random.chance(50) { 20_000 } else { 500 });
+                let delay = self.random.between(Duration::from_micros(20), longest);
+                let boot = self.world.members.get(&member).map_or(0, |m| m.boot);
+                self.schedule(delay, Event::Search(member, boot));
             }
             Effect::Tick(member, at) => self.schedule_at(at, Event::Tick(member, at)),
             Effect::Died(member) => {

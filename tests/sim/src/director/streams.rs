@@ -6,7 +6,7 @@ use crate::action::{Identity, Operation, StreamSettings};
 use crate::random::{Random, nanos};
 use crate::streams::requests::{Events, HeldJob, QUEUES, QueueRequest};
 use std::time::Duration;
-use synod_paxos::{MemberId, Settings};
+use synod_paxos::{Index, MemberId, Settings};
 
 /// One seed in this many is such a run, unless its volumes are small.
 const STREAMS_ONE_IN: u64 = 5;
@@ -90,6 +90,14 @@ impl FaultScheduler {
         // With a key, a delayed attempt may pass once its conflict is trimmed (docs: protocol.md, "Conditions and keys").
         let retained_only = self.random.chance(200) && !matches!(identity, Some(Identity::Key { .. }));
         let ack = self.random.chance(300).then(|| self.pick_job(client)).flatten();
-        Some(Events { seed: self.random.bits(), after, retained_only, ack })
+        let mut events =
+            Events { seed: self.random.bits(), after, retained_only, exact: self.random.chance(400), ack };
+        // A trim can make a wrong version pass, too, so a keyed append expects only versions that exist.
+        if events.exact && (self.random.chance(700) || matches!(identity, Some(Identity::Key { .. }))) {
+            let (query, log) = (events.query(), &self.world.oracle.log);
+            let last_match = |after| log.range(..=Index(after)).rfind(|(_, (entry, _))| query.matches(entry));
+            events.after = after.map(|after| last_match(after).map_or(0, |(index, _)| index.0));
+        }
+        Some(events)
     }
 }

@@ -104,14 +104,11 @@ impl FaultScheduler {
         self.begun[client] += 1;
         let number = self.begun[client];
         let entries = if self.random.chance(self.swarm.several) { 3 } else { 1 };
-        let expected = self.random.chance(self.swarm.conditions).then_some(seen);
-        Operation::Append {
-            number,
-            entries,
-            expected,
-            identity,
-            events: self.new_events(client, at, identity),
-        }
+        let events = self.new_events(client, at, identity);
+        // An append has one condition.
+        let has_condition = events.is_some_and(|events| events.after.is_some());
+        let expected = (self.random.chance(self.swarm.conditions) && !has_condition).then_some(seen);
+        Operation::Append { number, entries, expected, identity, events }
     }
 
     /// Returns a change of one setting, rarely with an outdated base.

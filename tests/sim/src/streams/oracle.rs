@@ -9,7 +9,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 use synod_paxos::state_machine::Effect;
 use synod_paxos::state_machine::queues::{QueueAction, QueueOperation, QueueReply};
-use synod_paxos::value::{Append, Condition, Entry, Operation, Value};
+use synod_paxos::value::{Append, Condition, Entry, Operation, Preconditions, Value};
 use synod_paxos::{ApplyError, Genesis, Index, Reply, Slot, SystemState};
 
 /// A replica that applies each slot once it is chosen, and a model of the log that forgets nothing.
@@ -42,7 +42,13 @@ impl StreamsOracle {
     /// Returns a violation if the state machine decides otherwise than the model.
     pub fn check_slot(&mut self, value: &Bytes, coverage: &mut Coverage) -> Result<(), Violation> {
         let (slot, trimmed) = (self.next_slot(), self.replica.trimming.base.index);
-        match (self.replica.apply(slot, value), Value::decode(value.clone())) {
+        let decoded = Value::decode(value.clone());
+        if let Ok(Value::Batch { commands, .. }) = &decoded
+            && commands.iter().any(|command| self.is_stale_claim(&command.operation))
+        {
+            coverage.count_rule(Rule::StaleClaim);
+        }
+        match (self.replica.apply(slot, value), decoded) {
             (Ok(Effect::Batch { commands: outcomes, .. }), Ok(Value::Batch { commands, .. })) => {
                 self.queues.values_mut().for_each(|queue| queue.expire(self.replica.log_time));
                 for (command, outcome) in commands.into_iter().zip(outcomes) {
@@ -64,6 +70,22 @@ impl StreamsOracle {
             .try_for_each(|(name, model)| model.compare(self.replica.queues.all().get(name)))
     }
 
+    /// Whether this is a claim with a match that an earlier claim has brought to its queue.
+    fn is_stale_claim(&self, operation: &Operation) -> bool {
+        let Operation::Queue(operation) = operation else { return false };
+        let QueueAction::Claim { scan, .. } = &operation.action else { return false };
+        let queue = self.replica.queues.all().get(&operation.name).filter(|queue| queue.id == scan.queue);
+        queue.zip(scan.matches.first()).is_some_and(|(queue, first)| first.index <= queue.scanned)
+    }
+
+    /// Whether `after` is a version that the condition allows.
+    fn has_valid_version(&self, condition: &Condition) -> bool {
+        let entry = self.entries_after(condition.after.previous()).next();
+        !condition.exact
+            || condition.after <= self.replica.trimming.base.index
+            || entry.is_some_and(|(_, entry)| matches(&condition.fail_if, entry))
+    }
+
     fn check_append(&mut self, append: Append, result: &Result<Reply, ApplyError>) -> Result<(), Violation> {
         let ack = append.preconditions.as_ref().and_then(|preconditions| preconditions.ack.as_ref());
         let is_ack_valid = ack.is_none_or(|ack| {
@@ -74,6 +96,15 @@ impl StreamsOracle {
         let is_right = match result {
             Ok(Reply::Appended { duplicate: false, .. }) => {
                 is_ack_valid && append.condition().is_none_or(|condition| self.holds(condition))
+            }
+            Err(ApplyError::ConditionFailed { conflict: Condition::UNKNOWN_VERSION }) => {
+                // A session's retry gets the first response, even if the version has been trimmed since.
+                append.condition().is_some_and(|condition| {
+                    let entry = self.entries_after(condition.after.previous()).next();
+                    condition.exact
+                        && condition.after > Index(0)
+                        && entry.is_some_and(|(_, entry)| !matches(&condition.fail_if, entry))
+                })
             }
             Err(ApplyError::ConditionFailed { conflict }) => append.condition().is_some_and(|condition| {
                 let mut later = self.entries_after(condition.after);
@@ -107,6 +138,7 @@ impl StreamsOracle {
         let trimmed = self.replica.trimming.base.index;
         (condition.retained_only || condition.after >= trimmed)
             && condition.after.0 <= self.log.len() as u64
+            && self.has_valid_version(condition)
             && !self
                 .entries_after(condition.after.max(trimmed))
                 .any(|(_, entry)| matches(&condition.fail_if, entry))
@@ -147,8 +179,16 @@ fn count_outcome(operation: &Operation, result: &Result<Reply, ApplyError>, cove
         (Ok(Reply::Appended { .. }), Some(preconditions)) if preconditions.ack.is_some() => {
             Rule::AppendedWithAck
         }
+        (Ok(Reply::Appended { .. }), Some(Preconditions { condition: Some(condition), .. }))
+            if condition.exact && condition.after > Index(0) =>
+        {
+            Rule::VersionHeld
+        }
         (Ok(Reply::Appended { .. }), Some(preconditions)) if preconditions.condition.is_some() => {
             Rule::ConditionHeld
+        }
+        (Err(ApplyError::ConditionFailed { conflict: Condition::UNKNOWN_VERSION }), _) => {
+            Rule::VersionUnknown
         }
         (Err(ApplyError::ConditionFailed { .. }), _) => Rule::ConditionFailed,
         (Err(ApplyError::Compacted { .. }), Some(_)) => Rule::ConditionCompacted,

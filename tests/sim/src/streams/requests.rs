@@ -5,7 +5,7 @@ use serde::{Deserialize, Serialize};
 use std::time::Duration;
 use synod_paxos::Index;
 use synod_paxos::query::{Query, QueryItem, Term, TermQuery};
-use synod_paxos::state_machine::queues::{Acknowledgement, QueueConfig, Receipt, Settlement};
+use synod_paxos::state_machine::queues::{Acknowledgement, QueueAction, QueueConfig, Receipt, Settlement};
 use synod_paxos::value::{Condition, Entry, Preconditions};
 
 /// Number of queues; the odd ones have ordered groups.
@@ -33,6 +33,8 @@ pub struct Events {
     pub after: Option<u64>,
     /// Whether the condition ignores trimmed entries.
     pub retained_only: bool,
+    /// Whether the entry at `after` must match the condition's query.
+    pub exact: bool,
     /// The job that the append completes.
     pub ack: Option<HeldJob>,
 }
@@ -49,7 +51,7 @@ pub enum QueueRequest {
     Claim {
         /// Maximum number of jobs.
         max: u32,
-        /// The scan starts this many entries after `scanned`, as if an earlier claim had been lost.
+        /// A fault: the scan loses this many entries at its start, as if an earlier claim had been lost.
         gap: u64,
     },
     /// Settle a job in the way that the number selects.
@@ -74,6 +76,20 @@ impl HeldJob {
     }
 }
 
+impl QueueRequest {
+    /// The action for this queue; `None` for a claim, which the resolver prepares.
+    pub(crate) fn action(self, queue: u64) -> Option<QueueAction> {
+        Some(match self {
+            QueueRequest::Create => QueueAction::Create { config: queue_config(queue), after: None },
+            QueueRequest::Delete => QueueAction::Delete,
+            QueueRequest::Claim { .. } => return None,
+            QueueRequest::Settle(job, kind) => QueueAction::Settle(vec![job.receipt()], settlement(kind)),
+            QueueRequest::Requeue => QueueAction::Requeue(None),
+            QueueRequest::Discard => QueueAction::Discard(None),
+        })
+    }
+}
+
 impl Events {
     /// Returns the entry with the type and the tags of this position in the append.
     pub(crate) fn tag(&self, entry: Entry, part: usize) -> Entry {
@@ -85,7 +101,7 @@ impl Events {
         entry.with_tags(&event_type, &tags).expect("tags within their bounds")
     }
 
-    fn query(&self) -> Query {
+    pub(crate) fn query(&self) -> Query {
         let random = &mut Random::new(self.seed);
         let items = if random.chance(30) { 0 } else { 1 + random.below(4) / 3 };
         let item = |_| {
@@ -101,6 +117,7 @@ impl Events {
             fail_if: self.query().terms(),
             after: Index(after),
             retained_only: self.retained_only,
+            exact: self.exact,
         });
         let ack = self
             .ack
@@ -128,7 +145,7 @@ pub(crate) fn queue_config(queue: u64) -> QueueConfig {
     }
 }
 
-pub(crate) fn settlement(kind: u64) -> Settlement {
+fn settlement(kind: u64) -> Settlement {
     match kind % 10 {
         0 => Settlement::Retry { delay: None, error: "failed".into() },
         1 => Settlement::Retry { delay: Some(Duration::ZERO), error: "failed".into() },
@@ -139,7 +156,7 @@ pub(crate) fn settlement(kind: u64) -> Settlement {
 }
 
 /// Whether an entry matches, decided from its type and tags themselves.
-pub(super) fn matches(query: &TermQuery, entry: &Entry) -> bool {
+pub(crate) fn matches(query: &TermQuery, entry: &Entry) -> bool {
     let (event_type, tags) =
         (entry.event_type().map(Term::event_type), Vec::from_iter(entry.tags().map(Term::tag)));
     let matches_item = |item: &QueryItem<Term>| {

@@ -7,7 +7,6 @@ use crate::coverage::Rule;
 use crate::faults::Fault;
 use crate::history::Event;
 use crate::oracle::Outcome;
-use crate::streams::first_step;
 use crate::streams::requests::HeldJob;
 use crate::violation::Violation;
 use synod_paxos::state_machine::sessions::IdentityRejected;
@@ -19,10 +18,7 @@ fn is_definite_outcome(outcome: &Outcome) -> bool {
     match outcome {
         Outcome::Rejected(Rejection::State(error)) => *error != ApplyError::Recheck,
         Outcome::Rejected(rejection) => {
-            matches!(
-                rejection,
-                Rejection::UnexpectedIndex { .. } | Rejection::Identity(_) | Rejection::Invalid(_)
-            )
+            matches!(rejection, Rejection::Identity(_) | Rejection::Invalid(_))
         }
         Outcome::Unknown => false,
         Outcome::Appended(..)
@@ -69,14 +65,7 @@ impl World {
         if open.entries.iter().any(Entry::has_fields) {
             self.coverage.count_rule(Rule::HeadersSent);
         }
-        let system = self.node(at).and_then(|node| node.system());
-        let mut input = open.input(client, system, &self.oracle.log);
-        let decided = match (&mut input, system.filter(|_| self.streams.is_some())) {
-            (Input::Command { operation, .. }, Some(system)) => operation
-                .as_append_mut()
-                .and_then(|append| first_step::check_append(append, request, system, &self.oracle.log)),
-            _ => None,
-        };
+        let input = open.input(client);
         self.trace.step(self.now, 5, client as u64, request.0);
         self.trace.line(self.now, || {
             format!("client {client} at {at:?} {request:?}, try {}: {operation:?}", open.tries)
@@ -86,9 +75,10 @@ impl World {
             self.clients[client].consumer = None;
         }
         self.clients[client].open = Some(open);
-        match decided {
-            Some(outcome) => self.close(client, &outcome.into())?,
-            None => self.input(at, input)?,
+        match input {
+            Some(Input::Command { request, operation }) => self.submit(at, request, operation)?,
+            Some(read) => self.input(at, read)?,
+            None => self.submit_claim(at, request, operation),
         }
         Ok(true)
     }
@@ -104,7 +94,7 @@ impl World {
         };
         let at = open.at;
         self.coverage.count_fault(Fault::ClientTimeout);
-        self.input(at, Input::Cancel(request))?;
+        self.cancel_request(at, request)?;
         // A member that does not even answer a cancellation can no longer answer at all.
         if self.clients[client].open.as_ref().is_some_and(|open| open.request == request) {
             self.close(client, &Outcome::Unknown)?;
@@ -132,6 +122,12 @@ impl World {
         self.trace.line(self.now, || format!("client {client} {:?} gets {outcome:?}", open.request));
         self.count_response(outcome, &open);
         self.effects.push(Effect::Responded(client));
+        // The log may reach the index before an earlier attempt arrives, and only a session remembers a rejection.
+        let is_beyond_tail =
+            matches!(outcome, Outcome::Rejected(Rejection::State(ApplyError::BeyondTail { .. })));
+        if is_beyond_tail && open.is_keyed_retry() {
+            return self.oracle.record_response(&open, &Outcome::Unknown, self.now);
+        }
         if open.has_identity() && !is_definite_outcome(outcome) {
             // Whatever the result of this attempt, an earlier one may have been appended.
             self.clients[client].unresolved = Some(open);
@@ -157,7 +153,7 @@ impl World {
         let seen = match outcome {
             Outcome::Appended(_, last) => *last,
             Outcome::Read(index) => *index,
-            Outcome::Rejected(Rejection::UnexpectedIndex { tail }) => *tail,
+            Outcome::Rejected(Rejection::State(ApplyError::ConditionFailed { conflict })) => *conflict,
             Outcome::Session(id) => {
                 state.session = Some((*id, 0));
                 Index(0)
@@ -212,7 +208,6 @@ impl World {
             Outcome::Rejected(Rejection::Settings(_)) => Rule::SettingsMoved,
             Outcome::Rejected(Rejection::Invalid(_)) => Rule::OutOfBounds,
             Outcome::Rejected(_) | Outcome::Unknown if read => Rule::ReadRejected,
-            Outcome::Rejected(Rejection::UnexpectedIndex { .. }) => Rule::AppendUnexpected,
             Outcome::Rejected(Rejection::NotActive(_)) => Rule::AppendNotActive,
             Outcome::Rejected(Rejection::Identity(why)) => match why {
                 IdentityRejected::KeyExpired => Rule::KeyExpired,
@@ -221,6 +216,7 @@ impl World {
             },
             Outcome::Rejected(Rejection::QuorumFull) => Rule::AppendDiskFull,
             Outcome::Rejected(Rejection::State(_)) => match open.operation {
+                Operation::Append { expected: Some(_), .. } => Rule::AppendUnexpected,
                 Operation::Append { .. } | Operation::Queue { .. } => return,
                 _ => Rule::ConsumerRejected,
             },

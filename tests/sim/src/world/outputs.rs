@@ -30,6 +30,7 @@ impl World {
             self.handle_output(id, output)?;
         }
         self.schedule_tick(id);
+        self.start_searches(id);
         self.check(id, applied)
     }
 
@@ -108,7 +109,7 @@ impl World {
             Output::Applied(applied) => self.handle_applied(id, &applied)?,
             Output::Installed { slot, index } => self.handle_installed(id, slot, index)?,
             Output::Trimmed { slot, index } => self.handle_trimmed(id, slot, index)?,
-            Output::CommandReply { request, outcome } => self.respond(id, request, &outcome.into())?,
+            Output::CommandReply { request, outcome } => self.complete(id, request, outcome)?,
             Output::ReadReady { request, outcome } => {
                 let outcome = outcome.map_or_else(Outcome::Rejected, Outcome::Read);
                 self.respond(id, request, &outcome)?;

@@ -277,12 +277,7 @@ fn register_replicated_state(registry: &mut Registry, report: &StatusReport) {
             "How far the newest entry's time is ahead of this clock; 0 up to a minute",
             report.entry_time_ahead.as_secs(),
         ),
-        (
-            "session_rows_in_use",
-            "Sessions, their outcomes and keys that cannot be evicted yet",
-            report.session_rows_in_use as u64,
-        ),
-        ("session_rows_limit", "Rows in use at which new keys are rejected", u64::from(limit)),
+        ("session_rows_limit", "Rows at which new sessions are rejected", u64::from(limit)),
     ];
     for (name, help, value) in gauges {
         let gauge = Gauge::<i64>::default();
@@ -326,7 +321,7 @@ fn sampled_metrics(running: &Running, report: &StatusReport) -> Registry {
     gauge("settings_version", "Version of the settings in force", status.settings.map_or(0, |s| s.version));
     gauge(
         "session_rows",
-        "Rows of the session table: sessions, their responses and idempotency keys",
+        "Rows of the session table: sessions and their responses",
         status.session_rows as u64,
     );
     gauge("snapshot_points", "Snapshot points that the log can be trimmed to", status.snapshot_points as u64);

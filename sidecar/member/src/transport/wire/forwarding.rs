@@ -117,7 +117,6 @@ fn outcome_to_wire(outcome: &ForwardOutcome) -> Outcome {
             Outcome::Appended(peer::Appended { first_index: first.0, last_index: last.0, repeat: *repeat })
         }
         ForwardOutcome::SessionOpened(session) => Outcome::SessionOpened(session.0),
-        ForwardOutcome::UnexpectedIndex { tail } => Outcome::UnexpectedTail(tail.0),
         ForwardOutcome::Rejected(why) => Outcome::Rejected(why.clone()),
     }
 }
@@ -130,7 +129,6 @@ fn outcome_from_wire(wire: Outcome) -> Result<ForwardOutcome, Malformed> {
             duplicate: m.repeat,
         },
         Outcome::SessionOpened(session) => ForwardOutcome::SessionOpened(SessionId(session)),
-        Outcome::UnexpectedTail(tail) => ForwardOutcome::UnexpectedIndex { tail: Index(check_count(tail)?) },
         Outcome::Rejected(why) => ForwardOutcome::Rejected(why),
     })
 }

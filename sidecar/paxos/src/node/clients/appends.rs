@@ -21,7 +21,7 @@ use crate::node::Node;
 use crate::node::proposer::batches::{Queue, QueuedCommand};
 use crate::node::shared::Shared;
 use crate::settings::SettingsError;
-use crate::state_machine::{ApplyError, CommandOutcome, Reply};
+use crate::state_machine::{CommandOutcome, Reply};
 use crate::status::MemberState;
 use crate::types::{Ballot, Instant, MemberId, RequestId, Slot};
 use crate::value::{Command, Operation, Origin};
@@ -357,7 +357,6 @@ impl Node {
                     ForwardOutcome::Appended { first, last, duplicate }
                 }
                 Ok(Reply::SessionOpened(session)) => ForwardOutcome::SessionOpened(session),
-                Err(ApplyError::UnexpectedIndex { tail }) => ForwardOutcome::UnexpectedIndex { tail },
                 // The member that took the command answers it when it applies the slot.
                 Ok(_) | Err(_) => return,
             };

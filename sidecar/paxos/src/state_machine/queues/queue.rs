@@ -2,7 +2,7 @@
 
 use super::config::QueueConfig;
 use super::jobs::{Job, JobState, Jobs};
-use super::operation::{Scan, Settlement, read_error};
+use super::operation::{Match, Scan, Settlement, read_error};
 use crate::codec::{DecodeError, Reader, Writer};
 use crate::limits;
 use crate::settings::nanos;
@@ -84,7 +84,9 @@ impl Queue {
         if has_gap || scan.queue != self.id || scan.through > last_index {
             return;
         }
-        let new = &scan.matches[scan.matches.partition_point(|found| found.index <= self.scanned)..];
+        // A stale claim's scan overlaps those of the claims that were applied since its member read the queue.
+        let is_known = |found: &Match| found.index <= self.scanned && !mutant!(StaleClaimAdmitted);
+        let new = &scan.matches[scan.matches.partition_point(is_known)..];
         let (taken, rest) = new.split_at(self.free_rows().min(new.len()));
         taken.iter().for_each(|found| self.jobs.insert(found.index, Job::new(found)));
         self.scanned = self.scanned.max(rest.first().map_or(scan.through, |next| next.index.previous()));

@@ -1,5 +1,4 @@
-//! Claims. Apply cannot read entries, so each claim carries the matches that its member has found after the queue's
-//! `scanned` index.
+//! Claims: the waiting and the I/O around the resolver's [`Lookahead`], which decides what a claim proposes.
 
 use super::status::QueueState;
 use super::{config, execute, read_entries, unknown_queue};
@@ -11,10 +10,11 @@ use crate::server::{convert, log_id, receipts};
 use crate::shared::Shared;
 use futures::future::OptionFuture;
 use parking_lot::Mutex;
-use std::collections::{HashMap, VecDeque};
+use std::collections::HashMap;
 use std::sync::Arc;
 use std::time::Duration;
-use synod_paxos::state_machine::queues::{Lease, Match, QueueAction, QueueReply, Scan};
+use synod_paxos::resolver::{ClaimStep, Lookahead};
+use synod_paxos::state_machine::queues::{Lease, QueueAction, QueueReply, Scan};
 use synod_paxos::{ClusterId, Index, limits};
 use synod_proto::v1::{ClaimRequest, ClaimResponse, Job, Reason};
 use tokio::sync::watch;
@@ -41,17 +41,9 @@ pub(in crate::server::service) struct Dispatchers(Mutex<HashMap<(ClusterId, u64)
 struct Dispatcher {
     lookahead: tokio::sync::Mutex<Lookahead>,
     /// Held by the waiting claim that is first in line; only that one watches the log.
-    turn: tokio::sync::Mutex<()>,
+    first_in_line: tokio::sync::Mutex<()>,
     /// Number of jobs that the claims in flight ask for.
     demand: watch::Sender<usize>,
-}
-
-/// All matches of a queue's query in `(after, through]`, so that each entry is examined once.
-#[derive(Default)]
-struct Lookahead {
-    after: Index,
-    through: Index,
-    matches: VecDeque<Match>,
 }
 
 /// A claim's share of [`Dispatcher::demand`].
@@ -71,41 +63,6 @@ impl Dispatchers {
             all.retain(|_, dispatcher| Arc::strong_count(dispatcher) > 1);
         }
         all.entry((log, queue)).or_default().clone()
-    }
-}
-
-impl Lookahead {
-    /// Returns as many matches as the queue has room for. There are none only if it has no room or the log has none.
-    async fn scan(&mut self, shared: &Shared, state: &QueueState, deadline: Instant) -> Result<Scan> {
-        // Another claim may have seen a later state already.
-        self.after = self.after.max(state.scanned);
-        self.through = self.through.max(self.after);
-        self.matches.drain(..self.matches.partition_point(|found| found.index <= self.after));
-        let wanted = state.free_rows.min(limits::SCAN_MATCHES);
-        let (mut is_first_page, config) = (true, &state.config);
-        while self.matches.len() < wanted
-            && self.through < state.last_index
-            && (is_first_page || self.matches.is_empty())
-        {
-            if Instant::now() >= deadline {
-                return Err(failure::rejected(
-                    Reason::Behind,
-                    "the search for the next job takes long: retry",
-                )
-                .into());
-            }
-            let range = (self.through, shared.handle().applied(state.last_index, deadline).await?);
-            let found = filter::matches(shared, &config.query, range, LOOKAHEAD_PAGE, deadline).await?;
-            self.matches.extend(found.entries.iter().map(|(index, logged)| Match {
-                index: *index,
-                group: config.group(&logged.entry),
-                bytes: u32::try_from(logged.entry.size()).unwrap_or(u32::MAX),
-            }));
-            (self.through, is_first_page) = (found.through, false);
-        }
-        let through = self.matches.get(wanted).map_or(self.through, |next| next.index.previous());
-        let matches = self.matches.iter().take(wanted).copied().collect();
-        Ok(Scan { queue: state.id, after: self.after, through, matches })
     }
 }
 
@@ -141,7 +98,7 @@ impl Claim<'_> {
                     false => return Err(unknown_queue(self.name)),
                 }
             };
-            let (dispatcher, lease) = (dispatchers.get(self.log, state.id), state.config.lease);
+            let (dispatcher, lease) = (dispatchers.get(self.log, state.progress.id), state.config.lease);
             let (step, _demand) = self.wait_for_jobs(&dispatcher, state).await?;
             let scan = match step {
                 Step::Propose(scan) => scan,
@@ -183,30 +140,29 @@ impl Claim<'_> {
         mut state: QueueState,
     ) -> Result<(Step, Option<Demand<'d>>)> {
         let (mut positions, mut demand) = (self.handle.watch(), dispatcher.demand.subscribe());
-        let mut turn = None;
+        let mut permit = None;
         for round in 0_u64.. {
-            let scan =
-                dispatcher.lookahead.lock().await.scan(self.shared, &state, self.context.deadline).await;
-            let scan = match scan {
+            let is_waiting = Instant::now() < self.wait_until;
+            let reserved = || if is_waiting { *demand.borrow_and_update() } else { 0 };
+            match self.resolve(dispatcher, &state, reserved).await {
+                Ok(Some(scan)) => {
+                    dispatcher.demand.send_modify(|demand| *demand += self.max as usize);
+                    return Ok((Step::Propose(scan), Some(Demand(dispatcher, self.max as usize))));
+                }
+                Ok(None) => {}
                 // The log was trimmed since the state was read, or the state has not reached that trim yet.
                 Err(failure) if failure.reason() == Reason::Compacted => {
                     tokio::time::sleep(TRIM_DELAY).await;
                     break;
                 }
-                scan => scan?,
-            };
-            let is_waiting = Instant::now() < self.wait_until;
-            let taken = if is_waiting { *demand.borrow_and_update() } else { 0 };
-            if state.available + scan.matches.len() > taken {
-                dispatcher.demand.send_modify(|demand| *demand += self.max as usize);
-                return Ok((Step::Propose(scan), Some(Demand(dispatcher, self.max as usize))));
+                Err(failure) => return Err(failure),
             }
             if !is_waiting {
                 return Ok((Step::GiveUp, None));
             }
             let change = async {
-                if turn.is_none() {
-                    return turn = Some(dispatcher.turn.lock().await);
+                if permit.is_none() {
+                    return permit = Some(dispatcher.first_in_line.lock().await);
                 }
                 if round > 1 {
                     tokio::time::sleep(IDLE_DELAY).await;
@@ -217,11 +173,44 @@ impl Claim<'_> {
             self.wait_for(change).await?;
             positions.mark_unchanged();
             match QueueState::read(&self.handle, self.name).await? {
-                Some(next) if next.id == state.id => state = next,
+                Some(next) if next.progress.id == state.progress.id => state = next,
                 _ => break,
             }
         }
         Ok((Step::Restart, None))
+    }
+
+    /// Returns the scan to propose, or `None` if the queue has no more jobs than are `reserved` for other claims.
+    async fn resolve(
+        &self,
+        dispatcher: &Dispatcher,
+        QueueState { config, progress, .. }: &QueueState,
+        mut reserved: impl FnMut() -> usize,
+    ) -> Result<Option<Scan>> {
+        let (mut lookahead, deadline) = (dispatcher.lookahead.lock().await, self.context.deadline);
+        let mut has_searched = false;
+        loop {
+            let after = match lookahead.resolve(progress, has_searched, reserved()) {
+                ClaimStep::Search(after) => after,
+                ClaimStep::Propose(scan) => return Ok(Some(scan)),
+                ClaimStep::NoJob => return Ok(None),
+            };
+            if Instant::now() >= deadline {
+                return Err(failure::rejected(
+                    Reason::Behind,
+                    "the search for the next job takes long: retry",
+                )
+                .into());
+            }
+            let range = (after, self.handle.applied(progress.last_index, deadline).await?);
+            let found = filter::matches(self.shared, &config.query, range, LOOKAHEAD_PAGE, deadline).await?;
+            lookahead.record(
+                config,
+                found.entries.iter().map(|(index, logged)| (*index, &logged.entry)),
+                found.through,
+            );
+            has_searched = true;
+        }
     }
 
     /// Waits for `change`, or until the claim stops waiting. Fails if the client must go to another member.

@@ -52,10 +52,10 @@ fn read_states(system: &SystemState) -> Vec<(QueueState, Option<Index>)> {
 
 /// Moves the queue over entries that are no jobs, if that takes it to `point`. Otherwise an idle queue writes nothing.
 async fn advance(shared: &Shared, state: &QueueState, point: Index, deadline: Instant) -> Result<()> {
-    let (handle, mut through) = (shared.handle(), state.scanned);
-    handle.applied(state.last_index, deadline).await?;
-    while through < state.last_index && Instant::now() + TIMEOUT / 2 < deadline {
-        let range = (through, state.last_index);
+    let (handle, mut through) = (shared.handle(), state.progress.scanned);
+    handle.applied(state.progress.last_index, deadline).await?;
+    while through < state.progress.last_index && Instant::now() + TIMEOUT / 2 < deadline {
+        let range = (through, state.progress.last_index);
         let found = filter::matches(shared, &state.config.query, range, (1, 1), deadline).await?;
         match found.entries.first() {
             Some((job, _)) if *job <= point => return Ok(()),
@@ -66,6 +66,6 @@ async fn advance(shared: &Shared, state: &QueueState, point: Index, deadline: In
             None => through = found.through,
         }
     }
-    let scan = Scan { queue: state.id, after: state.scanned, through, matches: Vec::new() };
+    let scan = Scan { queue: state.progress.id, after: state.progress.scanned, through, matches: Vec::new() };
     execute(&handle, &state.name, QueueAction::Claim { max: 0, scan }, deadline).await.map(drop)
 }

@@ -5,7 +5,8 @@ use crate::blocking::run_blocking;
 use crate::driver::Handle;
 use crate::server::failure::{self, Result};
 use crate::shared::Shared;
-use crate::tag_index::{Behind, Search};
+use crate::tag_index::Behind;
+use synod_paxos::resolver::{FirstMatch, QueueProgress};
 use synod_paxos::state_machine::SystemState;
 use synod_paxos::state_machine::queues::{Queue, QueueConfig};
 use synod_paxos::value::LogEntry;
@@ -24,14 +25,8 @@ static COUNT_PERMIT: Semaphore = Semaphore::const_new(1);
 #[derive(Clone, Debug)]
 pub(super) struct QueueState {
     pub(super) name: String,
-    pub(super) id: u64,
     pub(super) config: QueueConfig,
-    pub(super) scanned: Index,
-    pub(super) free_rows: usize,
-    /// Number of tracked jobs that a claim can lease now.
-    pub(super) available: usize,
-    /// The last index of the log in the same state.
-    pub(super) last_index: Index,
+    pub(super) progress: QueueProgress,
     tracked: usize,
     leased: usize,
     delayed: usize,
@@ -44,19 +39,16 @@ pub(super) struct QueueState {
 
 impl QueueState {
     pub(super) fn new(name: &str, queue: &Queue, system: &SystemState) -> QueueState {
-        let (jobs, free_rows) = (&queue.jobs, queue.free_rows());
-        let (tracked, available) = (jobs.rows().len(), jobs.available().len());
+        let (jobs, progress) = (&queue.jobs, QueueProgress::new(queue, system.last_index));
+        let tracked = jobs.rows().len();
         // A group of more than half of the jobs leaves fewer than half of them to be leased or delayed.
-        let may_be_blocked =
-            free_rows == 0 && available == 0 && 2 * (jobs.leased() + jobs.delayed()) <= tracked;
+        let may_be_blocked = progress.free_rows == 0
+            && progress.available == 0
+            && 2 * (jobs.leased() + jobs.delayed()) <= tracked;
         QueueState {
             name: name.to_owned(),
-            id: queue.id,
             config: queue.config.clone(),
-            scanned: queue.scanned,
-            free_rows,
-            available,
-            last_index: system.last_index,
+            progress,
             tracked,
             leased: jobs.leased(),
             delayed: jobs.delayed(),
@@ -86,7 +78,7 @@ impl QueueState {
 
     pub(super) async fn describe(&self, shared: &Shared, deadline: Instant) -> Result<v1::Queue> {
         let handle = shared.handle();
-        handle.applied(self.last_index, deadline).await?;
+        handle.applied(self.progress.last_index, deadline).await?;
         let (untracked, first_untracked) = self.count_untracked(shared, deadline).await?;
         let oldest = self.oldest.or(first_untracked);
         let time = read_optional(&handle, oldest, deadline).await.and_then(|logged| logged.time);
@@ -99,7 +91,7 @@ impl QueueState {
             delayed: count(self.delayed),
             dead_letters: count(self.dead_letters),
             acknowledged: self.acknowledged,
-            scanned: self.scanned.0,
+            scanned: self.progress.scanned.0,
             oldest_index: oldest.unwrap_or_default().0,
             oldest_time: time.map(|time| synod_proto::timestamp(time.0)),
             stalled: self.explain_stall(&handle, untracked, deadline).await.unwrap_or_default(),
@@ -108,22 +100,24 @@ impl QueueState {
 
     /// The number of matches after `scanned`, and the first of them.
     async fn count_untracked(&self, shared: &Shared, deadline: Instant) -> Result<(u64, Option<Index>)> {
-        let (after, entries) = (self.scanned, self.last_index.0.saturating_sub(self.scanned.0));
+        let (after, entries) =
+            (self.progress.scanned, self.progress.last_index.0.saturating_sub(self.progress.scanned.0));
         if entries == 0 || self.config.query.matches_all() {
             return Ok((entries, (entries > 0).then(|| after.next())));
         }
         // The semaphore is never closed. The permit outlives a request that is cancelled.
         let (permit, terms) = (COUNT_PERMIT.acquire().await.ok(), self.config.query.terms());
-        let view = shared.handle().tag_index().view_unless_stalled(self.last_index, deadline).await?;
-        if view.through() < self.last_index {
+        let view =
+            shared.handle().tag_index().view_unless_stalled(self.progress.last_index, deadline).await?;
+        if view.through() < self.progress.last_index {
             // The disk is too full for the index to grow. A backlog of 0 would make an autoscaler stop the workers.
             return Err(Behind { through: view.through() }.into());
         }
         let counted = run_blocking(move || {
             let _permit = permit;
             let first = match view.first_match(&terms, after, &mut { limits::PAGE_CANDIDATES })? {
-                Search::Found(index) => Some(index),
-                Search::Clear | Search::Exhausted { .. } => None,
+                FirstMatch::Found(index) => Some(index),
+                FirstMatch::Clear | FirstMatch::Exhausted => None,
             };
             view.count(&terms, after, MAX_COUNT).map(|count| (count, first))
         });
@@ -140,7 +134,7 @@ impl QueueState {
             ));
         }
         let Some((oldest, size)) = self.blocking_group.filter(|_| untracked > 0) else {
-            return (untracked > 0 && self.free_rows + self.available + self.leased == 0).then(|| {
+            return (untracked > 0 && self.progress.free_rows + self.progress.available + self.leased == 0).then(|| {
                 format!(
                     "all its {} tracked jobs wait for a retry, their own or one of their group: fix what makes them fail, \
                      or raise `max_in_flight`",

@@ -118,7 +118,6 @@ impl Appends {
                 Ok(Reply::Appended { first, last, duplicate })
             }
             ForwardOutcome::SessionOpened(session) => Ok(Reply::SessionOpened(session)),
-            ForwardOutcome::UnexpectedIndex { tail } => Err(Rejection::UnexpectedIndex { tail }),
             ForwardOutcome::Rejected(_) if ballot != under => return,
             ForwardOutcome::Rejected(_) if leader == Some(ballot) && shared.space.quorum_full => {
                 Err(Rejection::QuorumFull)
