@@ -98,7 +98,6 @@ test-e2e: KUBERNETES ?= 1.36
 test-e2e: sdks $(NEXTEST) ## Suite: all end-to-end tests, on Kubernetes 1.36 or KUBERNETES=1.33; needs root and Go
 	@$(CLUSTER) programs $(VERSION) > /dev/null
 	@sdk/rust/install > /dev/null
-	@sidecar/cli/tests/upgrade/previous > /dev/null
 	@for program in krew olm; do "tests/e2e/tools/$$program" > /dev/null; done
 	@release/programs && release/crane > /dev/null
 	@tests/tools/s3 gofakes3 > /dev/null
@@ -127,8 +126,7 @@ test-interop: sdks $(NEXTEST) ## Suite: stock clients, collector, OpenAPI tester
 	  sidecar/cli/tests/stock/grpc-java "$$folder/java" > /dev/null
 	@$(call suite,interop)
 
-test-upgrade: rust $(NEXTEST) ## Suite: a rolling upgrade from the previous version; needs the Git history
-	@sidecar/cli/tests/upgrade/previous > /dev/null
+test-upgrade: rust $(NEXTEST) ## Suite: a rolling upgrade to the next format level, and back
 	@$(call suite,upgrade)
 
 test-backup: rust $(NEXTEST) ## Suite: backup and restore with two S3 servers and failing stores; needs root, Go and micromamba
@@ -228,7 +226,7 @@ powercut: rust ## Cut the power of all real members at once under load: make pow
 	@tests/history/build > /dev/null
 	@SYNOD_POWERCUT='$(RUNS)' $(TORTURE) torture::power_cut torture::a_power_cut
 
-fault-pairs: rust ## Damage each file of a member while another is down; ONLY='journal-0 zero' selects cells
+fault-pairs: rust ## Damage each file of a member while another is down; ONLY='wal-0 zero' selects cells
 	@SYNOD_FAULT_PAIRS='$(ONLY)' cargo test --locked --workspace --test process -- --nocapture --ignored torture::pairs
 
 cover: rust $(TARPAULIN) ## Line coverage of sidecar/paxos by its tests and some simulator seeds

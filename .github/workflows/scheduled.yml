@@ -37,9 +37,6 @@ jobs:
           - chaos FOR=1h
     steps:
       - uses: actions/checkout@v4
-        with:
-          # The upgrade tests build an earlier commit.
-          fetch-depth: 0
           persist-credentials: false
       - uses: ./.github/actions/setup
         with:

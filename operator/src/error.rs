@@ -51,7 +51,7 @@ pub enum Error {
         /// Its name.
         name: String,
     },
-    /// An ownerless object of an earlier version records no namespace, so it may be a restored copy.
+    /// An ownerless object records no namespace, so it may be a restored copy.
     #[error(
         "{kind:?} {name} has no owner and records no namespace: if it was created in this namespace, run `kubectl annotate \
          {kind:?} {name} {ANNOTATION_NAMESPACE}={namespace}` to have it adopted; if it was restored from another one, delete it"

@@ -34,5 +34,5 @@ runs:
     - uses: actions/cache@v4
       with:
         path: ~/.cache/synod
-        key: tools-${{ inputs.cache-name }}-${{ hashFiles('Makefile', 'docs/site/install', 'tests/cluster/programs/**', 'tests/cluster/src/programs/**', 'sdk/**', 'sidecar/cli/tests/stock/**', 'sidecar/cli/tests/upgrade/PREVIOUS') }}
+        key: tools-${{ inputs.cache-name }}-${{ hashFiles('Makefile', 'docs/site/install', 'tests/cluster/programs/**', 'tests/cluster/src/programs/**', 'sdk/**', 'sidecar/cli/tests/stock/**') }}
         restore-keys: tools-${{ inputs.cache-name }}-

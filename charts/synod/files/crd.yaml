@@ -663,9 +663,7 @@ spec:
                 nullable: true
                 properties:
                   deduplicationWindow:
-                    description: |-
-                      Entries with an idempotency key are kept for at least this long, so that retries are recognized; 10m by default. It
-                      takes effect from format level 8.
+                    description: Entries with an idempotency key are kept for at least this long, so that retries are recognized; 10m by default.
                     maxLength: 16
                     nullable: true
                     type: string

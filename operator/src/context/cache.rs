@@ -33,16 +33,12 @@ pub struct ClusterObjects {
 /// What existing objects determine, whatever the spec says. [`Desired`] and [`crate::model::names::ClusterName`] describe the fields.
 #[derive(Clone)]
 pub(crate) struct Inherited {
-    pub(crate) has_legacy_names: bool,
     pub(crate) has_orphaned_set: bool,
     pub(crate) tls_id: Option<String>,
 }
 
 impl Inherited {
     pub(crate) fn apply_to(&self, mut desired: Desired) -> Desired {
-        if self.has_legacy_names {
-            desired.use_legacy_names();
-        }
         desired.has_orphaned_set = self.has_orphaned_set;
         if let Some(id) = &self.tls_id {
             desired.name.tls_id.clone_from(id);
@@ -52,7 +48,7 @@ impl Inherited {
 }
 
 impl ClusterObjects {
-    /// Completes a validated spec with the names and ids that the existing objects use.
+    /// Completes a validated spec with the ids that the existing objects use.
     pub fn resolve(&self, desired: Desired) -> Desired {
         self.inherited.apply_to(desired)
     }

@@ -349,8 +349,7 @@ pub struct Retention {
     ))]
     pub max_age: Option<String>,
 
-    /// Entries with an idempotency key are kept for at least this long, so that retries are recognized; 10m by default. It
-    /// takes effect from format level 8.
+    /// Entries with an idempotency key are kept for at least this long, so that retries are recognized; 10m by default.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(length(max = 16))]
     #[x_kube(validation = Rule::new("self.matches('^[0-9]{1,9}(ms|s|m|h)$')").message(

@@ -458,8 +458,6 @@ pub enum Reason {
     BackupFailing,
     /// The last verification found damage that no member could repair.
     ArchiveDamaged,
-    /// Trimming cannot wait for the archive at the log's format level.
-    FormatLevelTooLow,
     /// An earlier log of this name has an archive, and the spec does not restore it.
     ArchiveExists,
     /// The log is being created from an archive.

@@ -79,7 +79,6 @@ fn backup_state(state: wire::BackupState) -> Result<BackupState, MemberError> {
     let hold = match state.hold() {
         wire::TrimHold::Unspecified | wire::TrimHold::None | wire::TrimHold::Current => TrimHold::Clear,
         wire::TrimHold::Behind => TrimHold::Behind,
-        wire::TrimHold::NeedsFormatLevel => TrimHold::NeedsFormatLevel,
     };
     Ok(BackupState {
         version: state.config_version,

@@ -87,9 +87,7 @@ fn versioned_settings(s: &wire::Settings) -> VersionedSettings {
         leases: reads.leases,
         clock_drift_percent: reads.clock_drift_percent.unwrap_or_default(),
         retention: Retention { entries: retention.entries, bytes: retention.bytes, age_ms: retention.age_ms },
-        deduplication_window_ms: retention
-            .deduplication_window_ms
-            .filter(|_| s.format_level >= Some(synod_types::Settings::STREAMS)),
+        deduplication_window_ms: retention.deduplication_window_ms.unwrap_or_default(),
     };
     VersionedSettings { version: s.version, values }
 }
@@ -110,7 +108,12 @@ pub(super) fn settings(s: &Settings) -> wire::Settings {
         election: Some(wire::Election { heartbeat_ms, timeout_ms: election_timeout_ms }),
         reads: Some(wire::Reads { leases, clock_drift_percent: Some(clock_drift_percent) }),
         limits: None,
-        retention: Some(wire::Retention { entries, bytes, age_ms, deduplication_window_ms }),
+        retention: Some(wire::Retention {
+            entries,
+            bytes,
+            age_ms,
+            deduplication_window_ms: Some(deduplication_window_ms),
+        }),
         // Only a user raises the format level for now.
         format_level: None,
     }

@@ -156,8 +156,6 @@ pub enum TrimHold {
     Clear,
     /// The archive lacks something that could otherwise be trimmed.
     Behind,
-    /// Trimming cannot wait at the log's format level.
-    NeedsFormatLevel,
 }
 
 /// A member's view of its log's backup.

@@ -123,8 +123,6 @@ pub struct ClusterName {
     /// The id in its certificates: the UID of the PaxosCluster for which the first ones were issued. It survives an
     /// adoption, because a running member rejects certificates with another id.
     pub tls_id: String,
-    /// Whether the ConfigMap and the Secrets have the names of earlier versions, without `synod`. docs: decisions/0121.
-    pub has_legacy_names: bool,
     /// DNS domain of the Kubernetes cluster, such as `cluster.local`.
     pub domain: String,
 }
@@ -137,19 +135,8 @@ impl ClusterName {
             name: name.to_owned(),
             uid: uid.to_owned(),
             tls_id: uid.to_owned(),
-            has_legacy_names: false,
             domain: domain.to_owned(),
         }
-    }
-
-    /// The same cluster with the names of earlier versions.
-    pub fn with_legacy_names(&self) -> ClusterName {
-        ClusterName { has_legacy_names: true, ..self.clone() }
-    }
-
-    fn name_with_suffix(&self, suffix: &str) -> String {
-        let infix = if self.has_legacy_names { "" } else { "-synod" };
-        format!("{}{infix}-{suffix}", self.name)
     }
 
     /// Name of the pod at an ordinal.
@@ -205,17 +192,17 @@ impl ClusterName {
 
     /// The ConfigMap with the peers' addresses.
     pub fn config_map(&self) -> String {
-        self.name_with_suffix("config")
+        format!("{}-synod-config", self.name)
     }
 
     /// The Secret that the pods mount.
     pub fn tls_secret(&self) -> String {
-        self.name_with_suffix("tls")
+        format!("{}-synod-tls", self.name)
     }
 
     /// The Secret that holds the CA's key; no pod mounts it.
     pub fn ca_secret(&self) -> String {
-        self.name_with_suffix("ca")
+        format!("{}-synod-ca", self.name)
     }
 
     /// DNS name of the pod at an ordinal.

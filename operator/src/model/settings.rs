@@ -21,9 +21,13 @@ pub struct Settings {
     pub clock_drift_percent: u32,
     /// `spec.retention`.
     pub retention: Retention,
-    /// `spec.retention.deduplicationWindow`, in milliseconds. A log below format level 8 has none, and `None` in a request
-    /// leaves it as it is.
-    pub deduplication_window_ms: Option<u64>,
+    /// `spec.retention.deduplicationWindow`, in milliseconds.
+    pub deduplication_window_ms: u64,
+}
+
+impl Settings {
+    /// The deduplication window of a new log, in milliseconds.
+    pub const DEFAULT_DEDUPLICATION_WINDOW_MS: u64 = 600_000;
 }
 
 /// How much of the log is kept; `None` means no bound.
@@ -63,8 +67,8 @@ impl From<&InitialSettings> for Settings {
                 bytes: first.max_bytes,
                 age_ms: first.max_age_ms,
             },
-            // The bootstrap members may run a version without it. It is set once the log has a leader.
-            deduplication_window_ms: None,
+            // Another one is set once the log has a leader.
+            deduplication_window_ms: Settings::DEFAULT_DEDUPLICATION_WINDOW_MS,
         }
     }
 }

@@ -19,7 +19,6 @@ impl Observation {
             let query = |ordinal: u32| async move {
                 match this.send(ctx, desired, ordinal, MemberRequest::BackupStatus).await {
                     Ok(MemberResponse::Backup(report)) => Some((ordinal, *report)),
-                    // An older sidecar has no such service.
                     _ => None,
                 }
             };

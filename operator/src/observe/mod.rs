@@ -176,14 +176,8 @@ async fn is_orphaning(
         return false;
     }
     let maps: Api<ConfigMap> = Api::namespaced(ctx.client.clone(), &name.namespace);
-    // Without the StatefulSet and its pods, it is unknown which name the ConfigMap has.
-    for map in [name.config_map(), name.with_legacy_names().config_map()] {
-        match maps.get_metadata_opt(&map).await {
-            Ok(map) if map.as_ref().is_none_or(|map| !is_orphan(&map.metadata, name)) => {}
-            _ => return true,
-        }
-    }
-    false
+    let map = maps.get_metadata_opt(&name.config_map()).await;
+    !map.is_ok_and(|map| map.is_none_or(|map| !is_orphan(&map.metadata, name)))
 }
 
 /// Parses a comma-separated list of member ids, and ignores invalid ones.

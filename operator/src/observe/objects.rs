@@ -15,9 +15,7 @@ use crate::build::{self, Kind};
 use crate::context::{ClusterObjects, Context, Inherited};
 use crate::error::Error;
 use crate::members::Access;
-use crate::model::names::{
-    ANNOTATION_APPLIED, ANNOTATION_TLS_ID, CONFIG_VOLUME, ClusterName, LABEL_COUNTED, MAX_MEMBERS,
-};
+use crate::model::names::{ANNOTATION_APPLIED, ANNOTATION_TLS_ID, ClusterName, LABEL_COUNTED, MAX_MEMBERS};
 use crate::model::observation::ObservedPvc;
 use crate::observe::ownership::{Ownership, check_origin, check_owner, is_owned_by};
 
@@ -58,7 +56,6 @@ pub async fn read(ctx: &Context, desired: &Desired, is_deleting: bool) -> Result
     let ownership = set.as_ref().map(|set| check_owner(&set.metadata, desired, Kind::StatefulSet).ok());
     let own_set = set.as_ref().filter(|_| ownership.flatten().is_some());
     let mut inherited = Inherited {
-        has_legacy_names: has_legacy_names(name, own_set, &pods),
         has_orphaned_set: ownership.flatten() == Some(Ownership::Orphaned),
         tls_id: own_set.and_then(|set| set.annotations().get(ANNOTATION_TLS_ID)).cloned(),
     };
@@ -94,17 +91,6 @@ pub async fn read(ctx: &Context, desired: &Desired, is_deleting: bool) -> Result
         rejections,
         inherited,
     })
-}
-
-/// Whether the pods, or without any the StatefulSet, mount the ConfigMap under its earlier name.
-fn has_legacy_names(name: &ClusterName, set: Option<&StatefulSet>, pods: &[Pod]) -> bool {
-    let template = set.and_then(|set| set.spec.as_ref()?.template.spec.as_ref());
-    let specs = pods.iter().filter_map(|pod| pod.spec.as_ref()).chain(template);
-    let volume =
-        specs.flat_map(|spec| spec.volumes.iter().flatten()).find(|volume| volume.name == CONFIG_VOLUME);
-    volume
-        .and_then(|volume| volume.config_map.as_ref())
-        .is_some_and(|map| map.name == name.with_legacy_names().config_map())
 }
 
 /// Reads by name the PVCs that are not among the `labelled` ones: a StatefulSet uses a PVC whatever its labels are. Ordinals

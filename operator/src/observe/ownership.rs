@@ -31,7 +31,7 @@ pub(crate) fn is_orphan(meta: &ObjectMeta, name: &ClusterName) -> bool {
         && !meta.owner_references.iter().flatten().any(|owner| owner.controller == Some(true))
 }
 
-/// The namespace for which an object was built; `None` for objects of earlier versions.
+/// The namespace for which an object was built; `None` if its annotation was removed.
 fn origin_namespace(meta: &ObjectMeta) -> Option<&String> {
     meta.annotations.as_ref()?.get(ANNOTATION_NAMESPACE)
 }
@@ -62,7 +62,7 @@ pub(crate) fn check_owner(meta: &ObjectMeta, desired: &Desired, kind: Kind) -> R
         Err(Error::Leftover { kind, name })
     } else if !is_orphan(meta, cluster) || mutant!(OrphansNotAdopted) {
         Err(Error::NameConflict { kind, name })
-    } else if origin_namespace(meta).is_some() || desired.has_orphaned_set {
+    } else if origin_namespace(meta).is_some() {
         Ok(Ownership::Orphaned)
     } else {
         Err(Error::UnknownOrigin { kind, name, namespace: cluster.namespace.clone() })

@@ -14,9 +14,7 @@ pub(super) fn decide(view: &View<'_>) -> Decision {
     }
     // A sidecar that reports no settings cannot change any.
     let Some(now) = leader.settings else { return Decision::Idle };
-    let mut wanted = view.desired.settings;
-    // Below format level 8 the window would be rejected, and the other settings with it.
-    wanted.deduplication_window_ms = now.values.deduplication_window_ms.and(wanted.deduplication_window_ms);
+    let wanted = view.desired.settings;
     if now.values == wanted || mutant!(SettingsNotUpdated) {
         return Decision::Idle;
     }

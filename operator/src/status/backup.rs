@@ -1,7 +1,5 @@
 //! `status.backup`, `status.restore`, and the condition `BackupReady`.
 
-use synod_types::Settings;
-
 use super::condition_value::{ConditionValue, condition_value};
 use crate::build::backup_version;
 use crate::crd::{
@@ -83,21 +81,12 @@ pub(super) fn backup_condition(view: &View<'_>, status: &PaxosClusterStatus) -> 
         });
     };
     let name = desired.name.pod(leader);
-    let Some((_, state)) = current_states(view, policy).into_iter().find(|(ordinal, _)| *ordinal == leader)
-    else {
+    if !current_states(view, policy).iter().any(|(ordinal, _)| *ordinal == leader) {
         return fails(Reason::BackupPending, format!("{name} is not known to have loaded spec.backup yet"));
-    };
+    }
     let ranges = newest_archive(view, policy).map_or(0, |(_, archive)| archive.ranges.len());
     if ranges == 0 {
         return fails(Reason::BackupPending, format!("nothing can be restored from {} yet", policy.location));
-    }
-    if state.hold == TrimHold::NeedsFormatLevel {
-        let message = format!(
-            "entries are archived, but trimming does not wait for that below format level {level}: once you will not roll \
-             back the upgrade, run `kubectl exec {name} -c synod -- synod admin settings --format-level {level}`",
-            level = Settings::ARCHIVE_HOLD
-        );
-        return fails(Reason::FormatLevelTooLow, message);
     }
     let gaps = if ranges > 1 { "; the archive has gaps, see status.backup.ranges" } else { "" };
     Some(condition_value(

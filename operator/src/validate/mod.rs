@@ -128,15 +128,6 @@ impl Desired {
         self.errors.iter().any(|f| f.part == part)
     }
 
-    /// Switches to the object names of earlier versions. The template must not use the Secrets under these names either.
-    pub(crate) fn use_legacy_names(&mut self) {
-        self.name = self.name.with_legacy_names();
-        if !self.is_invalid(Part::Template) {
-            let error = check_template(&self.spec, &self.name).err();
-            self.errors.extend(error.map(|why| SpecError { part: Part::Template, why }));
-        }
-    }
-
     /// Whether the pods contain containers of the user's.
     pub fn has_application(&self) -> bool {
         let spec = self.spec.template.as_ref().and_then(|t| t.get("spec")).and_then(Value::as_object);
@@ -242,7 +233,7 @@ pub fn validate(cluster: &PaxosCluster, image: &str, domain: &str) -> Result<Des
             leases: false,
             clock_drift_percent: 5,
             retention: Retention::default(),
-            deduplication_window_ms: None,
+            deduplication_window_ms: Settings::DEFAULT_DEDUPLICATION_WINDOW_MS,
         }
     });
     if spec.tls.mode == TlsMode::Provided && spec.tls.secret_name.is_none() {
@@ -355,7 +346,7 @@ fn settings(spec: &PaxosClusterSpec) -> Result<Settings, Invalid> {
         leases: spec.reads.leases,
         clock_drift_percent: parse_percent("reads.maxClockDrift", &spec.reads.max_clock_drift, 20)?,
         retention: retention(spec)?,
-        deduplication_window_ms: Some(deduplication_window(spec)?),
+        deduplication_window_ms: deduplication_window(spec)?,
     })
 }
 
@@ -550,10 +541,10 @@ mod tests {
             let retention =
                 crate::crd::Retention { deduplication_window: text.map(str::to_owned), ..Default::default() };
             let settings = check(|s| s.retention = Some(retention)).map(|desired| desired.settings);
-            settings.map(|settings| settings.deduplication_window_ms.map(Duration::from_millis))
+            settings.map(|settings| Duration::from_millis(settings.deduplication_window_ms))
         };
-        assert_eq!(window(None), Ok(Some(synod_types::Settings::default().deduplication_window)));
-        assert_eq!(window(Some("0s")), Ok(Some(Duration::ZERO)));
+        assert_eq!(window(None), Ok(synod_types::Settings::default().deduplication_window));
+        assert_eq!(window(Some("0s")), Ok(Duration::ZERO));
         assert!(
             window(Some("876001h")).unwrap_err().to_string().contains("spec.retention.deduplicationWindow")
         );

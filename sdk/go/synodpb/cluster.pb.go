@@ -1437,7 +1437,7 @@ type Retention struct {
 	// Keep entries that are younger than this, in milliseconds of log time.
 	AgeMs *uint64 `protobuf:"varint,3,opt,name=age_ms,json=ageMs,proto3,oneof" json:"age_ms,omitempty"`
 	// Entries with an idempotency key are kept for at least this many milliseconds of log time, whatever the other fields
-	// say. If unset, it does not change; 10 minutes at first. It needs format level 8.
+	// say. If unset, it does not change; 10 minutes at first.
 	DeduplicationWindowMs *uint64 `protobuf:"varint,4,opt,name=deduplication_window_ms,json=deduplicationWindowMs,proto3,oneof" json:"deduplication_window_ms,omitempty"`
 	unknownFields         protoimpl.UnknownFields
 	sizeCache             protoimpl.SizeCache

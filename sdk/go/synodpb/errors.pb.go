@@ -118,9 +118,9 @@ const (
 	Reason_REASON_UNREADABLE Reason = 42
 	// The member's response is invalid: report this as a bug in Synod.
 	Reason_REASON_INTERNAL Reason = 43
-	// The log's format level is too low for this request: raise it once every member reads the next one.
+	// The request needs a newer format than the log has: finish the upgrade, as its guide says.
 	Reason_REASON_FORMAT_LEVEL Reason = 44
-	// A member has not reported lately that it reads the format level: run this version on every member.
+	// A member has not reported lately that it reads the log's new format: run this version on every member.
 	Reason_REASON_NOT_EVERY_MEMBER Reason = 45
 	// The configuration or the settings have changed since this change was planned: read them and plan again.
 	Reason_REASON_VERSION_MOVED Reason = 46

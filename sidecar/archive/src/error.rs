@@ -1,5 +1,7 @@
 //! Errors, each with the setting that a user can correct.
 
+use synod_paxos::MIGRATION_ADVICE;
+
 /// The result of an operation on an archive.
 pub type Result<T> = std::result::Result<T, Error>;
 
@@ -38,6 +40,12 @@ pub enum Error {
         /// The check that fails.
         why: String,
     },
+    /// Version 0.1.0 wrote the object with this path.
+    #[error(
+        "object {0} was written by Synod 0.1.0, whose format this version cannot read: use another location for new backups. \
+         If that cluster is gone, restore it with version 0.1.0 first. {MIGRATION_ADVICE}"
+    )]
+    OldFormat(String),
     /// An object with this path does not exist.
     #[error("object {0} is missing")]
     Missing(String),
@@ -77,7 +85,7 @@ impl Error {
     /// The setting to correct; empty if there is none.
     pub fn field(&self) -> &'static str {
         match self {
-            Error::Store(_) | Error::NoArchive(_) => "url",
+            Error::Store(_) | Error::NoArchive(_) | Error::OldFormat(_) => "url",
             Error::Denied(_) => "credentials",
             Error::Config { field, .. } => field,
             Error::Key { .. } => "encryption",
@@ -95,6 +103,7 @@ impl Error {
             Error::Config { .. } => "InvalidConfig",
             Error::Key { .. } => "KeyUnavailable",
             Error::Damaged { .. } => "ObjectDamaged",
+            Error::OldFormat(_) => "UnsupportedFormat",
             Error::Missing(_) | Error::Gap(_) => "ArchiveGap",
             Error::Conflict(_) => "ArchiveConflict",
             Error::NoArchive(_) => "NoArchive",

@@ -1,7 +1,7 @@
 //! The container of every object: compressed blocks, each with a checksum or encrypted.
 //!
 //! ```text
-//!  header  "SYNODAR1" | key id (u32 length, empty: plaintext) | salt 32 | key check 8 | xxh3-64 of these
+//!  header  "SYNODAR2" | key id (u32 length, empty: plaintext) | salt 32 | key check 8 | xxh3-64 of these
 //!  block   is last 1 | plain length 4 | stored length 4 | LZ4 block | tag 16
 //! ```
 //! The tag is that of AES-256-GCM with the block's number as the nonce, or else an xxh3-128. Both cover the header, the
@@ -18,7 +18,9 @@ use synod_paxos::codec::{DecodeError, Reader, Writer};
 use synod_paxos::limits;
 use xxhash_rust::xxh3::{Xxh3, xxh3_64};
 
-const MAGIC: [u8; 8] = *b"SYNODAR1";
+const MAGIC: [u8; 8] = *b"SYNODAR2";
+/// What version 0.1.0 wrote instead.
+const OLD_MAGIC: [u8; 8] = *b"SYNODAR1";
 /// Largest plain block, in bytes.
 const MAX_BLOCK_BYTES: usize = BLOCK_BYTES + limits::VALUE_BYTES + 4;
 const TAG_BYTES: usize = 16;
@@ -79,9 +81,9 @@ fn checksum(associated: &[u8], data: &[u8]) -> [u8; TAG_BYTES] {
     hash.digest128().to_le_bytes()
 }
 
-fn encode_header(id: &str, salt: &[u8; 32], check: [u8; 8]) -> Vec<u8> {
+fn encode_header(magic: [u8; 8], id: &str, salt: &[u8; 32], check: [u8; 8]) -> Vec<u8> {
     let mut w = Writer::default();
-    w.array(&MAGIC);
+    w.array(&magic);
     w.bytes(id.as_bytes());
     w.array(salt);
     w.array(&check);
@@ -97,7 +99,7 @@ pub(crate) fn seal(keys: &Keys, path: &str, blocks: impl Iterator<Item = Bytes>)
         key = Some(keys.derive(id, &salt).ok_or_else(|| Error::local("a key cannot be derived"))?);
     }
     let check = key.as_ref().map_or([0; 8], |key| key.check);
-    let header = encode_header(keys.current().unwrap_or_default(), &salt, check);
+    let header = encode_header(MAGIC, keys.current().unwrap_or_default(), &salt, check);
     let mut sealer = Sealer { key, context: [&header, path.as_bytes()].concat(), number: 0 };
     let mut pieces = vec![header.into()];
     let mut blocks = blocks.peekable();
@@ -121,7 +123,10 @@ pub(crate) fn open(keys: &Keys, path: &str, object: Bytes, limit: usize) -> Resu
     let mut read_header =
         || Ok((r.array()?, r.text("key id", MAX_ID_BYTES)?, r.array()?, r.array()?, r.u64()?));
     let (magic, id, salt, check, _): ([u8; 8], _, _, _, _) = read_header().map_err(malformed)?;
-    let header = encode_header(&id, &salt, check);
+    let header = encode_header(magic, &id, &salt, check);
+    if magic == OLD_MAGIC && object.starts_with(&header) {
+        return Err(Error::OldFormat(path.to_owned()));
+    }
     if magic != MAGIC || !object.starts_with(&header) {
         return Err(damaged("its header fails its checksum, or a newer version wrote it".to_owned()));
     }
@@ -148,5 +153,17 @@ pub(crate) fn open(keys: &Keys, path: &str, object: Bytes, limit: usize) -> Resu
         if is_last {
             return r.end().map(|()| blocks).map_err(malformed);
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_object_of_version_0_1_0_is_not_taken_for_damage() {
+        let object = encode_header(OLD_MAGIC, "", &[0; 32], [0; 8]);
+        let error = open(&Keys::default(), "genesis", object.into(), 1 << 10).unwrap_err();
+        assert_eq!(error, Error::OldFormat("genesis".to_owned()));
     }
 }

@@ -11,7 +11,7 @@ use bytes::Bytes;
 use std::collections::BTreeMap;
 use synod_paxos::state_machine::Effect;
 use synod_paxos::value::{Checkpoint, Operation, Value};
-use synod_paxos::{Genesis, Index, MemberId, Settings, Slot, SystemState, Time};
+use synod_paxos::{Genesis, Index, MemberId, Slot, SystemState, Time};
 
 /// How often the archive is listed before a missing object is an error: a merge may replace objects at any time.
 const LISTINGS: usize = 3;
@@ -182,7 +182,7 @@ impl<S: Sink> Restore<S> {
         let usable: Vec<Checkpoint> = self.catalog.checkpoints().filter(is_usable).collect();
         let is_needed =
             trimmed > Index(0) && !wanted.is_empty() && !usable.iter().any(|found| wanted.contains(found));
-        if is_needed && state.settings.format_level >= Settings::ARCHIVE_HOLD {
+        if is_needed {
             wanted.extend(usable.last());
         }
         wanted
@@ -295,7 +295,7 @@ impl<S: Sink> Restore<S> {
         let lost = source.checkpoints.as_slice().iter().filter(|listed| !self.checkpoints.contains(listed));
         let lost_checkpoints: Vec<Index> = lost.map(|checkpoint| checkpoint.index).collect();
         let mut values = Vec::new();
-        if !lost_checkpoints.is_empty() && source.settings.format_level >= Settings::ARCHIVE_HOLD {
+        if !lost_checkpoints.is_empty() {
             let forget = lost_checkpoints.iter().copied().map(Operation::ForgetCheckpoint);
             let substitutes =
                 self.checkpoints.iter().filter(|held| !source.checkpoints.as_slice().contains(held));

@@ -146,8 +146,7 @@ pub(super) struct ChangeSettings {
     /// Retain entries that are younger than this, in milliseconds or with a unit, such as 7d; 0: all.
     #[arg(long, value_name = "MS", value_parser = units::parse_millis::<u64>)]
     retain_age_ms: Option<u64>,
-    /// Retain entries with an idempotency key for at least this long, such as 10m, so that retries are recognized. Needs
-    /// format level 8.
+    /// Retain entries with an idempotency key for at least this long, such as 10m, so that retries are recognized.
     #[arg(long, value_name = "MS", value_parser = units::parse_millis::<u64>)]
     deduplication_window: Option<u64>,
     /// Raise the format level by one, once every member runs a version that reads it. It never falls, and older versions
@@ -329,9 +328,6 @@ async fn show_or_change_settings(options: ChangeSettings) -> anyhow::Result<()> 
     set(&mut retention.entries, bound(options.retain_entries));
     set(&mut retention.bytes, bound(options.retain_bytes));
     set(&mut retention.age_ms, bound(options.retain_age_ms));
-    if options.deduplication_window.is_some() && retention.deduplication_window_ms.is_none() {
-        bail!("the member runs an older version, which has no deduplication window: nothing was changed");
-    }
     set(&mut retention.deduplication_window_ms, options.deduplication_window.map(Some));
     set(&mut wanted.format_level, options.format_level.map(Some));
     if wanted == now {
@@ -345,11 +341,6 @@ async fn show_or_change_settings(options: ChangeSettings) -> anyhow::Result<()> 
     let response =
         options.data_dir.admin()?.change_settings(request).await.map_err(|s| options.data_dir.explain(s))?;
     let changed = response.into_inner().settings.context("the member returned no settings")?;
-    if let Some(wanted) = options.format_level.filter(|wanted| changed.format_level != Some(*wanted)) {
-        bail!(
-            "the member runs an older version, which does not know format level {wanted}: nothing was raised"
-        );
-    }
     let done = || OutputFailed(format!("version {} of the settings is in force", changed.version));
     print_json(&views::Settings::from(&changed)).with_context(done)
 }

@@ -114,6 +114,9 @@ pub(super) struct Options {
     /// traced (docs/tracing.md).
     #[arg(long, env = "SYNOD_OTLP_ENDPOINT", value_name = "http://HOST:4317")]
     otlp_endpoint: Option<String>,
+    /// Also read the format level that exists only in tests, as the next version would. A release rejects this.
+    #[arg(long, env = "SYNOD_TEST_FORMAT_LEVEL", hide = true)]
+    test_format_level: bool,
     /// The format of log lines.
     #[arg(long, env = "SYNOD_LOG_FORMAT", value_enum, default_value_t = LogFormat::Text)]
     log_format: LogFormat,
@@ -161,6 +164,12 @@ impl Options {
         let fixed = self.archive.config()?.map(|config| ConfigSource::Fixed(Box::new(config)));
         let backup = fixed.or(self.backup_file.map(ConfigSource::File)).unwrap_or_default();
         let disk_reserve = self.disk_reserve.unwrap_or_else(|| space::default_reserve(&self.data_dir));
+        let readable_level =
+            if self.test_format_level { Settings::TEST_FORMAT_LEVEL } else { Settings::FORMAT_LEVEL };
+        anyhow::ensure!(
+            readable_level <= Settings::MAX_FORMAT_LEVEL,
+            "only a development build has the test format level: remove --test-format-level"
+        );
         Ok(Config {
             data_dir: self.data_dir,
             socket: self.socket,
@@ -182,6 +191,7 @@ impl Options {
             cluster: self.cluster_id,
             disk_reserve,
             election: self.election_override,
+            readable_level,
             scrub: scrub::Options {
                 every: Duration::from_secs(self.scrub_every),
                 rate: self.scrub_rate << 20,

@@ -317,7 +317,7 @@ async fn restored_copy_becomes_its_own_log(size: usize) {
         format_version: synod_proto::FORMAT_VERSION,
         member: ids[size - 1],
         cluster_id: Bytes::copy_from_slice(original.cluster_id.as_bytes()),
-        namespace: Some("drill".into()),
+        namespace: "drill".into(),
         ..Greeting::default()
     };
     let frames = futures::stream::iter([PeerFrame { frame: Some(Frame::Greeting(greeting)) }]);

@@ -240,7 +240,6 @@ async fn responses_carry_log_id_and_mismatch_is_rejected() {
         request
     };
     log(member).tail(wanting(&name)).await.unwrap();
-    log(member).tail(wanting(&format!("{}.0", cluster.cluster_id.simple()))).await.unwrap();
     for (other, why) in
         [("00000000-0000-4000-8000-000000000000", Reason::OtherLog), ("no id", Reason::Invalid)]
     {

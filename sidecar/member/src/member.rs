@@ -106,6 +106,8 @@ pub struct Config {
     pub disk_reserve: u64,
     /// Election timing that replaces the log's own, for a log whose settings do not let it elect a leader.
     pub election: Option<ElectionSettings>,
+    /// The newest format level that the member reads: `Settings::FORMAT_LEVEL`, except in tests of upgrades.
+    pub readable_level: u32,
     /// Settings of the scrubber, which rereads the log in the background.
     pub scrub: scrub::Options,
     /// Where the settings of the backup come from.
@@ -312,7 +314,8 @@ impl Member {
         let metrics = Arc::new(Metrics::default());
         let restored = check_origin(&config, &disk).await;
         let consensus = ConsensusThread::start().map_err(Fatal::Start)?;
-        let (mut driver, handle) = Driver::start(disk, identity.clone(), metrics.clone(), config.election)?;
+        let (mut driver, handle) =
+            Driver::start(disk, identity.clone(), metrics.clone(), config.election, config.readable_level)?;
         restored.into_iter().for_each(|why| driver.halt(why));
         let shared = Arc::new(Shared::new(
             handle,

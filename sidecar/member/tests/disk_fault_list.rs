@@ -7,7 +7,7 @@
 use bytes::Bytes;
 use std::time::Duration;
 use synod_member::storage::{Opened, Options, StorageError, open_on};
-use synod_paxos::{Ballot, ClusterId, DurableState, MemberId, Row, Settings, Slot, Storage, Write, row};
+use synod_paxos::{Ballot, ClusterId, DurableState, Genesis, MemberId, Row, Slot, Storage, Write, row};
 use synod_sim::disk_faults::DiskFault;
 use synod_sim::medium::{Disk, Image, Operation, PageCache};
 use synod_sim::wal::WalDamage;
@@ -46,12 +46,11 @@ impl TestMember {
     /// Starts a member that has promised and accepted.
     fn start() -> TestMember {
         let disk = Disk::default();
-        let mut opened = open(&disk).unwrap();
+        let opened = open(&disk).unwrap();
         let acknowledged = stored_state(&opened);
-        // Only the segments of a known level have block checksums.
-        opened.storage.note_level(Settings::MIN_FORMAT_LEVEL);
+        let genesis = Genesis::new(CLUSTER, [(MemberId(1), "log-0".to_owned())].into());
         let mut member = TestMember { disk, opened, acknowledged };
-        member.commit(vec![Write::Promised(BALLOT)]).unwrap();
+        member.commit(vec![Write::Genesis(genesis), Write::Promised(BALLOT)]).unwrap();
         (1..=ROWS).for_each(|slot| member.append(slot).unwrap());
         member
     }
@@ -284,8 +283,7 @@ fn lost_sync() {
 /// The loss of the last WAL record is always detected.
 fn damaged_wal() {
     let mut member = TestMember::start();
-    // A log of the newest format has a WAL from its next segment on.
-    member.opened.storage.note_level(Settings::FORMAT_LEVEL);
+    // The background work creates the WAL.
     for more in 1..6 {
         member.opened.storage.run_background_work();
         member.append(ROWS + more).unwrap();

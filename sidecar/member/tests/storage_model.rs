@@ -241,18 +241,54 @@ fn segment_numbers(dir: &Path) -> Vec<u64> {
     (1..99).filter(|number| segment_path(dir, *number).exists()).collect()
 }
 
-#[test]
-fn an_unknown_format_is_rejected() {
+/// Returns a directory whose segment was closed cleanly, and claims to have this format.
+fn directory_of_format(format: u64) -> tempfile::TempDir {
     let dir = tempfile::tempdir().unwrap();
     drop(open(dir.path(), None).unwrap());
-    let database = redb::Database::open(segment_path(dir.path(), 1)).unwrap();
+    let segment = segment_path(dir.path(), 1);
+    std::fs::remove_file(segment.with_extension("redb.sums")).unwrap();
+    let database = redb::Database::open(segment).unwrap();
     let transaction = database.begin_write().unwrap();
     let meta: redb::TableDefinition<'_, &str, &[u8]> = redb::TableDefinition::new("meta");
-    transaction.open_table(meta).unwrap().insert("format", 99_u64.to_le_bytes().as_slice()).unwrap();
+    transaction.open_table(meta).unwrap().insert("format", format.to_le_bytes().as_slice()).unwrap();
     transaction.commit().unwrap();
-    drop(database);
-    let error = open(dir.path(), None).unwrap_err();
-    assert!(matches!(error, StorageError::UnknownFormat { found: 99, .. }), "{error}");
+    dir
+}
+
+/// Returns the errors of a start and of an offline tool, and checks that neither has changed a file.
+fn rejections(dir: &Path) -> [StorageError; 2] {
+    let files = || -> BTreeMap<_, _> {
+        let paths = std::fs::read_dir(dir.join(DIRECTORY)).unwrap().map(|file| file.unwrap().path());
+        paths.map(|path| (path.clone(), std::fs::read(path).unwrap())).collect()
+    };
+    let before = files();
+    let errors = [open(dir, None).err(), synod_member::storage::Offline::open(dir, None).err()];
+    assert!(files() == before, "the directory was changed");
+    errors.map(|error| error.expect("the directory is rejected"))
+}
+
+#[test]
+fn an_unknown_format_is_rejected() {
+    for error in rejections(directory_of_format(99).path()) {
+        assert!(matches!(error, StorageError::UnknownFormat { found: 99, .. }), "{error}");
+    }
+}
+
+/// docs: storage.md, "Older formats".
+#[test]
+fn directories_of_version_0_1_0_are_rejected() {
+    // The segment of a killed member cannot be read without a repair.
+    let killed = tempfile::tempdir().unwrap();
+    std::fs::create_dir(killed.path().join(DIRECTORY)).unwrap();
+    for name in ["segment-0000000001.redb", "journal-0", "journal-1", "journal-witness"] {
+        std::fs::write(killed.path().join(DIRECTORY).join(name), "unreadable").unwrap();
+    }
+    for dir in [killed, directory_of_format(2), directory_of_format(5)] {
+        for error in rejections(dir.path()) {
+            assert!(matches!(error, StorageError::OldFormat { .. }), "{error}");
+            assert!(error.to_string().contains("`synod export` of version 0.1.0"), "{error}");
+        }
+    }
 }
 
 /// A directory in which a new segment begins every few commits. Each commit has a row of 3 kB and an extent, and
@@ -366,24 +402,4 @@ fn missing_segment_is_reported_by_name() {
     std::fs::remove_file(segment_path(dir.path(), 2)).unwrap();
     let error = open_with(dir.path(), None, SMALL_SEGMENTS).unwrap_err();
     assert!(error.to_string().contains("segment-0000000002.redb cannot be read: it is missing"), "{error}");
-}
-
-/// docs: storage.md, "Older formats": neither a start nor an offline tool takes such a directory for an empty one.
-#[test]
-fn obsolete_directories_are_rejected() {
-    let (one_file, low_level) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
-    std::fs::write(one_file.path().join("synod.redb"), "a log without segments").unwrap();
-    let mut genesis = Genesis::new(CLUSTER, BTreeMap::from([(MemberId(1), "a".to_owned())]));
-    genesis.settings.format_level = 4;
-    let mut opened = open(low_level.path(), None).unwrap();
-    opened.storage.commit(WriteCounter(1), &mut [Write::Genesis(genesis)].iter()).unwrap();
-    drop(opened);
-    for dir in [one_file.path(), low_level.path()] {
-        for error in [open(dir, None).err(), synod_member::storage::Offline::open(dir, None).err()] {
-            let error = error.expect("the directory is rejected");
-            assert!(matches!(error, StorageError::OldFormat { .. }), "{error}");
-            assert!(error.to_string().contains("export the log with that version"), "{error}");
-        }
-    }
-    assert!(!one_file.path().join(DIRECTORY).exists(), "no member was created");
 }

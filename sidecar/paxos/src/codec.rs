@@ -30,12 +30,6 @@ pub enum DecodeError {
         /// The unknown number.
         found: u64,
     },
-    /// A format level below [`Settings::MIN_FORMAT_LEVEL`](crate::Settings::MIN_FORMAT_LEVEL).
-    #[error(
-        "format level {0} is no longer supported: export the log with the version that wrote it, and append the entries \
-         to a new cluster"
-    )]
-    ObsoleteLevel(u32),
     /// A length or a number is out of bounds.
     #[error("{what} of {found} is out of bounds")]
     OutOfBounds {

@@ -4,12 +4,8 @@
 //! it was added, and nothing above the log's level is proposed or sent. The level rises by a log entry, once
 //! every member has said that it reads the next one.
 //!
-//! | level | since |
-//! |---|---|
-//! | 5 | the oldest that is supported |
-//! | 6 | no new kind: stricter rules for applying entries (docs: protocol.md, "Format level 6") |
-//! | 7 | the trim hold of an archive, and forgetting a checkpoint (docs: protocol.md, "Format level 7") |
-//! | 8 | types and tags, conditions, indexed keys, queues, compact batches (docs: protocol.md, "Format level 8") |
+//! There is one level so far. A second one, with one operation, exists for the tests of this mechanism
+//! ([`Settings::TEST_FORMAT_LEVEL`]).
 //!
 //! Operations state their levels in `state_machine`. No such function has a catch-all arm: a new kind does not
 //! compile until it has a level.
@@ -18,6 +14,12 @@ use crate::configuration::Change;
 use crate::messages::Message;
 use crate::settings::Settings;
 use crate::value::{Operation, Value};
+
+/// What to do with a log whose format is older than [`Settings::MIN_FORMAT_LEVEL`]; the end of an error message.
+pub const MIGRATION_ADVICE: &str = "To keep the entries, stop the writers and then the leader, run `synod export` of version \
+    0.1.0 on the leader's data directory, and import its output into a new cluster with empty volumes \
+    (docs/guides/migrate.md, \"Import existing data\"). That carries over payloads, types, tags and headers, in order. It does \
+    not carry over indexes, times, idempotency keys, sessions, consumers, queues and their progress, checkpoints or settings";
 
 const BASE_LEVEL: u32 = Settings::MIN_FORMAT_LEVEL;
 
@@ -58,9 +60,8 @@ impl Value {
             | Value::SnapshotPoint
             | Value::Trim { .. }
             | Value::Recovered { .. } => BASE_LEVEL,
-            Value::Batch { fields, commands, .. } => {
-                let encoding = if fields.is_compact() { Settings::STREAMS } else { BASE_LEVEL };
-                commands.iter().map(|command| of(&command.operation)).fold(encoding, u32::max)
+            Value::Batch { commands, .. } => {
+                commands.iter().map(|command| of(&command.operation)).fold(BASE_LEVEL, u32::max)
             }
             Value::Configuration(entry) => entry.change.level(),
         }
@@ -83,7 +84,6 @@ impl Message {
             | Message::Busy(_)
             | Message::Accept(_)
             | Message::Accepted(_)
-            // Sent only to members that ask for it, or have reported that they read level 8.
             | Message::Watermark(_)
             | Message::AlreadyChosen(_)
             | Message::Heartbeat(_)

@@ -62,6 +62,7 @@ mod terms;
 
 pub use genesis::Genesis;
 pub use io::{AdminCommand, AdminOutcome, Applied, Consistency, Input, Notice, Output, Rejection};
+pub use levels::MIGRATION_ADVICE;
 pub use messages::{Incoming, Message, Outgoing, SnapshotChunk};
 pub use node::Node;
 pub use row::Row;

@@ -136,7 +136,6 @@ bugs! {
     RejectedRequestIndexed = "rejected-request-in-the-conflict-window",
     TrimmedRangePasses = "condition-over-a-trimmed-range-passes",
     ConditionBeforeDeduplication = "condition-before-deduplication",
-    CompactBelowLevel = "compact-batch-below-its-format-level",
     KeyTrimmedEarly = "key-trimmed-within-its-window",
     VersionUnchecked = "stream-version-unchecked-in-the-window",
     RecheckSkipsSearch = "recheck-skips-the-search",

@@ -20,10 +20,8 @@ pub(crate) fn write(settings: &Settings, w: &mut Writer) {
     w.u64(settings.retention.bytes.unwrap_or(u64::MAX));
     w.u64(settings.retention.age.map_or(u64::MAX, nanos));
     w.u32(settings.chain_interval);
-    if settings.format_level >= Settings::STREAMS {
-        w.u64(nanos(settings.deduplication_window));
-        w.u32(settings.conflict_window);
-    }
+    w.u64(nanos(settings.deduplication_window));
+    w.u32(settings.conflict_window);
 }
 
 /// Decodes the output of [`write`].
@@ -31,15 +29,12 @@ pub(crate) fn read(r: &mut Reader) -> Result<Settings, DecodeError> {
     let bound = |n: u64| (n != u64::MAX).then_some(n);
     let version = r.u64()?;
     let format_level = r.u32()?;
-    if format_level < Settings::MIN_FORMAT_LEVEL {
-        return Err(DecodeError::ObsoleteLevel(format_level));
-    }
-    if format_level > Settings::FORMAT_LEVEL {
+    if format_level > Settings::MAX_FORMAT_LEVEL {
         return Err(DecodeError::Unknown { what: "format level", found: u64::from(format_level) });
     }
     let heartbeat = Duration::from_nanos(r.u64()?);
     let timeout = Duration::from_nanos(r.u64()?);
-    let mut settings = Settings {
+    let settings = Settings {
         version,
         format_level,
         election: ElectionSettings { heartbeat, timeout },
@@ -57,12 +52,9 @@ pub(crate) fn read(r: &mut Reader) -> Result<Settings, DecodeError> {
             age: bound(r.u64()?).map(Duration::from_nanos),
         },
         chain_interval: r.u32()?,
-        ..Settings::default()
+        deduplication_window: Duration::from_nanos(r.u64()?),
+        conflict_window: r.u32()?,
     };
-    if format_level >= Settings::STREAMS {
-        settings.deduplication_window = Duration::from_nanos(r.u64()?);
-        settings.conflict_window = r.u32()?;
-    }
     match settings.check_readable() {
         Ok(()) => Ok(settings),
         Err(_) => Err(DecodeError::OutOfBounds { what: "settings", found: version }),

@@ -300,7 +300,6 @@ fn append_in_a_run_takes_five_bytes_more_than_its_payload() {
     let (one, two) = (batch(1).encode(), batch(2).encode());
     assert_eq!(two[..19], [3, 2, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 5, 1, 1, 7, 2, 0, 2]);
     assert_eq!(two[one.len()..], [7, 1, 2, 0, 3, b'a', b'b', b'c']);
-    assert_eq!(batch(2).level(), Settings::STREAMS);
 }
 
 /// An unknown field of a later version is kept and skipped. It counts against the limits and when content is

@@ -14,7 +14,7 @@ pub(crate) const META: TableDefinition<'_, &str, &[u8]> = TableDefinition::new("
 /// Member -> the highest counters that were seen of it, and [`peer_checksum`].
 pub(crate) const PEERS: TableDefinition<'_, u64, (u64, u64, u64)> = TableDefinition::new("counters");
 /// First index -> slot, count, and [`extent_checksum`].
-pub(crate) const EXTENTS: TableDefinition<'_, u64, (u64, u32, u64)> = TableDefinition::new("marks");
+pub(crate) const EXTENTS: TableDefinition<'_, u64, (u64, u32, u64)> = TableDefinition::new("extents");
 /// Slot -> positions in the batch, four bytes each, of calls whose entries were not added.
 pub(crate) const SKIPPED: TableDefinition<'_, u64, &[u8]> = TableDefinition::new("skipped");
 /// Slot of a snapshot point -> the encoded system state at that slot.
@@ -22,49 +22,13 @@ pub(crate) const SNAPSHOTS: TableDefinition<'_, u64, &[u8]> = TableDefinition::n
 /// Offset -> a part of the snapshot that is being fetched.
 pub(crate) const FETCHED: TableDefinition<'_, u64, &[u8]> = TableDefinition::new("fetched");
 
-/// The format of a segment. Its number is the row `format` of the table `meta`, the only one without a checksum, so
-/// that every version can read it. Except in [`Format::Initial`], the row `layout` repeats it with a checksum.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) enum Format {
-    /// The member has no genesis yet, or the segment is only prepared. There is no WAL.
-    Initial = 2,
-    /// The WAL next to the segments may have records that they do not have yet.
-    PlainWal = 4,
-    /// The WAL has a header and a checksum in every sector.
-    SectorWal = 5,
-}
-
-impl Format {
-    /// The newest format.
-    pub(crate) const NEWEST: Format = Format::SectorWal;
-
-    /// Returns the format of segments that begin while the log is at this format level; 0 is an unknown level. A
-    /// member that cannot read a format must not meet it as long as the log lets the member participate (docs:
-    /// decisions/0016).
-    pub(crate) fn for_level(level: u32) -> Format {
-        match level {
-            ..5 => Format::Initial,
-            5 => Format::PlainWal,
-            6.. => Format::SectorWal,
-        }
-    }
-
-    pub(crate) fn number(self) -> u64 {
-        self as u64
-    }
-
-    pub(crate) fn from_number(number: u64) -> Option<Format> {
-        [Format::Initial, Format::PlainWal, Format::SectorWal]
-            .into_iter()
-            .find(|format| format.number() == number)
-    }
-}
+/// The format of every segment: the row `format` of the table `meta`. It is the only row without a checksum, so that every
+/// version can read it. Version 0.1.0 and its predecessors wrote the lower numbers (docs: decisions/0144).
+pub(crate) const FORMAT: u64 = 6;
 
 /// Names of meta rows.
 pub(crate) mod name {
     pub(crate) const FORMAT: &str = "format";
-    /// The format with a checksum; segments of the initial format do not have it.
-    pub(crate) const LAYOUT: &str = "layout";
     pub(crate) const MEMBER: &str = "member";
     pub(crate) const INCARNATION: &str = "incarnation";
     pub(crate) const WRITTEN: &str = "written";
@@ -80,14 +44,12 @@ pub(crate) mod name {
     pub(crate) const TRIM_THROUGH: &str = "trim_through";
     pub(crate) const LEASE: &str = "lease";
     /// The segment's own number, while it is prepared and not written yet. Only the format is stored with it.
-    pub(crate) const PREPARED: &str = "unborn";
+    pub(crate) const PREPARED: &str = "prepared";
     /// The list of the older segments and their contents.
     pub(crate) const SEGMENTS: &str = "segments";
     /// The segment of each snapshot.
     pub(crate) const SNAPSHOTS: &str = "snapshots";
     /// The key of the WAL's records, and the last one that is in the database. Absent after a clean stop.
-    pub(crate) const PLAIN_WAL: &str = "journal";
-    /// As [`PLAIN_WAL`], for a WAL with a checksum in every sector.
     pub(crate) const WAL: &str = "wal";
     /// Present from the replay of a WAL with an unreadable end until the member's peers have settled it.
     pub(crate) const UNDECIDED: &str = "undecided";
@@ -106,10 +68,9 @@ pub(crate) mod name {
         SNAPSHOTS,
     ];
 
-    /// Names that a segment may have. A name in neither list is damage, also to the previous version: a new name must
-    /// not be written before the log is at a new format level.
-    pub(crate) const OPTIONAL: [&str; 11] =
-        [FORMAT, LAYOUT, SYSTEM, GENESIS, JOINED, CONFIRMED, TOMBSTONE, FENCED, PLAIN_WAL, WAL, UNDECIDED];
+    /// Names that a segment may have. A name in neither list is damage, so a new name needs a new format.
+    pub(crate) const OPTIONAL: [&str; 9] =
+        [FORMAT, SYSTEM, GENESIS, JOINED, CONFIRMED, TOMBSTONE, FENCED, WAL, UNDECIDED];
 }
 
 /// Returns a meta value, preceded by a checksum of its name and itself: a flipped bit must not change a
@@ -364,7 +325,7 @@ pub(crate) fn encode_positions(skipped: &[u32]) -> Vec<u8> {
 
 #[cfg(test)]
 mod tests {
-    use super::{name, seal_snapshot, unseal_snapshot};
+    use super::{seal_snapshot, unseal_snapshot};
 
     /// Property: a sealed snapshot with any flipped bit is rejected (docs: decisions/0016).
     #[test]
@@ -377,18 +338,5 @@ mod tests {
             assert!(unseal_snapshot(7, &flipped).is_err(), "bit {bit}");
         }
         assert!(unseal_snapshot(7, b"").is_err());
-    }
-
-    /// The previous version treats any other name as damage, so it is written only from level 6 on.
-    #[test]
-    fn meta_names_of_level_5_are_those_of_the_previous_version() {
-        let all = name::REQUIRED.into_iter().chain(name::OPTIONAL).chain([name::PREPARED]);
-        let mut names: Vec<&str> = all.filter(|name| ![name::WAL, name::UNDECIDED].contains(name)).collect();
-        names.sort_unstable();
-        assert_eq!(
-            names.join(" "),
-            "applied chosen_through fenced format genesis genesis_confirmed incarnation joined journal layout lease \
-             member promised segments snapshots system tombstone trim_through unborn written"
-        );
     }
 }

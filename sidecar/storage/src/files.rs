@@ -13,8 +13,8 @@ use std::path::{Path, PathBuf};
 
 /// The log's directory inside a data directory. Renaming it moves everything of a member aside at once.
 pub const DIRECTORY: &str = "log";
-/// The only file of a data directory from before there were segments.
-const OBSOLETE_FILE: &str = "synod.redb";
+/// Paths in a data directory that only version 0.1.0 and its predecessors wrote.
+const OBSOLETE_FILES: [&str; 3] = ["log/journal-0", "log/journal-witness", "synod.redb"];
 /// File that is locked while the directory is open.
 pub(crate) const LOCK: &str = "LOCK";
 
@@ -124,9 +124,10 @@ impl Directory {
     }
 }
 
-/// Rejects a directory from before there were segments, which would otherwise pass for an empty one.
+/// Rejects an old directory by the names of its files. The segment of a killed process shows its format only after a repair,
+/// which would write to it.
 fn reject_obsolete(dir: &Path) -> Result<(), StorageError> {
-    match dir.join(OBSOLETE_FILE).exists() {
+    match OBSOLETE_FILES.iter().any(|path| dir.join(path).exists()) {
         true => Err(StorageError::OldFormat { dir: dir.to_owned() }),
         false => Ok(()),
     }

@@ -9,7 +9,7 @@
 //!  rows   slot        -> ballot, chosen, checksum, value     one row a slot, keys ascending
 //!  meta   name        -> identity, promise, watermarks, system state, genesis ... of the newest segment only
 //!  counters   member  -> the most that was seen of them      of the newest segment only
-//!  marks  first index -> slot, count                         index extents: which slots added entries
+//!  extents first index -> slot, count                        index extents: which slots added entries
 //!  skipped    slot    -> positions of calls in the batch        whose entries were not added
 //!  snapshots  slot    -> system state                        at snapshot points, from the trim on
 //!  fetched    offset  -> a part of a snapshot                   while it is fetched; of the newest segment only
@@ -63,6 +63,7 @@ pub use view::View;
 pub use wal::LogStorage;
 
 use std::path::PathBuf;
+use synod_paxos::MIGRATION_ADVICE;
 
 /// How the log is split into segment files.
 #[derive(Clone, Copy, Debug)]
@@ -139,12 +140,8 @@ pub enum StorageError {
         /// The newest format that this program supports.
         known: u64,
     },
-    /// The directory has a disk format or a format level that is no longer supported.
-    #[error(
-        "{} was written by an older version, whose format is no longer supported: export the log with that version \
-         (`synod export`), and append the entries to a new cluster with empty volumes",
-        dir.display()
-    )]
+    /// Version 0.1.0 or an earlier one wrote the directory.
+    #[error("{} was written by Synod 0.1.0 or earlier, whose format this version cannot read. {MIGRATION_ADVICE}", dir.display())]
     OldFormat {
         /// The data directory.
         dir: PathBuf,

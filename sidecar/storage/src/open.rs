@@ -1,6 +1,6 @@
 //! Opening a data directory.
 
-use crate::encoding::{self, Format, META, Summary, name};
+use crate::encoding::{self, META, Summary, name};
 use crate::fail_stop::FailStop;
 use crate::files::{Directory, Files, explain_io_error};
 use crate::load::{Loaded, Rows, load};
@@ -10,16 +10,16 @@ use crate::segment::checksums;
 use crate::segment::checksums::checksummed_segment_name;
 use crate::segment::contents::{read_lists, summarize_damaged, trimmed_files};
 use crate::segment::layout::Layout;
-use crate::segment::rows::stored_format;
 use crate::segment::worker::{Job, SegmentWorker};
 use crate::segment::{
-    Db, MissingChecksumPolicy, Segment, SegmentState, begin, file_name, is_unfinished, open_read_only,
-    open_writable, parse_name, prepare, segment_state, summarize, with_file_name,
+    Db, MissingChecksumPolicy, Segment, SegmentState, begin, check_directory_format, file_name,
+    is_unfinished, open_read_only, open_writable, parse_name, prepare, segment_state, summarize,
+    with_file_name,
 };
 use crate::transaction::{Manifest, copy_member_state, put};
 use crate::wal;
 use crate::wal::{LogStorage, OnCorruption, Recent};
-use crate::wal_position::{WalLayout, WalPosition};
+use crate::wal_position::WalPosition;
 use crate::write::RedbStorage;
 use crate::{Options, StorageError};
 use parking_lot::RwLock;
@@ -56,7 +56,7 @@ pub fn open(dir: &Path, wanted: Option<ClusterId>) -> Result<Opened, StorageErro
 /// # Errors
 /// Returns the errors of [`open`].
 pub fn open_member(dir: &Path, wanted: Option<ClusterId>) -> Result<Opened, StorageError> {
-    open_for(Arc::new(Directory::open(dir)?), wanted, Options::default(), Rows::Start)
+    open_for(open_directory(dir)?, wanted, Options::default(), Rows::Start)
 }
 
 /// Opens the data directory `dir` with other segment sizes.
@@ -64,7 +64,7 @@ pub fn open_member(dir: &Path, wanted: Option<ClusterId>) -> Result<Opened, Stor
 /// # Errors
 /// Returns the errors of [`open`].
 pub fn open_with(dir: &Path, wanted: Option<ClusterId>, options: Options) -> Result<Opened, StorageError> {
-    open_on(Arc::new(Directory::open(dir)?), wanted, options)
+    open_on(open_directory(dir)?, wanted, options)
 }
 
 /// Opens a data directory on the caller's own [`Files`], for tests of failing disks.
@@ -77,6 +77,12 @@ pub fn open_on(
     options: Options,
 ) -> Result<Opened, StorageError> {
     open_for(files, wanted, options, Rows::AboveApplied)
+}
+
+fn open_directory(dir: &Path) -> Result<Arc<dyn Files>, StorageError> {
+    let directory = Directory::open(dir)?;
+    check_directory_format(&directory)?;
+    Ok(Arc::new(directory))
 }
 
 fn open_for(
@@ -123,10 +129,7 @@ pub(crate) fn replay_wal(
     segment: Segment,
     on_corruption: OnCorruption,
 ) -> Result<Segment, StorageError> {
-    let has_wal = {
-        let meta = segment.database.begin_read()?.open_table(META)?;
-        meta.get(name::PLAIN_WAL)?.is_some() || meta.get(name::WAL)?.is_some()
-    };
+    let has_wal = segment.database.begin_read()?.open_table(META)?.get(name::WAL)?.is_some();
     if !has_wal {
         return Ok(segment);
     }
@@ -216,8 +219,7 @@ fn roll_past_damage(
     else {
         return Err(StorageError::file(files, &file, "it is damaged, and has no member metadata"));
     };
-    let level = meta.get(name::GENESIS).and_then(|genesis| Genesis::decode(genesis.clone().into()).ok());
-    let level = level.map_or(0, |genesis| genesis.settings.format_level);
+    let has_genesis = meta.contains_key(name::GENESIS);
     let (closed, mut older, snapshots) = with_file_name(files, number, read_lists(&meta))?;
     check_cluster(files, meta, wanted)?;
     let left = with_file_name(files, number, summarize_damaged(number, &before, &older))?;
@@ -226,9 +228,8 @@ fn roll_past_damage(
     let transaction = begin(&next.database)?;
     let trim_through = crate::segment::trim_through(&before)?;
     let summary = Summary { number: next.number, ..Summary::default() };
-    let format = Format::Initial;
-    let mut manifest = Manifest { summary, format, snapshots, older, trim_through };
-    copy_member_state(&before, &transaction, &mut manifest, level)?;
+    let manifest = Manifest { summary, has_genesis, snapshots, older, trim_through };
+    copy_member_state(&before, &transaction)?;
     manifest.list(&mut transaction.open_table(META)?, closed)?;
     transaction.commit()?;
     Ok(next)
@@ -311,16 +312,12 @@ fn assemble_opened(
         ));
     };
     let (closed, older, snapshots) = with_file_name(&*files, number, read_lists(&meta))?;
-    let format = with_file_name(&*files, number, transaction.open_table(META).map_err(Into::into))?;
-    let format = with_file_name(&*files, number, stored_format(&format))?;
     for name in trimmed_files(&*files, &older, number)? {
         files.remove(&name).map_err(|error| explain_io_error(files.path(), error))?;
     }
     let summary = with_file_name(&*files, number, summarize(number, &transaction))?;
     drop(transaction);
-    if format != Format::Initial {
-        segment.file_state.store_checksums_on_close();
-    }
+    segment.file_state.store_checksums_on_close();
     let db = Db::Writable(segment.database.clone(), segment.file_state.clone());
     let layout = Layout::new(files.clone(), (number, db), &older, true);
     let Loaded { state, damaged } = load(&layout, rows)?;
@@ -332,16 +329,9 @@ fn assemble_opened(
         worker.submit(Job::Close(older.clone()));
     }
     let layout = Arc::new(RwLock::new(Arc::new(layout)));
-    let manifest = Manifest { summary, format, snapshots, older, trim_through: state.trim_through };
-    let level = state.genesis.as_ref().map_or(0, |genesis| genesis.settings.format_level);
-    let wal = [WalLayout::Plain, WalLayout::Sectors].into_iter().find_map(|layout| {
-        let name = layout.meta_name();
-        Some(encoding::read_pair(name, meta.get(name)?).map(|(key, moved)| WalPosition {
-            key,
-            moved,
-            layout,
-        }))
-    });
+    let has_genesis = state.genesis.is_some();
+    let manifest = Manifest { summary, has_genesis, snapshots, older, trim_through: state.trim_through };
+    let wal = meta.get(name::WAL).map(|stored| encoding::read_pair(name::WAL, stored)).transpose()?;
     let store = RedbStorage {
         worker,
         current: segment,
@@ -353,8 +343,7 @@ fn assemble_opened(
         indexed_through: state.applied,
         roll_early: false,
         request_at: 0,
-        level,
-        wal: wal.transpose()?,
+        wal: wal.map(|(key, moved)| WalPosition { key, moved }),
         written: state.written,
     };
     Ok((state, store))

@@ -2,12 +2,11 @@
 
 use crate::StorageError;
 use crate::encoding::{
-    self, EXTENTS, Format, META, PEERS, ROW_HEADER_BYTES, ROWS, SKIPPED, SNAPSHOTS, Summary, name,
-    peer_checksum, seal,
+    self, EXTENTS, META, PEERS, ROW_HEADER_BYTES, ROWS, SKIPPED, SNAPSHOTS, Summary, name, peer_checksum,
+    seal,
 };
 use crate::segment::contents::IndexExtent;
 use crate::segment::read_meta_values;
-use crate::segment::rows::format_from_meta;
 use crate::snapshot_parts;
 use bytes::Bytes;
 use redb::{ReadTransaction, ReadableTable, ReadableTableMetadata, Table, WriteTransaction};
@@ -18,8 +17,7 @@ use synod_paxos::{Ballot, Slot, Write, WriteCounter};
 #[derive(Clone, Debug)]
 pub(crate) struct Manifest {
     pub(crate) summary: Summary,
-    /// The format of the current segment.
-    pub(crate) format: Format,
+    pub(crate) has_genesis: bool,
     /// The number of the segment that has each snapshot, by slot.
     pub(crate) snapshots: BTreeMap<u64, u64>,
     pub(crate) older: Vec<Summary>,
@@ -110,7 +108,7 @@ impl Manifest {
                 }
                 Write::Genesis(genesis) => {
                     put(&mut meta, name::GENESIS, &genesis.encode())?;
-                    self.raise_format(&mut meta, genesis.settings.format_level)?;
+                    self.has_genesis = true;
                 }
                 Write::Joined { cluster, digest } => {
                     put(&mut meta, name::JOINED, &encoding::encode_joined(*cluster, *digest))?;
@@ -131,19 +129,6 @@ impl Manifest {
         }
         last.store(&mut meta)?;
         put(&mut meta, name::WRITTEN, &encoding::number(written.0))
-    }
-
-    /// Raises the format to that of the log's level, if the segment has no rows yet.
-    pub(crate) fn raise_format(&mut self, meta: &mut Meta<'_>, level: u32) -> Result<(), StorageError> {
-        let wanted = Format::for_level(level);
-        if wanted <= self.format || self.summary.slots.1 > 0 {
-            return Ok(());
-        }
-        let number = encoding::number(wanted.number());
-        meta.insert(name::FORMAT, number.as_slice())?;
-        put(meta, name::LAYOUT, &number)?;
-        self.format = wanted;
-        Ok(())
     }
 
     fn snapshot(
@@ -202,8 +187,6 @@ impl Manifest {
 pub(crate) fn copy_member_state(
     before: &ReadTransaction,
     transaction: &WriteTransaction,
-    manifest: &mut Manifest,
-    level: u32,
 ) -> Result<(), StorageError> {
     let mut meta = transaction.open_table(META)?;
     meta.remove(name::PREPARED)?;
@@ -214,8 +197,6 @@ pub(crate) fn copy_member_state(
     for (name, value) in &found {
         meta.insert(name.as_str(), value.as_slice())?;
     }
-    manifest.format = format_from_meta(&found)?;
-    manifest.raise_format(&mut meta, level)?;
     let mut peers = transaction.open_table(PEERS)?;
     let stored = before.open_table(PEERS)?;
     let mut carried = 0;

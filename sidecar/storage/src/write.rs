@@ -1,13 +1,13 @@
 //! The database writer: each commit is one transaction in the newest segment.
 
-use crate::encoding::{self, EXTENTS, Format, META, ROWS, SKIPPED, SNAPSHOTS, Summary, name};
+use crate::encoding::{self, EXTENTS, META, ROWS, SKIPPED, SNAPSHOTS, Summary, name};
 use crate::files::explain_io_error;
 use crate::segment::contents::{IndexExtent, summarize_damaged};
 use crate::segment::layout::{CurrentLayout, Layout, OlderSegment, layout};
 use crate::segment::worker::{Job, SegmentWorker};
 use crate::segment::{Db, Segment, begin};
 use crate::transaction::{Manifest, Meta, copy_member_state, put};
-use crate::wal_position::{WalLayout, WalPosition};
+use crate::wal_position::WalPosition;
 use crate::{Options, StorageError};
 use redb::{ReadableDatabase, ReadableTable, WriteTransaction};
 use std::sync::Arc;
@@ -41,8 +41,6 @@ pub(crate) struct RedbStorage {
     pub(crate) roll_early: bool,
     /// Size of the current segment, in bytes, at which the next one is requested again.
     pub(crate) request_at: u64,
-    /// The log's format level, as far as the storage knows it; 0 before the genesis.
-    pub(crate) level: u32,
     /// The WAL in front of the database, as the next commit records it.
     pub(crate) wal: Option<WalPosition>,
     /// The write counter of the last commit.
@@ -65,19 +63,9 @@ impl RedbStorage {
         self.indexed_through
     }
 
-    /// Sets the log's format level, which determines the format of new segments.
-    pub(crate) fn note_level(&mut self, level: u32) {
-        self.level = self.level.max(level);
-    }
-
-    /// Whether the log's format has a WAL.
-    pub(crate) fn has_wal(&self) -> bool {
-        self.manifest.format >= Format::PlainWal
-    }
-
-    /// The layout of a WAL that begins now.
-    pub(crate) fn wal_layout(&self) -> WalLayout {
-        if self.manifest.format >= Format::SectorWal { WalLayout::Sectors } else { WalLayout::Plain }
+    /// Whether commits should go through a WAL. A member without a log commits too rarely to need one.
+    pub(crate) fn needs_wal(&self) -> bool {
+        self.manifest.has_genesis
     }
 
     /// Records that the next commit contains the WAL's records up to this one.
@@ -95,12 +83,6 @@ impl RedbStorage {
             self.commit(self.written, &mut std::iter::empty())?;
         }
         Ok(())
-    }
-
-    /// Whether to start the next segment early: little of the current one is needed, or its format is not the
-    /// log's.
-    fn should_roll_early(&self) -> bool {
-        self.roll_early || self.manifest.format < Format::for_level(self.level)
     }
 
     /// Does the work of the background thread, if [`Options::background`] is off.
@@ -128,7 +110,7 @@ impl RedbStorage {
         if self.current.file_state.is_damaged() {
             return self.worker.take_next_blocking(self.current.number + 1).map(Some);
         }
-        if !self.should_roll_early() && self.size() < self.target_size() {
+        if !self.roll_early && self.size() < self.target_size() {
             return Ok(None);
         }
         Ok(self.worker.take_next())
@@ -137,7 +119,7 @@ impl RedbStorage {
     /// Requests the next segment before it is due.
     fn request_next(&mut self) {
         let size = self.size();
-        let wanted = self.should_roll_early() || size >= self.target_size() / 2;
+        let wanted = self.roll_early || size >= self.target_size() / 2;
         if wanted && size >= self.request_at && !self.worker.is_next_requested() {
             // If there was no space for it, do not ask again with every commit.
             self.request_at = size + self.options.min_segment_bytes / 16;
@@ -179,7 +161,7 @@ impl RedbStorage {
         let before = self.current.database.begin_read()?;
         let left = Summary { bytes: self.size(), ..manifest.summary };
         manifest.summary = Summary { number, ..Summary::default() };
-        copy_member_state(&before, transaction, manifest, self.level)?;
+        copy_member_state(&before, transaction)?;
         if damaged {
             // The damaged segment's rows are read from where they are, and lost ones are healed from peers.
             let mut kept = summarize_damaged(left.number, &before, &manifest.older)?;
@@ -227,10 +209,9 @@ impl RedbStorage {
     }
 
     fn note_wal(&self, meta: &mut Meta<'_>) -> Result<(), StorageError> {
-        if let Some(WalPosition { key, moved, layout }) = self.wal {
-            return put(meta, layout.meta_name(), &encoding::pair(key, moved));
+        if let Some(WalPosition { key, moved }) = self.wal {
+            return put(meta, name::WAL, &encoding::pair(key, moved));
         }
-        meta.remove(name::PLAIN_WAL)?;
         meta.remove(name::WAL)?;
         Ok(())
     }
@@ -239,9 +220,6 @@ impl RedbStorage {
     fn publish(&mut self, manifest: Manifest, next: Option<Segment>) {
         let same = next.is_none() && manifest.older.len() == self.manifest.older.len();
         self.manifest = manifest;
-        if self.manifest.format != Format::Initial {
-            next.as_ref().unwrap_or(&self.current).file_state.store_checksums_on_close();
-        }
         if same {
             return;
         }
@@ -257,6 +235,7 @@ impl RedbStorage {
             let db = Db::Writable(self.current.database.clone(), self.current.file_state.clone());
             after.older.push(Arc::new(OlderSegment::new(before.files.clone(), summary, Some(db))));
             after.current = (next.number, Db::Writable(next.database.clone(), next.file_state.clone()));
+            next.file_state.store_checksums_on_close();
             self.current = next;
             (self.roll_early, self.request_at) = (false, 0);
         }
@@ -290,7 +269,6 @@ impl Storage for RedbStorage {
         if let Some(next) = &next {
             self.roll_over(&transaction, &mut manifest, next.number)?;
         }
-        manifest.raise_format(&mut transaction.open_table(META)?, self.level)?;
         manifest.write(&transaction, written, writes)?;
         manifest.write_extents(&transaction, &std::mem::take(&mut self.extents))?;
         self.note_wal(&mut transaction.open_table(META)?)?;

@@ -105,10 +105,10 @@ pub struct Settings {
     /// What the log keeps.
     pub retention: Retention,
     /// Entries with an idempotency key are kept for at least this long, in log time, whatever the retention. Default
-    /// 10 minutes; another value needs format level 8.
+    /// 10 minutes.
     pub deduplication_window: Duration,
     /// Number of terms in the conflict window. The default, [`CONFLICT_WINDOW`], is also the highest value; simulations
-    /// lower it, which needs format level 8.
+    /// lower it.
     pub conflict_window: u32,
     /// Number of slots between two points at which members compare their chains. Default 1,024.
     pub chain_interval: u32,
@@ -158,13 +158,11 @@ pub enum SettingsError {
     /// A retention whose value is reserved for "no bound", or too long.
     #[error("a retention must be below 2^64 - 1 entries or bytes, and at most 100 years")]
     Retention,
-    /// A deduplication window that is too long, or is set below format level 8.
-    #[error("the deduplication window is at most 100 years, and can be changed from format level 8 on")]
+    /// A deduplication window that is too long.
+    #[error("the deduplication window is at most 100 years")]
     DeduplicationWindow,
-    /// A conflict window that is out of range, or is set below format level 8.
-    #[error(
-        "the conflict window has 1 to {CONFLICT_WINDOW} terms, and can be changed from format level 8 on"
-    )]
+    /// A conflict window that is out of range.
+    #[error("the conflict window has 1 to {CONFLICT_WINDOW} terms")]
     ConflictWindow,
     /// A clock drift that is too large for leases.
     #[error("the clock drift must be between 0 and 20 percent")]
@@ -187,18 +185,15 @@ pub enum SettingsError {
 }
 
 impl Settings {
-    /// The first format level at which a batch is void after any LeaderStart of a higher ballot, not only the newest.
-    pub const VOID_BY_HIGHEST: u32 = 6;
-    /// The newest format level that this program can read.
-    pub const FORMAT_LEVEL: u32 = 8;
+    /// The newest format level, which new logs have. Version 0.1.0 and its predecessors used the levels up to 8.
+    pub const FORMAT_LEVEL: u32 = 9;
     /// The oldest format level that this program can read.
-    pub const MIN_FORMAT_LEVEL: u32 = 5;
-    /// The first format level at which rows are reserved for sessions, and a key's `minted_at` must be in the log.
-    pub const SESSION_RESERVE: u32 = 6;
-    /// The first format level at which trimming can wait for an archive, and a checkpoint can be forgotten.
-    pub const ARCHIVE_HOLD: u32 = 7;
-    /// The first format level with types, tags, conditions, indexed idempotency keys and queues.
-    pub const STREAMS: u32 = 8;
+    pub const MIN_FORMAT_LEVEL: u32 = 9;
+    /// A level that stands for that of the next version in tests of upgrades (docs: decisions/0144).
+    pub const TEST_FORMAT_LEVEL: u32 = Settings::FORMAT_LEVEL + 1;
+    /// The highest format level that this build can decode. Only a build with debug assertions has the test level.
+    pub const MAX_FORMAT_LEVEL: u32 =
+        if cfg!(debug_assertions) { Settings::TEST_FORMAT_LEVEL } else { Settings::FORMAT_LEVEL };
 
     /// Checks requested settings. Every member can read back valid ones unchanged.
     ///
@@ -240,14 +235,10 @@ impl Settings {
         if session_idle < Duration::from_secs(1) {
             return Err(SettingsError::SessionIdle);
         }
-        // Lower levels do not store these two.
-        let (default, is_stored) = (Settings::default(), self.format_level >= Settings::STREAMS);
-        let window = self.deduplication_window;
-        if window != default.deduplication_window && (!is_stored || window > MAX_DURATION) {
+        if self.deduplication_window > MAX_DURATION {
             return Err(SettingsError::DeduplicationWindow);
         }
-        let terms = self.conflict_window;
-        if terms != default.conflict_window && !(is_stored && (1..default.conflict_window).contains(&terms)) {
+        if !(1..=CONFLICT_WINDOW as u32).contains(&self.conflict_window) {
             return Err(SettingsError::ConflictWindow);
         }
         if self.clock_drift_percent > 20 {
@@ -256,7 +247,7 @@ impl Settings {
         if !(1..=1 << 20).contains(&self.chain_interval) {
             return Err(SettingsError::ChainInterval);
         }
-        if !(Settings::MIN_FORMAT_LEVEL..=Settings::FORMAT_LEVEL).contains(&self.format_level) {
+        if !(Settings::MIN_FORMAT_LEVEL..=Settings::MAX_FORMAT_LEVEL).contains(&self.format_level) {
             return Err(SettingsError::FormatLevel { actual: Settings::FORMAT_LEVEL });
         }
         Ok(())

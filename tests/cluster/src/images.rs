@@ -173,12 +173,18 @@ pub fn find<'a>(images: &'a [Image], name: &str) -> Result<&'a str> {
 /// If a program is missing or an archive cannot be written.
 pub fn pack(root: &Path, products: &[ProjectImage], profile: Profile, folder: &Path) -> Result<Vec<Image>> {
     let image = |product: &ProjectImage| {
-        pack_program(&program_path(root, product.bin, profile), product, profile.of(product.bin), folder)
+        pack_program(
+            &program_path(root, product.bin, profile),
+            product,
+            profile.of(product.bin),
+            Vec::new(),
+            folder,
+        )
     };
     products.iter().map(image).collect()
 }
 
-/// Writes an archive to `folder` in which `program` is that of `product`.
+/// Writes an archive to `folder` in which `program` is that of `product`, and runs with these variables.
 ///
 /// # Errors
 /// If the program is missing or the archive cannot be written.
@@ -186,6 +192,7 @@ pub fn pack_program(
     program: &Path,
     product: &ProjectImage,
     profile: Profile,
+    environment: Vec<(String, String)>,
     folder: &Path,
 ) -> Result<Image> {
     let image_path = format!("/bin/{}", product.bin);
@@ -194,6 +201,7 @@ pub fn pack_program(
         name: product.image.into(),
         files: vec![(program, image_path.clone())],
         entrypoint: vec![image_path],
+        environment,
         user: USER.into(),
         ..ImageSpec::default()
     }

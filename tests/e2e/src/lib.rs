@@ -18,7 +18,6 @@ pub mod examples;
 pub mod external;
 pub mod load;
 pub mod nodes;
-pub mod previous;
 pub mod report;
 pub mod requests;
 pub mod s3;
@@ -188,6 +187,22 @@ impl Test {
         let list = images::pack(&root(), &[product], Profile::Dev, &folder).or_panic();
         self.cluster.load_images(&list).or_panic();
         list.into_iter().map(|image| image.reference).collect()
+    }
+
+    /// Loads a sidecar image that also reads the format level that exists only in tests, as the next version would, and returns
+    /// its reference. Only the tag differs from that of this version.
+    ///
+    /// # Panics
+    /// If the program is not built, or a node rejects the image.
+    pub fn load_next_level_sidecar(&self) -> String {
+        let product = ProjectImage { bin: "synod", image: "synod-sidecar" };
+        // A release does not have that level.
+        let program = images::program_path(&root(), product.bin, Profile::Dev);
+        let environment = vec![("SYNOD_TEST_FORMAT_LEVEL".to_owned(), "true".to_owned())];
+        let folder = root().join("target/e2e/next-level");
+        let image = images::pack_program(&program, &product, Profile::Dev, environment, &folder).or_panic();
+        self.cluster.load_images(std::slice::from_ref(&image)).or_panic();
+        image.reference
     }
 
     /// The node on which a pod runs.

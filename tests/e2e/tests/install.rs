@@ -7,7 +7,6 @@ use serde_json::{Value, json};
 use synod_cluster::run;
 use synod_e2e::Test;
 use synod_e2e::load::Load;
-use synod_e2e::previous;
 use synod_e2e::synod::{PODS, SYSTEM, condition};
 
 /// Verb, API group, resource and name (empty: any).
@@ -162,7 +161,7 @@ fn run_script(path: &str, arguments: &[&str]) -> String {
     run::output(Command::new(root.join(path)).args(arguments)).unwrap().trim().to_owned()
 }
 
-/// The previous version's chart is upgraded with its values, uninstalled, and the chart is installed again under another
+/// The chart is upgraded with its values, uninstalled, and installed again under another
 /// name. The log runs on, and no pod restarts.
 #[test]
 #[ignore = "suite: e2e"]
@@ -173,7 +172,7 @@ fn exclusive_log_survives_reinstalling_the_chart() {
     let helm = |command: &[&str]| {
         test.try_helm(&[command, &["--values", "-", "--wait", "--timeout", "180s"]].concat(), &values)
     };
-    helm(&["install", "synod", &previous::source("charts/synod")]).unwrap();
+    helm(&["install", "synod", "charts/synod"]).unwrap();
     helm(&["upgrade", "synod", "charts/synod", "--reuse-values"]).unwrap();
     test.apply_log("log", 3, "");
     test.wait_log("log", 3);

@@ -1,25 +1,10 @@
-//! An installation of the previous version, with its own operator, definitions and sidecars, becomes one of this version
-//! under load, as docs/guides/upgrade.md says.
-
-use std::fs;
+//! An installation is upgraded under load, as docs/guides/upgrade.md says. The newer sidecar is this one with the format level
+//! that exists only in tests (docs: decisions/0144).
 
 use serde_json::Value;
-use synod_e2e::OrPanic;
 use synod_e2e::load::Load;
 use synod_e2e::synod::{PODS, with_images};
-use synod_e2e::{Test, previous};
-
-/// The images of an installation.
-struct Images {
-    operator: String,
-    sidecar: String,
-}
-
-impl Images {
-    fn of(image: impl Fn(&str) -> String) -> Images {
-        Images { operator: image("synod-operator"), sidecar: image("synod-sidecar") }
-    }
-}
+use synod_e2e::{OrPanic, Test, root};
 
 /// Waits until the log's three members run this sidecar and the log is Ready. Asserts that they restarted one at a time.
 fn wait_rolled(test: &Test, sidecar: &str) {
@@ -27,44 +12,53 @@ fn wait_rolled(test: &Test, sidecar: &str) {
     test.wait_log("log", 3);
 }
 
-/// Upgrade, roll back, upgrade again. Members restart one at a time, and no request fails. The log's original manifest
+/// Raises the log's format level by one, as soon as every member has reported that it reads that level.
+fn raise_format_level(test: &Test) {
+    let settings = |arguments: &[&str]| -> Option<Value> {
+        let leader = test.leader("log");
+        let command = ["exec", &leader, "-c", "synod", "--", "synod", "admin", "settings"];
+        serde_json::from_str(&test.try_kubectl(&[&command[..], arguments].concat()).ok()?).ok()
+    };
+    let next = test.wait("the format level", 60, || settings(&[])?["format_level"].as_u64()) + 1;
+    let raised = test.wait("a higher format level", 60, || settings(&["--format-level", &next.to_string()]));
+    assert_eq!(raised["format_level"], next);
+}
+
+/// Upgrade, roll back, upgrade again, raise the format level. Members restart one at a time, and no request fails. The log's original manifest
 /// still applies afterwards.
 #[test]
 #[ignore = "suite: e2e"]
 fn exclusive_chart_upgrade_and_rollback_under_load() {
     let test = Test::new("release");
     test.uninstall_operator();
-    let (old, new) = (Images::of(|name| test.previous_image(name)), Images::of(|name| test.image(name)));
+    let (old, new) = (test.image("synod-sidecar"), test.load_next_level_sidecar());
     let helm = |command: &[&str], values: &Value| {
         let timeout = ["--wait", "--timeout", "180s"];
         test.try_helm(&[command, &timeout].concat(), values).or_panic();
     };
-    let chart = previous::source("charts/synod");
-    helm(&["install", "synod", &chart, "--values", "-"], &Test::image_values(&old.operator, &old.sidecar));
+    helm(
+        &["install", "synod", "charts/synod", "--values", "-"],
+        &Test::image_values(&test.image("synod-operator"), &old),
+    );
     test.apply_journal("log", 3, "", "");
     test.wait_log("log", 3);
     let load = Load::start(&test, &PODS[..2]);
 
-    let tag = |key: &str, image: &str| format!("{key}.tag={}", image.rsplit_once(':').unwrap().1);
-    let tags = [tag("image", &new.operator), tag("sidecarImage", &new.sidecar)];
-    let upgrade =
-        ["upgrade", "synod", "charts/synod", "--reuse-values", "--set", &tags[0], "--set", &tags[1]];
+    let tag = format!("sidecarImage.tag={}", new.rsplit_once(':').unwrap().1);
+    let upgrade = ["upgrade", "synod", "charts/synod", "--reuse-values", "--set", &tag];
     helm(&upgrade, &Value::Null);
-    wait_rolled(&test, &new.sidecar);
+    wait_rolled(&test, &new);
     load.wait_for_progress(&test);
     helm(&["rollback", "synod"], &Value::Null);
-    wait_rolled(&test, &old.sidecar);
+    wait_rolled(&test, &old);
     load.wait_for_progress(&test);
     helm(&upgrade, &Value::Null);
-    wait_rolled(&test, &new.sidecar);
+    wait_rolled(&test, &new);
+    raise_format_level(&test);
+    load.wait_for_progress(&test);
 
     test.apply_journal("log", 5, "", "");
     test.wait_log("log", 5);
-    let objects = test.kubectl(&["get", "configmaps,secrets", "-l", "synod.dev/cluster=log", "-o", "name"]);
-    assert_eq!(
-        objects.lines().collect::<Vec<_>>(),
-        ["configmap/log-config", "secret/log-ca", "secret/log-tls"]
-    );
     let operator = format!("{}/synod-operator", test.namespace);
     assert_eq!(test.get("paxos", "log")["status"]["operator"], operator.as_str());
     load.finish(&test, &["log-0", "log-1", "log-2", "log-3", "log-4"]);
@@ -80,32 +74,28 @@ fn apply_pinned(test: &Test, journal: &str, sidecar: &str) {
     ));
 }
 
-/// The new operator keeps the pinned sidecars, and can bootstrap a log with that image. One edit then upgrades sidecar
-/// and application together.
+/// An operator with a newer default sidecar keeps the pinned ones, and can bootstrap a log with that image. An edit of the spec
+/// then upgrades them.
 #[test]
 #[ignore = "suite: e2e"]
 fn exclusive_pinned_image_is_not_upgraded_with_the_operator() {
     let test = Test::new("own-image");
     test.uninstall_operator();
-    let old = Images::of(|name| test.previous_image(name));
-    let manifest = fs::read_to_string(previous::source("manifests/install.yaml")).unwrap();
-    test.install(&with_images(&manifest, &old.operator, &old.sidecar), &[]);
-    apply_pinned(&test, &test.previous_image("journal"), &old.sidecar);
+    let (old, new) = (test.image("synod-sidecar"), test.load_next_level_sidecar());
+    test.install(&test.operator_manifest(), &[]);
+    apply_pinned(&test, &test.image("journal"), &old);
     test.wait_log("log", 3);
     let load = Load::start(&test, &PODS[..2]);
 
-    // The operator makes other pods, of the same images.
-    let before = test.pod_uids(&PODS);
-    test.install(&test.operator_manifest(), &[]);
-    test.wait_replaced(&PODS, &before);
-    wait_rolled(&test, &old.sidecar);
+    let manifest = std::fs::read_to_string(root().join("manifests/install.yaml")).unwrap();
+    test.install(&with_images(&manifest, &test.image("synod-operator"), &new), &[]);
     load.wait_for_progress(&test);
-    test.apply_log("new", 3, &format!(", image: \"{}\"", old.sidecar));
+    test.apply_log("new", 3, &format!(", image: \"{old}\""));
     test.wait_log("new", 3);
     assert_eq!(test.append("new-0", &["one"]), [1]);
 
-    let sidecar = test.image("synod-sidecar");
-    apply_pinned(&test, &test.image("journal"), &sidecar);
-    wait_rolled(&test, &sidecar);
+    wait_rolled(&test, &old);
+    apply_pinned(&test, &test.image("journal"), &new);
+    wait_rolled(&test, &new);
     load.finish(&test, &PODS);
 }

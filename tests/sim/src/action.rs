@@ -336,12 +336,12 @@ pub struct RequestedSettings {
     /// The format level that entries may use.
     #[serde(default = "newest_level")]
     pub format_level: u32,
-    /// Settings that apply from format level 8 on; `None` for their defaults.
+    /// Settings of runs with streams; `None` for their defaults.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub streams: Option<StreamSettings>,
 }
 
-/// The settings of format level 8.
+/// The settings of runs with streams.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct StreamSettings {
     /// Number of terms in the conflict window.
@@ -393,10 +393,8 @@ impl RequestedSettings {
         // Every run has keys, and the defaults would keep them from being trimmed for as long as it lasts.
         let streams =
             self.streams.unwrap_or(StreamSettings { conflict_window: 64, deduplication_window: 200_000_000 });
-        if self.format_level >= Settings::STREAMS {
-            settings.conflict_window = streams.conflict_window;
-            settings.deduplication_window = Duration::from_nanos(streams.deduplication_window);
-        }
+        settings.conflict_window = streams.conflict_window;
+        settings.deduplication_window = Duration::from_nanos(streams.deduplication_window);
         settings
     }
 }

@@ -204,10 +204,10 @@ impl SimDisk {
         self.real.as_ref().is_some_and(|real| real.flipped > 0)
     }
 
-    /// Records an applied slot and the log's format level.
-    pub fn record_applied(&mut self, applied: &Applied, level: u32) {
+    /// Records an applied slot.
+    pub fn record_applied(&mut self, applied: &Applied) {
         if let Some(real) = &mut self.real {
-            real.record_applied(applied, level);
+            real.record_applied(applied);
         }
     }
 

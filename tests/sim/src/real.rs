@@ -157,13 +157,12 @@ impl RealDisk {
     }
 
     /// Passes the entries that an applied slot added to the engine, as the driver does.
-    pub fn record_applied(&mut self, applied: &Applied, level: u32) {
+    pub fn record_applied(&mut self, applied: &Applied) {
         let Some(opened) = &mut self.opened else { return };
         let count = u32::try_from(applied.entries.len()).unwrap_or(u32::MAX);
         let extent =
             IndexExtent { first: applied.first, slot: applied.slot, count, skipped: applied.skipped.clone() };
         opened.storage.add_extents((count > 0).then_some(extent), applied.slot);
-        opened.storage.note_level(level);
     }
 
     /// Applies the engine's recorded file operations to `power`.
@@ -294,7 +293,7 @@ impl RealDisk {
     /// Flips one bit of the written data. `chance` determines the file and the position.
     pub fn flip_bit(&mut self, chance: u64) -> bool {
         // The WAL has faults of its own, which the model must follow: see `damage_wal`.
-        let names = self.power.synced.names.iter().filter(|(name, _)| !name.starts_with("journal"));
+        let names = self.power.synced.names.iter().filter(|(name, _)| !name.starts_with("wal-"));
         let names: Vec<usize> = names.map(|(_, file)| *file).collect();
         let Some(file) = names.get(usize::try_from(chance % names.len().max(1) as u64).unwrap_or(0)) else {
             return false;

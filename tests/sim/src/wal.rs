@@ -8,7 +8,7 @@ use std::rc::Rc;
 use synod_paxos::{Row, Slot, Write};
 
 const BLOCK: usize = 4 << 10;
-const FILES: [&str; 2] = ["journal-0", "journal-1"];
+const FILES: [&str; 2] = ["wal-0", "wal-1"];
 
 /// What happens to the WAL.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]

@@ -8,8 +8,8 @@ use proptest::prelude::*;
 use std::collections::BTreeMap;
 use synod_paxos::messages::Counters;
 use synod_paxos::{
-    Ballot, ClusterId, DurableState, Genesis, Incarnation, MemberId, Row, Settings, Slot, Storage, Write,
-    WriteCounter, row,
+    Ballot, ClusterId, DurableState, Genesis, Incarnation, MemberId, Row, Slot, Storage, Write, WriteCounter,
+    row,
 };
 use synod_sim::medium::{Disk, Image};
 use synod_storage::{Files, Offline, Opened, Options, Rows, StorageError, open_on, open_with};
@@ -28,24 +28,18 @@ fn row(slot: u64, round: u64, size: usize) -> Write {
     Write::Row(Row { slot, ballot, chosen: round.is_multiple_of(2), value, checksum })
 }
 
-fn genesis(format_level: u32) -> Write {
-    let mut genesis = Genesis::new(CLUSTER, BTreeMap::from([(MemberId(1), "log-0".to_owned())]));
-    genesis.settings.format_level = format_level;
-    Write::Genesis(genesis)
+fn genesis() -> Write {
+    Write::Genesis(Genesis::new(CLUSTER, BTreeMap::from([(MemberId(1), "log-0".to_owned())])))
 }
 
 /// A member whose WAL is in use, and its state.
 fn member(disk: &Disk) -> (Opened, DurableState) {
-    member_at(disk, Settings::FORMAT_LEVEL)
-}
-
-fn member_at(disk: &Disk, level: u32) -> (Opened, DurableState) {
     crate::mutant_switch::enable();
     let mut opened = open_on(disk.files(), None, SMALL).unwrap();
     let mut state = opened.state.clone();
-    commit(&mut opened, &mut state, &[genesis(level)]);
+    commit(&mut opened, &mut state, &[genesis()]);
     opened.storage.run_background_work();
-    assert!(disk.list().unwrap().iter().any(|name| name == "journal-1"));
+    assert!(disk.list().unwrap().iter().any(|name| name == "wal-1"));
     (opened, state)
 }
 
@@ -91,9 +85,9 @@ proptest! {
     /// order, whether it went through the WAL or past it (docs: protocol.md, "Acceptor": "on disk
     /// before the answer leaves").
     #[test]
-    fn commits_survive_a_kill(commits in vec((vec(writes(), 1..5), any::<bool>()), 1..40), level in 5..7_u32) {
+    fn commits_survive_a_kill(commits in vec((vec(writes(), 1..5), any::<bool>()), 1..40)) {
         let disk = Disk::default();
-        let (mut opened, mut state) = member_at(&disk, level);
+        let (mut opened, mut state) = member(&disk);
         for (writes, tidies) in commits {
             commit(&mut opened, &mut state, &writes);
             if tidies {
@@ -106,13 +100,9 @@ proptest! {
     }
 }
 
-/// Three commits that are only in the WAL, each in one block of `journal-0`.
+/// Three commits that are only in the WAL, each in one block of `wal-0`.
 fn member_with_three_records(disk: &Disk) -> (Opened, Vec<DurableState>) {
-    member_with_three_records_at(disk, Settings::FORMAT_LEVEL)
-}
-
-fn member_with_three_records_at(disk: &Disk, level: u32) -> (Opened, Vec<DurableState>) {
-    let (mut opened, mut state) = member_at(disk, level);
+    let (mut opened, mut state) = member(disk);
     let mut states = vec![state.clone()];
     for slot in 1..=3 {
         commit(&mut opened, &mut state, &[row(slot, 1, 700)]);
@@ -125,7 +115,7 @@ fn member_with_three_records_at(disk: &Disk, level: u32) -> (Opened, Vec<Durable
 /// The files after a power cut, which loses the unsynced updates of the witness.
 fn image_without_witness(disk: &Disk) -> Image {
     let mut image = image(disk);
-    image.names.remove("journal-witness").unwrap();
+    image.names.remove("wal-witness").unwrap();
     image
 }
 
@@ -146,7 +136,7 @@ fn an_unreadable_last_record_is_undecided() {
         for (mut damaged, written) in
             [(image(&disk), states[3].written), (image_without_witness(&disk), states[2].written)]
         {
-            for byte in &mut damaged.named_file_mut("journal-0")[3 * BLOCK..][range.clone()] {
+            for byte in &mut damaged.named_file_mut("wal-0")[3 * BLOCK..][range.clone()] {
                 *byte = fill.unwrap_or(*byte ^ 4);
             }
             let expected = DurableState { undecided: true, written, ..states[2].clone() };
@@ -166,13 +156,13 @@ fn a_torn_write_is_dropped() {
     let (mut before, mut expected) = (image(&disk), state.clone());
     expected.boot();
     commit(&mut opened, &mut state, &[row(1, 1, 1_200)]);
-    let after = image(&disk).named_file_mut("journal-0").clone();
-    assert_ne!(&after, before.named_file_mut("journal-0"));
+    let after = image(&disk).named_file_mut("wal-0").clone();
+    assert_ne!(&after, before.named_file_mut("wal-0"));
     // The record takes three sectors.
     for written in 0..0b111 {
         let mut torn = before.clone();
         for at in (0..3).filter(|sector| written >> sector & 1 == 1).map(|sector| BLOCK + sector * SECTOR) {
-            torn.named_file_mut("journal-0")[at..at + SECTOR].copy_from_slice(&after[at..at + SECTOR]);
+            torn.named_file_mut("wal-0")[at..at + SECTOR].copy_from_slice(&after[at..at + SECTOR]);
         }
         assert_eq!(state_after_kill(torn).unwrap(), expected, "sectors {written:03b}");
     }
@@ -184,7 +174,7 @@ fn damage_to_unused_sectors_is_harmless() {
     let disk = Disk::default();
     let (_opened, states) = member_with_three_records(&disk);
     let mut damaged = image(&disk);
-    damaged.named_file_mut("journal-1")[2 * BLOCK] ^= 1;
+    damaged.named_file_mut("wal-1")[2 * BLOCK] ^= 1;
     assert_eq!(state_after_kill(damaged.clone()).unwrap(), states[3]);
     let disk = Disk::with(damaged);
     let mut opened = open_on(disk.files(), None, SMALL).unwrap();
@@ -201,7 +191,7 @@ fn a_gap_before_an_intact_record_is_corruption() {
     let disk = Disk::default();
     let (_opened, _) = member_with_three_records(&disk);
     let mut damaged = image_without_witness(&disk);
-    damaged.named_file_mut("journal-0")[2 * BLOCK + 200] ^= 4;
+    damaged.named_file_mut("wal-0")[2 * BLOCK + 200] ^= 4;
     let error = corruption_message(damaged);
     assert!(error.contains("record 2 is missing"), "{error}");
 }
@@ -212,7 +202,7 @@ fn a_short_empty_or_zeroed_file_is_corruption() {
     let (_opened, _) = member_with_three_records(&disk);
     let damages: [fn(&mut Vec<u8>); 4] =
         [Vec::clear, |file| file.truncate(3 * BLOCK), |file| file.fill(0), |file| file[33] ^= 1];
-    for name in ["journal-0", "journal-1"] {
+    for name in ["wal-0", "wal-1"] {
         for damage in damages {
             let mut damaged = image_without_witness(&disk);
             damage(damaged.named_file_mut(name));
@@ -227,10 +217,10 @@ fn a_short_empty_or_zeroed_file_is_corruption() {
 fn an_older_copy_of_a_file_is_detected() {
     let disk = Disk::default();
     let (mut opened, mut state) = member(&disk);
-    let older = image(&disk).named_file_mut("journal-0").clone();
+    let older = image(&disk).named_file_mut("wal-0").clone();
     let replaced = || {
         let mut image = image(&disk);
-        image.named_file_mut("journal-0").clone_from(&older);
+        image.named_file_mut("wal-0").clone_from(&older);
         image
     };
     commit(&mut opened, &mut state, &[row(1, 1, 700)]);
@@ -250,13 +240,13 @@ fn a_segment_that_is_older_than_the_wal_is_detected() {
     let mut opened = open_on(disk.files(), None, SMALL).unwrap();
     opened.storage.run_background_work();
     commit(&mut opened, &mut states[3].clone(), &[row(4, 1, 700)]);
-    for name in ["journal-0", "journal-1", "journal-witness"] {
+    for name in ["wal-0", "wal-1", "wal-witness"] {
         older.named_file_mut(name).clone_from(image(&disk).named_file_mut(name));
     }
     let error = corruption_message(older.clone());
     assert!(error.contains("segment-") && error.contains("older copy"), "{error}");
     // Without any segment the volume is as good as empty, at every start.
-    older.names.retain(|name, _| name.starts_with("journal"));
+    older.names.retain(|name, _| name.starts_with("wal-"));
     let disk = Disk::with(older);
     drop(open_on(disk.files(), None, SMALL).unwrap());
     assert_eq!(state_after_kill(image(&disk)).unwrap().genesis, None);
@@ -271,7 +261,7 @@ fn a_lost_commit_of_the_database_is_detected() {
     let before = image(&disk);
     let with_older_database = || {
         let mut damaged = before.clone();
-        for name in ["journal-0", "journal-1", "journal-witness"] {
+        for name in ["wal-0", "wal-1", "wal-witness"] {
             damaged.named_file_mut(name).clone_from(image(&disk).named_file_mut(name));
         }
         damaged
@@ -285,37 +275,6 @@ fn a_lost_commit_of_the_database_is_detected() {
     assert!(error.contains("record 2 is missing before 3"), "{error}");
 }
 
-#[test]
-fn a_running_member_changes_the_layout_when_the_level_is_raised() {
-    let disk = Disk::default();
-    let (mut opened, mut state) = member_at(&disk, 5);
-    for slot in 1..=8 {
-        commit(&mut opened, &mut state, &[row(slot, 1, 700)]);
-        let mut expected = state.clone();
-        expected.boot();
-        assert_eq!(state_after_kill(image(&disk)).unwrap(), expected, "slot {slot}");
-        opened.storage.note_level(6);
-        opened.storage.run_background_work();
-    }
-    let file = image(&disk).named_file_mut("journal-0").clone();
-    assert!(file.starts_with(b"synodwal") && file[BLOCK..].starts_with(b"synodjnl"));
-}
-
-/// A log below format level 6 keeps the layout that the previous version reads, so only the witness protects it.
-#[test]
-fn the_previous_format_fails_for_a_lost_record() {
-    let disk = Disk::default();
-    let (_opened, states) = member_with_three_records_at(&disk, 5);
-    assert!(image(&disk).named_file_mut("journal-0").starts_with(b"synodjnl"));
-    assert_eq!(state_after_kill(image_without_witness(&disk)).unwrap(), states[3]);
-    let damages: [fn(&mut Vec<u8>); 3] = [Vec::clear, |file| file.fill(0), |file| file[2 * BLOCK + 200] ^= 1];
-    for damage in damages {
-        let mut damaged = image(&disk);
-        damage(damaged.named_file_mut("journal-0"));
-        corruption_message(damaged);
-    }
-}
-
 /// A missing WAL is not taken for an empty one. After a clean stop it is not needed.
 #[test]
 fn missing_wal_is_an_error_unless_the_stop_was_clean() {
@@ -323,11 +282,11 @@ fn missing_wal_is_an_error_unless_the_stop_was_clean() {
     let (opened, states) = member_with_three_records(&disk);
     let without = |disk: &Disk| {
         let mut image = image(disk);
-        image.names.retain(|name, _| !name.starts_with("journal"));
+        image.names.retain(|name, _| !name.starts_with("wal-"));
         state_after_kill(image)
     };
     let error = without(&disk).unwrap_err().to_string();
-    assert!(error.contains("journal-0") && error.contains("it is missing"), "{error}");
+    assert!(error.contains("wal-0") && error.contains("it is missing"), "{error}");
     drop(opened);
     assert_eq!(without(&disk).unwrap(), states[3]);
 }
@@ -377,7 +336,7 @@ fn killed_directory() -> (tempfile::TempDir, DurableState) {
     let (dir, killed) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
     let mut opened = open_with(dir.path(), None, SMALL).unwrap();
     let mut state = opened.state.clone();
-    commit(&mut opened, &mut state, &[genesis(Settings::FORMAT_LEVEL)]);
+    commit(&mut opened, &mut state, &[genesis()]);
     for slot in 1..=50 {
         if slot < 50 {
             opened.storage.run_background_work();
@@ -406,7 +365,7 @@ fn offline_copy_replays_the_wal() {
 #[test]
 fn offline_copy_salvages_a_corrupt_wal_and_reports_the_gap() {
     let ((killed, mut state), copy) = (killed_directory(), tempfile::tempdir().unwrap());
-    for name in ["journal-0", "journal-1"] {
+    for name in ["wal-0", "wal-1"] {
         std::fs::write(killed.path().join("log").join(name), []).unwrap();
     }
     let offline = Offline::open(killed.path(), Some(copy.path())).unwrap();
@@ -414,7 +373,7 @@ fn offline_copy_salvages_a_corrupt_wal_and_reports_the_gap() {
     state.rows.split_off(&Slot(49));
     assert_eq!(found.rows, state.rows);
     let gap = offline.wal_gap().unwrap().unwrap();
-    assert!(gap.contains("journal-0") && found.fenced.as_ref() == Some(&gap), "{gap}");
+    assert!(gap.contains("wal-0") && found.fenced.as_ref() == Some(&gap), "{gap}");
     assert!(offline.check(|| ()).unwrap().damaged.contains(&gap));
 }
 
@@ -427,7 +386,7 @@ fn offline_tools_report_a_segment_that_is_older_than_the_wal() {
         let mut state = opened.state.clone();
         commit(&mut opened, &mut state, writes);
     };
-    run(&[genesis(Settings::FORMAT_LEVEL)]);
+    run(&[genesis()]);
     let files = [segment.clone(), segment.with_extension("redb.sums")];
     let older = files.clone().map(|file| std::fs::read(file).unwrap());
     run(&[row(1, 1, 100)]);

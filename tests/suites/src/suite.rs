@@ -28,7 +28,7 @@ pub(crate) enum Suite {
     Search,
     /// Stock clients, the OpenTelemetry Collector, the OpenAPI tester, examples and guides
     Interop,
-    /// A rolling upgrade from the previous version
+    /// A rolling upgrade to the next format level
     Upgrade,
     /// Backup and restore with real S3 servers and failing stores
     Backup,

@@ -87,25 +87,6 @@ fn settings_change_in_one_request_to_the_leader() {
 }
 
 #[test]
-fn deduplication_window_waits_for_its_format_level() {
-    let mut f = Fixture::formed(3);
-    f.desired.settings.deduplication_window_ms = Some(5_000);
-    let planned_window = |f: &mut Fixture, reported| {
-        for report in f.observed.reports.values_mut() {
-            report.settings.as_mut().unwrap().values.deduplication_window_ms = reported;
-        }
-        match f.plan().step {
-            Some(Step::ChangeSettings { settings, .. }) => Some(settings.deduplication_window_ms),
-            _ => None,
-        }
-    };
-    assert_eq!(planned_window(&mut f, None), None);
-    assert_eq!(planned_window(&mut f, Some(600_000)), Some(Some(5_000)));
-    f.desired.settings.leases = true;
-    assert_eq!(planned_window(&mut f, None), Some(None), "the other settings do not wait");
-}
-
-#[test]
 fn members_beyond_max_voters_stay_learners() {
     let mut f = Fixture::with_learner();
     assert_eq!(f.step(), "promote 3");

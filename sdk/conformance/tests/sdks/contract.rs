@@ -6,14 +6,13 @@ use std::collections::BTreeSet;
 use std::path::Path;
 
 /// Limits that no case reaches, and why.
-const UNTESTED_LIMITS: [(&str, &str); 10] = [
+const UNTESTED_LIMITS: [(&str, &str); 9] = [
     (
         "the size of a checkpoint",
         "needs a small file system; the process suite reaches it through the Rust SDK",
     ),
     ("the time between two parts", "the adapters' states are in memory, so the SDKs never pause"),
     ("open calls of one member", "needs at least seven connections with all their streams open"),
-    ("keys below format level 8", "the suite's clusters have the newest level"),
     ("candidates that one filtered page examines", "needs a long log; the SDKs' own tests script such pages"),
     ("candidates that a condition's check examines", "needs a long log"),
     ("how long a claim waits", "the SDKs wait in shorter rounds"),

@@ -67,9 +67,6 @@ fn print(state: Option<BackupState>, output: Format) -> anyhow::Result<()> {
     let (hold, trimming) = match state.hold() {
         TrimHold::Current => ("current", "only what the archive has"),
         TrimHold::Behind => ("behind", "waits for the archive"),
-        TrimHold::NeedsFormatLevel => {
-            ("needs-format-level", "ignores the archive until the format level is 7")
-        }
         TrimHold::None | TrimHold::Unspecified => ("none", "ignores the archive"),
     };
     let archive = state.archive.and_then(summary_from_wire).map(|summary| ArchiveReport::from(&summary));

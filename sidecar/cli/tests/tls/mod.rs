@@ -114,7 +114,12 @@ async fn checkpoints_are_for_members() {
     assert!(copy == state);
     let status = cluster.members[0].status().await;
     let request = ReadCheckpointRequest {
-        between: Some(Between { cluster_id: status.cluster_id, from: 1, to: status.member, namespace: None }),
+        between: Some(Between {
+            cluster_id: status.cluster_id,
+            from: 1,
+            to: status.member,
+            namespace: String::new(),
+        }),
         checkpoint: Some(Checkpoint { index: 1, length: saved.length, digest: saved.digest.to_vec().into() }),
         offset: 0,
     };

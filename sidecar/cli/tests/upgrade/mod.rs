@@ -1,39 +1,23 @@
-//! The previous and the current version in one cluster under load: upgrade, downgrade and upgrade again, then
-//! raise the format level (docs/guides/upgrade.md).
+//! Two versions in one cluster under load: upgrade, downgrade and upgrade again, then raise the format level
+//! (docs/guides/upgrade.md).
 //!
-//! The previous version is the commit in `PREVIOUS`; `previous` builds its programs once, in the user's cache
-//! directory. `make test-upgrade` runs that first, so that its progress is visible.
+//! The newer version is this build with the format level that exists only in tests (docs: decisions/0144).
 
-mod streams;
-
-use crate::common::{Cluster, stderr, until};
+use crate::common::{Cluster, Member, stderr, until};
 use crate::torture::load::{Load, Report};
 use crate::torture::readers::Readers;
-use std::path::{Path, PathBuf};
-use std::process::{Command, Stdio};
+use synod_paxos::Settings;
 use synod_proto::v1::MemberState;
 
-/// The newest level.
-const LEVEL: u32 = synod_paxos::Settings::FORMAT_LEVEL;
-/// The level at which the previous version forms a cluster.
-const PREVIOUS_LEVEL: u32 = 5;
+const OLD_LEVEL: u32 = Settings::FORMAT_LEVEL;
+const NEW_LEVEL: u32 = Settings::TEST_FORMAT_LEVEL;
 
-/// The program of the previous version, which is built if it does not exist.
-fn previous_binary() -> PathBuf {
-    let script = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/upgrade/previous");
-    let built = Command::new(script).stdin(Stdio::null()).stderr(Stdio::inherit()).output().unwrap();
-    assert!(built.status.success(), "the previous version is missing: what it takes is said above");
-    Path::new(String::from_utf8(built.stdout).unwrap().trim()).join("target/debug/synod-sidecar")
-}
-
-async fn start_previous(program: &Path) -> Cluster {
-    let cluster = Cluster::start_with(3, |member| {
-        member.program = Some(program.to_owned());
-        member.log_file = Some(member.data_dir.with_extension("log"));
-    })
-    .await;
-    cluster.form().await;
-    cluster
+/// Stops a member, and makes its next start one of the version that reads up to `level`.
+fn install_version(member: &mut Member, level: u32) {
+    const FLAG: &str = "--test-format-level";
+    assert_eq!(member.terminate(), Some(0), "{}: {:?}", member.name, member.log_tail());
+    member.extra.retain(|argument| argument != FLAG);
+    member.extra.extend((level == NEW_LEVEL).then(|| FLAG.to_owned()));
 }
 
 async fn transfer_leadership(cluster: &Cluster, to: usize) {
@@ -50,13 +34,12 @@ async fn transfer_leadership(cluster: &Cluster, to: usize) {
 }
 
 /// Replaces the version of every member, one after the other and the leader last, as a rolling update does.
-async fn rolling_update(cluster: &mut Cluster, load: &Load, program: Option<&Path>) {
+async fn rolling_update(cluster: &mut Cluster, load: &Load, level: u32) {
     let leader = cluster.leader().await;
     let order: Vec<usize> = (0..cluster.members.len()).filter(|n| *n != leader).chain([leader]).collect();
     for n in order {
         let member = &mut cluster.members[n];
-        assert_eq!(member.terminate(), Some(0), "{}: {:?}", member.name, member.log_tail());
-        member.program = program.map(Path::to_owned);
+        install_version(member, level);
         member.start();
         member.ready().await;
         load.advance().await;
@@ -86,53 +69,50 @@ async fn level(cluster: &Cluster, n: usize) -> Option<u32> {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "suite: upgrade"]
 async fn a_rolling_upgrade_goes_up_and_back_down_under_load() {
-    let previous = previous_binary();
-    let mut cluster = start_previous(&previous).await;
+    let mut cluster =
+        Cluster::start_with(3, |member| member.log_file = Some(member.data_dir.with_extension("log"))).await;
+    cluster.form().await;
     let load = Load::start(&cluster.members, 4);
     let readers = Readers::start(&cluster.members, &load.known);
     load.advance().await;
     let consumers = |cluster: &Cluster| cluster.members[0].client().consumers();
     consumers(&cluster).register_at("reader", 0).await.unwrap();
 
-    rolling_update(&mut cluster, &load, None).await;
+    rolling_update(&mut cluster, &load, NEW_LEVEL).await;
     consumers(&cluster).advance("reader", 5).await.unwrap();
-    rolling_update(&mut cluster, &load, Some(&previous)).await;
+    rolling_update(&mut cluster, &load, OLD_LEVEL).await;
     consumers(&cluster).advance("reader", 9).await.unwrap();
 
-    // Halfway through the upgrade: a member with the current version leads, and one of the others
-    // has the previous version.
+    // Halfway through the upgrade: a member with the newer version leads, and one of the others has the older.
     let leader = cluster.leader().await;
     let stays = (leader + 1) % 3;
     for n in (0..3).filter(|n| *n != stays) {
-        cluster.members[n].terminate();
-        cluster.members[n].program = None;
+        install_version(&mut cluster.members[n], NEW_LEVEL);
         cluster.members[n].start();
         cluster.members[n].ready().await;
         load.advance().await;
     }
     let old = crate::common::id(cluster.members[stays].status().await.member);
     transfer_leadership(&cluster, leader).await;
-    let rejected = raise_level(&cluster, PREVIOUS_LEVEL + 1).await.unwrap_err();
+    let rejected = raise_level(&cluster, NEW_LEVEL).await.unwrap_err();
     assert!(rejected.contains("run this version on every member") && rejected.contains(&old), "{rejected}");
     assert_all_active(&mut cluster).await;
 
-    rolling_update(&mut cluster, &load, None).await;
+    rolling_update(&mut cluster, &load, NEW_LEVEL).await;
     for n in 0..3 {
-        assert_eq!(level(&cluster, n).await, Some(PREVIOUS_LEVEL));
+        assert_eq!(level(&cluster, n).await, Some(OLD_LEVEL));
     }
-    for next in PREVIOUS_LEVEL + 1..=LEVEL {
-        until("every member has said that it reads the next level", || raise_level(&cluster, next)).await;
-        load.advance().await;
-    }
+    until("every member has said that it reads the next level", || raise_level(&cluster, NEW_LEVEL)).await;
+    load.advance().await;
     for n in 0..3 {
         let here = || async {
             let level = level(&cluster, n).await;
-            if level == Some(LEVEL) { Ok(()) } else { Err(level) }
+            if level == Some(NEW_LEVEL) { Ok(()) } else { Err(level) }
         };
         until("the level has risen", here).await;
     }
     // They start with the data that they wrote at the new level, and continue.
-    rolling_update(&mut cluster, &load, None).await;
+    rolling_update(&mut cluster, &load, NEW_LEVEL).await;
 
     let mut report = Report::default();
     let ended = load.end().await;
@@ -146,6 +126,8 @@ async fn a_rolling_upgrade_goes_up_and_back_down_under_load() {
     assert!(seen.reads > 0 && (seen.stale, seen.holes, seen.differing) == (0, 0, 0), "{seen:?}");
     for member in &mut cluster.members {
         assert_eq!(member.metric("synod_proposals_unreadable_total"), 0);
-        assert_eq!(member.terminate(), Some(0));
+        install_version(member, OLD_LEVEL);
     }
+    let rolled_back = cluster.members[0].run().output().unwrap();
+    assert!(stderr(&rolled_back).contains("use the version that wrote it"), "{}", stderr(&rolled_back));
 }

@@ -5,9 +5,9 @@ use super::state::{Progress, State};
 use crate::space::SpaceLevel;
 use std::sync::Arc;
 use std::time::Duration;
+use synod_paxos::Slot;
 use synod_paxos::state_machine::ArchiveHold;
 use synod_paxos::value::{ArchiveOperation, Operation};
-use synod_paxos::{Settings, Slot};
 use tokio::time::{Instant, sleep};
 
 /// Time between two reads of the backup file.
@@ -92,7 +92,7 @@ async fn sample(state: &State, config: Option<&BackupConfig>) {
 async fn update_hold(state: &State, config: Option<&BackupConfig>) {
     let (handle, space) = (state.shared().handle(), state.shared().space());
     let core = handle.summary().clone();
-    if core.settings.is_none_or(|settings| settings.format_level < Settings::ARCHIVE_HOLD) {
+    if core.settings.is_none() {
         return;
     }
     let operation = {

@@ -9,7 +9,7 @@ use std::collections::VecDeque;
 use std::sync::Arc;
 use std::time::Duration;
 use synod_archive::{Archive, Error, LogView, Position, Summary, Traffic, Verification};
-use synod_paxos::{ClusterId, Index, Settings, Slot};
+use synod_paxos::{ClusterId, Index, Slot};
 use tokio::sync::{oneshot, watch};
 use tokio::time::Instant;
 use tracing::Instrument;
@@ -59,7 +59,6 @@ pub(crate) enum HoldStatus {
     None,
     Current,
     Behind,
-    NeedsFormatLevel,
 }
 
 /// A member's view of its backup.
@@ -128,9 +127,6 @@ impl State {
                 HoldStatus::Behind
             }
             Some(_) => HoldStatus::Current,
-            None if core.settings.is_some_and(|s| s.format_level < Settings::ARCHIVE_HOLD) => {
-                HoldStatus::NeedsFormatLevel
-            }
             None => HoldStatus::None,
         };
         Some(BackupStatus {

@@ -27,8 +27,6 @@ pub(super) struct WriteJob {
     pub(super) extents: Vec<IndexExtent>,
     /// Every slot up to this one that added entries has its index extent in this job or an earlier one.
     pub(super) known_through: Slot,
-    /// The log's format level.
-    pub(super) level: u32,
 }
 
 /// A result from one of the disk threads.
@@ -93,9 +91,8 @@ fn next_group(jobs: &Receiver<WriteJob>, storage: &mut LogStorage) -> Option<Vec
     let mut batches = Vec::new();
     let mut bytes = 0;
     let mut next = jobs.recv().ok();
-    while let Some(WriteJob { batch, extents, known_through, level }) = next {
+    while let Some(WriteJob { batch, extents, known_through }) = next {
         storage.add_extents(extents, known_through);
-        storage.note_level(level);
         bytes += batch.value_bytes();
         batches.push(batch);
         next = if bytes < TRANSACTION_BYTES { jobs.try_recv().ok() } else { None };

@@ -78,6 +78,17 @@ pub enum Fatal {
     },
 }
 
+/// Makes the core read no format level above `readable`, even if this build could decode it.
+fn limit_format_level(node: &mut Node, readable: u32) -> Result<(), DecodeError> {
+    node.set_readable_level(readable);
+    match node.system().map(|system| system.settings.format_level) {
+        Some(level) if level > readable => {
+            Err(DecodeError::Unknown { what: "format level", found: level.into() })
+        }
+        _ => Ok(()),
+    }
+}
+
 /// Index extents of the slots that added entries: recorded when a slot is applied, written with the next write.
 struct PendingExtents {
     new: Vec<IndexExtent>,
@@ -151,7 +162,7 @@ pub struct Driver {
 
 impl Driver {
     /// Starts the core on an open disk, and the threads that use the disk. `election` replaces the log's own
-    /// election timing.
+    /// election timing, and `readable_level` is the newest format level that the member reads.
     ///
     /// # Errors
     /// If the stored state cannot be read or a thread cannot be started.
@@ -160,10 +171,12 @@ impl Driver {
         identity: watch::Sender<Identity>,
         metrics: Arc<Metrics>,
         election: Option<ElectionSettings>,
+        readable_level: u32,
     ) -> Result<(Driver, Handle), Fatal> {
         let Opened { state, storage, reader } = disk;
         let position = stored_position(&state.system)?;
         let mut node = Node::new(state, clock::now(), clock::random_seed()?)?;
+        limit_format_level(&mut node, readable_level)?;
         if let Some(election) = election {
             tracing::warn!(?election, "overriding the log's election timing");
             node.override_election(clock::now(), election);
@@ -532,7 +545,6 @@ impl Driver {
     /// refer to slots whose extents are here or were submitted before. Without a write, the extents wait for the next
     /// one.
     fn persist(&mut self, batches: Vec<WriteBatch>) {
-        let level = self.node.system().map_or(0, |system| system.settings.format_level);
         for batch in batches {
             for write in batch.writes() {
                 let cluster = match write {
@@ -546,12 +558,7 @@ impl Driver {
             }
             let extents = std::mem::take(&mut self.extents.new);
             // This fails only after the writer has ended, and its reason is already in the queue.
-            drop(self.writer.send(WriteJob {
-                batch,
-                extents,
-                known_through: self.extents.known_through,
-                level,
-            }));
+            drop(self.writer.send(WriteJob { batch, extents, known_through: self.extents.known_through }));
         }
     }
 

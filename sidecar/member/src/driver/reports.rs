@@ -46,6 +46,8 @@ pub struct StatusSummary {
     pub recoveries: u32,
     /// The settings in force; `None` if the member does not know them yet.
     pub settings: Option<Settings>,
+    /// The newest format level that the member reads.
+    pub readable_level: u32,
     /// Why appends are rejected for lack of disk space; `None` if they are accepted.
     pub no_room: Option<DiskFull>,
     /// The trim hold of the archive, if there is one.
@@ -65,6 +67,7 @@ impl StatusSummary {
             leader: node.leader().map(|ballot| ballot.member),
             recoveries: system.map_or(0, |system| system.recoveries),
             settings: system.map(|system| system.settings),
+            readable_level: node.readable_level(),
             no_room: node.disk_full(),
             archive: system.and_then(|system| system.archive),
         }

@@ -121,7 +121,7 @@ impl Supervisor {
         check_origin(&config, &disk).await;
         let (driver, handle) = {
             let (identity, metrics) = (self.shared.identity_sender(), self.metrics.clone());
-            Driver::start(disk, identity, metrics, self.config.election)?
+            Driver::start(disk, identity, metrics, self.config.election, self.config.readable_level)?
         };
         self.shared.replace(handle, identity);
         Ok((driver, member))

@@ -374,13 +374,8 @@ impl Recovery {
 
     /// Fetches what another survivor has beyond the chosen slots that are intact here.
     async fn fetch(&self, member: MemberId, genesis: &Genesis, from: Slot) -> Result<DurableState, Rejected> {
-        disks::fetch(&self.0.context, member, genesis, from).await.map_err(|status| {
-            let why = match status.code() {
-                tonic::Code::Unimplemented => "it runs an older version: restart it with this one".to_owned(),
-                _ => status.message().to_owned(),
-            };
-            Rejected::Survivor { member, why }
-        })
+        let fetched = disks::fetch(&self.0.context, member, genesis, from).await;
+        fetched.map_err(|status| Rejected::Survivor { member, why: status.message().to_owned() })
     }
 
     /// Fetches checkpoints that the kept log names and this disk lacks; returns those that no survivor has.

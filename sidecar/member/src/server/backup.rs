@@ -85,7 +85,6 @@ fn backup_state(status: BackupStatus) -> wire::BackupState {
         HoldStatus::None => wire::TrimHold::None,
         HoldStatus::Current => wire::TrimHold::Current,
         HoldStatus::Behind => wire::TrimHold::Behind,
-        HoldStatus::NeedsFormatLevel => wire::TrimHold::NeedsFormatLevel,
     };
     wire::BackupState {
         config_version: status.config_version,

@@ -192,8 +192,7 @@ pub(super) fn settings_to_proto(settings: &Settings) -> v1::Settings {
             entries: retention.entries,
             bytes: retention.bytes,
             age_ms: retention.age.map(millis),
-            deduplication_window_ms: (*format_level >= Settings::STREAMS)
-                .then(|| millis(*deduplication_window)),
+            deduplication_window_ms: Some(millis(*deduplication_window)),
         }),
         format_level: Some(*format_level),
     }

@@ -29,12 +29,10 @@ pub(super) fn no_log_failure(shared: &Shared) -> Box<Failure> {
 /// `OTHER_LOG`, which is final for a client.
 pub(super) fn check(shared: &Shared, wanted: &str) -> Result<()> {
     let actual = shared.cluster().ok_or_else(|| no_log_failure(shared))?;
-    // Earlier versions added a dot and a counter, which applications may have stored.
-    let id = wanted.split_once('.').map_or(wanted, |(id, _)| id);
     let invalid = |_| {
         failure::rejected(Reason::Invalid, format!("{wanted:?} is not a log id; this member's is {actual}"))
     };
-    if id.parse::<ClusterId>().map_err(invalid)? == actual {
+    if wanted.parse::<ClusterId>().map_err(invalid)? == actual {
         return Ok(());
     }
     let message = format!(

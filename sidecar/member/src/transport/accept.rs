@@ -40,7 +40,7 @@ impl PeerService {
             Some(PeerFrame { frame: Some(Frame::Greeting(greeting)) }) => greeting,
             _ => return Err(Status::invalid_argument(GreetingError::Malformed.to_string())),
         };
-        let member = check_greeting(&own, self.context.format_level(), &greeting)
+        let member = check_greeting(&own, &greeting)
             .map_err(|error| Status::failed_precondition(format!("the dialling member {error}")))?;
         duplicate::check(&self.context, own.member, &greeting).await?;
         caller.admit().map_err(|error| Status::resource_exhausted(error.to_string()))?;

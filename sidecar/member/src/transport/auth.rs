@@ -40,7 +40,7 @@ impl Context {
         let Some(between) = between.filter(is_addressed) else {
             return Err(Status::failed_precondition("this is not the member that was dialled"));
         };
-        check_namespace(&own, self.format_level(), between.namespace.as_deref())
+        check_namespace(&own, &between.namespace)
             .map_err(|error| Status::failed_precondition(format!("the client {error}")))?;
         let from = MemberId(between.from);
         let report = self.handle().status().await.map_err(|error| Status::unavailable(error.to_string()))?;
@@ -59,7 +59,7 @@ impl Context {
             cluster_id: bytes::Bytes::copy_from_slice(&cluster.0),
             from: own.member.0,
             to: to.0,
-            namespace: Some(own.namespace),
+            namespace: own.namespace,
         })
     }
 }

@@ -362,7 +362,7 @@ async fn open(
     let GreetedStream { greeting, responses, remote, greeted } =
         open_greeted_stream(context, target, kind, own).await?;
     let greeting = greeting.ok_or(GreetingError::Malformed)?;
-    let member = check_greeting(own, context.format_level(), &greeting)?;
+    let member = check_greeting(own, &greeting)?;
     if greeting.fenced && !target.1 {
         // A fenced copy must not hold the only connection to its member id when the original returns.
         return Err(DialError::Fenced);

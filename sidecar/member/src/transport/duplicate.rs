@@ -18,8 +18,7 @@ const POLL_INTERVAL: Duration = Duration::from_millis(10);
 /// Returns `ALREADY_EXISTS` if this process, or one that it is connected to, has the same member id.
 pub(super) async fn check(context: &Context, own: MemberId, greeting: &Greeting) -> Result<(), Status> {
     let member = MemberId(greeting.member);
-    // The previous version sends no process id.
-    let is_other = |process: u64| process != 0 && greeting.process != 0 && process != greeting.process;
+    let is_other = |process: u64| process != greeting.process;
     let original = if member == own {
         is_other(context.process).then(|| context.identity().borrow().address.clone())
     } else {

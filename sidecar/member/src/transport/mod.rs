@@ -54,7 +54,7 @@ fn build_greeting(identity: &Identity) -> Greeting {
         cluster_id: bytes::Bytes::copy_from_slice(cluster),
         genesis_digest: bytes::Bytes::copy_from_slice(digest),
         address: identity.address.clone(),
-        namespace: Some(identity.namespace.clone()),
+        namespace: identity.namespace.clone(),
         ..Greeting::default()
     }
 }
@@ -64,7 +64,7 @@ fn build_greeting(identity: &Identity) -> Greeting {
 pub enum GreetingError {
     /// The peer uses another wire format.
     #[error(
-        "speaks wire format {found}, this member speaks {}: upgrade the older one",
+        "speaks wire format {found}, this member speaks {}: their versions cannot be in one cluster (docs/guides/upgrade.md)",
         synod_proto::FORMAT_VERSION
     )]
     Format {
@@ -93,36 +93,22 @@ pub enum GreetingError {
         /// This member's namespace.
         own: String,
     },
-    /// The peer is too old to be a member of this log.
-    #[error(
-        "is of a version that cannot read this log's format level: it is a copy from an old backup, or must be upgraded"
-    )]
-    Outdated,
     /// The first frame is not a greeting, or not a valid one.
     #[error("sent an invalid handshake")]
     Malformed,
 }
 
-/// First format level that only versions which name their namespace can read.
-const NAMESPACE_LEVEL: u32 = 6;
-
-/// Checks the namespace that a peer names; `None` if its version names none. `level` is the log's format level.
-///
-/// A restored copy has the ids and certificates of the original, so this is all that tells them apart. During an upgrade,
-/// members may have no namespace yet.
-fn check_namespace(own: &Identity, level: u32, found: Option<&str>) -> Result<(), GreetingError> {
-    match found {
-        _ if own.namespace.is_empty() => Ok(()),
-        None if level >= NAMESPACE_LEVEL => Err(GreetingError::Outdated),
-        Some(found) if !found.is_empty() && found != own.namespace => {
-            Err(GreetingError::Namespace { found: found.to_owned(), own: own.namespace.clone() })
-        }
-        _ => Ok(()),
+/// Checks the namespace that a peer names. A restored copy has the ids and certificates of the original, so this is all that
+/// tells them apart. A member outside Kubernetes has none.
+fn check_namespace(own: &Identity, found: &str) -> Result<(), GreetingError> {
+    if own.namespace.is_empty() || found.is_empty() || found == own.namespace {
+        return Ok(());
     }
+    Err(GreetingError::Namespace { found: found.to_owned(), own: own.namespace.clone() })
 }
 
-/// Checks a greeting, and returns the peer's id. `level` is the log's format level.
-fn check_greeting(own: &Identity, level: u32, greeting: &Greeting) -> Result<MemberId, GreetingError> {
+/// Checks a greeting, and returns the peer's id.
+fn check_greeting(own: &Identity, greeting: &Greeting) -> Result<MemberId, GreetingError> {
     if greeting.format_version != synod_proto::FORMAT_VERSION {
         return Err(GreetingError::Format { found: greeting.format_version });
     }
@@ -130,7 +116,7 @@ fn check_greeting(own: &Identity, level: u32, greeting: &Greeting) -> Result<Mem
     if member == MemberId::NONE {
         return Err(GreetingError::Malformed);
     }
-    check_namespace(own, level, greeting.namespace.as_deref())?;
+    check_namespace(own, &greeting.namespace)?;
     if let Some((own, _)) = own.cluster
         && !greeting.cluster_id.is_empty()
     {
@@ -236,11 +222,6 @@ impl Context {
         self.shared.identity()
     }
 
-    /// The log's format level; 0 if this member does not know it yet.
-    fn format_level(&self) -> u32 {
-        self.handle().summary().settings.map_or(0, |settings| settings.format_level)
-    }
-
     fn handle(&self) -> Handle {
         self.shared.handle()
     }
@@ -263,34 +244,34 @@ mod tests {
     }
 
     #[test]
-    fn other_namespaces_are_rejected_and_upgrades_are_not() {
-        let accepts = |own: &str, level, found: Option<&str>| {
-            let greeting =
-                Greeting { namespace: found.map(str::to_owned), ..build_greeting(&identity(2, Some(7))) };
-            check_greeting(&Identity { namespace: own.into(), ..identity(1, Some(7)) }, level, &greeting)
-                .is_ok()
+    fn other_namespaces_are_rejected() {
+        let accepts = |own: &str, found: &str| {
+            let greeting = Greeting { namespace: found.into(), ..build_greeting(&identity(2, Some(7))) };
+            check_greeting(&Identity { namespace: own.into(), ..identity(1, Some(7)) }, &greeting).is_ok()
         };
-        assert!(accepts("prod", 6, Some("prod")) && !accepts("prod", 5, Some("drill")));
-        assert!(accepts("prod", 5, None) && !accepts("prod", 6, None), "an older version");
-        assert!(accepts("prod", 6, Some("")) && accepts("", 6, Some("prod")), "a pod of an older template");
+        assert!(accepts("prod", "prod") && !accepts("prod", "drill"));
+        assert!(accepts("prod", "") && accepts("", "prod"), "a member outside Kubernetes");
     }
 
     /// docs: reliability.md, fault 44: a pod address that another cluster uses now.
     #[test]
     fn invalid_greetings_are_rejected() {
         let own = identity(1, Some(7));
-        let check = |greeting: &Greeting| check_greeting(&own, 5, greeting);
+        let check = |greeting: &Greeting| check_greeting(&own, greeting);
         assert_eq!(check(&build_greeting(&identity(2, Some(7)))), Ok(MemberId(2)));
         // A member without a cluster may be about to join this one.
         assert_eq!(check(&build_greeting(&identity(2, None))), Ok(MemberId(2)));
         assert!(matches!(check(&build_greeting(&identity(2, Some(8)))), Err(GreetingError::Cluster { .. })));
         assert_eq!(check(&build_greeting(&identity(0, Some(7)))), Err(GreetingError::Malformed));
-        let newer = Greeting { format_version: 2, ..build_greeting(&identity(2, Some(7))) };
-        assert_eq!(check(&newer), Err(GreetingError::Format { found: 2 }));
+        // Version 0.1.0 speaks format 1.
+        for found in [1, synod_proto::FORMAT_VERSION + 1] {
+            let other = Greeting { format_version: found, ..build_greeting(&identity(2, Some(7))) };
+            assert_eq!(check(&other), Err(GreetingError::Format { found }));
+        }
         let garbled = Greeting { cluster_id: vec![7; 3].into(), ..build_greeting(&identity(2, None)) };
         assert_eq!(check(&garbled), Err(GreetingError::Malformed));
         assert_eq!(
-            check_greeting(&identity(1, None), 5, &build_greeting(&identity(2, Some(8)))),
+            check_greeting(&identity(1, None), &build_greeting(&identity(2, Some(8)))),
             Ok(MemberId(2))
         );
     }

@@ -5,7 +5,6 @@ use super::phases;
 use bytes::Bytes;
 use std::collections::{BTreeMap, VecDeque};
 use synod_member::storage::{IndexExtent, LogReader, LogStorage, Opened, Options, create, open_with};
-use synod_paxos::settings::Settings;
 use synod_paxos::{
     Applied, ClusterId, DurableState, Genesis, Incoming, Input, Instant, MemberId, Message, Node, Outgoing,
     Output, RequestId, Slot, Time, WriteBatch,
@@ -43,9 +42,8 @@ impl Member {
         // Without the thread that moves records to the database: it is not on the way of an append.
         let options = Options { background: false, ..Options::default() };
         let Opened { state, mut storage, reader } = open_with(dir.path(), None, options).unwrap();
-        storage.note_level(Settings::FORMAT_LEVEL);
         storage.run_background_work();
-        assert!(dir.path().join("log/journal-0").is_file(), "there is no WAL to measure");
+        assert!(dir.path().join("log/wal-0").is_file(), "there is no WAL to measure");
         Member {
             node: Node::new(state, Instant(0), member.0).unwrap(),
             storage,

@@ -223,8 +223,8 @@ impl Fields {
         Fields::one(TIME_TAG, &w.finish())
     }
 
-    /// Returns the fields of a batch whose commands are encoded compactly, which needs format level 8. A batch without a
-    /// time has no such encoding.
+    /// Returns the fields of a batch whose commands are encoded compactly. A batch without a time
+    /// has no such encoding.
     #[must_use]
     pub fn compact(self) -> Fields {
         if self.is_empty() { self } else { self.with(COMPACT_TAG, Some(&[])) }

@@ -19,6 +19,6 @@ pub struct ReadPoint {
     pub request: RequestId,
     /// The slot that must be applied before the read; `None` if the request is rejected.
     pub slot: Option<Slot>,
-    /// The leader's chain at that slot; the previous version sends none.
+    /// The leader's chain at that slot, if the request is not rejected.
     pub chain: Option<ChainPoint>,
 }

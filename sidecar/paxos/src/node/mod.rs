@@ -121,7 +121,7 @@ impl Node {
             log_time_seen: None,
             wall: Time(0),
             has_tail_readers: false,
-            readable_level: Settings::FORMAT_LEVEL,
+            readable_level: Settings::MAX_FORMAT_LEVEL,
             unreadable: None,
             halted: false,
             election: election::Election::new(now, disk.incarnation),
@@ -179,16 +179,23 @@ impl Node {
         self.has_tail_readers = has_tail_readers;
     }
 
-    /// Makes this member read nothing above `level`, as an older version would: for tests of rolling
-    /// upgrades.
+    /// Makes this member read nothing above `level`, as an older version would. The default is
+    /// [`Settings::MAX_FORMAT_LEVEL`].
     pub fn set_readable_level(&mut self, level: u32) {
-        self.readable_level = level.min(Settings::FORMAT_LEVEL);
+        self.readable_level = level.min(Settings::MAX_FORMAT_LEVEL);
+    }
+
+    /// The newest format level that this member reads.
+    pub fn readable_level(&self) -> u32 {
+        self.readable_level
     }
 
     /// Decodes a value, unless this member's format level is too low for it.
     fn read_value(&self, bytes: &Bytes) -> Result<Value, DecodeError> {
         let value = Value::decode(bytes.clone())?;
-        if self.readable_level < Settings::FORMAT_LEVEL && value.required_read_level() > self.readable_level {
+        if self.readable_level < Settings::MAX_FORMAT_LEVEL
+            && value.required_read_level() > self.readable_level
+        {
             let found = u64::from(value.required_read_level());
             return Err(DecodeError::Unknown { what: "format level", found });
         }

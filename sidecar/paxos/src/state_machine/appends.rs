@@ -58,14 +58,6 @@ impl Append {
         self.entries.iter().filter(|entry| entry.has_fields()).map(Entry::term_count).sum()
     }
 
-    /// The format level that the log must have before this is proposed.
-    pub(super) fn level(&self) -> u32 {
-        match self.preconditions.is_some() || self.term_count() > 0 {
-            true => Settings::STREAMS,
-            false => Settings::MIN_FORMAT_LEVEL,
-        }
-    }
-
     /// Total size of the entries, in bytes.
     pub fn size(&self) -> usize {
         self.entries.iter().map(Entry::size).sum()

@@ -24,6 +24,7 @@ const SAVE_CHECKPOINT: u8 = 6;
 const FENCED_APPEND: u8 = 9;
 const FORGET_CHECKPOINT: u8 = 12;
 const FORCE_TRIM: u8 = 72;
+const TEST_ONLY: u8 = 255;
 
 /// A client's request, as the log stores it.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -68,6 +69,8 @@ pub enum Operation {
     /// Records that the log begins after this snapshot point, whatever holds back a trim: a recovery or a restore has left out
     /// the entries up to it. Only a leader proposes it.
     ForceTrim(Slot),
+    /// Does nothing, and needs [`Settings::TEST_FORMAT_LEVEL`]. No client can request it, and a release cannot decode it.
+    TestOnly,
 }
 
 impl Operation {
@@ -104,10 +107,15 @@ impl Operation {
         match self {
             Operation::Session(operation) => operation.level(),
             Operation::Consumer(operation) => operation.level(),
-            Operation::Append(append) | Operation::FencedAppend { append, .. } => append.level(),
-            Operation::ChangeSettings { .. } | Operation::SaveCheckpoint(_) => Settings::MIN_FORMAT_LEVEL,
-            Operation::Queue(_) | Operation::ForceTrim(_) => Settings::STREAMS,
-            Operation::ForgetCheckpoint(_) | Operation::Archive(_) => Settings::ARCHIVE_HOLD,
+            Operation::Append(_)
+            | Operation::FencedAppend { .. }
+            | Operation::ChangeSettings { .. }
+            | Operation::SaveCheckpoint(_)
+            | Operation::ForgetCheckpoint(_)
+            | Operation::Archive(_)
+            | Operation::Queue(_)
+            | Operation::ForceTrim(_) => Settings::MIN_FORMAT_LEVEL,
+            Operation::TestOnly => Settings::TEST_FORMAT_LEVEL,
         }
     }
 
@@ -134,6 +142,7 @@ impl Operation {
                 state.force_trim(through);
                 Ok(Reply::Done)
             }
+            Operation::TestOnly => Ok(Reply::Done),
             Operation::Queue(operation) => state.queues.apply(*operation, &state.context()).map(Reply::Queue),
         }
     }
@@ -149,6 +158,7 @@ impl Operation {
             | Operation::SaveCheckpoint(_)
             | Operation::ForgetCheckpoint(_)
             | Operation::ForceTrim(_)
+            | Operation::TestOnly
             | Operation::Archive(_) => Ok(()),
         }
     }
@@ -181,6 +191,7 @@ impl Operation {
             }
             Operation::Archive(operation) => operation.write(w),
             Operation::Queue(operation) => operation.write(w),
+            Operation::TestOnly => w.u8(TEST_ONLY),
             Operation::ForceTrim(through) => {
                 w.u8(FORCE_TRIM);
                 w.u64(through.0);
@@ -201,6 +212,7 @@ impl Operation {
             SAVE_CHECKPOINT => Operation::SaveCheckpoint(Checkpoint::read(r)?),
             FORGET_CHECKPOINT => Operation::ForgetCheckpoint(Index(r.u64()?)),
             FORCE_TRIM => Operation::ForceTrim(Slot(r.u64()?)),
+            TEST_ONLY if cfg!(debug_assertions) => Operation::TestOnly,
             tag @ 48..56 => Operation::Archive(ArchiveOperation::read(tag, r)?),
             tag @ 56..72 => Operation::Queue(Box::new(QueueOperation::read(tag, r)?)),
             tag => return Err(DecodeError::Unknown { what: "operation", found: tag.into() }),

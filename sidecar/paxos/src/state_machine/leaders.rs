@@ -6,7 +6,6 @@
 
 use super::SystemState;
 use crate::codec::{DecodeError, Reader, Writer};
-use crate::settings::Settings;
 use crate::types::{Ballot, MemberId, Slot};
 use alloc::vec::Vec;
 
@@ -73,16 +72,16 @@ impl SystemState {
     }
 
     /// The highest ballot of the last 1,024 LeaderStart entries; [`Ballot::ZERO`] before the first. It differs from
-    /// the newest one's only in a log that an earlier version wrote, or that a disaster recovery assembled.
+    /// the newest one's only in a log that a disaster recovery assembled.
     pub fn highest_ballot(&self) -> Ballot {
         self.leaders.highest
     }
 
     /// Whether a batch of `ballot` comes after the LeaderStart of a higher ballot (docs: decisions/0002).
     pub(super) fn is_void(&self, ballot: Ballot) -> bool {
-        let by_highest = self.settings.format_level >= Settings::VOID_BY_HIGHEST && !mutant!(VoidByNewest);
         let newest = self.newest_leader().map_or(Ballot::ZERO, |(_, newest)| newest);
-        ballot < if by_highest { self.leaders.highest } else { newest } && !mutant!(VoidBatchApplied)
+        ballot < if mutant!(VoidByNewest) { newest } else { self.leaders.highest }
+            && !mutant!(VoidBatchApplied)
     }
 
     /// The fencing epoch of the newest applied leadership; 0 if there is none.

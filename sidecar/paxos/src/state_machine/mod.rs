@@ -61,7 +61,7 @@ use sessions::Sessions;
 use value::{Command, CommandError, Entry, Value};
 
 /// Version of the encoding.
-const VERSION: u8 = 1;
+const VERSION: u8 = 2;
 
 /// The state after every slot up to `applied`. Invariant: `last_index` is the number of entries in all
 /// applied batches that were not rejected.
@@ -111,8 +111,6 @@ pub struct SystemState {
 struct Context {
     /// Log time.
     now: Duration,
-    /// The format level in force.
-    level: u32,
     limits: Limits,
     /// The last index that was trimmed.
     trimmed: Index,
@@ -297,11 +295,9 @@ impl SystemState {
     }
 
     fn context(&self) -> Context {
-        let Settings { format_level: level, limits, .. } = self.settings;
         Context {
             now: self.log_time,
-            level,
-            limits,
+            limits: self.settings.limits,
             trimmed: self.trimming.base.index,
             last_index: self.last_index,
         }
@@ -349,11 +345,11 @@ impl SystemState {
         let mut w =
             Writer::with_capacity(512 + self.leaders.as_slice().len() * 24 + self.sessions.rows() * 96);
         w.u8(VERSION);
+        settings::write(&self.settings, &mut w);
         w.u64(self.applied.0);
         w.u64(self.last_index.0);
         w.u64(self.payload_bytes);
         w.u64(nanos(self.log_time));
-        settings::write(&self.settings, &mut w);
         w.u64(self.entry_time.0);
         self.chain.write(&mut w);
         self.configurations.encode(&mut w);
@@ -363,12 +359,10 @@ impl SystemState {
         self.checkpoints.write(&mut w);
         self.trimming.write(&mut w);
         self.sessions.write(&mut w);
-        if self.settings.format_level >= Settings::STREAMS {
-            self.conflicts.write(&mut w);
-            self.keys.write(&mut w);
-            self.queues.write(&mut w);
-        }
-        // Last and optional, so that a state without a hold has the bytes that earlier versions read.
+        self.conflicts.write(&mut w);
+        self.keys.write(&mut w);
+        self.queues.write(&mut w);
+        w.bool(self.archive.is_some());
         self.archive.iter().for_each(|hold| hold.write(&mut w));
         w.finish()
     }
@@ -383,13 +377,14 @@ impl SystemState {
         if version != VERSION {
             return Err(DecodeError::Unknown { what: "system state version", found: u64::from(version) });
         }
+        let settings = settings::read(&mut r)?;
         // Fields are evaluated in the order in which they are written here.
-        let mut state = SystemState {
+        let state = SystemState {
             applied: Slot(r.position("slot")?),
             last_index: Index(r.position("index")?),
             payload_bytes: r.position("payload")?,
             log_time: Duration::from_nanos(r.u64()?),
-            settings: settings::read(&mut r)?,
+            settings,
             entry_time: Time(r.position("time")?),
             chain: Chain::read(&mut r)?,
             configurations: ConfigurationHistory::decode(&mut r)?,
@@ -399,19 +394,11 @@ impl SystemState {
             checkpoints: Checkpoints::read(&mut r)?,
             trimming: Trimming::read(&mut r)?,
             sessions: Sessions::read(&mut r)?,
-            conflicts: ConflictWindow::default(),
-            keys: IndexedKeys::default(),
-            queues: Queues::default(),
-            archive: None,
+            conflicts: ConflictWindow::read(&mut r, settings.conflict_window)?,
+            keys: IndexedKeys::read(&mut r)?,
+            queues: Queues::read(&mut r)?,
+            archive: r.bool()?.then(|| ArchiveHold::read(&mut r)).transpose()?,
         };
-        if state.settings.format_level >= Settings::STREAMS {
-            state.conflicts = ConflictWindow::read(&mut r, state.settings.conflict_window)?;
-            state.keys = IndexedKeys::read(&mut r)?;
-            state.queues = Queues::read(&mut r)?;
-        }
-        if !r.is_at_end() {
-            state.archive = Some(ArchiveHold::read(&mut r)?);
-        }
         r.end()?;
         // Each state has only one valid encoding: a repeated session would make its tables
         // inconsistent.

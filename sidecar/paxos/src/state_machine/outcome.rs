@@ -335,7 +335,7 @@ pub(super) fn write_for_chain(result: &Result<Reply, ApplyError>, w: &mut Writer
         Err(ApplyError::Recheck) => w.u8(10),
         Err(ApplyError::Fenced { epoch }) => {
             w.u8(8);
-            // The previous version chains the slot alone.
+            // The slot identifies the leadership.
             w.u64(super::leaders::epoch_slot(*epoch).0);
         }
         Err(

@@ -3,7 +3,6 @@
 use super::{append, payload_texts};
 use crate::common::lab::{CLUSTER, Lab, m};
 use std::time::Duration;
-use synod_paxos::codec::DecodeError;
 use synod_paxos::configuration::Change;
 use synod_paxos::settings::SettingsError;
 use synod_paxos::status::MemberState;
@@ -13,16 +12,12 @@ use synod_paxos::{
     SystemState, Time,
 };
 
-const OLD_LEVEL: u32 = Settings::MIN_FORMAT_LEVEL;
-const NEW_LEVEL: u32 = OLD_LEVEL + 1;
+const OLD_LEVEL: u32 = Settings::FORMAT_LEVEL;
+const NEW_LEVEL: u32 = Settings::TEST_FORMAT_LEVEL;
 
-/// Returns three members of a log at the oldest level. Those in `old` run a version that cannot read a higher level.
+/// Returns three members of a log at the released level. Those in `old` run a version that cannot read the test level.
 fn lab(old: &[u64]) -> Lab {
-    let mut lab = Lab::new(3, |_, disk| {
-        if let Some(genesis) = &mut disk.genesis {
-            genesis.settings.format_level = OLD_LEVEL;
-        }
-    });
+    let mut lab = Lab::new(3, |_, _| {});
     old.iter().for_each(|n| lab.member(*n).node.set_readable_level(OLD_LEVEL));
     lab.elect(1);
     lab.run_heartbeat_intervals(3);
@@ -64,7 +59,7 @@ fn the_level_rises_when_every_member_reads_the_next() {
     lab.run_heartbeat_intervals(3);
     assert_eq!(raise_level(&mut lab, 2, NEW_LEVEL), Some(Err(Rejection::NotLeader { leader: m(1) })));
     assert_eq!(
-        raise_level(&mut lab, 1, Settings::FORMAT_LEVEL + 1),
+        raise_level(&mut lab, 1, NEW_LEVEL + 1),
         Some(Err(Rejection::Invalid(SettingsError::FormatLevel { actual: Settings::FORMAT_LEVEL }.into())))
     );
     assert_eq!(raise_level(&mut lab, 1, NEW_LEVEL), Some(Ok(NEW_LEVEL)));
@@ -78,6 +73,26 @@ fn the_level_rises_when_every_member_reads_the_next() {
         raise_level(&mut lab, 1, OLD_LEVEL),
         Some(Err(Rejection::Settings(SettingsError::FormatLevel { actual: NEW_LEVEL })))
     );
+}
+
+#[test]
+fn an_operation_above_the_level_is_rejected_until_it_is_raised() {
+    let mut lab = lab(&[]);
+    let submit = |lab: &mut Lab, request: u64| {
+        lab.submit(2, request, Operation::TestOnly);
+        lab.run_heartbeat_intervals(3);
+        lab.member(2).outputs.iter().find_map(|output| match output {
+            Output::CommandReply { request: id, outcome } if id.0 == request => Some(outcome.clone()),
+            _ => None,
+        })
+    };
+    assert_eq!(
+        submit(&mut lab, 1),
+        Some(Err(Rejection::FormatLevel { needed: NEW_LEVEL, actual: OLD_LEVEL }))
+    );
+    assert_eq!(raise_level(&mut lab, 1, NEW_LEVEL), Some(Ok(NEW_LEVEL)));
+    lab.run_heartbeat_intervals(3);
+    assert_eq!(submit(&mut lab, 2), Some(Ok(Reply::Done)));
 }
 
 /// The report of a member that has fallen silent no longer counts: it may run another version when it
@@ -116,15 +131,12 @@ fn join(lab: &mut Lab, member: MemberId, reads: u32) {
     lab.connect(member.0);
 }
 
-/// A member that holds or receives the genesis of such a log gets this error.
 #[test]
 fn a_level_below_the_oldest_is_rejected() {
     let mut genesis = crate::common::lab::genesis(3);
-    genesis.settings.format_level = OLD_LEVEL - 1;
+    genesis.settings.format_level = Settings::MIN_FORMAT_LEVEL - 1;
     assert!(genesis.validate().is_err());
-    let error = Genesis::decode(genesis.encode()).unwrap_err();
-    assert_eq!(error, DecodeError::ObsoleteLevel(OLD_LEVEL - 1));
-    assert!(error.to_string().contains("export the log with the version that wrote it"), "{error}");
+    assert!(Genesis::decode(genesis.encode()).is_err());
 }
 
 /// Times of entries never decrease, even if a clock is set back or the next leader's clock is behind.
@@ -156,11 +168,12 @@ fn entry_times_are_monotonic() {
 /// promoted.
 #[test]
 fn a_learner_of_an_older_version_is_not_promoted() {
-    let mut lab = Lab::with_leader(3);
+    let mut lab = lab(&[]);
+    assert_eq!(raise_level(&mut lab, 1, NEW_LEVEL), Some(Ok(NEW_LEVEL)));
     join(&mut lab, m(4), OLD_LEVEL);
     assert_eq!(change(&mut lab, 1, Change::AddLearner { member: m(4), name: "log-3".into() }), Ok(()));
     lab.run_heartbeat_intervals(30);
-    let rejected = Err(Rejection::NotEveryMember { member: m(4), level: Settings::FORMAT_LEVEL });
+    let rejected = Err(Rejection::NotEveryMember { member: m(4), level: NEW_LEVEL });
     assert_eq!(change(&mut lab, 2, Change::Promote { member: m(4) }), rejected);
     lab.crash(4);
     lab.restart(4);

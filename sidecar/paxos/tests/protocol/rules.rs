@@ -182,7 +182,7 @@ fn undecodable_settings_are_never_proposed() {
     bad[0].limits.entry_bytes = 0;
     bad[1].election.timeout = Duration::ZERO;
     bad[2].clock_drift_percent = 21;
-    bad[3].format_level = synod_paxos::Settings::FORMAT_LEVEL + 1;
+    bad[3].format_level = synod_paxos::Settings::MAX_FORMAT_LEVEL + 1;
     for (request, settings) in (1..).zip(bad) {
         let operation = Operation::ChangeSettings { expected_version: 1, settings };
         lab.submit(1, request, operation);

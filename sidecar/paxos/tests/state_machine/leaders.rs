@@ -26,22 +26,20 @@ fn void_batch_is_not_cached() {
     assert_eq!(commands[0].result, appended_at(1, false));
 }
 
-/// docs: protocol.md, "Format level 6". A log of a lower level must keep the indexes that it has assigned.
+/// docs: decisions/0002.
 #[test]
-fn a_lower_leader_start_revives_no_batch_from_level_6() {
-    for (level, is_void) in [(5, false), (6, true)] {
-        let mut state = state_at(level, Limits::default());
-        for ballot in [Ballot { round: 2, member: MemberId(1) }, BALLOT] {
-            state.apply(state.applied.next(), &Value::LeaderStart { ballot }.encode()).unwrap();
-        }
-        let origin = Origin { member: MemberId(1), incarnation: Incarnation(1), request: RequestId(1) };
-        let commands = vec![Command { origin, operation: append(Identity::None, None, "a") }];
-        let batch = Value::Batch { ballot: BALLOT, advance: Duration::ZERO, fields: Fields::NONE, commands };
-        let from_snapshot = SystemState::decode(state.encode()).unwrap();
-        for mut state in [state, from_snapshot] {
-            let effect = state.apply(state.applied.next(), &batch.encode()).unwrap();
-            assert_eq!(effect == Effect::None, is_void, "level {level}");
-        }
+fn a_lower_leader_start_revives_no_batch() {
+    let mut state = state(Limits::default());
+    for ballot in [Ballot { round: 2, member: MemberId(1) }, BALLOT] {
+        state.apply(state.applied.next(), &Value::LeaderStart { ballot }.encode()).unwrap();
+    }
+    let origin = Origin { member: MemberId(1), incarnation: Incarnation(1), request: RequestId(1) };
+    let commands = vec![Command { origin, operation: append(Identity::None, None, "a") }];
+    let batch = Value::Batch { ballot: BALLOT, advance: Duration::ZERO, fields: Fields::NONE, commands };
+    let from_snapshot = SystemState::decode(state.encode()).unwrap();
+    for mut state in [state, from_snapshot] {
+        let effect = state.apply(state.applied.next(), &batch.encode()).unwrap();
+        assert_eq!(effect, Effect::None);
     }
 }
 

@@ -20,7 +20,7 @@ fn limits_and_settings_are_replicated() {
     assert_eq!(command(&mut state, append(Identity::None, None, "abc")), (Err(large), 0));
     assert_eq!(command(&mut state, append(Identity::None, None, "ab")), (appended_at(1, false), 1));
     // "The format level rises only through the log", by one, and to what this program reads.
-    let higher = Settings { format_level: Settings::FORMAT_LEVEL + 1, ..settings };
+    let higher = Settings { format_level: Settings::MAX_FORMAT_LEVEL + 1, ..settings };
     let change = Operation::ChangeSettings { expected_version: 2, settings: higher };
     let origin = Origin { member: MemberId(1), incarnation: Incarnation(1), request: RequestId(1) };
     let value = Value::Batch {

@@ -11,7 +11,7 @@ use crate::{Options, StorageError};
 use redb::WriteTransaction;
 use std::path::Path;
 use std::sync::Arc;
-use synod_paxos::{DurableState, MemberId, Storage, SystemState, Write};
+use synod_paxos::{DurableState, MemberId, Storage, Write};
 
 /// Maximum number of rows in one transaction of [`create`].
 const MAX_TRANSACTION_ROWS: usize = 256;
@@ -51,9 +51,6 @@ pub fn create(dir: &Path, state: &DurableState) -> Result<(), StorageError> {
 pub fn create_on(files: Arc<dyn Files>, state: &DurableState, options: Options) -> Result<(), StorageError> {
     reject_existing_member(&*files)?;
     let (_, mut storage) = open_store(files, None, options, Rows::AboveApplied)?;
-    if let Ok(system) = SystemState::decode(state.system.clone()) {
-        storage.note_level(system.settings.format_level);
-    }
     let mut writes: Vec<Write> = Vec::new();
     if let Some(snapshot) = state.snapshots.get(&state.trim_through) {
         writes.push(Write::Install { slot: state.trim_through, state: snapshot.clone() });

@@ -107,7 +107,6 @@ impl Draft {
     }
 
     fn commit(&mut self, state: &SystemState) -> Result<(), StorageError> {
-        self.storage.note_level(state.settings.format_level);
         self.storage.add_extents(self.extents.drain(..), state.applied);
         self.storage.commit(WriteCounter(1), &mut self.writes.iter())?;
         self.writes.clear();

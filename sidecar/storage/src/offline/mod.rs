@@ -331,7 +331,7 @@ fn open_segments(files: Arc<dyn Files>, names: Vec<String>) -> Result<Offline, S
             SegmentState::Prepared => continue,
             SegmentState::Active(meta) => meta,
         };
-        if meta.contains_key(name::PLAIN_WAL) || meta.contains_key(name::WAL) {
+        if meta.contains_key(name::WAL) {
             return Err(StorageError::Unclean { dir: dir() });
         }
         let (_, older, _) = with_file_name(&*files, number, read_lists(&meta))?;

@@ -162,8 +162,7 @@ impl FileState {
         self.damaged.load(Ordering::Acquire)
     }
 
-    /// Stores the checksums when the file is closed. From then on, no version that does not know
-    /// them writes to the file.
+    /// Stores the checksums when the file is closed.
     pub(crate) fn store_checksums_on_close(&self) {
         self.stores_checksums.store(true, Ordering::Release);
     }

@@ -9,19 +9,18 @@ mod sparse;
 pub(crate) mod worker;
 
 use crate::StorageError;
-use crate::encoding::{self, Format, META, PEERS, ROWS, Summary, name};
+use crate::encoding::{self, FORMAT, META, PEERS, ROWS, Summary, name};
 use crate::files::{Files, explain_io_error, is_shortage};
 use checksums::{ChecksummedFile, FileState};
 use redb::{
     Builder, Database, DatabaseError, ReadOnlyDatabase, ReadTransaction, ReadableDatabase, ReadableTable,
     StorageBackend, TransactionError, WriteTransaction,
 };
-use rows::format_from_meta;
+use rows::stored_format;
 use sparse::SparseFile;
 use std::collections::BTreeMap;
 use std::sync::Arc;
-use synod_paxos::codec::DecodeError;
-use synod_paxos::{Genesis, Slot};
+use synod_paxos::Slot;
 
 /// Page cache of the segment that is written, in bytes. Rows are written once and are mostly read back for
 /// members that catch up.
@@ -273,8 +272,7 @@ fn create_segment(files: &Arc<dyn Files>, number: u64) -> Result<Segment, Storag
         transaction.open_table(encoding::SNAPSHOTS)?;
         transaction.open_table(encoding::FETCHED)?;
         let mut meta = transaction.open_table(META)?;
-        // The first write to the segment raises the format if the log's level allows it.
-        meta.insert(name::FORMAT, encoding::number(Format::Initial.number()).as_slice())?;
+        meta.insert(name::FORMAT, encoding::number(FORMAT).as_slice())?;
         let prepared = encoding::seal(name::PREPARED, &encoding::number(number));
         meta.insert(name::PREPARED, prepared.as_slice())?;
     }
@@ -341,28 +339,36 @@ pub(crate) fn read_meta_values(
     Ok(found)
 }
 
+fn reject_other_format(files: &dyn Files, found: u64) -> Result<(), StorageError> {
+    let dir = files.path().to_owned();
+    match found {
+        FORMAT => Ok(()),
+        1..FORMAT => Err(StorageError::OldFormat { dir }),
+        _ => Err(StorageError::UnknownFormat { dir, found, known: FORMAT }),
+    }
+}
+
+/// Rejects a directory of another format without writing to it, if its newest segment was closed cleanly. Whatever else is
+/// wrong with that segment is reported when it is opened.
+pub(crate) fn check_directory_format(files: &dyn Files) -> Result<(), StorageError> {
+    let read = || {
+        let name = file_name(files.list().ok()?.iter().filter_map(|name| parse_name(name)).max()?);
+        let db = open_read_only(files, &name, MissingChecksumPolicy::KeepInMemory).ok();
+        let db = db.filter(|db| !db.is_damaged())?;
+        stored_format(&db.begin_read().ok()?.open_table(META).ok()?).ok()
+    };
+    read().map_or(Ok(()), |found| reject_other_format(files, found))
+}
+
 /// Determines the kind of a segment. One that is none of them is damaged.
 pub(crate) fn segment_state(
     files: &dyn Files,
     number: u64,
     transaction: &ReadTransaction,
 ) -> Result<SegmentState, StorageError> {
-    let mut found = read_meta_values(&transaction.open_table(META)?)?;
-    let format =
-        found.get(name::FORMAT).ok_or_else(|| StorageError::damaged("the format", "it is missing"))?;
-    let (format, known) = (encoding::read_number("the format version", format)?, Format::NEWEST.number());
-    let dir = || files.path().to_owned();
-    if !(1..=known).contains(&format) {
-        return Err(StorageError::UnknownFormat { dir: dir(), found: format, known });
-    }
-    // The genesis decides: a log whose level was raised may still have segments of older formats.
-    let genesis = found.get(name::GENESIS).and_then(|sealed| encoding::unseal(name::GENESIS, sealed).ok());
-    if let Some(Err(DecodeError::ObsoleteLevel(_))) =
-        genesis.map(|bytes| Genesis::decode(bytes.to_vec().into()))
-    {
-        return Err(StorageError::OldFormat { dir: dir() });
-    }
-    format_from_meta(&found)?;
+    let meta = transaction.open_table(META)?;
+    let mut found = read_meta_values(&meta)?;
+    reject_other_format(files, stored_format(&meta)?)?;
     if let Some(prepared) = found.get(name::PREPARED) {
         let own = encoding::read_number(name::PREPARED, encoding::unseal(name::PREPARED, prepared)?)?;
         if own != number || found.len() != 2 {

@@ -1,9 +1,8 @@
 //! The rows and the format of one segment.
 
 use crate::StorageError;
-use crate::encoding::{self, Format, META, ROWS, name};
+use crate::encoding::{self, FORMAT, META, ROWS, name};
 use redb::{OwnedRange, ReadOnlyTable, ReadTransaction, ReadableTable};
-use std::collections::BTreeMap;
 use synod_paxos::Row;
 
 /// The table of rows.
@@ -13,7 +12,7 @@ pub(crate) struct RowTable {
 
 impl RowTable {
     pub(crate) fn open(transaction: &ReadTransaction) -> Result<RowTable, StorageError> {
-        stored_format(&transaction.open_table(META)?)?;
+        check_format(&transaction.open_table(META)?)?;
         Ok(RowTable { table: transaction.open_table(ROWS)? })
     }
 
@@ -42,33 +41,19 @@ impl Iterator for RowsFrom {
     }
 }
 
-/// Returns a segment's format from its table of meta values.
+/// Checks that a segment which the newest one lists has this version's format.
+fn check_format(meta: &impl ReadableTable<&'static str, &'static [u8]>) -> Result<(), StorageError> {
+    match stored_format(meta)? {
+        FORMAT => Ok(()),
+        other => Err(StorageError::damaged("the format", format!("{other} is not that of the log"))),
+    }
+}
+
+/// Returns the number of a segment's format.
 pub(crate) fn stored_format(
     meta: &impl ReadableTable<&'static str, &'static [u8]>,
-) -> Result<Format, StorageError> {
-    let format = meta.get(name::FORMAT)?;
-    let layout = meta.get(name::LAYOUT)?;
-    segment_format(format.as_ref().map(|stored| stored.value()), layout.as_ref().map(|stored| stored.value()))
-}
-
-/// Returns a segment's format from meta values that were already read.
-pub(crate) fn format_from_meta(meta: &BTreeMap<String, Vec<u8>>) -> Result<Format, StorageError> {
-    segment_format(meta.get(name::FORMAT).map(Vec::as_slice), meta.get(name::LAYOUT).map(Vec::as_slice))
-}
-
-/// Validates a segment's format. All versions read `format`; except in the initial format, `layout`
-/// repeats it with a checksum.
-fn segment_format(format: Option<&[u8]>, layout: Option<&[u8]>) -> Result<Format, StorageError> {
-    let what = "the format version";
-    let format = format.ok_or_else(|| StorageError::damaged(what, "it is missing"))?;
-    let format = encoding::read_number(what, format)?;
-    let sealed = layout.map(|sealed| encoding::read_number(what, encoding::unseal(name::LAYOUT, sealed)?));
-    match (Format::from_number(format), sealed.transpose()?) {
-        (Some(Format::Initial), None) => Ok(Format::Initial),
-        (Some(found), Some(layout)) if layout == format && found != Format::Initial => Ok(found),
-        _ => Err(StorageError::damaged(
-            what,
-            format!("{format} is not the one that the segment was written with"),
-        )),
-    }
+) -> Result<u64, StorageError> {
+    let stored =
+        meta.get(name::FORMAT)?.ok_or_else(|| StorageError::damaged("the format", "it is missing"))?;
+    encoding::read_number("the format", stored.value())
 }

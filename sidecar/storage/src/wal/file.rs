@@ -1,14 +1,13 @@
 //! The WAL's two files. They are written alternately, each from its beginning, and never grow.
 
 use super::record::{self, Entry};
-use super::sector::{self, BLOCK};
+use super::sector::{self, BLOCK, BLOCK_CONTENT_BYTES, FIRST_RECORD_OFFSET};
 use super::witness;
 use crate::StorageError;
 use crate::files::{Files, explain_io_error};
-use crate::wal_position::{WalLayout, WalPosition};
 use redb::StorageBackend;
 
-pub(super) const FILE_NAMES: [&str; 2] = ["journal-0", "journal-1"];
+pub(super) const FILE_NAMES: [&str; 2] = ["wal-0", "wal-1"];
 /// Number of blocks per write when a file is created.
 const FILL_BLOCKS: usize = 256;
 
@@ -40,7 +39,6 @@ struct File {
 #[derive(Debug)]
 pub(crate) struct Wal {
     files: [File; 2],
-    layout: WalLayout,
     /// The length of each file, in bytes.
     length: u64,
     /// The file that is written, and the offset of its next record.
@@ -57,11 +55,7 @@ pub(crate) struct Wal {
 impl Wal {
     /// Opens the files, and creates those that are missing, damaged or have another length. New files are filled
     /// and made durable before they are used, so that a write changes only their content.
-    pub(crate) fn open(
-        files: &dyn Files,
-        length: u64,
-        WalPosition { key, layout, .. }: WalPosition,
-    ) -> Result<Wal, StorageError> {
+    pub(crate) fn open(files: &dyn Files, length: u64, key: u64) -> Result<Wal, StorageError> {
         let explain = |error| explain_io_error(files.path(), error);
         let names = files.list().map_err(explain)?;
         let exists = |name: &str| names.iter().any(|found| found == name);
@@ -69,17 +63,14 @@ impl Wal {
         let mut open = |number: usize| -> std::io::Result<File> {
             let found =
                 exists(FILE_NAMES[number]).then(|| files.open(FILE_NAMES[number], true)).transpose()?;
-            let file = match found.filter(|file| is_reusable(&**file, number, length, layout)) {
+            let file = match found.filter(|file| is_reusable(&**file, number, length)) {
                 Some(file) => file,
                 None => {
                     made = true;
-                    create(files, number, length, layout)?
+                    create(files, number, length)?
                 }
             };
-            if layout == WalLayout::Sectors {
-                let header = sector::header(number, length, key);
-                file.write(0, layout.encode(&header, (number, 0), &mut Vec::new()))?;
-            }
+            file.write(0, sector::encode(&sector::header(number, length, key), number, 0, &mut Vec::new()))?;
             file.sync_data()?;
             Ok(File { file, last: 0 })
         };
@@ -90,10 +81,9 @@ impl Wal {
         FILE_NAMES.iter().for_each(|name| files.drop_cached(name));
         Ok(Wal {
             files: opened,
-            layout,
             length,
             current: 0,
-            at: layout.first_record_offset(),
+            at: FIRST_RECORD_OFFSET,
             key,
             sequence: 0,
             record_buffer: Vec::new(),
@@ -119,10 +109,6 @@ impl Wal {
         self.key
     }
 
-    pub(crate) fn layout(&self) -> WalLayout {
-        self.layout
-    }
-
     /// Uses up a sequence number for a commit that goes directly to the database, so that a replay sees a gap if
     /// the database loses that commit.
     pub(crate) fn skip_sequence_number(&mut self) -> u64 {
@@ -143,21 +129,18 @@ impl Wal {
     /// Makes an entry durable with one write and one sync. Returns false if the WAL is full until more of
     /// its records are in the database; `moved` is the last one that is.
     pub(crate) fn append(&mut self, entry: &Entry, moved: u64) -> std::io::Result<bool> {
-        let block_content = self.layout.block_content_bytes();
-        record::write(entry, (self.key, self.sequence + 1), block_content, &mut self.record_buffer);
-        let size = (self.record_buffer.len() / block_content * BLOCK) as u64;
+        record::write(entry, self.key, self.sequence + 1, &mut self.record_buffer);
+        let size = (self.record_buffer.len() / BLOCK_CONTENT_BYTES * BLOCK) as u64;
         if self.at + size > self.length {
             let next = 1 - self.current;
             if self.files[next].last > moved && !mutant!(WalReusedEarly) {
                 return Ok(false);
             }
-            (self.current, self.at) = (next, self.layout.first_record_offset());
+            (self.current, self.at) = (next, FIRST_RECORD_OFFSET);
         }
         let file = &mut self.files[self.current];
-        file.file.write(
-            self.at,
-            self.layout.encode(&self.record_buffer, (self.current, self.at), &mut self.sectors),
-        )?;
+        file.file
+            .write(self.at, sector::encode(&self.record_buffer, self.current, self.at, &mut self.sectors))?;
         file.file.sync_data()?;
         self.sequence += 1;
         file.last = self.sequence;
@@ -174,26 +157,21 @@ pub(super) fn read_all(file: &dyn StorageBackend) -> std::io::Result<Vec<u8>> {
 }
 
 /// Whether a file of an earlier run has the right length and no invalid sector.
-fn is_reusable(file: &dyn StorageBackend, number: usize, length: u64, layout: WalLayout) -> bool {
-    let is_valid = || read_all(file).is_ok_and(|bytes| layout.decode(bytes, number).1.is_empty());
-    file.len().is_ok_and(|found| found == length) && (layout == WalLayout::Plain || is_valid())
+fn is_reusable(file: &dyn StorageBackend, number: usize, length: u64) -> bool {
+    let is_valid = || read_all(file).is_ok_and(|bytes| sector::decode(&bytes, number).1.is_empty());
+    file.len().is_ok_and(|found| found == length) && is_valid()
 }
 
 /// Creates a file of empty blocks, without a sync.
-fn create(
-    files: &dyn Files,
-    number: usize,
-    length: u64,
-    layout: WalLayout,
-) -> std::io::Result<Box<dyn StorageBackend>> {
+fn create(files: &dyn Files, number: usize, length: u64) -> std::io::Result<Box<dyn StorageBackend>> {
     let file = files.create(FILE_NAMES[number])?;
     file.set_len(length)?;
     let blocks = length as usize / BLOCK;
-    let (zeros, mut sectors) = (vec![0; FILL_BLOCKS.min(blocks) * layout.block_content_bytes()], Vec::new());
+    let (zeros, mut sectors) = (vec![0; FILL_BLOCKS.min(blocks) * BLOCK_CONTENT_BYTES], Vec::new());
     for first in (0..blocks).step_by(FILL_BLOCKS) {
-        let content = &zeros[..FILL_BLOCKS.min(blocks - first) * layout.block_content_bytes()];
+        let content = &zeros[..FILL_BLOCKS.min(blocks - first) * BLOCK_CONTENT_BYTES];
         let at = (first * BLOCK) as u64;
-        file.write(at, layout.encode(content, (number, at), &mut sectors))?;
+        file.write(at, sector::encode(content, number, at, &mut sectors))?;
     }
     Ok(file)
 }

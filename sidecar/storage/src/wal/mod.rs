@@ -1,7 +1,7 @@
 //! The WAL in front of the database: a commit needs one write of a few blocks and one sync.
 //!
 //! ```text
-//!  commit --> record in journal-0 or -1, synced --> responses are sent
+//!  commit --> record in wal-0 or wal-1, synced --> responses are sent
 //!                  |                                          readers see `recent` over the database
 //!                  +--> queue --> mover: one transaction of the database for all that waits
 //! ```
@@ -21,7 +21,7 @@ mod witness;
 use crate::files::{Files, explain_io_error};
 use crate::segment::contents::IndexExtent;
 use crate::segment::layout::layout;
-use crate::wal_position::{WalLayout, WalPosition};
+use crate::wal_position::WalPosition;
 use crate::write::RedbStorage;
 use crate::{Options, StorageError};
 use file::Wal;
@@ -76,10 +76,6 @@ struct Queue {
     moved: u64,
     /// Extents up to this slot are in the database.
     indexed_through: Slot,
-    /// The log's format level.
-    level: u32,
-    /// The layout for a WAL at the last transaction of the database.
-    layout: Option<WalLayout>,
     /// Whether a WAL should be created.
     wants_wal: bool,
     /// A WAL that was created and is not used yet.
@@ -141,7 +137,6 @@ impl Shared {
         let (mut entries, through) = {
             let mut queue = self.queue();
             (queue.bytes, queue.since, queue.first) = (0, None, None);
-            store.note_level(queue.level);
             (std::mem::take(&mut queue.entries), queue.sequence)
         };
         if let Some(last) = last {
@@ -176,7 +171,6 @@ impl Shared {
         self.recent.remove_through(through);
         let mut queue = self.queue();
         (queue.moved, queue.indexed_through) = (through, store.indexed_through());
-        queue.layout = Some(store.wal_layout());
         Ok(())
     }
 
@@ -197,13 +191,12 @@ impl Shared {
             return Ok(());
         }
         let length = wal_file_length(&self.options);
-        let layout = self.store()?.wal_layout();
-        let position = WalPosition { key: random_key()?, moved: 0, layout };
+        let position = WalPosition { key: random_key()?, moved: 0 };
         let made = match self.files.free_bytes() / FREE_SPACE_DIVISOR < 2 * length
             && !Wal::exists(&*self.files, length)
         {
             true => Err(StorageError::Full { dir: self.files.path().to_owned() }),
-            false => Wal::open(&*self.files, length, position),
+            false => Wal::open(&*self.files, length, position.key),
         };
         let wal = match made {
             Err(StorageError::Full { .. }) => {
@@ -290,7 +283,7 @@ impl LogStorage {
         let options = store.options;
         let batch_bytes = (wal_file_length(&options) / 2) as usize;
         let known_through = store.indexed_through();
-        let queue = Queue { level: store.level, indexed_through: known_through, ..Queue::default() };
+        let queue = Queue { indexed_through: known_through, ..Queue::default() };
         let files = layout(&store.layout).files.clone();
         let (store, queue) = (std::sync::Mutex::new(store), Mutex::new(queue));
         let shared =
@@ -331,12 +324,6 @@ impl LogStorage {
         self.shared.queue().indexed_through
     }
 
-    /// Sets the log's format level, which determines the format of new segments.
-    pub fn note_level(&mut self, level: u32) {
-        let mut queue = self.shared.queue();
-        queue.level = queue.level.max(level);
-    }
-
     /// Does the work of the background threads, if [`Options::background`] is off. The next commit returns
     /// the error of a failure.
     pub fn run_background_work(&mut self) {
@@ -346,9 +333,9 @@ impl LogStorage {
         }
     }
 
-    /// Requests a WAL if the log's format has one.
+    /// Requests a WAL once the member has a log.
     fn request_wal(&mut self) -> Result<(), StorageError> {
-        if !self.requested && self.wal.is_none() && self.shared.store()?.has_wal() {
+        if !self.requested && self.wal.is_none() && self.shared.store()?.needs_wal() {
             self.requested = true;
             self.witness = WitnessFile::open(&*self.shared.files)?;
             self.shared.queue().wants_wal = true;
@@ -362,20 +349,6 @@ impl LogStorage {
         if let Some(made) = self.shared.queue().wal.take() {
             self.wal = Some(made);
         }
-    }
-
-    /// Ends a WAL of an older layout once the format level allows the newer one. The next commit goes to the
-    /// database, and requests another WAL.
-    fn end_outdated_wal(&mut self) -> Result<(), StorageError> {
-        let wanted = self.shared.queue().layout;
-        if self.wal.take_if(|wal| wanted.is_some_and(|wanted| wanted != wal.layout())).is_some() {
-            let mut store = self.shared.store()?;
-            self.shared.move_pending(&mut store, None)?;
-            store.begin_wal(None)?;
-            let mut queue = self.shared.queue();
-            (queue.sequence, queue.moved, self.requested) = (0, 0, false);
-        }
-        Ok(())
     }
 
     /// Commits an entry directly to the database, after all waiting records.
@@ -404,7 +377,6 @@ impl LogStorage {
     /// Makes an entry durable in the WAL. Returns false if the entry must go to the database.
     fn record(&mut self, new: &Entry) -> Result<bool, StorageError> {
         self.take_wal();
-        self.end_outdated_wal()?;
         let Some(wal) = &mut self.wal else { return Ok(false) };
         // A healed row is next read from the database.
         let heals = |write: &Write| matches!(write, Write::Row(row) if row.slot <= new.known_through);

@@ -12,6 +12,7 @@
 //! Numbers are little-endian. A record begins at a block boundary, so that a torn write cannot damage an
 //! earlier record.
 
+use super::sector::BLOCK_CONTENT_BYTES;
 use crate::segment::contents::IndexExtent;
 use bytes::Bytes;
 use synod_paxos::codec::{DecodeError, Reader, Writer};
@@ -175,8 +176,8 @@ fn checksum(covered: &[u8]) -> u128 {
     })
 }
 
-/// Encodes a record into `buffer`, padded to a multiple of `block` bytes. Earlier contents are replaced.
-pub(super) fn write(entry: &Entry, (key, sequence): (u64, u64), block: usize, buffer: &mut Vec<u8>) {
+/// Encodes a record into `buffer`, padded to whole blocks. Earlier contents are replaced.
+pub(super) fn write(entry: &Entry, key: u64, sequence: u64, buffer: &mut Vec<u8>) {
     let mut w = Writer::with_capacity(entry.size());
     entry.encode(&mut w);
     let content = w.finish();
@@ -191,7 +192,7 @@ pub(super) fn write(entry: &Entry, (key, sequence): (u64, u64), block: usize, bu
     buffer.extend_from_slice(&content);
     let checksum = checksum(&buffer[CHECKSUMMED_OFFSET..]);
     buffer[MAGIC.len()..CHECKSUMMED_OFFSET].copy_from_slice(&checksum.to_le_bytes());
-    buffer.resize(buffer.len().next_multiple_of(block), 0);
+    buffer.resize(buffer.len().next_multiple_of(BLOCK_CONTENT_BYTES), 0);
 }
 
 /// A record that was found in a file.

@@ -5,12 +5,12 @@
 use super::FILE_LENGTH_BOUNDS;
 use super::file::{FILE_NAMES, read_all};
 use super::record::{self, Entry, RawRecord};
-use super::sector::{self, BLOCK};
+use super::sector::{self, BLOCK, BLOCK_CONTENT_BYTES, FIRST_RECORD_OFFSET};
 use super::witness::Witness;
 use crate::StorageError;
 use crate::files::{Files, explain_io_error};
 use crate::segment::layout::layout;
-use crate::wal_position::{WalLayout, WalPosition};
+use crate::wal_position::WalPosition;
 use crate::write::RedbStorage;
 use bytes::Bytes;
 use std::collections::BTreeMap;
@@ -41,6 +41,19 @@ struct LocatedRecord {
     record: RawRecord,
     file: usize,
     next_block: usize,
+}
+
+/// A block of one of the two files.
+#[derive(Clone, Copy)]
+struct BlockPosition {
+    file: usize,
+    block: usize,
+}
+
+impl BlockPosition {
+    fn first_record(file: usize) -> BlockPosition {
+        BlockPosition { file, block: FIRST_RECORD_OFFSET as usize / BLOCK }
+    }
 }
 
 /// The result of reading the WAL.
@@ -95,7 +108,7 @@ pub(crate) fn replay(store: &mut RedbStorage, on_corruption: OnCorruption) -> Re
 }
 
 fn scan(files: &dyn Files, position: WalPosition) -> Result<Scan, StorageError> {
-    let WalPosition { key, moved, layout } = position;
+    let WalPosition { key, moved } = position;
     let mut scan = Scan::default();
     let contents = [load(files, 0, position, &mut scan)?, load(files, 1, position, &mut scan)?];
     if contents[0].bytes.len() != contents[1].bytes.len() && !mutant!(WalDamageIgnored) {
@@ -126,27 +139,24 @@ fn scan(files: &dyn Files, position: WalPosition) -> Result<Scan, StorageError> 
     }
     // Commits that went directly to the database have a sequence number and no record.
     let newest = found.range(..=last).next_back();
-    let end = newest.map_or((0, layout.first_record_offset() as usize / BLOCK), |(_, found)| {
-        (found.file, found.next_block)
+    let end = newest.map_or(BlockPosition::first_record(0), |(_, found)| BlockPosition {
+        file: found.file,
+        block: found.next_block,
     });
     scan.undecided = is_tail_damaged(&contents, end, position, last + 1);
     match Witness::read(files) {
         Some(witness) if witness.key != key || witness.sequence <= last => {}
-        Some(witness)
-            if witness.sequence == last + 1 && witness.is_record && layout == WalLayout::Sectors =>
-        {
+        Some(witness) if witness.sequence == last + 1 && witness.is_record => {
             (scan.undecided, scan.written) = (true, Some(witness.written));
         }
         Some(witness) => scan.mark_corrupt(
-            end.0,
+            end.file,
             format!(
                 "records {} to {} were synced, and neither the WAL nor the newest segment has them",
                 last + 1,
                 witness.sequence
             ),
         ),
-        // The previous version writes no witness.
-        None if layout == WalLayout::Plain => {}
         None => tracing::warn!("the WAL's witness file is missing or damaged; it is written again"),
     }
     Ok(scan)
@@ -168,9 +178,8 @@ fn load(
         Err(error) => return Err(explain_io_error(files.path(), error)),
     };
     let length = bytes.len() as u64;
-    let (content, invalid) = position.layout.decode(bytes, file);
-    let has_header = position.layout == WalLayout::Plain
-        || content.starts_with(&sector::header(file, length, position.key));
+    let (content, invalid) = sector::decode(&bytes, file);
+    let has_header = content.starts_with(&sector::header(file, length, position.key));
     if !mutant!(WalDamageIgnored) {
         if length == 0 || !length.is_multiple_of(FILE_LENGTH_BOUNDS.0) {
             scan.mark_corrupt(file, format!("it was truncated to {length} bytes"));
@@ -183,7 +192,7 @@ fn load(
 
 /// Returns the intact records with the WAL's key, by sequence number.
 fn find_records(contents: &[FileContent; 2], position: WalPosition) -> BTreeMap<u64, LocatedRecord> {
-    let size = position.layout.block_content_bytes();
+    let size = BLOCK_CONTENT_BYTES;
     let mut found = BTreeMap::new();
     for (file, content) in contents.iter().enumerate() {
         let mut block = 0;
@@ -201,23 +210,20 @@ fn find_records(contents: &[FileContent; 2], position: WalPosition) -> BTreeMap<
     found
 }
 
-/// Whether an invalid sector may hide record `sequence`. That record begins in this file and block, after
+/// Whether an invalid sector may hide record `sequence`. That record begins at `end`, after
 /// the last intact one, or else at the start of the other file. Valid sectors there that are not a whole record are
 /// stale or a torn write, which was never acknowledged.
 fn is_tail_damaged(
     contents: &[FileContent; 2],
-    (file, block): (usize, usize),
+    end: BlockPosition,
     position: WalPosition,
     sequence: u64,
 ) -> bool {
-    let size = position.layout.block_content_bytes();
-    [(file, block), (1 - file, position.layout.first_record_offset() as usize / BLOCK)].into_iter().any(
-        |(file, block)| {
-            let FileContent { bytes, invalid } = &contents[file];
-            let head = bytes.get(block * size..).and_then(|bytes| record::read_header(bytes, position.key));
-            let blocks =
-                head.filter(|head| head.0 == sequence).map_or(1, |(_, length)| length.div_ceil(size));
-            invalid.iter().any(|invalid| (block..block + blocks).contains(invalid))
-        },
-    )
+    let size = BLOCK_CONTENT_BYTES;
+    [end, BlockPosition::first_record(1 - end.file)].into_iter().any(|BlockPosition { file, block }| {
+        let FileContent { bytes, invalid } = &contents[file];
+        let head = bytes.get(block * size..).and_then(|bytes| record::read_header(bytes, position.key));
+        let blocks = head.filter(|head| head.0 == sequence).map_or(1, |(_, length)| length.div_ceil(size));
+        invalid.iter().any(|invalid| (block..block + blocks).contains(invalid))
+    })
 }

@@ -8,7 +8,6 @@
 //! Every sector of a file is valid at all times, also one that was never used. A disk writes a sector as a
 //! whole, so a torn write leaves a mix of valid old and new sectors. An invalid sector is damage.
 
-use crate::wal_position::WalLayout;
 use std::sync::LazyLock;
 use xxhash_rust::xxh3::xxh3_64;
 
@@ -20,59 +19,34 @@ const SECTOR: usize = 512;
 const SECTOR_CONTENT_BYTES: usize = SECTOR - 8;
 const MAGIC: &[u8; 8] = b"synodwal";
 const VERSION: u64 = 1;
+/// Offset of the first record in a file, in bytes: after the header.
+pub(super) const FIRST_RECORD_OFFSET: u64 = BLOCK as u64;
+/// Bytes of a record that fit into one block.
+pub(super) const BLOCK_CONTENT_BYTES: usize = BLOCK / SECTOR * SECTOR_CONTENT_BYTES;
 
-impl WalLayout {
-    /// Offset of the first record in a file, in bytes.
-    pub(super) fn first_record_offset(self) -> u64 {
-        match self {
-            WalLayout::Plain => 0,
-            WalLayout::Sectors => BLOCK as u64,
+/// Returns the bytes to write at offset `at` of file number `file`. `content` must fill whole blocks.
+pub(super) fn encode<'a>(content: &[u8], file: usize, at: u64, buffer: &'a mut Vec<u8>) -> &'a [u8] {
+    buffer.clear();
+    for part in content.chunks(SECTOR_CONTENT_BYTES) {
+        let checksum = checksum(part, file, at + buffer.len() as u64);
+        buffer.extend_from_slice(part);
+        buffer.extend_from_slice(&checksum);
+    }
+    buffer
+}
+
+/// Returns the content of a whole file, and the numbers of the blocks with an invalid sector, ascending.
+pub(super) fn decode(bytes: &[u8], file: usize) -> (Vec<u8>, Vec<usize>) {
+    let (mut content, mut invalid) = (Vec::with_capacity(bytes.len()), Vec::new());
+    for (number, sector) in bytes.chunks_exact(SECTOR).enumerate() {
+        let (part, stored) = sector.split_at(SECTOR_CONTENT_BYTES);
+        content.extend_from_slice(part);
+        if stored != checksum(part, file, (number * SECTOR) as u64) {
+            invalid.push(number * SECTOR / BLOCK);
         }
     }
-
-    /// Bytes of a record that fit into one block.
-    pub(super) fn block_content_bytes(self) -> usize {
-        match self {
-            WalLayout::Plain => BLOCK,
-            WalLayout::Sectors => BLOCK / SECTOR * SECTOR_CONTENT_BYTES,
-        }
-    }
-
-    /// Returns the bytes to write at offset `at` of file number `file`. `content` must fill whole blocks.
-    pub(super) fn encode<'a>(
-        self,
-        content: &'a [u8],
-        (file, at): (usize, u64),
-        buffer: &'a mut Vec<u8>,
-    ) -> &'a [u8] {
-        if self == WalLayout::Plain {
-            return content;
-        }
-        buffer.clear();
-        for part in content.chunks(SECTOR_CONTENT_BYTES) {
-            let checksum = checksum(part, file, at + buffer.len() as u64);
-            buffer.extend_from_slice(part);
-            buffer.extend_from_slice(&checksum);
-        }
-        buffer
-    }
-
-    /// Returns the content of a whole file, and the numbers of the blocks with an invalid sector, ascending.
-    pub(super) fn decode(self, bytes: Vec<u8>, file: usize) -> (Vec<u8>, Vec<usize>) {
-        if self == WalLayout::Plain {
-            return (bytes, Vec::new());
-        }
-        let (mut content, mut invalid) = (Vec::with_capacity(bytes.len()), Vec::new());
-        for (number, sector) in bytes.chunks_exact(SECTOR).enumerate() {
-            let (part, stored) = sector.split_at(SECTOR_CONTENT_BYTES);
-            content.extend_from_slice(part);
-            if stored != checksum(part, file, (number * SECTOR) as u64) {
-                invalid.push(number * SECTOR / BLOCK);
-            }
-        }
-        invalid.dedup();
-        (content, invalid)
-    }
+    invalid.dedup();
+    (content, invalid)
 }
 
 fn checksum(content: &[u8], file: usize, at: u64) -> [u8; 8] {
@@ -88,6 +62,6 @@ pub(super) fn header(file: usize, length: u64, key: u64) -> Vec<u8> {
     for number in [VERSION, length, file as u64, key] {
         content.extend_from_slice(&number.to_le_bytes());
     }
-    content.resize(WalLayout::Sectors.block_content_bytes(), 0);
+    content.resize(BLOCK_CONTENT_BYTES, 0);
     content
 }

@@ -11,7 +11,7 @@ use redb::StorageBackend;
 use synod_paxos::WriteCounter;
 use xxhash_rust::xxh3::xxh3_64;
 
-pub(super) const FILE_NAME: &str = "journal-witness";
+pub(super) const FILE_NAME: &str = "wal-witness";
 const FILE_BYTES: usize = 40;
 
 /// The last commit that is known to have been synced.

@@ -27,8 +27,6 @@ pub struct Backups {
     pub running: BTreeSet<ClusterId>,
     /// Why every request to the store fails, and since when.
     pub outage: Option<(BackupProblem, i64)>,
-    /// The hold that members report while the store works.
-    pub hold: TrimHold,
     /// The last verification.
     pub verification: Option<Verification>,
     /// The backup file in the members' ConfigMap; null if there is none.
@@ -113,7 +111,7 @@ impl Members {
                 ..problem.clone()
             }),
             failing_ms,
-            hold: if failing_ms > 0 { TrimHold::Behind } else { backups.hold },
+            hold: if failing_ms > 0 { TrimHold::Behind } else { TrimHold::Clear },
             verification: backups.verification.clone(),
         });
         BackupReport { backup, restore: backups.restores.get(uid).map(|(_, state)| state.clone()) }
@@ -166,6 +164,6 @@ fn source_settings() -> Settings {
         leases: false,
         clock_drift_percent: 5,
         retention,
-        deduplication_window_ms: Some(600_000),
+        deduplication_window_ms: 600_000,
     }
 }

@@ -2,7 +2,7 @@
 
 use serde_json::{Value, json};
 use synod_operator::crd::Verification;
-use synod_operator::model::backup::{BackupProblem, TrimHold};
+use synod_operator::model::backup::BackupProblem;
 use synod_operator::model::names::ClusterId;
 use synod_opsim::api::CLUSTER;
 use synod_opsim::invariants::why_output;
@@ -103,11 +103,8 @@ fn failing_store_is_reported_within_a_minute_and_as_the_cause_of_a_full_disk() {
 }
 
 #[test]
-fn damage_and_an_old_format_level_are_reported() {
+fn damage_is_reported() {
     let mut s = with_backup();
-    s.members.backups.hold = TrimHold::NeedsFormatLevel;
-    s.run_for(12);
-    s.assert_message("BackupReady", "admin settings --format-level 7");
     s.members.backups.verification =
         Some(Verification { error: "slots/7 is missing".into(), ..Default::default() });
     s.run_for(12);

@@ -122,11 +122,6 @@ fn pvc_metadata_changes_without_a_restart_or_a_new_pvc_template() {
     assert_eq!((s.steps.len(), &s.object(SET)["spec"]["volumeClaimTemplates"]), (0, &templates));
 }
 
-/// The name that the previous version gives an object. docs: decisions/0121.
-fn legacy_name(text: &str) -> String {
-    text.replace("demo-synod-", "demo-")
-}
-
 fn template_mounting_demo_tls() -> Value {
     let volumes = json!([{ "name": "own", "secret": { "secretName": "demo-tls" } }]);
     json!({ "spec": { "containers": [{ "name": "app", "image": "app:1" }], "volumes": volumes } })
@@ -135,34 +130,10 @@ fn template_mounting_demo_tls() -> Value {
 #[test]
 fn application_keeps_its_own_config_and_tls_objects() {
     let mut s = new(json!({ "tls": { "mode": "Managed" }, "template": template_mounting_demo_tls() }));
-    let paths = [CONFIG_MAP, KEY_PAIRS, CA].map(legacy_name);
+    let paths = [CONFIG_MAP, KEY_PAIRS, CA].map(|path| path.replace("demo-synod-", "demo-"));
     paths.iter().for_each(|path| s.server.insert(path, json!({ "metadata": {} })));
     let before = paths.clone().map(|path| s.object(&path));
     s.settle();
     s.assert_ready();
     assert_eq!(paths.map(|path| s.object(&path)), before);
-}
-
-#[test]
-fn cluster_of_the_previous_version_keeps_its_names() {
-    let mut s = new(json!({ "tls": { "mode": "Managed" } }));
-    s.reconcile();
-    for path in [CONFIG_MAP, KEY_PAIRS, CA, SET] {
-        let renamed = serde_json::from_str(&legacy_name(&s.object(path).to_string())).unwrap();
-        s.server.remove(path);
-        s.server.store(&legacy_name(path), renamed);
-    }
-    let ca = s.object(&legacy_name(CA))["data"].clone();
-    s.restart_operator();
-    for replicas in [3, 0, 4] {
-        s.apply(json!({ "replicas": replicas }));
-        s.assert_ready();
-    }
-    assert!(s.steps.iter().all(|step| !step.starts_with("evict")), "{:?}", s.steps);
-    assert_eq!(s.object(&legacy_name(CA))["data"], ca);
-    assert!([CONFIG_MAP, KEY_PAIRS, CA].iter().all(|path| s.server.get(path).is_none()));
-
-    // The application may not mount the members' keys under the old name either.
-    s.apply(json!({ "template": template_mounting_demo_tls() }));
-    assert_eq!(s.condition("Stalled"), ("True", "InvalidTemplate"));
 }

@@ -6,7 +6,7 @@ use crate::action::{Identity, Operation, StreamSettings};
 use crate::random::{Random, nanos};
 use crate::streams::requests::{Events, HeldJob, QUEUES, QueueRequest};
 use std::time::Duration;
-use synod_paxos::{Index, MemberId, Settings};
+use synod_paxos::{Index, MemberId};
 
 /// One seed in this many is such a run, unless its volumes are small.
 const STREAMS_ONE_IN: u64 = 5;
@@ -24,8 +24,6 @@ impl Swarm {
             deduplication_window: nanos(Duration::from_millis(400 * random.below(4))),
         };
         self.streams = Some(StreamOptions { settings, queue_requests: 250 * random.below(3) });
-        // Keys move from the session table to the index in the middle of these runs.
-        self.format_level = self.format_level.max(Settings::STREAMS - 1);
         // A state that differs would give a member's checks another meaning.
         self.weights[InjectedFault::Diverge as usize] = 0;
         self.reads = 100;
@@ -34,10 +32,9 @@ impl Swarm {
 }
 
 impl FaultScheduler {
-    /// The options, if this is a run with streams and the member knows that the log has their format level.
+    /// The options, if this is a run with streams and the member knows the log.
     fn stream_options(&self, at: MemberId) -> Option<StreamOptions> {
-        let options = self.swarm.streams?;
-        (self.world.node(at)?.system()?.settings.format_level >= Settings::STREAMS).then_some(options)
+        self.world.node(at)?.system().and(self.swarm.streams)
     }
 
     /// One of the client's receipts. Sometimes it keeps it, and uses it again when it is no longer valid.

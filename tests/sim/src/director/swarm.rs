@@ -7,7 +7,6 @@ use crate::action::StreamSettings;
 use crate::kinds::kinds;
 use crate::random::Random;
 use std::time::Duration;
-use synod_paxos::Settings;
 
 kinds! {
     /// A fault that the director causes.
@@ -131,9 +130,8 @@ pub struct Swarm {
     pub streams: Option<StreamOptions>,
     /// Bytes of values that a link carries per second, until everything is repaired; `None` for no limit.
     pub rate: Option<u64>,
-    /// The initial format level of the log. With an older one, the bootstrap members run an older version until they
-    /// restart.
-    pub format_level: u32,
+    /// Whether clients try to raise the format level to the test level, which a bootstrap member reads only after a restart.
+    pub upgrades: bool,
     /// Whether clocks run at other rates than simulated time.
     pub drift: bool,
     /// Permille of faults during which a member's address refuses connections although the member lives.
@@ -191,8 +189,7 @@ impl Swarm {
             if padding > 0 { one_of(random, &[None, Some(1_000), Some(4_000), Some(16_000)]) } else { None };
         // Every burst of faults ends eventually, and none is shorter than about a heartbeat interval.
         let fault_interval = one_of(random, &[(1, 10), (1, 15), (5, 40)]);
-        let format_level =
-            one_of(random, &[Settings::FORMAT_LEVEL, Settings::FORMAT_LEVEL, Settings::MIN_FORMAT_LEVEL]);
+        let upgrades = one_of(random, &[false, false, true]);
         let swarm = Swarm {
             mode: if random.chance(700) { Mode::Bounded } else { Mode::Unbounded },
             bootstrap_members: one_of(random, &[3, 3, 3, 3, 4, 5, 5, 7]),
@@ -222,17 +219,14 @@ impl Swarm {
             bound: one_of(random, &[0, 500, 1_000]),
             transition_faults: one_of(random, &[0, 0, 20, 60]),
             releases: one_of(random, &[0, 300, 700]),
-            settings: one_of(
-                random,
-                if format_level < Settings::FORMAT_LEVEL { &[20, 40] } else { &[0, 0, 6, 20] },
-            ),
+            settings: one_of(random, if upgrades { &[20, 40] } else { &[0, 0, 6, 20] }),
             checkpoints: one_of(random, &[0, 0, 20]),
             deletes: one_of(random, &[700, 700, 100]),
             padding,
             space: None,
             streams: None,
             rate,
-            format_level,
+            upgrades,
             drift: random.chance(500),
             refusals: one_of(random, &[0, 0, 100, 400]),
             duels: if leases { 0 } else { one_of(random, &[0, 0, 200]) },
@@ -294,7 +288,7 @@ impl Swarm {
             space: None,
             streams: None,
             rate: None,
-            format_level: Settings::FORMAT_LEVEL,
+            upgrades: false,
             drift: false,
             refusals: 0,
             duels: 0,
@@ -328,7 +322,7 @@ pub struct SpaceOptions {
 /// The swarm options of a run with streams.
 #[derive(Clone, Copy, Debug)]
 pub struct StreamOptions {
-    /// The settings from format level 8 on.
+    /// The settings of the conflict window and of deduplication.
     pub settings: StreamSettings,
     /// Permille of operations that go to a queue.
     pub queue_requests: u64,

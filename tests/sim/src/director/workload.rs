@@ -115,9 +115,8 @@ impl FaultScheduler {
     fn new_settings(&mut self, at: MemberId) -> Option<Operation> {
         let held = self.world.node(at)?.system()?.settings;
         let mut wanted = RequestedSettings::of(&held);
-        if held.format_level < Settings::FORMAT_LEVEL && self.random.chance(500) {
+        if self.swarm.upgrades && held.format_level < Settings::MAX_FORMAT_LEVEL && self.random.chance(500) {
             wanted.format_level += 1;
-            wanted.streams = self.swarm.streams.map(|streams| streams.settings);
             return Some(Operation::ChangeSettings { version: held.version, wanted });
         }
         match self.random.below(5) {

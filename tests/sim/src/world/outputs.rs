@@ -230,9 +230,7 @@ impl World {
         self.trace.step(self.now, 3, id.0, applied.slot.0);
         self.trace.line(self.now, || format!("{id:?} applies {:?}", applied.slot));
         if let Some(member) = self.members.get_mut(&id) {
-            let level = member.node.as_ref().and_then(|node| node.system());
-            let level = level.map_or(0, |system| system.settings.format_level);
-            member.disk.record_applied(applied, level);
+            member.disk.record_applied(applied);
             let behind = member.streamed;
             stream::check(member, applied)?;
             if member.boot > 2 && behind.0 > 0 && behind < member.streamed && !member.was_active {

@@ -147,7 +147,7 @@ impl<'a> Run<'a> {
         for member in 0..3 {
             run.cluster.members[member].ready().await;
             run.victim = member;
-            let wal = ["log/journal-0", "log/journal-1"].map(Path::new);
+            let wal = ["log/wal-0", "log/wal-1"].map(Path::new);
             while wal.iter().all(|file| run.versions(file, None).records().is_empty()) {
                 assert!(began.elapsed() < TIMEOUT, "member {member} writes no WAL record");
                 run.must_append(member).await;

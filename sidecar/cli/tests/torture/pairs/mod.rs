@@ -19,12 +19,12 @@ use template::Template;
 
 /// The cells of the gate: every kind of damage, mostly while the only other holder of an append is away.
 const SAMPLE_CASES: [&str; 12] = [
-    "log/journal-0 truncate on-follower leader-away",
-    "log/journal-0 zero on-leader follower-away",
-    "log/journal-0 flip-last on-follower leader-away",
-    "log/journal-0 flip-last on-leader all-killed",
-    "log/journal-0 recent-copy on-follower leader-away",
-    "log/journal-1 delete on-leader leader-away",
+    "log/wal-0 truncate on-follower leader-away",
+    "log/wal-0 zero on-leader follower-away",
+    "log/wal-0 flip-last on-follower leader-away",
+    "log/wal-0 flip-last on-leader all-killed",
+    "log/wal-0 recent-copy on-follower leader-away",
+    "log/wal-1 delete on-leader leader-away",
     "log/segment-0000000001.redb flip-middle on-follower follower-away",
     "log/segment-0000000001.redb.sums zero on-leader nothing",
     "log/segment-0000000002.redb flip-head on-leader follower-away",

@@ -37,7 +37,7 @@ fn begin_segment(dir: &Path) {
     opened.storage.commit(opened.state.written, &mut std::iter::empty()).unwrap();
     drop(opened);
     // These options gave the WAL another length. After a clean stop, the next start creates it again.
-    for file in files(dir).iter().filter(|file| file.to_str().unwrap().starts_with("log/journal-")) {
+    for file in files(dir).iter().filter(|file| file.to_str().unwrap().starts_with("log/wal-")) {
         std::fs::remove_file(dir.join(file)).unwrap();
     }
 }

@@ -8,7 +8,6 @@ use crate::shared::Shared;
 use std::sync::Arc;
 use std::time::Duration;
 use synod_paxos::limits;
-use synod_paxos::settings::Settings;
 use synod_paxos::status::Role;
 use synod_proto::v1::{
     self, HistoryRequest, HistoryResponse, Member, MembersRequest, MembersResponse, ServerInfoRequest,
@@ -155,7 +154,7 @@ impl Service {
             version: convert::VERSION.to_owned(),
             features: FEATURES.map(str::to_owned).into(),
             limits: Some(limits),
-            reads_format_level: Settings::FORMAT_LEVEL,
+            reads_format_level: summary.readable_level,
             log: log_id::log_id(&self.shared).unwrap_or_default(),
             state: failure::state_to_proto(&summary.state).into(),
         })

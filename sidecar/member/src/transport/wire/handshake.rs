@@ -58,8 +58,7 @@ impl OnWire for Welcome {
             genesis: digest_from_wire(&m.genesis_digest)?,
             full_genesis: Some(m.genesis).filter(|genesis| !genesis.is_empty()),
             chosen_through: slot_from_wire(m.chosen_through)?,
-            // The previous version sends none, and no member of its log is undecided.
-            promised: ballot_from_wire(m.promised.or(Some(Default::default())))?,
+            promised: ballot_from_wire(m.promised)?,
             last_slot: slot_from_wire(m.last_slot)?,
         })
     }

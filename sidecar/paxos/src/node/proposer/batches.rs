@@ -4,7 +4,6 @@ use super::term_budget::TermBudget;
 use crate::io::Rejection;
 use crate::limits;
 use crate::node::Node;
-use crate::settings::Settings;
 use crate::state_machine::SystemState;
 use crate::types::{Ballot, Instant, RequestId, Slot, Time};
 use crate::value::{Command, Fields, Operation, Origin, Value};
@@ -129,8 +128,7 @@ impl Node {
         for (origin, rejection) in self.remove_rejected(now, &mut commands) {
             self.reject_queued(origin, rejection);
         }
-        let level = self.shared.system.as_ref().map_or(0, |system| system.settings.format_level);
-        if commands.len() > 1 && (level >= Settings::STREAMS || mutant!(CompactBelowLevel)) {
+        if commands.len() > 1 {
             fields = fields.compact();
         }
         let mut batch = Value::Batch { ballot, advance, fields, commands };

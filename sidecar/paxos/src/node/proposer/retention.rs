@@ -5,7 +5,7 @@ use super::Proposer;
 use super::heartbeat::PeerProgress;
 use crate::node::Node;
 use crate::node::shared::Shared;
-use crate::settings::{Retention, Settings};
+use crate::settings::Retention;
 use crate::state_machine::{SnapshotPoint, SystemState};
 use crate::types::{Ballot, Instant, MemberId, Slot};
 use crate::value::{Fields, Operation, Value};
@@ -178,8 +178,7 @@ fn longest_pause(system: &SystemState) -> Option<Duration> {
 fn due_forced_trim(shared: &Shared, ballot: Ballot) -> Option<Value> {
     let system = shared.state();
     let point = system.trimming.point_at(shared.trim_through)?;
-    (system.settings.format_level >= Settings::STREAMS)
-        .then(|| Value::internal_batch(ballot, [Operation::ForceTrim(point.slot)]))
+    Some(Value::internal_batch(ballot, [Operation::ForceTrim(point.slot)]))
 }
 
 impl Proposer {

@@ -5,7 +5,6 @@
 
 use crate::messages::{Accepted, Watermark};
 use crate::node::Node;
-use crate::settings::Settings;
 use crate::types::{MemberId, Slot};
 
 /// Whether one follower needs a [`Watermark`].
@@ -39,10 +38,7 @@ impl Node {
     /// Records that a command of this follower was applied: its client waits for the response, or may read next.
     pub(crate) fn owe_watermark(&mut self, to: MemberId) {
         let Some(proposer) = self.proposer.as_mut() else { return };
-        // Earlier versions do not know the message.
-        if proposer.progress.get(&to).is_some_and(|progress| progress.format_level >= Settings::STREAMS)
-            && let Some(pipeline) = proposer.pipelines.get_mut(&to)
-        {
+        if let Some(pipeline) = proposer.pipelines.get_mut(&to) {
             pipeline.watermarks.is_owed = true;
         }
     }

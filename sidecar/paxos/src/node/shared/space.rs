@@ -101,7 +101,7 @@ impl Node {
         }
         let timeout = self.shared.settings().timeout;
         let space = &mut self.shared.space;
-        // The leader cannot see every reason why a voter does not vote, and an older version says nothing. So a
+        // The leader cannot see every reason why a voter does not vote. So a
         // proposal that is not chosen within an election timeout also shows that this member is needed.
         let (slot, since) = space.dropped.filter(|(slot, _)| *slot > chosen).unwrap_or((row.slot, now));
         space.dropped = Some((slot.min(row.slot), since));

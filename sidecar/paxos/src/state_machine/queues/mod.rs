@@ -22,7 +22,6 @@ use super::Context;
 use super::outcome::ApplyError;
 use crate::codec::{DecodeError, Reader, Writer};
 use crate::limits;
-use crate::settings::Settings;
 use crate::types::Index;
 use alloc::collections::BTreeMap;
 use alloc::string::String;
@@ -66,13 +65,12 @@ impl Queues {
         QueueOperation { name, action }: QueueOperation,
         context: &Context,
     ) -> Result<QueueReply, ApplyError> {
-        let has_queues = context.level >= Settings::STREAMS;
         Ok(match (action, self.by_name.get_mut(&name)) {
-            (QueueAction::Create { config, after }, _) if has_queues => {
+            (QueueAction::Create { config, after }, _) => {
                 QueueReply::Created(self.create(name, config, after, context)?)
             }
             (QueueAction::Delete, _) => QueueReply::Count(self.by_name.remove(&name).is_some().into()),
-            (QueueAction::Create { .. }, _) | (_, None) => return Err(ApplyError::NoSuchQueue { name }),
+            (_, None) => return Err(ApplyError::NoSuchQueue { name }),
             (QueueAction::Claim { max, scan }, Some(queue)) => {
                 queue.admit(&scan, context.last_index);
                 QueueReply::Claimed(queue.lease(max, context.now, &mut self.last_token), queue.config.lease)
