@@ -4,6 +4,7 @@
 //! certificate. docs: operator-rules.md, "TLS"; security.md, "Who is trusted".
 
 use std::net::Ipv4Addr;
+use std::ops::Range;
 
 use rcgen::string::Ia5String;
 use rcgen::{
@@ -213,25 +214,25 @@ pub fn tls_id(bundle: &str) -> Option<String> {
 }
 
 /// When a certificate is valid; `None` if it cannot be parsed.
-fn validity(certificate: &str) -> Option<(OffsetDateTime, OffsetDateTime)> {
+fn validity(certificate: &str) -> Option<Range<OffsetDateTime>> {
     let (_, pem) = x509_parser::pem::parse_x509_pem(certificate.as_bytes()).ok()?;
     let parsed = pem.parse_x509().ok()?;
-    Some((parsed.validity().not_before.to_datetime(), parsed.validity().not_after.to_datetime()))
+    Some(parsed.validity().not_before.to_datetime()..parsed.validity().not_after.to_datetime())
 }
 
 /// Whether less than a third of a validity is left.
-fn is_in_last_third((from, to): (OffsetDateTime, OffsetDateTime), now: OffsetDateTime) -> bool {
-    now > to - (to - from) / 3
+fn is_in_last_third(valid: &Range<OffsetDateTime>, now: OffsetDateTime) -> bool {
+    now > valid.end - (valid.end - valid.start) / 3
 }
 
 /// Whether a certificate must be replaced: it cannot be parsed, or less than a third of its validity is left.
 pub fn is_renewal_due(certificate: &str, now: OffsetDateTime) -> bool {
-    validity(certificate).is_none_or(|valid| is_in_last_third(valid, now))
+    validity(certificate).is_none_or(|valid| is_in_last_third(&valid, now))
 }
 
 /// Whether a certificate must be reissued: it is due, or not valid yet because the issuer's clock was ahead.
 pub fn needs_reissue(certificate: &str, now: OffsetDateTime) -> bool {
-    validity(certificate).is_none_or(|valid| now < valid.0 || is_in_last_third(valid, now))
+    validity(certificate).is_none_or(|valid| now < valid.start || is_in_last_third(&valid, now))
 }
 
 /// Whether a member's certificate must be reissued: for its dates, or because it lacks the expected names.

@@ -73,7 +73,7 @@ pub(super) async fn ensure(
             }
         }
     };
-    let cas = (&ca, previous.as_ref());
+    let cas = Issuers { ca: &ca, previous: previous.as_ref() };
     let settled = issue_certificates(ctx, desired, cas, mounted, live.as_ref(), observation, count).await?;
     if settled {
         ctx.record_applied(uid, key, &hash, None);
@@ -258,12 +258,20 @@ fn ca_secret(
     value
 }
 
+/// The CAs that may issue a member's certificate.
+#[derive(Clone, Copy)]
+struct Issuers<'a> {
+    ca: &'a CertificateAuthority,
+    /// The CA that a rotation replaces.
+    previous: Option<&'a CertificateAuthority>,
+}
+
 /// Issues certificates for all ordinals that may exist soon. Existing ones stay until they are due or the CA changes.
 /// Returns whether nothing is left to do.
 async fn issue_certificates(
     ctx: &Context,
     desired: &Desired,
-    (ca, previous): (&CertificateAuthority, Option<&CertificateAuthority>),
+    Issuers { ca, previous }: Issuers<'_>,
     mounted: MountedCertificates,
     live: Option<&Secret>,
     observation: &Observation,

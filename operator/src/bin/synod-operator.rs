@@ -151,8 +151,11 @@ async fn run(arguments: Arguments) -> Result<(), String> {
     let client = connect().await?;
     let settings = arguments.settings();
     if arguments.command.is_some() {
-        let lease = (arguments.lease_namespace.as_str(), arguments.lease_name.as_str());
-        info!("{}", check::run(client, &settings.namespaces, lease).await?);
+        info!(
+            "{}",
+            check::run(client, &settings.namespaces, &arguments.lease_namespace, &arguments.lease_name)
+                .await?
+        );
         return Ok(());
     }
     let metrics = Arc::new(Metrics::new());

@@ -17,7 +17,12 @@ const CHECK_TIMEOUT: Duration = Duration::from_secs(60);
 ///
 /// # Errors
 /// What does not work, and what to do.
-pub async fn run(client: Client, namespaces: &[String], lease: (&str, &str)) -> Result<String, String> {
+pub async fn run(
+    client: Client,
+    namespaces: &[String],
+    lease_namespace: &str,
+    lease_name: &str,
+) -> Result<String, String> {
     let scopes: Vec<Api<PaxosCluster>> = match namespaces {
         [] => vec![Api::all(client.clone())],
         some => some.iter().map(|name| Api::namespaced(client.clone(), name)).collect(),
@@ -28,13 +33,14 @@ pub async fn run(client: Client, namespaces: &[String], lease: (&str, &str)) -> 
             format!("PaxosClusters cannot be listed: {error}: install the CRDs and the RBAC roles")
         })?;
     }
-    let (namespace, name) = lease;
-    let leases: Api<Lease> = Api::namespaced(client, namespace);
+    let leases: Api<Lease> = Api::namespaced(client, lease_namespace);
     let renewed = async {
         let mut first = None;
         loop {
-            let held =
-                leases.get_opt(name).await.map_err(|error| format!("the lease cannot be read: {error}"))?;
+            let held = leases
+                .get_opt(lease_name)
+                .await
+                .map_err(|error| format!("the lease cannot be read: {error}"))?;
             let spec = held.and_then(|lease| lease.spec).unwrap_or_default();
             let holder = spec.holder_identity.filter(|holder| !holder.is_empty());
             if let (Some(holder), Some(at)) = (holder, spec.renew_time) {
@@ -48,7 +54,7 @@ pub async fn run(client: Client, namespaces: &[String], lease: (&str, &str)) -> 
     };
     tokio::time::timeout(CHECK_TIMEOUT, renewed).await.unwrap_or_else(|_| {
         Err(format!(
-            "no operator has renewed the lease {namespace}/{name} for {} s: see its log",
+            "no operator has renewed the lease {lease_namespace}/{lease_name} for {} s: see its log",
             CHECK_TIMEOUT.as_secs()
         ))
     })

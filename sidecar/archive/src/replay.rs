@@ -106,7 +106,8 @@ impl Replay {
     pub(crate) fn apply(
         &mut self,
         reader: &ObjectReader<'_>,
-        (name, slots): (SlotsName, Slots),
+        name: SlotsName,
+        slots: Slots,
         target: Target,
         observer: &mut Observer<'_>,
     ) -> Result<()> {

@@ -231,7 +231,7 @@ impl<S: Sink> Restore<S> {
                 }
                 Err(error) => return Ok(Some(error)),
             };
-            replay.apply(&reader, (name, slots), target, &mut |value, effect, state| {
+            replay.apply(&reader, name, slots, target, &mut |value, effect, state| {
                 self.sink.push(value, effect, state)
             })?;
             let bytes_done = self.progress.bytes_done + reader.size(name);

@@ -168,7 +168,7 @@ impl Verifier<'_> {
         let archive = self.archive;
         let mut reader = ObjectReader::new(archive, self.catalog, replay.state.applied);
         while let Some((name, slots)) = reader.next(replay.state.applied).await? {
-            replay.apply(&reader, (name, slots), Target::End, &mut |_, _, state| {
+            replay.apply(&reader, name, slots, Target::End, &mut |_, _, state| {
                 let differs = |(name, hash): &&(Name, u128)| match name {
                     Name::Snapshot(_) => *hash != xxh3_128(&state.encode()),
                     _ => *hash != state.chain.head,

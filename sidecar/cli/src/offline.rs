@@ -359,7 +359,7 @@ pub(super) fn export(options: &ExportOptions) -> anyhow::Result<()> {
     let mut out = BufWriter::new(std::io::stdout().lock());
     let mut next = first.max(Index(options.from));
     while next <= last {
-        let found = reader.entries((next, last), EXPORT_PAGE_ENTRIES.0, EXPORT_PAGE_ENTRIES.1)?;
+        let found = reader.entries(next, last, EXPORT_PAGE_ENTRIES.0, EXPORT_PAGE_ENTRIES.1)?;
         if found.is_empty() {
             bail!("entry {next} is missing on this disk: run `synod verify` for details");
         }

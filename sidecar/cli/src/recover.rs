@@ -166,7 +166,7 @@ pub(super) fn recover(options: &RecoverOptions) -> anyhow::Result<()> {
             "the plan is not the one of --confirm {confirm}: run it again without --confirm, and review the new report"
         );
     }
-    let (cluster, member) = create_cluster(&survivors, (&choices, &plan), &sources, options)?;
+    let (cluster, member) = create_cluster(&survivors, &choices, &plan, &sources, options)?;
     (report.done, report.new_cluster_id, report.new_member) =
         (true, Some(cluster.to_string()), Some(member.to_string()));
     print_report(&report, options.output).with_context(|| {
@@ -256,7 +256,8 @@ fn retained_checkpoints(sources: &[Source<'_>]) -> Vec<RetainedCheckpoint> {
 
 fn create_cluster(
     survivors: &Survivors,
-    plan: (&RecoveryOptions, &Plan),
+    choices: &RecoveryOptions,
+    plan: &Plan,
     sources: &[Source<'_>],
     options: &RecoverOptions,
 ) -> anyhow::Result<(ClusterId, MemberId)> {
@@ -267,7 +268,8 @@ fn create_cluster(
     synod_paxos::names::check(&options.name).map_err(RecoveryError::Name)?;
     storage::check_empty(&options.to)?;
     copy_checkpoints(sources, &options.to)?;
-    survivors.draft(plan, (&options.to, cluster), (member, &options.name))?;
+    let destination = storage::Destination { dir: &options.to, cluster, member, name: &options.name };
+    survivors.draft(choices, plan, destination)?;
     storage::install_draft(&options.to)?;
     Ok((cluster, member))
 }

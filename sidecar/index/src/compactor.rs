@@ -87,9 +87,9 @@ impl Compactor {
             let is_new = |name: &RunName| parts.iter().all(|part| part.span.intersect(name.span).is_none());
             let name = name.filter(|name| name.span.last <= applied && is_new(name));
             match name.map(|name| Run::load(dir, name, owner, filter_bytes)) {
-                Some(Ok(loaded)) => {
-                    filter_bytes -= loaded.1.as_ref().map_or(0, |filter| filter.bytes().len());
-                    parts.push(Part::of_run(loaded));
+                Some(Ok((run, filter))) => {
+                    filter_bytes -= filter.as_ref().map_or(0, |filter| filter.bytes().len());
+                    parts.push(Part::of_run(run, filter));
                     continue;
                 }
                 Some(Err(error @ Error::Unavailable { .. })) => return Err(error),
@@ -193,7 +193,8 @@ impl Compactor {
 
     /// Puts a new run in the place of its inputs, unless one of them was discarded meanwhile.
     fn replace(&mut self, inputs: &[Part], output: RunWriter) -> Result<(), Error> {
-        let output = Part::of_run(output.finish()?);
+        let (run, filter) = output.finish()?;
+        let output = Part::of_run(run, filter);
         self.runs.extend(output.run().cloned());
         self.index.update(|version| {
             let is_valid = |input: &Part| {

@@ -32,7 +32,7 @@ pub(crate) struct Part {
 }
 
 impl Part {
-    pub(crate) fn of_run((run, filter): (Run, Option<BloomFilter>)) -> Part {
+    pub(crate) fn of_run(run: Run, filter: Option<BloomFilter>) -> Part {
         Part {
             span: run.name.span,
             source: Source::Disk { run: Arc::new(run), filter: filter.map(Arc::new) },

@@ -56,7 +56,8 @@ impl View {
     pub fn search(
         &self,
         items: &[Item],
-        (span, direction): (Span, Direction),
+        span: Span,
+        direction: Direction,
         limit: usize,
         budget: &mut usize,
     ) -> Result<Matches, Error> {

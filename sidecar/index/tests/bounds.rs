@@ -58,7 +58,7 @@ fn trim_frees_the_disk_once_no_view_needs_it() {
     let (before, view) = (fixture.index.usage().disk_bytes, fixture.index.view());
     fixture.trim(4_000);
     fixture.compact();
-    let found = view.search(&[all_of(&[7])], (EVERYTHING, Direction::Forward), 9, &mut 999).unwrap();
+    let found = view.search(&[all_of(&[7])], EVERYTHING, Direction::Forward, 9, &mut 999).unwrap();
     assert_eq!(found.indexes, [8]);
     drop(view);
     fixture.compact();
@@ -78,7 +78,7 @@ fn budget_ends_a_search_without_matches() {
     let wide = Item { any_of: (1..1_000).map(term).collect(), all_of: vec![term(0)] };
     for (items, most) in [(vec![all_of(&[0, 1])], 1_002), (vec![all_of(&[0, 1]); 128], 8), (vec![wide], 4)] {
         let found =
-            fixture.index.view().search(&items, (EVERYTHING, Direction::Forward), 9, &mut 1_000).unwrap();
+            fixture.index.view().search(&items, EVERYTHING, Direction::Forward, 9, &mut 1_000).unwrap();
         assert!(found.indexes.is_empty() && (2..=most).contains(&found.resume_at.unwrap()), "{found:?}");
     }
 }
@@ -88,7 +88,6 @@ fn rare_tag_skips_the_postings_of_a_frequent_one() {
     let mut fixture = Fixture::new(options(4_096));
     (1..=40_000).for_each(|index| fixture.push([0, u64::from(index % 10_000 == 0)]));
     fixture.catch_up();
-    let found =
-        fixture.index.view().search(&[all_of(&[0, 1])], (EVERYTHING, Direction::Forward), 9, &mut 600);
+    let found = fixture.index.view().search(&[all_of(&[0, 1])], EVERYTHING, Direction::Forward, 9, &mut 600);
     assert_eq!(found.unwrap().indexes, [10_000, 20_000, 30_000, 40_000]);
 }

@@ -24,8 +24,7 @@ fn check_answers(fixture: &Fixture, expected: &[Vec<u64>]) -> bool {
     let mut is_found = view.through() < fixture.last();
     for (stream, expected) in (0..).zip(expected) {
         let direction = if stream % 2 == 0 { Direction::Forward } else { Direction::Backward };
-        match search_in_pages(&view, &[all_of(&[stream])], (EVERYTHING, direction), (usize::MAX, usize::MAX))
-        {
+        match search_in_pages(&view, &[all_of(&[stream])], EVERYTHING, direction, usize::MAX, usize::MAX) {
             Ok(found) => {
                 assert_eq!(found, expected[..expected.partition_point(|index| *index <= view.through())])
             }

@@ -116,12 +116,14 @@ impl Fixture {
 pub(crate) fn search_in_pages(
     view: &View,
     items: &[Item],
-    (mut span, direction): (Span, Direction),
-    (limit, budget): (usize, usize),
+    mut span: Span,
+    direction: Direction,
+    limit: usize,
+    budget: usize,
 ) -> Result<Vec<u64>, Error> {
     let mut found = Vec::new();
     loop {
-        let page = view.search(items, (span, direction), limit, &mut { budget })?;
+        let page = view.search(items, span, direction, limit, &mut { budget })?;
         assert!(page.indexes.len() <= limit);
         found.extend(page.indexes);
         let before = span;

@@ -31,7 +31,8 @@ struct Query {
     items: Vec<Item>,
     ends: (u64, u64),
     direction: Direction,
-    page: (usize, usize),
+    limit: usize,
+    budget: usize,
 }
 
 fn name() -> impl Strategy<Value = u64> {
@@ -46,11 +47,12 @@ fn query() -> impl Strategy<Value = Query> {
     let ends = prop_oneof![Just((0, 1_000)), (0..500u64, 400..=1_000u64)];
     let direction = prop_oneof![Just(Direction::Forward), Just(Direction::Backward)];
     let page = (prop_oneof![1..9usize, Just(usize::MAX)], prop_oneof![0..200usize, Just(usize::MAX)]);
-    (vec(item, 1..4), ends, direction, page).prop_map(|(items, ends, direction, page)| Query {
+    (vec(item, 1..4), ends, direction, page).prop_map(|(items, ends, direction, (limit, budget))| Query {
         items,
         ends,
         direction,
-        page,
+        limit,
+        budget,
     })
 }
 
@@ -141,7 +143,7 @@ impl Model {
         let first = self.at(query.ends.0).max(self.fixture.trimmed) + 1;
         let span = Span { first, last: self.at(query.ends.1) };
         let covered = Span { last: span.last.min(view.through()), ..span };
-        let found = search_in_pages(view, &query.items, (span, query.direction), query.page);
+        let found = search_in_pages(view, &query.items, span, query.direction, query.limit, query.budget);
         if let Some(found) = self.unless_damaged(found) {
             assert_eq!(found, self.fixture.scan(&query.items, covered));
         }

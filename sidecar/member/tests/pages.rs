@@ -136,14 +136,14 @@ fn read(image: Image, whole: &DurableState, entries: &[LogEntry], what: &str) ->
         }
     }
     let last = Index(entries.len() as u64);
-    let all = opened.reader.entries((Index(1), last), usize::MAX, usize::MAX);
+    let all = opened.reader.entries(Index(1), last, usize::MAX, usize::MAX);
     let stored_state = all.as_ref().map_or(0, Vec::len);
     if let Ok(all) = &all {
         assert!(entries.starts_with(all), "{what}: all entries");
     }
     // One by one if they cannot be read together.
     for (index, entry) in (1..).zip(entries).skip(stored_state) {
-        match opened.reader.entries((Index(index), last), 1, 1) {
+        match opened.reader.entries(Index(index), last, 1, 1) {
             Ok(page) => assert_eq!(page.first(), Some(entry), "{what}: entry {index}"),
             Err(_) => found = Found::Detected,
         }
@@ -179,7 +179,7 @@ impl BitFlipper {
         assert_eq!(rows.iter().filter(|row| !row.chosen).count() as u64, VOTES);
         let rows = rows.into_iter().map(|row| (row.slot, row)).collect();
         let whole = DurableState { rows, ..opened.state.clone() };
-        let entries = opened.reader.entries((Index(1), Index(2 * slots)), usize::MAX, usize::MAX).unwrap();
+        let entries = opened.reader.entries(Index(1), Index(2 * slots), usize::MAX, usize::MAX).unwrap();
         assert_eq!(entries.len() as u64, 2 * slots);
         drop(opened);
         assert_eq!(read(image.clone(), &whole, &entries, "nothing"), Found::Same);

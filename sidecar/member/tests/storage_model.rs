@@ -179,7 +179,7 @@ fn entries_are_read_by_index() {
     let dir = tempfile::tempdir().unwrap();
     let opened = with_log(dir.path());
     let read = |from: u64, through: u64, entries: usize| {
-        let found = opened.reader.entries((Index(from), Index(through)), entries, 1 << 20).unwrap();
+        let found = opened.reader.entries(Index(from), Index(through), entries, 1 << 20).unwrap();
         found.iter().map(|entry| String::from_utf8(entry.entry.payload.to_vec()).unwrap()).collect::<Vec<_>>()
     };
     assert_eq!(read(1, 4, 99), ["one", "", "three", "four"]);
@@ -196,8 +196,8 @@ fn a_damaged_row_is_never_served() {
     let mut damaged = batch(5, Some(3), &["four"]);
     damaged.checksum ^= 1;
     opened.storage.commit(WriteCounter(9), &mut [Write::Row(damaged)].iter()).unwrap();
-    assert_eq!(opened.reader.entries((Index(1), Index(3)), 99, 99).unwrap().len(), 3);
-    let error = opened.reader.entries((Index(4), Index(4)), 99, 99).unwrap_err();
+    assert_eq!(opened.reader.entries(Index(1), Index(3), 99, 99).unwrap().len(), 3);
+    let error = opened.reader.entries(Index(4), Index(4), 99, 99).unwrap_err();
     assert!(matches!(error, StorageError::DamagedRow { slot: Slot(5) }), "{error}");
 }
 
@@ -329,7 +329,7 @@ fn a_trim_removes_whole_segments() {
     let after = segment_numbers(dir.path());
     assert!(after.len() < before.len() / 2, "{after:?} of {before:?}");
     assert_eq!(all_rows(&opened).into_keys().collect::<Vec<_>>(), (41..=60).map(Slot).collect::<Vec<_>>());
-    let entries = opened.reader.entries((Index(41), Index(60)), 99, 1 << 20).unwrap();
+    let entries = opened.reader.entries(Index(41), Index(60), 99, 1 << 20).unwrap();
     assert_eq!(entries.len(), 20);
     drop(opened);
     let opened = open_with(dir.path(), None, SMALL_SEGMENTS).unwrap();
@@ -369,7 +369,7 @@ fn entries_are_read_across_segments() {
     drop(open_segmented_log(dir.path(), 50, 1));
     let opened = open_with(dir.path(), None, SMALL_SEGMENTS).unwrap();
     for from in 1..=50 {
-        let found = opened.reader.entries((Index(from), Index(50)), 99, 1 << 20).unwrap();
+        let found = opened.reader.entries(Index(from), Index(50), 99, 1 << 20).unwrap();
         assert_eq!(found.len() as u64, 51 - from);
     }
     let view = opened.reader.view().unwrap();

@@ -135,14 +135,28 @@ pub(crate) fn peer_checksum(member: u64, incarnation: u64, written: u64) -> u64 
     hash.digest()
 }
 
-/// The contents of a segment. Spans are the first and last value, or 0 and 0 if there is none.
+/// The lowest and the highest of some numbers; both are 0 if there is none.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(crate) struct Span {
+    pub(crate) first: u64,
+    pub(crate) last: u64,
+}
+
+impl Span {
+    fn include(&mut self, number: u64) {
+        self.first = if self.first == 0 { number } else { self.first.min(number) };
+        self.last = self.last.max(number);
+    }
+}
+
+/// The contents of a segment.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Summary {
     pub(crate) number: u64,
     /// Slots of the rows.
-    pub(crate) slots: (u64, u64),
+    pub(crate) slots: Span,
     /// First indexes of the extents.
-    pub(crate) extents: (u64, u64),
+    pub(crate) extents: Span,
     /// The slot of the last extent.
     pub(crate) last_extent_slot: u64,
     /// How far the file is written, in bytes.
@@ -151,29 +165,25 @@ pub(crate) struct Summary {
 
 impl Summary {
     pub(crate) fn add_row(&mut self, slot: u64) {
-        self.slots = widen_span(self.slots, slot);
+        self.slots.include(slot);
     }
 
     pub(crate) fn add_extent(&mut self, first: u64, slot: u64) {
-        self.extents = widen_span(self.extents, first);
+        self.extents.include(first);
         self.last_extent_slot = self.last_extent_slot.max(slot);
     }
 
     /// Whether everything in the segment is at or below `trim_through`.
     pub(crate) fn is_trimmed(&self, trim_through: u64) -> bool {
-        self.slots.1.max(self.last_extent_slot) <= trim_through
+        self.slots.last.max(self.last_extent_slot) <= trim_through
     }
-}
-
-fn widen_span((first, last): (u64, u64), with: u64) -> (u64, u64) {
-    (if first == 0 { with } else { first.min(with) }, last.max(with))
 }
 
 /// Encodes the list of older segments, oldest first, after the number up to which all were closed cleanly.
 pub(crate) fn encode_segments(closed: u64, segments: &[Summary]) -> Vec<u8> {
     let numbers = segments.iter().flat_map(|segment| {
         let Summary { number, slots, extents, last_extent_slot, bytes } = *segment;
-        [number, slots.0, slots.1, extents.0, extents.1, last_extent_slot, bytes]
+        [number, slots.first, slots.last, extents.first, extents.last, last_extent_slot, bytes]
     });
     std::iter::once(closed).chain(numbers).flat_map(u64::to_le_bytes).collect()
 }
@@ -185,8 +195,8 @@ pub(crate) fn read_segments(bytes: &[u8]) -> Result<(u64, Vec<Summary>), Storage
         for _ in 0..bytes.len().saturating_sub(8) / 56 {
             found.push(Summary {
                 number: r.u64()?,
-                slots: (r.u64()?, r.u64()?),
-                extents: (r.u64()?, r.u64()?),
+                slots: Span { first: r.u64()?, last: r.u64()? },
+                extents: Span { first: r.u64()?, last: r.u64()? },
                 last_extent_slot: r.u64()?,
                 bytes: r.u64()?,
             });
@@ -251,14 +261,28 @@ pub(crate) fn extent_checksum(first: u64, slot: u64, count: u32, skipped: &[u8])
     hash.digest()
 }
 
+/// A value of the table [`EXTENTS`].
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct ExtentRow {
+    pub(crate) slot: u64,
+    pub(crate) count: u32,
+    pub(crate) checksum: u64,
+}
+
+impl From<(u64, u32, u64)> for ExtentRow {
+    fn from((slot, count, checksum): (u64, u32, u64)) -> ExtentRow {
+        ExtentRow { slot, count, checksum }
+    }
+}
+
 /// Verifies a stored extent, and returns the calls that it skips.
 pub(crate) fn read_extent(
     first: u64,
-    (slot, count, checksum): (u64, u32, u64),
+    row: ExtentRow,
     skipped: Option<&[u8]>,
 ) -> Result<Vec<u32>, StorageError> {
     let skipped = skipped.unwrap_or_default();
-    if checksum != extent_checksum(first, slot, count, skipped) {
+    if row.checksum != extent_checksum(first, row.slot, row.count, skipped) {
         return Err(StorageError::damaged(
             "an index extent",
             format!("that of index {first} fails its checksum"),
@@ -311,7 +335,9 @@ pub(crate) fn read_joined(bytes: &[u8]) -> Result<(ClusterId, Digest), StorageEr
 
 pub(crate) fn counters(
     member: u64,
-    (incarnation, written, checksum): (u64, u64, u64),
+    incarnation: u64,
+    written: u64,
+    checksum: u64,
 ) -> Result<Counters, StorageError> {
     if checksum != peer_checksum(member, incarnation, written) {
         return Err(StorageError::damaged("the member's metadata", "a peer's counters fail their checksum"));

@@ -1,9 +1,9 @@
 //! Checks of the stored formats, for the fuzz targets and the test over their corpus.
 
 use crate::encoding::{
-    ROW_HEADER_BYTES, encode_catalog, encode_joined, encode_positions, encode_segments, extent_checksum,
-    number, pair, read_catalog, read_extent, read_joined, read_number, read_pair, read_row, read_segments,
-    seal, seal_snapshot, unseal, unseal_snapshot, write_row,
+    ExtentRow, ROW_HEADER_BYTES, encode_catalog, encode_joined, encode_positions, encode_segments,
+    extent_checksum, number, pair, read_catalog, read_extent, read_joined, read_number, read_pair, read_row,
+    read_segments, seal, seal_snapshot, unseal, unseal_snapshot, write_row,
 };
 use crate::snapshot_parts;
 
@@ -46,10 +46,11 @@ pub fn check_stored(bytes: &[u8]) {
         assert_eq!(snapshot_parts::encode(&part), bytes);
     }
     // The positions of an extent with the right checksum are returned unchanged.
-    let skipped = read_extent(1, (2, 3, extent_checksum(1, 2, 3, bytes)), Some(bytes));
+    let extent = ExtentRow { slot: 2, count: 3, checksum: extent_checksum(1, 2, 3, bytes) };
+    let skipped = read_extent(1, extent, Some(bytes));
     assert_eq!(
         skipped.map(|skipped| encode_positions(&skipped)).ok().as_deref(),
         Some(&bytes[..bytes.len() / 4 * 4])
     );
-    assert!(read_extent(1, (2, 3, extent_checksum(1, 2, 3, bytes) ^ 1), Some(bytes)).is_err());
+    assert!(read_extent(1, ExtentRow { checksum: extent.checksum ^ 1, ..extent }, Some(bytes)).is_err());
 }

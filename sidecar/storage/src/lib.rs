@@ -49,7 +49,7 @@ pub use files::{DIRECTORY, Files, is_bad_sector};
 pub use fuzzing::check_stored;
 pub use load::Rows;
 pub use offline::create::{check_empty, create, create_on};
-pub use offline::draft::{Draft, Survivors};
+pub use offline::draft::{Destination, Draft, Survivors};
 pub use offline::replace::{
     discard_draft, draft, finish_replacement, former_logs, install_draft, move_aside, replace_with_draft,
 };

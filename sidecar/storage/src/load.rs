@@ -37,7 +37,7 @@ pub(crate) struct Loaded {
 
 /// Loads the contents of a disk.
 pub(crate) fn load(layout: &Layout, which: Rows) -> Result<Loaded, StorageError> {
-    let number = layout.current.0;
+    let number = layout.current.number;
     let mut loaded = with_file_name(&*layout.files, number, load_newest(layout, which == Rows::Start))?;
     let from = match which {
         Rows::AboveApplied | Rows::Start => loaded.state.applied,
@@ -56,8 +56,9 @@ pub(crate) fn load(layout: &Layout, which: Rows) -> Result<Loaded, StorageError>
 
 /// Loads everything except the rows. Snapshots may be in any segment.
 pub(crate) fn load_newest(layout: &Layout, lists_only: bool) -> Result<Loaded, StorageError> {
-    let transaction = layout.current.1.begin_read()?;
-    let SegmentState::Active(meta) = segment_state(&*layout.files, layout.current.0, &transaction)? else {
+    let transaction = layout.current.db.begin_read()?;
+    let SegmentState::Active(meta) = segment_state(&*layout.files, layout.current.number, &transaction)?
+    else {
         return Err(StorageError::damaged("the member's metadata", "it is missing"));
     };
     let number = |name: &'static str| -> Result<u64, StorageError> {
@@ -92,7 +93,8 @@ pub(crate) fn load_newest(layout: &Layout, lists_only: bool) -> Result<Loaded, S
     for peer in transaction.open_table(PEERS)?.iter()? {
         let (member, counters) = peer?;
         let member = member.value();
-        state.peers.insert(MemberId(member), encoding::counters(member, counters.value())?);
+        let (incarnation, written, checksum) = counters.value();
+        state.peers.insert(MemberId(member), encoding::counters(member, incarnation, written, checksum)?);
     }
     let mut damaged = Vec::new();
     for (slot, segment) in read_lists(&meta)?.2 {

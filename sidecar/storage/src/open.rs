@@ -9,7 +9,7 @@ use crate::read::LogReader;
 use crate::segment::checksums;
 use crate::segment::checksums::checksummed_segment_name;
 use crate::segment::contents::{read_lists, summarize_damaged, trimmed_files};
-use crate::segment::layout::Layout;
+use crate::segment::layout::{CurrentSegment, Layout};
 use crate::segment::worker::{Job, SegmentWorker};
 use crate::segment::{
     Db, MissingChecksumPolicy, Segment, SegmentState, begin, check_directory_format, file_name,
@@ -319,7 +319,7 @@ fn assemble_opened(
     drop(transaction);
     segment.file_state.store_checksums_on_close();
     let db = Db::Writable(segment.database.clone(), segment.file_state.clone());
-    let layout = Layout::new(files.clone(), (number, db), &older, true);
+    let layout = Layout::new(files.clone(), CurrentSegment { number, db }, &older, true);
     let Loaded { state, damaged } = load(&layout, rows)?;
     for error in damaged {
         tracing::warn!(%error, "a snapshot is not served any more; the log is trimmed past it as before");

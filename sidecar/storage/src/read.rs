@@ -1,8 +1,9 @@
 //! Reads entries by index, for clients, and views of rows, for the core.
 
 use crate::StorageError;
-use crate::encoding::{self, EXTENTS, META, SKIPPED, Summary, name};
+use crate::encoding::{self, EXTENTS, ExtentRow, META, SKIPPED, Summary, name};
 use crate::load::load_newest;
+use crate::segment::contents::IndexExtent;
 use crate::segment::layout::{CurrentLayout, Layout, OlderSegment, layout};
 use crate::segment::rows::RowTable;
 use crate::segment::{Db, trim_through, with_file_name};
@@ -43,9 +44,6 @@ struct IndexReader {
     layout: Arc<Layout>,
     cluster: Option<ClusterId>,
 }
-
-/// An extent: first index, slot, number of entries, and skipped calls.
-type StoredExtent = (Index, u64, u32, Vec<u32>);
 
 impl IndexReader {
     fn new(layout: Arc<Layout>) -> Result<IndexReader, StorageError> {
@@ -93,13 +91,13 @@ impl IndexReader {
     }
 
     /// Returns the extent whose entries include index `wanted`.
-    fn extent(&mut self, wanted: Index) -> Result<Option<StoredExtent>, StorageError> {
+    fn extent(&mut self, wanted: Index) -> Result<Option<IndexExtent>, StorageError> {
         let found = self.search(
-            |summary| summary.extents.0 <= wanted.0 && summary.extents.1 != 0,
+            |summary| summary.extents.first <= wanted.0 && summary.extents.last != 0,
             |tables| match tables.extents.range(..=wanted.0)?.next_back().transpose()? {
                 Some((first, stored)) => {
-                    let found = tables.extent(first.value(), stored.value())?;
-                    Ok((found.0.plus(u64::from(found.2)) > wanted).then_some(found))
+                    let found = tables.extent(first.value(), stored.value().into())?;
+                    Ok((found.first.plus(u64::from(found.count)) > wanted).then_some(found))
                 }
                 None => Ok(None),
             },
@@ -108,7 +106,7 @@ impl IndexReader {
     }
 
     /// Returns the extent whose entries include index `wanted`, derived from its neighbours if it is lost.
-    fn locate_extent(&mut self, wanted: Index) -> Result<StoredExtent, StorageError> {
+    fn locate_extent(&mut self, wanted: Index) -> Result<IndexExtent, StorageError> {
         let found = match self.extent(wanted) {
             Err(error) if error.is_damage() => None,
             found => found?,
@@ -123,9 +121,9 @@ impl IndexReader {
     /// Returns the entries that an extent's slot added.
     fn read_added_entries(
         &mut self,
-        (_, slot, count, skipped): &StoredExtent,
+        IndexExtent { slot, count, skipped, .. }: &IndexExtent,
     ) -> Result<Vec<LogEntry>, StorageError> {
-        let slot = *slot;
+        let slot = slot.0;
         let cluster = self.cluster;
         let read = |tables: &Tables| {
             let row = match tables.rows.get(slot)? {
@@ -145,7 +143,7 @@ impl IndexReader {
             }
             Ok(Some(added))
         };
-        let found = self.search(|summary| (summary.slots.0..=summary.slots.1).contains(&slot), read);
+        let found = self.search(|summary| (summary.slots.first..=summary.slots.last).contains(&slot), read);
         let found = match found {
             // Peers have the same rows as the unreadable file.
             Err(StorageError::File { .. }) => return Err(StorageError::DamagedRow { slot: Slot(slot) }),
@@ -160,8 +158,8 @@ impl IndexReader {
     /// Derives the extent that includes index `wanted` from its neighbours, if it is lost: the slots between
     /// them added the entries between them. This works only if none of those calls can have been rejected, and
     /// if no entry is in doubt.
-    fn derive_extent(&mut self, wanted: Index) -> Result<Option<StoredExtent>, StorageError> {
-        let (mut below, mut above): (Option<StoredExtent>, Option<StoredExtent>) = (None, None);
+    fn derive_extent(&mut self, wanted: Index) -> Result<Option<IndexExtent>, StorageError> {
+        let (mut below, mut above): (Option<IndexExtent>, Option<IndexExtent>) = (None, None);
         let layout = self.layout.clone();
         for older in std::iter::once(None).chain(layout.older.iter().map(Some)) {
             let at = match older.map_or(Ok(0), |older| self.find(older)) {
@@ -171,29 +169,30 @@ impl IndexReader {
             let tables = &self.open[at];
             for extent in tables.extents.range(..=wanted.0)?.rev().take(1) {
                 let (first, stored) = extent?;
-                below = below.max_by_first(tables.extent(first.value(), stored.value()).ok());
+                below = below.max_by_first(tables.extent(first.value(), stored.value().into()).ok());
             }
             for extent in tables.extents.range(wanted.0 + 1..)?.take(1) {
                 let (first, stored) = extent?;
-                above = above.min_by_first(tables.extent(first.value(), stored.value()).ok());
+                above = above.min_by_first(tables.extent(first.value(), stored.value().into()).ok());
             }
         }
-        if below.is_none() && trim_through(&self.layout.current.1.begin_read()?)? == Slot(0) {
+        if below.is_none() && trim_through(&self.layout.current.db.begin_read()?)? == Slot(0) {
             // Start before the first entry, since the log was never trimmed.
-            below = Some((Index(1), 0, 0, Vec::new()));
+            below = Some(IndexExtent { first: Index(1), slot: Slot(0), count: 0, skipped: Vec::new() });
         }
         let (Some(below), Some(above)) = (below, above) else { return Ok(None) };
-        let mut next = below.0.plus(u64::from(below.2));
+        let mut next = below.first.plus(u64::from(below.count));
         let mut found = None;
-        for slot in below.1 + 1..above.1 {
+        for slot in below.slot.0 + 1..above.slot.0 {
             // The batch tells whether the slot added entries.
             let count = self.read_batch_entries(slot)?.map_or(0, |added| added.len() as u64);
             if count > 0 && wanted >= next && wanted < next.plus(count) {
-                found = Some((next, slot, u32::try_from(count).unwrap_or(u32::MAX), Vec::new()));
+                let count = u32::try_from(count).unwrap_or(u32::MAX);
+                found = Some(IndexExtent { first: next, slot: Slot(slot), count, skipped: Vec::new() });
             }
             next = next.plus(count);
         }
-        Ok(found.filter(|_| next == above.0))
+        Ok(found.filter(|_| next == above.first))
     }
 
     /// Returns all entries of a slot's batch.
@@ -207,7 +206,7 @@ impl IndexReader {
             };
             Ok(Some(entries_added(row.value, &[]).map_err(|e| StorageError::damaged("a value", e))?))
         };
-        let found = self.search(|summary| (summary.slots.0..=summary.slots.1).contains(&slot), read);
+        let found = self.search(|summary| (summary.slots.first..=summary.slots.last).contains(&slot), read);
         match found {
             Err(StorageError::File { .. }) => Err(StorageError::DamagedRow { slot: Slot(slot) }),
             found => Ok(found?.map(|(_, added)| added)),
@@ -221,22 +220,22 @@ trait Nearest: Sized {
     fn min_by_first(self, other: Self) -> Self;
 }
 
-impl Nearest for Option<StoredExtent> {
+impl Nearest for Option<IndexExtent> {
     fn max_by_first(self, other: Self) -> Self {
-        self.into_iter().chain(other).max_by_key(|extent| extent.0)
+        self.into_iter().chain(other).max_by_key(|extent| extent.first)
     }
 
     fn min_by_first(self, other: Self) -> Self {
-        self.into_iter().chain(other).min_by_key(|extent| extent.0)
+        self.into_iter().chain(other).min_by_key(|extent| extent.first)
     }
 }
 
 impl Tables {
-    fn extent(&self, first: u64, stored: (u64, u32, u64)) -> Result<StoredExtent, StorageError> {
-        let positions = self.skipped.get(stored.0)?;
+    fn extent(&self, first: u64, stored: ExtentRow) -> Result<IndexExtent, StorageError> {
+        let positions = self.skipped.get(stored.slot)?;
         let skipped =
             encoding::read_extent(first, stored, positions.as_ref().map(|positions| positions.value()))?;
-        Ok((Index(first), stored.0, stored.1, skipped))
+        Ok(IndexExtent { first: Index(first), slot: Slot(stored.slot), count: stored.count, skipped })
     }
 }
 
@@ -287,7 +286,8 @@ impl LogReader {
             mover.move_all()?;
         }
         let layout = layout(&self.layout);
-        let mut state = with_file_name(&*layout.files, layout.current.0, load_newest(&layout, true))?.state;
+        let mut state =
+            with_file_name(&*layout.files, layout.current.number, load_newest(&layout, true))?.state;
         let first = state.trim_through;
         if std::mem::take(&mut state.snapshots).contains_key(&first) {
             state.snapshots.insert(first, self.snapshot(first)?);
@@ -315,7 +315,8 @@ impl LogReader {
     /// is [`StorageError::DamagedRow`].
     pub fn entries(
         &self,
-        (from, through): (Index, Index),
+        from: Index,
+        through: Index,
         entries: usize,
         bytes: usize,
     ) -> Result<Vec<LogEntry>, StorageError> {
@@ -335,7 +336,7 @@ impl LogReader {
                 read => read?,
             };
             for (offset, entry) in (0..).zip(added) {
-                let index = extent.0.plus(offset);
+                let index = extent.first.plus(offset);
                 if index < from {
                     continue;
                 }
@@ -345,7 +346,7 @@ impl LogReader {
                 total += entry.entry.size();
                 found.push(entry);
             }
-            next = extent.0.plus(u64::from(extent.2));
+            next = extent.first.plus(u64::from(extent.2));
         }
         Ok(found)
     }
@@ -364,7 +365,7 @@ impl LogReader {
         while let Some(next) = indexes.first() {
             let read = reader
                 .locate_extent(*next)
-                .and_then(|extent| Ok((reader.read_added_entries(&extent)?, extent.0)));
+                .and_then(|extent| Ok((reader.read_added_entries(&extent)?, extent.first)));
             let (added, first) = match read {
                 // Return what can be read first; the next call reports the error.
                 Err(_) if !found.is_empty() => return Ok(found),

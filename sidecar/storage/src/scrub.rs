@@ -2,7 +2,7 @@
 //! storage.md, "The scrubber").
 
 use crate::StorageError;
-use crate::encoding::{self, EXTENTS, META, ROW_HEADER_BYTES, SKIPPED, name};
+use crate::encoding::{self, EXTENTS, ExtentRow, META, ROW_HEADER_BYTES, SKIPPED, name};
 use crate::load::snapshot;
 use crate::read::{LogReader, cluster};
 use crate::segment::layout::{Layout, layout};
@@ -118,7 +118,7 @@ fn scrub_rows(layout: Arc<Layout>, from: Slot, max_bytes: u64) -> Result<ScrubRe
         Err(StorageError::File { file, why, .. }) => {
             found.broken.push(format!("{}: {why}", file.display()));
             // Continue after the unreadable file.
-            let after = layout.older.iter().map(|older| older.summary.slots.1).find(|last| *last >= next);
+            let after = layout.older.iter().map(|older| older.summary.slots.last).find(|last| *last >= next);
             found.next =
                 Some(after.map_or(ScrubPosition::Extents(0), |last| ScrubPosition::Row(Slot(last + 1))));
         }
@@ -129,10 +129,10 @@ fn scrub_rows(layout: Arc<Layout>, from: Slot, max_bytes: u64) -> Result<ScrubRe
 
 fn scrub_extents(layout: &Layout, from: u64) -> Result<ScrubReport, StorageError> {
     let mut found = ScrubReport::default();
-    let numbers = layout.older.iter().map(|older| older.summary.number).chain([layout.current.0]);
-    let number = numbers.into_iter().find(|number| *number >= from).unwrap_or(layout.current.0);
+    let numbers = layout.older.iter().map(|older| older.summary.number).chain([layout.current.number]);
+    let number = numbers.into_iter().find(|number| *number >= from).unwrap_or(layout.current.number);
     found.next = Some(match number {
-        newest if newest == layout.current.0 => ScrubPosition::Snapshots(0),
+        newest if newest == layout.current.number => ScrubPosition::Snapshots(0),
         older => ScrubPosition::Extents(older + 1),
     });
     let read = || {
@@ -142,9 +142,9 @@ fn scrub_extents(layout: &Layout, from: u64) -> Result<ScrubReport, StorageError
         for extent in extents.range(0..)? {
             let (first, location) = extent?;
             bytes += EXTENT_BYTES;
-            let positions = skipped.get(location.value().0)?;
+            let positions = skipped.get(ExtentRow::from(location.value()).slot)?;
             let positions = positions.as_ref().map(|positions| positions.value());
-            if let Err(error) = encoding::read_extent(first.value(), location.value(), positions) {
+            if let Err(error) = encoding::read_extent(first.value(), location.value().into(), positions) {
                 damaged.push(format!("{}: {error}", file_name(number)));
             }
         }

@@ -25,7 +25,7 @@ pub struct View {
 
 impl std::fmt::Debug for View {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        write!(f, "View of segments through {}", self.layout.current.0)
+        write!(f, "View of segments through {}", self.layout.current.number)
     }
 }
 
@@ -44,19 +44,19 @@ struct SegmentRows {
 impl SegmentRows {
     fn new(summary: &Summary, db: Db, table: &RowTable, from: u64) -> Result<SegmentRows, StorageError> {
         let rows = table.from(from)?.peekable();
-        let last = (summary.slots.1 < u64::MAX).then_some(summary.slots.1);
+        let last = (summary.slots.last < u64::MAX).then_some(summary.slots.last);
         Ok(SegmentRows {
             number: summary.number,
             open: Some((rows, db)),
-            next: from.max(summary.slots.0),
+            next: from.max(summary.slots.first),
             last,
         })
     }
 
     /// Returns a source for a segment that cannot be opened.
     fn unreadable(summary: &Summary, from: u64) -> SegmentRows {
-        let next = from.max(summary.slots.0);
-        SegmentRows { number: summary.number, open: None, next, last: Some(summary.slots.1) }
+        let next = from.max(summary.slots.first);
+        SegmentRows { number: summary.number, open: None, next, last: Some(summary.slots.last) }
     }
 
     /// The slot of the next row.
@@ -99,7 +99,7 @@ impl View {
 
     /// Returns a view of the database, with `recent` rows that it may not have yet.
     pub(crate) fn open_with_recent(layout: Arc<Layout>, recent: Arc<Recent>) -> Result<View, StorageError> {
-        let transaction = layout.current.1.begin_read()?;
+        let transaction = layout.current.db.begin_read()?;
         let trim_through = trim_through(&transaction)?;
         Ok(View { rows: RowTable::open(&transaction)?, trim_through, recent, layout })
     }
@@ -164,9 +164,9 @@ impl View {
         let from = from.max(self.trim_through.next()).0;
         let (layout, files) = (&*self.layout, &*self.layout.files);
         let mut waiting: Vec<&Arc<OlderSegment>> =
-            layout.older.iter().filter(|older| older.summary.slots.1 >= from).collect();
+            layout.older.iter().filter(|older| older.summary.slots.last >= from).collect();
         // The lowest is at the end.
-        waiting.sort_by_key(|older| std::cmp::Reverse(older.summary.slots.0));
+        waiting.sort_by_key(|older| std::cmp::Reverse(older.summary.slots.first));
         let (number, db) = layout.current.clone();
         let current = Summary { number, slots: (0, u64::MAX), ..Summary::default() };
         let mut open = vec![with_file_name(files, number, SegmentRows::new(&current, db, &self.rows, from))?];
@@ -179,7 +179,7 @@ impl View {
                 }
             }
             if let Some(older) = waiting.last()
-                && lowest.is_none_or(|lowest| older.summary.slots.0 <= lowest)
+                && lowest.is_none_or(|lowest| older.summary.slots.first <= lowest)
             {
                 let number = older.summary.number;
                 open.push(match with_file_name(files, number, self.source(older, from)) {
@@ -224,7 +224,7 @@ impl View {
         if number == *current || !db.is_damaged() {
             return Ok(false);
         }
-        let before = self.layout.older.iter().map(|older| older.summary.slots.1).max().unwrap_or(0);
+        let before = self.layout.older.iter().map(|older| older.summary.slots.last).max().unwrap_or(0);
         Ok(slot + crate::segment::contents::accept_window(&db.begin_read()?)? > before)
     }
 

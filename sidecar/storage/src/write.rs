@@ -1,9 +1,9 @@
 //! The database writer: each commit is one transaction in the newest segment.
 
-use crate::encoding::{self, EXTENTS, META, ROWS, SKIPPED, SNAPSHOTS, Summary, name};
+use crate::encoding::{self, EXTENTS, ExtentRow, META, ROWS, SKIPPED, SNAPSHOTS, Summary, name};
 use crate::files::explain_io_error;
 use crate::segment::contents::{IndexExtent, summarize_damaged};
-use crate::segment::layout::{CurrentLayout, Layout, OlderSegment, layout};
+use crate::segment::layout::{CurrentLayout, CurrentSegment, Layout, OlderSegment, layout};
 use crate::segment::worker::{Job, SegmentWorker};
 use crate::segment::{Db, Segment, begin};
 use crate::transaction::{Manifest, Meta, copy_member_state, put};
@@ -130,7 +130,7 @@ impl RedbStorage {
     /// Whether the part of the current segment that is not trimmed is small enough to be copied.
     fn is_mostly_trimmed(&self) -> Result<bool, StorageError> {
         let (summary, trim) = (&self.manifest.summary, self.manifest.trim_through.0);
-        if summary.slots.0 > trim {
+        if summary.slots.first > trim {
             return Ok(false);
         }
         let transaction = self.current.database.begin_read()?;
@@ -165,10 +165,10 @@ impl RedbStorage {
         if damaged {
             // The damaged segment's rows are read from where they are, and lost ones are healed from peers.
             let mut kept = summarize_damaged(left.number, &before, &manifest.older)?;
-            if left.slots != (0, 0) {
+            if left.slots.last != 0 {
                 // The slots that this process wrote are known exactly.
-                kept.add_row(left.slots.0);
-                kept.add_row(left.slots.1);
+                kept.add_row(left.slots.first);
+                kept.add_row(left.slots.last);
             }
             manifest.older.push(Summary { bytes: left.bytes, ..kept });
             return Ok(());
@@ -188,11 +188,11 @@ impl RedbStorage {
         let (mut extents, mut skipped) = (transaction.open_table(EXTENTS)?, transaction.open_table(SKIPPED)?);
         for extent in before.open_table(EXTENTS)?.iter()?.rev() {
             let (first, location) = extent?;
-            if location.value().0 <= trim {
+            if ExtentRow::from(location.value()).slot <= trim {
                 break;
             }
             extents.insert(first.value(), location.value())?;
-            manifest.summary.add_extent(first.value(), location.value().0);
+            manifest.summary.add_extent(first.value(), ExtentRow::from(location.value()).slot);
         }
         for row in before.open_table(SKIPPED)?.range(trim + 1..)? {
             let (slot, positions) = row?;
@@ -234,7 +234,8 @@ impl RedbStorage {
             };
             let db = Db::Writable(self.current.database.clone(), self.current.file_state.clone());
             after.older.push(Arc::new(OlderSegment::new(before.files.clone(), summary, Some(db))));
-            after.current = (next.number, Db::Writable(next.database.clone(), next.file_state.clone()));
+            let db = Db::Writable(next.database.clone(), next.file_state.clone());
+            after.current = CurrentSegment { number: next.number, db };
             next.file_state.store_checksums_on_close();
             self.current = next;
             (self.roll_early, self.request_at) = (false, 0);
@@ -242,7 +243,8 @@ impl RedbStorage {
         let kept =
             |older: &OlderSegment| self.manifest.older.iter().any(|s| s.number == older.summary.number);
         let (kept, gone): (Vec<_>, Vec<_>) = after.older.into_iter().partition(|older| kept(older));
-        let left = kept.last().filter(|older| older.summary.number + 1 == after.current.0 && rolled).cloned();
+        let left =
+            kept.last().filter(|older| older.summary.number + 1 == after.current.number && rolled).cloned();
         after.older = kept;
         *self.layout.write() = Arc::new(after);
         drop(before);

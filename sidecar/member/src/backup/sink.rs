@@ -44,7 +44,7 @@ impl DraftSink {
     pub fn finish(self, state: &SystemState, name: &str) -> Result<MemberId> {
         let member = storage::random_member_id().map_err(Error::local)?;
         let log = self.log.ok_or_else(|| Error::local("the restored log was not begun"))?;
-        log.finish(state, Ballot::ZERO, (member, name)).map_err(Error::local)?;
+        log.finish(state, Ballot::ZERO, member, name).map_err(Error::local)?;
         self.checkpoints.move_to(&self.dir).map_err(checkpoint_error)?;
         Ok(member)
     }

@@ -469,9 +469,7 @@ impl Handle {
     ) -> Result<Vec<LogEntry>, StorageError> {
         match self.0.cache.entries((from, through), entries, bytes) {
             Ok(found) => Ok(found),
-            Err(stored) => {
-                self.read_stored(move |reader| reader.entries((from, stored), entries, bytes)).await
-            }
+            Err(stored) => self.read_stored(move |reader| reader.entries(from, stored, entries, bytes)).await,
         }
     }
 

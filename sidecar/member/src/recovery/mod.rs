@@ -307,8 +307,12 @@ impl Recovery {
         let votes = Some(votes.with_plan(&plan));
         self.check_space(&plan)?;
         let (dir, choices) = (self.0.data_dir.clone(), RecoveryOptions::default());
-        run_blocking(move || disks.draft((&choices, &plan), (&dir, approval.new_cluster), (member, &name)))
-            .await?;
+        run_blocking(move || {
+            let destination =
+                storage::Destination { dir: &dir, cluster: approval.new_cluster, member, name: &name };
+            disks.draft(&choices, &plan, destination)
+        })
+        .await?;
         tracing::warn!(from = %approval.cluster, to = %approval.new_cluster, "recovered the log after the loss of its quorum");
         let (reply, response) = oneshot::channel();
         let replacement = LogReplacement { votes, reply };

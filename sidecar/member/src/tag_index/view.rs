@@ -76,7 +76,7 @@ impl IndexView {
         let hashes = |terms: &[Term]| terms.iter().map(|term| term.0).collect();
         let item = |item: &QueryItem<Term>| Item { any_of: hashes(&item.types), all_of: hashes(&item.tags) };
         let items: Vec<Item> = query.items.iter().map(item).collect();
-        let found = self.view.search(&items, (self.span(range), direction), limit, budget);
+        let found = self.view.search(&items, self.span(range), direction, limit, budget);
         found.inspect_err(|error| self.state.report(error))
     }
 

@@ -120,7 +120,8 @@ impl Draft {
         mut self,
         state: &SystemState,
         promised: Ballot,
-        (member, name): (MemberId, &str),
+        member: MemberId,
+        name: &str,
     ) -> Result<(), StorageError> {
         let (slot, promised) = (state.applied.next(), promised.max(state.highest_ballot()));
         let members = BTreeMap::from([(member, name.to_owned())]);
@@ -145,11 +146,24 @@ pub struct Survivors {
     pub views: Vec<View>,
 }
 
+/// Where a recovered log is written, and whose it is.
+#[derive(Clone, Copy, Debug)]
+pub struct Destination<'a> {
+    /// The data directory that gets the draft.
+    pub dir: &'a Path,
+    /// The id of the new cluster.
+    pub cluster: ClusterId,
+    /// The id of its only member.
+    pub member: MemberId,
+    /// That member's name.
+    pub name: &'a str,
+}
+
 /// Reads the survivors' rows, and writes the kept ones if it has a destination.
 struct Stream<'a> {
     /// Each view with the rows that were read ahead.
     cursors: Vec<(&'a View, VecDeque<Row>)>,
-    destination: Option<(&'a Path, ClusterId)>,
+    destination: Option<Destination<'a>>,
     draft: Option<Draft>,
     /// The first error. The plan is void then.
     result: Result<(), StorageError>,
@@ -169,7 +183,7 @@ impl RowStream for Stream<'_> {
     }
 
     fn begin(&mut self, genesis: &Genesis, state: &SystemState) {
-        if let Some((dir, cluster)) = self.destination {
+        if let Some(Destination { dir, cluster, .. }) = self.destination {
             self.result = Draft::create(dir, cluster, genesis, state).map(|draft| self.draft = Some(draft));
         }
     }
@@ -182,7 +196,7 @@ impl RowStream for Stream<'_> {
 }
 
 impl Survivors {
-    fn stream<'a>(&'a self, destination: Option<(&'a Path, ClusterId)>) -> Stream<'a> {
+    fn stream<'a>(&'a self, destination: Option<Destination<'a>>) -> Stream<'a> {
         let cursors = self.views.iter().map(|view| (view, VecDeque::new())).collect();
         Stream { cursors, destination, draft: None, result: Ok(()) }
     }
@@ -197,26 +211,26 @@ impl Survivors {
         stream.result.map(|()| plan)
     }
 
-    /// Writes the log of `plan` as a draft in `dir`, in a second pass, for `cluster` with one member and its name.
+    /// Writes the log of `plan` as a draft, in a second pass.
     ///
     /// # Errors
     /// Returns an error if a disk cannot be read, now gives another plan, or the draft cannot be written. Then no part
     /// of it is left.
     pub fn draft(
         &self,
-        (choices, plan): (&RecoveryOptions, &Plan),
-        (dir, cluster): (&Path, ClusterId),
-        member: (MemberId, &str),
+        choices: &RecoveryOptions,
+        plan: &Plan,
+        destination: Destination<'_>,
     ) -> Result<(), StorageError> {
-        let mut stream = self.stream(Some((dir, cluster)));
+        let mut stream = self.stream(Some(destination));
         let again = recovery::plan_streaming(&self.disks, choices, &mut stream);
         let is_same = again.is_ok_and(|again| again.fingerprint() == plan.fingerprint());
         let finished = stream.result.and_then(|()| match stream.draft.filter(|_| is_same) {
-            Some(draft) => draft.finish(&plan.state, plan.promised, member),
+            Some(draft) => draft.finish(&plan.state, plan.promised, destination.member, destination.name),
             None => Err(StorageError::damaged("the log", "it has changed since the recovery was planned")),
         });
         if finished.is_err()
-            && let Err(error) = discard_draft(dir)
+            && let Err(error) = discard_draft(destination.dir)
         {
             tracing::warn!(%error, "an unfinished log cannot be removed: the next start tries again");
         }

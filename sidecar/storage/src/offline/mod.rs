@@ -5,14 +5,14 @@ pub(crate) mod draft;
 pub(crate) mod replace;
 
 use crate::StorageError;
-use crate::encoding::{self, EXTENTS, ROW_HEADER_BYTES, ROWS, SKIPPED, Summary, name};
+use crate::encoding::{self, EXTENTS, ExtentRow, ROW_HEADER_BYTES, ROWS, SKIPPED, Summary, name};
 use crate::files::{DIRECTORY, Directory, Files, explain_io_error};
 use crate::load::{Loaded, Rows, load};
 use crate::open::{find, replay_wal};
 use crate::read::LogReader;
 use crate::segment::checksums::checksummed_segment_name;
 use crate::segment::contents::{read_lists, trimmed_files};
-use crate::segment::layout::Layout;
+use crate::segment::layout::{CurrentSegment, Layout};
 use crate::segment::rows::RowTable;
 use crate::segment::{
     Db, MissingChecksumPolicy, SegmentState, file_name, open_read_only, parse_name, repair, segment_state,
@@ -113,10 +113,11 @@ impl Offline {
         let undecided = "the last WAL record of this volume is unreadable and may have been acknowledged; start the \
                          member, which settles it with the other voters";
         let corrupt = state.fenced.clone().filter(|why| why.starts_with(wal::GAP));
-        let lagging = || match wal::check_segment(&*self.layout.files, self.layout.current.0, state.written) {
-            Err(StorageError::File { file, why, .. }) => Some(format!("{}: {why}", file.display())),
-            _ => None,
-        };
+        let lagging =
+            || match wal::check_segment(&*self.layout.files, self.layout.current.number, state.written) {
+                Err(StorageError::File { file, why, .. }) => Some(format!("{}: {why}", file.display())),
+                _ => None,
+            };
         corrupt.or_else(lagging).or_else(|| state.undecided.then(|| undecided.to_owned()))
     }
 
@@ -126,15 +127,15 @@ impl Offline {
     /// Returns an error if one cannot be read.
     pub fn segments(&self) -> Result<Vec<SegmentFile>, StorageError> {
         let files = &*self.layout.files;
-        let transaction = self.layout.current.1.begin_read()?;
-        let newest = summarize(self.layout.current.0, &transaction)?;
+        let transaction = self.layout.current.db.begin_read()?;
+        let newest = summarize(self.layout.current.number, &transaction)?;
         let summaries = self.layout.older.iter().map(|older| older.summary).chain([newest]);
         summaries
             .map(|Summary { number, slots, .. }| {
                 let file = file_name(number);
                 let length = files.open(&file, false).and_then(|file| file.len());
                 let bytes = length.map_err(|error| explain_io_error(files.path(), error))?;
-                let slots = (slots.1 > 0).then_some((Slot(slots.0), Slot(slots.1)));
+                let slots = (slots.last > 0).then_some((Slot(slots.first), Slot(slots.last)));
                 Ok(SegmentFile { file, slots, bytes })
             })
             .collect()
@@ -165,7 +166,7 @@ impl Offline {
     /// Numbers of the segments, oldest first.
     fn segment_numbers(&self) -> impl Iterator<Item = u64> {
         let older = self.layout.older.iter().map(|older| older.summary.number);
-        older.chain([self.layout.current.0])
+        older.chain([self.layout.current.number])
     }
 
     fn with_segment(
@@ -194,7 +195,7 @@ impl Offline {
             let extents = transaction.open_table(EXTENTS)?;
             for extent in extents.iter()? {
                 let (first, stored) = extent?;
-                if stored.value().0 > trim_through.0 {
+                if ExtentRow::from(stored.value()).slot > trim_through.0 {
                     let first = first.value();
                     span = Some(span.map_or((first, 0), |(before, last)| (before.min(first), last)));
                     break;
@@ -203,7 +204,7 @@ impl Offline {
             // Do not use redb's last row: a lost page is read as an empty one.
             if let (Some(last), Some(span)) = (extents.iter()?.next_back(), &mut span) {
                 let (first, stored) = last?;
-                span.1 = span.1.max(first.value() + u64::from(stored.value().1) - 1);
+                span.1 = span.1.max(first.value() + u64::from(ExtentRow::from(stored.value()).count) - 1);
             }
             Ok(())
         })?;
@@ -292,7 +293,7 @@ impl Offline {
         let reader = self.reader();
         let mut next = first;
         while next <= last {
-            match reader.entries((next, last), 4_096, 4 << 20) {
+            match reader.entries(next, last, 4_096, 4 << 20) {
                 Ok(found) => {
                     report.entries += found.len() as u64;
                     next = next.plus(found.len() as u64);
@@ -337,7 +338,9 @@ fn open_segments(files: Arc<dyn Files>, names: Vec<String>) -> Result<Offline, S
         let (_, older, _) = with_file_name(&*files, number, read_lists(&meta))?;
         trimmed_files(&*files, &older, number)?;
         drop(transaction);
-        return Ok(Offline { layout: Arc::new(Layout::new(files.clone(), (number, db), &older, false)) });
+        return Ok(Offline {
+            layout: Arc::new(Layout::new(files.clone(), CurrentSegment { number, db }, &older, false)),
+        });
     }
     Err(StorageError::Missing { dir: dir() })
 }
@@ -397,14 +400,17 @@ fn check_extents(
             continue;
         }
         let positions = skipped.get(slot)?;
-        let positions =
-            match encoding::read_extent(first, stored.value(), positions.as_ref().map(|p| p.value())) {
-                Ok(positions) => positions,
-                Err(error) => {
-                    report.damaged.push(format!("index {first} in {file}: {error}"));
-                    continue;
-                }
-            };
+        let positions = match encoding::read_extent(
+            first,
+            stored.value().into(),
+            positions.as_ref().map(|p| p.value()),
+        ) {
+            Ok(positions) => positions,
+            Err(error) => {
+                report.damaged.push(format!("index {first} in {file}: {error}"));
+                continue;
+            }
+        };
         let Some(row) = rows.get(slot)? else { continue };
         let added = entries_added(row.value, &positions).ok();
         if added.is_some_and(|added| added.len() as u64 != u64::from(count)) {

@@ -200,13 +200,20 @@ impl FileState {
     }
 }
 
+/// A file's directory and name.
+#[derive(Debug)]
+struct Location {
+    files: Arc<dyn Files>,
+    name: String,
+}
+
 /// The file of a database, with verified reads.
 #[derive(Debug)]
 pub(crate) struct ChecksummedFile {
     inner: Box<dyn StorageBackend>,
     file_state: Arc<FileState>,
-    /// The directory and name of the file, if it is written.
-    location: Option<(Arc<dyn Files>, String)>,
+    /// Where the file is, if it is written.
+    location: Option<Location>,
 }
 
 impl ChecksummedFile {
@@ -226,13 +233,13 @@ impl ChecksummedFile {
     ) -> io::Result<(ChecksummedFile, Arc<FileState>)> {
         let checksums = load_checksums(&**files, name).unwrap_or_default();
         remove_checksums(&**files, name)?;
-        ChecksummedFile::new(inner, checksums, Some((files.clone(), name.to_owned())))
+        ChecksummedFile::new(inner, checksums, Some(Location { files: files.clone(), name: name.to_owned() }))
     }
 
     fn new(
         inner: Box<dyn StorageBackend>,
         checksums: Vec<u64>,
-        location: Option<(Arc<dyn Files>, String)>,
+        location: Option<Location>,
     ) -> io::Result<(ChecksummedFile, Arc<FileState>)> {
         // The file is doubled whenever it is full, so more than half of it was written.
         let used = AtomicU64::new(inner.len()? / 2);
@@ -354,7 +361,7 @@ impl StorageBackend for ChecksummedFile {
         let has_failed = self.file_state.write_failed.load(Ordering::Acquire)
             || self.file_state.read_error_reported.load(Ordering::Acquire);
         let should_store = self.file_state.stores_checksums.load(Ordering::Acquire) && !has_failed;
-        if let (Some((files, name)), true) = (&self.location, should_store) {
+        if let (Some(Location { files, name }), true) = (&self.location, should_store) {
             // Make the data durable before its checksums.
             self.inner.sync_data()?;
             match store(&**files, name, &self.checksums()) {

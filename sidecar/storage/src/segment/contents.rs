@@ -84,7 +84,7 @@ pub(crate) fn summarize_damaged(
     };
     let chosen = get(name::CHOSEN_THROUGH)?;
     // Older segments never had rows of these slots, so those that are not found are lost.
-    let before = older.iter().map(|older| older.slots.1).max().unwrap_or(0).max(get(name::TRIM_THROUGH)?);
+    let before = older.iter().map(|older| older.slots.last).max().unwrap_or(0).max(get(name::TRIM_THROUGH)?);
     let (mut found, mut own) = (0, 0);
     for row in rows.iter()? {
         let slot = row?.0.value();

@@ -108,12 +108,19 @@ impl Recent {
     }
 }
 
+/// The newest segment, which is always open.
+#[derive(Clone, Debug)]
+pub(crate) struct CurrentSegment {
+    pub(crate) number: u64,
+    pub(crate) db: Db,
+}
+
 /// The segments at one moment. None of their files is removed while the layout is held, so its holder can
 /// keep reading.
 #[derive(Clone, Debug)]
 pub(crate) struct Layout {
     /// Declared before `files`, so that the database is closed before the directory's lock is released.
-    pub(crate) current: (u64, Db),
+    pub(crate) current: CurrentSegment,
     /// Older segments, oldest first.
     pub(crate) older: Vec<Arc<OlderSegment>>,
     pub(crate) files: Arc<dyn Files>,
@@ -131,7 +138,7 @@ pub(crate) type CurrentLayout = Arc<RwLock<Arc<Layout>>>;
 impl Layout {
     pub(crate) fn new(
         files: Arc<dyn Files>,
-        current: (u64, Db),
+        current: CurrentSegment,
         older: &[Summary],
         may_repair: bool,
     ) -> Layout {
@@ -159,8 +166,8 @@ impl Layout {
 
     /// Returns the database of a segment.
     pub(crate) fn find(&self, number: u64) -> Result<Db, StorageError> {
-        if number == self.current.0 {
-            return Ok(self.current.1.clone());
+        if number == self.current.number {
+            return Ok(self.current.db.clone());
         }
         match self.older.iter().find(|older| older.summary.number == number) {
             Some(older) => self.open(older),

@@ -9,7 +9,7 @@ mod sparse;
 pub(crate) mod worker;
 
 use crate::StorageError;
-use crate::encoding::{self, FORMAT, META, PEERS, ROWS, Summary, name};
+use crate::encoding::{self, ExtentRow, FORMAT, META, PEERS, ROWS, Summary, name};
 use crate::files::{Files, explain_io_error, is_shortage};
 use checksums::{ChecksummedFile, FileState};
 use redb::{
@@ -314,7 +314,7 @@ pub(crate) fn summarize(number: u64, transaction: &ReadTransaction) -> Result<Su
     }
     for extent in [extents.iter()?.next(), extents.iter()?.next_back()].into_iter().flatten() {
         let (first, location) = extent?;
-        summary.add_extent(first.value(), location.value().0);
+        summary.add_extent(first.value(), ExtentRow::from(location.value()).slot);
     }
     Ok(summary)
 }

@@ -40,17 +40,17 @@ pub(crate) use witness::check_segment;
 
 /// Batching delay: how long a record waits for others before it is moved.
 const BATCH_DELAY: Duration = Duration::from_millis(200);
-/// Minimum and maximum length of each file, in bytes. Every length is a multiple of the minimum.
-const FILE_LENGTH_BOUNDS: (u64, u64) = (16 << 10, 4 << 20);
+/// Minimum length of each file, in bytes. Every length is a multiple of it.
+const MIN_FILE_BYTES: u64 = 16 << 10;
+/// Maximum length of each file, in bytes.
+const MAX_FILE_BYTES: u64 = 4 << 20;
 /// Divisor of the free space that gives the maximum size of the WAL, since the log needs the space on a
 /// small volume.
 const FREE_SPACE_DIVISOR: u64 = 8;
 
 /// The length of each of the WAL's two files, in bytes.
 pub(crate) fn wal_file_length(options: &Options) -> u64 {
-    (options.min_segment_bytes / 3)
-        .next_multiple_of(FILE_LENGTH_BOUNDS.0)
-        .clamp(FILE_LENGTH_BOUNDS.0, FILE_LENGTH_BOUNDS.1)
+    (options.min_segment_bytes / 3).next_multiple_of(MIN_FILE_BYTES).clamp(MIN_FILE_BYTES, MAX_FILE_BYTES)
 }
 
 /// Returns a random key, so that bytes written by a client cannot be mistaken for a record.

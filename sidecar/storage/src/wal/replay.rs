@@ -2,7 +2,7 @@
 //!
 //! Source: Alagappan et al., "Protocol-Aware Recovery for Consensus-Based Storage", FAST 2018.
 
-use super::FILE_LENGTH_BOUNDS;
+use super::MIN_FILE_BYTES;
 use super::file::{FILE_NAMES, read_all};
 use super::record::{self, Entry, RawRecord};
 use super::sector::{self, BLOCK, BLOCK_CONTENT_BYTES, FIRST_RECORD_OFFSET};
@@ -181,7 +181,7 @@ fn load(
     let (content, invalid) = sector::decode(&bytes, file);
     let has_header = content.starts_with(&sector::header(file, length, position.key));
     if !mutant!(WalDamageIgnored) {
-        if length == 0 || !length.is_multiple_of(FILE_LENGTH_BOUNDS.0) {
+        if length == 0 || !length.is_multiple_of(MIN_FILE_BYTES) {
             scan.mark_corrupt(file, format!("it was truncated to {length} bytes"));
         } else if !has_header {
             scan.mark_corrupt(file, "its header is damaged, or the file was truncated or replaced");
