@@ -245,9 +245,7 @@ fn segment_numbers(dir: &Path) -> Vec<u64> {
 fn directory_of_format(format: u64) -> tempfile::TempDir {
     let dir = tempfile::tempdir().unwrap();
     drop(open(dir.path(), None).unwrap());
-    let segment = segment_path(dir.path(), 1);
-    std::fs::remove_file(segment.with_extension("redb.sums")).unwrap();
-    let database = redb::Database::open(segment).unwrap();
+    let database = redb::Database::open(segment_path(dir.path(), 1)).unwrap();
     let transaction = database.begin_write().unwrap();
     let meta: redb::TableDefinition<'_, &str, &[u8]> = redb::TableDefinition::new("meta");
     transaction.open_table(meta).unwrap().insert("format", format.to_le_bytes().as_slice()).unwrap();

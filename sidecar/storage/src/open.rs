@@ -81,7 +81,11 @@ pub fn open_on(
 
 fn open_directory(dir: &Path) -> Result<Arc<dyn Files>, StorageError> {
     let directory = Directory::open(dir)?;
-    check_directory_format(&directory)?;
+    // No older version wrote WAL files of these names.
+    let names = directory.list().map_err(|error| explain_io_error(dir, error))?;
+    if !names.iter().any(|name| wal::is_wal_file_name(name)) {
+        check_directory_format(&directory)?;
+    }
     Ok(Arc::new(directory))
 }
 
@@ -317,7 +321,10 @@ fn assemble_opened(
     }
     let summary = with_file_name(&*files, number, summarize(number, &transaction))?;
     drop(transaction);
-    segment.file_state.store_checksums_on_close();
+    let has_genesis = meta.contains_key(name::GENESIS);
+    if has_genesis {
+        segment.file_state.store_checksums_on_close();
+    }
     let db = Db::Writable(segment.database.clone(), segment.file_state.clone());
     let layout = Layout::new(files.clone(), CurrentSegment { number, db }, &older, true);
     let Loaded { state, damaged } = load(&layout, rows)?;
@@ -329,7 +336,6 @@ fn assemble_opened(
         worker.submit(Job::Close(older.clone()));
     }
     let layout = Arc::new(RwLock::new(Arc::new(layout)));
-    let has_genesis = state.genesis.is_some();
     let manifest = Manifest { summary, has_genesis, snapshots, older, trim_through: state.trim_through };
     let wal = meta.get(name::WAL).map(|stored| encoding::read_pair(name::WAL, stored)).transpose()?;
     let store = RedbStorage {

@@ -346,7 +346,7 @@ impl LogReader {
                 total += entry.entry.size();
                 found.push(entry);
             }
-            next = extent.first.plus(u64::from(extent.2));
+            next = extent.first.plus(u64::from(extent.count));
         }
         Ok(found)
     }

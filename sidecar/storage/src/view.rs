@@ -2,8 +2,8 @@
 //! segment that has its slot.
 
 use crate::StorageError;
-use crate::encoding::{self, Summary};
-use crate::segment::layout::{Layout, OlderSegment};
+use crate::encoding::{Span, self, Summary};
+use crate::segment::layout::{CurrentSegment, Layout, OlderSegment};
 use crate::segment::rows::{RowTable, RowsFrom};
 use crate::segment::{Db, trim_through, with_file_name};
 use crate::wal::Rows as Recent;
@@ -167,8 +167,8 @@ impl View {
             layout.older.iter().filter(|older| older.summary.slots.last >= from).collect();
         // The lowest is at the end.
         waiting.sort_by_key(|older| std::cmp::Reverse(older.summary.slots.first));
-        let (number, db) = layout.current.clone();
-        let current = Summary { number, slots: (0, u64::MAX), ..Summary::default() };
+        let CurrentSegment { number, db } = layout.current.clone();
+        let current = Summary { number, slots: Span { first: 0, last: u64::MAX }, ..Summary::default() };
         let mut open = vec![with_file_name(files, number, SegmentRows::new(&current, db, &self.rows, from))?];
         loop {
             let mut lowest: Option<u64> = None;

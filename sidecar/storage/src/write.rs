@@ -220,6 +220,9 @@ impl RedbStorage {
     fn publish(&mut self, manifest: Manifest, next: Option<Segment>) {
         let same = next.is_none() && manifest.older.len() == self.manifest.older.len();
         self.manifest = manifest;
+        if self.manifest.has_genesis {
+            next.as_ref().unwrap_or(&self.current).file_state.store_checksums_on_close();
+        }
         if same {
             return;
         }
@@ -236,7 +239,6 @@ impl RedbStorage {
             after.older.push(Arc::new(OlderSegment::new(before.files.clone(), summary, Some(db))));
             let db = Db::Writable(next.database.clone(), next.file_state.clone());
             after.current = CurrentSegment { number: next.number, db };
-            next.file_state.store_checksums_on_close();
             self.current = next;
             (self.roll_early, self.request_at) = (false, 0);
         }
