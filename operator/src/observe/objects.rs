@@ -15,7 +15,7 @@ use crate::build::{self, Kind};
 use crate::context::{ClusterObjects, Context, Inherited};
 use crate::error::Error;
 use crate::members::Access;
-use crate::model::names::{ANNOTATION_APPLIED, ANNOTATION_TLS_ID, ClusterName, LABEL_COUNTED, MAX_MEMBERS};
+use crate::model::names::{ANNOTATION_APPLIED, ANNOTATION_TLS_ID, LABEL_COUNTED, MAX_MEMBERS};
 use crate::model::observation::ObservedPvc;
 use crate::observe::ownership::{Ownership, check_origin, check_owner, is_owned_by};
 

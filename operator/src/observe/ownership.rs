@@ -62,7 +62,7 @@ pub(crate) fn check_owner(meta: &ObjectMeta, desired: &Desired, kind: Kind) -> R
         Err(Error::Leftover { kind, name })
     } else if !is_orphan(meta, cluster) || mutant!(OrphansNotAdopted) {
         Err(Error::NameConflict { kind, name })
-    } else if origin_namespace(meta).is_some() {
+    } else if origin_namespace(meta).is_some() || desired.has_orphaned_set {
         Ok(Ownership::Orphaned)
     } else {
         Err(Error::UnknownOrigin { kind, name, namespace: cluster.namespace.clone() })

@@ -3,7 +3,7 @@
 use super::connect::{DataDir, parse_cluster, parse_digest, parse_member, print_json};
 use super::failure::{OutputFailed, UnknownOutcome, print_done};
 use super::units;
-use anyhow::{Context, bail};
+use anyhow::Context;
 use bytes::Bytes;
 use clap::{Args, Subcommand};
 use std::time::Duration;

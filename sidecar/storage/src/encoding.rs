@@ -143,6 +143,9 @@ pub(crate) struct Span {
 }
 
 impl Span {
+    /// The span of a segment that still grows.
+    pub(crate) const ALL: Span = Span { first: 0, last: u64::MAX };
+
     fn include(&mut self, number: u64) {
         self.first = if self.first == 0 { number } else { self.first.min(number) };
         self.last = self.last.max(number);

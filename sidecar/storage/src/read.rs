@@ -1,10 +1,10 @@
 //! Reads entries by index, for clients, and views of rows, for the core.
 
 use crate::StorageError;
-use crate::encoding::{self, EXTENTS, ExtentRow, META, SKIPPED, Summary, name};
+use crate::encoding::{self, EXTENTS, ExtentRow, META, SKIPPED, Span, Summary, name};
 use crate::load::load_newest;
 use crate::segment::contents::IndexExtent;
-use crate::segment::layout::{CurrentLayout, Layout, OlderSegment, layout};
+use crate::segment::layout::{CurrentLayout, CurrentSegment, Layout, OlderSegment, layout};
 use crate::segment::rows::RowTable;
 use crate::segment::{Db, trim_through, with_file_name};
 use crate::view::View;
@@ -47,11 +47,11 @@ struct IndexReader {
 
 impl IndexReader {
     fn new(layout: Arc<Layout>) -> Result<IndexReader, StorageError> {
-        let (number, db) = layout.current.clone();
+        let CurrentSegment { number, db } = layout.current.clone();
         let transaction = db.begin_read()?;
         let cluster = with_file_name(&*layout.files, number, cluster(&transaction))?;
         // The newest segment grows, so it may contain any slot.
-        let summary = Summary { number, slots: (0, u64::MAX), extents: (0, u64::MAX), ..Summary::default() };
+        let summary = Summary { number, slots: Span::ALL, extents: Span::ALL, ..Summary::default() };
         let newest = tables(summary, db, &transaction)?;
         Ok(IndexReader { open: vec![newest], layout, cluster })
     }

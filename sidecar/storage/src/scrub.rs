@@ -5,7 +5,7 @@ use crate::StorageError;
 use crate::encoding::{self, EXTENTS, ExtentRow, META, ROW_HEADER_BYTES, SKIPPED, name};
 use crate::load::snapshot;
 use crate::read::{LogReader, cluster};
-use crate::segment::layout::{Layout, layout};
+use crate::segment::layout::{CurrentSegment, Layout, layout};
 use crate::segment::{file_name, trim_through, with_file_name};
 use crate::view::View;
 use bytes::Bytes;
@@ -163,7 +163,7 @@ fn scrub_extents(layout: &Layout, from: u64) -> Result<ScrubReport, StorageError
 
 /// Returns the segment of each snapshot, by slot.
 fn snapshot_catalog(layout: &Layout) -> Result<BTreeMap<u64, u64>, StorageError> {
-    let (number, db) = &layout.current;
+    let CurrentSegment { number, db } = &layout.current;
     let read = || {
         let meta = db.begin_read()?.open_table(META)?;
         let sealed = meta.get(name::SNAPSHOTS)?;

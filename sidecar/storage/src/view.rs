@@ -2,7 +2,7 @@
 //! segment that has its slot.
 
 use crate::StorageError;
-use crate::encoding::{Span, self, Summary};
+use crate::encoding::{self, Span, Summary};
 use crate::segment::layout::{CurrentSegment, Layout, OlderSegment};
 use crate::segment::rows::{RowTable, RowsFrom};
 use crate::segment::{Db, trim_through, with_file_name};
@@ -168,7 +168,7 @@ impl View {
         // The lowest is at the end.
         waiting.sort_by_key(|older| std::cmp::Reverse(older.summary.slots.first));
         let CurrentSegment { number, db } = layout.current.clone();
-        let current = Summary { number, slots: Span { first: 0, last: u64::MAX }, ..Summary::default() };
+        let current = Summary { number, slots: Span::ALL, ..Summary::default() };
         let mut open = vec![with_file_name(files, number, SegmentRows::new(&current, db, &self.rows, from))?];
         loop {
             let mut lowest: Option<u64> = None;
@@ -220,7 +220,7 @@ impl View {
 
     /// Whether the newest segment may have had, and lost, a later version of a row in an older segment.
     fn may_be_replaced(&self, number: u64, slot: u64) -> Result<bool, StorageError> {
-        let (current, db) = &self.layout.current;
+        let CurrentSegment { number: current, db } = &self.layout.current;
         if number == *current || !db.is_damaged() {
             return Ok(false);
         }

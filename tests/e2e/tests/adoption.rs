@@ -23,6 +23,8 @@ fn orphans_are_adopted_without_a_restart() {
     let load = Load::start_on_host(&test, &PODS[..2]);
     let before = identities(&test);
     test.kubectl(&["delete", "paxos", "log", "--cascade=orphan"]);
+    // The StatefulSet's record of the namespace counts for objects that have lost theirs.
+    test.kubectl(&["annotate", "secrets,pdb", "-l", "synod.dev/cluster=log", "synod.dev/namespace-"]);
     test.apply_log("log", 3, "");
     test.wait_condition("Ready", "AsDesired", "");
     test.why();

@@ -128,6 +128,6 @@ async fn a_rolling_upgrade_goes_up_and_back_down_under_load() {
         assert_eq!(member.metric("synod_proposals_unreadable_total"), 0);
         install_version(member, OLD_LEVEL);
     }
-    let rolled_back = cluster.members[0].run().output().unwrap();
+    let rolled_back = cluster.members[0].run_to_end();
     assert!(stderr(&rolled_back).contains("use the version that wrote it"), "{}", stderr(&rolled_back));
 }

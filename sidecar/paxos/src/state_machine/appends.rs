@@ -7,7 +7,7 @@ use super::sessions::{CachedOutcome, Identity, IdentityRejected, Outcome};
 use crate::codec::{DecodeError, Reader, Writer};
 use crate::entry::{Entry, Fields};
 use crate::limits;
-use crate::settings::{Limits, Settings};
+use crate::settings::Limits;
 use crate::types::{Index, SessionId, Slot};
 use alloc::boxed::Box;
 use alloc::vec::Vec;

@@ -168,8 +168,13 @@ fn entry_times_are_monotonic() {
 /// promoted.
 #[test]
 fn a_learner_of_an_older_version_is_not_promoted() {
-    let mut lab = lab(&[]);
-    assert_eq!(raise_level(&mut lab, 1, NEW_LEVEL), Some(Ok(NEW_LEVEL)));
+    let mut lab = Lab::new(3, |_, disk| {
+        if let Some(genesis) = &mut disk.genesis {
+            genesis.settings.format_level = NEW_LEVEL;
+        }
+    });
+    lab.elect(1);
+    lab.run_heartbeat_intervals(3);
     join(&mut lab, m(4), OLD_LEVEL);
     assert_eq!(change(&mut lab, 1, Change::AddLearner { member: m(4), name: "log-3".into() }), Ok(()));
     lab.run_heartbeat_intervals(30);

@@ -27,14 +27,9 @@ use synod_paxos::{
 const BALLOT: Ballot = Ballot { round: 1, member: MemberId(1) };
 
 fn state(limits: Limits) -> SystemState {
-    state_at(Settings::FORMAT_LEVEL, limits)
-}
-
-fn state_at(level: u32, limits: Limits) -> SystemState {
     crate::common::mutants::enable();
     let mut genesis = Genesis::new(ClusterId([1; 16]), [(MemberId(1), "log-0".to_owned())].into());
     genesis.settings.limits = limits;
-    genesis.settings.format_level = level;
     SystemState::new(&genesis)
 }
 

@@ -23,18 +23,22 @@ fn owner(s: &Scenario, path: &str) -> Value {
 
 #[test]
 fn orphans_are_adopted_without_a_restart() {
-    let mut s = with_tls();
-    let state =
-        |s: &Scenario| (s.pods(), s.status()["clusterId"].clone(), s.object(KEY_PAIRS)["data"].clone());
-    let before = state(&s);
-    recreate(&mut s);
-    s.reconcile();
-    assert_eq!(s.condition("Available"), ("Unknown", "Adopted"));
-    s.settle();
-    s.assert_ready();
-    assert_eq!(state(&s), before);
-    for path in OBJECTS {
-        assert_eq!(owner(&s, path), s.object(CLUSTER)["metadata"]["uid"], "{path}");
+    // The StatefulSet's record of the namespace counts for objects that have lost theirs.
+    for unrecorded in [&[][..], &[CA, KEY_PAIRS, BUDGET]] {
+        let mut s = with_tls();
+        let state =
+            |s: &Scenario| (s.pods(), s.status()["clusterId"].clone(), s.object(KEY_PAIRS)["data"].clone());
+        let before = state(&s);
+        recreate(&mut s);
+        unrecorded.iter().for_each(|path| annotate(&mut s, path, ANNOTATION_NAMESPACE, Value::Null));
+        s.reconcile();
+        assert_eq!(s.condition("Available"), ("Unknown", "Adopted"));
+        s.settle();
+        s.assert_ready();
+        assert_eq!(state(&s), before);
+        for path in OBJECTS {
+            assert_eq!(owner(&s, path), s.object(CLUSTER)["metadata"]["uid"], "{path}");
+        }
     }
 }
 
