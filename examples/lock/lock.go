@@ -100,12 +100,12 @@ func (l *Lock) write(ctx context.Context, record Record) (uint64, error) {
 		if err != nil {
 			return 0, err
 		}
-		appended, err := l.client.Append(ctx, payload, synod.WithExpectedIndex(l.read))
+		appended, err := l.client.Append(ctx, payload, synod.WithCondition(synod.LastIndexIs(l.read)))
 		if err == nil {
 			l.read, l.own = appended.LastIndex, appended.LastIndex
 			return appended.LastIndex, nil
 		}
-		if !errors.Is(err, synod.ErrUnexpectedIndex) {
+		if !errors.Is(err, synod.ErrConditionFailed) {
 			return 0, err
 		}
 		// The log rejected it: there are entries that this holder has not read. They may have nothing to do with the lock.

@@ -124,10 +124,10 @@ fn compact<D: Message + Default>(message: D, taken: usize) -> D {
     D::decode(Bytes::from(message.encode_to_vec())).unwrap_or(message)
 }
 
-/// Of a request on the append stream whose tag was read only the append is given up: the other requests on the stream continue.
+/// Of a request on the append stream whose id was read only the append is given up: the other requests on the stream continue.
 fn salvage(message: &mut dyn Any) -> bool {
     match message.downcast_mut::<AppendStreamRequest>() {
-        Some(request) if request.tag != 0 => {
+        Some(request) if request.request_id != 0 => {
             request.append = None;
             true
         }
@@ -167,7 +167,7 @@ mod tests {
     #[test]
     fn unknown_fields_do_not_stay_in_memory() -> Result<(), prost::DecodeError> {
         let entry = Bytes::from_static(b"x");
-        let request = AppendRequest { entries: vec![entry], ..AppendRequest::default() };
+        let request = AppendRequest { entries: vec![entry.into()], ..AppendRequest::default() };
         let mut sent = BytesMut::from(&request.encode_to_vec()[..]);
         encode_key(5_000, WireType::LengthDelimited, &mut sent);
         encode_varint(1 << 20, &mut sent);

@@ -163,14 +163,14 @@ mod tests {
     /// Regression: helpers of other languages read google.rpc.Status, and nothing else.
     #[test]
     fn the_details_are_a_google_rpc_status() {
-        let mut failure = Failure::new(Reason::ExpectedIndex, "the last index is 7").of_append();
+        let mut failure = Failure::new(Reason::BeyondTail, "the last index is 7").of_append();
         failure.tail = Some(7);
         let failure = failure.retry_after(Duration::from_millis(50));
         let status = failure.to_status();
-        assert_eq!(status.code(), Code::FailedPrecondition);
+        assert_eq!(status.code(), Code::OutOfRange);
         let standard = status.get_error_details();
         let info = standard.error_info().unwrap();
-        assert_eq!((info.reason.as_str(), info.domain.as_str()), ("EXPECTED_INDEX", "synod.dev"));
+        assert_eq!((info.reason.as_str(), info.domain.as_str()), ("BEYOND_TAIL", "synod.dev"));
         assert_eq!(info.metadata.get("tail").map(String::as_str), Some("7"));
         assert_eq!(info.metadata.get("outcome").map(String::as_str), Some("NOT_APPENDED"));
         assert_eq!(standard.retry_info().unwrap().retry_delay, Some(Duration::from_millis(50)));

@@ -28,6 +28,20 @@ pub const ERROR_DESCRIPTORS: &[u8] = tonic_types::pb::FILE_DESCRIPTOR_SET;
 #[allow(missing_docs, unreachable_pub, clippy::all, clippy::too_many_lines)]
 pub mod v1 {
     tonic::include_proto!("synod.v1");
+
+    /// An entry that has only a payload.
+    impl<T: Into<bytes::Bytes>> From<T> for NewEntry {
+        fn from(payload: T) -> NewEntry {
+            NewEntry { payload: payload.into(), ..NewEntry::default() }
+        }
+    }
+
+    impl Condition {
+        /// The condition that `index` is the last index of the log; 0 for an empty log.
+        pub fn last_index_is(index: u64) -> Condition {
+            Condition { fail_if: Some(Query::default()), after: index, ..Condition::default() }
+        }
+    }
 }
 
 /// What the operator and the tools speak, on the admin port and socket.

@@ -18,9 +18,7 @@ impl Reason {
             R::NoLeader | R::OutcomeUnknown | R::Stopping | R::Behind | R::NoSource => Code::Unavailable,
             R::DiskUnavailable | R::NotTransferred | R::Transport => Code::Unavailable,
             R::Deadline | R::Stalled => Code::DeadlineExceeded,
-            R::ExpectedIndex | R::SessionExpired | R::SequenceGap | R::SequenceForgotten => {
-                Code::FailedPrecondition
-            }
+            R::SessionExpired | R::SequenceGap | R::SequenceForgotten => Code::FailedPrecondition,
             R::KeyExpired | R::NotActive | R::Superseded | R::FormatLevel | R::Fenced => {
                 Code::FailedPrecondition
             }
@@ -31,9 +29,7 @@ impl Reason {
             }
             R::ConditionFailed | R::LeaseLost => Code::FailedPrecondition,
             R::KeyReused | R::UsedMember | R::QueueExists => Code::AlreadyExists,
-            R::TooManyKeys | R::TooManySessions | R::TooManyConsumers | R::TooManyQueues => {
-                Code::ResourceExhausted
-            }
+            R::TooManySessions | R::TooManyConsumers | R::TooManyQueues => Code::ResourceExhausted,
             R::ChunkTooLarge | R::Backpressure | R::DiskFull | R::EntryTooLarge => Code::ResourceExhausted,
             R::CallTooLarge | R::Subscribers | R::Connections | R::SlowReader => Code::ResourceExhausted,
             R::Compacted | R::BeyondTail => Code::OutOfRange,
@@ -42,7 +38,7 @@ impl Reason {
             R::Mismatch | R::Offset => Code::Aborted,
             R::Disk | R::Unreadable | R::Internal => Code::Internal,
             R::EmptyCall | R::Invalid | R::Malformed | R::Index | R::Consistency => Code::InvalidArgument,
-            R::Tag | R::InvalidName | R::NotListed | R::InvalidGenesis => Code::InvalidArgument,
+            R::RequestId | R::InvalidName | R::NotListed | R::InvalidGenesis => Code::InvalidArgument,
             R::InvalidSettings => Code::InvalidArgument,
             R::Uid | R::NotTheOperator | R::PermissionDenied => Code::PermissionDenied,
             R::Unauthenticated => Code::Unauthenticated,

@@ -31,7 +31,6 @@ from kv import Store
 USES_AIO = "--aio" in sys.argv[1:]
 KINDS = {
     synod.ConditionFailedError: "condition_failed",
-    synod.UnexpectedIndexError: "unexpected_index",
     synod.NotAppendedError: "not_appended",
     synod.OutcomeUnknownError: "outcome_unknown",
     InvalidEntryError: "invalid_entry",
@@ -280,7 +279,9 @@ class Adapter:
 
     async def append(self, args):
         entries, log = [new_entry(entry) for entry in args["entries"]], self._clients[args.get("client")]
-        given = options(args, "key", "minted_at", "expected_index", "fence", "condition")
+        given = options(args, "key", "minted_at", "fence", "condition")
+        if "last_index_is" in args:
+            given["condition"] = synod.Condition.last_index_is(args["last_index_is"])
         if "expected" in args:
             given["expected"] = args["expected"]
         if "ack" in args:

@@ -140,7 +140,6 @@ fn report(
         Ok(appended) => (Some(appended.first_index), "ok", 0, None),
         Err(AppendError::OutcomeUnknown(error)) => (None, "unknown", 1, Some(error.reason.word())),
         Err(AppendError::NotAppended(error)) => (None, "refused", 2, Some(error.reason.word())),
-        Err(AppendError::UnexpectedIndex { .. }) => (None, "refused", 2, Some("EXPECTED_INDEX")),
         Err(AppendError::ConditionFailed { .. }) => (None, "refused", 2, Some("CONDITION_FAILED")),
     };
     tally[slot] += 1;

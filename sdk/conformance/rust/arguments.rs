@@ -23,7 +23,7 @@ pub(crate) struct Arguments {
     pub(crate) entries: Vec<Payload>,
     pub(crate) key: Option<String>,
     pub(crate) minted_at: Option<u64>,
-    pub(crate) expected_index: Option<u64>,
+    pub(crate) last_index_is: Option<u64>,
     pub(crate) fence: Option<u64>,
     pub(crate) timeout_ms: Option<u64>,
     pub(crate) from: Option<u64>,
@@ -93,8 +93,15 @@ impl Arguments {
     }
 
     pub(crate) fn condition(&self) -> Result<Option<Condition>, Problem> {
-        let Some(JsonCondition { fail_if, after, retained_only }) = &self.condition else { return Ok(None) };
-        Ok(Some(Condition { fail_if: fail_if.query()?, after: *after, retained_only: *retained_only }))
+        let Some(JsonCondition { fail_if, after, retained_only, exact }) = &self.condition else {
+            return Ok(self.last_index_is.map(Condition::last_index_is));
+        };
+        Ok(Some(Condition {
+            fail_if: fail_if.query()?,
+            after: *after,
+            retained_only: *retained_only,
+            exact: *exact,
+        }))
     }
 
     pub(crate) fn start(&self) -> Start {
@@ -170,6 +177,8 @@ pub(crate) struct JsonCondition {
     after: u64,
     #[serde(default)]
     retained_only: bool,
+    #[serde(default)]
+    exact: bool,
 }
 
 /// The index at which a load begins, or the start of a subscription.

@@ -121,7 +121,7 @@ impl Adapter {
     }
 
     async fn append(&self, arguments: &Arguments) -> Result<Value, Problem> {
-        let Arguments { expected_index, fence, minted_at, .. } = *arguments;
+        let Arguments { fence, minted_at, .. } = *arguments;
         let deduplication = match (&arguments.key, minted_at) {
             (Some(key), _) => Deduplication::Key(
                 minted_at.into_iter().fold(IdempotencyKey::new(key.clone()), IdempotencyKey::minted_at),
@@ -131,7 +131,7 @@ impl Adapter {
         };
         let ack = arguments.ack.as_deref().map(|receipts| self.queues.jobs(receipts)).transpose()?;
         let condition = arguments.condition()?;
-        let options = AppendOptions { expected_index, fence, deduplication, timeout: None, condition, ack };
+        let options = AppendOptions { fence, deduplication, timeout: None, condition, ack };
         let entries = arguments.entries.iter().map(Payload::entry).collect();
         let client = self.client(arguments)?;
         let done = match arguments.tag() {

@@ -13,7 +13,6 @@ pub(crate) enum Problem {
     Timeout,
     /// The kind, and the error.
     Request(&'static str, Box<RequestError>),
-    UnexpectedIndex(u64),
     ConditionFailed(u64),
     /// The kind, the index, and the message.
     Machine(&'static str, u64, String),
@@ -35,10 +34,8 @@ impl Problem {
                 let metadata = json!({"tail": tail, "first_index": first_index, "checkpoint": checkpoint, "fencing_epoch": fencing_epoch});
                 json!({"kind": kind, "reason": error.reason.word(), "message": error.message, "metadata": metadata})
             }
-            Problem::UnexpectedIndex(tail) => {
-                json!({"kind": "unexpected_index", "reason": "EXPECTED_INDEX", "metadata": {"tail": tail}})
-            }
             Problem::ConditionFailed(conflict) => {
+                let conflict = Some(conflict).filter(|index| **index > 0);
                 json!({"kind": "condition_failed", "reason": "CONDITION_FAILED", "metadata": {"conflict": conflict}})
             }
             Problem::Machine(kind, index, message) => {
@@ -62,7 +59,6 @@ impl From<RequestError> for Problem {
 impl From<AppendError> for Problem {
     fn from(error: AppendError) -> Problem {
         match error {
-            AppendError::UnexpectedIndex { tail } => Problem::UnexpectedIndex(tail),
             AppendError::ConditionFailed { conflict } => Problem::ConditionFailed(conflict),
             AppendError::NotAppended(error) if error.is_invalid_argument() => Problem::usage(error),
             AppendError::NotAppended(error) => Problem::Request("not_appended", Box::new(error)),

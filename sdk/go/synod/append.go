@@ -34,13 +34,13 @@ type Appended struct {
 type AppendOption func(*appendOptions)
 
 type appendOptions struct {
-	expected, fence *uint64
-	key             *string
-	mintedAt        *uint64
-	headers         map[string]string
-	eventType       string
-	tags            []string
-	conditions      []Condition
+	fence      *uint64
+	key        *string
+	mintedAt   *uint64
+	headers    map[string]string
+	eventType  string
+	tags       []string
+	conditions []Condition
 	// stream is the tag of the Stream that appends, and version its expected version.
 	stream  *string
 	version *uint64
@@ -70,12 +70,6 @@ func WithCondition(condition Condition) AppendOption {
 func WithAck(jobs ...Job) AppendOption {
 	jobs = slices.Clone(jobs)
 	return func(a *appendOptions) { a.jobs, a.hasAck = append(a.jobs, jobs...), true }
-}
-
-// WithExpectedIndex appends only if this is the log's last index; 0: only if the log is empty. Otherwise the append fails
-// with [ErrUnexpectedIndex], and the error's Tail is the last index.
-func WithExpectedIndex(index uint64) AppendOption {
-	return func(a *appendOptions) { a.expected = &index }
 }
 
 // WithFence appends only if no later leadership than this fencing epoch has started: for what an application does as the
@@ -206,8 +200,6 @@ const (
 
 func classify(err *Error) failureKind {
 	switch err.Reason {
-	case ErrUnexpectedIndex:
-		return decided
 	case ErrConditionFailed, ErrCompacted, ErrBeyondTail, ErrLeaseLost:
 		if err.Outcome == ErrNotAppended {
 			return decided

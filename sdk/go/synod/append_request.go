@@ -21,7 +21,7 @@ const (
 
 // request validates and copies an append. It rejects what might end the stream that all appends share.
 func (a *appendOptions) request(entries []NewEntry) (*synodpb.AppendRequest, *Error) {
-	request := &synodpb.AppendRequest{ExpectedIndex: a.expected, Fence: a.fence}
+	request := &synodpb.AppendRequest{Fence: a.fence}
 	if a.key != nil {
 		request.Identity = &synodpb.AppendRequest_Key{Key: &synodpb.IdempotencyKey{Key: []byte(*a.key), MintedAt: a.mintedAt}}
 	} else if a.mintedAt != nil {
@@ -35,30 +35,17 @@ func (a *appendOptions) request(entries []NewEntry) (*synodpb.AppendRequest, *Er
 	if err := cmp.Or(conditionErr, ackErr); err != nil {
 		return nil, err
 	}
-	headers, tags, isEvent := 0, 0, condition != nil || ack != nil
-	copies := make([]NewEntry, len(entries))
+	request.Condition, request.Ack = condition, ack
+	headers, tags := 0, 0
+	// One allocation for all entries.
+	copies := make([]synodpb.NewEntry, len(entries))
+	request.Entries = make([]*synodpb.NewEntry, len(entries))
 	for at, entry := range entries {
-		var err *Error
-		if copies[at], err = a.copyEntry(entry); err != nil {
+		if err := a.copyEntry(&copies[at], entry); err != nil {
 			return nil, err
 		}
+		request.Entries[at] = &copies[at]
 		headers, tags = headers+len(copies[at].Headers), tags+len(copies[at].Tags)
-		isEvent = isEvent || tags > 0 || copies[at].Type != ""
-	}
-	// The oldest form that can express the append, so that older members accept as much as they can.
-	if isEvent {
-		request.Events = &synodpb.Events{Condition: condition, Ack: ack}
-	}
-	for _, entry := range copies {
-		switch {
-		case isEvent:
-			event := &synodpb.Event{Payload: entry.Payload, Headers: entry.Headers, Type: entry.Type, Tags: entry.Tags}
-			request.Events.Entries = append(request.Events.Entries, event)
-		case headers > 0:
-			request.NewEntries = append(request.NewEntries, &synodpb.NewEntry{Payload: entry.Payload, Headers: entry.Headers})
-		default:
-			request.Entries = append(request.Entries, entry.Payload)
-		}
 	}
 	size := proto.Size(request)
 	if len(entries) > requestEntries || headers > requestHeaders || tags > requestTags || size > requestBytes {
@@ -79,7 +66,7 @@ func (a *appendOptions) applyStream() *Error {
 	case *a.stream == "":
 		return invalid("the tag of the stream is empty")
 	case a.version != nil:
-		a.conditions = append(a.conditions, Condition{FailIf: Tags(*a.stream), After: *a.version})
+		a.conditions = append(a.conditions, Condition{FailIf: Tags(*a.stream), After: *a.version, Exact: true})
 	}
 	a.tags = append(a.tags, *a.stream)
 	return nil
@@ -92,7 +79,7 @@ func (a *appendOptions) encodeCondition() (*synodpb.Condition, *Error) {
 	case 1:
 		condition := a.conditions[0]
 		query, err := condition.FailIf.encode("FailIf of the condition")
-		return &synodpb.Condition{FailIf: query, After: condition.After, RetainedOnly: condition.RetainedOnly}, err
+		return &synodpb.Condition{FailIf: query, After: condition.After, RetainedOnly: condition.RetainedOnly, Exact: condition.Exact}, err
 	}
 	return nil, invalid("an append takes one WithCondition or WithExpectedVersion: combine the queries with Or")
 }
@@ -110,9 +97,9 @@ func (a *appendOptions) encodeAck() (*synodpb.Acknowledgement, *Error) {
 	return ack, cmp.Or(err, validText("the queue of a job", ack.Queue))
 }
 
-// copyEntry returns a validated copy, with what the options add to every entry.
-func (a *appendOptions) copyEntry(entry NewEntry) (NewEntry, *Error) {
-	own := NewEntry{Payload: bytes.Clone(entry.Payload), Type: cmp.Or(entry.Type, a.eventType), Tags: sortedSet(entry.Tags, a.tags)}
+// copyEntry makes own a validated copy of entry, with what the options add to every entry.
+func (a *appendOptions) copyEntry(own *synodpb.NewEntry, entry NewEntry) *Error {
+	own.Payload, own.Type, own.Tags = bytes.Clone(entry.Payload), cmp.Or(entry.Type, a.eventType), sortedSet(entry.Tags, a.tags)
 	if size := len(a.headers) + len(entry.Headers); size > 0 {
 		own.Headers = make(map[string]string, size)
 		maps.Copy(own.Headers, a.headers)
@@ -122,5 +109,5 @@ func (a *appendOptions) copyEntry(entry NewEntry) (NewEntry, *Error) {
 	for name, value := range own.Headers {
 		err = cmp.Or(err, validText("the name of a header", name), validText("the value of a header", value))
 	}
-	return own, err
+	return err
 }

@@ -47,9 +47,9 @@ type appender struct {
 	keyed []*attempt
 	// freeBytes is what appends with keys may still have in flight.
 	freeBytes int
-	// waiting are the requests that are sent and have no response, by their tags.
+	// waiting are the requests that are sent and have no response, by their ids.
 	waiting    map[uint64]waiter
-	tag        uint64
+	lastID     uint64
 	stream     appendStream
 	connecting bool
 	opening    bool
@@ -61,12 +61,10 @@ type appender struct {
 
 type appendStream = grpc.BidiStreamingClient[synodpb.AppendStreamRequest, synodpb.AppendStreamResponse]
 
-// waiter waits for the response to a tag: a number of the session, or one attempt of an append with a key.
+// waiter waits for the response to a request: a number of the session, or one attempt of an append with a key.
 type waiter struct {
 	sequence uint64
 	attempt  *attempt
-	// hasEvents: a member without streams finds no entries in the request.
-	hasEvents bool
 }
 
 // attempt is one attempt of an append with a key. The appender's lock guards its fields.
@@ -186,14 +184,14 @@ func (a *appender) advance() ([]*synodpb.AppendStreamRequest, appendStream, time
 			continue
 		}
 		attempt.sent = true
-		requests = append(requests, a.tagged(now, attempt.request, attempt.deadline, waiter{attempt: attempt}))
+		requests = append(requests, a.register(now, attempt.request, attempt.deadline, waiter{attempt: attempt}))
 	}
 	for a.stream != nil && !held && len(a.waiting) < streamRequests && len(requests) < batch {
 		sequence, request, deadline := a.ordered.take(now)
 		if request == nil {
 			break
 		}
-		requests = append(requests, a.tagged(now, request, deadline, waiter{sequence: sequence}))
+		requests = append(requests, a.register(now, request, deadline, waiter{sequence: sequence}))
 	}
 	wait := time.Hour
 	if held {
@@ -202,14 +200,13 @@ func (a *appender) advance() ([]*synodpb.AppendStreamRequest, appendStream, time
 	return requests, a.stream, wait
 }
 
-func (a *appender) tagged(
+func (a *appender) register(
 	now time.Time, request *synodpb.AppendRequest, deadline time.Time, waiter waiter,
 ) *synodpb.AppendStreamRequest {
-	a.tag++
-	waiter.hasEvents = len(request.GetEvents().GetEntries()) > 0
-	a.waiting[a.tag] = waiter
+	a.lastID++
+	a.waiting[a.lastID] = waiter
 	left := max(deadline.Sub(now).Milliseconds(), 1)
-	return &synodpb.AppendStreamRequest{Tag: a.tag, Append: request, TimeoutMs: uint32(min(left, 1<<31))}
+	return &synodpb.AppendStreamRequest{RequestId: a.lastID, Append: request, TimeoutMs: uint32(min(left, 1<<31))}
 }
 
 // open returns a stream once the member has accepted it for the client's log. Nothing is sent before, so the appends
@@ -281,11 +278,11 @@ func (a *appender) receive(stream appendStream) {
 }
 
 func (a *appender) take(response *synodpb.AppendStreamResponse) {
-	waiter, ok := a.waiting[response.GetTag()]
+	waiter, ok := a.waiting[response.GetRequestId()]
 	if !ok {
 		return
 	}
-	delete(a.waiting, response.GetTag())
+	delete(a.waiting, response.GetRequestId())
 	if done := response.GetAppended(); done != nil {
 		a.delays = appendBackoff()
 		appended := Appended{FirstIndex: done.GetFirstIndex(), LastIndex: done.GetLastIndex(), Repeated: done.GetRepeated()}
@@ -300,9 +297,6 @@ func (a *appender) take(response *synodpb.AppendStreamResponse) {
 	if wire := response.GetFailure(); wire != nil {
 		failure = fromFailure(wire)
 	}
-	if waiter.hasEvents && failure.Reason == ErrEmptyCall {
-		failure = oldMember().with(ErrNotAppended)
-	}
 	if waiter.attempt != nil {
 		waiter.attempt.end(result{err: failure, left: true})
 		return
@@ -316,11 +310,11 @@ func (a *appender) unsent(requests []*synodpb.AppendStreamRequest) {
 	defer a.mu.Unlock()
 	failure := local(ErrTransport, "the connection broke")
 	for _, request := range requests {
-		waiter, ok := a.waiting[request.GetTag()]
+		waiter, ok := a.waiting[request.GetRequestId()]
 		if !ok {
 			continue
 		}
-		delete(a.waiting, request.GetTag())
+		delete(a.waiting, request.GetRequestId())
 		if waiter.attempt != nil {
 			waiter.attempt.end(result{err: failure})
 		} else {
@@ -340,8 +334,8 @@ func (a *appender) hold(hint time.Duration) { a.retryAt = time.Now().Add(a.delay
 
 func (a *appender) disconnect(err *Error) {
 	a.stream = nil
-	for tag, waiter := range a.waiting {
-		delete(a.waiting, tag)
+	for id, waiter := range a.waiting {
+		delete(a.waiting, id)
 		if waiter.attempt != nil {
 			waiter.attempt.end(result{err: err.with(ErrOutcomeUnknown), left: true})
 		}
@@ -396,7 +390,9 @@ func (a *appender) byKey(ctx context.Context, deadline time.Time, request *synod
 			if result.left {
 				switch classify(failure) {
 				case decided, reused:
-					return Appended{}, failure.with(ErrNotAppended)
+					// The log does not record these rejections, so an earlier attempt may still be appended.
+					isOutOfRange := failure.Reason == ErrBeyondTail || failure.Reason == ErrCompacted
+					return Appended{}, finalError(failure, maybe && isOutOfRange)
 				case forgotten:
 					return Appended{}, failure.with(ErrOutcomeUnknown)
 				case rejected:

@@ -26,13 +26,14 @@ type Error struct {
 	Outcome Outcome
 	// RetryAfter is when to retry at the earliest, if the member gave a hint.
 	RetryAfter time.Duration
-	// Tail is the last index, for ErrUnexpectedIndex, ErrBeyondTail and ErrBehind.
+	// Tail is the last index, for ErrBeyondTail and ErrBehind.
 	Tail uint64
 	// FirstIndex is the first index that can still be read, for ErrCompacted.
 	FirstIndex uint64
 	// Checkpoint is the index of the newest checkpoint, for ErrSuperseded, and for ErrCompacted if there is one.
 	Checkpoint uint64
-	// Conflict is the index of an entry that matches the condition, for ErrConditionFailed.
+	// Conflict is the index of an entry that matches the condition, for ErrConditionFailed; 0 if there is none, but the
+	// stream never had the expected version.
 	Conflict uint64
 	// Metadata has all details of the reason, by their names in docs/socket.md.
 	Metadata map[string]string

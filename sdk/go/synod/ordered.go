@@ -22,7 +22,7 @@ import (
 //     can release its number, and only if none of its attempts can have been appended.
 //   - After a failure nothing is sent until every attempt in flight has a response. Then all are sent again, in order.
 //   - An append fails as soon as its context ends. If other numbers follow, a filler uses its number: a request that the
-//     log always rejects, because no log has the index that it expects.
+//     log always rejects, because no log has the index of its condition.
 //   - Small appends that wait are sent as one batch, under one number. Its entries are appended atomically at consecutive
 //     indexes, so each caller gets what it would have got alone. An append that has ended is removed from its batch,
 //     unless an attempt may have been appended.
@@ -80,7 +80,10 @@ type job struct {
 
 func newJob(caller *Pending, request *synodpb.AppendRequest) job {
 	size := proto.Size(request) + 64
-	isPlain := len(request.Entries) > 0 && request.ExpectedIndex == nil && request.Fence == nil
+	isPlain := len(request.Entries) > 0 && request.Condition == nil && request.Ack == nil && request.Fence == nil &&
+		!slices.ContainsFunc(request.Entries, func(entry *synodpb.NewEntry) bool {
+			return len(entry.Headers)+len(entry.Type)+len(entry.Tags) > 0
+		})
 	return job{caller: caller, request: request, size: size, canBatch: isPlain && size <= batchBytes}
 }
 
@@ -193,16 +196,15 @@ func (n *numbered) split(err *Error) bool {
 // request returns the slot's request without the identity, and when the member should give it up.
 func (n *numbered) request(now time.Time) (*synodpb.AppendRequest, time.Time) {
 	if len(n.jobs) == 0 {
-		never := uint64(math.MaxUint64)
-		return &synodpb.AppendRequest{Entries: [][]byte{{}}, ExpectedIndex: &never}, now.Add(fillerTimeout)
+		never := &synodpb.Condition{FailIf: &synodpb.Query{}, After: math.MaxUint64}
+		return &synodpb.AppendRequest{Entries: []*synodpb.NewEntry{{}}, Condition: never}, now.Add(fillerTimeout)
 	}
 	first := n.jobs[0].request
 	request := &synodpb.AppendRequest{
-		Entries:       make([][]byte, 0, len(n.jobs)),
-		NewEntries:    first.NewEntries,
-		Events:        first.Events,
-		ExpectedIndex: first.ExpectedIndex,
-		Fence:         first.Fence,
+		Entries:   make([]*synodpb.NewEntry, 0, len(n.jobs)),
+		Condition: first.Condition,
+		Ack:       first.Ack,
+		Fence:     first.Fence,
 	}
 	// The earliest deadline, so that each caller learns the member's reason. The others are retried.
 	var deadline time.Time

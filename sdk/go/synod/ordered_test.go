@@ -57,8 +57,9 @@ func (m *model) apply(request *synodpb.AppendRequest) (Appended, *Error) {
 		return Appended{}, rejection(ErrSessionExpired, codes.FailedPrecondition, ErrOutcomeUnknown)
 	}
 	if known, ok := session.rows[call.Sequence]; ok {
-		if !slices.EqualFunc(known.request.Entries, request.Entries, slices.Equal[[]byte]) ||
-			known.request.GetExpectedIndex() != request.GetExpectedIndex() {
+		samePayload := func(a, b *synodpb.NewEntry) bool { return slices.Equal(a.Payload, b.Payload) }
+		if !slices.EqualFunc(known.request.Entries, request.Entries, samePayload) ||
+			known.request.GetCondition().GetAfter() != request.GetCondition().GetAfter() {
 			return Appended{}, rejection(ErrKeyReused, codes.AlreadyExists, ErrNotAppended)
 		}
 		known.appended.Repeated = true
@@ -72,7 +73,7 @@ func (m *model) apply(request *synodpb.AppendRequest) (Appended, *Error) {
 		gap.Metadata = map[string]string{"expected_sequence": fmt.Sprint(session.last + 1)}
 		return Appended{}, gap
 	}
-	if slices.ContainsFunc(request.Entries, func(entry []byte) bool { return string(entry) == oversized }) {
+	if slices.ContainsFunc(request.Entries, func(entry *synodpb.NewEntry) bool { return string(entry.Payload) == oversized }) {
 		return Appended{}, rejection(ErrEntryTooLarge, codes.ResourceExhausted, ErrNotAppended)
 	}
 	if m.callEntries > 0 && len(request.Entries) > m.callEntries {
@@ -87,11 +88,11 @@ func (m *model) apply(request *synodpb.AppendRequest) (Appended, *Error) {
 	}
 	result := row{request: request}
 	tail := uint64(len(m.entries))
-	if request.ExpectedIndex != nil && *request.ExpectedIndex != tail {
-		result.err = rejection(ErrUnexpectedIndex, codes.FailedPrecondition, ErrNotAppended)
+	if request.GetCondition().GetAfter() > tail {
+		result.err = rejection(ErrBeyondTail, codes.OutOfRange, ErrNotAppended)
 	} else {
 		for _, entry := range request.Entries {
-			m.entries = append(m.entries, string(entry))
+			m.entries = append(m.entries, string(entry.Payload))
 		}
 		result.appended = Appended{FirstIndex: tail + 1, LastIndex: uint64(len(m.entries))}
 	}
@@ -146,7 +147,7 @@ func (w *world) call(span time.Duration) {
 	caller := &Pending{client: w.client, done: make(chan struct{}), cancel: func() {}, deadline: w.now.Add(span)}
 	payload := []byte(fmt.Sprint("call ", len(w.callers)))
 	w.callers = append(w.callers, caller)
-	w.ordered.waiting = append(w.ordered.waiting, job{caller: caller, request: &synodpb.AppendRequest{Entries: [][]byte{payload}}, size: 1, canBatch: w.canBatch})
+	w.ordered.waiting = append(w.ordered.waiting, job{caller: caller, request: &synodpb.AppendRequest{Entries: []*synodpb.NewEntry{{Payload: payload}}}, size: 1, canBatch: w.canBatch})
 }
 
 func (w *world) send() {
@@ -380,7 +381,7 @@ func TestAFillerTakesThePlaceOfWhatTimedOut(t *testing.T) {
 	world.pass(20 * time.Millisecond)
 	world.call(time.Second)
 	world.send()
-	if filler := world.floating[1].request; len(filler.Entries[0]) != 0 || filler.GetExpectedIndex() == 0 {
+	if filler := world.floating[1].request; len(filler.Entries[0].Payload) != 0 || filler.GetCondition().GetAfter() == 0 {
 		t.Errorf("no filler: %v", filler)
 	}
 	world.heal()
@@ -412,14 +413,13 @@ func TestAppendsThatAreGivenUpAreForgotten(t *testing.T) {
 
 func TestAppendsThatWaitShareARequest(t *testing.T) {
 	world := newWorld(t)
-	submit := func(entries, size int, expected *uint64) *Pending {
+	submit := func(entries, size int, condition *synodpb.Condition) *Pending {
 		caller := &Pending{client: world.client, done: make(chan struct{}), cancel: func() {}, deadline: world.now.Add(time.Second)}
-		request := &synodpb.AppendRequest{Entries: slices.Repeat([][]byte{make([]byte, size)}, entries), ExpectedIndex: expected}
+		request := &synodpb.AppendRequest{Entries: slices.Repeat([]*synodpb.NewEntry{{Payload: make([]byte, size)}}, entries), Condition: condition}
 		world.ordered.waiting = append(world.ordered.waiting, newJob(caller, request))
 		return caller
 	}
-	tail := uint64(5)
-	callers := []*Pending{submit(2, 1, nil), submit(3, 1, nil), submit(1, 1, &tail)}
+	callers := []*Pending{submit(2, 1, nil), submit(3, 1, nil), submit(1, 1, &synodpb.Condition{After: 5})}
 	submit(batchEntries, 1, nil)
 	submit(1, batchBytes/2, nil)
 	submit(1, batchBytes/2, nil)
@@ -448,7 +448,7 @@ func TestABatchThatIsTooLargeIsSplit(t *testing.T) {
 			world.canBatch = at != 3
 			world.call(time.Second)
 		}
-		world.ordered.waiting[1].request.Entries[0] = []byte(oversized)
+		world.ordered.waiting[1].request.Entries[0].Payload = []byte(oversized)
 		world.heal()
 		world.check()
 		for at, caller := range world.callers {

@@ -4,8 +4,6 @@ import (
 	"cmp"
 	"slices"
 
-	"google.golang.org/grpc/codes"
-
 	"synod.dev/sdk/go/synodpb"
 )
 
@@ -125,18 +123,11 @@ type Condition struct {
 	After uint64
 	// RetainedOnly considers only the entries that are still in the log, instead of failing with ErrCompacted.
 	RetainedOnly bool
+	// Exact requires the entry at After to match FailIf itself, unless After is 0 or has been trimmed. Set it if After is a
+	// stream's version, and not if it is the index from [Client.Load].
+	Exact bool
 }
 
-func oldMember() *Error {
-	err := local(ErrFormatLevel, "this member runs a version without streams and queues: upgrade the cluster")
-	err.code = codes.Unimplemented
-	return err
-}
-
-// explainUnimplemented replaces the error of a member that lacks the RPCs of streams and queues.
-func explainUnimplemented(err *Error) *Error {
-	if err.Reason == ErrTransport && err.code == codes.Unimplemented {
-		return oldMember()
-	}
-	return err
-}
+// LastIndexIs is the condition that index is the last index of the log; 0 for an empty log. If the log is longer, the
+// error's Conflict is its last index.
+func LastIndexIs(index uint64) Condition { return Condition{FailIf: AllEntries(), After: index} }

@@ -38,11 +38,7 @@ func queueRequest[Q, A any](
 	if err := cmp.Or(validText("the name of the queue", q.name), misuse); err != nil {
 		return nil, err
 	}
-	response, err := retry(ctx, q.client, rpc, request)
-	if err != nil {
-		return nil, explainUnimplemented(failed(err))
-	}
-	return response, nil
+	return retry(ctx, q.client, rpc, request)
 }
 
 // QueueConfig is the configuration of a queue. In [Queue.Create], a zero field other than Query means its default.

@@ -184,21 +184,9 @@ func (c *Client) load(ctx context.Context, query Query, options []ReadOption) (m
 	return matches{entries: entries, before: set.start.index - 1, through: through}, nil
 }
 
-// page requests a page, of the entries that match the filter unless that is nil.
-func (c *Client) page(ctx context.Context, filter *synodpb.Query, request *synodpb.ReadRequest) (*synodpb.ReadResponse, error) {
-	if filter == nil {
-		return retry(ctx, c, c.log.Read, request)
-	}
-	page, err := retry(ctx, c, c.log.ReadFiltered, &synodpb.ReadFilteredRequest{Read: request, Query: filter})
-	if err != nil {
-		return nil, explainUnimplemented(failed(err))
-	}
-	return page, nil
-}
-
 // firstPage returns the first page of a read, and the index of its first entry.
 func (c *Client) firstPage(ctx context.Context, set readOptions) (*synodpb.ReadResponse, uint64, error) {
-	request := &synodpb.ReadRequest{Reverse: set.reverse, Limit: pageLimit(set.limit), Consistency: c.wire(set.consistency)}
+	request := &synodpb.ReadRequest{Reverse: set.reverse, Limit: pageLimit(set.limit), Consistency: c.wire(set.consistency), Query: set.filter}
 	if set.start != nil {
 		request.From = set.start.index
 	}
@@ -207,7 +195,7 @@ func (c *Client) firstPage(ctx context.Context, set readOptions) (*synodpb.ReadR
 		request.From = 1
 	}
 	for {
-		page, err := c.page(ctx, set.filter, request)
+		page, err := retry(ctx, c, c.log.Read, request)
 		if err != nil {
 			if failure := failed(err); fromFirst && failure.Reason == ErrCompacted && failure.FirstIndex > request.From {
 				request.From = failure.FirstIndex
@@ -257,8 +245,8 @@ func (c *Client) pages(ctx context.Context, set readOptions, yield func(Entry, e
 		if due > last || page.GetNext() == 0 || len(page.GetEntries()) == 0 && !isFiltered {
 			return last, nil
 		}
-		request := &synodpb.ReadRequest{From: due, Reverse: set.reverse, Limit: pageLimit(set.limit), Consistency: atLeast(last)}
-		page, err = c.page(ctx, set.filter, request)
+		request := &synodpb.ReadRequest{From: due, Reverse: set.reverse, Limit: pageLimit(set.limit), Consistency: atLeast(last), Query: set.filter}
+		page, err = retry(ctx, c, c.log.Read, request)
 	}
 	return last, err
 }

@@ -4,6 +4,7 @@ import (
 	"context"
 	"iter"
 	"slices"
+	"strconv"
 )
 
 // Stream is the entries with one tag, such as the events of an account. Its version is the index of its last entry.
@@ -18,8 +19,8 @@ type Stream struct {
 // Stream returns the stream of a tag, 1 to 255 bytes. It sends no request: streams are neither created nor deleted.
 func (c *Client) Stream(tag string) *Stream { return &Stream{client: c, tag: tag} }
 
-// WithExpectedVersion appends to a [Stream] only if it has no entry after this version; 0 expects an empty stream.
-// Otherwise the append fails with [ErrConditionFailed].
+// WithExpectedVersion appends to a [Stream] only if this is its version, as [Stream.Load] returns it; 0 expects an empty
+// stream. Otherwise the append fails with [ErrConditionFailed].
 func WithExpectedVersion(version uint64) AppendOption {
 	return func(a *appendOptions) { a.version = &version }
 }
@@ -33,14 +34,41 @@ func (s *Stream) Query() Query {
 	return Tags(s.tag)
 }
 
-// Load returns the stream's entries, as [Client.Load] does, and its version: the index of its last entry, or the index
-// before the start if there is none.
+// Load returns the stream's entries, as [Client.Load] does, and its version: the index of its last entry, also if that is
+// before the start, or the last trimmed index if the log retains none of its entries. It fails with [ErrBeyondTail] if the
+// log ends before the index that precedes the start.
 func (s *Stream) Load(ctx context.Context, options ...ReadOption) (entries []Entry, version uint64, err error) {
 	result, err := s.client.load(ctx, s.Query(), options)
-	if len(result.entries) > 0 {
-		return result.entries, result.entries[len(result.entries)-1].Index, err
+	switch {
+	case err != nil:
+		return nil, 0, err
+	case len(result.entries) > 0:
+		return result.entries, result.entries[len(result.entries)-1].Index, nil
 	}
-	return nil, result.before, err
+	version, err = s.earlierVersion(ctx, result)
+	return nil, version, err
+}
+
+// earlierVersion returns the version of a stream in which a load found no entry.
+func (s *Stream) earlierVersion(ctx context.Context, empty matches) (uint64, error) {
+	if empty.before > empty.through {
+		err := local(ErrBeyondTail, "the log ends at index %d: load from %d or earlier", empty.through, empty.through+1)
+		err.Tail, err.Metadata["tail"] = empty.through, strconv.FormatUint(empty.through, 10)
+		return 0, err
+	}
+	if empty.before == 0 {
+		return 0, nil
+	}
+	// The client has seen the index through, so a sequential read includes it.
+	for entry, err := range s.Read(ctx, FromIndex(empty.before), Reverse(), Limit(1), Sequential) {
+		return entry.Index, err
+	}
+	bounds, err := s.client.Bounds(ctx, Sequential)
+	if err != nil {
+		return 0, err
+	}
+	// Later entries were not searched, and may have been trimmed since.
+	return min(bounds.FirstIndex-1, empty.through), nil
 }
 
 // Append appends an entry with the stream's tag. LastIndex of the result is the new version.

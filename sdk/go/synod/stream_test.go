@@ -3,7 +3,6 @@ package synod_test
 import (
 	"context"
 	"errors"
-	"strings"
 	"testing"
 	"time"
 
@@ -16,32 +15,29 @@ import (
 	"synod.dev/sdk/go/synodtest"
 )
 
-// oldLog has no streams, and so finds no entries in an append with events.
-type oldLog struct{ synodpb.UnimplementedLogServer }
+// shortLog answers the first attempt of an append with an unknown outcome, and later ones with BEYOND_TAIL.
+type shortLog struct{ synodpb.UnimplementedLogServer }
 
-func (oldLog) AppendStream(stream grpc.BidiStreamingServer[synodpb.AppendStreamRequest, synodpb.AppendStreamResponse]) error {
-	_ = stream.SendHeader(metadata.Pairs("synod-log", "old"))
-	failure := &synodpb.AppendStreamResponse_Failure{Failure: &synodpb.Failure{
-		Code: uint32(codes.InvalidArgument), Reason: synodpb.Reason_REASON_EMPTY_CALL, Outcome: synodpb.Outcome_OUTCOME_NOT_APPENDED,
-	}}
+func (shortLog) AppendStream(stream grpc.BidiStreamingServer[synodpb.AppendStreamRequest, synodpb.AppendStreamResponse]) error {
+	_ = stream.SendHeader(metadata.Pairs("synod-log", "short"))
+	failure := &synodpb.Failure{Code: uint32(codes.Unavailable), Reason: synodpb.Reason_REASON_OUTCOME_UNKNOWN, Outcome: synodpb.Outcome_OUTCOME_UNKNOWN}
 	for {
 		request, err := stream.Recv()
 		if err != nil {
 			return err
 		}
-		_ = stream.Send(&synodpb.AppendStreamResponse{Tag: request.GetTag(), Outcome: failure})
+		outcome := &synodpb.AppendStreamResponse_Failure{Failure: failure}
+		_ = stream.Send(&synodpb.AppendStreamResponse{RequestId: request.GetRequestId(), Outcome: outcome})
+		failure = &synodpb.Failure{Code: uint32(codes.OutOfRange), Reason: synodpb.Reason_REASON_BEYOND_TAIL, Outcome: synodpb.Outcome_OUTCOME_NOT_APPENDED}
 	}
 }
 
-func TestMemberWithoutStreams(t *testing.T) {
-	client, ctx := serve(t, func(server *grpc.Server) { synodpb.RegisterLogServer(server, oldLog{}) }), within(t, time.Minute)
-	_, _, load := client.Stream("s").Load(ctx)
-	_, subscribe := client.Stream("s").Subscribe(ctx, synod.FromFirst())
-	_, appended := client.Stream("s").Append(ctx, nil, synod.WithKey("k"))
-	work := client.Queue("q").Work(ctx, func(context.Context, synod.Job) error { return nil })
-	for at, err := range []error{load, subscribe, appended, work, client.Queue("q").Delete(ctx)} {
-		if !errors.Is(err, synod.ErrFormatLevel) || !strings.Contains(err.Error(), "without streams") {
-			t.Errorf("call %d: %v", at, err)
+func TestBeyondTailDoesNotSettleAnEarlierAttemptWithAKey(t *testing.T) {
+	client, ctx := serve(t, func(server *grpc.Server) { synodpb.RegisterLogServer(server, shortLog{}) }), within(t, time.Minute)
+	for _, outcome := range []synod.Outcome{synod.ErrOutcomeUnknown, synod.ErrNotAppended} {
+		_, err := client.Append(ctx, nil, synod.WithKey(string(outcome)), synod.WithCondition(synod.LastIndexIs(7)))
+		if !errors.Is(err, synod.ErrBeyondTail) || !errors.Is(err, outcome) {
+			t.Errorf("want %s, got %v", outcome, err)
 		}
 	}
 }
@@ -49,12 +45,12 @@ func TestMemberWithoutStreams(t *testing.T) {
 // sparseLog has an empty first page, and grows while it is read.
 type sparseLog struct{ synodpb.UnimplementedLogServer }
 
-func (sparseLog) ReadFiltered(_ context.Context, request *synodpb.ReadFilteredRequest) (*synodpb.ReadResponse, error) {
+func (sparseLog) Read(_ context.Context, request *synodpb.ReadRequest) (*synodpb.ReadResponse, error) {
 	return map[uint64]*synodpb.ReadResponse{
 		1: {Next: 4, LastIndex: 9},
 		4: {Entries: []*synodpb.Entry{{Index: 5}}, Next: 7, LastIndex: 10},
 		7: {Entries: []*synodpb.Entry{{Index: 9}, {Index: 11}}, Next: 13, LastIndex: 12},
-	}[request.GetRead().GetFrom()], nil
+	}[request.GetFrom()], nil
 }
 
 func TestLoadContinuesAfterAnEmptyPageAndEndsAtTheFirstTail(t *testing.T) {

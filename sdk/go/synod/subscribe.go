@@ -330,11 +330,10 @@ func (s *Subscription) receive(ctx context.Context) *Error {
 		failure = nil
 	}
 	reopen := false
-	for message, err := range s.open(ctx, request) {
+	request.Query = s.options.filter
+	for message, err := range messages(ctx, s.client.log.Subscribe, request) {
 		if err != nil {
-			if failure = err; s.options.filter != nil {
-				failure = explainUnimplemented(err)
-			}
+			failure = err
 			break
 		}
 		// The member leaves out the entries before a time, so a stream from a time cannot continue from an index.
@@ -354,13 +353,6 @@ func (s *Subscription) receive(ctx context.Context) *Error {
 	}
 	defer s.updateThrough()
 	return cmp.Or(s.release(ctx, failure == nil && s.options.untilTail), failure)
-}
-
-func (s *Subscription) open(ctx context.Context, request *synodpb.SubscribeRequest) iter.Seq2[*synodpb.SubscribeResponse, *Error] {
-	if s.options.filter == nil {
-		return messages(ctx, s.client.log.Subscribe, request)
-	}
-	return messages(ctx, s.client.log.SubscribeFiltered, &synodpb.SubscribeFilteredRequest{Subscribe: request, Query: s.options.filter})
 }
 
 // handle delivers the entries of a message. During the backlog it holds back the last one, as the next message comes at

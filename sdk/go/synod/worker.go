@@ -112,7 +112,7 @@ func (w *worker) claim(ctx context.Context) ([]Job, error) {
 			delays, isFailing = newBackoff(), false
 			continue
 		}
-		failure := explainUnimplemented(failed(err))
+		failure := failed(err)
 		if !failure.retryable() {
 			return nil, failure
 		}

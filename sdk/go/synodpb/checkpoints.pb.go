@@ -469,7 +469,7 @@ type FetchCheckpointRequest struct {
 	// Number of bytes to skip.
 	Offset uint64 `protobuf:"varint,3,opt,name=offset,proto3" json:"offset,omitempty"`
 	// The read consistency.
-	Consistency   *Consistency `protobuf:"bytes,7,opt,name=consistency,proto3" json:"consistency,omitempty"`
+	Consistency   *Consistency `protobuf:"bytes,4,opt,name=consistency,proto3" json:"consistency,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -591,7 +591,7 @@ func (x *FetchCheckpointResponse) GetChunk() []byte {
 type ListCheckpointsRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// The read consistency.
-	Consistency   *Consistency `protobuf:"bytes,4,opt,name=consistency,proto3" json:"consistency,omitempty"`
+	Consistency   *Consistency `protobuf:"bytes,1,opt,name=consistency,proto3" json:"consistency,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -768,20 +768,20 @@ const file_synod_v1_checkpoints_proto_rawDesc = "" +
 	"checkpoint\x18\x01 \x01(\v2\x14.synod.v1.CheckpointR\n" +
 	"checkpoint\"&\n" +
 	"\x0eResumeResponse\x12\x14\n" +
-	"\x05bytes\x18\x01 \x01(\x04R\x05bytes\"\xb8\x01\n" +
+	"\x05bytes\x18\x01 \x01(\x04R\x05bytes\"\xa6\x01\n" +
 	"\x16FetchCheckpointRequest\x12\x19\n" +
 	"\x05index\x18\x01 \x01(\x04H\x00R\x05index\x88\x01\x01\x12\x16\n" +
 	"\x06digest\x18\x02 \x01(\fR\x06digest\x12\x16\n" +
 	"\x06offset\x18\x03 \x01(\x04R\x06offset\x127\n" +
-	"\vconsistency\x18\a \x01(\v2\x15.synod.v1.ConsistencyR\vconsistencyB\b\n" +
-	"\x06_indexJ\x04\b\x04\x10\x05J\x04\b\x05\x10\x06J\x04\b\x06\x10\a\"e\n" +
+	"\vconsistency\x18\x04 \x01(\v2\x15.synod.v1.ConsistencyR\vconsistencyB\b\n" +
+	"\x06_index\"e\n" +
 	"\x17FetchCheckpointResponse\x124\n" +
 	"\n" +
 	"checkpoint\x18\x01 \x01(\v2\x14.synod.v1.CheckpointR\n" +
 	"checkpoint\x12\x14\n" +
-	"\x05chunk\x18\x02 \x01(\fR\x05chunk\"c\n" +
+	"\x05chunk\x18\x02 \x01(\fR\x05chunk\"Q\n" +
 	"\x16ListCheckpointsRequest\x127\n" +
-	"\vconsistency\x18\x04 \x01(\v2\x15.synod.v1.ConsistencyR\vconsistencyJ\x04\b\x01\x10\x02J\x04\b\x02\x10\x03J\x04\b\x03\x10\x04\"\\\n" +
+	"\vconsistency\x18\x01 \x01(\v2\x15.synod.v1.ConsistencyR\vconsistency\"\\\n" +
 	"\x10ListedCheckpoint\x124\n" +
 	"\n" +
 	"checkpoint\x18\x01 \x01(\v2\x14.synod.v1.CheckpointR\n" +

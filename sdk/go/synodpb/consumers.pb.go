@@ -462,7 +462,7 @@ func (*RemoveConsumerResponse) Descriptor() ([]byte, []int) {
 type ListConsumersRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// The read consistency.
-	Consistency   *Consistency `protobuf:"bytes,4,opt,name=consistency,proto3" json:"consistency,omitempty"`
+	Consistency   *Consistency `protobuf:"bytes,1,opt,name=consistency,proto3" json:"consistency,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -788,9 +788,9 @@ const file_synod_v1_consumers_proto_rawDesc = "" +
 	"\x03lag\x18\x02 \x01(\x04R\x03lag\"+\n" +
 	"\x15RemoveConsumerRequest\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\"\x18\n" +
-	"\x16RemoveConsumerResponse\"a\n" +
+	"\x16RemoveConsumerResponse\"O\n" +
 	"\x14ListConsumersRequest\x127\n" +
-	"\vconsistency\x18\x04 \x01(\v2\x15.synod.v1.ConsistencyR\vconsistencyJ\x04\b\x01\x10\x02J\x04\b\x02\x10\x03J\x04\b\x03\x10\x04\"a\n" +
+	"\vconsistency\x18\x01 \x01(\v2\x15.synod.v1.ConsistencyR\vconsistency\"a\n" +
 	"\x12GetConsumerRequest\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x127\n" +
 	"\vconsistency\x18\x02 \x01(\v2\x15.synod.v1.ConsistencyR\vconsistency\"\x85\x01\n" +

@@ -42,8 +42,6 @@ const (
 	Reason_REASON_STOPPING Reason = 4
 	// This member had not applied `at_least`, or not indexed its log, by the deadline; `tail` is its last index. Retry, or use another member.
 	Reason_REASON_BEHIND Reason = 5
-	// The last index is `tail`, not the expected one: read the new entries and decide again.
-	Reason_REASON_EXPECTED_INDEX Reason = 6
 	// The session expired. This attempt appended nothing; an earlier one may have. Appends that were never sent may use a new session.
 	Reason_REASON_SESSION_EXPIRED Reason = 7
 	// The session expects `expected_sequence` next: send that append, then retry this one.
@@ -54,15 +52,13 @@ const (
 	Reason_REASON_KEY_EXPIRED Reason = 10
 	// The key or number was used with other entries or another condition: choose a new one.
 	Reason_REASON_KEY_REUSED Reason = 11
-	// The table of keys is full of recent ones: wait, or raise the limit of session rows.
-	Reason_REASON_TOO_MANY_KEYS Reason = 12
 	// Too many sessions are open: close some, or raise the limit of session rows.
 	Reason_REASON_TOO_MANY_SESSIONS Reason = 13
 	// This member belongs to no cluster, or is no longer active in it; `state` says which. Use another member.
 	Reason_REASON_NOT_ACTIVE Reason = 14
 	// The log begins at `first_index` now: read from there. If there is a `checkpoint`, start with the state at it.
 	Reason_REASON_COMPACTED Reason = 15
-	// The log ends at `tail`: use an index up to that one.
+	// The log ends at `tail`: use an index up to that one. Of an append with a key, an earlier attempt with an unknown outcome may still be appended.
 	Reason_REASON_BEYOND_TAIL Reason = 16
 	// There is no such consumer: register it first. It may have been removed, or have expired.
 	Reason_REASON_UNKNOWN_CONSUMER Reason = 17
@@ -106,8 +102,8 @@ const (
 	Reason_REASON_INDEX Reason = 36
 	// This consistency is unknown: use linearizable, sequential or stale-bounded.
 	Reason_REASON_CONSISTENCY Reason = 37
-	// Another request on this stream has the same tag and is still in flight: use another tag.
-	Reason_REASON_TAG Reason = 38
+	// Another request on this stream has the same `request_id` and is still in flight: use another id.
+	Reason_REASON_REQUEST_ID Reason = 38
 	// This user may not use the socket: add it to the allowed ones.
 	Reason_REASON_UID Reason = 39
 	// A row on this member's disk is damaged, and no peer has sent it within 30 s: read at another member.
@@ -174,7 +170,7 @@ const (
 	Reason_REASON_KEYS_UNAVAILABLE Reason = 73
 	// The proxy cannot connect to any member, so nothing was sent: the message says why. Retry.
 	Reason_REASON_UNREACHABLE Reason = 74
-	// The entry at `conflict` matches the append's condition: read the new entries and decide again.
+	// The entry at `conflict` matches the append's condition; without `conflict`, the stream never had the expected version. Read the entries and decide again.
 	Reason_REASON_CONDITION_FAILED Reason = 75
 	// A receipt is no longer valid, because its job was claimed again or settled: drop this result.
 	Reason_REASON_LEASE_LOST Reason = 76
@@ -201,13 +197,11 @@ var (
 		3:  "REASON_DEADLINE",
 		4:  "REASON_STOPPING",
 		5:  "REASON_BEHIND",
-		6:  "REASON_EXPECTED_INDEX",
 		7:  "REASON_SESSION_EXPIRED",
 		8:  "REASON_SEQUENCE_GAP",
 		9:  "REASON_SEQUENCE_FORGOTTEN",
 		10: "REASON_KEY_EXPIRED",
 		11: "REASON_KEY_REUSED",
-		12: "REASON_TOO_MANY_KEYS",
 		13: "REASON_TOO_MANY_SESSIONS",
 		14: "REASON_NOT_ACTIVE",
 		15: "REASON_COMPACTED",
@@ -233,7 +227,7 @@ var (
 		35: "REASON_MALFORMED",
 		36: "REASON_INDEX",
 		37: "REASON_CONSISTENCY",
-		38: "REASON_TAG",
+		38: "REASON_REQUEST_ID",
 		39: "REASON_UID",
 		40: "REASON_DAMAGED",
 		41: "REASON_DISK_UNAVAILABLE",
@@ -283,13 +277,11 @@ var (
 		"REASON_DEADLINE":           3,
 		"REASON_STOPPING":           4,
 		"REASON_BEHIND":             5,
-		"REASON_EXPECTED_INDEX":     6,
 		"REASON_SESSION_EXPIRED":    7,
 		"REASON_SEQUENCE_GAP":       8,
 		"REASON_SEQUENCE_FORGOTTEN": 9,
 		"REASON_KEY_EXPIRED":        10,
 		"REASON_KEY_REUSED":         11,
-		"REASON_TOO_MANY_KEYS":      12,
 		"REASON_TOO_MANY_SESSIONS":  13,
 		"REASON_NOT_ACTIVE":         14,
 		"REASON_COMPACTED":          15,
@@ -315,7 +307,7 @@ var (
 		"REASON_MALFORMED":          35,
 		"REASON_INDEX":              36,
 		"REASON_CONSISTENCY":        37,
-		"REASON_TAG":                38,
+		"REASON_REQUEST_ID":         38,
 		"REASON_UID":                39,
 		"REASON_DAMAGED":            40,
 		"REASON_DISK_UNAVAILABLE":   41,
@@ -446,29 +438,29 @@ type Failure struct {
 	// The gRPC status code, by its number.
 	Code uint32 `protobuf:"varint,1,opt,name=code,proto3" json:"code,omitempty"`
 	// A sentence for a person that says what to do.
-	Message string `protobuf:"bytes,3,opt,name=message,proto3" json:"message,omitempty"`
-	// The last index, of EXPECTED_INDEX and BEYOND_TAIL; the last one applied at this member, of BEHIND.
-	Tail *uint64 `protobuf:"varint,6,opt,name=tail,proto3,oneof" json:"tail,omitempty"`
+	Message string `protobuf:"bytes,2,opt,name=message,proto3" json:"message,omitempty"`
+	// The last index, of BEYOND_TAIL; the last one applied at this member, of BEHIND.
+	Tail *uint64 `protobuf:"varint,3,opt,name=tail,proto3,oneof" json:"tail,omitempty"`
 	// The first index that can still be read, of COMPACTED.
-	FirstIndex *uint64 `protobuf:"varint,7,opt,name=first_index,json=firstIndex,proto3,oneof" json:"first_index,omitempty"`
+	FirstIndex *uint64 `protobuf:"varint,4,opt,name=first_index,json=firstIndex,proto3,oneof" json:"first_index,omitempty"`
 	// The expected sequence number, with SEQUENCE_GAP.
-	ExpectedSequence *uint64 `protobuf:"varint,8,opt,name=expected_sequence,json=expectedSequence,proto3,oneof" json:"expected_sequence,omitempty"`
+	ExpectedSequence *uint64 `protobuf:"varint,5,opt,name=expected_sequence,json=expectedSequence,proto3,oneof" json:"expected_sequence,omitempty"`
 	// The index of the newest checkpoint, of SUPERSEDED, and of COMPACTED where there is one.
-	Checkpoint *uint64 `protobuf:"varint,9,opt,name=checkpoint,proto3,oneof" json:"checkpoint,omitempty"`
+	Checkpoint *uint64 `protobuf:"varint,6,opt,name=checkpoint,proto3,oneof" json:"checkpoint,omitempty"`
 	// Why, for programs.
-	Reason Reason `protobuf:"varint,10,opt,name=reason,proto3,enum=synod.v1.Reason" json:"reason,omitempty"`
+	Reason Reason `protobuf:"varint,7,opt,name=reason,proto3,enum=synod.v1.Reason" json:"reason,omitempty"`
 	// Of a failed append only.
-	Outcome Outcome `protobuf:"varint,11,opt,name=outcome,proto3,enum=synod.v1.Outcome" json:"outcome,omitempty"`
+	Outcome Outcome `protobuf:"varint,8,opt,name=outcome,proto3,enum=synod.v1.Outcome" json:"outcome,omitempty"`
 	// Minimum delay before a retry; unset if there is no hint.
-	RetryAfter *durationpb.Duration `protobuf:"bytes,12,opt,name=retry_after,json=retryAfter,proto3" json:"retry_after,omitempty"`
+	RetryAfter *durationpb.Duration `protobuf:"bytes,9,opt,name=retry_after,json=retryAfter,proto3" json:"retry_after,omitempty"`
 	// The member's state, with NOT_ACTIVE.
-	State MemberState `protobuf:"varint,13,opt,name=state,proto3,enum=synod.v1.MemberState" json:"state,omitempty"`
+	State MemberState `protobuf:"varint,10,opt,name=state,proto3,enum=synod.v1.MemberState" json:"state,omitempty"`
 	// The index to resume at, with SLOW_READER.
-	Next *uint64 `protobuf:"varint,14,opt,name=next,proto3,oneof" json:"next,omitempty"`
+	Next *uint64 `protobuf:"varint,11,opt,name=next,proto3,oneof" json:"next,omitempty"`
 	// The newest leadership, of FENCED.
-	FencingEpoch *uint64 `protobuf:"varint,15,opt,name=fencing_epoch,json=fencingEpoch,proto3,oneof" json:"fencing_epoch,omitempty"`
-	// The index of an entry that matches the condition, of CONDITION_FAILED.
-	Conflict      *uint64 `protobuf:"varint,16,opt,name=conflict,proto3,oneof" json:"conflict,omitempty"`
+	FencingEpoch *uint64 `protobuf:"varint,12,opt,name=fencing_epoch,json=fencingEpoch,proto3,oneof" json:"fencing_epoch,omitempty"`
+	// The index of an entry that matches the condition, of CONDITION_FAILED. Unset if only `exact` failed.
+	Conflict      *uint64 `protobuf:"varint,13,opt,name=conflict,proto3,oneof" json:"conflict,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -598,48 +590,46 @@ var File_synod_v1_errors_proto protoreflect.FileDescriptor
 
 const file_synod_v1_errors_proto_rawDesc = "" +
 	"\n" +
-	"\x15synod/v1/errors.proto\x12\bsynod.v1\x1a\x1egoogle/protobuf/duration.proto\x1a\x16synod/v1/cluster.proto\"\x87\x05\n" +
+	"\x15synod/v1/errors.proto\x12\bsynod.v1\x1a\x1egoogle/protobuf/duration.proto\x1a\x16synod/v1/cluster.proto\"\xd7\x04\n" +
 	"\aFailure\x12\x12\n" +
 	"\x04code\x18\x01 \x01(\rR\x04code\x12\x18\n" +
-	"\amessage\x18\x03 \x01(\tR\amessage\x12\x17\n" +
-	"\x04tail\x18\x06 \x01(\x04H\x00R\x04tail\x88\x01\x01\x12$\n" +
-	"\vfirst_index\x18\a \x01(\x04H\x01R\n" +
+	"\amessage\x18\x02 \x01(\tR\amessage\x12\x17\n" +
+	"\x04tail\x18\x03 \x01(\x04H\x00R\x04tail\x88\x01\x01\x12$\n" +
+	"\vfirst_index\x18\x04 \x01(\x04H\x01R\n" +
 	"firstIndex\x88\x01\x01\x120\n" +
-	"\x11expected_sequence\x18\b \x01(\x04H\x02R\x10expectedSequence\x88\x01\x01\x12#\n" +
+	"\x11expected_sequence\x18\x05 \x01(\x04H\x02R\x10expectedSequence\x88\x01\x01\x12#\n" +
 	"\n" +
-	"checkpoint\x18\t \x01(\x04H\x03R\n" +
+	"checkpoint\x18\x06 \x01(\x04H\x03R\n" +
 	"checkpoint\x88\x01\x01\x12(\n" +
-	"\x06reason\x18\n" +
-	" \x01(\x0e2\x10.synod.v1.ReasonR\x06reason\x12+\n" +
-	"\aoutcome\x18\v \x01(\x0e2\x11.synod.v1.OutcomeR\aoutcome\x12:\n" +
-	"\vretry_after\x18\f \x01(\v2\x19.google.protobuf.DurationR\n" +
+	"\x06reason\x18\a \x01(\x0e2\x10.synod.v1.ReasonR\x06reason\x12+\n" +
+	"\aoutcome\x18\b \x01(\x0e2\x11.synod.v1.OutcomeR\aoutcome\x12:\n" +
+	"\vretry_after\x18\t \x01(\v2\x19.google.protobuf.DurationR\n" +
 	"retryAfter\x12+\n" +
-	"\x05state\x18\r \x01(\x0e2\x15.synod.v1.MemberStateR\x05state\x12\x17\n" +
-	"\x04next\x18\x0e \x01(\x04H\x04R\x04next\x88\x01\x01\x12(\n" +
-	"\rfencing_epoch\x18\x0f \x01(\x04H\x05R\ffencingEpoch\x88\x01\x01\x12\x1f\n" +
-	"\bconflict\x18\x10 \x01(\x04H\x06R\bconflict\x88\x01\x01B\a\n" +
+	"\x05state\x18\n" +
+	" \x01(\x0e2\x15.synod.v1.MemberStateR\x05state\x12\x17\n" +
+	"\x04next\x18\v \x01(\x04H\x04R\x04next\x88\x01\x01\x12(\n" +
+	"\rfencing_epoch\x18\f \x01(\x04H\x05R\ffencingEpoch\x88\x01\x01\x12\x1f\n" +
+	"\bconflict\x18\r \x01(\x04H\x06R\bconflict\x88\x01\x01B\a\n" +
 	"\x05_tailB\x0e\n" +
 	"\f_first_indexB\x14\n" +
 	"\x12_expected_sequenceB\r\n" +
 	"\v_checkpointB\a\n" +
 	"\x05_nextB\x10\n" +
 	"\x0e_fencing_epochB\v\n" +
-	"\t_conflictJ\x04\b\x02\x10\x03J\x04\b\x04\x10\x05J\x04\b\x05\x10\x06R\fnot_appendedR\x0eretry_after_ms*\xb0\x0f\n" +
+	"\t_conflict*\x82\x0f\n" +
 	"\x06Reason\x12\x16\n" +
 	"\x12REASON_UNSPECIFIED\x10\x00\x12\x14\n" +
 	"\x10REASON_NO_LEADER\x10\x01\x12\x1a\n" +
 	"\x16REASON_OUTCOME_UNKNOWN\x10\x02\x12\x13\n" +
 	"\x0fREASON_DEADLINE\x10\x03\x12\x13\n" +
 	"\x0fREASON_STOPPING\x10\x04\x12\x11\n" +
-	"\rREASON_BEHIND\x10\x05\x12\x19\n" +
-	"\x15REASON_EXPECTED_INDEX\x10\x06\x12\x1a\n" +
+	"\rREASON_BEHIND\x10\x05\x12\x1a\n" +
 	"\x16REASON_SESSION_EXPIRED\x10\a\x12\x17\n" +
 	"\x13REASON_SEQUENCE_GAP\x10\b\x12\x1d\n" +
 	"\x19REASON_SEQUENCE_FORGOTTEN\x10\t\x12\x16\n" +
 	"\x12REASON_KEY_EXPIRED\x10\n" +
 	"\x12\x15\n" +
-	"\x11REASON_KEY_REUSED\x10\v\x12\x18\n" +
-	"\x14REASON_TOO_MANY_KEYS\x10\f\x12\x1c\n" +
+	"\x11REASON_KEY_REUSED\x10\v\x12\x1c\n" +
 	"\x18REASON_TOO_MANY_SESSIONS\x10\r\x12\x15\n" +
 	"\x11REASON_NOT_ACTIVE\x10\x0e\x12\x14\n" +
 	"\x10REASON_COMPACTED\x10\x0f\x12\x16\n" +
@@ -664,9 +654,8 @@ const file_synod_v1_errors_proto_rawDesc = "" +
 	"\x0eREASON_INVALID\x10\"\x12\x14\n" +
 	"\x10REASON_MALFORMED\x10#\x12\x10\n" +
 	"\fREASON_INDEX\x10$\x12\x16\n" +
-	"\x12REASON_CONSISTENCY\x10%\x12\x0e\n" +
-	"\n" +
-	"REASON_TAG\x10&\x12\x0e\n" +
+	"\x12REASON_CONSISTENCY\x10%\x12\x15\n" +
+	"\x11REASON_REQUEST_ID\x10&\x12\x0e\n" +
 	"\n" +
 	"REASON_UID\x10'\x12\x12\n" +
 	"\x0eREASON_DAMAGED\x10(\x12\x1b\n" +

@@ -274,18 +274,17 @@ func (x *StaleBounded) GetAtLeast() uint64 {
 // Entries to append, and how to recognize a retry.
 type AppendRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// The payloads: 1 to 4,096 entries, 1 MiB together.
-	Entries [][]byte `protobuf:"bytes,1,rep,name=entries,proto3" json:"entries,omitempty"`
-	// Entries with headers, instead of `entries`. Headers count against the same limits.
-	NewEntries []*NewEntry `protobuf:"bytes,8,rep,name=new_entries,json=newEntries,proto3" json:"new_entries,omitempty"`
-	// Entries with types, tags, a condition or an acknowledgement, instead of `entries` and `new_entries`. A member of an
-	// older version finds no entries in such a request and rejects it, so it cannot ignore the condition.
-	Events *Events `protobuf:"bytes,9,opt,name=events,proto3" json:"events,omitempty"`
-	// Append only if this is the last index of the log; 0 for an empty log.
-	ExpectedIndex *uint64 `protobuf:"varint,2,opt,name=expected_index,json=expectedIndex,proto3,oneof" json:"expected_index,omitempty"`
+	// The entries: 1 to 4,096, with at most 1 MiB, 8,192 headers and 8,192 tags together. Headers, types and tags count
+	// against the size limits.
+	Entries []*NewEntry `protobuf:"bytes,1,rep,name=entries,proto3" json:"entries,omitempty"`
+	// Append only if this holds.
+	Condition *Condition `protobuf:"bytes,2,opt,name=condition,proto3" json:"condition,omitempty"`
+	// Acknowledge these jobs together with the append: both happen, or neither. Fails with LEASE_LOST unless every receipt
+	// is valid.
+	Ack *Acknowledgement `protobuf:"bytes,3,opt,name=ack,proto3" json:"ack,omitempty"`
 	// Append only if no later leadership than this fencing epoch, from WatchRole, has started; otherwise the request fails
 	// with FENCED.
-	Fence *uint64 `protobuf:"varint,7,opt,name=fence,proto3,oneof" json:"fence,omitempty"`
+	Fence *uint64 `protobuf:"varint,4,opt,name=fence,proto3,oneof" json:"fence,omitempty"`
 	// How the log recognizes a retry of this request. If unset, a retry is appended again.
 	//
 	// Types that are valid to be assigned to Identity:
@@ -327,32 +326,25 @@ func (*AppendRequest) Descriptor() ([]byte, []int) {
 	return file_synod_v1_log_proto_rawDescGZIP(), []int{4}
 }
 
-func (x *AppendRequest) GetEntries() [][]byte {
+func (x *AppendRequest) GetEntries() []*NewEntry {
 	if x != nil {
 		return x.Entries
 	}
 	return nil
 }
 
-func (x *AppendRequest) GetNewEntries() []*NewEntry {
+func (x *AppendRequest) GetCondition() *Condition {
 	if x != nil {
-		return x.NewEntries
+		return x.Condition
 	}
 	return nil
 }
 
-func (x *AppendRequest) GetEvents() *Events {
+func (x *AppendRequest) GetAck() *Acknowledgement {
 	if x != nil {
-		return x.Events
+		return x.Ack
 	}
 	return nil
-}
-
-func (x *AppendRequest) GetExpectedIndex() uint64 {
-	if x != nil && x.ExpectedIndex != nil {
-		return *x.ExpectedIndex
-	}
-	return 0
 }
 
 func (x *AppendRequest) GetFence() uint64 {
@@ -393,12 +385,12 @@ type isAppendRequest_Identity interface {
 
 type AppendRequest_Session struct {
 	// By its sequence number in a session.
-	Session *SessionCall `protobuf:"bytes,3,opt,name=session,proto3,oneof"`
+	Session *SessionCall `protobuf:"bytes,5,opt,name=session,proto3,oneof"`
 }
 
 type AppendRequest_Key struct {
 	// By a key that the caller chooses.
-	Key *IdempotencyKey `protobuf:"bytes,4,opt,name=key,proto3,oneof"`
+	Key *IdempotencyKey `protobuf:"bytes,6,opt,name=key,proto3,oneof"`
 }
 
 func (*AppendRequest_Session) isAppendRequest_Identity() {}
@@ -411,7 +403,12 @@ type NewEntry struct {
 	// The application's data.
 	Payload []byte `protobuf:"bytes,1,opt,name=payload,proto3" json:"payload,omitempty"`
 	// Headers by name: at most 32. A name has 1 to 64 bytes of a-z, 0-9 and '-', a value at most 1 KiB.
-	Headers       map[string]string `protobuf:"bytes,2,rep,name=headers,proto3" json:"headers,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"bytes,2,opt,name=value"`
+	Headers map[string]string `protobuf:"bytes,2,rep,name=headers,proto3" json:"headers,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"bytes,2,opt,name=value"`
+	// What happened, such as "withdrawn": at most 255 bytes without control characters; empty for none.
+	Type string `protobuf:"bytes,3,opt,name=type,proto3" json:"type,omitempty"`
+	// The streams that the entry belongs to, such as "account-17": at most 64, each 1 to 255 bytes without control
+	// characters. They are a set, and are returned in sorted order.
+	Tags          []string `protobuf:"bytes,4,rep,name=tags,proto3" json:"tags,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -460,139 +457,14 @@ func (x *NewEntry) GetHeaders() map[string]string {
 	return nil
 }
 
-// Entries with types and tags, and what must hold for them to be appended.
-type Events struct {
-	state protoimpl.MessageState `protogen:"open.v1"`
-	// The entries: 1 to 4,096, with at most 8,192 tags together. Types and tags count against the size limits.
-	Entries []*Event `protobuf:"bytes,1,rep,name=entries,proto3" json:"entries,omitempty"`
-	// Append only if this holds.
-	Condition *Condition `protobuf:"bytes,2,opt,name=condition,proto3" json:"condition,omitempty"`
-	// Acknowledge these jobs together with the append: both happen, or neither. Fails with LEASE_LOST unless every receipt
-	// is valid.
-	Ack           *Acknowledgement `protobuf:"bytes,3,opt,name=ack,proto3" json:"ack,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
-}
-
-func (x *Events) Reset() {
-	*x = Events{}
-	mi := &file_synod_v1_log_proto_msgTypes[6]
-	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
-	ms.StoreMessageInfo(mi)
-}
-
-func (x *Events) String() string {
-	return protoimpl.X.MessageStringOf(x)
-}
-
-func (*Events) ProtoMessage() {}
-
-func (x *Events) ProtoReflect() protoreflect.Message {
-	mi := &file_synod_v1_log_proto_msgTypes[6]
-	if x != nil {
-		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
-		if ms.LoadMessageInfo() == nil {
-			ms.StoreMessageInfo(mi)
-		}
-		return ms
-	}
-	return mi.MessageOf(x)
-}
-
-// Deprecated: Use Events.ProtoReflect.Descriptor instead.
-func (*Events) Descriptor() ([]byte, []int) {
-	return file_synod_v1_log_proto_rawDescGZIP(), []int{6}
-}
-
-func (x *Events) GetEntries() []*Event {
-	if x != nil {
-		return x.Entries
-	}
-	return nil
-}
-
-func (x *Events) GetCondition() *Condition {
-	if x != nil {
-		return x.Condition
-	}
-	return nil
-}
-
-func (x *Events) GetAck() *Acknowledgement {
-	if x != nil {
-		return x.Ack
-	}
-	return nil
-}
-
-// An entry to append, with its type and tags.
-type Event struct {
-	state protoimpl.MessageState `protogen:"open.v1"`
-	// The application's data.
-	Payload []byte `protobuf:"bytes,1,opt,name=payload,proto3" json:"payload,omitempty"`
-	// Headers by name, as in NewEntry.
-	Headers map[string]string `protobuf:"bytes,2,rep,name=headers,proto3" json:"headers,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"bytes,2,opt,name=value"`
-	// What happened, such as "withdrawn": at most 255 bytes without control characters; empty for none.
-	Type string `protobuf:"bytes,3,opt,name=type,proto3" json:"type,omitempty"`
-	// The streams that the entry belongs to, such as "account-17": at most 64, each 1 to 255 bytes without control
-	// characters. They are a set, and are returned in sorted order.
-	Tags          []string `protobuf:"bytes,4,rep,name=tags,proto3" json:"tags,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
-}
-
-func (x *Event) Reset() {
-	*x = Event{}
-	mi := &file_synod_v1_log_proto_msgTypes[7]
-	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
-	ms.StoreMessageInfo(mi)
-}
-
-func (x *Event) String() string {
-	return protoimpl.X.MessageStringOf(x)
-}
-
-func (*Event) ProtoMessage() {}
-
-func (x *Event) ProtoReflect() protoreflect.Message {
-	mi := &file_synod_v1_log_proto_msgTypes[7]
-	if x != nil {
-		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
-		if ms.LoadMessageInfo() == nil {
-			ms.StoreMessageInfo(mi)
-		}
-		return ms
-	}
-	return mi.MessageOf(x)
-}
-
-// Deprecated: Use Event.ProtoReflect.Descriptor instead.
-func (*Event) Descriptor() ([]byte, []int) {
-	return file_synod_v1_log_proto_rawDescGZIP(), []int{7}
-}
-
-func (x *Event) GetPayload() []byte {
-	if x != nil {
-		return x.Payload
-	}
-	return nil
-}
-
-func (x *Event) GetHeaders() map[string]string {
-	if x != nil {
-		return x.Headers
-	}
-	return nil
-}
-
-func (x *Event) GetType() string {
+func (x *NewEntry) GetType() string {
 	if x != nil {
 		return x.Type
 	}
 	return ""
 }
 
-func (x *Event) GetTags() []string {
+func (x *NewEntry) GetTags() []string {
 	if x != nil {
 		return x.Tags
 	}
@@ -611,7 +483,7 @@ type Query struct {
 
 func (x *Query) Reset() {
 	*x = Query{}
-	mi := &file_synod_v1_log_proto_msgTypes[8]
+	mi := &file_synod_v1_log_proto_msgTypes[6]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -623,7 +495,7 @@ func (x *Query) String() string {
 func (*Query) ProtoMessage() {}
 
 func (x *Query) ProtoReflect() protoreflect.Message {
-	mi := &file_synod_v1_log_proto_msgTypes[8]
+	mi := &file_synod_v1_log_proto_msgTypes[6]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -636,7 +508,7 @@ func (x *Query) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Query.ProtoReflect.Descriptor instead.
 func (*Query) Descriptor() ([]byte, []int) {
-	return file_synod_v1_log_proto_rawDescGZIP(), []int{8}
+	return file_synod_v1_log_proto_rawDescGZIP(), []int{6}
 }
 
 func (x *Query) GetItems() []*QueryItem {
@@ -659,7 +531,7 @@ type QueryItem struct {
 
 func (x *QueryItem) Reset() {
 	*x = QueryItem{}
-	mi := &file_synod_v1_log_proto_msgTypes[9]
+	mi := &file_synod_v1_log_proto_msgTypes[7]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -671,7 +543,7 @@ func (x *QueryItem) String() string {
 func (*QueryItem) ProtoMessage() {}
 
 func (x *QueryItem) ProtoReflect() protoreflect.Message {
-	mi := &file_synod_v1_log_proto_msgTypes[9]
+	mi := &file_synod_v1_log_proto_msgTypes[7]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -684,7 +556,7 @@ func (x *QueryItem) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use QueryItem.ProtoReflect.Descriptor instead.
 func (*QueryItem) Descriptor() ([]byte, []int) {
-	return file_synod_v1_log_proto_rawDescGZIP(), []int{9}
+	return file_synod_v1_log_proto_rawDescGZIP(), []int{7}
 }
 
 func (x *QueryItem) GetTypes() []string {
@@ -704,20 +576,24 @@ func (x *QueryItem) GetTags() []string {
 // An optimistic concurrency check, decided atomically with the append.
 type Condition struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// Fail with CONDITION_FAILED if an entry after `after` matches this. Required.
+	// Fail with CONDITION_FAILED if an entry after `after` matches this. Required. With a query without items, the
+	// append succeeds only if `after` is the last index of the log.
 	FailIf *Query `protobuf:"bytes,1,opt,name=fail_if,json=failIf,proto3" json:"fail_if,omitempty"`
 	// The index up to which the caller has seen the matches: a stream's version, or `through` of a read. With 0, no match
 	// may exist. Fails with COMPACTED if entries after it were trimmed, and with BEYOND_TAIL if the log ends before it.
 	After uint64 `protobuf:"varint,2,opt,name=after,proto3" json:"after,omitempty"`
 	// Consider only the entries that are still in the log, instead of failing with COMPACTED.
-	RetainedOnly  bool `protobuf:"varint,3,opt,name=retained_only,json=retainedOnly,proto3" json:"retained_only,omitempty"`
+	RetainedOnly bool `protobuf:"varint,3,opt,name=retained_only,json=retainedOnly,proto3" json:"retained_only,omitempty"`
+	// The entry at `after` must itself match `fail_if`, unless `after` is 0 or has been trimmed; otherwise the request fails
+	// with CONDITION_FAILED. Set it when `after` is a stream's version, and not when it is `through` of a read.
+	Exact         bool `protobuf:"varint,4,opt,name=exact,proto3" json:"exact,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *Condition) Reset() {
 	*x = Condition{}
-	mi := &file_synod_v1_log_proto_msgTypes[10]
+	mi := &file_synod_v1_log_proto_msgTypes[8]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -729,7 +605,7 @@ func (x *Condition) String() string {
 func (*Condition) ProtoMessage() {}
 
 func (x *Condition) ProtoReflect() protoreflect.Message {
-	mi := &file_synod_v1_log_proto_msgTypes[10]
+	mi := &file_synod_v1_log_proto_msgTypes[8]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -742,7 +618,7 @@ func (x *Condition) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Condition.ProtoReflect.Descriptor instead.
 func (*Condition) Descriptor() ([]byte, []int) {
-	return file_synod_v1_log_proto_rawDescGZIP(), []int{10}
+	return file_synod_v1_log_proto_rawDescGZIP(), []int{8}
 }
 
 func (x *Condition) GetFailIf() *Query {
@@ -766,6 +642,13 @@ func (x *Condition) GetRetainedOnly() bool {
 	return false
 }
 
+func (x *Condition) GetExact() bool {
+	if x != nil {
+		return x.Exact
+	}
+	return false
+}
+
 // Jobs of one queue that an append completes.
 type Acknowledgement struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -779,7 +662,7 @@ type Acknowledgement struct {
 
 func (x *Acknowledgement) Reset() {
 	*x = Acknowledgement{}
-	mi := &file_synod_v1_log_proto_msgTypes[11]
+	mi := &file_synod_v1_log_proto_msgTypes[9]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -791,7 +674,7 @@ func (x *Acknowledgement) String() string {
 func (*Acknowledgement) ProtoMessage() {}
 
 func (x *Acknowledgement) ProtoReflect() protoreflect.Message {
-	mi := &file_synod_v1_log_proto_msgTypes[11]
+	mi := &file_synod_v1_log_proto_msgTypes[9]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -804,7 +687,7 @@ func (x *Acknowledgement) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Acknowledgement.ProtoReflect.Descriptor instead.
 func (*Acknowledgement) Descriptor() ([]byte, []int) {
-	return file_synod_v1_log_proto_rawDescGZIP(), []int{11}
+	return file_synod_v1_log_proto_rawDescGZIP(), []int{9}
 }
 
 func (x *Acknowledgement) GetQueue() string {
@@ -827,8 +710,8 @@ type SessionCall struct {
 	// The session's id, from OpenSession.
 	Session uint64 `protobuf:"varint,1,opt,name=session,proto3" json:"session,omitempty"`
 	// The number of the request: 1 for the first, then one more each. A number after the next one is rejected, so that a
-	// session's requests are appended in order. A request that failed with EXPECTED_INDEX, CONDITION_FAILED, COMPACTED,
-	// BEYOND_TAIL or LEASE_LOST has used its number.
+	// session's requests are appended in order. A request that failed with CONDITION_FAILED, COMPACTED, BEYOND_TAIL
+	// or LEASE_LOST has used its number.
 	Sequence uint64 `protobuf:"varint,2,opt,name=sequence,proto3" json:"sequence,omitempty"`
 	// The client has the responses to all requests up to this number, so the log may forget them.
 	Acknowledged  uint64 `protobuf:"varint,3,opt,name=acknowledged,proto3" json:"acknowledged,omitempty"`
@@ -838,7 +721,7 @@ type SessionCall struct {
 
 func (x *SessionCall) Reset() {
 	*x = SessionCall{}
-	mi := &file_synod_v1_log_proto_msgTypes[12]
+	mi := &file_synod_v1_log_proto_msgTypes[10]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -850,7 +733,7 @@ func (x *SessionCall) String() string {
 func (*SessionCall) ProtoMessage() {}
 
 func (x *SessionCall) ProtoReflect() protoreflect.Message {
-	mi := &file_synod_v1_log_proto_msgTypes[12]
+	mi := &file_synod_v1_log_proto_msgTypes[10]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -863,7 +746,7 @@ func (x *SessionCall) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SessionCall.ProtoReflect.Descriptor instead.
 func (*SessionCall) Descriptor() ([]byte, []int) {
-	return file_synod_v1_log_proto_rawDescGZIP(), []int{12}
+	return file_synod_v1_log_proto_rawDescGZIP(), []int{10}
 }
 
 func (x *SessionCall) GetSession() uint64 {
@@ -901,7 +784,7 @@ type IdempotencyKey struct {
 
 func (x *IdempotencyKey) Reset() {
 	*x = IdempotencyKey{}
-	mi := &file_synod_v1_log_proto_msgTypes[13]
+	mi := &file_synod_v1_log_proto_msgTypes[11]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -913,7 +796,7 @@ func (x *IdempotencyKey) String() string {
 func (*IdempotencyKey) ProtoMessage() {}
 
 func (x *IdempotencyKey) ProtoReflect() protoreflect.Message {
-	mi := &file_synod_v1_log_proto_msgTypes[13]
+	mi := &file_synod_v1_log_proto_msgTypes[11]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -926,7 +809,7 @@ func (x *IdempotencyKey) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use IdempotencyKey.ProtoReflect.Descriptor instead.
 func (*IdempotencyKey) Descriptor() ([]byte, []int) {
-	return file_synod_v1_log_proto_rawDescGZIP(), []int{13}
+	return file_synod_v1_log_proto_rawDescGZIP(), []int{11}
 }
 
 func (x *IdempotencyKey) GetKey() []byte {
@@ -958,7 +841,7 @@ type AppendResponse struct {
 
 func (x *AppendResponse) Reset() {
 	*x = AppendResponse{}
-	mi := &file_synod_v1_log_proto_msgTypes[14]
+	mi := &file_synod_v1_log_proto_msgTypes[12]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -970,7 +853,7 @@ func (x *AppendResponse) String() string {
 func (*AppendResponse) ProtoMessage() {}
 
 func (x *AppendResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_synod_v1_log_proto_msgTypes[14]
+	mi := &file_synod_v1_log_proto_msgTypes[12]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -983,7 +866,7 @@ func (x *AppendResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AppendResponse.ProtoReflect.Descriptor instead.
 func (*AppendResponse) Descriptor() ([]byte, []int) {
-	return file_synod_v1_log_proto_rawDescGZIP(), []int{14}
+	return file_synod_v1_log_proto_rawDescGZIP(), []int{12}
 }
 
 func (x *AppendResponse) GetFirstIndex() uint64 {
@@ -1016,7 +899,7 @@ type OpenSessionRequest struct {
 
 func (x *OpenSessionRequest) Reset() {
 	*x = OpenSessionRequest{}
-	mi := &file_synod_v1_log_proto_msgTypes[15]
+	mi := &file_synod_v1_log_proto_msgTypes[13]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1028,7 +911,7 @@ func (x *OpenSessionRequest) String() string {
 func (*OpenSessionRequest) ProtoMessage() {}
 
 func (x *OpenSessionRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_synod_v1_log_proto_msgTypes[15]
+	mi := &file_synod_v1_log_proto_msgTypes[13]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1041,7 +924,7 @@ func (x *OpenSessionRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use OpenSessionRequest.ProtoReflect.Descriptor instead.
 func (*OpenSessionRequest) Descriptor() ([]byte, []int) {
-	return file_synod_v1_log_proto_rawDescGZIP(), []int{15}
+	return file_synod_v1_log_proto_rawDescGZIP(), []int{13}
 }
 
 // A session.
@@ -1055,7 +938,7 @@ type OpenSessionResponse struct {
 
 func (x *OpenSessionResponse) Reset() {
 	*x = OpenSessionResponse{}
-	mi := &file_synod_v1_log_proto_msgTypes[16]
+	mi := &file_synod_v1_log_proto_msgTypes[14]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1067,7 +950,7 @@ func (x *OpenSessionResponse) String() string {
 func (*OpenSessionResponse) ProtoMessage() {}
 
 func (x *OpenSessionResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_synod_v1_log_proto_msgTypes[16]
+	mi := &file_synod_v1_log_proto_msgTypes[14]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1080,7 +963,7 @@ func (x *OpenSessionResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use OpenSessionResponse.ProtoReflect.Descriptor instead.
 func (*OpenSessionResponse) Descriptor() ([]byte, []int) {
-	return file_synod_v1_log_proto_rawDescGZIP(), []int{16}
+	return file_synod_v1_log_proto_rawDescGZIP(), []int{14}
 }
 
 func (x *OpenSessionResponse) GetSession() uint64 {
@@ -1101,7 +984,7 @@ type CloseSessionRequest struct {
 
 func (x *CloseSessionRequest) Reset() {
 	*x = CloseSessionRequest{}
-	mi := &file_synod_v1_log_proto_msgTypes[17]
+	mi := &file_synod_v1_log_proto_msgTypes[15]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1113,7 +996,7 @@ func (x *CloseSessionRequest) String() string {
 func (*CloseSessionRequest) ProtoMessage() {}
 
 func (x *CloseSessionRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_synod_v1_log_proto_msgTypes[17]
+	mi := &file_synod_v1_log_proto_msgTypes[15]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1126,7 +1009,7 @@ func (x *CloseSessionRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CloseSessionRequest.ProtoReflect.Descriptor instead.
 func (*CloseSessionRequest) Descriptor() ([]byte, []int) {
-	return file_synod_v1_log_proto_rawDescGZIP(), []int{17}
+	return file_synod_v1_log_proto_rawDescGZIP(), []int{15}
 }
 
 func (x *CloseSessionRequest) GetSession() uint64 {
@@ -1145,7 +1028,7 @@ type CloseSessionResponse struct {
 
 func (x *CloseSessionResponse) Reset() {
 	*x = CloseSessionResponse{}
-	mi := &file_synod_v1_log_proto_msgTypes[18]
+	mi := &file_synod_v1_log_proto_msgTypes[16]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1157,7 +1040,7 @@ func (x *CloseSessionResponse) String() string {
 func (*CloseSessionResponse) ProtoMessage() {}
 
 func (x *CloseSessionResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_synod_v1_log_proto_msgTypes[18]
+	mi := &file_synod_v1_log_proto_msgTypes[16]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1170,14 +1053,14 @@ func (x *CloseSessionResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CloseSessionResponse.ProtoReflect.Descriptor instead.
 func (*CloseSessionResponse) Descriptor() ([]byte, []int) {
-	return file_synod_v1_log_proto_rawDescGZIP(), []int{18}
+	return file_synod_v1_log_proto_rawDescGZIP(), []int{16}
 }
 
 // One append of the stream.
 type AppendStreamRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// Chosen by the caller, unique among its requests in flight on this stream; not 0.
-	Tag uint64 `protobuf:"varint,1,opt,name=tag,proto3" json:"tag,omitempty"`
+	RequestId uint64 `protobuf:"varint,1,opt,name=request_id,json=requestId,proto3" json:"request_id,omitempty"`
 	// The append.
 	Append *AppendRequest `protobuf:"bytes,2,opt,name=append,proto3" json:"append,omitempty"`
 	// Timeout in milliseconds; 0 for none.
@@ -1188,7 +1071,7 @@ type AppendStreamRequest struct {
 
 func (x *AppendStreamRequest) Reset() {
 	*x = AppendStreamRequest{}
-	mi := &file_synod_v1_log_proto_msgTypes[19]
+	mi := &file_synod_v1_log_proto_msgTypes[17]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1200,7 +1083,7 @@ func (x *AppendStreamRequest) String() string {
 func (*AppendStreamRequest) ProtoMessage() {}
 
 func (x *AppendStreamRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_synod_v1_log_proto_msgTypes[19]
+	mi := &file_synod_v1_log_proto_msgTypes[17]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1213,12 +1096,12 @@ func (x *AppendStreamRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AppendStreamRequest.ProtoReflect.Descriptor instead.
 func (*AppendStreamRequest) Descriptor() ([]byte, []int) {
-	return file_synod_v1_log_proto_rawDescGZIP(), []int{19}
+	return file_synod_v1_log_proto_rawDescGZIP(), []int{17}
 }
 
-func (x *AppendStreamRequest) GetTag() uint64 {
+func (x *AppendStreamRequest) GetRequestId() uint64 {
 	if x != nil {
-		return x.Tag
+		return x.RequestId
 	}
 	return 0
 }
@@ -1240,8 +1123,8 @@ func (x *AppendStreamRequest) GetTimeoutMs() uint32 {
 // The outcome of one append of the stream.
 type AppendStreamResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// The tag of the request.
-	Tag uint64 `protobuf:"varint,1,opt,name=tag,proto3" json:"tag,omitempty"`
+	// The id of the request.
+	RequestId uint64 `protobuf:"varint,1,opt,name=request_id,json=requestId,proto3" json:"request_id,omitempty"`
 	// The outcome.
 	//
 	// Types that are valid to be assigned to Outcome:
@@ -1255,7 +1138,7 @@ type AppendStreamResponse struct {
 
 func (x *AppendStreamResponse) Reset() {
 	*x = AppendStreamResponse{}
-	mi := &file_synod_v1_log_proto_msgTypes[20]
+	mi := &file_synod_v1_log_proto_msgTypes[18]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1267,7 +1150,7 @@ func (x *AppendStreamResponse) String() string {
 func (*AppendStreamResponse) ProtoMessage() {}
 
 func (x *AppendStreamResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_synod_v1_log_proto_msgTypes[20]
+	mi := &file_synod_v1_log_proto_msgTypes[18]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1280,12 +1163,12 @@ func (x *AppendStreamResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AppendStreamResponse.ProtoReflect.Descriptor instead.
 func (*AppendStreamResponse) Descriptor() ([]byte, []int) {
-	return file_synod_v1_log_proto_rawDescGZIP(), []int{20}
+	return file_synod_v1_log_proto_rawDescGZIP(), []int{18}
 }
 
-func (x *AppendStreamResponse) GetTag() uint64 {
+func (x *AppendStreamResponse) GetRequestId() uint64 {
 	if x != nil {
-		return x.Tag
+		return x.RequestId
 	}
 	return 0
 }
@@ -1354,7 +1237,7 @@ type Entry struct {
 
 func (x *Entry) Reset() {
 	*x = Entry{}
-	mi := &file_synod_v1_log_proto_msgTypes[21]
+	mi := &file_synod_v1_log_proto_msgTypes[19]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1366,7 +1249,7 @@ func (x *Entry) String() string {
 func (*Entry) ProtoMessage() {}
 
 func (x *Entry) ProtoReflect() protoreflect.Message {
-	mi := &file_synod_v1_log_proto_msgTypes[21]
+	mi := &file_synod_v1_log_proto_msgTypes[19]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1379,7 +1262,7 @@ func (x *Entry) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Entry.ProtoReflect.Descriptor instead.
 func (*Entry) Descriptor() ([]byte, []int) {
-	return file_synod_v1_log_proto_rawDescGZIP(), []int{21}
+	return file_synod_v1_log_proto_rawDescGZIP(), []int{19}
 }
 
 func (x *Entry) GetIndex() uint64 {
@@ -1432,19 +1315,21 @@ type ReadRequest struct {
 	// Maximum number of entries, up to 4,096; 0 for the default, 1,024.
 	Limit uint64 `protobuf:"varint,2,opt,name=limit,proto3" json:"limit,omitempty"`
 	// The read consistency.
-	Consistency *Consistency `protobuf:"bytes,6,opt,name=consistency,proto3" json:"consistency,omitempty"`
+	Consistency *Consistency `protobuf:"bytes,3,opt,name=consistency,proto3" json:"consistency,omitempty"`
 	// Approximate maximum size of all payloads in bytes, up to 1 MiB; 0 for the default, 256 KiB. At least one entry is
 	// returned.
-	MaxBytes uint32 `protobuf:"varint,7,opt,name=max_bytes,json=maxBytes,proto3" json:"max_bytes,omitempty"`
+	MaxBytes uint32 `protobuf:"varint,4,opt,name=max_bytes,json=maxBytes,proto3" json:"max_bytes,omitempty"`
 	// Return the newest entries first, from `from` backwards.
-	Reverse       bool `protobuf:"varint,8,opt,name=reverse,proto3" json:"reverse,omitempty"`
+	Reverse bool `protobuf:"varint,5,opt,name=reverse,proto3" json:"reverse,omitempty"`
+	// Return only the entries that match; if unset, all. At most 65,536 candidates are examined for one page.
+	Query         *Query `protobuf:"bytes,6,opt,name=query,proto3" json:"query,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *ReadRequest) Reset() {
 	*x = ReadRequest{}
-	mi := &file_synod_v1_log_proto_msgTypes[22]
+	mi := &file_synod_v1_log_proto_msgTypes[20]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1456,7 +1341,7 @@ func (x *ReadRequest) String() string {
 func (*ReadRequest) ProtoMessage() {}
 
 func (x *ReadRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_synod_v1_log_proto_msgTypes[22]
+	mi := &file_synod_v1_log_proto_msgTypes[20]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1469,7 +1354,7 @@ func (x *ReadRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReadRequest.ProtoReflect.Descriptor instead.
 func (*ReadRequest) Descriptor() ([]byte, []int) {
-	return file_synod_v1_log_proto_rawDescGZIP(), []int{22}
+	return file_synod_v1_log_proto_rawDescGZIP(), []int{20}
 }
 
 func (x *ReadRequest) GetFrom() uint64 {
@@ -1507,6 +1392,13 @@ func (x *ReadRequest) GetReverse() bool {
 	return false
 }
 
+func (x *ReadRequest) GetQuery() *Query {
+	if x != nil {
+		return x.Query
+	}
+	return nil
+}
+
 // A request for several pages.
 type ReadBatchRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -1520,7 +1412,7 @@ type ReadBatchRequest struct {
 
 func (x *ReadBatchRequest) Reset() {
 	*x = ReadBatchRequest{}
-	mi := &file_synod_v1_log_proto_msgTypes[23]
+	mi := &file_synod_v1_log_proto_msgTypes[21]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1532,7 +1424,7 @@ func (x *ReadBatchRequest) String() string {
 func (*ReadBatchRequest) ProtoMessage() {}
 
 func (x *ReadBatchRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_synod_v1_log_proto_msgTypes[23]
+	mi := &file_synod_v1_log_proto_msgTypes[21]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1545,7 +1437,7 @@ func (x *ReadBatchRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReadBatchRequest.ProtoReflect.Descriptor instead.
 func (*ReadBatchRequest) Descriptor() ([]byte, []int) {
-	return file_synod_v1_log_proto_rawDescGZIP(), []int{23}
+	return file_synod_v1_log_proto_rawDescGZIP(), []int{21}
 }
 
 func (x *ReadBatchRequest) GetRanges() []*ReadRange {
@@ -1575,7 +1467,7 @@ type ReadRange struct {
 
 func (x *ReadRange) Reset() {
 	*x = ReadRange{}
-	mi := &file_synod_v1_log_proto_msgTypes[24]
+	mi := &file_synod_v1_log_proto_msgTypes[22]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1587,7 +1479,7 @@ func (x *ReadRange) String() string {
 func (*ReadRange) ProtoMessage() {}
 
 func (x *ReadRange) ProtoReflect() protoreflect.Message {
-	mi := &file_synod_v1_log_proto_msgTypes[24]
+	mi := &file_synod_v1_log_proto_msgTypes[22]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1600,7 +1492,7 @@ func (x *ReadRange) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReadRange.ProtoReflect.Descriptor instead.
 func (*ReadRange) Descriptor() ([]byte, []int) {
-	return file_synod_v1_log_proto_rawDescGZIP(), []int{24}
+	return file_synod_v1_log_proto_rawDescGZIP(), []int{22}
 }
 
 func (x *ReadRange) GetFrom() uint64 {
@@ -1629,7 +1521,7 @@ type ReadBatchResponse struct {
 
 func (x *ReadBatchResponse) Reset() {
 	*x = ReadBatchResponse{}
-	mi := &file_synod_v1_log_proto_msgTypes[25]
+	mi := &file_synod_v1_log_proto_msgTypes[23]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1641,7 +1533,7 @@ func (x *ReadBatchResponse) String() string {
 func (*ReadBatchResponse) ProtoMessage() {}
 
 func (x *ReadBatchResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_synod_v1_log_proto_msgTypes[25]
+	mi := &file_synod_v1_log_proto_msgTypes[23]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1654,67 +1546,12 @@ func (x *ReadBatchResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReadBatchResponse.ProtoReflect.Descriptor instead.
 func (*ReadBatchResponse) Descriptor() ([]byte, []int) {
-	return file_synod_v1_log_proto_rawDescGZIP(), []int{25}
+	return file_synod_v1_log_proto_rawDescGZIP(), []int{23}
 }
 
 func (x *ReadBatchResponse) GetPages() []*ReadResponse {
 	if x != nil {
 		return x.Pages
-	}
-	return nil
-}
-
-// A request for a page of matching entries. At most 65,536 candidates are examined for one page.
-type ReadFilteredRequest struct {
-	state protoimpl.MessageState `protogen:"open.v1"`
-	// The start, the limits and the consistency.
-	Read *ReadRequest `protobuf:"bytes,1,opt,name=read,proto3" json:"read,omitempty"`
-	// The filter. Required.
-	Query         *Query `protobuf:"bytes,2,opt,name=query,proto3" json:"query,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
-}
-
-func (x *ReadFilteredRequest) Reset() {
-	*x = ReadFilteredRequest{}
-	mi := &file_synod_v1_log_proto_msgTypes[26]
-	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
-	ms.StoreMessageInfo(mi)
-}
-
-func (x *ReadFilteredRequest) String() string {
-	return protoimpl.X.MessageStringOf(x)
-}
-
-func (*ReadFilteredRequest) ProtoMessage() {}
-
-func (x *ReadFilteredRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_synod_v1_log_proto_msgTypes[26]
-	if x != nil {
-		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
-		if ms.LoadMessageInfo() == nil {
-			ms.StoreMessageInfo(mi)
-		}
-		return ms
-	}
-	return mi.MessageOf(x)
-}
-
-// Deprecated: Use ReadFilteredRequest.ProtoReflect.Descriptor instead.
-func (*ReadFilteredRequest) Descriptor() ([]byte, []int) {
-	return file_synod_v1_log_proto_rawDescGZIP(), []int{26}
-}
-
-func (x *ReadFilteredRequest) GetRead() *ReadRequest {
-	if x != nil {
-		return x.Read
-	}
-	return nil
-}
-
-func (x *ReadFilteredRequest) GetQuery() *Query {
-	if x != nil {
-		return x.Query
 	}
 	return nil
 }
@@ -1739,7 +1576,7 @@ type ReadResponse struct {
 
 func (x *ReadResponse) Reset() {
 	*x = ReadResponse{}
-	mi := &file_synod_v1_log_proto_msgTypes[27]
+	mi := &file_synod_v1_log_proto_msgTypes[24]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1751,7 +1588,7 @@ func (x *ReadResponse) String() string {
 func (*ReadResponse) ProtoMessage() {}
 
 func (x *ReadResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_synod_v1_log_proto_msgTypes[27]
+	mi := &file_synod_v1_log_proto_msgTypes[24]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1764,7 +1601,7 @@ func (x *ReadResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReadResponse.ProtoReflect.Descriptor instead.
 func (*ReadResponse) Descriptor() ([]byte, []int) {
-	return file_synod_v1_log_proto_rawDescGZIP(), []int{27}
+	return file_synod_v1_log_proto_rawDescGZIP(), []int{24}
 }
 
 func (x *ReadResponse) GetEntries() []*Entry {
@@ -1802,61 +1639,6 @@ func (x *ReadResponse) GetThrough() uint64 {
 	return 0
 }
 
-// A request for a stream of matching entries.
-type SubscribeFilteredRequest struct {
-	state protoimpl.MessageState `protogen:"open.v1"`
-	// The start and the end.
-	Subscribe *SubscribeRequest `protobuf:"bytes,1,opt,name=subscribe,proto3" json:"subscribe,omitempty"`
-	// The filter. Required.
-	Query         *Query `protobuf:"bytes,2,opt,name=query,proto3" json:"query,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
-}
-
-func (x *SubscribeFilteredRequest) Reset() {
-	*x = SubscribeFilteredRequest{}
-	mi := &file_synod_v1_log_proto_msgTypes[28]
-	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
-	ms.StoreMessageInfo(mi)
-}
-
-func (x *SubscribeFilteredRequest) String() string {
-	return protoimpl.X.MessageStringOf(x)
-}
-
-func (*SubscribeFilteredRequest) ProtoMessage() {}
-
-func (x *SubscribeFilteredRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_synod_v1_log_proto_msgTypes[28]
-	if x != nil {
-		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
-		if ms.LoadMessageInfo() == nil {
-			ms.StoreMessageInfo(mi)
-		}
-		return ms
-	}
-	return mi.MessageOf(x)
-}
-
-// Deprecated: Use SubscribeFilteredRequest.ProtoReflect.Descriptor instead.
-func (*SubscribeFilteredRequest) Descriptor() ([]byte, []int) {
-	return file_synod_v1_log_proto_rawDescGZIP(), []int{28}
-}
-
-func (x *SubscribeFilteredRequest) GetSubscribe() *SubscribeRequest {
-	if x != nil {
-		return x.Subscribe
-	}
-	return nil
-}
-
-func (x *SubscribeFilteredRequest) GetQuery() *Query {
-	if x != nil {
-		return x.Query
-	}
-	return nil
-}
-
 // A request for a stream of entries.
 type SubscribeRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -1870,6 +1652,8 @@ type SubscribeRequest struct {
 	//	*SubscribeRequest_Consumer
 	//	*SubscribeRequest_Time
 	Start isSubscribeRequest_Start `protobuf_oneof:"start"`
+	// Send only the entries that match; if unset, all.
+	Query *Query `protobuf:"bytes,6,opt,name=query,proto3" json:"query,omitempty"`
 	// Where to end. If unset, the stream does not end.
 	//
 	// Types that are valid to be assigned to End:
@@ -1883,7 +1667,7 @@ type SubscribeRequest struct {
 
 func (x *SubscribeRequest) Reset() {
 	*x = SubscribeRequest{}
-	mi := &file_synod_v1_log_proto_msgTypes[29]
+	mi := &file_synod_v1_log_proto_msgTypes[25]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1895,7 +1679,7 @@ func (x *SubscribeRequest) String() string {
 func (*SubscribeRequest) ProtoMessage() {}
 
 func (x *SubscribeRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_synod_v1_log_proto_msgTypes[29]
+	mi := &file_synod_v1_log_proto_msgTypes[25]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1908,7 +1692,7 @@ func (x *SubscribeRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SubscribeRequest.ProtoReflect.Descriptor instead.
 func (*SubscribeRequest) Descriptor() ([]byte, []int) {
-	return file_synod_v1_log_proto_rawDescGZIP(), []int{29}
+	return file_synod_v1_log_proto_rawDescGZIP(), []int{25}
 }
 
 func (x *SubscribeRequest) GetStart() isSubscribeRequest_Start {
@@ -1959,6 +1743,13 @@ func (x *SubscribeRequest) GetTime() *timestamppb.Timestamp {
 		if x, ok := x.Start.(*SubscribeRequest_Time); ok {
 			return x.Time
 		}
+	}
+	return nil
+}
+
+func (x *SubscribeRequest) GetQuery() *Query {
+	if x != nil {
+		return x.Query
 	}
 	return nil
 }
@@ -2034,12 +1825,12 @@ type isSubscribeRequest_End interface {
 
 type SubscribeRequest_Until struct {
 	// With the entry at this index.
-	Until uint64 `protobuf:"varint,10,opt,name=until,proto3,oneof"`
+	Until uint64 `protobuf:"varint,7,opt,name=until,proto3,oneof"`
 }
 
 type SubscribeRequest_Tail struct {
 	// With the last entry that was acknowledged before the request.
-	Tail *AtTail `protobuf:"bytes,11,opt,name=tail,proto3,oneof"`
+	Tail *AtTail `protobuf:"bytes,8,opt,name=tail,proto3,oneof"`
 }
 
 func (*SubscribeRequest_Until) isSubscribeRequest_End() {}
@@ -2055,7 +1846,7 @@ type FirstRetained struct {
 
 func (x *FirstRetained) Reset() {
 	*x = FirstRetained{}
-	mi := &file_synod_v1_log_proto_msgTypes[30]
+	mi := &file_synod_v1_log_proto_msgTypes[26]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2067,7 +1858,7 @@ func (x *FirstRetained) String() string {
 func (*FirstRetained) ProtoMessage() {}
 
 func (x *FirstRetained) ProtoReflect() protoreflect.Message {
-	mi := &file_synod_v1_log_proto_msgTypes[30]
+	mi := &file_synod_v1_log_proto_msgTypes[26]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2080,7 +1871,7 @@ func (x *FirstRetained) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FirstRetained.ProtoReflect.Descriptor instead.
 func (*FirstRetained) Descriptor() ([]byte, []int) {
-	return file_synod_v1_log_proto_rawDescGZIP(), []int{30}
+	return file_synod_v1_log_proto_rawDescGZIP(), []int{26}
 }
 
 // Start after the last entry.
@@ -2092,7 +1883,7 @@ type Now struct {
 
 func (x *Now) Reset() {
 	*x = Now{}
-	mi := &file_synod_v1_log_proto_msgTypes[31]
+	mi := &file_synod_v1_log_proto_msgTypes[27]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2104,7 +1895,7 @@ func (x *Now) String() string {
 func (*Now) ProtoMessage() {}
 
 func (x *Now) ProtoReflect() protoreflect.Message {
-	mi := &file_synod_v1_log_proto_msgTypes[31]
+	mi := &file_synod_v1_log_proto_msgTypes[27]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2117,7 +1908,7 @@ func (x *Now) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Now.ProtoReflect.Descriptor instead.
 func (*Now) Descriptor() ([]byte, []int) {
-	return file_synod_v1_log_proto_rawDescGZIP(), []int{31}
+	return file_synod_v1_log_proto_rawDescGZIP(), []int{27}
 }
 
 // End with the last entry.
@@ -2129,7 +1920,7 @@ type AtTail struct {
 
 func (x *AtTail) Reset() {
 	*x = AtTail{}
-	mi := &file_synod_v1_log_proto_msgTypes[32]
+	mi := &file_synod_v1_log_proto_msgTypes[28]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2141,7 +1932,7 @@ func (x *AtTail) String() string {
 func (*AtTail) ProtoMessage() {}
 
 func (x *AtTail) ProtoReflect() protoreflect.Message {
-	mi := &file_synod_v1_log_proto_msgTypes[32]
+	mi := &file_synod_v1_log_proto_msgTypes[28]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2154,15 +1945,15 @@ func (x *AtTail) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AtTail.ProtoReflect.Descriptor instead.
 func (*AtTail) Descriptor() ([]byte, []int) {
-	return file_synod_v1_log_proto_rawDescGZIP(), []int{32}
+	return file_synod_v1_log_proto_rawDescGZIP(), []int{28}
 }
 
 // The next entries, or an event of the stream.
 type SubscribeResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// Entries in order, directly after the previous ones; with a filter, the next matches.
+	// Entries in order, directly after the previous ones; with a query, the next matches.
 	Entries []*Entry `protobuf:"bytes,1,rep,name=entries,proto3" json:"entries,omitempty"`
-	// Every match up to this index has been sent: resume after it, and advance a consumer to it. With a filter, a message
+	// Every match up to this index has been sent: resume after it, and advance a consumer to it. With a query, a message
 	// may have nothing else.
 	Through uint64 `protobuf:"varint,4,opt,name=through,proto3" json:"through,omitempty"`
 	// Set only if there are no entries.
@@ -2178,7 +1969,7 @@ type SubscribeResponse struct {
 
 func (x *SubscribeResponse) Reset() {
 	*x = SubscribeResponse{}
-	mi := &file_synod_v1_log_proto_msgTypes[33]
+	mi := &file_synod_v1_log_proto_msgTypes[29]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2190,7 +1981,7 @@ func (x *SubscribeResponse) String() string {
 func (*SubscribeResponse) ProtoMessage() {}
 
 func (x *SubscribeResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_synod_v1_log_proto_msgTypes[33]
+	mi := &file_synod_v1_log_proto_msgTypes[29]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2203,7 +1994,7 @@ func (x *SubscribeResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SubscribeResponse.ProtoReflect.Descriptor instead.
 func (*SubscribeResponse) Descriptor() ([]byte, []int) {
-	return file_synod_v1_log_proto_rawDescGZIP(), []int{33}
+	return file_synod_v1_log_proto_rawDescGZIP(), []int{29}
 }
 
 func (x *SubscribeResponse) GetEntries() []*Entry {
@@ -2274,7 +2065,7 @@ type CaughtUp struct {
 
 func (x *CaughtUp) Reset() {
 	*x = CaughtUp{}
-	mi := &file_synod_v1_log_proto_msgTypes[34]
+	mi := &file_synod_v1_log_proto_msgTypes[30]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2286,7 +2077,7 @@ func (x *CaughtUp) String() string {
 func (*CaughtUp) ProtoMessage() {}
 
 func (x *CaughtUp) ProtoReflect() protoreflect.Message {
-	mi := &file_synod_v1_log_proto_msgTypes[34]
+	mi := &file_synod_v1_log_proto_msgTypes[30]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2299,7 +2090,7 @@ func (x *CaughtUp) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CaughtUp.ProtoReflect.Descriptor instead.
 func (*CaughtUp) Descriptor() ([]byte, []int) {
-	return file_synod_v1_log_proto_rawDescGZIP(), []int{34}
+	return file_synod_v1_log_proto_rawDescGZIP(), []int{30}
 }
 
 func (x *CaughtUp) GetLastIndex() uint64 {
@@ -2320,7 +2111,7 @@ type Heartbeat struct {
 
 func (x *Heartbeat) Reset() {
 	*x = Heartbeat{}
-	mi := &file_synod_v1_log_proto_msgTypes[35]
+	mi := &file_synod_v1_log_proto_msgTypes[31]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2332,7 +2123,7 @@ func (x *Heartbeat) String() string {
 func (*Heartbeat) ProtoMessage() {}
 
 func (x *Heartbeat) ProtoReflect() protoreflect.Message {
-	mi := &file_synod_v1_log_proto_msgTypes[35]
+	mi := &file_synod_v1_log_proto_msgTypes[31]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2345,7 +2136,7 @@ func (x *Heartbeat) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Heartbeat.ProtoReflect.Descriptor instead.
 func (*Heartbeat) Descriptor() ([]byte, []int) {
-	return file_synod_v1_log_proto_rawDescGZIP(), []int{35}
+	return file_synod_v1_log_proto_rawDescGZIP(), []int{31}
 }
 
 func (x *Heartbeat) GetLastIndex() uint64 {
@@ -2359,14 +2150,14 @@ func (x *Heartbeat) GetLastIndex() uint64 {
 type TailRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// The read consistency.
-	Consistency   *Consistency `protobuf:"bytes,4,opt,name=consistency,proto3" json:"consistency,omitempty"`
+	Consistency   *Consistency `protobuf:"bytes,1,opt,name=consistency,proto3" json:"consistency,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *TailRequest) Reset() {
 	*x = TailRequest{}
-	mi := &file_synod_v1_log_proto_msgTypes[36]
+	mi := &file_synod_v1_log_proto_msgTypes[32]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2378,7 +2169,7 @@ func (x *TailRequest) String() string {
 func (*TailRequest) ProtoMessage() {}
 
 func (x *TailRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_synod_v1_log_proto_msgTypes[36]
+	mi := &file_synod_v1_log_proto_msgTypes[32]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2391,7 +2182,7 @@ func (x *TailRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TailRequest.ProtoReflect.Descriptor instead.
 func (*TailRequest) Descriptor() ([]byte, []int) {
-	return file_synod_v1_log_proto_rawDescGZIP(), []int{36}
+	return file_synod_v1_log_proto_rawDescGZIP(), []int{32}
 }
 
 func (x *TailRequest) GetConsistency() *Consistency {
@@ -2414,7 +2205,7 @@ type TailResponse struct {
 
 func (x *TailResponse) Reset() {
 	*x = TailResponse{}
-	mi := &file_synod_v1_log_proto_msgTypes[37]
+	mi := &file_synod_v1_log_proto_msgTypes[33]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2426,7 +2217,7 @@ func (x *TailResponse) String() string {
 func (*TailResponse) ProtoMessage() {}
 
 func (x *TailResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_synod_v1_log_proto_msgTypes[37]
+	mi := &file_synod_v1_log_proto_msgTypes[33]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2439,7 +2230,7 @@ func (x *TailResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TailResponse.ProtoReflect.Descriptor instead.
 func (*TailResponse) Descriptor() ([]byte, []int) {
-	return file_synod_v1_log_proto_rawDescGZIP(), []int{37}
+	return file_synod_v1_log_proto_rawDescGZIP(), []int{33}
 }
 
 func (x *TailResponse) GetLastIndex() uint64 {
@@ -2474,33 +2265,20 @@ const file_synod_v1_log_proto_rawDesc = "" +
 	"\bat_least\x18\x01 \x01(\x04R\aatLeast\"V\n" +
 	"\fStaleBounded\x12+\n" +
 	"\x03max\x18\x01 \x01(\v2\x19.google.protobuf.DurationR\x03max\x12\x19\n" +
-	"\bat_least\x18\x02 \x01(\x04R\aatLeast\"\xe5\x02\n" +
-	"\rAppendRequest\x12\x18\n" +
-	"\aentries\x18\x01 \x03(\fR\aentries\x123\n" +
-	"\vnew_entries\x18\b \x03(\v2\x12.synod.v1.NewEntryR\n" +
-	"newEntries\x12(\n" +
-	"\x06events\x18\t \x01(\v2\x10.synod.v1.EventsR\x06events\x12*\n" +
-	"\x0eexpected_index\x18\x02 \x01(\x04H\x01R\rexpectedIndex\x88\x01\x01\x12\x19\n" +
-	"\x05fence\x18\a \x01(\x04H\x02R\x05fence\x88\x01\x01\x121\n" +
-	"\asession\x18\x03 \x01(\v2\x15.synod.v1.SessionCallH\x00R\asession\x12,\n" +
-	"\x03key\x18\x04 \x01(\v2\x18.synod.v1.IdempotencyKeyH\x00R\x03keyB\n" +
+	"\bat_least\x18\x02 \x01(\x04R\aatLeast\"\xaf\x02\n" +
+	"\rAppendRequest\x12,\n" +
+	"\aentries\x18\x01 \x03(\v2\x12.synod.v1.NewEntryR\aentries\x121\n" +
+	"\tcondition\x18\x02 \x01(\v2\x13.synod.v1.ConditionR\tcondition\x12+\n" +
+	"\x03ack\x18\x03 \x01(\v2\x19.synod.v1.AcknowledgementR\x03ack\x12\x19\n" +
+	"\x05fence\x18\x04 \x01(\x04H\x01R\x05fence\x88\x01\x01\x121\n" +
+	"\asession\x18\x05 \x01(\v2\x15.synod.v1.SessionCallH\x00R\asession\x12,\n" +
+	"\x03key\x18\x06 \x01(\v2\x18.synod.v1.IdempotencyKeyH\x00R\x03keyB\n" +
 	"\n" +
-	"\bidentityB\x11\n" +
-	"\x0f_expected_indexB\b\n" +
-	"\x06_fenceJ\x04\b\x05\x10\x06J\x04\b\x06\x10\a\"\x9b\x01\n" +
+	"\bidentityB\b\n" +
+	"\x06_fence\"\xc3\x01\n" +
 	"\bNewEntry\x12\x18\n" +
 	"\apayload\x18\x01 \x01(\fR\apayload\x129\n" +
-	"\aheaders\x18\x02 \x03(\v2\x1f.synod.v1.NewEntry.HeadersEntryR\aheaders\x1a:\n" +
-	"\fHeadersEntry\x12\x10\n" +
-	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
-	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"\x93\x01\n" +
-	"\x06Events\x12)\n" +
-	"\aentries\x18\x01 \x03(\v2\x0f.synod.v1.EventR\aentries\x121\n" +
-	"\tcondition\x18\x02 \x01(\v2\x13.synod.v1.ConditionR\tcondition\x12+\n" +
-	"\x03ack\x18\x03 \x01(\v2\x19.synod.v1.AcknowledgementR\x03ack\"\xbd\x01\n" +
-	"\x05Event\x12\x18\n" +
-	"\apayload\x18\x01 \x01(\fR\apayload\x126\n" +
-	"\aheaders\x18\x02 \x03(\v2\x1c.synod.v1.Event.HeadersEntryR\aheaders\x12\x12\n" +
+	"\aheaders\x18\x02 \x03(\v2\x1f.synod.v1.NewEntry.HeadersEntryR\aheaders\x12\x12\n" +
 	"\x04type\x18\x03 \x01(\tR\x04type\x12\x12\n" +
 	"\x04tags\x18\x04 \x03(\tR\x04tags\x1a:\n" +
 	"\fHeadersEntry\x12\x10\n" +
@@ -2510,11 +2288,12 @@ const file_synod_v1_log_proto_rawDesc = "" +
 	"\x05items\x18\x01 \x03(\v2\x13.synod.v1.QueryItemR\x05items\"5\n" +
 	"\tQueryItem\x12\x14\n" +
 	"\x05types\x18\x01 \x03(\tR\x05types\x12\x12\n" +
-	"\x04tags\x18\x02 \x03(\tR\x04tags\"p\n" +
+	"\x04tags\x18\x02 \x03(\tR\x04tags\"\x86\x01\n" +
 	"\tCondition\x12(\n" +
 	"\afail_if\x18\x01 \x01(\v2\x0f.synod.v1.QueryR\x06failIf\x12\x14\n" +
 	"\x05after\x18\x02 \x01(\x04R\x05after\x12#\n" +
-	"\rretained_only\x18\x03 \x01(\bR\fretainedOnly\"C\n" +
+	"\rretained_only\x18\x03 \x01(\bR\fretainedOnly\x12\x14\n" +
+	"\x05exact\x18\x04 \x01(\bR\x05exact\"C\n" +
 	"\x0fAcknowledgement\x12\x14\n" +
 	"\x05queue\x18\x01 \x01(\tR\x05queue\x12\x1a\n" +
 	"\breceipts\x18\x02 \x03(\tR\breceipts\"g\n" +
@@ -2538,14 +2317,16 @@ const file_synod_v1_log_proto_rawDesc = "" +
 	"\asession\x18\x01 \x01(\x04R\asession\"/\n" +
 	"\x13CloseSessionRequest\x12\x18\n" +
 	"\asession\x18\x01 \x01(\x04R\asession\"\x16\n" +
-	"\x14CloseSessionResponse\"w\n" +
-	"\x13AppendStreamRequest\x12\x10\n" +
-	"\x03tag\x18\x01 \x01(\x04R\x03tag\x12/\n" +
+	"\x14CloseSessionResponse\"\x84\x01\n" +
+	"\x13AppendStreamRequest\x12\x1d\n" +
+	"\n" +
+	"request_id\x18\x01 \x01(\x04R\trequestId\x12/\n" +
 	"\x06append\x18\x02 \x01(\v2\x17.synod.v1.AppendRequestR\x06append\x12\x1d\n" +
 	"\n" +
-	"timeout_ms\x18\x03 \x01(\rR\ttimeoutMs\"\x9a\x01\n" +
-	"\x14AppendStreamResponse\x12\x10\n" +
-	"\x03tag\x18\x01 \x01(\x04R\x03tag\x126\n" +
+	"timeout_ms\x18\x03 \x01(\rR\ttimeoutMs\"\xa7\x01\n" +
+	"\x14AppendStreamResponse\x12\x1d\n" +
+	"\n" +
+	"request_id\x18\x01 \x01(\x04R\trequestId\x126\n" +
 	"\bappended\x18\x02 \x01(\v2\x18.synod.v1.AppendResponseH\x00R\bappended\x12-\n" +
 	"\afailure\x18\x03 \x01(\v2\x11.synod.v1.FailureH\x00R\afailureB\t\n" +
 	"\aoutcome\"\x83\x02\n" +
@@ -2558,13 +2339,14 @@ const file_synod_v1_log_proto_rawDesc = "" +
 	"\x04tags\x18\x06 \x03(\tR\x04tags\x1a:\n" +
 	"\fHeadersEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
-	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"\xb9\x01\n" +
+	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"\xce\x01\n" +
 	"\vReadRequest\x12\x12\n" +
 	"\x04from\x18\x01 \x01(\x04R\x04from\x12\x14\n" +
 	"\x05limit\x18\x02 \x01(\x04R\x05limit\x127\n" +
-	"\vconsistency\x18\x06 \x01(\v2\x15.synod.v1.ConsistencyR\vconsistency\x12\x1b\n" +
-	"\tmax_bytes\x18\a \x01(\rR\bmaxBytes\x12\x18\n" +
-	"\areverse\x18\b \x01(\bR\areverseJ\x04\b\x03\x10\x04J\x04\b\x04\x10\x05J\x04\b\x05\x10\x06\"x\n" +
+	"\vconsistency\x18\x03 \x01(\v2\x15.synod.v1.ConsistencyR\vconsistency\x12\x1b\n" +
+	"\tmax_bytes\x18\x04 \x01(\rR\bmaxBytes\x12\x18\n" +
+	"\areverse\x18\x05 \x01(\bR\areverse\x12%\n" +
+	"\x05query\x18\x06 \x01(\v2\x0f.synod.v1.QueryR\x05query\"x\n" +
 	"\x10ReadBatchRequest\x12+\n" +
 	"\x06ranges\x18\x01 \x03(\v2\x13.synod.v1.ReadRangeR\x06ranges\x127\n" +
 	"\vconsistency\x18\x02 \x01(\v2\x15.synod.v1.ConsistencyR\vconsistency\"5\n" +
@@ -2572,10 +2354,7 @@ const file_synod_v1_log_proto_rawDesc = "" +
 	"\x04from\x18\x01 \x01(\x04R\x04from\x12\x14\n" +
 	"\x05limit\x18\x02 \x01(\x04R\x05limit\"A\n" +
 	"\x11ReadBatchResponse\x12,\n" +
-	"\x05pages\x18\x01 \x03(\v2\x16.synod.v1.ReadResponseR\x05pages\"g\n" +
-	"\x13ReadFilteredRequest\x12)\n" +
-	"\x04read\x18\x01 \x01(\v2\x15.synod.v1.ReadRequestR\x04read\x12%\n" +
-	"\x05query\x18\x02 \x01(\v2\x0f.synod.v1.QueryR\x05query\"\xa7\x01\n" +
+	"\x05pages\x18\x01 \x03(\v2\x16.synod.v1.ReadResponseR\x05pages\"\xa7\x01\n" +
 	"\fReadResponse\x12)\n" +
 	"\aentries\x18\x01 \x03(\v2\x0f.synod.v1.EntryR\aentries\x12\x12\n" +
 	"\x04next\x18\x02 \x01(\x04R\x04next\x12\x1f\n" +
@@ -2583,19 +2362,16 @@ const file_synod_v1_log_proto_rawDesc = "" +
 	"firstIndex\x12\x1d\n" +
 	"\n" +
 	"last_index\x18\x04 \x01(\x04R\tlastIndex\x12\x18\n" +
-	"\athrough\x18\x05 \x01(\x04R\athrough\"{\n" +
-	"\x18SubscribeFilteredRequest\x128\n" +
-	"\tsubscribe\x18\x01 \x01(\v2\x1a.synod.v1.SubscribeRequestR\tsubscribe\x12%\n" +
-	"\x05query\x18\x02 \x01(\v2\x0f.synod.v1.QueryR\x05query\"\xad\x02\n" +
+	"\athrough\x18\x05 \x01(\x04R\athrough\"\xd4\x02\n" +
 	"\x10SubscribeRequest\x12\x14\n" +
 	"\x04from\x18\x01 \x01(\x04H\x00R\x04from\x12@\n" +
 	"\x0efirst_retained\x18\x02 \x01(\v2\x17.synod.v1.FirstRetainedH\x00R\rfirstRetained\x12!\n" +
 	"\x03now\x18\x03 \x01(\v2\r.synod.v1.NowH\x00R\x03now\x12\x1c\n" +
 	"\bconsumer\x18\x04 \x01(\tH\x00R\bconsumer\x120\n" +
-	"\x04time\x18\x05 \x01(\v2\x1a.google.protobuf.TimestampH\x00R\x04time\x12\x16\n" +
-	"\x05until\x18\n" +
-	" \x01(\x04H\x01R\x05until\x12&\n" +
-	"\x04tail\x18\v \x01(\v2\x10.synod.v1.AtTailH\x01R\x04tailB\a\n" +
+	"\x04time\x18\x05 \x01(\v2\x1a.google.protobuf.TimestampH\x00R\x04time\x12%\n" +
+	"\x05query\x18\x06 \x01(\v2\x0f.synod.v1.QueryR\x05query\x12\x16\n" +
+	"\x05until\x18\a \x01(\x04H\x01R\x05until\x12&\n" +
+	"\x04tail\x18\b \x01(\v2\x10.synod.v1.AtTailH\x01R\x04tailB\a\n" +
 	"\x05startB\x05\n" +
 	"\x03end\"\x0f\n" +
 	"\rFirstRetained\"\x05\n" +
@@ -2612,22 +2388,20 @@ const file_synod_v1_log_proto_rawDesc = "" +
 	"last_index\x18\x01 \x01(\x04R\tlastIndex\"*\n" +
 	"\tHeartbeat\x12\x1d\n" +
 	"\n" +
-	"last_index\x18\x01 \x01(\x04R\tlastIndex\"X\n" +
+	"last_index\x18\x01 \x01(\x04R\tlastIndex\"F\n" +
 	"\vTailRequest\x127\n" +
-	"\vconsistency\x18\x04 \x01(\v2\x15.synod.v1.ConsistencyR\vconsistencyJ\x04\b\x01\x10\x02J\x04\b\x02\x10\x03J\x04\b\x03\x10\x04\"N\n" +
+	"\vconsistency\x18\x01 \x01(\v2\x15.synod.v1.ConsistencyR\vconsistency\"N\n" +
 	"\fTailResponse\x12\x1d\n" +
 	"\n" +
 	"last_index\x18\x01 \x01(\x04R\tlastIndex\x12\x1f\n" +
 	"\vfirst_index\x18\x02 \x01(\x04R\n" +
-	"firstIndex2\xcb\x05\n" +
+	"firstIndex2\xac\x04\n" +
 	"\x03Log\x12;\n" +
 	"\x06Append\x12\x17.synod.v1.AppendRequest\x1a\x18.synod.v1.AppendResponse\x12Q\n" +
 	"\fAppendStream\x12\x1d.synod.v1.AppendStreamRequest\x1a\x1e.synod.v1.AppendStreamResponse(\x010\x01\x125\n" +
 	"\x04Read\x12\x15.synod.v1.ReadRequest\x1a\x16.synod.v1.ReadResponse\x12D\n" +
 	"\tReadBatch\x12\x1a.synod.v1.ReadBatchRequest\x1a\x1b.synod.v1.ReadBatchResponse\x12F\n" +
-	"\tSubscribe\x12\x1a.synod.v1.SubscribeRequest\x1a\x1b.synod.v1.SubscribeResponse0\x01\x12E\n" +
-	"\fReadFiltered\x12\x1d.synod.v1.ReadFilteredRequest\x1a\x16.synod.v1.ReadResponse\x12V\n" +
-	"\x11SubscribeFiltered\x12\".synod.v1.SubscribeFilteredRequest\x1a\x1b.synod.v1.SubscribeResponse0\x01\x125\n" +
+	"\tSubscribe\x12\x1a.synod.v1.SubscribeRequest\x1a\x1b.synod.v1.SubscribeResponse0\x01\x125\n" +
 	"\x04Tail\x12\x15.synod.v1.TailRequest\x1a\x16.synod.v1.TailResponse\x12J\n" +
 	"\vOpenSession\x12\x1c.synod.v1.OpenSessionRequest\x1a\x1d.synod.v1.OpenSessionResponse\x12M\n" +
 	"\fCloseSession\x12\x1d.synod.v1.CloseSessionRequest\x1a\x1e.synod.v1.CloseSessionResponseb\x06proto3"
@@ -2644,116 +2418,102 @@ func file_synod_v1_log_proto_rawDescGZIP() []byte {
 	return file_synod_v1_log_proto_rawDescData
 }
 
-var file_synod_v1_log_proto_msgTypes = make([]protoimpl.MessageInfo, 41)
+var file_synod_v1_log_proto_msgTypes = make([]protoimpl.MessageInfo, 36)
 var file_synod_v1_log_proto_goTypes = []any{
-	(*Consistency)(nil),              // 0: synod.v1.Consistency
-	(*Linearizable)(nil),             // 1: synod.v1.Linearizable
-	(*Sequential)(nil),               // 2: synod.v1.Sequential
-	(*StaleBounded)(nil),             // 3: synod.v1.StaleBounded
-	(*AppendRequest)(nil),            // 4: synod.v1.AppendRequest
-	(*NewEntry)(nil),                 // 5: synod.v1.NewEntry
-	(*Events)(nil),                   // 6: synod.v1.Events
-	(*Event)(nil),                    // 7: synod.v1.Event
-	(*Query)(nil),                    // 8: synod.v1.Query
-	(*QueryItem)(nil),                // 9: synod.v1.QueryItem
-	(*Condition)(nil),                // 10: synod.v1.Condition
-	(*Acknowledgement)(nil),          // 11: synod.v1.Acknowledgement
-	(*SessionCall)(nil),              // 12: synod.v1.SessionCall
-	(*IdempotencyKey)(nil),           // 13: synod.v1.IdempotencyKey
-	(*AppendResponse)(nil),           // 14: synod.v1.AppendResponse
-	(*OpenSessionRequest)(nil),       // 15: synod.v1.OpenSessionRequest
-	(*OpenSessionResponse)(nil),      // 16: synod.v1.OpenSessionResponse
-	(*CloseSessionRequest)(nil),      // 17: synod.v1.CloseSessionRequest
-	(*CloseSessionResponse)(nil),     // 18: synod.v1.CloseSessionResponse
-	(*AppendStreamRequest)(nil),      // 19: synod.v1.AppendStreamRequest
-	(*AppendStreamResponse)(nil),     // 20: synod.v1.AppendStreamResponse
-	(*Entry)(nil),                    // 21: synod.v1.Entry
-	(*ReadRequest)(nil),              // 22: synod.v1.ReadRequest
-	(*ReadBatchRequest)(nil),         // 23: synod.v1.ReadBatchRequest
-	(*ReadRange)(nil),                // 24: synod.v1.ReadRange
-	(*ReadBatchResponse)(nil),        // 25: synod.v1.ReadBatchResponse
-	(*ReadFilteredRequest)(nil),      // 26: synod.v1.ReadFilteredRequest
-	(*ReadResponse)(nil),             // 27: synod.v1.ReadResponse
-	(*SubscribeFilteredRequest)(nil), // 28: synod.v1.SubscribeFilteredRequest
-	(*SubscribeRequest)(nil),         // 29: synod.v1.SubscribeRequest
-	(*FirstRetained)(nil),            // 30: synod.v1.FirstRetained
-	(*Now)(nil),                      // 31: synod.v1.Now
-	(*AtTail)(nil),                   // 32: synod.v1.AtTail
-	(*SubscribeResponse)(nil),        // 33: synod.v1.SubscribeResponse
-	(*CaughtUp)(nil),                 // 34: synod.v1.CaughtUp
-	(*Heartbeat)(nil),                // 35: synod.v1.Heartbeat
-	(*TailRequest)(nil),              // 36: synod.v1.TailRequest
-	(*TailResponse)(nil),             // 37: synod.v1.TailResponse
-	nil,                              // 38: synod.v1.NewEntry.HeadersEntry
-	nil,                              // 39: synod.v1.Event.HeadersEntry
-	nil,                              // 40: synod.v1.Entry.HeadersEntry
-	(*durationpb.Duration)(nil),      // 41: google.protobuf.Duration
-	(*Failure)(nil),                  // 42: synod.v1.Failure
-	(*timestamppb.Timestamp)(nil),    // 43: google.protobuf.Timestamp
+	(*Consistency)(nil),           // 0: synod.v1.Consistency
+	(*Linearizable)(nil),          // 1: synod.v1.Linearizable
+	(*Sequential)(nil),            // 2: synod.v1.Sequential
+	(*StaleBounded)(nil),          // 3: synod.v1.StaleBounded
+	(*AppendRequest)(nil),         // 4: synod.v1.AppendRequest
+	(*NewEntry)(nil),              // 5: synod.v1.NewEntry
+	(*Query)(nil),                 // 6: synod.v1.Query
+	(*QueryItem)(nil),             // 7: synod.v1.QueryItem
+	(*Condition)(nil),             // 8: synod.v1.Condition
+	(*Acknowledgement)(nil),       // 9: synod.v1.Acknowledgement
+	(*SessionCall)(nil),           // 10: synod.v1.SessionCall
+	(*IdempotencyKey)(nil),        // 11: synod.v1.IdempotencyKey
+	(*AppendResponse)(nil),        // 12: synod.v1.AppendResponse
+	(*OpenSessionRequest)(nil),    // 13: synod.v1.OpenSessionRequest
+	(*OpenSessionResponse)(nil),   // 14: synod.v1.OpenSessionResponse
+	(*CloseSessionRequest)(nil),   // 15: synod.v1.CloseSessionRequest
+	(*CloseSessionResponse)(nil),  // 16: synod.v1.CloseSessionResponse
+	(*AppendStreamRequest)(nil),   // 17: synod.v1.AppendStreamRequest
+	(*AppendStreamResponse)(nil),  // 18: synod.v1.AppendStreamResponse
+	(*Entry)(nil),                 // 19: synod.v1.Entry
+	(*ReadRequest)(nil),           // 20: synod.v1.ReadRequest
+	(*ReadBatchRequest)(nil),      // 21: synod.v1.ReadBatchRequest
+	(*ReadRange)(nil),             // 22: synod.v1.ReadRange
+	(*ReadBatchResponse)(nil),     // 23: synod.v1.ReadBatchResponse
+	(*ReadResponse)(nil),          // 24: synod.v1.ReadResponse
+	(*SubscribeRequest)(nil),      // 25: synod.v1.SubscribeRequest
+	(*FirstRetained)(nil),         // 26: synod.v1.FirstRetained
+	(*Now)(nil),                   // 27: synod.v1.Now
+	(*AtTail)(nil),                // 28: synod.v1.AtTail
+	(*SubscribeResponse)(nil),     // 29: synod.v1.SubscribeResponse
+	(*CaughtUp)(nil),              // 30: synod.v1.CaughtUp
+	(*Heartbeat)(nil),             // 31: synod.v1.Heartbeat
+	(*TailRequest)(nil),           // 32: synod.v1.TailRequest
+	(*TailResponse)(nil),          // 33: synod.v1.TailResponse
+	nil,                           // 34: synod.v1.NewEntry.HeadersEntry
+	nil,                           // 35: synod.v1.Entry.HeadersEntry
+	(*durationpb.Duration)(nil),   // 36: google.protobuf.Duration
+	(*Failure)(nil),               // 37: synod.v1.Failure
+	(*timestamppb.Timestamp)(nil), // 38: google.protobuf.Timestamp
 }
 var file_synod_v1_log_proto_depIdxs = []int32{
 	1,  // 0: synod.v1.Consistency.linearizable:type_name -> synod.v1.Linearizable
 	2,  // 1: synod.v1.Consistency.sequential:type_name -> synod.v1.Sequential
 	3,  // 2: synod.v1.Consistency.stale_bounded:type_name -> synod.v1.StaleBounded
-	41, // 3: synod.v1.StaleBounded.max:type_name -> google.protobuf.Duration
-	5,  // 4: synod.v1.AppendRequest.new_entries:type_name -> synod.v1.NewEntry
-	6,  // 5: synod.v1.AppendRequest.events:type_name -> synod.v1.Events
-	12, // 6: synod.v1.AppendRequest.session:type_name -> synod.v1.SessionCall
-	13, // 7: synod.v1.AppendRequest.key:type_name -> synod.v1.IdempotencyKey
-	38, // 8: synod.v1.NewEntry.headers:type_name -> synod.v1.NewEntry.HeadersEntry
-	7,  // 9: synod.v1.Events.entries:type_name -> synod.v1.Event
-	10, // 10: synod.v1.Events.condition:type_name -> synod.v1.Condition
-	11, // 11: synod.v1.Events.ack:type_name -> synod.v1.Acknowledgement
-	39, // 12: synod.v1.Event.headers:type_name -> synod.v1.Event.HeadersEntry
-	9,  // 13: synod.v1.Query.items:type_name -> synod.v1.QueryItem
-	8,  // 14: synod.v1.Condition.fail_if:type_name -> synod.v1.Query
-	4,  // 15: synod.v1.AppendStreamRequest.append:type_name -> synod.v1.AppendRequest
-	14, // 16: synod.v1.AppendStreamResponse.appended:type_name -> synod.v1.AppendResponse
-	42, // 17: synod.v1.AppendStreamResponse.failure:type_name -> synod.v1.Failure
-	43, // 18: synod.v1.Entry.time:type_name -> google.protobuf.Timestamp
-	40, // 19: synod.v1.Entry.headers:type_name -> synod.v1.Entry.HeadersEntry
-	0,  // 20: synod.v1.ReadRequest.consistency:type_name -> synod.v1.Consistency
-	24, // 21: synod.v1.ReadBatchRequest.ranges:type_name -> synod.v1.ReadRange
-	0,  // 22: synod.v1.ReadBatchRequest.consistency:type_name -> synod.v1.Consistency
-	27, // 23: synod.v1.ReadBatchResponse.pages:type_name -> synod.v1.ReadResponse
-	22, // 24: synod.v1.ReadFilteredRequest.read:type_name -> synod.v1.ReadRequest
-	8,  // 25: synod.v1.ReadFilteredRequest.query:type_name -> synod.v1.Query
-	21, // 26: synod.v1.ReadResponse.entries:type_name -> synod.v1.Entry
-	29, // 27: synod.v1.SubscribeFilteredRequest.subscribe:type_name -> synod.v1.SubscribeRequest
-	8,  // 28: synod.v1.SubscribeFilteredRequest.query:type_name -> synod.v1.Query
-	30, // 29: synod.v1.SubscribeRequest.first_retained:type_name -> synod.v1.FirstRetained
-	31, // 30: synod.v1.SubscribeRequest.now:type_name -> synod.v1.Now
-	43, // 31: synod.v1.SubscribeRequest.time:type_name -> google.protobuf.Timestamp
-	32, // 32: synod.v1.SubscribeRequest.tail:type_name -> synod.v1.AtTail
-	21, // 33: synod.v1.SubscribeResponse.entries:type_name -> synod.v1.Entry
-	34, // 34: synod.v1.SubscribeResponse.caught_up:type_name -> synod.v1.CaughtUp
-	35, // 35: synod.v1.SubscribeResponse.heartbeat:type_name -> synod.v1.Heartbeat
-	0,  // 36: synod.v1.TailRequest.consistency:type_name -> synod.v1.Consistency
-	4,  // 37: synod.v1.Log.Append:input_type -> synod.v1.AppendRequest
-	19, // 38: synod.v1.Log.AppendStream:input_type -> synod.v1.AppendStreamRequest
-	22, // 39: synod.v1.Log.Read:input_type -> synod.v1.ReadRequest
-	23, // 40: synod.v1.Log.ReadBatch:input_type -> synod.v1.ReadBatchRequest
-	29, // 41: synod.v1.Log.Subscribe:input_type -> synod.v1.SubscribeRequest
-	26, // 42: synod.v1.Log.ReadFiltered:input_type -> synod.v1.ReadFilteredRequest
-	28, // 43: synod.v1.Log.SubscribeFiltered:input_type -> synod.v1.SubscribeFilteredRequest
-	36, // 44: synod.v1.Log.Tail:input_type -> synod.v1.TailRequest
-	15, // 45: synod.v1.Log.OpenSession:input_type -> synod.v1.OpenSessionRequest
-	17, // 46: synod.v1.Log.CloseSession:input_type -> synod.v1.CloseSessionRequest
-	14, // 47: synod.v1.Log.Append:output_type -> synod.v1.AppendResponse
-	20, // 48: synod.v1.Log.AppendStream:output_type -> synod.v1.AppendStreamResponse
-	27, // 49: synod.v1.Log.Read:output_type -> synod.v1.ReadResponse
-	25, // 50: synod.v1.Log.ReadBatch:output_type -> synod.v1.ReadBatchResponse
-	33, // 51: synod.v1.Log.Subscribe:output_type -> synod.v1.SubscribeResponse
-	27, // 52: synod.v1.Log.ReadFiltered:output_type -> synod.v1.ReadResponse
-	33, // 53: synod.v1.Log.SubscribeFiltered:output_type -> synod.v1.SubscribeResponse
-	37, // 54: synod.v1.Log.Tail:output_type -> synod.v1.TailResponse
-	16, // 55: synod.v1.Log.OpenSession:output_type -> synod.v1.OpenSessionResponse
-	18, // 56: synod.v1.Log.CloseSession:output_type -> synod.v1.CloseSessionResponse
-	47, // [47:57] is the sub-list for method output_type
-	37, // [37:47] is the sub-list for method input_type
-	37, // [37:37] is the sub-list for extension type_name
-	37, // [37:37] is the sub-list for extension extendee
-	0,  // [0:37] is the sub-list for field type_name
+	36, // 3: synod.v1.StaleBounded.max:type_name -> google.protobuf.Duration
+	5,  // 4: synod.v1.AppendRequest.entries:type_name -> synod.v1.NewEntry
+	8,  // 5: synod.v1.AppendRequest.condition:type_name -> synod.v1.Condition
+	9,  // 6: synod.v1.AppendRequest.ack:type_name -> synod.v1.Acknowledgement
+	10, // 7: synod.v1.AppendRequest.session:type_name -> synod.v1.SessionCall
+	11, // 8: synod.v1.AppendRequest.key:type_name -> synod.v1.IdempotencyKey
+	34, // 9: synod.v1.NewEntry.headers:type_name -> synod.v1.NewEntry.HeadersEntry
+	7,  // 10: synod.v1.Query.items:type_name -> synod.v1.QueryItem
+	6,  // 11: synod.v1.Condition.fail_if:type_name -> synod.v1.Query
+	4,  // 12: synod.v1.AppendStreamRequest.append:type_name -> synod.v1.AppendRequest
+	12, // 13: synod.v1.AppendStreamResponse.appended:type_name -> synod.v1.AppendResponse
+	37, // 14: synod.v1.AppendStreamResponse.failure:type_name -> synod.v1.Failure
+	38, // 15: synod.v1.Entry.time:type_name -> google.protobuf.Timestamp
+	35, // 16: synod.v1.Entry.headers:type_name -> synod.v1.Entry.HeadersEntry
+	0,  // 17: synod.v1.ReadRequest.consistency:type_name -> synod.v1.Consistency
+	6,  // 18: synod.v1.ReadRequest.query:type_name -> synod.v1.Query
+	22, // 19: synod.v1.ReadBatchRequest.ranges:type_name -> synod.v1.ReadRange
+	0,  // 20: synod.v1.ReadBatchRequest.consistency:type_name -> synod.v1.Consistency
+	24, // 21: synod.v1.ReadBatchResponse.pages:type_name -> synod.v1.ReadResponse
+	19, // 22: synod.v1.ReadResponse.entries:type_name -> synod.v1.Entry
+	26, // 23: synod.v1.SubscribeRequest.first_retained:type_name -> synod.v1.FirstRetained
+	27, // 24: synod.v1.SubscribeRequest.now:type_name -> synod.v1.Now
+	38, // 25: synod.v1.SubscribeRequest.time:type_name -> google.protobuf.Timestamp
+	6,  // 26: synod.v1.SubscribeRequest.query:type_name -> synod.v1.Query
+	28, // 27: synod.v1.SubscribeRequest.tail:type_name -> synod.v1.AtTail
+	19, // 28: synod.v1.SubscribeResponse.entries:type_name -> synod.v1.Entry
+	30, // 29: synod.v1.SubscribeResponse.caught_up:type_name -> synod.v1.CaughtUp
+	31, // 30: synod.v1.SubscribeResponse.heartbeat:type_name -> synod.v1.Heartbeat
+	0,  // 31: synod.v1.TailRequest.consistency:type_name -> synod.v1.Consistency
+	4,  // 32: synod.v1.Log.Append:input_type -> synod.v1.AppendRequest
+	17, // 33: synod.v1.Log.AppendStream:input_type -> synod.v1.AppendStreamRequest
+	20, // 34: synod.v1.Log.Read:input_type -> synod.v1.ReadRequest
+	21, // 35: synod.v1.Log.ReadBatch:input_type -> synod.v1.ReadBatchRequest
+	25, // 36: synod.v1.Log.Subscribe:input_type -> synod.v1.SubscribeRequest
+	32, // 37: synod.v1.Log.Tail:input_type -> synod.v1.TailRequest
+	13, // 38: synod.v1.Log.OpenSession:input_type -> synod.v1.OpenSessionRequest
+	15, // 39: synod.v1.Log.CloseSession:input_type -> synod.v1.CloseSessionRequest
+	12, // 40: synod.v1.Log.Append:output_type -> synod.v1.AppendResponse
+	18, // 41: synod.v1.Log.AppendStream:output_type -> synod.v1.AppendStreamResponse
+	24, // 42: synod.v1.Log.Read:output_type -> synod.v1.ReadResponse
+	23, // 43: synod.v1.Log.ReadBatch:output_type -> synod.v1.ReadBatchResponse
+	29, // 44: synod.v1.Log.Subscribe:output_type -> synod.v1.SubscribeResponse
+	33, // 45: synod.v1.Log.Tail:output_type -> synod.v1.TailResponse
+	14, // 46: synod.v1.Log.OpenSession:output_type -> synod.v1.OpenSessionResponse
+	16, // 47: synod.v1.Log.CloseSession:output_type -> synod.v1.CloseSessionResponse
+	40, // [40:48] is the sub-list for method output_type
+	32, // [32:40] is the sub-list for method input_type
+	32, // [32:32] is the sub-list for extension type_name
+	32, // [32:32] is the sub-list for extension extendee
+	0,  // [0:32] is the sub-list for field type_name
 }
 
 func init() { file_synod_v1_log_proto_init() }
@@ -2771,12 +2531,12 @@ func file_synod_v1_log_proto_init() {
 		(*AppendRequest_Session)(nil),
 		(*AppendRequest_Key)(nil),
 	}
-	file_synod_v1_log_proto_msgTypes[13].OneofWrappers = []any{}
-	file_synod_v1_log_proto_msgTypes[20].OneofWrappers = []any{
+	file_synod_v1_log_proto_msgTypes[11].OneofWrappers = []any{}
+	file_synod_v1_log_proto_msgTypes[18].OneofWrappers = []any{
 		(*AppendStreamResponse_Appended)(nil),
 		(*AppendStreamResponse_Failure)(nil),
 	}
-	file_synod_v1_log_proto_msgTypes[29].OneofWrappers = []any{
+	file_synod_v1_log_proto_msgTypes[25].OneofWrappers = []any{
 		(*SubscribeRequest_From)(nil),
 		(*SubscribeRequest_FirstRetained)(nil),
 		(*SubscribeRequest_Now)(nil),
@@ -2785,7 +2545,7 @@ func file_synod_v1_log_proto_init() {
 		(*SubscribeRequest_Until)(nil),
 		(*SubscribeRequest_Tail)(nil),
 	}
-	file_synod_v1_log_proto_msgTypes[33].OneofWrappers = []any{
+	file_synod_v1_log_proto_msgTypes[29].OneofWrappers = []any{
 		(*SubscribeResponse_CaughtUp)(nil),
 		(*SubscribeResponse_Heartbeat)(nil),
 	}
@@ -2795,7 +2555,7 @@ func file_synod_v1_log_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_synod_v1_log_proto_rawDesc), len(file_synod_v1_log_proto_rawDesc)),
 			NumEnums:      0,
-			NumMessages:   41,
+			NumMessages:   36,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

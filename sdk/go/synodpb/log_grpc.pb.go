@@ -24,16 +24,14 @@ import (
 const _ = grpc.SupportPackageIsVersion9
 
 const (
-	Log_Append_FullMethodName            = "/synod.v1.Log/Append"
-	Log_AppendStream_FullMethodName      = "/synod.v1.Log/AppendStream"
-	Log_Read_FullMethodName              = "/synod.v1.Log/Read"
-	Log_ReadBatch_FullMethodName         = "/synod.v1.Log/ReadBatch"
-	Log_Subscribe_FullMethodName         = "/synod.v1.Log/Subscribe"
-	Log_ReadFiltered_FullMethodName      = "/synod.v1.Log/ReadFiltered"
-	Log_SubscribeFiltered_FullMethodName = "/synod.v1.Log/SubscribeFiltered"
-	Log_Tail_FullMethodName              = "/synod.v1.Log/Tail"
-	Log_OpenSession_FullMethodName       = "/synod.v1.Log/OpenSession"
-	Log_CloseSession_FullMethodName      = "/synod.v1.Log/CloseSession"
+	Log_Append_FullMethodName       = "/synod.v1.Log/Append"
+	Log_AppendStream_FullMethodName = "/synod.v1.Log/AppendStream"
+	Log_Read_FullMethodName         = "/synod.v1.Log/Read"
+	Log_ReadBatch_FullMethodName    = "/synod.v1.Log/ReadBatch"
+	Log_Subscribe_FullMethodName    = "/synod.v1.Log/Subscribe"
+	Log_Tail_FullMethodName         = "/synod.v1.Log/Tail"
+	Log_OpenSession_FullMethodName  = "/synod.v1.Log/OpenSession"
+	Log_CloseSession_FullMethodName = "/synod.v1.Log/CloseSession"
 )
 
 // LogClient is the client API for Log service.
@@ -44,19 +42,16 @@ const (
 type LogClient interface {
 	// Appends entries at consecutive indexes: all of them or none.
 	Append(ctx context.Context, in *AppendRequest, opts ...grpc.CallOption) (*AppendResponse, error)
-	// Sends many appends on one stream. A response has the tag of its request; responses arrive in any order.
+	// Sends many appends on one stream. A response has the id of its request; responses arrive in any order.
 	AppendStream(ctx context.Context, opts ...grpc.CallOption) (grpc.BidiStreamingClient[AppendStreamRequest, AppendStreamResponse], error)
-	// Returns a page of entries, the start of the next page, and the range of the log.
+	// Returns a page of entries, the start of the next page, and the range of the log. With a query, a page may be empty
+	// before the end: continue at `next`.
 	Read(ctx context.Context, in *ReadRequest, opts ...grpc.CallOption) (*ReadResponse, error)
 	// Returns a page for each of several ranges, all from one view of the log. For many small reads it costs far less than
 	// a request for each.
 	ReadBatch(ctx context.Context, in *ReadBatchRequest, opts ...grpc.CallOption) (*ReadBatchResponse, error)
 	// Streams the entries from a start on, then new ones as they are appended, without gaps or duplicates.
 	Subscribe(ctx context.Context, in *SubscribeRequest, opts ...grpc.CallOption) (grpc.ServerStreamingClient[SubscribeResponse], error)
-	// Returns a page of the entries that match a query. A page may be empty before the end: continue at `next`.
-	ReadFiltered(ctx context.Context, in *ReadFilteredRequest, opts ...grpc.CallOption) (*ReadResponse, error)
-	// Streams the entries that match a query, without gaps or duplicates.
-	SubscribeFiltered(ctx context.Context, in *SubscribeFilteredRequest, opts ...grpc.CallOption) (grpc.ServerStreamingClient[SubscribeResponse], error)
 	// Returns the range of the log.
 	Tail(ctx context.Context, in *TailRequest, opts ...grpc.CallOption) (*TailResponse, error)
 	// Opens a session, in which each sequence number is appended at most once.
@@ -135,35 +130,6 @@ func (c *logClient) Subscribe(ctx context.Context, in *SubscribeRequest, opts ..
 // This type alias is provided for backwards compatibility with existing code that references the prior non-generic stream type by name.
 type Log_SubscribeClient = grpc.ServerStreamingClient[SubscribeResponse]
 
-func (c *logClient) ReadFiltered(ctx context.Context, in *ReadFilteredRequest, opts ...grpc.CallOption) (*ReadResponse, error) {
-	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
-	out := new(ReadResponse)
-	err := c.cc.Invoke(ctx, Log_ReadFiltered_FullMethodName, in, out, cOpts...)
-	if err != nil {
-		return nil, err
-	}
-	return out, nil
-}
-
-func (c *logClient) SubscribeFiltered(ctx context.Context, in *SubscribeFilteredRequest, opts ...grpc.CallOption) (grpc.ServerStreamingClient[SubscribeResponse], error) {
-	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
-	stream, err := c.cc.NewStream(ctx, &Log_ServiceDesc.Streams[2], Log_SubscribeFiltered_FullMethodName, cOpts...)
-	if err != nil {
-		return nil, err
-	}
-	x := &grpc.GenericClientStream[SubscribeFilteredRequest, SubscribeResponse]{ClientStream: stream}
-	if err := x.ClientStream.SendMsg(in); err != nil {
-		return nil, err
-	}
-	if err := x.ClientStream.CloseSend(); err != nil {
-		return nil, err
-	}
-	return x, nil
-}
-
-// This type alias is provided for backwards compatibility with existing code that references the prior non-generic stream type by name.
-type Log_SubscribeFilteredClient = grpc.ServerStreamingClient[SubscribeResponse]
-
 func (c *logClient) Tail(ctx context.Context, in *TailRequest, opts ...grpc.CallOption) (*TailResponse, error) {
 	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
 	out := new(TailResponse)
@@ -202,19 +168,16 @@ func (c *logClient) CloseSession(ctx context.Context, in *CloseSessionRequest, o
 type LogServer interface {
 	// Appends entries at consecutive indexes: all of them or none.
 	Append(context.Context, *AppendRequest) (*AppendResponse, error)
-	// Sends many appends on one stream. A response has the tag of its request; responses arrive in any order.
+	// Sends many appends on one stream. A response has the id of its request; responses arrive in any order.
 	AppendStream(grpc.BidiStreamingServer[AppendStreamRequest, AppendStreamResponse]) error
-	// Returns a page of entries, the start of the next page, and the range of the log.
+	// Returns a page of entries, the start of the next page, and the range of the log. With a query, a page may be empty
+	// before the end: continue at `next`.
 	Read(context.Context, *ReadRequest) (*ReadResponse, error)
 	// Returns a page for each of several ranges, all from one view of the log. For many small reads it costs far less than
 	// a request for each.
 	ReadBatch(context.Context, *ReadBatchRequest) (*ReadBatchResponse, error)
 	// Streams the entries from a start on, then new ones as they are appended, without gaps or duplicates.
 	Subscribe(*SubscribeRequest, grpc.ServerStreamingServer[SubscribeResponse]) error
-	// Returns a page of the entries that match a query. A page may be empty before the end: continue at `next`.
-	ReadFiltered(context.Context, *ReadFilteredRequest) (*ReadResponse, error)
-	// Streams the entries that match a query, without gaps or duplicates.
-	SubscribeFiltered(*SubscribeFilteredRequest, grpc.ServerStreamingServer[SubscribeResponse]) error
 	// Returns the range of the log.
 	Tail(context.Context, *TailRequest) (*TailResponse, error)
 	// Opens a session, in which each sequence number is appended at most once.
@@ -245,12 +208,6 @@ func (UnimplementedLogServer) ReadBatch(context.Context, *ReadBatchRequest) (*Re
 }
 func (UnimplementedLogServer) Subscribe(*SubscribeRequest, grpc.ServerStreamingServer[SubscribeResponse]) error {
 	return status.Error(codes.Unimplemented, "method Subscribe not implemented")
-}
-func (UnimplementedLogServer) ReadFiltered(context.Context, *ReadFilteredRequest) (*ReadResponse, error) {
-	return nil, status.Error(codes.Unimplemented, "method ReadFiltered not implemented")
-}
-func (UnimplementedLogServer) SubscribeFiltered(*SubscribeFilteredRequest, grpc.ServerStreamingServer[SubscribeResponse]) error {
-	return status.Error(codes.Unimplemented, "method SubscribeFiltered not implemented")
 }
 func (UnimplementedLogServer) Tail(context.Context, *TailRequest) (*TailResponse, error) {
 	return nil, status.Error(codes.Unimplemented, "method Tail not implemented")
@@ -354,35 +311,6 @@ func _Log_Subscribe_Handler(srv interface{}, stream grpc.ServerStream) error {
 // This type alias is provided for backwards compatibility with existing code that references the prior non-generic stream type by name.
 type Log_SubscribeServer = grpc.ServerStreamingServer[SubscribeResponse]
 
-func _Log_ReadFiltered_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
-	in := new(ReadFilteredRequest)
-	if err := dec(in); err != nil {
-		return nil, err
-	}
-	if interceptor == nil {
-		return srv.(LogServer).ReadFiltered(ctx, in)
-	}
-	info := &grpc.UnaryServerInfo{
-		Server:     srv,
-		FullMethod: Log_ReadFiltered_FullMethodName,
-	}
-	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
-		return srv.(LogServer).ReadFiltered(ctx, req.(*ReadFilteredRequest))
-	}
-	return interceptor(ctx, in, info, handler)
-}
-
-func _Log_SubscribeFiltered_Handler(srv interface{}, stream grpc.ServerStream) error {
-	m := new(SubscribeFilteredRequest)
-	if err := stream.RecvMsg(m); err != nil {
-		return err
-	}
-	return srv.(LogServer).SubscribeFiltered(m, &grpc.GenericServerStream[SubscribeFilteredRequest, SubscribeResponse]{ServerStream: stream})
-}
-
-// This type alias is provided for backwards compatibility with existing code that references the prior non-generic stream type by name.
-type Log_SubscribeFilteredServer = grpc.ServerStreamingServer[SubscribeResponse]
-
 func _Log_Tail_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
 	in := new(TailRequest)
 	if err := dec(in); err != nil {
@@ -457,10 +385,6 @@ var Log_ServiceDesc = grpc.ServiceDesc{
 			Handler:    _Log_ReadBatch_Handler,
 		},
 		{
-			MethodName: "ReadFiltered",
-			Handler:    _Log_ReadFiltered_Handler,
-		},
-		{
 			MethodName: "Tail",
 			Handler:    _Log_Tail_Handler,
 		},
@@ -483,11 +407,6 @@ var Log_ServiceDesc = grpc.ServiceDesc{
 		{
 			StreamName:    "Subscribe",
 			Handler:       _Log_Subscribe_Handler,
-			ServerStreams: true,
-		},
-		{
-			StreamName:    "SubscribeFiltered",
-			Handler:       _Log_SubscribeFiltered_Handler,
 			ServerStreams: true,
 		},
 	},

@@ -24,9 +24,9 @@ def test_the_reasons_are_those_of_the_protocol() -> None:
 
 
 def test_an_error_survives_pickle() -> None:
-    error = synod.UnexpectedIndexError(synod.Reason.EXPECTED_INDEX, "the last index is 7", metadata={"tail": 7})
+    error = synod.ConditionFailedError(synod.Reason.CONDITION_FAILED, "entry 7 matches", metadata={"conflict": 7})
     copy = pickle.loads(pickle.dumps(error))
-    assert (type(copy), copy.reason, copy.tail, str(copy)) == (type(error), error.reason, 7, str(error))
+    assert (type(copy), copy.reason, copy.conflict, str(copy)) == (type(error), error.reason, 7, str(error))
 
 
 def test_an_invalid_socket_is_rejected(monkeypatch: pytest.MonkeyPatch) -> None:
@@ -138,8 +138,8 @@ def test_asyncio(synod_cluster: Cluster) -> None:
             async for role in await log.watch_role():
                 assert role.fencing_epoch > 0
                 break
-            with pytest.raises(synod.UnexpectedIndexError):
-                await log.append("never", expected_index=first)
+            with pytest.raises(synod.ConditionFailedError):
+                await log.append("never", condition=synod.Condition.last_index_is(first))
             with pytest.raises(synod.SynodError, match="UNKNOWN_CONSUMER"):
                 await log.subscribe(consumer="nobody")
 

@@ -39,9 +39,9 @@ def sockets() -> set[str]:
     [
         (lambda log: log.append(NewEntry("x", {"a": 1})), r"entry.headers\['a'\] must be a str, not int"),
         (lambda log: log.append("x", headers={}), r"append\(\) has no option 'headers': pass NewEntry"),
-        (lambda log: log.append("x", expectedIndex=1), r"no option 'expectedIndex'.*expected_index"),
+        (lambda log: log.append("x", mintedAt=1), r"no option 'mintedAt'.*minted_at"),
         (lambda log: log.append("x", key=4711), "key must be bytes or a str, not int"),
-        (lambda log: log.append("x", expected_index=-1), "expected_index must be between 0"),
+        (lambda log: log.append("x", fence=-1), "fence must be between 0"),
         (lambda log: log.append("x", timeout=float("inf")), "timeout must be"),
         (lambda log: log.append_many(["x", 7]), r"entries\[1\] must be bytes or a str"),
         (lambda log: log.append_many("text"), "entries must be a list"),

@@ -34,19 +34,19 @@ BAD_TIMEOUTS = [-1, 0, float("inf"), float("nan"), "1", True, 1e300]
 BAD_TEXTS = [7, ["x"], "\ud800"]
 BAD_ENTRIES = [*BAD_TEXTS, None, *(NewEntry("x", {"a": value}) for value in BAD_TEXTS)]
 BAD_OPTIONS = {
-    "expected_index": BAD_INDEXES,
+    "condition": [synod.Condition(synod.Query.all(), index) for index in BAD_INDEXES],
     "fence": BAD_INDEXES,
     "minted_at": [*BAD_INDEXES, 1],
     "timeout": BAD_TIMEOUTS,
     "key": BAD_TEXTS,
-    "expectedIndex": [1],
+    "mintedAt": [1],
 }
 REJECTED = [
     ([], {}, Reason.EMPTY_CALL),
     ([NewEntry("x", {"A": ""})], {}, Reason.INVALID),
     (["x"], {"key": ""}, Reason.INVALID),
     (["x"], {"key": bytes(9 << 20)}, Reason.CALL_TOO_LARGE),
-    (["x"], {"expected_index": 1 << 60}, Reason.EXPECTED_INDEX),
+    (["x"], {"condition": synod.Condition.last_index_is(1 << 60)}, Reason.BEYOND_TAIL),
     ([bytes((1 << 20) + 1)], {}, Reason.ENTRY_TOO_LARGE),
     ([""] * 20_000, {}, Reason.CALL_TOO_LARGE),
 ]

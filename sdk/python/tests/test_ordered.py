@@ -46,7 +46,8 @@ class Log:
             return GONE
         for number in [number for number in self.outcomes if number <= call.acknowledged]:
             del self.outcomes[number]
-        content = repr((list(request.entries), request.HasField("expected_index") and request.expected_index)).encode()
+        payloads = [entry.payload for entry in request.entries]
+        content = repr((payloads, request.HasField("condition") and request.condition.after)).encode()
         if call.sequence > self.next:
             return rejection(Reason.SEQUENCE_GAP, expected_sequence=self.next)
         if call.sequence < self.next:
@@ -56,15 +57,17 @@ class Log:
             if known != content:
                 return rejection(Reason.KEY_REUSED, 6)
             return Appended(outcome.first_index, outcome.last_index, True) if isinstance(outcome, Appended) else outcome
-        if OVERSIZED in request.entries:
+        if OVERSIZED in payloads:
             return rejection(Reason.ENTRY_TOO_LARGE, 8)
         if len(request.entries) > self.call_entries:
             return rejection(Reason.CALL_TOO_LARGE, 3)
         outcome: Appended | AttemptError
-        if request.HasField("expected_index") and request.expected_index != len(self.entries):
-            outcome = rejection(Reason.EXPECTED_INDEX, tail=len(self.entries))
+        if request.HasField("condition") and request.condition.after != len(self.entries):
+            outcome = rejection(
+                Reason.BEYOND_TAIL if request.condition.after > len(self.entries) else Reason.CONDITION_FAILED
+            )
         else:
-            self.entries.extend(request.entries)
+            self.entries.extend(payloads)
             outcome = Appended(len(self.entries) - len(request.entries) + 1, len(self.entries), False)
         self.next += 1
         self.outcomes[call.sequence] = (content, outcome)
@@ -87,7 +90,7 @@ class World:
 
     def submit(self) -> None:
         payloads = [b"%d.%d" % (len(self.callers), part) for part in range(self.random.choice([1, 1, 1, 2, 3]))]
-        options = {"expected_index": len(self.log.entries)} if self.random.random() < 0.1 else {}
+        options = {"condition": {"after": len(self.log.entries)}} if self.random.random() < 0.1 else {}
         future: Future = Future()
         deadline = self.now + self.random.choice([1.0, 5.0, 50.0])
         self.ordered.push(Append(payloads, options, 100, deadline, future))
@@ -300,7 +303,7 @@ def test_an_empty_append_is_not_batched() -> None:
     for entries in ([b"x"], []):
         world.ordered.push(Append(entries, {}, 65, 9.0, Future()))
     world.send()
-    assert [list(request.entries) for _, request in world.sent] == [[b"x"], []]
+    assert [[entry.payload for entry in request.entries] for _, request in world.sent] == [[b"x"], []]
 
 
 @pytest.mark.parametrize("call_entries", [1, 4_096])

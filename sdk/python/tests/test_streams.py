@@ -31,31 +31,24 @@ def fake_member(folder: Path, **methods) -> Iterator[synod.Client]:
         server.add_insecure_port(f"unix:{folder}/s")
         server.start()
         try:
-            with synod.Client(f"{folder}/s", log_id="old") as log:
+            with synod.Client(f"{folder}/s", log_id="fake") as log:
                 yield log
         finally:
             server.stop(None).wait()
 
 
-def test_a_member_without_streams_is_reported_as_such(tmp_path: Path) -> None:
+def test_beyond_tail_does_not_settle_an_earlier_attempt_with_a_key(tmp_path: Path) -> None:
     def append_stream(requests, context):
-        context.send_initial_metadata([("synod-log", "old")])
-        failure = {"code": 3, "reason": errors_pb2.REASON_EMPTY_CALL, "outcome": errors_pb2.OUTCOME_NOT_APPENDED}
-        return (log_pb2.AppendStreamResponse(tag=request.tag, failure=failure) for request in requests)
+        context.send_initial_metadata([("synod-log", "fake")])
+        failure = {"code": 14, "reason": errors_pb2.REASON_OUTCOME_UNKNOWN, "outcome": errors_pb2.OUTCOME_UNKNOWN}
+        for request in requests:
+            yield log_pb2.AppendStreamResponse(request_id=request.request_id, failure=failure)
+            failure = {"code": 11, "reason": errors_pb2.REASON_BEYOND_TAIL, "outcome": errors_pb2.OUTCOME_NOT_APPENDED}
 
     with fake_member(tmp_path, AppendStream=append_stream) as log:
-        stream, queue = log.stream("s"), log.queue("q")
-        calls = (
-            stream.load,
-            stream.subscribe,
-            queue.get,
-            lambda: queue.work(print),
-            lambda: stream.append("", key="k"),
-        )
-        for call in calls:
-            with pytest.raises(synod.SynodError, match="without streams") as raised:
-                call()
-            assert raised.value.reason is synod.Reason.FORMAT_LEVEL
+        for kind in (synod.OutcomeUnknownError, synod.NotAppendedError):
+            with pytest.raises(kind, match="BEYOND_TAIL"):
+                log.append("x", key=kind.__name__, condition=synod.Condition.last_index_is(7))
 
 
 def test_a_load_continues_after_an_empty_page_and_ends_where_the_log_ended_at_first(tmp_path: Path) -> None:
@@ -64,7 +57,7 @@ def test_a_load_continues_after_an_empty_page_and_ends_where_the_log_ended_at_fi
         4: log_pb2.ReadResponse(entries=[{"index": 5}], next=7, last_index=10),
         7: log_pb2.ReadResponse(entries=[{"index": 9}, {"index": 11}], next=13, last_index=12),
     }
-    with fake_member(tmp_path, ReadFiltered=lambda request, _: pages[getattr(request.read, "from")]) as log:
+    with fake_member(tmp_path, Read=lambda request, _: pages[getattr(request, "from")]) as log:
         entries, through = log.load(synod.Query(tags=["t"]))
     assert ([entry.index for entry in entries], through) == ([5, 9], 9)
 

@@ -44,7 +44,7 @@ pub struct RequestError {
     pub outcome: Outcome,
     /// The earliest time for a retry, if the member suggested one.
     pub retry_after: Option<Duration>,
-    /// With [`Reason::ExpectedIndex`] and [`Reason::BeyondTail`], the last index. With [`Reason::Behind`],
+    /// With [`Reason::BeyondTail`], the last index. With [`Reason::Behind`],
     /// the last index that the member has applied.
     pub tail: Option<u64>,
     /// With [`Reason::Compacted`], the first index that can still be read.
@@ -164,17 +164,6 @@ pub(crate) fn closed() -> Failure {
     Failure::new(Reason::Closed, "the client is closed: create a new one")
 }
 
-/// The failure of a request that the member is too old for.
-pub(crate) fn streams_unsupported() -> Failure {
-    let message = "this member runs a version without streams and queues: upgrade the cluster";
-    Failure::new(Reason::FormatLevel, message)
-}
-
-/// Explains the status with which an older member rejects the RPCs of streams and queues.
-pub(crate) fn explain_unimplemented(status: Status) -> Status {
-    if status.code() == Code::Unimplemented { streams_unsupported().to_status() } else { status }
-}
-
 /// Converts the status of a failed request. This is not a `From` impl, which would expose the transport's type.
 pub(crate) fn status_to_error(status: Status) -> RequestError {
     RequestError::from_status(&status)
@@ -222,22 +211,23 @@ fn unknown_outcome_prefix(error: &RequestError) -> &'static str {
     }
 }
 
+fn describe_conflict(conflict: u64) -> String {
+    match conflict {
+        0 => "the stream never had this version".to_owned(),
+        index => format!("entry {index} matches it"),
+    }
+}
+
 /// Why an append failed. Only [`AppendError::OutcomeUnknown`] leaves open whether anything was appended.
 #[derive(Clone, Debug, thiserror::Error)]
 pub enum AppendError {
     /// Nothing was appended, for certain. If a retry could help, the append was retried until the deadline.
     #[error("not appended: {0}")]
     NotAppended(RequestError),
-    /// Nothing was appended, because the log's last index differs from the expected one.
-    #[error("not appended: the last index is {tail}, not the expected one")]
-    UnexpectedIndex {
-        /// The actual last index.
-        tail: u64,
-    },
-    /// Nothing was appended, because an entry matches the append's condition: load the new entries and decide again.
-    #[error("not appended: the condition failed, because entry {conflict} matches it")]
+    /// Nothing was appended, because the append's condition failed: load the entries again, and decide again.
+    #[error("not appended: the condition failed, because {}", describe_conflict(*.conflict))]
     ConditionFailed {
-        /// The index of a matching entry.
+        /// The index of a matching entry; 0 if there is none, but the stream never had the expected version.
         conflict: u64,
     },
     /// The entries may have been appended, or may be a little later: the deadline passed before the outcome
@@ -259,10 +249,10 @@ mod tests {
 
     #[test]
     fn a_failure_is_read_from_a_status() {
-        let failure = Failure { tail: Some(7), ..Failure::new(Reason::ExpectedIndex, "the last index is 7") };
+        let failure = Failure { tail: Some(7), ..Failure::new(Reason::BeyondTail, "the last index is 7") };
         let error = RequestError::from_status(&failure.of_append().to_status());
-        assert_eq!((error.reason, error.tail, error.retry_after), (Reason::ExpectedIndex, Some(7), None));
-        assert_eq!(error.to_string(), "the last index is 7 (EXPECTED_INDEX)");
+        assert_eq!((error.reason, error.tail, error.retry_after), (Reason::BeyondTail, Some(7), None));
+        assert_eq!(error.to_string(), "the last index is 7 (BEYOND_TAIL)");
         assert!(error.outcome == Outcome::NotAppended && !error.is_resumable());
         let cut = RequestError::from_status(&Status::unavailable("gone"));
         assert_eq!((cut.reason, cut.outcome), (Reason::Transport, Outcome::Unspecified));

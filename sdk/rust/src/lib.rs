@@ -22,7 +22,6 @@
 //! | outcome | in the log | what to do |
 //! |---|---|---|
 //! | `Ok` | the entries, once, at these indexes, which never change | continue |
-//! | [`AppendError::UnexpectedIndex`] | nothing of this request | read on, then decide again |
 //! | [`AppendError::ConditionFailed`] | nothing of this request | load the matches again, then decide again |
 //! | [`AppendError::NotAppended`] | nothing of this request | see the reason; appending again cannot duplicate |
 //! | [`AppendError::OutcomeUnknown`] | perhaps the entries | happens only after the deadline, or if the session expired meanwhile: read the log before you append again |

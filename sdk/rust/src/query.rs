@@ -94,7 +94,7 @@ impl Query {
     }
 }
 
-/// Returns the filter of a read; `None` if every entry matches, so that members of every version accept the request.
+/// Returns the filter of a read; `None` if every entry matches.
 pub(crate) fn filter(query: Option<Query>) -> Result<Option<v1::Query>, RequestError> {
     query.filter(|query| !query.items.is_empty()).map(Query::into_wire).transpose()
 }
@@ -110,17 +110,26 @@ pub struct Condition {
     pub after: u64,
     /// Considers only the entries that are still in the log, instead of failing with `Reason::Compacted`.
     pub retained_only: bool,
+    /// The entry at `after` must itself match `fail_if`, unless `after` is 0 or has been trimmed. Set it if `after` is a
+    /// stream's version, and not if it is the index from [`crate::Client::load`].
+    pub exact: bool,
 }
 
 impl Condition {
     /// Returns the condition that no entry after index `after` matches `fail_if`.
     pub fn new(fail_if: Query, after: u64) -> Condition {
-        Condition { fail_if, after, retained_only: false }
+        Condition { fail_if, after, retained_only: false, exact: false }
+    }
+
+    /// Returns the condition that `index` is the last index of the log; 0 for an empty log. If the log is longer, the
+    /// conflict is its last index.
+    pub fn last_index_is(index: u64) -> Condition {
+        Condition::new(Query::all(), index)
     }
 
     pub(crate) fn into_wire(self) -> Result<v1::Condition, RequestError> {
-        let Condition { fail_if, after, retained_only } = self;
-        Ok(v1::Condition { fail_if: Some(fail_if.into_wire()?), after, retained_only })
+        let Condition { fail_if, after, retained_only, exact } = self;
+        Ok(v1::Condition { fail_if: Some(fail_if.into_wire()?), after, retained_only, exact })
     }
 }
 

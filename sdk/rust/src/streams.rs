@@ -1,9 +1,11 @@
 //! Streams: the entries with one tag.
 
 use crate::{
-    AppendError, AppendOptions, Appended, Client, Condition, Entries, Entry, LoadOptions, NewEntry, Query,
-    ReadOptions, RequestError, Start, SubscribeOptions, Subscription,
+    AppendError, AppendOptions, Appended, Client, Condition, Consistency, Entries, Entry, LoadOptions,
+    NewEntry, Query, ReadOptions, RequestError, Start, SubscribeOptions, Subscription,
 };
+use futures::TryStreamExt;
+use synod_proto::v1::Reason;
 
 /// The entries with one tag. A stream is not created or deleted, and its version is the index of its last entry.
 ///
@@ -44,21 +46,47 @@ impl EventStream {
         self.load_with(LoadOptions::default()).await
     }
 
-    /// Returns its entries from [`LoadOptions::start`] on, and its version; the index before the start if there are none.
+    /// Returns its entries from [`LoadOptions::start`] on, and its version: the index of its last entry, also if that is
+    /// before the start, or the last trimmed index if the log retains none of its entries.
     ///
     /// # Errors
-    /// See [`Client::load_with`].
+    /// See [`Client::load_with`]; `Reason::BeyondTail` if the log ends before `start - 1`.
     pub async fn load_with(&self, options: LoadOptions) -> Result<(Vec<Entry>, u64), RequestError> {
-        let (entries, _) = self.client.load_with(self.query(), options).await?;
-        let version = entries.last().map_or(options.start - 1, |entry| entry.index);
+        let (entries, through) = self.client.load_with(self.query(), options).await?;
+        let version = match entries.last() {
+            Some(last) => last.index,
+            None => self.version_before(options.start, through).await?,
+        };
         Ok((entries, version))
     }
 
-    /// Appends an entry with this stream's tag, if the stream has no entry after the version `expected`; 0 for a new
+    /// Returns the version of a stream that has no entry from `start` up to `through`, the last index of the log.
+    async fn version_before(&self, start: u64, through: u64) -> Result<u64, RequestError> {
+        if start - 1 > through {
+            let message = format!("the log ends at index {through}: load from {} or earlier", through + 1);
+            return Err(RequestError {
+                tail: Some(through),
+                ..RequestError::local(Reason::BeyondTail, message)
+            });
+        }
+        if start == 1 {
+            return Ok(0);
+        }
+        // The client has seen `through`, so a sequential read includes it.
+        let consistency = Consistency::Sequential;
+        let options = ReadOptions { limit: Some(1), reverse: true, consistency, query: None };
+        match self.read(start - 1, options).try_next().await? {
+            Some(last) => Ok(last.index),
+            // Entries after `through` were not searched, and may have been trimmed since.
+            None => Ok(through.min(self.client.bounds(consistency).await?.first_index - 1)),
+        }
+    }
+
+    /// Appends an entry with this stream's tag, if `expected` is the stream's version, as `load` returns it; 0 for a new
     /// stream, and `None` for no condition. The index of the entry is the new version.
     ///
     /// # Errors
-    /// See [`AppendError`]; [`AppendError::ConditionFailed`] if the stream has changed.
+    /// See [`AppendError`]; [`AppendError::ConditionFailed`] if the stream has changed, or never had this version.
     pub async fn append(
         &self,
         entry: impl Into<NewEntry>,
@@ -81,7 +109,10 @@ impl EventStream {
             return Err(AppendError::invalid_argument("the name of a stream must not be empty"));
         }
         if let Some(version) = expected.into()
-            && options.condition.replace(Condition::new(self.query(), version)).is_some()
+            && options
+                .condition
+                .replace(Condition { exact: true, ..Condition::new(self.query(), version) })
+                .is_some()
         {
             return Err(AppendError::invalid_argument("give either an expected version or a condition"));
         }

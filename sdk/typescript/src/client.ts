@@ -133,7 +133,7 @@ export class Client implements AsyncDisposable {
    * Appends an entry exactly once. It retries until the timeout, across a change of the leader, a broken connection or a restart
    * of the member. A client's appends without a key enter the log in the order of the calls, also if they are not awaited.
    *
-   * Fails with UnexpectedIndexError or NotAppendedError (or its subclass ConditionFailedError) if nothing was appended, and with
+   * Fails with NotAppendedError (or its subclass ConditionFailedError) if nothing was appended, and with
    * OutcomeUnknownError if that is unknown. A cancelled append may have been appended.
    */
   async append(entry: NewEntry, options?: AppendOptions): Promise<AppendResult> {

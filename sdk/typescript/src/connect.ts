@@ -1,9 +1,9 @@
 /** gRPC connections. Every request but Status carries the client's log id. */
 import type { ClientDuplexStream, ClientReadableStream, ClientWritableStream, Client as Grpc, ServiceError } from "@grpc/grpc-js";
-import { status as Code, connectivityState, Metadata } from "@grpc/grpc-js";
+import { connectivityState, Metadata } from "@grpc/grpc-js";
 import type { Context, LogCheck, RequestOptions } from "./context.js";
 import type { Target } from "./endpoint.js";
-import { deadlineError, fromStatus, oldMemberError, type SynodError, transportError } from "./errors.js";
+import { deadlineError, fromStatus, type SynodError, transportError } from "./errors.js";
 import { ATTEMPT_TIMEOUT, retry } from "./retry.js";
 import { Notifier, now, onAbort, type Signals, throwIfAborted } from "./wait.js";
 import { type Method, method, type Request, type Response } from "./wire/codec.js";
@@ -26,9 +26,8 @@ export function logIdOf(headers: Metadata | undefined): string | undefined {
 }
 
 /** The error of a request that failed with this status. A response without a message has its headers there. */
-export function toError(status: ServiceError, check: LogCheck, name: Method): SynodError {
-  const lacksStreams = status.code === Code.UNIMPLEMENTED && /^Queues\/|Filtered$/.test(name);
-  return check(logIdOf(status.metadata)) ?? (lacksStreams ? oldMemberError() : fromStatus(status));
+export function toError(status: ServiceError, check: LogCheck): SynodError {
+  return check(logIdOf(status.metadata)) ?? fromStatus(status);
 }
 
 /** A response, and the log that it came from. */
@@ -112,7 +111,7 @@ export class Channel {
         removeListener();
         const otherLog = check(logId);
         if (otherLog && name !== "Cluster/Status") reject(otherLog);
-        else if (status) reject(toError(status, check, name));
+        else if (status) reject(toError(status, check));
         else resolve({ response: response as Response<M>, logId });
       };
       const deadline = Date.now() + Math.max(1, timeout);
@@ -130,7 +129,7 @@ export class Channel {
   serverStream<M extends Method>(name: M, request: Request<M>): ResponseStream<Response<M>> {
     const { path, serialize, deserialize } = method(name);
     const call = this.#grpc.makeServerStreamRequest(path, serialize, deserialize, request, this.#headers(name));
-    return new ResponseStream(this.#cancelOnClose(call), this.context.logCheck(), name);
+    return new ResponseStream(this.#cancelOnClose(call), this.context.logCheck());
   }
 
   /** Only for a client that is bound already, so that the member checks the log id. */
@@ -169,7 +168,7 @@ export class ResponseStream<T> {
   #error: SynodError | undefined;
   #isEnded = false;
 
-  constructor(call: ClientReadableStream<T>, check: LogCheck, name: Method) {
+  constructor(call: ClientReadableStream<T>, check: LogCheck) {
     this.#call = call;
     call.on("metadata", (headers: Metadata) => {
       this.#hasHeaders = true;
@@ -182,7 +181,7 @@ export class ResponseStream<T> {
       this.#changed.notify();
     });
     call.on("error", (status: ServiceError) => {
-      this.#error ??= toError(status, check, name);
+      this.#error ??= toError(status, check);
     });
     // Emitted after the last message and after the error.
     call.on("end", () => {

@@ -68,23 +68,15 @@ export class CompactedError extends SynodError {
   }
 }
 
-/** An append failed: an UnexpectedIndexError, a NotAppendedError or an OutcomeUnknownError. */
+/** An append failed: a NotAppendedError or an OutcomeUnknownError. */
 export abstract class AppendError extends SynodError {}
-
-/** The last index of the log was not the expected one; nothing was appended. */
-export class UnexpectedIndexError extends AppendError {
-  /** The actual last index. */
-  get tail(): number {
-    return this.number("tail") ?? 0;
-  }
-}
 
 /** It is certain that nothing was appended. Transient failures were retried until the timeout. */
 export class NotAppendedError extends AppendError {}
 
 /** An entry matches the condition, or the stream has another version; nothing was appended. Load again, and decide again. */
 export class ConditionFailedError extends NotAppendedError {
-  /** The index of a matching entry. */
+  /** The index of a matching entry; 0 if there is none, but the stream never had the expected version. */
   get conflict(): number {
     return this.number("conflict") ?? 0;
   }
@@ -159,11 +151,6 @@ export function closedError(what: "client" | "replica"): SynodError {
 
 export function noClusterError(): SynodError {
   return localError("NOT_ACTIVE", "the member belongs to no cluster yet");
-}
-
-export function oldMemberError(): SynodError {
-  const message = "this member runs a version without streams and queues: upgrade the cluster";
-  return localError("FORMAT_LEVEL", message, Code.UNIMPLEMENTED);
 }
 
 export function outOfOrderError(index: number, expected: number): SynodError {

@@ -1,7 +1,9 @@
 /** Streams: the entries with one tag. */
 import type { AppendResult } from "./append/job.js";
 import { APPEND_OPTIONS, type AppendOptions, rejectUndefined } from "./append/request.js";
+import type { ConsistencyOptions } from "./context.js";
 import type { Entry, NewEntry } from "./entry.js";
+import { SynodError } from "./errors.js";
 import type { Query, QueryItem } from "./query.js";
 import type { LoadOptions, Matches, ReadOptions } from "./read.js";
 import type { Start, SubscribeOptions, Subscription } from "./subscription.js";
@@ -9,7 +11,7 @@ import * as validate from "./validate.js";
 
 /** The options of an append to a stream. */
 export interface StreamAppendOptions extends AppendOptions {
-  /** Append only if the stream has no entry after this version; 0 expects an empty stream. `undefined` is an error. */
+  /** Append only if this is the stream's version, from `load`; 0 expects an empty stream. `undefined` is an error. */
   expected?: number;
 }
 
@@ -17,7 +19,10 @@ export interface StreamAppendOptions extends AppendOptions {
 export interface History {
   /** The stream's entries, oldest first. */
   entries: Entry[];
-  /** The index of the last one; `start - 1` if there is none. Pass it as `expected`. */
+  /**
+   * The index of the stream's last entry, also if that is before `start`, or the last trimmed index if the log retains none of
+   * its entries. Pass it as `expected`.
+   */
   version: number;
 }
 
@@ -25,6 +30,7 @@ export interface History {
 interface Log {
   append(entry: NewEntry, options: AppendOptions): Promise<AppendResult>;
   appendMany(entries: readonly NewEntry[], options: AppendOptions): Promise<AppendResult>;
+  bounds(options: ConsistencyOptions): Promise<{ firstIndex: number }>;
   load(query: Query, options?: LoadOptions): Promise<Matches>;
   read(from: number | undefined, options: ReadOptions): AsyncGenerator<Entry, void, undefined>;
   subscribe(start: Start | undefined, options: SubscribeOptions): Promise<Subscription>;
@@ -49,16 +55,34 @@ export class EventStream {
     return { tags: [this.tag] };
   }
 
-  /** The stream's entries, and its version. Fails with CompactedError if the start was trimmed. */
+  /**
+   * The stream's entries, and its version. Fails with CompactedError if the start was trimmed, and with `BEYOND_TAIL` if the log
+   * ends before `start - 1`.
+   */
   async load(options?: LoadOptions): Promise<History> {
-    const start = options?.start ?? 1;
-    const { entries } = await this.#log.load(this.query, options);
-    return { entries, version: entries.at(-1)?.index ?? start - 1 };
+    const { start = 1, timeout, signal } = options ?? {};
+    const { entries, through } = await this.#log.load(this.query, options);
+    // The client has seen `through`, so a sequential read includes it.
+    const version =
+      entries.at(-1)?.index ?? (await this.#versionBefore(start, through, { consistency: "sequential", timeout, signal }));
+    return { entries, version };
+  }
+
+  /** The version of a stream that has no entry from `start` up to `through`, the last index of the log. */
+  async #versionBefore(start: number, through: number, options: ConsistencyOptions): Promise<number> {
+    if (start - 1 > through) {
+      const message = `the log ends at index ${through}: load from ${through + 1} or earlier`;
+      throw new SynodError({ reason: "BEYOND_TAIL", message, metadata: { tail: String(through) } });
+    }
+    if (start === 1) return 0;
+    for await (const last of this.read(start - 1, { ...options, limit: 1, reverse: true })) return last.index;
+    // Entries after `through` were not searched, and may have been trimmed since.
+    return Math.min((await this.#log.bounds(options)).firstIndex - 1, through);
   }
 
   /**
    * Appends an entry with the stream's tag, as `Client.append` does; `lastIndex` is the new version. With `expected`, it fails
-   * with ConditionFailedError if the stream has an entry after that version.
+   * with ConditionFailedError unless that is the stream's version.
    */
   async append(entry: NewEntry, options?: StreamAppendOptions): Promise<AppendResult> {
     return this.#log.append(entry, this.#appendOptions(options));
@@ -75,7 +99,7 @@ export class EventStream {
     const result = { ...rest, tags: [...tags, this.tag] };
     if (expected === undefined) return result;
     if (rest.condition) throw new TypeError("expected and condition exclude each other: add the stream to the condition's query");
-    return { ...result, condition: { failIf: this.query, after: expected } };
+    return { ...result, condition: { failIf: this.query, after: expected, exact: true } };
   }
 
   /** `Client.read` for this stream. */

@@ -25,11 +25,10 @@ export {
   PermanentError,
   type Reason,
   SynodError,
-  UnexpectedIndexError,
 } from "./errors.js";
 export type { EventStream, History, StreamAppendOptions } from "./event-stream.js";
 export type { NextOptions } from "./feed.js";
-export type { Condition, Query, QueryItem } from "./query.js";
+export { type Condition, lastIndexIs, type Query, type QueryItem } from "./query.js";
 export type { Job } from "./queues/job.js";
 export type {
   ClaimOptions,

@@ -27,6 +27,24 @@ export interface Condition {
   after: number;
   /** Consider only the entries that are still in the log, instead of failing with `COMPACTED`. */
   retainedOnly?: boolean | undefined;
+  /**
+   * The entry at `after` must itself match `failIf`, unless `after` is 0 or has been trimmed. Set it if `after` is a stream's
+   * version, and not if it is `through`.
+   */
+  exact?: boolean | undefined;
+}
+
+/** A validated copy of a Condition. */
+export interface OwnedCondition {
+  failIf: OwnedQuery;
+  after: number;
+  retainedOnly: boolean;
+  exact: boolean;
+}
+
+/** The condition that `index` is the last index of the log; 0 for an empty log. If the log is longer, `conflict` is its last index. */
+export function lastIndexIs(index: number): Condition {
+  return { failIf: "all", after: validate.integer(index, "index") };
 }
 
 function validateItem(value: unknown, name: string): { types: string[]; tags: string[] } {
@@ -51,11 +69,11 @@ export function validateQuery(value: unknown, name: string): OwnedQuery {
   return items;
 }
 
-export function validateCondition(value: unknown, name: string): { failIf: OwnedQuery; after: number; retainedOnly: boolean } {
-  const schema = { failIf: validateQuery, after: validate.integer, retainedOnly: validate.boolean };
-  const { failIf, after, retainedOnly = false } = validate.fields(value, name, schema);
+export function validateCondition(value: unknown, name: string): OwnedCondition {
+  const schema = { failIf: validateQuery, after: validate.integer, retainedOnly: validate.boolean, exact: validate.boolean };
+  const { failIf, after, retainedOnly = false, exact = false } = validate.fields(value, name, schema);
   if (failIf === undefined || after === undefined) throw new TypeError(`${name} needs failIf and after`);
-  return { failIf, after, retainedOnly };
+  return { failIf, after, retainedOnly, exact };
 }
 
 export function encodeQuery(query: OwnedQuery): wire.Query {

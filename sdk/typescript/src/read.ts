@@ -73,9 +73,7 @@ async function* entries(
     let page: ReadResponse;
     try {
       const read = { from: next, limit: limit === Infinity ? 0 : limit, reverse, consistency };
-      page = await (query
-        ? channel.request("Log/ReadFiltered", { read, query: encodeQuery(query) }, options)
-        : channel.request("Log/Read", read, options));
+      page = await channel.request("Log/Read", { ...read, query: query ? encodeQuery(query) : null }, options);
     } catch (error) {
       const isSeekingStart = isFirstPage && from === undefined && !reverse;
       if (!(isSeekingStart && error instanceof CompactedError && error.firstIndex > next)) throw error;

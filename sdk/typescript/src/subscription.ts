@@ -176,10 +176,8 @@ class Receiver {
   }
 
   #openStream(): ResponseStream<SubscribeResponse> {
-    const [subscribe, { query }] = [this.#request(), this.#options];
-    return query
-      ? this.#channel.serverStream("Log/SubscribeFiltered", { subscribe, query: encodeQuery(query) })
-      : this.#channel.serverStream("Log/Subscribe", subscribe);
+    const { query } = this.#options;
+    return this.#channel.serverStream("Log/Subscribe", { ...this.#request(), query: query ? encodeQuery(query) : null });
   }
 
   #request(): SubscribeRequest {

@@ -9,6 +9,7 @@ import {
   type Entry,
   type EventStream,
   type Job,
+  lastIndexIs,
   type NewEntry,
   NotAppendedError,
   OutcomeUnknownError,
@@ -17,7 +18,6 @@ import {
   type Start,
   type Subscription,
   SynodError,
-  UnexpectedIndexError,
 } from "@synod/client";
 import { InvalidEntryError, MachineFailedError, Replica, ResultUnknownError } from "@synod/client/machine";
 import { Store } from "../examples/store.js";
@@ -170,12 +170,18 @@ async function take(subscription: Subscription, count: number, options: object):
 }
 
 const handlers: Record<string, Handler> = {
-  async append({ entries, key, minted_at, expected_index, fence, stream, expected, condition, ack }, log, common) {
-    const options = { ...common, key: toBytes(key), mintedAt: minted_at, expectedIndex: expected_index, fence };
+  async append({ entries, key, minted_at, last_index_is, fence, stream, expected, condition, ack }, log, common) {
+    const options = { ...common, key: toBytes(key), mintedAt: minted_at, fence };
     const list = entries.map(toNewEntry);
     if (expected !== undefined) options.expected = expected ?? undefined;
     if (condition)
-      options.condition = { failIf: condition.fail_if, after: condition.after, retainedOnly: condition.retained_only };
+      options.condition = {
+        failIf: condition.fail_if,
+        after: condition.after,
+        retainedOnly: condition.retained_only,
+        exact: condition.exact,
+      };
+    if (last_index_is !== undefined) options.condition = lastIndexIs(last_index_is);
     if (ack) options.ack = ack.map((receipt: string) => jobs.get(receipt));
     const result = source(log, stream).appendMany(list, options);
     overwrite([list, options.key, options.condition]);
@@ -330,7 +336,6 @@ const handlers: Record<string, Handler> = {
 
 const KINDS = [
   [ConditionFailedError, "condition_failed"],
-  [UnexpectedIndexError, "unexpected_index"],
   [NotAppendedError, "not_appended"],
   [OutcomeUnknownError, "outcome_unknown"],
   [InvalidEntryError, "invalid_entry"],

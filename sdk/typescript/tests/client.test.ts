@@ -2,7 +2,7 @@
 import assert from "node:assert/strict";
 import { randomBytes } from "node:crypto";
 import { after, before, test } from "node:test";
-import { Client, type Entry, SynodError, UnexpectedIndexError } from "@synod/client";
+import { Client, ConditionFailedError, type Entry, lastIndexIs, SynodError } from "@synod/client";
 import { type Cluster, startCluster } from "@synod/client/testing";
 import { captureWarnings, eventually, texts } from "./support.js";
 
@@ -125,10 +125,10 @@ test("an entry has its payload as bytes and text, its headers and its time", asy
 });
 
 test("an error has its class, name, reason and details", async () => {
-  const tail = await log.tail();
-  await assert.rejects(log.append("never", { expectedIndex: tail + 7 }), (error) => {
-    assert.ok(error instanceof UnexpectedIndexError && error instanceof SynodError);
-    assert.deepEqual([error.name, error.reason, error.tail], ["UnexpectedIndexError", "EXPECTED_INDEX", tail]);
+  const { lastIndex: tail } = await log.append("last");
+  await assert.rejects(log.append("never", { condition: lastIndexIs(tail - 1) }), (error) => {
+    assert.ok(error instanceof ConditionFailedError && error instanceof SynodError);
+    assert.deepEqual([error.name, error.reason, error.conflict], ["ConditionFailedError", "CONDITION_FAILED", tail]);
     return true;
   });
 });

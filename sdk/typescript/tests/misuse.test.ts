@@ -143,13 +143,13 @@ const junk = fc.oneof(
   ),
   fc.double({ max: -Number.MIN_VALUE }),
   fc.array(fc.integer(), { minLength: 1 }),
-  fc.record({ expected_index: fc.nat() }),
+  fc.record({ minted_at: fc.nat() }),
 );
 
 const INVALID_CALLS: ((app: Application, junk: never) => Promise<unknown>)[] = [
   ({ log }, junk) => log.append(junk),
   ({ log }, junk) => log.append("x", junk),
-  ({ log }, junk) => log.append("x", { expectedIndex: junk }),
+  ({ log }, junk) => log.append("x", { condition: { failIf: "all", after: junk } }),
   ({ log }, junk) => log.append("x", { fence: junk }),
   ({ log }, junk) => log.append("x", { timeout: junk }),
   ({ log }, junk) => log.append("x", { signal: junk }),
@@ -170,7 +170,7 @@ const INVALID_CALLS: ((app: Application, junk: never) => Promise<unknown>)[] = [
 ];
 
 const REJECTED_APPENDS: Record<string, (log: Client) => Promise<unknown>> = {
-  EXPECTED_INDEX: (log) => log.append("x", { expectedIndex: 2 ** 50 }),
+  BEYOND_TAIL: (log) => log.append("x", { condition: { failIf: "all", after: 2 ** 50 } }),
   ENTRY_TOO_LARGE: (log) => log.append(Buffer.alloc((1 << 20) + 1)),
   CALL_TOO_LARGE: (log) => log.appendMany(Array(5_000).fill("")),
   EMPTY_CALL: (log) => log.appendMany([]),
@@ -214,7 +214,7 @@ const appendCommands = [
       },
     );
     for (const buffer of buffers.splice(0)) buffer.fill("#");
-    Object.assign(options, { expectedIndex: 0 });
+    Object.assign(options, { condition: { failIf: "all", after: 0 } });
     track(model, texts, outcome);
   }),
   command("appendWithKey", 8, interruption, (model, { log }, interruption) => {

@@ -4,7 +4,7 @@ import { join } from "node:path";
 import { after, before, test } from "node:test";
 import { promisify } from "node:util";
 import { type handleBidiStreamingCall, type handleUnaryCall, Metadata, Server, ServerCredentials } from "@grpc/grpc-js";
-import { Client } from "@synod/client";
+import { Client, lastIndexIs } from "@synod/client";
 import { type Cluster, startCluster } from "@synod/client/testing";
 import protobuf from "protobufjs";
 import { captureWarnings, eventually, unchecked } from "./support.js";
@@ -40,16 +40,19 @@ async function fakeMember(name: string, handler: handleUnaryCall<Message, Messag
   return { client, [Symbol.asyncDispose]: () => client.close().then(() => server.forceShutdown()) };
 }
 
-test("a member without streams is reported as such", async () => {
+test("BEYOND_TAIL does not settle an earlier attempt with a key", async () => {
   const appendStream: handleBidiStreamingCall<Message, Message> = (call) => {
-    call.sendMetadata(Metadata.fromHttp2Headers({ "synod-log": "old" }));
-    // EMPTY_CALL, NOT_APPENDED
-    call.on("data", ({ tag }) => call.write({ tag, failure: { code: 3, reason: 33, outcome: 1 } }));
+    call.sendMetadata(Metadata.fromHttp2Headers({ "synod-log": "fake" }));
+    // First OUTCOME_UNKNOWN, then BEYOND_TAIL with NOT_APPENDED.
+    const failures = [{ code: 14, reason: 2, outcome: 2 }];
+    call.on("data", ({ requestId }) =>
+      call.write({ requestId, failure: failures.pop() ?? { code: 11, reason: 16, outcome: 1 } }),
+    );
   };
   await using member = await fakeMember("AppendStream", appendStream);
-  const [stream, queue] = [member.client.stream("s"), member.client.queue("q")];
-  const calls = [stream.load(), stream.subscribe(), stream.append("", { key: "k" }), queue.get(), queue.work(() => {})];
-  await Promise.all(calls.map((call) => assert.rejects(call, { reason: "FORMAT_LEVEL", message: /without streams/ })));
+  for (const name of ["OutcomeUnknownError", "NotAppendedError"]) {
+    await assert.rejects(member.client.append("x", { key: name, condition: lastIndexIs(7) }), { name, reason: "BEYOND_TAIL" });
+  }
 });
 
 test("a load continues after an empty page, and ends where the log ended at first", async () => {
@@ -58,8 +61,8 @@ test("a load continues after an empty page, and ends where the log ended at firs
     4: { entries: [{ index: 5 }], next: 7, lastIndex: 10 },
     7: { entries: [{ index: 9 }], next: 13, lastIndex: 12 },
   };
-  const read: handleUnaryCall<Message, Message> = ({ request }, respond) => respond(null, pages[Number(request.read.from)]);
-  await using member = await fakeMember("ReadFiltered", read);
+  const read: handleUnaryCall<Message, Message> = ({ request }, respond) => respond(null, pages[Number(request.from)]);
+  await using member = await fakeMember("Read", read);
   const { entries, through } = await member.client.load({ tags: ["t"] });
   assert.deepEqual([entries.map(({ index }) => index), through], [[5, 9], 9]);
 });

@@ -16,7 +16,7 @@ structuredClone(detached.buffer, { transfer: [detached.buffer] });
 type Case<T> = [call: () => T, type: typeof TypeError | typeof RangeError, message: RegExp];
 
 const rejections: Case<Promise<unknown>>[] = [
-  [() => log.append("x", unchecked({ expected_index: 1 })), TypeError, /"expected_index".*did you mean "expectedIndex"/],
+  [() => log.append("x", unchecked({ minted_at: 1 })), TypeError, /"minted_at".*did you mean "mintedAt"/],
   [() => log.append("x", unchecked({ timeout_ms: 1 })), TypeError, /did you mean "timeout"/],
   [() => log.append("x", unchecked({ headers: {} })), TypeError, /"headers".*expected one of .*fence/],
   [() => log.append("x", unchecked(Object.create({ expected: 1 }))), TypeError, /"expected"/],
@@ -25,9 +25,9 @@ const rejections: Case<Promise<unknown>>[] = [
   [() => log.append("x", unchecked({ key: 4711 })), TypeError, /^key must be a string or a Uint8Array, not 4711/],
   [() => log.append("x", { key: "\udc00" }), RangeError, /^key contains a lone surrogate/],
   [() => log.append("x", { mintedAt: 1 }), TypeError, /^mintedAt needs the option key/],
-  [() => log.append("x", unchecked({ expectedIndex: null })), TypeError, /^expectedIndex/],
-  [() => log.append("x", unchecked({ expectedIndex: 1n })), TypeError, /^expectedIndex/],
-  [() => log.append("x", { expectedIndex: 2 ** 53 }), RangeError, /^expectedIndex/],
+  [() => log.append("x", unchecked({ fence: null })), TypeError, /^fence/],
+  [() => log.append("x", unchecked({ fence: 1n })), TypeError, /^fence/],
+  [() => log.append("x", { fence: 2 ** 53 }), RangeError, /^fence/],
   [() => log.append("x", { timeout: 0 }), RangeError, /^timeout/],
   [() => log.append("x", { timeout: 2 ** 31 }), RangeError, /^timeout/],
   [() => log.append("x", unchecked({ timeout: "5" })), TypeError, /^timeout/],

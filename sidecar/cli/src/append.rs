@@ -31,9 +31,9 @@ pub(super) struct AppendOptions {
     /// Append to this stream: each entry gets its tag.
     #[arg(long, value_name = "TAG", value_parser = NonEmptyStringValueParser::new())]
     stream: Option<String>,
-    /// Append only if the stream has no entry after this version, which is the index of its last entry (0: if the stream
-    /// is new). Lines of standard input are appended until another writer appends to the stream.
-    #[arg(long, value_name = "VERSION", requires = "stream")]
+    /// Append only if this is the index of the last entry of the stream, or without --stream of the log (0: if there is
+    /// none). Lines of standard input are appended until another writer appends to it.
+    #[arg(long, value_name = "VERSION")]
     expected: Option<u64>,
     /// Add a tag to each entry, 1 to 255 bytes. May be given up to 64 times.
     #[arg(long = "tag", value_name = "TAG", value_parser = NonEmptyStringValueParser::new())]
@@ -41,10 +41,6 @@ pub(super) struct AppendOptions {
     /// The type of each entry, such as withdrawn; 1 to 255 bytes.
     #[arg(long = "type", value_name = "TYPE", value_parser = NonEmptyStringValueParser::new())]
     event_type: Option<String>,
-    /// Append only if this is the log's last index now (0: if the log is empty). For lines of standard input it
-    /// applies to the first.
-    #[arg(long, value_name = "INDEX")]
-    expected_index: Option<u64>,
     /// An idempotency key, 1 to 64 bytes: a retry with the same key appends nothing, and prints the same index
     /// again.
     #[arg(long, value_name = "KEY", requires = "what")]
@@ -84,6 +80,13 @@ impl AppendOptions {
             }
         }
         Ok(entry)
+    }
+
+    fn condition(&self) -> Option<Condition> {
+        self.expected.map(|version| match &self.stream {
+            Some(tag) => Condition { exact: true, ..Condition::new(Query::tags([tag]), version) },
+            None => Condition::last_index_is(version),
+        })
     }
 
     /// The entries of a single batch; empty if the lines of standard input are to be appended.
@@ -136,11 +139,7 @@ pub(super) async fn append(options: AppendOptions) -> anyhow::Result<()> {
     let timeout = Duration::from_secs(options.timeout);
     let client = options.socket.client(timeout)?;
     let (entries, template) = (options.single_batch()?, options.template()?);
-    let how = ClientAppendOptions {
-        expected_index: options.expected_index,
-        condition: options.expected.map(|version| Condition::new(Query::tags(&options.stream), version)),
-        ..ClientAppendOptions::default()
-    };
+    let how = ClientAppendOptions { condition: options.condition(), ..ClientAppendOptions::default() };
     // An append waits for a member that was removed, since it may be replaced. The command fails instead.
     wait_until_active(&client, &options.socket).await?;
     if !entries.is_empty() {
@@ -153,7 +152,7 @@ pub(super) async fn append(options: AppendOptions) -> anyhow::Result<()> {
             None => Deduplication::Minted,
         };
         let how = ClientAppendOptions { deduplication, ..how };
-        let appended = append_once(&client, from_template(entries, &template), how).await;
+        let appended = client.append_entries(from_template(entries, &template), how).await;
         let appended = appended.map_err(|error| options.socket.explain(error))?;
         // A client without the permission `read` has used a session.
         client.close().await;
@@ -164,27 +163,6 @@ pub(super) async fn append(options: AppendOptions) -> anyhow::Result<()> {
         });
     }
     append_lines(&client, how, &template, options.output).await
-}
-
-/// Appends one batch. If the table of keys is full, a batch without a key of the user's own goes through a session.
-async fn append_once(
-    client: &Client,
-    entries: Vec<synod_client::NewEntry>,
-    how: ClientAppendOptions,
-) -> Result<Appended, synod_client::AppendError> {
-    match client.append_entries(entries.clone(), how.clone()).await {
-        Err(synod_client::AppendError::NotAppended(error))
-            if error.reason == synod_client::Reason::TooManyKeys
-                && matches!(how.deduplication, Deduplication::Minted) =>
-        {
-            let appended = client
-                .append_entries(entries, ClientAppendOptions { deduplication: Deduplication::Session, ..how })
-                .await;
-            client.close().await;
-            appended
-        }
-        outcome => outcome,
-    }
 }
 
 /// Appends the lines of standard input in their order: those that are there already together, so that a file goes fast and
@@ -223,7 +201,6 @@ async fn append_lines(
         count += more;
         progress.inc(more as u64);
         last = appended.last_index;
-        how.expected_index = None;
         if let Some(condition) = &mut how.condition {
             condition.after = last;
         }

@@ -66,7 +66,7 @@ pub(super) struct ErrorJson {
 fn find_request_error(error: &anyhow::Error) -> Option<&RequestError> {
     error.chain().find_map(|cause| match cause.downcast_ref() {
         Some(AppendError::NotAppended(error) | AppendError::OutcomeUnknown(error)) => Some(error),
-        Some(AppendError::UnexpectedIndex { .. } | AppendError::ConditionFailed { .. }) => None,
+        Some(AppendError::ConditionFailed { .. }) => None,
         None => match cause.downcast_ref() {
             Some(CheckpointError::Request(error)) => Some(error),
             _ => cause.downcast_ref(),
@@ -122,11 +122,9 @@ impl ErrorJson {
         }
         let because = |reason: Reason| Some(reason.word());
         match (error.chain().find_map(|cause| cause.downcast_ref()), error.downcast_ref()) {
-            (Some(AppendError::UnexpectedIndex { tail }), _) => {
-                ErrorJson { reason: because(Reason::ExpectedIndex), tail: Some(*tail), ..json }
-            }
             (Some(AppendError::ConditionFailed { conflict }), _) => {
-                ErrorJson { reason: because(Reason::ConditionFailed), conflict: Some(*conflict), ..json }
+                let conflict = Some(*conflict).filter(|index| *index > 0);
+                ErrorJson { reason: because(Reason::ConditionFailed), conflict, ..json }
             }
             (_, Some(BeyondTail { tail, .. })) => {
                 ErrorJson { reason: because(Reason::BeyondTail), tail: Some(*tail), ..json }
@@ -174,9 +172,12 @@ mod tests {
 
     #[test]
     fn failure_is_found_under_added_context() {
-        let unexpected = anyhow::Error::new(AppendError::UnexpectedIndex { tail: 7 }).context("no line");
+        let unexpected = anyhow::Error::new(AppendError::ConditionFailed { conflict: 7 }).context("no line");
         let json = ErrorJson::new(&unexpected);
-        assert_eq!((json.outcome, json.reason, json.tail), ("rejected", Some("EXPECTED_INDEX"), Some(7)));
+        assert_eq!(
+            (json.outcome, json.reason, json.conflict),
+            ("rejected", Some("CONDITION_FAILED"), Some(7))
+        );
         let full = std::io::Error::from(std::io::ErrorKind::StorageFull);
         let unprinted = anyhow::Error::new(full).context(OutputFailed("it is there".to_owned())).context("x");
         assert_eq!(

@@ -47,16 +47,18 @@ async fn oversized_requests_are_rejected() {
     assert_eq!(error.outcome, Outcome::NotAppended);
     // Far beyond the bounds: not even decoded.
     let mut log = LogClient::new(channel(&cluster.members[0].socket).unwrap());
-    let huge = || AppendRequest { entries: vec![Bytes::from(vec![b'x'; 5 << 20])], ..Default::default() };
+    let huge = || AppendRequest { entries: vec![vec![b'x'; 5 << 20].into()], ..Default::default() };
     let error = synod_client::wire::error(&log.append(huge()).await.unwrap_err());
     assert_eq!(error.reason, Reason::CallTooLarge, "{error}");
     assert_eq!(error.outcome, Outcome::NotAppended);
-    let request = AppendStreamRequest { tag: 1, append: Some(huge()), timeout_ms: 0 };
+    let request = AppendStreamRequest { request_id: 1, append: Some(huge()), timeout_ms: 0 };
     let mut status = log.append_stream(futures::stream::iter([request])).await.unwrap().into_inner();
     let error = synod_client::wire::error(&status.message().await.unwrap_err());
     assert_eq!(error.reason, Reason::CallTooLarge, "{error}");
-    let status =
-        log.subscribe(SubscribeRequest { start: Some(Start::From(0)), end: None }).await.unwrap_err();
+    let status = log
+        .subscribe(SubscribeRequest { start: Some(Start::From(0)), query: None, end: None })
+        .await
+        .unwrap_err();
     assert!(status.message().contains("indexes begin at 1"), "{status}");
     let client = cluster.members[0].client();
     assert_eq!(client.tail(Consistency::Linearizable).await.unwrap(), 0, "nothing reached the log");
@@ -74,12 +76,12 @@ async fn oversized_requests_are_rejected() {
 async fn unfinished_stream_reports_an_error() {
     let mut cluster = Cluster::start_formed(1).await;
     let mut log = LogClient::new(channel(&cluster.members[0].socket).unwrap());
-    let append = AppendRequest { entries: vec![Bytes::from("one")], ..Default::default() };
-    let first = AppendStreamRequest { tag: 1, append: Some(append), timeout_ms: 0 };
+    let append = AppendRequest { entries: vec!["one".into()], ..Default::default() };
+    let first = AppendStreamRequest { request_id: 1, append: Some(append), timeout_ms: 0 };
     // The client has more to send.
     let requests = futures::stream::iter([first]).chain(futures::stream::pending());
     let mut status = log.append_stream(requests).await.unwrap().into_inner();
-    assert_eq!(status.message().await.unwrap().map(|response| response.tag), Some(1));
+    assert_eq!(status.message().await.unwrap().map(|response| response.request_id), Some(1));
     assert_eq!(cluster.members[0].terminate(), Some(0));
     let ended = status.message().await.expect_err("not all was read");
     assert_eq!(synod_client::wire::error(&ended).reason, Reason::Stopping, "{ended}");
@@ -93,20 +95,15 @@ async fn headers_out_of_their_bounds() {
     let mut log = LogClient::new(channel(&cluster.members[0].socket).unwrap());
     let entry = |payload: usize, headers: &[(&str, usize)]| {
         let headers = headers.iter().map(|(name, value)| ((*name).to_owned(), "v".repeat(*value))).collect();
-        NewEntry { payload: vec![b'x'; payload].into(), headers }
+        NewEntry { payload: vec![b'x'; payload].into(), headers, ..NewEntry::default() }
     };
     let many = |count: usize| {
         let headers = (0..count).map(|n| (format!("h{n}"), String::new())).collect();
-        NewEntry { payload: Bytes::new(), headers }
+        NewEntry { payload: Bytes::new(), headers, ..NewEntry::default() }
     };
     let (longest, longer) = ("n".repeat(64), "n".repeat(65));
     let mib = 1 << 20;
-    let both = AppendRequest {
-        entries: vec!["x".into()],
-        new_entries: vec![entry(1, &[])],
-        ..AppendRequest::default()
-    };
-    let new = |new_entries| AppendRequest { new_entries, ..AppendRequest::default() };
+    let new = |entries| AppendRequest { entries, ..AppendRequest::default() };
     for (request, reason) in [
         (new(vec![entry(1, &[("", 1)])]), Reason::Invalid),
         (new(vec![entry(1, &[(&longer, 1)])]), Reason::Invalid),
@@ -118,13 +115,12 @@ async fn headers_out_of_their_bounds() {
         (new(vec![many(2); 4_097]), Reason::CallTooLarge),
         (new(vec![entry(mib, &[("a", 1)])]), Reason::EntryTooLarge),
         (new(vec![entry(mib / 2, &[("a", 1)]); 2]), Reason::CallTooLarge),
-        (both, Reason::Invalid),
     ] {
         let status = log.append(request.clone()).await.unwrap_err();
         let failure = Failure::from_status(&status).unwrap();
         let reported = (failure.reason(), failure.outcome());
         assert_eq!(reported, (reason, Outcome::NotAppended), "{status}");
-        let request = AppendStreamRequest { tag: 1, append: Some(request), timeout_ms: 0 };
+        let request = AppendStreamRequest { request_id: 1, append: Some(request), timeout_ms: 0 };
         let mut status = log.append_stream(futures::stream::iter([request])).await.unwrap().into_inner();
         let reported = match status.message().await {
             Ok(Some(AppendStreamResponse { outcome: Some(Response::Failure(failure)), .. })) => {
@@ -201,11 +197,11 @@ async fn malformed_messages() {
 #[ignore = "suite: process"]
 async fn malformed_append_fails_only_its_request() {
     let cluster = Cluster::start_formed(1).await;
-    let good = |tag| {
+    let good = |request_id| {
         let append = AppendRequest { entries: vec!["fine".into()], ..AppendRequest::default() };
-        Bytes::from(AppendStreamRequest { tag, append: Some(append), timeout_ms: 0 }.encode_to_vec())
+        Bytes::from(AppendStreamRequest { request_id, append: Some(append), timeout_ms: 0 }.encode_to_vec())
     };
-    // Tag 2, and three bytes that are not an append.
+    // Request 2, and three bytes that are not an append.
     let bad = Bytes::from_static(b"\x08\x02\x12\x03\x0a\xff\xff");
     let mut client = tonic::client::Grpc::new(channel(&cluster.members[0].socket).unwrap());
     client.ready().await.unwrap();
@@ -213,8 +209,8 @@ async fn malformed_append_fails_only_its_request() {
     let requests = tonic::Request::new(futures::stream::iter([good(1), bad, good(3)]));
     let status = client.streaming(requests, path, Raw).await.unwrap().into_inner();
     let mut status: Vec<AppendStreamResponse> = status.try_collect().await.unwrap();
-    status.sort_by_key(|response| response.tag);
-    assert_eq!(status.iter().map(|response| response.tag).collect::<Vec<_>>(), [1, 2, 3]);
+    status.sort_by_key(|response| response.request_id);
+    assert_eq!(status.iter().map(|response| response.request_id).collect::<Vec<_>>(), [1, 2, 3]);
     for n in [0, 2] {
         assert!(matches!(status[n].outcome, Some(Response::Appended(_))), "{status:?}");
     }
@@ -243,7 +239,7 @@ async fn deadline_has_the_same_code_on_every_rpc() {
     let mut request = tonic::Request::new(append());
     request.set_timeout(timely(2_000));
     let unary = log.append(request).await.unwrap_err();
-    let request = AppendStreamRequest { tag: 1, append: Some(append()), timeout_ms: 2_000 };
+    let request = AppendStreamRequest { request_id: 1, append: Some(append()), timeout_ms: 2_000 };
     let mut status = log.append_stream(futures::stream::iter([request])).await.unwrap().into_inner();
     let Some(Response::Failure(streamed)) = status.message().await.unwrap().unwrap().outcome else {
         panic!("it was appended without a quorum");

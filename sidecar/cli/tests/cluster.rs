@@ -46,7 +46,7 @@ async fn three_members_keep_one_log() {
     }
 }
 
-/// A request's entries share one slot; `expected_index` is checked when it is applied
+/// A request's entries share one slot; a condition is checked when it is applied
 /// (docs: protocol.md, "Sessions").
 #[tokio::test(flavor = "multi_thread")]
 async fn batch_appends_are_atomic() {
@@ -54,9 +54,12 @@ async fn batch_appends_are_atomic() {
     let client = cluster.members[0].client();
     let many = client.append_many((0..100).map(|n| Bytes::from(format!("{n}"))).collect()).await.unwrap();
     assert_eq!((many.first_index, many.last_index), (1, 100));
-    let expecting = |index| AppendOptions { expected_index: Some(index), ..long_timeout() };
+    let expecting = |index| AppendOptions {
+        condition: Some(synod_client::Condition::last_index_is(index)),
+        ..long_timeout()
+    };
     let rejected = client.append_with(vec!["no".into()], expecting(99)).await;
-    assert!(matches!(rejected, Err(AppendError::UnexpectedIndex { tail: 100 })), "{rejected:?}");
+    assert!(matches!(rejected, Err(AppendError::ConditionFailed { conflict: 100 })), "{rejected:?}");
     assert_eq!(client.append_with(vec!["yes".into()], expecting(100)).await.unwrap().first_index, 101);
     let limited = ReadOptions { limit: Some(3), ..ReadOptions::default() };
     let entries: Vec<_> = client.read(99, limited).try_collect().await.unwrap();

@@ -31,9 +31,9 @@ async fn commands_print_expected_output() {
     let mut lines = lines.spawn().unwrap();
     lines.stdin.take().unwrap().write_all(b"four\n\nsix").unwrap();
     assert_eq!(lines.wait_with_output().unwrap().stdout, b"4\n5\n6\n");
-    let rejected = ["append", "--expected-index", "5", "late"];
+    let rejected = ["append", "--expected", "5", "late"];
     let output = binary().args(rejected).arg("--socket").arg(socket).output().unwrap();
-    assert!(stderr(&output).contains("the last index is 6"), "{}", stderr(&output));
+    assert!(stderr(&output).contains("entry 6 matches"), "{}", stderr(&output));
     assert_eq!(run_at_socket(socket, &["tail", "-n", "3"]), "4\tfour\n5\t\n6\tsix\n");
     let first = run_at_socket(socket, &["tail", "--from", "1", "-o", "json"]);
     assert_eq!(json(first.lines().next().unwrap())["text"], "one");
@@ -335,10 +335,10 @@ async fn exit_codes_report_the_outcome() {
         (output.status.code(), String::from_utf8(output.stdout).unwrap())
     };
     assert_eq!(run(&socket, &["append", "a"]).0, Some(0));
-    let (code, output) = run(&socket, &["append", "-o", "json", "--expected-index", "7", "b"]);
+    let (code, output) = run(&socket, &["append", "-o", "json", "--expected", "7", "b"]);
     let error = &json(&output)["error"];
     assert_eq!((code, &error["outcome"]), (Some(1), &"rejected".into()));
-    assert_eq!((&error["reason"], &error["tail"]), (&"EXPECTED_INDEX".into(), &1.into()));
+    assert_eq!((&error["reason"], &error["tail"]), (&"BEYOND_TAIL".into(), &1.into()));
     let (_, output) = run(&nobody, &["append", "-o", "json", "--timeout", "1", "b"]);
     assert_eq!(json(&output)["error"]["outcome"], "unreachable");
     assert_eq!(run(&socket, &["append", "--no-such-option"]).0, Some(2));

@@ -25,13 +25,13 @@ fn log(member: &Member) -> LogClient<Channel> {
 
 fn call(session: u64, sequence: u64, text: &str) -> AppendRequest {
     let identity = SessionCall { session, sequence, acknowledged: 0 };
-    let entries = vec![Bytes::from(text.to_owned())];
+    let entries = vec![text.to_owned().into()];
     AppendRequest { entries, identity: Some(Identity::Session(identity)), ..AppendRequest::default() }
 }
 
 fn keyed_request(key: &str, minted_at: Option<u64>, text: &str) -> AppendRequest {
     let identity = v1::IdempotencyKey { key: Bytes::from(key.to_owned()), minted_at };
-    let entries = vec![Bytes::from(text.to_owned())];
+    let entries = vec![text.to_owned().into()];
     AppendRequest { entries, identity: Some(Identity::Key(identity)), ..AppendRequest::default() }
 }
 
@@ -134,7 +134,7 @@ async fn retry_after_expiry_reports_the_expiry() {
     assert_eq!(settings(member, &["--session-idle-ms", "1000", "--session-rows", "16"])["version"], 2);
     // Log time advances with appends.
     let expired = until("the session expires", || {
-        let plain = AppendRequest { entries: vec![Bytes::new()], ..AppendRequest::default() };
+        let plain = AppendRequest { entries: vec!["".into()], ..AppendRequest::default() };
         async move {
             append(member, plain).await.unwrap();
             match member.metric("synod_session_rows") {
@@ -156,7 +156,7 @@ async fn retry_after_expiry_reports_the_expiry() {
     let keyed = append(member, keyed_request("key 0", Some(new_key), "key 0")).await.unwrap();
     settings(member, &["--retain-entries", "4", "--deduplication-window", "0s"]);
     let seen = until("the key's entry is trimmed", || async {
-        let plain = AppendRequest { entries: vec![Bytes::new()], ..AppendRequest::default() };
+        let plain = AppendRequest { entries: vec!["".into()], ..AppendRequest::default() };
         let last = append(member, plain).await.unwrap().last_index;
         let first = client.bounds(Consistency::Linearizable).await.unwrap().first_index;
         if first > keyed.last_index { Ok(last) } else { Err(first) }
@@ -176,21 +176,21 @@ async fn retry_after_expiry_reports_the_expiry() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn keys_take_no_rows_of_the_session_table() {
+async fn rejected_keys_stay_unused() {
     let cluster = Cluster::start_formed(1).await;
     let member = &cluster.members[0];
-    settings(member, &["--session-rows", "16"]);
-    for n in 0..16 {
-        append(member, keyed_request(&format!("key-{n}"), None, "keyed")).await.unwrap();
-    }
-    assert_eq!(["synod_session_rows", "synod_session_rows_limit"].map(|name| member.metric(name)), [0, 16]);
-    let output = crate::common::command(&["append", "--socket", member.socket.to_str().unwrap(), "cli"]);
-    assert!(output.status.success(), "{}", crate::common::stderr(&output));
-    assert_eq!(member.client().append("sdk").await.unwrap().first_index, 18);
-    let error = append(member, keyed_request("future", Some(19), "keyed")).await.unwrap_err();
+    let second = || AppendRequest {
+        condition: Some(v1::Condition::last_index_is(1)),
+        ..keyed_request("second", None, "second")
+    };
+    assert_eq!(append(member, second()).await.unwrap_err().reason, Reason::BeyondTail);
+    append(member, keyed_request("first", None, "first")).await.unwrap();
+    assert_eq!(append(member, second()).await.unwrap().first_index, 2);
+    assert_eq!(member.metric("synod_session_rows"), 0);
+    let error = append(member, keyed_request("future", Some(3), "keyed")).await.unwrap_err();
     assert_eq!(
         (error.reason, error.outcome, error.tail),
-        (Reason::BeyondTail, Outcome::NotAppended, Some(18))
+        (Reason::BeyondTail, Outcome::NotAppended, Some(2))
     );
 }
 
@@ -237,10 +237,13 @@ async fn other_content_and_gaps_are_rejected() {
     let failure = v1::Failure::from_status(&status).unwrap();
     assert_eq!(failure.expected_sequence, Some(2));
     // A rejection by the log is remembered as well: the lookup comes before the condition.
-    let late = |sequence| AppendRequest { expected_index: Some(1), ..call(session, sequence, "late") };
+    let late = |sequence| AppendRequest {
+        condition: Some(v1::Condition::last_index_is(1)),
+        ..call(session, sequence, "late")
+    };
     for _ in 0..2 {
-        let error = append(member, late(2)).await.unwrap_err();
-        assert_eq!((error.reason, error.tail), (Reason::ExpectedIndex, Some(2)));
+        let failure = v1::Failure::from_status(&log(member).append(late(2)).await.unwrap_err()).unwrap();
+        assert_eq!((failure.reason(), failure.conflict), (Reason::ConditionFailed, Some(2)));
         append(member, AppendRequest { entries: vec!["between".into()], ..Default::default() }).await.ok();
     }
     for bad in

@@ -51,14 +51,17 @@ async fn requests_are_counted_by_name_and_reason() {
     for _ in 0..3 {
         client.append("entry").await.unwrap();
     }
-    let conditional = AppendOptions { expected_index: Some(9), ..AppendOptions::default() };
+    let conditional = AppendOptions {
+        condition: Some(synod_client::Condition::last_index_is(9)),
+        ..AppendOptions::default()
+    };
     client.append_with(vec!["never".into()], conditional).await.unwrap_err();
     client.consumers().advance("nobody", 1).await.unwrap_err();
     client.subscribe_until(1, Until::Tail).await.unwrap().try_collect::<Vec<_>>().await.unwrap();
     // A subscription that is dropped before its end.
     assert!(client.subscribe(1).await.unwrap().next().await.is_some());
     curl(member, "/v1/entries", &["-d", "entry"]);
-    curl(member, "/v1/entries?expected_index=9", &["-d", "entry"]);
+    curl(member, "/v1/entries?expected=9", &["-d", "entry"]);
     curl(member, "/v1/nothing/of/the/kind", &[]);
     curl(member, &format!("/v1/{}", "x".repeat(100)), &[]);
     client.close().await;
@@ -66,12 +69,12 @@ async fn requests_are_counted_by_name_and_reason() {
         |call: &str, reason: &str| format!("synod_requests_total{{method=\"{call}\",reason=\"{reason}\"}}");
     let expected = [
         (call("Log.AppendStream (one append)", "OK"), 3),
-        (call("Log.AppendStream (one append)", "EXPECTED_INDEX"), 1),
+        (call("Log.AppendStream (one append)", "BEYOND_TAIL"), 1),
         (call("Consumers.Advance", "UNKNOWN_CONSUMER"), 1),
         (call("Log.Subscribe", "OK"), 1),
         (call("Log.Subscribe", "GONE"), 1),
         (call("POST /v1/entries", "OK"), 1),
-        (call("POST /v1/entries", "EXPECTED_INDEX"), 1),
+        (call("POST /v1/entries", "BEYOND_TAIL"), 1),
         // An unknown request does not create a label.
         (call("other", "INVALID"), 2),
         ("synod_request_seconds_count{method=\"Log.AppendStream (one append)\"}".to_owned(), 4),

@@ -62,9 +62,10 @@ async fn an_append_by_a_minted_key_needs_no_session() {
     let client = member.client();
     assert_eq!(client.append_with(vec!["first".into()], new_key()).await.unwrap().first_index, 1);
     assert_eq!(member.metric("synod_session_rows"), 0);
-    let conditional = AppendOptions { expected_index: Some(7), ..new_key() };
+    let conditional =
+        AppendOptions { condition: Some(synod_client::Condition::last_index_is(0)), ..new_key() };
     let rejected = member.client().append_with(vec!["never".into()], conditional).await.unwrap_err();
-    assert_eq!(rejected.to_string(), "not appended: the last index is 1, not the expected one");
+    assert_eq!(rejected.to_string(), "not appended: the condition failed, because entry 1 matches it");
 }
 
 /// The client has had no response for so long that the log may have forgotten keys created since: the SDK

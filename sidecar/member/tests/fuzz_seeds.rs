@@ -160,10 +160,9 @@ fn values() -> Vec<Value> {
 
 fn requests() -> Vec<Seed> {
     let append = v1::AppendRequest {
-        events: None,
-        entries: vec![Bytes::from_static(b"hello")],
-        new_entries: Vec::new(),
-        expected_index: Some(3),
+        entries: vec!["hello".into()],
+        condition: Some(v1::Condition::last_index_is(3)),
+        ack: None,
         fence: Some(9),
         identity: Some(v1::append_request::Identity::Session(v1::SessionCall {
             session: 5,
@@ -174,10 +173,15 @@ fn requests() -> Vec<Seed> {
     let key = v1::IdempotencyKey { key: Bytes::from_static(b"k"), minted_at: Some(1) };
     let keyed =
         v1::AppendRequest { identity: Some(v1::append_request::Identity::Key(key)), ..append.clone() };
-    let plain = v1::AppendRequest { identity: None, expected_index: None, fence: None, ..append.clone() };
-    let new = v1::NewEntry { payload: Bytes::from_static(b"x"), headers: [("a".into(), "b".into())].into() };
-    let headed = v1::AppendRequest { entries: Vec::new(), new_entries: vec![new], ..append.clone() };
-    let stream = v1::AppendStreamRequest { tag: 1, append: Some(append.clone()), timeout_ms: 100 };
+    let plain = v1::AppendRequest { identity: None, condition: None, fence: None, ..append.clone() };
+    let new = v1::NewEntry {
+        payload: Bytes::from_static(b"x"),
+        headers: [("a".into(), "b".into())].into(),
+        r#type: "t".into(),
+        tags: vec!["s".into()],
+    };
+    let headed = v1::AppendRequest { entries: vec![new], ..append.clone() };
+    let stream = v1::AppendStreamRequest { request_id: 1, append: Some(append.clone()), timeout_ms: 100 };
     let settings = v1::Settings {
         version: 1,
         election: Some(v1::Election { heartbeat_ms: 100, timeout_ms: 1_000 }),

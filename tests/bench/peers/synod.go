@@ -37,13 +37,14 @@ func synod(socket string) (call, error) {
 	if *work != "append" {
 		return nil, errors.New("only appends are measured in this way")
 	}
-	value := bytes.Repeat([]byte("x"), *size)
+	// NewEntry.payload
+	entry := protowire.AppendBytes(protowire.AppendTag(nil, 1, protowire.BytesType), bytes.Repeat([]byte("x"), *size))
 	return func(ctx context.Context) error {
 		// AppendRequest.entries
 		var request, response []byte
 		for range *batch {
 			request = protowire.AppendTag(request, 1, protowire.BytesType)
-			request = protowire.AppendBytes(request, value)
+			request = protowire.AppendBytes(request, entry)
 		}
 		err := connection.Invoke(ctx, "/synod.v1.Log/Append", &request, &response, grpc.ForceCodecV2(rawCodec{}))
 		if err == nil && len(response) == 0 {

@@ -142,7 +142,8 @@ impl Call for Request {
     async fn once(&mut self) -> Result<(), String> {
         match self {
             Request::Unary(log, entries) => {
-                let request = AppendRequest { entries: entries.clone(), ..AppendRequest::default() };
+                let entries = entries.iter().cloned().map(Into::into).collect();
+                let request = AppendRequest { entries, ..AppendRequest::default() };
                 log.append(request).await.map(drop).map_err(|status| status.message().to_owned())
             }
             Request::Stream(client, entries, identity, next_key) => {
@@ -167,7 +168,7 @@ impl Call for Request {
             }
             Request::Read(log, request) => {
                 let message = |status: tonic::Status| status.message().to_owned();
-                let entries = log.read(*request).await.map_err(message)?.into_inner().entries.len();
+                let entries = log.read(request.clone()).await.map_err(message)?.into_inner().entries.len();
                 if entries == 1 { Ok(()) } else { Err(format!("{entries} entries came, not one")) }
             }
         }
@@ -230,7 +231,9 @@ pub(crate) async fn read(options: &ReadOptions) -> anyhow::Result<Outcome> {
     let request = ReadRequest { from, limit: 1, consistency: consistency_wanted, ..ReadRequest::default() };
     let mut all = Vec::new();
     match mode {
-        Mode::Unary => all.extend(open_connections(load)?.into_iter().map(|log| Request::Read(log, request))),
+        Mode::Unary => {
+            all.extend(open_connections(load)?.into_iter().map(|log| Request::Read(log, request.clone())))
+        }
         Mode::Stream => {
             for socket in &load.socket {
                 let client = Client::connect(socket)?;

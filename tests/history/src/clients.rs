@@ -79,7 +79,7 @@ async fn run(history: &History, number: usize, socket: &Path, pause: Duration, s
             1 => {
                 // Other writers append meanwhile, so a guess beyond the tail matches now and then.
                 let Ok(tail) = history.tail(&client).await else { continue };
-                options.expected_index = Some(tail + step % 7);
+                options.condition = Some(synod_client::Condition::last_index_is(tail + step % 7));
             }
             2 => {
                 let newest = client.status().await.map_or(epoch, |status| status.fencing_epoch);

@@ -148,7 +148,8 @@ impl History {
         self.append_labeled(client, payload, (0, None), options).await
     }
 
-    /// Appends one entry with labels and a condition, and records the operation.
+    /// Appends one entry with labels and a condition, and records the operation. Without that condition, `options` may
+    /// have one from [`Condition::last_index_is`].
     ///
     /// # Errors
     /// As [`History::append`].
@@ -159,16 +160,22 @@ impl History {
         (labels, condition): (Labels, Option<LabelCondition>),
         mut options: AppendOptions,
     ) -> Result<Appended, AppendError> {
-        let (value, expected, fence) = (value_of(payload.as_bytes()), options.expected_index, options.fence);
-        options.condition = condition.as_ref().map(|it| Condition::new(labels::query(&it.query), it.after));
+        let (value, fence) = (value_of(payload.as_bytes()), options.fence);
+        let expected = options.condition.as_ref().map(|last_index| last_index.after);
+        if let Some(LabelCondition { query, after }) = &condition {
+            options.condition = Some(Condition::new(labels::query(query), *after));
+        }
         let call = self.now();
         let result = client.append_entries(vec![labels::add(NewEntry::new(payload), labels)], options).await;
         let outcome = match &result {
             Ok(appended) => Outcome::Appended { index: appended.first_index },
-            Err(AppendError::UnexpectedIndex { tail }) => Outcome::Mismatch { tail: *tail },
+            Err(AppendError::ConditionFailed { conflict }) if expected.is_some() => {
+                Outcome::Mismatch { tail: *conflict }
+            }
             Err(AppendError::ConditionFailed { conflict }) => Outcome::Conflict { index: *conflict },
-            Err(AppendError::NotAppended(error)) => match (error.reason, error.fencing_epoch) {
-                (Reason::Fenced, Some(epoch)) => Outcome::Fenced { epoch },
+            Err(AppendError::NotAppended(error)) => match (error.reason, error.fencing_epoch, error.tail) {
+                (Reason::BeyondTail, _, Some(tail)) if expected.is_some() => Outcome::Mismatch { tail },
+                (Reason::Fenced, Some(epoch), _) => Outcome::Fenced { epoch },
                 _ => Outcome::Rejected,
             },
             Err(AppendError::OutcomeUnknown(_)) => Outcome::Unknown,

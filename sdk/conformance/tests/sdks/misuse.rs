@@ -92,7 +92,7 @@ impl Invalid {
                 vec![entry]
             }
             Invalid::WrongIndex => {
-                options.expected_index = Some(1 << 40);
+                options.condition = Some(synod_client::Condition::last_index_is(1 << 40));
                 vec![entry]
             }
         };

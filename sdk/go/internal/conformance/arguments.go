@@ -14,7 +14,7 @@ type arguments struct {
 	Entries              []payload       `json:"entries"`
 	Key                  *string         `json:"key"`
 	MintedAt             *uint64         `json:"minted_at"`
-	ExpectedIndex        *uint64         `json:"expected_index"`
+	LastIndexIs          *uint64         `json:"last_index_is"`
 	Fence                *uint64         `json:"fence"`
 	TimeoutMs            *int64          `json:"timeout_ms"`
 	CancelAfterMs        *int64          `json:"cancel_after_ms"`
@@ -260,11 +260,12 @@ func (c *condition) UnmarshalJSON(data []byte) error {
 		FailIf       *query  `json:"fail_if"`
 		After        *uint64 `json:"after"`
 		RetainedOnly bool    `json:"retained_only"`
+		Exact        bool    `json:"exact"`
 	}
 	if err := json.Unmarshal(data, &given); err != nil || given.After == nil {
 		return usage("no condition: %s", data)
 	}
-	c.Condition = synod.Condition{FailIf: given.FailIf.of(), After: *given.After, RetainedOnly: given.RetainedOnly}
+	c.Condition = synod.Condition{FailIf: given.FailIf.of(), After: *given.After, RetainedOnly: given.RetainedOnly, Exact: given.Exact}
 	return nil
 }
 

@@ -97,8 +97,8 @@ func (a *adapter) appendEntries(c call) later {
 	if c.MintedAt != nil {
 		options = append(options, synod.WithMintedAt(*c.MintedAt))
 	}
-	if c.ExpectedIndex != nil {
-		options = append(options, synod.WithExpectedIndex(*c.ExpectedIndex))
+	if c.LastIndexIs != nil {
+		options = append(options, synod.WithCondition(synod.LastIndexIs(*c.LastIndexIs)))
 	}
 	if c.Fence != nil {
 		options = append(options, synod.WithFence(*c.Fence))

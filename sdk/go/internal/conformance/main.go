@@ -155,7 +155,6 @@ var kinds = []struct {
 	{machine.ErrMachineFailed, "machine_failed"},
 	{machine.ErrInvalidEntry, "invalid_entry"},
 	{synod.ErrConditionFailed, "condition_failed"},
-	{synod.ErrUnexpectedIndex, "unexpected_index"},
 	{synod.ErrNotAppended, "not_appended"},
 	{synod.ErrOutcomeUnknown, "outcome_unknown"},
 }

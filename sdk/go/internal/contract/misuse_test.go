@@ -180,7 +180,7 @@ func (m *misuse) RejectedAppend(t *rapid.T) {
 		{one, synod.WithHeader("H", ""), synod.ErrInvalid},
 		{one, synod.WithKey(""), synod.ErrInvalid},
 		{one, synod.WithKey(strings.Repeat("k", 9<<20)), synod.ErrCallTooLarge},
-		{one, synod.WithExpectedIndex(1 << 60), synod.ErrUnexpectedIndex},
+		{one, synod.WithCondition(synod.LastIndexIs(1 << 60)), synod.ErrBeyondTail},
 		{[]synod.NewEntry{{Payload: make([]byte, 1<<20+1)}}, plain, synod.ErrEntryTooLarge},
 		{make([]synod.NewEntry, 20_000), plain, synod.ErrCallTooLarge},
 	}

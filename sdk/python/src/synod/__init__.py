@@ -21,7 +21,6 @@ from synod._errors import (
     PermanentError,
     Reason,
     SynodError,
-    UnexpectedIndexError,
 )
 from synod._job import Job
 from synod._ordered import Appended
@@ -71,6 +70,5 @@ __all__ = [
     "StreamAppendOptions",
     "Subscription",
     "SynodError",
-    "UnexpectedIndexError",
     "Until",
 ]

@@ -52,8 +52,6 @@ class AppendOptions(TypedDict, total=False):
     key: bytes | bytearray | str | None
     #: An index that the log had when the key was created. With it, a key that the log may have forgotten is rejected.
     minted_at: int | None
-    #: Append only if this is the log's last index; 0 expects an empty log.
-    expected_index: int | None
     #: Append only if no leadership is newer than this `fencing_epoch`.
     fence: int | None
     #: In seconds; by default the client's.
@@ -63,7 +61,8 @@ class AppendOptions(TypedDict, total=False):
 class StreamAppendOptions(AppendOptions, total=False):
     """The options of appends to a stream."""
 
-    #: Append only if the stream has no entry after this version; 0 expects an empty stream. None is an error.
+    #: Append only if this is the stream's version, as `load` returns it; 0 expects an empty stream.
+    #: None is an error.
     expected: int
 
 
@@ -73,7 +72,8 @@ def stream_options(tag: str, options: StreamAppendOptions) -> AppendOptions:
     if "expected" in result:
         if "condition" in result:
             raise ValueError("expected and condition exclude each other: add the stream to the condition's query")
-        result["condition"] = Condition(Query(tags=[tag]), _validate.integer("expected", result.pop("expected")))
+        version = _validate.integer("expected", result.pop("expected"))
+        result["condition"] = Condition(Query(tags=[tag]), version, exact=True)
     return cast(AppendOptions, result)
 
 
@@ -84,7 +84,7 @@ class AppendRequest:
     """An append that no longer depends on the caller's objects. `method` is the public method, for messages."""
 
     def __init__(self, method: str, entries: Sequence[Payload], options: AppendOptions) -> None:
-        #: The fields of the message besides `entries` and the identity.
+        #: The fields of the message besides `payloads` and the identity.
         self.fields: dict[str, Any] = {}
         self.key: log_pb2.IdempotencyKey | None = None
         #: The jobs that it acknowledges.
@@ -107,9 +107,8 @@ class AppendRequest:
             raise TypeError(f"{method}() has no option {name!r}: {advice}")
         if not isinstance(entries, Sequence) or isinstance(entries, (str, bytes, bytearray, memoryview)):
             raise _validate.wrong_type("entries", "a list (append() takes a single entry)", entries)
-        for name, value in (("expected_index", options.get("expected_index")), ("fence", options.get("fence"))):
-            if value is not None:
-                self.fields[name] = _validate.integer(name, value)
+        if (fence := options.get("fence")) is not None:
+            self.fields["fence"] = _validate.integer("fence", fence)
         self.key = _key(options)
         self.jobs = _jobs(options["ack"]) if "ack" in options else []
         condition = encode_condition(options["condition"]) if "condition" in options else None
@@ -120,17 +119,15 @@ class AppendRequest:
         self._encode(copies, condition)
 
     def _encode(self, copies: list[_Copy], condition: log_pb2.Condition | None) -> None:
-        """Uses the oldest form that can express the append, so that older members accept as much as they can."""
-        if condition is not None or self.jobs or self._tags or any(copy.type for copy in copies):
-            events = log_pb2.Events(entries=[copy._asdict() for copy in copies], condition=condition)
-            if self.jobs:
-                events.ack.queue = self.jobs[0].queue
-                events.ack.receipts.extend(job.receipt for job in self.jobs)
-            self.fields["events"] = events
-            self.size += events.ByteSize()
-        elif self._headers:
-            self.fields["new_entries"] = [log_pb2.NewEntry(payload=one.payload, headers=one.headers) for one in copies]
-            self.size += sum(entry.ByteSize() for entry in self.fields["new_entries"])
+        if condition is not None:
+            self.fields["condition"] = condition
+        if self.jobs:
+            receipts = [job.receipt for job in self.jobs]
+            self.fields["ack"] = log_pb2.Acknowledgement(queue=self.jobs[0].queue, receipts=receipts)
+        self.size += sum(self.fields[name].ByteSize() for name in ("condition", "ack") if name in self.fields)
+        if self._headers or self._tags or any(copy.type for copy in copies):
+            self.fields["entries"] = [log_pb2.NewEntry(**copy._asdict()) for copy in copies]
+            self.size += sum(entry.ByteSize() for entry in self.fields["entries"])
         else:
             self.payloads = [copy.payload for copy in copies]
             self.size += sum(map(len, self.payloads))

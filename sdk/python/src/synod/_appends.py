@@ -1,7 +1,7 @@
 """One append stream for all threads of a client.
 
-    append() --> Appender --AppendStreamRequest{tag}--> member
-       ^            |  <----AppendStreamResponse{tag}---
+    append() --> Appender --AppendStreamRequest{id}---> member
+       ^            |  <----AppendStreamResponse{id}----
        +-- Future --+
 
 `_ordered` has the rules for appends of the session, `_keyed` those for appends with a key. The thread that brings an
@@ -30,11 +30,10 @@ from synod._errors import (
     SynodError,
     closed,
     from_failure,
-    old_member,
     transport,
 )
 from synod._keyed import FIRST_DELAY, MAX_DELAY, Keyed, KeyedAppend
-from synod._ordered import Append, Appended, Ordered
+from synod._ordered import Append, Appended, Ordered, request_fields
 from synod._retry import Backoff
 from synod._threads import CallbackQueue, Scope
 from synod.v1 import log_pb2
@@ -89,9 +88,9 @@ class Appender:
         self._outcomes: deque[tuple[Future[Appended], Appended | SynodError]] = deque()
         self._ordered = Ordered(self._outcomes)
         self._keyed = Keyed(self._outcomes)
-        #: The requests in flight: who sent each, and whether it has `events`.
-        self._tags: dict[int, tuple[int | KeyedAppend, bool]] = {}
-        self._next_tag = itertools.count(1)
+        #: The requests in flight by id: who sent each.
+        self._senders: dict[int, int | KeyedAppend] = {}
+        self._next_id = itertools.count(1)
         #: The requests of the stream, once the member has accepted it.
         self._requests: _Requests | None = None
         self._has_stream = self._has_timer = self._is_opening = self._is_closing = False
@@ -123,7 +122,7 @@ class Appender:
                     # The event that they wait for sends this one, too, and the timer wakes in time for it.
                     return future
             else:
-                message = log_pb2.AppendRequest(key=request.key, entries=request.payloads, **request.fields)
+                message = log_pb2.AppendRequest(key=request.key, **request_fields(request.payloads, request.fields))
                 self._keyed.push(KeyedAppend(message, request.size, deadline, future))
             self._advance()
         self._deliver()
@@ -157,9 +156,9 @@ class Appender:
             self._is_opening = True
             self._connection.workers.run(self._open_session)
         if self._requests is not None:
-            while len(self._tags) < _STREAM_REQUESTS and (keyed := self._keyed.take()) is not None:
+            while len(self._senders) < _STREAM_REQUESTS and (keyed := self._keyed.take()) is not None:
                 self._send(self._requests, keyed, keyed.request, keyed.deadline)
-            while self._retry_at is None and len(self._tags) < _STREAM_REQUESTS:
+            while self._retry_at is None and len(self._senders) < _STREAM_REQUESTS:
                 if (batch := ordered.take(time.monotonic())) is None:
                     break
                 self._send(self._requests, *batch)
@@ -170,10 +169,10 @@ class Appender:
             self._timer.notify()
 
     def _send(self, to: _Requests, sender: int | KeyedAppend, request: log_pb2.AppendRequest, deadline: float) -> None:
-        tag = next(self._next_tag)
-        self._tags[tag] = sender, request.HasField("events") and bool(request.events.entries)
+        request_id = next(self._next_id)
+        self._senders[request_id] = sender
         left = max(1, min(int((deadline - time.monotonic()) * 1000), 0xFFFF_FFFF))
-        to.put(log_pb2.AppendStreamRequest(tag=tag, append=request, timeout_ms=left))
+        to.put(log_pb2.AppendStreamRequest(request_id=request_id, append=request, timeout_ms=left))
 
     def _back_off(self, hint: float | None = None) -> None:
         self._retry_at = time.monotonic() + self._backoff.next(hint)
@@ -233,9 +232,7 @@ class Appender:
         else:
             outcome = transport("the member sent a response that this version does not know")
         with self._lock:
-            sender, has_events = self._tags.pop(response.tag, (None, False))
-            if has_events and isinstance(outcome, AttemptError) and outcome.reason is Reason.EMPTY_CALL:
-                outcome = old_member()
+            sender = self._senders.pop(response.request_id, None)
             if isinstance(sender, KeyedAppend):
                 if isinstance(outcome, Appended):
                     self._keyed.appended(sender, outcome)
@@ -254,7 +251,7 @@ class Appender:
         """The stream ended, or was not accepted."""
         with self._lock:
             failed.not_appended = self._requests is None
-            self._has_stream, self._requests, self._tags = False, None, {}
+            self._has_stream, self._requests, self._senders = False, None, {}
             if failed.reason is Reason.OTHER_LOG or failed.is_denial:
                 self._abandon(failed)
             else:
@@ -266,7 +263,7 @@ class Appender:
         self._deliver()
 
     def _abandon(self, failed: AttemptError) -> None:
-        self._tags = {}
+        self._senders = {}
         self._ordered.abandon(failed)
         self._keyed.abandon(failed)
 

@@ -16,6 +16,7 @@ from synod._checkpoints import Checkpoints
 from synod._connection import Connection
 from synod._consumers import Consumers
 from synod._endpoint import Endpoint, Target
+from synod._errors import Reason, SynodError
 from synod._ordered import Appended
 from synod._query import Query
 from synod._queues import Queue, QueueInfo, list_queues
@@ -116,10 +117,10 @@ class Client:
 
     def append_many(self, entries: Sequence[Payload], **options: Unpack[AppendOptions]) -> Appended:
         """Appends entries at consecutive indexes, all or none: at most 4,096, and 1 MiB together. `AppendOptions`
-        describes the options: type, tags, condition, ack, key, minted_at, expected_index, fence, timeout.
+        describes the options: type, tags, condition, ack, key, minted_at, fence, timeout.
 
-        Raises NotAppendedError (or its subclasses ConditionFailedError and UnexpectedIndexError) if nothing was
-        appended, and OutcomeUnknownError if that is not known."""
+        Raises NotAppendedError (or its subclass ConditionFailedError) if nothing was appended, and
+        OutcomeUnknownError if that is not known."""
         return _result(self._submit("append_many", entries, options))
 
     def submit(self, entries: Sequence[Payload], **options: Unpack[AppendOptions]) -> Future[Appended]:
@@ -245,7 +246,8 @@ class History(NamedTuple):
 
     #: The stream's entries, oldest first.
     entries: list[Entry]
-    #: The index of the last one; `start - 1` if there is none. Pass it as `expected`.
+    #: The index of the stream's last entry, also if that is before `start`, or the last trimmed index if the log
+    #: retains none of its entries. Pass it as `expected`.
     version: int
 
 
@@ -263,9 +265,25 @@ class EventStream:
     def load(
         self, *, start: int = 1, consistency: Consistency = "linearizable", timeout: float | None = None
     ) -> History:
-        """The stream's entries from the index `start`, and its version. Raises CompactedError if `start` was trimmed."""
-        entries = self._client.load(self.query, start=start, consistency=consistency, timeout=timeout).entries
-        return History(entries, entries[-1].index if entries else start - 1)
+        """The stream's entries from the index `start`, and its version.
+
+        Raises CompactedError if `start` was trimmed, and BEYOND_TAIL if the log ends before `start - 1`."""
+        entries, through = self._client.load(self.query, start=start, consistency=consistency, timeout=timeout)
+        return History(entries, entries[-1].index if entries else self._version_before(start, through, timeout))
+
+    def _version_before(self, start: int, through: int, timeout: float | None) -> int:
+        """The version of a stream that has no entry from `start` up to `through`, the last index of the log."""
+        if start - 1 > through:
+            message = f"the log ends at index {through}: load from {through + 1} or earlier"
+            raise SynodError(Reason.BEYOND_TAIL, message, metadata={"tail": through})
+        if start == 1:
+            return 0
+        # The client has seen `through`, so a sequential read includes it.
+        with self.read(start - 1, limit=1, reverse=True, consistency="sequential", timeout=timeout) as earlier:
+            if (last := earlier.next()) is not None:
+                return last.index
+        # Entries after `through` were not searched, and may have been trimmed since.
+        return min(self._client.bounds(consistency="sequential", timeout=timeout).first_index - 1, through)
 
     def append(self, entry: Payload, **options: Unpack[StreamAppendOptions]) -> Appended:
         """Appends an entry to the stream: see `append_many`."""
@@ -274,7 +292,7 @@ class EventStream:
     def append_many(self, entries: Sequence[Payload], **options: Unpack[StreamAppendOptions]) -> Appended:
         """Appends entries with the stream's tag, as `Client.append_many` does. `last_index` is the new version.
 
-        With `expected`, it raises ConditionFailedError if the stream has an entry after that version."""
+        With `expected`, it raises ConditionFailedError unless that is the stream's version."""
         return self._client.append_many(entries, **stream_options(self.tag, options))
 
     def submit(self, entries: Sequence[Payload], **options: Unpack[StreamAppendOptions]) -> Future[Appended]:

@@ -15,7 +15,7 @@ import grpc
 
 from synod import _validate
 from synod._endpoint import Target
-from synod._errors import UNAVAILABLE, UNIMPLEMENTED, AttemptError, Reason, closed, from_grpc, old_member, transport
+from synod._errors import UNAVAILABLE, AttemptError, Reason, closed, from_grpc, transport
 from synod._retry import Backoff
 from synod._threads import CallbackQueue, Scope, Workers, current_scope
 from synod.v1 import checkpoints_pb2, cluster_pb2, consumers_pb2, log_pb2, queues_pb2
@@ -99,11 +99,6 @@ class Method:
 
     channel: Channel
     descriptor: Any
-
-    @property
-    def needs_streams(self) -> bool:
-        """Whether a member without streams and queues lacks it."""
-        return bool(self.descriptor.name.endswith("Filtered") or self.descriptor.containing_service.name == "Queues")
 
 
 class Service:
@@ -201,8 +196,6 @@ class Connection:
             scope.check()
             self._verify(method, [*(error.initial_metadata() or ()), *(error.trailing_metadata() or ())])
             failed = from_grpc(error)
-            if failed.code == UNIMPLEMENTED and method.needs_streams:
-                failed = old_member()
             if failed.is_denial and self._token and self._token.get(max_age=0) != token:
                 failed = transport("the token was replaced during the request")
             raise failed from None

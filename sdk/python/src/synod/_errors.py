@@ -21,13 +21,11 @@ class Reason(str, enum.Enum):
     DEADLINE = "DEADLINE"
     STOPPING = "STOPPING"
     BEHIND = "BEHIND"
-    EXPECTED_INDEX = "EXPECTED_INDEX"
     SESSION_EXPIRED = "SESSION_EXPIRED"
     SEQUENCE_GAP = "SEQUENCE_GAP"
     SEQUENCE_FORGOTTEN = "SEQUENCE_FORGOTTEN"
     KEY_EXPIRED = "KEY_EXPIRED"
     KEY_REUSED = "KEY_REUSED"
-    TOO_MANY_KEYS = "TOO_MANY_KEYS"
     TOO_MANY_SESSIONS = "TOO_MANY_SESSIONS"
     NOT_ACTIVE = "NOT_ACTIVE"
     COMPACTED = "COMPACTED"
@@ -53,7 +51,7 @@ class Reason(str, enum.Enum):
     MALFORMED = "MALFORMED"
     INDEX = "INDEX"
     CONSISTENCY = "CONSISTENCY"
-    TAG = "TAG"
+    REQUEST_ID = "REQUEST_ID"
     UID = "UID"
     DAMAGED = "DAMAGED"
     DISK_UNAVAILABLE = "DISK_UNAVAILABLE"
@@ -138,22 +136,13 @@ class NotAppendedError(SynodError):
     """It is certain that nothing was appended. Appending again cannot duplicate."""
 
 
-class UnexpectedIndexError(NotAppendedError):
-    """The log's last index is `tail`, not the expected one; nothing was appended. Read the new entries, and decide again."""
-
-    @property
-    def tail(self) -> int:
-        """The last index."""
-        return self.metadata.get("tail", 0)
-
-
 class ConditionFailedError(NotAppendedError):
     """An entry matches the condition, or the stream has another version; nothing was appended. Load the entries again,
     and decide again."""
 
     @property
     def conflict(self) -> int:
-        """The index of a matching entry."""
+        """The index of a matching entry; 0 if there is none, but the stream never had the expected version."""
         return self.metadata.get("conflict", 0)
 
 
@@ -266,12 +255,6 @@ def from_failure(failure: errors_pb2.Failure) -> AttemptError:
 def transport(message: str) -> AttemptError:
     """The request or its response was lost."""
     return AttemptError(Reason.TRANSPORT, message, UNAVAILABLE)
-
-
-def old_member() -> AttemptError:
-    """The member did not understand the request."""
-    message = "this member runs a version without streams and queues: upgrade the cluster"
-    return AttemptError(Reason.FORMAT_LEVEL, message, UNIMPLEMENTED, not_appended=True)
 
 
 def closed(what: str = "client") -> AttemptError:

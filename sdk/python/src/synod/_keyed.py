@@ -15,6 +15,7 @@ from synod._errors import (
     AttemptError,
     NotAppendedError,
     OutcomeUnknownError,
+    Reason,
     SynodError,
 )
 from synod._ordered import DECISIONS, GRACE, Appended, FailureKind, classify, final_error, never_sent, no_response
@@ -96,6 +97,9 @@ class Keyed:
         kind = classify(failed)
         append.maybe = append.maybe or kind is FailureKind.MAYBE
         append.last_error = failed = failed.after(append.last_error)
+        if kind is FailureKind.DECIDED and failed.reason in (Reason.BEYOND_TAIL, Reason.COMPACTED):
+            # The log does not record these rejections, so an earlier attempt may still be appended.
+            return self._end(append, final_error(failed, append.maybe))
         if kind is FailureKind.DECIDED:
             return self._end(append, failed.error(DECISIONS[failed.reason]))
         if kind is FailureKind.FORGOTTEN:

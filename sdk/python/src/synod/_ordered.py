@@ -10,7 +10,7 @@ The rules (docs: decisions/0007; protocol.md, "Sessions"):
   release its number, and only if none of its attempts can have been appended.
 - After a failure nothing is sent until every attempt in flight has a response. Then all are sent again, in order.
 - An append fails at its deadline. If other numbers follow, its number must still be used: by a *filler*, a request that
-  the log always rejects because no log has the index that it expects. If the original was appended after all, the
+  the log always rejects because no log has the index of its condition. If the original was appended after all, the
   filler is answered as a duplicate or as other content, which serves as well.
 - Small appends that wait are sent as one batch. Its entries have consecutive indexes and are appended atomically, so
   each caller gets what it would have got alone. An append that has failed is removed from its batch unless an attempt
@@ -40,7 +40,6 @@ from synod._errors import (
     OutcomeUnknownError,
     Reason,
     SynodError,
-    UnexpectedIndexError,
     transport,
 )
 from synod.v1 import log_pb2
@@ -58,13 +57,12 @@ _BATCH_DEADLINE = 1.0
 IN_FLIGHT_BYTES = 32 << 20
 #: Seconds to wait after a deadline for the member's response, which says whether anything was appended.
 GRACE = 1.0
-#: No log is that long: a batch that expects this index is rejected when it is applied.
+#: No log is that long: a batch with a condition after this index is rejected when it is applied.
 _NEVER = (1 << 64) - 1
 #: Timeout of a filler, in seconds.
 _FILLER_TIMEOUT = 5.0
 #: The reasons with which the log decides against an append, and the caller's error for each.
 DECISIONS: dict[Reason, type[SynodError]] = {
-    Reason.EXPECTED_INDEX: UnexpectedIndexError,
     Reason.CONDITION_FAILED: ConditionFailedError,
     Reason.COMPACTED: NotAppendedError,
     Reason.BEYOND_TAIL: NotAppendedError,
@@ -141,6 +139,11 @@ def never_sent() -> AttemptError:
     return AttemptError(Reason.BACKPRESSURE, "the deadline passed before the append could be sent", not_appended=True)
 
 
+def request_fields(payloads: list[bytes], options: dict[str, Any]) -> dict[str, Any]:
+    """The fields of a request without the identity. Entries that are more than payloads are among the options."""
+    return {"entries": [{"payload": payload} for payload in payloads], **options}
+
+
 class Stage(enum.Enum):
     """Where a numbered batch is."""
 
@@ -153,7 +156,7 @@ class Stage(enum.Enum):
 class Append:
     """What a caller wants to have appended."""
 
-    #: The entries of the request, and its other fields without the identity.
+    #: The arguments of `request_fields`.
     entries: list[bytes]
     options: dict[str, Any]
     size: int
@@ -190,10 +193,10 @@ class Batch:
     def content(self) -> dict[str, Any]:
         """The request's fields, without the identity."""
         if not self.appends:
-            return {"entries": [b""], "expected_index": _NEVER}
+            return request_fields([b""], {"condition": log_pb2.Condition(fail_if=log_pb2.Query(), after=_NEVER)})
         if len(self.appends) == 1:
-            return {"entries": self.appends[0].entries, **self.appends[0].options}
-        return {"entries": [entry for append in self.appends for entry in append.entries]}
+            return request_fields(self.appends[0].entries, self.appends[0].options)
+        return request_fields([entry for append in self.appends for entry in append.entries], {})
 
     def prune(self) -> None:
         """Takes out what no caller waits for. The number still has to be used up."""

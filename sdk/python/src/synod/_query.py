@@ -88,6 +88,15 @@ class Condition:
     after: int
     #: Consider only the entries that are still in the log, instead of failing with COMPACTED.
     retained_only: bool = False
+    #: The entry at `after` must itself match `fail_if`, unless `after` is 0 or has been trimmed. Set it if `after` is a
+    #: stream's version, and not if it is `through`.
+    exact: bool = False
+
+    @classmethod
+    def last_index_is(cls, index: int) -> Condition:
+        """The condition that `index` is the last index of the log; 0 for an empty log. If the log is longer, the
+        error's `conflict` is its last index."""
+        return cls(Query.all(), _validate.integer("index", index))
 
 
 def encode_condition(condition: Condition) -> log_pb2.Condition:
@@ -98,4 +107,5 @@ def encode_condition(condition: Condition) -> log_pb2.Condition:
         fail_if=encode_query("condition.fail_if", condition.fail_if),
         after=_validate.integer("condition.after", condition.after),
         retained_only=_validate.flag("condition.retained_only", condition.retained_only),
+        exact=_validate.flag("condition.exact", condition.exact),
     )

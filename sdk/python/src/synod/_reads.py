@@ -161,12 +161,9 @@ class _Reader:
     timeout: float
 
     def _page(self, start: int, limit: int | None, **fields: Any) -> Any:
-        request = log_pb2.ReadRequest(limit=min(limit or 0, _PAGE_ENTRIES), **fields)
+        request = log_pb2.ReadRequest(limit=min(limit or 0, _PAGE_ENTRIES), query=self.query, **fields)
         setattr(request, "from", start)
-        if self.query is None:
-            return self.connection.request(self.connection.log.Read, request, self.timeout)
-        filtered = log_pb2.ReadFilteredRequest(read=request, query=self.query)
-        return self.connection.request(self.connection.log.ReadFiltered, filtered, self.timeout)
+        return self.connection.request(self.connection.log.Read, request, self.timeout)
 
     def forward(self, start: int | None, limit: int | None) -> Iterator[Page[Entry]]:
         """Pages up to the limit, or to the tail that the first page reports."""

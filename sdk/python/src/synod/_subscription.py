@@ -5,7 +5,7 @@ from __future__ import annotations
 import time
 from dataclasses import dataclass, field
 from datetime import datetime, timezone
-from typing import Any, Literal
+from typing import Literal
 
 from synod import _reads, _validate
 from synod._connection import Connection
@@ -59,7 +59,8 @@ def subscribe(
 ) -> Subscription:
     """A subscription with these options, not yet opened."""
     request = _request(start, consumer)
-    wire = None if query is None else encode_query("query", query)
+    if query is not None:
+        request.query.CopyFrom(encode_query("query", query))
     if isinstance(until, str) and until != "tail":
         raise ValueError(f'until must be an index or "tail", not {until!r}')
     if until is not None and until != "tail":
@@ -72,7 +73,7 @@ def subscribe(
             # As an index, the end stays the same after a reconnect.
             with link.scope.entered():
                 request.until = _reads.bounds(connection, "linearizable", timeout).last_index
-        yield from _follow(link, _Cursor(request, wire, ends_at_tail=until == "tail"), give_up_after)
+        yield from _follow(link, _Cursor(request, ends_at_tail=until == "tail"), give_up_after)
 
     return Subscription(connection, source)
 
@@ -104,7 +105,6 @@ class _Cursor:
 
     #: It always says where to resume.
     request: log_pb2.SubscribeRequest
-    query: log_pb2.Query | None
     ends_at_tail: bool
     caught_up: bool = False
     #: The last entry of a backlog is held back until the next message, which says whether the backlog ends with it.
@@ -114,7 +114,7 @@ class _Cursor:
 
     def page(self, connection: Connection, message: log_pb2.SubscribeResponse) -> Page[Entry]:
         request = self.request
-        is_filtered = self.query is not None
+        is_filtered = request.HasField("query")
         entries = _reads.decode(connection, message.entries, getattr(request, "from") or None, is_filtered=is_filtered)
         if request.HasField("time"):
             self.since = request.time.ToDatetime(timezone.utc)
@@ -140,13 +140,6 @@ class _Cursor:
         through: int = (self.held[0].index if self.held else max(getattr(self.request, "from"), 1)) - 1
         return min(through, self.request.until) if self.request.HasField("until") else through
 
-    def rpc(self, connection: Connection) -> tuple[Any, Any]:
-        """The method and the request of the next stream."""
-        if self.query is None:
-            return connection.log.Subscribe, self.request
-        request = log_pb2.SubscribeFilteredRequest(subscribe=self.request, query=self.query)
-        return connection.log.SubscribeFiltered, request
-
     def release(self) -> list[Entry]:
         """Takes the entry that is held back, if there is one."""
         held, self.held = self.held, []
@@ -159,7 +152,7 @@ def _follow(link: Link, cursor: _Cursor, give_up_after: float | None) -> Source[
     is_accepted, lost_at = False, None
     while True:
         try:
-            with connection.stream(link.scope, *cursor.rpc(connection)) as messages:
+            with connection.stream(link.scope, connection.log.Subscribe, request) as messages:
                 must_reopen = False
                 for message in messages:
                     is_accepted, lost_at = True, None

@@ -1,8 +1,9 @@
-//! The entries of an append.
+//! The entries of an append, and what must hold for them to be appended.
 
 use crate::error::RequestError;
 use bytes::Bytes;
 use std::collections::BTreeMap;
+use synod_proto::v1::append_request::Identity;
 use synod_proto::v1::{self, AppendRequest, Reason};
 
 /// Maximum size of a request in bytes, its number of entries, of headers and of tags. A member answers a larger one by ending the
@@ -69,88 +70,63 @@ impl<T: Into<Bytes>> From<T> for NewEntry {
     }
 }
 
-/// The content of an append, in the oldest form that can express it, so that members of older versions accept what they can.
+/// An append without its identity.
 #[derive(Clone, Debug)]
-pub(crate) enum Content {
+pub(crate) struct Content {
+    entries: Entries,
+    pub(super) condition: Option<v1::Condition>,
+    pub(super) ack: Option<v1::Acknowledgement>,
+    pub(super) fence: Option<u64>,
+}
+
+#[derive(Clone, Debug)]
+enum Entries {
+    /// Kept as the caller gave them, because a conversion would allocate once more for each append.
     Payloads(Vec<Bytes>),
-    WithHeaders(Vec<v1::NewEntry>),
-    /// With types, tags, a condition or an acknowledgement.
-    Events(Box<v1::Events>),
+    Full(Vec<v1::NewEntry>),
 }
 
 impl From<Vec<Bytes>> for Content {
     fn from(payloads: Vec<Bytes>) -> Content {
-        Content::Payloads(payloads)
+        Content::new(Entries::Payloads(payloads))
     }
 }
 
 impl From<Vec<NewEntry>> for Content {
     fn from(entries: Vec<NewEntry>) -> Content {
-        if entries.iter().any(|entry| {
-            entry.event_type.as_ref().is_some_and(|name| !name.is_empty()) || !entry.tags.is_empty()
-        }) {
-            let event = |NewEntry { payload, headers, event_type, tags }| v1::Event {
-                payload,
-                headers,
-                r#type: event_type.unwrap_or_default(),
-                tags,
-            };
-            let entries = entries.into_iter().map(event).collect();
-            return Content::Events(Box::new(v1::Events { entries, condition: None, ack: None }));
-        }
-        if entries.iter().all(|entry| entry.headers.is_empty()) {
-            return Content::Payloads(entries.into_iter().map(|entry| entry.payload).collect());
-        }
-        let entry = |NewEntry { payload, headers, .. }| v1::NewEntry { payload, headers };
-        Content::WithHeaders(entries.into_iter().map(entry).collect())
+        let entry = |NewEntry { payload, headers, event_type, tags }| v1::NewEntry {
+            payload,
+            headers,
+            r#type: event_type.unwrap_or_default(),
+            tags,
+        };
+        Content::new(Entries::Full(entries.into_iter().map(entry).collect()))
     }
 }
 
 impl Content {
-    /// Adds a condition and an acknowledgement, if there is either.
-    pub(super) fn with(self, condition: Option<v1::Condition>, ack: Option<v1::Acknowledgement>) -> Content {
-        if condition.is_none() && ack.is_none() {
-            return self;
-        }
-        let event = |payload, headers| v1::Event { payload, headers, ..v1::Event::default() };
-        let entries = match self {
-            Content::Payloads(payloads) => {
-                payloads.into_iter().map(|payload| event(payload, BTreeMap::new())).collect()
-            }
-            Content::WithHeaders(entries) => {
-                entries.into_iter().map(|entry| event(entry.payload, entry.headers)).collect()
-            }
-            Content::Events(events) => events.entries,
+    fn new(entries: Entries) -> Content {
+        Content { entries, condition: None, ack: None, fence: None }
+    }
+
+    /// Returns the request for one attempt.
+    pub(super) fn request(&self, identity: Option<Identity>) -> AppendRequest {
+        let entries = match &self.entries {
+            Entries::Payloads(payloads) => payloads.iter().cloned().map(v1::NewEntry::from).collect(),
+            Entries::Full(entries) => entries.clone(),
         };
-        Content::Events(Box::new(v1::Events { entries, condition, ack }))
-    }
-
-    /// Whether a member of a version without streams finds no entries in it, although it has some.
-    pub(super) fn needs_streams(&self) -> bool {
-        matches!(self, Content::Events(events) if !events.entries.is_empty())
-    }
-
-    /// Returns a request with only this content.
-    pub(super) fn into_request(self) -> AppendRequest {
-        let empty = AppendRequest::default();
-        match self {
-            Content::Payloads(entries) => AppendRequest { entries, ..empty },
-            Content::WithHeaders(new_entries) => AppendRequest { new_entries, ..empty },
-            Content::Events(events) => AppendRequest { events: Some(*events), ..empty },
-        }
+        let (condition, ack) = (self.condition.clone(), self.ack.clone());
+        AppendRequest { entries, condition, ack, fence: self.fence, identity }
     }
 
     /// Rejects content that no log accepts.
     pub(super) fn check(&self) -> Result<(), RequestError> {
-        let (entries, headers, tags): (usize, usize, usize) = match self {
-            Content::Payloads(payloads) => (payloads.len(), 0, 0),
-            Content::WithHeaders(entries) => {
-                (entries.len(), entries.iter().map(|entry| entry.headers.len()).sum(), 0)
-            }
-            Content::Events(events) => (
-                events.entries.len(),
-                events.entries.iter().map(|entry| entry.headers.len()).sum(),
-                events.entries.iter().map(|entry| entry.tags.len()).sum(),
+        let (entries, headers, tags): (usize, usize, usize) = match &self.entries {
+            Entries::Payloads(payloads) => (payloads.len(), 0, 0),
+            Entries::Full(entries) => (
+                entries.len(),
+                entries.iter().map(|entry| entry.headers.len()).sum(),
+                entries.iter().map(|entry| entry.tags.len()).sum(),
             ),
         };
         let bytes = self.bytes();
@@ -166,25 +142,20 @@ impl Content {
 
     /// Approximate size while the append is in flight, in bytes.
     pub(super) fn bytes(&self) -> usize {
-        let entry = |payload: &Bytes, headers: &BTreeMap<String, String>| {
-            payload.len() + 64 + text_bytes(headers.keys()) + text_bytes(headers.values())
+        let entry = |v1::NewEntry { payload, headers, r#type, tags }: &v1::NewEntry| {
+            let texts = headers.keys().chain(headers.values()).chain(tags);
+            payload.len() + 64 + r#type.len() + text_bytes(texts)
         };
-        match self {
-            Content::Payloads(payloads) => payloads.iter().map(|payload| payload.len() + 64).sum(),
-            Content::WithHeaders(entries) => {
-                entries.iter().map(|new| entry(&new.payload, &new.headers)).sum()
-            }
-            Content::Events(events) => {
-                let event = |new: &v1::Event| {
-                    entry(&new.payload, &new.headers) + new.r#type.len() + text_bytes(&new.tags)
-                };
-                let query = events.condition.iter().flat_map(|condition| &condition.fail_if);
-                let terms =
-                    query.flat_map(|query| &query.items).flat_map(|item| item.types.iter().chain(&item.tags));
-                let ack = events.ack.iter().flat_map(|ack| ack.receipts.iter().chain([&ack.queue]));
-                events.entries.iter().map(event).sum::<usize>() + text_bytes(terms) + text_bytes(ack)
-            }
-        }
+        let entries: usize = match &self.entries {
+            Entries::Payloads(payloads) => payloads.iter().map(|payload| payload.len() + 64).sum(),
+            Entries::Full(entries) => entries.iter().map(entry).sum(),
+        };
+        let query = self.condition.as_ref().and_then(|condition| condition.fail_if.as_ref());
+        let terms = |query: &v1::Query| {
+            text_bytes(query.items.iter().flat_map(|item| item.types.iter().chain(&item.tags)))
+        };
+        let receipts = |ack: &v1::Acknowledgement| text_bytes(ack.receipts.iter().chain([&ack.queue]));
+        entries + query.map_or(0, terms) + self.ack.as_ref().map_or(0, receipts)
     }
 }
 

@@ -1,8 +1,8 @@
 //! Appends: all tasks of an application share one stream and one session.
 //!
 //! ```text
-//!  append() --Job--> pump task --AppendStreamRequest{tag}--> member
-//!     ^                 |  <----AppendStreamResponse{tag}---
+//!  append() --Job--> pump task --AppendStreamRequest{id}---> member
+//!     ^                 |  <----AppendStreamResponse{id}----
 //!     +--- response ----+
 //! ```
 //! A request gets its place in the queue, and so in the log, when its future is first polled. The pump numbers
@@ -18,7 +18,7 @@ use crate::retry::Backoff;
 use content::Content;
 pub use content::NewEntry;
 
-use crate::error::{AppendError, RequestError, streams_unsupported};
+use crate::error::{AppendError, RequestError};
 use crate::query::Condition;
 use crate::queues::{self, PendingAck};
 use crate::read;
@@ -100,8 +100,6 @@ pub enum Deduplication {
 /// Options of an append.
 #[derive(Clone, Debug, Default)]
 pub struct AppendOptions {
-    /// Append only if this is the log's last index; 0 if the log must be empty.
-    pub expected_index: Option<u64>,
     /// Append only if no later leadership than this fencing epoch has started. Use it for appends that the
     /// application makes as the leader, since its pod may have been paused meanwhile.
     pub fence: Option<u64>,
@@ -155,7 +153,7 @@ impl From<v1::AppendResponse> for Appended {
 enum Attempt {
     Appended(Appended),
     Failed(RequestError),
-    /// No attempt is appended: the entry at `conflict` matches the condition.
+    /// No attempt is appended: the entry at `conflict` matches the condition; 0 if only its `exact` failed.
     ConditionFailed {
         conflict: u64,
     },
@@ -170,26 +168,10 @@ enum Attempt {
     Lost(RequestError),
 }
 
-/// The checks of an append that concern the whole log.
-#[derive(Clone, Copy, Debug, Default)]
-struct Guards {
-    expected_index: Option<u64>,
-    fence: Option<u64>,
-}
-
-impl Guards {
-    /// Returns the request for `content` with these checks.
-    fn request(self, content: Content, identity: Option<Identity>) -> AppendRequest {
-        let Guards { expected_index, fence } = self;
-        AppendRequest { expected_index, fence, identity, ..content.into_request() }
-    }
-}
-
 /// A request of the session.
 #[derive(Debug)]
 struct Job {
     content: Content,
-    guards: Guards,
     deadline: Instant,
     response: oneshot::Sender<Result<Appended, AppendError>>,
     /// Its share of the bytes in flight, once it is sent.
@@ -274,37 +256,28 @@ impl Appender {
         options: AppendOptions,
         default_timeout: Duration,
     ) -> Result<Appended, AppendError> {
-        let AppendOptions { expected_index, fence, timeout, deduplication, condition, ack } = options;
-        let guards = Guards { expected_index, fence };
+        let AppendOptions { fence, timeout, deduplication, condition, ack } = options;
         let deadline = deadline_after(timeout.unwrap_or(default_timeout));
         let ack = ack.map(PendingAck::new);
         let rejected = |error| final_error(error, false);
-        let content = content.into().with(
-            condition.map(Condition::into_wire).transpose().map_err(rejected)?,
-            ack.as_ref().map(PendingAck::to_wire).transpose().map_err(rejected)?,
-        );
-        let (bytes, needs_streams) = (content.bytes(), content.needs_streams());
+        let mut content: Content = content.into();
+        content.condition = condition.map(Condition::into_wire).transpose().map_err(rejected)?;
+        content.ack = ack.as_ref().map(PendingAck::to_wire).transpose().map_err(rejected)?;
+        content.fence = fence;
         if self.is_closing.load(Ordering::Relaxed) {
             return Err(final_error(RequestError::closed(), false));
         }
         content.check().map_err(rejected)?;
         let outcome = match deduplication {
             // Do not await anything before the request has its place in the queue.
-            Deduplication::Session => self.append_in_session(content, guards, deadline).await,
+            Deduplication::Session => self.append_in_session(content, deadline).await,
             Deduplication::Key(IdempotencyKey { key, minted_at }) => {
                 let identity = Some(Identity::Key(v1::IdempotencyKey { key, minted_at }));
-                self.append_without_session(
-                    guards.request(content, identity),
-                    bytes,
-                    deadline,
-                    Dedup::UserKey,
-                )
-                .await
+                self.append_without_session(&content, identity, deadline, Dedup::UserKey).await
             }
-            Deduplication::Minted => self.append_with_new_key(content, guards, deadline).await,
+            Deduplication::Minted => self.append_with_new_key(content, deadline).await,
             Deduplication::None => {
-                self.append_without_session(guards.request(content, None), bytes, deadline, Dedup::Disabled)
-                    .await
+                self.append_without_session(&content, None, deadline, Dedup::Disabled).await
             }
         };
         match outcome {
@@ -312,9 +285,6 @@ impl Appender {
                 self.seen.fetch_max(appended.last_index, Ordering::Relaxed);
                 ack.into_iter().for_each(PendingAck::confirm);
                 Ok(appended)
-            }
-            Err(AppendError::NotAppended(error)) if needs_streams && error.reason == Reason::EmptyCall => {
-                Err(rejected(RequestError::from_failure(streams_unsupported())))
             }
             Err(AppendError::ConditionFailed { conflict }) => {
                 // A sequential read that follows must include the conflict, or the retry would fail again.
@@ -325,14 +295,9 @@ impl Appender {
         }
     }
 
-    async fn append_in_session(
-        &self,
-        content: Content,
-        guards: Guards,
-        deadline: Instant,
-    ) -> Result<Appended, AppendError> {
+    async fn append_in_session(&self, content: Content, deadline: Instant) -> Result<Appended, AppendError> {
         let (response, reply) = oneshot::channel();
-        let job = Command::Ordered(Job { content, guards, deadline, response, permit: None });
+        let job = Command::Ordered(Job { content, deadline, response, permit: None });
         if self.commands.send(job).is_err() {
             return Err(final_error(RequestError::closed(), false));
         }
@@ -345,10 +310,8 @@ impl Appender {
     async fn append_with_new_key(
         &self,
         content: Content,
-        guards: Guards,
         deadline: Instant,
     ) -> Result<Appended, AppendError> {
-        let bytes = content.bytes();
         let mut minted_at = self.seen.load(Ordering::Relaxed);
         let mut refreshed = false;
         loop {
@@ -357,14 +320,14 @@ impl Appender {
                 minted_at = match self.last_index(consistency, deadline).await {
                     // Without the permission `read` the last index is unknown, and only a session is safe.
                     Err(AppendError::NotAppended(error)) if error.reason == Reason::PermissionDenied => {
-                        return self.append_in_session(content, guards, deadline).await;
+                        return self.append_in_session(content, deadline).await;
                     }
                     index => index?,
                 };
             }
             let key = v1::IdempotencyKey { key: self.minter.key(), minted_at: Some(minted_at) };
-            let request = guards.request(content.clone(), Some(Identity::Key(key)));
-            match self.append_without_session(request, bytes, deadline, Dedup::Minted).await {
+            let identity = Some(Identity::Key(key));
+            match self.append_without_session(&content, identity, deadline, Dedup::Minted).await {
                 Err(AppendError::NotAppended(error))
                     if matches!(error.reason, Reason::KeyExpired | Reason::BeyondTail) && !refreshed =>
                 {
@@ -398,12 +361,12 @@ impl Appender {
 
     async fn append_without_session(
         &self,
-        request: AppendRequest,
-        bytes: usize,
+        content: &Content,
+        identity: Option<Identity>,
         deadline: Instant,
         dedup: Dedup,
     ) -> Result<Appended, AppendError> {
-        let size = u32::try_from(bytes).unwrap_or(u32::MAX).min(SESSIONLESS_BYTES);
+        let size = u32::try_from(content.bytes()).unwrap_or(u32::MAX).min(SESSIONLESS_BYTES);
         let acquire = self.sessionless_bytes.clone().acquire_many_owned(size);
         let Ok(Ok(_permit)) = tokio::time::timeout_at(deadline, acquire).await else {
             return Err(AppendError::NotAppended(too_slow_error()));
@@ -411,19 +374,18 @@ impl Appender {
         let mut backoff = append_backoff();
         let (mut maybe_appended, mut proxy_error) = (false, None);
         loop {
-            let error = match self.attempt(request.clone(), deadline).await {
+            let error = match self.attempt(content.request(identity.clone()), deadline).await {
                 Attempt::Appended(appended) => return Ok(appended),
                 Attempt::ConditionFailed { conflict } => {
                     return Err(AppendError::ConditionFailed { conflict });
                 }
                 Attempt::NotSent(error) | Attempt::OutOfSequence { error, .. } => error,
                 Attempt::Failed(error) => match classify(&error) {
-                    ErrorClass::Conflict => return Err(conflict_error(error)),
                     // The key was never used before, so no earlier attempt can have been appended with it.
                     ErrorClass::Forgotten => {
                         return Err(final_error(error, maybe_appended || dedup != Dedup::Minted));
                     }
-                    ErrorClass::Reused => return Err(AppendError::NotAppended(error)),
+                    ErrorClass::Conflict | ErrorClass::Reused => return Err(AppendError::NotAppended(error)),
                     ErrorClass::Rejected | ErrorClass::OutOfRange => {
                         return Err(final_error(error, maybe_appended));
                     }
@@ -489,14 +451,6 @@ fn final_error(error: RequestError, maybe_appended: bool) -> AppendError {
     }
 }
 
-/// Returns the error of a request that the log has decided not to append.
-fn conflict_error(error: RequestError) -> AppendError {
-    match (error.reason, error.tail) {
-        (Reason::ExpectedIndex, Some(tail)) => AppendError::UnexpectedIndex { tail },
-        _ => AppendError::NotAppended(error),
-    }
-}
-
 /// What a failed attempt says about the request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum ErrorClass {
@@ -519,7 +473,7 @@ enum ErrorClass {
 
 fn classify(error: &RequestError) -> ErrorClass {
     match error.reason {
-        Reason::ExpectedIndex | Reason::ConditionFailed | Reason::LeaseLost => ErrorClass::Conflict,
+        Reason::ConditionFailed | Reason::LeaseLost => ErrorClass::Conflict,
         Reason::Compacted | Reason::BeyondTail => ErrorClass::OutOfRange,
         Reason::KeyReused => ErrorClass::Reused,
         Reason::KeyExpired | Reason::SequenceForgotten | Reason::SessionExpired => ErrorClass::Forgotten,

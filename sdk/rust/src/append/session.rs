@@ -13,7 +13,7 @@
 //! - After a failure, nothing new is sent until every attempt in flight is answered. Then all requests are sent
 //!   again, in order.
 //! - A caller is answered when its deadline passes, but a number below others must still be used up. This is
-//!   done with a *filler*: a request that the log always rejects, because its expected index is impossible. If
+//!   done with a *filler*: a request that the log always rejects, because its condition is impossible. If
 //!   the original request was appended after all, the filler is answered as a duplicate or as other content, which
 //!   also uses up the number.
 //! - When the session has expired, a request that may have been appended in it ends as unknown, and never goes
@@ -22,22 +22,22 @@
 //! This module has no I/O and no clock: [`super::stream`] does what it decides.
 
 use super::{
-    Appended, Attempt, Content, ErrorClass, Guards, IN_FLIGHT, IN_FLIGHT_BYTES, Job, RESPONSE_GRACE,
-    classify, conflict_error, final_error, no_response, too_slow_error, transport_error,
+    Appended, Attempt, Content, ErrorClass, IN_FLIGHT, IN_FLIGHT_BYTES, Job, RESPONSE_GRACE, classify,
+    final_error, no_response, too_slow_error, transport_error,
 };
 use crate::error::{AppendError, RequestError};
 use bytes::Bytes;
 use std::collections::VecDeque;
 use std::sync::Arc;
 use synod_proto::v1::append_request::Identity;
-use synod_proto::v1::{AppendRequest, Reason, SessionCall};
+use synod_proto::v1::{AppendRequest, Condition, Reason, SessionCall};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, oneshot};
 use tokio::time::{Duration, Instant};
 
 #[cfg(test)]
 mod tests;
 
-/// An impossible index: a request that expects it is always rejected when it is applied.
+/// An impossible index: a request with a condition after it is always rejected when it is applied.
 const IMPOSSIBLE_INDEX: u64 = u64::MAX;
 /// Timeout of a filler at the member.
 const FILLER_TIMEOUT: Duration = Duration::from_secs(5);
@@ -56,7 +56,6 @@ enum Stage {
 #[derive(Debug)]
 struct SessionAppend {
     content: Content,
-    guards: Guards,
     /// `None` for a filler.
     caller: Option<Caller>,
     stage: Stage,
@@ -84,7 +83,7 @@ impl SessionAppend {
     /// Turns the request into a filler: its caller has its response, but its number must still be used up.
     fn make_filler(&mut self) {
         self.content = vec![Bytes::new()].into();
-        self.guards = Guards { expected_index: Some(IMPOSSIBLE_INDEX), fence: None };
+        self.content.condition = Some(Condition::last_index_is(IMPOSSIBLE_INDEX));
     }
 
     fn end(&mut self, outcome: Result<Appended, AppendError>) {
@@ -213,11 +212,10 @@ impl Ordered {
             Some(at) => at,
             None if self.appends.len() >= IN_FLIGHT => return None,
             None => {
-                let Job { content, guards, deadline, response, permit } = self.next_waiting()?;
+                let Job { content, deadline, response, permit } = self.next_waiting()?;
                 let caller = Some(Caller { deadline, response, permit });
                 let append = SessionAppend {
                     content,
-                    guards,
                     caller,
                     stage: Stage::Pending,
                     maybe_appended: false,
@@ -234,7 +232,7 @@ impl Ordered {
         self.send_from = sequence + 1;
         self.in_flight += 1;
         let identity = SessionCall { session, sequence, acknowledged: self.first - 1 };
-        let request = append.guards.request(append.content.clone(), Some(Identity::Session(identity)));
+        let request = append.content.request(Some(Identity::Session(identity)));
         let deadline = append.caller.as_ref().map_or(now + FILLER_TIMEOUT, |caller| caller.deadline);
         Some((sequence, request, deadline))
     }
@@ -304,7 +302,7 @@ impl Ordered {
             }
             Attempt::Failed(error) => match classify(&error) {
                 ErrorClass::Conflict | ErrorClass::OutOfRange => {
-                    return self.record_outcome(sequence, Err(conflict_error(error)));
+                    return self.record_outcome(sequence, Err(AppendError::NotAppended(error)));
                 }
                 // Either this is a filler, and the original request has used its number; or another client uses
                 // the same session.
@@ -463,8 +461,8 @@ impl Ordered {
                 append.end(Err(AppendError::OutcomeUnknown(error.clone())));
             }
             if let Some(Caller { deadline, response, permit }) = append.caller.take() {
-                let SessionAppend { content, guards, .. } = append;
-                requeued.push_back(Job { content, guards, deadline, response, permit });
+                let SessionAppend { content, .. } = append;
+                requeued.push_back(Job { content, deadline, response, permit });
             }
         }
         requeued.append(&mut self.waiting);

@@ -27,7 +27,7 @@ const CLOSE_TIMEOUT: Duration = Duration::from_secs(5);
 /// Maximum number of queued commands that are handled together.
 const MAX_COMMAND_BATCH: usize = 128;
 
-/// Who waits for the response to a tag.
+/// Who waits for the response to a request.
 enum Waiting {
     Sessionless(oneshot::Sender<Attempt>),
     Ordered(u64),
@@ -48,7 +48,7 @@ struct StreamWorker {
     connecting: Option<BoxFuture<'static, Result<Connection, RequestError>>>,
     opening: Option<BoxFuture<'static, Result<u64, RequestError>>>,
     waiting: HashMap<u64, Waiting>,
-    next_tag: u64,
+    next_id: u64,
     closing: Vec<oneshot::Sender<()>>,
     /// Until then, no request of the session is sent.
     paused: Option<Instant>,
@@ -135,7 +135,7 @@ impl StreamWorker {
             connecting: None,
             opening: None,
             waiting: HashMap::new(),
-            next_tag: 1,
+            next_id: 1,
             closing: Vec::new(),
             paused: None,
             backoff: append_backoff(),
@@ -191,20 +191,20 @@ impl StreamWorker {
     }
 
     fn send(&mut self, append: AppendRequest, deadline: Instant, waiting: Waiting) {
-        let tag = self.next_tag;
-        self.next_tag += 1;
-        self.waiting.insert(tag, waiting);
+        let id = self.next_id;
+        self.next_id += 1;
+        self.waiting.insert(id, waiting);
         let left = deadline.saturating_duration_since(Instant::now());
         let timeout_ms = u32::try_from(left.as_millis()).unwrap_or(u32::MAX).max(1);
-        let request = AppendStreamRequest { tag, append: Some(append), timeout_ms };
+        let request = AppendStreamRequest { request_id: id, append: Some(append), timeout_ms };
         let sent = self.connection.as_ref().is_some_and(|c| c.requests.send(request).is_ok());
         if !sent {
-            self.respond(tag, Attempt::NotSent(transport_error("the connection broke")));
+            self.respond(id, Attempt::NotSent(transport_error("the connection broke")));
         }
     }
 
-    fn respond(&mut self, tag: u64, attempt: Attempt) {
-        match self.waiting.remove(&tag) {
+    fn respond(&mut self, id: u64, attempt: Attempt) {
+        match self.waiting.remove(&id) {
             // A caller that gave up no longer listens.
             Some(Waiting::Sessionless(response)) => drop(response.send(attempt)),
             Some(Waiting::Ordered(sequence)) => {
@@ -241,16 +241,16 @@ impl StreamWorker {
         };
         let attempt = match response.outcome {
             Some(Outcome::Appended(appended)) => Attempt::Appended(appended.into()),
-            Some(Outcome::Failure(failure)) => match (failure.expected_sequence, failure.conflict) {
+            Some(Outcome::Failure(failure)) => match (failure.expected_sequence, failure.reason()) {
                 (Some(due), _) => Attempt::OutOfSequence { due, error: RequestError::from_failure(failure) },
-                (_, Some(conflict)) => Attempt::ConditionFailed { conflict },
+                (_, Reason::ConditionFailed) => Attempt::ConditionFailed { conflict: failure.conflict() },
                 _ => Attempt::Failed(RequestError::from_failure(failure)),
             },
             None => {
                 Attempt::Lost(transport_error("the member sent a response that this client does not know"))
             }
         };
-        self.respond(response.tag, attempt);
+        self.respond(response.request_id, attempt);
     }
 
     fn on_disconnect(&mut self, error: &RequestError) {
@@ -327,6 +327,6 @@ mod tests {
         pump.ordered.push(Job { content, guards: Guards::default(), deadline, response, permit: None });
         pump.advance();
         assert!(pump.paused.is_some());
-        assert_eq!(pump.next_tag, 2, "it was tried once");
+        assert_eq!(pump.next_id, 2, "it was tried once");
     }
 }

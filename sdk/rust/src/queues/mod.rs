@@ -9,12 +9,12 @@ pub(crate) use job::PendingAck;
 pub use status::{DeadLetter, QueueOptions, QueueStatus, Selection};
 pub use worker::{JobError, WorkOptions};
 
-use crate::error::{RequestError, explain_unimplemented};
+use crate::error::RequestError;
 use crate::read::MAX_MESSAGE_BYTES;
 use crate::retry::{deadline_after, with_retries};
 use crate::transport::Transport;
 use crate::{Client, Consistency, Query};
-use futures::{Stream, TryFutureExt, TryStreamExt};
+use futures::{Stream, TryStreamExt};
 use std::sync::Arc;
 use std::time::Duration;
 use synod_proto::duration;
@@ -88,10 +88,7 @@ async fn call<Q: Clone, A, F: Future<Output = Result<Response<A>, Status>>>(
     request: Q,
     send: impl Fn(QueuesClient<Transport>, Request<Q>) -> F,
 ) -> Result<A, RequestError> {
-    with_retries(client.timeout, request, |request| {
-        send(service(client), request).map_err(explain_unimplemented)
-    })
-    .await
+    with_retries(client.timeout, request, |request| send(service(client), request)).await
 }
 
 fn shorten(error: &str) -> String {

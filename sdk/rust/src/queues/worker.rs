@@ -2,7 +2,7 @@
 
 use super::job::MAX_JOBS;
 use super::{Job, Queue, service};
-use crate::error::{RequestError, explain_unimplemented, status_to_error};
+use crate::error::{RequestError, status_to_error};
 use crate::retry::{ATTEMPT_TIMEOUT, Backoff};
 use futures::FutureExt;
 use std::fmt::Display;
@@ -140,7 +140,7 @@ impl Queue {
         let mut request = Request::new(ClaimRequest { name: self.name.clone(), max, wait });
         request.set_timeout(ATTEMPT_TIMEOUT);
         let claimed = service(&self.client).claim(request).await;
-        Ok(self.jobs(claimed.map_err(explain_unimplemented).map_err(status_to_error)?.into_inner()))
+        Ok(self.jobs(claimed.map_err(status_to_error)?.into_inner()))
     }
 
     async fn run_job(self, job: Job, handler: impl Future<Output = Result<(), JobError>> + Send + 'static) {

@@ -9,8 +9,7 @@ use std::time::Duration;
 use synod_proto::v1::consistency::Kind;
 use synod_proto::v1::{ReadBatchRequest, ReadRange, ReadRequest, ReadResponse};
 use tokio::sync::{mpsc, oneshot, watch};
-use tokio::time::Instant;
-use tonic::{Code, Request};
+use tonic::Request;
 
 /// Largest `limit` of a read that is combined with others.
 const MAX_LIMIT: u64 = 64;
@@ -18,8 +17,6 @@ const MAX_LIMIT: u64 = 64;
 const MAX_READS: usize = 256;
 /// The longest time that a read waits for a batch.
 const TIMEOUT: Duration = Duration::from_millis(500);
-/// How long all reads are sent alone after a member of an older version has rejected a batch.
-const PAUSE: Duration = Duration::from_secs(60);
 
 struct WaitingRead {
     range: ReadRange,
@@ -75,10 +72,9 @@ impl Batcher {
 
 /// Each batch is sent after all its reads have begun, so a linearizable one is linearizable for each of them.
 async fn send_batches(channel: Transport, mut queue: mpsc::UnboundedReceiver<WaitingRead>) {
-    let (mut log, mut reads, mut paused_until) = (log(channel), Vec::new(), Instant::now());
+    let (mut log, mut reads) = (log(channel), Vec::new());
     while queue.recv_many(&mut reads, MAX_READS).await > 0 {
-        let is_paused = Instant::now() < paused_until;
-        reads.retain(|read| !is_paused && !read.page.is_closed());
+        reads.retain(|read| !read.page.is_closed());
         if reads.is_empty() {
             continue;
         }
@@ -86,15 +82,8 @@ async fn send_batches(channel: Transport, mut queue: mpsc::UnboundedReceiver<Wai
         let ranges = reads.iter().map(|read| read.range).collect();
         let mut request = Request::new(ReadBatchRequest { ranges, consistency });
         request.set_timeout(TIMEOUT);
-        let pages = match log.read_batch(request).await {
-            Ok(response) => response.into_inner().pages,
-            // The socket and the client port of a member that does not know the request.
-            Err(status) if matches!(status.code(), Code::Unimplemented | Code::PermissionDenied) => {
-                paused_until = Instant::now() + PAUSE;
-                Vec::new()
-            }
-            Err(_) => Vec::new(),
-        };
+        let pages =
+            log.read_batch(request).await.map_or_else(|_| Vec::new(), |batch| batch.into_inner().pages);
         for (read, page) in reads.drain(..).zip(pages).filter(|(_, page)| page.next != 0) {
             // A caller that gave up no longer listens.
             drop(read.page.send(page));

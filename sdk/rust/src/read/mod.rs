@@ -9,7 +9,7 @@ pub(crate) use subscription::subscribe;
 pub use subscription::{Start, SubscribeOptions, Subscription, Until};
 
 use crate::Client;
-use crate::error::{RequestError, explain_unimplemented};
+use crate::error::RequestError;
 use crate::query::{self, Query};
 use crate::retry::with_retries;
 use crate::transport::Transport;
@@ -24,9 +24,7 @@ use std::task::{Context, Poll};
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 use synod_proto::v1::consistency::Kind;
 use synod_proto::v1::log_client::LogClient;
-use synod_proto::v1::{
-    self, ReadFilteredRequest, ReadRequest, ReadResponse, Reason, TailRequest, TailResponse,
-};
+use synod_proto::v1::{self, ReadRequest, ReadResponse, Reason, TailRequest, TailResponse};
 use tokio::time::Instant;
 
 /// Maximum size of a message, which must fit a page of entries.
@@ -273,19 +271,16 @@ impl Pager {
     }
 
     async fn fetch(&self, read: ReadRequest) -> Result<ReadResponse, RequestError> {
+        let send = |request| async { log(self.channel.clone()).read(request).await };
         if self.filter.is_none() {
             let began = Instant::now();
             let _in_progress = self.batcher.begin();
             if let Some(page) = self.batcher.read(&read, self.timeout).await {
                 return Ok(page);
             }
-            let send = |request| async { log(self.channel.clone()).read(request).await };
             return with_retries(self.timeout.saturating_sub(began.elapsed()), read, send).await;
         }
-        let request = ReadFilteredRequest { read: Some(read), query: self.filter.clone() };
-        let send = |request| async {
-            log(self.channel.clone()).read_filtered(request).await.map_err(explain_unimplemented)
-        };
+        let request = ReadRequest { query: self.filter.clone(), ..read };
         let page = with_retries(self.timeout, request, send).await?;
         // The absence of a match has been seen, too.
         self.seen.fetch_max(page.through.min(page.last_index), Ordering::Relaxed);

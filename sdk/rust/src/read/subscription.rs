@@ -1,7 +1,7 @@
 //! Subscriptions: their start and end are fixed when they are opened, and they resume after a disconnection.
 
 use super::{Entry, Page, Source, entries, log, tail};
-use crate::error::{RequestError, explain_unimplemented, status_to_error};
+use crate::error::{RequestError, status_to_error};
 use crate::query::{self, Query};
 use crate::retry::{ATTEMPT_TIMEOUT, Backoff, IDLE_TIMEOUT, deadline_after, with_retries};
 use crate::transport::Transport;
@@ -13,9 +13,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::task::{Context, Poll, ready};
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 use synod_proto::v1::subscribe_response::Event;
-use synod_proto::v1::{
-    self, Reason, SubscribeFilteredRequest, SubscribeRequest, SubscribeResponse, subscribe_request,
-};
+use synod_proto::v1::{self, Reason, SubscribeRequest, SubscribeResponse, subscribe_request};
 use tokio::time::Instant;
 use tonic::{Request, Response, Status, Streaming};
 
@@ -140,7 +138,6 @@ struct Subscriber {
     seen: Arc<AtomicU64>,
     /// The first request. Once the next index is known, it replaces the start.
     request: SubscribeRequest,
-    filter: Option<v1::Query>,
     ends_at_tail: bool,
     give_up_after: Option<Duration>,
     /// While disconnected, when the subscription gives up.
@@ -155,20 +152,6 @@ struct Subscriber {
     has_backlog_ended: bool,
     progress: Arc<Progress>,
     backoff: Backoff,
-}
-
-async fn open(
-    channel: &Transport,
-    request: Request<SubscribeRequest>,
-    filter: &Option<v1::Query>,
-) -> Result<Streaming<SubscribeResponse>, Status> {
-    let mut log = log(channel.clone());
-    if filter.is_none() {
-        return Ok(log.subscribe(request).await?.into_inner());
-    }
-    let request =
-        request.map(|request| SubscribeFilteredRequest { subscribe: Some(request), query: filter.clone() });
-    Ok(log.subscribe_filtered(request).await.map_err(explain_unimplemented)?.into_inner())
 }
 
 impl Subscriber {
@@ -195,7 +178,8 @@ impl Subscriber {
                 }
                 // The timeout is for the beginning of the response; the stream itself has no end.
                 request.set_timeout(ATTEMPT_TIMEOUT);
-                empty.insert(open(&self.channel, request, &self.filter).await.map_err(status_to_error)?)
+                let opened = log(self.channel.clone()).subscribe(request).await;
+                empty.insert(opened.map_err(status_to_error)?.into_inner())
             }
         };
         match tokio::time::timeout(IDLE_TIMEOUT, stream.message()).await {
@@ -310,9 +294,11 @@ pub(crate) async fn subscribe(
         Until::Index(index) => Some(index),
         Until::Tail => Some(tail(&channel, timeout, None).await?.last_index),
     };
-    let request = SubscribeRequest { start: Some(start), end: end.map(subscribe_request::End::Until) };
+    let is_filtered = filter.is_some();
+    let request =
+        SubscribeRequest { start: Some(start), query: filter, end: end.map(subscribe_request::End::Until) };
     let send = |request| async {
-        let mut stream = open(&channel, request, &filter).await?;
+        let mut stream = log(channel.clone()).subscribe(request).await?.into_inner();
         let first = tokio::time::timeout_at(deadline, stream.message()).await;
         let first = first.map_err(|_| Status::deadline_exceeded("no first message"))??;
         Ok(Response::new((stream, first)))
@@ -328,8 +314,7 @@ pub(crate) async fn subscribe(
         ends_at_tail: options.until == Until::Tail,
         give_up_after: options.give_up_after,
         give_up_at: None,
-        page: Page { next, is_filtered: filter.is_some(), ..Page::default() },
-        filter,
+        page: Page { next, is_filtered, ..Page::default() },
         stream: Some(stream),
         ending: None,
         not_before,

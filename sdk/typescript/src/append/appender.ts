@@ -20,7 +20,7 @@ import {
   retryDelay,
   toAppendError,
 } from "./job.js";
-import { encodeAppend, validateAppendOptions } from "./request.js";
+import { encodeAppend, isPlain, validateAppendOptions } from "./request.js";
 import { AppendStream, MAX_BACKOFF, MIN_BACKOFF } from "./stream.js";
 
 /** An encoded append, its approximate size in bytes, and when it ends. */
@@ -75,8 +75,7 @@ export class Appender {
         removeListener?.();
         resolve(completion);
       };
-      const isPlain = Boolean(request.entries?.length) && request.expectedIndex === undefined && request.fence === undefined;
-      const canBatch = isPlain && !signal && size <= MAX_BATCH_BYTES;
+      const canBatch = isPlain(request) && !signal && size <= MAX_BATCH_BYTES;
       const job = { request, deadline, size, isCancelled: false, canBatch, complete };
       const removeListener =
         signal &&
@@ -97,7 +96,8 @@ export class Appender {
       if ("appended" in attempt) return attempt;
       const error = "failed" in attempt ? attempt.failed : "lost" in attempt ? attempt.lost : attempt.notSent;
       const kind = "failed" in attempt ? classify(error) : "lost" in attempt ? "ambiguous" : "transient";
-      if (kind === "unexpectedIndex") return { kind, error };
+      // The log does not record these rejections, so an earlier attempt may still be appended.
+      if (kind === "decided" && ["BEYOND_TAIL", "COMPACTED"].includes(error.reason)) return failure(error, mayBeAppended);
       if (kind === "decided" || kind === "reused") return failure(error, false);
       // If the key is forgotten, an earlier process may have used it.
       if (kind === "ambiguous" || kind === "forgotten") mayBeAppended = true;

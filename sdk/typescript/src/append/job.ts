@@ -7,7 +7,6 @@ import {
   NotAppendedError,
   OutcomeUnknownError,
   type SynodError,
-  UnexpectedIndexError,
 } from "../errors.js";
 import type { AppendRequest } from "../wire/messages.js";
 
@@ -23,7 +22,7 @@ export interface AppendResult {
 }
 
 /** The final outcome of an append. */
-export type Completion = { appended: AppendResult } | { kind: "unexpectedIndex" | "notAppended" | "unknown"; error: SynodError };
+export type Completion = { appended: AppendResult } | { kind: "notAppended" | "unknown"; error: SynodError };
 
 /** An append that its caller waits for. */
 export interface Job {
@@ -47,9 +46,7 @@ export type Attempt = { appended: AppendResult } | { failed: SynodError } | { no
 
 /** What the error response to an attempt means for the append. */
 export type FailureClass =
-  /** The log has another last index. */
-  | "unexpectedIndex"
-  /** The log has decided against it for another reason, which uses up its sequence number. */
+  /** The log has decided against it, which uses up its sequence number. */
   | "decided"
   /** The key or sequence number was used for other content. */
   | "reused"
@@ -64,8 +61,6 @@ export type FailureClass =
 
 export function classify(error: SynodError): FailureClass {
   switch (error.reason) {
-    case "EXPECTED_INDEX":
-      return "unexpectedIndex";
     case "KEY_REUSED":
       return "reused";
     case "KEY_EXPIRED":
@@ -124,12 +119,6 @@ export function retryDelay(hint: number | undefined, backoff: number): number {
 export function toAppendError({ kind, error }: Exclude<Completion, { appended: AppendResult }>): AppendError {
   const { reason, metadata, retryAfter, outcome, code } = error;
   const fields = { reason, metadata, retryAfter, outcome, code };
-  if (kind === "unexpectedIndex") {
-    return new UnexpectedIndexError({
-      ...fields,
-      message: `not appended: the last index is ${metadata["tail"]}, not the expected one`,
-    });
-  }
   if (kind === "notAppended") {
     const type = reason === "CONDITION_FAILED" ? ConditionFailedError : NotAppendedError;
     return new type({ ...fields, message: `not appended: ${error.message}` });

@@ -4,7 +4,7 @@ import type { OwnedEntry } from "../entry.js";
 import { type Condition, encodeQuery, validateCondition } from "../query.js";
 import { type Job, validateAck } from "../queues/job.js";
 import * as validate from "../validate.js";
-import type { AppendRequest, Events } from "../wire/messages.js";
+import type { AppendRequest } from "../wire/messages.js";
 
 // No log accepts a request above these limits, and the member might end the stream that all appends share.
 const MAX_BYTES = 3 << 20;
@@ -25,8 +25,6 @@ export interface AppendOptions extends RequestOptions {
    * `LEASE_LOST` unless every receipt is valid. `undefined` is an error.
    */
   ack?: Job | readonly Job[];
-  /** Append only if this is the last index of the log; 0 for an empty log. */
-  expectedIndex?: number | undefined;
   /** Append only if no leadership later than this fencing epoch, from `watchRole`, has started. */
   fence?: number | undefined;
   /**
@@ -47,7 +45,6 @@ export const APPEND_OPTIONS = {
   tags: validate.stringSet,
   condition: validateCondition,
   ack: validateAck,
-  expectedIndex: validate.integer,
   fence: validate.integer,
   key: validate.bytes,
   mintedAt: validate.integer,
@@ -104,30 +101,32 @@ function excess(entries: number, { headers, tags, size }: ReturnType<typeof meas
   return size > MAX_BYTES ? `about ${size} bytes, and the limit is 1 MiB` : undefined;
 }
 
-/** Uses the oldest form that can express the append, so that older members accept as much as they can. It modifies `entries`. */
+/** It modifies `entries`, and the request owns them. */
 export function encodeAppend(entries: OwnedEntry[], options: OwnedOptions): Encoded {
-  const { type, tags, condition, ack, expectedIndex, fence, key, mintedAt } = options;
+  const { type, tags, condition, ack, fence, key, mintedAt } = options;
   for (const entry of entries) {
     if (type) entry.type ||= type;
     if (tags) entry.tags = [...new Set([...(entry.tags ?? []), ...tags])];
   }
   const total = measure(entries);
-  const request: AppendRequest = {};
-  if (condition || ack || total.tags > 0 || entries.some((entry) => entry.type)) {
-    const events: Events = { entries };
-    if (condition) events.condition = { ...condition, failIf: encodeQuery(condition.failIf) };
-    if (ack) events.ack = { queue: ack[0]?.queue ?? "", receipts: ack.map(({ receipt }) => receipt) };
-    const terms = events.condition?.failIf?.items?.flatMap((item) => [...(item.types ?? []), ...(item.tags ?? [])]);
-    total.size += sizeOf([...(terms ?? []), ...(events.ack?.receipts ?? [])]);
-    request.events = events;
-  } else if (total.headers > 0) {
-    request.newEntries = entries;
-  } else {
-    request.entries = entries.map(({ payload }) => payload);
+  const request: AppendRequest = { entries };
+  if (condition) {
+    request.condition = { ...condition, failIf: encodeQuery(condition.failIf) };
+    if (condition.failIf !== "all") total.size += sizeOf(condition.failIf.flatMap((item) => [...item.types, ...item.tags]));
   }
-  if (expectedIndex !== undefined) request.expectedIndex = expectedIndex;
+  if (ack) {
+    const receipts = ack.map(({ receipt }) => receipt);
+    request.ack = { queue: ack[0]?.queue ?? "", receipts };
+    total.size += sizeOf(receipts);
+  }
   if (fence !== undefined) request.fence = fence;
   if (key) request.key = { key, mintedAt: mintedAt ?? null };
   total.size += key?.length ?? 0;
   return { request, size: total.size, excess: excess(entries.length, total) };
+}
+
+/** Whether an append has entries and nothing but their payloads, so that it cannot make the log reject others in its batch. */
+export function isPlain({ entries, condition, ack, fence }: AppendRequest): boolean {
+  if (!entries?.length || condition || ack || fence !== undefined) return false;
+  return entries.every(({ headers, type, tags }) => !type && !tags?.length && (!headers || Object.keys(headers).length === 0));
 }

@@ -47,8 +47,8 @@ class Log {
   take({ request }: Outgoing): Attempt {
     const { session, sequence } = request.session as { session: number; sequence: number };
     if (session !== this.#session) return { failed: failure("SESSION_EXPIRED", "UNKNOWN") };
-    const isFiller = request.expectedIndex !== undefined;
-    const content = isFiller ? "filler" : String(request.entries);
+    const isFiller = request.condition !== undefined;
+    const content = isFiller ? "filler" : String(request.entries?.map(({ payload }) => payload));
     const before = this.#responses.get(sequence);
     if (before) return before.content === content ? before.attempt : { failed: failure("KEY_REUSED", "NOT_APPENDED") };
     const next = this.#responses.size + 1;
@@ -64,7 +64,7 @@ class Log {
     const lastIndex = this.entries.length;
     if (lastIndex > firstIndex) this.batches += 1;
     const attempt = isFiller
-      ? { failed: failure("EXPECTED_INDEX", "NOT_APPENDED") }
+      ? { failed: failure("BEYOND_TAIL", "NOT_APPENDED") }
       : { appended: { firstIndex, lastIndex, repeated: false } };
     this.#responses.set(sequence, { content, attempt });
     return attempt;
@@ -92,7 +92,7 @@ function run(seed: number): { completions: Map<string, Completion>; log: Log; ca
       const name = `call ${jobs.length}`;
       const job = {
         name,
-        request: { entries: [Buffer.from(name)] },
+        request: { entries: [{ payload: Buffer.from(name) }] },
         deadline: now + timeout + below(70),
         size: 1,
         isCancelled: false,
@@ -137,7 +137,7 @@ function run(seed: number): { completions: Map<string, Completion>; log: Log; ca
   client.expire(now + GRACE + 10_000);
   // Whatever happened before: once nothing fails any more, a call is appended.
   let last: Completion | undefined;
-  const entries = [Buffer.from("last")];
+  const entries = [{ payload: Buffer.from("last") }];
   client.push({
     request: { entries },
     deadline: Infinity,
@@ -155,7 +155,7 @@ function run(seed: number): { completions: Map<string, Completion>; log: Log; ca
 }
 
 test(`${SEEDS} random runs of the session's appends`, () => {
-  const seen = { appended: 0, unexpectedIndex: 0, notAppended: 0, unknown: 0, batches: 0 };
+  const seen = { appended: 0, notAppended: 0, unknown: 0, batches: 0 };
   for (let seed = 1; seed <= SEEDS; seed += 1) {
     const { completions, log, cancelled } = run(seed);
     seen.batches += log.batches;
@@ -187,7 +187,7 @@ test("a log that lost its last entries gets a new session", () => {
   const [client, log] = [new Session(), new Log()];
   const append = (name: string): Completion | undefined => {
     let completion: Completion | undefined;
-    const request = { entries: [Buffer.from(name)] };
+    const request = { entries: [{ payload: Buffer.from(name) }] };
     client.push({ request, deadline: Infinity, size: 1, isCancelled: false, complete: (last) => (completion = last) });
     for (let turn = 0; turn < 10 && !completion; turn += 1) {
       if (client.needsOpening) client.onOpen(log.open());
@@ -205,7 +205,13 @@ test("a sequence gap that arrives after the response to the overtaken request ke
   const [client, log] = [new Session(), new Log()];
   client.onOpen(log.open());
   const [first, second] = ["a", "b"].map((name) => {
-    client.push({ request: { entries: [Buffer.from(name)] }, deadline: Infinity, size: 1, isCancelled: false, complete() {} });
+    client.push({
+      request: { entries: [{ payload: Buffer.from(name) }] },
+      deadline: Infinity,
+      size: 1,
+      isCancelled: false,
+      complete() {},
+    });
     return client.take(0);
   }) as [Outgoing, Outgoing];
   const gap = log.take(second);
@@ -219,7 +225,7 @@ test("appends that wait share requests within the limits of a batch, and each ge
   client.onOpen(log.open());
   const completions: Completion[] = [];
   const push = (count: number, job: { deadline?: number; size?: number; canBatch?: boolean } = {}): void => {
-    const request = { entries: Array<Buffer>(count).fill(Buffer.from("x")) };
+    const request = { entries: Array.from({ length: count }, () => ({ payload: Buffer.from("x") })) };
     client.push({
       request,
       deadline: 100,
@@ -258,7 +264,14 @@ function pushAll(client: Session, deadlines: Record<string, number>): Record<str
     const complete = (completion: Completion): void => {
       outcomes[name] = "appended" in completion ? completion.appended.firstIndex : completion.error.reason;
     };
-    client.push({ request: { entries: [Buffer.from(name)] }, deadline, size: 1, isCancelled: false, canBatch: true, complete });
+    client.push({
+      request: { entries: [{ payload: Buffer.from(name) }] },
+      deadline,
+      size: 1,
+      isCancelled: false,
+      canBatch: true,
+      complete,
+    });
   }
   return outcomes;
 }

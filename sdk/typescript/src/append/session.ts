@@ -10,7 +10,7 @@
  *   released, and only if it was never sent, or every attempt was certainly not appended.
  * - After a failure nothing is sent until every attempt in flight has its response. Then all are sent again, in order.
  * - A caller gets its outcome at its deadline, but a number below others must still be used. A filler does that: a request that
- *   the log always rejects, because it expects an index that no log has. If the original was appended after all, the filler is
+ *   the log always rejects, because no log has the index of its condition. If the original was appended after all, the filler is
  *   rejected as a reuse of the number, which serves as well.
  * - If the log rejects a batch as too large, its appends get a number each, unless an attempt of its number or a later one may
  *   have been appended.
@@ -40,8 +40,8 @@ import {
 const WINDOW = 4_096;
 /** Bytes in flight of one client; the member accepts 64 MiB from all its clients. */
 const MAX_IN_FLIGHT_BYTES = 32 << 20;
-/** It expects the last index 2^64 - 1, so the log rejects it when it is applied. */
-const FILLER: AppendRequest = { entries: [Buffer.alloc(0)], expectedIndex: { low: -1, high: -1, unsigned: true } };
+/** Its condition is after the index 2^64 - 1, so the log rejects it when it is applied. */
+const FILLER: AppendRequest = { entries: [{}], condition: { failIf: {}, after: { low: -1, high: -1, unsigned: true } } };
 const FILLER_TIMEOUT = 5_000;
 
 /** A sequence number in use. */
@@ -187,7 +187,6 @@ export class Session {
     if ("lost" in attempt) slot.mayBeAppended = true;
     if ("failed" in attempt) {
       const kind = classify(error);
-      if (kind === "unexpectedIndex") return this.#settle(slot, { kind, error });
       if (kind === "decided") return this.#settle(slot, failure(error, false));
       // A filler whose number the original has used; or another client uses the session, too.
       if (kind === "reused") return this.#settle(slot, failure(error, false));

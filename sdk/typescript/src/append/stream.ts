@@ -1,8 +1,8 @@
 /**
  * The append stream, which all appends of a client share.
  *
- *     append() --Job--> AppendStream --AppendStreamRequest{tag}--> member
- *        ^                  |  <------AppendStreamResponse{tag}---
+ *     append() --Job--> AppendStream --AppendStreamRequest{id}---> member
+ *        ^                  |  <------AppendStreamResponse{id}----
  *        +-- Completion ----+
  *
  * It performs the I/O of the `Session`, and sends single attempts of appends that have a key.
@@ -11,7 +11,7 @@ import type { ClientDuplexStream, Metadata, ServiceError } from "@grpc/grpc-js";
 import { type Channel, logIdOf, toError } from "../connect.js";
 import type { LogCheck } from "../context.js";
 import { Deque } from "../deque.js";
-import { closedError, fromFailure, noClusterError, oldMemberError, type SynodError, transportError } from "../errors.js";
+import { closedError, fromFailure, noClusterError, type SynodError, transportError } from "../errors.js";
 import { now, timer } from "../wait.js";
 import { toNumber } from "../wire/codec.js";
 import type { AppendRequest, AppendStreamRequest, AppendStreamResponse } from "../wire/messages.js";
@@ -48,11 +48,11 @@ export class AppendStream {
   readonly #channel: Channel;
   readonly #session = new Session();
   readonly #keyed = new Deque<KeyedAttempt>();
-  /** The requests in flight by tag: a sequence number of the session, or an attempt with a key. */
-  readonly #inFlight = new Map<number, { owner: number | KeyedAttempt; hasEvents: boolean }>();
+  /** The requests in flight by id: a sequence number of the session, or an attempt with a key. */
+  readonly #inFlight = new Map<number, number | KeyedAttempt>();
   #keyedCount = 0;
   #keyedBytes = 0;
-  #tag = 0;
+  #lastId = 0;
   #call: ClientDuplexStream<AppendStreamRequest, AppendStreamResponse> | undefined;
   /** The member has accepted the stream, and has the client's log. Nothing is sent before. */
   #isAccepted = false;
@@ -140,9 +140,9 @@ export class AppendStream {
   }
 
   #send(append: AppendRequest, deadline: number, owner: number | KeyedAttempt): void {
-    this.#tag += 1;
-    this.#inFlight.set(this.#tag, { owner, hasEvents: Boolean(append.events?.entries?.length) });
-    this.#call?.write({ tag: this.#tag, append, timeoutMs: Math.max(Math.floor(deadline - now()), 1) });
+    this.#lastId += 1;
+    this.#inFlight.set(this.#lastId, owner);
+    this.#call?.write({ requestId: this.#lastId, append, timeoutMs: Math.max(Math.floor(deadline - now()), 1) });
   }
 
   #connect(): void {
@@ -156,7 +156,7 @@ export class AppendStream {
     };
     call.on("metadata", (headers: Metadata) => ifCurrent(() => this.#onHeaders(headers, check)));
     call.on("data", (response: AppendStreamResponse) => ifCurrent(() => this.#onResponse(response)));
-    call.on("error", (status: ServiceError) => ifCurrent(() => this.#onError(toError(status, check, "Log/AppendStream"))));
+    call.on("error", (status: ServiceError) => ifCurrent(() => this.#onError(toError(status, check))));
     call.on("end", () => ifCurrent(() => this.#onError(transportError("the member closed the stream"))));
   }
 
@@ -177,19 +177,16 @@ export class AppendStream {
     else this.#isAccepted = true;
   }
 
-  #onResponse({ tag, appended, failure }: AppendStreamResponse): void {
-    const sent = this.#inFlight.get(toNumber(tag));
-    if (sent === undefined) return;
-    const { owner, hasEvents } = sent;
-    this.#inFlight.delete(toNumber(tag));
+  #onResponse({ requestId, appended, failure }: AppendStreamResponse): void {
+    const owner = this.#inFlight.get(toNumber(requestId));
+    if (owner === undefined) return;
+    this.#inFlight.delete(toNumber(requestId));
     let attempt: Attempt;
     if (appended) {
       const [firstIndex, lastIndex] = [toNumber(appended.firstIndex), toNumber(appended.lastIndex)];
       attempt = { appended: { firstIndex, lastIndex, repeated: appended.repeated ?? false } };
     } else if (failure) {
-      const error = fromFailure(failure);
-      // A member without streams finds no entries in a request with events.
-      attempt = { failed: hasEvents && error.reason === "EMPTY_CALL" ? oldMemberError() : error };
+      attempt = { failed: fromFailure(failure) };
     } else {
       attempt = { lost: transportError("the member sent an unknown kind of response") };
     }
@@ -208,7 +205,7 @@ export class AppendStream {
   #onError(error: SynodError): void {
     const canReconnect = this.#isAccepted && !isFatal(error);
     this.#disconnect();
-    for (const { owner } of this.#inFlight.values()) if (typeof owner !== "number") owner.complete({ lost: error });
+    for (const owner of this.#inFlight.values()) if (typeof owner !== "number") owner.complete({ lost: error });
     this.#inFlight.clear();
     this.#keyedCount = 0;
     this.#keyedBytes = 0;

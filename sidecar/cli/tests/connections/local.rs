@@ -164,7 +164,10 @@ async fn unread_responses() {
         for _ in 0..2 {
             for (method, message) in [
                 ("Read", grpc_frame(&ReadRequest { from: 1, ..ReadRequest::default() })),
-                ("Subscribe", grpc_frame(&SubscribeRequest { start: Some(Start::From(1)), end: None })),
+                (
+                    "Subscribe",
+                    grpc_frame(&SubscribeRequest { start: Some(Start::From(1)), query: None, end: None }),
+                ),
             ] {
                 let mut raw = Raw::connect(&member.socket).await;
                 for _ in 0..STREAMS {
@@ -195,7 +198,7 @@ async fn empty_entries_are_counted_before_they_are_decoded() {
     let cluster = Cluster::start_formed(1).await;
     let member = &cluster.members[0];
     let message =
-        grpc_frame(&AppendRequest { entries: vec![Bytes::new(); 2_000_000], ..AppendRequest::default() });
+        grpc_frame(&AppendRequest { entries: vec!["".into(); 2_000_000], ..AppendRequest::default() });
     let inject = async {
         let mut raw = Raw::connect(&member.socket).await;
         let mut outcomes = Vec::new();
@@ -211,7 +214,7 @@ async fn empty_entries_are_counted_before_they_are_decoded() {
     }
     let (client, connection) = (member.client(), tonic_channel(&member.socket).await);
     let mut log = LogClient::new(connection);
-    let entries = vec![Bytes::new(); 4_096];
+    let entries = vec!["".into(); 4_096];
     log.append(AppendRequest { entries, ..AppendRequest::default() }).await.unwrap();
     client.append("goes on").await.unwrap();
 }
@@ -264,7 +267,7 @@ async fn idle_connections_are_evicted() {
     let mut busy = Vec::new();
     let rejected = loop {
         let mut log = LogClient::new(tonic_channel(&member.socket).await);
-        match log.subscribe(SubscribeRequest { start: Some(Start::From(1)), end: None }).await {
+        match log.subscribe(SubscribeRequest { start: Some(Start::From(1)), query: None, end: None }).await {
             Ok(pages) => busy.push((log, pages)),
             Err(status) => break status,
         }
@@ -290,7 +293,7 @@ async fn foreign_certificates_are_rejected() {
     member.start();
     let status = until("the stranger is refused", || async {
         let mut log = LogClient::new(tonic_channel(&member.socket).await);
-        match log.append(AppendRequest { entries: vec![Bytes::new()], ..AppendRequest::default() }).await {
+        match log.append(AppendRequest { entries: vec!["".into()], ..AppendRequest::default() }).await {
             Err(status) if status.code() == Code::PermissionDenied => Ok(status),
             other => Err(other),
         }

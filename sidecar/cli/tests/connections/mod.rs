@@ -285,6 +285,7 @@ async fn reads_that_wait() {
     let other = connect();
     for log in [connect(), connect(), other.clone()].into_iter().cycle().take(1_100) {
         let mut log = log.clone();
+        let waits = waits.clone();
         waiting.spawn(async move { log.read(waits).await.map(drop) });
     }
     let rejected = match waiting.join_next().await {
@@ -294,7 +295,8 @@ async fn reads_that_wait() {
     assert!(rejected.message().contains("1024 reads are already in flight"), "{rejected}");
     drop(waiting);
     let request = ReadRequest { from: 1, ..ReadRequest::default() };
-    let page = until("reads go on", || async { other.clone().read(request).await }).await.into_inner();
+    let page =
+        until("reads go on", || async { other.clone().read(request.clone()).await }).await.into_inner();
     assert_eq!((page.entries.len(), page.next, page.last_index), (1, 2, 1));
     let last = ReadRequest { reverse: true, limit: 2, ..ReadRequest::default() };
     let last = other.clone().read(last).await.unwrap().into_inner();

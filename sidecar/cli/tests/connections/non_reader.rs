@@ -80,7 +80,7 @@ fn read_request(max_bytes: u32) -> Bytes {
 }
 
 fn subscriptions() -> Bytes {
-    grpc_frame(&SubscribeRequest { start: Some(Start::From(1)), end: None })
+    grpc_frame(&SubscribeRequest { start: Some(Start::From(1)), query: None, end: None })
 }
 
 /// Opens calls on connections that are never read, and waits until the member has answered each request

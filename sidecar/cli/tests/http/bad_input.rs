@@ -45,7 +45,7 @@ const ROWS: &[Row<'static>] = &[
     // Appends.
     ("/v1/entries", &["-X", "POST"], 400, "EMPTY_CALL"),
     ("/v1/entries", &["-d", ""], 400, "EMPTY_CALL"),
-    ("/v1/entries?expected_index=x", &["-d", "x"], 400, "INVALID"),
+    ("/v1/entries?expected=x", &["-d", "x"], 400, "INVALID"),
     ("/v1/entries?minted_at=1", &["-d", "x"], 400, "INVALID"),
     ("/v1/entries?index=1", &["-d", "x"], 400, "INVALID"),
     ("/v1/entries", &["-d", "x", "-H", "Idempotency-Key;"], 400, "INVALID"),
@@ -122,7 +122,7 @@ const ROWS: &[Row<'static>] = &[
     ),
     (
         "/v1/entries",
-        &[JSON[0], JSON[1], "-d", r#"{"entries": [{"text": "a"}], "expected_index": 0}"#],
+        &[JSON[0], JSON[1], "-d", r#"{"entries": [{"text": "a"}], "expected": 0}"#],
         400,
         "MALFORMED",
     ),

@@ -208,11 +208,14 @@ async fn idempotency_key_deduplicates_retries() {
     let other = curl(socket, "/v1/entries", &["-H", "Idempotency-Key: a", "-d", "other"]).await;
     assert_eq!(other.reason(), (409, "KEY_REUSED"));
     for version in HTTP_VERSIONS {
-        let rejected = curl(socket, "/v1/entries?expected_index=7", &[version, "-d", "x"]).await;
-        assert_eq!(rejected.reason(), (412, "EXPECTED_INDEX"));
-        assert_eq!((&rejected.body["outcome"], &rejected.body["tail"]), (&json!("NOT_APPENDED"), &json!(1)));
+        let rejected = curl(socket, "/v1/entries?expected=0", &[version, "-d", "x"]).await;
+        assert_eq!(rejected.reason(), (412, "CONDITION_FAILED"));
+        assert_eq!(
+            (&rejected.body["outcome"], &rejected.body["conflict"]),
+            (&json!("NOT_APPENDED"), &json!(1))
+        );
     }
-    let taken = curl_ok(socket, "/v1/entries?expected_index=1", &["-d", "x"]).await;
+    let taken = curl_ok(socket, "/v1/entries?expected=1", &["-d", "x"]).await;
     assert_eq!(taken["first_index"], 2);
 }
 

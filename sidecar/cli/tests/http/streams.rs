@@ -57,7 +57,7 @@ async fn streams_conditions_and_filters() {
     // None of these may append without its condition.
     let with = |name: &str, value: Value| json!({"entries": [{"text": "x"}], name: value});
     for (path, body) in [
-        ("/v1/entries?expected=0", json!({"entries": [{"text": "x"}]})),
+        ("/v1/entries?expected=3", with("condition", json!({"fail_if": []}))),
         ("/v1/streams/b?expected=", json!({"entries": [{"text": "x"}]})),
         ("/v1/streams/b?expected=2", with("condition", json!({"fail_if": []}))),
         ("/v1/entries", with("conditions", json!({"fail_if": []}))),
@@ -71,6 +71,36 @@ async fn streams_conditions_and_filters() {
             (400, &json!("NOT_APPENDED")),
             "{path} {body}"
         );
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "suite: process"]
+async fn expected_version_is_exact() {
+    let cluster = Cluster::start_formed(1).await;
+    let socket = &cluster.members[0].socket;
+    for stream in ["a", "b", "b"] {
+        curl_ok(socket, &format!("/v1/streams/{stream}"), &["-d", "x"]).await;
+    }
+    let condition = json!({"fail_if": [{"tags": ["a"]}], "after": 2, "exact": true});
+    for (path, body) in [
+        ("/v1/streams/a?expected=2", json!({"entries": [{"text": "x"}]})),
+        ("/v1/streams/new?expected=3", json!({"entries": [{"text": "x"}]})),
+        ("/v1/entries", json!({"entries": [{"text": "x"}], "condition": condition})),
+    ] {
+        let rejected = post_json(socket, path, &body).await;
+        assert_eq!(
+            (rejected.reason(), rejected.body.get("conflict")),
+            ((412, "CONDITION_FAILED"), None),
+            "{path}"
+        );
+    }
+    let beyond = curl(socket, "/v1/streams/a?from=5", &[]).await;
+    assert_eq!((beyond.reason(), &beyond.body["tail"]), ((409, "BEYOND_TAIL"), &json!(3)));
+    for (stream, version) in [("a", 1), ("new", 0)] {
+        let page = curl_ok(socket, &format!("/v1/streams/{stream}?from=4"), &[]).await;
+        assert_eq!(page, json!({"entries": [], "version": version}));
+        curl_ok(socket, &format!("/v1/streams/{stream}?expected={version}"), &["-d", "x"]).await;
     }
 }
 

@@ -79,7 +79,7 @@ tests:
     interval: 1m
     input_series:
       - {series: 'synod_requests_total{namespace="ns", paxoscluster="shop", pod="shop-0", method="Log.Append", reason="OK"}', values: '0+80x40'}
-      - {series: 'synod_requests_total{namespace="ns", paxoscluster="shop", pod="shop-0", method="Log.Append", reason="EXPECTED_INDEX"}', values: '0+10x40'}
+      - {series: 'synod_requests_total{namespace="ns", paxoscluster="shop", pod="shop-0", method="Log.Append", reason="CONDITION_FAILED"}', values: '0+10x40'}
       - {series: 'synod_requests_total{namespace="ns", paxoscluster="shop", pod="shop-0", method="Log.Append", reason="NO_LEADER"}', values: '0x15 10+10x24'}
     alert_rule_test:
       - {eval_time: 15m, alertname: SynodRequestsFailing, exp_alerts: []}

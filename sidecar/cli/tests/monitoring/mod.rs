@@ -81,7 +81,10 @@ async fn a_member_exports_what_the_page_the_alerts_and_the_dashboard_name() {
     let address = free_address();
     let prometheus = Prometheus::start(dir.path(), address, member.health);
     let appending = tokio::spawn(async move {
-        let never = AppendOptions { expected_index: Some(0), ..AppendOptions::default() };
+        let never = AppendOptions {
+            condition: Some(synod_client::Condition::last_index_is(0)),
+            ..AppendOptions::default()
+        };
         loop {
             client.append("entry").await.unwrap();
             client.append_with(vec!["never".into()], never.clone()).await.unwrap_err();

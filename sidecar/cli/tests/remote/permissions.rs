@@ -144,7 +144,7 @@ async fn keys_sessions_and_consumers_belong_to_their_grant() {
         failure(
             log.subscribe(with_token(
                 &bill,
-                SubscribeRequest { start: Some(Start::Consumer(name())), end: None },
+                SubscribeRequest { start: Some(Start::Consumer(name())), query: None, end: None },
             ))
             .await,
         ),
@@ -171,12 +171,12 @@ async fn remote_client_is_never_the_leader() {
     let role = roles.unwrap().get_mut().message().await.unwrap().unwrap();
     assert_eq!((role.leads, role.role(), role.remote), (false, Role::Follower, true));
     let fenced = AppendRequest { fence: Some(role.fencing_epoch), ..entry("x") };
-    let conditional = AppendRequest { expected_index: Some(0), ..entry("x") };
+    let conditional = AppendRequest { condition: Some(Condition::last_index_is(0)), ..entry("x") };
     for (token, request) in [(&app, fenced), (&secured.token("writer"), conditional)] {
         let denied = failure(log.append(with_token(token, request.clone())).await);
         assert_eq!((denied.reason(), denied.outcome()), (Reason::PermissionDenied, Outcome::NotAppended));
         let streamed =
-            tokio_stream::iter([AppendStreamRequest { tag: 1, append: Some(request), timeout_ms: 0 }]);
+            tokio_stream::iter([AppendStreamRequest { request_id: 1, append: Some(request), timeout_ms: 0 }]);
         let response =
             log.append_stream(with_token(token, streamed)).await.unwrap().get_mut().message().await;
         assert_eq!(
@@ -191,11 +191,14 @@ async fn remote_client_is_never_the_leader() {
 async fn streams_end_with_their_permission() {
     let secured = SecuredCluster::start(1, &[grant("app", &ALL), grant("other", &ALL)]).await;
     let (app, other) = (secured.token("app"), secured.token("other"));
-    let subscribe = SubscribeRequest { start: Some(Start::From(1)), end: None };
+    let subscribe = SubscribeRequest { start: Some(Start::From(1)), query: None, end: None };
     let mut entries = secured.log().subscribe(with_token(&app, subscribe)).await.unwrap().into_inner();
     let mut unaffected = secured
         .log()
-        .subscribe(with_token(&other, SubscribeRequest { start: Some(Start::From(1)), end: None }))
+        .subscribe(with_token(
+            &other,
+            SubscribeRequest { start: Some(Start::From(1)), query: None, end: None },
+        ))
         .await
         .unwrap()
         .into_inner();

@@ -28,7 +28,7 @@ async fn append_until(client: Client, stop: Arc<AtomicBool>) -> u64 {
 
 /// A subscription through the proxy that gets no entries, and that no SDK resumes.
 async fn plain_stream(secured: &SecuredCluster) -> tonic::Streaming<SubscribeResponse> {
-    let request = SubscribeRequest { start: Some(Start::From(u64::MAX)), end: None };
+    let request = SubscribeRequest { start: Some(Start::From(u64::MAX)), query: None, end: None };
     LogClient::new(channel(&secured.path("proxy.sock")).unwrap())
         .subscribe(request)
         .await
@@ -225,7 +225,10 @@ async fn clients_leave_a_member_without_a_leader() {
     // Waiting for this member's leader would take the request's whole timeout.
     let waiting = async {
         let mut log = LogClient::new(channel(&secured.path("proxy.sock")).unwrap());
-        let mut never = Request::new(AppendRequest { expected_index: Some(0), ..entry("never") });
+        let mut never = Request::new(AppendRequest {
+            condition: Some(synod_proto::v1::Condition::last_index_is(0)),
+            ..entry("never")
+        });
         never.set_timeout(TIMEOUT * 10);
         tokio::time::timeout(TIMEOUT, log.append(never)).await.unwrap()
     };

@@ -13,8 +13,8 @@ fn create() -> CreateQueueRequest {
 }
 
 fn append(condition: Option<Condition>, ack: Option<Acknowledgement>) -> AppendRequest {
-    let entries = vec![Event { tags: vec!["tag".into()], ..Event::default() }];
-    AppendRequest { events: Some(Events { entries, condition, ack }), ..AppendRequest::default() }
+    let entries = vec![NewEntry { tags: vec!["tag".into()], ..NewEntry::default() }];
+    AppendRequest { entries, condition, ack, ..AppendRequest::default() }
 }
 
 #[track_caller]
@@ -57,7 +57,7 @@ async fn queues_belong_to_their_grant() {
     assert_denied(queues.create(with_token(&billing, create())).await);
     assert_denied(queues.claim(with_token(&billing, claim())).await);
     assert_denied(queues.list_dead_letters(with_token(&billing, dead())).await);
-    let condition = Condition { fail_if: Some(Query::default()), after: 1, retained_only: false };
+    let condition = Condition::last_index_is(1);
     assert_denied(log.append(with_token(&billing, append(Some(condition), None))).await);
     assert_eq!(log.append(with_token(&billing, acknowledging)).await.unwrap().get_ref().first_index, 2);
 }

@@ -11,7 +11,7 @@ const name = (code) => Object.keys(grpc.status).find((name) => grpc.status[name]
 const deadline = () => new Date(Date.now() + 30_000);
 
 function append(text, done) {
-  const request = { entries: [Buffer.from(text)], key: { key: Buffer.from(text) } };
+  const request = { entries: [{ payload: Buffer.from(text) }], key: { key: Buffer.from(text) } };
   log.Append(request, { deadline: deadline() }, (error, answer) => {
     if (!error) console.log("appended", answer.first_index);
     // Under its key it may be tried again.
@@ -22,7 +22,7 @@ function append(text, done) {
 }
 
 function refused(done) {
-  const request = { entries: [Buffer.from("never")], expected_index: 1_000_000 };
+  const request = { entries: [{ payload: Buffer.from("never") }], condition: { fail_if: {}, after: 1_000_000 } };
   log.Append(request, { deadline: deadline() }, (error) => {
     const details = error?.metadata.get("grpc-status-details-bin")[0] ?? Buffer.alloc(0);
     // The reason is the first text of the ErrorInfo.

@@ -16,7 +16,7 @@ def append(log, text):
     key = log_pb2.IdempotencyKey(key=text.encode())
     while True:
         try:
-            answer = log.Append(log_pb2.AppendRequest(entries=[text.encode()], key=key), timeout=30)
+            answer = log.Append(log_pb2.AppendRequest(entries=[{"payload": text.encode()}], key=key), timeout=30)
             return say("appended", answer.first_index)
         except grpc.RpcError as error:
             # Under its key it may be tried again.
@@ -25,7 +25,7 @@ def append(log, text):
 
 
 def refused(log):
-    request = log_pb2.AppendRequest(entries=[b"never"], expected_index=1_000_000)
+    request = log_pb2.AppendRequest(entries=[{"payload": b"never"}], condition={"fail_if": {}, "after": 1_000_000})
     try:
         log.Append(request, timeout=30)
         say("appended")

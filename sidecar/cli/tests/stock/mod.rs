@@ -13,7 +13,7 @@ use tokio::process::{Child, ChildStdin, ChildStdout, Command};
 /// then reads the reason.
 const DETAILS: bool = true;
 /// The reason for an append whose condition does not hold.
-const REASON: &str = "EXPECTED_INDEX";
+const REASON: &str = "BEYOND_TAIL";
 
 fn folder() -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/stock")
@@ -80,7 +80,7 @@ async fn check_client_program(mut cluster: Cluster, leader: usize, mut writer: P
     assert_eq!(writer.query("append first").await, "appended 1");
     let reason = if DETAILS { REASON } else { "" };
     let rejected = writer.query("refused").await;
-    assert_eq!(rejected.trim_end(), format!("refused FAILED_PRECONDITION {reason}").trim_end());
+    assert_eq!(rejected.trim_end(), format!("refused OUT_OF_RANGE {reason}").trim_end());
     reader.send("subscribe 1").await;
     assert_eq!(reader.response().await, "entry 1 first");
     for number in 2..=20 {
@@ -186,10 +186,14 @@ async fn go_grpcurl() {
     let (mut cluster, leader, follower) = cluster().await;
     let program = install_library("go", &[]).await;
     let socket = cluster.members[follower].socket.clone();
-    let rejected =
-        grpcurl(&program, &socket, "Append", r#"{"entries": ["aGk="], "expected_index": 1000000}"#);
+    let rejected = grpcurl(
+        &program,
+        &socket,
+        "Append",
+        r#"{"entries": [{"payload": "aGk="}], "condition": {"fail_if": {}, "after": 1000000}}"#,
+    );
     let rejected = rejected.await.unwrap_err();
-    assert!(rejected.contains("FailedPrecondition"), "{rejected}");
+    assert!(rejected.contains("OutOfRange"), "{rejected}");
     assert!(!DETAILS || rejected.contains(&format!(r#""reason": "{REASON}""#)), "{rejected}");
     let mut following = grpcurl_command(&program, &socket, "Subscribe", r#"{"from": 1}"#);
     let mut following = following.stdout(Stdio::piped()).spawn().unwrap();
@@ -199,7 +203,8 @@ async fn go_grpcurl() {
             cluster.members[leader].kill();
         }
         // The key equals the entry, so that repeated tries append it once.
-        let request = format!(r#"{{"entries": ["aGk{number:x}"], "key": {{"key": "aGk{number:x}"}}}}"#);
+        let request =
+            format!(r#"{{"entries": [{{"payload": "aGk{number:x}"}}], "key": {{"key": "aGk{number:x}"}}}}"#);
         let appended = until("grpcurl appends", || grpcurl(&program, &socket, "Append", &request)).await;
         assert!(appended.contains(&format!(r#""firstIndex": "{number}""#)), "{appended}");
         let index = loop {

@@ -6,7 +6,7 @@ use synod_proto::v1::log_client::LogClient;
 use synod_proto::v1::queues_client::QueuesClient;
 use synod_proto::v1::settle_request::{self, Action};
 use synod_proto::v1::subscribe_request::Start;
-use synod_proto::v1::{self, AppendRequest, Event, Events, Failure, Outcome, QueryItem, QueueConfig};
+use synod_proto::v1::{self, AppendRequest, Failure, Outcome, QueryItem, QueueConfig};
 use tonic::Status;
 
 fn names(count: usize) -> Vec<String> {
@@ -43,26 +43,28 @@ fn assert_rejected<T: std::fmt::Debug>(what: &str, result: Result<T, Status>, re
 }
 
 fn append_request(
-    entries: Vec<Event>,
+    entries: Vec<v1::NewEntry>,
     condition: Option<v1::Condition>,
     ack: Option<v1::Acknowledgement>,
 ) -> AppendRequest {
-    AppendRequest { events: Some(Events { entries, condition, ack }), ..AppendRequest::default() }
+    AppendRequest { entries, condition, ack, ..AppendRequest::default() }
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn invalid_queries_and_events_are_rejected() {
+async fn invalid_queries_and_entries_are_rejected() {
     let cluster = Cluster::start_formed(1).await;
     let channel = channel(&cluster.members[0].socket).unwrap();
     let (mut log, mut queues) = (LogClient::new(channel.clone()), QueuesClient::new(channel));
-    let read = Some(v1::ReadRequest { from: 1, ..Default::default() });
-    let one = || vec![Event::default()];
+    let read = |query| v1::ReadRequest { from: 1, query, ..Default::default() };
+    let one = || vec![v1::NewEntry::default()];
     for (what, query) in invalid_queries() {
-        let request = v1::ReadFilteredRequest { read, query: query.clone() };
-        assert_rejected(what, log.read_filtered(request).await, Reason::Invalid);
-        let subscribe = Some(v1::SubscribeRequest { start: Some(Start::From(1)), end: None });
-        let request = v1::SubscribeFilteredRequest { subscribe, query: query.clone() };
-        assert_rejected(what, log.subscribe_filtered(request).await, Reason::Invalid);
+        // Only reads and subscriptions may omit their query.
+        if query.is_some() {
+            assert_rejected(what, log.read(read(query.clone())).await, Reason::Invalid);
+            let request =
+                v1::SubscribeRequest { start: Some(Start::From(1)), query: query.clone(), end: None };
+            assert_rejected(what, log.subscribe(request).await, Reason::Invalid);
+        }
         let condition = v1::Condition { fail_if: query.clone(), ..Default::default() };
         assert_rejected(
             what,
@@ -76,15 +78,18 @@ async fn invalid_queries_and_events_are_rejected() {
             Reason::Invalid,
         );
     }
-    let tagged = |count, tags| append_request(vec![Event { tags, ..Event::default() }; count], None, None);
-    let typed = |name: String| append_request(vec![Event { r#type: name, ..Event::default() }], None, None);
+    let tagged = |count, tags| {
+        append_request(vec![v1::NewEntry { tags, ..v1::NewEntry::default() }; count], None, None)
+    };
+    let typed = |name: String| {
+        append_request(vec![v1::NewEntry { r#type: name, ..v1::NewEntry::default() }], None, None)
+    };
     let acked =
         |receipts| append_request(one(), None, Some(v1::Acknowledgement { queue: "q".into(), receipts }));
-    let far = v1::Condition { fail_if: query(1, names(1), vec![]), after: u64::MAX, retained_only: false };
-    let full = Event { payload: vec![0; 1 << 20].into(), tags: names(1), ..Event::default() };
+    let far = v1::Condition { fail_if: query(1, names(1), vec![]), after: u64::MAX, ..Default::default() };
+    let full = v1::NewEntry { payload: vec![0; 1 << 20].into(), tags: names(1), ..v1::NewEntry::default() };
     for (what, request, reason) in [
         ("no entries", tagged(0, vec![]), Reason::EmptyCall),
-        ("two forms", AppendRequest { entries: vec!["x".into()], ..tagged(1, names(1)) }, Reason::Invalid),
         ("an empty tag", tagged(1, vec![String::new()]), Reason::Invalid),
         ("a long tag", tagged(1, vec!["t".repeat(256)]), Reason::Invalid),
         ("too many tags", tagged(1, names(65)), Reason::Invalid),
@@ -111,8 +116,8 @@ async fn invalid_queries_and_events_are_rejected() {
     }
     // The largest valid requests work.
     assert_eq!(log.append(tagged(128, names(64))).await.unwrap().get_ref().first_index, 1);
-    let request = v1::ReadFilteredRequest { read, query: query(128, vec![], names(8)) };
-    assert_eq!(log.read_filtered(request).await.unwrap().get_ref().entries.len(), 128);
+    let request = read(query(128, vec![], names(8)));
+    assert_eq!(log.read(request).await.unwrap().get_ref().entries.len(), 128);
     assert!(connect(&cluster.members[0]).queues(Consistency::Linearizable).await.unwrap().is_empty());
 }
 

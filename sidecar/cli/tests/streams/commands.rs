@@ -67,6 +67,10 @@ async fn streams_are_appended_read_and_exported() {
         (stale.status.code(), &error["reason"], &error["conflict"]),
         (Some(1), &json!("CONDITION_FAILED"), &json!(1))
     );
+    let foreign = synod(member, "append --stream a --expected 2 -o json again").output().unwrap();
+    let error = &serde_json::from_slice::<Value>(&foreign.stdout).unwrap()["error"];
+    assert_eq!((&error["reason"], &error["conflict"]), (&json!("CONDITION_FAILED"), &Value::Null));
+    assert!(error["message"].as_str().unwrap().contains("never had this version"), "{error}");
 
     // More lines than one request may have: each batch expects the version that the one before has made.
     let mut lines = synod(member, "append --stream a --expected 1")
@@ -89,7 +93,7 @@ async fn streams_are_appended_read_and_exported() {
     ] {
         assert_eq!(run(member, words), printed, "{words}");
     }
-    for words in ["read", "append --expected 0 x", "append --stream= x", "read --tag="] {
+    for words in ["read", "append --stream= x", "read --tag="] {
         assert_eq!(synod(member, words).output().unwrap().status.code(), Some(2), "{words}");
     }
     let first = run_json(member, "read --tag eu");

@@ -58,7 +58,8 @@ async fn condition_on_trimmed_entries_never_passes() {
     assert_eq!(conflict(append().await), index);
     let (entries, version) =
         other.load_with(LoadOptions { start: index, ..LoadOptions::default() }).await.unwrap();
-    assert_eq!((entries.len(), version), (0, index - 1));
+    let first = client.bounds(Consistency::Linearizable).await.unwrap().first_index;
+    assert_eq!((entries.len(), version), (0, first - 1));
     other.append("opened", version).await.unwrap();
 }
 

@@ -11,8 +11,8 @@ use std::path::PathBuf;
 use std::time::Duration;
 use synod_proto::v1::log_client::LogClient;
 use synod_proto::v1::{
-    AppendRequest, Condition, Entry, Event, Events, Failure, Query, QueryItem, ReadFilteredRequest,
-    ReadRequest, ReadResponse, Reason, TailRequest,
+    AppendRequest, Condition, Entry, Failure, NewEntry, Query, QueryItem, ReadRequest, ReadResponse, Reason,
+    TailRequest,
 };
 use tonic::transport::Channel;
 use tonic::{Request, Status};
@@ -25,11 +25,16 @@ const MEMTABLE: u64 = 65_536 / TERMS;
 const BATCH: usize = 64;
 
 /// The entry at an index. It has so many tags that few entries fill a run.
-fn event(index: u64) -> Event {
+fn event(index: u64) -> NewEntry {
     let mut tags = vec![format!("a{}", index % 7), format!("b{}", index % 11), format!("only{index}")];
     tags.extend((4..TERMS).map(|filler| format!("f{filler}-{}", index % filler)));
     tags.sort();
-    Event { payload: index.to_string().into(), r#type: format!("t{}", index % 3), tags, ..Event::default() }
+    NewEntry {
+        payload: index.to_string().into(),
+        r#type: format!("t{}", index % 3),
+        tags,
+        ..NewEntry::default()
+    }
 }
 
 fn item(types: &[&str], tags: &[&str]) -> QueryItem {
@@ -58,7 +63,7 @@ fn queries() -> Vec<Query> {
 /// The matches among these entries of [`event`].
 fn scan(query: &Query, indexes: RangeInclusive<u64>) -> Vec<u64> {
     let matches = |index: &u64| {
-        let Event { r#type, tags, .. } = event(*index);
+        let NewEntry { r#type, tags, .. } = event(*index);
         query.items.iter().any(|item| {
             (item.types.is_empty() || item.types.contains(&r#type))
                 && item.tags.iter().all(|tag| tags.contains(tag))
@@ -70,7 +75,7 @@ fn scan(query: &Query, indexes: RangeInclusive<u64>) -> Vec<u64> {
 /// The indexes of entries, which must be what [`event`] appended there.
 fn indexes(entries: &[Entry]) -> Vec<u64> {
     for entry in entries {
-        let Event { payload, r#type, tags, .. } = event(entry.index);
+        let NewEntry { payload, r#type, tags, .. } = event(entry.index);
         assert_eq!((&entry.payload, &entry.r#type, &entry.tags), (&payload, &r#type, &tags));
     }
     entries.iter().map(|entry| entry.index).collect()
@@ -89,24 +94,27 @@ impl Log {
         Log(LogClient::new(synod_client::wire::channel(&member.socket).unwrap()))
     }
 
-    async fn append_events(&self, events: Events) -> Result<u64, Status> {
-        let request = AppendRequest { events: Some(events), ..AppendRequest::default() };
+    async fn append_entries(
+        &self,
+        entries: Vec<NewEntry>,
+        condition: Option<Condition>,
+    ) -> Result<u64, Status> {
+        let request = AppendRequest { entries, condition, ..AppendRequest::default() };
         Ok(self.0.clone().append(request).await?.into_inner().last_index)
     }
 
     /// Appends the entries that belong at these indexes.
     async fn append(&self, indexes: RangeInclusive<u64>) {
         for batch in indexes.collect::<Vec<_>>().chunks(BATCH) {
-            let events = Events { entries: batch.iter().copied().map(event).collect(), ..Events::default() };
-            assert_eq!(Some(&self.append_events(events).await.unwrap()), batch.last());
+            let entries = batch.iter().copied().map(event).collect();
+            assert_eq!(Some(&self.append_entries(entries, None).await.unwrap()), batch.last());
         }
     }
 
     /// Appends an entry without tags unless an entry after `after` matches.
     async fn append_unless(&self, query: &Query, after: u64) -> Result<u64, Status> {
-        let condition = Condition { fail_if: Some(query.clone()), after, retained_only: false };
-        self.append_events(Events { entries: vec![Event::default()], condition: Some(condition), ack: None })
-            .await
+        let condition = Condition { fail_if: Some(query.clone()), after, ..Condition::default() };
+        self.append_entries(vec![NewEntry::default()], Some(condition)).await
     }
 
     async fn first_index(&self) -> u64 {
@@ -119,9 +127,9 @@ impl Log {
         read: ReadRequest,
         timeout: Duration,
     ) -> Result<ReadResponse, Status> {
-        let mut request = Request::new(ReadFilteredRequest { read: Some(read), query: Some(query.clone()) });
+        let mut request = Request::new(ReadRequest { query: Some(query.clone()), ..read });
         request.set_timeout(timeout);
-        Ok(self.0.clone().read_filtered(request).await?.into_inner())
+        Ok(self.0.clone().read(request).await?.into_inner())
     }
 
     async fn page(&self, query: &Query, read: ReadRequest) -> Result<ReadResponse, Status> {
@@ -132,7 +140,7 @@ impl Log {
     async fn pages(&self, query: &Query, mut read: ReadRequest) -> Vec<u64> {
         let mut found = Vec::new();
         loop {
-            let page = self.page(query, read).await.unwrap();
+            let page = self.page(query, read.clone()).await.unwrap();
             assert!(read.limit == 0 || page.entries.len() as u64 <= read.limit);
             found.extend(indexes(&page.entries));
             if page.next == 0 || page.next > page.last_index {

@@ -18,7 +18,7 @@ async fn pages_equal_a_full_scan() {
     for query in queries() {
         let backwards = |read| ReadRequest { reverse: true, ..read };
         for read in [ReadRequest { limit: 50, ..from(0) }, ReadRequest { max_bytes: 20_000, ..from(0) }] {
-            let forwards = log.pages(&query, ReadRequest { from: 70, ..read }).await;
+            let forwards = log.pages(&query, ReadRequest { from: 70, ..read.clone() }).await;
             assert_eq!(forwards, scan(&query, 70..=*TWO_RUNS.end()), "{query:?}");
             let mut found = log.pages(&query, backwards(ReadRequest { from: 2_100, ..read })).await;
             found.reverse();
@@ -70,7 +70,7 @@ async fn costly_query_is_cut_into_pages() {
     let mut query = Query { items: vec![item(&[], &["f4-0", "f4-1"]); 127] };
     query.items.push(item(&[], &["only2500"]));
     for read in [from(1), ReadRequest { reverse: true, ..from(2_400) }] {
-        let page = log.page(&query, read).await.unwrap();
+        let page = log.page(&query, read.clone()).await.unwrap();
         assert!(page.entries.is_empty() && (1..1_000).contains(&page.next.abs_diff(read.from)), "{page:?}");
     }
     assert_eq!(log.pages(&query, from(1)).await, [2_500]);

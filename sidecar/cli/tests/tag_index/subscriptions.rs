@@ -6,7 +6,7 @@ use super::{
 use crate::common::{Cluster, TIMEOUT, append_numbers};
 use synod_proto::v1::subscribe_request::{End, Start};
 use synod_proto::v1::subscribe_response::Event;
-use synod_proto::v1::{Events, Query, SubscribeFilteredRequest, SubscribeRequest, SubscribeResponse};
+use synod_proto::v1::{Query, SubscribeRequest, SubscribeResponse};
 use tonic::Streaming;
 
 pub(super) struct Subscriber {
@@ -15,9 +15,8 @@ pub(super) struct Subscriber {
 
 impl Subscriber {
     pub(super) async fn new(log: &Log, query: &Query, start: Start, end: Option<End>) -> Subscriber {
-        let subscribe = Some(SubscribeRequest { start: Some(start), end });
-        let request = SubscribeFilteredRequest { subscribe, query: Some(query.clone()) };
-        Subscriber { messages: log.0.clone().subscribe_filtered(request).await.unwrap().into_inner() }
+        let request = SubscribeRequest { start: Some(start), query: Some(query.clone()), end };
+        Subscriber { messages: log.0.clone().subscribe(request).await.unwrap().into_inner() }
     }
 
     async fn next(&mut self) -> Option<SubscribeResponse> {
@@ -76,7 +75,7 @@ async fn subscriber_of_a_rare_tag_advances_and_outlives_trims() {
     while subscriber.next().await.inspect(|message| assert_eq!(message.entries, [])).unwrap().through < last {
     }
     retain_entries(member, 1_000_000);
-    let index = log.append_events(Events { entries: vec![event(0)], ..Events::default() }).await.unwrap();
+    let index = log.append_entries(vec![event(0)], None).await.unwrap();
     let message = loop {
         match subscriber.next().await.unwrap() {
             message if message.entries.is_empty() => assert!(message.through < index),

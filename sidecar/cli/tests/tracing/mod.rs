@@ -118,9 +118,9 @@ async fn requests_join_their_callers_traces() {
     let collector = Collector::start(dir.path()).await;
     let mut cluster = cluster_exporting_to(collector.address).await;
     let member = &cluster.members[0];
-    let append = |expected_index| AppendRequest {
+    let append = |last_index: Option<u64>| AppendRequest {
         entries: vec!["traced".into()],
-        expected_index,
+        condition: last_index.map(synod_proto::v1::Condition::last_index_is),
         ..AppendRequest::default()
     };
     log(member).append(traced_request(append(Some(9)), "01")).await.unwrap_err();
@@ -128,7 +128,7 @@ async fn requests_join_their_callers_traces() {
     assert_eq!((&rejected["traceId"], &rejected["parentSpanId"]), (&TRACE.into(), &CALLER.into()));
     // SERVER; ERROR.
     assert_eq!((rejected["kind"].as_u64(), rejected["status"]["code"].as_u64()), (Some(2), Some(2)));
-    assert_eq!(attributes(&rejected)["synod.reason"], "EXPECTED_INDEX");
+    assert_eq!(attributes(&rejected)["synod.reason"], "BEYOND_TAIL");
     assert_eq!(attributes(&rejected["resource"])["service.name"], "synod");
     assert_eq!(attributes(&rejected["resource"])["service.instance.id"], "n0");
     // A request without a trace, or with an unsampled one, makes no span; the same holds over HTTP.
@@ -174,7 +174,7 @@ async fn a_trace_goes_through_the_log_to_subscribers() {
     log(member).append(traced_request(AppendRequest { identity: None, ..keyed() }, "00")).await.unwrap();
     let parent = format!("traceparent: 00-{TRACE}-{CALLER}-01");
     curl(member, "/v1/entries", &["-H", &parent, "-d", "over HTTP"]).await;
-    let whole = SubscribeRequest { start: Some(Start::From(1)), end: Some(End::Until(3)) };
+    let whole = SubscribeRequest { start: Some(Start::From(1)), query: None, end: Some(End::Until(3)) };
     let mut stream = log(member).subscribe(in_trace(whole, OTHER, "01")).await.unwrap().into_inner();
     let mut entries: Vec<Entry> = Vec::new();
     while let Some(message) = stream.message().await.unwrap() {

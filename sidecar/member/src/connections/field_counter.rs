@@ -16,24 +16,20 @@ pub(super) const ANY: Shape = Shape { max_fields: 4_096 + 1_024, nested: &[] };
 /// The fields of all entries, and of a condition and an acknowledgement: a payload and a type for each entry, and the
 /// headers, tags and receipts of the largest request.
 const ENTRY_FIELDS: u32 = 2 * 4_096 + 2 * 8_192 + 2 * 1_024;
-/// The entries with headers: a payload for each, and the headers of the largest call.
-const NEW_ENTRIES: Shape = Shape { max_fields: 4_096 + 8_192 + 1_024, nested: &[] };
 /// The items of a query, and their types and tags.
 const QUERY: Shape = Shape { max_fields: ANY.max_fields, nested: &[(1, &ANY)] };
 const CONDITION: Shape = Shape { max_fields: ENTRY_FIELDS, nested: &[(1, &QUERY)] };
-const EVENT: Shape = Shape { max_fields: ENTRY_FIELDS, nested: &[] };
-/// Entries with types and tags, a condition and an acknowledgement.
-const EVENTS: Shape =
-    Shape { max_fields: ANY.max_fields, nested: &[(1, &EVENT), (2, &CONDITION), (3, &EVENT)] };
-/// A filtered read or subscription.
-pub(super) const FILTERED: Shape = Shape { max_fields: ANY.max_fields, nested: &[(2, &QUERY)] };
+/// An entry or an acknowledgement.
+const ENTRY: Shape = Shape { max_fields: ENTRY_FIELDS, nested: &[] };
+/// A read or subscription.
+pub(super) const READ: Shape = Shape { max_fields: ANY.max_fields, nested: &[(6, &QUERY)] };
 /// The creation of a queue, whose configuration begins with a query.
 pub(super) const CREATE_QUEUE: Shape = Shape { max_fields: ANY.max_fields, nested: &[(2, &CONDITION)] };
 /// An append call.
 pub(super) const APPEND: Shape =
-    Shape { max_fields: ANY.max_fields, nested: &[(8, &NEW_ENTRIES), (9, &EVENTS)] };
+    Shape { max_fields: ANY.max_fields, nested: &[(1, &ENTRY), (2, &CONDITION), (3, &ENTRY)] };
 /// An append on a stream.
-pub(super) const TAGGED_APPEND: Shape = Shape { max_fields: ANY.max_fields, nested: &[(2, &APPEND)] };
+pub(super) const STREAMED_APPEND: Shape = Shape { max_fields: ANY.max_fields, nested: &[(2, &APPEND)] };
 
 /// The message has more fields than it may have.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -88,7 +84,10 @@ fn tag() -> ParserState {
 impl FieldCounter {
     /// For a message of this shape.
     pub(super) fn new(shape: &'static Shape) -> FieldCounter {
-        FieldCounter { within: vec![(u64::MAX, shape)], counts: Vec::new(), offset: 0, at: tag() }
+        // Enough for the entries of a streamed append, so that no append allocates twice.
+        let mut within = Vec::with_capacity(4);
+        within.push((u64::MAX, shape));
+        FieldCounter { within, counts: Vec::new(), offset: 0, at: tag() }
     }
 
     pub(super) fn take(&mut self, mut bytes: &[u8]) -> Result<(), TooMany> {
@@ -181,18 +180,22 @@ mod tests {
     use synod_proto::v1::{AppendRequest, AppendStreamRequest, NewEntry};
 
     fn append(entries: usize, bytes: usize) -> AppendRequest {
-        let entries = vec![vec![0xff; bytes].into(); entries];
-        AppendRequest { entries, expected_index: Some(u64::MAX), ..AppendRequest::default() }
+        let entries = vec![vec![0xff_u8; bytes].into(); entries];
+        AppendRequest { entries, fence: Some(u64::MAX), ..AppendRequest::default() }
     }
 
     fn with_headers(entries: usize, headers: usize, bytes: usize) -> AppendRequest {
         let header = |n| (format!("header-{n}"), "x".repeat(bytes));
-        let entry = NewEntry { payload: vec![1; bytes].into(), headers: (0..headers).map(header).collect() };
-        AppendRequest { new_entries: vec![entry; entries], ..AppendRequest::default() }
+        let entry = NewEntry {
+            payload: vec![1; bytes].into(),
+            headers: (0..headers).map(header).collect(),
+            ..NewEntry::default()
+        };
+        AppendRequest { entries: vec![entry; entries], ..AppendRequest::default() }
     }
 
-    fn tagged(append: AppendRequest) -> Vec<u8> {
-        AppendStreamRequest { tag: 7, append: Some(append), timeout_ms: 9 }.encode_to_vec()
+    fn streamed(append: AppendRequest) -> Vec<u8> {
+        AppendStreamRequest { request_id: 7, append: Some(append), timeout_ms: 9 }.encode_to_vec()
     }
 
     fn count(shape: &'static Shape, bytes: &[u8], piece: usize) -> Result<Vec<u32>, TooMany> {
@@ -206,38 +209,43 @@ mod tests {
         let plain = [(1, 1 << 20, true), (4_096, 256, true), (6_000, 0, false)]
             .map(|(entries, bytes, passes)| (append(entries, bytes), passes));
         let headed =
-            [(4_096, 2, true), (256, 32, true), (4_096, 5, false), (6_000, 1, false), (1, 20_000, false)]
+            [(4_096, 2, true), (256, 32, true), (4_096, 6, false), (6_000, 1, false), (1, 30_000, false)]
                 .map(|(entries, headers, passes)| (with_headers(entries, headers, 1), passes));
         for (append, passes) in plain.into_iter().chain(headed) {
             let alone = append.encode_to_vec();
-            let tagged = tagged(append);
+            let streamed = streamed(append);
             for piece in [1, 1_000, usize::MAX] {
                 assert_eq!(count(&APPEND, &alone, piece).is_ok(), passes);
-                assert_eq!(count(&TAGGED_APPEND, &tagged, piece).is_ok(), passes);
+                assert_eq!(count(&STREAMED_APPEND, &streamed, piece).is_ok(), passes);
             }
         }
     }
 
     #[test]
     fn tags_and_query_terms_are_counted() {
-        use synod_proto::v1::{Condition, Event, Events, Query, QueryItem, ReadFilteredRequest};
+        use synod_proto::v1::{Condition, Query, QueryItem, ReadRequest};
         let names = |count| vec![String::from("t"); count];
         let query =
             |items, terms| Query { items: vec![QueryItem { types: names(terms), tags: Vec::new() }; items] };
         let request = |entries, tags, fail_if| {
             let headers = [("a", ""), ("b", "")].map(|(name, value)| (name.into(), value.into())).into();
-            let event = Event { payload: "x".into(), headers, r#type: "t".into(), tags: names(tags) };
-            let condition = Some(Condition { fail_if: Some(fail_if), after: 1, retained_only: true });
-            let events = Some(Events { entries: vec![event; entries], condition, ack: None });
-            count(&TAGGED_APPEND, &tagged(AppendRequest { events, ..AppendRequest::default() }), 1_000)
-                .is_ok()
+            let event = NewEntry { payload: "x".into(), headers, r#type: "t".into(), tags: names(tags) };
+            let condition =
+                Some(Condition { fail_if: Some(fail_if), after: 1, retained_only: true, exact: true });
+            let entries = vec![event; entries];
+            count(
+                &STREAMED_APPEND,
+                &streamed(AppendRequest { entries, condition, ..AppendRequest::default() }),
+                1_000,
+            )
+            .is_ok()
         };
         assert!(request(4_096, 2, query(128, 8)));
         assert!(!request(6_000, 0, query(1, 1)) && !request(1, 30_000, query(1, 1)));
         assert!(!request(1, 1, query(6_000, 0)) && !request(1, 1, query(1, 6_000)));
-        let read = |query| ReadFilteredRequest { read: None, query: Some(query) }.encode_to_vec();
-        assert!(count(&FILTERED, &read(query(128, 8)), 7).is_ok());
-        assert!(count(&FILTERED, &read(query(1, 6_000)), 7).is_err());
+        let read = |query| ReadRequest { query: Some(query), ..ReadRequest::default() }.encode_to_vec();
+        assert!(count(&READ, &read(query(128, 8)), 7).is_ok());
+        assert!(count(&READ, &read(query(1, 6_000)), 7).is_err());
     }
 
     proptest! {
@@ -246,20 +254,17 @@ mod tests {
             entries in 0..99_usize, headers in 0..9_usize, bytes in 1..300_usize, piece in 1..99_usize
         ) {
             let fields = u32::try_from(entries).unwrap() + 1;
-            let plain = append(entries, bytes);
-            prop_assert_eq!(count(&APPEND, &plain.encode_to_vec(), piece), Ok(vec![fields]));
-            prop_assert_eq!(count(&TAGGED_APPEND, &tagged(plain), piece), Ok(vec![3, fields]));
             let headed = AppendRequest { fence: Some(4), ..with_headers(entries, headers, bytes) };
             let nested = u32::try_from(entries * (1 + headers)).unwrap();
             let counted: Vec<u32> = if entries == 0 { vec![fields] } else { vec![fields, nested] };
             prop_assert_eq!(count(&APPEND, &headed.encode_to_vec(), piece), Ok(counted.clone()));
             let counted = [vec![3], counted].concat();
-            prop_assert_eq!(count(&TAGGED_APPEND, &tagged(headed), piece), Ok(counted));
+            prop_assert_eq!(count(&STREAMED_APPEND, &streamed(headed), piece), Ok(counted));
         }
 
         #[test]
         fn chunking_is_irrelevant(bytes in prop::collection::vec(any::<u8>(), 0..3_000), piece in 1..99_usize) {
-            prop_assert_eq!(count(&TAGGED_APPEND, &bytes, piece), count(&TAGGED_APPEND, &bytes, usize::MAX));
+            prop_assert_eq!(count(&STREAMED_APPEND, &bytes, piece), count(&STREAMED_APPEND, &bytes, usize::MAX));
         }
     }
 }

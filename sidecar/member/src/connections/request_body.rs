@@ -225,9 +225,9 @@ impl<B> RequestBody<B> {
             connection,
             token,
             shape: match path.rsplit('/').next() {
-                Some("AppendStream") => &field_counter::TAGGED_APPEND,
+                Some("AppendStream") => &field_counter::STREAMED_APPEND,
                 Some("Append") => &field_counter::APPEND,
-                Some("ReadFiltered" | "SubscribeFiltered") => &field_counter::FILTERED,
+                Some("Read" | "Subscribe") => &field_counter::READ,
                 Some("Create") => &field_counter::CREATE_QUEUE,
                 _ => &field_counter::ANY,
             },

@@ -246,26 +246,23 @@ fn check_header_count(headers: usize) -> Result<()> {
     Err(Box::new(failure::rejected(Reason::CallTooLarge, message)))
 }
 
-fn entries_with_headers(entries: Vec<v1::NewEntry>) -> Result<Vec<Entry>> {
+fn new_entries(entries: Vec<v1::NewEntry>) -> Result<Vec<Entry>> {
     check_header_count(entries.iter().map(|entry| entry.headers.len()).sum())?;
-    let entry = |v1::NewEntry { payload, headers }| Entry::new(payload, &headers).map_err(failure::invalid);
-    entries.into_iter().map(entry).collect()
+    // Not `collect`: it would reuse the request's larger allocation, and keep it for as long as the append waits.
+    let mut converted = Vec::with_capacity(entries.len());
+    for v1::NewEntry { payload, headers, r#type, tags } in entries {
+        converted.push(if headers.is_empty() && r#type.is_empty() && tags.is_empty() {
+            Entry::from(payload)
+        } else {
+            let entry = Entry::new(payload, &headers).map_err(failure::invalid)?;
+            entry.with_tags(&r#type, &tags).map_err(failure::invalid)?
+        });
+    }
+    Ok(converted)
 }
 
-fn events(events: v1::Events, log: Option<ClusterId>) -> Result<(Vec<Entry>, Option<Box<Preconditions>>)> {
-    check_header_count(events.entries.iter().map(|entry| entry.headers.len()).sum())?;
-    let entry = |v1::Event { payload, headers, r#type, tags }| {
-        let entry = Entry::new(payload, &headers).map_err(failure::invalid)?;
-        entry.with_tags(&r#type, &tags).map_err(failure::invalid)
-    };
-    let condition = |v1::Condition { fail_if, after, retained_only }| -> Result<_> {
-        Ok(Condition { fail_if: query(fail_if)?.terms(), after: Index(after), retained_only, exact: false })
-    };
-    let condition = events.condition.map(condition).transpose()?;
-    let ack = events.ack.map(|ack| receipts::acknowledgement(ack, log)).transpose()?;
-    let preconditions = (condition.is_some() || ack.is_some())
-        .then(|| Box::new(Preconditions { condition, ack, ..Preconditions::default() }));
-    Ok((events.entries.into_iter().map(entry).collect::<Result<_>>()?, preconditions))
+fn condition(v1::Condition { fail_if, after, retained_only, exact }: v1::Condition) -> Result<Condition> {
+    Ok(Condition { fail_if: query(fail_if)?.terms(), after: Index(after), retained_only, exact })
 }
 
 /// A required query, in the core's form.
@@ -292,13 +289,11 @@ pub(super) fn append(
     request: v1::AppendRequest,
     log: impl FnOnce() -> Option<ClusterId>,
 ) -> Result<Operation> {
-    let v1::AppendRequest { entries, new_entries, events: tagged, expected_index, identity, fence } = request;
-    let (entries, preconditions) = match (entries.is_empty(), new_entries.is_empty(), tagged) {
-        (_, true, None) => (entries.into_iter().map(Entry::from).collect(), None),
-        (true, false, None) => (entries_with_headers(new_entries)?, None),
-        (true, true, Some(tagged)) => events(tagged, log())?,
-        _ => return Err(failure::invalid("set only one of `entries`, `new_entries` and `events`")),
-    };
+    let v1::AppendRequest { entries, condition: wanted, ack, fence, identity } = request;
+    let condition = wanted.map(condition).transpose()?;
+    let ack = ack.map(|ack| receipts::acknowledgement(ack, log())).transpose()?;
+    let preconditions = (condition.is_some() || ack.is_some())
+        .then(|| Box::new(Preconditions { condition, ack, ..Preconditions::default() }));
     let identity = match identity {
         None => value::Identity::None,
         Some(append_request::Identity::Session(call)) => value::Identity::Session {
@@ -310,8 +305,7 @@ pub(super) fn append(
             value::Identity::Key { key, minted_at: minted_at.map(Index) }
         }
     };
-    let append = Append { identity, entries, preconditions }
-        .with_condition(expected_index.map(Index).map(Condition::at_tail));
+    let append = Append { identity, entries: new_entries(entries)?, preconditions };
     Ok(match fence {
         None => Operation::Append(append),
         Some(fence) => Operation::FencedAppend { fence: Slot(fence), append },

@@ -158,7 +158,8 @@ fn state_error(error: &ApplyError) -> Failure {
         ApplyError::NoSuchConsumer { .. } => with_reason(Reason::UnknownConsumer),
         ApplyError::TooManyConsumers => with_reason(Reason::TooManyConsumers),
         ApplyError::ConditionFailed { conflict } => {
-            Failure { conflict: Some(conflict.0), ..with_reason(Reason::ConditionFailed) }
+            let conflict = Some(conflict.0).filter(|index| *index > 0);
+            Failure { conflict, ..with_reason(Reason::ConditionFailed) }
         }
         ApplyError::Recheck => with_reason(Reason::Behind).retry_after(NO_LEADER_RETRY_HINT),
         ApplyError::LeaseLost { .. } => with_reason(Reason::LeaseLost),

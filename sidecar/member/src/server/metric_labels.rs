@@ -87,9 +87,9 @@ mod tests {
     fn responses_have_reasons() {
         let (mut headers, none) = (HeaderMap::new(), Extensions::new());
         assert_eq!(reason_label(&headers, &none), None);
-        let failure = Failure::new(Reason::ExpectedIndex, "the last index is 7");
+        let failure = Failure::new(Reason::BeyondTail, "the last index is 7");
         failure.to_status().add_header(&mut headers).unwrap();
-        assert_eq!(reason_label(&headers, &none), Some("EXPECTED_INDEX"));
+        assert_eq!(reason_label(&headers, &none), Some("BEYOND_TAIL"));
         let mut plain = Extensions::new();
         plain.insert(FailureReason(Reason::Invalid));
         assert_eq!(reason_label(&HeaderMap::new(), &plain), Some("INVALID"));

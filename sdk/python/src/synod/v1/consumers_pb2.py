@@ -26,7 +26,7 @@ from google.protobuf import duration_pb2 as google_dot_protobuf_dot_duration__pb
 from synod.v1 import log_pb2 as synod_dot_v1_dot_log__pb2
 
 
-DESCRIPTOR = _descriptor_pool.Default().AddSerializedFile(b'\n\x18synod/v1/consumers.proto\x12\x08synod.v1\x1a\x1egoogle/protobuf/duration.proto\x1a\x12synod/v1/log.proto\"p\n\x17RegisterConsumerRequest\x12\x0c\n\x04name\x18\x01 \x01(\t\x12\x12\n\x05index\x18\x02 \x01(\x04H\x00\x88\x01\x01\x12)\n\x06\x65xpiry\x18\x03 \x01(\x0b\x32\x19.google.protobuf.DurationB\x08\n\x06_index\"G\n\x18RegisterConsumerResponse\x12\x0f\n\x07\x63reated\x18\x02 \x01(\x08\x12\r\n\x05index\x18\x01 \x01(\x04\x12\x0b\n\x03lag\x18\x03 \x01(\x04\"5\n\x16\x41\x64vanceConsumerRequest\x12\x0c\n\x04name\x18\x01 \x01(\t\x12\r\n\x05index\x18\x02 \x01(\x04\"5\n\x17\x41\x64vanceConsumerResponse\x12\r\n\x05index\x18\x01 \x01(\x04\x12\x0b\n\x03lag\x18\x02 \x01(\x04\"2\n\x13SeekConsumerRequest\x12\x0c\n\x04name\x18\x01 \x01(\t\x12\r\n\x05index\x18\x02 \x01(\x04\"2\n\x14SeekConsumerResponse\x12\r\n\x05index\x18\x01 \x01(\x04\x12\x0b\n\x03lag\x18\x02 \x01(\x04\"%\n\x15RemoveConsumerRequest\x12\x0c\n\x04name\x18\x01 \x01(\t\"\x18\n\x16RemoveConsumerResponse\"T\n\x14ListConsumersRequest\x12*\n\x0b\x63onsistency\x18\x04 \x01(\x0b\x32\x15.synod.v1.ConsistencyJ\x04\x08\x01\x10\x02J\x04\x08\x02\x10\x03J\x04\x08\x03\x10\x04\"N\n\x12GetConsumerRequest\x12\x0c\n\x04name\x18\x01 \x01(\t\x12*\n\x0b\x63onsistency\x18\x02 \x01(\x0b\x32\x15.synod.v1.Consistency\"d\n\x13GetConsumerResponse\x12$\n\x08\x63onsumer\x18\x01 \x01(\x0b\x32\x12.synod.v1.Consumer\x12\x13\n\x0b\x66irst_index\x18\x02 \x01(\x04\x12\x12\n\nlast_index\x18\x03 \x01(\x04\"_\n\x08\x43onsumer\x12\x0b\n\x03lag\x18\x03 \x01(\x04\x12\x0c\n\x04name\x18\x01 \x01(\t\x12\r\n\x05index\x18\x02 \x01(\x04\x12)\n\x06\x65xpiry\x18\x04 \x01(\x0b\x32\x19.google.protobuf.Duration\"g\n\x15ListConsumersResponse\x12%\n\tconsumers\x18\x01 \x03(\x0b\x32\x12.synod.v1.Consumer\x12\x13\n\x0b\x66irst_index\x18\x02 \x01(\x04\x12\x12\n\nlast_index\x18\x03 \x01(\x04\x32\xcf\x03\n\tConsumers\x12Q\n\x08Register\x12!.synod.v1.RegisterConsumerRequest\x1a\".synod.v1.RegisterConsumerResponse\x12N\n\x07\x41\x64vance\x12 .synod.v1.AdvanceConsumerRequest\x1a!.synod.v1.AdvanceConsumerResponse\x12\x45\n\x04Seek\x12\x1d.synod.v1.SeekConsumerRequest\x1a\x1e.synod.v1.SeekConsumerResponse\x12K\n\x06Remove\x12\x1f.synod.v1.RemoveConsumerRequest\x1a .synod.v1.RemoveConsumerResponse\x12\x42\n\x03Get\x12\x1c.synod.v1.GetConsumerRequest\x1a\x1d.synod.v1.GetConsumerResponse\x12G\n\x04List\x12\x1e.synod.v1.ListConsumersRequest\x1a\x1f.synod.v1.ListConsumersResponseb\x06proto3')
+DESCRIPTOR = _descriptor_pool.Default().AddSerializedFile(b'\n\x18synod/v1/consumers.proto\x12\x08synod.v1\x1a\x1egoogle/protobuf/duration.proto\x1a\x12synod/v1/log.proto\"p\n\x17RegisterConsumerRequest\x12\x0c\n\x04name\x18\x01 \x01(\t\x12\x12\n\x05index\x18\x02 \x01(\x04H\x00\x88\x01\x01\x12)\n\x06\x65xpiry\x18\x03 \x01(\x0b\x32\x19.google.protobuf.DurationB\x08\n\x06_index\"G\n\x18RegisterConsumerResponse\x12\x0f\n\x07\x63reated\x18\x02 \x01(\x08\x12\r\n\x05index\x18\x01 \x01(\x04\x12\x0b\n\x03lag\x18\x03 \x01(\x04\"5\n\x16\x41\x64vanceConsumerRequest\x12\x0c\n\x04name\x18\x01 \x01(\t\x12\r\n\x05index\x18\x02 \x01(\x04\"5\n\x17\x41\x64vanceConsumerResponse\x12\r\n\x05index\x18\x01 \x01(\x04\x12\x0b\n\x03lag\x18\x02 \x01(\x04\"2\n\x13SeekConsumerRequest\x12\x0c\n\x04name\x18\x01 \x01(\t\x12\r\n\x05index\x18\x02 \x01(\x04\"2\n\x14SeekConsumerResponse\x12\r\n\x05index\x18\x01 \x01(\x04\x12\x0b\n\x03lag\x18\x02 \x01(\x04\"%\n\x15RemoveConsumerRequest\x12\x0c\n\x04name\x18\x01 \x01(\t\"\x18\n\x16RemoveConsumerResponse\"B\n\x14ListConsumersRequest\x12*\n\x0b\x63onsistency\x18\x01 \x01(\x0b\x32\x15.synod.v1.Consistency\"N\n\x12GetConsumerRequest\x12\x0c\n\x04name\x18\x01 \x01(\t\x12*\n\x0b\x63onsistency\x18\x02 \x01(\x0b\x32\x15.synod.v1.Consistency\"d\n\x13GetConsumerResponse\x12$\n\x08\x63onsumer\x18\x01 \x01(\x0b\x32\x12.synod.v1.Consumer\x12\x13\n\x0b\x66irst_index\x18\x02 \x01(\x04\x12\x12\n\nlast_index\x18\x03 \x01(\x04\"_\n\x08\x43onsumer\x12\x0b\n\x03lag\x18\x03 \x01(\x04\x12\x0c\n\x04name\x18\x01 \x01(\t\x12\r\n\x05index\x18\x02 \x01(\x04\x12)\n\x06\x65xpiry\x18\x04 \x01(\x0b\x32\x19.google.protobuf.Duration\"g\n\x15ListConsumersResponse\x12%\n\tconsumers\x18\x01 \x03(\x0b\x32\x12.synod.v1.Consumer\x12\x13\n\x0b\x66irst_index\x18\x02 \x01(\x04\x12\x12\n\nlast_index\x18\x03 \x01(\x04\x32\xcf\x03\n\tConsumers\x12Q\n\x08Register\x12!.synod.v1.RegisterConsumerRequest\x1a\".synod.v1.RegisterConsumerResponse\x12N\n\x07\x41\x64vance\x12 .synod.v1.AdvanceConsumerRequest\x1a!.synod.v1.AdvanceConsumerResponse\x12\x45\n\x04Seek\x12\x1d.synod.v1.SeekConsumerRequest\x1a\x1e.synod.v1.SeekConsumerResponse\x12K\n\x06Remove\x12\x1f.synod.v1.RemoveConsumerRequest\x1a .synod.v1.RemoveConsumerResponse\x12\x42\n\x03Get\x12\x1c.synod.v1.GetConsumerRequest\x1a\x1d.synod.v1.GetConsumerResponse\x12G\n\x04List\x12\x1e.synod.v1.ListConsumersRequest\x1a\x1f.synod.v1.ListConsumersResponseb\x06proto3')
 
 _globals = globals()
 _builder.BuildMessageAndEnumDescriptors(DESCRIPTOR, _globals)
@@ -50,15 +50,15 @@ if not _descriptor._USE_C_DESCRIPTORS:
   _globals['_REMOVECONSUMERRESPONSE']._serialized_start=530
   _globals['_REMOVECONSUMERRESPONSE']._serialized_end=554
   _globals['_LISTCONSUMERSREQUEST']._serialized_start=556
-  _globals['_LISTCONSUMERSREQUEST']._serialized_end=640
-  _globals['_GETCONSUMERREQUEST']._serialized_start=642
-  _globals['_GETCONSUMERREQUEST']._serialized_end=720
-  _globals['_GETCONSUMERRESPONSE']._serialized_start=722
-  _globals['_GETCONSUMERRESPONSE']._serialized_end=822
-  _globals['_CONSUMER']._serialized_start=824
-  _globals['_CONSUMER']._serialized_end=919
-  _globals['_LISTCONSUMERSRESPONSE']._serialized_start=921
-  _globals['_LISTCONSUMERSRESPONSE']._serialized_end=1024
-  _globals['_CONSUMERS']._serialized_start=1027
-  _globals['_CONSUMERS']._serialized_end=1490
+  _globals['_LISTCONSUMERSREQUEST']._serialized_end=622
+  _globals['_GETCONSUMERREQUEST']._serialized_start=624
+  _globals['_GETCONSUMERREQUEST']._serialized_end=702
+  _globals['_GETCONSUMERRESPONSE']._serialized_start=704
+  _globals['_GETCONSUMERRESPONSE']._serialized_end=804
+  _globals['_CONSUMER']._serialized_start=806
+  _globals['_CONSUMER']._serialized_end=901
+  _globals['_LISTCONSUMERSRESPONSE']._serialized_start=903
+  _globals['_LISTCONSUMERSRESPONSE']._serialized_end=1006
+  _globals['_CONSUMERS']._serialized_start=1009
+  _globals['_CONSUMERS']._serialized_end=1472
 # @@protoc_insertion_point(module_scope)

@@ -18,13 +18,11 @@ class Reason(int, metaclass=_enum_type_wrapper.EnumTypeWrapper):
     REASON_DEADLINE: _ClassVar[Reason]
     REASON_STOPPING: _ClassVar[Reason]
     REASON_BEHIND: _ClassVar[Reason]
-    REASON_EXPECTED_INDEX: _ClassVar[Reason]
     REASON_SESSION_EXPIRED: _ClassVar[Reason]
     REASON_SEQUENCE_GAP: _ClassVar[Reason]
     REASON_SEQUENCE_FORGOTTEN: _ClassVar[Reason]
     REASON_KEY_EXPIRED: _ClassVar[Reason]
     REASON_KEY_REUSED: _ClassVar[Reason]
-    REASON_TOO_MANY_KEYS: _ClassVar[Reason]
     REASON_TOO_MANY_SESSIONS: _ClassVar[Reason]
     REASON_NOT_ACTIVE: _ClassVar[Reason]
     REASON_COMPACTED: _ClassVar[Reason]
@@ -50,7 +48,7 @@ class Reason(int, metaclass=_enum_type_wrapper.EnumTypeWrapper):
     REASON_MALFORMED: _ClassVar[Reason]
     REASON_INDEX: _ClassVar[Reason]
     REASON_CONSISTENCY: _ClassVar[Reason]
-    REASON_TAG: _ClassVar[Reason]
+    REASON_REQUEST_ID: _ClassVar[Reason]
     REASON_UID: _ClassVar[Reason]
     REASON_DAMAGED: _ClassVar[Reason]
     REASON_DISK_UNAVAILABLE: _ClassVar[Reason]
@@ -104,13 +102,11 @@ REASON_OUTCOME_UNKNOWN: Reason
 REASON_DEADLINE: Reason
 REASON_STOPPING: Reason
 REASON_BEHIND: Reason
-REASON_EXPECTED_INDEX: Reason
 REASON_SESSION_EXPIRED: Reason
 REASON_SEQUENCE_GAP: Reason
 REASON_SEQUENCE_FORGOTTEN: Reason
 REASON_KEY_EXPIRED: Reason
 REASON_KEY_REUSED: Reason
-REASON_TOO_MANY_KEYS: Reason
 REASON_TOO_MANY_SESSIONS: Reason
 REASON_NOT_ACTIVE: Reason
 REASON_COMPACTED: Reason
@@ -136,7 +132,7 @@ REASON_INVALID: Reason
 REASON_MALFORMED: Reason
 REASON_INDEX: Reason
 REASON_CONSISTENCY: Reason
-REASON_TAG: Reason
+REASON_REQUEST_ID: Reason
 REASON_UID: Reason
 REASON_DAMAGED: Reason
 REASON_DISK_UNAVAILABLE: Reason

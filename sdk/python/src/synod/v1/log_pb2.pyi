@@ -40,49 +40,22 @@ class StaleBounded(_message.Message):
     def __init__(self, max: _Optional[_Union[datetime.timedelta, _duration_pb2.Duration, _Mapping]] = ..., at_least: _Optional[int] = ...) -> None: ...
 
 class AppendRequest(_message.Message):
-    __slots__ = ("entries", "new_entries", "events", "expected_index", "fence", "session", "key")
-    ENTRIES_FIELD_NUMBER: _ClassVar[int]
-    NEW_ENTRIES_FIELD_NUMBER: _ClassVar[int]
-    EVENTS_FIELD_NUMBER: _ClassVar[int]
-    EXPECTED_INDEX_FIELD_NUMBER: _ClassVar[int]
-    FENCE_FIELD_NUMBER: _ClassVar[int]
-    SESSION_FIELD_NUMBER: _ClassVar[int]
-    KEY_FIELD_NUMBER: _ClassVar[int]
-    entries: _containers.RepeatedScalarFieldContainer[bytes]
-    new_entries: _containers.RepeatedCompositeFieldContainer[NewEntry]
-    events: Events
-    expected_index: int
-    fence: int
-    session: SessionCall
-    key: IdempotencyKey
-    def __init__(self, entries: _Optional[_Iterable[bytes]] = ..., new_entries: _Optional[_Iterable[_Union[NewEntry, _Mapping]]] = ..., events: _Optional[_Union[Events, _Mapping]] = ..., expected_index: _Optional[int] = ..., fence: _Optional[int] = ..., session: _Optional[_Union[SessionCall, _Mapping]] = ..., key: _Optional[_Union[IdempotencyKey, _Mapping]] = ...) -> None: ...
-
-class NewEntry(_message.Message):
-    __slots__ = ("payload", "headers")
-    class HeadersEntry(_message.Message):
-        __slots__ = ("key", "value")
-        KEY_FIELD_NUMBER: _ClassVar[int]
-        VALUE_FIELD_NUMBER: _ClassVar[int]
-        key: str
-        value: str
-        def __init__(self, key: _Optional[str] = ..., value: _Optional[str] = ...) -> None: ...
-    PAYLOAD_FIELD_NUMBER: _ClassVar[int]
-    HEADERS_FIELD_NUMBER: _ClassVar[int]
-    payload: bytes
-    headers: _containers.ScalarMap[str, str]
-    def __init__(self, payload: _Optional[bytes] = ..., headers: _Optional[_Mapping[str, str]] = ...) -> None: ...
-
-class Events(_message.Message):
-    __slots__ = ("entries", "condition", "ack")
+    __slots__ = ("entries", "condition", "ack", "fence", "session", "key")
     ENTRIES_FIELD_NUMBER: _ClassVar[int]
     CONDITION_FIELD_NUMBER: _ClassVar[int]
     ACK_FIELD_NUMBER: _ClassVar[int]
-    entries: _containers.RepeatedCompositeFieldContainer[Event]
+    FENCE_FIELD_NUMBER: _ClassVar[int]
+    SESSION_FIELD_NUMBER: _ClassVar[int]
+    KEY_FIELD_NUMBER: _ClassVar[int]
+    entries: _containers.RepeatedCompositeFieldContainer[NewEntry]
     condition: Condition
     ack: Acknowledgement
-    def __init__(self, entries: _Optional[_Iterable[_Union[Event, _Mapping]]] = ..., condition: _Optional[_Union[Condition, _Mapping]] = ..., ack: _Optional[_Union[Acknowledgement, _Mapping]] = ...) -> None: ...
+    fence: int
+    session: SessionCall
+    key: IdempotencyKey
+    def __init__(self, entries: _Optional[_Iterable[_Union[NewEntry, _Mapping]]] = ..., condition: _Optional[_Union[Condition, _Mapping]] = ..., ack: _Optional[_Union[Acknowledgement, _Mapping]] = ..., fence: _Optional[int] = ..., session: _Optional[_Union[SessionCall, _Mapping]] = ..., key: _Optional[_Union[IdempotencyKey, _Mapping]] = ...) -> None: ...
 
-class Event(_message.Message):
+class NewEntry(_message.Message):
     __slots__ = ("payload", "headers", "type", "tags")
     class HeadersEntry(_message.Message):
         __slots__ = ("key", "value")
@@ -116,14 +89,16 @@ class QueryItem(_message.Message):
     def __init__(self, types: _Optional[_Iterable[str]] = ..., tags: _Optional[_Iterable[str]] = ...) -> None: ...
 
 class Condition(_message.Message):
-    __slots__ = ("fail_if", "after", "retained_only")
+    __slots__ = ("fail_if", "after", "retained_only", "exact")
     FAIL_IF_FIELD_NUMBER: _ClassVar[int]
     AFTER_FIELD_NUMBER: _ClassVar[int]
     RETAINED_ONLY_FIELD_NUMBER: _ClassVar[int]
+    EXACT_FIELD_NUMBER: _ClassVar[int]
     fail_if: Query
     after: int
     retained_only: bool
-    def __init__(self, fail_if: _Optional[_Union[Query, _Mapping]] = ..., after: _Optional[int] = ..., retained_only: bool = ...) -> None: ...
+    exact: bool
+    def __init__(self, fail_if: _Optional[_Union[Query, _Mapping]] = ..., after: _Optional[int] = ..., retained_only: bool = ..., exact: bool = ...) -> None: ...
 
 class Acknowledgement(_message.Message):
     __slots__ = ("queue", "receipts")
@@ -182,24 +157,24 @@ class CloseSessionResponse(_message.Message):
     def __init__(self) -> None: ...
 
 class AppendStreamRequest(_message.Message):
-    __slots__ = ("tag", "append", "timeout_ms")
-    TAG_FIELD_NUMBER: _ClassVar[int]
+    __slots__ = ("request_id", "append", "timeout_ms")
+    REQUEST_ID_FIELD_NUMBER: _ClassVar[int]
     APPEND_FIELD_NUMBER: _ClassVar[int]
     TIMEOUT_MS_FIELD_NUMBER: _ClassVar[int]
-    tag: int
+    request_id: int
     append: AppendRequest
     timeout_ms: int
-    def __init__(self, tag: _Optional[int] = ..., append: _Optional[_Union[AppendRequest, _Mapping]] = ..., timeout_ms: _Optional[int] = ...) -> None: ...
+    def __init__(self, request_id: _Optional[int] = ..., append: _Optional[_Union[AppendRequest, _Mapping]] = ..., timeout_ms: _Optional[int] = ...) -> None: ...
 
 class AppendStreamResponse(_message.Message):
-    __slots__ = ("tag", "appended", "failure")
-    TAG_FIELD_NUMBER: _ClassVar[int]
+    __slots__ = ("request_id", "appended", "failure")
+    REQUEST_ID_FIELD_NUMBER: _ClassVar[int]
     APPENDED_FIELD_NUMBER: _ClassVar[int]
     FAILURE_FIELD_NUMBER: _ClassVar[int]
-    tag: int
+    request_id: int
     appended: AppendResponse
     failure: _errors_pb2.Failure
-    def __init__(self, tag: _Optional[int] = ..., appended: _Optional[_Union[AppendResponse, _Mapping]] = ..., failure: _Optional[_Union[_errors_pb2.Failure, _Mapping]] = ...) -> None: ...
+    def __init__(self, request_id: _Optional[int] = ..., appended: _Optional[_Union[AppendResponse, _Mapping]] = ..., failure: _Optional[_Union[_errors_pb2.Failure, _Mapping]] = ...) -> None: ...
 
 class Entry(_message.Message):
     __slots__ = ("index", "payload", "time", "headers", "type", "tags")
@@ -225,17 +200,19 @@ class Entry(_message.Message):
     def __init__(self, index: _Optional[int] = ..., payload: _Optional[bytes] = ..., time: _Optional[_Union[datetime.datetime, _timestamp_pb2.Timestamp, _Mapping]] = ..., headers: _Optional[_Mapping[str, str]] = ..., type: _Optional[str] = ..., tags: _Optional[_Iterable[str]] = ...) -> None: ...
 
 class ReadRequest(_message.Message):
-    __slots__ = ("limit", "consistency", "max_bytes", "reverse")
+    __slots__ = ("limit", "consistency", "max_bytes", "reverse", "query")
     FROM_FIELD_NUMBER: _ClassVar[int]
     LIMIT_FIELD_NUMBER: _ClassVar[int]
     CONSISTENCY_FIELD_NUMBER: _ClassVar[int]
     MAX_BYTES_FIELD_NUMBER: _ClassVar[int]
     REVERSE_FIELD_NUMBER: _ClassVar[int]
+    QUERY_FIELD_NUMBER: _ClassVar[int]
     limit: int
     consistency: Consistency
     max_bytes: int
     reverse: bool
-    def __init__(self, limit: _Optional[int] = ..., consistency: _Optional[_Union[Consistency, _Mapping]] = ..., max_bytes: _Optional[int] = ..., reverse: bool = ..., **kwargs) -> None: ...
+    query: Query
+    def __init__(self, limit: _Optional[int] = ..., consistency: _Optional[_Union[Consistency, _Mapping]] = ..., max_bytes: _Optional[int] = ..., reverse: bool = ..., query: _Optional[_Union[Query, _Mapping]] = ..., **kwargs) -> None: ...
 
 class ReadBatchRequest(_message.Message):
     __slots__ = ("ranges", "consistency")
@@ -258,14 +235,6 @@ class ReadBatchResponse(_message.Message):
     pages: _containers.RepeatedCompositeFieldContainer[ReadResponse]
     def __init__(self, pages: _Optional[_Iterable[_Union[ReadResponse, _Mapping]]] = ...) -> None: ...
 
-class ReadFilteredRequest(_message.Message):
-    __slots__ = ("read", "query")
-    READ_FIELD_NUMBER: _ClassVar[int]
-    QUERY_FIELD_NUMBER: _ClassVar[int]
-    read: ReadRequest
-    query: Query
-    def __init__(self, read: _Optional[_Union[ReadRequest, _Mapping]] = ..., query: _Optional[_Union[Query, _Mapping]] = ...) -> None: ...
-
 class ReadResponse(_message.Message):
     __slots__ = ("entries", "next", "first_index", "last_index", "through")
     ENTRIES_FIELD_NUMBER: _ClassVar[int]
@@ -280,30 +249,24 @@ class ReadResponse(_message.Message):
     through: int
     def __init__(self, entries: _Optional[_Iterable[_Union[Entry, _Mapping]]] = ..., next: _Optional[int] = ..., first_index: _Optional[int] = ..., last_index: _Optional[int] = ..., through: _Optional[int] = ...) -> None: ...
 
-class SubscribeFilteredRequest(_message.Message):
-    __slots__ = ("subscribe", "query")
-    SUBSCRIBE_FIELD_NUMBER: _ClassVar[int]
-    QUERY_FIELD_NUMBER: _ClassVar[int]
-    subscribe: SubscribeRequest
-    query: Query
-    def __init__(self, subscribe: _Optional[_Union[SubscribeRequest, _Mapping]] = ..., query: _Optional[_Union[Query, _Mapping]] = ...) -> None: ...
-
 class SubscribeRequest(_message.Message):
-    __slots__ = ("first_retained", "now", "consumer", "time", "until", "tail")
+    __slots__ = ("first_retained", "now", "consumer", "time", "query", "until", "tail")
     FROM_FIELD_NUMBER: _ClassVar[int]
     FIRST_RETAINED_FIELD_NUMBER: _ClassVar[int]
     NOW_FIELD_NUMBER: _ClassVar[int]
     CONSUMER_FIELD_NUMBER: _ClassVar[int]
     TIME_FIELD_NUMBER: _ClassVar[int]
+    QUERY_FIELD_NUMBER: _ClassVar[int]
     UNTIL_FIELD_NUMBER: _ClassVar[int]
     TAIL_FIELD_NUMBER: _ClassVar[int]
     first_retained: FirstRetained
     now: Now
     consumer: str
     time: _timestamp_pb2.Timestamp
+    query: Query
     until: int
     tail: AtTail
-    def __init__(self, first_retained: _Optional[_Union[FirstRetained, _Mapping]] = ..., now: _Optional[_Union[Now, _Mapping]] = ..., consumer: _Optional[str] = ..., time: _Optional[_Union[datetime.datetime, _timestamp_pb2.Timestamp, _Mapping]] = ..., until: _Optional[int] = ..., tail: _Optional[_Union[AtTail, _Mapping]] = ..., **kwargs) -> None: ...
+    def __init__(self, first_retained: _Optional[_Union[FirstRetained, _Mapping]] = ..., now: _Optional[_Union[Now, _Mapping]] = ..., consumer: _Optional[str] = ..., time: _Optional[_Union[datetime.datetime, _timestamp_pb2.Timestamp, _Mapping]] = ..., query: _Optional[_Union[Query, _Mapping]] = ..., until: _Optional[int] = ..., tail: _Optional[_Union[AtTail, _Mapping]] = ..., **kwargs) -> None: ...
 
 class FirstRetained(_message.Message):
     __slots__ = ()

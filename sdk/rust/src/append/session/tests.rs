@@ -41,9 +41,7 @@ impl Log {
         let Some(session) = self.sessions.get_mut(&call.session) else {
             return Err(rejected(Reason::SessionExpired));
         };
-        let same = |row: &AppendRequest| {
-            row.entries == request.entries && row.expected_index == request.expected_index
-        };
+        let same = |row: &AppendRequest| row.entries == request.entries && row.condition == request.condition;
         if let Some((row, outcome)) = session.rows.get(&call.sequence) {
             if !same(row) {
                 return Err(rejected(Reason::KeyReused));
@@ -60,11 +58,11 @@ impl Log {
         session.acknowledged = session.acknowledged.max(call.acknowledged);
         session.rows.retain(|sequence, _| *sequence > call.acknowledged);
         let tail = self.entries.len() as u64;
-        let outcome = if request.expected_index.is_some_and(|index| index != tail) {
-            let error = rejected(Reason::ExpectedIndex);
+        let outcome = if request.condition.as_ref().is_some_and(|condition| condition.after > tail) {
+            let error = rejected(Reason::BeyondTail);
             Err(RequestError { tail: Some(tail), ..error })
         } else {
-            self.entries.extend(request.entries.iter().cloned());
+            self.entries.extend(request.entries.iter().map(|entry| entry.payload.clone()));
             let last_index = self.entries.len() as u64;
             Ok(Appended { first_index: tail + 1, last_index, repeated: false })
         };
@@ -149,13 +147,7 @@ impl World {
                 let payload = Bytes::from(format!("call {}", self.reported.len()));
                 let deadline = self.now + Duration::from_millis(u64::from(*span));
                 let content = vec![payload.clone()].into();
-                self.ordered.push(Job {
-                    content,
-                    guards: Guards::default(),
-                    deadline,
-                    response,
-                    permit: None,
-                });
+                self.ordered.push(Job { content, deadline, response, permit: None });
                 self.reported.push(TestCaller { payload, response: Some(reported) });
             }
             Action::Send => self.send(),
@@ -308,10 +300,8 @@ fn filler_replaces_timed_out_append() {
     job(&mut world, 1_000);
     world.send();
     let filler = &world.in_transit[1].request;
-    assert_eq!(
-        (filler.expected_index, filler.entries.as_slice()),
-        (Some(IMPOSSIBLE_INDEX), &[Bytes::new()][..])
-    );
+    assert_eq!(filler.condition, Some(Condition::last_index_is(IMPOSSIBLE_INDEX)));
+    assert_eq!(filler.entries, [synod_proto::v1::NewEntry::default()]);
     world.heal();
     let first = world.reported[0].response.as_mut().unwrap().try_recv().unwrap();
     assert!(matches!(first, Err(AppendError::OutcomeUnknown(_))), "{first:?}");

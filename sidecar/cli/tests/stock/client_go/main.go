@@ -26,7 +26,7 @@ func call() (context.Context, context.CancelFunc) {
 
 func appendOnce(log synod.LogClient, text string) {
 	key := &synod.IdempotencyKey{Key: []byte(text)}
-	request := &synod.AppendRequest{Entries: [][]byte{[]byte(text)}, Identity: &synod.AppendRequest_Key{Key: key}}
+	request := &synod.AppendRequest{Entries: []*synod.NewEntry{{Payload: []byte(text)}}, Identity: &synod.AppendRequest_Key{Key: key}}
 	for {
 		ctx, cancel := call()
 		answer, err := log.Append(ctx, request)
@@ -44,10 +44,10 @@ func appendOnce(log synod.LogClient, text string) {
 }
 
 func refused(log synod.LogClient) {
-	expected := uint64(1_000_000)
+	condition := &synod.Condition{FailIf: &synod.Query{}, After: 1_000_000}
 	ctx, cancel := call()
 	defer cancel()
-	_, err := log.Append(ctx, &synod.AppendRequest{Entries: [][]byte{[]byte("never")}, ExpectedIndex: &expected})
+	_, err := log.Append(ctx, &synod.AppendRequest{Entries: []*synod.NewEntry{{Payload: []byte("never")}}, Condition: condition})
 	told, _ := status.FromError(err)
 	reason := ""
 	for _, detail := range told.Details() {

@@ -36,8 +36,6 @@ const RULES: &[Rule] = &[
     rule("/synod.v1.Log/Read", Some(Read), Delivery::Unary),
     rule("/synod.v1.Log/ReadBatch", Some(Read), Delivery::Unary),
     rule("/synod.v1.Log/Subscribe", Some(Read), Delivery::Watch),
-    rule("/synod.v1.Log/ReadFiltered", Some(Read), Delivery::Unary),
-    rule("/synod.v1.Log/SubscribeFiltered", Some(Read), Delivery::Watch),
     rule("/synod.v1.Log/Tail", Some(Read), Delivery::Unary),
     rule("/synod.v1.Consumers/Register", Some(Consume), Delivery::Unary),
     rule("/synod.v1.Consumers/Advance", Some(Consume), Delivery::Unary),

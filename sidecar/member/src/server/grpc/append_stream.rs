@@ -1,4 +1,4 @@
-//! Many appends on one stream. Each response carries its request's tag, and is sent as soon as it is known.
+//! Many appends on one stream. Each response carries its request's id, and is sent as soon as it is known.
 
 use super::{Adapter, middleware};
 use crate::connections::REASON_OK;
@@ -95,7 +95,7 @@ impl StreamWorker {
             }
             let has_capacity = open && self.pending.len() < MAX_PENDING;
             let alive = tokio::select! {
-                Some((tag, outcome)) = completions.recv() => self.complete_all((tag, outcome), &mut completions).await,
+                Some((id, outcome)) = completions.recv() => self.complete_all((id, outcome), &mut completions).await,
                 request = requests.message(), if has_capacity => match request {
                     Ok(Some(request)) => self.submit(request).await,
                     // The client sends nothing more, but still waits for responses.
@@ -147,52 +147,53 @@ impl StreamWorker {
     }
 
     /// Sends a response; returns `false` if the client is gone.
-    async fn respond(&self, tag: u64, outcome: Outcome) -> bool {
+    async fn respond(&self, id: u64, outcome: Outcome) -> bool {
         let reason = match &outcome {
             Outcome::Appended(_) => REASON_OK,
             Outcome::Failure(failure) => failure.reason().word(),
         };
         self.adapter.metrics.count(STREAMED_APPEND, reason);
-        self.responses.send(Ok(AppendStreamResponse { tag, outcome: Some(outcome) })).await.is_ok()
+        self.responses.send(Ok(AppendStreamResponse { request_id: id, outcome: Some(outcome) })).await.is_ok()
     }
 
-    async fn fail(&self, tag: u64, failure: Failure) -> bool {
-        self.respond(tag, Outcome::Failure(failure.of_append())).await
+    async fn fail(&self, id: u64, failure: Failure) -> bool {
+        self.respond(id, Outcome::Failure(failure.of_append())).await
     }
 
     async fn submit(&mut self, request: AppendStreamRequest) -> bool {
-        let AppendStreamRequest { tag, append, timeout_ms } = request;
-        // This check comes first: a response with this tag must belong to the only request that has it.
-        if self.pending.contains_key(&tag) {
-            let message = format!("tag {tag} belongs to a request that is still in flight: use another");
+        let AppendStreamRequest { request_id: id, append, timeout_ms } = request;
+        // This check comes first: a response with this id must belong to the only request that has it.
+        if self.pending.contains_key(&id) {
+            let message =
+                format!("request_id {id} belongs to a request that is still in flight: use another");
             // The client could not tell the responses apart, so the stream ends.
-            self.final_status = Some(failure::rejected(Reason::Tag, message).into());
+            self.final_status = Some(failure::rejected(Reason::RequestId, message).into());
             return false;
         }
         let Some(append) = append else {
             let failure = failure::rejected(Reason::Malformed, "the request contains no valid append");
-            return self.fail(tag, failure).await;
+            return self.fail(id, failure).await;
         };
         let append = match self.adapter.service.prepare_append(&self.context, &self.handle, append).await {
             Ok(PreparedAppend::New(append)) => append,
             Ok(PreparedAppend::Duplicate(response)) => {
-                return self.respond(tag, Outcome::Appended(response)).await;
+                return self.respond(id, Outcome::Appended(response)).await;
             }
-            Err(failure) => return self.fail(tag, *failure).await,
+            Err(failure) => return self.fail(id, *failure).await,
         };
-        let reply = ReplyChannel::Tagged(tag, self.outcomes.clone());
+        let reply = ReplyChannel::Tagged(id, self.outcomes.clone());
         match self.handle.propose(append, reply) {
             Ok(request) => {
                 let submitted_at = Instant::now();
                 let deadline =
                     (timeout_ms > 0).then(|| submitted_at + Duration::from_millis(u64::from(timeout_ms)));
-                self.pending.insert(tag, PendingAppend { request, submitted_at, deadline });
+                self.pending.insert(id, PendingAppend { request, submitted_at, deadline });
                 if let Some(at) = deadline {
-                    self.deadlines.insert((at, tag));
+                    self.deadlines.insert((at, id));
                 }
                 true
             }
-            Err((rejection, _)) => self.fail(tag, failure::append_rejection(&rejection)).await,
+            Err((rejection, _)) => self.fail(id, failure::append_rejection(&rejection)).await,
         }
     }
 
@@ -202,38 +203,38 @@ impl StreamWorker {
         first: (u64, CommandOutcome),
         completions: &mut mpsc::UnboundedReceiver<(u64, CommandOutcome)>,
     ) -> bool {
-        for (tag, outcome) in std::iter::once(first).chain(std::iter::from_fn(|| completions.try_recv().ok()))
+        for (id, outcome) in std::iter::once(first).chain(std::iter::from_fn(|| completions.try_recv().ok()))
         {
-            if !self.complete(tag, outcome).await {
+            if !self.complete(id, outcome).await {
                 return false;
             }
         }
         true
     }
 
-    async fn complete(&mut self, tag: u64, outcome: CommandOutcome) -> bool {
-        let Some(PendingAppend { submitted_at, deadline, .. }) = self.pending.remove(&tag) else {
+    async fn complete(&mut self, id: u64, outcome: CommandOutcome) -> bool {
+        let Some(PendingAppend { submitted_at, deadline, .. }) = self.pending.remove(&id) else {
             return true;
         };
         self.adapter.metrics.time(STREAMED_APPEND, submitted_at);
         if let Some(at) = deadline {
-            self.deadlines.remove(&(at, tag));
+            self.deadlines.remove(&(at, id));
         }
         let outcome = match outcome {
             Ok(reply) => Outcome::Appended(convert::append_response(reply)),
             Err(rejection) => Outcome::Failure(failure::append_rejection(&rejection)),
         };
-        self.respond(tag, outcome).await
+        self.respond(id, outcome).await
     }
 
     /// Cancels requests that have passed their deadline; the core's response to the cancellation is their outcome.
     fn expire(&mut self) {
         let now = Instant::now();
-        while let Some(&(at, tag)) = self.deadlines.first()
+        while let Some(&(at, id)) = self.deadlines.first()
             && at <= now
         {
             self.deadlines.pop_first();
-            if let Some(waiting) = self.pending.get(&tag) {
+            if let Some(waiting) = self.pending.get(&id) {
                 self.handle.cancel(waiting.request);
             }
         }
@@ -255,8 +256,8 @@ impl StreamWorker {
 
     /// Called when the core has ended: whether it proposed the pending requests is unknown.
     async fn abandon(&mut self) {
-        for (tag, _) in std::mem::take(&mut self.pending) {
-            if !self.fail(tag, failure::stopping()).await {
+        for (id, _) in std::mem::take(&mut self.pending) {
+            if !self.fail(id, failure::stopping()).await {
                 return;
             }
         }

@@ -103,7 +103,6 @@ adapt! {
     }
     type AppendStreamStream = append_stream::Responses;
     type SubscribeStream = RpcStream<SubscribeResponse>;
-    type SubscribeFilteredStream = RpcStream<SubscribeResponse>;
 
     async fn append_stream(&self, request: Request<Streaming<AppendStreamRequest>>) -> RpcResult<append_stream::Responses> {
         // The response's headers would name no log, and the stream's later appends would go to an unknown one.
@@ -122,16 +121,6 @@ adapt! {
     async fn read_batch(&self, request: Request<ReadBatchRequest>) -> RpcResult<ReadBatchResponse> {
         let (context, request) = split_request(request);
         Ok(page_response(self.service.read_batch(&context, request).await?))
-    }
-
-    async fn read_filtered(&self, request: Request<ReadFilteredRequest>) -> RpcResult<ReadResponse> {
-        let (context, request) = split_request(request);
-        Ok(page_response(self.service.read_filtered(&context, request).await?))
-    }
-
-    async fn subscribe_filtered(&self, request: Request<SubscribeFilteredRequest>) -> RpcResult<Self::SubscribeFilteredStream> {
-        let (context, request) = split_request(request);
-        Ok(streaming_response(self.service.subscribe_filtered(&context, request).await?))
     }
 
     async fn subscribe(&self, request: Request<SubscribeRequest>) -> RpcResult<Self::SubscribeStream> {

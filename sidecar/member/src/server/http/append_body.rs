@@ -13,7 +13,7 @@ use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::fmt;
 use synod_paxos::limits;
-use synod_proto::v1::{self, Event, Events, Reason};
+use synod_proto::v1::{self, AppendRequest, NewEntry, Reason};
 
 /// Largest number of entries in one append.
 const MAX_ENTRIES: usize = 4_096;
@@ -46,6 +46,10 @@ struct Condition {
     /// Consider only the entries that are still in the log, instead of failing with `COMPACTED`.
     #[serde(default)]
     retained_only: bool,
+    /// The entry at `after` must itself match `fail_if`, unless `after` is 0 or has been trimmed. Set it if `after` is a
+    /// stream's version.
+    #[serde(default)]
+    exact: bool,
 }
 
 /// Jobs of one queue that an append completes.
@@ -165,7 +169,7 @@ pub(super) fn entry_headers(headers: &HeaderMap) -> Result<BTreeMap<String, Stri
 }
 
 /// The content of a JSON body.
-pub(super) fn parse(body: &[u8]) -> Result<Events, Problem> {
+pub(super) fn parse(body: &[u8]) -> Result<AppendRequest, Problem> {
     let many: NewEntries = serde_json::from_slice(body).map_err(|error| {
         let message = format!(
             "the body is not {{\"entries\": [{{\"text\": ...}} or {{\"base64\": ...}}, ...]}}: {error}; to append a JSON \
@@ -178,19 +182,25 @@ pub(super) fn parse(body: &[u8]) -> Result<Events, Problem> {
         let message = "the request has more than 4,096 entries: split it into several requests";
         return Err(Problem::new(Reason::CallTooLarge, message));
     }
-    let entries = (1..).zip(entries).map(|(position, entry)| entry.into_event(position));
-    let condition = many.condition.map(|Condition { fail_if, after, retained_only }| v1::Condition {
+    let entries = (1..).zip(entries).map(|(position, entry)| entry.into_entry(position));
+    let condition = many.condition.map(|Condition { fail_if, after, retained_only, exact }| v1::Condition {
         fail_if: Some(fail_if.into()),
         after,
         retained_only,
+        exact,
     });
     let ack = many.ack.map(|ack| v1::Acknowledgement { queue: ack.queue, receipts: ack.receipts.0 });
-    Ok(Events { entries: entries.collect::<Result<_, _>>()?, condition, ack })
+    Ok(AppendRequest {
+        entries: entries.collect::<Result<_, _>>()?,
+        condition,
+        ack,
+        ..AppendRequest::default()
+    })
 }
 
 impl JsonNewEntry {
     /// `position` is its number in the request, from 1.
-    fn into_event(self, position: usize) -> Result<Event, Problem> {
+    fn into_entry(self, position: usize) -> Result<NewEntry, Problem> {
         let payload = match (self.text, self.base64) {
             (Some(text), None) => Bytes::from(text),
             (None, Some(text)) => STANDARD.decode(text).map(Bytes::from).map_err(|error| {
@@ -201,6 +211,6 @@ impl JsonNewEntry {
                 return Err(Problem::new(Reason::Malformed, message));
             }
         };
-        Ok(Event { payload, headers: self.headers.0, r#type: self.event_type, tags: self.tags.0 })
+        Ok(NewEntry { payload, headers: self.headers.0, r#type: self.event_type, tags: self.tags.0 })
     }
 }

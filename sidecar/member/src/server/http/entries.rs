@@ -4,6 +4,7 @@ use super::input::IndexOrKeyword;
 use super::problem::Problem;
 use super::{ApiRequest, ApiResult, Service, append_body, events, filter, input, json_response};
 use crate::entry_json::JsonEntry;
+use crate::server::service::RequestContext;
 use crate::server::{failure, log_id};
 use axum::http::{HeaderMap, HeaderValue};
 use bytes::Bytes;
@@ -11,12 +12,12 @@ use schemars::JsonSchema;
 use serde::Serialize;
 use synod_paxos::{Index, limits};
 use synod_proto::v1::append_request::Identity;
+use synod_proto::v1::consistency::Kind;
 use synod_proto::v1::subscribe_request::{End, Start};
 use synod_proto::v1::subscribe_response::Event;
 use synod_proto::v1::{
-    self, AppendRequest, AtTail, CaughtUp, Condition, Events, IdempotencyKey, NewEntry, Now,
-    ReadFilteredRequest, ReadRequest, ReadResponse, Reason, SubscribeFilteredRequest, SubscribeRequest,
-    SubscribeResponse, TailRequest,
+    self, AppendRequest, AtTail, CaughtUp, Condition, IdempotencyKey, NewEntry, Now, ReadRequest,
+    ReadResponse, Reason, SubscribeRequest, SubscribeResponse, TailRequest,
 };
 
 /// Entries in one page: the default and the maximum.
@@ -55,8 +56,8 @@ pub(super) struct Page {
 pub(super) struct StreamPage {
     /// The entries, oldest first.
     entries: Vec<JsonEntry>,
-    /// The stream's version, to append with as `expected`: the index of its last entry, or `from - 1` if the page is
-    /// empty. Only the last page has it.
+    /// The stream's version, to append with as `expected`: the index of its last entry, or the last trimmed index if the
+    /// log retains none. Only the last page has it.
     #[serde(skip_serializing_if = "Option::is_none")]
     version: Option<u64>,
     /// Where the stream continues: pass it as `from`. Absent on the last page.
@@ -82,27 +83,17 @@ pub(super) async fn append(service: &Service, incoming: ApiRequest) -> ApiResult
         return Err(Problem::invalid("minted_at requires the header Idempotency-Key"));
     }
     let mut request = AppendRequest {
-        expected_index: incoming.query.number("expected_index")?,
         fence: incoming.query.number("fence")?,
         identity: key.map(|key| Identity::Key(IdempotencyKey { key, minted_at })),
-        ..AppendRequest::default()
+        ..parse_body(body, &incoming.headers)?
     };
-    let mut events = parse_body(body, &incoming.headers)?;
-    add_parameters(&mut events, &incoming.query, incoming.name)?;
-    let is_plain = |entry: &v1::Event| entry.r#type.is_empty() && entry.tags.is_empty();
-    // Plain entries can be appended at every format level.
-    if events.condition.is_none() && events.ack.is_none() && events.entries.iter().all(is_plain) {
-        let plain = |v1::Event { payload, headers, .. }| NewEntry { payload, headers };
-        request.new_entries = events.entries.into_iter().map(plain).collect();
-    } else {
-        request.events = Some(events);
-    }
+    add_parameters(&mut request, &incoming.query, incoming.name)?;
     let v1::AppendResponse { first_index, last_index, repeated } =
         service.append(&incoming.context, request).await?;
     json_response(&Appended { first_index, last_index, repeated })
 }
 
-fn parse_body(body: Bytes, request_headers: &HeaderMap) -> Result<Events, Problem> {
+fn parse_body(body: Bytes, request_headers: &HeaderMap) -> Result<AppendRequest, Problem> {
     let headers = append_body::entry_headers(request_headers)?;
     match input::is_json(request_headers) {
         true if !headers.is_empty() => {
@@ -117,26 +108,26 @@ fn parse_body(body: Bytes, request_headers: &HeaderMap) -> Result<Events, Proble
             Err(Problem::new(Reason::EmptyCall, message))
         }
         false => {
-            let entry = v1::Event { payload: body, headers, ..v1::Event::default() };
-            Ok(Events { entries: vec![entry], ..Events::default() })
+            let entry = NewEntry { headers, ..body.into() };
+            Ok(AppendRequest { entries: vec![entry], ..AppendRequest::default() })
         }
     }
 }
 
 /// Applies the parameters `type`, `tag` and `expected`, and the `stream` of the path, which may be empty.
-fn add_parameters(events: &mut Events, query: &input::Query, stream: String) -> Result<(), Problem> {
+fn add_parameters(request: &mut AppendRequest, query: &input::Query, stream: String) -> Result<(), Problem> {
     let event_type = query.nonempty_text("type")?;
     let tags: Vec<&String> =
         query.texts("tag").iter().chain(Some(&stream).filter(|tag| !tag.is_empty())).collect();
     // They are copied to each entry, so their size is checked first.
     let bytes = event_type.map_or(0, str::len) + tags.iter().map(|tag| tag.len()).sum::<usize>();
-    if bytes * events.entries.len() > limits::BATCH_BYTES
-        || tags.len() * events.entries.len() > limits::REQUEST_TAGS
+    if bytes * request.entries.len() > limits::BATCH_BYTES
+        || tags.len() * request.entries.len() > limits::REQUEST_TAGS
     {
         let message = "the entries have too many or too long tags together: split the request";
         return Err(Problem::new(Reason::CallTooLarge, message));
     }
-    for entry in &mut events.entries {
+    for entry in &mut request.entries {
         if let Some(event_type) = event_type {
             if !entry.r#type.is_empty() {
                 return Err(Problem::invalid("give the type either as a parameter or in the body"));
@@ -150,8 +141,16 @@ fn add_parameters(events: &mut Events, query: &input::Query, stream: String) -> 
         }
     }
     if let Some(after) = query.number("expected")? {
-        let condition = Condition { fail_if: Some(filter::of_stream(stream)), after, retained_only: false };
-        if events.condition.replace(condition).is_some() {
+        let condition = match stream.is_empty() {
+            true => Condition::last_index_is(after),
+            false => Condition {
+                fail_if: Some(filter::of_stream(stream)),
+                after,
+                retained_only: false,
+                exact: true,
+            },
+        };
+        if request.condition.replace(condition).is_some() {
             return Err(Problem::invalid("give either the parameter expected or a condition in the body"));
         }
     }
@@ -173,25 +172,20 @@ fn page_request(query: &input::Query) -> Result<ReadRequest, Problem> {
             .unwrap_or(u32::MAX),
         reverse: query.flag("reverse")?,
         consistency: Some(query.consistency()?),
+        query: None,
     })
 }
 
 pub(super) async fn read(service: &Service, incoming: ApiRequest) -> ApiResult {
     let requested = start(incoming.query.number("from")?)?;
-    let (mut request, query) = (page_request(&incoming.query)?, filter::from_parameters(&incoming.query)?);
+    let mut request = page_request(&incoming.query)?;
+    request.query = filter::from_parameters(&incoming.query)?;
     let reverse = request.reverse;
     let page = loop {
         // When reading backwards, 0 stands for the end of the log.
         request.from =
             requested.unwrap_or_else(|| if reverse { 0 } else { service.shared.handle().first_index().0 });
-        let page = match query.clone() {
-            None => service.read(&incoming.context, request).await,
-            query => {
-                let request = ReadFilteredRequest { read: Some(request), query };
-                service.read_filtered(&incoming.context, request).await
-            }
-        };
-        match page {
+        match service.read(&incoming.context, request.clone()).await {
             // The log was trimmed in the meantime. Its start only moves forward, so the loop ends.
             Err(failure) if requested.is_none() && !reverse && failure.reason() == Reason::Compacted => {}
             page => break page?.response,
@@ -205,13 +199,43 @@ pub(super) async fn read(service: &Service, incoming: ApiRequest) -> ApiResult {
 /// Reads a stream from index 1 by default, so that a trimmed history is an error and not a shorter one.
 pub(super) async fn read_stream(service: &Service, incoming: ApiRequest) -> ApiResult {
     let from = start(incoming.query.number("from")?)?.unwrap_or(1);
-    let read = Some(ReadRequest { from, ..page_request(&incoming.query)? });
-    let request = ReadFilteredRequest { read, query: Some(filter::of_stream(incoming.name)) };
-    let page = service.read_filtered(&incoming.context, request).await?.response;
+    let query = Some(filter::of_stream(incoming.name));
+    let request = ReadRequest { from, query, ..page_request(&incoming.query)? };
+    let page = service.read(&incoming.context, request.clone()).await?.response;
     let next = Some(page.next).filter(|next| *next <= page.last_index);
-    let version = next.is_none().then(|| page.entries.last().map_or(from - 1, |entry| entry.index));
+    let version = match (next, page.entries.last()) {
+        (Some(_), _) => None,
+        (None, Some(last)) => Some(last.index),
+        (None, None) => Some(earlier_version(service, &incoming.context, request, page.last_index).await?),
+    };
     let entries = page.entries.into_iter().map(JsonEntry::from).collect();
     json_response(&StreamPage { entries, version, next })
+}
+
+/// The version of a stream in which the forward read `empty` found no entry up to `tail`.
+async fn earlier_version(
+    service: &Service,
+    context: &RequestContext,
+    empty: ReadRequest,
+    tail: u64,
+) -> Result<u64, Problem> {
+    let (mut from, mut trimmed) = (empty.from - 1, 0);
+    if from > tail {
+        let message = format!("the log ends at index {tail}: read from {} or earlier", tail + 1);
+        return Err(v1::Failure { tail: Some(tail), ..failure::rejected(Reason::BeyondTail, message) }.into());
+    }
+    let consistency =
+        Some(v1::Consistency { kind: Some(Kind::Sequential(v1::Sequential { at_least: tail })) });
+    while from > 0 {
+        let request = ReadRequest { from, limit: 1, reverse: true, consistency, ..empty.clone() };
+        let page = service.read(context, request).await?.response;
+        if let Some(last) = page.entries.first() {
+            return Ok(last.index);
+        }
+        (from, trimmed) = (page.next, page.first_index - 1);
+    }
+    // Entries after `tail` were not searched, and may have been trimmed since.
+    Ok(trimmed.min(tail))
 }
 
 /// The index to begin at, if the request gives one.
@@ -277,13 +301,13 @@ pub(super) async fn follow(service: &Service, incoming: ApiRequest) -> ApiResult
         Start::Time(_) => u64::MAX,
         _ => 0,
     };
-    let request = SubscribeRequest { start: Some(start), end };
-    let Some(query) = filter::from_parameters(&incoming.query)? else {
-        let messages = service.subscribe(&incoming.context, request).await?;
+    let query = filter::from_parameters(&incoming.query)?;
+    let is_filtered = query.is_some();
+    let messages =
+        service.subscribe(&incoming.context, SubscribeRequest { start: Some(start), query, end }).await?;
+    if !is_filtered {
         return Ok(events::response(messages, move |message| text(message, &log)));
-    };
-    let request = SubscribeFilteredRequest { subscribe: Some(request), query: Some(query) };
-    let messages = service.subscribe_filtered(&incoming.context, request).await?;
+    }
     Ok(events::response(messages, move |message| {
         let progress = progress_event(&message, &log, first_id);
         [text(message, &log), progress.into()].concat().into()

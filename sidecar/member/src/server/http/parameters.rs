@@ -46,11 +46,6 @@ pub(super) const CONSISTENCY: &[Parameter] = &[
     ),
 ];
 pub(super) const APPEND: &[Parameter] = &[
-    (
-        "expected_index",
-        INDEXES,
-        "Append only if this is the last index of the log; otherwise the request fails with EXPECTED_INDEX.",
-    ),
     ("fence", INDEXES, "A fencing epoch. The request fails with FENCED if a later leadership has started."),
     ("minted_at", INDEXES, "An index that the log had when the idempotency key was made."),
 ];
@@ -142,8 +137,8 @@ pub(super) const LABELS: &[Parameter] = &[
 pub(super) const EXPECTED: &[Parameter] = &[(
     "expected",
     INDEXES,
-    "Append only if the stream has no entry after this version; 0 for a new stream. Otherwise the request fails with \
-     CONDITION_FAILED.",
+    "Append only if this is the index of the last entry of the stream, or without a stream of the log; 0 if there is none. \
+     Otherwise the request fails with CONDITION_FAILED.",
 )];
 pub(super) const FILTER: &[Parameter] = &[
     ("type", Value::List(&TAG, MAX_VALUES), "Only entries of this type; if repeated, of any of them."),

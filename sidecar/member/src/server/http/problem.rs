@@ -45,7 +45,7 @@ pub(super) struct ProblemDetails {
     /// With `NOT_ACTIVE`, the member's state.
     #[serde(skip_serializing_if = "Option::is_none")]
     state: Option<String>,
-    /// With `EXPECTED_INDEX` and `BEYOND_TAIL`, the last index; with `BEHIND`, the last one that this member
+    /// With `BEYOND_TAIL`, the last index; with `BEHIND`, the last one that this member
     /// has applied.
     #[serde(skip_serializing_if = "Option::is_none")]
     tail: Option<u64>,
@@ -64,7 +64,8 @@ pub(super) struct ProblemDetails {
     /// With `FENCED`, the newest leadership.
     #[serde(skip_serializing_if = "Option::is_none")]
     fencing_epoch: Option<u64>,
-    /// With `CONDITION_FAILED`, the index of an entry that matches the condition.
+    /// With `CONDITION_FAILED`, the index of an entry that matches the condition; absent if the stream never had the
+    /// expected version.
     #[serde(skip_serializing_if = "Option::is_none")]
     conflict: Option<u64>,
     /// The earliest time for a retry, in milliseconds from now.
@@ -75,7 +76,7 @@ pub(super) struct ProblemDetails {
 /// The HTTP status for a reason.
 fn http_status(reason: Reason) -> StatusCode {
     match reason {
-        Reason::ExpectedIndex | Reason::ConditionFailed => StatusCode::PRECONDITION_FAILED,
+        Reason::ConditionFailed => StatusCode::PRECONDITION_FAILED,
         Reason::Compacted => StatusCode::GONE,
         Reason::Stalled => StatusCode::REQUEST_TIMEOUT,
         Reason::EntryTooLarge | Reason::CallTooLarge | Reason::ChunkTooLarge => StatusCode::PAYLOAD_TOO_LARGE,
@@ -225,8 +226,8 @@ mod tests {
 
     #[test]
     fn problem_carries_the_reason_and_message_of_the_failure() {
-        let mut failure = failure::rejected(Reason::ExpectedIndex, "the last index is 7").of_append();
-        failure.tail = Some(7);
+        let mut failure = failure::rejected(Reason::ConditionFailed, "entry 7 matches").of_append();
+        failure.conflict = Some(7);
         let failure = failure.retry_after(Duration::from_millis(50));
         let response = Problem::from(failure.clone()).into_response();
         assert_eq!(response.status(), StatusCode::PRECONDITION_FAILED);
@@ -234,8 +235,8 @@ mod tests {
         let problem = Problem::from(failure.clone());
         let body: serde_json::Value = serde_json::from_str(&problem.to_json_line()).unwrap();
         let expected = serde_json::json!({
-            "title": "Precondition Failed", "status": 412, "detail": "the last index is 7",
-            "reason": "EXPECTED_INDEX", "outcome": "NOT_APPENDED", "tail": 7, "retry_after_ms": 50,
+            "title": "Precondition Failed", "status": 412, "detail": "entry 7 matches",
+            "reason": "CONDITION_FAILED", "outcome": "NOT_APPENDED", "conflict": 7, "retry_after_ms": 50,
         });
         assert_eq!(body, expected);
     }

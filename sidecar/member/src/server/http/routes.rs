@@ -62,8 +62,7 @@ impl Endpoint {
     pub(super) fn rpc(self) -> &'static str {
         match self {
             Endpoint::Append | Endpoint::AppendToStream => "/synod.v1.Log/Append",
-            Endpoint::ReadStream => "/synod.v1.Log/ReadFiltered",
-            Endpoint::Read => "/synod.v1.Log/Read",
+            Endpoint::Read | Endpoint::ReadStream => "/synod.v1.Log/Read",
             Endpoint::Follow => "/synod.v1.Log/Subscribe",
             Endpoint::Tail => "/synod.v1.Log/Tail",
             Endpoint::Status => "/synod.v1.Cluster/Status",
@@ -147,7 +146,7 @@ const QUEUE_PATH: &str = "/v1/queues/{name}";
 /// All requests.
 pub(super) const ROUTES: &[Route] = &[
     Route {
-        query: &[LABELS, APPEND, TIMEOUT],
+        query: &[EXPECTED, LABELS, APPEND, TIMEOUT],
         headers: KEY,
         ..route(
             "POST",

@@ -22,9 +22,8 @@ use synod_paxos::{Index, Rejection, SessionId};
 use synod_proto::v1::subscribe_request::Start;
 use synod_proto::v1::{
     self, AppendRequest, AppendResponse, CloseSessionRequest, CloseSessionResponse, Entry,
-    OpenSessionRequest, OpenSessionResponse, ReadBatchRequest, ReadBatchResponse, ReadFilteredRequest,
-    ReadRange, ReadRequest, ReadResponse, Reason, SubscribeFilteredRequest, SubscribeRequest,
-    SubscribeResponse, TailRequest, TailResponse,
+    OpenSessionRequest, OpenSessionResponse, ReadBatchRequest, ReadBatchResponse, ReadRange, ReadRequest,
+    ReadResponse, Reason, SubscribeRequest, SubscribeResponse, TailRequest, TailResponse,
 };
 use tokio::time::Instant;
 
@@ -168,22 +167,6 @@ impl Service {
         Ok(CloseSessionResponse {})
     }
 
-    pub(in crate::server) async fn read(
-        &self,
-        context: &RequestContext,
-        request: ReadRequest,
-    ) -> Result<Page> {
-        self.read_matching(context, request, None).await
-    }
-
-    pub(in crate::server) async fn read_filtered(
-        &self,
-        context: &RequestContext,
-        request: ReadFilteredRequest,
-    ) -> Result<Page> {
-        self.read_matching(context, request.read.unwrap_or_default(), parse_filter(request.query)?).await
-    }
-
     pub(in crate::server) async fn read_batch(
         &self,
         context: &RequestContext,
@@ -207,13 +190,13 @@ impl Service {
         Ok(Page { response: ReadBatchResponse { pages }, memory, permit })
     }
 
-    async fn read_matching(
+    pub(in crate::server) async fn read(
         &self,
         context: &RequestContext,
         request: ReadRequest,
-        query: Option<Query>,
     ) -> Result<Page> {
-        let ReadRequest { from, limit, max_bytes, reverse, consistency } = request;
+        let ReadRequest { from, limit, max_bytes, reverse, consistency, query } = request;
+        let query = parse_filter(query)?;
         let read_permit = self.read_permit(context)?;
         if from == 0 && !reverse {
             return Err(index_zero());
@@ -251,7 +234,7 @@ impl Service {
         context: &RequestContext,
         request: SubscribeRequest,
     ) -> Result<ResponseStream<SubscribeResponse>> {
-        self.subscribe_matching(context, request, None, Format::Entries).await
+        self.subscribe_as(context, request, Format::Entries).await
     }
 
     /// As [`Service::subscribe`], with messages that only the gRPC codec can send.
@@ -262,25 +245,16 @@ impl Service {
     ) -> Result<ResponseStream<SubscribeResponse>> {
         // Traces need the headers of each entry.
         let format = if spans::is_exporting() { Format::Entries } else { Format::EncodedPages };
-        self.subscribe_matching(context, request, None, format).await
+        self.subscribe_as(context, request, format).await
     }
 
-    pub(in crate::server) async fn subscribe_filtered(
+    async fn subscribe_as(
         &self,
         context: &RequestContext,
-        request: SubscribeFilteredRequest,
-    ) -> Result<ResponseStream<SubscribeResponse>> {
-        let (request, query) = (request.subscribe.unwrap_or_default(), parse_filter(request.query)?);
-        self.subscribe_matching(context, request, query, Format::Entries).await
-    }
-
-    async fn subscribe_matching(
-        &self,
-        context: &RequestContext,
-        request: SubscribeRequest,
-        query: Option<Query>,
+        mut request: SubscribeRequest,
         format: Format,
     ) -> Result<ResponseStream<SubscribeResponse>> {
+        let query = parse_filter(request.query.take())?;
         if let Some(Start::Consumer(name)) = &request.start {
             context.check_consumer(name)?;
         }
@@ -358,9 +332,9 @@ async fn read_range(
     Ok(ReadResponse { entries, next, first_index: handle.first_index().0, last_index: last.0, through })
 }
 
-/// The query of a filtered request; `None` if it matches every entry.
+/// The query of a read or subscription; `None` if it matches every entry.
 fn parse_filter(query: Option<v1::Query>) -> Result<Option<Query>> {
-    Ok(Some(convert::query(query)?).filter(|query| !query.matches_all()))
+    query.filter(|query| !query.items.is_empty()).map(|query| convert::query(Some(query))).transpose()
 }
 
 /// Returns the first page of `(after, last]`, the index up to which it is complete, and its permit.

@@ -57,11 +57,10 @@ impl Remote {
     pub(super) fn scope_append(&self, request: &mut AppendRequest) -> Result<()> {
         // Each append of a stream is checked on its own.
         self.principal.require("append", Some(Permission::Append))?;
-        let events = request.events.as_ref();
-        if let Some(ack) = events.and_then(|events| events.ack.as_ref()) {
+        if let Some(ack) = &request.ack {
             self.check_name("queue", &ack.queue)?;
         }
-        if request.expected_index.is_some() || events.is_some_and(|events| events.condition.is_some()) {
+        if request.condition.is_some() {
             // A condition is a question about the content of the log.
             self.principal.require("conditional append", Some(Permission::Read))?;
         }

@@ -11,7 +11,10 @@ import java.io.InputStreamReader;
 import java.util.Arrays;
 import java.util.concurrent.TimeUnit;
 import synod.v1.LogOuterClass.AppendRequest;
+import synod.v1.LogOuterClass.Condition;
 import synod.v1.LogOuterClass.IdempotencyKey;
+import synod.v1.LogOuterClass.NewEntry;
+import synod.v1.LogOuterClass.Query;
 import synod.v1.LogOuterClass.SubscribeRequest;
 
 /** A client as the grpc-java documentation shows it, with its default options: commands on stdin, answers on stdout. */
@@ -24,7 +27,7 @@ public final class Client {
 
   private static void append(LogGrpc.LogBlockingStub log, String text) {
     ByteString entry = ByteString.copyFromUtf8(text);
-    AppendRequest request = AppendRequest.newBuilder().addEntries(entry)
+    AppendRequest request = AppendRequest.newBuilder().addEntries(NewEntry.newBuilder().setPayload(entry))
         .setKey(IdempotencyKey.newBuilder().setKey(entry)).build();
     while (true) {
       try {
@@ -42,8 +45,9 @@ public final class Client {
   }
 
   private static void refused(LogGrpc.LogBlockingStub log) throws Exception {
-    AppendRequest request = AppendRequest.newBuilder().addEntries(ByteString.copyFromUtf8("never"))
-        .setExpectedIndex(1_000_000).build();
+    AppendRequest request = AppendRequest.newBuilder()
+        .addEntries(NewEntry.newBuilder().setPayload(ByteString.copyFromUtf8("never")))
+        .setCondition(Condition.newBuilder().setFailIf(Query.getDefaultInstance()).setAfter(1_000_000)).build();
     try {
       log.withDeadlineAfter(30, TimeUnit.SECONDS).append(request);
       say("appended");
