@@ -13,7 +13,7 @@ import yaml
 
 Schema = dict[str, Any]
 
-GO_PACKAGES = ["synod", "machine", "synodtest", "raftfsm"]
+GO_PACKAGES = ["synod", "machine", "synodtest"]
 BOUNDS = {
     "minimum": "minimum",
     "maximum": "maximum",

@@ -21,14 +21,13 @@ const DECLARATIONS: [(&str, &str); 10] = [
 ];
 
 /// The text before a version wherever a page, manifest or package refers to an image or an SDK.
-const REFERENCES: [&str; 8] = [
+const REFERENCES: [&str; 7] = [
     "/synod-sidecar:",
     "/synod-operator:",
     "synod/journal:",
     "\n  tag: ",
     ".tag=",
     "synod.dev/sdk/go v",
-    "synod.dev/sdk/go/raftfsm v",
     "\"@synod/client\": \"^",
 ];
 

@@ -18,7 +18,7 @@ import (
 var imports = map[string]string{
 	"context": "context", "errors": "errors", "fmt": "fmt", "log": "log", "time": "time", "testing": "testing",
 	"synod": "synod.dev/sdk/go/synod", "machine": "synod.dev/sdk/go/machine", "kv": "synod.dev/sdk/go/examples/kv",
-	"synodtest": "synod.dev/sdk/go/synodtest", "raftfsm": "synod.dev/sdk/go/raftfsm", "raft": "github.com/hashicorp/raft",
+	"synodtest": "synod.dev/sdk/go/synodtest",
 }
 
 const frame = `
@@ -80,11 +80,6 @@ func TestPrograms(t *testing.T) {
 			}
 			command := exec.CommandContext(context.Background(), "go", append(arguments, path)...)
 			command.Dir = "../.."
-			if strings.Contains(code, "/raftfsm") {
-				command.Dir = "../../raftfsm"
-				// The shared log has the checkpoint of another machine.
-				t.Setenv("SYNOD_SOCKET", synodtest.Start(t, 1).Sockets[0])
-			}
 			var said strings.Builder
 			command.Stderr = &said
 			output, err := command.Output()
