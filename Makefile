@@ -27,7 +27,8 @@ CYCLONEDX := $(CACHE)/tools/cargo-cyclonedx-$(CYCLONEDX_VERSION)/bin/cargo-cyclo
 MDBOOK := $(CACHE)/tools/mdbook-$(MDBOOK_VERSION)/bin/mdbook
 LYCHEE := $(CACHE)/tools/lychee-$(LYCHEE_VERSION)/bin/lychee
 
-BIN := $(or $(CARGO_TARGET_DIR),target)/debug
+TARGET := $(or $(CARGO_TARGET_DIR),target)
+BIN := $(TARGET)/debug
 # Builds a program and runs it. The whole workspace chooses the features of libraries, so that each is built once.
 run = cargo build --locked --workspace --bin $(1); $(BIN)/$(1)
 CLUSTER := $(call run,synod-cluster)
@@ -41,8 +42,8 @@ help: ## List the targets
 	  | while IFS=$$'\t' read -r target text; do printf '  %-16s %s\n' "$$target" "$$text"; done
 
 try: rust ## Try Synod on this machine, without root or Kubernetes: append while the leader is killed
-	@cargo build --locked --workspace --bin synod
-	@tests/try/run $(BIN)
+	@cargo build --locked --profile try --package synod-cli --bin synod
+	@tests/try/run $(TARGET)/try
 
 demo: rust ## Run the demo on a real three-node Kubernetes; leaves it running
 	@$(call run,synod-demo) $(VERSION)

@@ -24,7 +24,9 @@ fn works(name: &str) -> TempDir {
     let (root, scratch) = (root(), tempfile::Builder::new().prefix("guide-").tempdir().unwrap());
     let (folder, tools) = (scratch.path(), scratch.path().join(".tools"));
     fs::create_dir_all(folder.join("target")).unwrap();
-    symlink(Path::new(env!("CARGO_BIN_EXE_synod")).parent().unwrap(), folder.join("target/debug")).unwrap();
+    for profile in ["target/debug", "target/try"] {
+        symlink(Path::new(env!("CARGO_BIN_EXE_synod")).parent().unwrap(), folder.join(profile)).unwrap();
+    }
     fs::create_dir(&tools).unwrap();
     for (tool, script) in TOOL_STUBS {
         fs::write(tools.join(tool), script).unwrap();
