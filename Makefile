@@ -3,7 +3,7 @@
 SHELL := /bin/bash
 .SHELLFLAGS := -euo pipefail -c
 .DEFAULT_GOAL := help
-SUITES := test-process test-simulation test-torture test-sdk test-kubernetes test-e2e test-mutants test-search test-interop test-upgrade test-backup test-streams test-ui
+SUITES := test-process test-simulation test-torture test-sdk test-kubernetes test-e2e test-mutants test-search test-interop test-upgrade test-backup test-streams test-ui test-tools
 .PHONY: help try demo demo-down cluster cluster-down test $(SUITES) test-all suites lint verify advisories fix tools rust
 .PHONY: sdks chaos bench-operator bench bench-backup sim sim-explain opsim opsim-explain mutants search fuzz torture volumes powercut
 .PHONY: fault-pairs
@@ -59,8 +59,11 @@ cluster: rust ## Start a local Kubernetes named dev, with the operator installed
 cluster-down: rust ## Remove the cluster that `make cluster` started
 	@$(CLUSTER) down --name dev
 
+# The test tools that `make test` does not compile; `make test-tools` runs their own tests.
+TOOLS := synod-bench synod-demo synod-e2e synod-mutants synod-search
+
 test: rust ## The tests for every change; needs Rust and a C compiler, and no root
-	@cargo test --locked --workspace --no-fail-fast
+	@cargo test --locked --workspace $(TOOLS:%=--exclude %) --no-fail-fast
 
 # The named suites: CONTRIBUTING.md says what each needs. ONLY=TEXT runs the tests whose name contains TEXT.
 # Each target first installs what its tests use, because tests have a timeout and downloads must not count towards it.
@@ -142,6 +145,10 @@ test-ui: rust $(NEXTEST) ## Suite: the web UI in a headless Chromium, with scree
 	@tests/tools/browser > /dev/null
 	@cargo build --locked --workspace --bin kubectl-synod
 	@$(call suite,ui)
+
+test-tools: rust $(NEXTEST) ## Suite: the tests of the benchmarks, the demo and the other test tools
+	@$(SUITE) check --all
+	@$(call suite,tools)
 
 test-all: ## verify, test, every suite, then sim, opsim, fuzz and chaos for FOR each; takes hours
 	@$(MAKE) --no-print-directory --keep-going test verify $(SUITES) sim opsim fuzz chaos

@@ -18,6 +18,8 @@ jobs:
       matrix:
         make:
           - advisories
+          - test-simulation
+          - test-tools
           - test-e2e
           - test-e2e KUBERNETES=1.33
           - test-mutants

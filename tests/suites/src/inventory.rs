@@ -1,6 +1,6 @@
 //! The tests that the compiled executables contain, each with its suite.
 
-use crate::suite::Suite;
+use crate::suite::{Suite, TOOLS};
 use anyhow::{Context, Result, ensure};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
@@ -16,6 +16,9 @@ pub(crate) struct Test {
     pub(crate) name: String,
     /// `None` if the test is ignored without naming a suite.
     pub(crate) suite: Option<Suite>,
+    /// The name of its package.
+    #[serde(skip)]
+    pub(crate) package_name: String,
     /// The folder of its package.
     #[serde(skip)]
     pub(crate) package: PathBuf,
@@ -31,6 +34,7 @@ struct Listing {
 #[derive(Deserialize)]
 #[serde(rename_all = "kebab-case")]
 struct Binary {
+    package_name: String,
     binary_path: PathBuf,
     cwd: PathBuf,
     testcases: BTreeMap<String, Case>,
@@ -41,10 +45,11 @@ struct Case {
     ignored: bool,
 }
 
-/// A nextest command for the whole workspace, so that every suite uses the same build.
-pub(crate) fn nextest(program: &Path, subcommand: &str) -> Command {
+/// A nextest command for the whole workspace, so that every suite uses the same build, but of the test tools only `tools`.
+pub(crate) fn nextest(program: &Path, subcommand: &str, tools: &[&str]) -> Command {
     let mut command = Command::new(program);
     command.args(["nextest", subcommand, "--workspace", "--locked", "--run-ignored=all"]);
+    command.args(TOOLS.iter().filter(|tool| !tools.contains(tool)).map(|tool| format!("--exclude={tool}")));
     command
 }
 
@@ -58,15 +63,17 @@ pub(crate) fn output(command: &mut Command) -> Result<String> {
 }
 
 /// Builds the test executables and lists their tests.
-pub(crate) fn list(program: &Path) -> Result<Vec<Test>> {
-    let json = output(nextest(program, "list").arg("--message-format=json"))?;
+pub(crate) fn list(program: &Path, tools: &[&str]) -> Result<Vec<Test>> {
+    let json = output(nextest(program, "list", tools).arg("--message-format=json"))?;
     let listing: Listing = serde_json::from_str(&json).context("cannot parse nextest's list of tests")?;
     let mut tests = Vec::new();
     for (id, binary) in listing.rust_suites {
         let suites = declared_suites(&binary)?;
+        let usual = if TOOLS.contains(&binary.package_name.as_str()) { Suite::Tools } else { Suite::Default };
         for (name, case) in binary.testcases {
-            let suite = if case.ignored { suites.get(&name).copied() } else { Some(Suite::Default) };
-            tests.push(Test { binary: id.clone(), name, suite, package: binary.cwd.clone() });
+            let suite = if case.ignored { suites.get(&name).copied() } else { Some(usual) };
+            let (package_name, package) = (binary.package_name.clone(), binary.cwd.clone());
+            tests.push(Test { binary: id.clone(), name, suite, package_name, package });
         }
     }
     Ok(tests)

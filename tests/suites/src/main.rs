@@ -8,7 +8,7 @@ use anyhow::{Context, Result, ensure};
 use clap::{Parser, Subcommand, ValueEnum};
 use inventory::Test;
 use std::path::{Path, PathBuf};
-use suite::Suite;
+use suite::{Suite, TOOLS};
 
 /// List, check and run Synod's named test suites.
 ///
@@ -33,7 +33,11 @@ enum Action {
         output: Format,
     },
     /// Fail if a test is in no suite; print the size of each suite
-    Check,
+    Check {
+        /// Also compile and check the test tools
+        #[arg(long)]
+        all: bool,
+    },
     /// Run the tests of these suites
     Run {
         #[arg(required = true)]
@@ -57,7 +61,12 @@ enum Format {
 
 fn main() -> Result<()> {
     let arguments = Arguments::parse();
-    let tests = inventory::list(&arguments.nextest)?;
+    let tools: Vec<&str> = match &arguments.command {
+        Action::List { .. } | Action::Check { all: true } => TOOLS.to_vec(),
+        Action::Check { all: false } => Vec::new(),
+        Action::Run { suites, .. } => suites.iter().flat_map(|suite| suite.tools()).copied().collect(),
+    };
+    let tests = inventory::list(&arguments.nextest, &tools)?;
     match arguments.command {
         Action::List { output: Format::Json } => println!("{}", serde_json::to_string_pretty(&tests)?),
         Action::List { output: Format::Text } => {
@@ -66,20 +75,20 @@ fn main() -> Result<()> {
                 println!("{suite:<11} {binary} {name}");
             }
         }
-        Action::Check => check(&tests)?,
+        Action::Check { all } => check(&tests, all)?,
         Action::Run { suites, only, nextest_arguments } => {
             let in_suites = |test: &&Test| test.suite.is_some_and(|suite| suites.contains(&suite));
             let tests: Vec<_> =
                 tests.iter().filter(in_suites).filter(|test| test.name.contains(&only)).collect();
-            run(&arguments.nextest, &tests, &nextest_arguments)?;
+            run(&arguments.nextest, &tools, &tests, &nextest_arguments)?;
         }
     }
     Ok(())
 }
 
-fn check(tests: &[Test]) -> Result<()> {
+fn check(tests: &[Test], has_tools: bool) -> Result<()> {
     let mut problems = Vec::new();
-    for suite in Suite::value_variants() {
+    for suite in Suite::value_variants().iter().filter(|suite| has_tools || suite.tools().is_empty()) {
         let count = tests.iter().filter(|test| test.suite == Some(*suite)).count();
         println!("{suite:<11} {count:>4} tests");
         if count == 0 {
@@ -91,7 +100,13 @@ fn check(tests: &[Test]) -> Result<()> {
             "{binary} {name} is in no suite: write #[ignore = \"suite: NAME\"] with a name above"
         ));
     }
-    for test in sources::uncompiled(tests)? {
+    for Test { name, package_name, suite, .. } in tests {
+        let package = package_name.as_str();
+        if let Some(suite) = suite.filter(|suite| TOOLS.contains(&package) && !suite.tools().contains(&package)) {
+            problems.push(format!("the suite {suite} does not compile {package}, which has {name}: see `Suite::tools`"));
+        }
+    }
+    for test in sources::uncompiled(tests, if has_tools { &[] } else { &TOOLS })? {
         problems
             .push(format!("{test} is in no test executable: declare its module, or remove `test = false`"));
     }
@@ -99,9 +114,9 @@ fn check(tests: &[Test]) -> Result<()> {
     Ok(())
 }
 
-fn run(nextest: &Path, tests: &[&Test], arguments: &[String]) -> Result<()> {
+fn run(nextest: &Path, tools: &[&str], tests: &[&Test], arguments: &[String]) -> Result<()> {
     ensure!(!tests.is_empty(), "no test matches; `make suites` lists them");
-    let mut command = inventory::nextest(nextest, "run");
+    let mut command = inventory::nextest(nextest, "run", tools);
     command.arg("--filterset").arg(inventory::filterset(tests)).args(arguments);
     let status = command.status().with_context(|| format!("cannot run {}", nextest.display()))?;
     ensure!(status.success(), "tests failed; see above");

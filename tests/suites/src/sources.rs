@@ -16,11 +16,12 @@ struct Metadata {
 
 #[derive(Deserialize)]
 struct Package {
+    name: String,
     manifest_path: PathBuf,
 }
 
-/// Returns `FILE: FUNCTION` for each test function of a workspace member that `tests` lacks.
-pub(crate) fn uncompiled(tests: &[Test]) -> Result<Vec<String>> {
+/// Returns `FILE: FUNCTION` for each test function of a workspace member that `tests` lacks, except in the packages `skipped`.
+pub(crate) fn uncompiled(tests: &[Test], skipped: &[&str]) -> Result<Vec<String>> {
     let json = output(Command::new("cargo").args(["metadata", "--no-deps", "--format-version=1"]))?;
     let Metadata { workspace_root: root, packages } = serde_json::from_str(&json)?;
     // Counted, because two modules may have tests of one name.
@@ -38,7 +39,10 @@ pub(crate) fn uncompiled(tests: &[Test]) -> Result<Vec<String>> {
         // A file outside every member belongs to another workspace, which has its own command.
         let Some(package) = folders.filter(|folder| path.starts_with(folder)).max() else { continue };
         // Git lists a deleted file until the deletion is staged.
-        if !path.exists() {
+        let is_skipped = |other: &Package| {
+            other.manifest_path.parent() == Some(package) && skipped.contains(&other.name.as_str())
+        };
+        if !path.exists() || packages.iter().any(is_skipped) {
             continue;
         }
         let source = std::fs::read_to_string(&path).with_context(|| format!("cannot read {file}"))?;

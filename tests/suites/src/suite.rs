@@ -4,11 +4,14 @@ use clap::ValueEnum;
 use serde::Serialize;
 use std::fmt;
 
+/// The test tools: packages that only the suites which need them compile. Their own tests are the suite [`Suite::Tools`].
+pub(crate) const TOOLS: [&str; 5] = ["synod-bench", "synod-demo", "synod-e2e", "synod-mutants", "synod-search"];
+
 /// A named set of tests. `make test-NAME` installs what the suite needs and runs it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, ValueEnum)]
 #[serde(rename_all = "lowercase")]
 pub(crate) enum Suite {
-    /// Every test that is not ignored: `make test`
+    /// Every test that is not ignored, except those of the test tools: `make test`
     Default,
     /// Real processes, beyond those of the default suite
     Process,
@@ -36,6 +39,8 @@ pub(crate) enum Suite {
     Streams,
     /// The web UI in a headless Chromium
     Ui,
+    /// The tests of the test tools that are not ignored
+    Tools,
 }
 
 impl Suite {
@@ -43,7 +48,18 @@ impl Suite {
     pub(crate) fn from_reason(reason: &str) -> Option<Suite> {
         let suite = Suite::from_str(reason.strip_prefix("suite: ")?, false).ok()?;
         // `make test` runs no ignored test.
-        (suite != Suite::Default).then_some(suite)
+        (!matches!(suite, Suite::Default | Suite::Tools)).then_some(suite)
+    }
+
+    /// The packages of [`TOOLS`] that may have tests of this suite.
+    pub(crate) fn tools(self) -> &'static [&'static str] {
+        match self {
+            Suite::Kubernetes | Suite::E2e => &["synod-e2e"],
+            Suite::Search => &["synod-search"],
+            Suite::Mutants => &["synod-mutants", "synod-search"],
+            Suite::Tools => &TOOLS,
+            _ => &[],
+        }
     }
 }
 
@@ -63,6 +79,11 @@ mod tests {
         for reason in ["", "flaky", "suite: nightly", "suite: default", "e2e", "suite: e2e, flaky"] {
             assert_eq!(Suite::from_reason(reason), None, "{reason}");
         }
+    }
+
+    #[test]
+    fn make_test_leaves_out_exactly_the_tools() {
+        assert!(include_str!("../../../Makefile").contains(&format!("\nTOOLS := {}\n", TOOLS.join(" "))));
     }
 
     /// A suite that no command runs would drop its tests silently.
