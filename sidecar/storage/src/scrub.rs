@@ -80,7 +80,7 @@ impl LogReader {
 }
 
 fn scrub_rows(layout: Arc<Layout>, from: Slot, max_bytes: u64) -> Result<ScrubReport, StorageError> {
-    let (number, db) = layout.current.clone();
+    let CurrentSegment { number, db } = layout.current.clone();
     let read = || {
         let transaction = db.begin_read()?;
         let meta = transaction.open_table(META)?;

@@ -303,7 +303,7 @@ impl StreamWorker {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::append::{Guards, Job};
+    use crate::append::Job;
     use bytes::Bytes;
     use tonic::codec::Codec;
     use tonic::transport::Endpoint;
@@ -324,7 +324,7 @@ mod tests {
         let (response, _reply) = oneshot::channel();
         let deadline = Instant::now() + Duration::from_millis(300);
         let content = vec![Bytes::from("x")].into();
-        pump.ordered.push(Job { content, guards: Guards::default(), deadline, response, permit: None });
+        pump.ordered.push(Job { content, deadline, response, permit: None });
         pump.advance();
         assert!(pump.paused.is_some());
         assert_eq!(pump.next_id, 2, "it was tried once");
