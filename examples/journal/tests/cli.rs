@@ -34,6 +34,7 @@ async fn member(dir: &std::path::Path) -> (Member, PathBuf) {
         cluster: None,
         disk_reserve: 0,
         election: None,
+        readable_level: synod_paxos::Settings::FORMAT_LEVEL,
         dial_from: None,
         scrub: synod_member::scrub::Options::default(),
     };

@@ -272,13 +272,7 @@ impl FaultScheduler {
     fn handle_event(&mut self, event: Event) -> Result<(), Violation> {
         match event {
             Event::Deliver(incoming, number) => self.deliver(*incoming, number),
-            Event::Tick(member, wanted) => {
-                if self.world.members.get(&member).is_some_and(|m| m.tick_at == Some(wanted)) {
-                    self.record(|| Action::Tick { member: member.0 });
-                    self.world.tick(member)?;
-                }
-                Ok(())
-            }
+            Event::Tick(member, wanted) => self.tick(member, wanted),
             Event::Synced(member, boot) if self.is_same_process(member, boot) => self.finish_sync(member),
             Event::Read(member, boot) if self.is_same_process(member, boot) => {
                 let rows = self.swarm.rows;
@@ -344,6 +338,15 @@ impl FaultScheduler {
             }
             Event::RestartHalted(member) => self.restart_halted(member),
         }
+    }
+
+    /// Fires a member's timer, unless it has been set to another time since.
+    fn tick(&mut self, member: MemberId, wanted: u64) -> Result<(), Violation> {
+        if self.world.members.get(&member).is_some_and(|m| m.tick_at == Some(wanted)) {
+            self.record(|| Action::Tick { member: member.0 });
+            self.world.tick(member)?;
+        }
+        Ok(())
     }
 
     fn clear_fault_rates(&mut self) {
