@@ -81,7 +81,7 @@ def commands(program: Path, name: list[str], path: list[str]) -> Iterator[str]:
     text = output(program, *path, "--help", env={})
     yield f"{'###' if len(path) > 1 else '##'} {' '.join(name + path)}"
     yield code("text", text)
-    listing = text.partition("\nCommands:\n")[2].partition("\n\n")[0]
+    listing = text.partition("\nUsage: ")[2].partition("\nOptions:\n")[0]
     for subcommand in re.findall(r"^  ([a-z][a-z-]*)", listing, re.MULTILINE):
         if subcommand != "help":
             yield from commands(program, name, [*path, subcommand])

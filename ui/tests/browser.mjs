@@ -184,7 +184,7 @@ test("an open page follows the ends of the log as it grows and is trimmed", asyn
   await expectText(page, ".list .notice", /Entry 2 was trimmed/);
   await screenshot(page, "trimmed");
   await click(page, "Live tail");
-  configure("--retain-age-ms", "1000");
+  configure("--retain-age", "1000ms");
   await expectText(page, ".empty strong", "All entries were trimmed");
 });
 

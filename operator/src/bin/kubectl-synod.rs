@@ -4,11 +4,13 @@
 use std::io::Write;
 use std::process::ExitCode;
 
-use clap::Parser;
-use synod_operator::plugin::{Arguments, PluginError, run};
+use clap::FromArgMatches;
+use synod_operator::plugin::{Arguments, PluginError, command, run};
 
 fn main() -> ExitCode {
-    match run(&Arguments::parse()) {
+    let arguments =
+        Arguments::from_arg_matches(&command().get_matches()).unwrap_or_else(|error| error.exit());
+    match run(&arguments) {
         Ok(text) => {
             // A closed pipe is normal: `head`, for one, stops reading when it has enough.
             let _ = std::io::stdout().write_all(text.as_bytes());

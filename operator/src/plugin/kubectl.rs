@@ -20,15 +20,15 @@ const SIGPIPE: i32 = 13;
 #[derive(Clone, Debug, Default, Args)]
 pub struct Kubectl {
     /// The namespace [default: the context's]
-    #[arg(short, long, global = true)]
+    #[arg(short, long, global = true, help_heading = "Connection")]
     namespace: Option<String>,
 
     /// The context of the kubeconfig
-    #[arg(long, global = true)]
+    #[arg(long, global = true, help_heading = "Connection")]
     context: Option<String>,
 
     /// The kubeconfig
-    #[arg(long, global = true)]
+    #[arg(long, global = true, help_heading = "Connection")]
     kubeconfig: Option<String>,
 }
 

@@ -6,6 +6,7 @@
 mod backup;
 mod change;
 mod convert;
+mod help;
 mod inject;
 mod kubectl;
 mod recover;
@@ -23,6 +24,7 @@ use clap::{Args, Parser, Subcommand, ValueEnum};
 use serde_json::{Value, json};
 use thiserror::Error;
 
+pub use help::command;
 pub use kubectl::Kubectl;
 pub use why::explain_status;
 
@@ -63,7 +65,7 @@ enum Command {
     /// List the members as their leader sees them
     Members(ClusterArgs),
     /// List all configurations and leaderships so far
-    History(ClusterArgs),
+    ClusterHistory(ClusterArgs),
     /// Append entries to the log
     Append(Append),
     /// Print the last entries of the log; follow it with -f
@@ -263,8 +265,8 @@ pub fn run(arguments: &Arguments) -> Result<String, PluginError> {
             let response = args.cluster.query_leader("members")?;
             Ok(args.output.render(|| tables::members(&response), &response))
         }
-        Command::History(args) => {
-            let response = args.cluster.query_leader("history")?;
+        Command::ClusterHistory(args) => {
+            let response = args.cluster.query_leader("cluster-history")?;
             Ok(args.output.render(|| tables::history(&response), &response))
         }
         Command::Append(append) => {
@@ -456,7 +458,7 @@ impl Cluster {
     }
 }
 
-/// Whether a response to `status`, `members` or `history` is from a member without a log, such as one with a new disk.
+/// Whether a response to `status`, `members` or `cluster-history` is from a member without a log, such as one with a new disk.
 fn has_no_log(response: &Value) -> bool {
     let is_empty = |list: &Value| list.as_array().is_some_and(Vec::is_empty);
     is_empty(response)
@@ -513,8 +515,7 @@ mod tests {
 
     #[test]
     fn every_command_can_be_parsed_and_explains_itself() {
-        use clap::CommandFactory;
-        let command = Arguments::command();
+        let command = command();
         command.clone().debug_assert();
         for sub in command.get_subcommands() {
             assert!(sub.get_about().is_some(), "{}", sub.get_name());

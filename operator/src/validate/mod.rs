@@ -312,8 +312,8 @@ fn sidecar_variables(spec: &PaxosClusterSpec) -> Result<Vec<(&'static str, Strin
     }
     if let Some(text) = &every {
         let hint = "it must be a duration in s, m or h, such as 6h";
-        variables
-            .push(("SYNOD_SCRUB_EVERY", number("sidecar.scrub.every", text, 1_000, parse_age(text), hint)?));
+        let seconds = number("sidecar.scrub.every", text, 1_000, parse_age(text), hint)?;
+        variables.push(("SYNOD_SCRUB_EVERY", format!("{seconds}s")));
     }
     if let Some(text) = &rate {
         let value = number("sidecar.scrub.rate", text, 1 << 20, parse_quantity(text), bytes)?;

@@ -188,7 +188,7 @@ impl Cluster {
             self.reset_access()?;
         }
         if self.settings_changed {
-            let all = serde_json::json!({"retain-entries": 0, "session-rows": 100_000, "session-idle-ms": 3_600_000, "deduplication-window": "10m"});
+            let all = serde_json::json!({"retain-entries": 0, "session-rows": 100_000, "session-idle": "1h", "deduplication-window": "10m"});
             self.set(all.as_object().context("settings are an object")?)?;
             self.settings_changed = false;
         }

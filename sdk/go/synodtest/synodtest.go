@@ -159,7 +159,7 @@ func (c *Cluster) Heal(member int) { c.fault("heal", member) }
 
 // Slow delays everything on a member's links.
 func (c *Cluster) Slow(member int, delay time.Duration) {
-	c.fault("slow", member, "--by", strconv.FormatInt(delay.Milliseconds(), 10))
+	c.fault("slow", member, "--by", strconv.FormatInt(delay.Milliseconds(), 10)+"ms")
 }
 
 // Backup saves the log for Restore. All members restart.

@@ -189,7 +189,7 @@ impl Cluster {
     /// # Errors
     /// There is no such member.
     pub async fn slow(&self, member: usize, by: Duration) -> Result<()> {
-        self.run_dev_command(&["slow", &member.to_string(), "--by", &by.as_millis().to_string()]).await
+        self.run_dev_command(&["slow", &member.to_string(), "--by", &format!("{}ms", by.as_millis())]).await
     }
 
     /// Restores a member's links: neither cut nor slow.

@@ -116,7 +116,7 @@ export class Cluster implements AsyncDisposable {
 
   /** Makes a member's links slow, by so many milliseconds each way. */
   async slow(member: number, by = 100): Promise<void> {
-    await this.#fault("slow", member, "--by", String(validate.integer(by, "by")));
+    await this.#fault("slow", member, "--by", `${String(validate.integer(by, "by"))}ms`);
   }
 
   /** Takes a backup of the log. It restarts all members, and resolves when the cluster is ready. */

@@ -28,8 +28,8 @@ pub(super) enum Command {
     Join(Join),
     /// Add a member that has joined; it follows the log without a vote. Run it at the leader.
     AddLearner(AddLearner),
-    /// Give a learner that has caught up a vote. Run it at the leader.
-    Promote(Change),
+    /// Turn a learner that has caught up into a voter. Run it at the leader.
+    AddVoter(Change),
     /// Remove a member permanently; returns when its vote is no longer needed. Run it at the leader.
     Remove(Change),
     /// Transfer leadership to another voter. Run it at the leader.
@@ -50,12 +50,12 @@ pub(super) struct Initialize {
     /// A bootstrap member, as its own `status` shows it; give each of them.
     #[arg(long = "member", required = true, value_parser = parse_bootstrap_member, value_name = "ID=NAME")]
     members: Vec<(u64, String)>,
-    /// The time between two heartbeats, in milliseconds; at least 20.
-    #[arg(long, default_value_t = 100, value_name = "MS", value_parser = units::parse_millis::<u32>)]
-    heartbeat_ms: u32,
-    /// How long members wait for a silent leader, in milliseconds; ten heartbeats to 60,000.
-    #[arg(long, default_value_t = 1_000, value_name = "MS", value_parser = units::parse_millis::<u32>)]
-    election_timeout_ms: u32,
+    /// The time between two heartbeats; at least 20ms.
+    #[arg(long, default_value = "100ms", value_name = "DURATION", value_parser = units::parse_duration)]
+    heartbeat: Duration,
+    /// How long members wait for a silent leader; ten heartbeats to 1m.
+    #[arg(long, default_value = "1s", value_name = "DURATION", value_parser = units::parse_duration)]
+    election_timeout: Duration,
     /// Let the leader serve reads under a lease, without a round trip to its peers.
     #[arg(long)]
     leases: bool,
@@ -93,8 +93,8 @@ pub(super) struct Change {
     expected_version: Option<u64>,
     /// How long to retry while the member has not caught up, or an earlier change is not in force yet, such
     /// as 30s or 5m.
-    #[arg(long, default_value_t = 60, value_name = "TIME", value_parser = units::parse_wait)]
-    timeout: u64,
+    #[arg(long, default_value = "60s", value_name = "DURATION", value_parser = units::parse_wait)]
+    timeout: Duration,
 }
 
 #[derive(Clone, Debug, Args)]
@@ -125,30 +125,30 @@ pub(super) struct ChangeSettings {
     /// How far two members' clocks may differ in rate, in percent.
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u32).range(0..=20))]
     clock_drift_percent: Option<u32>,
-    /// The time between two heartbeats, in milliseconds; at least 20.
-    #[arg(long, value_name = "MS", value_parser = units::parse_positive_millis::<u32>)]
-    heartbeat_ms: Option<u32>,
-    /// How long members wait for a silent leader, in milliseconds; ten heartbeats to 60,000.
-    #[arg(long, value_name = "MS", value_parser = units::parse_positive_millis::<u32>)]
-    election_timeout_ms: Option<u32>,
+    /// The time between two heartbeats; at least 20ms.
+    #[arg(long, value_name = "DURATION", value_parser = units::parse_positive)]
+    heartbeat: Option<Duration>,
+    /// How long members wait for a silent leader; ten heartbeats to 1m.
+    #[arg(long, value_name = "DURATION", value_parser = units::parse_positive)]
+    election_timeout: Option<Duration>,
     /// Size of the session table: sessions and their responses together.
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u32).range(1..))]
     session_rows: Option<u32>,
-    /// How long a session may be idle before it expires, in milliseconds or with a unit, such as 10m.
-    #[arg(long, value_name = "MS", value_parser = units::parse_positive_millis::<u64>)]
-    session_idle_ms: Option<u64>,
+    /// How long a session may be idle before it expires, such as 10m.
+    #[arg(long, value_name = "DURATION", value_parser = units::parse_positive)]
+    session_idle: Option<Duration>,
     /// Retain this many of the newest entries; 0: all.
     #[arg(long, value_name = "N")]
     retain_entries: Option<u64>,
     /// Retain this many bytes of the newest entries, such as 10GiB; 0: all.
     #[arg(long, value_name = "SIZE", value_parser = units::parse_bytes)]
     retain_bytes: Option<u64>,
-    /// Retain entries that are younger than this, in milliseconds or with a unit, such as 7d; 0: all.
-    #[arg(long, value_name = "MS", value_parser = units::parse_millis::<u64>)]
-    retain_age_ms: Option<u64>,
+    /// Retain entries that are younger than this, such as 7d; 0: all.
+    #[arg(long, value_name = "DURATION", value_parser = units::parse_duration)]
+    retain_age: Option<Duration>,
     /// Retain entries with an idempotency key for at least this long, such as 10m, so that retries are recognized.
-    #[arg(long, value_name = "MS", value_parser = units::parse_millis::<u64>)]
-    deduplication_window: Option<u64>,
+    #[arg(long, value_name = "DURATION", value_parser = units::parse_duration)]
+    deduplication_window: Option<Duration>,
     /// Raise the format level by one, once every member runs a version that reads it. It never falls, and older versions
     /// can no longer start on the log. Run it at the leader.
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u32).range(1..))]
@@ -171,7 +171,7 @@ pub(super) async fn run(command: Command) -> anyhow::Result<()> {
         Command::AddLearner(AddLearner { change, name }) => {
             change_members(change, Kind::AddLearner(name)).await
         }
-        Command::Promote(options) => change_members(options, Kind::Promote).await,
+        Command::AddVoter(options) => change_members(options, Kind::Promote).await,
         Command::Remove(options) => change_members(options, Kind::Remove).await,
         Command::TransferLeader(options) => transfer_leadership(options).await,
         Command::Settings(options) => show_or_change_settings(options).await,
@@ -181,7 +181,8 @@ pub(super) async fn run(command: Command) -> anyhow::Result<()> {
 
 async fn initialize(options: Initialize) -> anyhow::Result<()> {
     let members = options.members.into_iter().map(|(member, name)| GenesisMember { member, name });
-    let (heartbeat_ms, timeout_ms) = (options.heartbeat_ms, options.election_timeout_ms);
+    let (heartbeat_ms, timeout_ms) =
+        (election_millis(options.heartbeat), election_millis(options.election_timeout));
     let request = InitializeRequest {
         cluster_id: Bytes::copy_from_slice(&options.cluster_id.0),
         members: members.collect(),
@@ -239,7 +240,7 @@ async fn propose(
 }
 
 async fn change_members(options: Change, kind: Kind) -> anyhow::Result<()> {
-    let deadline = Instant::now() + Duration::from_secs(options.timeout);
+    let deadline = Instant::now() + options.timeout;
     let current = status(&options.data_dir).await?;
     let version = current.configuration.as_ref().map(|configuration| configuration.version);
     let version = options.expected_version.or(version);
@@ -294,7 +295,7 @@ async fn change_members(options: Change, kind: Kind) -> anyhow::Result<()> {
         // An earlier attempt may be in flight, and be the change that this one waits for.
         decided &= is_rejected;
         if Instant::now() + RETRY_DELAY >= deadline {
-            let message = format!("gave up after {} s (operation {operation}): {waits_for}", options.timeout);
+            let message = format!("gave up after {:?} (operation {operation}): {waits_for}", options.timeout);
             return Err(if decided { anyhow::anyhow!(message) } else { UnknownOutcome(message).into() });
         }
         sleep(RETRY_DELAY).await;
@@ -315,20 +316,20 @@ async fn show_or_change_settings(options: ChangeSettings) -> anyhow::Result<()> 
     let now = current.settings.context("this member knows no settings yet: it belongs to no cluster")?;
     let mut wanted = now;
     let election = wanted.election.get_or_insert_default();
-    set(&mut election.heartbeat_ms, options.heartbeat_ms);
-    set(&mut election.timeout_ms, options.election_timeout_ms);
+    set(&mut election.heartbeat_ms, options.heartbeat.map(election_millis));
+    set(&mut election.timeout_ms, options.election_timeout.map(election_millis));
     let reads = wanted.reads.get_or_insert_default();
     set(&mut reads.leases, options.leases);
     set(&mut reads.clock_drift_percent, options.clock_drift_percent.map(Some));
     let limits = wanted.limits.get_or_insert_default();
     set(&mut limits.session_rows, options.session_rows);
-    set(&mut limits.session_idle_ms, options.session_idle_ms);
+    set(&mut limits.session_idle_ms, options.session_idle.map(units::millis));
     let retention = wanted.retention.get_or_insert_default();
     let bound = |value: Option<u64>| value.map(|n| (n > 0).then_some(n));
     set(&mut retention.entries, bound(options.retain_entries));
     set(&mut retention.bytes, bound(options.retain_bytes));
-    set(&mut retention.age_ms, bound(options.retain_age_ms));
-    set(&mut retention.deduplication_window_ms, options.deduplication_window.map(Some));
+    set(&mut retention.age_ms, bound(options.retain_age.map(units::millis)));
+    set(&mut retention.deduplication_window_ms, options.deduplication_window.map(units::millis).map(Some));
     set(&mut wanted.format_level, options.format_level.map(Some));
     if wanted == now {
         return print_json(&views::Settings::from(&now));
@@ -343,6 +344,11 @@ async fn show_or_change_settings(options: ChangeSettings) -> anyhow::Result<()> 
     let changed = response.into_inner().settings.context("the member returned no settings")?;
     let done = || OutputFailed(format!("version {} of the settings is in force", changed.version));
     print_json(&views::Settings::from(&changed)).with_context(done)
+}
+
+/// Converts to milliseconds, saturating: the member rejects what is out of range.
+fn election_millis(duration: Duration) -> u32 {
+    u32::try_from(duration.as_millis()).unwrap_or(u32::MAX)
 }
 
 fn set<T>(field: &mut T, value: Option<T>) {

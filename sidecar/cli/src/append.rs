@@ -53,8 +53,8 @@ pub(super) struct AppendOptions {
     #[arg(long = "header", value_name = "NAME=VALUE", value_parser = parse_header)]
     headers: Vec<(String, String)>,
     /// Timeout of each append, including retries, such as 30s or 5m.
-    #[arg(long, default_value_t = 10, value_name = "TIME", value_parser = units::parse_timeout)]
-    timeout: u64,
+    #[arg(long, default_value = "10s", value_name = "DURATION", value_parser = units::parse_timeout)]
+    timeout: Duration,
     /// text: the index of each entry. json: an object a line.
     #[arg(short, long, value_enum, default_value_t = Format::Text)]
     output: Format,
@@ -136,7 +136,7 @@ struct Acknowledged {
 }
 
 pub(super) async fn append(options: AppendOptions) -> anyhow::Result<()> {
-    let timeout = Duration::from_secs(options.timeout);
+    let timeout = options.timeout;
     let client = options.socket.client(timeout)?;
     let (entries, template) = (options.single_batch()?, options.template()?);
     let how = ClientAppendOptions { condition: options.condition(), ..ClientAppendOptions::default() };

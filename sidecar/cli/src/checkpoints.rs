@@ -40,8 +40,8 @@ struct CommonOptions {
     #[command(flatten)]
     socket: Socket,
     /// Give up a transfer that makes no progress for so long, such as 2m.
-    #[arg(long, default_value_t = 120, value_name = "TIME", value_parser = units::parse_timeout)]
-    timeout: u64,
+    #[arg(long, default_value = "2m", value_name = "DURATION", value_parser = units::parse_timeout)]
+    timeout: Duration,
     /// text for people, json for programs.
     #[arg(short, long, value_enum, default_value_t = Format::Text)]
     output: Format,
@@ -102,7 +102,7 @@ impl CommonOptions {
     /// Returns the checkpoint client once the member is active. That wait has a shorter timeout than a transfer
     /// has.
     async fn checkpoints(&self) -> anyhow::Result<Checkpoints> {
-        let timeout = Duration::from_secs(self.timeout);
+        let timeout = self.timeout;
         let client = self.socket.client(timeout.min(ACTIVE_TIMEOUT))?;
         wait_until_active(&client, &self.socket).await?;
         Ok(client.checkpoints().timeout(timeout))

@@ -1,6 +1,7 @@
 //! How the commands find a member.
 
 use super::failure::FailureKind;
+use super::help::CONNECTION;
 use super::units;
 use anyhow::Context;
 use clap::Args;
@@ -25,20 +26,20 @@ pub(super) const DEFAULT_SOCKET: &str = "/run/synod/synod.sock";
 #[derive(Clone, Debug, Args)]
 pub(super) struct Socket {
     /// The member's socket: a path, or unix://PATH. Default: $SYNOD_SOCKET, or /run/synod/synod.sock.
-    #[arg(long, value_name = "PATH", value_parser = parse_socket)]
+    #[arg(long, value_name = "PATH", value_parser = parse_socket, help_heading = CONNECTION)]
     socket: Option<PathBuf>,
     /// Connect directly to the log's client port instead of a socket. Default: $SYNOD_ENDPOINT.
-    #[arg(long, value_name = "https://HOST:PORT", conflicts_with = "socket")]
+    #[arg(long, value_name = "https://HOST:PORT", conflicts_with = "socket", help_heading = CONNECTION)]
     endpoint: Option<String>,
     /// A file that contains the bearer token for the endpoint. Default: $SYNOD_TOKEN_FILE.
-    #[arg(long, value_name = "FILE", conflicts_with = "socket")]
+    #[arg(long, value_name = "FILE", conflicts_with = "socket", help_heading = CONNECTION)]
     token_file: Option<PathBuf>,
     /// A file that contains the log's CA bundle; required for https. Default: $SYNOD_CA_FILE.
-    #[arg(long, value_name = "FILE", conflicts_with = "socket")]
+    #[arg(long, value_name = "FILE", conflicts_with = "socket", help_heading = CONNECTION)]
     ca_file: Option<PathBuf>,
     /// Fail reads and writes with OTHER_LOG unless the log has this id, which `status` shows as the cluster. Store it with any index that a
     /// script keeps: after a restore, the same index is another entry.
-    #[arg(long, env = "SYNOD_LOG_ID", value_name = "UUID", value_parser = parse_cluster)]
+    #[arg(long, env = "SYNOD_LOG_ID", value_name = "UUID", value_parser = parse_cluster, help_heading = CONNECTION)]
     log_id: Option<ClusterId>,
 }
 
@@ -121,13 +122,13 @@ pub(super) struct Member {
     #[command(flatten)]
     pub(super) socket: Socket,
     /// Timeout, including retries, such as 30s or 5m.
-    #[arg(long, default_value_t = 10, value_name = "TIME", value_parser = units::parse_timeout)]
-    timeout: u64,
+    #[arg(long, default_value = "10s", value_name = "DURATION", value_parser = units::parse_timeout, help_heading = CONNECTION)]
+    timeout: Duration,
 }
 
 impl Member {
     pub(super) fn timeout(&self) -> Duration {
-        Duration::from_secs(self.timeout)
+        self.timeout
     }
 
     pub(super) fn client(&self) -> anyhow::Result<Client> {
@@ -176,7 +177,7 @@ fn unreachable_message(path: &Path, advice: &str) -> String {
 #[derive(Clone, Debug, Args)]
 pub(super) struct DataDir {
     /// The member's data directory: its admin socket is there.
-    #[arg(long, env = "SYNOD_DATA_DIR", default_value = "/data", value_name = "DIR")]
+    #[arg(long, env = "SYNOD_DATA_DIR", default_value = "/data", value_name = "DIR", help_heading = CONNECTION)]
     pub(super) data_dir: PathBuf,
 }
 

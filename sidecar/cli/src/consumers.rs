@@ -16,7 +16,7 @@ use synod_client::{Consistency, Consumers, RegisterOptions};
 /// or the log grows for ever.
 #[derive(Clone, Debug, Subcommand)]
 pub(super) enum Command {
-    /// List the consumers: the position of each, and how far it is behind.
+    /// List the consumers: the position and the lag of each.
     List(List),
     /// Register a consumer where the log begins, or at an index; prints its position.
     Register(Register),
@@ -55,8 +55,8 @@ pub(super) struct Register {
     #[arg(long, value_name = "INDEX")]
     index: Option<u64>,
     /// Remove it automatically when it has been inactive for this long, 10s or more; 0: never.
-    #[arg(long, value_name = "TIME", value_parser = units::parse_seconds)]
-    expiry: Option<u64>,
+    #[arg(long, value_name = "DURATION", value_parser = units::parse_duration)]
+    expiry: Option<Duration>,
 }
 
 #[derive(Clone, Debug, Args)]
@@ -135,7 +135,7 @@ pub(super) async fn run(command: Command) -> anyhow::Result<()> {
     match command {
         Command::List(List { common }) => list(&common).await,
         Command::Register(Register { common, name, index, expiry }) => {
-            let options = RegisterOptions { index, expiry: expiry.map(Duration::from_secs) };
+            let options = RegisterOptions { index, expiry };
             let position = common.consumers()?.register_with(&name, options).await;
             common.print_result(&name, position.map_err(|error| common.member.explain(error))?.index)
         }
@@ -158,7 +158,7 @@ async fn list(common: &CommonOptions) -> anyhow::Result<()> {
     let list = list.map_err(|error| common.member.explain(error))?;
     let consumers = list.consumers.into_iter().map(|consumer| ConsumerJson {
         lag: consumer.lag,
-        expiry_ms: consumer.expiry.map(|expiry| u64::try_from(expiry.as_millis()).unwrap_or(u64::MAX)),
+        expiry_ms: consumer.expiry.map(units::millis),
         name: consumer.name,
         index: consumer.index,
     });
@@ -171,7 +171,7 @@ async fn list(common: &CommonOptions) -> anyhow::Result<()> {
         return print_line("No consumer is registered: none holds back trimming.");
     }
     let mut table = table(presets::NOTHING);
-    table.set_header(vec!["NAME", "DONE WITH", "BEHIND"]);
+    table.set_header(vec!["NAME", "POSITION", "LAG"]);
     for ConsumerJson { name, index, lag, .. } in consumers {
         table.add_row(vec![name, index.to_string(), lag.to_string()]);
     }

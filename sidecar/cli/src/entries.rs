@@ -50,9 +50,9 @@ pub(super) struct TailOptions {
     /// How fresh the entries must be.
     #[arg(long, value_enum, default_value_t = Freshness::Linearizable)]
     consistency: Freshness,
-    /// How old the view may be, in milliseconds; stale-bounded only.
-    #[arg(long, default_value_t = 1_000, value_name = "MS", value_parser = units::parse_millis::<u32>)]
-    max_staleness: u32,
+    /// How old the view may be; stale-bounded only.
+    #[arg(long, default_value = "1s", value_name = "DURATION", value_parser = units::parse_duration)]
+    max_staleness: Duration,
     /// text: index and entry, with invisible characters escaped. json: an object a line.
     #[arg(short, long, value_enum, default_value_t = Format::Text)]
     output: Format,
@@ -66,9 +66,7 @@ pub(super) async fn tail(options: TailOptions) -> anyhow::Result<()> {
     let consistency = match options.consistency {
         Freshness::Linearizable => Consistency::Linearizable,
         Freshness::Sequential => Consistency::Sequential,
-        Freshness::StaleBounded => {
-            Consistency::StaleBounded(Duration::from_millis(u64::from(options.max_staleness)))
-        }
+        Freshness::StaleBounded => Consistency::StaleBounded(options.max_staleness),
     };
     let bounds = client.bounds(consistency).await.map_err(|error| options.member.explain(error))?;
     let last = bounds.last_index;

@@ -8,13 +8,13 @@ use synod_client::Query;
 #[derive(Clone, Debug, Args)]
 pub(super) struct Filter {
     /// Only entries of this stream; if repeated, of any of them. A stream is the entries with one tag.
-    #[arg(long = "stream", value_name = "TAG", value_parser = NonEmptyStringValueParser::new())]
+    #[arg(long = "stream", value_name = "TAG", value_parser = NonEmptyStringValueParser::new(), help_heading = "Filter")]
     streams: Vec<String>,
     /// Only entries with this tag; if repeated, with all of them.
-    #[arg(long = "tag", value_name = "TAG", value_parser = NonEmptyStringValueParser::new())]
+    #[arg(long = "tag", value_name = "TAG", value_parser = NonEmptyStringValueParser::new(), help_heading = "Filter")]
     tags: Vec<String>,
     /// Only entries of this type; if repeated, of any of them.
-    #[arg(long = "type", value_name = "TYPE", value_parser = NonEmptyStringValueParser::new())]
+    #[arg(long = "type", value_name = "TYPE", value_parser = NonEmptyStringValueParser::new(), help_heading = "Filter")]
     types: Vec<String>,
 }
 

@@ -12,6 +12,7 @@ mod dev;
 mod entries;
 mod failure;
 mod filter;
+mod help;
 mod logging;
 mod offline;
 mod proxy;
@@ -27,7 +28,7 @@ mod wait;
 
 pub use dev::remote::write_credentials;
 
-use clap::{CommandFactory, Parser, Subcommand, ValueEnum};
+use clap::{CommandFactory, FromArgMatches, Parser, Subcommand, ValueEnum};
 use failure::{ErrorJson, FailureKind, error_chain, print_stderr};
 use std::io::Write;
 use std::process::ExitCode;
@@ -61,7 +62,9 @@ enum Command {
     Tail(entries::TailOptions),
     /// Print entries by their indexes, or those of a stream.
     Read(entries::ReadOptions),
-    /// Print the entries that a consumer has not processed, then new ones; or pass them to a command, and advance the
+    /// Process a consumer's entries as they arrive.
+    ///
+    /// Prints the entries that the consumer has not processed, then new ones; or passes them to a command, and advances the
     /// consumer when it succeeds.
     Subscribe(subscribe::Options),
     /// Save, fetch and list checkpoints: the application's state at an index.
@@ -83,28 +86,32 @@ enum Command {
     /// List the members of the cluster.
     Members(status::Options),
     /// List all configurations and leaderships so far.
-    History(status::Options),
+    ClusterHistory(status::Options),
     /// Print whether this member leads, and the fencing epoch that its application appends with.
     Role(role::Options),
     /// Wait until this member is ready, or knows a leader.
     Wait(wait::WaitOptions),
     /// Succeed if this member responds: for probes in scripts.
     Probe(wait::ProbeOptions),
-    /// Transfer leadership to another member before this one stops: the preStop hook. For two minutes this member does not
+    /// Transfer leadership to another member before this one stops: the preStop hook.
+    ///
+    /// For two minutes this member does not
     /// campaign, unless no other one leads. SIGTERM also transfers leadership.
     Prestop(wait::PrestopOptions),
-    /// Show what a data directory holds: identity, positions, configuration. The member must be stopped.
+    /// Show what a data directory holds: identity, positions, configuration.
     Inspect(offline::InspectOptions),
-    /// Check every row of a data directory, and report damage. The member must be stopped.
-    Verify(offline::InspectOptions),
-    /// Print the entries of a data directory as lines of JSON. The member must be stopped.
+    /// Check every row of a data directory, and report damage.
+    Fsck(offline::InspectOptions),
+    /// Print the entries of a data directory as lines of JSON.
     Export(offline::ExportOptions),
     /// Save a running log, and list, verify and prune archives.
     #[command(subcommand)]
     Backup(backup::Command),
     /// Create a new cluster of one member from an archive: at its end, at an index, or at a time.
     Restore(backup::RestoreOptions),
-    /// Recover from the permanent loss of a quorum: shows what would be kept and lost, then creates a new
+    /// Recover from the permanent loss of a quorum.
+    ///
+    /// Shows what would be kept and lost, then creates a new
     /// cluster of one member from the survivors' directories, which are not changed.
     Recover(recover::RecoverOptions),
     /// Form a cluster and change its members, without an operator.
@@ -141,9 +148,14 @@ enum Format {
     Json,
 }
 
+/// The definition of the command line.
+fn command() -> clap::Command {
+    help::with_layout(Cli::command())
+}
+
 /// Runs the command line. The exit code is 0, 2 for a wrong command line, or that of [`FailureKind`].
 pub fn main() -> ExitCode {
-    let cli = Cli::parse();
+    let cli = Cli::from_arg_matches(&command().get_matches()).unwrap_or_else(|error| error.exit());
     let mut builder = match cli.command {
         // They run in pods, and only copy bytes: a thread per core of the node would waste memory.
         Command::Proxy(_) | Command::Relay(_) => tokio::runtime::Builder::new_current_thread(),
@@ -213,13 +225,13 @@ async fn dispatch(command: Command) -> anyhow::Result<()> {
         Command::Relay(options) => ui::relay(options).await,
         Command::Status(options) => status::status(options).await,
         Command::Members(options) => status::members(options).await,
-        Command::History(options) => status::history(options).await,
+        Command::ClusterHistory(options) => status::history(options).await,
         Command::Role(options) => role::run(options).await,
         Command::Wait(options) => wait::wait(options).await,
         Command::Probe(options) => wait::probe(options).await,
         Command::Prestop(options) => wait::prestop(options).await,
         Command::Inspect(options) => offline::inspect(&options),
-        Command::Verify(options) => offline::verify(&options),
+        Command::Fsck(options) => offline::fsck(&options),
         Command::Export(options) => offline::export(&options),
         Command::Backup(command) => backup::run(command).await,
         Command::Restore(options) => backup::restore(options).await,

@@ -1,4 +1,4 @@
-//! `inspect`, `verify`, `export` and `recover`: data directories that no process holds.
+//! `inspect`, `fsck`, `export` and `recover`: data directories that no process holds.
 
 use super::connect::print_json;
 use super::failure::print_line;
@@ -297,7 +297,7 @@ fn verify_checkpoints(offline: &Offline, dir: &Path) -> anyhow::Result<Checkpoin
 }
 
 /// Reads every row and every checkpoint; fails if one is damaged.
-pub(super) fn verify(options: &InspectOptions) -> anyhow::Result<()> {
+pub(super) fn fsck(options: &InspectOptions) -> anyhow::Result<()> {
     let offline = options.directory.open()?;
     // If the rows cannot be counted, the check reports why.
     let progress = indicatif::ProgressBar::new(offline.row_count().unwrap_or_default());
@@ -361,7 +361,7 @@ pub(super) fn export(options: &ExportOptions) -> anyhow::Result<()> {
     while next <= last {
         let found = reader.entries(next, last, EXPORT_PAGE_ENTRIES.0, EXPORT_PAGE_ENTRIES.1)?;
         if found.is_empty() {
-            bail!("entry {next} is missing on this disk: run `synod verify` for details");
+            bail!("entry {next} is missing on this disk: run `synod fsck` for details");
         }
         for entry in found {
             // Convert to an I/O error, so that a closed pipe is recognised and ignored.

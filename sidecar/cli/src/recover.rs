@@ -44,7 +44,7 @@ pub(super) struct RecoverOptions {
     fenced: bool,
     /// The code that the report ends with. Without it, the command only reports; the code of another plan is rejected.
     #[arg(long, value_name = "CODE")]
-    confirm: Option<String>,
+    approve: Option<String>,
     /// text for people, json for programs.
     #[arg(short, long, value_enum, default_value_t = Format::Text)]
     output: Format,
@@ -71,8 +71,8 @@ struct RecoveryReport {
     fenced: Vec<String>,
     /// Disks whose last WAL record is unreadable, while a voter that may hold its entries is missing.
     undecided: Vec<String>,
-    /// What `--confirm` takes.
-    confirm: String,
+    /// What `--approve` takes.
+    approve: String,
     new_cluster_id: Option<String>,
     new_member: Option<String>,
 }
@@ -153,17 +153,17 @@ pub(super) fn recover(options: &RecoverOptions) -> anyhow::Result<()> {
         must_be_destroyed: plan.missing.iter().map(MemberId::to_string).collect(),
         fenced,
         undecided: undecided.map(|disk| disk.member.to_string()).collect(),
-        confirm: format!("{:016x}", plan.fingerprint()),
+        approve: format!("{:016x}", plan.fingerprint()),
         new_cluster_id: None,
         new_member: None,
     };
-    if !options.destroyed.is_empty() || options.confirm.is_some() {
+    if !options.destroyed.is_empty() || options.approve.is_some() {
         check_destroyed(&plan, &options.destroyed)?;
     }
-    let Some(confirm) = &options.confirm else { return print_report(&report, options.output) };
-    if *confirm != report.confirm {
+    let Some(approve) = &options.approve else { return print_report(&report, options.output) };
+    if *approve != report.approve {
         bail!(
-            "the plan is not the one of --confirm {confirm}: run it again without --confirm, and review the new report"
+            "the plan is not the one of --approve {approve}: run it again without --approve, and review the new report"
         );
     }
     let (cluster, member) = create_cluster(&survivors, &choices, &plan, &sources, options)?;
@@ -355,8 +355,8 @@ fn print_report(plan: &RecoveryReport, output: Format) -> anyhow::Result<()> {
             rows.push((
                 "Done",
                 format!(
-                    "nothing: to apply this plan, run it again with --confirm {}{destroyed}",
-                    plan.confirm
+                    "nothing: to apply this plan, run it again with --approve {}{destroyed}",
+                    plan.approve
                 ),
             ));
         }

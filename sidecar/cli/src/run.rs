@@ -97,13 +97,13 @@ pub(super) struct Options {
     /// 64 MiB.
     #[arg(long, env = "SYNOD_DISK_RESERVE", value_name = "SIZE", value_parser = units::parse_bytes)]
     disk_reserve: Option<u64>,
-    /// Use this election timing instead of the log's own, in milliseconds: for a log under whose timing no member can
+    /// Use this election timing instead of the log's own, such as 100ms:1s, for a log under whose timing no member can
     /// lead. Give it to every member, change the settings, and start the members without it (docs/settings.md).
     #[arg(long, env = "SYNOD_ELECTION_OVERRIDE", value_parser = parse_election, value_name = "HEARTBEAT:TIMEOUT")]
     election_override: Option<ElectionSettings>,
     /// Interval between scrubs of the whole log, which find and repair corruption, such as 6h.
-    #[arg(long, env = "SYNOD_SCRUB_EVERY", default_value_t = 21_600, value_name = "TIME", value_parser = units::parse_interval)]
-    scrub_every: u64,
+    #[arg(long, env = "SYNOD_SCRUB_EVERY", default_value = "6h", value_name = "DURATION", value_parser = units::parse_positive)]
+    scrub_every: Duration,
     /// Rate limit of the scrubber, in MiB per second.
     #[arg(long, env = "SYNOD_SCRUB_RATE", default_value_t = 16, value_name = "MIB", value_parser = clap::value_parser!(u64).range(1..=100_000))]
     scrub_rate: u64,
@@ -151,10 +151,11 @@ fn parse_uid(text: &str) -> Result<u32, String> {
 /// A heartbeat and an election timeout within the bounds of settings.
 fn parse_election(text: &str) -> Result<ElectionSettings, String> {
     let (heartbeat, timeout) =
-        text.split_once(':').ok_or("write it as HEARTBEAT:TIMEOUT, such as 100:1000")?;
-    let span =
-        |text: &str| text.parse().map(Duration::from_millis).map_err(|_| format!("{text} is not a number"));
-    let election = ElectionSettings { heartbeat: span(heartbeat)?, timeout: span(timeout)? };
+        text.split_once(':').ok_or("write it as HEARTBEAT:TIMEOUT, such as 100ms:1s")?;
+    let election = ElectionSettings {
+        heartbeat: units::parse_duration(heartbeat)?,
+        timeout: units::parse_duration(timeout)?,
+    };
     let settings = Settings { election, ..Settings::default() };
     settings.validate().map(|()| election).map_err(|why| why.to_string())
 }
@@ -192,10 +193,7 @@ impl Options {
             disk_reserve,
             election: self.election_override,
             readable_level,
-            scrub: scrub::Options {
-                every: Duration::from_secs(self.scrub_every),
-                rate: self.scrub_rate << 20,
-            },
+            scrub: scrub::Options { every: self.scrub_every, rate: self.scrub_rate << 20 },
             backup,
         })
     }

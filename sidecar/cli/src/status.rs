@@ -1,4 +1,4 @@
-//! `status`, `members` and `history`: what fits a terminal of 80 columns.
+//! `status`, `members` and `cluster-history`: what fits a terminal of 80 columns.
 
 use super::Format;
 use super::connect::{Member, print_json};

@@ -3,53 +3,43 @@
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 use synod_member::entry_json::read_time;
 
-/// Longest wait on the command line, in seconds: a year.
-const MAX_WAIT_SECONDS: u64 = 31_536_000;
+/// Longest wait on the command line: a year.
+const MAX_WAIT: Duration = Duration::from_hours(365 * 24);
 
-/// Parses a duration with units, or a bare number of `unit`s, as a whole number of `unit`s.
-fn parse_in_units(text: &str, unit: Duration) -> Option<u64> {
-    text.parse().ok().or_else(|| {
-        let nanos = humantime::parse_duration(text).ok()?.as_nanos();
-        u64::try_from(nanos / unit.as_nanos()).ok().filter(|_| nanos % unit.as_nanos() == 0)
-    })
+/// Parses a duration in whole milliseconds: `250ms`, `90s`, `7d`. Only `0` needs no unit.
+pub(super) fn parse_duration(text: &str) -> Result<Duration, String> {
+    let duration = if text == "0" { Ok(Duration::ZERO) } else { humantime::parse_duration(text) };
+    let duration = duration.map_err(|_| "write a duration with a unit, such as 250ms, 30s, 5m or 7d")?;
+    if duration == Duration::from_millis(millis(duration)) {
+        Ok(duration)
+    } else {
+        Err("write whole milliseconds, and fewer than 2^64".into())
+    }
 }
 
-/// Parses a duration as seconds: `90`, `90s`, `5m`, `7d`.
-pub(super) fn parse_seconds(text: &str) -> Result<u64, String> {
-    parse_in_units(text, Duration::from_secs(1))
-        .ok_or_else(|| "write whole seconds, or a time such as 90s, 5m or 2h".to_owned())
+/// Like [`parse_duration`], but rejects 0.
+pub(super) fn parse_positive(text: &str) -> Result<Duration, String> {
+    parse_duration(text).and_then(require_nonzero)
 }
 
-/// Parses how long to wait, as seconds, at most a year.
-pub(super) fn parse_wait(text: &str) -> Result<u64, String> {
-    let total = parse_seconds(text)?;
-    if total <= MAX_WAIT_SECONDS { Ok(total) } else { Err("the longest time is a year".into()) }
+/// Parses how long to wait: at most a year.
+pub(super) fn parse_wait(text: &str) -> Result<Duration, String> {
+    let wait = parse_duration(text)?;
+    if wait <= MAX_WAIT { Ok(wait) } else { Err("the longest time is a year".into()) }
 }
 
-/// Parses the time between two runs, as seconds, at least one. A very long one means never.
-pub(super) fn parse_interval(text: &str) -> Result<u64, String> {
-    parse_seconds(text).and_then(require_nonzero)
-}
-
-/// Parses the timeout of a request, as seconds, at least one.
-pub(super) fn parse_timeout(text: &str) -> Result<u64, String> {
+/// Like [`parse_wait`], but rejects 0.
+pub(super) fn parse_timeout(text: &str) -> Result<Duration, String> {
     parse_wait(text).and_then(require_nonzero)
 }
 
-fn require_nonzero(seconds: u64) -> Result<u64, String> {
-    if seconds == 0 { Err("at least 1 second".into()) } else { Ok(seconds) }
+fn require_nonzero(duration: Duration) -> Result<Duration, String> {
+    if duration.is_zero() { Err("at least 1ms".into()) } else { Ok(duration) }
 }
 
-/// Parses a duration as milliseconds: `250`, `250ms`, `7d`.
-pub(super) fn parse_millis<T: TryFrom<u64>>(text: &str) -> Result<T, String> {
-    let millis = parse_in_units(text, Duration::from_millis(1))
-        .ok_or("write milliseconds, or a time such as 250ms, 30s or 7d")?;
-    T::try_from(millis).map_err(|_| "that is too long".to_owned())
-}
-
-/// Like [`parse_millis`], for settings whose 0 would stand for the default.
-pub(super) fn parse_positive_millis<T: TryFrom<u64>>(text: &str) -> Result<T, String> {
-    if parse_millis::<u64>(text)? == 0 { Err("at least 1 ms".into()) } else { parse_millis(text) }
+/// Converts to milliseconds, saturating.
+pub(super) fn millis(duration: Duration) -> u64 {
+    u64::try_from(duration.as_millis()).unwrap_or(u64::MAX)
 }
 
 /// Parses a size as bytes: `4096`, `500MB`, `10Gi`.
@@ -76,20 +66,17 @@ mod tests {
     #[test]
     fn durations_and_sizes_take_units() {
         assert_eq!(
-            [parse_millis("7d"), parse_millis("250"), parse_millis("1m 30s")],
-            [Ok(604_800_000_u64), Ok(250), Ok(90_000)]
+            ["7d", "250ms", "1m 30s", "0"].map(|text| parse_duration(text).map(millis)),
+            [Ok(604_800_000), Ok(250), Ok(90_000), Ok(0)]
         );
-        assert_eq!([parse_seconds("90"), parse_seconds("2h")], [Ok(90), Ok(7_200)]);
         assert_eq!(
             [parse_bytes("4096"), parse_bytes("10Gi"), parse_bytes("5MB")],
             [Ok(4_096), Ok(10 << 30), Ok(5_000_000)]
         );
-        assert!(
-            parse_millis::<u32>("100d").is_err()
-                && parse_millis::<u64>("1us").is_err()
-                && parse_seconds("1500ms").is_err()
-        );
-        assert!(parse_positive_millis::<u64>("0s").is_err() && parse_bytes("-1").is_err());
+        for text in ["250", "1us", "-1s", "18446744073709551615s"] {
+            assert!(parse_duration(text).is_err(), "{text}");
+        }
+        assert!(parse_positive("0s").is_err() && parse_wait("2y").is_err() && parse_bytes("-1").is_err());
     }
 
     #[test]

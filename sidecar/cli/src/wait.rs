@@ -33,13 +33,13 @@ pub(super) struct WaitOptions {
     #[arg(long = "for", value_enum, default_value_t = Condition::Ready)]
     what: Condition,
     /// How long to wait, such as 30s or 5m; 0: check once.
-    #[arg(long, default_value_t = 60, value_name = "TIME", value_parser = units::parse_wait)]
-    timeout: u64,
+    #[arg(long, default_value = "60s", value_name = "DURATION", value_parser = units::parse_wait)]
+    timeout: Duration,
 }
 
 pub(super) async fn wait(options: WaitOptions) -> anyhow::Result<()> {
-    let client = options.socket.client(Duration::from_secs(options.timeout))?;
-    let deadline = Instant::now() + Duration::from_secs(options.timeout);
+    let client = options.socket.client(options.timeout)?;
+    let deadline = Instant::now() + options.timeout;
     loop {
         // With `--timeout 0` the member is asked once, too.
         let left = deadline.saturating_duration_since(Instant::now()).max(MIN_REQUEST_TIMEOUT);
@@ -52,7 +52,7 @@ pub(super) async fn wait(options: WaitOptions) -> anyhow::Result<()> {
             Err(error) => options.socket.explain(error),
         };
         if Instant::now() + POLL_INTERVAL >= deadline {
-            return Err(why_not.context(format!("gave up after {} s", options.timeout)));
+            return Err(why_not.context(format!("gave up after {:?}", options.timeout)));
         }
         sleep(POLL_INTERVAL).await;
     }
@@ -66,12 +66,12 @@ pub(super) struct ProbeOptions {
     #[arg(long)]
     ready: bool,
     /// Timeout of the request, such as 3s.
-    #[arg(long, default_value_t = 3, value_name = "TIME", value_parser = units::parse_timeout)]
-    timeout: u64,
+    #[arg(long, default_value = "3s", value_name = "DURATION", value_parser = units::parse_timeout)]
+    timeout: Duration,
 }
 
 pub(super) async fn probe(options: ProbeOptions) -> anyhow::Result<()> {
-    let client = options.socket.client(Duration::from_secs(options.timeout))?;
+    let client = options.socket.client(options.timeout)?;
     let status = synod_client::wire::status(&client).await;
     let status = status.map_err(|error| options.socket.explain(error))?;
     if options.ready && !status.ready {

@@ -389,7 +389,7 @@ fn command_lines() {
     let output = command(&["status", "--socket", "/nowhere/synod.sock"]);
     assert_eq!(output.status.code(), Some(4));
     assert!(stderr(&output).contains("there is no socket at /nowhere/synod.sock"), "{}", stderr(&output));
-    let output = command(&["admin", "promote", "--member", "xyz"]);
+    let output = command(&["admin", "add-voter", "--member", "xyz"]);
     assert!(stderr(&output).contains("16 hexadecimal digits"), "{}", stderr(&output));
     // An admin port that everyone could reach.
     let dir = tempfile::tempdir().unwrap();
@@ -440,7 +440,7 @@ async fn names_are_rejected_before_the_log() {
         ("two\nlines", "control character"),
     ] {
         let member = &cluster.members[leader];
-        let add = ["add-learner", "--member", "00000000000000aa", "--name", name, "--timeout", "10"];
+        let add = ["add-learner", "--member", "00000000000000aa", "--name", name, "--timeout", "10s"];
         let output = member.admin(&add);
         assert!(!output.status.success() && stderr(&output).contains(why), "{}", stderr(&output));
         let rejected = member.client().consumers().register_at(name, 0).await.unwrap_err();

@@ -77,7 +77,7 @@ async fn options_take_units_and_errors_name_the_right_one() {
     for (since, entries) in [("1h", "1\ta\n"), ("2020-01-01", "1\ta\n"), ("2200-01-01", "")] {
         assert_eq!(stdout(&synod(&member.socket, &["tail", "--since", since])), entries, "{since}");
     }
-    let settings = member.admin(&["settings", "--retain-age-ms", "7d", "--retain-bytes", "1GiB"]);
+    let settings = member.admin(&["settings", "--retain-age", "7d", "--retain-bytes", "1GiB"]);
     let settings = serde_json::from_str::<Value>(stdout(&settings)).unwrap().to_string();
     assert!(settings.contains(":604800000") && settings.contains(":1073741824"), "{settings}");
     let rows = member.admin(&["settings", "--session-rows", "5000000"]);

@@ -137,7 +137,7 @@ async fn members_are_added_and_removed() {
     };
     let leader = cluster.leader().await;
     change(leader, &["add-learner", "--member", &new_id, "--name", "n3"]);
-    change(leader, &["promote", "--member", &new_id]);
+    change(leader, &["add-voter", "--member", &new_id]);
     let (gone, gone_id) = {
         let gone = (leader + 1) % 3;
         (gone, id(cluster.members[gone].status().await.member))

@@ -53,9 +53,9 @@ async fn commands_print_expected_output() {
     assert_eq!((&status["ready"], &status["last_index"]), (&Value::from(true), &Value::from(8)));
     let members = json(&run_at_socket(socket, &["members", "-o", "json"]));
     assert_eq!(members.as_array().unwrap().len(), 3);
-    let history = json(&run_at_socket(socket, &["history", "-o", "json"]));
+    let history = json(&run_at_socket(socket, &["cluster-history", "-o", "json"]));
     assert_eq!(history["configurations"][0]["voters"].as_array().unwrap().len(), 3);
-    for command in ["status", "members", "history"] {
+    for command in ["status", "members", "cluster-history"] {
         let text = run_at_socket(socket, &[command]);
         assert!(text.contains("n0") && text.lines().all(|line| line.chars().count() <= 80), "{text}");
     }
@@ -135,7 +135,7 @@ fn dev_injects_faults() {
     let mut number = 0;
     let mut goes_on = |at_member: usize| {
         number += 1;
-        let appended = run_at_socket(sockets[at_member], &["append", "--timeout", "60", "x"]);
+        let appended = run_at_socket(sockets[at_member], &["append", "--timeout", "60s", "x"]);
         assert_eq!(appended, format!("{number}\n"));
     };
     goes_on(0);
@@ -152,16 +152,16 @@ fn dev_injects_faults() {
     inject_ok(dir.path(), &["cut", "2"]);
     goes_on(0);
     let unknown =
-        binary().args(["append", "--timeout", "1", "late", "--socket"]).arg(sockets[2]).output().unwrap();
+        binary().args(["append", "--timeout", "1s", "late", "--socket"]).arg(sockets[2]).output().unwrap();
     assert!(!unknown.status.success());
     inject_ok(dir.path(), &["heal", "2"]);
-    inject_ok(dir.path(), &["slow", "0", "--by", "20"]);
+    inject_ok(dir.path(), &["slow", "0", "--by", "20ms"]);
     let printed = json(&inject_ok(dir.path(), &["show"]));
     assert_eq!(
         (&printed[0]["slow_ms"], &printed[2]["is_cut"], &printed[1]["state"]),
         (&20.into(), &false.into(), &"running".into())
     );
-    run_at_socket(sockets[0], &["append", "--timeout", "60", "slow"]);
+    run_at_socket(sockets[0], &["append", "--timeout", "60s", "slow"]);
     let missing = inject(dir.path(), &["kill", "3"]);
     assert!(stderr(&missing).contains("the members are 0 to 2"), "{}", stderr(&missing));
     interrupt(dev);
@@ -236,11 +236,11 @@ async fn unreachable_member_differs_from_rejection() {
         rustix::process::kill_process(pid, signal).unwrap();
     };
     member.pause();
-    let others: [&[&str]; 5] = [&["status"], &["members"], &["history"], &["probe"], &["wait"]];
+    let others: [&[&str]; 5] = [&["status"], &["members"], &["cluster-history"], &["probe"], &["wait"]];
     let mut request = Vec::new();
     for arguments in LOG_COMMANDS.iter().chain(&others) {
         for socket in [&member.socket, &missing] {
-            let arguments = [*arguments, &["--timeout", "1"]].concat();
+            let arguments = [*arguments, &["--timeout", "1s"]].concat();
             request.push((start(socket, &arguments), arguments, socket));
         }
     }
@@ -251,8 +251,8 @@ async fn unreachable_member_differs_from_rejection() {
     signal(rustix::process::Signal::CONT);
     run_at_socket(&member.socket, &["wait", "--for", "socket", "--timeout", "0"]);
     // The timeout is that of the whole command: the first one keeps retrying when the second has given up.
-    let mut long = start(&missing, &["append", "x", "--timeout", "3600"]);
-    assert_eq!(exit_code_and_error(start(&missing, &["append", "x", "--timeout", "1"])).0, Some(4));
+    let mut long = start(&missing, &["append", "x", "--timeout", "3600s"]);
+    assert_eq!(exit_code_and_error(start(&missing, &["append", "x", "--timeout", "1s"])).0, Some(4));
     assert!(long.try_wait().unwrap().is_none());
     long.kill().unwrap();
     long.wait().unwrap();
@@ -277,7 +277,7 @@ async fn inactive_member_reports_its_state() {
     let mut request = Vec::new();
     for arguments in LOG_COMMANDS {
         // A command that waited for the removed member would not end.
-        for (member, timeout, state) in [(empty, "1", "UNINITIALIZED"), (gone, "86400", "REMOVED")] {
+        for (member, timeout, state) in [(empty, "1s", "UNINITIALIZED"), (gone, "1d", "REMOVED")] {
             let arguments = [arguments, &["-o", "json", "--timeout", timeout]].concat();
             request.push((start(&cluster.members[member].socket, &arguments), arguments, state));
         }
@@ -339,10 +339,10 @@ async fn exit_codes_report_the_outcome() {
     let error = &json(&output)["error"];
     assert_eq!((code, &error["outcome"]), (Some(1), &"rejected".into()));
     assert_eq!((&error["reason"], &error["tail"]), (&"BEYOND_TAIL".into(), &1.into()));
-    let (_, output) = run(&nobody, &["append", "-o", "json", "--timeout", "1", "b"]);
+    let (_, output) = run(&nobody, &["append", "-o", "json", "--timeout", "1s", "b"]);
     assert_eq!(json(&output)["error"]["outcome"], "unreachable");
     assert_eq!(run(&socket, &["append", "--no-such-option"]).0, Some(2));
-    assert_eq!(run(&socket, &["wait", "--timeout", "18446744073709551615"]).0, Some(2));
+    assert_eq!(run(&socket, &["wait", "--timeout", "18446744073709551615s"]).0, Some(2));
     for (command, done) in [
         ("append d", "the entries are in the log at 2 to 2"),
         ("append < <(echo e)", "1 lines are in the log, the last at index "),

@@ -161,8 +161,8 @@ async fn cli_matches_the_api() {
     let text = output(&["list"]);
     assert!(text.contains("billing") && text.lines().all(|line| line.len() <= 80), "{text}");
     assert_eq!(output(&["seek", "billing", "1"]), "1\n");
-    assert_eq!(output(&["register", "billing", "--expiry", "3600"]), "1\n");
-    let short = run(member, &["register", "billing", "--expiry", "9"]);
+    assert_eq!(output(&["register", "billing", "--expiry", "3600s"]), "1\n");
+    let short = run(member, &["register", "billing", "--expiry", "9s"]);
     assert!(!short.status.success() && stderr(&short).contains("10 s"), "{}", stderr(&short));
     output(&["remove", "mail"]);
     let unknown = run(member, &["advance", "mail", "3"]);

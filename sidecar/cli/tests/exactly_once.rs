@@ -131,7 +131,7 @@ async fn retry_after_expiry_reports_the_expiry() {
     let first = append(member, call(session, 1, "first")).await.unwrap();
     let client = member.client();
     assert_eq!(client.append_with(vec!["sdk".into()], long_timeout()).await.unwrap().first_index, 2);
-    assert_eq!(settings(member, &["--session-idle-ms", "1000", "--session-rows", "16"])["version"], 2);
+    assert_eq!(settings(member, &["--session-idle", "1000ms", "--session-rows", "16"])["version"], 2);
     // Log time advances with appends.
     let expired = until("the session expires", || {
         let plain = AppendRequest { entries: vec!["".into()], ..AppendRequest::default() };
@@ -355,7 +355,7 @@ async fn leases_are_switched_by_a_log_entry() {
         if under_lease() == before { Ok(()) } else { Err("under a lease still") }
     })
     .await;
-    let rejected = member.admin(&["settings", "--election-timeout-ms", "100"]);
+    let rejected = member.admin(&["settings", "--election-timeout", "100ms"]);
     assert!(stderr(&rejected).contains("ten heartbeats"), "{}", stderr(&rejected));
 }
 

@@ -258,7 +258,7 @@ async fn one_member_without_space_and_one_down() {
     cluster.join(new, leader).await;
     let new = id(cluster.members[new].status().await.member);
     let add = ["add-learner", "--member", &new, "--name", "n3"];
-    for change in [&add[..], &["promote", "--member", &new], &["remove", "--member", &lost]] {
+    for change in [&add[..], &["add-voter", "--member", &new], &["remove", "--member", &lost]] {
         let output = cluster.members[leader].admin(change);
         assert!(output.status.success(), "{change:?}: {}", stderr(&output));
     }

@@ -20,7 +20,7 @@ fn stdout_json(output: &Output) -> Value {
 }
 
 fn run_verify(dir: &Path) -> Output {
-    command(&["verify", dir.to_str().unwrap(), "-o", "json"])
+    command(&["fsck", dir.to_str().unwrap(), "-o", "json"])
 }
 
 fn checkpoint_file(dir: &Path) -> PathBuf {
@@ -92,8 +92,8 @@ async fn recovery_keeps_application_checkpoints() {
         command(&["recover", "--from", copy, "--to", to.to_str().unwrap(), "--name", "new", "-o", "json"]);
     assert_eq!(stdout_json(&of_copy)["checkpoints"][0]["from"], json!(copy));
     let destroyed = plan["must_be_destroyed"][0].as_str().unwrap();
-    let confirm = plan["confirm"].as_str().unwrap();
-    let done = stdout_json(&recover([0, 2], &["--destroyed", destroyed, "--confirm", confirm]));
+    let confirm = plan["approve"].as_str().unwrap();
+    let done = stdout_json(&recover([0, 2], &["--destroyed", destroyed, "--approve", confirm]));
     assert_eq!(done["done"], json!(true));
 
     // The new member serves the state and the entries after it, and accepts appends.
@@ -149,8 +149,8 @@ async fn undecodable_entry_is_skipped_only_on_request() {
     assert_eq!((&plan["done"], &plan["skipped_slots"][0]["slot"]), (&json!(false), &json!(slot.0)));
     let lost: Vec<&str> =
         plan["must_be_destroyed"].as_array().unwrap().iter().map(|member| member.as_str().unwrap()).collect();
-    let confirm = plan["confirm"].as_str().unwrap();
-    let attested = ["--skip", &named, "--destroyed", lost[0], "--destroyed", lost[1], "--confirm", confirm];
+    let confirm = plan["approve"].as_str().unwrap();
+    let attested = ["--skip", &named, "--destroyed", lost[0], "--destroyed", lost[1], "--approve", confirm];
     assert_eq!(stdout_json(&recover(&attested))["done"], json!(true));
     let mut new = Member::new(cluster.dir.path(), "new");
     new.start();
@@ -173,7 +173,7 @@ async fn nothing_is_recovered_without_a_report() {
     let report = stdout_json(&command(&all));
     assert_eq!((&report["done"], &report["must_be_destroyed"]), (&json!(false), &json!([])));
     assert!(!to.exists());
-    all.extend(["--confirm", report["confirm"].as_str().unwrap()]);
+    all.extend(["--approve", report["approve"].as_str().unwrap()]);
     assert_eq!(stdout_json(&command(&all))["done"], json!(true));
 }
 
@@ -224,7 +224,7 @@ async fn recovery_from_copies_of_different_times() {
         .flat_map(|member| ["--destroyed".to_owned(), member.as_str().unwrap().to_owned()])
         .collect();
     let mut more: Vec<&str> = destroyed.iter().map(String::as_str).collect();
-    more.extend(["--confirm", report["confirm"].as_str().unwrap()]);
+    more.extend(["--approve", report["approve"].as_str().unwrap()]);
     assert_eq!(stdout_json(&recover(&copies[2..], &to, &more))["done"], json!(true));
     let mut new = Member::new(&place, "from-one");
     new.data_dir = to;
@@ -247,6 +247,6 @@ async fn recovery_from_copies_of_different_times() {
     let report = stdout_json(&recover(&copies, &to, &["--fenced"]));
     assert_eq!((&report["last_index"], &report["must_be_destroyed"]), (&json!(appended), &json!([])));
     assert_eq!(report["fenced"].as_array().unwrap().len(), 1);
-    let confirm = report["confirm"].as_str().unwrap();
-    assert_eq!(stdout_json(&recover(&copies, &to, &["--fenced", "--confirm", confirm]))["done"], json!(true));
+    let confirm = report["approve"].as_str().unwrap();
+    assert_eq!(stdout_json(&recover(&copies, &to, &["--fenced", "--approve", confirm]))["done"], json!(true));
 }

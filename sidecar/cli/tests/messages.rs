@@ -50,7 +50,7 @@ async fn a_member_outlives_a_full_output() {
     member.arg("--data-dir").arg(dir.path().join("data")).arg("--socket").arg(&socket);
     let mut member = member.stdout(dev_full()).stderr(dev_full()).spawn().unwrap();
     let waited =
-        binary().args(["wait", "--for", "socket", "--timeout", "60", "--socket"]).arg(&socket).output();
+        binary().args(["wait", "--for", "socket", "--timeout", "60s", "--socket"]).arg(&socket).output();
     assert!(waited.unwrap().status.success());
     assert!(member.try_wait().unwrap().is_none(), "it runs on");
     member.kill().unwrap();

@@ -1,4 +1,4 @@
-//! `inspect`, `verify`, `export` and `recover` on the directories of a stopped cluster.
+//! `inspect`, `fsck`, `export` and `recover` on the directories of a stopped cluster.
 
 use bytes::Bytes;
 use serde_json::Value as Json;
@@ -77,7 +77,7 @@ fn a_directory_is_shown_checked_and_exported_without_a_change() {
     let people = run(&["inspect", path_str(dir.path())]);
     let people = String::from_utf8(people.stdout).unwrap();
     assert!(people.lines().all(|line| line.chars().count() <= 80), "{people}");
-    let verified = json(&run(&["verify", path_str(dir.path()), "-o", "json"]));
+    let verified = json(&run(&["fsck", path_str(dir.path()), "-o", "json"]));
     assert_eq!(
         (&verified["healthy"], &verified["rows"], &verified["entries"]),
         (&Json::from(true), &Json::from(3), &Json::from(3))
@@ -92,7 +92,7 @@ fn a_directory_is_shown_checked_and_exported_without_a_change() {
 #[test]
 fn damage_is_named_and_never_exported() {
     let dir = create_data_dir(&[2]);
-    let verified = run(&["verify", path_str(dir.path()), "-o", "json"]);
+    let verified = run(&["fsck", path_str(dir.path()), "-o", "json"]);
     assert!(!verified.status.success());
     let found: Json = serde_json::from_slice(&verified.stdout).unwrap();
     assert_eq!(found["damaged"], Json::from(vec!["slot 2 in segment-0000000001.redb: fails its checksum"]));
@@ -116,7 +116,7 @@ fn a_damaged_snapshot_is_named_and_not_used() {
     let snapshot = Write::Snapshot { slot: Slot(3), state: state.clone() };
     opened.storage.commit(opened.state.written.next(), &mut [snapshot].iter()).unwrap();
     drop(opened);
-    assert_eq!(json(&run(&["verify", path_str(dir.path()), "-o", "json"]))["snapshots"], Json::from(1));
+    assert_eq!(json(&run(&["fsck", path_str(dir.path()), "-o", "json"]))["snapshots"], Json::from(1));
     let path = dir.path().join(DIRECTORY).join("segment-0000000001.redb");
     let mut file = std::fs::read(&path).unwrap();
     let places: Vec<usize> =
@@ -124,7 +124,7 @@ fn a_damaged_snapshot_is_named_and_not_used() {
     assert!(!places.is_empty());
     places.iter().for_each(|place| file[place + state.len() / 2] ^= 1);
     std::fs::write(&path, file).unwrap();
-    let verified = run(&["verify", path_str(dir.path())]);
+    let verified = run(&["fsck", path_str(dir.path())]);
     assert!(!verified.status.success());
     let output = String::from_utf8(verified.stdout).unwrap();
     assert!(output.contains("slot 3 fails its checksum"), "{output}");
@@ -164,7 +164,7 @@ fn unusable_directory_is_rejected_with_a_hint() {
     assert!(String::from_utf8(rejected.stderr).unwrap().contains("holds no member"));
     let dir = create_data_dir(&[]);
     let held = open(dir.path(), None).unwrap();
-    let rejected = run(&["verify", path_str(dir.path())]);
+    let rejected = run(&["fsck", path_str(dir.path())]);
     assert!(String::from_utf8(rejected.stderr).unwrap().contains("in use by another process"));
     drop(held);
     let rejected = run(&["inspect", path_str(dir.path()), "--copy-to", path_str(dir.path())]);
@@ -197,7 +197,7 @@ fn every_segment_is_checked_and_damage_is_named() {
     let segments = printed["segments"].as_array().unwrap();
     assert!(segments.len() > 4, "{segments:?}");
     assert_eq!((&printed["last_index"], &printed["rows"]), (&Json::from(40), &Json::from(40)));
-    let verified = json(&run(&["verify", path_str(dir.path()), "-o", "json"]));
+    let verified = json(&run(&["fsck", path_str(dir.path()), "-o", "json"]));
     assert_eq!((&verified["rows"], &verified["entries"]), (&Json::from(40), &Json::from(40)));
     let exported = run(&["export", path_str(dir.path())]);
     assert_eq!(String::from_utf8(exported.stdout).unwrap().lines().count(), 40);
@@ -214,11 +214,11 @@ fn every_segment_is_checked_and_damage_is_named() {
     let mut damaged = std::fs::read(&path).unwrap();
     damaged[0] ^= 1;
     std::fs::write(&path, damaged).unwrap();
-    let verified = run(&["verify", path_str(dir.path())]);
+    let verified = run(&["fsck", path_str(dir.path())]);
     assert!(!verified.status.success());
     assert!(String::from_utf8(verified.stdout).unwrap().contains(second));
     let exported = String::from_utf8(run(&["export", path_str(dir.path())]).stderr).unwrap();
-    assert!(exported.contains(second) && exported.contains("`synod verify "), "{exported}");
+    assert!(exported.contains(second) && exported.contains("`synod fsck "), "{exported}");
 }
 
 /// docs: protocol.md, "Disaster recovery": a dry run first, an attestation for each missing voter, an
@@ -243,11 +243,11 @@ fn a_lost_quorum_is_recovered_only_with_every_attestation() {
     let all = ["--destroyed", &missing[0], "--destroyed", &missing[1], "-o", "json"];
     // A report comes first, whatever is attested, and the recovery does what it said.
     assert_eq!(json(&with(&all))["done"], Json::from(false));
-    let confirmed = |code: &str| with(&[&all[..], &["--confirm", code]].concat());
+    let confirmed = |code: &str| with(&[&all[..], &["--approve", code]].concat());
     let rejected = confirmed("0123456789abcdef");
     assert!(String::from_utf8(rejected.stderr).unwrap().contains("run it again without") && !to.exists());
-    let code = plan["confirm"].as_str().unwrap();
-    let rejected = with(&["--confirm", code]);
+    let code = plan["approve"].as_str().unwrap();
+    let rejected = with(&["--approve", code]);
     assert!(String::from_utf8(rejected.stderr).unwrap().contains(&missing[0]) && !to.exists());
     let done = json(&confirmed(code));
     assert_eq!(done["done"], Json::from(true));

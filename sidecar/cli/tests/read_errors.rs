@@ -126,7 +126,7 @@ async fn check_read_error(errno: i32) {
         member.wrapper.clone_from(&its.wrapper);
         member.log_file = Some(output.path().to_owned());
         // The scrubber is affected by the failing reads, too.
-        member.extra = ["--scrub-every", "1", "--scrub-rate", "1000"].map(str::to_owned).to_vec();
+        member.extra = ["--scrub-every", "1s", "--scrub-rate", "1000"].map(str::to_owned).to_vec();
         member.start();
         reads.push(its);
     }

@@ -47,7 +47,7 @@ async fn scrubbing_cluster() -> (Cluster, usize) {
     let mut cluster = Cluster::start_uninitialized(3).await;
     for member in &mut cluster.members {
         member.kill();
-        member.extra = ["--scrub-every", "1", "--scrub-rate", "1000"].map(str::to_owned).to_vec();
+        member.extra = ["--scrub-every", "1s", "--scrub-rate", "1000"].map(str::to_owned).to_vec();
         member.start();
     }
     cluster.initialize().await;
@@ -75,7 +75,7 @@ async fn wait_for_two_passes(member: &Member) {
 fn verify(mut cluster: Cluster, member: usize) {
     let member = &mut cluster.members[member];
     assert_eq!(member.terminate(), Some(0));
-    let verified = crate::common::command(&["verify", member.data_dir.to_str().unwrap()]);
+    let verified = crate::common::command(&["fsck", member.data_dir.to_str().unwrap()]);
     assert!(verified.status.success(), "{}{}", String::from_utf8_lossy(&verified.stdout), stderr(&verified));
 }
 

@@ -148,7 +148,7 @@ pub enum StorageError {
     },
     /// A file of the log cannot be read.
     #[error(
-        "{} cannot be read: {why}; `synod verify {} --copy-to EMPTY_DIR` lists what else is damaged; remove \
+        "{} cannot be read: {why}; `synod fsck {} --copy-to EMPTY_DIR` lists what else is damaged; remove \
          this member and give it an empty volume if the others are a quorum, or else run `synod recover` on that copy", file.display(), dir.display()
     )]
     File {

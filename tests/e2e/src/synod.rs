@@ -160,9 +160,9 @@ impl Test {
         });
     }
 
-    /// The output of `synod history` in a pod.
+    /// The output of `synod cluster-history` in a pod.
     pub fn history(&self, pod: &str) -> Value {
-        serde_json::from_str(&self.exec(pod, "synod", &["synod", "history", "-o", "json"])).or_panic()
+        serde_json::from_str(&self.exec(pod, "synod", &["synod", "cluster-history", "-o", "json"])).or_panic()
     }
 
     /// Applies a PaxosCluster without a template, with `more` added to its spec.

@@ -123,7 +123,7 @@ fn f13_not_ready_after_total_data_loss() {
     }
     assert!(test.plugin(&["why", "log"]).contains("It accepts no appends"));
     for pod in PODS {
-        let append = ["exec", pod, "-c", "synod", "--", "synod", "append", "--timeout=5", "new"];
+        let append = ["exec", pod, "-c", "synod", "--", "synod", "append", "--timeout=5s", "new"];
         let rejected = test.try_kubectl(&append).expect_err("there is no log").to_string();
         assert!(rejected.contains("belongs to no cluster"), "{rejected}");
     }

@@ -15,7 +15,7 @@ fn assert_fourth_pod_blocks_nothing(test: &Test, reason: &str, why: &str, entrie
     test.apply_journal("log", 3, "", ", sidecar: {diskReserve: 32Mi}");
     test.wait_log("log", 3);
     let load = Load::start(test, &PODS[..2]);
-    let append = ["exec", "-i", "log-0", "-c", "synod", "--", "synod", "append", "--timeout=100"];
+    let append = ["exec", "-i", "log-0", "-c", "synod", "--", "synod", "append", "--timeout=100s"];
     test.try_kubectl_with_input(&append, entries).expect("the log takes entries");
     test.kubectl(&["scale", "paxos/log", "--replicas=4"]);
     let reported = test.wait_condition("Ready", reason, why);

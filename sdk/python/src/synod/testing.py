@@ -101,7 +101,7 @@ class Cluster:
 
     def slow(self, member: int, milliseconds: int = 100) -> None:
         """Makes a member's links slow: so much delay each way."""
-        self._dev("slow", str(member), "--by", str(milliseconds))
+        self._dev("slow", str(member), "--by", f"{milliseconds}ms")
 
     def members(self) -> list[dict[str, Any]]:
         """The members and their faults, as `synod dev show` prints them."""

@@ -58,7 +58,7 @@ pub(crate) struct ArchiveOptions {
 #[derive(Clone, Debug, Args)]
 pub(crate) struct PruneOptions {
     /// How far back from its end the archive stays restorable, such as 30d.
-    #[arg(long, value_name = "TIME", value_parser = humantime::parse_duration)]
+    #[arg(long, value_name = "DURATION", value_parser = crate::units::parse_duration)]
     keep: Duration,
     /// Only report what would be deleted.
     #[arg(long)]

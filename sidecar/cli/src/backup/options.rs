@@ -56,10 +56,10 @@ pub(crate) struct BackupOptions {
     #[arg(long, env = "SYNOD_BACKUP", value_name = "URL")]
     backup: Option<String>,
     /// How long the archive may lack an entry, from 100ms to 1h. Default: 5s.
-    #[arg(long, env = "SYNOD_BACKUP_INTERVAL", requires = "backup", value_name = "TIME", value_parser = humantime::parse_duration)]
+    #[arg(long, env = "SYNOD_BACKUP_INTERVAL", requires = "backup", value_name = "DURATION", value_parser = crate::units::parse_duration)]
     backup_interval: Option<Duration>,
     /// How far back the log stays restorable, such as 30d. Default: for ever.
-    #[arg(long, env = "SYNOD_BACKUP_KEEP", requires = "backup", value_name = "TIME", value_parser = humantime::parse_duration)]
+    #[arg(long, env = "SYNOD_BACKUP_KEEP", requires = "backup", value_name = "DURATION", value_parser = crate::units::parse_duration)]
     backup_keep: Option<Duration>,
     /// If the archive is behind and the disk is low, trim the log anyway, which leaves a gap in the archive. By default the
     /// log waits for the archive, and rejects appends when the disk is full.

@@ -17,8 +17,8 @@ pub(crate) struct StatusOptions {
     #[command(flatten)]
     member: DataDir,
     /// Timeout, such as 30s or 5m.
-    #[arg(long, default_value = "25s", value_name = "TIME", value_parser = units::parse_timeout)]
-    timeout: u64,
+    #[arg(long, default_value = "25s", value_name = "DURATION", value_parser = units::parse_timeout)]
+    timeout: Duration,
     /// text for people, json for programs.
     #[arg(short, long, value_enum, default_value_t = Format::Text)]
     output: Format,
@@ -27,7 +27,7 @@ pub(crate) struct StatusOptions {
 impl StatusOptions {
     fn request<T>(&self, message: T) -> tonic::Request<T> {
         let mut request = tonic::Request::new(message);
-        request.set_timeout(Duration::from_secs(self.timeout));
+        request.set_timeout(self.timeout);
         request
     }
 }

@@ -115,7 +115,9 @@ pub(super) async fn call(socket: &Path, fault: Fault) -> anyhow::Result<()> {
         Fault::Resume(Member { target }) => ("POST", format!("/members/{target}/resume")),
         Fault::Cut(Member { target }) => ("POST", format!("/members/{target}/cut")),
         Fault::Heal(Member { target }) => ("POST", format!("/members/{target}/heal")),
-        Fault::Slow { member: Member { target }, by } => ("POST", format!("/members/{target}/slow/{by}")),
+        Fault::Slow { member: Member { target }, by } => {
+            ("POST", format!("/members/{target}/slow/{}", by.as_millis()))
+        }
     };
     let stream = UnixStream::connect(socket).await;
     let mut stream = stream.with_context(|| format!("no dev cluster runs in {}", socket.display()))?;

@@ -72,9 +72,9 @@ enum Fault {
     Slow {
         #[command(flatten)]
         member: Member,
-        /// The delay each way, in milliseconds or with a unit; at most 1m.
-        #[arg(long, default_value_t = 100, value_name = "MS", value_parser = parse_delay)]
-        by: u32,
+        /// The delay each way; at most 1m.
+        #[arg(long, default_value = "100ms", value_name = "DURATION", value_parser = parse_delay)]
+        by: Duration,
     },
     /// Remember the log as it is now, until the cluster ends. All members restart, and all faults end.
     Backup,
@@ -126,9 +126,9 @@ impl fmt::Display for Target {
     }
 }
 
-fn parse_delay(text: &str) -> Result<u32, String> {
-    let millis = crate::units::parse_millis(text)?;
-    if millis <= 60_000 { Ok(millis) } else { Err("at most 1m".to_owned()) }
+fn parse_delay(text: &str) -> Result<Duration, String> {
+    let delay = crate::units::parse_duration(text)?;
+    if delay <= Duration::from_mins(1) { Ok(delay) } else { Err("at most 1m".to_owned()) }
 }
 
 pub(super) async fn run(options: Options) -> anyhow::Result<()> {

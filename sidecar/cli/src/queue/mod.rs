@@ -65,17 +65,17 @@ pub(super) struct Create {
     #[arg(long, value_name = "INDEX")]
     after: Option<u64>,
     /// How long a job stays with a worker that has stopped responding, 1s to 24h. Default: 30s.
-    #[arg(long, value_name = "TIME", value_parser = units::parse_timeout)]
-    lease: Option<u64>,
+    #[arg(long, value_name = "DURATION", value_parser = units::parse_timeout)]
+    lease: Option<Duration>,
     /// A job becomes a dead letter when this many attempts have failed. Default: 5.
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u32).range(1..))]
     max_attempts: Option<u32>,
     /// The delay after the first failed attempt, doubled after each further one, such as 250ms. Default: 1s.
-    #[arg(long, value_name = "MS", value_parser = units::parse_positive_millis::<u64>)]
-    backoff: Option<u64>,
+    #[arg(long, value_name = "DURATION", value_parser = units::parse_positive)]
+    backoff: Option<Duration>,
     /// The longest such delay, up to 24h. Default: 10m.
-    #[arg(long, value_name = "MS", value_parser = units::parse_positive_millis::<u64>)]
-    max_backoff: Option<u64>,
+    #[arg(long, value_name = "DURATION", value_parser = units::parse_positive)]
+    max_backoff: Option<Duration>,
     /// Run the jobs that have the same tag with this prefix one at a time, oldest first. It cannot be changed.
     #[arg(long, value_name = "PREFIX", value_parser = clap::builder::NonEmptyStringValueParser::new())]
     order_by: Option<String>,
@@ -163,10 +163,10 @@ async fn create(create: Create) -> anyhow::Result<()> {
     let Create { target, filter, after, max_attempts, order_by, max_in_flight, max_dead_letters, .. } =
         create;
     let options = QueueOptions {
-        lease: create.lease.map(Duration::from_secs),
+        lease: create.lease,
         max_attempts,
-        backoff: create.backoff.map(Duration::from_millis),
-        max_backoff: create.max_backoff.map(Duration::from_millis),
+        backoff: create.backoff,
+        max_backoff: create.max_backoff,
         order_by,
         max_in_flight,
         max_dead_letters,

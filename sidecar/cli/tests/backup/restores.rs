@@ -66,7 +66,7 @@ async fn a_restored_log_has_the_state_of_its_source_and_a_new_id() {
     })
     .await;
     assert_eq!(restored.members[0].terminate(), Some(0));
-    assert!(command(&["verify", text(&restored.members[0].data_dir)]).status.success());
+    assert!(command(&["fsck", text(&restored.members[0].data_dir)]).status.success());
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -175,7 +175,7 @@ async fn a_restore_streams_and_starts_over_after_a_kill() {
     // A recovery from a lost quorum streams, too.
     let recovered = source.dir.path().join("recovered");
     let recover = ["recover", "--from", text(&dir), "--to", text(&recovered), "--name", "n0"];
-    let code = run_json(&recover)["confirm"].as_str().unwrap().to_owned();
-    assert!(limited(&[&recover[..], &["--confirm", &code]].concat()).wait().unwrap().success());
-    assert!(command(&["verify", text(&recovered)]).status.success());
+    let code = run_json(&recover)["approve"].as_str().unwrap().to_owned();
+    assert!(limited(&[&recover[..], &["--approve", &code]].concat()).wait().unwrap().success());
+    assert!(command(&["fsck", text(&recovered)]).status.success());
 }

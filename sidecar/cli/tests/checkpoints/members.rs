@@ -26,7 +26,7 @@ async fn add_voter(cluster: &mut Cluster) -> usize {
     let new_id = id(cluster.members[new].status().await.member);
     let leader = cluster.leader().await;
     change_membership(cluster, leader, &["add-learner", "--member", &new_id, "--name", "n3"]);
-    change_membership(cluster, leader, &["promote", "--member", &new_id]);
+    change_membership(cluster, leader, &["add-voter", "--member", &new_id]);
     new
 }
 

@@ -144,7 +144,7 @@ async fn index_of_another_log_is_not_used() {
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "suite: process"]
 async fn scrubber_finds_an_index_that_differs_from_the_log() {
-    let (mut cluster, _) = member_with_two_runs(&["--scrub-every", "1"]).await;
+    let (mut cluster, _) = member_with_two_runs(&["--scrub-every", "1s"]).await;
     let owner = format!("{} {}", cluster.cluster_id, id(cluster.members[0].status().await.member));
     let member = &mut cluster.members[0];
     let wait_for = async |member: &Member, metric: &str, at_least: u64| {

@@ -118,7 +118,7 @@ impl Volumes {
         self.admin_at_leader(&["remove", "--member", &id(lost)]).await;
         self.cluster.join(place, (place + 1) % 3).await;
         self.admin_at_leader(&["add-learner", "--member", &new, "--name", &name]).await;
-        self.admin_at_leader(&["promote", "--member", &new]).await;
+        self.admin_at_leader(&["add-voter", "--member", &new]).await;
     }
 
     async fn wipe_volume(&mut self, victim: usize) {

@@ -62,8 +62,8 @@ impl Template {
     pub(super) async fn create() -> Template {
         let mut cluster = Cluster::start_with(3, configure).await;
         cluster.form().await;
-        let [timeout, heartbeat] = [1, 10].map(|part| (ELECTION_TIMEOUT / part).as_millis().to_string());
-        let change = ["settings", "--election-timeout-ms", &timeout, "--heartbeat-ms", &heartbeat];
+        let [timeout, heartbeat] = [1, 10].map(|part| format!("{}ms", (ELECTION_TIMEOUT / part).as_millis()));
+        let change = ["settings", "--election-timeout", &timeout, "--heartbeat", &heartbeat];
         let output = cluster.members[cluster.leader().await].admin(&change);
         assert!(output.status.success(), "{}", stderr(&output));
         let entries: Vec<String> = (1..=ENTRIES).map(|index| format!("entry {index:0>200}")).collect();
