@@ -48,7 +48,7 @@ pub enum Call {
     },
 }
 
-type Queue = Arc<Mutex<VecDeque<Call>>>;
+type PendingCalls = Arc<Mutex<VecDeque<Call>>>;
 
 /// The time and the ids, which the run determines.
 #[derive(Debug, Default)]
@@ -61,7 +61,7 @@ pub struct Clock {
 
 struct SimulatedEnvironment {
     clock: Arc<Mutex<Clock>>,
-    queue: Queue,
+    queue: PendingCalls,
 }
 
 impl Environment for SimulatedEnvironment {
@@ -89,7 +89,7 @@ impl Members for SimulatedEnvironment {
     }
 }
 
-fn client(queue: &Queue) -> Client {
+fn client(queue: &PendingCalls) -> Client {
     let queue = Arc::clone(queue);
     let service = tower::service_fn(move |request: http::Request<Body>| {
         let queue = Arc::clone(&queue);
@@ -150,7 +150,7 @@ pub struct Operator {
     pub watch_down_until: Option<i64>,
     /// Delay of its watches in seconds.
     pub lag: i64,
-    queue: Queue,
+    queue: PendingCalls,
     reconcile: Option<ReconcileFuture>,
     again: bool,
     delivered: usize,
@@ -161,7 +161,7 @@ pub struct Operator {
 impl Operator {
     /// A newly started process.
     pub fn new(clock: &Arc<Mutex<Clock>>, server: &Server, now: i64) -> Operator {
-        let queue = Queue::default();
+        let queue = PendingCalls::default();
         let given = || Arc::new(SimulatedEnvironment { clock: Arc::clone(clock), queue: Arc::clone(&queue) });
         let settings = Settings {
             sidecar_image: "sidecar:1".into(),

@@ -62,17 +62,17 @@ impl Frames {
 }
 
 #[derive(Clone, Debug)]
-struct Queue {
+struct FrameSender {
     frames: mpsc::UnboundedSender<(PeerFrame, usize)>,
     waiting: Arc<AtomicUsize>,
 }
 
-impl Queue {
-    fn new(outbox: &Outbox) -> (Queue, Frames) {
+impl FrameSender {
+    fn new(outbox: &Outbox) -> (FrameSender, Frames) {
         let (frames, queue) = mpsc::unbounded_channel();
         let waiting = Arc::new(AtomicUsize::new(0));
         outbox.count(&waiting);
-        (Queue { frames, waiting: waiting.clone() }, Frames { queue, waiting })
+        (FrameSender { frames, waiting: waiting.clone() }, Frames { queue, waiting })
     }
 
     /// Returns `false` if the frame was dropped because the queue is full or its stream is gone.
@@ -90,9 +90,9 @@ impl Queue {
 #[derive(Debug)]
 pub(super) struct Link {
     id: u64,
-    control: Queue,
-    data: Queue,
-    bulk: Queue,
+    control: FrameSender,
+    data: FrameSender,
+    bulk: FrameSender,
     outbox: Arc<Outbox>,
     space: Space,
 }
@@ -106,9 +106,9 @@ pub(super) struct Lanes {
 
 impl Link {
     pub(super) fn new(id: u64, outbox: Arc<Outbox>, space: Space) -> (Link, Lanes) {
-        let (control, control_frames) = Queue::new(&outbox);
-        let (data, data_frames) = Queue::new(&outbox);
-        let (bulk, bulk_frames) = Queue::new(&outbox);
+        let (control, control_frames) = FrameSender::new(&outbox);
+        let (data, data_frames) = FrameSender::new(&outbox);
+        let (bulk, bulk_frames) = FrameSender::new(&outbox);
         let lanes = Lanes { control: control_frames, data: data_frames, bulk: bulk_frames };
         (Link { id, control, data, bulk, outbox, space }, lanes)
     }
@@ -141,8 +141,8 @@ mod tests {
     #[tokio::test]
     async fn fullest_queue_is_reported_until_its_link_ends() {
         let outbox = Outbox::default();
-        let (queue, mut frames) = Queue::new(&outbox);
-        let (other, _frames) = Queue::new(&outbox);
+        let (queue, mut frames) = FrameSender::new(&outbox);
+        let (other, _frames) = FrameSender::new(&outbox);
         let envelope = Envelope { from: 1, ..Envelope::default() };
         let frame = PeerFrame { frame: Some(Frame::Envelope(envelope)) };
         let size = frame.encoded_len() + size_of::<PeerFrame>();

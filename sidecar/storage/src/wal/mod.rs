@@ -63,7 +63,7 @@ fn random_key() -> Result<u64, StorageError> {
 
 /// The records that wait for the mover.
 #[derive(Debug, Default)]
-struct Queue {
+struct UnmovedRecords {
     entries: Vec<Entry>,
     bytes: usize,
     /// Since when the first one waits.
@@ -94,7 +94,7 @@ pub(crate) struct Shared {
     /// The database. Its lock is held to move waiting records or to write directly. It is the poisoning kind: after a
     /// panic in the middle of a commit, nothing may be written.
     store: std::sync::Mutex<RedbStorage>,
-    queue: Mutex<Queue>,
+    queue: Mutex<UnmovedRecords>,
     wake: Condvar,
     recent: Recent,
     files: Arc<dyn Files>,
@@ -104,7 +104,7 @@ pub(crate) struct Shared {
 }
 
 impl Shared {
-    fn queue(&self) -> MutexGuard<'_, Queue> {
+    fn queue(&self) -> MutexGuard<'_, UnmovedRecords> {
         self.queue.lock()
     }
 
@@ -283,7 +283,7 @@ impl LogStorage {
         let options = store.options;
         let batch_bytes = (wal_file_length(&options) / 2) as usize;
         let known_through = store.indexed_through();
-        let queue = Queue { indexed_through: known_through, ..Queue::default() };
+        let queue = UnmovedRecords { indexed_through: known_through, ..UnmovedRecords::default() };
         let files = layout(&store.layout).files.clone();
         let (store, queue) = (std::sync::Mutex::new(store), Mutex::new(queue));
         let shared =

@@ -18,7 +18,7 @@ use crate::io::{Notice, Output, Rejection};
 use crate::limits::{Bounds, REQUEST_ITEMS};
 use crate::messages::{ForwardOutcome, ForwardReply};
 use crate::node::Node;
-use crate::node::proposer::batches::{Queue, QueuedCommand};
+use crate::node::proposer::batches::{PendingCommands, QueuedCommand};
 use crate::node::shared::Shared;
 use crate::settings::SettingsError;
 use crate::state_machine::{CommandOutcome, Reply};
@@ -370,7 +370,7 @@ impl Node {
     }
 
     /// Returns the queue of an ended leadership to its senders, since it was never proposed.
-    pub(crate) fn return_queued_commands(&mut self, ballot: Ballot, queue: Queue) {
+    pub(crate) fn return_queued_commands(&mut self, ballot: Ballot, queue: PendingCommands) {
         for QueuedCommand { command, forwarded } in queue.into_commands() {
             if forwarded {
                 self.reject_forward(command.origin, ballot, "leadership moved");

@@ -32,7 +32,7 @@ fn command_memory_bytes(command: &Command) -> usize {
 ///
 /// Cancelled commands are deleted lazily, since many may time out together and a search for each would be quadratic.
 #[derive(Debug, Default)]
-pub(crate) struct Queue {
+pub(crate) struct PendingCommands {
     commands: VecDeque<QueuedCommand>,
     /// Total size of those that are not cancelled.
     bytes: usize,
@@ -41,7 +41,7 @@ pub(crate) struct Queue {
     cancelled_bytes: usize,
 }
 
-impl Queue {
+impl PendingCommands {
     pub(crate) fn is_empty(&self) -> bool {
         self.commands.is_empty()
     }

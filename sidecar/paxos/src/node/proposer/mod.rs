@@ -22,7 +22,7 @@ use crate::types::{Ballot, Instant, MemberId, Slot, Time};
 use crate::value::Value;
 use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::vec::Vec;
-use batches::Queue;
+use batches::PendingCommands;
 use bytes::Bytes;
 use forwards::ReceivedForwards;
 use heartbeat::{PeerProgress, SentHeartbeats};
@@ -83,7 +83,7 @@ pub(crate) struct Proposer {
     /// Total size of the values in flight.
     pub(crate) in_flight_bytes: usize,
     pub(crate) pipelines: BTreeMap<MemberId, Pipeline>,
-    pub(crate) queue: Queue,
+    pub(crate) queue: PendingCommands,
     pub(crate) terms: TermBudget,
     /// The forwarded commands that were taken from each peer's incarnation.
     pub(crate) taken: BTreeMap<(MemberId, crate::types::Incarnation), ReceivedForwards>,
@@ -126,7 +126,7 @@ impl Proposer {
             in_flight: BTreeMap::new(),
             in_flight_bytes: 0,
             pipelines: BTreeMap::new(),
-            queue: Queue::default(),
+            queue: PendingCommands::default(),
             terms: TermBudget::default(),
             taken: BTreeMap::new(),
             progress: BTreeMap::new(),
