@@ -39,8 +39,10 @@ where
     }
 }
 
-/// Bytes that are set aside for a message before it is known, and of how many messages go together.
-const BUFFER: (usize, usize) = (512, 32 << 10);
+/// Bytes that are allocated for a message before its size is known.
+const BUFFER_BYTES: usize = 512;
+/// Bytes of messages that are sent together.
+const YIELD_BYTES: usize = 32 << 10;
 
 /// Writes one message after the other, in as much memory as they take.
 #[derive(Clone, Copy, Debug)]
@@ -62,7 +64,7 @@ impl<E: Message + 'static> Encoder for Writer<E> {
     }
 
     fn buffer_settings(&self) -> BufferSettings {
-        BufferSettings::new(BUFFER.0, BUFFER.1)
+        BufferSettings::new(BUFFER_BYTES, YIELD_BYTES)
     }
 }
 
@@ -160,7 +162,7 @@ mod tests {
         drop(body);
         let buffer = frame.into_data().ok().and_then(|data| data.try_into_mut().ok());
         let sizes = buffer.map(|buffer| (buffer.len(), buffer.capacity()));
-        assert!(sizes.is_some_and(|(length, capacity)| capacity <= length + BUFFER.0), "{sizes:?}");
+        assert!(sizes.is_some_and(|(length, capacity)| capacity <= length + BUFFER_BYTES), "{sizes:?}");
     }
 
     /// An append waits in memory until there is a leader, and is counted by its entries.

@@ -19,8 +19,10 @@ use synod_client::{
 use synod_paxos::limits;
 use tokio::io::{AsyncBufReadExt, AsyncReadExt, BufReader};
 
-/// Lines and bytes of standard input that are appended together, with their types, tags and headers.
-const BATCH_LIMITS: (usize, usize) = (2_048, 512 << 10);
+/// Maximum number of lines of standard input that are appended together.
+const BATCH_LINES: usize = 2_048;
+/// Maximum size of those lines, with their types, tags and headers.
+const BATCH_BYTES: usize = 512 << 10;
 /// Longer lines are not read to their end.
 const MAX_LINE_BYTES: u64 = 4 << 20;
 
@@ -173,11 +175,11 @@ async fn append_lines(
     template: &NewEntry,
     output: Format,
 ) -> anyhow::Result<()> {
-    let mut lines = BufReader::with_capacity(BATCH_LIMITS.1, tokio::io::stdin());
+    let mut lines = BufReader::with_capacity(BATCH_BYTES, tokio::io::stdin());
     let progress = progress_bar()?;
     let (mut count, mut last, mut stdout_open) = (0, 0, true);
     let NewEntry { headers, event_type, tags, .. } = template;
-    let max_lines = BATCH_LIMITS.0.min(limits::CALL_HEADERS / headers.len().max(1));
+    let max_lines = BATCH_LINES.min(limits::CALL_HEADERS / headers.len().max(1));
     let max_lines = max_lines.min(limits::REQUEST_TAGS / tags.len().max(1)).max(1);
     let extra_bytes =
         headers.keys().chain(headers.values()).chain(event_type).chain(tags).map(String::len).sum();
@@ -250,7 +252,7 @@ async fn next_lines(
         bytes += line.len() + extra_bytes;
         batch.push(line.into());
         let next = lines.buffer().iter().position(|byte| *byte == b'\n');
-        if batch.len() == max_lines || next.is_none_or(|next| bytes + next + extra_bytes > BATCH_LIMITS.1) {
+        if batch.len() == max_lines || next.is_none_or(|next| bytes + next + extra_bytes > BATCH_BYTES) {
             return Ok(batch);
         }
     }

@@ -18,7 +18,9 @@ use synod_member::checkpoints::{self, Integrity};
 use synod_member::storage::{self, CheckReport, Offline, Rows, SegmentFile, StorageError};
 
 /// Entries of one read while exporting.
-const EXPORT_PAGE_ENTRIES: (usize, usize) = (4_096, 4 << 20);
+const EXPORT_PAGE_ENTRIES: usize = 4_096;
+/// Bytes of one read while exporting.
+const EXPORT_PAGE_BYTES: usize = 4 << 20;
 
 #[derive(Clone, Debug, Args)]
 pub(super) struct Directory {
@@ -359,7 +361,7 @@ pub(super) fn export(options: &ExportOptions) -> anyhow::Result<()> {
     let mut out = BufWriter::new(std::io::stdout().lock());
     let mut next = first.max(Index(options.from));
     while next <= last {
-        let found = reader.entries(next, last, EXPORT_PAGE_ENTRIES.0, EXPORT_PAGE_ENTRIES.1)?;
+        let found = reader.entries(next, last, EXPORT_PAGE_ENTRIES, EXPORT_PAGE_BYTES)?;
         if found.is_empty() {
             bail!("entry {next} is missing on this disk: run `synod fsck` for details");
         }

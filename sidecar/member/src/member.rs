@@ -184,7 +184,9 @@ struct Services {
 impl Services {
     /// Starts the supervisor of the core, and the services that ask it for another log. Returns its task, too.
     fn start(
-        (supervisor, driver, consensus): (Supervisor, Driver, &ConsensusThread),
+        supervisor: Supervisor,
+        driver: Driver,
+        consensus: &ConsensusThread,
         context: &Context,
         checkpoints: Checkpoints,
         backup: &Backup,
@@ -192,9 +194,9 @@ impl Services {
     ) -> (Services, JoinHandle<Result<(), StartError>>) {
         let (renewals, renewal_queue) = mpsc::channel(1);
         let (replacements, replacement_queue) = mpsc::channel(1);
-        let location = (supervisor.config.data_dir.clone(), supervisor.config.name.clone());
-        let restorer = backup.restorer(location.clone(), replacements.clone());
-        let recovery = Recovery::new(context.clone(), checkpoints.clone(), location, replacements);
+        let (data_dir, name) = (supervisor.config.data_dir.clone(), supervisor.config.name.clone());
+        let restorer = backup.restorer(data_dir.clone(), name.clone(), replacements.clone());
+        let recovery = Recovery::new(context.clone(), checkpoints.clone(), data_dir, name, replacements);
         let services = Services {
             admin: AdminService::new(supervisor.shared.clone(), renewals, recovery),
             backup: BackupService::new(backup.clone(), restorer),
@@ -333,13 +335,8 @@ impl Member {
             peer_address,
         };
         let backup = Backup::start(checkpoints.clone(), config.backup.clone());
-        let (services, supervisor) = Services::start(
-            (supervisor, driver, &consensus),
-            &context,
-            checkpoints,
-            &backup,
-            listener_limits,
-        );
+        let (services, supervisor) =
+            Services::start(supervisor, driver, &consensus, &context, checkpoints, &backup, listener_limits);
         let (servers, bound) = (Vec::new(), Vec::new());
         let mut member =
             Member { shared, supervisor, tasks, backup, servers, bound, config, peer_address, consensus };
@@ -399,19 +396,20 @@ impl Member {
             let (budgets, allowed) = (budgets.clone(), allowed.to_vec());
             ServeOptions { budgets, allowed, http_api, observer: observer(requests), gates: None }
         };
-        self.serve_unix(router, (path, ADMIN_MODE), listener_limits.admin_socket, options(&[], None)).await?;
+        self.serve_unix(router, path, ADMIN_MODE, listener_limits.admin_socket, options(&[], None)).await?;
         let http_api = server::http::http_api(&service);
         self.serve_client_port(applications.clone(), http_api.clone(), context.tls.clone(), services).await?;
         // The application socket opens last, so that an application that can connect is also served.
-        let location = (self.config.socket.clone(), self.config.socket_mode);
+        let (path, mode) = (self.config.socket.clone(), self.config.socket_mode);
         let options = options(&self.config.allowed_uids, Some(http_api));
-        self.serve_unix(applications, location, listener_limits.socket, options).await
+        self.serve_unix(applications, path, mode, listener_limits.socket, options).await
     }
 
     async fn serve_unix(
         &mut self,
         routes: Routes,
-        (path, mode): (PathBuf, u32),
+        path: PathBuf,
+        mode: u32,
         limits: Limits,
         options: ServeOptions,
     ) -> Result<(), StartError> {

@@ -107,7 +107,7 @@ async fn proxy(
                 Ok((stream, remote)) => match number(remote.ip()) {
                     Some(from) => {
                         let member = SocketAddr::from((host, MEMBER_PORT));
-                        drop(connections.spawn(connect(stream, member, (from, to), links.clone())));
+                        drop(connections.spawn(connect(stream, member, Ends { from, to }, links.clone())));
                     }
                     None => tracing::debug!(%remote, "a connection from an unknown member"),
                 },
@@ -121,17 +121,19 @@ async fn proxy(
     }
 }
 
-fn is_cut(links: &[Link], (from, to): (usize, usize)) -> bool {
+/// The numbers of the two members of a connection.
+#[derive(Clone, Copy)]
+struct Ends {
+    from: usize,
+    to: usize,
+}
+
+fn is_cut(links: &[Link], Ends { from, to }: Ends) -> bool {
     links[from].is_cut || links[to].is_cut
 }
 
 /// Proxies one connection until an end closes it or the link is cut.
-async fn connect(
-    stream: TcpStream,
-    member: SocketAddr,
-    ends: (usize, usize),
-    links: watch::Receiver<Vec<Link>>,
-) {
+async fn connect(stream: TcpStream, member: SocketAddr, ends: Ends, links: watch::Receiver<Vec<Link>>) {
     let mut cut = links.clone();
     let forwarding = async {
         let other = TcpStream::connect(member).await?;
@@ -157,7 +159,7 @@ async fn connect(
 async fn forward(
     mut from: impl AsyncRead + Unpin,
     mut to: impl AsyncWrite + Unpin,
-    (one, other): (usize, usize),
+    ends: Ends,
     links: &watch::Receiver<Vec<Link>>,
 ) -> io::Result<()> {
     let (chunks, mut due) = mpsc::channel::<(Instant, Vec<u8>)>(MAX_CHUNKS_IN_FLIGHT);
@@ -169,7 +171,7 @@ async fn forward(
             }
             let delay = {
                 let links = links.borrow();
-                links[one].delay.max(links[other].delay)
+                links[ends.from].delay.max(links[ends.to].delay)
             };
             if chunks.send((Instant::now() + delay, chunk)).await.is_err() {
                 return Ok(());

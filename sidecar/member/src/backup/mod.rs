@@ -59,10 +59,11 @@ impl Backup {
     /// Starts the task that restores the member called `name` in `data_dir`. `replacements` go to its supervisor.
     pub(crate) fn restorer(
         &self,
-        location: (PathBuf, String),
+        data_dir: PathBuf,
+        name: String,
         replacements: mpsc::Sender<LogReplacement>,
     ) -> Restorer {
-        Restorer::start(self.state.clone(), location, replacements)
+        Restorer::start(self.state.clone(), data_dir, name, replacements)
     }
 
     /// The state of the backup; `None` if none is configured.

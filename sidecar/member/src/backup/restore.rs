@@ -87,7 +87,8 @@ impl Restorer {
     /// For the member called `name` in `data_dir`. `replacements` go to its supervisor.
     pub(super) fn start(
         state: Arc<State>,
-        (data_dir, name): (PathBuf, String),
+        data_dir: PathBuf,
+        name: String,
         replacements: mpsc::Sender<LogReplacement>,
     ) -> Restorer {
         let (order, status) = (watch::Sender::new(None), parking_lot::Mutex::default());
@@ -158,19 +159,27 @@ struct SourceWatch {
     previous: Option<((Slot, Time), Instant)>,
 }
 
+/// One moment by two clocks.
+#[derive(Clone, Copy)]
+struct Moment {
+    wall: Time,
+    monotonic: Instant,
+}
+
 impl SourceWatch {
     /// `listed_at` is the time just before the listing, by both clocks: a long download after it is no silence of the source.
     ///
     /// Two listings in a row must agree, so the one that decides was followed by no download and is recent.
-    fn has_ended(&mut self, source: &Summary, listed_at: (Time, Instant)) -> bool {
+    fn has_ended(&mut self, source: &Summary, listed_at: Moment) -> bool {
         let position = (source.last_slot, source.heartbeat);
         let Some((_, since)) = self.previous.filter(|(previous, _)| *previous == position) else {
             self.previous = Some((position, Instant::now()));
             return false;
         };
-        let by_wall_clock = Duration::from_micros(listed_at.0.0.saturating_sub(source.heartbeat.0));
+        let by_wall_clock = Duration::from_micros(listed_at.wall.0.saturating_sub(source.heartbeat.0));
         // By this member's own timer, too, in case the source's clock was ahead.
-        source.is_stopped || by_wall_clock.max(listed_at.1.saturating_duration_since(since)) >= SOURCE_TIMEOUT
+        source.is_stopped
+            || by_wall_clock.max(listed_at.monotonic.saturating_duration_since(since)) >= SOURCE_TIMEOUT
     }
 }
 
@@ -293,7 +302,7 @@ impl Inner {
             *has_downloaded = true;
             self.update(order, |status| status.progress = progress);
         };
-        let listed_at = (clock::wall_time(), Instant::now());
+        let listed_at = Moment { wall: clock::wall_time(), monotonic: Instant::now() };
         let advanced = restore.advance(order.target.unwrap_or(Target::End), &mut report).await;
         let source = restore.summary();
         self.update(order, |status| status.source = Some(source.clone()).filter(|source| source.objects > 0));
@@ -363,7 +372,7 @@ mod tests {
     fn only_a_confirmed_listing_shows_that_the_source_has_ended() {
         let mut watch = SourceWatch::default();
         let mut has_ended = |source: Summary, minute: u64| {
-            watch.has_ended(&source, (Time(minute * MINUTE_MICROS), Instant::now()))
+            watch.has_ended(&source, Moment { wall: Time(minute * MINUTE_MICROS), monotonic: Instant::now() })
         };
         assert!(!has_ended(source(5, 0, false), 10), "it may have started again during the download");
         assert!(!has_ended(source(9, 20, false), 20));

@@ -45,9 +45,9 @@ pub(super) struct Progress {
     pub(super) archived: Slot,
     pub(super) summary: Option<Summary>,
     /// The last error of an upload, and since when they fail.
-    pub(super) failure: Option<(Error, Instant)>,
+    pub(super) failure: Option<Outage>,
     /// The error of the last merge, expiry or verification that could not be completed.
-    pub(super) maintenance_failure: Option<(Error, Instant)>,
+    pub(super) maintenance_failure: Option<Outage>,
     pub(super) verification: Option<Verification>,
     /// Callers that wait for an upload.
     pub(super) flushes: Vec<oneshot::Sender<Result<(), Error>>>,
@@ -115,7 +115,7 @@ impl State {
         let (core, progress, now) =
             (self.shared().handle().summary().clone(), self.progress.lock(), Instant::now());
         let failure = progress.failure.as_ref().or(progress.maintenance_failure.as_ref());
-        let failure = failure.map(|(error, since)| (error.clone(), since.elapsed()));
+        let failure = failure.map(|Outage { error, since }| (error.clone(), since.elapsed()));
         let as_of = if core.leads || progress.failure.is_some() { Some(now) } else { progress.checked };
         // A point beyond the newest checkpoint cannot be trimmed to anyway.
         let is_held = |view: &LogView, archived: Slot| {
@@ -204,20 +204,26 @@ impl Job {
     }
 }
 
+/// Attempts that have failed in a row.
+#[derive(Debug)]
+pub(super) struct Outage {
+    /// The error of the last one.
+    error: Error,
+    /// The time of the first one.
+    since: Instant,
+}
+
 /// Records the outcome of an attempt in `failure`, and logs the first error of each kind and the recovery.
-pub(super) fn record_outcome(
-    failure: &mut Option<(Error, Instant)>,
-    what: &str,
-    outcome: &Result<(), Error>,
-) {
+pub(super) fn record_outcome(failure: &mut Option<Outage>, what: &str, outcome: &Result<(), Error>) {
     let before = failure.take();
     match outcome {
         Ok(()) => before.iter().for_each(|_| tracing::info!("{what} works again")),
         Err(error) => {
-            if before.as_ref().is_none_or(|(before, _)| before.reason() != error.reason()) {
+            if before.as_ref().is_none_or(|before| before.error.reason() != error.reason()) {
                 tracing::warn!(%error, "{what} fails; retrying");
             }
-            *failure = Some((error.clone(), before.map_or_else(Instant::now, |(_, since)| since)));
+            let since = before.map_or_else(Instant::now, |before| before.since);
+            *failure = Some(Outage { error: error.clone(), since });
         }
     }
 }

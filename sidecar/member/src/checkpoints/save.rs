@@ -87,7 +87,7 @@ impl Checkpoints {
         }
     }
 
-    /// Begins to receive a state. `announced` is its length and digest, if known; `offset` is the number of
+    /// Begins to receive a state. `announced` is its checkpoint at `index`, if known; `offset` is the number of
     /// its bytes that are already here.
     ///
     /// # Errors
@@ -95,11 +95,10 @@ impl Checkpoints {
     pub async fn begin(
         &self,
         index: Index,
-        announced: Option<(u64, Digest)>,
+        announced: Option<Checkpoint>,
         offset: u64,
     ) -> Result<Upload, Error> {
         let permit = self.0.saves.clone().try_acquire_owned().map_err(|_| Error::Busy)?;
-        let announced = announced.map(|(length, digest)| Checkpoint { index, length, digest });
         self.check_index(index, announced.map(|announced| announced.digest)).await?;
         let mut upload = Upload {
             checkpoints: self.clone(),

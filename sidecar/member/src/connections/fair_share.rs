@@ -107,9 +107,11 @@ pub(super) struct FairBudget {
 impl FairBudget {
     /// `ended` and `rejected` count shares.
     pub(super) fn new(
-        (limit, max_lingering): (usize, usize),
+        limit: usize,
+        max_lingering: usize,
         timeout: Option<Duration>,
-        (ended, rejected): (&Counter, &Counter),
+        ended: &Counter,
+        rejected: &Counter,
     ) -> Arc<FairBudget> {
         let (ended, rejected) = (ended.clone(), rejected.clone());
         Arc::new(FairBudget { limit, max_lingering, timeout, state: Mutex::default(), ended, rejected })
@@ -224,7 +226,7 @@ mod tests {
     use futures::task::noop_waker;
 
     fn budget(timeout: Option<Duration>) -> Arc<FairBudget> {
-        FairBudget::new((10, 4), timeout, (&Counter::default(), &Counter::default()))
+        FairBudget::new(10, 4, timeout, &Counter::default(), &Counter::default())
     }
 
     fn reason(token: &CancelToken) -> Option<CancelReason> {

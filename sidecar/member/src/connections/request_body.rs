@@ -117,20 +117,27 @@ pub struct Budgets {
 impl Budgets {
     /// Unused budgets.
     pub fn new(to_status: ToStatus, socket_metrics: &SocketMetrics) -> Budgets {
-        let requests = (&socket_metrics.requests_evicted, &socket_metrics.requests_rejected);
-        let incoming = (&socket_metrics.messages_aborted, &socket_metrics.messages_rejected);
-        let outgoing = (&socket_metrics.responses_aborted, &socket_metrics.responses_rejected);
         Budgets {
-            requests: FairBudget::new((MAX_OPEN_REQUESTS, MAX_OPEN_REQUESTS / 4), None, requests),
+            requests: FairBudget::new(
+                MAX_OPEN_REQUESTS,
+                MAX_OPEN_REQUESTS / 4,
+                None,
+                &socket_metrics.requests_evicted,
+                &socket_metrics.requests_rejected,
+            ),
             incoming: FairBudget::new(
-                (MAX_INCOMING_BYTES, MAX_INCOMING_BYTES),
+                MAX_INCOMING_BYTES,
+                MAX_INCOMING_BYTES,
                 Some(MESSAGE_TIMEOUT),
-                incoming,
+                &socket_metrics.messages_aborted,
+                &socket_metrics.messages_rejected,
             ),
             outgoing: FairBudget::new(
-                (MAX_OUTGOING_BYTES, MAX_LINGERING_BYTES),
+                MAX_OUTGOING_BYTES,
+                MAX_LINGERING_BYTES,
                 Some(RESPONSE_TIMEOUT),
-                outgoing,
+                &socket_metrics.responses_aborted,
+                &socket_metrics.responses_rejected,
             ),
             to_status,
             socket_metrics: Arc::new(socket_metrics.clone()),

@@ -71,7 +71,8 @@ impl<B> ResponseBody<B> {
         body: B,
         budgets: &Budgets,
         connection: u64,
-        (token, detector): (Arc<CancelToken>, Arc<StallDetector>),
+        token: Arc<CancelToken>,
+        detector: Arc<StallDetector>,
         call: Option<SharePermit>,
         open: Option<OpenRequest>,
     ) -> ResponseBody<B> {

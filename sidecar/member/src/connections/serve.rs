@@ -34,10 +34,11 @@ use tonic::codegen::http::{Request, Response, Version};
 use tonic::service::Routes;
 use tonic::transport::server::Connected;
 
-/// Receive windows in bytes: of a request, and of a connection. Larger ones would gain nothing over a local
-/// socket. The transport holds back small frames until half of the connection's window is used, and counts
-/// 256 bytes for each: this is exactly enough for [`MAX_STREAMS`] small requests at once.
-const RECEIVE_WINDOWS: (u32, u32) = (64 << 10, 512 * MAX_STREAMS);
+/// Receive window of a request. A larger one would gain nothing over a local socket.
+const STREAM_WINDOW_BYTES: u32 = 64 << 10;
+/// Receive window of a connection. The transport holds back small frames until half of it is used, and counts 256 bytes
+/// for each: this is exactly enough for [`MAX_STREAMS`] small requests at once.
+const CONNECTION_WINDOW_BYTES: u32 = 512 * MAX_STREAMS;
 /// Largest number of open requests of one connection. gRPC libraries queue further ones without an error, so this exceeds the
 /// limit of subscriptions: a client reaches that limit and its error first, and has streams left for other requests.
 const MAX_STREAMS: u32 = 1_280;
@@ -48,8 +49,10 @@ const MAX_REMOTE_HEADER_BYTES: u32 = 16 << 10;
 /// Largest number of requests that a connection may send before it is authenticated. HPACK lets a few kilobytes encode a
 /// thousand requests, each with a large token.
 const MAX_UNAUTHENTICATED_REQUESTS: usize = 16;
-/// Bounds on discarding the body of a rejected request: bytes and time.
-const DISCARD_LIMITS: (usize, Duration) = (8 << 20, Duration::from_secs(2));
+/// How much of the body of a rejected request is read and discarded.
+const MAX_DISCARDED_BYTES: usize = 8 << 20;
+/// How long that may take.
+const DISCARD_TIMEOUT: Duration = Duration::from_secs(2);
 /// Time for the requests in flight after GOAWAY.
 const MIGRATION_TIMEOUT: Duration = Duration::from_secs(60);
 /// Largest size of a request's head over HTTP/1.1, in bytes, and largest number of headers: more
@@ -206,8 +209,9 @@ impl ConnectionService {
         let permit = is_counted.then(|| budgets.requests.acquire(connection, 1, &token).ok());
         let response = if let Some(None) = permit { response.map(|_| Body::empty()) } else { response };
         Box::pin(ready(Ok(response.map(|body| {
-            let ends = (token, self.detector.clone());
-            let body = ResponseBody::new(body, budgets, connection, ends, permit.flatten(), Some(open));
+            let detector = self.detector.clone();
+            let body =
+                ResponseBody::new(body, budgets, connection, token, detector, permit.flatten(), Some(open));
             body.http(http_api.is_some()).with_observation(observation)
         }))))
     }
@@ -247,14 +251,8 @@ impl ConnectionService {
             let memory = response.extensions_mut().remove::<ResponseMemory>();
             let page_permit = response.extensions_mut().remove::<PagePermitExtension>();
             let response = response.map(|body| {
-                let body = ResponseBody::new(
-                    body,
-                    &budgets,
-                    connection,
-                    (token, detector),
-                    Some(permit),
-                    Some(open),
-                );
+                let body =
+                    ResponseBody::new(body, &budgets, connection, token, detector, Some(permit), Some(open));
                 body.http(is_http).with_memory(memory).with_observation(observation).with_work(work)
             });
             // The response is counted from here on.
@@ -316,10 +314,10 @@ impl hyper::service::Service<Request<hyper::body::Incoming>> for ConnectionServi
 
 /// Reads the body of a rejected HTTP/1 request: a client that is still sending would see a broken connection, and not the response.
 pub(crate) async fn discard_body(version: Version, body: hyper::body::Incoming) {
-    let mut body = Limited::new(body, DISCARD_LIMITS.0);
+    let mut body = Limited::new(body, MAX_DISCARDED_BYTES);
     let discard = async { while version != Version::HTTP_2 && matches!(body.frame().await, Some(Ok(_))) {} };
     // The response is sent in any case.
-    let _ = tokio::time::timeout(DISCARD_LIMITS.1, discard).await;
+    let _ = tokio::time::timeout(DISCARD_TIMEOUT, discard).await;
 }
 
 fn connection_builder(
@@ -340,8 +338,8 @@ fn connection_builder(
     builder
         .http2()
         .timer(TokioTimer::new())
-        .initial_stream_window_size(RECEIVE_WINDOWS.0)
-        .initial_connection_window_size(RECEIVE_WINDOWS.1)
+        .initial_stream_window_size(STREAM_WINDOW_BYTES)
+        .initial_connection_window_size(CONNECTION_WINDOW_BYTES)
         .max_concurrent_streams(MAX_STREAMS)
         // The default, 20, ends the connection of a client that cancels many requests at once on a busy machine.
         .max_pending_accept_reset_streams(MAX_STREAMS as usize)

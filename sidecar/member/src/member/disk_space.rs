@@ -15,8 +15,10 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::Instant;
 
-/// Pause between two checks of the free space: close to a bound, and otherwise.
-const CHECK_INTERVALS: (Duration, Duration) = (Duration::from_millis(50), Duration::from_secs(1));
+/// Pause between two checks of the free space.
+const CHECK_INTERVAL: Duration = Duration::from_secs(1);
+/// The same while the free space is close to a bound.
+const FAST_CHECK_INTERVAL: Duration = Duration::from_millis(50);
 /// Pause between two checks while a member waits for space.
 const WAIT_INTERVAL: Duration = Duration::from_millis(250);
 /// Time after which a start is tried again although no more space is free: free space does not reflect quotas.
@@ -136,7 +138,7 @@ pub(super) async fn watch(shared: Arc<Shared>) {
         space.note_decision(summary.borrow_and_update().no_room);
         let is_far_from_limits = space.ensure_ballast() && space.is_far_from_limits();
         tokio::select! {
-            () = tokio::time::sleep(if is_far_from_limits { CHECK_INTERVALS.1 } else { CHECK_INTERVALS.0 }) => {}
+            () = tokio::time::sleep(if is_far_from_limits { CHECK_INTERVAL } else { FAST_CHECK_INTERVAL }) => {}
             Ok(()) = summary.changed() => {}
         }
     }

@@ -251,7 +251,8 @@ impl Recovery {
     pub fn new(
         context: Context,
         checkpoints: Checkpoints,
-        (data_dir, name): (PathBuf, String),
+        data_dir: PathBuf,
+        name: String,
         replacements: mpsc::Sender<LogReplacement>,
     ) -> Recovery {
         Recovery(Arc::new(Inner {

@@ -316,7 +316,8 @@ struct GreetedStream {
 /// stream because of another.
 async fn open_greeted_stream(
     context: &Context,
-    (address, listed): (&str, bool),
+    address: &str,
+    listed: bool,
     kind: StreamKind,
     own: &Identity,
 ) -> Result<GreetedStream, DialError> {
@@ -354,16 +355,17 @@ struct Peer {
 /// Opens a stream, and checks the greeting of the peer.
 async fn open(
     context: &Context,
-    target: (&str, bool),
+    address: &str,
+    listed: bool,
     kind: StreamKind,
     own: &Identity,
     frames: Frames,
 ) -> Result<(Peer, Streaming<Greeting>), DialError> {
     let GreetedStream { greeting, responses, remote, greeted } =
-        open_greeted_stream(context, target, kind, own).await?;
+        open_greeted_stream(context, address, listed, kind, own).await?;
     let greeting = greeting.ok_or(GreetingError::Malformed)?;
     let member = check_greeting(own, &greeting)?;
-    if greeting.fenced && !target.1 {
+    if greeting.fenced && !listed {
         // A fenced copy must not hold the only connection to its member id when the original returns.
         return Err(DialError::Fenced);
     }
@@ -405,19 +407,18 @@ async fn connect(context: &Context, address: &str, listed: bool) -> Result<(), D
     let mut identity = context.identity();
     let own = identity.borrow_and_update().clone();
     // Each connection resolves the name again, and uses the certificates that are current then.
-    let target = (address, listed);
     let (outbox, space) = (context.outbox.clone(), context.shared.space().clone());
     let (link, Lanes { control, data, bulk }) =
         Link::new(NEXT_LINK.fetch_add(1, Ordering::Relaxed), outbox, space);
-    let (peer, mut control) = open(context, target, StreamKind::Control, &own, control).await?;
+    let (peer, mut control) = open(context, address, listed, StreamKind::Control, &own, control).await?;
     let Peer { member, incarnation, name, remote, process } = peer;
     if member == own.member {
         return Err(DialError::Own);
     }
     let _claim = LinkClaim::take(context, member, LinkedPeer { address: address.to_owned(), process })
         .ok_or(DialError::AlreadyLinked)?;
-    let (on_data, mut data) = open(context, target, StreamKind::Data, &own, data).await?;
-    let (on_bulk, mut bulk) = open(context, target, StreamKind::Bulk, &own, bulk).await?;
+    let (on_data, mut data) = open(context, address, listed, StreamKind::Data, &own, data).await?;
+    let (on_bulk, mut bulk) = open(context, address, listed, StreamKind::Bulk, &own, bulk).await?;
     if on_data.member != member || on_bulk.member != member {
         return Err(DialError::Mixed);
     }

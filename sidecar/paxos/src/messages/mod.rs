@@ -18,7 +18,8 @@ pub use handshake::{Counters, Hello, Welcome};
 pub use membership::{LeaderTransfer, Retire};
 pub use reads::{ReadPoint, ReadPointRequest};
 pub use replication::{
-    Accept, Accepted, AlreadyChosen, ChainPoint, Diverged, Heartbeat, HeartbeatReply, Watermark,
+    Accept, Accepted, AlreadyChosen, ChainPoint, Diverged, ForwardsTaken, Heartbeat, HeartbeatReply,
+    Watermark,
 };
 pub use snapshots::{SnapshotChunk, SnapshotRequest};
 

@@ -70,14 +70,22 @@ pub struct Heartbeat {
     /// The member from which the receiver should fetch if it has much to learn: the least busy one that has
     /// the data.
     pub source: Option<MemberId>,
-    /// The receiver's incarnation, and the sequence number of its last forwarded command that the leader has
-    /// taken under this ballot. The receiver need not send commands up to it again.
-    pub taken: Option<(Incarnation, u64)>,
+    /// The receiver's forwarded commands that the leader has taken under this ballot. It need not send them again.
+    pub taken: Option<ForwardsTaken>,
     /// The highest counters that the leader has seen of each other member of the newest configuration.
     pub counters: Vec<(MemberId, Counters)>,
     /// Whether the voters that are up and have disk space are no quorum. Then appends are rejected, and members with full
     /// disks vote.
     pub quorum_full: bool,
+}
+
+/// The prefix of a member's forwarded commands that the leader has taken.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct ForwardsTaken {
+    /// The incarnation that forwarded them.
+    pub incarnation: Incarnation,
+    /// The sequence number of the last one.
+    pub through: u64,
 }
 
 /// The response to [`Heartbeat`]: the sender has promised no ballot above this one.

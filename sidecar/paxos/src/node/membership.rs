@@ -32,12 +32,19 @@ struct Transfer {
     announced: bool,
 }
 
+/// A request that waits for the leadership transfer.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct TransferRequest {
+    request: RequestId,
+    /// Whether it announced a stop.
+    stopping: bool,
+}
+
 /// The leadership transfer and the requests that wait for it.
 #[derive(Debug, Default)]
 pub(crate) struct Membership {
     leader_transfer: Option<Transfer>,
-    /// The waiting requests, and whether each announced a stop.
-    transfer_requests: Vec<(RequestId, bool)>,
+    transfer_requests: Vec<TransferRequest>,
     /// Requests to make this member the leader, which the current leader must agree to, and their deadline.
     takeover_requests: Option<(Instant, Vec<RequestId>)>,
 }
@@ -73,7 +80,7 @@ impl Membership {
         shared: &mut Shared,
         outcome: impl Fn(bool) -> Result<AdminOutcome, Rejection>,
     ) {
-        for (request, stopping) in core::mem::take(&mut self.transfer_requests) {
+        for TransferRequest { request, stopping } in core::mem::take(&mut self.transfer_requests) {
             shared.output(Output::AdminReply { request, outcome: outcome(stopping) });
         }
     }
@@ -282,7 +289,7 @@ impl Node {
             let outcome = Ok(AdminOutcome::Transferred(self.shared.me));
             return self.shared.output(Output::AdminReply { request, outcome });
         }
-        self.begin_leader_transfer(now, to, Some((request, false)));
+        self.begin_leader_transfer(now, to, Some(TransferRequest { request, stopping: false }));
     }
 
     /// Rejects what only the leader can do.
@@ -311,7 +318,7 @@ impl Node {
     pub(crate) fn prepare_stop(&mut self, now: Instant, request: RequestId) {
         self.announce_stop(now);
         if self.proposer.as_ref().is_some_and(|p| p.is_leading()) {
-            return self.begin_leader_transfer(now, None, Some((request, true)));
+            return self.begin_leader_transfer(now, None, Some(TransferRequest { request, stopping: true }));
         }
         self.step_down("stopping");
         self.shared.output(Output::AdminReply { request, outcome: Ok(AdminOutcome::StopPrepared) });
@@ -321,13 +328,13 @@ impl Node {
         &mut self,
         now: Instant,
         to: Option<MemberId>,
-        requester: Option<(RequestId, bool)>,
+        requester: Option<TransferRequest>,
     ) {
         let target = to
             .filter(|m| self.can_take_over(*m))
             .or_else(|| if to.is_some() { None } else { self.best_successor(|_| true) });
         let Some(to) = target else {
-            if let Some((request, _)) = requester {
+            if let Some(TransferRequest { request, .. }) = requester {
                 self.shared.output(Output::AdminReply { request, outcome: Err(Rejection::NotTransferred) });
             }
             return;

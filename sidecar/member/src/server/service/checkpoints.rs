@@ -40,7 +40,9 @@ impl Service {
         })?;
         let SaveBegin { index, length, digest, offset } = begin;
         let announced = match (length, parse_digest(&digest)?) {
-            (Some(length), Some(digest)) => Some((length, digest)),
+            (Some(length), Some(digest)) => {
+                Some(synod_paxos::value::Checkpoint { index: Index(index), length, digest })
+            }
             (None, None) => None,
             _ => return Err(invalid("give the length and the digest of the state, or neither")),
         };

@@ -220,7 +220,7 @@ mod tests {
             lease: Duration::ZERO,
             chain: None,
             source: None,
-            taken: Some((Incarnation(3), 8)),
+            taken: Some(synod_paxos::messages::ForwardsTaken { incarnation: Incarnation(3), through: 8 }),
             counters: Vec::new(),
             quorum_full: true,
         };

@@ -7,7 +7,7 @@ use super::common::{
 use super::{Malformed, OnWire};
 use std::time::Duration;
 use synod_paxos::messages::{
-    Accept, Accepted, AlreadyChosen, Diverged, Heartbeat, HeartbeatReply, Watermark,
+    Accept, Accepted, AlreadyChosen, Diverged, ForwardsTaken, Heartbeat, HeartbeatReply, Watermark,
 };
 use synod_paxos::{Incarnation, MemberId};
 use synod_proto::peer::v1 as peer;
@@ -178,10 +178,10 @@ impl OnWire for Diverged {
     }
 }
 
-fn last_forward_to_wire((incarnation, through): (Incarnation, u64)) -> peer::ForwardsTaken {
+fn last_forward_to_wire(ForwardsTaken { incarnation, through }: ForwardsTaken) -> peer::ForwardsTaken {
     peer::ForwardsTaken { incarnation: incarnation.0, through }
 }
 
-fn last_forward_from_wire(wire: peer::ForwardsTaken) -> Result<(Incarnation, u64), Malformed> {
-    Ok((Incarnation(check_count(wire.incarnation)?), wire.through))
+fn last_forward_from_wire(wire: peer::ForwardsTaken) -> Result<ForwardsTaken, Malformed> {
+    Ok(ForwardsTaken { incarnation: Incarnation(check_count(wire.incarnation)?), through: wire.through })
 }

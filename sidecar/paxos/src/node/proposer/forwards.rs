@@ -1,7 +1,7 @@
 //! The leader's side of forwarded commands: each is taken once, in the order of its sequence number.
 
 use super::batches::QueuedCommand;
-use crate::messages::{Forward, ForwardOutcome, ForwardReply};
+use crate::messages::{Forward, ForwardOutcome, ForwardReply, ForwardsTaken};
 use crate::node::Node;
 use crate::types::{Ballot, Incarnation, MemberId, RequestId};
 use crate::value::{Command, Origin};
@@ -26,10 +26,10 @@ pub(crate) struct ReceivedForwards {
 impl Node {
     /// Sequence number of the last forwarded command that this leader took from a peer, with the peer's
     /// incarnation.
-    pub(crate) fn last_accepted_forward(&self, peer: MemberId) -> Option<(Incarnation, u64)> {
+    pub(crate) fn last_accepted_forward(&self, peer: MemberId) -> Option<ForwardsTaken> {
         let incarnation = self.peers.of(peer).incarnation;
         let taken = self.proposer.as_ref()?.taken.get(&(peer, incarnation))?;
-        Some((incarnation, taken.through))
+        Some(ForwardsTaken { incarnation, through: taken.through })
     }
 
     /// Handles a command that a peer forwarded. A command is taken once, under the ballot that it was meant for.

@@ -3,10 +3,10 @@
 use super::{Appends, InFlight, MAX_ABANDONED_BYTES, Stage};
 use crate::io::Rejection;
 use crate::limits::{ITEM_BYTES, REQUEST_ITEMS};
-use crate::messages::{Forward, ForwardOutcome, ForwardReply};
+use crate::messages::{Forward, ForwardOutcome, ForwardReply, ForwardsTaken};
 use crate::node::shared::Shared;
 use crate::state_machine::Reply;
-use crate::types::{Ballot, Incarnation, Instant, RequestId};
+use crate::types::{Ballot, Instant, RequestId};
 use alloc::collections::{BTreeMap, BTreeSet, VecDeque};
 use alloc::vec::Vec;
 use bytes::Bytes;
@@ -86,10 +86,10 @@ impl Appends {
         &mut self,
         shared: &Shared,
         ballot: Ballot,
-        taken: Option<(Incarnation, u64)>,
+        taken: Option<ForwardsTaken>,
     ) {
-        let own = taken.filter(|(incarnation, _)| *incarnation == shared.incarnation);
-        if let Some((_, through)) = own
+        let own = taken.filter(|taken| taken.incarnation == shared.incarnation);
+        if let Some(ForwardsTaken { through, .. }) = own
             && self.forwarded.is_some_and(|(under, _)| under == ballot)
         {
             self.note_accepted_through(through);
