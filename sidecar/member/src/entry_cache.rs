@@ -6,6 +6,7 @@
 
 use parking_lot::Mutex;
 use std::collections::VecDeque;
+use std::ops::RangeInclusive;
 use std::sync::atomic::{AtomicU64, Ordering};
 use synod_paxos::state_machine::SystemState;
 use synod_paxos::value::{Entry, LogEntry};
@@ -156,10 +157,11 @@ impl EntryCache {
     /// `from` is not in the cache, the error is the last index that must be read from the disk.
     pub fn entries(
         &self,
-        (from, through): (Index, Index),
+        range: RangeInclusive<Index>,
         entries: usize,
         bytes: usize,
     ) -> Result<Vec<LogEntry>, Index> {
+        let (from, through) = range.into_inner();
         let state = self.state.lock();
         let first = match state.batches.front() {
             Some(batch) => batch.first,

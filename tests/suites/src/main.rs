@@ -102,8 +102,12 @@ fn check(tests: &[Test], has_tools: bool) -> Result<()> {
     }
     for Test { name, package_name, suite, .. } in tests {
         let package = package_name.as_str();
-        if let Some(suite) = suite.filter(|suite| TOOLS.contains(&package) && !suite.tools().contains(&package)) {
-            problems.push(format!("the suite {suite} does not compile {package}, which has {name}: see `Suite::tools`"));
+        if let Some(suite) =
+            suite.filter(|suite| TOOLS.contains(&package) && !suite.tools().contains(&package))
+        {
+            problems.push(format!(
+                "the suite {suite} does not compile {package}, which has {name}: see `Suite::tools`"
+            ));
         }
     }
     for test in sources::uncompiled(tests, if has_tools { &[] } else { &TOOLS })? {

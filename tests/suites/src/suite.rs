@@ -5,7 +5,8 @@ use serde::Serialize;
 use std::fmt;
 
 /// The test tools: packages that only the suites which need them compile. Their own tests are the suite [`Suite::Tools`].
-pub(crate) const TOOLS: [&str; 5] = ["synod-bench", "synod-demo", "synod-e2e", "synod-mutants", "synod-search"];
+pub(crate) const TOOLS: [&str; 5] =
+    ["synod-bench", "synod-demo", "synod-e2e", "synod-mutants", "synod-search"];
 
 /// A named set of tests. `make test-NAME` installs what the suite needs and runs it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, ValueEnum)]

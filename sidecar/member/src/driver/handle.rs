@@ -122,6 +122,20 @@ pub enum RequestError {
     Stopping,
 }
 
+/// The limits of one read from the log.
+#[derive(Clone, Copy, Debug)]
+pub struct PageSize {
+    /// At most this many entries.
+    pub entries: usize,
+    /// About this many bytes.
+    pub bytes: usize,
+}
+
+impl PageSize {
+    /// A single entry, of any size.
+    pub const ONE: PageSize = PageSize { entries: 1, bytes: 1 };
+}
+
 /// A handle to a running driver; clones share it.
 #[derive(Clone, Debug)]
 pub struct Handle(pub(super) Arc<HandleInner>);
@@ -465,9 +479,9 @@ impl Handle {
         &self,
         from: Index,
         through: Index,
-        (entries, bytes): (usize, usize),
+        PageSize { entries, bytes }: PageSize,
     ) -> Result<Vec<LogEntry>, StorageError> {
-        match self.0.cache.entries((from, through), entries, bytes) {
+        match self.0.cache.entries(from..=through, entries, bytes) {
             Ok(found) => Ok(found),
             Err(stored) => self.read_stored(move |reader| reader.entries(from, stored, entries, bytes)).await,
         }
@@ -487,7 +501,7 @@ impl Handle {
         indexes: &[Index],
         bytes: usize,
     ) -> Result<Vec<LogEntry>, StorageError> {
-        let cached = |index: Index| self.0.cache.entries((index, index), 1, 1).ok();
+        let cached = |index: Index| self.0.cache.entries(index..=index, 1, 1).ok();
         let (mut found, mut left) = (Vec::new(), bytes.max(1));
         while let Some((next, rest)) = indexes[found.len()..].split_first().filter(|_| left > 0) {
             let more = match cached(*next) {

@@ -19,7 +19,7 @@ mod responses;
 
 pub use crate::entry_cache::{EntryCache, Position};
 use handle::HandleInner;
-pub use handle::{APPENDS_IN_FLIGHT_BYTES, CommandOutcome, Handle, ReplyChannel, RequestError};
+pub use handle::{APPENDS_IN_FLIGHT_BYTES, CommandOutcome, Handle, PageSize, ReplyChannel, RequestError};
 pub(crate) use handle::{Command, TailReader};
 pub use peers::Identity;
 pub(crate) use peers::Link;

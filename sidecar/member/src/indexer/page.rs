@@ -1,12 +1,13 @@
 //! Derives postings from the log.
 
 use crate::driver::Handle;
+use crate::driver::PageSize;
 use crate::storage::StorageError;
 use synod_index::{Posting, Span};
 use synod_paxos::Index;
 
-/// Approximate limits of one read from the log: entries and bytes.
-const BOUNDS: (usize, usize) = (4_096, 1 << 20);
+/// Approximate limits of one read from the log.
+const BOUNDS: PageSize = PageSize { entries: 4_096, bytes: 1 << 20 };
 /// Postings after which a page ends, so that indexing it keeps no thread of the runtime for long.
 const MAX_POSTINGS: usize = 16_384;
 

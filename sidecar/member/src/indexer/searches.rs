@@ -2,6 +2,7 @@
 
 use crate::blocking::run_blocking;
 use crate::driver::Handle;
+use crate::driver::PageSize;
 use std::collections::BTreeMap;
 use std::time::Duration;
 use synod_paxos::query::{Term, TermQuery};
@@ -62,7 +63,7 @@ async fn run_batch(handle: &Handle, searches: Vec<Search>) -> BTreeMap<RequestId
 
 /// The entry at `index` without its payload; `None` if it cannot be read by the deadline.
 async fn read_fields(handle: &Handle, index: Index, deadline: Instant) -> Option<Entry> {
-    let reading = handle.entries(index, index, (1, 1));
+    let reading = handle.entries(index, index, PageSize::ONE);
     let mut entry = tokio::time::timeout_at(deadline, reading).await.ok()?.ok()?.pop()?.entry;
     entry.payload.clear();
     Some(entry.copied())

@@ -6,7 +6,7 @@ mod view;
 mod watches;
 
 pub(crate) use state::State;
-pub(crate) use view::{IndexError, IndexView};
+pub(crate) use view::{IndexError, IndexRange, IndexView};
 pub(crate) use watches::MatchWatch;
 
 use crate::entry_cache::EntryCache;

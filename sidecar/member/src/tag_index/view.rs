@@ -15,6 +15,13 @@ const COUNT_PAGE: u64 = 4_096;
 /// A count's budget for each match that it may find.
 const COUNT_BUDGET_PER_MATCH: u64 = 4;
 
+/// The indexes `(after, through]`.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct IndexRange {
+    pub(crate) after: Index,
+    pub(crate) through: Index,
+}
+
 /// The index at one moment. It covers every retained entry up to [`IndexView::through`], without a hole.
 ///
 /// Trimmed entries may be missing: the log's first index *after* a search says what it covered. Searches compare hashes,
@@ -42,25 +49,27 @@ impl IndexView {
         self.through
     }
 
-    fn span(&self, (after, through): (Index, Index)) -> Span {
+    fn span(&self, IndexRange { after, through }: IndexRange) -> Span {
         Span { first: after.0.saturating_add(1), last: through.min(self.through).0 }
     }
 
     /// False only if certainly no entry in `(after, through()]` matches. Never blocks.
     pub(super) fn may_match(&self, query: &TermQuery, after: Index) -> bool {
-        let may_exist = |term: &Term| !self.view.is_absent(term.0, self.span((after, self.through)));
+        let may_exist = |term: &Term| {
+            !self.view.is_absent(term.0, self.span(IndexRange { after, through: self.through }))
+        };
         let may_match = |item: &QueryItem<Term>| {
             item.tags.iter().all(may_exist) && (item.types.is_empty() || item.types.iter().any(may_exist))
         };
         query.matches_all() || query.items.iter().any(may_match)
     }
 
-    /// Whether a search in `(after, through]` reads no file.
-    pub(crate) fn is_in_memory(&self, range: (Index, Index)) -> bool {
+    /// Whether a search in `range` reads no file.
+    pub(crate) fn is_in_memory(&self, range: IndexRange) -> bool {
         self.view.is_in_memory(self.span(range))
     }
 
-    /// Finds up to `limit` matches in `(after, through]`, as far as the view covers that. Blocks. See
+    /// Finds up to `limit` matches in `range`, as far as the view covers that. Blocks. See
     /// [`synod_index::View::search`] for the budget.
     ///
     /// # Panics
@@ -68,7 +77,8 @@ impl IndexView {
     pub(crate) fn search(
         &self,
         query: &TermQuery,
-        (range, direction): ((Index, Index), Direction),
+        range: IndexRange,
+        direction: Direction,
         limit: usize,
         budget: &mut usize,
     ) -> Result<Matches, IndexError> {
@@ -87,7 +97,8 @@ impl IndexView {
         after: Index,
         budget: &mut usize,
     ) -> Result<FirstMatch, IndexError> {
-        let found = self.search(query, ((after, self.through), Direction::Forward), 1, budget)?;
+        let found =
+            self.search(query, IndexRange { after, through: self.through }, Direction::Forward, 1, budget)?;
         Ok(match (found.indexes.first(), found.resume_at) {
             (Some(index), _) => FirstMatch::Found(Index(*index)),
             (None, Some(_)) => FirstMatch::Exhausted,
@@ -102,7 +113,13 @@ impl IndexView {
         let (mut budget, mut count) = (budget.max(limits::PAGE_CANDIDATES), 0);
         while count < limit && budget > 0 {
             let page = (limit - count).min(COUNT_PAGE) as usize;
-            let found = self.search(query, ((after, self.through), Direction::Forward), page, &mut budget)?;
+            let found = self.search(
+                query,
+                IndexRange { after, through: self.through },
+                Direction::Forward,
+                page,
+                &mut budget,
+            )?;
             count += found.indexes.len() as u64;
             let Some(next) = found.resume_at else { break };
             after = Index(next).previous();

@@ -20,10 +20,12 @@ use synod_proto::v1::{
     ReadResponse, Reason, SubscribeRequest, SubscribeResponse, TailRequest,
 };
 
-/// Entries in one page: the default and the maximum.
-const PAGE_ENTRIES: (u64, u64) = (1_024, 4_096);
-/// Approximate payload bytes in one page: the default and the maximum.
-const PAGE_BYTES: (u64, u64) = (256 << 10, 1 << 20);
+/// Entries in one page.
+const DEFAULT_PAGE_ENTRIES: u64 = 1_024;
+const MAX_PAGE_ENTRIES: u64 = 4_096;
+/// Approximate payload bytes in one page.
+const DEFAULT_PAGE_BYTES: u64 = 256 << 10;
+const MAX_PAGE_BYTES: u64 = 1 << 20;
 
 /// The indexes of the appended entries, which never change.
 #[derive(Debug, Serialize, JsonSchema)]
@@ -167,8 +169,8 @@ pub(super) async fn tail(service: &Service, incoming: ApiRequest) -> ApiResult {
 fn page_request(query: &input::Query) -> Result<ReadRequest, Problem> {
     Ok(ReadRequest {
         from: 0,
-        limit: query.bounded_number("limit", PAGE_ENTRIES.0, PAGE_ENTRIES.1)?,
-        max_bytes: u32::try_from(query.bounded_number("max_bytes", PAGE_BYTES.0, PAGE_BYTES.1)?)
+        limit: query.bounded_number("limit", DEFAULT_PAGE_ENTRIES, MAX_PAGE_ENTRIES)?,
+        max_bytes: u32::try_from(query.bounded_number("max_bytes", DEFAULT_PAGE_BYTES, MAX_PAGE_BYTES)?)
             .unwrap_or(u32::MAX),
         reverse: query.flag("reverse")?,
         consistency: Some(query.consistency()?),

@@ -40,8 +40,8 @@ impl Query {
             let undecodable = || Problem::invalid(format!("{pair} is not percent-encoded UTF-8"));
             let name = percent_decode(name, true).ok_or_else(undecodable)?;
             let value = percent_decode(value, true).ok_or_else(undecodable)?;
-            let Some((_, kind, _)) = known.iter().find(|(known, ..)| *known == name) else {
-                let known: Vec<&str> = known.iter().map(|(name, ..)| *name).collect();
+            let Some(parameter) = known.iter().find(|known| known.name == name) else {
+                let known: Vec<&str> = known.iter().map(|known| known.name).collect();
                 let known = if known.is_empty() { "none".to_owned() } else { known.join(", ") };
                 return Err(Problem::invalid(format!(
                     "the parameter {name} is not known here; known: {known}"
@@ -49,8 +49,8 @@ impl Query {
             };
             let values = found.entry(name.clone()).or_default();
             values.push(value);
-            match kind {
-                Value::List(_, max) if values.len() > *max => {
+            match parameter.value {
+                Value::List(_, max) if values.len() > max => {
                     return Err(Problem::invalid(format!(
                         "the parameter {name} is given more than {max} times"
                     )));
@@ -252,9 +252,10 @@ pub(super) fn is_json(headers: &HeaderMap) -> bool {
 #[cfg(test)]
 mod tests {
     #![allow(clippy::unwrap_used)]
+    use super::super::parameters::param;
     use super::*;
 
-    const N: &Parameter = &("n", Value::Number(0, u64::MAX), "");
+    const N: &Parameter = &param("n", Value::Number(0, u64::MAX), "");
 
     #[test]
     fn percent_encoding_is_decoded() {
@@ -267,7 +268,7 @@ mod tests {
 
     #[test]
     fn list_is_repeated_up_to_its_bound() {
-        let parse = |text| Query::parse(Some(text), &[&("n", Value::List(&Value::AnyText, 2), "")]);
+        let parse = |text| Query::parse(Some(text), &[&param("n", Value::List(&Value::AnyText, 2), "")]);
         assert_eq!(parse("n=2&n=1").unwrap().numbers("n").unwrap(), [2, 1]);
         assert!(parse("n=1&n=2&n=3").is_err());
     }

@@ -168,8 +168,8 @@ fn parse_request(parts: &Parts) -> Result<(&'static Route, String, input::Query)
     let query = input::Query::parse(parts.uri.query(), &route.parameters());
     let query =
         query.map_err(|problem| if route.endpoint.is_append() { problem.of_append() } else { problem })?;
-    if let Some((missing, _, meaning)) = route.missing_parameter(&query) {
-        return Err(Problem::invalid(format!("{missing} is missing: {meaning}")));
+    if let Some(missing) = route.missing_parameter(&query) {
+        return Err(Problem::invalid(format!("{} is missing: {}", missing.name, missing.description)));
     }
     Ok((route, name, query))
 }

@@ -2,7 +2,7 @@
 
 use super::append_body::NewEntries;
 use super::filter::JsonQuery;
-use super::parameters::{Parameter, TAG, Value as ValueType};
+use super::parameters::{Parameter, TAG, Value as ValueType, param};
 use super::problem::{self, ProblemDetails};
 use super::routes::{Endpoint, ROUTES, ResponseKind, Route};
 use schemars::SchemaGenerator;
@@ -36,14 +36,15 @@ pub(super) fn document() -> Value {
 
 fn operation(route: &Route, failure: &Value, schemas: &mut SchemaGenerator) -> Value {
     let variables = [
-        ("name", ValueType::Text(253), "The name: 1 to 253 bytes without control characters."),
-        ("index", ValueType::Number(0, u64::MAX), "The last index that the state includes."),
-        ("tag", TAG, "The stream's tag: 1 to 255 bytes without control characters."),
+        param("name", ValueType::Text(253), "The name: 1 to 253 bytes without control characters."),
+        param("index", ValueType::Number(0, u64::MAX), "The last index that the state includes."),
+        param("tag", TAG, "The stream's tag: 1 to 255 bytes without control characters."),
     ];
-    let in_path = variables.iter().filter(|(name, ..)| route.path.contains(&format!("{{{name}}}")));
+    let in_path = variables.iter().filter(|spec| route.path.contains(&format!("{{{}}}", spec.name)));
     let mut parameters: Vec<_> = in_path.map(|spec| parameter(spec, "path", true, schemas)).collect();
     let query = route.parameters().into_iter();
-    parameters.extend(query.map(|spec| parameter(spec, "query", route.required.contains(&spec.0), schemas)));
+    parameters
+        .extend(query.map(|spec| parameter(spec, "query", route.required.contains(&spec.name), schemas)));
     parameters.extend(route.headers.iter().map(|spec| parameter(spec, "header", false, schemas)));
     let content = match route.response_kind {
         ResponseKind::Json(shape) => json!({ "application/json": { "schema": shape(schemas).to_value() } }),
@@ -89,13 +90,13 @@ fn operation(route: &Route, failure: &Value, schemas: &mut SchemaGenerator) -> V
 }
 
 fn parameter(
-    (name, value, meaning): &Parameter,
+    Parameter { name, value, description }: &Parameter,
     location: &str,
     is_required: bool,
     schemas: &mut SchemaGenerator,
 ) -> Value {
     let mut parameter =
-        json!({ "name": name, "in": location, "required": is_required, "description": meaning });
+        json!({ "name": name, "in": location, "required": is_required, "description": description });
     let schema = value_schema(value, schemas);
     match value {
         ValueType::Query => parameter["content"] = json!({ "application/json": { "schema": schema } }),

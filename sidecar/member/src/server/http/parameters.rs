@@ -25,94 +25,117 @@ pub(super) enum Value {
     Query,
 }
 
-/// A parameter: its name, its type, and its description.
-pub(super) type Parameter = (&'static str, Value, &'static str);
+/// A parameter in the path, the query string or a header.
+#[derive(Debug)]
+pub(super) struct Parameter {
+    pub(super) name: &'static str,
+    pub(super) value: Value,
+    pub(super) description: &'static str,
+}
+
+pub(super) const fn param(name: &'static str, value: Value, description: &'static str) -> Parameter {
+    Parameter { name, value, description }
+}
 
 const INDEXES: Value = Value::Number(0, u64::MAX);
 
-pub(super) const TIMEOUT: &[Parameter] =
-    &[("timeout_ms", Value::Number(1, 600_000), "Timeout in milliseconds, 1 to 600000; 30000 by default.")];
+pub(super) const TIMEOUT: &[Parameter] = &[param(
+    "timeout_ms",
+    Value::Number(1, 600_000),
+    "Timeout in milliseconds, 1 to 600000; 30000 by default.",
+)];
 pub(super) const CONSISTENCY: &[Parameter] = &[
-    (
+    param(
         "consistency",
         Value::Word(&["linearizable", "sequential", "stale-bounded"]),
         "linearizable (the default), sequential or stale-bounded.",
     ),
-    ("at_least", INDEXES, "With sequential: wait until this member has applied this index."),
-    (
+    param("at_least", INDEXES, "With sequential: wait until this member has applied this index."),
+    param(
         "max_staleness_ms",
         Value::Number(0, u32::MAX as u64),
         "With stale-bounded: the maximum staleness, in milliseconds.",
     ),
 ];
 pub(super) const APPEND: &[Parameter] = &[
-    ("fence", INDEXES, "A fencing epoch. The request fails with FENCED if a later leadership has started."),
-    ("minted_at", INDEXES, "An index that the log had when the idempotency key was made."),
+    param(
+        "fence",
+        INDEXES,
+        "A fencing epoch. The request fails with FENCED if a later leadership has started.",
+    ),
+    param("minted_at", INDEXES, "An index that the log had when the idempotency key was made."),
 ];
-pub(super) const FROM: &[Parameter] = &[(
+pub(super) const FROM: &[Parameter] = &[param(
     "from",
     Value::Number(1, u64::MAX),
     "The index of the first entry, from 1; by default the first that can be read.",
 )];
 pub(super) const STREAM: &[Parameter] = &[
-    (
+    param(
         "from",
         Value::IndexOrKeyword(1, "now"),
         "The index of the first entry, from 1, or `now` for new entries only; by default the first that can be read.",
     ),
-    (
+    param(
         "time",
         Value::Time,
         "Start at the first entry with this time (RFC 3339) or a later one, instead of `from`.",
     ),
-    (
+    param(
         "consumer",
         Value::Text(253),
         "Start after the position of this registered consumer, instead of `from`.",
     ),
-    (
+    param(
         "until",
         Value::IndexOrKeyword(0, "tail"),
         "End after this index, or with `tail` after the last entry that is acknowledged now; by default never.",
     ),
 ];
 pub(super) const PAGE: &[Parameter] = &[
-    ("limit", Value::Number(1, 4_096), "Maximum number of entries, 1 to 4096; 1024 by default."),
-    (
+    param("limit", Value::Number(1, 4_096), "Maximum number of entries, 1 to 4096; 1024 by default."),
+    param(
         "max_bytes",
         Value::Number(1, 1 << 20),
         "Approximate maximum size of all payloads in bytes, 1 to 1048576; 262144 by default. At least one entry is returned.",
     ),
 ];
-pub(super) const REVERSE: &[Parameter] = &[(
+pub(super) const REVERSE: &[Parameter] = &[param(
     "reverse",
     Value::Word(&["true", "false"]),
     "true: return the newest entries first, from `from` or the end of the log backwards.",
 )];
 pub(super) const INDEX: &[Parameter] =
-    &[("index", INDEXES, "The last index that the consumer has processed.")];
+    &[param("index", INDEXES, "The last index that the consumer has processed.")];
 pub(super) const SEEK_INDEX: &[Parameter] =
-    &[("index", INDEXES, "The last index that counts as processed; 0 to start before the first entry.")];
-pub(super) const KEY: &[Parameter] =
-    &[("Idempotency-Key", Value::Text(64), "1 to 64 bytes: retries with the same key are appended once.")];
-pub(super) const EXPIRY: &[Parameter] = &[(
+    &[param("index", INDEXES, "The last index that counts as processed; 0 to start before the first entry.")];
+pub(super) const KEY: &[Parameter] = &[param(
+    "Idempotency-Key",
+    Value::Text(64),
+    "1 to 64 bytes: retries with the same key are appended once.",
+)];
+pub(super) const EXPIRY: &[Parameter] = &[param(
     "expiry_ms",
     Value::Number(0, u64::MAX),
     "Milliseconds that the consumer may be inactive before it is removed: 10000 or more; 0 for no limit.",
 )];
 pub(super) const STATE: &[Parameter] = &[
-    ("digest", Value::Digest, "SHA-256 of the whole state, in hexadecimal."),
-    ("length", INDEXES, "Length of the whole state in bytes."),
+    param("digest", Value::Digest, "SHA-256 of the whole state, in hexadecimal."),
+    param("length", INDEXES, "Length of the whole state in bytes."),
 ];
 pub(super) const SAVE: &[Parameter] = &[
-    ("digest", Value::Digest, "SHA-256 of the whole state, in hexadecimal. The received state must have it."),
-    (
+    param(
+        "digest",
+        Value::Digest,
+        "SHA-256 of the whole state, in hexadecimal. The received state must have it.",
+    ),
+    param(
         "offset",
         INDEXES,
         "With digest: the number of bytes that the member already has. The body continues after them.",
     ),
 ];
-pub(super) const LAST_EVENT_ID: &[Parameter] = &[(
+pub(super) const LAST_EVENT_ID: &[Parameter] = &[param(
     "Last-Event-ID",
     Value::Text(64),
     "The id of the last received event, `INDEX@LOG`, or an index. It takes precedence over `from`, `time` and `consumer`.",
@@ -131,78 +154,90 @@ const LEASE_MS: Value = Value::Number(1_000, DAY_MS);
 const ROWS: Value = Value::Number(1, 65_536);
 
 pub(super) const LABELS: &[Parameter] = &[
-    ("type", TAG, "The type of each entry."),
-    ("tag", Value::List(&TAG, limits::TAGS), "A tag to add to each entry; may be repeated."),
+    param("type", TAG, "The type of each entry."),
+    param("tag", Value::List(&TAG, limits::TAGS), "A tag to add to each entry; may be repeated."),
 ];
-pub(super) const EXPECTED: &[Parameter] = &[(
+pub(super) const EXPECTED: &[Parameter] = &[param(
     "expected",
     INDEXES,
     "Append only if this is the index of the last entry of the stream, or without a stream of the log; 0 if there is none. \
      Otherwise the request fails with CONDITION_FAILED.",
 )];
 pub(super) const FILTER: &[Parameter] = &[
-    ("type", Value::List(&TAG, MAX_VALUES), "Only entries of this type; if repeated, of any of them."),
-    ("tag", Value::List(&TAG, limits::TAGS), "Only entries with this tag; if repeated, with all of them."),
-    ("query", Value::Query, "Only entries that match any item of this query, instead of `type` and `tag`."),
+    param("type", Value::List(&TAG, MAX_VALUES), "Only entries of this type; if repeated, of any of them."),
+    param(
+        "tag",
+        Value::List(&TAG, limits::TAGS),
+        "Only entries with this tag; if repeated, with all of them.",
+    ),
+    param(
+        "query",
+        Value::Query,
+        "Only entries that match any item of this query, instead of `type` and `tag`.",
+    ),
 ];
-pub(super) const STREAM_FROM: &[Parameter] = &[(
+pub(super) const STREAM_FROM: &[Parameter] = &[param(
     "from",
     Value::Number(1, u64::MAX),
     "The index at which to begin; 1 by default. The request fails with COMPACTED if that entry was trimmed.",
 )];
 pub(super) const QUEUE: &[Parameter] = &[
-    (
+    param(
         "after",
         INDEXES,
         "Only entries after this index are jobs; by default all. Ignored if the queue exists.",
     ),
-    ("lease_ms", LEASE_MS, "How long a worker has for a job, in milliseconds; 30000 by default."),
-    (
+    param("lease_ms", LEASE_MS, "How long a worker has for a job, in milliseconds; 30000 by default."),
+    param(
         "max_attempts",
         Value::Number(1, 1_000_000),
         "Attempts before a job becomes a dead letter; 5 by default.",
     ),
-    (
+    param(
         "backoff_ms",
         Value::Number(1, DAY_MS),
         "The delay after the first failed attempt, then doubled; 1000 by default.",
     ),
-    ("max_backoff_ms", Value::Number(1, DAY_MS), "The longest such delay; 600000 by default."),
-    (
+    param("max_backoff_ms", Value::Number(1, DAY_MS), "The longest such delay; 600000 by default."),
+    param(
         "order_by",
         TAG,
         "A tag prefix. Jobs with the same tag of this prefix are leased one at a time, oldest first.",
     ),
-    ("max_in_flight", ROWS, "How many jobs the queue tracks at once; 1000 by default."),
-    ("max_dead_letters", ROWS, "With this many dead letters the queue takes no new jobs; 1000 by default."),
+    param("max_in_flight", ROWS, "How many jobs the queue tracks at once; 1000 by default."),
+    param(
+        "max_dead_letters",
+        ROWS,
+        "With this many dead letters the queue takes no new jobs; 1000 by default.",
+    ),
 ];
 pub(super) const CLAIM: &[Parameter] = &[
-    ("max", Value::Number(1, MAX_JOBS as u64), "Maximum number of jobs; 1 by default."),
-    (
+    param("max", Value::Number(1, MAX_JOBS as u64), "Maximum number of jobs; 1 by default."),
+    param(
         "wait_ms",
         Value::Number(0, MAX_WAIT_MS),
         "How long to wait for a job, in milliseconds and in addition to the timeout; 0 by default.",
     ),
 ];
-pub(super) const RECEIPTS: &[Parameter] = &[(
+pub(super) const RECEIPTS: &[Parameter] = &[param(
     "receipt",
     Value::List(&Value::Text(64), MAX_VALUES),
     "The receipt of a claimed job; may be repeated.",
 )];
-pub(super) const DELAY: &[Parameter] = &[(
+pub(super) const DELAY: &[Parameter] = &[param(
     "delay_ms",
     Value::Number(0, DAY_MS),
     "Milliseconds until the jobs are available again; by default the queue's backoff.",
 )];
 pub(super) const ERROR: &[Parameter] =
-    &[("error", Value::AnyText, "Why the attempt failed. A dead letter keeps the first 256 bytes.")];
+    &[param("error", Value::AnyText, "Why the attempt failed. A dead letter keeps the first 256 bytes.")];
 pub(super) const LEASE: &[Parameter] =
-    &[("lease_ms", LEASE_MS, "The new lease from now, in milliseconds; by default the queue's.")];
+    &[param("lease_ms", LEASE_MS, "The new lease from now, in milliseconds; by default the queue's.")];
 pub(super) const DEAD_LETTER_PAGE: &[Parameter] = &[
-    ("after", INDEXES, "Return the dead letters after this index."),
-    ("limit", Value::Number(1, MAX_JOBS as u64), "Maximum number of dead letters; 100 by default."),
+    param("after", INDEXES, "Return the dead letters after this index."),
+    param("limit", Value::Number(1, MAX_JOBS as u64), "Maximum number of dead letters; 100 by default."),
 ];
 pub(super) const DEAD_LETTERS: &[Parameter] = &[
-    ("index", Value::List(&INDEXES, MAX_VALUES), "The index of a dead letter; may be repeated."),
-    ("all", Value::Word(&["true", "false"]), "true: all dead letters, instead of `index`."),
+    param("index", Value::List(&INDEXES, MAX_VALUES), "The index of a dead letter; may be repeated."),
+    param("all", Value::Word(&["true", "false"]), "true: all dead letters, instead of `index`."),
 ];

@@ -427,7 +427,9 @@ impl Route {
 
     /// A required parameter that is missing, with its description.
     pub(super) fn missing_parameter(&self, query: &input::Query) -> Option<&'static Parameter> {
-        self.parameters().into_iter().find(|(name, ..)| self.required.contains(name) && !query.has(name))
+        self.parameters()
+            .into_iter()
+            .find(|known| self.required.contains(&known.name) && !query.has(known.name))
     }
 
     /// The variable part of `path` if it matches this route; empty if the route has none.

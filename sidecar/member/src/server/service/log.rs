@@ -9,10 +9,12 @@ use super::{RequestContext, ResponseStream, Service, trace_headers};
 use crate::clock;
 use crate::connections::ResponseMemory;
 use crate::driver::Handle;
+use crate::driver::PageSize;
 use crate::indexer;
 use crate::server::convert;
 use crate::server::failure::{self, Result, ensure_active};
 use crate::spans;
+use crate::tag_index::IndexRange;
 use futures::TryStreamExt;
 use std::sync::Arc;
 use synod_paxos::query::Query;
@@ -27,8 +29,8 @@ use synod_proto::v1::{
 };
 use tokio::time::Instant;
 
-/// Approximate limits of the largest page that can be requested: entries and bytes.
-const MAX_PAGE: (usize, usize) = (4_096, 1 << 20);
+/// Approximate limits of the largest page that can be requested.
+const MAX_PAGE: PageSize = PageSize { entries: 4_096, bytes: 1 << 20 };
 /// Largest number of ranges in one batch of reads.
 const MAX_RANGES: usize = 256;
 /// Largest number of them that are read from the disk, one after the other, while the batch holds a page permit.
@@ -202,7 +204,10 @@ impl Service {
             return Err(index_zero());
         }
         let (handle, last) = consistency::read_point(&self.shared, consistency, context.deadline).await?;
-        let bounds = (clamp(limit, PAGE.0, MAX_PAGE.0), clamp(u64::from(max_bytes), PAGE.1, MAX_PAGE.1));
+        let bounds = PageSize {
+            entries: clamp(limit, PAGE.entries, MAX_PAGE.entries),
+            bytes: clamp(u64::from(max_bytes), PAGE.bytes, MAX_PAGE.bytes),
+        };
         let newest = if from == 0 { last } else { last.min(Index(from)) };
         let (entries, next, through, permit) = if reverse {
             let (entries, oldest, permit) =
@@ -210,7 +215,7 @@ impl Service {
             // When reading backwards, nothing follows the first retained entry.
             (entries, if oldest <= handle.first_index() { 0 } else { oldest.0 - 1 }, newest, permit)
         } else {
-            let range = (Index(from).previous(), last);
+            let range = IndexRange { after: Index(from).previous(), through: last };
             let (entries, through, permit) =
                 read_forwards(&handle, query, range, bounds, context.deadline).await?;
             (entries, through.next().0, through.min(last), permit)
@@ -260,7 +265,7 @@ impl Service {
         }
         let permit = self.subscriber_permit(context)?;
         let subscription =
-            Subscription::begin(self.shared.clone(), request, (query, format), permit, context.deadline)
+            Subscription::begin(self.shared.clone(), request, query, format, permit, context.deadline)
                 .await?;
         let state = (subscription, context.trace.clone());
         let messages = futures::stream::try_unfold(state, |(mut subscription, trace)| async move {
@@ -304,10 +309,10 @@ async fn read_ranges(handle: &Handle, ranges: Vec<ReadRange>, last: Index) -> (V
     for (page, range) in pages.iter_mut().zip(ranges) {
         let is_stored = range.from <= last.0 && !handle.is_cached(Index(range.from));
         stored += usize::from(is_stored);
-        if bytes >= MAX_PAGE.1 || (is_stored && stored > MAX_STORED_RANGES) {
+        if bytes >= MAX_PAGE.bytes || (is_stored && stored > MAX_STORED_RANGES) {
             continue;
         }
-        match read_range(handle, range, last, MAX_PAGE.1 - bytes).await {
+        match read_range(handle, range, last, MAX_PAGE.bytes - bytes).await {
             Ok(found) => *page = found,
             Err(failure) if failure.reason() == Reason::Compacted => {}
             // Each further damaged row would wait for its repair.
@@ -325,9 +330,10 @@ async fn read_range(
     last: Index,
     max_bytes: usize,
 ) -> Result<ReadResponse> {
-    let limit = clamp(range.limit, PAGE.0, MAX_PAGE.0).min(max_bytes.div_ceil(ITEM_OVERHEAD));
+    let limit = clamp(range.limit, PAGE.entries, MAX_PAGE.entries).min(max_bytes.div_ceil(ITEM_OVERHEAD));
     let mut reader = PageReader { handle: handle.clone(), next: Index(range.from) };
-    let entries = reader.page_or_end(last, (limit, max_bytes.min(PAGE.1))).await?;
+    let entries =
+        reader.page_or_end(last, PageSize { entries: limit, bytes: max_bytes.min(PAGE.bytes) }).await?;
     let (next, through) = (reader.next.0, reader.next.previous().min(last).0);
     Ok(ReadResponse { entries, next, first_index: handle.first_index().0, last_index: last.0, through })
 }
@@ -337,22 +343,22 @@ fn parse_filter(query: Option<v1::Query>) -> Result<Option<Query>> {
     query.filter(|query| !query.items.is_empty()).map(|query| convert::query(Some(query))).transpose()
 }
 
-/// Returns the first page of `(after, last]`, the index up to which it is complete, and its permit.
+/// Returns the first page of `range`, the index up to which it is complete, and its permit.
 async fn read_forwards(
     handle: &Handle,
     query: Option<Query>,
-    (after, last): (Index, Index),
-    bounds: (usize, usize),
+    range: IndexRange,
+    bounds: PageSize,
     deadline: Instant,
 ) -> Result<(Vec<Entry>, Index, Option<PagePermit>)> {
     if let Some(query) = query {
-        let (found, permit) = filter::first_matches(handle, &query, (after, last), bounds, deadline).await?;
+        let (found, permit) = filter::first_matches(handle, &query, range, bounds, deadline).await?;
         let through = found.through;
         return Ok((found.into_messages(), through, permit));
     }
     let permit = pages::acquire_permit().await;
-    let mut reader = PageReader { handle: handle.clone(), next: after.next() };
-    let entries = reader.page_or_end(last, bounds).await?;
+    let mut reader = PageReader { handle: handle.clone(), next: range.after.next() };
+    let entries = reader.page_or_end(range.through, bounds).await?;
     Ok((entries, reader.next.previous(), permit))
 }
 
@@ -361,7 +367,7 @@ async fn read_backwards(
     handle: &Handle,
     query: Option<Query>,
     newest: Index,
-    bounds: (usize, usize),
+    bounds: PageSize,
     deadline: Instant,
 ) -> Result<(Vec<Entry>, Index, Option<PagePermit>)> {
     if let Some(query) = query {

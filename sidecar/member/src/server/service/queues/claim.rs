@@ -3,11 +3,13 @@
 use super::status::QueueState;
 use super::{config, execute, read_entries, unknown_queue};
 use crate::driver::Handle;
+use crate::driver::PageSize;
 use crate::server::failure::{self, Result, ensure_active};
 use crate::server::service::read::{consistency, filter};
 use crate::server::service::{RequestContext, Service};
 use crate::server::{convert, log_id, receipts};
 use crate::shared::Shared;
+use crate::tag_index::IndexRange;
 use futures::future::OptionFuture;
 use parking_lot::Mutex;
 use std::collections::HashMap;
@@ -25,7 +27,7 @@ const MAX_WAIT: Duration = Duration::from_secs(300);
 /// A claim stops waiting at most this long before its deadline, so that it has time to lease a job that arrives last.
 const PROPOSAL_TIME: Duration = Duration::from_secs(1);
 /// Entries and bytes that are read at once to find the next jobs.
-const LOOKAHEAD_PAGE: (usize, usize) = (1_024, 1 << 20);
+const LOOKAHEAD_PAGE: PageSize = PageSize { entries: 1_024, bytes: 1 << 20 };
 /// Pause before a waiting claim looks again after a change of the log that brought it nothing.
 const IDLE_DELAY: Duration = Duration::from_millis(1);
 
@@ -202,7 +204,8 @@ impl Claim<'_> {
                 )
                 .into());
             }
-            let range = (after, self.handle.applied(progress.last_index, deadline).await?);
+            let through = self.handle.applied(progress.last_index, deadline).await?;
+            let range = IndexRange { after, through };
             let found = filter::matches(self.shared, &config.query, range, LOOKAHEAD_PAGE, deadline).await?;
             lookahead.record(
                 config,

@@ -3,9 +3,11 @@
 use super::pages::{self, PagePermit};
 use crate::blocking::run_blocking;
 use crate::driver::Handle;
+use crate::driver::PageSize;
 use crate::server::convert;
 use crate::server::failure::{self, Result};
 use crate::shared::Shared;
+use crate::tag_index::IndexRange;
 use crate::tag_index::{Behind, IndexError, IndexView, TagIndex};
 use std::time::Duration;
 use synod_index::Direction;
@@ -37,11 +39,10 @@ pub(in crate::server) struct Matches {
 #[derive(Clone, Copy)]
 struct PageSearch<'a> {
     query: &'a Query,
-    /// The entries `(after, through]`, which are applied.
-    range: (Index, Index),
+    /// It is applied.
+    range: IndexRange,
     direction: Direction,
-    /// At most this many entries, and about this many bytes.
-    bounds: (usize, usize),
+    bounds: PageSize,
 }
 
 /// The indexes that may match, in the order of the search, and the last index that was searched for them.
@@ -50,16 +51,16 @@ struct Candidates {
     through: Index,
 }
 
-/// Returns the first matches in `(after, through]`, which is applied, oldest first: within `bounds`, which are entries and
-/// approximate bytes. The search advances by one index at least, unless the range is empty.
+/// Returns the first matches in `range`, which is applied, oldest first, within `bounds`.
+/// The search advances by one index at least, unless the range is empty.
 ///
 /// # Errors
-/// `COMPACTED` if entries after `after` were trimmed, `BEHIND` at the deadline, or an error of the storage.
+/// `COMPACTED` if entries after `range.after` were trimmed, `BEHIND` at the deadline, or an error of the storage.
 pub(in crate::server) async fn matches(
     shared: &Shared,
     query: &Query,
-    range: (Index, Index),
-    bounds: (usize, usize),
+    range: IndexRange,
+    bounds: PageSize,
     deadline: Instant,
 ) -> Result<Matches> {
     Ok(first_matches(&shared.handle(), query, range, bounds, deadline).await?.0)
@@ -69,8 +70,8 @@ pub(in crate::server) async fn matches(
 pub(in crate::server) async fn first_matches(
     handle: &Handle,
     query: &Query,
-    range: (Index, Index),
-    bounds: (usize, usize),
+    range: IndexRange,
+    bounds: PageSize,
     deadline: Instant,
 ) -> Result<(Matches, Option<PagePermit>)> {
     PageSearch { query, range, direction: Direction::Forward, bounds }.run(handle, deadline).await
@@ -84,13 +85,17 @@ pub(in crate::server) async fn last_matches(
     handle: &Handle,
     query: &Query,
     newest: Index,
-    bounds: (usize, usize),
+    bounds: PageSize,
     deadline: Instant,
 ) -> Result<(Matches, Option<PagePermit>)> {
     loop {
         let first = handle.first_index();
-        let search =
-            PageSearch { query, range: (first.previous(), newest), direction: Direction::Backward, bounds };
+        let search = PageSearch {
+            query,
+            range: IndexRange { after: first.previous(), through: newest },
+            direction: Direction::Backward,
+            bounds,
+        };
         match search.run(handle, deadline).await {
             Err(_) if handle.first_index() > first && Instant::now() < deadline => {}
             page => return page,
@@ -115,18 +120,18 @@ impl PageSearch<'_> {
         };
         let is_forward = self.direction == Direction::Forward;
         if is_forward {
-            check_retained(self.range.0.next())?;
+            check_retained(self.range.after.next())?;
         }
         let Candidates { indexes, mut through } = self.candidates(handle.tag_index(), deadline).await?;
         let permit = if indexes.is_empty() { None } else { pages::acquire_permit().await };
-        let found = handle.entries_within(&indexes, self.bounds.1).await;
+        let found = handle.entries_within(&indexes, self.bounds.bytes).await;
         if let Ok(found) = &found
             && let Some(unread) = indexes.get(found.len())
         {
             through = self.before(*unread);
         }
         // Checked last: a trim takes entries from the index and from the disk.
-        check_retained(if is_forward { self.range.0.next() } else { through })?;
+        check_retained(if is_forward { self.range.after.next() } else { through })?;
         let found = found.map_err(|error| {
             tracing::error!(%error, "the log cannot be read");
             failure::storage_error(&error)
@@ -146,33 +151,33 @@ impl PageSearch<'_> {
     /// The last index of the range in the order of the search.
     fn end(&self) -> Index {
         match self.direction {
-            Direction::Forward => self.range.1.max(self.range.0),
-            Direction::Backward => self.range.0.next(),
+            Direction::Forward => self.range.through.max(self.range.after),
+            Direction::Backward => self.range.after.next(),
         }
     }
 
     /// Every index is a candidate.
     fn scan(&self) -> Candidates {
-        let all = (self.range.0.0.saturating_add(1)..=self.range.1.0).map(Index);
+        let all = (self.range.after.0.saturating_add(1)..=self.range.through.0).map(Index);
         let indexes: Vec<Index> = match self.direction {
-            Direction::Forward => all.take(self.bounds.0.max(1)).collect(),
-            Direction::Backward => all.rev().take(self.bounds.0.max(1)).collect(),
+            Direction::Forward => all.take(self.bounds.entries.max(1)).collect(),
+            Direction::Backward => all.rev().take(self.bounds.entries.max(1)).collect(),
         };
         Candidates { through: indexes.last().copied().unwrap_or(self.end()), indexes }
     }
 
     async fn candidates(mut self, index: &TagIndex, deadline: Instant) -> Result<Candidates, Behind> {
-        if self.query.matches_all() || self.range.0 >= self.range.1 {
+        if self.query.matches_all() || self.range.after >= self.range.through {
             return Ok(self.scan());
         }
         let terms = self.query.terms();
         loop {
-            let view = index.view_unless_stalled(self.range.1, deadline).await?;
+            let view = index.view_unless_stalled(self.range.through, deadline).await?;
             let covered = view.through();
-            if covered < self.range.1 {
+            if covered < self.range.through {
                 // The index cannot grow on this disk. Reads and claims must go on, since they may lead to a trim.
                 match self.direction {
-                    Direction::Forward if covered > self.range.0 => self.range.1 = covered,
+                    Direction::Forward if covered > self.range.after => self.range.through = covered,
                     _ => return Ok(self.scan()),
                 }
             }
@@ -191,9 +196,9 @@ impl PageSearch<'_> {
     }
 
     async fn search(&self, view: IndexView, terms: &TermQuery) -> Result<synod_index::Matches, IndexError> {
-        let (course, limit) = ((self.range, self.direction), self.bounds.0.max(1));
+        let (range, direction, limit) = (self.range, self.direction, self.bounds.entries.max(1));
         if view.is_in_memory(self.range) {
-            let found = view.search(terms, course, limit, &mut { INLINE_BUDGET })?;
+            let found = view.search(terms, range, direction, limit, &mut { INLINE_BUDGET })?;
             if found.resume_at.is_none() || found.indexes.len() == limit {
                 return Ok(found);
             }
@@ -202,7 +207,7 @@ impl PageSearch<'_> {
         let (permit, terms) = (SEARCH_PERMITS.acquire().await.ok(), terms.clone());
         run_blocking(move || {
             let _permit = permit;
-            view.search(&terms, course, limit, &mut { limits::PAGE_CANDIDATES })
+            view.search(&terms, range, direction, limit, &mut { limits::PAGE_CANDIDATES })
         })
         .await
     }

@@ -1,6 +1,7 @@
 //! Reads pages of the log, forwards and backwards.
 
 use crate::driver::Handle;
+use crate::driver::PageSize;
 use crate::server::convert;
 use crate::server::failure::{self, Result};
 use synod_paxos::Index;
@@ -8,8 +9,8 @@ use synod_proto::codec;
 use synod_proto::v1::{Entry, Reason};
 use tokio::sync::{Semaphore, SemaphorePermit};
 
-/// Approximate limits of one page: entries and bytes.
-pub(crate) const PAGE: (usize, usize) = (1_024, 256 << 10);
+/// Approximate limits of one page.
+pub(crate) const PAGE: PageSize = PageSize { entries: 1_024, bytes: 256 << 10 };
 
 /// Permits for pages in this process that are in memory and not counted against another budget: from before they are read
 /// until the transport has them.
@@ -33,7 +34,7 @@ pub(crate) struct PageReader {
 
 impl PageReader {
     /// Returns the next entries up to `through`, which is applied: at most `bounds`, but at least one.
-    pub(crate) async fn page(&mut self, through: Index, bounds: (usize, usize)) -> Result<Vec<Entry>> {
+    pub(crate) async fn page(&mut self, through: Index, bounds: PageSize) -> Result<Vec<Entry>> {
         let found = self.handle.entries(self.next, through, bounds).await;
         // Checked after the read, so that a concurrent trim is not reported as damage (docs: reliability.md, fault 41).
         self.check_retained()?;
@@ -56,7 +57,7 @@ impl PageReader {
     }
 
     /// As [`PageReader::page`], but returns no entries if the reader is beyond `through`.
-    pub(crate) async fn page_or_end(&mut self, through: Index, bounds: (usize, usize)) -> Result<Vec<Entry>> {
+    pub(crate) async fn page_or_end(&mut self, through: Index, bounds: PageSize) -> Result<Vec<Entry>> {
         self.check_retained()?;
         if self.next > through { Ok(Vec::new()) } else { self.page(through, bounds).await }
     }
@@ -64,7 +65,7 @@ impl PageReader {
     /// As [`PageReader::page`], with placeholders for encoded pages that all subscribers share.
     pub(crate) async fn encoded_pages(&mut self, through: Index) -> Result<Vec<Entry>> {
         let first = self.next;
-        match self.handle.page_cache().get(first, through, PAGE.1) {
+        match self.handle.page_cache().get(first, through, PAGE.bytes) {
             Ok((pages, last)) => {
                 self.check_retained()?;
                 self.next = last.next();
@@ -89,17 +90,13 @@ impl PageReader {
 
     /// Returns the entries up to `last`, which is applied, newest first: as many as fit, but at least one. It
     /// reads forwards, from a start that is moved until everything from there to `last` fits.
-    pub(crate) async fn page_backwards(
-        handle: &Handle,
-        last: Index,
-        (entries, bytes): (usize, usize),
-    ) -> Result<Vec<Entry>> {
+    pub(crate) async fn page_backwards(handle: &Handle, last: Index, bounds: PageSize) -> Result<Vec<Entry>> {
         let first = handle.first_index();
-        let mut count = (last.0 + 1 - first.0.min(last.0 + 1)).min(entries as u64).max(1);
+        let mut count = (last.0 + 1 - first.0.min(last.0 + 1)).min(bounds.entries as u64).max(1);
         loop {
             let from = Index(last.0 + 1 - count);
             let mut reader = PageReader { handle: handle.clone(), next: from };
-            let mut found = reader.page(last, (entries, bytes)).await?;
+            let mut found = reader.page(last, bounds).await?;
             if found.len() as u64 == count {
                 found.reverse();
                 return Ok(found);

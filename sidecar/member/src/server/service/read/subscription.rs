@@ -8,6 +8,7 @@ use crate::driver::{Handle, Position, StatusSummary, TailReader};
 use crate::server::failure::{self, Result, ensure_active};
 use crate::server::service::permits::Permit;
 use crate::shared::Shared;
+use crate::tag_index::IndexRange;
 use crate::tag_index::MatchWatch;
 use std::sync::Arc;
 use std::time::Duration;
@@ -78,7 +79,8 @@ impl Subscription {
     pub(crate) async fn begin(
         shared: Arc<Shared>,
         request: SubscribeRequest,
-        (query, format): (Option<Query>, Format),
+        query: Option<Query>,
+        format: Format,
         permit: Permit,
         deadline: Instant,
     ) -> Result<Subscription> {

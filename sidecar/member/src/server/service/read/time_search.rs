@@ -2,6 +2,7 @@
 
 use super::pages::PageReader;
 use crate::driver::Handle;
+use crate::driver::PageSize;
 use crate::server::failure::Result;
 use synod_paxos::{Index, Time};
 use synod_proto::v1::Entry;
@@ -13,7 +14,7 @@ pub(crate) async fn index_at(handle: &Handle, time: Time) -> Result<Index> {
     while from < end {
         let middle = Index(from.0 + (end.0 - from.0) / 2);
         let mut reader = PageReader { handle: handle.clone(), next: middle };
-        match reader.page(middle, (1, 1)).await {
+        match reader.page(middle, PageSize::ONE).await {
             Ok(page) if page.first().is_some_and(|entry| is_at_or_after(entry, time)) => end = middle,
             Ok(_) => from = middle.next(),
             // This entry was trimmed in the meantime, and so was everything before it.
