@@ -22,7 +22,7 @@ impl Reason {
             R::KeyExpired | R::NotActive | R::Superseded | R::FormatLevel | R::Fenced => {
                 Code::FailedPrecondition
             }
-            R::NotEveryMember | R::VersionMoved | R::ChangePending => Code::FailedPrecondition,
+            R::NotEveryMember | R::VersionConflict | R::ChangePending => Code::FailedPrecondition,
             R::AlreadyVoter | R::LastVoter | R::TooManyMembers | R::NotCaughtUp => Code::FailedPrecondition,
             R::NotLeader | R::OtherCluster | R::OtherLog | R::OtherGenesis | R::NotRenewable => {
                 Code::FailedPrecondition
@@ -31,13 +31,13 @@ impl Reason {
             R::KeyReused | R::UsedMember | R::QueueExists => Code::AlreadyExists,
             R::TooManySessions | R::TooManyConsumers | R::TooManyQueues => Code::ResourceExhausted,
             R::ChunkTooLarge | R::Backpressure | R::DiskFull | R::EntryTooLarge => Code::ResourceExhausted,
-            R::CallTooLarge | R::Subscribers | R::Connections | R::SlowReader => Code::ResourceExhausted,
+            R::RequestTooLarge | R::Subscribers | R::Connections | R::SlowReader => Code::ResourceExhausted,
             R::Compacted | R::BeyondTail => Code::OutOfRange,
             R::UnknownConsumer | R::NoCheckpoint | R::UnknownMember | R::UnknownQueue => Code::NotFound,
             R::Closed => Code::Cancelled,
             R::Mismatch | R::Offset => Code::Aborted,
             R::Disk | R::Unreadable | R::Internal => Code::Internal,
-            R::EmptyCall | R::Invalid | R::Malformed | R::Index | R::Consistency => Code::InvalidArgument,
+            R::EmptyRequest | R::Invalid | R::Malformed | R::Index | R::Consistency => Code::InvalidArgument,
             R::RequestId | R::InvalidName | R::NotListed | R::InvalidGenesis => Code::InvalidArgument,
             R::InvalidSettings => Code::InvalidArgument,
             R::Uid | R::NotTheOperator | R::PermissionDenied => Code::PermissionDenied,

@@ -292,7 +292,7 @@ class Adapter:
             result = asyncio.wrap_future(source(log._blocking, args).submit(entries, **given))
         overwrite([entries, given.get("key")])
         appended = await result
-        return {"first_index": appended.first_index, "count": appended.count, "repeated": appended.repeated}
+        return {"first_index": appended.first_index, "count": appended.count, "duplicate": appended.duplicate}
 
     async def read(self, args):
         start = None if args.get("reverse") and args.get("from") == 0 else args.get("from")

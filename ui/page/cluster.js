@@ -120,8 +120,8 @@ function sampledMember({ name, status, faults, error, metrics, ...sample }) {
 
 function ownProblem({ state, ready, disk }) {
   if (state !== "active") return state[0].toUpperCase() + state.slice(1);
-  if (disk?.hangs) return "Disk hangs";
-  if (disk?.room === "full" || disk?.room === "spent") return "Disk full";
+  if (disk?.stalled) return "Disk hangs";
+  if (disk?.space_level === "full" || disk?.space_level === "spent") return "Disk full";
   return ready ? null : "Not ready";
 }
 

@@ -39,8 +39,8 @@ function row(member, buttons) {
     buttons && cell("actions", null, buttons));
 }
 
-function diskUsage({ free_bytes: free, total_bytes: total, room }) {
-  const tone = { plenty: "", low: "warning" }[room] ?? "bad";
+function diskUsage({ free_bytes: free, total_bytes: total, space_level }) {
+  const tone = { plenty: "", low: "warning" }[space_level] ?? "bad";
   return [meter(total - free, total, "Disk usage", tone), element("span.note", {}, `${bytes(free)} free of ${bytes(total)}`)];
 }
 

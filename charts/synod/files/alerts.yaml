@@ -59,12 +59,12 @@ groups:
           summary: A member of {{ $labels.namespace }}/{{ $labels.paxoscluster }} is not active.
           description: The log continues without it. The next loss may stop the log.
       - alert: SynodMemberStopped
-        expr: max by (namespace, paxoscluster, pod, state) (synod_member_state{state=~"FENCED|HALTED"}) == 1
+        expr: max by (namespace, paxoscluster, pod, state) (synod_member_state{state=~"QUARANTINED|HALTED"}) == 1
         for: 10m
         labels: {severity: warning}
         annotations:
           summary: The member {{ $labels.namespace }}/{{ $labels.pod }} is {{ $labels.state | toLower }}.
-          description: Its disk has lost acknowledged data (fenced), or continuing would be unsafe (halted).
+          description: Its disk has lost acknowledged data (quarantined), or continuing would be unsafe (halted).
       - alert: SynodDiskLow
         expr: max by (namespace, paxoscluster, pod) (synod_disk_low) == 1
         for: 5m

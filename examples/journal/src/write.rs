@@ -73,7 +73,7 @@ struct Line<'a> {
     outcome: &'static str,
     at_ms: u64,
     /// An earlier try, or an earlier start, had appended it.
-    repeated: bool,
+    duplicate: bool,
     #[serde(skip_serializing_if = "Option::is_none")]
     reason: Option<&'static str>,
 }
@@ -115,9 +115,9 @@ pub(crate) async fn run(client: Client, options: Options) -> anyhow::Result<()> 
     }
     drop(in_flight);
     client.close().await;
-    let [ok, unknown, refused] = tally;
+    let [ok, unknown, rejected] = tally;
     let seconds = began.elapsed().as_secs_f64();
-    eprintln!("{ok} acknowledged, {unknown} unknown, {refused} refused in {seconds:.1} s");
+    eprintln!("{ok} acknowledged, {unknown} unknown, {rejected} rejected in {seconds:.1} s");
     Ok(())
 }
 
@@ -135,14 +135,14 @@ fn report(
     outcome: Result<synod_client::Appended, AppendError>,
     tally: &mut [u64; 3],
 ) -> anyhow::Result<u64> {
-    let (last, repeated) = outcome.as_ref().map_or((0, false), |a| (a.last_index, a.repeated));
+    let (last, duplicate) = outcome.as_ref().map_or((0, false), |a| (a.last_index, a.duplicate));
     let (index, outcome, slot, reason) = match outcome {
         Ok(appended) => (Some(appended.first_index), "ok", 0, None),
         Err(AppendError::OutcomeUnknown(error)) => (None, "unknown", 1, Some(error.reason.word())),
-        Err(AppendError::NotAppended(error)) => (None, "refused", 2, Some(error.reason.word())),
-        Err(AppendError::ConditionFailed { .. }) => (None, "refused", 2, Some("CONDITION_FAILED")),
+        Err(AppendError::NotAppended(error)) => (None, "rejected", 2, Some(error.reason.word())),
+        Err(AppendError::ConditionFailed { .. }) => (None, "rejected", 2, Some("CONDITION_FAILED")),
     };
     tally[slot] += 1;
-    json_line(&Line { writer, seq, index, sha256, outcome, at_ms: now_ms(), repeated, reason })?;
+    json_line(&Line { writer, seq, index, sha256, outcome, at_ms: now_ms(), duplicate, reason })?;
     Ok(last)
 }

@@ -139,7 +139,7 @@ async fn keyed_writer_resumes_after_a_kill() {
     for line in &lines(&output) {
         let (seq, index) = position(line);
         let known = seq <= Some(20);
-        assert_eq!(line["repeated"], known, "{line}");
+        assert_eq!(line["duplicate"], known, "{line}");
         assert_eq!(first.get(&seq).copied().unwrap_or(index), index, "{line}");
     }
     let (output, _) = journal(&socket, &["cat", "-o", "json"], "").await;

@@ -431,7 +431,7 @@ pub enum Reason {
     /// One or two voters, although the spec requests more.
     VotersMissing,
     /// A member's disk has lost data that its peers know it had.
-    MemberFenced,
+    MemberQuarantined,
     /// A voter is not active.
     VoterDown,
     /// A member's PVC is terminating: its data is deleted with its pod.

@@ -33,10 +33,10 @@ pub(super) fn report(response: wire::StatusResponse) -> Result<Report, MemberErr
         wire::MemberState::Recovering | wire::MemberState::Unspecified => MemberState::Recovering,
         wire::MemberState::Active => MemberState::Active,
         // Its volume may have the only copy of acknowledged entries, so only a user may have it replaced.
-        wire::MemberState::Fenced if response.reason.contains(MemberState::DIVERGED) => {
+        wire::MemberState::Quarantined if response.reason.contains(MemberState::DIVERGED) => {
             MemberState::Halted(response.reason.clone())
         }
-        wire::MemberState::Fenced => MemberState::Fenced(response.reason.clone()),
+        wire::MemberState::Quarantined => MemberState::Quarantined(response.reason.clone()),
         wire::MemberState::Halted => MemberState::Halted(response.reason.clone()),
         wire::MemberState::Removed => MemberState::Removed,
     };
@@ -62,7 +62,7 @@ pub(super) fn report(response: wire::StatusResponse) -> Result<Report, MemberErr
         disk_space: response.disk.as_ref().map(disk_space).unwrap_or_default(),
         free_bytes: response.disk.as_ref().map_or(0, |d| d.free_bytes),
         disk_bytes: response.disk.as_ref().map_or(0, |d| d.total_bytes),
-        disk_hangs: response.disk.as_ref().is_some_and(|d| d.hangs),
+        disk_hangs: response.disk.as_ref().is_some_and(|d| d.stalled),
         trust: Trust::Newest,
         access_version: response.access_version,
         settings: response.settings.as_ref().map(versioned_settings),
@@ -70,10 +70,10 @@ pub(super) fn report(response: wire::StatusResponse) -> Result<Report, MemberErr
 }
 
 fn disk_space(disk: &wire::Disk) -> DiskSpace {
-    match disk.room() {
-        wire::Room::Unspecified | wire::Room::Plenty => DiskSpace::Plenty,
-        wire::Room::Low => DiskSpace::Low,
-        wire::Room::Full | wire::Room::Spent => DiskSpace::Full,
+    match disk.space_level() {
+        wire::SpaceLevel::Unspecified | wire::SpaceLevel::Plenty => DiskSpace::Plenty,
+        wire::SpaceLevel::Low => DiskSpace::Low,
+        wire::SpaceLevel::Full | wire::SpaceLevel::Spent => DiskSpace::Full,
     }
 }
 

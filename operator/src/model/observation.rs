@@ -348,7 +348,7 @@ pub struct Report {
     pub removed: Vec<Removed>,
     /// Whether it is ready, as `/readyz` defines it.
     pub ready: bool,
-    /// Why it is not ready, or fenced.
+    /// Why it is not ready, or quarantined.
     pub reason: String,
     /// Version of the sidecar.
     pub version: String,

@@ -135,8 +135,8 @@ fn changed_pvc_identities(view: &View<'_>) -> Vec<PvcIdentity> {
         let Some(pvc) = view.observed.pvcs.get(ordinal) else { continue };
         // A removed member keeps its annotation, which names the same member as the label `retired`. Without any annotation,
         // its PVC would never be cleaned up.
-        let out = matches!(report.state, MemberState::Removed | MemberState::Fenced(_));
-        if out && (pvc.member.is_some() || mutant!(FencedDiskNotAnnotated)) {
+        let out = matches!(report.state, MemberState::Removed | MemberState::Quarantined(_));
+        if out && (pvc.member.is_some() || mutant!(QuarantinedDiskNotAnnotated)) {
             continue;
         }
         // The cluster id stays as long as the disk is the same: it may be the only trace of an interrupted bootstrap.

@@ -12,7 +12,7 @@
 //!  7 without a quorum, stop; replace an unreachable leader       (leadership)
 //!  4 wait until a proposed change is in force
 //!  - promote a learner while voters are missing                  (replace)
-//!  8 replace lost, empty or fenced members                       (replace)
+//!  8 replace lost, empty or quarantined members                       (replace)
 //!  - transfer leadership on request                              (leadership)
 //!  - change the log's settings                                   (settings)
 //!  9 scale down, and clean up                                    (scale_down)

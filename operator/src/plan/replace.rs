@@ -146,7 +146,7 @@ fn clean_up_removed_member(view: &View<'_>, ordinal: u32) -> Decision {
         return Decision::Idle;
     }
     let declared = member.is_some_and(|member| o.replace.contains(&member));
-    let fenced = report.is_some_and(|r| matches!(r.state, MemberState::Fenced(_)));
+    let quarantined = report.is_some_and(|r| matches!(r.state, MemberState::Quarantined(_)));
     // A retained disk that no node can use any more would keep its ordinal from ever having a member again.
     let retained =
         pvc.retired.is_some() && !declared && !is_volume_stranded_past_timeout(view, ordinal, member);
@@ -156,12 +156,12 @@ fn clean_up_removed_member(view: &View<'_>, ordinal: u32) -> Decision {
     let is_obsolete = match member.filter(|m| view.was_removed(*m)) {
         Some(member) => {
             view.is_retired(member)
-                && (fenced || unreachable || (report.is_some() && (declared || pvc.deleting)))
+                && (quarantined || unreachable || (report.is_some() && (declared || pvc.deleting)))
         }
         // The disk never belonged to a member. It is deleted only if no member can use it.
         None if mutant!(LostDiskWithoutMemberRetained) => false,
         None => {
-            fenced
+            quarantined
                 || (unreachable
                     && (declared || pvc.deleting || is_volume_stranded_past_timeout(view, ordinal, member)))
         }
@@ -216,8 +216,9 @@ fn loss_cause(view: &View<'_>, member: MemberId, ordinal: u32) -> Option<Cause> 
     let o = view.observed;
     let report = o.reports.get(&ordinal);
     let answers = report.is_some_and(|r| r.member == member);
-    let fenced = report.is_some_and(|r| r.member == member && matches!(r.state, MemberState::Fenced(_)))
-        && !mutant!(FencedMemberNotReplaced);
+    let quarantined = report
+        .is_some_and(|r| r.member == member && matches!(r.state, MemberState::Quarantined(_)))
+        && !mutant!(QuarantinedMemberNotReplaced);
     // The ordinal reports another disk, either unused or of another member: the old one is gone.
     let other = |r: &Report| {
         matches!(r.state, MemberState::Uninitialized | MemberState::Joining) || view.is_configured(r.member)
@@ -233,7 +234,7 @@ fn loss_cause(view: &View<'_>, member: MemberId, ordinal: u32) -> Option<Cause> 
             && !is_elsewhere
             && spare_learners(view).next().is_some()
     };
-    if fenced
+    if quarantined
         || emptied
         || is_stranded_past_timeout(view, member, ordinal)
         || (has_no_volume && is_replaceable())

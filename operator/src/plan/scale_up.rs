@@ -114,7 +114,7 @@ pub(super) fn admit(view: &View<'_>, ordinal: u32) -> Decision {
             let why = format!("{} halted: its log says why", view.desired.name.pod(ordinal));
             Decision::wait(BlockerKind::MembersNotReady, why, kind, ordinal)
         }
-        MemberState::Recovering | MemberState::Active | MemberState::Fenced(_) => {
+        MemberState::Recovering | MemberState::Active | MemberState::Quarantined(_) => {
             let pod = view.desired.name.pod(ordinal);
             let why = format!("{pod} has yet to learn that its member {} was removed", report.member);
             Decision::wait(BlockerKind::MembersNotReady, why, kind, ordinal)

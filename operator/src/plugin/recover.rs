@@ -302,7 +302,7 @@ mod tests {
             (vec![], "has no pods"),
             (vec![member(LOG, "active", "leader"), gone()], "shop-0 leads"),
             (vec![member("another", "active", "leader"), gone()], "shop-1: its node is down"),
-            (vec![member(LOG, "fenced", "none")], "a backup"),
+            (vec![member(LOG, "quarantined", "none")], "a backup"),
         ] {
             let result = of(responses).unwrap_err();
             assert!(result.contains(why), "{result}");

@@ -255,7 +255,7 @@ fn operation_reason(plan: &Plan) -> Reason {
     }
 }
 
-/// Whether a member is active. A fenced one stays connected to the leader, so one that the operator cannot reach must also
+/// Whether a member is active. A quarantined one stays connected to the leader, so one that the operator cannot reach must also
 /// be caught up.
 fn is_up(view: &View<'_>, member: MemberId) -> bool {
     view.is_active(member) && (view.is_reachable(member) || view.is_caught_up(member))
@@ -427,14 +427,18 @@ fn degraded_condition(view: &View<'_>) -> ConditionValue {
     let o = view.observed;
     let voters = view.voters();
     let at = |m| view.member_ordinals.get(m).map_or_else(|| "?".to_owned(), |o| view.desired.name.pod(*o));
-    let fenced: Vec<String> = o
+    let quarantined: Vec<String> = o
         .reports
         .values()
-        .filter(|r| matches!(r.state, MemberState::Fenced(_)))
+        .filter(|r| matches!(r.state, MemberState::Quarantined(_)))
         .map(|r| at(&r.member))
         .collect();
-    if !fenced.is_empty() {
-        return condition_value(true, Reason::MemberFenced, format!("fenced: {}", fenced.join(", ")));
+    if !quarantined.is_empty() {
+        return condition_value(
+            true,
+            Reason::MemberQuarantined,
+            format!("quarantined: {}", quarantined.join(", ")),
+        );
     }
     let terminating: Vec<String> = (o.pvcs.iter())
         .filter(|(ordinal, c)| c.deleting && !view.members_at(**ordinal).is_empty())

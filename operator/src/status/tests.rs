@@ -45,7 +45,7 @@ fn cluster_with_outdated_pods_is_not_ready_even_if_no_roll_is_due() {
     );
 }
 
-/// A fenced member stays connected to the leader, and votes in nothing (seed 71177).
+/// A quarantined member stays connected to the leader, and votes in nothing (seed 71177).
 #[test]
 fn connected_but_inactive_voter_does_not_count_as_available() {
     let mut f = Fixture::formed(3);
@@ -376,7 +376,7 @@ fn leaderless_fixture(states: [MemberState; 3]) -> Fixture {
 
 #[test]
 fn permanent_outages_are_stalled_at_once() {
-    use MemberState::{Active, Fenced, Halted};
+    use MemberState::{Active, Halted, Quarantined};
     let copy = || Halted(format!("halted: {}: from prod", MemberState::RESTORED_COPY));
     let mut election = leaderless_fixture([Active, Active, Active]);
     election.observed.leaderless_seconds = 30;
@@ -386,7 +386,7 @@ fn permanent_outages_are_stalled_at_once() {
     for (f, reason) in [
         (election, "ElectionStuck"),
         (leaderless_fixture([copy(), copy(), copy()]), "RestoredCopy"),
-        (leaderless_fixture([Active, Fenced("old".into()), Halted("differs".into())]), "QuorumLost"),
+        (leaderless_fixture([Active, Quarantined("old".into()), Halted("differs".into())]), "QuorumLost"),
     ] {
         let status = f.status();
         assert_eq!(condition_of(&status, "Available"), ("False", reason));
@@ -394,6 +394,6 @@ fn permanent_outages_are_stalled_at_once() {
         assert_eq!(condition_of(&status, "Stalled"), ("True", reason));
         assert_eq!(condition_of(&status, "Degraded").0, "True", "{reason}");
     }
-    let one_fenced = leaderless_fixture([Active, Active, Fenced("old".into())]);
-    assert_eq!(condition_of(&one_fenced.status(), "Stalled"), ("False", "NotStalled"));
+    let one_quarantined = leaderless_fixture([Active, Active, Quarantined("old".into())]);
+    assert_eq!(condition_of(&one_quarantined.status(), "Stalled"), ("False", "NotStalled"));
 }

@@ -139,7 +139,7 @@ impl Adapter {
             None => client.append_entries(entries, options).await?,
         };
         let count = done.last_index - done.first_index + 1;
-        Ok(json!({"first_index": done.first_index, "count": count, "repeated": done.repeated}))
+        Ok(json!({"first_index": done.first_index, "count": count, "duplicate": done.duplicate}))
     }
 
     async fn load(&self, arguments: &Arguments) -> Result<Value, Problem> {

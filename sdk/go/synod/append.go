@@ -26,8 +26,8 @@ type NewEntry struct {
 type Appended struct {
 	// FirstIndex and LastIndex are those of the first and the last entry.
 	FirstIndex, LastIndex uint64
-	// Repeated: an earlier attempt had already appended the entries.
-	Repeated bool
+	// Duplicate: an earlier attempt had already appended the entries.
+	Duplicate bool
 }
 
 // AppendOption changes how entries are appended.

@@ -49,7 +49,7 @@ func (a *appendOptions) request(entries []NewEntry) (*synodpb.AppendRequest, *Er
 	}
 	size := proto.Size(request)
 	if len(entries) > requestEntries || headers > requestHeaders || tags > requestTags || size > requestBytes {
-		return nil, local(ErrCallTooLarge, "the append has %d entries, %d headers, %d tags and about %d bytes; the limits "+
+		return nil, local(ErrRequestTooLarge, "the append has %d entries, %d headers, %d tags and about %d bytes; the limits "+
 			"are %d entries, %d headers, %d tags and 1 MiB: split it",
 			len(entries), headers, tags, size, requestEntries, requestHeaders, requestTags)
 	}

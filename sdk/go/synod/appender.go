@@ -285,7 +285,7 @@ func (a *appender) take(response *synodpb.AppendStreamResponse) {
 	delete(a.waiting, response.GetRequestId())
 	if done := response.GetAppended(); done != nil {
 		a.delays = appendBackoff()
-		appended := Appended{FirstIndex: done.GetFirstIndex(), LastIndex: done.GetLastIndex(), Repeated: done.GetRepeated()}
+		appended := Appended{FirstIndex: done.GetFirstIndex(), LastIndex: done.GetLastIndex(), Duplicate: done.GetDuplicate()}
 		if waiter.attempt != nil {
 			waiter.attempt.end(result{appended: appended, left: true})
 			return

@@ -113,7 +113,7 @@ func local(reason Reason, format string, args ...any) *Error {
 		err.code = codes.Unavailable
 	case ErrDeadline:
 		err.code = codes.DeadlineExceeded
-	case ErrBackpressure, ErrCallTooLarge:
+	case ErrBackpressure, ErrRequestTooLarge:
 		err.code = codes.ResourceExhausted
 	case ErrOutOfOrder, ErrDamaged:
 		err.code = codes.DataLoss
@@ -176,7 +176,7 @@ func (e *Error) retryable() bool {
 	case ErrNotActive:
 		// A member that has just started may be on its way into its cluster.
 		state := e.Metadata["state"]
-		return state != "FENCED" && state != "REMOVED" && state != "HALTED"
+		return state != "QUARANTINED" && state != "REMOVED" && state != "HALTED"
 	case ErrTransport:
 		return e.code == codes.Unavailable || e.code == codes.Unknown || e.code == codes.Canceled || e.code == codes.Internal
 	}

@@ -183,7 +183,7 @@ func (n *numbered) prune() {
 // split marks the jobs of a rejected batch to be sent alone, and returns whether that may help: the limits of a log can be
 // lower than those of a batch. If the batch has to keep its number, the next rejection is final.
 func (n *numbered) split(err *Error) bool {
-	isTooLarge := err.Reason == ErrEntryTooLarge || err.Reason == ErrCallTooLarge
+	isTooLarge := err.Reason == ErrEntryTooLarge || err.Reason == ErrRequestTooLarge
 	if !isTooLarge || n.maybe || len(n.jobs) < 2 || !n.jobs[0].canBatch {
 		return false
 	}

@@ -43,8 +43,8 @@ type model struct {
 	entries  []string
 	sessions map[uint64]*remembered
 	opened   uint64
-	// callEntries, unless it is 0, stands for a lowered size limit of a request.
-	callEntries int
+	// requestEntries, unless it is 0, stands for a lowered size limit of a request.
+	requestEntries int
 }
 
 // oversized is an entry above the model's size limit.
@@ -62,7 +62,7 @@ func (m *model) apply(request *synodpb.AppendRequest) (Appended, *Error) {
 			known.request.GetCondition().GetAfter() != request.GetCondition().GetAfter() {
 			return Appended{}, rejection(ErrKeyReused, codes.AlreadyExists, ErrNotAppended)
 		}
-		known.appended.Repeated = true
+		known.appended.Duplicate = true
 		return known.appended, known.err
 	}
 	if call.Sequence <= session.acknowledged {
@@ -76,8 +76,8 @@ func (m *model) apply(request *synodpb.AppendRequest) (Appended, *Error) {
 	if slices.ContainsFunc(request.Entries, func(entry *synodpb.NewEntry) bool { return string(entry.Payload) == oversized }) {
 		return Appended{}, rejection(ErrEntryTooLarge, codes.ResourceExhausted, ErrNotAppended)
 	}
-	if m.callEntries > 0 && len(request.Entries) > m.callEntries {
-		return Appended{}, rejection(ErrCallTooLarge, codes.InvalidArgument, ErrNotAppended)
+	if m.requestEntries > 0 && len(request.Entries) > m.requestEntries {
+		return Appended{}, rejection(ErrRequestTooLarge, codes.InvalidArgument, ErrNotAppended)
 	}
 	session.last = call.Sequence
 	session.acknowledged = max(session.acknowledged, call.Acknowledged)
@@ -308,7 +308,7 @@ func TestEveryOutcomeIsTrue(t *testing.T) {
 	for seed := range uint64(5_000) {
 		random := rand.New(rand.NewPCG(seed, 0))
 		world := newWorld(t)
-		world.log.callEntries = int(seed % 3)
+		world.log.requestEntries = int(seed % 3)
 		for range 1 + random.IntN(120) {
 			world.act(random)
 		}
@@ -441,9 +441,9 @@ func TestAppendsThatWaitShareARequest(t *testing.T) {
 
 // The limits of a log can be lower than those of a batch.
 func TestABatchThatIsTooLargeIsSplit(t *testing.T) {
-	for _, callEntries := range []int{0, 1} {
+	for _, requestEntries := range []int{0, 1} {
 		world := newWorld(t)
-		world.log.callEntries = callEntries
+		world.log.requestEntries = requestEntries
 		for at := range 6 {
 			world.canBatch = at != 3
 			world.call(time.Second)
@@ -462,7 +462,7 @@ func TestABatchThatIsTooLargeIsSplit(t *testing.T) {
 // A later number that may have been used keeps its content, so the batch before it cannot take more numbers.
 func TestABatchBeforeAnUnknownOutcomeIsNotSplit(t *testing.T) {
 	world := newWorld(t)
-	world.log.callEntries = 1
+	world.log.requestEntries = 1
 	for at := range 3 {
 		world.canBatch = at < 2
 		world.call(time.Second)
@@ -472,7 +472,7 @@ func TestABatchBeforeAnUnknownOutcomeIsNotSplit(t *testing.T) {
 	world.fail(0, rejection(ErrUndecided, codes.Unavailable, ErrOutcomeUnknown), true, true)
 	world.heal()
 	world.check()
-	if _, err := world.callers[0].Wait(); !errors.Is(err, ErrCallTooLarge) {
+	if _, err := world.callers[0].Wait(); !errors.Is(err, ErrRequestTooLarge) {
 		t.Errorf("the batch ended with %v", err)
 	}
 	if _, err := world.callers[2].Wait(); err != nil {

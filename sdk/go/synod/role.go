@@ -91,7 +91,7 @@ type Status struct {
 	// Member is its id, Name its pod's name.
 	Member uint64
 	Name   string
-	// State is ACTIVE, JOINING, RECOVERING, FENCED or another state.
+	// State is ACTIVE, JOINING, RECOVERING, QUARANTINED or another state.
 	State string
 	// Role is NONE, LEARNER, FOLLOWER, CANDIDATE or LEADER.
 	Role string

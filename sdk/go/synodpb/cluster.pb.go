@@ -38,7 +38,7 @@ const (
 	// It is active in its cluster.
 	MemberState_MEMBER_STATE_ACTIVE MemberState = 4
 	// Its disk is behind what its peers remember, so it is no longer active.
-	MemberState_MEMBER_STATE_FENCED MemberState = 5
+	MemberState_MEMBER_STATE_QUARANTINED MemberState = 5
 	// It was removed from its cluster.
 	MemberState_MEMBER_STATE_REMOVED MemberState = 6
 	// It stopped because continuing could be wrong. A person must look into it; replacing the member would not help.
@@ -53,7 +53,7 @@ var (
 		2: "MEMBER_STATE_JOINING",
 		3: "MEMBER_STATE_RECOVERING",
 		4: "MEMBER_STATE_ACTIVE",
-		5: "MEMBER_STATE_FENCED",
+		5: "MEMBER_STATE_QUARANTINED",
 		6: "MEMBER_STATE_REMOVED",
 		7: "MEMBER_STATE_HALTED",
 	}
@@ -63,7 +63,7 @@ var (
 		"MEMBER_STATE_JOINING":       2,
 		"MEMBER_STATE_RECOVERING":    3,
 		"MEMBER_STATE_ACTIVE":        4,
-		"MEMBER_STATE_FENCED":        5,
+		"MEMBER_STATE_QUARANTINED":   5,
 		"MEMBER_STATE_REMOVED":       6,
 		"MEMBER_STATE_HALTED":        7,
 	}
@@ -162,63 +162,63 @@ func (Role) EnumDescriptor() ([]byte, []int) {
 }
 
 // Levels of free space on a disk.
-type Room int32
+type SpaceLevel int32
 
 const (
 	// A value that this version does not know.
-	Room_ROOM_UNSPECIFIED Room = 0
+	SpaceLevel_SPACE_LEVEL_UNSPECIFIED SpaceLevel = 0
 	// At least four times the reserve.
-	Room_ROOM_PLENTY Room = 1
+	SpaceLevel_SPACE_LEVEL_PLENTY SpaceLevel = 1
 	// Less than four times the reserve.
-	Room_ROOM_LOW Room = 2
+	SpaceLevel_SPACE_LEVEL_LOW SpaceLevel = 2
 	// Less than the reserve: appends are rejected.
-	Room_ROOM_FULL Room = 3
+	SpaceLevel_SPACE_LEVEL_FULL SpaceLevel = 3
 	// Less than half of the reserve: entries of other members are rejected too while a quorum has space for them.
-	Room_ROOM_SPENT Room = 4
+	SpaceLevel_SPACE_LEVEL_SPENT SpaceLevel = 4
 )
 
-// Enum value maps for Room.
+// Enum value maps for SpaceLevel.
 var (
-	Room_name = map[int32]string{
-		0: "ROOM_UNSPECIFIED",
-		1: "ROOM_PLENTY",
-		2: "ROOM_LOW",
-		3: "ROOM_FULL",
-		4: "ROOM_SPENT",
+	SpaceLevel_name = map[int32]string{
+		0: "SPACE_LEVEL_UNSPECIFIED",
+		1: "SPACE_LEVEL_PLENTY",
+		2: "SPACE_LEVEL_LOW",
+		3: "SPACE_LEVEL_FULL",
+		4: "SPACE_LEVEL_SPENT",
 	}
-	Room_value = map[string]int32{
-		"ROOM_UNSPECIFIED": 0,
-		"ROOM_PLENTY":      1,
-		"ROOM_LOW":         2,
-		"ROOM_FULL":        3,
-		"ROOM_SPENT":       4,
+	SpaceLevel_value = map[string]int32{
+		"SPACE_LEVEL_UNSPECIFIED": 0,
+		"SPACE_LEVEL_PLENTY":      1,
+		"SPACE_LEVEL_LOW":         2,
+		"SPACE_LEVEL_FULL":        3,
+		"SPACE_LEVEL_SPENT":       4,
 	}
 )
 
-func (x Room) Enum() *Room {
-	p := new(Room)
+func (x SpaceLevel) Enum() *SpaceLevel {
+	p := new(SpaceLevel)
 	*p = x
 	return p
 }
 
-func (x Room) String() string {
+func (x SpaceLevel) String() string {
 	return protoimpl.X.EnumStringOf(x.Descriptor(), protoreflect.EnumNumber(x))
 }
 
-func (Room) Descriptor() protoreflect.EnumDescriptor {
+func (SpaceLevel) Descriptor() protoreflect.EnumDescriptor {
 	return file_synod_v1_cluster_proto_enumTypes[2].Descriptor()
 }
 
-func (Room) Type() protoreflect.EnumType {
+func (SpaceLevel) Type() protoreflect.EnumType {
 	return &file_synod_v1_cluster_proto_enumTypes[2]
 }
 
-func (x Room) Number() protoreflect.EnumNumber {
+func (x SpaceLevel) Number() protoreflect.EnumNumber {
 	return protoreflect.EnumNumber(x)
 }
 
-// Deprecated: Use Room.Descriptor instead.
-func (Room) EnumDescriptor() ([]byte, []int) {
+// Deprecated: Use SpaceLevel.Descriptor instead.
+func (SpaceLevel) EnumDescriptor() ([]byte, []int) {
 	return file_synod_v1_cluster_proto_rawDescGZIP(), []int{2}
 }
 
@@ -930,11 +930,11 @@ type Disk struct {
 	// Below it appends are rejected.
 	ReserveBytes uint64 `protobuf:"varint,2,opt,name=reserve_bytes,json=reserveBytes,proto3" json:"reserve_bytes,omitempty"`
 	// The level of free space.
-	Room Room `protobuf:"varint,3,opt,name=room,proto3,enum=synod.v1.Room" json:"room,omitempty"`
+	SpaceLevel SpaceLevel `protobuf:"varint,3,opt,name=space_level,json=spaceLevel,proto3,enum=synod.v1.SpaceLevel" json:"space_level,omitempty"`
 	// The size of the file system; 0 if the member's version does not say.
 	TotalBytes uint64 `protobuf:"varint,4,opt,name=total_bytes,json=totalBytes,proto3" json:"total_bytes,omitempty"`
 	// Whether it has completed no write for five seconds, although one is in flight.
-	Hangs         bool `protobuf:"varint,5,opt,name=hangs,proto3" json:"hangs,omitempty"`
+	Stalled       bool `protobuf:"varint,5,opt,name=stalled,proto3" json:"stalled,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -983,11 +983,11 @@ func (x *Disk) GetReserveBytes() uint64 {
 	return 0
 }
 
-func (x *Disk) GetRoom() Room {
+func (x *Disk) GetSpaceLevel() SpaceLevel {
 	if x != nil {
-		return x.Room
+		return x.SpaceLevel
 	}
-	return Room_ROOM_UNSPECIFIED
+	return SpaceLevel_SPACE_LEVEL_UNSPECIFIED
 }
 
 func (x *Disk) GetTotalBytes() uint64 {
@@ -997,9 +997,9 @@ func (x *Disk) GetTotalBytes() uint64 {
 	return 0
 }
 
-func (x *Disk) GetHangs() bool {
+func (x *Disk) GetStalled() bool {
 	if x != nil {
-		return x.Hangs
+		return x.Stalled
 	}
 	return false
 }
@@ -1360,7 +1360,7 @@ type Limits struct {
 	// Maximum size of an entry in bytes, up to 1 MiB.
 	EntryBytes uint32 `protobuf:"varint,1,opt,name=entry_bytes,json=entryBytes,proto3" json:"entry_bytes,omitempty"`
 	// Maximum size of all entries of a request in bytes, up to 1 MiB.
-	CallBytes uint32 `protobuf:"varint,2,opt,name=call_bytes,json=callBytes,proto3" json:"call_bytes,omitempty"`
+	RequestBytes uint32 `protobuf:"varint,2,opt,name=request_bytes,json=requestBytes,proto3" json:"request_bytes,omitempty"`
 	// Maximum number of remembered sessions, keys and responses.
 	SessionRows uint32 `protobuf:"varint,3,opt,name=session_rows,json=sessionRows,proto3" json:"session_rows,omitempty"`
 	// How long a session may be idle before it expires, in milliseconds of log time.
@@ -1406,9 +1406,9 @@ func (x *Limits) GetEntryBytes() uint32 {
 	return 0
 }
 
-func (x *Limits) GetCallBytes() uint32 {
+func (x *Limits) GetRequestBytes() uint32 {
 	if x != nil {
-		return x.CallBytes
+		return x.RequestBytes
 	}
 	return 0
 }
@@ -1670,7 +1670,7 @@ type Member struct {
 	// Whether it leads, as far as the responding member knows.
 	Leads bool `protobuf:"varint,4,opt,name=leads,proto3" json:"leads,omitempty"`
 	// Whether it is the responding member.
-	Asked bool `protobuf:"varint,5,opt,name=asked,proto3" json:"asked,omitempty"`
+	IsSelf bool `protobuf:"varint,5,opt,name=is_self,json=isSelf,proto3" json:"is_self,omitempty"`
 	// Whether the responding member is connected to it, or is it.
 	Connected     bool `protobuf:"varint,6,opt,name=connected,proto3" json:"connected,omitempty"`
 	unknownFields protoimpl.UnknownFields
@@ -1735,9 +1735,9 @@ func (x *Member) GetLeads() bool {
 	return false
 }
 
-func (x *Member) GetAsked() bool {
+func (x *Member) GetIsSelf() bool {
 	if x != nil {
-		return x.Asked
+		return x.IsSelf
 	}
 	return false
 }
@@ -1929,9 +1929,9 @@ type ServerLimits struct {
 	// Maximum size of an entry in bytes.
 	EntryBytes uint64 `protobuf:"varint,1,opt,name=entry_bytes,json=entryBytes,proto3" json:"entry_bytes,omitempty"`
 	// Maximum size of all entries of a request in bytes.
-	CallBytes uint64 `protobuf:"varint,2,opt,name=call_bytes,json=callBytes,proto3" json:"call_bytes,omitempty"`
+	RequestBytes uint64 `protobuf:"varint,2,opt,name=request_bytes,json=requestBytes,proto3" json:"request_bytes,omitempty"`
 	// Maximum number of entries of a request.
-	CallEntries uint64 `protobuf:"varint,3,opt,name=call_entries,json=callEntries,proto3" json:"call_entries,omitempty"`
+	RequestEntries uint64 `protobuf:"varint,3,opt,name=request_entries,json=requestEntries,proto3" json:"request_entries,omitempty"`
 	// Maximum length of an idempotency key in bytes.
 	KeyBytes uint64 `protobuf:"varint,4,opt,name=key_bytes,json=keyBytes,proto3" json:"key_bytes,omitempty"`
 	// Maximum length of a consumer's name in bytes.
@@ -1943,7 +1943,7 @@ type ServerLimits struct {
 	// Maximum number of headers of an entry.
 	Headers uint64 `protobuf:"varint,8,opt,name=headers,proto3" json:"headers,omitempty"`
 	// Maximum number of headers of all entries of a request.
-	CallHeaders uint64 `protobuf:"varint,9,opt,name=call_headers,json=callHeaders,proto3" json:"call_headers,omitempty"`
+	RequestHeaders uint64 `protobuf:"varint,9,opt,name=request_headers,json=requestHeaders,proto3" json:"request_headers,omitempty"`
 	// Maximum length of a header's name in bytes.
 	HeaderNameBytes uint64 `protobuf:"varint,10,opt,name=header_name_bytes,json=headerNameBytes,proto3" json:"header_name_bytes,omitempty"`
 	// Maximum length of a header's value in bytes.
@@ -1989,16 +1989,16 @@ func (x *ServerLimits) GetEntryBytes() uint64 {
 	return 0
 }
 
-func (x *ServerLimits) GetCallBytes() uint64 {
+func (x *ServerLimits) GetRequestBytes() uint64 {
 	if x != nil {
-		return x.CallBytes
+		return x.RequestBytes
 	}
 	return 0
 }
 
-func (x *ServerLimits) GetCallEntries() uint64 {
+func (x *ServerLimits) GetRequestEntries() uint64 {
 	if x != nil {
-		return x.CallEntries
+		return x.RequestEntries
 	}
 	return 0
 }
@@ -2038,9 +2038,9 @@ func (x *ServerLimits) GetHeaders() uint64 {
 	return 0
 }
 
-func (x *ServerLimits) GetCallHeaders() uint64 {
+func (x *ServerLimits) GetRequestHeaders() uint64 {
 	if x != nil {
-		return x.CallHeaders
+		return x.RequestHeaders
 	}
 	return 0
 }
@@ -2124,15 +2124,16 @@ const file_synod_v1_cluster_proto_rawDesc = "" +
 	"\x11reads_under_lease\x18\x1a \x01(\x04R\x0freadsUnderLease\x12\"\n" +
 	"\x04disk\x18\x1b \x01(\v2\x0e.synod.v1.DiskR\x04disk\x12%\n" +
 	"\x0eaccess_version\x18\x1c \x01(\tR\raccessVersionB\t\n" +
-	"\a_leader\"\xa5\x01\n" +
+	"\a_leader\"\xbc\x01\n" +
 	"\x04Disk\x12\x1d\n" +
 	"\n" +
 	"free_bytes\x18\x01 \x01(\x04R\tfreeBytes\x12#\n" +
-	"\rreserve_bytes\x18\x02 \x01(\x04R\freserveBytes\x12\"\n" +
-	"\x04room\x18\x03 \x01(\x0e2\x0e.synod.v1.RoomR\x04room\x12\x1f\n" +
+	"\rreserve_bytes\x18\x02 \x01(\x04R\freserveBytes\x125\n" +
+	"\vspace_level\x18\x03 \x01(\x0e2\x14.synod.v1.SpaceLevelR\n" +
+	"spaceLevel\x12\x1f\n" +
 	"\vtotal_bytes\x18\x04 \x01(\x04R\n" +
-	"totalBytes\x12\x14\n" +
-	"\x05hangs\x18\x05 \x01(\bR\x05hangs\"\x10\n" +
+	"totalBytes\x12\x18\n" +
+	"\astalled\x18\x05 \x01(\bR\astalled\"\x10\n" +
 	"\x0eHistoryRequest\"a\n" +
 	"\x10LeadershipRecord\x12#\n" +
 	"\rfencing_epoch\x18\x01 \x01(\x04R\ffencingEpoch\x12(\n" +
@@ -2155,12 +2156,11 @@ const file_synod_v1_cluster_proto_rawDesc = "" +
 	"\x05Reads\x12\x16\n" +
 	"\x06leases\x18\x01 \x01(\bR\x06leases\x123\n" +
 	"\x13clock_drift_percent\x18\x02 \x01(\rH\x00R\x11clockDriftPercent\x88\x01\x01B\x16\n" +
-	"\x14_clock_drift_percent\"\x93\x01\n" +
+	"\x14_clock_drift_percent\"\x99\x01\n" +
 	"\x06Limits\x12\x1f\n" +
 	"\ventry_bytes\x18\x01 \x01(\rR\n" +
-	"entryBytes\x12\x1d\n" +
-	"\n" +
-	"call_bytes\x18\x02 \x01(\rR\tcallBytes\x12!\n" +
+	"entryBytes\x12#\n" +
+	"\rrequest_bytes\x18\x02 \x01(\rR\frequestBytes\x12!\n" +
 	"\fsession_rows\x18\x03 \x01(\rR\vsessionRows\x12&\n" +
 	"\x0fsession_idle_ms\x18\x04 \x01(\x04R\rsessionIdleMs\"\xdb\x01\n" +
 	"\tRetention\x12\x1d\n" +
@@ -2181,13 +2181,13 @@ const file_synod_v1_cluster_proto_rawDesc = "" +
 	"\x06leader\x18\x04 \x01(\x06H\x00R\x06leader\x88\x01\x01\x12\x16\n" +
 	"\x06remote\x18\x05 \x01(\bR\x06remoteB\t\n" +
 	"\a_leader\"\x10\n" +
-	"\x0eMembersRequest\"\x94\x01\n" +
+	"\x0eMembersRequest\"\x97\x01\n" +
 	"\x06Member\x12\x16\n" +
 	"\x06member\x18\x01 \x01(\x06R\x06member\x12\x12\n" +
 	"\x04name\x18\x02 \x01(\tR\x04name\x12\x14\n" +
 	"\x05voter\x18\x03 \x01(\bR\x05voter\x12\x14\n" +
-	"\x05leads\x18\x04 \x01(\bR\x05leads\x12\x14\n" +
-	"\x05asked\x18\x05 \x01(\bR\x05asked\x12\x1c\n" +
+	"\x05leads\x18\x04 \x01(\bR\x05leads\x12\x17\n" +
+	"\ais_self\x18\x05 \x01(\bR\x06isSelf\x12\x1c\n" +
 	"\tconnected\x18\x06 \x01(\bR\tconnected\"=\n" +
 	"\x0fMembersResponse\x12*\n" +
 	"\amembers\x18\x01 \x03(\v2\x10.synod.v1.MemberR\amembers\"\x13\n" +
@@ -2198,30 +2198,29 @@ const file_synod_v1_cluster_proto_rawDesc = "" +
 	"\x06limits\x18\x03 \x01(\v2\x16.synod.v1.ServerLimitsR\x06limits\x12,\n" +
 	"\x12reads_format_level\x18\x04 \x01(\rR\x10readsFormatLevel\x12\x10\n" +
 	"\x03log\x18\x05 \x01(\tR\x03log\x12+\n" +
-	"\x05state\x18\x06 \x01(\x0e2\x15.synod.v1.MemberStateR\x05state\"\x84\x03\n" +
+	"\x05state\x18\x06 \x01(\x0e2\x15.synod.v1.MemberStateR\x05state\"\x96\x03\n" +
 	"\fServerLimits\x12\x1f\n" +
 	"\ventry_bytes\x18\x01 \x01(\x04R\n" +
-	"entryBytes\x12\x1d\n" +
-	"\n" +
-	"call_bytes\x18\x02 \x01(\x04R\tcallBytes\x12!\n" +
-	"\fcall_entries\x18\x03 \x01(\x04R\vcallEntries\x12\x1b\n" +
+	"entryBytes\x12#\n" +
+	"\rrequest_bytes\x18\x02 \x01(\x04R\frequestBytes\x12'\n" +
+	"\x0frequest_entries\x18\x03 \x01(\x04R\x0erequestEntries\x12\x1b\n" +
 	"\tkey_bytes\x18\x04 \x01(\x04R\bkeyBytes\x12\x1d\n" +
 	"\n" +
 	"name_bytes\x18\x05 \x01(\x04R\tnameBytes\x12\x1c\n" +
 	"\tconsumers\x18\x06 \x01(\x04R\tconsumers\x12 \n" +
 	"\vcheckpoints\x18\a \x01(\x04R\vcheckpoints\x12\x18\n" +
-	"\aheaders\x18\b \x01(\x04R\aheaders\x12!\n" +
-	"\fcall_headers\x18\t \x01(\x04R\vcallHeaders\x12*\n" +
+	"\aheaders\x18\b \x01(\x04R\aheaders\x12'\n" +
+	"\x0frequest_headers\x18\t \x01(\x04R\x0erequestHeaders\x12*\n" +
 	"\x11header_name_bytes\x18\n" +
 	" \x01(\x04R\x0fheaderNameBytes\x12,\n" +
-	"\x12header_value_bytes\x18\v \x01(\x04R\x10headerValueBytes*\xe7\x01\n" +
+	"\x12header_value_bytes\x18\v \x01(\x04R\x10headerValueBytes*\xec\x01\n" +
 	"\vMemberState\x12\x1c\n" +
 	"\x18MEMBER_STATE_UNSPECIFIED\x10\x00\x12\x1e\n" +
 	"\x1aMEMBER_STATE_UNINITIALIZED\x10\x01\x12\x18\n" +
 	"\x14MEMBER_STATE_JOINING\x10\x02\x12\x1b\n" +
 	"\x17MEMBER_STATE_RECOVERING\x10\x03\x12\x17\n" +
-	"\x13MEMBER_STATE_ACTIVE\x10\x04\x12\x17\n" +
-	"\x13MEMBER_STATE_FENCED\x10\x05\x12\x18\n" +
+	"\x13MEMBER_STATE_ACTIVE\x10\x04\x12\x1c\n" +
+	"\x18MEMBER_STATE_QUARANTINED\x10\x05\x12\x18\n" +
 	"\x14MEMBER_STATE_REMOVED\x10\x06\x12\x17\n" +
 	"\x13MEMBER_STATE_HALTED\x10\a*u\n" +
 	"\x04Role\x12\x14\n" +
@@ -2230,14 +2229,14 @@ const file_synod_v1_cluster_proto_rawDesc = "" +
 	"\fROLE_LEARNER\x10\x02\x12\x11\n" +
 	"\rROLE_FOLLOWER\x10\x03\x12\x12\n" +
 	"\x0eROLE_CANDIDATE\x10\x04\x12\x0f\n" +
-	"\vROLE_LEADER\x10\x05*Z\n" +
-	"\x04Room\x12\x14\n" +
-	"\x10ROOM_UNSPECIFIED\x10\x00\x12\x0f\n" +
-	"\vROOM_PLENTY\x10\x01\x12\f\n" +
-	"\bROOM_LOW\x10\x02\x12\r\n" +
-	"\tROOM_FULL\x10\x03\x12\x0e\n" +
+	"\vROLE_LEADER\x10\x05*\x83\x01\n" +
 	"\n" +
-	"ROOM_SPENT\x10\x042\xd7\x02\n" +
+	"SpaceLevel\x12\x1b\n" +
+	"\x17SPACE_LEVEL_UNSPECIFIED\x10\x00\x12\x16\n" +
+	"\x12SPACE_LEVEL_PLENTY\x10\x01\x12\x13\n" +
+	"\x0fSPACE_LEVEL_LOW\x10\x02\x12\x14\n" +
+	"\x10SPACE_LEVEL_FULL\x10\x03\x12\x15\n" +
+	"\x11SPACE_LEVEL_SPENT\x10\x042\xd7\x02\n" +
 	"\aCluster\x12;\n" +
 	"\x06Status\x12\x17.synod.v1.StatusRequest\x1a\x18.synod.v1.StatusResponse\x12>\n" +
 	"\aHistory\x12\x18.synod.v1.HistoryRequest\x1a\x19.synod.v1.HistoryResponse\x12>\n" +
@@ -2263,7 +2262,7 @@ var file_synod_v1_cluster_proto_msgTypes = make([]protoimpl.MessageInfo, 24)
 var file_synod_v1_cluster_proto_goTypes = []any{
 	(MemberState)(0),           // 0: synod.v1.MemberState
 	(Role)(0),                  // 1: synod.v1.Role
-	(Room)(0),                  // 2: synod.v1.Room
+	(SpaceLevel)(0),            // 2: synod.v1.SpaceLevel
 	(*Ballot)(nil),             // 3: synod.v1.Ballot
 	(*ConfiguredMember)(nil),   // 4: synod.v1.ConfiguredMember
 	(*Configuration)(nil),      // 5: synod.v1.Configuration
@@ -2300,7 +2299,7 @@ var file_synod_v1_cluster_proto_depIdxs = []int32{
 	7,  // 7: synod.v1.StatusResponse.removed:type_name -> synod.v1.RemovedMember
 	14, // 8: synod.v1.StatusResponse.settings:type_name -> synod.v1.Settings
 	10, // 9: synod.v1.StatusResponse.disk:type_name -> synod.v1.Disk
-	2,  // 10: synod.v1.Disk.room:type_name -> synod.v1.Room
+	2,  // 10: synod.v1.Disk.space_level:type_name -> synod.v1.SpaceLevel
 	3,  // 11: synod.v1.LeadershipRecord.ballot:type_name -> synod.v1.Ballot
 	5,  // 12: synod.v1.HistoryResponse.configurations:type_name -> synod.v1.Configuration
 	12, // 13: synod.v1.HistoryResponse.leaders:type_name -> synod.v1.LeadershipRecord

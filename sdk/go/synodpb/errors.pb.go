@@ -87,13 +87,13 @@ const (
 	// An entry is too large: send less.
 	Reason_REASON_ENTRY_TOO_LARGE Reason = 29
 	// The request is too large: split it into several requests.
-	Reason_REASON_CALL_TOO_LARGE Reason = 30
+	Reason_REASON_REQUEST_TOO_LARGE Reason = 30
 	// Too many subscriptions and role watches are open: close some, or use another member.
 	Reason_REASON_SUBSCRIBERS Reason = 31
 	// Too many connections are open: close some, or use another member.
 	Reason_REASON_CONNECTIONS Reason = 32
 	// The append has no entries.
-	Reason_REASON_EMPTY_CALL Reason = 33
+	Reason_REASON_EMPTY_REQUEST Reason = 33
 	// A value in the request is out of range: the message says which.
 	Reason_REASON_INVALID Reason = 34
 	// The request cannot be decoded: use the published descriptors.
@@ -119,7 +119,7 @@ const (
 	// A member has not reported lately that it reads the log's new format: run this version on every member.
 	Reason_REASON_NOT_EVERY_MEMBER Reason = 45
 	// The configuration or the settings have changed since this change was planned: read them and plan again.
-	Reason_REASON_VERSION_MOVED Reason = 46
+	Reason_REASON_VERSION_CONFLICT Reason = 46
 	// Another configuration change is in progress: wait for it.
 	Reason_REASON_CHANGE_PENDING Reason = 47
 	// The configuration does not have that member.
@@ -219,10 +219,10 @@ var (
 		27: "REASON_BACKPRESSURE",
 		28: "REASON_DISK_FULL",
 		29: "REASON_ENTRY_TOO_LARGE",
-		30: "REASON_CALL_TOO_LARGE",
+		30: "REASON_REQUEST_TOO_LARGE",
 		31: "REASON_SUBSCRIBERS",
 		32: "REASON_CONNECTIONS",
-		33: "REASON_EMPTY_CALL",
+		33: "REASON_EMPTY_REQUEST",
 		34: "REASON_INVALID",
 		35: "REASON_MALFORMED",
 		36: "REASON_INDEX",
@@ -235,7 +235,7 @@ var (
 		43: "REASON_INTERNAL",
 		44: "REASON_FORMAT_LEVEL",
 		45: "REASON_NOT_EVERY_MEMBER",
-		46: "REASON_VERSION_MOVED",
+		46: "REASON_VERSION_CONFLICT",
 		47: "REASON_CHANGE_PENDING",
 		48: "REASON_UNKNOWN_MEMBER",
 		49: "REASON_USED_MEMBER",
@@ -299,10 +299,10 @@ var (
 		"REASON_BACKPRESSURE":       27,
 		"REASON_DISK_FULL":          28,
 		"REASON_ENTRY_TOO_LARGE":    29,
-		"REASON_CALL_TOO_LARGE":     30,
+		"REASON_REQUEST_TOO_LARGE":  30,
 		"REASON_SUBSCRIBERS":        31,
 		"REASON_CONNECTIONS":        32,
-		"REASON_EMPTY_CALL":         33,
+		"REASON_EMPTY_REQUEST":      33,
 		"REASON_INVALID":            34,
 		"REASON_MALFORMED":          35,
 		"REASON_INDEX":              36,
@@ -315,7 +315,7 @@ var (
 		"REASON_INTERNAL":           43,
 		"REASON_FORMAT_LEVEL":       44,
 		"REASON_NOT_EVERY_MEMBER":   45,
-		"REASON_VERSION_MOVED":      46,
+		"REASON_VERSION_CONFLICT":   46,
 		"REASON_CHANGE_PENDING":     47,
 		"REASON_UNKNOWN_MEMBER":     48,
 		"REASON_USED_MEMBER":        49,
@@ -616,7 +616,7 @@ const file_synod_v1_errors_proto_rawDesc = "" +
 	"\v_checkpointB\a\n" +
 	"\x05_nextB\x10\n" +
 	"\x0e_fencing_epochB\v\n" +
-	"\t_conflict*\x82\x0f\n" +
+	"\t_conflict*\x8b\x0f\n" +
 	"\x06Reason\x12\x16\n" +
 	"\x12REASON_UNSPECIFIED\x10\x00\x12\x14\n" +
 	"\x10REASON_NO_LEADER\x10\x01\x12\x1a\n" +
@@ -646,11 +646,11 @@ const file_synod_v1_errors_proto_rawDesc = "" +
 	"\vREASON_DISK\x10\x1a\x12\x17\n" +
 	"\x13REASON_BACKPRESSURE\x10\x1b\x12\x14\n" +
 	"\x10REASON_DISK_FULL\x10\x1c\x12\x1a\n" +
-	"\x16REASON_ENTRY_TOO_LARGE\x10\x1d\x12\x19\n" +
-	"\x15REASON_CALL_TOO_LARGE\x10\x1e\x12\x16\n" +
+	"\x16REASON_ENTRY_TOO_LARGE\x10\x1d\x12\x1c\n" +
+	"\x18REASON_REQUEST_TOO_LARGE\x10\x1e\x12\x16\n" +
 	"\x12REASON_SUBSCRIBERS\x10\x1f\x12\x16\n" +
-	"\x12REASON_CONNECTIONS\x10 \x12\x15\n" +
-	"\x11REASON_EMPTY_CALL\x10!\x12\x12\n" +
+	"\x12REASON_CONNECTIONS\x10 \x12\x18\n" +
+	"\x14REASON_EMPTY_REQUEST\x10!\x12\x12\n" +
 	"\x0eREASON_INVALID\x10\"\x12\x14\n" +
 	"\x10REASON_MALFORMED\x10#\x12\x10\n" +
 	"\fREASON_INDEX\x10$\x12\x16\n" +
@@ -663,8 +663,8 @@ const file_synod_v1_errors_proto_rawDesc = "" +
 	"\x11REASON_UNREADABLE\x10*\x12\x13\n" +
 	"\x0fREASON_INTERNAL\x10+\x12\x17\n" +
 	"\x13REASON_FORMAT_LEVEL\x10,\x12\x1b\n" +
-	"\x17REASON_NOT_EVERY_MEMBER\x10-\x12\x18\n" +
-	"\x14REASON_VERSION_MOVED\x10.\x12\x19\n" +
+	"\x17REASON_NOT_EVERY_MEMBER\x10-\x12\x1b\n" +
+	"\x17REASON_VERSION_CONFLICT\x10.\x12\x19\n" +
 	"\x15REASON_CHANGE_PENDING\x10/\x12\x19\n" +
 	"\x15REASON_UNKNOWN_MEMBER\x100\x12\x16\n" +
 	"\x12REASON_USED_MEMBER\x101\x12\x18\n" +

@@ -834,7 +834,7 @@ type AppendResponse struct {
 	// The index of the last entry.
 	LastIndex uint64 `protobuf:"varint,2,opt,name=last_index,json=lastIndex,proto3" json:"last_index,omitempty"`
 	// Whether an earlier attempt had already appended the entries. These are their indexes; nothing was added now.
-	Repeated      bool `protobuf:"varint,3,opt,name=repeated,proto3" json:"repeated,omitempty"`
+	Duplicate     bool `protobuf:"varint,3,opt,name=duplicate,proto3" json:"duplicate,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -883,9 +883,9 @@ func (x *AppendResponse) GetLastIndex() uint64 {
 	return 0
 }
 
-func (x *AppendResponse) GetRepeated() bool {
+func (x *AppendResponse) GetDuplicate() bool {
 	if x != nil {
-		return x.Repeated
+		return x.Duplicate
 	}
 	return false
 }
@@ -2305,13 +2305,13 @@ const file_synod_v1_log_proto_rawDesc = "" +
 	"\x03key\x18\x01 \x01(\fR\x03key\x12 \n" +
 	"\tminted_at\x18\x02 \x01(\x04H\x00R\bmintedAt\x88\x01\x01B\f\n" +
 	"\n" +
-	"_minted_at\"l\n" +
+	"_minted_at\"n\n" +
 	"\x0eAppendResponse\x12\x1f\n" +
 	"\vfirst_index\x18\x01 \x01(\x04R\n" +
 	"firstIndex\x12\x1d\n" +
 	"\n" +
-	"last_index\x18\x02 \x01(\x04R\tlastIndex\x12\x1a\n" +
-	"\brepeated\x18\x03 \x01(\bR\brepeated\"\x14\n" +
+	"last_index\x18\x02 \x01(\x04R\tlastIndex\x12\x1c\n" +
+	"\tduplicate\x18\x03 \x01(\bR\tduplicate\"\x14\n" +
 	"\x12OpenSessionRequest\"/\n" +
 	"\x13OpenSessionResponse\x12\x18\n" +
 	"\asession\x18\x01 \x01(\x04R\asession\"/\n" +

@@ -42,13 +42,13 @@ BAD_OPTIONS = {
     "mintedAt": [1],
 }
 REJECTED = [
-    ([], {}, Reason.EMPTY_CALL),
+    ([], {}, Reason.EMPTY_REQUEST),
     ([NewEntry("x", {"A": ""})], {}, Reason.INVALID),
     (["x"], {"key": ""}, Reason.INVALID),
-    (["x"], {"key": bytes(9 << 20)}, Reason.CALL_TOO_LARGE),
+    (["x"], {"key": bytes(9 << 20)}, Reason.REQUEST_TOO_LARGE),
     (["x"], {"condition": synod.Condition.last_index_is(1 << 60)}, Reason.BEYOND_TAIL),
     ([bytes((1 << 20) + 1)], {}, Reason.ENTRY_TOO_LARGE),
-    ([""] * 20_000, {}, Reason.CALL_TOO_LARGE),
+    ([""] * 20_000, {}, Reason.REQUEST_TOO_LARGE),
 ]
 
 

@@ -34,7 +34,7 @@ class Log:
     next: int = 1
     outcomes: dict[int, tuple[bytes, Appended | AttemptError]] = field(default_factory=dict)
     #: Stands for a lowered size limit of a request.
-    call_entries: int = 4_096
+    request_entries: int = 4_096
 
     def open(self) -> int:
         self.session, self.next, self.outcomes = self.session + 1, 1, {}
@@ -59,8 +59,8 @@ class Log:
             return Appended(outcome.first_index, outcome.last_index, True) if isinstance(outcome, Appended) else outcome
         if OVERSIZED in payloads:
             return rejection(Reason.ENTRY_TOO_LARGE, 8)
-        if len(request.entries) > self.call_entries:
-            return rejection(Reason.CALL_TOO_LARGE, 3)
+        if len(request.entries) > self.request_entries:
+            return rejection(Reason.REQUEST_TOO_LARGE, 3)
         outcome: Appended | AttemptError
         if request.HasField("condition") and request.condition.after != len(self.entries):
             outcome = rejection(
@@ -190,7 +190,7 @@ def run(seed: int) -> dict[str, int]:
         world = World(seed)
         world.ordered.batch_threshold = threshold
         if seed % 3 == 0:
-            world.log.call_entries = 3
+            world.log.request_entries = 3
         for _ in range(300):
             world.happen()
         world.finish()
@@ -306,11 +306,11 @@ def test_an_empty_append_is_not_batched() -> None:
     assert [[entry.payload for entry in request.entries] for _, request in world.sent] == [[b"x"], []]
 
 
-@pytest.mark.parametrize("call_entries", [1, 4_096])
-def test_a_batch_that_is_too_large_is_split(call_entries: int) -> None:
+@pytest.mark.parametrize("request_entries", [1, 4_096])
+def test_a_batch_that_is_too_large_is_split(request_entries: int) -> None:
     """The limits of a log can be lower than those of a batch."""
     world = World(0)
-    world.log.call_entries = call_entries
+    world.log.request_entries = request_entries
     futures: list[Future] = [Future() for _ in range(5)]
     for payload, deadline, future in zip([b"a", OVERSIZED, b"b", b"c", b"d"], [9, 9, 9, 20, 20], futures, strict=True):
         world.ordered.push(Append([payload], {}, 65, deadline, future))
@@ -324,7 +324,7 @@ def test_a_batch_that_is_too_large_is_split(call_entries: int) -> None:
 def test_a_batch_before_an_unknown_outcome_is_not_split() -> None:
     """A later number that may have been used keeps its content, so the batch cannot take more numbers."""
     world = World(0)
-    world.log.call_entries = 1
+    world.log.request_entries = 1
     for payload, deadline in ((b"a", 9), (b"b", 9), (b"c", 20)):
         future: Future = Future()
         world.ordered.push(Append([payload], {}, 65, deadline, future))

@@ -22,7 +22,7 @@ async fn book(log: &Client, order: &str, change: String) -> Result<(), Box<dyn E
     let key = IdempotencyKey::new(order.to_owned());
     let options = AppendOptions { deduplication: Deduplication::Key(key), ..AppendOptions::default() };
     let done = log.append_with(vec![change.into()], options).await?;
-    println!("{order} is entry {}{}", done.first_index, if done.repeated { ", as before" } else { "" });
+    println!("{order} is entry {}{}", done.first_index, if done.duplicate { ", as before" } else { "" });
     Ok(())
 }
 

@@ -66,10 +66,10 @@ pub struct RequestError {
 
 impl RequestError {
     pub(crate) fn from_failure(failure: Failure) -> RequestError {
-        use MemberState::{Fenced, Halted, Removed};
+        use MemberState::{Halted, Quarantined, Removed};
         // A member that has just started may still be on its way into its cluster.
-        let is_starting =
-            failure.reason() == Reason::NotActive && !matches!(failure.state(), Fenced | Halted | Removed);
+        let is_starting = failure.reason() == Reason::NotActive
+            && !matches!(failure.state(), Quarantined | Halted | Removed);
         let state = Some(failure.state()).filter(|state| *state != MemberState::Unspecified);
         let code = Code::from_i32(i32::try_from(failure.code).unwrap_or(0));
         RequestError {

@@ -46,7 +46,7 @@
 //! // Now, and again after each restart until it is acknowledged:
 //! let options = AppendOptions { deduplication: Deduplication::Key(key), ..AppendOptions::default() };
 //! let appended = log.append_with(vec!["4711: 3 screws".into()], options).await?;
-//! println!("entry {}, {}", appended.first_index, if appended.repeated { "repeated" } else { "new" });
+//! println!("entry {}, {}", appended.first_index, if appended.duplicate { "duplicate" } else { "new" });
 //! # Ok(())
 //! # }
 //! ```

@@ -25,7 +25,7 @@ pub enum MemberState {
     /// It is an active member of its cluster.
     Active,
     /// Its disk is behind what its peers remember, so it is no longer active.
-    Fenced,
+    Quarantined,
     /// It was removed from its cluster.
     Removed,
     /// It stopped because continuing could be wrong.
@@ -35,14 +35,14 @@ pub enum MemberState {
 }
 
 impl MemberState {
-    /// Returns its name in failures, as over HTTP and gRPC: `FENCED`, for instance.
+    /// Returns its name in failures, as over HTTP and gRPC: `QUARANTINED`, for instance.
     pub fn word(self) -> &'static str {
         match self {
             MemberState::Uninitialized => "UNINITIALIZED",
             MemberState::Joining => "JOINING",
             MemberState::Recovering => "RECOVERING",
             MemberState::Active => "ACTIVE",
-            MemberState::Fenced => "FENCED",
+            MemberState::Quarantined => "QUARANTINED",
             MemberState::Removed => "REMOVED",
             MemberState::Halted => "HALTED",
             MemberState::Unknown => "UNKNOWN",
@@ -57,7 +57,7 @@ impl From<v1::MemberState> for MemberState {
             v1::MemberState::Joining => MemberState::Joining,
             v1::MemberState::Recovering => MemberState::Recovering,
             v1::MemberState::Active => MemberState::Active,
-            v1::MemberState::Fenced => MemberState::Fenced,
+            v1::MemberState::Quarantined => MemberState::Quarantined,
             v1::MemberState::Removed => MemberState::Removed,
             v1::MemberState::Halted => MemberState::Halted,
             v1::MemberState::Unspecified => MemberState::Unknown,

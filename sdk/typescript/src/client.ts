@@ -61,7 +61,7 @@ export interface Status {
   /** The name of its pod. */
   name: string;
   /** Only an `active` member serves requests. */
-  state: "unspecified" | "uninitialized" | "joining" | "recovering" | "active" | "fenced" | "removed" | "halted";
+  state: "unspecified" | "uninitialized" | "joining" | "recovering" | "active" | "quarantined" | "removed" | "halted";
   role: "unspecified" | "none" | "learner" | "follower" | "candidate" | "leader";
   /** The id of the leader, if it is known. */
   leader: string | undefined;

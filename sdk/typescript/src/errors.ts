@@ -158,7 +158,7 @@ export function outOfOrderError(index: number, expected: number): SynodError {
 }
 
 /** States that a member does not leave by itself. */
-const FINAL_STATES = ["FENCED", "REMOVED", "HALTED"];
+const FINAL_STATES = ["QUARANTINED", "REMOVED", "HALTED"];
 const TRANSIENT_TRANSPORT_CODES = [Code.UNAVAILABLE, Code.UNKNOWN, Code.CANCELLED, Code.INTERNAL, Code.DEADLINE_EXCEEDED];
 
 /** Whether an idempotent request that failed with this error may succeed if it is retried. */

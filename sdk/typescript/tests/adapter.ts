@@ -185,8 +185,8 @@ const handlers: Record<string, Handler> = {
     if (ack) options.ack = ack.map((receipt: string) => jobs.get(receipt));
     const result = source(log, stream).appendMany(list, options);
     overwrite([list, options.key, options.condition]);
-    const { firstIndex, lastIndex, repeated } = await result;
-    return { first_index: firstIndex, count: lastIndex - firstIndex + 1, repeated };
+    const { firstIndex, lastIndex, duplicate } = await result;
+    return { first_index: firstIndex, count: lastIndex - firstIndex + 1, duplicate };
   },
   async read({ from, limit, reverse, stream, query }, log, options) {
     const entries: object[] = [];

@@ -172,8 +172,8 @@ const INVALID_CALLS: ((app: Application, junk: never) => Promise<unknown>)[] = [
 const REJECTED_APPENDS: Record<string, (log: Client) => Promise<unknown>> = {
   BEYOND_TAIL: (log) => log.append("x", { condition: { failIf: "all", after: 2 ** 50 } }),
   ENTRY_TOO_LARGE: (log) => log.append(Buffer.alloc((1 << 20) + 1)),
-  CALL_TOO_LARGE: (log) => log.appendMany(Array(5_000).fill("")),
-  EMPTY_CALL: (log) => log.appendMany([]),
+  REQUEST_TOO_LARGE: (log) => log.appendMany(Array(5_000).fill("")),
+  EMPTY_REQUEST: (log) => log.appendMany([]),
   INVALID: (log) => log.append({ payload: "x", headers: { Upper: "case" } }),
 };
 

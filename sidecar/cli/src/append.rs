@@ -134,7 +134,7 @@ struct Acknowledged {
     first_index: u64,
     last_index: u64,
     /// It had been appended before, under the same key.
-    repeated: bool,
+    duplicate: bool,
 }
 
 pub(super) async fn append(options: AppendOptions) -> anyhow::Result<()> {
@@ -179,7 +179,7 @@ async fn append_lines(
     let progress = progress_bar()?;
     let (mut count, mut last, mut stdout_open) = (0, 0, true);
     let NewEntry { headers, event_type, tags, .. } = template;
-    let max_lines = BATCH_LINES.min(limits::CALL_HEADERS / headers.len().max(1));
+    let max_lines = BATCH_LINES.min(limits::REQUEST_HEADERS / headers.len().max(1));
     let max_lines = max_lines.min(limits::REQUEST_TAGS / tags.len().max(1)).max(1);
     let extra_bytes =
         headers.keys().chain(headers.values()).chain(event_type).chain(tags).map(String::len).sum();
@@ -265,9 +265,9 @@ fn print_indexes(
     output: Format,
     together: bool,
 ) -> std::io::Result<()> {
-    let Appended { first_index, last_index, repeated, .. } = *appended;
+    let Appended { first_index, last_index, duplicate, .. } = *appended;
     let json =
-        |first_index, last_index| serde_json::to_string(&Acknowledged { first_index, last_index, repeated });
+        |first_index, last_index| serde_json::to_string(&Acknowledged { first_index, last_index, duplicate });
     match output {
         Format::Text => (first_index..=last_index).try_for_each(|index| writeln!(out, "{index}"))?,
         Format::Json if together => writeln!(out, "{}", json(first_index, last_index)?)?,

@@ -118,8 +118,8 @@ fn format_ballot(ballot: Ballot) -> String {
 }
 
 fn state_name(state: &DurableState) -> String {
-    match (&state.fenced, &state.tombstone) {
-        (Some(why), _) => format!("fenced: {why}"),
+    match (&state.quarantined, &state.tombstone) {
+        (Some(why), _) => format!("quarantined: {why}"),
         (None, Some((version, _))) => format!("removed by configuration {version}"),
         (None, None) if state.genesis.is_some() => "a member".to_owned(),
         (None, None) if state.joined.is_some() => "joining".to_owned(),

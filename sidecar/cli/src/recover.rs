@@ -38,10 +38,10 @@ pub(super) struct RecoverOptions {
     /// this option the report names the slots that are possible.
     #[arg(long, value_name = "SLOT")]
     begin_after: Option<u64>,
-    /// Also accept fenced disks: volumes that were restored from copies of different times. What they have forgotten
+    /// Also accept quarantined disks: volumes that were restored from copies of different times. What they have forgotten
     /// since is lost.
     #[arg(long)]
-    fenced: bool,
+    quarantined: bool,
     /// The code that the report ends with. Without it, the command only reports; the code of another plan is rejected.
     #[arg(long, value_name = "CODE")]
     approve: Option<String>,
@@ -67,8 +67,8 @@ struct RecoveryReport {
     skipped_slots: Vec<SkippedSlot>,
     checkpoints: Vec<RetainedCheckpoint>,
     must_be_destroyed: Vec<String>,
-    /// Disks that were taken although they are fenced.
-    fenced: Vec<String>,
+    /// Disks that were taken although they are quarantined.
+    quarantined: Vec<String>,
     /// Disks whose last WAL record is unreadable, while a voter that may hold its entries is missing.
     undecided: Vec<String>,
     /// What `--approve` takes.
@@ -121,7 +121,7 @@ pub(super) fn recover(options: &RecoverOptions) -> anyhow::Result<()> {
         open().with_context(|| format!("{} cannot be used as it is", dir.display()))
     });
     let (disks, views) = opened.collect::<anyhow::Result<_>>()?;
-    let (disks, fenced) = clear_fences(disks, options.fenced);
+    let (disks, quarantined) = clear_quarantines(disks, options.quarantined);
     let survivors = Survivors { disks, views };
     let choices = RecoveryOptions {
         skipped: options.skip.iter().copied().collect(),
@@ -151,7 +151,7 @@ pub(super) fn recover(options: &RecoverOptions) -> anyhow::Result<()> {
             .collect(),
         checkpoints: retained_checkpoints(&sources),
         must_be_destroyed: plan.missing.iter().map(MemberId::to_string).collect(),
-        fenced,
+        quarantined,
         undecided: undecided.map(|disk| disk.member.to_string()).collect(),
         approve: format!("{:016x}", plan.fingerprint()),
         new_cluster_id: None,
@@ -195,14 +195,14 @@ fn explain(error: RecoveryError, survivors: &[DurableState]) -> anyhow::Error {
     anyhow::Error::from(error).context(advice)
 }
 
-/// Clears the fences if `taken` is set. Returns the disks, and the members whose fences were cleared.
-fn clear_fences(mut survivors: Vec<DurableState>, taken: bool) -> (Vec<DurableState>, Vec<String>) {
-    let mut fenced = Vec::new();
-    for disk in survivors.iter_mut().filter(|disk| taken && disk.fenced.is_some()) {
-        disk.fenced = None;
-        fenced.push(disk.member.to_string());
+/// Clears the quarantines if `taken` is set. Returns the disks, and the members whose quarantines were cleared.
+fn clear_quarantines(mut survivors: Vec<DurableState>, taken: bool) -> (Vec<DurableState>, Vec<String>) {
+    let mut quarantined = Vec::new();
+    for disk in survivors.iter_mut().filter(|disk| taken && disk.quarantined.is_some()) {
+        disk.quarantined = None;
+        quarantined.push(disk.member.to_string());
     }
-    (survivors, fenced)
+    (survivors, quarantined)
 }
 
 /// Exactly the missing voters must be attested: a typing error must not bring back a member that votes.
@@ -340,7 +340,7 @@ fn print_report(plan: &RecoveryReport, output: Format) -> anyhow::Result<()> {
         ("Left out", skipped.join("\n")),
         ("Checkpoints", checkpoints),
         ("Must be destroyed", plan.must_be_destroyed.join(", ")),
-        ("Fenced, and taken", plan.fenced.join(", ")),
+        ("Quarantined, and taken", plan.quarantined.join(", ")),
     ];
     // Most recoveries leave nothing out.
     rows.retain(|(_, what)| !what.is_empty());

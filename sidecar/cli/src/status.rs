@@ -83,14 +83,14 @@ pub(super) async fn status(options: Options) -> anyhow::Result<()> {
     row("Last index", status.last_index.to_string());
     row("Chosen slots", format!("{} (on disk {})", status.chosen_through, status.durable_through));
     if let Some(disk) = &status.disk {
-        let room = match disk.room {
+        let space_level = match disk.space_level {
             "low" => ", low: make the volume larger or lower the retention",
             "full" => ", full: appends are rejected",
             "spent" => ", full: half of the reserve is used up",
             _ => "",
         };
-        let hangs = if disk.hangs { "; it hangs: writes do not complete" } else { "" };
-        row("Disk", format!("{} MiB free{room}{hangs}", disk.free_bytes >> 20));
+        let stalled = if disk.stalled { "; stalled: writes do not complete" } else { "" };
+        row("Disk", format!("{} MiB free{space_level}{stalled}", disk.free_bytes >> 20));
     }
     row("Starts", status.incarnation.to_string());
     row("Version", status.version);

@@ -17,7 +17,7 @@ const PRESTOP_TIMEOUT: Duration = Duration::from_secs(10);
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 enum Condition {
-    /// The member is ready: recovered, configured, not fenced, caught up once since it started.
+    /// The member is ready: recovered, configured, not quarantined, caught up once since it started.
     Ready,
     /// The member knows a leader.
     Leader,

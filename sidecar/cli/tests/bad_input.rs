@@ -37,24 +37,24 @@ async fn oversized_requests_are_rejected() {
     let error = append_expecting_error(&cluster, vec![large]).await;
     assert_eq!(error.reason, Reason::EntryTooLarge);
     let error = append_expecting_error(&cluster, vec![Bytes::from(vec![b'x'; 600 << 10]); 2]).await;
-    assert_eq!(error.reason, Reason::CallTooLarge);
+    assert_eq!(error.reason, Reason::RequestTooLarge);
     let error = append_expecting_error(&cluster, vec![Bytes::new(); 4_097]).await;
-    assert_eq!(error.reason, Reason::CallTooLarge);
+    assert_eq!(error.reason, Reason::RequestTooLarge);
     let error = append_expecting_error(&cluster, vec![Bytes::from(vec![b'x'; 5 << 20])]).await;
-    assert_eq!(error.reason, Reason::CallTooLarge);
+    assert_eq!(error.reason, Reason::RequestTooLarge);
     let error = append_expecting_error(&cluster, Vec::new()).await;
-    assert_eq!(error.reason, Reason::EmptyCall);
+    assert_eq!(error.reason, Reason::EmptyRequest);
     assert_eq!(error.outcome, Outcome::NotAppended);
     // Far beyond the bounds: not even decoded.
     let mut log = LogClient::new(channel(&cluster.members[0].socket).unwrap());
     let huge = || AppendRequest { entries: vec![vec![b'x'; 5 << 20].into()], ..Default::default() };
     let error = synod_client::wire::error(&log.append(huge()).await.unwrap_err());
-    assert_eq!(error.reason, Reason::CallTooLarge, "{error}");
+    assert_eq!(error.reason, Reason::RequestTooLarge, "{error}");
     assert_eq!(error.outcome, Outcome::NotAppended);
     let request = AppendStreamRequest { request_id: 1, append: Some(huge()), timeout_ms: 0 };
     let mut status = log.append_stream(futures::stream::iter([request])).await.unwrap().into_inner();
     let error = synod_client::wire::error(&status.message().await.unwrap_err());
-    assert_eq!(error.reason, Reason::CallTooLarge, "{error}");
+    assert_eq!(error.reason, Reason::RequestTooLarge, "{error}");
     let status = log
         .subscribe(SubscribeRequest { start: Some(Start::From(0)), query: None, end: None })
         .await
@@ -111,10 +111,10 @@ async fn headers_out_of_their_bounds() {
         (new(vec![entry(1, &[("content_type", 1)])]), Reason::Invalid),
         (new(vec![entry(1, &[("a", 1_025)])]), Reason::Invalid),
         (new(vec![many(33)]), Reason::Invalid),
-        (new(vec![many(32); 257]), Reason::CallTooLarge),
-        (new(vec![many(2); 4_097]), Reason::CallTooLarge),
+        (new(vec![many(32); 257]), Reason::RequestTooLarge),
+        (new(vec![many(2); 4_097]), Reason::RequestTooLarge),
         (new(vec![entry(mib, &[("a", 1)])]), Reason::EntryTooLarge),
-        (new(vec![entry(mib / 2, &[("a", 1)]); 2]), Reason::CallTooLarge),
+        (new(vec![entry(mib / 2, &[("a", 1)]); 2]), Reason::RequestTooLarge),
     ] {
         let status = log.append(request.clone()).await.unwrap_err();
         let failure = Failure::from_status(&status).unwrap();
@@ -334,7 +334,7 @@ async fn full_disk() {
     assert_eq!(error.reason, Reason::DiskFull);
     // Regression: a repeat of an append that is in the log needs no space.
     let again = cluster.members[0].client().append_with(vec!["before".into()], key()).await.unwrap();
-    assert_eq!((again.first_index, again.repeated), (first.first_index, true));
+    assert_eq!((again.first_index, again.duplicate), (first.first_index, true));
     assert_eq!(cluster.members[0].client().tail(Consistency::Linearizable).await.unwrap(), 1);
 }
 

@@ -84,7 +84,7 @@ async fn rejections_have_reasons() {
     let before = synod_client::wire::status(&client).await.unwrap().applied_slot;
     assert_eq!(reason(consumers.register("").await), Reason::Invalid);
     assert_eq!(reason(consumers.register("n".repeat(254)).await), Reason::Invalid);
-    assert_eq!(reason(consumers.register("n".repeat(5_000)).await), Reason::CallTooLarge);
+    assert_eq!(reason(consumers.register("n".repeat(5_000)).await), Reason::RequestTooLarge);
     assert_eq!(synod_client::wire::status(&client).await.unwrap().applied_slot, before);
     // Only the log decides whether a consumer is registered.
     assert_eq!(reason(consumers.advance("x", 1).await), Reason::UnknownConsumer);

@@ -57,13 +57,13 @@ async fn a_copy_is_rejected_and_reported_and_the_original_continues() {
 
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "suite: process"]
-async fn a_copy_that_was_fenced_while_the_original_was_down_does_not_keep_it_out() {
+async fn a_copy_that_was_quarantined_while_the_original_was_down_does_not_keep_it_out() {
     let (mut cluster, mut copy) = with_copy().await;
     cluster.members[1].terminate();
     copy.start();
-    until("the copy is fenced", || async {
+    until("the copy is quarantined", || async {
         let status = copy.status().await;
-        (status.state() == MemberState::Fenced).then_some(()).ok_or(status.reason)
+        (status.state() == MemberState::Quarantined).then_some(()).ok_or(status.reason)
     })
     .await;
     cluster.members[1].start();

@@ -76,17 +76,17 @@ async fn a_retry_across_a_leader_kill_is_one_entry() {
     let session = open_session(&cluster.members[one]).await;
     let numbered = append(&cluster.members[one], call(session, 1, "numbered")).await.unwrap();
     let named = append(&cluster.members[leader], keyed_request("k", Some(0), "named")).await.unwrap();
-    assert!(!numbered.repeated && !named.repeated);
+    assert!(!numbered.duplicate && !named.duplicate);
     cluster.members[leader].kill();
     for through in [one, other] {
         let member = &cluster.members[through];
         let again = retry_until_decided(member, call(session, 1, "numbered")).await.unwrap();
-        assert_eq!((again.first_index, again.repeated), (numbered.first_index, true));
+        assert_eq!((again.first_index, again.duplicate), (numbered.first_index, true));
         let again = retry_until_decided(member, keyed_request("k", Some(0), "named")).await.unwrap();
-        assert_eq!((again.first_index, again.repeated), (named.first_index, true));
+        assert_eq!((again.first_index, again.duplicate), (named.first_index, true));
     }
     let next = retry_until_decided(&cluster.members[other], call(session, 2, "next")).await.unwrap();
-    assert_eq!((next.first_index, next.repeated), (3, false));
+    assert_eq!((next.first_index, next.duplicate), (3, false));
     assert_eq!(read_all(&cluster.members[other].client()).await, ["numbered", "named", "next"]);
 }
 
@@ -151,7 +151,7 @@ async fn retry_after_expiry_reports_the_expiry() {
     }
     // The SDK had nothing in progress, so it opens another session by itself.
     let next = client.append_with(vec!["next".into()], long_timeout()).await.unwrap();
-    assert_eq!((next.first_index, next.repeated), (count + 1, false));
+    assert_eq!((next.first_index, next.duplicate), (count + 1, false));
     let new_key = next.first_index;
     let keyed = append(member, keyed_request("key 0", Some(new_key), "key 0")).await.unwrap();
     settings(member, &["--retain-entries", "4", "--deduplication-window", "0s"]);
@@ -399,5 +399,5 @@ async fn trimmed_entries_are_reported() {
     }
     assert!(begins > 1);
     let again = append(&cluster.members[2], call(session, 1, "first")).await.unwrap();
-    assert_eq!((again.first_index, again.repeated), (first.first_index, true));
+    assert_eq!((again.first_index, again.duplicate), (first.first_index, true));
 }

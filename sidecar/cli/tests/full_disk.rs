@@ -11,7 +11,7 @@ use synod_client::{
     AppendError, AppendOptions, Client, Consistency, Outcome, ReadOptions, Reason, RequestError,
 };
 use synod_proto::admin::v1::admin_client::AdminClient;
-use synod_proto::v1::{Failure, Room, StatusRequest};
+use synod_proto::v1::{Failure, SpaceLevel, StatusRequest};
 use tonic::transport::Endpoint;
 
 const MIB: u64 = 1 << 20;
@@ -130,7 +130,7 @@ async fn full_disks_reject_appends_only() {
         assert_eq!(member.metric("synod_disk_low"), 1);
         assert!(member.metric("synod_disk_free_bytes") < RESERVE);
         let disk = member.status().await.disk.unwrap();
-        assert_eq!((disk.room(), disk.reserve_bytes), (Room::Full, RESERVE));
+        assert_eq!((disk.space_level(), disk.reserve_bytes), (SpaceLevel::Full, RESERVE));
         assert!(member.ready().await.ready, "reads go on");
     }
     for member in &cluster.members {

@@ -235,18 +235,21 @@ async fn recovery_from_copies_of_different_times() {
     assert!(entries.iter().map(|entry| entry.payload.clone()).eq(expected.map(Bytes::from)));
     assert_eq!(new.client().append(Bytes::from("on")).await.unwrap().first_index, appended + 1);
     new.terminate();
-    // A disk that its peers have fenced is rejected with advice, and accepted if the user insists.
-    let fenced = &mut synod_member::storage::open(&copies[0], None).unwrap();
-    let why = synod_paxos::Write::Fenced("an older copy".to_owned());
-    let written = fenced.state.written.next();
-    synod_paxos::Storage::commit(&mut fenced.storage, written, &mut [why].iter()).unwrap();
-    drop(std::mem::replace(fenced, synod_member::storage::open(&place.join("none"), None).unwrap()));
+    // A disk that its peers have quarantined is rejected with advice, and accepted if the user insists.
+    let quarantined = &mut synod_member::storage::open(&copies[0], None).unwrap();
+    let why = synod_paxos::Write::Quarantined("an older copy".to_owned());
+    let written = quarantined.state.written.next();
+    synod_paxos::Storage::commit(&mut quarantined.storage, written, &mut [why].iter()).unwrap();
+    drop(std::mem::replace(quarantined, synod_member::storage::open(&place.join("none"), None).unwrap()));
     let to = place.join("from-all");
     let rejected = stderr(&recover(&copies, &to, &[]));
-    assert!(rejected.contains("--fenced"), "{rejected}");
-    let report = stdout_json(&recover(&copies, &to, &["--fenced"]));
+    assert!(rejected.contains("--quarantined"), "{rejected}");
+    let report = stdout_json(&recover(&copies, &to, &["--quarantined"]));
     assert_eq!((&report["last_index"], &report["must_be_destroyed"]), (&json!(appended), &json!([])));
-    assert_eq!(report["fenced"].as_array().unwrap().len(), 1);
+    assert_eq!(report["quarantined"].as_array().unwrap().len(), 1);
     let confirm = report["approve"].as_str().unwrap();
-    assert_eq!(stdout_json(&recover(&copies, &to, &["--fenced", "--approve", confirm]))["done"], json!(true));
+    assert_eq!(
+        stdout_json(&recover(&copies, &to, &["--quarantined", "--approve", confirm]))["done"],
+        json!(true)
+    );
 }

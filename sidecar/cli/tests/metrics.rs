@@ -81,7 +81,7 @@ async fn requests_are_counted_by_name_and_reason() {
         ("synod_request_seconds_count{method=\"Consumers.Advance\"}".to_owned(), 1),
         ("synod_request_seconds_count{method=\"POST /v1/entries\"}".to_owned(), 2),
         ("synod_member_state{state=\"ACTIVE\"}".to_owned(), 1),
-        ("synod_member_state{state=\"FENCED\"}".to_owned(), 0),
+        ("synod_member_state{state=\"QUARANTINED\"}".to_owned(), 0),
         ("synod_first_index".to_owned(), 1),
         (format!("synod_build_info{{version=\"{}\"}}", env!("CARGO_PKG_VERSION")), 1),
     ];

@@ -92,7 +92,7 @@ async fn a_minted_key_is_as_old_as_the_append() {
     .await;
     let appended = quiet.append_with(vec!["last".into()], new_key()).await.unwrap();
     assert_eq!(appended.first_index, quiet.tail(Consistency::Linearizable).await.unwrap());
-    assert!(!appended.repeated);
+    assert!(!appended.duplicate);
 }
 
 #[tokio::test(flavor = "multi_thread")]

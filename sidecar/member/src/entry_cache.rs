@@ -201,8 +201,8 @@ mod tests {
         Applied { slot, first, time, entries, skipped: Vec::new() }
     }
 
-    fn span(from: u64, through: u64) -> (Index, Index) {
-        (Index(from), Index(through))
+    fn span(from: u64, through: u64) -> RangeInclusive<Index> {
+        Index(from)..=Index(through)
     }
 
     #[test]

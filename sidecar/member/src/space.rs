@@ -40,7 +40,7 @@ struct Inner {
     reserve: u64,
     free: AtomicU64,
     total: AtomicU64,
-    room: AtomicU8,
+    space_level: AtomicU8,
     /// Which disks besides this one block appends: 0 none, 1 the leader's, 2 those of too many voters.
     others: AtomicU8,
     /// Whether the shortage of inodes was already logged.
@@ -61,7 +61,7 @@ impl Space {
             reserve,
             free: AtomicU64::new(u64::MAX),
             total: AtomicU64::new(0),
-            room: AtomicU8::new(SpaceLevel::Plenty as u8),
+            space_level: AtomicU8::new(SpaceLevel::Plenty as u8),
             others: AtomicU8::new(0),
             few_inodes: AtomicBool::new(false),
             peers: Mutex::default(),
@@ -75,7 +75,8 @@ impl Space {
 
     /// The level at the last check.
     pub fn level(&self) -> SpaceLevel {
-        SpaceLevel::ALL[usize::from(self.0.room.load(Ordering::Relaxed)).min(SpaceLevel::ALL.len() - 1)]
+        SpaceLevel::ALL
+            [usize::from(self.0.space_level.load(Ordering::Relaxed)).min(SpaceLevel::ALL.len() - 1)]
     }
 
     /// Free bytes at the last check.
@@ -112,7 +113,7 @@ impl Space {
         self.0.total.store(total, Ordering::Relaxed);
         let before = self.level();
         let now = SpaceLevel::of(free, self.0.reserve, before);
-        self.0.room.store(now as u8, Ordering::Relaxed);
+        self.0.space_level.store(now as u8, Ordering::Relaxed);
         if now != before {
             log_level_change(before, now, free, &self.0);
         }
@@ -300,14 +301,14 @@ mod tests {
 
     #[test]
     fn levels_have_hysteresis() {
-        let mut room = SpaceLevel::Plenty;
+        let mut space_level = SpaceLevel::Plenty;
         let mut seen = Vec::new();
         for free in [900, 399, 400, 449, 99, 110, 49, 56, 57, 100, 112, 113, 440, 450, 451] {
-            let now = SpaceLevel::of(free, 100, room);
-            if now != room {
+            let now = SpaceLevel::of(free, 100, space_level);
+            if now != space_level {
                 seen.push((free, now));
             }
-            room = now;
+            space_level = now;
         }
         let expected = [
             (399, SpaceLevel::Low),

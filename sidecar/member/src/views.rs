@@ -25,7 +25,7 @@ pub fn state(state: v1::MemberState) -> &'static str {
         v1::MemberState::Joining => "joining",
         v1::MemberState::Recovering => "recovering",
         v1::MemberState::Active => "active",
-        v1::MemberState::Fenced => "fenced",
+        v1::MemberState::Quarantined => "quarantined",
         v1::MemberState::Halted => "halted",
         v1::MemberState::Removed => "removed",
     }
@@ -104,7 +104,7 @@ pub struct Settings {
     pub leases: bool,
     pub clock_drift_percent: u32,
     pub entry_bytes: u32,
-    pub call_bytes: u32,
+    pub request_bytes: u32,
     pub session_rows: u32,
     pub session_idle_ms: u64,
     pub retain_entries: Option<u64>,
@@ -127,7 +127,7 @@ impl From<&v1::Settings> for Settings {
             leases: reads.leases,
             clock_drift_percent: reads.clock_drift_percent.unwrap_or_default(),
             entry_bytes: limits.entry_bytes,
-            call_bytes: limits.call_bytes,
+            request_bytes: limits.request_bytes,
             session_rows: limits.session_rows,
             session_idle_ms: limits.session_idle_ms,
             retain_entries: retention.entries,
@@ -188,25 +188,25 @@ pub struct Disk {
     pub total_bytes: u64,
     pub reserve_bytes: u64,
     /// `plenty`, `low`, `full` or `spent`.
-    pub room: &'static str,
-    pub hangs: bool,
+    pub space_level: &'static str,
+    pub stalled: bool,
 }
 
 impl From<&v1::Disk> for Disk {
     fn from(wire: &v1::Disk) -> Disk {
-        let room = match wire.room() {
-            v1::Room::Unspecified => "unknown",
-            v1::Room::Plenty => "plenty",
-            v1::Room::Low => "low",
-            v1::Room::Full => "full",
-            v1::Room::Spent => "spent",
+        let space_level = match wire.space_level() {
+            v1::SpaceLevel::Unspecified => "unknown",
+            v1::SpaceLevel::Plenty => "plenty",
+            v1::SpaceLevel::Low => "low",
+            v1::SpaceLevel::Full => "full",
+            v1::SpaceLevel::Spent => "spent",
         };
         Disk {
             free_bytes: wire.free_bytes,
             total_bytes: wire.total_bytes,
             reserve_bytes: wire.reserve_bytes,
-            room,
-            hangs: wire.hangs,
+            space_level,
+            stalled: wire.stalled,
         }
     }
 }

@@ -59,7 +59,7 @@ fn writes() -> impl Strategy<Value = Write> {
             .prop_map(|(member, counters)| Write::Peer { member: MemberId(member), counters }),
         1 => (1..9_u64, 1..40_u64).prop_map(|(version, slot)| Write::Tombstone { version, slot: Slot(slot) }),
         1 => any::<bool>().prop_map(Write::Undecided),
-        1 => "[a-z ]{0,20}".prop_map(Write::Fenced),
+        1 => "[a-z ]{0,20}".prop_map(Write::Quarantined),
     ]
 }
 

@@ -124,7 +124,7 @@ impl ConfigurationEntry {
 pub enum ChangeRejected {
     /// The change is not based on the latest configuration.
     #[error("the configuration is at version {actual} now: read it again and retry")]
-    VersionMoved {
+    VersionConflict {
         /// The latest version.
         actual: u64,
     },
@@ -291,7 +291,7 @@ impl ConfigurationHistory {
     ) -> Result<Configuration, ChangeRejected> {
         let latest = self.latest();
         if entry.expected_version != latest.version && !mutant!(InvalidBaseApplied) {
-            return Err(ChangeRejected::VersionMoved { actual: latest.version });
+            return Err(ChangeRejected::VersionConflict { actual: latest.version });
         }
         if slot < latest.effective_from {
             return Err(ChangeRejected::Pending { version: latest.version });

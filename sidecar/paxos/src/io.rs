@@ -346,7 +346,7 @@ pub enum Notice {
     /// This member was removed, and its vote is no longer needed.
     Removed,
     /// This member's disk is behind the counters that its peers remember.
-    Fenced(String),
+    Quarantined(String),
     /// The end of this member's WAL is unreadable, so it waits for every other voter.
     Undecided,
     /// Whatever the unreadable end of the WAL held is settled.

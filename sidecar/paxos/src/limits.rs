@@ -17,7 +17,7 @@ pub const HEADER_NAME_BYTES: usize = 64;
 pub const HEADER_VALUE_BYTES: usize = 1_024;
 /// Maximum number of headers in one command, over all its entries. It bounds the memory that one request can
 /// take.
-pub const CALL_HEADERS: usize = 8_192;
+pub const REQUEST_HEADERS: usize = 8_192;
 /// Maximum number of tags of one entry, and of one item of a query.
 pub const TAGS: usize = 64;
 /// Maximum length of a tag or a type, in bytes; the minimum is 1.

@@ -35,12 +35,12 @@ pub enum RecoveryError {
         /// A disk of another cluster.
         other: MemberId,
     },
-    /// A disk is fenced: it is behind what it once had, or differs from the others.
+    /// A disk is quarantined: it is behind what it once had, or differs from the others.
     #[error(
-        "the disk of {0} is fenced, because it was restored from an older copy, has a corrupt WAL, or differs from the \
-         others: leave it out, or include it with --fenced if no better disk is left"
+        "the disk of {0} is quarantined, because it was restored from an older copy, has a corrupt WAL, or differs from the \
+         others: leave it out, or include it with --quarantined if no better disk is left"
     )]
-    Fenced(MemberId),
+    Quarantined(MemberId),
     /// The snapshot that the log begins with cannot be read on any disk.
     #[error("the snapshot at slot {0} that the log begins with is missing or damaged on every survivor")]
     NoSnapshot(Slot),
@@ -334,8 +334,8 @@ impl Plan {
 fn common_genesis(survivors: &[DurableState]) -> Result<Genesis, RecoveryError> {
     let mut common: Option<(MemberId, &Genesis)> = None;
     for disk in survivors {
-        if disk.fenced.is_some() {
-            return Err(RecoveryError::Fenced(disk.member));
+        if disk.quarantined.is_some() {
+            return Err(RecoveryError::Quarantined(disk.member));
         }
         let genesis = disk.genesis.as_ref().ok_or(RecoveryError::NoCluster(disk.member))?;
         match common {

@@ -13,7 +13,7 @@ pub(crate) fn write(settings: &Settings, w: &mut Writer) {
     w.bool(settings.leases);
     w.u32(settings.clock_drift_percent);
     w.u32(settings.limits.entry_bytes);
-    w.u32(settings.limits.call_bytes);
+    w.u32(settings.limits.request_bytes);
     w.u32(settings.limits.session_rows);
     w.u64(nanos(settings.limits.session_idle));
     w.u64(settings.retention.entries.unwrap_or(u64::MAX));
@@ -42,7 +42,7 @@ pub(crate) fn read(r: &mut Reader) -> Result<Settings, DecodeError> {
         clock_drift_percent: r.u32()?,
         limits: Limits {
             entry_bytes: r.u32()?,
-            call_bytes: r.u32()?,
+            request_bytes: r.u32()?,
             session_rows: r.u32()?,
             session_idle: Duration::from_nanos(r.u64()?),
         },

@@ -92,7 +92,7 @@ pub enum Write {
     },
     /// This disk is behind the counters that its peers remember, so the member is no longer active. The text
     /// is the reason.
-    Fenced(String),
+    Quarantined(String),
     /// Whether the disk may have forgotten its last promises and votes. The storage sets this when the end of its
     /// WAL is unreadable, and the core clears it (docs: protocol.md, "An undecided WAL record").
     Undecided(bool),
@@ -138,8 +138,8 @@ pub struct DurableState {
     pub peers: BTreeMap<MemberId, Counters>,
     /// See [`Write::Tombstone`].
     pub tombstone: Option<(u64, Slot)>,
-    /// See [`Write::Fenced`].
-    pub fenced: Option<String>,
+    /// See [`Write::Quarantined`].
+    pub quarantined: Option<String>,
     /// See [`Write::Undecided`].
     pub undecided: bool,
 }
@@ -165,7 +165,7 @@ impl DurableState {
             rows: BTreeMap::new(),
             peers: BTreeMap::new(),
             tombstone: None,
-            fenced: None,
+            quarantined: None,
             undecided: false,
         }
     }
@@ -217,7 +217,7 @@ impl DurableState {
                 self.peers.insert(*member, *counters);
             }
             Write::Tombstone { version, slot } => self.tombstone = Some((*version, *slot)),
-            Write::Fenced(why) => self.fenced = Some(why.clone()),
+            Write::Quarantined(why) => self.quarantined = Some(why.clone()),
             Write::Undecided(undecided) => self.undecided = *undecided,
         }
     }

@@ -306,7 +306,7 @@ fn settings_are_bounded_in_each_field() {
             [
                 Settings { clock_drift_percent: n, ..now },
                 Settings { limits: Limits { entry_bytes: n, ..now.limits }, ..now },
-                Settings { limits: Limits { entry_bytes: 1, call_bytes: n, ..now.limits }, ..now },
+                Settings { limits: Limits { entry_bytes: 1, request_bytes: n, ..now.limits }, ..now },
                 Settings { limits: Limits { session_rows: n, ..now.limits }, ..now },
                 Settings { chain_interval: n, ..now },
                 Settings { format_level: n, ..now },

@@ -37,7 +37,7 @@ fn a_change_on_a_stale_base_has_no_effect() {
     let mut history = history();
     history.apply(Slot(10), &entry(1, add(4))).unwrap();
     let rejected = history.apply(Slot(30), &entry(1, add(5)));
-    assert_eq!(rejected.unwrap_err(), ChangeRejected::VersionMoved { actual: 2 });
+    assert_eq!(rejected.unwrap_err(), ChangeRejected::VersionConflict { actual: 2 });
     assert_eq!(history.latest().version, 2);
 }
 

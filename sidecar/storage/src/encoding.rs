@@ -40,7 +40,7 @@ pub(crate) mod name {
     pub(crate) const JOINED: &str = "joined";
     pub(crate) const CONFIRMED: &str = "genesis_confirmed";
     pub(crate) const TOMBSTONE: &str = "tombstone";
-    pub(crate) const FENCED: &str = "fenced";
+    pub(crate) const QUARANTINED: &str = "quarantined";
     pub(crate) const TRIM_THROUGH: &str = "trim_through";
     pub(crate) const LEASE: &str = "lease";
     /// The segment's own number, while it is prepared and not written yet. Only the format is stored with it.
@@ -70,7 +70,7 @@ pub(crate) mod name {
 
     /// Names that a segment may have. A name in neither list is damage, so a new name needs a new format.
     pub(crate) const OPTIONAL: [&str; 9] =
-        [FORMAT, SYSTEM, GENESIS, JOINED, CONFIRMED, TOMBSTONE, FENCED, WAL, UNDECIDED];
+        [FORMAT, SYSTEM, GENESIS, JOINED, CONFIRMED, TOMBSTONE, QUARANTINED, WAL, UNDECIDED];
 }
 
 /// Returns a meta value, preceded by a checksum of its name and itself: a flipped bit must not change a

@@ -87,7 +87,7 @@ pub(crate) fn load_newest(layout: &Layout, lists_only: bool) -> Result<Loaded, S
     state.trim_through = Slot(number(name::TRIM_THROUGH)?);
     state.lease = Duration::from_nanos(number(name::LEASE)?);
     state.tombstone = pair(name::TOMBSTONE)?.map(|(version, slot)| (version, Slot(slot)));
-    state.fenced = meta.get(name::FENCED).map(|bytes| String::from_utf8_lossy(bytes).into_owned());
+    state.quarantined = meta.get(name::QUARANTINED).map(|bytes| String::from_utf8_lossy(bytes).into_owned());
     state.undecided = meta.contains_key(name::UNDECIDED);
     state.fetched = snapshot_parts::load(&transaction)?;
     for peer in transaction.open_table(PEERS)?.iter()? {

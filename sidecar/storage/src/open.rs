@@ -121,7 +121,7 @@ pub(crate) fn open_store(
     };
     begin_incarnation(&segment).map_err(|error| explain(&*files, error))?;
     let (state, store) = assemble_opened(files.clone(), segment, options, rows)?;
-    if state.fenced.is_none() {
+    if state.quarantined.is_none() {
         wal::check_segment(&*files, store.current.number, state.written)?;
     }
     Ok((state, store))

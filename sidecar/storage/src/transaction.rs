@@ -124,7 +124,7 @@ impl Manifest {
                 }
                 Write::Undecided(true) => put(&mut meta, name::UNDECIDED, &[])?,
                 Write::Undecided(false) => drop(meta.remove(name::UNDECIDED)?),
-                Write::Fenced(why) => put(&mut meta, name::FENCED, why.as_bytes())?,
+                Write::Quarantined(why) => put(&mut meta, name::QUARANTINED, why.as_bytes())?,
             }
         }
         last.store(&mut meta)?;

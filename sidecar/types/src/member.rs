@@ -15,7 +15,7 @@ pub enum MemberState {
     Active,
     /// Its disk is behind the counters that its peers remember, or its log differs from a quorum's. It never becomes
     /// active again and must be replaced. The text is the reason.
-    Fenced(String),
+    Quarantined(String),
     /// It stopped because continuing could be wrong. An administrator must investigate: replacing it would not help.
     /// The text is the reason.
     Halted(String),
@@ -24,7 +24,7 @@ pub enum MemberState {
 }
 
 impl MemberState {
-    /// Part of the reason of a member that is fenced because its log differs from a quorum's. Its volume may have
+    /// Part of the reason of a member that is quarantined because its log differs from a quorum's. Its volume may have
     /// the only copy of acknowledged entries, so it must not be replaced automatically. The text is stored on the
     /// member's disk and read by the operator: it must not change.
     pub const DIVERGED: &str = "this member's state differs from a quorum's";
@@ -51,7 +51,7 @@ impl MemberState {
                 "this member is not active in its cluster yet: try again in a moment"
             }
             MemberState::Active => "this member is not active in its cluster now: try again in a moment",
-            MemberState::Fenced(why) | MemberState::Halted(why) => why,
+            MemberState::Quarantined(why) | MemberState::Halted(why) => why,
             MemberState::Removed => "this member was removed from its cluster: use another one",
         }
     }

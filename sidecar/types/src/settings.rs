@@ -59,7 +59,7 @@ pub struct Limits {
     /// value.
     pub entry_bytes: u32,
     /// Maximum payload of a call, in bytes. The default, [`BATCH_BYTES`], is also the highest value.
-    pub call_bytes: u32,
+    pub request_bytes: u32,
     /// Maximum number of sessions, remembered calls and idempotency keys together. Default 100,000.
     pub session_rows: u32,
     /// A session expires when it was not used for this long, in log time. Default 1 h.
@@ -70,7 +70,7 @@ impl Default for Limits {
     fn default() -> Self {
         Limits {
             entry_bytes: ENTRY_BYTES as u32,
-            call_bytes: BATCH_BYTES as u32,
+            request_bytes: BATCH_BYTES as u32,
             session_rows: 100_000,
             session_idle: Duration::from_secs(3_600),
         }
@@ -148,7 +148,7 @@ pub enum SettingsError {
     EntryBytes,
     /// The size limit of a request is out of range.
     #[error("the size limit of a request must be between that of an entry and {BATCH_BYTES} bytes")]
-    CallBytes,
+    RequestBytes,
     /// The size of the session table is out of range.
     #[error("session rows must be between 16 and {SESSION_ROWS}")]
     SessionRows,
@@ -172,7 +172,7 @@ pub enum SettingsError {
     ChainInterval,
     /// The change is based on another version than the one in force.
     #[error("the settings are at version {actual} now: read them again and retry")]
-    VersionMoved {
+    VersionConflict {
         /// The version in force.
         actual: u64,
     },
@@ -222,12 +222,12 @@ impl Settings {
         if !spans.contains(&heartbeat) || !spans.contains(&timeout) || timeout < heartbeat * 5 {
             return Err(SettingsError::Election);
         }
-        let Limits { entry_bytes, call_bytes, session_rows, session_idle } = self.limits;
+        let Limits { entry_bytes, request_bytes, session_rows, session_idle } = self.limits;
         if !(1..=ENTRY_BYTES as u32).contains(&entry_bytes) {
             return Err(SettingsError::EntryBytes);
         }
-        if !(entry_bytes..=BATCH_BYTES as u32).contains(&call_bytes) {
-            return Err(SettingsError::CallBytes);
+        if !(entry_bytes..=BATCH_BYTES as u32).contains(&request_bytes) {
+            return Err(SettingsError::RequestBytes);
         }
         if !(16..=SESSION_ROWS as u32).contains(&session_rows) {
             return Err(SettingsError::SessionRows);
@@ -260,7 +260,7 @@ impl Settings {
     /// Returns why nothing changes; it is the same on every member.
     pub fn change(&mut self, expected_version: u64, next: Settings) -> Result<Settings, SettingsError> {
         if expected_version != self.version {
-            return Err(SettingsError::VersionMoved { actual: self.version });
+            return Err(SettingsError::VersionConflict { actual: self.version });
         }
         next.validate()?;
         if next.format_level != self.format_level && next.format_level != self.format_level + 1 {

@@ -154,7 +154,7 @@ impl SendEventStore for Store {
             Err(synod_client::AppendError::ConditionFailed { conflict }) => {
                 Err(ConditionViolated::at(position(conflict).map_err(AppendError::Store)?).into())
             }
-            Err(synod_client::AppendError::NotAppended(error)) if error.reason == Reason::EmptyCall => {
+            Err(synod_client::AppendError::NotAppended(error)) if error.reason == Reason::EmptyRequest => {
                 Err(AppendError::NoEvents)
             }
             Err(synod_client::AppendError::NotAppended(error)) => {

@@ -28,9 +28,9 @@ pub(crate) struct Summary {
     pub(crate) reordered: usize,
     pub(crate) unknown_outcome: usize,
     /// Acknowledgements of retries whose entry an earlier try had appended: each one avoided a duplicate.
-    pub(crate) repeated: usize,
+    pub(crate) duplicate: usize,
     /// Requests that certainly appended nothing, according to the client.
-    pub(crate) refused: usize,
+    pub(crate) rejected: usize,
     pub(crate) longest_write_gap_ms: Gaps,
     pub(crate) configurations: Vec<Configuration>,
     pub(crate) leaders: Vec<Leader>,
@@ -103,8 +103,8 @@ impl Summary {
         row("  lost", self.lost.to_string());
         row("  duplicated", self.duplicated.to_string());
         row("  reordered", self.reordered.to_string());
-        row("  deduplicated retries", self.repeated.to_string());
-        row("outcomes unknown / rejected", format!("{} / {}", self.unknown_outcome, self.refused));
+        row("  deduplicated retries", self.duplicate.to_string());
+        row("outcomes unknown / rejected", format!("{} / {}", self.unknown_outcome, self.rejected));
         let gaps = &self.longest_write_gap_ms;
         for (what, gap) in [
             ("write gap, 3 to 5 members", gaps.scale_up),

@@ -150,7 +150,7 @@ impl Invariants {
             let log = &world.members.logs[id];
             let votes = |m: &MemberId| log.voters().contains(m);
             let disks = world.members.disks.iter().filter(|(volume, _)| !former.contains(volume.as_str()));
-            disks.into_iter().any(|(_, d)| d.log() == Some(*id) && votes(&d.member) && !d.fenced)
+            disks.into_iter().any(|(_, d)| d.log() == Some(*id) && votes(&d.member) && !d.quarantined)
         };
         let alive: Vec<_> = world.members.logs.keys().filter(|id| alive(id)).collect();
         if alive.len() > 1 {
@@ -360,7 +360,7 @@ impl Invariants {
         }
         let (_, most) = self.replicas_since(seen.since);
         let retains = self.specs_since(seen.since).all(|s| s["storage"]["whenScaled"] == "Retain");
-        if retains && ordinal(path) >= most && !self.declared.contains(&member) && !disk.fenced {
+        if retains && ordinal(path) >= most && !self.declared.contains(&member) && !disk.quarantined {
             self.fail("whenScaled Retain keeps the PVC", path.to_owned());
         }
     }
@@ -505,9 +505,9 @@ impl Invariants {
         let current = generation.as_ref() == Some(&status["observedGeneration"]);
         let forming = status["bootstrap"].is_object() && status["bootstrap"]["done"] != true;
         let lost = |c: &Value| c["type"] == "Available" && c["reason"] == "QuorumLost";
-        // Only a member that has confirmed the list is fenced: the log exists, although the operator has not seen a leader.
-        let is_fenced = world.members.disks.values().any(|disk| disk.fenced);
-        if forming && !is_fenced && status["conditions"].as_array().into_iter().flatten().any(lost) {
+        // Only a member that has confirmed the list is quarantined: the log exists, although the operator has not seen a leader.
+        let is_quarantined = world.members.disks.values().any(|disk| disk.quarantined);
+        if forming && !is_quarantined && status["conditions"].as_array().into_iter().flatten().any(lost) {
             self.fail("a bootstrap is not reported as QuorumLost", "the status says QuorumLost".to_owned());
         }
         let is_reported_ready = status["conditions"][0]["status"] == "True";

@@ -64,7 +64,7 @@ pub struct Disk {
     /// Whether a chosen entry has removed its member.
     pub tombstone: bool,
     /// Whether it has lost data that its peers know it had.
-    pub fenced: bool,
+    pub quarantined: bool,
     /// Whether it is full.
     pub full: bool,
     /// Number of starts.
@@ -229,7 +229,7 @@ impl Members {
                 joined: None,
                 position: 0,
                 tombstone: false,
-                fenced: false,
+                quarantined: false,
                 full: false,
                 incarnation: 0,
             };
@@ -298,7 +298,7 @@ impl Members {
 
     /// Whether a member's disk is intact, so that it still knows what it promised.
     pub fn has_intact_disk(&self, member: MemberId) -> bool {
-        self.disks.values().any(|d| d.member == member && !d.fenced)
+        self.disks.values().any(|d| d.member == member && !d.quarantined)
     }
 
     /// The leader's process, if a quorum follows it.
@@ -352,7 +352,7 @@ impl Members {
 fn initial_state(disk: &Disk) -> MemberState {
     match disk {
         d if d.tombstone => MemberState::Removed,
-        d if d.fenced => MemberState::Fenced(String::new()),
+        d if d.quarantined => MemberState::Quarantined(String::new()),
         d if d.genesis.is_some() && d.confirmed => MemberState::Recovering,
         d if d.genesis.is_some() || d.joined.is_some() => MemberState::Joining,
         _ => MemberState::Uninitialized,

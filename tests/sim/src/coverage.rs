@@ -121,8 +121,8 @@ kinds! {
         LeaderRemoved = "leader_removed_itself",
         /// Integrity: a member was replaced because its files could not be opened any more.
         DiskUnusable = "disk_unusable",
-        /// Identity: a disk was fenced because it was behind what peers remember.
-        Fenced = "fenced",
+        /// Identity: a disk was quarantined because it was behind what peers remember.
+        Quarantined = "quarantined",
         /// A member started with an unreadable last WAL record.
         Undecided = "wal_undecided",
         /// The other voters settled such a record.

@@ -48,7 +48,7 @@ kinds! {
         Stalled = "stalled_sync",
         /// 9, 25: syncs are acknowledged but not durable, which a crash reveals. Bound: fewer than half of
         /// the voters, and only if every quorum that can readmit the member includes another one whose own
-        /// disk remembers higher counters than the disk then shows: only that can be detected by fencing.
+        /// disk remembers higher counters than the disk then shows: only that can be detected by quarantining.
         LostSync = "lost_sync",
         /// 26: the volume is replaced by an older copy of itself. Bound: as LostSync.
         RestoredCopy = "restored_old_copy",

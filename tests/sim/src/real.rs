@@ -421,7 +421,7 @@ fn describe_differences(expected: &DurableState, actual: &DurableState) -> Strin
             state.lease,
             state.peers,
             state.tombstone,
-            state.fenced,
+            state.quarantined,
         )
     };
     format!("acknowledged {}; found {}", text(expected), text(actual))

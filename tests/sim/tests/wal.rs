@@ -373,7 +373,7 @@ fn offline_copy_salvages_a_corrupt_wal_and_reports_the_gap() {
     state.rows.split_off(&Slot(49));
     assert_eq!(found.rows, state.rows);
     let gap = offline.wal_gap().unwrap().unwrap();
-    assert!(gap.contains("wal-0") && found.fenced.as_ref() == Some(&gap), "{gap}");
+    assert!(gap.contains("wal-0") && found.quarantined.as_ref() == Some(&gap), "{gap}");
     assert!(offline.check(|| ()).unwrap().damaged.contains(&gap));
 }
 

@@ -66,12 +66,12 @@ fn corrected_application_is_rolled_out_without_evictions() {
 }
 
 #[test]
-fn fenced_member_is_removed_before_its_pvc_is_deleted() {
+fn quarantined_member_is_removed_before_its_pvc_is_deleted() {
     let mut f = Fixture::formed(3);
-    f.report(2).state = MemberState::Fenced(String::new());
+    f.report(2).state = MemberState::Quarantined(String::new());
     assert_eq!(f.step(), "remove 2");
     f.remove_from_config(2);
-    f.report(2).state = MemberState::Fenced(String::new());
+    f.report(2).state = MemberState::Quarantined(String::new());
     assert_eq!(f.step(), "delete pvc 2");
 }
 

@@ -34,11 +34,11 @@ fn declared_loss_is_replaced_under_every_policy() {
 /// The PVC was created while the cluster was paused, and its disk was swapped for one that had been rolled back (seed
 /// 41005).
 #[test]
-fn fenced_disk_without_annotations_is_cleaned_up() {
+fn quarantined_disk_without_annotations_is_cleaned_up() {
     let mut f = Fixture::formed(4);
     let pvc = f.pvc(3);
     (pvc.member, pvc.cluster) = (None, None);
-    f.set_state(3, MemberState::Fenced(String::new()));
+    f.set_state(3, MemberState::Quarantined(String::new()));
     f.set_replicas(3);
     assert_eq!(f.step(), "remove 3");
     f.remove_from_config(3);
@@ -183,9 +183,9 @@ fn lagging_or_inactive_voter_does_not_count_for_the_quorum() {
         assert_eq!(f.blocker(), Some(BlockerKind::QuorumAtRisk));
         assert!(!f.observed.pods[&1].counted, "nor does the budget count it");
     }
-    // A fenced member is itself replaced, and never at the cost of one that works.
+    // A quarantined member is itself replaced, and never at the cost of one that works.
     let mut f = Fixture::formed(3);
-    f.set_state(1, MemberState::Fenced(String::new()));
+    f.set_state(1, MemberState::Quarantined(String::new()));
     f.set_replicas(2);
     let plan = f.next_plan();
     assert!(matches!(&plan.step, Some(Step::RemoveMember(c)) if c.ordinal == 1), "{plan:?}");
@@ -333,13 +333,13 @@ fn outage_reason_uses_current_size_not_desired_replicas() {
     }
 }
 
-/// A new pod's disk is fenced before its member is added. The ordinal needs another disk, or the log never grows.
+/// A new pod's disk is quarantined before its member is added. The ordinal needs another disk, or the log never grows.
 #[test]
 fn disk_lost_before_its_member_was_added_is_replaced() {
     let mut f = Fixture::formed(3);
     f.set_replicas(4);
     f.scale(4);
-    f.report(3).state = MemberState::Fenced(String::new());
+    f.report(3).state = MemberState::Quarantined(String::new());
     assert_eq!(f.step(), "delete pvc 3");
 }
 

@@ -60,15 +60,15 @@ fn restored_copy(view: &View<'_>) -> Option<(Reason, String)> {
     (count > 0).then_some((Reason::RestoredCopy, message))
 }
 
-/// So many voters are fenced or halted that the others are not a quorum.
+/// So many voters are quarantined or halted that the others are not a quorum.
 fn stopped_majority(view: &View<'_>) -> Option<(Reason, String)> {
     let voters = view.voters();
     let (names, count) = matching_pods(view, |report| {
         voters.contains(&report.member)
-            && matches!(report.state, MemberState::Fenced(_) | MemberState::Halted(_))
+            && matches!(report.state, MemberState::Quarantined(_) | MemberState::Halted(_))
     });
     let message = format!(
-        "{names}: fenced or halted, and the other voters are not a quorum. This needs your action: keep all volumes, and \
+        "{names}: quarantined or halted, and the other voters are not a quorum. This needs your action: keep all volumes, and \
          read the members' reasons with `kubectl synod why {}`",
         view.desired.name.name
     );

@@ -192,7 +192,7 @@ impl<'a> Model<'a> {
         let options = AppendOptions { deduplication: Deduplication::Key(key), ..AppendOptions::default() };
         let append = || self.client.append_with(vec![payload.clone()], options.clone());
         let (first, again) = (append().await.expect("a key"), append().await.expect("its retry"));
-        assert_eq!((again.first_index, again.repeated), (first.first_index, true));
+        assert_eq!((again.first_index, again.duplicate), (first.first_index, true));
         self.appends.push((payload, Expected::At(first.first_index)));
     }
 

@@ -122,7 +122,7 @@ func (a *adapter) appendEntries(c call) later {
 	clear(entries)
 	return func() (any, error) {
 		done, err := pending.Wait()
-		return object{"first_index": done.FirstIndex, "count": done.LastIndex - done.FirstIndex + 1, "repeated": done.Repeated}, err
+		return object{"first_index": done.FirstIndex, "count": done.LastIndex - done.FirstIndex + 1, "duplicate": done.Duplicate}, err
 	}
 }
 

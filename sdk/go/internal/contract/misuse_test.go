@@ -176,13 +176,13 @@ func (m *misuse) RejectedAppend(t *rapid.T) {
 		option  synod.AppendOption
 		reason  synod.Reason
 	}{
-		{nil, plain, synod.ErrEmptyCall},
+		{nil, plain, synod.ErrEmptyRequest},
 		{one, synod.WithHeader("H", ""), synod.ErrInvalid},
 		{one, synod.WithKey(""), synod.ErrInvalid},
-		{one, synod.WithKey(strings.Repeat("k", 9<<20)), synod.ErrCallTooLarge},
+		{one, synod.WithKey(strings.Repeat("k", 9<<20)), synod.ErrRequestTooLarge},
 		{one, synod.WithCondition(synod.LastIndexIs(1 << 60)), synod.ErrBeyondTail},
 		{[]synod.NewEntry{{Payload: make([]byte, 1<<20+1)}}, plain, synod.ErrEntryTooLarge},
-		{make([]synod.NewEntry, 20_000), plain, synod.ErrCallTooLarge},
+		{make([]synod.NewEntry, 20_000), plain, synod.ErrRequestTooLarge},
 	}
 	c := cases[rapid.IntRange(0, len(cases)-1).Draw(t, "case")]
 	m.pending = append(m.pending, submission{Pending: m.client.Submit(t.Context(), c.entries, c.option), rejection: c.reason})

@@ -141,7 +141,7 @@ class AppendRequest:
             f"the append has {self._count} entries, {self._headers} headers, {self._tags} tags and about {self.size} "
             f"bytes; the limits are {_MAX_ENTRIES} entries, {_MAX_HEADERS} headers, {_MAX_TAGS} tags and 1 MiB: split it"
         )
-        return NotAppendedError(Reason.CALL_TOO_LARGE, message)
+        return NotAppendedError(Reason.REQUEST_TOO_LARGE, message)
 
 
 def _key(options: AppendOptions) -> log_pb2.IdempotencyKey | None:

@@ -226,7 +226,7 @@ class Appender:
         outcome: Appended | AttemptError
         if response.HasField("appended"):
             appended = response.appended
-            outcome = Appended(appended.first_index, appended.last_index, appended.repeated)
+            outcome = Appended(appended.first_index, appended.last_index, appended.duplicate)
         elif response.HasField("failure"):
             outcome = from_failure(response.failure)
         else:

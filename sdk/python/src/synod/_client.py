@@ -48,7 +48,7 @@ class Status:
     member: int
     #: Its name: the pod's.
     name: str
-    #: "active", "joining", "recovering", "fenced" or another state.
+    #: "active", "joining", "recovering", "quarantined" or another state.
     state: str
     #: "leader", "follower", "candidate", "learner" or "none".
     role: str

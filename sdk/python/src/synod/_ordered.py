@@ -79,7 +79,7 @@ class Appended:
     #: The index of the last entry.
     last_index: int
     #: An earlier attempt had already appended the entries.
-    repeated: bool
+    duplicate: bool
 
     @property
     def count(self) -> int:
@@ -206,7 +206,7 @@ class Batch:
     def split(self, failed: AttemptError) -> bool:
         """Marks the appends to be sent alone, and returns whether that may help: the limits of a log can be lower than
         those of a batch. If the batch has to keep its number, the next rejection is final."""
-        is_too_large = failed.reason in (Reason.ENTRY_TOO_LARGE, Reason.CALL_TOO_LARGE)
+        is_too_large = failed.reason in (Reason.ENTRY_TOO_LARGE, Reason.REQUEST_TOO_LARGE)
         if not is_too_large or self.maybe or len(self.appends) < 2 or self.appends[0].is_alone:
             return False
         for append in self.appends:
@@ -363,7 +363,7 @@ class Ordered:
         else:
             for append in batch.appends:
                 last = index + len(append.entries) - 1
-                self._end(append, Appended(index, last, appended.repeated))
+                self._end(append, Appended(index, last, appended.duplicate))
                 index = last + 1
         self._settle(batch)
 

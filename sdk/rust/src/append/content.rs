@@ -137,7 +137,7 @@ impl Content {
             "an append has at most 1 MiB, {ENTRIES} entries, {HEADERS} headers and {TAGS} tags, but this one has about {bytes} \
              bytes, {entries} entries, {headers} headers and {tags} tags: send several"
         );
-        Err(RequestError::local(Reason::CallTooLarge, message))
+        Err(RequestError::local(Reason::RequestTooLarge, message))
     }
 
     /// Approximate size while the append is in flight, in bytes.

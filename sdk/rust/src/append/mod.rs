@@ -138,13 +138,13 @@ pub struct Appended {
     /// The index of the last entry.
     pub last_index: u64,
     /// Whether an earlier attempt had already appended the entries.
-    pub repeated: bool,
+    pub duplicate: bool,
 }
 
 impl From<v1::AppendResponse> for Appended {
     fn from(response: v1::AppendResponse) -> Appended {
-        let v1::AppendResponse { first_index, last_index, repeated } = response;
-        Appended { first_index, last_index, repeated }
+        let v1::AppendResponse { first_index, last_index, duplicate } = response;
+        Appended { first_index, last_index, duplicate }
     }
 }
 
@@ -482,7 +482,7 @@ fn classify(error: &RequestError) -> ErrorClass {
         _ if error.code == Code::Unimplemented => ErrorClass::Rejected,
         _ if error.outcome != Outcome::NotAppended => ErrorClass::Ambiguous,
         Reason::Backpressure | Reason::SequenceGap | Reason::TooManySessions => ErrorClass::Transient,
-        // The member may be about to join its cluster. On Kubernetes one that was removed or fenced is replaced
+        // The member may be about to join its cluster. On Kubernetes one that was removed or quarantined is replaced
         // within seconds.
         Reason::NotActive => ErrorClass::Transient,
         _ if error.code == Code::Unavailable => ErrorClass::Transient,

@@ -50,7 +50,7 @@ export class Appender {
     signal?.throwIfAborted();
     if (this.#context.isClosing) throw toAppendError({ kind: "notAppended", error: closedError("client") });
     const { request, size, excess } = encodeAppend(entries, checked);
-    if (excess) throw toAppendError({ kind: "notAppended", error: localError("CALL_TOO_LARGE", `the append has ${excess}`) });
+    if (excess) throw toAppendError({ kind: "notAppended", error: localError("REQUEST_TOO_LARGE", `the append has ${excess}`) });
 
     const operation = { request, size, deadline: now() + timeout, signal };
     this.#pending += 1;

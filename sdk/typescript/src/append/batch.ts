@@ -39,7 +39,7 @@ export function takeBatch(first: Job, waiting: Deque<Job>): Job {
  * than those of a batch. If the batch has to keep its number, the next rejection is final.
  */
 export function splitBatch(job: Job | undefined, error: SynodError): boolean {
-  const isTooLarge = error.reason === "ENTRY_TOO_LARGE" || error.reason === "CALL_TOO_LARGE";
+  const isTooLarge = error.reason === "ENTRY_TOO_LARGE" || error.reason === "REQUEST_TOO_LARGE";
   if (!isTooLarge || !job?.parts?.[0]?.canBatch) return false;
   for (const part of job.parts) part.canBatch = false;
   return true;
@@ -50,10 +50,10 @@ function completeAll(jobs: readonly Job[], completion: Completion): void {
     for (const job of jobs) job.complete(completion);
     return;
   }
-  let { firstIndex, repeated } = completion.appended;
+  let { firstIndex, duplicate } = completion.appended;
   for (const job of jobs) {
     const lastIndex = firstIndex + (job.request.entries?.length ?? 0) - 1;
-    job.complete({ appended: { firstIndex, lastIndex, repeated } });
+    job.complete({ appended: { firstIndex, lastIndex, duplicate } });
     firstIndex = lastIndex + 1;
   }
 }

@@ -18,7 +18,7 @@ export interface AppendResult {
   firstIndex: number;
   lastIndex: number;
   /** Whether an earlier attempt had already appended the entries. */
-  repeated: boolean;
+  duplicate: boolean;
 }
 
 /** The final outcome of an append. */

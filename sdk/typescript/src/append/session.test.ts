@@ -28,7 +28,7 @@ class Log {
   /** The number of requests with several entries that it has appended. */
   batches = 0;
   /** Stands for a lowered size limit of a request. */
-  callEntries = Infinity;
+  requestEntries = Infinity;
   #session = 0;
   #responses = new Map<number, { content: string; attempt: Attempt }>();
 
@@ -58,14 +58,14 @@ class Log {
       return { failed: new SynodError({ reason, message, outcome, code, metadata }) };
     }
     if (content.includes(OVERSIZED)) return { failed: failure("ENTRY_TOO_LARGE", "NOT_APPENDED") };
-    if (content.split(",").length > this.callEntries) return { failed: failure("CALL_TOO_LARGE", "NOT_APPENDED") };
+    if (content.split(",").length > this.requestEntries) return { failed: failure("REQUEST_TOO_LARGE", "NOT_APPENDED") };
     const firstIndex = this.entries.length + 1;
     if (!isFiller) this.entries.push(...content.split(","));
     const lastIndex = this.entries.length;
     if (lastIndex > firstIndex) this.batches += 1;
     const attempt = isFiller
       ? { failed: failure("BEYOND_TAIL", "NOT_APPENDED") }
-      : { appended: { firstIndex, lastIndex, repeated: false } };
+      : { appended: { firstIndex, lastIndex, duplicate: false } };
     this.#responses.set(sequence, { content, attempt });
     return attempt;
   }
@@ -198,7 +198,7 @@ test("a log that lost its last entries gets a new session", () => {
   };
   for (const name of ["a", "b", "c"]) append(name);
   log.recover(1);
-  assert.deepEqual(append("d"), { appended: { firstIndex: 2, lastIndex: 2, repeated: false } });
+  assert.deepEqual(append("d"), { appended: { firstIndex: 2, lastIndex: 2, duplicate: false } });
 });
 
 test("a sequence gap that arrives after the response to the overtaken request keeps the session", () => {
@@ -252,8 +252,8 @@ test("appends that wait share requests within the limits of a batch, and each ge
   assert.equal(sent[0]?.deadline, 150);
   client.onResponse(1, log.take(sent[0] as Outgoing), 0);
   assert.deepEqual(completions, [
-    { appended: { firstIndex: 1, lastIndex: 2, repeated: false } },
-    { appended: { firstIndex: 3, lastIndex: 5, repeated: false } },
+    { appended: { firstIndex: 1, lastIndex: 2, duplicate: false } },
+    { appended: { firstIndex: 3, lastIndex: 5, duplicate: false } },
   ]);
 });
 
@@ -285,9 +285,9 @@ function finish(client: Session, log: Log): void {
 }
 
 test("a batch above the limits of the log is split", () => {
-  for (const callEntries of [1, Infinity]) {
+  for (const requestEntries of [1, Infinity]) {
     const [client, log] = [new Session(), new Log()];
-    log.callEntries = callEntries;
+    log.requestEntries = requestEntries;
     client.onOpen(log.open());
     const outcomes = pushAll(client, { a: 100, [OVERSIZED]: 100, b: 100, c: 900, d: 900 });
     finish(client, log);
@@ -297,12 +297,12 @@ test("a batch above the limits of the log is split", () => {
 
 test("a batch is not split if a later number may have been used", () => {
   const [client, log] = [new Session(), new Log()];
-  log.callEntries = 1;
+  log.requestEntries = 1;
   client.onOpen(log.open());
   const outcomes = pushAll(client, { a: 100, b: 100, c: 900 });
   const [batch] = [client.take(0), client.take(0)];
   client.onResponse(1, log.take(batch as Outgoing), 0);
   client.onDisconnect(failure("TRANSPORT", "UNKNOWN"));
   finish(client, log);
-  assert.deepEqual(outcomes, { a: "CALL_TOO_LARGE", b: "CALL_TOO_LARGE", c: 1 });
+  assert.deepEqual(outcomes, { a: "REQUEST_TOO_LARGE", b: "REQUEST_TOO_LARGE", c: 1 });
 });

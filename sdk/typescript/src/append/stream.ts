@@ -184,7 +184,7 @@ export class AppendStream {
     let attempt: Attempt;
     if (appended) {
       const [firstIndex, lastIndex] = [toNumber(appended.firstIndex), toNumber(appended.lastIndex)];
-      attempt = { appended: { firstIndex, lastIndex, repeated: appended.repeated ?? false } };
+      attempt = { appended: { firstIndex, lastIndex, duplicate: appended.duplicate ?? false } };
     } else if (failure) {
       attempt = { failed: fromFailure(failure) };
     } else {

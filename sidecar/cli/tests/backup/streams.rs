@@ -49,7 +49,7 @@ async fn streams_keys_and_queues_survive_a_restore_and_a_switchover() {
         assert_eq!(conflict(stream.append("opened again", start - 1).await), start);
         stream.append("paid", start).await.unwrap();
         let retried = client.append_entries(opened(), with_key("open")).await.unwrap();
-        assert_eq!((retried.first_index, retried.repeated), (start, true));
+        assert_eq!((retried.first_index, retried.duplicate), (start, true));
 
         let dead: Vec<DeadLetter> = queue.dead_letters().try_collect().await.unwrap();
         assert_eq!((dead.len(), &dead[0].entry, &*dead[0].error), (1, &jobs[1].entry, "poison"));

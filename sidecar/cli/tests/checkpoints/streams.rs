@@ -181,7 +181,7 @@ async fn rejections_have_reasons() {
     let large = save_parts(member, vec![begin(5, &small), chunk(&vec![0; MIB + 1])]).await;
     assert_eq!(reason(large), Reason::ChunkTooLarge);
     let larger = save_parts(member, vec![begin(5, &small), chunk(&vec![0; 3 * MIB])]).await;
-    assert_eq!(reason(larger), Reason::CallTooLarge);
+    assert_eq!(reason(larger), Reason::RequestTooLarge);
     for wrong in [
         vec![chunk(&small)],
         vec![begin(5, &small), begin(5, &small)],

@@ -43,8 +43,8 @@ const ROWS: &[Row<'static>] = &[
     ("/v1/entries/stream", &["-H", "Last-Event-ID: x"], 400, "INVALID"),
     ("/v1/entries/stream", &["-H", "Last-Event-ID: 18446744073709551615"], 400, "INVALID"),
     // Appends.
-    ("/v1/entries", &["-X", "POST"], 400, "EMPTY_CALL"),
-    ("/v1/entries", &["-d", ""], 400, "EMPTY_CALL"),
+    ("/v1/entries", &["-X", "POST"], 400, "EMPTY_REQUEST"),
+    ("/v1/entries", &["-d", ""], 400, "EMPTY_REQUEST"),
     ("/v1/entries?expected=x", &["-d", "x"], 400, "INVALID"),
     ("/v1/entries?minted_at=1", &["-d", "x"], 400, "INVALID"),
     ("/v1/entries?index=1", &["-d", "x"], 400, "INVALID"),
@@ -56,7 +56,7 @@ const ROWS: &[Row<'static>] = &[
     ("/v1/entries", &[JSON[0], JSON[1], "-d", "{}"], 400, "MALFORMED"),
     ("/v1/entries", &[JSON[0], JSON[1], "-d", "[]"], 400, "MALFORMED"),
     ("/v1/entries", &[JSON[0], JSON[1], "-d", "7"], 400, "MALFORMED"),
-    ("/v1/entries", &[JSON[0], JSON[1], "-d", r#"{"entries": []}"#], 400, "EMPTY_CALL"),
+    ("/v1/entries", &[JSON[0], JSON[1], "-d", r#"{"entries": []}"#], 400, "EMPTY_REQUEST"),
     ("/v1/entries", &[JSON[0], JSON[1], "-d", r#"{"entries": ["x"]}"#], 400, "MALFORMED"),
     ("/v1/entries", &[JSON[0], JSON[1], "-d", r#"{"entries": [{}]}"#], 400, "MALFORMED"),
     ("/v1/entries", &[JSON[0], JSON[1], "-d", r#"{"entries": [{"text": 7}]}"#], 400, "MALFORMED"),
@@ -156,14 +156,14 @@ async fn bad_requests_have_reasons_and_change_nothing() {
     let chunked = ["-H", "transfer-encoding: chunked"];
     let sent: &[Row<'_>] = &[
         ("/v1/entries", &["--data-binary", &large], 413, "ENTRY_TOO_LARGE"),
-        ("/v1/entries", &["--data-binary", &huge], 413, "CALL_TOO_LARGE"),
-        ("/v1/entries", &[JSON[0], JSON[1], "--data-binary", &long], 413, "CALL_TOO_LARGE"),
+        ("/v1/entries", &["--data-binary", &huge], 413, "REQUEST_TOO_LARGE"),
+        ("/v1/entries", &[JSON[0], JSON[1], "--data-binary", &long], 413, "REQUEST_TOO_LARGE"),
         ("/v1/entries", &[JSON[0], JSON[1], "--data-binary", &no_text], 400, "MALFORMED"),
         ("/v1/entries", &["-d", "x", "-H", &key], 400, "INVALID"),
         ("/v1/entries", &["-d", "x", "-H", &name], 400, "INVALID"),
         ("/v1/entries", &["-d", "x", "-H", &value], 400, "INVALID"),
         ("/v1/entries", &[JSON[0], JSON[1], "--data-binary", &headers], 400, "MALFORMED"),
-        ("/v1/entries", &[JSON[0], JSON[1], "--data-binary", &all_headers], 413, "CALL_TOO_LARGE"),
+        ("/v1/entries", &[JSON[0], JSON[1], "--data-binary", &all_headers], 413, "REQUEST_TOO_LARGE"),
     ];
     for version in HTTP_VERSIONS {
         for (path, arguments, status, reason) in ROWS.iter().chain(sent) {
@@ -178,7 +178,7 @@ async fn bad_requests_have_reasons_and_change_nothing() {
     }
     let huge =
         curl(socket, "/v1/entries", &[&chunked[..], &["--http1.1", "--data-binary", &huge]].concat()).await;
-    assert_eq!(huge.reason(), (413, "CALL_TOO_LARGE"));
+    assert_eq!(huge.reason(), (413, "REQUEST_TOO_LARGE"));
     assert_eq!(curl_ok(socket, "/v1/tail", &[]).await["last_index"], 0, "nothing reached the log");
     let taken = [&chunked[..], &["--http1.1", "-d", "in chunks"]].concat();
     assert_eq!(curl_ok(socket, "/v1/entries", &taken).await["last_index"], 1);

@@ -92,7 +92,7 @@ async fn interrupted_upload_resumes() {
     let state = large_state();
     let named = format!("digest={}&length={}", digest(&state), state.len());
     let received_bytes = || async {
-        let response = curl_ok(socket, &format!("/v1/checkpoints/3/standing?{named}"), &[]).await;
+        let response = curl_ok(socket, &format!("/v1/checkpoints/3/upload?{named}"), &[]).await;
         response["bytes"].as_u64().unwrap()
     };
     assert_eq!(received_bytes().await, 0);

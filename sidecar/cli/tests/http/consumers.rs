@@ -124,7 +124,7 @@ async fn member_reports_features_limits_and_history() {
     let response = grpc.server_info(ServerInfoRequest {}).await.unwrap().into_inner();
     assert_eq!((&info["features"], &info["log"]), (&json!(response.features), &json!(response.log)));
     let limits = response.limits.unwrap();
-    assert_eq!(info["limits"]["call_entries"], limits.call_entries);
+    assert_eq!(info["limits"]["request_entries"], limits.request_entries);
     assert_eq!(info["limits"]["header_value_bytes"], limits.header_value_bytes);
     assert!(info["entry_bytes"].as_u64().is_some_and(|bytes| bytes <= limits.entry_bytes), "{info}");
     let history = curl_ok(socket, "/v1/history", &[]).await;

@@ -98,7 +98,7 @@ async fn entries_round_trip() {
     let socket = &cluster.members[0].socket;
     for (round, version) in (0..).zip(HTTP_VERSIONS) {
         let base = round * 4;
-        let appended = |first, last| json!({"first_index": first, "last_index": last, "repeated": false});
+        let appended = |first, last| json!({"first_index": first, "last_index": last, "duplicate": false});
         let raw = curl_ok(socket, "/v1/entries", &[version, "--data-binary", "{\"a\": 1}"]).await;
         assert_eq!(raw, appended(base + 1, base + 1));
         let many = r#"{"entries": [{"text": "gr\u00fcn"}, {"base64": "/wA="}, {"text": ""}]}"#;
@@ -127,7 +127,7 @@ async fn entries_round_trip() {
     let status = curl_ok(socket, "/v1/status", &[]).await;
     assert_eq!((&status["state"], &status["last_index"]), (&json!("active"), &json!(8)));
     let info = curl_ok(socket, "/v1/info", &[]).await;
-    assert_eq!((&info["limits"]["call_entries"], &info["entry_bytes"]), (&json!(4096), &json!(1 << 20)));
+    assert_eq!((&info["limits"]["request_entries"], &info["entry_bytes"]), (&json!(4096), &json!(1 << 20)));
 }
 
 /// docs: socket.md, "An entry": the headers of an entry are stored and returned with it.
@@ -156,7 +156,7 @@ async fn headers_round_trip() {
     // The same key with other headers is a different append.
     let keyed = |header: &'static str| ["-H", "Idempotency-Key: k", "-d", "x", "-H", header];
     curl_ok(socket, "/v1/entries", &keyed("synod-header-n: 1")).await;
-    assert_eq!(curl_ok(socket, "/v1/entries", &keyed("synod-header-n: 1")).await["repeated"], true);
+    assert_eq!(curl_ok(socket, "/v1/entries", &keyed("synod-header-n: 1")).await["duplicate"], true);
     assert_eq!(curl(socket, "/v1/entries", &keyed("synod-header-n: 2")).await.reason(), (409, "KEY_REUSED"));
 }
 
@@ -198,12 +198,12 @@ async fn another_log_is_rejected() {
 async fn idempotency_key_deduplicates_retries() {
     let cluster = Cluster::start_formed(1).await;
     let socket = &cluster.members[0].socket;
-    for (version, key, repeated) in
+    for (version, key, duplicate) in
         [(HTTP_VERSIONS[0], "a", false), (HTTP_VERSIONS[1], "a", true), (HTTP_VERSIONS[0], "\"a\"", true)]
     {
         let header = format!("Idempotency-Key: {key}");
         let appended = curl_ok(socket, "/v1/entries", &[version, "-H", &header, "-d", "once"]).await;
-        assert_eq!(appended, json!({"first_index": 1, "last_index": 1, "repeated": repeated}));
+        assert_eq!(appended, json!({"first_index": 1, "last_index": 1, "duplicate": duplicate}));
     }
     let other = curl(socket, "/v1/entries", &["-H", "Idempotency-Key: a", "-d", "other"]).await;
     assert_eq!(other.reason(), (409, "KEY_REUSED"));

@@ -9,7 +9,7 @@ const OPERATIONS: [&str; 34] = [
     "get /v1/checkpoints",
     "get /v1/checkpoints/newest",
     "get /v1/checkpoints/{index}",
-    "get /v1/checkpoints/{index}/standing",
+    "get /v1/checkpoints/{index}/upload",
     "get /v1/consumers",
     "get /v1/consumers/{name}",
     "get /v1/entries",
@@ -123,7 +123,7 @@ async fn responses_match_the_api_description() {
         let method = method.to_ascii_uppercase();
         let moves = matches!(&*method, "POST" | "PATCH") && real == "/v1/consumers/billing";
         let query = match &*real {
-            "/v1/checkpoints/1/standing" => &*named,
+            "/v1/checkpoints/1/upload" => &*named,
             _ if moves => "?index=0",
             _ if operation.to_string().contains(r#""name":"receipt""#) => "?receipt=1-1-1",
             "/v1/queues/billing/requeue" | "/v1/queues/billing/discard" => "?all=true",

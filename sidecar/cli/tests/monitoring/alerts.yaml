@@ -142,17 +142,17 @@ tests:
   - name: "SynodMemberStopped"
     interval: 1m
     input_series:
-      - {series: 'synod_member_state{namespace="ns", paxoscluster="shop", pod="shop-0", state="FENCED"}', values: '0 0 1x20'}
+      - {series: 'synod_member_state{namespace="ns", paxoscluster="shop", pod="shop-0", state="QUARANTINED"}', values: '0 0 1x20'}
       - {series: 'synod_member_state{namespace="ns", paxoscluster="shop", pod="shop-0", state="ACTIVE"}', values: '1 1 0x20'}
     alert_rule_test:
       - {eval_time: 1m, alertname: SynodMemberStopped, exp_alerts: []}
       - eval_time: 13m
         alertname: SynodMemberStopped
         exp_alerts:
-          - exp_labels: {severity: warning, namespace: ns, paxoscluster: shop, pod: shop-0, state: FENCED}
+          - exp_labels: {severity: warning, namespace: ns, paxoscluster: shop, pod: shop-0, state: QUARANTINED}
             exp_annotations:
-              summary: "The member ns/shop-0 is fenced."
-              description: "Its disk has lost acknowledged data (fenced), or continuing would be unsafe (halted)."
+              summary: "The member ns/shop-0 is quarantined."
+              description: "Its disk has lost acknowledged data (quarantined), or continuing would be unsafe (halted)."
   - name: "SynodSessionTableFull"
     interval: 1m
     input_series:

@@ -89,12 +89,12 @@ async fn invalid_queries_and_entries_are_rejected() {
     let far = v1::Condition { fail_if: query(1, names(1), vec![]), after: u64::MAX, ..Default::default() };
     let full = v1::NewEntry { payload: vec![0; 1 << 20].into(), tags: names(1), ..v1::NewEntry::default() };
     for (what, request, reason) in [
-        ("no entries", tagged(0, vec![]), Reason::EmptyCall),
+        ("no entries", tagged(0, vec![]), Reason::EmptyRequest),
         ("an empty tag", tagged(1, vec![String::new()]), Reason::Invalid),
         ("a long tag", tagged(1, vec!["t".repeat(256)]), Reason::Invalid),
         ("too many tags", tagged(1, names(65)), Reason::Invalid),
-        ("too many tags together", tagged(129, names(64)), Reason::CallTooLarge),
-        ("too many entries", tagged(4_097, names(1)), Reason::CallTooLarge),
+        ("too many tags together", tagged(129, names(64)), Reason::RequestTooLarge),
+        ("too many entries", tagged(4_097, names(1)), Reason::RequestTooLarge),
         (
             "a tag on top of the largest payload",
             append_request(vec![full], None, None),

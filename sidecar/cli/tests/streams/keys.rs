@@ -25,7 +25,7 @@ async fn keys_outnumber_the_session_table_and_survive_restarts() {
                     let all = Vec::from_iter(all.into_iter().map(Result::unwrap));
                     assert!(all.iter().all(|one| (one.first_index, one.last_index)
                         == (all[0].first_index, all[0].first_index + 1)));
-                    (all[0].first_index, all.iter().filter(|one| !one.repeated).count())
+                    (all[0].first_index, all.iter().filter(|one| !one.duplicate).count())
                 };
             futures::stream::iter(0..KEYS).map(send).buffered(32).collect().await
         };
@@ -50,9 +50,9 @@ async fn retry_with_a_key_does_not_conflict_with_itself() {
     let cluster = Cluster::start_formed(1).await;
     let account = connect(&cluster.members[0]).stream("account");
     let open = |key| account.append_with(vec!["opened".into()], 0, with_key(key));
-    assert!(!open("first").await.unwrap().repeated);
+    assert!(!open("first").await.unwrap().duplicate);
     let retried = open("first").await.unwrap();
-    assert_eq!((retried.first_index, retried.repeated), (1, true));
+    assert_eq!((retried.first_index, retried.duplicate), (1, true));
     assert_eq!(conflict(open("second").await), 1);
     // A failed condition does not use up the key.
     assert_eq!(account.append_with(vec!["paid".into()], 1, with_key("second")).await.unwrap().first_index, 2);
@@ -79,7 +79,7 @@ async fn keys_hold_back_trimming_for_the_deduplication_window() {
     invite_trims(&client).await;
     assert!(first_index(&client).await <= index);
     let retried = order().await.unwrap();
-    assert_eq!((retried.first_index, retried.repeated), (index, true));
+    assert_eq!((retried.first_index, retried.duplicate), (index, true));
 
     // Nothing is appended from here on: the leader must let log time pass by itself.
     change_settings(&cluster, &["--deduplication-window=8s"]).await;

@@ -169,7 +169,7 @@ async fn volumes_that_change_under_their_members() {
         assert_eq!((outcome.unsafe_votes, outcome.complete_again), (0, runs));
         assert_eq!((outcome.lost, outcome.duplicated, outcome.reordered), (0, 0, 0));
     }
-    assert_eq!(report.rolled_back.fenced, runs, "who comes back as an older copy says so");
+    assert_eq!(report.rolled_back.quarantined, runs, "who comes back as an older copy says so");
 }
 
 /// Property: a simultaneous power cut of all members loses no acknowledged append, whatever part of the

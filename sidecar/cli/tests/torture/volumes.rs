@@ -19,7 +19,7 @@ pub(crate) struct Outcome {
     /// Promises or votes of a member that may not know its earlier ones.
     pub(crate) unsafe_votes: u64,
     /// Members that detected by themselves that their disk is an older copy.
-    pub(crate) fenced: u64,
+    pub(crate) quarantined: u64,
     /// Runs after which all three voters were ready and caught up.
     pub(crate) complete_again: u64,
     pub(crate) acknowledged: u64,
@@ -164,7 +164,7 @@ impl Volumes {
         .await;
         assert_eq!(member.terminate(), Some(0));
         let after = inspect(&member.data_dir);
-        self.outcome.fenced += u64::from(state == MemberState::Fenced);
+        self.outcome.quarantined += u64::from(state == MemberState::Quarantined);
         self.outcome.unsafe_votes += u64::from(after != before);
         // This is how an operator handles such a volume.
         let member = self.member(victim);
@@ -247,9 +247,9 @@ pub(crate) async fn run(kind: Kind, runs: u64) -> Outcome {
         }
         volumes.outcome.runs += 1;
         if runs >= 50 && volumes.outcome.runs.is_multiple_of(10) {
-            let Outcome { runs, unsafe_votes, fenced, complete_again, .. } = &volumes.outcome;
+            let Outcome { runs, unsafe_votes, quarantined, complete_again, .. } = &volumes.outcome;
             println!(
-                "{kind:?}: {runs} runs, {unsafe_votes} unsafe votes, {fenced} fenced, {complete_again} whole"
+                "{kind:?}: {runs} runs, {unsafe_votes} unsafe votes, {quarantined} quarantined, {complete_again} whole"
             );
         }
     }

@@ -168,7 +168,7 @@ async fn a_trace_goes_through_the_log_to_subscribers() {
     // A retry may have another span, or none: it is the same append.
     for request in [in_trace(keyed(), OTHER, "01"), Request::new(keyed())] {
         let again = log(member).append(request).await.unwrap().into_inner();
-        assert_eq!((again.repeated, again.first_index), (true, first.first_index));
+        assert_eq!((again.duplicate, again.first_index), (true, first.first_index));
     }
     // An untraced append gets no header.
     log(member).append(traced_request(AppendRequest { identity: None, ..keyed() }, "00")).await.unwrap();

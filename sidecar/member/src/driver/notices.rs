@@ -26,8 +26,8 @@ pub(super) fn log_notice(notice: Notice) -> Result<(), Fatal> {
         Notice::Removed => {
             tracing::warn!("this member was removed from its cluster; its vote is not needed any more")
         }
-        Notice::Fenced(why) => {
-            tracing::error!(why, "fenced: this disk has lost state that its peers have seen")
+        Notice::Quarantined(why) => {
+            tracing::error!(why, "quarantined: this disk has lost state that its peers have seen")
         }
         Notice::Undecided => tracing::warn!(
             "the last WAL record is unreadable and may have been acknowledged: this member counts towards no \

@@ -81,7 +81,7 @@ impl StatusSummary {
                 Some("this member belongs to no cluster yet: initialize it, or add it to one")
             }
             MemberState::Removed => Some("this member was removed from its cluster: use another"),
-            MemberState::Fenced(why) | MemberState::Halted(why) => Some(why),
+            MemberState::Quarantined(why) | MemberState::Halted(why) => Some(why),
         }
     }
 }

@@ -73,7 +73,7 @@ impl RequestGenerator {
             2 => settings.limits = Limits { session_rows: self.number_u32(), ..base.limits },
             3 => {
                 settings.limits =
-                    Limits { entry_bytes: self.number_u32(), call_bytes: self.number_u32(), ..base.limits }
+                    Limits { entry_bytes: self.number_u32(), request_bytes: self.number_u32(), ..base.limits }
             }
             4 => settings.clock_drift_percent = self.number_u32(),
             5 => settings.chain_interval = self.number_u32(),

@@ -1,7 +1,6 @@
 //! Derives postings from the log.
 
-use crate::driver::Handle;
-use crate::driver::PageSize;
+use crate::driver::{Handle, PageSize};
 use crate::storage::StorageError;
 use synod_index::{Posting, Span};
 use synod_paxos::Index;

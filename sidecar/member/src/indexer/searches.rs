@@ -1,8 +1,7 @@
 //! Runs the resolver's searches for the conditions and idempotency keys of waiting appends.
 
 use crate::blocking::run_blocking;
-use crate::driver::Handle;
-use crate::driver::PageSize;
+use crate::driver::{Handle, PageSize};
 use std::collections::BTreeMap;
 use std::time::Duration;
 use synod_paxos::query::{Term, TermQuery};

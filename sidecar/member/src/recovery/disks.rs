@@ -83,7 +83,7 @@ pub(super) async fn fetch(
             disk.promised = wire::ballot_from_wire(head.promised).map_err(malformed)?;
             disk.trim_through = wire::slot_from_wire(head.trim_through).map_err(malformed)?;
             disk.chosen_through = wire::slot_from_wire(head.chosen_through).map_err(malformed)?;
-            disk.fenced = Some(head.fenced).filter(|why| !why.is_empty());
+            disk.quarantined = Some(head.quarantined).filter(|why| !why.is_empty());
         }
         snapshot.extend_from_slice(&part.snapshot);
         disk.rows.extend(
@@ -162,7 +162,7 @@ fn send_disk(reader: &LogReader, from: Slot, send: impl Fn(DiskPart) -> bool) ->
         promised: Some(wire::ballot_to_wire(state.promised)),
         trim_through: state.trim_through.0,
         chosen_through: state.chosen_through.0,
-        fenced: state.fenced.take().unwrap_or_default(),
+        quarantined: state.quarantined.take().unwrap_or_default(),
     };
     if !send(DiskPart { head: Some(head), ..DiskPart::default() }) {
         return Ok(());

@@ -41,7 +41,7 @@ pub enum Rejected {
     HasLeader(MemberId),
     /// A member that is declared lost is still connected.
     #[error(
-        "{0} is connected: name it among the survivors, or what only it has would be lost. If it is fenced, destroy its \
+        "{0} is connected: name it among the survivors, or what only it has would be lost. If it is quarantined, destroy its \
          volume (on Kubernetes, delete its PVC and its pod)"
     )]
     Alive(MemberId),

@@ -276,7 +276,7 @@ impl Admin for AdminService {
         // Unset fields are taken from the expected version. If it is outdated, the log
         // rejects the change anyway.
         if base.version != expected_version {
-            let moved = SettingsError::VersionMoved { actual: base.version };
+            let moved = SettingsError::VersionConflict { actual: base.version };
             return Err(failed(Rejection::Settings(moved).into()));
         }
         let settings = convert::changed_settings(base, &settings.unwrap_or_default());

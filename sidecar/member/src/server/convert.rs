@@ -58,7 +58,7 @@ pub(super) fn readiness(status: &Status) -> Result<(), String> {
         MemberState::Uninitialized => Err("belongs to no cluster yet".to_owned()),
         MemberState::Joining => Err("waits for its peers, or for the log".to_owned()),
         MemberState::Recovering => Err("waits for a quorum to respond to its handshake".to_owned()),
-        MemberState::Fenced(why) => Err(format!("fenced: {why}")),
+        MemberState::Quarantined(why) => Err(format!("quarantined: {why}")),
         MemberState::Halted(why) => Err(format!("halted: {why}")),
         MemberState::Removed => Err("was removed from its cluster".to_owned()),
     }
@@ -149,15 +149,21 @@ pub(super) fn status_to_proto(
     }
 }
 
-fn disk_to_proto(space: &Space, hangs: bool) -> v1::Disk {
-    let room = match space.level() {
-        SpaceLevel::Plenty => v1::Room::Plenty,
-        SpaceLevel::Low => v1::Room::Low,
-        SpaceLevel::Full => v1::Room::Full,
-        SpaceLevel::Spent => v1::Room::Spent,
+fn disk_to_proto(space: &Space, stalled: bool) -> v1::Disk {
+    let space_level = match space.level() {
+        SpaceLevel::Plenty => v1::SpaceLevel::Plenty,
+        SpaceLevel::Low => v1::SpaceLevel::Low,
+        SpaceLevel::Full => v1::SpaceLevel::Full,
+        SpaceLevel::Spent => v1::SpaceLevel::Spent,
     };
     let (free_bytes, total_bytes) = space.bytes();
-    v1::Disk { free_bytes, reserve_bytes: space.reserve(), room: room.into(), total_bytes, hangs }
+    v1::Disk {
+        free_bytes,
+        reserve_bytes: space.reserve(),
+        space_level: space_level.into(),
+        total_bytes,
+        stalled,
+    }
 }
 
 /// The settings in force, as a message.
@@ -184,7 +190,7 @@ pub(super) fn settings_to_proto(settings: &Settings) -> v1::Settings {
         reads: Some(v1::Reads { leases: *leases, clock_drift_percent: Some(*clock_drift_percent) }),
         limits: Some(v1::Limits {
             entry_bytes: limits.entry_bytes,
-            call_bytes: limits.call_bytes,
+            request_bytes: limits.request_bytes,
             session_rows: limits.session_rows,
             session_idle_ms: millis(limits.session_idle),
         }),
@@ -216,10 +222,10 @@ pub(super) fn changed_settings(base: Settings, wanted: &v1::Settings) -> Setting
         next.clock_drift_percent = clock_drift_percent.unwrap_or(base.clock_drift_percent);
     }
     if let Some(limits) = wanted.limits {
-        let v1::Limits { entry_bytes, call_bytes, session_rows, session_idle_ms } = limits;
+        let v1::Limits { entry_bytes, request_bytes, session_rows, session_idle_ms } = limits;
         next.limits = Limits {
             entry_bytes: or_default_value(entry_bytes, default.limits.entry_bytes),
-            call_bytes: or_default_value(call_bytes, default.limits.call_bytes),
+            request_bytes: or_default_value(request_bytes, default.limits.request_bytes),
             session_rows: or_default_value(session_rows, default.limits.session_rows),
             session_idle: or_default_value(span(session_idle_ms), default.limits.session_idle),
         };
@@ -237,13 +243,13 @@ fn or_default_value<T: Default + PartialEq>(wanted: T, default: T) -> T {
 }
 
 fn check_header_count(headers: usize) -> Result<()> {
-    let max = limits::CALL_HEADERS;
+    let max = limits::REQUEST_HEADERS;
     if headers <= max {
         return Ok(());
     }
     let message =
         format!("an append has at most {max} headers, not {headers}: split it into several requests");
-    Err(Box::new(failure::rejected(Reason::CallTooLarge, message)))
+    Err(Box::new(failure::rejected(Reason::RequestTooLarge, message)))
 }
 
 fn new_entries(entries: Vec<v1::NewEntry>) -> Result<Vec<Entry>> {
@@ -314,10 +320,10 @@ pub(super) fn append(
 
 /// The response to an append.
 pub(super) fn append_response(reply: Reply) -> v1::AppendResponse {
-    let Reply::Appended { first, last, duplicate: repeat } = reply else {
+    let Reply::Appended { first, last, duplicate } = reply else {
         unreachable!("the core replied to an append with {reply:?}")
     };
-    v1::AppendResponse { first_index: first.0, last_index: last.0, repeated: repeat }
+    v1::AppendResponse { first_index: first.0, last_index: last.0, duplicate }
 }
 
 pub(super) fn history_to_proto(history: &History) -> v1::HistoryResponse {

@@ -60,7 +60,7 @@ pub fn rejection_status(why: SocketRejection) -> Status {
         // This ends a response that has begun, so the operation may have been executed.
         SocketRejection::Outgoing => Failure { outcome: Outcome::Unknown.into(), ..busy },
         SocketRejection::Late => rejected(Reason::Stalled, why),
-        SocketRejection::Entries | SocketRejection::Body => rejected(Reason::CallTooLarge, why),
+        SocketRejection::Entries | SocketRejection::Body => rejected(Reason::RequestTooLarge, why),
     })
 }
 
@@ -77,7 +77,7 @@ pub(super) fn state_to_proto(state: &MemberState) -> v1::MemberState {
         MemberState::Joining => v1::MemberState::Joining,
         MemberState::Recovering => v1::MemberState::Recovering,
         MemberState::Active => v1::MemberState::Active,
-        MemberState::Fenced(_) => v1::MemberState::Fenced,
+        MemberState::Quarantined(_) => v1::MemberState::Quarantined,
         MemberState::Halted(_) => v1::MemberState::Halted,
         MemberState::Removed => v1::MemberState::Removed,
     }
@@ -103,7 +103,7 @@ pub fn disk_full(why: DiskFull) -> Failure {
 /// A request that exceeds its bounds.
 fn invalid_command(error: &CommandError) -> Failure {
     match error {
-        CommandError::Empty => rejected(Reason::EmptyCall, error),
+        CommandError::Empty => rejected(Reason::EmptyRequest, error),
         CommandError::Key { .. }
         | CommandError::Sequence
         | CommandError::Name(_)
@@ -115,14 +115,14 @@ fn invalid_command(error: &CommandError) -> Failure {
         CommandError::Settings(_) => rejected(Reason::InvalidSettings, error),
         CommandError::EntryTooLarge { .. } => rejected(Reason::EntryTooLarge, error),
         CommandError::TooLarge { .. } | CommandError::TooManyTags { .. } => {
-            rejected(Reason::CallTooLarge, error)
+            rejected(Reason::RequestTooLarge, error)
         }
     }
 }
 
 fn change_error(error: &ChangeRejected) -> Failure {
     let reason = match error {
-        ChangeRejected::VersionMoved { .. } => Reason::VersionMoved,
+        ChangeRejected::VersionConflict { .. } => Reason::VersionConflict,
         ChangeRejected::Pending { .. } => Reason::ChangePending,
         ChangeRejected::UnknownMember(_) => Reason::UnknownMember,
         ChangeRejected::UsedMember(_) => Reason::UsedMember,
@@ -188,7 +188,7 @@ pub fn rejection(rejection: &Rejection) -> Failure {
         Rejection::QuorumFull => with_reason(Reason::DiskFull),
         Rejection::Invalid(error) => invalid_command(error),
         Rejection::Identity(error) => identity_error(error),
-        Rejection::Settings(SettingsError::VersionMoved { .. }) => with_reason(Reason::VersionMoved),
+        Rejection::Settings(SettingsError::VersionConflict { .. }) => with_reason(Reason::VersionConflict),
         Rejection::Settings(_) => with_reason(Reason::InvalidSettings),
         Rejection::State(error) => state_error(error),
         Rejection::NotActive(state) => not_active(state, state.explanation()),

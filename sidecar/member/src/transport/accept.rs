@@ -81,12 +81,12 @@ async fn receive(
 ) {
     let identity = context.identity();
     // The peer then greets this member again, and drops the connection if this is a stray copy.
-    let mut fenced = std::pin::pin!(context.wait_until_fenced());
+    let mut quarantined = std::pin::pin!(context.wait_until_quarantined());
     loop {
         let frame = tokio::select! {
             frame = frames.message() => frame,
             () = response.closed() => return,
-            () = &mut fenced => return,
+            () = &mut quarantined => return,
             () = context.shared.closed() => return,
         };
         let Ok(Some(frame)) = frame else { return };

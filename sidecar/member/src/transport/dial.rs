@@ -71,8 +71,8 @@ enum DialError {
     Own,
     #[error("another address leads to the same member")]
     AlreadyLinked,
-    #[error("the peer is fenced, and its address is not on the list")]
-    Fenced,
+    #[error("the peer is quarantined, and its address is not on the list")]
+    Quarantined,
     #[error(
         "no peer service at this address: check the port, or replace a member whose version is no longer supported"
     )]
@@ -365,9 +365,9 @@ async fn open(
         open_greeted_stream(context, address, listed, kind, own).await?;
     let greeting = greeting.ok_or(GreetingError::Malformed)?;
     let member = check_greeting(own, &greeting)?;
-    if greeting.fenced && !listed {
-        // A fenced copy must not hold the only connection to its member id when the original returns.
-        return Err(DialError::Fenced);
+    if greeting.quarantined && !listed {
+        // A quarantined copy must not hold the only connection to its member id when the original returns.
+        return Err(DialError::Quarantined);
     }
     // If the stream has ended in the meantime, its responses report it.
     drop(greeted.send(frames));

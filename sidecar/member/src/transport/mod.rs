@@ -183,19 +183,19 @@ impl Context {
 
     /// This process's greeting.
     fn greeting(&self, own: &Identity) -> Greeting {
-        Greeting { process: self.process, fenced: self.is_fenced(), ..build_greeting(own) }
+        Greeting { process: self.process, quarantined: self.is_quarantined(), ..build_greeting(own) }
     }
 
-    fn is_fenced(&self) -> bool {
-        matches!(self.handle().summary().state, MemberState::Fenced(_))
+    fn is_quarantined(&self) -> bool {
+        matches!(self.handle().summary().state, MemberState::Quarantined(_))
     }
 
-    /// Resolves when this member becomes fenced; never if it already is.
-    async fn wait_until_fenced(&self) {
+    /// Resolves when this member becomes quarantined; never if it already is.
+    async fn wait_until_quarantined(&self) {
         let mut summary = self.handle().watch_summary();
-        let is_fenced =
-            |summary: &crate::driver::StatusSummary| matches!(summary.state, MemberState::Fenced(_));
-        if self.is_fenced() || summary.wait_for(is_fenced).await.is_err() {
+        let is_quarantined =
+            |summary: &crate::driver::StatusSummary| matches!(summary.state, MemberState::Quarantined(_));
+        if self.is_quarantined() || summary.wait_for(is_quarantined).await.is_err() {
             std::future::pending::<()>().await;
         }
     }

@@ -121,7 +121,7 @@ pub struct ChainPoint {
 }
 
 /// The members' chains differ. If a quorum agrees on one chain, the receiver compares its own with it and is
-/// fenced if that one differs. Without a quorum, every member stops.
+/// quarantined if that one differs. Without a quorum, every member stops.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Diverged {
     /// The slot at which the chains differ, and the chain that the quorum agrees on.

@@ -68,7 +68,10 @@ impl Node {
         if Some(cluster) != self.shared.cluster || to != self.shared.me || from == self.shared.me {
             return;
         }
-        if matches!(self.lifecycle, MemberState::Fenced(_) | MemberState::Halted(_) | MemberState::Removed) {
+        if matches!(
+            self.lifecycle,
+            MemberState::Quarantined(_) | MemberState::Halted(_) | MemberState::Removed
+        ) {
             return;
         }
         if !self.note_counters(from, counters, &message) {

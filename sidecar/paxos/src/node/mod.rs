@@ -7,7 +7,7 @@
 //!
 //! | folder | rules of docs: protocol.md | modules inside |
 //! |---|---|---|
-//! | `identity` | genesis, handshake, fencing, tombstones | a peer's incarnations; an unreadable end of the WAL |
+//! | `identity` | genesis, handshake, quarantining, tombstones | a peer's incarnations; an unreadable end of the WAL |
 //! | `election` | leader contact, pre-vote, Prepare, stepping down | evidence of a dead leader |
 //! | `acceptor` | promises and votes | rows; views of the disk; leases; undecodable values |
 //! | `proposer` | recovery, LeaderStart, the steady state | phase 1; batches; forwarded commands; flow control; heartbeats; read rounds; retention; slow disks; divergence |
@@ -140,7 +140,7 @@ impl Node {
         if disk.undecided {
             node.begin_wal_recovery();
         }
-        node.init_lifecycle(disk.tombstone.is_some(), disk.fenced);
+        node.init_lifecycle(disk.tombstone.is_some(), disk.quarantined);
         node.reset_election_timer(now);
         Ok(node)
     }
@@ -159,7 +159,7 @@ impl Node {
     }
 
     /// Halts a member before its first input: it sends nothing, writes nothing more, and rejects requests with `why`. A
-    /// member that is already fenced, halted or removed keeps that state.
+    /// member that is already quarantined, halted or removed keeps that state.
     pub fn halt(&mut self, why: alloc::string::String) {
         if matches!(self.lifecycle, MemberState::Joining | MemberState::Recovering | MemberState::Active) {
             self.lifecycle = MemberState::Halted(why);
@@ -225,7 +225,7 @@ impl Node {
             return None;
         }
         match self.lifecycle {
-            MemberState::Fenced(_)
+            MemberState::Quarantined(_)
             | MemberState::Halted(_)
             | MemberState::Removed
             | MemberState::Uninitialized => None,

@@ -128,7 +128,7 @@ impl Append {
 
     /// Returns the size of the entries in bytes, if the limits in force allow it.
     pub(super) fn check_limits(&self, limits: &Limits) -> Result<u64, CommandError> {
-        let (entry_limit, limit) = (limits.entry_bytes as usize, limits.call_bytes as usize);
+        let (entry_limit, limit) = (limits.entry_bytes as usize, limits.request_bytes as usize);
         let mut bytes = 0;
         for entry in &self.entries {
             let size = entry.size();

@@ -208,7 +208,7 @@ fn write(write: &Write) -> Option<String> {
         Write::GenesisConfirmed => "genesis confirmed".into(),
         Write::Tombstone { version, .. } => format!("tombstone by version {version}"),
         Write::Undecided(undecided) => format!("undecided {undecided}"),
-        Write::Fenced(_) => "fence".into(),
+        Write::Quarantined(_) => "quarantine".into(),
         Write::Snapshot { slot, .. } => format!("snapshot {slot:?}"),
         Write::Trim { through } => format!("trim {through:?}"),
         Write::SnapshotPart(part) => format!("snapshot {:?} up to byte {}", part.slot, part.end()),
@@ -242,7 +242,7 @@ fn notice(notice: &Notice) -> String {
         },
         Notice::Healed { slot } => format!("{slot:?} is healed"),
         Notice::Installed { slot, from } => format!("took the snapshot of {slot:?} from {}", from.0),
-        Notice::Fenced(why) => format!("fenced: {why}"),
+        Notice::Quarantined(why) => format!("quarantined: {why}"),
         other => format!("{other:?}"),
     }
 }

@@ -65,7 +65,7 @@ fn a_replica_with_an_empty_disk_has_no_vote() {
 
 /// Section 5.1 lets a replica with a lost disk rejoin as a non-voting member until it has seen a whole
 /// instance. Under the old identity that is unsafe (docs: reliability.md, fault 27), so a disk that is behind
-/// what its peers remember is fenced permanently.
+/// what its peers remember is quarantined permanently.
 #[test]
 fn wiped_replica_does_not_rejoin_under_its_old_id() {
     let mut lab = Lab::new(3, |_, _| {});
@@ -77,13 +77,13 @@ fn wiped_replica_does_not_rejoin_under_its_old_id() {
     lab.member(3).disk = copy;
     lab.restart(3);
     lab.settle();
-    assert!(matches!(lab.status(3).state, MemberState::Fenced(_)));
+    assert!(matches!(lab.status(3).state, MemberState::Quarantined(_)));
     for request in 2..=20 {
         append(&mut lab, 1, request, "y");
         lab.advance(Duration::from_millis(100));
         lab.settle();
     }
-    assert!(matches!(lab.status(3).state, MemberState::Fenced(_)), "however many instances it sees");
+    assert!(matches!(lab.status(3).state, MemberState::Quarantined(_)), "however many instances it sees");
 }
 
 /// Section 5.3, epoch numbers: two requests at one master have the same epoch exactly if it was master in between

@@ -1,4 +1,4 @@
-//! docs: protocol.md, "Integrity": chains are compared, and a member is fenced only when it differs from an
+//! docs: protocol.md, "Integrity": chains are compared, and a member is quarantined only when it differs from an
 //! agreeing quorum; reliability.md, fault 57.
 
 use super::append;
@@ -42,15 +42,20 @@ fn keep_appending(lab: &mut Lab) {
 }
 
 #[test]
-fn diverged_member_is_fenced() {
+fn diverged_member_is_quarantined() {
     for differing in 1..=3 {
         let mut lab = lab(3, &[differing]);
         keep_appending(&mut lab);
         for n in 1..=3 {
-            let fenced = matches!(lab.status(n).state, MemberState::Fenced(_));
-            assert_eq!(fenced, n == differing, "member {n}, {differing} differs: {:?}", lab.status(n).state);
+            let quarantined = matches!(lab.status(n).state, MemberState::Quarantined(_));
+            assert_eq!(
+                quarantined,
+                n == differing,
+                "member {n}, {differing} differs: {:?}",
+                lab.status(n).state
+            );
         }
-        assert!(lab.member(differing).disk.fenced.is_some(), "for ever");
+        assert!(lab.member(differing).disk.quarantined.is_some(), "for ever");
     }
 }
 
@@ -60,7 +65,7 @@ fn all_members_halt_without_an_agreeing_quorum() {
     keep_appending(&mut lab);
     for n in 1..=2 {
         assert!(matches!(lab.status(n).state, MemberState::Halted(_)), "{:?}", lab.status(n).state);
-        assert_eq!(lab.member(n).disk.fenced, None);
+        assert_eq!(lab.member(n).disk.quarantined, None);
     }
     lab.input(1, append(99, None, "refused"));
     assert!(lab.member(1).writes.is_empty());
@@ -105,10 +110,10 @@ fn with_forked_log() -> Lab {
 }
 
 #[test]
-fn forked_member_is_fenced_on_connect_and_reports_its_entries() {
+fn forked_member_is_quarantined_on_connect_and_reports_its_entries() {
     let mut lab = with_forked_log();
     lab.run_heartbeat_intervals(4);
-    let MemberState::Fenced(why) = lab.status(1).state else { panic!("{:?}", lab.status(1).state) };
+    let MemberState::Quarantined(why) = lab.status(1).state else { panic!("{:?}", lab.status(1).state) };
     assert!(why.contains(MemberState::DIVERGED) && why.contains("its entries 2 to "), "{why}");
 }
 

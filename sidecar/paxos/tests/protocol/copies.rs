@@ -6,8 +6,8 @@ use std::time::Duration;
 use synod_paxos::status::MemberState;
 use synod_paxos::{Input, Node, Output};
 
-fn is_fenced(lab: &mut Lab, n: u64) -> bool {
-    matches!(lab.status(n).state, MemberState::Fenced(_))
+fn is_quarantined(lab: &mut Lab, n: u64) -> bool {
+    matches!(lab.status(n).state, MemberState::Quarantined(_))
 }
 
 #[test]
@@ -36,7 +36,7 @@ fn a_copy_that_starts_beside_the_original_changes_nothing() {
 
 /// A copy that is up to date and starts while the original is cut off is indistinguishable from a restart.
 #[test]
-fn original_is_fenced_after_a_copy_supersedes_it() {
+fn original_is_quarantined_after_a_copy_supersedes_it() {
     let mut lab = Lab::with_leader(3);
     lab.run_heartbeat_intervals(10);
     let original = lab.members.remove(&m(2)).unwrap();
@@ -47,13 +47,13 @@ fn original_is_fenced_after_a_copy_supersedes_it() {
     // The leader is gone, so only its own dropped messages can reveal it.
     lab.crash(1);
     lab.run_for(Duration::from_secs(5));
-    let MemberState::Fenced(why) = lab.status(2).state else { panic!("{:?}", lab.status(2).state) };
+    let MemberState::Quarantined(why) = lab.status(2).state else { panic!("{:?}", lab.status(2).state) };
     assert!(why.contains("duplicate identity"), "{why}");
 }
 
 /// The documented window: three heartbeat intervals after a write, every follower has its counter on disk.
 #[test]
-fn an_old_copy_is_fenced_by_a_follower_after_three_heartbeats() {
+fn an_old_copy_is_quarantined_by_a_follower_after_three_heartbeats() {
     let mut lab = Lab::with_leader(3);
     lab.run_heartbeat_intervals(10);
     let copy = lab.member(2).disk.clone();
@@ -64,7 +64,7 @@ fn an_old_copy_is_fenced_by_a_follower_after_three_heartbeats() {
     lab.member(2).disk = copy;
     [2, 3].into_iter().for_each(|n| lab.restart(n));
     lab.run_for(Duration::from_secs(5));
-    assert!(is_fenced(&mut lab, 2));
+    assert!(is_quarantined(&mut lab, 2));
 }
 
 #[test]

@@ -307,10 +307,10 @@ fn joining_bootstrap_member_waits_for_all_others() {
     assert!((1..=3).any(|n| lab.status(n).role == Role::Leader));
 }
 
-/// "Identity and amnesia": a disk is fenced if a live handshake shows that it is behind what a peer
+/// "Identity and amnesia": a disk is quarantined if a live handshake shows that it is behind what a peer
 /// remembers.
 #[test]
-fn a_disk_restored_from_an_old_copy_is_fenced() {
+fn a_disk_restored_from_an_old_copy_is_quarantined() {
     let mut lab = Lab::new(3, |member, disk| {
         if member != m(3) {
             let counters = synod_paxos::messages::Counters {
@@ -321,7 +321,7 @@ fn a_disk_restored_from_an_old_copy_is_fenced() {
         }
     });
     // Its messages have an older incarnation than its peers remember, so they are dropped. What a live peer
-    // remembers of it fences it.
+    // remembers of it quarantines it.
     lab.member(3).disk.incarnation = Incarnation(4);
     let mut disk = lab.member(3).disk.clone();
     disk.boot();
@@ -332,6 +332,6 @@ fn a_disk_restored_from_an_old_copy_is_fenced() {
     lab.input(3, Input::PeerConnected(m(1)));
     lab.settle();
     let state = lab.status(3).state;
-    assert!(matches!(state, synod_paxos::status::MemberState::Fenced(_)), "{state:?}");
-    assert!(lab.member(3).disk.fenced.is_some(), "the fence is on disk");
+    assert!(matches!(state, synod_paxos::status::MemberState::Quarantined(_)), "{state:?}");
+    assert!(lab.member(3).disk.quarantined.is_some(), "the quarantine is on disk");
 }

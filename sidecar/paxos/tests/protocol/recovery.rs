@@ -224,9 +224,9 @@ fn invalid_recovery_inputs_are_rejected() {
     let disks = survivor_disks();
     assert_eq!(plan(&[]), Err(RecoveryError::NoSurvivors));
     assert_eq!(plan(&[DurableState::empty(m(9))]), Err(RecoveryError::NoCluster(m(9))));
-    let mut fenced = disks[0].clone();
-    fenced.fenced = Some("old copy".into());
-    assert_eq!(plan(&[fenced]), Err(RecoveryError::Fenced(m(1))));
+    let mut quarantined = disks[0].clone();
+    quarantined.quarantined = Some("old copy".into());
+    assert_eq!(plan(&[quarantined]), Err(RecoveryError::Quarantined(m(1))));
     let mut other = disks[1].clone();
     other.genesis.as_mut().unwrap().cluster = ClusterId([7; 16]);
     let rejected = Err(RecoveryError::OtherCluster { one: m(1), other: m(2) });

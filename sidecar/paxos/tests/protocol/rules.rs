@@ -193,7 +193,7 @@ fn undecodable_settings_are_never_proposed() {
     assert_eq!(lab.status(1).settings, Some(good));
 }
 
-/// "Identity": "late messages are dropped, they fence nobody."
+/// "Identity": "late messages are dropped, they quarantine nobody."
 #[test]
 fn message_of_an_earlier_incarnation_is_dropped() {
     let mut lab = Lab::with_leader(3);

@@ -271,7 +271,7 @@ impl Engine {
     fn state(&mut self, n: u64) {
         let status = self.lab.status(n);
         let life = match status.state {
-            synod_paxos::status::MemberState::Fenced(_) => "fenced".to_string(),
+            synod_paxos::status::MemberState::Quarantined(_) => "quarantined".to_string(),
             state => format!("{state:?}").to_lowercase(),
         };
         let role = format!("{:?}", status.role).to_lowercase();

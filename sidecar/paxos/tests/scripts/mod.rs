@@ -65,8 +65,8 @@ scripts! {
     competing_candidates
     damaged_row
     dead_leader
-    fenced_by_the_slower
-    fenced_disk
+    quarantined_by_the_slower
+    quarantined_disk
     forwarded_across_leaders
     leader_knows_more
     leader_transfer

@@ -7,14 +7,14 @@ use super::*;
 fn limits_and_settings_are_replicated() {
     let mut state = state(Limits::default());
     let settings = Settings {
-        limits: Limits { entry_bytes: 2, call_bytes: 4, ..Limits::default() },
+        limits: Limits { entry_bytes: 2, request_bytes: 4, ..Limits::default() },
         leases: false,
         ..state.settings
     };
     let change = |expected_version| Operation::ChangeSettings { expected_version, settings };
     let changed = command(&mut state, change(1)).0;
     assert_eq!(changed, Ok(Reply::SettingsChanged(Settings { version: 2, ..settings })));
-    let moved = Err(ApplyError::Settings(SettingsError::VersionMoved { actual: 2 }));
+    let moved = Err(ApplyError::Settings(SettingsError::VersionConflict { actual: 2 }));
     assert_eq!(command(&mut state, change(1)).0, moved);
     let large = ApplyError::Invalid(CommandError::EntryTooLarge { bytes: 3, limit: 2 });
     assert_eq!(command(&mut state, append(Identity::None, None, "abc")), (Err(large), 0));

@@ -112,7 +112,7 @@ impl Offline {
     fn find_wal_gap(&self, state: &DurableState) -> Option<String> {
         let undecided = "the last WAL record of this volume is unreadable and may have been acknowledged; start the \
                          member, which settles it with the other voters";
-        let corrupt = state.fenced.clone().filter(|why| why.starts_with(wal::GAP));
+        let corrupt = state.quarantined.clone().filter(|why| why.starts_with(wal::GAP));
         let lagging =
             || match wal::check_segment(&*self.layout.files, self.layout.current.number, state.written) {
                 Err(StorageError::File { file, why, .. }) => Some(format!("{}: {why}", file.display())),

@@ -54,7 +54,7 @@ impl Entry {
             | Write::GenesisConfirmed
             | Write::Tombstone { .. }
             | Write::Undecided(_)
-            | Write::Fenced(_) => false,
+            | Write::Quarantined(_) => false,
         })
     }
 

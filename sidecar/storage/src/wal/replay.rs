@@ -16,7 +16,7 @@ use bytes::Bytes;
 use std::collections::BTreeMap;
 use synod_paxos::{Storage, Write, WriteCounter};
 
-/// The beginning of the reason for which a copy with a corrupt WAL is fenced.
+/// The beginning of the reason for which a copy with a corrupt WAL is quarantined.
 pub(crate) const GAP: &str = "the WAL of this volume is corrupt";
 
 /// What to do about a WAL that has lost acknowledged records.
@@ -24,7 +24,7 @@ pub(crate) const GAP: &str = "the WAL of this volume is corrupt";
 pub(crate) enum OnCorruption {
     /// Return an error and change nothing, as a member does.
     Fail,
-    /// Take the records before the gap and fence the disk, as an offline tool does with its copy.
+    /// Take the records before the gap and quarantine the disk, as an offline tool does with its copy.
     Salvage,
 }
 
@@ -89,9 +89,9 @@ pub(crate) fn replay(store: &mut RedbStorage, on_corruption: OnCorruption) -> Re
         Some((file, why)) if on_corruption == OnCorruption::Fail => {
             return Err(StorageError::file(&*files, FILE_NAMES[file], format!("the WAL is corrupt: {why}")));
         }
-        Some((file, why)) => Some(Write::Fenced(format!(
+        Some((file, why)) => Some(Write::Quarantined(format!(
             "{GAP} ({}: {why}); this copy has the database and the {} WAL records before the gap, and may lack \
-             later acknowledged entries; it must not rejoin its cluster, but `export` and `recover --fenced` read it",
+             later acknowledged entries; it must not rejoin its cluster, but `export` and `recover --quarantined` read it",
             FILE_NAMES[file],
             scan.entries.len()
         ))),
@@ -102,7 +102,7 @@ pub(crate) fn replay(store: &mut RedbStorage, on_corruption: OnCorruption) -> Re
         store.add_extents(std::mem::take(&mut entry.extents), entry.known_through);
         written = entry.written;
     }
-    // Peers may remember the counter of the unreadable record. That must not fence a disk that can heal.
+    // Peers may remember the counter of the unreadable record. That must not quarantine a disk that can heal.
     let written = scan.written.unwrap_or(written);
     store.commit(written, &mut scan.entries.iter().flat_map(|entry| &entry.writes).chain(&last))
 }

@@ -26,7 +26,7 @@ struct Line {
     outcome: String,
     at_ms: u64,
     #[serde(default)]
-    repeated: bool,
+    duplicate: bool,
     #[serde(default)]
     seq: u64,
     #[serde(default)]
@@ -49,7 +49,7 @@ pub struct Outcomes {
     /// Digests of entries whose outcome was reported as unknown and that were not acknowledged afterwards.
     pub unknown: BTreeSet<String>,
     /// Number of acknowledgements of retries whose entry an earlier try had appended.
-    pub repeated: usize,
+    pub duplicate: usize,
     /// Number of rejected appends, which certainly appended nothing.
     pub rejected: usize,
     /// The reason of the last rejection.
@@ -74,7 +74,7 @@ impl OutcomeLog {
         };
         match (line.outcome.as_str(), line.index) {
             ("ok", Some(index)) => {
-                outcomes.repeated += usize::from(line.repeated);
+                outcomes.duplicate += usize::from(line.duplicate);
                 outcomes.unknown.remove(&line.sha256);
                 if outcomes.indexes.insert(line.sha256.clone(), index) != Some(index) {
                     let entry = Acknowledged { index, sha256: line.sha256, at_ms: line.at_ms };
@@ -85,7 +85,7 @@ impl OutcomeLog {
                 outcomes.unknown.insert(line.sha256);
                 return None;
             }
-            ("refused", _) => {
+            ("rejected", _) => {
                 outcomes.rejected += 1;
                 outcomes.last_rejection = line.reason;
             }
@@ -145,7 +145,7 @@ mod tests {
         let outcome_log = OutcomeLog::default();
         outcome_log.record(&line("7", "ok", 1));
         outcome_log.record(&line("null", "unknown", 2));
-        outcome_log.record(&line("null", "refused", 3));
+        outcome_log.record(&line("null", "rejected", 3));
         outcome_log.record("half a li");
         // An acknowledgement without an index does not count.
         outcome_log.record(&line("null", "ok", 4));
@@ -160,7 +160,7 @@ mod tests {
     fn entry_reported_twice_counts_once() {
         let outcome_log = OutcomeLog::default();
         let again = |index: &str| {
-            format!(r#"{{"seq":5,"index":{index},"sha256":"d","outcome":"ok","at_ms":9,"repeated":true}}"#)
+            format!(r#"{{"seq":5,"index":{index},"sha256":"d","outcome":"ok","at_ms":9,"duplicate":true}}"#)
         };
         assert_eq!(
             outcome_log.record(r#"{"seq":5,"index":null,"sha256":"d","outcome":"unknown","at_ms":1}"#),
@@ -169,7 +169,7 @@ mod tests {
         assert_eq!(outcome_log.record(&again("7")), Some(5));
         assert_eq!(outcome_log.record(&again("7")), Some(5));
         let outcomes = outcome_log.outcomes();
-        assert_eq!((outcomes.acknowledged.len(), outcomes.repeated), (1, 2));
+        assert_eq!((outcomes.acknowledged.len(), outcomes.duplicate), (1, 2));
         assert!(outcomes.unknown.is_empty());
         // With another index it is a second acknowledgement, which no log can satisfy.
         outcome_log.record(&again("8"));

@@ -124,7 +124,7 @@ fn log_problems(world: &World) -> impl Iterator<Item = &'static str> {
         ("VotersMissing", (voters.len() as u64) < wanted),
         ("DrainsBlocked", wanted < 3),
         ("VotersShareNode", world.nodes.keys().any(|node| world.pods_on(node).len() > 1)),
-        ("MemberFenced", members.disks.values().any(|disk| disk.fenced)),
+        ("MemberQuarantined", members.disks.values().any(|disk| disk.quarantined)),
         ("DiskFull", members.disks.values().any(|disk| disk.full)),
         ("DiskStalled", !members.hung.is_empty()),
         ("PvcTerminating", world.server.list_collection(PVCS).iter().any(|(_, pvc)| is_deleting(pvc))),

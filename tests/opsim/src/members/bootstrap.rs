@@ -72,7 +72,7 @@ impl Members {
                     let of = self.disks.get(&p.volume).and_then(|d| d.genesis.as_ref());
                     self.can_connect(uid, other)
                         && of.map(|g| g.cluster) == disk.log()
-                        && !matches!(p.state, MemberState::Fenced(_))
+                        && !matches!(p.state, MemberState::Quarantined(_))
                 })
             };
             match process.state {

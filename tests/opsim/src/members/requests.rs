@@ -213,7 +213,10 @@ impl Members {
         let leads = process.leads.is_some() && process.state == MemberState::Active;
         let is_participating = matches!(
             process.state,
-            MemberState::Active | MemberState::Recovering | MemberState::Fenced(_) | MemberState::Removed
+            MemberState::Active
+                | MemberState::Recovering
+                | MemberState::Quarantined(_)
+                | MemberState::Removed
         );
         let log = log.filter(|_| is_participating && disk.genesis.is_some());
         let config = log.map(|log| match leads && process.leads == Some(log.ballot) {

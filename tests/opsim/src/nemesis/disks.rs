@@ -54,8 +54,8 @@ impl Nemesis {
                 if disk.genesis.is_none() || !disk.confirmed {
                     return None;
                 }
-                world.faults.count_if(!disk.fenced, Fault::DiskRolledBack);
-                disk.fenced = true;
+                world.faults.count_if(!disk.quarantined, Fault::DiskRolledBack);
+                disk.quarantined = true;
                 world.members.stop(&pod);
                 Some(format!("the disk of {} is rolled back", process.pod))
             }

@@ -184,8 +184,8 @@ impl FaultScheduler {
     pub(super) fn save_or_restore_copy(&mut self, victim: MemberId) -> Result<(), Violation> {
         let Some(member) = self.world.members.get(&victim) else { return Ok(()) };
         let copy = member.disk.copy().cloned();
-        let fenced = copy.is_some_and(|copy| self.would_be_fenced(victim, &copy));
-        if !fenced || !self.has_quorum_without(victim) || !self.others_are_healthy(victim) {
+        let quarantined = copy.is_some_and(|copy| self.would_be_quarantined(victim, &copy));
+        if !quarantined || !self.has_quorum_without(victim) || !self.others_are_healthy(victim) {
             self.record(|| Action::Copy { member: victim.0 });
             if let Some(member) = self.world.members.get_mut(&victim) {
                 member.disk.save_copy();
@@ -227,9 +227,9 @@ impl FaultScheduler {
         voters.iter().all(|v| *v == id || !self.is_impaired(*v))
     }
 
-    /// Whether a member with a disk that shows `shown` would be fenced: every quorum that can readmit it must
+    /// Whether a member with a disk that shows `shown` would be quarantined: every quorum that can readmit it must
     /// include another member whose own disk remembers higher counters than a start on that disk will show.
-    pub(super) fn would_be_fenced(&self, id: MemberId, shown: &DurableState) -> bool {
+    pub(super) fn would_be_quarantined(&self, id: MemberId, shown: &DurableState) -> bool {
         let newest = |state: &DurableState| {
             SystemState::decode(state.system.clone()).ok().map(|s| s.configurations.latest().version)
         };

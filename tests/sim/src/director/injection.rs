@@ -138,9 +138,9 @@ impl FaultScheduler {
         member.node.as_ref().is_some_and(|node| *node.member_state() == MemberState::Uninitialized)
     }
 
-    /// Whether its volume is destroyed or fenced, so that it must be replaced.
+    /// Whether its volume is destroyed or quarantined, so that it must be replaced.
     pub(crate) fn needs_replacement(&self, id: MemberId) -> bool {
-        self.world.members.get(&id).is_none_or(|m| m.destroyed || m.disk.state().fenced.is_some())
+        self.world.members.get(&id).is_none_or(|m| m.destroyed || m.disk.state().quarantined.is_some())
     }
 
     /// Whether it may be unable to participate in a quorum for longer than a restart takes.
@@ -210,7 +210,7 @@ impl FaultScheduler {
             _ => usize::try_from(self.random.below(syncing as u64 + 1)).unwrap_or(0),
         };
         let lying = self.world.members.get(&victim).and_then(|m| m.disk.rollback_state().cloned());
-        if lying.is_some_and(|kept| !self.would_be_fenced(victim, &kept)) {
+        if lying.is_some_and(|kept| !self.would_be_quarantined(victim, &kept)) {
             self.record(|| Action::KeepSyncs { member: victim.0 });
             if let Some(member) = self.world.members.get_mut(&victim) {
                 member.disk.restore_syncs();
@@ -225,7 +225,9 @@ impl FaultScheduler {
         if member.destroyed || member.node.is_some() {
             return Ok(());
         }
-        if self.world.rolled_back.contains(&id) && !self.would_be_fenced(id, &member.disk.state().clone()) {
+        if self.world.rolled_back.contains(&id)
+            && !self.would_be_quarantined(id, &member.disk.state().clone())
+        {
             // Counters can no longer reveal the loss, so this volume must not return.
             return self.destroy(id);
         }

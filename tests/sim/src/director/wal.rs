@@ -11,7 +11,7 @@ use synod_paxos::MemberId;
 impl FaultScheduler {
     /// Ends a process, and destroys the last record that it has made durable.
     pub(super) fn damage_wal(&mut self, victim: MemberId) -> Result<(), Violation> {
-        // The record may also hold the counters by which an old copy is about to be fenced.
+        // The record may also hold the counters by which an old copy is about to be quarantined.
         let is_needed = self.world.rolled_back.iter().any(|id| !self.needs_replacement(*id));
         if is_needed
             || self.is_impaired(victim)

@@ -1,4 +1,4 @@
-//! What each member must remember of the others' write counters, by which an old copy of a volume is fenced
+//! What each member must remember of the others' write counters, by which an old copy of a volume is quarantined
 //! (docs: protocol.md, "Identity and amnesia").
 //!
 //! This follows the messages that were delivered and not what members have stored: whatever a leader had heard
@@ -28,7 +28,7 @@ struct Stages {
 #[derive(Debug, Default)]
 pub struct Counters {
     members: BTreeMap<MemberId, Stages>,
-    /// Members whose disks have lost something, which may therefore be fenced.
+    /// Members whose disks have lost something, which may therefore be quarantined.
     forgetful: BTreeSet<MemberId>,
 }
 
@@ -99,14 +99,14 @@ impl Counters {
         self.members.get(&member).and_then(|stages| stages.durable.get(&of).copied()).unwrap_or_default()
     }
 
-    /// Checks a member that is fenced because of its counters.
+    /// Checks a member that is quarantined because of its counters.
     ///
     /// # Errors
     /// Returns a violation if its disk has lost nothing.
-    pub fn check_fenced(&self, member: MemberId, why: &str) -> Result<(), Violation> {
+    pub fn check_quarantined(&self, member: MemberId, why: &str) -> Result<(), Violation> {
         match self.forgetful.contains(&member) {
             true => Ok(()),
-            false => violation("an intact disk is never fenced", format!("{member:?}: {why}")),
+            false => violation("an intact disk is never quarantined", format!("{member:?}: {why}")),
         }
     }
 }

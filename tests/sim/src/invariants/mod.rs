@@ -8,7 +8,7 @@
 //! | fencing epochs and their ballots only grow | `epochs` | docs: protocol.md, "Leader", 4 |
 //! | no message is sent before the state that it reports is durable | `outgoing` | docs: protocol.md, "Acceptor"; reliability.md, fault 1 |
 //! | a disk that shows less than it had acknowledged never votes again | `outgoing` | docs: protocol.md, "Identity and amnesia" |
-//! | an intact disk is never fenced; followers remember each other's counters | `counters` | docs: protocol.md, "Identity and amnesia" |
+//! | an intact disk is never quarantined; followers remember each other's counters | `counters` | docs: protocol.md, "Identity and amnesia" |
 //! | a promise reports every vote under a lower ballot | `complete_promises` | *Paxos Made Simple*, 2.2, P2c |
 //! | one value per ballot and slot; a watermark covers only what was proposed or learnt | `proposals` | *Paxos Made Simple*, 2.2; docs: protocol.md, "Leader", 6 |
 //! | recovery proposes the highest-ballot value that was reported | `recovery` | *Paxos Made Simple*, 2.2; docs: protocol.md, "Leader", 3 |

@@ -300,7 +300,7 @@ impl World {
         match notice {
             Notice::Leading { ballot, .. } => leases::check(&self.members, self.now, *ballot),
             Notice::Removed => self.check_retired(id),
-            Notice::Fenced(why) => self.counters.check_fenced(id, why),
+            Notice::Quarantined(why) => self.counters.check_quarantined(id, why),
             // All members run the same version here, so each can read what the others propose.
             Notice::Undecodable { .. }
             | Notice::Unreadable { .. }
@@ -357,7 +357,7 @@ impl World {
                 return;
             }
             Notice::Removed => Rule::Retired,
-            Notice::Fenced(_) => Rule::Fenced,
+            Notice::Quarantined(_) => Rule::Quarantined,
             Notice::Undecided => Rule::Undecided,
             Notice::Decided { .. } => Rule::Decided,
             Notice::Damaged { from: None, .. } => {

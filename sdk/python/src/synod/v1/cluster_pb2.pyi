@@ -14,7 +14,7 @@ class MemberState(int, metaclass=_enum_type_wrapper.EnumTypeWrapper):
     MEMBER_STATE_JOINING: _ClassVar[MemberState]
     MEMBER_STATE_RECOVERING: _ClassVar[MemberState]
     MEMBER_STATE_ACTIVE: _ClassVar[MemberState]
-    MEMBER_STATE_FENCED: _ClassVar[MemberState]
+    MEMBER_STATE_QUARANTINED: _ClassVar[MemberState]
     MEMBER_STATE_REMOVED: _ClassVar[MemberState]
     MEMBER_STATE_HALTED: _ClassVar[MemberState]
 
@@ -27,19 +27,19 @@ class Role(int, metaclass=_enum_type_wrapper.EnumTypeWrapper):
     ROLE_CANDIDATE: _ClassVar[Role]
     ROLE_LEADER: _ClassVar[Role]
 
-class Room(int, metaclass=_enum_type_wrapper.EnumTypeWrapper):
+class SpaceLevel(int, metaclass=_enum_type_wrapper.EnumTypeWrapper):
     __slots__ = ()
-    ROOM_UNSPECIFIED: _ClassVar[Room]
-    ROOM_PLENTY: _ClassVar[Room]
-    ROOM_LOW: _ClassVar[Room]
-    ROOM_FULL: _ClassVar[Room]
-    ROOM_SPENT: _ClassVar[Room]
+    SPACE_LEVEL_UNSPECIFIED: _ClassVar[SpaceLevel]
+    SPACE_LEVEL_PLENTY: _ClassVar[SpaceLevel]
+    SPACE_LEVEL_LOW: _ClassVar[SpaceLevel]
+    SPACE_LEVEL_FULL: _ClassVar[SpaceLevel]
+    SPACE_LEVEL_SPENT: _ClassVar[SpaceLevel]
 MEMBER_STATE_UNSPECIFIED: MemberState
 MEMBER_STATE_UNINITIALIZED: MemberState
 MEMBER_STATE_JOINING: MemberState
 MEMBER_STATE_RECOVERING: MemberState
 MEMBER_STATE_ACTIVE: MemberState
-MEMBER_STATE_FENCED: MemberState
+MEMBER_STATE_QUARANTINED: MemberState
 MEMBER_STATE_REMOVED: MemberState
 MEMBER_STATE_HALTED: MemberState
 ROLE_UNSPECIFIED: Role
@@ -48,11 +48,11 @@ ROLE_LEARNER: Role
 ROLE_FOLLOWER: Role
 ROLE_CANDIDATE: Role
 ROLE_LEADER: Role
-ROOM_UNSPECIFIED: Room
-ROOM_PLENTY: Room
-ROOM_LOW: Room
-ROOM_FULL: Room
-ROOM_SPENT: Room
+SPACE_LEVEL_UNSPECIFIED: SpaceLevel
+SPACE_LEVEL_PLENTY: SpaceLevel
+SPACE_LEVEL_LOW: SpaceLevel
+SPACE_LEVEL_FULL: SpaceLevel
+SPACE_LEVEL_SPENT: SpaceLevel
 
 class Ballot(_message.Message):
     __slots__ = ("round", "member")
@@ -181,18 +181,18 @@ class StatusResponse(_message.Message):
     def __init__(self, member: _Optional[int] = ..., name: _Optional[str] = ..., incarnation: _Optional[int] = ..., state: _Optional[_Union[MemberState, str]] = ..., cluster_id: _Optional[bytes] = ..., genesis_digest: _Optional[bytes] = ..., role: _Optional[_Union[Role, str]] = ..., promised: _Optional[_Union[Ballot, _Mapping]] = ..., leader: _Optional[int] = ..., leader_ballot: _Optional[_Union[Ballot, _Mapping]] = ..., fencing_epoch: _Optional[int] = ..., trim_through: _Optional[int] = ..., chosen_through: _Optional[int] = ..., durable_through: _Optional[int] = ..., applied_slot: _Optional[int] = ..., last_index: _Optional[int] = ..., configuration: _Optional[_Union[Configuration, _Mapping]] = ..., configuration_in_force: bool = ..., peers: _Optional[_Iterable[_Union[PeerStatus, _Mapping]]] = ..., removed: _Optional[_Iterable[_Union[RemovedMember, _Mapping]]] = ..., ready: bool = ..., reason: _Optional[str] = ..., version: _Optional[str] = ..., settings: _Optional[_Union[Settings, _Mapping]] = ..., lease: bool = ..., reads_under_lease: _Optional[int] = ..., disk: _Optional[_Union[Disk, _Mapping]] = ..., access_version: _Optional[str] = ...) -> None: ...
 
 class Disk(_message.Message):
-    __slots__ = ("free_bytes", "reserve_bytes", "room", "total_bytes", "hangs")
+    __slots__ = ("free_bytes", "reserve_bytes", "space_level", "total_bytes", "stalled")
     FREE_BYTES_FIELD_NUMBER: _ClassVar[int]
     RESERVE_BYTES_FIELD_NUMBER: _ClassVar[int]
-    ROOM_FIELD_NUMBER: _ClassVar[int]
+    SPACE_LEVEL_FIELD_NUMBER: _ClassVar[int]
     TOTAL_BYTES_FIELD_NUMBER: _ClassVar[int]
-    HANGS_FIELD_NUMBER: _ClassVar[int]
+    STALLED_FIELD_NUMBER: _ClassVar[int]
     free_bytes: int
     reserve_bytes: int
-    room: Room
+    space_level: SpaceLevel
     total_bytes: int
-    hangs: bool
-    def __init__(self, free_bytes: _Optional[int] = ..., reserve_bytes: _Optional[int] = ..., room: _Optional[_Union[Room, str]] = ..., total_bytes: _Optional[int] = ..., hangs: bool = ...) -> None: ...
+    stalled: bool
+    def __init__(self, free_bytes: _Optional[int] = ..., reserve_bytes: _Optional[int] = ..., space_level: _Optional[_Union[SpaceLevel, str]] = ..., total_bytes: _Optional[int] = ..., stalled: bool = ...) -> None: ...
 
 class HistoryRequest(_message.Message):
     __slots__ = ()
@@ -247,16 +247,16 @@ class Reads(_message.Message):
     def __init__(self, leases: bool = ..., clock_drift_percent: _Optional[int] = ...) -> None: ...
 
 class Limits(_message.Message):
-    __slots__ = ("entry_bytes", "call_bytes", "session_rows", "session_idle_ms")
+    __slots__ = ("entry_bytes", "request_bytes", "session_rows", "session_idle_ms")
     ENTRY_BYTES_FIELD_NUMBER: _ClassVar[int]
-    CALL_BYTES_FIELD_NUMBER: _ClassVar[int]
+    REQUEST_BYTES_FIELD_NUMBER: _ClassVar[int]
     SESSION_ROWS_FIELD_NUMBER: _ClassVar[int]
     SESSION_IDLE_MS_FIELD_NUMBER: _ClassVar[int]
     entry_bytes: int
-    call_bytes: int
+    request_bytes: int
     session_rows: int
     session_idle_ms: int
-    def __init__(self, entry_bytes: _Optional[int] = ..., call_bytes: _Optional[int] = ..., session_rows: _Optional[int] = ..., session_idle_ms: _Optional[int] = ...) -> None: ...
+    def __init__(self, entry_bytes: _Optional[int] = ..., request_bytes: _Optional[int] = ..., session_rows: _Optional[int] = ..., session_idle_ms: _Optional[int] = ...) -> None: ...
 
 class Retention(_message.Message):
     __slots__ = ("entries", "bytes", "age_ms", "deduplication_window_ms")
@@ -293,20 +293,20 @@ class MembersRequest(_message.Message):
     def __init__(self) -> None: ...
 
 class Member(_message.Message):
-    __slots__ = ("member", "name", "voter", "leads", "asked", "connected")
+    __slots__ = ("member", "name", "voter", "leads", "is_self", "connected")
     MEMBER_FIELD_NUMBER: _ClassVar[int]
     NAME_FIELD_NUMBER: _ClassVar[int]
     VOTER_FIELD_NUMBER: _ClassVar[int]
     LEADS_FIELD_NUMBER: _ClassVar[int]
-    ASKED_FIELD_NUMBER: _ClassVar[int]
+    IS_SELF_FIELD_NUMBER: _ClassVar[int]
     CONNECTED_FIELD_NUMBER: _ClassVar[int]
     member: int
     name: str
     voter: bool
     leads: bool
-    asked: bool
+    is_self: bool
     connected: bool
-    def __init__(self, member: _Optional[int] = ..., name: _Optional[str] = ..., voter: bool = ..., leads: bool = ..., asked: bool = ..., connected: bool = ...) -> None: ...
+    def __init__(self, member: _Optional[int] = ..., name: _Optional[str] = ..., voter: bool = ..., leads: bool = ..., is_self: bool = ..., connected: bool = ...) -> None: ...
 
 class MembersResponse(_message.Message):
     __slots__ = ("members",)
@@ -335,27 +335,27 @@ class ServerInfoResponse(_message.Message):
     def __init__(self, version: _Optional[str] = ..., features: _Optional[_Iterable[str]] = ..., limits: _Optional[_Union[ServerLimits, _Mapping]] = ..., reads_format_level: _Optional[int] = ..., log: _Optional[str] = ..., state: _Optional[_Union[MemberState, str]] = ...) -> None: ...
 
 class ServerLimits(_message.Message):
-    __slots__ = ("entry_bytes", "call_bytes", "call_entries", "key_bytes", "name_bytes", "consumers", "checkpoints", "headers", "call_headers", "header_name_bytes", "header_value_bytes")
+    __slots__ = ("entry_bytes", "request_bytes", "request_entries", "key_bytes", "name_bytes", "consumers", "checkpoints", "headers", "request_headers", "header_name_bytes", "header_value_bytes")
     ENTRY_BYTES_FIELD_NUMBER: _ClassVar[int]
-    CALL_BYTES_FIELD_NUMBER: _ClassVar[int]
-    CALL_ENTRIES_FIELD_NUMBER: _ClassVar[int]
+    REQUEST_BYTES_FIELD_NUMBER: _ClassVar[int]
+    REQUEST_ENTRIES_FIELD_NUMBER: _ClassVar[int]
     KEY_BYTES_FIELD_NUMBER: _ClassVar[int]
     NAME_BYTES_FIELD_NUMBER: _ClassVar[int]
     CONSUMERS_FIELD_NUMBER: _ClassVar[int]
     CHECKPOINTS_FIELD_NUMBER: _ClassVar[int]
     HEADERS_FIELD_NUMBER: _ClassVar[int]
-    CALL_HEADERS_FIELD_NUMBER: _ClassVar[int]
+    REQUEST_HEADERS_FIELD_NUMBER: _ClassVar[int]
     HEADER_NAME_BYTES_FIELD_NUMBER: _ClassVar[int]
     HEADER_VALUE_BYTES_FIELD_NUMBER: _ClassVar[int]
     entry_bytes: int
-    call_bytes: int
-    call_entries: int
+    request_bytes: int
+    request_entries: int
     key_bytes: int
     name_bytes: int
     consumers: int
     checkpoints: int
     headers: int
-    call_headers: int
+    request_headers: int
     header_name_bytes: int
     header_value_bytes: int
-    def __init__(self, entry_bytes: _Optional[int] = ..., call_bytes: _Optional[int] = ..., call_entries: _Optional[int] = ..., key_bytes: _Optional[int] = ..., name_bytes: _Optional[int] = ..., consumers: _Optional[int] = ..., checkpoints: _Optional[int] = ..., headers: _Optional[int] = ..., call_headers: _Optional[int] = ..., header_name_bytes: _Optional[int] = ..., header_value_bytes: _Optional[int] = ...) -> None: ...
+    def __init__(self, entry_bytes: _Optional[int] = ..., request_bytes: _Optional[int] = ..., request_entries: _Optional[int] = ..., key_bytes: _Optional[int] = ..., name_bytes: _Optional[int] = ..., consumers: _Optional[int] = ..., checkpoints: _Optional[int] = ..., headers: _Optional[int] = ..., request_headers: _Optional[int] = ..., header_name_bytes: _Optional[int] = ..., header_value_bytes: _Optional[int] = ...) -> None: ...

@@ -40,10 +40,10 @@ class Reason(int, metaclass=_enum_type_wrapper.EnumTypeWrapper):
     REASON_BACKPRESSURE: _ClassVar[Reason]
     REASON_DISK_FULL: _ClassVar[Reason]
     REASON_ENTRY_TOO_LARGE: _ClassVar[Reason]
-    REASON_CALL_TOO_LARGE: _ClassVar[Reason]
+    REASON_REQUEST_TOO_LARGE: _ClassVar[Reason]
     REASON_SUBSCRIBERS: _ClassVar[Reason]
     REASON_CONNECTIONS: _ClassVar[Reason]
-    REASON_EMPTY_CALL: _ClassVar[Reason]
+    REASON_EMPTY_REQUEST: _ClassVar[Reason]
     REASON_INVALID: _ClassVar[Reason]
     REASON_MALFORMED: _ClassVar[Reason]
     REASON_INDEX: _ClassVar[Reason]
@@ -56,7 +56,7 @@ class Reason(int, metaclass=_enum_type_wrapper.EnumTypeWrapper):
     REASON_INTERNAL: _ClassVar[Reason]
     REASON_FORMAT_LEVEL: _ClassVar[Reason]
     REASON_NOT_EVERY_MEMBER: _ClassVar[Reason]
-    REASON_VERSION_MOVED: _ClassVar[Reason]
+    REASON_VERSION_CONFLICT: _ClassVar[Reason]
     REASON_CHANGE_PENDING: _ClassVar[Reason]
     REASON_UNKNOWN_MEMBER: _ClassVar[Reason]
     REASON_USED_MEMBER: _ClassVar[Reason]
@@ -124,10 +124,10 @@ REASON_DISK: Reason
 REASON_BACKPRESSURE: Reason
 REASON_DISK_FULL: Reason
 REASON_ENTRY_TOO_LARGE: Reason
-REASON_CALL_TOO_LARGE: Reason
+REASON_REQUEST_TOO_LARGE: Reason
 REASON_SUBSCRIBERS: Reason
 REASON_CONNECTIONS: Reason
-REASON_EMPTY_CALL: Reason
+REASON_EMPTY_REQUEST: Reason
 REASON_INVALID: Reason
 REASON_MALFORMED: Reason
 REASON_INDEX: Reason
@@ -140,7 +140,7 @@ REASON_UNREADABLE: Reason
 REASON_INTERNAL: Reason
 REASON_FORMAT_LEVEL: Reason
 REASON_NOT_EVERY_MEMBER: Reason
-REASON_VERSION_MOVED: Reason
+REASON_VERSION_CONFLICT: Reason
 REASON_CHANGE_PENDING: Reason
 REASON_UNKNOWN_MEMBER: Reason
 REASON_USED_MEMBER: Reason

@@ -127,14 +127,14 @@ class IdempotencyKey(_message.Message):
     def __init__(self, key: _Optional[bytes] = ..., minted_at: _Optional[int] = ...) -> None: ...
 
 class AppendResponse(_message.Message):
-    __slots__ = ("first_index", "last_index", "repeated")
+    __slots__ = ("first_index", "last_index", "duplicate")
     FIRST_INDEX_FIELD_NUMBER: _ClassVar[int]
     LAST_INDEX_FIELD_NUMBER: _ClassVar[int]
-    REPEATED_FIELD_NUMBER: _ClassVar[int]
+    DUPLICATE_FIELD_NUMBER: _ClassVar[int]
     first_index: int
     last_index: int
-    repeated: bool
-    def __init__(self, first_index: _Optional[int] = ..., last_index: _Optional[int] = ..., repeated: bool = ...) -> None: ...
+    duplicate: bool
+    def __init__(self, first_index: _Optional[int] = ..., last_index: _Optional[int] = ..., duplicate: bool = ...) -> None: ...
 
 class OpenSessionRequest(_message.Message):
     __slots__ = ()

@@ -46,7 +46,7 @@ impl Log {
             if !same(row) {
                 return Err(rejected(Reason::KeyReused));
             }
-            return outcome.clone().map(|appended| Appended { repeated: true, ..appended });
+            return outcome.clone().map(|appended| Appended { duplicate: true, ..appended });
         }
         if call.sequence <= session.acknowledged {
             return Err(rejected(Reason::SequenceForgotten));
@@ -64,7 +64,7 @@ impl Log {
         } else {
             self.entries.extend(request.entries.iter().map(|entry| entry.payload.clone()));
             let last_index = self.entries.len() as u64;
-            Ok(Appended { first_index: tail + 1, last_index, repeated: false })
+            Ok(Appended { first_index: tail + 1, last_index, duplicate: false })
         };
         session.rows.insert(call.sequence, (request.clone(), outcome.clone()));
         outcome

@@ -63,7 +63,7 @@ pub(super) enum Outcome {
     /// The process ended with this message.
     Exited(String),
     /// It runs and does not vote, for this reason.
-    Fenced(String),
+    Quarantined(String),
     /// It votes, but rejects reads of the damaged part with this message.
     Degraded(String),
 }
@@ -252,7 +252,7 @@ impl<'a> Run<'a> {
                 self.must_append(self.victim).await;
                 self.must_read(self.victim).await;
             }
-            Outcome::Exited(message) | Outcome::Fenced(message) | Outcome::Degraded(message) => {
+            Outcome::Exited(message) | Outcome::Quarantined(message) | Outcome::Degraded(message) => {
                 assert!(
                     ADVICE_PHRASES.iter().any(|advice| message.contains(advice)),
                     "no advice: {outcome:?}"
@@ -270,8 +270,9 @@ impl<'a> Run<'a> {
         }
         let client = member.client().timeout(REQUEST_TIMEOUT);
         let status = client.status().await.map_err(|error| error.to_string())?;
-        if matches!(status.state, MemberState::Fenced | MemberState::Halted | MemberState::Uninitialized) {
-            return Ok(Outcome::Fenced(status.reason));
+        if matches!(status.state, MemberState::Quarantined | MemberState::Halted | MemberState::Uninitialized)
+        {
+            return Ok(Outcome::Quarantined(status.reason));
         }
         if !status.ready {
             return Err(status.reason);

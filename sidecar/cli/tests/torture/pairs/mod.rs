@@ -99,7 +99,7 @@ fn table(cells: &[FaultCase], outcomes: &[Option<Outcome>]) -> String {
     let word = |outcome: &Option<Outcome>| match outcome {
         Some(Outcome::Healed) => "healed",
         Some(Outcome::Exited(_)) => "exits",
-        Some(Outcome::Fenced(_)) => "fenced",
+        Some(Outcome::Quarantined(_)) => "quarantined",
         Some(Outcome::Degraded(_)) => "degraded",
         None => "**FAILED**",
     };

@@ -29,7 +29,7 @@ pub(super) fn add_details(status: &Status) -> Option<Status> {
         Code::OutOfRange => {
             let message = "the message is larger than any request can be (1 MiB of payload and 4,096 entries): \
                            split it into several requests";
-            (Reason::CallTooLarge, message.to_owned())
+            (Reason::RequestTooLarge, message.to_owned())
         }
         Code::Internal => (Reason::Malformed, format!("the request cannot be decoded: {}", status.message())),
         _ => return None,

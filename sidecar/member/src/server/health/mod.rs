@@ -536,7 +536,7 @@ fn register_disk_space(registry: &mut Registry, space: &Space) {
 fn register_member_state(registry: &mut Registry, state: &MemberState) {
     let states = Family::<[(&str, &str); 1], Gauge>::default();
     let now = failure::state_to_proto(state);
-    for name in ["UNINITIALIZED", "JOINING", "RECOVERING", "ACTIVE", "FENCED", "REMOVED", "HALTED"] {
+    for name in ["UNINITIALIZED", "JOINING", "RECOVERING", "ACTIVE", "QUARANTINED", "REMOVED", "HALTED"] {
         let is_now = now.as_str_name().strip_prefix("MEMBER_STATE_") == Some(name);
         states.get_or_create(&[("state", name)]).set(i64::from(is_now));
     }

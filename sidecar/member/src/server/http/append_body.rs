@@ -180,7 +180,7 @@ pub(super) fn parse(body: &[u8]) -> Result<AppendRequest, Problem> {
     let Bounded { entries, is_too_long } = many.entries;
     if is_too_long {
         let message = "the request has more than 4,096 entries: split it into several requests";
-        return Err(Problem::new(Reason::CallTooLarge, message));
+        return Err(Problem::new(Reason::RequestTooLarge, message));
     }
     let entries = (1..).zip(entries).map(|(position, entry)| entry.into_entry(position));
     let condition = many.condition.map(|Condition { fail_if, after, retained_only, exact }| v1::Condition {

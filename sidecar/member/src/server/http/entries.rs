@@ -35,7 +35,7 @@ pub(super) struct Appended {
     /// The index of the last entry.
     last_index: u64,
     /// Whether an earlier attempt had already appended the entries. Then nothing was added now.
-    repeated: bool,
+    duplicate: bool,
 }
 
 /// A page of entries, and the range of the log.
@@ -90,9 +90,9 @@ pub(super) async fn append(service: &Service, incoming: ApiRequest) -> ApiResult
         ..parse_body(body, &incoming.headers)?
     };
     add_parameters(&mut request, &incoming.query, incoming.name)?;
-    let v1::AppendResponse { first_index, last_index, repeated } =
+    let v1::AppendResponse { first_index, last_index, duplicate } =
         service.append(&incoming.context, request).await?;
-    json_response(&Appended { first_index, last_index, repeated })
+    json_response(&Appended { first_index, last_index, duplicate })
 }
 
 fn parse_body(body: Bytes, request_headers: &HeaderMap) -> Result<AppendRequest, Problem> {
@@ -107,7 +107,7 @@ fn parse_body(body: Bytes, request_headers: &HeaderMap) -> Result<AppendRequest,
         // An empty body is more likely a forgotten one than an entry.
         false if body.is_empty() => {
             let message = "the body is the entry, and it is empty: append an empty entry as JSON";
-            Err(Problem::new(Reason::EmptyCall, message))
+            Err(Problem::new(Reason::EmptyRequest, message))
         }
         false => {
             let entry = NewEntry { headers, ..body.into() };
@@ -127,7 +127,7 @@ fn add_parameters(request: &mut AppendRequest, query: &input::Query, stream: Str
         || tags.len() * request.entries.len() > limits::REQUEST_TAGS
     {
         let message = "the entries have too many or too long tags together: split the request";
-        return Err(Problem::new(Reason::CallTooLarge, message));
+        return Err(Problem::new(Reason::RequestTooLarge, message));
     }
     for entry in &mut request.entries {
         if let Some(event_type) = event_type {

@@ -28,7 +28,7 @@ pub(super) struct Info {
     entry_bytes: Option<u32>,
     /// Maximum size of all entries of an append in this log, in bytes; absent if the member belongs to no cluster.
     #[serde(skip_serializing_if = "Option::is_none")]
-    call_bytes: Option<u32>,
+    request_bytes: Option<u32>,
     /// Maximum size of a request's body in bytes.
     body_bytes: usize,
     /// The limits of this version, for every log.
@@ -41,9 +41,9 @@ struct Limits {
     /// Maximum size of an entry in bytes.
     entry_bytes: u64,
     /// Maximum size of all entries of an append in bytes.
-    call_bytes: u64,
+    request_bytes: u64,
     /// Maximum number of entries of an append.
-    call_entries: u64,
+    request_entries: u64,
     /// Maximum length of an idempotency key in bytes.
     key_bytes: u64,
     /// Maximum length of a consumer's name in bytes.
@@ -55,7 +55,7 @@ struct Limits {
     /// Maximum number of headers of an entry.
     headers: u64,
     /// Maximum number of headers of all entries of an append.
-    call_headers: u64,
+    request_headers: u64,
     /// Maximum length of a header's name in bytes.
     header_name_bytes: u64,
     /// Maximum length of a header's value in bytes.
@@ -66,27 +66,27 @@ impl From<ServerLimits> for Limits {
     fn from(wire: ServerLimits) -> Limits {
         let ServerLimits {
             entry_bytes,
-            call_bytes,
-            call_entries,
+            request_bytes,
+            request_entries,
             key_bytes,
             name_bytes,
             consumers,
             checkpoints,
             headers,
-            call_headers,
+            request_headers,
             header_name_bytes,
             header_value_bytes,
         } = wire;
         Limits {
             entry_bytes,
-            call_bytes,
-            call_entries,
+            request_bytes,
+            request_entries,
             key_bytes,
             name_bytes,
             consumers,
             checkpoints,
             headers,
-            call_headers,
+            request_headers,
             header_name_bytes,
             header_value_bytes,
         }
@@ -105,7 +105,7 @@ pub(super) async fn get(service: &Service, incoming: ApiRequest) -> ApiResult {
         log: Some(info.log).filter(|log| !log.is_empty()),
         reads_format_level: info.reads_format_level,
         entry_bytes: in_log.map(|limits| limits.entry_bytes),
-        call_bytes: in_log.map(|limits| limits.call_bytes),
+        request_bytes: in_log.map(|limits| limits.request_bytes),
         body_bytes: MAX_HTTP_BODY_BYTES,
         limits: info.limits.unwrap_or_default().into(),
     })

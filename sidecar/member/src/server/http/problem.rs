@@ -79,7 +79,9 @@ fn http_status(reason: Reason) -> StatusCode {
         Reason::ConditionFailed => StatusCode::PRECONDITION_FAILED,
         Reason::Compacted => StatusCode::GONE,
         Reason::Stalled => StatusCode::REQUEST_TIMEOUT,
-        Reason::EntryTooLarge | Reason::CallTooLarge | Reason::ChunkTooLarge => StatusCode::PAYLOAD_TOO_LARGE,
+        Reason::EntryTooLarge | Reason::RequestTooLarge | Reason::ChunkTooLarge => {
+            StatusCode::PAYLOAD_TOO_LARGE
+        }
         Reason::DiskFull => StatusCode::INSUFFICIENT_STORAGE,
         Reason::NotActive => StatusCode::SERVICE_UNAVAILABLE,
         other => match other.code() {
@@ -252,7 +254,7 @@ mod tests {
             next: Some(5),
             fencing_epoch: Some(6),
             conflict: Some(7),
-            state: MemberState::Fenced.into(),
+            state: MemberState::Quarantined.into(),
             outcome: Outcome::Unknown.into(),
             ..failure::rejected(Reason::Fenced, "a later leadership has begun")
         };

@@ -401,7 +401,7 @@ pub(super) const ROUTES: &[Route] = &[
         required: &["digest", "length"],
         ..route(
             "GET",
-            "/v1/checkpoints/{index}/standing",
+            "/v1/checkpoints/{index}/upload",
             Endpoint::ResumeCheckpoint,
             "How much of a state this member has received, to continue an interrupted transfer.",
             ResponseKind::Json(schema_of::<UploadProgress>),

@@ -125,7 +125,7 @@ impl Service {
             name: configured.name.clone(),
             voter: configured.voter,
             leads: Some(*id) == leader,
-            asked: *id == report.status.member,
+            is_self: *id == report.status.member,
             connected: *id == report.status.member || connected(*id),
         });
         Ok(MembersResponse { members: members.collect() })
@@ -139,10 +139,10 @@ impl Service {
         let summary = self.shared.handle().summary().clone();
         let limits = v1::ServerLimits {
             entry_bytes: limits::ENTRY_BYTES as u64,
-            call_bytes: limits::BATCH_BYTES as u64,
-            call_entries: limits::BATCH_ENTRIES as u64,
+            request_bytes: limits::BATCH_BYTES as u64,
+            request_entries: limits::BATCH_ENTRIES as u64,
             headers: limits::HEADERS as u64,
-            call_headers: limits::CALL_HEADERS as u64,
+            request_headers: limits::REQUEST_HEADERS as u64,
             header_name_bytes: limits::HEADER_NAME_BYTES as u64,
             header_value_bytes: limits::HEADER_VALUE_BYTES as u64,
             key_bytes: limits::KEY_BYTES as u64,

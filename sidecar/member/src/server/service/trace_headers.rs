@@ -34,7 +34,8 @@ fn with(append: Append, Trace(trace): &Trace, settings: &Settings) -> Append {
     let traced: Option<Vec<Entry>> = traced.collect();
     match traced.map(|entries| Append { entries, ..append.clone() }) {
         Some(traced)
-            if headers <= limits::CALL_HEADERS && traced.size() <= settings.limits.call_bytes as usize =>
+            if headers <= limits::REQUEST_HEADERS
+                && traced.size() <= settings.limits.request_bytes as usize =>
         {
             traced
         }

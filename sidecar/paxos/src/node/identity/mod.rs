@@ -114,15 +114,15 @@ impl Node {
         self.advance();
     }
 
-    pub(crate) fn init_lifecycle(&mut self, removed: bool, fenced: Option<String>) {
+    pub(crate) fn init_lifecycle(&mut self, removed: bool, quarantined: Option<String>) {
         self.handshake.nonce = self.shared.random.next();
         if self.halted {
             // The member halted while its rows were loaded, at a value that it cannot read.
             return;
         }
-        self.lifecycle = match (&self.genesis, fenced) {
+        self.lifecycle = match (&self.genesis, quarantined) {
             _ if removed && !mutant!(TombstoneIgnored) => MemberState::Removed,
-            (_, Some(why)) => MemberState::Fenced(why),
+            (_, Some(why)) => MemberState::Quarantined(why),
             (None, None) if self.joined.is_some() => MemberState::Joining,
             (None, None) => MemberState::Uninitialized,
             (Some(_), None) if self.genesis_confirmed => MemberState::Recovering,
@@ -248,7 +248,7 @@ impl Node {
     pub(crate) fn record_gossiped_counters(&mut self, from: MemberId, gossip: &[(MemberId, Counters)]) {
         for &(member, counters) in gossip {
             if member == self.shared.me {
-                self.fence_if_behind(from, counters);
+                self.quarantine_if_behind(from, counters);
             } else {
                 self.peers.remember(&mut self.shared, member, counters);
             }
@@ -345,7 +345,7 @@ impl Node {
         self.catch_up.note_chosen(from, chosen_through);
         if nonce != self.handshake.nonce {
             if remembered.incarnation > self.shared.incarnation {
-                self.fence_if_behind(from, remembered);
+                self.quarantine_if_behind(from, remembered);
             }
             return;
         }
@@ -368,7 +368,7 @@ impl Node {
         if self.genesis.as_ref().map(Genesis::digest) != Some(genesis) {
             return;
         }
-        self.fence_if_behind(from, remembered);
+        self.quarantine_if_behind(from, remembered);
         self.record_gossiped_counters(from, &welcome.gossip);
         self.note_voter_state(from, &welcome);
         self.handshake.agreed.insert(from);
@@ -376,16 +376,18 @@ impl Node {
         self.try_activate();
     }
 
-    /// Fences this member if a live peer remembers higher counters than this disk shows. The disk was then
+    /// Quarantines this member if a live peer remembers higher counters than this disk shows. The disk was then
     /// restored from an old copy and has forgotten promises, so it must never vote again.
-    fn fence_if_behind(&mut self, by: MemberId, remembered: Counters) {
+    fn quarantine_if_behind(&mut self, by: MemberId, remembered: Counters) {
         let own = Counters {
             incarnation: self.shared.incarnation,
             written: self.shared.disk.durable_write_counter(),
         };
         let is_behind = remembered.incarnation > own.incarnation || remembered.written > own.written;
-        let is_inactive =
-            matches!(self.lifecycle, MemberState::Fenced(_) | MemberState::Halted(_) | MemberState::Removed);
+        let is_inactive = matches!(
+            self.lifecycle,
+            MemberState::Quarantined(_) | MemberState::Halted(_) | MemberState::Removed
+        );
         if !is_behind || is_inactive || mutant!(IncarnationUnchecked) {
             return;
         }
@@ -395,13 +397,13 @@ impl Node {
         };
         let why = format!(
             "this disk shows boot {} and write {}, but {by} remembers boot {} and write {}: {cause} and is \
-             fenced; replace this member",
+             quarantined; replace this member",
             own.incarnation, own.written, remembered.incarnation, remembered.written
         );
-        self.shared.disk.write(Write::Fenced(why.clone()));
-        self.shared.emit_notice(Notice::Fenced(why.clone()));
-        self.lifecycle = MemberState::Fenced(why);
-        self.deactivate("fenced");
+        self.shared.disk.write(Write::Quarantined(why.clone()));
+        self.shared.emit_notice(Notice::Quarantined(why.clone()));
+        self.lifecycle = MemberState::Quarantined(why);
+        self.deactivate("quarantined");
     }
 
     /// Ends the wait of a bootstrap member that has waited for a while and hears a candidate or a leader. That member
@@ -456,7 +458,7 @@ impl Node {
             }
             MemberState::Uninitialized
             | MemberState::Active
-            | MemberState::Fenced(_)
+            | MemberState::Quarantined(_)
             | MemberState::Halted(_)
             | MemberState::Removed => {}
         }

@@ -74,7 +74,7 @@ impl Node {
     }
 
     /// Compares a member's response with the others for the same slot. A member that differs from an agreeing
-    /// quorum is fenced, even if it is the leader. Without such a quorum every member stops, and none is
+    /// quorum is quarantined, even if it is the leader. Without such a quorum every member stops, and none is
     /// replaced.
     pub(crate) fn compare_chains(&mut self, now: Instant, point: ChainPoint) {
         if mutant!(ChainNotCompared) {
@@ -106,7 +106,7 @@ impl Node {
                 let history = if chain == own { self.shared.chains.history(at.slot) } else { Vec::new() };
                 for member in groups.into_values().flatten() {
                     if member == me {
-                        self.fence_as_diverged(at, None);
+                        self.quarantine_as_diverged(at, None);
                     } else {
                         let (agreed, history) = (agreed.clone(), history.clone());
                         self.shared.send(member, Diverged { at, agreed, history });
@@ -134,12 +134,12 @@ impl Node {
         }
         let quorum = self.shared.state().configurations.at(at.slot.next()).has_quorum(&agreed);
         if own != at.chain && quorum && !agreed.contains(&self.shared.me) {
-            self.fence_as_diverged(at, self.shared.chains.last_common_index(&history));
+            self.quarantine_as_diverged(at, self.shared.chains.last_common_index(&history));
         }
     }
 
-    /// Fences this member. `common` is the last index at which its log is known to equal the quorum's.
-    fn fence_as_diverged(&mut self, at: ChainPoint, common: Option<Index>) {
+    /// Quarantines this member. `common` is the last index at which its log is known to equal the quorum's.
+    fn quarantine_as_diverged(&mut self, at: ChainPoint, common: Option<Index>) {
         let last = self.shared.state().last_index;
         let entries = match common {
             Some(common) if common >= last => format!("its entries, up to index {last}, are the quorum's"),
@@ -152,9 +152,9 @@ impl Node {
             MemberState::DIVERGED,
             at.slot
         );
-        self.shared.disk.write(Write::Fenced(why.clone()));
+        self.shared.disk.write(Write::Quarantined(why.clone()));
         self.shared.emit_notice(Notice::Diverged { slot: at.slot });
-        self.lifecycle = MemberState::Fenced(why);
+        self.lifecycle = MemberState::Quarantined(why);
         self.deactivate("its state differs from a quorum's");
     }
 

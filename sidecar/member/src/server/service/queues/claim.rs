@@ -2,8 +2,7 @@
 
 use super::status::QueueState;
 use super::{config, execute, read_entries, unknown_queue};
-use crate::driver::Handle;
-use crate::driver::PageSize;
+use crate::driver::{Handle, PageSize};
 use crate::server::failure::{self, Result, ensure_active};
 use crate::server::service::read::{consistency, filter};
 use crate::server::service::{RequestContext, Service};

@@ -2,9 +2,11 @@
 
 use super::execute;
 use super::status::QueueState;
+use crate::driver::PageSize;
 use crate::server::failure::Result;
 use crate::server::service::read::filter;
 use crate::shared::Shared;
+use crate::tag_index::IndexRange;
 use parking_lot::Mutex;
 use std::sync::Arc;
 use std::time::Duration;
@@ -55,8 +57,8 @@ async fn advance(shared: &Shared, state: &QueueState, point: Index, deadline: In
     let (handle, mut through) = (shared.handle(), state.progress.scanned);
     handle.applied(state.progress.last_index, deadline).await?;
     while through < state.progress.last_index && Instant::now() + TIMEOUT / 2 < deadline {
-        let range = (through, state.progress.last_index);
-        let found = filter::matches(shared, &state.config.query, range, (1, 1), deadline).await?;
+        let range = IndexRange { after: through, through: state.progress.last_index };
+        let found = filter::matches(shared, &state.config.query, range, PageSize::ONE, deadline).await?;
         match found.entries.first() {
             Some((job, _)) if *job <= point => return Ok(()),
             Some((job, _)) => {

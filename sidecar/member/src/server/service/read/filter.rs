@@ -2,13 +2,11 @@
 
 use super::pages::{self, PagePermit};
 use crate::blocking::run_blocking;
-use crate::driver::Handle;
-use crate::driver::PageSize;
+use crate::driver::{Handle, PageSize};
 use crate::server::convert;
 use crate::server::failure::{self, Result};
 use crate::shared::Shared;
-use crate::tag_index::IndexRange;
-use crate::tag_index::{Behind, IndexError, IndexView, TagIndex};
+use crate::tag_index::{Behind, IndexError, IndexRange, IndexView, TagIndex};
 use std::time::Duration;
 use synod_index::Direction;
 use synod_paxos::query::{Query, TermQuery};

@@ -1,7 +1,6 @@
 //! Reads pages of the log, forwards and backwards.
 
-use crate::driver::Handle;
-use crate::driver::PageSize;
+use crate::driver::{Handle, PageSize};
 use crate::server::convert;
 use crate::server::failure::{self, Result};
 use synod_paxos::Index;

@@ -8,8 +8,7 @@ use crate::driver::{Handle, Position, StatusSummary, TailReader};
 use crate::server::failure::{self, Result, ensure_active};
 use crate::server::service::permits::Permit;
 use crate::shared::Shared;
-use crate::tag_index::IndexRange;
-use crate::tag_index::MatchWatch;
+use crate::tag_index::{IndexRange, MatchWatch};
 use std::sync::Arc;
 use std::time::Duration;
 use synod_paxos::query::{Query, TermQuery};
@@ -205,8 +204,8 @@ impl Subscription {
                 }
             }
             Some((query, _)) => {
-                let (range, deadline) =
-                    ((self.reader.next.previous(), through), self.last_message + HEARTBEAT);
+                let range = IndexRange { after: self.reader.next.previous(), through };
+                let deadline = self.last_message + HEARTBEAT;
                 let (found, permit) = tokio::select! {
                     biased;
                     page = filter::first_matches(&self.reader.handle, query, range, PAGE, deadline) => page?,

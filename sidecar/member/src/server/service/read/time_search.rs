@@ -1,8 +1,7 @@
 //! Finds the position of a time in the log.
 
 use super::pages::PageReader;
-use crate::driver::Handle;
-use crate::driver::PageSize;
+use crate::driver::{Handle, PageSize};
 use crate::server::failure::Result;
 use synod_paxos::{Index, Time};
 use synod_proto::v1::Entry;
