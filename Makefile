@@ -237,9 +237,9 @@ powercut: rust ## Cut the power of all real members at once under load: make pow
 fault-pairs: rust ## Damage each file of a member while another is down; ONLY='wal-0 zero' selects cells
 	@SYNOD_FAULT_PAIRS='$(ONLY)' cargo test --locked --workspace --test process -- --nocapture --ignored torture::pairs
 
-cover: rust $(TARPAULIN) ## Line coverage of sidecar/paxos by its tests and some simulator seeds
-	@'$(TARPAULIN)' tarpaulin --packages synod-paxos synod-sim --tests --engine llvm --skip-clean --locked \
-	  --target-dir target/cover --output-dir target/cover --out Lcov --include-files 'sidecar/paxos/src/*' \
+cover: rust $(TARPAULIN) ## Line coverage of sidecar/log and sidecar/paxos by their tests and some simulator seeds
+	@'$(TARPAULIN)' tarpaulin --packages synod-log synod-paxos synod-sim --tests --engine llvm --skip-clean --locked \
+	  --target-dir target/cover --output-dir target/cover --out Lcov --include-files 'sidecar/log/src/*' 'sidecar/paxos/src/*' \
 	  --timeout 1800
 
 # The default measures all of docs/benchmarks/README.md; BENCH_ARGS selects other benchmarks.

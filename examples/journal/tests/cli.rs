@@ -8,9 +8,10 @@ use std::io::{BufRead, BufReader, Write};
 use std::path::PathBuf;
 use std::process::{Command, Stdio};
 use std::time::Duration;
+use synod_log::Genesis;
 use synod_member::member::{Config, Member};
 use synod_member::transport::PeerSource;
-use synod_paxos::{AdminCommand, ClusterId, Genesis};
+use synod_paxos::{AdminCommand, ClusterId};
 use tokio::time::Instant;
 
 async fn member(dir: &std::path::Path) -> (Member, PathBuf) {
@@ -34,7 +35,7 @@ async fn member(dir: &std::path::Path) -> (Member, PathBuf) {
         cluster: None,
         disk_reserve: 0,
         election: None,
-        readable_level: synod_paxos::Settings::FORMAT_LEVEL,
+        readable_level: synod_log::Settings::FORMAT_LEVEL,
         dial_from: None,
         scrub: synod_member::scrub::Options::default(),
     };

@@ -2,8 +2,8 @@
 
 use crate::names::{CheckpointPart, Name, SlotsName};
 use std::collections::BTreeMap;
-use synod_paxos::value::Checkpoint;
-use synod_paxos::{Index, Slot, Time};
+use synod_log::value::Checkpoint;
+use synod_log::{Index, Slot, Time};
 
 /// What a listing says about an object.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -1,6 +1,6 @@
 //! Errors, each with the setting that a user can correct.
 
-use synod_paxos::MIGRATION_ADVICE;
+use synod_log::MIGRATION_ADVICE;
 
 /// The result of an operation on an archive.
 pub type Result<T> = std::result::Result<T, Error>;

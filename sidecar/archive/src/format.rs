@@ -14,8 +14,8 @@ use crate::limits::BLOCK_BYTES;
 use bytes::Bytes;
 use ring::aead::{Aad, Nonce};
 use ring::rand::{SecureRandom, SystemRandom};
-use synod_paxos::codec::{DecodeError, Reader, Writer};
-use synod_paxos::limits;
+use synod_log::codec::{DecodeError, Reader, Writer};
+use synod_log::limits;
 use xxhash_rust::xxh3::{Xxh3, xxh3_64};
 
 const MAGIC: [u8; 8] = *b"SYNODAR2";

@@ -15,7 +15,7 @@ use rustls::pki_types::pem::PemObject;
 use std::io;
 use std::sync::Arc;
 use std::time::Duration;
-use synod_paxos::limits;
+use synod_log::limits;
 
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 /// Timeout for the response to an empty request, and for each piece of a response.

@@ -14,7 +14,7 @@
 /// Whether a mutant is enabled, as in the core.
 macro_rules! mutant {
     ($bug:ident) => {
-        synod_paxos::mutant!($bug)
+        synod_log::mutant!($bug)
     };
 }
 

@@ -1,7 +1,7 @@
 //! Sizes of blocks and objects.
 
 use bytes::Bytes;
-use synod_paxos::limits::ITEM_BYTES;
+use synod_paxos::bounds::ITEM_BYTES;
 
 /// A block ends with the first value that takes it to this size, in bytes.
 pub(crate) const BLOCK_BYTES: usize = 1 << 20;

@@ -2,8 +2,8 @@
 
 use crate::records::Position;
 use std::fmt;
-use synod_paxos::value::Checkpoint;
-use synod_paxos::{Digest, Index, MemberId, Slot, Time};
+use synod_log::value::Checkpoint;
+use synod_log::{Digest, Index, MemberId, Slot, Time};
 
 /// Size of each part of a checkpoint but the last, in bytes.
 pub(crate) const PART_BYTES: u64 = 8 << 20;

@@ -2,9 +2,9 @@
 
 use crate::limits::BLOCK_BYTES;
 use bytes::Bytes;
-use synod_paxos::codec::{DecodeError, Reader, Writer};
-use synod_paxos::value::Checkpoint;
-use synod_paxos::{Digest, Genesis, Index, MemberId, Slot, SystemState, Time, limits};
+use synod_log::codec::{DecodeError, Reader, Writer};
+use synod_log::value::Checkpoint;
+use synod_log::{Digest, Genesis, Index, MemberId, Slot, SystemState, Time, limits};
 
 /// Longest error of a verification, in bytes.
 const MAX_ERROR_BYTES: usize = 4 << 10;

@@ -8,9 +8,9 @@ use crate::store::Archive;
 use crate::target::Target;
 use bytes::Bytes;
 use std::collections::VecDeque;
-use synod_paxos::state_machine::{Effect, Reply};
-use synod_paxos::value::Value;
-use synod_paxos::{Index, Slot, SystemState};
+use synod_log::state_machine::{Effect, Reply};
+use synod_log::value::Value;
+use synod_log::{Index, Slot, SystemState};
 
 /// Number of objects that are downloaded at once, and their largest total size in bytes unless it is only one.
 const FETCH_OBJECTS: usize = 32;

@@ -9,9 +9,9 @@ use crate::summary::{Liveness, Summary};
 use crate::target::{Plan, Target};
 use bytes::Bytes;
 use std::collections::BTreeMap;
-use synod_paxos::state_machine::Effect;
-use synod_paxos::value::{Checkpoint, Operation, Value};
-use synod_paxos::{Genesis, Index, MemberId, Slot, SystemState, Time};
+use synod_log::state_machine::Effect;
+use synod_log::value::{Checkpoint, Operation, Value};
+use synod_log::{Genesis, Index, MemberId, Slot, SystemState, Time};
 
 /// How often the archive is listed before a missing object is an error: a merge may replace objects at any time.
 const LISTINGS: usize = 3;

@@ -14,9 +14,9 @@ use object_store::path::Path;
 use object_store::{ObjectMeta, ObjectStore, ObjectStoreExt, PutPayload};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
-use synod_paxos::codec::DecodeError;
-use synod_paxos::value::Checkpoint;
-use synod_paxos::{ClusterId, Genesis, Slot, SystemState, Time, limits};
+use synod_log::codec::DecodeError;
+use synod_log::value::Checkpoint;
+use synod_log::{ClusterId, Genesis, Slot, SystemState, Time, limits};
 
 /// Largest number of objects in an archive, which bounds the memory of a listing.
 const MAX_OBJECTS: usize = 4_000_000;

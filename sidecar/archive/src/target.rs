@@ -5,8 +5,8 @@ use crate::error::{Error, Result};
 use crate::names::SlotsName;
 use crate::summary::{Liveness, Summary, format_time};
 use std::fmt;
-use synod_paxos::value::{Command, Value};
-use synod_paxos::{Index, Slot, SystemState, Time};
+use synod_log::value::{Command, Value};
+use synod_log::{Index, Slot, SystemState, Time};
 
 /// Where a restore ends. It takes everything before the first entry beyond the target, so it also keeps later changes
 /// of consumers and sessions.

@@ -9,8 +9,8 @@ use crate::store::Archive;
 use crate::summary::{Liveness, Summary};
 use bytes::Bytes;
 use std::ops::RangeInclusive;
-use synod_paxos::value::Checkpoint;
-use synod_paxos::{Index, MemberId, Slot, SystemState, Time};
+use synod_log::value::Checkpoint;
+use synod_log::{Index, MemberId, Slot, SystemState, Time};
 
 /// Number of slots at the end of an archive that are compared with the log.
 const COMPARED_SLOTS: u64 = 16;

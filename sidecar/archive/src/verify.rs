@@ -8,7 +8,7 @@ use crate::store::Archive;
 use crate::summary::{Liveness, Summary};
 use crate::target::Target;
 use std::collections::{BTreeMap, BTreeSet};
-use synod_paxos::{Genesis, Index, Slot, SystemState};
+use synod_log::{Genesis, Index, Slot, SystemState};
 use xxhash_rust::xxh3::xxh3_128;
 
 /// How often a verification starts over because objects have vanished.

@@ -16,7 +16,7 @@ use synod_client::{
     AppendOptions as ClientAppendOptions, Appended, Client, Condition, Deduplication, IdempotencyKey,
     NewEntry, Query,
 };
-use synod_paxos::limits;
+use synod_log::limits;
 use tokio::io::{AsyncBufReadExt, AsyncReadExt, BufReader};
 
 /// Maximum number of lines of standard input that are appended together.

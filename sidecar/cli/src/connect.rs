@@ -11,8 +11,8 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 use synod_client::wire::channel;
 use synod_client::{Client, Consistency, Endpoint, Reason};
+use synod_log::types::{ClusterId, Digest, MemberId, ParseError};
 use synod_member::member::ADMIN_SOCKET;
-use synod_paxos::types::{ClusterId, Digest, MemberId, ParseError};
 use synod_proto::admin::v1::admin_client::AdminClient;
 use synod_proto::admin::v1::backup_client::BackupClient;
 use synod_proto::admin::v1::local_client::LocalClient;
@@ -219,8 +219,8 @@ pub(super) fn parse_member(text: &str) -> Result<u64, String> {
 }
 
 /// A name for people.
-pub(super) fn parse_name(text: &str) -> Result<String, synod_paxos::names::NameError> {
-    synod_paxos::names::check(text).map(|()| text.to_owned())
+pub(super) fn parse_name(text: &str) -> Result<String, synod_log::names::NameError> {
+    synod_log::names::check(text).map(|()| text.to_owned())
 }
 
 /// A cluster id: a UUID.

@@ -10,8 +10,8 @@ use serde::Serialize;
 use std::collections::BTreeMap;
 use std::io::{BufWriter, Write};
 use std::path::{Path, PathBuf};
+use synod_log::state_machine::SystemState;
 use synod_member::entry_json::JsonEntry;
-use synod_paxos::state_machine::SystemState;
 use synod_paxos::{Ballot, DurableState, Index};
 
 use synod_member::checkpoints::{self, Integrity};

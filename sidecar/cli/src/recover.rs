@@ -8,11 +8,11 @@ use clap::Args;
 use serde::Serialize;
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
+use synod_log::value::Checkpoint;
 use synod_member::checkpoints::{self, Integrity};
 use synod_member::storage::{self, Offline, Rows, Survivors};
 use synod_paxos::recovery::{Plan, RecoveryError, RecoveryOptions};
 use synod_paxos::types::ParseError;
-use synod_paxos::value::Checkpoint;
 use synod_paxos::{ClusterId, Digest, DurableState, MemberId, Slot};
 
 #[derive(Clone, Debug, Args)]
@@ -265,7 +265,7 @@ fn create_cluster(
     let member = storage::random_member_id()?;
     // A member may start from the directory as soon as it has a log, so the log comes last: the entries before a
     // checkpoint are gone, and without it nothing has their state.
-    synod_paxos::names::check(&options.name).map_err(RecoveryError::Name)?;
+    synod_log::names::check(&options.name).map_err(RecoveryError::Name)?;
     storage::check_empty(&options.to)?;
     copy_checkpoints(sources, &options.to)?;
     let destination = storage::Destination { dir: &options.to, cluster, member, name: &options.name };

@@ -10,6 +10,7 @@ use rustix::process::{Signal, getppid};
 use std::net::{IpAddr, SocketAddr};
 use std::path::PathBuf;
 use std::time::Duration;
+use synod_log::{ElectionSettings, Settings};
 use synod_member::backup::ConfigSource;
 use synod_member::member::{ClientPort, Config, Member, StartError};
 use synod_member::scrub;
@@ -17,7 +18,6 @@ use synod_member::space;
 use synod_member::spans;
 use synod_member::tls::TlsError;
 use synod_member::transport::PeerSource;
-use synod_paxos::{ElectionSettings, Settings};
 
 /// How long a new pod waits for its certificate: the kubelet's view of a Secret may lag behind.
 const CERTIFICATE_TIMEOUT: u32 = 120;
@@ -92,7 +92,7 @@ pub(super) struct Options {
     insecure: bool,
     /// Do not start on a disk of another cluster.
     #[arg(long, env = "SYNOD_CLUSTER_ID", value_parser = parse_cluster, value_name = "UUID")]
-    cluster_id: Option<synod_paxos::ClusterId>,
+    cluster_id: Option<synod_log::ClusterId>,
     /// Reject appends while less than this many bytes are free on the disk. By default a quarter of the disk, from 16 to
     /// 64 MiB.
     #[arg(long, env = "SYNOD_DISK_RESERVE", value_name = "SIZE", value_parser = units::parse_bytes)]

@@ -11,8 +11,8 @@ use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
 use std::process::Output;
 use synod_client::{AppendOptions, ReadOptions};
-use synod_paxos::configuration::{Change, ConfigurationEntry};
-use synod_paxos::value::Value as Entry;
+use synod_log::configuration::{Change, ConfigurationEntry};
+use synod_log::value::Value as Entry;
 use synod_paxos::{MemberId, Row, row};
 
 fn stdout_json(output: &Output) -> Value {

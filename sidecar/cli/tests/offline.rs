@@ -5,10 +5,12 @@ use serde_json::Value as Json;
 use std::collections::BTreeMap;
 use std::path::Path;
 use std::process::{Command, Output};
+use synod_log::value::{self, Append, Fields, Operation, Origin, Value};
+use synod_log::{Genesis, SystemState};
 use synod_member::storage::{DIRECTORY, IndexExtent, Options, open, open_with};
-use synod_paxos::value::{self, Append, Fields, Operation, Origin, Value};
-use synod_paxos::{Ballot, ClusterId, Genesis, MemberId, Row, Slot, Storage, SystemState, Write, row};
-use synod_paxos::{Incarnation, Index, RequestId};
+use synod_paxos::{
+    Ballot, ClusterId, Incarnation, Index, MemberId, RequestId, Row, Slot, Storage, Write, row,
+};
 
 const CLUSTER: ClusterId = ClusterId([7; 16]);
 

@@ -8,8 +8,8 @@ use parking_lot::Mutex;
 use std::collections::VecDeque;
 use std::ops::RangeInclusive;
 use std::sync::atomic::{AtomicU64, Ordering};
-use synod_paxos::state_machine::SystemState;
-use synod_paxos::value::{Entry, LogEntry};
+use synod_log::state_machine::SystemState;
+use synod_log::value::{Entry, LogEntry};
 use synod_paxos::{Applied, Index, Slot, Time};
 use tokio::sync::watch;
 

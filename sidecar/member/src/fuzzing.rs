@@ -10,10 +10,11 @@ mod streams;
 use crate::transport::wire;
 use bytes::Bytes;
 use prost::Message as _;
+use synod_log::Genesis;
+use synod_log::state_machine::SystemState;
+use synod_log::value::{self, Command, Value};
 use synod_paxos::messages::{Accept, Forward, Learned, Promise, SnapshotChunk, Welcome};
-use synod_paxos::state_machine::SystemState;
-use synod_paxos::value::{self, Command, Value};
-use synod_paxos::{Genesis, Message, Slot};
+use synod_paxos::{Message, Slot};
 use synod_proto::peer::v1 as peer;
 
 /// Decodes any bytes; panics if the decoder breaks one of the rules above.

@@ -5,7 +5,7 @@ use crate::connections::{RequestMetrics, SocketMetrics};
 use prometheus_client::metrics::counter::Counter;
 use prometheus_client::metrics::gauge::Gauge;
 use prometheus_client::metrics::histogram::{Histogram, exponential_buckets};
-use synod_paxos::state_machine::Reply;
+use synod_log::state_machine::Reply;
 use synod_paxos::{Notice, Rejection};
 
 /// Counters of a running member. Positions are not among them: they are read from the core at each scrape.

@@ -6,8 +6,9 @@
 
 use bytes::Bytes;
 use std::time::Duration;
+use synod_log::Genesis;
 use synod_member::storage::{Opened, Options, StorageError, open_on};
-use synod_paxos::{Ballot, ClusterId, DurableState, Genesis, MemberId, Row, Slot, Storage, Write, row};
+use synod_paxos::{Ballot, ClusterId, DurableState, MemberId, Row, Slot, Storage, Write, row};
 use synod_sim::disk_faults::DiskFault;
 use synod_sim::medium::{Disk, Image, Operation, PageCache};
 use synod_sim::wal::WalDamage;

@@ -5,11 +5,12 @@
 use bytes::Bytes;
 use std::collections::BTreeMap;
 use std::time::Duration;
+use synod_log::Genesis;
 use synod_member::storage::{Files, Opened, Options, StorageError, open_on};
 use synod_paxos::messages::Counters;
 use synod_paxos::{
-    Ballot, ClusterId, DurableState, Genesis, Incarnation, MemberId, Row, Slot, SnapshotChunk, Storage,
-    Write, WriteCounter, row,
+    Ballot, ClusterId, DurableState, Incarnation, MemberId, Row, Slot, SnapshotChunk, Storage, Write,
+    WriteCounter, row,
 };
 use synod_sim::medium::{Disk, Image, Operation, PageCache};
 

@@ -5,16 +5,17 @@ use bytes::Bytes;
 use prost::Message as _;
 use std::collections::BTreeMap;
 use std::time::Duration;
-use synod_paxos::configuration::{Change, ConfigurationEntry};
-use synod_paxos::settings::Settings;
-use synod_paxos::state_machine::SystemState;
-use synod_paxos::value::{
+use synod_log::Genesis;
+use synod_log::configuration::{Change, ConfigurationEntry};
+use synod_log::settings::Settings;
+use synod_log::state_machine::SystemState;
+use synod_log::value::{
     Append, Command, Condition, ConsumerOperation, Entry, Fields, Identity, Operation, Origin,
     SessionOperation, Value,
 };
 use synod_paxos::{
-    AdminCommand, Ballot, ClusterId, DurableState, Genesis, Incarnation, Index, Input, Instant, MemberId,
-    Node, Output, RequestId, SessionId, Slot, Time, WriteBatch,
+    AdminCommand, Ballot, ClusterId, DurableState, Incarnation, Index, Input, Instant, MemberId, Node,
+    Output, RequestId, SessionId, Slot, Time, WriteBatch,
 };
 use synod_proto::admin::v1 as admin;
 use synod_proto::peer::v1 as peer;

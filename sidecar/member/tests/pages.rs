@@ -5,11 +5,12 @@ use bytes::Bytes;
 use std::collections::BTreeMap;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::time::Duration;
+use synod_log::Genesis;
+use synod_log::value::{Append, Command, Entry, Fields, LogEntry, Operation, Origin, Value};
 use synod_member::storage::{IndexExtent, Opened, Options, StorageError, open_on};
-use synod_paxos::value::{Append, Command, Entry, Fields, LogEntry, Operation, Origin, Value};
 use synod_paxos::{
-    Ballot, ClusterId, DurableState, Genesis, Incarnation, Index, MemberId, RequestId, Row, Slot,
-    SnapshotChunk, Storage, Time, Write, row,
+    Ballot, ClusterId, DurableState, Incarnation, Index, MemberId, RequestId, Row, Slot, SnapshotChunk,
+    Storage, Time, Write, row,
 };
 use synod_sim::medium::{Disk, Image};
 use synod_sim::panics::SilentPanics;

@@ -6,11 +6,12 @@ use proptest::prelude::*;
 use std::collections::BTreeMap;
 use std::path::Path;
 use std::time::Duration;
+use synod_log::Genesis;
+use synod_log::value::{Append, Command, Condition, Fields, Operation, Origin, Value};
 use synod_member::storage::{DIRECTORY, IndexExtent, Opened, Options, StorageError, open, open_with};
 use synod_paxos::messages::Counters;
-use synod_paxos::value::{Append, Command, Condition, Fields, Operation, Origin, Value};
 use synod_paxos::{
-    Ballot, ClusterId, Digest, DurableState, Genesis, Incarnation, Index, MemberId, RequestId, Row, Slot,
+    Ballot, ClusterId, Digest, DurableState, Incarnation, Index, MemberId, RequestId, Row, Slot,
     SnapshotChunk, Storage, Write, WriteCounter, row,
 };
 
@@ -381,7 +382,7 @@ fn a_part_of_small_rows_is_bounded() {
     use synod_paxos::{Ballot, DurableState, MemberId, Row};
     let dir = tempfile::tempdir().unwrap();
     let mut state = DurableState::empty(MemberId(1));
-    let value = synod_paxos::value::Value::NoOp.encode();
+    let value = synod_log::value::Value::NoOp.encode();
     let row = |slot| Row { slot, ballot: Ballot::ZERO, chosen: false, value: value.clone(), checksum: 0 };
     state.rows = (1..=1_000).map(|slot| (Slot(slot), row(Slot(slot)))).collect();
     synod_member::storage::create(dir.path(), &state).unwrap();

@@ -1,8 +1,8 @@
 //! An administrator's commands, and their results.
 
-use crate::configuration::{Change, Configuration, OperationId};
-use crate::genesis::Genesis;
 use crate::types::{ClusterId, Digest, MemberId};
+use synod_log::configuration::{Change, Configuration, OperationId};
+use synod_log::genesis::Genesis;
 
 /// A command of an administrator.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -2,23 +2,23 @@
 
 pub use crate::admin::{AdminCommand, AdminOutcome};
 
-use crate::configuration::{ChangeRejected, Configuration};
-use crate::genesis::GenesisError;
 use crate::messages::{Incoming, Outgoing, ViewId};
 use crate::row::Row;
-use crate::settings::SettingsError;
 use crate::space::{SpaceEvent, Volume};
-use crate::state_machine::sessions::IdentityRejected;
-use crate::state_machine::{ApplyError, Reply};
 use crate::status::MemberState;
 use crate::storage::{Completed, WriteBatch};
 use crate::types::{Ballot, ClusterId, Incarnation, Index, MemberId, RequestId, Slot, Time};
-use crate::value::{CommandError, Entry, Operation};
 use alloc::collections::BTreeSet;
 use alloc::string::String;
 use alloc::vec::Vec;
 use bytes::Bytes;
 use core::time::Duration;
+use synod_log::configuration::{ChangeRejected, Configuration};
+use synod_log::genesis::GenesisError;
+use synod_log::settings::SettingsError;
+use synod_log::state_machine::sessions::IdentityRejected;
+use synod_log::state_machine::{ApplyError, Reply};
+use synod_log::value::{CommandError, Entry, Operation};
 
 /// An input of the core.
 #[derive(Debug)]
@@ -298,7 +298,7 @@ pub enum Output {
     Notice(Notice),
 }
 
-/// An applied slot. Its entries are those that [`crate::value::entries_added`] returns.
+/// An applied slot. Its entries are those that [`synod_log::value::entries_added`] returns.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Applied {
     /// The slot.

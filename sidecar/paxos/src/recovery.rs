@@ -4,18 +4,18 @@
 //! Consensus cannot tell what the lost members had chosen. An administrator decides to continue without them and
 //! attests that they are destroyed. An entry after everything that was kept records that decision.
 
-use crate::genesis::Genesis;
-use crate::limits;
-use crate::names::{self, NameError};
 use crate::row::{self, Row};
-use crate::state_machine::{Effect, SystemState};
 use crate::storage::DurableState;
 use crate::types::{Ballot, ClusterId, Digest, Index, MemberId, Slot, WriteCounter};
-use crate::value::{Checkpoint, Value};
 use alloc::collections::BTreeMap;
 use alloc::string::String;
 use alloc::vec::Vec;
 use sha2::{Digest as _, Sha256};
+use synod_log::genesis::Genesis;
+use synod_log::limits;
+use synod_log::names::{self, NameError};
+use synod_log::state_machine::{Effect, SystemState};
+use synod_log::value::{Checkpoint, Value};
 use xxhash_rust::xxh3::Xxh3;
 
 /// Why a recovery from these disks is rejected.

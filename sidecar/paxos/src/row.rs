@@ -14,7 +14,7 @@ pub struct Row {
     /// Whether the value was learnt as chosen, not merely accepted. [`checksum`] does not cover this field;
     /// [`mask_checksum`] does where the row is stored.
     pub chosen: bool,
-    /// The encoded [`crate::value::Value`].
+    /// The encoded [`synod_log::value::Value`].
     pub value: Bytes,
     /// The [`checksum`] of the fields above.
     pub checksum: u64,

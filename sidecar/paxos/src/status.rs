@@ -1,11 +1,11 @@
 //! The core's view of itself, for status calls and metrics.
 
-use crate::settings::Settings;
 use crate::types::{Ballot, ClusterId, Digest, Incarnation, Index, MemberId, Slot};
 pub use crate::types::{MemberState, Role};
 use alloc::string::String;
 use alloc::vec::Vec;
 use core::time::Duration;
+use synod_log::settings::Settings;
 
 /// What this member knows about another one.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -97,7 +97,7 @@ pub struct Status {
     pub removed: Vec<RemovedMember>,
     /// Number of appends that were taken and are not answered yet.
     pub waiting_appends: usize,
-    /// Bytes of values that wait to be written to this disk: at most [`crate::limits::ACCEPT_BACKLOG_BYTES`],
+    /// Bytes of values that wait to be written to this disk: at most [`crate::bounds::ACCEPT_BACKLOG_BYTES`],
     /// plus one part that is being learnt.
     pub unwritten_bytes: usize,
     /// Whether the disk has completed no write for five seconds, although one is in progress.

@@ -10,7 +10,6 @@
 //! [`Storage::commit`] returned `Ok`.
 
 use crate::admin::AdminOutcome;
-use crate::genesis::Genesis;
 use crate::messages::{Counters, Message, SnapshotChunk};
 use crate::row::Row;
 use crate::types::{Ballot, ClusterId, Digest, Incarnation, MemberId, RequestId, Slot, WriteCounter};
@@ -20,6 +19,7 @@ use alloc::vec::Vec;
 use bytes::Bytes;
 use core::convert::Infallible;
 use core::time::Duration;
+use synod_log::genesis::Genesis;
 
 /// One durable change. [`DurableState::apply`] defines what each does.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -30,7 +30,7 @@ pub enum Write {
     Row(Row),
     /// Every slot up to this one is chosen, and its row is stored.
     ChosenThrough(Slot),
-    /// The encoded [`crate::state_machine::SystemState`].
+    /// The encoded [`synod_log::state_machine::SystemState`].
     System {
         /// The last slot that is applied in `state`.
         applied: Slot,

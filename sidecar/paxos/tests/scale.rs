@@ -9,7 +9,7 @@ use bytes::Bytes;
 use std::path::Path;
 use std::process::Command;
 use std::time::Duration;
-use synod_paxos::value::{Append, Operation};
+use synod_log::value::{Append, Operation};
 use synod_paxos::{Consistency, Input, Message, Output, RequestId};
 
 /// The number of requests in a scenario, if it is not [`SMALL`].

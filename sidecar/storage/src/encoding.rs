@@ -4,7 +4,7 @@ use crate::StorageError;
 use bytes::Bytes;
 use redb::TableDefinition;
 use std::collections::BTreeMap;
-use synod_paxos::codec::{DecodeError, Reader, Writer};
+use synod_log::codec::{DecodeError, Reader, Writer};
 use synod_paxos::messages::Counters;
 use synod_paxos::{Ballot, ClusterId, Digest, Incarnation, MemberId, Row, Slot, WriteCounter, row};
 use xxhash_rust::xxh3::Xxh3;

@@ -21,7 +21,7 @@
 /// Whether a mutant is enabled, as in the core.
 macro_rules! mutant {
     ($bug:ident) => {
-        synod_paxos::mutant!($bug)
+        synod_log::mutant!($bug)
     };
 }
 
@@ -63,7 +63,7 @@ pub use view::View;
 pub use wal::LogStorage;
 
 use std::path::PathBuf;
-use synod_paxos::MIGRATION_ADVICE;
+use synod_log::MIGRATION_ADVICE;
 
 /// How the log is split into segment files.
 #[derive(Clone, Copy, Debug)]

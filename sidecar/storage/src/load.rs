@@ -12,7 +12,8 @@ use redb::ReadableTable;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
-use synod_paxos::{Ballot, DurableState, Genesis, Incarnation, MemberId, Slot, WriteCounter};
+use synod_log::Genesis;
+use synod_paxos::{Ballot, DurableState, Incarnation, MemberId, Slot, WriteCounter};
 
 /// The rows to load.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -27,7 +27,8 @@ use redb::{ReadableDatabase, ReadableTable};
 use std::collections::BTreeMap;
 use std::path::Path;
 use std::sync::Arc;
-use synod_paxos::{ClusterId, DurableState, Genesis};
+use synod_log::Genesis;
+use synod_paxos::{ClusterId, DurableState};
 
 /// An open data directory: its contents, its writer and its readers.
 #[derive(Debug)]

@@ -12,8 +12,9 @@ use crate::wal::{Recent, Shared};
 use bytes::Bytes;
 use redb::{ReadOnlyTable, ReadTransaction};
 use std::sync::{Arc, Weak};
-use synod_paxos::value::{LogEntry, entries_added};
-use synod_paxos::{ClusterId, DurableState, Genesis, Index, Slot};
+use synod_log::Genesis;
+use synod_log::value::{LogEntry, entries_added};
+use synod_paxos::{ClusterId, DurableState, Index, Slot};
 
 type SkippedTable = ReadOnlyTable<u64, &'static [u8]>;
 type ExtentTable = ReadOnlyTable<u64, (u64, u32, u64)>;

@@ -11,7 +11,7 @@ use crate::view::View;
 use bytes::Bytes;
 use std::collections::BTreeMap;
 use std::sync::Arc;
-use synod_paxos::{Slot, SystemState};
+use synod_log::{Slot, SystemState};
 
 /// Size of an extent on disk, including its key, in bytes.
 const EXTENT_BYTES: u64 = 28;

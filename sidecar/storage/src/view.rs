@@ -9,7 +9,7 @@ use crate::segment::{Db, trim_through, with_file_name};
 use crate::wal::Rows as Recent;
 use std::iter::Peekable;
 use std::sync::Arc;
-use synod_paxos::limits::ITEM_BYTES;
+use synod_paxos::bounds::ITEM_BYTES;
 use synod_paxos::{Row, Slot};
 
 /// The rows that were durable when the view was opened.

@@ -50,7 +50,7 @@ struct Arguments {
     /// `text` or `json`
     #[arg(short, long, default_value = "text", value_parser = ["text", "json"])]
     output: String,
-    /// Enable a mutant by its name, as in sidecar/paxos/src/mutants.rs
+    /// Enable a mutant by its name, as in sidecar/log/src/mutants.rs
     #[cfg(feature = "mutants")]
     #[arg(long)]
     plant: Option<String>,
@@ -70,8 +70,8 @@ pub(crate) fn main() -> anyhow::Result<()> {
     let arguments = Arguments::parse();
     #[cfg(feature = "mutants")]
     if let Some(name) = &arguments.plant {
-        let bug = synod_paxos::mutants::Mutant::ALL.iter().find(|bug| bug.name() == name);
-        synod_paxos::mutants::enable(*bug.ok_or_else(|| anyhow::anyhow!("no mutant is named {name}"))?);
+        let bug = synod_log::mutants::Mutant::ALL.iter().find(|bug| bug.name() == name);
+        synod_log::mutants::enable(*bug.ok_or_else(|| anyhow::anyhow!("no mutant is named {name}"))?);
     }
     let cases: Vec<Case> = [Case::Leaders, Case::Growth]
         .into_iter()

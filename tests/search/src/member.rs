@@ -7,10 +7,10 @@ use std::collections::BTreeMap;
 use std::convert::Infallible;
 use std::sync::Arc;
 use std::time::Duration;
-use synod_paxos::configuration::Change;
+use synod_log::configuration::Change;
+use synod_log::value::{Append, Operation};
 use synod_paxos::messages::{Counters, PreVote, PreVoteReply, ViewId};
 use synod_paxos::status::Role;
-use synod_paxos::value::{Append, Operation};
 use synod_paxos::{
     AdminCommand, Ballot, ClusterId, DurableState, Incarnation, Incoming, Input, Instant, MemberId, Message,
     Node, Output, RequestId, Row, Slot, Storage, Write, WriteBatch, WriteCounter,

@@ -10,7 +10,7 @@ use crate::streams::requests::{Events, QueueRequest};
 use crate::wal::WalDamage;
 use serde::{Deserialize, Serialize};
 use std::time::Duration;
-use synod_paxos::{ElectionSettings, Settings};
+use synod_log::{ElectionSettings, Settings};
 
 /// An event and its simulated time.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]

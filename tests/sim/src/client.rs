@@ -4,9 +4,10 @@ use crate::action::{Identity, Operation};
 use crate::streams::requests::{HeldJob, queue_name};
 use bytes::Bytes;
 use std::time::Duration;
-use synod_paxos::state_machine::queues::QueueOperation;
-use synod_paxos::value::{self, Append, Condition, Entry};
-use synod_paxos::{Consistency, Digest, Index, Input, MemberId, RequestId, SessionId, limits};
+use synod_log::limits;
+use synod_log::state_machine::queues::QueueOperation;
+use synod_log::value::{self, Append, Condition, Entry};
+use synod_paxos::{Consistency, Digest, Index, Input, MemberId, RequestId, SessionId};
 
 /// An operation in flight.
 #[derive(Clone, Debug)]

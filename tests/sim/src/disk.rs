@@ -12,8 +12,8 @@ use crate::violation::{Violation, violation};
 use crate::wal::{Undo, WalDamage};
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::rc::Rc;
+use synod_log::state_machine::SystemState;
 use synod_paxos::messages::ViewId;
-use synod_paxos::state_machine::SystemState;
 use synod_paxos::{
     Applied, ClusterId, DurableState, Incarnation, MemberId, Row, Slot, Storage, Write, WriteBatch,
     WriteCounter, row,

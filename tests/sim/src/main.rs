@@ -287,9 +287,9 @@ fn measure_topologies(seeds: u64) -> anyhow::Result<()> {
 #[cfg(feature = "mutants")]
 fn enable_mutant(bug: Option<&str>) -> anyhow::Result<()> {
     let Some(name) = bug else { return Ok(()) };
-    let bug = synod_paxos::mutants::Mutant::ALL.iter().find(|bug| bug.name() == name);
+    let bug = synod_log::mutants::Mutant::ALL.iter().find(|bug| bug.name() == name);
     let bug = bug.with_context(|| format!("no mutant is named {name}"))?;
-    synod_paxos::mutants::enable(*bug);
+    synod_log::mutants::enable(*bug);
     Ok(())
 }
 

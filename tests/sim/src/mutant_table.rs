@@ -37,7 +37,7 @@ impl std::fmt::Display for Detector {
     }
 }
 
-/// Returns the lines of the table: a bug's name as in `sidecar/paxos/src/mutants.rs`, and how it is detected.
+/// Returns the lines of the table: a bug's name as in `sidecar/log/src/mutants.rs`, and how it is detected.
 pub fn table() -> impl Iterator<Item = (&'static str, Detector)> {
     let lines = TABLE.lines().filter(|line| !line.starts_with('#'));
     lines.filter_map(|line| {

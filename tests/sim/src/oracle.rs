@@ -10,10 +10,11 @@ use crate::client::PendingRequest;
 use crate::violation::{Violation, violation};
 use bytes::Bytes;
 use std::collections::{BTreeMap, BTreeSet};
-use synod_paxos::state_machine::queues::{QueueReply, Receipt};
-use synod_paxos::state_machine::sessions::IdentityRejected;
-use synod_paxos::value::Entry;
-use synod_paxos::{Applied, ApplyError, Index, MemberId, Rejection, Reply, Slot, Time};
+use synod_log::state_machine::queues::{QueueReply, Receipt};
+use synod_log::state_machine::sessions::IdentityRejected;
+use synod_log::value::Entry;
+use synod_log::{ApplyError, Reply};
+use synod_paxos::{Applied, Index, MemberId, Rejection, Slot, Time};
 
 /// The result of an operation.
 #[derive(Clone, Debug, PartialEq, Eq)]

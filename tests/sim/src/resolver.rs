@@ -3,10 +3,10 @@
 use crate::streams::requests::matches;
 use std::collections::BTreeMap;
 use std::convert::Infallible;
-use synod_paxos::query::{Term, TermQuery};
-use synod_paxos::resolver::{Finding, FirstMatch, Lookahead, QueueProgress, Resolver, Search, SearchResult};
-use synod_paxos::value::{Entry, IndexCheck};
-use synod_paxos::{Index, RequestId, Time};
+use synod_log::query::{Term, TermQuery};
+use synod_log::resolver::{Finding, FirstMatch, Lookahead, QueueProgress, Resolver, Search, SearchResult};
+use synod_log::value::{Entry, IndexCheck};
+use synod_log::{Index, RequestId, Time};
 
 /// What each entry takes from the budget of a condition's first search, so that some searches need a second one.
 const FIRST_SEARCH_COST: usize = 64;

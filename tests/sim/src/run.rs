@@ -11,7 +11,7 @@ use crate::violation::{Violation, from_failed_assertion, violation};
 use crate::world::World;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::time::Duration;
-use synod_paxos::{MemberId, SystemState};
+use synod_log::{MemberId, SystemState};
 
 /// How long a run lasts.
 #[derive(Clone, Copy, Debug)]

@@ -2,7 +2,7 @@
 
 use crate::action::RequestedSettings;
 use serde::{Deserialize, Serialize};
-use synod_paxos::{ClusterId, Genesis, MemberId};
+use synod_log::{ClusterId, Genesis, MemberId};
 
 /// The initial conditions of a run, in the first line of an event file.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]

@@ -36,12 +36,13 @@ use crate::streams::StreamsOracle;
 use crate::trace::Trace;
 use crate::violation::{Violation, violation};
 use std::collections::{BTreeMap, BTreeSet};
-use synod_paxos::configuration::Change;
-use synod_paxos::limits::Bounds;
+use synod_log::Genesis;
+use synod_log::configuration::Change;
+use synod_paxos::bounds::Bounds;
 use synod_paxos::status::MemberState;
 use synod_paxos::{
-    AdminCommand, AdminOutcome, Genesis, Incarnation, Incoming, Input, MemberId, Node, Rejection, RequestId,
-    Slot, SnapshotChunk,
+    AdminCommand, AdminOutcome, Incarnation, Incoming, Input, MemberId, Node, Rejection, RequestId, Slot,
+    SnapshotChunk,
 };
 
 /// Something that a step made possible.

@@ -6,10 +6,10 @@ use bytes::Bytes;
 use proptest::collection::vec;
 use proptest::prelude::*;
 use std::collections::BTreeMap;
+use synod_log::Genesis;
 use synod_paxos::messages::Counters;
 use synod_paxos::{
-    Ballot, ClusterId, DurableState, Genesis, Incarnation, MemberId, Row, Slot, Storage, Write, WriteCounter,
-    row,
+    Ballot, ClusterId, DurableState, Incarnation, MemberId, Row, Slot, Storage, Write, WriteCounter, row,
 };
 use synod_sim::medium::{Disk, Image};
 use synod_storage::{Files, Offline, Opened, Options, Rows, StorageError, open_on, open_with};

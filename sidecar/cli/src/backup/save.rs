@@ -11,8 +11,8 @@ use std::ops::RangeInclusive;
 use synod_archive::{Error, LogView, OBJECT_BYTES, Result, Source, Uploader};
 use synod_client::Client;
 use synod_client::wire::export;
-use synod_paxos::value::Checkpoint;
-use synod_paxos::{Slot, Time, limits};
+use synod_log::value::Checkpoint;
+use synod_log::{Slot, Time, limits};
 use synod_proto::admin::v1::{
     DescribeLogRequest, ReadCheckpointRequest, ReadSlotsRequest, ReadSnapshotRequest,
 };

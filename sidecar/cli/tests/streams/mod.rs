@@ -49,7 +49,7 @@ pub(crate) fn conflict(result: Result<Appended, AppendError>) -> u64 {
 /// Appends more tags than the conflict window holds, so that only the tag index knows the entries before them.
 pub(crate) async fn overrun_conflict_window(client: &Client) {
     let (tags, entries) = (64, 128);
-    for request in 0..=synod_paxos::limits::CONFLICT_WINDOW / (tags * entries) {
+    for request in 0..=synod_log::limits::CONFLICT_WINDOW / (tags * entries) {
         let entry = |entry| {
             (0..tags)
                 .map(|tag| format!("{request}/{entry}/{tag}"))

@@ -6,7 +6,7 @@
 use crate::common::{Cluster, Member, stderr, until};
 use crate::torture::load::{Load, Report};
 use crate::torture::readers::Readers;
-use synod_paxos::Settings;
+use synod_log::Settings;
 use synod_proto::v1::MemberState;
 
 const OLD_LEVEL: u32 = Settings::FORMAT_LEVEL;

@@ -5,9 +5,9 @@ use super::state::{Progress, State};
 use crate::space::SpaceLevel;
 use std::sync::Arc;
 use std::time::Duration;
-use synod_paxos::Slot;
-use synod_paxos::state_machine::ArchiveHold;
-use synod_paxos::value::{ArchiveOperation, Operation};
+use synod_log::Slot;
+use synod_log::state_machine::ArchiveHold;
+use synod_log::value::{ArchiveOperation, Operation};
 use tokio::time::{Instant, sleep};
 
 /// Time between two reads of the backup file.

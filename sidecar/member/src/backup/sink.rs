@@ -5,9 +5,9 @@ use crate::storage::{self, Draft};
 use bytes::Bytes;
 use std::path::{Path, PathBuf};
 use synod_archive::{Error, Result, Sink};
-use synod_paxos::state_machine::Effect;
-use synod_paxos::value::Checkpoint;
-use synod_paxos::{Ballot, ClusterId, Genesis, MemberId, SystemState};
+use synod_log::state_machine::Effect;
+use synod_log::value::Checkpoint;
+use synod_log::{Ballot, ClusterId, Genesis, MemberId, SystemState};
 
 /// The log and the checkpoints of a new cluster, beside whatever the directory holds. All methods block.
 pub struct DraftSink {

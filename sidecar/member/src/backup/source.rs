@@ -8,9 +8,9 @@ use futures::TryStreamExt;
 use std::ops::RangeInclusive;
 use std::time::Duration;
 use synod_archive::{Error, LogView, Position, Result, Source};
+use synod_log::value::Checkpoint;
 use synod_paxos::status::MemberState;
-use synod_paxos::value::Checkpoint;
-use synod_paxos::{Consistency, Slot, limits};
+use synod_paxos::{Consistency, Slot, bounds};
 use tokio::time::{Instant, sleep, timeout};
 
 /// Timeout for a read point, and for the applied slots to become durable.
@@ -74,7 +74,7 @@ impl Source for MemberSource {
             return Err(Error::Local(format!("slot {first} is trimmed, or not chosen yet")));
         }
         let reader = self.handle.reader();
-        let read = run_blocking(move || reader.view()?.read(first, limits::CHUNK_BYTES)).await;
+        let read = run_blocking(move || reader.view()?.read(first, bounds::CHUNK_BYTES)).await;
         let rows = (first.0..=last.0).zip(read.map_err(Error::local)?.0);
         let intact = rows.take_while(|(slot, row)| row.slot.0 == *slot && row.is_intact(cluster));
         let values: Vec<Bytes> = intact.map(|(_, row)| row.value).collect();

@@ -19,8 +19,8 @@ use std::io::{self, ErrorKind, Read, Seek, SeekFrom, Write};
 use std::os::unix::fs::{FileExt, MetadataExt};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
-use synod_paxos::value::Checkpoint;
-use synod_paxos::{Digest, Index};
+use synod_log::value::Checkpoint;
+use synod_log::{Digest, Index};
 use tokio::sync::OwnedMutexGuard;
 use xxhash_rust::xxh3::{Xxh3, xxh3_64_with_seed};
 

@@ -37,8 +37,8 @@ use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use store::Store;
-use synod_paxos::value::Checkpoint;
-use synod_paxos::{Digest, Index, MemberId};
+use synod_log::value::Checkpoint;
+use synod_log::{Digest, Index, MemberId};
 use synod_proto::v1;
 use tokio::sync::{Notify, Semaphore};
 

@@ -7,7 +7,7 @@ use sha2::{Digest as _, Sha256};
 use std::fs;
 use std::io;
 use std::path::{Path, PathBuf};
-use synod_paxos::value::Checkpoint;
+use synod_log::value::Checkpoint;
 
 /// State of a checkpoint, named by the log, in a data directory.
 #[derive(Clone, Debug, PartialEq, Eq)]

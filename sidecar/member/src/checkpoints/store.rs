@@ -16,8 +16,8 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant, SystemTime};
-use synod_paxos::Index;
-use synod_paxos::value::Checkpoint;
+use synod_log::Index;
+use synod_log::value::Checkpoint;
 
 /// Name of the directory in the data directory.
 pub const FOLDER: &str = "checkpoints";
@@ -301,7 +301,7 @@ fn list_files(dir: &Path) -> Vec<(PathBuf, Option<SystemTime>)> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use synod_paxos::Digest;
+    use synod_log::Digest;
 
     fn save(store: &Store, index: u64, bytes: &[u8]) -> Checkpoint {
         let mut writer = store.begin().unwrap();

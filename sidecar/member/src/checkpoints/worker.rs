@@ -8,8 +8,8 @@ use crate::blocking::run_blocking;
 use crate::rate_limit::RateLimiter;
 use std::collections::HashMap;
 use std::time::Duration;
+use synod_log::value::Checkpoint;
 use synod_paxos::Consistency;
-use synod_paxos::value::Checkpoint;
 use tokio::time::Instant;
 
 /// Pause between two attempts to fetch what is missing: the first one, and the longest.

@@ -12,10 +12,10 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 use synod_archive::LogView;
-use synod_paxos::resolver::{Search, SearchResult};
+use synod_log::resolver::{Search, SearchResult};
+use synod_log::state_machine::{Reply, SystemState};
+use synod_log::value::{Append, Checkpoint, LogEntry, Operation};
 use synod_paxos::space::Volume;
-use synod_paxos::state_machine::{Reply, SystemState};
-use synod_paxos::value::{Append, Checkpoint, LogEntry, Operation};
 use synod_paxos::{
     AdminCommand, AdminOutcome, Consistency, Incarnation, Incoming, Index, MemberId, Rejection, RequestId,
     Slot,

@@ -37,13 +37,14 @@ use std::sync::atomic::AtomicU64;
 use std::sync::{Arc, mpsc as blocking};
 use std::thread::JoinHandle;
 use std::time::Duration;
-use synod_paxos::codec::DecodeError;
-use synod_paxos::resolver::{Resolver, Search, Step};
-use synod_paxos::state_machine::SystemState;
-use synod_paxos::value::{Checkpoint, Operation, SessionOperation};
+use synod_log::ElectionSettings;
+use synod_log::codec::DecodeError;
+use synod_log::resolver::{Resolver, Search, Step};
+use synod_log::state_machine::SystemState;
+use synod_log::value::{Checkpoint, Operation, SessionOperation};
 use synod_paxos::{
-    Applied, ElectionSettings, Incoming, Input, Instant, MemberId, Node, Notice, Output, RequestId,
-    SessionId, Slot, Write, WriteBatch,
+    Applied, Incoming, Input, Instant, MemberId, Node, Notice, Output, RequestId, SessionId, Slot, Write,
+    WriteBatch,
 };
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc, oneshot, watch};
 

@@ -2,12 +2,13 @@
 
 use std::collections::BTreeMap;
 use std::time::Duration;
-use synod_paxos::configuration::Configuration;
+use synod_log::Settings;
+use synod_log::configuration::Configuration;
+use synod_log::state_machine::ArchiveHold;
+use synod_log::value::Checkpoint;
 use synod_paxos::space::DiskFull;
-use synod_paxos::state_machine::ArchiveHold;
 use synod_paxos::status::{MemberState, Role};
-use synod_paxos::value::Checkpoint;
-use synod_paxos::{Ballot, Index, MemberId, Node, Settings, Slot, Status};
+use synod_paxos::{Ballot, Index, MemberId, Node, Slot, Status};
 
 /// The core's status, with the newest configuration that it has applied.
 #[derive(Clone, Debug)]

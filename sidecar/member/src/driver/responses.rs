@@ -5,8 +5,9 @@ use super::pending::{Pending, Reply};
 use super::reports::{ApplicationState, History, StatusReport};
 use crate::clock;
 use std::sync::atomic::Ordering;
-use synod_paxos::resolver::{Cancellation, Completion};
-use synod_paxos::{ApplyError, Input, Rejection, RequestId};
+use synod_log::ApplyError;
+use synod_log::resolver::{Cancellation, Completion};
+use synod_paxos::{Input, Rejection, RequestId};
 
 impl Driver {
     pub(super) fn cancel(&mut self, request: RequestId) {

@@ -2,12 +2,12 @@
 
 use super::requests::RequestGenerator;
 use std::time::Duration;
-use synod_paxos::Index;
-use synod_paxos::query::{Query, QueryItem, Term};
-use synod_paxos::state_machine::queues::{
+use synod_log::Index;
+use synod_log::query::{Query, QueryItem, Term};
+use synod_log::state_machine::queues::{
     Acknowledgement, Match, QueueAction, QueueConfig, QueueOperation, Receipt, Scan, Settlement,
 };
-use synod_paxos::value::{Append, Condition, IndexCheck, Operation, Preconditions};
+use synod_log::value::{Append, Condition, IndexCheck, Operation, Preconditions};
 
 impl RequestGenerator {
     /// Usually one of a few names, so that requests refer to the same streams and queues.

@@ -4,10 +4,10 @@ use crate::blocking::run_blocking;
 use crate::driver::{Handle, PageSize};
 use std::collections::BTreeMap;
 use std::time::Duration;
-use synod_paxos::query::{Term, TermQuery};
-use synod_paxos::resolver::{Finding, FirstMatch, Search, SearchResult};
-use synod_paxos::value::{Entry, IndexCheck};
-use synod_paxos::{Index, RequestId};
+use synod_log::query::{Term, TermQuery};
+use synod_log::resolver::{Finding, FirstMatch, Search, SearchResult};
+use synod_log::value::{Entry, IndexCheck};
+use synod_log::{Index, RequestId};
 use tokio::time::Instant;
 
 /// How long a batch waits for the index or the log before the driver is asked which appends still wait.

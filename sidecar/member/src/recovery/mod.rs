@@ -20,8 +20,9 @@ use crate::transport::Context;
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
+use synod_log::Genesis;
 use synod_paxos::recovery::{Plan, RecoveryError, RecoveryOptions};
-use synod_paxos::{Ballot, ClusterId, DurableState, Genesis, Index, MemberId, Slot};
+use synod_paxos::{Ballot, ClusterId, DurableState, Index, MemberId, Slot};
 use tokio::sync::{Mutex, mpsc, oneshot};
 
 /// Memory that a member needs besides the log that it reads, in bytes.

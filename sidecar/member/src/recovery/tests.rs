@@ -1,5 +1,5 @@
 use super::*;
-use synod_paxos::value::Value;
+use synod_log::value::Value;
 use synod_paxos::{Row, recovery, row};
 
 const CLUSTER: ClusterId = ClusterId([7; 16]);

@@ -14,11 +14,12 @@ use crate::transport::wire;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
-use synod_paxos::configuration::Change;
-use synod_paxos::settings::SettingsError;
-use synod_paxos::state_machine::Reply;
-use synod_paxos::value::Operation;
-use synod_paxos::{AdminCommand, AdminOutcome, ClusterId, Genesis, MemberId, Rejection};
+use synod_log::Genesis;
+use synod_log::configuration::Change;
+use synod_log::settings::SettingsError;
+use synod_log::state_machine::Reply;
+use synod_log::value::Operation;
+use synod_paxos::{AdminCommand, AdminOutcome, ClusterId, MemberId, Rejection};
 use synod_proto::admin::v1::admin_server::{Admin, AdminServer};
 use synod_proto::admin::v1::local_server::{Local, LocalServer};
 use synod_proto::admin::v1::{

@@ -9,13 +9,14 @@ use crate::transport::wire::ballot_to_wire;
 use bytes::Bytes;
 use std::collections::BTreeMap;
 use std::time::Duration;
-use synod_paxos::configuration::Configuration;
-use synod_paxos::query::{Query, QueryItem};
-use synod_paxos::settings::{ElectionSettings, Limits, Retention, Settings};
-use synod_paxos::state_machine::Reply;
+use synod_log::configuration::Configuration;
+use synod_log::limits;
+use synod_log::query::{Query, QueryItem};
+use synod_log::settings::{ElectionSettings, Limits, Retention, Settings};
+use synod_log::state_machine::Reply;
+use synod_log::value::{self, Append, Condition, Entry, LogEntry, Operation, Preconditions};
 use synod_paxos::status::{MemberState, Role};
-use synod_paxos::value::{self, Append, Condition, Entry, LogEntry, Operation, Preconditions};
-use synod_paxos::{ClusterId, Index, MemberId, SessionId, Slot, Status, limits};
+use synod_paxos::{ClusterId, Index, MemberId, SessionId, Slot, Status};
 use synod_proto::v1::{self, Reason, append_request};
 
 /// This program's version.

@@ -8,12 +8,13 @@ use crate::space::DiskFull;
 use crate::storage::StorageError;
 use crate::tag_index::Behind;
 use std::time::Duration;
-use synod_paxos::configuration::ChangeRejected;
-use synod_paxos::settings::SettingsError;
-use synod_paxos::state_machine::sessions::IdentityRejected;
+use synod_log::ApplyError;
+use synod_log::configuration::ChangeRejected;
+use synod_log::settings::SettingsError;
+use synod_log::state_machine::sessions::IdentityRejected;
+use synod_log::value::CommandError;
 use synod_paxos::status::MemberState;
-use synod_paxos::value::CommandError;
-use synod_paxos::{ApplyError, Index, Rejection};
+use synod_paxos::{Index, Rejection};
 use synod_proto::v1::{self, Failure, Outcome, Reason};
 use tonic::Status;
 

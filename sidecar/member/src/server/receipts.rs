@@ -3,8 +3,8 @@
 //! A restored log issues the tokens after its restore point again, so a receipt names its log.
 
 use super::failure::{self, Result};
-use synod_paxos::state_machine::queues::{Acknowledgement, Receipt};
-use synod_paxos::{ClusterId, Index};
+use synod_log::state_machine::queues::{Acknowledgement, Receipt};
+use synod_log::{ClusterId, Index};
 use synod_proto::v1;
 
 /// No lease has this token.

@@ -3,8 +3,8 @@
 use super::admin::genesis_from_request;
 use super::convert;
 use prost::Message as _;
-use synod_paxos::value::{Command, ConsumerOperation, Operation, Origin};
-use synod_paxos::{Genesis, Incarnation, Index, MemberId, RequestId, Settings};
+use synod_log::value::{Command, ConsumerOperation, Operation, Origin};
+use synod_log::{Genesis, Incarnation, Index, MemberId, RequestId, Settings};
 use synod_proto::admin::v1::{ChangeSettingsRequest, InitializeRequest};
 use synod_proto::v1;
 

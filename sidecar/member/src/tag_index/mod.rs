@@ -12,8 +12,8 @@ pub(crate) use watches::MatchWatch;
 use crate::entry_cache::EntryCache;
 use crate::telemetry::Metrics;
 use std::sync::Arc;
-use synod_paxos::Index;
-use synod_paxos::query::TermQuery;
+use synod_log::Index;
+use synod_log::query::TermQuery;
 use tokio::time::Instant;
 
 /// The index did not reach the requested entry in time.

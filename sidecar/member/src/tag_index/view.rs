@@ -3,9 +3,9 @@
 use super::state::State;
 use std::sync::Arc;
 use synod_index::{Direction, Item, Matches, Span};
-use synod_paxos::query::{QueryItem, Term, TermQuery};
-use synod_paxos::resolver::FirstMatch;
-use synod_paxos::{Index, limits};
+use synod_log::query::{QueryItem, Term, TermQuery};
+use synod_log::resolver::FirstMatch;
+use synod_log::{Index, limits};
 
 /// Why a search failed. After damage, a rebuild is under way, and a later view can be searched again.
 pub(crate) type IndexError = synod_index::Error;

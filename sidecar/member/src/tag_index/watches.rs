@@ -6,8 +6,8 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use synod_index::{Posting, Span};
-use synod_paxos::Index;
-use synod_paxos::query::{QueryItem, Term, TermQuery};
+use synod_log::Index;
+use synod_log::query::{QueryItem, Term, TermQuery};
 use tokio::sync::Notify;
 
 /// The value of [`Waiter::clear_through`] until the watch is triggered.

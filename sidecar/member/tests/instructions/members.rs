@@ -4,10 +4,11 @@
 use super::phases;
 use bytes::Bytes;
 use std::collections::{BTreeMap, VecDeque};
+use synod_log::Genesis;
 use synod_member::storage::{IndexExtent, LogReader, LogStorage, Opened, Options, create, open_with};
 use synod_paxos::{
-    Applied, ClusterId, DurableState, Genesis, Incoming, Input, Instant, MemberId, Message, Node, Outgoing,
-    Output, RequestId, Slot, Time, WriteBatch,
+    Applied, ClusterId, DurableState, Incoming, Input, Instant, MemberId, Message, Node, Outgoing, Output,
+    RequestId, Slot, Time, WriteBatch,
 };
 use tempfile::TempDir;
 

@@ -3,8 +3,8 @@
 use super::members::Member;
 use bytes::Bytes;
 use prost::Message as _;
+use synod_log::value::{Append, Operation};
 use synod_member::transport::wire;
-use synod_paxos::value::{Append, Operation};
 use synod_paxos::{Completed, Incoming, Input, Outgoing, RequestId, WriteBatch, storage};
 use synod_proto::peer::v1::{PeerFrame, peer_frame::Frame};
 

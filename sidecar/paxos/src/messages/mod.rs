@@ -5,6 +5,7 @@ mod election;
 mod envelope;
 mod forwarding;
 mod handshake;
+mod levels;
 mod membership;
 mod reads;
 mod replication;

@@ -3,13 +3,13 @@
 
 use super::Node;
 use super::shared::Shared;
-use crate::configuration::{Change, ChangeRejected, Configuration, ConfigurationEntry, OperationId};
 use crate::io::{AdminOutcome, Notice, Output, Rejection};
 use crate::messages::{LeaderTransfer, Retire};
 use crate::status::MemberState;
 use crate::types::{Ballot, ClusterId, Instant, MemberId, RequestId, Slot};
 use alloc::collections::BTreeSet;
 use alloc::vec::Vec;
+use synod_log::configuration::{Change, ChangeRejected, Configuration, ConfigurationEntry, OperationId};
 
 /// A configuration entry that is not applied yet.
 #[derive(Debug)]

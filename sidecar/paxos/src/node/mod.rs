@@ -28,17 +28,17 @@ mod proposer;
 mod report;
 mod shared;
 
-use crate::codec::DecodeError;
-use crate::genesis::Genesis;
+use crate::bounds;
 use crate::io::Output;
-use crate::limits;
-use crate::settings::{ElectionSettings, Settings};
-use crate::state_machine::SystemState;
 use crate::status::MemberState;
 use crate::storage::DurableState;
 use crate::types::{Ballot, ClusterId, Digest, Instant, Slot, Time};
-use crate::value::Value;
 use bytes::Bytes;
+use synod_log::codec::DecodeError;
+use synod_log::genesis::Genesis;
+use synod_log::settings::{ElectionSettings, Settings};
+use synod_log::state_machine::SystemState;
+use synod_log::value::Value;
 
 /// The protocol state of one member. The crate's documentation has the calling order.
 ///
@@ -145,8 +145,8 @@ impl Node {
         Ok(node)
     }
 
-    /// Replaces the default bounds, for simulations: see [`limits::Bounds::scaled_down`].
-    pub fn set_bounds(&mut self, bounds: limits::Bounds) {
+    /// Replaces the default bounds, for simulations: see [`bounds::Bounds::scaled_down`].
+    pub fn set_bounds(&mut self, bounds: bounds::Bounds) {
         self.shared.bounds = bounds;
     }
 

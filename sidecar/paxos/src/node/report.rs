@@ -1,11 +1,11 @@
 //! Reports on the state of the core.
 
 use super::Node;
-use crate::genesis::Genesis;
 use crate::status::{MemberState, PeerStatus, RemovedMember, Role, Status};
 use crate::types::{Ballot, Index, Instant, MemberId, Slot};
 use alloc::collections::BTreeSet;
 use alloc::vec::Vec;
+use synod_log::genesis::Genesis;
 
 /// Time without a completed write after which a disk is reported as hanging. A disk that is only busy answers sooner.
 const DISK_HANG_TIMEOUT: core::time::Duration = core::time::Duration::from_secs(5);

@@ -3,12 +3,13 @@
 use super::show;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::Duration;
+use synod_log::value::{Append, Command, Fields, Operation, Origin, Value};
+use synod_log::{Genesis, Reply, Settings};
 use synod_paxos::messages::{Counters, ViewId};
 use synod_paxos::status::Role;
-use synod_paxos::value::{Append, Command, Fields, Operation, Origin, Value};
 use synod_paxos::{
-    AdminCommand, Applied, Ballot, ClusterId, DurableState, Genesis, Incarnation, Incoming, Input, Instant,
-    MemberId, Message, Node, Output, Rejection, Reply, RequestId, Row, Settings, Slot, WriteBatch, row,
+    AdminCommand, Applied, Ballot, ClusterId, DurableState, Incarnation, Incoming, Input, Instant, MemberId,
+    Message, Node, Output, Rejection, RequestId, Row, Slot, WriteBatch, row,
 };
 
 /// The cluster of every test here.

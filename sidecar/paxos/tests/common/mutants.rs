@@ -4,7 +4,7 @@
 pub(crate) fn enable() {
     #[cfg(feature = "mutants")]
     if let Ok(name) = std::env::var("SYNOD_MUTANT") {
-        let bug = synod_paxos::mutants::Mutant::ALL.iter().find(|bug| bug.name() == name);
-        synod_paxos::mutants::enable(*bug.expect("SYNOD_MUTANT names a bug of the list"));
+        let bug = synod_log::mutants::Mutant::ALL.iter().find(|bug| bug.name() == name);
+        synod_log::mutants::enable(*bug.expect("SYNOD_MUTANT names a bug of the list"));
     }
 }

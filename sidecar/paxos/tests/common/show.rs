@@ -2,15 +2,16 @@
 
 #![allow(unreachable_patterns, reason = "a new variant is printed with Debug until it has its own format")]
 
-use synod_paxos::configuration::Change;
+use synod_log::Reply;
+use synod_log::configuration::Change;
+use synod_log::value::{Command, Entry, Operation, Value};
 use synod_paxos::io::Applied;
 use synod_paxos::messages::{
     Accept, Accepted, Busy, Forward, ForwardOutcome, ForwardReply, Heartbeat, HeartbeatReply, Hello,
     LeaderTransfer, LearnRequest, Learned, Nack, PreVote, PreVoteReply, Prepare, Promise, PromiseMore,
     ReadPoint, ReadPointRequest, Retire, SnapshotChunk, SnapshotRequest, Welcome,
 };
-use synod_paxos::value::{Command, Entry, Operation, Value};
-use synod_paxos::{Ballot, Incoming, Message, Notice, Output, Reply, Row, Write};
+use synod_paxos::{Ballot, Incoming, Message, Notice, Output, Row, Write};
 
 /// `1>2 Prepare b1.1 from s1`
 pub(crate) fn incoming(incoming: &Incoming) -> String {

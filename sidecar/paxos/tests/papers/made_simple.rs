@@ -5,10 +5,10 @@ use super::{
     take_response_kind,
 };
 use crate::common::lab::{CLUSTER, Lab, accepted, ballot, m};
+use synod_log::state_machine::SystemState;
+use synod_log::value::Value;
 use synod_paxos::messages::Promise;
-use synod_paxos::state_machine::SystemState;
 use synod_paxos::status::Role;
-use synod_paxos::value::Value;
 use synod_paxos::{Message, Row, Slot, row};
 
 /// Section 2.2, P1: "An acceptor must accept the first proposal that it receives."

@@ -10,8 +10,8 @@ mod submissions;
 mod window;
 
 use crate::common::lab::{CLUSTER, Lab, ballot, batch, inject, m};
+use synod_log::value::{Append, Operation, Value};
 use synod_paxos::messages::{Accept, Prepare};
-use synod_paxos::value::{Append, Operation, Value};
 use synod_paxos::{Ballot, Message, Slot, row};
 
 fn prepare(ballot: Ballot, from: u64) -> Message {

@@ -4,7 +4,7 @@
 
 use super::{batch, campaign_until_leader, payload_texts, proposals, run_heartbeats};
 use crate::common::lab::{Lab, accepted, ballot};
-use synod_paxos::value::Value;
+use synod_log::value::Value;
 use synod_paxos::{DurableState, Message, Slot};
 
 /// | slot | A1 | A2 | A3 |

@@ -2,10 +2,10 @@
 
 use super::{append, elect, payload_texts, proposals, run_heartbeats, settle_among, take_response_kind};
 use crate::common::lab::{CLUSTER, Lab, m};
-use synod_paxos::configuration::Change;
+use synod_log::configuration::Change;
+use synod_log::value::Value;
 use synod_paxos::messages::Accept;
 use synod_paxos::status::Role;
-use synod_paxos::value::Value;
 use synod_paxos::{AdminCommand, Input, Message, RequestId, Slot};
 
 const ALPHA: u64 = 3;

@@ -4,8 +4,8 @@
 use crate::common::lab::{Lab, m};
 use bytes::Bytes;
 use std::time::Duration;
+use synod_log::value::{Append, Operation};
 use synod_paxos::messages::{HeartbeatReply, LearnRequest};
-use synod_paxos::value::{Append, Operation};
 use synod_paxos::{Message, Slot};
 
 const HEARTBEAT_INTERVAL: Duration = Duration::from_millis(100);

@@ -5,7 +5,7 @@ use super::append;
 use crate::common::lab::Lab;
 use std::time::Duration;
 
-use synod_paxos::state_machine::SystemState;
+use synod_log::state_machine::SystemState;
 use synod_paxos::status::{MemberState, Role};
 use synod_paxos::{Consistency, Input, Message, Output, RequestId};
 

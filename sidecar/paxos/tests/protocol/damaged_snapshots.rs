@@ -3,8 +3,8 @@
 use super::snapshots::{append_entries, lab_with_retention, run_heartbeat};
 use crate::common::lab::{Lab, inject, m};
 use bytes::Bytes;
+use synod_log::value::{ConsumerOperation, Operation};
 use synod_paxos::messages::{SnapshotChunk, SnapshotRequest};
-use synod_paxos::value::{ConsumerOperation, Operation};
 use synod_paxos::{Input, Message, Notice, Output, Slot};
 
 /// docs: storage.md, "The scrubber": a snapshot that is found damaged is rewritten from memory.

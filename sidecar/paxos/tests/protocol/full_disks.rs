@@ -3,10 +3,10 @@
 use super::append;
 use crate::common::lab::{CLUSTER, Lab, m};
 use std::time::Duration;
-use synod_paxos::configuration::Change;
+use synod_log::configuration::Change;
+use synod_log::value::Operation;
 use synod_paxos::space::{DiskFull, SpaceEvent, SpaceLevel, Volume};
 use synod_paxos::status::Role;
-use synod_paxos::value::Operation;
 use synod_paxos::{AdminCommand, Index, Input, Notice, Output, Rejection};
 
 const SECOND: Duration = Duration::from_secs(1);

@@ -3,8 +3,9 @@
 use super::append;
 use crate::common::lab::{Lab, m};
 use std::time::Duration;
+use synod_log::Reply;
 use synod_paxos::status::Role;
-use synod_paxos::{AdminCommand, Message, Rejection, Reply, RequestId};
+use synod_paxos::{AdminCommand, Message, Rejection, RequestId};
 
 const SECOND: Duration = Duration::from_secs(1);
 

@@ -3,14 +3,12 @@
 use super::{append, payload_texts};
 use crate::common::lab::{CLUSTER, Lab, m};
 use std::time::Duration;
-use synod_paxos::configuration::Change;
-use synod_paxos::settings::SettingsError;
+use synod_log::configuration::Change;
+use synod_log::settings::SettingsError;
+use synod_log::value::Operation;
+use synod_log::{Genesis, Reply, Settings, SystemState};
 use synod_paxos::status::MemberState;
-use synod_paxos::value::Operation;
-use synod_paxos::{
-    AdminCommand, DurableState, Genesis, MemberId, Output, Rejection, Reply, RequestId, Settings,
-    SystemState, Time,
-};
+use synod_paxos::{AdminCommand, DurableState, MemberId, Output, Rejection, RequestId, Time};
 
 const OLD_LEVEL: u32 = Settings::FORMAT_LEVEL;
 const NEW_LEVEL: u32 = Settings::TEST_FORMAT_LEVEL;

@@ -3,9 +3,9 @@
 use super::{batch, payload_texts};
 use crate::common::lab::{CLUSTER, Lab, accepted, ballot, m};
 use std::time::Duration;
+use synod_log::value::Value;
 use synod_paxos::messages::{LearnRequest, Learned, Prepare, Promise};
 use synod_paxos::status::Role;
-use synod_paxos::value::Value;
 use synod_paxos::{Slot, row};
 
 /// All members have accepted a value. Only the first, which leads, has applied it and knows it to be chosen,
@@ -17,7 +17,7 @@ fn row_chosen_only_at_the_leader() -> (Lab, Value) {
         disk.rows.insert(Slot(1), accepted(1, ballot(1, 1), &value));
         if member == m(1) {
             let mut state =
-                synod_paxos::SystemState::new(disk.genesis.as_ref().expect("the lab forms a cluster"));
+                synod_log::SystemState::new(disk.genesis.as_ref().expect("the lab forms a cluster"));
             state.apply(Slot(1), &value.encode()).expect("a batch can be applied");
             (disk.applied, disk.chosen_through, disk.system) = (Slot(1), Slot(1), state.encode());
             disk.rows.get_mut(&Slot(1)).expect("it was put there").checksum ^= 1;
@@ -74,7 +74,7 @@ fn lab_with_missing_chosen_row(found: bool) -> (Lab, Value) {
         disk.promised = by;
         if member == m(1) {
             let mut state =
-                synod_paxos::SystemState::new(disk.genesis.as_ref().expect("the lab forms a cluster"));
+                synod_log::SystemState::new(disk.genesis.as_ref().expect("the lab forms a cluster"));
             state.apply(Slot(1), &chosen.encode()).expect("a batch can be applied");
             (disk.applied, disk.chosen_through, disk.system) = (Slot(1), Slot(1), state.encode());
         } else {

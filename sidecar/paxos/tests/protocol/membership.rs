@@ -2,10 +2,10 @@
 
 use crate::common::lab::{CLUSTER, Lab, accepted, ballot, inject, m};
 use std::time::Duration;
-use synod_paxos::configuration::{Change, ConfigurationEntry};
+use synod_log::configuration::{Change, ConfigurationEntry};
+use synod_log::value::Value;
 use synod_paxos::messages::Retire;
 use synod_paxos::status::{MemberState, Role};
-use synod_paxos::value::Value;
 use synod_paxos::{AdminCommand, AdminOutcome, Message, Output, Rejection, Slot};
 
 /// "Configurations": a change with an outdated base may be chosen, but has no effect. Changes of two leaders

@@ -31,10 +31,11 @@ mod watermarks;
 use crate::common::lab::{Lab, accepted, ballot, m};
 use bytes::Bytes;
 use std::time::Duration;
+use synod_log::Reply;
+use synod_log::value::{Append, Condition, Operation, Value};
 use synod_paxos::messages::{Accept, Nack};
 use synod_paxos::status::{MemberState, Role};
-use synod_paxos::value::{Append, Condition, Operation, Value};
-use synod_paxos::{Incarnation, Index, Input, Message, Output, Rejection, Reply, RequestId, Slot};
+use synod_paxos::{Incarnation, Index, Input, Message, Output, Rejection, RequestId, Slot};
 
 fn batch(text: &'static str, round: u64, member: u64) -> Value {
     crate::common::lab::batch(text, ballot(round, member))
@@ -234,7 +235,7 @@ fn condition_on_the_tail_is_decided_at_apply() {
             _ => None,
         })
         .collect();
-    let rejected = Err(Rejection::State(synod_paxos::ApplyError::ConditionFailed { conflict: Index(1) }));
+    let rejected = Err(Rejection::State(synod_log::ApplyError::ConditionFailed { conflict: Index(1) }));
     let at = |index| Ok(Reply::Appended { first: Index(index), last: Index(index), duplicate: false });
     assert_eq!(replies, [(1, at(1)), (2, rejected), (3, at(2))]);
 }

@@ -3,10 +3,10 @@
 use super::append;
 use crate::common::lab::Lab;
 use std::time::Duration;
-use synod_paxos::Index;
-use synod_paxos::query::Query;
-use synod_paxos::state_machine::queues::{Match, QueueAction, QueueConfig, QueueOperation, Scan};
-use synod_paxos::value::Operation;
+use synod_log::Index;
+use synod_log::query::Query;
+use synod_log::state_machine::queues::{Match, QueueAction, QueueConfig, QueueOperation, Scan};
+use synod_log::value::Operation;
 
 /// Regression: an election used up the lease, and a healthy worker's job became a dead letter.
 #[test]

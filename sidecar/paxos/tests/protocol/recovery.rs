@@ -3,14 +3,15 @@
 use super::{append, batch, payload_texts};
 use crate::common::lab::{Lab, accepted, ballot, m};
 use std::collections::BTreeMap;
-use synod_paxos::configuration::Change;
+use synod_log::Reply;
+use synod_log::configuration::Change;
+use synod_log::state_machine::SystemState;
+use synod_log::value::{Append, Identity, Operation, SessionOperation};
 use synod_paxos::recovery::{LostSlot, Plan, RecoveryError, RecoveryOptions, plan, plan_with};
-use synod_paxos::state_machine::SystemState;
 use synod_paxos::status::Role;
-use synod_paxos::value::{Append, Identity, Operation, SessionOperation};
 use synod_paxos::{
-    AdminCommand, ClusterId, Digest, DurableState, Index, Input, Output, Rejection, Reply, RequestId,
-    SessionId, Slot,
+    AdminCommand, ClusterId, Digest, DurableState, Index, Input, Output, Rejection, RequestId, SessionId,
+    Slot,
 };
 
 const NEW_CLUSTER: ClusterId = ClusterId([8; 16]);
@@ -161,8 +162,8 @@ fn recovered_log_may_begin_after_the_first_hole() {
 /// waited forever for jobs that were gone.
 #[test]
 fn state_follows_a_log_that_begins_at_an_untrimmed_snapshot() {
-    use synod_paxos::query::Query;
-    use synod_paxos::state_machine::queues::{QueueAction, QueueConfig, QueueOperation};
+    use synod_log::query::Query;
+    use synod_log::state_machine::queues::{QueueAction, QueueConfig, QueueOperation};
     let mut lab = Lab::with_settings(1, |settings| settings.retention.entries = Some(1));
     let action = QueueAction::Create { config: QueueConfig::new(Query { items: Vec::new() }), after: None };
     lab.submit(1, 1, Operation::Queue(Box::new(QueueOperation { name: "jobs".into(), action })));

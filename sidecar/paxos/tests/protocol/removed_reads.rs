@@ -2,8 +2,8 @@
 
 use super::{append, payload_texts};
 use crate::common::lab::{Lab, m};
+use synod_log::configuration::Change;
 use synod_paxos::AdminCommand;
-use synod_paxos::configuration::Change;
 
 #[test]
 fn removed_member_learns_its_removal_and_no_later_entry() {

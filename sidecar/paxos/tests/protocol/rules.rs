@@ -4,11 +4,11 @@ use super::{append, batch, payload_texts};
 use crate::common::lab::{CLUSTER, Lab, accepted, ballot, inject, m};
 use bytes::Bytes;
 use std::time::Duration;
+use synod_log::value::{Operation, Value};
 use synod_paxos::messages::{
     Accept, Accepted, AlreadyChosen, Learned, Nack, Promise, ReadPoint, ReadPointRequest, ViewId,
 };
 use synod_paxos::status::{MemberState, Role};
-use synod_paxos::value::{Operation, Value};
 use synod_paxos::{DurableState, Index, Input, Message, Output, RequestId, Row, Slot, row};
 
 fn promise(ballot: synod_paxos::Ballot, trim: u64, chosen: u64, rows: Vec<Row>) -> Message {
@@ -182,7 +182,7 @@ fn undecodable_settings_are_never_proposed() {
     bad[0].limits.entry_bytes = 0;
     bad[1].election.timeout = Duration::ZERO;
     bad[2].clock_drift_percent = 21;
-    bad[3].format_level = synod_paxos::Settings::MAX_FORMAT_LEVEL + 1;
+    bad[3].format_level = synod_log::Settings::MAX_FORMAT_LEVEL + 1;
     for (request, settings) in (1..).zip(bad) {
         let operation = Operation::ChangeSettings { expected_version: 1, settings };
         lab.submit(1, request, operation);

@@ -4,10 +4,10 @@
 use crate::common::lab::{CLUSTER, Lab, ballot, inject, m};
 use bytes::Bytes;
 use std::time::Duration;
+use synod_log::value::{Append, Operation, Value};
 use synod_paxos::messages::{Accept, Incoming, Message};
 use synod_paxos::status::Role;
-use synod_paxos::value::{Append, Operation, Value};
-use synod_paxos::{Input, Slot, limits, row};
+use synod_paxos::{Input, Slot, bounds, row};
 
 const LARGE: usize = 1_000_000;
 
@@ -32,8 +32,8 @@ fn backlog_of_a_stalled_disk_is_bounded() {
         most = most.max(lab.status(3).unwritten_bytes);
     }
     assert_eq!(lab.status(1).last_index.0, 100, "a quorum continues without it");
-    assert!(most > limits::PIPELINE_BYTES / 2, "{most}");
-    assert!(most <= limits::PIPELINE_BYTES, "{most} bytes wait for the disk");
+    assert!(most > bounds::PIPELINE_BYTES / 2, "{most}");
+    assert!(most <= bounds::PIPELINE_BYTES, "{most} bytes wait for the disk");
     for _ in 0..1_000 {
         lab.settle();
         lab.log.clear();
@@ -88,8 +88,8 @@ fn accepts_beyond_the_backlog_limit_are_dropped() {
         Value::Batch { ballot, advance, fields, commands }
     };
     let most = (2..=100).map(|slot| accept(slot, &large)).max().unwrap();
-    assert!(most > limits::ACCEPT_BACKLOG_BYTES / 2, "{most}");
-    assert!(most <= limits::ACCEPT_BACKLOG_BYTES, "{most} bytes wait for the disk");
+    assert!(most > bounds::ACCEPT_BACKLOG_BYTES / 2, "{most}");
+    assert!(most <= bounds::ACCEPT_BACKLOG_BYTES, "{most} bytes wait for the disk");
 }
 
 /// Appends through `leader` every 50 ms for `span`, on disks of which those in `slow` finish a write every

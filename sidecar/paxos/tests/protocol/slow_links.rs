@@ -6,9 +6,9 @@ use crate::common::lab::{Lab, accepted, ballot, m};
 use bytes::Bytes;
 use std::collections::BTreeMap;
 use std::time::Duration;
+use synod_log::value::{Append, Operation, Value};
 use synod_paxos::messages::Lane;
 use synod_paxos::status::Role;
-use synod_paxos::value::{Append, Operation, Value};
 use synod_paxos::{Incoming, Input, Instant, MemberId, Output};
 
 const MEGABYTE: usize = 1_000_000;

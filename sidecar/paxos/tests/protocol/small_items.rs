@@ -4,8 +4,9 @@ use super::append;
 use crate::common::lab::{Lab, m};
 use bytes::Bytes;
 use std::time::Duration;
-use synod_paxos::value::{Append, Operation, SessionOperation};
-use synod_paxos::{Input, Output, Rejection, RequestId, Write, limits};
+use synod_log::limits;
+use synod_log::value::{Append, Operation, SessionOperation};
+use synod_paxos::{Input, Output, Rejection, RequestId, Write, bounds};
 
 fn request(request: u64, append: Append) -> Input {
     Input::Command { request: RequestId(request), operation: Operation::Append(append) }
@@ -33,7 +34,7 @@ fn assert_catches_up(lab: &mut Lab) {
 #[test]
 fn hung_disk_bounds_the_number_of_small_writes() {
     let mut lab = Lab::with_leader(3);
-    let most = limits::ACCEPT_BACKLOG_BYTES / 2_048;
+    let most = bounds::ACCEPT_BACKLOG_BYTES / 2_048;
     for number in 0..most as u64 + 2_000 {
         lab.input(1, append(number, None, "0123456789"));
         run(&mut lab, &[1, 2]);
@@ -53,7 +54,7 @@ fn hung_disk_bounds_the_number_of_empty_entries() {
         (1..=3).for_each(|n| lab.member(n).applied.clear());
     }
     let applied = lab.status(3).last_index.0 as usize;
-    assert!(applied * 64 <= limits::ACCEPT_BACKLOG_BYTES, "{applied} entries are in memory");
+    assert!(applied * 64 <= bounds::ACCEPT_BACKLOG_BYTES, "{applied} entries are in memory");
 }
 
 /// A snapshot point is a value of two bytes, and its write has the whole replicated state.
@@ -82,7 +83,7 @@ fn hung_disk_bounds_the_snapshots_that_wait() {
     };
     let one = lab.member(3).node.system().unwrap().encode().len();
     let waiting: usize = lab.member(3).writes.iter().flat_map(|batch| batch.writes()).map(size).sum();
-    assert!(one > 1 << 20 && waiting <= limits::ACCEPT_BACKLOG_BYTES + 4 * one, "{waiting} bytes wait");
+    assert!(one > 1 << 20 && waiting <= bounds::ACCEPT_BACKLOG_BYTES + 4 * one, "{waiting} bytes wait");
     assert_catches_up(&mut lab);
 }
 
@@ -92,7 +93,7 @@ fn hung_disk_bounds_the_responses_to_retries() {
     let mut lab = Lab::with_leader(3);
     lab.input(1, append(1, None, "x"));
     let accept = lab.messages.iter().find(|incoming| incoming.to == m(3)).unwrap().clone();
-    let most = limits::ACCEPT_BACKLOG_BYTES / 1_024;
+    let most = bounds::ACCEPT_BACKLOG_BYTES / 1_024;
     (0..2 * most).for_each(|_| lab.input(3, Input::Message(accept.clone())));
     let waiting = lab.member(3).writes.len();
     assert!((2..=most).contains(&waiting), "{waiting} writes wait");
@@ -118,5 +119,5 @@ fn forwarding_bounds_the_number_of_small_requests() {
     let mut lab = Lab::with_leader(3);
     (0..20_000).for_each(|number| lab.input(2, append(number, None, "x")));
     let sent = lab.messages.len();
-    assert!(sent > 8_000 && sent * 512 <= limits::PIPELINE_BYTES, "{sent} are in flight");
+    assert!(sent > 8_000 && sent * 512 <= bounds::PIPELINE_BYTES, "{sent} are in flight");
 }

@@ -3,9 +3,10 @@
 use super::snapshots::{append_entries, lab_with_retention, run_heartbeat};
 use crate::common::lab::Lab;
 use bytes::Bytes;
+use synod_log::limits;
+use synod_log::value::{Append, ConsumerOperation, Operation};
 use synod_paxos::space::{SpaceLevel, Volume};
-use synod_paxos::value::{Append, ConsumerOperation, Operation};
-use synod_paxos::{Index, Input, limits};
+use synod_paxos::{Index, Input};
 
 fn submit(lab: &mut Lab, request: u64, operation: Operation) {
     lab.submit(1, request, operation);

@@ -3,12 +3,11 @@
 use super::append;
 use crate::common::lab::{CLUSTER, Lab, accepted, ballot, inject, m};
 use std::time::Duration;
-use synod_paxos::configuration::{Change, ConfigurationEntry};
+use synod_log::Reply;
+use synod_log::configuration::{Change, ConfigurationEntry};
+use synod_log::value::{Append, Checkpoint, ConsumerOperation, Identity, Operation, SessionOperation, Value};
 use synod_paxos::messages::{Accept, SnapshotChunk, SnapshotRequest};
-use synod_paxos::value::{
-    Append, Checkpoint, ConsumerOperation, Identity, Operation, SessionOperation, Value,
-};
-use synod_paxos::{Digest, Index, Input, Message, Output, Rejection, Reply, RequestId, SessionId, Slot};
+use synod_paxos::{Digest, Index, Input, Message, Output, Rejection, RequestId, SessionId, Slot};
 
 const HEARTBEAT_INTERVAL: Duration = Duration::from_millis(100);
 
@@ -150,7 +149,7 @@ fn removed_consumer_cannot_be_advanced() {
     )));
     command(92, Operation::Consumer(ConsumerOperation::Remove { name: name() }));
     let late = command(93, Operation::Consumer(ConsumerOperation::Advance { name: name(), index: Index(3) }));
-    let unknown = synod_paxos::state_machine::ApplyError::NoSuchConsumer { name: name() };
+    let unknown = synod_log::state_machine::ApplyError::NoSuchConsumer { name: name() };
     assert_eq!(late, Some(Err(Rejection::State(unknown))));
     assert!(lab.member(1).node.system().unwrap().consumers.positions.is_empty());
 }

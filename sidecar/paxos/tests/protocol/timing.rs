@@ -3,15 +3,13 @@
 use super::append;
 use crate::common::lab::{CLUSTER, Lab, m};
 use std::time::Duration;
-use synod_paxos::genesis::GenesisError;
-use synod_paxos::settings::SettingsError;
-use synod_paxos::state_machine::{ApplyError, Effect};
+use synod_log::genesis::GenesisError;
+use synod_log::settings::SettingsError;
+use synod_log::state_machine::{ApplyError, Effect};
+use synod_log::value::{Command, ConsumerOperation, Fields, Operation, Origin, Value};
+use synod_log::{ElectionSettings, Genesis, Settings, SystemState};
 use synod_paxos::status::Role;
-use synod_paxos::value::{Command, ConsumerOperation, Fields, Operation, Origin, Value};
-use synod_paxos::{
-    AdminCommand, Ballot, ElectionSettings, Genesis, Incarnation, Index, RequestId, Settings, Slot,
-    SystemState,
-};
+use synod_paxos::{AdminCommand, Ballot, Incarnation, Index, RequestId, Slot};
 
 fn timing(heartbeat_ms: u64, timeout_ms: u64) -> ElectionSettings {
     let ms = Duration::from_millis;

@@ -4,12 +4,13 @@ use super::{append, payload_texts};
 use crate::common::lab::{CLUSTER, Lab, ballot, inject, m};
 use bytes::Bytes;
 use std::time::Duration;
-use synod_paxos::configuration::{Change, ChangeRejected};
+use synod_log::Reply;
+use synod_log::configuration::{Change, ChangeRejected};
+use synod_log::names::NameError;
+use synod_log::value::{CommandError, ConsumerOperation, Operation};
 use synod_paxos::messages::Accept;
-use synod_paxos::names::NameError;
 use synod_paxos::status::{MemberState, Role};
-use synod_paxos::value::{CommandError, ConsumerOperation, Operation};
-use synod_paxos::{AdminCommand, Ballot, Index, Message, Notice, Output, Rejection, Reply, Row, Slot, row};
+use synod_paxos::{AdminCommand, Ballot, Index, Message, Notice, Output, Rejection, Row, Slot, row};
 
 /// Returns a value of an unknown version, as an acceptor stores it.
 fn unreadable(slot: u64, ballot: Ballot) -> Row {

@@ -3,8 +3,9 @@
 
 use super::append;
 use crate::common::lab::Lab;
-use synod_paxos::value::{ConsumerOperation, Operation};
-use synod_paxos::{Consistency, Index, Input, Output, Reply, RequestId};
+use synod_log::Reply;
+use synod_log::value::{ConsumerOperation, Operation};
+use synod_paxos::{Consistency, Index, Input, Output, RequestId};
 
 fn last_indexes(lab: &mut Lab) -> [u64; 3] {
     [1, 2, 3].map(|n| lab.status(n).last_index.0)

@@ -27,9 +27,9 @@ use crate::common::lab::{CLUSTER, Lab, accepted, ballot, m};
 use crate::common::show;
 use std::collections::BTreeMap;
 use std::time::Duration;
-use synod_paxos::configuration::Change;
+use synod_log::configuration::Change;
+use synod_log::value::{Append, Command, Condition, Fields, Operation, Origin, Value};
 use synod_paxos::messages::LeaderTransfer;
-use synod_paxos::value::{Append, Command, Condition, Fields, Operation, Origin, Value};
 use synod_paxos::{
     AdminCommand, Ballot, Consistency, DurableState, Incarnation, Incoming, Index, Input, RequestId, Slot,
 };
@@ -112,7 +112,7 @@ impl Engine {
         let shown = self.lab.log.len();
         match *verb {
             "start" => {
-                let settings = |genesis: &mut synod_paxos::Genesis| {
+                let settings = |genesis: &mut synod_log::Genesis| {
                     genesis.alpha =
                         option("alpha").map_or(genesis.alpha, |a| u32::try_from(a).expect("small"));
                     genesis.settings.leases = option("leases") == Some(1);
@@ -156,7 +156,7 @@ impl Engine {
         RequestId(self.request)
     }
 
-    fn start(&mut self, members: u64, settings: impl Fn(&mut synod_paxos::Genesis), disks: &[&str]) {
+    fn start(&mut self, members: u64, settings: impl Fn(&mut synod_log::Genesis), disks: &[&str]) {
         self.lab = Lab::new(members, |member, disk| {
             disk.genesis.iter_mut().for_each(&settings);
             let own = format!("{}:", member.0);

@@ -14,13 +14,11 @@ use bytes::Bytes;
 use std::collections::{BTreeMap, VecDeque};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
+use synod_log::state_machine::Effect;
+use synod_log::value::Value;
+use synod_log::{Genesis, SystemState};
 use synod_paxos::recovery::{self, Plan, RecoveryError, RecoveryOptions, RowStream};
-use synod_paxos::state_machine::Effect;
-use synod_paxos::value::Value;
-use synod_paxos::{
-    Ballot, ClusterId, DurableState, Genesis, MemberId, Row, Slot, Storage, SystemState, Write, WriteCounter,
-    row,
-};
+use synod_paxos::{Ballot, ClusterId, DurableState, MemberId, Row, Slot, Storage, Write, WriteCounter, row};
 
 /// Maximum number of writes in one transaction.
 const MAX_TRANSACTION_WRITES: usize = 8_192;

@@ -27,8 +27,8 @@ use redb::{ReadTransaction, ReadableTable, ReadableTableMetadata};
 use replace::{DRAFT_DIRECTORY, discard_draft, install_draft};
 use std::path::Path;
 use std::sync::Arc;
-use synod_paxos::state_machine::SystemState;
-use synod_paxos::value::{Value, entries_added};
+use synod_log::state_machine::SystemState;
+use synod_log::value::{Value, entries_added};
 use synod_paxos::{ClusterId, DurableState, Index, Row, Slot};
 
 /// A data directory opened for reading.

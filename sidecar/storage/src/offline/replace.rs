@@ -184,7 +184,8 @@ fn sync(dir: &Path) -> io::Result<()> {
 mod tests {
     use super::*;
     use crate::{Offline, Rows, open_member};
-    use synod_paxos::{ClusterId, Genesis, Slot};
+    use synod_log::Genesis;
+    use synod_paxos::{ClusterId, Slot};
 
     const OLD: MemberId = MemberId(0xa1);
     const NEW: MemberId = MemberId(0xb2);

@@ -6,7 +6,7 @@ use crate::files::{Files, explain_io_error};
 use crate::segment::{file_name, parse_name, summarize};
 use redb::{ReadTransaction, ReadableTable, ReadableTableMetadata};
 use std::collections::BTreeMap;
-use synod_paxos::{Genesis, Index, Slot};
+use synod_log::{Genesis, Index, Slot};
 
 /// An index extent: the range of log indexes that one slot added. It never changes once the slot is applied. A slot
 /// without an extent added no entries, whatever its value.

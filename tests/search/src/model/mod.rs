@@ -16,8 +16,9 @@ use std::fmt;
 use std::hash::{Hash, Hasher};
 use std::panic::AssertUnwindSafe;
 use std::sync::Arc;
-use synod_paxos::value::Value;
-use synod_paxos::{DurableState, Genesis, MemberId, Message, Slot, WriteCounter};
+use synod_log::Genesis;
+use synod_log::value::Value;
+use synod_paxos::{DurableState, MemberId, Message, Slot, WriteCounter};
 
 /// A cluster and the bounds of its search.
 #[derive(Debug)]

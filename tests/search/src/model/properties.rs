@@ -13,10 +13,10 @@ use super::{Model, State};
 use crate::verdict::Verdict;
 use bytes::Bytes;
 use std::collections::{BTreeMap, BTreeSet};
-use synod_paxos::configuration::Change;
-use synod_paxos::state_machine::SystemState;
-use synod_paxos::value::{Operation, Value};
-use synod_paxos::{Ballot, MemberId, Slot};
+use synod_log::configuration::Change;
+use synod_log::state_machine::SystemState;
+use synod_log::value::{Operation, Value};
+use synod_log::{Ballot, MemberId, Slot};
 
 /// The chosen values of each slot, with their ballots.
 type Chosen = BTreeMap<Slot, Vec<(Ballot, Bytes)>>;

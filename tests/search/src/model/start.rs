@@ -7,7 +7,8 @@ use crate::model::{MEMBERS, Model, State, member, member_ids, position};
 use crate::verdict::Verdict;
 use std::sync::Arc;
 use std::time::Duration;
-use synod_paxos::{DurableState, Genesis, MemberId};
+use synod_log::Genesis;
+use synod_paxos::{DurableState, MemberId};
 
 fn genesis(bootstrap_members: Vec<MemberId>, alpha: u32) -> Genesis {
     let members = bootstrap_members.into_iter().map(|m| (m, format!("m{}", m.0))).collect();

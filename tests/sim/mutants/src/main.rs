@@ -1,4 +1,4 @@
-//! Enables each mutant of `sidecar/paxos/src/mutants.rs` on its own, and reports which test detects it and how
+//! Enables each mutant of `sidecar/log/src/mutants.rs` on its own, and reports which test detects it and how
 //! soon (docs: protocol.md, "Mutants"; reliability.md, "Mutation").
 //!
 //! The simulator runs first, then the core's own tests. All of them are built with the feature `mutants`, and
@@ -19,7 +19,7 @@ use synod_sim::mutant_table;
 use synod_sim::mutant_table::Detector;
 
 /// The source of the list; names follow `=`.
-const LIST: &str = include_str!("../../../../sidecar/paxos/src/mutants.rs");
+const LIST: &str = include_str!("../../../../sidecar/log/src/mutants.rs");
 const WIDTH: u16 = 80;
 
 /// Enable each mutant in the consensus core and see which test catches it.

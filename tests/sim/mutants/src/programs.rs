@@ -10,8 +10,8 @@ use synod_sim::mutant_table::{Detector, SEEDS, detector};
 /// The test modules that enable the mutant in `SYNOD_MUTANT`, each with its executable.
 const TESTS: &[(&str, &str)] = &[
     ("protocol", "paxos"),
-    ("state_machine", "paxos"),
-    ("configurations", "paxos"),
+    ("state_machine", "log"),
+    ("configurations", "log"),
     ("papers", "paxos"),
     ("scripts", "paxos"),
     ("wal", "sim"),
@@ -70,7 +70,15 @@ impl Programs {
         let simulator = ["build", "--bin", "synod-sim-mutants", "--features", "synod-sim/mutants"];
         let simulator = executables(cargo_command(&simulator))?.pop();
         let (_, simulator) = simulator.context("the simulator was built, and cargo does not say where")?;
-        let tests = ["test", "--no-run", "--features", "synod-sim/mutants", "--test=paxos", "--test=sim"];
+        let tests = [
+            "test",
+            "--no-run",
+            "--features",
+            "synod-sim/mutants",
+            "--test=log",
+            "--test=paxos",
+            "--test=sim",
+        ];
         let built = executables(cargo_command(&tests))?;
         let locate = |(module, executable): &(&str, &str)| {
             let (_, path) = built.iter().find(|(name, _)| name == executable)?;

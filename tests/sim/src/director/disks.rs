@@ -7,7 +7,7 @@ use crate::disk_faults::DiskFault;
 use crate::violation::Violation;
 use std::collections::BTreeSet;
 use std::time::Duration;
-use synod_paxos::state_machine::SystemState;
+use synod_log::state_machine::SystemState;
 use synod_paxos::{DurableState, MemberId, Slot};
 
 impl FaultScheduler {

@@ -12,8 +12,8 @@ use crate::coverage::MessageKind;
 use crate::random::nanos;
 use crate::violation::Violation;
 use std::time::Duration;
+use synod_log::value::Value;
 use synod_paxos::messages::Accept;
-use synod_paxos::value::Value;
 use synod_paxos::{Incoming, MemberId, Message};
 
 /// State of the duels: which messages are withheld.

@@ -9,8 +9,8 @@ use crate::coverage::MessageKind;
 use crate::faults::Fault;
 use crate::random::nanos;
 use std::time::Duration;
+use synod_log::value::Value;
 use synod_paxos::messages::{Accept, Heartbeat};
-use synod_paxos::value::Value;
 use synod_paxos::{Ballot, Incoming, MemberId, Message, Slot};
 
 /// The types that tell a leader of a higher ballot.

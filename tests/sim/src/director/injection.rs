@@ -8,8 +8,8 @@ use crate::faults::Fault;
 use crate::violation::Violation;
 use std::collections::BTreeSet;
 use std::time::Duration;
+use synod_log::state_machine::SystemState;
 use synod_paxos::MemberId;
-use synod_paxos::state_machine::SystemState;
 use synod_paxos::status::MemberState;
 
 impl FaultScheduler {

@@ -124,7 +124,7 @@ impl FaultScheduler {
                 chain_interval: swarm.chain_interval,
                 session_rows: swarm.session_rows,
                 session_idle: nanos(swarm.session_idle),
-                format_level: synod_paxos::Settings::FORMAT_LEVEL,
+                format_level: synod_log::Settings::FORMAT_LEVEL,
                 streams: swarm.streams.map(|streams| streams.settings),
             },
             clients: swarm.clients + swarm.watchers,

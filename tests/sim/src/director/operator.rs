@@ -7,8 +7,8 @@ use crate::faults::Fault;
 use crate::violation::Violation;
 use std::collections::BTreeSet;
 use std::time::Duration;
+use synod_log::limits;
 use synod_paxos::MemberId;
-use synod_paxos::limits;
 use synod_paxos::status::Role;
 
 /// The operator's state. It decides by the statuses that it can see, as a real one does.

@@ -17,9 +17,10 @@ use crate::disk_faults::DiskFault;
 use crate::random::{Random, nanos};
 use crate::violation::{Violation, violation};
 use std::time::Duration;
+use synod_log::SystemState;
+use synod_paxos::MemberId;
 use synod_paxos::space::SpaceLevel;
 use synod_paxos::status::MemberState;
-use synod_paxos::{MemberId, SystemState};
 
 /// One seed in this many has small volumes, unless its entries are padded.
 pub const SMALL_VOLUMES_ONE_IN: u64 = 7;

@@ -63,7 +63,7 @@ pub struct Swarm {
     pub bootstrap_members: usize,
     /// Number of simulated applications.
     pub clients: usize,
-    /// See [`synod_paxos::Genesis::alpha`].
+    /// See [`synod_log::Genesis::alpha`].
     pub alpha: u32,
     /// Interval of the leader's heartbeats.
     pub heartbeat: Duration,

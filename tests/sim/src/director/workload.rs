@@ -7,7 +7,7 @@ use crate::coverage::Rule;
 use crate::faults::Fault;
 use crate::violation::Violation;
 use std::time::Duration;
-use synod_paxos::{MemberId, Settings, limits};
+use synod_log::{MemberId, Settings, limits};
 
 impl FaultScheduler {
     pub(crate) fn schedule_client(&mut self, client: usize) {

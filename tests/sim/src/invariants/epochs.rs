@@ -2,7 +2,7 @@
 //! leader proposes such a batch after its own LeaderStart (docs: decisions/0002).
 
 use crate::violation::{Violation, violation};
-use synod_paxos::state_machine::SystemState;
+use synod_log::state_machine::SystemState;
 use synod_paxos::{Applied, Ballot, Node};
 
 /// Checks the newest leaderships in a member's applied prefix.

@@ -2,7 +2,7 @@
 //! reliability.md, "Bounds").
 
 use crate::violation::{Violation, violation};
-use synod_paxos::limits::Bounds;
+use synod_paxos::bounds::Bounds;
 use synod_paxos::{MemberId, Node};
 
 /// Maximum size of a call without its entries, in bytes.

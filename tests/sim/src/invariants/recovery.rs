@@ -8,8 +8,8 @@
 use crate::disk::SimDisk;
 use crate::violation::{Violation, violation};
 use std::collections::{BTreeMap, BTreeSet};
+use synod_log::value::Value;
 use synod_paxos::messages::{Promise, ViewId};
-use synod_paxos::value::Value;
 use synod_paxos::{Ballot, MemberId, Message, Row, Slot};
 use xxhash_rust::xxh3::xxh3_64;
 

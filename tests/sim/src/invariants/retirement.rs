@@ -3,8 +3,8 @@
 
 use crate::violation::{Violation, violation};
 use std::collections::{BTreeMap, BTreeSet};
-use synod_paxos::configuration::ConfigurationHistory;
-use synod_paxos::{MemberId, Slot};
+use synod_log::configuration::ConfigurationHistory;
+use synod_log::{MemberId, Slot};
 
 /// The highest chosen prefix that each disk ever had.
 #[derive(Debug, Default)]
@@ -22,7 +22,7 @@ impl Retirement {
     /// # Errors
     /// Returns a violation if its vote may still be needed.
     pub fn check(&self, member: MemberId, history: &ConfigurationHistory) -> Result<(), Violation> {
-        let gone = |c: &&synod_paxos::configuration::Configuration| {
+        let gone = |c: &&synod_log::configuration::Configuration| {
             c.removed.as_ref().is_some_and(|(removed, _)| *removed == member)
         };
         let Some(without) = history.all().iter().find(gone) else {

@@ -4,8 +4,8 @@
 use crate::member::Member;
 use crate::violation::{Violation, violation};
 use std::collections::{BTreeMap, BTreeSet};
+use synod_log::value::Value;
 use synod_paxos::messages::HeartbeatReply;
-use synod_paxos::value::Value;
 use synod_paxos::{Ballot, MemberId, Message, Row, Slot};
 
 /// A trim waits for a lagging member until the log holds this many times its retention.

@@ -7,10 +7,10 @@ use crate::violation::{Violation, violation};
 use bytes::Bytes;
 use std::collections::BTreeMap;
 use std::time::Duration;
-use synod_paxos::state_machine::Effect;
-use synod_paxos::state_machine::queues::{QueueAction, QueueOperation, QueueReply};
-use synod_paxos::value::{Append, Condition, Entry, Operation, Preconditions, Value};
-use synod_paxos::{ApplyError, Genesis, Index, Reply, Slot, SystemState};
+use synod_log::state_machine::Effect;
+use synod_log::state_machine::queues::{QueueAction, QueueOperation, QueueReply};
+use synod_log::value::{Append, Condition, Entry, Operation, Preconditions, Value};
+use synod_log::{ApplyError, Genesis, Index, Reply, Slot, SystemState};
 
 /// A replica that applies each slot once it is chosen, and a model of the log that forgets nothing.
 #[derive(Debug)]

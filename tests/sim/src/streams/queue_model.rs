@@ -3,11 +3,11 @@
 use crate::violation::{Violation, violation};
 use std::collections::BTreeMap;
 use std::time::Duration;
-use synod_paxos::Index;
-use synod_paxos::state_machine::queues::{
+use synod_log::Index;
+use synod_log::state_machine::queues::{
     Lease, Queue, QueueAction, QueueConfig, QueueReply, Receipt, Settlement,
 };
-use synod_paxos::value::Entry;
+use synod_log::value::Entry;
 
 #[derive(Clone, Debug, Default)]
 struct ModelJob {

@@ -3,10 +3,10 @@
 use crate::random::Random;
 use serde::{Deserialize, Serialize};
 use std::time::Duration;
-use synod_paxos::Index;
-use synod_paxos::query::{Query, QueryItem, Term, TermQuery};
-use synod_paxos::state_machine::queues::{Acknowledgement, QueueAction, QueueConfig, Receipt, Settlement};
-use synod_paxos::value::{Condition, Entry, Preconditions};
+use synod_log::Index;
+use synod_log::query::{Query, QueryItem, Term, TermQuery};
+use synod_log::state_machine::queues::{Acknowledgement, QueueAction, QueueConfig, Receipt, Settlement};
+use synod_log::value::{Condition, Entry, Preconditions};
 
 /// Number of queues; the odd ones have ordered groups.
 pub const QUEUES: u64 = 2;

@@ -9,9 +9,10 @@ use crate::history::Event;
 use crate::oracle::Outcome;
 use crate::streams::requests::HeldJob;
 use crate::violation::Violation;
-use synod_paxos::state_machine::sessions::IdentityRejected;
-use synod_paxos::value::Entry;
-use synod_paxos::{ApplyError, Index, Input, MemberId, Rejection, RequestId};
+use synod_log::ApplyError;
+use synod_log::state_machine::sessions::IdentityRejected;
+use synod_log::value::Entry;
+use synod_paxos::{Index, Input, MemberId, Rejection, RequestId};
 
 /// Whether the response decides the outcome of an append with an identity.
 fn is_definite_outcome(outcome: &Outcome) -> bool {

@@ -7,10 +7,10 @@ use crate::member::PendingRead;
 use crate::oracle::Outcome;
 use crate::violation::{Violation, violation};
 use crate::world::{Effect, World};
+use synod_log::value::Value;
 use synod_paxos::messages::{Learned, Message, Promise, SnapshotRequest, Welcome};
 use synod_paxos::space::SpaceEvent;
 use synod_paxos::status::MemberState;
-use synod_paxos::value::Value;
 use synod_paxos::{Applied, Index, MemberId, Node, Notice, Output, Slot, Write, WriteBatch};
 
 impl World {

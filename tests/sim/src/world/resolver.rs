@@ -7,10 +7,11 @@ use crate::resolver::{Batch, PendingClaim, entries, run_search};
 use crate::streams::requests::{QueueRequest, queue_config, queue_name};
 use crate::violation::{Violation, violation};
 use std::collections::BTreeMap;
-use synod_paxos::resolver::{Cancellation, ClaimStep, Completion, QueueProgress, SearchResult, Step};
-use synod_paxos::state_machine::queues::{QueueAction, QueueOperation, QueueReply, Scan};
-use synod_paxos::value::Operation;
-use synod_paxos::{ApplyError, Index, Input, MemberId, Node, Rejection, Reply, RequestId};
+use synod_log::resolver::{Cancellation, ClaimStep, Completion, QueueProgress, SearchResult, Step};
+use synod_log::state_machine::queues::{QueueAction, QueueOperation, QueueReply, Scan};
+use synod_log::value::Operation;
+use synod_log::{ApplyError, Reply};
+use synod_paxos::{Index, Input, MemberId, Node, Rejection, RequestId};
 
 /// The distance between the ids of a request's attempts; the ids that clients use are far below it.
 const ATTEMPT_STEP: u64 = 1 << 40;

@@ -7,8 +7,8 @@ use crate::action::SpaceAction;
 use crate::coverage::Rule;
 use crate::violation::{Violation, violation};
 use std::collections::{BTreeMap, BTreeSet};
+use synod_log::value::{ConsumerOperation, Operation};
 use synod_paxos::space::{SpaceLevel, Volume};
-use synod_paxos::value::{ConsumerOperation, Operation};
 use synod_paxos::{Index, Input, MemberId, RequestId, Slot};
 
 /// Space of a row beside its value, in bytes.

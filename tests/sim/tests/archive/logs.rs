@@ -5,8 +5,8 @@ use sha2::{Digest as _, Sha256};
 use std::ops::RangeInclusive;
 use std::time::Duration;
 use synod_archive::{Error, LogView, Position, Result, Source, Target};
-use synod_paxos::value::{Append, Checkpoint, Command, Fields, Operation, Origin, Value};
-use synod_paxos::{
+use synod_log::value::{Append, Checkpoint, Command, Fields, Operation, Origin, Value};
+use synod_log::{
     Ballot, ClusterId, Digest, Genesis, Incarnation, Index, MemberId, RequestId, Slot, SystemState, Time,
 };
 use synod_sim::run::{Effort, Keep, run};

@@ -4,7 +4,7 @@ use super::logs::SECOND;
 use super::*;
 use std::time::Duration;
 use synod_archive::{delete_merged, expired_objects, merge};
-use synod_paxos::Time;
+use synod_log::Time;
 
 fn expire(bucket: &Bucket, seconds: u64) -> usize {
     let expired = block_on(expired_objects(&bucket.archive, Duration::from_secs(seconds))).unwrap();
@@ -31,7 +31,7 @@ fn a_log_without_retention_keeps_its_whole_archive() {
     let mut log = Log::new(1);
     for _ in 0..10 {
         log.append(&[1], "entry");
-        log.push(&synod_paxos::value::Value::SnapshotPoint);
+        log.push(&synod_log::value::Value::SnapshotPoint);
     }
     let bucket = Bucket::new(&log);
     bucket.follow(&log);

@@ -17,9 +17,9 @@ use store::FaultyStore;
 use synod_archive::{
     Archive, Completion, Error, Keys, Name, Repository, Restore, Result, Sink, Target, Uploader,
 };
-use synod_paxos::state_machine::Effect;
-use synod_paxos::value::Checkpoint;
-use synod_paxos::{Genesis, Index, Slot, SystemState};
+use synod_log::state_machine::Effect;
+use synod_log::value::Checkpoint;
+use synod_log::{Genesis, Index, Slot, SystemState};
 
 /// Objects of a few slots.
 const OBJECT_BYTES: usize = 4 << 10;

@@ -2,8 +2,8 @@
 
 use super::logs::SECOND;
 use super::*;
-use synod_paxos::value::Value;
-use synod_paxos::{ClusterId, MemberId, Time};
+use synod_log::value::Value;
+use synod_log::{ClusterId, MemberId, Time};
 
 fn log_of(entries: usize) -> Log {
     let mut log = Log::new(1);

@@ -1,8 +1,8 @@
 //! What is uploaded, and when the hold may rise.
 
 use super::*;
-use synod_paxos::value::Value;
-use synod_paxos::{MemberId, Time};
+use synod_log::value::Value;
+use synod_log::{MemberId, Time};
 
 #[test]
 fn only_applied_slots_are_uploaded() {

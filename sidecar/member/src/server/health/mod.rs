@@ -33,7 +33,7 @@ use prometheus_client::metrics::gauge::Gauge;
 use prometheus_client::registry::Registry;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
-use synod_paxos::limits;
+use synod_paxos::bounds;
 use synod_paxos::status::{MemberState, Role};
 use tokio::net::{TcpListener, TcpStream};
 
@@ -477,7 +477,7 @@ fn register_labelled_gauge(
 /// The size and the limit of each buffer.
 fn register_buffers(registry: &mut Registry, running: &Running, unwritten: usize) {
     let [appends, inbox] = running.shared.handle().queue_usage();
-    let writes = (unwritten, limits::ACCEPT_BACKLOG_BYTES);
+    let writes = (unwritten, bounds::ACCEPT_BACKLOG_BYTES);
     let buffers = [
         ("appends", appends),
         ("inbox", inbox),

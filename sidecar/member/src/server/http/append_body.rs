@@ -12,7 +12,7 @@ use serde::de::{Deserializer, Error as _, IgnoredAny, MapAccess, SeqAccess, Visi
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::fmt;
-use synod_paxos::limits;
+use synod_log::limits;
 use synod_proto::v1::{self, AppendRequest, NewEntry, Reason};
 
 /// Largest number of entries in one append.

@@ -14,8 +14,8 @@ use schemars::JsonSchema;
 use serde::Serialize;
 use std::future::ready;
 use std::ops::Range;
-use synod_paxos::Digest;
-use synod_paxos::value::Checkpoint as CheckpointId;
+use synod_log::Digest;
+use synod_log::value::Checkpoint as CheckpointId;
 use synod_proto::v1::{
     self, FetchCheckpointRequest, FetchCheckpointResponse, ListCheckpointsRequest, Reason, ResumeRequest,
     SaveBegin,

@@ -10,7 +10,7 @@ use axum::http::{HeaderMap, HeaderValue};
 use bytes::Bytes;
 use schemars::JsonSchema;
 use serde::Serialize;
-use synod_paxos::{Index, limits};
+use synod_log::{Index, limits};
 use synod_proto::v1::append_request::Identity;
 use synod_proto::v1::consistency::Kind;
 use synod_proto::v1::subscribe_request::{End, Start};

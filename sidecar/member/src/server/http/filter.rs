@@ -7,7 +7,7 @@ use serde::de::{Deserializer, Error as _, SeqAccess, Visitor};
 use serde::{Deserialize, Serialize};
 use std::fmt;
 use std::marker::PhantomData;
-use synod_paxos::limits;
+use synod_log::limits;
 use synod_proto::v1;
 
 /// A list of at most `MAX` values. Parsing fails at the bound, so that more values use no memory.

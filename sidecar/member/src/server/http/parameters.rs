@@ -1,6 +1,6 @@
 //! The parameters of the routes, in the groups that routes share.
 
-use synod_paxos::limits;
+use synod_log::limits;
 
 /// The type of a parameter's value.
 #[derive(Clone, Copy, Debug)]

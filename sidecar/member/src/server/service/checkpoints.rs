@@ -9,7 +9,7 @@ use crate::server::failure::{self, Result, invalid};
 use bytes::Bytes;
 use futures::StreamExt;
 use std::time::Duration;
-use synod_paxos::{Digest, Index};
+use synod_log::{Digest, Index};
 use synod_proto::v1::{
     Failure, FetchCheckpointRequest, FetchCheckpointResponse, ListCheckpointsRequest,
     ListCheckpointsResponse, ListedCheckpoint, Reason, ResumeRequest, ResumeResponse, SaveBegin,
@@ -41,7 +41,7 @@ impl Service {
         let SaveBegin { index, length, digest, offset } = begin;
         let announced = match (length, parse_digest(&digest)?) {
             (Some(length), Some(digest)) => {
-                Some(synod_paxos::value::Checkpoint { index: Index(index), length, digest })
+                Some(synod_log::value::Checkpoint { index: Index(index), length, digest })
             }
             (None, None) => None,
             _ => return Err(invalid("give the length and the digest of the state, or neither")),

@@ -7,7 +7,7 @@ use crate::server::{convert, log_id};
 use crate::shared::Shared;
 use std::sync::Arc;
 use std::time::Duration;
-use synod_paxos::limits;
+use synod_log::limits;
 use synod_paxos::status::Role;
 use synod_proto::v1::{
     self, HistoryRequest, HistoryResponse, Member, MembersRequest, MembersResponse, ServerInfoRequest,

@@ -7,8 +7,8 @@ use super::{RequestContext, Service};
 use crate::driver::{ApplicationState, RequestError};
 use crate::server::failure::{self, Result};
 use std::time::Duration;
-use synod_paxos::state_machine::{ApplyError, Reply};
-use synod_paxos::value::{ConsumerOperation, Operation};
+use synod_log::state_machine::{ApplyError, Reply};
+use synod_log::value::{ConsumerOperation, Operation};
 use synod_paxos::{Index, Rejection};
 use synod_proto::v1::{
     AdvanceConsumerRequest, AdvanceConsumerResponse, Consistency, Consumer, GetConsumerRequest,

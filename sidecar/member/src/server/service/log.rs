@@ -16,9 +16,9 @@ use crate::spans;
 use crate::tag_index::IndexRange;
 use futures::TryStreamExt;
 use std::sync::Arc;
-use synod_paxos::query::Query;
-use synod_paxos::state_machine::Reply;
-use synod_paxos::value::{Identity, Operation, SessionOperation};
+use synod_log::query::Query;
+use synod_log::state_machine::Reply;
+use synod_log::value::{Identity, Operation, SessionOperation};
 use synod_paxos::{Index, Rejection, SessionId};
 use synod_proto::v1::subscribe_request::Start;
 use synod_proto::v1::{

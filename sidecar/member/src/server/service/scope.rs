@@ -4,7 +4,7 @@ use crate::access::{Permission, Principal, token_expired};
 use crate::server::failure::{self, Result};
 use sha2::{Digest, Sha256};
 use std::time::Duration;
-use synod_paxos::{SessionId, limits};
+use synod_log::{SessionId, limits};
 use synod_proto::v1::append_request::Identity;
 use synod_proto::v1::{AppendRequest, Failure, Reason};
 use tokio::sync::watch;

@@ -5,7 +5,7 @@ use crate::server::failure::{self, Result};
 use parking_lot::Mutex;
 use std::collections::{BTreeMap, HashMap};
 use std::time::Duration;
-use synod_paxos::{SessionId, Settings};
+use synod_log::{SessionId, Settings};
 use synod_proto::v1::Reason;
 use tokio::time::Instant;
 

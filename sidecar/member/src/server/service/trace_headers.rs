@@ -1,8 +1,8 @@
 //! Carries traces with the entries, from the appender to the readers (docs: tracing.md).
 
 use crate::spans::{self, Trace};
-use synod_paxos::value::{Append, Entry, Operation, TRACE};
-use synod_paxos::{Settings, limits};
+use synod_log::value::{Append, Entry, Operation, TRACE};
+use synod_log::{Settings, limits};
 use synod_proto::v1::SubscribeResponse;
 
 /// Adds the trace of an append to each of its entries. An entry keeps its own trace if it has one. Nothing is

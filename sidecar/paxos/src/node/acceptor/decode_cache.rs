@@ -1,11 +1,11 @@
 //! Values that were decoded before a vote. Applying them does not decode them again.
 
-use crate::codec::DecodeError;
 use crate::types::Slot;
-use crate::value::Value;
 use alloc::collections::BTreeMap;
 use bytes::Bytes;
 use core::fmt;
+use synod_log::codec::DecodeError;
+use synod_log::value::Value;
 
 /// Maximum number of values, since each takes more memory than its bytes. Other slots are decoded when they are
 /// applied.

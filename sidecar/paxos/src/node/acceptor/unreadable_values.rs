@@ -3,8 +3,8 @@
 use crate::io::Notice;
 use crate::node::Node;
 use crate::types::{Instant, MemberId, Slot};
-use crate::value::Value;
 use bytes::Bytes;
+use synod_log::value::Value;
 
 impl Node {
     /// Returns what to propose in a slot in which `value` was accepted: the value itself, if this member can

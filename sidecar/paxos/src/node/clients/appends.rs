@@ -14,22 +14,22 @@
 
 mod forwarding;
 
+use crate::bounds::{Bounds, REQUEST_ITEMS};
 use crate::io::{Notice, Output, Rejection};
-use crate::limits::{Bounds, REQUEST_ITEMS};
 use crate::messages::{ForwardOutcome, ForwardReply};
 use crate::node::Node;
 use crate::node::proposer::batches::{PendingCommands, QueuedCommand};
 use crate::node::shared::Shared;
-use crate::settings::SettingsError;
-use crate::state_machine::{CommandOutcome, Reply};
 use crate::status::MemberState;
 use crate::types::{Ballot, Instant, MemberId, RequestId, Slot};
-use crate::value::{Command, Operation, Origin};
 use alloc::collections::{BTreeMap, VecDeque};
 use alloc::string::ToString;
 use alloc::vec::Vec;
 use bytes::Bytes;
 use core::time::Duration;
+use synod_log::settings::SettingsError;
+use synod_log::state_machine::{CommandOutcome, Reply};
+use synod_log::value::{Command, Operation, Origin};
 
 /// Maximum size of the forwarded commands that their clients cancelled and that are still resent, in bytes.
 const MAX_ABANDONED_BYTES: usize = 64 << 20;

@@ -6,12 +6,9 @@ pub(crate) mod wal_recovery;
 
 use super::Node;
 use super::shared::Shared;
-use crate::configuration::Configuration;
-use crate::genesis::Genesis;
 use crate::io::{AdminOutcome, Notice, Output, Rejection};
 use crate::messages::{Counters, Hello, Learned, Message, Retire, Welcome};
 use crate::row::Row;
-use crate::state_machine::SystemState;
 use crate::status::MemberState;
 use crate::storage::{Gated, Write};
 use crate::types::{ClusterId, Digest, Instant, MemberId, RequestId, Slot};
@@ -20,6 +17,9 @@ use alloc::format;
 use alloc::string::String;
 use alloc::vec::Vec;
 use incarnations::Successors;
+use synod_log::configuration::Configuration;
+use synod_log::genesis::Genesis;
+use synod_log::state_machine::SystemState;
 
 /// Number of election timeouts that a start waits for voters that do not answer.
 const HANDSHAKE_WAIT_TIMEOUTS: u32 = 2;

@@ -2,7 +2,7 @@
 //! protocol.md, "Snapshots, checkpoints, trim": rate-limited, off the leader where possible, each retry is
 //! faster).
 
-use crate::limits::Bounds;
+use crate::bounds::Bounds;
 use crate::messages::{LearnRequest, SnapshotRequest};
 use crate::node::Node;
 use crate::node::shared::Shared;

@@ -8,11 +8,11 @@ pub(crate) mod snapshots;
 use super::Node;
 use super::proposer::Phase;
 use crate::io::{Applied, Notice, Output};
-use crate::state_machine::Effect;
 use crate::status::MemberState;
 use crate::types::{Ballot, Index, Slot};
 use alloc::vec::Vec;
 use bytes::Bytes;
+use synod_log::state_machine::Effect;
 
 impl Node {
     /// The leader under `ballot` reports that every slot up to `through` is chosen. This member knows the

@@ -7,17 +7,17 @@
 
 use super::catch_up_rate::{CatchUpRequest, RateLimiter};
 use crate::io::{Notice, Output, Rejection};
-use crate::limits;
 use crate::messages::{SnapshotChunk, SnapshotRequest};
 use crate::node::Node;
 use crate::node::shared::Shared;
-use crate::state_machine::{SnapshotPoint, SystemState};
 use crate::storage::{Gated, Write};
 use crate::types::{Instant, MemberId, Slot};
 use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
 use bytes::Bytes;
 use core::time::Duration;
+use synod_log::limits;
+use synod_log::state_machine::{SnapshotPoint, SystemState};
 use xxhash_rust::xxh3::xxh3_128;
 
 /// Number of heartbeat intervals after which an unused snapshot is dropped from memory.
@@ -403,7 +403,7 @@ impl Node {
         // A leader must not continue if a snapshot goes past what it knows to be chosen.
         self.step_down("a snapshot shows that the log advanced without this leader");
         if mutant!(SnapshotWithoutSessions) {
-            system.sessions = crate::state_machine::sessions::Sessions::default();
+            system.sessions = synod_log::state_machine::sessions::Sessions::default();
         }
         if mutant!(SnapshotWithoutConfiguration) {
             system.configurations.forget_pending(slot);

@@ -1,16 +1,17 @@
 //! Commands that wait at the leader, and the batches that it forms of them.
 
 use super::term_budget::TermBudget;
+use crate::bounds;
 use crate::io::Rejection;
-use crate::limits;
 use crate::node::Node;
-use crate::state_machine::SystemState;
 use crate::types::{Ballot, Instant, RequestId, Slot, Time};
-use crate::value::{Command, Fields, Operation, Origin, Value};
 use alloc::collections::{BTreeSet, VecDeque};
 use alloc::vec::Vec;
 use bytes::Bytes;
 use core::time::Duration;
+use synod_log::limits;
+use synod_log::state_machine::SystemState;
+use synod_log::value::{Command, Fields, Operation, Origin, Value};
 
 /// Maximum size of the commands in a leader's queue, in bytes as [`command_memory_bytes`] counts them.
 const MAX_QUEUE_BYTES: usize = 64 << 20;
@@ -25,7 +26,7 @@ pub(crate) struct QueuedCommand {
 
 /// Approximate memory of a waiting command, in bytes. A command without a payload counts, too.
 fn command_memory_bytes(command: &Command) -> usize {
-    command.payload_bytes() + (limits::REQUEST_ITEMS + command.entry_count()) * limits::ITEM_BYTES
+    command.payload_bytes() + (bounds::REQUEST_ITEMS + command.entry_count()) * bounds::ITEM_BYTES
 }
 
 /// The commands that wait to be proposed, oldest first.
@@ -157,7 +158,7 @@ impl Node {
             if mutant!(AcknowledgedEarly) {
                 let tail = self.shared.system.as_ref().map(|s| s.last_index).unwrap_or_default();
                 let (first, last) = (tail.next(), tail.plus(command.entry_count() as u64));
-                let outcome = Ok(crate::Reply::Appended { first, last, duplicate: false });
+                let outcome = Ok(synod_log::Reply::Appended { first, last, duplicate: false });
                 self.shared.output(crate::Output::CommandReply { request: command.origin.request, outcome });
             }
         }

@@ -3,12 +3,12 @@
 use super::batches::QueuedCommand;
 use crate::messages::{Forward, ForwardOutcome, ForwardReply, ForwardsTaken};
 use crate::node::Node;
-use crate::types::{Ballot, Incarnation, MemberId, RequestId};
-use crate::value::{Command, Origin};
+use crate::types::{Ballot, MemberId, RequestId};
 use alloc::collections::BTreeMap;
 use alloc::string::String;
 use alloc::vec::Vec;
 use bytes::Bytes;
+use synod_log::value::{Command, Origin};
 
 /// Maximum number of a peer's forwarded commands that are kept until earlier ones arrive, and maximum size of
 /// each.

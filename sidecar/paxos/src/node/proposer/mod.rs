@@ -14,12 +14,10 @@ mod term_budget;
 mod watermarks;
 
 use super::Node;
-use crate::configuration::Configuration;
 use crate::messages::{Accept, ChainPoint};
 use crate::row::{self, Row};
 use crate::storage::Gated;
 use crate::types::{Ballot, Instant, MemberId, Slot, Time};
-use crate::value::Value;
 use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::vec::Vec;
 use batches::PendingCommands;
@@ -31,6 +29,8 @@ use pipeline::Pipeline;
 use read_rounds::LeaderReads;
 use retention::{Housekeeping, TrimContext};
 use slow_disk::DiskMonitor;
+use synod_log::configuration::Configuration;
+use synod_log::value::Value;
 use term_budget::TermBudget;
 
 /// Progress of a proposer up to its first new entry.

@@ -2,12 +2,12 @@
 //! it began (ReadIndex; docs: protocol.md, "Leases and reads").
 
 use super::Proposer;
-use crate::configuration::Configuration;
 use crate::messages::{ReadPoint, ReadPointRequest};
 use crate::node::Node;
 use crate::types::{Instant, MemberId, RequestId, Slot};
 use alloc::collections::{BTreeSet, VecDeque};
 use alloc::vec::Vec;
+use synod_log::configuration::Configuration;
 
 /// A requester that waits for a read point at the leader.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -5,13 +5,13 @@ use super::Proposer;
 use super::heartbeat::PeerProgress;
 use crate::node::Node;
 use crate::node::shared::Shared;
-use crate::settings::Retention;
-use crate::state_machine::{SnapshotPoint, SystemState};
 use crate::types::{Ballot, Instant, MemberId, Slot};
-use crate::value::{Fields, Operation, Value};
 use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::vec::Vec;
 use core::time::Duration;
+use synod_log::settings::Retention;
+use synod_log::state_machine::{SnapshotPoint, SystemState};
+use synod_log::value::{Fields, Operation, Value};
 
 /// Number of snapshot points over the retained entries or bytes, approximately.
 const POINTS_PER_RETENTION: u64 = 8;
@@ -136,8 +136,9 @@ fn exceeds_retention(system: &SystemState, point: &SnapshotPoint, times: u64) ->
 /// size: each is half as far again from the start of the log as the one before, so they last until the log is far
 /// larger than its volume (docs: decisions/0108).
 fn is_snapshot_point_due(system: &SystemState, volume: u64) -> bool {
-    let many = system.trimming.points.len() >= crate::limits::SNAPSHOT_POINTS / 2;
-    if system.trimming.points.len() >= crate::limits::SNAPSHOT_POINTS || many && mutant!(SnapshotPointsUsedUp)
+    let many = system.trimming.points.len() >= synod_log::limits::SNAPSHOT_POINTS / 2;
+    if system.trimming.points.len() >= synod_log::limits::SNAPSHOT_POINTS
+        || many && mutant!(SnapshotPointsUsedUp)
     {
         return false;
     }

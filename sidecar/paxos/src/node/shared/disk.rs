@@ -1,14 +1,14 @@
 //! The core's side of the persist-before-send gate: pending writes, the messages that wait for them, and the
 //! state that is written along with them.
 
-use crate::limits::Bounds;
+use crate::bounds::Bounds;
 use crate::messages::{Accepted, Counters};
-use crate::state_machine::SystemState;
 use crate::storage::{DurableState, Gated, Write, WriteBatch};
 use crate::types::{Ballot, Instant, MemberId, Slot, WriteCounter};
 use alloc::collections::{BTreeMap, VecDeque};
 use alloc::vec::Vec;
 use core::time::Duration;
+use synod_log::state_machine::SystemState;
 
 /// The system state is added to a write at most once per this number of applied slots. A start applies the
 /// slots since then again, from their rows.
@@ -17,7 +17,7 @@ const SYSTEM_WRITE_INTERVAL_SLOTS: u64 = 256;
 const SYSTEM_AT_LEAST_EVERY: u64 = 8_192;
 
 /// Memory of a waiting row beside its value, and of a waiting batch of writes, in units of
-/// [`crate::limits::ITEM_BYTES`]. Together they are the 2 KiB that were measured for a slot with one small entry.
+/// [`crate::bounds::ITEM_BYTES`]. Together they are the 2 KiB that were measured for a slot with one small entry.
 const ROW_ITEMS: usize = 8;
 const BATCH_ITEMS: usize = 24;
 
@@ -28,7 +28,7 @@ struct Backlog {
     values: usize,
     /// Bytes of encoded system states and snapshots.
     states: usize,
-    /// Overhead of batches, rows and applied entries, in units of [`crate::limits::ITEM_BYTES`].
+    /// Overhead of batches, rows and applied entries, in units of [`crate::bounds::ITEM_BYTES`].
     items: usize,
 }
 

@@ -6,12 +6,9 @@ pub(crate) mod disk;
 pub(crate) mod random;
 pub(crate) mod space;
 
-use crate::codec::DecodeError;
+use crate::bounds::Bounds;
 use crate::io::{Notice, Output};
-use crate::limits::Bounds;
 use crate::messages::{Counters, Message, Outgoing};
-use crate::settings::ElectionSettings;
-use crate::state_machine::SystemState;
 use crate::storage::DurableState;
 use crate::types::{ClusterId, Incarnation, MemberId, Slot};
 use alloc::collections::{BTreeSet, VecDeque};
@@ -19,6 +16,9 @@ use chains::Chains;
 use disk::Disk;
 use random::Random;
 use space::Space;
+use synod_log::codec::DecodeError;
+use synod_log::settings::ElectionSettings;
+use synod_log::state_machine::SystemState;
 
 /// This member's identity, the applied state, and the outputs: messages, replies, and writes to the disk.
 #[derive(Debug)]
@@ -123,7 +123,7 @@ impl Shared {
         let level = self
             .system
             .as_ref()
-            .map_or(crate::Settings::MIN_FORMAT_LEVEL, |system| system.settings.format_level);
+            .map_or(synod_log::Settings::MIN_FORMAT_LEVEL, |system| system.settings.format_level);
         debug_assert!(message.level() <= level, "level {level}: {message:?}");
         if !matches!(message, Message::Forward(_)) {
             self.sent += message.value_bytes() as u64;

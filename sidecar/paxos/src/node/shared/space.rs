@@ -3,21 +3,21 @@
 //!
 //! None of this affects safety: a member may drop any message, and vote in any slot.
 
+use crate::bounds::Bounds;
 use crate::io::Notice;
-use crate::limits::Bounds;
 use crate::node::Node;
 use crate::row::Row;
 use crate::space::{DiskFull, SpaceEvent, SpaceLevel, Volume};
 use crate::types::{Instant, MemberId, Slot};
-use crate::value::Value;
 use alloc::collections::BTreeSet;
+use synod_log::value::Value;
 
 /// Minimum time between two attempts to transfer leadership away from a full disk, in election timeouts. An attempt
 /// blocks proposals for up to one, including those that would free space.
 const TRANSFER_INTERVAL: u32 = 3;
 /// A member that is out of space may use one part in this many of its free space to catch up.
 const CATCH_UP_SPACE_DIVISOR: u64 = 4;
-/// Disk space of a row beside its value, in units of [`crate::limits::ITEM_BYTES`].
+/// Disk space of a row beside its value, in units of [`crate::bounds::ITEM_BYTES`].
 const ROW_ITEMS: usize = 4;
 
 /// What a member knows about free space.

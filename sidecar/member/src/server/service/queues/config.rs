@@ -3,7 +3,7 @@
 use crate::server::convert;
 use crate::server::failure::{self, Result};
 use std::time::Duration;
-use synod_paxos::state_machine::queues::QueueConfig;
+use synod_log::state_machine::queues::QueueConfig;
 use synod_proto::v1;
 
 /// An optional duration of a request.

@@ -10,9 +10,9 @@ use crate::tag_index::IndexRange;
 use parking_lot::Mutex;
 use std::sync::Arc;
 use std::time::Duration;
-use synod_paxos::Index;
-use synod_paxos::state_machine::SystemState;
-use synod_paxos::state_machine::queues::{QueueAction, Scan};
+use synod_log::Index;
+use synod_log::state_machine::SystemState;
+use synod_log::state_machine::queues::{QueueAction, Scan};
 use synod_proto::v1;
 use tokio::time::Instant;
 

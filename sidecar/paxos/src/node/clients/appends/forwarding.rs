@@ -1,16 +1,16 @@
 //! The sender's side of forwarded commands: in order, bounded in bytes, and resent until the leader has them.
 
 use super::{Appends, InFlight, MAX_ABANDONED_BYTES, Stage};
+use crate::bounds::{ITEM_BYTES, REQUEST_ITEMS};
 use crate::io::Rejection;
-use crate::limits::{ITEM_BYTES, REQUEST_ITEMS};
 use crate::messages::{Forward, ForwardOutcome, ForwardReply, ForwardsTaken};
 use crate::node::shared::Shared;
-use crate::state_machine::Reply;
 use crate::types::{Ballot, Instant, RequestId};
 use alloc::collections::{BTreeMap, BTreeSet, VecDeque};
 use alloc::vec::Vec;
 use bytes::Bytes;
 use core::time::Duration;
+use synod_log::state_machine::Reply;
 
 impl Appends {
     /// Sends a command to the leader.

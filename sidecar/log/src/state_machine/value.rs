@@ -73,7 +73,7 @@ pub enum Value {
         through: Slot,
     },
     /// A quorum was lost permanently: from the next slot on only these members vote (docs: protocol.md, "Disaster
-    /// recovery"). Only [`crate::recovery`] creates this value; no leader proposes it.
+    /// recovery"). Only a recovery creates this value; no leader proposes it.
     Recovered {
         /// The new cluster's voters and their names.
         members: BTreeMap<MemberId, String>,
@@ -166,7 +166,7 @@ impl Value {
     }
 
     /// Like [`Value::encode_checked`], with the value that was read back.
-    pub(crate) fn encode_and_decode(&self) -> Option<(Bytes, Result<Value, DecodeError>)> {
+    pub fn encode_and_decode(&self) -> Option<(Bytes, Result<Value, DecodeError>)> {
         let bytes = self.encode();
         let read = Value::decode(bytes.clone());
         let same = bytes.len() <= limits::VALUE_BYTES && read.as_ref().is_ok_and(|read| read == self);

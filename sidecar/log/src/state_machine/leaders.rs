@@ -104,7 +104,7 @@ impl SystemState {
 
     /// The slot that a client's fence names in this history. A fence of another history gives a slot that no
     /// LeaderStart has.
-    pub(crate) fn slot_of_fence(&self, fence: Slot) -> Slot {
+    pub fn slot_of_fence(&self, fence: Slot) -> Slot {
         Slot(fence.0.saturating_sub(epoch(self.recoveries.into(), Slot(0)).0))
     }
 }

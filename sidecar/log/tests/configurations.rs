@@ -2,12 +2,12 @@
 //! slots later.
 
 use std::collections::BTreeMap;
-use synod_paxos::configuration::{Change, ChangeRejected, ConfigurationEntry, ConfigurationHistory};
-use synod_paxos::value::Value;
-use synod_paxos::{ClusterId, Genesis, MemberId, Slot, SystemState};
+use synod_log::configuration::{Change, ChangeRejected, ConfigurationEntry, ConfigurationHistory};
+use synod_log::value::Value;
+use synod_log::{ClusterId, Genesis, MemberId, Slot, SystemState};
 
 fn history() -> ConfigurationHistory {
-    crate::common::mutants::enable();
+    crate::mutants::enable();
     let members = (1..=3).map(|m| (MemberId(m), format!("log-{m}"))).collect();
     let mut genesis = Genesis::new(ClusterId([1; 16]), members);
     genesis.alpha = 8;
@@ -94,11 +94,11 @@ fn retried_change_finds_its_configuration() {
 /// After a recovery, the state of a log whose history of configurations is full can still be decoded.
 #[test]
 fn history_stays_bounded_across_a_recovery() {
-    crate::common::mutants::enable();
+    crate::mutants::enable();
     let members = (1..=3).map(|m| (MemberId(m), format!("log-{m}"))).collect();
     let genesis = Genesis { alpha: 1, ..Genesis::new(ClusterId([1; 16]), members) };
     let mut state = SystemState::new(&genesis);
-    let retained = synod_paxos::limits::HISTORY as u64;
+    let retained = synod_log::limits::HISTORY as u64;
     for n in 0..retained {
         let change = match n % 2 {
             0 => add(100 + n),

@@ -1,4 +1,4 @@
-//! The format level that each kind of value, operation, change and message needs (docs: decisions/0013).
+//! The format level that each kind of value, operation and change needs (docs: decisions/0013).
 //!
 //! A member of an older version cannot read a kind that was added later. So each kind has the level at which
 //! it was added, and nothing above the log's level is proposed or sent. The level rises by a log entry, once
@@ -11,7 +11,6 @@
 //! compile until it has a level.
 
 use crate::configuration::Change;
-use crate::messages::Message;
 use crate::settings::Settings;
 use crate::value::{Operation, Value};
 
@@ -64,41 +63,6 @@ impl Value {
                 commands.iter().map(|command| of(&command.operation)).fold(BASE_LEVEL, u32::max)
             }
             Value::Configuration(entry) => entry.change.level(),
-        }
-    }
-}
-
-impl Message {
-    /// The level that the log must have before this is sent. A new field of a known message needs none:
-    /// members that do not know it ignore it.
-    pub fn level(&self) -> u32 {
-        match self {
-            Message::Hello(_)
-            | Message::Welcome(_)
-            | Message::PreVote(_)
-            | Message::PreVoteReply(_)
-            | Message::Prepare(_)
-            | Message::Promise(_)
-            | Message::PromiseMore(_)
-            | Message::Nack(_)
-            | Message::Busy(_)
-            | Message::Accept(_)
-            | Message::Accepted(_)
-            | Message::Watermark(_)
-            | Message::AlreadyChosen(_)
-            | Message::Heartbeat(_)
-            | Message::HeartbeatReply(_)
-            | Message::LearnRequest(_)
-            | Message::Learned(_)
-            | Message::SnapshotRequest(_)
-            | Message::SnapshotChunk(_)
-            | Message::Diverged(_)
-            | Message::Forward(_)
-            | Message::ForwardReply(_)
-            | Message::ReadPointRequest(_)
-            | Message::ReadPoint(_)
-            | Message::LeaderTransfer(_)
-            | Message::Retire(_) => BASE_LEVEL,
         }
     }
 }

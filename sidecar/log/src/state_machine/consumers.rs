@@ -155,7 +155,8 @@ impl Consumers {
         self.leases.iter().map(|(name, lease)| (name, lease.expiry))
     }
 
-    pub(crate) fn shortest_expiry(&self) -> Option<Duration> {
+    /// The shortest time after which a consumer expires; `None` if none does.
+    pub fn shortest_expiry(&self) -> Option<Duration> {
         self.leases.values().map(|lease| lease.expiry).min()
     }
 

@@ -1,9 +1,9 @@
 //! The trim hold of an archive.
 
 use super::*;
-use synod_paxos::Digest;
-use synod_paxos::state_machine::ArchiveHold;
-use synod_paxos::value::{ArchiveOperation, Checkpoint};
+use synod_log::Digest;
+use synod_log::state_machine::ArchiveHold;
+use synod_log::value::{ArchiveOperation, Checkpoint};
 
 fn change(state: &mut SystemState, operation: ArchiveOperation) {
     assert_eq!(command(state, Operation::Archive(operation)).0, Ok(Reply::Done));

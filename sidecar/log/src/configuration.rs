@@ -337,7 +337,7 @@ impl ConfigurationHistory {
     }
 
     /// Only for a mutant: drops the configurations that are not in force at `slot` from a snapshot.
-    pub(crate) fn forget_pending(&mut self, slot: Slot) {
+    pub fn forget_pending(&mut self, slot: Slot) {
         while self.all.len() > 1 && self.latest().effective_from > slot.next() {
             self.all.pop();
         }

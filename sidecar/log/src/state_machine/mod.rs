@@ -200,7 +200,7 @@ impl SystemState {
     }
 
     /// Like [`SystemState::apply`], for a caller that has decoded `value` from `bytes`.
-    pub(crate) fn apply_decoded(&mut self, slot: Slot, bytes: &Bytes, value: Value) -> Effect {
+    pub fn apply_decoded(&mut self, slot: Slot, bytes: &Bytes, value: Value) -> Effect {
         assert!(slot == self.applied.next(), "applied {slot:?} after {:?}", self.applied);
         let (first, time) = (self.last_index.next(), value.time());
         let mut outcomes = Writer::default();

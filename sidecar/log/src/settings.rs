@@ -61,6 +61,7 @@ pub(crate) fn read(r: &mut Reader) -> Result<Settings, DecodeError> {
     }
 }
 
-pub(crate) fn nanos(span: Duration) -> u64 {
+/// The span in nanoseconds, as it is stored; at most `u64::MAX`, about 584 years.
+pub fn nanos(span: Duration) -> u64 {
     u64::try_from(span.as_nanos()).unwrap_or(u64::MAX)
 }

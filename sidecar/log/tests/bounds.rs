@@ -6,14 +6,14 @@ use bytes::Bytes;
 use proptest::prelude::*;
 use std::collections::BTreeMap;
 use std::time::Duration;
-use synod_paxos::configuration::{Change, ConfigurationEntry};
-use synod_paxos::settings::{ElectionSettings, Limits, Retention};
-use synod_paxos::state_machine::SystemState;
-use synod_paxos::value::{
+use synod_log::configuration::{Change, ConfigurationEntry};
+use synod_log::settings::{ElectionSettings, Limits, Retention};
+use synod_log::state_machine::SystemState;
+use synod_log::value::{
     Append, Checkpoint, Command, Condition, ConsumerOperation, Entry, Fields, HeaderError, Identity,
     Operation, Origin, SessionOperation, Value,
 };
-use synod_paxos::{
+use synod_log::{
     Ballot, ClusterId, Digest, Genesis, Incarnation, Index, MemberId, RequestId, SessionId, Settings, Slot,
     Time, limits, names,
 };

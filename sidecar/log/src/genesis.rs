@@ -77,7 +77,7 @@ impl Genesis {
 
     /// Whether both genesis values describe the same cluster. Format levels are not compared: the program
     /// that takes the request chooses the first one, and a retry may reach a newer version.
-    pub(crate) fn is_same_cluster(&self, other: &Genesis) -> bool {
+    pub fn is_same_cluster(&self, other: &Genesis) -> bool {
         let settings = Settings { format_level: other.settings.format_level, ..self.settings };
         Genesis { settings, ..self.clone() } == *other
     }

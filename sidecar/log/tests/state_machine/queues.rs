@@ -2,8 +2,8 @@
 
 use super::conditions::{query, run, tagged, trim_all};
 use super::*;
-use synod_paxos::limits;
-use synod_paxos::state_machine::queues::{
+use synod_log::limits;
+use synod_log::state_machine::queues::{
     Match, QueueAction, QueueConfig, QueueOperation, QueueReply, Receipt, Scan, Settlement,
 };
 

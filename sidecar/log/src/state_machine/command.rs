@@ -250,7 +250,7 @@ impl Command {
     }
 
     /// Whether every member can decode this command unchanged.
-    pub(crate) fn is_readable(&self) -> bool {
+    pub fn is_readable(&self) -> bool {
         Command::decode(self.encode()).is_ok_and(|read| read == *self)
     }
 

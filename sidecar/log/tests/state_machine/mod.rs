@@ -12,14 +12,14 @@ mod settings;
 
 use bytes::Bytes;
 use std::time::Duration;
-use synod_paxos::settings::{Limits, SettingsError};
-use synod_paxos::state_machine::sessions::IdentityRejected;
-use synod_paxos::state_machine::{ApplyError, Effect, Reply};
-use synod_paxos::value::{
+use synod_log::settings::{Limits, SettingsError};
+use synod_log::state_machine::sessions::IdentityRejected;
+use synod_log::state_machine::{ApplyError, Effect, Reply};
+use synod_log::value::{
     Append, Command, CommandError, Condition, Entry, Fields, Identity, Operation, Origin, SessionOperation,
     Value,
 };
-use synod_paxos::{
+use synod_log::{
     Ballot, ClusterId, Genesis, Incarnation, Index, MemberId, RequestId, SessionId, Settings, Slot,
     SystemState,
 };
@@ -27,7 +27,7 @@ use synod_paxos::{
 const BALLOT: Ballot = Ballot { round: 1, member: MemberId(1) };
 
 fn state(limits: Limits) -> SystemState {
-    crate::common::mutants::enable();
+    crate::mutants::enable();
     let mut genesis = Genesis::new(ClusterId([1; 16]), [(MemberId(1), "log-0".to_owned())].into());
     genesis.settings.limits = limits;
     SystemState::new(&genesis)

@@ -1,8 +1,8 @@
 //! Conditions and indexed keys: the cases that the simulator reaches rarely or never.
 
 use super::*;
-use synod_paxos::query::{Query, QueryItem};
-use synod_paxos::value::IndexCheck;
+use synod_log::query::{Query, QueryItem};
+use synod_log::value::IndexCheck;
 
 pub(super) fn query(tags: &[&str]) -> Query {
     Query::new(vec![QueryItem { types: Vec::new(), tags: tags.iter().map(|tag| (*tag).into()).collect() }])

@@ -3,8 +3,8 @@
 
 use super::conditions::{conditional, run, tagged, trim_all, versioned};
 use super::*;
-use synod_paxos::resolver::{Cancellation, Completion, Resolver, SearchResult, Step};
-use synod_paxos::value::IndexCheck;
+use synod_log::resolver::{Cancellation, Completion, Resolver, SearchResult, Step};
+use synod_log::value::IndexCheck;
 
 /// A log of 20 entries, of which the conflict window has only the last 8.
 fn overrun_state() -> SystemState {

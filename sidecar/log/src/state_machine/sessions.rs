@@ -150,7 +150,7 @@ impl Sessions {
     }
 
     /// Only for a mutant: loses the last command of one session.
-    pub(crate) fn drop_one_outcome(&mut self) {
+    pub fn drop_one_outcome(&mut self) {
         if let Some(session) = self.open.values_mut().next() {
             session.last = session.last.saturating_sub(1);
             self.rows -= usize::from(session.commands.pop_last().is_some());

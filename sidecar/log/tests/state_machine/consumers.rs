@@ -2,10 +2,10 @@
 
 use super::{append, apply, command, state};
 use std::time::Duration;
-use synod_paxos::settings::Limits;
-use synod_paxos::state_machine::{ApplyError, Reply};
-use synod_paxos::value::{ConsumerOperation, Identity, Operation, Value};
-use synod_paxos::{Index, Slot, SystemState};
+use synod_log::settings::Limits;
+use synod_log::state_machine::{ApplyError, Reply};
+use synod_log::value::{ConsumerOperation, Identity, Operation, Value};
+use synod_log::{Index, Slot, SystemState};
 
 /// docs: socket.md, "Consumers": a consumer that was inactive for its expiry is removed, and no longer
 /// prevents a trim.

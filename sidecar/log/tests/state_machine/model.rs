@@ -4,10 +4,10 @@ use super::{append, apply, state};
 use proptest::prelude::*;
 use std::collections::BTreeMap;
 use std::time::Duration;
-use synod_paxos::settings::Limits;
-use synod_paxos::state_machine::Reply;
-use synod_paxos::value::{Identity, Operation, SessionOperation};
-use synod_paxos::{Index, SessionId, SystemState};
+use synod_log::settings::Limits;
+use synod_log::state_machine::Reply;
+use synod_log::value::{Identity, Operation, SessionOperation};
+use synod_log::{Index, SessionId, SystemState};
 
 /// The next action of a simulated client.
 #[derive(Clone, Debug)]

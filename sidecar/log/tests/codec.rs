@@ -5,17 +5,15 @@ use bytes::Bytes;
 use proptest::prelude::*;
 use std::collections::BTreeMap;
 use std::time::Duration;
-use synod_paxos::configuration::{Change, ConfigurationEntry};
-use synod_paxos::settings::{Limits, Retention};
-use synod_paxos::state_machine::SystemState;
-use synod_paxos::value::{
+use synod_log::configuration::{Change, ConfigurationEntry};
+use synod_log::settings::{Limits, Retention};
+use synod_log::state_machine::SystemState;
+use synod_log::value::{
     Append, Checkpoint, Command, Condition, ConsumerOperation, Entry, Fields, Identity, Operation, Origin,
     SessionOperation, Value,
 };
-use synod_paxos::{
-    Ballot, ClusterId, Digest, Genesis, Incarnation, Index, MemberId, RequestId, SessionId, Settings, Slot,
-    Time, limits, row,
-};
+use synod_log::{Ballot, ClusterId, Digest, Incarnation, Index, MemberId, RequestId, SessionId, Slot, Time};
+use synod_log::{Genesis, Settings, limits};
 
 fn ballot() -> impl Strategy<Value = Ballot> {
     (any::<u64>(), any::<u64>()).prop_map(|(round, member)| Ballot { round, member: MemberId(member) })
@@ -208,17 +206,6 @@ proptest! {
             state.apply(Slot(slot), &value.encode()).expect("values of this program decode");
         }
         prop_assert_eq!(SystemState::decode(state.encode()), Ok(state));
-    }
-
-    /// The checksum covers cluster, slot, ballot and value, so a misplaced row is not mistaken for
-    /// this one (docs: reliability.md, fault 6).
-    #[test]
-    fn row_checksum_covers_cluster_slot_and_ballot(value in prop::collection::vec(any::<u8>(), 0..50), slot: u64, ballot in ballot()) {
-        let sum = |cluster: u8, slot: u64, ballot: Ballot| row::checksum(ClusterId([cluster; 16]), Slot(slot), ballot, &value);
-        let here = sum(1, slot, ballot);
-        prop_assert_ne!(here, sum(2, slot, ballot));
-        prop_assert_ne!(here, sum(1, slot ^ 1, ballot));
-        prop_assert_ne!(here, sum(1, slot, Ballot { round: ballot.round ^ 1, ..ballot }));
     }
 }
 

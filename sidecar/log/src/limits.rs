@@ -1,0 +1,76 @@
+//! Bounds on all input from outside. Those that decide how an entry is applied are replicated
+//! ([`crate::settings::Limits`]); these are the highest values that settings can have.
+
+pub use crate::types::settings::{BATCH_BYTES, CONFLICT_WINDOW, ENTRY_BYTES, SESSION_ROWS};
+use core::time::Duration;
+
+/// Maximum number of entries in one command, and in one slot's batch.
+pub const BATCH_ENTRIES: usize = 4_096;
+/// Maximum size of an encoded value, in bytes: a full batch in which each entry has its own command with the
+/// longest name or key.
+pub const VALUE_BYTES: usize = BATCH_BYTES + BATCH_ENTRIES * 320 + BATCH_FIELDS_BYTES + 1_024;
+/// Maximum number of headers of one entry.
+pub const HEADERS: usize = 32;
+/// Maximum length of a header's name, in bytes; the minimum is 1.
+pub const HEADER_NAME_BYTES: usize = 64;
+/// Maximum length of a header's value, in bytes.
+pub const HEADER_VALUE_BYTES: usize = 1_024;
+/// Maximum number of headers in one command, over all its entries. It bounds the memory that one request can
+/// take.
+pub const REQUEST_HEADERS: usize = 8_192;
+/// Maximum number of tags of one entry, and of one item of a query.
+pub const TAGS: usize = 64;
+/// Maximum length of a tag or a type, in bytes; the minimum is 1.
+pub const TAG_BYTES: usize = 255;
+/// Maximum number of tags in one command, over all its entries.
+pub const REQUEST_TAGS: usize = 8_192;
+/// Maximum number of items of a query.
+pub const QUERY_ITEMS: usize = 128;
+/// Maximum number of types and tags in a query, over all its items.
+pub const QUERY_TERMS: usize = 1_024;
+/// Maximum number of candidates that one page of a filtered read examines.
+pub const PAGE_CANDIDATES: usize = 65_536;
+/// Maximum number of queues.
+pub const QUEUES: usize = 256;
+/// Maximum sum of the queues' quotas of jobs, and likewise of dead letters.
+pub const QUEUE_ROWS: usize = 65_536;
+/// Maximum total length of the types and tags in a queue's query, in bytes.
+pub const QUEUE_QUERY_BYTES: usize = 16 << 10;
+/// Maximum delay of a job.
+pub const QUEUE_DELAY: Duration = Duration::from_secs(24 * 3_600);
+/// Length of a job's lease.
+pub const QUEUE_LEASE: core::ops::RangeInclusive<Duration> = Duration::from_secs(1)..=QUEUE_DELAY;
+/// Maximum number of jobs that one request claims, settles, requeues or discards by name.
+pub const JOBS_PER_REQUEST: usize = 1_000;
+/// Maximum number of matches that one claim offers to its queue.
+pub const SCAN_MATCHES: usize = 4_096;
+/// Maximum length of a dead letter's error, in bytes.
+pub const JOB_ERROR_BYTES: usize = 256;
+/// Maximum size of a batch's optional fields, encoded, in bytes.
+pub const BATCH_FIELDS_BYTES: usize = 1_024;
+/// Maximum number of commands of one session whose outcomes are remembered until the client confirms that it has
+/// them.
+pub const SESSION_WINDOW: usize = 4_096;
+/// Maximum length of an idempotency key, in bytes; the minimum is 1.
+pub const KEY_BYTES: usize = 64;
+/// Maximum number of named consumers.
+pub const CONSUMERS: usize = 1_024;
+/// How long a consumer's owner may be silent before the consumer is removed automatically.
+pub const CONSUMER_EXPIRY: core::ops::RangeInclusive<Duration> =
+    Duration::from_secs(10)..=Duration::from_secs(100 * 365 * 24 * 3_600);
+/// Maximum number of application checkpoints that the log keeps track of.
+pub const CHECKPOINTS: usize = 8;
+/// Maximum number of snapshot points: slots at which every member takes a snapshot, kept until the log is trimmed past
+/// them.
+pub const SNAPSHOT_POINTS: usize = 64;
+/// Maximum size of an encoded system state, which is a snapshot, in bytes. It bounds the memory used to
+/// assemble a fetched one.
+pub const SNAPSHOT_BYTES: u64 = 512 << 20;
+/// Maximum number of members in one configuration, learners included.
+pub const MEMBERS: usize = 31;
+/// Maximum length of a member's name, in bytes.
+pub const NAME_BYTES: usize = 253;
+/// Number of slots between a configuration entry and its effect.
+pub const ALPHA: core::ops::RangeInclusive<u32> = 1..=4_096;
+/// Maximum number of configurations in the history. Older ones are dropped once they govern nothing.
+pub const HISTORY: usize = 4_096;
