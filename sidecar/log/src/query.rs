@@ -4,7 +4,7 @@ use crate::codec::{DecodeError, Reader, Writer};
 use crate::entry::Entry;
 use crate::limits;
 use crate::terms::check_name;
-pub use crate::terms::{QueryError, Term};
+pub use crate::terms::{QueryError, TermHash};
 use alloc::string::String;
 use alloc::vec::Vec;
 
@@ -25,7 +25,7 @@ pub struct Query<T = String> {
 }
 
 /// A query over hashes. It matches every entry that the query matches; after a hash collision it matches more.
-pub type TermQuery = Query<Term>;
+pub type TermQuery = Query<TermHash>;
 
 impl<T> Query<T> {
     /// Whether every entry matches.
@@ -107,8 +107,8 @@ impl Query {
     /// The same query over hashes.
     pub fn terms(&self) -> TermQuery {
         let hash = |item: &QueryItem| QueryItem {
-            types: item.types.iter().map(Term::event_type).collect(),
-            tags: item.tags.iter().map(Term::tag).collect(),
+            types: item.types.iter().map(TermHash::event_type).collect(),
+            tags: item.tags.iter().map(TermHash::tag).collect(),
         };
         Query { items: self.items.iter().map(hash).collect() }
     }
@@ -121,7 +121,7 @@ impl Query {
 
 impl TermQuery {
     /// The query for the entries that have this term.
-    pub fn of(term: Term) -> TermQuery {
+    pub fn of(term: TermHash) -> TermQuery {
         Query { items: Vec::from([QueryItem { types: Vec::new(), tags: Vec::from([term]) }]) }
     }
 }

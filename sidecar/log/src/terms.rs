@@ -6,22 +6,22 @@ use xxhash_rust::xxh3::xxh3_64_with_seed;
 
 /// The hash of a tag, a type or an idempotency key: what the conflict window and the tag index store.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub struct Term(pub u64);
+pub struct TermHash(pub u64);
 
-impl Term {
+impl TermHash {
     /// The term of a tag.
-    pub fn tag(tag: impl AsRef<[u8]>) -> Term {
-        Term(xxh3_64_with_seed(tag.as_ref(), 1))
+    pub fn tag(tag: impl AsRef<[u8]>) -> TermHash {
+        TermHash(xxh3_64_with_seed(tag.as_ref(), 1))
     }
 
     /// The term of a type.
-    pub fn event_type(event_type: impl AsRef<[u8]>) -> Term {
-        Term(xxh3_64_with_seed(event_type.as_ref(), 2))
+    pub fn event_type(event_type: impl AsRef<[u8]>) -> TermHash {
+        TermHash(xxh3_64_with_seed(event_type.as_ref(), 2))
     }
 
     /// The term of an idempotency key.
-    pub fn key(key: &[u8]) -> Term {
-        Term(xxh3_64_with_seed(key, 3))
+    pub fn key(key: &[u8]) -> TermHash {
+        TermHash(xxh3_64_with_seed(key, 3))
     }
 }
 

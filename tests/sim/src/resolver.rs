@@ -3,7 +3,7 @@
 use crate::streams::requests::matches;
 use std::collections::BTreeMap;
 use std::convert::Infallible;
-use synod_log::query::{Term, TermQuery};
+use synod_log::query::{TermHash, TermQuery};
 use synod_log::resolver::{Finding, FirstMatch, Lookahead, QueueProgress, Resolver, Search, SearchResult};
 use synod_log::value::{Entry, IndexCheck};
 use synod_log::{Index, RequestId, Time};
@@ -54,7 +54,7 @@ pub(crate) fn run_search(search: &Search, log: &Log, trimmed: Index, through: In
     let first_match = |query: &TermQuery, after, budget: &mut usize| {
         let key = query.items.first().and_then(|item| item.tags.first());
         for (index, entry) in entries(log, trimmed.max(after), through) {
-            let has_key = entry.key_record().is_some_and(|record| key == Some(&Term::key(record.key)));
+            let has_key = entry.key_record().is_some_and(|record| key == Some(&TermHash::key(record.key)));
             if has_key || matches(query, entry) {
                 return Ok::<_, Infallible>(FirstMatch::Found(index));
             }

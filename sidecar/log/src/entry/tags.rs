@@ -3,7 +3,7 @@
 use super::{Entry, KEY, TAGS, TYPE};
 use crate::codec::{DecodeError, Writer};
 use crate::limits;
-use crate::terms::{self, QueryError, Term};
+use crate::terms::{self, QueryError, TermHash};
 use alloc::collections::BTreeSet;
 use alloc::string::String;
 use alloc::vec::Vec;
@@ -97,10 +97,10 @@ impl Entry {
     }
 
     /// The hashes of the type, the tags and the idempotency key.
-    pub fn terms(&self) -> impl Iterator<Item = Term> {
-        let event_type = self.fields.find(TYPE).map(Term::event_type);
-        let key = self.key_record().map(|record| Term::key(record.key));
-        event_type.into_iter().chain(self.tag_bytes().map(Term::tag)).chain(key)
+    pub fn terms(&self) -> impl Iterator<Item = TermHash> {
+        let event_type = self.fields.find(TYPE).map(TermHash::event_type);
+        let key = self.key_record().map(|record| TermHash::key(record.key));
+        event_type.into_iter().chain(self.tag_bytes().map(TermHash::tag)).chain(key)
     }
 
     /// The number of [`Entry::terms`].

@@ -1,7 +1,7 @@
 //! The search of the tag index for one append.
 
 use crate::limits;
-use crate::query::{Term, TermQuery};
+use crate::query::{TermHash, TermQuery};
 use crate::types::{Index, RequestId};
 use crate::value::{Append, Condition, Entry, IndexCheck};
 
@@ -28,7 +28,7 @@ pub struct Search {
     pub is_expensive: bool,
     /// Whether several searches have not been enough, as while the member replays its log up to a trim.
     pub is_repeated: bool,
-    pub(super) key: Option<Term>,
+    pub(super) key: Option<TermHash>,
     /// No entry up to this one has the key.
     pub(super) key_clear_through: Index,
     pub(super) condition: Option<Condition>,
@@ -75,7 +75,7 @@ impl Search {
             request,
             is_expensive: false,
             is_repeated: false,
-            key: append.indexed_key().map(|record| Term::key(record.key)),
+            key: append.indexed_key().map(|record| TermHash::key(record.key)),
             key_clear_through: through.max(collision),
             condition: append.searched_condition().cloned(),
             // An earlier search stopped at its conflict, which may have been trimmed since.

@@ -11,7 +11,7 @@ use super::outcome::{ApplyError, Reply};
 use super::preconditions::{Condition, IndexCheck};
 use super::sessions::{Identity, IdentityRejected, Outcome};
 use crate::entry::{Entry, KeyRecord};
-use crate::query::Term;
+use crate::query::TermHash;
 use crate::types::Index;
 
 impl Append {
@@ -80,7 +80,7 @@ impl SystemState {
         let Some(record) = append.indexed_key() else { return Ok(()) };
         let mut search = self.conflicts.search(self.searched_through(append.check())?)?;
         // Only the entry can tell a duplicate from a reused key or a hash collision.
-        if search.contains(Term::key(record.key))? { Err(Undecided) } else { Ok(()) }
+        if search.contains(TermHash::key(record.key))? { Err(Undecided) } else { Ok(()) }
     }
 
     /// Whether an earlier attempt of a keyed append may have been appended and trimmed.

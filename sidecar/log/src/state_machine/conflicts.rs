@@ -4,7 +4,7 @@
 
 use crate::codec::{DecodeError, Reader, Writer};
 use crate::limits;
-use crate::query::{QueryItem, Term, TermQuery};
+use crate::query::{QueryItem, TermHash, TermQuery};
 use crate::types::Index;
 use alloc::collections::VecDeque;
 use alloc::vec::Vec;
@@ -18,7 +18,7 @@ pub(super) struct Undecided;
 
 #[derive(Clone, Copy, Debug)]
 struct Posting {
-    term: Term,
+    term: TermHash,
     index: Index,
     /// The sequence number of the previous posting in the same bucket.
     previous: u64,
@@ -62,7 +62,7 @@ impl ConflictWindow {
     }
 
     /// Adds the terms of the next entry, and evicts whole entries beyond `capacity` terms.
-    pub(super) fn add(&mut self, index: Index, terms: impl Iterator<Item = Term>, capacity: u32) {
+    pub(super) fn add(&mut self, index: Index, terms: impl Iterator<Item = TermHash>, capacity: u32) {
         for term in terms {
             if self.first_indexed == Index(0) {
                 self.first_indexed = index;
@@ -81,7 +81,7 @@ impl ConflictWindow {
         }
     }
 
-    fn link(&mut self, term: Term, index: Index, capacity: u32) {
+    fn link(&mut self, term: TermHash, index: Index, capacity: u32) {
         if self.buckets.is_empty() {
             self.buckets.resize((capacity as usize).next_power_of_two(), 0);
         }
@@ -90,7 +90,7 @@ impl ConflictWindow {
         self.postings.push_back(Posting { term, index, previous });
     }
 
-    fn bucket(&self, term: Term) -> usize {
+    fn bucket(&self, term: TermHash) -> usize {
         term.0 as usize & self.buckets.len().wrapping_sub(1)
     }
 
@@ -132,7 +132,7 @@ impl ConflictWindow {
         let mut window = ConflictWindow { first_indexed, start, ..ConflictWindow::default() };
         let mut index = start;
         for _ in 0..r.length("conflict window", limits::CONFLICT_WINDOW.min(capacity as usize), 9)? {
-            let term = Term(r.u64()?);
+            let term = TermHash(r.u64()?);
             index = Index(index.0.checked_add(r.varint()?).ok_or(DecodeError::OutOfOrder)?);
             if index == start {
                 return Err(DecodeError::OutOfOrder);
@@ -175,11 +175,11 @@ impl Search<'_> {
         Ok(false)
     }
 
-    pub(super) fn contains(&mut self, term: Term) -> Result<bool, Undecided> {
+    pub(super) fn contains(&mut self, term: TermHash) -> Result<bool, Undecided> {
         Ok(self.newest(term)?.is_some())
     }
 
-    fn find_item(&mut self, item: &QueryItem<Term>) -> Result<Option<usize>, Undecided> {
+    fn find_item(&mut self, item: &QueryItem<TermHash>) -> Result<Option<usize>, Undecided> {
         // Follow the tag that was used least recently: it is likely the rarest.
         let mut rarest: Option<usize> = None;
         for tag in &item.tags {
@@ -204,24 +204,24 @@ impl Search<'_> {
     }
 
     /// Whether the entry of the posting at `position` matches.
-    fn entry_matches(&mut self, position: usize, item: &QueryItem<Term>) -> Result<bool, Undecided> {
+    fn entry_matches(&mut self, position: usize, item: &QueryItem<TermHash>) -> Result<bool, Undecided> {
         let postings = &self.window.postings;
         let same_entry = |posting: &&Posting| posting.index == postings[position].index;
         let first = position - postings.range(..position).rev().take_while(same_entry).count();
         let terms = || postings.range(first..).take_while(same_entry).map(|posting| posting.term);
-        let has = |wanted: &Term| terms().any(|term| term == *wanted);
+        let has = |wanted: &TermHash| terms().any(|term| term == *wanted);
         // Comparing neighbours is much cheaper than following a chain.
         self.take_steps(1 + terms().count() * (item.tags.len() + item.types.len()) / 8)?;
         Ok(item.tags.iter().all(has) && (item.types.is_empty() || item.types.iter().any(has)))
     }
 
     /// The position of the newest posting of `term`.
-    fn newest(&mut self, term: Term) -> Result<Option<usize>, Undecided> {
+    fn newest(&mut self, term: TermHash) -> Result<Option<usize>, Undecided> {
         let head = self.window.buckets.get(self.window.bucket(term)).copied().unwrap_or(0);
         self.follow_chain(term, head)
     }
 
-    fn follow_chain(&mut self, term: Term, mut sequence: u64) -> Result<Option<usize>, Undecided> {
+    fn follow_chain(&mut self, term: TermHash, mut sequence: u64) -> Result<Option<usize>, Undecided> {
         while let Some(position) = sequence.checked_sub(self.window.evicted + 1) {
             let posting = self.window.postings[position as usize];
             if posting.index <= self.after {

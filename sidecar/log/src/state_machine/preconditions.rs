@@ -3,7 +3,7 @@
 use super::outcome::CommandError;
 use super::queues::Acknowledgement;
 use crate::codec::{DecodeError, Reader, Writer};
-use crate::query::{Query, Term, TermQuery};
+use crate::query::{Query, TermHash, TermQuery};
 use crate::types::Index;
 use alloc::vec::Vec;
 
@@ -97,7 +97,7 @@ impl Preconditions {
     pub(super) fn read(r: &mut Reader) -> Result<Preconditions, DecodeError> {
         let index = |r: &mut Reader| Ok(Index(r.varint()?));
         let condition = |r: &mut Reader| {
-            let fail_if = Query::read(r, |r| Ok(Term(r.u64()?)))?;
+            let fail_if = Query::read(r, |r| Ok(TermHash(r.u64()?)))?;
             Ok(Condition { fail_if, after: index(r)?, retained_only: r.bool()?, exact: r.bool()? })
         };
         Ok(Preconditions {

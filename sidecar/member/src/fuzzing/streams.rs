@@ -3,7 +3,7 @@
 use super::requests::RequestGenerator;
 use std::time::Duration;
 use synod_log::Index;
-use synod_log::query::{Query, QueryItem, Term};
+use synod_log::query::{Query, QueryItem, TermHash};
 use synod_log::state_machine::queues::{
     Acknowledgement, Match, QueueAction, QueueConfig, QueueOperation, Receipt, Scan, Settlement,
 };
@@ -88,7 +88,7 @@ impl RequestGenerator {
             (self.likely_number(), Index(self.likely_number()), Index(self.likely_number()));
         let matches = self.list(|g| Match {
             index: Index(g.likely_number()),
-            group: g.optional_number().map(Term),
+            group: g.optional_number().map(TermHash),
             bytes: g.number_u32(),
         });
         Scan { queue, after, through, matches }

@@ -4,7 +4,7 @@ use crate::blocking::run_blocking;
 use crate::driver::{Handle, PageSize};
 use std::collections::BTreeMap;
 use std::time::Duration;
-use synod_log::query::{Term, TermQuery};
+use synod_log::query::{TermHash, TermQuery};
 use synod_log::resolver::{Finding, FirstMatch, Search, SearchResult};
 use synod_log::value::{Entry, IndexCheck};
 use synod_log::{Index, RequestId};
@@ -71,7 +71,7 @@ async fn read_fields(handle: &Handle, index: Index, deadline: Instant) -> Option
 /// The first retained entry with the hash of this idempotency key, if it can be found by the deadline.
 pub(crate) async fn find_key(handle: &Handle, key: &[u8], deadline: Instant) -> Option<(Index, Entry)> {
     let view = handle.tag_index().view_unless_stalled(handle.position().index, deadline).await.ok()?;
-    let (query, trimmed) = (TermQuery::of(Term::key(key)), handle.first_index().previous());
+    let (query, trimmed) = (TermQuery::of(TermHash::key(key)), handle.first_index().previous());
     match run_blocking(move || view.first_match(&query, trimmed, &mut { Search::FULL_BUDGET })).await.ok()? {
         FirstMatch::Found(index) => Some((index, read_fields(handle, index, deadline).await?)),
         FirstMatch::Clear | FirstMatch::Exhausted => None,

@@ -3,7 +3,7 @@
 use super::state::State;
 use std::sync::Arc;
 use synod_index::{Direction, Item, Matches, Span};
-use synod_log::query::{QueryItem, Term, TermQuery};
+use synod_log::query::{QueryItem, TermHash, TermQuery};
 use synod_log::resolver::FirstMatch;
 use synod_log::{Index, limits};
 
@@ -55,10 +55,10 @@ impl IndexView {
 
     /// False only if certainly no entry in `(after, through()]` matches. Never blocks.
     pub(super) fn may_match(&self, query: &TermQuery, after: Index) -> bool {
-        let may_exist = |term: &Term| {
+        let may_exist = |term: &TermHash| {
             !self.view.is_absent(term.0, self.span(IndexRange { after, through: self.through }))
         };
-        let may_match = |item: &QueryItem<Term>| {
+        let may_match = |item: &QueryItem<TermHash>| {
             item.tags.iter().all(may_exist) && (item.types.is_empty() || item.types.iter().any(may_exist))
         };
         query.matches_all() || query.items.iter().any(may_match)
@@ -83,8 +83,9 @@ impl IndexView {
         budget: &mut usize,
     ) -> Result<Matches, IndexError> {
         assert!(!query.matches_all(), "a query without items needs no index");
-        let hashes = |terms: &[Term]| terms.iter().map(|term| term.0).collect();
-        let item = |item: &QueryItem<Term>| Item { any_of: hashes(&item.types), all_of: hashes(&item.tags) };
+        let hashes = |terms: &[TermHash]| terms.iter().map(|term| term.0).collect();
+        let item =
+            |item: &QueryItem<TermHash>| Item { any_of: hashes(&item.types), all_of: hashes(&item.tags) };
         let items: Vec<Item> = query.items.iter().map(item).collect();
         let found = self.view.search(&items, self.span(range), direction, limit, budget);
         found.inspect_err(|error| self.state.report(error))

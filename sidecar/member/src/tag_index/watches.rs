@@ -7,7 +7,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use synod_index::{Posting, Span};
 use synod_log::Index;
-use synod_log::query::{QueryItem, Term, TermQuery};
+use synod_log::query::{QueryItem, TermHash, TermQuery};
 use tokio::sync::Notify;
 
 /// The value of [`Waiter::clear_through`] until the watch is triggered.
@@ -61,8 +61,8 @@ impl Watches {
         after: Index,
     ) -> (MatchWatch<'a>, Index) {
         // A match has every tag of an item, so one of them is enough.
-        let triggers = |item: &QueryItem<Term>| item.tags.get(..1).unwrap_or(&item.types).to_vec();
-        let terms: Vec<Term> = query.items.iter().flat_map(triggers).collect();
+        let triggers = |item: &QueryItem<TermHash>| item.tags.get(..1).unwrap_or(&item.types).to_vec();
+        let terms: Vec<TermHash> = query.items.iter().flat_map(triggers).collect();
         let waiter =
             Arc::new(Waiter { after: after.0, clear_through: UNTRIGGERED.into(), wake: Notify::new() });
         let mut registry = self.0.lock();
@@ -101,7 +101,7 @@ impl Watches {
 pub(crate) struct MatchWatch<'a> {
     watches: &'a Watches,
     log: &'a EntryCache,
-    terms: Vec<Term>,
+    terms: Vec<TermHash>,
     number: u64,
     waiter: Arc<Waiter>,
 }

@@ -3,7 +3,7 @@
 use crate::codec::{DecodeError, Reader, Writer};
 use crate::entry::Entry;
 use crate::limits;
-use crate::query::{Query, Term};
+use crate::query::{Query, TermHash};
 use crate::settings::nanos;
 use crate::state_machine::outcome::CommandError;
 use alloc::string::String;
@@ -57,8 +57,8 @@ impl QueueConfig {
     }
 
     /// The entry's group. Groups whose hashes collide are ordered as one.
-    pub fn group(&self, entry: &Entry) -> Option<Term> {
-        self.group_tag(entry).map(Term::tag)
+    pub fn group(&self, entry: &Entry) -> Option<TermHash> {
+        self.group_tag(entry).map(TermHash::tag)
     }
 
     /// The delay after this many failed attempts, at least one.

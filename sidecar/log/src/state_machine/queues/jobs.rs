@@ -2,7 +2,7 @@
 
 use super::operation::{Match, read_u32};
 use crate::codec::{DecodeError, Reader, Writer};
-use crate::query::Term;
+use crate::query::TermHash;
 use crate::settings::nanos;
 use crate::types::Index;
 use alloc::collections::{BTreeMap, BTreeSet};
@@ -23,7 +23,7 @@ pub enum JobState {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Job {
     /// See [`Match::group`].
-    pub group: Option<Term>,
+    pub group: Option<TermHash>,
     /// See [`Match::bytes`].
     pub bytes: u32,
     /// Number of deliveries so far.
@@ -67,7 +67,7 @@ impl Job {
             Ok(state(Duration::from_nanos(r.u64()?)))
         };
         Ok(Job {
-            group: r.option(|r| Ok(Term(r.u64()?)))?,
+            group: r.option(|r| Ok(TermHash(r.u64()?)))?,
             bytes: read_u32(r)?,
             attempts: read_u32(r)?,
             token: r.option(Reader::varint)?,
@@ -89,7 +89,7 @@ pub struct Jobs {
     /// Ready jobs that are in no group, or are the oldest of a group without a leased job.
     available: BTreeSet<Index>,
     timers: BTreeSet<(Duration, Index)>,
-    groups: BTreeMap<Term, Group>,
+    groups: BTreeMap<TermHash, Group>,
     leased: usize,
 }
 
@@ -125,7 +125,7 @@ impl Jobs {
         self.timers.first().copied()
     }
 
-    pub(super) fn is_group_leased(&self, group: Option<Term>) -> bool {
+    pub(super) fn is_group_leased(&self, group: Option<TermHash>) -> bool {
         group.and_then(|group| self.groups.get(&group)).is_some_and(|group| group.leased > 0)
     }
 
@@ -159,7 +159,7 @@ impl Jobs {
         Some(job)
     }
 
-    fn update_group(&mut self, term: Term, change: impl FnOnce(&mut Group)) {
+    fn update_group(&mut self, term: TermHash, change: impl FnOnce(&mut Group)) {
         let group = self.groups.entry(term).or_default();
         if let Some(oldest) = group.jobs.first() {
             self.available.remove(oldest);

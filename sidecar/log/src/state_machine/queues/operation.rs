@@ -2,7 +2,7 @@
 
 use super::config::{LEASE_RULE, QueueConfig, require};
 use crate::codec::{DecodeError, Reader, Writer};
-use crate::query::Term;
+use crate::query::TermHash;
 use crate::settings::nanos;
 use crate::state_machine::outcome::{CommandError, Receipt};
 use crate::types::Index;
@@ -24,7 +24,7 @@ pub struct Match {
     /// Its index.
     pub index: Index,
     /// See [`QueueConfig::group`].
-    pub group: Option<Term>,
+    pub group: Option<TermHash>,
     /// Its size in bytes, which bounds the response to a claim.
     pub bytes: u32,
 }
@@ -181,7 +181,7 @@ impl Scan {
         let mut matches = Vec::new();
         for _ in 0..r.length("matches", limits::SCAN_MATCHES, 3)? {
             index = Index(index.0.wrapping_add(r.varint()?));
-            matches.push(Match { index, bytes: read_u32(r)?, group: r.option(|r| Ok(Term(r.u64()?)))? });
+            matches.push(Match { index, bytes: read_u32(r)?, group: r.option(|r| Ok(TermHash(r.u64()?)))? });
         }
         Ok(Scan { queue, after, through, matches })
     }

@@ -1,6 +1,6 @@
 //! Commands that wait at the leader, and the batches that it forms of them.
 
-use super::term_budget::TermBudget;
+use super::window_budget::WindowBudget;
 use crate::bounds;
 use crate::io::Rejection;
 use crate::node::Node;
@@ -210,7 +210,7 @@ impl Node {
         if proposer.terms.take_refresh(system) {
             proposer.queue.refresh_checks(system);
         }
-        let (mut commands, terms) = proposer.queue.take_batch(TermBudget::per_batch(system));
+        let (mut commands, terms) = proposer.queue.take_batch(WindowBudget::per_batch(system));
         proposer.terms.note_proposed(slot, terms);
         for command in &mut commands {
             if let Operation::FencedAppend { fence, .. } = &mut command.operation {

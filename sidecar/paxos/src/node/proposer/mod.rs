@@ -10,8 +10,8 @@ pub(crate) mod pipeline;
 pub(crate) mod read_rounds;
 pub(crate) mod retention;
 pub(crate) mod slow_disk;
-mod term_budget;
 mod watermarks;
+mod window_budget;
 
 use super::Node;
 use crate::messages::{Accept, ChainPoint};
@@ -31,7 +31,7 @@ use retention::{Housekeeping, TrimContext};
 use slow_disk::DiskMonitor;
 use synod_log::configuration::Configuration;
 use synod_log::value::Value;
-use term_budget::TermBudget;
+use window_budget::WindowBudget;
 
 /// Progress of a proposer up to its first new entry.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -84,7 +84,7 @@ pub(crate) struct Proposer {
     pub(crate) in_flight_bytes: usize,
     pub(crate) pipelines: BTreeMap<MemberId, Pipeline>,
     pub(crate) queue: PendingCommands,
-    pub(crate) terms: TermBudget,
+    pub(crate) terms: WindowBudget,
     /// The forwarded commands that were taken from each peer's incarnation.
     pub(crate) taken: BTreeMap<(MemberId, crate::types::Incarnation), ReceivedForwards>,
     pub(crate) progress: BTreeMap<MemberId, PeerProgress>,
@@ -127,7 +127,7 @@ impl Proposer {
             in_flight_bytes: 0,
             pipelines: BTreeMap::new(),
             queue: PendingCommands::default(),
-            terms: TermBudget::default(),
+            terms: WindowBudget::default(),
             taken: BTreeMap::new(),
             progress: BTreeMap::new(),
             sequence: 0,

@@ -13,13 +13,13 @@ const REFRESH_DIVISOR: usize = 8;
 
 /// The terms that a leader has proposed.
 #[derive(Debug, Default)]
-pub(crate) struct TermBudget {
+pub(crate) struct WindowBudget {
     /// Slots with terms that are not applied, and their numbers of terms.
     in_flight: VecDeque<(Slot, usize)>,
     applied_since_refresh: usize,
 }
 
-impl TermBudget {
+impl WindowBudget {
     /// Maximum number of terms in a batch of several commands.
     pub(crate) fn per_batch(system: &SystemState) -> usize {
         (system.settings.conflict_window as usize).div_ceil(BATCH_DIVISOR)
@@ -34,7 +34,7 @@ impl TermBudget {
         while let Some((_, terms)) = self.in_flight.pop_front_if(|(slot, _)| *slot <= system.applied) {
             self.applied_since_refresh += terms;
         }
-        self.in_flight.iter().map(|(_, terms)| terms).sum::<usize>() < TermBudget::per_batch(system)
+        self.in_flight.iter().map(|(_, terms)| terms).sum::<usize>() < WindowBudget::per_batch(system)
     }
 
     /// Whether the checks of waiting commands must be refreshed now.
