@@ -37,7 +37,7 @@ async fn member(dir: &std::path::Path) -> (Member, PathBuf) {
         election: None,
         readable_level: synod_log::Settings::FORMAT_LEVEL,
         dial_from: None,
-        scrub: synod_member::scrub::Options::default(),
+        scrub: synod_member::maintenance::scrub::Options::default(),
     };
     let member = Member::start(config).await.unwrap();
     let handle = member.shared().handle();

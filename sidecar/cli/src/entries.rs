@@ -16,7 +16,7 @@ use synod_client::{
     Client, Consistency, Entry, Query, ReadOptions as ClientReadOptions, Reason, RequestError, Start,
     SubscribeOptions, Until,
 };
-use synod_member::entry_json::JsonEntry;
+use synod_member::api::entry_json::JsonEntry;
 use synod_paxos::Time;
 
 #[derive(Clone, Copy, Debug, ValueEnum)]

@@ -11,10 +11,10 @@ use std::collections::BTreeMap;
 use std::io::{BufWriter, Write};
 use std::path::{Path, PathBuf};
 use synod_log::state_machine::SystemState;
-use synod_member::entry_json::JsonEntry;
+use synod_member::api::entry_json::JsonEntry;
 use synod_paxos::{Ballot, DurableState, Index};
 
-use synod_member::checkpoints::{self, Integrity};
+use synod_member::maintenance::checkpoints::{self, Integrity};
 use synod_member::storage::{self, CheckReport, Offline, Rows, SegmentFile, StorageError};
 
 /// Entries of one read while exporting.

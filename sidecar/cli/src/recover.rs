@@ -9,7 +9,7 @@ use serde::Serialize;
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 use synod_log::value::Checkpoint;
-use synod_member::checkpoints::{self, Integrity};
+use synod_member::maintenance::checkpoints::{self, Integrity};
 use synod_member::storage::{self, Offline, Rows, Survivors};
 use synod_paxos::recovery::{Plan, RecoveryError, RecoveryOptions};
 use synod_paxos::types::ParseError;

@@ -11,12 +11,12 @@ use std::net::{IpAddr, SocketAddr};
 use std::path::PathBuf;
 use std::time::Duration;
 use synod_log::{ElectionSettings, Settings};
-use synod_member::backup::ConfigSource;
+use synod_member::maintenance::backup::ConfigSource;
+use synod_member::maintenance::scrub;
 use synod_member::member::{ClientPort, Config, Member, StartError};
-use synod_member::scrub;
-use synod_member::space;
-use synod_member::spans;
-use synod_member::tls::TlsError;
+use synod_member::net::spans;
+use synod_member::net::tls::TlsError;
+use synod_member::runtime::space;
 use synod_member::transport::PeerSource;
 
 /// How long a new pod waits for its certificate: the kubelet's view of a Secret may lag behind.

@@ -7,7 +7,7 @@ use clap::Args;
 use comfy_table::{ContentArrangement, Table, TableStyle, presets};
 use indicatif::{ProgressBar, ProgressStyle};
 use std::io::Write;
-use synod_member::views::{self, History, Status};
+use synod_member::api::views::{self, History, Status};
 
 const WIDTH: u16 = 80;
 

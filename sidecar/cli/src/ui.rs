@@ -9,7 +9,7 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 use synod_client::Consistency;
-use synod_member::proxy::{self, EndpointSource, Upstream};
+use synod_member::api::proxy::{self, EndpointSource, Upstream};
 use synod_ui::{Backend, Member, Port, Server, Stream};
 use tokio::io::{AsyncBufReadExt, AsyncReadExt, AsyncWriteExt, BufReader, Stdin, Stdout};
 use tokio::net::{TcpStream, UnixStream};

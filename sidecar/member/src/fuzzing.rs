@@ -147,7 +147,7 @@ pub fn genesis(bytes: &[u8]) {
 /// # Panics
 /// If a decoder breaks a rule.
 pub fn socket_request(bytes: &[u8]) {
-    crate::server::check_request(bytes);
+    crate::api::check_request(bytes);
 }
 
 /// A remote client's bearer token.
@@ -155,10 +155,10 @@ pub fn socket_request(bytes: &[u8]) {
 /// # Panics
 /// If it is accepted, although the key has signed nothing.
 pub fn token(bytes: &[u8]) {
-    crate::access::fuzz_token(bytes);
+    crate::net::access::fuzz_token(bytes);
 }
 
 /// The head of a `CONNECT` request on the client port.
 pub fn connect(bytes: &[u8]) {
-    drop(crate::connections::tunnel::parse_request(bytes));
+    drop(crate::net::connections::tunnel::parse_request(bytes));
 }

@@ -1,34 +1,25 @@
-//! The consensus sidecar: the shell around the core.
+//! One member of a cluster: the I/O around the consensus core (docs: architecture.md).
+//!
+//! [`member`] assembles the folders below. Each imports only those before it.
+//!
+//! | folder | content |
+//! |---|---|
+//! | [`runtime`] | the clock, blocking work, file descriptors, disk space |
+//! | [`net`] | TLS, connection limits, tokens and grants |
+//! | [`replica`] | the driver that owns the core, caches, the tag index |
+//! | [`transport`] | connections between members |
+//! | [`maintenance`] | backup, checkpoints, recovery, scrubbing |
+//! | [`api`] | the client API over gRPC and HTTP, the client port and its proxy, admin and health |
 #![forbid(unsafe_code)]
 
-pub mod access;
-mod backoff;
-pub mod backup;
-mod blocking;
-pub mod checkpoints;
-pub mod clock;
-pub mod connections;
-pub mod descriptors;
-pub mod driver;
-mod entry_cache;
-pub mod entry_json;
+pub mod api;
 pub mod fuzzing;
-mod indexer;
+pub mod maintenance;
 pub mod member;
-mod page_cache;
-pub mod proxy;
-mod rate_limit;
-pub mod recovery;
-pub mod scrub;
-pub mod server;
-pub mod shared;
-pub mod space;
-pub mod spans;
-mod tag_index;
-pub mod telemetry;
-pub mod tls;
+pub mod net;
+pub mod replica;
+pub mod runtime;
 pub mod transport;
-pub mod views;
 
 /// The log on disk.
 pub use synod_storage as storage;

@@ -7,31 +7,31 @@ mod offload;
 mod origin;
 mod supervisor;
 
-use crate::backup::{self, Backup};
-use crate::blocking::run_blocking;
-use crate::checkpoints::{CheckpointWorker, Checkpoints, PeerCheckpointsService};
-use crate::connections::{
+use crate::api;
+use crate::api::admin::{Access, AdminService};
+use crate::api::backup::{BackupService, ExportService};
+use crate::api::grpc::standard_services;
+use crate::api::health::{self, Health};
+use crate::api::listen::{self, ListenError, SocketFile};
+use crate::api::metric_labels::observer;
+use crate::api::service::Service;
+use crate::maintenance::backup::{self, Backup};
+use crate::maintenance::checkpoints::{CheckpointWorker, Checkpoints, PeerCheckpointsService};
+use crate::maintenance::recovery::{PeerDiskService, Recovery};
+use crate::maintenance::scrub::{self, Scrubber};
+use crate::net::connections::{
     self, Accept, Budgets, Incoming, KnownPeers, Limits, ListenerLimits, RequestMetrics, ServeOptions,
     SocketMetrics,
 };
-use crate::descriptors;
-use crate::driver::{Driver, Fatal, Identity};
-use crate::indexer;
-use crate::recovery::{PeerDiskService, Recovery};
-use crate::scrub::{self, Scrubber};
-use crate::server;
-use crate::server::admin::{Access, AdminService};
-use crate::server::backup::{BackupService, ExportService};
-use crate::server::grpc::standard_services;
-use crate::server::health::{self, Health};
-use crate::server::listen::{self, ListenError, SocketFile};
-use crate::server::metric_labels::observer;
-use crate::server::service::Service;
-use crate::shared::Shared;
-use crate::space::Space;
+use crate::net::tls::{Tls, TlsError};
+use crate::replica::driver::{Driver, Fatal, Identity};
+use crate::replica::indexer;
+use crate::replica::shared::Shared;
+use crate::replica::telemetry::Metrics;
+use crate::runtime::blocking::run_blocking;
+use crate::runtime::descriptors;
+use crate::runtime::space::Space;
 use crate::storage::{self, Opened, StorageError};
-use crate::telemetry::Metrics;
-use crate::tls::{Tls, TlsError};
 use crate::transport::{Context, Dialer, PeerService, PeerSource};
 use consensus_thread::ConsensusThread;
 use disk_space::DiskOpener;
@@ -312,7 +312,7 @@ impl Member {
             limits: listener_limits.admin,
         };
         let disk = opener.open().await?;
-        crate::checkpoints::sync_existing(&config.data_dir)?;
+        crate::maintenance::checkpoints::sync_existing(&config.data_dir)?;
         let identity = watch::Sender::new(identity(&config, &disk, peer_address));
         let metrics = Arc::new(Metrics::default());
         let restored = check_origin(&config, &disk).await;
@@ -324,7 +324,7 @@ impl Member {
             handle,
             identity,
             space.clone(),
-            crate::access::Access::new(metrics.access.clone()),
+            crate::net::access::Access::new(metrics.access.clone()),
         ));
         let context = Context::new(shared.clone(), tls.clone(), config.dial_from);
         let checkpoints =
@@ -346,7 +346,7 @@ impl Member {
             return Err(error);
         }
         member.start_background_tasks(&context, services, metrics.clone());
-        let monitor = server::service::queues::monitor(member.shared.clone(), health.queue_stats.clone());
+        let monitor = api::service::queues::monitor(member.shared.clone(), health.queue_stats.clone());
         member.tasks.push(tokio::spawn(monitor.in_current_span()));
         health.mark_started(&context, &metrics, member.backup.clone());
         Ok(member)
@@ -385,20 +385,20 @@ impl Member {
             standard_services::report_health(reporter, self.shared.clone()).in_current_span(),
         ));
         let service = Arc::new(Service::new(checkpoints.clone()));
-        let applications = server::grpc::routes(&service, requests).add_service(health);
+        let applications = api::grpc::routes(&service, requests).add_service(health);
         let applications = applications.add_service(ExportService::server(checkpoints.clone()));
         // No check by user id: only the sidecar's own user can open the file.
         let own = admin.server(Access::Listener);
         let router = applications.clone().add_service(own).add_service(admin.local_server());
         let router = router.add_service(backup.server(Access::Listener));
         let path = self.config.data_dir.join(ADMIN_SOCKET);
-        let budgets = Budgets::new(server::failure::rejection_status, socket_metrics);
+        let budgets = Budgets::new(api::failure::rejection_status, socket_metrics);
         let options = |allowed: &[u32], http_api| {
             let (budgets, allowed) = (budgets.clone(), allowed.to_vec());
             ServeOptions { budgets, allowed, http_api, observer: observer(requests), gates: None }
         };
         self.serve_unix(router, path, ADMIN_MODE, listener_limits.admin_socket, options(&[], None)).await?;
-        let http_api = server::http::http_api(&service);
+        let http_api = api::http::http_api(&service);
         self.serve_client_port(applications.clone(), http_api.clone(), context.tls.clone(), services).await?;
         // The application socket opens last, so that an application that can connect is also served.
         let (path, mode) = (self.config.socket.clone(), self.config.socket_mode);

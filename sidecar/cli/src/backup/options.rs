@@ -5,7 +5,7 @@ use std::ffi::OsString;
 use std::path::PathBuf;
 use std::time::Duration;
 use synod_archive::{Location, Repository};
-use synod_member::backup::{BackupConfig, WhenBehind};
+use synod_member::maintenance::backup::{BackupConfig, WhenBehind};
 
 /// How to reach the object store.
 #[derive(Clone, Debug, Args)]

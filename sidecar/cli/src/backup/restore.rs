@@ -12,7 +12,7 @@ use serde::Serialize;
 use std::path::PathBuf;
 use std::time::{SystemTime, UNIX_EPOCH};
 use synod_archive::{Archive, Restore, Target};
-use synod_member::backup::DraftSink;
+use synod_member::maintenance::backup::DraftSink;
 use synod_member::storage;
 use synod_paxos::{ClusterId, Index, Time};
 

@@ -3,7 +3,7 @@
 use anyhow::{Context, bail};
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
-use synod_member::checkpoints;
+use synod_member::maintenance::checkpoints;
 use synod_member::storage::{self, Offline, Rows};
 use synod_paxos::ClusterId;
 use synod_paxos::recovery::{self, Plan, RecoveryOptions};

@@ -18,8 +18,8 @@ use std::path::{Path, PathBuf};
 use std::str::FromStr;
 use std::sync::Arc;
 use std::time::Duration;
+use synod_member::api::listen::{SOCKET_PATH_BYTES, listen_unix};
 use synod_member::member::ADMIN_SOCKET;
-use synod_member::server::listen::{SOCKET_PATH_BYTES, listen_unix};
 use synod_member::storage::{self, StorageError};
 
 /// The control socket's name in the directory.

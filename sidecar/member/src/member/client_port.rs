@@ -1,12 +1,12 @@
 //! Opens the port for remote clients.
 
 use super::{Member, Services, StartError};
-use crate::access::AccessSource;
-use crate::connections::{self, Budgets, HttpApi, Incoming, ServeOptions};
-use crate::server::client_port::{enforce, gate_factory};
-use crate::server::metric_labels::observer;
-use crate::server::{failure, listen};
-use crate::tls::Tls;
+use crate::api::client_port::{enforce, gate_factory};
+use crate::api::metric_labels::observer;
+use crate::api::{failure, listen};
+use crate::net::access::AccessSource;
+use crate::net::connections::{self, Budgets, HttpApi, Incoming, ServeOptions};
+use crate::net::tls::Tls;
 use std::net::SocketAddr;
 use std::path::PathBuf;
 use tonic::service::Routes;

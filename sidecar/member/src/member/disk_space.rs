@@ -2,15 +2,15 @@
 //! (docs: storage.md, "A full disk").
 
 use super::{Config, StartError, finish_recovery, open_disk, server};
-use crate::blocking::run_blocking;
-use crate::connections::{Incoming, KnownPeers, Limits};
-use crate::server::admin::Access;
-use crate::server::health::Health;
-use crate::server::listen;
-use crate::shared::Shared;
-use crate::space::{self, Space, SpaceLevel};
+use crate::api::admin::Access;
+use crate::api::health::Health;
+use crate::api::listen;
+use crate::net::connections::{Incoming, KnownPeers, Limits};
+use crate::net::tls::Tls;
+use crate::replica::shared::Shared;
+use crate::runtime::blocking::run_blocking;
+use crate::runtime::space::{self, Space, SpaceLevel};
 use crate::storage::{Opened, StorageError, inodes};
-use crate::tls::Tls;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::Instant;

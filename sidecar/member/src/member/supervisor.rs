@@ -1,14 +1,14 @@
 //! Owns the core's task, and starts another core when the disk gets another log.
 
 use super::{Config, StartError, check_origin, identity, open_disk};
-use crate::blocking::run_blocking;
-use crate::driver::{Driver, Fatal};
-use crate::recovery::LogReplacement;
-use crate::server::admin::Renewal;
-use crate::shared::Shared;
-use crate::space::prune_former_logs;
+use crate::api::admin::Renewal;
+use crate::maintenance::recovery::LogReplacement;
+use crate::replica::driver::{Driver, Fatal};
+use crate::replica::shared::Shared;
+use crate::replica::telemetry::Metrics;
+use crate::runtime::blocking::run_blocking;
+use crate::runtime::space::prune_former_logs;
 use crate::storage;
-use crate::telemetry::Metrics;
 use std::net::SocketAddr;
 use std::sync::Arc;
 use synod_paxos::status::MemberState;

@@ -2,8 +2,8 @@
 //! has a weaker check than the others.
 
 use super::{Context, check_namespace};
-use crate::connections::Caller;
-use crate::tls::CertificateRole;
+use crate::net::connections::Caller;
+use crate::net::tls::CertificateRole;
 use synod_paxos::{MemberId, Status as CoreStatus};
 use synod_proto::peer::v1::Between;
 use tonic::{Extensions, Status};

@@ -5,10 +5,10 @@ use super::port_probe::is_refused;
 use super::{
     CONNECTION_WINDOW, Contact, Context, GreetingError, LinkedPeer, PeerSource, STREAM_WINDOW, check_greeting,
 };
-use crate::backoff::Backoff;
-use crate::driver::{Command, Identity, Link as _};
 use crate::error_chain;
-use crate::tls::Tls;
+use crate::net::tls::Tls;
+use crate::replica::driver::{Command, Identity, Link as _};
+use crate::runtime::backoff::Backoff;
 use futures::{Stream, StreamExt};
 use hyper_util::client::legacy::connect::HttpConnector;
 use hyper_util::rt::TokioIo;
@@ -222,7 +222,7 @@ async fn dial_loop(context: Context, address: String, timeout: Option<Duration>)
 
 /// A random time between half and all of `span`, so that members that start together do not dial in lockstep.
 fn with_jitter(span: Duration) -> Duration {
-    let random = crate::clock::random_seed().unwrap_or(0) % 512;
+    let random = crate::runtime::clock::random_seed().unwrap_or(0) % 512;
     span * (512 + u32::try_from(random).unwrap_or(0)) / 1_024
 }
 

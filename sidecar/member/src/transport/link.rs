@@ -1,8 +1,8 @@
 //! The outgoing side to one peer: three bounded queues, one for each stream.
 
 use super::wire;
-use crate::driver;
-use crate::space::{Space, SpaceLevel};
+use crate::replica::driver;
+use crate::runtime::space::{Space, SpaceLevel};
 use parking_lot::Mutex;
 use prost::Message as _;
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};

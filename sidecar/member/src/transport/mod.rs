@@ -19,10 +19,10 @@ pub use dial::Dialer;
 pub(crate) use link::Outbox;
 pub use peers::{PeerSource, parse_peers};
 
-use crate::connections::KnownPeers;
-use crate::driver::{Handle, Identity};
-use crate::shared::Shared;
-use crate::tls::Tls;
+use crate::net::connections::KnownPeers;
+use crate::net::tls::Tls;
+use crate::replica::driver::{Handle, Identity};
+use crate::replica::shared::Shared;
 use parking_lot::Mutex;
 use std::collections::BTreeMap;
 use std::net::IpAddr;
@@ -168,7 +168,7 @@ impl Context {
         let contacts = broadcast::Sender::new(64);
         let known = KnownPeers::default();
         // The core has drawn its seed in the same way, so this does not fail; 0 would only disable the check.
-        let process = crate::clock::random_seed().unwrap_or(0);
+        let process = crate::runtime::clock::random_seed().unwrap_or(0);
         Context {
             shared,
             tls,
@@ -193,8 +193,9 @@ impl Context {
     /// Resolves when this member becomes quarantined; never if it already is.
     async fn wait_until_quarantined(&self) {
         let mut summary = self.handle().watch_summary();
-        let is_quarantined =
-            |summary: &crate::driver::StatusSummary| matches!(summary.state, MemberState::Quarantined(_));
+        let is_quarantined = |summary: &crate::replica::driver::StatusSummary| {
+            matches!(summary.state, MemberState::Quarantined(_))
+        };
         if self.is_quarantined() || summary.wait_for(is_quarantined).await.is_err() {
             std::future::pending::<()>().await;
         }

@@ -1,0 +1,292 @@
+//! The gRPC services for backup, restore and export.
+
+use super::admin::{Access, AccessInterceptor, parse_cluster_id};
+use super::failure;
+use super::grpc::{WithErrorDetails, split_request};
+use crate::maintenance::backup::{
+    Backup, BackupStatus, HoldStatus, MemberSource, RestoreOrder, RestorePhase, RestoreStatus, Restorer,
+};
+use crate::maintenance::checkpoints::{self, CHUNK_BYTES, Checkpoints};
+use crate::net::access::Permission;
+use bytes::Bytes;
+use futures::stream::BoxStream;
+use futures::{StreamExt, stream};
+use std::sync::Arc;
+use std::time::Duration;
+use synod_archive::{Error, Location, Source, Summary, Target};
+use synod_paxos::{Index, Slot, Time};
+use synod_proto::admin::v1::backup_server::{self, BackupServer};
+use synod_proto::admin::v1::export_server::{Export, ExportServer};
+use synod_proto::admin::v1::{self as wire, ExportChunk};
+use synod_proto::v1::Reason;
+use tokio::sync::{OwnedSemaphorePermit, Semaphore};
+use tonic::service::interceptor::InterceptedService;
+use tonic::{Request, Response, Status};
+
+/// Largest request of either service, in bytes.
+const MAX_REQUEST_BYTES: usize = 16 << 10;
+/// Time limit of a listing of archives, so that the caller learns why it failed before its own timeout.
+const INSPECT_TIMEOUT: Duration = Duration::from_secs(18);
+/// Number of export requests that are served at once. Each may hold a snapshot in memory.
+const MAX_EXPORTS: usize = 2;
+
+type RpcResult<T> = Result<Response<T>, Status>;
+
+fn rejected(reason: Reason, message: impl ToString) -> Status {
+    failure::rejected(reason, message).into()
+}
+
+fn problem(error: &Error) -> wire::BackupProblem {
+    wire::BackupProblem {
+        field: error.field().into(),
+        reason: error.reason().into(),
+        message: error.to_string(),
+    }
+}
+
+fn location(location: Option<wire::ArchiveLocation>) -> Result<Location, Status> {
+    let location = location.filter(|location| !location.url.is_empty());
+    let location = location.ok_or_else(|| rejected(Reason::Invalid, "the archive's URL is missing"))?;
+    let given = |text: String| Some(text).filter(|text| !text.is_empty());
+    Ok(Location {
+        url: location.url,
+        name: location.name,
+        endpoint: given(location.endpoint),
+        region: given(location.region),
+        ca_file: given(location.ca_file).map(Into::into),
+        credentials_dir: given(location.credentials_dir).map(Into::into),
+        keys_dir: given(location.keys_dir).map(Into::into),
+    })
+}
+
+fn summary(summary: &Summary) -> wire::ArchiveSummary {
+    let ranges = summary.ranges.iter().map(|range| wire::RestorableRange {
+        first_index: range.first_index.0,
+        last_index: range.last_index.0,
+        first_time: range.first_time.0,
+        last_time: range.last_time.0,
+    });
+    wire::ArchiveSummary {
+        cluster_id: Bytes::copy_from_slice(&summary.cluster.0),
+        recoveries: summary.recoveries,
+        ranges: ranges.collect(),
+        last_index: summary.last_index.0,
+        last_slot: summary.last_slot.0,
+        heartbeat_time: summary.heartbeat.0,
+        stopped: summary.is_stopped,
+        objects: summary.objects,
+        bytes: summary.bytes,
+    }
+}
+
+fn backup_state(status: BackupStatus) -> wire::BackupState {
+    let millis = |span: Duration| u64::try_from(span.as_millis()).unwrap_or(u64::MAX);
+    let hold = match status.hold {
+        HoldStatus::None => wire::TrimHold::None,
+        HoldStatus::Current => wire::TrimHold::Current,
+        HoldStatus::Behind => wire::TrimHold::Behind,
+    };
+    wire::BackupState {
+        config_version: status.config_version,
+        archive: status.summary.as_ref().map(summary),
+        lag_ms: millis(status.lag),
+        problem: status.failure.as_ref().map(|(error, _)| problem(error)),
+        failing_ms: status.failure.map_or(0, |(_, span)| millis(span)),
+        hold: hold.into(),
+        verification: status.verification.map(|last| wire::Verification {
+            time: last.time.0,
+            last_index: last.index.0,
+            error: last.error,
+        }),
+    }
+}
+
+fn restore_state(status: RestoreStatus) -> wire::RestoreState {
+    let (phase, error, member) = match &status.phase {
+        RestorePhase::Restoring | RestorePhase::Committing => (wire::RestorePhase::Restoring, None, 0),
+        RestorePhase::Following => (wire::RestorePhase::Following, None, 0),
+        RestorePhase::WaitingForSource => (wire::RestorePhase::WaitingForSource, None, 0),
+        RestorePhase::Blocked(error) => (wire::RestorePhase::Blocked, Some(error), 0),
+        RestorePhase::Done(member) => (wire::RestorePhase::Done, None, member.0),
+    };
+    wire::RestoreState {
+        phase: phase.into(),
+        problem: error.map(problem),
+        source: status.source.as_ref().map(summary),
+        index: status.progress.index.0,
+        time: status.progress.time.0,
+        bytes_done: status.progress.bytes_done,
+        bytes_total: status.progress.bytes_total,
+        member,
+        lost_checkpoints: status.lost_checkpoints.iter().map(|index| index.0).collect(),
+    }
+}
+
+/// The backup service of one member.
+#[derive(Clone)]
+pub(crate) struct BackupService {
+    backup: Backup,
+    restorer: Restorer,
+}
+
+impl BackupService {
+    pub(crate) fn new(backup: Backup, restorer: Restorer) -> BackupService {
+        BackupService { backup, restorer }
+    }
+
+    /// The service behind the admin service's access check, for a router.
+    pub(crate) fn server(
+        &self,
+        access: Access,
+    ) -> InterceptedService<BackupServer<BackupService>, AccessInterceptor> {
+        let server = BackupServer::new(self.clone()).max_decoding_message_size(MAX_REQUEST_BYTES);
+        InterceptedService::new(server, AccessInterceptor(access))
+    }
+}
+
+#[tonic::async_trait]
+impl backup_server::Backup for BackupService {
+    async fn backup_status(
+        &self,
+        _: Request<wire::BackupStatusRequest>,
+    ) -> RpcResult<wire::BackupStatusResponse> {
+        let (backup, restore) =
+            (self.backup.status().map(backup_state), self.restorer.status().map(restore_state));
+        Ok(Response::new(wire::BackupStatusResponse { backup, restore }))
+    }
+
+    async fn flush_backup(
+        &self,
+        request: Request<wire::FlushBackupRequest>,
+    ) -> RpcResult<wire::FlushBackupResponse> {
+        let flushed = tokio::time::timeout_at(split_request(request).0.deadline, self.backup.flush()).await;
+        let flushed = flushed
+            .map_err(|_| rejected(Reason::Deadline, "the upload did not finish in time; it continues"))?;
+        flushed.map_err(|error| rejected(Reason::NotActive, error))?;
+        Ok(Response::new(wire::FlushBackupResponse { backup: self.backup.status().map(backup_state) }))
+    }
+
+    async fn inspect_archive(
+        &self,
+        request: Request<wire::InspectArchiveRequest>,
+    ) -> RpcResult<wire::InspectArchiveResponse> {
+        let location = location(request.into_inner().location)?;
+        let listing = tokio::time::timeout(INSPECT_TIMEOUT, async { location.open()?.summaries().await });
+        let timed_out = |_| Err(Error::Store("the listing did not finish in time".to_owned()));
+        Ok(Response::new(match listing.await.unwrap_or_else(timed_out) {
+            Ok(all) => {
+                wire::InspectArchiveResponse { archives: all.iter().map(summary).collect(), problem: None }
+            }
+            Err(error) => {
+                wire::InspectArchiveResponse { archives: Vec::new(), problem: Some(problem(&error)) }
+            }
+        }))
+    }
+
+    async fn restore(&self, request: Request<wire::RestoreRequest>) -> RpcResult<wire::RestoreResponse> {
+        let request = request.into_inner();
+        let target = match request.until {
+            None => Target::End,
+            Some(wire::restore_request::Until::UntilIndex(index)) => Target::Index(Index(index)),
+            Some(wire::restore_request::Until::UntilTime(time)) => Target::Time(Time(time)),
+        };
+        let source = Some(&request.source_cluster_id).filter(|id| !id.is_empty());
+        let order = RestoreOrder {
+            source: source.map(|id| parse_cluster_id(id)).transpose()?,
+            location: location(request.location)?,
+            target: (!request.standby).then_some(target),
+            waits_for_source: request.wait_for_source,
+            new_cluster: parse_cluster_id(&request.new_cluster_id)?,
+        };
+        let status = self.restorer.request(Some(order)).map_err(|why| rejected(Reason::NotRenewable, why))?;
+        Ok(Response::new(wire::RestoreResponse { restore: Some(restore_state(status)) }))
+    }
+
+    async fn cancel_restore(
+        &self,
+        _: Request<wire::CancelRestoreRequest>,
+    ) -> RpcResult<wire::CancelRestoreResponse> {
+        self.restorer.request(None).map_err(|why| rejected(Reason::NotRenewable, why))?;
+        Ok(Response::new(wire::CancelRestoreResponse {}))
+    }
+}
+
+/// The export service of one member.
+pub(crate) struct ExportService {
+    checkpoints: Checkpoints,
+    permits: Arc<Semaphore>,
+}
+
+impl ExportService {
+    /// The service, for a router.
+    pub(crate) fn server(checkpoints: Checkpoints) -> WithErrorDetails<ExportServer<ExportService>> {
+        let shared = checkpoints.shared().clone();
+        let service = ExportService { checkpoints, permits: Arc::new(Semaphore::new(MAX_EXPORTS)) };
+        WithErrorDetails::new(ExportServer::new(service).max_decoding_message_size(MAX_REQUEST_BYTES), shared)
+    }
+
+    /// Admits a request. Slots show the sessions and consumers of all grants, so `read` alone is not enough.
+    async fn admit<T>(&self, request: Request<T>) -> Result<(MemberSource, T, OwnedSemaphorePermit), Status> {
+        let (context, message) = split_request(request);
+        if let Some(remote) = &context.remote {
+            remote.principal.require("export", Some(Permission::Checkpoint))?;
+        }
+        failure::ensure_active(self.checkpoints.shared())?;
+        let permit = tokio::time::timeout_at(context.deadline, self.permits.clone().acquire_owned()).await;
+        let busy = || rejected(Reason::Backpressure, "other exports are in progress: retry later");
+        Ok((
+            MemberSource::new(&self.checkpoints),
+            message,
+            permit.ok().and_then(Result::ok).ok_or_else(busy)?,
+        ))
+    }
+}
+
+fn unavailable(error: Error) -> Status {
+    rejected(Reason::NotActive, error)
+}
+
+#[tonic::async_trait]
+impl Export for ExportService {
+    type ReadSnapshotStream = BoxStream<'static, Result<ExportChunk, Status>>;
+
+    async fn describe_log(
+        &self,
+        request: Request<wire::DescribeLogRequest>,
+    ) -> RpcResult<wire::DescribeLogResponse> {
+        let (source, _, _permit) = self.admit(request).await?;
+        let description = source.linearizable_view().await.map_err(unavailable)?.encode();
+        Ok(Response::new(wire::DescribeLogResponse { description }))
+    }
+
+    async fn read_slots(
+        &self,
+        request: Request<wire::ReadSlotsRequest>,
+    ) -> RpcResult<wire::ReadSlotsResponse> {
+        let (source, request, _permit) = self.admit(request).await?;
+        let values = source.slots(Slot(request.from)..=Slot(request.through)).await.map_err(unavailable)?;
+        Ok(Response::new(wire::ReadSlotsResponse { values }))
+    }
+
+    async fn read_snapshot(
+        &self,
+        request: Request<wire::ReadSnapshotRequest>,
+    ) -> RpcResult<Self::ReadSnapshotStream> {
+        let (source, request, permit) = self.admit(request).await?;
+        let state = source.snapshot(Slot(request.slot)).await.map_err(unavailable)?;
+        let chunks = stream::unfold((state, permit), |(mut state, permit)| async move {
+            let data = state.split_to(state.len().min(CHUNK_BYTES));
+            (!data.is_empty()).then_some((Ok(ExportChunk { data }), (state, permit)))
+        });
+        Ok(Response::new(chunks.boxed()))
+    }
+
+    async fn read_checkpoint(&self, request: Request<wire::ReadCheckpointRequest>) -> RpcResult<ExportChunk> {
+        let (source, request, _permit) = self.admit(request).await?;
+        let checkpoint = checkpoints::from_proto(request.checkpoint);
+        let checkpoint =
+            checkpoint.ok_or_else(|| rejected(Reason::Invalid, "name a checkpoint with its digest"))?;
+        let data = source.checkpoint(checkpoint, request.offset).await.map_err(unavailable)?;
+        Ok(Response::new(ExportChunk { data }))
+    }
+}

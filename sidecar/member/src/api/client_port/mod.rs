@@ -1,0 +1,195 @@
+//! The client port: the client API for remote clients, behind authentication and authorization
+//! (docs: remote-access.md).
+
+mod revocation;
+mod rules;
+
+use super::failure::{self, Result, ensure_active};
+use super::http;
+use super::service::scope::Remote;
+use crate::net::access::{Access, Credential, Permission, Principal};
+use crate::net::connections::{Caller, Gate, GateFactory, Source, tunnel};
+use crate::replica::shared::Shared;
+use parking_lot::Mutex;
+use std::sync::{Arc, OnceLock};
+use synod_paxos::Rejection;
+use synod_paxos::status::Role;
+use synod_proto::v1::{Failure, Reason};
+use tokio::sync::watch;
+use tonic::codegen::http::request::Parts;
+use tonic::codegen::http::{HeaderMap, HeaderValue, header};
+use xxhash_rust::xxh3::xxh3_64;
+
+pub(crate) use revocation::enforce;
+
+/// The gates of the client port's connections.
+pub(crate) fn gate_factory(shared: Arc<Shared>) -> GateFactory {
+    Arc::new(move |caller| {
+        Arc::new(ClientGate {
+            shared: shared.clone(),
+            access: shared.access().clone(),
+            caller,
+            tunnel: OnceLock::new(),
+            last_token: Mutex::default(),
+            principal: watch::Sender::default(),
+            draining: watch::Sender::default(),
+        })
+    })
+}
+
+struct ClientGate {
+    shared: Arc<Shared>,
+    access: Arc<Access>,
+    caller: Caller,
+    /// The credential of all requests, if the connection is a tunnel.
+    tunnel: OnceLock<Arc<Credential>>,
+    /// The last valid `Authorization` header, so that a signature is verified once and not for each request.
+    last_token: Mutex<Option<(Option<HeaderValue>, Principal)>>,
+    /// The client that authenticated last.
+    principal: watch::Sender<Option<Principal>>,
+    /// Why the connection drains, once it does.
+    draining: watch::Sender<Option<Failure>>,
+}
+
+/// The token of an `Authorization` header (RFC 6750).
+fn bearer_token(header: &HeaderValue) -> Option<&[u8]> {
+    let (scheme, token) = header.as_bytes().split_at_checked("Bearer ".len())?;
+    scheme.eq_ignore_ascii_case(b"Bearer ").then(|| token.trim_ascii())
+}
+
+impl ClientGate {
+    /// Identifies the client of `request` and admits its connection, or records a denial.
+    async fn authenticate(&self, headers: &HeaderMap, request: &str) -> Result<Principal> {
+        self.identify(headers).await.inspect_err(|failure| {
+            let source = self.caller.remote().map(|address| address.to_string()).unwrap_or_default();
+            self.access.record_denial("", request, &source, failure);
+        })
+    }
+
+    async fn identify(&self, headers: &HeaderMap) -> Result<Principal> {
+        if let Some(credential) = self.tunnel.get() {
+            return self.access.principal(credential.clone());
+        }
+        let header = headers.get(header::AUTHORIZATION);
+        let cached = self
+            .last_token
+            .lock()
+            .as_ref()
+            .filter(|(last, _)| last.as_ref() == header)
+            .map(|(_, cached)| cached.clone());
+        if let Some(Ok(principal)) = cached.map(|cached| self.access.principal(cached.credential)) {
+            return Ok(principal);
+        }
+        let principal = self
+            .access
+            .principal(Arc::new(self.access.authenticate(header.and_then(bearer_token)).await?))?;
+        let source = Source::Grant(xxh3_64(principal.grant.name.as_bytes()));
+        self.caller.admit_as(source).map_err(|limit| failure::rejected(Reason::Connections, limit))?;
+        *self.last_token.lock() = Some((header.cloned(), principal.clone()));
+        self.principal.send_replace(Some(principal.clone()));
+        Ok(principal)
+    }
+
+    /// Fails if another member is likely to serve this client better.
+    async fn ensure_preferred(&self, principal: &Principal) -> Result<()> {
+        let report = self.shared.handle().status().await?;
+        let status = &report.status;
+        if status.leader.is_none() || !status.caught_up_once {
+            return Err(failure::rejection(&Rejection::NoLeader).into());
+        }
+        // Readers belong on learners, where they take nothing from the quorum.
+        let is_reader = principal.grant.allow.iter().all(|permission| *permission == Permission::Read);
+        let is_connected = |member| status.peers.iter().any(|peer| peer.member == member && peer.connected);
+        let mut members = report.configuration.iter().flat_map(|(configuration, _)| &configuration.members);
+        if is_reader
+            && status.role != Role::Learner
+            && members.any(|(id, member)| !member.voter && is_connected(*id))
+        {
+            return Err(failure::rejected(
+                Reason::Unreachable,
+                "this voter leaves read-only clients to a learner",
+            )
+            .into());
+        }
+        Ok(())
+    }
+
+    /// Resolves when the last client's token is about to expire, or its grant is removed.
+    async fn wait_for_credential_end(&self) -> Failure {
+        let mut principals = self.principal.subscribe();
+        loop {
+            let principal = principals.borrow_and_update().clone();
+            let ends = async {
+                let Some(principal) = principal else { return std::future::pending().await };
+                tokio::select! {
+                    failure = Remote::renewal_due(&principal) => failure,
+                    failure = principal.clone().wait_for_revocation(None) => *failure,
+                }
+            };
+            tokio::select! {
+                failure = ends => return failure,
+                _ = principals.changed() => {}
+            }
+        }
+    }
+
+    /// Resolves when this member has had no leader for two election timeouts, or its core has ended.
+    async fn wait_for_leader_loss(&self) -> Failure {
+        let mut summary = self.shared.handle().watch_summary();
+        while let Ok(settings) =
+            summary.wait_for(|summary| summary.leader.is_none()).await.map(|summary| summary.settings)
+        {
+            let timeout = 2 * settings.unwrap_or_default().election.timeout;
+            if tokio::time::timeout(timeout, summary.wait_for(|summary| summary.leader.is_some()))
+                .await
+                .is_err()
+            {
+                break;
+            }
+        }
+        failure::rejection(&Rejection::NoLeader)
+    }
+}
+
+#[tonic::async_trait]
+impl Gate for ClientGate {
+    async fn open_tunnel(&self, headers: &HeaderMap) -> Result<()> {
+        let principal = self.authenticate(headers, "CONNECT").await?;
+        ensure_active(&self.shared)?;
+        if headers.contains_key(tunnel::MAY_DECLINE_HEADER) {
+            self.ensure_preferred(&principal).await?;
+        }
+        self.tunnel.get_or_init(|| principal.credential);
+        Ok(())
+    }
+
+    async fn authorize(&self, request: &mut Parts, is_http: bool) -> Result<()> {
+        let rpc = if is_http { http::rpc_path(request) } else { request.uri.path() };
+        let rule = rules::find(rpc);
+        let name = rule.map_or("unknown", |rule| rule.rpc);
+        let authorized = async {
+            let principal = self.authenticate(&request.headers, name).await?;
+            let rule =
+                rule.ok_or_else(|| principal.deny(name, "requested what the client port does not serve"))?;
+            principal.require(name, rule.permission)?;
+            Ok((principal, rule))
+        };
+        let (principal, rule) =
+            authorized.await.map_err(|failure: Box<Failure>| match name.contains("Log/Append") {
+                true => failure.of_append(),
+                false => *failure,
+            })?;
+        principal.count_request();
+        request.extensions.insert(*rule);
+        request.extensions.insert(Remote { principal, draining: self.draining.subscribe() });
+        Ok(())
+    }
+
+    async fn drain(&self) {
+        let why = tokio::select! {
+            failure = self.wait_for_credential_end() => failure,
+            failure = self.wait_for_leader_loss() => failure,
+        };
+        self.draining.send_replace(Some(why));
+    }
+}

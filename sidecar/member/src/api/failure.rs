@@ -1,0 +1,309 @@
+//! Failures of requests: each has a reason for programs, which maps to the same gRPC code on every request, and a
+//! human-readable message.
+
+use crate::net::connections::SocketRejection;
+use crate::replica::driver::RequestError;
+use crate::replica::shared::Shared;
+use crate::replica::tag_index::Behind;
+use crate::runtime::space::DiskFull;
+use crate::storage::StorageError;
+use std::time::Duration;
+use synod_log::ApplyError;
+use synod_log::configuration::ChangeRejected;
+use synod_log::settings::SettingsError;
+use synod_log::state_machine::sessions::IdentityRejected;
+use synod_log::value::CommandError;
+use synod_paxos::status::MemberState;
+use synod_paxos::{Index, Rejection};
+use synod_proto::v1::{self, Failure, Outcome, Reason};
+use tonic::Status;
+
+/// The result of a request. The failure is boxed because it is much larger than most responses.
+pub(super) type Result<T, E = Box<Failure>> = std::result::Result<T, E>;
+
+/// Retry hint when there is no leader.
+const NO_LEADER_RETRY_HINT: Duration = Duration::from_millis(50);
+/// Retry hint for an append that failed when the next leader took over: that leader accepts calls already.
+const NEW_LEADER_RETRY_HINT: Duration = Duration::from_millis(5);
+/// Retry hint when too much is waiting.
+pub(super) const BACKPRESSURE_RETRY_HINT: Duration = Duration::from_millis(20);
+
+/// A failure with the given reason.
+pub fn rejected(reason: Reason, message: impl ToString) -> Failure {
+    Failure::new(reason, message.to_string())
+}
+
+/// An `INVALID` failure.
+pub(super) fn invalid(message: impl ToString) -> Box<Failure> {
+    Box::new(rejected(Reason::Invalid, message))
+}
+
+/// No consumer has this name.
+pub(super) fn unknown_consumer(name: &str) -> Failure {
+    rejected(Reason::UnknownConsumer, format!("no consumer {name:?} is registered: register it first"))
+}
+
+/// Fails if this member is not active in its cluster: its data may no longer be the log's, however fresh the response
+/// would be.
+pub(super) fn ensure_active(shared: &Shared) -> Result<()> {
+    let handle = shared.handle();
+    let summary = handle.summary();
+    summary.inactive_reason().map_or(Ok(()), |why| Err(not_active(&summary.state, why).into()))
+}
+
+/// The status for what a listener rejects before the service sees it, in the same form as the service's errors.
+pub fn rejection_status(why: SocketRejection) -> Status {
+    let busy = rejected(Reason::Backpressure, why).retry_after(BACKPRESSURE_RETRY_HINT);
+    Status::from(match why {
+        SocketRejection::Connection(_) => rejected(Reason::Connections, why),
+        SocketRejection::User(_) | SocketRejection::UnknownUser => rejected(Reason::Uid, why),
+        SocketRejection::Requests | SocketRejection::Incoming => busy,
+        // This ends a response that has begun, so the operation may have been executed.
+        SocketRejection::Outgoing => Failure { outcome: Outcome::Unknown.into(), ..busy },
+        SocketRejection::Late => rejected(Reason::Stalled, why),
+        SocketRejection::Entries | SocketRejection::Body => rejected(Reason::RequestTooLarge, why),
+    })
+}
+
+/// The member is stopping.
+pub fn stopping() -> Failure {
+    rejected(Reason::Stopping, "this member is stopping: try again in a moment")
+        .retry_after(NO_LEADER_RETRY_HINT)
+}
+
+/// Converts a member's state for failures and for its status.
+pub(super) fn state_to_proto(state: &MemberState) -> v1::MemberState {
+    match state {
+        MemberState::Uninitialized => v1::MemberState::Uninitialized,
+        MemberState::Joining => v1::MemberState::Joining,
+        MemberState::Recovering => v1::MemberState::Recovering,
+        MemberState::Active => v1::MemberState::Active,
+        MemberState::Quarantined(_) => v1::MemberState::Quarantined,
+        MemberState::Halted(_) => v1::MemberState::Halted,
+        MemberState::Removed => v1::MemberState::Removed,
+    }
+}
+
+/// The member is not active in a cluster.
+pub fn not_active(state: &MemberState, why: &str) -> Failure {
+    let state = state_to_proto(state).into();
+    Failure { state, ..rejected(Reason::NotActive, why) }
+}
+
+/// Too little disk space for appends.
+pub fn disk_full(why: DiskFull) -> Failure {
+    let whose = match why {
+        DiskFull::Own => "this member",
+        DiskFull::Leader => "the leader",
+        DiskFull::Quorum => return rejected(Reason::DiskFull, Rejection::QuorumFull),
+    };
+    let message = format!("the disk of {whose} is almost full: make the volume larger or trim the log");
+    rejected(Reason::DiskFull, message)
+}
+
+/// A request that exceeds its bounds.
+fn invalid_command(error: &CommandError) -> Failure {
+    match error {
+        CommandError::Empty => rejected(Reason::EmptyRequest, error),
+        CommandError::Key { .. }
+        | CommandError::Sequence
+        | CommandError::Name(_)
+        | CommandError::Header(_)
+        | CommandError::Query(_)
+        | CommandError::Queue(_)
+        | CommandError::ConditionTooExpensive
+        | CommandError::Expiry => rejected(Reason::Invalid, error),
+        CommandError::Settings(_) => rejected(Reason::InvalidSettings, error),
+        CommandError::EntryTooLarge { .. } => rejected(Reason::EntryTooLarge, error),
+        CommandError::TooLarge { .. } | CommandError::TooManyTags { .. } => {
+            rejected(Reason::RequestTooLarge, error)
+        }
+    }
+}
+
+fn change_error(error: &ChangeRejected) -> Failure {
+    let reason = match error {
+        ChangeRejected::VersionConflict { .. } => Reason::VersionConflict,
+        ChangeRejected::Pending { .. } => Reason::ChangePending,
+        ChangeRejected::UnknownMember(_) => Reason::UnknownMember,
+        ChangeRejected::UsedMember(_) => Reason::UsedMember,
+        ChangeRejected::AlreadyVoter(_) => Reason::AlreadyVoter,
+        ChangeRejected::LastVoter(_) => Reason::LastVoter,
+        ChangeRejected::Name(_) => Reason::InvalidName,
+        ChangeRejected::TooMany => Reason::TooManyMembers,
+    };
+    rejected(reason, error)
+}
+
+fn identity_error(error: &IdentityRejected) -> Failure {
+    let reason = match error {
+        IdentityRejected::SessionExpired => Reason::SessionExpired,
+        IdentityRejected::SequenceGap { .. } => Reason::SequenceGap,
+        IdentityRejected::SequenceForgotten => Reason::SequenceForgotten,
+        IdentityRejected::Reused => Reason::KeyReused,
+        IdentityRejected::KeyExpired => Reason::KeyExpired,
+        IdentityRejected::TooManySessions => Reason::TooManySessions,
+    };
+    let expected_sequence = match error {
+        IdentityRejected::SequenceGap { expected } => Some(*expected),
+        _ => None,
+    };
+    Failure { expected_sequence, ..rejected(reason, error) }
+}
+
+fn state_error(error: &ApplyError) -> Failure {
+    let with_reason = |reason| rejected(reason, error);
+    match error {
+        ApplyError::Compacted { first } => compacted(*first, None),
+        ApplyError::BeyondTail { tail } => Failure { tail: Some(tail.0), ..with_reason(Reason::BeyondTail) },
+        ApplyError::NoSuchConsumer { .. } => with_reason(Reason::UnknownConsumer),
+        ApplyError::TooManyConsumers => with_reason(Reason::TooManyConsumers),
+        ApplyError::ConditionFailed { conflict } => {
+            let conflict = Some(conflict.0).filter(|index| *index > 0);
+            Failure { conflict, ..with_reason(Reason::ConditionFailed) }
+        }
+        ApplyError::Recheck => with_reason(Reason::Behind).retry_after(NO_LEADER_RETRY_HINT),
+        ApplyError::LeaseLost { .. } => with_reason(Reason::LeaseLost),
+        ApplyError::NoSuchQueue { .. } => with_reason(Reason::UnknownQueue),
+        ApplyError::QueueExists { .. } => with_reason(Reason::QueueExists),
+        ApplyError::TooManyQueues => with_reason(Reason::TooManyQueues),
+        // These have rejections of their own.
+        ApplyError::Fenced { .. }
+        | ApplyError::Identity(_)
+        | ApplyError::Invalid(_)
+        | ApplyError::Settings(_) => rejection(&error.clone().into()),
+    }
+}
+
+/// A request that the core rejected.
+pub fn rejection(rejection: &Rejection) -> Failure {
+    let with_reason = |reason| rejected(reason, rejection);
+    match rejection {
+        Rejection::NoLeader => with_reason(Reason::NoLeader).retry_after(NO_LEADER_RETRY_HINT),
+        Rejection::NotConfirmed => with_reason(Reason::Deadline).retry_after(NO_LEADER_RETRY_HINT),
+        Rejection::OutcomeUnknown => with_reason(Reason::OutcomeUnknown),
+        Rejection::Fenced { epoch } => {
+            Failure { fencing_epoch: Some(epoch.0), ..with_reason(Reason::Fenced) }
+        }
+        Rejection::Backpressure => with_reason(Reason::Backpressure).retry_after(BACKPRESSURE_RETRY_HINT),
+        Rejection::QuorumFull => with_reason(Reason::DiskFull),
+        Rejection::Invalid(error) => invalid_command(error),
+        Rejection::Identity(error) => identity_error(error),
+        Rejection::Settings(SettingsError::VersionConflict { .. }) => with_reason(Reason::VersionConflict),
+        Rejection::Settings(_) => with_reason(Reason::InvalidSettings),
+        Rejection::State(error) => state_error(error),
+        Rejection::NotActive(state) => not_active(state, state.explanation()),
+        Rejection::Change(error) => change_error(error),
+        Rejection::NotCaughtUp { .. } => with_reason(Reason::NotCaughtUp),
+        Rejection::NotLeader { .. } => with_reason(Reason::NotLeader),
+        Rejection::OtherCluster { .. } => with_reason(Reason::OtherCluster),
+        Rejection::OtherGenesis => with_reason(Reason::OtherGenesis),
+        Rejection::NotListed(_) => with_reason(Reason::NotListed),
+        Rejection::Genesis(_) => with_reason(Reason::InvalidGenesis),
+        Rejection::FormatLevel { .. } => with_reason(Reason::FormatLevel),
+        Rejection::NotEveryMember { .. } => with_reason(Reason::NotEveryMember),
+        Rejection::Unreadable => with_reason(Reason::Unreadable),
+        Rejection::NotTransferred => with_reason(Reason::NotTransferred),
+    }
+}
+
+/// Converts an error of the driver. A stopping core may have proposed a request without responding to it.
+pub fn request_error(error: &RequestError) -> Failure {
+    match error {
+        RequestError::Rejected(inner) => rejection(inner),
+        RequestError::Deadline => {
+            rejected(Reason::Deadline, "the deadline passed before this member could respond")
+        }
+        RequestError::Behind { applied } => {
+            let failure = rejected(Reason::Behind, error).retry_after(NO_LEADER_RETRY_HINT);
+            Failure { tail: Some(applied.0), ..failure }
+        }
+        RequestError::Stopping => stopping(),
+    }
+}
+
+impl From<RequestError> for Box<Failure> {
+    fn from(error: RequestError) -> Box<Failure> {
+        Box::new(request_error(&error))
+    }
+}
+
+impl From<Behind> for Box<Failure> {
+    fn from(behind: Behind) -> Box<Failure> {
+        let failure = rejected(Reason::Behind, behind).retry_after(NO_LEADER_RETRY_HINT);
+        Box::new(Failure { tail: Some(behind.through.0), ..failure })
+    }
+}
+
+/// An append that the core rejected.
+pub fn append_rejection(inner: &Rejection) -> Failure {
+    match inner {
+        Rejection::OutcomeUnknown => {
+            let message = "whether it was appended is not known: retry if it has an idempotency key or a session; \
+                        otherwise read the log first";
+            rejected(Reason::OutcomeUnknown, message)
+        }
+        Rejection::NoLeader => rejection(inner).retry_after(NEW_LEADER_RETRY_HINT),
+        Rejection::State(ApplyError::Compacted { first }) => {
+            let message = format!(
+                "the condition cannot be checked, because the entries before index {first} were trimmed: pass the index \
+                 of a checkpoint or projection as `after`, or set `retained_only`"
+            );
+            Failure { message, ..compacted(*first, None) }
+        }
+        inner => rejection(inner),
+    }
+    .of_append()
+}
+
+/// Converts a driver error into the failure of an append, which also says whether it may have been appended.
+pub fn append_error(error: &RequestError) -> Failure {
+    match error {
+        // The core received the append, and may have proposed it.
+        RequestError::Deadline => {
+            let message = "the deadline passed, and whether it was appended is not known";
+            rejected(Reason::OutcomeUnknown, message)
+        }
+        RequestError::Rejected(inner) => append_rejection(inner),
+        error => request_error(error),
+    }
+    .of_append()
+}
+
+/// The requested entries were trimmed; `checkpoint` is the index of the newest checkpoint.
+pub fn compacted(first: Index, checkpoint: Option<Index>) -> Failure {
+    let begins = format!("the log begins at index {first} now; earlier entries were trimmed");
+    let message = match checkpoint {
+        Some(index) => {
+            format!("{begins}: load the checkpoint at index {index} and read the entries after it")
+        }
+        None => format!("{begins}: read from there"),
+    };
+    let checkpoint = checkpoint.map(|index| index.0);
+    Failure { first_index: Some(first.0), checkpoint, ..rejected(Reason::Compacted, message) }
+}
+
+/// The log cannot be read.
+pub fn storage_error(error: &StorageError) -> Failure {
+    match error {
+        error if error.is_damage() => rejected(Reason::Damaged, error),
+        // The error says nothing about the data on disk: a retry may succeed, here or at another member.
+        error => rejected(Reason::DiskUnavailable, error).retry_after(NO_LEADER_RETRY_HINT),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// A client decides by the state whether to wait for this member or to use another one.
+    #[test]
+    fn inactive_member_reports_its_state() {
+        let states = [MemberState::Uninitialized, MemberState::Recovering, MemberState::Removed];
+        for state in states {
+            let failure = rejection(&Rejection::NotActive(state.clone()));
+            assert_eq!(failure.state(), super::state_to_proto(&state));
+            assert!(!failure.message.is_empty());
+        }
+    }
+}

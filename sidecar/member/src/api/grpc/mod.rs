@@ -1,0 +1,188 @@
+//! The client API over gRPC: an adapter that turns each RPC into a request of the [`Service`].
+
+pub(super) mod append_stream;
+mod checkpoint_upload;
+mod deadline;
+mod middleware;
+pub(crate) mod standard_services;
+
+use super::log_id;
+use super::service::log::Page;
+use super::service::{RequestContext, ResponseStream, Service};
+use crate::net::connections::{PagePermitExtension, RequestMetrics};
+use futures::TryStreamExt;
+use futures::stream::MapErr;
+pub(super) use middleware::WithErrorDetails;
+use std::sync::Arc;
+use synod_proto::v1::checkpoints_server::{Checkpoints, CheckpointsServer};
+use synod_proto::v1::cluster_server::{Cluster, ClusterServer};
+use synod_proto::v1::consumers_server::{Consumers, ConsumersServer};
+use synod_proto::v1::log_server::{Log, LogServer};
+use synod_proto::v1::queues_server::{Queues, QueuesServer};
+use synod_proto::v1::*;
+use tonic::service::Routes;
+use tonic::{Request, Response, Status, Streaming};
+
+/// Largest message of the log service, in bytes: more than a valid request can have.
+const MAX_LOG_MESSAGE_BYTES: usize = 4 << 20;
+/// Largest message of the checkpoints service, in bytes: more than a chunk, so that an oversized chunk gets its own error.
+const MAX_CHECKPOINT_MESSAGE_BYTES: usize = 2 << 20;
+/// Largest message of the queues service, in bytes: more than the largest query or list of receipts.
+const MAX_QUEUE_MESSAGE_BYTES: usize = 128 << 10;
+/// Largest message of the other services, in bytes: they carry a name and a number at most.
+const MAX_SMALL_MESSAGE_BYTES: usize = 4 << 10;
+
+type RpcResult<T> = Result<Response<T>, Status>;
+type RpcStream<T> = MapErr<ResponseStream<T>, fn(Box<Failure>) -> Status>;
+
+/// Implements the generated service traits.
+#[derive(Clone)]
+struct Adapter {
+    service: Arc<Service>,
+    /// Counts the appends of a stream, which are not RPCs of their own.
+    metrics: RequestMetrics,
+}
+
+/// The routes of `synod.v1`, and of the reflection service.
+pub(crate) fn routes(service: &Arc<Service>, metrics: &RequestMetrics) -> Routes {
+    let adapter = Adapter { service: service.clone(), metrics: metrics.clone() };
+    let log = LogServer::new(adapter.clone()).max_decoding_message_size(MAX_LOG_MESSAGE_BYTES);
+    let checkpoints =
+        CheckpointsServer::new(adapter.clone()).max_decoding_message_size(MAX_CHECKPOINT_MESSAGE_BYTES);
+    let consumers = ConsumersServer::new(adapter.clone()).max_decoding_message_size(MAX_SMALL_MESSAGE_BYTES);
+    let queues = QueuesServer::new(adapter.clone()).max_decoding_message_size(MAX_QUEUE_MESSAGE_BYTES);
+    let cluster = ClusterServer::new(adapter).max_decoding_message_size(MAX_SMALL_MESSAGE_BYTES);
+    let shared = || service.shared.clone();
+    let routes = Routes::new(WithErrorDetails::new(log, shared()))
+        .add_service(WithErrorDetails::new(consumers, shared()))
+        .add_service(WithErrorDetails::new(queues, shared()))
+        .add_service(WithErrorDetails::new(checkpoints, shared()))
+        .add_service(WithErrorDetails::new(cluster, shared()));
+    standard_services::reflection_service().into_iter().fold(routes, Routes::add_service)
+}
+
+/// Splits a request into its context and its message.
+pub(super) fn split_request<T>(request: Request<T>) -> (RequestContext, T) {
+    let timeout = deadline::requested_timeout(request.metadata().as_ref());
+    (RequestContext::new(request.extensions(), timeout), request.into_inner())
+}
+
+fn streaming_response<T>(messages: ResponseStream<T>) -> Response<RpcStream<T>> {
+    Response::new(messages.map_err(Status::from as fn(_) -> _))
+}
+
+fn page_response<T>(page: Page<T>) -> Response<T> {
+    let mut response = Response::new(page.response);
+    response.extensions_mut().insert(page.memory);
+    if let Some(permit) = page.permit {
+        response.extensions_mut().insert(PagePermitExtension(Arc::new(permit)));
+    }
+    response
+}
+
+/// Implements a service trait: its unary RPCs by the named methods of [`Service`], the others as written.
+macro_rules! adapt {
+    ($service:ident { $($rpc:ident($request:ty) -> $response:ty = $method:ident;)* } $($others:tt)*) => {
+        #[tonic::async_trait]
+        impl $service for Adapter {
+            $(async fn $rpc(&self, request: Request<$request>) -> RpcResult<$response> {
+                let (context, request) = split_request(request);
+                Ok(Response::new(self.service.$method(&context, request).await?))
+            })*
+            $($others)*
+        }
+    };
+}
+
+adapt! {
+    Log {
+        append(AppendRequest) -> AppendResponse = append;
+        open_session(OpenSessionRequest) -> OpenSessionResponse = open_session;
+        close_session(CloseSessionRequest) -> CloseSessionResponse = close_session;
+        tail(TailRequest) -> TailResponse = tail;
+    }
+    type AppendStreamStream = append_stream::Responses;
+    type SubscribeStream = RpcStream<SubscribeResponse>;
+
+    async fn append_stream(&self, request: Request<Streaming<AppendStreamRequest>>) -> RpcResult<append_stream::Responses> {
+        // The response's headers would name no log, and the stream's later appends would go to an unknown one.
+        if self.service.shared.cluster().is_none() {
+            return Err(log_id::no_log_failure(&self.service.shared).of_append().into());
+        }
+        let (context, requests) = split_request(request);
+        Ok(Response::new(append_stream::serve(self.clone(), context, requests)))
+    }
+
+    async fn read(&self, request: Request<ReadRequest>) -> RpcResult<ReadResponse> {
+        let (context, request) = split_request(request);
+        Ok(page_response(self.service.read(&context, request).await?))
+    }
+
+    async fn read_batch(&self, request: Request<ReadBatchRequest>) -> RpcResult<ReadBatchResponse> {
+        let (context, request) = split_request(request);
+        Ok(page_response(self.service.read_batch(&context, request).await?))
+    }
+
+    async fn subscribe(&self, request: Request<SubscribeRequest>) -> RpcResult<Self::SubscribeStream> {
+        let (context, request) = split_request(request);
+        Ok(streaming_response(self.service.subscribe_encoded(&context, request).await?))
+    }
+}
+
+adapt! {
+    Consumers {
+        register(RegisterConsumerRequest) -> RegisterConsumerResponse = register_consumer;
+        advance(AdvanceConsumerRequest) -> AdvanceConsumerResponse = advance_consumer;
+        seek(SeekConsumerRequest) -> SeekConsumerResponse = seek_consumer;
+        remove(RemoveConsumerRequest) -> RemoveConsumerResponse = remove_consumer;
+        list(ListConsumersRequest) -> ListConsumersResponse = list_consumers;
+        get(GetConsumerRequest) -> GetConsumerResponse = get_consumer;
+    }
+}
+
+adapt! {
+    Queues {
+        create(CreateQueueRequest) -> CreateQueueResponse = create_queue;
+        claim(ClaimRequest) -> ClaimResponse = claim;
+        settle(SettleRequest) -> SettleResponse = settle;
+        get(GetQueueRequest) -> GetQueueResponse = get_queue;
+        list(ListQueuesRequest) -> ListQueuesResponse = list_queues;
+        delete(DeleteQueueRequest) -> DeleteQueueResponse = delete_queue;
+        list_dead_letters(ListDeadLettersRequest) -> ListDeadLettersResponse = list_dead_letters;
+        requeue(DeadLettersRequest) -> DeadLettersResponse = requeue;
+        discard(DeadLettersRequest) -> DeadLettersResponse = discard;
+    }
+}
+
+adapt! {
+    Checkpoints {
+        resume(ResumeRequest) -> ResumeResponse = resume_checkpoint;
+        list(ListCheckpointsRequest) -> ListCheckpointsResponse = list_checkpoints;
+    }
+    type FetchStream = RpcStream<FetchCheckpointResponse>;
+
+    async fn save(&self, request: Request<Streaming<SaveCheckpointRequest>>) -> RpcResult<SaveCheckpointResponse> {
+        let (context, parts) = split_request(request);
+        checkpoint_upload::receive(&self.service, &context, parts).await.map(Response::new)
+    }
+
+    async fn fetch(&self, request: Request<FetchCheckpointRequest>) -> RpcResult<Self::FetchStream> {
+        let (context, request) = split_request(request);
+        Ok(streaming_response(self.service.fetch_checkpoint(&context, request).await?))
+    }
+}
+
+adapt! {
+    Cluster {
+        status(StatusRequest) -> StatusResponse = status;
+        history(HistoryRequest) -> HistoryResponse = history;
+        members(MembersRequest) -> MembersResponse = members;
+        server_info(ServerInfoRequest) -> ServerInfoResponse = server_info;
+    }
+    type WatchRoleStream = RpcStream<WatchRoleResponse>;
+
+    async fn watch_role(&self, request: Request<WatchRoleRequest>) -> RpcResult<Self::WatchRoleStream> {
+        let (context, request) = split_request(request);
+        Ok(streaming_response(self.service.watch_role(&context, request).await?))
+    }
+}

@@ -1,0 +1,44 @@
+//! The metrics of work queues. Only the leader exports them.
+
+use crate::runtime::clock;
+use prometheus_client::metrics::counter::Counter;
+use prometheus_client::metrics::family::Family;
+use prometheus_client::metrics::gauge::Gauge;
+use prometheus_client::registry::Registry;
+use synod_proto::v1::Queue;
+
+type Labels = [(&'static str, String); 1];
+
+/// Escapes a name for the text format, which the encoder does not do.
+fn labels(queue: &Queue) -> Labels {
+    [("queue", queue.name.replace('\\', "\\\\").replace('"', "\\\""))]
+}
+
+pub(super) fn register_queues(registry: &mut Registry, queues: &[Queue]) {
+    let mut gauge = |name: &str, help: &str, read: fn(&Queue) -> u64| {
+        let family = Family::<Labels, Gauge>::default();
+        for queue in queues {
+            family.get_or_create(&labels(queue)).set(i64::try_from(read(queue)).unwrap_or(i64::MAX));
+        }
+        registry.register(format!("queue_{name}"), format!("{help}; at the leader only"), family);
+    };
+    gauge("backlog_jobs", "Unfinished jobs, leased and delayed ones included", |queue| queue.backlog);
+    gauge("leased_jobs", "Jobs that workers have", |queue| queue.leased.into());
+    gauge("delayed_jobs", "Jobs that wait for a retry", |queue| queue.delayed.into());
+    gauge("dead_letters", "Jobs that failed permanently and hold back trimming", |queue| {
+        queue.dead_letters.into()
+    });
+    gauge("stalled", "Whether a quota keeps the queue from taking new jobs", |queue| {
+        (!queue.stalled.is_empty()).into()
+    });
+    gauge("oldest_job_age_seconds", "Age of the oldest unfinished job; 0 if there is none", |queue| {
+        let appended = queue.oldest_time.as_ref().and_then(synod_proto::micros);
+        appended.map_or(0, |micros| clock::wall_time().0.saturating_sub(micros) / 1_000_000)
+    });
+    let acknowledged = Family::<Labels, Counter>::default();
+    for queue in queues {
+        acknowledged.get_or_create(&labels(queue)).inc_by(queue.acknowledged);
+    }
+    let help = "Jobs acknowledged since the queue was created; at the leader only";
+    registry.register("queue_acknowledged_jobs", help, acknowledged);
+}

@@ -1,0 +1,295 @@
+//! Work queues over HTTP.
+
+use super::filter::{self, JsonQuery};
+use super::parameters::{MAX_JOBS, MAX_WAIT_MS};
+use super::problem::Problem;
+use super::{ApiRequest, ApiResult, Service, input, json_response};
+use crate::api::entry_json::{JsonEntry, format_time};
+use prost_types::Duration as WireDuration;
+use schemars::JsonSchema;
+use serde::Serialize;
+use std::time::Duration;
+use synod_paxos::Time;
+use synod_proto::v1::settle_request::{self, Action};
+use synod_proto::v1::{
+    self, ClaimRequest, CreateQueueRequest, DeadLettersRequest, DeleteQueueRequest, GetQueueRequest,
+    ListDeadLettersRequest, ListQueuesRequest, QueueConfig, SettleRequest,
+};
+
+/// Dead letters in a page, by default.
+const DEFAULT_PAGE: u64 = 100;
+
+/// A queue: its configuration and its state.
+#[derive(Debug, Serialize, JsonSchema)]
+pub(super) struct Queue {
+    /// Its name.
+    name: String,
+    /// The entries that are jobs.
+    query: JsonQuery,
+    /// How long a worker has for a job, in milliseconds.
+    lease_ms: u64,
+    /// Attempts before a job becomes a dead letter.
+    max_attempts: u32,
+    /// The delay after the first failed attempt, in milliseconds.
+    backoff_ms: u64,
+    /// The longest delay after a failed attempt, in milliseconds.
+    max_backoff_ms: u64,
+    /// The tag prefix of its ordered groups; absent if it has none.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    order_by: Option<String>,
+    /// How many jobs it tracks at once.
+    max_in_flight: u32,
+    /// With this many dead letters it takes no new jobs.
+    max_dead_letters: u32,
+    /// Number of unfinished jobs, leased and delayed ones included, dead letters not; counted up to about 1,000,000.
+    backlog: u64,
+    /// Number of jobs that workers have.
+    leased: u32,
+    /// Number of jobs that wait for a retry.
+    delayed: u32,
+    /// Number of dead letters.
+    dead_letters: u32,
+    /// Number of jobs that were acknowledged since it was created.
+    acknowledged: u64,
+    /// Every matching entry up to this index is tracked or finished.
+    scanned: u64,
+    /// The index of the oldest unfinished job; absent if there is none.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    oldest_index: Option<u64>,
+    /// The time of that job's entry (RFC 3339, UTC).
+    #[serde(skip_serializing_if = "Option::is_none")]
+    oldest_time: Option<String>,
+    /// Why it takes no new jobs, and what to do; absent if it does.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    stalled: Option<String>,
+}
+
+/// All queues.
+#[derive(Debug, Serialize, JsonSchema)]
+pub(super) struct Queues {
+    /// The queues, ordered by name.
+    queues: Vec<Queue>,
+}
+
+/// The queue exists.
+#[derive(Debug, Serialize, JsonSchema)]
+pub(super) struct Created {
+    /// Whether this request created it.
+    created: bool,
+}
+
+/// The queue is deleted.
+#[derive(Debug, Serialize, JsonSchema)]
+pub(super) struct Deleted {}
+
+/// Leased jobs.
+#[derive(Debug, Serialize, JsonSchema)]
+pub(super) struct Claimed {
+    /// The jobs, oldest first; empty if there was none in time.
+    jobs: Vec<Job>,
+    /// How long each lease lasts, in milliseconds.
+    lease_ms: u64,
+}
+
+/// A leased job.
+#[derive(Debug, Serialize, JsonSchema)]
+struct Job {
+    /// The entry.
+    entry: JsonEntry,
+    /// 1 for the first delivery, then one more each.
+    attempt: u32,
+    /// An opaque token that settles this attempt.
+    receipt: String,
+}
+
+/// The jobs with valid receipts are settled.
+#[derive(Debug, Serialize, JsonSchema)]
+pub(super) struct Settled {
+    /// The receipts that had no effect, because their jobs were claimed again or were already settled.
+    lost: Vec<String>,
+}
+
+/// A page of dead letters.
+#[derive(Debug, Serialize, JsonSchema)]
+pub(super) struct DeadLetters {
+    /// The dead letters, oldest first; empty after the last one.
+    dead_letters: Vec<DeadLetter>,
+}
+
+/// A job that failed permanently.
+#[derive(Debug, Serialize, JsonSchema)]
+struct DeadLetter {
+    /// The entry.
+    entry: JsonEntry,
+    /// Number of times it was delivered.
+    attempts: u32,
+    /// The last error.
+    error: String,
+}
+
+/// The dead letters are requeued or discarded.
+#[derive(Debug, Serialize, JsonSchema)]
+pub(super) struct Count {
+    /// Their number.
+    count: u32,
+}
+
+fn millis(wire: Option<WireDuration>) -> u64 {
+    let span = wire.as_ref().and_then(synod_proto::span).unwrap_or_default();
+    u64::try_from(span.as_millis()).unwrap_or(u64::MAX)
+}
+
+impl From<v1::Queue> for Queue {
+    fn from(wire: v1::Queue) -> Queue {
+        let config = wire.config.unwrap_or_default();
+        let oldest_time = wire.oldest_time.as_ref().and_then(synod_proto::micros).map(Time);
+        Queue {
+            name: wire.name,
+            query: config.query.unwrap_or_default().into(),
+            lease_ms: millis(config.lease),
+            max_attempts: config.max_attempts,
+            backoff_ms: millis(config.backoff),
+            max_backoff_ms: millis(config.max_backoff),
+            order_by: Some(config.order_by).filter(|prefix| !prefix.is_empty()),
+            max_in_flight: config.max_in_flight,
+            max_dead_letters: config.max_dead_letters,
+            backlog: wire.backlog,
+            leased: wire.leased,
+            delayed: wire.delayed,
+            dead_letters: wire.dead_letters,
+            acknowledged: wire.acknowledged,
+            scanned: wire.scanned,
+            oldest_index: Some(wire.oldest_index).filter(|index| *index > 0),
+            oldest_time: oldest_time.and_then(format_time),
+            stalled: Some(wire.stalled).filter(|why| !why.is_empty()),
+        }
+    }
+}
+
+/// A positive number, or 0 if it is absent, which selects the default. The service checks the exact bounds.
+fn count(query: &input::Query, name: &str) -> Result<u32, Problem> {
+    Ok(u32::try_from(query.bounded_number(name, 0, u32::MAX.into())?).unwrap_or(u32::MAX))
+}
+
+/// A positive number of milliseconds, if present.
+fn duration(query: &input::Query, name: &str) -> Result<Option<WireDuration>, Problem> {
+    let millis = Some(count(query, name)?).filter(|millis| *millis > 0);
+    Ok(millis.map(|millis| synod_proto::duration(Duration::from_millis(millis.into()))))
+}
+
+pub(super) async fn list(service: &Service, incoming: ApiRequest) -> ApiResult {
+    let request = ListQueuesRequest { consistency: Some(incoming.query.consistency()?) };
+    let queues = service.list_queues(&incoming.context, request).await?.queues;
+    json_response(&Queues { queues: queues.into_iter().map(Queue::from).collect() })
+}
+
+pub(super) async fn get(service: &Service, incoming: ApiRequest) -> ApiResult {
+    let request = GetQueueRequest { consistency: Some(incoming.query.consistency()?), name: incoming.name };
+    json_response(&Queue::from(
+        service.get_queue(&incoming.context, request).await?.queue.unwrap_or_default(),
+    ))
+}
+
+pub(super) async fn create(service: &Service, incoming: ApiRequest) -> ApiResult {
+    let ApiRequest { name, query, context, .. } = incoming;
+    let config = QueueConfig {
+        query: Some(filter::from_parameters(&query)?.unwrap_or_default()),
+        lease: duration(&query, "lease_ms")?,
+        max_attempts: count(&query, "max_attempts")?,
+        backoff: duration(&query, "backoff_ms")?,
+        max_backoff: duration(&query, "max_backoff_ms")?,
+        order_by: query.nonempty_text("order_by")?.unwrap_or_default().to_owned(),
+        max_in_flight: count(&query, "max_in_flight")?,
+        max_dead_letters: count(&query, "max_dead_letters")?,
+    };
+    let request = CreateQueueRequest { name, config: Some(config), after: query.number("after")? };
+    json_response(&Created { created: service.create_queue(&context, request).await?.created })
+}
+
+pub(super) async fn delete(service: &Service, incoming: ApiRequest) -> ApiResult {
+    service.delete_queue(&incoming.context, DeleteQueueRequest { name: incoming.name }).await?;
+    json_response(&Deleted {})
+}
+
+pub(super) async fn claim(service: &Service, incoming: ApiRequest) -> ApiResult {
+    let ApiRequest { name, query, mut context, .. } = incoming;
+    let max = u32::try_from(query.bounded_number("max", 1, MAX_JOBS as u64)?).unwrap_or(u32::MAX);
+    let wait = match query.number("wait_ms")?.unwrap_or_default() {
+        millis @ ..=MAX_WAIT_MS => Duration::from_millis(millis),
+        _ => return Err(Problem::invalid(format!("wait_ms must be at most {MAX_WAIT_MS}"))),
+    };
+    context.deadline += wait;
+    let request = ClaimRequest { name, max, wait: Some(synod_proto::duration(wait)) };
+    let claimed = service.claim(&context, request).await?;
+    let job = |v1::Job { entry, attempt, receipt }| Job {
+        entry: entry.unwrap_or_default().into(),
+        attempt,
+        receipt,
+    };
+    json_response(&Claimed {
+        jobs: claimed.jobs.into_iter().map(job).collect(),
+        lease_ms: millis(claimed.lease),
+    })
+}
+
+async fn settle(service: &Service, incoming: ApiRequest, action: Action) -> ApiResult {
+    let receipts = incoming.query.texts("receipt").to_vec();
+    let request = SettleRequest { name: incoming.name, receipts, action: Some(action) };
+    json_response(&Settled { lost: service.settle(&incoming.context, request).await?.lost })
+}
+
+pub(super) async fn ack(service: &Service, incoming: ApiRequest) -> ApiResult {
+    settle(service, incoming, Action::Ack(settle_request::Ack {})).await
+}
+
+pub(super) async fn retry(service: &Service, incoming: ApiRequest) -> ApiResult {
+    let delay = incoming.query.number("delay_ms")?.map(|ms| synod_proto::duration(Duration::from_millis(ms)));
+    let error = incoming.query.text("error").unwrap_or_default().to_owned();
+    settle(service, incoming, Action::Retry(settle_request::Retry { delay, error })).await
+}
+
+pub(super) async fn extend(service: &Service, incoming: ApiRequest) -> ApiResult {
+    let lease = duration(&incoming.query, "lease_ms")?;
+    settle(service, incoming, Action::Extend(settle_request::Extend { lease })).await
+}
+
+pub(super) async fn dead_letter(service: &Service, incoming: ApiRequest) -> ApiResult {
+    let error = incoming.query.text("error").unwrap_or_default().to_owned();
+    settle(service, incoming, Action::DeadLetter(settle_request::Reject { error })).await
+}
+
+pub(super) async fn list_dead_letters(service: &Service, incoming: ApiRequest) -> ApiResult {
+    let ApiRequest { name, query, context, .. } = incoming;
+    let request = ListDeadLettersRequest {
+        name,
+        after: query.number("after")?.unwrap_or_default(),
+        limit: u32::try_from(query.bounded_number("limit", DEFAULT_PAGE, MAX_JOBS as u64)?)
+            .unwrap_or(u32::MAX),
+        consistency: Some(query.consistency()?),
+    };
+    let page = service.list_dead_letters(&context, request).await?.dead_letters;
+    let to_json = |v1::DeadLetter { entry, attempts, error }| DeadLetter {
+        entry: entry.unwrap_or_default().into(),
+        attempts,
+        error,
+    };
+    json_response(&DeadLetters { dead_letters: page.into_iter().map(to_json).collect() })
+}
+
+fn selection(incoming: &ApiRequest) -> Result<DeadLettersRequest, Problem> {
+    let (indexes, all) = (incoming.query.numbers("index")?, incoming.query.flag("all")?);
+    if indexes.is_empty() != all {
+        return Err(Problem::invalid("give either index or all=true"));
+    }
+    Ok(DeadLettersRequest { name: incoming.name.clone(), indexes, all })
+}
+
+pub(super) async fn requeue(service: &Service, incoming: ApiRequest) -> ApiResult {
+    let request = selection(&incoming)?;
+    json_response(&Count { count: service.requeue(&incoming.context, request).await?.count })
+}
+
+pub(super) async fn discard(service: &Service, incoming: ApiRequest) -> ApiResult {
+    let request = selection(&incoming)?;
+    json_response(&Count { count: service.discard(&incoming.context, request).await?.count })
+}

@@ -1,0 +1,23 @@
+//! What a member serves: the client API, the admin service and the health port.
+//!
+//! [`service::Service`] implements the client API once; [`grpc`] and [`http`] adapt it to their protocols.
+
+pub mod admin;
+pub(crate) mod backup;
+pub(crate) mod client_port;
+mod convert;
+pub mod entry_json;
+pub mod failure;
+pub(crate) mod grpc;
+pub mod health;
+pub(crate) mod http;
+pub mod listen;
+mod log_id;
+pub(crate) mod metric_labels;
+pub mod proxy;
+mod receipts;
+pub(crate) mod service;
+mod validation;
+pub mod views;
+
+pub(crate) use validation::check_request;

@@ -1,0 +1,286 @@
+//! Opens a tunnel to the best member that responds.
+
+use crate::error_chain;
+use crate::net::connections::tunnel;
+use crate::net::tls;
+use crate::runtime::clock;
+use futures::StreamExt;
+use futures::future::join_all;
+use futures::stream::FuturesUnordered;
+use hyper::Uri;
+use rustix::net::sockopt;
+use rustls::pki_types::ServerName;
+use std::io;
+use std::net::SocketAddr;
+use std::path::{Path, PathBuf};
+use std::str::FromStr;
+use std::sync::Arc;
+use std::time::Duration;
+use synod_proto::v1::{Failure, Reason};
+use tokio::io::{AsyncRead, AsyncWrite};
+use tokio::net::{TcpStream, lookup_host};
+use tokio::time::timeout;
+use tokio_rustls::TlsConnector;
+use xxhash_rust::xxh3::xxh3_64_with_seed;
+
+/// Delay before the next address is tried while the previous ones have not responded (RFC 8305, section 5).
+const ATTEMPT_DELAY: Duration = Duration::from_millis(250);
+/// Timeout of name resolution. With the two passes it stays below the 10 s in which a request must fail.
+const RESOLVE_TIMEOUT: Duration = Duration::from_secs(3);
+/// Timeout of the first pass, in which members may decline.
+const FIRST_PASS_TIMEOUT: Duration = Duration::from_secs(2);
+/// Timeout of the second pass, in which every active member accepts.
+const SECOND_PASS_TIMEOUT: Duration = Duration::from_secs(4);
+/// Idle time before a TCP keepalive probe, and between two.
+const KEEPALIVE_INTERVAL: Duration = Duration::from_secs(5);
+/// Retry hint when no tunnel can be opened.
+const RETRY_UNREACHABLE: Duration = Duration::from_millis(200);
+
+/// A tunnel, with or without TLS.
+pub(super) trait Tunnel: AsyncRead + AsyncWrite + Unpin + Send {}
+
+impl<S: AsyncRead + AsyncWrite + Unpin + Send> Tunnel for S {}
+
+/// The client ports of a log: `https://HOST:PORT`, or `http://HOST:PORT` for `synod dev`; several are separated by commas.
+#[derive(Clone, Debug)]
+pub struct Endpoint {
+    /// Names, which may resolve to several members, or IP addresses; with their ports.
+    hosts: Vec<(String, u16)>,
+    is_tls: bool,
+}
+
+impl FromStr for Endpoint {
+    type Err = String;
+
+    fn from_str(text: &str) -> Result<Endpoint, String> {
+        let is_tls = !text.starts_with("http://");
+        let scheme = if is_tls { "https" } else { "http" };
+        let host = |url: &str| {
+            let uri = url
+                .parse::<Uri>()
+                .ok()
+                .filter(|uri| uri.scheme_str() == Some(scheme) && uri.path() == "/")?;
+            Some((uri.host()?.trim_matches(['[', ']']).to_owned(), uri.port_u16()?))
+        };
+        let hosts = text.split(',').map(host).collect::<Option<_>>();
+        Ok(Endpoint {
+            hosts: hosts.ok_or_else(|| format!("{text:?} is not an endpoint: write https://HOST:PORT"))?,
+            is_tls,
+        })
+    }
+}
+
+/// An address, and the name that its certificate must have.
+type Target<'a> = (SocketAddr, &'a str);
+
+impl Endpoint {
+    /// All addresses, in random order, which spreads the clients over the members.
+    async fn resolve(&self) -> Result<Vec<Target<'_>>, Box<Failure>> {
+        let lookup = |host: (String, u16)| async { timeout(RESOLVE_TIMEOUT, lookup_host(host)).await? };
+        let (mut targets, mut why) = (Vec::new(), String::new());
+        for ((host, _), resolved) in
+            self.hosts.iter().zip(join_all(self.hosts.clone().into_iter().map(lookup)).await)
+        {
+            match resolved {
+                Ok(addresses) => targets.extend(addresses.map(|address| (address, host.as_str()))),
+                Err(error) => {
+                    why = format!(
+                        "cannot resolve {host}: {error}. Check that the log has running pods; a pod with hostNetwork \
+                         needs dnsPolicy: ClusterFirstWithHostNet"
+                    )
+                }
+            }
+        }
+        let seed = clock::random_seed().unwrap_or_default();
+        targets.sort_by_cached_key(|(address, _)| xxh3_64_with_seed(address.to_string().as_bytes(), seed));
+        if targets.is_empty() { Err(unreachable_failure(why)) } else { Ok(targets) }
+    }
+}
+
+/// Where the endpoint comes from.
+#[derive(Clone, Debug)]
+pub enum EndpointSource {
+    /// The command line.
+    Fixed(Endpoint),
+    /// A file, which need not exist yet.
+    File(PathBuf),
+}
+
+/// How to reach the log. The files are read for each connection, because the kubelet rotates them.
+#[derive(Clone, Debug)]
+pub struct Upstream {
+    /// The log's address.
+    pub endpoint: EndpointSource,
+    /// A file with the bearer token.
+    pub token_file: Option<PathBuf>,
+    /// A file with the CAs of the log, as PEM. Required for `https`.
+    pub ca_file: Option<PathBuf>,
+    /// The PaxosCluster as `NAMESPACE/NAME`, if the proxy was injected into a pod. Only error messages use it.
+    pub paxos_cluster: Option<String>,
+}
+
+/// What an attempt needs besides an address.
+struct Dialer {
+    endpoint: Endpoint,
+    token: Option<String>,
+    tls: Option<TlsConnector>,
+}
+
+fn unreachable_failure(why: impl Into<String>) -> Box<Failure> {
+    Failure::new(Reason::Unreachable, why).retry_after(RETRY_UNREACHABLE).into()
+}
+
+fn missing_config_map(cluster: &str) -> Box<Failure> {
+    unreachable_failure(format!(
+        "this pod has no ConfigMap synod.{}: check that the PaxosCluster {cluster} exists (the pod's labels synod.dev/log and \
+         synod.dev/log-namespace name it), and that its spec.access grants the pod's ServiceAccount. A new ConfigMap reaches a \
+         running pod within two minutes",
+        cluster.replace('/', ".")
+    ))
+}
+
+async fn read(what: &str, path: &Path) -> Result<String, Box<Failure>> {
+    tokio::fs::read_to_string(path).await.map_err(|error| {
+        unreachable_failure(format!(
+            "the proxy cannot read {what} from {}: {error}. Create the file: the next connection reads it",
+            path.display()
+        ))
+    })
+}
+
+impl Upstream {
+    /// Opens a tunnel. The failure is what the client's requests should fail with.
+    pub(super) async fn open_tunnel(&self) -> Result<Box<dyn Tunnel>, Box<Failure>> {
+        let dialer = self.dialer().await?;
+        let addresses = dialer.endpoint.resolve().await?;
+        let (host, port) = &dialer.endpoint.hosts[0];
+        let mut failures = Vec::new();
+        for (may_decline, limit) in [(true, FIRST_PASS_TIMEOUT), (false, SECOND_PASS_TIMEOUT)] {
+            failures.clear();
+            if let Ok(Some(tunnel)) =
+                timeout(limit, dialer.race_addresses(&addresses, may_decline, &mut failures)).await
+            {
+                return Ok(tunnel);
+            }
+        }
+        // A member's own reason says more than a failed connection to another one.
+        let failure = failures.into_iter().max_by_key(|failure| match failure.reason() {
+            Reason::Unauthenticated | Reason::PermissionDenied => 2,
+            Reason::Unreachable => 0,
+            _ => 1,
+        });
+        Err(match failure {
+            Some(failure)
+                if matches!(failure.reason(), Reason::Unauthenticated | Reason::PermissionDenied) =>
+            {
+                failure.into()
+            }
+            // The next attempt may reach another member, so this one's state is not final.
+            Some(failure) => {
+                unreachable_failure(format!("no member of {host} accepts a connection: {}", failure.message))
+            }
+            None => unreachable_failure(format!(
+                "no member of {host} responds on port {port}: check its pods and the NetworkPolicies"
+            )),
+        })
+    }
+
+    async fn dialer(&self) -> Result<Dialer, Box<Failure>> {
+        let endpoint = match &self.endpoint {
+            EndpointSource::Fixed(endpoint) => endpoint.clone(),
+            EndpointSource::File(path) => {
+                let text = read("the log's address", path).await;
+                let text = text
+                    .map_err(|failure| self.paxos_cluster.as_deref().map_or(failure, missing_config_map))?;
+                text.trim().parse().map_err(unreachable_failure)?
+            }
+        };
+        let token = match &self.token_file {
+            Some(path) => Some(read("its token", path).await?.trim().to_owned()),
+            None => None,
+        };
+        if token.as_ref().is_some_and(|token| !token.bytes().all(|byte| byte.is_ascii_graphic())) {
+            return Err(Failure::new(
+                Reason::Unauthenticated,
+                "the proxy's token file must contain one token only",
+            )
+            .into());
+        }
+        if !endpoint.is_tls {
+            return Ok(Dialer { endpoint, token, tls: None });
+        }
+        let path = self
+            .ca_file
+            .as_deref()
+            .ok_or_else(|| unreachable_failure("the proxy needs --ca-file for an https endpoint"))?;
+        let config =
+            tls::parse_roots(read("the log's CA", path).await?.as_bytes()).and_then(tls::client_config);
+        let config = config.map_err(|error| {
+            unreachable_failure(format!("{} is not a CA bundle: {error}", path.display()))
+        })?;
+        Ok(Dialer { endpoint, token, tls: Some(TlsConnector::from(Arc::new(config))) })
+    }
+}
+
+impl Dialer {
+    /// Starts an attempt per address, the next one after a delay or a failure. Returns the first tunnel.
+    async fn race_addresses(
+        &self,
+        addresses: &[Target<'_>],
+        may_decline: bool,
+        failures: &mut Vec<Failure>,
+    ) -> Option<Box<dyn Tunnel>> {
+        let (mut addresses, mut attempts) = (addresses.iter(), FuturesUnordered::new());
+        loop {
+            attempts.extend(addresses.next().map(|address| self.attempt(*address, may_decline)));
+            if let Ok(finished) = timeout(ATTEMPT_DELAY, attempts.next()).await {
+                match finished? {
+                    Ok(tunnel) => return Some(tunnel),
+                    Err(failure) => failures.push(*failure),
+                }
+            }
+        }
+    }
+
+    async fn attempt(
+        &self,
+        (address, host): Target<'_>,
+        may_decline: bool,
+    ) -> Result<Box<dyn Tunnel>, Box<Failure>> {
+        let opening = async {
+            if self.tls.is_none() && self.token.is_some() && !address.ip().is_loopback() {
+                return Err(io::Error::other("a token is not sent in plaintext: use an https endpoint"));
+            }
+            let stream = TcpStream::connect(address).await?;
+            stream.set_nodelay(true)?;
+            // An HTTP/1 client sends no pings, and would wait forever for a member whose node is gone.
+            sockopt::set_socket_keepalive(&stream, true)?;
+            sockopt::set_tcp_keepidle(&stream, KEEPALIVE_INTERVAL)?;
+            sockopt::set_tcp_keepintvl(&stream, KEEPALIVE_INTERVAL)?;
+            let mut stream: Box<dyn Tunnel> = match &self.tls {
+                Some(connector) => {
+                    let name = ServerName::try_from(host.to_owned()).map_err(io::Error::other)?;
+                    Box::new(connector.connect(name, stream).await?)
+                }
+                None => Box::new(stream),
+            };
+            let declined =
+                tunnel::request(&mut stream, &address.to_string(), self.token.as_deref(), may_decline)
+                    .await?;
+            Ok((stream, declined))
+        };
+        match opening.await {
+            Ok((stream, None)) => Ok(stream),
+            Ok((_, Some(failure))) => Err(failure.into()),
+            Err(error) => {
+                let advice = match error.kind() {
+                    io::ErrorKind::InvalidData | io::ErrorKind::UnexpectedEof => {
+                        ". Check the endpoint's scheme and name, and the CA"
+                    }
+                    _ => "",
+                };
+                Err(unreachable_failure(format!("{address}: {}{advice}", error_chain(&error))))
+            }
+        }
+    }
+}

@@ -1,0 +1,66 @@
+//! Responds to the requests of a connection that has no tunnel, so that its client learns the cause.
+
+use crate::api::http::error_response;
+use crate::net::connections::{AuthorityRewriter, discard_body, is_grpc};
+use hyper::Request;
+use hyper::body::Incoming;
+use hyper::service::service_fn;
+use hyper_util::rt::{TokioExecutor, TokioIo};
+use hyper_util::server::conn::auto;
+use std::convert::Infallible;
+use std::io;
+use std::pin::{Pin, pin};
+use std::sync::Arc;
+use std::task::{Context, Poll};
+use std::time::Duration;
+use synod_proto::v1::Failure;
+use tokio::io::{AsyncRead, ReadBuf};
+use tokio::net::UnixStream;
+use tokio::net::unix::OwnedReadHalf;
+use tokio::sync::Notify;
+use tokio::time::timeout;
+
+/// How long the connection waits for a first request, and then for the client to read the responses.
+const LINGER: Duration = Duration::from_secs(2);
+
+/// Fails every request with `failure`. The connection closes after the first one, so that a retry opens a tunnel again.
+pub(super) async fn serve(client: UnixStream, failure: Failure) {
+    let requested = Arc::new(Notify::new());
+    let service = service_fn(|request: Request<Incoming>| {
+        let path = request.uri().path();
+        let is_append = path.contains("Log/Append") || (path == "/v1/entries" && request.method() == "POST");
+        let failure = if is_append { failure.clone().of_append() } else { failure.clone() };
+        let (response, requested) = (error_response(failure, !is_grpc(&request)), requested.clone());
+        async move {
+            discard_body(request.version(), request.into_body()).await;
+            requested.notify_one();
+            Ok::<_, Infallible>(response)
+        }
+    });
+    let (reader, writer) = client.into_split();
+    let client = tokio::io::join(RewritingReader(reader, AuthorityRewriter::new()), writer);
+    let builder = auto::Builder::new(TokioExecutor::new());
+    let mut serving = pin!(builder.serve_connection(TokioIo::new(client), service));
+    tokio::select! {
+        _ = serving.as_mut() => return,
+        _ = timeout(LINGER, requested.notified()) => {}
+    }
+    serving.as_mut().graceful_shutdown();
+    // The client may be gone.
+    drop(timeout(LINGER, serving).await);
+}
+
+struct RewritingReader(OwnedReadHalf, AuthorityRewriter);
+
+impl AsyncRead for RewritingReader {
+    fn poll_read(
+        mut self: Pin<&mut Self>,
+        context: &mut Context<'_>,
+        buffer: &mut ReadBuf<'_>,
+    ) -> Poll<io::Result<()>> {
+        let before = buffer.filled().len();
+        let polled = Pin::new(&mut self.0).poll_read(context, buffer);
+        self.1.edit(&mut buffer.filled_mut()[before..]);
+        polled
+    }
+}

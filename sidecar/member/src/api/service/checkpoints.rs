@@ -1,0 +1,172 @@
+//! Saving, fetching and listing checkpoints.
+
+use super::permits::Permit;
+use super::read::consistency;
+use super::read::flow_control::{SLOW_READER_TIMEOUT, with_flow_control};
+use super::{RequestContext, ResponseStream, Service};
+use crate::api::failure::{self, Result, invalid};
+use crate::maintenance::checkpoints::{Error, Upload, from_proto, to_proto};
+use bytes::Bytes;
+use futures::StreamExt;
+use std::time::Duration;
+use synod_log::{Digest, Index};
+use synod_proto::v1::{
+    Failure, FetchCheckpointRequest, FetchCheckpointResponse, ListCheckpointsRequest,
+    ListCheckpointsResponse, ListedCheckpoint, Reason, ResumeRequest, ResumeResponse, SaveBegin,
+};
+
+/// Number of fetches that one member serves at a time.
+pub(super) const MAX_FETCHES: usize = 64;
+/// Number of a member's concurrent uploads that remote clients may use; the others are reserved for its own pod.
+pub(super) const MAX_REMOTE_UPLOADS: usize = 4;
+/// Timeout for the next chunk of an upload.
+pub(in crate::api) const CHUNK_TIMEOUT: Duration = Duration::from_secs(30);
+/// Retry hint when too many transfers are in progress.
+const BUSY_RETRY_HINT: Duration = Duration::from_millis(500);
+
+impl Service {
+    /// Starts or resumes an upload. The adapter feeds it, since the framing of chunks depends on the protocol, and holds
+    /// the permit meanwhile.
+    pub(in crate::api) async fn begin_checkpoint(
+        &self,
+        context: &RequestContext,
+        begin: SaveBegin,
+    ) -> Result<(Upload, Option<Permit>)> {
+        let permit = context.grant().map(|grant| self.remote_uploads.try_acquire(Some(grant))).transpose();
+        let permit = permit.map_err(|limit| {
+            let message =
+                format!("{limit} checkpoints are already being saved by remote clients: retry later");
+            failure::rejected(Reason::Backpressure, message).retry_after(BUSY_RETRY_HINT)
+        })?;
+        let SaveBegin { index, length, digest, offset } = begin;
+        let announced = match (length, parse_digest(&digest)?) {
+            (Some(length), Some(digest)) => {
+                Some(synod_log::value::Checkpoint { index: Index(index), length, digest })
+            }
+            (None, None) => None,
+            _ => return Err(invalid("give the length and the digest of the state, or neither")),
+        };
+        Ok((self.checkpoints.begin(Index(index), announced, offset).await?, permit))
+    }
+
+    pub(in crate::api) async fn resume_checkpoint(
+        &self,
+        _: &RequestContext,
+        request: ResumeRequest,
+    ) -> Result<ResumeResponse> {
+        let checkpoint = from_proto(request.checkpoint);
+        let checkpoint =
+            checkpoint.ok_or_else(|| invalid("name the state by its index, length and SHA-256"))?;
+        Ok(ResumeResponse { bytes: self.checkpoints.received_bytes(&checkpoint) })
+    }
+
+    pub(in crate::api) async fn fetch_checkpoint(
+        &self,
+        context: &RequestContext,
+        request: FetchCheckpointRequest,
+    ) -> Result<ResponseStream<FetchCheckpointResponse>> {
+        let FetchCheckpointRequest { index, digest, offset, consistency } = request;
+        let (index, digest) = (index.map(Index), parse_digest(&digest)?);
+        let permit = self.fetches.try_acquire(context.grant()).map_err(|limit| {
+            let message =
+                format!("{limit} checkpoints are already being fetched from this member: retry later");
+            failure::rejected(Reason::Backpressure, message).retry_after(BUSY_RETRY_HINT)
+        })?;
+        let fresh = || consistency::read_point(&self.shared, consistency, context.deadline);
+        let found = match digest {
+            None => {
+                fresh().await?;
+                self.checkpoints.find(index, None).await?
+            }
+            // A client that resumes a download already knows the checkpoint, so no fresh view is needed first. A member
+            // that has just started may not have applied yet what it served before.
+            Some(_) => match self.checkpoints.find(index, digest).await {
+                Err(Error::Unknown) => {
+                    fresh().await.map_err(|_| Error::Behind)?;
+                    self.checkpoints.find(index, digest).await?
+                }
+                found => found?,
+            },
+        };
+        if offset > found.length {
+            return Err(invalid("the offset is beyond the end of the state"));
+        }
+        let head = FetchCheckpointResponse { checkpoint: Some(to_proto(&found)), chunk: Bytes::new() };
+        let chunks = self.checkpoints.read(found, offset).map(move |chunk| {
+            // The transfer counts until the last chunk is sent.
+            let _permit = &permit;
+            Ok(FetchCheckpointResponse { checkpoint: None, chunk: chunk? })
+        });
+        let shared = self.shared.clone();
+        let chunks =
+            futures::stream::iter([Ok(head)]).chain(chunks.take_until(async move { shared.stopped().await }));
+        let slow = |_: &FetchCheckpointResponse| {
+            let message =
+                "the client read nothing for a minute: fetch again from the offset that it has reached";
+            failure::rejected(Reason::SlowReader, message)
+        };
+        Ok(Box::pin(with_flow_control(chunks, SLOW_READER_TIMEOUT, slow)))
+    }
+
+    pub(in crate::api) async fn list_checkpoints(
+        &self,
+        context: &RequestContext,
+        request: ListCheckpointsRequest,
+    ) -> Result<ListCheckpointsResponse> {
+        consistency::read_point(&self.shared, request.consistency, context.deadline).await?;
+        let listed = self.checkpoints.list().await?;
+        let listed = listed.iter().map(|listed| ListedCheckpoint {
+            checkpoint: Some(to_proto(&listed.checkpoint)),
+            here: listed.here,
+        });
+        Ok(ListCheckpointsResponse { checkpoints: listed.collect() })
+    }
+}
+
+/// Parses a SHA-256; `None` if the client gave none.
+pub(in crate::api) fn parse_digest(bytes: &[u8]) -> Result<Option<Digest>> {
+    match bytes.try_into() {
+        Ok(digest) => Ok(Some(Digest(digest))),
+        Err(_) if bytes.is_empty() => Ok(None),
+        Err(_) => Err(invalid("a digest is a SHA-256: 32 bytes")),
+    }
+}
+
+/// The error for a client that sends no further chunk.
+pub(in crate::api) fn stalled() -> Failure {
+    let message =
+        format!("no chunk arrived for {} s: resume the upload with a new request", CHUNK_TIMEOUT.as_secs());
+    failure::rejected(Reason::Stalled, message)
+}
+
+impl From<Error> for Box<Failure> {
+    fn from(error: Error) -> Box<Failure> {
+        if matches!(error, Error::Disk { .. }) {
+            tracing::error!(%error, "cannot store a checkpoint");
+        }
+        Box::new(to_failure(&error))
+    }
+}
+
+fn to_failure(error: &Error) -> Failure {
+    let with_reason = |reason| failure::rejected(reason, error);
+    match error {
+        Error::Full { .. } => with_reason(Reason::DiskFull),
+        Error::Disk { .. } => with_reason(Reason::Disk),
+        Error::Mismatch => with_reason(Reason::Mismatch),
+        Error::Offset { .. } => with_reason(Reason::Offset),
+        Error::BeyondTail { tail } => Failure { tail: Some(tail.0), ..with_reason(Reason::BeyondTail) },
+        Error::Compacted { first } => failure::compacted(*first, None),
+        Error::Superseded { newest } => {
+            Failure { checkpoint: Some(newest.0), ..with_reason(Reason::Superseded) }
+        }
+        Error::Busy => with_reason(Reason::Backpressure).retry_after(BUSY_RETRY_HINT),
+        Error::TooSlow => with_reason(Reason::Stalled),
+        Error::Unknown => with_reason(Reason::NoCheckpoint),
+        Error::Behind => with_reason(Reason::Behind).retry_after(BUSY_RETRY_HINT),
+        Error::NoSource(_) => with_reason(Reason::NoSource),
+        Error::Request(error) => failure::request_error(error),
+        Error::NotActive => with_reason(Reason::NotActive),
+        Error::Stopping => failure::stopping(),
+    }
+}

@@ -1,0 +1,388 @@
+//! Appends, sessions, reads and subscriptions.
+
+use super::read::flow_control::{SLOW_READER_TIMEOUT, with_flow_control};
+use super::read::pages::{self, PAGE, PagePermit, PageReader};
+use super::read::subscription::{self, Format, Subscription};
+use super::read::{consistency, filter};
+use super::session_quota::Owner;
+use super::{RequestContext, ResponseStream, Service, trace_headers};
+use crate::api::convert;
+use crate::api::failure::{self, Result, ensure_active};
+use crate::net::connections::ResponseMemory;
+use crate::net::spans;
+use crate::replica::driver::{Handle, PageSize};
+use crate::replica::indexer;
+use crate::replica::tag_index::IndexRange;
+use crate::runtime::clock;
+use futures::TryStreamExt;
+use std::sync::Arc;
+use synod_log::query::Query;
+use synod_log::state_machine::Reply;
+use synod_log::value::{Identity, Operation, SessionOperation};
+use synod_paxos::{Index, Rejection, SessionId};
+use synod_proto::v1::subscribe_request::Start;
+use synod_proto::v1::{
+    self, AppendRequest, AppendResponse, CloseSessionRequest, CloseSessionResponse, Entry,
+    OpenSessionRequest, OpenSessionResponse, ReadBatchRequest, ReadBatchResponse, ReadRange, ReadRequest,
+    ReadResponse, Reason, SubscribeRequest, SubscribeResponse, TailRequest, TailResponse,
+};
+use tokio::time::Instant;
+
+/// Approximate limits of the largest page that can be requested.
+const MAX_PAGE: PageSize = PageSize { entries: 4_096, bytes: 1 << 20 };
+/// Largest number of ranges in one batch of reads.
+const MAX_RANGES: usize = 256;
+/// Largest number of them that are read from the disk, one after the other, while the batch holds a page permit.
+const MAX_STORED_RANGES: usize = 16;
+/// Approximate memory that an entry or a header takes besides its own bytes.
+const ITEM_OVERHEAD: usize = 96;
+
+/// An append that has passed validation and admission control.
+pub(in crate::api) enum PreparedAppend {
+    /// It must be proposed.
+    New(Operation),
+    /// It is a duplicate of one in the log, which had this response.
+    Duplicate(AppendResponse),
+}
+
+/// A page, with the permits that bound the memory of pages.
+pub(in crate::api) struct Page<T = ReadResponse> {
+    pub(in crate::api) response: T,
+    /// To be held until the client has read the page.
+    pub(in crate::api) memory: ResponseMemory,
+    /// To be held until the page counts against the response budget.
+    pub(in crate::api) permit: Option<PagePermit>,
+}
+
+impl Service {
+    /// Validates and admits an append.
+    pub(in crate::api) async fn prepare_append(
+        &self,
+        context: &RequestContext,
+        handle: &Handle,
+        mut request: AppendRequest,
+    ) -> Result<PreparedAppend> {
+        if let Some(remote) = &context.remote {
+            remote.scope_append(&mut request)?;
+            // The other half is reserved for the member's own pod.
+            let [(bytes_in_flight, limit), _] = handle.queue_usage();
+            if bytes_in_flight > limit / 2 {
+                return Err(failure::rejection(&Rejection::Backpressure).into());
+            }
+        }
+        ensure_active(&self.shared)?;
+        let operation = convert::append(request, || self.shared.cluster())?;
+        match self.ensure_space() {
+            Ok(()) => Ok(PreparedAppend::New(operation)),
+            // Recognizing a duplicate needs no space, so a retry gets its response even on a full disk.
+            Err(full) => {
+                self.duplicate_response(context, &operation).await.map(PreparedAppend::Duplicate).ok_or(full)
+            }
+        }
+    }
+
+    /// The original response, if the append is a duplicate of one in the log.
+    async fn duplicate_response(
+        &self,
+        context: &RequestContext,
+        operation: &Operation,
+    ) -> Option<AppendResponse> {
+        let mut append = operation.as_append().filter(|append| append.identity != Identity::None)?.clone();
+        let handle = self.shared.handle();
+        if let Some(reply) = handle.duplicate_reply(append.clone()).await {
+            return Some(convert::append_response(reply));
+        }
+        append.index_key();
+        let (first, entry) = indexer::find_key(&handle, append.indexed_key()?.key, context.deadline).await?;
+        append.retry_of(first, &entry)?.ok().map(convert::append_response)
+    }
+
+    pub(in crate::api) async fn append(
+        &self,
+        context: &RequestContext,
+        request: AppendRequest,
+    ) -> Result<AppendResponse> {
+        let handle = self.shared.handle();
+        let operation = match self
+            .prepare_append(context, &handle, request)
+            .await
+            .map_err(|failure| failure.of_append())?
+        {
+            PreparedAppend::New(operation) => operation,
+            PreparedAppend::Duplicate(response) => return Ok(response),
+        };
+        let operation =
+            trace_headers::inject(operation, context.trace.as_ref(), handle.summary().settings.as_ref());
+        let outcome = match &context.remote {
+            None => handle.propose_and_wait(operation, Some(context.deadline)).await,
+            Some(remote) => {
+                handle
+                    .propose_or_cancel(operation, Some(context.deadline), remote.wait_for_leader_loss())
+                    .await
+            }
+        };
+        Ok(convert::append_response(outcome.map_err(|error| failure::append_error(&error))?))
+    }
+
+    async fn execute(&self, context: &RequestContext, operation: Operation) -> Result<Reply> {
+        ensure_active(&self.shared)?;
+        self.ensure_space()?;
+        Ok(self.shared.handle().propose_and_wait(operation, Some(context.deadline)).await?)
+    }
+
+    pub(in crate::api) async fn open_session(
+        &self,
+        context: &RequestContext,
+        _: OpenSessionRequest,
+    ) -> Result<OpenSessionResponse> {
+        let owner = context.grant().map_or(Owner::User(context.uid), |grant| Owner::Grant(grant.to_owned()));
+        if let Some(settings) = &self.shared.handle().status().await?.status.settings {
+            self.sessions.check_quota(owner.clone(), settings)?;
+        }
+        let operation = match &context.remote {
+            None => SessionOperation::Open,
+            Some(remote) => {
+                let random =
+                    clock::random_seed().map_err(|error| failure::rejected(Reason::Internal, error))?;
+                SessionOperation::OpenAs { session: remote.session_id(random) }
+            }
+        };
+        match self.execute(context, Operation::Session(operation)).await? {
+            Reply::SessionOpened(session) => {
+                self.sessions.record_open(owner, session);
+                Ok(OpenSessionResponse { session: session.0 })
+            }
+            other => unreachable!("the core opened a session with {other:?}"),
+        }
+    }
+
+    pub(in crate::api) async fn close_session(
+        &self,
+        context: &RequestContext,
+        request: CloseSessionRequest,
+    ) -> Result<CloseSessionResponse> {
+        let session = SessionId(request.session);
+        context.remote.as_ref().map_or(Ok(()), |remote| remote.check_session(session))?;
+        self.execute(context, Operation::Session(SessionOperation::Close { session })).await?;
+        self.sessions.closed(session);
+        Ok(CloseSessionResponse {})
+    }
+
+    pub(in crate::api) async fn read_batch(
+        &self,
+        context: &RequestContext,
+        ReadBatchRequest { ranges, consistency }: ReadBatchRequest,
+    ) -> Result<Page<ReadBatchResponse>> {
+        let read_permit = self.read_permit(context)?;
+        if !(1..=MAX_RANGES).contains(&ranges.len()) {
+            return Err(failure::invalid(format!(
+                "a batch has 1 to {MAX_RANGES} ranges, not {}",
+                ranges.len()
+            )));
+        }
+        if ranges.iter().any(|range| range.from == 0) {
+            return Err(index_zero());
+        }
+        let (handle, last) = consistency::read_point(&self.shared, consistency, context.deadline).await?;
+        let permit = pages::acquire_permit().await;
+        let (pages, bytes) = read_ranges(&handle, ranges, last).await;
+        let bytes = bytes + pages.len() * ITEM_OVERHEAD;
+        let memory = ResponseMemory { bytes, read_permit: Some(Arc::new(read_permit)) };
+        Ok(Page { response: ReadBatchResponse { pages }, memory, permit })
+    }
+
+    pub(in crate::api) async fn read(&self, context: &RequestContext, request: ReadRequest) -> Result<Page> {
+        let ReadRequest { from, limit, max_bytes, reverse, consistency, query } = request;
+        let query = parse_filter(query)?;
+        let read_permit = self.read_permit(context)?;
+        if from == 0 && !reverse {
+            return Err(index_zero());
+        }
+        let (handle, last) = consistency::read_point(&self.shared, consistency, context.deadline).await?;
+        let bounds = PageSize {
+            entries: clamp(limit, PAGE.entries, MAX_PAGE.entries),
+            bytes: clamp(u64::from(max_bytes), PAGE.bytes, MAX_PAGE.bytes),
+        };
+        let newest = if from == 0 { last } else { last.min(Index(from)) };
+        let (entries, next, through, permit) = if reverse {
+            let (entries, oldest, permit) =
+                read_backwards(&handle, query, newest, bounds, context.deadline).await?;
+            // When reading backwards, nothing follows the first retained entry.
+            (entries, if oldest <= handle.first_index() { 0 } else { oldest.0 - 1 }, newest, permit)
+        } else {
+            let range = IndexRange { after: Index(from).previous(), through: last };
+            let (entries, through, permit) =
+                read_forwards(&handle, query, range, bounds, context.deadline).await?;
+            (entries, through.next().0, through.min(last), permit)
+        };
+        let bytes = entries.iter().map(memory_size).sum();
+        Ok(Page {
+            response: ReadResponse {
+                entries,
+                next,
+                first_index: handle.first_index().0,
+                last_index: last.0,
+                through: through.0,
+            },
+            memory: ResponseMemory { bytes, read_permit: Some(Arc::new(read_permit)) },
+            permit,
+        })
+    }
+
+    pub(in crate::api) async fn subscribe(
+        &self,
+        context: &RequestContext,
+        request: SubscribeRequest,
+    ) -> Result<ResponseStream<SubscribeResponse>> {
+        self.subscribe_as(context, request, Format::Entries).await
+    }
+
+    /// As [`Service::subscribe`], with messages that only the gRPC codec can send.
+    pub(in crate::api) async fn subscribe_encoded(
+        &self,
+        context: &RequestContext,
+        request: SubscribeRequest,
+    ) -> Result<ResponseStream<SubscribeResponse>> {
+        // Traces need the headers of each entry.
+        let format = if spans::is_exporting() { Format::Entries } else { Format::EncodedPages };
+        self.subscribe_as(context, request, format).await
+    }
+
+    async fn subscribe_as(
+        &self,
+        context: &RequestContext,
+        mut request: SubscribeRequest,
+        format: Format,
+    ) -> Result<ResponseStream<SubscribeResponse>> {
+        let query = parse_filter(request.query.take())?;
+        if let Some(Start::Consumer(name)) = &request.start {
+            context.check_consumer(name)?;
+        }
+        let permit = self.subscriber_permit(context)?;
+        let subscription =
+            Subscription::begin(self.shared.clone(), request, query, format, permit, context.deadline)
+                .await?;
+        let state = (subscription, context.trace.clone());
+        let messages = futures::stream::try_unfold(state, |(mut subscription, trace)| async move {
+            let message = subscription.message().await?;
+            if let Some(message) = &message {
+                trace_headers::record_deliveries(&message.response, trace.as_ref());
+            }
+            Ok(message.map(|message| (message, (subscription, trace))))
+        });
+        let messages = with_flow_control(messages, SLOW_READER_TIMEOUT, subscription::slow_reader_failure);
+        Ok(Box::pin(messages.map_ok(|message| message.response)))
+    }
+
+    pub(in crate::api) async fn tail(
+        &self,
+        context: &RequestContext,
+        request: TailRequest,
+    ) -> Result<TailResponse> {
+        let _permit = self.read_permit(context)?;
+        let (handle, last) =
+            consistency::read_point(&self.shared, request.consistency, context.deadline).await?;
+        Ok(TailResponse { last_index: last.0, first_index: handle.first_index().0 })
+    }
+}
+
+fn index_zero() -> Box<v1::Failure> {
+    failure::rejected(Reason::Index, "indexes begin at 1: read from 1 for the whole log").into()
+}
+
+/// A requested limit, where 0 means the default.
+fn clamp(wanted: u64, default: usize, max: usize) -> usize {
+    match wanted {
+        0 => default,
+        wanted => usize::try_from(wanted).unwrap_or(max).min(max),
+    }
+}
+
+/// Returns a page for each range, empty if it is not served, and the memory of their entries in bytes.
+async fn read_ranges(handle: &Handle, ranges: Vec<ReadRange>, last: Index) -> (Vec<ReadResponse>, usize) {
+    let (mut pages, mut bytes, mut stored) = (vec![ReadResponse::default(); ranges.len()], 0, 0);
+    for (page, range) in pages.iter_mut().zip(ranges) {
+        let is_stored = range.from <= last.0 && !handle.is_cached(Index(range.from));
+        stored += usize::from(is_stored);
+        if bytes >= MAX_PAGE.bytes || (is_stored && stored > MAX_STORED_RANGES) {
+            continue;
+        }
+        match read_range(handle, range, last, MAX_PAGE.bytes - bytes).await {
+            Ok(found) => *page = found,
+            Err(failure) if failure.reason() == Reason::Compacted => {}
+            // Each further damaged row would wait for its repair.
+            Err(_) => stored = MAX_STORED_RANGES,
+        }
+        bytes += page.entries.iter().map(memory_size).sum::<usize>();
+    }
+    (pages, bytes)
+}
+
+/// Returns one page of a batch, which takes about `max_bytes` of memory at most.
+async fn read_range(
+    handle: &Handle,
+    range: ReadRange,
+    last: Index,
+    max_bytes: usize,
+) -> Result<ReadResponse> {
+    let limit = clamp(range.limit, PAGE.entries, MAX_PAGE.entries).min(max_bytes.div_ceil(ITEM_OVERHEAD));
+    let mut reader = PageReader { handle: handle.clone(), next: Index(range.from) };
+    let entries =
+        reader.page_or_end(last, PageSize { entries: limit, bytes: max_bytes.min(PAGE.bytes) }).await?;
+    let (next, through) = (reader.next.0, reader.next.previous().min(last).0);
+    Ok(ReadResponse { entries, next, first_index: handle.first_index().0, last_index: last.0, through })
+}
+
+/// The query of a read or subscription; `None` if it matches every entry.
+fn parse_filter(query: Option<v1::Query>) -> Result<Option<Query>> {
+    query.filter(|query| !query.items.is_empty()).map(|query| convert::query(Some(query))).transpose()
+}
+
+/// Returns the first page of `range`, the index up to which it is complete, and its permit.
+async fn read_forwards(
+    handle: &Handle,
+    query: Option<Query>,
+    range: IndexRange,
+    bounds: PageSize,
+    deadline: Instant,
+) -> Result<(Vec<Entry>, Index, Option<PagePermit>)> {
+    if let Some(query) = query {
+        let (found, permit) = filter::first_matches(handle, &query, range, bounds, deadline).await?;
+        let through = found.through;
+        return Ok((found.into_messages(), through, permit));
+    }
+    let permit = pages::acquire_permit().await;
+    let mut reader = PageReader { handle: handle.clone(), next: range.after.next() };
+    let entries = reader.page_or_end(range.through, bounds).await?;
+    Ok((entries, reader.next.previous(), permit))
+}
+
+/// Returns the page that ends at `newest`, newest first, the index down to which it is complete, and its permit.
+async fn read_backwards(
+    handle: &Handle,
+    query: Option<Query>,
+    newest: Index,
+    bounds: PageSize,
+    deadline: Instant,
+) -> Result<(Vec<Entry>, Index, Option<PagePermit>)> {
+    if let Some(query) = query {
+        let (found, permit) = filter::last_matches(handle, &query, newest, bounds, deadline).await?;
+        let oldest = found.through;
+        return Ok((found.into_messages(), oldest, permit));
+    }
+    let permit = pages::acquire_permit().await;
+    let entries = match newest < handle.first_index() {
+        true => Vec::new(),
+        false => PageReader::page_backwards(handle, newest, bounds).await?,
+    };
+    let oldest = Index(entries.last().map_or(0, |oldest| oldest.index));
+    Ok((entries, oldest, permit))
+}
+
+/// Approximate memory that an entry of a page takes, in bytes.
+fn memory_size(entry: &Entry) -> usize {
+    let headers: usize =
+        entry.headers.iter().map(|(name, value)| name.len() + value.len() + ITEM_OVERHEAD).sum();
+    let tags: usize = entry.tags.iter().map(|tag| tag.len() + ITEM_OVERHEAD).sum();
+    entry.payload.len() + ITEM_OVERHEAD + headers + entry.r#type.len() + tags
+}

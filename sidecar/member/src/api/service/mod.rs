@@ -1,0 +1,143 @@
+//! The client API, independent of the protocol.
+//!
+//! Each request is a method of [`Service`] that takes a [`RequestContext`] and the request's message. Limits, admission
+//! control and errors are decided here, so they are the same over gRPC and HTTP.
+
+pub(super) mod checkpoints;
+pub(super) mod cluster;
+mod consumers;
+pub(super) mod log;
+mod permits;
+pub(crate) mod queues;
+mod read;
+pub(super) mod scope;
+mod session_quota;
+mod trace_headers;
+
+use super::failure::{self, Result};
+use crate::maintenance::checkpoints::Checkpoints;
+use crate::net::connections::Caller;
+use crate::net::spans::Trace;
+use crate::replica::shared::Shared;
+use futures::Stream;
+use permits::{Permit, Permits};
+use scope::Remote;
+use session_quota::SessionQuotas;
+use std::pin::Pin;
+use std::sync::Arc;
+use std::time::Duration;
+use synod_proto::v1::Reason;
+use tokio::time::Instant;
+use tonic::Extensions;
+
+/// Largest number of subscriptions, role watches and waiting claims of one member (docs: reliability.md, "Bounds").
+const MAX_SUBSCRIBERS: usize = 1_024;
+/// Largest number of concurrent reads at one member. Each holds up to two pages that its client has not read yet, or
+/// waits for a read point.
+const MAX_READS: usize = 1_024;
+/// Timeout of a request that sets none.
+const DEFAULT_TIMEOUT: Duration = Duration::from_secs(30);
+
+/// The messages of a streaming response. An error is the last item.
+pub(super) type ResponseStream<T> = Pin<Box<dyn Stream<Item = Result<T>> + Send>>;
+
+/// What the service knows about a request besides its message.
+#[derive(Clone, Debug)]
+pub(super) struct RequestContext {
+    /// When to stop waiting and respond with an error.
+    pub(super) deadline: Instant,
+    /// The trace that the request belongs to.
+    trace: Option<Trace>,
+    /// The client's user id, if the system reports it.
+    uid: Option<u32>,
+    /// Set on the client port.
+    pub(super) remote: Option<Remote>,
+}
+
+impl RequestContext {
+    /// The context of a request with these extensions and the client's `timeout`.
+    ///
+    /// The deadline is slightly before the client's own, because an error with a reason is more useful than a bare
+    /// "deadline exceeded". On a busy machine either side may be some tens of milliseconds late.
+    pub(super) fn new(extensions: &Extensions, timeout: Option<Duration>) -> RequestContext {
+        let with_margin = |timeout: Duration| timeout - (timeout / 10).min(Duration::from_millis(100));
+        RequestContext {
+            deadline: Instant::now() + timeout.map_or(DEFAULT_TIMEOUT, with_margin),
+            trace: extensions.get().cloned(),
+            uid: extensions.get().and_then(Caller::uid),
+            remote: extensions.get().cloned(),
+        }
+    }
+
+    /// The name of a remote client's grant.
+    fn grant(&self) -> Option<&str> {
+        self.remote.as_ref().map(|remote| remote.principal.grant.name.as_str())
+    }
+
+    /// Fails unless the client may use this consumer.
+    fn check_consumer(&self, name: &str) -> Result<()> {
+        self.remote.as_ref().map_or(Ok(()), |remote| remote.check_name("consumer", name))
+    }
+
+    /// Fails unless the client may use this queue.
+    fn check_queue(&self, name: &str) -> Result<()> {
+        self.remote.as_ref().map_or(Ok(()), |remote| remote.check_name("queue", name))
+    }
+
+    /// Whether the consumer or queue with this name is listed to the client.
+    fn may_see(&self, name: &str) -> bool {
+        self.remote.as_ref().is_none_or(|remote| remote.principal.grant.owns_consumer(name))
+    }
+}
+
+/// The client API of one member. All its listeners share it.
+pub(crate) struct Service {
+    pub(super) shared: Arc<Shared>,
+    checkpoints: Checkpoints,
+    subscribers: Permits,
+    reads: Permits,
+    fetches: Permits,
+    remote_uploads: Permits,
+    sessions: SessionQuotas,
+    dispatchers: queues::Dispatchers,
+}
+
+impl Service {
+    /// The service of the member that `checkpoints` belongs to.
+    pub(crate) fn new(checkpoints: Checkpoints) -> Service {
+        Service {
+            shared: checkpoints.shared().clone(),
+            checkpoints,
+            subscribers: Permits::new(MAX_SUBSCRIBERS),
+            reads: Permits::new(MAX_READS),
+            fetches: Permits::new(checkpoints::MAX_FETCHES),
+            remote_uploads: Permits::new(checkpoints::MAX_REMOTE_UPLOADS),
+            sessions: SessionQuotas::default(),
+            dispatchers: queues::Dispatchers::default(),
+        }
+    }
+
+    /// Fails with `DISK_FULL` if the log must not grow.
+    fn ensure_space(&self) -> Result<()> {
+        self.shared.space().rejection_reason().map_or(Ok(()), |why| Err(failure::disk_full(why).into()))
+    }
+
+    /// Acquires a permit to read or to wait for a read point.
+    fn read_permit(&self, context: &RequestContext) -> Result<Permit> {
+        self.reads.try_acquire(context.grant()).map_err(|limit| {
+            let message = format!("{limit} reads are already in flight: read their responses, or retry");
+            failure::rejected(Reason::Backpressure, message)
+                .retry_after(failure::BACKPRESSURE_RETRY_HINT)
+                .into()
+        })
+    }
+
+    fn subscriber_permit(&self, context: &RequestContext) -> Result<Permit> {
+        self.subscribers.try_acquire(context.grant()).map_err(|limit| {
+            let message = format!(
+                "{limit} subscriptions, role watches and waiting claims are open already: close some, or use another member"
+            );
+            failure::rejected(Reason::Subscribers, message).into()
+        })
+    }
+}

@@ -1,0 +1,271 @@
+//! Claims: the waiting and the I/O around the resolver's [`Lookahead`], which decides what a claim proposes.
+
+use super::status::QueueState;
+use super::{config, execute, read_entries, unknown_queue};
+use crate::api::failure::{self, Result, ensure_active};
+use crate::api::service::read::{consistency, filter};
+use crate::api::service::{RequestContext, Service};
+use crate::api::{convert, log_id, receipts};
+use crate::replica::driver::{Handle, PageSize};
+use crate::replica::shared::Shared;
+use crate::replica::tag_index::IndexRange;
+use futures::future::OptionFuture;
+use parking_lot::Mutex;
+use std::collections::HashMap;
+use std::sync::Arc;
+use std::time::Duration;
+use synod_log::resolver::{ClaimStep, Lookahead};
+use synod_log::state_machine::queues::{Lease, QueueAction, QueueReply, Scan};
+use synod_log::{ClusterId, Index, limits};
+use synod_proto::v1::{ClaimRequest, ClaimResponse, Job, Reason};
+use tokio::sync::watch;
+use tokio::time::Instant;
+
+/// The longest time that a claim may wait for a job.
+const MAX_WAIT: Duration = Duration::from_secs(300);
+/// A claim stops waiting at most this long before its deadline, so that it has time to lease a job that arrives last.
+const PROPOSAL_TIME: Duration = Duration::from_secs(1);
+/// Entries and bytes that are read at once to find the next jobs.
+const LOOKAHEAD_PAGE: PageSize = PageSize { entries: 1_024, bytes: 1 << 20 };
+/// Pause before a waiting claim looks again after a change of the log that brought it nothing.
+const IDLE_DELAY: Duration = Duration::from_millis(1);
+
+/// Pause before a claim looks again at a queue whose next jobs were trimmed.
+const TRIM_DELAY: Duration = Duration::from_millis(10);
+
+/// The dispatchers of the queues from which jobs were claimed through this member, by log and queue id.
+#[derive(Default)]
+pub(in crate::api::service) struct Dispatchers(Mutex<HashMap<(ClusterId, u64), Arc<Dispatcher>>>);
+
+/// What the claims on one queue share at one member.
+#[derive(Default)]
+struct Dispatcher {
+    lookahead: tokio::sync::Mutex<Lookahead>,
+    /// Held by the waiting claim that is first in line; only that one watches the log.
+    first_in_line: tokio::sync::Mutex<()>,
+    /// Number of jobs that the claims in flight ask for.
+    demand: watch::Sender<usize>,
+}
+
+/// A claim's share of [`Dispatcher::demand`].
+struct Demand<'a>(&'a Dispatcher, usize);
+
+impl Drop for Demand<'_> {
+    fn drop(&mut self) {
+        self.0.demand.send_modify(|demand| *demand -= self.1);
+    }
+}
+
+impl Dispatchers {
+    fn get(&self, log: ClusterId, queue: u64) -> Arc<Dispatcher> {
+        let mut all = self.0.lock();
+        // Those of deleted queues are dropped here, along with the other unused ones.
+        if all.len() >= 2 * limits::QUEUES {
+            all.retain(|_, dispatcher| Arc::strong_count(dispatcher) > 1);
+        }
+        all.entry((log, queue)).or_default().clone()
+    }
+}
+
+/// One request for jobs.
+struct Claim<'a> {
+    shared: &'a Shared,
+    handle: Handle,
+    log: ClusterId,
+    context: &'a RequestContext,
+    name: &'a str,
+    max: u32,
+    /// When it stops waiting for a job.
+    wait_until: Instant,
+    /// Whether this member has confirmed that it has applied everything that was acknowledged before the request.
+    is_current: bool,
+}
+
+/// What a claim does next.
+enum Step {
+    Propose(Scan),
+    /// The state changed in a way that needs a new look at the queue.
+    Restart,
+    /// There is no job.
+    GiveUp,
+}
+
+impl Claim<'_> {
+    async fn run(&mut self, dispatchers: &Dispatchers) -> Result<ClaimResponse> {
+        loop {
+            let Some(state) = QueueState::read(&self.handle, self.name).await? else {
+                match self.catch_up().await? {
+                    true => continue,
+                    false => return Err(unknown_queue(self.name)),
+                }
+            };
+            let (dispatcher, lease) = (dispatchers.get(self.log, state.progress.id), state.config.lease);
+            let (step, _demand) = self.wait_for_jobs(&dispatcher, state).await?;
+            let scan = match step {
+                Step::Propose(scan) => scan,
+                Step::Restart => continue,
+                Step::GiveUp if self.catch_up().await? => continue,
+                Step::GiveUp => return self.respond(&[], lease).await,
+            };
+            let action = QueueAction::Claim { max: self.max, scan };
+            match execute(&self.handle, self.name, action, self.context.deadline).await? {
+                // Other claims came first, or the new jobs wait for their groups.
+                QueueReply::Claimed(leases, _)
+                    if leases.is_empty() && Instant::now() < self.last_attempt() =>
+                {
+                    self.is_current = true;
+                }
+                QueueReply::Claimed(leases, lease) => return self.respond(&leases, lease).await,
+                other => unreachable!("the core replied to a claim with {other:?}"),
+            }
+        }
+    }
+
+    /// The time after which no further proposal is started.
+    fn last_attempt(&self) -> Instant {
+        self.wait_until.max(self.context.deadline - PROPOSAL_TIME)
+    }
+
+    /// Applies what was acknowledged before the request. Returns false if that was done before.
+    async fn catch_up(&mut self) -> Result<bool> {
+        if !self.is_current {
+            consistency::read_point(self.shared, None, self.context.deadline).await?;
+        }
+        Ok(!std::mem::replace(&mut self.is_current, true))
+    }
+
+    /// Waits until the queue has jobs that no claim in flight here asks for. A claim that no longer waits competes for them.
+    async fn wait_for_jobs<'d>(
+        &mut self,
+        dispatcher: &'d Dispatcher,
+        mut state: QueueState,
+    ) -> Result<(Step, Option<Demand<'d>>)> {
+        let (mut positions, mut demand) = (self.handle.watch(), dispatcher.demand.subscribe());
+        let mut permit = None;
+        for round in 0_u64.. {
+            let is_waiting = Instant::now() < self.wait_until;
+            let reserved = || if is_waiting { *demand.borrow_and_update() } else { 0 };
+            match self.resolve(dispatcher, &state, reserved).await {
+                Ok(Some(scan)) => {
+                    dispatcher.demand.send_modify(|demand| *demand += self.max as usize);
+                    return Ok((Step::Propose(scan), Some(Demand(dispatcher, self.max as usize))));
+                }
+                Ok(None) => {}
+                // The log was trimmed since the state was read, or the state has not reached that trim yet.
+                Err(failure) if failure.reason() == Reason::Compacted => {
+                    tokio::time::sleep(TRIM_DELAY).await;
+                    break;
+                }
+                Err(failure) => return Err(failure),
+            }
+            if !is_waiting {
+                return Ok((Step::GiveUp, None));
+            }
+            let change = async {
+                if permit.is_none() {
+                    return permit = Some(dispatcher.first_in_line.lock().await);
+                }
+                if round > 1 {
+                    tokio::time::sleep(IDLE_DELAY).await;
+                }
+                // The handle and the dispatcher keep the senders alive.
+                tokio::select! { _ = positions.changed() => {}, _ = demand.changed() => {} }
+            };
+            self.wait_for(change).await?;
+            positions.mark_unchanged();
+            match QueueState::read(&self.handle, self.name).await? {
+                Some(next) if next.progress.id == state.progress.id => state = next,
+                _ => break,
+            }
+        }
+        Ok((Step::Restart, None))
+    }
+
+    /// Returns the scan to propose, or `None` if the queue has no more jobs than are `reserved` for other claims.
+    async fn resolve(
+        &self,
+        dispatcher: &Dispatcher,
+        QueueState { config, progress, .. }: &QueueState,
+        mut reserved: impl FnMut() -> usize,
+    ) -> Result<Option<Scan>> {
+        let (mut lookahead, deadline) = (dispatcher.lookahead.lock().await, self.context.deadline);
+        let mut has_searched = false;
+        loop {
+            let after = match lookahead.resolve(progress, has_searched, reserved()) {
+                ClaimStep::Search(after) => after,
+                ClaimStep::Propose(scan) => return Ok(Some(scan)),
+                ClaimStep::NoJob => return Ok(None),
+            };
+            if Instant::now() >= deadline {
+                return Err(failure::rejected(
+                    Reason::Behind,
+                    "the search for the next job takes long: retry",
+                )
+                .into());
+            }
+            let through = self.handle.applied(progress.last_index, deadline).await?;
+            let range = IndexRange { after, through };
+            let found = filter::matches(self.shared, &config.query, range, LOOKAHEAD_PAGE, deadline).await?;
+            lookahead.record(
+                config,
+                found.entries.iter().map(|(index, logged)| (*index, &logged.entry)),
+                found.through,
+            );
+            has_searched = true;
+        }
+    }
+
+    /// Waits for `change`, or until the claim stops waiting. Fails if the client must go to another member.
+    async fn wait_for(&self, change: impl Future) -> Result<()> {
+        let drained = OptionFuture::from(self.context.remote.as_ref().map(|remote| remote.drained()));
+        tokio::select! {
+            _ = change => {}
+            () = tokio::time::sleep_until(self.wait_until) => {}
+            Some(why) = drained => return Err(why.into()),
+            () = self.shared.stopped() => return Err(failure::stopping().into()),
+            () = self.handle.stopped() => return Err(failure::stopping().into()),
+        }
+        // The grant may have changed meanwhile, and the client port watches only the permission `consume`.
+        self.context.check_queue_and_read(self.name)?;
+        ensure_active(self.shared)
+    }
+
+    async fn respond(&self, leases: &[Lease], lease: Duration) -> Result<ClaimResponse> {
+        let indexes: Vec<Index> = leases.iter().map(|lease| lease.receipt.index).collect();
+        let entries = read_entries(&self.handle, &indexes, self.context.deadline).await?;
+        let jobs = leases.iter().zip(entries).map(|(lease, logged)| Job {
+            entry: Some(convert::entry(lease.receipt.index.0, logged)),
+            attempt: lease.attempt,
+            receipt: receipts::format(lease.receipt, self.log),
+        });
+        Ok(ClaimResponse { jobs: jobs.collect(), lease: Some(synod_proto::duration(lease)) })
+    }
+}
+
+impl Service {
+    pub(in crate::api) async fn claim(
+        &self,
+        context: &RequestContext,
+        ClaimRequest { name, max, wait }: ClaimRequest,
+    ) -> Result<ClaimResponse> {
+        context.check_queue_and_read(&name)?;
+        let wait = config::duration("wait", wait)?.unwrap_or_default();
+        if max as usize > limits::JOBS_PER_REQUEST || wait > MAX_WAIT {
+            return Err(failure::invalid(
+                "a claim asks for at most 1,000 jobs, and waits for at most 5 minutes",
+            ));
+        }
+        ensure_active(&self.shared)?;
+        let _permit =
+            if wait.is_zero() { self.read_permit(context)? } else { self.subscriber_permit(context)? };
+        let log = self.shared.cluster().ok_or_else(|| log_id::no_log_failure(&self.shared))?;
+        let now = Instant::now();
+        let left = context.deadline.saturating_duration_since(now);
+        let wait_until = now + wait.min(left - PROPOSAL_TIME.min(left / 2));
+        let (shared, handle) = (&*self.shared, self.shared.handle());
+        let _tail_reader = (!wait.is_zero()).then(|| handle.tail_reader());
+        Claim { shared, handle, log, context, name: &name, max: max.max(1), wait_until, is_current: false }
+            .run(&self.dispatchers)
+            .await
+    }
+}

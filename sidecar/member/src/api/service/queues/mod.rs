@@ -1,0 +1,253 @@
+//! Work queues: the entries that match a query, leased to competing workers (docs: protocol.md, "Work queues").
+
+mod claim;
+mod config;
+mod monitor;
+mod status;
+
+pub(super) use claim::Dispatchers;
+pub(crate) use monitor::{QueueStats, monitor};
+
+use super::read::{consistency, pages};
+use super::{RequestContext, Service};
+use crate::api::failure::{self, Result, ensure_active};
+use crate::api::{convert, receipts};
+use crate::net::access::Permission;
+use crate::replica::driver::Handle;
+use status::QueueState;
+use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Bound;
+use synod_log::state_machine::Reply;
+use synod_log::state_machine::queues::{QueueAction, QueueOperation, QueueReply, Settlement};
+use synod_log::value::{LogEntry, Operation};
+use synod_log::{ApplyError, Index, limits};
+use synod_proto::v1::settle_request::Action;
+use synod_proto::v1::*;
+use tokio::time::Instant;
+
+/// Number of dead letters in a page unless the request says otherwise.
+const DEFAULT_DEAD_LETTERS: usize = 100;
+
+fn unknown_queue(name: &str) -> Box<Failure> {
+    Box::new(failure::rejection(&ApplyError::NoSuchQueue { name: name.to_owned() }.into()))
+}
+
+async fn execute(handle: &Handle, name: &str, action: QueueAction, deadline: Instant) -> Result<QueueReply> {
+    let operation = Operation::Queue(Box::new(QueueOperation { name: name.to_owned(), action }));
+    match handle.propose_and_wait(operation, Some(deadline)).await? {
+        Reply::Queue(reply) => Ok(reply),
+        other => unreachable!("the core replied to an operation on a queue with {other:?}"),
+    }
+}
+
+/// Reads the entries at these ascending indexes, which the driver has applied.
+async fn read_entries(handle: &Handle, indexes: &[Index], deadline: Instant) -> Result<Vec<LogEntry>> {
+    let (Some(first), Some(last)) = (indexes.first(), indexes.last()) else { return Ok(Vec::new()) };
+    handle.applied(*last, deadline).await?;
+    let _permit = pages::acquire_permit().await;
+    handle.entries_at(indexes).await.map_err(|error| match handle.first_index() {
+        // Another client has finished the job meanwhile.
+        retained if *first < retained => {
+            Box::new(failure::rejected(Reason::Behind, "the queue changed: retry"))
+        }
+        _ => Box::new(failure::storage_error(&error)),
+    })
+}
+
+/// Cuts an error to the length that a dead letter keeps.
+fn shorten(mut error: String) -> String {
+    error.truncate(error.floor_char_boundary(limits::JOB_ERROR_BYTES));
+    error
+}
+
+fn settlement(action: Option<Action>) -> Result<Settlement> {
+    Ok(
+        match action
+            .ok_or_else(|| failure::invalid("set one of `ack`, `retry`, `extend` and `dead_letter`"))?
+        {
+            Action::Ack(_) => Settlement::Ack,
+            Action::Retry(retry) => Settlement::Retry {
+                delay: config::duration("delay", retry.delay)?,
+                error: shorten(retry.error),
+            },
+            Action::Extend(extend) => Settlement::Extend(config::duration("lease", extend.lease)?),
+            Action::DeadLetter(reject) => Settlement::DeadLetter(shorten(reject.error)),
+        },
+    )
+}
+
+fn selection(indexes: Vec<u64>, all: bool) -> Result<Option<Vec<Index>>> {
+    match (indexes.is_empty(), all) {
+        (true, true) => Ok(None),
+        (false, false) => Ok(Some(indexes.into_iter().map(Index).collect())),
+        _ => Err(failure::invalid("set either `indexes` or `all`")),
+    }
+}
+
+impl RequestContext {
+    /// Fails unless the client may use this queue and see the log's entries through it.
+    fn check_queue_and_read(&self, name: &str) -> Result<()> {
+        self.check_queue(name)?;
+        self.remote
+            .as_ref()
+            .map_or(Ok(()), |remote| remote.principal.require("queue", Some(Permission::Read)))
+    }
+}
+
+impl Service {
+    /// Needs no disk space, since finishing jobs lets the log be trimmed.
+    async fn update_queue(
+        &self,
+        context: &RequestContext,
+        name: &str,
+        action: QueueAction,
+    ) -> Result<QueueReply> {
+        context.check_queue(name)?;
+        ensure_active(&self.shared)?;
+        execute(&self.shared.handle(), name, action, context.deadline).await
+    }
+
+    pub(in crate::api) async fn create_queue(
+        &self,
+        context: &RequestContext,
+        request: CreateQueueRequest,
+    ) -> Result<CreateQueueResponse> {
+        let CreateQueueRequest { name, config, after } = request;
+        context.check_queue_and_read(&name)?;
+        let config = config::from_proto(config.unwrap_or_default())?;
+        if let Err(full) = self.ensure_space() {
+            // A new queue can only hold back trimming. A worker that declares its queue at startup must still start.
+            let wanted = name.clone();
+            let handle = self.shared.handle();
+            let exists = handle.inspect(move |system| system.queues.all().contains_key(&wanted));
+            exists.await?.filter(|exists| *exists).ok_or(full)?;
+        }
+        let reply = self
+            .update_queue(context, &name, QueueAction::Create { config, after: after.map(Index) })
+            .await?;
+        Ok(CreateQueueResponse { created: reply == QueueReply::Created(true) })
+    }
+
+    pub(in crate::api) async fn delete_queue(
+        &self,
+        context: &RequestContext,
+        request: DeleteQueueRequest,
+    ) -> Result<DeleteQueueResponse> {
+        self.update_queue(context, &request.name, QueueAction::Delete).await?;
+        Ok(DeleteQueueResponse {})
+    }
+
+    pub(in crate::api) async fn settle(
+        &self,
+        context: &RequestContext,
+        request: SettleRequest,
+    ) -> Result<SettleResponse> {
+        let SettleRequest { name, receipts: texts, action } = request;
+        if texts.len() > limits::JOBS_PER_REQUEST {
+            return Err(failure::invalid("give 1 to 1,000 receipts"));
+        }
+        let log = self.shared.cluster();
+        let parsed: Vec<_> = texts.iter().map(|text| receipts::parse(text, log)).collect::<Result<_>>()?;
+        // A repeated receipt would be reported as lost.
+        let unique = parsed.iter().copied().collect::<BTreeSet<_>>().into_iter().collect();
+        let lost = match self
+            .update_queue(context, &name, QueueAction::Settle(unique, settlement(action)?))
+            .await?
+        {
+            QueueReply::Settled(lost) => BTreeSet::from_iter(lost),
+            other => unreachable!("the core settled jobs with {other:?}"),
+        };
+        let lost = texts.into_iter().zip(parsed).filter(|(_, receipt)| lost.contains(receipt));
+        Ok(SettleResponse { lost: lost.map(|(text, _)| text).collect() })
+    }
+
+    pub(in crate::api) async fn requeue(
+        &self,
+        context: &RequestContext,
+        DeadLettersRequest { name, indexes, all }: DeadLettersRequest,
+    ) -> Result<DeadLettersResponse> {
+        self.resolve_dead_letters(context, &name, QueueAction::Requeue(selection(indexes, all)?)).await
+    }
+
+    pub(in crate::api) async fn discard(
+        &self,
+        context: &RequestContext,
+        DeadLettersRequest { name, indexes, all }: DeadLettersRequest,
+    ) -> Result<DeadLettersResponse> {
+        self.resolve_dead_letters(context, &name, QueueAction::Discard(selection(indexes, all)?)).await
+    }
+
+    async fn resolve_dead_letters(
+        &self,
+        context: &RequestContext,
+        name: &str,
+        action: QueueAction,
+    ) -> Result<DeadLettersResponse> {
+        match self.update_queue(context, name, action).await? {
+            QueueReply::Count(count) => Ok(DeadLettersResponse { count }),
+            other => unreachable!("the core resolved dead letters with {other:?}"),
+        }
+    }
+
+    pub(in crate::api) async fn get_queue(
+        &self,
+        context: &RequestContext,
+        GetQueueRequest { name, consistency }: GetQueueRequest,
+    ) -> Result<GetQueueResponse> {
+        context.check_queue(&name)?;
+        let _permit = self.read_permit(context)?;
+        let (handle, _) = consistency::read_point(&self.shared, consistency, context.deadline).await?;
+        let state = QueueState::read(&handle, &name).await?.ok_or_else(|| unknown_queue(&name))?;
+        Ok(GetQueueResponse { queue: Some(state.describe(&self.shared, context.deadline).await?) })
+    }
+
+    pub(in crate::api) async fn list_queues(
+        &self,
+        context: &RequestContext,
+        request: ListQueuesRequest,
+    ) -> Result<ListQueuesResponse> {
+        let _permit = self.read_permit(context)?;
+        let (handle, _) =
+            consistency::read_point(&self.shared, request.consistency, context.deadline).await?;
+        let mut queues = Vec::new();
+        for state in QueueState::read_all(&handle).await?.iter().filter(|state| context.may_see(&state.name))
+        {
+            queues.push(state.describe(&self.shared, context.deadline).await?);
+        }
+        Ok(ListQueuesResponse { queues })
+    }
+
+    pub(in crate::api) async fn list_dead_letters(
+        &self,
+        context: &RequestContext,
+        ListDeadLettersRequest { name, after, limit, consistency }: ListDeadLettersRequest,
+    ) -> Result<ListDeadLettersResponse> {
+        context.check_queue_and_read(&name)?;
+        let _permit = self.read_permit(context)?;
+        let (handle, _) = consistency::read_point(&self.shared, consistency, context.deadline).await?;
+        let limit =
+            if limit == 0 { DEFAULT_DEAD_LETTERS } else { limits::JOBS_PER_REQUEST.min(limit as usize) };
+        let wanted = name.clone();
+        let page = handle.inspect(move |system| {
+            let letters = &system.queues.all().get(&wanted)?.dead_letters;
+            let mut bytes = 0;
+            let page = letters
+                .range((Bound::Excluded(Index(after)), Bound::Unbounded))
+                .take(limit)
+                .take_while(|(_, letter)| {
+                    bytes += letter.job.bytes as usize;
+                    bytes <= limits::BATCH_BYTES || bytes == letter.job.bytes as usize
+                });
+            Some(page.map(|(index, letter)| (*index, letter.clone())).collect::<BTreeMap<_, _>>())
+        });
+        let page = page.await?.flatten().ok_or_else(|| unknown_queue(&name))?;
+        let entries =
+            read_entries(&handle, &page.keys().copied().collect::<Vec<_>>(), context.deadline).await?;
+        let dead_letters = page.into_iter().zip(entries).map(|((index, letter), logged)| DeadLetter {
+            entry: Some(convert::entry(index.0, logged)),
+            attempts: letter.job.attempts,
+            error: letter.error,
+        });
+        Ok(ListDeadLettersResponse { dead_letters: dead_letters.collect() })
+    }
+}

@@ -1,0 +1,296 @@
+//! Subscriptions: entries from a position on, then new ones as they are applied.
+
+use super::pages;
+use super::pages::{PAGE, PageReader};
+use super::time_search;
+use super::{consistency, filter};
+use crate::api::failure::{self, Result, ensure_active};
+use crate::api::service::permits::Permit;
+use crate::replica::driver::{Handle, Position, StatusSummary, TailReader};
+use crate::replica::shared::Shared;
+use crate::replica::tag_index::{IndexRange, MatchWatch};
+use std::sync::Arc;
+use std::time::Duration;
+use synod_log::query::{Query, TermQuery};
+use synod_log::{Index, Time};
+use synod_proto::Timestamp;
+use synod_proto::v1::subscribe_request::{End, Start};
+use synod_proto::v1::subscribe_response::Event;
+use synod_proto::v1::{CaughtUp, Entry, Failure, Heartbeat, Reason, SubscribeRequest, SubscribeResponse};
+use tokio::sync::watch;
+use tokio::time::Instant;
+
+/// Time without a message after which a stream sends a heartbeat.
+const HEARTBEAT: Duration = Duration::from_secs(10);
+/// Time without a message after which a filtered stream reports how far it has searched, if that has advanced.
+const PROGRESS_INTERVAL: Duration = Duration::from_secs(1);
+
+/// A subscription. With backpressure: a page is read only when the client has consumed the previous one.
+pub(crate) struct Subscription {
+    positions: watch::Receiver<Position>,
+    summary: watch::Receiver<StatusSummary>,
+    shared: Arc<Shared>,
+    reader: PageReader,
+    /// The filter, and its hashes.
+    query: Option<(Query, TermQuery)>,
+    format: Format,
+    /// `through` of the last message.
+    reported: Index,
+    /// The last requested index.
+    until: Option<Index>,
+    /// Entries before this time are skipped; after the first later one, every entry is sent.
+    not_before: Option<Time>,
+    /// The last index at the start of the subscription; its delivery is reported once.
+    catching_up: Option<Index>,
+    last_message: Instant,
+    _permit: Permit,
+    _tail_reader: TailReader,
+}
+
+/// How the entries of an unfiltered subscription are represented.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Format {
+    Entries,
+    /// See [`synod_proto::codec::encoded_page`].
+    EncodedPages,
+}
+
+/// A message of a subscription.
+pub(crate) struct Message {
+    pub(crate) response: SubscribeResponse,
+    /// The index of its first entry.
+    first: Option<u64>,
+    _permit: Option<pages::PagePermit>,
+}
+
+/// The next step of the subscription.
+enum Step {
+    Read(Index),
+    /// Time has passed without a match.
+    Progress,
+    Heartbeat,
+    NotActive,
+    Stopping,
+}
+
+impl Subscription {
+    /// Determines the start and the end. If this needs a fresh view, it waits for one until `deadline`.
+    pub(crate) async fn begin(
+        shared: Arc<Shared>,
+        request: SubscribeRequest,
+        query: Option<Query>,
+        format: Format,
+        permit: Permit,
+        deadline: Instant,
+    ) -> Result<Subscription> {
+        ensure_active(&shared)?;
+        let handle = shared.handle();
+        let is_fresh = matches!(request.start, Some(Start::Now(_) | Start::Consumer(_)))
+            || matches!(request.end, Some(End::Tail(_)));
+        let mut last = match is_fresh {
+            true => consistency::read_point(&shared, None, deadline).await?.1,
+            false => handle.position().index,
+        };
+        let not_before = match &request.start {
+            Some(Start::Time(time)) => Some(parse_time(time)?),
+            _ => None,
+        };
+        let next = match request.start {
+            Some(Start::From(0)) | None => {
+                let message =
+                    "indexes begin at 1: subscribe from 1, or from the first entry that is retained";
+                return Err(failure::rejected(Reason::Index, message).into());
+            }
+            Some(Start::From(index)) => Index(index),
+            Some(Start::FirstRetained(_)) => handle.first_index(),
+            Some(Start::Now(_)) => last.next(),
+            Some(Start::Consumer(name)) => {
+                // Another owner may have moved it since the tail was read.
+                let done = consumer_position(&handle, &name).await?;
+                last = last.max(done);
+                done.next()
+            }
+            Some(Start::Time(_)) => time_search::index_at(&handle, not_before.unwrap_or_default()).await?,
+        };
+        let until = match request.end {
+            None => None,
+            Some(End::Until(index)) => Some(Index(index)),
+            Some(End::Tail(_)) => Some(last),
+        };
+        Ok(Subscription {
+            _tail_reader: handle.tail_reader(),
+            positions: handle.watch(),
+            summary: handle.watch_summary(),
+            shared,
+            reader: PageReader { handle, next },
+            query: query.map(|query| (query.clone(), query.terms())),
+            // The start by time is found among the entries.
+            format: if not_before.is_some() { Format::Entries } else { format },
+            reported: next.previous(),
+            until,
+            not_before,
+            catching_up: Some(last),
+            last_message: Instant::now(),
+            _permit: permit,
+        })
+    }
+
+    /// The next message; `None` at the requested end.
+    pub(crate) async fn message(&mut self) -> Result<Option<Message>> {
+        loop {
+            if self.until.is_some_and(|until| self.reader.next > until) {
+                return Ok(self.has_progress().then(|| self.notice(None)));
+            }
+            self.reader.check_retained()?;
+            if let Some(last) = self.catching_up.filter(|last| self.reader.next > *last) {
+                self.catching_up = None;
+                let event = Event::CaughtUp(CaughtUp { last_index: last.0 });
+                return Ok(Some(self.notice(Some(event))));
+            }
+            match self.next_step().await {
+                Step::Read(through) => match self
+                    .read(self.until.map_or(through, |until| until.min(through)))
+                    .await
+                {
+                    Ok(None) => {}
+                    Ok(message) => return Ok(message),
+                    // The subscription waits while the tag index is rebuilt.
+                    Err(failure) if failure.reason() == Reason::Behind => return Ok(Some(self.heartbeat())),
+                    Err(failure) => return Err(failure),
+                },
+                Step::Progress => {}
+                Step::Heartbeat => return Ok(Some(self.heartbeat())),
+                Step::NotActive => {
+                    ensure_active(&self.shared)?;
+                    return Err(failure::stopping().into());
+                }
+                Step::Stopping => return Err(failure::stopping().into()),
+            }
+            if self.has_progress() && self.last_message.elapsed() >= PROGRESS_INTERVAL {
+                return Ok(Some(self.notice(None)));
+            }
+        }
+    }
+
+    /// Whether a filtered stream has searched beyond what it has reported.
+    fn has_progress(&self) -> bool {
+        self.query.is_some() && self.reader.next.previous() > self.reported
+    }
+
+    fn response(&mut self, entries: Vec<Entry>, event: Option<Event>) -> SubscribeResponse {
+        (self.reported, self.last_message) = (self.reader.next.previous(), Instant::now());
+        SubscribeResponse { entries, through: self.reported.0, event }
+    }
+
+    /// A message without entries.
+    fn notice(&mut self, event: Option<Event>) -> Message {
+        Message { response: self.response(Vec::new(), event), first: None, _permit: None }
+    }
+
+    fn heartbeat(&mut self) -> Message {
+        let last_index = self.positions.borrow().index.0;
+        self.notice(Some(Event::Heartbeat(Heartbeat { last_index })))
+    }
+
+    /// Reads the next page up to `through`, which is applied. `None` if it has no entry to send.
+    async fn read(&mut self, through: Index) -> Result<Option<Message>> {
+        let from = self.reader.next.0;
+        let (mut entries, permit) = match &self.query {
+            None => {
+                let permit = pages::acquire_permit().await;
+                match self.format {
+                    Format::Entries => (self.reader.page(through, PAGE).await?, permit),
+                    Format::EncodedPages => (self.reader.encoded_pages(through).await?, permit),
+                }
+            }
+            Some((query, _)) => {
+                let range = IndexRange { after: self.reader.next.previous(), through };
+                let deadline = self.last_message + HEARTBEAT;
+                let (found, permit) = tokio::select! {
+                    biased;
+                    page = filter::first_matches(&self.reader.handle, query, range, PAGE, deadline) => page?,
+                    () = self.shared.stopped() => return Err(failure::stopping().into()),
+                };
+                self.reader.next = found.through.next();
+                (found.into_messages(), permit)
+            }
+        };
+        if let Some(time) = self.not_before {
+            entries.retain(|entry| time_search::is_at_or_after(entry, time));
+            self.not_before = self.not_before.filter(|_| entries.is_empty());
+        }
+        // A placeholder has no index.
+        let first = entries.first().map(|entry| entry.index.max(from));
+        Ok(first.is_some().then(|| Message {
+            response: self.response(entries, None),
+            first,
+            _permit: permit,
+        }))
+    }
+
+    async fn next_step(&mut self) -> Step {
+        let PageReader { handle, next } = &mut self.reader;
+        let watch = self.query.as_ref().map(|(_, terms)| handle.tag_index().watch(terms, next.previous()));
+        let bound = self.until.into_iter().chain(self.catching_up).min();
+        let step = tokio::select! {
+            biased;
+            () = self.shared.stopped() => Step::Stopping,
+            changed = self.summary.wait_for(|summary| summary.inactive_reason().is_some()) => {
+                if changed.is_ok() { Step::NotActive } else { Step::Stopping }
+            }
+            reached = wait_for_entries(&mut self.positions, *next, watch.as_ref(), bound) => {
+                reached.map_or(Step::Stopping, Step::Read)
+            }
+            () = handle.stopped() => Step::Stopping,
+            () = tokio::time::sleep_until(self.last_message + HEARTBEAT) => Step::Heartbeat,
+            () = tokio::time::sleep(PROGRESS_INTERVAL), if watch.is_some() => Step::Progress,
+        };
+        if let Some(watch) = watch {
+            // Without this, a trim of entries that do not match would end a subscription that missed nothing.
+            let clear = watch.clear_through();
+            *next = self.until.map_or(clear, |until| until.min(clear)).next().max(*next);
+        }
+        step
+    }
+}
+
+/// Waits until entry `next` is applied and, with a filter, until there may be a match or `bound` is applied. Returns the
+/// last applied index.
+async fn wait_for_entries(
+    positions: &mut watch::Receiver<Position>,
+    next: Index,
+    watch: Option<&MatchWatch<'_>>,
+    bound: Option<Index>,
+) -> Option<Index> {
+    if let Some(watch) = watch {
+        tokio::select! {
+            biased;
+            () = watch.triggered() => {}
+            _ = positions.wait_for(|position| Some(position.index) >= bound), if bound.is_some() => {}
+        }
+    }
+    positions.wait_for(|position| position.index >= next).await.ok().map(|position| position.index)
+}
+
+/// Parses the time in a request.
+fn parse_time(wire: &Timestamp) -> Result<Time> {
+    synod_proto::micros(wire).map(Time).ok_or_else(|| {
+        let message = "the time is invalid or before 1970";
+        failure::rejected(Reason::Invalid, message).into()
+    })
+}
+
+/// The position of a consumer.
+async fn consumer_position(handle: &Handle, name: &str) -> Result<Index> {
+    let index = handle.application().await?.consumers.get(name).copied();
+    Ok(index.ok_or_else(|| failure::unknown_consumer(name))?)
+}
+
+/// The reason for ending the stream of a reader that does not read.
+pub(crate) fn slow_reader_failure(unread: &Message) -> Failure {
+    let next = unread.first;
+    let from =
+        next.map_or_else(|| "after the last entry received".to_owned(), |next| format!("from index {next}"));
+    let message = format!("the client read nothing for a minute while entries were waiting: resume {from}");
+    Failure { next, ..failure::rejected(Reason::SlowReader, message) }
+}

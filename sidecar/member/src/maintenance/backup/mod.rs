@@ -1,0 +1,100 @@
+//! Backup and restore of this member's log (docs: backup.md). The archive itself is `synod-archive`.
+//!
+//! ```text
+//!  control      reloads the settings, samples the log's position, proposes changes of the trim hold
+//!  upload       slots, checkpoints, snapshots and the heartbeat          | each on a thread of its own,
+//!  maintenance  merging, expiry and verification                         | and only while it has work
+//!  restore      of an uninitialized member, also as a standby            |
+//! ```
+//! None of them is on the path of an append: they read from views of the disk, as the scrubber does. The control loop
+//! never waits for the store, so the hold can be released while the store hangs.
+
+mod config;
+mod control;
+mod maintenance;
+mod restore;
+mod sink;
+mod source;
+mod state;
+mod upload;
+
+pub use config::{BackupConfig, ConfigSource, WhenBehind};
+pub(crate) use restore::{RestoreOrder, RestorePhase, RestoreStatus, Restorer};
+pub use sink::DraftSink;
+pub(crate) use source::MemberSource;
+pub(crate) use state::{BackupStatus, HoldStatus};
+
+use crate::maintenance::checkpoints::Checkpoints;
+use crate::maintenance::recovery::LogReplacement;
+use parking_lot::Mutex;
+use state::State;
+use std::path::PathBuf;
+use std::sync::Arc;
+use std::time::Duration;
+use synod_archive::{Error, Traffic};
+use tokio::sync::{mpsc, oneshot};
+use tokio::task::JoinHandle;
+use tracing::Instrument;
+
+/// How long a member that shuts down may take to upload what the archive lacks.
+const FINAL_UPLOAD_TIMEOUT: Duration = Duration::from_secs(10);
+
+/// The backup of one member; clones share it.
+#[derive(Clone, Debug)]
+pub(crate) struct Backup {
+    state: Arc<State>,
+    uploads: Arc<Mutex<Option<JoinHandle<()>>>>,
+}
+
+impl Backup {
+    /// Starts the tasks, which end when the member closes its connections.
+    pub(crate) fn start(checkpoints: Checkpoints, source: ConfigSource) -> Backup {
+        let state = Arc::new(State::new(checkpoints));
+        tokio::spawn(control::run(state.clone(), source).in_current_span());
+        tokio::spawn(maintenance::run(state.clone()).in_current_span());
+        let uploads = tokio::spawn(upload::run(state.clone()).in_current_span());
+        Backup { state, uploads: Arc::new(Mutex::new(Some(uploads))) }
+    }
+
+    /// Starts the task that restores the member called `name` in `data_dir`. `replacements` go to its supervisor.
+    pub(crate) fn restorer(
+        &self,
+        data_dir: PathBuf,
+        name: String,
+        replacements: mpsc::Sender<LogReplacement>,
+    ) -> Restorer {
+        Restorer::start(self.state.clone(), data_dir, name, replacements)
+    }
+
+    /// The state of the backup; `None` if none is configured.
+    pub(crate) fn status(&self) -> Option<BackupStatus> {
+        self.state.status()
+    }
+
+    /// The requests to the store since the start.
+    pub(crate) fn traffic(&self) -> &Traffic {
+        &self.state.traffic
+    }
+
+    /// Uploads everything that was acknowledged so far, and a heartbeat.
+    pub(crate) async fn flush(&self) -> Result<(), Error> {
+        let unconfigured = || Error::config("config", "this member has no backup");
+        self.state.config.borrow().as_ref().ok_or_else(unconfigured)?;
+        let (reply, response) = oneshot::channel();
+        {
+            let mut progress = self.state.progress.lock();
+            progress.flushes.retain(|waiting| !waiting.is_closed());
+            progress.flushes.push(reply);
+        }
+        response.await.unwrap_or_else(|_| Err(Error::local("the backup's settings have changed: retry")))
+    }
+
+    /// Uploads the rest of the log and this member's stop marker. No client may get a response after the call.
+    pub(crate) async fn stop(&self) {
+        self.state.is_finishing.send_replace(true);
+        let Some(uploads) = self.uploads.lock().take() else { return };
+        if tokio::time::timeout(FINAL_UPLOAD_TIMEOUT, uploads).await.is_err() {
+            tracing::warn!("the last upload did not finish in time: the archive may lack the end of the log");
+        }
+    }
+}

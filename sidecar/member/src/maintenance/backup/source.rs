@@ -1,0 +1,105 @@
+//! This member's log as the source of an upload or an export.
+
+use crate::maintenance::checkpoints::Checkpoints;
+use crate::replica::driver::Handle;
+use crate::runtime::blocking::run_blocking;
+use bytes::Bytes;
+use futures::TryStreamExt;
+use std::ops::RangeInclusive;
+use std::time::Duration;
+use synod_archive::{Error, LogView, Position, Result, Source};
+use synod_log::value::Checkpoint;
+use synod_paxos::status::MemberState;
+use synod_paxos::{Consistency, Slot, bounds};
+use tokio::time::{Instant, sleep, timeout};
+
+/// Timeout for a read point, and for the applied slots to become durable.
+const TIMEOUT: Duration = Duration::from_secs(10);
+/// Pause between two checks whether they are.
+const POLL_INTERVAL: Duration = Duration::from_millis(10);
+
+/// Reads the log of one core.
+#[derive(Debug)]
+pub(crate) struct MemberSource {
+    handle: Handle,
+    checkpoints: Checkpoints,
+    /// Sampled positions, ascending.
+    pub(super) positions: Vec<Position>,
+}
+
+impl MemberSource {
+    /// A source for the current core.
+    pub(crate) fn new(checkpoints: &Checkpoints) -> MemberSource {
+        MemberSource {
+            handle: checkpoints.shared().handle(),
+            checkpoints: checkpoints.clone(),
+            positions: Vec::new(),
+        }
+    }
+
+    /// What this member has applied, once all of it is durable here.
+    pub(crate) async fn view(&self) -> Result<LogView> {
+        let view = self.handle.log_view().await;
+        let view = view.ok_or_else(|| Error::local("this member is not active, or has not caught up yet"))?;
+        let durable = async {
+            while self.handle.status().await.map_err(Error::local)?.status.durable_through < view.end.slot {
+                sleep(POLL_INTERVAL).await;
+            }
+            Ok(())
+        };
+        timeout(TIMEOUT, durable)
+            .await
+            .map_err(|_| Error::local("this member's disk does not keep up"))??;
+        Ok(view)
+    }
+
+    /// Like [`MemberSource::view`], with every entry that was acknowledged before the call.
+    pub(crate) async fn linearizable_view(&self) -> Result<LogView> {
+        self.handle
+            .read_point(Consistency::Linearizable, Instant::now() + TIMEOUT)
+            .await
+            .map_err(Error::local)?;
+        self.view().await
+    }
+}
+
+impl Source for MemberSource {
+    async fn slots(&self, slots: RangeInclusive<Slot>) -> Result<Vec<Bytes>> {
+        let status = self.handle.status().await.map_err(Error::local)?.status;
+        let cluster = status.cluster.filter(|_| status.state == MemberState::Active);
+        let cluster = cluster.ok_or_else(|| Error::local("this member is not active"))?;
+        // Above the durable prefix, a row may be a vote for a value that was not chosen.
+        let (first, last) = (*slots.start(), status.durable_through.min(*slots.end()));
+        if first <= status.trim_through || first > last {
+            return Err(Error::Local(format!("slot {first} is trimmed, or not chosen yet")));
+        }
+        let reader = self.handle.reader();
+        let read = run_blocking(move || reader.view()?.read(first, bounds::CHUNK_BYTES)).await;
+        let rows = (first.0..=last.0).zip(read.map_err(Error::local)?.0);
+        let intact = rows.take_while(|(slot, row)| row.slot.0 == *slot && row.is_intact(cluster));
+        let values: Vec<Bytes> = intact.map(|(_, row)| row.value).collect();
+        if values.is_empty() {
+            self.handle.report_damaged_row(first);
+            return Err(Error::Local(format!("slot {first} was just trimmed, or is damaged on this disk")));
+        }
+        Ok(values)
+    }
+
+    async fn snapshot(&self, slot: Slot) -> Result<Bytes> {
+        let reader = self.handle.reader();
+        run_blocking(move || reader.snapshot(slot)).await.map_err(|_| {
+            Error::Local(format!("the snapshot at slot {slot} was just trimmed, or is damaged on this disk"))
+        })
+    }
+
+    async fn checkpoint(&self, checkpoint: Checkpoint, offset: u64) -> Result<Bytes> {
+        let chunk = std::pin::pin!(self.checkpoints.read(checkpoint, offset)).try_next().await;
+        chunk
+            .map(Option::unwrap_or_default)
+            .map_err(|error| Error::Local(format!("checkpoint {}: {error}", checkpoint.index)))
+    }
+
+    fn known_position(&self, slots: RangeInclusive<Slot>) -> Option<Position> {
+        self.positions.iter().rfind(|position| slots.contains(&position.slot)).copied()
+    }
+}

@@ -1,0 +1,295 @@
+//! Checkpoints of the application: its state at an index, streamed in and out, kept by every member beside
+//! the log in `DIR/checkpoints` (docs: protocol.md, "Snapshots, checkpoints, trim"; decisions/0010).
+//!
+//! ```text
+//!  application --Save--> file --Hold--> peers pull it --a quorum has it--> SaveCheckpoint in the log
+//!                          ^                                                     |
+//!  application <--Fetch----+------Read---- any member that has it <--worker------+ members that lack it
+//! ```
+//! The log is not trimmed past the newest checkpoint that it names, so it may name one only after a quorum
+//! has the state on disk. Each state has its own file and is never in memory as a whole. It is checked
+//! against its digest before it gets its name, and block by block whenever it is read.
+
+mod file;
+mod offline;
+mod peer;
+mod pull;
+mod save;
+mod store;
+mod worker;
+
+pub use offline::{Import, Integrity, copy, copy_all, verify};
+pub use peer::PeerCheckpointsService;
+pub use save::Upload;
+pub use store::FOLDER;
+pub(crate) use store::sync_existing;
+pub use worker::CheckpointWorker;
+
+use crate::replica::driver::{ApplicationState, RequestError};
+use crate::replica::shared::Shared;
+use crate::replica::telemetry::Metrics;
+use crate::runtime::blocking::run_blocking;
+use crate::runtime::rate_limit::RateLimiter;
+use crate::transport::Context;
+use bytes::Bytes;
+use file::{CheckpointReader, ReadError};
+use std::io;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use store::Store;
+use synod_log::value::Checkpoint;
+use synod_log::{Digest, Index, MemberId};
+use synod_proto::v1;
+use tokio::sync::{Notify, Semaphore};
+
+/// Largest part of a state in one message, in bytes.
+pub const CHUNK_BYTES: usize = 1 << 20;
+/// Number of states that one member receives at a time.
+const MAX_UPLOADS: usize = 8;
+/// Rate at which one member sends checkpoints to all its peers together, in
+/// bytes per second (docs: decisions/0010).
+const PEER_RATE: u64 = 128 << 20;
+
+/// Reasons why a checkpoint cannot be saved, fetched or pulled.
+#[derive(Debug, thiserror::Error)]
+pub enum Error {
+    /// The disk has too little space.
+    #[error(
+        "the disk of this member has no space for the checkpoint: make the volume larger, or save a smaller state"
+    )]
+    Full {
+        /// Bytes that were to be written; 0 if the system reported the full disk.
+        needed: u64,
+        /// Bytes that were free beyond the log's reserve.
+        free: u64,
+    },
+    /// The system reported an error.
+    #[error("{} cannot be used for checkpoints: {source}", dir.display())]
+    Disk {
+        /// The checkpoints' directory.
+        dir: PathBuf,
+        /// The system's error.
+        source: io::Error,
+    },
+    /// The received state is not the announced one.
+    #[error("the received state does not match the announced SHA-256 or length: send it again")]
+    Mismatch,
+    /// The caller wants to resume at an offset that differs from what this member has.
+    #[error("{received} bytes of this state were already received: resume at that offset")]
+    Offset {
+        /// Number of bytes that this member has.
+        received: u64,
+    },
+    /// The index is beyond what this member has applied.
+    #[error("the log ends at index {tail} at this member: a checkpoint cannot include later entries")]
+    BeyondTail {
+        /// The last index applied here.
+        tail: Index,
+    },
+    /// The entries after the index are trimmed.
+    #[error(
+        "the log begins at index {first} now: a checkpoint at an earlier index could not be resumed from"
+    )]
+    Compacted {
+        /// The first index of the log.
+        first: Index,
+    },
+    /// A newer checkpoint exists.
+    #[error("there is a checkpoint at index {newest} already: an older one is not needed")]
+    Superseded {
+        /// The index of the newest one.
+        newest: Index,
+    },
+    /// Too many states are received at once.
+    #[error("{MAX_UPLOADS} checkpoints are already being saved at this member: retry later")]
+    Busy,
+    /// The upload is slow and blocks another transfer.
+    #[error(
+        "the state arrives at less than 1 MiB in 5 s, and blocks other transfers: resume it with another request"
+    )]
+    TooSlow,
+    /// No such checkpoint is known.
+    #[error("there is no such checkpoint: list the checkpoints")]
+    Unknown,
+    /// The log's name for it has not reached this member yet.
+    #[error("this member has not caught up since it started: try again in a moment, or fetch elsewhere")]
+    Behind,
+    /// No reachable member has it.
+    #[error("no reachable member has the complete checkpoint: {0}")]
+    NoSource(String),
+    /// The core rejected the request or did not respond.
+    #[error(transparent)]
+    Request(#[from] RequestError),
+    /// This member belongs to no cluster.
+    #[error("this member belongs to no cluster")]
+    NotActive,
+    /// The process is stopping.
+    #[error("this member is stopping: try again in a moment")]
+    Stopping,
+}
+
+/// A checkpoint from a message; `None` if the message names none, or not a valid one.
+pub(crate) fn from_proto(wire: Option<v1::Checkpoint>) -> Option<Checkpoint> {
+    let v1::Checkpoint { index, length, digest } = wire?;
+    Some(Checkpoint { index: Index(index), length, digest: Digest(digest.as_ref().try_into().ok()?) })
+}
+
+/// A checkpoint for a message.
+pub(crate) fn to_proto(checkpoint: &Checkpoint) -> v1::Checkpoint {
+    let Checkpoint { index, length, digest } = checkpoint;
+    v1::Checkpoint { index: index.0, length: *length, digest: Bytes::copy_from_slice(&digest.0) }
+}
+
+struct Inner {
+    shared: Arc<Shared>,
+    context: Context,
+    metrics: Arc<Metrics>,
+    store: Store,
+    saves: Arc<Semaphore>,
+    limiter: RateLimiter,
+    /// Wakes the worker when there is something to fetch or check.
+    wake: Notify,
+}
+
+/// This member's checkpoints; clones share their state.
+#[derive(Clone)]
+pub struct Checkpoints(Arc<Inner>);
+
+/// One checkpoint of a list.
+#[derive(Clone, Copy, Debug)]
+pub struct ListedCheckpoint {
+    /// The checkpoint as the log names it.
+    pub checkpoint: Checkpoint,
+    /// Whether it is on this disk.
+    pub here: bool,
+}
+
+impl Checkpoints {
+    /// Opens the directory in `data_dir`. Below `reserve` free bytes the log accepts no appends; checkpoints
+    /// are accepted only while twice as many are free, so that they stop first. Blocks for a moment.
+    pub fn open(context: Context, metrics: Arc<Metrics>, data_dir: &Path, reserve: u64) -> Checkpoints {
+        Checkpoints(Arc::new(Inner {
+            shared: context.shared.clone(),
+            context,
+            metrics,
+            store: Store::open(data_dir, reserve.saturating_mul(2)),
+            saves: Arc::new(Semaphore::new(MAX_UPLOADS)),
+            limiter: RateLimiter::new(PEER_RATE),
+            wake: Notify::new(),
+        }))
+    }
+
+    /// The member's shared state.
+    pub fn shared(&self) -> &Arc<Shared> {
+        &self.0.shared
+    }
+
+    fn me(&self) -> MemberId {
+        self.0.shared.identity().borrow().member
+    }
+
+    async fn application(&self) -> Result<ApplicationState, Error> {
+        Ok(self.0.shared.handle().application().await?)
+    }
+
+    /// The checkpoints that the log names, as far as it is applied here, ascending by index.
+    ///
+    /// # Errors
+    /// If the core has stopped.
+    pub async fn list(&self) -> Result<Vec<ListedCheckpoint>, Error> {
+        let named = self.application().await?.checkpoints;
+        let listed = named
+            .into_iter()
+            .map(|checkpoint| ListedCheckpoint { checkpoint, here: self.0.store.has(&checkpoint) });
+        Ok(listed.collect())
+    }
+
+    /// The checkpoint that the log names at `index`, or the newest one; if a digest is given, it must match.
+    ///
+    /// # Errors
+    /// [`Error::Unknown`] if there is none.
+    pub async fn find(&self, index: Option<Index>, digest: Option<Digest>) -> Result<Checkpoint, Error> {
+        let named = self.application().await?.checkpoints;
+        let found = match index {
+            Some(index) => named.iter().find(|checkpoint| checkpoint.index == index),
+            None => named.last(),
+        };
+        let found = found.filter(|found| digest.is_none_or(|digest| found.digest == digest));
+        found.copied().ok_or(Error::Unknown)
+    }
+
+    /// How many of the state's bytes this member has.
+    pub fn received_bytes(&self, checkpoint: &Checkpoint) -> u64 {
+        self.0.store.received_bytes(checkpoint)
+    }
+
+    /// Opens the checkpoint on this disk; `None` if it is not here, or damaged.
+    async fn open_local(&self, checkpoint: Checkpoint) -> Option<LocalCheckpoint> {
+        let this = self.clone();
+        match run_blocking(move || this.open_reader(&checkpoint)).await {
+            Ok(reader) => {
+                Some(LocalCheckpoint { checkpoints: self.clone(), checkpoint, reader: Arc::new(reader?) })
+            }
+            Err(error) => {
+                tracing::warn!(%error, index = checkpoint.index.0, "a checkpoint cannot be read");
+                None
+            }
+        }
+    }
+
+    /// Opens the checkpoint's file. A damaged file is moved aside, and the worker is woken. Blocks.
+    fn open_reader(&self, checkpoint: &Checkpoint) -> io::Result<Option<CheckpointReader>> {
+        match self.0.store.open_reader(checkpoint) {
+            Ok(reader) => Ok(Some(reader).filter(|reader| reader.length() == checkpoint.length)),
+            Err(ReadError::Io(error)) if error.kind() == io::ErrorKind::NotFound => Ok(None),
+            Err(bad) if bad.is_damage() => self.quarantine(checkpoint, None, &bad).map(|()| None),
+            Err(bad) => Err(io::Error::other(bad)),
+        }
+    }
+
+    /// Moves a damaged file aside and wakes the worker. Blocks.
+    fn quarantine(
+        &self,
+        checkpoint: &Checkpoint,
+        reader: Option<&CheckpointReader>,
+        bad: &ReadError,
+    ) -> io::Result<()> {
+        if self.0.store.quarantine(checkpoint, reader, bad)? {
+            self.0.metrics.checkpoints_damaged.inc();
+        }
+        self.0.wake.notify_one();
+        Ok(())
+    }
+}
+
+/// An open checkpoint on this disk.
+#[derive(Clone)]
+struct LocalCheckpoint {
+    checkpoints: Checkpoints,
+    checkpoint: Checkpoint,
+    reader: Arc<CheckpointReader>,
+}
+
+impl LocalCheckpoint {
+    /// The checked bytes from `offset` to the end of their block; `None` if they are damaged or unreadable.
+    async fn read(&self, offset: u64) -> Option<Bytes> {
+        let this = self.clone();
+        let reading = run_blocking(move || match this.reader.read(offset) {
+            Ok(bytes) => Ok(Some(bytes)),
+            Err(bad) if bad.is_damage() => {
+                this.checkpoints.quarantine(&this.checkpoint, Some(&this.reader), &bad).map(|()| None)
+            }
+            Err(bad) => Err(io::Error::other(bad)),
+        });
+        reading.await.unwrap_or_else(|error| {
+            tracing::warn!(%error, index = self.checkpoint.index.0, "a checkpoint cannot be read");
+            None
+        })
+    }
+}
+
+impl std::fmt::Debug for Checkpoints {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_tuple("Checkpoints").field(&self.0.store).finish()
+    }
+}

@@ -1,0 +1,344 @@
+//! Saves a state: to this disk, then to a quorum's disks, then in the log.
+
+use super::file::{CheckpointWriter, FileId, WriteLock};
+use super::store::PENDING_TIMEOUT;
+use super::{CHUNK_BYTES, Checkpoints, Error, to_proto};
+use crate::replica::driver::{ApplicationState, RequestError};
+use crate::runtime::backoff::Backoff;
+use crate::runtime::blocking::run_blocking;
+use bytes::Bytes;
+use futures::stream::{FuturesUnordered, StreamExt};
+use std::collections::BTreeSet;
+use std::time::Duration;
+use synod_log::Reply;
+use synod_log::configuration::Configuration;
+use synod_log::value::{Checkpoint, Operation};
+use synod_paxos::status::MemberState;
+use synod_paxos::{Consistency, Digest, Index, MemberId, Rejection};
+use synod_proto::peer::v1::HoldCheckpointRequest;
+use tokio::sync::OwnedSemaphorePermit;
+use tokio::time::Instant;
+use tonic::Status;
+
+/// Pause between two attempts to make a member fetch a checkpoint: the first one, and the longest.
+const MIN_BACKOFF: Duration = Duration::from_millis(100);
+const MAX_BACKOFF: Duration = Duration::from_secs(2);
+/// Timeout for applying everything that was acknowledged before.
+const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(10);
+/// Interval between checks of the membership.
+const MEMBERSHIP_INTERVAL: Duration = Duration::from_millis(500);
+/// An upload that blocks another transfer is ended if it delivers fewer than `RATE_BYTES` in `RATE_WINDOW`.
+const RATE_WINDOW: Duration = Duration::from_secs(5);
+const RATE_BYTES: usize = 1 << 20;
+
+/// A state that is being received.
+pub struct Upload {
+    checkpoints: Checkpoints,
+    index: Index,
+    /// The checkpoint, if it was announced at the beginning.
+    announced: Option<Checkpoint>,
+    /// `None` if the complete state is already here, so that the received bytes are not needed.
+    writer: Option<CheckpointWriter>,
+    write_lock: Option<WriteLock>,
+    /// Length of the state so far, in bytes.
+    length: u64,
+    /// Start of the current rate window, and the bytes received in it.
+    window: (Instant, usize),
+    _permit: OwnedSemaphorePermit,
+}
+
+impl Checkpoints {
+    /// Checks whether a state at `index` may be saved, as far as this member knows.
+    async fn check_index(&self, index: Index, digest: Option<Digest>) -> Result<(), Error> {
+        let ApplicationState { checkpoints, configuration, first_index, mut last_index, .. } =
+            self.application().await?;
+        if configuration.is_none() {
+            return Err(Error::NotActive);
+        }
+        if index > last_index {
+            last_index = self.caught_up().await?;
+        }
+        if index > last_index {
+            return Err(Error::BeyondTail { tail: last_index });
+        }
+        let is_named = checkpoints.iter().any(|named| named.index == index && Some(named.digest) == digest);
+        if let Some(newest) = checkpoints.last()
+            && index < newest.index
+            && !is_named
+        {
+            return Err(Error::Superseded { newest: newest.index });
+        }
+        if index < first_index.previous() && !is_named {
+            return Err(Error::Compacted { first: first_index });
+        }
+        Ok(())
+    }
+
+    /// Returns the last index once this member has applied everything that was acknowledged before: an append
+    /// through this member may be acknowledged earlier than that, and a member that has just started may have
+    /// forgotten what it had applied.
+    async fn caught_up(&self) -> Result<Index, Error> {
+        let handle = self.0.shared.handle();
+        match handle.read_point(Consistency::Linearizable, Instant::now() + CATCH_UP_TIMEOUT).await {
+            Ok(last) => Ok(last),
+            Err(error) => match handle.status().await?.status.state {
+                MemberState::Joining | MemberState::Recovering => Err(Error::Behind),
+                _ => Err(error.into()),
+            },
+        }
+    }
+
+    /// Begins to receive a state. `announced` is its checkpoint at `index`, if known; `offset` is the number of
+    /// its bytes that are already here.
+    ///
+    /// # Errors
+    /// If the state could not be saved; nothing is kept.
+    pub async fn begin(
+        &self,
+        index: Index,
+        announced: Option<Checkpoint>,
+        offset: u64,
+    ) -> Result<Upload, Error> {
+        let permit = self.0.saves.clone().try_acquire_owned().map_err(|_| Error::Busy)?;
+        self.check_index(index, announced.map(|announced| announced.digest)).await?;
+        let mut upload = Upload {
+            checkpoints: self.clone(),
+            index,
+            announced,
+            writer: None,
+            write_lock: None,
+            length: offset,
+            window: (Instant::now(), 0),
+            _permit: permit,
+        };
+        let this = self.clone();
+        let Some(announced) = announced else {
+            if offset != 0 {
+                return Err(Error::Offset { received: 0 });
+            }
+            upload.writer = Some(run_blocking(move || this.0.store.begin()).await?);
+            return Ok(upload);
+        };
+        let write_lock = self.0.store.lock_for_write(FileId::of(&announced)).await;
+        upload.write_lock = Some(write_lock.clone());
+        let writer = run_blocking(move || {
+            let store = &this.0.store;
+            if this.open_reader(&announced).map_err(|error| store.failed(error))?.is_some() {
+                return Ok(None);
+            }
+            // Check the offset before asking for disk space: a wrong offset could imply any length.
+            match store.received_bytes(&announced) {
+                received if received != offset => Err(Error::Offset { received }),
+                _ => store.resume(&announced, write_lock).map(Some),
+            }
+        });
+        upload.writer = writer.await?;
+        // The wait for the file does not count against the client.
+        upload.window.0 = Instant::now();
+        match upload.writer.as_ref().map(CheckpointWriter::length) {
+            Some(received) if received != offset => Err(Error::Offset { received }),
+            _ => Ok(upload),
+        }
+    }
+
+    /// Handles a peer's request to store a copy of a checkpoint. Returns when it is durable.
+    pub(super) async fn hold(&self, checkpoint: Checkpoint, from: MemberId) -> Result<(), Error> {
+        let named = self.application().await?.checkpoints;
+        if let Some(newest) = named.last()
+            && checkpoint.index < newest.index
+            && !named.contains(&checkpoint)
+        {
+            return Err(Error::Superseded { newest: newest.index });
+        }
+        self.ensure_local(checkpoint, Some(from)).await
+    }
+
+    /// Makes `member` fetch a checkpoint that is here, retrying until it has.
+    async fn replicate_to(&self, checkpoint: Checkpoint, member: MemberId) -> MemberId {
+        let mut backoff = Backoff::new(MIN_BACKOFF, MAX_BACKOFF);
+        let mut logged_error = None;
+        loop {
+            let replicating = async {
+                let between = self.between(member).map_err(|e| Status::failed_precondition(e.to_string()))?;
+                let request =
+                    HoldCheckpointRequest { between: Some(between), checkpoint: Some(to_proto(&checkpoint)) };
+                self.connect_to_peer(member).await?.hold(request).await
+            };
+            match replicating.await {
+                Ok(_) => return member,
+                Err(status) => {
+                    let why = status.message().to_owned();
+                    if logged_error.as_ref() != Some(&why) {
+                        tracing::info!(%member, why, index = checkpoint.index.0, "a member does not have the checkpoint yet");
+                        logged_error = Some(why);
+                    }
+                }
+            }
+            tokio::time::sleep(backoff.next_delay()).await;
+        }
+    }
+
+    /// Waits until a quorum of the newest configuration has the checkpoint on
+    /// disk, and returns that configuration.
+    async fn replicate(
+        &self,
+        checkpoint: Checkpoint,
+        holders: &mut BTreeSet<MemberId>,
+    ) -> Result<Configuration, Error> {
+        let mut replicating = FuturesUnordered::new();
+        let (mut requested, mut since) = (BTreeSet::new(), Instant::now());
+        let shared = self.0.shared.clone();
+        loop {
+            // Stop replicating if a newer checkpoint has superseded this one in the meantime.
+            self.check_index(checkpoint.index, Some(checkpoint.digest)).await?;
+            let configuration = self.application().await?.configuration.ok_or(Error::NotActive)?;
+            if configuration.has_quorum(holders) {
+                return Ok(configuration);
+            }
+            // While no quorum has space for it, holders must be asked again, or their copies expire.
+            self.0.store.mark_expected(&checkpoint);
+            if since.elapsed() > PENDING_TIMEOUT / 2 {
+                since = Instant::now();
+                let before = std::mem::replace(holders, BTreeSet::from([self.me()]));
+                requested.retain(|member| !before.contains(member));
+            }
+            // Learners are included: they may become voters soon.
+            for member in configuration.members.keys().filter(|member| !holders.contains(member)) {
+                if requested.insert(*member) {
+                    replicating.push(self.replicate_to(checkpoint, *member));
+                }
+            }
+            tokio::select! {
+                Some(member) = replicating.next() => drop(holders.insert(member)),
+                () = tokio::time::sleep(MEMBERSHIP_INTERVAL) => {}
+                () = shared.stopped() => return Err(Error::Stopping),
+            }
+        }
+    }
+
+    /// Appends the entry that names the checkpoint, unless the log names it already.
+    async fn commit_to_log(&self, checkpoint: Checkpoint) -> Result<(), Error> {
+        if self.application().await?.checkpoints.contains(&checkpoint) {
+            return Ok(());
+        }
+        let handle = self.0.shared.handle();
+        let reply = tokio::select! {
+            named = handle.propose_and_wait(Operation::SaveCheckpoint(checkpoint), None) => named?,
+            () = self.0.shared.stopped() => return Err(RequestError::Rejected(Rejection::OutcomeUnknown).into()),
+        };
+        // Not an error: equal states may be serialized differently, as maps without an order are.
+        if reply == Reply::CheckpointReplaced {
+            self.0.metrics.checkpoint_conflicts.inc();
+            tracing::warn!(
+                index = checkpoint.index.0,
+                digest = %checkpoint.digest,
+                "this checkpoint replaces a different state at the same index: the application's replicas have diverged, or \
+                 they do not serialize their state deterministically"
+            );
+        }
+        Ok(())
+    }
+
+    /// Called when the state is on this disk: replicates it to a quorum, then lets the log name it.
+    async fn publish(&self, checkpoint: Checkpoint) -> Result<(), Error> {
+        let mut holders = BTreeSet::from([self.me()]);
+        let counted = self.replicate(checkpoint, &mut holders).await?;
+        self.commit_to_log(checkpoint).await?;
+        // If the membership changed in the meantime, a quorum of the new configuration must have the state.
+        match self.replicate(checkpoint, &mut holders).await {
+            Ok(now) if now.version == counted.version => {}
+            Ok(now) => {
+                tracing::info!(version = now.version, "the members changed while a checkpoint was saved");
+            }
+            // The log named it, and has named newer ones since.
+            Err(Error::Superseded { .. }) => {}
+            Err(error) => return Err(error),
+        }
+        self.0.metrics.checkpoints_saved.inc();
+        self.0.wake.notify_one();
+        Ok(())
+    }
+}
+
+impl Upload {
+    /// Counts `bytes` that the client has sent.
+    ///
+    /// # Errors
+    /// [`Error::TooSlow`] if the upload trickles while another transfer waits for the same file, or while no
+    /// further upload is admitted. The part that was saved can be resumed.
+    pub fn check_rate(&mut self, bytes: usize) -> Result<(), Error> {
+        let (began, received) = (self.window.0, self.window.1 + bytes);
+        self.window = if received >= RATE_BYTES { (Instant::now(), 0) } else { (began, received) };
+        if self.window.0.elapsed() < RATE_WINDOW {
+            return Ok(());
+        }
+        let inner = &self.checkpoints.0;
+        let has_waiter =
+            self.announced.is_some_and(|announced| inner.store.has_waiter(&FileId::of(&announced)));
+        if has_waiter || inner.saves.available_permits() == 0 { Err(Error::TooSlow) } else { Ok(()) }
+    }
+
+    /// Appends the next bytes, and waits for the disk.
+    ///
+    /// # Errors
+    /// If the bytes cannot be saved. Except after [`Error::Full`], the part that was saved before can be
+    /// resumed.
+    pub async fn push(&mut self, bytes: Bytes) -> Result<(), Error> {
+        debug_assert!(bytes.len() <= CHUNK_BYTES, "the server checks a chunk's length");
+        self.length += bytes.len() as u64;
+        if let Some(writer) = self.writer.take() {
+            let bound = self.announced.map_or(u64::MAX, |announced| announced.length);
+            self.writer = Some(self.checkpoints.push(writer, bytes, bound).await?);
+        }
+        Ok(())
+    }
+
+    /// Called when all bytes were received: `length` of them, with this digest if the caller knows it.
+    /// Returns when a quorum has the state and the log names it.
+    ///
+    /// # Errors
+    /// If the state is not the announced one, or the disk fails, none of it is kept. Otherwise it stays on
+    /// disk, and saving it again sends no byte twice.
+    pub async fn finish(mut self, length: u64, digest: Option<Digest>) -> Result<Checkpoint, Error> {
+        let announced = self.announced;
+        let fits = |checkpoint: &Checkpoint| {
+            checkpoint.length == length
+                && digest.is_none_or(|digest| digest == checkpoint.digest)
+                && announced.is_none_or(|announced| announced == *checkpoint)
+        };
+        let checkpoint = match self.writer.take() {
+            None => announced.ok_or(Error::Unknown)?,
+            Some(writer) => {
+                let checkpoint =
+                    Checkpoint { index: self.index, length: writer.length(), digest: writer.digest() };
+                if !fits(&checkpoint) {
+                    run_blocking(move || writer.discard()).await;
+                    return Err(Error::Mismatch);
+                }
+                if self.write_lock.is_none() {
+                    self.write_lock =
+                        Some(self.checkpoints.0.store.lock_for_write(FileId::of(&checkpoint)).await);
+                }
+                self.checkpoints.commit_file(writer, &checkpoint).await?;
+                checkpoint
+            }
+        };
+        if !fits(&checkpoint) {
+            return Err(Error::Mismatch);
+        }
+        self.checkpoints.0.store.mark_expected(&checkpoint);
+        // Peers may be pulling it from here, and other callers may be saving the same state.
+        self.write_lock = None;
+        self.checkpoints.publish(checkpoint).await?;
+        Ok(checkpoint)
+    }
+}
+
+impl std::fmt::Debug for Upload {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("Upload")
+            .field("index", &self.index)
+            .field("length", &self.length)
+            .finish_non_exhaustive()
+    }
+}

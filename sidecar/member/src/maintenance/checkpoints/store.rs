@@ -1,0 +1,405 @@
+//! The directory that holds this member's checkpoints.
+
+use super::Error;
+use super::file::{
+    self, COMPLETE_EXTENSION, CheckpointReader, CheckpointWriter, DAMAGED, FileId, PART_EXTENSION, ReadError,
+    TEMPORARY_EXTENSION, WriteLock, sync_dir,
+};
+use crate::runtime::{descriptors, space};
+use crate::storage::StorageError;
+use parking_lot::Mutex;
+use std::collections::{HashMap, HashSet};
+use std::ffi::OsString;
+use std::fs;
+use std::io::{self, ErrorKind};
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::{Duration, Instant, SystemTime};
+use synod_log::Index;
+use synod_log::value::Checkpoint;
+
+/// Name of the directory in the data directory.
+pub const FOLDER: &str = "checkpoints";
+/// Age at which an abandoned part is removed.
+const PART_TIMEOUT: Duration = Duration::from_secs(3_600);
+/// Number of abandoned parts that may wait to be resumed: each crash of an application during an upload can leave one.
+const MAX_ABANDONED_PARTS: usize = 4;
+/// Age at which a complete checkpoint that the log has never named becomes a candidate for removal: until
+/// then its entry may be in progress.
+pub(super) const PENDING_TIMEOUT: Duration = Duration::from_secs(3_600);
+
+/// Files of checkpoints, and who writes which of them. Functions that touch files block.
+#[derive(Debug)]
+pub(super) struct Store {
+    dir: PathBuf,
+    /// Free bytes that are left for the log.
+    reserve: u64,
+    write_locks: Mutex<HashMap<FileId, Arc<tokio::sync::Mutex<()>>>>,
+    next_temporary: AtomicU64,
+    /// Complete checkpoints here that the log does not name, and when each was first seen.
+    pending: Mutex<HashMap<FileId, Instant>>,
+    /// Complete checkpoints here that the log named at the last sweep.
+    named: Mutex<HashSet<FileId>>,
+}
+
+/// Makes the checkpoints in `data_dir` durable. The last process may not have synced its last renames, and a running
+/// member counts every file that it sees as durable.
+///
+/// # Errors
+/// Returns an error if a directory cannot be synced. The member must not start then.
+pub(crate) fn sync_existing(data_dir: &Path) -> Result<(), StorageError> {
+    let dir = data_dir.join(FOLDER);
+    if !dir.is_dir() {
+        return Ok(());
+    }
+    sync_dir(data_dir).and_then(|()| sync_dir(&dir)).map_err(|error| StorageError::Unusable { dir, error })
+}
+
+impl Store {
+    /// Opens the directory in `data_dir`, and removes unfinished files without a name
+    /// that the last process left.
+    pub(super) fn open(data_dir: &Path, reserve: u64) -> Store {
+        let dir = data_dir.join(FOLDER);
+        for (path, _) in list_files(&dir).into_iter().filter(|(path, _)| has_kind(path, TEMPORARY_EXTENSION))
+        {
+            if let Err(error) = file::remove_if_exists(&path) {
+                tracing::warn!(%error, path = %path.display(), "a leftover file cannot be removed");
+            }
+        }
+        let (write_locks, pending, named) = (Mutex::default(), Mutex::default(), Mutex::default());
+        Store { dir, reserve, write_locks, next_temporary: AtomicU64::new(1), pending, named }
+    }
+
+    pub(super) fn dir(&self) -> &Path {
+        &self.dir
+    }
+
+    /// Creates the directory if it does not exist.
+    fn ensure_dir(&self) -> io::Result<()> {
+        if !self.dir.is_dir() {
+            fs::create_dir_all(&self.dir)?;
+            // A directory that stayed would count as durable at the next request.
+            self.dir.parent().map_or(Ok(()), sync_dir).inspect_err(|_| drop(fs::remove_dir(&self.dir)))?;
+        }
+        Ok(())
+    }
+
+    fn path(&self, name: &FileId, kind: &str) -> PathBuf {
+        self.dir.join(name.file(kind))
+    }
+
+    /// Waits until no other caller writes this checkpoint.
+    pub(super) async fn lock_for_write(&self, name: FileId) -> WriteLock {
+        let lock = {
+            let mut write_locks = self.write_locks.lock();
+            write_locks.retain(|_, lock| Arc::strong_count(lock) > 1);
+            write_locks.entry(name).or_default().clone()
+        };
+        Arc::new(lock.lock_owned().await)
+    }
+
+    /// Whether this checkpoint is being written.
+    pub(super) fn is_locked(&self, name: &FileId) -> bool {
+        let write_locks = self.write_locks.lock();
+        write_locks.get(name).is_some_and(|lock| Arc::strong_count(lock) > 1)
+    }
+
+    /// Whether another writer is waiting for this checkpoint's lock.
+    pub(super) fn has_waiter(&self, name: &FileId) -> bool {
+        // The table, the holder and each waiter have a reference.
+        self.write_locks.lock().get(name).is_some_and(|lock| Arc::strong_count(lock) > 2)
+    }
+
+    /// Whether the complete file is here; its blocks are checked when they are read.
+    pub(super) fn has(&self, checkpoint: &Checkpoint) -> bool {
+        self.path(&FileId::of(checkpoint), COMPLETE_EXTENSION).is_file()
+    }
+
+    /// Opens the complete checkpoint.
+    pub(super) fn open_reader(&self, checkpoint: &Checkpoint) -> Result<CheckpointReader, ReadError> {
+        let name = FileId::of(checkpoint);
+        CheckpointReader::open(&self.path(&name, COMPLETE_EXTENSION), &name)
+    }
+
+    /// Moves a damaged file aside, so that it is never read again and an intact copy can replace
+    /// it. `reader` is the open file in which the damage was found. Returns `false` if another
+    /// reader had already moved it.
+    pub(super) fn quarantine(
+        &self,
+        checkpoint: &Checkpoint,
+        reader: Option<&CheckpointReader>,
+        bad: &ReadError,
+    ) -> io::Result<bool> {
+        let name = FileId::of(checkpoint);
+        let path = self.path(&name, COMPLETE_EXTENSION);
+        // Another reader may have found the damage first, and an intact copy may already be in its place.
+        if reader.is_some_and(|reader| !reader.is_same_file(&path)) {
+            return Ok(false);
+        }
+        tracing::error!(path = %path.display(), %bad, "a checkpoint is damaged: it is fetched again from a peer");
+        match fs::rename(&path, self.path(&name, DAMAGED)) {
+            Ok(()) => Ok(true),
+            Err(error) if error.kind() == ErrorKind::NotFound => Ok(false),
+            Err(error) => Err(error),
+        }
+    }
+
+    /// How many of the checkpoint's bytes are here.
+    pub(super) fn received_bytes(&self, checkpoint: &Checkpoint) -> u64 {
+        let name = FileId::of(checkpoint);
+        if self.has(checkpoint) {
+            return checkpoint.length;
+        }
+        let part = fs::metadata(self.path(&name, PART_EXTENSION));
+        part.map_or(0, |part| part.len().min(checkpoint.length))
+    }
+
+    /// Creates the file of a locked checkpoint, or resumes its part.
+    pub(super) fn resume(
+        &self,
+        checkpoint: &Checkpoint,
+        write_lock: WriteLock,
+    ) -> Result<CheckpointWriter, Error> {
+        let path = self.path(&FileId::of(checkpoint), PART_EXTENSION);
+        let begin =
+            self.ensure_dir().and_then(|()| CheckpointWriter::resume(path, checkpoint.length, write_lock));
+        let writer = begin.map_err(|error| self.failed(error))?;
+        let rest = checkpoint.length - writer.length();
+        let space_check = self.check_space(rest).or_else(|_| {
+            self.drop_parts(0);
+            self.check_space(rest)
+        });
+        if let Err(error) = space_check {
+            writer.discard();
+            return Err(error);
+        }
+        Ok(writer)
+    }
+
+    /// Creates the file of a checkpoint whose digest is not known yet.
+    pub(super) fn begin(&self) -> Result<CheckpointWriter, Error> {
+        let number = self.next_temporary.fetch_add(1, Ordering::Relaxed);
+        let path = self.dir.join(format!("{number}.{TEMPORARY_EXTENSION}"));
+        let begin = self.ensure_dir().and_then(|()| CheckpointWriter::temporary(path));
+        begin.map_err(|error| self.failed(error))
+    }
+
+    /// Checks that `bytes` more leave the log its reserve.
+    pub(super) fn check_space(&self, bytes: u64) -> Result<(), Error> {
+        let Some(free) = space::free_bytes(&self.dir) else { return Ok(()) };
+        let free = free.saturating_sub(self.reserve);
+        if bytes > free { Err(Error::Full { needed: bytes, free }) } else { Ok(()) }
+    }
+
+    /// Removes all parts that are not being written, except for the newest `keep`.
+    fn drop_parts(&self, keep: usize) {
+        let is_free = |path: &Path| {
+            let found = path.file_name().and_then(|file| file.to_str()).and_then(FileId::parse);
+            found.is_some_and(|(name, kind)| kind == PART_EXTENSION && !self.is_locked(&name))
+        };
+        let mut parts: Vec<_> = list_files(&self.dir).into_iter().filter(|(path, _)| is_free(path)).collect();
+        parts.sort_by_key(|(_, modified)| std::cmp::Reverse(*modified));
+        parts.iter().skip(keep).for_each(|(path, _)| self.remove(path));
+    }
+
+    /// Converts an error of the system.
+    pub(super) fn failed(&self, source: io::Error) -> Error {
+        if matches!(source.kind(), ErrorKind::StorageFull | ErrorKind::QuotaExceeded) {
+            return Error::Full { needed: 0, free: 0 };
+        }
+        Error::Disk { dir: self.dir.clone(), source }
+    }
+
+    /// Removes the files that are no longer needed when the log names `named`. Returns complete checkpoints
+    /// that have been here for long without being named: they may be removed once it is certain that the log
+    /// does not name them.
+    ///
+    /// A complete checkpoint at or after the newest named index stays if the log has not named it yet: this
+    /// member may have told another one that it has it, and the entry that names it may be in progress or not
+    /// applied here yet. A checkpoint that the log named once and no longer names, because another state was
+    /// saved at its index, is removed at once; if it is saved again, [`Store::mark_expected`] resets that.
+    pub(super) fn sweep(&self, named: &[Checkpoint]) -> Vec<FileId> {
+        let newest = named.last().map_or(Index(0), |newest| newest.index);
+        let is_named = |name: &FileId| named.iter().any(|checkpoint| FileId::of(checkpoint) == *name);
+        let mut seen = HashMap::new();
+        let mut before = self.named.lock();
+        let mut pending = self.pending.lock();
+        for (path, modified) in list_files(&self.dir) {
+            let Some(file) = path.file_name().and_then(|file| file.to_str()) else { continue };
+            let Some((name, kind)) = FileId::parse(file) else { continue };
+            if self.is_locked(&name) {
+                continue;
+            }
+            let superseded = !is_named(&name) && (name.index < newest || before.contains(&name));
+            let gone = match kind {
+                COMPLETE_EXTENSION if superseded => true,
+                COMPLETE_EXTENSION => {
+                    if !is_named(&name) {
+                        let since = pending.get(&name).copied().unwrap_or_else(Instant::now);
+                        seen.insert(name, since);
+                    }
+                    false
+                }
+                PART_EXTENSION => {
+                    superseded || self.path(&name, COMPLETE_EXTENSION).is_file() || is_old(modified)
+                }
+                DAMAGED => !is_named(&name) || self.path(&name, COMPLETE_EXTENSION).is_file(),
+                _ => false,
+            };
+            if gone {
+                self.remove(&path);
+            }
+        }
+        self.drop_parts(MAX_ABANDONED_PARTS);
+        *before = named.iter().map(FileId::of).collect();
+        *pending = seen;
+        pending.iter().filter(|(_, since)| since.elapsed() > PENDING_TIMEOUT).map(|(name, _)| *name).collect()
+    }
+
+    /// Protects a checkpoint from removal, because a log entry that names it may follow.
+    pub(super) fn mark_expected(&self, checkpoint: &Checkpoint) {
+        let name = FileId::of(checkpoint);
+        self.named.lock().remove(&name);
+        self.pending.lock().remove(&name);
+    }
+
+    /// Removes a complete checkpoint that the log certainly does not name.
+    pub(super) fn forget(&self, name: &FileId) {
+        if !self.is_locked(name) {
+            self.remove(&self.path(name, COMPLETE_EXTENSION));
+        }
+    }
+
+    fn remove(&self, path: &Path) {
+        match file::remove_if_exists(path) {
+            Ok(()) => tracing::info!(path = %path.display(), "a checkpoint that is not needed was removed"),
+            Err(error) => tracing::warn!(%error, path = %path.display(), "a checkpoint cannot be removed"),
+        }
+    }
+}
+
+fn has_kind(path: &Path, kind: &str) -> bool {
+    path.extension().is_some_and(|found| *found == *OsString::from(kind))
+}
+
+fn is_old(modified: Option<SystemTime>) -> bool {
+    let age = modified.and_then(|modified| modified.elapsed().ok());
+    age.is_some_and(|age| age > PART_TIMEOUT)
+}
+
+/// The files of a directory and their modification times; none if the directory does not exist.
+fn list_files(dir: &Path) -> Vec<(PathBuf, Option<SystemTime>)> {
+    let Ok(entries) = descriptors::wait("the checkpoints", || fs::read_dir(dir)) else { return Vec::new() };
+    let file = |entry: fs::DirEntry| {
+        let modified = entry.metadata().and_then(|metadata| metadata.modified()).ok();
+        (entry.path(), modified)
+    };
+    entries.flatten().map(file).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use synod_log::Digest;
+
+    fn save(store: &Store, index: u64, bytes: &[u8]) -> Checkpoint {
+        let mut writer = store.begin().unwrap();
+        writer.push(bytes).unwrap();
+        writer.finish(store.dir(), Index(index)).unwrap()
+    }
+
+    fn file_names(store: &Store) -> Vec<String> {
+        let mut names: Vec<_> = list_files(store.dir())
+            .iter()
+            .map(|(path, _)| path.file_name().unwrap().to_str().unwrap().into())
+            .collect();
+        names.sort();
+        names
+    }
+
+    /// A new state at the same index replaces the previous one at once.
+    #[test]
+    fn replaced_checkpoint_is_removed_at_once() {
+        let dir = tempfile::tempdir().unwrap();
+        let store = Store::open(dir.path(), 0);
+        for round in 0..20_u8 {
+            let saved = save(&store, 1, &[round; 100]);
+            store.sweep(&[saved]);
+            assert_eq!(file_names(&store), [FileId::of(&saved).file(COMPLETE_EXTENSION)], "round {round}");
+        }
+        // A state that is saved once more must stay until the log has named it.
+        let (one, other) = (save(&store, 1, b"one"), save(&store, 1, b"other"));
+        store.sweep(&[one]);
+        store.mark_expected(&one);
+        store.sweep(&[other]);
+        assert!(store.has(&one) && store.has(&other));
+        store.sweep(&[one]);
+        assert!(store.has(&one) && !store.has(&other));
+    }
+
+    /// An application that crashes during each upload, with another state each time, must not fill the disk.
+    #[tokio::test]
+    async fn abandoned_parts_are_bounded() {
+        let dir = tempfile::tempdir().unwrap();
+        let store = Store::open(dir.path(), 0);
+        let part = |digest, length| Checkpoint { index: Index(9), length, digest: Digest([digest; 32]) };
+        let used = part(0, 9);
+        let write_lock = store.lock_for_write(FileId::of(&used)).await;
+        let mut writer = store.resume(&used, write_lock).unwrap();
+        writer.push(b"some").unwrap();
+        for digest in 1..20 {
+            let write_lock = store.lock_for_write(FileId::of(&part(digest, 9))).await;
+            drop(store.resume(&part(digest, 9), write_lock).unwrap());
+        }
+        store.sweep(&[]);
+        assert_eq!((file_names(&store).len(), store.received_bytes(&used)), (MAX_ABANDONED_PARTS + 1, 4));
+        // A new upload that lacks space removes them.
+        let large = part(99, u64::MAX / 2);
+        let write_lock = store.lock_for_write(FileId::of(&large)).await;
+        assert!(matches!(store.resume(&large, write_lock), Err(Error::Full { .. })));
+        assert_eq!((file_names(&store).len(), store.received_bytes(&used)), (1, 4));
+    }
+
+    /// docs: decisions/0010: what a peer may have counted stays until the log certainly does not name it.
+    #[tokio::test]
+    async fn checkpoint_that_a_peer_may_have_counted_is_kept() {
+        let dir = tempfile::tempdir().unwrap();
+        let store = Store::open(dir.path(), 0);
+        let old = save(&store, 1, b"old");
+        let named = save(&store, 5, b"named");
+        let (same, newer) = (save(&store, 5, b"at the same index"), save(&store, 9, b"newer"));
+        let file = |checkpoint: &Checkpoint, kind| FileId::of(checkpoint).file(kind);
+        // While the log names nothing, no file is old.
+        assert!(store.sweep(&[]).is_empty() && file_names(&store).len() == 4);
+        assert!(store.sweep(&[named]).is_empty());
+        let mut expected = [&named, &same, &newer].map(|checkpoint| file(checkpoint, COMPLETE_EXTENSION));
+        expected.sort();
+        assert_eq!(file_names(&store), expected);
+        assert!(!store.has(&old) && store.has(&newer));
+        // Parts: of a complete, an old and an expected checkpoint, and of one that is being written.
+        let part =
+            |index, digest| Checkpoint { index: Index(index), length: 9, digest: Digest([digest; 32]) };
+        let (late, coming, written) = (part(2, 1), part(9, 2), part(3, 3));
+        for checkpoint in [&named, &late, &coming, &written] {
+            fs::write(store.dir().join(file(checkpoint, PART_EXTENSION)), b"some").unwrap();
+        }
+        fs::write(store.dir().join(file(&named, DAMAGED)), b"bad").unwrap();
+        let write_lock = store.lock_for_write(FileId::of(&written)).await;
+        store.sweep(&[named]);
+        assert_eq!(file_names(&store).len(), 5);
+        assert_eq!(
+            (store.received_bytes(&coming), store.received_bytes(&written), store.received_bytes(&late)),
+            (4, 4, 0)
+        );
+        drop(write_lock);
+        store.sweep(&[named, newer]);
+        let mut expected = vec![
+            file(&named, COMPLETE_EXTENSION),
+            file(&newer, COMPLETE_EXTENSION),
+            file(&coming, PART_EXTENSION),
+        ];
+        expected.sort();
+        assert_eq!(file_names(&store), expected);
+    }
+}

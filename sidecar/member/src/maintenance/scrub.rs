@@ -1,0 +1,127 @@
+//! The scrubber: rereads the whole log in the background at intervals, and has damaged rows repaired from peers
+//! (docs: storage.md, "The scrubber"; protocol.md, "Integrity").
+
+use crate::replica::indexer;
+use crate::replica::shared::Shared;
+use crate::replica::telemetry::Metrics;
+use crate::runtime::rate_limit::RateLimiter;
+use crate::storage::{ScrubPosition, StorageError};
+use std::collections::BTreeSet;
+use std::path::PathBuf;
+use std::sync::Arc;
+use std::time::Duration;
+use synod_paxos::Slot;
+use tokio::time::{Instant, sleep};
+
+/// Bytes read in one step.
+const STEP_BYTES: u64 = 1 << 20;
+/// How long a damaged row may stay unhealed before it is reported.
+const HEAL_TIMEOUT: Duration = Duration::from_secs(60);
+/// Interval between checks for rows that wait to be repaired.
+const CHECK_INTERVAL: Duration = Duration::from_secs(10);
+
+/// Settings of the scrubber.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Options {
+    /// Time from the start of one pass to the start of the next.
+    pub every: Duration,
+    /// Read rate in bytes per second.
+    pub rate: u64,
+}
+
+impl Default for Options {
+    fn default() -> Options {
+        Options { every: Duration::from_secs(6 * 3_600), rate: 16 << 20 }
+    }
+}
+
+/// Scrubs the log of this process's current member: a renewed disk gets a new identity.
+pub(crate) struct Scrubber {
+    pub(crate) shared: Arc<Shared>,
+    pub(crate) metrics: Arc<Metrics>,
+    pub(crate) data_dir: PathBuf,
+    pub(crate) options: Options,
+}
+
+impl Scrubber {
+    /// Runs until the process stops.
+    pub(crate) async fn run(self) {
+        tokio::select! {
+            () = self.shared.stopped() => {}
+            () = self.scrub() => {}
+            () = self.report_unhealed_rows() => {}
+        }
+    }
+
+    async fn scrub(&self) {
+        let limiter = RateLimiter::new(self.options.rate);
+        loop {
+            let began = Instant::now();
+            match self.scrub_once(&limiter).await {
+                Ok(()) => drop(self.metrics.scrub_passes.inc()),
+                // The scrubber only reports an unreadable log. The member fails when it needs the data itself.
+                Err(error) => tracing::error!(%error, "the log cannot be scrubbed; {}", self.advice()),
+            }
+            sleep(self.options.every.saturating_sub(began.elapsed()).max(Duration::from_secs(1))).await;
+        }
+    }
+
+    /// Reads the whole log once, and compares the tag index with it.
+    async fn scrub_once(&self, limiter: &RateLimiter) -> Result<(), StorageError> {
+        let mut next = Some(ScrubPosition::default());
+        while let Some(position) = next {
+            let handle = self.shared.handle();
+            let found = handle.scrub(position, STEP_BYTES).await?;
+            self.metrics.scrub_rows.inc_by(found.rows);
+            self.metrics.scrub_bytes.inc_by(found.bytes);
+            if let Some(ScrubPosition::Row(slot)) = found.next {
+                self.metrics.scrub_slot.set(i64::try_from(slot.0).unwrap_or(i64::MAX));
+            }
+            found.damaged.into_iter().for_each(|slot| handle.report_damaged_row(slot));
+            found.snapshots.into_iter().for_each(|slot| handle.report_damaged_snapshot(slot));
+            for what in found.broken {
+                self.metrics.scrub_unrepairable.inc();
+                tracing::error!(what, "damaged, and cannot be repaired from peers; {}", self.advice());
+            }
+            limiter.acquire(usize::try_from(found.bytes).unwrap_or(usize::MAX)).await;
+            next = found.next;
+        }
+        indexer::compare_with_log(&self.shared.handle(), limiter).await
+    }
+
+    /// Reports damaged rows that no peer has supplied.
+    async fn report_unhealed_rows(&self) {
+        let mut known: BTreeSet<Slot> = BTreeSet::new();
+        let mut since = Instant::now();
+        loop {
+            sleep(CHECK_INTERVAL).await;
+            let Ok(report) = self.shared.handle().status().await else { continue };
+            let now: BTreeSet<Slot> = report.status.damaged.iter().copied().collect();
+            if now.is_empty() || known.is_disjoint(&now) {
+                since = Instant::now();
+            }
+            known = now;
+            if !known.is_empty() && since.elapsed() >= HEAL_TIMEOUT {
+                let slots: Vec<String> = known.iter().take(8).map(Slot::to_string).collect();
+                tracing::error!(
+                    count = known.len(),
+                    slots = slots.join(" "),
+                    "damaged rows, and no peer has sent them for {} s: connect the others, or if they have lost \
+                     them too, {}",
+                    HEAL_TIMEOUT.as_secs(),
+                    self.advice()
+                );
+                since = Instant::now();
+            }
+        }
+    }
+
+    /// The next step for an administrator.
+    fn advice(&self) -> String {
+        let dir = self.data_dir.display();
+        format!(
+            "stop this member and run `synod fsck {dir}` to see all of it; then remove it from its cluster \
+             with `synod admin remove` and give it an empty volume"
+        )
+    }
+}

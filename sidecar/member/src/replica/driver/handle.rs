@@ -1,0 +1,589 @@
+//! The driver's interface for the servers and the transport.
+
+use super::disk::DiskEvent;
+use super::peers::Link;
+use super::reports::{ApplicationState, History, StatusReport, StatusSummary};
+use crate::replica::entry_cache::{EntryCache, Position};
+use crate::replica::page_cache::PageCache;
+use crate::replica::tag_index::TagIndex;
+use crate::storage::{LogReader, ScrubPosition, ScrubReport, StorageError};
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::Duration;
+use synod_archive::LogView;
+use synod_log::resolver::{Search, SearchResult};
+use synod_log::state_machine::{Reply, SystemState};
+use synod_log::value::{Append, Checkpoint, LogEntry, Operation};
+use synod_paxos::space::Volume;
+use synod_paxos::{
+    AdminCommand, AdminOutcome, Consistency, Incarnation, Incoming, Index, MemberId, Rejection, RequestId,
+    Slot,
+};
+use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc, oneshot, watch};
+use tokio::time::Instant;
+
+/// Largest total payload of pending appends at one member, in bytes (docs: reliability.md, "Bounds").
+pub const APPENDS_IN_FLIGHT_BYTES: usize = 64 << 20;
+/// Largest total size of values in peers' messages that wait for the driver, in bytes; further messages wait
+/// on their connections.
+pub(super) const INBOX_BYTES: usize = 32 << 20;
+/// Bytes that a request counts for in addition to its payload.
+const REQUEST_OVERHEAD: usize = 512;
+/// How long to wait for the driver's response to a request that was cancelled at its deadline.
+const CANCEL_GRACE: Duration = Duration::from_secs(1);
+
+/// The log's reply to a request, or why the request was rejected.
+pub type CommandOutcome = Result<Reply, Rejection>;
+
+/// Where the response to a request goes.
+#[derive(Debug)]
+pub enum ReplyChannel {
+    /// To the caller that waits for it.
+    Once(oneshot::Sender<CommandOutcome>),
+    /// To a stream of responses, with the request's tag.
+    Tagged(u64, mpsc::UnboundedSender<(u64, CommandOutcome)>),
+}
+
+impl ReplyChannel {
+    /// Delivers the response; does nothing if the caller is gone.
+    pub(super) fn send(self, outcome: CommandOutcome) {
+        match self {
+            ReplyChannel::Once(waiting) => drop(waiting.send(outcome)),
+            ReplyChannel::Tagged(tag, stream) => drop(stream.send((tag, outcome))),
+        }
+    }
+}
+
+/// Bytes of rows after a damaged one that are checked for further damage.
+const SCRUB_AHEAD_BYTES: u64 = 16 << 20;
+/// How long a reader waits for a damaged row to be repaired from peers.
+const HEAL_TIMEOUT: Duration = Duration::from_secs(30);
+
+type Inspector = dyn FnOnce(Option<&SystemState>) + Send;
+
+/// Reads the applied state inside the driver's loop.
+pub(crate) struct Inspection(pub(super) Box<Inspector>);
+
+impl std::fmt::Debug for Inspection {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.write_str("Inspection")
+    }
+}
+
+/// An input to the driver.
+#[derive(Debug)]
+pub(crate) enum Command {
+    Propose {
+        request: RequestId,
+        operation: Operation,
+        reply: ReplyChannel,
+        permit: OwnedSemaphorePermit,
+    },
+    Read(RequestId, Consistency, oneshot::Sender<Result<Index, Rejection>>),
+    Admin(RequestId, AdminCommand, oneshot::Sender<Result<AdminOutcome, Rejection>>),
+    Cancel(RequestId),
+    Damaged(Slot),
+    DamagedSnapshot(Slot),
+    Space(Volume, BTreeSet<MemberId>),
+    Status(oneshot::Sender<StatusReport>),
+    History(oneshot::Sender<History>),
+    ApplicationState(oneshot::Sender<ApplicationState>),
+    LogView(oneshot::Sender<Option<LogView>>),
+    Inspect(Inspection),
+    /// The results of a batch of searches, and where the next batch goes.
+    SearchResults(BTreeMap<RequestId, SearchResult>, oneshot::Sender<Vec<Search>>),
+    LinkUp(MemberId, Box<dyn Link>),
+    LinkDown(MemberId, u64),
+    /// That incarnation of the peer has ended: nothing listens any more at the
+    /// address where it was connected.
+    PeerGone(MemberId, Incarnation),
+    Disk(DiskEvent),
+    Stop,
+}
+
+/// Reasons why a request has no result.
+#[derive(Debug, thiserror::Error)]
+pub enum RequestError {
+    /// The core rejected it.
+    #[error(transparent)]
+    Rejected(#[from] Rejection),
+    /// The deadline passed before the response.
+    #[error("the deadline passed")]
+    Deadline,
+    /// The deadline passed before this member had applied what the reader has already seen.
+    #[error("this member has applied the log up to index {applied} only: try again, or read elsewhere")]
+    Behind {
+        /// The last index applied here.
+        applied: Index,
+    },
+    /// The member is stopping, or its disk was renewed.
+    #[error("this member is stopping: try again in a moment")]
+    Stopping,
+}
+
+/// The limits of one read from the log.
+#[derive(Clone, Copy, Debug)]
+pub struct PageSize {
+    /// At most this many entries.
+    pub entries: usize,
+    /// About this many bytes.
+    pub bytes: usize,
+}
+
+impl PageSize {
+    /// A single entry, of any size.
+    pub const ONE: PageSize = PageSize { entries: 1, bytes: 1 };
+}
+
+/// A handle to a running driver; clones share it.
+#[derive(Clone, Debug)]
+pub struct Handle(pub(super) Arc<HandleInner>);
+
+/// The senders of a driver's queues, and what it publishes. They share one `Arc`, because every request clones the handle
+/// several times.
+#[derive(Debug)]
+pub(super) struct HandleInner {
+    pub(super) commands: mpsc::UnboundedSender<Command>,
+    pub(super) messages: mpsc::Sender<(Incoming, OwnedSemaphorePermit)>,
+    /// Permits for the bytes of values in peers' messages that wait for the driver.
+    pub(super) inbox: Arc<Semaphore>,
+    pub(super) next_request: Arc<AtomicU64>,
+    pub(super) in_flight: Arc<Semaphore>,
+    pub(super) cache: Arc<EntryCache>,
+    pub(super) tag_index: TagIndex,
+    pub(super) page_cache: PageCache,
+    /// The last index that the disk had when the driver started.
+    pub(super) recovered_index: Index,
+    pub(super) checkpoints: watch::Receiver<Vec<Checkpoint>>,
+    pub(super) summary: watch::Receiver<StatusSummary>,
+    pub(super) reader: LogReader,
+    /// Changes when repaired rows have reached the disk.
+    pub(super) healed: watch::Receiver<u64>,
+    /// Has a receiver for each [`TailReader`].
+    pub(super) tail_readers: watch::Sender<()>,
+}
+
+/// Held while a client waits for new entries, so that this member learns of them at once instead of with the next heartbeat.
+#[derive(Debug)]
+pub(crate) struct TailReader {
+    _counted: watch::Receiver<()>,
+}
+
+/// Cancels the request when it is dropped before the response came.
+struct CancelOnDrop<'a> {
+    handle: &'a Handle,
+    request: RequestId,
+    completed: bool,
+}
+
+impl Drop for CancelOnDrop<'_> {
+    fn drop(&mut self) {
+        if !self.completed {
+            self.handle.cancel(self.request);
+        }
+    }
+}
+
+impl Handle {
+    fn next_request_id(&self) -> RequestId {
+        RequestId(self.0.next_request.fetch_add(1, Ordering::Relaxed))
+    }
+
+    /// Sends a command. A stopped driver does not respond, but its callers notice: the senders inside the
+    /// command are dropped.
+    pub(crate) fn send_command(&self, command: Command) {
+        drop(self.0.commands.send(command));
+    }
+
+    /// Delivers a peer's message whose sender and addressee were checked; waits while the driver is behind.
+    /// Returns `false` if the driver has stopped.
+    pub(crate) async fn deliver(&self, message: Incoming) -> bool {
+        let bytes = message.message.value_bytes().min(INBOX_BYTES);
+        let bytes = u32::try_from(bytes).unwrap_or(u32::MAX);
+        let Ok(permit) = self.0.inbox.clone().acquire_many_owned(bytes).await else { return false };
+        self.0.messages.send((message, permit)).await.is_ok()
+    }
+
+    /// Bytes of appends and of peers' messages that wait for the driver, and the limit of each.
+    pub(crate) fn queue_usage(&self) -> [(usize, usize); 2] {
+        let usage =
+            |limit: usize, permits: &Semaphore| (limit - permits.available_permits().min(limit), limit);
+        [usage(APPENDS_IN_FLIGHT_BYTES, &self.0.in_flight), usage(INBOX_BYTES, &self.0.inbox)]
+    }
+
+    /// Cancels a request that no caller waits for any more. A request that was not proposed yet never will be.
+    pub fn cancel(&self, request: RequestId) {
+        self.send_command(Command::Cancel(request));
+    }
+
+    /// Hands a request to the driver.
+    ///
+    /// # Errors
+    /// [`Rejection::Backpressure`] if too much is waiting: nothing was appended.
+    pub fn propose(
+        &self,
+        operation: Operation,
+        reply: ReplyChannel,
+    ) -> Result<RequestId, (Rejection, ReplyChannel)> {
+        let payload = operation.size() + operation.as_append().map_or(0, |append| 64 * append.entries.len());
+        let size =
+            u32::try_from((REQUEST_OVERHEAD + payload).min(APPENDS_IN_FLIGHT_BYTES)).unwrap_or(u32::MAX);
+        let Ok(permit) = self.0.in_flight.clone().try_acquire_many_owned(size) else {
+            return Err((Rejection::Backpressure, reply));
+        };
+        let request = self.next_request_id();
+        self.send_command(Command::Propose { request, operation, reply, permit });
+        Ok(request)
+    }
+
+    /// Makes a request and waits for its outcome.
+    ///
+    /// # Errors
+    /// See [`RequestError`]. At the deadline the request is cancelled, and the core's response to the cancellation is returned.
+    pub async fn propose_and_wait(
+        &self,
+        operation: Operation,
+        deadline: Option<Instant>,
+    ) -> Result<Reply, RequestError> {
+        self.propose_or_cancel(operation, deadline, std::future::pending::<()>()).await
+    }
+
+    /// As [`Handle::propose_and_wait`], but also cancels the request when `cancel` resolves.
+    pub(crate) async fn propose_or_cancel(
+        &self,
+        operation: Operation,
+        deadline: Option<Instant>,
+        cancel: impl Future,
+    ) -> Result<Reply, RequestError> {
+        let (reply, response) = oneshot::channel();
+        let request = self
+            .propose(operation, ReplyChannel::Once(reply))
+            .map_err(|(rejection, _)| RequestError::Rejected(rejection))?;
+        let mut waiting = std::pin::pin!(self.wait(request, response, deadline));
+        tokio::select! {
+            biased;
+            outcome = &mut waiting => return outcome,
+            _ = cancel => self.cancel(request),
+        }
+        waiting.await
+    }
+
+    async fn wait<T>(
+        &self,
+        request: RequestId,
+        mut response: oneshot::Receiver<Result<T, Rejection>>,
+        deadline: Option<Instant>,
+    ) -> Result<T, RequestError> {
+        let mut waiting = CancelOnDrop { handle: self, request, completed: false };
+        let outcome = match deadline {
+            None => (&mut response).await,
+            Some(deadline) => match tokio::time::timeout_at(deadline, &mut response).await {
+                Ok(outcome) => outcome,
+                Err(_) => {
+                    self.cancel(request);
+                    waiting.completed = true;
+                    match tokio::time::timeout(CANCEL_GRACE, response).await {
+                        Ok(Ok(outcome)) => Ok(outcome),
+                        Ok(Err(_)) | Err(_) => return Err(RequestError::Deadline),
+                    }
+                }
+            },
+        };
+        waiting.completed = true;
+        Ok(outcome.map_err(|_| RequestError::Stopping)??)
+    }
+
+    /// Returns a read point: what this member has applied by then is as fresh as `consistency` asks for.
+    ///
+    /// # Errors
+    /// See [`RequestError`].
+    pub async fn read_point(
+        &self,
+        consistency: Consistency,
+        deadline: Instant,
+    ) -> Result<Index, RequestError> {
+        let (reply, response) = oneshot::channel();
+        let request = self.next_request_id();
+        self.send_command(Command::Read(request, consistency, reply));
+        self.wait(request, response, Some(deadline)).await
+    }
+
+    /// Waits until `index` is applied here, and returns the last applied index.
+    ///
+    /// # Errors
+    /// [`RequestError::Behind`] at the deadline.
+    pub async fn applied(&self, index: Index, deadline: Instant) -> Result<Index, RequestError> {
+        let mut positions = self.0.cache.watch();
+        let reached = positions.wait_for(|position| position.index >= index);
+        match tokio::time::timeout_at(deadline, reached).await {
+            Ok(Ok(position)) => Ok(position.index),
+            Ok(Err(_)) => Err(RequestError::Stopping),
+            Err(_) => Err(RequestError::Behind { applied: self.position().index }),
+        }
+    }
+
+    /// Sends an administrator's command and waits for its outcome.
+    ///
+    /// # Errors
+    /// See [`RequestError`].
+    pub async fn admin(
+        &self,
+        command: AdminCommand,
+        deadline: Instant,
+    ) -> Result<AdminOutcome, RequestError> {
+        let (reply, response) = oneshot::channel();
+        let request = self.next_request_id();
+        self.send_command(Command::Admin(request, command, reply));
+        self.wait(request, response, Some(deadline)).await
+    }
+
+    /// The core's current status. A response also proves that the driver's loop runs.
+    ///
+    /// # Errors
+    /// If the driver has stopped.
+    pub async fn status(&self) -> Result<StatusReport, RequestError> {
+        let (reply, response) = oneshot::channel();
+        self.send_command(Command::Status(reply));
+        response.await.map_err(|_| RequestError::Stopping)
+    }
+
+    /// The configurations and leaderships so far.
+    ///
+    /// # Errors
+    /// If the driver has stopped.
+    pub async fn history(&self) -> Result<History, RequestError> {
+        let (reply, response) = oneshot::channel();
+        self.send_command(Command::History(reply));
+        response.await.map_err(|_| RequestError::Stopping)
+    }
+
+    /// The consumers, checkpoints and positions of the application.
+    ///
+    /// # Errors
+    /// If the driver has stopped.
+    pub async fn application(&self) -> Result<ApplicationState, RequestError> {
+        let (reply, response) = oneshot::channel();
+        self.send_command(Command::ApplicationState(reply));
+        response.await.map_err(|_| RequestError::Stopping)
+    }
+
+    /// The applied log, for a backup; `None` unless this member is active and has caught up since its start. Its last
+    /// slots may not be durable here yet.
+    pub(crate) async fn log_view(&self) -> Option<LogView> {
+        let (reply, response) = oneshot::channel();
+        self.send_command(Command::LogView(reply));
+        response.await.ok().flatten()
+    }
+
+    /// The original response, if the append is a duplicate of one that this member has applied and still remembers.
+    pub async fn duplicate_reply(&self, append: Append) -> Option<Reply> {
+        self.inspect(move |system| system.duplicate_reply(&append)).await.ok().flatten().flatten()
+    }
+
+    /// Returns what `read` makes of the applied state; `None` if this member has no log yet. The driver waits for `read`.
+    /// The state may be ahead of [`Handle::position`] for a moment.
+    pub(crate) async fn inspect<T: Send + 'static>(
+        &self,
+        read: impl FnOnce(&SystemState) -> T + Send + 'static,
+    ) -> Result<Option<T>, RequestError> {
+        let (reply, response) = oneshot::channel();
+        // The caller may be gone.
+        let inspection = move |system: Option<&SystemState>| drop(reply.send(system.map(read)));
+        self.send_command(Command::Inspect(Inspection(Box::new(inspection))));
+        response.await.map_err(|_| RequestError::Stopping)
+    }
+
+    /// Delivers the results of the last batch of searches, and waits for the next batch; `None` once the driver has ended.
+    pub(crate) async fn next_searches(
+        &self,
+        results: BTreeMap<RequestId, SearchResult>,
+    ) -> Option<Vec<Search>> {
+        let (reply, response) = oneshot::channel();
+        self.send_command(Command::SearchResults(results, reply));
+        response.await.ok()
+    }
+
+    /// Reads this member's disk. Its calls block.
+    pub(crate) fn reader(&self) -> LogReader {
+        self.0.reader.clone()
+    }
+
+    /// The checkpoints that the log names, as far as this member has applied it, and their changes.
+    pub fn checkpoints(&self) -> watch::Receiver<Vec<Checkpoint>> {
+        self.0.checkpoints.clone()
+    }
+
+    /// This member's current state, and its changes.
+    pub fn watch_summary(&self) -> watch::Receiver<StatusSummary> {
+        self.0.summary.clone()
+    }
+
+    /// This member's state at this moment.
+    pub(crate) fn summary(&self) -> watch::Ref<'_, StatusSummary> {
+        self.0.summary.borrow()
+    }
+
+    /// Index of the newest checkpoint.
+    pub fn newest_checkpoint(&self) -> Option<Index> {
+        self.0.checkpoints.borrow().last().map(|newest| newest.index)
+    }
+
+    /// The position up to which this member has applied the log.
+    pub fn position(&self) -> Position {
+        self.0.cache.position()
+    }
+
+    /// The first index that can be read here; earlier entries were trimmed.
+    pub fn first_index(&self) -> Index {
+        self.0.cache.first_index()
+    }
+
+    /// Whether this applied entry and all later ones are in memory.
+    pub(crate) fn is_cached(&self, index: Index) -> bool {
+        self.0.cache.contains(index)
+    }
+
+    /// The pages of this log that were encoded for subscribers.
+    pub(crate) fn page_cache(&self) -> &PageCache {
+        &self.0.page_cache
+    }
+
+    /// The tag index of this log.
+    pub(crate) fn tag_index(&self) -> &TagIndex {
+        &self.0.tag_index
+    }
+
+    /// The last index that the disk had when the driver started. Later ones came from the cluster.
+    pub(crate) fn recovered_index(&self) -> Index {
+        self.0.recovered_index
+    }
+
+    /// Registers a client that waits for new entries.
+    pub(crate) fn tail_reader(&self) -> TailReader {
+        TailReader { _counted: self.0.tail_readers.subscribe() }
+    }
+
+    /// The applied position, and its changes.
+    pub fn watch(&self) -> watch::Receiver<Position> {
+        self.0.cache.watch()
+    }
+
+    /// Returns entries `from ..= through`, where `through` is applied: from memory, or else from the disk on
+    /// a thread that may block. It returns at most `entries` and about `bytes`, but at least one entry. If
+    /// the first one's row is damaged, it asks the peers for the row and waits.
+    ///
+    /// # Errors
+    /// If the disk cannot be read, or no peer supplies the row within [`HEAL_TIMEOUT`].
+    pub async fn entries(
+        &self,
+        from: Index,
+        through: Index,
+        PageSize { entries, bytes }: PageSize,
+    ) -> Result<Vec<LogEntry>, StorageError> {
+        match self.0.cache.entries(from..=through, entries, bytes) {
+            Ok(found) => Ok(found),
+            Err(stored) => self.read_stored(move |reader| reader.entries(from, stored, entries, bytes)).await,
+        }
+    }
+
+    /// Returns the entries at these applied indexes. If they are sorted, each slot's row is read once.
+    ///
+    /// # Errors
+    /// As for [`Handle::entries`].
+    pub async fn entries_at(&self, indexes: &[Index]) -> Result<Vec<LogEntry>, StorageError> {
+        self.entries_within(indexes, usize::MAX).await
+    }
+
+    /// As [`Handle::entries_at`], but ends after about `bytes`, with one entry at least.
+    pub(crate) async fn entries_within(
+        &self,
+        indexes: &[Index],
+        bytes: usize,
+    ) -> Result<Vec<LogEntry>, StorageError> {
+        let cached = |index: Index| self.0.cache.entries(index..=index, 1, 1).ok();
+        let (mut found, mut left) = (Vec::new(), bytes.max(1));
+        while let Some((next, rest)) = indexes[found.len()..].split_first().filter(|_| left > 0) {
+            let more = match cached(*next) {
+                Some(entry) => entry,
+                None => {
+                    let following = rest.iter().take_while(|index| cached(**index).is_none());
+                    let stored: Arc<[Index]> = std::iter::once(next).chain(following).copied().collect();
+                    self.read_stored(move |reader| reader.entries_at(&stored, left)).await?
+                }
+            };
+            if more.is_empty() {
+                return Err(StorageError::Damaged {
+                    what: "the log",
+                    why: format!("entry {next} is missing"),
+                });
+            }
+            left = left.saturating_sub(more.iter().map(|logged| logged.entry.size()).sum());
+            found.extend(more);
+        }
+        Ok(found)
+    }
+
+    /// Reads entries from the disk, and again after a damaged row was repaired.
+    async fn read_stored(
+        &self,
+        read: impl Fn(&LogReader) -> Result<Vec<LogEntry>, StorageError> + Clone + Send + 'static,
+    ) -> Result<Vec<LogEntry>, StorageError> {
+        let mut healed = self.0.healed.clone();
+        let until = Instant::now() + HEAL_TIMEOUT;
+        loop {
+            // Before the disk is read, so that a row that is repaired in the meantime is noticed.
+            healed.mark_unchanged();
+            let (reader, read) = (self.0.reader.clone(), read.clone());
+            let reading = tokio::task::spawn_blocking(move || read(&reader));
+            let found =
+                reading.await.map_err(|e| StorageError::Damaged { what: "the log", why: e.to_string() })?;
+            let Err(StorageError::DamagedRow { slot }) = found else { return found };
+            // The rows after a damaged one are often damaged as well: request all of them at once.
+            let more =
+                self.scrub(ScrubPosition::Row(slot), SCRUB_AHEAD_BYTES).await.map(|found| found.damaged);
+            self.report_damaged_row(slot);
+            more.unwrap_or_default().into_iter().for_each(|slot| self.report_damaged_row(slot));
+            match tokio::time::timeout_at(until, healed.changed()).await {
+                Ok(Ok(())) => {}
+                // No peer has the row, or the driver has ended.
+                Ok(Err(_)) | Err(_) => return found,
+            }
+        }
+    }
+
+    /// Rereads about `bytes` of the log and reports the damage, on a thread that may block.
+    ///
+    /// # Errors
+    /// If the newest segment cannot be read.
+    pub(crate) async fn scrub(&self, from: ScrubPosition, bytes: u64) -> Result<ScrubReport, StorageError> {
+        let reader = self.0.reader.clone();
+        let reading = tokio::task::spawn_blocking(move || reader.scrub(from, bytes));
+        reading.await.map_err(|e| StorageError::Damaged { what: "the log", why: e.to_string() })?
+    }
+
+    /// Reports the row of `slot` as damaged on this disk, so that it is repaired.
+    pub(crate) fn report_damaged_row(&self, slot: Slot) {
+        self.send_command(Command::Damaged(slot));
+    }
+
+    /// Reports the snapshot at `slot` as damaged on this disk, so that it is rewritten.
+    pub(crate) fn report_damaged_snapshot(&self, slot: Slot) {
+        self.send_command(Command::DamagedSnapshot(slot));
+    }
+
+    /// Reports this member's volume, and the peers whose disks are too full for appends.
+    pub(crate) fn space(&self, volume: Volume, full_peers: BTreeSet<MemberId>) {
+        self.send_command(Command::Space(volume, full_peers));
+    }
+
+    /// Ends the driver; pending requests fail with [`RequestError::Stopping`].
+    pub fn stop(&self) {
+        self.send_command(Command::Stop);
+    }
+
+    /// Resolves when the driver has ended.
+    pub async fn stopped(&self) {
+        self.0.commands.closed().await;
+    }
+}

@@ -1,0 +1,570 @@
+//! The only loop that owns the core.
+//!
+//! ```text
+//!  servers --Command--+                    +--> disk thread --event-+
+//!  peers ---Incoming--+--> Driver (Node) --+--> links to peers      |
+//!  timer -------------+        ^           +--> cache, replies      |
+//!                              +------------------------------------+
+//! ```
+//! Each iteration takes all waiting inputs, then all outputs. This batches under load: more work
+//! shares a slot, a message and a sync.
+
+mod disk;
+mod handle;
+mod notices;
+mod peers;
+mod pending;
+mod reports;
+mod responses;
+
+pub use crate::replica::entry_cache::{EntryCache, Position};
+use handle::HandleInner;
+pub use handle::{APPENDS_IN_FLIGHT_BYTES, CommandOutcome, Handle, PageSize, ReplyChannel, RequestError};
+pub(crate) use handle::{Command, TailReader};
+pub use peers::Identity;
+pub(crate) use peers::Link;
+pub use reports::{ApplicationState, History, StatusReport, StatusSummary};
+
+use crate::replica::page_cache::PageCache;
+use crate::replica::tag_index::TagIndex;
+use crate::replica::telemetry::Metrics;
+use crate::runtime::clock;
+use crate::storage::{IndexExtent, LogReader, Opened, StorageError};
+use disk::{DiskEvent, ViewJob, WriteJob};
+use pending::{Pending, Reply};
+use std::collections::HashMap;
+use std::sync::atomic::AtomicU64;
+use std::sync::{Arc, mpsc as blocking};
+use std::thread::JoinHandle;
+use std::time::Duration;
+use synod_log::ElectionSettings;
+use synod_log::codec::DecodeError;
+use synod_log::resolver::{Resolver, Search, Step};
+use synod_log::state_machine::SystemState;
+use synod_log::value::{Checkpoint, Operation, SessionOperation};
+use synod_paxos::{
+    Applied, Incoming, Input, Instant, MemberId, Node, Notice, Output, RequestId, SessionId, Slot, Write,
+    WriteBatch,
+};
+use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc, oneshot, watch};
+
+/// Largest number of inputs of each kind that one iteration takes before it polls the core.
+const MAX_INPUTS: usize = 1_024;
+/// Timeout for the remaining disk writes at shutdown.
+const CLOSE_TIMEOUT: Duration = Duration::from_secs(5);
+/// Writes after the notice of a repaired row that may contain it: it is in the write in progress,
+/// or in the next one.
+const HEALING_WRITES: u32 = 3;
+
+/// Reasons why the driver ended without being stopped.
+#[derive(Debug, thiserror::Error)]
+pub enum Fatal {
+    /// The disk failed; the driver never retries on it.
+    #[error(transparent)]
+    Storage(#[from] StorageError),
+    /// The core cannot decode what the disk holds.
+    #[error("the stored state cannot be read: {0}; use the version that wrote it or a newer one")]
+    State(#[from] DecodeError),
+    /// A thread could not be started, or the system has no random bytes.
+    #[error("cannot start: {0}")]
+    Start(#[from] std::io::Error),
+    /// A value was chosen that this version cannot read.
+    #[error(
+        "slot {slot} holds an entry that this version does not know: use the version that wrote it, or a newer one; \
+         where no version reads it, `synod recover` omits it from a new log (docs/guides/recover.md)"
+    )]
+    Undecodable {
+        /// The slot of the value.
+        slot: Slot,
+    },
+}
+
+/// Makes the core read no format level above `readable`, even if this build could decode it.
+fn limit_format_level(node: &mut Node, readable: u32) -> Result<(), DecodeError> {
+    node.set_readable_level(readable);
+    match node.system().map(|system| system.settings.format_level) {
+        Some(level) if level > readable => {
+            Err(DecodeError::Unknown { what: "format level", found: level.into() })
+        }
+        _ => Ok(()),
+    }
+}
+
+/// Index extents of the slots that added entries: recorded when a slot is applied, written with the next write.
+struct PendingExtents {
+    new: Vec<IndexExtent>,
+    /// The slot up to which extents are recorded.
+    known_through: Slot,
+    /// The slot up to which extents are durable.
+    durable: Slot,
+}
+
+impl PendingExtents {
+    /// A snapshot replaced the log up to `slot`, which invalidates the extents recorded below it.
+    fn install(&mut self, slot: Slot) {
+        self.new.clear();
+        self.known_through = slot;
+    }
+
+    fn record(&mut self, applied: &Applied) {
+        self.known_through = applied.slot;
+        if let Ok(count @ 1..) = u32::try_from(applied.entries.len()) {
+            let skipped = applied.skipped.clone();
+            self.new.push(IndexExtent { first: applied.first, slot: applied.slot, count, skipped });
+        }
+    }
+}
+
+/// The position on the disk, not the core's: the core applies the chosen slots above it at once, and reports them as
+/// applied.
+fn stored_position(system: &bytes::Bytes) -> Result<Position, DecodeError> {
+    if system.is_empty() {
+        return Ok(Position::default());
+    }
+    let system = SystemState::decode(system.clone())?;
+    Ok(Position::new(system.applied, system.last_index, Some(&system)))
+}
+
+/// The loop around the core.
+pub struct Driver {
+    node: Node,
+    commands: mpsc::UnboundedReceiver<Command>,
+    messages: mpsc::Receiver<(Incoming, OwnedSemaphorePermit)>,
+    writer: blocking::Sender<WriteJob>,
+    view_reader: blocking::Sender<ViewJob>,
+    reader: LogReader,
+    links: HashMap<MemberId, Vec<Box<dyn Link>>>,
+    pending: HashMap<RequestId, Pending>,
+    cancelled: Vec<RequestId>,
+    resolver: Resolver,
+    /// Takes the next batch of searches; set while no batch runs.
+    searcher: Option<oneshot::Sender<Vec<Search>>>,
+    /// Responses that are sent once what they refer to is published.
+    replies: Vec<(RequestId, Reply)>,
+    next_request: Arc<AtomicU64>,
+    tail_readers: watch::Sender<()>,
+    cache: Arc<EntryCache>,
+    checkpoints: watch::Sender<Vec<Checkpoint>>,
+    summary: watch::Sender<StatusSummary>,
+    extents: PendingExtents,
+    identity: watch::Sender<Identity>,
+    metrics: Arc<Metrics>,
+    /// Raised when repaired rows have reached the disk.
+    healed: watch::Sender<u64>,
+    /// Number of coming writes that may contain a repaired row.
+    healing: u32,
+    /// The threads that use the disk.
+    threads: Vec<JoinHandle<()>>,
+    entry_clock: clock::EntryClock,
+    /// Whether the newest entry's time was ahead of this member's clock at the last check.
+    time_is_ahead: bool,
+    stopping: bool,
+}
+
+impl Driver {
+    /// Starts the core on an open disk, and the threads that use the disk. `election` replaces the log's own
+    /// election timing, and `readable_level` is the newest format level that the member reads.
+    ///
+    /// # Errors
+    /// If the stored state cannot be read or a thread cannot be started.
+    pub fn start(
+        disk: Opened,
+        identity: watch::Sender<Identity>,
+        metrics: Arc<Metrics>,
+        election: Option<ElectionSettings>,
+        readable_level: u32,
+    ) -> Result<(Driver, Handle), Fatal> {
+        let Opened { state, storage, reader } = disk;
+        let position = stored_position(&state.system)?;
+        let mut node = Node::new(state, clock::now(), clock::random_seed()?)?;
+        limit_format_level(&mut node, readable_level)?;
+        if let Some(election) = election {
+            tracing::warn!(?election, "overriding the log's election timing");
+            node.override_election(clock::now(), election);
+        }
+        let status = node.status(clock::now());
+        let cache = Arc::new(EntryCache::new(position, status.first_index));
+        let tag_index = TagIndex::new(cache.clone(), metrics.clone());
+        let checkpoints =
+            node.system().map(|system| system.checkpoints.as_slice().to_vec()).unwrap_or_default();
+        let checkpoints = watch::Sender::new(checkpoints);
+        let summary = watch::Sender::new(StatusSummary::of(&node));
+        let healed = watch::Sender::new(0);
+        let (commands, command_queue) = mpsc::unbounded_channel();
+        let (messages, message_queue) = mpsc::channel(MAX_INPUTS);
+        let notify = {
+            let commands = commands.clone();
+            // A driver that has ended needs no response.
+            move |event| drop(commands.send(Command::Disk(event)))
+        };
+        let (writer, writer_thread) = disk::start_writer(storage, metrics.clone(), notify.clone())?;
+        let (view_reader, view_thread) = disk::start_view_reader(notify)?;
+        let handle = Handle(Arc::new(HandleInner {
+            commands,
+            messages,
+            inbox: Arc::new(Semaphore::new(handle::INBOX_BYTES)),
+            // A random start: no two runs of a member may use the same request ids, not even on a restored
+            // disk, where the count of boots repeats.
+            next_request: Arc::new(AtomicU64::new(clock::random_seed()? >> 1)),
+            in_flight: Arc::new(Semaphore::new(APPENDS_IN_FLIGHT_BYTES)),
+            cache: cache.clone(),
+            tag_index,
+            page_cache: PageCache::default(),
+            recovered_index: status.last_index,
+            checkpoints: checkpoints.subscribe(),
+            summary: summary.subscribe(),
+            reader: reader.clone(),
+            healed: healed.subscribe(),
+            tail_readers: watch::Sender::new(()),
+        }));
+        let driver = Driver {
+            node,
+            commands: command_queue,
+            messages: message_queue,
+            writer,
+            view_reader,
+            reader,
+            links: HashMap::new(),
+            pending: HashMap::new(),
+            cancelled: Vec::new(),
+            resolver: Resolver::default(),
+            searcher: None,
+            replies: Vec::new(),
+            next_request: handle.0.next_request.clone(),
+            tail_readers: handle.0.tail_readers.clone(),
+            cache,
+            checkpoints,
+            summary,
+            extents: PendingExtents { new: Vec::new(), known_through: position.slot, durable: position.slot },
+            identity,
+            metrics,
+            healed,
+            healing: 0,
+            threads: vec![writer_thread, view_thread],
+            entry_clock: clock::EntryClock::new(clock::wall_time(), clock::now()),
+            time_is_ahead: false,
+            stopping: false,
+        };
+        Ok((driver, handle))
+    }
+
+    /// Halts the core before it runs; see [`Node::halt`].
+    pub fn halt(&mut self, why: String) {
+        self.node.halt(why);
+        self.summary.send_replace(StatusSummary::of(&self.node));
+    }
+
+    /// Runs until it is stopped or fails, then waits for the write in progress, so that the disk is closed by
+    /// the time the process ends.
+    ///
+    /// # Errors
+    /// See [`Fatal`].
+    pub async fn run(mut self) -> Result<(), Fatal> {
+        let outcome = self.event_loop().await;
+        let threads = std::mem::take(&mut self.threads);
+        // This closes the queues of the threads, so that they end.
+        drop(self);
+        // The panic hook has already reported a panic there.
+        let ending = tokio::task::spawn_blocking(|| threads.into_iter().for_each(|t| drop(t.join())));
+        if tokio::time::timeout(CLOSE_TIMEOUT, ending).await.is_err() {
+            tracing::warn!("the disk did not finish in time: the next start recovers as after a crash");
+        }
+        outcome
+    }
+
+    async fn event_loop(&mut self) -> Result<(), Fatal> {
+        self.drain_outputs()?;
+        let mut timer = std::pin::pin!(tokio::time::sleep(Duration::ZERO));
+        // Deadline the timer is armed for; `None` after it fired, since polling it again would spin.
+        let mut armed_for: Option<Option<Instant>> = None;
+        while !self.stopping {
+            let deadline = self.node.next_deadline();
+            if armed_for != Some(deadline) {
+                armed_for = Some(deadline);
+                let wait = deadline.map_or(Duration::from_secs(3_600), |d| d.since(clock::now()));
+                timer.as_mut().reset(tokio::time::Instant::now() + wait);
+            }
+            self.metrics.loop_iterations.inc();
+            tokio::select! {
+                biased;
+                command = self.commands.recv() => match command {
+                    Some(command) => self.handle_command(command)?,
+                    None => return Ok(()),
+                },
+                Some((message, _)) = self.messages.recv() => self.handle(Input::Message(message)),
+                () = &mut timer => armed_for = None,
+            }
+            for _ in 0..MAX_INPUTS {
+                let Ok(command) = self.commands.try_recv() else { break };
+                self.handle_command(command)?;
+            }
+            self.take_messages();
+            if deadline.is_some_and(|deadline| deadline <= clock::now()) {
+                self.handle(Input::Tick);
+                self.check_entry_time();
+            }
+            self.drain_outputs()?;
+        }
+        self.node.close();
+        self.drain_outputs()
+    }
+
+    /// Gives a new session a number that no one can guess.
+    fn with_random_session_id(operation: Operation) -> Operation {
+        if matches!(operation, Operation::Session(SessionOperation::Open))
+            && let Ok(number @ 1..) = clock::random_seed()
+        {
+            return Operation::Session(SessionOperation::OpenAs { session: SessionId(number) });
+        }
+        operation
+    }
+
+    fn handle(&mut self, input: Input) {
+        let now = clock::now();
+        self.node.set_wall_clock(self.entry_clock.read(clock::wall_time(), now));
+        self.node.handle(now, input);
+    }
+
+    fn take_step(&mut self, step: Step) {
+        match step {
+            Step::Propose { request, operation } => self.handle(Input::Command { request, operation }),
+            Step::Reply { request, outcome } => {
+                self.replies.push((request, Reply::Proposal(outcome.map_err(Into::into))));
+            }
+        }
+    }
+
+    /// Hands the next batch of searches to the indexer, if that is idle.
+    fn dispatch_searches(&mut self) {
+        if self.searcher.is_some()
+            && let Some(searches) = self.resolver.next_searches()
+            && let Some(searcher) = self.searcher.take()
+        {
+            // The indexer ends only after the driver.
+            drop(searcher.send(searches));
+        }
+    }
+
+    /// Warns once when entry times get ahead of this member's clock.
+    fn check_entry_time(&mut self) {
+        let ahead =
+            self.node.system().map_or(Duration::ZERO, |system| clock::ahead_of_wall_clock(system.entry_time));
+        if !ahead.is_zero() && !self.time_is_ahead {
+            tracing::warn!(
+                seconds = ahead.as_secs(),
+                "the newest entry's time is ahead of this clock: check the clocks of all members. Entry times never \
+                 decrease, so they stand still until the leader's clock has reached it"
+            );
+        }
+        self.time_is_ahead = !ahead.is_zero();
+    }
+
+    fn take_messages(&mut self) {
+        for _ in 0..MAX_INPUTS {
+            let Ok((message, _)) = self.messages.try_recv() else { break };
+            self.handle(Input::Message(message));
+        }
+    }
+
+    fn handle_command(&mut self, command: Command) -> Result<(), Fatal> {
+        match command {
+            Command::Propose { request, operation, reply, permit } => {
+                let append = operation.as_append();
+                if let Some(append) = append {
+                    self.metrics.append_requests.inc();
+                    self.metrics.append_entries.inc_by(append.entries.len() as u64);
+                }
+                let is_append = append.is_some();
+                self.pending.insert(request, Pending::Proposal { reply, is_append, _permit: permit });
+                let operation = Self::with_random_session_id(operation);
+                if let Some(step) = self.resolver.submit(request, operation, self.node.system()) {
+                    self.take_step(step);
+                }
+            }
+            Command::SearchResults(results, searcher) => {
+                self.searcher = Some(searcher);
+                for step in self.resolver.finish_searches(results, self.node.system()) {
+                    self.take_step(step);
+                }
+            }
+            Command::Inspect(inspection) => (inspection.0)(self.node.system()),
+            Command::Read(request, consistency, reply) => {
+                self.pending.insert(request, Pending::Read(reply));
+                self.handle(Input::Read { request, consistency });
+            }
+            Command::Admin(request, command, reply) => {
+                self.pending.insert(request, Pending::Admin(reply));
+                self.handle(Input::Admin { request, command });
+            }
+            Command::Cancel(request) => self.cancel(request),
+            Command::Damaged(slot) => self.handle(Input::Damaged(slot)),
+            Command::DamagedSnapshot(slot) => self.handle(Input::DamagedSnapshot(slot)),
+            Command::Space(volume, full_peers) => {
+                self.handle(Input::Volume(volume));
+                self.handle(Input::FullDisks(full_peers));
+            }
+            Command::Status(reply) => drop(reply.send(self.report())),
+            Command::History(reply) => drop(reply.send(self.history())),
+            Command::ApplicationState(reply) => drop(reply.send(self.application())),
+            Command::LogView(reply) => drop(reply.send(self.log_view())),
+            Command::LinkUp(member, link) => {
+                let links = self.links.entry(member).or_default();
+                links.push(link);
+                if links.len() == 1 {
+                    self.handle(Input::PeerConnected(member));
+                }
+            }
+            Command::LinkDown(member, id) => self.on_link_down(member, id),
+            Command::PeerGone(member, incarnation) => {
+                // The peer's last messages must be handled before its end.
+                self.take_messages();
+                self.handle(Input::PeerGone { member, incarnation });
+            }
+            Command::Disk(event) => self.handle_disk_event(event)?,
+            Command::Stop => self.stopping = true,
+        }
+        Ok(())
+    }
+
+    fn handle_disk_event(&mut self, event: DiskEvent) -> Result<(), Fatal> {
+        match event {
+            DiskEvent::Persisted(completed, indexed_through) => {
+                self.extents.durable = self.extents.durable.max(indexed_through);
+                if self.healing > 0 {
+                    self.healing -= 1;
+                    self.healed.send_modify(|times| *times += 1);
+                }
+                self.node.set_tail_readers(self.tail_readers.receiver_count() > 0);
+                self.handle(Input::Persisted(completed));
+            }
+            DiskEvent::ViewRows { view, rows, end } => {
+                self.handle(Input::ViewRows { view, rows, end });
+            }
+            DiskEvent::Snapshot { slot, state, damaged } => {
+                self.handle(Input::SnapshotRead { slot, state });
+                if damaged {
+                    self.handle(Input::DamagedSnapshot(slot));
+                }
+            }
+            DiskEvent::Failed(error) => return Err(error.into()),
+        }
+        Ok(())
+    }
+
+    fn on_link_down(&mut self, member: MemberId, id: u64) {
+        let Some(links) = self.links.get_mut(&member) else { return };
+        links.retain(|link| link.id() != id);
+        if links.is_empty() {
+            self.links.remove(&member);
+            self.handle(Input::PeerDisconnected(member));
+        }
+    }
+
+    /// Handles every output of the core.
+    fn drain_outputs(&mut self) -> Result<(), Fatal> {
+        let now = clock::now();
+        let mut batches = Vec::new();
+        let mut applied = Vec::new();
+        let mut replies = std::mem::take(&mut self.replies);
+        while let Some(output) = self.node.poll_output(now) {
+            match output {
+                Output::Send(message) => {
+                    if let Some(link) = self.links.get(&message.to()).and_then(|links| links.last()) {
+                        link.send(&message);
+                    }
+                }
+                Output::Persist(batch) => batches.push(batch),
+                Output::OpenView { view } => match self.reader.view() {
+                    Ok(open) => self.view(ViewJob::Open(view, open)),
+                    Err(error) => tracing::error!(%error, "the log cannot be read now"),
+                },
+                Output::ReadView { view, from, bytes } => self.view(ViewJob::Read { view, from, bytes }),
+                Output::CloseView(view) => self.view(ViewJob::Close(view)),
+                Output::ReadSnapshot { slot } => {
+                    self.view(ViewJob::Snapshot { slot, reader: self.reader.clone() });
+                }
+                Output::Applied(slot) => {
+                    self.extents.record(&slot);
+                    applied.push(slot);
+                }
+                Output::CommandReply { request, outcome } => {
+                    replies.push((request, Reply::Proposal(outcome)))
+                }
+                Output::Installed { slot, index } => {
+                    // The snapshot contains what was applied before; the log continues after it.
+                    applied.clear();
+                    self.extents.install(slot);
+                    self.cache.install(Position::new(slot, index, self.node.system()));
+                }
+                Output::Trimmed { index, .. } => self.cache.trim(index),
+                Output::ReadReady { request, outcome } => replies.push((request, Reply::Read(outcome))),
+                Output::AdminReply { request, outcome } => replies.push((request, Reply::Admin(outcome))),
+                Output::LeaderChanged { leader } => match leader {
+                    Some(ballot) => tracing::info!(%ballot, "following a leader"),
+                    None => tracing::info!("no leader is known"),
+                },
+                Output::Notice(notice) => {
+                    self.metrics.count_notice(&notice);
+                    if matches!(notice, Notice::Healed { .. }) {
+                        self.healing = HEALING_WRITES;
+                    }
+                    notices::log_notice(notice)?;
+                }
+            }
+        }
+        self.persist(batches);
+        self.publish(&mut applied, replies);
+        Ok(())
+    }
+
+    /// Publishes what was applied, and then responds, so that a caller with a response can read what it refers to.
+    fn publish(&mut self, applied: &mut Vec<Applied>, replies: Vec<(RequestId, Reply)>) {
+        self.cache.extend(applied, self.node.system());
+        self.publish_checkpoints();
+        let now = StatusSummary::of(&self.node);
+        self.summary.send_if_modified(|summary| {
+            let is_new = *summary != now;
+            *summary = now;
+            is_new
+        });
+        for (request, reply) in replies {
+            self.respond(request, reply);
+        }
+        for request in std::mem::take(&mut self.cancelled) {
+            if let Some(pending) = self.pending.remove(&request) {
+                pending.fail_cancelled();
+            }
+        }
+        self.dispatch_searches();
+        if self.cache.is_over_limit() {
+            // Both the rows and the index extents must be on disk before an entry can be read from there.
+            self.cache.evict(self.node.durable_through().min(self.extents.durable));
+        }
+    }
+
+    /// Writes the batches. The index extents of this iteration go with the first one, since its `Write::System` can only
+    /// refer to slots whose extents are here or were submitted before. Without a write, the extents wait for the next
+    /// one.
+    fn persist(&mut self, batches: Vec<WriteBatch>) {
+        for batch in batches {
+            for write in batch.writes() {
+                let cluster = match write {
+                    Write::Genesis(genesis) => Some((genesis.cluster, genesis.digest())),
+                    Write::Joined { cluster, digest } => Some((*cluster, *digest)),
+                    _ => None,
+                };
+                if let Some(cluster) = cluster {
+                    self.identity.send_modify(|identity| identity.cluster = Some(cluster));
+                }
+            }
+            let extents = std::mem::take(&mut self.extents.new);
+            // This fails only after the writer has ended, and its reason is already in the queue.
+            drop(self.writer.send(WriteJob { batch, extents, known_through: self.extents.known_through }));
+        }
+    }
+
+    fn view(&self, job: ViewJob) {
+        // This fails only after the viewer has ended, and its reason is already in the queue.
+        drop(self.view_reader.send(job));
+    }
+}

@@ -1,0 +1,106 @@
+//! The driver's responses: outcomes of requests, and reports on the core's state.
+
+use super::Driver;
+use super::pending::{Pending, Reply};
+use super::reports::{ApplicationState, History, StatusReport};
+use crate::runtime::clock;
+use std::sync::atomic::Ordering;
+use synod_log::ApplyError;
+use synod_log::resolver::{Cancellation, Completion};
+use synod_paxos::{Input, Rejection, RequestId};
+
+impl Driver {
+    pub(super) fn cancel(&mut self, request: RequestId) {
+        if !self.pending.contains_key(&request) {
+            return;
+        }
+        match self.resolver.cancel(request) {
+            Cancellation::Withdrawn => {
+                self.replies.push((request, Reply::Proposal(Err(ApplyError::Recheck.into()))));
+            }
+            Cancellation::Proposed(attempt) => self.handle(Input::Cancel(attempt)),
+        }
+        self.cancelled.push(request);
+    }
+
+    pub(super) fn respond(&mut self, attempt: RequestId, reply: Reply) {
+        let is_undecided = matches!(reply, Reply::Proposal(Err(Rejection::State(ApplyError::Recheck))));
+        let next_id = || RequestId(self.next_request.fetch_add(1, Ordering::Relaxed));
+        let Completion::Respond(request) = self.resolver.complete(attempt, is_undecided, next_id) else {
+            self.metrics.append_rechecks.inc();
+            return;
+        };
+        // A cancelled request needs no response.
+        let Some(pending) = self.pending.remove(&request) else { return };
+        match (pending, reply) {
+            (Pending::Proposal { reply, is_append, .. }, Reply::Proposal(outcome)) => {
+                if is_append {
+                    self.metrics.count_append(&outcome);
+                }
+                reply.send(outcome);
+            }
+            (Pending::Read(waiting), Reply::Read(outcome)) => drop(waiting.send(outcome)),
+            (Pending::Admin(waiting), Reply::Admin(outcome)) => drop(waiting.send(outcome)),
+            (Pending::Proposal { .. } | Pending::Read(_) | Pending::Admin(_), _) => {
+                unreachable!("the core sent the wrong kind of response to {request:?}")
+            }
+        }
+    }
+
+    pub(super) fn report(&self) -> StatusReport {
+        let status = self.node.status(clock::now());
+        let configuration = self.node.system().map(|system| {
+            let latest = system.configurations.latest();
+            let governing = system.configurations.at(status.chosen_through.next());
+            (latest.clone(), governing.version == latest.version)
+        });
+        let system = self.node.system();
+        let entry_time_ahead = system.map(|s| clock::ahead_of_wall_clock(s.entry_time)).unwrap_or_default();
+        StatusReport { status, configuration, entry_time_ahead }
+    }
+
+    pub(super) fn application(&self) -> ApplicationState {
+        let (first_index, last_index) = (self.cache.first_index(), self.cache.position().index);
+        let Some(system) = self.node.system() else {
+            return ApplicationState { first_index, last_index, ..ApplicationState::default() };
+        };
+        ApplicationState {
+            consumers: system.consumers.positions.clone(),
+            consumer_expiry: system
+                .consumers
+                .expiries()
+                .map(|(name, expiry)| (name.clone(), expiry))
+                .collect(),
+            checkpoints: system.checkpoints.as_slice().to_vec(),
+            configuration: Some(system.configurations.latest().clone()),
+            first_index,
+            last_index,
+        }
+    }
+
+    pub(super) fn log_view(&self) -> Option<synod_archive::LogView> {
+        let status = self.node.status(crate::runtime::clock::now());
+        let (genesis, system) = (self.node.genesis()?, self.node.system()?);
+        let is_trusted = status.state == synod_paxos::status::MemberState::Active && status.caught_up_once;
+        is_trusted.then(|| synod_archive::LogView::new(genesis, system, status.trim_through))
+    }
+
+    /// Publishes the checkpoints that the log names, if they have changed.
+    pub(super) fn publish_checkpoints(&self) {
+        let named = self.node.system().map(|system| system.checkpoints.as_slice()).unwrap_or_default();
+        self.checkpoints.send_if_modified(|published| {
+            let differs = published.as_slice() != named;
+            if differs {
+                *published = named.to_vec();
+            }
+            differs
+        });
+    }
+
+    pub(super) fn history(&self) -> History {
+        self.node.system().map_or_else(History::default, |system| History {
+            configurations: system.configurations.all().to_vec(),
+            leaders: system.leaderships(),
+        })
+    }
+}

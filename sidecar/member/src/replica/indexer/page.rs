@@ -1,0 +1,52 @@
+//! Derives postings from the log.
+
+use crate::replica::driver::{Handle, PageSize};
+use crate::storage::StorageError;
+use synod_index::{Posting, Span};
+use synod_paxos::Index;
+
+/// Approximate limits of one read from the log.
+const BOUNDS: PageSize = PageSize { entries: 4_096, bytes: 1 << 20 };
+/// Postings after which a page ends, so that indexing it keeps no thread of the runtime for long.
+const MAX_POSTINGS: usize = 16_384;
+
+/// The postings of consecutive entries.
+pub(super) struct Page {
+    pub(super) span: Span,
+    /// In the order of the log.
+    pub(super) postings: Vec<Posting>,
+    /// The size of the entries that were read.
+    pub(super) bytes: usize,
+}
+
+impl Page {
+    /// Reads the postings of the first entries of `span`, which is applied: of one entry at least.
+    pub(super) async fn read(handle: &Handle, span: Span) -> Result<Page, StorageError> {
+        let mut page = Page { span, postings: Vec::new(), bytes: 0 };
+        let last_tagged = handle.position().last_tagged;
+        if span.first > last_tagged.0 {
+            return Ok(page);
+        }
+        let entries = handle.entries(Index(span.first), last_tagged.min(Index(span.last)), BOUNDS).await?;
+        if entries.is_empty() {
+            return Err(StorageError::Damaged {
+                what: "the log",
+                why: format!("entry {} is missing", span.first),
+            });
+        }
+        let mut terms = Vec::new();
+        for (index, logged) in (span.first..).zip(&entries) {
+            terms.extend(logged.entry.terms());
+            // Two terms of an entry may have one hash.
+            terms.sort_unstable();
+            terms.dedup();
+            page.postings.extend(terms.drain(..).map(|term| Posting { term: term.0, index }));
+            page.bytes += logged.entry.size();
+            page.span.last = index;
+            if page.postings.len() >= MAX_POSTINGS {
+                break;
+            }
+        }
+        Ok(page)
+    }
+}

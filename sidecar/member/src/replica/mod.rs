@@ -1,0 +1,9 @@
+//! This member's copy of the log: the driver that owns the core, the caches, the tag index, and their metrics.
+
+pub mod driver;
+pub(crate) mod entry_cache;
+pub(crate) mod indexer;
+pub(crate) mod page_cache;
+pub mod shared;
+pub(crate) mod tag_index;
+pub mod telemetry;

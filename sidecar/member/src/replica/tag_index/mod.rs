@@ -1,0 +1,107 @@
+//! Reading the tag index: which applied entries have a type, a tag or an idempotency key (docs: storage.md, "The tag
+//! index"). The data structure is the crate [`synod_index`]; the module `indexer` keeps it in step with the log.
+
+mod state;
+mod view;
+mod watches;
+
+pub(crate) use state::State;
+pub(crate) use view::{IndexError, IndexRange, IndexView};
+pub(crate) use watches::MatchWatch;
+
+use crate::replica::entry_cache::EntryCache;
+use crate::replica::telemetry::Metrics;
+use std::sync::Arc;
+use synod_log::Index;
+use synod_log::query::TermQuery;
+use tokio::time::Instant;
+
+/// The index did not reach the requested entry in time.
+#[derive(Clone, Copy, Debug, thiserror::Error)]
+#[error(
+    "this member's tag index covers the log up to index {through} only, and is catching up: try again, or use another \
+     member"
+)]
+pub(crate) struct Behind {
+    /// The last index that it covers.
+    pub(crate) through: Index,
+}
+
+/// The tag index of one driver's log; clones share it.
+#[derive(Clone, Debug)]
+pub(crate) struct TagIndex(Arc<State>);
+
+impl TagIndex {
+    /// An empty index of the log that `log` follows.
+    pub(crate) fn new(log: Arc<EntryCache>, metrics: Arc<Metrics>) -> TagIndex {
+        TagIndex(Arc::new(State::new(log, metrics)))
+    }
+
+    /// For the indexer and the metrics.
+    pub(crate) fn state(&self) -> &State {
+        &self.0
+    }
+
+    /// The index as it is now, however far it reaches.
+    pub(crate) fn current_view(&self) -> IndexView {
+        IndexView::new(self.0.clone())
+    }
+
+    /// Returns a view that covers `at_least`, which is applied here; at once if the index does.
+    ///
+    /// # Errors
+    /// [`Behind`] at the deadline.
+    pub(crate) async fn view(&self, at_least: Index, deadline: Instant) -> Result<IndexView, Behind> {
+        self.wait_for_view(at_least, deadline, || false).await
+    }
+
+    /// As [`TagIndex::view`], but returns a shorter view if the index cannot grow because nothing can be written.
+    pub(crate) async fn view_unless_stalled(
+        &self,
+        at_least: Index,
+        deadline: Instant,
+    ) -> Result<IndexView, Behind> {
+        self.wait_for_view(at_least, deadline, || self.0.is_stalled()).await
+    }
+
+    async fn wait_for_view(
+        &self,
+        at_least: Index,
+        deadline: Instant,
+        gives_up: impl Fn() -> bool,
+    ) -> Result<IndexView, Behind> {
+        loop {
+            // Created before the view, so that no progress is missed.
+            let progress = self.0.progress.notified();
+            let view = self.current_view();
+            if view.through() >= at_least || gives_up() {
+                return Ok(view);
+            }
+            let behind = Behind { through: view.through() };
+            // A view keeps files from being deleted.
+            drop(view);
+            tokio::select! {
+                biased;
+                () = tokio::time::sleep_until(deadline) => return Err(behind),
+                () = progress => {}
+            }
+        }
+    }
+
+    /// Starts to watch for entries after `after` that may match a query with at least one item.
+    pub(crate) fn watch(&self, query: &TermQuery, after: Index) -> MatchWatch<'_> {
+        let state = &*self.0;
+        let (watch, announced) = state.watches.register(&state.log, query, after);
+        // What was announced before the registration must be looked up.
+        let is_clear = announced <= after || {
+            let view = self.current_view();
+            view.through() >= announced
+                && !view.may_match(query, after)
+                && state.log.first_index() <= after.next()
+        };
+        if !is_clear || (state.is_stalled() && state.log.position().last_tagged > after) {
+            watch.trigger();
+        }
+        watch
+    }
+}

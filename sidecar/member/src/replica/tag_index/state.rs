@@ -1,0 +1,49 @@
+//! What the readers of one index and the indexer share.
+
+use super::watches::Watches;
+use crate::replica::entry_cache::EntryCache;
+use crate::replica::telemetry::Metrics;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use synod_index::{Error, Options};
+use tokio::sync::Notify;
+
+/// One log's index, and the signals between its tasks.
+#[derive(Debug)]
+pub(crate) struct State {
+    /// The applied position and the trim point.
+    pub(super) log: Arc<EntryCache>,
+    pub(crate) metrics: Arc<Metrics>,
+    pub(crate) index: synod_index::Index,
+    pub(crate) watches: Watches,
+    /// Tells readers that the index has grown or stalled.
+    pub(crate) progress: Notify,
+    /// Tells the feeder that the index has a hole, or room for more postings.
+    pub(crate) feeder: Notify,
+    /// Tells the compactor that a memtable is full.
+    pub(crate) compactor: Notify,
+    /// Whether the compactor's last step could not write a memtable.
+    pub(crate) cannot_write: AtomicBool,
+}
+
+impl State {
+    pub(super) fn new(log: Arc<EntryCache>, metrics: Arc<Metrics>) -> State {
+        let (watches, progress, feeder, compactor, cannot_write) = Default::default();
+        let index = synod_index::Index::new(Options::default());
+        State { log, metrics, index, watches, progress, feeder, compactor, cannot_write }
+    }
+
+    /// Whether the index takes no postings until the disk has space.
+    pub(crate) fn is_stalled(&self) -> bool {
+        self.cannot_write.load(Ordering::Acquire) && self.index.missing().is_none()
+    }
+
+    /// Logs an error of the index, and starts the rebuild after damage.
+    pub(crate) fn report(&self, error: &Error) {
+        tracing::warn!(%error, "a part of the tag index is not usable");
+        if matches!(error, Error::Damaged { .. }) {
+            self.metrics.index_damaged.inc();
+            self.feeder.notify_one();
+        }
+    }
+}

@@ -1,0 +1,136 @@
+//! Metrics.
+
+use crate::net::access::AccessMetrics;
+use crate::net::connections::{RequestMetrics, SocketMetrics};
+use prometheus_client::metrics::counter::Counter;
+use prometheus_client::metrics::gauge::Gauge;
+use prometheus_client::metrics::histogram::{Histogram, exponential_buckets};
+use synod_log::state_machine::Reply;
+use synod_paxos::{Notice, Rejection};
+
+/// Counters of a running member. Positions are not among them: they are read from the core at each scrape.
+#[derive(Debug)]
+pub struct Metrics {
+    /// Connections, calls and messages that the sockets rejected or ended.
+    pub sockets: SocketMetrics,
+    /// Calls on the sockets.
+    pub requests: RequestMetrics,
+    /// Requests on the client port.
+    pub access: AccessMetrics,
+    /// Append calls received from clients.
+    pub append_requests: Counter,
+    /// Entries in those requests.
+    pub append_entries: Counter,
+    /// Append calls that succeeded.
+    pub appended: Counter,
+    /// Successful append calls that were duplicates of an earlier attempt.
+    pub append_duplicates: Counter,
+    /// Append calls that certainly appended nothing.
+    pub append_rejected: Counter,
+    /// Appends that were proposed again, because apply could not decide their condition or key.
+    pub append_rechecks: Counter,
+    /// Append calls whose outcome is unknown.
+    pub append_unknown: Counter,
+    /// Write batches of the core.
+    pub commit_batches: Counter,
+    /// Duration of a disk transaction, including its sync.
+    pub commit_seconds: Histogram,
+    /// Iterations of the driver's loop.
+    pub loop_iterations: Counter,
+    /// Rows on this disk that failed their checksum or were missing.
+    pub rows_damaged: Counter,
+    /// Damaged rows that were rewritten, from memory or from a peer's copy.
+    pub rows_repaired: Counter,
+    /// Proposals that got no vote from this member because this version cannot read them.
+    pub proposals_unreadable: Counter,
+    /// Damaged snapshots on this disk that were rewritten from memory.
+    pub snapshots_repaired: Counter,
+    /// Complete passes of the scrubber over the log.
+    pub scrub_passes: Counter,
+    /// Rows read by the scrubber.
+    pub scrub_rows: Counter,
+    /// Bytes read by the scrubber.
+    pub scrub_bytes: Counter,
+    /// Damage found by the scrubber that peers cannot heal: in files and index extents.
+    pub scrub_unrepairable: Counter,
+    /// The slot that the scrubber has reached.
+    pub scrub_slot: Gauge,
+    /// Times that a file of the tag index was found damaged or missing.
+    pub index_damaged: Counter,
+    /// Intact parts of the tag index that differed from the log.
+    pub index_mismatches: Counter,
+    /// Checkpoints saved through this member.
+    pub checkpoints_saved: Counter,
+    /// Those of them that replaced a different state at the same index.
+    pub checkpoint_conflicts: Counter,
+    /// Bytes of checkpoints sent to peers.
+    pub checkpoint_bytes_sent: Counter,
+    /// Bytes of checkpoints received from peers.
+    pub checkpoint_bytes_received: Counter,
+    /// Checkpoints on this disk that failed a checksum.
+    pub checkpoints_damaged: Counter,
+    /// Checkpoints that the log names but this disk lacks.
+    pub checkpoints_missing: Gauge,
+}
+
+impl Default for Metrics {
+    fn default() -> Metrics {
+        Metrics {
+            sockets: SocketMetrics::default(),
+            requests: RequestMetrics::default(),
+            access: AccessMetrics::default(),
+            append_requests: Counter::default(),
+            append_entries: Counter::default(),
+            appended: Counter::default(),
+            append_duplicates: Counter::default(),
+            append_rejected: Counter::default(),
+            append_rechecks: Counter::default(),
+            append_unknown: Counter::default(),
+            commit_batches: Counter::default(),
+            commit_seconds: Histogram::new(exponential_buckets(0.000_1, 2.0, 16)),
+            loop_iterations: Counter::default(),
+            rows_damaged: Counter::default(),
+            rows_repaired: Counter::default(),
+            proposals_unreadable: Counter::default(),
+            snapshots_repaired: Counter::default(),
+            scrub_passes: Counter::default(),
+            scrub_rows: Counter::default(),
+            scrub_bytes: Counter::default(),
+            scrub_unrepairable: Counter::default(),
+            scrub_slot: Gauge::default(),
+            index_damaged: Counter::default(),
+            index_mismatches: Counter::default(),
+            checkpoints_saved: Counter::default(),
+            checkpoint_conflicts: Counter::default(),
+            checkpoint_bytes_sent: Counter::default(),
+            checkpoint_bytes_received: Counter::default(),
+            checkpoints_damaged: Counter::default(),
+            checkpoints_missing: Gauge::default(),
+        }
+    }
+}
+
+impl Metrics {
+    /// Counts a notice of the core about rows and snapshots.
+    pub(crate) fn count_notice(&self, notice: &Notice) {
+        match notice {
+            Notice::Damaged { from: None, .. } => drop(self.rows_damaged.inc()),
+            Notice::Unreadable { .. } => drop(self.proposals_unreadable.inc()),
+            Notice::Healed { .. } => drop(self.rows_repaired.inc()),
+            Notice::DamagedSnapshot { healed: true, .. } => drop(self.snapshots_repaired.inc()),
+            _ => {}
+        }
+    }
+
+    /// Counts the response to an append.
+    pub(crate) fn count_append(&self, outcome: &Result<Reply, Rejection>) {
+        if matches!(outcome, Ok(Reply::Appended { duplicate: true, .. })) {
+            self.append_duplicates.inc();
+        }
+        match outcome {
+            Ok(_) => self.appended.inc(),
+            Err(Rejection::OutcomeUnknown) => self.append_unknown.inc(),
+            Err(_) => self.append_rejected.inc(),
+        };
+    }
+}
