@@ -24,7 +24,7 @@ async fn read_all(client: &Client, consistency: Consistency) -> Vec<String> {
     entries.iter().map(|entry| String::from_utf8(entry.payload.to_vec()).unwrap()).collect()
 }
 
-/// docs: architecture.md, "How data flows on an append".
+/// docs: architecture.md, "The path of a conditional append".
 #[tokio::test(flavor = "multi_thread")]
 async fn three_members_keep_one_log() {
     let cluster = Cluster::start_formed(3).await;

@@ -1,5 +1,6 @@
 //! Checks of the repository itself: images, citations, documentation, imports and versions.
 
+mod architecture;
 mod citations;
 mod decisions;
 mod documentation;
