@@ -5,7 +5,7 @@ use super::Mutant;
 pub(super) const MUTANTS: &[Mutant] = &[
     Mutant {
         name: "index-takes-and-for-or",
-        file: "tag_index/view.rs",
+        file: "replica/tag_index/view.rs",
         original: "let items: Vec<Item> = query.items.iter().map(item).collect();",
         patched: "ORIGINAL
             let any = |item: Item| Item { any_of: [item.any_of, item.all_of].concat(), all_of: Vec::new() };
@@ -15,7 +15,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
     },
     Mutant {
         name: "damaged-index-read-as-empty",
-        file: "tag_index/view.rs",
+        file: "replica/tag_index/view.rs",
         original: "found.inspect_err(|error| self.state.report(error))",
         patched: "ORIGINAL.or_else(|error| {
             if ACTIVE { Ok(Matches { indexes: Vec::new(), resume_at: None }) } else { Err(error) }
@@ -24,7 +24,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
     },
     Mutant {
         name: "through-from-a-later-view",
-        file: "server/service/read/filter.rs",
+        file: "api/service/read/filter.rs",
         original: "// Checked last: a trim",
         patched: "if ACTIVE && is_forward && through == self.end() { through = handle.position().index; }
             ORIGINAL",
@@ -32,21 +32,21 @@ pub(super) const MUTANTS: &[Mutant] = &[
     },
     Mutant {
         name: "result-ahead-of-the-index",
-        file: "tag_index/view.rs",
+        file: "replica/tag_index/view.rs",
         original: "covered < position.last_tagged",
         patched: "ORIGINAL && !ACTIVE",
         killed_by: "damage::requests_wait_for_an_index_that_is_not_ready",
     },
     Mutant {
         name: "only-the-first-entry-indexed",
-        file: "indexer/page.rs",
+        file: "replica/indexer/page.rs",
         original: "terms.extend(logged.entry.terms());",
         patched: "if !ACTIVE || index == span.first { ORIGINAL }",
         killed_by: "reads::log_without_tags_has_no_index",
     },
     Mutant {
         name: "watch-passes-its-match",
-        file: "tag_index/watches.rs",
+        file: "replica/tag_index/watches.rs",
         original: "waiter.trigger(posting.index - 1)",
         patched: "if ACTIVE { waiter.trigger(posting.index) } else { ORIGINAL }",
         killed_by: "subscriptions::subscribers_get_old_and_new_matches_once",
