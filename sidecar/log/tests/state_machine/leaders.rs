@@ -69,8 +69,8 @@ fn fence_rejects_a_deposed_leader() {
     assert_eq!(command(&mut state, fenced(first, "2", "b")), (rejected, 0));
     assert_eq!(
         command(&mut state, fenced(first, "1", "a")).0,
-        appended_at(1, true),
-        "it is in the log already"
+        Err(ApplyError::Recheck),
+        "it is in the log already, where the resolver finds it"
     );
     assert_eq!(
         command(&mut state, fenced(second, "2", "b")),

@@ -65,8 +65,6 @@ scripts! {
     competing_candidates
     damaged_row
     dead_leader
-    quarantined_by_the_slower
-    quarantined_disk
     forwarded_across_leaders
     leader_knows_more
     leader_transfer
@@ -79,6 +77,8 @@ scripts! {
     normal_append
     other_value_chosen
     promise_chunks
+    quarantined_by_the_slower
+    quarantined_disk
     read_rounds
     recovery
     restart
