@@ -276,7 +276,7 @@ type AppendRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// The entries: 1 to 4,096, with at most 1 MiB, 8,192 headers and 8,192 tags together. Headers, types and tags count
 	// against the size limits.
-	Entries []*NewEntry `protobuf:"bytes,1,rep,name=entries,proto3" json:"entries,omitempty"`
+	Entries []*NewEntry `protobuf:"bytes,10,rep,name=entries,proto3" json:"entries,omitempty"`
 	// Append only if this holds.
 	Condition *Condition `protobuf:"bytes,2,opt,name=condition,proto3" json:"condition,omitempty"`
 	// Acknowledge these jobs together with the append: both happen, or neither. Fails with LEASE_LOST unless every receipt
@@ -1322,7 +1322,7 @@ type ReadRequest struct {
 	// Return the newest entries first, from `from` backwards.
 	Reverse bool `protobuf:"varint,5,opt,name=reverse,proto3" json:"reverse,omitempty"`
 	// Return only the entries that match; if unset, all. At most 65,536 candidates are examined for one page.
-	Query         *Query `protobuf:"bytes,6,opt,name=query,proto3" json:"query,omitempty"`
+	Query         *Query `protobuf:"bytes,8,opt,name=query,proto3" json:"query,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1653,7 +1653,7 @@ type SubscribeRequest struct {
 	//	*SubscribeRequest_Time
 	Start isSubscribeRequest_Start `protobuf_oneof:"start"`
 	// Send only the entries that match; if unset, all.
-	Query *Query `protobuf:"bytes,6,opt,name=query,proto3" json:"query,omitempty"`
+	Query *Query `protobuf:"bytes,10,opt,name=query,proto3" json:"query,omitempty"`
 	// Where to end. If unset, the stream does not end.
 	//
 	// Types that are valid to be assigned to End:
@@ -2265,9 +2265,10 @@ const file_synod_v1_log_proto_rawDesc = "" +
 	"\bat_least\x18\x01 \x01(\x04R\aatLeast\"V\n" +
 	"\fStaleBounded\x12+\n" +
 	"\x03max\x18\x01 \x01(\v2\x19.google.protobuf.DurationR\x03max\x12\x19\n" +
-	"\bat_least\x18\x02 \x01(\x04R\aatLeast\"\xaf\x02\n" +
+	"\bat_least\x18\x02 \x01(\x04R\aatLeast\"\xc1\x02\n" +
 	"\rAppendRequest\x12,\n" +
-	"\aentries\x18\x01 \x03(\v2\x12.synod.v1.NewEntryR\aentries\x121\n" +
+	"\aentries\x18\n" +
+	" \x03(\v2\x12.synod.v1.NewEntryR\aentries\x121\n" +
 	"\tcondition\x18\x02 \x01(\v2\x13.synod.v1.ConditionR\tcondition\x12+\n" +
 	"\x03ack\x18\x03 \x01(\v2\x19.synod.v1.AcknowledgementR\x03ack\x12\x19\n" +
 	"\x05fence\x18\x04 \x01(\x04H\x01R\x05fence\x88\x01\x01\x121\n" +
@@ -2275,7 +2276,8 @@ const file_synod_v1_log_proto_rawDesc = "" +
 	"\x03key\x18\x06 \x01(\v2\x18.synod.v1.IdempotencyKeyH\x00R\x03keyB\n" +
 	"\n" +
 	"\bidentityB\b\n" +
-	"\x06_fence\"\xc3\x01\n" +
+	"\x06_fenceJ\x04\b\x01\x10\x02J\x04\b\b\x10\tJ\x04\b\t\x10\n" +
+	"\"\xc3\x01\n" +
 	"\bNewEntry\x12\x18\n" +
 	"\apayload\x18\x01 \x01(\fR\apayload\x129\n" +
 	"\aheaders\x18\x02 \x03(\v2\x1f.synod.v1.NewEntry.HeadersEntryR\aheaders\x12\x12\n" +
@@ -2346,7 +2348,7 @@ const file_synod_v1_log_proto_rawDesc = "" +
 	"\vconsistency\x18\x03 \x01(\v2\x15.synod.v1.ConsistencyR\vconsistency\x12\x1b\n" +
 	"\tmax_bytes\x18\x04 \x01(\rR\bmaxBytes\x12\x18\n" +
 	"\areverse\x18\x05 \x01(\bR\areverse\x12%\n" +
-	"\x05query\x18\x06 \x01(\v2\x0f.synod.v1.QueryR\x05query\"x\n" +
+	"\x05query\x18\b \x01(\v2\x0f.synod.v1.QueryR\x05query\"x\n" +
 	"\x10ReadBatchRequest\x12+\n" +
 	"\x06ranges\x18\x01 \x03(\v2\x13.synod.v1.ReadRangeR\x06ranges\x127\n" +
 	"\vconsistency\x18\x02 \x01(\v2\x15.synod.v1.ConsistencyR\vconsistency\"5\n" +
@@ -2369,7 +2371,8 @@ const file_synod_v1_log_proto_rawDesc = "" +
 	"\x03now\x18\x03 \x01(\v2\r.synod.v1.NowH\x00R\x03now\x12\x1c\n" +
 	"\bconsumer\x18\x04 \x01(\tH\x00R\bconsumer\x120\n" +
 	"\x04time\x18\x05 \x01(\v2\x1a.google.protobuf.TimestampH\x00R\x04time\x12%\n" +
-	"\x05query\x18\x06 \x01(\v2\x0f.synod.v1.QueryR\x05query\x12\x16\n" +
+	"\x05query\x18\n" +
+	" \x01(\v2\x0f.synod.v1.QueryR\x05query\x12\x16\n" +
 	"\x05until\x18\a \x01(\x04H\x01R\x05until\x12&\n" +
 	"\x04tail\x18\b \x01(\v2\x10.synod.v1.AtTailH\x01R\x04tailB\a\n" +
 	"\x05startB\x05\n" +

@@ -174,12 +174,23 @@ impl Encoder for Raw {
     }
 }
 
+/// Version 0.1.0 sent payloads in field 1. One that is itself a message must not be taken for an entry.
+#[tokio::test(flavor = "multi_thread")]
+async fn append_of_version_0_1_0_is_rejected() {
+    let cluster = Cluster::start_formed(1).await;
+    let mut client = tonic::client::Grpc::new(channel(&cluster.members[0].socket).unwrap());
+    client.ready().await.unwrap();
+    let request = tonic::Request::new(Bytes::from_static(b"\x0a\x07\x0a\x05alice"));
+    let status = client.unary(request, "/synod.v1.Log/Append".parse().unwrap(), Raw).await.unwrap_err();
+    assert_eq!(Failure::from_status(&status).unwrap().reason(), Reason::EmptyRequest, "{status}");
+}
+
 /// docs: reliability.md, fault 53: malformed protobuf ends its request, not the member.
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "suite: process"]
 async fn malformed_messages() {
     let cluster = Cluster::start_formed(1).await;
-    for garbage in [&b"\xff\xff\xff\xff"[..], b"\x0a\xff\xff\xff\xff\x0f", b"\x0a\x05ab"] {
+    for garbage in [&b"\xff\xff\xff\xff"[..], b"\x52\xff\xff\xff\xff\x0f", b"\x52\x05ab"] {
         let mut client = tonic::client::Grpc::new(channel(&cluster.members[0].socket).unwrap());
         client.ready().await.unwrap();
         let path = "/synod.v1.Log/Append".parse().unwrap();
@@ -202,7 +213,7 @@ async fn malformed_append_fails_only_its_request() {
         Bytes::from(AppendStreamRequest { request_id, append: Some(append), timeout_ms: 0 }.encode_to_vec())
     };
     // Request 2, and three bytes that are not an append.
-    let bad = Bytes::from_static(b"\x08\x02\x12\x03\x0a\xff\xff");
+    let bad = Bytes::from_static(b"\x08\x02\x12\x03\x52\xff\xff");
     let mut client = tonic::client::Grpc::new(channel(&cluster.members[0].socket).unwrap());
     client.ready().await.unwrap();
     let path = "/synod.v1.Log/AppendStream".parse().unwrap();

@@ -22,12 +22,12 @@ const CONDITION: Shape = Shape { max_fields: ENTRY_FIELDS, nested: &[(1, &QUERY)
 /// An entry or an acknowledgement.
 const ENTRY: Shape = Shape { max_fields: ENTRY_FIELDS, nested: &[] };
 /// A read or subscription.
-pub(super) const READ: Shape = Shape { max_fields: ANY.max_fields, nested: &[(6, &QUERY)] };
+pub(super) const READ: Shape = Shape { max_fields: ANY.max_fields, nested: &[(8, &QUERY), (10, &QUERY)] };
 /// The creation of a queue, whose configuration begins with a query.
 pub(super) const CREATE_QUEUE: Shape = Shape { max_fields: ANY.max_fields, nested: &[(2, &CONDITION)] };
 /// An append call.
 pub(super) const APPEND: Shape =
-    Shape { max_fields: ANY.max_fields, nested: &[(1, &ENTRY), (2, &CONDITION), (3, &ENTRY)] };
+    Shape { max_fields: ANY.max_fields, nested: &[(10, &ENTRY), (2, &CONDITION), (3, &ENTRY)] };
 /// An append on a stream.
 pub(super) const STREAMED_APPEND: Shape = Shape { max_fields: ANY.max_fields, nested: &[(2, &APPEND)] };
 
