@@ -350,10 +350,30 @@ pub(super) fn fsck(options: &InspectOptions) -> anyhow::Result<()> {
     Err(AlreadyReported(found).into())
 }
 
+/// The last index if every value that the disk has accepted without a gap is chosen; `None` if there is no retained entry
+/// then, or the state cannot be read.
+fn last_accepted_index(offline: &Offline) -> Option<Index> {
+    let state = offline.state(Rows::AboveApplied).ok()?;
+    let mut system = system_at_chosen(&state)?;
+    while let Some(row) = state.rows.get(&system.applied.next()) {
+        system.apply(row.slot, &row.value).ok()?;
+    }
+    (system.last_index > system.trimming.base.index).then_some(system.last_index)
+}
+
 /// Entries as lines of JSON: `text` where the payload is UTF-8, else `base64`.
 pub(super) fn export(options: &ExportOptions) -> anyhow::Result<()> {
     let offline = options.directory.open()?;
-    let Some((first, last)) = offline.span()? else { return Ok(()) };
+    let span = offline.span()?;
+    let last = span.map_or(Index(0), |(_, last)| last);
+    if let Some(accepted) = last_accepted_index(&offline).filter(|accepted| *accepted > last) {
+        eprintln!(
+            "warning: this disk has entries up to index {accepted}, but those after index {last} are not exported, because it \
+             does not record them as applied. They may have been acknowledged: start the member in its cluster, stop it with \
+             SIGTERM, and export again"
+        );
+    }
+    let Some((first, _)) = span else { return Ok(()) };
     if Index(options.from) < first && options.from > 1 {
         bail!("index {} is trimmed here: the log of this disk begins at {first}", options.from);
     }

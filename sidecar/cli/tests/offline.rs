@@ -90,6 +90,21 @@ fn a_directory_is_shown_checked_and_exported_without_a_change() {
     assert_eq!(file_contents(dir.path()), before);
 }
 
+/// A member that is killed may have acknowledged entries which its disk does not record as applied.
+#[test]
+fn export_warns_of_entries_that_it_leaves_out() {
+    let dir = create_data_dir(&[]);
+    assert_eq!(String::from_utf8(run(&["export", path_str(dir.path())]).stderr).unwrap(), "");
+    let mut opened = open(dir.path(), None).unwrap();
+    let accepted = Write::Row(Row { chosen: false, ..batch(4, "four") });
+    opened.storage.commit(opened.state.written.next(), &mut [accepted].iter()).unwrap();
+    drop(opened);
+    let exported = run(&["export", path_str(dir.path())]);
+    assert_eq!(String::from_utf8(exported.stdout).unwrap().lines().count(), 3);
+    let warning = String::from_utf8(exported.stderr).unwrap();
+    assert!(warning.contains("up to index 4, but those after index 3 are not exported"), "{warning}");
+}
+
 /// reliability.md, fault 4: damage is found and named, and never exported.
 #[test]
 fn damage_is_named_and_never_exported() {

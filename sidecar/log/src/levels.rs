@@ -15,8 +15,9 @@ use crate::settings::Settings;
 use crate::value::{Operation, Value};
 
 /// What to do with a log whose format is older than [`Settings::MIN_FORMAT_LEVEL`]; the end of an error message.
-pub const MIGRATION_ADVICE: &str = "To keep the entries, stop the writers and then the leader, run `synod export` of version \
-    0.1.0 on the leader's data directory, and import its output into a new cluster with empty volumes \
+pub const MIGRATION_ADVICE: &str = "To keep the entries, run the cluster with the program that wrote it, stop the writers, note the \
+    last index, and stop the leader with SIGTERM. Run that program's `synod export` on the leader's data directory, check that \
+    it ends at that index, and import its output into a new cluster with empty volumes \
     (docs/guides/migrate.md, \"Import existing data\"). That carries over payloads, types, tags and headers, in order. It does \
     not carry over indexes, times, idempotency keys, sessions, consumers, queues and their progress, checkpoints or settings";
 

@@ -285,7 +285,7 @@ fn directories_of_version_0_1_0_are_rejected() {
     for dir in [killed, directory_of_format(2), directory_of_format(5)] {
         for error in rejections(dir.path()) {
             assert!(matches!(error, StorageError::OldFormat { .. }), "{error}");
-            assert!(error.to_string().contains("`synod export` of version 0.1.0"), "{error}");
+            assert!(error.to_string().contains("that program's `synod export`"), "{error}");
         }
     }
 }
