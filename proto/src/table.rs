@@ -57,8 +57,8 @@ mod tests {
     #[test]
     fn every_reason_is_documented() {
         let documented = documented();
-        // Up to the first number that no reason has.
-        let count = (1..).take_while(|number| Reason::try_from(*number).is_ok()).count();
+        // The numbers of removed reasons are not used again.
+        let count = (1..1_000).filter(|number| Reason::try_from(*number).is_ok()).count();
         assert_eq!(documented.len(), count);
         assert!(documented.iter().all(|(_, meaning)| meaning.ends_with('.')), "{documented:?}");
     }
