@@ -191,7 +191,9 @@ impl Descriptors {
             return out;
         }
         let mut chosen = BTreeMap::new();
-        for field in &message.field {
+        // A message with many fields is hardly ever valid, so some have only their first one.
+        let is_minimal = generator.below(4) == 0;
+        for field in message.field.iter().take(if is_minimal { 1 } else { usize::MAX }) {
             // Of mutually exclusive fields mostly one, and occasionally several.
             if let Some(group) = field.oneof_index.filter(|_| !field.proto3_optional()) {
                 let members = message.field.iter().filter(|f| f.oneof_index == Some(group)).count();
@@ -201,7 +203,7 @@ impl Descriptors {
                 if place != wanted && generator.below(20) > 0 {
                     continue;
                 }
-            } else if generator.below(2) == 0 {
+            } else if !is_minimal && generator.below(2) == 0 {
                 continue;
             }
             let count = match field.label() {
