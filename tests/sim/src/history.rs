@@ -32,7 +32,7 @@ impl Event {
             Operation::Append { expected, identity, .. } => {
                 let entries: Vec<String> =
                     open.entries.iter().map(|e| String::from_utf8_lossy(&e.payload).into_owned()).collect();
-                serde_json::json!({ "entries": entries, "expected_index": expected, "identity": identity })
+                serde_json::json!({ "entries": entries, "last_index_is": expected, "identity": identity })
             }
             Operation::Queue { queue, request } => serde_json::json!({ "queue": queue, "request": request }),
             Operation::ReadStale { bound } => serde_json::json!({ "bound_ns": bound }),
