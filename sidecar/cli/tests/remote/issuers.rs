@@ -12,7 +12,7 @@ use tokio::net::TcpListener;
 const LATENCY: std::time::Duration = std::time::Duration::from_millis(200);
 
 /// Serves a discovery document and `keys`, and counts the requests for the keys.
-async fn serve(listener: TcpListener, (certificate, key): (String, String), keys: Arc<Mutex<(Value, u32)>>) {
+async fn serve(listener: TcpListener, certificate: String, key: String, keys: Arc<Mutex<(Value, u32)>>) {
     let issuer = format!("https://{}", listener.local_addr().unwrap());
     let chain = vec![CertificateDer::from_pem_slice(certificate.as_bytes()).unwrap()];
     let config = rustls::ServerConfig::builder().with_no_client_auth();
@@ -44,11 +44,9 @@ async fn rotated_keys_are_fetched_and_survive_a_restart() {
     let (address, mut ca) = (free_address(), Ca::new("issuer"));
     ca.address = Some(address.ip());
     let keys = Arc::new(Mutex::new((json!([secured.signer.jwk()]), 0)));
-    let server = tokio::spawn(serve(
-        TcpListener::bind(address).await.unwrap(),
-        ca.issue_key_pair("issuer", LONG_VALIDITY),
-        keys.clone(),
-    ));
+    let (certificate, key) = ca.issue_key_pair("issuer", LONG_VALIDITY);
+    let server =
+        tokio::spawn(serve(TcpListener::bind(address).await.unwrap(), certificate, key, keys.clone()));
     let mut claims = claims("app");
     claims["iss"] = format!("https://{address}").into();
     secured.issuer = json!({"name": "test", "issuer": claims["iss"], "caBundle": ca.pem});

@@ -112,7 +112,7 @@ async fn requests_wait_for_an_index_that_is_not_ready() {
     );
     assert_eq!(member.metric("synod_index_lag_entries"), last);
     fs::remove_file(&folder).unwrap();
-    subscriber.check(&query, (0, last)).await;
+    subscriber.check(&query, 0, last).await;
     log.check_queries(TWO_RUNS).await;
 }
 
@@ -186,10 +186,7 @@ async fn reads_continue_on_a_full_disk() {
     let mut backwards = log.pages(&query, ReadRequest { reverse: true, ..from(0) }).await;
     backwards.reverse();
     assert_eq!(backwards, scan(&query, 1..=LAST));
-    Subscriber::new(&log, &query, Start::From(1), Some(End::Until(LAST)))
-        .await
-        .check(&query, (0, LAST))
-        .await;
+    Subscriber::new(&log, &query, Start::From(1), Some(End::Until(LAST))).await.check(&query, 0, LAST).await;
     assert!(member.metric("synod_index_lag_entries") > 0 && runs(member).is_empty());
     drop(filler);
     until("the index catches up", || async {

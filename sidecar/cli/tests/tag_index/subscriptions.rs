@@ -24,7 +24,7 @@ impl Subscriber {
     }
 
     /// Reads to the end, which is `last`. Each message must have exactly the matches up to its `through`.
-    pub(super) async fn check(mut self, query: &Query, (mut through, last): (u64, u64)) {
+    pub(super) async fn check(mut self, query: &Query, mut through: u64, last: u64) {
         while let Some(message) = self.next().await {
             assert!(message.through >= through);
             assert_eq!(indexes(&message.entries), scan(query, through + 1..=message.through), "{query:?}");
@@ -48,7 +48,7 @@ async fn subscribers_get_old_and_new_matches_once() {
         {
             let (subscriber, query) =
                 (Subscriber::new(&log, &query, start, Some(End::Until(last))).await, query.clone());
-            subscribers.spawn(async move { subscriber.check(&query, (after, last)).await });
+            subscribers.spawn(async move { subscriber.check(&query, after, last).await });
         }
     }
     for index in old + 1..=last + 20 {
