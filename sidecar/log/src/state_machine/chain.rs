@@ -24,13 +24,7 @@ impl Chain {
     }
 
     /// Hashes an applied slot into the chain: its value, the indexes that it added, and the outcomes of its commands.
-    pub(super) fn extend(
-        &mut self,
-        slot: Slot,
-        value: &[u8],
-        (first, last): (Index, Index),
-        outcomes: &[u8],
-    ) {
+    pub(super) fn extend(&mut self, slot: Slot, value: &[u8], first: Index, last: Index, outcomes: &[u8]) {
         let mut hash = Xxh3::new();
         hash.update(&self.head.to_le_bytes());
         hash.update(&slot.0.to_le_bytes());

@@ -235,7 +235,7 @@ impl SystemState {
             }
         };
         self.applied = slot;
-        self.chain.extend(slot, bytes, (first, self.last_index), &outcomes.finish());
+        self.chain.extend(slot, bytes, first, self.last_index, &outcomes.finish());
         if slot.0.is_multiple_of(u64::from(self.settings.chain_interval)) {
             self.chain.add_point(slot);
         }
