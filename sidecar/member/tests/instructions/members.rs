@@ -140,7 +140,7 @@ impl Members {
     }
 
     /// Has the leader fill slots with calls of one entry each, one slot after the other.
-    pub(crate) fn append(&mut self, (slots, calls): (u64, u64)) {
+    pub(crate) fn append(&mut self, slots: u64, calls: u64) {
         for slot in 0..slots {
             let requests = slot * calls..(slot + 1) * calls;
             let entry = |request| Bytes::from(vec![request as u8; ENTRY]);

@@ -14,20 +14,20 @@ use std::{env, fs};
 
 /// Percentage by which a count may differ from the expected one.
 const TOLERANCE_PERCENT: f64 = 10.0;
-/// Slots, and the calls in each.
-const UNBATCHED: (u64, u64) = (128, 1);
-const BATCHED: (u64, u64) = (32, 64);
+const UNBATCHED_SLOTS: u64 = 128;
+const BATCHED_SLOTS: u64 = 32;
+const CALLS_PER_BATCH: u64 = 64;
 
 /// Each call comes when the one before it is answered, so it has a slot of its own.
 #[test]
 fn alone() {
-    Members::start().append(UNBATCHED);
+    Members::start().append(UNBATCHED_SLOTS, 1);
 }
 
 /// Calls that come at once share a slot.
 #[test]
 fn together() {
-    Members::start().append(BATCHED);
+    Members::start().append(BATCHED_SLOTS, CALLS_PER_BATCH);
 }
 
 /// The instructions of a step for each entry.
@@ -39,11 +39,12 @@ struct Row {
 
 /// Counts all steps, and their sum.
 fn count() -> Vec<Row> {
-    let each = |test, (slots, calls): (u64, u64)| {
+    let each = |test, slots: u64, calls: u64| {
         let entries = (slots * calls) as f64;
         callgrind::count(test).map(|count| count as f64 / entries)
     };
-    let (alone, together) = (each("alone", UNBATCHED), each("together", BATCHED));
+    let (alone, together) =
+        (each("alone", UNBATCHED_SLOTS, 1), each("together", BATCHED_SLOTS, CALLS_PER_BATCH));
     let rows = phases::ALL.iter().zip(alone.iter().zip(&together));
     let rows = rows.map(|(step, (alone, together))| Row {
         step: step.to_string(),

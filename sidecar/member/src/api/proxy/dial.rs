@@ -232,7 +232,8 @@ impl Dialer {
     ) -> Option<Box<dyn Tunnel>> {
         let (mut addresses, mut attempts) = (addresses.iter(), FuturesUnordered::new());
         loop {
-            attempts.extend(addresses.next().map(|address| self.attempt(*address, may_decline)));
+            attempts
+                .extend(addresses.next().map(|&(address, host)| self.attempt(address, host, may_decline)));
             if let Ok(finished) = timeout(ATTEMPT_DELAY, attempts.next()).await {
                 match finished? {
                     Ok(tunnel) => return Some(tunnel),
@@ -244,7 +245,8 @@ impl Dialer {
 
     async fn attempt(
         &self,
-        (address, host): Target<'_>,
+        address: SocketAddr,
+        host: &str,
         may_decline: bool,
     ) -> Result<Box<dyn Tunnel>, Box<Failure>> {
         let opening = async {
