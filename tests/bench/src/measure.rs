@@ -110,7 +110,7 @@ type Schedule = Arc<Mutex<mpsc::UnboundedReceiver<Instant>>>;
 
 /// Produces the scheduled send times. It has a thread of its own, because the runtime's timers are
 /// only precise to a millisecond.
-fn schedule(rate: f64, (start, end): (Instant, Instant)) -> Schedule {
+fn schedule(rate: f64, start: Instant, end: Instant) -> Schedule {
     let (due, calls) = mpsc::unbounded_channel();
     std::thread::spawn(move || {
         for number in 0_u64.. {
@@ -131,7 +131,8 @@ fn schedule(rate: f64, (start, end): (Instant, Instant)) -> Schedule {
 
 async fn run_client<C: Call>(
     mut call: C,
-    (begin, end): (Instant, Instant),
+    begin: Instant,
+    end: Instant,
     due: Option<Schedule>,
 ) -> ClientStats {
     let mut record = ClientStats::default();
@@ -178,10 +179,10 @@ pub(crate) async fn measure<C: Call>(calls: Vec<C>, clients: u32, span: Span) ->
     let start = Instant::now();
     let begin = start + span.warm_up;
     let end = begin + span.measured;
-    let due = span.rate.map(|rate| schedule(rate, (start, end)));
+    let due = span.rate.map(|rate| schedule(rate, start, end));
     let mut all = JoinSet::new();
     for call in calls.iter().cycle().take(clients as usize) {
-        all.spawn(run_client(call.clone(), (begin, end), due.clone()));
+        all.spawn(run_client(call.clone(), begin, end, due.clone()));
     }
     drop(calls);
     let records = all.join_all().await;

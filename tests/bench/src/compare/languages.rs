@@ -34,8 +34,10 @@ impl Programs {
     pub(super) async fn load(
         &self,
         program: &str,
-        (system, address): (&str, &str),
-        (tasks, size): (u32, u32),
+        system: &str,
+        address: &str,
+        tasks: u32,
+        size: u32,
         seconds: u64,
     ) -> anyhow::Result<LoadStats> {
         let numbers = [tasks.into(), size.into(), WARM_UP_SECONDS, seconds].map(|number| number.to_string());

@@ -57,7 +57,7 @@ async fn leader_kill(
         anyhow::Ok(killed)
     };
     let shape = LoadShape { seconds: seconds(by.0), rate: Some(RATE), times: true };
-    let (stats, killed) = tokio::join!(systems.load(by, leader, &LEADER_KILL, options, shape), kill);
+    let (stats, killed) = tokio::join!(systems.load(by.0, by.1, leader, &LEADER_KILL, options, shape), kill);
     let (stats, killed) = (stats?, killed?);
     systems.restart(by.0, leader)?;
     let times = stats.times_us.context("the client did not report response times")?;

@@ -23,7 +23,7 @@ use anyhow::ensure;
 use clap::{Args, ValueEnum};
 use indicatif::{ProgressBar, ProgressStyle};
 use std::path::PathBuf;
-use systems::{LoadShape, Systems};
+use systems::{LoadShape, Round, Systems};
 use workloads::{OPEN_LOOP, Workload};
 
 /// A system is offered the next rate only if it completes this fraction of the current one.
@@ -140,7 +140,8 @@ async fn closed(
         for work in workloads {
             eprintln!("round {round} of {}: {}", options.rounds, work.name);
             for by in options.order(work, round) {
-                match systems.measure(by, work, options, (round, disk, shape)).await {
+                let round = Round { number: round, durable_write_ms: disk, shape };
+                match systems.measure(by, work, options, round).await {
                     Ok(measurement) => report.results.push(measurement),
                     Err(error) => {
                         eprintln!("{}, {} FAILED: {error:#}", work.name, table::name(by.0, by.1));
@@ -165,7 +166,8 @@ async fn open(options: &Options, report: &mut Report) -> anyhow::Result<()> {
             eprintln!("round {round} of {}: {}, {}", options.rounds, OPEN_LOOP.name, table::name(by.0, by.1));
             for rate in options.rates.iter().copied().map(f64::from) {
                 let shape = LoadShape { seconds: options.seconds, rate: Some(rate), times: false };
-                let measurement = systems.measure(by, &OPEN_LOOP, options, (round, disk, shape)).await?;
+                let round = Round { number: round, durable_write_ms: disk, shape };
+                let measurement = systems.measure(by, &OPEN_LOOP, options, round).await?;
                 let keeps_up = measurement.per_second >= MIN_COMPLETED * rate;
                 report.results.push(measurement);
                 if !keeps_up {

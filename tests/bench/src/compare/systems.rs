@@ -27,6 +27,14 @@ pub(super) struct LoadShape {
     pub(super) times: bool,
 }
 
+/// The round that a measurement belongs to, and its load.
+#[derive(Clone, Copy)]
+pub(super) struct Round {
+    pub(super) number: u32,
+    pub(super) durable_write_ms: f64,
+    pub(super) shape: LoadShape,
+}
+
 pub(super) struct Systems {
     peers: Peers,
     synod: Cluster,
@@ -77,7 +85,8 @@ impl Systems {
     /// Puts one load on one system, whose leader is given.
     pub(super) async fn load(
         &self,
-        (system, client_mode): (System, ClientMode),
+        system: System,
+        client_mode: ClientMode,
         leader: usize,
         work: &Workload,
         options: &Options,
@@ -97,9 +106,7 @@ impl Systems {
             Kind::ReadAfterWrite => "read-after-write",
             Kind::Language(program) => {
                 let programs = self.languages.as_ref().context("the programs were not built")?;
-                return programs
-                    .load(program, (name, leader_address), (work.clients, size), shape.seconds)
-                    .await;
+                return programs.load(program, name, leader_address, work.clients, size, shape.seconds).await;
             }
         };
         if system == System::Synod && client_mode != ClientMode::Go {
@@ -170,13 +177,14 @@ impl Systems {
         by: (System, ClientMode),
         work: &Workload,
         options: &Options,
-        round: (u32, f64, LoadShape),
+        round: Round,
     ) -> anyhow::Result<Measurement> {
         let has_leases = by.1 == ClientMode::Leases;
         if has_leases {
             self.set_leases(true).await?;
         }
-        let result = undisturbed(work.name, async || self.measure_once(by, work, options, round).await).await;
+        let result =
+            undisturbed(work.name, async || self.measure_once(by.0, by.1, work, options, round).await).await;
         if has_leases {
             self.set_leases(false).await?;
         }
@@ -185,18 +193,20 @@ impl Systems {
 
     async fn measure_once(
         &self,
-        (system, client_mode): (System, ClientMode),
+        system: System,
+        client_mode: ClientMode,
         work: &Workload,
         options: &Options,
-        (round, durable_write_ms, shape): (u32, f64, LoadShape),
+        round: Round,
     ) -> anyhow::Result<Measurement> {
+        let Round { number: round, durable_write_ms, shape } = round;
         let leader = self.leader(system).await?;
         let usages = || {
             self.processes(system).iter().map(|process| usage_with_children(process)).collect::<Vec<Usage>>()
         };
         let device = || disk::device_bytes_written(options.setup.dir());
         let (before, device_before) = (usages(), device());
-        let stats = self.load((system, client_mode), leader, work, options, shape).await?;
+        let stats = self.load(system, client_mode, leader, work, options, shape).await?;
         sleep(SETTLE).await;
         let used: Vec<(f64, f64)> = usages()
             .iter()

@@ -28,7 +28,7 @@ const OTHER_RESULTS: [&str; 4] = ["soak", "streams, growth", "start", "backup"];
 const PLOTTED_WORKLOAD: &str = "append, 256 clients";
 
 /// Lines of one system have one colour.
-fn line((system, client_mode): (System, ClientMode), points: Vec<(f64, f64)>) -> Line {
+fn line(system: System, client_mode: ClientMode, points: Vec<(f64, f64)>) -> Line {
     let colour = match system {
         System::Etcd => "#3273a8",
         System::Nats => "#d98200",
@@ -55,7 +55,7 @@ fn throughput_chart(report: &Report) -> anyhow::Result<String> {
                 };
                 (of(|measurement| measurement.per_second), of(|measurement| measurement.latency(0.99)))
             };
-            line(*by, offered(report, *by).into_iter().map(|(_, all)| point(all)).collect())
+            line(by.0, by.1, offered(report, *by).into_iter().map(|(_, all)| point(all)).collect())
         })
         .collect();
     let points = || lines.iter().flat_map(|line| &line.points);
@@ -77,7 +77,7 @@ fn percentile_chart(report: &Report) -> anyhow::Result<String> {
         .map(|by| {
             let all = report.of(work.name, by.0, by.1);
             let at = |quantile| median(all.iter().map(|measurement| measurement.latency(quantile)).collect());
-            line(*by, below.iter().map(|quantile| (nines(*quantile), at(*quantile))).collect())
+            line(by.0, by.1, below.iter().map(|quantile| (nines(*quantile), at(*quantile))).collect())
         })
         .collect();
     let ticks =
@@ -104,7 +104,7 @@ fn leader_kill_chart(report: &Report) -> anyhow::Result<String> {
             .iter()
             .enumerate()
             .map(|(number, responses)| (at(number), rate(*responses)));
-        lines.push(line(by, points.collect()));
+        lines.push(line(by.0, by.1, points.collect()));
     }
     let ticks = |numbers: &[i32]| numbers.iter().map(|tick| (f64::from(*tick), tick.to_string())).collect();
     let x_axis = Axis {

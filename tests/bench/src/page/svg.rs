@@ -4,8 +4,14 @@ use std::fmt::Write;
 
 const WIDTH: f64 = 860.0;
 const HEIGHT: f64 = 440.0;
-/// Space for the labels at the left, the legend at the right, the title above and the labels below.
-const MARGIN: (f64, f64, f64, f64) = (70.0, 190.0, 40.0, 50.0);
+/// Space for the labels at the left.
+const LEFT: f64 = 70.0;
+/// Space for the legend.
+const RIGHT: f64 = 190.0;
+/// Space for the title.
+const TOP: f64 = 40.0;
+/// Space for the labels below.
+const BOTTOM: f64 = 50.0;
 
 /// The scale of an axis.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -62,26 +68,25 @@ pub(super) fn chart(
     y_axis: &Axis,
     lines: &[Line],
 ) -> Result<String, std::fmt::Error> {
-    let (left, right, top, bottom) = MARGIN;
-    let x = |value: f64| left + x_axis.position(value) * (WIDTH - left - right);
-    let y = |value: f64| HEIGHT - bottom - y_axis.position(value) * (HEIGHT - top - bottom);
-    let (end, floor) = (WIDTH - right, HEIGHT - bottom);
+    let x = |value: f64| LEFT + x_axis.position(value) * (WIDTH - LEFT - RIGHT);
+    let y = |value: f64| HEIGHT - BOTTOM - y_axis.position(value) * (HEIGHT - TOP - BOTTOM);
+    let (end, floor) = (WIDTH - RIGHT, HEIGHT - BOTTOM);
     let mut svg = format!(
         "<svg xmlns=\"http://www.w3.org/2000/svg\" viewBox=\"0 0 {WIDTH} {HEIGHT}\" font-family=\"sans-serif\" \
          font-size=\"12\">\n<rect width=\"100%\" height=\"100%\" fill=\"white\"/>\n\
-         <text x=\"{left}\" y=\"22\" font-size=\"15\">{title}</text>\n"
+         <text x=\"{LEFT}\" y=\"22\" font-size=\"15\">{title}</text>\n"
     );
     for (value, label) in &x_axis.ticks {
         let x = x(*value);
-        writeln!(svg, "<path d=\"M{x:.1} {top}V{floor}\" stroke=\"#ddd\"/>")?;
+        writeln!(svg, "<path d=\"M{x:.1} {TOP}V{floor}\" stroke=\"#ddd\"/>")?;
         writeln!(svg, "<text x=\"{x:.1}\" y=\"{}\" text-anchor=\"middle\">{label}</text>", floor + 17.0)?;
     }
     for (value, label) in &y_axis.ticks {
         let y = y(*value);
-        writeln!(svg, "<path d=\"M{left} {y:.1}H{end}\" stroke=\"#ddd\"/>")?;
-        writeln!(svg, "<text x=\"{}\" y=\"{:.1}\" text-anchor=\"end\">{label}</text>", left - 6.0, y + 4.0)?;
+        writeln!(svg, "<path d=\"M{LEFT} {y:.1}H{end}\" stroke=\"#ddd\"/>")?;
+        writeln!(svg, "<text x=\"{}\" y=\"{:.1}\" text-anchor=\"end\">{label}</text>", LEFT - 6.0, y + 4.0)?;
     }
-    let middle = ((left + end) / 2.0, (top + floor) / 2.0);
+    let middle = ((LEFT + end) / 2.0, (TOP + floor) / 2.0);
     writeln!(
         svg,
         "<text x=\"{}\" y=\"{}\" text-anchor=\"middle\">{}</text>",
@@ -100,7 +105,7 @@ pub(super) fn chart(
         let dashes = if line.dashed { " stroke-dasharray=\"6 4\"" } else { "" };
         let stroke = format!("stroke=\"{}\" stroke-width=\"2\" fill=\"none\"{dashes}", line.colour);
         writeln!(svg, "<polyline points=\"{}\" {stroke}/>", points.join(" "))?;
-        let (x, y) = (end + 14.0, top + 10.0 + 20.0 * number as f64);
+        let (x, y) = (end + 14.0, TOP + 10.0 + 20.0 * number as f64);
         writeln!(svg, "<path d=\"M{x} {y}h24\" {stroke}/>")?;
         writeln!(svg, "<text x=\"{}\" y=\"{}\">{}</text>", x + 30.0, y + 4.0, line.name)?;
     }

@@ -39,7 +39,7 @@ impl Targets<'_> {
     }
 
     /// Adds the ratio of two results of the same round.
-    fn ratio(&mut self, work: &str, name: &str, bound: Bound, (ours, theirs): (By, By), metric: Metric) {
+    fn ratio(&mut self, work: &str, name: &str, bound: Bound, ours: By, theirs: By, metric: Metric) {
         let [ours, theirs] = [ours, theirs].map(|by| self.report.of(work, by.0, by.1));
         self.add(work, name, bound, ratios(&ours, &theirs, metric));
     }
@@ -49,14 +49,14 @@ impl Targets<'_> {
     }
 
     fn appends(&mut self) {
-        self.ratio(ONE, "calls, times etcd", AtLeast(2.0), (CALLS, ETCD), RATE);
-        self.ratio(ONE, "SDK, times etcd", AtLeast(2.3), (SDK, ETCD), RATE);
-        self.ratio(ONE, "SDK, times PostgreSQL", AtLeast(1.0), (SDK, POSTGRES), RATE);
-        self.ratio(FOLLOWER, "calls, times etcd", AtLeast(1.9), (CALLS, ETCD), RATE);
+        self.ratio(ONE, "calls, times etcd", AtLeast(2.0), CALLS, ETCD, RATE);
+        self.ratio(ONE, "SDK, times etcd", AtLeast(2.3), SDK, ETCD, RATE);
+        self.ratio(ONE, "SDK, times PostgreSQL", AtLeast(1.0), SDK, POSTGRES, RATE);
+        self.ratio(FOLLOWER, "calls, times etcd", AtLeast(1.9), CALLS, ETCD, RATE);
         for work in [MANY, MOST] {
-            self.ratio(work, "calls, times etcd", AtLeast(3.3), (CALLS, ETCD), RATE);
-            self.ratio(work, "SDK, times etcd", AtLeast(10.0), (SDK, ETCD), RATE);
-            self.ratio(work, "SDK, p99 in times of etcd's", AtMost(0.2), (SDK, ETCD), P99);
+            self.ratio(work, "calls, times etcd", AtLeast(3.3), CALLS, ETCD, RATE);
+            self.ratio(work, "SDK, times etcd", AtLeast(10.0), SDK, ETCD, RATE);
+            self.ratio(work, "SDK, p99 in times of etcd's", AtMost(0.2), SDK, ETCD, P99);
         }
         for (work, by, most) in [(ONE, CALLS, 50.0), (FOLLOWER, CALLS, 50.0), (MANY, SDK, 3.0)] {
             self.value(work, "bytes written per payload byte", AtMost(most), by, |one| one.written);
@@ -64,15 +64,15 @@ impl Targets<'_> {
     }
 
     fn reads(&mut self) {
-        self.ratio("linearizable read, 1 client", "SDK, times etcd", AtLeast(2.0), (SDK, ETCD), RATE);
-        self.ratio("linearizable read, 256 clients", "SDK, times etcd", AtLeast(5.0), (SDK, ETCD), RATE);
-        self.ratio("local read, 256 clients", "SDK, times etcd", AtLeast(3.0), (SDK, ETCD), RATE);
+        self.ratio("linearizable read, 1 client", "SDK, times etcd", AtLeast(2.0), SDK, ETCD, RATE);
+        self.ratio("linearizable read, 256 clients", "SDK, times etcd", AtLeast(5.0), SDK, ETCD, RATE);
+        self.ratio("local read, 256 clients", "SDK, times etcd", AtLeast(3.0), SDK, ETCD, RATE);
         let name = "p50 with leases, in times of that without";
-        self.ratio("read after a write, at a follower", name, AtMost(1.0), (LEASES, SDK), P50);
+        self.ratio("read after a write, at a follower", name, AtMost(1.0), LEASES, SDK, P50);
         for work in ["delivery at the leader", "delivery at a follower"] {
             self.value(work, "p50 in times of the append's", AtMost(1.5), SDK, Measurement::p50_in_appends);
-            self.ratio(work, "p50 in times of an etcd watch's", AtMost(1.0), (SDK, ETCD), P50);
-            self.ratio(work, "p50 in times of a JetStream consumer's", AtMost(1.0), (SDK, NATS), P50);
+            self.ratio(work, "p50 in times of an etcd watch's", AtMost(1.0), SDK, ETCD, P50);
+            self.ratio(work, "p50 in times of a JetStream consumer's", AtMost(1.0), SDK, NATS, P50);
         }
     }
 
@@ -85,7 +85,7 @@ impl Targets<'_> {
             self.add(work.name, "SDK, times the faster way of NATS", AtLeast(1.5), values);
         }
         for work in WORKLOADS.iter().filter(|work| work.part == Part::Languages) {
-            self.ratio(work.name, "times the NATS client", AtLeast(1.0), (SDK, NATS), RATE);
+            self.ratio(work.name, "times the NATS client", AtLeast(1.0), SDK, NATS, RATE);
         }
     }
 

@@ -146,8 +146,10 @@ impl Costs {
 async fn run_appends(
     cluster: &Cluster,
     member: usize,
-    (clients, size): (u32, u32),
-    (warm_up, seconds): (Duration, u64),
+    clients: u32,
+    size: u32,
+    warm_up: Duration,
+    seconds: u64,
 ) -> anyhow::Result<Outcome> {
     let load = Load {
         socket: vec![cluster.members[member].socket.clone()],
@@ -166,12 +168,14 @@ async fn run_appends(
 async fn measure_appends(
     cluster: &Cluster,
     options: &Options,
-    (dimension, at): (Dimension, f64),
-    (clients, size): (u32, u32),
+    dimension: Dimension,
+    at: f64,
+    clients: u32,
+    size: u32,
 ) -> anyhow::Result<Point> {
     undisturbed(&measurement_name(dimension), async || {
         let costs = Costs::begin(cluster).await?;
-        let outcome = run_appends(cluster, costs.leader, (clients, size), (WARM_UP, options.seconds)).await?;
+        let outcome = run_appends(cluster, costs.leader, clients, size, WARM_UP, options.seconds).await?;
         let entries = outcome.stats.all as f64;
         let mut point = Point {
             at,

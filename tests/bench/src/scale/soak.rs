@@ -45,8 +45,7 @@ pub(crate) async fn run(options: Options) -> anyhow::Result<()> {
     for minute in 1..=options.minutes {
         let leader = cluster.leader().await?;
         let outcome =
-            super::run_appends(&cluster, leader, (options.clients, 100), (std::time::Duration::ZERO, 60))
-                .await?;
+            super::run_appends(&cluster, leader, options.clients, 100, std::time::Duration::ZERO, 60).await?;
         let most = |of: &dyn Fn(&Member) -> f64| cluster.members.iter().map(of).fold(0.0, f64::max);
         let endured = SoakSample {
             minute,

@@ -24,8 +24,7 @@ pub(super) async fn sweep_clients(options: &Options) -> anyhow::Result<Vec<Point
     let (cluster, mut points) = (Cluster::start(&options.setup).await?, Vec::new());
     for clients in [1, 4, 16, 64, 256, 1_000, 4_000] {
         let point =
-            measure_appends(&cluster, options, (Dimension::Clients, f64::from(clients)), (clients, SIZE))
-                .await?;
+            measure_appends(&cluster, options, Dimension::Clients, f64::from(clients), clients, SIZE).await?;
         record(&mut points, Dimension::Clients, point);
     }
     Ok(points)
@@ -39,7 +38,7 @@ pub(super) async fn sweep_sizes(options: &Options) -> anyhow::Result<Vec<Point>>
         record(
             &mut points,
             Dimension::Sizes,
-            measure_appends(&cluster, options, (Dimension::Sizes, f64::from(size)), (CLIENTS, size)).await?,
+            measure_appends(&cluster, options, Dimension::Sizes, f64::from(size), CLIENTS, size).await?,
         );
     }
     Ok(points)
@@ -52,7 +51,7 @@ pub(super) async fn sweep_members(options: &Options) -> anyhow::Result<Vec<Point
         record(
             &mut points,
             Dimension::Members,
-            measure_appends(&cluster, options, (Dimension::Members, members as f64), (CLIENTS, SIZE)).await?,
+            measure_appends(&cluster, options, Dimension::Members, members as f64, CLIENTS, SIZE).await?,
         );
     }
     Ok(points)
@@ -72,7 +71,7 @@ pub(super) async fn sweep_entries(options: &Options) -> anyhow::Result<Vec<Point
         let start = restart::measure(&mut cluster, entries).await?;
         let (start_s, cluster_start_s) = (Some(start.follower_seconds), Some(start.cluster_seconds));
         let point =
-            measure_appends(&cluster, options, (Dimension::Entries, entries as f64), (CLIENTS, SIZE)).await?;
+            measure_appends(&cluster, options, Dimension::Entries, entries as f64, CLIENTS, SIZE).await?;
         record(&mut points, Dimension::Entries, Point { start_s, cluster_start_s, ..point });
     }
     Ok(points)
@@ -114,7 +113,7 @@ pub(super) async fn sweep_keys(options: &Options) -> anyhow::Result<Vec<Point>> 
         record(
             &mut points,
             Dimension::Keys,
-            measure_appends(&cluster, options, (Dimension::Keys, keys as f64), (CLIENTS, SIZE)).await?,
+            measure_appends(&cluster, options, Dimension::Keys, keys as f64, CLIENTS, SIZE).await?,
         );
     }
     Ok(points)

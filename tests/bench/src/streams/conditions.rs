@@ -10,8 +10,10 @@ use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use synod_client::{AppendError, Client, EventStream, NewEntry, ReadOptions};
 
 const CLIENTS: u32 = 256;
-/// Writers and streams of the measurement of conflicts.
-const CONTENTION: (u32, u64) = (16, 10_000);
+/// Writers of the measurement of conflicts.
+const CONTENDING_WRITERS: u32 = 16;
+/// Streams of the measurement of conflicts.
+const CONTENDED_STREAMS: u64 = 10_000;
 
 /// Appends to a random stream at the version that all clients together have seen.
 #[derive(Clone)]
@@ -51,7 +53,7 @@ async fn version(stream: &EventStream) -> Result<u64, String> {
 
 impl Call for ReadThenAppend {
     async fn once(&mut self) -> Result<(), String> {
-        let stream = self.client.stream(stream_tag(random(CONTENTION.1)));
+        let stream = self.client.stream(stream_tag(random(CONTENDED_STREAMS)));
         let expected = version(&stream).await?;
         match stream.append(PAYLOAD, expected).await {
             Ok(_) => {}
@@ -92,7 +94,7 @@ async fn measure_rate(options: &Options, results: &mut Results) -> anyhow::Resul
 }
 
 async fn measure_conflicts(options: &Options, results: &mut Results) -> anyhow::Result<()> {
-    let (writers, streams) = CONTENTION;
+    let (writers, streams) = (CONTENDING_WRITERS, CONTENDED_STREAMS);
     let (cluster, client) = options.start_cluster(3).await?;
     let call = ReadThenAppend { client, conflicts: Arc::default(), false_conflicts: Arc::default() };
     let stats = options.measure(call.clone(), writers).await?;
