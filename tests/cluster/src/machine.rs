@@ -12,16 +12,18 @@ use crate::progress::Step;
 use crate::run;
 
 /// The oldest Go version that can build the programs, according to their go.mod files.
-const MIN_GO_VERSION: (u32, u32) = (1, 26);
+const MIN_GO_MAJOR: u32 = 1;
+const MIN_GO_MINOR: u32 = 26;
 
-const IPROUTE2: (&str, &[&str]) = ("iproute2", &["/usr/sbin/ip", "/sbin/ip", "/usr/bin/ip"]);
+const IPROUTE2: &str = "iproute2";
+const IPROUTE2_FILES: &[&str] = &["/usr/sbin/ip", "/sbin/ip", "/usr/bin/ip"];
 
 /// Debian's packages, and the files that each one installs.
 const PACKAGES: &[(&str, &[&str])] = &[
     ("runc", &["/usr/sbin/runc", "/usr/bin/runc"]),
     ("containernetworking-plugins", &["/usr/lib/cni/bridge"]),
     ("iptables", &["/usr/sbin/iptables"]),
-    IPROUTE2,
+    (IPROUTE2, IPROUTE2_FILES),
     ("conntrack", &["/usr/sbin/conntrack"]),
     ("ethtool", &["/usr/sbin/ethtool", "/sbin/ethtool"]),
     ("socat", &["/usr/bin/socat"]),
@@ -73,7 +75,7 @@ pub fn doctor() -> Vec<Check> {
 /// Requires root and installs only iproute2, so that addresses can be checked before anything else is installed.
 pub(crate) fn ensure_ip(step: &Step) -> Result<()> {
     check_root()?;
-    if any_file_exists(IPROUTE2.1) { Ok(()) } else { install(&[IPROUTE2.0], step) }
+    if any_file_exists(IPROUTE2_FILES) { Ok(()) } else { install(&[IPROUTE2], step) }
 }
 
 /// Makes sure that the machine can build and run a cluster with these programs, and installs missing Debian packages.
@@ -139,13 +141,12 @@ fn install(packages: &[&str], step: &Step) -> Result<()> {
 
 fn go_version() -> Result<(u32, u32)> {
     let how = format!(
-        "building Kubernetes needs Go {}.{} or newer in the PATH: see https://go.dev/doc/install",
-        MIN_GO_VERSION.0, MIN_GO_VERSION.1
+        "building Kubernetes needs Go {MIN_GO_MAJOR}.{MIN_GO_MINOR} or newer in the PATH: see https://go.dev/doc/install"
     );
     let text = run::output(Command::new("go").args(["env", "GOVERSION"]).env("GOTOOLCHAIN", "local"))
         .map_err(|error| Error::Missing(format!("{how} ({error})")))?;
     match parse_go(&text) {
-        Some(version) if version >= MIN_GO_VERSION => Ok(version),
+        Some(version) if version >= (MIN_GO_MAJOR, MIN_GO_MINOR) => Ok(version),
         _ => Err(Error::Missing(format!("{how}; found {}", text.trim()))),
     }
 }
