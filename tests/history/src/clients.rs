@@ -105,7 +105,7 @@ async fn run(history: &History, number: usize, socket: &Path, pause: Duration, s
         // The history has the outcome.
         drop(
             history
-                .append_labeled(&client, format!("{PREFIX}{number} {step}"), (labels, condition), options)
+                .append_labeled(&client, format!("{PREFIX}{number} {step}"), labels, condition, options)
                 .await,
         );
     }

@@ -145,7 +145,7 @@ impl History {
         payload: String,
         options: AppendOptions,
     ) -> Result<Appended, AppendError> {
-        self.append_labeled(client, payload, (0, None), options).await
+        self.append_labeled(client, payload, 0, None, options).await
     }
 
     /// Appends one entry with labels and a condition, and records the operation. Without that condition, `options` may
@@ -157,7 +157,8 @@ impl History {
         &self,
         client: &Client,
         payload: String,
-        (labels, condition): (Labels, Option<LabelCondition>),
+        labels: Labels,
+        condition: Option<LabelCondition>,
         mut options: AppendOptions,
     ) -> Result<Appended, AppendError> {
         let (value, fence) = (value_of(payload.as_bytes()), options.fence);
