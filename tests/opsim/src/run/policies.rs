@@ -10,17 +10,25 @@ use crate::faults::Fault;
 use crate::nemesis::Rejection;
 
 /// The requests that a policy rejects: the method, a part of the path, and the fault that is counted.
-const POLICIES: [(&str, &str, Fault); 5] = [
+#[derive(Clone, Copy, PartialEq)]
+struct Policy {
+    method: &'static str,
+    path: &'static str,
+    fault: Fault,
+}
+
+const POLICIES: [Policy; 5] = [
     LABELS,
-    ("PATCH", "/pods/demo-2", Fault::LabelDenied),
-    ("PATCH", "/pods/demo-3", Fault::LabelDenied),
-    ("POST", "/eviction", Fault::EvictionDenied),
+    Policy { method: "PATCH", path: "/pods/demo-2", fault: Fault::LabelDenied },
+    Policy { method: "PATCH", path: "/pods/demo-3", fault: Fault::LabelDenied },
+    Policy { method: "POST", path: "/eviction", fault: Fault::EvictionDenied },
     PVC_DELETION,
 ];
 /// The policy that rejects all labels.
-const LABELS: (&str, &str, Fault) = ("PATCH", "/pods/", Fault::LabelDenied);
+const LABELS: Policy = Policy { method: "PATCH", path: "/pods/", fault: Fault::LabelDenied };
 /// The policy that denies the deletion of PVCs.
-const PVC_DELETION: (&str, &str, Fault) = ("DELETE", "/persistentvolumeclaims/", Fault::PvcDeletionDenied);
+const PVC_DELETION: Policy =
+    Policy { method: "DELETE", path: "/persistentvolumeclaims/", fault: Fault::PvcDeletionDenied };
 /// Permille of the runs that end with a policy.
 const POLICY_PERMILLE: u64 = 150;
 /// Permille of the runs that end with [`PVC_DELETION`], among those where it has an effect.
@@ -33,16 +41,17 @@ impl Run {
         // Few runs end with a log whose scale-down deletes a PVC, so those meet that policy more often.
         let deletes_pvcs = replicas >= 5 && self.world.spec()["storage"]["whenScaled"] == "Delete";
         let random = &mut self.world.random;
-        let (method, path, fault) = if deletes_pvcs && random.chance(PVC_POLICY_PERMILLE) {
+        let policy = if deletes_pvcs && random.chance(PVC_POLICY_PERMILLE) {
             PVC_DELETION
         } else if replicas >= 3 && random.chance(POLICY_PERMILLE) {
             random.pick(&POLICIES).copied().unwrap_or(LABELS)
         } else {
             return;
         };
+        let Policy { method, path, fault } = policy;
         self.trace_events(vec![format!("a policy denies {method} {path}")]);
         self.nemesis.rejections.push(Rejection { method, path, code: 422, until: i64::MAX, fault });
-        if (method, path, fault) == LABELS {
+        if policy == LABELS {
             self.drain_during_partition(100_000).await;
         }
         let wanted = if replicas < 5 { 5 } else { 3 };
