@@ -378,12 +378,14 @@ impl SimDisk {
     pub fn read(
         &mut self,
         view: ViewId,
-        (from, bytes, count): (Slot, usize, usize),
+        from: Slot,
+        bytes: usize,
+        count: usize,
         cluster: ClusterId,
     ) -> Result<Option<(Vec<Row>, bool)>, Violation> {
         let Some(image) = self.views.get(&view).cloned() else { return Ok(None) };
         if self.real.is_some() {
-            return self.read_files(view, (from, bytes, count), &image, cluster).map(Some);
+            return self.read_files(view, from, bytes, count, &image, cluster).map(Some);
         }
         let (mut rows, mut size) = (Vec::new(), 0);
         for row in image.range(from..).map(|(_, row)| row) {
@@ -399,7 +401,9 @@ impl SimDisk {
     fn read_files(
         &mut self,
         view: ViewId,
-        (from, bytes, count): (Slot, usize, usize),
+        from: Slot,
+        bytes: usize,
+        count: usize,
         image: &BTreeMap<Slot, Row>,
         cluster: ClusterId,
     ) -> Result<(Vec<Row>, bool), Violation> {

@@ -138,8 +138,8 @@ impl Programs {
                 let program = program.with_context(|| format!("{bug}: there is no such test program"))?;
                 let only = ["--exact", &format!("{}::{name}", program.0)];
                 // A test that also fails without the bug shows nothing.
-                let sound = run_test(program, None, &only)?.is_none();
-                Ok(run_test(program, Some(bug), &only)?.filter(|_| sound))
+                let sound = run_test(&program.0, &program.1, None, &only)?.is_none();
+                Ok(run_test(&program.0, &program.1, Some(bug), &only)?.filter(|_| sound))
             }
             None => bail!("tests/sim/mutants.txt lists no seed or test for {bug}: `make mutants` finds one"),
         }
@@ -168,7 +168,8 @@ impl Programs {
         for skip in [&["--skip", "slow"][..], &[]] {
             for program in &self.tests {
                 let module = format!("{}::", program.0);
-                let detection = run_test(program, Some(bug), &[&[module.as_str()], skip].concat())?;
+                let detection =
+                    run_test(&program.0, &program.1, Some(bug), &[&[module.as_str()], skip].concat())?;
                 if detection.is_some() {
                     return Ok(detection);
                 }
@@ -184,11 +185,7 @@ fn sweep_options(bug: &str) -> &'static [&'static str] {
 }
 
 /// Returns the first test of a program that fails with the bug.
-fn run_test(
-    (name, path): &(String, PathBuf),
-    bug: Option<&str>,
-    only: &[&str],
-) -> anyhow::Result<Option<Detection>> {
+fn run_test(name: &str, path: &Path, bug: Option<&str>, only: &[&str]) -> anyhow::Result<Option<Detection>> {
     let began = Instant::now();
     let mutant = bug.map(|bug| ("SYNOD_MUTANT", bug));
     let run = Command::new(path)
@@ -201,7 +198,7 @@ fn run_test(
     let prefix = format!("test {name}::");
     let failed = text.lines().find_map(|line| line.strip_prefix(&prefix)?.strip_suffix(" ... FAILED"));
     Ok(failed.filter(|_| !run.status.success()).map(|test| Detection {
-        by: Detector::Test { program: name.clone(), name: test.to_owned() },
+        by: Detector::Test { program: name.to_owned(), name: test.to_owned() },
         property: String::new(),
         seconds: began.elapsed().as_secs_f64(),
     }))

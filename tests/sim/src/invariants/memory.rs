@@ -22,7 +22,9 @@ pub fn check(
     id: MemberId,
     node: &Node,
     bounds: &Bounds,
-    (clients, padding, largest): (usize, usize, usize),
+    clients: usize,
+    padding: usize,
+    largest: usize,
 ) -> Result<(), Violation> {
     let batch = max_batch_bytes(clients, padding).max(largest);
     // The bound includes Accepts up to their limit, a part that was requested before them, a leader's own

@@ -62,7 +62,8 @@ impl LeaderStickiness {
     pub fn on_sent(
         &mut self,
         from: MemberId,
-        (now, timeout): (Instant, Duration),
+        now: Instant,
+        timeout: Duration,
         message: &Message,
     ) -> Result<(), Violation> {
         match message {

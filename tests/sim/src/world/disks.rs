@@ -49,8 +49,8 @@ impl World {
     pub fn read_rows(&mut self, id: MemberId, count: usize) -> Result<bool, Violation> {
         let Some(member) = self.members.get_mut(&id) else { return Ok(false) };
         let Some(request) = member.reads.pop_front() else { return Ok(false) };
-        let wanted = (request.from, request.bytes, count);
-        let read = member.disk.read(request.view, wanted, self.genesis.cluster)?;
+        let read =
+            member.disk.read(request.view, request.from, request.bytes, count, self.genesis.cluster)?;
         if let Some((rows, end)) = read {
             self.input(id, Input::ViewRows { view: request.view, rows, end })?;
         }

@@ -39,7 +39,7 @@ impl World {
         let (local, removed_at_start) = (member.clock.local_time(self.now), member.removed_at_start);
         let Some(node) = &member.node else { return Ok(()) };
         node.check_invariants();
-        memory::check(id, node, &self.bounds, (self.clients.len(), self.padding, self.largest_value))?;
+        memory::check(id, node, &self.bounds, self.clients.len(), self.padding, self.largest_value)?;
         if applied {
             if !self.diverged.contains(&id) {
                 self.agreement.check(id, node)?;
@@ -200,7 +200,7 @@ impl World {
         }
         if let Some(system) = member.node.as_ref().and_then(Node::system) {
             let timeout = system.settings.election.timeout;
-            self.stickiness.on_sent(id, (member.clock.local_time(self.now), timeout), message)?;
+            self.stickiness.on_sent(id, member.clock.local_time(self.now), timeout, message)?;
         }
         match message {
             Message::Promise(Promise { chunk, rows, .. }) => {
