@@ -1,13 +1,22 @@
 //! Fixed ranges of seeds, every kind of fault, and replay.
 
+use synod_sim::mutant_table::{Detector, table};
 use synod_sim::replay::{read_events, replay, write_events};
 use synod_sim::run::{Effort, Keep, run};
 use synod_sim::sweep::{Report, Seeds, sweep};
 
 /// Properties: those of `synod_sim::invariants` and of the oracle (docs: reliability.md, "Layers of testing", 2).
+/// The range ends with the highest seed that a mutant needs.
 #[test]
-fn first_500_seeds_pass() {
-    sweep_from_first_seed(500);
+fn seeds_that_kill_the_mutants_pass() {
+    let seeds = table()
+        .filter_map(|(_, detector)| if let Detector::Seed(seed) = detector { Some(seed) } else { None });
+    let coverage = sweep_from_first_seed(seeds.max().expect("the table has seeds")).coverage;
+    for rule in
+        ["resubmitted_after_recheck", "stale_claim", "expensive_search", "key_found", "version_unknown"]
+    {
+        assert!(coverage[&format!("rule.{rule}")] > 0, "the resolver never reached {rule}");
+    }
 }
 
 /// The same over enough seeds to reach every kind of fault.
