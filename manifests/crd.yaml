@@ -40,6 +40,10 @@ spec:
       jsonPath: .status.conditions[?(@.type=="Ready")].reason
       name: Status
       type: string
+    - description: Why the backup does or does not work; empty without one
+      jsonPath: .status.conditions[?(@.type=="BackupReady")].reason
+      name: Backup
+      type: string
     - jsonPath: .metadata.creationTimestamp
       name: Age
       type: date
@@ -280,6 +284,10 @@ spec:
                     required:
                     - secretName
                     type: object
+                  disableChecksums:
+                    description: 'S3: omits the checksum header of uploads, for a server that rejects it. A bucket with Object Lock needs the header.'
+                    nullable: true
+                    type: boolean
                   encryption:
                     description: |-
                       A Secret with the encryption keys by id, each 32 bytes as hex or base64. With several, `current` has the id of the
@@ -318,6 +326,12 @@ spec:
                     x-kubernetes-validations:
                     - message: backup.keep must be a number of hours or days, such as 30d; leave it out to keep everything
                       rule: self.matches('^[1-9][0-9]{0,4}(h|d)$')
+                  kmsKeyId:
+                    description: 'S3: the id or ARN of the KMS key for server-side encryption (SSE-KMS). By default, the bucket''s setting applies.'
+                    maxLength: 2048
+                    minLength: 1
+                    nullable: true
+                    type: string
                   region:
                     description: The region of the bucket.
                     maxLength: 64
@@ -333,6 +347,10 @@ spec:
                     x-kubernetes-validations:
                     - message: backup.url must be s3://BUCKET/PATH, gs://BUCKET/PATH or az://CONTAINER/PATH; put credentials in the Secret of backup.credentials, and the address of an S3-compatible server in backup.endpoint
                       rule: self.matches('^(s3|gs|az)://[^/@?# ]+(/[^@?# ]*)?$')
+                  virtualHosted:
+                    description: 'S3: addresses the bucket as BUCKET.HOST instead of HOST/BUCKET.'
+                    nullable: true
+                    type: boolean
                   whenBehind:
                     default: Hold
                     description: |-
@@ -527,9 +545,17 @@ spec:
                     type: object
                 type: object
               restoreFrom:
-                description: Creates the log from an archive. It has no effect once a volume has a log.
+                description: |-
+                  Creates the log from an archive. It has no effect once a volume has a log. If this cluster has archived a
+                  newer log of its own, that one is restored instead.
                 nullable: true
                 properties:
+                  branch:
+                    description: The branch to restore, if the archive has forked.
+                    maxLength: 16
+                    nullable: true
+                    pattern: ^[0-9a-f]{16}$
+                    type: string
                   ca:
                     description: A Secret whose `ca.crt` is trusted for the store, in addition to the public CAs.
                     nullable: true
@@ -543,7 +569,7 @@ spec:
                     - secretName
                     type: object
                   clusterId:
-                    description: The id of the log to restore. Needed only if several logs have had that name.
+                    description: The id of the log to restore. By default, the newest log of that name.
                     maxLength: 36
                     nullable: true
                     type: string
@@ -565,6 +591,10 @@ spec:
                     required:
                     - secretName
                     type: object
+                  disableChecksums:
+                    description: 'S3: omits the checksum header of uploads, for a server that rejects it. A bucket with Object Lock needs the header.'
+                    nullable: true
+                    type: boolean
                   encryption:
                     description: |-
                       A Secret with the encryption keys by id, each 32 bytes as hex or base64. With several, `current` has the id of the
@@ -596,6 +626,12 @@ spec:
                     - Fail
                     - Create
                     type: string
+                  kmsKeyId:
+                    description: 'S3: the id or ARN of the KMS key for server-side encryption (SSE-KMS). By default, the bucket''s setting applies.'
+                    maxLength: 2048
+                    minLength: 1
+                    nullable: true
+                    type: string
                   name:
                     description: The PaxosCluster that wrote the archive. Defaults to this one's name.
                     maxLength: 63
@@ -616,10 +652,14 @@ spec:
                     type: string
                   standby:
                     default: false
-                    description: Keeps following the archive with one pod, without creating a log. Set it to false to promote the standby.
+                    description: |-
+                      Keeps following the archive with one pod, until `kubectl synod switchover` or `kubectl synod promote --force`
+                      promotes it. Setting it to false does not.
                     type: boolean
                   until:
-                    description: The last entry to restore. By default, the last one in the archive.
+                    description: |-
+                      The last entry to restore. By default, the last one in the archive. Under the source's name, a choice of less than
+                      the newest log's end must be confirmed for each restore: the condition Ready has the command.
                     nullable: true
                     properties:
                       index:
@@ -648,16 +688,14 @@ spec:
                     x-kubernetes-validations:
                     - message: 'restoreFrom.url must be the source''s backup.url: s3://BUCKET/PATH, gs://BUCKET/PATH or az://CONTAINER/PATH'
                       rule: self.matches('^(s3|gs|az)://[^/@?# ]+(/[^@?# ]*)?$')
-                  waitForSource:
-                    description: |-
-                      Whether the log is created only when the source has shut down, or has been silent for three minutes. By default it
-                      is, if this cluster takes over from the source: under the same name, or as a promoted standby.
+                  virtualHosted:
+                    description: 'S3: addresses the bucket as BUCKET.HOST instead of HOST/BUCKET.'
                     nullable: true
                     type: boolean
                 type: object
                 x-kubernetes-validations:
-                - message: 'restoreFrom.ifEmpty Create contradicts standby, until and clusterId, which need an archive: remove one of them'
-                  rule: self.ifEmpty != 'Create' || !(self.standby || has(self.until) || has(self.clusterId))
+                - message: 'restoreFrom.ifEmpty Create contradicts standby, until, clusterId and branch, which need an archive: remove one of them'
+                  rule: self.ifEmpty != 'Create' || !(self.standby || has(self.until) || has(self.clusterId) || has(self.branch))
               retention:
                 description: How much of the log is kept; everything by default. A change needs no restart.
                 nullable: true
@@ -1269,6 +1307,29 @@ spec:
                 format: int64
                 nullable: true
                 type: integer
+              demotion:
+                description: Set while the log accepts no writes because another one takes over, as the leader last reported.
+                nullable: true
+                properties:
+                  index:
+                    description: The last index that the successor has of this log.
+                    format: int64
+                    type: integer
+                  phase:
+                    description: Its phase.
+                    enum:
+                    - Prepared
+                    - Committed
+                    - Forced
+                    type: string
+                  successor:
+                    description: The id of the log that takes over.
+                    type: string
+                required:
+                - index
+                - phase
+                - successor
+                type: object
               formerClusterIds:
                 description: Ids that the log had before it was recovered from the loss of a quorum, oldest first.
                 items:
@@ -1459,6 +1520,15 @@ spec:
                 description: The restore that creates the log, or has created it.
                 nullable: true
                 properties:
+                  confirmation:
+                    description: The value of the annotation `synod.dev/confirm-restore` that confirms the spec's choice for this restore.
+                    nullable: true
+                    type: string
+                  lagSeconds:
+                    description: Time since the member last had everything in the archive. Unset if it does not report, and once the log exists.
+                    format: int64
+                    nullable: true
+                    type: integer
                   lostCheckpoints:
                     description: Indexes of the application's checkpoints that the archive lacked.
                     items:
@@ -1468,9 +1538,21 @@ spec:
                   memberId:
                     description: The member on the empty volume that is restored to.
                     type: string
+                  mode:
+                    description: How a restored log relates to its source.
+                    enum:
+                    - Copy
+                    - Standby
+                    - Takeover
+                    - Force
+                    nullable: true
+                    type: string
                   newClusterId:
                     description: Id of the new log. It is recorded before the log is created, and is valid only for the volume of `memberId`.
                     type: string
+                  ownArchive:
+                    description: Whether the cluster's own directory had the newest log. It then takes precedence over another source in the spec.
+                    type: boolean
                   phase:
                     description: Its phase.
                     enum:
@@ -1505,6 +1587,10 @@ spec:
                   reason:
                     description: 'In the phase Blocked: the cause in one word. The condition Ready has the message.'
                     type: string
+                  requestHash:
+                    description: A hash of that request, which annotations change too.
+                    nullable: true
+                    type: string
                   requestedGeneration:
                     description: The generation of the spec that the member was last asked to restore.
                     format: int64
@@ -1518,6 +1604,39 @@ spec:
                     description: The id of the source's log, once its archive is chosen.
                     nullable: true
                     type: string
+                  sourceDemotion:
+                    description: The source's demotion, as far as it was replayed.
+                    nullable: true
+                    properties:
+                      index:
+                        description: The last index that the successor has of this log.
+                        format: int64
+                        type: integer
+                      phase:
+                        description: Its phase.
+                        enum:
+                        - Prepared
+                        - Committed
+                        - Forced
+                        type: string
+                      successor:
+                        description: The id of the log that takes over.
+                        type: string
+                    required:
+                    - index
+                    - phase
+                    - successor
+                    type: object
+                  sourceSilenceSeconds:
+                    description: For how long the archive has shown no sign of the source. A running one writes each minute. Unset like `lagSeconds`.
+                    format: int64
+                    nullable: true
+                    type: integer
+                  warnings:
+                    description: What the user should know about the restore. Each is also an Event.
+                    items:
+                      type: string
+                    type: array
                   wasStandby:
                     description: Whether the cluster is or was a standby.
                     type: boolean

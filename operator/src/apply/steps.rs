@@ -39,6 +39,7 @@ pub(super) async fn execute_step(
         Step::Restore(request) => {
             step_ctx.send(RESTORE_ORDINAL, MemberRequest::Restore(request.clone())).await?
         }
+        Step::CancelRestore => step_ctx.send(RESTORE_ORDINAL, MemberRequest::CancelRestore).await?,
         Step::Initialize { cluster, members, targets } => {
             step_ctx.initialize(*cluster, members, targets).await?;
         }

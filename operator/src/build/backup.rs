@@ -25,12 +25,20 @@ pub(super) fn backup_file(policy: &BackupPolicy) -> Value {
     let optional = [
         ("endpoint", location.access.endpoint.clone()),
         ("region", location.access.region.clone()),
+        ("kmsKeyId", location.access.kms_key_id.clone()),
         ("caFile", location.path(SecretPurpose::Ca)),
         ("credentialsDir", location.path(SecretPurpose::Credentials)),
         ("keysDir", location.path(SecretPurpose::Keys)),
     ];
     for (key, value) in optional.into_iter().filter_map(|(key, value)| Some((key, value?))) {
         backup["location"][key] = value.into();
+    }
+    let switches = [
+        ("virtualHosted", location.access.virtual_hosted),
+        ("disableChecksums", location.access.disable_checksums),
+    ];
+    for (key, _) in switches.into_iter().filter(|(_, value)| *value == Some(true)) {
+        backup["location"][key] = true.into();
     }
     if let Some(hours) = keep_hours {
         backup["keep"] = format!("{hours}h").into();

@@ -77,6 +77,19 @@ pub struct StoreAccess {
     #[schemars(length(min = 1, max = 64))]
     pub region: Option<String>,
 
+    /// S3: addresses the bucket as BUCKET.HOST instead of HOST/BUCKET.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub virtual_hosted: Option<bool>,
+
+    /// S3: the id or ARN of the KMS key for server-side encryption (SSE-KMS). By default, the bucket's setting applies.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(length(min = 1, max = 2048))]
+    pub kms_key_id: Option<String>,
+
+    /// S3: omits the checksum header of uploads, for a server that rejects it. A bucket with Object Lock needs the header.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub disable_checksums: Option<bool>,
+
     /// A Secret whose `ca.crt` is trusted for the store, in addition to the public CAs.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub ca: Option<SecretRef>,
@@ -106,8 +119,8 @@ pub struct SecretRef {
 #[derive(KubeSchema, Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 #[x_kube(validation = Rule::new(
-    "self.ifEmpty != 'Create' || !(self.standby || has(self.until) || has(self.clusterId))"
-).message("restoreFrom.ifEmpty Create contradicts standby, until and clusterId, which need an archive: remove one of them"))]
+    "self.ifEmpty != 'Create' || !(self.standby || has(self.until) || has(self.clusterId) || has(self.branch))"
+).message("restoreFrom.ifEmpty Create contradicts standby, until, clusterId and branch, which need an archive: remove one of them"))]
 pub struct RestoreFrom {
     /// The PaxosCluster that wrote the archive. Defaults to this one's name.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -132,7 +145,7 @@ pub struct RestoreFrom {
     #[serde(flatten)]
     pub access: StoreAccess,
 
-    /// The id of the log to restore. Needed only if several logs have had that name.
+    /// The id of the log to restore. By default, the newest log of that name.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(length(max = 36))]
     #[x_kube(validation = Rule::new("self.matches('^[0-9a-f]{8}(-[0-9a-f]{4}){3}-[0-9a-f]{12}$')").message(
@@ -140,18 +153,20 @@ pub struct RestoreFrom {
     ))]
     pub cluster_id: Option<String>,
 
-    /// The last entry to restore. By default, the last one in the archive.
+    /// The branch to restore, if the archive has forked.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(length(max = 16), regex(pattern = r"^[0-9a-f]{16}$"))]
+    pub branch: Option<String>,
+
+    /// The last entry to restore. By default, the last one in the archive. Under the source's name, a choice of less than
+    /// the newest log's end must be confirmed for each restore: the condition Ready has the command.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub until: Option<Until>,
 
-    /// Keeps following the archive with one pod, without creating a log. Set it to false to promote the standby.
+    /// Keeps following the archive with one pod, until `kubectl synod switchover` or `kubectl synod promote --force`
+    /// promotes it. Setting it to false does not.
     #[serde(default)]
     pub standby: bool,
-
-    /// Whether the log is created only when the source has shut down, or has been silent for three minutes. By default it
-    /// is, if this cluster takes over from the source: under the same name, or as a promoted standby.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub wait_for_source: Option<bool>,
 
     /// What happens if there is no archive. `Fail`: the cluster waits for one. `Create`: it starts with an empty log, so
     /// one manifest serves for the first installation and after a disaster.
@@ -248,6 +263,9 @@ pub struct Verification {
 pub struct RestoreStatus {
     /// Its phase.
     pub phase: RestorePhase,
+    /// How the new log relates to its source, as the member was last asked.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub mode: Option<RestoreMode>,
     /// In the phase Blocked: the cause in one word. The condition Ready has the message.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub reason: String,
@@ -264,6 +282,15 @@ pub struct RestoreStatus {
     /// The generation of the spec that the member was last asked to restore.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub requested_generation: Option<i64>,
+    /// A hash of that request, which annotations change too.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub request_hash: Option<String>,
+    /// The value of the annotation `synod.dev/confirm-restore` that confirms the spec's choice for this restore.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub confirmation: Option<String>,
+    /// Whether the cluster's own directory had the newest log. It then takes precedence over another source in the spec.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub own_archive: bool,
     /// Whether the cluster is or was a standby.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub was_standby: bool,
@@ -273,6 +300,53 @@ pub struct RestoreStatus {
     /// Indexes of the application's checkpoints that the archive lacked.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub lost_checkpoints: Vec<i64>,
+    /// Time since the member last had everything in the archive. Unset if it does not report, and once the log exists.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub lag_seconds: Option<i64>,
+    /// For how long the archive has shown no sign of the source. A running one writes each minute. Unset like `lagSeconds`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub source_silence_seconds: Option<i64>,
+    /// The source's demotion, as far as it was replayed.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub source_demotion: Option<Demotion>,
+    /// What the user should know about the restore. Each is also an Event.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub warnings: Vec<String>,
+}
+
+/// How a restored log relates to its source.
+#[derive(JsonSchema, Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum RestoreMode {
+    /// An independent copy beside the source.
+    Copy,
+    /// It follows the source, and takes over in a switchover.
+    Standby,
+    /// It replaces a source that has been silent for three minutes.
+    Takeover,
+    /// It replaces the source at once.
+    Force,
+}
+
+/// Why a log accepts no writes.
+#[derive(KubeSchema, Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Demotion {
+    /// Its phase.
+    pub phase: DemotionPhase,
+    /// The id of the log that takes over.
+    pub successor: String,
+    /// The last index that the successor has of this log.
+    pub index: i64,
+}
+
+/// Phases of a demotion.
+#[derive(JsonSchema, Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum DemotionPhase {
+    /// A switchover has begun, and can be aborted.
+    Prepared,
+    /// The standby takes over, or has taken over.
+    Committed,
+    /// Another log has taken over by force.
+    Forced,
 }
 
 /// How far a restore is.
@@ -297,7 +371,7 @@ pub enum RestorePhase {
     Restoring,
     /// The standby has caught up with the archive, and follows it.
     Following,
-    /// It waits for the source to stop.
+    /// It waits until the source has been silent for three minutes.
     WaitingForSource,
     /// It cannot proceed, and retries.
     Blocked,

@@ -29,8 +29,8 @@ pub use access::{
 };
 pub(crate) use backup::default_interval;
 pub use backup::{
-    Backup, BackupStatus, IfEmpty, RestorableRange, RestoreFrom, RestorePhase, RestoreProgress,
-    RestoreStatus, SecretRef, StoreAccess, Until, Verification, WhenBehind,
+    Backup, BackupStatus, Demotion, DemotionPhase, IfEmpty, RestorableRange, RestoreFrom, RestoreMode,
+    RestorePhase, RestoreProgress, RestoreStatus, SecretRef, StoreAccess, Until, Verification, WhenBehind,
 };
 pub use metadata::CustomMetadata;
 pub use raw::{PodTemplate, RawObject, Resources};
@@ -72,6 +72,12 @@ pub use storage::{AutoGrow, ReplaceLost, ReplacePolicy, Storage, WhenDeleted, Wh
         type_ = "string",
         json_path = r#".status.conditions[?(@.type=="Ready")].reason"#,
         description = "Why it is or is not Ready"
+    ),
+    printcolumn(
+        name = "Backup",
+        type_ = "string",
+        json_path = r#".status.conditions[?(@.type=="BackupReady")].reason"#,
+        description = "Why the backup does or does not work; empty without one"
     ),
     printcolumn(name = "Age", type_ = "date", json_path = ".metadata.creationTimestamp"),
     printcolumn(name = "Voters", type_ = "integer", json_path = ".status.voters", priority = 1, description = "Members that vote"),
@@ -162,7 +168,8 @@ pub struct PaxosClusterSpec {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub backup: Option<Backup>,
 
-    /// Creates the log from an archive. It has no effect once a volume has a log.
+    /// Creates the log from an archive. It has no effect once a volume has a log. If this cluster has archived a
+    /// newer log of its own, that one is restored instead.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub restore_from: Option<RestoreFrom>,
 

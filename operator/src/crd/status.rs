@@ -9,7 +9,7 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use strum::{IntoStaticStr, VariantArray};
 
-use super::{AccessStatus, BackupStatus, RestoreStatus};
+use super::{AccessStatus, BackupStatus, Demotion, RestoreStatus};
 
 /// The observed state of a cluster.
 #[derive(KubeSchema, Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
@@ -99,6 +99,10 @@ pub struct PaxosClusterStatus {
     /// The restore that creates the log, or has created it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub restore: Option<RestoreStatus>,
+
+    /// Set while the log accepts no writes because another one takes over, as the leader last reported.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub demotion: Option<Demotion>,
 
     /// The conditions, by type.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
@@ -458,12 +462,20 @@ pub enum Reason {
     BackupFailing,
     /// The last verification found damage that no member could repair.
     ArchiveDamaged,
+    /// The archive has several histories of this log.
+    ArchiveForked,
+    /// Another log claims to have taken over, and this one still accepts appends.
+    SuccessorExists,
+    /// The log accepts no writes, because another one takes over.
+    Demoted,
     /// An earlier log of this name has an archive, and the spec does not restore it.
     ArchiveExists,
     /// The log is being created from an archive.
     Restoring,
     /// The standby follows its source's archive.
     Standby,
+    /// The standby lags, or its source is silent or was replaced.
+    StandbyStale,
     /// The restore waits for its source to stop.
     SourceRunning,
     /// The log is not created, because the object store does not respond.

@@ -10,7 +10,9 @@ use tonic::transport::Channel;
 
 use super::convert::cluster_id_bytes;
 use super::rpc::{MemberError, STATUS_TIMEOUT, rpc_error, with_timeout};
-use crate::crd::{RestorableRange, RestorePhase, RestoreProgress, Verification};
+use crate::crd::{
+    Demotion, DemotionPhase, RestorableRange, RestoreMode, RestorePhase, RestoreProgress, Verification,
+};
 use crate::model::backup::{
     ArchiveListing, ArchiveLocation, ArchiveSummary, BackupProblem, BackupReport, BackupState,
     RestoreRequest, RestoreState, RestoreTarget, SecretPurpose, TrimHold,
@@ -21,15 +23,18 @@ use crate::model::names::ClusterId;
 const LIST_TIMEOUT: Duration = Duration::from_secs(25);
 /// Longest text from a store that is passed on to conditions and Events, in characters.
 const MAX_MESSAGE_CHARS: usize = 2_000;
+/// Most warnings of a restore that are passed on: a store may cause one for each of its objects.
+const MAX_WARNINGS: usize = 16;
 
 pub(super) async fn status(channel: Channel) -> Result<Box<BackupReport>, MemberError> {
     let request = with_timeout(wire::BackupStatusRequest {}, STATUS_TIMEOUT);
     let response = BackupClient::new(channel).backup_status(request).await;
-    let wire::BackupStatusResponse { backup, restore } =
+    let wire::BackupStatusResponse { backup, restore, demotion: demoted } =
         response.map_err(rpc_error("BackupStatus"))?.into_inner();
     Ok(Box::new(BackupReport {
         backup: backup.map(backup_state).transpose()?,
         restore: restore.map(restore_state).transpose()?,
+        demotion: demoted.as_ref().map(demotion).transpose()?,
     }))
 }
 
@@ -48,6 +53,12 @@ pub(super) async fn list(
 }
 
 pub(super) async fn restore(channel: Channel, request: &RestoreRequest) -> Result<(), MemberError> {
+    let mode = match request.mode {
+        RestoreMode::Copy => wire::RestoreMode::Copy,
+        RestoreMode::Standby => wire::RestoreMode::Standby,
+        RestoreMode::Takeover => wire::RestoreMode::Takeover,
+        RestoreMode::Force => wire::RestoreMode::Force,
+    };
     let request = wire::RestoreRequest {
         location: Some(location(&request.location)),
         source_cluster_id: request.source.map(cluster_id_bytes).unwrap_or_default().into(),
@@ -55,12 +66,18 @@ pub(super) async fn restore(channel: Channel, request: &RestoreRequest) -> Resul
             RestoreTarget::Index(index) => wire::restore_request::Until::UntilIndex(index),
             RestoreTarget::Time(micros) => wire::restore_request::Until::UntilTime(micros),
         }),
-        standby: request.standby,
-        wait_for_source: request.wait_for_source,
+        branch: request.branch.clone().unwrap_or_default(),
+        mode: mode.into(),
+        confirmed: request.confirmed,
         new_cluster_id: cluster_id_bytes(request.cluster).into(),
     };
     let response = BackupClient::new(channel).restore(with_timeout(request, STATUS_TIMEOUT)).await;
     response.map(drop).map_err(rpc_error("Restore"))
+}
+
+pub(super) async fn cancel_restore(channel: Channel) -> Result<(), MemberError> {
+    let request = with_timeout(wire::CancelRestoreRequest {}, STATUS_TIMEOUT);
+    BackupClient::new(channel).cancel_restore(request).await.map(drop).map_err(rpc_error("CancelRestore"))
 }
 
 fn location(location: &ArchiveLocation) -> wire::ArchiveLocation {
@@ -72,6 +89,9 @@ fn location(location: &ArchiveLocation) -> wire::ArchiveLocation {
         ca_file: location.path(SecretPurpose::Ca).unwrap_or_default(),
         credentials_dir: location.path(SecretPurpose::Credentials).unwrap_or_default(),
         keys_dir: location.path(SecretPurpose::Keys).unwrap_or_default(),
+        virtual_hosted: location.access.virtual_hosted.unwrap_or_default(),
+        kms_key_id: location.access.kms_key_id.clone().unwrap_or_default(),
+        disable_checksums: location.access.disable_checksums.unwrap_or_default(),
     }
 }
 
@@ -87,6 +107,7 @@ fn backup_state(state: wire::BackupState) -> Result<BackupState, MemberError> {
         problem: state.problem.map(problem),
         failing_ms: state.failing_ms,
         hold,
+        conflict: state.conflict.map(problem),
         verification: state.verification.map(|v| Verification {
             time: time(v.time),
             last_index: signed(v.last_index),
@@ -114,7 +135,24 @@ fn restore_state(state: wire::RestoreState) -> Result<RestoreState, MemberError>
             percent: signed(percent),
         },
         lost_checkpoints: state.lost_checkpoints.into_iter().map(signed).collect(),
+        lag_seconds: signed(state.lag_ms / 1_000),
+        source_silence_seconds: signed(state.source_silence_ms / 1_000),
+        source_demotion: state.source_demotion.as_ref().map(demotion).transpose()?,
+        warnings: state.warnings.iter().take(MAX_WARNINGS).map(|warning| shorten(warning)).collect(),
     })
+}
+
+fn demotion(demotion: &wire::Demotion) -> Result<Demotion, MemberError> {
+    let phase = match demotion.phase() {
+        wire::DemotionPhase::Prepared => DemotionPhase::Prepared,
+        wire::DemotionPhase::Committed => DemotionPhase::Committed,
+        // An unknown phase stops writes too, and needs a user.
+        wire::DemotionPhase::Forced | wire::DemotionPhase::Unspecified => DemotionPhase::Forced,
+    };
+    let id = demotion.successor[..].try_into();
+    let successor =
+        ClusterId(id.map_err(|_| MemberError::Malformed("a demotion without a successor".into()))?);
+    Ok(Demotion { phase, successor: successor.to_string(), index: signed(demotion.index) })
 }
 
 fn summary(archive: wire::ArchiveSummary) -> Result<ArchiveSummary, MemberError> {
@@ -132,6 +170,7 @@ fn summary(archive: wire::ArchiveSummary) -> Result<ArchiveSummary, MemberError>
         last_slot: archive.last_slot,
         objects: signed(archive.objects),
         bytes: signed(archive.bytes),
+        is_superseded: archive.lineage() == wire::Lineage::Superseded,
     })
 }
 

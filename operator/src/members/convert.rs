@@ -65,6 +65,7 @@ pub(super) fn report(response: wire::StatusResponse) -> Result<Report, MemberErr
         disk_hangs: response.disk.as_ref().is_some_and(|d| d.stalled),
         trust: Trust::Newest,
         access_version: response.access_version,
+        demoted: response.demoted,
         settings: response.settings.as_ref().map(versioned_settings),
     })
 }

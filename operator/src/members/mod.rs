@@ -138,6 +138,8 @@ pub enum MemberRequest {
     ListArchives(ArchiveLocation),
     /// Starts or changes the restore of an empty member.
     Restore(Box<RestoreRequest>),
+    /// Ends its restore.
+    CancelRestore,
 }
 
 impl MemberRequest {
@@ -286,6 +288,7 @@ async fn dispatch(
             return backup::list(channel, &at).await.map(MemberResponse::Archives);
         }
         MemberRequest::Restore(request) => backup::restore(channel, &request).await?,
+        MemberRequest::CancelRestore => backup::cancel_restore(channel).await?,
         MemberRequest::Initialize { cluster, members, settings } => {
             let members =
                 members.into_iter().map(|(name, id)| GenesisMember { member: id.0, name }).collect();

@@ -1,6 +1,11 @@
 //! Archives as the operator names them, and what members report about them.
 
-use crate::crd::{RestorableRange, RestorePhase, RestoreProgress, SecretRef, StoreAccess, Verification};
+use sha2::{Digest, Sha256};
+
+use crate::crd::{
+    Demotion, RestorableRange, RestoreMode, RestorePhase, RestoreProgress, SecretRef, StoreAccess,
+    Verification,
+};
 use crate::model::names::ClusterId;
 
 /// What a Secret of an object store is for.
@@ -37,7 +42,7 @@ pub struct ArchiveLocation {
 impl ArchiveLocation {
     /// The names of its Secrets.
     pub fn secrets(&self) -> impl Iterator<Item = (SecretPurpose, &str)> {
-        let StoreAccess { endpoint: _, region: _, ca, credentials, encryption } = &self.access;
+        let StoreAccess { ca, credentials, encryption, .. } = &self.access;
         [
             (SecretPurpose::Ca, ca),
             (SecretPurpose::Credentials, credentials),
@@ -82,16 +87,35 @@ pub enum RestoreTarget {
 pub struct RestoreRequest {
     /// The source's archives.
     pub location: ArchiveLocation,
-    /// The one to read; `None` if there must be only one.
+    /// The one to read; `None` for that of the newest log.
     pub source: Option<ClusterId>,
     /// `None` for the end of the archive.
     pub until: Option<RestoreTarget>,
-    /// Whether to follow the archive without creating a log.
-    pub standby: bool,
-    /// Whether to create the log only after the source has stopped.
-    pub wait_for_source: bool,
+    /// The branch to read, if the archive has forked.
+    pub branch: Option<String>,
+    /// How the new log relates to its source.
+    pub mode: RestoreMode,
+    /// Whether the user has chosen `source`, `branch` and `until` for this very restore.
+    pub confirmed: bool,
     /// The new log's id.
     pub cluster: ClusterId,
+}
+
+impl RestoreRequest {
+    /// Changes with every field.
+    pub fn digest(&self) -> String {
+        short_hash(&format!("{self:?}"))
+    }
+
+    /// Names this restore and its choice, so that a confirmation holds for no other.
+    pub fn confirmation(&self) -> String {
+        let RestoreRequest { location, source, branch, until, cluster, .. } = self;
+        format!("{cluster}/{}", short_hash(&format!("{location} {source:?} {branch:?} {until:?}")))
+    }
+}
+
+fn short_hash(text: &str) -> String {
+    hex::encode(&Sha256::digest(text)[..8])
 }
 
 /// Why a backup or a restore cannot proceed.
@@ -108,6 +132,8 @@ pub struct BackupProblem {
 impl BackupProblem {
     /// The reason of a problem that may end by itself.
     pub const STORE_UNAVAILABLE: &str = "StoreUnavailable";
+    /// The reason of a restore that would discard something, and was not confirmed.
+    pub const CONFIRMATION_REQUIRED: &str = "ConfirmationRequired";
 
     /// The message, with the field to correct below `parent`, such as `spec.backup`.
     pub fn describe(&self, parent: &str) -> String {
@@ -134,6 +160,8 @@ pub struct ArchiveSummary {
     pub objects: i64,
     /// Their size in bytes.
     pub bytes: i64,
+    /// Whether another log is known to have taken over. Only a listing says so.
+    pub is_superseded: bool,
 }
 
 /// The archives in a directory, oldest first. Only an empty list means that there is none; a problem never does.
@@ -175,6 +203,8 @@ pub struct BackupState {
     pub hold: TrimHold,
     /// The last verification by any member.
     pub verification: Option<Verification>,
+    /// Another history or log that competes with this one.
+    pub conflict: Option<BackupProblem>,
 }
 
 /// A member's progress in a restore.
@@ -190,6 +220,14 @@ pub struct RestoreState {
     pub progress: RestoreProgress,
     /// Indexes of the checkpoints that the archive lacked.
     pub lost_checkpoints: Vec<i64>,
+    /// Time since it last had everything that the archive had.
+    pub lag_seconds: i64,
+    /// For how long the archive has shown no sign of the source.
+    pub source_silence_seconds: i64,
+    /// The source's demotion, as far as it was replayed.
+    pub source_demotion: Option<Demotion>,
+    /// What the user should know.
+    pub warnings: Vec<String>,
 }
 
 /// What one member reported about backup and restore.
@@ -199,4 +237,6 @@ pub struct BackupReport {
     pub backup: Option<BackupState>,
     /// `None` if its process was not asked to restore.
     pub restore: Option<RestoreState>,
+    /// `None` if its log accepts writes.
+    pub demotion: Option<Demotion>,
 }

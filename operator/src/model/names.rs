@@ -67,6 +67,12 @@ pub const ANNOTATION_BACKUP_VERSION: &str = "synod.dev/backup-version";
 /// Annotation of a PaxosCluster, whose value must be its UID: create the log although an earlier one of this name may have an
 /// archive.
 pub const ANNOTATION_IGNORE_ARCHIVE: &str = "synod.dev/ignore-archive";
+/// Annotation of a PaxosCluster, whose value must be `status.restore.confirmation`: restore what the spec chooses, although
+/// the archives have something newer.
+pub const ANNOTATION_CONFIRM_RESTORE: &str = "synod.dev/confirm-restore";
+/// Annotation of a PaxosCluster, whose value must be `status.restore.newClusterId`, a slash and the id of the source's log:
+/// replace that log at once.
+pub const ANNOTATION_FORCE_TAKEOVER: &str = "synod.dev/force-takeover";
 /// Name of the sidecar's container.
 pub const CONTAINER: &str = "synod";
 /// Name of the pod's volume for the ConfigMap.

@@ -43,6 +43,10 @@ pub struct Observed {
     pub rotate: Option<String>,
     /// Whether the annotation `synod.dev/ignore-archive` has the UID of the PaxosCluster.
     pub ignores_archive: bool,
+    /// The annotation `synod.dev/confirm-restore`.
+    pub confirm_restore: Option<String>,
+    /// The annotation `synod.dev/force-takeover`.
+    pub force_takeover: Option<String>,
     /// The current status.
     pub status: PaxosClusterStatus,
     /// The StatefulSet, if there is one.
@@ -364,6 +368,8 @@ pub struct Report {
     pub trust: Trust,
     /// The version of the grants that it has loaded; empty without a client port.
     pub access_version: String,
+    /// Whether its log is demoted. Its backup report has the details.
+    pub demoted: bool,
     /// The replicated settings; `None` before it knows a log, and from sidecars without such settings.
     pub settings: Option<VersionedSettings>,
 }

@@ -1,4 +1,4 @@
-//! Asks the members about backups, restores and archives. A cluster that has none of them sends no such request.
+//! Asks the members about backups, restores, demotions and archives. A cluster that has none of them sends no such request.
 
 use futures::future::{OptionFuture, join, join_all};
 
@@ -14,7 +14,9 @@ impl Observation {
     pub(crate) async fn add_backups(&mut self, ctx: &Context, desired: &Desired) {
         let status = &self.observed.status;
         let may_restore = status.cluster_id.is_none() && status.restore.is_some();
-        if desired.backup.is_some() || may_restore {
+        let may_be_demoted =
+            status.demotion.is_some() || self.observed.reports.values().any(|report| report.demoted);
+        if desired.backup.is_some() || may_restore || may_be_demoted {
             let this = &*self;
             let query = |ordinal: u32| async move {
                 match this.send(ctx, desired, ordinal, MemberRequest::BackupStatus).await {

@@ -20,8 +20,8 @@ use crate::context::{ClusterObjects, Context, budget_key, stateful_set_key, stat
 use crate::crd::PaxosCluster;
 use crate::members::{Access, MemberError, MemberRequest, MemberResponse, target};
 use crate::model::names::{
-    ANNOTATION_IGNORE_ARCHIVE, ANNOTATION_REPLACE, ANNOTATION_ROTATE, ANNOTATION_TRANSFER, ClusterName,
-    FINALIZER, MemberId,
+    ANNOTATION_CONFIRM_RESTORE, ANNOTATION_FORCE_TAKEOVER, ANNOTATION_IGNORE_ARCHIVE, ANNOTATION_REPLACE,
+    ANNOTATION_ROTATE, ANNOTATION_TRANSFER, ClusterName, FINALIZER, MemberId,
 };
 use crate::model::observation::{Observed, Write};
 use crate::model::rejection::Rejection;
@@ -119,6 +119,8 @@ pub async fn observe(
         transfer: annotation(ANNOTATION_TRANSFER).and_then(|request| request.parse().ok()),
         rotate: annotation(ANNOTATION_ROTATE).cloned(),
         ignores_archive: annotation(ANNOTATION_IGNORE_ARCHIVE) == Some(&name.uid),
+        confirm_restore: annotation(ANNOTATION_CONFIRM_RESTORE).cloned(),
+        force_takeover: annotation(ANNOTATION_FORCE_TAKEOVER).cloned(),
         status: status_of(cluster),
         set,
         pods,

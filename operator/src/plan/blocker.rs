@@ -54,6 +54,8 @@ pub enum BlockerKind {
     Restoring,
     /// A standby follows an archive.
     Standby,
+    /// A standby lags, or its source is silent or was replaced.
+    StandbyStale,
     /// The source of a restore has not stopped.
     SourceRunning,
     /// An archive cannot be read, because its store does not respond.
@@ -89,11 +91,17 @@ impl BlockerKind {
     /// Whether an archive keeps the log from being created.
     pub(crate) fn is_about_archives(self) -> bool {
         use BlockerKind::{
-            ArchiveExists, RestoreBlocked, Restoring, SourceRunning, Standby, StoreUnavailable,
+            ArchiveExists, RestoreBlocked, Restoring, SourceRunning, Standby, StandbyStale, StoreUnavailable,
         };
         matches!(
             self,
-            ArchiveExists | Restoring | Standby | SourceRunning | StoreUnavailable | RestoreBlocked
+            ArchiveExists
+                | Restoring
+                | Standby
+                | StandbyStale
+                | SourceRunning
+                | StoreUnavailable
+                | RestoreBlocked
         )
     }
 

@@ -1,4 +1,4 @@
-//! The disks on which a new log can be created.
+//! The disks on which a new log can be created, and the loss of all that had one.
 
 use super::View;
 use super::view::unreachable_reason;
@@ -10,6 +10,24 @@ impl View<'_> {
     pub(super) fn is_being_deleted(&self, ordinal: u32) -> bool {
         let stops = || self.observed.pods.get(&ordinal).is_none_or(|pod| pod.deleting);
         self.observed.pvcs.get(&ordinal).is_some_and(|c| c.inherited || (c.deleting && stops()))
+    }
+
+    /// Whether the log has existed, and every volume that could have it reports that it is empty.
+    pub(crate) fn are_all_volumes_lost(&self) -> bool {
+        let o = self.observed;
+        let has_existed = o.status.bootstrap.as_ref().map_or(o.status.restore.is_some(), |b| b.done);
+        let is_empty =
+            |ordinal| o.reports.get(&ordinal).is_some_and(|r| r.state == MemberState::Uninitialized);
+        self.cluster.is_some()
+            && has_existed
+            && !o.reports.is_empty()
+            && (0..self.size()).chain(o.pvcs.keys().copied()).all(is_empty)
+    }
+
+    /// How to get the log back without its volumes; `None` if it has no backup.
+    pub(crate) fn archive_advice(&self) -> Option<String> {
+        let (at, name) = (&self.desired.backup.as_ref()?.location, &self.desired.name.name);
+        Some(format!("restore the archive in {at} with `kubectl synod restore {name} --in-place`"))
     }
 
     /// The ordinals and ids of the members that would vote in a new log, if all of them report an empty disk.

@@ -35,11 +35,13 @@ mod rejections;
 mod repair;
 mod replace;
 mod restore;
+mod restore_request;
 mod roll;
 mod scale_down;
 mod scale_up;
 mod settings;
 mod size;
+mod standby;
 mod step;
 mod view;
 

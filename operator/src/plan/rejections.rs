@@ -70,6 +70,7 @@ impl View<'_> {
             | Step::DeletePvc { ordinal, .. }
             | Step::RetirePvc { ordinal, .. } => *ordinal == pvc,
             Step::Adopt { .. }
+            | Step::CancelRestore
             | Step::CompleteRestore { .. }
             | Step::ConfirmBootstrap
             | Step::SyncMetadata { .. }

@@ -1,10 +1,10 @@
 //! Phase 3, while no volume has a log: decides whether the log is restored, created empty, or neither.
 //! docs: operator-rules.md, "Backup and restore".
 
-use super::{Blocker, BlockerKind, Decision, Step, View};
-use crate::crd::{IfEmpty, OperationType, RestorePhase, RestoreStatus};
-use crate::model::backup::{ArchiveLocation, BackupProblem, RestoreRequest, RestoreState};
-use crate::model::names::{ANNOTATION_IGNORE_ARCHIVE, ClusterId, MemberId};
+use super::{Blocker, BlockerKind, Decision, Step, View, standby};
+use crate::crd::{IfEmpty, OperationType, RestoreMode, RestorePhase, RestoreStatus};
+use crate::model::backup::{ArchiveLocation, ArchiveSummary, BackupProblem, RestoreRequest, RestoreState};
+use crate::model::names::{ANNOTATION_CONFIRM_RESTORE, ANNOTATION_FORCE_TAKEOVER, ClusterId, MemberId};
 use crate::validate::{Part, RestoreSource};
 
 /// The ordinal of the pod that lists archives and restores.
@@ -15,16 +15,23 @@ impl<'a> View<'a> {
     pub(crate) fn directories_to_list(&self) -> [Option<&'a ArchiveLocation>; 2] {
         let (desired, o) = (self.desired, self.observed);
         let is_due = self.cluster.is_none()
-            && o.status.restore.is_none()
+            && self.current_restore().is_none()
             && !desired.spec.paused
             && !o.deleting
             && self.empty_members().is_ok();
         let source = desired.restore.as_ref().map(|source| &source.location);
-        let own =
-            desired.backup.as_ref().map(|backup| &backup.location).filter(|own| {
-                !o.ignores_archive && !source.is_some_and(|source| source.is_same_directory(own))
-            });
-        [own, source].map(|directory| directory.filter(|_| is_due))
+        [self.competing_directory(), source].map(|directory| directory.filter(|_| is_due))
+    }
+
+    /// The recorded restore, unless its volume was lost. That may have held the new log already, and two histories must not
+    /// share an id, and an archive with it.
+    fn current_restore(&self) -> Option<&'a RestoreStatus> {
+        let member = self.observed.reports.get(&RESTORE_ORDINAL)?.member.to_string();
+        self.observed
+            .status
+            .restore
+            .as_ref()
+            .filter(|order| order.member_id == member || mutant!(RestoreIdReused))
     }
 
     /// What the restoring member reports; `None` if it is unreachable, or its process was not asked to restore.
@@ -34,11 +41,11 @@ impl<'a> View<'a> {
 
     /// The phase of the restore. A standby that has caught up stays `Following` while it reads each new object.
     pub(crate) fn restore_phase(&self) -> RestorePhase {
-        let was_following =
-            self.observed.status.restore.as_ref().is_some_and(|order| order.phase == RestorePhase::Following);
-        let is_standby = self.desired.restore.as_ref().is_some_and(|source| source.standby);
+        let was_following = self.observed.status.restore.as_ref().is_some_and(|order| {
+            order.phase == RestorePhase::Following && order.mode == Some(RestoreMode::Standby)
+        });
         match self.restore_state().map_or(RestorePhase::Pending, |state| state.phase) {
-            RestorePhase::Restoring if was_following && is_standby => RestorePhase::Following,
+            RestorePhase::Restoring if was_following => RestorePhase::Following,
             // The log exists for the operator once the member reports it.
             RestorePhase::Done => RestorePhase::Restoring,
             phase => phase,
@@ -49,15 +56,24 @@ impl<'a> View<'a> {
 /// The next step towards a restored log; idle if an empty one may be bootstrapped.
 pub(super) fn decide(view: &View<'_>) -> Decision {
     let (desired, order) = (view.desired, view.observed.status.restore.as_ref());
+    let request = order.and_then(|order| view.restore_request(order));
+    let is_running = view.restore_state().is_some_and(|state| state.phase != RestorePhase::Done);
+    if request.is_none() && is_running && !mutant!(AbandonedRestoreContinues) {
+        return act(view, Step::CancelRestore);
+    }
     if let Some(error) = desired.errors.iter().find(|error| error.part == Part::Restore) {
         return Decision::Wait(Blocker::new(BlockerKind::InvalidSpec, error.why.to_string()), None);
     }
-    match (&desired.restore, order) {
-        (None, None) if desired.backup.is_none() => return Decision::Idle,
-        (None, Some(_)) if mutant!(AbandonedRestoreStartsEmpty) => return Decision::Idle,
-        (None, Some(_)) => {
-            let why = "spec.restoreFrom was removed before the log was created: put it back, with standby: false to \
-                       promote a standby; to start with an empty log, delete the PaxosCluster and create it again";
+    match order {
+        None if desired.restore.is_none() && desired.backup.is_none() => return Decision::Idle,
+        Some(_) if request.is_none() && mutant!(AbandonedRestoreStartsEmpty) => return Decision::Idle,
+        Some(order) if request.is_none() => {
+            let field = if desired.restore.is_none() { "spec.restoreFrom" } else { "spec.backup" };
+            let why = format!(
+                "the restore is cancelled, because {field} no longer names {}: put it back; to start with an empty log, \
+                 delete the PaxosCluster and create it again",
+                order.source
+            );
             return wait(view, BlockerKind::RestoreBlocked, why);
         }
         _ => {}
@@ -68,75 +84,121 @@ pub(super) fn decide(view: &View<'_>) -> Decision {
         Ok(None) => return Decision::Idle,
         Err(missing) => return wait(view, BlockerKind::PodsStarting, missing),
     };
-    let decision = restart_if_outdated(view).or_else(|| guard_own_archive(view));
-    match (decision, &desired.restore, order) {
-        (Some(decision), ..) => decision,
-        (None, None, _) => Decision::Idle,
-        (None, Some(source), None) => begin(view, source, member),
-        (None, Some(source), Some(order)) => proceed(view, source, order, member),
+    if let Some(decision) = restart_if_outdated(view, request.as_ref()) {
+        return decision;
     }
+    if let Some((order, request)) = view.current_restore().zip(request) {
+        return proceed(view, order, request);
+    }
+    await_own_listing(view).unwrap_or_else(|| match &desired.restore {
+        Some(source) => begin(view, source, member),
+        None => guard_own_archive(view).unwrap_or(Decision::Idle),
+    })
 }
 
-/// Restarts the member into the newest revision, which may mount other Secrets. A restart discards what was restored, so
-/// one that is about to create the log continues.
-fn restart_if_outdated(view: &View<'_>) -> Option<Decision> {
+/// Restarts the member into the newest revision, which may mount other Secrets, unless clients wait for its log.
+fn restart_if_outdated(view: &View<'_>, request: Option<&RestoreRequest>) -> Option<Decision> {
     let pod = view.observed.pods.get(&RESTORE_ORDINAL)?;
     if pod.deleting {
         let why = format!("{} is stopping", view.desired.name.pod(RESTORE_ORDINAL));
         return Some(wait(view, BlockerKind::PodsStarting, why));
     }
-    let is_completing = view.desired.restore.as_ref().is_some_and(|source| !source.standby)
-        && !matches!(view.restore_phase(), RestorePhase::Pending | RestorePhase::Blocked);
+    let is_completing = match view.restore_phase() {
+        // The new revision may be the remedy.
+        RestorePhase::Blocked => false,
+        _ if is_switching_over(view) && !mutant!(RestartDuringSwitchover) => true,
+        RestorePhase::Pending => false,
+        _ => request.is_some_and(|request| request.mode != RestoreMode::Standby),
+    };
     let step = Step::DeletePod { ordinal: RESTORE_ORDINAL, uid: pod.uid.clone(), force: false };
     (view.is_outdated(RESTORE_ORDINAL) == Some(true) && !is_completing).then(|| act(view, step))
 }
 
-/// Waits for a user if an earlier log of this name has an archive, and the spec does not restore it.
-fn guard_own_archive(view: &View<'_>) -> Option<Decision> {
-    let [Some(own), _] = view.directories_to_list() else { return None };
-    let name = &view.desired.name;
-    // The UID, so that an annotation in a manifest cannot decide for the next disaster too.
-    let ignore = format!("`kubectl annotate paxos {} {ANNOTATION_IGNORE_ARCHIVE}={}`", name.name, name.uid);
-    let newest = match &view.observed.archives.own {
-        None => return Some(wait(view, BlockerKind::PodsStarting, format!("{own} is not listed yet"))),
-        Some(Err(_)) if mutant!(ListErrorMeansNoArchive) => return None,
-        Some(Err(problem)) => {
+/// Whether the source has stopped its writes for this standby, as far as the member has last said.
+fn is_switching_over(view: &View<'_>) -> bool {
+    view.current_restore().is_some_and(|order| {
+        let demotion = view.restore_state().map_or(&order.source_demotion, |state| &state.source_demotion);
+        demotion.as_ref().is_some_and(|demotion| demotion.successor == order.new_cluster_id)
+    })
+}
+
+/// Waits until it is known whether an earlier log of this name has an archive.
+fn await_own_listing(view: &View<'_>) -> Option<Decision> {
+    let own = view.competing_directory()?;
+    match &view.observed.archives.own {
+        None => Some(wait(view, BlockerKind::PodsStarting, format!("{own} is not listed yet"))),
+        Some(Err(problem)) if !mutant!(ListErrorMeansNoArchive) => {
             let why = format!(
-                "cannot check whether {own} has the archive of an earlier log: {}; to continue without the check, run \
-                 {ignore}",
-                problem.describe("spec.backup")
+                "cannot check whether {own} has the archive of an earlier log: {}; to continue without the check, run {}",
+                problem.describe("spec.backup"),
+                view.ignore_archive_command()
             );
-            return Some(blocked(view, problem, why));
+            Some(blocked(view, problem, why))
         }
-        Some(Ok(archives)) => archives.last().filter(|_| !mutant!(OwnArchiveIgnored))?,
-    };
-    let choices = match &view.desired.restore {
-        // Neither is the obvious one: after a switchover the own archive is the older, after a disaster the newer.
-        Some(source) => format!(
-            "If {} has the newer log, as when switching back, run {ignore}; the archive is kept. Only if this archive has \
-             the newer one, set spec.restoreFrom to {{}}",
-            source.location
-        ),
-        None => format!(
-            "To restore it, set spec.restoreFrom to {{}}. To start with an empty log instead, run {ignore}; the archive is kept"
-        ),
+        Some(_) => None,
+    }
+}
+
+/// The archives of earlier logs of this name that compete with what the spec asks for.
+fn competing_archives<'a>(view: &View<'a>) -> &'a [ArchiveSummary] {
+    match (view.competing_directory(), &view.observed.archives.own) {
+        (Some(_), Some(Ok(archives))) => archives,
+        _ => &[],
+    }
+}
+
+/// Waits for a user before an empty log is created, if an earlier log of this name has an archive.
+fn guard_own_archive(view: &View<'_>) -> Option<Decision> {
+    let newest = competing_archives(view).iter().max_by_key(|archive| !archive.is_superseded);
+    let newest = newest.filter(|_| !mutant!(OwnArchiveIgnored))?;
+    let restore = match newest.is_superseded {
+        true => "Another log has taken over from it: name that one in spec.restoreFrom",
+        false => "To restore it, set spec.restoreFrom to {}",
     };
     let why = format!(
-        "{own} has the archive of an earlier log of this name ({}, up to index {}). {choices}",
-        newest.cluster, newest.last_index
+        "{} has the archive of an earlier log of this name ({}, up to index {}). {restore}. To start with an empty log \
+         instead, run {}; the archive is kept",
+        view.competing_directory()?,
+        newest.cluster,
+        newest.last_index,
+        view.ignore_archive_command()
     );
     Some(wait(view, BlockerKind::ArchiveExists, why))
 }
 
+/// Whether this cluster has had a log since the spec named its source, and no other has taken over from it.
+fn has_newer_own_archive(view: &View<'_>, source: &RestoreSource) -> bool {
+    let Some(own) = view.competing_directory() else { return false };
+    // A standby with its source's name may see the source's archive in its own directory, by another endpoint or in a
+    // replica of the bucket.
+    let is_namesake = source.standby && source.location.name == own.name;
+    let is_of_source = |archive: &ArchiveSummary| match &view.observed.archives.source {
+        Some(Ok(archives)) => archives.iter().any(|other| other.cluster == archive.cluster),
+        _ => true,
+    };
+    competing_archives(view)
+        .iter()
+        .filter(|archive| !archive.is_superseded || mutant!(SupersededArchiveRestored))
+        .any(|archive| !(is_namesake && is_of_source(archive)))
+}
+
 /// Records the restore once its source is known to exist. From then on, `ifEmpty` has no effect.
 fn begin(view: &View<'_>, source: &RestoreSource, member: MemberId) -> Decision {
-    let at = &source.location;
+    let cluster = ClusterId(view.observed.fresh_id.into_bytes());
+    let record = |own_archive| act(view, Step::RecordRestore { cluster, member, own_archive });
+    if has_newer_own_archive(view, source) && !mutant!(StaleSourceRestored) {
+        return record(true);
+    }
+    let (at, earlier) = (&source.location, view.observed.status.restore.as_ref());
     match (&view.observed.archives.source, source.if_empty) {
         (None, _) => wait(view, BlockerKind::PodsStarting, format!("{at} is not listed yet")),
         (Some(Err(problem)), _) => {
             blocked(view, problem, format!("cannot list {at}: {}", describe(view, problem)))
         }
-        (Some(Ok(archives)), _) if !archives.is_empty() => record(view, member),
+        (Some(Ok(archives)), _) if !archives.is_empty() || earlier.is_some() => {
+            let is_standby = source.standby || earlier.is_some_and(|order| order.was_standby);
+            record(view.is_own_directory(source) && !is_standby && archives.iter().any(|a| !a.is_superseded))
+        }
         (Some(Ok(_)), IfEmpty::Fail) => {
             let why = format!(
                 "there is no archive in {at}: correct the url, namespace or name in spec.restoreFrom, or set its ifEmpty \
@@ -144,66 +206,92 @@ fn begin(view: &View<'_>, source: &RestoreSource, member: MemberId) -> Decision 
             );
             wait(view, BlockerKind::RestoreBlocked, why)
         }
-        (Some(Ok(_)), IfEmpty::Create) => match (view.size(), view.desired.voters()) {
-            (from, to) if from < to => {
-                Decision::step(Step::Scale { from, to }, OperationType::Bootstrap, None)
-            }
-            _ => Decision::Idle,
-        },
+        (Some(Ok(_)), IfEmpty::Create) => {
+            guard_own_archive(view).unwrap_or_else(|| match (view.size(), view.desired.voters()) {
+                (from, to) if from < to => {
+                    Decision::step(Step::Scale { from, to }, OperationType::Bootstrap, None)
+                }
+                _ => Decision::Idle,
+            })
+        }
     }
-}
-
-fn record(view: &View<'_>, member: MemberId) -> Decision {
-    act(view, Step::RecordRestore { cluster: ClusterId(view.observed.fresh_id.into_bytes()), member })
 }
 
 /// Sends the request until the member has the current one, and then reports its progress.
-fn proceed(view: &View<'_>, source: &RestoreSource, order: &RestoreStatus, member: MemberId) -> Decision {
-    // A lost volume may have held the new log already. Two histories must not share an id, and an archive with it.
-    let is_same_volume = order.member_id == member.to_string() || mutant!(RestoreIdReused);
-    let Some(cluster) = order.new_cluster_id.parse().ok().filter(|_| is_same_volume) else {
-        return record(view, member);
+fn proceed(view: &View<'_>, order: &RestoreStatus, request: RestoreRequest) -> Decision {
+    let phase = view.restore_phase();
+    // A former operator may have sent its request late.
+    let is_plausible = match phase {
+        RestorePhase::Pending => false,
+        RestorePhase::Following => request.mode == RestoreMode::Standby,
+        RestorePhase::WaitingForSource => request.mode == RestoreMode::Takeover,
+        _ => true,
     };
-    let (pod, at, phase) = (view.desired.name.pod(RESTORE_ORDINAL), &source.location, view.restore_phase());
-    let has_current_request = order.requested_generation == Some(view.observed.generation)
-        && phase != RestorePhase::Pending
-        // A former operator may have sent its request late.
-        && (source.standby || phase != RestorePhase::Following);
-    if !has_current_request {
-        let takes_over = order.was_standby || at.name == view.desired.name.log_ref().to_string();
-        let request = RestoreRequest {
-            location: at.clone(),
-            source: source.cluster,
-            until: source.until,
-            standby: source.standby,
-            wait_for_source: source.wait_for_source.unwrap_or(takes_over && !mutant!(RunningSourceIgnored)),
-            cluster,
-        };
+    let was_sent = order.requested_generation == Some(view.observed.generation)
+        && (order.request_hash == Some(request.digest()) || mutant!(AnnotationNotSent));
+    let Some(state) = view.restore_state().filter(|_| was_sent && is_plausible) else {
         return act(view, Step::Restore(Box::new(request)));
-    }
-    // These have no operation, and so no deadline: they last as long as the log is large.
-    let in_progress = |kind, why: String| Decision::Wait(Blocker::new(kind, why), None);
-    match (phase, view.restore_state().and_then(|state| state.problem.as_ref())) {
+    };
+    let at = &request.location;
+    match (phase, &state.problem) {
         (RestorePhase::Blocked, Some(problem)) => {
-            blocked(view, problem, format!("cannot restore from {at}: {}", describe(view, problem)))
+            blocked(view, problem, format!("cannot restore from {at}: {}", advise(view, order, problem)))
         }
-        (RestorePhase::Following, _) => in_progress(BlockerKind::Standby, format!("{pod} follows {at}")),
-        (RestorePhase::WaitingForSource, _) => {
+        _ if request.mode != RestoreMode::Force && view.forced_source(order).is_some() => {
             let why = format!(
-                "the source of {at} may still run: the log is created when it has shut down, or has been silent for three \
-                 minutes. Scale it to 0; or set spec.restoreFrom.waitForSource to false, and lose what it has not archived"
+                "the takeover is not forced yet, because spec.restoreFrom.until would discard later entries: remove it, or \
+                 confirm it with {}",
+                confirm_command(view, order)
+            );
+            wait(view, BlockerKind::RestoreBlocked, why)
+        }
+        (RestorePhase::WaitingForSource, _) => {
+            let source = state.source.map_or_else(|| "SOURCE-ID".to_owned(), |id| id.to_string());
+            let why = format!(
+                "the source of {at} may still run: the log is created when it has been silent for three minutes. To take \
+                 over at once, and lose what it has not archived, run {}",
+                view.annotate_command(ANNOTATION_FORCE_TAKEOVER, &format!("{}/{source}", request.cluster))
             );
             wait(view, BlockerKind::SourceRunning, why)
         }
-        _ => in_progress(BlockerKind::Restoring, format!("{pod} restores from {at}")),
+        // These have no operation, and so no deadline: they last as long as the source runs, or as the log is large.
+        (RestorePhase::Following, _) => Decision::Wait(standby::blocker(view, order, at, state), None),
+        _ => {
+            let why = format!("{} restores from {at}", view.desired.name.pod(RESTORE_ORDINAL));
+            Decision::Wait(Blocker::new(BlockerKind::Restoring, why), None)
+        }
     }
 }
 
-/// Describes a problem of the restore, with the place where the spec has its field.
+fn confirm_command(view: &View<'_>, order: &RestoreStatus) -> String {
+    view.annotate_command(ANNOTATION_CONFIRM_RESTORE, &view.restore_confirmation(order).unwrap_or_default())
+}
+
+/// Describes what blocks a recorded restore, and how to continue.
+fn advise(view: &View<'_>, order: &RestoreStatus, problem: &BackupProblem) -> String {
+    match view.overriding_directory(order) {
+        _ if problem.reason == BackupProblem::CONFIRMATION_REQUIRED => {
+            format!("{}. To confirm it, run {}", problem.message, confirm_command(view, order))
+        }
+        Some(_) if is_about_choice(problem) => format!(
+            "{}. To choose, replace all of spec.restoreFrom by {{{}: ...}}; to use the source that it names now, run {}",
+            problem.message,
+            problem.field,
+            view.ignore_archive_command()
+        ),
+        Some(_) => problem.describe("spec.backup"),
+        None => describe(view, problem),
+    }
+}
+
+fn is_about_choice(problem: &BackupProblem) -> bool {
+    ["clusterId", "branch", "until"].contains(&problem.field.as_str())
+}
+
+/// Describes a problem of the spec's source, with the place where the spec has its field.
 fn describe(view: &View<'_>, problem: &BackupProblem) -> String {
     let inherits = view.desired.spec.restore_from.as_ref().is_some_and(|from| from.url.is_none());
-    let is_of_store = !["clusterId", "until"].contains(&problem.field.as_str());
-    problem.describe(if inherits && is_of_store { "spec.backup" } else { "spec.restoreFrom" })
+    problem.describe(if inherits && !is_about_choice(problem) { "spec.backup" } else { "spec.restoreFrom" })
 }
 
 fn blocked(view: &View<'_>, problem: &BackupProblem, message: String) -> Decision {

@@ -5,7 +5,7 @@ use strum::IntoStaticStr;
 use uuid::Uuid;
 
 use super::blocker::Blocker;
-use crate::crd::OperationType;
+use crate::crd::{OperationType, RestoreMode};
 use crate::model::backup::{RestoreRequest, RestoreTarget};
 use crate::model::names::{ClusterId, MemberId};
 use crate::model::settings::Settings;
@@ -99,9 +99,13 @@ pub enum Step {
         cluster: ClusterId,
         /// The member on the empty disk that is restored to.
         member: MemberId,
+        /// Whether the cluster's own directory has the newest log.
+        own_archive: bool,
     },
     /// Starts or changes the restore.
     Restore(Box<RestoreRequest>),
+    /// Ends a restore that the spec no longer asks for.
+    CancelRestore,
     /// Records that the restored log exists.
     CompleteRestore {
         /// The cluster's id.
@@ -292,6 +296,7 @@ pub fn describe(desired: &Desired, step: &Step) -> String {
         Step::Adopt { cluster } => format!("adopts the log {cluster} on the existing volumes"),
         Step::RecordRestore { cluster, .. } => format!("log {cluster} will be created from an archive"),
         Step::Restore(request) => describe_restore(request),
+        Step::CancelRestore => "cancels the restore, which the spec no longer asks for".into(),
         Step::CompleteRestore { cluster } => format!("the log {cluster} was restored"),
         Step::RecordBootstrap { members, .. } if members.is_empty() => {
             "a bootstrap member was lost before the bootstrap completed: the bootstrap restarts".to_owned()
@@ -348,14 +353,19 @@ pub fn describe(desired: &Desired, step: &Step) -> String {
     }
 }
 
-fn describe_restore(RestoreRequest { location, until, standby, .. }: &RestoreRequest) -> String {
+fn describe_restore(RestoreRequest { location, until, mode, .. }: &RestoreRequest) -> String {
+    let purpose = match mode {
+        RestoreMode::Standby => return format!("follows {location} as a standby"),
+        RestoreMode::Copy => "as a copy",
+        RestoreMode::Takeover => "to take over",
+        RestoreMode::Force => "to take over by force",
+    };
     match until {
-        _ if *standby => format!("follows {location} as a standby"),
-        None => format!("restores {location} to its end"),
-        Some(RestoreTarget::Index(index)) => format!("restores {location} up to index {index}"),
+        None => format!("restores {location} to its end, {purpose}"),
+        Some(RestoreTarget::Index(index)) => format!("restores {location} up to index {index}, {purpose}"),
         Some(RestoreTarget::Time(micros)) => {
             let time = i64::try_from(*micros).ok().and_then(|at| Timestamp::from_microsecond(at).ok());
-            format!("restores {location} up to {}", time.unwrap_or(Timestamp::MAX))
+            format!("restores {location} up to {}, {purpose}", time.unwrap_or(Timestamp::MAX))
         }
     }
 }

@@ -266,11 +266,15 @@ impl<'a> View<'a> {
         let live = voters.intersection(&self.connected).count();
         let needed = majority(voters.len());
         if voters.is_empty() {
-            let why = "no member that knows the configuration is reachable; their disks hold the log";
+            let why = "no member that knows the configuration is reachable";
+            let advice = self
+                .archive_advice()
+                .map(|advice| format!("; if all volumes are lost, {advice}"))
+                .unwrap_or_default();
             let cause = (0..self.size()).find(|ordinal| self.cause(*ordinal).is_some());
             let detail =
                 cause.map(|ordinal| format!(" ({})", unreachable_reason(self, ordinal))).unwrap_or_default();
-            return Some(Blocker::new(BlockerKind::QuorumLost, format!("{why}{detail}")));
+            return Some(Blocker::new(BlockerKind::QuorumLost, format!("{why}{detail}{advice}")));
         }
         let is_active = |r: &&Report| r.state == MemberState::Active && voters.contains(&r.member);
         let active = self.observed.reports.values().filter(is_active).count();

@@ -1,13 +1,12 @@
-//! `status.backup`, `status.restore`, and the condition `BackupReady`.
+//! `status.backup`, `status.demotion`, and the condition `BackupReady`.
 
 use super::condition_value::{ConditionValue, condition_value};
 use crate::build::backup_version;
 use crate::crd::{
-    BackupStatus, Condition, ConditionType, OperationType, PaxosClusterStatus, Reason, RestorePhase,
-    RestoreStatus,
+    BackupStatus, Condition, ConditionType, Demotion, OperationType, PaxosClusterStatus, Reason,
 };
 use crate::model::backup::{ArchiveSummary, BackupState, TrimHold};
-use crate::plan::{RESTORE_ORDINAL, Step, View};
+use crate::plan::View;
 use crate::validate::{BackupPolicy, Part};
 
 /// Number of ranges that the status lists.
@@ -64,6 +63,11 @@ pub(super) fn backup_condition(view: &View<'_>, status: &PaxosClusterStatus) -> 
     let fails = |reason, message: String| Some(condition_value(false, reason, message));
     if let Some(error) = desired.errors.iter().find(|error| error.part == Part::Backup) {
         return fails(Reason::InvalidSpec, error.why.to_string());
+    }
+    if let Some(conflict) = leader_state(view).and_then(|(_, state)| state.conflict.as_ref()) {
+        let is_forked = conflict.reason == Reason::ArchiveForked.as_str();
+        let reason = if is_forked { Reason::ArchiveForked } else { Reason::SuccessorExists };
+        return fails(reason, conflict.message.clone());
     }
     if let Some(message) = describe_failure(view, policy) {
         return fails(Reason::BackupFailing, message);
@@ -148,50 +152,10 @@ pub(super) fn hold_advice(view: &View<'_>) -> Option<String> {
     })
 }
 
-/// Updates `status.restore` from the member's report, and records the step that was taken.
-pub(super) fn update_restore(status: &mut PaxosClusterStatus, view: &View<'_>, step: Option<&Step>) {
-    if let Some(order) = status.restore.as_mut().filter(|_| view.cluster.is_none()) {
-        let (phase, state) = (view.restore_phase(), view.restore_state());
-        // A member that missed one request may still be restoring.
-        if view.observed.backups.contains_key(&RESTORE_ORDINAL) || view.observed.pods.is_empty() {
-            order.phase = phase;
-            order.reason = state.and_then(|s| Some(s.problem.as_ref()?.reason.clone())).unwrap_or_default();
-            order.progress = state.map(|state| state.progress.clone());
-        }
-        if let Some(state) = state {
-            order.source_cluster_id = state.source.map(|id| id.to_string());
-            order.lost_checkpoints = state.lost_checkpoints.clone();
-        }
-    }
-    match (step, &mut status.restore) {
-        (Some(Step::RecordRestore { cluster, member }), order) => {
-            *order = Some(RestoreStatus {
-                source: view
-                    .desired
-                    .restore
-                    .as_ref()
-                    .map(|from| from.location.to_string())
-                    .unwrap_or_default(),
-                new_cluster_id: cluster.to_string(),
-                member_id: member.to_string(),
-                was_standby: order.as_ref().is_some_and(|order| order.was_standby)
-                    || view.desired.restore.as_ref().is_some_and(|from| from.standby),
-                ..RestoreStatus::default()
-            });
-        }
-        (Some(Step::Restore(request)), Some(order)) => {
-            order.source = request.location.to_string();
-            order.requested_generation = Some(view.observed.generation);
-            order.was_standby |= request.standby;
-        }
-        (Some(Step::CompleteRestore { cluster }), Some(order)) => {
-            status.cluster_id = Some(cluster.to_string());
-            (order.phase, order.reason) = (RestorePhase::Done, String::new());
-        }
-        // A volume with another log has appeared.
-        (Some(Step::Adopt { .. }), order) => *order = None,
-        _ => {}
-    }
+/// The demotion that the leader reports, or else the last known one: a follower may not have applied its end.
+pub(super) fn demotion(view: &View<'_>) -> Option<Demotion> {
+    let report = view.leader.and_then(|(ordinal, _)| view.observed.backups.get(&ordinal));
+    report.map_or(&view.observed.status.demotion, |report| &report.demotion).clone()
 }
 
 /// Removes what changes with every upload. That includes a store's errors, which may have times and request ids.
@@ -203,9 +167,18 @@ pub(super) fn remove_positions(status: &mut PaxosClusterStatus) {
     }
     if let Some(restore) = &mut status.restore {
         restore.progress = None;
+        // That they become known or unknown is news.
+        restore.lag_seconds = restore.lag_seconds.and(Some(0));
+        restore.source_silence_seconds = restore.source_silence_seconds.and(Some(0));
     }
-    let quoting =
-        [Reason::BackupFailing, Reason::RestoreBlocked, Reason::StoreUnavailable, Reason::ArchiveExists];
+    let quoting = [
+        Reason::BackupFailing,
+        Reason::ArchiveForked,
+        Reason::SuccessorExists,
+        Reason::RestoreBlocked,
+        Reason::StoreUnavailable,
+        Reason::ArchiveExists,
+    ];
     let mut is_quoted = false;
     for condition in status.conditions.iter_mut().filter(|c| quoting.iter().any(|r| r.as_str() == c.reason)) {
         condition.message.clear();

@@ -2,6 +2,7 @@
 //! `Bootstrapped` for users.
 
 mod bootstrapped;
+mod demotion;
 mod disks;
 mod outage;
 mod unplanned;
@@ -41,10 +42,16 @@ pub(super) fn set_all(
         (_, Some(BlockerKind::Hibernated)) => {
             condition_value(false, Reason::Hibernated, "replicas is 0: every disk is kept")
         }
-        (Some((Reason::Standby, message)), _) => condition_value(false, Reason::Standby, message.clone()),
-        (Some((reason @ (Reason::ArchiveExists | Reason::RestoreBlocked), message)), _) => {
-            condition_value(false, *reason, message.clone())
-        }
+        (
+            Some((
+                reason @ (Reason::Standby
+                | Reason::StandbyStale
+                | Reason::ArchiveExists
+                | Reason::RestoreBlocked),
+                message,
+            )),
+            _,
+        ) => condition_value(false, *reason, message.clone()),
         // If only a user can make the work continue, it is not in progress.
         (Some(_), _) if plan.step.is_none() && rejected.is_some() => {
             condition_value(false, stalled.reason, stalled.message.clone())
@@ -83,6 +90,7 @@ pub(super) fn set_all(
         (ConditionType::Bootstrapped, bootstrapped::condition(status)),
     ];
     outage::override_conditions(view, plan, &mut all);
+    demotion::override_conditions(&view.desired.name.name, status.demotion.as_ref(), &mut all);
     let generation = view.observed.generation;
     let contested = recent_contested_condition(status, view.observed.now);
     let backup =
@@ -230,6 +238,7 @@ fn archive_reason(kind: BlockerKind) -> Option<Reason> {
         BlockerKind::ArchiveExists => Reason::ArchiveExists,
         BlockerKind::Restoring => Reason::Restoring,
         BlockerKind::Standby => Reason::Standby,
+        BlockerKind::StandbyStale => Reason::StandbyStale,
         BlockerKind::SourceRunning => Reason::SourceRunning,
         BlockerKind::StoreUnavailable => Reason::StoreUnavailable,
         BlockerKind::RestoreBlocked => Reason::RestoreBlocked,
@@ -345,8 +354,14 @@ fn stalled_condition(view: &View<'_>, plan: &Plan, rejected: Option<&Rejection>)
     if let Some(blocker) = plan.blocker.as_ref().filter(|g| g.kind == BlockerKind::ForeignDisks) {
         return condition_value(true, Reason::ForeignDisks, blocker.message.clone());
     }
-    if view.cluster.is_some() && view.desired.restore.as_ref().is_some_and(|source| source.standby) {
-        let message = "spec.restoreFrom.standby is true, but the volumes have a log, which accepts appends: set it to false; \
+    // A promotion needs no change of the spec, and neither does a later restore of the promoted log.
+    let was_promoted =
+        view.observed.status.restore.as_ref().is_some_and(|order| order.was_standby || order.own_archive);
+    if view.cluster.is_some()
+        && !was_promoted
+        && view.desired.restore.as_ref().is_some_and(|source| source.standby)
+    {
+        let message = "spec.restoreFrom.standby is true, but the volumes have a log of their own: set it to false; \
                        a new standby needs a new PaxosCluster with empty volumes";
         return condition_value(true, Reason::RestoreBlocked, message);
     }
@@ -409,6 +424,10 @@ fn is_unavailable_past_deadline(view: &View<'_>) -> bool {
     }
     // A restore takes as long as the log is large, and a standby is unavailable on purpose.
     if view.observed.status.restore.is_some() && view.observed.status.bootstrap.is_none() {
+        return false;
+    }
+    // A demoted log has been unavailable since its demotion, so each election would count as overdue.
+    if view.observed.status.demotion.is_some() {
         return false;
     }
     let for_long = |kind: ConditionType| {

@@ -7,6 +7,7 @@ mod access;
 mod backup;
 mod condition_value;
 mod conditions;
+mod restore;
 #[cfg(test)]
 mod tests;
 
@@ -44,7 +45,7 @@ pub fn compose(
     if *outcome == Outcome::Done {
         record_step(&mut status, desired, plan);
     }
-    backup::update_restore(&mut status, &view, plan.step.as_ref().filter(|_| *outcome == Outcome::Done));
+    restore::update(&mut status, &view, plan.step.as_ref().filter(|_| *outcome == Outcome::Done));
     status.operation = operation_status(desired, observed, plan, outcome);
     let config = view.config;
     if let Some(config) = config {
@@ -64,6 +65,7 @@ pub fn compose(
     status.leftover_pvcs = leftover_pvcs(&view);
     status.access = access::access_status(&view);
     status.backup = backup::backup_status(&view);
+    status.demotion = backup::demotion(&view);
     let count = |n: usize| i32::try_from(n).unwrap_or(i32::MAX);
     status.replicas = count(observed.pods.len());
     status.ready_replicas = count(observed.pods.values().filter(|p| p.ready && !p.deleting).count());

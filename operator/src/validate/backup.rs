@@ -35,8 +35,8 @@ pub struct RestoreSource {
     pub until: Option<RestoreTarget>,
     /// Whether to follow the archive without creating a log.
     pub standby: bool,
-    /// `None` leaves the decision to the plan.
-    pub wait_for_source: Option<bool>,
+    /// The branch to read, if the archive has forked.
+    pub branch: Option<String>,
     /// What happens if there is no archive.
     pub if_empty: IfEmpty,
 }
@@ -72,8 +72,7 @@ pub(super) fn resolve_restore(
     own: &ClusterName,
 ) -> Result<Option<RestoreSource>, Invalid> {
     let Some(from) = &spec.restore_from else { return Ok(None) };
-    let RestoreFrom { name, namespace, url, access, cluster_id, until, standby, wait_for_source, if_empty } =
-        from;
+    let RestoreFrom { name, namespace, url, access, cluster_id, until, standby, branch, if_empty } = from;
     let name =
         format!("{}/{}", namespace.as_ref().unwrap_or(&own.namespace), name.as_ref().unwrap_or(&own.name));
     let location = match (url, &spec.backup) {
@@ -90,7 +89,7 @@ pub(super) fn resolve_restore(
         cluster: cluster.transpose()?,
         until: until.as_ref().map(target).transpose()?,
         standby: *standby,
-        wait_for_source: *wait_for_source,
+        branch: branch.clone(),
         if_empty: *if_empty,
     }))
 }
@@ -110,6 +109,9 @@ fn inherit(own: StoreAccess, defaults: StoreAccess) -> StoreAccess {
     StoreAccess {
         endpoint: own.endpoint.or(defaults.endpoint),
         region: own.region.or(defaults.region),
+        virtual_hosted: own.virtual_hosted.or(defaults.virtual_hosted),
+        kms_key_id: own.kms_key_id.or(defaults.kms_key_id),
+        disable_checksums: own.disable_checksums.or(defaults.disable_checksums),
         ca: own.ca.or(defaults.ca),
         credentials: own.credentials.or(defaults.credentials),
         encryption: own.encryption.or(defaults.encryption),

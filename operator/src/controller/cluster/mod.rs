@@ -28,7 +28,9 @@ use crate::status;
 use crate::validate::Desired;
 
 use input::Input;
-use publish::{is_status_write_due, publish_condition_events, publish_step, write_status};
+use publish::{
+    is_status_write_due, publish_condition_events, publish_restore_warnings, publish_step, write_status,
+};
 pub use requeue::requeue_after;
 pub(super) use watches::run;
 
@@ -101,6 +103,7 @@ async fn run_pipeline(ctx: &Context, ns: &str, name: &str) -> Result<Option<Dura
     let mut written = None;
     if result.is_ok() || !is_ready {
         publish_condition_events(ctx, &cluster, &status).await;
+        publish_restore_warnings(ctx, &cluster, &status).await;
         written = write_status(ctx, &api, &cluster, status).await?;
     }
     result?;

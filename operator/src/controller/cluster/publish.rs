@@ -138,7 +138,7 @@ pub(crate) async fn publish_condition_events(
         }
         let is_first_election = now.reason == Reason::NoLeader.as_str()
             && before.as_ref().is_some_and(|c| c.reason == Reason::Adopted.as_str());
-        let is_expected = kind == "Ready"
+        let is_expected = (kind == "Ready" && now.reason != Reason::StandbyStale.as_str())
             || is_first_election
             || [Reason::GrantsPending, Reason::BackupPending, Reason::Adopted]
                 .iter()
@@ -147,6 +147,19 @@ pub(crate) async fn publish_condition_events(
         let reason = if now.status == "True" { kind.to_owned() } else { format!("Not{kind}") };
         let note = format!("{}: {}", now.reason, now.message);
         publish_event(ctx, cluster, level, &reason, &now.reason, &note).await;
+    }
+}
+
+/// Sends an Event for each new warning of the restore.
+pub(crate) async fn publish_restore_warnings(
+    ctx: &Context,
+    cluster: &PaxosCluster,
+    new: &PaxosClusterStatus,
+) {
+    let Some(restore) = &new.restore else { return };
+    let known = status_of(cluster).restore.map(|old| old.warnings).unwrap_or_default();
+    for warning in restore.warnings.iter().filter(|warning| !known.contains(warning)) {
+        publish_event(ctx, cluster, EventType::Warning, "RestoreWarning", warning, warning).await;
     }
 }
 

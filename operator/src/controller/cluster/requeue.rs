@@ -13,6 +13,8 @@ use crate::validate::Desired;
 
 /// Time between two reconciles of a cluster whose members run, so that one that is partitioned or full is reported soon.
 const POLL_INTERVAL: Duration = Duration::from_secs(10);
+/// Time between two reconciles of a standby. In a switchover it creates its log unasked, while clients wait.
+const STANDBY_INTERVAL: Duration = Duration::from_secs(2);
 /// Time between two reconciles of a cluster whose members do not run.
 const IDLE_INTERVAL: Duration = Duration::from_secs(30);
 /// Time between two reconciles of a cluster about which only the watches can report anything new.
@@ -107,7 +109,7 @@ fn backoff_range(blocker: BlockerKind) -> (Duration, Duration) {
             (IDLE_INTERVAL, IDLE_INTERVAL)
         }
         BlockerKind::ForeignDisks | BlockerKind::ArchiveExists => (Duration::from_secs(10), IDLE_INTERVAL),
-        BlockerKind::Standby => (POLL_INTERVAL, POLL_INTERVAL),
+        BlockerKind::Standby | BlockerKind::StandbyStale => (STANDBY_INTERVAL, STANDBY_INTERVAL),
         BlockerKind::CatchingUp
         | BlockerKind::ChangePending
         | BlockerKind::Retiring

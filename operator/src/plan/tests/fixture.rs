@@ -48,6 +48,8 @@ pub(crate) fn empty_observation() -> Observed {
         transfer: None,
         rotate: None,
         ignores_archive: false,
+        confirm_restore: None,
+        force_takeover: None,
         backups: BTreeMap::new(),
         archives: Default::default(),
         status: PaxosClusterStatus::default(),
@@ -97,6 +99,7 @@ pub(crate) fn report(member: MemberId, cluster: Option<ClusterId>) -> Report {
         disk_hangs: false,
         trust: Trust::Newest,
         access_version: String::new(),
+        demoted: false,
         settings: None,
     }
 }
@@ -159,7 +162,7 @@ impl Fixture {
             ..RestoreStatus::default()
         });
         let restore = Some(RestoreState { phase, ..RestoreState::default() });
-        f.observed.backups.insert(0, BackupReport { backup: None, restore });
+        f.observed.backups.insert(0, BackupReport { restore, ..BackupReport::default() });
         f
     }
 
@@ -453,6 +456,7 @@ fn step_summary(step: &Step) -> String {
         Step::Adopt { .. } => "adopt".into(),
         Step::RecordRestore { .. } => "record restore".into(),
         Step::Restore(_) => "restore".into(),
+        Step::CancelRestore => "cancel restore".into(),
         Step::CompleteRestore { .. } => "complete restore".into(),
         Step::RecordBootstrap { members, .. } => format!("record {} members", members.len()),
         Step::ConfirmBootstrap => "confirm".into(),

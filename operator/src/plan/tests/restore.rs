@@ -3,10 +3,10 @@
 use serde_json::{Value, json};
 
 use super::fixture::{Fixture, LOG, desired};
-use crate::crd::RestorePhase;
+use crate::crd::{RestoreMode, RestorePhase};
 use crate::model::backup::{ArchiveListing, ArchiveSummary, BackupProblem};
 use crate::model::names::ClusterId;
-use crate::plan::{BlockerKind, Step};
+use crate::plan::{BlockerKind, Step, View};
 
 /// Three empty disks, and a spec with a backup and this `restoreFrom`.
 fn empty_with(restore_from: Value) -> Fixture {
@@ -20,10 +20,17 @@ fn empty_with(restore_from: Value) -> Fixture {
 fn restoring(restore_from: Value, phase: RestorePhase) -> Fixture {
     let mut f = Fixture::restoring(phase);
     f.desired = empty_with(restore_from).desired;
+    let request =
+        View::new(&f.desired, &f.observed).restore_request(f.observed.status.restore.as_ref().unwrap());
+    f.observed.status.restore.as_mut().unwrap().request_hash = request.map(|request| request.digest());
     f
 }
 
 fn one_archive() -> ArchiveListing {
+    listing(false)
+}
+
+fn listing(is_superseded: bool) -> ArchiveListing {
     let cluster = ClusterId([9; 16]);
     Ok(vec![ArchiveSummary {
         cluster,
@@ -32,6 +39,7 @@ fn one_archive() -> ArchiveListing {
         last_slot: 6,
         objects: 1,
         bytes: 1,
+        is_superseded,
     }])
 }
 
@@ -72,12 +80,48 @@ fn if_empty_applies_only_to_an_empty_listing() {
 
 /// The manifest of a cluster that was once restored from another one is applied again after a disaster.
 #[test]
-fn other_source_does_not_silently_replace_the_own_archive() {
-    let mut f = empty_with(json!({ "name": "ancestor" }));
-    (f.observed.archives.own, f.observed.archives.source) = (Some(one_archive()), Some(one_archive()));
-    assert_eq!(f.blocker(), Some(BlockerKind::ArchiveExists));
-    f.observed.ignores_archive = true;
-    assert_eq!(f.step(), "record restore");
+fn own_archive_wins_unless_it_is_superseded_or_ignored() {
+    for (is_superseded, is_ignored, wins) in
+        [(false, false, true), (true, false, false), (false, true, false)]
+    {
+        let mut f = empty_with(json!({ "name": "ancestor" }));
+        f.observed.archives.own = Some(listing(is_superseded));
+        // The ancestor's store may be gone.
+        f.observed.archives.source = Some(if wins { denied() } else { one_archive() });
+        f.observed.ignores_archive = is_ignored;
+        assert!(
+            matches!(f.next_plan().step, Some(Step::RecordRestore { own_archive, .. }) if own_archive == wins)
+        );
+    }
+}
+
+#[test]
+fn superseded_archive_still_prevents_an_empty_log() {
+    for from in [Value::Null, json!({ "name": "typo", "ifEmpty": "Create" })] {
+        let mut f = empty_with(from);
+        (f.observed.archives.own, f.observed.archives.source) = (Some(listing(true)), Some(Ok(Vec::new())));
+        assert_eq!(f.blocker(), Some(BlockerKind::ArchiveExists));
+    }
+}
+
+#[test]
+fn removal_of_the_backup_does_not_bring_back_an_overridden_source() {
+    let mut f = restoring(json!({ "name": "ancestor" }), RestorePhase::Restoring);
+    let order = f.observed.status.restore.as_mut().unwrap();
+    (order.own_archive, order.source) = (true, "s3://b/ns/demo".into());
+    assert_eq!(f.step(), "restore");
+    f.desired.backup = None;
+    assert_eq!(f.step(), "cancel restore");
+}
+
+/// The standby was promoted, and lost its volume before the operator noticed.
+#[test]
+fn new_volume_restores_what_the_lost_one_has_archived() {
+    let mut f = restoring(json!({ "name": "ancestor", "standby": true }), RestorePhase::Pending);
+    f.wipe_disk(0);
+    assert!(View::new(&f.desired, &f.observed).directories_to_list().iter().all(Option::is_some));
+    f.observed.archives.own = Some(one_archive());
+    assert!(matches!(f.next_plan().step, Some(Step::RecordRestore { own_archive: true, .. })));
 }
 
 #[test]
@@ -112,23 +156,25 @@ fn invalid_restore_creates_no_log() {
 fn new_volume_gets_a_new_cluster_id() {
     let mut f = restoring(json!({}), RestorePhase::Pending);
     f.wipe_disk(0);
+    f.observed.archives.source = Some(one_archive());
     f.observed.fresh_id = uuid::Uuid::from_u128(99);
     assert!(matches!(f.next_plan().step, Some(Step::RecordRestore { cluster, .. }) if cluster != LOG));
 }
 
 #[test]
-fn cluster_that_takes_over_waits_for_its_source() {
-    for (from, was_standby, waits) in [
-        (json!({}), false, true),
-        (json!({ "name": "other" }), false, false),
-        (json!({ "name": "other" }), true, true),
-        (json!({ "waitForSource": false }), true, false),
-        (json!({ "namespace": "other", "waitForSource": true }), false, true),
+fn mode_follows_from_the_name_of_the_source() {
+    for (from, was_standby, mode) in [
+        (json!({}), false, RestoreMode::Takeover),
+        (json!({ "url": "s3://old" }), false, RestoreMode::Takeover),
+        (json!({ "name": "other" }), false, RestoreMode::Copy),
+        (json!({ "namespace": "other" }), false, RestoreMode::Copy),
+        (json!({ "standby": true }), false, RestoreMode::Standby),
+        (json!({}), true, RestoreMode::Standby),
     ] {
         let mut f = restoring(from.clone(), RestorePhase::Pending);
         f.observed.status.restore.as_mut().unwrap().was_standby = was_standby;
         let Some(Step::Restore(request)) = f.next_plan().step else { panic!("{from}") };
-        assert_eq!(request.wait_for_source, waits, "{from}");
+        assert_eq!(request.mode, mode, "{from}");
     }
 }
 

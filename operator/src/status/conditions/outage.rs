@@ -21,7 +21,10 @@ pub(super) fn override_conditions(
     if has_leader || view.desired.replicas == 0 || blocker == Some(BlockerKind::Deleting) {
         return;
     }
-    let found = restored_copy(view).or_else(|| stopped_majority(view)).or_else(|| stuck_election(view));
+    let found = restored_copy(view)
+        .or_else(|| lost_volumes(view))
+        .or_else(|| stopped_majority(view))
+        .or_else(|| stuck_election(view));
     let Some((reason, message)) = found else { return };
     for (kind, condition) in conditions {
         let holds = match kind {
@@ -58,6 +61,15 @@ fn restored_copy(view: &View<'_>) -> Option<(Reason, String)> {
         name.name, name.namespace
     );
     (count > 0).then_some((Reason::RestoredCopy, message))
+}
+
+fn lost_volumes(view: &View<'_>) -> Option<(Reason, String)> {
+    let advice = view.archive_advice().unwrap_or_else(|| {
+        "delete the PaxosCluster and its PVCs to start again, since it has no spec.backup".to_owned()
+    });
+    let message =
+        format!("every volume is empty, so no member has the log: bring the old volumes back, or {advice}");
+    view.are_all_volumes_lost().then_some((Reason::QuorumLost, message))
 }
 
 /// So many voters are quarantined or halted that the others are not a quorum.

@@ -24,7 +24,7 @@ pub fn contested_status(
     status
 }
 
-/// The status for an invalid spec: nothing else changes.
+/// The status for an invalid spec. The members are not asked, so nothing confirms the backup or a lag any more.
 pub fn invalid_spec_status(
     old: &PaxosClusterStatus,
     generation: i64,
@@ -34,6 +34,19 @@ pub fn invalid_spec_status(
 ) -> PaxosClusterStatus {
     let mut status = old.clone();
     status.observed_generation = Some(generation);
+    if let Some(backup) = &mut status.backup {
+        backup.lag_seconds = None;
+        set_condition(
+            &mut status,
+            ConditionType::BackupReady,
+            condition_value(None, reason, message),
+            generation,
+            now,
+        );
+    }
+    if let Some(restore) = &mut status.restore {
+        (restore.lag_seconds, restore.source_silence_seconds) = (None, None);
+    }
     for (kind, holds) in
         [(ConditionType::Ready, false), (ConditionType::Reconciling, false), (ConditionType::Stalled, true)]
     {
