@@ -3,7 +3,9 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use serde_json::Value;
-use synod_operator::crd::{RestorableRange, RestorePhase, RestoreProgress, Verification};
+use synod_operator::crd::{
+    Demotion, DemotionPhase, RestorableRange, RestoreMode, RestorePhase, RestoreProgress, Verification,
+};
 use synod_operator::members::MemberError;
 use synod_operator::model::backup::{
     ArchiveListing, ArchiveLocation, ArchiveSummary, BackupProblem, BackupReport, BackupState,
@@ -17,6 +19,8 @@ use super::Members;
 
 /// Entries that a member restores in a second.
 const RESTORE_RATE: u64 = 10;
+/// Silence of the source after which a takeover completes.
+const TAKEOVER_SECONDS: i64 = 180;
 
 /// The archives, and what members do with them.
 #[derive(Debug, Default)]
@@ -25,6 +29,12 @@ pub struct Backups {
     pub archives: BTreeMap<String, BTreeMap<ClusterId, u64>>,
     /// The archived logs that still run somewhere.
     pub running: BTreeSet<ClusterId>,
+    /// The demoted logs.
+    pub demotions: BTreeMap<ClusterId, Demotion>,
+    /// The conflict that members report about their archive.
+    pub conflict: Option<BackupProblem>,
+    /// The request that has taken over from each superseded log.
+    markers: BTreeMap<ClusterId, RestoreRequest>,
     /// Why every request to the store fails, and since when.
     pub outage: Option<(BackupProblem, i64)>,
     /// The last verification.
@@ -52,6 +62,7 @@ impl Backups {
                 last_slot: *end,
                 objects: 1,
                 bytes: last_index,
+                is_superseded: self.markers.contains_key(cluster),
             }
         };
         self.archives.get(directory).into_iter().flatten().map(summary).collect()
@@ -64,40 +75,69 @@ impl Backups {
         }
     }
 
-    /// The state of a restore one second after it had reached `index`.
-    fn advance(&self, request: &RestoreRequest, index: u64) -> Result<RestoreState, BackupProblem> {
+    /// The state of a restore one second later.
+    fn advance(
+        &self,
+        request: &RestoreRequest,
+        before: &RestoreState,
+    ) -> Result<RestoreState, BackupProblem> {
         let problem = |field: &str, reason: &str| BackupProblem {
             field: field.into(),
             reason: reason.into(),
             message: format!("the member says {reason}"),
         };
+        let choice = (request.source, request.until);
+        let is_unconfirmed =
+            request.mode == RestoreMode::Takeover && !request.confirmed && choice != (None, None);
+        let is_used =
+            is_unconfirmed && self.markers.values().any(|earlier| (earlier.source, earlier.until) == choice);
+        let (wanted, until) = if is_used { (None, None) } else { choice };
         let mut archives = self.list(&request.location)?;
-        archives.retain(|archive| request.source.is_none_or(|wanted| archive.cluster == wanted));
+        archives.retain(|archive| wanted.map_or(!archive.is_superseded, |wanted| archive.cluster == wanted));
         let source = match &archives[..] {
             [] => return Err(problem("url", "NoArchive")),
             [one] => one,
             _ => return Err(problem("clusterId", "SeveralArchives")),
         };
-        let target = match request.until.filter(|_| !request.standby) {
+        let target = match until.filter(|_| request.mode != RestoreMode::Standby) {
             Some(RestoreTarget::Index(at)) if at <= source.last_slot => at,
             Some(_) => return Err(problem("until", "TargetOutOfRange")),
             None => source.last_slot,
         };
-        let index = (index + RESTORE_RATE).min(target);
-        let phase = match index == target {
-            false => RestorePhase::Restoring,
-            true if request.standby => RestorePhase::Following,
-            true if request.wait_for_source && self.running.contains(&source.cluster) => {
-                RestorePhase::WaitingForSource
-            }
-            true => RestorePhase::Done,
+        if is_unconfirmed && (source.is_superseded || target < source.last_slot) {
+            return Err(problem("until", BackupProblem::CONFIRMATION_REQUIRED));
+        }
+        let index = (before.progress.index.cast_unsigned() + RESTORE_RATE).min(target);
+        let silence =
+            if self.running.contains(&source.cluster) { 0 } else { before.source_silence_seconds + 1 };
+        let demotion = self.demotions.get(&source.cluster).filter(|_| index == target);
+        let is_promoted = demotion.is_some_and(|d| {
+            d.phase == DemotionPhase::Committed && d.successor == request.cluster.to_string()
+        });
+        let phase = match request.mode {
+            _ if index < target => RestorePhase::Restoring,
+            RestoreMode::Standby if !is_promoted => RestorePhase::Following,
+            RestoreMode::Takeover if silence < TAKEOVER_SECONDS => RestorePhase::WaitingForSource,
+            _ => RestorePhase::Done,
         };
-        let progress = RestoreProgress { index: index.cast_signed(), ..RestoreProgress::default() };
-        Ok(RestoreState { phase, source: Some(source.cluster), progress, ..RestoreState::default() })
+        Ok(RestoreState {
+            phase,
+            source: Some(source.cluster),
+            progress: RestoreProgress { index: index.cast_signed(), ..RestoreProgress::default() },
+            lag_seconds: if index < target { before.lag_seconds + 1 } else { 0 },
+            source_silence_seconds: silence,
+            source_demotion: demotion.cloned(),
+            warnings: is_used.then(|| "the choice was used before".to_owned()).into_iter().collect(),
+            ..RestoreState::default()
+        })
     }
 }
 
 impl Members {
+    pub(super) fn demotion(&self, uid: &str) -> Option<&Demotion> {
+        self.backups.demotions.get(&self.disks.get(&self.processes.get(uid)?.volume)?.log()?)
+    }
+
     pub(super) fn backup_report(&self, now: i64, uid: &str) -> BackupReport {
         let backups = &self.backups;
         let log = self.processes.get(uid).and_then(|process| self.disks.get(&process.volume)?.log());
@@ -113,8 +153,13 @@ impl Members {
             failing_ms,
             hold: if failing_ms > 0 { TrimHold::Behind } else { TrimHold::Clear },
             verification: backups.verification.clone(),
+            conflict: backups.conflict.clone(),
         });
-        BackupReport { backup, restore: backups.restores.get(uid).map(|(_, state)| state.clone()) }
+        BackupReport {
+            backup,
+            restore: backups.restores.get(uid).map(|(_, state)| state.clone()),
+            demotion: self.demotion(uid).cloned(),
+        }
     }
 
     pub(super) fn restore(&mut self, uid: &str, request: &RestoreRequest) -> Result<(), MemberError> {
@@ -144,11 +189,15 @@ impl Members {
             if self.processes.get(&uid).is_none_or(|process| process.state != MemberState::Uninitialized) {
                 continue;
             }
-            let state = self.backups.advance(&request, state.progress.index.cast_unsigned()).unwrap_or_else(
-                |problem| RestoreState { phase: RestorePhase::Blocked, problem: Some(problem), ..state },
-            );
+            let state = self.backups.advance(&request, &state).unwrap_or_else(|problem| RestoreState {
+                phase: RestorePhase::Blocked,
+                problem: Some(problem),
+                ..state
+            });
             if state.phase == RestorePhase::Done {
                 self.become_only_member(now, &uid, request.cluster, source_settings());
+                let superseded = state.source.filter(|_| request.mode != RestoreMode::Copy);
+                self.backups.markers.extend(superseded.map(|source| (source, request.clone())));
             }
             self.backups.restores.insert(uid, (request, state));
         }

@@ -71,6 +71,7 @@ impl Members {
             }
             MemberRequest::ListArchives(at) => return Ok(MemberResponse::Archives(self.backups.list(at))),
             MemberRequest::Restore(request) => self.restore(&uid, request)?,
+            MemberRequest::CancelRestore => drop(self.backups.restores.remove(&uid)),
         }
         Ok(MemberResponse::Done)
     }
@@ -259,6 +260,7 @@ impl Members {
             disk_hangs: self.hung.contains(uid),
             trust: Trust::Newest,
             access_version: self.access_versions.get(uid).cloned().unwrap_or_default(),
+            demoted: self.demotion(uid).is_some(),
         }
     }
 

@@ -356,6 +356,7 @@ fn member_step(world: &World, pod: &str, request: &MemberRequest) -> Option<Stri
         | MemberRequest::BackupStatus
         | MemberRequest::ListArchives(_) => return None,
         MemberRequest::Restore(_) => format!("restore {at}"),
+        MemberRequest::CancelRestore => format!("cancel restore {at}"),
         MemberRequest::Initialize { .. } => format!("initialize {at}"),
         MemberRequest::Join { .. } => format!("join {at}"),
         MemberRequest::AddLearner(change, _) => format!("add {}", change.ordinal),

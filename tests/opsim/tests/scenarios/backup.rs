@@ -1,4 +1,4 @@
-//! Backup, restore and standbys. docs: operator-rules.md, "Backup and restore".
+//! Backup and restore. docs: operator-rules.md, "Backup and restore".
 
 use serde_json::{Value, json};
 use synod_operator::crd::Verification;
@@ -10,41 +10,45 @@ use synod_opsim::run::Scenario;
 
 use super::{annotate, formed, new, pvc};
 
-const OWN: &str = "s3://b/ns/demo";
-const OTHER: &str = "s3://b/prod/shop";
+pub(super) const OWN: &str = "s3://b/ns/demo";
+pub(super) const OTHER: &str = "s3://b/prod/shop";
 /// The log whose archive exists before the cluster.
-const SOURCE: ClusterId = ClusterId([7; 16]);
+pub(super) const SOURCE: ClusterId = ClusterId([7; 16]);
 
 /// A new cluster with a backup and this `restoreFrom`, and an archive of `entries` in `directory`.
-fn with_archive(restore_from: Value, directory: &str, entries: u64) -> Scenario {
+pub(super) fn with_archive(restore_from: Value, directory: &str, entries: u64) -> Scenario {
     let mut s = new(json!({ "backup": { "url": "s3://b" }, "restoreFrom": restore_from }));
     s.members.backups.archives.insert(directory.into(), [(SOURCE, entries)].into());
     s
 }
 
-fn with_backup() -> Scenario {
+pub(super) fn with_backup() -> Scenario {
     let s = formed(json!({ "backup": { "url": "s3://b" } }));
     assert_eq!(s.condition("BackupReady"), ("True", "AsDesired"));
     s
 }
 
-/// A standby that has caught up with a source that runs.
-fn standby() -> Scenario {
-    let mut s = with_archive(json!({ "namespace": "prod", "name": "shop", "standby": true }), OTHER, 30);
-    // The invariants know only clusters that are Ready with a log.
-    s.checks_invariants = false;
-    s.members.backups.running.insert(SOURCE);
-    s.run_until(|s| s.condition("Ready") == ("True", "Standby"));
-    s
+/// Runs the `kubectl annotate` in the message of `Ready`.
+pub(super) fn run_advised_annotation(s: &mut Scenario) {
+    let ready = s.status()["conditions"]
+        .as_array()
+        .unwrap()
+        .iter()
+        .find(|c| c["type"] == "Ready")
+        .unwrap()
+        .to_string();
+    let (_, command) = ready.split_once("`kubectl annotate paxos demo ").expect(&ready);
+    let (key, value) = command.split_once(" --overwrite -n ns`").unwrap().0.split_once('=').unwrap();
+    annotate(s, CLUSTER, key, value);
 }
 
-fn fail_store(s: &mut Scenario, reason: &str) {
+pub(super) fn fail_store(s: &mut Scenario, reason: &str) {
     let problem =
         BackupProblem { field: "endpoint".into(), reason: reason.into(), message: "no route".into() };
     s.members.backups.outage = Some((problem, s.now));
 }
 
-fn wait_until_restored(s: &mut Scenario, index: u64) {
+pub(super) fn wait_until_restored(s: &mut Scenario, index: u64) {
     s.run_until(|s| s.condition("Ready") == ("True", "AsDesired"));
     let (status, restore) = (s.status(), &s.status()["restore"]);
     assert_eq!(
@@ -120,12 +124,7 @@ fn archive_of_the_same_name_waits_for_a_person() {
         assert_eq!((s.condition("Stalled"), s.log()), (("True", "ArchiveExists"), None));
         assert!(!why_output(&s).contains("NotBootstrapped"), "{}", why_output(&s));
         if starts_empty {
-            let uid = s.object(CLUSTER)["metadata"]["uid"].as_str().unwrap().to_owned();
-            s.assert_message(
-                "Ready",
-                &format!("`kubectl annotate paxos demo synod.dev/ignore-archive={uid}`"),
-            );
-            annotate(&mut s, CLUSTER, "synod.dev/ignore-archive", uid);
+            run_advised_annotation(&mut s);
             s.settle();
             assert_eq!(s.condition("Bootstrapped"), ("True", "Formed"));
         } else {
@@ -170,7 +169,7 @@ fn successful_restore_warns_only_about_missing_voters() {
 fn restore_survives_lost_status_writes_and_restarts_of_the_operator_and_the_member() {
     let mut s = with_archive(json!({}), OWN, 100);
     let mut has_restarted_member = false;
-    for round in 0..90 {
+    for round in 0..270 {
         s.restart_operator();
         if round % 3 == 0 {
             s.reject("PUT", "/status", 503);
@@ -200,7 +199,8 @@ fn blocked_restore_names_the_field_and_continues_once_it_is_corrected() {
     s.apply(json!({ "restoreFrom": { "clusterId": SOURCE.to_string() } }));
     s.assert_message("Stalled", "TargetOutOfRange (check spec.restoreFrom.until)");
     assert!(s.warnings.iter().any(|warning| warning.contains("SeveralArchives")), "{:?}", s.warnings);
-    s.edit(json!({ "restoreFrom": { "until": { "index": 12 } } }));
+    s.apply(json!({ "restoreFrom": { "until": { "index": 12 } } }));
+    run_advised_annotation(&mut s);
     wait_until_restored(&mut s, 12);
 }
 
@@ -216,34 +216,41 @@ fn long_restore_is_not_stalled() {
 }
 
 #[test]
-fn standby_follows_and_is_promoted_after_its_source_has_stopped() {
-    let mut s = standby();
-    let pods = s.pods();
-    s.members.backups.archives.insert(OTHER.into(), [(SOURCE, 500)].into());
-    let end = s.now + 700_000;
-    s.run_until(|s| {
-        assert_eq!((s.condition("Ready"), s.condition("Available").0), (("True", "Standby"), "False"));
-        s.now > end
-    });
-    assert_eq!(s.status()["restore"]["progress"]["index"], 500);
-    s.apply(json!({ "restoreFrom": { "standby": false } }));
-    assert_eq!((s.condition("Ready"), s.log()), (("False", "SourceRunning"), None));
-    s.members.backups.archives.insert(OTHER.into(), [(SOURCE, 505)].into());
-    s.members.backups.running.clear();
-    wait_until_restored(&mut s, 505);
-    assert_eq!(s.pods()[0], pods[0], "nothing is replayed twice");
-
-    s.apply(json!({ "restoreFrom": { "standby": true } }));
-    s.assert_message("Stalled", "the volumes have a log, which accepts appends");
+fn removal_of_the_source_cancels_the_restore_and_creates_no_log() {
+    let from = json!({ "namespace": "prod", "name": "shop" });
+    let mut s = with_archive(from.clone(), OTHER, 300);
+    s.run_until(|s| s.status()["restore"]["phase"] == "Restoring");
+    s.edit(json!({ "restoreFrom": null }));
+    s.run_for(90);
+    assert_eq!((s.condition("Stalled"), s.log()), (("True", "RestoreBlocked"), None));
+    assert_eq!(s.steps, ["scale 1", "restore 0", "cancel restore 0"]);
+    s.edit(json!({ "restoreFrom": from }));
+    wait_until_restored(&mut s, 300);
 }
 
 #[test]
-fn standby_without_its_source_does_not_become_an_empty_log() {
-    let mut s = standby();
-    s.apply(json!({ "restoreFrom": null }));
-    assert_eq!((s.condition("Stalled"), s.log()), (("True", "RestoreBlocked"), None));
-    s.edit(json!({ "restoreFrom": { "namespace": "prod", "name": "shop", "waitForSource": false } }));
-    wait_until_restored(&mut s, 30);
+fn conflict_is_a_condition_and_a_warning() {
+    let mut s = with_backup();
+    for reason in ["ArchiveForked", "SuccessorExists"] {
+        s.members.backups.conflict =
+            Some(BackupProblem { field: String::new(), reason: reason.into(), message: "two logs".into() });
+        s.run_for(12);
+        assert_eq!(s.condition("BackupReady"), ("False", reason));
+        assert!(s.warnings.last().unwrap().contains(&format!("{reason}: two logs")), "{:?}", s.warnings);
+        s.assert_ready();
+    }
+}
+
+#[test]
+fn backup_is_unknown_while_the_operator_cannot_observe_it() {
+    let mut s = with_backup();
+    s.reject("GET", "/pods", 403);
+    s.restart_operator();
+    s.run_for(12);
+    assert_eq!(
+        (s.condition("BackupReady").0, &s.status()["backup"]["lagSeconds"]),
+        ("Unknown", &Value::Null)
+    );
 }
 
 #[test]

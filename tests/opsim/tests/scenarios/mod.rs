@@ -12,6 +12,7 @@ mod objects;
 mod races;
 mod recovery;
 mod rejections;
+mod takeover;
 mod upgrades;
 
 use serde_json::{Value, json};
