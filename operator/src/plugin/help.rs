@@ -5,11 +5,12 @@ use clap::{Command, CommandFactory};
 use super::Arguments;
 
 /// Every command, under its heading.
-const GROUPS: [(&str, &[&str]); 5] = [
+const GROUPS: [(&str, &[&str]); 6] = [
     ("Monitor and troubleshoot", &["status", "why", "members", "cluster-history", "ui", "report"]),
     ("Write and read", &["append", "tail", "consumers"]),
     ("Administer", &["transfer-leader", "restart", "replace", "rotate-certificates"]),
-    ("Back up and recover", &["backup", "restore", "promote", "recover", "fork"]),
+    ("Back up and recover", &["backup", "archives", "restore", "recover", "fork"]),
+    ("Switch over and fail over", &["switchover", "promote", "resume"]),
     ("Generate manifests", &["convert", "inject"]),
 ];
 

@@ -5,7 +5,6 @@ use serde_json::{Value, json};
 
 use super::{Format, Kubectl, PluginError};
 use crate::build::proxy::{Proxy, inject};
-use crate::manifests::NAMESPACE;
 use crate::model::names::{LABEL_LOG, LABEL_LOG_NAMESPACE, LogRef};
 
 /// Longest name of a PaxosCluster, and so of an alias.
@@ -124,21 +123,15 @@ impl Defaults for Inject {
 
     /// Only from places that no other tenant can write: the image runs with the pod's identity.
     fn image(&self, namespace: &str, log: &LogRef) -> Result<String, PluginError> {
-        let read = |namespace: &str, kind: &str, name: &str, path: &str| {
-            let found = self.kubectl.in_namespace(namespace).run(&[
-                "get",
-                kind,
-                name,
-                "-o",
-                &format!("jsonpath={{{path}}}"),
-            ]);
-            found.ok().filter(|image| !image.is_empty())
+        let published = || {
+            let config_map =
+                self.kubectl.in_namespace(namespace).find("configmap", &log.config_map()).ok()??;
+            config_map["data"]["image"].as_str().map(str::to_owned)
         };
-        let variable = r#".spec.template.spec.containers[0].env[?(@.name=="SYNOD_SIDECAR_IMAGE")].value"#;
         self.image
             .clone()
-            .or_else(|| read(namespace, "configmap", &log.config_map(), ".data.image"))
-            .or_else(|| read(NAMESPACE, "deployment", "synod-operator", variable))
+            .or_else(published)
+            .or_else(|| self.kubectl.sidecar_image())
             .ok_or_else(|| {
                 PluginError::Rejected(format!(
                     "cannot find the proxy's image: grant a ServiceAccount of namespace {namespace} in the PaxosCluster {log}, \

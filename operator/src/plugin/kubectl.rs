@@ -10,6 +10,7 @@ use clap::Args;
 use serde_json::Value;
 
 use super::PluginError;
+use crate::manifests::NAMESPACE;
 
 /// Timeout for one run of kubectl.
 const KUBECTL_TIMEOUT: Duration = Duration::from_secs(30);
@@ -36,6 +37,29 @@ impl Kubectl {
     /// The same cluster and user, in another namespace.
     pub fn in_namespace(&self, namespace: &str) -> Kubectl {
         Kubectl { namespace: Some(namespace.to_owned()), ..self.clone() }
+    }
+
+    /// The same flags, except for those that are given.
+    pub(super) fn elsewhere(&self, namespace: Option<&str>, context: Option<&str>) -> Kubectl {
+        Kubectl {
+            namespace: namespace.or(self.namespace.as_deref()).map(str::to_owned),
+            context: context.or(self.context.as_deref()).map(str::to_owned),
+            kubeconfig: self.kubeconfig.clone(),
+        }
+    }
+
+    /// An object; `None` if it does not exist.
+    pub(super) fn find(&self, kind: &str, name: &str) -> Result<Option<Value>, PluginError> {
+        let text = self.run(&["get", kind, name, "--ignore-not-found", "-o", "json"])?;
+        Ok(if text.trim().is_empty() { None } else { Some(serde_json::from_str(&text)?) })
+    }
+
+    /// The sidecar image of the operator in its default namespace, if the user may read it.
+    pub(super) fn sidecar_image(&self) -> Option<String> {
+        let path =
+            r#"jsonpath={.spec.template.spec.containers[0].env[?(@.name=="SYNOD_SIDECAR_IMAGE")].value}"#;
+        let found = self.in_namespace(NAMESPACE).run(&["get", "deployment", "synod-operator", "-o", path]);
+        found.ok().filter(|image| !image.is_empty())
     }
 
     /// Whether `--namespace` was given.
@@ -172,7 +196,7 @@ pub(super) fn failure(stderr: &[u8]) -> PluginError {
     let last = words.trim().lines().rfind(|line| exit_code(line).is_none());
     let last = last.unwrap_or("kubectl failed without a message");
     // This program adds its own prefix.
-    PluginError::Kubectl(last.trim_start_matches("error: ").to_owned())
+    PluginError::Kubectl(last.trim_start_matches("error: ").trim_start_matches("synod: ").to_owned())
 }
 
 /// The exit code in the line that kubectl adds when a command in a container fails.

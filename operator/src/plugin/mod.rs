@@ -1,7 +1,7 @@
 //! `kubectl synod`: inspects and manages a cluster with the user's own permissions.
 //!
 //! It has no certificate and no API client: kubectl reads and annotates objects, and `kubectl exec` runs the sidecar's
-//! commands in the pods. Every change of a cluster goes through the operator.
+//! commands in the pods. Every change of pods and members goes through the operator.
 
 mod backup;
 mod change;
@@ -11,7 +11,6 @@ mod inject;
 mod kubectl;
 mod recover;
 mod report;
-mod restore;
 mod tables;
 mod ui;
 mod why;
@@ -93,16 +92,31 @@ enum Command {
     ///
     /// The backup is continuous, and is configured in spec.backup. The positions are at most 30 s old.
     Backup(backup::Backup),
-    /// Print or create a second PaxosCluster whose log is restored from this one's archive
+    /// List the archives of all logs that have had this name
     ///
-    /// The original is not changed. The copy has the members' settings, but by default not the application or the retention. If
-    /// the original no longer exists, add spec.restoreFrom to its manifest instead.
-    Restore(restore::Restore),
-    /// Turn a standby into a log that accepts appends
+    /// The PaxosCluster need not exist: with --url, a temporary pod lists the store.
+    Archives(backup::Archives),
+    /// Restore a log from its archive, beside the original or in its place
     ///
-    /// It waits until the source has shut down, or has been silent for three minutes. For a planned switchover that loses
-    /// nothing, scale the source to 0.
-    Promote(restore::Promote),
+    /// With --to, it prints or creates a second PaxosCluster, and does not change the original. The copy has the members'
+    /// settings, but by default not the application or the retention. If the original no longer exists, add spec.restoreFrom
+    /// to its manifest instead.
+    Restore(backup::Restore),
+    /// Let a standby take over from this log, without losing an entry
+    ///
+    /// It checks the archive and the standby, gives the standby the backup and the grants, and demotes this log, which then
+    /// rejects appends. If it is interrupted, run it again, or with --abort. To switch back, swap the two names.
+    Switchover(backup::Switchover),
+    /// Let a standby take over from a lost source (failover)
+    ///
+    /// First run it without --force: it changes nothing, and says what may be lost. It also ends the wait of a restore under the
+    /// source's name.
+    Promote(backup::Promote),
+    /// Let a demoted log accept appends again
+    ///
+    /// It reports the entries that only this log has, and dismisses the successor's marker in the archive. The successor is not
+    /// stopped.
+    Resume(backup::Resume),
     /// Recover from the permanent loss of most volumes (disaster recovery)
     ///
     /// First run it with the name only: it changes nothing, and reports what would be kept and lost.
@@ -288,6 +302,9 @@ pub fn run(arguments: &Arguments) -> Result<String, PluginError> {
         Command::RotateCertificates(cluster) => change::rotate_ca(cluster),
         Command::Backup(backup) => backup.run(),
         Command::Restore(restore) => restore.run(),
+        Command::Archives(archives) => archives.run(),
+        Command::Switchover(switchover) => switchover.run(),
+        Command::Resume(resume) => resume.run(),
         Command::Promote(promote) => promote.run(),
         Command::Recover(recover) => recover.run(),
         Command::Fork(cluster) => recover::fork::run(cluster),
@@ -393,6 +410,11 @@ impl Cluster {
     fn annotate(&self, key: &str, value: &str) -> Result<(), PluginError> {
         let key_pair = format!("{key}={value}");
         self.kubectl.run(&["annotate", RESOURCE, &self.name, &key_pair, "--overwrite"]).map(drop)
+    }
+
+    /// Applies a JSON merge patch to the PaxosCluster.
+    fn patch(&self, patch: &Value) -> Result<(), PluginError> {
+        self.kubectl.run(&["patch", RESOURCE, &self.name, "--type=merge", "-p", &patch.to_string()]).map(drop)
     }
 
     /// Names of the cluster's pods.

@@ -103,12 +103,10 @@ pub(super) fn status(object: &Value, responses: &[Response]) -> String {
     row("Configuration", format!("version {}", format_scalar(&status["configVersion"])));
     row("Last index", format_scalar(&status["lastIndex"]));
     condition(status, "BackupReady").into_iter().for_each(|backup| row("Backup", backup_state(backup)));
+    succession(status).into_iter().for_each(|(name, value)| row(name, value));
     let operation = &status["operation"];
     if operation.is_object() {
-        let at = match operation["member"].as_str() {
-            Some(pod) => format!(" of {pod}"),
-            None => String::new(),
-        };
+        let at = operation["member"].as_str().map(|pod| format!(" of {pod}")).unwrap_or_default();
         row(
             "Operation",
             format!(
@@ -122,6 +120,38 @@ pub(super) fn status(object: &Value, responses: &[Response]) -> String {
         row("Operation", "none".into());
     }
     format!("{}\n{}", render_table(&summary), pods_table(responses))
+}
+
+/// Rows about the log that takes over from this one, and about the archive that a standby or a restore reads.
+fn succession(status: &Value) -> Vec<(&'static str, String)> {
+    let (demotion, restore, mut rows) = (&status["demotion"], &status["restore"], Vec::new());
+    if demotion.is_object() {
+        let [phase, successor, index] =
+            ["phase", "successor", "index"].map(|key| format_scalar(&demotion[key]));
+        rows.push(("Demotion", format!("{phase} at index {index}, for the log {successor}")));
+    }
+    if restore.is_object() && status["clusterId"].is_null() {
+        let [source, log, phase] =
+            ["source", "sourceClusterId", "phase"].map(|key| format_scalar(&restore[key]));
+        rows.push(("Source", format!("{source} ({log})")));
+        let mut position = format!("{phase}, at index {}", format_scalar(&restore["progress"]["index"]));
+        position.extend(restore["lagSeconds"].as_u64().map(|lag| format!(", {lag} s behind the archive")));
+        position.extend(
+            restore["sourceSilenceSeconds"]
+                .as_u64()
+                .map(|age| format!("; the source last wrote {age} s ago")),
+        );
+        rows.push(("Restore", position));
+    }
+    rows.extend(
+        restore["warnings"].as_array().into_iter().flatten().map(|text| ("Warning", format_scalar(text))),
+    );
+    rows
+}
+
+/// [`succession`] as lines of text.
+pub(super) fn succession_lines(status: &Value) -> String {
+    succession(status).iter().map(|(name, value)| format!("{name}: {value}\n")).collect()
 }
 
 /// The condition `BackupReady` as text.
@@ -279,6 +309,15 @@ mod tests {
         assert!(text.contains(" 00000000000000a1 "), "an id cannot be copied: {text}");
         assert!(text.contains("no answer") && text.contains("demo-2: gone"), "{text}");
         assert!(text.lines().all(|line| line.chars().count() <= 80), "{text}");
+    }
+
+    #[test]
+    fn lag_is_shown_until_the_standby_has_a_log() {
+        let restore = json!({ "phase": "Following", "progress": { "index": 7 }, "lagSeconds": 90 });
+        assert!(succession_lines(&json!({ "restore": restore })).contains("at index 7, 90 s behind"));
+        let demotion = json!({ "phase": "Forced", "successor": "b", "index": 9 });
+        let later = json!({ "restore": restore, "clusterId": "a", "demotion": demotion });
+        assert_eq!(succession_lines(&later), "Demotion: Forced at index 9, for the log b\n");
     }
 
     #[test]

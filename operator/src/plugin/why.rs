@@ -23,10 +23,11 @@ const PROBLEMS: [(&str, &str, &str); 7] = [
 ];
 
 /// The reasons of `Ready` that say why there is no log yet.
-const ARCHIVE_REASONS: [Reason; 6] = [
+const ARCHIVE_REASONS: [Reason; 7] = [
     Reason::ArchiveExists,
     Reason::Restoring,
     Reason::Standby,
+    Reason::StandbyStale,
     Reason::SourceRunning,
     Reason::StoreUnavailable,
     Reason::RestoreBlocked,
@@ -99,7 +100,8 @@ fn find_problems(object: &Value, responses: &[Response]) -> Value {
     json!({
         "ready": !tables::is_unreconciled(object) && tables::condition(status, "Ready").is_some_and(|c| c["status"] == "True"),
         "troubles": problems, "operation": status["operation"], "members": members.collect::<Vec<_>>(),
-        "leftoverPVCs": status["leftoverPVCs"],
+        "leftoverPVCs": status["leftoverPVCs"], "clusterId": status["clusterId"], "backup": status["backup"],
+        "restore": status["restore"], "demotion": status["demotion"],
     })
 }
 
@@ -140,6 +142,13 @@ fn format_problems(name: &str, found: &Value, now: Timestamp) -> String {
         if let Some(help) = problem["help"].as_str() {
             text.push_str(&format!("  What helps: {help}\n"));
         }
+    }
+    text.push_str(&tables::succession_lines(found));
+    let (backup, is_down) =
+        (&found["backup"], problems.iter().any(|problem| problem["condition"] == "Available"));
+    if is_down && backup["ranges"].is_array() {
+        let (url, index) = (word(&backup["url"]), &backup["lastIndex"]);
+        text.push_str(&format!("Archive: {url}, up to index {index} when last reported\n"));
     }
     let operation = &found["operation"];
     if operation.is_object() {

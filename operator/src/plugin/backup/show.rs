@@ -5,12 +5,13 @@ use k8s_openapi::apimachinery::pkg::apis::meta::v1::MicroTime;
 use serde::Deserialize;
 use serde_json::{Value, json};
 
-use super::{Cluster, ClusterArgs, PluginError, tables};
+use super::member::Member;
+use super::spec::backup_of;
 use crate::crd::{BackupStatus, RestorableRange};
-use crate::model::names::CONTAINER;
+use crate::plugin::{ClusterArgs, PluginError, tables};
 
 #[derive(Debug, Args)]
-pub(super) struct Backup {
+pub(in crate::plugin) struct Backup {
     #[command(flatten)]
     args: ClusterArgs,
 
@@ -21,39 +22,23 @@ pub(super) struct Backup {
 
 impl Backup {
     /// Runs the command.
-    pub(super) fn run(&self) -> Result<String, PluginError> {
+    pub(in crate::plugin) fn run(&self) -> Result<String, PluginError> {
         let cluster = &self.args.cluster;
-        let object = cluster.object_with_backup()?;
+        let object = cluster.object()?;
+        let status = &object["status"];
+        let succession = tables::succession_lines(status);
+        if status["restore"].is_object() && status["clusterId"].is_null() && !self.now {
+            return Ok(self.args.output.render(|| succession, &json!({ "restore": status["restore"] })));
+        }
+        backup_of(&object)?;
         if self.now {
-            let index = cluster.flush_backup()?;
+            let index = Member::find(cluster)?.flush()?;
             let text = || format!("The archive has every entry up to index {index}.\n");
             return Ok(self.args.output.render(text, &json!({ "lastIndex": index })));
         }
-        let (backup, condition) =
-            (&object["status"]["backup"], tables::condition(&object["status"], "BackupReady"));
-        let all = json!({ "backup": backup, "condition": condition });
-        Ok(self.args.output.render(|| format_backup(backup, condition), &all))
-    }
-}
-
-impl Cluster {
-    /// The PaxosCluster, which must have `spec.backup`.
-    pub(super) fn object_with_backup(&self) -> Result<Value, PluginError> {
-        let object = self.object()?;
-        if object["spec"]["backup"].is_object() {
-            return Ok(object);
-        }
-        Err(PluginError::Rejected(format!(
-            "{} has no backup: set spec.backup.url, such as s3://BUCKET/synod; see `kubectl explain paxos.spec.backup`",
-            self.name
-        )))
-    }
-
-    /// Has a member upload every acknowledged entry. Returns the last archived index.
-    pub(super) fn flush_backup(&self) -> Result<u64, PluginError> {
-        let (pod, _) = self.query_any("status")?;
-        let text = self.kubectl.exec(&pod, CONTAINER, &["synod", "backup", "flush", "-o", "json"])?;
-        Ok(u64::deserialize(&serde_json::from_str::<Value>(&text)?["last_index"])?)
+        let (backup, condition) = (&status["backup"], tables::condition(status, "BackupReady"));
+        let all = json!({ "backup": backup, "condition": condition, "demotion": status["demotion"] });
+        Ok(self.args.output.render(|| format_backup(backup, condition) + &succession, &all))
     }
 }
 

@@ -1,0 +1,179 @@
+//! `kubectl synod promote`: an unplanned failover, to a standby or to a restore that waits for its source.
+
+use clap::Args;
+use serde_json::Value;
+
+use super::member::{Member, Phase};
+use super::watch::{describe_position, has_log};
+use super::{elements, reject, text};
+use crate::model::names::ANNOTATION_FORCE_TAKEOVER;
+use crate::plugin::{Cluster, ClusterArgs, PluginError, RESOURCE};
+
+#[derive(Debug, Args)]
+pub(in crate::plugin) struct Promote {
+    #[command(flatten)]
+    args: ClusterArgs,
+
+    /// Take over, and lose what the source has not archived. Without it, the command only says what would happen
+    #[arg(long)]
+    force: bool,
+
+    /// The context of the kubeconfig in which to look for the source, to stop it [default: as --context]
+    #[arg(long, value_name = "CONTEXT")]
+    source_context: Option<String>,
+}
+
+impl Promote {
+    /// Runs the command. If it is interrupted, running it again continues.
+    pub(in crate::plugin) fn run(&self) -> Result<String, PluginError> {
+        let (cluster, name) = (&self.args.cluster, &self.args.cluster.name);
+        let mut object = cluster.object()?;
+        if object["spec"]["restoreFrom"].is_object() && !has_log(&object) {
+            object = cluster.watch(|object| {
+                has_log(object)
+                    || ["Following", "WaitingForSource"]
+                        .contains(&text(&object["status"]["restore"]["phase"]))
+            })?;
+        }
+        let successor = text(&object["status"]["restore"]["newClusterId"]);
+        let was_forced =
+            text(&object["metadata"]["annotations"][ANNOTATION_FORCE_TAKEOVER]).starts_with(successor);
+        if successor.is_empty() || has_log(&object) && !(was_forced && self.force) {
+            return reject(format!(
+                "{name} is not a standby, and waits for no source: there is nothing to promote"
+            ));
+        }
+        let source = self.find_source(&object);
+        if !has_log(&object) {
+            eprint!("{}", describe_risks(&object, source.as_ref().map(|source| &source.cluster)));
+            if !self.force {
+                return reject(format!(
+                    "nothing is changed. To take over: {} --force",
+                    cluster.command("promote")
+                ));
+            }
+            source.iter().try_for_each(|source| drain(source, successor))?;
+            cluster.force_takeover(&object)?;
+        }
+        let promoted = cluster.watch(has_log)?;
+        source.iter().for_each(|source| demote(source, &promoted["status"]["restore"]));
+        cluster.revert_restore_from(&promoted)?;
+        cluster.watch_restore(self.args.output)
+    }
+
+    /// A member of the very log that `object` restores, if that log has a leader and can be reached.
+    fn find_source(&self, object: &Value) -> Option<Member> {
+        let restore = &object["status"]["restore"];
+        // The directory of the archives ends in NAMESPACE/NAME.
+        let mut path = text(&restore["source"]).rsplit('/');
+        let name = path.next()?.to_owned();
+        let kubectl = self.args.cluster.kubectl.elsewhere(path.next(), self.source_context.as_deref());
+        let found = kubectl
+            .find(RESOURCE, &name)
+            .inspect_err(|error| eprintln!("warning: cannot look for the source: {error}"));
+        found.ok()??["status"].get("leader")?;
+        Member::find(&Cluster { name, kubectl })
+            .ok()
+            .filter(|member| restore["sourceClusterId"] == member.log)
+    }
+}
+
+/// Tries to stop the source's appends and to archive the rest, so that nothing is lost after all. Fails only if the source has
+/// another successor.
+fn drain(source: &Member, successor: &str) -> Result<(), PluginError> {
+    let (cluster, name) = (&source.cluster, &source.cluster.name);
+    let before = source.demotion(&["status"]).unwrap_or_default();
+    match before.phase {
+        None => match source.demotion(&["prepare", "--successor", successor]) {
+            Ok(_) => {
+                eprintln!("... {name} accepts no more appends; if this is interrupted, run the command again")
+            }
+            Err(error) => eprintln!("warning: cannot stop {name}: {error}"),
+        },
+        Some(_) if before.successor() == successor => {}
+        Some(Phase::Prepared) => {
+            return reject(format!(
+                "{name} is switching over to another standby: first run `{} --abort`",
+                cluster.command("switchover")
+            ));
+        }
+        Some(_) => eprintln!(
+            "warning: {name} is demoted for the log {}, which is not stopped if it exists",
+            before.successor()
+        ),
+    }
+    match source.flush() {
+        Ok(index) => eprintln!("... {name} has archived every entry up to index {index}"),
+        Err(error) => eprintln!("warning: {name} cannot archive its newest entries: {error}"),
+    }
+    Ok(())
+}
+
+/// Records the takeover in the source's log, and reports what only the source has.
+fn demote(source: &Member, restore: &Value) {
+    let (name, index) = (&source.cluster.name, restore["progress"]["index"].to_string());
+    match source.demotion(&["force", "--successor", text(&restore["newClusterId"]), "--index", &index]) {
+        Ok(demotion) => match demotion.only_here() {
+            Some(entries) => eprintln!("warning: {name} is demoted, and only it has its {entries}"),
+            None => eprintln!("... {name} is demoted, and no entry is lost"),
+        },
+        Err(error) => eprintln!("warning: {name} may still accept appends: {error}"),
+    }
+}
+
+/// What a promotion may lose, whether it stops the source, and what the new log will lack.
+fn describe_risks(object: &Value, reachable_source: Option<&Cluster>) -> String {
+    let (name, spec, restore) =
+        (text(&object["metadata"]["name"]), &object["spec"], &object["status"]["restore"]);
+    let mut lines = vec![format!(
+        "{name} has the log {}{}, and will read the rest of its archive. What the source has not archived is lost: its last \
+         seconds, or everything since its backup began to fail.",
+        text(&restore["sourceClusterId"]),
+        describe_position(restore)
+    )];
+    let silence = restore["sourceSilenceSeconds"].as_u64();
+    lines.extend(silence.map(|seconds| {
+        format!("The archive has not changed for {seconds} s; a running source writes to it each minute.")
+    }));
+    let from = &spec["restoreFrom"];
+    let is_encrypted =
+        from["encryption"].is_object() || from["url"].is_null() && spec["backup"]["encryption"].is_object();
+    lines.push(match reachable_source {
+        Some(source) => format!("The source {} runs, and will be demoted. `kubectl synod switchover` would be sure to lose nothing.", source.name),
+        None if is_encrypted => "The source is not reachable. If it runs, it accepts appends until it finds the marker in its archive.".into(),
+        None => "warning: the source is not reachable, and will NOT be stopped, because its archive is not encrypted. If it runs, \
+                 both logs accept appends."
+            .into(),
+    });
+    if spec["backup"].is_null() {
+        lines.push(format!("warning: {name} has no backup: set spec.backup"));
+    }
+    if elements(&spec["access"]["grants"]).is_empty() {
+        lines.push(format!(
+            "warning: {name} has no grants: remote clients, if you have any, need spec.access"
+        ));
+    }
+    lines.join("\n") + "\n"
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    #[test]
+    fn risks_say_whether_the_source_stops_and_what_the_result_lacks() {
+        let risks = |spec: &Value| describe_risks(&json!({ "spec": spec }), None);
+        let bare = risks(&json!({ "restoreFrom": { "url": "s3://b" } }));
+        assert!(
+            ["NOT be stopped", "no backup", "no grants"].iter().all(|part| bare.contains(part)),
+            "{bare}"
+        );
+        let mut spec =
+            json!({ "backup": { "encryption": {} }, "access": { "grants": [{}] }, "restoreFrom": {} });
+        assert!(!risks(&spec).contains("warning"));
+        spec["restoreFrom"]["url"] = "s3://other".into();
+        assert!(risks(&spec).contains("NOT be stopped"), "the own key says nothing about another store");
+    }
+}

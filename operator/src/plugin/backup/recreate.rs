@@ -1,0 +1,141 @@
+//! Gives an existing PaxosCluster another log, with a `spec.restoreFrom` that lasts for this one restore.
+//!
+//! The id of a log is fixed for the life of its PaxosCluster, so that is deleted and created again. Meanwhile its manifest is in
+//! a ConfigMap, from which an interrupted command continues.
+
+use std::time::Duration;
+
+use serde_json::{Value, json};
+
+use super::spec::replacement;
+use super::{elements, reject, text};
+use crate::model::names::{ANNOTATION_CONFIRM_RESTORE, ANNOTATION_FORCE_TAKEOVER, LABEL_CLUSTER};
+use crate::plugin::{Cluster, PluginError, RESOURCE, poll_for};
+
+/// Annotation of a PaxosCluster: the user's own `spec.restoreFrom` as JSON, while a command has replaced it.
+const ANNOTATION_ORIGINAL: &str = "synod.dev/original-restore-from";
+/// Timeout for the old pods and PVCs to go.
+const DELETION_TIMEOUT: Duration = Duration::from_secs(600);
+
+impl Cluster {
+    /// Deletes the PaxosCluster `object` **with its PVCs**, and creates it again with this `spec.restoreFrom`.
+    pub(super) fn recreate(&self, object: &Value, from: &Value) -> Result<(), PluginError> {
+        let data =
+            json!({ "manifest": manifest(object, from).to_string(), "uid": object["metadata"]["uid"] });
+        let name = self.saved_manifest();
+        self.kubectl.apply(
+            &json!({ "apiVersion": "v1", "kind": "ConfigMap", "metadata": { "name": name }, "data": data }),
+        )?;
+        eprintln!(
+            "... deleting {} and its PVCs; meanwhile its manifest is in the ConfigMap {name}",
+            self.name
+        );
+        let mut objects = vec![format!("{RESOURCE}/{}", self.name)];
+        objects.extend(self.pvcs()?.iter().map(|pvc| format!("pvc/{}", text(&pvc["metadata"]["name"]))));
+        // In the foreground, so that a manifest that is applied meanwhile cannot adopt the old pods.
+        let mut delete = vec!["delete", "--cascade=foreground", "--wait=false", "--ignore-not-found"];
+        delete.extend(objects.iter().map(String::as_str));
+        self.kubectl.run(&delete)?;
+        self.finish_recreation().map(drop)
+    }
+
+    /// Completes a [`Cluster::recreate`] that has deleted the PaxosCluster. Returns whether there was one. It deletes no volume.
+    pub(super) fn finish_recreation(&self) -> Result<bool, PluginError> {
+        let name = self.saved_manifest();
+        let Some(saved) = self.kubectl.find("configmap", &name)? else { return Ok(false) };
+        let is_terminating = |object: &Value| object["metadata"]["deletionTimestamp"].is_string();
+        let is_recreated = poll_for(DELETION_TIMEOUT, || match self.kubectl.find(RESOURCE, &self.name)? {
+            Some(object) if is_terminating(&object) => Ok(None),
+            Some(object) => Ok(Some(object["metadata"]["uid"] != saved["data"]["uid"])),
+            None if self.pvcs()?.iter().any(is_terminating) => Ok(None),
+            // Without --save-config: the user's next `kubectl apply` must find its own record.
+            None => {
+                match self.kubectl.run_with_input(&["create", "-f", "-"], saved["data"]["manifest"].as_str())
+                {
+                    Err(error) if !error.to_string().contains("(AlreadyExists)") => Err(error),
+                    _ => Ok(Some(true)),
+                }
+            }
+        })?;
+        let Some(is_recreated) = is_recreated else {
+            return reject(format!(
+                "{} or its PVCs are still terminating: check its pods and their nodes, and run this command again",
+                self.name
+            ));
+        };
+        self.kubectl.run(&["delete", "configmap", &name, "--ignore-not-found"])?;
+        Ok(is_recreated)
+    }
+
+    /// Replaces `spec.restoreFrom` until [`Cluster::revert_restore_from`]. Decisions about the former one are withdrawn.
+    pub(super) fn override_restore_from(&self, object: &Value, from: &Value) -> Result<(), PluginError> {
+        let annotations = json!({
+            ANNOTATION_ORIGINAL: original(object), ANNOTATION_CONFIRM_RESTORE: null, ANNOTATION_FORCE_TAKEOVER: null,
+        });
+        let from = replacement(&object["spec"]["restoreFrom"], from);
+        self.patch(&json!({ "metadata": { "annotations": annotations }, "spec": { "restoreFrom": from } }))
+    }
+
+    /// Puts the user's `spec.restoreFrom` back. The log must exist.
+    pub(super) fn revert_restore_from(&self, object: &Value) -> Result<(), PluginError> {
+        if !is_overridden(object) {
+            return Ok(());
+        }
+        let from = replacement(&object["spec"]["restoreFrom"], &serde_json::from_str(&original(object))?);
+        self.patch(&json!({ "metadata": { "annotations": { ANNOTATION_ORIGINAL: null } }, "spec": { "restoreFrom": from } }))
+    }
+
+    pub(super) fn pvcs(&self) -> Result<Vec<Value>, PluginError> {
+        let selector = format!("{LABEL_CLUSTER}={}", self.name);
+        Ok(elements(&self.kubectl.json(&["get", "pvc", "-l", &selector])?["items"]).to_vec())
+    }
+
+    fn saved_manifest(&self) -> String {
+        format!("{}-synod-manifest", self.name)
+    }
+}
+
+/// Whether a command has replaced `spec.restoreFrom`, and not put it back yet.
+pub(super) fn is_overridden(object: &Value) -> bool {
+    object["metadata"]["annotations"][ANNOTATION_ORIGINAL].is_string()
+}
+
+fn original(object: &Value) -> String {
+    let saved = object["metadata"]["annotations"][ANNOTATION_ORIGINAL].as_str();
+    saved.map_or_else(|| object["spec"]["restoreFrom"].to_string(), str::to_owned)
+}
+
+/// The manifest of `object` with another `spec.restoreFrom`, and without the requests that concerned its former log.
+fn manifest(object: &Value, from: &Value) -> Value {
+    let mut metadata = object["metadata"].as_object().cloned().unwrap_or_default();
+    metadata.retain(|field, _| ["name", "namespace", "labels", "ownerReferences"].contains(&field.as_str()));
+    let mut annotations = object["metadata"]["annotations"].as_object().cloned().unwrap_or_default();
+    annotations.retain(|key, _| !key.starts_with("synod.dev/"));
+    annotations.insert(ANNOTATION_ORIGINAL.into(), original(object).into());
+    metadata.insert("annotations".into(), annotations.into());
+    let mut spec = object["spec"].clone();
+    spec["restoreFrom"] = from.clone();
+    json!({ "apiVersion": object["apiVersion"], "kind": object["kind"], "metadata": metadata, "spec": spec })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn manifest_keeps_what_the_user_wrote_through_repeated_recreation() {
+        let annotations = json!({ "meta.helm.sh/release-name": "shop", ANNOTATION_FORCE_TAKEOVER: "a/b" });
+        let object = json!({
+            "metadata": { "name": "shop", "uid": "1", "labels": { "team": "a" }, "annotations": annotations },
+            "spec": { "replicas": 5, "restoreFrom": { "ifEmpty": "Create" } },
+        });
+        let twice = manifest(&manifest(&object, &json!({})), &json!({ "standby": true }));
+        assert_eq!(twice["spec"], json!({ "replicas": 5, "restoreFrom": { "standby": true } }));
+        let annotations =
+            json!({ "meta.helm.sh/release-name": "shop", ANNOTATION_ORIGINAL: r#"{"ifEmpty":"Create"}"# });
+        assert_eq!(
+            twice["metadata"],
+            json!({ "name": "shop", "labels": { "team": "a" }, "annotations": annotations })
+        );
+    }
+}

@@ -1,0 +1,222 @@
+//! `kubectl synod restore`: writes `spec.restoreFrom`, and prints the operator's progress.
+
+use clap::Args;
+use k8s_openapi::jiff::Timestamp;
+use serde_json::{Map, Value, json};
+
+use super::member::Member;
+use super::{in_place, reject, spec};
+use crate::model::names::{ClusterId, LABEL_CLUSTER};
+use crate::plugin::{Cluster, ClusterArgs, PluginError};
+
+/// The fields of a spec through which a copy would act as, or be taken for, the original.
+const APPLICATION_FIELDS: [&str; 4] = ["service", "access", "backup", "commonMetadata"];
+/// The label by which a pod gets a workload identity on Azure.
+const AZURE_IDENTITY_LABEL: &str = "azure.workload.identity/use";
+
+#[derive(Debug, Args)]
+pub(in crate::plugin) struct Restore {
+    #[command(flatten)]
+    args: ClusterArgs,
+
+    /// The name of the new PaxosCluster
+    #[arg(long, value_name = "NAME", required_unless_present = "in_place")]
+    to: Option<String>,
+
+    /// Restore under the same name, after all volumes were lost. The PaxosCluster is deleted and created again
+    #[arg(long, conflicts_with_all = ["to", "standby", "with_application", "apply"])]
+    in_place: bool,
+
+    /// With --in-place: do not wait for three minutes of silence in the archive
+    #[arg(long, conflicts_with = "to")]
+    force: bool,
+
+    /// Restore this log, of those that `kubectl synod archives` lists
+    #[arg(long, value_name = "UUID", conflicts_with = "standby", value_parser = parse_cluster_id)]
+    cluster_id: Option<ClusterId>,
+
+    /// Restore this branch of an archive that has forked
+    #[arg(long, value_name = "ID")]
+    branch: Option<String>,
+
+    /// Leave out the entries after this time, such as 2026-12-24T14:00:00Z
+    #[arg(long, value_name = "TIME", conflicts_with_all = ["until_index", "standby"])]
+    until_time: Option<Timestamp>,
+
+    /// Leave out the entries after this index
+    #[arg(long, value_name = "INDEX", conflicts_with = "standby")]
+    until_index: Option<u64>,
+
+    /// Keep following the archive, until `kubectl synod switchover` or `promote`
+    #[arg(long)]
+    standby: bool,
+
+    /// Also copy the application's containers and labels, its Service, the grants and the backup
+    #[arg(long)]
+    with_application: bool,
+
+    /// Create the PaxosCluster and wait for it, instead of printing it
+    #[arg(long)]
+    apply: bool,
+}
+
+fn parse_cluster_id(text: &str) -> Result<ClusterId, &'static str> {
+    text.parse().map_err(|_| "it must be the UUID of a log")
+}
+
+impl Restore {
+    /// Runs the command.
+    pub(in crate::plugin) fn run(&self) -> Result<String, PluginError> {
+        let source = &self.args.cluster;
+        let Some(to) = &self.to else {
+            in_place::run(source, &self.with_choices(json!({})), self.force)?;
+            return source.watch_restore(self.args.output);
+        };
+        let manifest = self.manifest(&source.object()?, to)?;
+        if self.with_application {
+            eprintln!(
+                "warning: the pods of {to} get the labels of the original, so a Service that selects those reaches both"
+            );
+        }
+        if !self.apply {
+            // Maps with text keys, lists and scalars always have a YAML form.
+            return Ok(self
+                .args
+                .output
+                .render(|| serde_yaml::to_string(&manifest).unwrap_or_default(), &manifest));
+        }
+        let copy = Cluster { name: to.clone(), kubectl: source.kubectl.clone() };
+        if !copy.pvcs()?.is_empty() {
+            return reject(format!(
+                "there are PVCs of {to}, and nothing is restored over a log: choose another name with --to, or delete them \
+                 (they have the label {LABEL_CLUSTER}={to})"
+            ));
+        }
+        // The target may be among the entries of the last few seconds.
+        if let Err(error) = Member::find(source).and_then(|member| member.flush()) {
+            eprintln!("warning: the newest entries of {} may not be archived: {error}", source.name);
+        }
+        source.kubectl.create(&manifest)?;
+        copy.watch_restore(self.args.output)
+    }
+
+    /// Adds the log, the branch and the target that the user has chosen to a `spec.restoreFrom`.
+    fn with_choices(&self, mut from: Value) -> Value {
+        let choices = [
+            ("clusterId", self.cluster_id.map(|id| json!(id.to_string()))),
+            ("branch", self.branch.as_ref().map(|branch| json!(branch))),
+            ("until", self.until_time.map(|time| json!({ "time": time.to_string() }))),
+            ("until", self.until_index.map(|index| json!({ "index": index }))),
+        ];
+        for (field, choice) in choices.into_iter().filter_map(|(field, choice)| Some((field, choice?))) {
+            from[field] = choice;
+        }
+        from
+    }
+
+    /// A PaxosCluster like `source`, whose log is created from the source's archive.
+    fn manifest(&self, source: &Value, to: &str) -> Result<Value, PluginError> {
+        // The printed manifest of a standby may be for another namespace.
+        if source["metadata"]["name"] == to && (self.apply || !self.standby) {
+            return reject(format!(
+                "{to} exists: choose another name with --to; if it has lost all its volumes, use --in-place"
+            ));
+        }
+        let mut from = spec::restore_from(source)?;
+        // A standby names no log, so that it follows its source through a recovery or a restore.
+        if self.standby {
+            from["standby"] = true.into();
+        } else if let Some(log) = source["status"].get("clusterId") {
+            from["clusterId"] = log.clone();
+        }
+        let mut spec = source["spec"].as_object().cloned().unwrap_or_default();
+        spec.insert("restoreFrom".into(), self.with_choices(from));
+        spec.remove("paused");
+        // Provided certificates name the original's pods.
+        spec.retain(|field, value| {
+            !(field == "tls" && value["mode"] == "Provided" || field == "replicas" && *value == 0)
+        });
+        if !self.with_application {
+            remove_application(&mut spec);
+            // It would trim a copy that was restored to be looked at.
+            spec.retain(|field, _| field != "retention" || self.standby);
+        }
+        // The original's DNS names and load balancer are only for a successor.
+        if let Some(access) = spec.get_mut("access").and_then(Value::as_object_mut).filter(|_| !self.standby)
+        {
+            access.remove("external");
+        }
+        let metadata = json!({ "name": to, "namespace": source["metadata"]["namespace"] });
+        Ok(
+            json!({ "apiVersion": source["apiVersion"], "kind": source["kind"], "metadata": metadata, "spec": spec }),
+        )
+    }
+}
+
+/// Keeps what members need, such as the ServiceAccount and the placement. A second application would repeat the effects of the
+/// first, and its labels would attract the traffic of the first one's Services.
+fn remove_application(spec: &mut Map<String, Value>) {
+    spec.retain(|field, _| !APPLICATION_FIELDS.contains(&field.as_str()));
+    let Some(template) = spec.get_mut("template") else { return };
+    let mut pod = template["spec"].as_object().cloned().unwrap_or_default();
+    pod.retain(|field, _| {
+        !["containers", "initContainers", "volumes", "readinessGates"].contains(&field.as_str())
+    });
+    // A rule about the original's labels could keep the copy, or later the original, from being scheduled.
+    pod.get_mut("affinity").and_then(Value::as_object_mut).map(|affinity| affinity.remove("podAntiAffinity"));
+    let identity = template["metadata"]["labels"].get(AZURE_IDENTITY_LABEL).cloned();
+    *template = json!({ "spec": pod });
+    if let Some(identity) = identity {
+        template["metadata"] = json!({ "labels": { AZURE_IDENTITY_LABEL: identity } });
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use clap::Parser;
+
+    use super::*;
+    use crate::plan::tests::fixture::desired;
+    use crate::plugin::{Arguments, Command};
+
+    fn manifest(flags: &[&str]) -> Result<Value, String> {
+        let arguments = Arguments::parse_from([&["kubectl synod", "restore", "shop"], flags].concat());
+        let Command::Restore(restore) = arguments.command else { panic!("{flags:?}") };
+        let pod = json!({ "serviceAccountName": "shop", "containers": [{ "name": "web" }] });
+        let source = json!({
+            "metadata": { "name": "shop", "namespace": "prod" },
+            "status": { "clusterId": "6f1c2a4e-0000-4000-8000-000000000001" },
+            "spec": {
+                "replicas": 0, "tls": { "mode": "Provided", "secretName": "certificates" },
+                "template": { "metadata": { "labels": { "app": "shop" } }, "spec": pod },
+                "backup": { "url": "s3://b", "keep": "30d", "encryption": { "secretName": "keys" } },
+                "restoreFrom": { "ifEmpty": "Create" },
+            },
+        });
+        restore.manifest(&source, restore.to.as_deref().unwrap()).map_err(|error| error.to_string())
+    }
+
+    #[test]
+    fn copy_has_the_identity_of_the_pods_but_not_their_application() {
+        let spec =
+            manifest(&["--to", "copy", "--until-time", "2026-12-24T15:00:00+01:00"]).unwrap()["spec"].take();
+        let from = json!({
+            "url": "s3://b", "encryption": { "secretName": "keys" }, "namespace": "prod", "name": "shop",
+            "clusterId": "6f1c2a4e-0000-4000-8000-000000000001", "until": { "time": "2026-12-24T14:00:00Z" },
+        });
+        assert_eq!(
+            spec,
+            json!({ "template": { "spec": { "serviceAccountName": "shop" } }, "restoreFrom": from })
+        );
+        assert_eq!(desired(3, |valid| *valid = serde_json::from_value(spec).unwrap()).errors, []);
+    }
+
+    #[test]
+    fn standby_can_have_the_application_and_a_backup_of_its_own() {
+        let spec = manifest(&["--to", "next", "--standby", "--with-application"]).unwrap()["spec"].take();
+        assert_eq!((&spec["restoreFrom"]["standby"], &spec["backup"]["keep"]), (&json!(true), &json!("30d")));
+        assert_eq!(spec["template"]["spec"]["containers"][0]["name"], "web");
+        assert_eq!(spec["restoreFrom"].get("clusterId"), None, "it would follow a dead log");
+        assert!(manifest(&["--to", "shop"]).unwrap_err().contains("another name"));
+    }
+}
