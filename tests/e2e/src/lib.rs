@@ -25,6 +25,7 @@ pub mod synod;
 pub mod volumes;
 
 use parking_lot::Mutex;
+use std::cell::RefCell;
 use std::path::Path;
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
@@ -222,6 +223,15 @@ impl Drop for Test {
             .to_owned();
         row.seconds = self.began.elapsed().as_secs_f64();
         row.verdict = if std::thread::panicking() { "failed" } else { "passed" }.to_owned();
+        // A test may have several namespaces: one without a load must not erase the results of another.
+        thread_local!(static MEASURED: RefCell<Option<Row>> = const { RefCell::new(None) });
+        MEASURED.with_borrow_mut(|measured| match measured {
+            _ if row.acknowledged.is_some() => *measured = Some(row.clone()),
+            Some(other) if other.name == row.name => {
+                row = Row { verdict: row.verdict.clone(), ..other.clone() }
+            }
+            _ => {}
+        });
         if let Err(error) = report::save(&root(), &row) {
             eprintln!("cannot save the report row of {}: {error}", row.name);
         }

@@ -2,11 +2,26 @@
 
 use std::process::Command;
 
-use serde_json::json;
+use serde_json::{Value, json};
 use synod_cluster::image::ImageSpec;
 use synod_cluster::run;
 
 use crate::{OrPanic, Test, root};
+
+/// The interval of [`S3Server::backup`].
+pub const INTERVAL_MS: u64 = 1_000;
+/// The secret access key in [`secrets`].
+pub const SECRET_KEY: &str = "not-for-the-logs";
+/// The encryption key in [`secrets`].
+pub const ENCRYPTION_KEY: &str = "5e1f00d5e1f00d5e1f00d5e1f00d5e1f00d5e1f00d5e1f00d5e1f00d5e1f00d5";
+
+/// The manifest of the Secrets that [`S3Server::backup`] names.
+pub fn secrets() -> String {
+    let secret = |name: &str, data: Value| json!({ "apiVersion": "v1", "kind": "Secret", "metadata": { "name": name }, "stringData": data });
+    let credentials = json!({ "AWS_ACCESS_KEY_ID": "synod", "AWS_SECRET_ACCESS_KEY": SECRET_KEY });
+    let items = [secret("s3", credentials), secret("keys", json!({ "first": ENCRYPTION_KEY }))];
+    json!({ "apiVersion": "v1", "kind": "List", "items": items }).to_string()
+}
 
 /// An S3 server with the bucket `backups`, in a namespace of its own. It keeps its objects in memory, and accepts any
 /// credentials.
@@ -40,6 +55,14 @@ impl S3Server {
         test.apply(&json!({ "apiVersion": "v1", "kind": "List", "items": items }).to_string());
         test.kubectl(&["wait", "pod/s3", "--for=condition=Ready", "--timeout=120s"]);
         S3Server { test }
+    }
+
+    /// A `spec.backup` for an encrypted archive on this server.
+    pub fn backup(&self) -> Value {
+        json!({
+            "url": "s3://backups/synod", "endpoint": self.endpoint(), "interval": format!("{INTERVAL_MS}ms"),
+            "credentials": { "secretName": "s3" }, "encryption": { "secretName": "keys" },
+        })
     }
 
     /// Its URL, for pods in any namespace.

@@ -6,14 +6,54 @@ use std::time::Instant;
 use serde_json::{Value, json};
 use synod_e2e::Test;
 use synod_e2e::load::{Load, now_ms};
-use synod_e2e::s3::S3Server;
+use synod_e2e::s3::{ENCRYPTION_KEY, INTERVAL_MS, S3Server, SECRET_KEY, secrets};
 use synod_e2e::synod::{PODS, log_manifest, wait_event};
 
 use super::restore::identities;
 
-const INTERVAL_MS: u64 = 1_000;
-const SECRET_KEY: &str = "not-for-the-logs";
-const ENCRYPTION_KEY: &str = "5e1f00d5e1f00d5e1f00d5e1f00d5e1f00d5e1f00d5e1f00d5e1f00d5e1f00d5";
+/// Runs a command of the plugin as a user types it, and prints and returns its output.
+pub(super) fn run(test: &Test, command: &str) -> String {
+    try_run(test, command).unwrap()
+}
+
+/// As [`run`], for a command that must fail with this advice.
+pub(super) fn assert_fails(test: &Test, command: &str, advice: &str) {
+    assert!(try_run(test, command).unwrap_err().contains(advice), "{advice}");
+}
+
+fn try_run(test: &Test, command: &str) -> Result<String, String> {
+    let started = Instant::now();
+    let (succeeded, output) =
+        test.shell(&format!("timeout 600 kubectl synod {command} -n {}", test.namespace));
+    println!("$ kubectl synod {command}\n{output}({:?})", started.elapsed());
+    if succeeded { Ok(output) } else { Err(output) }
+}
+
+/// Creates the log `log` with one member, a backup, and the archived entry `one`.
+pub(super) fn small_log(name: &str) -> (Test, S3Server) {
+    let (test, s3) = (Test::new(name), S3Server::start(name));
+    test.install_operator();
+    test.apply(&secrets());
+    apply_small_log(&test, &s3, "{ifEmpty: Create}");
+    test.wait_log("log", 1);
+    append_and_flush(&test, "one");
+    (test, s3)
+}
+
+pub(super) fn apply_small_log(test: &Test, s3: &S3Server, restore_from: &str) {
+    test.apply_log("log", 1, &format!(", backup: {}, restoreFrom: {restore_from}", s3.backup()));
+}
+
+pub(super) fn append_and_flush(test: &Test, entry: &str) {
+    test.append("log-0", &[entry]);
+    test.plugin(&["backup", "log", "--now"]);
+}
+
+/// Deletes a PaxosCluster with its volumes.
+pub(super) fn destroy(test: &Test, name: &str) {
+    test.kubectl(&["delete", "paxos", name, "--cascade=foreground"]);
+    test.kubectl(&["delete", "pvc", "-l", &format!("synod.dev/cluster={name}")]);
+}
 
 /// The log `log` with the journal as its application and an encrypted backup.
 struct BackedUpLog {
@@ -33,29 +73,42 @@ impl BackedUpLog {
         (log, load)
     }
 
-    /// Applies one manifest with the namespace, its Secrets and the log.
+    /// Applies the namespace, its Secrets and the log.
     fn apply(&self, restore_from: Value) {
-        let secret = |name: &str, data: Value| json!({ "apiVersion": "v1", "kind": "Secret", "metadata": { "name": name }, "stringData": data });
         let journal = json!({ "name": "journal", "image": self.test.image("journal"), "args": ["run"] });
         let mut spec = json!({
             "storage": { "size": "64Mi" },
             "template": { "spec": { "containers": [journal] } },
-            "backup": {
-                "url": "s3://backups/synod", "endpoint": self.s3.endpoint(), "interval": format!("{INTERVAL_MS}ms"),
-                "credentials": { "secretName": "s3" }, "encryption": { "secretName": "keys" },
-            },
+            "backup": self.s3.backup(),
         });
         if restore_from.is_object() {
             spec["restoreFrom"] = restore_from;
         }
         let labels = json!({ "pod-security.kubernetes.io/enforce": "restricted" });
-        let items = json!([
-            { "apiVersion": "v1", "kind": "Namespace", "metadata": { "name": self.test.namespace, "labels": labels } },
-            secret("s3", json!({ "AWS_ACCESS_KEY_ID": "synod", "AWS_SECRET_ACCESS_KEY": SECRET_KEY })),
-            secret("keys", json!({ "first": ENCRYPTION_KEY })),
-            { "apiVersion": "synod.dev/v1alpha1", "kind": "PaxosCluster", "metadata": { "name": "log" }, "spec": spec },
-        ]);
-        self.test.apply(&json!({ "apiVersion": "v1", "kind": "List", "items": items }).to_string());
+        let namespace = json!({ "apiVersion": "v1", "kind": "Namespace", "metadata": { "name": self.test.namespace, "labels": labels } });
+        let log = json!({ "apiVersion": "synod.dev/v1alpha1", "kind": "PaxosCluster", "metadata": { "name": "log" }, "spec": spec });
+        self.test.apply(&format!("{namespace}\n{}\n{log}", secrets()));
+    }
+
+    /// Kills all members at once, and deletes their namespace. Returns when they stopped, in milliseconds since 1970.
+    fn kill_and_destroy(&self) -> u64 {
+        let test = &self.test;
+        let pids =
+            PODS.map(|pod| test.cluster.container(&test.namespace, pod, "synod").unwrap().pid.to_string());
+        let signal =
+            |name: &str| assert!(Command::new("kill").arg(name).args(&pids).status().unwrap().success());
+        // Frozen until their pods are terminating, so that they neither handle SIGTERM nor are restarted.
+        signal("-STOP");
+        let disaster_ms = now_ms();
+        test.kubectl(&["delete", "namespace", &test.namespace, "--wait=false"]);
+        for pod in PODS {
+            test.wait("a terminating pod", 60, || {
+                test.get("pod", pod)["metadata"].get("deletionTimestamp").map(drop)
+            });
+        }
+        signal("-KILL");
+        self.wait_until_destroyed();
+        disaster_ms
     }
 
     /// Waits until the namespace and the volumes of its PVCs are gone.
@@ -68,28 +121,15 @@ impl BackedUpLog {
         });
     }
 
-    /// Applies the first day's manifest again, and waits until it has restored the log `old` under a new id.
-    fn restore(&self, old: &Value) {
-        let started = Instant::now();
-        self.apply(json!({ "ifEmpty": "Create" }));
+    /// Waits until the log `old` is restored under a new id.
+    fn wait_until_restored(&self, old: &Value) {
         self.test.wait_log("log", 3);
         let status = self.test.wait_condition("Bootstrapped", "Restored", "")["status"].take();
-        println!("restored with three voters after {:?}: {}", started.elapsed(), status["restore"]);
         assert!(status["restore"]["sourceClusterId"] == *old && status["clusterId"] != *old, "{status}");
     }
 
     fn id(&self) -> Value {
         self.test.get("paxos", "log")["status"]["clusterId"].take()
-    }
-
-    /// Runs a command of the plugin as a user types it, and prints and returns its output.
-    fn run(&self, command: &str) -> String {
-        let started = Instant::now();
-        let (succeeded, output) =
-            self.test.shell(&format!("kubectl synod {command} -n {}", self.test.namespace));
-        println!("$ kubectl synod {command}\n{output}({:?})", started.elapsed());
-        assert!(succeeded, "{command}");
-        output
     }
 }
 
@@ -100,7 +140,12 @@ fn one_manifest_restores_a_deleted_namespace() {
     let (test, old) = (&log.test, log.id());
     test.kubectl(&["delete", "namespace", &test.namespace, "--wait=false"]);
     log.wait_until_destroyed();
-    log.restore(&old);
+    log.apply(Value::Null);
+    test.wait_condition("Stalled", "ArchiveExists", old.as_str().unwrap());
+    log.apply(json!({ "ifEmpty": "Create" }));
+    run(test, "promote log --force");
+    log.wait_until_restored(&old);
+    wait_event(test, "was restored");
     load.wait_for_progress(test);
     // The members upload the rest when they stop.
     load.verify(test, &PODS).assert_no_loss();
@@ -109,44 +154,59 @@ fn one_manifest_restores_a_deleted_namespace() {
 
 #[test]
 #[ignore = "suite: e2e"]
-fn killed_members_lose_at_most_the_last_interval() {
+fn one_manifest_survives_three_hard_disasters() {
     let (log, load) = BackedUpLog::start("killed");
-    let (test, old) = (&log.test, log.id());
-    (0..6).for_each(|_| load.wait_for_progress(test));
-    let pids = PODS.map(|pod| test.cluster.container(&test.namespace, pod, "synod").unwrap().pid.to_string());
-    let signal = |name: &str| assert!(Command::new("kill").arg(name).args(&pids).status().unwrap().success());
-    // Frozen until their pods are terminating, so that they neither handle SIGTERM nor are restarted.
-    signal("-STOP");
-    let disaster_ms = now_ms();
-    test.kubectl(&["delete", "namespace", &test.namespace, "--wait=false"]);
-    for pod in PODS {
-        test.wait("a terminating pod", 60, || {
-            test.get("pod", pod)["metadata"].get("deletionTimestamp").map(drop)
-        });
-    }
-    signal("-KILL");
-    log.wait_until_destroyed();
-
-    log.apply(Value::Null);
-    test.wait_condition("Stalled", "ArchiveExists", old.as_str().unwrap());
-    test.why();
-    log.restore(&old);
-    wait_event(test, "was restored");
-    load.wait_for_progress(test);
-    let result = load.verify_with(test, &PODS, |outcomes, logs| {
-        let is_kept =
-            |index: u64, digest: &String| logs.iter().all(|log| log.get(index as usize - 1) == Some(digest));
-        let lost = outcomes.acknowledged.iter().filter(|entry| !is_kept(entry.index, &entry.sha256));
-        let ages: Vec<i64> =
-            lost.map(|entry| disaster_ms.cast_signed() - entry.at_ms.cast_signed()).collect();
-        println!(
-            "lost {} entries, the oldest from {:?} ms before the disaster",
-            ages.len(),
-            ages.iter().max()
-        );
-        assert!(ages.iter().all(|age| age.unsigned_abs() <= INTERVAL_MS + 2_000), "{ages:?}");
+    let test = &log.test;
+    let disasters = [1, 2, 3].map(|number| {
+        let old = log.id();
+        (0..6).for_each(|_| load.wait_for_progress(test));
+        let disaster_ms = log.kill_and_destroy();
+        log.apply(json!({ "ifEmpty": "Create" }));
+        log.wait_until_restored(&old);
+        load.wait_for_progress(test);
+        test.wait_condition("BackupReady", "AsDesired", "");
+        println!("disaster {number}: {} ms without appends", load.longest_gap(disaster_ms, now_ms()));
+        disaster_ms
+    });
+    // One member, so that a lost entry is counted once.
+    let result = load.verify_with(test, &PODS[..1], |outcomes, logs| {
+        let lost = outcomes
+            .acknowledged
+            .iter()
+            .filter(|entry| logs[0].get(entry.index as usize - 1) != Some(&entry.sha256));
+        let ages = lost.filter_map(|entry| disasters.iter().map(|at| at.abs_diff(entry.at_ms)).min());
+        let oldest = ages.max().unwrap_or(0);
+        println!("the oldest lost entry is from {oldest} ms before its disaster");
+        assert!(oldest <= INTERVAL_MS + 2_000);
     });
     assert_eq!(result.duplicated, 0);
+    assert!(PODS[1..].iter().all(|pod| test.log(pod) == test.log(PODS[0])));
+}
+
+#[test]
+#[ignore = "suite: e2e"]
+fn lost_volumes_are_restored_in_place_and_a_choice_counts_once() {
+    let (test, s3) = &small_log("in-place");
+    append_and_flush(test, "bad");
+    let before = test.get("paxos", "log");
+    let old = before["status"]["clusterId"].as_str().unwrap();
+    assert_fails(test, "restore log --in-place", "may have the log");
+    test.empty_disk("log-0");
+    test.wait_any_condition("--in-place", 120);
+    assert!(test.why().contains("s3://backups/synod") && run(test, "archives log").contains(old));
+    run(test, "restore log --in-place --until-index 1 --force");
+    assert_eq!(test.get("paxos", "log")["spec"], before["spec"]);
+    append_and_flush(test, "two");
+
+    destroy(test, "log");
+    let store =
+        format!("--url s3://backups/synod --endpoint {} --credentials s3 --encryption keys", s3.endpoint());
+    assert_eq!(run(test, &format!("archives log {store} -o json")).matches("\"lineage\"").count(), 2);
+    assert_fails(test, &format!("archives other {store}"), "no archive");
+    // As if that choice had been left in Git.
+    apply_small_log(test, s3, &format!("{{clusterId: {old}, until: {{index: 1}}}}"));
+    run(test, "promote log --force");
+    assert_eq!(test.test_entries("log-0"), ["one", "two"]);
 }
 
 #[test]
@@ -158,40 +218,16 @@ fn restore_to_a_time_before_a_bad_entry_runs_beside_the_original() {
     let (_, time) = test.shell("date -u +%FT%T.%6NZ");
     test.append("log-0", &["bad"]);
     load.wait_for_progress(test);
-    assert!(log.run("backup log --now").contains("every entry up to index"));
-    assert!(log.run("backup log").contains("Restorable"));
+    assert!(run(test, "backup log --now").contains("every entry up to index"));
+    assert!(run(test, "backup log").contains("Restorable"));
 
-    log.run(&format!("restore log --to copy --until-time {} --apply", time.trim()));
+    run(test, &format!("restore log --to copy --until-time {} --apply", time.trim()));
     assert!(test.log("log-0").starts_with(&test.log("copy-2")), "the copy is a prefix of the original");
     test.append("copy-1", &["in the copy"]);
     assert_eq!(test.test_entries("copy-0"), ["good", "in the copy"]);
     assert_eq!(test.test_entries("log-0"), ["good", "bad"]);
     assert_eq!(identities(test), before);
     load.finish(test, &PODS);
-}
-
-#[test]
-#[ignore = "suite: e2e"]
-fn planned_switchover_to_a_standby_loses_nothing() {
-    let (log, mut load) = BackedUpLog::start("switch");
-    let test = &log.test;
-    assert!(log.run("restore log --to next --standby --with-application --apply").contains("is a standby"));
-    load.wait_for_progress(test);
-    test.patch("paxos", "next", &json!({ "spec": { "restoreFrom": { "standby": false } } }));
-    test.wait("the standby to wait for its source", 120, || {
-        (test.get("paxos", "next")["status"]["restore"]["phase"] == "WaitingForSource").then_some(())
-    });
-    load.wait_for_progress(test);
-
-    let stopped = Instant::now();
-    test.kubectl(&["scale", "paxos/log", "--replicas=0"]);
-    test.wait("an append to the standby", 150, || {
-        test.try_kubectl(&["exec", "next-0", "-c", "synod", "--", "synod", "append", "after"]).ok()
-    });
-    println!("the standby accepted an append {:?} after the source was scaled to 0", stopped.elapsed());
-    log.run("promote next");
-    load.abandon_writers();
-    load.verify(test, &["next-0", "next-1", "next-2"]).assert_no_loss();
 }
 
 #[test]

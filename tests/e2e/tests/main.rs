@@ -27,4 +27,5 @@ mod remote;
 mod restore;
 mod spec_changes;
 mod stalls;
+mod standby;
 mod upgrades;

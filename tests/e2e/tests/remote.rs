@@ -13,9 +13,9 @@ use synod_e2e::synod::{PODS, SYSTEM, condition, volume};
 use synod_e2e::{Test, root};
 
 /// A log, and a second namespace whose ServiceAccount `default` may read and append.
-struct Remote {
-    log: Test,
-    clients: Test,
+pub(super) struct Remote {
+    pub(super) log: Test,
+    pub(super) clients: Test,
 }
 
 impl Remote {
@@ -62,7 +62,7 @@ impl Remote {
     }
 
     /// The Deployment `writers`, whose pods each append `rate` entries per second.
-    fn deployment(&self, replicas: u32, rate: &str) -> Value {
+    pub(super) fn deployment(&self, replicas: u32, rate: &str) -> Value {
         let mut template = self.template(
             "writers",
             &["write", "--id=$(POD)", "--until-signal", "--timeout=120", "--rate", rate],
@@ -98,7 +98,7 @@ impl Remote {
         self.clients.plugin(&[&["inject", "-f", file.path().to_str().unwrap()], flags].concat())
     }
 
-    fn apply_injected(&self, object: &Value) {
+    pub(super) fn apply_injected(&self, object: &Value) {
         self.clients.apply(&self.inject(object, &[]));
     }
 
@@ -108,7 +108,7 @@ impl Remote {
         self.clients.kubectl(&["wait", object, condition, "--timeout=240s"]);
     }
 
-    fn scale_writers(&self, replicas: u32) {
+    pub(super) fn scale_writers(&self, replicas: u32) {
         self.clients.kubectl(&["scale", "deployment/writers", &format!("--replicas={replicas}")]);
         self.clients.wait(&format!("{replicas} writers"), 400, || {
             let pods = self.clients.kubectl(&["get", "pods", "-l", "app=writers", "--no-headers"]);
