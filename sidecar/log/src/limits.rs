@@ -60,6 +60,8 @@ pub const CONSUMER_EXPIRY: core::ops::RangeInclusive<Duration> =
     Duration::from_secs(10)..=Duration::from_secs(100 * 365 * 24 * 3_600);
 /// Maximum number of application checkpoints that the log keeps track of.
 pub const CHECKPOINTS: usize = 8;
+/// Maximum number of successors that the log remembers as dismissed.
+pub const DISMISSED_SUCCESSORS: usize = 64;
 /// Maximum number of snapshot points: slots at which every member takes a snapshot, kept until the log is trimmed past
 /// them.
 pub const SNAPSHOT_POINTS: usize = 64;

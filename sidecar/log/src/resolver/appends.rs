@@ -4,6 +4,7 @@
 //! in batches, one batch at a time.
 
 use super::search::{Search, SearchResult};
+use crate::state_machine::sessions::IdentityRejected;
 use crate::state_machine::{ApplyError, Reply, SystemState};
 use crate::types::{Index, RequestId, SessionId};
 use crate::value::{Append, CommandError, Condition, Identity, Operation};
@@ -96,6 +97,20 @@ fn certain_conflict(append: &Append) -> Option<Index> {
     }
     // The version may be that of a load after a trim which this member has not applied yet.
     append.check().conflict.filter(|conflict| *conflict != Condition::UNKNOWN_VERSION)
+}
+
+/// The response to a write while the log is demoted, so that retries take no space in it. A key must have been searched for.
+///
+/// A state with the demotion has every append before it. If the demotion has ended since, it is still true that this attempt
+/// has no effect.
+#[cold]
+fn demoted_outcome(operation: &Operation, state: &SystemState) -> Option<Result<Reply, ApplyError>> {
+    let demotion = state.demotions.current.filter(|_| operation.is_client_write())?;
+    let earlier = operation.as_append().and_then(|append| match state.is_key_expired(append) {
+        true => Some(Err(IdentityRejected::KeyExpired.into())),
+        false => state.cached_outcome(append),
+    });
+    earlier.or(Some(Err(ApplyError::Demoted(demotion))))
 }
 
 impl Attempt {
@@ -243,6 +258,12 @@ impl Resolver {
         {
             self.hold(request, attempt);
             return None;
+        }
+        if let Some(state) = state.filter(|state| state.is_demoted())
+            && attempt.operation.as_append_mut().is_none_or(|append| state.refresh_check(append))
+            && let Some(outcome) = demoted_outcome(&attempt.operation, state)
+        {
+            return Some(self.reply(&attempt, outcome));
         }
         let Some(append) = attempt.operation.as_append_mut().filter(|append| append.needs_check()) else {
             return Some(Step::Propose { request, operation: attempt.operation });

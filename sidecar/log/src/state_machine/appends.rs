@@ -263,8 +263,13 @@ impl SystemState {
 
     /// The earlier response to an append, if its session has appended its entries already. Changes nothing.
     pub fn duplicate_reply(&self, append: &Append) -> Option<Reply> {
+        self.cached_outcome(append)?.ok()
+    }
+
+    /// The earlier response to an append or its rejection, if its session remembers one.
+    pub(crate) fn cached_outcome(&self, append: &Append) -> Option<Result<Reply, ApplyError>> {
         let Identity::Session { session, sequence, .. } = append.identity else { return None };
-        self.sessions.lookup(session, sequence, append.digest()).ok()??.reply(true).ok()
+        Some(self.sessions.lookup(session, sequence, append.digest()).ok()??.reply(true))
     }
 
     fn add_entries(
@@ -273,6 +278,7 @@ impl SystemState {
         fence: Option<Slot>,
         entries: &mut Vec<Entry>,
     ) -> Result<Outcome, ApplyError> {
+        self.check_writable()?;
         let tail = self.last_index;
         // A fence above the newest leadership belongs to a log that was lost, or is invented. It must not
         // admit commands of every leadership until the log reaches that slot.

@@ -84,7 +84,7 @@ impl SystemState {
     }
 
     /// Whether an earlier attempt of a keyed append may have been appended and trimmed.
-    pub(super) fn is_key_expired(&self, append: &Append) -> bool {
+    pub(crate) fn is_key_expired(&self, append: &Append) -> bool {
         let Identity::Key { minted_at, .. } = append.identity else { return false };
         let first_checked =
             append.preconditions.as_ref().and_then(|preconditions| preconditions.first_checked);

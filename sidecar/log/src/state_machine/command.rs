@@ -7,6 +7,7 @@ use super::appends::Append;
 use super::archive::ArchiveOperation;
 use super::checkpoints::Checkpoint;
 use super::consumers::ConsumerOperation;
+use super::demotion::DemotionOperation;
 use super::outcome::{ApplyError, CommandError, Origin, Reply};
 use super::queues::QueueOperation;
 use super::sessions::SessionOperation;
@@ -64,6 +65,8 @@ pub enum Operation {
     ForgetCheckpoint(Index),
     /// Changes the trim hold of the archive.
     Archive(ArchiveOperation),
+    /// Stops or resumes the writes of clients.
+    Demotion(DemotionOperation),
     /// Creates, deletes or works on a queue.
     Queue(Box<QueueOperation>),
     /// Records that the log begins after this snapshot point, whatever holds back a trim: a recovery or a restore has left out
@@ -113,9 +116,29 @@ impl Operation {
             | Operation::SaveCheckpoint(_)
             | Operation::ForgetCheckpoint(_)
             | Operation::Archive(_)
+            | Operation::Demotion(_)
             | Operation::Queue(_)
             | Operation::ForceTrim(_) => Settings::MIN_FORMAT_LEVEL,
             Operation::TestOnly => Settings::TEST_FORMAT_LEVEL,
+        }
+    }
+
+    /// Whether a demoted log rejects this, because its successor would lack a change that a client relies on.
+    pub(crate) fn is_client_write(&self) -> bool {
+        match self {
+            Operation::Append(_)
+            | Operation::FencedAppend { .. }
+            | Operation::Session(SessionOperation::Open | SessionOperation::OpenAs { .. })
+            | Operation::Consumer(_)
+            | Operation::SaveCheckpoint(_)
+            | Operation::Queue(_) => true,
+            Operation::Session(SessionOperation::Close { .. })
+            | Operation::ChangeSettings { .. }
+            | Operation::ForgetCheckpoint(_)
+            | Operation::Archive(_)
+            | Operation::Demotion(_)
+            | Operation::ForceTrim(_)
+            | Operation::TestOnly => false,
         }
     }
 
@@ -125,6 +148,10 @@ impl Operation {
         state: &mut SystemState,
         entries: &mut Vec<Entry>,
     ) -> Result<Reply, ApplyError> {
+        // An append is checked after deduplication.
+        if self.as_append().is_none() && self.is_client_write() {
+            state.check_writable()?;
+        }
         match self {
             Operation::Append(append) => state.append(append, None, entries),
             Operation::FencedAppend { fence, append } => state.append(append, Some(fence), entries),
@@ -133,6 +160,7 @@ impl Operation {
             Operation::SaveCheckpoint(checkpoint) => state.checkpoints.save(checkpoint, &state.context()),
             Operation::ForgetCheckpoint(index) => Ok(state.checkpoints.forget(index)),
             Operation::Archive(operation) => Ok(operation.apply(&mut state.archive)),
+            Operation::Demotion(operation) => state.change_demotion(operation),
             Operation::ChangeSettings { expected_version, settings } => {
                 let changed = state.settings.change(expected_version, settings)?;
                 state.conflicts.resize(changed.conflict_window);
@@ -159,6 +187,7 @@ impl Operation {
             | Operation::ForgetCheckpoint(_)
             | Operation::ForceTrim(_)
             | Operation::TestOnly
+            | Operation::Demotion(_)
             | Operation::Archive(_) => Ok(()),
         }
     }
@@ -190,6 +219,7 @@ impl Operation {
                 w.u64(index.0);
             }
             Operation::Archive(operation) => operation.write(w),
+            Operation::Demotion(operation) => operation.write(w),
             Operation::Queue(operation) => operation.write(w),
             Operation::TestOnly => w.u8(TEST_ONLY),
             Operation::ForceTrim(through) => {
@@ -199,7 +229,7 @@ impl Operation {
         }
     }
 
-    /// Each machine takes the tags of its new operations from its range. Tags from 80 on are free for new machines.
+    /// Each machine takes the tags of its new operations from its range. Tags from 88 on are free for new machines.
     pub(super) fn read(r: &mut Reader) -> Result<Operation, DecodeError> {
         Ok(match r.u8()? {
             APPEND => Operation::Append(Append::read(r)?),
@@ -215,6 +245,7 @@ impl Operation {
             TEST_ONLY if cfg!(debug_assertions) => Operation::TestOnly,
             tag @ 48..56 => Operation::Archive(ArchiveOperation::read(tag, r)?),
             tag @ 56..72 => Operation::Queue(Box::new(QueueOperation::read(tag, r)?)),
+            tag @ 80..88 => Operation::Demotion(DemotionOperation::read(tag, r)?),
             tag => return Err(DecodeError::Unknown { what: "operation", found: tag.into() }),
         })
     }

@@ -14,6 +14,7 @@
 //! | `checkpoints` | the application's checkpoints | [`Checkpoint`](value::Checkpoint) |
 //! | `trimming` | snapshot points | [`Value::SnapshotPoint`], [`Value::Trim`] |
 //! | `archive` | the trim hold | [`ArchiveOperation`](value::ArchiveOperation) |
+//! | `demotion` | whether the log accepts writes | [`DemotionOperation`](value::DemotionOperation) |
 //! | `leaders` | leaderships and fencing epochs | [`Value::LeaderStart`] |
 //! | `chain` | the hash chain | every slot |
 //!
@@ -29,6 +30,7 @@ mod command;
 mod compact;
 mod conflicts;
 mod consumers;
+mod demotion;
 mod keys;
 mod leaders;
 mod outcome;
@@ -43,6 +45,7 @@ pub use chain::Chain;
 pub use checkpoints::Checkpoints;
 pub use conflicts::ConflictWindow;
 pub use consumers::Consumers;
+pub use demotion::{Demotion, DemotionPhase, DemotionRejected, Demotions};
 pub use keys::IndexedKeys;
 pub use leaders::Leaders;
 pub use outcome::{ApplyError, CommandOutcome, Reply};
@@ -58,10 +61,10 @@ use bytes::Bytes;
 use core::time::Duration;
 use queues::Queues;
 use sessions::Sessions;
-use value::{Command, CommandError, Entry, Value};
+use value::{Command, CommandError, DemotionOperation, Entry, Value};
 
 /// Version of the encoding.
-const VERSION: u8 = 2;
+const VERSION: u8 = 3;
 
 /// The state after every slot up to `applied`. Invariant: `last_index` is the number of entries in all
 /// applied batches that were not rejected.
@@ -73,7 +76,8 @@ pub struct SystemState {
     pub last_index: Index,
     /// Payload bytes of all entries.
     pub payload_bytes: u64,
-    /// Log time: each batch advances it, by no more than the clock of the leader that proposed the batch.
+    /// Log time: each batch advances it, by no more than the clock of the leader that proposed the batch. It stands
+    /// still while the log is demoted, because no client can renew a lease or a session then.
     pub log_time: Duration,
     /// The time of the newest entry. Later entries have no earlier time.
     pub entry_time: Time,
@@ -102,6 +106,8 @@ pub struct SystemState {
     pub trimming: Trimming,
     /// The trim hold of the log's archive; `None` if trims do not wait for one.
     pub archive: Option<ArchiveHold>,
+    /// Whether the log accepts writes, and which log takes over if not.
+    pub demotions: Demotions,
     /// The hash chain over the applied slots.
     pub chain: Chain,
 }
@@ -184,6 +190,7 @@ impl SystemState {
             checkpoints: Checkpoints::default(),
             trimming: Trimming::default(),
             archive: None,
+            demotions: Demotions::default(),
             chain: Chain::default(),
         }
     }
@@ -228,6 +235,8 @@ impl SystemState {
             }
             Value::Recovered { members } => {
                 self.recoveries += 1;
+                // The log has a new id, which invalidates every receipt.
+                self.queues.release_leases();
                 Effect::Configuration {
                     operation: [0; 16],
                     result: Ok(self.configurations.recover(slot, members).clone()),
@@ -249,6 +258,25 @@ impl SystemState {
         }
     }
 
+    fn change_demotion(&mut self, operation: DemotionOperation) -> Result<Reply, ApplyError> {
+        let was_demoted = self.is_demoted();
+        self.demotions.apply(operation, self.last_index)?;
+        // A reset is followed by a recovery, which releases the leases.
+        if was_demoted && !self.is_demoted() && operation != DemotionOperation::Reset {
+            self.queues.renew_leases(self.log_time);
+        }
+        Ok(Reply::Demotion { current: self.demotions.current, last_index: self.last_index })
+    }
+
+    /// Whether the log rejects the writes of clients.
+    pub fn is_demoted(&self) -> bool {
+        self.demotions.current.is_some()
+    }
+
+    fn check_writable(&self) -> Result<(), ApplyError> {
+        self.demotions.current.map_or(Ok(()), |demotion| Err(ApplyError::Demoted(demotion)))
+    }
+
     fn add_snapshot_point(&mut self, slot: Slot) -> Effect {
         let (index, payload_bytes, log_time) = (self.last_index, self.payload_bytes, self.log_time);
         if !self.trimming.add(SnapshotPoint { slot, index, payload_bytes, log_time }) {
@@ -268,8 +296,10 @@ impl SystemState {
         if let Some(time) = time {
             self.entry_time = self.entry_time.max(time);
         }
-        // Keep log time within the range that is stored, so that a state and its snapshot never differ.
-        self.log_time = Duration::from_nanos(nanos(self.log_time.saturating_add(advance)));
+        if !self.is_demoted() {
+            // Keep log time within the range that is stored, so that a state and its snapshot never differ.
+            self.log_time = Duration::from_nanos(nanos(self.log_time.saturating_add(advance)));
+        }
         self.sessions.expire(self.log_time, &self.settings.limits);
         self.consumers.expire(self.log_time);
         self.queues.expire(match mutant!(LeaseByWallClock) {
@@ -364,6 +394,7 @@ impl SystemState {
         self.queues.write(&mut w);
         w.bool(self.archive.is_some());
         self.archive.iter().for_each(|hold| hold.write(&mut w));
+        self.demotions.write(&mut w);
         w.finish()
     }
 
@@ -398,6 +429,7 @@ impl SystemState {
             keys: IndexedKeys::read(&mut r)?,
             queues: Queues::read(&mut r)?,
             archive: r.bool()?.then(|| ArchiveHold::read(&mut r)).transpose()?,
+            demotions: Demotions::read(&mut r)?,
         };
         r.end()?;
         // Each state has only one valid encoding: a repeated session would make its tables

@@ -1,5 +1,6 @@
 //! The outcomes of commands, which all machines share: replies, errors, and their part in the chain.
 
+use super::demotion::{Demotion, DemotionRejected};
 use crate::codec::Writer;
 use crate::entry::HeaderError;
 use crate::limits;
@@ -62,6 +63,13 @@ pub enum Reply {
     CheckpointReplaced,
     /// The result of an operation on a queue.
     Queue(QueueReply),
+    /// An operation on the demotion was applied.
+    Demotion {
+        /// The demotion after it; `None` if the log accepts writes.
+        current: Option<Demotion>,
+        /// The last index at that moment.
+        last_index: Index,
+    },
     /// An operation without a result was applied.
     Done,
 }
@@ -176,6 +184,12 @@ pub enum ApplyError {
         limits::QUEUE_ROWS
     )]
     TooManyQueues,
+    /// The log accepts no writes. Nothing is remembered of the command, so a retry may succeed after the demotion has ended.
+    #[error("this log is demoted and accepts no writes, because {}: {}", .0, .0.advice())]
+    Demoted(Demotion),
+    /// The change of the demotion is rejected.
+    #[error(transparent)]
+    DemotionChange(#[from] DemotionRejected),
 }
 
 fn describe_conflict(conflict: Index) -> String {
@@ -333,6 +347,11 @@ pub(super) fn write_for_chain(result: &Result<Reply, ApplyError>, w: &mut Writer
             w.u64(index.0);
         }
         Err(ApplyError::Recheck) => w.u8(10),
+        Ok(Reply::Demotion { current, .. }) => {
+            w.u8(12);
+            w.option(*current, |w, current| current.write(w));
+        }
+        Err(ApplyError::Demoted(_)) => w.u8(13),
         Err(ApplyError::Fenced { epoch }) => {
             w.u8(8);
             // The slot identifies the leadership.
@@ -347,6 +366,7 @@ pub(super) fn write_for_chain(result: &Result<Reply, ApplyError>, w: &mut Writer
             | ApplyError::NoSuchConsumer { .. }
             | ApplyError::NoSuchQueue { .. }
             | ApplyError::QueueExists { .. }
+            | ApplyError::DemotionChange(_)
             | ApplyError::TooManyQueues,
         ) => w.u8(7),
     }

@@ -5,6 +5,7 @@ pub use super::archive::ArchiveOperation;
 pub use super::checkpoints::Checkpoint;
 pub use super::command::{Command, Operation};
 pub use super::consumers::ConsumerOperation;
+pub use super::demotion::DemotionOperation;
 pub use super::outcome::{CommandError, Origin};
 pub use super::preconditions::{Condition, IndexCheck, Preconditions};
 pub use super::sessions::{Identity, SessionOperation};

@@ -3,6 +3,7 @@
 mod archive;
 mod conditions;
 mod consumers;
+mod demotion;
 mod leaders;
 mod model;
 mod queues;
@@ -56,6 +57,11 @@ fn apply(
 fn command(state: &mut SystemState, operation: Operation) -> (Result<Reply, ApplyError>, usize) {
     let (reply, entries) = apply(state, Duration::ZERO, operation);
     (reply, entries.len())
+}
+
+fn recover(state: &mut SystemState) {
+    let members = [(MemberId(100 + state.applied.0), "new".to_owned())].into();
+    state.apply(state.applied.next(), &Value::Recovered { members }.encode()).unwrap();
 }
 
 fn open(state: &mut SystemState) -> SessionId {

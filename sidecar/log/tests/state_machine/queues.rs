@@ -1,4 +1,4 @@
-//! The bounds of queues. The simulator compares their behaviour with a model.
+//! The bounds of queues, and recoveries. The simulator compares their other behaviour with a model.
 
 use super::conditions::{query, run, tagged, trim_all};
 use super::*;
@@ -7,7 +7,11 @@ use synod_log::state_machine::queues::{
     Match, QueueAction, QueueConfig, QueueOperation, QueueReply, Receipt, Scan, Settlement,
 };
 
-fn act(state: &mut SystemState, name: &str, action: QueueAction) -> Result<QueueReply, ApplyError> {
+pub(super) fn act(
+    state: &mut SystemState,
+    name: &str,
+    action: QueueAction,
+) -> Result<QueueReply, ApplyError> {
     match command(state, Operation::Queue(Box::new(QueueOperation { name: name.into(), action }))).0? {
         Reply::Queue(reply) => Ok(reply),
         other => panic!("{other:?}"),
@@ -21,7 +25,7 @@ fn create(state: &mut SystemState, name: &str, tag: &str, quota: u32) -> Result<
 }
 
 /// Claims from a queue of which every entry is a job of `bytes`.
-fn claim(state: &mut SystemState, max: u32, bytes: u32) -> Vec<Receipt> {
+pub(super) fn claim(state: &mut SystemState, max: u32, bytes: u32) -> Vec<Receipt> {
     let matches =
         (1..=state.last_index.0).map(|index| Match { index: Index(index), group: None, bytes }).collect();
     let scan =
@@ -32,7 +36,7 @@ fn claim(state: &mut SystemState, max: u32, bytes: u32) -> Vec<Receipt> {
     }
 }
 
-fn with_jobs(count: usize, quota: u32) -> SystemState {
+pub(super) fn with_jobs(count: usize, quota: u32) -> SystemState {
     let mut state = state(Limits::default());
     (0..count).for_each(|_| drop(run(&mut state, tagged(&["job"])).unwrap()));
     create(&mut state, "jobs", "job", quota).unwrap();
@@ -92,4 +96,27 @@ fn a_receipt_of_a_deleted_queue_is_not_valid_in_its_successor() {
         act(&mut state, "jobs", QueueAction::Settle(old.clone(), Settlement::Ack)),
         Ok(QueueReply::Settled(old))
     );
+}
+
+pub(super) fn attempts(state: &SystemState) -> Vec<u32> {
+    state.queues.all()["jobs"].jobs.rows().values().map(|job| job.attempts).collect()
+}
+
+#[test]
+fn a_recovery_releases_leases_without_using_an_attempt() {
+    let mut state = with_jobs(2, 10);
+    let retry = |delay| Settlement::Retry { delay: Some(Duration::from_secs(delay)), error: String::new() };
+    let first = claim(&mut state, 2, 1);
+    act(&mut state, "jobs", QueueAction::Settle(vec![first[0]], retry(0))).unwrap();
+    act(&mut state, "jobs", QueueAction::Settle(vec![first[1]], retry(60))).unwrap();
+    let old = claim(&mut state, 2, 1);
+    assert_eq!(attempts(&state), [2, 1]);
+    // A restore may write several.
+    (0..2).for_each(|_| recover(&mut state));
+    assert_eq!(attempts(&state), [1, 1]);
+    assert_eq!(SystemState::decode(state.encode()).unwrap(), state);
+    let late = act(&mut state, "jobs", QueueAction::Settle(old.clone(), Settlement::Ack));
+    assert_eq!(late, Ok(QueueReply::Settled(old)));
+    assert_eq!(claim(&mut state, 2, 1).len(), 1, "the delayed job still waits");
+    assert_eq!(attempts(&state), [2, 1]);
 }

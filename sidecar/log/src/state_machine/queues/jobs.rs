@@ -26,7 +26,7 @@ pub struct Job {
     pub group: Option<TermHash>,
     /// See [`Match::bytes`].
     pub bytes: u32,
-    /// Number of deliveries so far.
+    /// Number of deliveries so far, without those that a demotion, restore or recovery interrupted.
     pub attempts: u32,
     /// The token of its only valid receipt, if it has one.
     pub token: Option<u64>,

@@ -60,6 +60,22 @@ impl Queues {
         self.by_name.values_mut().for_each(|queue| queue.expire(now));
     }
 
+    /// Makes the leased jobs available again, without counting their attempts: no worker can settle them any more.
+    pub(super) fn release_leases(&mut self) {
+        for queue in self.by_name.values_mut() {
+            queue.refund_leased_jobs(|job, _| Job { state: JobState::Ready, token: None, ..job });
+        }
+    }
+
+    /// Gives the leased jobs a full lease after a demotion. Their attempts do not count, because their workers may have
+    /// given up on writing the results.
+    pub(super) fn renew_leases(&mut self, now: Duration) {
+        for queue in self.by_name.values_mut() {
+            let renewed = queue::after(now, queue.config.lease);
+            queue.refund_leased_jobs(|job, due| Job { state: JobState::Leased(due.max(renewed)), ..job });
+        }
+    }
+
     pub(super) fn apply(
         &mut self,
         QueueOperation { name, action }: QueueOperation,

@@ -41,7 +41,7 @@ pub struct Queue {
 }
 
 /// The log time `span` after `now`, within the range that is stored.
-fn after(now: Duration, span: Duration) -> Duration {
+pub(super) fn after(now: Duration, span: Duration) -> Duration {
     Duration::from_nanos(nanos(now.saturating_add(span)))
 }
 
@@ -123,6 +123,16 @@ impl Queue {
                     self.dead_letter(index, job, "the lease expired: the worker stopped, or was too slow");
                 }
                 _ => self.jobs.insert(index, Job { state: JobState::Ready, ..job }),
+            }
+        }
+    }
+
+    /// Takes back the current attempt of each leased job, and applies `change`, which also gets the end of the lease.
+    pub(super) fn refund_leased_jobs(&mut self, change: impl Fn(Job, Duration) -> Job) {
+        for (index, job) in self.jobs.rows().clone() {
+            if let JobState::Leased(due) = job.state {
+                self.jobs.remove(index);
+                self.jobs.insert(index, change(Job { attempts: job.attempts.saturating_sub(1), ..job }, due));
             }
         }
     }

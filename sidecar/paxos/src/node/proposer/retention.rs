@@ -163,6 +163,10 @@ fn is_snapshot_point_due(system: &SystemState, volume: u64) -> bool {
 /// How long the log may be without a batch, if anything waits for log time: entries that are retained by age, a consumer
 /// that expires, keys that hold back a trim, or a job's lease or delay.
 fn longest_pause(system: &SystemState) -> Option<Duration> {
+    // Log time stands still, so no batch would end the wait.
+    if system.is_demoted() {
+        return None;
+    }
     let age = system.settings.retention.age.filter(|_| system.last_index != system.trimming.base.index);
     let is_held_by_keys = system.key_trim_limit().is_some_and(|limit| {
         system.trimming.points.iter().any(|point| point.index > limit && exceeds_retention(system, point, 1))
