@@ -16,7 +16,7 @@ impl Reason {
         match self {
             R::Unspecified => Code::Unknown,
             R::NoLeader | R::OutcomeUnknown | R::Stopping | R::Behind | R::NoSource => Code::Unavailable,
-            R::DiskUnavailable | R::NotTransferred | R::Transport => Code::Unavailable,
+            R::DiskUnavailable | R::NotTransferred | R::Transport | R::Demoted => Code::Unavailable,
             R::Deadline | R::Stalled => Code::DeadlineExceeded,
             R::SessionExpired | R::SequenceGap | R::SequenceForgotten => Code::FailedPrecondition,
             R::KeyExpired | R::NotActive | R::Superseded | R::FormatLevel | R::Fenced => {
@@ -27,7 +27,7 @@ impl Reason {
             R::NotLeader | R::OtherCluster | R::OtherLog | R::OtherGenesis | R::NotRenewable => {
                 Code::FailedPrecondition
             }
-            R::ConditionFailed | R::LeaseLost => Code::FailedPrecondition,
+            R::ConditionFailed | R::LeaseLost | R::DemotionConflict => Code::FailedPrecondition,
             R::KeyReused | R::UsedMember | R::QueueExists => Code::AlreadyExists,
             R::TooManySessions | R::TooManyConsumers | R::TooManyQueues => Code::ResourceExhausted,
             R::ChunkTooLarge | R::Backpressure | R::DiskFull | R::EntryTooLarge => Code::ResourceExhausted,

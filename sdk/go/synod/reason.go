@@ -64,6 +64,8 @@ const (
 	ErrUnknownQueue      Reason = "UNKNOWN_QUEUE"
 	ErrQueueExists       Reason = "QUEUE_EXISTS"
 	ErrTooManyQueues     Reason = "TOO_MANY_QUEUES"
+	// ErrDemoted: another log takes over from this one. Writes are retried until their deadline.
+	ErrDemoted Reason = "DEMOTED"
 	// ErrUnauthenticated and ErrPermissionDenied are not retried; a later request may succeed.
 	ErrUnauthenticated  Reason = "UNAUTHENTICATED"
 	ErrPermissionDenied Reason = "PERMISSION_DENIED"

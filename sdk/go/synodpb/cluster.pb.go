@@ -692,6 +692,8 @@ type StatusResponse struct {
 	Disk *Disk `protobuf:"bytes,27,opt,name=disk,proto3" json:"disk,omitempty"`
 	// The `version` of the access file that this member has loaded; empty if it has none.
 	AccessVersion string `protobuf:"bytes,28,opt,name=access_version,json=accessVersion,proto3" json:"access_version,omitempty"`
+	// Whether the log rejects writes with DEMOTED, as far as this member has applied it. It is ready all the same.
+	Demoted       bool `protobuf:"varint,29,opt,name=demoted,proto3" json:"demoted,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -920,6 +922,13 @@ func (x *StatusResponse) GetAccessVersion() string {
 		return x.AccessVersion
 	}
 	return ""
+}
+
+func (x *StatusResponse) GetDemoted() bool {
+	if x != nil {
+		return x.Demoted
+	}
+	return false
 }
 
 // The state of a member's disk.
@@ -2091,7 +2100,7 @@ const file_synod_v1_cluster_proto_rawDesc = "" +
 	"\x04name\x18\x02 \x01(\tR\x04name\x12\x18\n" +
 	"\aversion\x18\x03 \x01(\x04R\aversion\x12\x18\n" +
 	"\aretired\x18\x04 \x01(\bR\aretired\"\x0f\n" +
-	"\rStatusRequest\"\xb5\b\n" +
+	"\rStatusRequest\"\xcf\b\n" +
 	"\x0eStatusResponse\x12\x16\n" +
 	"\x06member\x18\x01 \x01(\x06R\x06member\x12\x12\n" +
 	"\x04name\x18\x02 \x01(\tR\x04name\x12 \n" +
@@ -2123,7 +2132,8 @@ const file_synod_v1_cluster_proto_rawDesc = "" +
 	"\x05lease\x18\x19 \x01(\bR\x05lease\x12*\n" +
 	"\x11reads_under_lease\x18\x1a \x01(\x04R\x0freadsUnderLease\x12\"\n" +
 	"\x04disk\x18\x1b \x01(\v2\x0e.synod.v1.DiskR\x04disk\x12%\n" +
-	"\x0eaccess_version\x18\x1c \x01(\tR\raccessVersionB\t\n" +
+	"\x0eaccess_version\x18\x1c \x01(\tR\raccessVersion\x12\x18\n" +
+	"\ademoted\x18\x1d \x01(\bR\ademotedB\t\n" +
 	"\a_leader\"\xbc\x01\n" +
 	"\x04Disk\x12\x1d\n" +
 	"\n" +

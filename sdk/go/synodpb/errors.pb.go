@@ -180,6 +180,10 @@ const (
 	Reason_REASON_QUEUE_EXISTS Reason = 78
 	// There are too many queues, or their quotas are too large together: delete one, or ask for smaller quotas.
 	Reason_REASON_TOO_MANY_QUEUES Reason = 79
+	// The log accepts no writes, because another one takes over from it: retry during a switchover, and write to the new log after it.
+	Reason_REASON_DEMOTED Reason = 80
+	// The log's demotion is in another phase, or for another successor: `synod demotion status` shows it.
+	Reason_REASON_DEMOTION_CONFLICT Reason = 81
 	// From client libraries only: the request or its response was lost in transit.
 	Reason_REASON_TRANSPORT Reason = 64
 	// From client libraries only: the member sent an entry out of order.
@@ -266,6 +270,8 @@ var (
 		77: "REASON_UNKNOWN_QUEUE",
 		78: "REASON_QUEUE_EXISTS",
 		79: "REASON_TOO_MANY_QUEUES",
+		80: "REASON_DEMOTED",
+		81: "REASON_DEMOTION_CONFLICT",
 		64: "REASON_TRANSPORT",
 		65: "REASON_OUT_OF_ORDER",
 		69: "REASON_CLOSED",
@@ -346,6 +352,8 @@ var (
 		"REASON_UNKNOWN_QUEUE":      77,
 		"REASON_QUEUE_EXISTS":       78,
 		"REASON_TOO_MANY_QUEUES":    79,
+		"REASON_DEMOTED":            80,
+		"REASON_DEMOTION_CONFLICT":  81,
 		"REASON_TRANSPORT":          64,
 		"REASON_OUT_OF_ORDER":       65,
 		"REASON_CLOSED":             69,
@@ -616,7 +624,7 @@ const file_synod_v1_errors_proto_rawDesc = "" +
 	"\v_checkpointB\a\n" +
 	"\x05_nextB\x10\n" +
 	"\x0e_fencing_epochB\v\n" +
-	"\t_conflict*\x8b\x0f\n" +
+	"\t_conflict*\xbd\x0f\n" +
 	"\x06Reason\x12\x16\n" +
 	"\x12REASON_UNSPECIFIED\x10\x00\x12\x14\n" +
 	"\x10REASON_NO_LEADER\x10\x01\x12\x1a\n" +
@@ -694,7 +702,9 @@ const file_synod_v1_errors_proto_rawDesc = "" +
 	"\x11REASON_LEASE_LOST\x10L\x12\x18\n" +
 	"\x14REASON_UNKNOWN_QUEUE\x10M\x12\x17\n" +
 	"\x13REASON_QUEUE_EXISTS\x10N\x12\x1a\n" +
-	"\x16REASON_TOO_MANY_QUEUES\x10O\x12\x14\n" +
+	"\x16REASON_TOO_MANY_QUEUES\x10O\x12\x12\n" +
+	"\x0eREASON_DEMOTED\x10P\x12\x1c\n" +
+	"\x18REASON_DEMOTION_CONFLICT\x10Q\x12\x14\n" +
 	"\x10REASON_TRANSPORT\x10@\x12\x17\n" +
 	"\x13REASON_OUT_OF_ORDER\x10A\x12\x11\n" +
 	"\rREASON_CLOSED\x10E*Q\n" +

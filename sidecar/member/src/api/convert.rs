@@ -147,6 +147,7 @@ pub(super) fn status_to_proto(
         reads_under_lease: status.reads_under_lease,
         disk: Some(disk_to_proto(shared.space(), status.disk_hangs)),
         access_version: shared.access().version(),
+        demoted: shared.handle().summary().demotion.is_some(),
     }
 }
 

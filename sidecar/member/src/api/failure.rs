@@ -25,6 +25,8 @@ pub(super) type Result<T, E = Box<Failure>> = std::result::Result<T, E>;
 const NO_LEADER_RETRY_HINT: Duration = Duration::from_millis(50);
 /// Retry hint for an append that failed when the next leader took over: that leader accepts calls already.
 const NEW_LEADER_RETRY_HINT: Duration = Duration::from_millis(5);
+/// Retry hint while the log is demoted.
+const DEMOTED_RETRY_HINT: Duration = Duration::from_millis(250);
 /// Retry hint when too much is waiting.
 pub(super) const BACKPRESSURE_RETRY_HINT: Duration = Duration::from_millis(20);
 
@@ -49,6 +51,12 @@ pub(super) fn ensure_active(shared: &Shared) -> Result<()> {
     let handle = shared.handle();
     let summary = handle.summary();
     summary.inactive_reason().map_or(Ok(()), |why| Err(not_active(&summary.state, why).into()))
+}
+
+/// Fails if the log is demoted. For requests that wait or transfer data before they propose anything.
+pub(super) fn ensure_writable(shared: &Shared) -> Result<()> {
+    let demotion = shared.handle().summary().demotion;
+    demotion.map_or(Ok(()), |demotion| Err(state_error(&ApplyError::Demoted(demotion)).into()))
 }
 
 /// The status for what a listener rejects before the service sees it, in the same form as the service's errors.
@@ -167,6 +175,8 @@ fn state_error(error: &ApplyError) -> Failure {
         ApplyError::NoSuchQueue { .. } => with_reason(Reason::UnknownQueue),
         ApplyError::QueueExists { .. } => with_reason(Reason::QueueExists),
         ApplyError::TooManyQueues => with_reason(Reason::TooManyQueues),
+        ApplyError::Demoted(_) => with_reason(Reason::Demoted).retry_after(DEMOTED_RETRY_HINT),
+        ApplyError::DemotionChange(_) => with_reason(Reason::DemotionConflict),
         // These have rejections of their own.
         ApplyError::Fenced { .. }
         | ApplyError::Identity(_)

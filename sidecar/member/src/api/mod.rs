@@ -6,6 +6,7 @@ pub mod admin;
 pub(crate) mod backup;
 pub(crate) mod client_port;
 mod convert;
+mod demotion;
 pub mod entry_json;
 pub mod failure;
 pub(crate) mod grpc;

@@ -178,6 +178,8 @@ pub struct Status {
     pub disk: Option<Disk>,
     #[serde(skip_serializing_if = "String::is_empty")]
     pub access_version: String,
+    /// Whether the log rejects writes with `DEMOTED`.
+    pub demoted: bool,
     pub version: String,
 }
 
@@ -253,6 +255,7 @@ impl From<&v1::StatusResponse> for Status {
             reads_under_lease: wire.reads_under_lease,
             disk: wire.disk.as_ref().map(Disk::from),
             access_version: wire.access_version.clone(),
+            demoted: wire.demoted,
             version: wire.version.clone(),
         }
     }

@@ -87,6 +87,8 @@ class Reason(int, metaclass=_enum_type_wrapper.EnumTypeWrapper):
     REASON_UNKNOWN_QUEUE: _ClassVar[Reason]
     REASON_QUEUE_EXISTS: _ClassVar[Reason]
     REASON_TOO_MANY_QUEUES: _ClassVar[Reason]
+    REASON_DEMOTED: _ClassVar[Reason]
+    REASON_DEMOTION_CONFLICT: _ClassVar[Reason]
     REASON_TRANSPORT: _ClassVar[Reason]
     REASON_OUT_OF_ORDER: _ClassVar[Reason]
     REASON_CLOSED: _ClassVar[Reason]
@@ -171,6 +173,8 @@ REASON_LEASE_LOST: Reason
 REASON_UNKNOWN_QUEUE: Reason
 REASON_QUEUE_EXISTS: Reason
 REASON_TOO_MANY_QUEUES: Reason
+REASON_DEMOTED: Reason
+REASON_DEMOTION_CONFLICT: Reason
 REASON_TRANSPORT: Reason
 REASON_OUT_OF_ORDER: Reason
 REASON_CLOSED: Reason

@@ -32,6 +32,7 @@ impl Service {
         context: &RequestContext,
         begin: SaveBegin,
     ) -> Result<(Upload, Option<Permit>)> {
+        failure::ensure_writable(&self.shared)?;
         let permit = context.grant().map(|grant| self.remote_uploads.try_acquire(Some(grant))).transpose();
         let permit = permit.map_err(|limit| {
             let message =

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 use synod_log::Settings;
 use synod_log::configuration::Configuration;
-use synod_log::state_machine::ArchiveHold;
+use synod_log::state_machine::{ArchiveHold, Demotion};
 use synod_log::value::Checkpoint;
 use synod_paxos::space::DiskFull;
 use synod_paxos::status::{MemberState, Role};
@@ -53,6 +53,8 @@ pub struct StatusSummary {
     pub no_room: Option<DiskFull>,
     /// The trim hold of the archive, if there is one.
     pub archive: Option<ArchiveHold>,
+    /// Why the log accepts no writes; `None` if it does.
+    pub demotion: Option<Demotion>,
 }
 
 impl StatusSummary {
@@ -71,6 +73,7 @@ impl StatusSummary {
             readable_level: node.readable_level(),
             no_room: node.disk_full(),
             archive: system.and_then(|system| system.archive),
+            demotion: system.and_then(|system| system.demotions.current),
         }
     }
 

@@ -2,7 +2,7 @@
 
 use super::status::QueueState;
 use super::{config, execute, read_entries, unknown_queue};
-use crate::api::failure::{self, Result, ensure_active};
+use crate::api::failure::{self, Result, ensure_active, ensure_writable};
 use crate::api::service::read::{consistency, filter};
 use crate::api::service::{RequestContext, Service};
 use crate::api::{convert, log_id, receipts};
@@ -218,8 +218,10 @@ impl Claim<'_> {
     /// Waits for `change`, or until the claim stops waiting. Fails if the client must go to another member.
     async fn wait_for(&self, change: impl Future) -> Result<()> {
         let drained = OptionFuture::from(self.context.remote.as_ref().map(|remote| remote.drained()));
+        let mut summary = self.handle.watch_summary();
         tokio::select! {
             _ = change => {}
+            true = async { summary.wait_for(|summary| summary.demotion.is_some()).await.is_ok() } => {}
             () = tokio::time::sleep_until(self.wait_until) => {}
             Some(why) = drained => return Err(why.into()),
             () = self.shared.stopped() => return Err(failure::stopping().into()),
@@ -227,7 +229,8 @@ impl Claim<'_> {
         }
         // The grant may have changed meanwhile, and the client port watches only the permission `consume`.
         self.context.check_queue_and_read(self.name)?;
-        ensure_active(self.shared)
+        ensure_active(self.shared)?;
+        ensure_writable(self.shared)
     }
 
     async fn respond(&self, leases: &[Lease], lease: Duration) -> Result<ClaimResponse> {
@@ -256,6 +259,7 @@ impl Service {
             ));
         }
         ensure_active(&self.shared)?;
+        ensure_writable(&self.shared)?;
         let _permit =
             if wait.is_zero() { self.read_permit(context)? } else { self.subscriber_permit(context)? };
         let log = self.shared.cluster().ok_or_else(|| log_id::no_log_failure(&self.shared))?;
