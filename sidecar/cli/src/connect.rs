@@ -182,7 +182,7 @@ pub(super) struct DataDir {
 }
 
 impl DataDir {
-    fn channel(&self) -> anyhow::Result<Channel> {
+    pub(super) fn channel(&self) -> anyhow::Result<Channel> {
         Ok(channel(&self.data_dir.join(ADMIN_SOCKET))?)
     }
 

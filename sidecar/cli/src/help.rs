@@ -12,7 +12,7 @@ const GROUPS: [(&str, &[&str]); 7] = [
     ("Manage application state", &["consumers", "queue", "checkpoint"]),
     ("Monitor", &["status", "members", "cluster-history", "role", "ui"]),
     ("Administer", &["admin", "wait", "probe", "prestop", "completion"]),
-    ("Back up and recover", &["backup", "restore", "recover"]),
+    ("Back up and recover", &["backup", "restore", "demotion", "recover"]),
     ("Read a stopped member's disk", &["inspect", "fsck", "export"]),
 ];
 

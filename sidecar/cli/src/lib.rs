@@ -8,6 +8,7 @@ mod checkpoints;
 mod child;
 mod connect;
 mod consumers;
+mod demotion;
 mod dev;
 mod entries;
 mod failure;
@@ -109,6 +110,9 @@ enum Command {
     Backup(backup::Command),
     /// Create a new cluster of one member from an archive: at its end, at an index, or at a time.
     Restore(backup::RestoreOptions),
+    /// Stop or resume the writes to this log, so that another one can take over.
+    #[command(subcommand)]
+    Demotion(demotion::Command),
     /// Recover from the permanent loss of a quorum.
     ///
     /// Shows what would be kept and lost, then creates a new
@@ -235,6 +239,7 @@ async fn dispatch(command: Command) -> anyhow::Result<()> {
         Command::Export(options) => offline::export(&options),
         Command::Backup(command) => backup::run(command).await,
         Command::Restore(options) => backup::restore(options).await,
+        Command::Demotion(command) => demotion::run(command).await,
         Command::Recover(options) => recover::recover(&options),
         Command::Admin(command) => admin::run(command).await,
         Command::Completion { shell } => {

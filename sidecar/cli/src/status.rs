@@ -58,6 +58,9 @@ pub(super) async fn status(options: Options) -> anyhow::Result<()> {
     row("Member", format!("{} ({})", status.member, status.name));
     let ready = if status.ready { "ready".to_owned() } else { format!("not ready: {}", status.reason) };
     row("State", format!("{}, {ready}", status.state));
+    if status.demoted {
+        row("Writes", "rejected: the log is demoted; see `synod demotion status`".to_owned());
+    }
     row("Role", status.role.to_owned());
     let leader = match (&status.leader, &status.leader_name) {
         (Some(id), Some(name)) => format!("{id} ({name})"),
