@@ -1,6 +1,7 @@
-//! The HTTP client of object_store: hyper with rustls, timeouts, and error responses without secrets.
+//! The HTTP client of object_store: hyper with rustls, timeouts, checked listings, and error responses without secrets.
 
 use crate::error::{Error, Result};
+use crate::list_response::ListRequest;
 use http_body_util::BodyExt;
 use hyper_rustls::{HttpsConnector, HttpsConnectorBuilder};
 use hyper_util::client::legacy::{Client, connect};
@@ -92,6 +93,7 @@ fn summarize_error(body: &[u8]) -> String {
 #[async_trait::async_trait]
 impl HttpService for Connector {
     async fn call(&self, request: HttpRequest) -> std::result::Result<HttpResponse, HttpError> {
+        let listing = request.uri().query().and_then(ListRequest::parse);
         let timed_out = |_| failure(HttpErrorKind::Timeout, &io::Error::other("the server does not respond"));
         let timeout =
             IDLE_TIMEOUT + Duration::from_secs(request.body().content_length() as u64 / MIN_UPLOAD_RATE);
@@ -108,7 +110,13 @@ impl HttpService for Connector {
                 return Err(failure(HttpErrorKind::Decode, &io::Error::other("the response is too large")));
             }
         }
-        let body = if parts.status.is_success() { bytes.into() } else { summarize_error(&bytes).into() };
+        let body = match listing {
+            _ if !parts.status.is_success() => summarize_error(&bytes).into(),
+            Some(listing) => {
+                listing.check(&bytes).map_err(|error| failure(HttpErrorKind::Decode, &error))?.into()
+            }
+            None => bytes.into(),
+        };
         Ok(http::Response::from_parts(parts, body))
     }
 }

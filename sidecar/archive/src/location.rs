@@ -1,13 +1,13 @@
 //! Where archives are, and the files that give access to them.
 
+use crate::directory::Directory;
 use crate::error::{Error, Result};
 use crate::http_client::Connector;
 use crate::keys::Keys;
 use crate::store::Repository;
-use object_store::aws::{AmazonS3Builder, AmazonS3ConfigKey};
+use object_store::aws::{AmazonS3Builder, AmazonS3ConfigKey, Checksum};
 use object_store::azure::MicrosoftAzureBuilder;
 use object_store::gcp::GoogleCloudStorageBuilder;
-use object_store::local::LocalFileSystem;
 use object_store::path::Path as ObjectPath;
 use object_store::{ObjectStore, RetryConfig};
 use std::collections::BTreeMap;
@@ -49,6 +49,14 @@ pub struct Location {
     pub credentials_dir: Option<PathBuf>,
     /// A directory of keys, as [`Keys::parse`] reads them; `None`: no encryption.
     pub keys_dir: Option<PathBuf>,
+    /// S3: whether to address the bucket as `BUCKET.HOST` instead of `HOST/BUCKET`.
+    #[serde(default)]
+    pub virtual_hosted: bool,
+    /// S3: the KMS key for server-side encryption (SSE-KMS); `None`: the bucket's default.
+    pub kms_key_id: Option<String>,
+    /// S3: whether to omit the checksum header of uploads, which a bucket with Object Lock requires.
+    #[serde(default)]
+    pub disable_checksums: bool,
 }
 
 /// The contents of a location's files.
@@ -118,6 +126,7 @@ impl Location {
             format!("{}/{}", self.url.trim_end_matches('/'), self.name).trim_end_matches('/').to_owned();
         repository.redactions =
             secrets.credentials.values().filter(|value| value.len() >= 8).cloned().collect();
+        repository.endpoint.clone_from(&self.endpoint);
         repository.fingerprint = secrets.fingerprint();
         Ok(repository)
     }
@@ -148,10 +157,16 @@ impl Location {
     /// Returns the store, and the path within it.
     fn connect(&self, secrets: &Secrets) -> Result<(Arc<dyn ObjectStore>, String)> {
         let (scheme, rest) = self.url.split_once("://").unwrap_or(("file", &self.url));
+        if scheme != "s3" && (self.virtual_hosted || self.kms_key_id.is_some() || self.disable_checksums) {
+            return Err(Error::config(
+                "url",
+                "virtual-hosted addressing, a KMS key and disabled checksums need s3://",
+            ));
+        }
         if scheme == "file" {
             self.check_directory(rest)?;
             let path = std::path::absolute(rest).map_err(|error| Error::config("url", error))?;
-            return Ok((Arc::new(LocalFileSystem::new().with_fsync(true)), resolve_dots(&path)));
+            return Ok((Arc::new(Directory::new()), resolve_dots(&path)));
         }
         let (bucket, path) = rest.split_once('/').unwrap_or((rest, ""));
         let is_name = |byte: u8| byte.is_ascii_alphanumeric() || b"-._".contains(&byte);
@@ -180,14 +195,7 @@ impl Location {
         let invalid =
             |_| Error::config("credentials", format!("they are incomplete or malformed for {scheme}://"));
         let store: Arc<dyn ObjectStore> = match scheme {
-            "s3" => {
-                let builder =
-                    builder!(AmazonS3Builder).with_bucket_name(bucket).with_disable_bulk_delete(true);
-                let builder = self.endpoint.iter().fold(builder, AmazonS3Builder::with_endpoint);
-                let builder = self.region.iter().fold(builder, AmazonS3Builder::with_region);
-                check_s3(&builder)?;
-                Arc::new(builder.build().map_err(invalid)?)
-            }
+            "s3" => Arc::new(self.configure_s3(builder!(AmazonS3Builder), bucket)?.build().map_err(invalid)?),
             "gs" if self.endpoint.is_some() => {
                 return Err(Error::config("endpoint", "gs:// takes none; use s3:// for a compatible server"));
             }
@@ -205,6 +213,44 @@ impl Location {
         };
         Ok((store, path.to_owned()))
     }
+
+    fn configure_s3(&self, builder: AmazonS3Builder, bucket: &str) -> Result<AmazonS3Builder> {
+        let mut builder = builder.with_bucket_name(bucket).with_disable_bulk_delete(true);
+        builder = self.endpoint.iter().fold(builder, AmazonS3Builder::with_endpoint);
+        builder = self.region.iter().fold(builder, AmazonS3Builder::with_region);
+        check_s3(&builder)?;
+        if !self.disable_checksums {
+            builder = builder.with_checksum_algorithm(Checksum::SHA256);
+        }
+        if let Some(key) = &self.kms_key_id {
+            if key.is_empty() || !key.bytes().all(|byte| byte.is_ascii_graphic()) {
+                return Err(Error::config("kmsKeyId", "give the id, alias or ARN of a KMS key"));
+            }
+            builder = builder.with_sse_kms_encryption(key);
+        }
+        if self.virtual_hosted {
+            // The library adds the bucket only to the host names of AWS, and panics if the result is invalid.
+            virtual_host("https://s3.amazonaws.com", bucket)?;
+            builder = builder.with_virtual_hosted_style_request(true);
+            for key in [AmazonS3ConfigKey::Endpoint, AmazonS3ConfigKey::S3Endpoint] {
+                if let Some(endpoint) = builder.get_config_value(&key) {
+                    builder = builder.with_config(key, virtual_host(&endpoint, bucket)?);
+                }
+            }
+        }
+        Ok(builder)
+    }
+}
+
+/// The endpoint with the bucket before its host name.
+fn virtual_host(endpoint: &str, bucket: &str) -> Result<String> {
+    let hosted = endpoint.trim_end_matches('/').replacen("://", &format!("://{bucket}."), 1);
+    check_endpoint(&hosted).map(|()| hosted).map_err(|_| {
+        Error::config(
+            "endpoint",
+            "with virtual-hosted addressing, BUCKET.HOST must be a DNS name: use no IP address",
+        )
+    })
 }
 
 /// Rejects an endpoint that object_store would panic on when it signs a request, which would end the member.
@@ -257,4 +303,36 @@ fn resolve_dots(path: &Path) -> String {
         .ancestors()
         .find_map(|ancestor| Some(ancestor.canonicalize().ok()?.join(path.strip_prefix(ancestor).ok()?)));
     resolved.as_deref().unwrap_or(path).to_string_lossy().into_owned()
+}
+
+#[cfg(test)]
+mod tests {
+    #![allow(clippy::unwrap_used)]
+    use super::*;
+
+    #[test]
+    fn virtual_hosted_addressing_puts_the_bucket_before_the_host() {
+        let configure = |endpoint: &str| {
+            let location =
+                Location { endpoint: Some(endpoint.to_owned()), virtual_hosted: true, ..Location::default() };
+            location.configure_s3(AmazonS3Builder::new(), "backups")
+        };
+        let builder = configure("https://s3.example.com:9000/").unwrap();
+        let value = |key| builder.get_config_value(&key).unwrap();
+        assert_eq!(value(AmazonS3ConfigKey::Endpoint), "https://backups.s3.example.com:9000");
+        assert_eq!(value(AmazonS3ConfigKey::VirtualHostedStyleRequest), "true");
+        for address in ["http://127.0.0.1:9000", "http://[::1]:9000"] {
+            assert_eq!(configure(address).unwrap_err().field(), "endpoint");
+        }
+    }
+
+    #[test]
+    fn a_kms_key_is_never_ignored() {
+        for (url, key, field) in
+            [("/backups", "key", "url"), ("gs://b", "key", "url"), ("s3://b", "a\nb", "kmsKeyId")]
+        {
+            let location = Location { url: url.into(), kms_key_id: Some(key.into()), ..Location::default() };
+            assert_eq!(location.open().unwrap_err().field(), field);
+        }
+    }
 }

@@ -1,5 +1,6 @@
 //! The options that give access to an archive, and those that turn on a member's backup.
 
+use crate::logging::{LogFormat, start_logging};
 use clap::Args;
 use std::ffi::OsString;
 use std::path::PathBuf;
@@ -27,6 +28,15 @@ pub(crate) struct StoreOptions {
     /// A directory with a file for each encryption key, as `openssl rand -hex 32` prints one. Default: no encryption.
     #[arg(long, env = "SYNOD_BACKUP_KEYS_DIR", value_name = "DIR")]
     backup_keys_dir: Option<PathBuf>,
+    /// Address an S3 bucket as BUCKET.HOST instead of HOST/BUCKET.
+    #[arg(long, env = "SYNOD_BACKUP_VIRTUAL_HOSTED")]
+    backup_virtual_hosted: bool,
+    /// The KMS key with which S3 encrypts uploads (SSE-KMS). Default: the bucket's setting.
+    #[arg(long, env = "SYNOD_BACKUP_KMS_KEY_ID", value_name = "ID")]
+    backup_kms_key_id: Option<String>,
+    /// Upload to S3 without a checksum header, for a server that rejects it.
+    #[arg(long, env = "SYNOD_BACKUP_DISABLE_CHECKSUMS")]
+    backup_disable_checksums: bool,
 }
 
 impl StoreOptions {
@@ -39,10 +49,15 @@ impl StoreOptions {
             ca_file: self.backup_ca_file.clone(),
             credentials_dir: self.backup_credentials_dir.clone(),
             keys_dir: self.backup_keys_dir.clone(),
+            virtual_hosted: self.backup_virtual_hosted,
+            kms_key_id: self.backup_kms_key_id.clone(),
+            disable_checksums: self.backup_disable_checksums,
         }
     }
 
     pub(super) fn open(&self, url: &str) -> synod_archive::Result<Repository> {
+        // Shows the warnings about foreign objects. It fails only if logging has started already.
+        drop(start_logging(LogFormat::Text, "synod_archive=warn"));
         self.location(url).open()
     }
 }
@@ -108,6 +123,9 @@ impl BackupOptions {
             ("_CA_FILE", path(&self.store.backup_ca_file)),
             ("_CREDENTIALS_DIR", path(&self.store.backup_credentials_dir)),
             ("_KEYS_DIR", path(&self.store.backup_keys_dir)),
+            ("_VIRTUAL_HOSTED", self.store.backup_virtual_hosted.then(|| "true".into())),
+            ("_KMS_KEY_ID", text(&self.store.backup_kms_key_id)),
+            ("_DISABLE_CHECKSUMS", self.store.backup_disable_checksums.then(|| "true".into())),
         ];
         variables.into_iter().filter_map(|(suffix, value)| Some((format!("SYNOD_BACKUP{suffix}"), value?)))
     }

@@ -142,6 +142,12 @@ async fn gofakes3_holds_a_backup() {
     let (process, dir) = (command.spawn().unwrap(), tempfile::tempdir().unwrap());
     let server = Server { process, endpoint: format!("http://{address}"), dir };
     until("gofakes3 listens", || tokio::net::TcpStream::connect(address)).await;
+    // Foreign keys, which are no valid paths for the client library.
+    for key in ["/notes.txt", "tab%09.txt"] {
+        let mut stream = std::net::TcpStream::connect(address).unwrap();
+        write!(stream, "PUT /backups/synod/prod/shop/{key} HTTP/1.0\r\nContent-Length: 1\r\n\r\nx").unwrap();
+        assert!(std::io::read_to_string(stream).unwrap().contains("200 OK"));
+    }
     back_up_and_restore(&server, None).await;
 }
 
