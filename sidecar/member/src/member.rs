@@ -445,6 +445,8 @@ impl Member {
         self.tasks.push(tokio::spawn(dialer.run().in_current_span()));
         self.shared.space().refresh();
         self.tasks.push(tokio::spawn(disk_space::watch(self.shared.clone()).in_current_span()));
+        let drafts = disk_space::remove_obsolete_drafts(self.shared.clone(), self.config.data_dir.clone());
+        self.tasks.push(tokio::spawn(drafts.in_current_span()));
     }
 
     /// The running core.

@@ -51,7 +51,8 @@ pub use load::Rows;
 pub use offline::create::{check_empty, create, create_on};
 pub use offline::draft::{Destination, Draft, Survivors};
 pub use offline::replace::{
-    discard_draft, draft, finish_replacement, former_logs, install_draft, move_aside, replace_with_draft,
+    discard_draft, draft, finish_replacement, former_logs, install_draft, is_draft_resumable, move_aside,
+    replace_with_draft,
 };
 pub use offline::{CheckReport, Offline, SegmentFile};
 pub use open::{Opened, open, open_member, open_on, open_with};

@@ -349,6 +349,7 @@ fn assemble_opened(
         known_through: state.applied,
         indexed_through: state.applied,
         roll_early: false,
+        may_roll: true,
         request_at: 0,
         wal: wal.map(|(key, moved)| WalPosition { key, moved }),
         written: state.written,

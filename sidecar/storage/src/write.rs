@@ -11,6 +11,7 @@ use crate::wal_position::WalPosition;
 use crate::{Options, StorageError};
 use redb::{ReadableDatabase, ReadableTable, WriteTransaction};
 use std::sync::Arc;
+use synod_log::SystemState;
 use synod_paxos::{Slot, Storage, Write, WriteCounter};
 
 /// Divisor of the minimum segment size. If the part of an old segment that is not trimmed is no larger than
@@ -39,6 +40,8 @@ pub(crate) struct RedbStorage {
     pub(crate) indexed_through: Slot,
     /// Whether to start the next segment early, because most of the current one is trimmed.
     pub(crate) roll_early: bool,
+    /// Whether a commit may start the next segment. Only the current one can be truncated.
+    pub(crate) may_roll: bool,
     /// Size of the current segment, in bytes, at which the next one is requested again.
     pub(crate) request_at: u64,
     /// The WAL in front of the database, as the next commit records it.
@@ -110,7 +113,7 @@ impl RedbStorage {
         if self.current.file_state.is_damaged() {
             return self.worker.take_next_blocking(self.current.number + 1).map(Some);
         }
-        if !self.roll_early && self.size() < self.target_size() {
+        if !self.may_roll || !self.roll_early && self.size() < self.target_size() {
             return Ok(None);
         }
         Ok(self.worker.take_next())
@@ -206,6 +209,24 @@ impl RedbStorage {
             }
         }
         Ok(())
+    }
+
+    /// Removes the rows, extents and snapshots after `state`, and closes the database. Only for a draft: a member must
+    /// never forget a vote.
+    pub(crate) fn truncate(mut self, state: &SystemState) -> Result<(), StorageError> {
+        let next = state.applied.next().0;
+        if self.manifest.older.iter().any(|older| older.slots.last >= next) {
+            return Err(StorageError::damaged("the draft", "a closed segment has rows after its state"));
+        }
+        let transaction = begin(&self.current.database)?;
+        transaction.open_table(ROWS)?.retain_in(next.., |_, _| false)?;
+        transaction.open_table(SKIPPED)?.retain_in(next.., |_, _| false)?;
+        transaction.open_table(SNAPSHOTS)?.retain_in(next.., |_, _| false)?;
+        transaction.open_table(EXTENTS)?.retain_in(state.last_index.next().0.., |_, _| false)?;
+        self.manifest.snapshots.retain(|slot, _| *slot < next);
+        let closed = self.worker.closed_through(self.current.number);
+        self.manifest.list(&mut transaction.open_table(META)?, closed)?;
+        Ok(transaction.commit()?)
     }
 
     fn note_wal(&self, meta: &mut Meta<'_>) -> Result<(), StorageError> {

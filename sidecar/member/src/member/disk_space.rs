@@ -10,7 +10,8 @@ use crate::net::tls::Tls;
 use crate::replica::shared::Shared;
 use crate::runtime::blocking::run_blocking;
 use crate::runtime::space::{self, Space, SpaceLevel};
-use crate::storage::{Opened, StorageError, inodes};
+use crate::storage::{self, Opened, StorageError, inodes};
+use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::Instant;
@@ -111,6 +112,23 @@ async fn check_space(space: &Space) {
         let space = space.clone();
         if let Err(error) = run_blocking(move || space.remove_former_log()).await {
             tracing::warn!(%error, "the log of a former member cannot be removed");
+        }
+    }
+}
+
+/// Removes the draft of an unfinished restore whenever the member belongs to a cluster, because it cannot resume it then.
+pub(super) async fn remove_obsolete_drafts(shared: Arc<Shared>, dir: PathBuf) {
+    let mut identity = shared.identity();
+    identity.mark_changed();
+    while identity.changed().await.is_ok() {
+        if identity.borrow_and_update().cluster.is_none() {
+            continue;
+        }
+        let dir = dir.clone();
+        // The draft of a recovery is never resumable.
+        let remove = move || storage::is_draft_resumable(&dir).then(|| storage::discard_draft(&dir));
+        if let Some(Err(error)) = run_blocking(remove).await {
+            tracing::warn!(%error, "an unfinished log cannot be removed: the next start tries again");
         }
     }
 }

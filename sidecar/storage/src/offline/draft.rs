@@ -1,11 +1,16 @@
 //! Streams the log of a new cluster into a draft (see `replace`), for a restore or a recovery. Memory does not depend on
 //! the size of the log, neither here nor at the first start, since the state and the index extents are written, too.
+//!
+//! A restore can continue its draft in another process, from the last [`Draft::persist`]. What is written after that
+//! stays in the newest segment, and trims wait for the next one, so that [`Draft::resume`] can undo it.
 
 use crate::files::{DIRECTORY, Directory, explain_io_error};
 use crate::load::Rows;
 use crate::offline::create::MAX_TRANSACTION_BYTES;
-use crate::offline::replace::{DRAFT_DIRECTORY, discard_draft};
+use crate::offline::replace::{DRAFT_DIRECTORY, discard_draft, is_draft_resumable, set_draft_resumable};
 use crate::open::open_store;
+use crate::read::LogReader;
+use crate::scrub::ScrubPosition;
 use crate::segment::contents::IndexExtent;
 use crate::view::View;
 use crate::write::RedbStorage;
@@ -20,14 +25,20 @@ use synod_log::{Genesis, SystemState};
 use synod_paxos::recovery::{self, Plan, RecoveryError, RecoveryOptions, RowStream};
 use synod_paxos::{Ballot, ClusterId, DurableState, MemberId, Row, Slot, Storage, Write, WriteCounter, row};
 
+#[cfg(test)]
+mod tests;
+
 /// Maximum number of writes in one transaction.
 const MAX_TRANSACTION_WRITES: usize = 8_192;
+/// Size of the newest segment, in bytes, above which a draft gives up being resumable, so that it can be trimmed.
+const MAX_UNDO_BYTES: u64 = if cfg!(test) { 8 << 20 } else { 256 << 20 };
 /// Bytes of rows that are read from a survivor's disk at once.
 const READ_BYTES: usize = 1 << 20;
 
 /// The log of a new cluster while it is written.
 #[derive(Debug)]
 pub struct Draft {
+    dir: PathBuf,
     storage: RedbStorage,
     cluster: ClusterId,
     /// The next transaction, and the size of its values in bytes.
@@ -35,6 +46,17 @@ pub struct Draft {
     bytes: usize,
     extents: Vec<IndexExtent>,
     trim_through: Slot,
+    /// The slot at which the draft can be resumed, if it can.
+    persisted: Option<Slot>,
+}
+
+fn open_draft(dir: &Path, cluster: ClusterId) -> Result<(DurableState, RedbStorage), StorageError> {
+    open_store(
+        Arc::new(Directory::open(&Draft::directory(dir))?),
+        Some(cluster),
+        Options::default(),
+        Rows::None,
+    )
 }
 
 impl Draft {
@@ -53,22 +75,91 @@ impl Draft {
         genesis: &Genesis,
         state: &SystemState,
     ) -> Result<Draft, StorageError> {
-        let draft = Draft::directory(dir);
-        match std::fs::remove_dir_all(draft.join(DIRECTORY)) {
+        set_draft_resumable(dir, false)?;
+        match std::fs::remove_dir_all(Draft::directory(dir).join(DIRECTORY)) {
             Err(error) if error.kind() != std::io::ErrorKind::NotFound => {
                 return Err(explain_io_error(dir, error));
             }
             _ => {}
         }
-        let (_, storage) =
-            open_store(Arc::new(Directory::open(&draft)?), None, Options::default(), Rows::None)?;
+        let (_, storage) = open_draft(dir, cluster)?;
         let trim_through = state.applied;
         let install =
             (trim_through > Slot(0)).then(|| Write::Install { slot: trim_through, state: state.encode() });
         let writes =
             install.into_iter().chain([Write::Genesis(Genesis { cluster, ..genesis.clone() })]).collect();
-        let mut draft = Draft { storage, cluster, writes, bytes: 0, extents: Vec::new(), trim_through };
+        let mut draft = Draft { writes, ..Draft::new(dir, storage, cluster, trim_through) };
         draft.commit(state).map(|()| draft)
+    }
+
+    fn new(dir: &Path, storage: RedbStorage, cluster: ClusterId, trim_through: Slot) -> Draft {
+        let (writes, extents) = (Vec::new(), Vec::new());
+        Draft {
+            dir: dir.to_owned(),
+            storage,
+            cluster,
+            writes,
+            bytes: 0,
+            extents,
+            trim_through,
+            persisted: None,
+        }
+    }
+
+    /// Reopens the draft in `dir` as it was at its last [`Draft::persist`], and returns it with that state; `None` if there
+    /// is no such draft. Reads all of it, since the new cluster will have no peer to repair it from.
+    ///
+    /// # Errors
+    /// Returns an error if the draft is damaged, or is not that of `cluster`.
+    pub fn resume(dir: &Path, cluster: ClusterId) -> Result<Option<(Draft, SystemState)>, StorageError> {
+        if !is_draft_resumable(dir) {
+            return Ok(None);
+        }
+        // If opening it ends the process, the next one does not try again.
+        set_draft_resumable(dir, false)?;
+        let (disk, storage) = open_draft(dir, cluster)?;
+        let state =
+            SystemState::decode(disk.system).map_err(|why| StorageError::damaged("the draft", why))?;
+        storage.truncate(&state)?;
+        let draft = Draft::new(dir, open_draft(dir, cluster)?.1, cluster, disk.trim_through);
+        set_draft_resumable(dir, true)?;
+        draft.scrub()?;
+        Ok(Some((Draft { persisted: Some(state.applied), ..draft }, state)))
+    }
+
+    fn scrub(&self) -> Result<(), StorageError> {
+        let reader = LogReader::new(self.storage.layout.clone());
+        let mut next = Some(ScrubPosition::default());
+        while let Some(position) = next {
+            let report = reader.scrub(position, MAX_TRANSACTION_BYTES as u64)?;
+            if !(report.damaged.is_empty() && report.snapshots.is_empty() && report.broken.is_empty()) {
+                return Err(StorageError::damaged(
+                    "the draft",
+                    "a part of it is missing or fails its checksum",
+                ));
+            }
+            next = report.next;
+        }
+        Ok(())
+    }
+
+    /// The slot after which the log begins.
+    pub fn trim_through(&self) -> Slot {
+        self.trim_through
+    }
+
+    /// Makes the draft durable and resumable at its last slot, which gave `state`. It stays so until the next call, unless
+    /// hundreds of megabytes are added before that.
+    pub fn persist(&mut self, state: &SystemState) -> Result<(), StorageError> {
+        if self.persisted.take() != Some(state.applied) {
+            self.writes.extend([
+                Write::System { applied: state.applied, state: state.encode() },
+                Write::ChosenThrough(state.applied),
+            ]);
+            self.commit(state)?;
+        }
+        self.persisted = Some(state.applied);
+        set_draft_resumable(&self.dir, true)
     }
 
     /// Adds the next slot, given its effect and the state after it. Takes snapshots and trims as a member does.
@@ -86,10 +177,7 @@ impl Draft {
                 self.bytes += state.len();
                 self.writes.push(Write::Snapshot { slot, state });
             }
-            Effect::Trim(point) if point.slot > self.trim_through => {
-                self.trim_through = point.slot;
-                self.writes.push(Write::Trim { through: point.slot });
-            }
+            Effect::Trim(point) => self.trim_through = self.trim_through.max(point.slot),
             _ => {}
         }
         if self.writes.len() >= MAX_TRANSACTION_WRITES || self.bytes >= MAX_TRANSACTION_BYTES {
@@ -105,6 +193,15 @@ impl Draft {
     }
 
     fn commit(&mut self, state: &SystemState) -> Result<(), StorageError> {
+        if self.storage.manifest.summary.bytes > MAX_UNDO_BYTES && self.persisted.is_some() {
+            set_draft_resumable(&self.dir, false)?;
+            self.persisted = None;
+        }
+        let may_be_undone = self.persisted.is_some();
+        self.storage.may_roll = !may_be_undone;
+        if !may_be_undone && self.trim_through > self.storage.manifest.trim_through {
+            self.writes.push(Write::Trim { through: self.trim_through });
+        }
         self.storage.add_extents(self.extents.drain(..), state.applied);
         self.storage.commit(WriteCounter(1), &mut self.writes.iter())?;
         self.writes.clear();
@@ -121,6 +218,8 @@ impl Draft {
         member: MemberId,
         name: &str,
     ) -> Result<(), StorageError> {
+        set_draft_resumable(&self.dir, false)?;
+        self.persisted = None;
         let (slot, promised) = (state.applied.next(), promised.max(state.highest_ballot()));
         let members = BTreeMap::from([(member, name.to_owned())]);
         self.push_row(slot, promised, Value::Recovered { members }.encode());

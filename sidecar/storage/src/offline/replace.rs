@@ -2,7 +2,7 @@
 //! initial log of a new cluster (docs: decisions/0090).
 //!
 //! ```text
-//!  successor/log      the new log while it is written; removed if the process ends
+//!  successor/log      the new log while it is written; removed if the process ends, unless it is resumable
 //!  log.next.MEMBER    the new log, complete: from here on it replaces that of MEMBER
 //!  log.MEMBER         the old log, kept until the disk needs the space
 //!  log                the log that is in use
@@ -20,6 +20,8 @@ use synod_paxos::{DurableState, MemberId};
 
 /// Where the new log is written.
 pub(crate) const DRAFT_DIRECTORY: &str = "successor";
+/// An empty file beside a draft that is incomplete, and that the next process may continue.
+const RESUMABLE: &str = "resumable";
 /// Prefix of the name of a new log that is complete; the member whose log it replaces follows.
 const NEXT: &str = "log.next.";
 
@@ -42,10 +44,35 @@ pub fn draft(dir: &Path, state: &DurableState) -> Result<(), StorageError> {
 /// # Errors
 /// Returns an error if it cannot be removed.
 pub fn discard_draft(dir: &Path) -> Result<(), StorageError> {
+    // First, so that a partly removed draft is never resumed.
+    set_draft_resumable(dir, false)?;
     match fs::remove_dir_all(dir.join(DRAFT_DIRECTORY)) {
         Err(error) if error.kind() != ErrorKind::NotFound => Err(explain_io_error(dir, error)),
         _ => Ok(()),
     }
+}
+
+/// Whether the directory has a draft for [`Draft::resume`](crate::Draft::resume).
+pub fn is_draft_resumable(dir: &Path) -> bool {
+    dir.join(DRAFT_DIRECTORY).join(RESUMABLE).exists()
+}
+
+pub(super) fn set_draft_resumable(dir: &Path, is_resumable: bool) -> Result<(), StorageError> {
+    let draft = dir.join(DRAFT_DIRECTORY);
+    let changed = match (is_draft_resumable(dir), is_resumable) {
+        (false, true) => fs::write(draft.join(RESUMABLE), []),
+        (true, false) => fs::remove_file(draft.join(RESUMABLE)),
+        _ => return Ok(()),
+    };
+    changed.and_then(|()| sync(&draft)).and_then(|()| sync(dir)).map_err(|error| explain_io_error(dir, error))
+}
+
+/// Moves the draft's log to a name under which a member uses it.
+fn move_draft(dir: &Path, to: &Path) -> io::Result<()> {
+    if is_draft_resumable(dir) {
+        return Err(io::Error::other("the new log is incomplete"));
+    }
+    fs::rename(dir.join(DRAFT_DIRECTORY).join(DIRECTORY), to)
 }
 
 /// Makes the log that [`draft`] wrote the log of a directory that has none.
@@ -61,7 +88,7 @@ pub fn install_draft(dir: &Path) -> Result<(), StorageError> {
             Err(error) if error.kind() != ErrorKind::NotFound => return Err(error),
             _ => {}
         }
-        fs::rename(dir.join(DRAFT_DIRECTORY).join(DIRECTORY), &log)
+        move_draft(dir, &log)
     };
     rename().map_err(|error| explain_io_error(dir, error))?;
     // This also makes the new names durable.
@@ -82,7 +109,7 @@ pub fn replace_with_draft(dir: &Path, member: MemberId) -> Result<(), StorageErr
 /// The commit point: the old log is valid before this rename, and the new one after it.
 fn commit_replacement(dir: &Path, member: MemberId) -> io::Result<PathBuf> {
     let next = dir.join(format!("{NEXT}{member}"));
-    fs::rename(dir.join(DRAFT_DIRECTORY).join(DIRECTORY), &next)?;
+    move_draft(dir, &next)?;
     sync(dir)?;
     Ok(next)
 }
@@ -105,7 +132,7 @@ fn replace(dir: &Path, next: &Path, member: MemberId) -> Result<(), StorageError
 }
 
 /// Finishes a replacement that was decided when the last process ended, and removes a log that it left
-/// unfinished. A start calls this before it opens the directory.
+/// unfinished and not resumable. A start calls this before it opens the directory.
 ///
 /// # Errors
 /// Returns an error if the directory is in use or a file cannot be renamed.
@@ -119,7 +146,7 @@ pub fn finish_replacement(dir: &Path) -> Result<(), StorageError> {
         None => {
             // Another process may be writing it.
             let _lock = Directory::open_read_only(dir)?;
-            discard_draft(dir)
+            if is_draft_resumable(dir) { Ok(()) } else { discard_draft(dir) }
         }
     }
 }

@@ -7,7 +7,7 @@ use std::path::{Path, PathBuf};
 use synod_archive::{Error, Result, Sink};
 use synod_log::state_machine::Effect;
 use synod_log::value::Checkpoint;
-use synod_log::{Ballot, ClusterId, Genesis, MemberId, SystemState};
+use synod_log::{Ballot, ClusterId, Genesis, MemberId, Slot, SystemState};
 
 /// The log and the checkpoints of a new cluster, beside whatever the directory holds. All methods block.
 pub struct DraftSink {
@@ -18,17 +18,19 @@ pub struct DraftSink {
 }
 
 impl DraftSink {
-    /// A sink for the log of `cluster` in `dir`. Removes an earlier draft, and creates nothing yet.
+    /// A sink for the log of `cluster` in `dir`. Removes an earlier draft unless it is resumable, and creates nothing yet.
     ///
     /// # Errors
     /// If an earlier draft cannot be removed.
     pub fn new(dir: &Path, cluster: ClusterId) -> Result<DraftSink> {
-        storage::discard_draft(dir).map_err(Error::local)?;
+        if !storage::is_draft_resumable(dir) {
+            storage::discard_draft(dir).map_err(Error::local)?;
+        }
         Ok(DraftSink {
             dir: dir.to_owned(),
             cluster,
             log: None,
-            checkpoints: Import::new(&Draft::directory(dir)),
+            checkpoints: Import::new(&Draft::directory(dir)).map_err(checkpoint_error)?,
         })
     }
 
@@ -63,6 +65,18 @@ impl Sink for DraftSink {
 
     fn push(&mut self, value: &Bytes, effect: &Effect, state: &SystemState) -> Result<()> {
         self.log()?.push(value, effect, state).map_err(Error::local)
+    }
+
+    fn persist(&mut self, state: &SystemState) -> Result<()> {
+        self.log()?.persist(state).map_err(Error::local)
+    }
+
+    fn resume(&mut self) -> Option<(Slot, SystemState)> {
+        let resumed = Draft::resume(&self.dir, self.cluster);
+        let (log, state) =
+            resumed.inspect_err(|error| tracing::warn!(%error, "the restore starts over")).ok()??;
+        tracing::info!(index = state.last_index.0, "found the draft of an earlier restore");
+        Some((self.log.insert(log).trim_through(), state))
     }
 
     fn push_checkpoint(&mut self, checkpoint: &Checkpoint, offset: u64, bytes: &[u8]) -> Result<()> {

@@ -93,9 +93,16 @@ pub struct Import {
 }
 
 impl Import {
-    /// Writes to a folder in `dir`.
-    pub fn new(dir: &Path) -> Import {
-        Import { folder: dir.join(FOLDER), writer: None }
+    /// Writes to a folder in `dir`, and removes what an earlier import has left there.
+    ///
+    /// # Errors
+    /// If that cannot be removed.
+    pub fn new(dir: &Path) -> io::Result<Import> {
+        let folder = dir.join(FOLDER);
+        match fs::remove_dir_all(&folder) {
+            Err(error) if error.kind() != io::ErrorKind::NotFound => Err(error),
+            _ => Ok(Import { folder, writer: None }),
+        }
     }
 
     /// Adds the next bytes of a checkpoint. Offset 0 begins it, and its last byte makes it durable.
