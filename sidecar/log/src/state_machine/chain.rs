@@ -3,7 +3,7 @@
 use crate::codec::{DecodeError, Reader, Writer};
 use crate::types::{Index, Slot};
 use alloc::vec::Vec;
-use xxhash_rust::xxh3::Xxh3;
+use xxhash_rust::xxh3::{Xxh3, xxh3_64, xxh3_64_with_seed};
 
 /// Number of chain points that are retained for comparison.
 const MAX_CHAIN_POINTS: usize = 8;
@@ -15,9 +15,17 @@ pub struct Chain {
     pub head: u128,
     /// The chain at the newest slots at which members compare it, ascending.
     pub points: Vec<(Slot, u128)>,
+    /// The history digest: the wrapping sum of [`Chain::summand`] over the applied slots (incremental hashing, after Bellare
+    /// and Micciancio). Unlike `head`, its value at another slot follows from the values in between, without a replay.
+    pub history: u64,
 }
 
 impl Chain {
+    /// What the value of a slot adds to [`Chain::history`].
+    pub fn summand(slot: Slot, value: &[u8]) -> u64 {
+        xxh3_64_with_seed(&slot.0.to_le_bytes(), xxh3_64(value))
+    }
+
     /// The chain at `slot`, if that point is still retained.
     pub fn at(&self, slot: Slot) -> Option<u128> {
         self.points.iter().find(|(point, _)| *point == slot).map(|(_, chain)| *chain)
@@ -33,6 +41,7 @@ impl Chain {
         hash.update(&last.0.to_le_bytes());
         hash.update(outcomes);
         self.head = hash.digest128();
+        self.history = self.history.wrapping_add(Chain::summand(slot, value));
     }
 
     /// Retains the head as the point of `slot`.
@@ -49,11 +58,12 @@ impl Chain {
             w.u64(slot.0);
             w.array(&chain.to_le_bytes());
         });
+        w.u64(self.history);
     }
 
     pub(super) fn read(r: &mut Reader) -> Result<Chain, DecodeError> {
         let head = u128::from_le_bytes(r.array()?);
         let point = |r: &mut Reader| Ok((Slot(r.u64()?), u128::from_le_bytes(r.array()?)));
-        Ok(Chain { head, points: r.list("chain points", MAX_CHAIN_POINTS, 24, point)? })
+        Ok(Chain { head, points: r.list("chain points", MAX_CHAIN_POINTS, 24, point)?, history: r.u64()? })
     }
 }
