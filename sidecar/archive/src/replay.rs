@@ -3,14 +3,14 @@
 use crate::catalog::Catalog;
 use crate::error::{Error, Result};
 use crate::names::{Name, SlotsName};
-use crate::records::{Position, Slots};
+use crate::records::{Position, Prefix, Slots};
 use crate::store::Archive;
 use crate::target::Target;
 use bytes::Bytes;
 use std::collections::VecDeque;
 use synod_log::state_machine::{Effect, Reply};
-use synod_log::value::Value;
-use synod_log::{Index, Slot, SystemState};
+use synod_log::value::{Checkpoint, Value};
+use synod_log::{Index, Slot, SystemState, limits};
 
 /// Number of objects that are downloaded at once, and their largest total size in bytes unless it is only one.
 const FETCH_OBJECTS: usize = 32;
@@ -25,8 +25,32 @@ pub(crate) struct Replay {
     pub(crate) state: SystemState,
     /// The slot of the state that it began with.
     pub(crate) start: Slot,
-    /// The target at which it ended, if an entry beyond it was met. It cannot continue then.
-    pub(crate) ended_at: Option<Target>,
+    /// The end of the last object that it has read, which may be beyond `state`.
+    pub(crate) read_through: Prefix,
+    /// Whether it has reached its target. It cannot continue then.
+    pub(crate) has_ended: bool,
+    /// The checkpoints that this history has listed; of those that it no longer lists, only the archived ones.
+    pub(crate) checkpoints: Vec<Checkpoint>,
+    pending: Option<PendingSlots>,
+}
+
+/// Slots that are applied, but withheld from the observer until it is known whether the target includes them.
+#[derive(Debug)]
+struct PendingSlots {
+    before: SystemState,
+    values: Vec<Bytes>,
+}
+
+impl PendingSlots {
+    /// Passes the slots to the observer, and returns the state after them.
+    fn release(self, observer: &mut Observer<'_>) -> Result<SystemState> {
+        let mut state = self.before;
+        for value in &self.values {
+            let effect = state.apply(state.applied.next(), value).map_err(Error::local)?;
+            observer(value, &effect, &state)?;
+        }
+        Ok(state)
+    }
 }
 
 /// Downloads the objects that cover the slots after some slot, and replaces unusable ones by others that overlap them.
@@ -97,7 +121,25 @@ impl<'a> ObjectReader<'a> {
 
 impl Replay {
     pub(crate) fn new(state: SystemState) -> Replay {
-        Replay { start: state.applied, state, ended_at: None }
+        Replay::resume(state.applied, state)
+    }
+
+    /// Continues a replay that began after `start`.
+    pub(crate) fn resume(start: Slot, state: SystemState) -> Replay {
+        let (read_through, checkpoints) = (Prefix::of(&state), state.checkpoints.as_slice().to_vec());
+        Replay { start, state, read_through, checkpoints, has_ended: false, pending: None }
+    }
+
+    /// Whether the observer has exactly the slots of the objects so far.
+    pub(crate) fn is_settled(&self) -> bool {
+        !self.has_ended && self.pending.is_none()
+    }
+
+    /// Ends the replay before the slots that nothing has shown to be within the target, if there are any.
+    pub(crate) fn discard_pending(&mut self) {
+        if let Some(pending) = self.pending.take() {
+            (self.state, self.has_ended) = (pending.before, true);
+        }
     }
 
     /// Applies what is new in an object, up to the target. After an error the replay is unusable.
@@ -119,18 +161,14 @@ impl Replay {
         // Objects that this one overlaps are not downloaded, but their names must agree with it.
         let lowest = Name::Slots(SlotsName { last: self.state.applied.next(), first: Slot(0), ..name });
         let mut ends = reader.catalog.objects.range(lowest..).map(|(name, _)| *name).peekable();
-        let mut crossing = None;
-        for value in slots.values.iter().skip(usize::try_from(known).unwrap_or(usize::MAX)) {
-            let may_pass = crossing.is_none()
-                && target.is_before_end_of(&name)
-                && target.may_be_passed_by(&self.state, &Value::decode(value.clone()).map_err(undecodable)?);
-            let before = may_pass.then(|| self.state.clone());
-            let effect = self.state.apply(self.state.applied.next(), value).map_err(undecodable)?;
-            match before.filter(|_| target.is_before_state(&self.state)) {
-                Some(before) => crossing = Some((before, value, effect)),
-                None if crossing.is_none() => observer(value, &effect, &self.state)?,
-                None => {}
+        let mut at_target = None;
+        for bytes in slots.values.iter().skip(usize::try_from(known).unwrap_or(usize::MAX)) {
+            let value = Value::decode(bytes.clone()).map_err(undecodable)?;
+            match at_target {
+                None => at_target = self.apply_slot(bytes, value, target, observer)?,
+                Some(_) => drop(self.state.apply_decoded(self.state.applied.next(), bytes, value)),
             }
+            self.note_checkpoints(&reader.catalog);
             let is_here =
                 |other: &Name| matches!(other, Name::Slots(other) if other.last == self.state.applied);
             while let Some(Name::Slots(other)) = ends.next_if(is_here) {
@@ -142,20 +180,60 @@ impl Replay {
         if Position::of(&self.state) != slots.end && !mutant!(ArchiveChainUnchecked) {
             return Err(Error::Conflict(label(name)));
         }
-        let Some((before, value, effect)) = crossing else { return Ok(()) };
-        (self.state, self.ended_at) = (before, Some(target));
-        if let Target::Index(index) = target
-            && index > self.state.last_index
-        {
-            let cut = cut_batch(Value::decode(value.clone()).map_err(undecodable)?, &effect, index)?;
-            let effect = self.state.apply(self.state.applied.next(), &cut).map_err(undecodable)?;
-            observer(&cut, &effect, &self.state)?;
+        self.read_through = name.end();
+        if let Some(state) = at_target {
+            (self.state, self.has_ended) = (state, true);
         }
         Ok(())
     }
+
+    /// Applies the next slot. Returns the state at the target if the slot has reached or passed it.
+    fn apply_slot(
+        &mut self,
+        bytes: &Bytes,
+        value: Value,
+        target: Target,
+        observer: &mut Observer<'_>,
+    ) -> Result<Option<SystemState>> {
+        let slot = self.state.applied.next();
+        if target.includes(&self.state, &value) {
+            self.pending.take().map(|pending| pending.release(observer)).transpose()?;
+            let effect = self.state.apply_decoded(slot, bytes, value);
+            return observer(bytes, &effect, &self.state).map(|()| None);
+        }
+        let fresh = || PendingSlots { before: self.state.clone(), values: Vec::new() };
+        let mut pending = self.pending.take().unwrap_or_else(fresh);
+        let effect = self.state.apply_decoded(slot, bytes, value.clone());
+        match target {
+            Target::Index(index) if index <= pending.before.last_index => Ok(Some(pending.before)),
+            Target::Index(index) if index <= self.state.last_index => {
+                pending.values.push(cut_batch(value, &effect, index)?);
+                pending.release(observer).map(Some)
+            }
+            // Some of its appends were rejected.
+            Target::Index(_) => observer(bytes, &effect, &self.state).map(|()| None),
+            _ if target.is_before_state(&self.state) => Ok(Some(pending.before)),
+            _ => {
+                pending.values.push(bytes.clone());
+                self.pending = Some(pending);
+                Ok(None)
+            }
+        }
+    }
+
+    fn note_checkpoints(&mut self, catalog: &Catalog) {
+        let listed = self.state.checkpoints.as_slice();
+        if !self.checkpoints.ends_with(listed) {
+            // Only one that was just dropped from the list can be lacking, so the older ones are not searched again.
+            let recent =
+                self.checkpoints.split_off(self.checkpoints.len().saturating_sub(2 * limits::CHECKPOINTS));
+            let is_kept = |old: &Checkpoint| !listed.contains(old) && catalog.missing_part(*old).is_none();
+            self.checkpoints.extend(recent.into_iter().filter(is_kept).chain(listed.iter().copied()));
+        }
+    }
 }
 
-/// Encodes a batch without its commands from the first that added entries beyond `index`.
+/// Encodes a batch without the commands after the one that appended `index`.
 fn cut_batch(mut value: Value, effect: &Effect, index: Index) -> Result<Bytes> {
     let (Value::Batch { commands, .. }, Effect::Batch { commands: outcomes, .. }) = (&mut value, effect)
     else {
@@ -170,7 +248,9 @@ fn cut_batch(mut value: Value, effect: &Effect, index: Index) -> Result<Bytes> {
                     first.previous()
                 )));
             }
-            Ok(Reply::Appended { last, duplicate: false, .. }) if index < last => commands.truncate(position),
+            Ok(Reply::Appended { last, duplicate: false, .. }) if index == last => {
+                commands.truncate(position + 1)
+            }
             _ => {}
         }
     }

@@ -8,15 +8,14 @@ use std::fmt;
 use synod_log::value::{Command, Value};
 use synod_log::{Index, Slot, SystemState, Time};
 
-/// Where a restore ends. It takes everything before the first entry beyond the target, so it also keeps later changes
-/// of consumers and sessions.
+/// Where a restore ends. Nothing that happened after the target is applied, whether it added entries or not.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Target {
     /// The end of the archive.
     End,
-    /// The last index to keep; it must be the last of its request.
+    /// Right after the request that appended this index, which must be its last.
     Index(Index),
-    /// The time of the last entries to keep.
+    /// Right after the last request up to this time. Trims and elections have no time: those after it are left out.
     Time(Time),
 }
 
@@ -56,17 +55,37 @@ impl Target {
         self.is_before(object.index, object.time)
     }
 
-    /// Whether applying `value` may take `state` beyond the target; its appends may also be rejected.
-    pub(crate) fn may_be_passed_by(self, state: &SystemState, value: &Value) -> bool {
-        let Value::Batch { commands, .. } = value else { return false };
-        let entries: usize = commands.iter().map(Command::entry_count).sum();
-        self.is_before(state.last_index.plus(entries as u64), value.time().unwrap_or_default())
+    /// Whether all of `value`, the next slot of `state`, is known to come before the end of the restore.
+    pub(crate) fn includes(self, state: &SystemState, value: &Value) -> bool {
+        match (self, value) {
+            (Target::End, _) => true,
+            (_, Value::Trim { .. }) if mutant!(LaterTrimsRestored) => true,
+            (Target::Time(target), _) => value.time().is_some_and(|time| time <= target),
+            (Target::Index(target), Value::Batch { commands, .. }) => {
+                state.last_index.plus(commands.iter().map(Command::entry_count).sum::<usize>() as u64)
+                    < target
+            }
+            (Target::Index(target), _) => state.last_index < target,
+        }
+    }
+
+    /// Returns a test whether a position in `run`, given by its index and time, is known to lie within the restore: a later
+    /// request does.
+    pub(crate) fn includes_position(self, run: &Run) -> impl Fn(Index, Time) -> bool + use<> {
+        let latest =
+            run.objects.iter().filter(|name| !self.is_before_end_of(name)).map(|name| name.time).max();
+        move |index, time| match self {
+            Target::End => true,
+            Target::Index(target) => index < target,
+            Target::Time(_) => Some(time) < latest,
+        }
     }
 
     fn is_in(self, range: &Range) -> bool {
         match self {
             Target::End => false,
             Target::Index(index) => (range.first_index..=range.last_index).contains(&index),
+            Target::Time(_) if range.first_time == Time(0) => false,
             Target::Time(time) => (range.first_time..=range.last_time).contains(&time),
         }
     }
@@ -98,7 +117,8 @@ impl Target {
             }
         };
         // The trim point at the target is at least that of any earlier position.
-        let earlier = run.objects.iter().filter(|name| !self.is_before_end_of(name));
+        let includes = self.includes_position(&run);
+        let earlier = run.objects.iter().filter(|name| includes(name.index, name.time));
         let base =
             earlier.map(|name| if mutant!(RestoreAfterTrimPoint) { name.last } else { name.base }).max();
         let usable = run.starts.iter().take_while(|start| Some(**start) <= base).count().max(1);
@@ -128,7 +148,7 @@ fn last_run(mut runs: Vec<Run>, catalog: &Catalog, liveness: &Liveness, summary:
         let (cluster, ranges) = (summary.cluster, summary.describe_ranges());
         Error::Gap(format!("archive {cluster} lacks {what}, so its end cannot be restored; {ranges}"))
     };
-    let known = liveness.known_slot().max(catalog.snapshots().next_back().unwrap_or_default());
+    let known = liveness.known_slot().max(catalog.snapshots().next_back().unwrap_or_default().slot);
     let run = runs.pop().ok_or_else(|| gap("all objects in slots/".to_owned()))?;
     if run.starts.is_empty() {
         let from = runs.last().map_or(Slot(1), |earlier| earlier.end.last.next());
