@@ -132,6 +132,9 @@ pub(crate) fn open(keys: &Keys, path: &str, object: Bytes, limit: usize) -> Resu
     }
     let unusable = |why| Err(Error::Key { object: path.to_owned(), id: id.clone(), why });
     let key = match keys.find(&salt, check) {
+        _ if id.is_empty() && keys.current().is_some() && !mutant!(PlaintextAccepted) => {
+            return Err(Error::Unencrypted(path.to_owned()));
+        }
         _ if id.is_empty() => None,
         Some(key) => Some(key),
         None if keys.derive(&id, &salt).is_some() => {

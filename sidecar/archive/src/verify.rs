@@ -2,17 +2,20 @@
 
 use crate::catalog::{Catalog, Run};
 use crate::error::{Error, Result};
+use crate::listing::Listing;
 use crate::names::{CheckpointPart, Name};
 use crate::replay::{ObjectReader, Replay};
 use crate::store::Archive;
-use crate::summary::{Liveness, Summary};
+use crate::summary::Summary;
 use crate::target::Target;
 use std::collections::{BTreeMap, BTreeSet};
-use synod_log::{Genesis, Index, Slot, SystemState};
-use xxhash_rust::xxh3::xxh3_128;
+use synod_log::{Genesis, Index, Slot, SystemState, limits};
+use xxhash_rust::xxh3::{xxh3_64, xxh3_128};
 
 /// How often a verification starts over because objects have vanished.
 const MAX_PASSES: usize = 3;
+/// Number of rounds in which [`scrub`] reads every object.
+pub const SCRUB_ROUNDS: u64 = 7;
 
 /// The result of a verification.
 #[derive(Clone, Debug)]
@@ -51,7 +54,7 @@ type Expectations = BTreeMap<Slot, Vec<(Name, u128)>>;
 /// gets the stored size of each object that was read.
 ///
 /// # Errors
-/// If the store fails. What is wrong with the archive is in the report.
+/// If the store fails, or the archive has forked and no branch is chosen. What is wrong with the archive is in the report.
 pub async fn verify(archive: &Archive, since: Slot, progress: &mut dyn FnMut(u64)) -> Result<Report> {
     // Merging and expiry delete objects meanwhile. That is harmless if the replay got to the end without them.
     let mut passes = 1;
@@ -69,15 +72,38 @@ pub async fn verify(archive: &Archive, since: Slot, progress: &mut dyn FnMut(u64
     }
 }
 
+/// Reads one of [`SCRUB_ROUNDS`] shares of the slots, snapshots and checkpoints again, and returns those that have been
+/// damaged or have lost their key since they were verified.
+///
+/// # Errors
+/// If the store fails.
+pub async fn scrub(archive: &Archive, round: u64) -> Result<Vec<(Name, Error)>> {
+    let is_due = |name: &Name| {
+        matches!(name, Name::Slots(_) | Name::Snapshot(_) | Name::Checkpoint(_))
+            && xxh3_64(name.to_string().as_bytes()) % SCRUB_ROUNDS == round % SCRUB_ROUNDS
+    };
+    let mut failures = Vec::new();
+    for name in archive.list().await?.objects.into_keys().filter(is_due) {
+        match archive.get(name, limits::SNAPSHOT_BYTES).await {
+            // It was merged or has expired meanwhile; `verify` finds gaps.
+            Ok(_) | Err(Error::Missing(_)) => {}
+            Err(error) if error.is_of_one_object() => failures.push((name, error)),
+            Err(error) => return Err(error),
+        }
+    }
+    Ok(failures)
+}
+
 /// Verifies the objects of one listing, which it returns, too.
 async fn verify_once(
     archive: &Archive,
     since: Slot,
     progress: &mut dyn FnMut(u64),
 ) -> Result<(Report, Catalog)> {
-    let mut catalog = Catalog::default();
-    let liveness = Liveness::load(archive, &mut catalog).await?;
-    let summary = Summary::new(archive.cluster(), &catalog, &liveness);
+    let listing = Listing::load(archive).await?;
+    let catalog = listing.select(archive)?.clone();
+    let (liveness, summary) =
+        (listing.liveness_of(&catalog), listing.summary(archive.cluster(), Some(&catalog)));
     let unplanned = Target::End.plan(&catalog, &liveness, &summary).err();
     let problems = liveness.unreadable.into_iter().chain(unplanned).collect();
     let report = Report { summary, slot: Slot(0), index: Index(0), failures: Vec::new(), problems };
@@ -131,11 +157,17 @@ impl Verifier<'_> {
     ) -> Result<Option<SystemState>> {
         let mut first = genesis.filter(|_| start == Slot(0)).map(SystemState::new);
         let mut expected = Expectations::new();
-        for slot in run.starts.iter().copied().filter(|slot| *slot >= start && *slot > Slot(0)) {
-            let name = Name::Snapshot(slot);
-            if let Some(state) = self.check(name, self.archive.get_snapshot(slot).await)? {
-                expected.entry(slot).or_default().push((name, xxh3_128(&state.encode())));
-                first = first.or(Some(state));
+        for snapshot in
+            self.catalog.snapshots().filter(|found| found.slot >= start && run.continues(found.slot))
+        {
+            let name = Name::Snapshot(snapshot);
+            if let Some(state) = self.check(name, self.archive.get_snapshot(snapshot).await)? {
+                expected.entry(snapshot.slot).or_default().push((name, xxh3_128(&state.encode())));
+                if first.is_none()
+                    && self.archive.find_snapshot(self.catalog, snapshot.slot).await? == Some(snapshot)
+                {
+                    first = Some(state);
+                }
             }
         }
         let applied = first.as_ref().map_or(run.end.last, |state| state.applied);
@@ -170,6 +202,7 @@ impl Verifier<'_> {
         while let Some((name, slots)) = reader.next(replay.state.applied).await? {
             replay.apply(&reader, name, slots, Target::End, &mut |_, _, state| {
                 let differs = |(name, hash): &&(Name, u128)| match name {
+                    Name::Snapshot(of_branch) if of_branch.history != state.chain.history => false,
                     Name::Snapshot(_) => *hash != xxh3_128(&state.encode()),
                     _ => *hash != state.chain.head,
                 };
