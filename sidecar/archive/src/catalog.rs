@@ -1,9 +1,10 @@
 //! A listing of an archive, and what follows from the names alone.
 
 use crate::names::{CheckpointPart, Name, SlotsName};
+use crate::records::Prefix;
 use std::collections::BTreeMap;
 use synod_log::value::Checkpoint;
-use synod_log::{Index, Slot, Time};
+use synod_log::{ClusterId, Index, Slot, Time};
 
 /// What a listing says about an object.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -14,7 +15,7 @@ pub struct ObjectInfo {
     pub modified: Time,
 }
 
-/// The objects of an archive.
+/// The objects of an archive, or of one of its branches. Runs and ranges are meaningful only within a branch.
 #[derive(Clone, Debug, Default)]
 pub struct Catalog {
     /// By name. Objects of slots are ordered by their last slot.
@@ -34,13 +35,15 @@ pub(crate) struct Run {
 }
 
 /// Consecutive points to which the log can be restored. Its start is conservative, since it is that of an object.
+///
+/// A range of one index may have only its end: the log may have been trimmed between that entry and the first upload.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Range {
     /// The lowest index.
     pub first_index: Index,
     /// The highest index.
     pub last_index: Index,
-    /// The earliest time.
+    /// The earliest time; 0 if none is known to be restorable.
     pub first_time: Time,
     /// The latest time that is proven.
     pub last_time: Time,
@@ -68,10 +71,22 @@ impl Catalog {
         self.objects.contains_key(&name)
     }
 
-    /// The slots of the snapshots, ascending.
-    pub(crate) fn snapshots(&self) -> impl DoubleEndedIterator<Item = Slot> {
-        let all = self.objects.range(Name::Snapshot(Slot(0))..=Name::Snapshot(Slot(u64::MAX)));
-        all.filter_map(|(name, _)| if let Name::Snapshot(slot) = name { Some(*slot) } else { None })
+    /// The snapshots, ascending. Their names do not tell which branch they belong to.
+    pub(crate) fn snapshots(&self) -> impl DoubleEndedIterator<Item = Prefix> {
+        let all = self.objects.range(Name::Snapshot(Prefix::default())..);
+        all.filter_map(|(name, _)| if let Name::Snapshot(prefix) = name { Some(*prefix) } else { None })
+    }
+
+    /// The logs that have left a marker, ascending.
+    pub(crate) fn successors(&self) -> impl Iterator<Item = ClusterId> {
+        let all = self.objects.range(Name::Successor(ClusterId([0; 16]))..);
+        all.filter_map(|(name, _)| if let Name::Successor(cluster) = name { Some(*cluster) } else { None })
+    }
+
+    /// A catalog of the objects whose names pass a test.
+    pub(crate) fn filter(&self, is_kept: impl Fn(&Name) -> bool) -> Catalog {
+        let objects = self.objects.iter().filter(|(name, _)| is_kept(name));
+        Catalog { objects: objects.map(|(name, object)| (*name, *object)).collect() }
     }
 
     /// The log's recovery count; `None` without an origin.
@@ -116,8 +131,9 @@ impl Catalog {
             }
         }
         for run in &mut runs {
-            let states = std::iter::once(Slot(0)).chain(self.snapshots());
+            let states = std::iter::once(Slot(0)).chain(self.snapshots().map(|snapshot| snapshot.slot));
             run.starts = states.filter(|slot| run.continues(*slot)).collect();
+            run.starts.dedup();
         }
         runs
     }
@@ -144,10 +160,12 @@ impl Catalog {
         let checkpoint = self.checkpoints().next().filter(|_| start > Slot(0)).map(|oldest| oldest.index);
         let lowest = checkpoint.unwrap_or(Index(1)).min(run.end.index);
         let first = run.objects.iter().filter(|name| name.base >= start && name.index >= lowest).min()?;
+        // The trim may have come after the object's last request, so only the next request is certain to follow it.
+        let next_time = run.objects.iter().map(|name| name.time).filter(|time| *time > first.time).min();
         Some(Range {
-            first_index: if start == Slot(0) { lowest } else { first.index },
+            first_index: if start == Slot(0) { lowest } else { first.index.next().min(run.end.index) },
             last_index: run.end.index,
-            first_time: first.time,
+            first_time: if start == Slot(0) { first.time } else { next_time.unwrap_or_default() },
             // A later entry may have the same time as the last one.
             last_time: Time(run.end.time.0.saturating_sub(1)),
         })

@@ -7,6 +7,8 @@ use synod_paxos::bounds::ITEM_BYTES;
 pub(crate) const BLOCK_BYTES: usize = 1 << 20;
 /// An object ends with the slot that takes its values to this size, in bytes before compression.
 pub const OBJECT_BYTES: usize = 16 << 20;
+/// Largest number of branches of an archive that are told apart.
+pub(crate) const MAX_BRANCHES: usize = 64;
 
 /// The size of values in memory, in bytes.
 pub(crate) fn memory_bytes(values: &[Bytes]) -> usize {

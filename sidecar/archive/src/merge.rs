@@ -2,7 +2,8 @@
 
 use crate::catalog::Catalog;
 use crate::error::Result;
-use crate::limits::{OBJECT_BYTES, memory_bytes};
+use crate::limits::{MAX_BRANCHES, OBJECT_BYTES, memory_bytes};
+use crate::listing::Listing;
 use crate::names::{Name, SlotsName};
 use crate::records::Slots;
 use crate::replay::ObjectReader;
@@ -15,9 +16,11 @@ use synod_paxos::{Slot, Time};
 /// # Errors
 /// If the store fails.
 pub async fn merge(archive: &Archive, object_bytes: usize) -> Result<usize> {
-    let catalog = archive.list().await?;
-    let mut written = 0;
-    for run in catalog.runs() {
+    let (listing, mut written) = (Listing::load(archive).await?, 0);
+    let branches = listing.catalogs().into_iter();
+    for (catalog, run) in
+        branches.flat_map(|catalog| catalog.runs().into_iter().map(move |run| (catalog, run)))
+    {
         let cover = catalog.cover(run.first.previous());
         for small in cover.split(|name| name.is_final).filter(|small| small.len() > 1) {
             let names = small.iter().map(|name| Name::Slots(*name));
@@ -31,12 +34,7 @@ pub async fn merge(archive: &Archive, object_bytes: usize) -> Result<usize> {
 }
 
 /// Merges the objects of `small` from slot `first` on, up to one that is damaged: verification reports that one.
-async fn merge_all(
-    archive: &Archive,
-    small: &Catalog,
-    mut first: Slot,
-    object_bytes: usize,
-) -> Result<usize> {
+async fn merge_all(archive: &Archive, small: &Catalog, first: Slot, object_bytes: usize) -> Result<usize> {
     let mut applied = first.previous();
     let mut reader = ObjectReader::new(archive, small, applied);
     let (mut merged, mut bytes, mut written): (Option<Slots>, _, _) = (None, 0, 0);
@@ -45,10 +43,8 @@ async fn merge_all(
         let is_full =
             next.as_ref().is_none_or(|(_, slots)| bytes + memory_bytes(&slots.values) > object_bytes);
         if let Some(slots) = merged.take_if(|_| is_full) {
-            archive
-                .put_blocks(Name::Slots(SlotsName::new(first, &slots.end, true)), slots.into_blocks())
-                .await?;
-            (first, bytes, written) = (applied.next(), 0, written + 1);
+            archive.put_blocks(Name::Slots(SlotsName::of(&slots, true)), slots.into_blocks()).await?;
+            (bytes, written) = (0, written + 1);
         }
         let Some((name, Slots { end, values })) = next else { return Ok(written) };
         let new = &values[usize::try_from(applied.next().0 - name.first.0).unwrap_or(0)..];
@@ -65,7 +61,17 @@ async fn merge_all(
 /// # Errors
 /// If the store fails.
 pub async fn delete_merged(archive: &Archive, written_before: Time) -> Result<usize> {
-    let catalog = archive.list().await?;
+    let listing = Listing::load(archive).await?;
+    let (branches, mut deleted) = (listing.catalogs(), 0);
+    for branch in branches.iter().filter(|_| branches.len() < MAX_BRANCHES) {
+        // A merged object that spans the fork replaces the small ones only in its own branch.
+        let exclusive = branch.filter(|name| branches.iter().filter(|any| any.contains(*name)).count() == 1);
+        deleted += delete_within_finals(archive, &exclusive, written_before).await?;
+    }
+    Ok(deleted)
+}
+
+async fn delete_within_finals(archive: &Archive, catalog: &Catalog, written_before: Time) -> Result<usize> {
     let (finals, small): (Vec<SlotsName>, Vec<SlotsName>) = catalog.slots().partition(|name| name.is_final);
     let is_old = |name: &SlotsName| {
         catalog.objects.get(&Name::Slots(*name)).is_some_and(|o| o.modified < written_before)

@@ -1,9 +1,9 @@
 //! The names of objects within the directory of one cluster id. A listing is all that is needed to plan a restore.
 
-use crate::records::Position;
+use crate::records::{Position, Prefix, Slots};
 use std::fmt;
 use synod_log::value::Checkpoint;
-use synod_log::{Digest, Index, MemberId, Slot, Time};
+use synod_log::{ClusterId, Digest, Index, MemberId, Slot, Time};
 
 /// Size of each part of a checkpoint but the last, in bytes.
 pub(crate) const PART_BYTES: u64 = 8 << 20;
@@ -22,9 +22,11 @@ pub enum Name {
     /// The values of consecutive slots.
     Slots(SlotsName),
     /// The replicated state at a snapshot point.
-    Snapshot(Slot),
+    Snapshot(Prefix),
     /// The marker of a member that has shut down.
     Stop(MemberId),
+    /// The [`Marker`](crate::Marker) of the log with this id.
+    Successor(ClusterId),
     /// The last [`Verification`](crate::Verification).
     Verification,
 }
@@ -44,19 +46,60 @@ pub struct SlotsName {
     pub log_millis: u64,
     /// The trim point in force.
     pub base: Slot,
+    /// The history digest before the first slot.
+    pub parent: u64,
+    /// The history digest after the last slot.
+    pub history: u64,
     /// Whether the object is large or the result of a merge, and so is not merged again.
     pub is_final: bool,
 }
 
 impl SlotsName {
-    pub(crate) fn new(first: Slot, end: &Position, is_final: bool) -> SlotsName {
-        let Position { slot: last, index, time, log_millis, base, chain: _ } = *end;
-        SlotsName { last, first, index, time, log_millis, base, is_final }
+    /// The name of an object with this content, which has at least one value and at most one for each slot of the log.
+    pub(crate) fn of(slots: &Slots, is_final: bool) -> SlotsName {
+        let slot = Slot(slots.end.slot.0.saturating_sub(slots.values.len() as u64));
+        let added = Prefix { slot, history: 0 }.extend(&slots.values).history;
+        SlotsName::new(Prefix { slot, history: slots.end.history.wrapping_sub(added) }, &slots.end, is_final)
+    }
+
+    fn new(start: Prefix, end: &Position, is_final: bool) -> SlotsName {
+        let Position { slot: last, index, time, log_millis, base, history, chain: _ } = *end;
+        let (first, parent) = (start.slot.next(), start.history);
+        SlotsName { last, first, index, time, log_millis, base, parent, history, is_final }
+    }
+
+    /// The log before the object.
+    pub(crate) fn start(&self) -> Prefix {
+        Prefix { slot: self.first.previous(), history: self.parent }
+    }
+
+    /// The log after the object.
+    pub(crate) fn end(&self) -> Prefix {
+        Prefix { slot: self.last, history: self.history }
     }
 
     /// Whether the name describes this position.
     pub(crate) fn ends_at(&self, position: &Position) -> bool {
-        *self == SlotsName::new(self.first, position, self.is_final)
+        *self == SlotsName::new(self.start(), position, self.is_final)
+    }
+}
+
+/// Names a branch of a forked archive: the history digest at the end of an object that no other branch has.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct BranchId(pub u64);
+
+impl fmt::Display for BranchId {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{:016x}", self.0)
+    }
+}
+
+impl std::str::FromStr for BranchId {
+    type Err = &'static str;
+
+    fn from_str(text: &str) -> Result<BranchId, &'static str> {
+        let id = u64::from_str_radix(text, 16).ok().filter(|_| text.len() == 16);
+        id.map(BranchId).ok_or("a branch id has 16 hexadecimal digits, as `synod backup list` shows them")
     }
 }
 
@@ -101,11 +144,23 @@ impl fmt::Display for Name {
             }
             Name::Heartbeat => f.write_str("heartbeat"),
             Name::Origin(recoveries) => write!(f, "origin-{recoveries}"),
-            Name::Slots(SlotsName { last, first, index, time, log_millis, base, is_final }) => {
+            Name::Slots(SlotsName {
+                last,
+                first,
+                index,
+                time,
+                log_millis,
+                base,
+                parent,
+                history,
+                is_final,
+            }) => {
                 let kind = if *is_final { "final" } else { "small" };
-                write!(f, "slots/{:020}-{first}-{index}-{}-{log_millis}-{base}-{kind}", last.0, time.0)
+                write!(f, "slots/{:020}-{first}-{index}-{}-{log_millis}-{base}-", last.0, time.0)?;
+                write!(f, "{parent:016x}-{history:016x}-{kind}")
             }
-            Name::Snapshot(slot) => write!(f, "snapshots/{:020}", slot.0),
+            Name::Snapshot(Prefix { slot, history }) => write!(f, "snapshots/{:020}-{history:016x}", slot.0),
+            Name::Successor(cluster) => write!(f, "successors/{cluster}"),
             Name::Stop(member) => write!(f, "stops/{member}"),
             Name::Verification => f.write_str("verification"),
         }
@@ -116,6 +171,7 @@ impl Name {
     /// Parses a path relative to the archive; `None` for an object that is not ours.
     pub fn parse(text: &str) -> Option<Name> {
         let number = |text: &str| text.parse().ok().filter(|number| *number <= MAX_NUMBER);
+        let digest = |text: &str| u64::from_str_radix(text, 16).ok();
         let fields: Vec<&str> = text.split(['/', '-']).collect();
         let name = match fields[..] {
             ["checkpoints", index, digest, length, part] => Name::Checkpoint(CheckpointPart {
@@ -126,16 +182,24 @@ impl Name {
             }),
             ["heartbeat"] => Name::Heartbeat,
             ["origin", recoveries] => Name::Origin(recoveries.parse().ok()?),
-            ["slots", last, first, index, time, log_millis, base, kind] => Name::Slots(SlotsName {
-                last: Slot(number(last)?),
-                first: Slot(number(first).filter(|first| *first > 0 && Some(*first) <= number(last))?),
-                index: Index(number(index)?),
-                time: Time(number(time)?),
-                log_millis: number(log_millis)?,
-                base: Slot(number(base)?),
-                is_final: kind == "final",
+            ["slots", last, first, index, time, log_millis, base, parent, history, kind] => {
+                Name::Slots(SlotsName {
+                    last: Slot(number(last)?),
+                    first: Slot(number(first).filter(|first| *first > 0 && Some(*first) <= number(last))?),
+                    index: Index(number(index)?),
+                    time: Time(number(time)?),
+                    log_millis: number(log_millis)?,
+                    base: Slot(number(base)?),
+                    parent: digest(parent)?,
+                    history: digest(history)?,
+                    is_final: kind == "final",
+                })
+            }
+            ["snapshots", slot, history] => Name::Snapshot(Prefix {
+                slot: Slot(number(slot).filter(|slot| *slot > 0)?),
+                history: digest(history)?,
             }),
-            ["snapshots", slot] => Name::Snapshot(Slot(number(slot).filter(|slot| *slot > 0)?)),
+            ["successors", ..] => Name::Successor(text.split_once('/')?.1.parse().ok()?),
             ["stops", member] => Name::Stop(member.parse().ok()?),
             ["verification"] => Name::Verification,
             _ => return None,

@@ -3,11 +3,45 @@
 use crate::limits::BLOCK_BYTES;
 use bytes::Bytes;
 use synod_log::codec::{DecodeError, Reader, Writer};
+use synod_log::state_machine::{Chain, Demotions};
 use synod_log::value::Checkpoint;
 use synod_log::{Digest, Genesis, Index, MemberId, Slot, SystemState, Time, limits};
 
 /// Longest error of a verification, in bytes.
 const MAX_ERROR_BYTES: usize = 4 << 10;
+
+/// Identifies the values of a log's slots up to one of them. Two copies of a log have the same prefixes until they fork.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
+pub struct Prefix {
+    /// The last slot.
+    pub slot: Slot,
+    /// The history digest after it; see [`Chain::history`].
+    pub history: u64,
+}
+
+impl Prefix {
+    /// The prefix that a state has applied.
+    pub fn of(state: &SystemState) -> Prefix {
+        Prefix { slot: state.applied, history: state.chain.history }
+    }
+
+    /// This prefix with the values of the next slots.
+    pub(crate) fn extend(self, values: &[Bytes]) -> Prefix {
+        values.iter().fold(self, |Prefix { slot, history }, value| Prefix {
+            slot: slot.next(),
+            history: history.wrapping_add(Chain::summand(slot.next(), value)),
+        })
+    }
+
+    pub(crate) fn write(&self, w: &mut Writer) {
+        w.u64(self.slot.0);
+        w.u64(self.history);
+    }
+
+    pub(crate) fn read(r: &mut Reader) -> Result<Prefix, DecodeError> {
+        Ok(Prefix { slot: Slot(r.position("slot")?), history: r.u64()? })
+    }
+}
 
 /// Where the log stands after a slot.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -24,6 +58,8 @@ pub struct Position {
     pub base: Slot,
     /// The hash chain over all slots so far and their outcomes.
     pub chain: u128,
+    /// The history digest.
+    pub history: u64,
 }
 
 impl Position {
@@ -36,7 +72,13 @@ impl Position {
             log_millis: u64::try_from(state.log_time.as_millis()).unwrap_or(u64::MAX),
             base: state.trimming.base.slot,
             chain: state.chain.head,
+            history: state.chain.history,
         }
+    }
+
+    /// The prefix that ends here.
+    pub fn prefix(&self) -> Prefix {
+        Prefix { slot: self.slot, history: self.history }
     }
 
     fn write(&self, w: &mut Writer) {
@@ -44,6 +86,7 @@ impl Position {
             .into_iter()
             .for_each(|n| w.u64(n));
         w.array(&self.chain.to_le_bytes());
+        w.u64(self.history);
     }
 
     fn read(r: &mut Reader) -> Result<Position, DecodeError> {
@@ -54,17 +97,18 @@ impl Position {
             log_millis: r.position("log time")?,
             base: Slot(r.position("slot")?),
             chain: u128::from_le_bytes(r.array()?),
+            history: r.u64()?,
         })
     }
 }
 
-fn encode(write: impl FnOnce(&mut Writer)) -> Bytes {
+pub(crate) fn encode(write: impl FnOnce(&mut Writer)) -> Bytes {
     let mut w = Writer::default();
     write(&mut w);
     w.finish()
 }
 
-fn decode<T>(
+pub(crate) fn decode<T>(
     bytes: Bytes,
     read: impl FnOnce(&mut Reader) -> Result<T, DecodeError>,
 ) -> Result<T, DecodeError> {
@@ -119,14 +163,14 @@ impl Slots {
     }
 }
 
-/// States that at `time` the log ended at `slot`, which the archive had by then. A member's stop marker has the same
-/// fields, and says that the member acknowledged nothing after `slot`.
+/// States that at `time` the log ended at `end`, which the archive had by then. A member's stop marker has the same
+/// fields, and says that the member acknowledged nothing after `end`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Heartbeat {
     /// The writer's wall clock.
     pub time: Time,
-    /// The last slot.
-    pub slot: Slot,
+    /// The log at that time.
+    pub end: Prefix,
     /// The members of the newest configuration, learners included.
     pub members: Vec<MemberId>,
 }
@@ -135,15 +179,18 @@ impl Heartbeat {
     pub(crate) fn encode(&self) -> Bytes {
         encode(|w| {
             w.u64(self.time.0);
-            w.u64(self.slot.0);
+            self.end.write(w);
             write_members(&self.members, w);
         })
     }
 
     pub(crate) fn decode(bytes: Bytes) -> Result<Heartbeat, DecodeError> {
         decode(bytes, |r| {
-            let (time, slot) = (Time(r.position("time")?), Slot(r.position("slot")?));
-            Ok(Heartbeat { time, slot, members: read_members(r)? })
+            Ok(Heartbeat {
+                time: Time(r.position("time")?),
+                end: Prefix::read(r)?,
+                members: read_members(r)?,
+            })
         })
     }
 }
@@ -157,6 +204,8 @@ pub struct Verification {
     pub slot: Slot,
     /// The last index that it replayed.
     pub index: Index,
+    /// The next verification passes this to [`scrub`](crate::scrub).
+    pub round: u64,
     /// What is wrong; empty if nothing is. The first 4 KiB are stored.
     pub error: String,
 }
@@ -164,7 +213,7 @@ pub struct Verification {
 impl Verification {
     pub(crate) fn encode(&self) -> Bytes {
         encode(|w| {
-            [self.time.0, self.slot.0, self.index.0].into_iter().for_each(|number| w.u64(number));
+            [self.time.0, self.slot.0, self.index.0, self.round].into_iter().for_each(|number| w.u64(number));
             w.bytes(&self.error.as_bytes()[..self.error.floor_char_boundary(MAX_ERROR_BYTES)]);
         })
     }
@@ -175,6 +224,7 @@ impl Verification {
                 time: Time(r.position("time")?),
                 slot: Slot(r.position("slot")?),
                 index: Index(r.position("index")?),
+                round: r.position("round")?,
                 error: r.text("error", MAX_ERROR_BYTES)?,
             })
         })
@@ -200,6 +250,8 @@ pub struct LogView {
     pub points: Vec<(Slot, Index)>,
     /// The checkpoints that the log lists, ascending.
     pub checkpoints: Vec<Checkpoint>,
+    /// Whether the log is demoted, and the successors whose markers it ignores.
+    pub demotions: Demotions,
 }
 
 impl LogView {
@@ -217,6 +269,7 @@ impl LogView {
             end: Position::of(state),
             points: points.map(|point| (point.slot, point.index)).collect(),
             checkpoints: state.checkpoints.as_slice().to_vec(),
+            demotions: state.demotions.clone(),
         }
     }
 
@@ -235,6 +288,7 @@ impl LogView {
                 w.u64(checkpoint.length);
                 w.array(&checkpoint.digest.0);
             });
+            self.demotions.write(w);
         })
     }
 
@@ -258,6 +312,7 @@ impl LogView {
                 end: Position::read(r)?,
                 points: r.list("snapshot points", limits::SNAPSHOT_POINTS, 16, point)?,
                 checkpoints: r.list("checkpoints", limits::CHECKPOINTS, 48, checkpoint)?,
+                demotions: Demotions::read(r)?,
             })
         })
     }

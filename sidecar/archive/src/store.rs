@@ -2,16 +2,19 @@
 
 use crate::catalog::{Catalog, ObjectInfo};
 use crate::error::{Error, Result};
-use crate::format;
 use crate::keys::Keys;
 use crate::limits::{BLOCK_BYTES, OBJECT_BYTES};
-use crate::names::{CheckpointPart, Name, PART_BYTES, SlotsName};
-use crate::records::{Heartbeat, Slots, Verification};
+use crate::marker::Marker;
+use crate::names::{BranchId, CheckpointPart, Name, PART_BYTES, SlotsName};
+use crate::records::{Heartbeat, Prefix, Slots, Verification};
+use crate::{foreign, format};
 use bytes::Bytes;
 use futures::stream::BoxStream;
 use futures::{StreamExt, TryStreamExt};
 use object_store::path::Path;
 use object_store::{ObjectMeta, ObjectStore, ObjectStoreExt, PutPayload};
+use parking_lot::Mutex;
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use synod_log::codec::DecodeError;
@@ -22,6 +25,8 @@ use synod_log::{ClusterId, Genesis, Slot, SystemState, Time, limits};
 const MAX_OBJECTS: usize = 4_000_000;
 /// Number of deletions in flight.
 const CONCURRENT_DELETES: usize = 8;
+/// Number of cached history digests.
+const MAX_CACHED_DIGESTS: usize = 4_096;
 
 /// Counters of the use of a store.
 #[derive(Debug, Default)]
@@ -41,6 +46,10 @@ pub struct Repository {
     traffic: Arc<Traffic>,
     /// The directory's URL, for messages.
     pub(crate) label: String,
+    /// The server, if the URL does not name it.
+    pub(crate) endpoint: Option<String>,
+    /// History digests that took a download, by a later prefix of their log and by their slot.
+    digests: Arc<Mutex<BTreeMap<(Prefix, Slot), u64>>>,
     /// Credentials, which are removed from the store's errors.
     pub(crate) redactions: Vec<String>,
     /// A digest of the files that it was opened with.
@@ -57,7 +66,12 @@ impl Repository {
     /// The directory `prefix` of a store. [`Location::open`](crate::Location::open) creates one from settings.
     pub fn new(store: Arc<dyn ObjectStore>, prefix: Path, keys: Keys) -> Repository {
         let (label, keys, traffic) = (prefix.to_string(), Arc::new(keys), Arc::default());
-        Repository { store, prefix, keys, traffic, label, redactions: Vec::new(), fingerprint: Vec::new() }
+        let (endpoint, digests, redactions, fingerprint) = Default::default();
+        Repository { store, prefix, keys, traffic, label, endpoint, digests, redactions, fingerprint }
+    }
+
+    pub(crate) fn is_same_directory(&self, other: &Repository) -> bool {
+        self.label == other.label && self.endpoint == other.endpoint
     }
 
     /// Counts the requests in `traffic`.
@@ -68,7 +82,12 @@ impl Repository {
 
     /// The archive of a cluster id, which need not exist.
     pub fn archive(&self, cluster: ClusterId) -> Archive {
-        Archive { root: self.prefix.clone().join(cluster.to_string()), repository: self.clone(), cluster }
+        Archive {
+            root: self.prefix.clone().join(cluster.to_string()),
+            repository: self.clone(),
+            cluster,
+            branch: None,
+        }
     }
 
     /// The cluster ids that have a directory here, ascending.
@@ -107,9 +126,16 @@ pub struct Archive {
     repository: Repository,
     root: Path,
     cluster: ClusterId,
+    pub(crate) branch: Option<BranchId>,
 }
 
 impl Archive {
+    /// Chooses the branch that is restored and verified. A forked archive needs one.
+    #[must_use]
+    pub fn with_branch(self, branch: Option<BranchId>) -> Archive {
+        Archive { branch, ..self }
+    }
+
     /// The id of the archived log.
     pub fn cluster(&self) -> ClusterId {
         self.cluster
@@ -168,6 +194,13 @@ impl Archive {
         Ok(())
     }
 
+    /// Lists only the markers of successors.
+    pub(crate) async fn list_markers(&self) -> Result<Catalog> {
+        let mut catalog = Catalog::default();
+        self.collect(self.repository.request().list(Some(&self.path("successors"))), &mut catalog).await?;
+        Ok(catalog)
+    }
+
     async fn collect(
         &self,
         mut listing: BoxStream<'static, object_store::Result<ObjectMeta>>,
@@ -176,6 +209,8 @@ impl Archive {
         let root = format!("{}/", self.root);
         while let Some(object) = listing.try_next().await.map_err(|error| self.repository.explain(&error))? {
             let Some(name) = object.location.as_ref().strip_prefix(&root).and_then(Name::parse) else {
+                foreign::warn(object.location.as_ref());
+                crate::foreign::warn(object.location.as_ref());
                 continue;
             };
             if mutant!(ListingAssumedSorted) && catalog.objects.keys().next_back() > Some(&name) {
@@ -246,7 +281,8 @@ impl Archive {
         Error::Damaged { object: self.label(name), why: why.to_string() }
     }
 
-    async fn get(&self, name: Name, limit: u64) -> Result<Bytes> {
+    /// Downloads and checks an object whose content has at most `limit` bytes.
+    pub(crate) async fn get(&self, name: Name, limit: u64) -> Result<Bytes> {
         let limit = usize::try_from(limit).unwrap_or(usize::MAX);
         Ok(format::open(&self.repository.keys, &self.label(name), self.fetch(name).await?, limit)?
             .concat()
@@ -266,7 +302,7 @@ impl Archive {
         let blocks =
             format::open(&self.repository.keys, &self.label(Name::Slots(name)), object, 2 * OBJECT_BYTES)?;
         let slots = Slots::from_blocks(blocks).map_err(|error| self.damaged(Name::Slots(name), error))?;
-        if name.ends_at(&slots.end) && slots.values.len() as u64 == name.last.0 - name.first.0 + 1 {
+        if slots.values.len() as u64 <= name.last.0 && SlotsName::of(&slots, name.is_final) == name {
             return Ok(slots);
         }
         Err(self.damaged(Name::Slots(name), "its content does not match its name"))
@@ -281,10 +317,52 @@ impl Archive {
         self.get_record(Name::Origin(catalog.recoveries().ok_or_else(missing)?), Genesis::decode).await
     }
 
-    pub(crate) async fn get_snapshot(&self, slot: Slot) -> Result<SystemState> {
-        let name = Name::Snapshot(slot);
+    /// The history digest at `slot` in the branch that has these objects; `None` if no intact one has that slot.
+    pub(crate) async fn history_at(&self, objects: &[SlotsName], slot: Slot) -> Result<Option<u64>> {
+        let has_slot = |name: &SlotsName| (name.first.previous()..=name.last).contains(&slot);
+        let mut candidates: Vec<SlotsName> = objects.iter().copied().filter(has_slot).collect();
+        for name in &candidates {
+            let named = [name.start(), name.end()].into_iter().find(|prefix| prefix.slot == slot);
+            let cached = self.repository.digests.lock().get(&(name.end(), slot)).copied();
+            if let Some(history) = named.map(|prefix| prefix.history).or(cached) {
+                return Ok(Some(history));
+            }
+        }
+        candidates.sort_by_key(|name| name.last.0 - name.first.0);
+        for name in candidates {
+            let mut values = match self.get_slots(name).await {
+                Err(error) if error.is_of_one_object() => continue,
+                slots => slots?.values,
+            };
+            values.truncate(usize::try_from(slot.next().0 - name.first.0).unwrap_or(usize::MAX));
+            let (history, mut digests) =
+                (name.start().extend(&values).history, self.repository.digests.lock());
+            if digests.len() == MAX_CACHED_DIGESTS {
+                digests.pop_first();
+            }
+            digests.insert((name.end(), slot), history);
+            return Ok(Some(history));
+        }
+        Ok(None)
+    }
+
+    /// The snapshot that the branch `catalog` has at `slot`, if it has one. Another branch may have one there, too.
+    pub(crate) async fn find_snapshot(&self, catalog: &Catalog, slot: Slot) -> Result<Option<Prefix>> {
+        let history = self.history_at(&catalog.slots().collect::<Vec<_>>(), slot).await?;
+        // Without an intact object to compare it with, no replay gets past the snapshot anyway.
+        Ok(catalog
+            .snapshots()
+            .find(|found| found.slot == slot && history.is_none_or(|own| own == found.history)))
+    }
+
+    pub(crate) async fn get_marker(&self, successor: ClusterId) -> Result<Marker> {
+        self.get_record(Name::Successor(successor), Marker::decode).await
+    }
+
+    pub(crate) async fn get_snapshot(&self, prefix: Prefix) -> Result<SystemState> {
+        let name = Name::Snapshot(prefix);
         match SystemState::decode(self.get(name, limits::SNAPSHOT_BYTES).await?) {
-            Ok(state) if state.applied == slot => Ok(state),
+            Ok(state) if Prefix::of(&state) == prefix => Ok(state),
             Ok(_) => Err(self.damaged(name, "it is the state of another slot")),
             Err(error) => Err(self.damaged(name, error)),
         }

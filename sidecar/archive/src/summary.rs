@@ -1,10 +1,12 @@
 //! What an archive can restore, and whether its log still runs.
 
+use crate::branches::Branch;
 use crate::catalog::{Catalog, Range};
 use crate::error::{Error, Result};
+use crate::marker::Marker;
 use crate::names::Name;
-use crate::records::Heartbeat;
-use crate::store::{Archive, Repository};
+use crate::records::{Heartbeat, Prefix};
+use crate::store::Archive;
 use std::collections::BTreeMap;
 use std::fmt;
 use std::time::{Duration, UNIX_EPOCH};
@@ -16,7 +18,7 @@ pub fn format_time(time: Time) -> String {
 }
 
 /// The heartbeat and the stop markers of an archive.
-#[derive(Clone, Debug, Default)]
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Liveness {
     pub(crate) heartbeat: Option<Heartbeat>,
     stops: BTreeMap<MemberId, Heartbeat>,
@@ -47,28 +49,61 @@ impl Liveness {
         Ok(None)
     }
 
+    /// The records, each with the name of its object and the end of the log that it states.
+    pub(crate) fn ends(&self) -> Vec<(Name, Prefix)> {
+        let stops = self.stops.iter().map(|(member, marker)| (Name::Stop(*member), marker.end));
+        self.heartbeat.iter().map(|heartbeat| (Name::Heartbeat, heartbeat.end)).chain(stops).collect()
+    }
+
+    /// Only the records that speak of a log with this end.
+    pub(crate) fn at(&self, end: Prefix) -> Liveness {
+        let mut own = self.clone();
+        own.heartbeat.take_if(|heartbeat| heartbeat.end != end);
+        own.stops.retain(|_, marker| marker.end == end);
+        own
+    }
+
     /// The highest slot that the archive is known to have had.
     pub(crate) fn known_slot(&self) -> Slot {
-        self.heartbeat.iter().chain(self.stops.values()).map(|record| record.slot).max().unwrap_or_default()
+        self.heartbeat
+            .iter()
+            .chain(self.stops.values())
+            .map(|record| record.end.slot)
+            .max()
+            .unwrap_or_default()
     }
 
     /// If all members have left markers and the log ended at `last`, the time of the earliest: a member may have
     /// restarted since its marker, without access to the store.
     fn stop_time(&self, last: Slot) -> Option<Time> {
-        let newest =
-            self.stops.values().max_by_key(|marker| marker.slot).filter(|marker| marker.slot == last)?;
+        let newest = self
+            .stops
+            .values()
+            .max_by_key(|marker| marker.end.slot)
+            .filter(|marker| marker.end.slot == last)?;
         let times = newest.members.iter().map(|member| Some(self.stops.get(member)?.time));
         times.collect::<Option<Vec<Time>>>()?.into_iter().min()
     }
 
     /// The latest time at which the log is known to have ended at or before `last`.
     pub(crate) fn proven_time(&self, last: Slot) -> Option<Time> {
-        let heartbeat = self.heartbeat.as_ref().filter(|heartbeat| heartbeat.slot <= last);
+        let heartbeat = self.heartbeat.as_ref().filter(|heartbeat| heartbeat.end.slot <= last);
         heartbeat.map(|heartbeat| heartbeat.time).max(self.stop_time(last))
     }
 }
 
-/// The state of an archive.
+/// The relation of an archive to the others in its directory.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Lineage {
+    /// It is that of the newest log.
+    Newest,
+    /// Another log has taken over from all of it, or it has nothing that its parent lacks.
+    Superseded,
+    /// It has something that no successor has, and so may another log.
+    Conflicting,
+}
+
+/// The state of an archive. If it has forked, the ranges and the end are those of one branch.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Summary {
     /// The id of the archived log.
@@ -81,6 +116,8 @@ pub struct Summary {
     pub last_index: Index,
     /// The last archived slot.
     pub last_slot: Slot,
+    /// The history digest at that slot.
+    pub history: u64,
     /// When the log was last known to run; 0 if that is unknown.
     pub heartbeat: Time,
     /// Whether every member has shut down after uploading what it had.
@@ -89,6 +126,12 @@ pub struct Summary {
     pub objects: u64,
     /// Their size in bytes.
     pub bytes: u64,
+    /// Its branches; none unless it has forked.
+    pub branches: Vec<Branch>,
+    /// The marker of each successor, or why it cannot be read.
+    pub successors: BTreeMap<ClusterId, Result<Marker>>,
+    /// `None` unless the whole directory was listed.
+    pub lineage: Option<Lineage>,
 }
 
 impl Summary {
@@ -112,6 +155,10 @@ impl Summary {
             is_stopped: liveness.stop_time(last_slot).is_some(),
             objects: catalog.objects.len() as u64,
             bytes: catalog.objects.values().map(|object| object.bytes).sum(),
+            history: last.map_or(0, |name| name.history),
+            branches: Vec::new(),
+            successors: BTreeMap::new(),
+            lineage: None,
         }
     }
 
@@ -131,66 +178,5 @@ impl fmt::Display for Range {
             write!(f, ", times {} to {}", format_time(self.first_time), format_time(self.last_time))?;
         }
         Ok(())
-    }
-}
-
-impl Repository {
-    /// Summarizes the archives that have objects, ascending by recovery count.
-    ///
-    /// # Errors
-    /// If the store fails. That is never reported as "no archive".
-    pub async fn summaries(&self) -> Result<Vec<Summary>> {
-        let mut summaries = Vec::new();
-        for cluster in self.clusters().await? {
-            let mut catalog = Catalog::default();
-            let liveness = Liveness::load(&self.archive(cluster), &mut catalog).await?;
-            if !catalog.objects.is_empty() {
-                summaries.push(Summary::new(cluster, &catalog, &liveness));
-            }
-        }
-        summaries.sort_by_key(|summary| (summary.recoveries, summary.heartbeat));
-        Ok(summaries)
-    }
-
-    /// The archive of `wanted`, or else the only one.
-    ///
-    /// # Errors
-    /// If the store fails, or there is not exactly one such archive.
-    pub async fn select(&self, wanted: Option<ClusterId>) -> Result<Archive> {
-        if let Some(wanted) = wanted
-            && self.clusters().await?.contains(&wanted)
-        {
-            return Ok(self.archive(wanted));
-        }
-        let summaries = self.summaries().await?;
-        let describe = |summary: &Summary| {
-            let seen = format_time(summary.heartbeat);
-            format!("{} (last seen {seen}; {})", summary.cluster, summary.describe_ranges())
-        };
-        let list = summaries.iter().map(describe).collect::<Vec<_>>().join("; ");
-        match (&summaries[..], wanted) {
-            ([], _) => Err(Error::NoArchive(format!(
-                "there is no archive in {}: check the URL, which must be that of the parent of a cluster id's directory",
-                self.label
-            ))),
-            (_, Some(wanted)) => Err(Error::config(
-                "clusterId",
-                format!("{} has no archive of {wanted}, but {list}", self.label),
-            )),
-            ([only], None) => Ok(self.archive(only.cluster)),
-            (_, None) => Err(Error::SeveralArchives(list)),
-        }
-    }
-
-    /// The highest recovery count of all archives here; 0 if there is none.
-    ///
-    /// # Errors
-    /// If the store fails.
-    pub async fn highest_recovery_count(&self) -> Result<u32> {
-        let mut highest = 0;
-        for cluster in self.clusters().await? {
-            highest = highest.max(self.archive(cluster).recoveries().await?.unwrap_or(0));
-        }
-        Ok(highest)
     }
 }

@@ -1,47 +1,41 @@
 //! Uploads what an archive lacks, one object at a time. Several uploaders may work on one archive at once.
+//!
+//! An object counts as uploaded only if this process wrote it, or has compared its history with the log.
+
+mod comparison;
+mod conflicts;
+mod source;
+
+pub use source::Source;
 
 use crate::catalog::{Catalog, ObjectInfo, Run};
 use crate::error::{Error, Result};
 use crate::limits::{OBJECT_BYTES, memory_bytes};
+use crate::listing::Listing;
 use crate::names::{CheckpointPart, Name, SlotsName};
-use crate::records::{Heartbeat, LogView, Position, Slots};
+use crate::records::{Heartbeat, LogView, Position, Prefix, Slots};
 use crate::store::Archive;
-use crate::summary::{Liveness, Summary};
-use bytes::Bytes;
+use crate::summary::Summary;
+use comparison::OwnHistory;
+use source::{read_part, read_values};
 use std::ops::RangeInclusive;
 use synod_log::value::Checkpoint;
 use synod_log::{Index, MemberId, Slot, SystemState, Time};
 
-/// Number of slots at the end of an archive that are compared with the log.
-const COMPARED_SLOTS: u64 = 16;
 /// An object of less than one part in this many of the largest size is merged later.
 const SMALL_DIVISOR: usize = 4;
-
-/// A member's log. Each method fails with [`Error::Local`] if the data is trimmed, damaged or unreachable.
-#[allow(async_fn_in_trait, reason = "the futures are polled on one thread")]
-pub trait Source {
-    /// Returns the values of the first few of these chosen slots, at least one, with their checksums verified.
-    async fn slots(&self, slots: RangeInclusive<Slot>) -> Result<Vec<Bytes>>;
-
-    /// Returns the encoded state at a snapshot point.
-    async fn snapshot(&self, slot: Slot) -> Result<Bytes>;
-
-    /// Returns the next few bytes of a checkpoint from `offset` on, at least one.
-    async fn checkpoint(&self, checkpoint: Checkpoint, offset: u64) -> Result<Bytes>;
-
-    /// The last position among these slots that the member remembers. An object that ends there needs no replay.
-    fn known_position(&self, _slots: RangeInclusive<Slot>) -> Option<Position> {
-        None
-    }
-}
 
 /// Brings an archive up to date with a log.
 #[derive(Debug)]
 pub struct Uploader {
     archive: Archive,
     /// The last listing, and the objects that were put since.
+    listing: Listing,
+    /// Those of the objects that belong to this log's history.
     catalog: Catalog,
-    liveness: Liveness,
+    /// The end of the log when they were compared; `None` if there was a listing since.
+    compared: Option<Slot>,
+    history: OwnHistory,
     object_bytes: usize,
     /// While there is a backlog: a replay that finds the positions at which objects end.
     replay: Option<SystemState>,
@@ -56,9 +50,8 @@ impl Uploader {
     /// # Errors
     /// If the store fails; likewise for the other methods, which also return the errors of their [`Source`].
     pub async fn open(archive: Archive, object_bytes: usize) -> Result<Uploader> {
-        let mut catalog = Catalog::default();
-        let liveness = Liveness::load(&archive, &mut catalog).await?;
-        match (archive.get_genesis(&catalog).await, catalog.recoveries()) {
+        let listing = Listing::load(&archive).await?;
+        match (archive.get_genesis(&listing.catalog).await, listing.catalog.recoveries()) {
             // Every restore needs the origin, so it must not keep a rotated key in use.
             (Ok(genesis), Some(count)) if archive.is_encrypted() => {
                 archive.put(Name::Origin(count), genesis.encode()).await?;
@@ -67,7 +60,8 @@ impl Uploader {
             (Err(error), _) => return Err(error),
         }
         let object_bytes = object_bytes.min(OBJECT_BYTES);
-        Ok(Uploader { archive, catalog, liveness, object_bytes, replay: None, unavailable: Vec::new() })
+        let (catalog, compared, history, replay, unavailable) = Default::default();
+        Ok(Uploader { archive, listing, catalog, compared, history, object_bytes, replay, unavailable })
     }
 
     /// The archive that is written.
@@ -75,49 +69,47 @@ impl Uploader {
         &self.archive
     }
 
-    /// Fails with [`Error::Config`] if the archive's end is not a part of the log: the log was rolled back under its old
-    /// id, and reuses slots. `view` must be linearizable, and newer than the last listing.
-    pub async fn check_history(&self, view: &LogView, source: &impl Source) -> Result<()> {
-        let Some(last) = self.catalog.last() else { return Ok(()) };
-        let mut is_other = last.index > view.end.index;
-        // Batches carry times and random request ids, so a few slots tell two histories apart.
-        let through = last.last.min(view.end.slot);
-        let from = last.first.max(view.trimmed.next()).max(Slot(through.0.saturating_sub(COMPARED_SLOTS)));
-        if !is_other && from <= through {
-            match self.archive.get_slots(last).await {
-                Err(error) if error.is_of_one_object() => {}
-                archived => {
-                    let skipped = usize::try_from(from.0 - last.first.0).unwrap_or(usize::MAX);
-                    let own = read_values(from..=through, OBJECT_BYTES, source).await?;
-                    is_other = own
-                        .iter()
-                        .zip(archived?.values.iter().skip(skipped))
-                        .any(|(own, archived)| own != archived);
-                }
-            }
+    /// Learns what others have added, and whether the archive has vanished. Nothing counts as uploaded until the next
+    /// [`Uploader::compare`].
+    pub async fn refresh(&mut self) -> Result<()> {
+        (self.catalog, self.compared) = (Catalog::default(), None);
+        if self.archive.recoveries().await?.is_none() {
+            self.listing = Listing::default();
         }
-        let message = "the archive has entries that this log lacks, so the log was rolled back under its old id: restore \
-                       from the archive, or back up to another URL";
-        if is_other { Err(Error::config("url", message)) } else { Ok(()) }
+        self.listing.refresh(&self.archive).await
     }
 
-    /// Learns what others have added, and whether the archive has vanished.
-    pub async fn refresh(&mut self) -> Result<()> {
-        if self.archive.recoveries().await?.is_none() {
-            self.catalog = Catalog::default();
+    /// Finds the listed objects that belong to the history of `view`. Those that end beyond it do not count yet.
+    pub async fn compare(&mut self, view: &LogView, source: &impl Source) -> Result<()> {
+        if view.genesis.cluster != self.archive.cluster() {
+            return Err(Error::local("the log was replaced during the upload"));
         }
-        self.liveness = Liveness::load(&self.archive, &mut self.catalog).await?;
+        let is_undecided = |name: &SlotsName| Some(name.last) > self.compared;
+        let mut undecided = self.listing.catalog.slots().rev().take_while(is_undecided);
+        if self.compared.is_none() || undecided.any(|name| name.last <= view.end.slot) {
+            self.catalog = self.history.select(&self.listing.catalog, view, source).await?;
+        }
+        self.compared = Some(view.end.slot);
         Ok(())
     }
 
-    /// The archive as this uploader knows it.
+    /// The archive as this uploader knows it; after a comparison, with the ranges of this log's branch.
     pub fn summary(&self) -> Summary {
-        Summary::new(self.archive.cluster(), &self.catalog, &self.liveness)
+        self.listing.summary(self.archive.cluster(), self.compared.and(Some(&self.catalog)))
     }
 
-    /// The time of the last heartbeat that this uploader knows.
-    pub fn heartbeat_time(&self) -> Option<Time> {
-        self.liveness.heartbeat.as_ref().map(|heartbeat| heartbeat.time)
+    /// The last heartbeat that this uploader knows.
+    pub fn heartbeat(&self) -> Option<&Heartbeat> {
+        self.listing.liveness.heartbeat.as_ref()
+    }
+
+    fn record(&mut self, name: Name, object: ObjectInfo) {
+        self.listing.catalog.objects.insert(name, object);
+        self.catalog.objects.insert(name, object);
+    }
+
+    fn has_snapshot(&self, slot: Slot) -> bool {
+        self.catalog.snapshots().rev().any(|snapshot| snapshot.slot == slot)
     }
 
     /// The archive has every slot after `trimmed` up to the one that is returned.
@@ -128,9 +120,7 @@ impl Uploader {
     /// Whether a replay can reach the member's trim point.
     fn has_base(&self, trimmed: Slot) -> bool {
         let reaches = |run: &Run| run.continues(trimmed) && run.starts.first().is_some_and(|s| *s <= trimmed);
-        trimmed == Slot(0)
-            || self.catalog.contains(Name::Snapshot(trimmed))
-            || self.catalog.runs().iter().any(reaches)
+        trimmed == Slot(0) || self.has_snapshot(trimmed) || self.catalog.runs().iter().any(reaches)
     }
 
     /// The snapshot points whose slots and checkpoint the archive has, ascending.
@@ -138,7 +128,12 @@ impl Uploader {
         let through = if self.has_base(view.trimmed) { self.uploaded_through(view.trimmed) } else { Slot(0) };
         let limit = match view.checkpoints.is_empty() || mutant!(ArchivedWithoutCheckpoint) {
             true => Some(Index(u64::MAX)),
-            false => self.catalog.checkpoints().last().map(|newest| newest.index),
+            // Any other checkpoint in the archive may be that of another branch.
+            false => view
+                .checkpoints
+                .iter()
+                .rfind(|own| self.catalog.missing_part(**own).is_none())
+                .map(|newest| newest.index),
         };
         let points =
             view.points.iter().filter(move |(slot, index)| *slot <= through && Some(*index) <= limit);
@@ -147,22 +142,20 @@ impl Uploader {
 
     /// The snapshot point to which the trim hold may be raised: the archive has its slots, snapshot and checkpoint.
     pub fn archived_point(&self, view: &LogView) -> Option<Slot> {
-        let has_snapshot =
-            |slot: &Slot| self.catalog.contains(Name::Snapshot(*slot)) || mutant!(ArchivedWithoutSnapshot);
+        let has_snapshot = |slot: &Slot| self.has_snapshot(*slot) || mutant!(ArchivedWithoutSnapshot);
         self.covered_points(view).rfind(has_snapshot).filter(|_| self.catalog.recoveries().is_some())
     }
 
     /// Uploads the most urgent object that the archive lacks. Returns false if it lacks none.
     pub async fn step(&mut self, view: &LogView, source: &impl Source) -> Result<bool> {
-        if view.genesis.cluster != self.archive.cluster() {
-            return Err(Error::local("the log was replaced during the upload"));
-        }
+        self.compare(view, source).await?;
         let next = self.uploaded_through(view.trimmed).next();
         let last = if mutant!(UnchosenUploaded) { view.end.slot.next() } else { view.end.slot };
         if self.catalog.recoveries() < Some(view.recoveries) {
+            self.mark_ancestors(view, source).await?;
             self.upload(Name::Origin(view.recoveries), view, source).await?;
         } else if !self.has_base(view.trimmed) {
-            self.upload(Name::Snapshot(view.trimmed), view, source).await?;
+            self.upload_snapshot(view.trimmed, source).await?;
         } else if next <= last {
             // A hole ends where the next object begins.
             let following = self.catalog.slots().map(|name| name.first).filter(|first| *first > next).min();
@@ -182,12 +175,12 @@ impl Uploader {
             }
         } else {
             // Any earlier snapshot serves a restore, so the points in between need none.
-            let newest = self.covered_points(view).next_back().map(Name::Snapshot);
-            let Some(name) = newest.filter(|name| !self.catalog.contains(*name)) else {
+            let newest = self.covered_points(view).next_back();
+            let Some(slot) = newest.filter(|slot| !self.has_snapshot(*slot)) else {
                 self.replay = None;
                 return Ok(false);
             };
-            self.upload(name, view, source).await?;
+            self.upload_snapshot(slot, source).await?;
         }
         Ok(true)
     }
@@ -209,20 +202,29 @@ impl Uploader {
     pub async fn upload(&mut self, name: Name, view: &LogView, source: &impl Source) -> Result<()> {
         let content = match name {
             Name::Origin(_) => view.genesis.encode(),
-            Name::Snapshot(slot) => source.snapshot(slot).await?,
+            Name::Snapshot(snapshot) => return self.upload_snapshot(snapshot.slot, source).await,
             Name::Checkpoint(part) => read_part(part, source).await?,
             Name::Slots(name) if view.trimmed < name.first && name.last <= view.end.slot => {
                 let values = read_values(name.first..=name.last, 2 * OBJECT_BYTES, source).await?;
-                let end = self.replay_to(name.last, view, source).await?;
-                if !name.ends_at(&end) || values.len() as u64 != name.last.0 - name.first.0 + 1 {
+                let slots = Slots { end: self.replay_to(name.last, view, source).await?, values };
+                if SlotsName::of(&slots, name.is_final) != name {
                     return Err(Error::Conflict(self.archive.label(Name::Slots(name))));
                 }
-                return self.put_slots(name, Slots { end, values }).await;
+                return self.put_slots(name, slots).await;
             }
             _ => return Err(Error::Local(format!("this member does not have the content of {name}"))),
         };
         let object = self.archive.put(name, content).await?;
-        self.catalog.objects.insert(name, object);
+        self.record(name, object);
+        Ok(())
+    }
+
+    async fn upload_snapshot(&mut self, slot: Slot, source: &impl Source) -> Result<()> {
+        let content = source.snapshot(slot).await?;
+        let prefix = Prefix::of(&SystemState::decode(content.clone()).map_err(Error::local)?);
+        self.history.insert(prefix);
+        let object = self.archive.put(Name::Snapshot(prefix), content).await?;
+        self.record(Name::Snapshot(prefix), object);
         Ok(())
     }
 
@@ -245,15 +247,17 @@ impl Uploader {
         };
         values.truncate(usize::try_from(end.slot.0 - first.0 + 1).unwrap_or(usize::MAX));
         let is_final = memory_bytes(&values) >= self.object_bytes / SMALL_DIVISOR;
-        self.put_slots(SlotsName::new(first, &end, is_final), Slots { end, values }).await
+        let slots = Slots { end, values };
+        self.put_slots(SlotsName::of(&slots, is_final), slots).await
     }
 
     async fn put_slots(&mut self, name: SlotsName, slots: Slots) -> Result<()> {
+        self.history.insert(name.end());
         if mutant!(ArchivedBeforePut) {
-            self.catalog.objects.insert(Name::Slots(name), ObjectInfo { bytes: 0, modified: Time::LATEST });
+            self.record(Name::Slots(name), ObjectInfo { bytes: 0, modified: Time::LATEST });
         }
         let object = self.archive.put_blocks(Name::Slots(name), slots.into_blocks()).await?;
-        self.catalog.objects.insert(Name::Slots(name), object);
+        self.record(Name::Slots(name), object);
         Ok(())
     }
 
@@ -276,12 +280,13 @@ impl Uploader {
 
     /// Records that the log ended within `view` at `time`, which must have been read before a linearizable read that
     /// `view` includes. Does nothing while the archive lacks slots of `view`.
-    pub async fn put_heartbeat(&mut self, view: &LogView, time: Time) -> Result<()> {
+    pub async fn put_heartbeat(&mut self, view: &LogView, time: Time, source: &impl Source) -> Result<()> {
+        self.compare(view, source).await?;
         if self.uploaded_through(view.trimmed) >= view.end.slot {
-            let heartbeat = Heartbeat { time, slot: view.end.slot, members: view.members.clone() };
+            let heartbeat = Heartbeat { time, end: view.end.prefix(), members: view.members.clone() };
             let object = self.archive.put(Name::Heartbeat, heartbeat.encode()).await?;
-            self.catalog.objects.insert(Name::Heartbeat, object);
-            self.liveness.heartbeat = Some(heartbeat);
+            self.record(Name::Heartbeat, object);
+            self.listing.liveness.heartbeat = Some(heartbeat);
         }
         Ok(())
     }
@@ -295,7 +300,7 @@ impl Uploader {
         source: &impl Source,
     ) -> Result<()> {
         while !mutant!(NoUploadAtShutdown) && self.step(view, source).await? {}
-        let marker = Heartbeat { time, slot: view.end.slot, members: view.members.clone() };
+        let marker = Heartbeat { time, end: view.end.prefix(), members: view.members.clone() };
         self.archive.put(Name::Stop(member), marker.encode()).await.map(drop)
     }
 
@@ -303,44 +308,11 @@ impl Uploader {
     pub async fn resume(&mut self, member: MemberId, view: &LogView) -> Result<()> {
         let is_void =
             |name: &Name| matches!(name, Name::Stop(of) if *of == member || !view.members.contains(of));
-        let void: Vec<Name> = self.catalog.objects.keys().copied().filter(is_void).collect();
+        let void: Vec<Name> = self.listing.catalog.objects.keys().copied().filter(is_void).collect();
         if void.is_empty() {
             return Ok(());
         }
         self.archive.delete(void).await?;
         self.refresh().await
     }
-}
-
-/// Reads the first of these slots, at least one, until they have `limit` bytes.
-async fn read_values(slots: RangeInclusive<Slot>, limit: usize, source: &impl Source) -> Result<Vec<Bytes>> {
-    let (mut next, last) = slots.into_inner();
-    let (mut values, mut bytes) = (Vec::new(), 0);
-    while next <= last && bytes < limit {
-        let more = source.slots(next..=last).await?;
-        if more.is_empty() || more.len() as u64 > last.0 - next.0 + 1 {
-            return Err(Error::Local(format!(
-                "the member returned {} values for slots {next} to {last}",
-                more.len()
-            )));
-        }
-        next = next.plus(more.len() as u64);
-        bytes += memory_bytes(&more);
-        values.extend(more);
-    }
-    Ok(values)
-}
-
-async fn read_part(part: CheckpointPart, source: &impl Source) -> Result<Bytes> {
-    let range = part.bytes();
-    let length = usize::try_from(range.end - range.start).unwrap_or(usize::MAX);
-    let mut bytes = Vec::with_capacity(length);
-    while bytes.len() < length {
-        let chunk = source.checkpoint(part.checkpoint(), range.start + bytes.len() as u64).await?;
-        if chunk.is_empty() {
-            return Err(Error::Local(format!("checkpoint {} ends early", part.index)));
-        }
-        bytes.extend_from_slice(&chunk[..chunk.len().min(length - bytes.len())]);
-    }
-    Ok(bytes.into())
 }

@@ -1,0 +1,103 @@
+//! Splits the objects of an archive into branches, one for each history (docs: decisions/0149).
+//!
+//! A name has the history digests before and after its object, so names link objects as commits link to their parents. Only
+//! an object that ends inside another one takes a download to place.
+
+use crate::catalog::Catalog;
+use crate::error::Result;
+use crate::limits::MAX_BRANCHES;
+use crate::names::{BranchId, Name, SlotsName};
+use crate::records::Prefix;
+use crate::store::Archive;
+use std::collections::{BTreeMap, BTreeSet};
+
+/// One history in an archive.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Branch {
+    /// Its id, which stays the same while it grows.
+    pub id: BranchId,
+    /// Its last object.
+    pub tip: SlotsName,
+}
+
+/// Returns the branches with their objects, the longest first; none unless the archive has forked.
+pub(crate) async fn split(archive: &Archive, catalog: &Catalog) -> Result<Vec<(Branch, Catalog)>> {
+    let objects: Vec<SlotsName> = catalog.slots().rev().collect();
+    let mut traces: Vec<BTreeSet<SlotsName>> = Vec::new();
+    for tip in &objects {
+        if traces.len() < MAX_BRANCHES && !traces.iter().any(|trace| trace.contains(tip)) {
+            traces.push(trace(archive, &objects, *tip).await?);
+        }
+    }
+    if traces.len() < 2 {
+        return Ok(Vec::new());
+    }
+    let is_exclusive = |name: &&SlotsName| traces.iter().filter(|trace| trace.contains(name)).count() == 1;
+    let branch = |trace: &BTreeSet<SlotsName>| {
+        let tip = *trace.last()?;
+        let own = catalog.filter(|name| match name {
+            Name::Slots(name) => trace.contains(name),
+            Name::Snapshot(snapshot) => snapshot.slot <= tip.last,
+            _ => true,
+        });
+        Some((Branch { id: BranchId(trace.iter().find(is_exclusive).unwrap_or(&tip).history), tip }, own))
+    };
+    Ok(traces.iter().filter_map(branch).collect())
+}
+
+/// The objects of the history that ends with `tip`. `objects` descend by their last slot.
+async fn trace(archive: &Archive, objects: &[SlotsName], tip: SlotsName) -> Result<BTreeSet<SlotsName>> {
+    // `evidence` also has objects of other branches that are shared with this one up to the slots that are left to place.
+    let (mut members, mut evidence, mut lowest) = (BTreeSet::new(), Vec::new(), tip);
+    let mut digests = BTreeMap::from([(tip.last, tip.history)]);
+    let (mut foreign_starts, mut searched) = (BTreeSet::new(), None);
+    for name in objects {
+        while name.last.next() < lowest.first
+            && searched.replace(lowest) != Some(lowest)
+            && let Some(bridge) = find_containing(archive, objects, lowest.start()).await?
+        {
+            digests.insert(bridge.first.previous(), bridge.parent);
+            evidence.push(bridge);
+            lowest = bridge;
+        }
+        let is_member = match digests.get(&name.last) {
+            _ if name.last > tip.last => false,
+            Some(history) => *history == name.history,
+            // Nothing links the two sides of a gap, but no log goes back.
+            None if name.last < lowest.first => {
+                name.index <= lowest.index && name.time <= lowest.time && name.log_millis <= lowest.log_millis
+            }
+            // Another branch has it, and this one does not need it.
+            None if name.first >= lowest.first && foreign_starts.contains(&name.end()) => false,
+            // Damage is no evidence of a fork. A replay checks the chain of each object that it uses.
+            None => archive.history_at(&evidence, name.last).await?.is_none_or(|own| own == name.history),
+        };
+        if is_member {
+            digests.insert(name.last, name.history);
+            digests.entry(name.first.previous()).or_insert(name.parent);
+            lowest = std::cmp::min_by_key(lowest, *name, |name| name.first);
+            members.insert(*name);
+            evidence.push(*name);
+        } else {
+            foreign_starts.insert(name.start());
+        }
+    }
+    Ok(members)
+}
+
+/// An object that has the last slot of `prefix`. A copy begins its branch at its trim point, which may lie inside the object
+/// in which the other branch forks.
+async fn find_containing(
+    archive: &Archive,
+    objects: &[SlotsName],
+    prefix: Prefix,
+) -> Result<Option<SlotsName>> {
+    for name in objects {
+        if (name.first..=name.last).contains(&prefix.slot)
+            && archive.history_at(&[*name], prefix.slot).await? == Some(prefix.history)
+        {
+            return Ok(Some(*name));
+        }
+    }
+    Ok(None)
+}

@@ -1,0 +1,127 @@
+//! What is known about one archive: its objects, branches, heartbeat and markers.
+
+use crate::branches::{self, Branch};
+use crate::catalog::Catalog;
+use crate::error::{Error, Result};
+use crate::marker::Marker;
+use crate::names::{BranchId, Name};
+use crate::records::Prefix;
+use crate::store::Archive;
+use crate::summary::{Liveness, Summary, format_time};
+use std::collections::BTreeMap;
+use synod_log::ClusterId;
+
+/// Number of markers in one archive that are read.
+const MAX_MARKERS: usize = 256;
+
+/// An archive as it was last listed. The default is that of an empty one.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Listing {
+    /// The objects of all branches.
+    pub(crate) catalog: Catalog,
+    pub(crate) liveness: Liveness,
+    /// None unless the archive has forked.
+    pub(crate) branches: Vec<(Branch, Catalog)>,
+    pub(crate) markers: BTreeMap<ClusterId, Result<Marker>>,
+}
+
+impl Listing {
+    /// Lists the whole archive.
+    pub(crate) async fn load(archive: &Archive) -> Result<Listing> {
+        let mut listing = Listing::default();
+        listing.refresh(archive).await.map(|()| listing)
+    }
+
+    /// Lists what is new. After an error, the listing is unchanged.
+    pub(crate) async fn refresh(&mut self, archive: &Archive) -> Result<()> {
+        // A shorter branch grows below the last slot, where only a full listing looks.
+        let mut catalog = if self.branches.is_empty() { self.catalog.clone() } else { Catalog::default() };
+        let is_partial = catalog.last().is_some();
+        let liveness = Liveness::load(archive, &mut catalog).await?;
+        let known = self.liveness.ends();
+        let is_unexplained = |record: &(Name, Prefix)| {
+            !known.contains(record) && !catalog.slots().rev().any(|name| name.end() == record.1)
+        };
+        if is_partial && liveness.ends().iter().any(is_unexplained) {
+            catalog = archive.list().await?;
+        }
+        let mut markers = BTreeMap::new();
+        for successor in catalog.successors().take(MAX_MARKERS).collect::<Vec<_>>() {
+            match archive.get_marker(successor).await {
+                Err(Error::Missing(_)) => {}
+                Err(error @ (Error::Store(_) | Error::Denied(_))) => return Err(error),
+                marker => drop(markers.insert(successor, marker)),
+            }
+        }
+        let branches = branches::split(archive, &catalog).await?;
+        *self = Listing { catalog, liveness, branches, markers };
+        Ok(())
+    }
+
+    /// Whether the log itself has left nothing here. Markers outlive an expired archive.
+    pub(crate) fn is_empty(&self) -> bool {
+        self.catalog.objects.len() == self.catalog.successors().count()
+            && self.liveness == Liveness::default()
+    }
+
+    /// The objects of each history; that is one unless the archive has forked.
+    pub(crate) fn catalogs(&self) -> Vec<&Catalog> {
+        match self.branches.is_empty() {
+            true => vec![&self.catalog],
+            false => self.branches.iter().map(|(_, catalog)| catalog).collect(),
+        }
+    }
+
+    /// Where each history ends.
+    pub(crate) fn ends(&self) -> Vec<Prefix> {
+        self.catalogs().into_iter().filter_map(|catalog| Some(catalog.last()?.end())).collect()
+    }
+
+    /// The objects of the branch that `archive` names, or of the only history.
+    pub(crate) fn select(&self, archive: &Archive) -> Result<&Catalog> {
+        let has = |catalog: &Catalog, id: BranchId| catalog.slots().any(|name| name.history == id.0);
+        let mut candidates = self.catalogs();
+        candidates.retain(|catalog| archive.branch.is_none_or(|id| has(catalog, id)));
+        if let [only] = candidates[..] {
+            return Ok(only);
+        }
+        let unforked =
+            || Error::config("branch", "the archive has no such branch, and has not forked: leave it out");
+        Err(self.fork(archive.cluster()).unwrap_or_else(unforked))
+    }
+
+    /// The heartbeat and the stop markers of a branch. All branches write the same objects.
+    pub(crate) fn liveness_of(&self, branch: &Catalog) -> Liveness {
+        match self.branches.is_empty() {
+            true => self.liveness.clone(),
+            false => self.liveness.at(branch.last().map(|tip| tip.end()).unwrap_or_default()),
+        }
+    }
+
+    /// Describes the fork, if there is one.
+    pub(crate) fn fork(&self, cluster: ClusterId) -> Option<Error> {
+        let describe = |Branch { id, tip }: &Branch| {
+            format!("{id} (up to index {}, last request at {})", tip.index, format_time(tip.time))
+        };
+        let branches: Vec<String> = self.branches.iter().map(|(branch, _)| describe(branch)).collect();
+        (!branches.is_empty()).then(|| {
+            Error::Forked(format!(
+                "archive {cluster} has forked, because the log was rolled back or a copy has written to it; a restore \
+                 must choose a branch: {}",
+                branches.join("; ")
+            ))
+        })
+    }
+
+    /// Summarizes the archive with the ranges of `branch`, or else of the longest one.
+    pub(crate) fn summary(&self, cluster: ClusterId, branch: Option<&Catalog>) -> Summary {
+        let branch = branch.or(self.catalogs().first().copied()).unwrap_or(&self.catalog);
+        Summary {
+            objects: self.catalog.objects.len() as u64,
+            bytes: self.catalog.objects.values().map(|object| object.bytes).sum(),
+            branches: self.branches.iter().map(|(branch, _)| *branch).collect(),
+            successors: self.markers.clone(),
+            ..Summary::new(cluster, branch, &self.liveness_of(branch))
+        }
+    }
+}

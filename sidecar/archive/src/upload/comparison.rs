@@ -1,0 +1,101 @@
+//! Compares the objects of an archive with a member's log, by their history digests (docs: decisions/0149).
+
+use super::source::{Source, read_values};
+use crate::catalog::Catalog;
+use crate::error::Result;
+use crate::names::Name;
+use crate::records::{LogView, Prefix};
+use std::collections::{BTreeMap, BTreeSet};
+use synod_log::Slot;
+
+/// The history digests of a member's log that are known so far, by slot.
+#[derive(Debug, Default)]
+pub(super) struct OwnHistory {
+    digests: BTreeMap<Slot, u64>,
+}
+
+impl OwnHistory {
+    pub(super) fn insert(&mut self, prefix: Prefix) {
+        self.digests.insert(prefix.slot, prefix.history);
+    }
+
+    /// Whether the log begins with `prefix`; `None` if its slot is trimmed or not applied yet. Reads the values between it and
+    /// the nearest known digest.
+    pub(super) async fn contains(
+        &mut self,
+        prefix: Prefix,
+        view: &LogView,
+        source: &impl Source,
+    ) -> Result<Option<bool>> {
+        let slot = prefix.slot;
+        if let Some(history) = self.digests.get(&slot) {
+            return Ok(Some(*history == prefix.history));
+        }
+        if !(view.trimmed..=view.end.slot).contains(&slot) {
+            return Ok(None);
+        }
+        let neighbours =
+            [self.digests.range(view.trimmed..=slot).next_back(), self.digests.range(slot..).next()];
+        let known =
+            neighbours.into_iter().flatten().map(|(slot, history)| Prefix { slot: *slot, history: *history });
+        let sampled = source.known_position(view.trimmed..=slot).map(|position| position.prefix());
+        let nearest = known.chain(sampled).fold(view.end.prefix(), |best, other| {
+            std::cmp::min_by_key(best, other, |known| known.slot.0.abs_diff(slot.0))
+        });
+        let (mut between, last) =
+            (Prefix { slot: slot.min(nearest.slot), history: 0 }, slot.max(nearest.slot));
+        while between.slot < last {
+            between = between.extend(&read_values(between.slot.next()..=last, 1, source).await?);
+        }
+        let history = match nearest.slot < slot {
+            true => nearest.history.wrapping_add(between.history),
+            false => nearest.history.wrapping_sub(between.history),
+        };
+        self.digests.insert(slot, history);
+        Ok(Some(history == prefix.history))
+    }
+
+    /// Returns `listing` without the slots and snapshots after the trim point that are not shown to be this log's.
+    ///
+    /// The name of an own object gives the digest before it, so as a rule only the last object takes a read.
+    pub(super) async fn select(
+        &mut self,
+        listing: &Catalog,
+        view: &LogView,
+        source: &impl Source,
+    ) -> Result<Catalog> {
+        let is_first = self.digests.is_empty();
+        self.insert(view.end.prefix());
+        let trusts_names = match is_first {
+            true => mutant!(RollbackUnnoticed),
+            false => mutant!(CopyUnnoticed),
+        };
+        if trusts_names {
+            return Ok(listing.clone());
+        }
+        let (mut own, mut lowest) = (BTreeSet::new(), Slot(u64::MAX));
+        for name in listing.slots().rev().filter(|name| name.last <= view.end.slot) {
+            if name.first >= lowest && !self.digests.contains_key(&name.last) {
+                continue;
+            }
+            match self.contains(name.end(), view, source).await? {
+                Some(false) => continue,
+                Some(true) => drop(self.digests.entry(name.first.previous()).or_insert(name.parent)),
+                None => {}
+            }
+            own.insert(Name::Slots(name));
+            lowest = lowest.min(name.first);
+        }
+        let mut has_newest = false;
+        for snapshot in listing.snapshots().rev().filter(|snapshot| snapshot.slot <= view.end.slot) {
+            // The hold needs the newest one, and a replay one at or before the trim point.
+            let is_needed =
+                !has_newest || snapshot.slot <= view.trimmed || self.digests.contains_key(&snapshot.slot);
+            if is_needed && self.contains(snapshot, view, source).await? != Some(false) {
+                own.insert(Name::Snapshot(snapshot));
+                has_newest = true;
+            }
+        }
+        Ok(listing.filter(|name| !matches!(name, Name::Slots(_) | Name::Snapshot(_)) || own.contains(name)))
+    }
+}

@@ -1,0 +1,143 @@
+//! What a running log does about other histories and logs in its directory (docs: backup.md, "Takeover").
+
+use super::{Source, Uploader};
+use crate::error::{Error, Result};
+use crate::lineage::Directory;
+use crate::marker::{Choice, Marker, MarkerKind};
+use crate::names::Name;
+use crate::records::LogView;
+use synod_log::state_machine::{ArchiveHold, DemotionPhase};
+use synod_log::value::{ArchiveOperation, DemotionOperation, Operation};
+use synod_log::{ClusterId, Slot};
+
+/// Takes a slot and changes nothing. The slot shows every reader of the archive that this history continues.
+const SIGN_OF_LIFE: Operation =
+    Operation::Archive(ArchiveOperation::Advance(ArchiveHold { destination: 0, archived: Slot(0) }));
+
+impl Uploader {
+    /// Whether the markers differ from those of the last listing. It takes one request.
+    pub async fn has_new_markers(&self) -> Result<bool> {
+        Ok(self.archive.list_markers().await?.successors().ne(self.listing.catalog.successors()))
+    }
+
+    /// The markers that have neither demoted the log, nor were dismissed.
+    fn open_markers<'a>(
+        &'a self,
+        view: &'a LogView,
+    ) -> impl Iterator<Item = (&'a ClusterId, &'a Result<Marker>)> {
+        let is_demoted =
+            view.demotions.current.is_some_and(|demotion| demotion.phase != DemotionPhase::Prepared);
+        self.listing
+            .markers
+            .iter()
+            .filter(move |(id, _)| !is_demoted && !view.demotions.dismissed.contains(id))
+    }
+
+    /// Whether the archive seems to have one history, which continues beyond `view`.
+    pub fn is_behind_archive(&self, view: &LogView) -> bool {
+        self.listing.branches.is_empty()
+            && self.listing.catalog.last().is_some_and(|last| last.last > view.end.slot)
+    }
+
+    /// The operation that the log must apply because of the last listing, if any. `view` must be linearizable and newer than
+    /// that listing; with any other view, the result only tells whether it is worth getting one.
+    pub fn required_operation(&self, view: &LogView) -> Option<Operation> {
+        let mut seems_dead = self.is_behind_archive(view);
+        for (successor, marker) in self.open_markers(view) {
+            let Ok(marker) = marker else { continue };
+            // Only the key tells a successor from a stranger with access to the bucket.
+            if self.archive.is_encrypted()
+                && (marker.kind != MarkerKind::Unconfirmed || mutant!(UnconfirmedMarkerStops))
+            {
+                return Some(Operation::Demotion(DemotionOperation::Force {
+                    successor: *successor,
+                    index: marker.index,
+                }));
+            }
+            seems_dead |= marker.ends.contains(&view.end.prefix());
+        }
+        seems_dead.then_some(SIGN_OF_LIFE)
+    }
+
+    /// The other history or log that competes with this one, as of the last listing and comparison.
+    pub fn conflict(&self, view: &LogView) -> Option<Error> {
+        if let Some(fork) = self.listing.fork(self.archive.cluster()) {
+            let own = self
+                .listing
+                .branches
+                .iter()
+                .find(|(branch, _)| self.catalog.contains(Name::Slots(branch.tip)));
+            let own = own
+                .map(|(branch, _)| format!("This log continues to upload {}. ", branch.id))
+                .unwrap_or_default();
+            return Some(Error::Forked(format!(
+                "{fork}. {own}Stop the copy, save what you need of its branch, and delete that with `synod backup prune --branch`"
+            )));
+        }
+        let (successor, marker) = self.open_markers(view).next()?;
+        let claim = match marker {
+            Ok(marker) => format!(
+                "has taken over from this one at index {}, and {}",
+                marker.index,
+                marker.describe_location()
+            ),
+            Err(error) => format!("may have taken over from this one ({error})"),
+        };
+        Some(Error::SuccessorExists(format!(
+            "the log {successor} {claim}. This one still accepts appends: stop one of the two, and if that is the other, \
+             dismiss its marker with `kubectl synod resume` or `synod demotion resume`"
+        )))
+    }
+
+    /// Before its first upload, a recovered or restored log marks the archives beside its own that it continues without a loss.
+    /// It would otherwise compete with them for being the newest.
+    pub(super) async fn mark_ancestors(&mut self, view: &LogView, source: &impl Source) -> Result<()> {
+        if view.recoveries == 0 {
+            return Ok(());
+        }
+        match self.try_mark_ancestors(view, source).await {
+            // The credentials may cover only this log's own directory. The next restore then asks.
+            Err(Error::Denied(_)) => Ok(()),
+            marked => marked,
+        }
+    }
+
+    async fn try_mark_ancestors(&mut self, view: &LogView, source: &impl Source) -> Result<()> {
+        let (cluster, repository) = (self.archive.cluster(), self.archive.repository());
+        let directory = Directory::load(repository).await?;
+        for (former, listing) in directory.archives.iter().filter(|(id, _)| directory.is_head(**id)) {
+            let is_unmarked = !listing.markers.contains_key(&cluster)
+                && *former != cluster
+                && listing.branches.is_empty()
+                && listing.catalog.recoveries() < Some(view.recoveries)
+                && directory.successors(listing).next().is_none();
+            if let Some(last) = listing.catalog.last().filter(|_| is_unmarked)
+                && self.history.contains(last.end(), view, source).await? == Some(true)
+            {
+                let marker = Marker {
+                    kind: MarkerKind::Unconfirmed,
+                    index: last.index,
+                    location: repository.label.clone(),
+                    is_local: true,
+                    slot: last.last,
+                    log_millis: last.log_millis,
+                    ends: Vec::new(),
+                    choice: Choice::default(),
+                };
+                // Its own predecessors go first, which this log's expiry inherits: the last marker ends the retries.
+                let inherited = directory.archives.iter().filter_map(|(id, other)| {
+                    let earlier =
+                        other.markers.get(former).filter(|_| !other.markers.contains_key(&cluster))?;
+                    Some((*id, earlier.as_ref().ok()?.ends.clone()))
+                });
+                for (id, ends) in inherited.chain([(*former, listing.ends())]) {
+                    repository
+                        .archive(id)
+                        .put(Name::Successor(cluster), Marker { ends, ..marker.clone() }.encode())
+                        .await?;
+                }
+            }
+        }
+        Ok(())
+    }
+}
