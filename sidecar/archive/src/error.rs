@@ -32,6 +32,12 @@ pub enum Error {
         /// What is wrong, and what to do.
         why: &'static str,
     },
+    /// Keys are configured, and the object with this path is not encrypted, so anybody may have written it.
+    #[error(
+        "object {0} is not encrypted, although keys are configured, so it may be forged. To turn encryption on, use a new \
+         URL; to read an archive that was never encrypted, give no keys"
+    )]
+    Unencrypted(String),
     /// An object fails its checks.
     #[error("object {object} is damaged: {why}")]
     Damaged {
@@ -60,9 +66,23 @@ pub enum Error {
     /// There is no such archive.
     #[error("{0}")]
     NoArchive(String),
-    /// There are several archives, as listed, and none was named.
-    #[error("there are several archives under this name; choose one by its cluster id: {0}")]
+    /// None of the archives, as listed, is that of the newest log, and none was named.
+    #[error(
+        "no log under this name is known to have all that the others have; choose one by its cluster id: {0}"
+    )]
     SeveralArchives(String),
+    /// The archive has several histories, and none was named.
+    #[error("{0}")]
+    Forked(String),
+    /// The log continues as another one.
+    #[error("{0}")]
+    Superseded(String),
+    /// Another log claims to have taken over from this one, which still accepts appends.
+    #[error("{0}")]
+    SuccessorExists(String),
+    /// A takeover would restore less than the newest log has, and the user has not confirmed that.
+    #[error("{0}")]
+    ConfirmationRequired(String),
     /// The target is not restorable.
     #[error("{0}")]
     Target(String),
@@ -88,8 +108,10 @@ impl Error {
             Error::Store(_) | Error::NoArchive(_) | Error::OldFormat(_) => "url",
             Error::Denied(_) => "credentials",
             Error::Config { field, .. } => field,
-            Error::Key { .. } => "encryption",
-            Error::SeveralArchives(_) => "clusterId",
+            Error::Key { .. } | Error::Unencrypted(_) => "encryption",
+            Error::SeveralArchives(_) | Error::Superseded(_) => "clusterId",
+            Error::Forked(_) => "branch",
+            Error::SuccessorExists(_) | Error::ConfirmationRequired(_) => "",
             Error::Target(_) | Error::Gap(_) => "until",
             Error::Damaged { .. } | Error::Missing(_) | Error::Conflict(_) | Error::Local(_) => "",
         }
@@ -108,6 +130,11 @@ impl Error {
             Error::Conflict(_) => "ArchiveConflict",
             Error::NoArchive(_) => "NoArchive",
             Error::SeveralArchives(_) => "SeveralArchives",
+            Error::Unencrypted(_) => "ObjectUnencrypted",
+            Error::Forked(_) => "ArchiveForked",
+            Error::Superseded(_) => "Superseded",
+            Error::SuccessorExists(_) => "SuccessorExists",
+            Error::ConfirmationRequired(_) => "ConfirmationRequired",
             Error::Target(_) => "TargetOutOfRange",
             Error::Local(_) => "LocalError",
         }
@@ -115,6 +142,6 @@ impl Error {
 
     /// Whether only one object is unusable, so that another with the same content can replace it.
     pub(crate) fn is_of_one_object(&self) -> bool {
-        matches!(self, Error::Damaged { .. } | Error::Missing(_) | Error::Key { .. })
+        matches!(self, Error::Damaged { .. } | Error::Missing(_) | Error::Key { .. } | Error::Unencrypted(_))
     }
 }

@@ -1,19 +1,27 @@
-//! Expiry: which objects no point within the retention of an archive needs.
+//! Which objects may be deleted: those beyond the retention, those of former logs, and those of an unwanted branch.
 
-use crate::error::Result;
+use crate::error::{Error, Result};
+use crate::limits::MAX_BRANCHES;
+use crate::lineage::{Directory, covers};
+use crate::listing::Listing;
 use crate::names::{Name, SlotsName};
+use crate::records::Prefix;
 use crate::store::Archive;
 use std::time::Duration;
 
 /// Returns the objects that no restore to the last `keep` of the log needs, in the order in which to delete them.
 ///
 /// Age is measured in log time, back from the archive's own end, so neither a wrong clock nor an outage expires anything.
-/// The oldest point that is kept needs the entries from its trim point on, whatever their age.
+/// The oldest point that is kept needs the entries from its trim point on, whatever their age. Nothing expires in a forked
+/// archive: the objects at the fork are the evidence of it.
 ///
 /// # Errors
 /// If the store fails, or the snapshot that would become the oldest cannot be read.
 pub async fn expired_objects(archive: &Archive, keep: Duration) -> Result<Vec<Name>> {
-    let catalog = archive.list().await?;
+    let Listing { catalog, branches, .. } = Listing::load(archive).await?;
+    if !branches.is_empty() {
+        return Ok(Vec::new());
+    }
     let age_of =
         |name: &SlotsName| if mutant!(ExpiryByClock) { name.time.0 / 1_000 } else { name.log_millis };
     let keep = u64::try_from(keep.as_millis()).unwrap_or(u64::MAX);
@@ -22,14 +30,85 @@ pub async fn expired_objects(archive: &Archive, keep: Duration) -> Result<Vec<Na
     };
     // Strictly older: several slots share a log time, and the first of those at the horizon is kept, too.
     let Some(oldest) = catalog.slots().rfind(|name| age_of(name) < horizon) else { return Ok(Vec::new()) };
+    // A restore to the horizon may end with the last request of that object, before the trims that follow it.
+    let Some(oldest) = catalog.slots().rfind(|name| name.time < oldest.time) else { return Ok(Vec::new()) };
     let run = catalog.runs().into_iter().find(|run| run.continues(oldest.last));
     let start = run.and_then(|run| run.starts.into_iter().rfind(|start| *start <= oldest.base));
     let Some(start) = start.filter(|start| start.0 > 0) else { return Ok(Vec::new()) };
-    let first_index = archive.get_snapshot(start).await?.last_index;
+    let Some(snapshot) = archive.find_snapshot(&catalog, start).await? else { return Ok(Vec::new()) };
+    let first_index = archive.get_snapshot(snapshot).await?.last_index;
     // Snapshots go first, so that an interrupted expiry advertises no range whose slots are being deleted.
-    let snapshots =
-        catalog.snapshots().filter(|slot| *slot < start || *slot == start && mutant!(BaseSnapshotExpired));
+    let snapshots = catalog
+        .snapshots()
+        .filter(|old| old.slot < start || old.slot == start && mutant!(BaseSnapshotExpired));
     let slots = catalog.slots().filter(|name| name.last <= start).map(Name::Slots);
     let parts = catalog.checkpoint_parts().filter(|part| part.index < first_index).map(Name::Checkpoint);
     Ok(snapshots.map(Name::Snapshot).chain(slots).chain(parts).collect())
+}
+
+/// Returns the archives of the logs that this one took over from more than `keep` of log time ago, each with its objects in
+/// the order in which to delete them. An archive that has grown since then never expires.
+///
+/// The markers stay, so that a former log that starts again still learns of its successor.
+///
+/// # Errors
+/// If the store fails.
+pub async fn expired_predecessors(archive: &Archive, keep: Duration) -> Result<Vec<(Archive, Vec<Name>)>> {
+    let (cluster, directory) = (archive.cluster(), Directory::load(archive.repository()).await?);
+    let is_restorable =
+        |own: &&Listing| own.branches.is_empty() && !own.summary(cluster, None).ranges.is_empty();
+    let Some(end) = directory.archives.get(&cluster).filter(is_restorable).and_then(|own| own.catalog.last())
+    else {
+        return Ok(Vec::new());
+    };
+    let mut expired = Vec::new();
+    for (former, listing) in
+        directory.archives.iter().filter(|(id, listing)| **id != cluster && !listing.is_empty())
+    {
+        let Some(Ok(marker)) = listing.markers.get(&cluster) else { continue };
+        if covers(marker, listing)
+            && Duration::from_millis(end.log_millis.saturating_sub(marker.log_millis)) > keep
+        {
+            // The last slots go last, so that the marker still covers the archive after an interruption.
+            let others = listing.catalog.filter(|name| !matches!(name, Name::Slots(_) | Name::Successor(_)));
+            let names = others.objects.into_keys().chain(listing.catalog.slots().map(Name::Slots));
+            expired.push((archive.repository().archive(*former), names.collect()));
+        }
+    }
+    Ok(expired)
+}
+
+/// Returns the objects that only the branch which `archive` names needs, in the order in which to delete them.
+///
+/// # Errors
+/// If the store fails, or the archive has no such branch or no other one.
+pub async fn branch_objects(archive: &Archive) -> Result<Vec<Name>> {
+    let listing = Listing::load(archive).await?;
+    if !(2..MAX_BRANCHES).contains(&listing.branches.len()) {
+        let found = listing.catalogs().len();
+        let message = format!(
+            "one can be deleted only from 2 to {} branches, and the archive has {found}",
+            MAX_BRANCHES - 1
+        );
+        return Err(Error::config("branch", message));
+    }
+    let (unwanted, mut others) = (listing.select(archive)?, listing.catalogs());
+    others.retain(|other| other.last() != unwanted.last());
+    let mut slots: Vec<SlotsName> = unwanted.slots().rev().collect();
+    slots.retain(|name| !others.iter().any(|other| other.contains(Name::Slots(*name))));
+    let shared = slots.iter().map(|name| name.first.previous()).min().unwrap_or_default();
+    let snapshots = unwanted.snapshots().map(|snapshot| (Name::Snapshot(snapshot), snapshot));
+    let mut names = Vec::new();
+    // What the branch has stated about its end would otherwise count as evidence of missing objects.
+    for (name, Prefix { slot, history }) in listing.liveness.ends().into_iter().chain(snapshots) {
+        let mut is_needed = slot < shared;
+        for other in &others {
+            let objects: Vec<SlotsName> = other.slots().collect();
+            is_needed = is_needed
+                || other.last().is_some_and(|tip| slot <= tip.last)
+                    && archive.history_at(&objects, slot).await?.is_none_or(|own| own == history);
+        }
+        names.extend((!is_needed).then_some(name));
+    }
+    Ok(names.into_iter().chain(slots.into_iter().map(Name::Slots)).collect())
 }

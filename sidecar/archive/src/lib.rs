@@ -6,7 +6,8 @@
 //! ```
 //! The archive holds chosen slots, not entries, so a replay through the core's state machine brings back everything
 //! that the log replicates. There is no manifest, lock or conditional put: an object's name says what it contains, and
-//! overlapping objects agree (docs: decisions/0131).
+//! which history it belongs to (docs: decisions/0131). `branches` tells the histories of one cluster id apart, `lineage`
+//! orders the logs under one name, and `takeover` decides when a restore may replace one.
 //!
 //! The futures of this crate compress, encrypt and replay without yielding. Poll them on a thread that may block.
 #![forbid(unsafe_code)]
@@ -18,15 +19,22 @@ macro_rules! mutant {
     };
 }
 
+mod branches;
 mod catalog;
+mod directory;
 mod error;
 mod expiry;
+mod foreign;
 mod format;
 mod fuzzing;
 mod http_client;
 mod keys;
 mod limits;
+mod lineage;
+mod list_response;
+mod listing;
 mod location;
+mod marker;
 mod merge;
 mod names;
 mod records;
@@ -34,23 +42,27 @@ mod replay;
 mod restore;
 mod store;
 mod summary;
+mod takeover;
 mod target;
 mod upload;
 mod verify;
 
+pub use branches::Branch;
 pub use catalog::{Catalog, ObjectInfo, Range};
 pub use error::{Error, Result};
-pub use expiry::expired_objects;
+pub use expiry::{branch_objects, expired_objects, expired_predecessors};
 pub use fuzzing::check_decoders;
 pub use keys::Keys;
 pub use limits::OBJECT_BYTES;
 pub use location::Location;
+pub use marker::{Marker, MarkerKind};
 pub use merge::{delete_merged, merge};
-pub use names::{CheckpointPart, Name, SlotsName};
-pub use records::{Heartbeat, LogView, Position, Verification};
+pub use names::{BranchId, CheckpointPart, Name, SlotsName};
+pub use records::{Heartbeat, LogView, Position, Prefix, Verification};
 pub use restore::{Completion, Progress, Restore, Sink};
 pub use store::{Archive, Repository, Traffic};
-pub use summary::{Summary, format_time};
+pub use summary::{Lineage, Summary, format_time};
+pub use takeover::{Mode, Order, Readiness, SOURCE_TIMEOUT, Takeover, TakeoverStatus};
 pub use target::Target;
 pub use upload::{Source, Uploader};
-pub use verify::{Report, verify};
+pub use verify::{Report, SCRUB_ROUNDS, scrub, verify};

@@ -2,15 +2,16 @@
 
 use crate::catalog::Catalog;
 use crate::error::{Error, Result};
-use crate::names::Name;
+use crate::listing::Listing;
+use crate::names::{Name, SlotsName};
 use crate::replay::{ObjectReader, Replay};
 use crate::store::Archive;
-use crate::summary::{Liveness, Summary};
+use crate::summary::Summary;
 use crate::target::{Plan, Target};
 use bytes::Bytes;
 use std::collections::BTreeMap;
-use synod_log::state_machine::Effect;
-use synod_log::value::{Checkpoint, Operation, Value};
+use synod_log::state_machine::{Demotions, Effect};
+use synod_log::value::{Checkpoint, DemotionOperation, Operation, Value};
 use synod_log::{Genesis, Index, MemberId, Slot, SystemState, Time};
 
 /// How often the archive is listed before a missing object is an error: a merge may replace objects at any time.
@@ -34,6 +35,13 @@ pub trait Sink {
 
     /// Discards a complete checkpoint.
     fn remove_checkpoint(&mut self, checkpoint: &Checkpoint) -> Result<()>;
+
+    /// Makes the slots so far, whose last gave `state`, survive a restart.
+    fn persist(&mut self, state: &SystemState) -> Result<()>;
+
+    /// Continues after the last [`Sink::persist`] of an earlier process, and returns the slot after which its log begins
+    /// and its state; `None` if there is nothing to continue. It is called once, before any other method.
+    fn resume(&mut self) -> Option<(Slot, SystemState)>;
 }
 
 /// How far a restore is.
@@ -65,11 +73,18 @@ pub struct Completion {
 pub struct Restore<S> {
     archive: Archive,
     sink: S,
+    listing: Listing,
+    /// The objects of the branch that is read.
     catalog: Catalog,
-    liveness: Liveness,
     replay: Option<Replay>,
-    /// The target that the last call of [`Restore::advance`] reached.
-    reached: Option<Target>,
+    /// The target of the replay.
+    target: Target,
+    /// Whether the replay continues that of an earlier process.
+    is_resumed: bool,
+    /// Whether the sink is persisted after each large object, as that of a standby is.
+    pub(crate) is_resumable: bool,
+    /// Whether the last call of [`Restore::advance`] reached its target.
+    has_reached: bool,
     /// The complete checkpoints in the sink.
     checkpoints: Vec<Checkpoint>,
     progress: Progress,
@@ -77,17 +92,25 @@ pub struct Restore<S> {
 
 impl<S: Sink> Restore<S> {
     /// Prepares a restore of `archive`. Sends no request.
-    pub fn new(archive: Archive, sink: S) -> Restore<S> {
-        let (catalog, liveness, progress) = Default::default();
+    pub fn new(archive: Archive, mut sink: S) -> Restore<S> {
+        let replay = sink.resume().map(|(start, state)| Replay::resume(start, state));
+        let position = |Replay { state, .. }: &Replay| Progress {
+            index: state.last_index,
+            time: state.entry_time,
+            ..Progress::default()
+        };
         Restore {
             archive,
             sink,
-            catalog,
-            liveness,
-            replay: None,
-            reached: None,
+            listing: Listing::default(),
+            catalog: Catalog::default(),
+            target: Target::End,
+            is_resumed: replay.is_some(),
+            is_resumable: replay.is_some(),
+            has_reached: false,
             checkpoints: Vec::new(),
-            progress,
+            progress: replay.as_ref().map(position).unwrap_or_default(),
+            replay,
         }
     }
 
@@ -96,9 +119,28 @@ impl<S: Sink> Restore<S> {
         &self.archive
     }
 
-    /// Continues with new credentials or keys for the same archive.
-    pub fn reconnect(&mut self, archive: Archive) {
-        self.archive = archive;
+    /// Continues with other credentials, another branch or another log, and with a full listing. What was restored is kept
+    /// if it is a part of that history.
+    pub(crate) fn switch_to(&mut self, archive: Archive) {
+        (self.archive, self.listing, self.has_reached) = (archive, Listing::default(), false);
+    }
+
+    pub(crate) fn listing(&self) -> &Listing {
+        &self.listing
+    }
+
+    pub(crate) fn progress(&self) -> Progress {
+        self.progress
+    }
+
+    /// The source's state at the target, if the last [`Restore::advance`] reached it.
+    pub(crate) fn state(&self) -> Option<&SystemState> {
+        self.replay.as_ref().filter(|_| self.has_reached).map(|replay| &replay.state)
+    }
+
+    /// Lets a later process continue from here. The last target must have been the end.
+    pub(crate) fn persist(&mut self) -> Result<()> {
+        self.replay.as_ref().map_or(Ok(()), |replay| self.sink.persist(&replay.state))
     }
 
     /// Whether what was read so far is still of use. Otherwise the next [`Restore::advance`] starts over.
@@ -108,7 +150,7 @@ impl<S: Sink> Restore<S> {
 
     /// The archive as it was last listed.
     pub fn summary(&self) -> Summary {
-        Summary::new(self.archive.cluster(), &self.catalog, &self.liveness)
+        self.listing.summary(self.archive.cluster(), self.listing.select(&self.archive).ok())
     }
 
     /// Restores everything up to `target` that the archive has now, and calls `report` after each object. It continues
@@ -117,36 +159,35 @@ impl<S: Sink> Restore<S> {
     /// # Errors
     /// If the source's exact state at the target cannot be restored. It may be called again.
     pub async fn advance(&mut self, target: Target, report: &mut dyn FnMut(Progress)) -> Result<()> {
-        self.reached = None;
+        self.has_reached = false;
         let mut result = Ok(());
         for _ in 0..LISTINGS {
             result = self.try_advance(target, report).await;
             if !matches!(result, Err(Error::Missing(_) | Error::Gap(_))) {
                 break;
             }
-            self.catalog = Catalog::default();
+            self.listing = Listing::default();
         }
         match result {
-            Ok(()) => self.reached = Some(target),
+            Ok(()) => self.has_reached = true,
             Err(Error::Store(_)) => {}
             // Somebody may repair the archive.
-            Err(_) => self.catalog = Catalog::default(),
+            Err(_) => self.listing = Listing::default(),
         }
         result
     }
 
     async fn try_advance(&mut self, target: Target, report: &mut dyn FnMut(Progress)) -> Result<()> {
-        self.liveness = Liveness::load(&self.archive, &mut self.catalog).await?;
-        if let Some(error) = self.liveness.unreadable.clone().filter(|_| target == Target::End) {
+        self.listing.refresh(&self.archive).await?;
+        self.catalog = self.listing.select(&self.archive)?.clone();
+        let (liveness, summary) = (self.listing.liveness_of(&self.catalog), self.summary());
+        if let Some(error) = liveness.unreadable.clone().filter(|_| target == Target::End) {
             return Err(error);
         }
-        let summary = self.summary();
-        let plan = target.plan(&self.catalog, &self.liveness, &summary)?;
-        let can_continue = |replay: &Replay| match replay.ended_at {
-            Some(ended_at) => ended_at == target,
-            None => plan.run.continues(replay.state.applied) && !target.is_before_state(&replay.state),
-        };
-        let mut replay = match self.replay.take().filter(can_continue) {
+        let plan = target.plan(&self.catalog, &liveness, &summary)?;
+        let continues = self.continues(&plan, target).await?;
+        self.target = target;
+        let mut replay = match self.replay.take().filter(|_| continues) {
             Some(replay) => replay,
             None => self.begin(&plan).await?,
         };
@@ -158,7 +199,7 @@ impl<S: Sink> Restore<S> {
         let is_trimmed = state.trimming.base.slot >= replay.start || mutant!(RestoreAfterTrimPoint);
         // A target before the first entry is a mistake, not a wish for an empty log.
         let is_valid = is_trimmed && (target == Target::End || state.last_index > Index(0));
-        let (listed, base) = (self.wanted_checkpoints(state), state.trimming.base);
+        let (listed, base) = (self.wanted_checkpoints(&replay), state.trimming.base);
         self.replay = Some(replay);
         stalled.map_or(Ok(()), Err)?;
         if !is_valid && target == Target::End {
@@ -168,17 +209,52 @@ impl<S: Sink> Restore<S> {
                 base.slot
             )));
         }
+        if !is_trimmed {
+            return Err(Error::Target(format!(
+                "{target} cannot be restored: the log then had entries that the archive lacks. Choose a later target, or \
+                 none for the end; {}",
+                summary.describe_ranges()
+            )));
+        }
         if !is_valid {
             return Err(target.out_of_range(&summary));
         }
-        self.read_checkpoints(&listed, base.index, report).await
+        let read = self.read_checkpoints(&listed, base.index, report).await;
+        // Only a replay from the start knows the older checkpoints that can replace a missing one.
+        self.replay.take_if(|_| self.is_resumed && matches!(read, Err(Error::Missing(_))));
+        read
     }
 
-    /// The checkpoints that `state` lists. If they were all replaced before an upload, also an older one that the archive
+    /// Whether the replay so far is a part of the plan's history, and not beyond the target.
+    async fn continues(&self, plan: &Plan, target: Target) -> Result<bool> {
+        let Some(Replay { state, read_through, has_ended, .. }) = &self.replay else { return Ok(false) };
+        // A replay that ended with the archive has not seen the first request beyond its time.
+        let is_outdated = *has_ended && matches!(target, Target::Time(_)) && {
+            let is_new = |name: &&SlotsName| name.last > read_through.slot;
+            plan.run
+                .objects
+                .iter()
+                .filter(is_new)
+                .any(|name| name.time > state.entry_time && !target.is_before_end_of(name))
+        };
+        let is_within = self.target == target && !is_outdated
+            || self.target == Target::End
+                && target.includes_position(&plan.run)(state.last_index, state.entry_time);
+        Ok(is_within
+            && self.archive.history_at(&plan.run.objects, read_through.slot).await?
+                == Some(read_through.history))
+    }
+
+    /// The checkpoints that the state lists. If they were all replaced before an upload, also an older one that the archive
     /// has and the application can start from.
-    fn wanted_checkpoints(&self, state: &SystemState) -> Vec<Checkpoint> {
+    fn wanted_checkpoints(&self, replay: &Replay) -> Vec<Checkpoint> {
+        let state = &replay.state;
         let (mut wanted, trimmed) = (state.checkpoints.as_slice().to_vec(), state.trimming.base.index);
-        let is_usable = |checkpoint: &Checkpoint| (trimmed..=state.last_index).contains(&checkpoint.index);
+        // One that this history has never listed may be the state of another branch.
+        let is_usable = |checkpoint: &Checkpoint| {
+            (trimmed..=state.last_index).contains(&checkpoint.index)
+                && replay.checkpoints.iter().rev().any(|own| own == checkpoint)
+        };
         let usable: Vec<Checkpoint> = self.catalog.checkpoints().filter(is_usable).collect();
         let is_needed =
             trimmed > Index(0) && !wanted.is_empty() && !usable.iter().any(|found| wanted.contains(found));
@@ -195,19 +271,22 @@ impl<S: Sink> Restore<S> {
         for start in &plan.starts {
             let state = match *start {
                 Slot(0) => Ok(SystemState::new(&genesis)),
-                slot => self.archive.get_snapshot(slot).await,
+                slot => match self.archive.find_snapshot(&self.catalog, slot).await? {
+                    Some(snapshot) => self.archive.get_snapshot(snapshot).await,
+                    None => continue,
+                },
             };
             match state {
                 Err(error) if error.is_of_one_object() => first_error = first_error.or(Some(error)),
                 state => {
                     let state = state?;
                     self.sink.begin(&genesis, &state)?;
-                    self.progress = Progress::default();
+                    (self.progress, self.is_resumed) = (Progress::default(), false);
                     return Ok(Replay::new(state));
                 }
             }
         }
-        Err(first_error.unwrap_or_else(|| Error::local("the plan has no start")))
+        Err(first_error.unwrap_or_else(|| Error::Gap("this branch lacks an object in snapshots/".to_owned())))
     }
 
     /// Replays objects up to the target. Returns the error that stalled it, after which the replay can continue; after
@@ -221,7 +300,7 @@ impl<S: Sink> Restore<S> {
     ) -> Result<Option<Error>> {
         let mut reader = ObjectReader::new(&self.archive, &self.catalog, replay.state.applied);
         self.progress.bytes_total = self.progress.bytes_done + reader.bytes_to(target);
-        while replay.ended_at.is_none() && replay.state.applied < plan.run.end.last {
+        while !replay.has_ended && replay.state.applied < plan.run.end.last {
             let (name, slots) = match reader.next(replay.state.applied).await {
                 Ok(Some(object)) => object,
                 Ok(None) => {
@@ -234,12 +313,16 @@ impl<S: Sink> Restore<S> {
             replay.apply(&reader, name, slots, target, &mut |value, effect, state| {
                 self.sink.push(value, effect, state)
             })?;
+            if self.is_resumable && name.is_final && replay.is_settled() {
+                self.sink.persist(&replay.state)?;
+            }
             let bytes_done = self.progress.bytes_done + reader.size(name);
             let (index, time) = (replay.state.last_index, replay.state.entry_time);
             self.progress =
                 Progress { index, time, bytes_done, bytes_total: self.progress.bytes_total.max(bytes_done) };
             report(self.progress);
         }
+        replay.discard_pending();
         Ok(None)
     }
 
@@ -287,7 +370,7 @@ impl<S: Sink> Restore<S> {
     /// # Errors
     /// If the last [`Restore::advance`] did not succeed, or the sink fails.
     pub fn complete(mut self, recoveries: u32) -> Result<(Completion, S)> {
-        let replay = self.replay.filter(|_| self.reached.is_some());
+        let replay = self.replay.filter(|_| self.has_reached);
         let source = replay.ok_or_else(|| Error::local("the restore has not reached its target"))?.state;
         if recoveries > MAX_RECOVERIES {
             return Err(Error::Conflict(Name::Origin(recoveries).to_string()));
@@ -302,6 +385,10 @@ impl<S: Sink> Restore<S> {
             // Corrects the list of checkpoints, so that no trim relies on a lost one.
             let corrections = forget.chain(substitutes.copied().map(Operation::SaveCheckpoint));
             values.push(Value::internal_batch(source.highest_ballot(), corrections));
+        }
+        if source.demotions != Demotions::default() {
+            let reset = Operation::Demotion(DemotionOperation::Reset);
+            values.insert(0, Value::internal_batch(source.highest_ballot(), [reset]));
         }
         // Each recovery counts one, so a higher count takes several, which leave the members as they are.
         let members = source.configurations.latest().members.iter();

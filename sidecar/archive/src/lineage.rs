@@ -1,0 +1,221 @@
+//! Finds the newest of the logs in a directory, from the markers that successors leave (docs: decisions/0150).
+//!
+//! Neither clocks nor recovery counts decide: a log is superseded only by one that knew where its archive ends.
+
+use crate::error::{Error, Result};
+use crate::listing::Listing;
+use crate::marker::{Marker, MarkerKind};
+use crate::store::{Archive, Repository};
+use crate::summary::{Lineage, Summary, format_time};
+use std::collections::{BTreeMap, BTreeSet};
+use synod_log::ClusterId;
+
+/// The archives in a directory, as they were last listed.
+#[derive(Debug, Default)]
+pub(crate) struct Directory {
+    /// Includes an empty listing for each local successor that has archived nothing.
+    pub(crate) archives: BTreeMap<ClusterId, Listing>,
+    /// The archives of version 0.1.0, which are ignored beside others.
+    unsupported: BTreeMap<ClusterId, Error>,
+}
+
+/// Whether the successor knew everything that the archive has now.
+pub(crate) fn covers(marker: &Marker, listing: &Listing) -> bool {
+    // A demoted log continues to elect leaders, which takes slots, but its log time stands still.
+    let is_demoted = marker.kind != MarkerKind::Unconfirmed
+        && listing.branches.is_empty()
+        && listing
+            .catalog
+            .last()
+            .is_some_and(|last| last.index == marker.index && last.log_millis == marker.log_millis);
+    is_demoted
+        || listing.ends().iter().all(|end| marker.ends.contains(end))
+        || mutant!(OutdatedMarkerSupersedes)
+}
+
+impl Directory {
+    /// Lists all archives in full.
+    pub(crate) async fn load(repository: &Repository) -> Result<Directory> {
+        let mut directory = Directory::default();
+        directory.refresh(repository).await.map(|()| directory)
+    }
+
+    /// Lists what is new. After an error, the directory is empty or unchanged.
+    pub(crate) async fn refresh(&mut self, repository: &Repository) -> Result<()> {
+        let (mut pending, mut visited) = (repository.clusters().await?, BTreeSet::new());
+        let (mut previous, mut next) = (std::mem::take(self).archives, Directory::default());
+        while let Some(cluster) = pending.pop() {
+            if !visited.insert(cluster) {
+                continue;
+            }
+            let mut listing = previous.remove(&cluster).unwrap_or_default();
+            match listing.refresh(&repository.archive(cluster)).await {
+                Err(error @ Error::OldFormat(_)) => drop(next.unsupported.insert(cluster, error)),
+                Err(error) => return Err(error),
+                Ok(()) => {
+                    for (successor, marker) in &listing.markers {
+                        pending.extend(
+                            marker.as_ref().is_ok_and(|marker| marker.is_local).then_some(*successor),
+                        );
+                    }
+                    next.archives.insert(cluster, listing);
+                }
+            }
+        }
+        *self = next;
+        Ok(())
+    }
+
+    /// Forgets a log and its markers: those of an interrupted attempt must not mislead the next one.
+    pub(crate) fn forget(&mut self, cluster: ClusterId) {
+        self.archives.remove(&cluster);
+        self.archives.values_mut().for_each(|listing| drop(listing.markers.remove(&cluster)));
+    }
+
+    /// Whether a log has archived anything beyond what it began with. Until then, its parent's archive is the better one.
+    fn is_established(&self, cluster: ClusterId) -> bool {
+        let Some(listing) = self.archives.get(&cluster).filter(|listing| !listing.is_empty()) else {
+            return false;
+        };
+        let end = listing
+            .catalog
+            .last()
+            .map(|name| name.last)
+            .unwrap_or_default()
+            .max(listing.liveness.known_slot());
+        let mut own_markers =
+            self.archives.values().filter_map(|other| other.markers.get(&cluster)?.as_ref().ok());
+        listing.liveness.unreadable.is_some() || own_markers.all(|marker| end > marker.slot)
+    }
+
+    /// The markers in an archive whose logs have an archive of their own here, or may have one elsewhere.
+    pub(crate) fn successors<'a>(
+        &'a self,
+        listing: &'a Listing,
+    ) -> impl Iterator<Item = (ClusterId, &'a Marker)> {
+        let readable = listing.markers.iter().filter_map(|(id, marker)| Some((*id, marker.as_ref().ok()?)));
+        // Only markers are left of an archive that has expired.
+        let has_expired = |id: &ClusterId| {
+            let markers = self.archives.get(id).filter(|own| own.is_empty()).map(|own| own.markers.values());
+            markers.into_iter().flatten().flatten().any(|marker| !marker.ends.is_empty())
+        };
+        readable.filter(move |(id, marker)| !marker.is_local || self.is_established(*id) || has_expired(id))
+    }
+
+    /// A log that has taken over from all of this archive, with its marker.
+    pub(crate) fn successor_of<'a>(&'a self, listing: &'a Listing) -> Option<(ClusterId, &'a Marker)> {
+        self.successors(listing).find(|(_, marker)| covers(marker, listing))
+    }
+
+    /// Whether a log has archived something that no other has taken over from.
+    pub(crate) fn is_head(&self, cluster: ClusterId) -> bool {
+        self.is_established(cluster)
+            && self.archives.get(&cluster).and_then(|own| self.successor_of(own)).is_none()
+    }
+
+    fn heads(&self) -> Vec<(ClusterId, &Listing)> {
+        let all = self.archives.iter().map(|(cluster, listing)| (*cluster, listing));
+        all.filter(|(cluster, _)| self.is_head(*cluster)).collect()
+    }
+
+    fn newest(&self) -> Option<ClusterId> {
+        let [(only, listing)] = self.heads()[..] else { return None };
+        (self.successors(listing).next().is_none() && listing.markers.values().all(Result::is_ok))
+            .then_some(only)
+    }
+
+    /// Ascending by recovery count.
+    fn summaries(&self) -> Result<Vec<Summary>> {
+        let newest = self.newest();
+        let lineage = |cluster: ClusterId| match self.is_head(cluster) {
+            true if newest.is_some() => Lineage::Newest,
+            true => Lineage::Conflicting,
+            false => Lineage::Superseded,
+        };
+        let archives = self.archives.iter().filter(|(_, listing)| !listing.is_empty());
+        let mut summaries: Vec<Summary> = archives
+            .map(|(id, listing)| Summary { lineage: Some(lineage(*id)), ..listing.summary(*id, None) })
+            .collect();
+        summaries.sort_by_key(|summary| (summary.recoveries, summary.heartbeat));
+        match self.unsupported.values().next().filter(|_| summaries.is_empty()) {
+            Some(error) => Err(error.clone()),
+            None => Ok(summaries),
+        }
+    }
+
+    /// The error that says where a log continues, if another has taken over from all of it.
+    pub(crate) fn superseded(&self, cluster: ClusterId) -> Option<Error> {
+        let (successor, marker) = self.successor_of(self.archives.get(&cluster)?)?;
+        Some(Error::Superseded(format!(
+            "the log {successor} has taken over at index {}, and {}: use that one. To restore the former log anyway, \
+             name its cluster id, {cluster}",
+            marker.index,
+            marker.describe_location()
+        )))
+    }
+
+    /// The log `wanted`, or else the newest one. `label` is the directory's URL.
+    pub(crate) fn select(&self, label: &str, wanted: Option<ClusterId>) -> Result<ClusterId> {
+        let exists =
+            |cluster: &ClusterId| self.archives.get(cluster).is_some_and(|listing| !listing.is_empty());
+        if let Some(cluster) = wanted.or_else(|| self.newest()).filter(exists) {
+            return Ok(cluster);
+        }
+        let summaries = self.summaries()?;
+        let list = summaries.iter().rev().map(describe).collect::<Vec<_>>().join("; ");
+        if summaries.is_empty() {
+            return Err(Error::NoArchive(format!(
+                "there is no archive in {label}: check the URL, which must be that of the parent of a cluster id's directory"
+            )));
+        }
+        if let Some(wanted) = wanted {
+            let unknown =
+                || Error::config("clusterId", format!("{label} has no archive of {wanted}, but {list}"));
+            return Err(self.unsupported.get(&wanted).cloned().unwrap_or_else(unknown));
+        }
+        let moved = summaries.iter().rev().find_map(|summary| self.superseded(summary.cluster));
+        Err(moved.filter(|_| self.heads().is_empty()).unwrap_or(Error::SeveralArchives(list)))
+    }
+
+    /// The highest recovery count of all archives; 0 if there is none.
+    pub(crate) fn highest_recovery_count(&self) -> u32 {
+        self.archives.values().filter_map(|listing| listing.catalog.recoveries()).max().unwrap_or(0)
+    }
+}
+
+/// Describes an archive to a user who must choose one.
+fn describe(summary: &Summary) -> String {
+    let successor = |(id, marker): (&ClusterId, &Result<Marker>)| match marker {
+        Ok(marker) => format!(
+            "; it continued after {id} began at index {}, which {}",
+            marker.index,
+            marker.describe_location()
+        ),
+        Err(error) => format!("; {error}"),
+    };
+    let relation = match summary.lineage {
+        Some(Lineage::Superseded) => "; superseded".to_owned(),
+        Some(Lineage::Conflicting) => summary.successors.iter().take(3).map(successor).collect(),
+        Some(Lineage::Newest) | None => String::new(),
+    };
+    let (seen, ranges) = (format_time(summary.heartbeat), summary.describe_ranges());
+    format!("{} (last seen {seen}; {ranges}{relation})", summary.cluster)
+}
+
+impl Repository {
+    /// Summarizes the archives, ascending by recovery count.
+    ///
+    /// # Errors
+    /// If the store fails. That is never reported as "no archive".
+    pub async fn summaries(&self) -> Result<Vec<Summary>> {
+        Directory::load(self).await?.summaries()
+    }
+
+    /// The archive of `wanted`, or else that of the newest log.
+    ///
+    /// # Errors
+    /// If the store fails, or there is no such archive.
+    pub async fn select(&self, wanted: Option<ClusterId>) -> Result<Archive> {
+        Ok(self.archive(Directory::load(self).await?.select(&self.label, wanted)?))
+    }
+}

@@ -1,0 +1,452 @@
+//! Decides which log a restore reads, when it may create the new one, and which markers it leaves
+//! (docs: backup.md, "Takeover"). The caller supplies the clock, so that the simulation runs these decisions.
+
+use crate::error::{Error, Result};
+use crate::lineage::Directory;
+use crate::marker::{Choice, Marker, MarkerKind};
+use crate::names::{BranchId, Name};
+use crate::records::{Position, Prefix};
+use crate::restore::{Completion, Progress, Restore, Sink};
+use crate::store::{Archive, Repository};
+use crate::summary::{Liveness, Summary};
+use crate::target::Target;
+use std::time::Duration;
+use synod_log::ClusterId;
+use synod_log::state_machine::{Demotion, DemotionPhase};
+use xxhash_rust::xxh3::xxh3_64;
+
+/// A takeover waits until it has observed its source's silence for this long: three missed heartbeats.
+pub const SOURCE_TIMEOUT: Duration = Duration::from_mins(3);
+/// Time between two listings of the whole directory, and between two syncs of a standby's log.
+const DIRECTORY_INTERVAL: Duration = Duration::from_secs(5);
+/// A longer time between two responses of the store is not observed: the store may have been down for both sides.
+const MAX_OBSERVATION_GAP: Duration = Duration::from_secs(15);
+/// Number of attempts to write a marker.
+const MARKER_ATTEMPTS: usize = 3;
+
+/// How a restored log relates to its source.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Mode {
+    /// A copy beside the source. It does not wait, and leaves no marker.
+    Copy,
+    /// Follows the archive until the source has committed its demotion in favour of the new log.
+    Standby,
+    /// Replaces a lost source after [`SOURCE_TIMEOUT`].
+    Takeover,
+    /// Replaces the source, which must be named, at once.
+    Force,
+}
+
+/// What to restore.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Order {
+    /// How the new log relates to its source.
+    pub mode: Mode,
+    /// `None`: the newest log.
+    pub source: Option<ClusterId>,
+    /// Needed if the archive has forked.
+    pub branch: Option<BranchId>,
+    /// Ignored by a standby.
+    pub target: Target,
+    /// Whether the user has chosen these three for this very restore, and they are not left over from an earlier one.
+    pub is_confirmed: bool,
+    /// The id of the new log.
+    pub new_cluster: ClusterId,
+}
+
+impl Order {
+    /// An order for the end of the newest log.
+    pub fn new(mode: Mode, new_cluster: ClusterId) -> Order {
+        Order { mode, source: None, branch: None, target: Target::End, is_confirmed: false, new_cluster }
+    }
+
+    fn choice(&self) -> Choice {
+        let [kind, value] = match self.target {
+            Target::End => [0, 0],
+            Target::Index(index) => [1, index.0],
+            Target::Time(time) => [2, time.0],
+        };
+        let fields = [kind, value, self.branch.map_or(0, |branch| branch.0)];
+        let point = (fields != [0; 3]).then(|| xxh3_64(fields.map(u64::to_le_bytes).as_flattened()));
+        Choice { source: self.source, point }
+    }
+}
+
+/// The state of a restore that has all that the archive has, up to its target.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Readiness {
+    /// It is a standby whose source has not handed over.
+    Following,
+    /// The source may still run.
+    WaitingForSource,
+    /// The markers are written: call [`Takeover::complete`].
+    Ready,
+}
+
+/// What a restore reports.
+#[derive(Clone, Debug, Default)]
+pub struct TakeoverStatus {
+    /// The archive that it reads; `None` until one is chosen.
+    pub source: Option<Summary>,
+    /// How far it is.
+    pub progress: Progress,
+    /// The source's demotion, as far as it was replayed.
+    pub demotion: Option<Demotion>,
+    /// For how long listings have shown no sign of the source.
+    pub silence: Duration,
+    /// What the user should know.
+    pub warnings: Vec<String>,
+}
+
+/// What a running log changes in its archive at least once a minute.
+#[derive(Debug, PartialEq, Eq)]
+struct Activity {
+    cluster: ClusterId,
+    ends: Vec<Prefix>,
+    liveness: Liveness,
+}
+
+/// Measures for how long the store has responded without showing a sign of the source.
+#[derive(Debug, Default)]
+struct SilenceTimer {
+    /// As of the last listing.
+    silence: Duration,
+    /// The observed time since then.
+    unconfirmed: Duration,
+    last_response: Option<Duration>,
+    activity: Vec<Activity>,
+}
+
+impl SilenceTimer {
+    fn note_response(&mut self, now: Duration) {
+        let gap = self.last_response.replace(now).map(|previous| now.saturating_sub(previous));
+        self.unconfirmed +=
+            gap.filter(|gap| *gap <= MAX_OBSERVATION_GAP || mutant!(OutageIsSilence)).unwrap_or_default();
+    }
+
+    fn note_listing(&mut self, activity: Vec<Activity>, now: Duration) {
+        self.note_response(now);
+        let observed = std::mem::take(&mut self.unconfirmed);
+        self.silence = if activity == self.activity { self.silence + observed } else { Duration::ZERO };
+        self.activity = activity;
+    }
+}
+
+/// A restore from a directory of archives, in any [`Mode`].
+#[derive(Debug)]
+pub struct Takeover<S> {
+    repository: Repository,
+    restore: Restore<S>,
+    directory: Directory,
+    /// When the directory was last listed; `None` after a failure.
+    listed_at: Option<Duration>,
+    timer: SilenceTimer,
+    persisted: Option<Prefix>,
+    warnings: Vec<String>,
+    /// The recovery count to exceed; `None` until the restore is ready.
+    recoveries: Option<u32>,
+}
+
+impl<S: Sink> Takeover<S> {
+    /// Prepares a restore into `sink`. Sends no request.
+    pub fn new(repository: Repository, sink: S) -> Takeover<S> {
+        // The first poll replaces the archive.
+        let restore = Restore::new(repository.archive(ClusterId([0; 16])), sink);
+        let (directory, listed_at, timer, persisted, warnings, recoveries) = Default::default();
+        Takeover { repository, restore, directory, listed_at, timer, persisted, warnings, recoveries }
+    }
+
+    /// The directory that is read.
+    pub fn repository(&self) -> &Repository {
+        &self.repository
+    }
+
+    /// Continues with new credentials or keys for the same directory.
+    pub fn reconnect(&mut self, repository: Repository) {
+        self.restore.switch_to(repository.archive(self.restore.archive().cluster()));
+        (self.repository, self.listed_at) = (repository, None);
+    }
+
+    /// See [`Restore::can_continue`].
+    pub fn can_continue(&self) -> bool {
+        self.restore.can_continue()
+    }
+
+    /// The status after the last poll.
+    pub fn status(&self) -> TakeoverStatus {
+        let cluster = self.restore.archive().cluster();
+        let listed = || Some(self.directory.archives.get(&cluster)?.summary(cluster, None));
+        TakeoverStatus {
+            source: Some(self.restore.summary()).filter(|source| source.objects > 0).or_else(listed),
+            progress: self.restore.progress(),
+            demotion: self.demotion(),
+            silence: self.timer.silence,
+            warnings: self.warnings.clone(),
+        }
+    }
+
+    fn demotion(&self) -> Option<Demotion> {
+        self.restore.state()?.demotions.current
+    }
+
+    /// Reads what is new, and decides whether the new log may be created. Call it about once a second.
+    ///
+    /// `backup` is the directory to which the new log will archive, `clock` is monotonic, and `report` is called after each
+    /// object. The order may change between two calls, except for its `new_cluster`.
+    ///
+    /// # Errors
+    /// If the store fails, the user must choose, or the target cannot be restored. It may be called again.
+    pub async fn poll(
+        &mut self,
+        order: &Order,
+        backup: Option<&Repository>,
+        clock: &dyn Fn() -> Duration,
+        report: &mut dyn FnMut(Progress),
+    ) -> Result<Readiness> {
+        self.recoveries = None;
+        self.restore.is_resumable |= order.mode == Mode::Standby;
+        let polled = async {
+            let mut readiness = self.catch_up(order, false, clock, report).await?;
+            if readiness == Readiness::Ready && order.mode != Mode::Copy {
+                // The download may have taken long, and a partial listing misses a branch below the last slot.
+                readiness = self.catch_up(order, true, clock, report).await?;
+            }
+            if readiness == Readiness::Ready {
+                self.recoveries = Some(self.leave_markers(order, backup).await?);
+            }
+            Ok(readiness)
+        };
+        let polled = polled.await;
+        self.listed_at.take_if(|_| polled.is_err());
+        if matches!(polled, Err(Error::Store(_) | Error::Denied(_))) && !mutant!(OutageIsSilence) {
+            // The source may have been cut off from the store, too, and needs time to show itself.
+            self.timer = SilenceTimer::default();
+        }
+        polled
+    }
+
+    async fn catch_up(
+        &mut self,
+        order: &Order,
+        is_final: bool,
+        clock: &dyn Fn() -> Duration,
+        report: &mut dyn FnMut(Progress),
+    ) -> Result<Readiness> {
+        let lists = is_final
+            || order.mode == Mode::Copy
+            || self.listed_at.is_none_or(|at| clock().saturating_sub(at) >= DIRECTORY_INTERVAL);
+        if lists {
+            if is_final {
+                self.directory = Directory::default();
+            }
+            self.directory.refresh(&self.repository).await?;
+            self.directory.forget(order.new_cluster);
+            self.observe(order, clock());
+        }
+        let (archive, resolved) = self.resolve(order)?;
+        let current = self.restore.archive();
+        if is_final || (current.cluster(), current.branch) != (archive.cluster(), archive.branch) {
+            self.restore.switch_to(archive);
+        }
+        let mut report = |progress| {
+            self.timer.note_response(clock());
+            report(progress);
+        };
+        self.restore.advance(resolved.target, &mut report).await?;
+        let readiness = self.decide(&resolved)?;
+        let end = self.restore.state().map(Prefix::of);
+        if readiness == Readiness::Following && lists && self.persisted != end {
+            self.restore.persist()?;
+            self.persisted = end;
+        }
+        Ok(readiness)
+    }
+
+    /// Counts the time since the previous listing as silence, if no log that may be in use has written since.
+    fn observe(&mut self, order: &Order, now: Duration) {
+        let watched =
+            self.directory.archives.iter().filter(|(cluster, listing)| match (order.mode, order.source) {
+                (Mode::Standby, Some(source)) => **cluster == source,
+                _ => self.directory.successor_of(listing).is_none(),
+            });
+        let activity: Vec<Activity> = watched
+            .map(|(cluster, listing)| Activity {
+                cluster: *cluster,
+                ends: listing.ends(),
+                liveness: listing.liveness.clone(),
+            })
+            .collect();
+        self.listed_at = Some(now);
+        self.timer.note_listing(activity, now);
+    }
+
+    /// Returns the archive to read, and the order without what does not apply to this restore.
+    fn resolve(&mut self, order: &Order) -> Result<(Archive, Order)> {
+        let (mut order, choice, label) = (*order, order.choice(), &self.repository.label);
+        self.warnings.clear();
+        let used: Vec<Choice> = (self.directory.archives.values())
+            .flat_map(|listing| self.directory.successors(listing))
+            .filter_map(|(_, marker)| marker.is_local.then_some(marker.choice))
+            .collect();
+        let stale = "an earlier restore has used this choice of cluster id, branch and target, so it is ignored, and the \
+                     end of the newest log is restored: remove it, or confirm it again";
+        match order.mode {
+            Mode::Standby => order.target = Target::End,
+            Mode::Force if order.source.is_none() => {
+                return Err(Error::config(
+                    "clusterId",
+                    "a forced takeover must name the log that it replaces",
+                ));
+            }
+            _ if order.is_confirmed || choice == Choice::default() || mutant!(ChoiceReused) => {}
+            Mode::Force if choice.point.is_some() && used.iter().any(|used| used.point == choice.point) => {
+                (order.branch, order.target) = (None, Target::End);
+                self.warnings.push(stale.to_owned());
+            }
+            // A forced takeover names its source even if the user's settings do not.
+            Mode::Takeover
+                if used
+                    .iter()
+                    .any(|used| Choice { source: choice.source.and(used.source), ..*used } == choice) =>
+            {
+                order = Order::new(order.mode, order.new_cluster);
+                self.warnings.push(stale.to_owned());
+            }
+            Mode::Takeover => {
+                let source = self.directory.select(label, order.source.take())?;
+                if choice.point.is_some() || self.directory.select(label, None) != Ok(source) {
+                    return Err(Error::ConfirmationRequired(format!(
+                        "restoring the log {source} up to {} may leave out archived entries: confirm that for this \
+                         restore, or remove the choice of cluster id, branch and target",
+                        order.target
+                    )));
+                }
+            }
+            Mode::Copy | Mode::Force => {}
+        }
+        let source = self.directory.select(label, order.source)?;
+        for successor in
+            self.directory.archives.get(&source).iter().flat_map(|listing| listing.markers.keys()).take(3)
+        {
+            self.warnings.push(format!(
+                "the log {successor} has taken over from {source} before; its entries are not restored"
+            ));
+        }
+        Ok((self.repository.archive(source).with_branch(order.branch), order))
+    }
+
+    /// Decides for a restore that has reached its target.
+    fn decide(&self, order: &Order) -> Result<Readiness> {
+        let (source, listing) = (self.restore.archive().cluster(), self.restore.listing());
+        let is_final = |demotion: &Demotion| {
+            demotion.phase != DemotionPhase::Prepared || mutant!(PreparedDemotionPromotes)
+        };
+        match self.demotion().filter(is_final) {
+            Some(demotion) if demotion.successor == order.new_cluster => return Ok(Readiness::Ready),
+            // The successor may have no right to leave a marker.
+            Some(Demotion { successor, index, .. })
+                if (order.source.is_none() || order.mode == Mode::Standby)
+                    && !listing.markers.contains_key(&successor) =>
+            {
+                return Err(Error::Superseded(format!(
+                    "the log was demoted at index {index} in favour of {successor}: use that one. To restore the demoted \
+                     log anyway, name its cluster id, {source}"
+                )));
+            }
+            _ => {}
+        }
+        match order.mode {
+            Mode::Copy | Mode::Force => Ok(Readiness::Ready),
+            Mode::Standby => self.directory.superseded(source).map_or(Ok(Readiness::Following), Err),
+            Mode::Takeover => {
+                // A heartbeat that cannot be read may be changing.
+                self.timer
+                    .activity
+                    .iter()
+                    .find_map(|log| log.liveness.unreadable.clone())
+                    .map_or(Ok(()), Err)?;
+                let has_grown =
+                    self.timer.activity.iter().any(|log| log.cluster == source && log.ends != listing.ends());
+                let has_ended = self.timer.silence >= SOURCE_TIMEOUT && !has_grown
+                    || mutant!(RestartIsEnd) && self.restore.summary().is_stopped;
+                Ok(if has_ended { Readiness::Ready } else { Readiness::WaitingForSource })
+            }
+        }
+    }
+
+    /// Marks the source, and the earlier logs in the directory `backup`. Returns the highest recovery count of them all.
+    async fn leave_markers(&mut self, order: &Order, backup: Option<&Repository>) -> Result<u32> {
+        let is_local = backup.is_some_and(|backup| backup.is_same_directory(&self.repository));
+        let mut elsewhere = Directory::default();
+        if let Some(backup) = backup.filter(|_| !is_local) {
+            elsewhere.refresh(backup).await?;
+            elsewhere.forget(order.new_cluster);
+        }
+        let recoveries = self.directory.highest_recovery_count().max(elsewhere.highest_recovery_count());
+        let kind = match (order.mode, self.demotion()) {
+            (Mode::Copy, _) => return Ok(recoveries),
+            (_, Some(demotion))
+                if demotion.successor == order.new_cluster && demotion.phase != DemotionPhase::Prepared =>
+            {
+                MarkerKind::Switchover
+            }
+            (Mode::Force, _) => MarkerKind::Forced,
+            (Mode::Standby | Mode::Takeover, _) => MarkerKind::Unconfirmed,
+        };
+        let Position { slot, index, log_millis, .. } =
+            self.restore.state().map(Position::of).unwrap_or_default();
+        let location = backup.map(|backup| backup.label.clone()).unwrap_or_default();
+        let (source, ends) = (self.restore.archive(), self.restore.listing().ends());
+        let choice = match order.mode {
+            Mode::Standby => Choice::default(),
+            Mode::Force if !order.is_confirmed => Choice { source: None, ..order.choice() },
+            _ => order.choice(),
+        };
+        let marker = Marker { kind, index, location, is_local, slot, log_millis, ends, choice };
+        let own = if is_local { &self.directory } else { &elsewhere };
+        for (cluster, listing) in &own.archives {
+            // A promotion is no choice between the source and a third log.
+            let is_replaced = match *cluster == source.cluster() {
+                true => !is_local,
+                false => is_local && order.mode != Mode::Standby || !own.is_head(*cluster),
+            };
+            if let Some(backup) = backup.filter(|_| is_replaced) {
+                let marker = Marker {
+                    kind: MarkerKind::Unconfirmed,
+                    is_local: true,
+                    ends: listing.ends(),
+                    ..marker.clone()
+                };
+                self.warnings
+                    .extend(put_marker(&backup.archive(*cluster), order.new_cluster, &marker).await?);
+            }
+        }
+        self.warnings.extend(put_marker(source, order.new_cluster, &marker).await?);
+        Ok(recoveries)
+    }
+
+    /// Ends the log in the sink, as [`Restore::complete`] does.
+    ///
+    /// # Errors
+    /// If the last poll did not return [`Readiness::Ready`], or the sink fails.
+    pub fn complete(self) -> Result<(Completion, S)> {
+        self.restore.complete(self.recoveries.ok_or_else(|| Error::local("the restore is not ready"))?)
+    }
+}
+
+/// Writes a marker. Returns a warning if the store can be read but rejects it: read access must be enough to recover.
+async fn put_marker(archive: &Archive, successor: ClusterId, marker: &Marker) -> Result<Option<String>> {
+    let mut warning = None;
+    for _ in 0..MARKER_ATTEMPTS {
+        let Err(error) = archive.put(Name::Successor(successor), marker.encode()).await else {
+            return Ok(None);
+        };
+        archive.list_markers().await?;
+        warning = Some(format!(
+            "no marker could be left in the archive of {}, so that log does not learn of this one, and a later restore may \
+             take it for the newest; make sure that it stays stopped: {error}",
+            archive.cluster()
+        ));
+    }
+    Ok(warning)
+}
