@@ -21,6 +21,7 @@ pub mod replica;
 pub mod runtime;
 pub mod transport;
 
+pub use api::backup::archive_summary;
 /// The log on disk.
 pub use synod_storage as storage;
 

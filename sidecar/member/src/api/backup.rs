@@ -1,8 +1,8 @@
 //! The gRPC services for backup, restore and export.
 
 use super::admin::{Access, AccessInterceptor, parse_cluster_id};
-use super::failure;
 use super::grpc::{WithErrorDetails, split_request};
+use super::{demotion, failure};
 use crate::maintenance::backup::{
     Backup, BackupStatus, HoldStatus, MemberSource, RestoreOrder, RestorePhase, RestoreStatus, Restorer,
 };
@@ -13,7 +13,7 @@ use futures::stream::BoxStream;
 use futures::{StreamExt, stream};
 use std::sync::Arc;
 use std::time::Duration;
-use synod_archive::{Error, Location, Source, Summary, Target};
+use synod_archive::{Error, Lineage, Location, Mode, Order, Source, Summary, Target};
 use synod_paxos::{Index, Slot, Time};
 use synod_proto::admin::v1::backup_server::{self, BackupServer};
 use synod_proto::admin::v1::export_server::{Export, ExportServer};
@@ -56,16 +56,37 @@ fn location(location: Option<wire::ArchiveLocation>) -> Result<Location, Status>
         ca_file: given(location.ca_file).map(Into::into),
         credentials_dir: given(location.credentials_dir).map(Into::into),
         keys_dir: given(location.keys_dir).map(Into::into),
+        virtual_hosted: location.virtual_hosted,
+        kms_key_id: given(location.kms_key_id),
+        disable_checksums: location.disable_checksums,
     })
 }
 
-fn summary(summary: &Summary) -> wire::ArchiveSummary {
+/// The summary of an archive, as the admin service sends it.
+pub fn archive_summary(summary: &Summary) -> wire::ArchiveSummary {
     let ranges = summary.ranges.iter().map(|range| wire::RestorableRange {
         first_index: range.first_index.0,
         last_index: range.last_index.0,
         first_time: range.first_time.0,
         last_time: range.last_time.0,
     });
+    let branches = summary.branches.iter().map(|branch| wire::ArchiveBranch {
+        id: branch.id.to_string(),
+        last_index: branch.tip.index.0,
+        last_time: branch.tip.time.0,
+    });
+    let successors = summary.successors.iter().map(|(cluster, marker)| wire::Successor {
+        cluster_id: Bytes::copy_from_slice(&cluster.0),
+        kind: marker.as_ref().map_or("Unreadable".to_owned(), |marker| format!("{:?}", marker.kind)),
+        index: marker.as_ref().map_or(0, |marker| marker.index.0),
+        location: marker.as_ref().map(|marker| marker.location.clone()).unwrap_or_default(),
+    });
+    let lineage = match summary.lineage {
+        None => wire::Lineage::Unspecified,
+        Some(Lineage::Newest) => wire::Lineage::Newest,
+        Some(Lineage::Superseded) => wire::Lineage::Superseded,
+        Some(Lineage::Conflicting) => wire::Lineage::Conflicting,
+    };
     wire::ArchiveSummary {
         cluster_id: Bytes::copy_from_slice(&summary.cluster.0),
         recoveries: summary.recoveries,
@@ -76,11 +97,17 @@ fn summary(summary: &Summary) -> wire::ArchiveSummary {
         stopped: summary.is_stopped,
         objects: summary.objects,
         bytes: summary.bytes,
+        branches: branches.collect(),
+        successors: successors.collect(),
+        lineage: lineage.into(),
     }
 }
 
+fn millis(span: Duration) -> u64 {
+    u64::try_from(span.as_millis()).unwrap_or(u64::MAX)
+}
+
 fn backup_state(status: BackupStatus) -> wire::BackupState {
-    let millis = |span: Duration| u64::try_from(span.as_millis()).unwrap_or(u64::MAX);
     let hold = match status.hold {
         HoldStatus::None => wire::TrimHold::None,
         HoldStatus::Current => wire::TrimHold::Current,
@@ -88,10 +115,11 @@ fn backup_state(status: BackupStatus) -> wire::BackupState {
     };
     wire::BackupState {
         config_version: status.config_version,
-        archive: status.summary.as_ref().map(summary),
+        archive: status.summary.as_ref().map(archive_summary),
         lag_ms: millis(status.lag),
         problem: status.failure.as_ref().map(|(error, _)| problem(error)),
         failing_ms: status.failure.map_or(0, |(_, span)| millis(span)),
+        conflict: status.conflict.as_ref().map(problem),
         hold: hold.into(),
         verification: status.verification.map(|last| wire::Verification {
             time: last.time.0,
@@ -112,13 +140,17 @@ fn restore_state(status: RestoreStatus) -> wire::RestoreState {
     wire::RestoreState {
         phase: phase.into(),
         problem: error.map(problem),
-        source: status.source.as_ref().map(summary),
-        index: status.progress.index.0,
-        time: status.progress.time.0,
-        bytes_done: status.progress.bytes_done,
-        bytes_total: status.progress.bytes_total,
+        source: status.takeover.source.as_ref().map(archive_summary),
+        index: status.takeover.progress.index.0,
+        time: status.takeover.progress.time.0,
+        bytes_done: status.takeover.progress.bytes_done,
+        bytes_total: status.takeover.progress.bytes_total,
         member,
         lost_checkpoints: status.lost_checkpoints.iter().map(|index| index.0).collect(),
+        source_demotion: status.takeover.demotion.map(demotion::to_wire),
+        source_silence_ms: millis(status.takeover.silence),
+        lag_ms: millis(status.lag()),
+        warnings: status.takeover.warnings,
     }
 }
 
@@ -152,7 +184,15 @@ impl backup_server::Backup for BackupService {
     ) -> RpcResult<wire::BackupStatusResponse> {
         let (backup, restore) =
             (self.backup.status().map(backup_state), self.restorer.status().map(restore_state));
-        Ok(Response::new(wire::BackupStatusResponse { backup, restore }))
+        let demotion = self.backup.shared().handle().summary().demotion.map(demotion::to_wire);
+        Ok(Response::new(wire::BackupStatusResponse { backup, restore, demotion }))
+    }
+
+    async fn change_demotion(
+        &self,
+        request: Request<wire::ChangeDemotionRequest>,
+    ) -> RpcResult<wire::ChangeDemotionResponse> {
+        demotion::change(self.backup.shared(), request).await.map(Response::new)
     }
 
     async fn flush_backup(
@@ -174,9 +214,10 @@ impl backup_server::Backup for BackupService {
         let listing = tokio::time::timeout(INSPECT_TIMEOUT, async { location.open()?.summaries().await });
         let timed_out = |_| Err(Error::Store("the listing did not finish in time".to_owned()));
         Ok(Response::new(match listing.await.unwrap_or_else(timed_out) {
-            Ok(all) => {
-                wire::InspectArchiveResponse { archives: all.iter().map(summary).collect(), problem: None }
-            }
+            Ok(all) => wire::InspectArchiveResponse {
+                archives: all.iter().map(archive_summary).collect(),
+                problem: None,
+            },
             Err(error) => {
                 wire::InspectArchiveResponse { archives: Vec::new(), problem: Some(problem(&error)) }
             }
@@ -191,13 +232,24 @@ impl backup_server::Backup for BackupService {
             Some(wire::restore_request::Until::UntilTime(time)) => Target::Time(Time(time)),
         };
         let source = Some(&request.source_cluster_id).filter(|id| !id.is_empty());
-        let order = RestoreOrder {
+        let branch = Some(&request.branch).filter(|id| !id.is_empty()).map(|id| id.parse());
+        let details = Order {
+            mode: match request.mode() {
+                wire::RestoreMode::Unspecified => {
+                    return Err(rejected(Reason::Invalid, "the restore's mode is missing"));
+                }
+                wire::RestoreMode::Copy => Mode::Copy,
+                wire::RestoreMode::Standby => Mode::Standby,
+                wire::RestoreMode::Takeover => Mode::Takeover,
+                wire::RestoreMode::Force => Mode::Force,
+            },
             source: source.map(|id| parse_cluster_id(id)).transpose()?,
-            location: location(request.location)?,
-            target: (!request.standby).then_some(target),
-            waits_for_source: request.wait_for_source,
+            branch: branch.transpose().map_err(|why: &str| rejected(Reason::Invalid, why))?,
+            target,
+            is_confirmed: request.confirmed,
             new_cluster: parse_cluster_id(&request.new_cluster_id)?,
         };
+        let order = RestoreOrder { location: location(request.location)?, details };
         let status = self.restorer.request(Some(order)).map_err(|why| rejected(Reason::NotRenewable, why))?;
         Ok(Response::new(wire::RestoreResponse { restore: Some(restore_state(status)) }))
     }

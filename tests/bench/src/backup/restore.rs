@@ -7,7 +7,7 @@ use serde_json::{Value, json};
 use std::path::Path;
 use std::process::{Command, Stdio};
 use std::time::Duration;
-use synod_proto::admin::v1::{RestorePhase, RestoreRequest};
+use synod_proto::admin::v1::{RestoreMode, RestorePhase, RestoreRequest};
 use tokio::time::{Instant, sleep};
 
 const WRITERS: u64 = 10;
@@ -31,19 +31,22 @@ pub(super) async fn measure_promotion(options: &Options) -> anyhow::Result<f64> 
     let last = fill(enable_backup(&source, store.location_json()).await?, options.entries / 10).await?;
     let target = Cluster::start_in(&options.setup, temp_dir(options.setup.dir())?).await?;
     let new_cluster_id = uuid::Uuid::new_v4().as_bytes().to_vec().into();
-    let request =
+    let mut request =
         RestoreRequest { location: Some(store.location()), new_cluster_id, ..RestoreRequest::default() };
     let service = service(&target.members[0])?;
-    let reach = async |standby, phase| {
+    let reach = async |request: &RestoreRequest, phase| {
         poll_until("the restore advances", || async {
-            let response = service.clone().restore(RestoreRequest { standby, ..request.clone() }).await;
+            let response = service.clone().restore(request.clone()).await;
             response.ok()?.into_inner().restore.filter(|state| state.phase() == phase)
         })
         .await
     };
-    reach(true, RestorePhase::Following).await?;
+    request.set_mode(RestoreMode::Standby);
+    request.source_cluster_id =
+        reach(&request, RestorePhase::Following).await?.source.unwrap_or_default().cluster_id;
+    request.set_mode(RestoreMode::Force);
     let began = Instant::now();
-    reach(false, RestorePhase::Done).await?;
+    reach(&request, RestorePhase::Done).await?;
     let appended = target.members[0].client()?.append("first").await?;
     let seconds = began.elapsed().as_secs_f64();
     anyhow::ensure!(appended.first_index == last + 1, "the standby lacks entries");

@@ -5,12 +5,14 @@ use super::state::{Job, State, record_outcome};
 use crate::runtime::clock;
 use std::sync::Arc;
 use std::time::Duration;
-use synod_archive::{Archive, Error, OBJECT_BYTES, Report, Result, Uploader, Verification};
+use synod_archive::{Archive, BranchId, Error, OBJECT_BYTES, Report, Result, Uploader, Verification};
 use synod_paxos::{Slot, Time};
 use tokio::time::{Instant, sleep};
 
 /// Number of checks for due work in one maintenance interval.
 const CHECKS_PER_INTERVAL: u32 = 12;
+/// A verification that lies further in the future is repeated.
+const MAX_CLOCK_SKEW_MICROS: u64 = 86_400_000_000;
 
 /// Runs until the member shuts down.
 pub(super) async fn run(state: Arc<State>) {
@@ -42,13 +44,12 @@ fn ago(span: Duration) -> Time {
 /// Does the work that is due. `compacted` is when this member last merged and expired.
 async fn check(job: &Job, started: Instant, compacted: &mut Option<Instant>) -> Result<()> {
     let (config, shared) = (&job.config, job.state.shared());
-    let has_archive =
-        job.with_progress(|progress| progress.summary.as_ref().is_some_and(|s| s.last_slot > Slot(0)));
-    let Some(view) = shared.handle().log_view().await.filter(|_| has_archive == Some(true)) else {
-        return Ok(());
-    };
-    let (archive, core, me) =
-        (job.open()?, shared.handle().summary().clone(), shared.identity().borrow().member);
+    let summary = job.with_progress(|progress| progress.summary.clone()).flatten();
+    let summary = summary.filter(|summary| summary.last_slot > Slot(0));
+    let Some((view, summary)) = shared.handle().log_view().await.zip(summary) else { return Ok(()) };
+    let archive =
+        job.open()?.with_branch((!summary.branches.is_empty()).then_some(BranchId(summary.history)));
+    let (core, me) = (shared.handle().summary().clone(), shared.identity().borrow().member);
     let last = archive.verification().await?;
     job.with_progress(|progress| progress.verification.clone_from(&last));
     // Followers take turns in the order of their ids, and the leader comes last, so one member verifies as a rule.
@@ -56,12 +57,17 @@ async fn check(job: &Job, started: Instant, compacted: &mut Option<Instant>) -> 
         view.members.iter().filter(|member| Some(**member) != core.leader && (core.leads || **member < me));
     let delay = config.maintenance_interval * u32::try_from(before.count()).unwrap_or(0);
     let is_due = match &last {
+        // Its writer's clock was ahead.
+        Some(last) if last.time > Time(clock::wall_time().0 + MAX_CLOCK_SKEW_MICROS) => true,
         None => started.elapsed() >= delay,
         Some(last) if last.error.is_empty() => last.time < ago(config.verify_interval + delay),
         Some(last) => last.time < ago(config.maintenance_interval + delay),
     };
     if is_due {
-        let verification = verify(job, &archive, last.map_or(Slot(0), |last| last.slot)).await?;
+        let last = last.unwrap_or_default();
+        // Another branch may have verified slots that this one does not have.
+        let since = if last.slot <= view.end.slot { last.slot } else { Slot(0) };
+        let verification = verify(job, &archive, since, last.round).await?;
         job.with_progress(|progress| progress.verification = Some(verification.clone()));
         archive.put_verification(&verification).await?;
     }
@@ -72,6 +78,14 @@ async fn check(job: &Job, started: Instant, compacted: &mut Option<Instant>) -> 
             let expired = synod_archive::expired_objects(&archive, keep).await?;
             deleted += expired.len();
             archive.delete(expired).await?;
+            // A former log goes only if this one's archive is known to be good.
+            let verification = job.with_progress(|progress| progress.verification.clone()).flatten();
+            if verification.is_some_and(|last| last.error.is_empty()) {
+                for (former, objects) in synod_archive::expired_predecessors(&archive, keep).await? {
+                    former.delete(objects).await?;
+                    tracing::info!(cluster = %former.cluster(), "the archive of a former log has expired");
+                }
+            }
         }
         tracing::debug!(merged, deleted, "the archive was compacted");
         *compacted = Some(Instant::now());
@@ -79,27 +93,39 @@ async fn check(job: &Job, started: Instant, compacted: &mut Option<Instant>) -> 
     Ok(())
 }
 
-/// Verifies what is new since a slot, and repairs what this member still has.
-async fn verify(job: &Job, archive: &Archive, since: Slot) -> Result<Verification> {
-    let mut report = synod_archive::verify(archive, since, &mut drop).await?;
+/// Verifies what is new since a slot and this round's share of the older objects, and repairs what this member still has.
+async fn verify(job: &Job, archive: &Archive, since: Slot, round: u64) -> Result<Verification> {
+    let inspect = async || {
+        let mut report = synod_archive::verify(archive, since, &mut drop).await?;
+        let mut older =
+            if since > Slot(0) { synod_archive::scrub(archive, round).await? } else { Vec::new() };
+        older.retain(|failure| !report.failures.contains(failure));
+        report.failures.append(&mut older);
+        Ok::<_, Error>(report)
+    };
+    let mut report = inspect().await?;
     if report.errors().next().is_some() {
         report
             .errors()
             .for_each(|error| tracing::warn!(%error, "verification failed; uploading what this member has"));
         repair(job, archive, &report).await?;
-        report = synod_archive::verify(archive, since, &mut drop).await?;
+        report = inspect().await?;
     }
     let error = report.errors().map(Error::to_string).collect::<Vec<_>>().join("; ");
     // An error stays in the scope of the next verification.
-    let slot = if error.is_empty() { report.slot } else { since };
-    Ok(Verification { time: clock::wall_time(), slot, index: report.index, error })
+    let (slot, round) = if error.is_empty() { (report.slot, round + 1) } else { (since, round) };
+    Ok(Verification { time: clock::wall_time(), slot, index: report.index, round, error })
 }
 
 async fn repair(job: &Job, archive: &Archive, report: &Report) -> Result<()> {
     let source = MemberSource::new(&job.state.checkpoints);
     let (view, mut uploader) = (source.view().await?, Uploader::open(archive.clone(), OBJECT_BYTES).await?);
     // An object whose key is missing here may be intact, and is left alone.
-    for (name, _) in report.failures.iter().filter(|(_, error)| matches!(error, Error::Damaged { .. })) {
+    for (name, _) in report
+        .failures
+        .iter()
+        .filter(|(_, error)| matches!(error, Error::Damaged { .. } | Error::Unencrypted(_)))
+    {
         match uploader.upload(*name, &view, &source).await {
             Ok(()) => tracing::info!(object = %name, "a damaged object was uploaded again"),
             Err(Error::Local(_) | Error::Conflict(_)) => {}

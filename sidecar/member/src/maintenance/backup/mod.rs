@@ -26,10 +26,11 @@ pub(crate) use state::{BackupStatus, HoldStatus};
 
 use crate::maintenance::checkpoints::Checkpoints;
 use crate::maintenance::recovery::LogReplacement;
+use crate::replica::shared::Shared;
 use parking_lot::Mutex;
 use state::State;
 use std::path::PathBuf;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 use synod_archive::{Error, Traffic};
 use tokio::sync::{mpsc, oneshot};
@@ -44,6 +45,7 @@ const FINAL_UPLOAD_TIMEOUT: Duration = Duration::from_secs(10);
 pub(crate) struct Backup {
     state: Arc<State>,
     uploads: Arc<Mutex<Option<JoinHandle<()>>>>,
+    restorer: Arc<OnceLock<Restorer>>,
 }
 
 impl Backup {
@@ -53,7 +55,7 @@ impl Backup {
         tokio::spawn(control::run(state.clone(), source).in_current_span());
         tokio::spawn(maintenance::run(state.clone()).in_current_span());
         let uploads = tokio::spawn(upload::run(state.clone()).in_current_span());
-        Backup { state, uploads: Arc::new(Mutex::new(Some(uploads))) }
+        Backup { state, uploads: Arc::new(Mutex::new(Some(uploads))), restorer: Arc::default() }
     }
 
     /// Starts the task that restores the member called `name` in `data_dir`. `replacements` go to its supervisor.
@@ -63,7 +65,20 @@ impl Backup {
         name: String,
         replacements: mpsc::Sender<LogReplacement>,
     ) -> Restorer {
-        Restorer::start(self.state.clone(), data_dir, name, replacements)
+        self.restorer
+            .get_or_init(|| Restorer::start(self.state.clone(), data_dir, name, replacements))
+            .clone()
+    }
+
+    /// The state of the restore, while this member is a standby.
+    pub(crate) fn standby(&self) -> Option<RestoreStatus> {
+        let status = self.restorer.get()?.status()?;
+        (status.is_standby && !matches!(status.phase, RestorePhase::Done(_))).then_some(status)
+    }
+
+    /// The member.
+    pub(crate) fn shared(&self) -> &Shared {
+        self.state.shared()
     }
 
     /// The state of the backup; `None` if none is configured.

@@ -1,28 +1,27 @@
 //! Restores the log of an uninitialized member in its running process, also as a standby (docs: backup.md, "Restore").
 //!
 //! The restored log is a draft until one rename replaces the member's empty log, as in a recovery (docs: decisions/0090).
-//! A start removes a draft, so a partial log never votes.
+//! So a partial log never votes. [`Takeover`] makes the decisions.
 
 use super::sink::DraftSink;
 use super::state::{State, run_on_thread};
 use crate::maintenance::recovery::LogReplacement;
 use crate::runtime::backoff::Backoff;
-use crate::runtime::clock;
 use crate::storage;
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
-use synod_archive::{Archive, Error, Location, Progress, Restore, Result, Summary, Target};
+use synod_archive::{Error, Location, Mode, Order, Readiness, Result, Takeover, TakeoverStatus};
 use synod_paxos::status::MemberState;
-use synod_paxos::{ClusterId, Index, MemberId, Slot, Time};
+use synod_paxos::{Index, MemberId};
 use tokio::sync::{mpsc, oneshot, watch};
 use tokio::time::{Instant, sleep};
 use tracing::Instrument;
 
 /// Time between two listings of a standby.
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
-/// A source without a heartbeat for this long counts as stopped.
-const SOURCE_TIMEOUT: Duration = Duration::from_mins(3);
+/// The same during a switchover, while neither log accepts appends.
+const SWITCHOVER_POLL_INTERVAL: Duration = Duration::from_millis(200);
 /// Longest pause after a failure.
 const MAX_BACKOFF: Duration = Duration::from_secs(10);
 /// Pause after a failure that voids what was downloaded, which a retry downloads again.
@@ -32,19 +31,14 @@ const RESTART_PAUSE: Duration = Duration::from_mins(5);
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct RestoreOrder {
     pub(crate) location: Location,
-    /// `None`: the only archive at the location.
-    pub(crate) source: Option<ClusterId>,
-    /// `None` for a standby.
-    pub(crate) target: Option<Target>,
-    pub(crate) waits_for_source: bool,
-    pub(crate) new_cluster: ClusterId,
+    pub(crate) details: Order,
 }
 
 impl RestoreOrder {
     /// Whether a restore of this order can continue as one of `other`.
     fn continues_as(&self, other: &RestoreOrder) -> bool {
-        let destination = |order: &RestoreOrder| order.location.destination(order.new_cluster);
-        destination(self) == destination(other) && self.source == other.source
+        let destination = |order: &RestoreOrder| order.location.destination(order.details.new_cluster);
+        destination(self) == destination(other)
     }
 }
 
@@ -65,15 +59,26 @@ pub(crate) enum RestorePhase {
 #[derive(Clone, Debug, Default)]
 pub(crate) struct RestoreStatus {
     pub(crate) phase: RestorePhase,
-    pub(crate) source: Option<Summary>,
-    pub(crate) progress: Progress,
+    pub(crate) takeover: TakeoverStatus,
+    pub(crate) is_standby: bool,
+    /// When the restore last had everything that the archive had, or else when it began.
+    current_at: Option<Instant>,
     pub(crate) lost_checkpoints: Vec<Index>,
 }
 
+impl RestoreStatus {
+    /// Time since the restore last had everything that the archive had, or since it began.
+    pub(crate) fn lag(&self) -> Duration {
+        let is_done = matches!(self.phase, RestorePhase::Done(_));
+        self.current_at.filter(|_| !is_done).map(|at| at.elapsed()).unwrap_or_default()
+    }
+}
+
 /// The restores of one member; clones share their state.
-#[derive(Clone)]
+#[derive(Clone, Debug)]
 pub(crate) struct Restorer(Arc<Inner>);
 
+#[derive(Debug)]
 struct Inner {
     state: Arc<State>,
     data_dir: PathBuf,
@@ -111,9 +116,10 @@ impl Restorer {
         let identity = self.0.state.shared().identity().borrow().clone();
         let mut status = self.0.status.lock();
         let current = status.clone().unwrap_or_default();
-        let new_cluster = order.as_ref().map(|order| order.new_cluster);
+        let new_cluster = order.as_ref().map(|order| order.details.new_cluster);
         if current.phase == RestorePhase::Committing {
-            let is_same = new_cluster == self.0.order.borrow().as_ref().map(|order| order.new_cluster);
+            let is_same =
+                new_cluster == self.0.order.borrow().as_ref().map(|order| order.details.new_cluster);
             return if is_same {
                 Ok(current)
             } else {
@@ -137,8 +143,12 @@ impl Restorer {
                         .zip(order.as_ref())
                         .is_some_and(|(old, new)| old.continues_as(new));
                     let kept = if continues { current } else { RestoreStatus::default() };
-                    let restoring = RestoreStatus { phase: RestorePhase::Restoring, ..kept };
-                    *status = order.as_ref().map(|_| restoring);
+                    *status = order.as_ref().map(|order| RestoreStatus {
+                        phase: RestorePhase::Restoring,
+                        is_standby: order.details.mode == Mode::Standby,
+                        current_at: kept.current_at.or(Some(Instant::now())),
+                        ..kept
+                    });
                     self.0.order.send_replace(order);
                 }
                 Ok(status.clone().unwrap_or_default())
@@ -147,57 +157,11 @@ impl Restorer {
     }
 }
 
-/// A restore of one archive.
+/// A restore from one directory.
 struct Attempt {
-    restore: Restore<DraftSink>,
-    watch: SourceWatch,
-}
-
-/// Decides from successive listings of an archive whether its log has ended.
-#[derive(Default)]
-struct SourceWatch {
-    /// The last slot and the heartbeat in the previous listing, and since when they have been the same.
-    previous: Option<((Slot, Time), Instant)>,
-}
-
-/// One moment by two clocks.
-#[derive(Clone, Copy)]
-struct Moment {
-    wall: Time,
-    monotonic: Instant,
-}
-
-impl SourceWatch {
-    /// `listed_at` is the time just before the listing, by both clocks: a long download after it is no silence of the source.
-    ///
-    /// Two listings in a row must agree, so the one that decides was followed by no download and is recent.
-    fn has_ended(&mut self, source: &Summary, listed_at: Moment) -> bool {
-        let position = (source.last_slot, source.heartbeat);
-        let Some((_, since)) = self.previous.filter(|(previous, _)| *previous == position) else {
-            self.previous = Some((position, Instant::now()));
-            return false;
-        };
-        let by_wall_clock = Duration::from_micros(listed_at.wall.0.saturating_sub(source.heartbeat.0));
-        // By this member's own timer, too, in case the source's clock was ahead.
-        source.is_stopped
-            || by_wall_clock.max(listed_at.monotonic.saturating_duration_since(since)) >= SOURCE_TIMEOUT
-    }
-}
-
-/// Fails if a later log has an archive beside that of `source`. That one has newer entries, and may still run.
-async fn ensure_newest(source: &Archive) -> Result<()> {
-    let summaries = source.repository().summaries().await?;
-    let Some(later) = summaries.last().filter(|newest| newest.cluster != source.cluster()) else {
-        return Ok(());
-    };
-    let message = format!(
-        "the log {} has succeeded {}, and has entries up to index {}: restore that one, or set waitForSource to false to \
-         restore the earlier one",
-        later.cluster,
-        source.cluster(),
-        later.last_index
-    );
-    Err(Error::config("clusterId", message))
+    takeover: Takeover<DraftSink>,
+    /// The origin of its monotonic clock.
+    started: Instant,
 }
 
 impl Inner {
@@ -233,7 +197,7 @@ impl Inner {
         status.as_mut().filter(|_| self.order.borrow().as_ref() == Some(order)).map(change).is_some()
     }
 
-    /// Retries until the log is in place. The order may change meanwhile, as long as it names the same archive.
+    /// Retries until the log is in place. The order may change meanwhile, as long as it names the same directory.
     async fn restore(&self) {
         let (mut orders, mut attempt) = (self.order.subscribe(), None);
         let mut backoff = Backoff::new(POLL_INTERVAL, MAX_BACKOFF);
@@ -250,18 +214,21 @@ impl Inner {
                 .step(&order, &mut attempt, &mut has_downloaded)
                 .await
                 .unwrap_or_else(RestorePhase::Blocked);
-            let is_void = attempt.as_ref().is_none_or(|attempt| !attempt.restore.can_continue());
+            let is_void = attempt.as_ref().is_none_or(|attempt| !attempt.takeover.can_continue());
             let pause = match &phase {
                 RestorePhase::Blocked(_) if has_downloaded && is_void => RESTART_PAUSE,
                 RestorePhase::Blocked(_) => backoff.next_delay(),
                 _ => {
                     backoff.reset();
-                    POLL_INTERVAL
+                    let demotion = self.status.lock().as_ref().and_then(|status| status.takeover.demotion);
+                    let is_successor =
+                        demotion.is_some_and(|demotion| demotion.successor == order.details.new_cluster);
+                    if is_successor { SWITCHOVER_POLL_INTERVAL } else { POLL_INTERVAL }
                 }
             };
             self.update(&order, |status| {
                 if status.phase != phase {
-                    tracing::info!(?phase, index = status.progress.index.0, "restore");
+                    tracing::info!(?phase, index = status.takeover.progress.index.0, "restore");
                 }
                 status.phase = phase.clone();
                 if matches!(phase, RestorePhase::Done(_)) {
@@ -282,60 +249,50 @@ impl Inner {
         current: &mut Option<Attempt>,
         has_downloaded: &mut bool,
     ) -> Result<RestorePhase> {
-        let Attempt { restore, watch } = match current {
+        if order.details.source == Some(order.details.new_cluster) {
+            return Err(Error::config("clusterId", "the restored log needs another id than its source"));
+        }
+        let Attempt { takeover, started } = match current {
             Some(attempt) => attempt,
             None => {
-                let archive = order.location.open()?.select(order.source).await?;
-                if archive.cluster() == order.new_cluster {
-                    return Err(Error::config(
-                        "clusterId",
-                        "the restored log needs another id than its source",
-                    ));
-                }
-                let restore = Restore::new(archive, DraftSink::new(&self.data_dir, order.new_cluster)?);
-                current.insert(Attempt { restore, watch: SourceWatch::default() })
+                let (repository, sink) =
+                    (order.location.open()?, DraftSink::new(&self.data_dir, order.details.new_cluster)?);
+                current.insert(Attempt { takeover: Takeover::new(repository, sink), started: Instant::now() })
             }
         };
-        if order.location.has_changed(restore.archive().repository()) {
-            restore.reconnect(order.location.open()?.archive(restore.archive().cluster()));
+        if order.location.has_changed(takeover.repository()) {
+            takeover.reconnect(order.location.open()?);
         }
         let mut report = |progress| {
             *has_downloaded = true;
-            self.update(order, |status| status.progress = progress);
+            self.update(order, |status| status.takeover.progress = progress);
         };
-        let listed_at = Moment { wall: clock::wall_time(), monotonic: Instant::now() };
-        let advanced = restore.advance(order.target.unwrap_or(Target::End), &mut report).await;
-        let source = restore.summary();
-        self.update(order, |status| status.source = Some(source.clone()).filter(|source| source.objects > 0));
-        advanced?;
-        let has_ended = watch.has_ended(&source, listed_at);
-        if order.target.is_none() {
-            return Ok(RestorePhase::Following);
-        }
-        if order.waits_for_source {
-            if !has_ended {
-                return Ok(RestorePhase::WaitingForSource);
+        let config = self.state.config.borrow().clone();
+        let (backup, polled_at) = (config.map(|config| config.location.open()).transpose()?, Instant::now());
+        let polled = takeover.poll(&order.details, backup.as_ref(), &|| started.elapsed(), &mut report).await;
+        let reported = takeover.status();
+        self.update(order, |status| {
+            for warning in reported.warnings.iter().filter(|new| !status.takeover.warnings.contains(new)) {
+                tracing::warn!("{warning}");
             }
-            ensure_newest(restore.archive()).await?;
-        }
-        let mut recoveries = restore.archive().repository().highest_recovery_count().await?;
-        let own = self.state.config.borrow().clone();
-        if let Some(own) = own {
-            recoveries = recoveries.max(own.location.open()?.highest_recovery_count().await?);
+            // The source stays known while the store is unavailable.
+            status.takeover =
+                TakeoverStatus { source: reported.source.or(status.takeover.source.take()), ..reported };
+            status.current_at = polled.is_ok().then_some(polled_at).or(status.current_at);
+        });
+        match polled? {
+            Readiness::Following => return Ok(RestorePhase::Following),
+            Readiness::WaitingForSource => return Ok(RestorePhase::WaitingForSource),
+            Readiness::Ready => {}
         }
         match current.take_if(|_| self.update(order, |status| status.phase = RestorePhase::Committing)) {
-            Some(attempt) => self.commit(order, attempt.restore, recoveries).await.map(RestorePhase::Done),
+            Some(attempt) => self.commit(order, attempt.takeover).await.map(RestorePhase::Done),
             None => Ok(RestorePhase::Restoring),
         }
     }
 
-    async fn commit(
-        &self,
-        order: &RestoreOrder,
-        restore: Restore<DraftSink>,
-        recoveries: u32,
-    ) -> Result<MemberId> {
-        let (completion, sink) = restore.complete(recoveries)?;
+    async fn commit(&self, order: &RestoreOrder, takeover: Takeover<DraftSink>) -> Result<MemberId> {
+        let (completion, sink) = takeover.complete()?;
         sink.finish(&completion.state, &self.name)?;
         self.update(order, |status| status.lost_checkpoints = completion.lost_checkpoints);
         if self.state.shared().cluster().is_some() {
@@ -345,41 +302,5 @@ impl Inner {
         let stopping = || Error::local("this member is stopping");
         self.replacements.send(LogReplacement { votes: None, reply }).await.map_err(|_| stopping())?;
         response.await.map_err(|_| stopping())
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    const MINUTE_MICROS: u64 = 60_000_000;
-
-    fn source(last_slot: u64, heartbeat_minute: u64, is_stopped: bool) -> Summary {
-        Summary {
-            cluster: ClusterId([1; 16]),
-            recoveries: 0,
-            ranges: Vec::new(),
-            last_index: Index(last_slot),
-            last_slot: Slot(last_slot),
-            heartbeat: Time(heartbeat_minute * MINUTE_MICROS),
-            is_stopped,
-            objects: 1,
-            bytes: 1,
-        }
-    }
-
-    /// Regression: a restore whose download took three minutes completed beside its running source.
-    #[test]
-    fn only_a_confirmed_listing_shows_that_the_source_has_ended() {
-        let mut watch = SourceWatch::default();
-        let mut has_ended = |source: Summary, minute: u64| {
-            watch.has_ended(&source, Moment { wall: Time(minute * MINUTE_MICROS), monotonic: Instant::now() })
-        };
-        assert!(!has_ended(source(5, 0, false), 10), "it may have started again during the download");
-        assert!(!has_ended(source(9, 20, false), 20));
-        assert!(!has_ended(source(9, 20, false), 22));
-        assert!(has_ended(source(9, 20, false), 23));
-        assert!(!has_ended(source(12, 24, true), 24));
-        assert!(has_ended(source(12, 24, true), 24));
     }
 }

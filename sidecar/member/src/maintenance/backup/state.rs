@@ -44,6 +44,8 @@ pub(super) struct Progress {
     /// The snapshot point to which the hold may be raised.
     pub(super) archived: Slot,
     pub(super) summary: Option<Summary>,
+    /// The other history or log that competes with this one.
+    pub(super) conflict: Option<Error>,
     /// The last error of an upload, and since when they fail.
     pub(super) failure: Option<Outage>,
     /// The error of the last merge, expiry or verification that could not be completed.
@@ -70,6 +72,7 @@ pub(crate) struct BackupStatus {
     pub(crate) lag: Duration,
     /// The current error, and for how long there have been errors.
     pub(crate) failure: Option<(Error, Duration)>,
+    pub(crate) conflict: Option<Error>,
     pub(crate) hold: HoldStatus,
     pub(crate) verification: Option<Verification>,
 }
@@ -134,6 +137,7 @@ impl State {
             summary: progress.summary.clone(),
             lag: as_of.and_then(|as_of| progress.backlog_age(as_of)).unwrap_or_default(),
             failure: invalid.map(|error| (error, Duration::ZERO)).or(failure),
+            conflict: progress.conflict.clone(),
             hold,
             verification: progress.verification.clone(),
         })

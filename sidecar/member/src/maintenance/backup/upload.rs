@@ -6,8 +6,8 @@ use crate::runtime::backoff::Backoff;
 use crate::runtime::clock;
 use std::sync::Arc;
 use std::time::Duration;
-use synod_archive::{Error, LogView, OBJECT_BYTES, Result, Uploader};
-use synod_paxos::Time;
+use synod_archive::{Error, Heartbeat, LogView, OBJECT_BYTES, Result, Uploader};
+use synod_log::value::Operation;
 use tokio::time::{Instant, sleep};
 
 /// Pause between two checks whether an upload is due.
@@ -16,8 +16,10 @@ const POLL_INTERVAL: Duration = Duration::from_millis(100);
 const FOLLOWER_DELAY: Duration = Duration::from_secs(30);
 /// Time between two heartbeats, and between two listings of a follower.
 const HEARTBEAT_INTERVAL: Duration = Duration::from_secs(60);
-/// A follower writes the heartbeat if the last one is older than this, in microseconds.
-const SILENCE_MICROS: u64 = 90_000_000;
+/// Time between two checks of the leader for the marker of a successor.
+const MARKER_INTERVAL: Duration = Duration::from_secs(10);
+/// Timeout of an operation that the archive calls for.
+const PROPOSAL_TIMEOUT: Duration = Duration::from_secs(2);
 /// Time between two reads of the credentials and keys.
 const RELOAD_INTERVAL: Duration = Duration::from_secs(5);
 /// Pause after a failure: the first one, and the longest.
@@ -38,13 +40,15 @@ struct Session {
     listed: Instant,
     refreshed: Instant,
     reloaded: Instant,
-    started: Instant,
+    markers_checked: Instant,
+    /// The archive's heartbeat, and when this member first saw it. Its own time is by another member's clock.
+    observed: (Option<Heartbeat>, Instant),
     /// When this member last tried to write a heartbeat.
     heartbeat: Option<Instant>,
     /// Whether this member led in the last round, and that round succeeded: then it knows what the archive has.
     is_current: bool,
-    /// Whether the archive is that of this log's history; `None` until that could be checked.
-    history: Option<Result<()>>,
+    /// Whether it led in the last round.
+    led: bool,
 }
 
 impl Session {
@@ -56,10 +60,11 @@ impl Session {
             listed: now,
             refreshed: now,
             reloaded: now,
-            started: now,
+            markers_checked: now,
+            observed: (None, now),
             heartbeat: None,
             is_current: false,
-            history: None,
+            led: false,
         }
     }
 
@@ -78,19 +83,20 @@ impl Session {
         let mut backoff = Backoff::new(MIN_BACKOFF, MAX_BACKOFF);
         loop {
             let waiting = self.job.with_progress(|progress| {
-                Some((
-                    progress.view.clone()?,
-                    std::mem::take(&mut progress.flushes),
-                    progress.failure.is_some(),
-                ))
+                let has_log = progress.view.is_some();
+                has_log.then(|| (std::mem::take(&mut progress.flushes), progress.failure.is_some()))
             });
             let mut pause = POLL_INTERVAL;
-            if let Some((view, flushes, has_failed)) = waiting.flatten() {
-                let outcome = self.round(&view, !flushes.is_empty(), has_failed).await;
+            if let Some((flushes, has_failed)) = waiting.flatten() {
+                let outcome = self.round(!flushes.is_empty(), has_failed).await;
                 self.job
                     .with_progress(|progress| record_outcome(&mut progress.failure, "the backup", &outcome));
+                // After a fork, a restore has these entries only if the user chooses their branch.
+                let conflict = self.job.with_progress(|progress| progress.conflict.clone()).flatten();
+                let fork = conflict.filter(|conflict| matches!(conflict, Error::Forked(_)));
+                let response = outcome.clone().and(fork.map_or(Ok(()), Err));
                 // A caller may be gone.
-                flushes.into_iter().for_each(|flush| drop(flush.send(outcome.clone())));
+                flushes.into_iter().for_each(|flush| drop(flush.send(response.clone())));
                 match outcome {
                     Ok(()) => backoff.reset(),
                     Err(_) => (self.is_current, pause) = (false, backoff.next_delay()),
@@ -115,58 +121,61 @@ impl Session {
         Ok(true)
     }
 
-    /// Fails permanently if the log was rolled back, as it is after all volumes were restored from snapshots.
-    async fn check_history(&mut self) -> Result<()> {
-        let has_leader = self.job.state.shared().handle().summary().leader.is_some();
-        let source = MemberSource::new(&self.job.state.checkpoints);
-        if let Some(uploader) = self.uploader.as_ref().filter(|_| self.history.is_none() && has_leader)
-            && let Ok(view) = source.linearizable_view().await
-        {
-            match uploader.check_history(&view, &source).await {
-                checked @ (Ok(()) | Err(Error::Config { .. })) => self.history = Some(checked),
-                failed => return failed,
-            }
+    /// Lists the archive if that is due, or `is_needed`. Returns whether it did.
+    async fn list(&mut self, leads: bool, is_needed: bool) -> Result<bool> {
+        let is_fresh = self.ensure_open().await?;
+        let (job, Some(uploader)) = (&self.job, &mut self.uploader) else { return Ok(false) };
+        let mut is_due = is_fresh || is_needed || self.refreshed.elapsed() >= HEARTBEAT_INTERVAL;
+        if !is_due && leads && self.markers_checked.elapsed() >= MARKER_INTERVAL {
+            self.markers_checked = Instant::now();
+            is_due = uploader.has_new_markers().await?;
         }
-        self.history.clone().unwrap_or(Ok(()))
+        if !is_due {
+            return Ok(false);
+        }
+        if !is_fresh {
+            uploader.refresh().await?;
+        }
+        if uploader.heartbeat() != self.observed.0.as_ref() {
+            self.observed = (uploader.heartbeat().cloned(), Instant::now());
+        }
+        (self.refreshed, self.markers_checked) = (Instant::now(), Instant::now());
+        let (source, member) = (source_with_positions(job), job.state.shared().identity().borrow().member);
+        // Uploads matter more, and the next slot makes the marker void anyway.
+        if let Err(error) = uploader.resume(member, &source.view().await?).await {
+            tracing::warn!(%error, "this member's stop marker cannot be deleted");
+        }
+        if apply_required_operation(job, uploader, &source).await? {
+            // Restores learn of it only from the archive.
+            upload_view(job, uploader, &source.view().await?, || true).await?;
+            uploader.refresh().await?;
+        }
+        confirm(job, uploader, &source.view().await?).await.map(|()| true)
     }
 
-    /// Does what is due. `sampled` is a recent view of the log.
-    async fn round(&mut self, sampled: &LogView, is_flush: bool, has_failed: bool) -> Result<()> {
+    /// Does what is due.
+    async fn round(&mut self, is_flush: bool, has_failed: bool) -> Result<()> {
         // A flush vouches for the whole archive, so it lists all of it.
         self.uploader.take_if(|_| is_flush);
-        let is_fresh = self.ensure_open().await?;
-        self.check_history().await?;
-        let (job, shared) = (&self.job, self.job.state.shared());
-        let Some(uploader) = &mut self.uploader else { return Ok(()) };
-        let leads = shared.handle().summary().leads;
+        let job = &self.job.clone();
+        let leads = job.state.shared().handle().summary().leads;
         let delay = job.config.interval + if leads { Duration::ZERO } else { FOLLOWER_DELAY };
         let is_due =
             || job.with_progress(|p| p.backlog_age(Instant::now())).flatten().is_some_and(|age| age >= delay);
-        let is_stale = match leads {
-            true => !self.is_current || self.refreshed.elapsed() >= HEARTBEAT_INTERVAL,
-            false => has_failed || is_flush || is_due() || self.refreshed.elapsed() >= HEARTBEAT_INTERVAL,
-        };
-        if is_stale && !is_fresh {
-            uploader.refresh().await?;
-            self.refreshed = Instant::now();
-        }
-        let has_listed = is_stale || is_fresh;
-        if has_listed {
-            let member = shared.identity().borrow().member;
-            // Uploads matter more, and the next slot makes the marker void anyway.
-            if let Err(error) = uploader.resume(member, sampled).await {
-                tracing::warn!(%error, "this member's stop marker cannot be deleted");
-            }
-            publish(job, uploader, sampled);
-            confirm(job, uploader, sampled);
-        }
+        let has_listed =
+            self.list(leads, if leads { !self.is_current } else { has_failed || is_due() }).await?;
+        let Some(uploader) = &mut self.uploader else { return Ok(()) };
+        // A rollback shows as a fork only after the first upload.
+        let is_new_leader = !std::mem::replace(&mut self.led, leads) && leads;
         self.is_current = leads;
-        let is_silent = |last: Time| clock::wall_time() > Time(last.0 + SILENCE_MICROS);
+        // A dismissal or a demotion ends a conflict without a listing.
+        job.with_progress(|progress| {
+            if let (Some(_), Some(view)) = (&progress.conflict, &progress.view) {
+                progress.conflict = uploader.conflict(view);
+            }
+        });
         let is_heartbeat_due = self.heartbeat.is_none_or(|written| written.elapsed() >= HEARTBEAT_INTERVAL)
-            && (leads
-                || has_listed
-                    && uploader.heartbeat_time().is_none_or(is_silent)
-                    && self.started.elapsed() >= delay);
+            && (leads || has_listed && self.observed.1.elapsed() >= HEARTBEAT_INTERVAL);
         if !(is_flush || is_heartbeat_due || is_due() || leads && has_listed) {
             return Ok(());
         }
@@ -183,17 +192,19 @@ impl Session {
         };
         upload_view(job, uploader, &view, || !is_flush && is_due()).await?;
         if is_confirmed {
-            uploader.put_heartbeat(&view, time).await?;
+            uploader.put_heartbeat(&view, time, &source).await?;
         }
         if is_flush || is_heartbeat_due {
             self.heartbeat = Some(Instant::now());
         }
-        if uploader.archived_point(&view) > job.with_progress(|progress| progress.archived) {
-            // The archive may have vanished since the last listing, and a trim cannot be undone.
+        let raises_hold = uploader.archived_point(&view) > job.with_progress(|progress| progress.archived);
+        if is_flush || is_new_leader || raises_hold {
+            // The archive may have vanished or forked since the last listing, and a trim cannot be undone.
             uploader.refresh().await?;
-            confirm(job, uploader, &view);
-            // If it has vanished, the next round uploads it again.
-            self.is_current &= uploader.archived_point(&view).is_some();
+            confirm(job, uploader, &view).await?;
+            // The next round uploads again what has vanished, and acts on new markers.
+            let has_vanished = raises_hold && uploader.archived_point(&view).is_none();
+            self.is_current &= !has_vanished && uploader.required_operation(&view).is_none();
         }
         publish(job, uploader, &view);
         Ok(())
@@ -202,7 +213,7 @@ impl Session {
     /// Uploads the rest, and this member's stop marker. A member that is not active uploads nothing.
     async fn finish(&mut self) -> Result<()> {
         let shared = self.job.state.shared().clone();
-        if shared.handle().log_view().await.is_none() || matches!(self.history, Some(Err(_))) {
+        if shared.handle().log_view().await.is_none() {
             return Ok(());
         }
         let (source, member) = (source_with_positions(&self.job), shared.identity().borrow().member);
@@ -220,6 +231,30 @@ impl Session {
         );
         Ok(())
     }
+}
+
+/// Applies the operation that the last listing calls for, if any. Returns whether it did.
+async fn apply_required_operation(job: &Job, uploader: &Uploader, source: &MemberSource) -> Result<bool> {
+    let handle = job.state.shared().handle();
+    // Without a leader the log accepts nothing, and the next leader lists the archive first.
+    let has_leader = handle.summary().leader.is_some();
+    if !has_leader || uploader.required_operation(&source.view().await?).is_none() {
+        return Ok(false);
+    }
+    let Some(operation) = uploader.required_operation(&source.linearizable_view().await?) else {
+        return Ok(false);
+    };
+    let demotes = matches!(operation, Operation::Demotion(_));
+    handle
+        .propose_and_wait(operation, Some(Instant::now() + PROPOSAL_TIMEOUT))
+        .await
+        .map_err(Error::local)?;
+    if demotes {
+        tracing::error!(
+            "another log has taken over, so this one accepts no more writes: see `synod demotion status`"
+        );
+    }
+    Ok(true)
 }
 
 fn source_with_positions(job: &Job) -> MemberSource {
@@ -263,8 +298,18 @@ fn publish(job: &Job, uploader: &Uploader, view: &LogView) {
     });
 }
 
-/// Tells the control loop how far it may raise the hold. The archive must just have been listed.
-fn confirm(job: &Job, uploader: &Uploader, view: &LogView) {
-    let archived = uploader.archived_point(view).unwrap_or_default();
-    job.with_progress(|progress| progress.archived = archived);
+/// Compares the archive, which must just have been listed, with the log. Tells the control loop how far it may raise the
+/// hold, and the status about conflicts.
+async fn confirm(job: &Job, uploader: &mut Uploader, view: &LogView) -> Result<()> {
+    uploader.compare(view, &source_with_positions(job)).await?;
+    publish(job, uploader, view);
+    let (archived, conflict) = (uploader.archived_point(view).unwrap_or_default(), uploader.conflict(view));
+    job.with_progress(|progress| {
+        let known = progress.conflict.as_ref().map(Error::reason);
+        if let Some(conflict) = conflict.as_ref().filter(|conflict| Some(conflict.reason()) != known) {
+            tracing::warn!(%conflict, "the backup has a conflict");
+        }
+        (progress.archived, progress.conflict) = (archived, conflict);
+    });
+    Ok(())
 }
