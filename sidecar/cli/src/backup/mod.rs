@@ -1,6 +1,7 @@
 //! `backup` and `restore` (docs: guides/backup.md).
 
 mod options;
+mod report;
 mod restore;
 mod save;
 mod status;
@@ -14,10 +15,10 @@ use crate::status::byte_progress_bar;
 use crate::{AlreadyReported, Format, offline};
 use clap::{Args, Subcommand};
 use options::StoreOptions;
-use serde::Serialize;
+use report::ArchiveReport;
 use std::time::Duration;
-use synod_archive::{Archive, Summary, format_time};
-use synod_paxos::{ClusterId, Slot, Time};
+use synod_archive::{Archive, BranchId};
+use synod_paxos::{ClusterId, Slot};
 
 #[derive(Clone, Debug, Subcommand)]
 pub(crate) enum Command {
@@ -27,9 +28,9 @@ pub(crate) enum Command {
     List(ListOptions),
     /// Read every object of an archive, and replay its log without writing it.
     Verify(ArchiveOptions),
-    /// Delete the objects that only restores to old points need.
+    /// Delete the objects that only restores to old points need, or one branch of a forked archive.
     Prune(PruneOptions),
-    /// Show the state of a member's continuous backup.
+    /// Show the state of a member's continuous backup, or of a standby.
     Status(status::StatusOptions),
     /// Make a member upload everything that was acknowledged so far, and wait for it.
     Flush(status::StatusOptions),
@@ -48,18 +49,22 @@ pub(crate) struct ListOptions {
 
 #[derive(Clone, Debug, Args)]
 pub(crate) struct ArchiveOptions {
-    /// The archive, if there are several at the URL; `backup list` shows them.
+    /// The log, as `backup list` shows it. Default: the newest one.
     #[arg(long, value_name = "UUID", value_parser = parse_cluster)]
     cluster_id: Option<ClusterId>,
+    /// The branch of a forked archive to verify or to delete, as `backup list` shows it.
+    #[arg(long, value_name = "ID")]
+    branch: Option<BranchId>,
     #[command(flatten)]
     list: ListOptions,
 }
 
 #[derive(Clone, Debug, Args)]
 pub(crate) struct PruneOptions {
-    /// How far back from its end the archive stays restorable, such as 30d.
+    /// How far back from its end the archive stays restorable, such as 30d. Former logs that ended before that are deleted.
     #[arg(long, value_name = "DURATION", value_parser = crate::units::parse_duration)]
-    keep: Duration,
+    #[arg(required_unless_present = "branch", conflicts_with = "branch")]
+    keep: Option<Duration>,
     /// Only report what would be deleted.
     #[arg(long)]
     dry_run: bool,
@@ -69,77 +74,7 @@ pub(crate) struct PruneOptions {
 
 impl ArchiveOptions {
     async fn open(&self) -> synod_archive::Result<Archive> {
-        self.list.store.open(&self.list.url)?.select(self.cluster_id).await
-    }
-}
-
-/// An archive, as the commands print it.
-#[derive(Debug, Serialize)]
-struct ArchiveReport {
-    cluster_id: String,
-    recoveries: u32,
-    restorable: Vec<RangeReport>,
-    last_index: u64,
-    last_seen: Option<String>,
-    stopped: bool,
-    objects: u64,
-    bytes: u64,
-}
-
-#[derive(Debug, Serialize)]
-struct RangeReport {
-    first_index: u64,
-    last_index: u64,
-    first_time: Option<String>,
-    last_time: Option<String>,
-}
-
-/// Formats a time; `None` if it is unknown.
-fn known_time(time: Time) -> Option<String> {
-    (time > Time(0)).then(|| format_time(time))
-}
-
-impl From<&Summary> for ArchiveReport {
-    fn from(summary: &Summary) -> ArchiveReport {
-        let ranges = summary.ranges.iter().map(|range| {
-            let has_times = range.first_time <= range.last_time;
-            RangeReport {
-                first_index: range.first_index.0,
-                last_index: range.last_index.0,
-                first_time: known_time(range.first_time).filter(|_| has_times),
-                last_time: known_time(range.last_time).filter(|_| has_times),
-            }
-        });
-        ArchiveReport {
-            cluster_id: summary.cluster.to_string(),
-            recoveries: summary.recoveries,
-            restorable: ranges.collect(),
-            last_index: summary.last_index.0,
-            last_seen: known_time(summary.heartbeat),
-            stopped: summary.is_stopped,
-            objects: summary.objects,
-            bytes: summary.bytes,
-        }
-    }
-}
-
-impl ArchiveReport {
-    fn rows(&self) -> Vec<(&'static str, String)> {
-        let mut rows = vec![("Cluster", self.cluster_id.clone())];
-        for range in &self.restorable {
-            rows.push(("Restorable", format!("indexes {} to {}", range.first_index, range.last_index)));
-            let times = range.first_time.as_ref().zip(range.last_time.as_ref());
-            rows.extend(times.map(|(first, last)| ("", format!("{first} to {last}"))));
-        }
-        rows.extend(self.restorable.is_empty().then(|| ("Restorable", "nothing".to_owned())));
-        let seen = self.last_seen.as_deref().unwrap_or("never");
-        rows.push((if self.stopped { "Stopped" } else { "Last seen" }, seen.to_owned()));
-        rows.push(("Size", format!("{} in {} objects", indicatif::HumanBytes(self.bytes), self.objects)));
-        rows
-    }
-
-    fn print(&self, output: Format) -> anyhow::Result<()> {
-        if output == Format::Json { print_json(self) } else { offline::print(&self.rows()) }
+        Ok(self.list.store.open(&self.list.url)?.select(self.cluster_id).await?.with_branch(self.branch))
     }
 }
 
@@ -156,12 +91,14 @@ pub(crate) async fn run(command: Command) -> anyhow::Result<()> {
 
 async fn list(options: ListOptions) -> anyhow::Result<()> {
     let summaries = options.store.open(&options.url)?.summaries().await?;
+    let url = &options.url;
+    anyhow::ensure!(
+        !summaries.is_empty(),
+        "there is no archive in {url}: check the URL; for a PaxosCluster it ends with /NAMESPACE/NAME"
+    );
     let reports: Vec<ArchiveReport> = summaries.iter().map(ArchiveReport::from).collect();
     match options.output {
         Format::Json => print_json(&reports),
-        Format::Text if reports.is_empty() => {
-            print_line(format_args!("There is no archive in {}.", options.url))
-        }
         Format::Text => offline::print(
             &reports.iter().map(ArchiveReport::rows).collect::<Vec<_>>().join(&("", String::new())),
         ),
@@ -199,19 +136,30 @@ async fn verify(options: ArchiveOptions) -> anyhow::Result<()> {
 
 async fn prune(options: PruneOptions) -> anyhow::Result<()> {
     let archive = options.archive.open().await?;
-    let expired = synod_archive::expired_objects(&archive, options.keep).await?;
+    let deletions = match options.keep {
+        Some(keep) => {
+            let own = (archive.clone(), synod_archive::expired_objects(&archive, keep).await?);
+            [vec![own], synod_archive::expired_predecessors(&archive, keep).await?].concat()
+        }
+        None => vec![(archive.clone(), synod_archive::branch_objects(&archive).await?)],
+    };
+    let objects: Vec<String> = deletions
+        .iter()
+        .flat_map(|(of, names)| names.iter().map(|name| format!("{}/{name}", of.cluster())))
+        .collect();
     if !options.dry_run {
-        let bar = indicatif::ProgressBar::new(expired.len() as u64);
-        archive.delete(bar.wrap_iter(expired.iter().copied())).await?;
+        let bar = indicatif::ProgressBar::new(objects.len() as u64);
+        for (archive, names) in deletions {
+            archive.delete(names.into_iter().inspect(|_| bar.inc(1))).await?;
+        }
         bar.finish_and_clear();
     }
     if options.archive.list.output == Format::Json {
-        let objects: Vec<String> = expired.iter().map(ToString::to_string).collect();
         return print_json(&serde_json::json!({"deleted": !options.dry_run, "objects": objects}));
     }
     print_line(format_args!(
         "{} {} objects.",
         if options.dry_run { "Would delete" } else { "Deleted" },
-        expired.len()
+        objects.len()
     ))
 }

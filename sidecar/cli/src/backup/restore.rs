@@ -1,7 +1,7 @@
 //! `restore`: a new cluster of one member from an archive.
 
-use super::known_time;
 use super::options::StoreOptions;
+use super::report::known_time;
 use crate::connect::{parse_cluster, parse_name, print_json};
 use crate::failure::OutputFailed;
 use crate::status::byte_progress_bar;
@@ -10,8 +10,8 @@ use anyhow::Context;
 use clap::Args;
 use serde::Serialize;
 use std::path::PathBuf;
-use std::time::{SystemTime, UNIX_EPOCH};
-use synod_archive::{Archive, Restore, Target};
+use std::time::{Duration, SystemTime, UNIX_EPOCH};
+use synod_archive::{BranchId, Mode, Order, Repository, Takeover, Target};
 use synod_member::maintenance::backup::DraftSink;
 use synod_member::storage;
 use synod_paxos::{ClusterId, Index, Time};
@@ -21,9 +21,16 @@ pub(crate) struct RestoreOptions {
     /// The URL of the backup: s3://BUCKET/PATH, gs://, az:// or a directory.
     #[arg(long, value_name = "URL")]
     from: String,
-    /// The archive, if there are several at the URL; `backup list` shows them.
+    /// The log, as `backup list` shows it. Default: the newest one.
     #[arg(long, value_name = "UUID", value_parser = parse_cluster)]
     cluster_id: Option<ClusterId>,
+    /// The branch, if the archive has forked; `backup list` shows them.
+    #[arg(long, value_name = "ID")]
+    branch: Option<BranchId>,
+    /// Replace the log --cluster-id instead of making a copy beside it: the new log, which must back up to the same URL,
+    /// becomes the newest. If the archive is encrypted and the old log still runs, it stops accepting writes.
+    #[arg(long, requires = "cluster_id")]
+    take_over: bool,
     /// An empty directory for the first member of the new cluster.
     #[arg(long, value_name = "DIR")]
     to: PathBuf,
@@ -53,6 +60,7 @@ struct RestoreReport {
     lost_checkpoints: Vec<u64>,
     new_cluster_id: String,
     new_member: String,
+    warnings: Vec<String>,
 }
 
 impl RestoreOptions {
@@ -78,9 +86,9 @@ pub(crate) async fn restore(options: RestoreOptions) -> anyhow::Result<()> {
         "{} is not empty: name an empty directory",
         options.to.display()
     );
-    let archive = options.store.open(&options.from)?.select(options.cluster_id).await?;
+    let repository = options.store.open(&options.from)?;
     let existed = options.to.exists();
-    let report = restore_archive(archive, &options).await.inspect_err(|_| {
+    let report = restore_archive(repository, &options).await.inspect_err(|_| {
         // What stays is no log, and the next attempt or start removes it.
         drop(storage::discard_draft(&options.to));
         drop((!existed).then(|| std::fs::remove_dir(&options.to)));
@@ -90,28 +98,38 @@ pub(crate) async fn restore(options: RestoreOptions) -> anyhow::Result<()> {
     })
 }
 
-async fn restore_archive(archive: Archive, options: &RestoreOptions) -> anyhow::Result<RestoreReport> {
-    let (source, cluster) = (archive.cluster(), ClusterId(uuid::Uuid::new_v4().into_bytes()));
-    let recoveries = archive.repository().highest_recovery_count().await?;
-    let mut restore = Restore::new(archive, DraftSink::new(&options.to, cluster)?);
+async fn restore_archive(repository: Repository, options: &RestoreOptions) -> anyhow::Result<RestoreReport> {
+    let cluster = ClusterId(uuid::Uuid::new_v4().into_bytes());
+    let order = Order {
+        mode: if options.take_over { Mode::Force } else { Mode::Copy },
+        source: options.cluster_id,
+        branch: options.branch,
+        target: options.target(),
+        is_confirmed: true,
+        new_cluster: cluster,
+    };
+    let mut takeover = Takeover::new(repository.clone(), DraftSink::new(&options.to, cluster)?);
     let bar =
         byte_progress_bar(0)?.with_message("restoring").with_finish(indicatif::ProgressFinish::AndClear);
     let mut report = |progress: synod_archive::Progress| {
         bar.set_length(progress.bytes_total);
         bar.set_position(progress.bytes_done);
     };
-    restore.advance(options.target(), &mut report).await?;
-    let (completion, sink) = restore.complete(recoveries)?;
+    // Neither mode waits, so it needs no clock.
+    takeover.poll(&order, Some(&repository), &|| Duration::ZERO, &mut report).await?;
+    let status = takeover.status();
+    let (completion, sink) = takeover.complete()?;
     let member = sink.finish(&completion.state, &options.name)?;
     storage::install_draft(&options.to)?;
     Ok(RestoreReport {
-        source_cluster_id: source.to_string(),
+        source_cluster_id: status.source.map(|source| source.cluster.to_string()).unwrap_or_default(),
         first_index: completion.source.trimming.base.index.next().0,
         last_index: completion.source.last_index.0,
         last_time: known_time(completion.source.entry_time),
         lost_checkpoints: completion.lost_checkpoints.iter().map(|index| index.0).collect(),
         new_cluster_id: cluster.to_string(),
         new_member: member.to_string(),
+        warnings: status.warnings,
     })
 }
 
@@ -132,6 +150,7 @@ fn print_report(report: &RestoreReport, output: Format) -> anyhow::Result<()> {
         ("New cluster", report.new_cluster_id.clone()),
         ("New member", report.new_member.clone()),
     ];
+    rows.extend(report.warnings.iter().map(|warning| ("Warning", warning.clone())));
     rows.retain(|(_, what)| !what.is_empty());
     offline::print(&rows)
 }

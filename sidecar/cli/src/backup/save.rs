@@ -1,7 +1,7 @@
 //! `backup save`: the uploader of a member, run here against that member's export service.
 
-use super::ArchiveReport;
 use super::options::StoreOptions;
+use super::report::ArchiveReport;
 use crate::Format;
 use crate::connect::Member;
 use bytes::Bytes;
@@ -93,7 +93,6 @@ pub(super) async fn save(options: SaveOptions) -> anyhow::Result<()> {
     let mut uploader = Uploader::open(repository.archive(view.genesis.cluster), OBJECT_BYTES).await?;
     // The view must be newer than the listing.
     view = describe().await?;
-    uploader.check_history(&view, &source).await?;
     let bar = ProgressBar::no_length()
         .with_style(ProgressStyle::with_template("saving {bar:30} {percent}%, {eta} left")?);
     let mut attempts = 1;
@@ -110,7 +109,17 @@ pub(super) async fn save(options: SaveOptions) -> anyhow::Result<()> {
         }
     }
     // It shows later whether the end of the copy is missing. This machine's clock proves nothing about the log.
-    uploader.put_heartbeat(&view, Time(view.end.time.0.saturating_sub(1))).await?;
+    uploader.put_heartbeat(&view, Time(view.end.time.0.saturating_sub(1)), &source).await?;
     bar.finish_and_clear();
+    let was_behind = uploader.is_behind_archive(&view);
+    uploader.refresh().await?;
+    uploader.compare(&view, &source).await?;
+    if let Some(fork @ Error::Forked(_)) = uploader.conflict(&view) {
+        return Err(fork.into());
+    }
+    anyhow::ensure!(
+        !was_behind,
+        "the archive continues beyond this log, which was rolled back or has a copy: save to another URL"
+    );
     ArchiveReport::from(&uploader.summary()).print(options.output)
 }

@@ -1,15 +1,14 @@
 //! `backup status` and `backup flush`: the continuous backup of a running member.
 
-use super::{ArchiveReport, known_time};
+use super::report::{ArchiveReport, format_cluster_id, known_time};
 use crate::connect::{DataDir, print_json};
-use crate::{Format, offline, units};
+use crate::{Format, demotion, offline, units};
 use anyhow::Context;
 use clap::Args;
 use std::time::Duration;
-use synod_archive::{Range, Summary};
-use synod_paxos::{ClusterId, Index, Slot, Time};
+use synod_paxos::Time;
 use synod_proto::admin::v1::{
-    ArchiveSummary, BackupState, BackupStatusRequest, FlushBackupRequest, TrimHold,
+    BackupState, BackupStatusRequest, FlushBackupRequest, RestorePhase, RestoreState, TrimHold,
 };
 
 #[derive(Clone, Debug, Args)]
@@ -34,7 +33,14 @@ impl StatusOptions {
 
 pub(super) async fn status(options: StatusOptions) -> anyhow::Result<()> {
     let response = options.member.backup()?.backup_status(options.request(BackupStatusRequest {})).await;
-    print(response.map_err(|status| options.member.explain(status))?.into_inner().backup, options.output)
+    let response = response.map_err(|status| options.member.explain(status))?.into_inner();
+    match response
+        .restore
+        .filter(|restore| restore.phase() != RestorePhase::Done || response.backup.is_none())
+    {
+        Some(restore) => print_restore(restore, options.output),
+        None => print(response.backup, options.output),
+    }
 }
 
 pub(super) async fn flush(options: StatusOptions) -> anyhow::Result<()> {
@@ -42,24 +48,34 @@ pub(super) async fn flush(options: StatusOptions) -> anyhow::Result<()> {
     print(response.map_err(|status| options.member.explain(status))?.into_inner().backup, options.output)
 }
 
-fn summary_from_wire(wire: ArchiveSummary) -> Option<Summary> {
-    let ranges = wire.ranges.iter().map(|range| Range {
-        first_index: Index(range.first_index),
-        last_index: Index(range.last_index),
-        first_time: Time(range.first_time),
-        last_time: Time(range.last_time),
-    });
-    Some(Summary {
-        cluster: ClusterId(wire.cluster_id.as_ref().try_into().ok()?),
-        recoveries: wire.recoveries,
-        ranges: ranges.collect(),
-        last_index: Index(wire.last_index),
-        last_slot: Slot(wire.last_slot),
-        heartbeat: Time(wire.heartbeat_time),
-        is_stopped: wire.stopped,
-        objects: wire.objects,
-        bytes: wire.bytes,
-    })
+fn format_seconds(millis: u64) -> String {
+    format!("{:.1} s", Duration::from_millis(millis).as_secs_f64())
+}
+
+fn print_restore(state: RestoreState, output: Format) -> anyhow::Result<()> {
+    let phase = state.phase().as_str_name().trim_start_matches("RESTORE_PHASE_").to_lowercase();
+    let source = state.source.map(|source| format_cluster_id(&source.cluster_id));
+    let error = state.problem.map(|problem| problem.message);
+    if output == Format::Json {
+        return print_json(&serde_json::json!({"restore": {
+            "phase": phase, "source_cluster_id": source, "index": state.index, "lag_ms": state.lag_ms,
+            "source_silence_ms": state.source_silence_ms, "error": error, "warnings": state.warnings,
+            "source_demotion": state.source_demotion.as_ref().map(demotion::to_json),
+        }}));
+    }
+    let mut rows = vec![("Restore", phase.replace('_', " ")), ("Index", state.index.to_string())];
+    rows.extend(
+        source.map(|id| ("Source", format!("{id}, silent for {}", format_seconds(state.source_silence_ms)))),
+    );
+    rows.push(("Lag", format_seconds(state.lag_ms)));
+    rows.extend(
+        state
+            .warnings
+            .into_iter()
+            .map(|warning| ("Warning", warning))
+            .chain(error.map(|error| ("Error", error))),
+    );
+    offline::print(&rows)
 }
 
 fn print(state: Option<BackupState>, output: Format) -> anyhow::Result<()> {
@@ -69,7 +85,8 @@ fn print(state: Option<BackupState>, output: Format) -> anyhow::Result<()> {
         TrimHold::Behind => ("behind", "waits for the archive"),
         TrimHold::None | TrimHold::Unspecified => ("none", "ignores the archive"),
     };
-    let archive = state.archive.and_then(summary_from_wire).map(|summary| ArchiveReport::from(&summary));
+    let archive = state.archive.map(ArchiveReport::from);
+    let conflict = state.conflict.map(|problem| problem.message);
     let error = state.problem.map(|problem| problem.message);
     let verification = state.verification.unwrap_or_default();
     let (verified, damage) =
@@ -78,13 +95,14 @@ fn print(state: Option<BackupState>, output: Format) -> anyhow::Result<()> {
         return print_json(&serde_json::json!({
             "last_index": archive.as_ref().map(|archive| archive.last_index), "archive": archive,
             "lag_ms": state.lag_ms, "hold": hold, "error": error, "verified": verified,
-            "verification_error": damage,
+            "verification_error": damage, "conflict": conflict,
         }));
     }
     let mut rows = archive.map(|archive| archive.rows()).unwrap_or_default();
-    rows.push(("Lag", format!("{:.1} s", Duration::from_millis(state.lag_ms).as_secs_f64())));
+    rows.push(("Lag", format_seconds(state.lag_ms)));
     rows.push(("Trimming", trimming.to_owned()));
     rows.push(("Verified", verified.unwrap_or_else(|| "not yet".to_owned())));
+    rows.extend(conflict.map(|conflict| ("Conflict", conflict)));
     rows.extend(damage.into_iter().chain(error).map(|error| ("Error", error)));
     offline::print(&rows)
 }

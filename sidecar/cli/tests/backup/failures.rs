@@ -220,7 +220,9 @@ async fn verification_repairs_a_damaged_object_and_reports_a_gap() {
     let state = backup_until(member, "it has verified", |state| state.verification.is_some()).await;
     assert_eq!((state.verification.unwrap().error.as_str(), std::fs::read(&first).unwrap()), ("", intact));
 
-    let stranger = first.with_file_name("00000000000000900000-900000-3-1-1-0-small");
+    let stranger = first.with_file_name(
+        "00000000000000900000-900000-3-4000000000000000-900000000-0-0000000000000000-0000000000000000-small",
+    );
     std::fs::write(&stranger, "").unwrap();
     let has_failed =
         |state: &BackupState| state.verification.as_ref().is_some_and(|last| last.error.contains("899999"));
@@ -255,30 +257,6 @@ async fn the_leader_merges_and_expires() {
     run_json(&["backup", "prune", &bucket.url(), "--keep=1s"]);
     assert_eq!(run_json(&["backup", "verify", &bucket.url()])["replayed_index"], last);
     assert_eq!(restore(&bucket.url(), &[]).await.members[0].status().await.last_index, last);
-}
-
-#[tokio::test(flavor = "multi_thread")]
-#[ignore = "suite: backup"]
-async fn a_log_that_was_rolled_back_leaves_its_archive_alone() {
-    let bucket = Bucket::new();
-    let mut cluster = start(1, &settings(&bucket.url())).await;
-    let (member, snapshot) = (&mut cluster.members[0], cluster.dir.path().join("snapshot"));
-    member.terminate();
-    crate::common::copy_log(&member.data_dir, &snapshot);
-    member.start();
-    member.client().append("only in the archive").await.unwrap();
-    member.terminate();
-    member.data_dir = snapshot;
-    member.start();
-    let is_detected =
-        |state: &BackupState| state.problem.as_ref().is_some_and(|p| p.message.contains("rolled back"));
-    backup_until(member, "it is detected", is_detected).await;
-    append_numbers(&member.client(), 3).await;
-    member.terminate();
-    assert_eq!(
-        read_all(&restore(&bucket.url(), &[]).await.members[0].client()).await,
-        ["only in the archive"]
-    );
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -106,6 +106,7 @@ async fn a_saved_copy_restores_to_an_index_or_a_time_or_creates_nothing() {
         let said = run_failing(&["restore", "--from", from, "--to", text(&to), option]);
         assert!(said.contains(message) && !said.contains("secret") && !to.exists(), "{option}: {said}");
     }
+    assert!(run_failing(&["backup", "list", text(&to)]).contains("there is no archive in"));
     let occupied = text(&source.members[0].data_dir);
     run_failing(&["restore", "--from", text(&copy), "--to", occupied]);
     assert_eq!(read_all(&client).await.len(), 3);
@@ -178,4 +179,23 @@ async fn a_restore_streams_and_starts_over_after_a_kill() {
     let code = run_json(&recover)["approve"].as_str().unwrap().to_owned();
     assert!(limited(&[&recover[..], &["--approve", &code]].concat()).wait().unwrap().success());
     assert!(command(&["fsck", text(&recovered)]).status.success());
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_restore_undoes_a_retention_that_was_set_after_its_target() {
+    let bucket = tempfile::tempdir().unwrap();
+    let source = start(1, &settings(text(bucket.path()))).await;
+    let member = &source.members[0];
+    append_numbers(&member.client(), 30).await;
+    let expected = entries(&member.client(), 1).await;
+    let time = humantime::format_rfc3339_micros(expected[29].time.unwrap());
+    flush(member).await;
+    change_settings(member, "--retain-entries=1");
+    append_until_trimmed(member, 30).await;
+    flush(member).await;
+    for target in ["--until-index=30".to_owned(), format!("--until-time={time}")] {
+        let restored = restore(text(bucket.path()), &[&target]).await;
+        assert_eq!(entries(&restored.members[0].client(), 1).await, expected);
+        assert_eq!(restored.members[0].metric("synod_snapshot_points"), 0, "it has the later retention");
+    }
 }

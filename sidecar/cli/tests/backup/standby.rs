@@ -4,12 +4,14 @@ use super::*;
 use crate::common::append_numbers;
 use synod_proto::admin::v1::restore_request::Until;
 use synod_proto::admin::v1::{
-    ArchiveLocation, CancelRestoreRequest, InspectArchiveRequest, RestorePhase, RestoreRequest, RestoreState,
+    ArchiveLocation, CancelRestoreRequest, InspectArchiveRequest, Lineage, RestoreMode, RestorePhase,
+    RestoreRequest, RestoreState,
 };
 use synod_proto::v1::MemberState;
 
-pub(super) fn request(url: &str) -> RestoreRequest {
+pub(super) fn request(url: &str, mode: RestoreMode) -> RestoreRequest {
     RestoreRequest {
+        mode: mode.into(),
         location: Some(ArchiveLocation { url: url.to_owned(), ..ArchiveLocation::default() }),
         new_cluster_id: uuid::Uuid::new_v4().as_bytes().to_vec().into(),
         ..RestoreRequest::default()
@@ -34,53 +36,89 @@ pub(super) async fn reach(
     .await
 }
 
+/// Changes the demotion in favour of a standby, and archives the record.
+async fn demote(source: &Member, action: &str, standby: &RestoreRequest) {
+    let successor = uuid::Uuid::from_slice(&standby.new_cluster_id).unwrap().to_string();
+    run_json(&["demotion", action, "--successor", &successor, "--data-dir", text(&source.data_dir)]);
+    flush(source).await;
+}
+
 #[tokio::test(flavor = "multi_thread")]
 async fn a_switchover_to_a_standby_loses_nothing() {
     let bucket = tempfile::tempdir().unwrap();
-    // Only a flush and the shutdown upload.
+    // Only a flush uploads.
     let backup = json!({"location": {"url": text(bucket.path())}, "interval": "1h"});
-    let mut source = start(3, &backup).await;
+    let source = start(3, &backup).await;
     let target = Cluster::start_with(1, |member| prepare(member, &backup)).await;
     let standby = &target.members[0];
     append_numbers(&source.members[0].client(), 5).await;
     flush(&source.members[1]).await;
-    let following = RestoreRequest { standby: true, wait_for_source: true, ..request(text(bucket.path())) };
+    let following = request(text(bucket.path()), RestoreMode::Standby);
     reach(standby, &following, RestorePhase::Following, 5).await;
-    let promoted = RestoreRequest { standby: false, ..following };
-    reach(standby, &promoted, RestorePhase::WaitingForSource, 5).await;
-    assert_eq!(standby.status().await.state(), MemberState::Uninitialized);
-
+    for action in ["prepare", "abort"] {
+        demote(&source.members[0], action, &following).await;
+    }
     source.members[2].client().append("the last one").await.unwrap();
+    demote(&source.members[1], "prepare", &following).await;
+    reach(standby, &following, RestorePhase::Following, 6).await;
+    assert_eq!(
+        (standby.status().await.state(), standby.metric("synod_standby_index")),
+        (MemberState::Uninitialized, 6)
+    );
+
     let expected = read_all(&source.members[2].client()).await;
-    std::thread::scope(|scope| {
-        for member in &mut source.members {
-            scope.spawn(|| assert_eq!(member.terminate(), Some(0)));
-        }
-    });
-    let done = reach(standby, &promoted, RestorePhase::Done, 0).await;
-    assert!(done.source.unwrap().stopped);
+    demote(&source.members[2], "commit", &following).await;
+    let done = reach(standby, &following, RestorePhase::Done, 0).await;
     assert_eq!(standby.ready().await.member, done.member);
     assert_eq!(read_all(&standby.client()).await, expected);
 
     // It archives beside its parent, and is never restored over.
+    standby.client().append("writable").await.unwrap();
+    assert_eq!(flush(&source.members[0]).await.conflict, None);
     flush(standby).await;
-    let inspect = InspectArchiveRequest { location: promoted.location.clone() };
+    let inspect = InspectArchiveRequest { location: following.location.clone() };
     let archives = service(standby).inspect_archive(inspect).await.unwrap().into_inner().archives;
     let found: Vec<_> =
-        archives.iter().map(|archive| (archive.recoveries, archive.last_index, archive.stopped)).collect();
-    assert_eq!(found, [(0, 6, true), (1, 6, false)]);
-    let rejected = service(standby).restore(request(text(bucket.path()))).await.unwrap_err();
+        archives.iter().map(|archive| (archive.recoveries, archive.last_index, archive.lineage())).collect();
+    assert_eq!(found, [(0, 6, Lineage::Superseded), (1, 7, Lineage::Newest)]);
+    let rejected =
+        service(standby).restore(request(text(bucket.path()), RestoreMode::Copy)).await.unwrap_err();
     assert!(rejected.message().contains("a restore needs an empty volume"), "{rejected}");
 
     // A manifest that still names the first log must not bring it back in place of its successor.
     let late = Cluster::start_uninitialized(1).await;
     let stale = RestoreRequest {
         source_cluster_id: archives[0].cluster_id.clone(),
-        wait_for_source: true,
-        ..request(text(bucket.path()))
+        ..request(text(bucket.path()), RestoreMode::Takeover)
     };
     let problem = reach(&late.members[0], &stale, RestorePhase::Blocked, 0).await.problem.unwrap();
-    assert!(problem.field == "clusterId" && problem.message.contains("has succeeded"), "{problem:?}");
+    assert_eq!(problem.reason, "ConfirmationRequired", "{problem:?}");
+    let copy = restore(text(bucket.path()), &[&format!("--cluster-id={}", source.cluster_id)]).await;
+    assert_eq!(copy.members[0].client().append("a demoted log's copy").await.unwrap().last_index, 7);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_standby_resumes_after_a_kill_without_reading_old_objects() {
+    let bucket = tempfile::tempdir().unwrap();
+    let source = start(1, &settings(text(bucket.path()))).await;
+    append_numbers(&source.members[0].client(), 3).await;
+    flush(&source.members[0]).await;
+    let slots = std::fs::read_dir(bucket.path().join(format!("{}/slots", source.cluster_id))).unwrap();
+    let first = slots.map(|file| file.unwrap().path()).min().unwrap();
+    let (mut target, mut order) =
+        (Cluster::start_uninitialized(1).await, request(text(bucket.path()), RestoreMode::Standby));
+    let standby = &mut target.members[0];
+    reach(standby, &order, RestorePhase::Following, 3).await;
+    standby.kill();
+    std::fs::write(first, "unreadable").unwrap();
+    append_numbers(&source.members[0].client(), 2).await;
+    standby.start();
+    assert_eq!(standby.status().await.state(), MemberState::Uninitialized);
+    reach(standby, &order, RestorePhase::Following, 5).await;
+    order.set_mode(RestoreMode::Copy);
+    reach(standby, &order, RestorePhase::Done, 0).await;
+    standby.ready().await;
+    assert_eq!(read_all(&standby.client()).await, read_all(&source.members[0].client()).await);
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -89,7 +127,7 @@ async fn a_blocked_cancelled_or_killed_restore_leaves_no_log() {
     let bucket = tempfile::tempdir().unwrap();
     let mut target = Cluster::start_uninitialized(1).await;
     let member = &mut target.members[0];
-    let first = request(text(bucket.path()));
+    let first = request(text(bucket.path()), RestoreMode::Copy);
     assert_eq!(reach(member, &first, RestorePhase::Blocked, 0).await.problem.unwrap().reason, "NoArchive");
     let source = start(1, &settings(text(bucket.path()))).await;
     for entry in ["one", "two"] {
@@ -100,15 +138,17 @@ async fn a_blocked_cancelled_or_killed_restore_leaves_no_log() {
     let problem = reach(member, &beyond, RestorePhase::Blocked, 0).await.problem.unwrap();
     assert!(problem.field == "until" && problem.message.contains("indexes 1 to 2"), "{problem:?}");
 
-    let (standby, draft) =
-        (RestoreRequest { standby: true, ..first.clone() }, member.data_dir.join("successor"));
+    let (standby, draft) = (
+        RestoreRequest { mode: RestoreMode::Standby.into(), ..first.clone() },
+        member.data_dir.join("successor"),
+    );
     reach(member, &standby, RestorePhase::Following, 2).await;
     service(member).cancel_restore(CancelRestoreRequest {}).await.unwrap();
     until("the draft is removed", || async { if draft.exists() { Err(()) } else { Ok(()) } }).await;
     reach(member, &standby, RestorePhase::Following, 2).await;
     member.kill();
     member.start();
-    assert!(member.status().await.state() == MemberState::Uninitialized && !draft.exists());
+    assert_eq!(member.status().await.state(), MemberState::Uninitialized);
 
     // A promotion to a point that the standby has passed.
     reach(member, &standby, RestorePhase::Following, 2).await;
