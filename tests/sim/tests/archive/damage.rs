@@ -1,7 +1,7 @@
 //! Every kind of object, damaged in every way, with and without encryption.
 
 use super::*;
-use synod_archive::verify;
+use synod_archive::{SCRUB_ROUNDS, scrub, verify};
 use synod_paxos::MemberId;
 
 fn keys(files: &[(&str, &str)]) -> Result<Keys> {
@@ -15,7 +15,7 @@ fn stopped_archive(log: &Log, keys: Keys) -> Bucket {
     bucket.upload(log, log.end().previous());
     let member = log.member_at(log.end());
     block_on(bucket.uploader().stop(MemberId(1), log.clock, &member.view, &member)).unwrap();
-    block_on(bucket.uploader().put_heartbeat(&member.view, log.clock)).unwrap();
+    bucket.put_heartbeat(log, log.clock);
     bucket
 }
 
@@ -141,4 +141,35 @@ fn verification_ignores_small_objects_that_are_deleted_meanwhile() {
     block_on(synod_archive::merge(&bucket.archive, OBJECT_BYTES)).unwrap();
     bucket.store.faults.lock().vanishing = vec![small];
     assert_eq!(block_on(verify(&bucket.archive, Slot(0), &mut drop)).unwrap().errors().next(), None);
+}
+
+#[test]
+fn plaintext_is_rejected_where_keys_are_configured() {
+    let log = Log::new(1).with_trims(2);
+    let [bucket, forged] = [test_keys(), Keys::default()].map(|keys| stopped_archive(&log, keys));
+    for name in bucket.names() {
+        let (path, intact) = (bucket.path(name), bucket.store.read(&bucket.path(name)));
+        bucket.store.write(&path, Some(forged.store.read(&path)));
+        let report = block_on(verify(&bucket.archive, Slot(0), &mut drop)).unwrap();
+        assert!(report.errors().any(|error| matches!(error, Error::Unencrypted(_))), "{name}");
+        bucket.store.write(&path, Some(intact));
+    }
+    let error = Bucket::with_keys(&log, forged.store, test_keys()).restore(Target::End).unwrap_err();
+    assert_eq!(error.reason(), "ObjectUnencrypted");
+}
+
+#[test]
+fn scrubbing_reads_every_old_object_again() {
+    let log = Log::new(1).with_trims(4);
+    let bucket = Bucket::new(&log);
+    bucket.follow(&log);
+    let found = || {
+        let rounds = (3..3 + SCRUB_ROUNDS).flat_map(|round| block_on(scrub(&bucket.archive, round)).unwrap());
+        rounds.map(|(name, _)| name).collect::<std::collections::BTreeSet<Name>>()
+    };
+    assert!(found().is_empty());
+    let mut old = bucket.names();
+    old.retain(|name| !matches!(name, Name::Heartbeat | Name::Origin(_)));
+    old.iter().for_each(|name| bucket.store.write(&bucket.path(*name), Some("rot".into())));
+    assert_eq!(Vec::from_iter(found()), old);
 }

@@ -1,5 +1,6 @@
 //! Logs with the state after each slot, members that have applied a part of one, and the oracle of restores.
 
+use super::MemorySink;
 use bytes::Bytes;
 use sha2::{Digest as _, Sha256};
 use std::ops::RangeInclusive;
@@ -84,13 +85,18 @@ impl Log {
     }
 
     /// Adds a batch, one second after the last one.
-    fn batch(&mut self, operations: Vec<Operation>) -> Slot {
+    pub(super) fn batch(&mut self, operations: Vec<Operation>) -> Slot {
         self.clock.0 += SECOND;
         let origin =
             Origin { member: MemberId(1), incarnation: Incarnation(1), request: RequestId(self.end().0) };
         let commands = operations.into_iter().map(|operation| Command { origin, operation }).collect();
-        let fields = Fields::with_time(Some(self.clock));
-        self.push(&Value::Batch { ballot: BALLOT, advance: Duration::from_secs(1), fields, commands })
+        let fields = Fields::with_time(Some(self.clock.max(self.last().entry_time)));
+        self.push(&Value::Batch {
+            ballot: self.last().highest_ballot(),
+            advance: Duration::from_secs(1),
+            fields,
+            commands,
+        })
     }
 
     /// Adds a batch with a request for each of these numbers of entries.
@@ -128,30 +134,60 @@ impl Log {
         self.state(self.end())
     }
 
-    /// The source's state at a target: after the most commands that add no entry beyond it. `None` inside a request.
+    /// The log as a snapshot of its volumes had it at `slot`.
+    pub(super) fn rolled_back(&self, slot: Slot) -> Log {
+        let (values, states) =
+            (self.values[..slot.0 as usize].to_vec(), self.states[..=slot.0 as usize].to_vec());
+        Log { genesis: self.genesis.clone(), values, states, clock: self.clock }
+    }
+
+    /// Adds the first slot of a new leader, as after every start.
+    pub(super) fn elect(&mut self) {
+        self.push(&Value::LeaderStart {
+            ballot: Ballot { round: self.last().highest_ballot().round + 1, ..BALLOT },
+        });
+    }
+
+    /// The log of the new cluster that a restore of this one has written to `sink`.
+    pub(super) fn restored(&self, sink: &MemorySink, cluster: ClusterId) -> Log {
+        let mut log = self.rolled_back(sink.start.as_ref().unwrap().applied);
+        log.genesis.cluster = cluster;
+        for value in &sink.values {
+            log.push(&Value::decode(value.clone()).unwrap());
+        }
+        log.push(&Value::Recovered {
+            members: [(MemberId(100 + u64::from(cluster.0[0])), "new".to_owned())].into(),
+        });
+        log.elect();
+        log
+    }
+
+    /// Whether this log has had that position.
+    pub(super) fn contains(&self, position: &Position) -> bool {
+        position.slot <= self.end() && Position::of(self.state(position.slot)) == *position
+    }
+
+    /// The source's state right after the request of an index, or the last one up to a time. `None` inside a request.
     pub(super) fn state_at(&self, target: Target) -> Option<SystemState> {
-        let is_within = |state: &SystemState| match target {
-            Target::End => true,
-            Target::Index(index) => state.last_index <= index,
-            Target::Time(time) => state.entry_time <= time,
-        };
-        let before = self.states.iter().rfind(|state| is_within(state))?;
-        let (Target::Index(index), Some(next)) = (target, self.values.get(before.applied.0 as usize)) else {
-            return Some(before.clone());
-        };
-        if before.last_index == index {
-            return Some(before.clone());
-        }
-        let mut value = Value::decode(next.clone()).unwrap();
-        loop {
-            let Value::Batch { commands, .. } = &mut value else { unreachable!("only a batch adds entries") };
-            commands.pop();
-            let mut state = before.clone();
-            state.apply(state.applied.next(), &value.encode()).unwrap();
-            if is_within(&state) {
-                return (state.last_index == index).then_some(state);
+        let value = |slot: usize| Value::decode(self.values[slot - 1].clone()).unwrap();
+        let index = match target {
+            Target::End => return Some(self.last().clone()),
+            Target::Index(index) => index,
+            Target::Time(time) => {
+                let slots = 1..self.states.partition_point(|state| state.entry_time <= time);
+                let last = slots.rev().find(|slot| value(*slot).time().is_some_and(|own| own <= time));
+                return Some(self.states[last.unwrap_or(0)].clone());
             }
-        }
+        };
+        let slot = self.states.iter().position(|state| state.last_index >= index).filter(|slot| *slot > 0)?;
+        let after = |requests: usize| {
+            let (mut value, mut state) = (value(slot), self.states[slot - 1].clone());
+            let Value::Batch { commands, .. } = &mut value else { unreachable!("only a batch adds entries") };
+            commands.truncate(requests);
+            state.apply(state.applied.next(), &value.encode()).unwrap();
+            state
+        };
+        (1..).map(after).find(|state| state.last_index >= index).filter(|state| state.last_index == index)
     }
 
     pub(super) fn member_at(&self, slot: Slot) -> Member<'_> {

@@ -4,7 +4,6 @@ use super::logs::SECOND;
 use super::*;
 use std::time::Duration;
 use synod_archive::{delete_merged, expired_objects, merge};
-use synod_log::Time;
 
 fn expire(bucket: &Bucket, seconds: u64) -> usize {
     let expired = block_on(expired_objects(&bucket.archive, Duration::from_secs(seconds))).unwrap();

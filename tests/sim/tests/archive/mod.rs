@@ -1,11 +1,14 @@
 //! The archive without processes: logs of the simulator or built by hand, and a store that fails on demand.
 
 mod damage;
+mod forks;
+mod lifecycle;
 mod logs;
 mod maintenance;
 mod restores;
 mod simulation;
 mod store;
+mod takeovers;
 mod uploads;
 
 use bytes::Bytes;
@@ -15,14 +18,18 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use store::FaultyStore;
 use synod_archive::{
-    Archive, Completion, Error, Keys, Name, Repository, Restore, Result, Sink, Target, Uploader,
+    Archive, Completion, Error, Keys, Name, Prefix, Repository, Restore, Result, Sink, Target, Uploader,
 };
 use synod_log::state_machine::Effect;
 use synod_log::value::Checkpoint;
-use synod_log::{Genesis, Index, Slot, SystemState};
+use synod_log::{Genesis, Index, Slot, SystemState, Time};
 
 /// Objects of a few slots.
 const OBJECT_BYTES: usize = 4 << 10;
+
+fn test_keys() -> Keys {
+    Keys::parse([("key".to_owned(), "07".repeat(32))].into()).unwrap()
+}
 
 /// A store with the archive of one log.
 struct Bucket {
@@ -54,8 +61,12 @@ impl Bucket {
     /// Uploads the log as a leader does that keeps up with every slot, and ends with a heartbeat.
     fn follow(&self, log: &Log) {
         (1..=log.end().0).for_each(|slot| self.upload(log, Slot(slot)));
-        let view = log.member_at(log.end()).view;
-        block_on(self.uploader().put_heartbeat(&view, view.end.time)).unwrap();
+        self.put_heartbeat(log, log.last().entry_time);
+    }
+
+    fn put_heartbeat(&self, log: &Log, time: Time) {
+        let member = log.member_at(log.end());
+        block_on(self.uploader().put_heartbeat(&member.view, time, &member)).unwrap();
     }
 
     fn names(&self) -> Vec<Name> {
@@ -98,12 +109,35 @@ struct MemorySink {
     start: Option<SystemState>,
     values: Vec<Bytes>,
     checkpoints: BTreeMap<Index, Vec<u8>>,
+    /// What survives a restart.
+    disk: Arc<parking_lot::Mutex<Option<PersistedLog>>>,
+}
+
+#[derive(Clone, Debug)]
+struct PersistedLog {
+    start: SystemState,
+    values: Vec<Bytes>,
+    state: SystemState,
 }
 
 impl Sink for MemorySink {
     fn begin(&mut self, _: &Genesis, state: &SystemState) -> Result<()> {
         (self.start, self.values) = (Some(state.clone()), Vec::new());
+        *self.disk.lock() = None;
         Ok(())
+    }
+
+    fn persist(&mut self, state: &SystemState) -> Result<()> {
+        let (start, values) = (self.start.clone().unwrap(), self.values.clone());
+        assert_eq!(start.applied.plus(values.len() as u64), state.applied);
+        *self.disk.lock() = Some(PersistedLog { start, values, state: state.clone() });
+        Ok(())
+    }
+
+    fn resume(&mut self) -> Option<(Slot, SystemState)> {
+        let PersistedLog { start, values, state } = self.disk.lock().clone()?;
+        self.values = values;
+        Some((self.start.insert(start).applied, state))
     }
 
     fn push(&mut self, value: &Bytes, _: &Effect, _: &SystemState) -> Result<()> {

@@ -3,7 +3,6 @@
 use super::logs::SECOND;
 use super::*;
 use synod_log::value::Value;
-use synod_log::{ClusterId, MemberId, Time};
 
 fn log_of(entries: usize) -> Log {
     let mut log = Log::new(1);
@@ -50,7 +49,7 @@ fn a_time_needs_a_later_entry_or_a_heartbeat() {
     let error = restore(log.clock.0).unwrap_err().to_string();
     assert!(error.contains("the latest provable time is 1970-01-01T00:16:42.999999Z"), "{error}");
     let later = log.clock.0 + 60 * SECOND;
-    block_on(bucket.uploader().put_heartbeat(&log.member_at(log.end()).view, Time(later))).unwrap();
+    bucket.put_heartbeat(&log, Time(later));
     assert_eq!(restore(later), Ok(3));
     assert!(restore(later + 1).is_err() && restore(SECOND).is_err());
 }
@@ -87,16 +86,15 @@ fn a_gap_fails_the_restore() {
 }
 
 #[test]
-fn an_object_of_another_history_fails_the_restore() {
-    let (mut ours, mut theirs) = (Log::new(1), Log::new(1));
-    ours.append(&[1], "ours");
-    theirs.append(&[1], "theirs");
-    for log in [&mut ours, &mut theirs] {
-        log.append(&[1, 1], "entry");
-    }
+fn an_object_with_another_chain_fails_the_restore() {
+    let mut ours = log_of(1);
+    ours.append(&[1, 1], "entry");
     let bucket = Bucket::new(&ours);
     bucket.upload(&ours, Slot(2));
-    bucket.upload(&theirs, Slot(3));
+    // The same values had other outcomes at this member.
+    let mut diverged = ours.member_at(Slot(3));
+    diverged.view.end.chain ^= 1;
+    block_on(bucket.uploader().step(&diverged.view, &diverged)).unwrap();
     // Also where the target comes before the end of the object.
     for target in [Target::End, Target::Index(Index(2))] {
         let error = bucket.restore(target).unwrap_err();
@@ -139,7 +137,7 @@ fn a_standby_reads_only_what_is_new_and_goes_back_for_an_earlier_target() {
     bucket.upload(&log, Slot(3));
     assert_eq!((advance(Target::End), advance(Target::Index(Index(5)))), (Some(vec![2]), None));
     bucket.upload(&log, log.end());
-    assert_eq!((advance(Target::Index(Index(5))), advance(Target::End)), (Some(vec![5]), Some(vec![])));
+    assert_eq!([Target::Index(Index(5)); 2].map(&mut advance), [Some(vec![5]), Some(vec![])]);
     assert_eq!(advance(Target::Index(Index(3))), Some(vec![2, 3]));
     let (completion, sink) = standby.complete(0).unwrap();
     sink.check(&log, &completion);
@@ -167,29 +165,34 @@ fn a_failed_listing_is_not_an_empty_archive() {
 }
 
 #[test]
-fn each_restore_has_a_higher_recovery_count() {
-    let parent = log_of(2);
-    let bucket = Bucket::new(&parent);
-    bucket.follow(&parent);
-    let repository = bucket.archive.repository();
-    for (child, count) in [(2, 1), (3, 2), (4, 3)] {
-        let mut restore = Restore::new(bucket.archive.clone(), MemorySink::default());
-        block_on(restore.advance(Target::End, &mut drop)).unwrap();
-        let (_, sink) = restore.complete(block_on(repository.highest_recovery_count()).unwrap()).unwrap();
-        let mut log = parent.clone();
-        log.genesis.cluster = ClusterId([child; 16]);
-        for value in &sink.values[parent.end().0 as usize..] {
-            log.push(&Value::decode(value.clone()).unwrap());
+fn nothing_after_the_target_is_applied() {
+    let mut log = log_of(3);
+    let (point, then) = (log.push(&Value::SnapshotPoint), Time(log.clock.0 + 1));
+    log.push(&Value::Trim { through: point });
+    for has_later_entry in [false, true] {
+        has_later_entry.then(|| log.append(&[1], "later"));
+        // An object for each slot, and one for all.
+        let buckets = [Bucket::new(&log), Bucket::new(&log)];
+        for (merges, bucket) in [false, true].into_iter().zip(buckets) {
+            bucket.follow(&log);
+            bucket.put_heartbeat(&log, Time(log.clock.0 + 1));
+            merges.then(|| block_on(synod_archive::merge(&bucket.archive, OBJECT_BYTES)).unwrap());
+            for target in [Target::Time(then), Target::Index(Index(3))] {
+                // A standby has applied the trim already.
+                let mut standby = Restore::new(bucket.archive.clone(), MemorySink::default());
+                [Target::End, target]
+                    .into_iter()
+                    .for_each(|to| block_on(standby.advance(to, &mut drop)).unwrap());
+                for done in [bucket.check(&log, target).unwrap(), standby.complete(0).unwrap().0] {
+                    assert_eq!(
+                        (done.state.trimming.base.index, done.state.last_index),
+                        (Index(0), Index(3)),
+                        "{target}"
+                    );
+                }
+            }
         }
-        log.push(&Value::Recovered { members: [(MemberId(child.into()), "new".to_owned())].into() });
-        assert_eq!(log.last().recoveries, count);
-        Bucket::with_keys(&log, bucket.store.clone(), Keys::default()).upload(&log, log.end());
     }
-    let error = block_on(repository.select(None)).unwrap_err();
-    assert!(
-        error.field() == "clusterId" && error.to_string().matches("indexes 1 to 2").count() == 4,
-        "{error}"
-    );
 }
 
 #[test]

@@ -4,7 +4,6 @@
 use super::*;
 use std::time::Duration;
 use synod_archive::{Summary, delete_merged, expired_objects, merge, verify};
-use synod_paxos::Time;
 use synod_sim::random::Random;
 
 const RESTORES_PER_SEED: u64 = 40;
@@ -64,7 +63,7 @@ impl World<'_> {
             steps -= 1;
         }
         self.archived = self.archived.max(uploader.archived_point(&member.view).unwrap_or_default());
-        uploader.put_heartbeat(&member.view, Time(member.view.end.time.0.saturating_sub(1))).await
+        uploader.put_heartbeat(&member.view, Time(member.view.end.time.0.saturating_sub(1)), &member).await
     }
 
     async fn step(&mut self, coverage: &mut Coverage) -> Result<()> {
@@ -100,6 +99,9 @@ impl World<'_> {
         let is_kept =
             |state: &SystemState| self.keep.is_none_or(|keep| state.log_time + keep >= log.last().log_time);
         let is_advertised = summary.ranges.iter().any(|range| match target {
+            // Only its end is promised.
+            Target::Index(_) if range.first_index == range.last_index => false,
+            Target::Time(_) if range.first_time == Time(0) => false,
             Target::Index(index) => (range.first_index..=range.last_index).contains(&index),
             Target::Time(time) => (range.first_time..=range.last_time).contains(&time),
             Target::End => true,
@@ -108,11 +110,8 @@ impl World<'_> {
             (Ok((completion, sink)), Some(expected)) => {
                 sink.check(log, &completion);
                 let restored = completion.source;
-                // Right before a gap, the archive may end earlier than the last state with that index.
-                let is_before_gap =
-                    restored.last_index == expected.last_index && &restored == log.state(restored.applied);
-                assert!(restored.encode() == expected.encode() || !self.holds && is_before_gap, "{target}");
-                coverage.exact += u64::from(restored.encode() == expected.encode());
+                assert!(restored.encode() == expected.encode(), "{target}");
+                coverage.exact += 1;
                 coverage.after_trims += u64::from(sink.start.unwrap().applied > Slot(0));
                 coverage.cut_batches += u64::from(&restored != log.state(restored.applied));
             }
@@ -136,11 +135,10 @@ fn simulate(seed: u64, coverage: &mut Coverage) {
     if log.last().last_index == Index(0) {
         return;
     }
-    let keys = Keys::parse([("key".to_owned(), "07".repeat(32))].into()).unwrap();
     let bucket = Bucket::with_keys(
         &log,
         Arc::new(FaultyStore::new(seed)),
-        if random.chance(300) { keys } else { Keys::default() },
+        if random.chance(300) { test_keys() } else { Keys::default() },
     );
     bucket.store.faults.lock().permille = 10 + random.below(80);
     let (holds, keep) = (random.chance(700), random.chance(400).then(|| log.last().log_time / 3));
@@ -167,7 +165,10 @@ fn simulate(seed: u64, coverage: &mut Coverage) {
         // Every error is that of a fault, or of an archive that is still incomplete.
         let outcome = block_on(world.step(coverage));
         assert!(
-            !matches!(outcome, Err(Error::Conflict(_) | Error::Damaged { .. } | Error::Local(_))),
+            !matches!(
+                outcome,
+                Err(Error::Conflict(_) | Error::Forked(_) | Error::Damaged { .. } | Error::Local(_))
+            ),
             "{outcome:?}"
         );
     }

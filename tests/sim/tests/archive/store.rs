@@ -55,6 +55,11 @@ impl FaultyStore {
         FaultyStore { objects: Arc::default(), faults: Arc::new(Mutex::new(faults)) }
     }
 
+    /// The same objects, as another machine reaches them: with faults of its own.
+    pub(super) fn connect(&self, seed: u64) -> Arc<FaultyStore> {
+        Arc::new(FaultyStore { objects: self.objects.clone(), ..FaultyStore::new(seed) })
+    }
+
     /// Carries out one of the puts that had failed.
     pub(super) fn write_late(&self) {
         let mut faults = self.faults.lock();

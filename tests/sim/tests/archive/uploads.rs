@@ -1,8 +1,8 @@
 //! What is uploaded, and when the hold may rise.
 
 use super::*;
+use synod_log::MemberId;
 use synod_log::value::Value;
-use synod_log::{MemberId, Time};
 
 #[test]
 fn only_applied_slots_are_uploaded() {
@@ -32,7 +32,7 @@ fn the_hold_waits_for_slots_snapshot_and_checkpoint() {
             drop(block_on(uploader.step(&member.view, &member)));
         }
         // Another member has supplied the snapshot.
-        drop(block_on(uploader.upload(Name::Snapshot(point), &member.view, &member)));
+        drop(block_on(uploader.upload(Name::Snapshot(Prefix::of(log.state(point))), &member.view, &member)));
         assert_eq!(uploader.archived_point(&member.view), None, "without {rejected}");
         bucket.store.faults.lock().rejected = None;
         while block_on(uploader.step(&member.view, &member)).unwrap() {}
@@ -87,24 +87,6 @@ fn after_a_gap_the_archive_begins_again_at_the_trim_point() {
     for index in [5, 11] {
         let error = bucket.check(&log, Target::Index(Index(index))).unwrap_err();
         assert!(error.field() == "until" && error.to_string().contains("indexes 12 to 12"), "{error}");
-    }
-}
-
-#[test]
-fn a_log_that_was_rolled_back_is_told_from_its_archive() {
-    let (mut archived, mut rolled_back) = (Log::new(1), Log::new(1));
-    archived.append(&[1], "old");
-    let bucket = Bucket::new(&archived);
-    bucket.follow(&archived);
-    let check = |log: &Log| {
-        let member = log.member_at(log.end());
-        block_on(bucket.uploader().check_history(&member.view, &member)).is_ok()
-    };
-    // Behind the archive, level with it, and ahead of it.
-    for _ in 0..3 {
-        assert!(check(&archived) && !check(&rolled_back));
-        archived.append(&[1], "old");
-        rolled_back.append(&[1], "new");
     }
 }
 
