@@ -142,6 +142,23 @@ groups:
         annotations:
           summary: The archive of {{ $labels.namespace }}/{{ $labels.paxoscluster }} may not be restorable.
           description: Its last verification found damage, or is more than three days old.
+      - alert: SynodBackupConflict
+        expr: >-
+          max by (namespace, paxoscluster) (synod_backup_conflict) == 1
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          summary: Another history or log competes with {{ $labels.namespace }}/{{ $labels.paxoscluster }} for its archive.
+          description: Clients may be writing to two logs, and the next restore will need a choice.
+      - alert: SynodStandbyStale
+        expr: >-
+          max by (namespace, paxoscluster) (synod_standby_lag_seconds) > 180
+          or max by (namespace, paxoscluster) (synod_standby_source_silence_seconds) > 180
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: The standby {{ $labels.namespace }}/{{ $labels.paxoscluster }} is not up to date.
+          description: It lags behind the archive, or its source has stopped writing to it.
       - alert: SynodOperatorAbsent
         expr: absent(synod_operator_leader == 1)
         for: 10m

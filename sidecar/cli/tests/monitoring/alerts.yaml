@@ -286,6 +286,37 @@ tests:
             exp_annotations:
               summary: "New entries of ns/web are not archived."
               description: "They would be lost with the volumes. The condition BackupReady has the error of the object store."
+  - name: "SynodBackupConflict: any member reports it"
+    interval: 1m
+    input_series:
+      - {series: 'synod_backup_conflict{namespace="ns", paxoscluster="shop", pod="shop-0"}', values: '0x20 1x20'}
+    alert_rule_test:
+      - {eval_time: 20m, alertname: SynodBackupConflict, exp_alerts: []}
+      - eval_time: 35m
+        alertname: SynodBackupConflict
+        exp_alerts:
+          - exp_labels: {severity: critical, namespace: ns, paxoscluster: shop}
+            exp_annotations:
+              summary: "Another history or log competes with ns/shop for its archive."
+              description: "Clients may be writing to two logs, and the next restore will need a choice."
+  - name: "SynodStandbyStale: lag, or silence beyond a heartbeat's interval"
+    interval: 1m
+    input_series:
+      - {series: 'synod_standby_lag_seconds{namespace="ns", paxoscluster="shop", pod="shop-0"}', values: '1x20 60+60x20'}
+      - {series: 'synod_standby_source_silence_seconds{namespace="ns", paxoscluster="web", pod="web-0"}', values: '60x20 120+60x20'}
+    alert_rule_test:
+      - {eval_time: 20m, alertname: SynodStandbyStale, exp_alerts: []}
+      - eval_time: 35m
+        alertname: SynodStandbyStale
+        exp_alerts:
+          - exp_labels: {severity: warning, namespace: ns, paxoscluster: shop}
+            exp_annotations:
+              summary: "The standby ns/shop is not up to date."
+              description: "It lags behind the archive, or its source has stopped writing to it."
+          - exp_labels: {severity: warning, namespace: ns, paxoscluster: web}
+            exp_annotations:
+              summary: "The standby ns/web is not up to date."
+              description: "It lags behind the archive, or its source has stopped writing to it."
   - name: "SynodBackupUnverified: damage, or an old verification; not a log without a backup"
     interval: 1m
     input_series:
