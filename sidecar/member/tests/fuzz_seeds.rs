@@ -10,8 +10,8 @@ use synod_log::configuration::{Change, ConfigurationEntry};
 use synod_log::settings::Settings;
 use synod_log::state_machine::SystemState;
 use synod_log::value::{
-    Append, Command, Condition, ConsumerOperation, Entry, Fields, Identity, Operation, Origin,
-    SessionOperation, Value,
+    Append, Command, Condition, ConsumerOperation, DemotionOperation, Entry, Fields, Identity, Operation,
+    Origin, SessionOperation, Value,
 };
 use synod_paxos::{
     AdminCommand, Ballot, ClusterId, DurableState, Incarnation, Index, Input, Instant, MemberId, Node,
@@ -151,6 +151,18 @@ fn values() -> Vec<Value> {
     values.extend([
         change(2, Change::Promote { member: MemberId(4) }),
         change(3, Change::Remove { member: MemberId(3) }),
+        Value::internal_batch(
+            ballot,
+            [
+                DemotionOperation::Reset,
+                DemotionOperation::Prepare(CLUSTER),
+                DemotionOperation::Commit(CLUSTER),
+                DemotionOperation::Abort(CLUSTER),
+                DemotionOperation::Resume(CLUSTER),
+                DemotionOperation::Force { successor: ClusterId([8; 16]), index: Index(2) },
+            ]
+            .map(Operation::Demotion),
+        ),
         Value::SnapshotPoint,
         Value::Trim { through: Slot(3) },
         Value::Recovered { members: BTreeMap::from([(MemberId(7), "a".into()), (MemberId(8), "b".into())]) },
