@@ -147,6 +147,8 @@ impl Cluster {
     pub(crate) fn inject_fault(&self, fault: &str, member: &str) -> anyhow::Result<()> {
         match fault {
             "heal_all" => return self.heal(),
+            "demote" => return self.change_demotion("prepare"),
+            "abort_demotion" => return self.change_demotion("abort"),
             "backup" | "restore" => return self.run(&["dev", fault], Path::new("")).map(drop),
             _ => {}
         }
@@ -162,6 +164,12 @@ impl Cluster {
             other => bail!("{other:?} is no member: own, leader or follower"),
         };
         self.run(&["dev", fault, &number.to_string()], Path::new("")).map(drop)
+    }
+
+    fn change_demotion(&self, action: &str) -> anyhow::Result<()> {
+        let dir = format!("--data-dir={}/dev-{OWN_MEMBER}", self.dev.directory().display());
+        let successor = "--successor=00000000-0000-0000-0000-000000000001";
+        self.run(&["demotion", action, successor, &dir], Path::new("")).map(drop)
     }
 
     /// Changes settings by an entry in the log.
