@@ -142,6 +142,7 @@ async fn a_recovery_keeps_the_demotion_and_releases_a_job_on_its_last_attempt() 
     let new = Cluster::start_with(1, |member| {
         let recover = [
             "recover",
+            "--from",
             text(&old.members[0].data_dir),
             "--to",
             text(&member.data_dir),
