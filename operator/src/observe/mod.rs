@@ -143,11 +143,20 @@ pub async fn observe(
         nodes: nodes.map(|n| (*n).clone()),
     };
     placement::add_obstacles(ctx, desired, &mut observed).await;
-    for (write, rejection) in rejected_writes(ctx, name, &observed) {
+    add_rejected_writes(ctx, name, &mut observed, &mut rejections);
+    Observation { observed, set_hash, access, rejections }
+}
+
+fn add_rejected_writes(
+    ctx: &Context,
+    name: &ClusterName,
+    observed: &mut Observed,
+    rejections: &mut Vec<Rejection>,
+) {
+    for (write, rejection) in rejected_writes(ctx, name, observed) {
         observed.rejected.insert(write, rejection.message.clone());
         rejections.push(rejection);
     }
-    Observation { observed, set_hash, access, rejections }
 }
 
 /// The recent rejections of writes to the objects that exist now.

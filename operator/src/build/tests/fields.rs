@@ -15,7 +15,7 @@ use crate::plan::tests::fixture::{Fixture, desired};
 type Change = fn(&mut PaxosClusterSpec);
 
 /// Fields whose effect appears only with time or after other steps, and the tests that cover them.
-const FIELDS_TESTED_ELSEWHERE: [(&str, &str); 15] = [
+const FIELDS_TESTED_ELSEWHERE: [(&str, &str); 14] = [
     ("access.caRotationDelay", "members_use_a_new_ca_only_after_clients_have_it"),
     ("access.external.dnsNames", "certificates_get_the_names_that_clients_dial"),
     ("storage.autoGrow.at", "auto_grow_expands_volumes_before_they_are_full"),
