@@ -1,9 +1,12 @@
 //! Backup and restore with real members (docs: backup.md). `tests/sim/tests/archive` tests the archive itself.
 
+mod demotion;
 mod failures;
+mod forks;
 mod restores;
 mod servers;
 mod standby;
+mod stores;
 mod streams;
 
 use crate::common::{Cluster, Member, TIMEOUT, command, read_all, stderr, until};

@@ -161,3 +161,17 @@ async fn a_blocked_cancelled_or_killed_restore_leaves_no_log() {
     assert_eq!(reach(member, &earlier, RestorePhase::Done, 0).await.member, done.member);
     assert_eq!(read_all(&member.client()).await, ["one"]);
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_resumable_draft_is_kept_only_until_the_member_has_a_log() {
+    let draft = |member: &Member| member.data_dir.join("successor");
+    let cluster = Cluster::start_with(1, |member| {
+        std::fs::create_dir_all(draft(member)).unwrap();
+        std::fs::write(draft(member).join("resumable"), "").unwrap();
+    })
+    .await;
+    let member = &cluster.members[0];
+    assert!(member.status().await.cluster_id.is_empty() && draft(member).exists());
+    cluster.form().await;
+    until("the draft is removed", || async { (!draft(member).exists()).then_some(()).ok_or(()) }).await;
+}

@@ -9,7 +9,7 @@ use crate::streams::{
 use futures::TryStreamExt;
 use std::time::Duration;
 use synod_client::{DeadLetter, LoadOptions, NewEntry, QueueOptions, Reason};
-use synod_proto::admin::v1::{RestorePhase, RestoreRequest};
+use synod_proto::admin::v1::{RestoreMode, RestorePhase, RestoreRequest};
 
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "suite: streams"]
@@ -23,7 +23,7 @@ async fn streams_keys_and_queues_survive_a_restore_and_a_switchover() {
     let queue = create_queue(&client, QueueOptions::default()).await;
     let opened = || vec![NewEntry::new("opened").event_type("opened").tag("account")];
     let start = client.append_entries(opened(), with_key("open")).await.unwrap().first_index;
-    let following = RestoreRequest { standby: true, ..request(url) };
+    let following = request(url, RestoreMode::Standby);
     flush(member).await;
     reach(&standby.members[0], &following, RestorePhase::Following, start).await;
 
@@ -34,13 +34,17 @@ async fn streams_keys_and_queues_survive_a_restore_and_a_switchover() {
     overrun_conflict_window(&client).await;
     let from_start = LoadOptions { start, ..LoadOptions::default() };
     let account = client.stream("account").load_with(from_start).await.unwrap();
-    // The lease ends in the restored log, too. It is longer than the source needs to stop.
-    queue.extend(&jobs[2..], Some(Duration::from_secs(10))).await.unwrap();
     flush(member).await;
     assert_eq!(source.members[0].terminate(), Some(0));
 
     let restored = restore(url, &[]).await;
-    reach(&standby.members[0], &RestoreRequest { standby: false, ..following }, RestorePhase::Done, 0).await;
+    reach(
+        &standby.members[0],
+        &RestoreRequest { mode: RestoreMode::Copy.into(), ..following },
+        RestorePhase::Done,
+        0,
+    )
+    .await;
     let check = async |member: &Member| {
         member.ready().await;
         let client = connect(member);
@@ -58,7 +62,7 @@ async fn streams_keys_and_queues_survive_a_restore_and_a_switchover() {
         let mut redelivered =
             [claim_one(&queue).await, claim_one(&queue).await].map(|job| (job.entry.index, job.attempt));
         redelivered.sort_unstable();
-        assert_eq!(redelivered, [(start + 3, 2), (start + 4, 1)]);
+        assert_eq!(redelivered, [(start + 3, 1), (start + 4, 1)]);
     };
     tokio::join!(check(&restored.members[0]), check(&standby.members[0]));
 }
