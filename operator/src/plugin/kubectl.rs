@@ -48,6 +48,12 @@ impl Kubectl {
         }
     }
 
+    /// A name as `CONTEXT/NAMESPACE/NAME`, as far as those were given.
+    pub(super) fn qualify(&self, name: &str) -> String {
+        let parts = [self.context.as_deref(), self.namespace.as_deref(), Some(name)];
+        parts.into_iter().flatten().collect::<Vec<_>>().join("/")
+    }
+
     /// An object; `None` if it does not exist.
     pub(super) fn find(&self, kind: &str, name: &str) -> Result<Option<Value>, PluginError> {
         let text = self.run(&["get", kind, name, "--ignore-not-found", "-o", "json"])?;

@@ -397,6 +397,11 @@ impl Cluster {
         }
     }
 
+    /// Its name in a message about two clusters, which may have the same one.
+    fn label(&self) -> String {
+        self.kubectl.qualify(&self.name)
+    }
+
     /// A command of this plugin for the same cluster, to be copied.
     fn command(&self, command: &str) -> String {
         let words = [

@@ -139,7 +139,7 @@ fn succession(status: &Value) -> Vec<(&'static str, String)> {
         position.extend(
             restore["sourceSilenceSeconds"]
                 .as_u64()
-                .map(|age| format!("; the source last wrote {age} s ago")),
+                .map(|age| format!("; the source has been silent for at least {age} s")),
         );
         rows.push(("Restore", position));
     }

@@ -126,14 +126,16 @@ fn describe_risks(object: &Value, reachable_source: Option<&Cluster>) -> String 
     let (name, spec, restore) =
         (text(&object["metadata"]["name"]), &object["spec"], &object["status"]["restore"]);
     let mut lines = vec![format!(
-        "{name} has the log {}{}, and will read the rest of its archive. What the source has not archived is lost: its last \
+        "{name} has replayed the log {}{}, and will read the rest of its archive. What the source has not archived is lost: its last \
          seconds, or everything since its backup began to fail.",
         text(&restore["sourceClusterId"]),
         describe_position(restore)
     )];
     let silence = restore["sourceSilenceSeconds"].as_u64();
     lines.extend(silence.map(|seconds| {
-        format!("The archive has not changed for {seconds} s; a running source writes to it each minute.")
+        format!(
+            "The archive has not changed for at least {seconds} s; a running source writes to it each minute."
+        )
     }));
     let from = &spec["restoreFrom"];
     let is_encrypted =

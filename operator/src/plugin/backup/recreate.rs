@@ -28,7 +28,7 @@ impl Cluster {
         )?;
         eprintln!(
             "... deleting {} and its PVCs; meanwhile its manifest is in the ConfigMap {name}",
-            self.name
+            self.label()
         );
         let mut objects = vec![format!("{RESOURCE}/{}", self.name)];
         objects.extend(self.pvcs()?.iter().map(|pvc| format!("pvc/{}", text(&pvc["metadata"]["name"]))));

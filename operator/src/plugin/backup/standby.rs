@@ -23,7 +23,7 @@ pub(super) struct Standby {
 impl Standby {
     /// Waits until it follows the source's log. A log that has switched over to the source is first replaced by a standby.
     pub(super) fn follow(&self, source: &Member, source_object: &Value) -> Result<(), PluginError> {
-        let (cluster, name) = (&self.cluster, &self.cluster.name);
+        let (cluster, name) = (&self.cluster, self.cluster.label());
         let mut is_recreated = cluster.finish_recreation()?;
         let object = cluster.object()?;
         if object["spec"]["paused"] == true || object["spec"]["replicas"] == 0 {
@@ -31,17 +31,19 @@ impl Standby {
                 "{name} is paused or hibernated: set spec.paused to false and spec.replicas above 0"
             ));
         }
+        self.check_secrets(backup_of(&object).or_else(|_| backup_of(source_object))?)?;
         if has_log(&object) {
             let from = standby_of(source_object, &object)?;
             if let Some(why) = reason_to_keep(&Member::find(cluster)?.demotion(&["status"])?, &source.log) {
                 return reject(format!(
                     "{name} is not a standby, and its log {why}. If that log is not needed, delete {name} with its PVCs, and \
-                     create a standby: {} --to {name} --standby",
-                    source.cluster.command("restore")
+                     create a standby: {} --to {} --standby",
+                    source.cluster.command("restore"),
+                    cluster.name
                 ));
             }
             self.check_secrets(&from)?;
-            eprintln!("... {} has every entry of {name}, which becomes its standby", source.cluster.name);
+            eprintln!("... {} has every entry of {name}, which becomes its standby", source.cluster.label());
             cluster.recreate(&object, &from)?;
             is_recreated = true;
         }
@@ -52,7 +54,7 @@ impl Standby {
             return reject(format!(
                 "{name} does not follow the log {} of {}, but has read {} in {}: correct its spec.restoreFrom",
                 source.log,
-                source.cluster.name,
+                source.cluster.label(),
                 text(&restore["sourceClusterId"]),
                 text(&restore["source"])
             ));
@@ -79,9 +81,8 @@ impl Standby {
 
     /// Gives it the source's backup, unless it has one, and the source's grants. Waits until its pod has restarted for that.
     pub(super) fn take_settings(&self, source: &Value, keep_grants: bool) -> Result<(), PluginError> {
-        let (object, name) = (self.cluster.object()?, &self.cluster.name);
+        let (object, name) = (self.cluster.object()?, self.cluster.label());
         let backup = backup_of(&object).or_else(|_| backup_of(source))?;
-        self.check_secrets(backup)?;
         let mut spec = json!({ "backup": backup });
         if object["spec"]["backup"].is_null() {
             eprintln!("... copying spec.backup to {name}; add it to its manifest too");

@@ -75,7 +75,7 @@ impl Switchover {
         let index = commit(&source, &standby, &successor).map_err(|error| {
             PluginError::Rejected(format!(
                 "{error}\n{} accepts no appends. Run this command again to continue",
-                source.cluster.name
+                source.cluster.label()
             ))
         })?;
         self.finish(&standby.cluster, index, demotion.phase.is_none().then(|| started.elapsed()))
@@ -83,7 +83,7 @@ impl Switchover {
 
     /// Does all that can be done while the source accepts appends. Returns the id of the standby's future log.
     fn check(&self, source: &Member, object: &Value, standby: &Standby) -> Result<String, PluginError> {
-        let name = &source.cluster.name;
+        let name = source.cluster.label();
         let flush = || {
             source.flush().or_else(|error| {
                 reject(format!("{name} cannot write its archive, and is not demoted: {error}"))
@@ -91,7 +91,7 @@ impl Switchover {
         };
         eprintln!(
             "... checking that {name} can write its archive, and that {} follows it",
-            standby.cluster.name
+            standby.cluster.label()
         );
         flush()?;
         standby.follow(source, object)?;
@@ -114,7 +114,7 @@ impl Switchover {
     fn finish(&self, target: &Cluster, index: u64, pause: Option<Duration>) -> Result<String, PluginError> {
         let object = target.watch(has_log)?;
         let (source, name, log) =
-            (&self.args.cluster.name, &target.name, text(&object["status"]["clusterId"]));
+            (self.args.cluster.label(), target.label(), text(&object["status"]["clusterId"]));
         print_warnings(&object);
         if let Err(error) = Member::find(target).and_then(|member| member.flush()) {
             eprintln!("warning: the backup of {name} does not work yet: {error}");
@@ -127,7 +127,7 @@ impl Switchover {
         report
             .extend(seconds.map(|seconds| format!("Neither accepted appends for at most {seconds:.1} s.\n")));
         if object["spec"]["access"].is_object() {
-            let namespace = text(&object["metadata"]["namespace"]);
+            let (name, namespace) = (&target.name, text(&object["metadata"]["namespace"]));
             report += &format!(
                 "Now restart remote clients with the labels {LABEL_LOG}={name} and {LABEL_LOG_NAMESPACE}={namespace}.\n"
             );
@@ -140,7 +140,7 @@ impl Switchover {
     }
 
     fn abort(&self, source: &Member, demotion: &Demotion) -> Result<String, PluginError> {
-        let name = &source.cluster.name;
+        let name = source.cluster.label();
         let report = match demotion.phase {
             None => format!("{name} is not demoted: there is nothing to abort.\n"),
             Some(Phase::Prepared) => {
@@ -161,7 +161,7 @@ impl Switchover {
 
 /// Checks that a demotion is a switchover to this standby.
 fn check_successor(source: &Cluster, demotion: &Demotion, standby: &Standby) -> Result<(), PluginError> {
-    let (name, successor) = (&source.name, demotion.successor());
+    let (name, successor) = (source.label(), demotion.successor());
     let advice = match demotion.phase {
         Some(Phase::Forced) => {
             return reject(format!(
@@ -178,7 +178,7 @@ fn check_successor(source: &Cluster, demotion: &Demotion, standby: &Standby) -> 
     };
     reject(format!(
         "{name} is demoted for the log {successor}, which is not that of {}. {advice}",
-        standby.cluster.name
+        standby.cluster.label()
     ))
 }
 
@@ -186,7 +186,7 @@ fn check_successor(source: &Cluster, demotion: &Demotion, standby: &Standby) -> 
 fn prepare(source: &Member, standby: &Standby, successor: &str) -> Result<(), PluginError> {
     eprintln!(
         "... demoting {}; if this is interrupted, run the command again, or with --abort",
-        source.cluster.name
+        source.cluster.label()
     );
     let index = source.demotion(&["prepare", "--successor", successor])?.last_index;
     source.flush()?;
@@ -197,14 +197,14 @@ fn prepare(source: &Member, standby: &Standby, successor: &str) -> Result<(), Pl
             && status["restore"]["error"].is_null()
     })?;
     if standby.new_log()? != successor {
-        return reject(format!("{} has started over, with another id", standby.cluster.name));
+        return reject(format!("{} has started over, with another id", standby.cluster.label()));
     }
     Ok(())
 }
 
 /// Aborts after `error`, and adds the outcome to it.
 fn roll_back(source: &Member, successor: &str, error: &PluginError) -> PluginError {
-    let name = &source.cluster.name;
+    let name = source.cluster.label();
     PluginError::Rejected(match source.demotion(&["abort", "--successor", successor]) {
         Ok(_) => format!("{error}\nThe switchover is aborted: {name} accepts appends again"),
         Err(why) => {
@@ -215,7 +215,7 @@ fn roll_back(source: &Member, successor: &str, error: &PluginError) -> PluginErr
 
 /// Lets the standby take over, and waits until it accepts appends. Returns the source's last index.
 fn commit(source: &Member, standby: &Standby, successor: &str) -> Result<u64, PluginError> {
-    eprintln!("... {} has every entry; committing", standby.cluster.name);
+    eprintln!("... {} has every entry; committing", standby.cluster.label());
     let index = source.demotion(&["commit", "--successor", successor])?.last_index;
     // The members keep trying, so only the standby can tell whether the record has arrived.
     if let Err(error) = source.flush() {
