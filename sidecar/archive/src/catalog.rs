@@ -89,12 +89,15 @@ impl Catalog {
         Catalog { objects: objects.map(|(name, object)| (*name, *object)).collect() }
     }
 
+    /// The recovery counts in the names of the origins, descending.
+    pub(crate) fn origins(&self) -> impl Iterator<Item = u32> {
+        let all = self.objects.range(Name::Origin(0)..=Name::Origin(u32::MAX)).rev();
+        all.filter_map(|(name, _)| if let Name::Origin(count) = name { Some(*count) } else { None })
+    }
+
     /// The log's recovery count; `None` without an origin.
     pub(crate) fn recoveries(&self) -> Option<u32> {
-        match self.objects.range(Name::Origin(0)..=Name::Origin(u32::MAX)).next_back()? {
-            (Name::Origin(count), _) => Some(*count),
-            _ => None,
-        }
+        self.origins().next()
     }
 
     pub(crate) fn checkpoint_parts(&self) -> impl Iterator<Item = CheckpointPart> {

@@ -83,6 +83,11 @@ pub enum Error {
     /// A takeover would restore less than the newest log has, and the user has not confirmed that.
     #[error("{0}")]
     ConfirmationRequired(String),
+    /// The directory to which a restored log will archive cannot be listed, for this reason.
+    #[error(
+        "the backup of the new log does not work, so it cannot take over; correct or remove that backup: {0}"
+    )]
+    OwnBackup(String),
     /// The target is not restorable.
     #[error("{0}")]
     Target(String),
@@ -111,7 +116,7 @@ impl Error {
             Error::Key { .. } | Error::Unencrypted(_) => "encryption",
             Error::SeveralArchives(_) | Error::Superseded(_) => "clusterId",
             Error::Forked(_) => "branch",
-            Error::SuccessorExists(_) | Error::ConfirmationRequired(_) => "",
+            Error::SuccessorExists(_) | Error::ConfirmationRequired(_) | Error::OwnBackup(_) => "",
             Error::Target(_) | Error::Gap(_) => "until",
             Error::Damaged { .. } | Error::Missing(_) | Error::Conflict(_) | Error::Local(_) => "",
         }
@@ -135,6 +140,7 @@ impl Error {
             Error::Superseded(_) => "Superseded",
             Error::SuccessorExists(_) => "SuccessorExists",
             Error::ConfirmationRequired(_) => "ConfirmationRequired",
+            Error::OwnBackup(_) => "BackupUnavailable",
             Error::Target(_) => "TargetOutOfRange",
             Error::Local(_) => "LocalError",
         }
@@ -142,6 +148,13 @@ impl Error {
 
     /// Whether only one object is unusable, so that another with the same content can replace it.
     pub(crate) fn is_of_one_object(&self) -> bool {
-        matches!(self, Error::Damaged { .. } | Error::Missing(_) | Error::Key { .. } | Error::Unencrypted(_))
+        matches!(
+            self,
+            Error::Damaged { .. }
+                | Error::Missing(_)
+                | Error::Key { .. }
+                | Error::Unencrypted(_)
+                | Error::OldFormat(_)
+        )
     }
 }

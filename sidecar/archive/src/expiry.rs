@@ -65,7 +65,9 @@ pub async fn expired_predecessors(archive: &Archive, keep: Duration) -> Result<V
     for (former, listing) in
         directory.archives.iter().filter(|(id, listing)| **id != cluster && !listing.is_empty())
     {
-        let Some(Ok(marker)) = listing.markers.get(&cluster) else { continue };
+        let Some((_, Ok(marker))) = listing.undismissed_markers().find(|(id, _)| **id == cluster) else {
+            continue;
+        };
         if covers(marker, listing)
             && Duration::from_millis(end.log_millis.saturating_sub(marker.log_millis)) > keep
         {

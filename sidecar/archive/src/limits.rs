@@ -9,6 +9,8 @@ pub(crate) const BLOCK_BYTES: usize = 1 << 20;
 pub const OBJECT_BYTES: usize = 16 << 20;
 /// Largest number of branches of an archive that are told apart.
 pub(crate) const MAX_BRANCHES: usize = 64;
+/// Higher recovery counts of other logs are ignored: they are read from names, which anybody may have written.
+pub(crate) const MAX_RECOVERIES: u32 = 4_096;
 
 /// The size of values in memory, in bytes.
 pub(crate) fn memory_bytes(values: &[Bytes]) -> usize {

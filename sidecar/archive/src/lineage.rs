@@ -3,6 +3,7 @@
 //! Neither clocks nor recovery counts decide: a log is superseded only by one that knew where its archive ends.
 
 use crate::error::{Error, Result};
+use crate::limits::MAX_RECOVERIES;
 use crate::listing::Listing;
 use crate::marker::{Marker, MarkerKind};
 use crate::store::{Archive, Repository};
@@ -49,18 +50,17 @@ impl Directory {
                 continue;
             }
             let mut listing = previous.remove(&cluster).unwrap_or_default();
-            match listing.refresh(&repository.archive(cluster)).await {
-                Err(error @ Error::OldFormat(_)) => drop(next.unsupported.insert(cluster, error)),
-                Err(error) => return Err(error),
-                Ok(()) => {
-                    for (successor, marker) in &listing.markers {
-                        pending.extend(
-                            marker.as_ref().is_ok_and(|marker| marker.is_local).then_some(*successor),
-                        );
-                    }
-                    next.archives.insert(cluster, listing);
-                }
+            listing.refresh(&repository.archive(cluster)).await?;
+            if let (Some(error @ Error::OldFormat(_)), None) =
+                (&listing.liveness.unreadable, listing.catalog.last())
+            {
+                next.unsupported.insert(cluster, error.clone());
+                continue;
             }
+            for (successor, marker) in &listing.markers {
+                pending.extend(marker.as_ref().is_ok_and(|marker| marker.is_local).then_some(*successor));
+            }
+            next.archives.insert(cluster, listing);
         }
         *self = next;
         Ok(())
@@ -93,7 +93,8 @@ impl Directory {
         &'a self,
         listing: &'a Listing,
     ) -> impl Iterator<Item = (ClusterId, &'a Marker)> {
-        let readable = listing.markers.iter().filter_map(|(id, marker)| Some((*id, marker.as_ref().ok()?)));
+        let readable =
+            listing.undismissed_markers().filter_map(|(id, marker)| Some((*id, marker.as_ref().ok()?)));
         // Only markers are left of an archive that has expired.
         let has_expired = |id: &ClusterId| {
             let markers = self.archives.get(id).filter(|own| own.is_empty()).map(|own| own.markers.values());
@@ -120,8 +121,9 @@ impl Directory {
 
     fn newest(&self) -> Option<ClusterId> {
         let [(only, listing)] = self.heads()[..] else { return None };
-        (self.successors(listing).next().is_none() && listing.markers.values().all(Result::is_ok))
-            .then_some(only)
+        (self.successors(listing).next().is_none()
+            && listing.undismissed_markers().all(|(_, marker)| marker.is_ok()))
+        .then_some(only)
     }
 
     /// Ascending by recovery count.
@@ -179,7 +181,12 @@ impl Directory {
 
     /// The highest recovery count of all archives; 0 if there is none.
     pub(crate) fn highest_recovery_count(&self) -> u32 {
-        self.archives.values().filter_map(|listing| listing.catalog.recoveries()).max().unwrap_or(0)
+        self.archives
+            .values()
+            .flat_map(|listing| listing.catalog.origins())
+            .filter(|count| *count <= MAX_RECOVERIES)
+            .max()
+            .unwrap_or(0)
     }
 }
 

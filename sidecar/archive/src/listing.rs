@@ -64,6 +64,12 @@ impl Listing {
             && self.liveness == Liveness::default()
     }
 
+    /// The markers that the log has not dismissed, as of its last heartbeat.
+    pub(crate) fn undismissed_markers(&self) -> impl Iterator<Item = (&ClusterId, &Result<Marker>)> {
+        let heartbeat = self.liveness.heartbeat.as_ref();
+        self.markers.iter().filter(move |(id, _)| heartbeat.is_none_or(|last| !last.dismissed.contains(id)))
+    }
+
     /// The objects of each history; that is one unless the archive has forked.
     pub(crate) fn catalogs(&self) -> Vec<&Catalog> {
         match self.branches.is_empty() {

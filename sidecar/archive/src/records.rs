@@ -5,7 +5,7 @@ use bytes::Bytes;
 use synod_log::codec::{DecodeError, Reader, Writer};
 use synod_log::state_machine::{Chain, Demotions};
 use synod_log::value::Checkpoint;
-use synod_log::{Digest, Genesis, Index, MemberId, Slot, SystemState, Time, limits};
+use synod_log::{ClusterId, Digest, Genesis, Index, MemberId, Slot, SystemState, Time, limits};
 
 /// Longest error of a verification, in bytes.
 const MAX_ERROR_BYTES: usize = 4 << 10;
@@ -173,14 +173,22 @@ pub struct Heartbeat {
     pub end: Prefix,
     /// The members of the newest configuration, learners included.
     pub members: Vec<MemberId>,
+    /// The successors whose markers a user has dismissed.
+    pub dismissed: Vec<ClusterId>,
 }
 
 impl Heartbeat {
+    pub(crate) fn new(time: Time, view: &LogView) -> Heartbeat {
+        let (members, dismissed) = (view.members.clone(), view.demotions.dismissed.clone());
+        Heartbeat { time, end: view.end.prefix(), members, dismissed }
+    }
+
     pub(crate) fn encode(&self) -> Bytes {
         encode(|w| {
             w.u64(self.time.0);
             self.end.write(w);
             write_members(&self.members, w);
+            w.list(&self.dismissed, |w, successor| w.array(&successor.0));
         })
     }
 
@@ -190,6 +198,8 @@ impl Heartbeat {
                 time: Time(r.position("time")?),
                 end: Prefix::read(r)?,
                 members: read_members(r)?,
+                dismissed: r
+                    .list("successors", limits::DISMISSED_SUCCESSORS, 16, |r| r.array().map(ClusterId))?,
             })
         })
     }

@@ -16,8 +16,6 @@ use synod_log::{Genesis, Index, MemberId, Slot, SystemState, Time};
 
 /// How often the archive is listed before a missing object is an error: a merge may replace objects at any time.
 const LISTINGS: usize = 3;
-/// Highest recovery count that a restore raises a log to. The count is read from names, which anybody may have written.
-const MAX_RECOVERIES: u32 = 4_096;
 
 /// Receives a restored log. Nothing of it may be used before [`Restore::complete`] has succeeded.
 pub trait Sink {
@@ -83,6 +81,8 @@ pub struct Restore<S> {
     is_resumed: bool,
     /// Whether the sink is persisted after each large object, as that of a standby is.
     pub(crate) is_resumable: bool,
+    /// Whether the new log is a copy. It then has its source dismissed, and so never claims to succeed it.
+    pub(crate) is_copy: bool,
     /// Whether the last call of [`Restore::advance`] reached its target.
     has_reached: bool,
     /// The complete checkpoints in the sink.
@@ -107,6 +107,7 @@ impl<S: Sink> Restore<S> {
             target: Target::End,
             is_resumed: replay.is_some(),
             is_resumable: replay.is_some(),
+            is_copy: false,
             has_reached: false,
             checkpoints: Vec::new(),
             progress: replay.as_ref().map(position).unwrap_or_default(),
@@ -372,9 +373,6 @@ impl<S: Sink> Restore<S> {
     pub fn complete(mut self, recoveries: u32) -> Result<(Completion, S)> {
         let replay = self.replay.filter(|_| self.has_reached);
         let source = replay.ok_or_else(|| Error::local("the restore has not reached its target"))?.state;
-        if recoveries > MAX_RECOVERIES {
-            return Err(Error::Conflict(Name::Origin(recoveries).to_string()));
-        }
         let lost = source.checkpoints.as_slice().iter().filter(|listed| !self.checkpoints.contains(listed));
         let lost_checkpoints: Vec<Index> = lost.map(|checkpoint| checkpoint.index).collect();
         let mut values = Vec::new();
@@ -386,9 +384,11 @@ impl<S: Sink> Restore<S> {
             let corrections = forget.chain(substitutes.copied().map(Operation::SaveCheckpoint));
             values.push(Value::internal_batch(source.highest_ballot(), corrections));
         }
-        if source.demotions != Demotions::default() {
-            let reset = Operation::Demotion(DemotionOperation::Reset);
-            values.insert(0, Value::internal_batch(source.highest_ballot(), [reset]));
+        if source.demotions != Demotions::default() || self.is_copy {
+            let dismissal = self.is_copy.then_some(DemotionOperation::Resume(self.archive.cluster()));
+            let operations =
+                std::iter::once(DemotionOperation::Reset).chain(dismissal).map(Operation::Demotion);
+            values.insert(0, Value::internal_batch(source.highest_ballot(), operations));
         }
         // Each recovery counts one, so a higher count takes several, which leave the members as they are.
         let members = source.configurations.latest().members.iter();

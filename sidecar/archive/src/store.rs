@@ -312,9 +312,20 @@ impl Archive {
         self.open_slots(name, self.fetch(Name::Slots(name)).await?)
     }
 
+    /// Reads the origin with the highest count that is intact, and returns its name, too.
+    pub(crate) async fn get_origin(&self, catalog: &Catalog) -> Result<(Name, Genesis)> {
+        let mut failure = Error::Missing(format!("{}/origin-*", self.cluster));
+        for name in catalog.origins().map(Name::Origin) {
+            match self.get_record(name, Genesis::decode).await {
+                Err(error) if error.is_of_one_object() => failure = error,
+                genesis => return Ok((name, genesis?)),
+            }
+        }
+        Err(failure)
+    }
+
     pub(crate) async fn get_genesis(&self, catalog: &Catalog) -> Result<Genesis> {
-        let missing = || Error::Missing(format!("{}/origin-*", self.cluster));
-        self.get_record(Name::Origin(catalog.recoveries().ok_or_else(missing)?), Genesis::decode).await
+        Ok(self.get_origin(catalog).await?.1)
     }
 
     /// The history digest at `slot` in the branch that has these objects; `None` if no intact one has that slot.

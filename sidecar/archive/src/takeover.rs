@@ -203,7 +203,7 @@ impl<S: Sink> Takeover<S> {
         clock: &dyn Fn() -> Duration,
         report: &mut dyn FnMut(Progress),
     ) -> Result<Readiness> {
-        self.recoveries = None;
+        (self.recoveries, self.restore.is_copy) = (None, order.mode == Mode::Copy);
         self.restore.is_resumable |= order.mode == Mode::Standby;
         let polled = async {
             let mut readiness = self.catch_up(order, false, clock, report).await?;
@@ -213,6 +213,11 @@ impl<S: Sink> Takeover<S> {
             }
             if readiness == Readiness::Ready {
                 self.recoveries = Some(self.leave_markers(order, backup).await?);
+            }
+            // A switchover can still be aborted now, and must not hand over to a log whose backup fails.
+            let is_prepared = self.demotion().is_some_and(|demotion| demotion.successor == order.new_cluster);
+            if let Some(backup) = backup.filter(|_| readiness == Readiness::Following && is_prepared) {
+                backup.clusters().await.map_err(|error| Error::OwnBackup(error.to_string()))?;
             }
             Ok(readiness)
         };
@@ -325,8 +330,13 @@ impl<S: Sink> Takeover<S> {
             Mode::Copy | Mode::Force => {}
         }
         let source = self.directory.select(label, order.source)?;
-        for successor in
-            self.directory.archives.get(&source).iter().flat_map(|listing| listing.markers.keys()).take(3)
+        for successor in self
+            .directory
+            .archives
+            .get(&source)
+            .iter()
+            .flat_map(|listing| listing.undismissed_markers().map(|(id, _)| id))
+            .take(3)
         {
             self.warnings.push(format!(
                 "the log {successor} has taken over from {source} before; its entries are not restored"
@@ -346,7 +356,7 @@ impl<S: Sink> Takeover<S> {
             // The successor may have no right to leave a marker.
             Some(Demotion { successor, index, .. })
                 if (order.source.is_none() || order.mode == Mode::Standby)
-                    && !listing.markers.contains_key(&successor) =>
+                    && listing.undismissed_markers().all(|(id, _)| *id != successor) =>
             {
                 return Err(Error::Superseded(format!(
                     "the log was demoted at index {index} in favour of {successor}: use that one. To restore the demoted \
@@ -379,7 +389,14 @@ impl<S: Sink> Takeover<S> {
         let is_local = backup.is_some_and(|backup| backup.is_same_directory(&self.repository));
         let mut elsewhere = Directory::default();
         if let Some(backup) = backup.filter(|_| !is_local) {
-            elsewhere.refresh(backup).await?;
+            match (elsewhere.refresh(backup).await, order.mode) {
+                (Ok(()), _) => {}
+                // The source has stopped, or is lost. Appends must not wait for another store.
+                (Err(error), Mode::Standby | Mode::Force) => self.warnings.push(format!(
+                    "the backup of the new log does not work, and earlier logs in its directory were not seen: {error}"
+                )),
+                (Err(error), Mode::Copy | Mode::Takeover) => return Err(Error::OwnBackup(error.to_string())),
+            }
             elsewhere.forget(order.new_cluster);
         }
         let recoveries = self.directory.highest_recovery_count().max(elsewhere.highest_recovery_count());

@@ -89,8 +89,8 @@ impl Uploader {
         )))
     }
 
-    /// Before its first upload, a recovered or restored log marks the archives beside its own that it continues without a loss.
-    /// It would otherwise compete with them for being the newest.
+    /// Before its first upload, a recovered log marks the archive that it continues without a loss, with which it would otherwise
+    /// compete for being the newest, and inherits its parent's markers. A copy does neither.
     pub(super) async fn mark_ancestors(&mut self, view: &LogView, source: &impl Source) -> Result<()> {
         if view.recoveries == 0 {
             return Ok(());
@@ -102,12 +102,39 @@ impl Uploader {
         }
     }
 
+    /// A log that has taken over from the parent competes with this one, too. Nobody has confirmed that for this log's id.
+    async fn inherit_markers(&self, directory: &Directory, view: &LogView) -> Result<()> {
+        if directory.archives.values().any(|listing| listing.markers.contains_key(&self.archive.cluster())) {
+            return Ok(());
+        }
+        for (parent, listing) in
+            directory.archives.iter().filter(|(id, _)| !view.demotions.dismissed.contains(id))
+        {
+            if listing.markers.is_empty() || listing.catalog.recoveries() != view.recoveries.checked_sub(1) {
+                continue;
+            }
+            let is_related =
+                match self.archive.repository().archive(*parent).get_genesis(&listing.catalog).await {
+                    Err(error) if error.is_of_one_object() => false,
+                    genesis => genesis?.members == view.genesis.members,
+                };
+            for (successor, marker) in listing.undismissed_markers().filter(|_| is_related) {
+                let Ok(marker) = marker.clone() else { continue };
+                let inherited = Marker { kind: MarkerKind::Unconfirmed, ends: Vec::new(), ..marker };
+                self.archive.put(Name::Successor(*successor), inherited.encode()).await?;
+            }
+        }
+        Ok(())
+    }
+
     async fn try_mark_ancestors(&mut self, view: &LogView, source: &impl Source) -> Result<()> {
         let (cluster, repository) = (self.archive.cluster(), self.archive.repository());
         let directory = Directory::load(repository).await?;
+        self.inherit_markers(&directory, view).await?;
         for (former, listing) in directory.archives.iter().filter(|(id, _)| directory.is_head(**id)) {
             let is_unmarked = !listing.markers.contains_key(&cluster)
                 && *former != cluster
+                && !view.demotions.dismissed.contains(former)
                 && listing.branches.is_empty()
                 && listing.catalog.recoveries() < Some(view.recoveries)
                 && directory.successors(listing).next().is_none();

@@ -36,6 +36,8 @@ pub struct Uploader {
     /// The end of the log when they were compared; `None` if there was a listing since.
     compared: Option<Slot>,
     history: OwnHistory,
+    /// Whether no origin could be read, whatever is listed.
+    is_origin_lost: bool,
     object_bytes: usize,
     /// While there is a backlog: a replay that finds the positions at which objects end.
     replay: Option<SystemState>,
@@ -50,18 +52,33 @@ impl Uploader {
     /// # Errors
     /// If the store fails; likewise for the other methods, which also return the errors of their [`Source`].
     pub async fn open(archive: Archive, object_bytes: usize) -> Result<Uploader> {
-        let listing = Listing::load(&archive).await?;
-        match (archive.get_genesis(&listing.catalog).await, listing.catalog.recoveries()) {
+        let (listing, mut is_origin_lost) = (Listing::load(&archive).await?, false);
+        match archive.get_origin(&listing.catalog).await {
             // Every restore needs the origin, so it must not keep a rotated key in use.
-            (Ok(genesis), Some(count)) if archive.is_encrypted() => {
-                archive.put(Name::Origin(count), genesis.encode()).await?;
+            Ok((name, genesis)) if archive.is_encrypted() => drop(archive.put(name, genesis.encode()).await?),
+            Ok(_) => {}
+            Err(error) => {
+                // If the keys fit the heartbeat, somebody else has replaced the origin. That must not stop uploads.
+                let is_replaced = error.is_of_one_object() && listing.liveness.heartbeat.is_some();
+                if !is_replaced && !matches!(error, Error::Missing(_) | Error::Damaged { .. }) {
+                    return Err(error);
+                }
+                is_origin_lost = true;
             }
-            (Ok(_) | Err(Error::Missing(_) | Error::Damaged { .. }), _) => {}
-            (Err(error), _) => return Err(error),
         }
         let object_bytes = object_bytes.min(OBJECT_BYTES);
         let (catalog, compared, history, replay, unavailable) = Default::default();
-        Ok(Uploader { archive, listing, catalog, compared, history, object_bytes, replay, unavailable })
+        Ok(Uploader {
+            archive,
+            listing,
+            is_origin_lost,
+            catalog,
+            compared,
+            history,
+            object_bytes,
+            replay,
+            unavailable,
+        })
     }
 
     /// The archive that is written.
@@ -151,9 +168,10 @@ impl Uploader {
         self.compare(view, source).await?;
         let next = self.uploaded_through(view.trimmed).next();
         let last = if mutant!(UnchosenUploaded) { view.end.slot.next() } else { view.end.slot };
-        if self.catalog.recoveries() < Some(view.recoveries) {
+        if self.is_origin_lost || !self.catalog.contains(Name::Origin(view.recoveries)) {
             self.mark_ancestors(view, source).await?;
             self.upload(Name::Origin(view.recoveries), view, source).await?;
+            self.is_origin_lost = false;
         } else if !self.has_base(view.trimmed) {
             self.upload_snapshot(view.trimmed, source).await?;
         } else if next <= last {
@@ -283,7 +301,7 @@ impl Uploader {
     pub async fn put_heartbeat(&mut self, view: &LogView, time: Time, source: &impl Source) -> Result<()> {
         self.compare(view, source).await?;
         if self.uploaded_through(view.trimmed) >= view.end.slot {
-            let heartbeat = Heartbeat { time, end: view.end.prefix(), members: view.members.clone() };
+            let heartbeat = Heartbeat::new(time, view);
             let object = self.archive.put(Name::Heartbeat, heartbeat.encode()).await?;
             self.record(Name::Heartbeat, object);
             self.listing.liveness.heartbeat = Some(heartbeat);
@@ -300,7 +318,7 @@ impl Uploader {
         source: &impl Source,
     ) -> Result<()> {
         while !mutant!(NoUploadAtShutdown) && self.step(view, source).await? {}
-        let marker = Heartbeat { time, end: view.end.prefix(), members: view.members.clone() };
+        let marker = Heartbeat::new(time, view);
         self.archive.put(Name::Stop(member), marker.encode()).await.map(drop)
     }
 

@@ -69,6 +69,14 @@ fn archived(keys: Keys) -> (Log, Bucket) {
     (log, bucket)
 }
 
+/// The log that a recovery from a lost quorum makes of `source`.
+fn recover(source: &Log, new_id: u8) -> Log {
+    source.restored(
+        &MemorySink { start: Some(source.last().clone()), ..MemorySink::default() },
+        ClusterId([new_id; 16]),
+    )
+}
+
 fn lineages(bucket: &Bucket) -> Vec<Lineage> {
     block_on(bucket.archive.repository().summaries())
         .unwrap()
@@ -205,8 +213,7 @@ fn a_standby_follows_a_successor_or_reports_it() {
         assert_eq!((free.poll(), pinned.poll()), (Ok(Readiness::Following), Ok(Readiness::Following)));
     }
     assert!(free.takeover.status().silence >= SOURCE_TIMEOUT);
-    // Like a recovery, a copy leaves no marker until it uploads.
-    append(&bucket, &mut Attempt::new(&bucket, order(Mode::Copy, 2)).finish(&source).unwrap());
+    append(&bucket, &mut recover(&source, 2));
     assert_eq!((free.poll(), pinned.poll().unwrap_err().reason()), (Ok(Readiness::Following), "Superseded"));
     let status = free.takeover.status();
     assert_eq!((status.progress.index, status.silence), (Index(3), Duration::ZERO));
@@ -232,4 +239,72 @@ fn a_former_log_expires_unless_it_has_continued() {
         }
         assert!(bucket.names().contains(&Name::Successor(successor.genesis.cluster)));
     }
+}
+
+#[test]
+fn a_copy_beside_its_source_does_not_become_the_newest_log() {
+    let (source, bucket) = archived(Keys::default());
+    append(&bucket, &mut Attempt::new(&bucket, order(Mode::Copy, 2)).finish(&source).unwrap());
+    assert_eq!(lineages(&bucket), [Lineage::Conflicting; 2]);
+}
+
+#[test]
+fn the_recovery_of_a_replaced_log_reports_its_successor() {
+    let (source, bucket) = archived(test_keys());
+    let mut successor = Attempt::new(&bucket, forced(&source, 2)).finish(&source).unwrap();
+    append(&bucket, &mut successor);
+    for (mut log, conflict) in
+        [(recover(&successor, 3), None), (recover(&source, 4), Some("SuccessorExists"))]
+    {
+        let uploader = append(&bucket, &mut log).uploader();
+        assert_eq!(uploader.conflict(&log.member_at(log.end()).view).as_ref().map(Error::reason), conflict);
+    }
+}
+
+#[test]
+fn a_resumed_log_is_the_newest_again() {
+    let (mut source, bucket) = archived(Keys::default());
+    let mut elsewhere = Attempt::new(&bucket, forced(&source, 2));
+    block_on(elsewhere.takeover.poll(&elsewhere.order, None, &|| Duration::ZERO, &mut drop)).unwrap();
+    bucket.store.write(&bucket.path(Name::Successor(ClusterId([3; 16]))), Some("junk".into()));
+    assert_eq!(lineages(&bucket), [Lineage::Superseded]);
+    for (id, lineage) in [(2, Lineage::Conflicting), (3, Lineage::Newest)] {
+        source.batch(vec![Operation::Demotion(DemotionOperation::Resume(ClusterId([id; 16])))]);
+        bucket.follow(&source);
+        assert_eq!(lineages(&bucket), [lineage]);
+    }
+}
+
+#[test]
+fn a_forged_origin_stops_neither_uploads_nor_restores() {
+    let (_, plain) = archived(Keys::default());
+    for content in ["junk".into(), plain.store.read(&plain.path(Name::Origin(0)))] {
+        for count in [0, 1, 5_000] {
+            let (mut log, bucket) = archived(test_keys());
+            bucket.put_heartbeat(&log, log.clock);
+            bucket.store.write(&bucket.path(Name::Origin(count)), Some(content.clone()));
+            append(&bucket, &mut log);
+            assert_eq!(
+                Attempt::new(&bucket, order(Mode::Copy, 2)).finish(&log).unwrap().last().last_index,
+                Index(3)
+            );
+        }
+    }
+}
+
+#[test]
+fn a_failing_backup_of_the_standby_blocks_a_switchover_only_before_the_commit() {
+    let ((mut source, bucket), broken) = (archived(Keys::default()), Arc::new(FaultyStore::new(2)));
+    broken.faults.lock().permille = 1_000;
+    let backup = Repository::new(broken, "elsewhere".into(), Keys::default());
+    let Attempt { mut takeover, order, .. } = Attempt::new(&bucket, order(Mode::Standby, 2));
+    let mut poll_after = |operation| {
+        source.batch(vec![Operation::Demotion(operation)]);
+        bucket.upload(&source, source.end());
+        block_on(takeover.poll(&order, Some(&backup), &|| Duration::ZERO, &mut drop))
+            .map_err(|error| error.reason())
+    };
+    assert_eq!(poll_after(DemotionOperation::Prepare(order.new_cluster)), Err("BackupUnavailable"));
+    assert_eq!(poll_after(DemotionOperation::Commit(order.new_cluster)), Ok(Readiness::Ready));
+    assert!(takeover.status().warnings[0].contains("backup of the new log"));
 }

@@ -142,8 +142,16 @@ impl World<'_> {
         let log = origin.restored(&sink, order.new_cluster);
         assert_eq!(log.last().demotions.current, None, "the restored log is not writable");
 
+        // A user who has resumed a log has given up its successor at the other site.
+        let is_dismissed = |id: ClusterId| {
+            let mut here = self.clusters.iter().filter(|cluster| cluster.site == from);
+            here.clone().all(|own| own.id() != id)
+                && here.any(|own| own.log.last().demotions.dismissed.contains(&id))
+        };
         let is_owed = |promise: &&Promise| {
-            promise.site == from && (order.mode != Mode::Force || promise.cluster == source)
+            promise.site == from
+                && !is_dismissed(promise.cluster)
+                && (order.mode != Mode::Force || promise.cluster == source)
         };
         let lost = self.promises.iter().filter(is_owed).find(|promise| !log.contains(&promise.position));
         assert!(order.is_confirmed || lost.is_none(), "the restore lacks {lost:?}");
