@@ -190,7 +190,10 @@ pub(crate) async fn run(command: Command) -> anyhow::Result<()> {
 async fn resume(named: Option<ClusterId>, options: &Options) -> anyhow::Result<()> {
     let (status, last_index) = options.read().await?;
     let markers = status.backup.and_then(|backup| backup.archive).map(|archive| archive.successors);
-    let markers = markers.into_iter().flatten().map(|marker| wire::Demotion {
+    let mut markers = markers.unwrap_or_default();
+    // The log remembers only the newest dismissals, and forged markers must not displace that of a real one.
+    markers.sort_by_key(|marker| marker.kind != "Unreadable");
+    let markers = markers.into_iter().map(|marker| wire::Demotion {
         successor: marker.cluster_id,
         index: marker.index,
         ..wire::Demotion::default()

@@ -118,9 +118,15 @@ async fn restore_archive(repository: Repository, options: &RestoreOptions) -> an
     // Neither mode waits, so it needs no clock.
     takeover.poll(&order, Some(&repository), &|| Duration::ZERO, &mut report).await?;
     let status = takeover.status();
-    let (completion, sink) = takeover.complete()?;
-    let member = sink.finish(&completion.state, &options.name)?;
-    storage::install_draft(&options.to)?;
+    let install = || {
+        let (completion, sink) = takeover.complete()?;
+        let member = sink.finish(&completion.state, &options.name)?;
+        storage::install_draft(&options.to)?;
+        anyhow::Ok((completion, member))
+    };
+    let marked = "no log was created, but the marker may stop the old one: retry, or run `synod demotion resume` there";
+    let (completion, member) =
+        install().map_err(|error| if options.take_over { error.context(marked) } else { error })?;
     Ok(RestoreReport {
         source_cluster_id: status.source.map(|source| source.cluster.to_string()).unwrap_or_default(),
         first_index: completion.source.trimming.base.index.next().0,
