@@ -182,12 +182,26 @@ fn has_newer_own_archive(view: &View<'_>, source: &RestoreSource) -> bool {
         .any(|archive| !(is_namesake && is_of_source(archive)))
 }
 
+/// Waits for a user before a standby restores a log of its own, if its source has continued as well.
+fn guard_standby(view: &View<'_>, source: &RestoreSource) -> Option<Decision> {
+    let archives = view.observed.archives.source.as_ref().filter(|_| source.standby)?.as_ref().ok()?;
+    let why = format!(
+        "{} has the archive of an earlier log of this name, but that has not taken over from all of the log {} in {}. To \
+         restore the earlier log, set spec.restoreFrom to {{}}. To follow the source as a standby, run {}",
+        view.competing_directory()?,
+        archives.iter().rfind(|archive| !archive.is_superseded)?.cluster,
+        source.location,
+        view.ignore_archive_command()
+    );
+    Some(wait(view, BlockerKind::ArchiveExists, why))
+}
+
 /// Records the restore once its source is known to exist. From then on, `ifEmpty` has no effect.
 fn begin(view: &View<'_>, source: &RestoreSource, member: MemberId) -> Decision {
     let cluster = ClusterId(view.observed.fresh_id.into_bytes());
     let record = |own_archive| act(view, Step::RecordRestore { cluster, member, own_archive });
     if has_newer_own_archive(view, source) && !mutant!(StaleSourceRestored) {
-        return record(true);
+        return guard_standby(view, source).unwrap_or_else(|| record(true));
     }
     let (at, earlier) = (&source.location, view.observed.status.restore.as_ref());
     match (&view.observed.archives.source, source.if_empty) {

@@ -95,6 +95,17 @@ fn own_archive_wins_unless_it_is_superseded_or_ignored() {
     }
 }
 
+/// A promotion was undone, and the standby is created again under its old name.
+#[test]
+fn standby_restores_its_own_archive_only_if_its_source_has_ended() {
+    for (is_superseded, blocker) in [(false, Some(BlockerKind::ArchiveExists)), (true, None)] {
+        let mut f = empty_with(json!({ "name": "ancestor", "standby": true }));
+        (f.observed.archives.own, f.observed.archives.source) =
+            (Some(one_archive()), Some(listing(is_superseded)));
+        assert_eq!(f.blocker(), blocker);
+    }
+}
+
 #[test]
 fn superseded_archive_still_prevents_an_empty_log() {
     for from in [Value::Null, json!({ "name": "typo", "ifEmpty": "Create" })] {

@@ -30,9 +30,11 @@ impl Promote {
         let mut object = cluster.object()?;
         if object["spec"]["restoreFrom"].is_object() && !has_log(&object) {
             object = cluster.watch(|object| {
+                // A standby that replaces one which was lost after the commit finds its source superseded.
+                let restore = &object["status"]["restore"];
                 has_log(object)
-                    || ["Following", "WaitingForSource"]
-                        .contains(&text(&object["status"]["restore"]["phase"]))
+                    || restore["reason"] == "Superseded" && restore["sourceClusterId"].is_string()
+                    || ["Following", "WaitingForSource"].contains(&text(&restore["phase"]))
             })?;
         }
         let successor = text(&object["status"]["restore"]["newClusterId"]);
@@ -46,6 +48,11 @@ impl Promote {
         let source = self.find_source(&object);
         if !has_log(&object) {
             eprint!("{}", describe_risks(&object, source.as_ref().map(|source| &source.cluster)));
+            if object["status"]["restore"]["reason"] == "Superseded" {
+                eprintln!(
+                    "warning: the source has handed over to another log. If that one exists, it is not stopped, and {name} lacks its entries"
+                );
+            }
             if !self.force {
                 return reject(format!(
                     "nothing is changed. To take over: {} --force",

@@ -6,7 +6,7 @@ use serde_json::{Map, Value, json};
 
 use super::member::Member;
 use super::{in_place, reject, spec};
-use crate::model::names::{ClusterId, LABEL_CLUSTER};
+use crate::model::names::{ANNOTATION_IGNORE_ARCHIVE, ClusterId, LABEL_CLUSTER};
 use crate::plugin::{Cluster, ClusterArgs, PluginError};
 
 /// The fields of a spec through which a copy would act as, or be taken for, the original.
@@ -32,7 +32,7 @@ pub(in crate::plugin) struct Restore {
     force: bool,
 
     /// Restore this log, of those that `kubectl synod archives` lists
-    #[arg(long, value_name = "UUID", conflicts_with = "standby", value_parser = parse_cluster_id)]
+    #[arg(long, value_name = "UUID", value_parser = parse_cluster_id)]
     cluster_id: Option<ClusterId>,
 
     /// Restore this branch of an archive that has forked
@@ -97,6 +97,10 @@ impl Restore {
             eprintln!("warning: the newest entries of {} may not be archived: {error}", source.name);
         }
         source.kubectl.create(&manifest)?;
+        if manifest["spec"]["backup"].is_object() {
+            // The user has just named the source, so the archive of an earlier log with the copy's name must not replace it.
+            copy.annotate(ANNOTATION_IGNORE_ARCHIVE, super::text(&copy.object()?["metadata"]["uid"]))?;
+        }
         copy.watch_restore(self.args.output)
     }
 
