@@ -263,7 +263,7 @@ fn proceed(view: &View<'_>, order: &RestoreStatus, request: RestoreRequest) -> D
             let source = state.source.map_or_else(|| "SOURCE-ID".to_owned(), |id| id.to_string());
             let why = format!(
                 "the source of {at} may still run: the log is created when it has been silent for three minutes. To take \
-                 over at once, and lose what it has not archived, run {}",
+                 over at once, and lose what it has not archived, run {}. Never do that in a drill: it can stop the source",
                 view.annotate_command(ANNOTATION_FORCE_TAKEOVER, &format!("{}/{source}", request.cluster))
             );
             wait(view, BlockerKind::SourceRunning, why)
