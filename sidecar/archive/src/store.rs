@@ -210,7 +210,6 @@ impl Archive {
         while let Some(object) = listing.try_next().await.map_err(|error| self.repository.explain(&error))? {
             let Some(name) = object.location.as_ref().strip_prefix(&root).and_then(Name::parse) else {
                 foreign::warn(object.location.as_ref());
-                crate::foreign::warn(object.location.as_ref());
                 continue;
             };
             if mutant!(ListingAssumedSorted) && catalog.objects.keys().next_back() > Some(&name) {
