@@ -146,8 +146,11 @@ fn force_does_not_confirm_a_target() {
 fn own_archive_can_be_ignored_after_its_restore_has_begun() {
     let mut s = with_archive(standby_source(), OTHER, 30);
     s.members.backups.archives.insert(OWN.into(), [(SUCCESSOR, 5), (ClusterId([9; 16]), 6)].into());
+    // Beside the archive of a source that has continued, the restore would not begin.
+    let source = s.members.backups.archives.remove(OTHER).unwrap();
     s.settle();
     s.assert_message("Stalled", "replace all of spec.restoreFrom by {clusterId: ...}");
+    s.members.backups.archives.insert(OTHER.into(), source);
     run_advised_annotation(&mut s);
     assert_eq!(restore_field(&following(s), "source"), OTHER);
 }
