@@ -120,7 +120,7 @@ impl Node {
                 self.serve_or_enqueue(now, from, CatchUpRequest::Snapshot(request))
             }
             Message::SnapshotChunk(chunk) => self.handle_snapshot_chunk(now, from, chunk),
-            Message::Diverged(diverged) => self.handle_diverged(diverged),
+            Message::Diverged(diverged) => self.handle_diverged(from, diverged),
             Message::Forward(forward) => self.handle_forward(from, forward),
             Message::ForwardReply(reply) => {
                 self.appends.handle_forward_reply(&mut self.shared, reply, self.election.leader);

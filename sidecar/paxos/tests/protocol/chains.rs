@@ -2,12 +2,13 @@
 //! agreeing quorum; reliability.md, fault 57.
 
 use super::append;
-use crate::common::lab::Lab;
+use crate::common::lab::{Lab, inject};
 use std::time::Duration;
 
 use synod_log::state_machine::SystemState;
+use synod_paxos::messages::{ChainPoint, Diverged};
 use synod_paxos::status::{MemberState, Role};
-use synod_paxos::{Consistency, Input, Message, Output, RequestId};
+use synod_paxos::{Consistency, Input, MemberId, Message, Output, RequestId};
 
 /// Bootstrap members that compare chains every four slots. The members in `differing` have a state that does not match
 /// the log.
@@ -69,6 +70,19 @@ fn all_members_halt_without_an_agreeing_quorum() {
     }
     lab.input(1, append(99, None, "refused"));
     assert!(lab.member(1).writes.is_empty());
+}
+
+#[test]
+fn only_the_leaders_report_of_a_divergence_stops_a_member() {
+    for agreed in [Vec::new(), vec![MemberId(1), MemberId(3)]] {
+        let mut lab = lab(3, &[]);
+        let state = lab.member(2).node.system().unwrap();
+        let at = ChainPoint { slot: state.applied, chain: state.chain.head ^ 1 };
+        for (from, stays_active) in [(3, true), (9, true), (1, false)] {
+            inject(&mut lab, from, 2, Diverged { at, agreed: agreed.clone(), history: Vec::new() });
+            assert_eq!(lab.status(2).state == MemberState::Active, stays_active, "from {from}, {agreed:?}");
+        }
+    }
 }
 
 #[test]

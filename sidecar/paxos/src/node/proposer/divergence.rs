@@ -126,7 +126,11 @@ impl Node {
 
     /// Handles the leader's report of a difference. Each member checks its own chain and the quorum that
     /// disagrees with it.
-    pub(crate) fn handle_diverged(&mut self, Diverged { at, agreed, history }: Diverged) {
+    pub(crate) fn handle_diverged(&mut self, from: MemberId, Diverged { at, agreed, history }: Diverged) {
+        // A replaced or removed leader may be the only one that differs. The current one compares the chains again.
+        if self.election.leader.is_none_or(|leader| leader.member != from) {
+            return;
+        }
         let Some(own) = self.chain_at(at.slot) else { return };
         let agreed: BTreeSet<MemberId> = agreed.into_iter().collect();
         if agreed.is_empty() {
