@@ -6,14 +6,16 @@ use crate::crd::{AppNetworkPolicy, ClientService, Tracing};
 use crate::model::names::{PORT_ADMIN, PORT_CLIENT, PORT_HEALTH, PORT_PEER};
 use crate::validate::Desired;
 
-use super::{Kind, Object, access, backup, metadata, provisioned_ordinal_count, selector, tcp_ports};
+use super::{Kind, Object, access, backup, metadata, selector, tcp_ports};
 
-/// The addresses of all ordinals that may exist soon, one per line, the access file and the backup file. The members reread
+/// The addresses of the pods that are expected, one per line, the access file and the backup file. The members reread
 /// all of them.
 pub(super) fn config_map(desired: &Desired, size: u32) -> Object {
     let name = desired.name.config_map();
-    let hosts = (0..provisioned_ordinal_count(desired, size))
-        .map(|o| format!("{}:{PORT_PEER}\n", desired.name.host(o)));
+    // Each other name would cost DNS queries for ever. A member whose file lacks a new pod learns of it when that pod dials.
+    let is_standby = desired.restore.as_ref().is_some_and(|source| source.standby);
+    let count = if is_standby { size } else { size.max(desired.replicas) };
+    let hosts = (0..count).map(|o| format!("{}:{PORT_PEER}\n", desired.name.host(o)));
     let mut value = json!({
         "apiVersion": "v1",
         "kind": "ConfigMap",

@@ -25,7 +25,7 @@ use synod_proto::peer::v1::{Greeting, PeerFrame, peer_frame::Frame};
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::runtime::Handle;
 use tokio::sync::broadcast::error::RecvError;
-use tokio::sync::oneshot;
+use tokio::sync::{broadcast, oneshot, watch};
 use tokio::task::JoinHandle;
 use tonic::codegen::http::Uri;
 use tonic::transport::{Channel, Endpoint};
@@ -34,17 +34,19 @@ use tracing::Instrument;
 
 const MIN_BACKOFF: Duration = Duration::from_millis(50);
 const MAX_BACKOFF: Duration = Duration::from_secs(2);
-/// Pause before the next attempt at an address that led to this member itself, or to one
-/// that is already connected.
-const REDUNDANT_BACKOFF: Duration = Duration::from_secs(10);
+/// Pauses at an address that led to this member itself, or to one that is already connected. A stale DNS record is soon
+/// corrected; later attempts would only cost queries and handshakes.
+const MIN_REDUNDANT_BACKOFF: Duration = Duration::from_secs(10);
+const MAX_REDUNDANT_BACKOFF: Duration = Duration::from_mins(10);
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(1);
 /// A connection on which nothing arrived for an election timeout is dialled again, without waiting for TCP's
 /// own retransmission (docs: operator-rules.md, "Network").
-const PING_INTERVAL: Duration = Duration::from_millis(500);
-const PING_TIMEOUT: Duration = Duration::from_secs(1);
+const CONTROL_KEEP_ALIVE: KeepAlive =
+    KeepAlive { interval: Duration::from_millis(500), timeout: Duration::from_secs(1) };
 /// The same for a connection that carries values, where a ping may queue behind data on a slow link. The control
 /// stream's connection detects that the peer is gone.
-pub(super) const BULK_PING_TIMEOUT: Duration = Duration::from_secs(30);
+pub(super) const BULK_KEEP_ALIVE: KeepAlive =
+    KeepAlive { interval: Duration::from_secs(10), timeout: Duration::from_secs(30) };
 /// Interval between checks of the list of peers.
 const PEER_LIST_INTERVAL: Duration = Duration::from_secs(1);
 /// Number of different reasons that are logged while a peer is unreachable.
@@ -55,6 +57,13 @@ const MAX_LEARNED_ADDRESSES: usize = 64;
 const LEARNED_ADDRESS_TTL: Duration = Duration::from_secs(60);
 
 static NEXT_LINK: AtomicU64 = AtomicU64::new(1);
+
+/// The HTTP/2 pings of an idle connection.
+#[derive(Clone, Copy)]
+pub(super) struct KeepAlive {
+    interval: Duration,
+    timeout: Duration,
+}
 
 /// Reasons why a connection could not be made, or ended.
 #[derive(Debug, thiserror::Error)]
@@ -93,19 +102,19 @@ pub struct Dialer {
     context: Context,
     source: PeerSource,
     runtime: Handle,
+    listed: watch::Sender<HashSet<String>>,
     tasks: HashMap<String, JoinHandle<()>>,
 }
 
 impl Dialer {
     /// A dialler for the addresses of `source`, whose connections run on `runtime`.
     pub fn new(context: Context, source: PeerSource, runtime: Handle) -> Dialer {
-        Dialer { context, source, runtime, tasks: HashMap::new() }
+        Dialer { context, source, runtime, listed: watch::Sender::default(), tasks: HashMap::new() }
     }
 
     /// Runs until it is dropped or the process stops.
     pub async fn run(mut self) {
         let mut contacts = self.context.contacts.subscribe();
-        let mut listed = HashSet::new();
         let mut ticker = tokio::time::interval(PEER_LIST_INTERVAL);
         let shared = self.context.shared.clone();
         loop {
@@ -114,24 +123,17 @@ impl Dialer {
                 _ = ticker.tick() => {
                     if let Some(addresses) = self.source.changed() {
                         tracing::info!(count = addresses.len(), "the list of peers was read");
-                        listed = addresses;
+                        self.listed.send_replace(addresses);
                     }
-                    self.tasks.retain(|address, task| {
-                        let keep = !task.is_finished();
-                        if !keep && listed.contains(address) {
-                            tracing::error!(address, "a dialling task ended; it is started again");
-                        }
-                        keep
-                    });
-                    for address in &listed {
-                        self.start(address, None);
-                    }
+                    self.tasks.retain(|_, task| !task.is_finished());
+                    let listed = self.listed.borrow().clone();
+                    listed.iter().for_each(|address| self.start(address));
                 }
                 contact = contacts.recv() => match contact {
                     Ok(contact) if !self.context.linked.lock().contains_key(&contact.member) => {
                         for address in &contact.addresses {
-                            if self.tasks.len() < listed.len() + MAX_LEARNED_ADDRESSES {
-                                self.start(address, Some(LEARNED_ADDRESS_TTL));
+                            if self.tasks.len() < self.listed.borrow().len() + MAX_LEARNED_ADDRESSES {
+                                self.start(address);
                             }
                         }
                     }
@@ -142,11 +144,10 @@ impl Dialer {
         }
     }
 
-    fn start(&mut self, address: &str, timeout: Option<Duration>) {
-        if !self.tasks.contains_key(address) {
-            let task = self
-                .runtime
-                .spawn(dial_loop(self.context.clone(), address.to_owned(), timeout).in_current_span());
+    fn start(&mut self, address: &str) {
+        if self.tasks.get(address).is_none_or(JoinHandle::is_finished) {
+            let dialling = dial_loop(self.context.clone(), address.to_owned(), self.listed.subscribe());
+            let task = self.runtime.spawn(dialling.in_current_span());
             self.tasks.insert(address.to_owned(), task);
         }
     }
@@ -158,15 +159,23 @@ impl Drop for Dialer {
     }
 }
 
-/// Dials an address repeatedly; gives up after `timeout` without success.
-async fn dial_loop(context: Context, address: String, timeout: Option<Duration>) {
+/// Dials an address until it is removed from the list; one that was never listed, until it has failed for a while. An
+/// established connection stays in either case, and a peer at a forgotten address makes itself known again.
+async fn dial_loop(context: Context, address: String, list: watch::Receiver<HashSet<String>>) {
     let mut contacts = context.contacts.subscribe();
     let mut backoff = Backoff::new(MIN_BACKOFF, MAX_BACKOFF);
+    let mut redundant_backoff = Backoff::new(MIN_REDUNDANT_BACKOFF, MAX_REDUNDANT_BACKOFF);
     let mut logged = HashSet::new();
-    let mut reached = Instant::now();
+    let (mut reached, mut was_listed) = (Instant::now(), false);
     loop {
-        let began = Instant::now();
-        let ended = connect(&context, &address, timeout.is_none()).await;
+        let is_listed = list.borrow().contains(&address);
+        if !is_listed && (was_listed || reached.elapsed() > LEARNED_ADDRESS_TTL) {
+            return tracing::info!(address, "an address that is not on the list is no longer dialled");
+        }
+        was_listed = is_listed;
+        let (began, mut unlinked) = (Instant::now(), context.unlinked.subscribe());
+        let ended = connect(&context, &address, is_listed).await;
+        let is_spare = matches!(ended, Err(DialError::AlreadyLinked));
         let wait = match ended {
             Ok(()) => {
                 reached = Instant::now();
@@ -176,11 +185,7 @@ async fn dial_loop(context: Context, address: String, timeout: Option<Duration>)
                 }
                 backoff.next_delay()
             }
-            Err(DialError::Own) => REDUNDANT_BACKOFF,
-            Err(DialError::AlreadyLinked) => {
-                reached = Instant::now();
-                REDUNDANT_BACKOFF
-            }
+            Err(DialError::Own | DialError::AlreadyLinked) => redundant_backoff.next_delay(),
             Err(DialError::Rpc(status)) if status.code() == Code::AlreadyExists => {
                 context.shared.note_duplicate(status.message());
                 backoff.next_delay()
@@ -195,27 +200,29 @@ async fn dial_loop(context: Context, address: String, timeout: Option<Duration>)
                 backoff.next_delay()
             }
         };
-        // The address did not work or was not needed; a peer there will make itself known again.
-        if timeout.is_some_and(|timeout| reached.elapsed() > timeout) {
-            return;
-        }
-        let wait = with_jitter(wait);
-        let wake = tokio::time::sleep(wait);
-        tokio::pin!(wake);
-        loop {
-            tokio::select! {
-                () = &mut wake => break,
-                contact = contacts.recv() => match contact {
-                    Ok(Contact { member, addresses })
-                        if addresses.contains(&address) && !context.linked.lock().contains_key(&member) =>
-                    {
-                        backoff.reset();
-                        break;
-                    }
-                    Ok(_) | Err(RecvError::Lagged(_)) => {}
-                    Err(RecvError::Closed) => return,
-                },
+        tokio::select! {
+            () = tokio::time::sleep(with_jitter(wait)) => {}
+            _ = unlinked.changed(), if is_spare => redundant_backoff.reset(),
+            () = wait_for_contact(&context, &mut contacts, &address) => {
+                backoff.reset();
+                (reached, was_listed) = (Instant::now(), false);
             }
+        }
+        if is_spare {
+            reached = Instant::now();
+        }
+    }
+}
+
+/// Resolves when a member at `address`, to which there is no connection, dials this one.
+async fn wait_for_contact(context: &Context, contacts: &mut broadcast::Receiver<Contact>, address: &str) {
+    loop {
+        // `context` has a sender, so an error only means that some contacts were missed.
+        if let Ok(Contact { member, addresses }) = contacts.recv().await
+            && addresses.iter().any(|other| other == address)
+            && !context.linked.lock().contains_key(&member)
+        {
+            return;
         }
     }
 }
@@ -230,7 +237,6 @@ fn endpoint(tls: Option<&Tls>, address: &str) -> Result<Endpoint, tonic::transpo
     // The connector below secures the connection, so tonic must not do it as well.
     let endpoint = Endpoint::from_shared(format!("http://{address}"))?
         .connect_timeout(CONNECT_TIMEOUT * 2)
-        .http2_keep_alive_interval(PING_INTERVAL)
         .keep_alive_while_idle(true)
         .initial_stream_window_size(STREAM_WINDOW)
         .initial_connection_window_size(CONNECTION_WINDOW);
@@ -251,7 +257,7 @@ pub(super) async fn connect_to(
     context: &Context,
     address: &str,
     listed: bool,
-    ping_timeout: Duration,
+    keep_alive: KeepAlive,
 ) -> Result<(Channel, Option<SocketAddr>), tonic::transport::Error> {
     let (tls, known) = (context.tls.clone(), context.known.clone());
     let reached = Arc::new(OnceLock::new());
@@ -277,7 +283,9 @@ pub(super) async fn connect_to(
             Ok::<_, io::Error>(TokioIo::new(stream))
         }
     });
-    let endpoint = endpoint(context.tls.as_ref(), address)?.keep_alive_timeout(ping_timeout);
+    let endpoint = endpoint(context.tls.as_ref(), address)?
+        .http2_keep_alive_interval(keep_alive.interval)
+        .keep_alive_timeout(keep_alive.timeout);
     let channel = endpoint.connect_with_connector(connector).await?;
     Ok((channel, reached.get().copied()))
 }
@@ -321,11 +329,11 @@ async fn open_greeted_stream(
     kind: StreamKind,
     own: &Identity,
 ) -> Result<GreetedStream, DialError> {
-    let ping_timeout = match kind {
-        StreamKind::Control => PING_TIMEOUT,
-        StreamKind::Data | StreamKind::Bulk => BULK_PING_TIMEOUT,
+    let keep_alive = match kind {
+        StreamKind::Control => CONTROL_KEEP_ALIVE,
+        StreamKind::Data | StreamKind::Bulk => BULK_KEEP_ALIVE,
     };
-    let (channel, remote) = connect_to(context, address, listed, ping_timeout).await?;
+    let (channel, remote) = connect_to(context, address, listed, keep_alive).await?;
     let mut client = PeerClient::new(channel);
     let (greeted, queued) = oneshot::channel();
     let frames = outgoing_frames(context.greeting(own), queued);
@@ -399,6 +407,7 @@ impl LinkClaim<'_> {
 impl Drop for LinkClaim<'_> {
     fn drop(&mut self) {
         self.context.linked.lock().remove(&self.member);
+        self.context.unlinked.send_replace(());
     }
 }
 
@@ -457,7 +466,7 @@ fn close_reason(end: Result<Option<Greeting>, Status>) -> String {
     }
 }
 
-async fn wait_for_identity_change(identity: &mut tokio::sync::watch::Receiver<Identity>, own: MemberId) {
+async fn wait_for_identity_change(identity: &mut watch::Receiver<Identity>, own: MemberId) {
     // The sender is gone only when the process stops, which another branch reports.
     if identity.wait_for(|identity| identity.member != own).await.is_err() {
         std::future::pending::<()>().await;

@@ -156,6 +156,8 @@ pub struct Context {
     contacts: broadcast::Sender<Contact>,
     /// Members to which this one has an outgoing connection.
     linked: Arc<Mutex<BTreeMap<MemberId, LinkedPeer>>>,
+    /// Signals that a member was removed from `linked`.
+    unlinked: watch::Sender<()>,
     /// A random id of this process.
     process: u64,
     /// Statistics of the outgoing queues.
@@ -176,6 +178,7 @@ impl Context {
             known,
             contacts,
             linked: Arc::default(),
+            unlinked: watch::Sender::default(),
             process,
             outbox: Arc::default(),
         }
@@ -213,7 +216,7 @@ impl Context {
     pub(crate) async fn channel(&self, member: MemberId) -> Result<Channel, Status> {
         let address = self.linked.lock().get(&member).map(|peer| peer.address.clone());
         let address = address.ok_or_else(|| Status::unavailable(format!("{member} is not connected")))?;
-        dial::connect_to(self, &address, false, dial::BULK_PING_TIMEOUT)
+        dial::connect_to(self, &address, false, dial::BULK_KEEP_ALIVE)
             .await
             .map(|(channel, _)| channel)
             .map_err(|error| Status::unavailable(error.to_string()))
