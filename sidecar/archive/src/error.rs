@@ -14,6 +14,9 @@ pub enum Error {
     /// The store rejects the credentials.
     #[error("the object store denies access; check the credentials: {0}")]
     Denied(String),
+    /// The store responds, but has no bucket for the location with this URL.
+    #[error("the object store has no bucket for {0}: create the bucket, or correct the URL")]
+    NoBucket(String),
     /// A setting is invalid, or names a file that cannot be used.
     #[error("{field}: {message}")]
     Config {
@@ -110,7 +113,7 @@ impl Error {
     /// The setting to correct; empty if there is none.
     pub fn field(&self) -> &'static str {
         match self {
-            Error::Store(_) | Error::NoArchive(_) | Error::OldFormat(_) => "url",
+            Error::Store(_) | Error::NoBucket(_) | Error::NoArchive(_) | Error::OldFormat(_) => "url",
             Error::Denied(_) => "credentials",
             Error::Config { field, .. } => field,
             Error::Key { .. } | Error::Unencrypted(_) => "encryption",
@@ -127,6 +130,7 @@ impl Error {
         match self {
             Error::Store(_) => "StoreUnavailable",
             Error::Denied(_) => "AccessDenied",
+            Error::NoBucket(_) => "NoSuchBucket",
             Error::Config { .. } => "InvalidConfig",
             Error::Key { .. } => "KeyUnavailable",
             Error::Damaged { .. } => "ObjectDamaged",
@@ -144,6 +148,11 @@ impl Error {
             Error::Target(_) => "TargetOutOfRange",
             Error::Local(_) => "LocalError",
         }
+    }
+
+    /// Whether the store serves no request, so that nothing is known about the archive.
+    pub(crate) fn is_outage(&self) -> bool {
+        matches!(self, Error::Store(_) | Error::Denied(_) | Error::NoBucket(_))
     }
 
     /// Whether only one object is unusable, so that another with the same content can replace it.

@@ -49,7 +49,7 @@ impl Listing {
         for successor in catalog.successors().take(MAX_MARKERS).collect::<Vec<_>>() {
             match archive.get_marker(successor).await {
                 Err(Error::Missing(_)) => {}
-                Err(error @ (Error::Store(_) | Error::Denied(_))) => return Err(error),
+                Err(error) if error.is_outage() => return Err(error),
                 marker => drop(markers.insert(successor, marker)),
             }
         }

@@ -115,6 +115,9 @@ impl Repository {
         let words = text.split(' ').map(|word| word.split_once('?').map_or(word, |(url, _)| url));
         let text = words.collect::<Vec<_>>().join(" ");
         // The library classifies the errors of single objects, but not those of listings.
+        if [": NoSuchBucket:", ": ContainerNotFound:"].iter().any(|code| text.contains(code)) {
+            return Error::NoBucket(self.label.clone());
+        }
         let is_denied = ["401 Unauthorized", "403 Forbidden"].iter().any(|status| text.contains(status));
         if is_denied { Error::Denied(text) } else { Error::Store(text) }
     }

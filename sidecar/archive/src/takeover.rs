@@ -162,9 +162,14 @@ impl<S: Sink> Takeover<S> {
     }
 
     /// Continues with new credentials or keys for the same directory.
-    pub fn reconnect(&mut self, repository: Repository) {
-        self.restore.switch_to(repository.archive(self.restore.archive().cluster()));
-        (self.repository, self.listed_at) = (repository, None);
+    ///
+    /// # Errors
+    /// That of `opened`, which counts as an outage: the source may have lost its credentials, too.
+    pub fn reconnect(&mut self, opened: Result<Repository>) -> Result<()> {
+        self.listed_at = None;
+        self.repository = opened.inspect_err(|_| self.timer = SilenceTimer::default())?;
+        self.restore.switch_to(self.repository.archive(self.restore.archive().cluster()));
+        Ok(())
     }
 
     /// See [`Restore::can_continue`].
@@ -191,15 +196,16 @@ impl<S: Sink> Takeover<S> {
 
     /// Reads what is new, and decides whether the new log may be created. Call it about once a second.
     ///
-    /// `backup` is the directory to which the new log will archive, `clock` is monotonic, and `report` is called after each
-    /// object. The order may change between two calls, except for its `new_cluster`.
+    /// `open_backup` opens the directory to which the new log will archive, and is called only when that log is about to be
+    /// created. `clock` is monotonic, and `report` is called after each object.
+    /// The order may change between two calls, except for its `new_cluster`.
     ///
     /// # Errors
     /// If the store fails, the user must choose, or the target cannot be restored. It may be called again.
     pub async fn poll(
         &mut self,
         order: &Order,
-        backup: Option<&Repository>,
+        open_backup: &dyn Fn() -> Result<Option<Repository>>,
         clock: &dyn Fn() -> Duration,
         report: &mut dyn FnMut(Progress),
     ) -> Result<Readiness> {
@@ -212,18 +218,21 @@ impl<S: Sink> Takeover<S> {
                 readiness = self.catch_up(order, true, clock, report).await?;
             }
             if readiness == Readiness::Ready {
-                self.recoveries = Some(self.leave_markers(order, backup).await?);
+                self.recoveries = Some(self.leave_markers(order, open_backup()).await?);
             }
             // A switchover can still be aborted now, and must not hand over to a log whose backup fails.
             let is_prepared = self.demotion().is_some_and(|demotion| demotion.successor == order.new_cluster);
-            if let Some(backup) = backup.filter(|_| readiness == Readiness::Following && is_prepared) {
-                backup.clusters().await.map_err(|error| Error::OwnBackup(error.to_string()))?;
+            if readiness == Readiness::Following
+                && is_prepared
+                && let Some(backup) = open_backup().map_err(own_backup_error)?
+            {
+                backup.clusters().await.map_err(own_backup_error)?;
             }
             Ok(readiness)
         };
         let polled = polled.await;
         self.listed_at.take_if(|_| polled.is_err());
-        if matches!(polled, Err(Error::Store(_) | Error::Denied(_))) && !mutant!(OutageIsSilence) {
+        if polled.as_ref().is_err_and(Error::is_outage) && !mutant!(OutageIsSilence) {
             // The source may have been cut off from the store, too, and needs time to show itself.
             self.timer = SilenceTimer::default();
         }
@@ -384,19 +393,26 @@ impl<S: Sink> Takeover<S> {
         }
     }
 
+    /// Fails if the new log must wait for its backup to work, and warns otherwise.
+    fn handle_backup_failure(&mut self, mode: Mode, error: Error) -> Result<()> {
+        match mode {
+            // The source has stopped, or is lost. Appends must not wait for another store.
+            Mode::Standby | Mode::Force => self.warnings.push(format!(
+                "the backup of the new log does not work, and earlier logs in its directory were not seen: {error}"
+            )),
+            Mode::Copy | Mode::Takeover => return Err(own_backup_error(error)),
+        }
+        Ok(())
+    }
+
     /// Marks the source, and the earlier logs in the directory `backup`. Returns the highest recovery count of them all.
-    async fn leave_markers(&mut self, order: &Order, backup: Option<&Repository>) -> Result<u32> {
+    async fn leave_markers(&mut self, order: &Order, backup: Result<Option<Repository>>) -> Result<u32> {
+        let backup = backup.or_else(|error| self.handle_backup_failure(order.mode, error).map(|()| None))?;
+        let backup = backup.as_ref();
         let is_local = backup.is_some_and(|backup| backup.is_same_directory(&self.repository));
         let mut elsewhere = Directory::default();
         if let Some(backup) = backup.filter(|_| !is_local) {
-            match (elsewhere.refresh(backup).await, order.mode) {
-                (Ok(()), _) => {}
-                // The source has stopped, or is lost. Appends must not wait for another store.
-                (Err(error), Mode::Standby | Mode::Force) => self.warnings.push(format!(
-                    "the backup of the new log does not work, and earlier logs in its directory were not seen: {error}"
-                )),
-                (Err(error), Mode::Copy | Mode::Takeover) => return Err(Error::OwnBackup(error.to_string())),
-            }
+            elsewhere.refresh(backup).await.or_else(|error| self.handle_backup_failure(order.mode, error))?;
             elsewhere.forget(order.new_cluster);
         }
         let recoveries = self.directory.highest_recovery_count().max(elsewhere.highest_recovery_count());
@@ -449,6 +465,10 @@ impl<S: Sink> Takeover<S> {
     pub fn complete(self) -> Result<(Completion, S)> {
         self.restore.complete(self.recoveries.ok_or_else(|| Error::local("the restore is not ready"))?)
     }
+}
+
+fn own_backup_error(error: Error) -> Error {
+    Error::OwnBackup(error.to_string())
 }
 
 /// Writes a marker. Returns a warning if the store can be read but rejects it: read access must be enough to recover.

@@ -116,7 +116,7 @@ async fn restore_archive(repository: Repository, options: &RestoreOptions) -> an
         bar.set_position(progress.bytes_done);
     };
     // Neither mode waits, so it needs no clock.
-    takeover.poll(&order, Some(&repository), &|| Duration::ZERO, &mut report).await?;
+    takeover.poll(&order, &|| Ok(Some(repository.clone())), &|| Duration::ZERO, &mut report).await?;
     let status = takeover.status();
     let install = || {
         let (completion, sink) = takeover.complete()?;

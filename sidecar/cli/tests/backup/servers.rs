@@ -122,7 +122,7 @@ async fn back_up_and_restore(server: &Server, wrong_secret: Option<&str>) {
     assert!(is_stopped());
     assert!(
         run_failing(&[&["backup", "list", "s3://no-such-bucket"], &access[..]].concat())
-            .contains("object store")
+            .contains("create the bucket")
     );
     assert_eq!(run_json(&[&["backup", "verify", url], &access[..]].concat())["replayed_index"], last);
     let restored = restore(url, &access).await;

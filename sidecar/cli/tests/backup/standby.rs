@@ -175,3 +175,20 @@ async fn a_resumable_draft_is_kept_only_until_the_member_has_a_log() {
     cluster.form().await;
     until("the draft is removed", || async { (!draft(member).exists()).then_some(()).ok_or(()) }).await;
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn missing_credentials_of_its_own_backup_block_neither_a_standby_nor_its_promotion() {
+    let bucket = tempfile::tempdir().unwrap();
+    let source = start(1, &settings(text(bucket.path()))).await;
+    append_numbers(&source.members[0].client(), 3).await;
+    flush(&source.members[0]).await;
+    let broken = json!({"location": {"url": "s3://own", "credentialsDir": bucket.path().join("missing")}});
+    let target = Cluster::start_with(1, |member| prepare(member, &broken)).await;
+    let (standby, mut order) = (&target.members[0], request(text(bucket.path()), RestoreMode::Standby));
+    backup_until(standby, "the backup file is loaded", |_| true).await;
+    reach(standby, &order, RestorePhase::Following, 3).await;
+    order.set_mode(RestoreMode::Force);
+    order.source_cluster_id = source.cluster_id.as_bytes().to_vec().into();
+    let warnings = reach(standby, &order, RestorePhase::Done, 0).await.warnings;
+    assert!(warnings.concat().contains("backup of the new log does not work"), "{warnings:?}");
+}

@@ -24,7 +24,7 @@ fn serve(page: &'static str) -> (String, mpsc::Receiver<String>) {
                 drop(uploads.send(head));
                 ("403 Forbidden", "")
             } else if head.contains("list-type=") || head.contains("comp=list") {
-                ("200 OK", page)
+                (if page.starts_with("<Error>") { "404 Not Found" } else { "200 OK" }, page)
             } else {
                 ("404 Not Found", "")
             };
@@ -53,6 +53,8 @@ fn only_a_complete_listing_means_that_there_is_no_archive() {
     fs::write(secrets.path().join("AZURE_STORAGE_ACCOUNT_KEY"), "c2VjcmV0").unwrap();
     for (url, page, message) in [
         ("s3://b/p", EMPTY, "no archive"),
+        ("s3://b/p", "<Error><Code>NoSuchBucket</Code></Error>", "has no bucket for s3://b/p"),
+        ("az://b/p", "<Error><Code>ContainerNotFound</Code></Error>", "has no bucket for az://b/p"),
         ("s3://b/p", "<html><body>It works</body></html>", "not a complete listing"),
         ("s3://b/p", "<ListBucketResult><IsTruncated>true</IsTruncated></ListBucketResult>", "is truncated"),
         ("az://b/p", "<EnumerationResults><Blobs/><NextMarker/></EnumerationResults>", "no archive"),

@@ -24,7 +24,7 @@ impl Attempt {
     fn poll(&mut self) -> Result<Readiness> {
         self.now += POLL_INTERVAL;
         let (backup, now) = (self.takeover.repository().clone(), self.now);
-        block_on(self.takeover.poll(&self.order, Some(&backup), &|| now, &mut drop))
+        block_on(self.takeover.poll(&self.order, &|| Ok(Some(backup.clone())), &|| now, &mut drop))
     }
 
     /// Returns for how long it had to wait.
@@ -265,7 +265,7 @@ fn the_recovery_of_a_replaced_log_reports_its_successor() {
 fn a_resumed_log_is_the_newest_again() {
     let (mut source, bucket) = archived(Keys::default());
     let mut elsewhere = Attempt::new(&bucket, forced(&source, 2));
-    block_on(elsewhere.takeover.poll(&elsewhere.order, None, &|| Duration::ZERO, &mut drop)).unwrap();
+    block_on(elsewhere.takeover.poll(&elsewhere.order, &|| Ok(None), &|| Duration::ZERO, &mut drop)).unwrap();
     bucket.store.write(&bucket.path(Name::Successor(ClusterId([3; 16]))), Some("junk".into()));
     assert_eq!(lineages(&bucket), [Lineage::Superseded]);
     for (id, lineage) in [(2, Lineage::Conflicting), (3, Lineage::Newest)] {
@@ -301,10 +301,22 @@ fn a_failing_backup_of_the_standby_blocks_a_switchover_only_before_the_commit() 
     let mut poll_after = |operation| {
         source.batch(vec![Operation::Demotion(operation)]);
         bucket.upload(&source, source.end());
-        block_on(takeover.poll(&order, Some(&backup), &|| Duration::ZERO, &mut drop))
+        block_on(takeover.poll(&order, &|| Ok(Some(backup.clone())), &|| Duration::ZERO, &mut drop))
             .map_err(|error| error.reason())
     };
     assert_eq!(poll_after(DemotionOperation::Prepare(order.new_cluster)), Err("BackupUnavailable"));
     assert_eq!(poll_after(DemotionOperation::Commit(order.new_cluster)), Ok(Readiness::Ready));
     assert!(takeover.status().warnings[0].contains("backup of the new log"));
+}
+
+#[test]
+fn a_source_that_cannot_be_opened_restarts_the_wait_for_its_silence() {
+    let (_, bucket) = archived(Keys::default());
+    let mut attempt = Attempt::new(&bucket, order(Mode::Takeover, 2));
+    while attempt.now < SOURCE_TIMEOUT {
+        assert_eq!(attempt.poll(), Ok(Readiness::WaitingForSource));
+    }
+    attempt.takeover.reconnect(Err(Error::config("credentials", "missing"))).unwrap_err();
+    attempt.takeover.reconnect(Ok(bucket.archive.repository().clone())).unwrap();
+    assert!(attempt.wait().unwrap() >= SOURCE_TIMEOUT);
 }

@@ -260,16 +260,20 @@ impl Inner {
                 current.insert(Attempt { takeover: Takeover::new(repository, sink), started: Instant::now() })
             }
         };
-        if order.location.has_changed(takeover.repository()) {
-            takeover.reconnect(order.location.open()?);
-        }
         let mut report = |progress| {
             *has_downloaded = true;
             self.update(order, |status| status.takeover.progress = progress);
         };
         let config = self.state.config.borrow().clone();
-        let (backup, polled_at) = (config.map(|config| config.location.open()).transpose()?, Instant::now());
-        let polled = takeover.poll(&order.details, backup.as_ref(), &|| started.elapsed(), &mut report).await;
+        let open_backup = || config.as_ref().map(|config| config.location.open()).transpose();
+        let polled_at = Instant::now();
+        let poll = async {
+            if order.location.has_changed(takeover.repository()) {
+                takeover.reconnect(order.location.open())?;
+            }
+            takeover.poll(&order.details, &open_backup, &|| started.elapsed(), &mut report).await
+        };
+        let polled = poll.await;
         let reported = takeover.status();
         self.update(order, |status| {
             for warning in reported.warnings.iter().filter(|new| !status.takeover.warnings.contains(new)) {

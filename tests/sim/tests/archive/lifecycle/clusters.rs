@@ -44,7 +44,9 @@ impl Cluster {
         if log.last().demotions.current.is_none() && random.chance(self.load) {
             match random.below(3) {
                 // A slot without entries, as workers take them.
-                0 => log.batch(vec![Operation::ForgetCheckpoint(Index(random.below(1 << 40)))]),
+                0 => log.batch(vec![Operation::Checkpoint(synod_log::value::CheckpointOperation::Delete {
+                    name: random.below(1 << 40).to_string(),
+                })]),
                 _ => log.append(&[1, 1], "entry"),
             };
             self.unpromised = Some(Position::of(log.last()));
@@ -212,7 +214,8 @@ impl World<'_> {
         let mut takeover =
             synod_archive::Takeover::new(own.archive.repository().clone(), MemorySink::default());
         let order = Order { source: Some(id), ..Order::new(Mode::Force, stranger) };
-        block_on(takeover.poll(&order, Some(own.archive.repository()), &|| TICK, &mut drop)).unwrap();
+        block_on(takeover.poll(&order, &|| Ok(Some(own.archive.repository().clone())), &|| TICK, &mut drop))
+            .unwrap();
         let name = Name::Successor(stranger);
         self.store
             .write(&format!("{}/{id}/{name}", SITES[*site]).into(), Some(own.store.read(&own.path(name))));

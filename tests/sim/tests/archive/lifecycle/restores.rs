@@ -104,7 +104,12 @@ impl World<'_> {
     pub(super) fn run_restorer(&mut self, mut restorer: Restorer) {
         let (backup, now) = (self.repository(&restorer.link.store, restorer.to), TICK * self.tick as u32);
         restorer.connected.extend((self.tick >= restorer.link.down_until).then_some(self.tick));
-        match block_on(restorer.takeover.poll(&restorer.order, Some(&backup), &|| now, &mut drop)) {
+        match block_on(restorer.takeover.poll(
+            &restorer.order,
+            &|| Ok(Some(backup.clone())),
+            &|| now,
+            &mut drop,
+        )) {
             Ok(Readiness::Ready) => return self.complete(restorer),
             Ok(_) | Err(Error::Store(_)) => {}
             Err(error @ (Error::Conflict(_) | Error::Damaged { .. } | Error::Local(_))) => panic!("{error}"),
