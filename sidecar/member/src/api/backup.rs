@@ -1,6 +1,7 @@
 //! The gRPC services for backup, restore and export.
 
 use super::admin::{Access, AccessInterceptor, parse_cluster_id};
+use super::audited::Audited;
 use super::grpc::{WithErrorDetails, split_request};
 use super::{demotion, failure};
 use crate::maintenance::backup::{
@@ -11,6 +12,8 @@ use crate::net::access::Permission;
 use bytes::Bytes;
 use futures::stream::BoxStream;
 use futures::{StreamExt, stream};
+use parking_lot::Mutex;
+use std::collections::HashMap;
 use std::sync::Arc;
 use std::time::Duration;
 use synod_archive::{Error, Lineage, Location, Mode, Order, Source, Summary, Target};
@@ -170,8 +173,8 @@ impl BackupService {
     pub(crate) fn server(
         &self,
         access: Access,
-    ) -> InterceptedService<BackupServer<BackupService>, AccessInterceptor> {
-        let server = BackupServer::new(self.clone()).max_decoding_message_size(MAX_REQUEST_BYTES);
+    ) -> InterceptedService<BackupServer<Audited<BackupService>>, AccessInterceptor> {
+        let server = BackupServer::new(Audited(self.clone())).max_decoding_message_size(MAX_REQUEST_BYTES);
         InterceptedService::new(server, AccessInterceptor(access))
     }
 }
@@ -267,30 +270,46 @@ impl backup_server::Backup for BackupService {
 pub(crate) struct ExportService {
     checkpoints: Checkpoints,
     permits: Arc<Semaphore>,
+    /// One permit for each grant with a request, so that its stalled streams cannot hold all of the others.
+    grant_permits: Mutex<HashMap<String, Arc<Semaphore>>>,
 }
 
 impl ExportService {
     /// The service, for a router.
     pub(crate) fn server(checkpoints: Checkpoints) -> WithErrorDetails<ExportServer<ExportService>> {
         let shared = checkpoints.shared().clone();
-        let service = ExportService { checkpoints, permits: Arc::new(Semaphore::new(MAX_EXPORTS)) };
+        let service = ExportService {
+            checkpoints,
+            permits: Arc::new(Semaphore::new(MAX_EXPORTS)),
+            grant_permits: Mutex::default(),
+        };
         WithErrorDetails::new(ExportServer::new(service).max_decoding_message_size(MAX_REQUEST_BYTES), shared)
     }
 
     /// Admits a request. Slots show the sessions and consumers of all grants, so `read` alone is not enough.
-    async fn admit<T>(&self, request: Request<T>) -> Result<(MemberSource, T, OwnedSemaphorePermit), Status> {
+    async fn admit<T>(
+        &self,
+        request: Request<T>,
+    ) -> Result<(MemberSource, T, Vec<OwnedSemaphorePermit>), Status> {
         let (context, message) = split_request(request);
         if let Some(remote) = &context.remote {
             remote.principal.require("export", Some(Permission::Checkpoint))?;
         }
         failure::ensure_active(self.checkpoints.shared())?;
-        let permit = tokio::time::timeout_at(context.deadline, self.permits.clone().acquire_owned()).await;
+        let own = context.remote.as_ref().map(|remote| {
+            let mut all = self.grant_permits.lock();
+            all.retain(|_, permits| Arc::strong_count(permits) > 1);
+            all.entry(remote.principal.grant.name.clone())
+                .or_insert_with(|| Arc::new(Semaphore::new(1)))
+                .clone()
+        });
         let busy = || rejected(Reason::Backpressure, "other exports are in progress: retry later");
-        Ok((
-            MemberSource::new(&self.checkpoints),
-            message,
-            permit.ok().and_then(Result::ok).ok_or_else(busy)?,
-        ))
+        let mut permits = Vec::new();
+        for semaphore in own.into_iter().chain([self.permits.clone()]) {
+            let permit = tokio::time::timeout_at(context.deadline, semaphore.acquire_owned()).await;
+            permits.push(permit.ok().and_then(Result::ok).ok_or_else(busy)?);
+        }
+        Ok((MemberSource::new(&self.checkpoints), message, permits))
     }
 }
 

@@ -2,6 +2,7 @@
 //! has a weaker check than the others.
 
 use super::{Context, check_namespace};
+use crate::net::audit::Event;
 use crate::net::connections::Caller;
 use crate::net::tls::CertificateRole;
 use synod_paxos::{MemberId, Status as CoreStatus};
@@ -14,7 +15,9 @@ impl Context {
         let caller = Caller::of(extensions)?;
         match &self.tls {
             Some(tls) if tls.certificate_role(caller.certificates()) != CertificateRole::Member => {
-                Err(Status::permission_denied("this port is for members of this cluster"))
+                let message = "this port is for members of this cluster";
+                caller.actor().record(Event::Denial, "peer port", "PERMISSION_DENIED", message);
+                Err(Status::permission_denied(message))
             }
             _ => Ok(caller.clone()),
         }

@@ -3,6 +3,7 @@
 use super::admission::{Activity, AdmissionTicket, ConnectionLimit, ConnectionSlot, ConnectionTable, Source};
 use super::authority::AuthorityRewriter;
 use super::{Gate, KnownPeers, Limits, tunnel};
+use crate::net::audit::Actor;
 use crate::net::tls::Tls;
 use crate::runtime::descriptors;
 use futures::Stream;
@@ -51,6 +52,11 @@ impl Caller {
     /// The client's user id, over a Unix socket.
     pub fn uid(&self) -> Option<u32> {
         self.uid
+    }
+
+    /// This client in the audit log.
+    pub(crate) fn actor(&self) -> Actor {
+        Actor { address: self.remote, uid: self.uid, ..Actor::default() }
     }
 
     /// The certificates that the client presented, its own first.

@@ -1,0 +1,43 @@
+//! Which operations of clients the audit log records.
+
+use super::RequestContext;
+use crate::net::audit::{Actor, Event, PendingEvent};
+use synod_log::state_machine::queues::QueueAction;
+use synod_log::value::{CheckpointOperation, ConsumerOperation, Operation};
+
+/// The RPC and the object of an administrative change; `None` for the routine work of a client.
+fn describe(operation: &Operation) -> Option<(&'static str, String)> {
+    Some(match operation {
+        Operation::Consumer(ConsumerOperation::Set { name, .. } | ConsumerOperation::Lease { name, .. }) => {
+            ("Consumers.Register", name.clone())
+        }
+        Operation::Consumer(ConsumerOperation::Seek { name, index }) => {
+            ("Consumers.Seek", format!("{name} to {index}"))
+        }
+        Operation::Consumer(ConsumerOperation::Remove { name }) => ("Consumers.Remove", name.clone()),
+        Operation::Checkpoint(CheckpointOperation::Delete { name }) => ("Checkpoints.Delete", name.clone()),
+        Operation::Queue(queue) => {
+            let action = match queue.action {
+                QueueAction::Create { .. } => "Queues.Create",
+                QueueAction::Delete => "Queues.Delete",
+                QueueAction::Requeue(_) => "Queues.Requeue",
+                QueueAction::Discard(_) => "Queues.Discard",
+                QueueAction::Claim { .. } | QueueAction::Settle(..) => return None,
+            };
+            (action, queue.name.clone())
+        }
+        _ => return None,
+    })
+}
+
+impl RequestContext {
+    /// Begins the event of an operation that is about to be proposed, if it has one.
+    pub(super) fn begin_audit(&self, operation: &Operation) -> Option<PendingEvent> {
+        let (action, detail) = describe(operation.split().1)?;
+        let actor = match &self.remote {
+            Some(remote) => remote.principal.actor(),
+            None => Actor { uid: self.uid, ..Actor::default() },
+        };
+        Some(actor.begin(Event::Change, action, detail))
+    }
+}
