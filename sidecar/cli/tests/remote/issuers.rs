@@ -101,3 +101,29 @@ async fn rs256_is_accepted() {
         Reason::Unauthenticated
     );
 }
+
+#[tokio::test]
+async fn an_issuers_own_audience_replaces_that_of_the_file() {
+    let grants = [grant("app", &ALL)];
+    let mut secured = SecuredCluster::start(1, &grants).await;
+    let (mut log, shared, mut own) = (secured.log(), secured.token("app"), claims("app"));
+    log.append(with_token(&shared, entry("x"))).await.unwrap();
+    (secured.issuer["audience"], own["aud"]) = ("production".into(), "production".into());
+    secured.set_grants(&grants).await;
+    log.append(with_token(&shared, entry("on the old connection"))).await.unwrap_err();
+    assert_eq!(secured.denial_reason(&shared).await, Reason::Unauthenticated);
+    secured.log().append(with_token(&secured.signer.sign(&own).unwrap(), entry("x"))).await.unwrap();
+}
+
+#[tokio::test]
+async fn an_issuer_with_the_iss_of_the_api_server_works() {
+    let secured = SecuredCluster::start(1, &[]).await;
+    secured.write("own-token", &Signer::generate().unwrap().sign(&claims("member")).unwrap());
+    let api_server = json!({"name": "kubernetes", "tokenFile": secured.path("own-token"), "jwksUrl": "https://127.0.0.1:1"});
+    let file = json!({"version": "2", "audience": AUDIENCE, "issuers": [api_server, secured.issuer], "grants": [grant("app", &ALL)]});
+    secured.write("access.json", &file.to_string());
+    until("the grant works", || async {
+        secured.log().append(with_token(&secured.token("app"), entry("x"))).await
+    })
+    .await;
+}

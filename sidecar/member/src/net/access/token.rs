@@ -48,23 +48,34 @@ pub(super) async fn verify<'a>(
                    `Authorization: Bearer TOKEN`";
     let token = token.ok_or_else(|| unauthenticated(missing))?;
     let (algorithm, key_id, iss) = parse(token)?;
-    let keys = issuers.iter().find(|keys| keys.matches_issuer(&iss)).ok_or_else(|| {
+    let mut failures = Vec::new();
+    // An `iss` from a token file may be that of another issuer: many Kubernetes clusters have the same one.
+    for keys in issuers.iter().filter(|keys| keys.matches_issuer(&iss)) {
+        let (issuer, key) = (&keys.config, find_key(keys, key_id.as_deref()).await);
+        match key.and_then(|key| verify_with_key(token, algorithm, &key, issuer.audience_or(audience))) {
+            Ok((subject, lifetime)) => return Ok(VerifiedToken { issuer, subject, lifetime }),
+            Err(failure) => failures.push(failure),
+        }
+    }
+    let failure = failures.into_iter().max_by_key(|failure| failure.reason() == Reason::KeysUnavailable);
+    Err(failure.unwrap_or_else(|| {
         let iss: String = iss.chars().take(200).collect();
         unauthenticated(format!(
             "this log does not trust the token's issuer {iss:?}: add it to spec.access.issuers of the PaxosCluster \
              (without the operator: to `issuers` in the access file)"
         ))
-    })?;
-    let key = keys.find(key_id.as_deref()).await.map_err(|is_certain| match is_certain {
+    }))
+}
+
+async fn find_key(keys: &Arc<KeySet>, id: Option<&str>) -> Result<Jwk, Box<Failure>> {
+    keys.find(id).await.map_err(|is_certain| match is_certain {
         true => unauthenticated("the token is not signed by a current key of its issuer: get a new token"),
         false => {
             let message =
                 "the token's signing key is unknown: retry when this member has fetched its issuer's keys again";
             Failure::new(Reason::KeysUnavailable, message).retry_after(KEYS_RETRY_HINT).into()
         }
-    })?;
-    let (subject, lifetime) = verify_with_key(token, algorithm, &key, audience)?;
-    Ok(VerifiedToken { issuer: &keys.config, subject, lifetime })
+    })
 }
 
 /// The algorithm, key id and issuer of a token, which select its key. Nothing is verified yet.
