@@ -42,6 +42,10 @@ const ROWS: &[Row<'static>] = &[
     ("/v1/entries/stream?consumer=a", &[], 404, "UNKNOWN_CONSUMER"),
     ("/v1/entries/stream", &["-H", "Last-Event-ID: x"], 400, "INVALID"),
     ("/v1/entries/stream", &["-H", "Last-Event-ID: 18446744073709551615"], 400, "INVALID"),
+    // Preconditions.
+    ("/v1/entries", &["-d", "x", "-H", "If-Match: \"7\""], 400, "INVALID"),
+    ("/v1/streams/a", &["-d", "x", "-H", "If-None-Match: *"], 400, "INVALID"),
+    ("/v1/consumers/a", &["-X", "PUT", "-H", "If-None-Match: *"], 400, "INVALID"),
     // Appends.
     ("/v1/entries", &["-X", "POST"], 400, "EMPTY_REQUEST"),
     ("/v1/entries", &["-d", ""], 400, "EMPTY_REQUEST"),

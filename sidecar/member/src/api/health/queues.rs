@@ -9,9 +9,8 @@ use synod_proto::v1::Queue;
 
 type Labels = [(&'static str, String); 1];
 
-/// Escapes a name for the text format, which the encoder does not do.
 fn labels(queue: &Queue) -> Labels {
-    [("queue", queue.name.replace('\\', "\\\\").replace('"', "\\\""))]
+    [("queue", queue.name.clone())]
 }
 
 pub(super) fn register_queues(registry: &mut Registry, queues: &[Queue]) {
@@ -41,4 +40,17 @@ pub(super) fn register_queues(registry: &mut Registry, queues: &[Queue]) {
     }
     let help = "Jobs acknowledged since the queue was created; at the leader only";
     registry.register("queue_acknowledged_jobs", help, acknowledged);
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn names_are_escaped_once() {
+        let (mut registry, mut text) = (Registry::default(), String::new());
+        register_queues(&mut registry, &[Queue { name: r#"a"b\c"#.into(), ..Queue::default() }]);
+        prometheus_client::encoding::text::encode(&mut text, &registry).unwrap();
+        assert!(text.contains(r#"queue_backlog_jobs{queue="a\"b\\c"} 0"#), "{text}");
+    }
 }

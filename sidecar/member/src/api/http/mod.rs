@@ -90,7 +90,7 @@ async fn dispatch(service: &Service, log: &LogHeader, request: Request) -> ApiRe
     let (parts, body) = request.into_parts();
     let found = parse_request(&parts);
     let endpoint = found.as_ref().ok().map(|(route, ..)| route.endpoint);
-    let rejected = log.rejection(&parts.headers);
+    let rejected = log.rejection(&parts.headers).or_else(|| unsupported_precondition(&parts));
     // A client that gets its response while it still sends may mistake that for a broken connection.
     let body = match endpoint {
         Some(Endpoint::Append | Endpoint::AppendToStream | Endpoint::SaveCheckpoint)
@@ -157,9 +157,20 @@ async fn handle(service: &Service, endpoint: Endpoint, incoming: ApiRequest) -> 
             checkpoints::fetch(service, incoming).await
         }
         Endpoint::SaveCheckpoint => checkpoints::save(service, incoming).await,
+        Endpoint::DeleteCheckpoints => checkpoints::delete(service, incoming).await,
         Endpoint::ResumeCheckpoint => checkpoints::upload_progress(service, incoming).await,
         Endpoint::Openapi => json_response(&openapi::document()),
     }
+}
+
+/// Rejects a write with a precondition of RFC 9110. Ignoring it would make the write unconditional.
+fn unsupported_precondition(request: &Parts) -> Option<Failure> {
+    let preconditions = [header::IF_MATCH, header::IF_NONE_MATCH, header::IF_UNMODIFIED_SINCE];
+    let name = preconditions
+        .into_iter()
+        .find(|name| !request.method.is_safe() && request.headers.contains_key(name))?;
+    let advice = "for a conditional append, pass ?expected=VERSION, which is 0 for a new stream";
+    Some(Failure::new(Reason::Invalid, format!("the header {name} is not supported: {advice}")))
 }
 
 /// Parses the route, the name in the path, and the parameters.
