@@ -226,6 +226,7 @@ function entryDetails(entry, requestedFormat, tagChip, formatUrl) {
       ["Time", [timestamp(entry.time), element("span.note.mono", {}, entry.time)]],
       entry.type && ["Type", printable(entry.type)],
       entry.tags && ["Tags", entry.tags.map(tagChip)],
+      ["Appended by", entry.grant ? `Grant ${printable(entry.grant)}` : "A member's own socket"],
       headers.length > 0 && ["Headers", headers],
       ["Size", bytes(payloadSize(entry))],
     ]),

@@ -126,6 +126,7 @@ test("entries are tailed, paged, filtered and found, each at its own URL", async
   await page.reload();
   await expectIndexes(page, descending(421, 1, 28));
   await expectText(page, ".details h2", "Entry 393");
+  await expectText(page, ".details", /Appended by\s*A member's own socket/);
   await screenshot(page, "entries-filtered");
   await page.locator(".chips a").first().click();
   await expectIndexes(page, descending(425, 29, 4));
@@ -330,4 +331,12 @@ test("kubectl synod ui reuses its connections, and shows why a pod is unreachabl
   assert.equal(execs.length, 4, "one for the socket and one for the metrics of each pod");
   await click(page, "Entries");
   await until(() => shownIndexes(page), (shown) => shown.length === 100);
+});
+
+test("an entry of a remote client names its grant", async (t) => {
+  const address = `127.1.${(process.pid >> 8) & 255}.${process.pid & 255}:7403`;
+  const dev = await startDev(t, 1, () => ["--listen", address]);
+  execFileSync(SYNOD, ["append", "--endpoint", `http://${address}`, "remote"]);
+  const page = await open(t, dev.url.replace("/#", "/entries?entry=1#"));
+  await expectText(page, ".details", /Appended by\s*Grant anonymous/);
 });

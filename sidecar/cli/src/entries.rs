@@ -1,6 +1,7 @@
 //! `tail` and `read`, and how entries are printed.
 
 use super::connect::Member;
+use super::escape::{escape_bytes, escape_output};
 use super::failure::BeyondTail;
 use super::filter::Filter;
 use super::{Format, units};
@@ -30,6 +31,29 @@ enum Freshness {
 }
 
 #[derive(Clone, Debug, Args)]
+struct PrintOptions {
+    /// text: index and entry, with invisible characters escaped. json: an object a line.
+    #[arg(short, long, value_enum, default_value_t = Format::Text)]
+    output: Format,
+    /// Print the bytes of each entry as they are and a newline, and nothing else.
+    #[arg(long, conflicts_with = "output")]
+    raw: bool,
+    /// Print the grant that appended each entry after its index; (local) for a member's own socket. JSON always has it.
+    #[arg(long, conflicts_with = "raw")]
+    show_grant: bool,
+}
+
+impl PrintOptions {
+    fn format(&self) -> EntryFormat {
+        match self.output {
+            _ if self.raw => EntryFormat::Raw,
+            Format::Text if self.show_grant => EntryFormat::TextWithGrant,
+            output => EntryFormat::As(output),
+        }
+    }
+}
+
+#[derive(Clone, Debug, Args)]
 pub(super) struct TailOptions {
     #[command(flatten)]
     member: Member,
@@ -53,12 +77,8 @@ pub(super) struct TailOptions {
     /// How old the view may be; stale-bounded only.
     #[arg(long, default_value = "1s", value_name = "DURATION", value_parser = units::parse_duration)]
     max_staleness: Duration,
-    /// text: index and entry, with invisible characters escaped. json: an object a line.
-    #[arg(short, long, value_enum, default_value_t = Format::Text)]
-    output: Format,
-    /// Print the bytes of each entry as they are and a newline, and nothing else.
-    #[arg(long, conflicts_with = "output")]
-    raw: bool,
+    #[command(flatten)]
+    print: PrintOptions,
 }
 
 pub(super) async fn tail(options: TailOptions) -> anyhow::Result<()> {
@@ -70,7 +90,7 @@ pub(super) async fn tail(options: TailOptions) -> anyhow::Result<()> {
     };
     let bounds = client.bounds(consistency).await.map_err(|error| options.member.explain(error))?;
     let last = bounds.last_index;
-    let form = if options.raw { EntryFormat::Raw } else { EntryFormat::As(options.output) };
+    let form = options.print.format();
     let query = options.filter.query();
     let until = if options.follow { Until::Never } else { Until::Index(last) };
     let subscribe = |start| {
@@ -144,12 +164,8 @@ pub(super) struct ReadOptions {
     /// The last index to print. Without it: the last one that is acknowledged now.
     #[arg(value_name = "TO")]
     to: Option<u64>,
-    /// text: index and entry, with invisible characters escaped. json: an object a line.
-    #[arg(short, long, value_enum, default_value_t = Format::Text)]
-    output: Format,
-    /// Print the bytes of each entry as they are and a newline, and nothing else.
-    #[arg(long, conflicts_with = "output")]
-    raw: bool,
+    #[command(flatten)]
+    print: PrintOptions,
 }
 
 /// Prints entries by their indexes, and rejects those that are not in the log yet.
@@ -165,7 +181,7 @@ pub(super) async fn read(options: ReadOptions) -> anyhow::Result<()> {
     if options.to.is_some() && to < from {
         bail!("TO ({to}) is before FROM ({from})");
     }
-    let form = if options.raw { EntryFormat::Raw } else { EntryFormat::As(options.output) };
+    let form = options.print.format();
     print(read_range(&client, from, to, options.filter.query()), form).await
 }
 
@@ -174,24 +190,7 @@ pub(super) async fn read(options: ReadOptions) -> anyhow::Result<()> {
 pub(super) enum EntryFormat {
     Raw,
     As(Format),
-}
-
-/// Escapes any bytes into one line, so that an entry cannot look like two or send control codes to the terminal.
-pub(super) fn escape_bytes(bytes: &[u8]) -> String {
-    let mut text = String::new();
-    for chunk in bytes.utf8_chunks() {
-        for character in chunk.valid().chars() {
-            match character {
-                '\\' => text.push_str("\\\\"),
-                character if character.is_control() => text.extend(character.escape_default()),
-                character => text.push(character),
-            }
-        }
-        for byte in chunk.invalid() {
-            text.push_str(&format!("\\x{byte:02x}"));
-        }
-    }
-    text
+    TextWithGrant,
 }
 
 async fn print(
@@ -213,7 +212,13 @@ pub(super) fn write_entry(out: &mut impl Write, entry: &Entry, form: EntryFormat
             out.write_all(b"\n")
         }
         EntryFormat::As(Format::Text) => writeln!(out, "{}\t{}", entry.index, escape_bytes(&entry.payload)),
-        EntryFormat::As(Format::Json) => writeln!(out, "{}", serde_json::to_string(&entry_json(entry))?),
+        EntryFormat::As(Format::Json) => {
+            writeln!(out, "{}", escape_output(serde_json::to_string(&entry_json(entry))?))
+        }
+        EntryFormat::TextWithGrant => {
+            let grant = entry.grant.as_deref().unwrap_or("(local)");
+            writeln!(out, "{}\t{grant}\t{}", entry.index, escape_bytes(&entry.payload))
+        }
     }
 }
 
@@ -224,18 +229,5 @@ pub(super) fn log_time(time: SystemTime) -> Option<Time> {
 pub(super) fn entry_json(entry: &Entry) -> JsonEntry {
     JsonEntry::new(entry.index, &entry.payload, entry.time.and_then(log_time), entry.headers.clone())
         .with_tags(entry.event_type.clone(), entry.tags.clone())
-}
-
-#[cfg(test)]
-mod tests {
-    use super::escape_bytes;
-
-    #[test]
-    fn an_entry_is_one_line() {
-        assert_eq!(
-            escape_bytes(b"a\tb\nc\\n\x1b[31m\xff\xc3\xa9\r"),
-            "a\\tb\\nc\\\\n\\u{1b}[31m\\xff\u{e9}\\r"
-        );
-        assert_eq!(escape_bytes(b""), "");
-    }
+        .with_grant(entry.grant.clone())
 }

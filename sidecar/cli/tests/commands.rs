@@ -210,7 +210,7 @@ fn exit_code_and_error(command: Child) -> (Option<i32>, Value) {
 }
 
 /// Commands that ask a member for its log.
-const LOG_COMMANDS: [&[&str]; 11] = [
+const LOG_COMMANDS: [&[&str]; 12] = [
     &["append", "x"],
     &["append"],
     &["tail"],
@@ -220,6 +220,7 @@ const LOG_COMMANDS: [&[&str]; 11] = [
     &["consumers", "list"],
     &["consumers", "register", "c"],
     &["checkpoint", "list"],
+    &["checkpoint", "delete", "default"],
     &["checkpoint", "save", "1", "/dev/null"],
     &["checkpoint", "fetch", "-"],
 ];
@@ -276,9 +277,8 @@ async fn inactive_member_reports_its_state() {
     let empty = cluster.add().await;
     let mut request = Vec::new();
     for arguments in LOG_COMMANDS {
-        // A command that waited for the removed member would not end.
-        for (member, timeout, state) in [(empty, "1s", "UNINITIALIZED"), (gone, "1d", "REMOVED")] {
-            let arguments = [arguments, &["-o", "json", "--timeout", timeout]].concat();
+        for (member, state) in [(empty, "UNINITIALIZED"), (gone, "REMOVED")] {
+            let arguments = [arguments, &["-o", "json", "--timeout", "1s"]].concat();
             request.push((start(&cluster.members[member].socket, &arguments), arguments, state));
         }
     }
@@ -388,6 +388,28 @@ async fn a_leader_may_be_asked_to_remove_itself() {
     let id = crate::common::id(leader.status().await.member);
     let removed = leader.admin(&["remove", "--member", &id]);
     assert!(removed.status.success(), "{}", stderr(&removed));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn no_command_prints_a_character_that_reorders_text() {
+    let cluster = Cluster::start_formed(1).await;
+    let (socket, name) = (&cluster.members[0].socket, "a\u{202e}b");
+    run_at_socket(socket, &["append", "--tag", name, name]);
+    run_at_socket(socket, &["consumers", "register", name]);
+    for command in [
+        &["tail"][..],
+        &["read", "1"],
+        &["consumers", "list"],
+        &["queue", "create", name, "--tag", name],
+        &["queue", "list"],
+        &["queue", "get", name],
+    ] {
+        for format in ["text", "json"] {
+            let output = run_at_socket(socket, &[command, &["-o", format]].concat());
+            let is_shown = output.contains("202e") || format == "json";
+            assert!(is_shown && !output.contains('\u{202e}'), "{command:?}: {output:?}");
+        }
+    }
 }
 
 /// An entry is printed on one line, whatever it contains.

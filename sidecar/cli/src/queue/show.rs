@@ -2,7 +2,8 @@
 
 use crate::Format;
 use crate::connect::print_json;
-use crate::entries::{entry_json, escape_bytes, log_time};
+use crate::entries::{entry_json, log_time};
+use crate::escape::escape_bytes;
 use crate::failure::{print_line, print_stderr};
 use crate::status::{print, table};
 use comfy_table::presets;
