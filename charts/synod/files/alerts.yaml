@@ -105,6 +105,28 @@ groups:
         annotations:
           summary: The queue {{ $labels.queue }} of {{ $labels.namespace }}/{{ $labels.paxoscluster }} has dead letters or is stalled.
           description: The log is not trimmed past these jobs until they are finished, requeued or discarded.
+      - alert: SynodAccessFailing
+        expr: >-
+          sum by (namespace, paxoscluster, grant, reason) (
+          increase(synod_remote_denials_total{reason!="TOKEN_EXPIRED"}[15m])) > 10
+          or label_replace(sum by (namespace, paxoscluster) (rate(synod_key_fetch_failures_total[3m])) > 0,
+          "reason", "KEY_FETCH_FAILED", "", "")
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: Remote access to {{ $labels.namespace }}/{{ $labels.paxoscluster }} fails with {{ $labels.reason }}.
+          description: The audit log names the clients. KEY_FETCH_FAILED means that a member cannot fetch the signing keys of an issuer.
+      # The shortest hold is 10 minutes, so this fires about 4 minutes before its end.
+      - alert: SynodGrantHoldsRetention
+        expr: >-
+          max by (namespace, paxoscluster, grant) (
+          synod_grant_retention_hold_seconds > synod_grant_retention_hold_limit_seconds / 2
+          or synod_grant_retention_hold_seconds > 0 and synod_grant_revoked == 1)
+        for: 1m
+        labels: {severity: warning}
+        annotations:
+          summary: The grant {{ $labels.grant }} holds back the retention of {{ $labels.namespace }}/{{ $labels.paxoscluster }}.
+          description: It is revoked, so the disks will fill; or it has used half of its retentionHold, after which it loses entries.
       - alert: SynodLeaderUnstable
         expr: >-
           max by (namespace, paxoscluster) (changes(synod_fencing_epoch[30m])) > 5

@@ -349,3 +349,62 @@ tests:
             exp_annotations:
               summary: "No Synod operator holds the lease."
               description: "Logs stay available, but lost members are not replaced, certificates are not renewed, and changes are not applied."
+  - name: "SynodAccessFailing: a burst of denials, but not a few, and not tokens that are renewed"
+    interval: 1m
+    input_series:
+      - {series: 'synod_remote_denials_total{namespace="ns", paxoscluster="shop", grant="web", reason="PERMISSION_DENIED"}', values: '1x5 3x14 100x20'}
+      - {series: 'synod_remote_denials_total{namespace="ns", paxoscluster="shop", grant="web", reason="TOKEN_EXPIRED"}', values: '0+50x40'}
+    alert_rule_test:
+      - {eval_time: 20m, alertname: SynodAccessFailing, exp_alerts: []}
+      - eval_time: 27m
+        alertname: SynodAccessFailing
+        exp_alerts:
+          - exp_labels: {severity: warning, namespace: ns, paxoscluster: shop, grant: web, reason: PERMISSION_DENIED}
+            exp_annotations:
+              summary: "Remote access to ns/shop fails with PERMISSION_DENIED."
+              description: "The audit log names the clients. KEY_FETCH_FAILED means that a member cannot fetch the signing keys of an issuer."
+  - name: "SynodAccessFailing: key fetches that keep failing"
+    interval: 1m
+    input_series:
+      - {series: 'synod_key_fetch_failures_total{namespace="ns", paxoscluster="shop"}', values: '0x4 6x15 12+6x20'}
+    alert_rule_test:
+      - {eval_time: 10m, alertname: SynodAccessFailing, exp_alerts: []}
+      - eval_time: 27m
+        alertname: SynodAccessFailing
+        exp_alerts:
+          - exp_labels: {severity: warning, namespace: ns, paxoscluster: shop, reason: KEY_FETCH_FAILED}
+            exp_annotations:
+              summary: "Remote access to ns/shop fails with KEY_FETCH_FAILED."
+              description: "The audit log names the clients. KEY_FETCH_FAILED means that a member cannot fetch the signing keys of an issuer."
+  - name: "SynodGrantHoldsRetention: before the shortest hold ends, and not for an unlimited one"
+    interval: 1m
+    input_series:
+      - {series: 'synod_grant_retention_hold_seconds{namespace="ns", paxoscluster="shop", grant="web"}', values: '0+60x10'}
+      - {series: 'synod_grant_retention_hold_limit_seconds{namespace="ns", paxoscluster="shop", grant="web"}', values: '600x10'}
+      - {series: 'synod_grant_retention_hold_seconds{namespace="ns", paxoscluster="shop", grant="other"}', values: '9000+60x10'}
+      - {series: 'synod_grant_revoked{namespace="ns", paxoscluster="shop", grant="other"}', values: '0x10'}
+    alert_rule_test:
+      - {eval_time: 5m, alertname: SynodGrantHoldsRetention, exp_alerts: []}
+      - eval_time: 7m
+        alertname: SynodGrantHoldsRetention
+        exp_alerts:
+          - exp_labels: {severity: warning, namespace: ns, paxoscluster: shop, grant: web}
+            exp_annotations:
+              summary: "The grant web holds back the retention of ns/shop."
+              description: "It is revoked, so the disks will fill; or it has used half of its retentionHold, after which it loses entries."
+  - name: "SynodGrantHoldsRetention: a revoked grant, only if it holds entries"
+    interval: 1m
+    input_series:
+      - {series: 'synod_grant_retention_hold_seconds{namespace="ns", paxoscluster="shop", grant="web"}', values: '60+60x20'}
+      - {series: 'synod_grant_revoked{namespace="ns", paxoscluster="shop", grant="web"}', values: '0x10 1x10'}
+      - {series: 'synod_grant_retention_hold_seconds{namespace="ns", paxoscluster="shop", grant="other"}', values: '0x20'}
+      - {series: 'synod_grant_revoked{namespace="ns", paxoscluster="shop", grant="other"}', values: '1x20'}
+    alert_rule_test:
+      - {eval_time: 10m, alertname: SynodGrantHoldsRetention, exp_alerts: []}
+      - eval_time: 13m
+        alertname: SynodGrantHoldsRetention
+        exp_alerts:
+          - exp_labels: {severity: warning, namespace: ns, paxoscluster: shop, grant: web}
+            exp_annotations:
+              summary: "The grant web holds back the retention of ns/shop."
+              description: "It is revoked, so the disks will fill; or it has used half of its retentionHold, after which it loses entries."

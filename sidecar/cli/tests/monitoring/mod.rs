@@ -13,7 +13,7 @@ use live::{Prometheus, dashboard, document, get, metrics_in, programs, root};
 use synod_client::AppendOptions;
 
 /// Largest number of alerts: more are not read.
-const MAX_ALERTS: usize = 18;
+const MAX_ALERTS: usize = 20;
 
 /// Each alert is quiet and fires as alerts.yaml says.
 #[test]
@@ -71,8 +71,14 @@ fn the_dashboard_shows_what_the_guide_names() {
 #[ignore = "suite: process"]
 async fn a_member_exports_what_the_page_the_alerts_and_the_dashboard_name() {
     let dir = tempfile::tempdir().unwrap();
-    let secured = SecuredCluster::start(1, &[grant("billing", &["append"])]).await;
+    let mut billing = grant("billing", &["append", "read"]);
+    billing["quota"] = serde_json::json!({"retentionHoldSeconds": 600});
+    let secured = SecuredCluster::start(1, &[billing]).await;
     secured.log().append(with_token(&secured.token("billing"), entry("remote"))).await.unwrap();
+    let start = Some(synod_proto::v1::subscribe_request::Start::From(1));
+    let subscribe = synod_proto::v1::SubscribeRequest { start, ..Default::default() };
+    let _subscription =
+        secured.log().subscribe(with_token(&secured.token("billing"), subscribe)).await.unwrap();
     secured.denial_reason("invalid").await;
     let member = &secured.cluster.members[0];
     let client = member.client();
