@@ -3,6 +3,7 @@
 use clap::Args;
 use serde_json::{Map, Value, json};
 
+use super::kubectl::to_yaml;
 use super::{Format, Kubectl, PluginError};
 use crate::crd::PaxosCluster;
 use crate::model::names::{ClusterName, MAX_MEMBERS};
@@ -39,10 +40,9 @@ impl Convert {
         let (object, notes) = to_paxos_cluster(&deployment, to, &self.size).map_err(PluginError::Rejected)?;
         // On standard error, so that they are seen when the output goes to a file or to `kubectl apply`.
         self.collision_warnings(to).iter().for_each(|warning| eprintln!("warning: {warning}"));
+        let yaml = to_yaml(&object)?;
         let text = || {
             let notes: String = notes.iter().map(|note| format!("# - {note}\n")).collect();
-            // Maps with text keys, lists and scalars always have a YAML form.
-            let yaml = serde_yaml::to_string(&object).unwrap_or_default();
             format!("# Made from the Deployment {name}, which stays as it is.\n{notes}{yaml}")
         };
         Ok(self.output.render(text, &object))

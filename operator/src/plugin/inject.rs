@@ -3,6 +3,7 @@
 use clap::Args;
 use serde_json::{Value, json};
 
+use super::kubectl::{CONVERT, to_yaml};
 use super::{Format, Kubectl, PluginError};
 use crate::build::proxy::{Proxy, inject};
 use crate::model::names::{LABEL_LOG, LABEL_LOG_NAMESPACE, LogRef};
@@ -11,9 +12,6 @@ use crate::model::names::{LABEL_LOG, LABEL_LOG_NAMESPACE, LogRef};
 const MAX_NAME_LENGTH: usize = 40;
 /// Longest name of a namespace.
 const MAX_NAMESPACE_LENGTH: usize = 63;
-
-/// Makes kubectl convert manifests without a server. Its YAML is that of Kubernetes, in which `off` and `0440` are not text.
-const CONVERT: [&str; 4] = ["patch", "--local", "--type=merge", "--patch={}"];
 
 #[derive(Debug, Args)]
 #[command(after_help = "Examples:\n  kubectl synod inject -f worker.yaml | kubectl apply -f -\n  \
@@ -105,10 +103,7 @@ impl Inject {
         if self.output == Format::Json {
             return Ok(format!("{:#}\n", json!({ "apiVersion": "v1", "kind": "List", "items": objects })));
         }
-        let to_yaml = [&CONVERT[..], &["-f", "-", "-o", "yaml"]].concat();
-        let documents =
-            objects.iter().map(|object| local.run_with_input(&to_yaml, Some(&object.to_string())));
-        Ok(documents.collect::<Result<Vec<_>, _>>()?.join("---\n"))
+        Ok(objects.iter().map(to_yaml).collect::<Result<Vec<_>, _>>()?.join("---\n"))
     }
 }
 

@@ -17,6 +17,15 @@ const KUBECTL_TIMEOUT: Duration = Duration::from_secs(30);
 /// The signal that ends a program whose output is no longer read. Source: signal(7).
 const SIGPIPE: i32 = 13;
 
+/// Makes kubectl convert manifests without a server.
+pub(super) const CONVERT: [&str; 4] = ["patch", "--local", "--type=merge", "--patch={}"];
+
+/// A manifest in the YAML 1.1 of Kubernetes, in which `y`, `off` and `0440` need quotes to be text.
+pub(super) fn to_yaml(object: &Value) -> Result<String, PluginError> {
+    let arguments = [&CONVERT[..], &["-f", "-", "-o", "yaml"]].concat();
+    Kubectl::default().run_with_input(&arguments, Some(&object.to_string()))
+}
+
 /// Flags that are passed on to kubectl.
 #[derive(Clone, Debug, Default, Args)]
 pub struct Kubectl {

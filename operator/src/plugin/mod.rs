@@ -71,6 +71,8 @@ enum Command {
     Tail(Tail),
     /// List the consumers: named positions that the log is not trimmed past
     Consumers(Consumers),
+    /// List what each grant holds in the log, or release it
+    Grants(Grants),
     /// Serve a read-only web UI on this machine: members, charts, entries, consumers and queues
     ///
     /// It prints the address to open, and runs until Ctrl-C. Nothing is deployed.
@@ -198,6 +200,16 @@ struct Consumers {
 }
 
 #[derive(Debug, Args)]
+struct Grants {
+    #[command(flatten)]
+    args: ClusterArgs,
+
+    /// Delete the sessions, consumers, queues and checkpoints of this revoked grant; its entries stay
+    #[arg(long, value_name = "GRANT")]
+    release: Option<String>,
+}
+
+#[derive(Debug, Args)]
 struct Report {
     #[command(flatten)]
     cluster: Cluster,
@@ -294,6 +306,12 @@ pub fn run(arguments: &Arguments) -> Result<String, PluginError> {
             None => {
                 consumers.args.cluster.exec_streaming(&["consumers", "list", "-o", consumers.args.format()])
             }
+        },
+        Command::Grants(Grants { args, release }) => match release {
+            Some(name) => {
+                args.cluster.exec_streaming(&["grants", "release", "-o", args.format(), "--", name])
+            }
+            None => args.cluster.exec_streaming(&["grants", "list", "-o", args.format()]),
         },
         Command::Ui(ui) => ui.run(),
         Command::TransferLeader(transfer) => transfer.run(),

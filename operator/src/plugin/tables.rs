@@ -101,7 +101,10 @@ pub(super) fn status(object: &Value, responses: &[Response]) -> String {
     let zone = zone.map(|zone| format!(" in zone {zone}")).unwrap_or_default();
     row("Leader", format!("{}{zone}", format_scalar(&status["leader"])));
     row("Configuration", format!("version {}", format_scalar(&status["configVersion"])));
-    row("Last index", format_scalar(&status["lastIndex"]));
+    // The operator's position is up to 30 s old.
+    let active = responses.iter().flat_map(|(_, response)| response).filter(|m| m["state"] == "active");
+    let indexes = active.map(|member| &member["last_index"]).chain([&status["lastIndex"]]);
+    row("Last index", format_scalar(&indexes.filter_map(Value::as_u64).max().into()));
     condition(status, "BackupReady").into_iter().for_each(|backup| row("Backup", backup_state(backup)));
     succession(status).into_iter().for_each(|(name, value)| row(name, value));
     let operation = &status["operation"];
@@ -307,6 +310,7 @@ mod tests {
         let text = status(&cluster(), &responses);
         assert!(text.contains("demo-3 catches up with the log"), "{text}");
         assert!(text.contains(" 00000000000000a1 "), "an id cannot be copied: {text}");
+        assert!(text.lines().any(|line| line.contains("Last index") && line.ends_with(" 1234567")), "{text}");
         assert!(text.contains("no answer") && text.contains("demo-2: gone"), "{text}");
         assert!(text.lines().all(|line| line.chars().count() <= 80), "{text}");
     }

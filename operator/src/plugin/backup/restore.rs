@@ -7,6 +7,7 @@ use serde_json::{Map, Value, json};
 use super::member::Member;
 use super::{in_place, reject, spec};
 use crate::model::names::{ANNOTATION_IGNORE_ARCHIVE, ClusterId, LABEL_CLUSTER};
+use crate::plugin::kubectl::to_yaml;
 use crate::plugin::{Cluster, ClusterArgs, PluginError};
 
 /// The fields of a spec through which a copy would act as, or be taken for, the original.
@@ -79,11 +80,8 @@ impl Restore {
             );
         }
         if !self.apply {
-            // Maps with text keys, lists and scalars always have a YAML form.
-            return Ok(self
-                .args
-                .output
-                .render(|| serde_yaml::to_string(&manifest).unwrap_or_default(), &manifest));
+            let yaml = to_yaml(&manifest)?;
+            return Ok(self.args.output.render(|| yaml, &manifest));
         }
         let copy = Cluster { name: to.clone(), kubectl: source.kubectl.clone() };
         if !copy.pvcs()?.is_empty() {
