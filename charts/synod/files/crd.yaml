@@ -132,7 +132,7 @@ spec:
                       description: Permissions for a set of clients.
                       properties:
                         allConsumers:
-                          description: Whether `consume` covers all consumers and queues of the log, whatever their names.
+                          description: Whether the permissions cover all consumers, queues and checkpoints of the log, whatever their names.
                           type: boolean
                         allow:
                           description: |-
@@ -156,6 +156,50 @@ spec:
                           minLength: 1
                           pattern: ^[a-z0-9-]+$
                           type: string
+                        quota:
+                          description: Limits for all of the grant's clients together.
+                          nullable: true
+                          properties:
+                            bytesPerSecond:
+                              description: Bytes of requests per second at each member, such as 1Mi. Unlimited by default.
+                              maxLength: 16
+                              nullable: true
+                              pattern: ^[1-9][0-9]{0,8}(\.[0-9]{1,3})?(k|M|G|Ki|Mi|Gi)?$
+                              type: string
+                            requestsPerSecond:
+                              description: Requests per second at each member. Unlimited by default.
+                              format: int32
+                              maximum: 1000000000.0
+                              minimum: 1.0
+                              nullable: true
+                              type: integer
+                            retentionHold:
+                              description: |-
+                                How long the grant may hold back retention, such as 24h, and at least 10m. After that the log is trimmed, and its
+                                consumers get COMPACTED. Unlimited by default.
+                              maxLength: 8
+                              nullable: true
+                              type: string
+                              x-kubernetes-validations:
+                              - message: quota.retentionHold must be a duration in s, m or h, such as 24h, and at least 10m, so that an alert can fire first
+                                rule: self.matches('^[0-9]{1,6}(s|m|h)$') && duration(self) >= duration('10m')
+                            rowsPercent:
+                              description: |-
+                                The grant's share of each table of the log, such as that of sessions, in percent of the rows that others leave free.
+                                By default 50.
+                              format: int32
+                              maximum: 100.0
+                              minimum: 1.0
+                              nullable: true
+                              type: integer
+                            subscriptions:
+                              description: Subscriptions at each member. At most `sidecar.maxSubscriptions`, and by default half of that.
+                              format: int32
+                              maximum: 100000.0
+                              minimum: 1.0
+                              nullable: true
+                              type: integer
+                          type: object
                         serviceAccounts:
                           description: ServiceAccounts of this Kubernetes cluster. Each can be in one grant only.
                           items:
@@ -213,8 +257,16 @@ spec:
                   issuers:
                     description: OpenID Connect providers whose tokens are accepted, in addition to this Kubernetes cluster's ServiceAccount tokens.
                     items:
-                      description: An OpenID Connect provider. Its tokens need the audience `synod.dev/NAMESPACE/NAME`.
+                      description: An OpenID Connect provider.
                       properties:
+                        audience:
+                          description: |-
+                            The `aud` claim that its tokens need. The default, `status.access.issuerAudience`, has the UID of this PaxosCluster.
+                            Set one to keep it when the object is recreated, and give no other environment the same.
+                          maxLength: 512
+                          minLength: 1
+                          nullable: true
+                          type: string
                         caBundle:
                           description: The CAs of its server, as PEM. By default, the public CAs are trusted.
                           maxLength: 16384
@@ -784,7 +836,7 @@ spec:
                   logLevel:
                     description: |-
                       Log level: `off`, `error`, `warn`, `info`, `debug` or `trace`, optionally per module, as in `info,synod_paxos=debug`.
-                      By default `info`.
+                      By default `info`. The audit log stays on unless the list names it, as in `info,synod::audit=off`.
                     maxLength: 256
                     minLength: 1
                     nullable: true
@@ -792,6 +844,13 @@ spec:
                     x-kubernetes-validations:
                     - message: sidecar.logLevel must be off, error, warn, info, debug or trace, also for a part, as in info,synod_paxos=debug
                       rule: self.matches('^([A-Za-z0-9_:]+=)?(off|error|warn|info|debug|trace)(,([A-Za-z0-9_:]+=)?(off|error|warn|info|debug|trace))*$')
+                  maxSubscriptions:
+                    description: Maximum number of subscriptions at each member's socket, and again at its client port. By default 1024.
+                    format: int32
+                    maximum: 100000.0
+                    minimum: 1.0
+                    nullable: true
+                    type: integer
                   scrub:
                     description: How the members check their disks for damage.
                     nullable: true
@@ -816,8 +875,7 @@ spec:
                     type: object
                 type: object
               socket:
-                default:
-                  mode: '0660'
+                default: {}
                 description: The socket in the application's containers.
                 properties:
                   allowedUids:
@@ -831,9 +889,11 @@ spec:
                     type: array
                     x-kubernetes-list-type: set
                   mode:
-                    default: '0660'
-                    description: File mode of the socket, octal.
+                    description: |-
+                      File mode of the socket, octal. By default 0660, or 0666 with `podSecurity: Platform`, where the containers may share
+                      no group. Only the pod's own containers can reach the socket.
                     maxLength: 5
+                    nullable: true
                     type: string
                     x-kubernetes-validations:
                     - message: socket.mode must be an octal file mode of four digits in quotes, such as "0660"
@@ -911,7 +971,9 @@ spec:
                     x-kubernetes-preserve-unknown-fields: true
                   size:
                     default: 10Gi
-                    description: Size of each volume. It can grow and not shrink.
+                    description: |-
+                      Size of each volume. Volumes cannot shrink: it can be lowered only to `status.volumeSize`, to revert an expansion that
+                      the storage class has rejected.
                     maxLength: 32
                     minLength: 1
                     type: string
@@ -940,8 +1002,6 @@ spec:
                     type: string
                 type: object
                 x-kubernetes-validations:
-                - message: 'storage.size can only grow: a volume cannot be shrunk; keep the old size, or make a new cluster and copy the log'
-                  rule: '!isQuantity(self.size) || !isQuantity(oldSelf.size) || quantity(self.size).compareTo(quantity(oldSelf.size)) >= 0'
                 - message: 'storage.storageClassName cannot be changed: existing volumes stay where they are; make a new cluster in the other class'
                   rule: has(self.storageClassName) == has(oldSelf.storageClassName) && (!has(self.storageClassName) || self.storageClassName == oldSelf.storageClassName)
                 - message: storage.autoGrow.max must not be below storage.size
@@ -1093,13 +1153,17 @@ spec:
                 nullable: true
                 properties:
                   audience:
-                    description: The audience that tokens must have.
+                    description: The audience that the tokens of ServiceAccounts must have.
                     type: string
                   configMap:
                     description: The ConfigMap with `endpoint` and `ca.crt`, in this and every granted namespace.
                     type: string
                   endpoint:
                     description: The address of the client port inside the Kubernetes cluster.
+                    type: string
+                  issuerAudience:
+                    default: ''
+                    description: The audience that the tokens of `issuers` must have, unless the issuer sets its own.
                     type: string
                   version:
                     description: A hash of the grants and issuers in the spec. `members[].accessVersion` shows what each member has loaded.
@@ -1657,6 +1721,11 @@ spec:
                 description: Version of the leader's sidecar.
                 nullable: true
                 type: string
+              volumeSize:
+                description: The smallest size that a member's PVC requests. `storage.size` cannot be lowered below it.
+                maxLength: 32
+                nullable: true
+                type: string
               voters:
                 default: 0
                 description: Number of members that vote.
@@ -1672,6 +1741,8 @@ spec:
           rule: self.metadata.name.matches('^[a-z]([-a-z0-9]{0,38}[a-z0-9])?$')
         - message: 'tls can be changed only while the cluster is hibernated: set replicas to 0 first, wait until its pods are gone, then tls, then replicas. Provided certificates are renewed in their Secret'
           rule: self.spec.tls == oldSelf.spec.tls || (self.spec.replicas == 0 && oldSelf.spec.replicas == 0 && (!has(self.status) || !has(self.status.replicas) || self.status.replicas == 0))
+        - message: 'volumes can only grow: keep storage.size at status.volumeSize or above, or make a new cluster and copy the log'
+          rule: '!isQuantity(self.spec.storage.size) || !isQuantity(oldSelf.spec.storage.size) || !quantity(self.spec.storage.size).isLessThan(quantity(oldSelf.spec.storage.size)) || (has(self.status) && has(self.status.volumeSize) && !quantity(self.spec.storage.size).isLessThan(quantity(self.status.volumeSize)))'
         - message: 'access needs TLS, because clients send tokens: remove it, or change tls.mode'
           rule: '!has(self.spec.access) || self.spec.tls.mode != ''Disabled'''
         - message: restoreFrom needs a url, unless the archive is in the store of spec.backup

@@ -29,8 +29,12 @@ pub(crate) fn access_file(name: &ClusterName, rules: &AccessRules) -> Value {
         "tokenFile": format!("{API_DIR}/token"),
         "caFile": format!("{API_DIR}/ca.crt"),
     });
+    let with_audience = |issuer: &Issuer| {
+        let audience = issuer.audience.clone().or_else(|| Some(name.issuer_audience()));
+        json!(Issuer { audience, ..issuer.clone() })
+    };
     let issuers: Vec<Value> =
-        [api_server].into_iter().chain(rules.issuers.iter().map(|issuer| json!(issuer))).collect();
+        [api_server].into_iter().chain(rules.issuers.iter().map(with_audience)).collect();
     let mut file =
         json!({ "audience": name.log_ref().audience(), "issuers": issuers, "grants": rules.grants });
     file["version"] =

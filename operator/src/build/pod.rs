@@ -274,6 +274,10 @@ fn sidecar_container(desired: &Desired, parts: &PodInputs<'_>) -> Value {
 
 fn sidecar_environment(parts: &PodInputs, more: &[(&str, String)]) -> Value {
     let Socket { mode, allowed_uids } = parts.socket;
+    let mode = mode.as_deref().unwrap_or(match parts.pod_security {
+        PodSecurity::Restricted => "0660",
+        PodSecurity::Platform => "0666",
+    });
     let field = |name: &str, path: &str| json!({ "name": name, "valueFrom": { "fieldRef": { "apiVersion": "v1", "fieldPath": path } } });
     let mut env = vec![
         field("POD_NAME", "metadata.name"),

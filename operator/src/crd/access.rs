@@ -67,9 +67,48 @@ pub struct Grant {
     #[schemars(length(min = 1, max = 4), extend("x-kubernetes-list-type" = "set"))]
     pub allow: Vec<Permission>,
 
-    /// Whether `consume` covers all consumers and queues of the log, whatever their names.
+    /// Whether the permissions cover all consumers, queues and checkpoints of the log, whatever their names.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub all_consumers: bool,
+
+    /// Limits for all of the grant's clients together.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub quota: Option<Quota>,
+}
+
+/// What the clients of a grant may use.
+#[derive(KubeSchema, Clone, Debug, PartialEq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub struct Quota {
+    /// Bytes of requests per second at each member, such as 1Mi. Unlimited by default.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(length(max = 16), regex(pattern = r"^[1-9][0-9]{0,8}(\.[0-9]{1,3})?(k|M|G|Ki|Mi|Gi)?$"))]
+    pub bytes_per_second: Option<String>,
+
+    /// Requests per second at each member. Unlimited by default.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(range(min = 1, max = 1_000_000_000))]
+    pub requests_per_second: Option<i32>,
+
+    /// The grant's share of each table of the log, such as that of sessions, in percent of the rows that others leave free.
+    /// By default 50.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(range(min = 1, max = 100))]
+    pub rows_percent: Option<i32>,
+
+    /// Subscriptions at each member. At most `sidecar.maxSubscriptions`, and by default half of that.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(range(min = 1, max = 100_000))]
+    pub subscriptions: Option<i32>,
+
+    /// How long the grant may hold back retention, such as 24h, and at least 10m. After that the log is trimmed, and its
+    /// consumers get COMPACTED. Unlimited by default.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(length(max = 8))]
+    #[x_kube(validation = Rule::new("self.matches('^[0-9]{1,6}(s|m|h)$') && duration(self) >= duration('10m')").message(
+        "quota.retentionHold must be a duration in s, m or h, such as 24h, and at least 10m, so that an alert can fire first"
+    ))]
+    pub retention_hold: Option<String>,
 }
 
 /// A ServiceAccount.
@@ -111,7 +150,7 @@ pub enum Permission {
     Checkpoint,
 }
 
-/// An OpenID Connect provider. Its tokens need the audience `synod.dev/NAMESPACE/NAME`.
+/// An OpenID Connect provider.
 #[derive(KubeSchema, Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct Issuer {
@@ -125,6 +164,12 @@ pub struct Issuer {
     /// The `iss` claim of its tokens, an HTTPS URL.
     #[schemars(length(max = 512), regex(pattern = r"^https://[^\s/]+\S*$"))]
     pub issuer: String,
+
+    /// The `aud` claim that its tokens need. The default, `status.access.issuerAudience`, has the UID of this PaxosCluster.
+    /// Set one to keep it when the object is recreated, and give no other environment the same.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(length(min = 1, max = 512))]
+    pub audience: Option<String>,
 
     /// The HTTPS URL of its public keys. By default, OpenID Connect discovery finds it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -189,8 +234,11 @@ pub struct AccessStatus {
     pub version: String,
     /// The address of the client port inside the Kubernetes cluster.
     pub endpoint: String,
-    /// The audience that tokens must have.
+    /// The audience that the tokens of ServiceAccounts must have.
     pub audience: String,
+    /// The audience that the tokens of `issuers` must have, unless the issuer sets its own.
+    #[serde(default)]
+    pub issuer_audience: String,
     /// The ConfigMap with `endpoint` and `ca.crt`, in this and every granted namespace.
     pub config_map: String,
 }

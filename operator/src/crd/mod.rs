@@ -24,7 +24,7 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 pub use access::{
-    AccessStatus, ExternalService, Grant, Issuer, KUBERNETES_ISSUER, Permission, RemoteAccess,
+    AccessStatus, ExternalService, Grant, Issuer, KUBERNETES_ISSUER, Permission, Quota, RemoteAccess,
     ServiceAccountRef, ServiceType, Subject,
 };
 pub(crate) use backup::default_interval;
@@ -91,6 +91,12 @@ pub use storage::{AutoGrow, ReplaceLost, ReplacePolicy, Storage, WhenDeleted, Wh
                         && (!has(self.status) || !has(self.status.replicas) || self.status.replicas == 0))").message(
         "tls can be changed only while the cluster is hibernated: set replicas to 0 first, wait until its pods are gone, \
          then tls, then replicas. Provided certificates are renewed in their Secret"
+    ),
+    validation = Rule::new("!isQuantity(self.spec.storage.size) || !isQuantity(oldSelf.spec.storage.size) \
+                        || !quantity(self.spec.storage.size).isLessThan(quantity(oldSelf.spec.storage.size)) \
+                        || (has(self.status) && has(self.status.volumeSize) \
+                        && !quantity(self.spec.storage.size).isLessThan(quantity(self.status.volumeSize)))").message(
+        "volumes can only grow: keep storage.size at status.volumeSize or above, or make a new cluster and copy the log"
     ),
     validation = Rule::new("!has(self.spec.access) || self.spec.tls.mode != 'Disabled'").message(
         "access needs TLS, because clients send tokens: remove it, or change tls.mode"

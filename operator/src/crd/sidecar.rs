@@ -8,7 +8,7 @@ use serde::{Deserialize, Serialize};
 #[serde(rename_all = "camelCase")]
 pub struct Sidecar {
     /// Log level: `off`, `error`, `warn`, `info`, `debug` or `trace`, optionally per module, as in `info,synod_paxos=debug`.
-    /// By default `info`.
+    /// By default `info`. The audit log stays on unless the list names it, as in `info,synod::audit=off`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(length(min = 1, max = 256))]
     #[x_kube(validation = Rule::new(
@@ -23,6 +23,11 @@ pub struct Sidecar {
         "sidecar.diskReserve must be a quantity of at least 1Mi, such as 1Gi"
     ))]
     pub disk_reserve: Option<String>,
+
+    /// Maximum number of subscriptions at each member's socket, and again at its client port. By default 1024.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(range(min = 1, max = 100_000))]
+    pub max_subscriptions: Option<i32>,
 
     /// How the members check their disks for damage.
     #[serde(default, skip_serializing_if = "Option::is_none")]

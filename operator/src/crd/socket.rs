@@ -6,31 +6,22 @@ use serde::{Deserialize, Serialize};
 use super::raw;
 
 /// The socket in the application's containers.
-#[derive(KubeSchema, Clone, Debug, PartialEq, Serialize, Deserialize)]
+#[derive(KubeSchema, Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct Socket {
-    /// File mode of the socket, octal.
-    #[serde(default = "default_socket_mode")]
+    /// File mode of the socket, octal. By default 0660, or 0666 with `podSecurity: Platform`, where the containers may share
+    /// no group. Only the pod's own containers can reach the socket.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(length(max = 5))]
     #[x_kube(validation = Rule::new("self.matches('^0[0-7]{3}$')").message(
         "socket.mode must be an octal file mode of four digits in quotes, such as \"0660\""
     ))]
-    pub mode: String,
+    pub mode: Option<String>,
 
     /// User ids that may use the socket. Without any, everyone who can open it.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     #[schemars(schema_with = "raw::uid_set_schema")]
     pub allowed_uids: Vec<i64>,
-}
-
-fn default_socket_mode() -> String {
-    "0660".to_owned()
-}
-
-impl Default for Socket {
-    fn default() -> Self {
-        Socket { mode: default_socket_mode(), allowed_uids: Vec::new() }
-    }
 }
 
 /// Where the members send traces. The client decides whether a request is traced.

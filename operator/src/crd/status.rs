@@ -60,6 +60,11 @@ pub struct PaxosClusterStatus {
     #[serde(default, rename = "leftoverPVCs", skip_serializing_if = "Vec::is_empty")]
     pub leftover_pvcs: Vec<LeftoverPvc>,
 
+    /// The smallest size that a member's PVC requests. `storage.size` cannot be lowered below it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(length(max = 32))]
+    pub volume_size: Option<String>,
+
     /// Number of members that vote.
     #[serde(default)]
     pub voters: i32,

@@ -10,9 +10,6 @@ use super::CustomMetadata;
 #[derive(KubeSchema, Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 #[x_kube(
-    validation = Rule::new("!isQuantity(self.size) || !isQuantity(oldSelf.size) || quantity(self.size).compareTo(quantity(oldSelf.size)) >= 0").message(
-        "storage.size can only grow: a volume cannot be shrunk; keep the old size, or make a new cluster and copy the log"
-    ),
     validation = Rule::new("has(self.storageClassName) == has(oldSelf.storageClassName) && (!has(self.storageClassName) || self.storageClassName == oldSelf.storageClassName)").message(
         "storage.storageClassName cannot be changed: existing volumes stay where they are; make a new cluster in the other class"
     ),
@@ -21,7 +18,8 @@ use super::CustomMetadata;
     )
 )]
 pub struct Storage {
-    /// Size of each volume. It can grow and not shrink.
+    /// Size of each volume. Volumes cannot shrink: it can be lowered only to `status.volumeSize`, to revert an expansion that
+    /// the storage class has rejected.
     #[serde(default = "default_size")]
     #[schemars(length(min = 1, max = 32))]
     #[x_kube(validation = Rule::new("isQuantity(self) && quantity(self).compareTo(quantity('64Mi')) >= 0").message(

@@ -100,7 +100,7 @@ pub struct LogRef {
 }
 
 impl LogRef {
-    /// The audience of its tokens.
+    /// The audience of its ServiceAccount tokens, whose signature already ties them to this Kubernetes cluster.
     pub fn audience(&self) -> String {
         format!("synod.dev/{self}")
     }
@@ -134,6 +134,11 @@ pub struct ClusterName {
 }
 
 impl ClusterName {
+    /// The default audience for other issuers, which may also serve a log of this name in another Kubernetes cluster.
+    pub fn issuer_audience(&self) -> String {
+        format!("{}/{}", self.log_ref().audience(), self.uid)
+    }
+
     /// The names of a new cluster.
     pub fn new(namespace: &str, name: &str, uid: &str, domain: &str) -> ClusterName {
         ClusterName {

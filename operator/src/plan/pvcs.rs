@@ -38,16 +38,26 @@ pub(super) fn patches(view: &View<'_>, only_ownership: bool) -> Vec<PvcPatch> {
         if pvc.requested < wanted && pvc.retired.is_none() && !only_ownership {
             patch(PvcChange::Resize(match wanted == view.desired.storage_bytes {
                 true => view.desired.spec.storage.size.clone(),
-                // A size copied from another PVC need not be a whole number of MiB.
-                false if wanted.is_multiple_of(1 << 20) => format!("{}Mi", wanted >> 20),
-                false => wanted.to_string(),
+                false => format_size(wanted),
             }));
         }
     }
     patches
 }
 
+/// The size of a PVC need not be a whole number of MiB.
+fn format_size(bytes: u64) -> String {
+    if bytes.is_multiple_of(1 << 20) { format!("{}Mi", bytes >> 20) } else { bytes.to_string() }
+}
+
 impl View<'_> {
+    /// The smallest size that a member's PVC requests, as a quantity.
+    pub(crate) fn smallest_volume_size(&self) -> Option<String> {
+        let used =
+            self.observed.pvcs.values().filter(|c| !c.deleting && c.retired.is_none() && !c.unlabelled);
+        used.map(|pvc| pvc.requested).min().map(format_size)
+    }
+
     /// Whether a PVC belongs to this cluster. An unlabelled one does once a pod uses it: until then it may be left from
     /// another application of the same name.
     pub(super) fn is_own_pvc(&self, ordinal: u32, pvc: &ObservedPvc) -> bool {

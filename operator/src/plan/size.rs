@@ -5,6 +5,9 @@ use super::{Blocker, BlockerKind, Decision, Step, View, majority};
 use crate::crd::OperationType;
 use crate::model::observation::{MemberState, ObservedPvc};
 
+/// Longest time for which hibernation waits for an upload, in seconds: twice the default interval.
+const UPLOAD_WAIT_SECONDS: i64 = 10;
+
 /// Creates, hibernates, wakes or restores the StatefulSet.
 pub(super) fn decide(view: &View<'_>) -> Decision {
     let current = view.size();
@@ -20,6 +23,10 @@ pub(super) fn decide(view: &View<'_>) -> Decision {
                 terminating.join(", ")
             );
             return Decision::wait(BlockerKind::PvcTerminating, why, OperationType::Hibernate, None);
+        }
+        if current > 0 && is_upload_awaited(view) {
+            let why = "the pods stop after the next upload to the archive";
+            return Decision::wait(BlockerKind::PodsStopping, why, OperationType::Hibernate, None);
         }
         return match (current, running) {
             (0, 0) => Decision::Wait(
@@ -66,6 +73,19 @@ pub(super) fn decide(view: &View<'_>) -> Decision {
             Decision::step(Step::Scale { from: current, to }, kind, None)
         }
     }
+}
+
+/// Whether a working backup lacks entries, and hibernation has just begun. The members also upload when they stop, but then
+/// none is left to report that for `status.backup`.
+fn is_upload_awaited(view: &View<'_>) -> bool {
+    let Some((ordinal, leader)) = view.leader else { return false };
+    let backup = view.observed.backups.get(&ordinal).and_then(|report| report.backup.as_ref());
+    let Some(backup) = backup.filter(|backup| backup.problem.is_none()) else { return false };
+    let archived = backup.archive.as_ref().map_or(0, |archive| archive.last_index.unsigned_abs());
+    let operation = view.observed.status.operation.as_ref().filter(|o| o.kind == OperationType::Hibernate);
+    archived < leader.last_index
+        && operation
+            .is_none_or(|o| view.observed.now.duration_since(o.started_at.0).as_secs() < UPLOAD_WAIT_SECONDS)
 }
 
 /// Whether a new standby has the retained volumes of an earlier log. Their members would serve it as soon as they start.

@@ -26,6 +26,7 @@ pub(super) fn access_status(view: &View<'_>) -> Option<AccessStatus> {
         version: access_version(name, rules),
         endpoint: name.client_endpoint(),
         audience: name.log_ref().audience(),
+        issuer_audience: name.issuer_audience(),
         config_map: name.log_ref().config_map(),
     })
 }
@@ -45,7 +46,10 @@ pub(super) fn access_condition(view: &View<'_>, rejected: Option<&Rejection>) ->
             .get(ordinal)
             .is_some_and(|report| report.access_version == version.as_deref().unwrap_or_default())
     };
-    let ordinals: BTreeSet<u32> = (0..desired.replicas).chain(observed.pods.keys().copied()).collect();
+    // A standby or a restore has one pod until it has a log.
+    let is_restoring = desired.restore.is_some() && view.cluster.is_none();
+    let expected = if is_restoring { desired.replicas.min(1) } else { desired.replicas };
+    let ordinals: BTreeSet<u32> = (0..expected).chain(observed.pods.keys().copied()).collect();
     let pending: Vec<String> =
         ordinals.into_iter().filter(|o| !is_current(o)).map(|o| desired.name.pod(o)).collect();
     if version.is_none() && (pending.is_empty() || access_status(view).is_none()) {

@@ -81,6 +81,11 @@ pub(super) fn backup_condition(view: &View<'_>, status: &PaxosClusterStatus) -> 
         let previous = previous_condition(view).filter(|c| c.status == "True" && desired.replicas > 0);
         return Some(match previous.filter(|_| view.connected.len() > view.voters().len() / 2) {
             Some(previous) => condition_value(true, Reason::AsDesired, previous.message.clone()),
+            None if desired.replicas == 0 => {
+                let why = "hibernated: status.backup lacks what the members uploaded as they stopped, which \
+                           `kubectl synod archives` shows";
+                condition_value(None, Reason::BackupPending, why)
+            }
             None => condition_value(None, Reason::BackupPending, "no leader reports on the backup"),
         });
     };

@@ -63,6 +63,7 @@ pub fn compose(
     }
     status.members = member_statuses(&view);
     status.leftover_pvcs = leftover_pvcs(&view);
+    status.volume_size = view.smallest_volume_size();
     status.access = access::access_status(&view);
     status.backup = backup::backup_status(&view);
     status.demotion = backup::demotion(&view);

@@ -3,9 +3,9 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::{Invalid, parse_age};
+use super::{Invalid, parse_age, parse_quantity};
 use crate::crd::{
-    ExternalService, Grant, Issuer, KUBERNETES_ISSUER, PaxosClusterSpec, Permission, Subject, TlsMode,
+    ExternalService, Grant, Issuer, KUBERNETES_ISSUER, PaxosClusterSpec, Permission, Quota, Subject, TlsMode,
 };
 
 /// Largest number of namespaces with a granted ServiceAccount. The operator maintains a ConfigMap in each.
@@ -37,6 +37,42 @@ pub struct ResolvedGrant {
     subjects: BTreeSet<Subject>,
     allow: Vec<Permission>,
     all_consumers: bool,
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    quota: BTreeMap<&'static str, u64>,
+}
+
+/// The fields of a quota in the access file; `None` if one is out of range, for which the members would reject the whole file.
+fn resolve_quota(quota: Option<&Quota>) -> Option<BTreeMap<&'static str, u64>> {
+    let Some(Quota { bytes_per_second, requests_per_second, rows_percent, subscriptions, retention_hold }) =
+        quota
+    else {
+        return Some(BTreeMap::new());
+    };
+    let number = |value: i32| u64::try_from(value).ok();
+    let fields = [
+        ("bytesPerSecond", bytes_per_second.as_deref().map(parse_quantity)),
+        ("requestsPerSecond", requests_per_second.map(number)),
+        ("rowsPercent", rows_percent.map(|percent| number(percent).filter(|percent| *percent <= 100))),
+        ("subscriptions", subscriptions.map(number)),
+        ("retentionHoldSeconds", retention_hold.as_deref().map(|hold| Some(parse_age(hold)? / 1_000))),
+    ];
+    let given = fields.into_iter().filter_map(|(name, value)| Some((name, value?)));
+    given.map(|(name, value)| Some((name, value.filter(|value| *value > 0)?))).collect()
+}
+
+/// Leaves out each issuer that has the `iss` of an earlier one, since a token could not tell them apart.
+fn distinct_issuers(all: &[Issuer], report: &mut impl FnMut(String)) -> Vec<Issuer> {
+    let mut distinct: Vec<Issuer> = Vec::new();
+    for issuer in all {
+        match distinct.iter().find(|first| first.issuer == issuer.issuer) {
+            Some(Issuer { name, .. }) => report(format!(
+                "the issuers {name} and {} have the same `issuer`, so the subjects of the second are denied: keep one",
+                issuer.name
+            )),
+            None => distinct.push(issuer.clone()),
+        }
+    }
+    distinct
 }
 
 /// The rules of a PaxosCluster in `namespace`; `None` if the client port stays closed. Each mistake is passed to `report`.
@@ -51,10 +87,15 @@ pub(super) fn resolve(
         report("it needs TLS, because clients send tokens: remove it, or change tls.mode".into());
         return None;
     }
+    let issuers = distinct_issuers(&access.issuers, &mut report);
     let mut namespaces = BTreeSet::new();
     let mut grants = Vec::new();
     for grant in &access.grants {
-        let Grant { name, service_accounts, subjects, allow, all_consumers } = grant;
+        let Grant { name, service_accounts, subjects, allow, all_consumers, quota } = grant;
+        let Some(quota) = resolve_quota(quota.as_ref()) else {
+            report(format!("grant {name} is denied, because a value of its quota is invalid: correct it"));
+            continue;
+        };
         let mut valid = BTreeSet::new();
         for account in service_accounts {
             let namespace = account.namespace.as_deref().unwrap_or(namespace);
@@ -69,9 +110,9 @@ pub(super) fn resolve(
             valid.insert(Subject { issuer: KUBERNETES_ISSUER.into(), subject });
         }
         for subject in subjects {
-            if access.issuers.iter().any(|issuer| issuer.name == subject.issuer) {
+            if issuers.iter().any(|issuer| issuer.name == subject.issuer) {
                 valid.insert(subject.clone());
-            } else {
+            } else if access.issuers.iter().all(|issuer| issuer.name != subject.issuer) {
                 report(format!(
                     "grant {name} names the issuer '{}', which is not in `issuers`: add it there, or use `serviceAccounts` \
                      for this Kubernetes cluster",
@@ -80,11 +121,23 @@ pub(super) fn resolve(
             }
         }
         let (name, allow) = (name.clone(), allow.clone());
-        grants.push(ResolvedGrant { name, subjects: valid, allow, all_consumers: *all_consumers });
+        grants.push(ResolvedGrant { name, subjects: valid, allow, all_consumers: *all_consumers, quota });
     }
     remove_ambiguous_subjects(&mut grants, &mut report);
+    remove_excess_subjects(&mut grants, &mut report);
+    let delay_ms = parse_age(&access.ca_rotation_delay).unwrap_or_default();
+    Some(AccessRules {
+        grants,
+        issuers,
+        namespaces,
+        external: access.external.clone(),
+        ca_rotation_delay_seconds: i64::try_from(delay_ms / 1_000).unwrap_or(i64::MAX),
+    })
+}
+
+fn remove_excess_subjects(grants: &mut [ResolvedGrant], report: &mut impl FnMut(String)) {
     let mut bytes = 0;
-    for grant in &mut grants {
+    for grant in grants {
         grant.subjects.retain(|subject| {
             bytes += serde_json::json!(subject).to_string().len();
             bytes <= MAX_SUBJECT_BYTES
@@ -97,14 +150,6 @@ pub(super) fn resolve(
             MAX_SUBJECT_BYTES >> 10
         ));
     }
-    let delay_ms = parse_age(&access.ca_rotation_delay).unwrap_or_default();
-    Some(AccessRules {
-        grants,
-        issuers: access.issuers.clone(),
-        namespaces,
-        external: access.external.clone(),
-        ca_rotation_delay_seconds: i64::try_from(delay_ms / 1_000).unwrap_or(i64::MAX),
-    })
 }
 
 /// Denies the subjects that are in several grants, since each grant has its own idempotency keys and sessions. CEL cannot
@@ -152,6 +197,32 @@ mod tests {
         ] } }));
         assert_eq!(subjects.unwrap(), [vec!["system:serviceaccount:prod:web"], vec![]]);
         assert!(errors[0].contains("not in `issuers`") && errors[1].contains("grants a and b"), "{errors:?}");
+    }
+
+    #[test]
+    fn second_issuer_with_one_iss_is_reported() {
+        let issuers = ["a", "b"].map(|name| json!({ "name": name, "issuer": "https://id.example" }));
+        let subjects = ["a", "b"].map(|name| json!({ "issuer": name, "subject": name }));
+        let grants = json!([{ "name": "g", "allow": ["read"], "subjects": subjects }]);
+        let (subjects, errors) = resolve_spec(json!({ "access": { "issuers": issuers, "grants": grants } }));
+        assert_eq!(subjects.unwrap(), [["a"]]);
+        assert!(errors.len() == 1 && errors[0].contains("issuers a and b"), "{errors:?}");
+    }
+
+    #[test]
+    fn quotas_reach_the_access_file_and_an_invalid_one_denies_only_its_grant() {
+        let quota = json!({
+            "bytesPerSecond": "1.5Ki", "requestsPerSecond": 2, "rowsPercent": 3, "subscriptions": 4, "retentionHold": "1h",
+        });
+        let grants = [quota, json!({ "rowsPercent": 101 }), json!({ "bytesPerSecond": "0" })]
+            .map(|quota| json!({ "name": "a", "allow": ["read"], "quota": quota }));
+        let (spec, mut errors) =
+            (serde_json::from_value(json!({ "access": { "grants": grants } })).unwrap(), 0);
+        let grants = resolve(&spec, "prod", |_| errors += 1).unwrap().grants;
+        let expected = json!({
+            "bytesPerSecond": 1_536, "requestsPerSecond": 2, "rowsPercent": 3, "subscriptions": 4, "retentionHoldSeconds": 3_600,
+        });
+        assert_eq!((&json!(grants[0])["quota"], grants.len(), errors), (&expected, 1, 2));
     }
 
     #[test]

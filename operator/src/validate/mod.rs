@@ -289,7 +289,9 @@ fn storage_bytes(spec: &PaxosClusterSpec) -> Result<u64, Invalid> {
 }
 
 fn sidecar_variables(spec: &PaxosClusterSpec) -> Result<Vec<(&'static str, String)>, Invalid> {
-    let Some(Sidecar { log_level, disk_reserve, scrub }) = &spec.sidecar else { return Ok(Vec::new()) };
+    let Some(Sidecar { log_level, disk_reserve, max_subscriptions, scrub }) = &spec.sidecar else {
+        return Ok(Vec::new());
+    };
     let Scrub { every, rate } = scrub.clone().unwrap_or_default();
     let number = |field, text: &String, unit: u64, value: Option<u64>, hint| {
         let number = value.map(|value| value / unit).filter(|number| *number > 0);
@@ -299,8 +301,10 @@ fn sidecar_variables(spec: &PaxosClusterSpec) -> Result<Vec<(&'static str, Strin
     let bytes = "it must be a quantity of at least 1Mi, such as 64Mi";
     let mut variables = Vec::new();
     if let Some(level) = log_level {
-        variables.push(("SYNOD_LOG", level.clone()));
+        let audit = if level.contains("synod::audit=") { "" } else { ",synod::audit=info" };
+        variables.push(("SYNOD_LOG", format!("{level}{audit}")));
     }
+    variables.extend(max_subscriptions.map(|limit| ("SYNOD_MAX_SUBSCRIPTIONS", limit.to_string())));
     if let Some(text) = disk_reserve {
         let sizes = [Some(&spec.storage.size), spec.storage.auto_grow.as_ref().map(|rule| &rule.max)];
         let whole = sizes.into_iter().flatten().filter_map(|size| parse_quantity(size)).max();

@@ -15,7 +15,8 @@ use crate::plan::tests::fixture::{Fixture, desired};
 type Change = fn(&mut PaxosClusterSpec);
 
 /// Fields whose effect appears only with time or after other steps, and the tests that cover them.
-const FIELDS_TESTED_ELSEWHERE: [(&str, &str); 14] = [
+const FIELDS_TESTED_ELSEWHERE: [(&str, &str); 15] = [
+    ("maxVoters", "members_beyond_max_voters_do_not_vote"),
     ("access.caRotationDelay", "members_use_a_new_ca_only_after_clients_have_it"),
     ("access.external.dnsNames", "certificates_get_the_names_that_clients_dial"),
     ("storage.autoGrow.at", "auto_grow_expands_volumes_before_they_are_full"),
@@ -122,7 +123,6 @@ fn backup_changes() -> Vec<(&'static str, Change)> {
 fn field_changes() -> Vec<(&'static str, Change)> {
     vec![
         ("replicas", |s| s.replicas = 5),
-        ("maxVoters", |s| s.max_voters = 9),
         ("image", |s| s.image = Some("other:1".into())),
         ("storage.size", |s| s.storage.size = "20Gi".into()),
         ("storage.storageClassName", |s| s.storage.storage_class_name = Some("fast".into())),
@@ -134,7 +134,7 @@ fn field_changes() -> Vec<(&'static str, Change)> {
         ("commonMetadata.annotations", |s| s.common_metadata = metadata("annotations")),
         ("storage.metadata.labels", |s| s.storage.metadata = metadata("labels")),
         ("storage.metadata.annotations", |s| s.storage.metadata = metadata("annotations")),
-        ("socket.mode", |s| s.socket.mode = "0666".into()),
+        ("socket.mode", |s| s.socket.mode = Some("0666".into())),
         ("socket.allowedUids", |s| s.socket.allowed_uids = vec![1000]),
         ("election.heartbeat", |s| s.election.heartbeat = "50ms".into()),
         ("election.timeout", |s| s.election.timeout = "2s".into()),
@@ -167,6 +167,7 @@ fn field_changes() -> Vec<(&'static str, Change)> {
         ("podSecurity", |s| s.pod_security = PodSecurity::Platform),
         ("sidecar.logLevel", |s| s.sidecar = sidecar(json!({ "logLevel": "debug" }))),
         ("sidecar.diskReserve", |s| s.sidecar = sidecar(json!({ "diskReserve": "1Gi" }))),
+        ("sidecar.maxSubscriptions", |s| s.sidecar = sidecar(json!({ "maxSubscriptions": 20_000 }))),
         ("sidecar.scrub.every", |s| s.sidecar = sidecar(json!({ "scrub": { "every": "1h" } }))),
         ("sidecar.scrub.rate", |s| s.sidecar = sidecar(json!({ "scrub": { "rate": "64Mi" } }))),
         ("tracing.endpoint", |s| s.tracing = Some(Tracing { endpoint: "http://collector:4317".into() })),

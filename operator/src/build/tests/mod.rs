@@ -226,14 +226,13 @@ fn equal_content_has_an_equal_hash_and_a_change_has_another() {
 }
 
 #[test]
-fn peers_file_names_every_ordinal_that_may_exist_soon() {
+fn peers_file_names_only_the_pods_that_are_expected() {
     let peers = |replicas, size| {
         let objects = supporting_objects(&desired(replicas, |_| {}), size);
         let map = objects.into_iter().find(|o| o.kind == Kind::ConfigMap).unwrap();
         map.value["data"]["peers"].as_str().unwrap().lines().map(str::to_owned).collect::<Vec<_>>()
     };
-    assert_eq!(peers(3, 3).len(), 7, "up to maxVoters growing changes no file");
-    assert_eq!(peers(3, 9).len(), 10);
+    assert_eq!([peers(3, 3).len(), peers(5, 3).len(), peers(3, 9).len()], [3, 5, 9]);
     assert_eq!(peers(15, 15).len(), 15);
     assert_eq!(peers(3, 3)[0], "demo-0.demo-peers.ns.svc.cluster.local:7400");
 }
@@ -400,4 +399,30 @@ fn network_policy_admits_the_granted_namespaces_and_reaches_the_issuers() {
     assert_eq!(last(&open["ingress"]), json!({ "ports": [{ "protocol": "TCP", "port": 7403 }] }));
     let ports = [443, 6443, 8443].map(|port| json!({ "protocol": "TCP", "port": port }));
     assert_eq!(last(&open["egress"]), json!({ "ports": ports }));
+}
+
+/// Without a platform that sets an fsGroup, the application shares no group with the sidecar.
+#[test]
+fn socket_needs_no_shared_group_unless_the_operator_sets_one() {
+    for (security, mode, expected) in [
+        (PodSecurity::Restricted, None, "0660"),
+        (PodSecurity::Platform, None, "0666"),
+        (PodSecurity::Platform, Some("0660"), "0660"),
+    ] {
+        let pod = pod(|spec| (spec.pod_security, spec.socket.mode) = (security, mode.map(str::to_owned)));
+        let env = pod["spec"]["containers"][0]["env"].as_array().unwrap();
+        assert!(env.contains(&json!({ "name": "SYNOD_SOCKET_MODE", "value": expected })), "{env:?}");
+    }
+}
+
+#[test]
+fn logs_of_one_name_in_two_kubernetes_clusters_have_different_audiences() {
+    let issuers = json!([{ "name": "a", "issuer": "https://a" }, { "name": "b", "issuer": "https://b", "audience": "own" }]);
+    let mut log = desired(3, with_access(json!({ "issuers": issuers })));
+    for uid in ["staging", "production"] {
+        log.name.uid = uid.into();
+        let file = super::access::access_file(&log.name, log.access.as_ref().unwrap());
+        assert_eq!(file["issuers"][1]["audience"], format!("synod.dev/ns/demo/{uid}"));
+        assert_eq!(file["issuers"][2]["audience"], "own");
+    }
 }

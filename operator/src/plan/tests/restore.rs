@@ -4,7 +4,7 @@ use serde_json::{Value, json};
 
 use super::fixture::{Fixture, LOG, desired};
 use crate::crd::{RestoreMode, RestorePhase};
-use crate::model::backup::{ArchiveListing, ArchiveSummary, BackupProblem};
+use crate::model::backup::{ArchiveListing, ArchiveSummary, BackupProblem, BackupReport, BackupState};
 use crate::model::names::ClusterId;
 use crate::plan::{BlockerKind, Step, View};
 
@@ -202,4 +202,20 @@ fn new_revision_restarts_all_but_a_restore_that_is_about_to_complete() {
         f.new_revision("r2");
         assert_eq!(f.step(), step, "{phase:?}");
     }
+}
+
+#[test]
+fn hibernation_briefly_waits_for_an_upload_that_the_status_can_report() {
+    let mut f = Fixture::formed(3);
+    (f.desired.replicas, f.report(0).last_index) = (0, 52);
+    let stops_at = |f: &mut Fixture, last_index| {
+        let archive = Some(ArchiveSummary { last_index, ..one_archive().unwrap().remove(0) });
+        let backup = Some(BackupState { archive, ..BackupState::default() });
+        f.observed.backups.insert(0, BackupReport { backup, ..BackupReport::default() });
+        f.next_plan().step == Some(Step::Scale { from: 3, to: 0 })
+    };
+    assert!(stops_at(&mut f, 52) && !stops_at(&mut f, 0));
+    f.observed.status = f.status();
+    f.observed.now += std::time::Duration::from_secs(10);
+    assert!(stops_at(&mut f, 0));
 }

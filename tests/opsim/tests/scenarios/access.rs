@@ -29,7 +29,7 @@ fn with_access(access: Value) -> Scenario {
 }
 
 /// The kubelets update the pods' files, and the members load them.
-fn load_grants(s: &mut Scenario) {
+pub(super) fn load_grants(s: &mut Scenario) {
     let file: Value =
         serde_json::from_str(s.object(CONFIG_MAP)["data"]["access.json"].as_str().unwrap()).unwrap();
     for uid in s.pods() {

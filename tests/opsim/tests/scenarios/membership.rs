@@ -155,3 +155,9 @@ fn terminating_pvcs_are_replaced_before_a_roll_or_a_scale_down() {
         assert!(s.voters().iter().all(|member| !voters.contains(member)), "{:?}", s.steps);
     }
 }
+
+#[test]
+fn members_beyond_max_voters_do_not_vote() {
+    let s = formed(json!({ "replicas": 4, "maxVoters": 3 }));
+    assert_eq!((s.pods().len(), s.voters().len()), (4, 3));
+}

@@ -3,7 +3,7 @@
 use serde_json::{Value, json};
 use synod_operator::crd::{Demotion, DemotionPhase};
 use synod_operator::model::names::{ANNOTATION_CONFIRM_RESTORE, ANNOTATION_FORCE_TAKEOVER, ClusterId};
-use synod_opsim::api::CLUSTER;
+use synod_opsim::api::{CLUSTER, CONFIG_MAP};
 use synod_opsim::invariants::why_output;
 use synod_opsim::run::Scenario;
 
@@ -282,4 +282,14 @@ fn loss_of_all_volumes_points_to_the_archive() {
     for part in ["every volume is empty", OWN, "`kubectl synod restore demo --in-place`"] {
         assert!(why_output(&s).contains(part), "{part}: {}", why_output(&s));
     }
+}
+
+#[test]
+fn access_of_a_standby_is_ready_with_its_one_pod() {
+    let mut s = with_archive(standby_source(), OTHER, 30);
+    s.edit(json!({ "tls": { "mode": "Managed" }, "access": {} }));
+    let mut s = following(s);
+    super::access::load_grants(&mut s);
+    assert_eq!(s.condition("AccessReady"), ("True", "AsDesired"));
+    assert_eq!(s.object(CONFIG_MAP)["data"]["peers"].as_str().unwrap().lines().count(), 1);
 }
