@@ -6,6 +6,7 @@ use super::failure::{OutputFailed, print_line, print_stderr};
 use super::status::{byte_progress_bar, print, table};
 use super::{stop_signal, units};
 use anyhow::{Context, bail};
+use clap::builder::NonEmptyStringValueParser;
 use clap::{Args, Subcommand};
 use comfy_table::presets;
 use indicatif::{ProgressBar, ProgressStyle};
@@ -21,8 +22,8 @@ const ACTIVE_TIMEOUT: Duration = Duration::from_secs(10);
 /// Interval between frames of the spinner.
 const SPINNER_TICK: Duration = Duration::from_millis(100);
 
-/// The application's state at an index, kept by every member beside the log. The log is trimmed up to the newest one
-/// (as far as retention says), and never past it: a replica without a state fetches that one and reads on after its
+/// The application's state at an index, kept by every member beside the log. The log is never trimmed past the newest
+/// one of any name: a replica without a state fetches that one and reads on after its
 /// index.
 #[derive(Clone, Debug, Subcommand)]
 pub(super) enum Command {
@@ -31,14 +32,19 @@ pub(super) enum Command {
     Save(Save),
     /// Write the newest state, or the one at an index, to a file.
     Fetch(Fetch),
-    /// List the checkpoints, oldest first: the last is the one that the log is not trimmed past.
+    /// List the checkpoints by name, oldest first.
     List(List),
+    /// Delete all checkpoints of a name. Retention may then trim entries that its application needs.
+    Delete(Delete),
 }
 
 #[derive(Clone, Debug, Args)]
 struct CommonOptions {
     #[command(flatten)]
     socket: Socket,
+    /// The name of the checkpoints. Default: `default`, and for a remote client `GRANT/default`.
+    #[arg(long, value_name = "NAME", value_parser = NonEmptyStringValueParser::new())]
+    name: Option<String>,
     /// Give up a transfer that makes no progress for so long, such as 2m.
     #[arg(long, default_value = "2m", value_name = "DURATION", value_parser = units::parse_timeout)]
     timeout: Duration,
@@ -80,8 +86,22 @@ pub(super) struct List {
     output: Format,
 }
 
+#[derive(Clone, Debug, Args)]
+pub(super) struct Delete {
+    #[command(flatten)]
+    member: Member,
+    /// The name, as `list` shows it.
+    #[arg(value_name = "NAME", value_parser = NonEmptyStringValueParser::new())]
+    name: String,
+    /// text for people, json for programs.
+    #[arg(short, long, value_enum, default_value_t = Format::Text)]
+    output: Format,
+}
+
 #[derive(Serialize)]
 struct Checkpoint {
+    #[serde(skip_serializing_if = "String::is_empty")]
+    name: String,
     index: u64,
     length: u64,
     /// SHA-256 of the state.
@@ -94,7 +114,7 @@ struct Checkpoint {
 impl Checkpoint {
     fn new(checkpoint: &synod_client::Checkpoint, here: Option<bool>) -> Checkpoint {
         let synod_client::Checkpoint { index, length, digest } = checkpoint;
-        Checkpoint { index: *index, length: *length, digest: hex::encode(digest), here }
+        Checkpoint { name: String::new(), index: *index, length: *length, digest: hex::encode(digest), here }
     }
 }
 
@@ -105,7 +125,7 @@ impl CommonOptions {
         let timeout = self.timeout;
         let client = self.socket.client(timeout.min(ACTIVE_TIMEOUT))?;
         wait_until_active(&client, &self.socket).await?;
-        Ok(client.checkpoints().timeout(timeout))
+        Ok(client.checkpoints().named(self.name.clone().unwrap_or_default()).timeout(timeout))
     }
 
     /// Prints the result; to standard error if standard output carries the state.
@@ -157,6 +177,7 @@ pub(super) async fn run(command: Command) -> anyhow::Result<()> {
         Command::Save(options) => save(options).await,
         Command::Fetch(options) => fetch(options).await,
         Command::List(options) => list(options).await,
+        Command::Delete(options) => delete(options).await,
     }
 }
 
@@ -170,7 +191,7 @@ async fn save(Save { common, index, file }: Save) -> anyhow::Result<()> {
         show_spinner(&spinner, "sending standard input");
         let checkpoints = common.checkpoints().await?;
         let mut state = BufReader::new(tokio::io::stdin());
-        // A checkpoint releases the log for trimming, and cannot be deleted.
+        // A checkpoint releases the log for trimming, which cannot be undone.
         if index > 0 && state.fill_buf().await?.is_empty() {
             bail!(
                 "standard input is empty: did the program that writes it fail? To save an empty state, name /dev/null"
@@ -233,11 +254,24 @@ async fn fetch(Fetch { common, index, file }: Fetch) -> anyhow::Result<()> {
     common.print_result(&copied, "fetched", false)
 }
 
+async fn delete(Delete { member, name, output }: Delete) -> anyhow::Result<()> {
+    member.client()?.checkpoints().named(&name).delete().await.map_err(|error| member.explain(error))?;
+    match output {
+        Format::Json => print_json(&serde_json::json!({"name": name})),
+        Format::Text => print_line(format_args!("{name:?} has no checkpoints now.")),
+    }
+}
+
 async fn list(List { member, output }: List) -> anyhow::Result<()> {
     let checkpoints = member.client()?.checkpoints().timeout(member.timeout());
-    let listed = checkpoints.list().await.map_err(|error| member.explain(error))?;
-    let views: Vec<_> =
-        listed.iter().map(|listed| Checkpoint::new(&listed.checkpoint, Some(listed.here))).collect();
+    let listed = checkpoints.list_all().await.map_err(|error| member.explain(error))?;
+    let views: Vec<_> = listed
+        .iter()
+        .map(|listed| Checkpoint {
+            name: listed.name.clone(),
+            ..Checkpoint::new(&listed.checkpoint, Some(listed.here))
+        })
+        .collect();
     if output == Format::Json {
         return print_json(&views);
     }
@@ -245,11 +279,11 @@ async fn list(List { member, output }: List) -> anyhow::Result<()> {
         return print_line("No checkpoint was saved yet: none holds back trimming.");
     }
     let mut table = table(presets::NOTHING);
-    table.set_header(vec!["INDEX", "BYTES", "HERE", "SHA-256"]);
-    for Checkpoint { index, length, digest, here } in views {
+    table.set_header(vec!["NAME", "INDEX", "BYTES", "HERE", "SHA-256"]);
+    for Checkpoint { name, index, length, digest, here } in views {
         let here = if here == Some(true) { "yes" } else { "no" };
         let digest = format!("{}...", digest.get(..16).unwrap_or_default());
-        table.add_row(vec![index.to_string(), length.to_string(), here.to_owned(), digest]);
+        table.add_row(vec![name, index.to_string(), length.to_string(), here.to_owned(), digest]);
     }
     print(&table)
 }

@@ -11,7 +11,7 @@ const GROUPS: [(&str, &[&str]); 7] = [
     ("Write and read", &["append", "tail", "read", "subscribe"]),
     ("Manage application state", &["consumers", "queue", "checkpoint"]),
     ("Monitor", &["status", "members", "cluster-history", "role", "ui"]),
-    ("Administer", &["admin", "wait", "probe", "prestop", "completion"]),
+    ("Administer", &["admin", "grants", "wait", "probe", "prestop", "completion"]),
     ("Back up and recover", &["backup", "restore", "demotion", "recover"]),
     ("Read a stopped member's disk", &["inspect", "fsck", "export"]),
 ];
@@ -92,7 +92,7 @@ mod tests {
     #[test]
     fn only_generic_verbs_name_several_commands() {
         // Each does the same to the thing that its parent command names.
-        const GENERIC: [&str; 7] = ["backup", "list", "remove", "restore", "resume", "save", "status"];
+        const GENERIC: [&str; 8] = ["backup", "delete", "list", "remove", "restore", "resume", "save", "status"];
         let mut seen = BTreeSet::new();
         for command in tree(&crate::command()) {
             let name = command.get_name().to_owned();

@@ -284,9 +284,9 @@ fn verify_checkpoints(offline: &Offline, dir: &Path) -> anyhow::Result<Checkpoin
     let mut report = CheckpointReport::default();
     let Some(system) = system_at_chosen(&offline.state(Rows::AboveApplied)?) else { return Ok(report) };
     let progress = status::byte_progress_bar(
-        system.checkpoints.as_slice().iter().map(|checkpoint| checkpoint.length).sum(),
+        system.checkpoints.states().iter().map(|checkpoint| checkpoint.length).sum(),
     )?;
-    for checkpoint in system.checkpoints.as_slice() {
+    for checkpoint in &system.checkpoints.states() {
         progress.set_message(format!("checkpoint {}", checkpoint.index));
         match checkpoints::verify(dir, checkpoint, |read| progress.inc(read)) {
             Integrity::Intact => report.intact += 1,

@@ -33,7 +33,11 @@ async fn removed_member_is_denied_by_every_data_service() {
         let mut checkpoints = PeerCheckpointsClient::new(channel.clone());
         let read =
             ReadCheckpointRequest { between: between.clone(), checkpoint: checkpoint.clone(), offset: 0 };
-        let hold = HoldCheckpointRequest { between: between.clone(), checkpoint: checkpoint.clone() };
+        let hold = HoldCheckpointRequest {
+            name: "default".into(),
+            between: between.clone(),
+            checkpoint: checkpoint.clone(),
+        };
         let disk = PeerDiskClient::new(channel.clone()).read(ReadDiskRequest { between, from: 1 }).await;
         let results =
             [checkpoints.read(read).await.map(drop), checkpoints.hold(hold).await.map(drop), disk.map(drop)];

@@ -30,7 +30,7 @@ const MAX_STREAM_MESSAGES: usize = 4;
 
 /// Passes messages through as bytes.
 #[derive(Clone, Copy, Default)]
-struct Raw;
+pub(crate) struct Raw;
 
 impl Codec for Raw {
     type Encode = Bytes;
@@ -156,6 +156,8 @@ impl Descriptors {
             Type::Message => {
                 put_delimited(field, &self.message(field.type_name(), generator, depth + 1), into)
             }
+            // The name in a save or a fetch: only the default one is certain to have a checkpoint.
+            Type::String if (field.name(), field.number()) == ("name", 5) && generator.below(10) > 0 => {}
             // A random text is never a well-formed receipt.
             Type::String if field.name() == "receipts" && generator.below(10) > 0 => {
                 put_delimited(field, b"1-1-1", into)
@@ -351,10 +353,9 @@ async fn random_requests_fail_only_with_a_reason() {
     let (descriptors, methods) = load_descriptors();
     let (channel, connections) = counting_channel(socket);
     let (other, others) = counting_channel(socket);
-    // Provide something to read and to fetch.
+    // Provide something to read.
     let client = cluster.members[0].client();
     client.append("the first entry").await.unwrap();
-    client.checkpoints().save(1, std::io::Cursor::new(b"state")).await.unwrap();
     let mut generator = Generator(seed);
     let (mut judged, mut local) = (0, 0);
     let mut reasons = BTreeSet::new();
@@ -362,6 +363,10 @@ async fn random_requests_fail_only_with_a_reason() {
     for round in 0..ROUNDS {
         if round % 15 == 0 {
             create_queues(&client).await;
+        }
+        // Provide something to fetch, also after a deletion.
+        if client.checkpoints().list().await.unwrap().is_empty() {
+            client.checkpoints().save(1, std::io::Cursor::new(b"state")).await.unwrap();
         }
         for method in &methods {
             let count = if method.takes_stream { generator.below(MAX_STREAM_MESSAGES + 1) } else { 1 };

@@ -224,7 +224,7 @@ pub fn plan_streaming(
         kept_through,
         chosen_through: base.chosen_through.min(kept_through),
         last_index: state.last_index,
-        checkpoints: state.checkpoints.as_slice().to_vec(),
+        checkpoints: state.checkpoints.states(),
         skipped: skipped.clone(),
         lost,
         later,

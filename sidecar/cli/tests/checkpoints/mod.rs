@@ -83,7 +83,7 @@ async fn received_bytes(member: &Member, index: u64, state: &[u8]) -> u64 {
 
 fn begin(index: u64, state: &[u8]) -> Part {
     let length = Some(state.len() as u64);
-    Part::Begin(SaveBegin { index, length, digest: digest(state), offset: 0 })
+    Part::Begin(SaveBegin { index, length, digest: digest(state), ..SaveBegin::default() })
 }
 
 fn chunk(bytes: &[u8]) -> Part {

@@ -190,8 +190,13 @@ async fn rejections_have_reasons() {
     ] {
         assert_eq!(reason(save_parts(member, wrong).await), Reason::Invalid);
     }
-    let skipping =
-        Part::Begin(SaveBegin { index: 5, length: Some(1_000), digest: digest(&small), offset: 10 });
+    let skipping = Part::Begin(SaveBegin {
+        index: 5,
+        length: Some(1_000),
+        digest: digest(&small),
+        offset: 10,
+        name: String::new(),
+    });
     assert_eq!(reason(save_parts(member, vec![skipping]).await), Reason::Offset);
     let beyond = call(client.checkpoints().save(21, Cursor::new(small.clone())).await);
     assert_eq!((beyond.reason, beyond.tail), (Reason::BeyondTail, Some(20)));

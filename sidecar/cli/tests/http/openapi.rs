@@ -2,7 +2,8 @@
 
 use super::*;
 
-const OPERATIONS: [&str; 34] = [
+const OPERATIONS: [&str; 35] = [
+    "delete /v1/checkpoints",
     "delete /v1/consumers/{name}",
     "delete /v1/queues/{name}",
     "get /openapi.json",
@@ -163,7 +164,7 @@ async fn responses_match_the_api_description() {
             }
             // Not a number: the request is rejected for that, and has no other effect.
             let name = response["name"].as_str().unwrap();
-            if ["type", "tag", "order_by", "error"].contains(&name) {
+            if ["type", "tag", "order_by", "error", "name"].contains(&name) {
                 continue;
             }
             let query = if query.is_empty() { "?".to_owned() } else { format!("{query}&") };

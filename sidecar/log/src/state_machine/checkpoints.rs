@@ -1,14 +1,22 @@
-//! The list of the application's checkpoints. The log is not trimmed past the newest one.
+//! The applications' checkpoints, by name. The log is not trimmed past the newest one of any name.
 
 use super::Context;
-use super::outcome::{ApplyError, Reply};
+use super::grants::{Owner, read_owner, write_owner};
+use super::outcome::{ApplyError, CommandError, Reply};
 use crate::codec::{DecodeError, Reader, Writer};
-use crate::limits;
 use crate::types::{Digest, Index};
+use crate::{limits, names};
+use alloc::collections::BTreeMap;
+use alloc::string::String;
+use alloc::sync::Arc;
 use alloc::vec::Vec;
 
+const SAVE: u8 = 6;
+const REPLACE: u8 = 12;
+const DELETE: u8 = 13;
+
 /// An application's state at an index, as the log lists it. Its bytes are stored outside the log.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Checkpoint {
     /// The last entry that the state includes.
     pub index: Index,
@@ -19,51 +27,232 @@ pub struct Checkpoint {
 }
 
 impl Checkpoint {
-    pub(super) fn write(&self, w: &mut Writer) {
+    fn write(&self, w: &mut Writer) {
         w.u64(self.index.0);
         w.u64(self.length);
         w.array(&self.digest.0);
     }
 
-    pub(super) fn read(r: &mut Reader) -> Result<Checkpoint, DecodeError> {
+    fn read(r: &mut Reader) -> Result<Checkpoint, DecodeError> {
         Ok(Checkpoint { index: Index(r.u64()?), length: r.u64()?, digest: Digest(r.array()?) })
     }
 }
 
-/// The newest checkpoints, at most [`limits::CHECKPOINTS`].
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Checkpoints(Vec<Checkpoint>);
+/// An operation on the checkpoints of one name.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum CheckpointOperation {
+    /// Lists a state that an application has saved, in place of any at its index.
+    Save {
+        /// 1 to [`limits::NAME_BYTES`] bytes.
+        name: String,
+        /// Its index must be in the log.
+        checkpoint: Checkpoint,
+    },
+    /// Removes the name and its checkpoints.
+    Delete {
+        /// The name.
+        name: String,
+    },
+    /// Corrects the list of an existing name after states were lost. Only a restore writes this.
+    Replace {
+        /// The name.
+        name: String,
+        /// The states that exist. Without any, the name is removed.
+        checkpoints: Vec<Checkpoint>,
+    },
+}
 
-impl Checkpoints {
-    /// The checkpoints, ascending by index.
-    pub fn as_slice(&self) -> &[Checkpoint] {
-        &self.0
+impl CheckpointOperation {
+    /// The name that it changes.
+    fn name(&self) -> &str {
+        let (Self::Save { name, .. } | Self::Delete { name } | Self::Replace { name, .. }) = self;
+        name
     }
 
-    /// Adds a checkpoint at an index that the log has (docs: protocol.md, "Snapshots"), in place of any at that index.
-    pub(super) fn save(&mut self, checkpoint: Checkpoint, context: &Context) -> Result<Reply, ApplyError> {
+    pub(super) fn validate(&self) -> Result<(), CommandError> {
+        Ok(names::check(self.name())?)
+    }
+
+    pub(super) fn write(&self, w: &mut Writer) {
+        w.u8(match self {
+            Self::Save { .. } => SAVE,
+            Self::Delete { .. } => DELETE,
+            Self::Replace { .. } => REPLACE,
+        });
+        w.bytes(self.name().as_bytes());
+        match self {
+            Self::Save { checkpoint, .. } => checkpoint.write(w),
+            Self::Delete { .. } => {}
+            Self::Replace { checkpoints, .. } => w.list(checkpoints, |w, checkpoint| checkpoint.write(w)),
+        }
+    }
+
+    pub(super) fn read(tag: u8, r: &mut Reader) -> Result<Self, DecodeError> {
+        let name = read_name(r)?;
+        Ok(match tag {
+            SAVE => Self::Save { name, checkpoint: Checkpoint::read(r)? },
+            DELETE => Self::Delete { name },
+            REPLACE => Self::Replace { name, checkpoints: read_list(r)? },
+            _ => return Err(DecodeError::Unknown { what: "operation", found: tag.into() }),
+        })
+    }
+}
+
+fn read_name(r: &mut Reader) -> Result<String, DecodeError> {
+    r.text("checkpoint name", limits::NAME_BYTES)
+}
+
+fn read_list(r: &mut Reader) -> Result<Vec<Checkpoint>, DecodeError> {
+    r.list("checkpoints", limits::CHECKPOINTS, 48, Checkpoint::read)
+}
+
+/// The checkpoints of one name.
+#[derive(Clone, Debug, PartialEq, Eq)]
+struct Series {
+    /// Who saved the first one.
+    owner: Owner,
+    /// The last trimmed index at that time.
+    trimmed_at_start: Index,
+    /// Ascending by index; 1 to [`limits::CHECKPOINTS`].
+    checkpoints: Vec<Checkpoint>,
+}
+
+/// The newest checkpoints of each name. It is copied on write, so a clone is cheap to make and to compare with its source.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Checkpoints(Arc<BTreeMap<String, Series>>);
+
+impl Checkpoints {
+    /// The checkpoints of a name, ascending by index.
+    pub fn get(&self, name: &str) -> &[Checkpoint] {
+        self.0.get(name).map_or(&[], |series| &series.checkpoints)
+    }
+
+    /// Each name with its checkpoints.
+    pub fn by_name(&self) -> impl Iterator<Item = (&str, &[Checkpoint])> {
+        self.0.iter().map(|(name, series)| (name.as_str(), series.checkpoints.as_slice()))
+    }
+
+    /// The states that any name lists, each once, ascending by index.
+    pub fn states(&self) -> Vec<Checkpoint> {
+        let mut states: Vec<Checkpoint> = self.by_name().flat_map(|(_, listed)| listed).copied().collect();
+        states.sort_unstable();
+        states.dedup();
+        states
+    }
+
+    /// Each name with its owner and the index of its newest checkpoint.
+    pub fn holds(&self) -> impl Iterator<Item = (&str, &Owner, Index)> {
+        self.0.iter().filter_map(|(name, series)| {
+            Some((name.as_str(), &series.owner, series.checkpoints.last()?.index))
+        })
+    }
+
+    /// The index past which the checkpoints prevent a trim, if there are any.
+    pub fn trim_limit(&self) -> Option<Index> {
+        self.holds().map(|(_, _, newest)| newest).min()
+    }
+
+    /// Whether this is the newest checkpoint of some name.
+    pub fn is_newest(&self, checkpoint: &Checkpoint) -> bool {
+        self.by_name().any(|(_, listed)| listed.last() == Some(checkpoint))
+    }
+
+    /// The names that a log which is trimmed through `trimmed` must not lose: entries were trimmed since their first save,
+    /// and they still have a checkpoint to start from.
+    pub fn required(&self, trimmed: Index) -> impl Iterator<Item = (&str, &[Checkpoint])> {
+        let required = self.0.iter().filter(move |(_, series)| {
+            series.trimmed_at_start < trimmed
+                && series.checkpoints.iter().any(|checkpoint| checkpoint.index >= trimmed)
+        });
+        required.map(|(name, series)| (name.as_str(), series.checkpoints.as_slice()))
+    }
+
+    /// Removes a name and its checkpoints.
+    pub fn remove(&mut self, name: &str) {
+        Arc::make_mut(&mut self.0).remove(name);
+    }
+
+    pub(super) fn apply(
+        &mut self,
+        operation: CheckpointOperation,
+        context: &Context,
+    ) -> Result<Reply, ApplyError> {
+        match operation {
+            CheckpointOperation::Save { name, checkpoint } => return self.save(name, checkpoint, context),
+            CheckpointOperation::Replace { name, mut checkpoints } if !checkpoints.is_empty() => {
+                checkpoints.sort_unstable();
+                Arc::make_mut(&mut self.0).entry(name).and_modify(|series| series.checkpoints = checkpoints);
+            }
+            CheckpointOperation::Delete { name } | CheckpointOperation::Replace { name, .. } => {
+                self.remove(&name)
+            }
+        }
+        Ok(Reply::Done)
+    }
+
+    /// The response to an operation that is known to change nothing.
+    pub(super) fn no_op_outcome(
+        &self,
+        operation: &CheckpointOperation,
+        context: &Context,
+    ) -> Option<Result<Reply, ApplyError>> {
+        match operation {
+            CheckpointOperation::Save { name, .. } => self.check_name(name, context).err().map(Err),
+            _ => self.get(operation.name()).is_empty().then_some(Ok(Reply::Done)),
+        }
+    }
+
+    /// Checks that the name exists, or that its owner's share of the names has room for it.
+    fn check_name(&self, name: &str, context: &Context) -> Result<(), ApplyError> {
+        let owner = context.owner();
+        let own = self.0.values().filter(|series| series.owner == owner).count();
+        match self.0.contains_key(name)
+            || context.admits(own + 1, self.0.len() - own, limits::CHECKPOINT_NAMES)
+        {
+            true => Ok(()),
+            false => Err(ApplyError::TooManyCheckpoints),
+        }
+    }
+
+    fn save(&mut self, name: String, checkpoint: Checkpoint, context: &Context) -> Result<Reply, ApplyError> {
         context.check_retained(checkpoint.index)?;
-        let differs = self.0.iter().any(|stored| stored.index == checkpoint.index && *stored != checkpoint);
-        self.0.retain(|stored| stored.index != checkpoint.index);
-        self.0.push(checkpoint);
-        self.0.sort_by_key(|stored| stored.index);
-        if self.0.len() > limits::CHECKPOINTS {
-            self.0.remove(0);
+        self.check_name(&name, context)?;
+        let new =
+            Series { owner: context.owner(), trimmed_at_start: context.trimmed, checkpoints: Vec::new() };
+        let listed = &mut Arc::make_mut(&mut self.0).entry(name).or_insert(new).checkpoints;
+        let differs = listed.iter().any(|stored| stored.index == checkpoint.index && *stored != checkpoint);
+        listed.retain(|stored| stored.index != checkpoint.index);
+        listed.push(checkpoint);
+        listed.sort_unstable();
+        if listed.len() > limits::CHECKPOINTS {
+            listed.remove(0);
         }
         Ok(if differs { Reply::CheckpointReplaced } else { Reply::CheckpointSaved })
     }
 
-    /// Removes the checkpoint at `index`, if there is one.
-    pub(super) fn forget(&mut self, index: Index) -> Reply {
-        self.0.retain(|stored| stored.index != index);
-        Reply::Done
+    /// Encodes the lists.
+    pub fn write(&self, w: &mut Writer) {
+        w.list(self.0.iter(), |w, (name, series)| {
+            w.bytes(name.as_bytes());
+            write_owner(&series.owner, w);
+            w.u64(series.trimmed_at_start.0);
+            w.list(&series.checkpoints, |w, checkpoint| checkpoint.write(w));
+        });
     }
 
-    pub(super) fn write(&self, w: &mut Writer) {
-        w.list(&self.0, |w, checkpoint| checkpoint.write(w));
-    }
-
-    pub(super) fn read(r: &mut Reader) -> Result<Checkpoints, DecodeError> {
-        r.list("checkpoints", limits::CHECKPOINTS, 48, Checkpoint::read).map(Checkpoints)
+    /// Decodes the output of [`Checkpoints::write`].
+    ///
+    /// # Errors
+    /// Returns an error if the bytes are not lists within their bounds.
+    pub fn read(r: &mut Reader) -> Result<Checkpoints, DecodeError> {
+        let series = |r: &mut Reader| {
+            let (name, owner, trimmed_at_start) = (read_name(r)?, read_owner(r)?, Index(r.u64()?));
+            Ok((name, Series { owner, trimmed_at_start, checkpoints: read_list(r)? }))
+        };
+        let all: Vec<(String, Series)> = r.list("checkpoint names", limits::CHECKPOINT_NAMES, 16, series)?;
+        match all.is_sorted_by(|(one, _), (next, _)| one < next) {
+            true => Ok(Checkpoints(Arc::new(all.into_iter().collect()))),
+            false => Err(DecodeError::OutOfOrder),
+        }
     }
 }

@@ -1,9 +1,8 @@
 //! The trim hold of an archive.
 
 use super::*;
-use synod_log::Digest;
 use synod_log::state_machine::ArchiveHold;
-use synod_log::value::{ArchiveOperation, Checkpoint};
+use synod_log::value::ArchiveOperation;
 
 fn change(state: &mut SystemState, operation: ArchiveOperation) {
     assert_eq!(command(state, Operation::Archive(operation)).0, Ok(Reply::Done));
@@ -50,16 +49,4 @@ fn a_new_destination_has_nothing_archived() {
     assert!(!trims(&mut state, point));
     advance(&mut state, 8, point);
     assert!(trims(&mut state, point));
-}
-
-#[test]
-fn a_forgotten_checkpoint_no_longer_lets_the_log_be_trimmed() {
-    let mut state = state(Limits::default());
-    for index in [1, 2] {
-        command(&mut state, append(Identity::None, None, "entry")).0.unwrap();
-        let checkpoint = Checkpoint { index: Index(index), length: 0, digest: Digest([0; 32]) };
-        command(&mut state, Operation::SaveCheckpoint(checkpoint)).0.unwrap();
-    }
-    assert_eq!(command(&mut state, Operation::ForgetCheckpoint(Index(2))).0, Ok(Reply::Done));
-    assert_eq!(state.trim_limit(), Index(1));
 }

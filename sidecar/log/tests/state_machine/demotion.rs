@@ -10,7 +10,7 @@ use synod_log::state_machine::queues::{QueueAction, QueueOperation, QueueReply, 
 use synod_log::state_machine::{Demotion, DemotionRejected, Demotions};
 use synod_log::types::Digest;
 use synod_log::value::DemotionOperation::{self, Abort, Commit, Prepare, Reset, Resume};
-use synod_log::value::{ArchiveOperation, Checkpoint, ConsumerOperation};
+use synod_log::value::{ArchiveOperation, Checkpoint, CheckpointOperation, ConsumerOperation};
 
 const A: ClusterId = ClusterId([0xa0; 16]);
 const B: ClusterId = ClusterId([0xb0; 16]);
@@ -99,7 +99,10 @@ fn the_resolver_and_apply_reject_writes_and_answer_duplicates_alike() {
         Operation::FencedAppend { fence: Slot(0), append: Append::plain(vec![Bytes::new()]) },
         Operation::Session(SessionOperation::Open),
         Operation::Consumer(ConsumerOperation::Set { name: "reader".into(), index: Index(1) }),
-        Operation::SaveCheckpoint(Checkpoint { index: Index(1), length: 1, digest: Digest([0; 32]) }),
+        Operation::Checkpoint(CheckpointOperation::Save {
+            name: "app".into(),
+            checkpoint: Checkpoint { index: Index(1), length: 1, digest: Digest([0; 32]) },
+        }),
         queue(QueueAction::Settle(receipts, Settlement::Ack)),
         queue(QueueAction::Delete),
     ];

@@ -3,7 +3,7 @@
 use super::admin::genesis_from_request;
 use super::convert;
 use prost::Message as _;
-use synod_log::value::{Command, ConsumerOperation, Operation, Origin};
+use synod_log::value::{CheckpointOperation, Command, ConsumerOperation, Operation, Origin};
 use synod_log::{Genesis, Incarnation, Index, MemberId, RequestId, Settings};
 use synod_proto::admin::v1::{ChangeSettingsRequest, InitializeRequest};
 use synod_proto::v1;
@@ -27,7 +27,7 @@ pub(crate) fn check_request(bytes: &[u8]) {
     if let Ok(request) = v1::ResumeRequest::decode(bytes)
         && let Some(checkpoint) = crate::maintenance::checkpoints::from_proto(request.checkpoint)
     {
-        check_call(Operation::SaveCheckpoint(checkpoint));
+        check_call(Operation::Checkpoint(CheckpointOperation::Save { name: "app".into(), checkpoint }));
     }
     if let Ok(request) = ChangeSettingsRequest::decode(bytes) {
         let settings = convert::changed_settings(Settings::default(), &request.settings.unwrap_or_default());

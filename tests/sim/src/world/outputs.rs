@@ -170,7 +170,9 @@ impl World {
     fn handle_trimmed(&mut self, id: MemberId, slot: Slot, index: Index) -> Result<(), Violation> {
         self.trace.line(self.now, || format!("{id:?} trims to {slot:?}, {index:?}"));
         self.coverage.count_rule(Rule::Trimmed);
-        let newest = self.node(id).and_then(|n| n.system()?.checkpoints.as_slice().last().copied());
+        let newest = self.node(id).and_then(|n| {
+            n.system()?.checkpoints.by_name().filter_map(|(_, listed)| listed.last()).min().copied()
+        });
         if self.check_trim_source(id, slot)? && newest.is_some_and(|saved| saved.index < index) {
             let evidence = format!("trimmed to {index:?}, saved is {newest:?}");
             return violation("checkpoints block the trim", evidence);

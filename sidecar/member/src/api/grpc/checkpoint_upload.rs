@@ -28,6 +28,7 @@ pub(super) async fn receive(
                 }
                 Part::Chunk(chunk) => {
                     upload.check_rate(chunk.len()).map_err(Box::<Failure>::from)?;
+                    context.charge_bytes(chunk.len()).await?;
                     upload.push(chunk).await.map_err(Box::<Failure>::from)?;
                 }
                 Part::Finish(SaveFinish { length, digest }) => {

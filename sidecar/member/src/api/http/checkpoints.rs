@@ -17,8 +17,8 @@ use std::ops::Range;
 use synod_log::Digest;
 use synod_log::value::Checkpoint as CheckpointId;
 use synod_proto::v1::{
-    self, FetchCheckpointRequest, FetchCheckpointResponse, ListCheckpointsRequest, Reason, ResumeRequest,
-    SaveBegin,
+    self, DeleteCheckpointsRequest, FetchCheckpointRequest, FetchCheckpointResponse, ListCheckpointsRequest,
+    Reason, ResumeRequest, SaveBegin,
 };
 use tonic::Status;
 
@@ -31,13 +31,16 @@ const MAX_DRAIN_BYTES: usize = 4 << 20;
 /// The newest checkpoints.
 #[derive(Debug, Serialize, JsonSchema)]
 pub(super) struct Checkpoints {
-    /// The checkpoints, ordered by index. The log is not trimmed past the last one.
+    /// The checkpoints, ordered by name and index. The log is not trimmed past the last one of any name.
     checkpoints: Vec<Checkpoint>,
 }
 
 /// A checkpoint.
 #[derive(Debug, Serialize, JsonSchema)]
 pub(super) struct Checkpoint {
+    /// Its name, in a list.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    name: Option<String>,
     /// The last index that the state includes.
     index: u64,
     /// Length of the state in bytes.
@@ -56,18 +59,40 @@ pub(super) struct UploadProgress {
     bytes: u64,
 }
 
+/// The name has no checkpoints now.
+#[derive(Debug, Serialize, JsonSchema)]
+pub(super) struct CheckpointsDeleted {}
+
+fn name_from_query(incoming: &ApiRequest) -> Result<String, Problem> {
+    Ok(incoming.query.nonempty_text("name")?.unwrap_or_default().to_owned())
+}
+
 fn to_json(checkpoint: &v1::Checkpoint, here: bool) -> Checkpoint {
     let v1::Checkpoint { index, length, digest } = checkpoint;
-    Checkpoint { index: *index, length: *length, digest: hex::encode(digest), here }
+    Checkpoint { name: None, index: *index, length: *length, digest: hex::encode(digest), here }
 }
 
 pub(super) async fn list(service: &Service, incoming: ApiRequest) -> ApiResult {
-    let request = ListCheckpointsRequest { consistency: Some(incoming.query.consistency()?) };
+    let request = ListCheckpointsRequest {
+        consistency: Some(incoming.query.consistency()?),
+        name: name_from_query(&incoming)?,
+        all: incoming.query.flag("all")?,
+    };
     let listed = service.list_checkpoints(&incoming.context, request).await?;
     let checkpoints = listed.checkpoints.iter();
-    let checkpoints =
-        checkpoints.filter_map(|listed| Some(to_json(listed.checkpoint.as_ref()?, listed.here)));
+    let checkpoints = checkpoints.filter_map(|listed| {
+        Some(Checkpoint {
+            name: Some(listed.name.clone()),
+            ..to_json(listed.checkpoint.as_ref()?, listed.here)
+        })
+    });
     json_response(&Checkpoints { checkpoints: checkpoints.collect() })
+}
+
+pub(super) async fn delete(service: &Service, incoming: ApiRequest) -> ApiResult {
+    let request = DeleteCheckpointsRequest { name: name_from_query(&incoming)? };
+    service.delete_checkpoints(&incoming.context, request).await?;
+    json_response(&CheckpointsDeleted {})
 }
 
 /// The index from the path.
@@ -127,7 +152,7 @@ fn parse_save(incoming: &ApiRequest) -> Result<(SaveBegin, Option<Digest>), Prob
         }
         _ => (None, Bytes::new()),
     };
-    Ok((SaveBegin { index, length, digest: announced, offset }, digest))
+    Ok((SaveBegin { index, length, digest: announced, offset, name: name_from_query(incoming)? }, digest))
 }
 
 async fn receive_state(
@@ -145,6 +170,7 @@ async fn receive_state(
         let Some(part) = part else { break };
         let part = part.map_err(|error| Problem::from_body_error(&error))?;
         upload.check_rate(part.len())?;
+        context.charge_bytes(part.len()).await?;
         length += part.len() as u64;
         buffer.extend_from_slice(&part);
         while buffer.len() >= WRITE_BUFFER_BYTES {
@@ -194,7 +220,12 @@ pub(super) async fn fetch(service: &Service, incoming: ApiRequest) -> ApiResult 
         _ => Some(index_from_path(&incoming)?),
     };
     let (consistency, context) = (Some(incoming.query.consistency()?), &incoming.context);
-    let request = FetchCheckpointRequest { index, consistency, ..FetchCheckpointRequest::default() };
+    let request = FetchCheckpointRequest {
+        index,
+        consistency,
+        name: name_from_query(&incoming)?,
+        ..FetchCheckpointRequest::default()
+    };
     let (found, chunks) = open(service, context, request.clone()).await?;
     let tag = format!("\"{}\"", hex::encode(&found.digest));
     let wanted = requested_range(&incoming.headers, &tag, found.length)?;

@@ -100,6 +100,13 @@ pub(super) const PAGE: &[Parameter] = &[
         "Approximate maximum size of all payloads in bytes, 1 to 1048576; 262144 by default. At least one entry is returned.",
     ),
 ];
+pub(super) const CHECKPOINT_NAME: &[Parameter] = &[param(
+    "name",
+    Value::Text(limits::NAME_BYTES),
+    "The name of the checkpoints; by default `default`, and for a remote client `GRANT/default`.",
+)];
+pub(super) const ALL_NAMES: &[Parameter] =
+    &[param("all", Value::Word(&["true", "false"]), "true: list every name that the client may use.")];
 pub(super) const REVERSE: &[Parameter] = &[param(
     "reverse",
     Value::Word(&["true", "false"]),

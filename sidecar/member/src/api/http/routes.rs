@@ -1,6 +1,6 @@
 //! The table of all requests. Both the server and /openapi.json use it.
 
-use super::checkpoints::{Checkpoint, Checkpoints, UploadProgress};
+use super::checkpoints::{Checkpoint, Checkpoints, CheckpointsDeleted, UploadProgress};
 use super::consumers::{Consumer, Consumers, Position, Registered, Removed};
 use super::entries::{Appended, Page, StreamPage, Tail};
 use super::info::Info;
@@ -49,6 +49,7 @@ pub(super) enum Endpoint {
     FetchCheckpoint,
     SaveCheckpoint,
     ResumeCheckpoint,
+    DeleteCheckpoints,
     Openapi,
 }
 
@@ -90,6 +91,7 @@ impl Endpoint {
             Endpoint::FetchNewestCheckpoint | Endpoint::FetchCheckpoint => "/synod.v1.Checkpoints/Fetch",
             Endpoint::SaveCheckpoint => "/synod.v1.Checkpoints/Save",
             Endpoint::ResumeCheckpoint => "/synod.v1.Checkpoints/Resume",
+            Endpoint::DeleteCheckpoints => "/synod.v1.Checkpoints/Delete",
         }
     }
 }
@@ -363,7 +365,7 @@ pub(super) const ROUTES: &[Route] = &[
         )
     },
     Route {
-        query: &[CONSISTENCY, TIMEOUT],
+        query: &[CHECKPOINT_NAME, ALL_NAMES, CONSISTENCY, TIMEOUT],
         ..route(
             "GET",
             "/v1/checkpoints",
@@ -373,7 +375,7 @@ pub(super) const ROUTES: &[Route] = &[
         )
     },
     Route {
-        query: &[CONSISTENCY, TIMEOUT],
+        query: &[CHECKPOINT_NAME, CONSISTENCY, TIMEOUT],
         ..route(
             "GET",
             "/v1/checkpoints/newest",
@@ -383,11 +385,21 @@ pub(super) const ROUTES: &[Route] = &[
         )
     },
     Route {
-        query: &[CONSISTENCY, TIMEOUT],
+        query: &[CHECKPOINT_NAME, CONSISTENCY, TIMEOUT],
         ..route("GET", CHECKPOINT, Endpoint::FetchCheckpoint, "The state at an index.", ResponseKind::Bytes)
     },
     Route {
-        query: &[SAVE],
+        query: &[CHECKPOINT_NAME, TIMEOUT],
+        ..route(
+            "DELETE",
+            "/v1/checkpoints",
+            Endpoint::DeleteCheckpoints,
+            "Delete all checkpoints of a name.",
+            ResponseKind::Json(schema_of::<CheckpointsDeleted>),
+        )
+    },
+    Route {
+        query: &[CHECKPOINT_NAME, SAVE],
         ..route(
             "PUT",
             CHECKPOINT,

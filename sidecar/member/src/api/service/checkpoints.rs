@@ -1,18 +1,21 @@
-//! Saving, fetching and listing checkpoints.
+//! Saving, fetching, listing and deleting checkpoints.
 
 use super::permits::Permit;
 use super::read::consistency;
 use super::read::flow_control::{SLOW_READER_TIMEOUT, with_flow_control};
 use super::{RequestContext, ResponseStream, Service};
 use crate::api::failure::{self, Result, invalid};
-use crate::maintenance::checkpoints::{Error, Upload, from_proto, to_proto};
+use crate::maintenance::checkpoints::{Error, SaveTarget, Upload, from_proto, to_proto};
+use crate::replica::driver::Handle;
 use bytes::Bytes;
 use futures::StreamExt;
 use std::time::Duration;
-use synod_log::{Digest, Index};
+use synod_log::value::{CheckpointOperation, Operation};
+use synod_log::{Digest, Index, names};
 use synod_proto::v1::{
-    Failure, FetchCheckpointRequest, FetchCheckpointResponse, ListCheckpointsRequest,
-    ListCheckpointsResponse, ListedCheckpoint, Reason, ResumeRequest, ResumeResponse, SaveBegin,
+    DeleteCheckpointsRequest, DeleteCheckpointsResponse, Failure, FetchCheckpointRequest,
+    FetchCheckpointResponse, ListCheckpointsRequest, ListCheckpointsResponse, ListedCheckpoint, Reason,
+    ResumeRequest, ResumeResponse, SaveBegin,
 };
 
 /// Number of fetches that one member serves at a time.
@@ -24,6 +27,32 @@ pub(in crate::api) const CHUNK_TIMEOUT: Duration = Duration::from_secs(30);
 /// Retry hint when too many transfers are in progress.
 const BUSY_RETRY_HINT: Duration = Duration::from_millis(500);
 
+impl RequestContext {
+    /// The name of the checkpoints of a client that gives none.
+    pub(in crate::api) fn default_checkpoint_name(&self) -> String {
+        self.grant().map_or_else(|| "default".to_owned(), |grant| format!("{grant}/default"))
+    }
+
+    /// The name that a request means. Fails unless the client may use it.
+    fn checkpoint_name(&self, name: String) -> Result<String> {
+        if name.is_empty() {
+            return Ok(self.default_checkpoint_name());
+        }
+        names::check(&name).map_err(|error| invalid(error.to_string()))?;
+        self.remote.as_ref().map_or(Ok(()), |remote| remote.check_prefix("checkpoint", &name))?;
+        Ok(name)
+    }
+}
+
+/// Adds to `COMPACTED` the newest checkpoint of `name`, if a reader can continue from it.
+pub(in crate::api) fn add_hint(mut failure: Box<Failure>, handle: &Handle, name: &str) -> Box<Failure> {
+    if let (Reason::Compacted, Some(first)) = (failure.reason(), failure.first_index.map(Index)) {
+        let newest = handle.checkpoints().borrow().get(name).last().map(|newest| newest.index);
+        *failure = failure::compacted(first, newest.filter(|newest| newest.next() >= first));
+    }
+    failure
+}
+
 impl Service {
     /// Starts or resumes an upload. The adapter feeds it, since the framing of chunks depends on the protocol, and holds
     /// the permit meanwhile.
@@ -33,13 +62,17 @@ impl Service {
         begin: SaveBegin,
     ) -> Result<(Upload, Option<Permit>)> {
         failure::ensure_writable(&self.shared)?;
+        if self.shared.handle().summary().is_behind {
+            return Err(failure::impaired().into());
+        }
         let permit = context.grant().map(|grant| self.remote_uploads.try_acquire(Some(grant))).transpose();
         let permit = permit.map_err(|limit| {
             let message =
                 format!("{limit} checkpoints are already being saved by remote clients: retry later");
             failure::rejected(Reason::Backpressure, message).retry_after(BUSY_RETRY_HINT)
         })?;
-        let SaveBegin { index, length, digest, offset } = begin;
+        let SaveBegin { index, length, digest, offset, name } = begin;
+        let target = SaveTarget { name: context.checkpoint_name(name)?, share: context.share() };
         let announced = match (length, parse_digest(&digest)?) {
             (Some(length), Some(digest)) => {
                 Some(synod_log::value::Checkpoint { index: Index(index), length, digest })
@@ -47,7 +80,7 @@ impl Service {
             (None, None) => None,
             _ => return Err(invalid("give the length and the digest of the state, or neither")),
         };
-        Ok((self.checkpoints.begin(Index(index), announced, offset).await?, permit))
+        Ok((self.checkpoints.begin(target, Index(index), announced, offset).await?, permit))
     }
 
     pub(in crate::api) async fn resume_checkpoint(
@@ -66,7 +99,8 @@ impl Service {
         context: &RequestContext,
         request: FetchCheckpointRequest,
     ) -> Result<ResponseStream<FetchCheckpointResponse>> {
-        let FetchCheckpointRequest { index, digest, offset, consistency } = request;
+        let FetchCheckpointRequest { index, digest, offset, consistency, name } = request;
+        let name = context.checkpoint_name(name)?;
         let (index, digest) = (index.map(Index), parse_digest(&digest)?);
         let permit = self.fetches.try_acquire(context.grant()).map_err(|limit| {
             let message =
@@ -77,14 +111,14 @@ impl Service {
         let found = match digest {
             None => {
                 fresh().await?;
-                self.checkpoints.find(index, None).await?
+                self.checkpoints.find(&name, index, None).await?
             }
             // A client that resumes a download already knows the checkpoint, so no fresh view is needed first. A member
             // that has just started may not have applied yet what it served before.
-            Some(_) => match self.checkpoints.find(index, digest).await {
+            Some(_) => match self.checkpoints.find(&name, index, digest).await {
                 Err(Error::Unknown) => {
                     fresh().await.map_err(|_| Error::Behind)?;
-                    self.checkpoints.find(index, digest).await?
+                    self.checkpoints.find(&name, index, digest).await?
                 }
                 found => found?,
             },
@@ -114,13 +148,26 @@ impl Service {
         context: &RequestContext,
         request: ListCheckpointsRequest,
     ) -> Result<ListCheckpointsResponse> {
+        let name = context.checkpoint_name(request.name)?;
         consistency::read_point(&self.shared, request.consistency, context.deadline).await?;
-        let listed = self.checkpoints.list().await?;
-        let listed = listed.iter().map(|listed| ListedCheckpoint {
+        let mut listed = self.checkpoints.list().await?;
+        listed.retain(|listed| if request.all { context.may_see(&listed.name) } else { listed.name == name });
+        let listed = listed.into_iter().map(|listed| ListedCheckpoint {
             checkpoint: Some(to_proto(&listed.checkpoint)),
             here: listed.here,
+            name: listed.name,
         });
         Ok(ListCheckpointsResponse { checkpoints: listed.collect() })
+    }
+
+    pub(in crate::api) async fn delete_checkpoints(
+        &self,
+        context: &RequestContext,
+        request: DeleteCheckpointsRequest,
+    ) -> Result<DeleteCheckpointsResponse> {
+        let name = context.checkpoint_name(request.name)?;
+        self.execute(context, Operation::Checkpoint(CheckpointOperation::Delete { name })).await?;
+        Ok(DeleteCheckpointsResponse {})
     }
 }
 
@@ -152,7 +199,7 @@ impl From<Error> for Box<Failure> {
 fn to_failure(error: &Error) -> Failure {
     let with_reason = |reason| failure::rejected(reason, error);
     match error {
-        Error::Full { .. } => with_reason(Reason::DiskFull),
+        Error::Full { .. } | Error::ShareFull { .. } => with_reason(Reason::DiskFull),
         Error::Disk { .. } => with_reason(Reason::Disk),
         Error::Mismatch => with_reason(Reason::Mismatch),
         Error::Offset { .. } => with_reason(Reason::Offset),

@@ -2,12 +2,12 @@
 //! the log in `DIR/checkpoints` (docs: protocol.md, "Snapshots, checkpoints, trim"; decisions/0010).
 //!
 //! ```text
-//!  application --Save--> file --Hold--> peers pull it --a quorum has it--> SaveCheckpoint in the log
+//!  application --Save--> file --Hold--> peers pull it --a quorum has it--> the log lists it
 //!                          ^                                                     |
 //!  application <--Fetch----+------Read---- any member that has it <--worker------+ members that lack it
 //! ```
-//! The log is not trimmed past the newest checkpoint that it names, so it may name one only after a quorum
-//! has the state on disk. Each state has its own file and is never in memory as a whole. It is checked
+//! The log is not trimmed past the newest checkpoint of any name, so it may list one only after a quorum has the state on
+//! disk. Each state has one file, however many names list it, and is never in memory as a whole. It is checked
 //! against its digest before it gets its name, and block by block whenever it is read.
 
 mod file;
@@ -20,7 +20,7 @@ mod worker;
 
 pub use offline::{Import, Integrity, copy, copy_all, verify};
 pub use peer::PeerCheckpointsService;
-pub use save::Upload;
+pub use save::{SaveTarget, Upload};
 pub use store::FOLDER;
 pub(crate) use store::sync_existing;
 pub use worker::CheckpointWorker;
@@ -62,6 +62,15 @@ pub enum Error {
         needed: u64,
         /// Bytes that were free beyond the log's reserve.
         free: u64,
+    },
+    /// The grant's checkpoints would exceed its share of the disk.
+    #[error(
+        "this grant's share of the disk has {allowance} bytes left for a checkpoint: delete unused names, make the volume \
+         larger, or raise the grant's quota.rowsPercent"
+    )]
+    ShareFull {
+        /// The largest state that would fit, in bytes.
+        allowance: u64,
     },
     /// The system reported an error.
     #[error("{} cannot be used for checkpoints: {source}", dir.display())]
@@ -156,8 +165,10 @@ struct Inner {
 pub struct Checkpoints(Arc<Inner>);
 
 /// One checkpoint of a list.
-#[derive(Clone, Copy, Debug)]
+#[derive(Clone, Debug)]
 pub struct ListedCheckpoint {
+    /// Its name.
+    pub name: String,
     /// The checkpoint as the log names it.
     pub checkpoint: Checkpoint,
     /// Whether it is on this disk.
@@ -184,6 +195,10 @@ impl Checkpoints {
         &self.0.shared
     }
 
+    pub(crate) fn metrics(&self) -> &Metrics {
+        &self.0.metrics
+    }
+
     fn me(&self) -> MemberId {
         self.0.shared.identity().borrow().member
     }
@@ -192,27 +207,36 @@ impl Checkpoints {
         Ok(self.0.shared.handle().application().await?)
     }
 
-    /// The checkpoints that the log names, as far as it is applied here, ascending by index.
+    /// The checkpoints that the log names, as far as it is applied here, by name and index.
     ///
     /// # Errors
     /// If the core has stopped.
     pub async fn list(&self) -> Result<Vec<ListedCheckpoint>, Error> {
         let named = self.application().await?.checkpoints;
-        let listed = named
-            .into_iter()
-            .map(|checkpoint| ListedCheckpoint { checkpoint, here: self.0.store.has(&checkpoint) });
+        let listed = named.by_name().flat_map(|(name, listed)| {
+            listed.iter().map(move |&checkpoint| ListedCheckpoint {
+                name: name.to_owned(),
+                checkpoint,
+                here: self.0.store.has(&checkpoint),
+            })
+        });
         Ok(listed.collect())
     }
 
-    /// The checkpoint that the log names at `index`, or the newest one; if a digest is given, it must match.
+    /// The checkpoint of `name` at `index`, or its newest one; if a digest is given, it must match.
     ///
     /// # Errors
     /// [`Error::Unknown`] if there is none.
-    pub async fn find(&self, index: Option<Index>, digest: Option<Digest>) -> Result<Checkpoint, Error> {
+    pub async fn find(
+        &self,
+        name: &str,
+        index: Option<Index>,
+        digest: Option<Digest>,
+    ) -> Result<Checkpoint, Error> {
         let named = self.application().await?.checkpoints;
         let found = match index {
-            Some(index) => named.iter().find(|checkpoint| checkpoint.index == index),
-            None => named.last(),
+            Some(index) => named.get(name).iter().find(|checkpoint| checkpoint.index == index),
+            None => named.get(name).last(),
         };
         let found = found.filter(|found| digest.is_none_or(|digest| found.digest == digest));
         found.copied().ok_or(Error::Unknown)

@@ -49,8 +49,9 @@ impl PeerCheckpoints for PeerCheckpointsService {
     ) -> Result<Response<HoldCheckpointResponse>, Status> {
         let context = &self.checkpoints.0.context;
         let (from, _) = context.authorize(request.extensions(), request.get_ref().between.as_ref()).await?;
-        let wanted = from_proto(request.into_inner().checkpoint).ok_or_else(malformed)?;
-        match self.checkpoints.hold(wanted, from).await {
+        let HoldCheckpointRequest { checkpoint, name, .. } = request.into_inner();
+        let wanted = from_proto(checkpoint).ok_or_else(malformed)?;
+        match self.checkpoints.hold(&name, wanted, from).await {
             Ok(()) => Ok(Response::new(HoldCheckpointResponse {})),
             Err(error @ Error::Superseded { .. }) => Err(Status::failed_precondition(error.to_string())),
             Err(error @ Error::Full { .. }) => Err(Status::resource_exhausted(error.to_string())),

@@ -70,7 +70,7 @@ impl Checkpoints {
         first: Option<MemberId>,
     ) -> Result<(), Error> {
         let write_lock = self.0.store.lock_for_write(FileId::of(&checkpoint)).await;
-        self.0.store.mark_expected(&checkpoint);
+        self.0.store.renew(&checkpoint);
         let this = self.clone();
         let reader = run_blocking(move || this.open_reader(&checkpoint)).await;
         if reader.map_err(|error| self.0.store.failed(error))?.is_some() {

@@ -10,9 +10,10 @@ use bytes::Bytes;
 use futures::stream::{FuturesUnordered, StreamExt};
 use std::collections::BTreeSet;
 use std::time::Duration;
-use synod_log::Reply;
 use synod_log::configuration::Configuration;
-use synod_log::value::{Checkpoint, Operation};
+use synod_log::state_machine::grants::Share;
+use synod_log::value::{Checkpoint, CheckpointOperation, Operation};
+use synod_log::{Reply, limits};
 use synod_paxos::status::MemberState;
 use synod_paxos::{Consistency, Digest, Index, MemberId, Rejection};
 use synod_proto::peer::v1::HoldCheckpointRequest;
@@ -31,9 +32,28 @@ const MEMBERSHIP_INTERVAL: Duration = Duration::from_millis(500);
 const RATE_WINDOW: Duration = Duration::from_secs(5);
 const RATE_BYTES: usize = 1 << 20;
 
+/// Where a state is saved, and for whom.
+#[derive(Clone, Debug)]
+pub struct SaveTarget {
+    /// The name of the checkpoints.
+    pub name: String,
+    /// The grant of a remote client.
+    pub share: Option<Share>,
+}
+
+impl SaveTarget {
+    fn operation(&self, checkpoint: Checkpoint) -> Operation {
+        Operation::Checkpoint(CheckpointOperation::Save { name: self.name.clone(), checkpoint })
+            .with_grant(self.share.clone())
+    }
+}
+
 /// A state that is being received.
 pub struct Upload {
     checkpoints: Checkpoints,
+    target: SaveTarget,
+    /// The largest length that the grant's share of the disk allows.
+    allowance: u64,
     index: Index,
     /// The checkpoint, if it was announced at the beginning.
     announced: Option<Checkpoint>,
@@ -49,7 +69,7 @@ pub struct Upload {
 
 impl Checkpoints {
     /// Checks whether a state at `index` may be saved, as far as this member knows.
-    async fn check_index(&self, index: Index, digest: Option<Digest>) -> Result<(), Error> {
+    async fn check_index(&self, name: &str, index: Index, digest: Option<Digest>) -> Result<(), Error> {
         let ApplicationState { checkpoints, configuration, first_index, mut last_index, .. } =
             self.application().await?;
         if configuration.is_none() {
@@ -61,6 +81,7 @@ impl Checkpoints {
         if index > last_index {
             return Err(Error::BeyondTail { tail: last_index });
         }
+        let checkpoints = checkpoints.get(name);
         let is_named = checkpoints.iter().any(|named| named.index == index && Some(named.digest) == digest);
         if let Some(newest) = checkpoints.last()
             && index < newest.index
@@ -72,6 +93,49 @@ impl Checkpoints {
             return Err(Error::Compacted { first: first_index });
         }
         Ok(())
+    }
+
+    /// Fails if the log would reject the name, so that no member stores a state for it.
+    async fn check_name(&self, target: &SaveTarget, index: Index) -> Result<(), Error> {
+        let handle = self.0.shared.handle();
+        let dry_run = || {
+            let operation = target.operation(Checkpoint { index, length: 0, digest: Digest([0; 32]) });
+            handle.inspect(move |system| system.no_op_outcome(&operation)?.err())
+        };
+        if dry_run().await?.flatten().is_none() {
+            return Ok(());
+        }
+        // A name may just have been deleted through another member.
+        self.caught_up().await?;
+        dry_run().await?.flatten().map_or(Ok(()), |error| Err(RequestError::Rejected(error.into()).into()))
+    }
+
+    /// Fails if listing a state that is already here would use the reserve: it takes no file, but a slot.
+    async fn check_space_to_list(&self, name: &str, checkpoint: Checkpoint) -> Result<(), Error> {
+        if self.application().await?.checkpoints.get(name).contains(&checkpoint) {
+            return Ok(());
+        }
+        let this = self.clone();
+        run_blocking(move || if this.0.store.has(&checkpoint) { this.0.store.check_space(0) } else { Ok(()) })
+            .await
+    }
+
+    /// The largest state that the client may save, of which `received` bytes are here. Like its rows in a table, a grant's
+    /// checkpoints get a share of the space that everything else leaves free.
+    async fn allowance(&self, target: &SaveTarget, received: u64) -> Result<u64, Error> {
+        let Some(Share { grant, percent }) = &target.share else { return Ok(u64::MAX) };
+        let (this, listed) = (self.clone(), self.application().await?.checkpoints);
+        let free = run_blocking(move || this.0.store.free_bytes()).await;
+        let names =
+            listed.holds().filter(|(name, owner, _)| owner.as_ref() == Some(grant) || *name == target.name);
+        let own: u64 =
+            names.flat_map(|(name, ..)| listed.get(name)).map(|checkpoint| checkpoint.length).sum();
+        let dropped = listed
+            .get(&target.name)
+            .iter()
+            .nth_back(limits::CHECKPOINTS - 1)
+            .map_or(0, |oldest| oldest.length);
+        Ok((free.saturating_add(own + received) / 100 * u64::from(*percent)).saturating_sub(own - dropped))
     }
 
     /// Returns the last index once this member has applied everything that was acknowledged before: an append
@@ -95,14 +159,20 @@ impl Checkpoints {
     /// If the state could not be saved; nothing is kept.
     pub async fn begin(
         &self,
+        target: SaveTarget,
         index: Index,
         announced: Option<Checkpoint>,
         offset: u64,
     ) -> Result<Upload, Error> {
         let permit = self.0.saves.clone().try_acquire_owned().map_err(|_| Error::Busy)?;
-        self.check_index(index, announced.map(|announced| announced.digest)).await?;
+        self.check_index(&target.name, index, announced.map(|announced| announced.digest)).await?;
+        self.check_name(&target, index).await?;
+        let allowance =
+            self.allowance(&target, announced.map_or(0, |announced| self.received_bytes(&announced))).await?;
         let mut upload = Upload {
             checkpoints: self.clone(),
+            target,
+            allowance,
             index,
             announced,
             writer: None,
@@ -119,6 +189,7 @@ impl Checkpoints {
             upload.writer = Some(run_blocking(move || this.0.store.begin()).await?);
             return Ok(upload);
         };
+        self.check_space_to_list(&upload.target.name, announced).await?;
         let write_lock = self.0.store.lock_for_write(FileId::of(&announced)).await;
         upload.write_lock = Some(write_lock.clone());
         let writer = run_blocking(move || {
@@ -129,6 +200,7 @@ impl Checkpoints {
             // Check the offset before asking for disk space: a wrong offset could imply any length.
             match store.received_bytes(&announced) {
                 received if received != offset => Err(Error::Offset { received }),
+                _ if announced.length > allowance => Err(Error::ShareFull { allowance }),
                 _ => store.resume(&announced, write_lock).map(Some),
             }
         });
@@ -142,26 +214,31 @@ impl Checkpoints {
     }
 
     /// Handles a peer's request to store a copy of a checkpoint. Returns when it is durable.
-    pub(super) async fn hold(&self, checkpoint: Checkpoint, from: MemberId) -> Result<(), Error> {
+    pub(super) async fn hold(&self, name: &str, checkpoint: Checkpoint, from: MemberId) -> Result<(), Error> {
         let named = self.application().await?.checkpoints;
-        if let Some(newest) = named.last()
+        if let Some(newest) = named.get(name).last()
             && checkpoint.index < newest.index
-            && !named.contains(&checkpoint)
+            && !named.get(name).contains(&checkpoint)
         {
             return Err(Error::Superseded { newest: newest.index });
         }
+        self.check_space_to_list(name, checkpoint).await?;
+        self.0.store.mark_expected(name, &checkpoint);
         self.ensure_local(checkpoint, Some(from)).await
     }
 
     /// Makes `member` fetch a checkpoint that is here, retrying until it has.
-    async fn replicate_to(&self, checkpoint: Checkpoint, member: MemberId) -> MemberId {
+    async fn replicate_to(&self, name: &str, checkpoint: Checkpoint, member: MemberId) -> MemberId {
         let mut backoff = Backoff::new(MIN_BACKOFF, MAX_BACKOFF);
         let mut logged_error = None;
         loop {
             let replicating = async {
                 let between = self.between(member).map_err(|e| Status::failed_precondition(e.to_string()))?;
-                let request =
-                    HoldCheckpointRequest { between: Some(between), checkpoint: Some(to_proto(&checkpoint)) };
+                let request = HoldCheckpointRequest {
+                    between: Some(between),
+                    checkpoint: Some(to_proto(&checkpoint)),
+                    name: name.to_owned(),
+                };
                 self.connect_to_peer(member).await?.hold(request).await
             };
             match replicating.await {
@@ -182,6 +259,7 @@ impl Checkpoints {
     /// disk, and returns that configuration.
     async fn replicate(
         &self,
+        name: &str,
         checkpoint: Checkpoint,
         holders: &mut BTreeSet<MemberId>,
     ) -> Result<Configuration, Error> {
@@ -190,13 +268,13 @@ impl Checkpoints {
         let shared = self.0.shared.clone();
         loop {
             // Stop replicating if a newer checkpoint has superseded this one in the meantime.
-            self.check_index(checkpoint.index, Some(checkpoint.digest)).await?;
+            self.check_index(name, checkpoint.index, Some(checkpoint.digest)).await?;
             let configuration = self.application().await?.configuration.ok_or(Error::NotActive)?;
             if configuration.has_quorum(holders) {
                 return Ok(configuration);
             }
             // While no quorum has space for it, holders must be asked again, or their copies expire.
-            self.0.store.mark_expected(&checkpoint);
+            self.0.store.mark_expected(name, &checkpoint);
             if since.elapsed() > PENDING_TIMEOUT / 2 {
                 since = Instant::now();
                 let before = std::mem::replace(holders, BTreeSet::from([self.me()]));
@@ -205,7 +283,7 @@ impl Checkpoints {
             // Learners are included: they may become voters soon.
             for member in configuration.members.keys().filter(|member| !holders.contains(member)) {
                 if requested.insert(*member) {
-                    replicating.push(self.replicate_to(checkpoint, *member));
+                    replicating.push(self.replicate_to(name, checkpoint, *member));
                 }
             }
             tokio::select! {
@@ -217,19 +295,20 @@ impl Checkpoints {
     }
 
     /// Appends the entry that names the checkpoint, unless the log names it already.
-    async fn commit_to_log(&self, checkpoint: Checkpoint) -> Result<(), Error> {
-        if self.application().await?.checkpoints.contains(&checkpoint) {
+    async fn commit_to_log(&self, target: &SaveTarget, checkpoint: Checkpoint) -> Result<(), Error> {
+        if self.application().await?.checkpoints.get(&target.name).contains(&checkpoint) {
             return Ok(());
         }
         let handle = self.0.shared.handle();
         let reply = tokio::select! {
-            named = handle.propose_and_wait(Operation::SaveCheckpoint(checkpoint), None) => named?,
+            named = handle.propose_and_wait(target.operation(checkpoint), None) => named?,
             () = self.0.shared.stopped() => return Err(RequestError::Rejected(Rejection::OutcomeUnknown).into()),
         };
         // Not an error: equal states may be serialized differently, as maps without an order are.
         if reply == Reply::CheckpointReplaced {
             self.0.metrics.checkpoint_conflicts.inc();
             tracing::warn!(
+                name = target.name,
                 index = checkpoint.index.0,
                 digest = %checkpoint.digest,
                 "this checkpoint replaces a different state at the same index: the application's replicas have diverged, or \
@@ -240,12 +319,12 @@ impl Checkpoints {
     }
 
     /// Called when the state is on this disk: replicates it to a quorum, then lets the log name it.
-    async fn publish(&self, checkpoint: Checkpoint) -> Result<(), Error> {
+    async fn publish(&self, target: &SaveTarget, checkpoint: Checkpoint) -> Result<(), Error> {
         let mut holders = BTreeSet::from([self.me()]);
-        let counted = self.replicate(checkpoint, &mut holders).await?;
-        self.commit_to_log(checkpoint).await?;
+        let counted = self.replicate(&target.name, checkpoint, &mut holders).await?;
+        self.commit_to_log(target, checkpoint).await?;
         // If the membership changed in the meantime, a quorum of the new configuration must have the state.
-        match self.replicate(checkpoint, &mut holders).await {
+        match self.replicate(&target.name, checkpoint, &mut holders).await {
             Ok(now) if now.version == counted.version => {}
             Ok(now) => {
                 tracing::info!(version = now.version, "the members changed while a checkpoint was saved");
@@ -287,6 +366,10 @@ impl Upload {
         debug_assert!(bytes.len() <= CHUNK_BYTES, "the server checks a chunk's length");
         self.length += bytes.len() as u64;
         if let Some(writer) = self.writer.take() {
+            if self.length > self.allowance {
+                run_blocking(move || writer.discard()).await;
+                return Err(Error::ShareFull { allowance: self.allowance });
+            }
             let bound = self.announced.map_or(u64::MAX, |announced| announced.length);
             self.writer = Some(self.checkpoints.push(writer, bytes, bound).await?);
         }
@@ -326,10 +409,10 @@ impl Upload {
         if !fits(&checkpoint) {
             return Err(Error::Mismatch);
         }
-        self.checkpoints.0.store.mark_expected(&checkpoint);
+        self.checkpoints.0.store.mark_expected(&self.target.name, &checkpoint);
         // Peers may be pulling it from here, and other callers may be saving the same state.
         self.write_lock = None;
-        self.checkpoints.publish(checkpoint).await?;
+        self.checkpoints.publish(&self.target, checkpoint).await?;
         Ok(checkpoint)
     }
 }

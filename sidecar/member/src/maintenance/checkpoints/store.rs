@@ -8,7 +8,7 @@ use super::file::{
 use crate::runtime::{descriptors, space};
 use crate::storage::StorageError;
 use parking_lot::Mutex;
-use std::collections::{HashMap, HashSet};
+use std::collections::{BTreeMap, HashMap, HashSet};
 use std::ffi::OsString;
 use std::fs;
 use std::io::{self, ErrorKind};
@@ -37,10 +37,35 @@ pub(super) struct Store {
     reserve: u64,
     write_locks: Mutex<HashMap<FileId, Arc<tokio::sync::Mutex<()>>>>,
     next_temporary: AtomicU64,
-    /// Complete checkpoints here that the log does not name, and when each was first seen.
-    pending: Mutex<HashMap<FileId, Instant>>,
-    /// Complete checkpoints here that the log named at the last sweep.
-    named: Mutex<HashSet<FileId>>,
+    references: Mutex<References>,
+}
+
+/// What decides when a complete file is removed.
+#[derive(Debug, Default)]
+struct References {
+    /// Saves that may be in progress: the file, the name that is to list it, and when that was last announced.
+    expected: HashMap<(FileId, String), Instant>,
+    /// Files that the log has listed, or whose save was overtaken. They are removed once nothing lists or expects them.
+    decided: HashSet<FileId>,
+    /// Other files that the log does not list, and when each was first seen.
+    pending: HashMap<FileId, Instant>,
+}
+
+/// The checkpoints that the log lists, by name.
+type Listed<'a> = BTreeMap<&'a str, &'a [Checkpoint]>;
+
+impl References {
+    /// Ends the expectations that the log has met or overtaken, and returns the files that are still expected.
+    fn settle(&mut self, listed: &Listed<'_>) -> HashSet<FileId> {
+        self.expected.retain(|(file, name), since| {
+            let own = listed.get(name.as_str()).copied().unwrap_or_default();
+            let is_decided = own.iter().any(|other| other.index > file.index || FileId::of(other) == *file);
+            self.decided.extend(is_decided.then_some(*file));
+            // Longer than `pending`, which confirms with a read point that the log does not list the file.
+            !is_decided && (self.pending.contains_key(file) || since.elapsed() < PENDING_TIMEOUT)
+        });
+        self.expected.keys().map(|(file, _)| *file).collect()
+    }
 }
 
 /// Makes the checkpoints in `data_dir` durable. The last process may not have synced its last renames, and a running
@@ -67,8 +92,8 @@ impl Store {
                 tracing::warn!(%error, path = %path.display(), "a leftover file cannot be removed");
             }
         }
-        let (write_locks, pending, named) = (Mutex::default(), Mutex::default(), Mutex::default());
-        Store { dir, reserve, write_locks, next_temporary: AtomicU64::new(1), pending, named }
+        let (write_locks, references) = (Mutex::default(), Mutex::default());
+        Store { dir, reserve, write_locks, next_temporary: AtomicU64::new(1), references }
     }
 
     pub(super) fn dir(&self) -> &Path {
@@ -179,17 +204,28 @@ impl Store {
 
     /// Creates the file of a checkpoint whose digest is not known yet.
     pub(super) fn begin(&self) -> Result<CheckpointWriter, Error> {
+        self.check_space(0)?;
         let number = self.next_temporary.fetch_add(1, Ordering::Relaxed);
         let path = self.dir.join(format!("{number}.{TEMPORARY_EXTENSION}"));
         let begin = self.ensure_dir().and_then(|()| CheckpointWriter::temporary(path));
         begin.map_err(|error| self.failed(error))
     }
 
+    /// The free space beyond the log's reserve.
+    pub(super) fn free_bytes(&self) -> u64 {
+        // The directory does not exist before the first checkpoint.
+        self.dir
+            .ancestors()
+            .take(2)
+            .find_map(space::free_bytes)
+            .map_or(u64::MAX, |free| free.saturating_sub(self.reserve))
+    }
+
     /// Checks that `bytes` more leave the log its reserve.
     pub(super) fn check_space(&self, bytes: u64) -> Result<(), Error> {
-        let Some(free) = space::free_bytes(&self.dir) else { return Ok(()) };
-        let free = free.saturating_sub(self.reserve);
-        if bytes > free { Err(Error::Full { needed: bytes, free }) } else { Ok(()) }
+        let free = self.free_bytes();
+        // An empty state takes a file, too.
+        if bytes.max(1) > free { Err(Error::Full { needed: bytes, free }) } else { Ok(()) }
     }
 
     /// Removes all parts that are not being written, except for the newest `keep`.
@@ -211,27 +247,28 @@ impl Store {
         Error::Disk { dir: self.dir.clone(), source }
     }
 
-    /// Removes the files that are no longer needed when the log names `named`. Returns complete checkpoints
+    /// Removes the files that are no longer needed when the log lists `listed`. Returns complete checkpoints
     /// that have been here for long without being named: they may be removed once it is certain that the log
     /// does not name them.
     ///
-    /// A complete checkpoint at or after the newest named index stays if the log has not named it yet: this
-    /// member may have told another one that it has it, and the entry that names it may be in progress or not
-    /// applied here yet. A checkpoint that the log named once and no longer names, because another state was
-    /// saved at its index, is removed at once; if it is saved again, [`Store::mark_expected`] resets that.
-    pub(super) fn sweep(&self, named: &[Checkpoint]) -> Vec<FileId> {
-        let newest = named.last().map_or(Index(0), |newest| newest.index);
-        let is_named = |name: &FileId| named.iter().any(|checkpoint| FileId::of(checkpoint) == *name);
+    /// A complete checkpoint stays if the log has not listed it yet, whatever its index: this member may have told another one
+    /// that it has it, and the entry that lists it, perhaps under a new name, may be in progress or not applied here yet.
+    pub(super) fn sweep(&self, listed: &Listed<'_>) -> Vec<FileId> {
+        let oldest =
+            listed.values().filter_map(|own| own.last()).map(|newest| newest.index).min().unwrap_or(Index(0));
+        let named: HashSet<FileId> = listed.values().copied().flatten().map(FileId::of).collect();
+        let is_named = |name: &FileId| named.contains(name);
         let mut seen = HashMap::new();
-        let mut before = self.named.lock();
-        let mut pending = self.pending.lock();
+        let mut references = self.references.lock();
+        let expected = references.settle(listed);
+        let References { decided, pending, .. } = &mut *references;
         for (path, modified) in list_files(&self.dir) {
             let Some(file) = path.file_name().and_then(|file| file.to_str()) else { continue };
             let Some((name, kind)) = FileId::parse(file) else { continue };
             if self.is_locked(&name) {
                 continue;
             }
-            let superseded = !is_named(&name) && (name.index < newest || before.contains(&name));
+            let superseded = !is_named(&name) && decided.contains(&name) && !expected.contains(&name);
             let gone = match kind {
                 COMPLETE_EXTENSION if superseded => true,
                 COMPLETE_EXTENSION => {
@@ -242,7 +279,11 @@ impl Store {
                     false
                 }
                 PART_EXTENSION => {
-                    superseded || self.path(&name, COMPLETE_EXTENSION).is_file() || is_old(modified)
+                    let is_late = name.index < oldest && !is_named(&name) && !expected.contains(&name);
+                    superseded
+                        || is_late
+                        || self.path(&name, COMPLETE_EXTENSION).is_file()
+                        || is_old(modified)
                 }
                 DAMAGED => !is_named(&name) || self.path(&name, COMPLETE_EXTENSION).is_file(),
                 _ => false,
@@ -252,16 +293,21 @@ impl Store {
             }
         }
         self.drop_parts(MAX_ABANDONED_PARTS);
-        *before = named.iter().map(FileId::of).collect();
+        decided.retain(|name| self.is_locked(name));
+        decided.extend(named);
         *pending = seen;
         pending.iter().filter(|(_, since)| since.elapsed() > PENDING_TIMEOUT).map(|(name, _)| *name).collect()
     }
 
-    /// Protects a checkpoint from removal, because a log entry that names it may follow.
-    pub(super) fn mark_expected(&self, checkpoint: &Checkpoint) {
-        let name = FileId::of(checkpoint);
-        self.named.lock().remove(&name);
-        self.pending.lock().remove(&name);
+    /// Protects a checkpoint from removal, because a log entry that lists it under `name` may follow.
+    pub(super) fn mark_expected(&self, name: &str, checkpoint: &Checkpoint) {
+        self.references.lock().expected.insert((FileId::of(checkpoint), name.to_owned()), Instant::now());
+        self.renew(checkpoint);
+    }
+
+    /// Restarts the [`PENDING_TIMEOUT`] of a checkpoint.
+    pub(super) fn renew(&self, checkpoint: &Checkpoint) {
+        self.references.lock().pending.remove(&FileId::of(checkpoint));
     }
 
     /// Removes a complete checkpoint that the log certainly does not name.
@@ -318,6 +364,33 @@ mod tests {
         names
     }
 
+    fn sweep(store: &Store, listed: &[Checkpoint]) -> Vec<FileId> {
+        store.sweep(&[("app", listed)].into())
+    }
+
+    #[test]
+    fn one_name_does_not_remove_what_another_is_saving() {
+        let dir = tempfile::tempdir().unwrap();
+        let store = Store::open(dir.path(), 0);
+        let (shared, newer) = (save(&store, 0, b"initial"), save(&store, 9, b"newer"));
+        store.mark_expected("other", &shared);
+        sweep(&store, &[shared]);
+        sweep(&store, &[newer]);
+        assert!(store.has(&shared));
+        // A restart forgets the expectation.
+        sweep(&Store::open(dir.path(), 0), &[newer]);
+        store.sweep(&[("other", &[shared][..])].into());
+        assert!(store.has(&shared) && !store.has(&newer));
+        sweep(&store, &[]);
+        assert!(!store.has(&shared));
+    }
+
+    #[test]
+    fn an_empty_state_does_not_use_the_reserve() {
+        let dir = tempfile::tempdir().unwrap();
+        assert!(matches!(Store::open(dir.path(), u64::MAX).begin(), Err(Error::Full { .. })));
+    }
+
     /// A new state at the same index replaces the previous one at once.
     #[test]
     fn replaced_checkpoint_is_removed_at_once() {
@@ -325,16 +398,16 @@ mod tests {
         let store = Store::open(dir.path(), 0);
         for round in 0..20_u8 {
             let saved = save(&store, 1, &[round; 100]);
-            store.sweep(&[saved]);
+            sweep(&store, &[saved]);
             assert_eq!(file_names(&store), [FileId::of(&saved).file(COMPLETE_EXTENSION)], "round {round}");
         }
         // A state that is saved once more must stay until the log has named it.
         let (one, other) = (save(&store, 1, b"one"), save(&store, 1, b"other"));
-        store.sweep(&[one]);
-        store.mark_expected(&one);
-        store.sweep(&[other]);
+        sweep(&store, &[one]);
+        store.mark_expected("app", &one);
+        sweep(&store, &[other]);
         assert!(store.has(&one) && store.has(&other));
-        store.sweep(&[one]);
+        sweep(&store, &[one]);
         assert!(store.has(&one) && !store.has(&other));
     }
 
@@ -352,7 +425,7 @@ mod tests {
             let write_lock = store.lock_for_write(FileId::of(&part(digest, 9))).await;
             drop(store.resume(&part(digest, 9), write_lock).unwrap());
         }
-        store.sweep(&[]);
+        sweep(&store, &[]);
         assert_eq!((file_names(&store).len(), store.received_bytes(&used)), (MAX_ABANDONED_PARTS + 1, 4));
         // A new upload that lacks space removes them.
         let large = part(99, u64::MAX / 2);
@@ -370,9 +443,12 @@ mod tests {
         let named = save(&store, 5, b"named");
         let (same, newer) = (save(&store, 5, b"at the same index"), save(&store, 9, b"newer"));
         let file = |checkpoint: &Checkpoint, kind| FileId::of(checkpoint).file(kind);
+        for saved in [&old, &named, &same, &newer] {
+            store.mark_expected("app", saved);
+        }
         // While the log names nothing, no file is old.
-        assert!(store.sweep(&[]).is_empty() && file_names(&store).len() == 4);
-        assert!(store.sweep(&[named]).is_empty());
+        assert!(sweep(&store, &[]).is_empty() && file_names(&store).len() == 4);
+        assert!(sweep(&store, &[named]).is_empty());
         let mut expected = [&named, &same, &newer].map(|checkpoint| file(checkpoint, COMPLETE_EXTENSION));
         expected.sort();
         assert_eq!(file_names(&store), expected);
@@ -386,14 +462,14 @@ mod tests {
         }
         fs::write(store.dir().join(file(&named, DAMAGED)), b"bad").unwrap();
         let write_lock = store.lock_for_write(FileId::of(&written)).await;
-        store.sweep(&[named]);
+        sweep(&store, &[named]);
         assert_eq!(file_names(&store).len(), 5);
         assert_eq!(
             (store.received_bytes(&coming), store.received_bytes(&written), store.received_bytes(&late)),
             (4, 4, 0)
         );
         drop(write_lock);
-        store.sweep(&[named, newer]);
+        sweep(&store, &[named, newer]);
         let mut expected = vec![
             file(&named, COMPLETE_EXTENSION),
             file(&newer, COMPLETE_EXTENSION),

@@ -56,8 +56,10 @@ impl CheckpointWorker {
     async fn reconcile(&mut self) {
         loop {
             let mut changes = self.checkpoints.0.shared.handle().checkpoints();
-            let named = changes.borrow_and_update().clone();
-            self.sweep(&named).await;
+            let listed = changes.borrow_and_update().clone();
+            let mut named = listed.states();
+            named.sort_by_key(|checkpoint| listed.is_newest(checkpoint));
+            self.sweep(listed).await;
             let missing = self.fetch(&named).await;
             let wait = if missing > 0 {
                 self.backoff.next_delay()
@@ -77,9 +79,9 @@ impl CheckpointWorker {
         }
     }
 
-    async fn sweep(&self, named: &[Checkpoint]) {
-        let (this, names) = (self.checkpoints.clone(), named.to_vec());
-        let old = run_blocking(move || this.0.store.sweep(&names)).await;
+    async fn sweep(&self, listed: synod_log::state_machine::Checkpoints) {
+        let this = self.checkpoints.clone();
+        let old = run_blocking(move || this.0.store.sweep(&listed.by_name().collect())).await;
         if old.is_empty() {
             return;
         }
@@ -99,7 +101,7 @@ impl CheckpointWorker {
         }
     }
 
-    /// Fetches missing checkpoints, newest first, and returns how many are still missing.
+    /// Fetches missing checkpoints, the last first, and returns how many are still missing.
     async fn fetch(&mut self, named: &[Checkpoint]) -> usize {
         let inner = self.checkpoints.0.clone();
         let is_missing = |checkpoint: &&Checkpoint| !inner.store.has(checkpoint);
@@ -142,7 +144,7 @@ async fn scrub(checkpoints: &Checkpoints) {
     let mut read: HashMap<FileId, Instant> = HashMap::new();
     loop {
         let mut changes = checkpoints.0.shared.handle().checkpoints();
-        let named = changes.borrow_and_update().clone();
+        let named = changes.borrow_and_update().states();
         read.retain(|name, _| named.iter().any(|checkpoint| FileId::of(checkpoint) == *name));
         for checkpoint in &named {
             let name = FileId::of(checkpoint);
