@@ -3,9 +3,8 @@
 use crate::limits::BLOCK_BYTES;
 use bytes::Bytes;
 use synod_log::codec::{DecodeError, Reader, Writer};
-use synod_log::state_machine::{Chain, Demotions};
-use synod_log::value::Checkpoint;
-use synod_log::{ClusterId, Digest, Genesis, Index, MemberId, Slot, SystemState, Time, limits};
+use synod_log::state_machine::{Chain, Checkpoints, Demotions};
+use synod_log::{ClusterId, Genesis, Index, MemberId, Slot, SystemState, Time, limits};
 
 /// Longest error of a verification, in bytes.
 const MAX_ERROR_BYTES: usize = 4 << 10;
@@ -258,8 +257,10 @@ pub struct LogView {
     pub end: Position,
     /// The snapshot points after `trimmed`, ascending, each with its last index.
     pub points: Vec<(Slot, Index)>,
-    /// The checkpoints that the log lists, ascending.
-    pub checkpoints: Vec<Checkpoint>,
+    /// The checkpoints that the log lists.
+    pub checkpoints: Checkpoints,
+    /// See [`SystemState::trim_limit`]. A name whose newest checkpoint is before it has exceeded its retention hold.
+    pub trim_limit: Index,
     /// Whether the log is demoted, and the successors whose markers it ignores.
     pub demotions: Demotions,
 }
@@ -278,7 +279,8 @@ impl LogView {
             trimmed_index: base.index,
             end: Position::of(state),
             points: points.map(|point| (point.slot, point.index)).collect(),
-            checkpoints: state.checkpoints.as_slice().to_vec(),
+            checkpoints: state.checkpoints.clone(),
+            trim_limit: state.trim_limit(),
             demotions: state.demotions.clone(),
         }
     }
@@ -293,11 +295,8 @@ impl LogView {
             w.u64(self.trimmed_index.0);
             self.end.write(w);
             w.list(&self.points, |w, (slot, index)| [slot.0, index.0].into_iter().for_each(|n| w.u64(n)));
-            w.list(&self.checkpoints, |w, checkpoint| {
-                w.u64(checkpoint.index.0);
-                w.u64(checkpoint.length);
-                w.array(&checkpoint.digest.0);
-            });
+            self.checkpoints.write(w);
+            w.u64(self.trim_limit.0);
             self.demotions.write(w);
         })
     }
@@ -308,10 +307,6 @@ impl LogView {
     /// If the bytes are not a view within its bounds.
     pub fn decode(bytes: Bytes) -> Result<LogView, DecodeError> {
         let point = |r: &mut Reader| Ok((Slot(r.position("slot")?), Index(r.position("index")?)));
-        let checkpoint = |r: &mut Reader| {
-            let (index, length) = (Index(r.position("index")?), r.position("length")?);
-            Ok(Checkpoint { index, length, digest: Digest(r.array()?) })
-        };
         decode(bytes, |r| {
             Ok(LogView {
                 genesis: Genesis::decode(r.bytes("genesis", BLOCK_BYTES)?)?,
@@ -321,7 +316,8 @@ impl LogView {
                 trimmed_index: Index(r.position("index")?),
                 end: Position::read(r)?,
                 points: r.list("snapshot points", limits::SNAPSHOT_POINTS, 16, point)?,
-                checkpoints: r.list("checkpoints", limits::CHECKPOINTS, 48, checkpoint)?,
+                checkpoints: Checkpoints::read(r)?,
+                trim_limit: Index(r.u64()?),
                 demotions: Demotions::read(r)?,
             })
         })

@@ -7,10 +7,10 @@ use crate::records::{Position, Prefix, Slots};
 use crate::store::Archive;
 use crate::target::Target;
 use bytes::Bytes;
-use std::collections::VecDeque;
-use synod_log::state_machine::{Effect, Reply};
+use std::collections::{BTreeMap, VecDeque};
+use synod_log::state_machine::{Checkpoints, Effect, Reply};
 use synod_log::value::{Checkpoint, Value};
-use synod_log::{Index, Slot, SystemState, limits};
+use synod_log::{Index, Slot, SystemState};
 
 /// Number of objects that are downloaded at once, and their largest total size in bytes unless it is only one.
 const FETCH_OBJECTS: usize = 32;
@@ -29,8 +29,11 @@ pub(crate) struct Replay {
     pub(crate) read_through: Prefix,
     /// Whether it has reached its target. It cannot continue then.
     pub(crate) has_ended: bool,
-    /// The checkpoints that this history has listed; of those that it no longer lists, only the archived ones.
-    pub(crate) checkpoints: Vec<Checkpoint>,
+    /// For each name, the newest archived checkpoint that this history has listed and no longer lists. Any other in the
+    /// archive may be the state of another branch or another application.
+    pub(crate) substitutes: BTreeMap<String, Checkpoint>,
+    /// The checkpoints that were listed before the last slot.
+    checkpoints: Checkpoints,
     pending: Option<PendingSlots>,
 }
 
@@ -126,8 +129,16 @@ impl Replay {
 
     /// Continues a replay that began after `start`.
     pub(crate) fn resume(start: Slot, state: SystemState) -> Replay {
-        let (read_through, checkpoints) = (Prefix::of(&state), state.checkpoints.as_slice().to_vec());
-        Replay { start, state, read_through, checkpoints, has_ended: false, pending: None }
+        let (read_through, checkpoints) = (Prefix::of(&state), state.checkpoints.clone());
+        Replay {
+            start,
+            state,
+            read_through,
+            checkpoints,
+            substitutes: BTreeMap::new(),
+            has_ended: false,
+            pending: None,
+        }
     }
 
     /// Whether the observer has exactly the slots of the objects so far.
@@ -222,14 +233,18 @@ impl Replay {
     }
 
     fn note_checkpoints(&mut self, catalog: &Catalog) {
-        let listed = self.state.checkpoints.as_slice();
-        if !self.checkpoints.ends_with(listed) {
-            // Only one that was just dropped from the list can be lacking, so the older ones are not searched again.
-            let recent =
-                self.checkpoints.split_off(self.checkpoints.len().saturating_sub(2 * limits::CHECKPOINTS));
-            let is_kept = |old: &Checkpoint| !listed.contains(old) && catalog.missing_part(*old).is_none();
-            self.checkpoints.extend(recent.into_iter().filter(is_kept).chain(listed.iter().copied()));
+        let listed = &self.state.checkpoints;
+        let before = std::mem::replace(&mut self.checkpoints, listed.clone());
+        if before == *listed {
+            return;
         }
+        for (name, old) in before.by_name() {
+            let is_substitute =
+                |old: &&Checkpoint| !listed.get(name).contains(old) && catalog.missing_part(**old).is_none();
+            let newest = old.iter().filter(is_substitute).chain(self.substitutes.get(name)).max().copied();
+            self.substitutes.extend(newest.map(|newest| (name.to_owned(), newest)));
+        }
+        self.substitutes.retain(|name, _| !listed.get(name).is_empty());
     }
 }
 

@@ -10,8 +10,8 @@ use crate::summary::Summary;
 use crate::target::{Plan, Target};
 use bytes::Bytes;
 use std::collections::BTreeMap;
-use synod_log::state_machine::{Demotions, Effect};
-use synod_log::value::{Checkpoint, DemotionOperation, Operation, Value};
+use synod_log::state_machine::{Checkpoints, Demotions, Effect};
+use synod_log::value::{Checkpoint, CheckpointOperation, DemotionOperation, Operation, Value};
 use synod_log::{Genesis, Index, MemberId, Slot, SystemState, Time};
 
 /// How often the archive is listed before a missing object is an error: a merge may replace objects at any time.
@@ -200,7 +200,8 @@ impl<S: Sink> Restore<S> {
         let is_trimmed = state.trimming.base.slot >= replay.start || mutant!(RestoreAfterTrimPoint);
         // A target before the first entry is a mistake, not a wish for an empty log.
         let is_valid = is_trimmed && (target == Target::End || state.last_index > Index(0));
-        let (listed, base) = (self.wanted_checkpoints(&replay), state.trimming.base);
+        let (listed, base) = (state.checkpoints.clone(), state.trimming.base);
+        let substitutes = self.needed_substitutes(&replay);
         self.replay = Some(replay);
         stalled.map_or(Ok(()), Err)?;
         if !is_valid && target == Target::End {
@@ -220,7 +221,7 @@ impl<S: Sink> Restore<S> {
         if !is_valid {
             return Err(target.out_of_range(&summary));
         }
-        let read = self.read_checkpoints(&listed, base.index, report).await;
+        let read = self.read_checkpoints(&listed, &substitutes, base.index, report).await;
         // Only a replay from the start knows the older checkpoints that can replace a missing one.
         self.replay.take_if(|_| self.is_resumed && matches!(read, Err(Error::Missing(_))));
         read
@@ -246,23 +247,19 @@ impl<S: Sink> Restore<S> {
                 == Some(read_through.history))
     }
 
-    /// The checkpoints that the state lists. If they were all replaced before an upload, also an older one that the archive
-    /// has and the application can start from.
-    fn wanted_checkpoints(&self, replay: &Replay) -> Vec<Checkpoint> {
-        let state = &replay.state;
-        let (mut wanted, trimmed) = (state.checkpoints.as_slice().to_vec(), state.trimming.base.index);
-        // One that this history has never listed may be the state of another branch.
+    /// For each name whose checkpoints were all replaced before an upload, an older one that the archive has and the
+    /// application can start from.
+    fn needed_substitutes(&self, replay: &Replay) -> BTreeMap<String, Checkpoint> {
+        let (state, trimmed) = (&replay.state, replay.state.trimming.base.index);
         let is_usable = |checkpoint: &Checkpoint| {
             (trimmed..=state.last_index).contains(&checkpoint.index)
-                && replay.checkpoints.iter().rev().any(|own| own == checkpoint)
+                && self.catalog.missing_part(*checkpoint).is_none()
         };
-        let usable: Vec<Checkpoint> = self.catalog.checkpoints().filter(is_usable).collect();
-        let is_needed =
-            trimmed > Index(0) && !wanted.is_empty() && !usable.iter().any(|found| wanted.contains(found));
-        if is_needed {
-            wanted.extend(usable.last());
-        }
-        wanted
+        let mut needed = replay.substitutes.clone();
+        needed.retain(|name, substitute| {
+            trimmed > Index(0) && is_usable(substitute) && !state.checkpoints.get(name).iter().any(is_usable)
+        });
+        needed
     }
 
     /// Begins with the best state that can be read.
@@ -327,26 +324,29 @@ impl<S: Sink> Restore<S> {
         Ok(None)
     }
 
-    /// Makes the sink's checkpoints those of `listed` that the archive has.
+    /// Makes the sink's checkpoints those of `listed` and `substitutes` that the archive has.
     ///
-    /// The slot that lists a checkpoint is uploaded before its bytes, so one may be lacking. That is an error only if the
-    /// log is trimmed through `trimmed`, and the application has no other to start from.
+    /// The slot that lists a checkpoint is uploaded before its bytes, so one may be lacking. That is an error only if a
+    /// trim has relied on its name, and the application has no other to start from.
     async fn read_checkpoints(
         &mut self,
-        listed: &[Checkpoint],
+        listed: &Checkpoints,
+        substitutes: &BTreeMap<String, Checkpoint>,
         trimmed: Index,
         report: &mut dyn FnMut(Progress),
     ) -> Result<()> {
-        for old in self.checkpoints.extract_if(.., |checkpoint| !listed.contains(checkpoint)) {
+        let mut wanted = listed.states();
+        wanted.extend(substitutes.values());
+        for old in self.checkpoints.extract_if(.., |checkpoint| !wanted.contains(checkpoint)) {
             self.sink.remove_checkpoint(&old)?;
         }
-        let mut newest_error = None;
-        for checkpoint in listed {
+        let mut errors = BTreeMap::new();
+        for checkpoint in &wanted {
             if self.checkpoints.contains(checkpoint) {
                 continue;
             }
             if let Some(part) = self.catalog.missing_part(*checkpoint) {
-                newest_error = Some(Error::Missing(self.archive.label(Name::Checkpoint(part))));
+                errors.insert(*checkpoint, Error::Missing(self.archive.label(Name::Checkpoint(part))));
                 continue;
             }
             self.progress.bytes_total += checkpoint.length;
@@ -357,13 +357,32 @@ impl<S: Sink> Restore<S> {
             });
             match read.await {
                 Ok(()) => self.checkpoints.push(*checkpoint),
-                Err(error @ Error::Damaged { .. }) => newest_error = Some(error),
+                Err(error @ Error::Damaged { .. }) => drop(errors.insert(*checkpoint, error)),
                 Err(error) => return Err(error),
             }
         }
-        let is_usable =
-            trimmed == Index(0) || self.checkpoints.iter().any(|checkpoint| checkpoint.index >= trimmed);
-        newest_error.filter(|_| !is_usable).map_or(Ok(()), Err)
+        for (name, own) in listed.required(trimmed) {
+            let own = own.iter().chain(substitutes.get(name));
+            if !own
+                .clone()
+                .any(|checkpoint| checkpoint.index >= trimmed && self.checkpoints.contains(checkpoint))
+            {
+                own.rev().find_map(|checkpoint| errors.remove(checkpoint)).map_or(Ok(()), Err)?;
+            }
+        }
+        Ok(())
+    }
+
+    /// The operations that correct the lists of checkpoints, so that no trim relies on a lost one.
+    fn checkpoint_corrections(&self, replay: &Replay) -> Vec<Operation> {
+        let substitutes = self.needed_substitutes(replay);
+        let is_held = |checkpoint: &Checkpoint| self.checkpoints.contains(checkpoint);
+        let incomplete = replay.state.checkpoints.by_name().filter(|(_, listed)| !listed.iter().all(is_held));
+        let corrections = incomplete.map(|(name, listed)| {
+            let checkpoints = listed.iter().chain(substitutes.get(name)).copied().filter(is_held).collect();
+            Operation::Checkpoint(CheckpointOperation::Replace { name: name.to_owned(), checkpoints })
+        });
+        corrections.collect()
     }
 
     /// Ends the log in the sink, so that one more recovery exceeds the count `recoveries`, and returns the sink.
@@ -371,17 +390,14 @@ impl<S: Sink> Restore<S> {
     /// # Errors
     /// If the last [`Restore::advance`] did not succeed, or the sink fails.
     pub fn complete(mut self, recoveries: u32) -> Result<(Completion, S)> {
-        let replay = self.replay.filter(|_| self.has_reached);
-        let source = replay.ok_or_else(|| Error::local("the restore has not reached its target"))?.state;
-        let lost = source.checkpoints.as_slice().iter().filter(|listed| !self.checkpoints.contains(listed));
+        let replay = self.replay.take().filter(|_| self.has_reached);
+        let replay = replay.ok_or_else(|| Error::local("the restore has not reached its target"))?;
+        let (corrections, source) = (self.checkpoint_corrections(&replay), replay.state);
+        let lost =
+            source.checkpoints.states().into_iter().filter(|listed| !self.checkpoints.contains(listed));
         let lost_checkpoints: Vec<Index> = lost.map(|checkpoint| checkpoint.index).collect();
         let mut values = Vec::new();
-        if !lost_checkpoints.is_empty() {
-            let forget = lost_checkpoints.iter().copied().map(Operation::ForgetCheckpoint);
-            let substitutes =
-                self.checkpoints.iter().filter(|held| !source.checkpoints.as_slice().contains(held));
-            // Corrects the list of checkpoints, so that no trim relies on a lost one.
-            let corrections = forget.chain(substitutes.copied().map(Operation::SaveCheckpoint));
+        if !corrections.is_empty() {
             values.push(Value::internal_batch(source.highest_ballot(), corrections));
         }
         if source.demotions != Demotions::default() || self.is_copy {

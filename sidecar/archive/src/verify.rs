@@ -217,15 +217,17 @@ impl Verifier<'_> {
         Ok(())
     }
 
-    /// Checks that the application could start from the end of the archive.
+    /// Checks that each application could start from the end of the archive.
     fn check_end(&mut self, state: &SystemState) {
-        let (listed, base) = (state.checkpoints.as_slice(), state.trimming.base);
-        let usable = listed.iter().filter(|checkpoint| checkpoint.index >= base.index);
-        let missing: Option<Vec<_>> =
-            usable.map(|checkpoint| self.catalog.missing_part(*checkpoint)).collect();
-        if let Some(part) = missing.and_then(|mut parts| parts.pop()).filter(|_| base.index > Index(0)) {
-            let name = Name::Checkpoint(part);
-            self.report.failures.push((name, Error::Missing(self.archive.label(name))));
+        let base = state.trimming.base;
+        for (_, listed) in state.checkpoints.required(base.index) {
+            let usable = listed.iter().filter(|checkpoint| checkpoint.index >= base.index);
+            let missing: Option<Vec<_>> =
+                usable.map(|checkpoint| self.catalog.missing_part(*checkpoint)).collect();
+            if let Some(part) = missing.and_then(|mut parts| parts.pop()) {
+                let name = Name::Checkpoint(part);
+                self.report.failures.push((name, Error::Missing(self.archive.label(name))));
+            }
         }
         if self.report.summary.ranges.last().is_none_or(|range| range.last_index < state.last_index) {
             self.report.problems.push(Target::End.out_of_range(&self.report.summary));

@@ -140,18 +140,18 @@ impl Uploader {
         trimmed == Slot(0) || self.has_snapshot(trimmed) || self.catalog.runs().iter().any(reaches)
     }
 
-    /// The snapshot points whose slots and checkpoint the archive has, ascending.
+    /// The snapshot points whose slots the archive has, and a checkpoint of each name, ascending.
     fn covered_points(&self, view: &LogView) -> impl DoubleEndedIterator<Item = Slot> {
         let through = if self.has_base(view.trimmed) { self.uploaded_through(view.trimmed) } else { Slot(0) };
-        let limit = match view.checkpoints.is_empty() || mutant!(ArchivedWithoutCheckpoint) {
-            true => Some(Index(u64::MAX)),
-            // Any other checkpoint in the archive may be that of another branch.
-            false => view
-                .checkpoints
-                .iter()
-                .rfind(|own| self.catalog.missing_part(**own).is_none())
-                .map(|newest| newest.index),
-        };
+        // Any other checkpoint in the archive may be that of another branch.
+        let archived = view.checkpoints.by_name().map(|(_, listed)| {
+            if listed.last().is_some_and(|newest| newest.index < view.trim_limit) {
+                return Some(view.trim_limit);
+            }
+            listed.iter().rfind(|own| self.catalog.missing_part(**own).is_none()).map(|newest| newest.index)
+        });
+        let limit =
+            archived.min().filter(|_| !mutant!(ArchivedWithoutCheckpoint)).unwrap_or(Some(Index(u64::MAX)));
         let points =
             view.points.iter().filter(move |(slot, index)| *slot <= through && Some(*index) <= limit);
         points.map(|(slot, _)| *slot)
@@ -185,8 +185,9 @@ impl Uploader {
             .await?;
         } else if let Some(part) = self.next_checkpoint_part(view) {
             match self.upload(Name::Checkpoint(part), view, source).await {
-                Err(Error::Local(_)) if view.checkpoints.last() != Some(&part.checkpoint()) => {
-                    self.unavailable.retain(|checkpoint| view.checkpoints.contains(checkpoint));
+                Err(Error::Local(_)) if !view.checkpoints.is_newest(&part.checkpoint()) => {
+                    let listed = view.checkpoints.states();
+                    self.unavailable.retain(|checkpoint| listed.contains(checkpoint));
                     self.unavailable.push(part.checkpoint());
                 }
                 uploaded => uploaded?,
@@ -203,17 +204,20 @@ impl Uploader {
         Ok(true)
     }
 
-    /// The next part of a checkpoint that was begun, so that frequent checkpoints cannot starve all; else of the newest.
+    /// The next part of a checkpoint that was begun, so that frequent checkpoints cannot starve all; else of the newest
+    /// of a name, beginning with the name that holds back trims most.
     fn next_checkpoint_part(&self, view: &LogView) -> Option<CheckpointPart> {
         let useful = |checkpoint: &&Checkpoint| {
             checkpoint.index >= view.trimmed_index && !self.unavailable.contains(checkpoint)
         };
-        let parts = view
-            .checkpoints
-            .iter()
-            .filter(useful)
-            .filter_map(|checkpoint| self.catalog.missing_part(*checkpoint));
-        parts.max_by_key(|part| (part.bytes().start > 0, part.index))
+        let listed = view.checkpoints.states();
+        let parts =
+            listed.iter().filter(useful).filter_map(|checkpoint| self.catalog.missing_part(*checkpoint));
+        parts.max_by_key(|part| {
+            let newest =
+                view.checkpoints.is_newest(&part.checkpoint()).then_some(std::cmp::Reverse(part.index));
+            (part.bytes().start > 0, newest, part.index)
+        })
     }
 
     /// Uploads the object with this name from the source, in place of any that exists.

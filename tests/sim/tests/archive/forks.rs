@@ -99,5 +99,5 @@ fn the_checkpoint_of_another_branch_replaces_none() {
     bucket.store.faults.lock().rejected = Some("checkpoints/");
     while block_on(uploader.step(&member.view, &member)).is_ok() {}
     let restored = branch_of(&bucket, &ours).check(&ours, Target::End).unwrap().state;
-    assert_eq!(restored.checkpoints.as_slice().last(), shared.last().checkpoints.as_slice().last());
+    assert_eq!(restored.checkpoints.get("app").last(), shared.last().checkpoints.get("app").last());
 }

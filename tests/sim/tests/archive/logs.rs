@@ -6,7 +6,7 @@ use sha2::{Digest as _, Sha256};
 use std::ops::RangeInclusive;
 use std::time::Duration;
 use synod_archive::{Error, LogView, Position, Result, Source, Target};
-use synod_log::value::{Append, Checkpoint, Command, Fields, Operation, Origin, Value};
+use synod_log::value::{Append, Checkpoint, CheckpointOperation, Command, Fields, Operation, Origin, Value};
 use synod_log::{
     Ballot, ClusterId, Digest, Genesis, Incarnation, Index, MemberId, RequestId, Slot, SystemState, Time,
 };
@@ -66,7 +66,9 @@ impl Log {
         for mut value in outcome.log.into_iter().take(MAX_SLOTS).map(|bytes| Value::decode(bytes).unwrap()) {
             if let Value::Batch { commands, .. } = &mut value {
                 for command in commands {
-                    if let Operation::SaveCheckpoint(saved) = &mut command.operation {
+                    if let Operation::Checkpoint(CheckpointOperation::Save { checkpoint: saved, .. }) =
+                        &mut command.operation
+                    {
                         *saved = checkpoint(saved.index, saved.length);
                     }
                 }
@@ -106,7 +108,14 @@ impl Log {
     }
 
     pub(super) fn save_checkpoint(&mut self, length: u64) -> Slot {
-        self.batch(vec![Operation::SaveCheckpoint(checkpoint(self.last().last_index, length))])
+        self.save_named_checkpoint("app", length)
+    }
+
+    pub(super) fn save_named_checkpoint(&mut self, name: &str, length: u64) -> Slot {
+        self.batch(vec![Operation::Checkpoint(CheckpointOperation::Save {
+            name: name.into(),
+            checkpoint: checkpoint(self.last().last_index, length),
+        })])
     }
 
     /// Adds `count` times: two entries, a snapshot point, a checkpoint, and a trim to the previous point.
@@ -222,7 +231,12 @@ impl Source for Member<'_> {
 
     async fn checkpoint(&self, checkpoint: Checkpoint, offset: u64) -> Result<Bytes> {
         let content = || Bytes::from(checkpoint_content(checkpoint.length)).slice(offset as usize..);
-        self.view.checkpoints.contains(&checkpoint).then(content).ok_or(Error::local("no such checkpoint"))
+        self.view
+            .checkpoints
+            .states()
+            .contains(&checkpoint)
+            .then(content)
+            .ok_or(Error::local("no such checkpoint"))
     }
 
     /// It has sampled a few positions, so that objects end both at those and after a replay.

@@ -170,7 +170,7 @@ impl MemorySink {
             state.apply(state.applied.next(), value).unwrap();
         }
         assert_eq!(state.encode(), completion.state.encode());
-        let listed = completion.source.checkpoints.as_slice();
+        let listed = completion.source.checkpoints.states();
         let kept: Vec<_> =
             listed.iter().filter(|listed| !completion.lost_checkpoints.contains(&listed.index)).collect();
         for checkpoint in &kept {
@@ -179,8 +179,9 @@ impl MemorySink {
         let trimmed = state.trimming.base.index;
         let is_usable =
             |listed: &Checkpoint| listed.index >= trimmed && self.checkpoints.contains_key(&listed.index);
-        assert!(
-            listed.is_empty() || trimmed == Index(0) || state.checkpoints.as_slice().iter().any(is_usable)
-        );
+        for (name, _) in completion.source.checkpoints.required(trimmed) {
+            assert!(state.checkpoints.get(name).iter().any(is_usable), "{name}");
+        }
+        assert!(state.checkpoints.states().iter().all(|listed| self.checkpoints.contains_key(&listed.index)));
     }
 }

@@ -208,3 +208,22 @@ fn an_older_checkpoint_replaces_those_that_were_never_uploaded() {
     let completion = bucket.check(&log, Target::Index(Index(14))).unwrap();
     assert_eq!((completion.lost_checkpoints.len(), completion.state.trim_limit()), (8, Index(4)));
 }
+
+#[test]
+fn each_name_is_restored_from_its_own_checkpoints() {
+    let mut log = Log::new(1).with_trims(2);
+    log.append(&[1], "entry");
+    log.save_named_checkpoint("other", 5);
+    let bucket = Bucket::new(&log);
+    bucket.follow(&log);
+    for name in ["app"; 8].into_iter().chain(["new"]) {
+        log.append(&[1], "entry");
+        log.save_named_checkpoint(name, 7);
+    }
+    // The slots, but none of the states that they list.
+    let member = log.member_at(log.end());
+    block_on(bucket.uploader().step(&member.view, &member)).unwrap();
+    let restored = bucket.check(&log, Target::End).unwrap().state.checkpoints;
+    let newest: Vec<_> = restored.holds().map(|(name, _, index)| (name, index.0)).collect();
+    assert_eq!(newest, [("app", 4), ("other", 5)]);
+}

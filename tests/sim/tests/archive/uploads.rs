@@ -103,3 +103,17 @@ fn an_archive_that_has_vanished_holds_the_log_until_it_is_uploaded_again() {
     while block_on(uploader.step(&member.view, &member)).unwrap() {}
     bucket.check(&log, Target::End).unwrap();
 }
+
+#[test]
+fn the_hold_waits_for_a_checkpoint_of_each_name() {
+    let mut log = Log::new(1);
+    log.append(&[1], "entry");
+    let point = log.push(&Value::SnapshotPoint);
+    log.save_checkpoint(5);
+    let bucket = Bucket::new(&log);
+    let (mut uploader, member) = (bucket.uploader(), log.member_at(log.end()));
+    while block_on(uploader.step(&member.view, &member)).unwrap() {}
+    assert_eq!(uploader.archived_point(&member.view), Some(point));
+    log.save_named_checkpoint("other", 6);
+    assert_eq!(uploader.archived_point(&log.member_at(log.end()).view), None);
+}

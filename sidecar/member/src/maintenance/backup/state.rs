@@ -122,7 +122,8 @@ impl State {
         let as_of = if core.leads || progress.failure.is_some() { Some(now) } else { progress.checked };
         // A point beyond the newest checkpoint cannot be trimmed to anyway.
         let is_held = |view: &LogView, archived: Slot| {
-            let limit = view.checkpoints.last().map_or(Index(u64::MAX), |newest| newest.index);
+            let limit =
+                view.checkpoints.trim_limit().map_or(Index(u64::MAX), |newest| newest.max(view.trim_limit));
             view.points.iter().any(|(slot, index)| *slot > archived && *index <= limit)
         };
         let hold = match core.archive {
