@@ -19,7 +19,7 @@ fn payload(number: usize) -> Bytes {
 }
 
 /// The segments on a member's disk, oldest first.
-fn segments(member: &Member) -> Vec<PathBuf> {
+pub(crate) fn segments(member: &Member) -> Vec<PathBuf> {
     let entries = fs::read_dir(member.data_dir.join("log")).unwrap().map(|entry| entry.unwrap().path());
     let mut segments: Vec<_> = entries.filter(|path| path.extension().is_some_and(|e| e == "redb")).collect();
     segments.sort();
@@ -28,7 +28,7 @@ fn segments(member: &Member) -> Vec<PathBuf> {
 
 /// Flips a bit at each occurrence of `wanted` in a file, except for the first `skipped`; returns
 /// the number of flips.
-fn flip_bits(path: &Path, wanted: &str, skipped: usize) -> usize {
+pub(crate) fn flip_bits(path: &Path, wanted: &str, skipped: usize) -> usize {
     // A trim may have removed the file.
     let Ok(mut file) = fs::OpenOptions::new().read(true).write(true).open(path) else { return 0 };
     let mut text = Vec::new();

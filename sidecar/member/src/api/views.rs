@@ -180,6 +180,8 @@ pub struct Status {
     pub access_version: String,
     /// Whether the log rejects writes with `DEMOTED`.
     pub demoted: bool,
+    /// Which rows of the log are damaged and what fails until their repair; empty if none is known.
+    pub damage: String,
     pub version: String,
 }
 
@@ -256,6 +258,7 @@ impl From<&v1::StatusResponse> for Status {
             disk: wire.disk.as_ref().map(Disk::from),
             access_version: wire.access_version.clone(),
             demoted: wire.demoted,
+            damage: wire.damage.clone(),
             version: wire.version.clone(),
         }
     }

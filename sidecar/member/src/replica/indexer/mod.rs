@@ -18,6 +18,7 @@ use crate::replica::driver::Handle;
 use crate::replica::shared::Shared;
 use crate::runtime::blocking::run_blocking;
 use crate::runtime::space::{self, Space};
+use crate::storage::StorageError;
 use page::Page;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -120,7 +121,7 @@ async fn feed(handle: &Handle) {
             }
             continue;
         };
-        match Page::read(handle, span).await {
+        match read_page(handle, span).await {
             Ok(page) if index.append(page.span, &page.postings) => {
                 state.watches.announce(page.span, &page.postings);
                 unwritten_bytes += page.bytes;
@@ -143,6 +144,29 @@ async fn feed(handle: &Handle) {
             Ok(_) | Err(_) => {}
         }
     }
+}
+
+/// Reads the next page. While its row awaits a repair the index is stalled, so readers scan the log instead of waiting.
+async fn read_page(handle: &Handle, span: Span) -> Result<Page, StorageError> {
+    let state = handle.tag_index().state();
+    let mut page = Page::read(handle, span).await;
+    if page.is_err() {
+        state.unreadable.store(span.first, Ordering::Release);
+        state.progress.notify_waiters();
+        let mut positions = handle.watch();
+        let until_trimmed = async {
+            while handle.first_index().0 <= span.first {
+                state.watches.trigger_all();
+                // The handle keeps the sender alive.
+                drop(positions.changed().await);
+            }
+        };
+        tokio::select! {
+            repaired = handle.with_repair(|| Page::read(handle, span)) => page = repaired,
+            () = until_trimmed => {}
+        }
+    }
+    page.inspect(|_| state.unreadable.store(0, Ordering::Release))
 }
 
 /// A memtable may use half of the reserve, since reads and claims on a full disk need the index. A merge must not

@@ -27,7 +27,8 @@ impl Page {
         if span.first > last_tagged.0 {
             return Ok(page);
         }
-        let entries = handle.entries(Index(span.first), last_tagged.min(Index(span.last)), BOUNDS).await?;
+        let entries =
+            handle.try_entries(Index(span.first), last_tagged.min(Index(span.last)), BOUNDS).await?;
         if entries.is_empty() {
             return Err(StorageError::Damaged {
                 what: "the log",

@@ -57,7 +57,7 @@ async fn fingerprint_of_log(
 ) -> Result<Fingerprint, StorageError> {
     let mut fingerprint = Fingerprint::default();
     while span.first <= span.last {
-        let page = Page::read(handle, span).await?;
+        let page = handle.with_repair(|| Page::read(handle, span)).await?;
         limiter.acquire(page.bytes + page.postings.len() * ENTRY_OVERHEAD).await;
         page.postings.into_iter().for_each(|posting| fingerprint.add(posting));
         span.first = page.span.last + 1;

@@ -60,9 +60,10 @@ async fn run_batch(handle: &Handle, searches: Vec<Search>) -> BTreeMap<RequestId
     results
 }
 
-/// The entry at `index` without its payload; `None` if it cannot be read by the deadline.
+/// The entry at `index` without its payload; `None` if it cannot be read by the deadline. It does not wait for a repair, which
+/// would use up the time of the other searches in its batch.
 async fn read_fields(handle: &Handle, index: Index, deadline: Instant) -> Option<Entry> {
-    let reading = handle.entries(index, index, PageSize::ONE);
+    let reading = handle.try_entries(index, index, PageSize::ONE);
     let mut entry = tokio::time::timeout_at(deadline, reading).await.ok()?.ok()?.pop()?.entry;
     entry.payload.clear();
     Some(entry.copied())

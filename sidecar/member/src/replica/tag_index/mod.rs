@@ -55,7 +55,7 @@ impl TagIndex {
         self.wait_for_view(at_least, deadline, || false).await
     }
 
-    /// As [`TagIndex::view`], but returns a shorter view if the index cannot grow because nothing can be written.
+    /// As [`TagIndex::view`], but returns a shorter view if the index is [stalled](State::is_stalled).
     pub(crate) async fn view_unless_stalled(
         &self,
         at_least: Index,

@@ -4,7 +4,7 @@ use super::watches::Watches;
 use crate::replica::entry_cache::EntryCache;
 use crate::replica::telemetry::Metrics;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use synod_index::{Error, Options};
 use tokio::sync::Notify;
 
@@ -24,18 +24,27 @@ pub(crate) struct State {
     pub(crate) compactor: Notify,
     /// Whether the compactor's last step could not write a memtable.
     pub(crate) cannot_write: AtomicBool,
+    /// The entry that the feeder cannot read from the log; 0 if there is none.
+    pub(crate) unreadable: AtomicU64,
 }
 
 impl State {
     pub(super) fn new(log: Arc<EntryCache>, metrics: Arc<Metrics>) -> State {
-        let (watches, progress, feeder, compactor, cannot_write) = Default::default();
+        let (watches, progress, feeder, compactor, cannot_write, unreadable) = Default::default();
         let index = synod_index::Index::new(Options::default());
-        State { log, metrics, index, watches, progress, feeder, compactor, cannot_write }
+        State { log, metrics, index, watches, progress, feeder, compactor, cannot_write, unreadable }
     }
 
-    /// Whether the index takes no postings until the disk has space.
+    /// Whether the index takes no postings until the disk has space, or a row of the log is repaired.
     pub(crate) fn is_stalled(&self) -> bool {
         self.cannot_write.load(Ordering::Acquire) && self.index.missing().is_none()
+            || self.unreadable_entry().is_some()
+    }
+
+    /// The entry at which the index has stopped because the log cannot be read.
+    pub(crate) fn unreadable_entry(&self) -> Option<u64> {
+        Some(self.unreadable.load(Ordering::Acquire))
+            .filter(|index| *index >= self.log.first_index().0.max(1))
     }
 
     /// Logs an error of the index, and starts the rebuild after damage.

@@ -113,7 +113,7 @@ impl PageSearch<'_> {
     /// removed entries that the page covers.
     async fn run(self, handle: &Handle, deadline: Instant) -> Result<(Matches, Option<PagePermit>)> {
         let check_retained = |lowest: Index| match handle.first_index() {
-            first if lowest < first => Err(Box::new(failure::compacted(first, handle.newest_checkpoint()))),
+            first if lowest < first => Err(Box::new(failure::compacted(first, None))),
             _ => Ok(()),
         };
         let is_forward = self.direction == Direction::Forward;
@@ -121,16 +121,20 @@ impl PageSearch<'_> {
             check_retained(self.range.after.next())?;
         }
         let Candidates { indexes, mut through } = self.candidates(handle.tag_index(), deadline).await?;
-        let permit = if indexes.is_empty() { None } else { pages::acquire_permit().await };
-        let found = handle.entries_within(&indexes, self.bounds.bytes).await;
-        if let Ok(found) = &found
+        let found = match indexes.is_empty() {
+            true => Ok((Vec::new(), None)),
+            false => {
+                pages::read_with_permit(handle, || handle.try_entries_at(&indexes, self.bounds.bytes)).await
+            }
+        };
+        if let Ok((found, _)) = &found
             && let Some(unread) = indexes.get(found.len())
         {
             through = self.before(*unread);
         }
         // Checked last: a trim takes entries from the index and from the disk.
         check_retained(if is_forward { self.range.after.next() } else { through })?;
-        let found = found.map_err(|error| {
+        let (found, permit) = found.map_err(|error| {
             tracing::error!(%error, "the log cannot be read");
             failure::storage_error(&error)
         })?;

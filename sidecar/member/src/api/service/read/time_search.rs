@@ -14,7 +14,7 @@ pub(crate) async fn index_at(handle: &Handle, time: Time) -> Result<Index> {
         let middle = Index(from.0 + (end.0 - from.0) / 2);
         let mut reader = PageReader { handle: handle.clone(), next: middle };
         match reader.page(middle, PageSize::ONE).await {
-            Ok(page) if page.first().is_some_and(|entry| is_at_or_after(entry, time)) => end = middle,
+            Ok((page, _)) if page.first().is_some_and(|entry| is_at_or_after(entry, time)) => end = middle,
             Ok(_) => from = middle.next(),
             // This entry was trimmed in the meantime, and so was everything before it.
             Err(_) if middle < handle.first_index() => from = handle.first_index(),
