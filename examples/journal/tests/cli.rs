@@ -34,6 +34,7 @@ async fn member(dir: &std::path::Path) -> (Member, PathBuf) {
         insecure: false,
         cluster: None,
         disk_reserve: 0,
+        max_subscriptions: 1_024,
         election: None,
         readable_level: synod_log::Settings::FORMAT_LEVEL,
         dial_from: None,

@@ -97,6 +97,8 @@ pub(super) struct Options {
     /// 64 MiB.
     #[arg(long, env = "SYNOD_DISK_RESERVE", value_name = "SIZE", value_parser = units::parse_bytes)]
     disk_reserve: Option<u64>,
+    #[command(flatten)]
+    limits: ClientLimits,
     /// Use this election timing instead of the log's own, such as 100ms:1s, for a log under whose timing no member can
     /// lead. Give it to every member, change the settings, and start the members without it (docs/settings.md).
     #[arg(long, env = "SYNOD_ELECTION_OVERRIDE", value_parser = parse_election, value_name = "HEARTBEAT:TIMEOUT")]
@@ -160,6 +162,18 @@ fn parse_election(text: &str) -> Result<ElectionSettings, String> {
     settings.validate().map(|()| election).map_err(|why| why.to_string())
 }
 
+/// The default of `--max-subscriptions`.
+const MAX_SUBSCRIPTIONS: u32 = 1_024;
+
+// The options that `dev` passes on to its members.
+#[derive(Clone, Copy, Debug, Args)]
+pub(super) struct ClientLimits {
+    /// How many subscriptions and role watches a member serves on its socket, and again on its client port.
+    #[arg(long, env = "SYNOD_MAX_SUBSCRIPTIONS", value_name = "N", default_value_t = MAX_SUBSCRIPTIONS)]
+    #[arg(value_parser = clap::value_parser!(u32).range(1..=100_000))]
+    pub(super) max_subscriptions: u32,
+}
+
 impl Options {
     fn config(self) -> anyhow::Result<Config> {
         let fixed = self.archive.config()?.map(|config| ConfigSource::Fixed(Box::new(config)));
@@ -191,6 +205,7 @@ impl Options {
             insecure: self.insecure,
             cluster: self.cluster_id,
             disk_reserve,
+            max_subscriptions: self.limits.max_subscriptions,
             election: self.election_override,
             readable_level,
             scrub: scrub::Options { every: self.scrub_every, rate: self.scrub_rate << 20 },

@@ -54,6 +54,7 @@ struct Member {
 pub(super) struct Cluster {
     dir: PathBuf,
     health_port: Option<u16>,
+    max_subscriptions: u32,
     remote: RemoteOptions,
     archive: BackupOptions,
     log: String,
@@ -137,6 +138,7 @@ impl Cluster {
         let cluster = Cluster {
             dir: dir.to_owned(),
             health_port: options.health_port,
+            max_subscriptions: options.limits.max_subscriptions,
             remote: options.remote.clone(),
             archive: options.archive.clone(),
             log: options.log.clone(),
@@ -236,6 +238,7 @@ impl Cluster {
         }
         command.arg(format!("--health-listen={}", self.health_address(number)));
         command.args(["--disk-reserve", &(16_u64 << 20).to_string(), "--log", &self.log]);
+        command.arg(format!("--max-subscriptions={}", self.max_subscriptions));
         command.arg(format!("--end-with={}", std::process::id()));
         // Ctrl-C is this process's alone: it ends the members in order.
         command.process_group(0).kill_on_drop(true).stdin(std::process::Stdio::null()).spawn()

@@ -41,6 +41,8 @@ pub(super) struct Options {
     dir: Option<PathBuf>,
     #[command(flatten)]
     remote: remote::RemoteOptions,
+    #[command(flatten)]
+    limits: crate::run::ClientLimits,
     /// Serve /metrics and the probes of member N on this port + N of 127.0.0.1.
     #[arg(long, value_name = "PORT")]
     health_port: Option<u16>,

@@ -4,7 +4,7 @@
 //! memory, and it ends a request whose deadline has passed. But its errors carry no reason that a program
 //! could tell from others.
 
-use super::deadline;
+use super::{deadline, unbuffered};
 use crate::api::failure;
 use crate::api::log_id::LogHeader;
 use crate::replica::shared::Shared;
@@ -70,7 +70,8 @@ pub(crate) struct ResponseFuture<F> {
 }
 
 fn with_details(result: ResponseResult, is_append: bool) -> ResponseResult {
-    let response = result?;
+    let mut response = result?;
+    unbuffered::install_body(&mut response);
     let Some(status) = Status::from_header_map(response.headers()) else { return Ok(response) };
     let detailed = add_details(&status);
     let is_ours = detailed.is_none();

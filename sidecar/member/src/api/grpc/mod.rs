@@ -5,13 +5,12 @@ mod checkpoint_upload;
 mod deadline;
 mod middleware;
 pub(crate) mod standard_services;
+mod unbuffered;
 
 use super::log_id;
 use super::service::log::Page;
-use super::service::{RequestContext, ResponseStream, Service};
+use super::service::{RequestContext, Service};
 use crate::net::connections::{PagePermitExtension, RequestMetrics};
-use futures::TryStreamExt;
-use futures::stream::MapErr;
 pub(super) use middleware::WithErrorDetails;
 use std::sync::Arc;
 use synod_proto::v1::checkpoints_server::{Checkpoints, CheckpointsServer};
@@ -22,6 +21,7 @@ use synod_proto::v1::queues_server::{Queues, QueuesServer};
 use synod_proto::v1::*;
 use tonic::service::Routes;
 use tonic::{Request, Response, Status, Streaming};
+use unbuffered::{RpcStream, streaming_response};
 
 /// Largest message of the log service, in bytes: more than a valid request can have.
 const MAX_LOG_MESSAGE_BYTES: usize = 4 << 20;
@@ -33,7 +33,6 @@ const MAX_QUEUE_MESSAGE_BYTES: usize = 128 << 10;
 const MAX_SMALL_MESSAGE_BYTES: usize = 4 << 10;
 
 type RpcResult<T> = Result<Response<T>, Status>;
-type RpcStream<T> = MapErr<ResponseStream<T>, fn(Box<Failure>) -> Status>;
 
 /// Implements the generated service traits.
 #[derive(Clone)]
@@ -65,10 +64,6 @@ pub(crate) fn routes(service: &Arc<Service>, metrics: &RequestMetrics) -> Routes
 pub(super) fn split_request<T>(request: Request<T>) -> (RequestContext, T) {
     let timeout = deadline::requested_timeout(request.metadata().as_ref());
     (RequestContext::new(request.extensions(), timeout), request.into_inner())
-}
-
-fn streaming_response<T>(messages: ResponseStream<T>) -> Response<RpcStream<T>> {
-    Response::new(messages.map_err(Status::from as fn(_) -> _))
 }
 
 fn page_response<T>(page: Page<T>) -> Response<T> {
@@ -158,6 +153,7 @@ adapt! {
     Checkpoints {
         resume(ResumeRequest) -> ResumeResponse = resume_checkpoint;
         list(ListCheckpointsRequest) -> ListCheckpointsResponse = list_checkpoints;
+        delete(DeleteCheckpointsRequest) -> DeleteCheckpointsResponse = delete_checkpoints;
     }
     type FetchStream = RpcStream<FetchCheckpointResponse>;
 

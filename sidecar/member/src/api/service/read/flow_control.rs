@@ -34,8 +34,9 @@ where
     let (final_error, ended) = oneshot::channel();
     let demand = Arc::<Demand>::default();
     let reader = demand.clone();
+    // Pinning it inside the task would double its memory, and so would unboxed items in the blocks of the channel.
+    let mut items = Box::pin(items);
     tokio::spawn(async move {
-        let mut items = std::pin::pin!(items);
         loop {
             let prefetch = PREFETCH_PERMITS.try_acquire().ok();
             let reservation = async {
@@ -67,7 +68,7 @@ where
                 return;
             };
             demand.set(false);
-            permit.send((item, prefetch));
+            permit.send(Box::new((item, prefetch)));
         }
     });
     let received = receive(receiver, reader);
@@ -75,15 +76,18 @@ where
     received.chain(last)
 }
 
+/// An item, and its permit if it was prefetched.
+type Delivery<T> = Box<(Result<T>, Option<SemaphorePermit<'static>>)>;
+
 /// The reader's end of the stream, which signals its demand.
 fn receive<T>(
-    mut receiver: mpsc::Receiver<(Result<T>, Option<SemaphorePermit<'static>>)>,
+    mut receiver: mpsc::Receiver<Delivery<T>>,
     demand: Arc<Demand>,
 ) -> impl Stream<Item = Result<T>> {
     futures::stream::poll_fn(move |context| {
         let polled = receiver.poll_recv(context);
         demand.set(polled.is_pending());
-        polled.map(|item| item.map(|(item, _prefetch)| item))
+        polled.map(|delivery| delivery.map(|delivery| delivery.0))
     })
 }
 

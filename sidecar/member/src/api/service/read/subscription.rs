@@ -24,6 +24,8 @@ use tokio::time::Instant;
 const HEARTBEAT: Duration = Duration::from_secs(10);
 /// Time without a message after which a filtered stream reports how far it has searched, if that has advanced.
 const PROGRESS_INTERVAL: Duration = Duration::from_secs(1);
+/// With many subscriptions that time is this much for each, which bounds the wake-ups of all of them together.
+const PROGRESS_INTERVAL_EACH: Duration = Duration::from_millis(1);
 
 /// A subscription. With backpressure: a page is read only when the client has consumed the previous one.
 pub(crate) struct Subscription {
@@ -43,7 +45,7 @@ pub(crate) struct Subscription {
     /// The last index at the start of the subscription; its delivery is reported once.
     catching_up: Option<Index>,
     last_message: Instant,
-    _permit: Permit,
+    permit: Permit,
     _tail_reader: TailReader,
 }
 
@@ -131,7 +133,7 @@ impl Subscription {
             not_before,
             catching_up: Some(last),
             last_message: Instant::now(),
-            _permit: permit,
+            permit,
         })
     }
 
@@ -148,16 +150,18 @@ impl Subscription {
                 return Ok(Some(self.notice(Some(event))));
             }
             match self.next_step().await {
-                Step::Read(through) => match self
-                    .read(self.until.map_or(through, |until| until.min(through)))
-                    .await
-                {
-                    Ok(None) => {}
-                    Ok(message) => return Ok(message),
-                    // The subscription waits while the tag index is rebuilt.
-                    Err(failure) if failure.reason() == Reason::Behind => return Ok(Some(self.heartbeat())),
-                    Err(failure) => return Err(failure),
-                },
+                // Boxed, so that an idle subscription does not carry the state of a read.
+                Step::Read(through) => {
+                    match Box::pin(self.read(self.until.map_or(through, |until| until.min(through)))).await {
+                        Ok(None) => {}
+                        Ok(message) => return Ok(message),
+                        // The subscription waits while the tag index is rebuilt.
+                        Err(failure) if failure.reason() == Reason::Behind => {
+                            return Ok(Some(self.heartbeat()));
+                        }
+                        Err(failure) => return Err(failure),
+                    }
+                }
                 Step::Progress => {}
                 Step::Heartbeat => return Ok(Some(self.heartbeat())),
                 Step::NotActive => {
@@ -166,10 +170,15 @@ impl Subscription {
                 }
                 Step::Stopping => return Err(failure::stopping().into()),
             }
-            if self.has_progress() && self.last_message.elapsed() >= PROGRESS_INTERVAL {
+            if self.has_progress() && self.last_message.elapsed() >= self.progress_interval() {
                 return Ok(Some(self.notice(None)));
             }
         }
+    }
+
+    fn progress_interval(&self) -> Duration {
+        let open = u32::try_from(self.permit.total_in_use()).unwrap_or(u32::MAX);
+        PROGRESS_INTERVAL.max(PROGRESS_INTERVAL_EACH * open)
     }
 
     /// Whether a filtered stream has searched beyond what it has reported.
@@ -196,13 +205,10 @@ impl Subscription {
     async fn read(&mut self, through: Index) -> Result<Option<Message>> {
         let from = self.reader.next.0;
         let (mut entries, permit) = match &self.query {
-            None => {
-                let permit = pages::acquire_permit().await;
-                match self.format {
-                    Format::Entries => (self.reader.page(through, PAGE).await?, permit),
-                    Format::EncodedPages => (self.reader.encoded_pages(through).await?, permit),
-                }
-            }
+            None => match self.format {
+                Format::Entries => self.reader.page(through, PAGE).await?,
+                Format::EncodedPages => self.reader.encoded_pages(through).await?,
+            },
             Some((query, _)) => {
                 let range = IndexRange { after: self.reader.next.previous(), through };
                 let deadline = self.last_message + HEARTBEAT;
@@ -229,6 +235,7 @@ impl Subscription {
     }
 
     async fn next_step(&mut self) -> Step {
+        let progress_interval = self.progress_interval();
         let PageReader { handle, next } = &mut self.reader;
         let watch = self.query.as_ref().map(|(_, terms)| handle.tag_index().watch(terms, next.previous()));
         let bound = self.until.into_iter().chain(self.catching_up).min();
@@ -243,7 +250,7 @@ impl Subscription {
             }
             () = handle.stopped() => Step::Stopping,
             () = tokio::time::sleep_until(self.last_message + HEARTBEAT) => Step::Heartbeat,
-            () = tokio::time::sleep(PROGRESS_INTERVAL), if watch.is_some() => Step::Progress,
+            () = tokio::time::sleep(progress_interval), if watch.is_some() => Step::Progress,
         };
         if let Some(watch) = watch {
             // Without this, a trim of entries that do not match would end a subscription that missed nothing.
