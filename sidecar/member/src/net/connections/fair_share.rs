@@ -2,7 +2,9 @@
 //!
 //! A caller never waits for a share, because that would hold up the other requests of its connection. At the limit, a new
 //! share evicts the oldest one of the connection that holds most; if the new share is for that connection itself, it is rejected.
+//! Sharing is hierarchical: grants are compared first, so that a grant gains nothing from opening more connections.
 
+use super::admission::Source;
 use super::stall_detector::{PIECE_BYTES, StallDetector};
 use futures::task::AtomicWaker;
 use parking_lot::Mutex;
@@ -68,6 +70,14 @@ impl CancelToken {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct BudgetExhausted;
 
+/// Whom a share is charged to.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
+pub(super) struct Account {
+    /// The grant of the request; `None` on a Unix socket.
+    pub(super) grant: Option<Source>,
+    pub(super) connection: u64,
+}
+
 #[derive(Debug)]
 struct Share {
     amount: usize,
@@ -88,7 +98,7 @@ struct State {
     /// Size of the cancelled shares whose content is still in memory.
     lingering: usize,
     next: u64,
-    by_connection: HashMap<u64, Holder>,
+    by_account: HashMap<Account, Holder>,
 }
 
 /// The limit for one kind of resource, for all connections together.
@@ -117,24 +127,17 @@ impl FairBudget {
         Arc::new(FairBudget { limit, max_lingering, timeout, state: Mutex::default(), ended, rejected })
     }
 
-    /// Acquires a share of `amount` for a connection. `token` is cancelled when the share must be released.
+    /// Acquires a share of `amount`. `token` is cancelled when the share must be released.
     pub(super) fn acquire(
         self: &Arc<Self>,
-        connection: u64,
+        account: Account,
         amount: usize,
         token: &Arc<CancelToken>,
     ) -> Result<SharePermit, BudgetExhausted> {
         let mut state = self.state.lock();
         while state.used + amount > self.limit {
-            let own = state.by_connection.get(&connection).map_or(0, |holder| holder.used);
-            let largest = state.by_connection.iter().max_by_key(|(id, holder)| (holder.used, **id));
-            let largest = largest.map(|(id, holder)| (*id, holder.used));
-            match largest {
-                Some((id, used))
-                    if id != connection && used > own + amount && state.lingering <= self.max_lingering =>
-                {
-                    state.evict_oldest(id);
-                }
+            match state.victim(account, amount) {
+                Some(victim) if state.lingering <= self.max_lingering => state.evict_oldest(victim),
                 _ => {
                     self.rejected.inc();
                     return Err(BudgetExhausted);
@@ -145,17 +148,17 @@ impl FairBudget {
         let id = state.next;
         state.next += 1;
         state.used += amount;
-        let holder = state.by_connection.entry(connection).or_default();
+        let holder = state.by_account.entry(account).or_default();
         holder.used += amount;
         holder.shares.insert(id, Share { amount, since: Instant::now(), token: token.clone() });
-        Ok(SharePermit { budget: self.clone(), connection, id, amount, token: token.clone() })
+        Ok(SharePermit { budget: self.clone(), account, id, amount, token: token.clone() })
     }
 
     /// Cancels the shares that are held for too long.
     pub(super) fn expire(&self) {
         let Some(timeout) = self.timeout else { return };
         let state = self.state.lock();
-        for holder in state.by_connection.values() {
+        for holder in state.by_account.values() {
             for share in holder.shares.values().take_while(|share| share.since.elapsed() > timeout) {
                 if share.token.cancel(CancelReason::TimedOut) {
                     self.ended.inc();
@@ -173,9 +176,28 @@ impl FairBudget {
 }
 
 impl State {
-    fn evict_oldest(&mut self, connection: u64) {
-        let oldest = self.by_connection.get(&connection).and_then(|holder| holder.shares.keys().next());
-        if let Some(share) = oldest.copied().and_then(|id| self.release(connection, id)) {
+    /// The account that must give up a share so that `account` can have `amount` more: the largest one of the grant that holds
+    /// most, or else of its own grant. Nobody is evicted for somebody who would then hold as much.
+    fn victim(&self, account: Account, amount: usize) -> Option<Account> {
+        let mut by_grant = BTreeMap::<_, usize>::new();
+        for (other, holder) in &self.by_account {
+            *by_grant.entry(other.grant).or_default() += holder.used;
+        }
+        let largest_of = |grant| {
+            let accounts = self.by_account.iter().filter(|(other, _)| other.grant == grant);
+            accounts.map(|(other, holder)| (holder.used, *other)).max()
+        };
+        let (most, grant) = by_grant.iter().map(|(grant, used)| (*used, *grant)).max()?;
+        if most > by_grant.get(&account.grant).unwrap_or(&0) + amount {
+            return largest_of(grant).map(|(_, victim)| victim);
+        }
+        let own = self.by_account.get(&account).map_or(0, |holder| holder.used);
+        largest_of(account.grant).filter(|(used, _)| *used > own + amount).map(|(_, victim)| victim)
+    }
+
+    fn evict_oldest(&mut self, account: Account) {
+        let oldest = self.by_account.get(&account).and_then(|holder| holder.shares.keys().next());
+        if let Some(share) = oldest.copied().and_then(|id| self.release(account, id)) {
             self.lingering += share.amount.min(MAX_LEFTOVER_BYTES);
             share.token.cancel(CancelReason::Evicted);
             if let Some(detector) = &share.token.detector {
@@ -184,12 +206,12 @@ impl State {
         }
     }
 
-    fn release(&mut self, connection: u64, id: u64) -> Option<Share> {
-        let holder = self.by_connection.get_mut(&connection)?;
+    fn release(&mut self, account: Account, id: u64) -> Option<Share> {
+        let holder = self.by_account.get_mut(&account)?;
         let share = holder.shares.remove(&id)?;
         holder.used -= share.amount;
         if holder.shares.is_empty() {
-            self.by_connection.remove(&connection);
+            self.by_account.remove(&account);
         }
         self.used -= share.amount;
         Some(share)
@@ -200,7 +222,7 @@ impl State {
 #[derive(Debug)]
 pub(super) struct SharePermit {
     budget: Arc<FairBudget>,
-    connection: u64,
+    account: Account,
     id: u64,
     amount: usize,
     token: Arc<CancelToken>,
@@ -209,7 +231,7 @@ pub(super) struct SharePermit {
 impl Drop for SharePermit {
     fn drop(&mut self) {
         let mut state = self.budget.state.lock();
-        if state.release(self.connection, self.id).is_some() {
+        if state.release(self.account, self.id).is_some() {
             return;
         }
         // The share was evicted earlier.
@@ -229,6 +251,10 @@ mod tests {
         FairBudget::new(10, 4, timeout, &Counter::default(), &Counter::default())
     }
 
+    fn local(connection: u64) -> Account {
+        Account { grant: None, connection }
+    }
+
     fn reason(token: &CancelToken) -> Option<CancelReason> {
         match token.poll(&Context::from_waker(&noop_waker())) {
             Poll::Ready(reason) => Some(reason),
@@ -241,10 +267,10 @@ mod tests {
         let budget = budget(None);
         let tokens: Vec<Arc<CancelToken>> = (0..6).map(|_| Arc::default()).collect();
         let mut heavy: Vec<SharePermit> =
-            tokens[..5].iter().map(|token| budget.acquire(1, 2, token).unwrap()).collect();
+            tokens[..5].iter().map(|token| budget.acquire(local(1), 2, token).unwrap()).collect();
         // Connection 1 holds everything: it gets no more, and no other connection loses a share for it.
-        assert_eq!(budget.acquire(1, 1, &tokens[5]).map(drop), Err(BudgetExhausted));
-        let light = budget.acquire(2, 3, &tokens[5]).unwrap();
+        assert_eq!(budget.acquire(local(1), 1, &tokens[5]).map(drop), Err(BudgetExhausted));
+        let light = budget.acquire(local(2), 3, &tokens[5]).unwrap();
         assert_eq!(
             tokens.iter().map(|token| reason(token)).collect::<Vec<_>>(),
             [Some(CancelReason::Evicted), Some(CancelReason::Evicted), None, None, None, None]
@@ -254,10 +280,23 @@ mod tests {
         drop(heavy.remove(0));
         assert_eq!(budget.usage().0, 9);
         // No connection is reduced to less than the newcomer would have.
-        assert_eq!(budget.acquire(3, 6, &tokens[5]).map(drop), Err(BudgetExhausted));
+        assert_eq!(budget.acquire(local(3), 6, &tokens[5]).map(drop), Err(BudgetExhausted));
         drop((heavy, light));
         assert_eq!(budget.usage(), (0, 2, 2));
-        assert!(budget.state.lock().by_connection.is_empty());
+        assert!(budget.state.lock().by_account.is_empty());
+    }
+
+    #[test]
+    fn a_grant_gains_nothing_from_many_connections() {
+        let budget = budget(None);
+        let account = |grant, connection| Account { grant: Some(Source::Grant(grant)), connection };
+        let _many: Vec<_> =
+            (0..10).map(|n| budget.acquire(account(1, n), 1, &Arc::default()).unwrap()).collect();
+        let token = Arc::default();
+        let _large = budget.acquire(account(2, 10), 4, &token).unwrap();
+        // Grant 2 has the largest connection now, but grant 1 still holds more.
+        assert_eq!(budget.acquire(account(1, 11), 1, &Arc::default()).map(drop), Err(BudgetExhausted));
+        assert_eq!((reason(&token), budget.usage()), (None, (10, 4, 1)));
     }
 
     /// An evicted share stays in memory until its holder has dropped it.
@@ -266,22 +305,22 @@ mod tests {
         let budget = budget(None);
         let tokens: Vec<Arc<CancelToken>> = (0..4).map(|_| Arc::default()).collect();
         let mut heavy: Vec<SharePermit> =
-            tokens[..2].iter().map(|token| budget.acquire(1, 5, token).unwrap()).collect();
-        let _light = budget.acquire(2, 3, &tokens[2]).unwrap();
+            tokens[..2].iter().map(|token| budget.acquire(local(1), 5, token).unwrap()).collect();
+        let _light = budget.acquire(local(2), 3, &tokens[2]).unwrap();
         assert_eq!(
             tokens.iter().map(|token| reason(token)).collect::<Vec<_>>(),
             [Some(CancelReason::Evicted), None, None, None]
         );
-        assert_eq!(budget.acquire(3, 4, &tokens[3]).map(drop), Err(BudgetExhausted));
+        assert_eq!(budget.acquire(local(3), 4, &tokens[3]).map(drop), Err(BudgetExhausted));
         heavy.remove(0);
-        assert!(budget.acquire(3, 1, &tokens[3]).is_ok());
+        assert!(budget.acquire(local(3), 1, &tokens[3]).is_ok());
         assert_eq!(budget.state.lock().lingering, 0);
     }
 
     #[test]
     fn share_above_the_limit_is_rejected() {
         let budget = budget(None);
-        assert_eq!(budget.acquire(1, 11, &Arc::default()).map(drop), Err(BudgetExhausted));
+        assert_eq!(budget.acquire(local(1), 11, &Arc::default()).map(drop), Err(BudgetExhausted));
         assert_eq!(budget.usage(), (0, 0, 1));
     }
 
@@ -289,8 +328,8 @@ mod tests {
     fn shares_expire() {
         let budget = budget(Some(Duration::ZERO));
         let (token, other) = (Arc::<CancelToken>::default(), Arc::<CancelToken>::default());
-        let permit = budget.acquire(1, 2, &token).unwrap();
-        while permit.budget.state.lock().by_connection[&1].shares[&0].since.elapsed().is_zero() {}
+        let permit = budget.acquire(local(1), 2, &token).unwrap();
+        while permit.budget.state.lock().by_account[&local(1)].shares[&0].since.elapsed().is_zero() {}
         budget.expire();
         assert_eq!((reason(&token), reason(&other)), (Some(CancelReason::TimedOut), None));
     }

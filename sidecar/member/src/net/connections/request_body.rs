@@ -2,7 +2,7 @@
 //! (docs: reliability.md, "Bounds").
 
 use super::admission::WorkGuard;
-use super::fair_share::{BudgetExhausted, CancelReason, CancelToken, FairBudget, SharePermit};
+use super::fair_share::{Account, BudgetExhausted, CancelReason, CancelToken, FairBudget, SharePermit};
 use super::field_counter;
 use super::field_counter::{FieldCounter, Shape};
 use bytes::Bytes;
@@ -17,8 +17,13 @@ use tokio::sync::SemaphorePermit;
 use tonic::Status;
 use tonic::codegen::http::Version;
 
-/// Largest number of open requests of all connections together.
+/// Largest number of open requests of all connections together, with up to [`BASE_SUBSCRIPTIONS`].
 pub const MAX_OPEN_REQUESTS: usize = 8_192;
+/// The same for one connection. gRPC libraries queue further requests without an error, so this exceeds the limit of
+/// subscriptions: a client reaches that limit and its error first, and has streams left for other requests.
+const MAX_STREAMS: u32 = 1_280;
+/// Each subscription that a member allows beyond this number raises both limits by one.
+const BASE_SUBSCRIPTIONS: u32 = 1_024;
 /// Largest total size of incomplete messages of all connections together, in bytes.
 pub const MAX_INCOMING_BYTES: usize = 48 << 20;
 /// Largest total size of responses that callers have not read yet, of all connections together, in bytes.
@@ -53,7 +58,7 @@ pub enum SocketRejection {
     UnknownUser,
     /// The limit of open requests is reached, and this connection has the most.
     #[error(
-        "{MAX_OPEN_REQUESTS} requests are in flight at this member, most of them on this connection: cancel some, or retry"
+        "too many requests are in flight at this member, most of them of this connection or grant: cancel some, or retry"
     )]
     Requests,
     /// The memory for incomplete messages is used up, and this connection holds the most of it.
@@ -107,6 +112,8 @@ pub struct Budgets {
     pub(super) requests: Arc<FairBudget>,
     pub(super) incoming: Arc<FairBudget>,
     pub(super) outgoing: Arc<FairBudget>,
+    /// Largest number of open requests of one connection.
+    pub(super) max_streams: u32,
     pub(super) to_status: ToStatus,
     /// In one `Arc`, because every request clones the budgets several times.
     pub(super) socket_metrics: Arc<SocketMetrics>,
@@ -116,10 +123,12 @@ pub struct Budgets {
 
 impl Budgets {
     /// Unused budgets.
-    pub fn new(to_status: ToStatus, socket_metrics: &SocketMetrics) -> Budgets {
+    pub fn new(to_status: ToStatus, socket_metrics: &SocketMetrics, max_subscriptions: u32) -> Budgets {
+        let extra = max_subscriptions.saturating_sub(BASE_SUBSCRIPTIONS);
         Budgets {
+            max_streams: MAX_STREAMS + extra,
             requests: FairBudget::new(
-                MAX_OPEN_REQUESTS,
+                MAX_OPEN_REQUESTS + extra as usize,
                 MAX_OPEN_REQUESTS / 4,
                 None,
                 &socket_metrics.requests_evicted,
@@ -176,7 +185,7 @@ pub struct PagePermitExtension(pub Arc<SemaphorePermit<'static>>);
 pub(super) struct RequestBody<B> {
     body: B,
     budgets: Budgets,
-    connection: u64,
+    account: Account,
     token: Arc<CancelToken>,
     /// The message whose fields are counted.
     shape: &'static Shape,
@@ -210,7 +219,7 @@ impl<B> RequestBody<B> {
     pub(super) fn new(
         body: B,
         budgets: &Budgets,
-        connection: u64,
+        account: Account,
         path: &str,
     ) -> Result<RequestBody<B>, SocketRejection> {
         let token = Arc::<CancelToken>::default();
@@ -222,14 +231,14 @@ impl<B> RequestBody<B> {
             false => Some(
                 budgets
                     .incoming
-                    .acquire(connection, PREFIX_BYTES, &token)
+                    .acquire(account, PREFIX_BYTES, &token)
                     .map_err(|BudgetExhausted| SocketRejection::Incoming)?,
             ),
         };
         Ok(RequestBody {
             body,
             budgets: budgets.clone(),
-            connection,
+            account,
             token,
             shape: match path.rsplit('/').next() {
                 Some("AppendStream") => &field_counter::STREAMED_APPEND,
@@ -249,7 +258,11 @@ impl<B> RequestBody<B> {
     }
 
     /// The body of a request that is not a gRPC request.
-    pub(super) fn http(body: B, budgets: &Budgets, connection: u64) -> Result<RequestBody<B>, SocketRejection>
+    pub(super) fn http(
+        body: B,
+        budgets: &Budgets,
+        account: Account,
+    ) -> Result<RequestBody<B>, SocketRejection>
     where
         B: Body,
     {
@@ -259,14 +272,14 @@ impl<B> RequestBody<B> {
             false => Some(
                 budgets
                     .incoming
-                    .acquire(connection, PREFIX_BYTES, &token)
+                    .acquire(account, PREFIX_BYTES, &token)
                     .map_err(|BudgetExhausted| SocketRejection::Incoming)?,
             ),
         };
         Ok(RequestBody {
             body,
             budgets: budgets.clone(),
-            connection,
+            account,
             token,
             shape: &field_counter::ANY,
             message: Message::Http(0),
@@ -280,11 +293,11 @@ impl<B> RequestBody<B> {
     }
 
     /// The body of a request that is consumed as it arrives, by a service that limits its own wait.
-    pub(super) fn streaming(body: B, budgets: &Budgets, connection: u64) -> RequestBody<B> {
+    pub(super) fn streaming(body: B, budgets: &Budgets, account: Account) -> RequestBody<B> {
         RequestBody {
             body,
             budgets: budgets.clone(),
-            connection,
+            account,
             token: Arc::default(),
             shape: &field_counter::ANY,
             message: Message::Streaming,
@@ -316,7 +329,7 @@ impl<B> RequestBody<B> {
             return Err(SocketRejection::Body);
         }
         while self.pieces.len() * PIECE_BYTES < seen.min(MAX_HTTP_BODY_BYTES) {
-            let piece = self.budgets.incoming.acquire(self.connection, PIECE_BYTES, &self.token);
+            let piece = self.budgets.incoming.acquire(self.account, PIECE_BYTES, &self.token);
             self.pieces.push(piece.map_err(|BudgetExhausted| SocketRejection::Incoming)?);
         }
         self.message = Message::Http(seen);
@@ -351,7 +364,7 @@ impl<B> RequestBody<B> {
                         let [compressed, length @ ..] = *prefix;
                         let length = u32::from_be_bytes(length) as usize;
                         let permit = self.budgets.incoming.acquire(
-                            self.connection,
+                            self.account,
                             length.min(MAX_COUNTED_BYTES),
                             &self.token,
                         );

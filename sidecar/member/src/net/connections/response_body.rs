@@ -2,7 +2,7 @@
 //! (docs: reliability.md, "Bounds").
 
 use super::admission::{OpenRequest, WorkGuard};
-use super::fair_share::{BudgetExhausted, CancelToken, SharePermit};
+use super::fair_share::{Account, BudgetExhausted, CancelToken, SharePermit};
 use super::metrics::RequestObservation;
 use super::request_body::{Budgets, ResponseMemory, SocketRejection};
 use super::stall_detector::{PIECE_BYTES, StallDetector};
@@ -49,7 +49,7 @@ pub(super) struct ResponseBody<B> {
     /// `None` if there was no memory for it.
     body: Option<B>,
     budgets: Budgets,
-    connection: u64,
+    account: Account,
     /// Signals that the request must end.
     token: Arc<CancelToken>,
     detector: Arc<StallDetector>,
@@ -70,7 +70,7 @@ impl<B> ResponseBody<B> {
     pub(super) fn new(
         body: B,
         budgets: &Budgets,
-        connection: u64,
+        account: Account,
         token: Arc<CancelToken>,
         detector: Arc<StallDetector>,
         call: Option<SharePermit>,
@@ -80,7 +80,7 @@ impl<B> ResponseBody<B> {
         ResponseBody {
             body: Some(body),
             budgets,
-            connection,
+            account,
             token,
             detector,
             permits: Permits { _call: call.map(Arc::new), ..Permits::default() },
@@ -96,7 +96,7 @@ impl<B> ResponseBody<B> {
     /// Counts a response that is in memory as a whole, if it gives its size.
     pub(super) fn with_memory(mut self, memory: Option<ResponseMemory>) -> ResponseBody<B> {
         if let Some(memory) = memory {
-            match self.budgets.outgoing.acquire(self.connection, memory.bytes, &self.token) {
+            match self.budgets.outgoing.acquire(self.account, memory.bytes, &self.token) {
                 Ok(permit) => self.permits.whole = Some(Arc::new((permit, memory))),
                 Err(BudgetExhausted) => self.body = None,
             }
@@ -200,7 +200,7 @@ impl<B: Body<Data = Bytes, Error = Status> + Unpin> Body for ResponseBody<B> {
             Err(frame) => return Poll::Ready(Some(Ok(frame))),
         };
         if bytes.len() > UNCOUNTED_BYTES && self.permits.whole.is_none() {
-            let Ok(permit) = self.budgets.outgoing.acquire(self.connection, bytes.len(), &self.token) else {
+            let Ok(permit) = self.budgets.outgoing.acquire(self.account, bytes.len(), &self.token) else {
                 return self.reject();
             };
             self.permits.part = Some(Arc::new(permit));

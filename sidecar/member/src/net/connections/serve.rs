@@ -1,12 +1,13 @@
 //! Serves the connections of a socket or the client port, limits what their requests hold, and ends them with the member.
 
 use super::admission::{Activity, OpenRequest};
-use super::fair_share::{CancelReason, CancelToken};
+use super::fair_share::{Account, CancelReason, CancelToken};
 use super::metrics::{RequestObservation, RequestObserver};
 use super::request_body::{Budgets, PagePermitExtension, RequestBody, ResponseMemory, SocketRejection};
 use super::response_body::ResponseBody;
 use super::stall_detector::{PIECE_BYTES, StallDetector};
-use super::{Accept, Caller, Connection, Gate, Incoming};
+use super::{Accept, Caller, Connection, Gate, Incoming, Source};
+use crate::net::audit::Event;
 use futures::FutureExt;
 use futures::stream::{self, BoxStream, StreamExt};
 use http_body_util::{BodyExt, Limited};
@@ -36,12 +37,9 @@ use tonic::transport::server::Connected;
 
 /// Receive window of a request. A larger one would gain nothing over a local socket.
 const STREAM_WINDOW_BYTES: u32 = 64 << 10;
-/// Receive window of a connection. The transport holds back small frames until half of it is used, and counts 256 bytes
-/// for each: this is exactly enough for [`MAX_STREAMS`] small requests at once.
-const CONNECTION_WINDOW_BYTES: u32 = 512 * MAX_STREAMS;
-/// Largest number of open requests of one connection. gRPC libraries queue further ones without an error, so this exceeds the
-/// limit of subscriptions: a client reaches that limit and its error first, and has streams left for other requests.
-const MAX_STREAMS: u32 = 1_280;
+/// Receive window of a connection, for each request that it may have open. The transport holds back small frames until half of
+/// the window is used, and counts 256 bytes for each: this is exactly enough for all of them at once.
+const WINDOW_BYTES_PER_STREAM: u32 = 512;
 /// Largest size of a request's headers, in bytes.
 const MAX_HEADER_BYTES: u32 = 8 << 10;
 /// The same on the client port, where a token of up to 8 KiB is among them.
@@ -152,7 +150,7 @@ struct ConnectionService {
     gate: Option<Arc<dyn Gate>>,
     /// Number of requests that arrived while the gate had not admitted the connection.
     unauthenticated: Arc<AtomicUsize>,
-    connection: u64,
+    account: Account,
     detector: Arc<StallDetector>,
     activity: Arc<Activity>,
     /// User ids that may call; empty: all.
@@ -184,8 +182,15 @@ impl ConnectionService {
         match self.caller.uid() {
             _ if self.allowed.is_empty() => {}
             Some(uid) if self.allowed.contains(&uid) => {}
-            Some(uid) => return Err(SocketRejection::User(uid)),
-            None => return Err(SocketRejection::UnknownUser),
+            uid => {
+                self.caller.actor().record(
+                    Event::Denial,
+                    "socket",
+                    "PERMISSION_DENIED",
+                    "the user is not allowed",
+                );
+                return Err(uid.map_or(SocketRejection::UnknownUser, SocketRejection::User));
+            }
         }
         self.caller.admit()?;
         self.admitted.store(true, Ordering::Relaxed);
@@ -203,15 +208,15 @@ impl ConnectionService {
             None => status.into_http(),
         };
         observation.on_response(response.headers(), response.extensions());
-        let (budgets, connection) = (&self.budgets, self.connection);
+        let (budgets, account) = (&self.budgets, self.account);
         // A client can leave the body of an HTTP error unread, so that of a remote one counts against the budget or is omitted.
         let is_counted = http_api.is_some() && self.gate.is_some() && self.caller.is_admitted();
-        let permit = is_counted.then(|| budgets.requests.acquire(connection, 1, &token).ok());
+        let permit = is_counted.then(|| budgets.requests.acquire(account, 1, &token).ok());
         let response = if let Some(None) = permit { response.map(|_| Body::empty()) } else { response };
         Box::pin(ready(Ok(response.map(|body| {
             let detector = self.detector.clone();
             let body =
-                ResponseBody::new(body, budgets, connection, token, detector, permit.flatten(), Some(open));
+                ResponseBody::new(body, budgets, account, token, detector, permit.flatten(), Some(open));
             body.http(http_api.is_some()).with_observation(observation)
         }))))
     }
@@ -224,16 +229,16 @@ impl ConnectionService {
             self.rejected.notify_one();
             return self.reject(to_status(why), exchange);
         }
-        let Ok(permit) = self.budgets.requests.acquire(self.connection, 1, &exchange.token) else {
+        let Ok(permit) = self.budgets.requests.acquire(self.account, 1, &exchange.token) else {
             return self.reject(to_status(SocketRejection::Requests), exchange);
         };
         parts.extensions.insert(self.caller.clone());
         let counted = match &exchange.http_api {
             Some(http_api) if (http_api.is_streaming)(&parts) => {
-                Ok(RequestBody::streaming(body, &self.budgets, self.connection))
+                Ok(RequestBody::streaming(body, &self.budgets, self.account))
             }
-            Some(_) => RequestBody::http(body, &self.budgets, self.connection),
-            None => RequestBody::new(body, &self.budgets, self.connection, parts.uri.path()),
+            Some(_) => RequestBody::http(body, &self.budgets, self.account),
+            None => RequestBody::new(body, &self.budgets, self.account, parts.uri.path()),
         };
         let work = self.activity.begin_work();
         let body = match counted {
@@ -244,7 +249,7 @@ impl ConnectionService {
         let is_http = http_api.is_some();
         let mut routes = http_api.map_or_else(|| self.routes.clone(), |http_api| http_api.routes);
         let responding = routes.call(Request::from_parts(parts, body));
-        let (budgets, connection, detector) = (self.budgets.clone(), self.connection, self.detector.clone());
+        let (budgets, account, detector) = (self.budgets.clone(), self.account, self.detector.clone());
         Box::pin(async move {
             let mut response = responding.await?;
             observation.on_response(response.headers(), response.extensions());
@@ -252,7 +257,7 @@ impl ConnectionService {
             let page_permit = response.extensions_mut().remove::<PagePermitExtension>();
             let response = response.map(|body| {
                 let body =
-                    ResponseBody::new(body, &budgets, connection, token, detector, Some(permit), Some(open));
+                    ResponseBody::new(body, &budgets, account, token, detector, Some(permit), Some(open));
                 body.http(is_http).with_memory(memory).with_observation(observation).with_work(work)
             });
             // The response is counted from here on.
@@ -290,9 +295,11 @@ impl hyper::service::Service<Request<hyper::body::Incoming>> for ConnectionServi
             self.rejected.notify_one();
             return Box::pin(std::future::pending());
         }
-        let this = self.clone();
+        let mut this = self.clone();
         let mut responding: ResponseFuture = Box::pin(async move {
-            let Err(failure) = gate.authorize(&mut parts, exchange.http_api.is_some()).await else {
+            let authorized = gate.authorize(&mut parts, exchange.http_api.is_some()).await;
+            this.account.grant = parts.extensions.remove::<Source>();
+            let Err(failure) = authorized else {
                 return this.dispatch(parts, body, exchange).await;
             };
             discard_body(parts.version, body).await;
@@ -324,6 +331,7 @@ fn connection_builder(
     requests: RequestExecutor,
     serves_http: bool,
     is_remote: bool,
+    max_streams: u32,
 ) -> auto::Builder<RequestExecutor> {
     let mut builder = auto::Builder::new(requests);
     if !serves_http {
@@ -339,10 +347,10 @@ fn connection_builder(
         .http2()
         .timer(TokioTimer::new())
         .initial_stream_window_size(STREAM_WINDOW_BYTES)
-        .initial_connection_window_size(CONNECTION_WINDOW_BYTES)
-        .max_concurrent_streams(MAX_STREAMS)
+        .initial_connection_window_size(WINDOW_BYTES_PER_STREAM * max_streams)
+        .max_concurrent_streams(max_streams)
         // The default, 20, ends the connection of a client that cancels many requests at once on a busy machine.
-        .max_pending_accept_reset_streams(MAX_STREAMS as usize)
+        .max_pending_accept_reset_streams(max_streams as usize)
         // By default a connection ends with the 1,024th call that the member resets on it, for example because
         // the client still sends after its response. The budgets of all requests bound what such requests can use.
         .max_local_error_reset_streams(None)
@@ -383,7 +391,8 @@ impl Socket {
         let (admitted, rejected) = (Arc::<AtomicBool>::default(), Arc::<Notify>::default());
         let (activity, detector) = (connection.activity(), Arc::<StallDetector>::default());
         let connection_id = budgets.connection();
-        let builder = connection_builder(requests.clone(), http_api.is_some(), gate.is_some());
+        let builder =
+            connection_builder(requests.clone(), http_api.is_some(), gate.is_some(), budgets.max_streams);
         let service = ConnectionService {
             routes,
             http_api,
@@ -393,7 +402,7 @@ impl Socket {
             caller: connection.connect_info(),
             gate: gate.clone(),
             unauthenticated: Arc::default(),
-            connection: connection_id,
+            account: Account { grant: None, connection: connection_id },
             detector: detector.clone(),
             activity: activity.clone(),
             observer,
