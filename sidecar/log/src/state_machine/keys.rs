@@ -31,6 +31,11 @@ impl IndexedKeys {
         minted_at < self.trimmed
     }
 
+    /// Whether any key is younger than `window` at the log time `now`.
+    pub fn has_recent(&self, now: Duration, window: Duration) -> bool {
+        self.newest.index > self.trimmed && now.saturating_sub(self.newest.time) < window
+    }
+
     pub(super) fn record(&mut self, index: Index, time: Duration) {
         self.newest = KeyedEntry { index, time };
     }

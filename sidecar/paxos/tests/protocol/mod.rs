@@ -11,6 +11,7 @@ mod full_disks;
 mod leaderless;
 mod leases;
 mod levels;
+mod log_time;
 mod long_promises;
 mod lost_rows;
 mod membership;

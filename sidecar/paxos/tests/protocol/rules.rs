@@ -122,8 +122,7 @@ fn a_member_behind_the_chosen_prefix_learns_before_it_campaigns() {
     assert_eq!(lab.status(1).role, Role::Follower);
 }
 
-/// "Sessions": "Log time advances by the leader's boot-clock time since its previous stamp (a new leader's first
-/// adds 0)."
+/// "Sessions": "Log time advances by the leader's boot-clock time since its previous batch."
 #[test]
 fn log_time_follows_the_leaders_clock_across_elections() {
     let mut lab = Lab::new(3, |_, _| {});

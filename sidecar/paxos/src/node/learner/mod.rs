@@ -14,13 +14,28 @@ use alloc::vec::Vec;
 use bytes::Bytes;
 use synod_log::state_machine::Effect;
 
+/// A member is behind once it has not applied a chosen slot for this many election timeouts.
+const BEHIND_TIMEOUTS: u32 = 2;
+
 impl Node {
+    /// Whether this member lags so far that it would not apply a new command in time to respond to it.
+    pub fn is_behind(&self) -> bool {
+        self.unapplied.is_some_and(|(slot, since)| {
+            slot > self.shared.chosen_through
+                && (self.is_out_of_space()
+                    || self.clock.since(since) >= self.shared.settings().timeout * BEHIND_TIMEOUTS)
+        })
+    }
+
     /// The leader under `ballot` reports that every slot up to `through` is chosen. This member knows the
     /// value of a slot only if its row has *exactly* that ballot; otherwise it asks for the value.
     pub(crate) fn note_chosen_by_leader(&mut self, ballot: Ballot, through: Slot) {
         self.catch_up.note_chosen(ballot.member, through);
         if through <= self.shared.chosen_through {
             return;
+        }
+        if self.unapplied.is_none_or(|(slot, _)| slot <= self.shared.chosen_through) {
+            self.unapplied = Some((through, self.clock));
         }
         self.rows.note_chosen_through(ballot, through, self.shared.accept_window());
         self.advance();
@@ -92,7 +107,9 @@ impl Node {
             // Count the time since the last leader's newest batch, as far as this member saw it pass. But no
             // worker could extend its lease without a leader.
             let has_leases = self.shared.state().queues.all().values().any(|queue| queue.jobs.leased() > 0);
-            proposer.last_batch_at = proposer.last_batch_at.or(self.log_time_seen.filter(|_| !has_leases));
+            proposer
+                .last_batch_at
+                .get_or_insert(self.log_time_seen.filter(|_| !has_leases).unwrap_or(self.clock));
             let epoch = self.shared.state().fencing_epoch();
             self.shared.emit_notice(Notice::Leading { ballot, epoch });
         }
