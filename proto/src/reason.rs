@@ -1,9 +1,36 @@
-//! What goes with each reason: its code, and what an append that fails with it has come to.
+//! What goes with each reason: its code, whether it is final, and what an append that fails with it has come to.
 
 use crate::v1::{Outcome, Reason};
 use tonic::Code;
 
+/// What a client does after an error (docs: sdk-contract.md, "Which errors are final").
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum RetryClass {
+    /// It usually passes by itself: a request is retried until its timeout, and a long-running client without a limit.
+    Retry,
+    /// It may last until someone acts: a request fails at once, but a long-running client waits.
+    Wait,
+    /// It fails a request, and ends a long-running client.
+    Final,
+}
+
 impl Reason {
+    /// What a client does after it. The SDKs' tables and the one in the documentation are generated from this.
+    pub fn retry_class(self) -> RetryClass {
+        use Reason as R;
+        match (self, self.code()) {
+            (_, Code::Unavailable | Code::Aborted | Code::DeadlineExceeded) => RetryClass::Retry,
+            // It is about one member: a remote client reaches another, and a pod's own member is replaced.
+            (R::NotActive, _) => RetryClass::Retry,
+            (R::Backpressure | R::QuotaExceeded | R::SlowReader, _) => RetryClass::Retry,
+            (R::SequenceGap | R::TooManySessions, _) => RetryClass::Retry,
+            (R::DiskFull | R::Disk | R::Subscribers | R::Connections, _) => RetryClass::Wait,
+            // The token may be renewed late, or its file be half written.
+            (R::Unauthenticated, _) => RetryClass::Wait,
+            _ => RetryClass::Final,
+        }
+    }
+
     /// Its name for programs and people: `NO_LEADER`, for instance.
     pub fn word(self) -> &'static str {
         let name = self.as_str_name();
@@ -30,6 +57,7 @@ impl Reason {
             R::ConditionFailed | R::LeaseLost | R::DemotionConflict => Code::FailedPrecondition,
             R::KeyReused | R::UsedMember | R::QueueExists => Code::AlreadyExists,
             R::TooManySessions | R::TooManyConsumers | R::TooManyQueues => Code::ResourceExhausted,
+            R::QuotaExceeded | R::TooManyCheckpoints => Code::ResourceExhausted,
             R::ChunkTooLarge | R::Backpressure | R::DiskFull | R::EntryTooLarge => Code::ResourceExhausted,
             R::RequestTooLarge | R::Subscribers | R::Connections | R::SlowReader => Code::ResourceExhausted,
             R::Compacted | R::BeyondTail => Code::OutOfRange,

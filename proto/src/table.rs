@@ -1,22 +1,31 @@
 //! The table of reasons in docs/guides/troubleshooting.md, made from `errors.proto`.
 
+use crate::RetryClass;
 use crate::v1::{Outcome, Reason};
 
 /// The text of `errors.proto`.
 const SOURCE: &str = include_str!("../proto/synod/v1/errors.proto");
 
-/// A table in Markdown: reason, code, the outcome of an append, and the meaning.
+/// A table in Markdown: reason, code, retry class, the outcome of an append, and the meaning.
 pub fn reasons() -> String {
-    let mut table = "| reason | code | an append | meaning, and what to do |\n|---|---|---|---|\n".to_owned();
+    let mut table =
+        "| reason | code | class | an append | meaning, and what to do |\n|---|---|---|---|---|\n".to_owned();
     for (reason, meaning) in documented() {
         let code = screaming(&format!("{:?}", reason.code()));
         let outcome = match reason.append_outcome() {
             Outcome::NotAppended => "not appended",
             _ => "unknown",
         };
-        table.push_str(&format!("| `{}` | `{code}` | {outcome} | {meaning} |\n", reason.word()));
+        let class = format!("{:?}", reason.retry_class()).to_lowercase();
+        table.push_str(&format!("| `{}` | `{code}` | {class} | {outcome} | {meaning} |\n", reason.word()));
     }
     table
+}
+
+/// The names of the reasons of a class, in the order of their numbers.
+pub fn reasons_of(class: RetryClass) -> Vec<&'static str> {
+    let reasons = documented().into_iter().map(|(reason, _)| reason);
+    reasons.filter(|reason| reason.retry_class() == class).map(Reason::word).collect()
 }
 
 /// Each reason with the comment above it, in the order of its numbers.
