@@ -89,6 +89,7 @@ async fn requests_fail_with_the_cause_until_the_proxy_can_connect() {
         ("unrelated", String::new(), Reason::Unreachable, "cannot read the log's address"),
         ("endpoint", "shop".to_owned(), Reason::Unreachable, "not an endpoint"),
         ("endpoint", format!("https://{}", free_address()), Reason::Unreachable, "cannot read its token"),
+        ("token", String::new(), Reason::Unreachable, "token file is empty"),
         ("token", "a.b.c".to_owned(), Reason::Unreachable, "cannot read the log's CA"),
         ("proxy-ca.crt", Ca::new("other").pem, Reason::Unreachable, "refused"),
         ("endpoint", endpoint, Reason::Unreachable, "invalid peer certificate"),
@@ -248,4 +249,20 @@ async fn clients_leave_a_member_without_a_leader() {
         load.advance(&secured).await;
     }
     load.verify(&secured).await;
+}
+
+#[tokio::test]
+async fn proxy_stops_dialing_for_a_client_that_has_left() {
+    let secured = SecuredCluster::start(1, &[grant("app", &ALL)]).await;
+    let _proxy = secured.proxy("app");
+    let silent = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
+    secured.write("endpoint", &format!("https://{}", silent.local_addr().unwrap()));
+    let mut client = until("the proxy listens", || UnixStream::connect(secured.path("proxy.sock"))).await;
+    client.write_all(b"GET /v1/info HTTP/1.1\r\n\r\n").await.unwrap();
+    let (mut dial, _) = silent.accept().await.unwrap();
+    drop(client);
+    // It may end with a reset.
+    drop(dial.read_to_end(&mut Vec::new()).await);
+    let second_pass = tokio::time::timeout(Duration::from_millis(500), silent.accept()).await;
+    assert!(second_pass.is_err(), "the proxy dialed again");
 }

@@ -25,7 +25,8 @@ use xxhash_rust::xxh3::xxh3_64_with_seed;
 
 /// Delay before the next address is tried while the previous ones have not responded (RFC 8305, section 5).
 const ATTEMPT_DELAY: Duration = Duration::from_millis(250);
-/// Timeout of name resolution. With the two passes it stays below the 10 s in which a request must fail.
+/// Timeout of name resolution. With the two passes it stays below the 10 s in which a request must fail, and below
+/// the SDKs' timeouts for a connection.
 const RESOLVE_TIMEOUT: Duration = Duration::from_secs(3);
 /// Timeout of the first pass, in which members may decline.
 const FIRST_PASS_TIMEOUT: Duration = Duration::from_secs(2);
@@ -199,6 +200,11 @@ impl Upstream {
             Some(path) => Some(read("its token", path).await?.trim().to_owned()),
             None => None,
         };
+        if token.as_ref().is_some_and(String::is_empty) {
+            return Err(unreachable_failure(
+                "the proxy's token file is empty: the next connection reads it again",
+            ));
+        }
         if token.as_ref().is_some_and(|token| !token.bytes().all(|byte| byte.is_ascii_graphic())) {
             return Err(Failure::new(
                 Reason::Unauthenticated,

@@ -10,10 +10,13 @@ pub use dial::{Endpoint, EndpointSource, Upstream};
 
 use crate::api::listen::{self, ListenError};
 use parking_lot::Mutex;
+use std::io;
+use std::os::fd::AsFd;
 use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 use synod_proto::v1::{Failure, Reason};
+use tokio::io::Interest;
 use tokio::net::UnixStream;
 use tokio::sync::Semaphore;
 use tokio::task::JoinSet;
@@ -75,12 +78,25 @@ pub async fn serve(
     Ok(())
 }
 
+/// Resolves when the client has closed its connection, without reading what it has sent.
+async fn wait_for_hangup(client: &UnixStream) -> io::Result<()> {
+    // A duplicate has its own readiness, so clearing it does not hide the unread bytes from the tunnel.
+    let duplicate = UnixStream::from_std(client.as_fd().try_clone_to_owned()?.into())?;
+    while !duplicate.ready(Interest::READABLE).await?.is_read_closed() {
+        drop(duplicate.try_io(Interest::READABLE, || Err::<(), _>(io::ErrorKind::WouldBlock.into())));
+    }
+    Ok(())
+}
+
 impl Proxy {
     async fn forward(&self, mut client: UnixStream) {
         let permit = self.tunnels.try_acquire();
         let full = || format!("{MAX_TUNNELS} connections to the proxy are open already: close some");
         let tunnel = match &permit {
-            Ok(_) => self.upstream.open_tunnel().await,
+            Ok(_) => tokio::select! {
+                tunnel = self.upstream.open_tunnel() => tunnel,
+                Ok(()) = wait_for_hangup(&client) => return,
+            },
             Err(_) => Err(Failure::new(Reason::Connections, full()).into()),
         };
         let error = tunnel.as_ref().err().map(|failure| failure.message.clone()).unwrap_or_default();
@@ -92,7 +108,10 @@ impl Proxy {
         }
         let (mut from_member, mut to_member) = match tunnel {
             Ok(tunnel) => tokio::io::split(tunnel),
-            Err(failure) => return fallback::serve(client, *failure).await,
+            Err(failure) => {
+                drop(permit);
+                return fallback::serve(client, *failure).await;
+            }
         };
         let (mut from_client, mut to_client) = client.split();
         // If one side closes, so does the other. Only the client knows what it may send again.
