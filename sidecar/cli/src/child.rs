@@ -2,8 +2,9 @@
 
 use anyhow::Context;
 use rustix::process::{Pid, Signal, kill_process_group};
+use std::collections::HashSet;
 use std::ffi::OsString;
-use std::io::ErrorKind;
+use std::io::{ErrorKind, PipeWriter, Write};
 use std::process::{ExitStatus, Stdio};
 use synod_client::Entry;
 use tokio::io::AsyncWriteExt;
@@ -23,15 +24,72 @@ pub(super) fn command(words: &[OsString], entry: &Entry, log_id: &str) -> anyhow
     Ok(command)
 }
 
-/// Kills a process group when it is dropped.
-struct GroupGuard(Option<Pid>);
+/// A process that kills the running commands when this one ends, even by SIGKILL: it sees the end of a pipe. Unlike a parent
+/// death signal, that reaches the commands' children too.
+pub(super) struct Watchdog(PipeWriter);
 
-impl Drop for GroupGuard {
+impl Watchdog {
+    pub(super) fn start() -> std::io::Result<Watchdog> {
+        let (reader, writer) = std::io::pipe()?;
+        let mut command = Command::new(std::env::current_exe()?);
+        // In its own group, it survives a signal to this process's.
+        command.arg("watchdog").stdin(reader).stdout(Stdio::null()).process_group(0).spawn()?;
+        Ok(Watchdog(writer))
+    }
+
+    fn send(&self, verb: &str, group: Pid) -> std::io::Result<()> {
+        // One write, so that the lines of two threads do not mix.
+        (&self.0).write_all(format!("{verb} {}\n", group.as_raw_nonzero()).as_bytes())
+    }
+
+    /// As [`run`], in a process group of its own: Ctrl-C does not reach it, and dropping the future kills its children too.
+    pub(super) async fn run(&self, mut command: Command, input: &[u8]) -> anyhow::Result<ExitStatus> {
+        let mut child = spawn(command.process_group(0))?;
+        let group =
+            child.id().and_then(|id| Pid::from_raw(id.cast_signed())).context("it has no process id")?;
+        let mut guard = GroupGuard { watchdog: self, group, has_ended: false };
+        // Without its cause: a broken pipe would count as a closed standard output, which is no error.
+        self.send("watch", group).ok().context("the watchdog process was killed: start the worker again")?;
+        let status = feed_and_wait(&mut child, input).await?;
+        // The id may be given to another process from now on.
+        guard.has_ended = true;
+        Ok(status)
+    }
+}
+
+/// The process of a [`Watchdog`].
+pub(super) fn run_watchdog() -> anyhow::Result<()> {
+    let mut groups = HashSet::new();
+    for line in std::io::stdin().lines().map_while(Result::ok) {
+        match line.split_once(' ').map(|(verb, group)| (verb, group.parse::<i32>())) {
+            Some(("watch", Ok(group @ 2..))) => groups.insert(group),
+            Some(("forget", Ok(group))) => groups.remove(&group),
+            _ => anyhow::bail!("this command is for `synod queue work` only"),
+        };
+    }
+    groups.into_iter().filter_map(Pid::from_raw).for_each(kill_group);
+    Ok(())
+}
+
+fn kill_group(group: Pid) {
+    // It may have ended by itself.
+    let _ = kill_process_group(group, Signal::KILL);
+}
+
+/// Kills a process group when it is dropped, unless its command has ended.
+struct GroupGuard<'a> {
+    watchdog: &'a Watchdog,
+    group: Pid,
+    has_ended: bool,
+}
+
+impl Drop for GroupGuard<'_> {
     fn drop(&mut self) {
-        if let Some(group) = self.0 {
-            // It may have ended by itself.
-            let _ = kill_process_group(group, Signal::KILL);
+        if !self.has_ended {
+            kill_group(self.group);
         }
+        // If the watchdog is gone, the next command reports it.
+        drop(self.watchdog.send("forget", self.group));
     }
 }
 
@@ -42,16 +100,6 @@ fn spawn(command: &mut Command) -> anyhow::Result<Child> {
 /// Runs a command on `input`. Dropping the future kills it.
 pub(super) async fn run(mut command: Command, input: &[u8]) -> anyhow::Result<ExitStatus> {
     feed_and_wait(&mut spawn(&mut command)?, input).await
-}
-
-/// As [`run`], in a process group of its own: Ctrl-C does not reach it, and dropping the future kills its children too.
-pub(super) async fn run_in_group(mut command: Command, input: &[u8]) -> anyhow::Result<ExitStatus> {
-    let mut child = spawn(command.process_group(0))?;
-    let mut group = GroupGuard(child.id().and_then(|id| Pid::from_raw(id.cast_signed())));
-    let status = feed_and_wait(&mut child, input).await?;
-    // The id may be given to another process from now on.
-    group.0 = None;
-    Ok(status)
 }
 
 async fn feed_and_wait(child: &mut Child, input: &[u8]) -> anyhow::Result<ExitStatus> {

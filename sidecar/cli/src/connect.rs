@@ -1,6 +1,7 @@
 //! How the commands find a member.
 
-use super::failure::FailureKind;
+use super::escape::escape_output;
+use super::failure::{FailureKind, SocketDiagnosis};
 use super::help::CONNECTION;
 use super::units;
 use anyhow::Context;
@@ -151,7 +152,7 @@ pub(super) async fn wait_until_active(client: &Client, socket: &Socket) -> anyho
 
 fn explain(error: anyhow::Error, socket: &Path, advice: &str) -> anyhow::Error {
     match FailureKind::from_error(&error) {
-        FailureKind::Unreachable => error.context(unreachable_message(socket, advice)),
+        FailureKind::Unreachable => error.context(SocketDiagnosis(unreachable_message(socket, advice))),
         _ => error,
     }
 }
@@ -238,5 +239,5 @@ pub(super) fn parse_digest(text: &str) -> Result<[u8; 32], String> {
 pub(super) fn print_json(value: &impl serde::Serialize) -> anyhow::Result<()> {
     use std::io::Write;
     let text = serde_json::to_string_pretty(value).context("cannot print the response")?;
-    Ok(writeln!(std::io::stdout().lock(), "{text}")?)
+    Ok(writeln!(std::io::stdout().lock(), "{}", escape_output(text))?)
 }

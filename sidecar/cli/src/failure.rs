@@ -1,5 +1,6 @@
 //! How a command failed: its exit code, and the failure as data.
 
+use super::escape::escape_output;
 use anyhow::Context;
 use serde::Serialize;
 use std::fmt::Display;
@@ -28,6 +29,11 @@ pub(super) struct OutputFailed(pub(super) String);
 #[derive(Debug, thiserror::Error)]
 #[error("{0}")]
 pub(super) struct UnknownOutcome(pub(super) String);
+
+/// Why no member responds on a socket. It replaces the connection's own error, which says less.
+#[derive(Debug, thiserror::Error)]
+#[error("{0}")]
+pub(super) struct SocketDiagnosis(pub(super) String);
 
 /// The command itself rejects an index that the log does not have yet.
 #[derive(Debug, thiserror::Error)]
@@ -136,8 +142,12 @@ impl ErrorJson {
 
 /// Formats an error with its causes; a cause that the message already contains is not repeated.
 pub(super) fn error_chain(error: &anyhow::Error) -> String {
+    let replaced = find_request_error(error)
+        .filter(|failure| failure.reason == Reason::Transport && error.is::<SocketDiagnosis>())
+        .map(ToString::to_string);
     error.chain().fold(String::new(), |text, cause| match cause.to_string() {
         cause if text.is_empty() => cause,
+        cause if replaced.as_ref().is_some_and(|replaced| cause.ends_with(replaced)) => text,
         cause if text.contains(&cause) => text,
         cause => format!("{text}: {cause}"),
     })
@@ -146,12 +156,12 @@ pub(super) fn error_chain(error: &anyhow::Error) -> String {
 /// Prints a line to standard error. If that fails, only the exit code reports the error: `eprintln!` would end the process with
 /// another one.
 pub(super) fn print_stderr(line: impl Display) {
-    drop(writeln!(std::io::stderr().lock(), "{line}"));
+    drop(writeln!(std::io::stderr().lock(), "{}", escape_output(line)));
 }
 
 /// Prints a line.
 pub(super) fn print_line(line: impl Display) -> anyhow::Result<()> {
-    Ok(writeln!(std::io::stdout().lock(), "{line}")?)
+    Ok(writeln!(std::io::stdout().lock(), "{}", escape_output(line))?)
 }
 
 /// Prints what was done. If that fails, the error says that it was done.

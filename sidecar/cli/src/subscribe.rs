@@ -11,10 +11,10 @@ use futures::StreamExt;
 use std::ffi::OsString;
 use std::io::Write;
 use std::time::Duration;
-use synod_client::{Consistency, Entry, Reason, RegisterOptions, SubscribeOptions};
+use synod_client::{Consistency, Entry, RegisterOptions, SubscribeOptions};
 
-/// Pause before a consumer is advanced again while the log is demoted.
-const DEMOTED_DELAY: Duration = Duration::from_secs(1);
+/// Pause before a consumer is advanced again during an outage.
+const RETRY_DELAY: Duration = Duration::from_secs(1);
 /// Largest number of entries that are printed before `--auto-advance` moves the consumer.
 const PRINT_BATCH: usize = 256;
 /// How often a consumer with a filter is advanced over entries that do not match, so that it does not hold back trimming.
@@ -140,15 +140,15 @@ pub(super) async fn run(options: Options) -> anyhow::Result<()> {
         } else if expiry.is_none() {
             continue;
         }
-        // A demotion may be aborted, so it is waited out. Each attempt retries until its timeout.
+        // Like the subscription, this waits out an outage.
         while let Err(error) = consumers.advance(name, position).await {
-            if error.reason != Reason::Demoted {
+            if error.is_final() {
                 return Err(explain(error));
             }
             print_stderr(format_args!("synod: consumer {name} waits to advance to {position}: {error}"));
             tokio::select! {
                 _ = &mut stop => return Err(explain(error)),
-                () = tokio::time::sleep(DEMOTED_DELAY) => {}
+                () = tokio::time::sleep(RETRY_DELAY) => {}
             }
         }
     }

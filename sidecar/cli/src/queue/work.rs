@@ -19,8 +19,9 @@ const PERMANENT_FAILURE: i32 = 65;
 #[derive(Clone, Debug, Args)]
 #[command(
     after_help = "The command's exit code settles the job: 0 acknowledges it, 65 turns it into a dead letter, and any \
-                        other retries it after the queue's backoff. The lease is extended while the command runs; if it is \
-                        lost, the command is killed. SIGTERM waits for the running commands.\n\nExample:\n  \
+                        other retries it after the queue's backoff. The lease is extended while the command runs; if that \
+                        fails, or this program is killed, the command is killed. \
+                        SIGTERM waits for the running commands.\n\nExample:\n  \
                         synod queue work thumbnails --concurrency 4 -- ./resize"
 )]
 pub(crate) struct Options {
@@ -44,6 +45,7 @@ pub(crate) struct Options {
 struct Handler {
     options: Options,
     log_id: String,
+    watchdog: child::Watchdog,
     /// Stops the worker. A command that cannot be started would otherwise turn every job into a dead letter.
     fatal_errors: mpsc::Sender<anyhow::Error>,
 }
@@ -53,11 +55,11 @@ impl Handler {
         let mut command = child::command(&self.options.command, &job.entry, &self.log_id)?;
         command.env("SYNOD_JOB_ATTEMPT", job.attempt.to_string());
         let Some(format) = self.options.output else {
-            return child::run_in_group(command, &job.entry.payload).await;
+            return self.watchdog.run(command, &job.entry.payload).await;
         };
         let mut line = Vec::new();
         write_entry(&mut line, &job.entry, EntryFormat::As(format))?;
-        child::run_in_group(command, &line).await
+        self.watchdog.run(command, &line).await
     }
 
     async fn handle(self: Arc<Self>, job: Job) -> Result<(), JobError> {
@@ -82,7 +84,7 @@ impl Handler {
                 })
             }
             Err(error) => {
-                let failure = JobError::from(&error);
+                let failure = JobError::from(format!("{error:#}"));
                 // One error is enough.
                 drop(self.fatal_errors.try_send(error));
                 Err(failure)
@@ -100,7 +102,8 @@ pub(super) async fn run(options: Options) -> anyhow::Result<()> {
     queue.get(Consistency::Linearizable).await.map_err(|error| member.explain(error))?;
     let log_id = client.log_id().await.map_err(|error| member.explain(error))?;
     let (fatal_errors, mut errors) = mpsc::channel(1);
-    let handler = Arc::new(Handler { options, log_id, fatal_errors });
+    let watchdog = child::Watchdog::start().context("cannot start the watchdog process")?;
+    let handler = Arc::new(Handler { options, log_id, watchdog, fatal_errors });
     let mut stopped = Ok(());
     let stop = async {
         stopped = tokio::select! {

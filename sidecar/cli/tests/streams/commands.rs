@@ -196,10 +196,44 @@ async fn lost_lease_kills_the_children_of_the_command() {
     let worker =
         Background::start(member, "queue work jobs", "sleep 300 & echo $! > pid; echo yes > started; wait");
     await_file(&cluster, "started", "yes\n").await;
-    let pid = std::fs::read_to_string(cluster.dir.path().join("pid")).unwrap();
     kill_process(Pid::from_child(&worker.0), Signal::STOP).unwrap();
     assert_eq!(claim_one(&queue).await.attempt, 2);
     kill_process(Pid::from_child(&worker.0), Signal::CONT).unwrap();
+    await_end_of_child(&cluster).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "suite: process"]
+async fn command_ends_when_its_worker_is_killed_or_cut_off() {
+    let cluster = Cluster::start_formed(1).await;
+    let member = &cluster.members[0];
+    run(member, "append slow");
+    for fault in ["killed", "cut-off"] {
+        run(member, &format!("queue create {fault} --lease 2s"));
+        let script = format!("cat > input; sleep 300 & echo $! > pid; echo yes > {fault}; wait");
+        let mut worker = Background::start(member, &format!("queue work {fault}"), &script);
+        await_file(&cluster, fault, "yes\n").await;
+        if fault == "killed" {
+            worker.0.kill().unwrap()
+        } else {
+            member.pause()
+        }
+        await_end_of_child(&cluster).await;
+    }
+}
+
+#[test]
+fn missing_socket_is_reported_without_a_chain_of_causes() {
+    for words in ["append x", "tail", "queue list"] {
+        let output =
+            binary().args(words.split(' ')).args(["--socket=/nowhere", "--timeout=500ms"]).output().unwrap();
+        assert!(stderr(&output).trim_end().ends_with("--socket or SYNOD_SOCKET"), "{}", stderr(&output));
+    }
+}
+
+/// Waits until the process in the file `pid` has ended.
+async fn await_end_of_child(cluster: &Cluster) {
+    let pid = std::fs::read_to_string(cluster.dir.path().join("pid")).unwrap();
     until("the command's child has ended", || async {
         // A zombie has no command line.
         let words = std::fs::read_to_string(format!("/proc/{}/cmdline", pid.trim())).unwrap_or_default();
