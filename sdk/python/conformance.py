@@ -86,7 +86,7 @@ def payload_json(data: bytes) -> dict:
 def entry_json(entry: synod.Entry) -> dict:
     time = entry.time and entry.time.astimezone(timezone.utc).isoformat().replace("+00:00", "Z")
     labels = {"headers": entry.headers or None, "type": entry.type or None, "tags": entry.tags or None}
-    return {"index": entry.index, **payload_json(entry.payload), **labels, "time": time}
+    return {"index": entry.index, **payload_json(entry.payload), **labels, "grant": entry.grant or None, "time": time}
 
 
 def new_entry(entry):
@@ -432,15 +432,22 @@ class Adapter:
         await self._worker.task
         return self._worker.state
 
+    def _checkpoints(self, args):
+        return self._log(args).checkpoints.named(args.get("name", ""))
+
+    async def checkpoint_delete(self, args):
+        await invoke(args, self._checkpoints(args).delete, **options(args))
+        return {}
+
     async def checkpoint_save(self, args):
         if args.get("size") is None:
             state = buffer(args["state"])
         else:
             state = (bytearray(i * 31 % 251 for i in range(251)) * (args["size"] // 251 + 1))[: args["size"]]
-        return vars(await invoke(args, self._log(args).checkpoints.save, args["index"], state, **options(args)))
+        return vars(await invoke(args, self._checkpoints(args).save, args["index"], state, **options(args)))
 
     async def checkpoint_fetch(self, args):
-        fetched = await invoke(args, self._log(args).checkpoints.fetch, **options(args, "index"))
+        fetched = await invoke(args, self._checkpoints(args).fetch, **options(args, "index"))
         if fetched is None:
             return {}
         checkpoint, state = fetched
@@ -451,12 +458,13 @@ class Adapter:
         return {**vars(checkpoint), "state": fields.get("text", fields)}
 
     async def checkpoints(self, args):
-        checkpoints = await invoke(args, self._log(args).checkpoints.list, **options(args))
+        checkpoints = await invoke(args, self._checkpoints(args).list, **options(args))
         return {"checkpoints": [vars(checkpoint) for checkpoint in checkpoints]}
 
     async def machine_start(self, args):
         log = self._clients[args.get("client")]
         store, given = TestStore(log._blocking), options(args, "checkpoint_every", "checkpoint_interval_ms")
+        given["checkpoint_name"] = args.get("name")
         if uses_aio(args):
             self._replica = await AsyncReplica.start(log, store, **given)
         else:

@@ -98,6 +98,7 @@ func (r *Replica[R]) apply(entry synod.Entry) error {
 }
 
 func (r *Replica[R]) restoreAndSubscribe(ctx context.Context) (*synod.Subscription, error) {
+	var trimmedIndex uint64
 	for {
 		exists, err := r.ensureCheckpoint(ctx)
 		if exists {
@@ -107,13 +108,14 @@ func (r *Replica[R]) restoreAndSubscribe(ctx context.Context) (*synod.Subscripti
 			return nil, err
 		}
 		entries, err := r.client.Subscribe(ctx, synod.FromIndex(r.Applied()+1))
-		failure, ok := errors.AsType[*synod.Error](err)
-		if !ok || failure.Reason != synod.ErrCompacted {
+		if !errors.Is(err, synod.ErrCompacted) {
 			return entries, err
 		}
-		if failure.Checkpoint <= r.Applied() {
+		if r.Applied() < trimmedIndex {
 			return nil, trimmed(err)
 		}
+		// A newer checkpoint may have allowed the trim.
+		trimmedIndex = r.Applied() + 1
 	}
 }
 
@@ -125,7 +127,7 @@ func trimmed(cause error) error {
 // ensureCheckpoint saves the initial state at index 0 if the log has no checkpoint and the grant allows it, and returns
 // whether there is one now. Unlike a transfer, its first request ends at the client's timeout if the member cannot be reached.
 func (r *Replica[R]) ensureCheckpoint(ctx context.Context) (bool, error) {
-	listed, err := r.client.Checkpoints(ctx, synod.Linearizable)
+	listed, err := r.client.Checkpoints(ctx, r.set.name, synod.Linearizable)
 	if err != nil || len(listed) > 0 {
 		return err == nil, err
 	}
@@ -137,7 +139,7 @@ func (r *Replica[R]) ensureCheckpoint(ctx context.Context) (bool, error) {
 	if !errors.Is(rejection, synod.ErrSuperseded) && !errors.Is(rejection, synod.ErrCompacted) {
 		return rejection == nil, rejection
 	}
-	if listed, err = r.client.Checkpoints(ctx, synod.Linearizable); err != nil || len(listed) > 0 {
+	if listed, err = r.client.Checkpoints(ctx, r.set.name, synod.Linearizable); err != nil || len(listed) > 0 {
 		return err == nil, err
 	}
 	return false, trimmed(rejection)
@@ -145,7 +147,7 @@ func (r *Replica[R]) ensureCheckpoint(ctx context.Context) (bool, error) {
 
 // restore replaces the state by the newest checkpoint, unless the replica has applied later entries.
 func (r *Replica[R]) restore(ctx context.Context) error {
-	state, err := r.client.NewestCheckpoint(ctx, synod.Linearizable)
+	state, err := r.client.NewestCheckpoint(ctx, r.set.name, synod.Linearizable)
 	if err != nil {
 		return err
 	}
@@ -251,7 +253,7 @@ func (r *Replica[R]) awaitOtherReplica() (bool, error) {
 	case <-time.After(rand.N(maxJitter)):
 	case <-r.ctx.Done():
 	}
-	listed, err := r.client.Checkpoints(r.ctx, synod.Linearizable)
+	listed, err := r.client.Checkpoints(r.ctx, r.set.name, synod.Linearizable)
 	if len(listed) == 0 || listed[len(listed)-1].Index <= r.saved.Load() {
 		return false, err
 	}
@@ -287,7 +289,7 @@ func (r *Replica[R]) Checkpoint(ctx context.Context) (synod.Checkpoint, error) {
 	if err != nil {
 		return synod.Checkpoint{}, err
 	}
-	checkpoint, err := r.client.SaveCheckpoint(ctx, index, reader)
+	checkpoint, err := r.client.SaveCheckpoint(ctx, r.set.name, index, reader)
 	if err == nil {
 		r.saved.Store(index)
 	}

@@ -41,9 +41,13 @@ type Machine[R any] interface {
 type Option func(*settings)
 
 type settings struct {
+	name     string
 	entries  uint64
 	interval time.Duration
 }
+
+// CheckpointName sets the name of the replica's checkpoints: see [synod.Checkpoint].
+func CheckpointName(name string) Option { return func(s *settings) { s.name = name } }
 
 // CheckpointEvery saves a checkpoint after this many entries, at least 1. The default is 10,000.
 func CheckpointEvery(entries uint64) Option { return func(s *settings) { s.entries = entries } }

@@ -156,7 +156,7 @@ func TestFailedCheckpointIsRetried(t *testing.T) {
 		t.Fatal(err)
 	}
 	for ; ; time.Sleep(20 * time.Millisecond) {
-		listed, err := client.Checkpoints(ctx, synod.Linearizable)
+		listed, err := client.Checkpoints(ctx, "", synod.Linearizable)
 		if err != nil {
 			t.Fatal(err)
 		}

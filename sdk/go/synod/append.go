@@ -198,7 +198,9 @@ const (
 	rejected
 )
 
-func classify(err *Error) failureKind {
+// classify says what follows from a failed attempt. An append that hasAck carries a job's result, so it waits for as many
+// causes as a worker does.
+func classify(err *Error, hasAck bool) failureKind {
 	switch err.Reason {
 	case ErrConditionFailed, ErrCompacted, ErrBeyondTail, ErrLeaseLost:
 		if err.Outcome == ErrNotAppended {
@@ -214,13 +216,7 @@ func classify(err *Error) failureKind {
 		return rejected
 	case err.Outcome != ErrNotAppended:
 		return ambiguous
-	}
-	switch err.Reason {
-	// A member that is not active yet may be on its way into its cluster.
-	case ErrBackpressure, ErrSequenceGap, ErrTooManySessions, ErrNotActive, ErrBehind:
-		return transient
-	}
-	if err.code == codes.Unavailable {
+	case err.retryable(), hasAck && !err.final():
 		return transient
 	}
 	return rejected

@@ -388,7 +388,7 @@ func (a *appender) byKey(ctx context.Context, deadline time.Time, request *synod
 				failure = result.err
 			}
 			if result.left {
-				switch classify(failure) {
+				switch classify(failure, request.Ack != nil) {
 				case decided, reused:
 					// The log does not record these rejections, so an earlier attempt may still be appended.
 					isOutOfRange := failure.Reason == ErrBeyondTail || failure.Reason == ErrCompacted

@@ -25,6 +25,9 @@ const (
 )
 
 // Checkpoint names a state of the application that Synod keeps.
+//
+// Checkpoints are saved under a name. Each application on a log needs its own, and a remote client's begins with "GRANT/". The
+// empty name means "default", and for a remote client "GRANT/default".
 type Checkpoint struct {
 	// Index: every entry up to it is in the state.
 	Index uint64
@@ -53,12 +56,12 @@ type ListedCheckpoint struct {
 	Here bool
 }
 
-// Checkpoints returns the checkpoints that the log names, ascending by index.
-func (c *Client) Checkpoints(ctx context.Context, consistency Consistency) ([]ListedCheckpoint, error) {
-	if err := consistency.validate(); err != nil {
+// Checkpoints returns the checkpoints of a name, ascending by index.
+func (c *Client) Checkpoints(ctx context.Context, name string, consistency Consistency) ([]ListedCheckpoint, error) {
+	if err := cmp.Or(validText("name", name), consistency.validate()); err != nil {
 		return nil, err
 	}
-	request := &synodpb.ListCheckpointsRequest{Consistency: c.wire(consistency)}
+	request := &synodpb.ListCheckpointsRequest{Name: name, Consistency: c.wire(consistency)}
 	response, err := retry(ctx, c, c.checkpoints.List, request)
 	if err != nil {
 		return nil, err
@@ -72,6 +75,17 @@ func (c *Client) Checkpoints(ctx context.Context, consistency Consistency) ([]Li
 		list = append(list, ListedCheckpoint{Checkpoint: checkpoint, Here: wire.GetHere()})
 	}
 	return list, nil
+}
+
+// DeleteCheckpoints deletes all checkpoints of a name, if there are any. They no longer hold back retention.
+func (c *Client) DeleteCheckpoints(ctx context.Context, name string) error {
+	if err := validText("name", name); err != nil {
+		return err
+	}
+	if _, err := retry(ctx, c, c.checkpoints.Delete, &synodpb.DeleteCheckpointsRequest{Name: name}); err != nil {
+		return err
+	}
+	return nil
 }
 
 // progress ends a transfer that makes none for too long.
@@ -96,8 +110,8 @@ func (p *progress) note() { p.timer.Reset(p.timeout) }
 // members has the state on disk and the log names it. The state is read twice, for its digest and to send it, and must
 // not change meanwhile. A transfer that breaks resumes, until it makes no progress for two minutes or the
 // context ends. To save the same state again does no harm, and sends nothing twice.
-func (c *Client) SaveCheckpoint(ctx context.Context, index uint64, state io.ReadSeeker) (Checkpoint, error) {
-	if err := validContext(ctx); err != nil {
+func (c *Client) SaveCheckpoint(ctx context.Context, name string, index uint64, state io.ReadSeeker) (Checkpoint, error) {
+	if err := cmp.Or(validContext(ctx), validText("name", name)); err != nil {
 		return Checkpoint{}, err
 	}
 	if state == nil {
@@ -118,7 +132,7 @@ func (c *Client) SaveCheckpoint(ctx context.Context, index uint64, state io.Read
 	defer done()
 	delays := newBackoff()
 	for damaged := 0; ; {
-		saved, failure := c.send(ctx, wanted, state, progress)
+		saved, failure := c.send(ctx, name, wanted, state, progress)
 		if failure == nil {
 			return saved, nil
 		}
@@ -139,7 +153,7 @@ func unreadable(err error) *Error {
 }
 
 // send sends what the member lacks.
-func (c *Client) send(ctx context.Context, wanted Checkpoint, state io.ReadSeeker, progress *progress) (Checkpoint, *Error) {
+func (c *Client) send(ctx context.Context, name string, wanted Checkpoint, state io.ReadSeeker, progress *progress) (Checkpoint, *Error) {
 	there, err := c.checkpoints.Resume(ctx, &synodpb.ResumeRequest{Checkpoint: wanted.wire()})
 	if err != nil {
 		return Checkpoint{}, failed(err)
@@ -151,7 +165,7 @@ func (c *Client) send(ctx context.Context, wanted Checkpoint, state io.ReadSeeke
 	if err != nil {
 		return Checkpoint{}, failed(err)
 	}
-	begin := &synodpb.SaveBegin{Index: wanted.Index, Length: &wanted.Length, Digest: wanted.Digest[:], Offset: there.GetBytes()}
+	begin := &synodpb.SaveBegin{Name: name, Index: wanted.Index, Length: &wanted.Length, Digest: wanted.Digest[:], Offset: there.GetBytes()}
 	err = stream.Send(&synodpb.SaveCheckpointRequest{Part: &synodpb.SaveCheckpointRequest_Begin{Begin: begin}})
 	buffer := make([]byte, chunkBytes)
 	for err == nil {
@@ -190,6 +204,7 @@ type State struct {
 	Checkpoint Checkpoint
 
 	client      *Client
+	name        string
 	consistency Consistency
 	ctx         context.Context
 	progress    *progress
@@ -204,23 +219,24 @@ type State struct {
 }
 
 // FetchCheckpoint returns the state at an index, or [ErrNoCheckpoint]. Close it in any case. The context bounds the reading, too.
-func (c *Client) FetchCheckpoint(ctx context.Context, index uint64, consistency Consistency) (*State, error) {
-	return c.fetch(ctx, &index, consistency)
+func (c *Client) FetchCheckpoint(ctx context.Context, name string, index uint64, consistency Consistency) (*State, error) {
+	return c.fetch(ctx, name, &index, consistency)
 }
 
 // NewestCheckpoint returns the newest state, or [ErrNoCheckpoint] if none was saved yet. Close it in any case. The context
 // bounds the reading, too.
-func (c *Client) NewestCheckpoint(ctx context.Context, consistency Consistency) (*State, error) {
-	return c.fetch(ctx, nil, consistency)
+func (c *Client) NewestCheckpoint(ctx context.Context, name string, consistency Consistency) (*State, error) {
+	return c.fetch(ctx, name, nil, consistency)
 }
 
-func (c *Client) fetch(ctx context.Context, index *uint64, consistency Consistency) (*State, error) {
-	if err := cmp.Or(validContext(ctx), consistency.validate()); err != nil {
+func (c *Client) fetch(ctx context.Context, name string, index *uint64, consistency Consistency) (*State, error) {
+	if err := cmp.Or(validContext(ctx), validText("name", name), consistency.validate()); err != nil {
 		return nil, err
 	}
 	ctx, progress, done := c.watchProgress(ctx, 0)
 	state := &State{
-		client: c, consistency: consistency, ctx: ctx, progress: progress, done: done, hash: sha256.New(), delays: newBackoff(),
+		client: c, name: name, consistency: consistency,
+		ctx: ctx, progress: progress, done: done, hash: sha256.New(), delays: newBackoff(),
 	}
 	for {
 		err := state.open(&synodpb.FetchCheckpointRequest{Index: index})
@@ -235,7 +251,7 @@ func (c *Client) fetch(ctx context.Context, index *uint64, consistency Consisten
 }
 
 func (s *State) open(request *synodpb.FetchCheckpointRequest) *Error {
-	request.Consistency = s.client.wire(s.consistency)
+	request.Name, request.Consistency = s.name, s.client.wire(s.consistency)
 	stream, err := s.client.checkpoints.Fetch(s.ctx, request)
 	if err != nil {
 		return failed(err)

@@ -117,8 +117,9 @@ func connect(target target, events *eventQueue, id *binding) (*grpc.ClientConn, 
 		grpc.WithKeepaliveParams(keepalive.ClientParameters{Time: 10 * time.Second, Timeout: 5 * time.Second}),
 		// A short backoff finds a restarted member at once.
 		grpc.WithConnectParams(grpc.ConnectParams{
-			Backoff:           grpcbackoff.Config{BaseDelay: firstDelay, Multiplier: 1.6, Jitter: 0.2, MaxDelay: 250 * time.Millisecond},
-			MinConnectTimeout: 5 * time.Second,
+			Backoff: grpcbackoff.Config{BaseDelay: firstDelay, Multiplier: 1.6, Jitter: 0.2, MaxDelay: 250 * time.Millisecond},
+			// A proxy may take 9 s for its tunnel, and the handshake follows that.
+			MinConnectTimeout: 12 * time.Second,
 		}),
 	)
 }

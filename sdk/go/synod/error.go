@@ -5,6 +5,8 @@ import (
 	"errors"
 	"fmt"
 	"maps"
+	"regexp"
+	"slices"
 	"strconv"
 	"strings"
 	"time"
@@ -129,6 +131,9 @@ func outOfOrder(got, due uint64) *Error {
 	return local(ErrOutOfOrder, "the member sent entry %d instead of %d", got, due)
 }
 
+// dialError matches what gRPC puts around the cause of a failed connection.
+var dialError = regexp.MustCompile(`^.*Error while dialing: (.*)"$`)
+
 // failed converts the error of a gRPC call or a context.
 func failed(err error) *Error {
 	var known *Error
@@ -147,7 +152,7 @@ func failed(err error) *Error {
 	if rpcStatus.Code() == codes.DeadlineExceeded {
 		return local(ErrDeadline, "no response came before the deadline")
 	}
-	transport := local(ErrTransport, "%s", rpcStatus.Message())
+	transport := local(ErrTransport, "%s", dialError.ReplaceAllString(rpcStatus.Message(), "$1"))
 	transport.code = rpcStatus.Code()
 	return transport
 }
@@ -170,18 +175,16 @@ func (e *Error) because(cause error) *Error {
 
 // retryable reports whether a stream may resume after this error, and an idempotent request be retried.
 func (e *Error) retryable() bool {
-	switch e.Reason {
-	case ErrBackpressure, ErrSlowReader:
-		return true
-	case ErrNotActive:
-		// A member that has just started may be on its way into its cluster.
-		state := e.Metadata["state"]
-		return state != "QUARANTINED" && state != "REMOVED" && state != "HALTED"
-	case ErrTransport:
+	if e.Reason == ErrTransport {
 		return e.code == codes.Unavailable || e.code == codes.Unknown || e.code == codes.Canceled || e.code == codes.Internal
 	}
-	return e.code == codes.Unavailable || e.code == codes.Aborted || e.code == codes.DeadlineExceeded
+	// The code decides for a reason that this version does not know.
+	return slices.Contains(retryReasons, e.Reason) ||
+		e.code == codes.Unavailable || e.code == codes.Aborted || e.code == codes.DeadlineExceeded
 }
+
+// final reports whether this error ends a subscription or a worker. They wait out every other one.
+func (e *Error) final() bool { return !e.retryable() && !slices.Contains(waitReasons, e.Reason) }
 
 // endsAppends reports whether this error of the append stream fails all appends that wait for it.
 func (e *Error) endsAppends() bool {

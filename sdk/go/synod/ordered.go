@@ -139,7 +139,7 @@ func (o *ordered) opened(session uint64) { o.session, o.first, o.sendFrom = sess
 // notOpened returns whether a retry may help.
 func (o *ordered) notOpened(err *Error) bool {
 	o.last = err.after(o.last)
-	if kind := classify(err); kind == transient || kind == ambiguous {
+	if kind := classify(err, false); kind == transient || kind == ambiguous {
 		return true
 	}
 	for _, job := range o.waiting {
@@ -297,7 +297,7 @@ func (o *ordered) failed(sequence uint64, err *Error, left bool, now time.Time) 
 	o.flights--
 	slot.stage = unsent
 	if left {
-		switch classify(err) {
+		switch classify(err, slot.callers > 0 && slot.jobs[0].request.GetAck() != nil) {
 		case decided, reused:
 			return o.settle(slot, Appended{}, err.with(ErrNotAppended))
 		case forgotten:

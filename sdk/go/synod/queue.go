@@ -108,8 +108,9 @@ type Job struct {
 	Receipt string
 	// Lease is the length of the lease.
 	Lease time.Duration
-	// acks is set for the jobs of a worker.
-	acks *ackingAppends
+	// acks is set for the jobs of a worker, and so is leasedAt, the earliest start of the first lease.
+	acks     *ackingAppends
+	leasedAt time.Time
 }
 
 func (q *Queue) jobsOf(response *synodpb.ClaimResponse) []Job {

@@ -74,13 +74,18 @@ type Entry struct {
 	Type string
 	// Tags are the streams that the entry belongs to, sorted.
 	Tags []string
+	// Grant is the grant that appended the entry; it is empty for a member's own socket.
+	Grant string
 }
 
 // Text returns the payload as a string. It does not check that it is UTF-8.
 func (e Entry) Text() string { return string(e.Payload) }
 
 func entryOf(wire *synodpb.Entry) Entry {
-	entry := Entry{Index: wire.GetIndex(), Payload: wire.GetPayload(), Headers: wire.GetHeaders(), Type: wire.GetType(), Tags: wire.GetTags()}
+	entry := Entry{
+		Index: wire.GetIndex(), Payload: wire.GetPayload(), Headers: wire.GetHeaders(), Type: wire.GetType(), Tags: wire.GetTags(),
+		Grant: wire.GetGrant(),
+	}
 	if wire.GetTime() != nil {
 		entry.Time = wire.GetTime().AsTime()
 	}

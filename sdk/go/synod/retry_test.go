@@ -22,3 +22,14 @@ func TestShortLastAttemptDoesNotHideTheCause(t *testing.T) {
 		}
 	}
 }
+
+func TestConnectionErrorHasOnlyItsCause(t *testing.T) {
+	client, err := NewClient(WithSocket("/nowhere"), WithTimeout(500*time.Millisecond))
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer client.Close()
+	if _, err = client.Tail(t.Context(), Linearizable); failed(err).Message != "dial unix /nowhere: connect: no such file or directory" {
+		t.Error(err)
+	}
+}

@@ -73,8 +73,7 @@ func (c *Client) roles(ctx context.Context, report func(Leadership) bool) *Error
 		if ctx.Err() != nil {
 			return interrupted(ctx)
 		}
-		// A member that is not active has a role, too: it does not lead.
-		if failure != nil && !failure.retryable() && failure.Reason != ErrNotActive && !(accepted && failure.Reason == ErrSubscribers) {
+		if failure != nil && (failure.final() || !accepted && !failure.retryable()) {
 			return failure
 		}
 		if !report(Leadership{}) {

@@ -316,7 +316,7 @@ func (s *Subscription) reconnects(failure *Error) bool {
 	if limit := s.options.giveUpAfter; limit != nil && time.Since(s.lostAt) >= *limit {
 		return false
 	}
-	return failure.retryable() || failure.Reason == ErrSubscribers
+	return !failure.final()
 }
 
 // receive delivers entries until a stream fails. It returns nil at the subscription's end.

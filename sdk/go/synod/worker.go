@@ -22,9 +22,12 @@ const (
 	workerWait = time.Second
 	// workerTimeout bounds such a claim.
 	workerTimeout = 5 * time.Second
+	// outagePause precedes the release of a job after an outage, so that it does not run in a tight loop.
+	outagePause = time.Second
 )
 
-// Handler does a job. Its context is cancelled, with the cause [ErrLeaseLost], if the job's receipt is no longer valid.
+// Handler does a job. Its context is cancelled, with the cause [ErrLeaseLost], if the lease is lost, or could not be
+// extended and is about to expire. It must then stop, because another worker may get the job.
 type Handler func(ctx context.Context, job Job) error
 
 type permanentError struct{ error }
@@ -57,9 +60,10 @@ type worker struct {
 // Work calls the handler for each job, each on its own goroutine, and extends the leases meanwhile.
 //
 // A job is acknowledged when the handler returns nil. After a [Permanent] error it becomes a dead letter; after any other
-// error, or a panic, it is retried. To have a result in the log exactly once, append it [WithAck].
+// error, or a panic, it is retried. To have a result in the log exactly once, append it [WithAck]. If the error is that
+// of an append which the log could not take, as on a full disk, the job has not used an attempt.
 //
-// When ctx ends, Work claims no more jobs, waits for the running handlers without cancelling them, and returns nil. It
+// When ctx ends, Work starts no more jobs, waits for the running handlers without cancelling them, and returns nil. It
 // waits for a cluster that is unavailable, and returns other errors, such as [ErrUnknownQueue]. Failed attempts are
 // logged with log/slog.
 func (q *Queue) Work(ctx context.Context, handler Handler, options ...WorkOption) error {
@@ -76,6 +80,8 @@ func (q *Queue) Work(ctx context.Context, handler Handler, options ...WorkOption
 	w.running = make(chan struct{}, w.concurrency)
 	var handlers sync.WaitGroup
 	defer handlers.Wait()
+	ctx, stop := context.WithCancel(ctx)
+	defer stop()
 	for {
 		jobs, err := w.claim(ctx)
 		if len(jobs) == 0 {
@@ -85,7 +91,7 @@ func (q *Queue) Work(ctx context.Context, handler Handler, options ...WorkOption
 			w.running <- struct{}{}
 			handlers.Go(func() {
 				defer func() { <-w.running }()
-				w.process(context.WithoutCancel(ctx), job)
+				w.process(ctx, job)
 			})
 		}
 	}
@@ -101,19 +107,24 @@ func (w *worker) claim(ctx context.Context) ([]Job, error) {
 		free := min(w.concurrency-len(w.running), requestJobs)
 		attempt, cancel := context.WithTimeout(client.ctx, workerTimeout)
 		request := &synodpb.ClaimRequest{Name: w.queue.name, Max: uint32(free), Wait: durationpb.New(workerWait)}
+		sentAt := time.Now()
 		response, err := client.queues.Claim(attempt, request)
 		cancel()
 		switch {
 		case client.ctx.Err() != nil:
 			return nil, closed()
 		case len(response.GetJobs()) > 0:
-			return w.queue.jobsOf(response), nil
+			jobs := w.queue.jobsOf(response)
+			for at := range jobs {
+				jobs[at].leasedAt = sentAt.Add(response.GetWaited().AsDuration())
+			}
+			return jobs, nil
 		case err == nil:
 			delays, isFailing = newBackoff(), false
 			continue
 		}
 		failure := failed(err)
-		if !failure.retryable() {
+		if failure.final() {
 			return nil, failure
 		}
 		if !isFailing {
@@ -125,42 +136,80 @@ func (w *worker) claim(ctx context.Context) ([]Job, error) {
 	return nil, nil
 }
 
-// process runs the handler while it extends the lease, and settles the job.
-func (w *worker) process(ctx context.Context, job Job) {
+// leaseDeadline is when a handler is told to stop. The rest of the lease is its time for that, and covers the drift of the
+// clocks.
+func leaseDeadline(job Job, leasedAt time.Time) time.Time { return leasedAt.Add(job.Lease / 10 * 9) }
+
+// release gives a job back without using an attempt.
+func release() *synodpb.SettleRequest {
+	return &synodpb.SettleRequest{Action: &synodpb.SettleRequest_Release_{Release: &synodpb.SettleRequest_Release{}}}
+}
+
+// process runs a job and settles it. The context ends when the worker stops.
+func (w *worker) process(working context.Context, job Job) {
 	job.acks = &ackingAppends{}
 	log := slog.With("queue", job.Queue, "index", job.Entry.Index, "attempt", job.Attempt)
+	ctx, request := context.WithoutCancel(working), release()
+	if time.Now().After(leaseDeadline(job, job.leasedAt)) {
+		log.Warn("synod: the job arrived too late for its lease")
+	} else if working.Err() == nil {
+		request = w.run(ctx, job, log)
+	}
+	// A receipt outlives its lease, so this is retried until the worker stops.
+	for delays := newBackoff(); request != nil && !job.acks.hasAcked(); time.Sleep(delays.after(0)) {
+		_, err := w.queue.settle(ctx, request, nil, []Job{job})
+		if err == nil {
+			return
+		}
+		if failed(err).final() || working.Err() != nil {
+			log.Warn("synod: cannot settle the job, so it may be delivered again", "error", err)
+			return
+		}
+	}
+}
+
+// run calls the handler while it extends the lease, and returns how to settle the job, if at all.
+func (w *worker) run(ctx context.Context, job Job, log *slog.Logger) *synodpb.SettleRequest {
 	leased, cancel := context.WithCancelCause(ctx)
-	defer cancel(nil)
 	var extender sync.WaitGroup
+	var afterLoss *synodpb.SettleRequest
 	extender.Go(func() {
-		if w.extendUntilLost(leased, job, log) {
-			log.Warn("synod: the job has lost its lease")
+		if afterLoss = w.keepLease(leased, job); leased.Err() == nil && !job.acks.hasAcked() {
 			cancel(ErrLeaseLost)
+			log.Warn("synod: the job has lost its lease")
 		}
 	})
 	failure := w.handle(leased, job, log)
 	failure = cmp.Or(failure, job.acks.wait())
 	cancel(nil)
 	extender.Wait()
+	// A handler that was told to stop may return nil without having done the job.
 	if context.Cause(leased) == ErrLeaseLost {
-		return
+		return afterLoss
 	}
-	if failure != nil {
-		log.Warn("synod: the job failed", "error", failure)
+	if failure == nil {
+		return &synodpb.SettleRequest{Action: &synodpb.SettleRequest_Ack_{Ack: &synodpb.SettleRequest_Ack{}}}
 	}
-	var err error
-	switch _, isPermanent := errors.AsType[permanentError](failure); {
-	case job.acks.mayHaveAcked():
-	case failure == nil:
-		_, err = w.queue.Ack(ctx, job)
-	case isPermanent:
-		_, err = w.queue.DeadLetter(ctx, failure.Error(), job)
-	default:
-		_, err = w.queue.Retry(ctx, failure.Error(), job)
+	log.Warn("synod: the job failed", "error", failure)
+	text := errorText(failure.Error())
+	if _, ok := errors.AsType[permanentError](failure); ok {
+		return &synodpb.SettleRequest{Action: &synodpb.SettleRequest_DeadLetter{DeadLetter: &synodpb.SettleRequest_Reject{Error: text}}}
 	}
-	if err != nil {
-		log.Warn("synod: cannot settle the job, so it may be delivered again", "error", err)
+	if isOutage(failure) {
+		time.Sleep(outagePause)
+		return release()
 	}
+	return &synodpb.SettleRequest{Action: &synodpb.SettleRequest_Retry_{Retry: &synodpb.SettleRequest_Retry{Error: text}}}
+}
+
+// isOutage reports whether an append failed because the log could not take it, and not because the handler had cancelled it
+// or had used up its time before.
+func isOutage(failure error) bool {
+	err, ok := errors.AsType[*Error](failure)
+	if !ok || errors.Is(err, context.Canceled) || err.Reason == ErrDeadline && err.Outcome == ErrNotAppended {
+		return false
+	}
+	return err.Outcome != "" && !err.final()
 }
 
 func (w *worker) handle(ctx context.Context, job Job, log *slog.Logger) (err error) {
@@ -173,22 +222,44 @@ func (w *worker) handle(ctx context.Context, job Job, log *slog.Logger) (err err
 	return w.handler(ctx, job)
 }
 
-// extendUntilLost extends the lease until ctx ends, and returns true if the lease is lost before.
-func (w *worker) extendUntilLost(ctx context.Context, job Job, log *slog.Logger) bool {
-	for sleep(ctx, job.Lease/3) {
-		attempt, cancel := context.WithTimeout(ctx, job.Lease)
-		lost, err := w.queue.Extend(attempt, job.Lease, job)
-		cancel()
-		switch {
-		case ctx.Err() != nil:
-		case err != nil:
-			log.Warn("synod: cannot extend the lease, so the job may be delivered again", "error", err)
-		// An append that acknowledges the job also invalidates its receipt.
-		case len(lost) > 0 && !job.acks.mayHaveAcked():
-			return true
+// keepLease extends the lease until ctx ends, or the lease is lost or about to expire. It returns how to settle the job then.
+func (w *worker) keepLease(ctx context.Context, job Job) *synodpb.SettleRequest {
+	for leasedAt := job.leasedAt; sleep(ctx, time.Until(leasedAt.Add(job.Lease/3))); {
+		deadline := leaseDeadline(job, leasedAt)
+		// If this process has stalled, the job may be the cause, so its attempt counts.
+		if time.Now().After(deadline) {
+			return nil
+		}
+		var err error
+		if leasedAt, err = w.extend(ctx, job, deadline); err == ErrLeaseLost {
+			return nil
+		} else if err != nil {
+			return release()
 		}
 	}
-	return false
+	return nil
+}
+
+// extend returns the earliest start of the new lease, or ErrLeaseLost if the receipt can no longer be used.
+func (w *worker) extend(ctx context.Context, job Job, deadline time.Time) (time.Time, error) {
+	ctx, cancel := context.WithDeadline(ctx, deadline)
+	defer cancel()
+	for delays := newBackoff(); !job.acks.hasAcked(); {
+		sentAt := time.Now()
+		lost, err := w.queue.Extend(ctx, job.Lease, job)
+		if err == nil && len(lost) == 0 {
+			return sentAt, nil
+		}
+		// An append that acknowledges the job also invalidates its receipt.
+		if err == nil && !job.acks.mayHaveAcked() || err != nil && failed(err).final() {
+			break
+		}
+		if !sleep(ctx, delays.after(0)) {
+			<-ctx.Done()
+			return time.Time{}, ctx.Err()
+		}
+	}
+	return time.Time{}, ErrLeaseLost
 }
 
 // ackingAppends are the appends that have a worker's job in [WithAck].
@@ -223,4 +294,11 @@ func (a *ackingAppends) mayHaveAcked() bool {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	return slices.ContainsFunc(a.appends, func(pending *Pending) bool { return !pending.ended() || pending.err == nil })
+}
+
+// hasAcked reports whether one of them has succeeded.
+func (a *ackingAppends) hasAcked() bool {
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	return slices.ContainsFunc(a.appends, func(pending *Pending) bool { return pending.ended() && pending.err == nil })
 }

@@ -203,7 +203,9 @@ type SaveBegin struct {
 	// SHA-256 of the state, 32 bytes; empty if it is not known yet.
 	Digest []byte `protobuf:"bytes,3,opt,name=digest,proto3" json:"digest,omitempty"`
 	// Number of bytes that the member already has, from Resume. The first chunk continues after them.
-	Offset        uint64 `protobuf:"varint,4,opt,name=offset,proto3" json:"offset,omitempty"`
+	Offset uint64 `protobuf:"varint,4,opt,name=offset,proto3" json:"offset,omitempty"`
+	// The name of the checkpoints; empty for the default.
+	Name          string `protobuf:"bytes,5,opt,name=name,proto3" json:"name,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -264,6 +266,13 @@ func (x *SaveBegin) GetOffset() uint64 {
 		return x.Offset
 	}
 	return 0
+}
+
+func (x *SaveBegin) GetName() string {
+	if x != nil {
+		return x.Name
+	}
+	return ""
 }
 
 // Completes the state.
@@ -469,7 +478,9 @@ type FetchCheckpointRequest struct {
 	// Number of bytes to skip.
 	Offset uint64 `protobuf:"varint,3,opt,name=offset,proto3" json:"offset,omitempty"`
 	// The read consistency.
-	Consistency   *Consistency `protobuf:"bytes,4,opt,name=consistency,proto3" json:"consistency,omitempty"`
+	Consistency *Consistency `protobuf:"bytes,4,opt,name=consistency,proto3" json:"consistency,omitempty"`
+	// The name of the checkpoints; empty for the default.
+	Name          string `protobuf:"bytes,5,opt,name=name,proto3" json:"name,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -532,6 +543,13 @@ func (x *FetchCheckpointRequest) GetConsistency() *Consistency {
 	return nil
 }
 
+func (x *FetchCheckpointRequest) GetName() string {
+	if x != nil {
+		return x.Name
+	}
+	return ""
+}
+
 // A part of a fetched state.
 type FetchCheckpointResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -591,7 +609,11 @@ func (x *FetchCheckpointResponse) GetChunk() []byte {
 type ListCheckpointsRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// The read consistency.
-	Consistency   *Consistency `protobuf:"bytes,1,opt,name=consistency,proto3" json:"consistency,omitempty"`
+	Consistency *Consistency `protobuf:"bytes,1,opt,name=consistency,proto3" json:"consistency,omitempty"`
+	// The name of the checkpoints; empty for the default.
+	Name string `protobuf:"bytes,2,opt,name=name,proto3" json:"name,omitempty"`
+	// List every name that the client may use, instead of `name`.
+	All           bool `protobuf:"varint,3,opt,name=all,proto3" json:"all,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -633,13 +655,29 @@ func (x *ListCheckpointsRequest) GetConsistency() *Consistency {
 	return nil
 }
 
+func (x *ListCheckpointsRequest) GetName() string {
+	if x != nil {
+		return x.Name
+	}
+	return ""
+}
+
+func (x *ListCheckpointsRequest) GetAll() bool {
+	if x != nil {
+		return x.All
+	}
+	return false
+}
+
 // A checkpoint in the list.
 type ListedCheckpoint struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// The checkpoint.
 	Checkpoint *Checkpoint `protobuf:"bytes,1,opt,name=checkpoint,proto3" json:"checkpoint,omitempty"`
 	// Whether this member has it on disk. If not, Fetch gets it from another member.
-	Here          bool `protobuf:"varint,2,opt,name=here,proto3" json:"here,omitempty"`
+	Here bool `protobuf:"varint,2,opt,name=here,proto3" json:"here,omitempty"`
+	// Its name.
+	Name          string `protobuf:"bytes,3,opt,name=name,proto3" json:"name,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -688,10 +726,17 @@ func (x *ListedCheckpoint) GetHere() bool {
 	return false
 }
 
+func (x *ListedCheckpoint) GetName() string {
+	if x != nil {
+		return x.Name
+	}
+	return ""
+}
+
 // The list of checkpoints.
 type ListCheckpointsResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// The checkpoints, ordered by index. The log is not trimmed past the last one.
+	// The checkpoints, ordered by name and index. The log is not trimmed past the last one of any name.
 	Checkpoints   []*ListedCheckpoint `protobuf:"bytes,1,rep,name=checkpoints,proto3" json:"checkpoints,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -734,6 +779,89 @@ func (x *ListCheckpointsResponse) GetCheckpoints() []*ListedCheckpoint {
 	return nil
 }
 
+// A request to delete the checkpoints of a name.
+type DeleteCheckpointsRequest struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// The name of the checkpoints; empty for the default.
+	Name          string `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *DeleteCheckpointsRequest) Reset() {
+	*x = DeleteCheckpointsRequest{}
+	mi := &file_synod_v1_checkpoints_proto_msgTypes[12]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *DeleteCheckpointsRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*DeleteCheckpointsRequest) ProtoMessage() {}
+
+func (x *DeleteCheckpointsRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_synod_v1_checkpoints_proto_msgTypes[12]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use DeleteCheckpointsRequest.ProtoReflect.Descriptor instead.
+func (*DeleteCheckpointsRequest) Descriptor() ([]byte, []int) {
+	return file_synod_v1_checkpoints_proto_rawDescGZIP(), []int{12}
+}
+
+func (x *DeleteCheckpointsRequest) GetName() string {
+	if x != nil {
+		return x.Name
+	}
+	return ""
+}
+
+// The name has no checkpoints now.
+type DeleteCheckpointsResponse struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *DeleteCheckpointsResponse) Reset() {
+	*x = DeleteCheckpointsResponse{}
+	mi := &file_synod_v1_checkpoints_proto_msgTypes[13]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *DeleteCheckpointsResponse) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*DeleteCheckpointsResponse) ProtoMessage() {}
+
+func (x *DeleteCheckpointsResponse) ProtoReflect() protoreflect.Message {
+	mi := &file_synod_v1_checkpoints_proto_msgTypes[13]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use DeleteCheckpointsResponse.ProtoReflect.Descriptor instead.
+func (*DeleteCheckpointsResponse) Descriptor() ([]byte, []int) {
+	return file_synod_v1_checkpoints_proto_rawDescGZIP(), []int{13}
+}
+
 var File_synod_v1_checkpoints_proto protoreflect.FileDescriptor
 
 const file_synod_v1_checkpoints_proto_rawDesc = "" +
@@ -748,12 +876,13 @@ const file_synod_v1_checkpoints_proto_rawDesc = "" +
 	"\x05begin\x18\x01 \x01(\v2\x13.synod.v1.SaveBeginH\x00R\x05begin\x12\x16\n" +
 	"\x05chunk\x18\x02 \x01(\fH\x00R\x05chunk\x12.\n" +
 	"\x06finish\x18\x03 \x01(\v2\x14.synod.v1.SaveFinishH\x00R\x06finishB\x06\n" +
-	"\x04part\"y\n" +
+	"\x04part\"\x8d\x01\n" +
 	"\tSaveBegin\x12\x14\n" +
 	"\x05index\x18\x01 \x01(\x04R\x05index\x12\x1b\n" +
 	"\x06length\x18\x02 \x01(\x04H\x00R\x06length\x88\x01\x01\x12\x16\n" +
 	"\x06digest\x18\x03 \x01(\fR\x06digest\x12\x16\n" +
-	"\x06offset\x18\x04 \x01(\x04R\x06offsetB\t\n" +
+	"\x06offset\x18\x04 \x01(\x04R\x06offset\x12\x12\n" +
+	"\x04name\x18\x05 \x01(\tR\x04nameB\t\n" +
 	"\a_length\"<\n" +
 	"\n" +
 	"SaveFinish\x12\x16\n" +
@@ -768,32 +897,40 @@ const file_synod_v1_checkpoints_proto_rawDesc = "" +
 	"checkpoint\x18\x01 \x01(\v2\x14.synod.v1.CheckpointR\n" +
 	"checkpoint\"&\n" +
 	"\x0eResumeResponse\x12\x14\n" +
-	"\x05bytes\x18\x01 \x01(\x04R\x05bytes\"\xa6\x01\n" +
+	"\x05bytes\x18\x01 \x01(\x04R\x05bytes\"\xba\x01\n" +
 	"\x16FetchCheckpointRequest\x12\x19\n" +
 	"\x05index\x18\x01 \x01(\x04H\x00R\x05index\x88\x01\x01\x12\x16\n" +
 	"\x06digest\x18\x02 \x01(\fR\x06digest\x12\x16\n" +
 	"\x06offset\x18\x03 \x01(\x04R\x06offset\x127\n" +
-	"\vconsistency\x18\x04 \x01(\v2\x15.synod.v1.ConsistencyR\vconsistencyB\b\n" +
+	"\vconsistency\x18\x04 \x01(\v2\x15.synod.v1.ConsistencyR\vconsistency\x12\x12\n" +
+	"\x04name\x18\x05 \x01(\tR\x04nameB\b\n" +
 	"\x06_index\"e\n" +
 	"\x17FetchCheckpointResponse\x124\n" +
 	"\n" +
 	"checkpoint\x18\x01 \x01(\v2\x14.synod.v1.CheckpointR\n" +
 	"checkpoint\x12\x14\n" +
-	"\x05chunk\x18\x02 \x01(\fR\x05chunk\"Q\n" +
+	"\x05chunk\x18\x02 \x01(\fR\x05chunk\"w\n" +
 	"\x16ListCheckpointsRequest\x127\n" +
-	"\vconsistency\x18\x01 \x01(\v2\x15.synod.v1.ConsistencyR\vconsistency\"\\\n" +
+	"\vconsistency\x18\x01 \x01(\v2\x15.synod.v1.ConsistencyR\vconsistency\x12\x12\n" +
+	"\x04name\x18\x02 \x01(\tR\x04name\x12\x10\n" +
+	"\x03all\x18\x03 \x01(\bR\x03all\"p\n" +
 	"\x10ListedCheckpoint\x124\n" +
 	"\n" +
 	"checkpoint\x18\x01 \x01(\v2\x14.synod.v1.CheckpointR\n" +
 	"checkpoint\x12\x12\n" +
-	"\x04here\x18\x02 \x01(\bR\x04here\"W\n" +
+	"\x04here\x18\x02 \x01(\bR\x04here\x12\x12\n" +
+	"\x04name\x18\x03 \x01(\tR\x04name\"W\n" +
 	"\x17ListCheckpointsResponse\x12<\n" +
-	"\vcheckpoints\x18\x01 \x03(\v2\x1a.synod.v1.ListedCheckpointR\vcheckpoints2\xb4\x02\n" +
+	"\vcheckpoints\x18\x01 \x03(\v2\x1a.synod.v1.ListedCheckpointR\vcheckpoints\".\n" +
+	"\x18DeleteCheckpointsRequest\x12\x12\n" +
+	"\x04name\x18\x01 \x01(\tR\x04name\"\x1b\n" +
+	"\x19DeleteCheckpointsResponse2\x87\x03\n" +
 	"\vCheckpoints\x12K\n" +
 	"\x04Save\x12\x1f.synod.v1.SaveCheckpointRequest\x1a .synod.v1.SaveCheckpointResponse(\x01\x12;\n" +
 	"\x06Resume\x12\x17.synod.v1.ResumeRequest\x1a\x18.synod.v1.ResumeResponse\x12N\n" +
 	"\x05Fetch\x12 .synod.v1.FetchCheckpointRequest\x1a!.synod.v1.FetchCheckpointResponse0\x01\x12K\n" +
-	"\x04List\x12 .synod.v1.ListCheckpointsRequest\x1a!.synod.v1.ListCheckpointsResponseb\x06proto3"
+	"\x04List\x12 .synod.v1.ListCheckpointsRequest\x1a!.synod.v1.ListCheckpointsResponse\x12Q\n" +
+	"\x06Delete\x12\".synod.v1.DeleteCheckpointsRequest\x1a#.synod.v1.DeleteCheckpointsResponseb\x06proto3"
 
 var (
 	file_synod_v1_checkpoints_proto_rawDescOnce sync.Once
@@ -807,42 +944,46 @@ func file_synod_v1_checkpoints_proto_rawDescGZIP() []byte {
 	return file_synod_v1_checkpoints_proto_rawDescData
 }
 
-var file_synod_v1_checkpoints_proto_msgTypes = make([]protoimpl.MessageInfo, 12)
+var file_synod_v1_checkpoints_proto_msgTypes = make([]protoimpl.MessageInfo, 14)
 var file_synod_v1_checkpoints_proto_goTypes = []any{
-	(*Checkpoint)(nil),              // 0: synod.v1.Checkpoint
-	(*SaveCheckpointRequest)(nil),   // 1: synod.v1.SaveCheckpointRequest
-	(*SaveBegin)(nil),               // 2: synod.v1.SaveBegin
-	(*SaveFinish)(nil),              // 3: synod.v1.SaveFinish
-	(*SaveCheckpointResponse)(nil),  // 4: synod.v1.SaveCheckpointResponse
-	(*ResumeRequest)(nil),           // 5: synod.v1.ResumeRequest
-	(*ResumeResponse)(nil),          // 6: synod.v1.ResumeResponse
-	(*FetchCheckpointRequest)(nil),  // 7: synod.v1.FetchCheckpointRequest
-	(*FetchCheckpointResponse)(nil), // 8: synod.v1.FetchCheckpointResponse
-	(*ListCheckpointsRequest)(nil),  // 9: synod.v1.ListCheckpointsRequest
-	(*ListedCheckpoint)(nil),        // 10: synod.v1.ListedCheckpoint
-	(*ListCheckpointsResponse)(nil), // 11: synod.v1.ListCheckpointsResponse
-	(*Consistency)(nil),             // 12: synod.v1.Consistency
+	(*Checkpoint)(nil),                // 0: synod.v1.Checkpoint
+	(*SaveCheckpointRequest)(nil),     // 1: synod.v1.SaveCheckpointRequest
+	(*SaveBegin)(nil),                 // 2: synod.v1.SaveBegin
+	(*SaveFinish)(nil),                // 3: synod.v1.SaveFinish
+	(*SaveCheckpointResponse)(nil),    // 4: synod.v1.SaveCheckpointResponse
+	(*ResumeRequest)(nil),             // 5: synod.v1.ResumeRequest
+	(*ResumeResponse)(nil),            // 6: synod.v1.ResumeResponse
+	(*FetchCheckpointRequest)(nil),    // 7: synod.v1.FetchCheckpointRequest
+	(*FetchCheckpointResponse)(nil),   // 8: synod.v1.FetchCheckpointResponse
+	(*ListCheckpointsRequest)(nil),    // 9: synod.v1.ListCheckpointsRequest
+	(*ListedCheckpoint)(nil),          // 10: synod.v1.ListedCheckpoint
+	(*ListCheckpointsResponse)(nil),   // 11: synod.v1.ListCheckpointsResponse
+	(*DeleteCheckpointsRequest)(nil),  // 12: synod.v1.DeleteCheckpointsRequest
+	(*DeleteCheckpointsResponse)(nil), // 13: synod.v1.DeleteCheckpointsResponse
+	(*Consistency)(nil),               // 14: synod.v1.Consistency
 }
 var file_synod_v1_checkpoints_proto_depIdxs = []int32{
 	2,  // 0: synod.v1.SaveCheckpointRequest.begin:type_name -> synod.v1.SaveBegin
 	3,  // 1: synod.v1.SaveCheckpointRequest.finish:type_name -> synod.v1.SaveFinish
 	0,  // 2: synod.v1.SaveCheckpointResponse.checkpoint:type_name -> synod.v1.Checkpoint
 	0,  // 3: synod.v1.ResumeRequest.checkpoint:type_name -> synod.v1.Checkpoint
-	12, // 4: synod.v1.FetchCheckpointRequest.consistency:type_name -> synod.v1.Consistency
+	14, // 4: synod.v1.FetchCheckpointRequest.consistency:type_name -> synod.v1.Consistency
 	0,  // 5: synod.v1.FetchCheckpointResponse.checkpoint:type_name -> synod.v1.Checkpoint
-	12, // 6: synod.v1.ListCheckpointsRequest.consistency:type_name -> synod.v1.Consistency
+	14, // 6: synod.v1.ListCheckpointsRequest.consistency:type_name -> synod.v1.Consistency
 	0,  // 7: synod.v1.ListedCheckpoint.checkpoint:type_name -> synod.v1.Checkpoint
 	10, // 8: synod.v1.ListCheckpointsResponse.checkpoints:type_name -> synod.v1.ListedCheckpoint
 	1,  // 9: synod.v1.Checkpoints.Save:input_type -> synod.v1.SaveCheckpointRequest
 	5,  // 10: synod.v1.Checkpoints.Resume:input_type -> synod.v1.ResumeRequest
 	7,  // 11: synod.v1.Checkpoints.Fetch:input_type -> synod.v1.FetchCheckpointRequest
 	9,  // 12: synod.v1.Checkpoints.List:input_type -> synod.v1.ListCheckpointsRequest
-	4,  // 13: synod.v1.Checkpoints.Save:output_type -> synod.v1.SaveCheckpointResponse
-	6,  // 14: synod.v1.Checkpoints.Resume:output_type -> synod.v1.ResumeResponse
-	8,  // 15: synod.v1.Checkpoints.Fetch:output_type -> synod.v1.FetchCheckpointResponse
-	11, // 16: synod.v1.Checkpoints.List:output_type -> synod.v1.ListCheckpointsResponse
-	13, // [13:17] is the sub-list for method output_type
-	9,  // [9:13] is the sub-list for method input_type
+	12, // 13: synod.v1.Checkpoints.Delete:input_type -> synod.v1.DeleteCheckpointsRequest
+	4,  // 14: synod.v1.Checkpoints.Save:output_type -> synod.v1.SaveCheckpointResponse
+	6,  // 15: synod.v1.Checkpoints.Resume:output_type -> synod.v1.ResumeResponse
+	8,  // 16: synod.v1.Checkpoints.Fetch:output_type -> synod.v1.FetchCheckpointResponse
+	11, // 17: synod.v1.Checkpoints.List:output_type -> synod.v1.ListCheckpointsResponse
+	13, // 18: synod.v1.Checkpoints.Delete:output_type -> synod.v1.DeleteCheckpointsResponse
+	14, // [14:19] is the sub-list for method output_type
+	9,  // [9:14] is the sub-list for method input_type
 	9,  // [9:9] is the sub-list for extension type_name
 	9,  // [9:9] is the sub-list for extension extendee
 	0,  // [0:9] is the sub-list for field type_name
@@ -867,7 +1008,7 @@ func file_synod_v1_checkpoints_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_synod_v1_checkpoints_proto_rawDesc), len(file_synod_v1_checkpoints_proto_rawDesc)),
 			NumEnums:      0,
-			NumMessages:   12,
+			NumMessages:   14,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

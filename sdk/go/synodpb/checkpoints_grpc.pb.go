@@ -26,13 +26,16 @@ const (
 	Checkpoints_Resume_FullMethodName = "/synod.v1.Checkpoints/Resume"
 	Checkpoints_Fetch_FullMethodName  = "/synod.v1.Checkpoints/Fetch"
 	Checkpoints_List_FullMethodName   = "/synod.v1.Checkpoints/List"
+	Checkpoints_Delete_FullMethodName = "/synod.v1.Checkpoints/Delete"
 )
 
 // CheckpointsClient is the client API for Checkpoints service.
 //
 // For semantics around ctx use and closing/ending streaming RPCs, please refer to https://pkg.go.dev/google.golang.org/grpc/?tab=doc#ClientConn.NewStream.
 //
-// Saved states of the application.
+// Saved states of applications. Each application saves under its own name, and the log is not trimmed past the newest
+// checkpoint of any name. An empty name means `default`, and for a remote client `GRANT/default`. A remote client may use the
+// names that begin with its grant's name and a slash, or all if the grant has `allConsumers`.
 type CheckpointsClient interface {
 	// Saves a state: one `begin`, then chunks, then one `finish`. Responds when a quorum has the state on disk and the
 	// log lists it. Without `finish` nothing is saved.
@@ -43,6 +46,8 @@ type CheckpointsClient interface {
 	Fetch(ctx context.Context, in *FetchCheckpointRequest, opts ...grpc.CallOption) (grpc.ServerStreamingClient[FetchCheckpointResponse], error)
 	// Returns the checkpoints that the log lists.
 	List(ctx context.Context, in *ListCheckpointsRequest, opts ...grpc.CallOption) (*ListCheckpointsResponse, error)
+	// Deletes all checkpoints of a name, so that they no longer hold back retention. Succeeds if there are none.
+	Delete(ctx context.Context, in *DeleteCheckpointsRequest, opts ...grpc.CallOption) (*DeleteCheckpointsResponse, error)
 }
 
 type checkpointsClient struct {
@@ -105,11 +110,23 @@ func (c *checkpointsClient) List(ctx context.Context, in *ListCheckpointsRequest
 	return out, nil
 }
 
+func (c *checkpointsClient) Delete(ctx context.Context, in *DeleteCheckpointsRequest, opts ...grpc.CallOption) (*DeleteCheckpointsResponse, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(DeleteCheckpointsResponse)
+	err := c.cc.Invoke(ctx, Checkpoints_Delete_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
 // CheckpointsServer is the server API for Checkpoints service.
 // All implementations must embed UnimplementedCheckpointsServer
 // for forward compatibility.
 //
-// Saved states of the application.
+// Saved states of applications. Each application saves under its own name, and the log is not trimmed past the newest
+// checkpoint of any name. An empty name means `default`, and for a remote client `GRANT/default`. A remote client may use the
+// names that begin with its grant's name and a slash, or all if the grant has `allConsumers`.
 type CheckpointsServer interface {
 	// Saves a state: one `begin`, then chunks, then one `finish`. Responds when a quorum has the state on disk and the
 	// log lists it. Without `finish` nothing is saved.
@@ -120,6 +137,8 @@ type CheckpointsServer interface {
 	Fetch(*FetchCheckpointRequest, grpc.ServerStreamingServer[FetchCheckpointResponse]) error
 	// Returns the checkpoints that the log lists.
 	List(context.Context, *ListCheckpointsRequest) (*ListCheckpointsResponse, error)
+	// Deletes all checkpoints of a name, so that they no longer hold back retention. Succeeds if there are none.
+	Delete(context.Context, *DeleteCheckpointsRequest) (*DeleteCheckpointsResponse, error)
 	mustEmbedUnimplementedCheckpointsServer()
 }
 
@@ -141,6 +160,9 @@ func (UnimplementedCheckpointsServer) Fetch(*FetchCheckpointRequest, grpc.Server
 }
 func (UnimplementedCheckpointsServer) List(context.Context, *ListCheckpointsRequest) (*ListCheckpointsResponse, error) {
 	return nil, status.Error(codes.Unimplemented, "method List not implemented")
+}
+func (UnimplementedCheckpointsServer) Delete(context.Context, *DeleteCheckpointsRequest) (*DeleteCheckpointsResponse, error) {
+	return nil, status.Error(codes.Unimplemented, "method Delete not implemented")
 }
 func (UnimplementedCheckpointsServer) mustEmbedUnimplementedCheckpointsServer() {}
 func (UnimplementedCheckpointsServer) testEmbeddedByValue()                     {}
@@ -217,6 +239,24 @@ func _Checkpoints_List_Handler(srv interface{}, ctx context.Context, dec func(in
 	return interceptor(ctx, in, info, handler)
 }
 
+func _Checkpoints_Delete_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(DeleteCheckpointsRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(CheckpointsServer).Delete(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: Checkpoints_Delete_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(CheckpointsServer).Delete(ctx, req.(*DeleteCheckpointsRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
 // Checkpoints_ServiceDesc is the grpc.ServiceDesc for Checkpoints service.
 // It's only intended for direct use with grpc.RegisterService,
 // and not to be introspected or modified (even as a copy)
@@ -231,6 +271,10 @@ var Checkpoints_ServiceDesc = grpc.ServiceDesc{
 		{
 			MethodName: "List",
 			Handler:    _Checkpoints_List_Handler,
+		},
+		{
+			MethodName: "Delete",
+			Handler:    _Checkpoints_Delete_Handler,
 		},
 	},
 	Streams: []grpc.StreamDesc{

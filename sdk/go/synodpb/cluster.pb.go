@@ -693,7 +693,9 @@ type StatusResponse struct {
 	// The `version` of the access file that this member has loaded; empty if it has none.
 	AccessVersion string `protobuf:"bytes,28,opt,name=access_version,json=accessVersion,proto3" json:"access_version,omitempty"`
 	// Whether the log rejects writes with DEMOTED, as far as this member has applied it. It is ready all the same.
-	Demoted       bool `protobuf:"varint,29,opt,name=demoted,proto3" json:"demoted,omitempty"`
+	Demoted bool `protobuf:"varint,29,opt,name=demoted,proto3" json:"demoted,omitempty"`
+	// Which rows of its log are damaged and not repaired yet, and what fails until then; empty if none is known.
+	Damage        string `protobuf:"bytes,30,opt,name=damage,proto3" json:"damage,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -929,6 +931,13 @@ func (x *StatusResponse) GetDemoted() bool {
 		return x.Demoted
 	}
 	return false
+}
+
+func (x *StatusResponse) GetDamage() string {
+	if x != nil {
+		return x.Damage
+	}
+	return ""
 }
 
 // The state of a member's disk.
@@ -1947,7 +1956,7 @@ type ServerLimits struct {
 	NameBytes uint64 `protobuf:"varint,5,opt,name=name_bytes,json=nameBytes,proto3" json:"name_bytes,omitempty"`
 	// Maximum number of consumers.
 	Consumers uint64 `protobuf:"varint,6,opt,name=consumers,proto3" json:"consumers,omitempty"`
-	// Maximum number of checkpoints that the log lists.
+	// Maximum number of checkpoints that the log lists for one name.
 	Checkpoints uint64 `protobuf:"varint,7,opt,name=checkpoints,proto3" json:"checkpoints,omitempty"`
 	// Maximum number of headers of an entry.
 	Headers uint64 `protobuf:"varint,8,opt,name=headers,proto3" json:"headers,omitempty"`
@@ -2100,7 +2109,7 @@ const file_synod_v1_cluster_proto_rawDesc = "" +
 	"\x04name\x18\x02 \x01(\tR\x04name\x12\x18\n" +
 	"\aversion\x18\x03 \x01(\x04R\aversion\x12\x18\n" +
 	"\aretired\x18\x04 \x01(\bR\aretired\"\x0f\n" +
-	"\rStatusRequest\"\xcf\b\n" +
+	"\rStatusRequest\"\xe7\b\n" +
 	"\x0eStatusResponse\x12\x16\n" +
 	"\x06member\x18\x01 \x01(\x06R\x06member\x12\x12\n" +
 	"\x04name\x18\x02 \x01(\tR\x04name\x12 \n" +
@@ -2133,7 +2142,8 @@ const file_synod_v1_cluster_proto_rawDesc = "" +
 	"\x11reads_under_lease\x18\x1a \x01(\x04R\x0freadsUnderLease\x12\"\n" +
 	"\x04disk\x18\x1b \x01(\v2\x0e.synod.v1.DiskR\x04disk\x12%\n" +
 	"\x0eaccess_version\x18\x1c \x01(\tR\raccessVersion\x12\x18\n" +
-	"\ademoted\x18\x1d \x01(\bR\ademotedB\t\n" +
+	"\ademoted\x18\x1d \x01(\bR\ademoted\x12\x16\n" +
+	"\x06damage\x18\x1e \x01(\tR\x06damageB\t\n" +
 	"\a_leader\"\xbc\x01\n" +
 	"\x04Disk\x12\x1d\n" +
 	"\n" +

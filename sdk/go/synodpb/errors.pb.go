@@ -40,7 +40,7 @@ const (
 	Reason_REASON_DEADLINE Reason = 3
 	// This member is stopping: try again in a moment.
 	Reason_REASON_STOPPING Reason = 4
-	// This member had not applied `at_least`, or not indexed its log, by the deadline; `tail` is its last index. Retry, or use another member.
+	// This member cannot apply the log now, or had not applied `at_least` or indexed its log by the deadline; `tail` is its last index. Retry, or use another member.
 	Reason_REASON_BEHIND Reason = 5
 	// The session expired. This attempt appended nothing; an earlier one may have. Appends that were never sent may use a new session.
 	Reason_REASON_SESSION_EXPIRED Reason = 7
@@ -50,9 +50,9 @@ const (
 	Reason_REASON_SEQUENCE_FORGOTTEN Reason = 9
 	// The key may have been used and forgotten: read the log before you append under another one.
 	Reason_REASON_KEY_EXPIRED Reason = 10
-	// The key or number was used with other entries or another condition: choose a new one.
+	// The key or number was used with other entries, which are in the log. Use a new key only if these entries are needed too.
 	Reason_REASON_KEY_REUSED Reason = 11
-	// Too many sessions are open: close some, or raise the limit of session rows.
+	// The session table, or the grant's share of it, is full: close sessions, or raise the limit. `synod grants list` shows who holds it.
 	Reason_REASON_TOO_MANY_SESSIONS Reason = 13
 	// This member belongs to no cluster, or is no longer active in it; `state` says which. Use another member.
 	Reason_REASON_NOT_ACTIVE Reason = 14
@@ -88,7 +88,7 @@ const (
 	Reason_REASON_ENTRY_TOO_LARGE Reason = 29
 	// The request is too large: split it into several requests.
 	Reason_REASON_REQUEST_TOO_LARGE Reason = 30
-	// Too many subscriptions and role watches are open: close some, or use another member.
+	// Too many subscriptions and role watches are open: close some, or raise the member's limit or the grant's quota.
 	Reason_REASON_SUBSCRIBERS Reason = 31
 	// Too many connections are open: close some, or use another member.
 	Reason_REASON_CONNECTIONS Reason = 32
@@ -184,6 +184,10 @@ const (
 	Reason_REASON_DEMOTED Reason = 80
 	// The log's demotion is in another phase, or for another successor: `synod demotion status` shows it.
 	Reason_REASON_DEMOTION_CONFLICT Reason = 81
+	// The grant has exceeded its rate of requests or bytes at this member: retry after `retry_after`, or raise its quota.
+	Reason_REASON_QUOTA_EXCEEDED Reason = 82
+	// There are too many names of checkpoints: delete one. `synod checkpoint list` shows them.
+	Reason_REASON_TOO_MANY_CHECKPOINTS Reason = 83
 	// From client libraries only: the request or its response was lost in transit.
 	Reason_REASON_TRANSPORT Reason = 64
 	// From client libraries only: the member sent an entry out of order.
@@ -272,91 +276,95 @@ var (
 		79: "REASON_TOO_MANY_QUEUES",
 		80: "REASON_DEMOTED",
 		81: "REASON_DEMOTION_CONFLICT",
+		82: "REASON_QUOTA_EXCEEDED",
+		83: "REASON_TOO_MANY_CHECKPOINTS",
 		64: "REASON_TRANSPORT",
 		65: "REASON_OUT_OF_ORDER",
 		69: "REASON_CLOSED",
 	}
 	Reason_value = map[string]int32{
-		"REASON_UNSPECIFIED":        0,
-		"REASON_NO_LEADER":          1,
-		"REASON_OUTCOME_UNKNOWN":    2,
-		"REASON_DEADLINE":           3,
-		"REASON_STOPPING":           4,
-		"REASON_BEHIND":             5,
-		"REASON_SESSION_EXPIRED":    7,
-		"REASON_SEQUENCE_GAP":       8,
-		"REASON_SEQUENCE_FORGOTTEN": 9,
-		"REASON_KEY_EXPIRED":        10,
-		"REASON_KEY_REUSED":         11,
-		"REASON_TOO_MANY_SESSIONS":  13,
-		"REASON_NOT_ACTIVE":         14,
-		"REASON_COMPACTED":          15,
-		"REASON_BEYOND_TAIL":        16,
-		"REASON_UNKNOWN_CONSUMER":   17,
-		"REASON_TOO_MANY_CONSUMERS": 18,
-		"REASON_SUPERSEDED":         19,
-		"REASON_NO_CHECKPOINT":      20,
-		"REASON_NO_SOURCE":          21,
-		"REASON_MISMATCH":           22,
-		"REASON_OFFSET":             23,
-		"REASON_STALLED":            24,
-		"REASON_CHUNK_TOO_LARGE":    25,
-		"REASON_DISK":               26,
-		"REASON_BACKPRESSURE":       27,
-		"REASON_DISK_FULL":          28,
-		"REASON_ENTRY_TOO_LARGE":    29,
-		"REASON_REQUEST_TOO_LARGE":  30,
-		"REASON_SUBSCRIBERS":        31,
-		"REASON_CONNECTIONS":        32,
-		"REASON_EMPTY_REQUEST":      33,
-		"REASON_INVALID":            34,
-		"REASON_MALFORMED":          35,
-		"REASON_INDEX":              36,
-		"REASON_CONSISTENCY":        37,
-		"REASON_REQUEST_ID":         38,
-		"REASON_UID":                39,
-		"REASON_DAMAGED":            40,
-		"REASON_DISK_UNAVAILABLE":   41,
-		"REASON_UNREADABLE":         42,
-		"REASON_INTERNAL":           43,
-		"REASON_FORMAT_LEVEL":       44,
-		"REASON_NOT_EVERY_MEMBER":   45,
-		"REASON_VERSION_CONFLICT":   46,
-		"REASON_CHANGE_PENDING":     47,
-		"REASON_UNKNOWN_MEMBER":     48,
-		"REASON_USED_MEMBER":        49,
-		"REASON_ALREADY_VOTER":      50,
-		"REASON_LAST_VOTER":         51,
-		"REASON_INVALID_NAME":       52,
-		"REASON_TOO_MANY_MEMBERS":   53,
-		"REASON_NOT_CAUGHT_UP":      54,
-		"REASON_NOT_LEADER":         55,
-		"REASON_OTHER_CLUSTER":      56,
-		"REASON_OTHER_GENESIS":      57,
-		"REASON_NOT_LISTED":         58,
-		"REASON_INVALID_GENESIS":    59,
-		"REASON_INVALID_SETTINGS":   60,
-		"REASON_NOT_TRANSFERRED":    61,
-		"REASON_NOT_RENEWABLE":      62,
-		"REASON_NOT_THE_OPERATOR":   63,
-		"REASON_SLOW_READER":        66,
-		"REASON_OTHER_LOG":          67,
-		"REASON_FENCED":             68,
-		"REASON_UNAUTHENTICATED":    70,
-		"REASON_PERMISSION_DENIED":  71,
-		"REASON_TOKEN_EXPIRED":      72,
-		"REASON_KEYS_UNAVAILABLE":   73,
-		"REASON_UNREACHABLE":        74,
-		"REASON_CONDITION_FAILED":   75,
-		"REASON_LEASE_LOST":         76,
-		"REASON_UNKNOWN_QUEUE":      77,
-		"REASON_QUEUE_EXISTS":       78,
-		"REASON_TOO_MANY_QUEUES":    79,
-		"REASON_DEMOTED":            80,
-		"REASON_DEMOTION_CONFLICT":  81,
-		"REASON_TRANSPORT":          64,
-		"REASON_OUT_OF_ORDER":       65,
-		"REASON_CLOSED":             69,
+		"REASON_UNSPECIFIED":          0,
+		"REASON_NO_LEADER":            1,
+		"REASON_OUTCOME_UNKNOWN":      2,
+		"REASON_DEADLINE":             3,
+		"REASON_STOPPING":             4,
+		"REASON_BEHIND":               5,
+		"REASON_SESSION_EXPIRED":      7,
+		"REASON_SEQUENCE_GAP":         8,
+		"REASON_SEQUENCE_FORGOTTEN":   9,
+		"REASON_KEY_EXPIRED":          10,
+		"REASON_KEY_REUSED":           11,
+		"REASON_TOO_MANY_SESSIONS":    13,
+		"REASON_NOT_ACTIVE":           14,
+		"REASON_COMPACTED":            15,
+		"REASON_BEYOND_TAIL":          16,
+		"REASON_UNKNOWN_CONSUMER":     17,
+		"REASON_TOO_MANY_CONSUMERS":   18,
+		"REASON_SUPERSEDED":           19,
+		"REASON_NO_CHECKPOINT":        20,
+		"REASON_NO_SOURCE":            21,
+		"REASON_MISMATCH":             22,
+		"REASON_OFFSET":               23,
+		"REASON_STALLED":              24,
+		"REASON_CHUNK_TOO_LARGE":      25,
+		"REASON_DISK":                 26,
+		"REASON_BACKPRESSURE":         27,
+		"REASON_DISK_FULL":            28,
+		"REASON_ENTRY_TOO_LARGE":      29,
+		"REASON_REQUEST_TOO_LARGE":    30,
+		"REASON_SUBSCRIBERS":          31,
+		"REASON_CONNECTIONS":          32,
+		"REASON_EMPTY_REQUEST":        33,
+		"REASON_INVALID":              34,
+		"REASON_MALFORMED":            35,
+		"REASON_INDEX":                36,
+		"REASON_CONSISTENCY":          37,
+		"REASON_REQUEST_ID":           38,
+		"REASON_UID":                  39,
+		"REASON_DAMAGED":              40,
+		"REASON_DISK_UNAVAILABLE":     41,
+		"REASON_UNREADABLE":           42,
+		"REASON_INTERNAL":             43,
+		"REASON_FORMAT_LEVEL":         44,
+		"REASON_NOT_EVERY_MEMBER":     45,
+		"REASON_VERSION_CONFLICT":     46,
+		"REASON_CHANGE_PENDING":       47,
+		"REASON_UNKNOWN_MEMBER":       48,
+		"REASON_USED_MEMBER":          49,
+		"REASON_ALREADY_VOTER":        50,
+		"REASON_LAST_VOTER":           51,
+		"REASON_INVALID_NAME":         52,
+		"REASON_TOO_MANY_MEMBERS":     53,
+		"REASON_NOT_CAUGHT_UP":        54,
+		"REASON_NOT_LEADER":           55,
+		"REASON_OTHER_CLUSTER":        56,
+		"REASON_OTHER_GENESIS":        57,
+		"REASON_NOT_LISTED":           58,
+		"REASON_INVALID_GENESIS":      59,
+		"REASON_INVALID_SETTINGS":     60,
+		"REASON_NOT_TRANSFERRED":      61,
+		"REASON_NOT_RENEWABLE":        62,
+		"REASON_NOT_THE_OPERATOR":     63,
+		"REASON_SLOW_READER":          66,
+		"REASON_OTHER_LOG":            67,
+		"REASON_FENCED":               68,
+		"REASON_UNAUTHENTICATED":      70,
+		"REASON_PERMISSION_DENIED":    71,
+		"REASON_TOKEN_EXPIRED":        72,
+		"REASON_KEYS_UNAVAILABLE":     73,
+		"REASON_UNREACHABLE":          74,
+		"REASON_CONDITION_FAILED":     75,
+		"REASON_LEASE_LOST":           76,
+		"REASON_UNKNOWN_QUEUE":        77,
+		"REASON_QUEUE_EXISTS":         78,
+		"REASON_TOO_MANY_QUEUES":      79,
+		"REASON_DEMOTED":              80,
+		"REASON_DEMOTION_CONFLICT":    81,
+		"REASON_QUOTA_EXCEEDED":       82,
+		"REASON_TOO_MANY_CHECKPOINTS": 83,
+		"REASON_TRANSPORT":            64,
+		"REASON_OUT_OF_ORDER":         65,
+		"REASON_CLOSED":               69,
 	}
 )
 
@@ -453,7 +461,7 @@ type Failure struct {
 	FirstIndex *uint64 `protobuf:"varint,4,opt,name=first_index,json=firstIndex,proto3,oneof" json:"first_index,omitempty"`
 	// The expected sequence number, with SEQUENCE_GAP.
 	ExpectedSequence *uint64 `protobuf:"varint,5,opt,name=expected_sequence,json=expectedSequence,proto3,oneof" json:"expected_sequence,omitempty"`
-	// The index of the newest checkpoint, of SUPERSEDED, and of COMPACTED where there is one.
+	// The index of the newest checkpoint: with SUPERSEDED, of the name; with COMPACTED, of the client's default name, if any.
 	Checkpoint *uint64 `protobuf:"varint,6,opt,name=checkpoint,proto3,oneof" json:"checkpoint,omitempty"`
 	// Why, for programs.
 	Reason Reason `protobuf:"varint,7,opt,name=reason,proto3,enum=synod.v1.Reason" json:"reason,omitempty"`
@@ -624,7 +632,7 @@ const file_synod_v1_errors_proto_rawDesc = "" +
 	"\v_checkpointB\a\n" +
 	"\x05_nextB\x10\n" +
 	"\x0e_fencing_epochB\v\n" +
-	"\t_conflict*\xbd\x0f\n" +
+	"\t_conflict*\xf9\x0f\n" +
 	"\x06Reason\x12\x16\n" +
 	"\x12REASON_UNSPECIFIED\x10\x00\x12\x14\n" +
 	"\x10REASON_NO_LEADER\x10\x01\x12\x1a\n" +
@@ -704,7 +712,9 @@ const file_synod_v1_errors_proto_rawDesc = "" +
 	"\x13REASON_QUEUE_EXISTS\x10N\x12\x1a\n" +
 	"\x16REASON_TOO_MANY_QUEUES\x10O\x12\x12\n" +
 	"\x0eREASON_DEMOTED\x10P\x12\x1c\n" +
-	"\x18REASON_DEMOTION_CONFLICT\x10Q\x12\x14\n" +
+	"\x18REASON_DEMOTION_CONFLICT\x10Q\x12\x19\n" +
+	"\x15REASON_QUOTA_EXCEEDED\x10R\x12\x1f\n" +
+	"\x1bREASON_TOO_MANY_CHECKPOINTS\x10S\x12\x14\n" +
 	"\x10REASON_TRANSPORT\x10@\x12\x17\n" +
 	"\x13REASON_OUT_OF_ORDER\x10A\x12\x11\n" +
 	"\rREASON_CLOSED\x10E*Q\n" +

@@ -770,7 +770,8 @@ func (x *SessionCall) GetAcknowledged() uint64 {
 	return 0
 }
 
-// A key for one request, which the client may retry even after a restart.
+// A key for one request, which the client may retry even after a restart. A retry must have the same entries. Its
+// condition is ignored, and its acknowledgement takes effect for the receipts that are still valid.
 type IdempotencyKey struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// 1 to 64 bytes.
@@ -1230,7 +1231,9 @@ type Entry struct {
 	// Its type; empty if it has none.
 	Type string `protobuf:"bytes,5,opt,name=type,proto3" json:"type,omitempty"`
 	// Its tags, sorted.
-	Tags          []string `protobuf:"bytes,6,rep,name=tags,proto3" json:"tags,omitempty"`
+	Tags []string `protobuf:"bytes,6,rep,name=tags,proto3" json:"tags,omitempty"`
+	// The grant of the client that appended it, as the member recorded it; empty for a member's own socket.
+	Grant         string `protobuf:"bytes,7,opt,name=grant,proto3" json:"grant,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1305,6 +1308,13 @@ func (x *Entry) GetTags() []string {
 		return x.Tags
 	}
 	return nil
+}
+
+func (x *Entry) GetGrant() string {
+	if x != nil {
+		return x.Grant
+	}
+	return ""
 }
 
 // A request for a page of entries.
@@ -2331,14 +2341,15 @@ const file_synod_v1_log_proto_rawDesc = "" +
 	"request_id\x18\x01 \x01(\x04R\trequestId\x126\n" +
 	"\bappended\x18\x02 \x01(\v2\x18.synod.v1.AppendResponseH\x00R\bappended\x12-\n" +
 	"\afailure\x18\x03 \x01(\v2\x11.synod.v1.FailureH\x00R\afailureB\t\n" +
-	"\aoutcome\"\x83\x02\n" +
+	"\aoutcome\"\x99\x02\n" +
 	"\x05Entry\x12\x14\n" +
 	"\x05index\x18\x01 \x01(\x04R\x05index\x12\x18\n" +
 	"\apayload\x18\x02 \x01(\fR\apayload\x12.\n" +
 	"\x04time\x18\x03 \x01(\v2\x1a.google.protobuf.TimestampR\x04time\x126\n" +
 	"\aheaders\x18\x04 \x03(\v2\x1c.synod.v1.Entry.HeadersEntryR\aheaders\x12\x12\n" +
 	"\x04type\x18\x05 \x01(\tR\x04type\x12\x12\n" +
-	"\x04tags\x18\x06 \x03(\tR\x04tags\x1a:\n" +
+	"\x04tags\x18\x06 \x03(\tR\x04tags\x12\x14\n" +
+	"\x05grant\x18\a \x01(\tR\x05grant\x1a:\n" +
 	"\fHeadersEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
 	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"\xce\x01\n" +

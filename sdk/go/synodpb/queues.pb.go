@@ -317,8 +317,10 @@ type ClaimResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// The jobs, oldest first; empty if there was none in time.
 	Jobs []*Job `protobuf:"bytes,1,rep,name=jobs,proto3" json:"jobs,omitempty"`
-	// How long each lease lasts, from no earlier than the start of the request.
-	Lease         *durationpb.Duration `protobuf:"bytes,2,opt,name=lease,proto3" json:"lease,omitempty"`
+	// How long each lease lasts, from no earlier than `waited` after the start of the request.
+	Lease *durationpb.Duration `protobuf:"bytes,2,opt,name=lease,proto3" json:"lease,omitempty"`
+	// How long the member had the request before it asked for these leases.
+	Waited        *durationpb.Duration `protobuf:"bytes,3,opt,name=waited,proto3" json:"waited,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -363,6 +365,13 @@ func (x *ClaimResponse) GetJobs() []*Job {
 func (x *ClaimResponse) GetLease() *durationpb.Duration {
 	if x != nil {
 		return x.Lease
+	}
+	return nil
+}
+
+func (x *ClaimResponse) GetWaited() *durationpb.Duration {
+	if x != nil {
+		return x.Waited
 	}
 	return nil
 }
@@ -447,6 +456,7 @@ type SettleRequest struct {
 	//	*SettleRequest_Retry_
 	//	*SettleRequest_Extend_
 	//	*SettleRequest_DeadLetter
+	//	*SettleRequest_Release_
 	Action        isSettleRequest_Action `protobuf_oneof:"action"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -539,6 +549,15 @@ func (x *SettleRequest) GetDeadLetter() *SettleRequest_Reject {
 	return nil
 }
 
+func (x *SettleRequest) GetRelease() *SettleRequest_Release {
+	if x != nil {
+		if x, ok := x.Action.(*SettleRequest_Release_); ok {
+			return x.Release
+		}
+	}
+	return nil
+}
+
 type isSettleRequest_Action interface {
 	isSettleRequest_Action()
 }
@@ -563,6 +582,11 @@ type SettleRequest_DeadLetter struct {
 	DeadLetter *SettleRequest_Reject `protobuf:"bytes,6,opt,name=dead_letter,json=deadLetter,proto3,oneof"`
 }
 
+type SettleRequest_Release_ struct {
+	// The worker gives the jobs back, for a reason that has nothing to do with them.
+	Release *SettleRequest_Release `protobuf:"bytes,7,opt,name=release,proto3,oneof"`
+}
+
 func (*SettleRequest_Ack_) isSettleRequest_Action() {}
 
 func (*SettleRequest_Retry_) isSettleRequest_Action() {}
@@ -570,6 +594,8 @@ func (*SettleRequest_Retry_) isSettleRequest_Action() {}
 func (*SettleRequest_Extend_) isSettleRequest_Action() {}
 
 func (*SettleRequest_DeadLetter) isSettleRequest_Action() {}
+
+func (*SettleRequest_Release_) isSettleRequest_Action() {}
 
 // The jobs with valid receipts are settled.
 type SettleResponse struct {
@@ -1416,6 +1442,43 @@ func (x *SettleRequest_Retry) GetError() string {
 	return ""
 }
 
+// Makes the jobs available again at once, and does not count their attempts.
+type SettleRequest_Release struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *SettleRequest_Release) Reset() {
+	*x = SettleRequest_Release{}
+	mi := &file_synod_v1_queues_proto_msgTypes[22]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *SettleRequest_Release) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*SettleRequest_Release) ProtoMessage() {}
+
+func (x *SettleRequest_Release) ProtoReflect() protoreflect.Message {
+	mi := &file_synod_v1_queues_proto_msgTypes[22]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use SettleRequest_Release.ProtoReflect.Descriptor instead.
+func (*SettleRequest_Release) Descriptor() ([]byte, []int) {
+	return file_synod_v1_queues_proto_rawDescGZIP(), []int{6, 2}
+}
+
 // Restarts the leases.
 type SettleRequest_Extend struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -1427,7 +1490,7 @@ type SettleRequest_Extend struct {
 
 func (x *SettleRequest_Extend) Reset() {
 	*x = SettleRequest_Extend{}
-	mi := &file_synod_v1_queues_proto_msgTypes[22]
+	mi := &file_synod_v1_queues_proto_msgTypes[23]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1439,7 +1502,7 @@ func (x *SettleRequest_Extend) String() string {
 func (*SettleRequest_Extend) ProtoMessage() {}
 
 func (x *SettleRequest_Extend) ProtoReflect() protoreflect.Message {
-	mi := &file_synod_v1_queues_proto_msgTypes[22]
+	mi := &file_synod_v1_queues_proto_msgTypes[23]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1452,7 +1515,7 @@ func (x *SettleRequest_Extend) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SettleRequest_Extend.ProtoReflect.Descriptor instead.
 func (*SettleRequest_Extend) Descriptor() ([]byte, []int) {
-	return file_synod_v1_queues_proto_rawDescGZIP(), []int{6, 2}
+	return file_synod_v1_queues_proto_rawDescGZIP(), []int{6, 3}
 }
 
 func (x *SettleRequest_Extend) GetLease() *durationpb.Duration {
@@ -1473,7 +1536,7 @@ type SettleRequest_Reject struct {
 
 func (x *SettleRequest_Reject) Reset() {
 	*x = SettleRequest_Reject{}
-	mi := &file_synod_v1_queues_proto_msgTypes[23]
+	mi := &file_synod_v1_queues_proto_msgTypes[24]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1485,7 +1548,7 @@ func (x *SettleRequest_Reject) String() string {
 func (*SettleRequest_Reject) ProtoMessage() {}
 
 func (x *SettleRequest_Reject) ProtoReflect() protoreflect.Message {
-	mi := &file_synod_v1_queues_proto_msgTypes[23]
+	mi := &file_synod_v1_queues_proto_msgTypes[24]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1498,7 +1561,7 @@ func (x *SettleRequest_Reject) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SettleRequest_Reject.ProtoReflect.Descriptor instead.
 func (*SettleRequest_Reject) Descriptor() ([]byte, []int) {
-	return file_synod_v1_queues_proto_rawDescGZIP(), []int{6, 3}
+	return file_synod_v1_queues_proto_rawDescGZIP(), []int{6, 4}
 }
 
 func (x *SettleRequest_Reject) GetError() string {
@@ -1533,14 +1596,15 @@ const file_synod_v1_queues_proto_rawDesc = "" +
 	"\fClaimRequest\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x10\n" +
 	"\x03max\x18\x02 \x01(\rR\x03max\x12-\n" +
-	"\x04wait\x18\x03 \x01(\v2\x19.google.protobuf.DurationR\x04wait\"c\n" +
+	"\x04wait\x18\x03 \x01(\v2\x19.google.protobuf.DurationR\x04wait\"\x96\x01\n" +
 	"\rClaimResponse\x12!\n" +
 	"\x04jobs\x18\x01 \x03(\v2\r.synod.v1.JobR\x04jobs\x12/\n" +
-	"\x05lease\x18\x02 \x01(\v2\x19.google.protobuf.DurationR\x05lease\"`\n" +
+	"\x05lease\x18\x02 \x01(\v2\x19.google.protobuf.DurationR\x05lease\x121\n" +
+	"\x06waited\x18\x03 \x01(\v2\x19.google.protobuf.DurationR\x06waited\"`\n" +
 	"\x03Job\x12%\n" +
 	"\x05entry\x18\x01 \x01(\v2\x0f.synod.v1.EntryR\x05entry\x12\x18\n" +
 	"\aattempt\x18\x02 \x01(\rR\aattempt\x12\x18\n" +
-	"\areceipt\x18\x03 \x01(\tR\areceipt\"\xe0\x03\n" +
+	"\areceipt\x18\x03 \x01(\tR\areceipt\"\xa8\x04\n" +
 	"\rSettleRequest\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x1a\n" +
 	"\breceipts\x18\x02 \x03(\tR\breceipts\x12/\n" +
@@ -1548,11 +1612,13 @@ const file_synod_v1_queues_proto_rawDesc = "" +
 	"\x05retry\x18\x04 \x01(\v2\x1d.synod.v1.SettleRequest.RetryH\x00R\x05retry\x128\n" +
 	"\x06extend\x18\x05 \x01(\v2\x1e.synod.v1.SettleRequest.ExtendH\x00R\x06extend\x12A\n" +
 	"\vdead_letter\x18\x06 \x01(\v2\x1e.synod.v1.SettleRequest.RejectH\x00R\n" +
-	"deadLetter\x1a\x05\n" +
+	"deadLetter\x12;\n" +
+	"\arelease\x18\a \x01(\v2\x1f.synod.v1.SettleRequest.ReleaseH\x00R\arelease\x1a\x05\n" +
 	"\x03Ack\x1aN\n" +
 	"\x05Retry\x12/\n" +
 	"\x05delay\x18\x01 \x01(\v2\x19.google.protobuf.DurationR\x05delay\x12\x14\n" +
-	"\x05error\x18\x02 \x01(\tR\x05error\x1a9\n" +
+	"\x05error\x18\x02 \x01(\tR\x05error\x1a\t\n" +
+	"\aRelease\x1a9\n" +
 	"\x06Extend\x12/\n" +
 	"\x05lease\x18\x01 \x01(\v2\x19.google.protobuf.DurationR\x05lease\x1a\x1e\n" +
 	"\x06Reject\x12\x14\n" +
@@ -1627,7 +1693,7 @@ func file_synod_v1_queues_proto_rawDescGZIP() []byte {
 	return file_synod_v1_queues_proto_rawDescData
 }
 
-var file_synod_v1_queues_proto_msgTypes = make([]protoimpl.MessageInfo, 24)
+var file_synod_v1_queues_proto_msgTypes = make([]protoimpl.MessageInfo, 25)
 var file_synod_v1_queues_proto_goTypes = []any{
 	(*QueueConfig)(nil),             // 0: synod.v1.QueueConfig
 	(*CreateQueueRequest)(nil),      // 1: synod.v1.CreateQueueRequest
@@ -1651,62 +1717,65 @@ var file_synod_v1_queues_proto_goTypes = []any{
 	(*DeadLettersResponse)(nil),     // 19: synod.v1.DeadLettersResponse
 	(*SettleRequest_Ack)(nil),       // 20: synod.v1.SettleRequest.Ack
 	(*SettleRequest_Retry)(nil),     // 21: synod.v1.SettleRequest.Retry
-	(*SettleRequest_Extend)(nil),    // 22: synod.v1.SettleRequest.Extend
-	(*SettleRequest_Reject)(nil),    // 23: synod.v1.SettleRequest.Reject
-	(*Query)(nil),                   // 24: synod.v1.Query
-	(*durationpb.Duration)(nil),     // 25: google.protobuf.Duration
-	(*Entry)(nil),                   // 26: synod.v1.Entry
-	(*Consistency)(nil),             // 27: synod.v1.Consistency
-	(*timestamppb.Timestamp)(nil),   // 28: google.protobuf.Timestamp
+	(*SettleRequest_Release)(nil),   // 22: synod.v1.SettleRequest.Release
+	(*SettleRequest_Extend)(nil),    // 23: synod.v1.SettleRequest.Extend
+	(*SettleRequest_Reject)(nil),    // 24: synod.v1.SettleRequest.Reject
+	(*Query)(nil),                   // 25: synod.v1.Query
+	(*durationpb.Duration)(nil),     // 26: google.protobuf.Duration
+	(*Entry)(nil),                   // 27: synod.v1.Entry
+	(*Consistency)(nil),             // 28: synod.v1.Consistency
+	(*timestamppb.Timestamp)(nil),   // 29: google.protobuf.Timestamp
 }
 var file_synod_v1_queues_proto_depIdxs = []int32{
-	24, // 0: synod.v1.QueueConfig.query:type_name -> synod.v1.Query
-	25, // 1: synod.v1.QueueConfig.lease:type_name -> google.protobuf.Duration
-	25, // 2: synod.v1.QueueConfig.backoff:type_name -> google.protobuf.Duration
-	25, // 3: synod.v1.QueueConfig.max_backoff:type_name -> google.protobuf.Duration
+	25, // 0: synod.v1.QueueConfig.query:type_name -> synod.v1.Query
+	26, // 1: synod.v1.QueueConfig.lease:type_name -> google.protobuf.Duration
+	26, // 2: synod.v1.QueueConfig.backoff:type_name -> google.protobuf.Duration
+	26, // 3: synod.v1.QueueConfig.max_backoff:type_name -> google.protobuf.Duration
 	0,  // 4: synod.v1.CreateQueueRequest.config:type_name -> synod.v1.QueueConfig
-	25, // 5: synod.v1.ClaimRequest.wait:type_name -> google.protobuf.Duration
+	26, // 5: synod.v1.ClaimRequest.wait:type_name -> google.protobuf.Duration
 	5,  // 6: synod.v1.ClaimResponse.jobs:type_name -> synod.v1.Job
-	25, // 7: synod.v1.ClaimResponse.lease:type_name -> google.protobuf.Duration
-	26, // 8: synod.v1.Job.entry:type_name -> synod.v1.Entry
-	20, // 9: synod.v1.SettleRequest.ack:type_name -> synod.v1.SettleRequest.Ack
-	21, // 10: synod.v1.SettleRequest.retry:type_name -> synod.v1.SettleRequest.Retry
-	22, // 11: synod.v1.SettleRequest.extend:type_name -> synod.v1.SettleRequest.Extend
-	23, // 12: synod.v1.SettleRequest.dead_letter:type_name -> synod.v1.SettleRequest.Reject
-	27, // 13: synod.v1.GetQueueRequest.consistency:type_name -> synod.v1.Consistency
-	12, // 14: synod.v1.GetQueueResponse.queue:type_name -> synod.v1.Queue
-	27, // 15: synod.v1.ListQueuesRequest.consistency:type_name -> synod.v1.Consistency
-	12, // 16: synod.v1.ListQueuesResponse.queues:type_name -> synod.v1.Queue
-	0,  // 17: synod.v1.Queue.config:type_name -> synod.v1.QueueConfig
-	28, // 18: synod.v1.Queue.oldest_time:type_name -> google.protobuf.Timestamp
-	27, // 19: synod.v1.ListDeadLettersRequest.consistency:type_name -> synod.v1.Consistency
-	17, // 20: synod.v1.ListDeadLettersResponse.dead_letters:type_name -> synod.v1.DeadLetter
-	26, // 21: synod.v1.DeadLetter.entry:type_name -> synod.v1.Entry
-	25, // 22: synod.v1.SettleRequest.Retry.delay:type_name -> google.protobuf.Duration
-	25, // 23: synod.v1.SettleRequest.Extend.lease:type_name -> google.protobuf.Duration
-	1,  // 24: synod.v1.Queues.Create:input_type -> synod.v1.CreateQueueRequest
-	3,  // 25: synod.v1.Queues.Claim:input_type -> synod.v1.ClaimRequest
-	6,  // 26: synod.v1.Queues.Settle:input_type -> synod.v1.SettleRequest
-	8,  // 27: synod.v1.Queues.Get:input_type -> synod.v1.GetQueueRequest
-	10, // 28: synod.v1.Queues.List:input_type -> synod.v1.ListQueuesRequest
-	13, // 29: synod.v1.Queues.Delete:input_type -> synod.v1.DeleteQueueRequest
-	15, // 30: synod.v1.Queues.ListDeadLetters:input_type -> synod.v1.ListDeadLettersRequest
-	18, // 31: synod.v1.Queues.Requeue:input_type -> synod.v1.DeadLettersRequest
-	18, // 32: synod.v1.Queues.Discard:input_type -> synod.v1.DeadLettersRequest
-	2,  // 33: synod.v1.Queues.Create:output_type -> synod.v1.CreateQueueResponse
-	4,  // 34: synod.v1.Queues.Claim:output_type -> synod.v1.ClaimResponse
-	7,  // 35: synod.v1.Queues.Settle:output_type -> synod.v1.SettleResponse
-	9,  // 36: synod.v1.Queues.Get:output_type -> synod.v1.GetQueueResponse
-	11, // 37: synod.v1.Queues.List:output_type -> synod.v1.ListQueuesResponse
-	14, // 38: synod.v1.Queues.Delete:output_type -> synod.v1.DeleteQueueResponse
-	16, // 39: synod.v1.Queues.ListDeadLetters:output_type -> synod.v1.ListDeadLettersResponse
-	19, // 40: synod.v1.Queues.Requeue:output_type -> synod.v1.DeadLettersResponse
-	19, // 41: synod.v1.Queues.Discard:output_type -> synod.v1.DeadLettersResponse
-	33, // [33:42] is the sub-list for method output_type
-	24, // [24:33] is the sub-list for method input_type
-	24, // [24:24] is the sub-list for extension type_name
-	24, // [24:24] is the sub-list for extension extendee
-	0,  // [0:24] is the sub-list for field type_name
+	26, // 7: synod.v1.ClaimResponse.lease:type_name -> google.protobuf.Duration
+	26, // 8: synod.v1.ClaimResponse.waited:type_name -> google.protobuf.Duration
+	27, // 9: synod.v1.Job.entry:type_name -> synod.v1.Entry
+	20, // 10: synod.v1.SettleRequest.ack:type_name -> synod.v1.SettleRequest.Ack
+	21, // 11: synod.v1.SettleRequest.retry:type_name -> synod.v1.SettleRequest.Retry
+	23, // 12: synod.v1.SettleRequest.extend:type_name -> synod.v1.SettleRequest.Extend
+	24, // 13: synod.v1.SettleRequest.dead_letter:type_name -> synod.v1.SettleRequest.Reject
+	22, // 14: synod.v1.SettleRequest.release:type_name -> synod.v1.SettleRequest.Release
+	28, // 15: synod.v1.GetQueueRequest.consistency:type_name -> synod.v1.Consistency
+	12, // 16: synod.v1.GetQueueResponse.queue:type_name -> synod.v1.Queue
+	28, // 17: synod.v1.ListQueuesRequest.consistency:type_name -> synod.v1.Consistency
+	12, // 18: synod.v1.ListQueuesResponse.queues:type_name -> synod.v1.Queue
+	0,  // 19: synod.v1.Queue.config:type_name -> synod.v1.QueueConfig
+	29, // 20: synod.v1.Queue.oldest_time:type_name -> google.protobuf.Timestamp
+	28, // 21: synod.v1.ListDeadLettersRequest.consistency:type_name -> synod.v1.Consistency
+	17, // 22: synod.v1.ListDeadLettersResponse.dead_letters:type_name -> synod.v1.DeadLetter
+	27, // 23: synod.v1.DeadLetter.entry:type_name -> synod.v1.Entry
+	26, // 24: synod.v1.SettleRequest.Retry.delay:type_name -> google.protobuf.Duration
+	26, // 25: synod.v1.SettleRequest.Extend.lease:type_name -> google.protobuf.Duration
+	1,  // 26: synod.v1.Queues.Create:input_type -> synod.v1.CreateQueueRequest
+	3,  // 27: synod.v1.Queues.Claim:input_type -> synod.v1.ClaimRequest
+	6,  // 28: synod.v1.Queues.Settle:input_type -> synod.v1.SettleRequest
+	8,  // 29: synod.v1.Queues.Get:input_type -> synod.v1.GetQueueRequest
+	10, // 30: synod.v1.Queues.List:input_type -> synod.v1.ListQueuesRequest
+	13, // 31: synod.v1.Queues.Delete:input_type -> synod.v1.DeleteQueueRequest
+	15, // 32: synod.v1.Queues.ListDeadLetters:input_type -> synod.v1.ListDeadLettersRequest
+	18, // 33: synod.v1.Queues.Requeue:input_type -> synod.v1.DeadLettersRequest
+	18, // 34: synod.v1.Queues.Discard:input_type -> synod.v1.DeadLettersRequest
+	2,  // 35: synod.v1.Queues.Create:output_type -> synod.v1.CreateQueueResponse
+	4,  // 36: synod.v1.Queues.Claim:output_type -> synod.v1.ClaimResponse
+	7,  // 37: synod.v1.Queues.Settle:output_type -> synod.v1.SettleResponse
+	9,  // 38: synod.v1.Queues.Get:output_type -> synod.v1.GetQueueResponse
+	11, // 39: synod.v1.Queues.List:output_type -> synod.v1.ListQueuesResponse
+	14, // 40: synod.v1.Queues.Delete:output_type -> synod.v1.DeleteQueueResponse
+	16, // 41: synod.v1.Queues.ListDeadLetters:output_type -> synod.v1.ListDeadLettersResponse
+	19, // 42: synod.v1.Queues.Requeue:output_type -> synod.v1.DeadLettersResponse
+	19, // 43: synod.v1.Queues.Discard:output_type -> synod.v1.DeadLettersResponse
+	35, // [35:44] is the sub-list for method output_type
+	26, // [26:35] is the sub-list for method input_type
+	26, // [26:26] is the sub-list for extension type_name
+	26, // [26:26] is the sub-list for extension extendee
+	0,  // [0:26] is the sub-list for field type_name
 }
 
 func init() { file_synod_v1_queues_proto_init() }
@@ -1721,6 +1790,7 @@ func file_synod_v1_queues_proto_init() {
 		(*SettleRequest_Retry_)(nil),
 		(*SettleRequest_Extend_)(nil),
 		(*SettleRequest_DeadLetter)(nil),
+		(*SettleRequest_Release_)(nil),
 	}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
@@ -1728,7 +1798,7 @@ func file_synod_v1_queues_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_synod_v1_queues_proto_rawDesc), len(file_synod_v1_queues_proto_rawDesc)),
 			NumEnums:      0,
-			NumMessages:   24,
+			NumMessages:   25,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

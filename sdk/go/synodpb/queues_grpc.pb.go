@@ -43,7 +43,7 @@ type QueuesClient interface {
 	Create(ctx context.Context, in *CreateQueueRequest, opts ...grpc.CallOption) (*CreateQueueResponse, error)
 	// Leases the oldest available jobs, and waits for one if there is none.
 	Claim(ctx context.Context, in *ClaimRequest, opts ...grpc.CallOption) (*ClaimResponse, error)
-	// Acknowledges, retries, extends or dead-letters claimed jobs.
+	// Acknowledges, retries, extends, releases or dead-letters claimed jobs.
 	Settle(ctx context.Context, in *SettleRequest, opts ...grpc.CallOption) (*SettleResponse, error)
 	// Returns a queue and its state. Fails with UNKNOWN_QUEUE if there is none with this name.
 	Get(ctx context.Context, in *GetQueueRequest, opts ...grpc.CallOption) (*GetQueueResponse, error)
@@ -168,7 +168,7 @@ type QueuesServer interface {
 	Create(context.Context, *CreateQueueRequest) (*CreateQueueResponse, error)
 	// Leases the oldest available jobs, and waits for one if there is none.
 	Claim(context.Context, *ClaimRequest) (*ClaimResponse, error)
-	// Acknowledges, retries, extends or dead-letters claimed jobs.
+	// Acknowledges, retries, extends, releases or dead-letters claimed jobs.
 	Settle(context.Context, *SettleRequest) (*SettleResponse, error)
 	// Returns a queue and its state. Fails with UNKNOWN_QUEUE if there is none with this name.
 	Get(context.Context, *GetQueueRequest) (*GetQueueResponse, error)

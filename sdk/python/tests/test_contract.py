@@ -104,6 +104,28 @@ def test_an_idle_subscription_has_no_thread(synod_log: synod.Client) -> None:
     assert threading.active_count() - before < len(subscriptions) / 2
 
 
+def test_a_waiting_asyncio_subscription_has_no_thread(synod_cluster: Cluster) -> None:
+    async def work() -> None:
+        threads, before = threading.active_count(), sockets()
+        async with AsyncClient(synod_cluster.sockets[0]) as log:
+            waits = [asyncio.create_task((await log.subscribe("now")).next()) for _ in range(200)]
+            await log.tail()
+            assert threading.active_count() - threads < 10
+            await log.append("to all")
+            assert {entry.text for entry in await asyncio.gather(*waits)} == {"to all"}
+            opened = sockets() - before
+        assert asyncio.all_tasks() == {asyncio.current_task()}
+        # grpc.aio keeps a pair of sockets to wake the loop.
+        eventually(lambda: len(sockets() & opened) <= 2)
+
+    asyncio.run(work())
+
+
+def test_a_connection_error_has_only_its_cause() -> None:
+    with synod.Client("/nowhere") as log, pytest.raises(synod.SynodError, match="cannot be reached: unix:/nowhere"):
+        log.tail(timeout=0.5)
+
+
 def test_a_failed_read_does_not_look_finished() -> None:
     with synod.Client("/nowhere") as log:
         entries = log.read(timeout=0.1)

@@ -3,8 +3,10 @@
 from __future__ import annotations
 
 import asyncio
+import multiprocessing
 import os
 import signal
+import time
 from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import contextmanager
@@ -80,6 +82,23 @@ def test_sigterm_stops_a_worker_after_its_job(synod_log: synod.Client) -> None:
     queue.work(lambda _: os.kill(os.getpid(), signal.SIGTERM))
     assert queue.get().acknowledged >= 1 and not queue.get().leased
     assert signal.getsignal(signal.SIGTERM) == before
+    queue.delete()
+
+
+@pytest.mark.filterwarnings("ignore:.*use of fork")
+def test_sigterm_ends_a_child_that_a_handler_has_forked(synod_log: synod.Client) -> None:
+    queue, codes = queue_of_two_jobs(synod_log, "forking"), []
+
+    def handle(_: synod.Job) -> None:
+        child = multiprocessing.get_context("fork").Process(target=time.sleep, args=(10,))
+        child.start()
+        child.terminate()
+        child.join()
+        codes.append(child.exitcode)
+        os.kill(os.getpid(), signal.SIGTERM)
+
+    queue.work(handle)
+    assert codes[0] == -signal.SIGTERM
     queue.delete()
 
 

@@ -64,7 +64,10 @@ impl Target {
 
     async fn dial(&self) -> io::Result<Box<dyn Io>> {
         match self {
-            Target::Socket(path) => Ok(Box::new(UnixStream::connect(path).await?)),
+            Target::Socket(path) => match UnixStream::connect(path).await {
+                Ok(stream) => Ok(Box::new(stream)),
+                Err(error) => Err(io::Error::new(error.kind(), format!("{}: {error}", path.display()))),
+            },
             Target::Remote(dialer) => dialer.dial().await,
         }
     }

@@ -2,6 +2,7 @@
 
 use std::path::PathBuf;
 use std::time::Duration;
+use synod_proto::RetryClass;
 use synod_proto::v1::{Failure, MemberState, Outcome, Reason};
 use tonic::{Code, Status};
 
@@ -56,8 +57,7 @@ pub struct RequestError {
     pub fencing_epoch: Option<u64>,
     /// With [`Reason::NotActive`], the member's state.
     pub state: Option<crate::MemberState>,
-    /// The gRPC code, which is the only information if the connection failed. `Unavailable` if a retry may
-    /// help.
+    /// The gRPC code, which is the only information if the connection failed.
     pub(crate) code: Code,
     /// Whether the deadline passed before the member responded.
     pub(crate) is_late: bool,
@@ -66,17 +66,13 @@ pub struct RequestError {
 
 impl RequestError {
     pub(crate) fn from_failure(failure: Failure) -> RequestError {
-        use MemberState::{Halted, Quarantined, Removed};
-        // A member that has just started may still be on its way into its cluster.
-        let is_starting = failure.reason() == Reason::NotActive
-            && !matches!(failure.state(), Quarantined | Halted | Removed);
         let state = Some(failure.state()).filter(|state| *state != MemberState::Unspecified);
         let code = Code::from_i32(i32::try_from(failure.code).unwrap_or(0));
         RequestError {
             reason: failure.reason(),
             outcome: failure.outcome(),
             retry_after: failure.retry_hint(),
-            code: if is_starting { Code::Unavailable } else { code },
+            code,
             message: failure.message,
             tail: failure.tail,
             first_index: failure.first_index,
@@ -146,16 +142,22 @@ impl RequestError {
 
     /// Whether a stream that failed with this error may be resumed, and whether an idempotent request
     /// may be retried.
-    pub(crate) fn is_resumable(&self) -> bool {
+    pub(crate) fn is_retryable(&self) -> bool {
         match self.reason {
-            // A reader that was disconnected because it was too slow can resume where it stopped.
-            Reason::Backpressure | Reason::SlowReader => true,
             Reason::Transport => matches!(
                 self.code,
                 Code::Unavailable | Code::Unknown | Code::Cancelled | Code::Internal | Code::DeadlineExceeded
             ),
-            _ => matches!(self.code, Code::Unavailable | Code::Aborted | Code::DeadlineExceeded),
+            Reason::Unspecified => {
+                matches!(self.code, Code::Unavailable | Code::Aborted | Code::DeadlineExceeded)
+            }
+            reason => reason.retry_class() == RetryClass::Retry,
         }
+    }
+
+    /// Returns whether this error ends a subscription, a replica or a worker. They wait out every other one.
+    pub fn is_final(&self) -> bool {
+        !self.is_retryable() && self.reason.retry_class() != RetryClass::Wait
     }
 }
 
@@ -175,19 +177,11 @@ fn is_timeout(status: &Status) -> bool {
     status.code() == Code::DeadlineExceeded || chain.any(|error| error.is::<tonic::TimeoutExpired>())
 }
 
-/// Describes a status. One without details comes from the connection, and its source says more than its
-/// message.
+/// Describes a failed connection by its root cause. The layers above that only repeat it.
 fn describe(status: &Status) -> String {
-    let mut text = status.message().to_owned();
-    let mut source = std::error::Error::source(status);
-    while let Some(error) = source {
-        let more = error.to_string();
-        if !text.contains(&more) {
-            text = format!("{text}: {more}");
-        }
-        source = error.source();
-    }
-    text
+    let causes = std::iter::successors(std::error::Error::source(status), |error| error.source());
+    let cause = causes.last().map_or_else(|| status.message().to_owned(), ToString::to_string);
+    cause.split(" (os error ").next().unwrap_or_default().to_owned()
 }
 
 /// Why a checkpoint could not be saved or fetched.
@@ -238,6 +232,11 @@ pub enum AppendError {
 }
 
 impl AppendError {
+    /// Whether the log could not take the append now, whatever its content.
+    pub(crate) fn is_outage(&self) -> bool {
+        matches!(self, AppendError::NotAppended(error) | AppendError::OutcomeUnknown(error) if !error.is_final())
+    }
+
     pub(crate) fn invalid_argument(message: &str) -> AppendError {
         AppendError::NotAppended(RequestError::invalid_argument(message).of_append(Outcome::NotAppended))
     }
@@ -253,10 +252,10 @@ mod tests {
         let error = RequestError::from_status(&failure.of_append().to_status());
         assert_eq!((error.reason, error.tail, error.retry_after), (Reason::BeyondTail, Some(7), None));
         assert_eq!(error.to_string(), "the last index is 7 (BEYOND_TAIL)");
-        assert!(error.outcome == Outcome::NotAppended && !error.is_resumable());
+        assert!(error.outcome == Outcome::NotAppended && !error.is_retryable());
         let cut = RequestError::from_status(&Status::unavailable("gone"));
         assert_eq!((cut.reason, cut.outcome), (Reason::Transport, Outcome::Unspecified));
-        assert!(cut.is_resumable() && cut.is_no_response() && !error.is_no_response());
+        assert!(cut.is_retryable() && cut.is_no_response() && !error.is_no_response());
     }
 
     /// A member that is paused says nothing; one that waits for its peers says so at the deadline.
@@ -270,16 +269,11 @@ mod tests {
         }
     }
 
-    #[test]
-    fn starting_member_is_retried_but_removed_is_not() {
-        for (state, waits) in [
-            (MemberState::Joining, true),
-            (MemberState::Recovering, true),
-            (MemberState::Removed, false),
-            (MemberState::Halted, false),
-        ] {
-            let failure = Failure { state: state.into(), ..Failure::new(Reason::NotActive, "not now") };
-            assert_eq!(RequestError::from_failure(failure).is_resumable(), waits, "{state:?}");
-        }
+    #[tokio::test]
+    async fn connection_error_has_only_the_address_and_the_cause() -> Result<(), ConnectError> {
+        let client = crate::Client::connect("/nowhere")?.timeout(Duration::from_millis(500));
+        let error = client.tail(crate::Consistency::Sequential).await.map_err(|error| error.message);
+        assert_eq!(error, Err("/nowhere: No such file or directory".to_owned()));
+        Ok(())
     }
 }

@@ -321,7 +321,7 @@ impl Client {
     ///
     /// # Errors
     /// See [`RequestError`]; `Reason::Compacted` if the start was trimmed, `Reason::UnknownConsumer`, and
-    /// `Reason::Subscribers` if the member has 1,024 subscriptions already.
+    /// `Reason::Subscribers` if the member or the grant has reached its limit of subscriptions.
     pub async fn subscribe(&self, start: impl Into<Start>) -> Result<Subscription, RequestError> {
         self.subscribe_with(start, SubscribeOptions::default()).await
     }

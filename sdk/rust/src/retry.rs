@@ -82,7 +82,7 @@ where
             |previous: &RequestError| left < SHORT_TIMEOUT || previous.reason == Reason::Unreachable;
         let error = previous.take().filter(|previous| error.is_late && is_better(previous)).unwrap_or(error);
         let wait = error.retry_after.unwrap_or(backoff.next_delay());
-        if !error.is_resumable() || Instant::now() + wait >= deadline {
+        if !error.is_retryable() || Instant::now() + wait >= deadline {
             return Err(error);
         }
         previous = Some(error);

@@ -79,13 +79,7 @@ impl RoleWatcher {
 
     /// Whether the watch ends with this error.
     fn is_final(&self, error: &RequestError) -> bool {
-        match error.reason {
-            // A member that is not active does not lead.
-            Reason::NotActive => false,
-            // A watch that has reported a role waits for a free subscriber slot.
-            Reason::Subscribers => self.last.is_none(),
-            _ => !error.is_resumable(),
-        }
+        if self.last.is_some() { error.is_final() } else { !error.is_retryable() }
     }
 
     /// Returns `now` if it differs from the last reported state.

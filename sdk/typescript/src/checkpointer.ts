@@ -1,4 +1,5 @@
 /** The checkpoints of a replica: finding the one to start from, and saving new ones. */
+import type { Checkpoints } from "./checkpoints.js";
 import type { Client } from "./client.js";
 import type { RequestOptions } from "./context.js";
 import { CompactedError, hasReason, isReconnectable, messageOf, type SynodError, warn } from "./errors.js";
@@ -23,11 +24,15 @@ export function unrecoverableError({ metadata }: SynodError): CompactedError {
  * Saves the initial state at index 0 if the log has no checkpoint, which stops retention. Unlike a transfer, its first request
  * ends at the client's timeout if the member cannot be reached. Returns false if there is none, and the grant does not allow it.
  */
-export async function ensureCheckpoint(log: Client, initialState: () => Buffer, options: RequestOptions): Promise<boolean> {
-  const exists = async (): Promise<boolean> => (await log.checkpoints.list(options)).length > 0;
+export async function ensureCheckpoint(
+  checkpoints: Checkpoints,
+  initialState: () => Buffer,
+  options: RequestOptions,
+): Promise<boolean> {
+  const exists = async (): Promise<boolean> => (await checkpoints.list(options)).length > 0;
   if (await exists()) return true;
   try {
-    await log.checkpoints.save(0, initialState(), options);
+    await checkpoints.save(0, initialState(), options);
   } catch (error) {
     if (hasReason(error, "PERMISSION_DENIED")) {
       warn(`the log has no checkpoint, so retention may trim entries that replicas need: ${messageOf(error)}`);
@@ -42,6 +47,7 @@ export async function ensureCheckpoint(log: Client, initialState: () => Buffer, 
 
 /** What a Checkpointer needs from its replica. */
 export interface CheckpointSource {
+  checkpoints: Checkpoints;
   /** Aborts when the replica stops. */
   signal: AbortSignal;
   applied(): number;
@@ -91,7 +97,7 @@ export class Checkpointer {
       if (remote) this.saveIfDue();
       if (!leads) continue;
       // The previous leader's replica may have saved one.
-      this.observe((await this.#log.checkpoints.list({ signal })).at(-1)?.index ?? 0);
+      this.observe((await this.#source.checkpoints.list({ signal })).at(-1)?.index ?? 0);
       this.#leads = true;
       this.saveIfDue();
     }
@@ -121,7 +127,7 @@ export class Checkpointer {
     const known = this.newest;
     await sleep(Math.random() * MAX_JITTER, [signal]);
     // If this fails, so will the save, which reports the error.
-    const listed = await this.#log.checkpoints.list({ signal }).catch(() => []);
+    const listed = await this.#source.checkpoints.list({ signal }).catch(() => []);
     signal.throwIfAborted();
     this.observe(listed.at(-1)?.index ?? 0);
     return this.newest > known;
@@ -133,7 +139,7 @@ export class Checkpointer {
     const index = this.#source.applied();
     const state = this.#source.snapshot();
     try {
-      await this.#log.checkpoints.save(index, state, { signal });
+      await this.#source.checkpoints.save(index, state, { signal });
     } catch (error) {
       if (signal.aborted || hasReason(error, "CLOSED") || hasReason(error, "OTHER_LOG")) throw error;
       if (hasReason(error, "PERMISSION_DENIED")) {

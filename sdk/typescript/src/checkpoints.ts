@@ -79,10 +79,25 @@ class Transfer {
  */
 export class Checkpoints {
   readonly #channel: Channel;
+  readonly #name: string;
 
   /** @internal */
-  constructor(channel: Channel) {
+  constructor(channel: Channel, name = "") {
     this.#channel = channel;
+    this.#name = name;
+  }
+
+  /**
+   * The checkpoints of another name. Each application on a log needs its own, and a remote client's begins with "GRANT/".
+   * By default it is "default", and for a remote client "GRANT/default".
+   */
+  named(name: string): Checkpoints {
+    return new Checkpoints(this.#channel, validate.string(name, "name"));
+  }
+
+  /** Deletes all checkpoints of this name, if there are any. They no longer hold back retention. */
+  async delete(options?: RequestOptions): Promise<void> {
+    await this.#channel.request("Checkpoints/Delete", { name: this.#name }, validate.options(options, REQUEST_OPTIONS));
   }
 
   /**
@@ -122,7 +137,7 @@ export class Checkpoints {
       call.end({ finish: { length: checkpoint.length, digest: checkpoint.digest } });
     };
     try {
-      call.write({ begin: { ...checkpoint, offset } });
+      call.write({ begin: { ...checkpoint, offset, name: this.#name } });
       write();
       while (!outcome && now() < transfer.deadline) await finished.wait(transfer.signals, transfer.deadline - now());
     } finally {
@@ -133,10 +148,10 @@ export class Checkpoints {
     return decodeCheckpoint(outcome.response?.checkpoint);
   }
 
-  /** Returns the checkpoints that the log lists, ordered by index. */
+  /** Returns the checkpoints of this name, ordered by index. */
   async list(options?: ConsistencyOptions): Promise<Checkpoint[]> {
     const { consistency, ...rest } = validate.options(options, CONSISTENCY_OPTIONS);
-    const request = { consistency: this.#channel.context.encodeConsistency(consistency) };
+    const request = { name: this.#name, consistency: this.#channel.context.encodeConsistency(consistency) };
     const { checkpoints } = await this.#channel.request("Checkpoints/List", request, rest);
     return (checkpoints ?? []).map(({ checkpoint }) => decodeCheckpoint(checkpoint));
   }
@@ -177,7 +192,7 @@ export class Checkpoints {
     transfer: Transfer,
   ): Promise<[Checkpoint, ChunkStream]> {
     const encoded = this.#channel.context.encodeConsistency(consistency);
-    const stream = this.#channel.serverStream("Checkpoints/Fetch", { ...request, consistency: encoded });
+    const stream = this.#channel.serverStream("Checkpoints/Fetch", { ...request, name: this.#name, consistency: encoded });
     try {
       return [decodeCheckpoint((await stream.next(transfer.signals, transfer.deadline - now()))?.checkpoint), stream];
     } catch (error) {

@@ -28,6 +28,8 @@ export class Entry {
   readonly type: string;
   /** The streams that it belongs to, sorted. */
   readonly tags: readonly string[];
+  /** The grant that appended it; empty if it came through a member's own socket. */
+  readonly grant: string = "";
   /** When it was proposed, by the wall clock of the leader, and never before the previous entry. */
   readonly time: Date | undefined;
 
@@ -49,7 +51,7 @@ export class Entry {
 }
 
 /** An entry of a response. It bypasses the constructor, which would copy the payload. */
-export function decodeEntry({ index, payload, headers, type, tags, time }: wire.Entry): Entry {
+export function decodeEntry({ index, payload, headers, type, tags, grant, time }: wire.Entry): Entry {
   const entry = Object.create(Entry.prototype);
   entry.index = toNumber(index);
   // An empty payload is not on the wire.
@@ -57,6 +59,7 @@ export function decodeEntry({ index, payload, headers, type, tags, time }: wire.
   entry.headers = headers ?? {};
   entry.type = type ?? "";
   entry.tags = tags ?? [];
+  entry.grant = grant ?? "";
   entry.time = time ? toDate(time) : undefined;
   return entry;
 }

@@ -1,6 +1,7 @@
 /** Errors of requests, by what an application can do about them. */
 import { inspect } from "node:util";
 import { status as Code, type ServiceError } from "@grpc/grpc-js";
+import { RETRY_REASONS, WAIT_REASONS } from "./retry-classes.js";
 import { enumName, failureOf, field, toMilliseconds, toNumber } from "./wire/codec.js";
 import type { Failure, Reason } from "./wire/messages.js";
 
@@ -129,7 +130,9 @@ export function fromStatus(status: Pick<ServiceError, "code" | "details" | "meta
   const failure = details instanceof Uint8Array ? failureOf(details) : undefined;
   if (failure) return fromFailure(failure);
   if (status.code === Code.DEADLINE_EXCEEDED) return deadlineError();
-  return localError("TRANSPORT", status.details || "the connection broke", status.code);
+  // gRPC puts its own state around the cause of a failed connection.
+  const cause = status.details.replace(/^No connection established\. Last error: (Error: )?|\.? Resolution note:\s*$/g, "");
+  return localError("TRANSPORT", cause || "the connection broke", status.code);
 }
 
 /** An error that the client detected. */
@@ -157,22 +160,18 @@ export function outOfOrderError(index: number, expected: number): SynodError {
   return localError("OUT_OF_ORDER", `the member sent entry ${index} instead of ${expected}`);
 }
 
-/** States that a member does not leave by itself. */
-const FINAL_STATES = ["QUARANTINED", "REMOVED", "HALTED"];
 const TRANSIENT_TRANSPORT_CODES = [Code.UNAVAILABLE, Code.UNKNOWN, Code.CANCELLED, Code.INTERNAL, Code.DEADLINE_EXCEEDED];
 
 /** Whether an idempotent request that failed with this error may succeed if it is retried. */
 export function isRetryable(error: SynodError): boolean {
-  if (error.reason === "BACKPRESSURE" || error.reason === "SLOW_READER") return true;
-  // A member that has just started may still be joining its cluster.
-  if (error.reason === "NOT_ACTIVE") return !FINAL_STATES.includes(error.metadata["state"] ?? "");
   if (error.reason === "TRANSPORT") return TRANSIENT_TRANSPORT_CODES.includes(error.code);
-  return [Code.UNAVAILABLE, Code.ABORTED, Code.DEADLINE_EXCEEDED].includes(error.code);
+  // The code decides for a reason that this version does not know.
+  return RETRY_REASONS.includes(error.reason) || [Code.UNAVAILABLE, Code.ABORTED, Code.DEADLINE_EXCEEDED].includes(error.code);
 }
 
-/** Whether a stream that was accepted before reconnects after this error. Unlike a new one, it waits for a free slot. */
+/** Whether a subscription, a replica or a worker waits out this error. Every other one is final. */
 export function isReconnectable(error: unknown): boolean {
-  return error instanceof SynodError && (isRetryable(error) || error.reason === "SUBSCRIBERS" || error.reason === "CONNECTIONS");
+  return error instanceof SynodError && (isRetryable(error) || WAIT_REASONS.includes(error.reason));
 }
 
 export function hasReason(error: unknown, reason: Reason): error is SynodError {

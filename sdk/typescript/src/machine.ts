@@ -9,6 +9,7 @@ import { setImmediate } from "node:timers/promises";
 import { toAppendError } from "./append/job.js";
 import { type AppendOptions, validateAppendOptions } from "./append/request.js";
 import { Checkpointer, ensureCheckpoint, unrecoverableError } from "./checkpointer.js";
+import type { Checkpoints } from "./checkpoints.js";
 import { Client } from "./client.js";
 import { REQUEST_OPTIONS, type RequestOptions } from "./context.js";
 import { type Entry, type NewEntry, validateEntry } from "./entry.js";
@@ -43,6 +44,8 @@ export { InvalidEntryError, MachineFailedError, type StateMachine } from "./stat
 
 /** The options of `Replica.start`. Only the replica beside the leader saves checkpoints. */
 export interface ReplicaOptions {
+  /** The name of its checkpoints: see `Checkpoints.named`. */
+  checkpointName?: string | undefined;
   /** Save a checkpoint after this many entries; 10,000 by default. */
   checkpointEvery?: number | undefined;
   /** Save a checkpoint after this many milliseconds if there is a new entry; 5 minutes by default. */
@@ -61,6 +64,7 @@ export interface QueryOptions extends RequestOptions {
 
 const REPLICA_OPTIONS = {
   ...REQUEST_OPTIONS,
+  checkpointName: validate.string,
   checkpointEvery: validate.positiveInteger,
   checkpointInterval: validate.positiveDuration,
 };
@@ -93,6 +97,7 @@ export class Replica<M extends StateMachine> implements AsyncDisposable {
   readonly done: Promise<void>;
   readonly #log: Client;
   readonly #machine: M;
+  readonly #checkpoints: Checkpoints;
   readonly #checkpointer: Checkpointer;
   /** Aborts with the error that every later call reports. */
   readonly #stop = new AbortController();
@@ -109,12 +114,14 @@ export class Replica<M extends StateMachine> implements AsyncDisposable {
   #tailInFlight: Promise<unknown> = Promise.resolve();
   #nextTail: Promise<number> | undefined;
 
-  private constructor(log: Client, machine: M, checkpointEvery: number) {
+  private constructor(log: Client, machine: M, checkpointEvery: number, checkpointName: string | undefined) {
     if (checkpointEvery === undefined) throw new TypeError("a replica is created by Replica.start");
     this.#log = log;
     this.#machine = machine;
+    this.#checkpoints = checkpointName ? log.checkpoints.named(checkpointName) : log.checkpoints;
     const { signal } = this.#stop;
     const source = {
+      checkpoints: this.#checkpoints,
       signal,
       applied: () => this.#applied,
       snapshot: () => takeSnapshot(machine, this.#applied),
@@ -138,13 +145,14 @@ export class Replica<M extends StateMachine> implements AsyncDisposable {
     if (!(log instanceof Client)) throw validate.wrongType("log", "a Client", log);
     validateMachine(machine, "machine");
     const {
+      checkpointName,
       checkpointEvery = 10_000,
       checkpointInterval = 300_000,
       timeout,
       signal,
     } = validate.options(options, REPLICA_OPTIONS);
     signal?.throwIfAborted();
-    const replica = new Replica(log, machine, checkpointEvery);
+    const replica = new Replica(log, machine, checkpointEvery, checkpointName);
     const removeListener = onAbort([signal], (reason) => replica.#stop.abort(reason));
     const subscription = await replica.#restoreAndSubscribe(timeout).finally(removeListener);
     replica.#stop.signal.throwIfAborted();
@@ -275,21 +283,24 @@ export class Replica<M extends StateMachine> implements AsyncDisposable {
   /** Restores the newest checkpoint, and subscribes to the entries after the state. */
   async #restoreAndSubscribe(timeout?: number): Promise<Subscription> {
     const options = { timeout, signal: this.#stop.signal };
+    let trimmedAfter = -1;
     for (;;) {
       try {
         await this.#restore(options);
         return await this.#log.subscribe(this.#applied + 1, options);
       } catch (error) {
         // Newer checkpoints may have replaced this one during its transfer, or allowed a trim past it.
-        if (error instanceof CompactedError && (error.checkpoint ?? 0) <= this.#applied) throw unrecoverableError(error);
-        if (!hasReason(error, "NO_CHECKPOINT") && !hasReason(error, "COMPACTED")) throw error;
+        if (hasReason(error, "NO_CHECKPOINT")) continue;
+        if (!(error instanceof CompactedError)) throw error;
+        if (this.#applied <= trimmedAfter) throw unrecoverableError(error);
+        trimmedAfter = this.#applied;
       }
     }
   }
 
   async #restore(options: RequestOptions): Promise<void> {
-    if (!(await ensureCheckpoint(this.#log, () => takeSnapshot(this.#machine, 0), options))) return;
-    const checkpoint = await this.#log.checkpoints.fetch(undefined, options);
+    if (!(await ensureCheckpoint(this.#checkpoints, () => takeSnapshot(this.#machine, 0), options))) return;
+    const checkpoint = await this.#checkpoints.fetch(undefined, options);
     const { index } = checkpoint;
     const state = await checkpoint.bytes();
     this.#stop.signal.throwIfAborted();

@@ -64,8 +64,7 @@ async function receiveRoles(channel: Channel, buffer: FeedBuffer<Leadership>, si
         publish(response);
       }
     } catch (error) {
-      // A member that is not active does not lead.
-      if (!(error instanceof SynodError && (shouldRetry(error) || error.reason === "NOT_ACTIVE"))) throw error;
+      if (!(error instanceof SynodError && shouldRetry(error))) throw error;
     } finally {
       stream.cancel();
     }

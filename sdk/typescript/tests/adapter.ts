@@ -125,12 +125,13 @@ function formatBytes(payload: Buffer): { text?: string; base64?: string } {
   return Buffer.from(text).equals(payload) ? { text } : { base64: payload.toString("base64") };
 }
 
-const formatEntry = ({ index, payload, headers, type, tags, time }: Entry): object => ({
+const formatEntry = ({ index, payload, headers, type, tags, grant, time }: Entry): object => ({
   index,
   ...formatBytes(payload),
   headers: Object.keys(headers).length > 0 ? headers : undefined,
   type: type || undefined,
   tags: tags.length > 0 ? tags : undefined,
+  grant: grant || undefined,
   time,
 });
 const formatQueue = ({ config, deadLetters, oldestIndex, ...state }: QueueInfo): object => ({
@@ -299,15 +300,15 @@ const handlers: Record<string, Handler> = {
     await done;
     return state;
   },
-  async checkpoint_save({ index, size, state }, log, options) {
+  async checkpoint_save({ name = "", index, size, state }, log, options) {
     const bytes = size === undefined ? toBytes(state) : Buffer.from(new Uint8Array(size).map((_, at) => (at * 31) % 251));
-    const saved = log.checkpoints.save(index, bytes, options);
+    const saved = log.checkpoints.named(name).save(index, bytes, options);
     overwrite(bytes);
     return formatCheckpoint(await saved);
   },
-  async checkpoint_fetch({ index }, log, options) {
+  async checkpoint_fetch({ name = "", index }, log, options) {
     try {
-      const checkpoint = await log.checkpoints.fetch(index, options);
+      const checkpoint = await log.checkpoints.named(name).fetch(index, options);
       const state = await checkpoint.bytes();
       const formatted = state.length <= 1_024 ? formatBytes(state) : undefined;
       return { ...formatCheckpoint(checkpoint), state: formatted?.text ?? formatted };
@@ -316,9 +317,20 @@ const handlers: Record<string, Handler> = {
       throw error;
     }
   },
-  checkpoints: async (_, log, options) => ({ checkpoints: (await log.checkpoints.list(options)).map(formatCheckpoint) }),
-  async machine_start({ checkpoint_every, checkpoint_interval_ms }, log, common) {
-    const options = { ...common, checkpointEvery: checkpoint_every, checkpointInterval: checkpoint_interval_ms };
+  async checkpoint_delete({ name = "" }, log, options) {
+    await log.checkpoints.named(name).delete(options);
+    return {};
+  },
+  checkpoints: async ({ name = "" }, log, options) => ({
+    checkpoints: (await log.checkpoints.named(name).list(options)).map(formatCheckpoint),
+  }),
+  async machine_start({ name, checkpoint_every, checkpoint_interval_ms }, log, common) {
+    const options = {
+      ...common,
+      checkpointName: name,
+      checkpointEvery: checkpoint_every,
+      checkpointInterval: checkpoint_interval_ms,
+    };
     replica = await Replica.start(log, new TestStore(log), options);
     return { checkpoint: replica.startedFrom };
   },

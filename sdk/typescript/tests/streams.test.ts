@@ -102,3 +102,8 @@ test("a worker records whatever its handler throws", async () => {
   assert.deepEqual((await queue.deadLetters())[0]?.error, "{ code: 7 }");
   await eventually(() => warnings.some((text) => text.includes("code: 7")));
 });
+
+test("a connection error has only its cause", async () => {
+  await using nowhere = new Client({ socket: "/nowhere" });
+  await assert.rejects(nowhere.tail({ timeout: 500 }), { message: "connect ENOENT /nowhere" });
+});

@@ -119,6 +119,9 @@ func entryJSON(entry synod.Entry) object {
 	if len(entry.Tags) > 0 {
 		fields["tags"] = entry.Tags
 	}
+	if entry.Grant != "" {
+		fields["grant"] = entry.Grant
+	}
 	if !entry.Time.IsZero() {
 		fields["time"] = entry.Time.UTC().Format(time.RFC3339Nano)
 	}

@@ -55,6 +55,7 @@ func (a *adapter) table() map[string]func(call) later {
 		"worker_stop":        unordered(func(call) (any, error) { a.worker.Load().stop(); return a.worker.Load().wait() }),
 		"checkpoint_save":    unordered(checkpointSave),
 		"checkpoint_fetch":   unordered(checkpointFetch),
+		"checkpoint_delete":  unordered(func(c call) (any, error) { return object{}, c.client.DeleteCheckpoints(c.ctx, c.Name) }),
 		"checkpoints":        unordered(checkpoints),
 		"machine_start":      unordered(a.machineStart),
 		"machine_propose":    a.machinePropose,
@@ -353,7 +354,7 @@ func checkpoint(saved synod.Checkpoint) object {
 }
 
 func checkpointSave(c call) (any, error) {
-	saved, err := c.client.SaveCheckpoint(c.ctx, c.index(), bytes.NewReader(c.state()))
+	saved, err := c.client.SaveCheckpoint(c.ctx, c.Name, c.index(), bytes.NewReader(c.state()))
 	return checkpoint(saved), err
 }
 
@@ -361,12 +362,12 @@ func checkpointFetch(c call) (any, error) {
 	var state *synod.State
 	var err error
 	if c.Index == nil {
-		state, err = c.client.NewestCheckpoint(c.ctx, synod.Linearizable)
+		state, err = c.client.NewestCheckpoint(c.ctx, c.Name, synod.Linearizable)
 		if errors.Is(err, synod.ErrNoCheckpoint) {
 			return object{}, nil
 		}
 	} else {
-		state, err = c.client.FetchCheckpoint(c.ctx, *c.Index, synod.Linearizable)
+		state, err = c.client.FetchCheckpoint(c.ctx, c.Name, *c.Index, synod.Linearizable)
 	}
 	if err != nil {
 		return nil, err
@@ -384,7 +385,7 @@ func checkpointFetch(c call) (any, error) {
 }
 
 func checkpoints(c call) (any, error) {
-	all, err := c.client.Checkpoints(c.ctx, c.Consistency.of())
+	all, err := c.client.Checkpoints(c.ctx, c.Name, c.Consistency.of())
 	list := []object{}
 	for _, listed := range all {
 		list = append(list, checkpoint(listed.Checkpoint))

@@ -35,7 +35,7 @@ func (s testStore) Apply(entry synod.Entry) (*string, error) {
 }
 
 func (a *adapter) machineStart(c call) (any, error) {
-	var options []machine.Option
+	options := []machine.Option{machine.CheckpointName(c.Name)}
 	if c.CheckpointEvery != nil {
 		options = append(options, machine.CheckpointEvery(*c.CheckpointEvery))
 	}

@@ -58,7 +58,7 @@ func mistakes(client *synod.Client) []mistake {
 		{"ctx", func() error { return errOf(client.Append(noContext, nil)) }},
 		{"ctx", func() error { return errOf(client.Tail(noContext, synod.Linearizable)) }},
 		{"ctx", func() error { return lastErr(client.WatchRole(noContext)) }},
-		{"ctx", func() error { return errOf(client.NewestCheckpoint(noContext, synod.Linearizable)) }},
+		{"ctx", func() error { return errOf(client.NewestCheckpoint(noContext, "", synod.Linearizable)) }},
 		{"options[0]", read(nil)},
 		{"FromIndex", read(synod.FromIndex(0), synod.Reverse())},
 		{"start", read(synod.FromNow())},
@@ -71,7 +71,7 @@ func mistakes(client *synod.Client) []mistake {
 		{"UntilTail", subscribe(synod.FromNow(), synod.UntilIndex(1), synod.UntilTail())},
 		{"consumer", func() error { return client.Consumer("\xff").Remove(ctx) }},
 		{"WithExpiry", func() error { return errOf(client.Consumer("c").Register(ctx, synod.WithExpiry(-1))) }},
-		{"state", func() error { return errOf(client.SaveCheckpoint(ctx, 0, nil)) }},
+		{"state", func() error { return errOf(client.SaveCheckpoint(ctx, "", 0, nil)) }},
 		{"options[1]", connect(nil)},
 		{"WithTimeout", connect(synod.WithTimeout(0))},
 		{"WithLogID", connect(synod.WithLogID(""))},
@@ -146,7 +146,7 @@ func TestCloseReleasesGoroutinesAndSockets(t *testing.T) {
 	}
 	// Neither the replica, nor the subscription, nor the state is closed by itself.
 	err = errors.Join(errOf(replica.Propose(ctx, nil)), errOf(replica.Checkpoint(ctx)), errOf(client.Subscribe(ctx, synod.FromFirst())),
-		errOf(client.NewestCheckpoint(ctx, synod.Linearizable)))
+		errOf(client.NewestCheckpoint(ctx, "", synod.Linearizable)))
 	if err != nil {
 		t.Fatal(err)
 	}

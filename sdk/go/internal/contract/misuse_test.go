@@ -199,7 +199,7 @@ func (m *misuse) InvalidCalls(t *rapid.T) {
 func (m *misuse) CancelRequests(t *rapid.T) {
 	_, _ = m.client.Tail(brief(t), synod.Linearizable)
 	_, _ = m.client.Subscribe(brief(t), synod.FromNow())
-	_, _ = m.client.NewestCheckpoint(brief(t), synod.Linearizable)
+	_, _ = m.client.NewestCheckpoint(brief(t), "", synod.Linearizable)
 	_ = m.replica.Query(brief(t), func() {})
 }
 

@@ -90,9 +90,20 @@ class Checkpoints:
     An interrupted transfer resumes. It fails after `timeout` seconds without progress, by default 120, plus one second
     for each 8 MiB."""
 
-    def __init__(self, connection: Connection) -> None:
+    def __init__(self, connection: Connection, name: str = "") -> None:
+        self._name = name
         self._connection = connection
         self._service = connection.checkpoints
+
+    def named(self, name: str) -> Checkpoints:
+        """The checkpoints of another name. Each application on a log needs its own, and a remote client's begins with
+        "GRANT/". By default it is "default", and for a remote client "GRANT/default"."""
+        return Checkpoints(self._connection, _validate.text("name", name))
+
+    def delete(self, *, timeout: float | None = None) -> None:
+        """Deletes all checkpoints of this name, if there are any. They no longer hold back retention."""
+        request = checkpoints_pb2.DeleteCheckpointsRequest(name=self._name)
+        self._connection.request(self._service.Delete, request, timeout)
 
     def save(
         self, index: int, state: bytes | bytearray | memoryview | BinaryIO, *, timeout: float | None = None
@@ -119,7 +130,7 @@ class Checkpoints:
                     received = offset
                     transfer.extend(size)
                 file.seek(offset)
-                parts = _parts(checkpoint, offset, file)
+                parts = _parts(self._name, checkpoint, offset, file)
                 response, _ = self._connection.attempt(transfer.scope, self._service.Save, parts, transfer.left())
                 return _checkpoint(response.checkpoint)
             except AttemptError as failed:
@@ -146,7 +157,9 @@ class Checkpoints:
         if isinstance(file, io.TextIOBase) or not hasattr(file, "write"):
             raise _validate.wrong_type("file", "a binary file", file)
         request = checkpoints_pb2.FetchCheckpointRequest(
-            index=_validate.optional_integer("index", index), consistency=consistency_of(consistency, self._connection)
+            name=self._name,
+            index=_validate.optional_integer("index", index),
+            consistency=consistency_of(consistency, self._connection),
         )
         transfer = _Transfer(self._connection.scope(), timeout)
         digest, checkpoint = hashlib.sha256(), None
@@ -176,15 +189,21 @@ class Checkpoints:
             transfer.back_off(failed)
 
     def list(self, *, consistency: Consistency = "linearizable", timeout: float | None = None) -> Sequence[Checkpoint]:
-        """The checkpoints that the log lists, the newest last. The default timeout is the client's."""
-        request = checkpoints_pb2.ListCheckpointsRequest(consistency=consistency_of(consistency, self._connection))
+        """The checkpoints of this name, the newest last. The default timeout is the client's."""
+        request = checkpoints_pb2.ListCheckpointsRequest(
+            name=self._name, consistency=consistency_of(consistency, self._connection)
+        )
         response = self._connection.request(self._service.List, request, timeout)
         return [_checkpoint(listed.checkpoint) for listed in response.checkpoints]
 
 
-def _parts(checkpoint: Checkpoint, offset: int, file: BinaryIO) -> Iterator[checkpoints_pb2.SaveCheckpointRequest]:
+def _parts(
+    name: str, checkpoint: Checkpoint, offset: int, file: BinaryIO
+) -> Iterator[checkpoints_pb2.SaveCheckpointRequest]:
     digest = bytes.fromhex(checkpoint.sha256)
-    begin = checkpoints_pb2.SaveBegin(index=checkpoint.index, length=checkpoint.size, digest=digest, offset=offset)
+    begin = checkpoints_pb2.SaveBegin(
+        name=name, index=checkpoint.index, length=checkpoint.size, digest=digest, offset=offset
+    )
     yield checkpoints_pb2.SaveCheckpointRequest(begin=begin)
     while chunk := file.read(_CHUNK):
         yield checkpoints_pb2.SaveCheckpointRequest(chunk=chunk)

@@ -189,7 +189,8 @@ class Client:
         With `query` it delivers only matching entries. It reconnects without a limit, or fails after `give_up_after`
         seconds without a connection."""
         timeout = self._connection.timeout(timeout)
-        subscription = _subscription.subscribe(self._connection, start, consumer, query, until, give_up_after, timeout)
+        cursor = _subscription.cursor_of(start, consumer, query, until, give_up_after)
+        subscription = Subscription(self._connection, lambda link: _subscription.follow(link, cursor, timeout))
         return subscription._open(timeout)
 
     def watch_role(self, *, timeout: float | None = None) -> Stream[Leadership]:

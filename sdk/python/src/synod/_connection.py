@@ -116,7 +116,8 @@ class Connection:
     """What the parts of a client share. Appends and checkpoints have their own channels, so no reader blocks them."""
 
     def __init__(self, target: Target, timeout: float, log_id: str | None) -> None:
-        self._token = target.token
+        self.target, self._token = target, target.token
+        self._listeners: list[Callable[[str], object]] = []
         self._timeout = _validate.seconds("timeout", timeout)
         #: The id that the client is bound to.
         self.log_id = None if log_id is None else _valid_log_id(log_id)
@@ -174,31 +175,38 @@ class Connection:
         )
         return AttemptError(Reason.OTHER_LOG, message)
 
-    def _verify(self, method: Any, metadata: Any) -> None:
+    def verify(self, method: Any, metadata: Any) -> None:
         failed = self._bind(log_id_in(metadata))
         if failed is not None and method is not self.cluster.Status:
             raise failed
 
     @contextmanager
-    def _call(self, scope: Scope, method: Method) -> Iterator[tuple[Any, list[tuple[str, str]]]]:
-        """Yields the stub and the headers of an RPC. Raises the scope's error if it is cancelled, and AttemptError for
-        the errors of gRPC."""
+    def headers(self, scope: Scope, method: Method) -> Iterator[list[tuple[str, str]]]:
+        """Surrounds an RPC, and yields its headers. Raises the scope's error if it is cancelled, and AttemptError for the
+        errors of gRPC."""
         scope.check()
         headers = [] if self.log_id is None or method is self.cluster.Status else [(_LOG_HEADER, self.log_id)]
         token = self._token.get() if self._token else None
         if token:
             headers.append(("authorization", f"Bearer {token}"))
-        stub = None
         try:
-            stub = method.channel.stub(method.descriptor)
-            yield stub, headers
+            yield headers
         except grpc.RpcError as error:
             scope.check()
-            self._verify(method, [*(error.initial_metadata() or ()), *(error.trailing_metadata() or ())])
+            self.verify(method, [*(error.initial_metadata() or ()), *(error.trailing_metadata() or ())])
             failed = from_grpc(error)
             if failed.is_denial and self._token and self._token.get(max_age=0) != token:
                 failed = transport("the token was replaced during the request")
             raise failed from None
+
+    @contextmanager
+    def _call(self, scope: Scope, method: Method) -> Iterator[tuple[Any, list[tuple[str, str]]]]:
+        """Like `headers`, and also yields the stub."""
+        stub = None
+        try:
+            with self.headers(scope, method) as headers:
+                stub = method.channel.stub(method.descriptor)
+                yield stub, headers
         except (ValueError, grpc.FutureCancelledError):
             # gRPC raises ValueError on a closed channel.
             scope.check()
@@ -217,7 +225,7 @@ class Connection:
                 with scope.on_cancel(rpc.cancel):
                     response = rpc.result()
         metadata = rpc.initial_metadata()
-        self._verify(method, metadata)
+        self.verify(method, metadata)
         return response, log_id_in(metadata)
 
     @contextmanager
@@ -227,7 +235,7 @@ class Connection:
             rpc = stub(request, timeout=timeout, metadata=headers)
             try:
                 with scope.on_cancel(rpc.cancel):
-                    self._verify(method, rpc.initial_metadata())
+                    self.verify(method, rpc.initial_metadata())
                     yield rpc
             finally:
                 rpc.cancel()
@@ -272,8 +280,14 @@ class Connection:
         scope = self.scope()
         with self._lock:
             scope.check()
+            self._listeners.append(listener)
             for channel in self._channels:
-                channel.subscribe(_watcher(lambda event: self._events.put(partial(listener, event))))
+                channel.subscribe(state_watcher(lambda event: self._events.put(partial(listener, event))))
+
+    def report(self, event: str) -> None:
+        """Reports an event of an asyncio channel to the listeners."""
+        for listener in list(self._listeners):
+            self._events.put(partial(listener, event))
 
     def begin_close(self) -> bool:
         """Fails all operations but the appends in flight. Returns False if there is nothing to close."""
@@ -291,7 +305,8 @@ class Connection:
         self.workers.close()
 
 
-def _watcher(report: Callable[[str], None]) -> Callable[[grpc.ChannelConnectivity], None]:
+def state_watcher(report: Callable[[str], None]) -> Callable[[grpc.ChannelConnectivity], None]:
+    """Turns the states of a channel into connection events."""
     is_connected = False
 
     def changed(state: grpc.ChannelConnectivity) -> None:

@@ -10,6 +10,7 @@ from collections.abc import Callable
 from contextlib import suppress
 from dataclasses import dataclass
 from pathlib import Path
+from types import ModuleType
 from urllib.parse import quote
 
 import grpc
@@ -36,8 +37,9 @@ _OPTIONS = [
     ("grpc.max_receive_message_length", 8 << 20),
     ("grpc.max_send_message_length", 8 << 20),
 ]
-# Despite its name, grpc.min_reconnect_backoff_ms is the timeout of a connection attempt.
-_SOCKET_OPTIONS = [*_OPTIONS, ("grpc.min_reconnect_backoff_ms", 1000)]
+# Despite its name, grpc.min_reconnect_backoff_ms is the timeout of a connection attempt. A proxy may take 9 s for its
+# tunnel, and the handshake follows that.
+_SOCKET_OPTIONS = [*_OPTIONS, ("grpc.min_reconnect_backoff_ms", 12_000)]
 _ENDPOINT_OPTIONS = [
     *_OPTIONS,
     ("grpc.min_reconnect_backoff_ms", 5000),
@@ -156,8 +158,8 @@ class Target:
         """The current CAs as PEM; None without TLS."""
         return None if self._cas is None else self._cas.get()
 
-    def channel(self, cas: str | None) -> grpc.Channel:
-        """A new channel, which trusts these CAs."""
+    def channel(self, cas: str | None, api: ModuleType = grpc) -> grpc.Channel:
+        """A new channel, which trusts these CAs. `api` is `grpc` or `grpc.aio`."""
         if cas is None:
-            return grpc.insecure_channel(self._address, options=self._options)
-        return grpc.secure_channel(self._address, grpc.ssl_channel_credentials(cas.encode()), options=self._options)
+            return api.insecure_channel(self._address, options=self._options)
+        return api.secure_channel(self._address, grpc.ssl_channel_credentials(cas.encode()), options=self._options)

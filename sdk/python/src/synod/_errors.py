@@ -3,13 +3,15 @@
 from __future__ import annotations
 
 import enum
+import re
 from typing import Any
 
 import grpc
 from google.protobuf import any_pb2, unknown_fields
 from google.protobuf.empty_pb2 import Empty
 
-from synod.v1 import cluster_pb2, errors_pb2
+from synod._retry_classes import RETRY_REASONS, WAIT_REASONS
+from synod.v1 import errors_pb2
 
 
 class Reason(str, enum.Enum):
@@ -92,6 +94,8 @@ class Reason(str, enum.Enum):
     TOO_MANY_QUEUES = "TOO_MANY_QUEUES"
     DEMOTED = "DEMOTED"
     DEMOTION_CONFLICT = "DEMOTION_CONFLICT"
+    QUOTA_EXCEEDED = "QUOTA_EXCEEDED"
+    TOO_MANY_CHECKPOINTS = "TOO_MANY_CHECKPOINTS"
     TRANSPORT = "TRANSPORT"
     OUT_OF_ORDER = "OUT_OF_ORDER"
     CLOSED = "CLOSED"
@@ -216,20 +220,23 @@ class AttemptError(Exception):
     @property
     def is_retryable(self) -> bool:
         """Whether a stream may be resumed after it, and an idempotent request retried."""
-        if self.reason in (Reason.BACKPRESSURE, Reason.SLOW_READER):
-            return True
         if self.reason is Reason.TRANSPORT:
             return self.code in (_CANCELLED, _UNKNOWN, _DEADLINE_EXCEEDED, _INTERNAL, UNAVAILABLE)
-        return self.code in (UNAVAILABLE, _ABORTED, _DEADLINE_EXCEEDED)
+        # The code decides for a reason that this version does not know.
+        return self.reason.value in RETRY_REASONS or self.code in (UNAVAILABLE, _ABORTED, _DEADLINE_EXCEEDED)
+
+    @property
+    def is_final(self) -> bool:
+        """Whether it ends a subscription or a worker. They wait out every other failure."""
+        return not self.is_retryable and self.reason.value not in WAIT_REASONS
+
+
+def is_final(error: SynodError) -> bool:
+    """`AttemptError.is_final`, for the error of a whole request."""
+    return error.reason.value not in RETRY_REASONS | WAIT_REASONS
 
 
 _CANCELLED, _UNKNOWN, _DEADLINE_EXCEEDED, _ABORTED, UNIMPLEMENTED, _INTERNAL, UNAVAILABLE = 1, 2, 4, 10, 12, 13, 14
-#: States that a member does not leave by itself.
-_FINAL_STATES = (
-    cluster_pb2.MEMBER_STATE_QUARANTINED,
-    cluster_pb2.MEMBER_STATE_REMOVED,
-    cluster_pb2.MEMBER_STATE_HALTED,
-)
 _DETAILS = ("tail", "first_index", "expected_sequence", "checkpoint", "next", "fencing_epoch", "conflict")
 
 
@@ -245,13 +252,10 @@ def _reason(number: int) -> Reason:
 def from_failure(failure: errors_pb2.Failure) -> AttemptError:
     """The failure as a member describes it."""
     hint = failure.retry_after if failure.HasField("retry_after") else None
-    reason = _reason(failure.reason)
-    # A member that has just started may still be joining its cluster: requests wait for it.
-    is_starting = reason is Reason.NOT_ACTIVE and failure.state not in _FINAL_STATES
     return AttemptError(
-        reason,
+        _reason(failure.reason),
         failure.message,
-        UNAVAILABLE if is_starting else failure.code,
+        failure.code,
         not_appended=failure.outcome == errors_pb2.OUTCOME_NOT_APPENDED,
         retry_after=None if hint is None else hint.seconds + hint.nanos / 1e9,
         metadata={name: getattr(failure, name) for name in _DETAILS if failure.HasField(name)},
@@ -284,5 +288,6 @@ def from_grpc(error: grpc.RpcError) -> AttemptError:
     number = code.value[0] if code else _UNKNOWN
     if code is grpc.StatusCode.DEADLINE_EXCEEDED:
         return AttemptError(Reason.DEADLINE, "no response came before the deadline", number)
-    details = error.details() or "the connection failed"
+    # gRPC puts its own state before the cause of a failed connection.
+    details = re.sub(r"^.*last error: [A-Z_]+: ", "", error.details() or "the connection failed")
     return AttemptError(Reason.TRANSPORT, f"the member cannot be reached: {details}", number)

@@ -28,12 +28,17 @@ class Job:
     receipt: str
     #: The length of the lease, in seconds.
     lease: float
-    #: `Queue.work` sets it when it learns that the receipt is no longer valid. The handler should then stop.
+    #: `Queue.work` sets it when the lease is lost, or could not be extended and is about to expire. The handler must
+    #: then stop, because another worker may get the job.
     lease_lost: threading.Event = field(default_factory=threading.Event, repr=False)
     #: The appends that have it as `ack`.
     _appends: list[Future[Any]] = field(default_factory=list, repr=False)
 
-    def _is_acked_by_append(self) -> bool:
+    def _is_acked(self) -> bool:
+        """Whether an append that acknowledges it has succeeded."""
+        return any(sent.done() and not (sent.cancelled() or sent.exception()) for sent in self._appends)
+
+    def _may_be_acked(self) -> bool:
         """Whether an append that acknowledges it has succeeded, or is in flight."""
         return any(not sent.done() or not (sent.cancelled() or sent.exception()) for sent in self._appends)
 

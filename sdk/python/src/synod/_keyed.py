@@ -11,7 +11,6 @@ from concurrent.futures import Future
 from dataclasses import dataclass, field
 
 from synod._errors import (
-    UNAVAILABLE,
     AttemptError,
     NotAppendedError,
     OutcomeUnknownError,
@@ -94,7 +93,7 @@ class Keyed:
     def failed(self, append: KeyedAppend, failed: AttemptError, now: float) -> None:
         """An attempt failed: the append fails, or is retried later."""
         self._end_attempt(append)
-        kind = classify(failed)
+        kind = classify(failed, append.request.HasField("ack"))
         append.maybe = append.maybe or kind is FailureKind.MAYBE
         append.last_error = failed = failed.after(append.last_error)
         if kind is FailureKind.DECIDED and failed.reason in (Reason.BEYOND_TAIL, Reason.COMPACTED):
@@ -117,8 +116,6 @@ class Keyed:
         """The stream broke, or could not be opened."""
         unsent = copy.copy(failed)
         unsent.not_appended = True
-        if failed.is_retryable:
-            unsent.code = UNAVAILABLE
         for append in list(self.appends):
             if append.is_sent:
                 self.failed(append, failed, now)

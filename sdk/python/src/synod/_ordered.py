@@ -104,8 +104,8 @@ class FailureKind(enum.Enum):
     REJECTED = enum.auto()
 
 
-def classify(failed: AttemptError) -> FailureKind:
-    """Classifies a failed attempt."""
+def classify(failed: AttemptError, has_ack: bool = False) -> FailureKind:
+    """Classifies a failed attempt. An append with `ack` carries a job's result, so it waits for what a worker does."""
     reason = failed.reason
     if reason in DECISIONS and failed.not_appended:
         return FailureKind.DECIDED
@@ -117,9 +117,8 @@ def classify(failed: AttemptError) -> FailureKind:
         return FailureKind.REJECTED
     if not failed.not_appended:
         return FailureKind.MAYBE
-    if reason in (Reason.BACKPRESSURE, Reason.SEQUENCE_GAP, Reason.TOO_MANY_SESSIONS, Reason.NOT_ACTIVE, Reason.BEHIND):
-        return FailureKind.TRANSIENT
-    return FailureKind.TRANSIENT if failed.code == UNAVAILABLE else FailureKind.REJECTED
+    is_transient = not failed.is_final if has_ack else failed.is_retryable
+    return FailureKind.TRANSIENT if is_transient else FailureKind.REJECTED
 
 
 def final_error(failed: AttemptError, maybe: bool) -> SynodError:
@@ -380,7 +379,7 @@ class Ordered:
         if not self._end_attempt(sequence):
             return
         batch = self.batches[sequence]
-        kind = classify(failed)
+        kind = classify(failed, any("ack" in append.options for append in batch.appends))
         decided: type[SynodError] | None = None
         if kind is FailureKind.DECIDED:
             decided = DECISIONS[failed.reason]

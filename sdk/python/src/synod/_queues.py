@@ -15,7 +15,8 @@ from synod._connection import Connection
 from synod._job import MAX_JOBS, Job, decode_jobs
 from synod._query import Query, decode_query, encode_query
 from synod._reads import Consistency, Entry, consistency_of, decode_entry, decode_time
-from synod._worker import ERROR_LENGTH, Worker, stop_on_signal
+from synod._signals import stop_on_signal
+from synod._worker import ERROR_LENGTH, Worker
 from synod.v1 import queues_pb2
 
 #: Seconds that one request waits for a job; well below the timeout of an attempt.
@@ -131,7 +132,8 @@ class Queue:
         """Calls `handler` for each job, on up to `concurrency` threads, and extends the leases meanwhile.
 
         A job is acknowledged when the handler returns. If it raises PermanentError the job becomes a dead letter; after
-        any other exception it is retried. To have a result in the log exactly once, append it with `ack=job`.
+        any other exception it is retried. To have a result in the log exactly once, append it with `ack=job`. If the
+        exception is that of an append which the log could not take, as on a full disk, the job has not used an attempt.
 
         It returns when `stop` is set and the running handlers have finished. Without `stop`, on the main thread, SIGTERM
         and SIGINT do that. It waits for a cluster that is unavailable, and raises other errors, such as UNKNOWN_QUEUE."""

@@ -52,6 +52,8 @@ class Entry:
     type: str = ""
     #: The streams that it belongs to, sorted.
     tags: tuple[str, ...] = ()
+    #: The grant that appended it; empty if it came through a member's own socket.
+    grant: str = ""
 
     @property
     def text(self) -> str:
@@ -76,7 +78,7 @@ def decode_time(wire: Timestamp) -> datetime:
 def decode_entry(wire: log_pb2.Entry) -> Entry:
     """The entry of a response."""
     time = decode_time(wire.time) if wire.HasField("time") else None
-    return Entry(wire.index, wire.payload, time, dict(wire.headers), wire.type, tuple(wire.tags))
+    return Entry(wire.index, wire.payload, time, dict(wire.headers), wire.type, tuple(wire.tags), wire.grant)
 
 
 def decode(

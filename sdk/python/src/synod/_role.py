@@ -54,7 +54,7 @@ def _roles(link: Link) -> Iterator[Leadership]:
             if failure.reason is Reason.NOT_ACTIVE:
                 # That is a role, too: such a member does not lead.
                 is_accepted = True
-            elif not failure.is_retryable and not (is_accepted and failure.reason is Reason.SUBSCRIBERS):
+            elif failure.is_final or not (is_accepted or failure.is_retryable):
                 raise failure.error() from None
         if is_accepted:
             yield Leadership(False, 0)

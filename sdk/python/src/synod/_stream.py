@@ -129,7 +129,7 @@ class Stream(Generic[T]):
                 wake()
             elif not self._is_fetching:
                 self._is_fetching = True
-                self._link.connection.workers.run(self._fetch)
+                self._start_fetch()
         try:
             with self._link.scope.on_cancel(wake):
                 yield
@@ -142,6 +142,9 @@ class Stream(Generic[T]):
         with self._notifying(woken.set):
             return woken.wait(time_left(deadline))
 
+    def _start_fetch(self) -> None:
+        self._link.connection.workers.run(self._fetch)
+
     def _fetch(self) -> None:
         error = None
         try:
@@ -150,6 +153,9 @@ class Stream(Generic[T]):
             page, error = Page([], is_last=True), raised
         if page.is_last:
             self._source.close()
+        self._store(page, error)
+
+    def _store(self, page: Page[T], error: BaseException | None) -> None:
         with self._lock:
             if not self._is_exhausted:
                 self._items.extend(page.items)

@@ -9,7 +9,7 @@ from typing import Literal
 
 from synod import _reads, _validate
 from synod._connection import Connection
-from synod._errors import AttemptError, Reason, transport
+from synod._errors import AttemptError, transport
 from synod._query import Query, encode_query
 from synod._reads import EPOCH, Entry
 from synod._retry import Backoff
@@ -48,16 +48,10 @@ class Subscription(Stream[Entry]):
         super()._discard()
 
 
-def subscribe(
-    connection: Connection,
-    start: Start | None,
-    consumer: str | None,
-    query: Query | None,
-    until: Until | None,
-    give_up_after: float | None,
-    timeout: float,
-) -> Subscription:
-    """A subscription with these options, not yet opened."""
+def cursor_of(
+    start: Start | None, consumer: str | None, query: Query | None, until: Until | None, give_up_after: float | None
+) -> Cursor:
+    """Validates the options of a subscription."""
     request = _request(start, consumer)
     if query is not None:
         request.query.CopyFrom(encode_query("query", query))
@@ -67,15 +61,7 @@ def subscribe(
         request.until = _validate.integer("until", until)
     if give_up_after is not None:
         _validate.seconds("give_up_after", give_up_after)
-
-    def source(link: Link) -> Source[Entry]:
-        if until == "tail":
-            # As an index, the end stays the same after a reconnect.
-            with link.scope.entered():
-                request.until = _reads.bounds(connection, "linearizable", timeout).last_index
-        yield from _follow(link, _Cursor(request, ends_at_tail=until == "tail"), give_up_after)
-
-    return Subscription(connection, source)
+    return Cursor(request, until == "tail", give_up_after)
 
 
 def _request(start: Start | None, consumer: str | None) -> log_pb2.SubscribeRequest:
@@ -100,20 +86,30 @@ def _request(start: Start | None, consumer: str | None) -> log_pb2.SubscribeRequ
 
 
 @dataclass
-class _Cursor:
-    """Turns the messages of a subscription's streams into pages."""
+class Cursor:
+    """Turns the messages of a subscription's streams into pages, and decides when to reconnect. It has no I/O."""
 
     #: It always says where to resume.
     request: log_pb2.SubscribeRequest
     ends_at_tail: bool
+    give_up_after: float | None
     caught_up: bool = False
     #: The last entry of a backlog is held back until the next message, which says whether the backlog ends with it.
     held: list[Entry] = field(default_factory=list)
     #: The start time, until an entry has reached it.
     since: datetime | None = None
+    #: The member resolves a time among the entries that it still has. Only from an index does it report that entries were
+    #: trimmed, so a stream from a time is replaced once it has caught up.
+    must_reopen: bool = False
+    is_accepted: bool = False
+    #: Since when it is disconnected.
+    lost_at: float | None = None
+    backoff: Backoff = field(default_factory=Backoff)
 
     def page(self, connection: Connection, message: log_pb2.SubscribeResponse) -> Page[Entry]:
-        request = self.request
+        request, self.is_accepted, self.lost_at = self.request, True, None
+        self.backoff.reset()
+        self.must_reopen = request.HasField("time") and message.HasField("caught_up")
         is_filtered = request.HasField("query")
         entries = _reads.decode(connection, message.entries, getattr(request, "from") or None, is_filtered=is_filtered)
         if request.HasField("time"):
@@ -145,37 +141,42 @@ class _Cursor:
         held, self.held = self.held, []
         return held
 
+    def last_page(self) -> Page[Entry]:
+        """The page for a stream that the member has ended. Raises AttemptError unless the subscription has an end."""
+        if not self.request.HasField("until"):
+            raise transport("the member ended the stream")
+        return Page(self.release(), is_last=True, caught_up=self.ends_at_tail, through=self.through)
 
-def _follow(link: Link, cursor: _Cursor, give_up_after: float | None) -> Source[Entry]:
+    def reconnect_delay(self, failure: AttemptError) -> float:
+        """The seconds until the next attempt. Raises the error if there is to be none."""
+        if failure.is_final or not (self.is_accepted or failure.is_retryable):
+            raise failure.error()
+        now, delay = time.monotonic(), self.backoff.next(failure.retry_after)
+        self.lost_at = self.lost_at or now
+        if self.is_accepted and self.give_up_after is not None and now + delay >= self.lost_at + self.give_up_after:
+            raise failure.error()
+        return delay
+
+
+def follow(link: Link, cursor: Cursor, timeout: float) -> Source[Entry]:
     """Yields a page for each message."""
-    connection, backoff, request = link.connection, Backoff(), cursor.request
-    is_accepted, lost_at = False, None
+    connection = link.connection
+    if cursor.ends_at_tail:
+        # As an index, the end stays the same after a reconnect.
+        with link.scope.entered():
+            cursor.request.until = _reads.bounds(connection, "linearizable", timeout).last_index
     while True:
         try:
-            with connection.stream(link.scope, connection.log.Subscribe, request) as messages:
-                must_reopen = False
+            with connection.stream(link.scope, connection.log.Subscribe, cursor.request) as messages:
                 for message in messages:
-                    is_accepted, lost_at = True, None
-                    backoff.reset()
-                    # The member resolves a time among the entries that it still has. Only from an index does it report
-                    # that entries were trimmed.
-                    must_reopen = request.HasField("time") and message.HasField("caught_up")
                     yield cursor.page(connection, message)
-                    if must_reopen:
+                    if cursor.must_reopen:
                         break
-            if must_reopen:
-                continue
-            if request.HasField("until"):
-                yield Page(cursor.release(), is_last=True, caught_up=cursor.ends_at_tail, through=cursor.through)
-            failure = transport("the member ended the stream")
+                else:
+                    yield cursor.last_page()
+            continue
         except AttemptError as error:
-            failure = error
+            link.failure = failure = error
         if cursor.held:
             yield Page(cursor.release(), through=cursor.through)
-        link.failure = failure
-        if not failure.is_retryable and not (is_accepted and failure.reason is Reason.SUBSCRIBERS):
-            raise failure.error()
-        lost_at, delay = lost_at or time.monotonic(), backoff.next(failure.retry_after)
-        if is_accepted and give_up_after is not None and time.monotonic() + delay >= lost_at + give_up_after:
-            raise failure.error()
-        link.scope.sleep(delay)
+        link.scope.sleep(cursor.reconnect_delay(failure))

@@ -2,17 +2,16 @@
 
 from __future__ import annotations
 
-import signal
 import threading
-from collections.abc import Callable, Iterator
-from contextlib import contextmanager
+import time
+from collections.abc import Callable
 from datetime import timedelta
 from functools import partial
 from typing import Any
 
 from synod import _validate
 from synod._connection import Connection
-from synod._errors import AttemptError, PermanentError, SynodError
+from synod._errors import AttemptError, NotAppendedError, OutcomeUnknownError, PermanentError, SynodError, is_final
 from synod._job import MAX_JOBS, Job, decode_jobs
 from synod._retry import Backoff
 from synod._threads import logger
@@ -23,6 +22,15 @@ _CLAIM_WAIT = 1
 _CLAIM_TIMEOUT = 5.0
 #: The member keeps at most this much of an error.
 ERROR_LENGTH = 256
+#: The part of a lease that a handler may use. The rest is its time to stop, and covers the drift of the clocks.
+_USABLE_LEASE = 0.9
+#: Seconds before a job is released after an outage, so that it does not run in a tight loop.
+_OUTAGE_PAUSE = 1.0
+
+#: How to settle a job: the action of a SettleRequest, or empty for not at all.
+_Action = dict[str, Any]
+#: Gives a job back without using an attempt.
+_RELEASE: _Action = {"release": {}}
 
 
 class Worker:
@@ -40,28 +48,32 @@ class Worker:
         self._concurrency = _validate.integer("concurrency", concurrency, 1)
         self._running = 0
         self._finished = threading.Condition()
+        self._should_stop: Callable[[], bool] = lambda: False
 
     def run(self, should_stop: Callable[[], bool]) -> None:
         """Works until it should stop or a claim fails permanently, then waits for the running handlers."""
+        self._should_stop = should_stop
         try:
-            self._claim_until(should_stop)
+            self._claim_until_stopped()
         finally:
+            self._should_stop = lambda: True
             with self._finished:
                 self._finished.wait_for(lambda: not self._running)
 
-    def _claim_until(self, should_stop: Callable[[], bool]) -> None:
+    def _claim_until_stopped(self) -> None:
         connection, scope, backoff, is_failing = self._connection, self._connection.scope(), Backoff(), False
         while True:
             with self._finished:
                 self._finished.wait_for(lambda: self._running < self._concurrency)
                 free = min(self._concurrency - self._running, MAX_JOBS)
-            if should_stop():
+            if self._should_stop():
                 return
             request = queues_pb2.ClaimRequest(name=self._queue, max=free, wait=timedelta(seconds=_CLAIM_WAIT))
+            sent_at = time.monotonic()
             try:
                 response = connection.attempt(scope, connection.queues.Claim, request, _CLAIM_TIMEOUT)[0]
             except AttemptError as failed:
-                if not failed.is_retryable:
+                if failed.is_final:
                     raise failed.error() from None
                 if not is_failing:
                     logger.warning("cannot claim jobs of the queue %s, retrying: %s", self._queue, failed.error())
@@ -69,26 +81,46 @@ class Worker:
                 scope.sleep(backoff.next(failed.retry_after))
                 continue
             backoff, is_failing = Backoff(), False
+            leased_at = sent_at + response.waited.ToTimedelta().total_seconds()
             for job in decode_jobs(connection, self._queue, response):
                 with self._finished:
-                    connection.workers.run(partial(self._process, job))
+                    connection.workers.run(partial(self._process, job, leased_at))
                     self._running += 1
 
-    def _process(self, job: Job) -> None:
-        done = threading.Event()
+    def _process(self, job: Job, leased_at: float) -> None:
+        """`leased_at` is the earliest start of the job's lease."""
         try:
-            self._connection.workers.run(partial(self._extend, job, done))
-            action = self._handle(job)
-            done.set()
-            if not job.lease_lost.is_set() and not job._is_acked_by_append():
-                self._settle(job, action, None)
+            if is_late := time.monotonic() >= leased_at + job.lease * _USABLE_LEASE:
+                logger.warning("job %d in the queue %s arrived too late for its lease", job.entry.index, self._queue)
+            action = _RELEASE if is_late or self._should_stop() else self._run_leased(job, leased_at)
+            if action and not job._may_be_acked():
+                self._settle(job, action)
         finally:
-            done.set()
             with self._finished:
                 self._running -= 1
                 self._finished.notify()
 
-    def _handle(self, job: Job) -> dict[str, Any]:
+    def _run_leased(self, job: Job, leased_at: float) -> _Action:
+        """Runs the handler while another thread extends the lease."""
+        done = threading.Event()
+        after_loss: _Action = {}
+
+        def keep_lease() -> None:
+            after_loss.update(self._keep_lease(job, leased_at, done))
+            if not done.is_set() and not job._is_acked():
+                job.lease_lost.set()
+                self._on_lost(job)
+                logger.warning("job %d in the queue %s has lost its lease", job.entry.index, self._queue)
+
+        self._connection.workers.run(keep_lease)
+        try:
+            action = self._handle(job)
+        finally:
+            done.set()
+        # A handler that was told to stop may return without having done the job.
+        return after_loss if job.lease_lost.is_set() else action
+
+    def _handle(self, job: Job) -> _Action:
         """Runs the handler, and returns how to settle the job."""
         try:
             self._handler(job)
@@ -96,50 +128,55 @@ class Worker:
             if not job.lease_lost.is_set():
                 text = "attempt %d of job %d in the queue %s failed"
                 logger.warning(text, job.attempt, job.entry.index, self._queue, exc_info=True)
+            if not isinstance(error, PermanentError) and any(map(_is_outage, (error, error.__cause__))):
+                time.sleep(_OUTAGE_PAUSE)
+                return _RELEASE
             message = (str(error) or type(error).__name__)[:ERROR_LENGTH].encode(errors="replace").decode()
             return {"dead_letter" if isinstance(error, PermanentError) else "retry": {"error": message}}
         return {"ack": {}}
 
-    def _extend(self, job: Job, done: threading.Event) -> None:
-        action = {"extend": {"lease": timedelta(seconds=job.lease)}}
-        while not done.wait(job.lease / 3):
-            # An append that acknowledges the job also invalidates its receipt.
-            if self._settle(job, action, job.lease) and not done.is_set() and not job._is_acked_by_append():
-                logger.warning("job %d in the queue %s has lost its lease", job.entry.index, self._queue)
-                job.lease_lost.set()
-                self._on_lost(job)
+    def _keep_lease(self, job: Job, leased_at: float, done: threading.Event) -> _Action:
+        """Extends the lease until the job is done, or the lease is lost or about to expire."""
+        extend, usable = {"extend": {"lease": timedelta(seconds=job.lease)}}, job.lease * _USABLE_LEASE
+        backoff, due, has_tried = Backoff(), leased_at + job.lease / 3, False
+        while not done.wait(min(due, leased_at + usable) - time.monotonic()) and not job._is_acked():
+            sent_at = time.monotonic()
+            if sent_at >= leased_at + usable:
+                # If this process has stalled, the job may be the cause, so its attempt counts.
+                return _RELEASE if has_tried else {}
+            try:
+                if self._send(job, extend, leased_at + usable - sent_at):
+                    leased_at, backoff, due, has_tried = sent_at, Backoff(), sent_at + job.lease / 3, False
+                    continue
+                # An append that acknowledges the job also invalidates its receipt.
+                if not job._may_be_acked():
+                    break
+            except SynodError as error:
+                if is_final(error):
+                    break
+            due, has_tried = time.monotonic() + backoff.next(), True
+        return {}
+
+    def _settle(self, job: Job, action: _Action) -> None:
+        """Retries until the worker stops: a receipt outlives its lease."""
+        backoff = Backoff()
+        while True:
+            try:
+                self._send(job, action, None)
                 return
+            except SynodError as error:
+                if is_final(error) or self._should_stop():
+                    text = "cannot settle job %d in the queue %s, so it may be delivered again: %s"
+                    logger.warning(text, job.entry.index, self._queue, error)
+                    return
+            time.sleep(backoff.next())
 
-    def _settle(self, job: Job, action: dict[str, Any], timeout: float | None) -> bool:
-        """Returns whether the receipt is known to be lost."""
+    def _send(self, job: Job, action: _Action, timeout: float | None) -> bool:
+        """Returns whether the receipt was valid."""
         request = queues_pb2.SettleRequest(name=self._queue, receipts=[job.receipt], **action)
-        try:
-            return bool(self._connection.request(self._connection.queues.Settle, request, timeout).lost)
-        except SynodError as error:
-            text = "cannot settle job %d in the queue %s, so it may be delivered again: %s"
-            logger.warning(text, job.entry.index, self._queue, error)
-            return False
+        return not self._connection.request(self._connection.queues.Settle, request, timeout).lost
 
 
-@contextmanager
-def stop_on_signal() -> Iterator[Callable[[], bool]]:
-    """Yields a function that says whether SIGTERM or SIGINT has arrived. A second signal has its usual effect."""
-    # Only the main thread can handle signals. The handler takes no lock, since it interrupts that thread.
-    is_main = threading.current_thread() is threading.main_thread()
-    previous = {number: signal.getsignal(number) for number in (signal.SIGTERM, signal.SIGINT) if is_main}
-    received: list[int] = []
-
-    def restore() -> None:
-        for number, handler in previous.items():
-            signal.signal(number, signal.SIG_DFL if handler is None else handler)
-
-    def receive(number: int, _: object) -> None:
-        received.append(number)
-        restore()
-
-    for number in previous:
-        signal.signal(number, receive)
-    try:
-        yield lambda: bool(received)
-    finally:
-        restore()
+def _is_outage(error: BaseException | None) -> bool:
+    """Whether an append failed because the log could not take it now."""
+    return isinstance(error, (NotAppendedError, OutcomeUnknownError)) and not is_final(error)

@@ -5,7 +5,8 @@
         async for entry in await log.subscribe(until="tail"):
             print(entry.index, entry.text)
 
-Cancelling a task cancels its request. Appends need no thread each; any other request uses one while it waits.
+Cancelling a task cancels its request. Appends and subscriptions need no thread each; any other request uses one while it
+waits.
 """
 
 from __future__ import annotations
@@ -22,6 +23,7 @@ from contextlib import suppress
 from typing import TYPE_CHECKING, Any, BinaryIO, Concatenate, Generic, ParamSpec, TypeVar
 
 from synod import _subscription, _validate
+from synod._aio_subscription import Channels, TaskSubscription
 from synod._append_request import AppendOptions, Payload, StreamAppendOptions, stream_options
 from synod._appends import AppendFuture
 from synod._checkpoints import Checkpoint, Checkpoints, state_file
@@ -187,6 +189,11 @@ class AsyncCheckpoints(_Wrapper[Checkpoints]):
         """See `synod.Checkpoints.save`. A buffer is copied at the call."""
         return _awaited(Checkpoints.save)(self, index, state_file(state), timeout=timeout)
 
+    def named(self, name: str) -> AsyncCheckpoints:
+        """See `synod.Checkpoints.named`."""
+        return AsyncCheckpoints(self._blocking.named(name), self._connection)
+
+    delete = _awaited(Checkpoints.delete)
     fetch = _awaited(Checkpoints.fetch)
     fetch_to = _awaited(Checkpoints.fetch_to)
     list = _awaited(Checkpoints.list)
@@ -234,7 +241,7 @@ class AsyncStream(Generic[T]):
             await asyncio.wait([woken], timeout=timeout)
         return woken.done()
 
-    async def _open(self, timeout: float) -> Self:
+    async def _open(self, timeout: float | None) -> Self:
         with self._stream._opening():
             await self._wait(timeout)
         return self
@@ -344,7 +351,8 @@ class _Handlers:
     async def _handle(self, job: Job) -> None:
         self._tasks[job] = asyncio.current_task()
         try:
-            if inspect.isawaitable(result := self._handler(job)):
+            # The lease may have been lost while this task waited for the loop.
+            if not job.lease_lost.is_set() and inspect.isawaitable(result := self._handler(job)):
                 await result
         finally:
             del self._tasks[job]
@@ -363,6 +371,7 @@ class AsyncClient(_Wrapper[Client]):
     ) -> None:
         client = Client(socket, endpoint=endpoint, timeout=timeout, log_id=log_id)
         super().__init__(client, client._connection)
+        self._channels = Channels(self._connection)
         self.consumers = AsyncConsumers(client.consumers, self._connection)
         self.checkpoints = AsyncCheckpoints(client.checkpoints, self._connection)
 
@@ -376,6 +385,7 @@ class AsyncClient(_Wrapper[Client]):
         """See `synod.Client.close`. If the task is cancelled, closing continues in the background."""
         # Not on one of the client's workers, because it waits for them.
         await asyncio.shield(asyncio.to_thread(self._blocking.close))
+        await self._channels.wait_closed()
 
     def append(self, entry: Payload, **options: Unpack[AppendOptions]) -> Coroutine[Any, Any, Appended]:
         """Appends an entry: see `append_many`."""
@@ -424,8 +434,11 @@ class AsyncClient(_Wrapper[Client]):
     ) -> AsyncSubscription:
         """See `synod.Client.subscribe`."""
         timeout = self._connection.timeout(timeout)
-        subscription = _subscription.subscribe(self._connection, start, consumer, query, until, give_up_after, timeout)
-        return await AsyncSubscription(subscription)._open(timeout)
+        deadline, cursor = deadline_of(timeout), _subscription.cursor_of(start, consumer, query, until, give_up_after)
+        if cursor.ends_at_tail:
+            cursor.request.until = await self.tail(timeout=timeout)
+        subscription = TaskSubscription(self._connection, self._channels, cursor)
+        return await AsyncSubscription(subscription)._open(time_left(deadline))
 
     async def watch_role(self, *, timeout: float | None = None) -> AsyncStream[Leadership]:
         """See `synod.Client.watch_role`."""

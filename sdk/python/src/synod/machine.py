@@ -45,7 +45,7 @@ _RETAINED_RESULTS = 1_024
 #: Longest delay of a remote replica before it saves a checkpoint, in seconds.
 _MAX_JITTER = 2.0
 #: Errors after which a replica cannot continue.
-_FATAL = (Reason.OTHER_LOG, Reason.CLOSED, Reason.COMPACTED, Reason.NOT_ACTIVE, Reason.OUT_OF_ORDER)
+_FATAL = (Reason.OTHER_LOG, Reason.CLOSED, Reason.COMPACTED, Reason.OUT_OF_ORDER)
 
 
 class Machine(ABC):
@@ -109,7 +109,8 @@ class Replica(Generic[M]):
     The constructor restores the newest checkpoint, and returns without waiting for the entries after it. It fails if a
     step makes no progress for `timeout` seconds, by default the client's. If the log has no checkpoint, it first saves
     the machine's snapshot at index 0, so that retention trims no entry that the state needs. For a new log, also one
-    that was restored, pass a machine in its initial state.
+    that was restored, pass a machine in its initial state. Different machines on one log, with the same grant or none,
+    each need their own `checkpoint_name`: see `synod.Checkpoints.named`.
 
     The replica beside the leader saves a checkpoint every `checkpoint_every` entries, and after `checkpoint_interval`
     seconds if there is a new entry; None turns either off. A remote replica does so if its grant allows it and no other
@@ -120,12 +121,16 @@ class Replica(Generic[M]):
         log: Client,
         machine: M,
         *,
+        checkpoint_name: str | None = None,
         checkpoint_every: int | None = 10_000,
         checkpoint_interval: float | None = 300.0,
         timeout: float | None = None,
     ) -> None:
         _validate_machine(log, machine)
         self._log, self._machine = log, machine
+        self._checkpoints = log.checkpoints
+        if checkpoint_name is not None:
+            self._checkpoints = log.checkpoints.named(_validate.text("checkpoint_name", checkpoint_name))
         self._every = _validate.optional_integer("checkpoint_every", checkpoint_every, 1)
         self._interval = checkpoint_interval
         if checkpoint_interval is not None:
@@ -379,7 +384,7 @@ class Replica(Generic[M]):
 
     def _newest_checkpoint(self, timeout: float | None) -> tuple[int, bytes]:
         """The index and the state of the newest checkpoint. If there is none, it saves the initial state at index 0."""
-        checkpoints = self._log.checkpoints
+        checkpoints = self._checkpoints
         fetched = checkpoints.fetch(timeout=timeout)
         if fetched is None and self._applied == 0:
             with self._using_machine(self._scope):
@@ -466,7 +471,7 @@ class Replica(Generic[M]):
         if self._is_remote:
             # Remote replicas have no leader, and are all due at the same entry, so each waits for a random time.
             self._scope.sleep(random.uniform(0, _MAX_JITTER))
-            newest = max((checkpoint.index for checkpoint in self._log.checkpoints.list()), default=0)
+            newest = max((checkpoint.index for checkpoint in self._checkpoints.list()), default=0)
             if newest > self._checkpoint:
                 self._checkpoint = newest
                 return
@@ -474,7 +479,7 @@ class Replica(Generic[M]):
             index = self._applied
             state = bytes(self._call("snapshot", index))
         try:
-            self._log.checkpoints.save(index, state)
+            self._checkpoints.save(index, state)
         except SynodError as error:
             if error.reason is Reason.PERMISSION_DENIED:
                 logger.warning("this replica saves no checkpoints: %s", error)

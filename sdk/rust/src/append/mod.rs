@@ -291,7 +291,10 @@ impl Appender {
                 self.seen.fetch_max(conflict, Ordering::Relaxed);
                 Err(AppendError::ConditionFailed { conflict })
             }
-            Err(error) => Err(error),
+            Err(error) => {
+                ack.into_iter().for_each(|ack| ack.fail(&error));
+                Err(error)
+            }
         }
     }
 
@@ -352,7 +355,7 @@ impl Appender {
                 Err(error) => error.of_append(Outcome::NotAppended),
             };
             let wake = Instant::now() + retry_delay(&error, &mut backoff);
-            if classify(&error) != ErrorClass::Transient || wake >= deadline {
+            if classify(&error, false) != ErrorClass::Transient || wake >= deadline {
                 return Err(AppendError::NotAppended(error));
             }
             tokio::time::sleep_until(wake).await;
@@ -380,7 +383,7 @@ impl Appender {
                     return Err(AppendError::ConditionFailed { conflict });
                 }
                 Attempt::NotSent(error) | Attempt::OutOfSequence { error, .. } => error,
-                Attempt::Failed(error) => match classify(&error) {
+                Attempt::Failed(error) => match classify(&error, content.ack.is_some()) {
                     // The key was never used before, so no earlier attempt can have been appended with it.
                     ErrorClass::Forgotten => {
                         return Err(final_error(error, maybe_appended || dedup != Dedup::Minted));
@@ -471,7 +474,8 @@ enum ErrorClass {
     Rejected,
 }
 
-fn classify(error: &RequestError) -> ErrorClass {
+/// An append that `has_ack` carries a job's result, so it waits for as many causes as a worker does.
+fn classify(error: &RequestError, has_ack: bool) -> ErrorClass {
     match error.reason {
         Reason::ConditionFailed | Reason::LeaseLost => ErrorClass::Conflict,
         Reason::Compacted | Reason::BeyondTail => ErrorClass::OutOfRange,
@@ -481,11 +485,7 @@ fn classify(error: &RequestError) -> ErrorClass {
         // The member's version does not know the request.
         _ if error.code == Code::Unimplemented => ErrorClass::Rejected,
         _ if error.outcome != Outcome::NotAppended => ErrorClass::Ambiguous,
-        Reason::Backpressure | Reason::SequenceGap | Reason::TooManySessions => ErrorClass::Transient,
-        // The member may be about to join its cluster. On Kubernetes one that was removed or quarantined is replaced
-        // within seconds.
-        Reason::NotActive => ErrorClass::Transient,
-        _ if error.code == Code::Unavailable => ErrorClass::Transient,
+        _ if error.is_retryable() || has_ack && !error.is_final() => ErrorClass::Transient,
         _ => ErrorClass::Rejected,
     }
 }

@@ -182,7 +182,7 @@ impl Ordered {
 
     /// Handles a session that could not be opened. Returns whether a retry may help.
     pub(super) fn on_open_failed(&mut self, error: RequestError) -> bool {
-        let is_transient = match classify(&error) {
+        let is_transient = match classify(&error, false) {
             ErrorClass::Transient | ErrorClass::Ambiguous => true,
             ErrorClass::Rejected
             | ErrorClass::Reused
@@ -300,7 +300,7 @@ impl Ordered {
                 append.maybe_appended = true;
                 error
             }
-            Attempt::Failed(error) => match classify(&error) {
+            Attempt::Failed(error) => match classify(&error, append.content.ack.is_some()) {
                 ErrorClass::Conflict | ErrorClass::OutOfRange => {
                     return self.record_outcome(sequence, Err(AppendError::NotAppended(error)));
                 }

@@ -19,8 +19,8 @@ use std::time::Duration;
 use synod_proto::v1::checkpoints_client::CheckpointsClient;
 use synod_proto::v1::save_checkpoint_request::Part;
 use synod_proto::v1::{
-    self, FetchCheckpointRequest, FetchCheckpointResponse, ListCheckpointsRequest, Reason, ResumeRequest,
-    SaveBegin, SaveCheckpointRequest, SaveFinish,
+    self, DeleteCheckpointsRequest, FetchCheckpointRequest, FetchCheckpointResponse, ListCheckpointsRequest,
+    Reason, ResumeRequest, SaveBegin, SaveCheckpointRequest, SaveFinish,
 };
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncSeek, AsyncSeekExt};
 use tokio::sync::mpsc;
@@ -60,9 +60,11 @@ impl fmt::Debug for Checkpoint {
 }
 
 /// A checkpoint in the list of [`Checkpoints::list`].
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct ListedCheckpoint {
+    /// Its name.
+    pub name: String,
     /// The checkpoint.
     pub checkpoint: Checkpoint,
     /// Whether the member that was asked has it on disk. If not, it fetches it from another.
@@ -110,6 +112,7 @@ type Observer = Arc<dyn Fn(Progress) + Send + Sync>;
 #[derive(Clone)]
 pub struct Checkpoints {
     client: Client,
+    name: String,
     timeout: Duration,
     consistency: Consistency,
     observer: Observer,
@@ -126,6 +129,7 @@ impl Client {
     pub fn checkpoints(&self) -> Checkpoints {
         Checkpoints {
             client: self.clone(),
+            name: String::new(),
             timeout: STALL_TIMEOUT,
             consistency: Consistency::Linearizable,
             observer: Arc::new(|_| {}),
@@ -197,6 +201,14 @@ impl StallTimer {
 }
 
 impl Checkpoints {
+    /// Sets the name. Each application on a log needs its own, and a remote client's begins with `GRANT/`.
+    /// By default it is "default", and for a remote client "GRANT/default".
+    #[must_use]
+    pub fn named(mut self, name: impl Into<String>) -> Checkpoints {
+        self.name = name.into();
+        self
+    }
+
     /// Sets how long a transfer may make no progress. Default: two minutes. One second per 8 MiB of the state
     /// is added, for the time until a quorum has it.
     #[must_use]
@@ -277,7 +289,8 @@ impl Checkpoints {
     {
         let timeout = StallTimer::new(self.timeout);
         let mut whole = None;
-        let begin = SaveBegin { index, length: None, digest: Bytes::new(), offset: 0 };
+        let begin =
+            SaveBegin { name: self.name.clone(), index, length: None, digest: Bytes::new(), offset: 0 };
         let sent = timeout.run_unless_stalled(self.stream(begin, &mut state, &timeout, &mut whole)).await;
         let mut error = match sent {
             Err(CheckpointError::Request(error)) => error,
@@ -313,7 +326,7 @@ impl Checkpoints {
     ) -> bool {
         let wait = error.retry_after.unwrap_or(backoff.next_delay());
         let is_final =
-            !error.is_resumable() || error.reason == Reason::Stalled && Instant::now() >= timeout.end();
+            !error.is_retryable() || error.reason == Reason::Stalled && Instant::now() >= timeout.end();
         if is_final || mismatches > MAX_DIGEST_RETRIES || Instant::now() + wait >= timeout.end() {
             return false;
         }
@@ -339,8 +352,13 @@ impl Checkpoints {
         let offset = self.resume_offset(wanted).await?;
         state.seek(SeekFrom::Start(offset)).await?;
         let Checkpoint { index, length, digest } = *wanted;
-        let begin =
-            SaveBegin { index, length: Some(length), digest: Bytes::copy_from_slice(&digest), offset };
+        let begin = SaveBegin {
+            name: self.name.clone(),
+            index,
+            length: Some(length),
+            digest: Bytes::copy_from_slice(&digest),
+            offset,
+        };
         self.stream(begin, state, timeout, &mut Some(*wanted)).await
     }
 
@@ -411,20 +429,53 @@ impl Checkpoints {
         Ok(())
     }
 
-    /// Returns the checkpoints that the log lists, ascending by index.
+    /// Returns the checkpoints of this name, ascending by index.
     ///
     /// # Errors
     /// See [`RequestError`].
     pub async fn list(&self) -> Result<Vec<ListedCheckpoint>, RequestError> {
+        self.request_list(false).await
+    }
+
+    /// Returns the checkpoints of every name that this client may use, by name and index.
+    ///
+    /// # Errors
+    /// See [`RequestError`].
+    pub async fn list_all(&self) -> Result<Vec<ListedCheckpoint>, RequestError> {
+        self.request_list(true).await
+    }
+
+    /// Deletes all checkpoints of this name, if there are any. They no longer hold back retention.
+    ///
+    /// # Errors
+    /// See [`RequestError`].
+    pub async fn delete(&self) -> Result<(), RequestError> {
+        let call = |request| {
+            let mut service = self.service();
+            async move { service.delete(request).await }
+        };
+        let request = DeleteCheckpointsRequest { name: self.name.clone() };
+        retry::with_retries(self.client.timeout.min(self.timeout), request, call).await.map(drop)
+    }
+
+    async fn request_list(&self, all: bool) -> Result<Vec<ListedCheckpoint>, RequestError> {
         let service = self.service();
         let call = |request| {
             let mut service = service.clone();
             async move { service.list(request).await }
         };
-        let request = ListCheckpointsRequest { consistency: self.consistency.to_wire(&self.client.seen) };
+        let request = ListCheckpointsRequest {
+            name: self.name.clone(),
+            all,
+            consistency: self.consistency.to_wire(&self.client.seen),
+        };
         let list = retry::with_retries(self.client.timeout.min(self.timeout), request, call).await?;
         let listed = list.checkpoints.into_iter().map(|listed| {
-            Ok(ListedCheckpoint { checkpoint: checkpoint_from_wire(listed.checkpoint)?, here: listed.here })
+            Ok(ListedCheckpoint {
+                checkpoint: checkpoint_from_wire(listed.checkpoint)?,
+                here: listed.here,
+                name: listed.name,
+            })
         });
         listed.collect()
     }
@@ -468,7 +519,7 @@ impl Checkpoints {
         offset: u64,
     ) -> Result<(Checkpoint, Streaming<FetchCheckpointResponse>), RequestError> {
         let consistency = self.consistency.to_wire(&self.client.seen);
-        let request = FetchCheckpointRequest { index, digest, offset, consistency };
+        let request = FetchCheckpointRequest { index, digest, offset, consistency, name: self.name.clone() };
         let mut chunks = self.service().fetch(request).await.map_err(status_to_error)?.into_inner();
         let head = chunks.message().await.map_err(status_to_error)?.and_then(|head| head.checkpoint);
         Ok((checkpoint_from_wire(head)?, chunks))

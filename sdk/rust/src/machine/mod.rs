@@ -43,10 +43,12 @@ pub trait Machine: Send + Sync + 'static {
     fn restore(&mut self, state: &[u8]) -> Result<(), Box<dyn std::error::Error + Send + Sync>>;
 }
 
-/// When a replica saves checkpoints. Beside members, only the leader's saves. A remote replica saves if its grant allows it
+/// Where and when a replica saves checkpoints. Beside members, only the leader's saves. A remote replica saves if its grant allows it
 /// and no other replica has.
-#[derive(Clone, Copy, Debug)]
+#[derive(Clone, Debug)]
 pub struct ReplicaOptions {
+    /// The [name](crate::Checkpoints::named) of its checkpoints; empty for the default.
+    pub checkpoint_name: String,
     /// After so many entries; `None`: not because of their number. Default: 10,000.
     pub checkpoint_every: Option<u64>,
     /// After this time, if there is a new entry; `None`: not because of time. Default: 5 min.
@@ -55,7 +57,11 @@ pub struct ReplicaOptions {
 
 impl Default for ReplicaOptions {
     fn default() -> Self {
-        ReplicaOptions { checkpoint_every: Some(10_000), checkpoint_interval: Some(Duration::from_mins(5)) }
+        ReplicaOptions {
+            checkpoint_name: String::new(),
+            checkpoint_every: Some(10_000),
+            checkpoint_interval: Some(Duration::from_mins(5)),
+        }
     }
 }
 
@@ -118,6 +124,7 @@ impl<M: Machine> fmt::Debug for Replica<M> {
 
 /// What the replica's tasks and callers share.
 struct Shared<M: Machine> {
+    checkpoints: crate::Checkpoints,
     /// Never poisoned: panics of the machine are caught under the lock.
     state: RwLock<State<M>>,
     /// Index of the last applied entry.
@@ -216,6 +223,7 @@ impl<M: Machine> Replica<M> {
         let state = State { machine, applied: 0, proposals: Proposals::default(), failure: None };
         let ended = CancellationToken::new();
         let shared = Arc::new(Shared {
+            checkpoints: log.checkpoints().named(&options.checkpoint_name),
             state: RwLock::new(state),
             applied: watch::channel(0).0,
             ended: ended.clone(),

@@ -49,11 +49,8 @@ fn request_error(error: CheckpointError) -> RequestError {
 
 /// Returns the index and state of the newest checkpoint. If there is none, saves the machine's state at index 0: the log is not
 /// trimmed past its newest checkpoint, but without any, retention alone decides.
-async fn newest_checkpoint<M: Machine>(
-    log: &Client,
-    shared: &Shared<M>,
-) -> Result<(u64, Vec<u8>), ReplicaError> {
-    let checkpoints = log.checkpoints();
+async fn newest_checkpoint<M: Machine>(shared: &Shared<M>) -> Result<(u64, Vec<u8>), ReplicaError> {
+    let checkpoints = &shared.checkpoints;
     // Unlike a transfer, this ends at the client's timeout.
     if checkpoints.list().await?.is_empty() {
         let (_, initial) = snapshot(shared)?;
@@ -84,23 +81,25 @@ pub(super) async fn resume<M: Machine>(
     log: &Client,
     shared: &Shared<M>,
 ) -> Result<(u64, Subscription), ReplicaError> {
+    let mut trimmed_after = None;
     loop {
-        let (index, bytes) = newest_checkpoint(log, shared).await?;
-        shared.write(|state| {
-            state.applied = index;
-            run_catching_panics("restore", index, || state.machine.restore(&bytes))
-        })?;
-        shared.applied.send_replace(index);
-        match log.subscribe(index + 1).await {
-            Err(error) if has_newer_checkpoint(&error, index) => {}
+        let (index, bytes) = newest_checkpoint(shared).await?;
+        let applied = *shared.applied.borrow();
+        if index >= applied {
+            shared.write(|state| {
+                state.applied = index;
+                run_catching_panics("restore", index, || state.machine.restore(&bytes))
+            })?;
+            shared.applied.send_replace(index);
+        }
+        match log.subscribe(index.max(applied) + 1).await {
+            // A newer checkpoint may have allowed the trim.
+            Err(error) if error.reason == Reason::Compacted && trimmed_after < Some(index) => {
+                trimmed_after = Some(index)
+            }
             entries => return Ok((index, entries?)),
         }
     }
-}
-
-/// Whether the entry after `applied` was trimmed, and a checkpoint covers it.
-fn has_newer_checkpoint(error: &RequestError, applied: u64) -> bool {
-    error.reason == Reason::Compacted && error.checkpoint.is_some_and(|index| index > applied)
 }
 
 /// Applies the log until a request or the machine fails. `newest` is the index of the newest checkpoint that is known here.
@@ -125,14 +124,12 @@ async fn apply_all<M: Machine>(
             Ok(Some(entry)) => apply_one(shared, &entry)?,
             Ok(None) => return Err(RequestError::local(Reason::Internal, "the subscription ended").into()),
             // The subscription repeats its error, so a failed attempt comes here again.
-            Err(error) if has_newer_checkpoint(&error, 0) => match resume(log, shared).await {
+            Err(error) if error.reason == Reason::Compacted => match resume(log, shared).await {
                 Ok((index, resumed)) => {
                     newest.send_replace(index);
                     entries = resumed;
                 }
-                Err(ReplicaError::Request(error))
-                    if error.is_resumable() || error.reason == Reason::Subscribers =>
-                {
+                Err(ReplicaError::Request(error)) if !error.is_final() => {
                     tracing::warn!(%error, "the replica cannot resume from a checkpoint yet");
                     tokio::time::sleep(RETRY_DELAY).await;
                 }
@@ -182,8 +179,8 @@ pub(super) async fn save<M: Machine>(
         if due.is_some_and(|due| due <= Instant::now()) {
             let known = *newest.borrow();
             let saved = match is_remote {
-                true => save_unless_newer(&log, &shared, known).await,
-                false => save_now(&log, &shared).await,
+                true => save_unless_newer(&shared, known).await,
+                false => save_now(&shared).await,
             };
             match saved {
                 Ok(index) => {
@@ -227,22 +224,18 @@ fn snapshot<M: Machine>(shared: &Shared<M>) -> Result<(u64, Vec<u8>), ReplicaErr
 
 /// Like [`save_now`], unless another replica saves a checkpoint after index `known` first. Remote replicas have no leader, and
 /// are all due at the same entry, so each waits for a random time.
-async fn save_unless_newer<M: Machine>(
-    log: &Client,
-    shared: &Shared<M>,
-    known: u64,
-) -> Result<u64, ReplicaError> {
+async fn save_unless_newer<M: Machine>(shared: &Shared<M>, known: u64) -> Result<u64, ReplicaError> {
     tokio::time::sleep(Duration::from_millis(RandomState::new().hash_one(()) % MAX_JITTER_MS)).await;
-    match log.checkpoints().list().await?.iter().map(|listed| listed.checkpoint.index).max() {
+    match shared.checkpoints.list().await?.iter().map(|listed| listed.checkpoint.index).max() {
         Some(index) if index > known => Ok(index),
-        _ => save_now(log, shared).await,
+        _ => save_now(shared).await,
     }
 }
 
 /// Saves the present state. Returns the index of the log's newest checkpoint.
-async fn save_now<M: Machine>(log: &Client, shared: &Shared<M>) -> Result<u64, ReplicaError> {
+async fn save_now<M: Machine>(shared: &Shared<M>) -> Result<u64, ReplicaError> {
     let (index, state) = snapshot(shared)?;
-    match log.checkpoints().save(index, Cursor::new(state)).await.map_err(request_error) {
+    match shared.checkpoints.save(index, Cursor::new(state)).await.map_err(request_error) {
         Ok(saved) => Ok(saved.index),
         Err(error) if error.reason == Reason::Superseded => Ok(error.checkpoint.unwrap_or(index)),
         Err(error) => Err(error.into()),

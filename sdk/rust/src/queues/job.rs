@@ -1,7 +1,7 @@
 //! A leased job.
 
 use crate::Entry;
-use crate::error::RequestError;
+use crate::error::{AppendError, RequestError};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::time::Duration;
@@ -36,6 +36,8 @@ pub(super) struct JobState {
     /// Number of appends in flight that acknowledge the job.
     pending_acks: AtomicUsize,
     is_acknowledged: AtomicBool,
+    /// Whether an outage has failed such an append. The handler's own error may hide that, as `anyhow` does.
+    pub(super) had_outage: AtomicBool,
 }
 
 impl JobState {
@@ -51,8 +53,8 @@ impl JobState {
 }
 
 impl Job {
-    /// Resolves when the worker learns that the job was claimed again, so that its handler can stop early. It never resolves
-    /// for a job from [`crate::Queue::claim`].
+    /// Resolves when the lease is lost, or could not be extended and is about to expire. The handler must then stop, because
+    /// another worker may get the job. It never resolves for a job from [`crate::Queue::claim`].
     pub async fn lease_lost(&self) {
         self.state.lease_lost.cancelled().await;
     }
@@ -83,6 +85,13 @@ impl PendingAck {
                 Ok(v1::Acknowledgement { queue: queue.clone(), receipts })
             }
             _ => Err(RequestError::invalid_argument("an append acknowledges 1 to 1,000 jobs of one queue")),
+        }
+    }
+
+    /// Records that the append has failed.
+    pub(crate) fn fail(self, error: &AppendError) {
+        for job in &self.0 {
+            job.state.had_outage.store(error.is_outage(), Ordering::SeqCst);
         }
     }
 

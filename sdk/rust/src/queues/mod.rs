@@ -151,7 +151,7 @@ impl Queue {
         }
     }
 
-    fn jobs(&self, ClaimResponse { jobs, lease }: ClaimResponse) -> Vec<Job> {
+    fn jobs(&self, ClaimResponse { jobs, lease, .. }: ClaimResponse) -> Vec<Job> {
         let lease = lease.as_ref().and_then(synod_proto::span).unwrap_or_default();
         let jobs = jobs.into_iter().map(|job| Job {
             entry: job.entry.unwrap_or_default().into(),

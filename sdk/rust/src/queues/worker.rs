@@ -1,21 +1,30 @@
 //! The worker loop: claims jobs, runs a handler for each, extends their leases and settles them.
 
 use super::job::MAX_JOBS;
-use super::{Job, Queue, service};
-use crate::error::{RequestError, status_to_error};
+use super::{Job, Queue, service, shorten};
+use crate::error::{AppendError, RequestError, status_to_error};
 use crate::retry::{ATTEMPT_TIMEOUT, Backoff};
-use futures::FutureExt;
+use std::any::Any;
 use std::fmt::Display;
 use std::pin::pin;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
-use synod_proto::v1::{ClaimRequest, Reason};
+use synod_proto::v1::ClaimRequest;
+use synod_proto::v1::settle_request::{Ack, Action, Reject, Release, Retry};
 use tokio::task::{JoinError, JoinSet};
+use tokio::time::{Instant, sleep, sleep_until, timeout_at};
+use tokio_util::sync::CancellationToken;
 use tonic::Request;
 
 /// How long a claim waits. A claim is never cancelled, because that would waste an attempt of its jobs, so this bounds the
 /// time that an idle worker needs to stop.
 const CLAIM_WAIT: Duration = Duration::from_secs(1);
+/// The part of a lease that a handler may use. The rest is its time to stop, and covers the drift of the clocks.
+const USABLE_LEASE: f64 = 0.9;
+/// Pause before a job is released after an outage, so that it does not run in a tight loop.
+const OUTAGE_PAUSE: Duration = Duration::from_secs(1);
+const RELEASE: Action = Action::Release(Release {});
 
 /// Options of a worker.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -35,12 +44,13 @@ impl Default for WorkOptions {
 pub struct JobError {
     message: String,
     is_permanent: bool,
+    is_outage: bool,
 }
 
 impl JobError {
     /// Returns an error that turns the job into a dead letter at once.
     pub fn permanent(why: impl Display) -> JobError {
-        JobError { is_permanent: true, ..why.into() }
+        JobError { is_permanent: true, ..format!("{why:#}").into() }
     }
 
     fn from_panic(error: JoinError) -> JobError {
@@ -51,9 +61,10 @@ impl JobError {
     }
 }
 
-impl<E: Display> From<E> for JobError {
+impl<E: Display + 'static> From<E> for JobError {
     fn from(error: E) -> JobError {
-        JobError { message: format!("{error:#}"), is_permanent: false }
+        let is_outage = (&error as &dyn Any).downcast_ref().is_some_and(AppendError::is_outage);
+        JobError { message: format!("{error:#}"), is_permanent: false, is_outage }
     }
 }
 
@@ -77,8 +88,9 @@ impl Queue {
     /// | returns `Ok` | is acknowledged, unless the handler has done so with an append |
     /// | returns an error, or panics | is retried after the queue's backoff; with its last attempt it becomes a dead letter |
     /// | returns [`JobError::permanent`] | becomes a dead letter |
+    /// | returns an [`AppendError`] that is not [final](RequestError::is_final), as on a full disk | runs again, and has not used an attempt |
     ///
-    /// When `stop` resolves, the worker claims nothing more, waits for the running handlers, and settles their jobs. Dropping
+    /// When `stop` resolves, the worker starts no more jobs, waits for the running handlers, and settles their jobs. Dropping
     /// this future cancels them instead, and their jobs are delivered again when the leases expire. Outages are waited out,
     /// and logged with `tracing`.
     ///
@@ -97,94 +109,172 @@ impl Queue {
         if options.concurrency == 0 {
             return Err(RequestError::invalid_argument("a worker's concurrency is at least 1"));
         }
-        let (handler, mut stop) = (Arc::new(handler), pin!(stop));
-        let (mut running, mut backoff) = (JoinSet::new(), Backoff::default());
-        let result = loop {
+        let worker = Worker { queue: self.clone(), stopping: CancellationToken::new() };
+        let mut running = pin!(worker.run(options.concurrency, Arc::new(handler)));
+        tokio::select! {
+            biased;
+            () = stop => worker.stopping.cancel(),
+            result = &mut running => return result,
+        }
+        running.await
+    }
+}
+
+/// One run of [`Queue::work_with`].
+#[derive(Clone)]
+struct Worker {
+    queue: Queue,
+    stopping: CancellationToken,
+}
+
+impl Worker {
+    async fn run<H, F>(&self, concurrency: usize, handler: Arc<H>) -> Result<(), RequestError>
+    where
+        H: Fn(Job) -> F + Send + Sync + 'static,
+        F: Future<Output = Result<(), JobError>> + Send + 'static,
+    {
+        let (mut running, mut backoff, mut result) = (JoinSet::new(), Backoff::default(), Ok(()));
+        while !self.stopping.is_cancelled() {
             while running.try_join_next().is_some() {}
-            if stop.as_mut().now_or_never().is_some() {
-                break Ok(());
+            if running.len() == concurrency {
+                running.join_next().await;
+                continue;
             }
-            let free = options.concurrency - running.len();
-            if free == 0 {
-                tokio::select! {
-                    () = &mut stop => break Ok(()),
-                    _ = running.join_next() => continue,
-                }
-            }
-            match self.claim_once(free).await {
-                Ok(jobs) => {
+            match self.claim(concurrency - running.len()).await {
+                Ok((jobs, leased_at)) => {
                     backoff.reset();
                     for job in jobs {
                         let (handler, argument) = (handler.clone(), job.clone());
-                        running.spawn(self.clone().run_job(job, async move { handler(argument).await }));
+                        running.spawn(
+                            self.clone().process(job, leased_at, async move { handler(argument).await }),
+                        );
                     }
                 }
-                Err(error) if error.is_resumable() || error.reason == Reason::Subscribers => {
-                    tracing::warn!(queue = self.name, %error, "cannot claim jobs; retrying");
-                    tokio::select! {
-                        () = &mut stop => break Ok(()),
-                        () = tokio::time::sleep(backoff.next_delay()) => {}
-                    }
+                Err(error) if error.is_final() => {
+                    result = Err(error);
+                    self.stopping.cancel();
                 }
-                Err(error) => break Err(error),
+                Err(error) => {
+                    tracing::warn!(queue = self.queue.name, %error, "cannot claim jobs; retrying");
+                    let delay = backoff.next_delay().max(error.retry_after.unwrap_or_default());
+                    self.stopping.run_until_cancelled(sleep(delay)).await;
+                }
             }
-        };
+        }
         while running.join_next().await.is_some() {}
         result
     }
 
-    /// Makes a single attempt, so that the worker can stop during an outage.
-    async fn claim_once(&self, max: usize) -> Result<Vec<Job>, RequestError> {
+    /// Makes a single attempt, so that the worker can stop during an outage. Also returns the earliest start of the leases.
+    async fn claim(&self, max: usize) -> Result<(Vec<Job>, Instant), RequestError> {
         let max = u32::try_from(max.min(MAX_JOBS)).unwrap_or(1);
-        let wait = Some(synod_proto::duration(CLAIM_WAIT));
-        let mut request = Request::new(ClaimRequest { name: self.name.clone(), max, wait });
+        let (wait, sent_at) = (Some(synod_proto::duration(CLAIM_WAIT)), Instant::now());
+        let mut request = Request::new(ClaimRequest { name: self.queue.name.clone(), max, wait });
         request.set_timeout(ATTEMPT_TIMEOUT);
-        let claimed = service(&self.client).claim(request).await;
-        Ok(self.jobs(claimed.map_err(status_to_error)?.into_inner()))
+        let claimed = service(&self.queue.client).claim(request).await.map_err(status_to_error)?.into_inner();
+        let waited = claimed.waited.as_ref().and_then(synod_proto::span).unwrap_or_default();
+        Ok((self.queue.jobs(claimed), sent_at + waited))
     }
 
-    async fn run_job(self, job: Job, handler: impl Future<Output = Result<(), JobError>> + Send + 'static) {
-        // In another task, a handler that panics or blocks does not stop the extensions. The set cancels it when dropped.
-        let mut task = JoinSet::new();
-        task.spawn(handler);
-        let finished = tokio::select! {
-            finished = task.join_next() => finished,
-            () = self.keep_lease(&job) => task.join_next().await,
-        };
-        if job.state.lease_lost.is_cancelled() || job.state.is_acknowledged() {
-            return;
+    async fn process(
+        self,
+        job: Job,
+        leased_at: Instant,
+        handler: impl Future<Output = Result<(), JobError>> + Send + 'static,
+    ) {
+        let is_late = leased_at.elapsed() >= job.lease.mul_f64(USABLE_LEASE);
+        if is_late {
+            tracing::warn!(
+                queue = job.queue,
+                index = job.entry.index,
+                "a job arrived too late for its lease"
+            );
         }
-        let Some(result) = finished else { return };
-        let settled = match result.unwrap_or_else(|error| Err(JobError::from_panic(error))) {
-            Ok(()) => self.ack(&[&job]).await,
-            Err(JobError { message, is_permanent: true }) => self.dead_letter(&[&job], &message).await,
-            Err(JobError { message, .. }) => self.retry(&[&job], None, &message).await,
-        };
-        if let Err(error) = settled {
-            let index = job.entry.index;
-            tracing::warn!(queue = self.name, index, %error, "cannot settle a job; its lease will expire");
+        if is_late || self.stopping.is_cancelled() {
+            return self.settle(&job, RELEASE).await;
         }
-    }
-
-    /// Extends a job's lease until its receipt is no longer valid.
-    async fn keep_lease(&self, job: &Job) {
-        let index = job.entry.index;
-        loop {
-            tokio::time::sleep(job.lease / 3).await;
-            if job.state.is_acknowledged() {
-                return;
-            }
-            let is_lost = match self.extend(&[job], Some(job.lease)).await {
-                Ok(lost) => !lost.is_empty(),
-                Err(error) => {
-                    tracing::warn!(queue = self.name, index, %error, "cannot extend a lease");
-                    matches!(error.reason, Reason::UnknownQueue | Reason::OtherLog)
+        let mut handling = pin!(handle(&job, handler));
+        let action = tokio::select! {
+            biased;
+            action = &mut handling => Some(action),
+            action = self.keep_lease(&job, leased_at) => {
+                if !job.state.is_acknowledged() {
+                    tracing::warn!(queue = job.queue, index = job.entry.index, "the lease of a running job is lost");
+                    job.state.lease_lost.cancel();
                 }
-            };
-            if is_lost && !job.state.may_be_acknowledged() {
-                tracing::warn!(queue = self.name, index, "the lease of a running job is lost");
-                return job.state.lease_lost.cancel();
+                // A handler that was told to stop may return `Ok` without having done the job.
+                handling.await;
+                action
+            }
+        };
+        if let Some(action) = action.filter(|_| !job.state.is_acknowledged()) {
+            self.settle(&job, action).await;
+        }
+    }
+
+    /// Extends a job's lease until it is lost or about to expire. Returns how to settle the job then.
+    async fn keep_lease(&self, job: &Job, mut leased_at: Instant) -> Option<Action> {
+        loop {
+            sleep_until(leased_at + job.lease / 3).await;
+            let deadline = leased_at + job.lease.mul_f64(USABLE_LEASE);
+            // If this process has stalled, the job may be the cause, so its attempt counts.
+            if Instant::now() >= deadline {
+                return None;
+            }
+            match timeout_at(deadline, self.extend(job)).await {
+                Ok(extended_at) => leased_at = extended_at?,
+                Err(_) => return Some(RELEASE),
             }
         }
+    }
+
+    /// Returns the earliest start of the new lease; `None` if the receipt can no longer be used.
+    async fn extend(&self, job: &Job) -> Option<Instant> {
+        let mut backoff = Backoff::default();
+        while !job.state.is_acknowledged() {
+            let sent_at = Instant::now();
+            match self.queue.extend(&[job], Some(job.lease)).await {
+                Ok(lost) if lost.is_empty() => return Some(sent_at),
+                // An append that acknowledges the job also invalidates its receipt.
+                Ok(_) if !job.state.may_be_acknowledged() => break,
+                Err(error) if error.is_final() => break,
+                _ => sleep(backoff.next_delay()).await,
+            }
+        }
+        None
+    }
+
+    /// Retries until the worker stops: a receipt outlives its lease.
+    async fn settle(&self, job: &Job, action: Action) {
+        let mut backoff = Backoff::default();
+        while let Err(error) = self.queue.settle(vec![job.receipt.clone()], action.clone()).await {
+            if error.is_final() || self.stopping.is_cancelled() {
+                let index = job.entry.index;
+                return tracing::warn!(queue = job.queue, index, %error, "cannot settle a job; its lease will expire");
+            }
+            sleep(backoff.next_delay()).await;
+        }
+    }
+}
+
+/// Runs the handler, and returns how to settle the job.
+async fn handle(job: &Job, handler: impl Future<Output = Result<(), JobError>> + Send + 'static) -> Action {
+    // In another task, a handler that panics or blocks does not stop the extensions. The set cancels it when dropped.
+    let mut task = JoinSet::new();
+    task.spawn(handler);
+    let failure = match task.join_next().await {
+        Some(Ok(Err(failure))) => failure,
+        Some(Err(panic)) => JobError::from_panic(panic),
+        _ => return Action::Ack(Ack {}),
+    };
+    let error = shorten(&failure.message);
+    if failure.is_permanent {
+        Action::DeadLetter(Reject { error })
+    } else if failure.is_outage || job.state.had_outage.load(Ordering::SeqCst) {
+        tracing::warn!(queue = job.queue, index = job.entry.index, error, "a job waits for the log");
+        sleep(OUTAGE_PAUSE).await;
+        RELEASE
+    } else {
+        Action::Retry(Retry { delay: None, error })
     }
 }

@@ -110,6 +110,8 @@ pub struct Entry {
     pub event_type: Option<String>,
     /// Its tags, sorted.
     pub tags: Vec<String>,
+    /// The grant that appended it; `None` if it came through a member's own socket.
+    pub grant: Option<String>,
 }
 
 impl Entry {
@@ -122,6 +124,7 @@ impl Entry {
             headers: BTreeMap::new(),
             event_type: None,
             tags: Vec::new(),
+            grant: None,
         }
     }
 
@@ -136,9 +139,10 @@ impl Entry {
 
 impl From<v1::Entry> for Entry {
     fn from(entry: v1::Entry) -> Entry {
-        let v1::Entry { index, payload, time, headers, r#type, tags } = entry;
+        let v1::Entry { index, payload, time, headers, r#type, tags, grant } = entry;
+        let grant = Some(grant).filter(|name| !name.is_empty());
         let event_type = Some(r#type).filter(|name| !name.is_empty());
-        Entry { index, payload, time: time.and_then(system_time), headers, event_type, tags }
+        Entry { index, payload, time: time.and_then(system_time), headers, event_type, tags, grant }
     }
 }
 

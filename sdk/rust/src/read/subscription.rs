@@ -158,7 +158,7 @@ impl Subscriber {
     /// Waits before a reconnection, or returns the error if the disconnection has lasted too long.
     async fn back_off(&mut self, error: RequestError) -> Result<(), RequestError> {
         self.stream = None;
-        let wake = Instant::now() + self.backoff.next_delay();
+        let wake = Instant::now() + self.backoff.next_delay().max(error.retry_after.unwrap_or_default());
         if let Some(most) = self.give_up_after
             && wake >= *self.give_up_at.get_or_insert_with(|| deadline_after(most))
         {
@@ -260,10 +260,7 @@ impl Source for Subscriber {
                     self.back_off(RequestError::local(Reason::Transport, "the member ended the stream"))
                         .await?
                 }
-                // An accepted subscription waits for a free subscriber slot.
-                Err(error) if error.is_resumable() || error.reason == Reason::Subscribers => {
-                    self.back_off(error).await?
-                }
+                Err(error) if !error.is_final() => self.back_off(error).await?,
                 Err(error) => return Err(error),
             }
         }

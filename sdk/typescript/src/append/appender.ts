@@ -59,6 +59,7 @@ export class Appender {
       const completion = await (key ? this.#appendWithKey(operation) : this.#appendInSession(operation));
       if (!("appended" in completion)) throw toAppendError(completion);
       this.#context.observeIndex(completion.appended.lastIndex);
+      for (const job of ack) job.confirmAck();
       return completion.appended;
     } catch (error) {
       for (const job of ack) job.countAck(-1);
@@ -95,7 +96,7 @@ export class Appender {
       const attempt = await this.#attempt(operation);
       if ("appended" in attempt) return attempt;
       const error = "failed" in attempt ? attempt.failed : "lost" in attempt ? attempt.lost : attempt.notSent;
-      const kind = "failed" in attempt ? classify(error) : "lost" in attempt ? "ambiguous" : "transient";
+      const kind = "failed" in attempt ? classify(error, operation.request) : "lost" in attempt ? "ambiguous" : "transient";
       // The log does not record these rejections, so an earlier attempt may still be appended.
       if (kind === "decided" && ["BEYOND_TAIL", "COMPACTED"].includes(error.reason)) return failure(error, mayBeAppended);
       if (kind === "decided" || kind === "reused") return failure(error, false);

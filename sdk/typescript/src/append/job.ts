@@ -3,6 +3,8 @@ import { status as Code } from "@grpc/grpc-js";
 import {
   type AppendError,
   ConditionFailedError,
+  isReconnectable,
+  isRetryable,
   localError,
   NotAppendedError,
   OutcomeUnknownError,
@@ -59,7 +61,8 @@ export type FailureClass =
   /** This attempt appended nothing, and a retry would not help. */
   | "permanent";
 
-export function classify(error: SynodError): FailureClass {
+/** An append with `ack` carries a job's result, so it waits for as many causes as a worker does. */
+export function classify(error: SynodError, request: AppendRequest | undefined): FailureClass {
   switch (error.reason) {
     case "KEY_REUSED":
       return "reused";
@@ -72,16 +75,7 @@ export function classify(error: SynodError): FailureClass {
   if (error.code === Code.UNIMPLEMENTED) return "permanent";
   if (error.outcome !== "NOT_APPENDED") return "ambiguous";
   if (["CONDITION_FAILED", "COMPACTED", "BEYOND_TAIL", "LEASE_LOST"].includes(error.reason)) return "decided";
-  return isTransient(error) ? "transient" : "permanent";
-}
-
-/** Whether the cause of a rejection may disappear soon. */
-export function isTransient(error: SynodError): boolean {
-  // A member that is not active may still be joining its cluster.
-  return (
-    ["BACKPRESSURE", "SEQUENCE_GAP", "TOO_MANY_SESSIONS", "NOT_ACTIVE", "BEHIND"].includes(error.reason) ||
-    error.code === Code.UNAVAILABLE
-  );
+  return (request?.ack ? isReconnectable(error) : isRetryable(error)) ? "transient" : "permanent";
 }
 
 /** Whether an error of the stream ends every append on it. */

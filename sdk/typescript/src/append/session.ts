@@ -186,7 +186,7 @@ export class Session {
     const error = "notSent" in attempt ? attempt.notSent : "lost" in attempt ? attempt.lost : attempt.failed;
     if ("lost" in attempt) slot.mayBeAppended = true;
     if ("failed" in attempt) {
-      const kind = classify(error);
+      const kind = classify(error, slot.job?.request);
       if (kind === "decided") return this.#settle(slot, failure(error, false));
       // A filler whose number the original has used; or another client uses the session, too.
       if (kind === "reused") return this.#settle(slot, failure(error, false));

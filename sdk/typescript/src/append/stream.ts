@@ -11,11 +11,11 @@ import type { ClientDuplexStream, Metadata, ServiceError } from "@grpc/grpc-js";
 import { type Channel, logIdOf, toError } from "../connect.js";
 import type { LogCheck } from "../context.js";
 import { Deque } from "../deque.js";
-import { closedError, fromFailure, noClusterError, type SynodError, transportError } from "../errors.js";
+import { closedError, fromFailure, isRetryable, noClusterError, type SynodError, transportError } from "../errors.js";
 import { now, timer } from "../wait.js";
 import { toNumber } from "../wire/codec.js";
 import type { AppendRequest, AppendStreamRequest, AppendStreamResponse } from "../wire/messages.js";
-import { type Attempt, isFatal, isTransient, type Job, retryDelay } from "./job.js";
+import { type Attempt, isFatal, type Job, retryDelay } from "./job.js";
 import { Session } from "./session.js";
 
 /** The backoff of appends, in milliseconds as all durations here. */
@@ -230,7 +230,7 @@ export class AppendStream {
       this.#session.onOpen(response.session ?? 0);
     } catch (thrown) {
       const error = thrown as SynodError;
-      const willRetry = error.reason === "TRANSPORT" || error.reason === "DEADLINE" || isTransient(error);
+      const willRetry = error.reason === "TRANSPORT" || isRetryable(error);
       this.#session.onOpenError(error, willRetry);
       if (willRetry) this.#pause(error.retryAfter);
     }

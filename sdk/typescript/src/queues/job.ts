@@ -22,6 +22,7 @@ export class Job {
   readonly #lost = new AbortController();
   /** The appends with this job as `ack` that have succeeded or are in flight. */
   #acks = 0;
+  #isAcked = false;
 
   /** @internal */
   constructor(queue: string, { entry, attempt, receipt }: wire.Job, lease: number) {
@@ -32,7 +33,7 @@ export class Job {
     this.lease = lease;
   }
 
-  /** `Queue.work` aborts it when it learns that the receipt is no longer valid. The handler should then stop. */
+  /** `Queue.work` aborts it when the lease is lost, or could not be extended and is about to expire. The handler must then stop. */
   get signal(): AbortSignal {
     return this.#lost.signal;
   }
@@ -48,7 +49,17 @@ export class Job {
   }
 
   /** @internal */
-  get isAckedByAppend(): boolean {
+  confirmAck(): void {
+    this.#isAcked = true;
+  }
+
+  /** @internal */
+  get isAcked(): boolean {
+    return this.#isAcked;
+  }
+
+  /** @internal */
+  get mayBeAcked(): boolean {
     return this.#acks > 0;
   }
 }

@@ -77,7 +77,7 @@ export interface DeadLetter {
 export interface WorkOptions {
   /** How many handlers run at once; by default 1. */
   concurrency?: number | undefined;
-  /** Stops the worker: it claims no more jobs, and resolves when the running handlers have finished. */
+  /** Stops the worker: it starts no more jobs, and resolves when the running handlers have finished. */
   signal?: AbortSignal | undefined;
 }
 
@@ -151,13 +151,14 @@ export class Queue {
    *
    * A job is acknowledged when the handler returns or resolves. After a PermanentError it becomes a dead letter; after any other
    * error it is retried, and the process emits a warning. To have a result in the log exactly once, append it with `ack: job`.
+   * If the error is that of an append which the log could not take, as on a full disk, the job has not used an attempt.
    *
    * It waits for a cluster that is unavailable, and rejects with other errors, such as `UNKNOWN_QUEUE`.
    */
   async work(handler: Handler, options?: WorkOptions): Promise<void> {
     if (typeof handler !== "function") throw validate.wrongType("handler", "a function", handler);
     const { concurrency = 1, signal } = validate.options(options, WORK_OPTIONS);
-    await new Worker(this.#channel, this.name, handler).run(concurrency, signal);
+    await new Worker(this.#channel, this.name, handler, signal).run(concurrency);
   }
 
   /** Leases jobs, oldest first; none if the wait has passed. If a response is lost, its jobs return when their leases expire. */

@@ -1,15 +1,30 @@
 /** The worker loop of a queue: claim, run the handler, extend its lease, settle. */
 import type { Channel } from "../connect.js";
-import { isRetryable, localError, messageOf, PermanentError, type SynodError, warn } from "../errors.js";
+import {
+  AppendError,
+  isReconnectable,
+  localError,
+  messageOf,
+  PermanentError,
+  type SynodError,
+  transportError,
+  warn,
+} from "../errors.js";
 import { retry } from "../retry.js";
-import { Notifier, sleep } from "../wait.js";
-import { fromMilliseconds } from "../wire/codec.js";
+import { Notifier, now, sleep } from "../wait.js";
+import { fromMilliseconds, toMilliseconds } from "../wire/codec.js";
 import type { SettleRequest } from "../wire/messages.js";
 import { decodeJobs, type Job, MAX_JOBS, shortenError } from "./job.js";
 
 /** How long a claim waits. A cancelled claim could waste an attempt of a job, so a worker that stops waits for it. */
 const CLAIM_WAIT = 1_000;
 const CLAIM_TIMEOUT = 5_000;
+/** The part of a lease that a handler may use. The rest is its time to stop, and covers the drift of the clocks. */
+const USABLE_LEASE = 0.9;
+/** The pause before a job is released after an outage, so that it does not run in a tight loop. */
+const OUTAGE_PAUSE = 1_000;
+/** Gives a job back without using an attempt. */
+const RELEASE: SettleRequest = { release: {} };
 
 /** Does a job. It should stop when `job.signal` aborts. */
 export type Handler = (job: Job) => unknown;
@@ -20,54 +35,82 @@ export class Worker {
   readonly #queue: string;
   readonly #handler: Handler;
   readonly #finished = new Notifier();
+  readonly #stop: AbortSignal | undefined;
+  #hasEnded = false;
   #running = 0;
 
-  constructor(channel: Channel, queue: string, handler: Handler) {
+  constructor(channel: Channel, queue: string, handler: Handler, stop: AbortSignal | undefined) {
     this.#channel = channel;
     this.#queue = queue;
     this.#handler = handler;
+    this.#stop = stop;
+  }
+
+  get #isStopping(): boolean {
+    return this.#hasEnded || Boolean(this.#stop?.aborted);
   }
 
   /** Works until `stop` aborts or a claim fails permanently, then waits for the running handlers. */
-  async run(concurrency: number, stop: AbortSignal | undefined): Promise<void> {
+  async run(concurrency: number): Promise<void> {
     try {
-      while (!stop?.aborted) {
+      while (!this.#isStopping) {
         if (this.#running >= concurrency) await this.#finished.wait([]);
-        else for (const job of await this.#claim(concurrency - this.#running, stop)) void this.#process(job);
+        else await this.#claim(concurrency - this.#running);
       }
     } finally {
+      this.#hasEnded = true;
       while (this.#running > 0) await this.#finished.wait([]);
     }
   }
 
-  /** One claim, which is retried without a limit. */
-  async #claim(free: number, stop: AbortSignal | undefined): Promise<Job[]> {
+  /** Starts the jobs of one claim, which is retried without a limit. */
+  async #claim(free: number): Promise<void> {
     const { context } = this.#channel;
     const request = { name: this.#queue, max: Math.min(free, MAX_JOBS), wait: fromMilliseconds(CLAIM_WAIT) };
     let hasWarned = false;
     const shouldRetry = (error: SynodError): boolean => {
-      if (!isRetryable(error)) return false;
+      if (!isReconnectable(error)) return false;
       if (!hasWarned) warn(`cannot claim jobs of the queue ${this.#queue}, retrying: ${error.message}`);
       hasWarned = true;
       return true;
     };
     return retry({ deadline: Infinity, signals: [context.closed], shouldRetry }, async () => {
-      if (stop?.aborted) return [];
+      if (this.#isStopping) return;
       context.throwIfClosing();
-      return decodeJobs(context, this.#queue, (await this.#channel.unary("Queues/Claim", request, CLAIM_TIMEOUT)).response);
+      const sentAt = now();
+      const { response } = await this.#channel.unary("Queues/Claim", request, CLAIM_TIMEOUT);
+      const leasedAt = sentAt + toMilliseconds(response.waited ?? {});
+      for (const job of decodeJobs(context, this.#queue, response)) void this.#process(job, leasedAt);
     });
   }
 
-  async #process(job: Job): Promise<void> {
+  /** `leasedAt` is the earliest start of the job's lease. */
+  async #process(job: Job, leasedAt: number): Promise<void> {
     this.#running += 1;
-    const done = new AbortController();
-    // It ends by the abort.
-    this.#extend(job, done.signal).catch(() => undefined);
-    const action = await this.#handle(job);
-    done.abort();
-    if (!job.signal.aborted && !job.isAckedByAppend) await this.#settle(job, action);
+    const isLate = now() >= leasedAt + job.lease * USABLE_LEASE;
+    if (isLate) warn(`${describe(job)} arrived too late for its lease`);
+    const action = isLate || this.#isStopping ? RELEASE : await this.#runLeased(job, leasedAt);
+    if (action && !job.mayBeAcked) await this.#settle(job, action);
     this.#running -= 1;
     this.#finished.notify();
+  }
+
+  /** Runs the handler while it extends the lease, and returns how to settle the job, if at all. */
+  async #runLeased(job: Job, leasedAt: number): Promise<SettleRequest | undefined> {
+    const done = new AbortController();
+    const afterLoss = this.#keepLease(job, leasedAt, done.signal)
+      // After a final error there is nothing to settle.
+      .catch(() => undefined)
+      .finally(() => {
+        if (done.signal.aborted || job.isAcked) return;
+        const error = localError("LEASE_LOST", `${describe(job)} has lost its lease`);
+        warn(error.message);
+        job.abort(error);
+      });
+    const action = await this.#handle(job);
+    done.abort();
+    // A handler that was told to stop may return without having done the job.
+    return job.signal.aborted ? afterLoss : action;
   }
 
   /** Runs the handler, and returns how to settle the job. */
@@ -79,30 +122,53 @@ export class Worker {
       const message = String(messageOf(thrown));
       if (!job.signal.aborted) warn(`attempt ${job.attempt} of ${describe(job)} failed: ${message}`);
       const failure = { error: shortenError(message) };
-      return thrown instanceof PermanentError ? { deadLetter: failure } : { retry: failure };
+      if (thrown instanceof PermanentError) return { deadLetter: failure };
+      const causes = [thrown, thrown instanceof Error ? thrown.cause : undefined];
+      if (!causes.some((cause) => cause instanceof AppendError && isReconnectable(cause))) return { retry: failure };
+      await sleep(OUTAGE_PAUSE);
+      return RELEASE;
     }
   }
 
-  async #extend(job: Job, done: AbortSignal): Promise<void> {
-    const action = { extend: { lease: fromMilliseconds(job.lease) } };
-    for (let isLost = false; !isLost; ) {
-      await sleep(job.lease / 3, [done]);
-      // An append that acknowledges the job also invalidates its receipt.
-      isLost = (await this.#settle(job, action, job.lease, done)) && !done.aborted && !job.isAckedByAppend;
+  /** Extends the lease until it is lost or about to expire, and returns how to settle the job then. */
+  async #keepLease(job: Job, first: number, done: AbortSignal): Promise<SettleRequest | undefined> {
+    for (let leasedAt: number | undefined = first; leasedAt !== undefined; ) {
+      await sleep(leasedAt + job.lease / 3 - now(), [done]);
+      const deadline: number = leasedAt + job.lease * USABLE_LEASE;
+      // If this process has stalled, the job may be the cause, so its attempt counts.
+      if (now() >= deadline) break;
+      try {
+        leasedAt = await retry({ deadline, signals: [done], shouldRetry: isReconnectable }, (timeout) =>
+          this.#extend(job, timeout, done),
+        );
+      } catch (error) {
+        if (!isReconnectable(error)) throw error;
+        await sleep(deadline - now(), [done]);
+        return RELEASE;
+      }
     }
-    const error = localError("LEASE_LOST", `${describe(job)} has lost its lease`);
-    warn(error.message);
-    job.abort(error);
+    return undefined;
   }
 
-  /** Resolves to whether the receipt is known to be lost. */
-  async #settle(job: Job, action: SettleRequest, timeout?: number, signal?: AbortSignal): Promise<boolean> {
+  /** Resolves to the earliest start of the new lease; to undefined if the receipt is no longer valid. */
+  async #extend(job: Job, timeout: number, done: AbortSignal): Promise<number | undefined> {
+    const request = { name: this.#queue, receipts: [job.receipt], extend: { lease: fromMilliseconds(job.lease) } };
+    const sentAt = now();
+    if (!(await this.#channel.unary("Queues/Settle", request, timeout, done)).response.lost?.length) return sentAt;
+    if (job.mayBeAcked && !job.isAcked) throw transportError("an append that is still in flight may have used the receipt");
+    return undefined;
+  }
+
+  /** Retries until the worker stops: a receipt outlives its lease. */
+  async #settle(job: Job, action: SettleRequest): Promise<void> {
+    const request = { name: this.#queue, receipts: [job.receipt], ...action };
+    const shouldRetry = (error: SynodError): boolean => isReconnectable(error) && !this.#isStopping;
     try {
-      const request = { name: this.#queue, receipts: [job.receipt], ...action };
-      return Boolean((await this.#channel.request("Queues/Settle", request, { timeout, signal })).lost?.length);
+      await retry({ deadline: Infinity, signals: [this.#channel.context.closed], shouldRetry }, () =>
+        this.#channel.request("Queues/Settle", request, {}),
+      );
     } catch (error) {
-      if (!signal?.aborted) warn(`cannot settle ${describe(job)}, so it may be delivered again: ${messageOf(error)}`);
-      return false;
+      warn(`cannot settle ${describe(job)}, so it may be delivered again: ${messageOf(error)}`);
     }
   }
 }

@@ -28,16 +28,18 @@ class SaveCheckpointRequest(_message.Message):
     def __init__(self, begin: _Optional[_Union[SaveBegin, _Mapping]] = ..., chunk: _Optional[bytes] = ..., finish: _Optional[_Union[SaveFinish, _Mapping]] = ...) -> None: ...
 
 class SaveBegin(_message.Message):
-    __slots__ = ("index", "length", "digest", "offset")
+    __slots__ = ("index", "length", "digest", "offset", "name")
     INDEX_FIELD_NUMBER: _ClassVar[int]
     LENGTH_FIELD_NUMBER: _ClassVar[int]
     DIGEST_FIELD_NUMBER: _ClassVar[int]
     OFFSET_FIELD_NUMBER: _ClassVar[int]
+    NAME_FIELD_NUMBER: _ClassVar[int]
     index: int
     length: int
     digest: bytes
     offset: int
-    def __init__(self, index: _Optional[int] = ..., length: _Optional[int] = ..., digest: _Optional[bytes] = ..., offset: _Optional[int] = ...) -> None: ...
+    name: str
+    def __init__(self, index: _Optional[int] = ..., length: _Optional[int] = ..., digest: _Optional[bytes] = ..., offset: _Optional[int] = ..., name: _Optional[str] = ...) -> None: ...
 
 class SaveFinish(_message.Message):
     __slots__ = ("length", "digest")
@@ -66,16 +68,18 @@ class ResumeResponse(_message.Message):
     def __init__(self, bytes: _Optional[int] = ...) -> None: ...
 
 class FetchCheckpointRequest(_message.Message):
-    __slots__ = ("index", "digest", "offset", "consistency")
+    __slots__ = ("index", "digest", "offset", "consistency", "name")
     INDEX_FIELD_NUMBER: _ClassVar[int]
     DIGEST_FIELD_NUMBER: _ClassVar[int]
     OFFSET_FIELD_NUMBER: _ClassVar[int]
     CONSISTENCY_FIELD_NUMBER: _ClassVar[int]
+    NAME_FIELD_NUMBER: _ClassVar[int]
     index: int
     digest: bytes
     offset: int
     consistency: _log_pb2.Consistency
-    def __init__(self, index: _Optional[int] = ..., digest: _Optional[bytes] = ..., offset: _Optional[int] = ..., consistency: _Optional[_Union[_log_pb2.Consistency, _Mapping]] = ...) -> None: ...
+    name: str
+    def __init__(self, index: _Optional[int] = ..., digest: _Optional[bytes] = ..., offset: _Optional[int] = ..., consistency: _Optional[_Union[_log_pb2.Consistency, _Mapping]] = ..., name: _Optional[str] = ...) -> None: ...
 
 class FetchCheckpointResponse(_message.Message):
     __slots__ = ("checkpoint", "chunk")
@@ -86,21 +90,37 @@ class FetchCheckpointResponse(_message.Message):
     def __init__(self, checkpoint: _Optional[_Union[Checkpoint, _Mapping]] = ..., chunk: _Optional[bytes] = ...) -> None: ...
 
 class ListCheckpointsRequest(_message.Message):
-    __slots__ = ("consistency",)
+    __slots__ = ("consistency", "name", "all")
     CONSISTENCY_FIELD_NUMBER: _ClassVar[int]
+    NAME_FIELD_NUMBER: _ClassVar[int]
+    ALL_FIELD_NUMBER: _ClassVar[int]
     consistency: _log_pb2.Consistency
-    def __init__(self, consistency: _Optional[_Union[_log_pb2.Consistency, _Mapping]] = ...) -> None: ...
+    name: str
+    all: bool
+    def __init__(self, consistency: _Optional[_Union[_log_pb2.Consistency, _Mapping]] = ..., name: _Optional[str] = ..., all: bool = ...) -> None: ...
 
 class ListedCheckpoint(_message.Message):
-    __slots__ = ("checkpoint", "here")
+    __slots__ = ("checkpoint", "here", "name")
     CHECKPOINT_FIELD_NUMBER: _ClassVar[int]
     HERE_FIELD_NUMBER: _ClassVar[int]
+    NAME_FIELD_NUMBER: _ClassVar[int]
     checkpoint: Checkpoint
     here: bool
-    def __init__(self, checkpoint: _Optional[_Union[Checkpoint, _Mapping]] = ..., here: bool = ...) -> None: ...
+    name: str
+    def __init__(self, checkpoint: _Optional[_Union[Checkpoint, _Mapping]] = ..., here: bool = ..., name: _Optional[str] = ...) -> None: ...
 
 class ListCheckpointsResponse(_message.Message):
     __slots__ = ("checkpoints",)
     CHECKPOINTS_FIELD_NUMBER: _ClassVar[int]
     checkpoints: _containers.RepeatedCompositeFieldContainer[ListedCheckpoint]
     def __init__(self, checkpoints: _Optional[_Iterable[_Union[ListedCheckpoint, _Mapping]]] = ...) -> None: ...
+
+class DeleteCheckpointsRequest(_message.Message):
+    __slots__ = ("name",)
+    NAME_FIELD_NUMBER: _ClassVar[int]
+    name: str
+    def __init__(self, name: _Optional[str] = ...) -> None: ...
+
+class DeleteCheckpointsResponse(_message.Message):
+    __slots__ = ()
+    def __init__(self) -> None: ...

@@ -89,6 +89,8 @@ class Reason(int, metaclass=_enum_type_wrapper.EnumTypeWrapper):
     REASON_TOO_MANY_QUEUES: _ClassVar[Reason]
     REASON_DEMOTED: _ClassVar[Reason]
     REASON_DEMOTION_CONFLICT: _ClassVar[Reason]
+    REASON_QUOTA_EXCEEDED: _ClassVar[Reason]
+    REASON_TOO_MANY_CHECKPOINTS: _ClassVar[Reason]
     REASON_TRANSPORT: _ClassVar[Reason]
     REASON_OUT_OF_ORDER: _ClassVar[Reason]
     REASON_CLOSED: _ClassVar[Reason]
@@ -175,6 +177,8 @@ REASON_QUEUE_EXISTS: Reason
 REASON_TOO_MANY_QUEUES: Reason
 REASON_DEMOTED: Reason
 REASON_DEMOTION_CONFLICT: Reason
+REASON_QUOTA_EXCEEDED: Reason
+REASON_TOO_MANY_CHECKPOINTS: Reason
 REASON_TRANSPORT: Reason
 REASON_OUT_OF_ORDER: Reason
 REASON_CLOSED: Reason

@@ -58,12 +58,14 @@ class ClaimRequest(_message.Message):
     def __init__(self, name: _Optional[str] = ..., max: _Optional[int] = ..., wait: _Optional[_Union[datetime.timedelta, _duration_pb2.Duration, _Mapping]] = ...) -> None: ...
 
 class ClaimResponse(_message.Message):
-    __slots__ = ("jobs", "lease")
+    __slots__ = ("jobs", "lease", "waited")
     JOBS_FIELD_NUMBER: _ClassVar[int]
     LEASE_FIELD_NUMBER: _ClassVar[int]
+    WAITED_FIELD_NUMBER: _ClassVar[int]
     jobs: _containers.RepeatedCompositeFieldContainer[Job]
     lease: _duration_pb2.Duration
-    def __init__(self, jobs: _Optional[_Iterable[_Union[Job, _Mapping]]] = ..., lease: _Optional[_Union[datetime.timedelta, _duration_pb2.Duration, _Mapping]] = ...) -> None: ...
+    waited: _duration_pb2.Duration
+    def __init__(self, jobs: _Optional[_Iterable[_Union[Job, _Mapping]]] = ..., lease: _Optional[_Union[datetime.timedelta, _duration_pb2.Duration, _Mapping]] = ..., waited: _Optional[_Union[datetime.timedelta, _duration_pb2.Duration, _Mapping]] = ...) -> None: ...
 
 class Job(_message.Message):
     __slots__ = ("entry", "attempt", "receipt")
@@ -76,7 +78,7 @@ class Job(_message.Message):
     def __init__(self, entry: _Optional[_Union[_log_pb2.Entry, _Mapping]] = ..., attempt: _Optional[int] = ..., receipt: _Optional[str] = ...) -> None: ...
 
 class SettleRequest(_message.Message):
-    __slots__ = ("name", "receipts", "ack", "retry", "extend", "dead_letter")
+    __slots__ = ("name", "receipts", "ack", "retry", "extend", "dead_letter", "release")
     class Ack(_message.Message):
         __slots__ = ()
         def __init__(self) -> None: ...
@@ -87,6 +89,9 @@ class SettleRequest(_message.Message):
         delay: _duration_pb2.Duration
         error: str
         def __init__(self, delay: _Optional[_Union[datetime.timedelta, _duration_pb2.Duration, _Mapping]] = ..., error: _Optional[str] = ...) -> None: ...
+    class Release(_message.Message):
+        __slots__ = ()
+        def __init__(self) -> None: ...
     class Extend(_message.Message):
         __slots__ = ("lease",)
         LEASE_FIELD_NUMBER: _ClassVar[int]
@@ -103,13 +108,15 @@ class SettleRequest(_message.Message):
     RETRY_FIELD_NUMBER: _ClassVar[int]
     EXTEND_FIELD_NUMBER: _ClassVar[int]
     DEAD_LETTER_FIELD_NUMBER: _ClassVar[int]
+    RELEASE_FIELD_NUMBER: _ClassVar[int]
     name: str
     receipts: _containers.RepeatedScalarFieldContainer[str]
     ack: SettleRequest.Ack
     retry: SettleRequest.Retry
     extend: SettleRequest.Extend
     dead_letter: SettleRequest.Reject
-    def __init__(self, name: _Optional[str] = ..., receipts: _Optional[_Iterable[str]] = ..., ack: _Optional[_Union[SettleRequest.Ack, _Mapping]] = ..., retry: _Optional[_Union[SettleRequest.Retry, _Mapping]] = ..., extend: _Optional[_Union[SettleRequest.Extend, _Mapping]] = ..., dead_letter: _Optional[_Union[SettleRequest.Reject, _Mapping]] = ...) -> None: ...
+    release: SettleRequest.Release
+    def __init__(self, name: _Optional[str] = ..., receipts: _Optional[_Iterable[str]] = ..., ack: _Optional[_Union[SettleRequest.Ack, _Mapping]] = ..., retry: _Optional[_Union[SettleRequest.Retry, _Mapping]] = ..., extend: _Optional[_Union[SettleRequest.Extend, _Mapping]] = ..., dead_letter: _Optional[_Union[SettleRequest.Reject, _Mapping]] = ..., release: _Optional[_Union[SettleRequest.Release, _Mapping]] = ...) -> None: ...
 
 class SettleResponse(_message.Message):
     __slots__ = ("lost",)
