@@ -295,6 +295,7 @@ pub(crate) fn entry_to_json(entry: Entry) -> Value {
     if !entry.headers.is_empty() {
         formatted["headers"] = json!(entry.headers);
     }
+    formatted["grant"] = json!(entry.grant);
     formatted["type"] = json!(entry.event_type);
     if !entry.tags.is_empty() {
         formatted["tags"] = json!(entry.tags);

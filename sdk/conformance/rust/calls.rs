@@ -267,7 +267,11 @@ impl Adapter {
     }
 
     async fn checkpoint(&self, call: &str, arguments: &Arguments) -> Result<Value, Problem> {
-        let mut checkpoints = self.client(arguments)?.checkpoints().consistency(arguments.consistency.into());
+        let mut checkpoints = self
+            .client(arguments)?
+            .checkpoints()
+            .named(&arguments.name)
+            .consistency(arguments.consistency.into());
         if let Some(timeout) = arguments.timeout() {
             checkpoints = checkpoints.timeout(timeout);
         }
@@ -290,6 +294,7 @@ impl Adapter {
                 formatted["state"] = arguments::state_to_json(&state);
                 Ok(formatted)
             }
+            "checkpoint_delete" => Ok(checkpoints.delete().await.map(|()| json!({}))?),
             "checkpoints" => {
                 let list = checkpoints.list().await?;
                 let list: Vec<Value> =
@@ -304,6 +309,7 @@ impl Adapter {
         if call == "machine_start" {
             let defaults = ReplicaOptions::default();
             let options = ReplicaOptions {
+                checkpoint_name: arguments.name.clone(),
                 checkpoint_every: arguments.checkpoint_every.or(defaults.checkpoint_every),
                 checkpoint_interval: arguments
                     .checkpoint_interval_ms

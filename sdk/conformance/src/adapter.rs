@@ -37,6 +37,8 @@ impl Adapter {
         let mut child = Command::new(program)
             .args(arguments)
             .env_remove("SYNOD_ENDPOINT")
+            // In the survival test it is the disk that fills up.
+            .env_remove("TMPDIR")
             .envs(environment)
             .stdin(Stdio::piped())
             .stdout(Stdio::piped())

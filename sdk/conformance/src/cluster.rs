@@ -18,10 +18,10 @@ const OWN_MEMBER: usize = 0;
 /// `synod dev` with three members.
 #[derive(Debug)]
 pub(crate) struct Cluster {
-    program: PathBuf,
+    pub(crate) program: PathBuf,
     /// `None` if the adapter uses the member's socket.
-    remote: Option<Remote>,
-    dev: synod_client::testing::Cluster,
+    pub(crate) remote: Option<Remote>,
+    pub(crate) dev: synod_client::testing::Cluster,
     /// Settings were changed that have to be taken back.
     settings_changed: bool,
     access_changed: bool,
@@ -54,7 +54,11 @@ impl Cluster {
     pub(crate) fn change_access(&mut self, change: &AccessChange) -> anyhow::Result<()> {
         self.access_changed = true;
         self.remote.as_mut().context("`access` needs a remote transport")?.change(change)?;
-        if matches!(change, AccessChange::Allow(_)) { self.wait_for_grants() } else { Ok(()) }
+        if matches!(change, AccessChange::Allow(_) | AccessChange::Quota(_)) {
+            self.wait_for_grants()
+        } else {
+            Ok(())
+        }
     }
 
     fn reset_access(&mut self) -> anyhow::Result<()> {
@@ -70,7 +74,7 @@ impl Cluster {
         })
     }
 
-    fn run(&self, arguments: &[&str], socket: &Path) -> anyhow::Result<String> {
+    pub(crate) fn run(&self, arguments: &[&str], socket: &Path) -> anyhow::Result<String> {
         let output = Command::new(&self.program)
             .args(arguments)
             .env_remove("SYNOD_ENDPOINT")
@@ -85,13 +89,13 @@ impl Cluster {
     }
 
     /// A member's status; `None` if it does not respond.
-    fn status(&self, member: usize) -> Option<Value> {
+    pub(crate) fn status(&self, member: usize) -> Option<Value> {
         let text = self.run(&["status", "-o", "json"], self.dev.socket(member)).ok()?;
         serde_json::from_str(&text).ok()
     }
 
     /// Waits until `poll` returns a value.
-    fn until<T>(&self, what: &str, mut poll: impl FnMut() -> Option<T>) -> anyhow::Result<T> {
+    pub(crate) fn until<T>(&self, what: &str, mut poll: impl FnMut() -> Option<T>) -> anyhow::Result<T> {
         let end = Instant::now() + WAIT_TIMEOUT;
         loop {
             if let Some(seen) = poll() {
@@ -113,7 +117,7 @@ impl Cluster {
         states.get(member).is_some_and(|state| state["state"] == "running" && state["is_cut"] == false)
     }
 
-    fn leader(&self) -> anyhow::Result<usize> {
+    pub(crate) fn leader(&self) -> anyhow::Result<usize> {
         self.until("a member leads", || {
             (0..3).find(|member| {
                 self.is_running(*member)

@@ -7,6 +7,7 @@ mod compare;
 mod expand;
 mod remote;
 mod run;
+mod survival;
 
 use anyhow::{Context, bail};
 use remote::Transport;
@@ -22,6 +23,7 @@ Starts `synod dev` and the adapter, and runs each case through it.
   --contract    only the cases of the SDK contract
   --only TEXT   only cases whose group or name has this text; may be repeated
   --slow        also the cases that wait for a minute
+  --survival    the survival test instead of the cases; adapters are separated by `--`
   --quiet       print only failures and the summary
   --list        print the names of the cases
   --transport socket|proxy|direct
@@ -36,6 +38,7 @@ struct Options {
     only: Vec<String>,
     contract: bool,
     transport: Transport,
+    survival: bool,
     slow: bool,
     quiet: bool,
     list: bool,
@@ -53,6 +56,7 @@ impl Options {
                 "--only" => options.only.push(value()?),
                 "--transport" => options.transport = Transport::parse(&value()?)?,
                 "--contract" => options.contract = true,
+                "--survival" => options.survival = true,
                 "--slow" => options.slow = true,
                 "--quiet" => options.quiet = true,
                 "--list" => options.list = true,
@@ -84,6 +88,9 @@ fn main() -> ExitCode {
 /// Whether every case passed.
 fn run_cases() -> anyhow::Result<bool> {
     let options = Options::parse(std::env::args().skip(1))?;
+    if options.survival {
+        return survival::run(&options.adapter, &options.only);
+    }
     let mut cases = match &options.cases {
         Some(path) => {
             let text = std::fs::read_to_string(path);

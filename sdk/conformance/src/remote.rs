@@ -13,6 +13,7 @@ use synod_member::net::access::Signer;
 
 const AUDIENCE: &str = "synod.dev/dev/dev";
 const ISSUER: &str = "conformance";
+const ALL_PERMISSIONS: [&str; 4] = ["read", "append", "consume", "checkpoint"];
 
 /// How the adapter reaches its member.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -40,6 +41,10 @@ impl Transport {
 pub(crate) enum AccessChange {
     /// The permissions of the grant; none removes it.
     Allow(Vec<String>),
+    /// The quota of the grant, which then has all permissions.
+    Quota(Value),
+    /// Empties the token file.
+    EmptyToken,
     /// Writes a token that is valid for so many seconds.
     TokenSeconds(u64),
     /// Writes a token whose signature is wrong.
@@ -60,7 +65,7 @@ pub(crate) fn unique_address() -> String {
 pub(crate) struct Remote {
     /// The directory with the cluster's certificates and access file.
     dir: PathBuf,
-    endpoint: String,
+    pub(crate) endpoint: String,
     signer: Signer,
     version: u64,
     proxy: Option<Child>,
@@ -116,7 +121,7 @@ impl Remote {
 
     /// Gives the client valid files and all permissions.
     pub(crate) fn reset(&mut self) -> anyhow::Result<()> {
-        let all = ["read", "append", "consume", "checkpoint"].map(str::to_owned).to_vec();
+        let all = ALL_PERMISSIONS.map(str::to_owned).to_vec();
         let changes =
             [AccessChange::Allow(all), AccessChange::TokenSeconds(3_600), AccessChange::ValidCa(true)];
         changes.iter().try_for_each(|change| self.change(change))
@@ -126,8 +131,16 @@ impl Remote {
         match change {
             AccessChange::Allow(permissions) => {
                 self.version += 1;
-                self.write("access.json", &self.access_file(permissions).to_string())
+                self.write("access.json", &self.access_file(permissions, &json!({})).to_string())
             }
+            AccessChange::Quota(quota) => {
+                self.version += 1;
+                self.write(
+                    "access.json",
+                    &self.access_file(&ALL_PERMISSIONS.map(str::to_owned), quota).to_string(),
+                )
+            }
+            AccessChange::EmptyToken => self.write("client-token", ""),
             AccessChange::TokenSeconds(seconds) => self.write("client-token", &self.token(*seconds)?),
             AccessChange::ForgedToken => {
                 let (token, other) = (self.token(3_600)?, self.token(1)?);
@@ -142,9 +155,9 @@ impl Remote {
         }
     }
 
-    fn access_file(&self, allow: &[String]) -> Value {
+    fn access_file(&self, allow: &[String], quota: &Value) -> Value {
         let subjects = json!([{"issuer": ISSUER, "subject": "adapter"}]);
-        let grant = json!({"name": "adapter", "subjects": subjects, "allow": allow, "allConsumers": true});
+        let grant = json!({"name": "adapter", "subjects": subjects, "allow": allow, "allConsumers": true, "quota": quota});
         json!({
             "version": self.version(),
             "audience": AUDIENCE,

@@ -6,7 +6,9 @@ use std::collections::BTreeSet;
 use std::path::Path;
 
 /// Limits that no case reaches, and why.
-const UNTESTED_LIMITS: [(&str, &str); 9] = [
+const UNTESTED_LIMITS: [(&str, &str); 11] = [
+    ("names of checkpoints", "differs for remote clients; the process suite reaches it through the Rust SDK"),
+    ("claims in flight at one member", "needs a thousand threads in a blocking SDK"),
     (
         "the size of a checkpoint",
         "needs a small file system; the process suite reaches it through the Rust SDK",

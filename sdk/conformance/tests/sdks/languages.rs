@@ -77,6 +77,22 @@ fn tokens_and_grants_over_an_endpoint() {
     assert_all_conform(&["--transport", "direct", "--only", "Remote access"]);
 }
 
+/// The cluster is on a small file system that only this test sees.
+#[test]
+#[ignore = "suite: sdk"]
+fn long_running_clients_survive_routine_events() {
+    let mount = r#"mkdir -p "$TMPDIR" && mount -t tmpfs -o size=192m tmpfs "$TMPDIR" && exec "$@""#;
+    let disk = std::env::temp_dir().join(format!("survival-{}", std::process::id()));
+    let mut command = Command::new("unshare");
+    command.args((!rustix::process::geteuid().is_root()).then_some("--map-root-user")).env("TMPDIR", &disk);
+    command.args(["--mount", "sh", "-c", mount, "sh", env!("CARGO_BIN_EXE_conformance"), "--survival"]);
+    for language in ["go", "python", "rust", "typescript"] {
+        command.arg("--").arg(adapter(language));
+    }
+    assert_succeeds(command.arg("--").arg(adapter("python")).arg("--aio"));
+    std::fs::remove_dir(disk).expect("the mount point");
+}
+
 /// Runs all cases over a remote transport. Each SDK has a test of its own: a full run is bound by the CPU, so eight at once
 /// would only wait for each other.
 fn assert_conforms_over(transport: &str, language: &str) {
