@@ -3,7 +3,7 @@
 use crate::codec::{DecodeError, Reader, Writer};
 use crate::types::{Index, Slot};
 use alloc::vec::Vec;
-use xxhash_rust::xxh3::{Xxh3, xxh3_64, xxh3_64_with_seed};
+use xxhash_rust::xxh3::{Xxh3, xxh3_64_with_seed, xxh3_128};
 
 /// Number of chain points that are retained for comparison.
 const MAX_CHAIN_POINTS: usize = 8;
@@ -23,7 +23,11 @@ pub struct Chain {
 impl Chain {
     /// What the value of a slot adds to [`Chain::history`].
     pub fn summand(slot: Slot, value: &[u8]) -> u64 {
-        xxh3_64_with_seed(&slot.0.to_le_bytes(), xxh3_64(value))
+        Chain::summand_of_digest(slot, xxh3_128(value))
+    }
+
+    fn summand_of_digest(slot: Slot, digest: u128) -> u64 {
+        xxh3_64_with_seed(&digest.to_le_bytes(), slot.0)
     }
 
     /// The chain at `slot`, if that point is still retained.
@@ -33,15 +37,15 @@ impl Chain {
 
     /// Hashes an applied slot into the chain: its value, the indexes that it added, and the outcomes of its commands.
     pub(super) fn extend(&mut self, slot: Slot, value: &[u8], first: Index, last: Index, outcomes: &[u8]) {
-        let mut hash = Xxh3::new();
+        let (mut hash, digest) = (Xxh3::new(), xxh3_128(value));
         hash.update(&self.head.to_le_bytes());
         hash.update(&slot.0.to_le_bytes());
-        hash.update(value);
+        hash.update(&digest.to_le_bytes());
         hash.update(&first.0.to_le_bytes());
         hash.update(&last.0.to_le_bytes());
         hash.update(outcomes);
         self.head = hash.digest128();
-        self.history = self.history.wrapping_add(Chain::summand(slot, value));
+        self.history = self.history.wrapping_add(Chain::summand_of_digest(slot, digest));
     }
 
     /// Retains the head as the point of `slot`.
