@@ -120,3 +120,30 @@ fn a_recovery_releases_leases_without_using_an_attempt() {
     assert_eq!(claim(&mut state, 2, 1).len(), 1, "the delayed job still waits");
     assert_eq!(attempts(&state), [2, 1]);
 }
+
+/// One worker claims all that it can, and dies if the poison job is among them.
+#[test]
+fn job_that_kills_its_worker_is_the_only_dead_letter() {
+    for (max_attempts, poison, pause) in [(2, 1, 31), (5, 1, 99), (5, 8, 99), (5, 4, 1)] {
+        let mut state = with_jobs(8, 10);
+        let config = QueueConfig { max_attempts, ..QueueConfig::new(query(&["job"])) };
+        act(&mut state, "jobs", QueueAction::Create { config, after: None }).unwrap();
+        let mut deaths = Vec::new();
+        for _ in 0..300 {
+            let receipts = claim(&mut state, 8, 1);
+            if receipts.iter().any(|receipt| receipt.index == Index(poison)) {
+                deaths.push(receipts.len());
+            } else if !receipts.is_empty() {
+                act(&mut state, "jobs", QueueAction::Settle(receipts, Settlement::Ack)).unwrap();
+            }
+            apply(&mut state, Duration::from_secs(pause), Operation::TestOnly).0.unwrap();
+            assert_eq!(SystemState::decode(state.encode()).unwrap(), state);
+        }
+        let queue = &state.queues.all()["jobs"];
+        assert_eq!(
+            (queue.acknowledged, Vec::from_iter(queue.dead_letters.keys())),
+            (7, vec![&Index(poison)])
+        );
+        assert!(pause > 1 || deaths[2] < 8, "redelivered in lockstep: {deaths:?}");
+    }
+}

@@ -17,6 +17,8 @@ struct ModelJob {
     leased_until: Option<Duration>,
     not_before: Duration,
     is_dead: bool,
+    /// The number of the last attempt, if its lease has expired and its worker has not reported since.
+    lost_attempt: Option<u32>,
 }
 
 #[derive(Debug)]
@@ -57,6 +59,7 @@ impl QueueModel {
         for job in self.jobs.values_mut() {
             if job.leased_until.take_if(|until| *until <= now).is_some() {
                 job.is_dead = job.attempts >= self.config.max_attempts;
+                job.lost_attempt = Some(job.attempts);
             }
         }
     }
@@ -75,10 +78,13 @@ impl QueueModel {
 
     /// The job that a claim must lease next, if the queue has scanned it.
     fn next_job(&self, now: Duration) -> Option<Index> {
+        let is_suspect = |job: &ModelJob| job.lost_attempt == Some(self.config.max_attempts - 1);
+        let has_leased_suspect = self.jobs.values().any(|job| is_suspect(job) && job.leased_until.is_some());
         let is_available = |(index, job): &(&Index, &ModelJob)| {
             !job.is_dead
                 && job.leased_until.is_none()
                 && job.not_before <= now
+                && !(has_leased_suspect && is_suspect(job))
                 && self
                     .group_of(**index, job)
                     .all(|(other, peer)| other > *index && peer.leased_until.is_none())
@@ -133,6 +139,7 @@ impl QueueModel {
         let Some(mut job) = self.jobs.get(&receipt.index).filter(|_| self.is_valid(receipt)).cloned() else {
             return false;
         };
+        job.lost_attempt.take_if(|lost| *lost == job.attempts);
         match settlement {
             Settlement::Ack => return self.jobs.remove(&receipt.index).is_some(),
             Settlement::Extend(lease) => {
@@ -147,6 +154,10 @@ impl QueueModel {
                 let backoff = self.config.backoff * 2_u32.pow(job.attempts - 1);
                 (job.token, job.leased_until, job.not_before) = (None, None, now + delay.unwrap_or(backoff));
                 job.is_dead |= job.attempts >= self.config.max_attempts;
+            }
+            Settlement::Release => {
+                job.attempts = job.attempts.saturating_sub(1);
+                (job.token, job.leased_until, job.is_dead) = (None, None, false);
             }
             Settlement::DeadLetter(_) => (job.token, job.leased_until, job.is_dead) = (None, None, true),
         }

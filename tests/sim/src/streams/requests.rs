@@ -151,6 +151,7 @@ fn settlement(kind: u64) -> Settlement {
         1 => Settlement::Retry { delay: Some(Duration::ZERO), error: "failed".into() },
         2 => Settlement::Extend(None),
         3 => Settlement::DeadLetter("rejected".into()),
+        4 => Settlement::Release,
         _ => Settlement::Ack,
     }
 }

@@ -32,11 +32,21 @@ pub struct Job {
     pub token: Option<u64>,
     /// What it waits for.
     pub state: JobState,
+    /// Whether its last attempt follows an expired lease. A queue leases one such job at a time, so that a job which kills
+    /// its worker makes no dead letters of those that it has interrupted before.
+    pub is_suspect: bool,
 }
 
 impl Job {
     pub(super) fn new(found: &Match) -> Job {
-        Job { group: found.group, bytes: found.bytes, attempts: 0, token: None, state: JobState::Ready }
+        Job {
+            group: found.group,
+            bytes: found.bytes,
+            attempts: 0,
+            token: None,
+            state: JobState::Ready,
+            is_suspect: false,
+        }
     }
 
     fn due(&self) -> Option<Duration> {
@@ -46,7 +56,7 @@ impl Job {
         }
     }
 
-    fn is_leased(&self) -> bool {
+    pub(super) fn is_leased(&self) -> bool {
         matches!(self.state, JobState::Leased(_))
     }
 
@@ -59,6 +69,7 @@ impl Job {
             w.bool(self.is_leased());
             w.u64(nanos(due));
         });
+        w.bool(self.is_suspect);
     }
 
     pub(super) fn read(r: &mut Reader) -> Result<Job, DecodeError> {
@@ -72,6 +83,7 @@ impl Job {
             attempts: read_u32(r)?,
             token: r.option(Reader::varint)?,
             state: r.option(timed)?.unwrap_or(JobState::Ready),
+            is_suspect: r.bool()?,
         })
     }
 }
@@ -82,12 +94,42 @@ struct Group {
     leased: usize,
 }
 
+/// The ready jobs that are in no group, or are the oldest of a group without a leased job.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+struct Candidates {
+    /// Those that are no suspects, and the oldest suspect unless one is leased.
+    available: BTreeSet<Index>,
+    suspects: BTreeSet<Index>,
+    leased_suspects: usize,
+}
+
+impl Candidates {
+    fn insert(&mut self, index: Index, job: &Job) {
+        match job.is_suspect {
+            true => self.update_suspects(|all| _ = all.suspects.insert(index)),
+            false => _ = self.available.insert(index),
+        }
+    }
+
+    fn remove(&mut self, index: Index) {
+        self.available.remove(&index);
+        self.update_suspects(|all| _ = all.suspects.remove(&index));
+    }
+
+    fn update_suspects(&mut self, change: impl FnOnce(&mut Candidates)) {
+        if let Some(oldest) = self.suspects.first() {
+            self.available.remove(oldest);
+        }
+        change(self);
+        self.available.extend(self.suspects.first().filter(|_| self.leased_suspects == 0));
+    }
+}
+
 /// Jobs by index. All other fields are derived from them.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Jobs {
     rows: BTreeMap<Index, Job>,
-    /// Ready jobs that are in no group, or are the oldest of a group without a leased job.
-    available: BTreeSet<Index>,
+    candidates: Candidates,
     timers: BTreeSet<(Duration, Index)>,
     groups: BTreeMap<TermHash, Group>,
     leased: usize,
@@ -101,7 +143,7 @@ impl Jobs {
 
     /// The jobs that a claim can lease now.
     pub fn available(&self) -> &BTreeSet<Index> {
-        &self.available
+        &self.candidates.available
     }
 
     /// Number of leased jobs.
@@ -134,8 +176,12 @@ impl Jobs {
         self.rows.insert(index, job);
         self.timers.extend(job.due().map(|due| (due, index)));
         self.leased += usize::from(job.is_leased());
+        if job.is_suspect && job.is_leased() {
+            self.candidates.update_suspects(|all| all.leased_suspects += 1);
+        }
         match job.group {
-            None => self.available.extend((job.state == JobState::Ready).then_some(index)),
+            None if job.state == JobState::Ready => self.candidates.insert(index, &job),
+            None => {}
             Some(term) => self.update_group(term, |group| {
                 group.jobs.insert(index);
                 group.leased += usize::from(job.is_leased());
@@ -145,7 +191,10 @@ impl Jobs {
 
     pub(super) fn remove(&mut self, index: Index) -> Option<Job> {
         let job = self.rows.remove(&index)?;
-        self.available.remove(&index);
+        self.candidates.remove(index);
+        if job.is_suspect && job.is_leased() {
+            self.candidates.update_suspects(|all| all.leased_suspects -= 1);
+        }
         if let Some(due) = job.due() {
             self.timers.remove(&(due, index));
         }
@@ -162,16 +211,17 @@ impl Jobs {
     fn update_group(&mut self, term: TermHash, change: impl FnOnce(&mut Group)) {
         let group = self.groups.entry(term).or_default();
         if let Some(oldest) = group.jobs.first() {
-            self.available.remove(oldest);
+            self.candidates.remove(*oldest);
         }
         change(group);
         let Some(oldest) = group.jobs.first() else {
             self.groups.remove(&term);
             return;
         };
-        let is_ready = self.rows.get(oldest).is_some_and(|job| job.state == JobState::Ready);
-        if is_ready && (group.leased == 0 || mutant!(GroupLeasedTwice)) {
-            self.available.insert(*oldest);
+        if let Some(job) = self.rows.get(oldest).filter(|job| job.state == JobState::Ready)
+            && (group.leased == 0 || mutant!(GroupLeasedTwice))
+        {
+            self.candidates.insert(*oldest, job);
         }
     }
 }

@@ -47,8 +47,15 @@ impl Queues {
         self.by_name.values().filter_map(|queue| Some(queue.jobs.next_timer()?.0)).min()
     }
 
-    pub(super) fn trim_limit(&self) -> Option<Index> {
-        self.by_name.values().map(Queue::trim_limit).min()
+    pub(super) fn remove(&mut self, name: &str) {
+        self.by_name.remove(name);
+    }
+
+    /// Forgets the dead letters that have exceeded their grant's retention hold, so that the rest of the queue continues.
+    pub(super) fn discard_trimmed_dead_letters(&mut self, trimmed: Index) {
+        for queue in self.by_name.values_mut().filter(|queue| queue.owner.is_some()) {
+            queue.dead_letters = queue.dead_letters.split_off(&trimmed.next());
+        }
     }
 
     /// Forgets the jobs and dead letters up to `lost`, whose entries are gone.
@@ -88,6 +95,7 @@ impl Queues {
             (QueueAction::Delete, _) => QueueReply::Count(self.by_name.remove(&name).is_some().into()),
             (_, None) => return Err(ApplyError::NoSuchQueue { name }),
             (QueueAction::Claim { max, scan }, Some(queue)) => {
+                queue.check_retained(context.trimmed)?;
                 queue.admit(&scan, context.last_index);
                 QueueReply::Claimed(queue.lease(max, context.now, &mut self.last_token), queue.config.lease)
             }
@@ -104,6 +112,75 @@ impl Queues {
         })
     }
 
+    /// The response to an operation that changes nothing. The resolver decides that for claims.
+    pub(super) fn no_op_outcome(
+        &self,
+        QueueOperation { name, action }: &QueueOperation,
+        context: &Context,
+    ) -> Option<Result<QueueReply, ApplyError>> {
+        match (action, self.by_name.get(name)) {
+            (QueueAction::Create { config, after }, queue) => {
+                match self.check_create(name, config.clone(), *after, context) {
+                    Ok(config) => (queue?.config == config).then_some(Ok(QueueReply::Created(false))),
+                    Err(error) => Some(Err(error)),
+                }
+            }
+            (QueueAction::Delete, queue) => queue.is_none().then_some(Ok(QueueReply::Count(0))),
+            (_, None) => Some(Err(ApplyError::NoSuchQueue { name: name.clone() })),
+            (QueueAction::Claim { .. }, Some(queue)) => queue.check_retained(context.trimmed).err().map(Err),
+            (QueueAction::Settle(receipts, settlement), Some(queue)) => {
+                let are_lost =
+                    receipts.iter().all(|receipt| queue.job_to_settle(*receipt, settlement).is_none());
+                are_lost.then(|| Ok(QueueReply::Settled(receipts.clone())))
+            }
+            (QueueAction::Requeue(indexes) | QueueAction::Discard(indexes), Some(queue)) => {
+                let selects_any = indexes.as_ref().map_or(!queue.dead_letters.is_empty(), |indexes| {
+                    indexes.iter().any(|index| queue.dead_letters.contains_key(index))
+                });
+                (!selects_any).then_some(Ok(QueueReply::Count(0)))
+            }
+        }
+    }
+
+    /// Returns the configuration that the queue has after its creation or update.
+    fn check_create(
+        &self,
+        name: &str,
+        config: QueueConfig,
+        after: Option<Index>,
+        context: &Context,
+    ) -> Result<QueueConfig, ApplyError> {
+        let (current, owner) = (self.by_name.get(name).map(|queue| &queue.config), context.owner());
+        let config = match current {
+            Some(current) => {
+                current.update(config).ok_or_else(|| ApplyError::QueueExists { name: name.into() })?
+            }
+            None => config,
+        };
+        let fits = |rows: fn(&QueueConfig) -> u32, capacity| {
+            let total = |is_own: bool| -> usize {
+                let queues = self
+                    .by_name
+                    .iter()
+                    .filter(|(other, queue)| *other != name && (queue.owner == owner) == is_own);
+                queues.map(|(_, queue)| rows(&queue.config) as usize).sum()
+            };
+            // A share shrinks when others grow, and a worker must still be able to declare its queue.
+            current.is_some_and(|current| rows(current) == rows(&config))
+                || context.admits(total(true) + rows(&config) as usize, total(false), capacity)
+        };
+        if !(fits(|_| 1, limits::QUEUES)
+            && fits(|config| config.max_in_flight, limits::QUEUE_ROWS)
+            && fits(|config| config.max_dead_letters, limits::QUEUE_ROWS))
+        {
+            return Err(ApplyError::TooManyQueues);
+        }
+        if current.is_none() {
+            context.check_retained(after.unwrap_or(context.trimmed))?;
+        }
+        Ok(config)
+    }
+
     /// Returns whether the queue is new.
     fn create(
         &mut self,
@@ -112,29 +189,23 @@ impl Queues {
         after: Option<Index>,
         context: &Context,
     ) -> Result<bool, ApplyError> {
-        let config = match self.by_name.get(&name) {
-            Some(queue) => {
-                queue.config.update(config).ok_or_else(|| ApplyError::QueueExists { name: name.clone() })?
-            }
-            None => config,
-        };
-        let others = self.by_name.iter().filter(|(other, _)| **other != name).map(|(_, queue)| &queue.config);
-        let total = |quota: fn(&QueueConfig) -> u32| -> usize {
-            others.clone().chain([&config]).map(|config| quota(config) as usize).sum()
-        };
-        let rows = total(|config| config.max_in_flight).max(total(|config| config.max_dead_letters));
-        if total(|_| 1) > limits::QUEUES || rows > limits::QUEUE_ROWS {
-            return Err(ApplyError::TooManyQueues);
-        }
+        let config = self.check_create(&name, config, after, context)?;
         if let Some(queue) = self.by_name.get_mut(&name) {
             queue.config = config;
             return Ok(false);
         }
-        let scanned = after.unwrap_or(context.trimmed);
-        context.check_retained(scanned)?;
         self.last_token += 1;
-        self.by_name.insert(name, Queue::new(self.last_token, config, scanned));
+        let queue = Queue::new(self.last_token, context.owner(), config, after.unwrap_or(context.trimmed));
+        self.by_name.insert(name, queue);
         Ok(true)
+    }
+
+    /// Whether no receipt of an acknowledgement is valid, in this state or a later one.
+    pub(crate) fn is_obsolete(&self, ack: &Acknowledgement) -> bool {
+        let queue = self.by_name.get(&ack.queue);
+        ack.receipts.iter().all(|receipt| {
+            receipt.token <= self.last_token && queue.and_then(|queue| queue.job(*receipt)).is_none()
+        })
     }
 
     /// The first job of an acknowledgement whose receipt is not valid.

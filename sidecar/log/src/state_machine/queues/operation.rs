@@ -58,6 +58,8 @@ pub enum Settlement {
     Extend(Option<Duration>),
     /// They cannot succeed, for this reason of at most [`limits::JOB_ERROR_BYTES`].
     DeadLetter(String),
+    /// The worker gives the job back, and its attempt does not count.
+    Release,
 }
 
 /// Jobs that an append completes.
@@ -192,7 +194,7 @@ impl Settlement {
         let check_error =
             |error: &str| require(error.len() <= limits::JOB_ERROR_BYTES, "an error has at most 256 bytes");
         match self {
-            Settlement::Ack => Ok(()),
+            Settlement::Ack | Settlement::Release => Ok(()),
             Settlement::Retry { delay, error } => {
                 require(delay.is_none_or(|delay| delay <= limits::QUEUE_DELAY), "a delay is at most 24 h")?;
                 check_error(error)
@@ -210,6 +212,7 @@ impl Settlement {
             Settlement::Retry { delay, error } => (1, Some(delay), Some(error)),
             Settlement::Extend(lease) => (2, Some(lease), None),
             Settlement::DeadLetter(error) => (3, None, Some(error)),
+            Settlement::Release => (4, None, None),
         };
         w.u8(kind);
         span.into_iter().for_each(|span| w.option(*span, |w, span| w.u64(nanos(span))));
@@ -223,6 +226,7 @@ impl Settlement {
             1 => Settlement::Retry { delay: span(r)?, error: read_error(r)? },
             2 => Settlement::Extend(span(r)?),
             3 => Settlement::DeadLetter(read_error(r)?),
+            4 => Settlement::Release,
             found => return Err(DecodeError::Unknown { what: "settlement", found: found.into() }),
         })
     }

@@ -5,13 +5,15 @@ use super::jobs::{Job, JobState, Jobs};
 use super::operation::{Match, Scan, Settlement, read_error};
 use crate::codec::{DecodeError, Reader, Writer};
 use crate::limits;
+use crate::owner::{Owner, read_owner, write_owner};
 use crate::settings::nanos;
-use crate::state_machine::outcome::{Lease, Receipt};
+use crate::state_machine::outcome::{ApplyError, Lease, Receipt};
 use crate::types::Index;
 use alloc::collections::BTreeMap;
 use alloc::string::String;
 use alloc::vec::Vec;
 use core::time::Duration;
+use xxhash_rust::xxh3::xxh3_64_with_seed;
 
 /// A job that failed permanently.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -28,6 +30,8 @@ pub struct DeadLetter {
 pub struct Queue {
     /// Tells this queue from an earlier one with the same name.
     pub id: u64,
+    /// The grant that created it.
+    pub owner: Owner,
     /// Its configuration.
     pub config: QueueConfig,
     /// The index up to which it has taken its jobs from the log.
@@ -46,8 +50,16 @@ pub(super) fn after(now: Duration, span: Duration) -> Duration {
 }
 
 impl Queue {
-    pub(super) fn new(id: u64, config: QueueConfig, scanned: Index) -> Queue {
-        Queue { id, config, scanned, acknowledged: 0, jobs: Jobs::default(), dead_letters: BTreeMap::new() }
+    pub(super) fn new(id: u64, owner: Owner, config: QueueConfig, scanned: Index) -> Queue {
+        Queue {
+            id,
+            owner,
+            config,
+            scanned,
+            acknowledged: 0,
+            jobs: Jobs::default(),
+            dead_letters: BTreeMap::new(),
+        }
     }
 
     /// Whether the dead letters have reached their quota, so that the queue takes no new jobs.
@@ -68,6 +80,22 @@ impl Queue {
         let job = self.jobs.rows().keys().next().filter(|_| !mutant!(TrimPastJob));
         let dead = self.dead_letters.keys().next().filter(|_| !mutant!(TrimPastDeadLetter));
         job.into_iter().chain(dead).map(|index| index.previous()).fold(self.scanned, Index::min)
+    }
+
+    /// The index up to which workers have nothing left to do.
+    pub(crate) fn finished_through(&self) -> Index {
+        self.jobs.rows().keys().next().map_or(self.scanned, |oldest| oldest.previous())
+    }
+
+    /// Checks that the log, trimmed through this index, has all that the queue needs.
+    ///
+    /// # Errors
+    /// [`ApplyError::Compacted`] if the queue has exceeded its grant's retention hold.
+    pub fn check_retained(&self, trimmed: Index) -> Result<(), ApplyError> {
+        match self.owner.is_some() && self.trim_limit() < trimmed {
+            true => Err(ApplyError::Compacted { first: trimmed.next() }),
+            false => Ok(()),
+        }
     }
 
     pub(super) fn skip_through(&mut self, lost: Index) {
@@ -122,9 +150,24 @@ impl Queue {
                 JobState::Leased(_) if job.attempts >= self.config.max_attempts => {
                     self.dead_letter(index, job, "the lease expired: the worker stopped, or was too slow");
                 }
+                JobState::Leased(due) => self.jobs.insert(index, self.redelivery(index, job, due)),
                 _ => self.jobs.insert(index, Job { state: JobState::Ready, ..job }),
             }
         }
+    }
+
+    /// The job after its lease has expired at `due`. It may have killed its worker, and with it the jobs that ran beside it,
+    /// so these must not stay together: from the second attempt on each waits for a part of its backoff (full jitter).
+    fn redelivery(&self, index: Index, job: Job, due: Duration) -> Job {
+        let state = match job.attempts {
+            0 | 1 => JobState::Ready,
+            attempts => {
+                let random = xxh3_64_with_seed(&index.0.to_le_bytes(), attempts.into());
+                let longest = nanos(self.config.delay(attempts).min(self.config.lease));
+                JobState::Delayed(after(due, Duration::from_nanos(random % longest.max(1))))
+            }
+        };
+        Job { state, is_suspect: job.attempts + 1 >= self.config.max_attempts, ..job }
     }
 
     /// Takes back the current attempt of each leased job, and applies `change`, which also gets the end of the lease.
@@ -151,21 +194,34 @@ impl Queue {
         (job.token == Some(receipt.token) || mutant!(OldReceiptAccepted)).then_some(*job)
     }
 
+    /// The job of a receipt that is valid for this settlement.
+    pub(super) fn job_to_settle(&self, receipt: Receipt, settlement: &Settlement) -> Option<Job> {
+        let job = self.job(receipt)?;
+        // Another job of the group may have started meanwhile.
+        let is_overtaken = || {
+            self.dead_letters.contains_key(&receipt.index)
+                || !job.is_leased() && self.jobs.is_group_leased(job.group)
+        };
+        (!matches!(settlement, Settlement::Extend(_)) || !is_overtaken()).then_some(job)
+    }
+
     /// Settles one job. Returns false, and changes nothing, if the lease is lost.
     pub(super) fn settle(&mut self, receipt: Receipt, settlement: &Settlement, now: Duration) -> bool {
-        let (Some(job), index) = (self.job(receipt), receipt.index) else { return false };
-        let is_dead = self.dead_letters.contains_key(&index);
-        let has_expired = !matches!(job.state, JobState::Leased(_));
-        // Another job of the group may have started meanwhile.
-        let is_overtaken = is_dead || has_expired && self.jobs.is_group_leased(job.group);
-        if matches!(settlement, Settlement::Extend(_)) && is_overtaken {
+        let (Some(mut job), index) = (self.job_to_settle(receipt, settlement), receipt.index) else {
             return false;
-        }
+        };
+        let is_dead = self.dead_letters.contains_key(&index);
+        // A worker that reports after its lease has expired was not killed.
+        job.is_suspect &= job.is_leased();
         self.jobs.remove(index);
         self.dead_letters.remove(&index);
         let settled = Job { token: None, ..job };
         match settlement {
             Settlement::Ack => self.acknowledged += 1,
+            Settlement::Release => {
+                let attempts = job.attempts.saturating_sub(1);
+                self.jobs.insert(index, Job { attempts, state: JobState::Ready, ..settled });
+            }
             Settlement::Extend(lease) => {
                 let state = JobState::Leased(after(now, lease.unwrap_or(self.config.lease)));
                 self.jobs.insert(index, Job { state, ..job });
@@ -191,7 +247,7 @@ impl Queue {
             let Some(DeadLetter { job, .. }) = self.dead_letters.remove(&index) else { continue };
             count += 1;
             if requeue {
-                self.jobs.insert(index, Job { attempts: 0, token: None, ..job });
+                self.jobs.insert(index, Job { attempts: 0, token: None, is_suspect: false, ..job });
             }
         }
         count
@@ -199,6 +255,7 @@ impl Queue {
 
     pub(super) fn write(&self, w: &mut Writer) {
         w.u64(self.id);
+        write_owner(&self.owner, w);
         self.config.write(w);
         w.u64(self.scanned.0);
         w.u64(self.acknowledged);
@@ -214,7 +271,8 @@ impl Queue {
     }
 
     pub(super) fn read(r: &mut Reader) -> Result<Queue, DecodeError> {
-        let mut queue = Queue::new(r.u64()?, QueueConfig::read(r)?, Index(r.position("index")?));
+        let mut queue =
+            Queue::new(r.u64()?, read_owner(r)?, QueueConfig::read(r)?, Index(r.position("index")?));
         queue.acknowledged = r.position("acknowledged jobs")?;
         let read_row = |r: &mut Reader, queue: &Queue| {
             let index = Index(r.varint()?);
