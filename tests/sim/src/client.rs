@@ -6,7 +6,7 @@ use bytes::Bytes;
 use std::time::Duration;
 use synod_log::limits;
 use synod_log::state_machine::queues::QueueOperation;
-use synod_log::value::{self, Append, Condition, Entry};
+use synod_log::value::{self, Append, CheckpointOperation, Condition, Entry};
 use synod_paxos::{Consistency, Digest, Index, Input, MemberId, RequestId, SessionId};
 
 /// An operation in flight.
@@ -67,10 +67,13 @@ impl PendingRequest {
                     index: Index(*index),
                 })
             }
-            Operation::SaveCheckpoint { index } => value::Operation::SaveCheckpoint(value::Checkpoint {
-                index: Index(*index),
-                length: *index,
-                digest: Digest([0; 32]),
+            Operation::SaveCheckpoint { index } => value::Operation::Checkpoint(CheckpointOperation::Save {
+                name: format!("app-{}", index % 2),
+                checkpoint: value::Checkpoint {
+                    index: Index(*index),
+                    length: *index,
+                    digest: Digest([0; 32]),
+                },
             }),
             Operation::ChangeSettings { version, wanted } => {
                 value::Operation::ChangeSettings { expected_version: *version, settings: wanted.settings() }

@@ -183,6 +183,8 @@ kinds! {
         ConditionCompacted = "condition_compacted",
         /// Streams: the conflict window could not decide a condition or key.
         Rechecked = "rechecked",
+        /// Streams: an append was stored without its entries.
+        Stripped = "append_stripped",
         /// Resolver: an append was proposed again after a recheck.
         Resubmitted = "resubmitted_after_recheck",
         /// Resolver: a search was repeated with the full budget.

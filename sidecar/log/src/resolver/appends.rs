@@ -7,9 +7,11 @@ use super::search::{Search, SearchResult};
 use crate::state_machine::sessions::IdentityRejected;
 use crate::state_machine::{ApplyError, Reply, SystemState};
 use crate::types::{Index, RequestId, SessionId};
-use crate::value::{Append, CommandError, Condition, Identity, Operation};
+use crate::value::{Append, CommandError, Condition, Identity, Operation, Preconditions, Stub};
+use alloc::boxed::Box;
 use alloc::collections::{BTreeMap, BTreeSet, VecDeque};
 use alloc::vec::Vec;
+use bytes::Bytes;
 
 /// Maximum number of searches in one batch.
 const MAX_SEARCHES: usize = 1_024;
@@ -89,10 +91,16 @@ fn session_of(operation: &Operation) -> Option<SessionId> {
     }
 }
 
+/// Whether apply may find the append's check out of date, or lack the entries that the leader has left out.
+fn may_need_recheck(append: &Append) -> bool {
+    append.preconditions.is_some() || append.needs_check()
+}
+
 /// The conflict in a current check because of which no attempt of the append can succeed, so that it need not be proposed.
 fn certain_conflict(append: &Append) -> Option<Index> {
-    // A session must record the outcome, and a trim may remove the conflict of a `retained_only` condition.
-    if matches!(append.identity, Identity::Session { .. }) || append.searched_condition()?.retained_only {
+    // A session must record the outcome. An attempt with the same key and another condition may have succeeded, and not be
+    // applied here yet. A trim may remove the conflict of a `retained_only` condition.
+    if append.identity != Identity::None || append.searched_condition()?.retained_only {
         return None;
     }
     // The version may be that of a load after a trim which this member has not applied yet.
@@ -144,6 +152,16 @@ impl Attempt {
                 append.set_check(check);
             }
             SearchResult::KeyFound { index, entry } => match append.retry_of(index, &entry) {
+                Some(Ok(Reply::Appended { first, last, .. }))
+                    if append
+                        .ack()
+                        .is_some_and(|ack| state.is_none_or(|state| !state.queues.is_obsolete(ack))) =>
+                {
+                    let (ack, stub) = (append.ack().cloned(), Some(Stub::Duplicate { first, last }));
+                    let preconditions =
+                        Some(Box::new(Preconditions { ack, stub, ..Preconditions::default() }));
+                    *append = Append { preconditions, ..Append::plain([Bytes::new()].into()) };
+                }
                 Some(outcome) => return Some(outcome.map_err(ApplyError::from)),
                 None => self.collision = index,
             },
@@ -265,7 +283,7 @@ impl Resolver {
         {
             return Some(self.reply(&attempt, outcome));
         }
-        let Some(append) = attempt.operation.as_append_mut().filter(|append| append.needs_check()) else {
+        let Some(append) = attempt.operation.as_append_mut().filter(|append| may_need_recheck(append)) else {
             return Some(Step::Propose { request, operation: attempt.operation });
         };
         if let Some(state) = state {

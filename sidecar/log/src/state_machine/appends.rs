@@ -2,11 +2,13 @@
 
 use super::SystemState;
 use super::outcome::{ApplyError, CommandError, Reply};
-use super::preconditions::{Condition, Preconditions};
+use super::preconditions::{Condition, Preconditions, Stub};
+use super::queues::Acknowledgement;
 use super::sessions::{CachedOutcome, Identity, IdentityRejected, Outcome};
 use crate::codec::{DecodeError, Reader, Writer};
 use crate::entry::{Entry, Fields};
 use crate::limits;
+use crate::owner::{GrantName, read_grant_name};
 use crate::settings::Limits;
 use crate::types::{Index, SessionId, Slot};
 use alloc::boxed::Box;
@@ -20,6 +22,7 @@ const WITH_KEY: u8 = 2;
 const MINTED_AT: u8 = 4;
 const WITH_FIELDS: u8 = 8;
 const WITH_PRECONDITIONS: u8 = 16;
+const WITH_GRANT: u8 = 32;
 
 /// Entries that share a slot and get consecutive indexes.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -48,6 +51,35 @@ impl Append {
         self
     }
 
+    /// The grant that the entries are appended with.
+    pub fn grant(&self) -> Option<&GrantName> {
+        self.entries.first()?.grant.as_ref()
+    }
+
+    /// Records the grant in every entry.
+    pub fn set_grant(&mut self, grant: &GrantName) {
+        self.entries.iter_mut().for_each(|entry| entry.grant = Some(grant.clone()));
+    }
+
+    /// The jobs that the append completes, if there are any.
+    pub fn ack(&self) -> Option<&Acknowledgement> {
+        self.preconditions.as_ref()?.ack.as_ref()
+    }
+
+    /// Whether a worker needs this append to finish jobs: it acknowledges some, or it is the empty conditional append with
+    /// which an SDK uses up the sequence number of a rejected one.
+    pub fn is_needed_by_worker(&self) -> bool {
+        let is_filler = matches!(self.identity, Identity::Session { .. })
+            && self.condition().is_some()
+            && matches!(&self.entries[..], [entry] if entry.size() == 0);
+        self.ack().is_some() || is_filler
+    }
+
+    /// Why the entries were left out, if they were.
+    pub fn stub(&self) -> Option<Stub> {
+        self.preconditions.as_ref()?.stub
+    }
+
     /// Whether any entry has optional fields, such as headers.
     pub fn has_fields(&self) -> bool {
         self.entries.iter().any(Entry::has_fields)
@@ -63,9 +95,13 @@ impl Append {
         self.entries.iter().map(Entry::size).sum()
     }
 
-    /// Distinguishes a duplicate from other content under the same key or number: the xxh3-128 of the conditions,
-    /// the payloads with their lengths, and the optional fields without [`TRACE`](crate::value::TRACE).
+    /// Distinguishes a duplicate from other content under the same key or number: the xxh3-128 of the payloads with
+    /// their lengths, and of the optional fields without [`TRACE`](crate::value::TRACE). In a session the condition and the
+    /// acknowledgement count too; a retry under a key may come from a new process, which has other ones.
     pub fn digest(&self) -> u128 {
+        if let Some(Stub::Rejected { digest }) = self.stub() {
+            return digest;
+        }
         let mut hash = Xxh3::new();
         for entry in &self.entries {
             hash.update(&(entry.payload.len() as u64).to_le_bytes());
@@ -84,6 +120,7 @@ impl Append {
             }
         }
         if let Some(preconditions) = &self.preconditions
+            && !matches!(self.identity, Identity::Key { .. })
             && (preconditions.condition.is_some() || preconditions.ack.is_some())
         {
             // Nor has a payload or a list of fields this length.
@@ -126,8 +163,8 @@ impl Append {
         }
     }
 
-    /// Returns the size of the entries in bytes, if the limits in force allow it.
-    pub(super) fn check_limits(&self, limits: &Limits) -> Result<u64, CommandError> {
+    /// Checks the size of the entries against the limits in force.
+    pub(super) fn check_limits(&self, limits: &Limits) -> Result<(), CommandError> {
         let (entry_limit, limit) = (limits.entry_bytes as usize, limits.request_bytes as usize);
         let mut bytes = 0;
         for entry in &self.entries {
@@ -140,7 +177,7 @@ impl Append {
         if bytes > limit {
             return Err(CommandError::TooLarge { bytes, entries: self.entries.len(), limit });
         }
-        Ok(bytes as u64)
+        Ok(())
     }
 
     pub(super) fn write(&self, w: &mut Writer) {
@@ -151,7 +188,11 @@ impl Append {
         };
         let with_fields = self.has_fields();
         let preconditions = if self.preconditions.is_some() { WITH_PRECONDITIONS } else { 0 };
-        w.u8(identity | preconditions | if with_fields { WITH_FIELDS } else { 0 });
+        let grant = if self.grant().is_some() { WITH_GRANT } else { 0 };
+        w.u8(identity | preconditions | grant | if with_fields { WITH_FIELDS } else { 0 });
+        if let Some(grant) = self.grant() {
+            w.short_bytes(grant.as_bytes());
+        }
         if let Some(preconditions) = &self.preconditions {
             preconditions.write(w);
         }
@@ -181,10 +222,11 @@ impl Append {
     pub(super) fn read(r: &mut Reader) -> Result<Append, DecodeError> {
         let flags = r.u8()?;
         let unknown = || DecodeError::Unknown { what: "append flags", found: u64::from(flags) };
+        let grant = if flags & WITH_GRANT != 0 { Some(read_grant_name(r)?) } else { None };
         let preconditions =
             if flags & WITH_PRECONDITIONS != 0 { Some(Box::new(Preconditions::read(r)?)) } else { None };
         let with_fields = flags & WITH_FIELDS != 0;
-        let identity = match flags & !(WITH_FIELDS | WITH_PRECONDITIONS) {
+        let identity = match flags & !(WITH_FIELDS | WITH_PRECONDITIONS | WITH_GRANT) {
             0 => Identity::None,
             WITH_SESSION => {
                 Identity::Session { session: SessionId(r.u64()?), sequence: r.u64()?, acknowledged: r.u64()? }
@@ -201,7 +243,10 @@ impl Append {
         for _ in 0..count {
             entries.push(Entry::read(r, with_fields)?);
         }
-        let append = Append { identity, entries, preconditions };
+        let mut append = Append { identity, entries, preconditions };
+        if let Some(grant) = &grant {
+            append.set_grant(grant);
+        }
         // Each append has only one valid encoding.
         if append.has_fields() == with_fields { Ok(append) } else { Err(unknown()) }
     }
@@ -217,7 +262,14 @@ impl SystemState {
         entries: &mut Vec<Entry>,
     ) -> Result<Reply, ApplyError> {
         match append.identity {
-            Identity::None => self.add_entries(append, fence, entries)?.reply(false),
+            Identity::None => match (append.stub(), append.ack()) {
+                (Some(Stub::Duplicate { first, last }), Some(ack)) => {
+                    self.check_writable()?;
+                    self.queues.acknowledge(ack, self.log_time);
+                    Outcome::Appended { first, last }.reply(true)
+                }
+                _ => self.add_entries(append, fence, entries)?.reply(false),
+            },
             Identity::Key { minted_at, .. } => {
                 self.check_key(&append, minted_at)?;
                 self.add_entries(append, fence, entries)?.reply(false)
@@ -248,7 +300,7 @@ impl SystemState {
     }
 
     /// Fails unless it is certain that no earlier attempt with the append's key was appended.
-    fn check_key(&self, append: &Append, minted_at: Option<Index>) -> Result<(), ApplyError> {
+    pub(super) fn check_key(&self, append: &Append, minted_at: Option<Index>) -> Result<(), ApplyError> {
         // Such a key would pass the check for trimmed keys, and a retry could append it twice.
         if minted_at > Some(self.last_index) {
             return Err(ApplyError::BeyondTail { tail: self.last_index });
@@ -272,6 +324,16 @@ impl SystemState {
         Some(self.sessions.lookup(session, sequence, append.digest()).ok()??.reply(true))
     }
 
+    pub(super) fn check_fence(&self, fence: Option<Slot>) -> Result<(), ApplyError> {
+        // A fence above the newest leadership belongs to a log that was lost, or is invented. It must not
+        // admit commands of every leadership until the log reaches that slot.
+        let newest = self.newest_leader().map_or(Slot(0), |(slot, _)| slot);
+        if fence.is_some_and(|fence| fence != newest) {
+            return Err(ApplyError::Fenced { epoch: self.fencing_epoch() });
+        }
+        Ok(())
+    }
+
     fn add_entries(
         &mut self,
         append: Append,
@@ -280,12 +342,7 @@ impl SystemState {
     ) -> Result<Outcome, ApplyError> {
         self.check_writable()?;
         let tail = self.last_index;
-        // A fence above the newest leadership belongs to a log that was lost, or is invented. It must not
-        // admit commands of every leadership until the log reaches that slot.
-        let newest = self.newest_leader().map_or(Slot(0), |(slot, _)| slot);
-        if fence.is_some_and(|fence| fence != newest) {
-            return Err(ApplyError::Fenced { epoch: self.fencing_epoch() });
-        }
+        self.check_fence(fence)?;
         if append.preconditions.is_some()
             && let Some(rejection) = self.decide_preconditions(&append)?
         {
@@ -294,30 +351,32 @@ impl SystemState {
             }
             return Ok(rejection);
         }
-        let bytes = append.check_limits(&self.settings.limits)?;
-        if let Some(ack) = append.preconditions.as_ref().and_then(|preconditions| preconditions.ack.as_ref())
-        {
+        append.check_limits(&self.settings.limits)?;
+        if let Some(ack) = append.ack() {
             self.queues.acknowledge(ack, self.log_time);
         }
         if append.has_fields() && !mutant!(BatchUnseen) {
             self.index_entries(tail.next(), &append.entries);
         }
         self.last_index = tail.plus(append.entries.len() as u64);
-        self.payload_bytes = self.payload_bytes.saturating_add(bytes);
         entries.extend(append.entries);
         Ok(Outcome::Appended { first: tail.next(), last: self.last_index })
     }
 
     /// Returns why the append's condition or acknowledgement fails, if it does.
+    pub(super) fn find_rejection(&self, append: &Append) -> Result<Option<Outcome>, ApplyError> {
+        let lost = append.ack().and_then(|ack| self.queues.find_lost(ack));
+        Ok(self.decide_condition(append)?.or(lost.map(|index| Outcome::LeaseLost { index })))
+    }
+
+    /// As [`SystemState::find_rejection`], but a stub never passes: its member must send the entries.
     #[inline(never)]
     fn decide_preconditions(&mut self, append: &Append) -> Result<Option<Outcome>, ApplyError> {
-        let Some(Preconditions { ack, .. }) = append.preconditions.as_deref() else { return Ok(None) };
-        let lost = ack.as_ref().and_then(|ack| self.queues.find_lost(ack));
-        let rejection = self.decide_condition(append)?.or(lost.map(|index| Outcome::LeaseLost { index }));
-        if let Some(ack) = ack.as_ref().filter(|_| mutant!(AckWithoutAppend)) {
+        let rejection = self.find_rejection(append)?;
+        if let Some(ack) = append.ack().filter(|_| mutant!(AckWithoutAppend)) {
             self.queues.acknowledge(ack, self.log_time);
         }
-        Ok(rejection)
+        if rejection.is_none() && append.stub().is_some() { Err(ApplyError::Recheck) } else { Ok(rejection) }
     }
 
     /// Adds the terms of appended entries, of which the first is at `first`, to the conflict window.

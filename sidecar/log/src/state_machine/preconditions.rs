@@ -48,6 +48,40 @@ pub struct IndexCheck {
     pub conflict: Option<Index>,
 }
 
+/// Why an append is stored without its entries. It has one empty entry instead, which is never added to the log.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Stub {
+    /// The leader expects it to be rejected, or to be a duplicate in its session. Otherwise it needs a recheck.
+    Rejected {
+        /// The digest of the whole append, which its session remembers.
+        digest: u128,
+    },
+    /// Its key is that of these entries. Only its acknowledgement remains to be applied.
+    Duplicate {
+        /// The index of the first entry.
+        first: Index,
+        /// The index of the last entry.
+        last: Index,
+    },
+}
+
+impl Stub {
+    fn write(self, w: &mut Writer) {
+        w.bool(matches!(self, Stub::Rejected { .. }));
+        match self {
+            Stub::Rejected { digest } => w.array(&digest.to_le_bytes()),
+            Stub::Duplicate { first, last } => [first, last].iter().for_each(|index| w.u64(index.0)),
+        }
+    }
+
+    fn read(r: &mut Reader) -> Result<Stub, DecodeError> {
+        Ok(match r.bool()? {
+            true => Stub::Rejected { digest: u128::from_le_bytes(r.array()?) },
+            false => Stub::Duplicate { first: Index(r.u64()?), last: Index(r.u64()?) },
+        })
+    }
+}
+
 /// What must hold for an append to take effect, beyond its fence.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Preconditions {
@@ -60,6 +94,8 @@ pub struct Preconditions {
     pub check: IndexCheck,
     /// The end of the first search. If a key was trimmed after it, that may have been a concurrent attempt of this request.
     pub first_checked: Option<Index>,
+    /// Set if the entries were left out. Clients cannot set it.
+    pub stub: Option<Stub>,
 }
 
 impl Preconditions {
@@ -92,6 +128,7 @@ impl Preconditions {
         w.varint(self.check.through.0);
         w.option(self.check.conflict, |w, index| w.varint(index.0));
         w.option(self.first_checked, |w, index| w.varint(index.0));
+        w.option(self.stub, |w, stub| stub.write(w));
     }
 
     pub(super) fn read(r: &mut Reader) -> Result<Preconditions, DecodeError> {
@@ -105,6 +142,7 @@ impl Preconditions {
             ack: r.option(Acknowledgement::read)?,
             check: IndexCheck { trimmed: index(r)?, through: index(r)?, conflict: r.option(index)? },
             first_checked: r.option(index)?,
+            stub: r.option(Stub::read)?,
         })
     }
 }

@@ -9,7 +9,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 use synod_log::state_machine::Effect;
 use synod_log::state_machine::queues::{QueueAction, QueueOperation, QueueReply};
-use synod_log::value::{Append, Condition, Entry, Operation, Preconditions, Value};
+use synod_log::value::{Append, Condition, Entry, Operation, Preconditions, Stub, Value};
 use synod_log::{ApplyError, Genesis, Index, Reply, Slot, SystemState};
 
 /// A replica that applies each slot once it is chosen, and a model of the log that forgets nothing.
@@ -95,7 +95,9 @@ impl StreamsOracle {
         });
         let is_right = match result {
             Ok(Reply::Appended { duplicate: false, .. }) => {
-                is_ack_valid && append.condition().is_none_or(|condition| self.holds(condition))
+                is_ack_valid
+                    && append.stub().is_none()
+                    && append.condition().is_none_or(|condition| self.holds(condition))
             }
             Err(ApplyError::ConditionFailed { conflict: Condition::UNKNOWN_VERSION }) => {
                 // A session's retry gets the first response, even if the version has been trimmed since.
@@ -119,6 +121,12 @@ impl StreamsOracle {
         if !is_right {
             let evidence = format!("{:?} after {} entries: {result:?}", append.preconditions, self.log.len());
             return violation("conditions are decided as by a full scan", evidence);
+        }
+        if let (Some(Stub::Duplicate { .. }), Some(ack), Ok(_)) = (append.stub(), ack, result)
+            && let Some(queue) = self.queues.get_mut(&ack.queue)
+        {
+            let valid = Vec::from_iter(ack.receipts.iter().filter(|receipt| queue.is_valid(**receipt)));
+            valid.iter().for_each(|receipt| queue.finish(receipt.index));
         }
         if !matches!(result, Ok(Reply::Appended { duplicate: false, .. })) {
             return Ok(());
@@ -175,6 +183,9 @@ impl StreamsOracle {
 
 fn count_outcome(operation: &Operation, result: &Result<Reply, ApplyError>, coverage: &mut Coverage) {
     let preconditions = operation.as_append().and_then(|append| append.preconditions.as_deref());
+    if preconditions.is_some_and(|preconditions| preconditions.stub.is_some()) {
+        coverage.count_rule(Rule::Stripped);
+    }
     coverage.count_rule(match (result, preconditions) {
         (Ok(Reply::Appended { .. }), Some(preconditions)) if preconditions.ack.is_some() => {
             Rule::AppendedWithAck

@@ -16,6 +16,9 @@ use synod_log::value::{Command, Fields, Operation, Origin, Value};
 /// Maximum size of the commands in a leader's queue, in bytes as [`command_memory_bytes`] counts them.
 const MAX_QUEUE_BYTES: usize = 64 << 20;
 
+/// Appends up to this size, in units of [`bounds::ITEM_BYTES`], are stored whole also if they will be rejected.
+const MAX_UNSTRIPPED_ITEMS: usize = 4;
+
 /// A command that waits to be proposed.
 #[derive(Debug)]
 pub(crate) struct QueuedCommand {
@@ -171,9 +174,7 @@ impl Node {
     /// space for.
     fn remove_rejected(&self, now: Instant, commands: &mut Vec<Command>) -> Vec<(Origin, Rejection)> {
         let mut rejected = Vec::new();
-        let check = |command: &Command| match self.shared.space.quorum_full
-            && command.operation.as_append().is_some()
-        {
+        let check = |command: &Command| match self.shared.space.rejects(&command.operation) {
             true => Some(Rejection::QuorumFull),
             false => self.check_format_level(now, &command.operation),
         };
@@ -212,9 +213,12 @@ impl Node {
         }
         let (mut commands, terms) = proposer.queue.take_batch(WindowBudget::per_batch(system));
         proposer.terms.note_proposed(slot, terms);
-        for command in &mut commands {
+        for (position, command) in commands.iter_mut().enumerate() {
             if let Operation::FencedAppend { fence, .. } = &mut command.operation {
                 *fence = system.slot_of_fence(*fence);
+            }
+            if command.payload_bytes() > MAX_UNSTRIPPED_ITEMS * self.shared.bounds.item {
+                system.strip_rejected(&mut command.operation, position == 0 && slot == system.applied.next());
             }
         }
         let advance = proposer.advance_log_time(now, system);
