@@ -46,6 +46,7 @@ pub mod limits;
 #[cfg(feature = "mutants")]
 pub mod mutants;
 pub mod names;
+mod owner;
 pub mod query;
 pub mod resolver;
 pub mod settings;

@@ -7,8 +7,8 @@ use core::time::Duration;
 /// Maximum number of entries in one command, and in one slot's batch.
 pub const BATCH_ENTRIES: usize = 4_096;
 /// Maximum size of an encoded value, in bytes: a full batch in which each entry has its own command with the
-/// longest name or key.
-pub const VALUE_BYTES: usize = BATCH_BYTES + BATCH_ENTRIES * 320 + BATCH_FIELDS_BYTES + 1_024;
+/// longest grant, and the longest name or key.
+pub const VALUE_BYTES: usize = BATCH_BYTES + BATCH_ENTRIES * 416 + BATCH_FIELDS_BYTES + 1_024;
 /// Maximum number of headers of one entry.
 pub const HEADERS: usize = 32;
 /// Maximum length of a header's name, in bytes; the minimum is 1.
@@ -53,13 +53,19 @@ pub const BATCH_FIELDS_BYTES: usize = 1_024;
 pub const SESSION_WINDOW: usize = 4_096;
 /// Maximum length of an idempotency key, in bytes; the minimum is 1.
 pub const KEY_BYTES: usize = 64;
+/// Maximum number of grants.
+pub const GRANTS: usize = 256;
+/// Maximum length of a grant's name, in bytes.
+pub const GRANT_NAME_BYTES: usize = 63;
 /// Maximum number of named consumers.
 pub const CONSUMERS: usize = 1_024;
 /// How long a consumer's owner may be silent before the consumer is removed automatically.
 pub const CONSUMER_EXPIRY: core::ops::RangeInclusive<Duration> =
     Duration::from_secs(10)..=Duration::from_secs(100 * 365 * 24 * 3_600);
-/// Maximum number of application checkpoints that the log keeps track of.
+/// Maximum number of application checkpoints that the log keeps for one name.
 pub const CHECKPOINTS: usize = 8;
+/// Maximum number of names of checkpoints.
+pub const CHECKPOINT_NAMES: usize = 64;
 /// Maximum number of successors that the log remembers as dismissed.
 pub const DISMISSED_SUCCESSORS: usize = 64;
 /// Maximum number of snapshot points: slots at which every member takes a snapshot, kept until the log is trimmed past

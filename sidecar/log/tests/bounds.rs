@@ -10,8 +10,8 @@ use synod_log::configuration::{Change, ConfigurationEntry};
 use synod_log::settings::{ElectionSettings, Limits, Retention};
 use synod_log::state_machine::SystemState;
 use synod_log::value::{
-    Append, Checkpoint, Command, Condition, ConsumerOperation, Entry, Fields, HeaderError, Identity,
-    Operation, Origin, SessionOperation, Value,
+    Append, Checkpoint, CheckpointOperation, Command, Condition, ConsumerOperation, Entry, Fields,
+    HeaderError, Identity, Operation, Origin, SessionOperation, Value,
 };
 use synod_log::{
     Ballot, ClusterId, Digest, Genesis, Incarnation, Index, MemberId, RequestId, SessionId, Settings, Slot,
@@ -258,7 +258,10 @@ fn consumers_sessions_and_checkpoints_round_trip_with_any_numbers() {
             session: SessionId(number)
         })));
         let checkpoint = Checkpoint { index, length: number, digest: Digest([0xff; 32]) };
-        assert!(round_trips_if_valid(Operation::SaveCheckpoint(checkpoint)));
+        assert!(round_trips_if_valid(Operation::Checkpoint(CheckpointOperation::Save {
+            name: "app".into(),
+            checkpoint
+        })));
     }
     assert!(round_trips_if_valid(Operation::Session(SessionOperation::Open)));
     assert!(round_trips_if_valid(Operation::Consumer(ConsumerOperation::Remove { name: "c".into() })));
@@ -390,10 +393,10 @@ fn full_tables_accept_rows_after_a_removal() {
     for index in 1..=limits::CHECKPOINTS as u64 + 1 {
         run(state, Operation::Append(Append::plain(vec![Bytes::new()])));
         let checkpoint = Checkpoint { index: Index(index), length: 0, digest: Digest([0; 32]) };
-        run(state, Operation::SaveCheckpoint(checkpoint));
+        run(state, Operation::Checkpoint(CheckpointOperation::Save { name: "app".into(), checkpoint }));
     }
     assert_eq!(
-        (state.checkpoints.as_slice().len(), state.checkpoints.as_slice()[0].index),
+        (state.checkpoints.get("app").len(), state.checkpoints.get("app")[0].index),
         (limits::CHECKPOINTS, Index(2))
     );
 }

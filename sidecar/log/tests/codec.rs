@@ -9,8 +9,8 @@ use synod_log::configuration::{Change, ConfigurationEntry};
 use synod_log::settings::{Limits, Retention};
 use synod_log::state_machine::SystemState;
 use synod_log::value::{
-    Append, Checkpoint, Command, Condition, ConsumerOperation, Entry, Fields, Identity, Operation, Origin,
-    SessionOperation, Value,
+    Append, Checkpoint, CheckpointOperation, Command, Condition, ConsumerOperation, Entry, Fields, Identity,
+    Operation, Origin, SessionOperation, Value,
 };
 use synod_log::{Ballot, ClusterId, Digest, Incarnation, Index, MemberId, RequestId, SessionId, Slot, Time};
 use synod_log::{Genesis, Settings, limits};
@@ -80,7 +80,7 @@ fn operation() -> impl Strategy<Value = Operation> {
         })),
         1 => "[a-z0-9-]{1,40}".prop_map(|name| Operation::Consumer(ConsumerOperation::Remove { name })),
         1 => (any::<[u64; 2]>(), any::<[u8; 32]>()).prop_map(|([index, length], digest)| {
-            Operation::SaveCheckpoint(Checkpoint { index: Index(index), length, digest: Digest(digest) })
+            Operation::Checkpoint(CheckpointOperation::Save { name: "app".into(), checkpoint: Checkpoint { index: Index(index), length, digest: Digest(digest) } })
         }),
         1 => (any::<u64>(), settings()).prop_map(|(expected_version, settings)| {
             Operation::ChangeSettings { expected_version, settings }

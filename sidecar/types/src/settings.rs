@@ -82,7 +82,7 @@ impl Default for Limits {
 pub struct Retention {
     /// Number of newest entries to keep.
     pub entries: Option<u64>,
-    /// Bytes of the newest payloads to keep.
+    /// Bytes of the newest slots to keep, with or without entries.
     pub bytes: Option<u64>,
     /// Maximum age of the entries to keep, in log time.
     pub age: Option<Duration>,

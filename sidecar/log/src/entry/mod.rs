@@ -8,6 +8,7 @@ pub use tags::KeyRecord;
 
 use crate::codec::{DecodeError, Reader, Writer};
 use crate::limits;
+use crate::owner::Owner;
 use crate::types::Time;
 use alloc::collections::BTreeMap;
 use alloc::string::String;
@@ -33,6 +34,9 @@ pub const TRACE: &str = "traceparent";
 pub struct Entry {
     /// The application's data.
     pub payload: Bytes,
+    /// The grant that appended it; the same for all entries of an append. The member sets it. It counts against no limit,
+    /// and not when content is compared.
+    pub grant: Owner,
     fields: Fields,
 }
 
@@ -79,7 +83,7 @@ pub enum HeaderError {
 
 impl From<Bytes> for Entry {
     fn from(payload: Bytes) -> Entry {
-        Entry { payload, fields: Fields::NONE }
+        Entry { payload, grant: None, fields: Fields::NONE }
     }
 }
 
@@ -152,7 +156,11 @@ impl Entry {
     /// Returns a copy with buffers of its own. A clone keeps the whole batch in memory that the entry was decoded from.
     #[must_use]
     pub fn copied(&self) -> Entry {
-        Entry { payload: Bytes::copy_from_slice(&self.payload), fields: self.fields.copied() }
+        Entry {
+            payload: Bytes::copy_from_slice(&self.payload),
+            grant: self.grant.clone(),
+            fields: self.fields.copied(),
+        }
     }
 
     /// Whether the entry has optional fields, such as headers.
@@ -175,7 +183,7 @@ impl Entry {
         if let Some(bytes) = fields.get(HEADERS) {
             read_headers(bytes)?;
         }
-        let entry = Entry { payload, fields };
+        let entry = Entry { payload, grant: None, fields };
         entry.check_indexed_fields()?;
         Ok(entry)
     }

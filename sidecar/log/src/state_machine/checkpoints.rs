@@ -14,6 +14,7 @@ use alloc::vec::Vec;
 const SAVE: u8 = 6;
 const REPLACE: u8 = 12;
 const DELETE: u8 = 13;
+const PRUNE: u8 = 14;
 
 /// An application's state at an index, as the log lists it. Its bytes are stored outside the log.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -53,6 +54,11 @@ pub enum CheckpointOperation {
         /// The name.
         name: String,
     },
+    /// Removes all but the newest checkpoint of the name, to make room for the next.
+    Prune {
+        /// The name.
+        name: String,
+    },
     /// Corrects the list of an existing name after states were lost. Only a restore writes this.
     Replace {
         /// The name.
@@ -65,7 +71,10 @@ pub enum CheckpointOperation {
 impl CheckpointOperation {
     /// The name that it changes.
     fn name(&self) -> &str {
-        let (Self::Save { name, .. } | Self::Delete { name } | Self::Replace { name, .. }) = self;
+        let (Self::Save { name, .. }
+        | Self::Delete { name }
+        | Self::Prune { name }
+        | Self::Replace { name, .. }) = self;
         name
     }
 
@@ -77,12 +86,13 @@ impl CheckpointOperation {
         w.u8(match self {
             Self::Save { .. } => SAVE,
             Self::Delete { .. } => DELETE,
+            Self::Prune { .. } => PRUNE,
             Self::Replace { .. } => REPLACE,
         });
         w.bytes(self.name().as_bytes());
         match self {
             Self::Save { checkpoint, .. } => checkpoint.write(w),
-            Self::Delete { .. } => {}
+            Self::Delete { .. } | Self::Prune { .. } => {}
             Self::Replace { checkpoints, .. } => w.list(checkpoints, |w, checkpoint| checkpoint.write(w)),
         }
     }
@@ -92,6 +102,7 @@ impl CheckpointOperation {
         Ok(match tag {
             SAVE => Self::Save { name, checkpoint: Checkpoint::read(r)? },
             DELETE => Self::Delete { name },
+            PRUNE => Self::Prune { name },
             REPLACE => Self::Replace { name, checkpoints: read_list(r)? },
             _ => return Err(DecodeError::Unknown { what: "operation", found: tag.into() }),
         })
@@ -111,7 +122,7 @@ fn read_list(r: &mut Reader) -> Result<Vec<Checkpoint>, DecodeError> {
 struct Series {
     /// Who saved the first one.
     owner: Owner,
-    /// The last trimmed index at that time.
+    /// Trims up to this index may not have waited for it.
     trimmed_at_start: Index,
     /// Ascending by index; 1 to [`limits::CHECKPOINTS`].
     checkpoints: Vec<Checkpoint>,
@@ -183,6 +194,11 @@ impl Checkpoints {
                 checkpoints.sort_unstable();
                 Arc::make_mut(&mut self.0).entry(name).and_modify(|series| series.checkpoints = checkpoints);
             }
+            CheckpointOperation::Prune { name } => {
+                Arc::make_mut(&mut self.0)
+                    .entry(name)
+                    .and_modify(|series| series.checkpoints = Vec::from_iter(series.checkpoints.pop()));
+            }
             CheckpointOperation::Delete { name } | CheckpointOperation::Replace { name, .. } => {
                 self.remove(&name)
             }
@@ -217,8 +233,12 @@ impl Checkpoints {
     fn save(&mut self, name: String, checkpoint: Checkpoint, context: &Context) -> Result<Reply, ApplyError> {
         context.check_retained(checkpoint.index)?;
         self.check_name(&name, context)?;
+        // The log was trimmed past all of them, so the name starts again: no trim has relied on the new checkpoint.
+        if self.get(&name).last().is_some_and(|newest| newest.index < context.trimmed) {
+            self.remove(&name);
+        }
         let new =
-            Series { owner: context.owner(), trimmed_at_start: context.trimmed, checkpoints: Vec::new() };
+            Series { owner: context.owner(), trimmed_at_start: context.archived, checkpoints: Vec::new() };
         let listed = &mut Arc::make_mut(&mut self.0).entry(name).or_insert(new).checkpoints;
         let differs = listed.iter().any(|stored| stored.index == checkpoint.index && *stored != checkpoint);
         listed.retain(|stored| stored.index != checkpoint.index);

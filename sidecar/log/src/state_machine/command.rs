@@ -1,30 +1,30 @@
 //! A client's command, and the dispatch of its operation to the state machine that owns it.
 //!
-//! An encoded operation begins with a one-byte tag. [`Operation::read`] assigns the tags to the machines.
+//! An encoded operation begins with a one-byte tag. [`Operation::read_tagged`] assigns the tags to the machines.
 
 use super::SystemState;
 use super::appends::Append;
 use super::archive::ArchiveOperation;
-use super::checkpoints::Checkpoint;
+use super::checkpoints::CheckpointOperation;
 use super::consumers::ConsumerOperation;
 use super::demotion::DemotionOperation;
+use super::grants::{GrantOperation, Share};
 use super::outcome::{ApplyError, CommandError, Origin, Reply};
-use super::queues::QueueOperation;
+use super::queues::{QueueAction, QueueOperation};
 use super::sessions::SessionOperation;
 use crate::codec::{DecodeError, Reader, Writer};
 use crate::entry::Entry;
 use crate::settings::{self, Settings};
-use crate::types::{Incarnation, Index, MemberId, RequestId, Slot};
+use crate::types::{Incarnation, MemberId, RequestId, Slot};
 use alloc::boxed::Box;
 use alloc::vec::Vec;
 use bytes::Bytes;
 
 const APPEND: u8 = 0;
 const CHANGE_SETTINGS: u8 = 5;
-const SAVE_CHECKPOINT: u8 = 6;
 const FENCED_APPEND: u8 = 9;
-const FORGET_CHECKPOINT: u8 = 12;
 const FORCE_TRIM: u8 = 72;
+const GRANTED: u8 = 88;
 const TEST_ONLY: u8 = 255;
 
 /// A client's request, as the log stores it.
@@ -59,10 +59,8 @@ pub enum Operation {
         /// The complete new settings; their `version` is ignored.
         settings: Settings,
     },
-    /// Registers a state that the application saved. The log is never trimmed past the newest checkpoint.
-    SaveCheckpoint(Checkpoint),
-    /// Removes a checkpoint whose bytes are lost from the list. Only a restore writes this; no client can request it.
-    ForgetCheckpoint(Index),
+    /// Saves or deletes checkpoints of an application.
+    Checkpoint(CheckpointOperation),
     /// Changes the trim hold of the archive.
     Archive(ArchiveOperation),
     /// Stops or resumes the writes of clients.
@@ -72,11 +70,43 @@ pub enum Operation {
     /// Records that the log begins after this snapshot point, whatever holds back a trim: a recovery or a restore has left out
     /// the entries up to it. Only a leader proposes it.
     ForceTrim(Slot),
+    /// A remote client's operation that may add rows to a table; see [`Operation::with_grant`].
+    Granted(Share, Box<Operation>),
+    /// Limits or releases what grants hold.
+    Grants(GrantOperation),
     /// Does nothing, and needs [`Settings::TEST_FORMAT_LEVEL`]. No client can request it, and a release cannot decode it.
     TestOnly,
 }
 
 impl Operation {
+    /// The operation of a client with this grant, or of a local one. The entries or rows that it adds belong to the grant.
+    #[must_use]
+    pub fn with_grant(mut self, share: Option<Share>) -> Operation {
+        let Some(share) = share else { return self };
+        if let Some(append) = self.as_append_mut() {
+            append.set_grant(&share.grant);
+        }
+        if self.may_add_rows() { Operation::Granted(share, Box::new(self)) } else { self }
+    }
+
+    fn may_add_rows(&self) -> bool {
+        match self {
+            Operation::Session(SessionOperation::Open | SessionOperation::OpenAs { .. })
+            | Operation::Consumer(ConsumerOperation::Set { .. } | ConsumerOperation::Lease { .. })
+            | Operation::Checkpoint(CheckpointOperation::Save { .. }) => true,
+            Operation::Queue(operation) => matches!(operation.action, QueueAction::Create { .. }),
+            _ => false,
+        }
+    }
+
+    /// The share of an [`Operation::Granted`], and the operation without it.
+    pub fn split(&self) -> (Option<&Share>, &Operation) {
+        match self {
+            Operation::Granted(share, operation) => (Some(share), operation),
+            operation => (None, operation),
+        }
+    }
+
     /// The entries to append, fenced or not; `None` for other operations.
     pub fn as_append(&self) -> Option<&Append> {
         match self {
@@ -100,7 +130,16 @@ impl Operation {
             Operation::Append(append) | Operation::FencedAppend { append, .. } => {
                 append.size() + append.preconditions.as_ref().map_or(0, |preconditions| preconditions.size())
             }
+            _ => self.size_without_entries(),
+        }
+    }
+
+    #[inline(never)]
+    fn size_without_entries(&self) -> usize {
+        match self.split().1 {
             Operation::Queue(operation) => operation.size(),
+            Operation::Consumer(operation) => operation.name().len(),
+            Operation::Grants(operation) => operation.size(),
             _ => 0,
         }
     }
@@ -110,11 +149,12 @@ impl Operation {
         match self {
             Operation::Session(operation) => operation.level(),
             Operation::Consumer(operation) => operation.level(),
+            Operation::Granted(_, operation) => operation.level(),
             Operation::Append(_)
+            | Operation::Grants(_)
             | Operation::FencedAppend { .. }
             | Operation::ChangeSettings { .. }
-            | Operation::SaveCheckpoint(_)
-            | Operation::ForgetCheckpoint(_)
+            | Operation::Checkpoint(_)
             | Operation::Archive(_)
             | Operation::Demotion(_)
             | Operation::Queue(_)
@@ -130,11 +170,12 @@ impl Operation {
             | Operation::FencedAppend { .. }
             | Operation::Session(SessionOperation::Open | SessionOperation::OpenAs { .. })
             | Operation::Consumer(_)
-            | Operation::SaveCheckpoint(_)
+            | Operation::Checkpoint(_)
+            | Operation::Granted(..)
+            | Operation::Grants(_)
             | Operation::Queue(_) => true,
             Operation::Session(SessionOperation::Close { .. })
             | Operation::ChangeSettings { .. }
-            | Operation::ForgetCheckpoint(_)
             | Operation::Archive(_)
             | Operation::Demotion(_)
             | Operation::ForceTrim(_)
@@ -146,6 +187,7 @@ impl Operation {
     pub(super) fn apply(
         self,
         state: &mut SystemState,
+        share: Option<Share>,
         entries: &mut Vec<Entry>,
     ) -> Result<Reply, ApplyError> {
         // An append is checked after deduplication.
@@ -155,10 +197,9 @@ impl Operation {
         match self {
             Operation::Append(append) => state.append(append, None, entries),
             Operation::FencedAppend { fence, append } => state.append(append, Some(fence), entries),
-            Operation::Session(operation) => state.sessions.apply(operation, &state.context()),
-            Operation::Consumer(operation) => state.consumers.apply(operation, &state.context()),
-            Operation::SaveCheckpoint(checkpoint) => state.checkpoints.save(checkpoint, &state.context()),
-            Operation::ForgetCheckpoint(index) => Ok(state.checkpoints.forget(index)),
+            Operation::Session(operation) => state.sessions.apply(operation, &state.context(share)),
+            Operation::Consumer(operation) => state.consumers.apply(operation, &state.context(share)),
+            Operation::Checkpoint(operation) => state.checkpoints.apply(operation, &state.context(share)),
             Operation::Archive(operation) => Ok(operation.apply(&mut state.archive)),
             Operation::Demotion(operation) => state.change_demotion(operation),
             Operation::ChangeSettings { expected_version, settings } => {
@@ -170,8 +211,29 @@ impl Operation {
                 state.force_trim(through);
                 Ok(Reply::Done)
             }
+            Operation::Granted(share, operation) => {
+                if !matches!(*operation, Operation::Session(_)) {
+                    state.restart_hold_behind_others(&share.grant);
+                }
+                operation.apply(state, Some(share), entries)
+            }
+            Operation::Grants(operation) => Ok(state.change_grants(operation)),
             Operation::TestOnly => Ok(Reply::Done),
-            Operation::Queue(operation) => state.queues.apply(*operation, &state.context()).map(Reply::Queue),
+            Operation::Queue(operation) => {
+                state.queues.apply(*operation, &state.context(share)).map(Reply::Queue)
+            }
+        }
+    }
+
+    /// See [`Command::validate`].
+    ///
+    /// # Errors
+    /// Returns the first limit that is exceeded.
+    pub fn validate(&self) -> Result<(), CommandError> {
+        match self.split().1 {
+            Operation::Consumer(operation) => operation.validate(),
+            Operation::ChangeSettings { settings, .. } => Ok(settings.validate()?),
+            operation => operation.check_readable(),
         }
     }
 
@@ -181,13 +243,14 @@ impl Operation {
             Operation::Append(append) | Operation::FencedAppend { append, .. } => append.validate(),
             Operation::Consumer(operation) => operation.check_readable(),
             Operation::Queue(operation) => operation.validate(),
+            Operation::Granted(_, operation) => operation.check_readable(),
+            Operation::Checkpoint(operation) => operation.validate(),
             Operation::ChangeSettings { settings, .. } => Ok(settings.check_readable()?),
             Operation::Session(_)
-            | Operation::SaveCheckpoint(_)
-            | Operation::ForgetCheckpoint(_)
             | Operation::ForceTrim(_)
             | Operation::TestOnly
             | Operation::Demotion(_)
+            | Operation::Grants(_)
             | Operation::Archive(_) => Ok(()),
         }
     }
@@ -210,17 +273,16 @@ impl Operation {
                 w.u64(*expected_version);
                 settings::write(settings, w);
             }
-            Operation::SaveCheckpoint(checkpoint) => {
-                w.u8(SAVE_CHECKPOINT);
-                checkpoint.write(w);
-            }
-            Operation::ForgetCheckpoint(index) => {
-                w.u8(FORGET_CHECKPOINT);
-                w.u64(index.0);
-            }
+            Operation::Checkpoint(operation) => operation.write(w),
             Operation::Archive(operation) => operation.write(w),
             Operation::Demotion(operation) => operation.write(w),
             Operation::Queue(operation) => operation.write(w),
+            Operation::Granted(share, operation) => {
+                w.u8(GRANTED);
+                share.write(w);
+                operation.write(w);
+            }
+            Operation::Grants(operation) => operation.write(w),
             Operation::TestOnly => w.u8(TEST_ONLY),
             Operation::ForceTrim(through) => {
                 w.u8(FORCE_TRIM);
@@ -229,9 +291,21 @@ impl Operation {
         }
     }
 
-    /// Each machine takes the tags of its new operations from its range. Tags from 88 on are free for new machines.
     pub(super) fn read(r: &mut Reader) -> Result<Operation, DecodeError> {
-        Ok(match r.u8()? {
+        let tag = r.u8()?;
+        if tag != GRANTED {
+            return Operation::read_tagged(tag, r);
+        }
+        let (share, tag) = (Share::read(r)?, r.u8()?);
+        match Operation::read_tagged(tag, r)? {
+            operation if operation.may_add_rows() => Ok(Operation::Granted(share, Box::new(operation))),
+            _ => Err(DecodeError::Unknown { what: "operation with a share", found: tag.into() }),
+        }
+    }
+
+    /// Each machine takes the tags of its new operations from its range. Tags from 96 on are free for new machines.
+    fn read_tagged(tag: u8, r: &mut Reader) -> Result<Operation, DecodeError> {
+        Ok(match tag {
             APPEND => Operation::Append(Append::read(r)?),
             FENCED_APPEND => Operation::FencedAppend { fence: Slot(r.u64()?), append: Append::read(r)? },
             tag @ (1 | 2 | 8 | 16..32) => Operation::Session(SessionOperation::read(tag, r)?),
@@ -239,13 +313,13 @@ impl Operation {
             CHANGE_SETTINGS => {
                 Operation::ChangeSettings { expected_version: r.u64()?, settings: settings::read(r)? }
             }
-            SAVE_CHECKPOINT => Operation::SaveCheckpoint(Checkpoint::read(r)?),
-            FORGET_CHECKPOINT => Operation::ForgetCheckpoint(Index(r.u64()?)),
+            tag @ (6 | 12..=14) => Operation::Checkpoint(CheckpointOperation::read(tag, r)?),
             FORCE_TRIM => Operation::ForceTrim(Slot(r.u64()?)),
             TEST_ONLY if cfg!(debug_assertions) => Operation::TestOnly,
             tag @ 48..56 => Operation::Archive(ArchiveOperation::read(tag, r)?),
             tag @ 56..72 => Operation::Queue(Box::new(QueueOperation::read(tag, r)?)),
             tag @ 80..88 => Operation::Demotion(DemotionOperation::read(tag, r)?),
+            tag @ 88..96 => Operation::Grants(GrantOperation::read(tag, r)?),
             tag => return Err(DecodeError::Unknown { what: "operation", found: tag.into() }),
         })
     }
@@ -273,11 +347,7 @@ impl Command {
     /// # Errors
     /// Returns the first limit that is exceeded, or that there is no entry.
     pub fn validate(&self) -> Result<(), CommandError> {
-        match &self.operation {
-            Operation::Consumer(operation) => operation.validate(),
-            Operation::ChangeSettings { settings, .. } => Ok(settings.validate()?),
-            operation => operation.check_readable(),
-        }
+        self.operation.validate()
     }
 
     /// Whether every member can decode this command unchanged.

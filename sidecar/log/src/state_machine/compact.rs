@@ -9,14 +9,17 @@ use super::command::{Command, Operation};
 use super::outcome::Origin;
 use super::sessions::Identity;
 use crate::codec::{DecodeError, Reader, Writer};
+use crate::entry::Entry;
 use crate::limits;
+use crate::owner::Owner;
 use crate::types::{RequestId, SessionId};
 use alloc::vec;
 use alloc::vec::Vec;
 
 /// The origin has the member and the incarnation of the previous command.
 const SAME_MEMBER: u8 = 1;
-/// The operation appends one payload and has nothing else, except perhaps [`SAME_SESSION`].
+/// The operation appends one payload and has nothing else, except the grant of the last append and perhaps
+/// [`SAME_SESSION`].
 const PAYLOAD_ONLY: u8 = 2;
 /// That append belongs to the session of the last append that had one.
 const SAME_SESSION: u8 = 4;
@@ -28,6 +31,7 @@ pub(super) const MIN_COMMAND_BYTES: usize = 3;
 #[derive(Default)]
 struct History {
     origin: Option<Origin>,
+    grant: Owner,
     /// A session, its sequence number, and the acknowledged one.
     session: Option<(SessionId, u64, u64)>,
 }
@@ -39,7 +43,9 @@ impl History {
             .is_some_and(|last| (last.member, last.incarnation) == (origin.member, origin.incarnation));
         let shape = match operation {
             Operation::Append(append @ Append { preconditions: None, .. })
-                if append.entries.len() == 1 && !append.has_fields() =>
+                if append.entries.len() == 1
+                    && !append.has_fields()
+                    && append.grant() == self.grant.as_ref() =>
             {
                 match append.identity {
                     Identity::None => PAYLOAD_ONLY,
@@ -58,10 +64,12 @@ impl History {
 
     fn record(&mut self, command: &Command) {
         self.origin = Some(command.origin);
-        if let Some(Append { identity: Identity::Session { session, sequence, acknowledged }, .. }) =
-            command.operation.as_append()
-        {
-            self.session = Some((*session, *sequence, *acknowledged));
+        let Some(append) = command.operation.as_append() else { return };
+        if let Identity::Session { session, sequence, acknowledged } = append.identity {
+            self.session = Some((session, sequence, acknowledged));
+        }
+        if append.grant() != self.grant.as_ref() {
+            self.grant = append.grant().cloned();
         }
     }
 
@@ -101,8 +109,9 @@ impl History {
                 },
                 None => Identity::None,
             };
-            let entries = vec![r.short_bytes("entry", limits::ENTRY_BYTES)?.into()];
-            Operation::Append(Append { identity, entries, preconditions: None })
+            let mut entry = Entry::from(r.short_bytes("entry", limits::ENTRY_BYTES)?);
+            entry.grant.clone_from(&self.grant);
+            Operation::Append(Append { identity, entries: vec![entry], preconditions: None })
         };
         let command = Command { origin, operation }.within_bounds()?;
         match self.flags(&command) == flags {

@@ -1,6 +1,7 @@
 //! Consumers: named positions in the log, past which it is not trimmed (docs: socket.md, "Consumers").
 
 use super::Context;
+use super::grants::{Owner, read_owner, write_owner};
 use super::outcome::{ApplyError, CommandError, Reply};
 use crate::codec::{DecodeError, Reader, Writer};
 use crate::limits;
@@ -59,7 +60,8 @@ pub enum ConsumerOperation {
 }
 
 impl ConsumerOperation {
-    fn name(&self) -> &str {
+    /// The consumer's name.
+    pub fn name(&self) -> &str {
         let (Self::Set { name, .. }
         | Self::Advance { name, .. }
         | Self::Seek { name, .. }
@@ -147,6 +149,8 @@ pub struct Consumers {
     pub positions: BTreeMap<String, Index>,
     /// The leases of those that expire.
     leases: BTreeMap<String, Lease>,
+    /// The grants that registered them; local clients are left out.
+    owners: BTreeMap<String, Owner>,
 }
 
 impl Consumers {
@@ -160,53 +164,82 @@ impl Consumers {
         self.leases.values().map(|lease| lease.expiry).min()
     }
 
+    /// The name, the owner and the position of each consumer.
+    pub(super) fn holds(&self) -> impl Iterator<Item = (&str, &Owner, Index)> {
+        self.positions
+            .iter()
+            .map(|(name, index)| (name.as_str(), self.owners.get(name).unwrap_or(&None), *index))
+    }
+
+    pub(super) fn remove(&mut self, name: &str) {
+        self.positions.remove(name);
+        self.leases.remove(name);
+        self.owners.remove(name);
+    }
+
+    /// Returns the position after the operation, or `None` if there is no consumer then.
+    fn decide(&self, operation: &ConsumerOperation, context: &Context) -> Result<Option<Index>, ApplyError> {
+        use ConsumerOperation as Op;
+        match (operation, self.positions.get(operation.name())) {
+            (Op::Remove { .. }, _) => Ok(None),
+            (Op::Advance { name, .. } | Op::Seek { name, .. }, None) => {
+                Err(ApplyError::NoSuchConsumer { name: name.clone() })
+            }
+            (Op::Seek { index, .. }, Some(_)) => context.check_retained(*index).map(|()| Some(*index)),
+            (Op::Set { index, .. } | Op::Advance { index, .. } | Op::Lease { index, .. }, Some(position)) => {
+                match *index > context.last_index {
+                    true => Err(ApplyError::BeyondTail { tail: context.last_index }),
+                    false => Ok(Some(*index.max(position))),
+                }
+            }
+            (Op::Set { index, .. } | Op::Lease { index, .. }, None) => {
+                context.check_retained(*index)?;
+                let owner = context.owner();
+                let own = self.owners.values().filter(|other| **other == owner).count();
+                match context.admits(own + 1, self.positions.len().saturating_sub(own), limits::CONSUMERS) {
+                    true => Ok(Some(*index)),
+                    false => Err(ApplyError::TooManyConsumers),
+                }
+            }
+        }
+    }
+
+    /// The response to an operation that changes nothing.
+    pub(super) fn no_op_outcome(
+        &self,
+        operation: &ConsumerOperation,
+        context: &Context,
+    ) -> Option<Result<Reply, ApplyError>> {
+        let name = operation.name();
+        let renews = self.leases.contains_key(name)
+            || matches!(operation, ConsumerOperation::Lease { expiry, .. } if !expiry.is_zero());
+        match self.decide(operation, context) {
+            Ok(next) if renews || next.as_ref() != self.positions.get(name) => None,
+            unchanged => Some(unchanged.map(|next| next.map_or(Reply::ConsumerRemoved, Reply::ConsumerSet))),
+        }
+    }
+
     pub(super) fn apply(
         &mut self,
         operation: ConsumerOperation,
         context: &Context,
     ) -> Result<Reply, ApplyError> {
-        use ConsumerOperation as Op;
-        match operation {
-            Op::Advance { name, .. } | Op::Seek { name, .. } if !self.positions.contains_key(&name) => {
-                Err(ApplyError::NoSuchConsumer { name })
-            }
-            Op::Set { name, index } | Op::Advance { name, index } => self.set(name, index, context),
-            Op::Seek { name, index } => {
-                context.check_retained(index)?;
-                self.renew(&name, context.now);
-                self.positions.insert(name, index);
-                Ok(Reply::ConsumerSet(index))
-            }
-            Op::Lease { name, index, expiry } => {
-                let reply = self.set(name.clone(), index, context)?;
-                match expiry.is_zero() {
-                    true => self.leases.remove(&name),
-                    false => self.leases.insert(name, Lease { expiry, renewed: context.now }),
-                };
-                Ok(reply)
-            }
-            Op::Remove { name } => {
-                self.positions.remove(&name);
-                self.leases.remove(&name);
-                Ok(Reply::ConsumerRemoved)
-            }
+        let name = operation.name();
+        let Some(index) = self.decide(&operation, context)? else {
+            self.remove(name);
+            return Ok(Reply::ConsumerRemoved);
+        };
+        self.renew(name, context.now);
+        if let ConsumerOperation::Lease { expiry, .. } = operation {
+            match expiry.is_zero() {
+                true => self.leases.remove(name),
+                false => self.leases.insert(name.into(), Lease { expiry, renewed: context.now }),
+            };
         }
-    }
-
-    fn set(&mut self, name: String, index: Index, context: &Context) -> Result<Reply, ApplyError> {
-        if index > context.last_index {
-            return Err(ApplyError::BeyondTail { tail: context.last_index });
+        if self.positions.insert(name.into(), index).is_some() {
+            return Ok(Reply::ConsumerSet(index));
         }
-        self.renew(&name, context.now);
-        if let Some(position) = self.positions.get_mut(&name) {
-            *position = index.max(*position);
-            return Ok(Reply::ConsumerSet(*position));
-        }
-        context.check_retained(index)?;
-        if self.positions.len() >= limits::CONSUMERS {
-            return Err(ApplyError::TooManyConsumers);
-        }
-        self.positions.insert(name, index);
+        self.owners.extend(context.owner().map(|grant| (name.into(), Some(grant))));
         Ok(Reply::ConsumerCreated(index))
     }
 
@@ -222,6 +255,7 @@ impl Consumers {
             self.leases.extract_if(.., |_, lease| now.saturating_sub(lease.renewed) >= lease.expiry)
         {
             self.positions.remove(&name);
+            self.owners.remove(&name);
         }
     }
 
@@ -235,6 +269,10 @@ impl Consumers {
             w.u64(nanos(lease.expiry));
             w.u64(nanos(lease.renewed));
         });
+        w.list(&self.owners, |w, (name, owner)| {
+            w.bytes(name.as_bytes());
+            write_owner(owner, w);
+        });
     }
 
     pub(super) fn read(r: &mut Reader) -> Result<Consumers, DecodeError> {
@@ -247,6 +285,8 @@ impl Consumers {
                 Lease { expiry: Duration::from_nanos(r.u64()?), renewed: Duration::from_nanos(r.u64()?) },
             ))
         })?;
-        Ok(Consumers { positions, leases })
+        let owners =
+            r.list("consumer owners", limits::CONSUMERS, 5, |r| Ok((read_name(r)?, read_owner(r)?)))?;
+        Ok(Consumers { positions, leases, owners })
     }
 }

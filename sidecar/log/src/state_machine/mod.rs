@@ -11,10 +11,11 @@
 //! | `conflicts`, `keys` | the newest tags and keys, by which `checks` decides | appends |
 //! | [`queues`] | jobs and dead letters | [`QueueOperation`](queues::QueueOperation), appends, log time |
 //! | `consumers` | named positions | [`ConsumerOperation`](value::ConsumerOperation) |
-//! | `checkpoints` | the application's checkpoints | [`Checkpoint`](value::Checkpoint) |
+//! | `checkpoints` | the applications' checkpoints | [`CheckpointOperation`](value::CheckpointOperation) |
 //! | `trimming` | snapshot points | [`Value::SnapshotPoint`], [`Value::Trim`] |
 //! | `archive` | the trim hold | [`ArchiveOperation`](value::ArchiveOperation) |
 //! | `demotion` | whether the log accepts writes | [`DemotionOperation`](value::DemotionOperation) |
+//! | [`grants`], `holds` | how long each grant may hold back retention | [`GrantOperation`](value::GrantOperation) |
 //! | `leaders` | leaderships and fencing epochs | [`Value::LeaderStart`] |
 //! | `chain` | the hash chain | every slot |
 //!
@@ -31,6 +32,9 @@ mod compact;
 mod conflicts;
 mod consumers;
 mod demotion;
+mod dry_run;
+pub mod grants;
+mod holds;
 mod keys;
 mod leaders;
 mod outcome;
@@ -46,6 +50,7 @@ pub use checkpoints::Checkpoints;
 pub use conflicts::ConflictWindow;
 pub use consumers::Consumers;
 pub use demotion::{Demotion, DemotionPhase, DemotionRejected, Demotions};
+pub use holds::Holdings;
 pub use keys::IndexedKeys;
 pub use leaders::Leaders;
 pub use outcome::{ApplyError, CommandOutcome, Reply};
@@ -59,12 +64,15 @@ use crate::types::{Ballot, Index, MemberId, Slot, Time};
 use alloc::vec::Vec;
 use bytes::Bytes;
 use core::time::Duration;
+use grants::{HoldLimits, Owner, Share};
 use queues::Queues;
 use sessions::Sessions;
 use value::{Command, CommandError, DemotionOperation, Entry, Value};
 
 /// Version of the encoding.
-const VERSION: u8 = 3;
+const VERSION: u8 = 4;
+/// Approximate disk space of a slot beside its value, in bytes.
+pub const SLOT_OVERHEAD_BYTES: u64 = 64;
 
 /// The state after every slot up to `applied`. Invariant: `last_index` is the number of entries in all
 /// applied batches that were not rejected.
@@ -74,8 +82,8 @@ pub struct SystemState {
     pub applied: Slot,
     /// Index of the last application entry; 0 if there is none.
     pub last_index: Index,
-    /// Payload bytes of all entries.
-    pub payload_bytes: u64,
+    /// The size of all slots since the first, in bytes: entries, and also the requests that added none.
+    pub stored_bytes: u64,
     /// Log time: each batch advances it, by no more than the clock of the leader that proposed the batch. It stands
     /// still while the log is demoted, because no client can renew a lease or a session then.
     pub log_time: Duration,
@@ -108,22 +116,38 @@ pub struct SystemState {
     pub archive: Option<ArchiveHold>,
     /// Whether the log accepts writes, and which log takes over if not.
     pub demotions: Demotions,
+    /// How long grants may hold back retention.
+    pub hold_limits: HoldLimits,
     /// The hash chain over the applied slots.
     pub chain: Chain,
 }
 
 /// What a machine may read of the rest of the state while it applies an operation.
-#[derive(Clone, Copy, Debug)]
+#[derive(Debug)]
 struct Context {
+    /// The client's grant, if it is remote and the operation may add rows.
+    share: Option<Share>,
     /// Log time.
     now: Duration,
     limits: Limits,
     /// The last index that was trimmed.
     trimmed: Index,
+    /// The archive may have allowed a trim up to this index already, without knowing of the operation.
+    archived: Index,
     last_index: Index,
 }
 
 impl Context {
+    /// The owner of the rows that the operation adds.
+    fn owner(&self) -> Owner {
+        self.share.as_ref().map(|share| share.grant.clone())
+    }
+
+    /// Whether the client may have `own` rows of a table in which all others have `others`.
+    fn admits(&self, own: usize, others: usize, capacity: usize) -> bool {
+        own <= Share::rows(self.share.as_ref(), others, capacity)
+    }
+
     /// Checks that a reader can continue after `index`.
     fn check_retained(&self, index: Index) -> Result<(), ApplyError> {
         if index > self.last_index {
@@ -175,7 +199,7 @@ impl SystemState {
         SystemState {
             applied: Slot(0),
             last_index: Index(0),
-            payload_bytes: 0,
+            stored_bytes: 0,
             log_time: Duration::ZERO,
             entry_time: Time(0),
             settings: genesis.settings,
@@ -191,6 +215,7 @@ impl SystemState {
             trimming: Trimming::default(),
             archive: None,
             demotions: Demotions::default(),
+            hold_limits: HoldLimits::default(),
             chain: Chain::default(),
         }
     }
@@ -211,6 +236,7 @@ impl SystemState {
         assert!(slot == self.applied.next(), "applied {slot:?} after {:?}", self.applied);
         let (first, time) = (self.last_index.next(), value.time());
         let mut outcomes = Writer::default();
+        self.stored_bytes = self.stored_bytes.saturating_add(bytes.len() as u64 + SLOT_OVERHEAD_BYTES);
         let effect = match value {
             Value::NoOp => Effect::None,
             Value::LeaderStart { ballot } => {
@@ -231,6 +257,7 @@ impl SystemState {
             Value::Trim { through } => {
                 let base = self.trimming.trim(through, self.trim_limit());
                 self.keys.note_trim(self.trimming.base.index);
+                self.queues.discard_trimmed_dead_letters(self.trimming.base.index);
                 base.map_or(Effect::None, Effect::Trim)
             }
             Value::Recovered { members } => {
@@ -244,6 +271,7 @@ impl SystemState {
             }
         };
         self.applied = slot;
+        self.update_due_points();
         self.chain.extend(slot, bytes, first, self.last_index, &outcomes.finish());
         if slot.0.is_multiple_of(u64::from(self.settings.chain_interval)) {
             self.chain.add_point(slot);
@@ -278,8 +306,8 @@ impl SystemState {
     }
 
     fn add_snapshot_point(&mut self, slot: Slot) -> Effect {
-        let (index, payload_bytes, log_time) = (self.last_index, self.payload_bytes, self.log_time);
-        if !self.trimming.add(SnapshotPoint { slot, index, payload_bytes, log_time }) {
+        let (index, stored_bytes, log_time) = (self.last_index, self.stored_bytes, self.log_time);
+        if !self.trimming.add(SnapshotPoint { slot, index, stored_bytes, log_time }) {
             return Effect::None;
         }
         self.keys.note_snapshot_point();
@@ -311,7 +339,7 @@ impl SystemState {
             (Vec::new(), Vec::new(), Vec::with_capacity(commands.len()));
         for (position, Command { origin, operation }) in (0..).zip(commands) {
             let (is_append, before) = (operation.as_append().is_some(), entries.len());
-            let result = operation.apply(self, &mut entries);
+            let result = operation.apply(self, None, &mut entries);
             if is_append && entries.len() == before {
                 skipped.push(position);
             }
@@ -324,22 +352,15 @@ impl SystemState {
         Effect::Batch { first, time, entries, skipped, commands: command_outcomes }
     }
 
-    fn context(&self) -> Context {
+    fn context(&self, share: Option<Share>) -> Context {
         Context {
+            share,
             now: self.log_time,
             limits: self.settings.limits,
             trimmed: self.trimming.base.index,
+            archived: self.archive.and(self.trimming.points.last()).unwrap_or(&self.trimming.base).index,
             last_index: self.last_index,
         }
-    }
-
-    /// The index past which nothing is trimmed: the lowest of those of the consumers, the queues, the newest checkpoint
-    /// and the keys within the deduplication window.
-    pub fn trim_limit(&self) -> Index {
-        let consumer = self.consumers.positions.values().min().copied();
-        let checkpoint = self.checkpoints.as_slice().last().map(|newest| newest.index);
-        let limits = [consumer, checkpoint, self.queues.trim_limit(), self.key_trim_limit()];
-        limits.into_iter().flatten().min().unwrap_or(Index(u64::MAX))
     }
 
     /// The index past which the deduplication window prevents a trim, if it does.
@@ -360,7 +381,7 @@ impl SystemState {
     pub fn check_command(&self, command: &Command) -> Result<(), CommandError> {
         command.validate()?;
         match command.operation.as_append() {
-            Some(append) => append.check_limits(&self.settings.limits).map(drop),
+            Some(append) => append.check_limits(&self.settings.limits),
             None => Ok(()),
         }
     }
@@ -378,7 +399,7 @@ impl SystemState {
         settings::write(&self.settings, &mut w);
         w.u64(self.applied.0);
         w.u64(self.last_index.0);
-        w.u64(self.payload_bytes);
+        w.u64(self.stored_bytes);
         w.u64(nanos(self.log_time));
         w.u64(self.entry_time.0);
         self.chain.write(&mut w);
@@ -395,6 +416,7 @@ impl SystemState {
         w.bool(self.archive.is_some());
         self.archive.iter().for_each(|hold| hold.write(&mut w));
         self.demotions.write(&mut w);
+        self.hold_limits.write(&mut w);
         w.finish()
     }
 
@@ -413,7 +435,7 @@ impl SystemState {
         let state = SystemState {
             applied: Slot(r.position("slot")?),
             last_index: Index(r.position("index")?),
-            payload_bytes: r.position("payload")?,
+            stored_bytes: r.position("stored bytes")?,
             log_time: Duration::from_nanos(r.u64()?),
             settings,
             entry_time: Time(r.position("time")?),
@@ -430,6 +452,7 @@ impl SystemState {
             queues: Queues::read(&mut r)?,
             archive: r.bool()?.then(|| ArchiveHold::read(&mut r)).transpose()?,
             demotions: Demotions::read(&mut r)?,
+            hold_limits: HoldLimits::read(&mut r)?,
         };
         r.end()?;
         // Each state has only one valid encoding: a repeated session would make its tables

@@ -138,8 +138,17 @@ pub enum ApplyError {
         tail: Index,
     },
     /// The maximum number of consumers is registered.
-    #[error("there are {} consumers already: remove one first", limits::CONSUMERS)]
+    #[error(
+        "a log has at most {} consumers, and a grant its quota.rowsPercent of them: remove one first",
+        limits::CONSUMERS
+    )]
     TooManyConsumers,
+    /// The names of checkpoints, or the grant's share of them, are used up.
+    #[error(
+        "the {} names of checkpoints, or this grant's share of them, are in use: delete one, or raise quota.rowsPercent",
+        limits::CHECKPOINT_NAMES
+    )]
+    TooManyCheckpoints,
     /// The consumer to move is not registered.
     #[error("no consumer is registered as {name:?}: register it first")]
     NoSuchConsumer {
@@ -178,8 +187,8 @@ pub enum ApplyError {
     },
     /// The queues would exceed their number or their total quota.
     #[error(
-        "a log has at most {} queues, whose `max_in_flight` and `max_dead_letters` each add up to at most {}: delete a \
-         queue, or ask for smaller quotas",
+        "a log has at most {} queues, whose `max_in_flight` and `max_dead_letters` each add up to at most {}, and a \
+         grant has its quota.rowsPercent of both: delete a queue, or ask for smaller quotas",
         limits::QUEUES,
         limits::QUEUE_ROWS
     )]
@@ -222,7 +231,10 @@ pub enum IdentityRejected {
     #[error("the outcome of this request is no longer cached")]
     SequenceForgotten,
     /// The same key or number was used with other content.
-    #[error("this key or sequence number was used with other content: choose a new one")]
+    #[error(
+        "this key or sequence number was used with other content, which is in the log: use a new one only if these \
+         entries are needed too"
+    )]
     Reused,
     /// The key may have been used, and its entry trimmed since.
     #[error(
@@ -230,7 +242,9 @@ pub enum IdentityRejected {
     )]
     KeyExpired,
     /// The table is full of sessions in use.
-    #[error("the session table is full: close sessions, or raise the limit of session rows")]
+    #[error(
+        "the session table is full, or this grant's share of it: close sessions, or raise the limit of session rows"
+    )]
     TooManySessions,
 }
 
@@ -363,6 +377,7 @@ pub(super) fn write_for_chain(result: &Result<Reply, ApplyError>, w: &mut Writer
             | ApplyError::Compacted { .. }
             | ApplyError::BeyondTail { .. }
             | ApplyError::TooManyConsumers
+            | ApplyError::TooManyCheckpoints
             | ApplyError::NoSuchConsumer { .. }
             | ApplyError::NoSuchQueue { .. }
             | ApplyError::QueueExists { .. }

@@ -4,18 +4,23 @@
 pub use super::outcome::IdentityRejected;
 
 use super::Context;
+use super::grants::{GrantName, Share};
 use super::outcome::{ApplyError, Reply};
 use crate::codec::{DecodeError, Reader, Writer};
 use crate::limits;
 use crate::settings::{Limits, Settings, nanos};
 use crate::types::{Index, SessionId};
 use alloc::collections::{BTreeMap, BTreeSet};
+use alloc::vec::Vec;
 use bytes::Bytes;
 use core::time::Duration;
 
 const OPEN: u8 = 1;
 const CLOSE: u8 = 2;
 const OPEN_AS: u8 = 8;
+
+/// Outcomes leave one part in this many of a share free, so that clients which never acknowledge lock no new one out.
+const OPEN_RESERVE_DIVISOR: usize = 8;
 
 /// An operation on a session.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -115,12 +120,21 @@ pub(super) struct CachedOutcome {
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 struct Session {
+    /// The grant that opened it.
+    share: Option<Share>,
     /// Log time of the session's last command.
     used: Duration,
     /// Sequence number of the session's last command.
     last: u64,
     /// Commands whose outcomes the client has not yet confirmed.
     commands: BTreeMap<u64, CachedOutcome>,
+}
+
+/// A grant's part of the table.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+struct Usage {
+    sessions: usize,
+    outcomes: usize,
 }
 
 /// The table of sessions. Invariant: `rows` counts sessions and their commands. The table exceeds its limit by at most
@@ -132,6 +146,8 @@ pub struct Sessions {
     rows: usize,
     /// Sessions in the order of their last use; derived.
     by_use: BTreeSet<(Duration, SessionId)>,
+    /// The grants that have a session; derived.
+    by_grant: BTreeMap<GrantName, Usage>,
 }
 
 impl Sessions {
@@ -140,8 +156,33 @@ impl Sessions {
         self.rows
     }
 
-    fn is_full(&self, limits: &Limits) -> bool {
-        self.rows >= limits.session_rows as usize
+    pub(super) fn rows_by_grant(&self) -> impl Iterator<Item = (&GrantName, usize)> {
+        self.by_grant.iter().map(|(grant, usage)| (grant, usage.sessions + usage.outcomes))
+    }
+
+    /// The sequence number that a session expects next; `None` if it is not open.
+    pub(super) fn next_sequence(&self, id: SessionId) -> Option<u64> {
+        Some(self.open.get(&id)?.last + 1)
+    }
+
+    /// The rows that count against an owner's share, and that share.
+    fn occupancy(&self, share: Option<&Share>, limits: &Limits) -> (usize, usize) {
+        let capacity = limits.session_rows as usize;
+        let Some(Share { grant, .. }) = share else { return (self.rows, capacity) };
+        let Usage { sessions, outcomes } = self.by_grant.get(grant).copied().unwrap_or_default();
+        // A session counts twice, because it always keeps its newest outcome.
+        (2 * sessions + outcomes, Share::rows(share, self.rows.saturating_sub(sessions + outcomes), capacity))
+    }
+
+    fn insert(&mut self, id: SessionId, session: Session) {
+        if let Some(share) = &session.share {
+            let usage = self.by_grant.entry(share.grant.clone()).or_default();
+            usage.sessions += 1;
+            usage.outcomes += session.commands.len();
+        }
+        self.rows += 1 + session.commands.len();
+        self.by_use.insert((session.used, id));
+        self.open.insert(id, session);
     }
 
     /// Number of open sessions.
@@ -176,16 +217,16 @@ impl Sessions {
     /// next number.
     fn open(&mut self, wanted: Option<SessionId>, context: &Context) -> Result<SessionId, IdentityRejected> {
         let id = wanted.unwrap_or(SessionId(self.last_id + 1));
+        let (used, allowed) = self.occupancy(context.share.as_ref(), &context.limits);
         // Drawing the same random number twice is as unlikely as guessing one.
-        if self.is_full(&context.limits) || self.open.contains_key(&id) {
+        if used >= allowed || self.open.contains_key(&id) {
             return Err(IdentityRejected::TooManySessions);
         }
         if wanted.is_none() {
             self.last_id = id.0;
         }
-        self.open.insert(id, Session { used: context.now, last: 0, commands: BTreeMap::new() });
-        self.by_use.insert((context.now, id));
-        self.rows += 1;
+        let share = context.share.clone();
+        self.insert(id, Session { share, used: context.now, last: 0, commands: BTreeMap::new() });
         Ok(id)
     }
 
@@ -193,6 +234,22 @@ impl Sessions {
         let Some(session) = self.open.remove(&id) else { return };
         self.by_use.remove(&(session.used, id));
         self.rows -= 1 + session.commands.len();
+        if let Some(Share { grant, .. }) = &session.share
+            && let Some(usage) = self.by_grant.get_mut(grant)
+        {
+            usage.sessions -= 1;
+            usage.outcomes -= session.commands.len();
+            if usage.sessions == 0 {
+                self.by_grant.remove(grant);
+            }
+        }
+    }
+
+    pub(super) fn close_all(&mut self, grant: &GrantName) {
+        let is_own = |session: &Session| session.share.as_ref().is_some_and(|share| share.grant == *grant);
+        let own: Vec<_> =
+            self.open.iter().filter(|(_, session)| is_own(session)).map(|(id, _)| *id).collect();
+        own.into_iter().for_each(|id| self.close(id));
     }
 
     /// Closes the sessions that were idle for too long at log time `now`.
@@ -231,6 +288,9 @@ impl Sessions {
         self.by_use.insert((session.used, id));
         let unacknowledged = session.commands.split_off(&acknowledged.saturating_add(1));
         self.rows -= session.commands.len();
+        if let Some(usage) = session.share.as_ref().and_then(|share| self.by_grant.get_mut(&share.grant)) {
+            usage.outcomes -= session.commands.len();
+        }
         session.commands = unacknowledged;
     }
 
@@ -242,7 +302,9 @@ impl Sessions {
         cached: CachedOutcome,
         limits: &Limits,
     ) {
-        let is_full = self.is_full(limits);
+        let share = self.open.get(&id).and_then(|session| session.share.as_ref());
+        let (used, allowed) = self.occupancy(share, limits);
+        let is_full = used >= allowed - allowed / OPEN_RESERVE_DIVISOR;
         let Some(session) = self.open.get_mut(&id) else { return };
         session.last = sequence;
         session.commands.insert(sequence, cached);
@@ -252,6 +314,10 @@ impl Sessions {
         if (is_full && session.commands.len() > 1) || session.commands.len() > limits::SESSION_WINDOW {
             session.commands.pop_first();
             self.rows -= 1;
+        } else if let Some(usage) =
+            session.share.as_ref().and_then(|share| self.by_grant.get_mut(&share.grant))
+        {
+            usage.outcomes += 1;
         }
     }
 
@@ -261,6 +327,7 @@ impl Sessions {
         w.length(self.open.len());
         for (id, session) in &self.open {
             w.u64(id.0);
+            w.option(session.share.as_ref(), |w, share| share.write(w));
             w.u64(nanos(session.used));
             w.u64(session.last);
             w.length(session.commands.len());
@@ -276,15 +343,13 @@ impl Sessions {
     pub(super) fn read(r: &mut Reader) -> Result<Sessions, DecodeError> {
         let mut sessions = Sessions { last_id: r.position("session")?, ..Sessions::default() };
         for _ in 0..r.length("sessions", limits::SESSION_ROWS, 28)? {
-            let id = SessionId(r.u64()?);
+            let (id, share) = (SessionId(r.u64()?), r.option(Share::read)?);
             let (used, last) = (Duration::from_nanos(r.u64()?), r.u64()?);
             let mut commands = BTreeMap::new();
             for _ in 0..r.length("remembered commands", limits::SESSION_WINDOW, 41)? {
                 commands.insert(r.u64()?, CachedOutcome::read(r)?);
             }
-            sessions.rows += 1 + commands.len();
-            sessions.by_use.insert((used, id));
-            sessions.open.insert(id, Session { used, last, commands });
+            sessions.insert(id, Session { share, used, last, commands });
         }
         Ok(sessions)
     }

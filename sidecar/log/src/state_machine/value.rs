@@ -2,12 +2,13 @@
 
 pub use super::appends::Append;
 pub use super::archive::ArchiveOperation;
-pub use super::checkpoints::Checkpoint;
+pub use super::checkpoints::{Checkpoint, CheckpointOperation};
 pub use super::command::{Command, Operation};
 pub use super::consumers::ConsumerOperation;
 pub use super::demotion::DemotionOperation;
+pub use super::grants::GrantOperation;
 pub use super::outcome::{CommandError, Origin};
-pub use super::preconditions::{Condition, IndexCheck, Preconditions};
+pub use super::preconditions::{Condition, IndexCheck, Preconditions, Stub};
 pub use super::sessions::{Identity, SessionOperation};
 pub use crate::entry::{Entry, Fields, HeaderError, KeyRecord, LogEntry, TRACE};
 

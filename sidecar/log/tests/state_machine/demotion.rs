@@ -113,7 +113,15 @@ fn the_resolver_and_apply_reject_writes_and_answer_duplicates_alike() {
         assert!(matches!(&step, Some(Step::Reply { outcome, .. }) if *outcome == expected), "{step:?}");
         assert_eq!(command(&mut state, operation), (expected, 0));
     }
-    assert_eq!(state, SystemState { applied: state.applied, chain: state.chain.clone(), ..before });
+    assert_eq!(
+        state,
+        SystemState {
+            applied: state.applied,
+            stored_bytes: state.stored_bytes,
+            chain: state.chain.clone(),
+            ..before
+        }
+    );
     change(&mut state, Abort(A)).unwrap();
     assert_eq!(command(&mut state, numbered(3, None)).0, appended_at(3, false));
 }

@@ -1,9 +1,12 @@
 //! The replicated state alone, with a module for each of its machines.
 
 mod archive;
+mod checkpoints;
 mod conditions;
 mod consumers;
 mod demotion;
+mod dry_run;
+mod grants;
 mod leaders;
 mod model;
 mod queues;
