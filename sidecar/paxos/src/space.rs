@@ -66,6 +66,8 @@ pub enum DiskFull {
     Leader,
     /// The voters that are up and have space are no quorum.
     Quorum,
+    /// The rest of this member's disk is kept for the workers of a queue whose backlog holds back retention.
+    Backlog,
 }
 
 /// A leader's decision about full disks.

@@ -70,6 +70,8 @@ pub struct Node {
 
     /// Time of the newest input.
     clock: Instant,
+    /// A slot that the leader reported as chosen before it was applied here, and when.
+    unapplied: Option<(crate::types::Slot, Instant)>,
     /// When the newest batch that advanced log time was applied. If this member becomes leader it measures
     /// log time from then, since the batch's proposer counted the time before.
     log_time_seen: Option<Instant>,
@@ -118,6 +120,7 @@ impl Node {
             leases: acceptor::lease::Leases::new(now, disk.lease),
             snapshots: learner::snapshots::Snapshots::new(disk.snapshots, disk.fetched),
             clock: now,
+            unapplied: None,
             log_time_seen: None,
             wall: Time(0),
             has_tail_readers: false,

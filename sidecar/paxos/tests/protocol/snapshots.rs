@@ -5,7 +5,9 @@ use crate::common::lab::{CLUSTER, Lab, accepted, ballot, inject, m};
 use std::time::Duration;
 use synod_log::Reply;
 use synod_log::configuration::{Change, ConfigurationEntry};
-use synod_log::value::{Append, Checkpoint, ConsumerOperation, Identity, Operation, SessionOperation, Value};
+use synod_log::value::{
+    Append, Checkpoint, CheckpointOperation, ConsumerOperation, Identity, Operation, SessionOperation, Value,
+};
 use synod_paxos::messages::{Accept, SnapshotChunk, SnapshotRequest};
 use synod_paxos::{Digest, Index, Input, Message, Output, Rejection, RequestId, SessionId, Slot};
 
@@ -162,7 +164,7 @@ fn checkpoint_needs_an_applied_index_and_blocks_a_trim() {
     append_entries(&mut lab, 1..6, None);
     let save = |lab: &mut Lab, request: u64, index: u64| {
         let checkpoint = Checkpoint { index: Index(index), length: 1, digest: Digest([1; 32]) };
-        let operation = Operation::SaveCheckpoint(checkpoint);
+        let operation = Operation::Checkpoint(CheckpointOperation::Save { name: "app".into(), checkpoint });
         lab.submit(1, request, operation);
         lab.settle();
         let response = lab.member(1).outputs.iter().find_map(|output| match output {

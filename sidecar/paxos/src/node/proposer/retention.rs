@@ -22,17 +22,19 @@ const POINTS_PER_WHOLE_LOG: u64 = 3;
 const MIN_DISTANCE_BYTES: u64 = 64 << 20;
 /// On a small volume that distance is one part in this many of its size.
 const VOLUME_DIVISOR: u64 = 16;
-/// Approximate size that a slot adds to the log beside its entries, in bytes.
-const SLOT_OVERHEAD_BYTES: u64 = 128;
-/// Approximate size that an entry adds to the log beside its payload, in bytes.
-const ENTRY_BYTES: u64 = 32;
+/// Minimum distance between points without entries between them, in bytes. A point and its trim take space themselves, and
+/// must not make the next point due.
+const MIN_EMPTY_DISTANCE_BYTES: u64 = 64 << 10;
 /// Number of snapshot points, and of empty batches in an idle log, over a retention by age. So an entry is deleted at
 /// the latest when it is three such parts older than the retention.
 const POINTS_PER_MAX_AGE: u32 = 8;
 /// Minimum time between two such batches.
 const MIN_BATCH_INTERVAL: Duration = Duration::from_secs(1);
+/// Maximum time between them. A new leader may be unable to count the time since the last batch, so this bounds what a
+/// change of the leader loses.
+const MAX_BATCH_INTERVAL: Duration = Duration::from_secs(60);
 /// A member that catches up delays the trim until the log holds this many times its retention.
-const MAX_RETENTION_FACTOR: u64 = 2;
+const MAX_RETENTION_FACTOR: u32 = 2;
 
 /// What a leader proposes for retention, one entry at a time: a snapshot point, a trim, or an empty batch.
 #[derive(Debug, Default)]
@@ -66,7 +68,7 @@ impl TrimContext<'_> {
     /// archive, durable snapshots on a quorum, and members that are catching up.
     fn due_trim(&self, shared: &Shared) -> Option<SnapshotPoint> {
         let system = shared.state();
-        let beyond = |point: &&SnapshotPoint| exceeds_retention(system, point, 1);
+        let beyond = |point: &&SnapshotPoint| system.exceeds_retention(point, 1);
         let limit = system.trim_limit();
         let consumed = |point: &&SnapshotPoint| limit >= point.index || mutant!(TrimPastConsumer);
         let archived = |point: &&SnapshotPoint| !system.is_held(point.slot);
@@ -101,7 +103,7 @@ impl TrimContext<'_> {
     /// Whether a connected member still needs slots up to `point` to catch up. This delays the trim, within
     /// bounds.
     fn is_needed_for_catch_up(&self, shared: &Shared, point: &SnapshotPoint) -> bool {
-        if mutant!(TrimDuringTransfer) || exceeds_retention(shared.state(), point, MAX_RETENTION_FACTOR) {
+        if mutant!(TrimDuringTransfer) || shared.state().exceeds_retention(point, MAX_RETENTION_FACTOR) {
             return false;
         }
         let members = shared.state().configurations.latest().members.keys();
@@ -114,20 +116,7 @@ impl TrimContext<'_> {
 
 /// Approximate size of the log after a snapshot point, in bytes.
 fn log_bytes_after(system: &SystemState, point: &SnapshotPoint) -> u64 {
-    let entries = system.last_index.0 - point.index.0;
-    let slots = system.applied.0 - point.slot.0;
-    system.payload_bytes - point.payload_bytes + entries * ENTRY_BYTES + slots * SLOT_OVERHEAD_BYTES
-}
-
-/// Whether the log after `point` exceeds `times` its retention.
-fn exceeds_retention(system: &SystemState, point: &SnapshotPoint, times: u64) -> bool {
-    let Retention { entries, bytes, age } = system.settings.retention;
-    let times_age = u32::try_from(times).unwrap_or(u32::MAX);
-    entries.is_some_and(|n| system.last_index.0 - point.index.0 >= n.saturating_mul(times))
-        || bytes.is_some_and(|n| system.payload_bytes - point.payload_bytes >= n.saturating_mul(times))
-        || age.is_some_and(|n: Duration| {
-            system.log_time.saturating_sub(point.log_time) >= n.saturating_mul(times_age)
-        })
+    system.stored_bytes - point.stored_bytes
 }
 
 /// Whether a snapshot point is due. `volume` is the size of the leader's volume in bytes, or 0 if that is unknown.
@@ -150,31 +139,33 @@ fn is_snapshot_point_due(system: &SystemState, volume: u64) -> bool {
     {
         return true;
     }
-    if many || system.last_index == last.index {
+    let distance = log_bytes_after(system, &last);
+    if many || system.last_index == last.index && distance < MIN_EMPTY_DISTANCE_BYTES {
         return false;
     }
     let Retention { entries, bytes, age } = system.settings.retention;
     entries.is_some_and(|n| system.last_index.0 - last.index.0 >= (n / POINTS_PER_RETENTION).max(1))
-        || bytes
-            .is_some_and(|n| system.payload_bytes - last.payload_bytes >= (n / POINTS_PER_RETENTION).max(1))
+        || bytes.is_some_and(|n| distance >= (n / POINTS_PER_RETENTION).max(1))
         || age.is_some_and(|n| system.log_time.saturating_sub(last.log_time) >= n / POINTS_PER_MAX_AGE)
 }
 
 /// How long the log may be without a batch, if anything waits for log time: entries that are retained by age, a consumer
-/// that expires, keys that hold back a trim, or a job's lease or delay.
+/// or session that expires, keys in their deduplication window, or a job's lease or delay (docs: settings.md, "Log time").
 fn longest_pause(system: &SystemState) -> Option<Duration> {
     // Log time stands still, so no batch would end the wait.
     if system.is_demoted() {
         return None;
     }
     let age = system.settings.retention.age.filter(|_| system.last_index != system.trimming.base.index);
-    let is_held_by_keys = system.key_trim_limit().is_some_and(|limit| {
-        system.trimming.points.iter().any(|point| point.index > limit && exceeds_retention(system, point, 1))
-    });
-    let keys = is_held_by_keys.then_some(system.settings.deduplication_window);
-    let span = [age, system.consumers.shortest_expiry(), keys].into_iter().flatten().min();
-    let periodic = span.map(|span| (span / POINTS_PER_MAX_AGE).max(MIN_BATCH_INTERVAL));
+    let keys = Some(system.settings.deduplication_window)
+        .filter(|window| system.keys.has_recent(system.log_time, *window));
+    let sessions = (system.sessions.open_session_count() > 0).then_some(system.settings.limits.session_idle);
     let job = system.queues.next_due().map(|due| due.saturating_sub(system.log_time));
+    let span = [age, system.consumers.shortest_expiry(), system.hold_timer(), keys, sessions, job]
+        .into_iter()
+        .flatten()
+        .min();
+    let periodic = span.map(|span| (span / POINTS_PER_MAX_AGE).clamp(MIN_BATCH_INTERVAL, MAX_BATCH_INTERVAL));
     periodic.into_iter().chain(job).min()
 }
 
@@ -188,7 +179,7 @@ fn due_forced_trim(shared: &Shared, ballot: Ballot) -> Option<Value> {
 
 impl Proposer {
     /// The time by which the next batch advances log time: that since the last one. A leader that saw no earlier leader's
-    /// batch applied adds nothing, since no clock measured the time before it.
+    /// batch applied counts from its own start, since no clock measured the time before it.
     ///
     /// Where a consumer may expire, a log with a leader has a batch for each part of the expiry. More time than that
     /// was an outage, in which the consumer's owner could not move it (docs: decisions/0041).

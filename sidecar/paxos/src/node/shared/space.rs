@@ -10,7 +10,7 @@ use crate::row::Row;
 use crate::space::{DiskFull, SpaceEvent, SpaceLevel, Volume};
 use crate::types::{Instant, MemberId, Slot};
 use alloc::collections::BTreeSet;
-use synod_log::value::Value;
+use synod_log::value::{Operation, Value};
 
 /// Minimum time between two attempts to transfer leadership away from a full disk, in election timeouts. An attempt
 /// blocks proposals for up to one, including those that would free space.
@@ -46,6 +46,15 @@ impl Space {
         (self.level, self.size) = (level, size);
     }
 
+    /// Whether a leader has no space for this operation. The result of a job may use the first half of the reserve, since
+    /// finishing jobs lets the log be trimmed.
+    pub(crate) fn rejects(&self, operation: &Operation) -> bool {
+        self.quorum_full
+            && operation
+                .as_append()
+                .is_some_and(|append| !append.is_needed_by_worker() || self.level == SpaceLevel::Spent)
+    }
+
     /// Takes the space for a learnt row from the budget. Returns false if too little is left.
     fn try_consume_budget(&mut self, row: &Row, bounds: &Bounds) -> bool {
         let left = self.budget.checked_sub((row.value.len() + ROW_ITEMS * bounds.item) as u64);
@@ -67,7 +76,7 @@ fn has_entries(row: &Row) -> bool {
 
 impl Node {
     /// Why this member's clients must not append now; `None` if they may. The driver checks it before it passes an
-    /// append on. Other requests need no check.
+    /// append on.
     pub fn disk_full(&self) -> Option<DiskFull> {
         let space = &self.shared.space;
         if space.level >= SpaceLevel::Full {
@@ -80,8 +89,17 @@ impl Node {
         space.full_peers.contains(&leader).then_some(DiskFull::Leader)
     }
 
+    /// Whether this member's disk is full while the leader and a quorum have space, so that other members accept appends.
+    pub fn is_full_alone(&self) -> bool {
+        let space = &self.shared.space;
+        let has_space = |leader: MemberId| leader != self.shared.me && !space.full_peers.contains(&leader);
+        space.level >= SpaceLevel::Full
+            && !space.quorum_full
+            && self.election.leader.is_some_and(|leader| has_space(leader.member))
+    }
+
     /// Whether this member drops entries for lack of space. A proposer needs every value.
-    fn is_out_of_space(&self) -> bool {
+    pub(crate) fn is_out_of_space(&self) -> bool {
         self.shared.space.level == SpaceLevel::Spent && self.proposer.is_none()
     }
 
