@@ -193,15 +193,19 @@ impl Uploader {
                 uploaded => uploaded?,
             }
         } else {
-            // Any earlier snapshot serves a restore, so the points in between need none.
-            let newest = self.covered_points(view).next_back();
-            let Some(slot) = newest.filter(|slot| !self.has_snapshot(*slot)) else {
+            let Some(slot) = self.missing_snapshot(view) else {
                 self.replay = None;
                 return Ok(false);
             };
             self.upload_snapshot(slot, source).await?;
         }
         Ok(true)
+    }
+
+    /// The newest covered point, unless its snapshot is archived. Any earlier snapshot serves a restore, so the points in
+    /// between need none.
+    fn missing_snapshot(&self, view: &LogView) -> Option<Slot> {
+        self.covered_points(view).next_back().filter(|slot| !self.has_snapshot(*slot))
     }
 
     /// The next part of a checkpoint that was begun, so that frequent checkpoints cannot starve all; else of the newest
@@ -213,10 +217,14 @@ impl Uploader {
         let listed = view.checkpoints.states();
         let parts =
             listed.iter().filter(useful).filter_map(|checkpoint| self.catalog.missing_part(*checkpoint));
-        parts.max_by_key(|part| {
+        // A name that has exceeded its retention hold must not delay the trim by saving again and again.
+        let is_overdue = |part: &CheckpointPart| {
+            part.index < view.trim_limit && view.checkpoints.is_newest(&part.checkpoint())
+        };
+        parts.filter(|part| !is_overdue(part) || self.missing_snapshot(view).is_none()).max_by_key(|part| {
             let newest =
                 view.checkpoints.is_newest(&part.checkpoint()).then_some(std::cmp::Reverse(part.index));
-            (part.bytes().start > 0, newest, part.index)
+            (!is_overdue(part), part.bytes().start > 0, newest, part.index)
         })
     }
 

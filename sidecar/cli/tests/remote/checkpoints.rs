@@ -100,4 +100,9 @@ async fn the_checkpoints_of_a_grant_take_only_its_share_of_the_disk() {
     })
     .await;
     save(&named(3), 0, &state(3)).await.unwrap();
+    // Eight of them do not fit, and the older ones must not keep the newer ones out.
+    for n in 5..9 {
+        let index = append_numbers(&a, 1).await;
+        until("the checkpoint is saved", || async { save(&named(3), index, &state(n)).await }).await;
+    }
 }

@@ -138,6 +138,28 @@ impl Checkpoints {
         Ok((free.saturating_add(own + received) / 100 * u64::from(*percent)).saturating_sub(own - dropped))
     }
 
+    /// Drops abandoned uploads and the name's older checkpoints if there is no room for two more. Otherwise they could keep
+    /// every new one out, while the newest holds back retention.
+    async fn make_room(&self, target: &SaveTarget, announced: Option<Checkpoint>) -> Result<(), Error> {
+        let (this, listed) = (self.clone(), self.application().await?.checkpoints);
+        let (listed, allowance) = (listed.get(&target.name), self.allowance(target, 0).await?);
+        let expected = announced.or(listed.last().copied()).map_or(0, |checkpoint| checkpoint.length);
+        let is_short = run_blocking(move || {
+            let is_short = expected > allowance.min(this.0.store.free_bytes()) / 2;
+            this.0.store.drop_abandoned_parts(announced, is_short);
+            is_short
+        });
+        if is_short.await && listed.len() > 1 {
+            let operation = Operation::Checkpoint(CheckpointOperation::Prune { name: target.name.clone() });
+            self.0
+                .shared
+                .handle()
+                .propose_and_wait(operation, Some(Instant::now() + CATCH_UP_TIMEOUT))
+                .await?;
+        }
+        Ok(())
+    }
+
     /// Returns the last index once this member has applied everything that was acknowledged before: an append
     /// through this member may be acknowledged earlier than that, and a member that has just started may have
     /// forgotten what it had applied.
@@ -167,6 +189,7 @@ impl Checkpoints {
         let permit = self.0.saves.clone().try_acquire_owned().map_err(|_| Error::Busy)?;
         self.check_index(&target.name, index, announced.map(|announced| announced.digest)).await?;
         self.check_name(&target, index).await?;
+        self.make_room(&target, announced).await?;
         let allowance =
             self.allowance(&target, announced.map_or(0, |announced| self.received_bytes(&announced))).await?;
         let mut upload = Upload {

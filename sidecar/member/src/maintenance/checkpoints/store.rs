@@ -228,15 +228,30 @@ impl Store {
         if bytes.max(1) > free { Err(Error::Full { needed: bytes, free }) } else { Ok(()) }
     }
 
+    /// Removes the parts of abandoned uploads, except that of `resumed`, if space `is_short` or they take more than is free.
+    pub(super) fn drop_abandoned_parts(&self, resumed: Option<Checkpoint>, is_short: bool) {
+        let resumed = resumed.map(|checkpoint| self.path(&FileId::of(&checkpoint), PART_EXTENSION));
+        let parts = Vec::from_iter(self.idle_parts().filter(|path| Some(path) != resumed.as_ref()));
+        let bytes: u64 = parts.iter().filter_map(|path| Some(path.metadata().ok()?.len())).sum();
+        if is_short || bytes > self.free_bytes() {
+            parts.iter().for_each(|path| self.remove(path));
+        }
+    }
+
     /// Removes all parts that are not being written, except for the newest `keep`.
     fn drop_parts(&self, keep: usize) {
+        self.idle_parts().skip(keep).for_each(|path| self.remove(&path));
+    }
+
+    /// The parts that are not being written, newest first.
+    fn idle_parts(&self) -> impl Iterator<Item = PathBuf> {
         let is_free = |path: &Path| {
             let found = path.file_name().and_then(|file| file.to_str()).and_then(FileId::parse);
             found.is_some_and(|(name, kind)| kind == PART_EXTENSION && !self.is_locked(&name))
         };
         let mut parts: Vec<_> = list_files(&self.dir).into_iter().filter(|(path, _)| is_free(path)).collect();
         parts.sort_by_key(|(_, modified)| std::cmp::Reverse(*modified));
-        parts.iter().skip(keep).for_each(|(path, _)| self.remove(path));
+        parts.into_iter().map(|(path, _)| path)
     }
 
     /// Converts an error of the system.
