@@ -105,6 +105,8 @@ pub struct Config {
     pub cluster: Option<ClusterId>,
     /// Free bytes below which appends are rejected.
     pub disk_reserve: u64,
+    /// Largest number of subscriptions and role watches on the sockets, and again on the client port.
+    pub max_subscriptions: u32,
     /// Election timing that replaces the log's own, for a log whose settings do not let it elect a leader.
     pub election: Option<ElectionSettings>,
     /// The newest format level that the member reads: `Settings::FORMAT_LEVEL`, except in tests of upgrades.
@@ -348,6 +350,7 @@ impl Member {
         member.start_background_tasks(&context, services, metrics.clone());
         let monitor = api::service::queues::monitor(member.shared.clone(), health.queue_stats.clone());
         member.tasks.push(tokio::spawn(monitor.in_current_span()));
+        member.tasks.push(tokio::spawn(api::grants::monitor(member.shared.clone()).in_current_span()));
         health.mark_started(&context, &metrics, member.backup.clone());
         Ok(member)
     }
@@ -384,7 +387,7 @@ impl Member {
         self.tasks.push(tokio::spawn(
             standard_services::report_health(reporter, self.shared.clone()).in_current_span(),
         ));
-        let service = Arc::new(Service::new(checkpoints.clone()));
+        let service = Arc::new(Service::new(checkpoints.clone(), self.config.max_subscriptions as usize));
         let applications = api::grpc::routes(&service, requests).add_service(health);
         let applications = applications.add_service(ExportService::server(checkpoints.clone()));
         // No check by user id: only the sidecar's own user can open the file.
@@ -392,7 +395,8 @@ impl Member {
         let router = applications.clone().add_service(own).add_service(admin.local_server());
         let router = router.add_service(backup.server(Access::Listener));
         let path = self.config.data_dir.join(ADMIN_SOCKET);
-        let budgets = Budgets::new(api::failure::rejection_status, socket_metrics);
+        let budgets =
+            Budgets::new(api::failure::rejection_status, socket_metrics, self.config.max_subscriptions);
         let options = |allowed: &[u32], http_api| {
             let (budgets, allowed) = (budgets.clone(), allowed.to_vec());
             ServeOptions { budgets, allowed, http_api, observer: observer(requests), gates: None }

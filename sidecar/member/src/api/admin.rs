@@ -3,10 +3,12 @@
 //! It has two listeners: a Unix socket in the data directory, which only the sidecar's own user can open, and
 //! the admin port, which accepts only this cluster's operator. Every request passes the same check.
 
+use super::audited::Audited;
 use super::grpc::split_request;
 use super::service::{RequestContext, cluster};
 use super::{convert, failure};
 use crate::maintenance::recovery::{ApprovedRecovery, Recovery, Rejected, Survivor};
+use crate::net::audit::Event;
 use crate::net::connections::Caller;
 use crate::net::tls::{CertificateRole, Tls};
 use crate::replica::shared::Shared;
@@ -24,8 +26,9 @@ use synod_proto::admin::v1::admin_server::{Admin, AdminServer};
 use synod_proto::admin::v1::local_server::{Local, LocalServer};
 use synod_proto::admin::v1::{
     ChangeRequest, ChangeResponse, ChangeSettingsRequest, ChangeSettingsResponse, InitializeRequest,
-    InitializeResponse, JoinRequest, JoinResponse, PlanRecoveryRequest, PlanRecoveryResponse,
-    PrepareStopRequest, PrepareStopResponse, RecoverRequest, RecoverResponse, RenewRequest, RenewResponse,
+    InitializeResponse, JoinRequest, JoinResponse, ListGrantsRequest, ListGrantsResponse,
+    PlanRecoveryRequest, PlanRecoveryResponse, PrepareStopRequest, PrepareStopResponse, RecoverRequest,
+    RecoverResponse, ReleaseGrantRequest, ReleaseGrantResponse, RenewRequest, RenewResponse,
     TransferLeaderRequest, TransferLeaderResponse,
 };
 use synod_proto::v1::{HistoryRequest, HistoryResponse, Reason, StatusRequest, StatusResponse};
@@ -73,6 +76,7 @@ impl Access {
             CertificateRole::Operator => admit(),
             CertificateRole::Member | CertificateRole::Unknown => {
                 let message = "the admin service is for this cluster's operator only";
+                caller.actor().record(Event::Denial, "admin port", Reason::NotTheOperator.word(), message);
                 Err(Status::from(failure::rejected(Reason::NotTheOperator, message)))
             }
         }
@@ -116,13 +120,16 @@ impl AdminService {
     }
 
     /// The service behind the access check, for a router.
-    pub fn server(&self, access: Access) -> InterceptedService<AdminServer<AdminService>, AccessInterceptor> {
-        AdminServer::with_interceptor(self.clone(), AccessInterceptor(access))
+    pub fn server(
+        &self,
+        access: Access,
+    ) -> InterceptedService<AdminServer<Audited<AdminService>>, AccessInterceptor> {
+        AdminServer::with_interceptor(Audited(self.clone()), AccessInterceptor(access))
     }
 
     /// The requests that only the commands in the sidecar's own container use.
-    pub fn local_server(&self) -> LocalServer<AdminService> {
-        LocalServer::new(self.clone())
+    pub fn local_server(&self) -> LocalServer<Audited<AdminService>> {
+        LocalServer::new(Audited(self.clone()))
     }
 
     async fn execute(&self, command: AdminCommand, deadline: Instant) -> Result<AdminOutcome, Status> {
@@ -192,6 +199,23 @@ pub(super) fn genesis_from_request(request: InitializeRequest) -> Result<Genesis
 impl Admin for AdminService {
     async fn status(&self, _: Request<StatusRequest>) -> Result<Response<StatusResponse>, Status> {
         Ok(Response::new(cluster::status(&self.shared).await?))
+    }
+
+    async fn list_grants(
+        &self,
+        request: Request<ListGrantsRequest>,
+    ) -> Result<Response<ListGrantsResponse>, Status> {
+        let grants = super::grants::list(&self.shared, split_request(request).0.deadline).await?;
+        Ok(Response::new(ListGrantsResponse { grants }))
+    }
+
+    async fn release_grant(
+        &self,
+        request: Request<ReleaseGrantRequest>,
+    ) -> Result<Response<ReleaseGrantResponse>, Status> {
+        let (context, request) = split_request(request);
+        let released = super::grants::release(&self.shared, request, context.deadline).await?;
+        Ok(Response::new(ReleaseGrantResponse { released }))
     }
 
     async fn history(&self, _: Request<HistoryRequest>) -> Result<Response<HistoryResponse>, Status> {

@@ -148,6 +148,29 @@ pub(super) fn status_to_proto(
         disk: Some(disk_to_proto(shared.space(), status.disk_hangs)),
         access_version: shared.access().version(),
         demoted: shared.handle().summary().demotion.is_some(),
+        damage: describe_damage(&status.damaged, shared.handle().tag_index().state().unreadable_entry()),
+    }
+}
+
+/// What is damaged and what fails for it, given the rows that await a repair and the entry at which the tag index has stopped.
+fn describe_damage(rows: &[synod_log::Slot], unindexed: Option<u64>) -> String {
+    let rows = rows.first().map(|first| {
+        format!(
+            "rows of the log are damaged ({}, from slot {}), so reads of their entries fail",
+            rows.len(),
+            first.0
+        )
+    });
+    let index = unindexed.map(|index| {
+        format!("the tag index cannot read entry {index}, so appends with a key or a condition may fail with BEHIND")
+    });
+    let causes: Vec<String> = rows.into_iter().chain(index).collect();
+    match causes.is_empty() {
+        true => String::new(),
+        false => format!(
+            "{}. If no peer has a copy, trim the log past the damage, or restore a backup",
+            causes.join("; ")
+        ),
     }
 }
 
@@ -284,12 +307,13 @@ pub(super) fn query(query: Option<v1::Query>) -> Result<Query> {
 pub(super) fn entry(index: u64, logged: LogEntry) -> v1::Entry {
     let LogEntry { time, entry } = logged;
     let time = time.map(|time| synod_proto::timestamp(time.0));
+    let grant = entry.grant.as_deref().cloned().unwrap_or_default();
     if !entry.has_fields() {
-        return v1::Entry { index, payload: entry.payload, time, ..v1::Entry::default() };
+        return v1::Entry { index, payload: entry.payload, time, grant, ..v1::Entry::default() };
     }
     let r#type = entry.event_type().unwrap_or_default().to_owned();
     let (headers, tags) = (entry.headers(), entry.tags().map(str::to_owned).collect());
-    v1::Entry { index, payload: entry.payload, time, headers, r#type, tags }
+    v1::Entry { index, payload: entry.payload, time, headers, r#type, tags, grant }
 }
 
 /// An append to the log with this id, in the core's form.

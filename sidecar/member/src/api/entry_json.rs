@@ -35,6 +35,9 @@ pub struct JsonEntry {
     /// Headers by name; absent if there are none.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     headers: BTreeMap<String, String>,
+    /// The grant of the client that appended it; absent for a member's own socket.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    grant: Option<String>,
 }
 
 impl JsonEntry {
@@ -57,6 +60,7 @@ impl JsonEntry {
             event_type: None,
             tags: Vec::new(),
             headers,
+            grant: None,
         }
     }
 
@@ -66,20 +70,29 @@ impl JsonEntry {
         JsonEntry { event_type, tags, ..self }
     }
 
+    /// The same entry with the grant that appended it.
+    #[must_use]
+    pub fn with_grant(self, grant: Option<String>) -> JsonEntry {
+        JsonEntry { grant, ..self }
+    }
+
     /// An entry read from a disk.
     pub fn from_logged(index: u64, logged: &LogEntry) -> JsonEntry {
         let LogEntry { entry, time } = logged;
         JsonEntry::new(index, &entry.payload, *time, entry.headers())
             .with_tags(entry.event_type().map(str::to_owned), entry.tags().map(str::to_owned).collect())
+            .with_grant(entry.grant.as_deref().cloned())
     }
 }
 
 impl From<v1::Entry> for JsonEntry {
     fn from(wire: v1::Entry) -> JsonEntry {
-        let v1::Entry { index, payload, time, headers, r#type, tags } = wire;
+        let v1::Entry { index, payload, time, headers, r#type, tags, grant } = wire;
         let time = time.and_then(|time| synod_proto::micros(&time)).map(Time);
         let event_type = Some(r#type).filter(|name| !name.is_empty());
-        JsonEntry::new(index, &payload, time, headers).with_tags(event_type, tags)
+        JsonEntry::new(index, &payload, time, headers)
+            .with_tags(event_type, tags)
+            .with_grant(Some(grant).filter(|name| !name.is_empty()))
     }
 }
 

@@ -27,6 +27,8 @@ const NO_LEADER_RETRY_HINT: Duration = Duration::from_millis(50);
 const NEW_LEADER_RETRY_HINT: Duration = Duration::from_millis(5);
 /// Retry hint while the log is demoted.
 const DEMOTED_RETRY_HINT: Duration = Duration::from_millis(250);
+/// Retry hint at a member that is behind.
+const IMPAIRED_RETRY_HINT: Duration = Duration::from_millis(200);
 /// Retry hint when too much is waiting.
 pub(super) const BACKPRESSURE_RETRY_HINT: Duration = Duration::from_millis(20);
 
@@ -98,11 +100,22 @@ pub fn not_active(state: &MemberState, why: &str) -> Failure {
     Failure { state, ..rejected(Reason::NotActive, why) }
 }
 
+/// This member rejects a write that other members accept.
+pub(super) fn impaired() -> Failure {
+    let message = "this member is behind the log, or its disk is full: retry, or use another member";
+    rejected(Reason::Behind, message).retry_after(IMPAIRED_RETRY_HINT)
+}
+
 /// Too little disk space for appends.
 pub fn disk_full(why: DiskFull) -> Failure {
     let whose = match why {
         DiskFull::Own => "this member",
         DiskFull::Leader => "the leader",
+        DiskFull::Backlog => {
+            let message = "a backlog of jobs has almost filled the disk, and the rest is kept for its workers: run more \
+                           workers, delete the queue, or make the volume larger";
+            return rejected(Reason::DiskFull, message);
+        }
         DiskFull::Quorum => return rejected(Reason::DiskFull, Rejection::QuorumFull),
     };
     let message = format!("the disk of {whose} is almost full: make the volume larger or trim the log");
@@ -170,7 +183,11 @@ fn state_error(error: &ApplyError) -> Failure {
             let conflict = Some(conflict.0).filter(|index| *index > 0);
             Failure { conflict, ..with_reason(Reason::ConditionFailed) }
         }
-        ApplyError::Recheck => with_reason(Reason::Behind).retry_after(NO_LEADER_RETRY_HINT),
+        ApplyError::Recheck => {
+            rejected(Reason::Behind, format!("{error}; if this lasts, see `synod status`"))
+                .retry_after(NO_LEADER_RETRY_HINT)
+        }
+        ApplyError::TooManyCheckpoints => with_reason(Reason::TooManyCheckpoints),
         ApplyError::LeaseLost { .. } => with_reason(Reason::LeaseLost),
         ApplyError::NoSuchQueue { .. } => with_reason(Reason::UnknownQueue),
         ApplyError::QueueExists { .. } => with_reason(Reason::QueueExists),

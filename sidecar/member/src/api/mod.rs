@@ -3,12 +3,14 @@
 //! [`service::Service`] implements the client API once; [`grpc`] and [`http`] adapt it to their protocols.
 
 pub mod admin;
+mod audited;
 pub(crate) mod backup;
 pub(crate) mod client_port;
 mod convert;
 mod demotion;
 pub mod entry_json;
 pub mod failure;
+pub(crate) mod grants;
 pub(crate) mod grpc;
 pub mod health;
 pub(crate) mod http;

@@ -8,8 +8,8 @@ use synod_log::configuration::{Change, ConfigurationEntry};
 use synod_log::settings::{ElectionSettings, Limits, Retention};
 use synod_log::state_machine::SystemState;
 use synod_log::value::{
-    Append, Checkpoint, Command, Condition, ConsumerOperation, Entry, Fields, Identity, Operation, Origin,
-    SessionOperation, Value,
+    Append, Checkpoint, CheckpointOperation, Command, Condition, ConsumerOperation, Entry, Fields, Identity,
+    Operation, Origin, SessionOperation, Value,
 };
 use synod_log::{
     Ballot, ClusterId, Digest, Genesis, Incarnation, Index, MemberId, RequestId, SessionId, Settings, Time,
@@ -155,10 +155,13 @@ impl RequestGenerator {
                 let (expected_version, settings) = (self.number(), self.settings(settings));
                 Operation::ChangeSettings { expected_version, settings }
             }
-            6 => Operation::SaveCheckpoint(Checkpoint {
-                index: Index(self.number()),
-                length: self.number(),
-                digest: Digest([self.byte(); 32]),
+            6 => Operation::Checkpoint(CheckpointOperation::Save {
+                name: "app".into(),
+                checkpoint: Checkpoint {
+                    index: Index(self.number()),
+                    length: self.number(),
+                    digest: Digest([self.byte(); 32]),
+                },
             }),
             _ => Operation::Append(self.append()),
         }

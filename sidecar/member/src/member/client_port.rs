@@ -43,7 +43,11 @@ impl Member {
             Incoming::for_clients(listen::listen_tcp(*address).await?, services.listener_limits.client, tls);
         let options = ServeOptions {
             // Not the sockets' budgets, so that remote clients cannot starve the member's own pod.
-            budgets: Budgets::new(failure::rejection_status, &services.socket_metrics),
+            budgets: Budgets::new(
+                failure::rejection_status,
+                &services.socket_metrics,
+                self.config.max_subscriptions,
+            ),
             allowed: Vec::new(),
             http_api: Some(HttpApi { routes: enforce(http_api.routes, true), ..http_api }),
             observer: observer(&services.requests),

@@ -3,10 +3,14 @@
 use crate::net::access::AccessMetrics;
 use crate::net::connections::{RequestMetrics, SocketMetrics};
 use prometheus_client::metrics::counter::Counter;
+use prometheus_client::metrics::family::Family;
 use prometheus_client::metrics::gauge::Gauge;
 use prometheus_client::metrics::histogram::{Histogram, exponential_buckets};
 use synod_log::state_machine::Reply;
 use synod_paxos::{Notice, Rejection};
+
+/// A gauge with the label `grant`.
+pub type GaugeByGrant = Family<[(&'static str, String); 1], Gauge>;
 
 /// Counters of a running member. Positions are not among them: they are read from the core at each scrape.
 #[derive(Debug)]
@@ -59,6 +63,8 @@ pub struct Metrics {
     pub index_damaged: Counter,
     /// Intact parts of the tag index that differed from the log.
     pub index_mismatches: Counter,
+    /// Open subscriptions and role watches of remote clients.
+    pub grant_subscriptions: GaugeByGrant,
     /// Checkpoints saved through this member.
     pub checkpoints_saved: Counter,
     /// Those of them that replaced a different state at the same index.
@@ -100,6 +106,7 @@ impl Default for Metrics {
             scrub_slot: Gauge::default(),
             index_damaged: Counter::default(),
             index_mismatches: Counter::default(),
+            grant_subscriptions: GaugeByGrant::default(),
             checkpoints_saved: Counter::default(),
             checkpoint_conflicts: Counter::default(),
             checkpoint_bytes_sent: Counter::default(),

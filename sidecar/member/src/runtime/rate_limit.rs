@@ -1,4 +1,4 @@
-//! A limit in bytes per second, shared by several transfers.
+//! Rate limits: for transfers, which wait, and for requests, which are rejected if they would wait too long.
 
 use std::time::Duration;
 use tokio::sync::Mutex;
@@ -36,9 +36,49 @@ impl RateLimiter {
     }
 }
 
+/// The longest time for which a [`Throttle`] delays a request.
+const MAX_DELAY: Duration = Duration::from_secs(1);
+
+/// A limiter for requests (the generic cell rate algorithm). A request waits for the cost of the earlier ones, not for its
+/// own, so that one of any size can pass.
+#[derive(Debug, Default)]
+pub(crate) struct Throttle {
+    paid_until: parking_lot::Mutex<Option<Instant>>,
+}
+
+impl Throttle {
+    /// Admits a request of `cost` units at `rate` units per second, which may run ahead by `burst`. Returns how long it must
+    /// wait. The error is the time after which it can be retried; a rejected request costs nothing.
+    pub(crate) fn reserve(
+        &self,
+        now: Instant,
+        cost: u64,
+        rate: u64,
+        burst: Duration,
+    ) -> Result<Duration, Duration> {
+        let mut paid_until = self.paid_until.lock();
+        let start = paid_until.map_or(now, |until| until.max(now));
+        let delay = (start - now).saturating_sub(burst);
+        if delay > MAX_DELAY {
+            return Err(delay - MAX_DELAY / 2);
+        }
+        *paid_until = Some(start + Duration::from_nanos(cost.saturating_mul(1_000_000_000) / rate.max(1)));
+        Ok(delay)
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn requests_pass_then_wait_then_are_rejected() {
+        let (throttle, now, ms) = (Throttle::default(), Instant::now(), Duration::from_millis);
+        let delays = [(); 7].map(|()| throttle.reserve(now, 1, 2, ms(1_000)));
+        let passed = [0, 0, 0, 500, 1_000].map(|delay| Ok(ms(delay)));
+        assert_eq!(delays[..], [&passed[..], &[Err(ms(1_000)); 2]].concat());
+        assert_eq!(throttle.reserve(now + ms(1_000), 1_000, 2, ms(1_000)), Ok(ms(500)));
+    }
 
     #[test]
     fn bytes_are_limited_to_the_rate() {

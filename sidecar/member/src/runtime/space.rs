@@ -31,6 +31,8 @@ const BALLAST_DIVISOR: u64 = 4;
 const MIN_FREE_TO_START: u64 = 1 << 20;
 /// Free inodes below which a warning is logged.
 const LOW_INODE_THRESHOLD: u64 = 16;
+/// Workers get free space of one part in this many of the backlog that holds back retention.
+const BACKLOG_DIVISOR: u64 = 8;
 /// Name of the ballast file in the data directory.
 const BALLAST_FILE: &str = "reserve";
 
@@ -43,6 +45,9 @@ struct Inner {
     space_level: AtomicU8,
     /// Which disks besides this one block appends: 0 none, 1 the leader's, 2 those of too many voters.
     others: AtomicU8,
+    /// Bytes above the reserve that are kept for working off a backlog.
+    for_workers: AtomicU64,
+    times_with_room: AtomicU64,
     /// Whether the shortage of inodes was already logged.
     few_inodes: AtomicBool,
     /// Whether the disk is full at each peer that ever reported so.
@@ -63,6 +68,8 @@ impl Space {
             total: AtomicU64::new(0),
             space_level: AtomicU8::new(SpaceLevel::Plenty as u8),
             others: AtomicU8::new(0),
+            for_workers: AtomicU64::new(0),
+            times_with_room: AtomicU64::new(0),
             few_inodes: AtomicBool::new(false),
             peers: Mutex::default(),
         }))
@@ -94,13 +101,24 @@ impl Space {
         self.0.reserve
     }
 
+    /// Free bytes above the reserve.
+    pub(crate) fn headroom(&self) -> u64 {
+        self.free().saturating_sub(self.0.reserve)
+    }
+
+    /// Records how many bytes only unfinished jobs keep from being trimmed. Finishing them writes to the log before it
+    /// frees anything, and on a large volume far more than the reserve.
+    pub(crate) fn note_backlog(&self, bytes: u64) {
+        self.0.for_workers.store(bytes / BACKLOG_DIVISOR, Ordering::Relaxed);
+    }
+
     /// Why appends are rejected now; `None` if they are accepted.
     pub fn rejection_reason(&self) -> Option<DiskFull> {
         if self.level() >= SpaceLevel::Full {
             return Some(DiskFull::Own);
         }
         match self.0.others.load(Ordering::Relaxed) {
-            0 => None,
+            0 => (self.headroom() < self.0.for_workers.load(Ordering::Relaxed)).then_some(DiskFull::Backlog),
             1 => Some(DiskFull::Leader),
             _ => Some(DiskFull::Quorum),
         }
@@ -153,11 +171,17 @@ impl Space {
     pub(crate) fn note_decision(&self, why: Option<DiskFull>) {
         let others = match why {
             // This disk's own level is newer than the core's copy of it.
-            None | Some(DiskFull::Own) => 0,
+            None | Some(DiskFull::Own | DiskFull::Backlog) => 0,
             Some(DiskFull::Leader) => 1,
             Some(DiskFull::Quorum) => 2,
         };
         self.0.others.store(others, Ordering::Relaxed);
+        self.0.times_with_room.fetch_add(why.is_none().into(), Ordering::Relaxed);
+    }
+
+    /// Counts the checks at which no disk was full, so it is constant during each time at which one is.
+    pub(crate) fn times_with_room(&self) -> u64 {
+        self.0.times_with_room.load(Ordering::Relaxed)
     }
 
     fn ballast_path_and_size(&self) -> (PathBuf, u64) {
@@ -235,7 +259,8 @@ pub fn default_reserve(dir: &Path) -> u64 {
     dir.ancestors().find_map(bytes).map_or(DISK_RESERVE, |(_, size)| reserve_for_size(size))
 }
 
-fn reserve_for_size(size: u64) -> u64 {
+/// The default reserve of a disk of `size` bytes.
+pub(crate) fn reserve_for_size(size: u64) -> u64 {
     (size / RESERVE_DIVISOR).clamp(MIN_RESERVE, DISK_RESERVE)
 }
 

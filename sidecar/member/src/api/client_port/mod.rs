@@ -1,14 +1,17 @@
 //! The client port: the client API for remote clients, behind authentication and authorization
 //! (docs: remote-access.md).
 
+mod browsers;
 mod revocation;
 mod rules;
 
 use super::failure::{self, Result, ensure_active};
 use super::http;
 use super::service::scope::Remote;
-use crate::net::access::{Access, Credential, Permission, Principal};
+use crate::net::access::{Access, Cost, Credential, Permission, Principal};
+use crate::net::audit::{self, Event};
 use crate::net::connections::{Caller, Gate, GateFactory, Source, tunnel};
+use crate::replica::driver::StatusSummary;
 use crate::replica::shared::Shared;
 use parking_lot::Mutex;
 use std::sync::{Arc, OnceLock};
@@ -57,12 +60,15 @@ fn bearer_token(header: &HeaderValue) -> Option<&[u8]> {
     scheme.eq_ignore_ascii_case(b"Bearer ").then(|| token.trim_ascii())
 }
 
+fn grant_source(principal: &Principal) -> Source {
+    Source::Grant(xxh3_64(principal.grant.name.as_bytes()))
+}
+
 impl ClientGate {
     /// Identifies the client of `request` and admits its connection, or records a denial.
     async fn authenticate(&self, headers: &HeaderMap, request: &str) -> Result<Principal> {
         self.identify(headers).await.inspect_err(|failure| {
-            let source = self.caller.remote().map(|address| address.to_string()).unwrap_or_default();
-            self.access.record_denial("", request, &source, failure);
+            self.access.record_denial(&self.caller.actor(), request, failure);
         })
     }
 
@@ -80,11 +86,12 @@ impl ClientGate {
         if let Some(Ok(principal)) = cached.map(|cached| self.access.principal(cached.credential)) {
             return Ok(principal);
         }
-        let principal = self
-            .access
-            .principal(Arc::new(self.access.authenticate(header.and_then(bearer_token)).await?))?;
-        let source = Source::Grant(xxh3_64(principal.grant.name.as_bytes()));
+        let principal = self.access.principal(Arc::new(
+            self.access.authenticate(header.and_then(bearer_token), self.caller.remote()).await?,
+        ))?;
+        let source = grant_source(&principal);
         self.caller.admit_as(source).map_err(|limit| failure::rejected(Reason::Connections, limit))?;
+        principal.actor().record(Event::Connection, "Authenticate", audit::OK, "");
         *self.last_token.lock() = Some((header.cloned(), principal.clone()));
         self.principal.send_replace(Some(principal.clone()));
         Ok(principal)
@@ -96,6 +103,9 @@ impl ClientGate {
         let status = &report.status;
         if status.leader.is_none() || !status.caught_up_once {
             return Err(failure::rejection(&Rejection::NoLeader).into());
+        }
+        if self.shared.handle().summary().is_impaired() {
+            return Err(failure::impaired().into());
         }
         // Readers belong on learners, where they take nothing from the quorum.
         let is_reader = principal.grant.allow.iter().all(|permission| *permission == Permission::Read);
@@ -133,21 +143,25 @@ impl ClientGate {
         }
     }
 
-    /// Resolves when this member has had no leader for two election timeouts, or its core has ended.
-    async fn wait_for_leader_loss(&self) -> Failure {
+    /// Resolves when this member is not active, but not before the client has sent a request, whose error says why.
+    async fn wait_until_inactive(&self) -> Failure {
+        // `self` keeps the sender alive.
+        drop(self.principal.subscribe().wait_for(Option::is_some).await);
         let mut summary = self.shared.handle().watch_summary();
-        while let Ok(settings) =
-            summary.wait_for(|summary| summary.leader.is_none()).await.map(|summary| summary.settings)
-        {
+        // If the core has ended, the client must leave as well.
+        drop(summary.wait_for(|summary| summary.inactive_reason().is_some()).await);
+        ensure_active(&self.shared).err().map_or_else(failure::stopping, |failure| *failure)
+    }
+
+    /// Resolves when a condition has held for two election timeouts, or the member's core has ended.
+    async fn wait_for_lasting(&self, condition: fn(&StatusSummary) -> bool) {
+        let mut summary = self.shared.handle().watch_summary();
+        while let Ok(settings) = summary.wait_for(condition).await.map(|summary| summary.settings) {
             let timeout = 2 * settings.unwrap_or_default().election.timeout;
-            if tokio::time::timeout(timeout, summary.wait_for(|summary| summary.leader.is_some()))
-                .await
-                .is_err()
-            {
+            if tokio::time::timeout(timeout, summary.wait_for(|summary| !condition(summary))).await.is_err() {
                 break;
             }
         }
-        failure::rejection(&Rejection::NoLeader)
     }
 }
 
@@ -169,9 +183,22 @@ impl Gate for ClientGate {
         let name = rule.map_or("unknown", |rule| rule.rpc);
         let authorized = async {
             let principal = self.authenticate(&request.headers, name).await?;
+            request.extensions.insert(grant_source(&principal));
             let rule =
                 rule.ok_or_else(|| principal.deny(name, "requested what the client port does not serve"))?;
             principal.require(name, rule.permission)?;
+            // A page can neither open a tunnel nor send gRPC.
+            if is_http
+                && self.tunnel.get().is_none()
+                && self.access.is_anonymous()
+                && let Some(why) = browsers::denial_reason(request)
+            {
+                return Err(principal.deny(name, why));
+            }
+            // The service charges appends, since a stream has many.
+            if !name.contains("Log/Append") {
+                principal.charge(&[Cost::Request]).await?;
+            }
             Ok((principal, rule))
         };
         let (principal, rule) =
@@ -187,8 +214,11 @@ impl Gate for ClientGate {
 
     async fn drain(&self) {
         let why = tokio::select! {
+            biased;
             failure = self.wait_for_credential_end() => failure,
-            failure = self.wait_for_leader_loss() => failure,
+            failure = self.wait_until_inactive() => failure,
+            () = self.wait_for_lasting(|summary| summary.leader.is_none()) => failure::rejection(&Rejection::NoLeader),
+            () = self.wait_for_lasting(StatusSummary::is_impaired) => failure::impaired(),
         };
         self.draining.send_replace(Some(why));
     }

@@ -54,6 +54,7 @@ const RULES: &[Rule] = &[
     rule("/synod.v1.Queues/Discard", Some(Consume), Delivery::Unary),
     rule("/synod.v1.Checkpoints/Save", Some(Checkpoint), Delivery::Unary),
     rule("/synod.v1.Checkpoints/Resume", Some(Checkpoint), Delivery::Unary),
+    rule("/synod.v1.Checkpoints/Delete", Some(Checkpoint), Delivery::Unary),
     rule("/synod.v1.Checkpoints/Fetch", Some(Read), Delivery::Transfer),
     rule("/synod.v1.Checkpoints/List", Some(Read), Delivery::Unary),
     rule("/synod.v1.Cluster/Status", Some(Read), Delivery::Unary),

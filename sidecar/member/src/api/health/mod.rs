@@ -2,6 +2,7 @@
 
 pub(crate) mod backup;
 mod disk_usage;
+mod grants;
 mod queues;
 mod tag_index;
 
@@ -173,6 +174,14 @@ async fn metrics(State(health): State<Health>) -> Response {
     let mut now = sampled_metrics(running, &report);
     register_consumers(&mut now, &application);
     queues::register_queues(&mut now, &health.queue_stats.lock());
+    grants::register_grants(&mut now, &super::grants::usage(&running.shared).await.unwrap_or_default());
+    let stored = running.shared.handle().inspect(|system| system.stored_bytes).await.ok().flatten();
+    counter(
+        &mut now,
+        "stored_bytes",
+        "Bytes of all slots so far, as retention counts them",
+        stored.unwrap_or(0),
+    );
     register_replicated_state(&mut now, &report);
     backup::register_backup(&mut now, &running.backup);
     tag_index::register_tag_index(&mut now, &running.shared.handle());
@@ -205,6 +214,16 @@ fn register_access(registry: &mut Registry, access: &AccessMetrics) {
         "remote_denials",
         "Denied requests of remote clients, by grant and reason",
         access.denials.clone(),
+    );
+    registry.register(
+        "grant_request_bytes",
+        "Bytes that a grant has asked to write through this member",
+        access.request_bytes.clone(),
+    );
+    registry.register(
+        "grant_throttled",
+        "Requests that a rate quota has delayed or rejected",
+        access.throttled.clone(),
     );
     registry.register(
         "key_fetch_failures",
@@ -261,6 +280,8 @@ fn live_metrics(metrics: &Metrics) -> Registry {
     registry.register("commit_seconds", "Time of a disk transaction", metrics.commit_seconds.clone());
     register_rows(&mut registry, metrics);
     register_checkpoints(&mut registry, metrics);
+    let subscriptions = metrics.grant_subscriptions.clone();
+    registry.register("grant_subscriptions", "Open subscriptions and role watches of a grant", subscriptions);
     register_sockets(&mut registry, &metrics.sockets);
     let version = Family::<[(&str, &str); 1], Gauge>::default();
     version.get_or_create(&[("version", env!("CARGO_PKG_VERSION"))]).set(1);

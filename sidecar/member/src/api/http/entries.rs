@@ -4,7 +4,7 @@ use super::input::IndexOrKeyword;
 use super::problem::Problem;
 use super::{ApiRequest, ApiResult, Service, append_body, events, filter, input, json_response};
 use crate::api::entry_json::JsonEntry;
-use crate::api::service::RequestContext;
+use crate::api::service::{RequestContext, checkpoints};
 use crate::api::{failure, log_id};
 use axum::http::{HeaderMap, HeaderValue};
 use bytes::Bytes;
@@ -293,8 +293,9 @@ pub(super) async fn follow(service: &Service, incoming: ApiRequest) -> ApiResult
     let first = service.shared.handle().first_index().0;
     let start = resume_from.transpose()?.map(Start::From).or(beginning).unwrap_or(Start::From(first));
     if matches!(start, Start::From(from) if from < first) {
-        let newest = service.shared.handle().newest_checkpoint();
-        return Err(failure::compacted(Index(first), newest).into());
+        let (failure, name) =
+            (failure::compacted(Index(first), None), incoming.context.default_checkpoint_name());
+        return Err(checkpoints::add_hint(failure.into(), &service.shared.handle(), &name).into());
     }
     let text = if matches!(start, Start::Now(_)) { event_text_from_now } else { event_text };
     // An id before the start would make a client resume too early. A start by time has no known index.

@@ -55,7 +55,7 @@ pub(super) struct ProblemDetails {
     /// With `SEQUENCE_GAP`, the number that is due.
     #[serde(skip_serializing_if = "Option::is_none")]
     expected_sequence: Option<u64>,
-    /// With `SUPERSEDED`, and with `COMPACTED` if there is one, the index of the newest checkpoint.
+    /// The index of the newest checkpoint: with `SUPERSEDED`, of the name; with `COMPACTED`, of the default name, if any.
     #[serde(skip_serializing_if = "Option::is_none")]
     checkpoint: Option<u64>,
     /// With `SLOW_READER`, the index to continue from.

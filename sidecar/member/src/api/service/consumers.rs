@@ -5,11 +5,11 @@
 use super::read::consistency;
 use super::{RequestContext, Service};
 use crate::api::failure::{self, Result};
-use crate::replica::driver::{ApplicationState, RequestError};
+use crate::replica::driver::ApplicationState;
 use std::time::Duration;
-use synod_log::state_machine::{ApplyError, Reply};
+use synod_log::state_machine::Reply;
 use synod_log::value::{ConsumerOperation, Operation};
-use synod_paxos::{Index, Rejection};
+use synod_paxos::Index;
 use synod_proto::v1::{
     AdvanceConsumerRequest, AdvanceConsumerResponse, Consistency, Consumer, GetConsumerRequest,
     GetConsumerResponse, ListConsumersRequest, ListConsumersResponse, RegisterConsumerRequest,
@@ -23,10 +23,9 @@ impl Service {
         &self,
         context: &RequestContext,
         operation: Operation,
-    ) -> Result<RegisterConsumerResponse, RequestError> {
+    ) -> Result<RegisterConsumerResponse> {
         let handle = self.shared.handle();
-        let (Index(index), created) = match handle.propose_and_wait(operation, Some(context.deadline)).await?
-        {
+        let (Index(index), created) = match self.execute(context, operation).await? {
             Reply::ConsumerSet(index) => (index, false),
             Reply::ConsumerCreated(index) => (index, true),
             other => unreachable!("the core set a consumer with {other:?}"),
@@ -52,8 +51,6 @@ impl Service {
         let RegisterConsumerRequest { name, index, expiry } = request;
         context.check_consumer(&name)?;
         let expiry = expiry.map(|expiry| synod_proto::span(&expiry).unwrap_or(Duration::MAX));
-        // A new position can only hold back trimming, which would free space.
-        self.ensure_space()?;
         let from_first_retained = index.is_none();
         let mut index = index.map_or_else(|| self.shared.handle().first_index().previous(), Index);
         loop {
@@ -64,12 +61,10 @@ impl Service {
             };
             match self.set_position(context, operation).await {
                 // The log was trimmed in the meantime. Its start only moves forward, so the loop ends.
-                Err(RequestError::Rejected(Rejection::State(ApplyError::Compacted { first })))
-                    if from_first_retained && first.previous() > index =>
-                {
-                    index = first.previous();
+                Err(failure) if from_first_retained && failure.first_index() > index.next().0 => {
+                    index = Index(failure.first_index()).previous();
                 }
-                result => return Ok(result?),
+                result => return result,
             }
         }
     }
@@ -94,8 +89,6 @@ impl Service {
         request: SeekConsumerRequest,
     ) -> Result<SeekConsumerResponse> {
         context.check_consumer(&request.name)?;
-        // A position that moves back can only hold back trimming, which would free space.
-        self.ensure_space()?;
         let operation =
             Operation::Consumer(ConsumerOperation::Seek { name: request.name, index: Index(request.index) });
         let position = self.set_position(context, operation).await?;
@@ -109,7 +102,7 @@ impl Service {
     ) -> Result<RemoveConsumerResponse> {
         context.check_consumer(&request.name)?;
         let operation = Operation::Consumer(ConsumerOperation::Remove { name: request.name });
-        self.shared.handle().propose_and_wait(operation, Some(context.deadline)).await?;
+        self.execute(context, operation).await?;
         Ok(RemoveConsumerResponse {})
     }
 

@@ -4,8 +4,7 @@ use super::read::flow_control::{SLOW_READER_TIMEOUT, with_flow_control};
 use super::read::pages::{self, PAGE, PagePermit, PageReader};
 use super::read::subscription::{self, Format, Subscription};
 use super::read::{consistency, filter};
-use super::session_quota::Owner;
-use super::{RequestContext, ResponseStream, Service, trace_headers};
+use super::{RequestContext, ResponseStream, Service, checkpoints, trace_headers};
 use crate::api::convert;
 use crate::api::failure::{self, Result, ensure_active};
 use crate::net::connections::ResponseMemory;
@@ -19,7 +18,7 @@ use std::sync::Arc;
 use synod_log::query::Query;
 use synod_log::state_machine::Reply;
 use synod_log::value::{Identity, Operation, SessionOperation};
-use synod_paxos::{Index, Rejection, SessionId};
+use synod_paxos::{Index, SessionId};
 use synod_proto::v1::subscribe_request::Start;
 use synod_proto::v1::{
     self, AppendRequest, AppendResponse, CloseSessionRequest, CloseSessionResponse, Entry,
@@ -64,16 +63,12 @@ impl Service {
     ) -> Result<PreparedAppend> {
         if let Some(remote) = &context.remote {
             remote.scope_append(&mut request)?;
-            // The other half is reserved for the member's own pod.
-            let [(bytes_in_flight, limit), _] = handle.queue_usage();
-            if bytes_in_flight > limit / 2 {
-                return Err(failure::rejection(&Rejection::Backpressure).into());
-            }
         }
         ensure_active(&self.shared)?;
-        let operation = convert::append(request, || self.shared.cluster())?;
-        match self.ensure_space() {
+        let operation = convert::append(request, || self.shared.cluster())?.with_grant(context.share());
+        match self.admit_append(context, handle, &operation).await {
             Ok(()) => Ok(PreparedAppend::New(operation)),
+            Err(failure) if failure.reason() != Reason::DiskFull => Err(failure),
             // Recognizing a duplicate needs no space, so a retry gets its response even on a full disk.
             Err(full) => {
                 self.duplicate_response(context, &operation).await.map(PreparedAppend::Duplicate).ok_or(full)
@@ -91,6 +86,10 @@ impl Service {
         let handle = self.shared.handle();
         if let Some(reply) = handle.duplicate_reply(append.clone()).await {
             return Some(convert::append_response(reply));
+        }
+        // Under a key, the acknowledgement of a duplicate must still be written.
+        if append.ack().is_some() {
+            return None;
         }
         append.index_key();
         let (first, entry) = indexer::find_key(&handle, append.indexed_key()?.key, context.deadline).await?;
@@ -124,23 +123,17 @@ impl Service {
         Ok(convert::append_response(outcome.map_err(|error| failure::append_error(&error))?))
     }
 
-    async fn execute(&self, context: &RequestContext, operation: Operation) -> Result<Reply> {
-        ensure_active(&self.shared)?;
-        self.ensure_space()?;
-        Ok(self.shared.handle().propose_and_wait(operation, Some(context.deadline)).await?)
-    }
-
     pub(in crate::api) async fn open_session(
         &self,
         context: &RequestContext,
         _: OpenSessionRequest,
     ) -> Result<OpenSessionResponse> {
-        let owner = context.grant().map_or(Owner::User(context.uid), |grant| Owner::Grant(grant.to_owned()));
-        if let Some(settings) = &self.shared.handle().status().await?.status.settings {
-            self.sessions.check_quota(owner.clone(), settings)?;
-        }
         let operation = match &context.remote {
-            None => SessionOperation::Open,
+            None => {
+                let settings = self.shared.handle().summary().settings;
+                settings.iter().try_for_each(|settings| self.sessions.check_quota(context.uid, settings))?;
+                SessionOperation::Open
+            }
             Some(remote) => {
                 let random =
                     clock::random_seed().map_err(|error| failure::rejected(Reason::Internal, error))?;
@@ -149,7 +142,9 @@ impl Service {
         };
         match self.execute(context, Operation::Session(operation)).await? {
             Reply::SessionOpened(session) => {
-                self.sessions.record_open(owner, session);
+                if context.remote.is_none() {
+                    self.sessions.record_open(context.uid, session);
+                }
                 Ok(OpenSessionResponse { session: session.0 })
             }
             other => unreachable!("the core opened a session with {other:?}"),
@@ -212,7 +207,9 @@ impl Service {
         } else {
             let range = IndexRange { after: Index(from).previous(), through: last };
             let (entries, through, permit) =
-                read_forwards(&handle, query, range, bounds, context.deadline).await?;
+                read_forwards(&handle, query, range, bounds, context.deadline).await.map_err(|failure| {
+                    checkpoints::add_hint(failure, &handle, &context.default_checkpoint_name())
+                })?;
             (entries, through.next().0, through.min(last), permit)
         };
         let bytes = entries.iter().map(memory_size).sum();
@@ -262,7 +259,7 @@ impl Service {
         let subscription =
             Subscription::begin(self.shared.clone(), request, query, format, permit, context.deadline)
                 .await?;
-        let state = (subscription, context.trace.clone());
+        let state = (Box::new(subscription), context.trace.clone());
         let messages = futures::stream::try_unfold(state, |(mut subscription, trace)| async move {
             let message = subscription.message().await?;
             if let Some(message) = &message {
@@ -271,6 +268,8 @@ impl Service {
             Ok(message.map(|message| (message, (subscription, trace))))
         });
         let messages = with_flow_control(messages, SLOW_READER_TIMEOUT, subscription::slow_reader_failure);
+        let (handle, name) = (self.shared.handle(), context.default_checkpoint_name());
+        let messages = messages.map_err(move |failure| checkpoints::add_hint(failure, &handle, &name));
         Ok(Box::pin(messages.map_ok(|message| message.response)))
     }
 
@@ -310,7 +309,7 @@ async fn read_ranges(handle: &Handle, ranges: Vec<ReadRange>, last: Index) -> (V
         match read_range(handle, range, last, MAX_PAGE.bytes - bytes).await {
             Ok(found) => *page = found,
             Err(failure) if failure.reason() == Reason::Compacted => {}
-            // Each further damaged row would wait for its repair.
+            // The disk fails. The client reads the remaining ranges one by one, which waits for a repair.
             Err(_) => stored = MAX_STORED_RANGES,
         }
         bytes += page.entries.iter().map(memory_size).sum::<usize>();
@@ -328,7 +327,7 @@ async fn read_range(
     let limit = clamp(range.limit, PAGE.entries, MAX_PAGE.entries).min(max_bytes.div_ceil(ITEM_OVERHEAD));
     let mut reader = PageReader { handle: handle.clone(), next: Index(range.from) };
     let entries =
-        reader.page_or_end(last, PageSize { entries: limit, bytes: max_bytes.min(PAGE.bytes) }).await?;
+        reader.try_page(last, PageSize { entries: limit, bytes: max_bytes.min(PAGE.bytes) }).await?;
     let (next, through) = (reader.next.0, reader.next.previous().min(last).0);
     Ok(ReadResponse { entries, next, first_index: handle.first_index().0, last_index: last.0, through })
 }
@@ -351,9 +350,8 @@ async fn read_forwards(
         let through = found.through;
         return Ok((found.into_messages(), through, permit));
     }
-    let permit = pages::acquire_permit().await;
     let mut reader = PageReader { handle: handle.clone(), next: range.after.next() };
-    let entries = reader.page_or_end(range.through, bounds).await?;
+    let (entries, permit) = reader.page(range.through, bounds).await?;
     Ok((entries, reader.next.previous(), permit))
 }
 
@@ -370,9 +368,8 @@ async fn read_backwards(
         let oldest = found.through;
         return Ok((found.into_messages(), oldest, permit));
     }
-    let permit = pages::acquire_permit().await;
-    let entries = match newest < handle.first_index() {
-        true => Vec::new(),
+    let (entries, permit) = match newest < handle.first_index() {
+        true => (Vec::new(), None),
         false => PageReader::page_backwards(handle, newest, bounds).await?,
     };
     let oldest = Index(entries.last().map_or(0, |oldest| oldest.index));

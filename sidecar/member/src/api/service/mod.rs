@@ -3,6 +3,8 @@
 //! Each request is a method of [`Service`] that takes a [`RequestContext`] and the request's message. Limits, admission
 //! control and errors are decided here, so they are the same over gRPC and HTTP.
 
+mod admission;
+mod audit;
 pub(super) mod checkpoints;
 pub(super) mod cluster;
 mod consumers;
@@ -10,6 +12,7 @@ pub(super) mod log;
 mod permits;
 pub(crate) mod queues;
 mod read;
+mod reserve;
 pub(super) mod scope;
 mod session_quota;
 mod trace_headers;
@@ -30,8 +33,8 @@ use synod_proto::v1::Reason;
 use tokio::time::Instant;
 use tonic::Extensions;
 
-/// Largest number of subscriptions, role watches and waiting claims of one member (docs: reliability.md, "Bounds").
-const MAX_SUBSCRIBERS: usize = 1_024;
+/// Largest number of claims in flight at one member, waiting or not (docs: reliability.md, "Bounds").
+const MAX_CLAIMS: usize = 1_024;
 /// Largest number of concurrent reads at one member. Each holds up to two pages that its client has not read yet, or
 /// waits for a read point.
 const MAX_READS: usize = 1_024;
@@ -95,31 +98,31 @@ pub(crate) struct Service {
     pub(super) shared: Arc<Shared>,
     checkpoints: Checkpoints,
     subscribers: Permits,
+    claims: Permits,
     reads: Permits,
     fetches: Permits,
     remote_uploads: Permits,
     sessions: SessionQuotas,
+    disk: admission::DiskAdmission,
     dispatchers: queues::Dispatchers,
 }
 
 impl Service {
     /// The service of the member that `checkpoints` belongs to.
-    pub(crate) fn new(checkpoints: Checkpoints) -> Service {
+    pub(crate) fn new(checkpoints: Checkpoints, max_subscriptions: usize) -> Service {
+        let subscriptions = checkpoints.metrics().grant_subscriptions.clone();
         Service {
             shared: checkpoints.shared().clone(),
             checkpoints,
-            subscribers: Permits::new(MAX_SUBSCRIBERS),
+            subscribers: Permits::new(max_subscriptions).with_gauge(subscriptions),
+            claims: Permits::new(MAX_CLAIMS),
             reads: Permits::new(MAX_READS),
             fetches: Permits::new(checkpoints::MAX_FETCHES),
             remote_uploads: Permits::new(checkpoints::MAX_REMOTE_UPLOADS),
             sessions: SessionQuotas::default(),
+            disk: admission::DiskAdmission::default(),
             dispatchers: queues::Dispatchers::default(),
         }
-    }
-
-    /// Fails with `DISK_FULL` if the log must not grow.
-    fn ensure_space(&self) -> Result<()> {
-        self.shared.space().rejection_reason().map_or(Ok(()), |why| Err(failure::disk_full(why).into()))
     }
 
     /// Acquires a permit to read or to wait for a read point.
@@ -132,10 +135,27 @@ impl Service {
         })
     }
 
+    fn claim_permit(&self, context: &RequestContext) -> Result<Permit> {
+        self.claims.try_acquire(context.grant()).map_err(|limit| {
+            let message =
+                format!("{limit} claims are already in flight: retry, or claim several jobs at once");
+            failure::rejected(Reason::Backpressure, message)
+                .retry_after(failure::BACKPRESSURE_RETRY_HINT)
+                .into()
+        })
+    }
+
     fn subscriber_permit(&self, context: &RequestContext) -> Result<Permit> {
-        self.subscribers.try_acquire(context.grant()).map_err(|limit| {
+        let quota = context.remote.as_ref().and_then(|remote| remote.principal.grant.quota.subscriptions);
+        let quota = quota.unwrap_or(self.subscribers.limit.div_ceil(2));
+        self.subscribers.try_acquire_within(context.grant(), |_| quota).map_err(|limit| {
+            let setting = if limit < self.subscribers.limit {
+                "the grant's quota.subscriptions"
+            } else {
+                "--max-subscriptions"
+            };
             let message = format!(
-                "{limit} subscriptions, role watches and waiting claims are open already: close some, or use another member"
+                "{limit} subscriptions and role watches are open already: close some, or raise {setting}"
             );
             failure::rejected(Reason::Subscribers, message).into()
         })

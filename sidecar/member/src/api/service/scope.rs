@@ -109,6 +109,11 @@ impl Remote {
     /// Fails unless the grant may use the consumer or queue, as `kind` says, with this name.
     pub(super) fn check_name(&self, kind: &'static str, name: &str) -> Result<()> {
         self.principal.require(kind, Some(Permission::Consume))?;
+        self.check_prefix(kind, name)
+    }
+
+    /// Fails unless this name belongs to the grant.
+    pub(super) fn check_prefix(&self, kind: &'static str, name: &str) -> Result<()> {
         if self.principal.grant.owns_consumer(name) {
             return Ok(());
         }

@@ -1,5 +1,5 @@
 //! Limits how many sessions each user of the socket may open, so that one application cannot
-//! fill the whole table.
+//! fill the whole table. A grant has its share of the table instead.
 
 use crate::api::failure::{self, Result};
 use parking_lot::Mutex;
@@ -14,25 +14,19 @@ const QUOTA_DIVISOR: u32 = 8;
 /// Smallest limit, for a small table.
 const MIN_QUOTA: u32 = 16;
 
-/// Whom a session counts for.
-#[derive(Clone, Debug, PartialEq, Eq, Hash)]
-pub(super) enum Owner {
-    /// A user of the socket; `None`: the system does not report it.
-    User(Option<u32>),
-    /// The remote clients with this grant.
-    Grant(String),
-}
+/// A user of the socket; `None`: the system does not report it.
+type User = Option<u32>;
 
 /// The sessions that users opened through this member, and when.
 #[derive(Debug, Default)]
 pub(super) struct SessionQuotas {
-    by_user: Mutex<HashMap<Owner, BTreeMap<SessionId, Instant>>>,
+    by_user: Mutex<HashMap<User, BTreeMap<SessionId, Instant>>>,
 }
 
 impl SessionQuotas {
     /// Checks whether `user` may open one more session. Sessions that were opened longer ago than the idle
     /// limit do not count.
-    pub(super) fn check_quota(&self, user: Owner, settings: &Settings) -> Result<()> {
+    pub(super) fn check_quota(&self, user: User, settings: &Settings) -> Result<()> {
         let quota = (settings.limits.session_rows / QUOTA_DIVISOR).max(MIN_QUOTA) as usize;
         let mut by_user = self.by_user.lock();
         let opened = by_user.entry(user).or_default();
@@ -41,13 +35,13 @@ impl SessionQuotas {
             return Ok(());
         }
         let message = format!(
-            "this user or grant has opened {quota} sessions at this member, which is its quota: close some, or wait until they \
+            "this user has opened {quota} sessions at this member, which is its quota: close some, or wait until they \
              expire"
         );
         Err(Box::new(failure::rejected(Reason::TooManySessions, message)))
     }
 
-    pub(super) fn record_open(&self, user: Owner, session: SessionId) {
+    pub(super) fn record_open(&self, user: User, session: SessionId) {
         let mut by_user = self.by_user.lock();
         by_user.entry(user).or_default().insert(session, Instant::now());
     }
@@ -75,15 +69,14 @@ mod tests {
         settings.limits.session_rows = 160;
         let quotas = SessionQuotas::default();
         for session in 1..=20 {
-            assert!(quotas.check_quota(Owner::User(Some(1_000)), &settings).is_ok());
-            quotas.record_open(Owner::User(Some(1_000)), SessionId(session));
+            assert!(quotas.check_quota(Some(1_000), &settings).is_ok());
+            quotas.record_open(Some(1_000), SessionId(session));
         }
-        let rejected =
-            quotas.check_quota(Owner::User(Some(1_000)), &settings).map_err(|failure| failure.reason());
+        let rejected = quotas.check_quota(Some(1_000), &settings).map_err(|failure| failure.reason());
         assert_eq!(rejected, Err(Reason::TooManySessions));
-        assert!(quotas.check_quota(Owner::User(Some(1_001)), &settings).is_ok());
-        assert!(quotas.check_quota(Owner::User(None), &settings).is_ok());
+        assert!(quotas.check_quota(Some(1_001), &settings).is_ok());
+        assert!(quotas.check_quota(None, &settings).is_ok());
         quotas.closed(SessionId(2));
-        assert!(quotas.check_quota(Owner::User(Some(1_000)), &settings).is_ok());
+        assert!(quotas.check_quota(Some(1_000), &settings).is_ok());
     }
 }

@@ -5,22 +5,26 @@
 
 mod keys;
 mod policy;
+mod quota;
 mod signer;
 mod token;
 
 pub(crate) use policy::{Grant, Permission};
+pub(crate) use quota::Cost;
 pub use signer::Signer;
 pub(crate) use token::fuzz as fuzz_token;
 
+use super::audit::{self, Actor, Event};
 use keys::KeySet;
-use parking_lot::Mutex;
 use policy::{AccessFile, Subject};
 use prometheus_client::metrics::counter::Counter;
 use prometheus_client::metrics::family::Family;
 use std::collections::HashMap;
+use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
+use synod_log::state_machine::grants::Share;
 use synod_proto::v1::{Failure, Reason};
 use tokio::sync::watch;
 use tokio::time::Instant;
@@ -29,8 +33,6 @@ use tokio::time::Instant;
 const RELOAD_INTERVAL: Duration = Duration::from_secs(1);
 /// Longest time for which a token counts as valid without being verified again.
 const MAX_TOKEN_LIFETIME: Duration = Duration::from_secs(365 * 24 * 3_600);
-/// Largest number of denials that are logged per second, so that a client cannot flood the log. All are counted.
-const MAX_LOGGED_DENIALS: u32 = 20;
 
 /// Counters of remote clients. The label `grant` is empty for a client that has none.
 #[derive(Clone, Debug, Default)]
@@ -39,6 +41,10 @@ pub struct AccessMetrics {
     pub requests: Family<[(&'static str, String); 1], Counter>,
     /// Denied requests and tunnels, by grant and reason.
     pub denials: Family<[(&'static str, String); 2], Counter>,
+    /// Bytes that admitted requests write, by grant.
+    pub request_bytes: Family<[(&'static str, String); 1], Counter>,
+    /// Requests that a rate quota has delayed or rejected, by grant.
+    pub throttled: Family<[(&'static str, String); 1], Counter>,
     /// Failed attempts to fetch an issuer's keys.
     pub key_fetch_failures: Counter,
 }
@@ -50,6 +56,8 @@ pub(crate) struct Credential {
     /// The `iss` that the issuer was configured with.
     configured_issuer: Option<String>,
     audience: String,
+    /// Where the token came from.
+    address: Option<SocketAddr>,
     pub(crate) expires: Instant,
 }
 
@@ -69,8 +77,9 @@ impl Policy {
         let is_trusted = |keys: &Arc<KeySet>| {
             keys.config.name == credential.subject.issuer
                 && keys.config.issuer == credential.configured_issuer
+                && keys.config.audience_or(&self.audience) == credential.audience
         };
-        let is_current = credential.audience == self.audience && self.issuers.iter().any(is_trusted);
+        let is_current = self.issuers.iter().any(is_trusted);
         self.anonymous.as_ref().or_else(|| self.grants.get(&credential.subject).filter(|_| is_current))
     }
 }
@@ -80,20 +89,31 @@ impl Policy {
 pub(crate) struct Access {
     policy: watch::Sender<Arc<Policy>>,
     metrics: AccessMetrics,
-    /// The start of the current second, and the denials logged in it.
-    logged_denials: Mutex<(Instant, u32)>,
 }
 
 impl Access {
     /// Denies everything until [`Access::reload`] has loaded a file.
     pub(crate) fn new(metrics: AccessMetrics) -> Access {
-        Access { policy: watch::Sender::default(), metrics, logged_denials: Mutex::new((Instant::now(), 0)) }
+        Access { policy: watch::Sender::default(), metrics }
     }
 
     /// Gives every client all permissions, without a token.
     pub(crate) fn allow_anonymous(&self) {
         let anonymous = Some(Arc::new(Grant::anonymous()));
         self.policy.send_replace(Arc::new(Policy { anonymous, ..Policy::default() }));
+    }
+
+    /// Whether clients need no token.
+    pub(crate) fn is_anonymous(&self) -> bool {
+        self.policy.borrow().anonymous.is_some()
+    }
+
+    /// The grants that some client has now, by name.
+    pub(crate) fn grants(&self) -> HashMap<String, Arc<Grant>> {
+        let policy = self.policy.borrow();
+        let unique: HashMap<_, _> =
+            policy.grants.values().chain(&policy.anonymous).map(|grant| (&grant.name, grant)).collect();
+        unique.into_iter().map(|(name, grant)| (name.clone(), grant.clone())).collect()
     }
 
     /// The `version` of the access file in use; empty if there is none.
@@ -105,18 +125,24 @@ impl Access {
     ///
     /// # Errors
     /// `UNAUTHENTICATED`, or `KEYS_UNAVAILABLE` if the token may be signed by a key that this member has not fetched yet.
-    pub(crate) async fn authenticate(&self, token: Option<&[u8]>) -> Result<Credential, Box<Failure>> {
+    pub(crate) async fn authenticate(
+        &self,
+        token: Option<&[u8]>,
+        address: Option<SocketAddr>,
+    ) -> Result<Credential, Box<Failure>> {
         let policy = self.policy.borrow().clone();
-        let (subject, configured_issuer, lifetime) = match policy.anonymous {
+        let (subject, issuer, lifetime) = match policy.anonymous {
             Some(_) => (Subject::default(), None, MAX_TOKEN_LIFETIME),
             None => {
                 let verified = token::verify(token, &policy.issuers, &policy.audience).await?;
                 let subject = Subject { issuer: verified.issuer.name.clone(), subject: verified.subject };
-                (subject, verified.issuer.issuer.clone(), verified.lifetime)
+                (subject, Some(verified.issuer), verified.lifetime)
             }
         };
         let expires = Instant::now() + lifetime.min(MAX_TOKEN_LIFETIME);
-        Ok(Credential { subject, configured_issuer, audience: policy.audience.clone(), expires })
+        let configured_issuer = issuer.and_then(|issuer| issuer.issuer.clone());
+        let audience = issuer.map_or("", |issuer| issuer.audience_or(&policy.audience)).to_owned();
+        Ok(Credential { subject, configured_issuer, audience, address, expires })
     }
 
     /// The client that a credential identifies now.
@@ -128,7 +154,10 @@ impl Access {
         credential: Arc<Credential>,
     ) -> Result<Principal, Box<Failure>> {
         let grant = self.current_grant(&credential)?;
-        Ok(Principal { access: self.clone(), credential, grant })
+        let share = Share { grant: Arc::new(grant.name.clone()), percent: grant.quota.rows_percent() };
+        let request_bytes =
+            self.metrics.request_bytes.get_or_create(&[("grant", grant.name.clone())]).clone();
+        Ok(Principal { access: self.clone(), credential, grant, share, request_bytes })
     }
 
     fn current_grant(&self, credential: &Credential) -> Result<Arc<Grant>, Box<Failure>> {
@@ -146,35 +175,25 @@ impl Access {
     }
 
     /// Counts and logs a denial. Its message names the client, if that is known; it never contains the token.
-    pub(crate) fn record_denial(&self, grant: &str, request: &str, source: &str, failure: &Failure) {
-        let reason = failure.reason().word();
-        self.metrics
-            .denials
-            .get_or_create(&[("grant", grant.to_owned()), ("reason", reason.to_owned())])
-            .inc();
-        let mut logged = self.logged_denials.lock();
-        if logged.0.elapsed() >= Duration::from_secs(1) {
-            *logged = (Instant::now(), 0);
-        }
-        if logged.1 < MAX_LOGGED_DENIALS {
-            logged.1 += 1;
-            tracing::warn!(
-                grant,
-                request,
-                source,
-                reason,
-                detail = failure.message,
-                "denied a remote request"
-            );
-        }
+    pub(crate) fn record_denial(&self, actor: &Actor, request: &str, failure: &Failure) {
+        let (grant, reason) = (actor.grant.clone().unwrap_or_default(), failure.reason().word());
+        self.metrics.denials.get_or_create(&[("grant", grant), ("reason", reason.to_owned())]).inc();
+        actor.record(Event::Denial, request, reason, &failure.message);
     }
 
     /// Loads `content`, the bytes of the access file; `None`: the file does not exist, and nobody has access.
     fn load(&self, content: Option<&[u8]>, cache_dir: &Path) -> Result<(), String> {
         let Some(file) = content.map(AccessFile::parse).transpose()? else {
+            record_load(audit::OK, "there is no file, so nobody has access");
             self.policy.send_replace(Arc::default());
             return Ok(());
         };
+        let names: Vec<&str> = file.grants.iter().map(|grant| grant.name.as_str()).collect();
+        record_load(audit::OK, &format!("version {}, grants: {}", file.version, names.join(" ")));
+        for name in names {
+            // A counter that first appears with a value has no rate.
+            drop(self.metrics.throttled.get_or_create(&[("grant", name.to_owned())]));
+        }
         let previous = self.policy.borrow().clone();
         let issuers = file.issuers.into_iter().map(|config| {
             let unchanged = previous.issuers.iter().find(|keys| keys.config == config).cloned();
@@ -186,7 +205,6 @@ impl Access {
         let grants = grants.flat_map(|grant| {
             grant.subjects.clone().into_iter().map(move |subject| (subject, grant.clone()))
         });
-        tracing::info!(version = file.version, "loaded the access file");
         self.policy.send_replace(Arc::new(Policy {
             version: file.version,
             audience: file.audience,
@@ -210,6 +228,7 @@ impl Access {
         let (access, cache_dir) = (self.clone(), source.cache_dir.clone());
         let loaded = tokio::task::spawn_blocking(move || access.load(content?.as_deref(), &cache_dir)).await;
         if let Ok(Err(error)) = loaded {
+            record_load(Reason::Invalid.word(), &error);
             tracing::error!(file = %source.file.display(), error, "cannot load the access file; the previous grants stay in use");
         }
     }
@@ -232,6 +251,10 @@ impl Access {
         };
         tokio::join!(grants, keys);
     }
+}
+
+fn record_load(result: &str, detail: &str) {
+    Actor::default().record(Event::Admin, "LoadAccessFile", result, detail);
 }
 
 /// Where the grants come from.
@@ -263,6 +286,9 @@ pub(crate) struct Principal {
     access: Arc<Access>,
     pub(crate) credential: Arc<Credential>,
     pub(crate) grant: Arc<Grant>,
+    /// The grant as the log records it.
+    pub(crate) share: Share,
+    request_bytes: Counter,
 }
 
 impl Principal {
@@ -301,7 +327,34 @@ impl Principal {
     }
 
     fn record(&self, request: &str, failure: &Failure) {
-        self.access.record_denial(&self.grant.name, request, &self.credential.subject.subject, failure);
+        self.access.record_denial(&self.actor(), request, failure);
+    }
+
+    /// This client in the audit log.
+    pub(crate) fn actor(&self) -> Actor {
+        let Subject { issuer, subject } = &self.credential.subject;
+        let subject = (!issuer.is_empty()).then(|| format!("{issuer}/{subject}"));
+        Actor { grant: Some(self.grant.name.clone()), subject, address: self.credential.address, uid: None }
+    }
+
+    /// Waits until the grant's rates allow these costs. A short delay, unlike a rejection, keeps the order of a session.
+    ///
+    /// # Errors
+    /// `QUOTA_EXCEEDED` if that would take more than a second.
+    pub(crate) async fn charge(&self, costs: &[Cost]) -> Result<(), Box<Failure>> {
+        // A stream outlives changes of the quota.
+        let grant = self.access.policy.borrow().grant(&self.credential).unwrap_or(&self.grant).clone();
+        for cost in costs {
+            let delay = grant.quota.reserve(*cost);
+            if delay != Ok(Duration::ZERO) {
+                self.access.metrics.throttled.get_or_create(&[("grant", grant.name.clone())]).inc();
+                tokio::time::sleep(delay?).await;
+            }
+            if let Cost::Bytes(bytes) | Cost::SettlementBytes(bytes) = cost {
+                self.request_bytes.inc_by(*bytes as u64);
+            }
+        }
+        Ok(())
     }
 
     /// Counts an authorized request.

@@ -2,17 +2,18 @@
 //!
 //! Unknown fields are errors: one from a later version may be a restriction, which must not be ignored.
 
+use super::quota::Quota;
 use serde::Deserialize;
 use std::collections::{BTreeSet, HashSet};
 use std::fmt;
 use std::path::PathBuf;
 
 /// Largest number of grants.
-const MAX_GRANTS: usize = 256;
+const MAX_GRANTS: usize = synod_log::limits::GRANTS;
 /// Largest number of issuers.
 const MAX_ISSUERS: usize = 16;
 /// Longest name of a grant, in bytes.
-const MAX_NAME_BYTES: usize = 63;
+const MAX_NAME_BYTES: usize = synod_log::limits::GRANT_NAME_BYTES;
 
 /// What a grant can allow.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Deserialize, strum::Display)]
@@ -57,13 +58,21 @@ pub(crate) struct Grant {
     /// Whether `consume` covers every consumer, and not only those named `NAME/...`.
     #[serde(default)]
     all_consumers: bool,
+    #[serde(default)]
+    pub(crate) quota: Quota,
 }
 
 impl Grant {
     pub(super) fn anonymous() -> Grant {
         let allow =
             [Permission::Read, Permission::Append, Permission::Consume, Permission::Checkpoint].into();
-        Grant { name: "anonymous".to_owned(), subjects: Vec::new(), allow, all_consumers: true }
+        Grant {
+            name: "anonymous".to_owned(),
+            subjects: Vec::new(),
+            allow,
+            all_consumers: true,
+            quota: Quota::default(),
+        }
     }
 
     /// Whether the consumer with this name belongs to the grant.
@@ -80,6 +89,8 @@ pub(super) struct Issuer {
     pub(super) name: String,
     /// The `iss` of its tokens; by default that of the token in `token_file`.
     pub(super) issuer: Option<String>,
+    /// What the `aud` of its tokens must contain; by default the file's `audience`.
+    audience: Option<String>,
     /// The HTTPS address of its JWKS. Without this and `jwks_file`, OpenID Connect discovery at `issuer` finds it.
     pub(super) jwks_url: Option<String>,
     /// A file with its JWKS.
@@ -90,6 +101,12 @@ pub(super) struct Issuer {
     pub(super) ca_bundle: Option<String>,
     /// A file with the bearer token for `jwks_url`.
     pub(super) token_file: Option<PathBuf>,
+}
+
+impl Issuer {
+    pub(super) fn audience_or<'a>(&'a self, default: &'a str) -> &'a str {
+        self.audience.as_deref().unwrap_or(default)
+    }
 }
 
 /// The content of the file.
@@ -108,7 +125,9 @@ impl AccessFile {
     /// Parses and validates a file. The error says what to change.
     pub(super) fn parse(bytes: &[u8]) -> Result<AccessFile, String> {
         let file: AccessFile = serde_json::from_slice(bytes).map_err(|error| error.to_string())?;
-        if file.audience.is_empty() {
+        if file.audience.is_empty()
+            || file.issuers.iter().any(|issuer| issuer.audience.as_deref() == Some(""))
+        {
             return Err("audience is empty: tokens for any service would be accepted".to_owned());
         }
         if file.grants.len() > MAX_GRANTS || file.issuers.len() > MAX_ISSUERS {
@@ -116,7 +135,11 @@ impl AccessFile {
         }
         let issuers = unique_names("issuer", file.issuers.iter().map(|issuer| issuer.name.as_str()))?;
         unique_names("grant", file.grants.iter().map(|grant| grant.name.as_str()))?;
+        let mut claims = HashSet::new();
         for Issuer { name, issuer, jwks_url, token_file, .. } in &file.issuers {
+            if issuer.as_ref().is_some_and(|iss| !claims.insert(iss)) {
+                return Err(format!("issuer {name} has the `issuer` of another one: keep one of them"));
+            }
             if issuer.is_none() && token_file.is_none() {
                 return Err(format!("issuer {name} needs `issuer` or `tokenFile`"));
             }
@@ -124,6 +147,10 @@ impl AccessFile {
             if token_file.is_some() && jwks_url.is_none() {
                 return Err(format!("issuer {name} has `tokenFile`, which needs `jwksUrl`"));
             }
+        }
+        if let Some(grant) = file.grants.iter().find(|grant| !(1..=100).contains(&grant.quota.rows_percent()))
+        {
+            return Err(format!("quota.rowsPercent of grant {} must be 1 to 100", grant.name));
         }
         let mut subjects = HashSet::new();
         for subject in file.grants.iter().flat_map(|grant| &grant.subjects) {
@@ -166,7 +193,7 @@ mod tests {
             "issuers": [{"name": "corp", "issuer": "https://id.example"}],
             "grants": [
                 {"name": "bill", "subjects": [{"issuer": "corp", "subject": "a"}], "allow": ["consume"]},
-                {"name": "billing", "subjects": [{"issuer": "corp", "subject": "b"}], "allow": ["consume"]},
+                {"name": "billing", "subjects": [{"issuer": "corp", "subject": "b"}], "allow": ["consume"], "quota": {}},
             ],
         })
     }
@@ -187,7 +214,12 @@ mod tests {
             ("/grants/1/name", json!("bill/x"), "characters of a-z"),
             ("/grants/1/subjects/0/subject", json!("a"), "only one grant"),
             ("/grants/1/subjects/0/issuer", json!("other"), "not among"),
+            ("/grants/1/quota", json!({"rowsPercent": 0}), "1 to 100"),
+            ("/grants/1/quota", json!({"bytesPerSecond": 0}), "nonzero"),
+            ("/grants/1/quota", json!({"bytes": 1}), "unknown field"),
             ("/grants/1/allow/0", json!("admin"), "unknown variant"),
+            ("/issuers", json!([{"name": "corp", "issuer": "x"}, {"name": "b", "issuer": "x"}]), "keep one"),
+            ("/issuers/0", json!({"name": "corp", "issuer": "x", "audience": ""}), "audience is empty"),
             ("/issuers/0", json!({"name": "corp"}), "needs `issuer`"),
             ("/issuers/0", json!({"name": "corp", "tokenFile": "/t"}), "needs `jwksUrl`"),
             ("/issuers/0", json!({"name": "corp", "issuer": "x", "only": 1}), "unknown field"),

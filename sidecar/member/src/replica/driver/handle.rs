@@ -1,6 +1,7 @@
 //! The driver's interface for the servers and the transport.
 
 use super::disk::DiskEvent;
+use super::in_flight::{APPENDS_IN_FLIGHT_BYTES, InFlight, InFlightPermit};
 use super::peers::Link;
 use super::reports::{ApplicationState, History, StatusReport, StatusSummary};
 use crate::replica::entry_cache::{EntryCache, Position};
@@ -13,8 +14,8 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 use synod_archive::LogView;
 use synod_log::resolver::{Search, SearchResult};
-use synod_log::state_machine::{Reply, SystemState};
-use synod_log::value::{Append, Checkpoint, LogEntry, Operation};
+use synod_log::state_machine::{Checkpoints, Reply, SystemState};
+use synod_log::value::{Append, LogEntry, Operation};
 use synod_paxos::space::Volume;
 use synod_paxos::{
     AdminCommand, AdminOutcome, Consistency, Incarnation, Incoming, Index, MemberId, Rejection, RequestId,
@@ -23,13 +24,9 @@ use synod_paxos::{
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc, oneshot, watch};
 use tokio::time::Instant;
 
-/// Largest total payload of pending appends at one member, in bytes (docs: reliability.md, "Bounds").
-pub const APPENDS_IN_FLIGHT_BYTES: usize = 64 << 20;
 /// Largest total size of values in peers' messages that wait for the driver, in bytes; further messages wait
 /// on their connections.
 pub(super) const INBOX_BYTES: usize = 32 << 20;
-/// Bytes that a request counts for in addition to its payload.
-const REQUEST_OVERHEAD: usize = 512;
 /// How long to wait for the driver's response to a request that was cancelled at its deadline.
 const CANCEL_GRACE: Duration = Duration::from_secs(1);
 
@@ -78,7 +75,7 @@ pub(crate) enum Command {
         request: RequestId,
         operation: Operation,
         reply: ReplyChannel,
-        permit: OwnedSemaphorePermit,
+        permit: InFlightPermit,
     },
     Read(RequestId, Consistency, oneshot::Sender<Result<Index, Rejection>>),
     Admin(RequestId, AdminCommand, oneshot::Sender<Result<AdminOutcome, Rejection>>),
@@ -149,13 +146,13 @@ pub(super) struct HandleInner {
     /// Permits for the bytes of values in peers' messages that wait for the driver.
     pub(super) inbox: Arc<Semaphore>,
     pub(super) next_request: Arc<AtomicU64>,
-    pub(super) in_flight: Arc<Semaphore>,
+    pub(super) in_flight: InFlight,
     pub(super) cache: Arc<EntryCache>,
     pub(super) tag_index: TagIndex,
     pub(super) page_cache: PageCache,
     /// The last index that the disk had when the driver started.
     pub(super) recovered_index: Index,
-    pub(super) checkpoints: watch::Receiver<Vec<Checkpoint>>,
+    pub(super) checkpoints: watch::Receiver<Checkpoints>,
     pub(super) summary: watch::Receiver<StatusSummary>,
     pub(super) reader: LogReader,
     /// Changes when repaired rows have reached the disk.
@@ -209,7 +206,7 @@ impl Handle {
     pub(crate) fn queue_usage(&self) -> [(usize, usize); 2] {
         let usage =
             |limit: usize, permits: &Semaphore| (limit - permits.available_permits().min(limit), limit);
-        [usage(APPENDS_IN_FLIGHT_BYTES, &self.0.in_flight), usage(INBOX_BYTES, &self.0.inbox)]
+        [usage(APPENDS_IN_FLIGHT_BYTES, &self.0.in_flight.all), usage(INBOX_BYTES, &self.0.inbox)]
     }
 
     /// Cancels a request that no caller waits for any more. A request that was not proposed yet never will be.
@@ -226,10 +223,7 @@ impl Handle {
         operation: Operation,
         reply: ReplyChannel,
     ) -> Result<RequestId, (Rejection, ReplyChannel)> {
-        let payload = operation.size() + operation.as_append().map_or(0, |append| 64 * append.entries.len());
-        let size =
-            u32::try_from((REQUEST_OVERHEAD + payload).min(APPENDS_IN_FLIGHT_BYTES)).unwrap_or(u32::MAX);
-        let Ok(permit) = self.0.in_flight.clone().try_acquire_many_owned(size) else {
+        let Some(permit) = self.0.in_flight.try_acquire(&operation) else {
             return Err((Rejection::Backpressure, reply));
         };
         let request = self.next_request_id();
@@ -410,7 +404,7 @@ impl Handle {
     }
 
     /// The checkpoints that the log names, as far as this member has applied it, and their changes.
-    pub fn checkpoints(&self) -> watch::Receiver<Vec<Checkpoint>> {
+    pub fn checkpoints(&self) -> watch::Receiver<Checkpoints> {
         self.0.checkpoints.clone()
     }
 
@@ -422,11 +416,6 @@ impl Handle {
     /// This member's state at this moment.
     pub(crate) fn summary(&self) -> watch::Ref<'_, StatusSummary> {
         self.0.summary.borrow()
-    }
-
-    /// Index of the newest checkpoint.
-    pub fn newest_checkpoint(&self) -> Option<Index> {
-        self.0.checkpoints.borrow().last().map(|newest| newest.index)
     }
 
     /// The position up to which this member has applied the log.
@@ -479,6 +468,16 @@ impl Handle {
         &self,
         from: Index,
         through: Index,
+        bounds: PageSize,
+    ) -> Result<Vec<LogEntry>, StorageError> {
+        self.with_repair(|| self.try_entries(from, through, bounds)).await
+    }
+
+    /// As [`Handle::entries`], but does not wait for the repair.
+    pub(crate) async fn try_entries(
+        &self,
+        from: Index,
+        through: Index,
         PageSize { entries, bytes }: PageSize,
     ) -> Result<Vec<LogEntry>, StorageError> {
         match self.0.cache.entries(from..=through, entries, bytes) {
@@ -487,16 +486,9 @@ impl Handle {
         }
     }
 
-    /// Returns the entries at these applied indexes. If they are sorted, each slot's row is read once.
-    ///
-    /// # Errors
-    /// As for [`Handle::entries`].
-    pub async fn entries_at(&self, indexes: &[Index]) -> Result<Vec<LogEntry>, StorageError> {
-        self.entries_within(indexes, usize::MAX).await
-    }
-
-    /// As [`Handle::entries_at`], but ends after about `bytes`, with one entry at least.
-    pub(crate) async fn entries_within(
+    /// Returns the entries at these applied indexes, and ends after about `bytes`, with one entry at least. If they are sorted,
+    /// each slot's row is read once. It does not wait for the repair of a damaged row.
+    pub(crate) async fn try_entries_at(
         &self,
         indexes: &[Index],
         bytes: usize,
@@ -524,26 +516,40 @@ impl Handle {
         Ok(found)
     }
 
-    /// Reads entries from the disk, and again after a damaged row was repaired.
+    /// Reads entries from the disk, and asks the peers for a damaged row.
     async fn read_stored(
         &self,
-        read: impl Fn(&LogReader) -> Result<Vec<LogEntry>, StorageError> + Clone + Send + 'static,
+        read: impl FnOnce(&LogReader) -> Result<Vec<LogEntry>, StorageError> + Send + 'static,
     ) -> Result<Vec<LogEntry>, StorageError> {
-        let mut healed = self.0.healed.clone();
-        let until = Instant::now() + HEAL_TIMEOUT;
-        loop {
-            // Before the disk is read, so that a row that is repaired in the meantime is noticed.
-            healed.mark_unchanged();
-            let (reader, read) = (self.0.reader.clone(), read.clone());
-            let reading = tokio::task::spawn_blocking(move || read(&reader));
-            let found =
-                reading.await.map_err(|e| StorageError::Damaged { what: "the log", why: e.to_string() })?;
-            let Err(StorageError::DamagedRow { slot }) = found else { return found };
+        let reader = self.0.reader.clone();
+        let reading = tokio::task::spawn_blocking(move || read(&reader));
+        let found =
+            reading.await.map_err(|e| StorageError::Damaged { what: "the log", why: e.to_string() })?;
+        if let Err(StorageError::DamagedRow { slot }) = found
+            && !self.status().await.is_ok_and(|report| report.status.damaged.contains(&slot))
+        {
             // The rows after a damaged one are often damaged as well: request all of them at once.
             let more =
                 self.scrub(ScrubPosition::Row(slot), SCRUB_AHEAD_BYTES).await.map(|found| found.damaged);
             self.report_damaged_row(slot);
             more.unwrap_or_default().into_iter().for_each(|slot| self.report_damaged_row(slot));
+        }
+        found
+    }
+
+    /// Runs `attempt`, and again after each repair while it meets a damaged row, for up to [`HEAL_TIMEOUT`]. Whatever an
+    /// attempt has acquired is released during the wait.
+    pub(crate) async fn with_repair<T, F: Future<Output = Result<T, StorageError>>>(
+        &self,
+        attempt: impl Fn() -> F,
+    ) -> Result<T, StorageError> {
+        let (mut healed, mut until) = (self.0.healed.clone(), None);
+        loop {
+            // Before the disk is read, so that a row that is repaired in the meantime is noticed.
+            healed.mark_unchanged();
+            let found = attempt().await;
+            let Err(StorageError::DamagedRow { .. }) = found else { return found };
+            let until = *until.get_or_insert_with(|| Instant::now() + HEAL_TIMEOUT);
             match tokio::time::timeout_at(until, healed.changed()).await {
                 Ok(Ok(())) => {}
                 // No peer has the row, or the driver has ended.

@@ -11,6 +11,7 @@
 
 mod disk;
 mod handle;
+mod in_flight;
 mod notices;
 mod peers;
 mod pending;
@@ -19,8 +20,9 @@ mod responses;
 
 pub use crate::replica::entry_cache::{EntryCache, Position};
 use handle::HandleInner;
-pub use handle::{APPENDS_IN_FLIGHT_BYTES, CommandOutcome, Handle, PageSize, ReplyChannel, RequestError};
 pub(crate) use handle::{Command, TailReader};
+pub use handle::{CommandOutcome, Handle, PageSize, ReplyChannel, RequestError};
+pub use in_flight::APPENDS_IN_FLIGHT_BYTES;
 pub use peers::Identity;
 pub(crate) use peers::Link;
 pub use reports::{ApplicationState, History, StatusReport, StatusSummary};
@@ -40,8 +42,9 @@ use std::time::Duration;
 use synod_log::ElectionSettings;
 use synod_log::codec::DecodeError;
 use synod_log::resolver::{Resolver, Search, Step};
+use synod_log::state_machine::Checkpoints;
 use synod_log::state_machine::SystemState;
-use synod_log::value::{Checkpoint, Operation, SessionOperation};
+use synod_log::value::{Operation, SessionOperation};
 use synod_paxos::{
     Applied, Incoming, Input, Instant, MemberId, Node, Notice, Output, RequestId, SessionId, Slot, Write,
     WriteBatch,
@@ -144,7 +147,7 @@ pub struct Driver {
     next_request: Arc<AtomicU64>,
     tail_readers: watch::Sender<()>,
     cache: Arc<EntryCache>,
-    checkpoints: watch::Sender<Vec<Checkpoint>>,
+    checkpoints: watch::Sender<Checkpoints>,
     summary: watch::Sender<StatusSummary>,
     extents: PendingExtents,
     identity: watch::Sender<Identity>,
@@ -185,8 +188,7 @@ impl Driver {
         let status = node.status(clock::now());
         let cache = Arc::new(EntryCache::new(position, status.first_index));
         let tag_index = TagIndex::new(cache.clone(), metrics.clone());
-        let checkpoints =
-            node.system().map(|system| system.checkpoints.as_slice().to_vec()).unwrap_or_default();
+        let checkpoints = node.system().map(|system| system.checkpoints.clone()).unwrap_or_default();
         let checkpoints = watch::Sender::new(checkpoints);
         let summary = watch::Sender::new(StatusSummary::of(&node));
         let healed = watch::Sender::new(0);
@@ -206,7 +208,7 @@ impl Driver {
             // A random start: no two runs of a member may use the same request ids, not even on a restored
             // disk, where the count of boots repeats.
             next_request: Arc::new(AtomicU64::new(clock::random_seed()? >> 1)),
-            in_flight: Arc::new(Semaphore::new(APPENDS_IN_FLIGHT_BYTES)),
+            in_flight: in_flight::InFlight::new(),
             cache: cache.clone(),
             tag_index,
             page_cache: PageCache::default(),

@@ -1,8 +1,9 @@
 //! The requests that wait for the core.
 
 use super::handle::{CommandOutcome, ReplyChannel};
+use super::in_flight::InFlightPermit;
 use synod_paxos::{AdminOutcome, Index, Rejection};
-use tokio::sync::{OwnedSemaphorePermit, oneshot};
+use tokio::sync::oneshot;
 
 /// A request that waits for the core.
 pub(super) enum Pending {
@@ -10,7 +11,7 @@ pub(super) enum Pending {
         reply: ReplyChannel,
         /// Appends are counted.
         is_append: bool,
-        _permit: OwnedSemaphorePermit,
+        _permit: InFlightPermit,
     },
     Read(oneshot::Sender<Result<Index, Rejection>>),
     Admin(oneshot::Sender<Result<AdminOutcome, Rejection>>),

@@ -4,8 +4,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 use synod_log::Settings;
 use synod_log::configuration::Configuration;
-use synod_log::state_machine::{ArchiveHold, Demotion};
-use synod_log::value::Checkpoint;
+use synod_log::state_machine::{ArchiveHold, Checkpoints, Demotion};
 use synod_paxos::space::DiskFull;
 use synod_paxos::status::{MemberState, Role};
 use synod_paxos::{Ballot, Index, MemberId, Node, Slot, Status};
@@ -51,6 +50,10 @@ pub struct StatusSummary {
     pub readable_level: u32,
     /// Why appends are rejected for lack of disk space; `None` if they are accepted.
     pub no_room: Option<DiskFull>,
+    /// See [`Node::is_full_alone`].
+    pub is_full_alone: bool,
+    /// See [`Node::is_behind`].
+    pub is_behind: bool,
     /// The trim hold of the archive, if there is one.
     pub archive: Option<ArchiveHold>,
     /// Why the log accepts no writes; `None` if it does.
@@ -72,9 +75,16 @@ impl StatusSummary {
             settings: system.map(|system| system.settings),
             readable_level: node.readable_level(),
             no_room: node.disk_full(),
+            is_full_alone: node.is_full_alone(),
+            is_behind: node.is_behind(),
             archive: system.and_then(|system| system.archive),
             demotion: system.and_then(|system| system.demotions.current),
         }
+    }
+
+    /// Whether the member rejects writes that other members accept.
+    pub fn is_impaired(&self) -> bool {
+        self.is_behind || self.is_full_alone
     }
 
     /// Why the member is inactive; `None` if it is active or about to become so.
@@ -97,8 +107,8 @@ pub struct ApplicationState {
     pub consumers: BTreeMap<String, Index>,
     /// Expiry of each consumer that expires: it is removed after this time without an update.
     pub consumer_expiry: BTreeMap<String, Duration>,
-    /// The newest checkpoints, ascending by index.
-    pub checkpoints: Vec<Checkpoint>,
+    /// The newest checkpoints of each name.
+    pub checkpoints: Checkpoints,
     /// The newest configuration; `None` if this member belongs to no cluster.
     pub configuration: Option<Configuration>,
     /// The first index that can be read here.

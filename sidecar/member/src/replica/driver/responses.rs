@@ -71,7 +71,7 @@ impl Driver {
                 .expiries()
                 .map(|(name, expiry)| (name.clone(), expiry))
                 .collect(),
-            checkpoints: system.checkpoints.as_slice().to_vec(),
+            checkpoints: system.checkpoints.clone(),
             configuration: Some(system.configurations.latest().clone()),
             first_index,
             last_index,
@@ -87,14 +87,9 @@ impl Driver {
 
     /// Publishes the checkpoints that the log names, if they have changed.
     pub(super) fn publish_checkpoints(&self) {
-        let named = self.node.system().map(|system| system.checkpoints.as_slice()).unwrap_or_default();
-        self.checkpoints.send_if_modified(|published| {
-            let differs = published.as_slice() != named;
-            if differs {
-                *published = named.to_vec();
-            }
-            differs
-        });
+        let Some(listed) = self.node.system().map(|system| &system.checkpoints) else { return };
+        self.checkpoints
+            .send_if_modified(|published| std::mem::replace(published, listed.clone()) != *listed);
     }
 
     pub(super) fn history(&self) -> History {

@@ -1,7 +1,7 @@
 //! Claims: the waiting and the I/O around the resolver's [`Lookahead`], which decides what a claim proposes.
 
 use super::status::QueueState;
-use super::{config, execute, read_entries, unknown_queue};
+use super::{config, read_entries, unknown_queue};
 use crate::api::failure::{self, Result, ensure_active, ensure_writable};
 use crate::api::service::read::{consistency, filter};
 use crate::api::service::{RequestContext, Service};
@@ -91,7 +91,8 @@ enum Step {
 }
 
 impl Claim<'_> {
-    async fn run(&mut self, dispatchers: &Dispatchers) -> Result<ClaimResponse> {
+    async fn run(&mut self, service: &Service) -> Result<ClaimResponse> {
+        let began = Instant::now();
         loop {
             let Some(state) = QueueState::read(&self.handle, self.name).await? else {
                 match self.catch_up().await? {
@@ -99,23 +100,31 @@ impl Claim<'_> {
                     false => return Err(unknown_queue(self.name)),
                 }
             };
-            let (dispatcher, lease) = (dispatchers.get(self.log, state.progress.id), state.config.lease);
+            if let Some(failure) = state.compacted_failure() {
+                match self.catch_up().await? {
+                    true => continue,
+                    false => return Err(failure.into()),
+                }
+            }
+            let (dispatcher, lease) =
+                (service.dispatchers.get(self.log, state.progress.id), state.config.lease);
             let (step, _demand) = self.wait_for_jobs(&dispatcher, state).await?;
+            let waited = began.elapsed();
             let scan = match step {
                 Step::Propose(scan) => scan,
                 Step::Restart => continue,
                 Step::GiveUp if self.catch_up().await? => continue,
-                Step::GiveUp => return self.respond(&[], lease).await,
+                Step::GiveUp => return self.respond(&[], lease, waited).await,
             };
             let action = QueueAction::Claim { max: self.max, scan };
-            match execute(&self.handle, self.name, action, self.context.deadline).await? {
+            match service.update_queue(self.context, self.name, action).await? {
                 // Other claims came first, or the new jobs wait for their groups.
                 QueueReply::Claimed(leases, _)
                     if leases.is_empty() && Instant::now() < self.last_attempt() =>
                 {
                     self.is_current = true;
                 }
-                QueueReply::Claimed(leases, lease) => return self.respond(&leases, lease).await,
+                QueueReply::Claimed(leases, lease) => return self.respond(&leases, lease, waited).await,
                 other => unreachable!("the core replied to a claim with {other:?}"),
             }
         }
@@ -233,7 +242,7 @@ impl Claim<'_> {
         ensure_writable(self.shared)
     }
 
-    async fn respond(&self, leases: &[Lease], lease: Duration) -> Result<ClaimResponse> {
+    async fn respond(&self, leases: &[Lease], lease: Duration, waited: Duration) -> Result<ClaimResponse> {
         let indexes: Vec<Index> = leases.iter().map(|lease| lease.receipt.index).collect();
         let entries = read_entries(&self.handle, &indexes, self.context.deadline).await?;
         let jobs = leases.iter().zip(entries).map(|(lease, logged)| Job {
@@ -241,7 +250,8 @@ impl Claim<'_> {
             attempt: lease.attempt,
             receipt: receipts::format(lease.receipt, self.log),
         });
-        Ok(ClaimResponse { jobs: jobs.collect(), lease: Some(synod_proto::duration(lease)) })
+        let [lease, waited] = [lease, waited].map(synod_proto::duration).map(Some);
+        Ok(ClaimResponse { jobs: jobs.collect(), lease, waited })
     }
 }
 
@@ -260,8 +270,10 @@ impl Service {
         }
         ensure_active(&self.shared)?;
         ensure_writable(&self.shared)?;
-        let _permit =
-            if wait.is_zero() { self.read_permit(context)? } else { self.subscriber_permit(context)? };
+        if self.shared.handle().summary().is_behind {
+            return Err(failure::impaired().into());
+        }
+        let _permit = self.claim_permit(context)?;
         let log = self.shared.cluster().ok_or_else(|| log_id::no_log_failure(&self.shared))?;
         let now = Instant::now();
         let left = context.deadline.saturating_duration_since(now);
@@ -269,7 +281,7 @@ impl Service {
         let (shared, handle) = (&*self.shared, self.shared.handle());
         let _tail_reader = (!wait.is_zero()).then(|| handle.tail_reader());
         Claim { shared, handle, log, context, name: &name, max: max.max(1), wait_until, is_current: false }
-            .run(&self.dispatchers)
+            .run(self)
             .await
     }
 }

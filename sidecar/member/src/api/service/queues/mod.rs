@@ -10,7 +10,7 @@ pub(crate) use monitor::{QueueStats, monitor};
 
 use super::read::{consistency, pages};
 use super::{RequestContext, Service};
-use crate::api::failure::{self, Result, ensure_active};
+use crate::api::failure::{self, Result};
 use crate::api::{convert, receipts};
 use crate::net::access::Permission;
 use crate::replica::driver::Handle;
@@ -32,20 +32,16 @@ fn unknown_queue(name: &str) -> Box<Failure> {
     Box::new(failure::rejection(&ApplyError::NoSuchQueue { name: name.to_owned() }.into()))
 }
 
-async fn execute(handle: &Handle, name: &str, action: QueueAction, deadline: Instant) -> Result<QueueReply> {
-    let operation = Operation::Queue(Box::new(QueueOperation { name: name.to_owned(), action }));
-    match handle.propose_and_wait(operation, Some(deadline)).await? {
-        Reply::Queue(reply) => Ok(reply),
-        other => unreachable!("the core replied to an operation on a queue with {other:?}"),
-    }
+fn operation(name: &str, action: QueueAction) -> Operation {
+    Operation::Queue(Box::new(QueueOperation { name: name.to_owned(), action }))
 }
 
 /// Reads the entries at these ascending indexes, which the driver has applied.
 async fn read_entries(handle: &Handle, indexes: &[Index], deadline: Instant) -> Result<Vec<LogEntry>> {
     let (Some(first), Some(last)) = (indexes.first(), indexes.last()) else { return Ok(Vec::new()) };
     handle.applied(*last, deadline).await?;
-    let _permit = pages::acquire_permit().await;
-    handle.entries_at(indexes).await.map_err(|error| match handle.first_index() {
+    let found = pages::read_with_permit(handle, || handle.try_entries_at(indexes, usize::MAX)).await;
+    found.map(|(entries, _)| entries).map_err(|error| match handle.first_index() {
         // Another client has finished the job meanwhile.
         retained if *first < retained => {
             Box::new(failure::rejected(Reason::Behind, "the queue changed: retry"))
@@ -62,10 +58,11 @@ fn shorten(mut error: String) -> String {
 
 fn settlement(action: Option<Action>) -> Result<Settlement> {
     Ok(
-        match action
-            .ok_or_else(|| failure::invalid("set one of `ack`, `retry`, `extend` and `dead_letter`"))?
-        {
+        match action.ok_or_else(|| {
+            failure::invalid("set one of `ack`, `retry`, `extend`, `release` and `dead_letter`")
+        })? {
             Action::Ack(_) => Settlement::Ack,
+            Action::Release(_) => Settlement::Release,
             Action::Retry(retry) => Settlement::Retry {
                 delay: config::duration("delay", retry.delay)?,
                 error: shorten(retry.error),
@@ -95,7 +92,6 @@ impl RequestContext {
 }
 
 impl Service {
-    /// Needs no disk space, since finishing jobs lets the log be trimmed.
     async fn update_queue(
         &self,
         context: &RequestContext,
@@ -103,8 +99,10 @@ impl Service {
         action: QueueAction,
     ) -> Result<QueueReply> {
         context.check_queue(name)?;
-        ensure_active(&self.shared)?;
-        execute(&self.shared.handle(), name, action, context.deadline).await
+        match self.execute(context, operation(name, action)).await? {
+            Reply::Queue(reply) => Ok(reply),
+            other => unreachable!("the core replied to an operation on a queue with {other:?}"),
+        }
     }
 
     pub(in crate::api) async fn create_queue(
@@ -115,13 +113,6 @@ impl Service {
         let CreateQueueRequest { name, config, after } = request;
         context.check_queue_and_read(&name)?;
         let config = config::from_proto(config.unwrap_or_default())?;
-        if let Err(full) = self.ensure_space() {
-            // A new queue can only hold back trimming. A worker that declares its queue at startup must still start.
-            let wanted = name.clone();
-            let handle = self.shared.handle();
-            let exists = handle.inspect(move |system| system.queues.all().contains_key(&wanted));
-            exists.await?.filter(|exists| *exists).ok_or(full)?;
-        }
         let reply = self
             .update_queue(context, &name, QueueAction::Create { config, after: after.map(Index) })
             .await?;
@@ -232,7 +223,7 @@ impl Service {
             let letters = &system.queues.all().get(&wanted)?.dead_letters;
             let mut bytes = 0;
             let page = letters
-                .range((Bound::Excluded(Index(after)), Bound::Unbounded))
+                .range((Bound::Excluded(Index(after).max(system.trimming.base.index)), Bound::Unbounded))
                 .take(limit)
                 .take_while(|(_, letter)| {
                     bytes += letter.job.bytes as usize;

@@ -1,6 +1,6 @@
 //! What the leader does for queues without a request: it keeps them from holding back a trim, and samples their metrics.
 
-use super::execute;
+use super::operation;
 use super::status::QueueState;
 use crate::api::failure::Result;
 use crate::api::service::read::filter;
@@ -32,7 +32,7 @@ pub(crate) async fn monitor(shared: Arc<Shared>, stats: QueueStats) {
         let states = if leads { shared.handle().inspect(read_states).await.ok().flatten() } else { None };
         for (state, point) in states.unwrap_or_default() {
             let deadline = Instant::now() + TIMEOUT;
-            if let Some(point) = point
+            if let Some(point) = point.filter(|_| state.compacted.is_none())
                 && let Err(failure) = advance(&shared, &state, point, deadline).await
             {
                 tracing::debug!(queue = state.name, error = failure.message, "the queue was not advanced");
@@ -69,5 +69,8 @@ async fn advance(shared: &Shared, state: &QueueState, point: Index, deadline: In
         }
     }
     let scan = Scan { queue: state.progress.id, after: state.progress.scanned, through, matches: Vec::new() };
-    execute(&handle, &state.name, QueueAction::Claim { max: 0, scan }, deadline).await.map(drop)
+    handle
+        .propose_and_wait(operation(&state.name, QueueAction::Claim { max: 0, scan }), Some(deadline))
+        .await?;
+    Ok(())
 }

@@ -27,6 +27,8 @@ pub(super) struct QueueState {
     pub(super) name: String,
     pub(super) config: QueueConfig,
     pub(super) progress: QueueProgress,
+    /// The first index of the log, if the queue needs earlier entries.
+    pub(super) compacted: Option<Index>,
     tracked: usize,
     leased: usize,
     delayed: usize,
@@ -40,7 +42,7 @@ pub(super) struct QueueState {
 impl QueueState {
     pub(super) fn new(name: &str, queue: &Queue, system: &SystemState) -> QueueState {
         let (jobs, progress) = (&queue.jobs, QueueProgress::new(queue, system.last_index));
-        let tracked = jobs.rows().len();
+        let (tracked, trimmed) = (jobs.rows().len(), system.trimming.base.index);
         // A group of more than half of the jobs leaves fewer than half of them to be leased or delayed.
         let may_be_blocked = progress.free_rows == 0
             && progress.available == 0
@@ -49,6 +51,7 @@ impl QueueState {
             name: name.to_owned(),
             config: queue.config.clone(),
             progress,
+            compacted: queue.check_retained(trimmed).is_err().then(|| trimmed.next()),
             tracked,
             leased: jobs.leased(),
             delayed: jobs.delayed(),
@@ -60,6 +63,16 @@ impl QueueState {
                 .flatten()
                 .filter(|(_, n)| 2 * n > tracked),
         }
+    }
+
+    /// Why no job can be claimed, if the queue has exceeded its grant's retention hold.
+    pub(super) fn compacted_failure(&self) -> Option<v1::Failure> {
+        let first = self.compacted?;
+        let message = format!(
+            "the queue has exceeded its grant's retention hold, and its jobs before index {first} were \
+             trimmed: delete it and create it again"
+        );
+        Some(v1::Failure { message, ..failure::compacted(first, None) })
     }
 
     pub(super) async fn read(handle: &Handle, name: &str) -> Result<Option<QueueState>> {
@@ -105,14 +118,14 @@ impl QueueState {
         if entries == 0 || self.config.query.matches_all() {
             return Ok((entries, (entries > 0).then(|| after.next())));
         }
-        // The semaphore is never closed. The permit outlives a request that is cancelled.
-        let (permit, terms) = (COUNT_PERMIT.acquire().await.ok(), self.config.query.terms());
         let view =
             shared.handle().tag_index().view_unless_stalled(self.progress.last_index, deadline).await?;
         if view.through() < self.progress.last_index {
-            // The disk is too full for the index to grow. A backlog of 0 would make an autoscaler stop the workers.
+            // The index is stalled. A backlog of 0 would make an autoscaler stop the workers.
             return Err(Behind { through: view.through() }.into());
         }
+        // The semaphore is never closed. The permit outlives a request that is cancelled.
+        let (permit, terms) = (COUNT_PERMIT.acquire().await.ok(), self.config.query.terms());
         let counted = run_blocking(move || {
             let _permit = permit;
             let first = match view.first_match(&terms, after, &mut { limits::PAGE_CANDIDATES })? {
@@ -127,6 +140,9 @@ impl QueueState {
     }
 
     async fn explain_stall(&self, handle: &Handle, untracked: u64, deadline: Instant) -> Option<String> {
+        if let Some(failure) = self.compacted_failure() {
+            return Some(failure.message);
+        }
         if self.dead_letters >= self.config.max_dead_letters as usize {
             return Some(format!(
                 "its {} dead letters have reached `max_dead_letters`: requeue or discard them",

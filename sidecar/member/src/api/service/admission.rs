@@ -1,0 +1,208 @@
+//! Admission control: every write of a client passes here before it is proposed (docs: storage.md, "A full disk").
+
+use super::read::consistency;
+use super::reserve::{Budgets, Exemption, Period};
+use super::{RequestContext, Service};
+use crate::api::failure::{self, Result, ensure_active};
+use crate::net::access::Cost;
+use crate::net::audit;
+use crate::replica::driver::Handle;
+use crate::runtime::rate_limit::Throttle;
+use crate::runtime::space::{DiskFull, SpaceLevel, reserve_for_size};
+use parking_lot::Mutex;
+use std::collections::BTreeMap;
+use std::time::Duration;
+use synod_log::state_machine::grants::{Owner, Share};
+use synod_log::value::{Append, Operation};
+use synod_log::{ApplyError, Reply, SystemState, limits};
+use synod_paxos::Rejection;
+use synod_proto::v1::Reason;
+use tokio::time::Instant;
+
+/// Approximate disk space of a small request in a slot of its own, beside what it carries, in bytes.
+const REQUEST_DISK_BYTES: u64 = 192;
+/// No client may use the last part in this many of the reserve: elections, settings and trims need it.
+const FLOOR_DIVISOR: u64 = 8;
+/// A member whose own disk has space cannot see that floor, so its budgets are divided by this.
+const PEER_BUDGET_DIVISOR: u64 = 4;
+/// Just above the reserve, a client may write one part in this many of it per second.
+const MIN_RATE_DIVISOR: u64 = 16;
+/// How far writes may run ahead of that rate: the interval at which free space is measured.
+const WRITE_BURST: Duration = Duration::from_millis(50);
+
+/// What the clients of a member have used of a disk that is nearly full.
+#[derive(Default)]
+pub(super) struct DiskAdmission {
+    budgets: Mutex<Budgets>,
+    throttles: Mutex<BTreeMap<Owner, Throttle>>,
+}
+
+impl RequestContext {
+    /// A remote client's grant, as the log records it.
+    pub(super) fn share(&self) -> Option<Share> {
+        self.remote.as_ref().map(|remote| remote.principal.share.clone())
+    }
+
+    fn owner(&self) -> Owner {
+        self.share().map(|share| share.grant)
+    }
+
+    /// Waits until the client's quota allows it to write this much.
+    pub(in crate::api) async fn charge_bytes(&self, bytes: usize) -> Result<()> {
+        let Some(remote) = &self.remote else { return Ok(()) };
+        remote.principal.charge(&[Cost::Bytes(bytes)]).await
+    }
+}
+
+/// What an operation would do to a member's applied state.
+enum DryRun {
+    NoOp(Result<Reply, ApplyError>),
+    Change(Option<Exemption>),
+}
+
+async fn dry_run(handle: &Handle, operation: &Operation) -> Result<DryRun> {
+    let operation = operation.clone();
+    let run = move |state: &SystemState| match state.no_op_outcome(&operation) {
+        Some(outcome) => DryRun::NoOp(outcome),
+        None => DryRun::Change(Exemption::of(&operation, state)),
+    };
+    Ok(handle.inspect(run).await?.unwrap_or(DryRun::Change(None)))
+}
+
+impl Service {
+    /// Executes a client's operation that is no append. One that changes nothing is served as a linearizable read.
+    pub(super) async fn execute(&self, context: &RequestContext, operation: Operation) -> Result<Reply> {
+        let (handle, operation) = (self.shared.handle(), operation.with_grant(context.share()));
+        operation.validate().map_err(|error| failure::rejection(&Rejection::Invalid(error)))?;
+        ensure_active(&self.shared)?;
+        // The operation would take effect, but its client would never learn that. The leader responds for sessions.
+        if handle.summary().is_behind && !matches!(operation.split().1, Operation::Session(_)) {
+            return Err(failure::impaired().into());
+        }
+        let mut effect = dry_run(&handle, &operation).await?;
+        if matches!(effect, DryRun::NoOp(_)) {
+            consistency::read_point(&self.shared, None, context.deadline).await?;
+            effect = dry_run(&handle, &operation).await?;
+        }
+        let exemption = match effect {
+            DryRun::NoOp(outcome) => return Ok(outcome.map_err(|error| failure::rejection(&error.into()))?),
+            DryRun::Change(exemption) => exemption,
+        };
+        if let Some(remote) = &context.remote {
+            let is_settlement = matches!(exemption, Some(Exemption::Settlement | Exemption::Upkeep));
+            let cost = if is_settlement { Cost::SettlementBytes } else { Cost::Bytes };
+            remote.principal.charge(&[cost(operation.size())]).await?;
+        }
+        self.admit(context, &handle, &operation, exemption).await?;
+        let event = context.begin_audit(&operation);
+        let result: Result<Reply> =
+            handle.propose_and_wait(operation, Some(context.deadline)).await.map_err(Into::into);
+        if let Some(event) = event {
+            event.finish(result.as_ref().map_or_else(|failure| failure.reason().word(), |_| audit::OK));
+        }
+        result
+    }
+
+    /// Waits until an append may be proposed.
+    pub(super) async fn admit_append(
+        &self,
+        context: &RequestContext,
+        handle: &Handle,
+        operation: &Operation,
+    ) -> Result<()> {
+        if let Some(remote) = &context.remote {
+            remote.principal.charge(&[Cost::Request, Cost::Bytes(operation.size())]).await?;
+        }
+        let exemption =
+            operation.as_append().is_some_and(Append::is_needed_by_worker).then_some(Exemption::JobResult);
+        self.admit(context, handle, operation, exemption).await
+    }
+
+    async fn admit(
+        &self,
+        context: &RequestContext,
+        handle: &Handle,
+        operation: &Operation,
+        exemption: Option<Exemption>,
+    ) -> Result<()> {
+        let space = self.shared.space();
+        if space.level() == SpaceLevel::Low && (exemption.is_some() || space.rejection_reason().is_none()) {
+            Box::pin(self.slow_down(context, handle, disk_bytes(operation))).await?;
+        }
+        if context.remote.is_some() {
+            // The other half is reserved for the member's own pod.
+            let [(bytes_in_flight, limit), _] = handle.queue_usage();
+            if bytes_in_flight > limit / 2 {
+                return Err(failure::rejection(&Rejection::Backpressure).into());
+            }
+        }
+        let Some(why) = space.rejection_reason() else { return Ok(()) };
+        if context.remote.is_some() && handle.summary().is_full_alone {
+            return Err(failure::impaired().into());
+        }
+        let is_exempt = exemption.is_some_and(|exemption| {
+            why == DiskFull::Backlog
+                || self.try_use_reserve(context, handle, exemption, disk_bytes(operation))
+        });
+        if is_exempt { Ok(()) } else { Err(failure::disk_full(why).into()) }
+    }
+
+    /// Delays a write in proportion to the space that is left, as RocksDB does before a write stall. Free space is measured
+    /// only after writes, so a client at full speed would use up the reserve before any of its requests is rejected.
+    async fn slow_down(&self, context: &RequestContext, handle: &Handle, bytes: u64) -> Result<()> {
+        let space = self.shared.space();
+        let [(bytes_in_flight, _), _] = handle.queue_usage();
+        // Other members and grants may have as much in flight.
+        let rate = space
+            .headroom()
+            .saturating_sub(4 * bytes_in_flight as u64)
+            .max(space.reserve() / MIN_RATE_DIVISOR);
+        let delay = {
+            let mut throttles = self.disk.throttles.lock();
+            // Forget the grants that no longer exist.
+            if throttles.len() > 2 * limits::GRANTS {
+                throttles.clear();
+            }
+            throttles.entry(context.owner()).or_default().reserve(Instant::now(), bytes, rate, WRITE_BURST)
+        };
+        let delay = delay.map_err(|wait| {
+            let message = "writes are slowed down, because the disk is nearly full: retry, and free space";
+            failure::rejected(Reason::Backpressure, message).retry_after(wait)
+        })?;
+        if !delay.is_zero() {
+            tokio::time::sleep(delay).await;
+        }
+        Ok(())
+    }
+
+    fn try_use_reserve(
+        &self,
+        context: &RequestContext,
+        handle: &Handle,
+        exemption: Exemption,
+        bytes: u64,
+    ) -> bool {
+        let space = self.shared.space();
+        let (level, reserve) = (space.level(), space.reserve());
+        let can_apply = match exemption {
+            _ if level < SpaceLevel::Spent => true,
+            Exemption::JobResult => false,
+            // A follower may drop the slot, and then never deliver the jobs.
+            Exemption::Claim => handle.summary().leads,
+            _ => true,
+        };
+        // A reserve may be configured that is larger than the disk.
+        let floor = reserve.min(reserve_for_size(space.bytes().1)) / FLOOR_DIVISOR;
+        let period = Period { first_index: handle.first_index(), times_with_room: space.times_with_room() };
+        let usable = if level >= SpaceLevel::Full { reserve } else { reserve / PEER_BUDGET_DIVISOR };
+        can_apply
+            && space.free() >= if exemption == Exemption::Release { floor / 2 } else { floor }
+            && self.disk.budgets.lock().during(period).try_spend(exemption, context.owner(), bytes, usable)
+    }
+}
+
+/// Approximate disk space of an operation, in bytes.
+fn disk_bytes(operation: &Operation) -> u64 {
+    let entries = operation.as_append().map_or(0, |append| append.entries.len());
+    REQUEST_DISK_BYTES + (operation.size() + 8 * entries) as u64
+}

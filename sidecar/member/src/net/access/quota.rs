@@ -1,0 +1,73 @@
+//! The quotas of a grant, and the enforcement of its rates at one member (docs: remote-access.md, "Quotas").
+
+use crate::runtime::rate_limit::Throttle;
+use serde::Deserialize;
+use std::num::{NonZeroU32, NonZeroU64};
+use std::time::Duration;
+use synod_proto::v1::{Failure, Reason};
+use tokio::time::Instant;
+
+/// A grant's share of each table unless its quota says otherwise.
+const DEFAULT_ROWS_PERCENT: u8 = 50;
+/// An idle grant may use the quota of this much time at once.
+const BURST: Duration = Duration::from_secs(1);
+/// The longest retry hint, so that a client notices a quota that was raised.
+const MAX_RETRY_HINT: Duration = Duration::from_secs(5);
+
+/// `quota` of a grant in the access file.
+#[derive(Debug, Default, Deserialize)]
+#[serde(deny_unknown_fields, rename_all = "camelCase")]
+pub(crate) struct Quota {
+    requests_per_second: Option<NonZeroU64>,
+    /// Bytes that its requests write to the log or to checkpoints.
+    bytes_per_second: Option<NonZeroU64>,
+    rows_percent: Option<u8>,
+    /// Subscriptions and role watches at one member.
+    pub(crate) subscriptions: Option<usize>,
+    retention_hold_seconds: Option<NonZeroU32>,
+    #[serde(skip)]
+    requests: Throttle,
+    #[serde(skip)]
+    bytes: Throttle,
+    #[serde(skip)]
+    settlement_bytes: Throttle,
+}
+
+/// What a request uses of a rate.
+#[derive(Clone, Copy, Debug)]
+pub(crate) enum Cost {
+    Request,
+    Bytes(usize),
+    /// Counted separately, so that a handler's large append does not make it lose its lease.
+    SettlementBytes(usize),
+}
+
+impl Quota {
+    /// See [`synod_log::state_machine::grants::Share::percent`].
+    pub(crate) fn rows_percent(&self) -> u8 {
+        self.rows_percent.unwrap_or(DEFAULT_ROWS_PERCENT)
+    }
+
+    /// How long the grant may hold back retention, if that is limited.
+    pub(crate) fn retention_hold(&self) -> Option<Duration> {
+        self.retention_hold_seconds.map(|seconds| Duration::from_secs(seconds.get().into()))
+    }
+
+    /// Returns how long a request must wait to stay within the rate.
+    pub(super) fn reserve(&self, cost: Cost) -> Result<Duration, Box<Failure>> {
+        let (throttle, rate, units, field) = match cost {
+            Cost::Request => (&self.requests, self.requests_per_second, 1, "requestsPerSecond"),
+            Cost::SettlementBytes(bytes) => {
+                (&self.settlement_bytes, self.bytes_per_second, bytes as u64, "bytesPerSecond")
+            }
+            Cost::Bytes(bytes) => (&self.bytes, self.bytes_per_second, bytes as u64, "bytesPerSecond"),
+        };
+        let Some(rate) = rate else { return Ok(Duration::ZERO) };
+        throttle.reserve(Instant::now(), units, rate.get(), BURST).map_err(|wait| {
+            let message = format!(
+                "this grant has exceeded its quota.{field} of {rate}: retry later, or raise the quota"
+            );
+            Failure::new(Reason::QuotaExceeded, message).retry_after(wait.min(MAX_RETRY_HINT)).into()
+        })
+    }
+}
