@@ -140,7 +140,7 @@ pub(super) struct ChangeSettings {
     /// Retain this many of the newest entries; 0: all.
     #[arg(long, value_name = "N")]
     retain_entries: Option<u64>,
-    /// Retain this many bytes of the newest entries, such as 10GiB; 0: all.
+    /// Retain this many of the newest stored bytes, such as 10GiB; 0: all.
     #[arg(long, value_name = "SIZE", value_parser = units::parse_bytes)]
     retain_bytes: Option<u64>,
     /// Retain entries that are younger than this, such as 7d; 0: all.

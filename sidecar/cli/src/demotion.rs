@@ -1,21 +1,15 @@
 //! `demotion`: stops and resumes the writes to a log, through the socket in a member's data directory.
 
-use crate::connect::{DataDir, parse_cluster, print_json};
-use crate::{Format, offline, units};
+use crate::admin_request::Options;
+use crate::connect::{parse_cluster, print_json};
+use crate::{Format, offline};
 use bytes::Bytes;
 use clap::{Args, Subcommand};
 use serde_json::{Value, json};
-use std::time::Duration;
-use synod_client::Reason;
 use synod_paxos::ClusterId;
 use synod_proto::admin::v1::{self as wire, DemotionAction, DemotionPhase};
 use synod_proto::v1::log_client::LogClient;
 use synod_proto::v1::{StatusRequest, TailRequest};
-use tokio::time::Instant;
-use tonic::{Request, Response, Status};
-
-/// Pause before a request is retried after a change of the leader.
-const RETRY_DELAY: Duration = Duration::from_millis(100);
 
 #[derive(Clone, Debug, Subcommand)]
 pub(crate) enum Command {
@@ -56,49 +50,7 @@ pub(crate) struct Change {
     options: Options,
 }
 
-#[derive(Clone, Debug, Args)]
-pub(crate) struct Options {
-    #[command(flatten)]
-    member: DataDir,
-    /// Timeout of each request, including retries, such as 30s or 5m.
-    #[arg(long, default_value = "25s", value_name = "DURATION", value_parser = units::parse_timeout)]
-    timeout: Duration,
-    /// text for people, json for programs.
-    #[arg(short, long, value_enum, default_value_t = Format::Text)]
-    output: Format,
-}
-
 impl Options {
-    /// Sends an idempotent request, again if the leader changes.
-    async fn send<Q: Clone, A>(
-        &self,
-        message: Q,
-        mut rpc: impl AsyncFnMut(Request<Q>) -> Result<Response<A>, Status>,
-    ) -> anyhow::Result<A> {
-        let deadline = Instant::now() + self.timeout;
-        let is_transient = |status: &Status| {
-            let reason = synod_client::wire::error(status).reason;
-            matches!(reason, Reason::NoLeader | Reason::OutcomeUnknown | Reason::Backpressure)
-        };
-        // A later error must not hide that an earlier attempt may have taken effect.
-        let mut unknown = None;
-        loop {
-            let mut request = Request::new(message.clone());
-            request.set_timeout(deadline.saturating_duration_since(Instant::now()));
-            let status = match rpc(request).await {
-                Ok(response) => return Ok(response.into_inner()),
-                Err(status) => status,
-            };
-            if !is_transient(&status) || Instant::now() + 2 * RETRY_DELAY >= deadline {
-                return Err(self.member.explain(unknown.unwrap_or(status)));
-            }
-            if synod_client::wire::error(&status).reason == Reason::OutcomeUnknown {
-                unknown = Some(status);
-            }
-            tokio::time::sleep(RETRY_DELAY).await;
-        }
-    }
-
     /// A linearizable read of the last index. The member has then applied every change that was acknowledged before.
     async fn last_index(&self) -> anyhow::Result<u64> {
         let mut log = LogClient::new(self.member.channel()?);

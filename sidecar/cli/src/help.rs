@@ -92,7 +92,8 @@ mod tests {
     #[test]
     fn only_generic_verbs_name_several_commands() {
         // Each does the same to the thing that its parent command names.
-        const GENERIC: [&str; 8] = ["backup", "delete", "list", "remove", "restore", "resume", "save", "status"];
+        const GENERIC: [&str; 8] =
+            ["backup", "delete", "list", "remove", "restore", "resume", "save", "status"];
         let mut seen = BTreeSet::new();
         for command in tree(&crate::command()) {
             let name = command.get_name().to_owned();

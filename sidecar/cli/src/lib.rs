@@ -2,6 +2,7 @@
 #![forbid(unsafe_code)]
 
 mod admin;
+mod admin_request;
 mod append;
 mod backup;
 mod checkpoints;
@@ -11,8 +12,10 @@ mod consumers;
 mod demotion;
 mod dev;
 mod entries;
+mod escape;
 mod failure;
 mod filter;
+mod grants;
 mod help;
 mod logging;
 mod offline;
@@ -82,6 +85,9 @@ enum Command {
     /// Connect standard input and output to the member: for `kubectl synod ui`.
     #[command(hide = true)]
     Relay(ui::RelayOptions),
+    /// Kill the commands of `queue work` when it ends.
+    #[command(hide = true)]
+    Watchdog,
     /// Show the status of this member and its cluster.
     Status(status::Options),
     /// List the members of the cluster.
@@ -113,6 +119,9 @@ enum Command {
     /// Stop or resume the writes to this log, so that another one can take over.
     #[command(subcommand)]
     Demotion(demotion::Command),
+    /// List what the grants of remote clients hold in the log, and release it.
+    #[command(subcommand)]
+    Grants(grants::Command),
     /// Recover from the permanent loss of a quorum.
     ///
     /// Shows what would be kept and lost, then creates a new
@@ -163,6 +172,7 @@ pub fn main() -> ExitCode {
     let mut builder = match cli.command {
         // They run in pods, and only copy bytes: a thread per core of the node would waste memory.
         Command::Proxy(_) | Command::Relay(_) => tokio::runtime::Builder::new_current_thread(),
+        Command::Watchdog => tokio::runtime::Builder::new_current_thread(),
         _ => tokio::runtime::Builder::new_multi_thread(),
     };
     let runtime = match builder.enable_all().thread_name("synod").max_blocking_threads(32).build() {
@@ -227,6 +237,7 @@ async fn dispatch(command: Command) -> anyhow::Result<()> {
         Command::Queue(command) => queue::run(command).await,
         Command::Ui(options) => ui::run(options).await,
         Command::Relay(options) => ui::relay(options).await,
+        Command::Watchdog => child::run_watchdog(),
         Command::Status(options) => status::status(options).await,
         Command::Members(options) => status::members(options).await,
         Command::ClusterHistory(options) => status::history(options).await,
@@ -239,6 +250,7 @@ async fn dispatch(command: Command) -> anyhow::Result<()> {
         Command::Export(options) => offline::export(&options),
         Command::Backup(command) => backup::run(command).await,
         Command::Restore(options) => backup::restore(options).await,
+        Command::Grants(command) => grants::run(command).await,
         Command::Demotion(command) => demotion::run(command).await,
         Command::Recover(options) => recover::recover(&options),
         Command::Admin(command) => admin::run(command).await,

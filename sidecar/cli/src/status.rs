@@ -2,6 +2,7 @@
 
 use super::Format;
 use super::connect::{Member, print_json};
+use super::escape::escape_output;
 use super::failure::print_line;
 use clap::Args;
 use comfy_table::{ContentArrangement, Table, TableStyle, presets};
@@ -27,7 +28,7 @@ pub(super) fn table(style: TableStyle) -> Table {
 }
 
 pub(super) fn print(table: &Table) -> anyhow::Result<()> {
-    Ok(writeln!(std::io::stdout().lock(), "{}", table.trim_fmt())?)
+    Ok(writeln!(std::io::stdout().lock(), "{}", escape_output(table.trim_fmt()))?)
 }
 
 /// A progress bar for `length` bytes on standard error; hidden unless that is a terminal.
@@ -60,6 +61,9 @@ pub(super) async fn status(options: Options) -> anyhow::Result<()> {
     row("State", format!("{}, {ready}", status.state));
     if status.demoted {
         row("Writes", "rejected: the log is demoted; see `synod demotion status`".to_owned());
+    }
+    if !status.damage.is_empty() {
+        row("Damage", status.damage.clone());
     }
     row("Role", status.role.to_owned());
     let leader = match (&status.leader, &status.leader_name) {
