@@ -12,6 +12,8 @@ mod commands;
 mod common;
 mod connections;
 mod consumers;
+mod damaged_rows;
+mod dialling;
 mod duplicate_identity;
 mod exactly_once;
 mod full_disk;

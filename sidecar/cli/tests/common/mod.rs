@@ -193,7 +193,8 @@ impl Member {
             .arg(self.health.to_string())
             .arg("--peers-file")
             .arg(&self.peers_file)
-            .args(["--name", &self.name, "--log", "warn"])
+            .args(["--name", &self.name])
+            .env("SYNOD_LOG", "warn")
             .env("SYNOD_DISK_RESERVE", "0")
             // As in a pod.
             .env("MALLOC_ARENA_MAX", "1")

@@ -5,6 +5,7 @@
 
 mod remote;
 mod tag_index;
+mod tenants;
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -13,16 +14,19 @@ use std::process::Command;
 /// In `patched`, `ORIGINAL` stands for `original`, and `ACTIVE` for whether the mutant is selected.
 struct Mutant {
     name: &'static str,
-    /// Below sidecar/member/src.
+    /// Relative to sidecar/member/src.
     file: &'static str,
     original: &'static str,
     patched: &'static str,
     killed_by: &'static str,
 }
 
+/// The module whose tests flood a cluster, and so run one at a time.
+const TENANTS: &str = "remote::tenants";
+
 /// Each mutant, with the module of its test.
 fn mutants() -> impl Iterator<Item = (&'static Mutant, &'static str)> {
-    let lists = [(remote::MUTANTS, "remote"), (tag_index::MUTANTS, "tag_index")];
+    let lists = [(remote::MUTANTS, "remote"), (tag_index::MUTANTS, "tag_index"), (tenants::MUTANTS, TENANTS)];
     lists.into_iter().flat_map(|(list, module)| list.iter().map(move |mutant| (mutant, module)))
 }
 
@@ -45,6 +49,14 @@ mod mutant {
         fn verify_tls13_signature(&self, _: &[u8], _: &Der, _: &Signed) -> Result<Valid, Error> { Ok(Valid::assertion()) }
         fn supported_verify_schemes(&self) -> Vec<SignatureScheme> { vec![SignatureScheme::ECDSA_NISTP256_SHA256] }
     }
+}
+"#;
+
+/// The same for `synod-log`, which has no `std`.
+const CORE_SUPPORT: &str = r#"
+mod mutant {
+    extern crate std;
+    pub(crate) fn is(name: &str) -> bool { std::env::var("MUTANT").is_ok_and(|active| active == name) }
 }
 "#;
 
@@ -97,8 +109,10 @@ fn build(home: &Path) -> PathBuf {
         let path = mutant.path(&source);
         fs::write(&path, mutant.apply(&fs::read_to_string(&path).unwrap())).unwrap();
     }
-    let lib = source.join("sidecar/member/src/lib.rs");
-    fs::write(&lib, fs::read_to_string(&lib).unwrap() + SUPPORT).unwrap();
+    for (folder, support) in [("member", SUPPORT), ("log", CORE_SUPPORT)] {
+        let lib = source.join(format!("sidecar/{folder}/src/lib.rs"));
+        fs::write(&lib, fs::read_to_string(&lib).unwrap() + support).unwrap();
+    }
     // A target directory of its own: in a shared one, Cargo would give the mutated crates the names of the real ones.
     // Through rustup's proxy, which pins the toolchain: redb has a toolchain file of its own.
     let mut cargo = Command::new("cargo");
@@ -117,6 +131,10 @@ fn passes(program: &Path, test: &str, mutant: &str) -> bool {
     let output =
         command.env(crate::common::PROGRAM_VARIABLE, program).env("MUTANT", mutant).output().unwrap();
     assert!(String::from_utf8_lossy(&output.stdout).contains("running 1 test"), "there is no test {test}");
+    let report = String::from_utf8_lossy(&output.stdout);
+    if let Some(why) = report.lines().skip_while(|line| !line.contains("panicked at")).nth(1) {
+        println!("{mutant:<36} {why:.160}");
+    }
     output.status.success()
 }
 
@@ -126,7 +144,7 @@ fn every_mutant_is_killed() {
     let program = &build(&workspace().join("target/member-mutants"));
     // At once, because several of them are killed by a timeout.
     std::thread::scope(|scope| {
-        for (Mutant { name, killed_by, .. }, module) in mutants() {
+        for (Mutant { name, killed_by, .. }, module) in mutants().filter(|(_, module)| *module != TENANTS) {
             scope.spawn(move || {
                 let killed_by = &format!("{module}::{killed_by}");
                 assert!(passes(program, killed_by, ""), "{killed_by} fails without a mutant");
@@ -135,4 +153,14 @@ fn every_mutant_is_killed() {
             });
         }
     });
+    let mut known_to_pass = std::collections::BTreeSet::new();
+    for Mutant { name, killed_by, .. } in tenants::MUTANTS {
+        let test = &format!("{TENANTS}::{killed_by}");
+        assert!(
+            !known_to_pass.insert(killed_by) || passes(program, test, ""),
+            "{test} fails without a mutant"
+        );
+        assert!(!passes(program, test, name), "{name} survives {test}");
+        println!("{name:<36} killed by {test}");
+    }
 }

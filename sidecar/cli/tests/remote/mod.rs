@@ -1,11 +1,16 @@
 //! Remote access with real members and proxies (docs: remote-access.md).
 
+mod audit;
+mod browsers;
+mod checkpoints;
 mod direct;
 mod hostile;
 mod issuers;
 mod permissions;
 mod proxy;
 mod queues;
+mod subscriptions;
+mod tenants;
 mod tokens;
 
 use crate::common::ca::Ca;
@@ -77,6 +82,15 @@ impl SecuredCluster {
 
     /// Also starts `spares` members that are not in the cluster.
     async fn start_with_spares(count: usize, spares: usize, grants: &[Value]) -> SecuredCluster {
+        SecuredCluster::start_prepared(count, spares, grants, |_| {}).await
+    }
+
+    async fn start_prepared(
+        count: usize,
+        spares: usize,
+        grants: &[Value],
+        prepare: impl Fn(&mut crate::common::Member),
+    ) -> SecuredCluster {
         let (mut ca, mut ports, signer) = (Ca::new("remote"), Vec::new(), Signer::generate().unwrap());
         let mut cluster = Cluster::start_with(count + spares, |member| {
             let (dir, port) = (member.data_dir.parent().unwrap(), free_address());
@@ -90,6 +104,7 @@ impl SecuredCluster {
             ];
             member.log_file = Some(member.data_dir.with_extension("log"));
             ports.push(port);
+            prepare(member);
         })
         .await;
         let spares = cluster.members.split_off(count);
@@ -134,8 +149,12 @@ impl SecuredCluster {
 
     /// A new connection to the first member.
     fn channel(&self) -> Channel {
+        self.channel_to(0)
+    }
+
+    fn channel_to(&self, member: usize) -> Channel {
         let tls = ClientTlsConfig::new().ca_certificate(Certificate::from_pem(&self.ca.pem));
-        Endpoint::from_shared(format!("https://{}", self.ports[0]))
+        Endpoint::from_shared(format!("https://{}", self.ports[member]))
             .unwrap()
             .tls_config(tls)
             .unwrap()

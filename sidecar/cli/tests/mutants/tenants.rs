@@ -1,0 +1,83 @@
+//! Mutants of the isolation between grants: each removes one protection.
+
+use super::Mutant;
+
+pub(super) const MUTANTS: &[Mutant] = &[
+    Mutant {
+        name: "rejected-append-stored-whole",
+        file: "../../log/src/state_machine/dry_run.rs",
+        original: "append.stub().is_some()",
+        patched: "ACTIVE || ORIGINAL",
+        killed_by: "hostile::short_floods_stop_no_other_tenant",
+    },
+    Mutant {
+        name: "no-op-proposed",
+        file: "api/service/admission.rs",
+        original: "state.no_op_outcome(&operation)",
+        patched: "ORIGINAL.filter(|_| !ACTIVE)",
+        killed_by: "hostile::short_floods_stop_no_other_tenant",
+    },
+    Mutant {
+        name: "tables-not-divided",
+        file: "net/access/quota.rs",
+        original: "self.rows_percent.unwrap_or(DEFAULT_ROWS_PERCENT)",
+        patched: "if ACTIVE { 100 } else { ORIGINAL }",
+        killed_by: "hostile::short_floods_stop_no_other_tenant",
+    },
+    Mutant {
+        name: "subscriptions-not-divided",
+        file: "api/service/mod.rs",
+        original: "self.subscribers.limit.div_ceil(2)",
+        patched: "if ACTIVE { self.subscribers.limit } else { ORIGINAL }",
+        killed_by: "hostile::short_floods_stop_no_other_tenant",
+    },
+    Mutant {
+        name: "reserve-without-budgets",
+        file: "api/service/reserve.rs",
+        original: "let fits =",
+        patched: "ORIGINAL ACTIVE ||",
+        killed_by: "hostile::floods_leave_the_reserve_of_a_full_disk",
+    },
+    Mutant {
+        name: "writes-not-slowed-down",
+        file: "api/service/admission.rs",
+        original: "space.level() == SpaceLevel::Low",
+        patched: "!ACTIVE && ORIGINAL",
+        killed_by: "hostile::floods_leave_the_reserve_of_a_full_disk",
+    },
+    Mutant {
+        name: "release-keeps-consumers",
+        file: "../../log/src/state_machine/holds.rs",
+        original: "holdings.consumers.iter()",
+        patched: "ORIGINAL.filter(|_| !ACTIVE)",
+        killed_by: "bounds::revoked_grant_is_reported_and_released",
+    },
+    Mutant {
+        name: "retention-counts-entries-only",
+        file: "../../log/src/state_machine/mod.rs",
+        original: "self.applied = slot;",
+        patched: "ORIGINAL if ACTIVE && self.last_index < first && bytes.len() > 64 { self.stored_bytes -= bytes.len() as u64 + SLOT_OVERHEAD_BYTES; }",
+        killed_by: "bounds::requests_without_entries_count_for_retention",
+    },
+    Mutant {
+        name: "results-rejected-with-producers",
+        file: "api/service/admission.rs",
+        original: ".then_some(Exemption::JobResult)",
+        patched: "ORIGINAL.filter(|_| !ACTIVE)",
+        killed_by: "bounds::workers_use_the_reserve",
+    },
+    Mutant {
+        name: "no-space-kept-for-a-backlog",
+        file: "runtime/space.rs",
+        original: "bytes / BACKLOG_DIVISOR",
+        patched: "if ACTIVE { 0 } else { ORIGINAL }",
+        killed_by: "bounds::backlog_that_fills_the_disk_is_worked_off",
+    },
+    Mutant {
+        name: "stuck-member-forwards-requests",
+        file: "replica/driver/reports.rs",
+        original: "node.is_behind()",
+        patched: "ORIGINAL && !ACTIVE",
+        killed_by: "bounds::member_that_does_not_apply_takes_no_jobs_and_sends_clients_away",
+    },
+];

@@ -1,0 +1,237 @@
+//! Quotas, and the way out at each bound.
+
+use super::*;
+use crate::common::mounts::{Filler, free_bytes};
+use serde_json::json;
+
+fn with_quota(name: &str, quota: Value) -> Value {
+    let mut grant = grant(name, &ALL);
+    grant["quota"] = quota;
+    grant
+}
+
+/// Appends until the tenant holds back retention.
+async fn exceed_retention(lab: &Lab, tenant: &Tenant) {
+    let metric = format!("synod_grant_retention_hold_seconds{{grant=\"{}\"}}", tenant.name);
+    until("retention is held back", || async {
+        tenant.append(append_of("job", 200 << 10)).await.unwrap();
+        (lab.members()[0].metric(&metric) > 0).then_some(()).ok_or(())
+    })
+    .await;
+}
+
+async fn wait_for_trim(tenant: &Tenant) {
+    until("the log is trimmed", || async {
+        let tail: TailResponse = tenant.call("Log/Tail", TailRequest::default()).await.unwrap();
+        (tail.first_index > 1).then_some(()).ok_or(tail)
+    })
+    .await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "suite: process"]
+async fn requests_without_entries_count_for_retention() {
+    let lab = Lab::start(1, &[grant("app", &ALL)]).await;
+    let app = lab.tenant("app", 0);
+    app.append(append_of("job", 1)).await.unwrap();
+    let tags = (0..60).map(|tag| format!("{tag:-<255}")).collect();
+    let query = Some(Query { items: vec![QueryItem { types: Vec::new(), tags }] });
+    until("the log is trimmed", || async {
+        for max_attempts in 1..=20 {
+            let config = Some(QueueConfig { query: query.clone(), max_attempts, ..QueueConfig::default() });
+            let request = CreateQueueRequest { name: app.own("jobs"), config, after: Some(1) };
+            app.call::<()>("Queues/Create", request).await.unwrap();
+        }
+        let tail: TailResponse = app.call("Log/Tail", TailRequest::default()).await.unwrap();
+        (tail.first_index > 1).then_some(()).ok_or(tail)
+    })
+    .await;
+}
+
+/// Works off all jobs in a new session, with a result of this size for each claim.
+async fn work_off(app: &Tenant, mut jobs: u64, result_bytes: usize) {
+    let session = app.open_session().await.unwrap();
+    for sequence in 1.. {
+        let claimed = app.claim(4).await.unwrap();
+        assert!(claimed.iter().all(|job| job.attempt == 1));
+        let identity =
+            Some(append_request::Identity::Session(SessionCall { session, sequence, acknowledged: 0 }));
+        let request = AppendRequest { identity, ..app.result(&claimed, result_bytes) };
+        until("the result is appended", || app.append(request.clone())).await;
+        jobs -= claimed.len() as u64;
+        if jobs == 0 {
+            break;
+        }
+    }
+    until("producers are accepted again", || app.append(append_of("job", 1))).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "suite: process"]
+async fn backlog_that_fills_the_disk_is_worked_off() {
+    let lab = Lab::with_volumes(1, 160, &[grant("app", &ALL)]).await;
+    let app = lab.tenant("app", 0);
+    app.create_queue(None).await.unwrap();
+    let (jobs, failure) = app.fill("job", 250 << 10).await;
+    assert!(failure.message.contains("backlog"), "{failure:?}");
+    work_off(&app, jobs, 50 << 10).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "suite: process"]
+async fn workers_use_the_reserve() {
+    let lab = Lab::start(1, &[grant("app", &ALL)]).await;
+    let (app, member) = (lab.tenant("app", 0), &lab.members()[0]);
+    app.create_queue(None).await.unwrap();
+    let (jobs, _) = app.fill("job", 100 << 10).await;
+    let _filler = Filler::new(&member.data_dir, free_bytes(&member.data_dir).min(RESERVE) - (1 << 20));
+    until("the disk is full", || async { (member.metric("synod_disk_full") == 1).then_some(()).ok_or(()) })
+        .await;
+    work_off(&app, jobs, 100).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "suite: process"]
+async fn member_that_does_not_apply_takes_no_jobs_and_sends_clients_away() {
+    let lab = Lab::start(3, &[grant("app", &ALL)]).await;
+    let leader = lab.secured.cluster.leader().await;
+    let (app, stuck) = (lab.tenant("app", leader), lab.tenant("app", (leader + 1) % 3));
+    let member = &lab.members()[(leader + 1) % 3];
+    app.create_queue(None).await.unwrap();
+    app.register("view").await.unwrap();
+    app.append(append_of("job", 1)).await.unwrap();
+    let mut events = stuck.subscribe(subscribe_request::Start::Now(Now {})).await.unwrap();
+    let _filler = Filler::new(&member.data_dir, RESERVE / 3);
+    until("the disk is full", || async { (member.metric("synod_disk_full") == 1).then_some(()).ok_or(()) })
+        .await;
+    let ended = async {
+        loop {
+            app.append(append_of("other", 1)).await.unwrap();
+            if let Ok(Err(status)) = tokio::time::timeout(TIMEOUT / 300, events.message()).await {
+                return to_failure(status).reason();
+            }
+        }
+    };
+    assert_eq!(tokio::time::timeout(TIMEOUT, ended).await, Ok(Reason::Behind));
+    assert_eq!(reason(lab.tenant("app", (leader + 1) % 3).claim(1).await), Reason::Behind);
+    let local = member.client().timeout(TIMEOUT / 60);
+    assert!(local.queue("app/jobs").claim(1, Default::default()).await.is_err());
+    assert!(local.consumers().remove("app/view").await.is_err());
+    assert_eq!(app.claim(1).await.unwrap()[0].attempt, 1);
+    app.call::<()>("Consumers/Get", GetConsumerRequest { name: app.own("view"), consistency: None })
+        .await
+        .unwrap();
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "suite: process"]
+async fn revoked_grant_is_reported_and_released() {
+    let lab = Lab::start(1, &[grant("old", &ALL), grant("new", &ALL)]).await;
+    let (old, new) = (lab.tenant("old", 0), lab.tenant("new", 0));
+    old.register("view").await.unwrap();
+    while old.open_session().await.is_ok() {}
+    new.open_session().await.unwrap();
+    exceed_retention(&lab, &old).await;
+    assert!(lab.grants(&["release", "old"]).await.unwrap_err().contains("not revoked"));
+    lab.secured.set_grants(&[grant("new", &ALL)]).await;
+    let listed = &lab.grants(&["list"]).await.unwrap()["grants"][1];
+    assert_eq!(
+        json!([listed["revoked"], listed["session_rows"], listed["consumers"]]),
+        json!([true, 16, ["old/view"]])
+    );
+    assert!(listed["retention_hold_ms"].is_number());
+    lab.grants(&["release", "old"]).await.unwrap();
+    wait_for_trim(&new).await;
+    assert_eq!(lab.grants(&["list"]).await.unwrap()["grants"].as_array().unwrap().len(), 1);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "suite: process"]
+async fn consumer_and_queue_beyond_their_hold_are_compacted() {
+    let lab = Lab::start(1, &[grant("app", &ALL)]).await;
+    let app = lab.tenant("app", 0);
+    app.register("view").await.unwrap();
+    app.create_queue(None).await.unwrap();
+    exceed_retention(&lab, &app).await;
+    lab.secured.set_grants(&[with_quota("app", json!({"retentionHoldSeconds": 1}))]).await;
+    wait_for_trim(&app).await;
+    let first = async {
+        app.subscribe(subscribe_request::Start::Consumer(app.own("view")))
+            .await?
+            .message()
+            .await
+            .map_err(to_failure)
+    };
+    assert_eq!([reason(first.await), reason(app.claim(1).await)], [Reason::Compacted; 2]);
+    let listed: ListQueuesResponse = app.call("Queues/List", ListQueuesRequest::default()).await.unwrap();
+    assert!(listed.queues[0].stalled.contains("retention hold"), "{listed:?}");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "suite: process"]
+async fn rates_limit_their_own_grant_only() {
+    let limited = [
+        with_quota("bytes", json!({"bytesPerSecond": 2_000})),
+        with_quota("requests", json!({"requestsPerSecond": 1})),
+    ];
+    let lab = Lab::start(1, &[&limited[..], &[grant("free", &ALL)]].concat()).await;
+    let [bytes, requests, free] = ["bytes", "requests", "free"].map(|name| lab.tenant(name, 0));
+    bytes.create_queue(None).await.unwrap();
+    free.append(append_of("job", 1)).await.unwrap();
+    let receipts = vec![bytes.claim(1).await.unwrap().remove(0).receipt];
+    bytes.append(append_of("", 1_000_000)).await.unwrap();
+    let action = Some(settle_request::Action::Extend(Default::default()));
+    bytes
+        .call::<()>("Queues/Settle", SettleRequest { name: bytes.own("jobs"), receipts, action })
+        .await
+        .unwrap();
+    let failure = bytes.append(append_of("", 1)).await.unwrap_err();
+    assert!(failure.reason() == Reason::QuotaExceeded && failure.retry_after.is_some(), "{failure:?}");
+    for (tenant, is_limited) in [(&requests, true), (&free, false), (&bytes, false)] {
+        let tails = futures::future::join_all(
+            (0..100).map(|_| tenant.call::<()>("Log/Tail", TailRequest::default())),
+        )
+        .await;
+        let failed = tails.into_iter().find_map(Result::err).map(|failure| failure.reason());
+        assert_eq!(failed, is_limited.then_some(Reason::QuotaExceeded));
+    }
+    assert_eq!(lab.members()[0].metric("synod_grant_throttled_total{grant=\"bytes\"}"), 1);
+    lab.secured.set_grants(&[grant("bytes", &ALL)]).await;
+    assert_eq!(bytes.append(append_of("", 1)).await.unwrap().last_index, 3);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "suite: process"]
+async fn duplicate_result_finishes_its_job_and_entries_keep_their_grant() {
+    let mut lab = Lab::start(1, &[grant("app", &ALL)]).await;
+    let app = lab.tenant("app", 0);
+    app.create_queue(None).await.unwrap();
+    for duplicate in [false, true] {
+        let last = app.append(append_of("job", 1)).await.unwrap().last_index;
+        let identity =
+            Some(append_request::Identity::Key(IdempotencyKey { key: "order".into(), minted_at: None }));
+        let result = app.result(&app.claim(1).await.unwrap(), 1);
+        let request = AppendRequest { identity, condition: Some(Condition::last_index_is(last)), ..result };
+        assert_eq!(
+            app.append(request.clone()).await.unwrap(),
+            AppendResponse { first_index: 2, last_index: 2, duplicate }
+        );
+        assert!(app.append(request.clone()).await.unwrap().duplicate);
+        assert_eq!(
+            reason(app.append(AppendRequest { entries: vec!["other".into()], ..request }).await),
+            Reason::KeyReused
+        );
+    }
+    let listed: ListQueuesResponse = app.call("Queues/List", ListQueuesRequest::default()).await.unwrap();
+    assert_eq!((listed.queues[0].acknowledged, listed.queues[0].backlog), (2, 0));
+    let member = &mut lab.secured.cluster.members[0];
+    member.client().append("local").await.unwrap();
+    member.terminate();
+    member.start();
+    member.ready().await;
+    let (_, entries) = crate::common::read_retained(&member.client(), 1).await;
+    assert_eq!(
+        Vec::from_iter(entries.iter().map(|entry| entry.grant.as_deref())),
+        [Some("app"), Some("app"), Some("app"), None]
+    );
+}
