@@ -77,15 +77,27 @@ fn tokens_and_grants_over_an_endpoint() {
     assert_all_conform(&["--transport", "direct", "--only", "Remote access"]);
 }
 
-/// The cluster is on a small file system that only this test sees.
 #[test]
 #[ignore = "suite: sdk"]
-fn long_running_clients_survive_routine_events() {
+fn clients_survive_a_late_token_and_a_scale_down() {
+    assert_all_survive(&["--only", "late token", "--only", "scale-down"]);
+}
+
+#[test]
+#[ignore = "suite: interop"]
+fn clients_survive_all_routine_events() {
+    assert_all_survive(&[]);
+}
+
+/// The cluster is on a small file system that only this test sees.
+fn assert_all_survive(options: &[&str]) {
     let mount = r#"mkdir -p "$TMPDIR" && mount -t tmpfs -o size=192m tmpfs "$TMPDIR" && exec "$@""#;
-    let disk = std::env::temp_dir().join(format!("survival-{}", std::process::id()));
+    let disk = std::env::temp_dir().join(format!("survival-{}-{}", std::process::id(), options.len()));
     let mut command = Command::new("unshare");
     command.args((!rustix::process::geteuid().is_root()).then_some("--map-root-user")).env("TMPDIR", &disk);
-    command.args(["--mount", "sh", "-c", mount, "sh", env!("CARGO_BIN_EXE_conformance"), "--survival"]);
+    command
+        .args(["--mount", "sh", "-c", mount, "sh", env!("CARGO_BIN_EXE_conformance"), "--survival"])
+        .args(options);
     for language in ["go", "python", "rust", "typescript"] {
         command.arg("--").arg(adapter(language));
     }
