@@ -56,8 +56,10 @@ async fn retry_with_a_key_does_not_conflict_with_itself() {
     assert_eq!(conflict(open("second").await), 1);
     // A failed condition does not use up the key.
     assert_eq!(account.append_with(vec!["paid".into()], 1, with_key("second")).await.unwrap().first_index, 2);
+    // A retry that has loaded the stream again expects another version.
+    assert_eq!(account.append_with(vec!["opened".into()], 2, with_key("first")).await.unwrap(), retried);
     assert_eq!(
-        rejection(account.append_with(vec!["opened".into()], 2, with_key("first")).await),
+        rejection(account.append_with(vec!["closed".into()], 2, with_key("first")).await),
         Reason::KeyReused
     );
 }

@@ -179,9 +179,12 @@ async fn jobs_are_claimed_and_settled_on_a_full_disk() {
     .await;
 
     let jobs = claim_all(&queue).await;
-    assert_eq!(rejection(complete(&client, &jobs[0]).await), Reason::DiskFull);
+    assert_eq!(
+        rejection(client.append_with(vec!["more".into()], Default::default()).await),
+        Reason::DiskFull
+    );
     assert!(queue.extend(&jobs, None).await.unwrap().is_empty());
-    assert!(queue.ack(&jobs[..1]).await.unwrap().is_empty());
+    complete(&client, &jobs[0]).await.unwrap();
     queue.retry(&jobs[1..2], Some(Duration::from_millis(200)), "").await.unwrap();
     queue.dead_letter(&jobs[2..], "").await.unwrap();
     queue.ack(&[claim_one(&queue).await]).await.unwrap();
