@@ -18,6 +18,7 @@ pub mod examples;
 pub mod external;
 pub mod load;
 pub mod nodes;
+pub mod remote_clients;
 pub mod report;
 pub mod requests;
 pub mod s3;

@@ -257,3 +257,22 @@ fn gitops_sees_no_drift_and_correct_health() {
         assert_eq!(gitops_diff(&test, &manifest(replicas)), "");
     }
 }
+
+#[test]
+#[ignore = "suite: e2e"]
+fn application_reaches_the_socket_if_no_platform_assigns_a_group() {
+    let test = Test::new("no-platform");
+    test.install_operator();
+    test.kubectl(&["label", "namespace", &test.namespace, "pod-security.kubernetes.io/enforce-"]);
+    let user = json!({"runAsUser": 1000, "runAsGroup": 1000});
+    let container =
+        json!({"name": "journal", "image": test.image("journal"), "args": ["run"], "securityContext": user});
+    test.apply_log(
+        "log",
+        1,
+        &format!(", podSecurity: Platform, template: {{spec: {{containers: [{container}]}}}}"),
+    );
+    test.wait_log("log", 1);
+    test.append("log-0", &["one"]);
+    assert_eq!(test.exec("log-0", "journal", &["journal", "cat"]).trim(), "one");
+}

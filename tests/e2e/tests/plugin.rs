@@ -177,3 +177,18 @@ fn ui_reaches_each_member_and_its_metrics() {
     }
     assert_eq!(responses[1]["entries"][0]["text"], "one", "{output}");
 }
+
+/// In the YAML of Kubernetes, `y` without quotes is a boolean.
+#[test]
+#[ignore = "suite: e2e"]
+fn printed_manifests_quote_ambiguous_text() {
+    let test = Test::new("quotes");
+    test.install_operator();
+    test.apply_log("log", 0, ", backup: {url: 's3://bucket'}");
+    test.kubectl(&["create", "deployment", "web", "--image=web", "--replicas=0"]);
+    for command in [["restore", "log", "--to=y"], ["convert", "web", "--to=y"]] {
+        let manifest = test.plugin(&command);
+        test.try_kubectl_with_input(&["create", "--dry-run=server", "-f", "-"], manifest.as_bytes())
+            .expect(&manifest);
+    }
+}

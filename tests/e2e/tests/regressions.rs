@@ -108,11 +108,13 @@ fn denied_statefulset_update_does_not_block_repair() {
 
 #[test]
 #[ignore = "suite: e2e"]
-fn rejected_volume_expansion_is_reported() {
+fn rejected_volume_expansion_is_reported_and_can_be_reverted() {
     let test = Test::with_log("size");
     let load = Load::start_on_host(&test, &PODS[..1]);
     test.patch("paxos", "log", &json!({"spec": {"storage": {"size": "128Mi"}}}));
     test.wait_condition("Ready", "Rejected", "resize");
+    test.patch("paxos", "log", &json!({"spec": {"storage": {"size": "64Mi"}}}));
+    test.wait_log("log", 3);
     load.finish(&test, &PODS);
 }
 

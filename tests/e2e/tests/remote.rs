@@ -9,6 +9,7 @@ use synod_cluster::run;
 use synod_e2e::external::ExternalObjects;
 use synod_e2e::load::Load;
 use synod_e2e::nodes::PolicyEnforcement;
+use synod_e2e::remote_clients::RemoteClients;
 use synod_e2e::synod::{PODS, SYSTEM, condition, volume};
 use synod_e2e::{Test, root};
 
@@ -29,8 +30,12 @@ impl Remote {
 
     fn create_log(&self, name: &str, replicas: u32, mut spec: Value) {
         let account = json!({ "namespace": self.clients.namespace, "name": "default" });
-        spec["access"]["grants"] =
-            json!([{ "name": "workers", "serviceAccounts": [account], "allow": ["read", "append"] }]);
+        // It is never reached, but the members must accept every field.
+        let quota = json!({
+            "bytesPerSecond": "1Gi", "requestsPerSecond": 100_000, "rowsPercent": 90, "subscriptions": 99, "retentionHold": "1h",
+        });
+        let workers = json!({ "name": "workers", "serviceAccounts": [account], "allow": ["read", "append"], "quota": quota });
+        spec["access"]["grants"] = json!([workers, RemoteClients::grant()]);
         let fields = spec.to_string();
         self.log.apply_log(name, replicas, &format!(", {}", &fields[1..fields.len() - 1]));
         self.log.wait_log(name, replicas.into());
@@ -206,6 +211,10 @@ fn deployment_and_job_in_another_namespace_use_the_log() {
     assert!(ended.contains("has no grant"), "{ended}");
     assert!(clients.find("configmap", &format!("synod.{}.log", log.namespace)).is_none());
     assert_eq!(log.pod_uids(&PODS), members);
+    log.plugin(&["grants", "log", "--release", "workers"]);
+    assert!(!log.plugin(&["grants", "log"]).contains("workers"));
+    let audit = log.kubectl(&["logs", "-l", "synod.dev/cluster=log", "-c", "synod", "--tail=-1"]);
+    assert!(audit.contains("Admin.ReleaseGrant") && audit.contains(r#""subject":"operator""#), "{audit}");
 }
 
 /// Compares the pods as the API server would store them, with its defaults.
@@ -263,11 +272,16 @@ fn exclusive_deployment_and_log_scale_at_once_while_a_cron_job_runs() {
         json!({ "apiVersion": "batch/v1", "kind": "CronJob", "metadata": { "name": "cron" }, "spec": spec });
     remote.clients.apply(&cron.to_string());
     let load = Load::follow_pods(&remote.clients);
+    let mut clients = RemoteClients::start(&remote.log);
     for (writers, voters) in [(20, 5), (1, 3)] {
         remote.log.kubectl(&["scale", "paxos/log", &format!("--replicas={voters}")]);
         remote.scale_writers(writers);
         remote.log.wait_log("log", voters);
         load.wait_for_progress(&remote.log);
+        clients.probe();
+        if voters == 5 {
+            clients.spread_to(&["log-3", "log-4"]);
+        }
     }
     remote.clients.patch("cronjob", "cron", &json!({ "spec": { "suspend": true } }));
     remote.clients.kubectl(&["wait", "jobs", "--all", "--for=condition=Complete", "--timeout=240s"]);

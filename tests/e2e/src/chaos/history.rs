@@ -49,6 +49,17 @@ impl Recorder {
         Recorder { history, clients, _linking: linking }
     }
 
+    /// Records the entries that were appended for the remote clients, by index and payload.
+    pub(super) fn record_probes(&self, probes: &[(u64, String)]) {
+        for (index, payload) in probes {
+            record_append(
+                &self.history,
+                synod_history::value_of(payload.as_bytes()),
+                Outcome::Appended { index: *index },
+            );
+        }
+    }
+
     /// Stops the clients and the writers, and has every pod's log checked.
     ///
     /// # Panics
@@ -82,14 +93,12 @@ fn record_writers(history: &History, outcomes: &Outcomes) {
         outcomes.acknowledged.iter().map(|entry| (&entry.sha256, Outcome::Appended { index: entry.index }));
     for (sha256, outcome) in appended.chain(outcomes.unknown.iter().map(|sha256| (sha256, Outcome::Unknown)))
     {
-        let append = Operation::Append {
-            value: digest_to_value(sha256),
-            expected: None,
-            fence: None,
-            labels: 0,
-            condition: None,
-            outcome,
-        };
-        history.record(Duration::ZERO, append);
+        record_append(history, digest_to_value(sha256), outcome);
     }
+}
+
+fn record_append(history: &History, value: u64, outcome: Outcome) {
+    let append =
+        Operation::Append { value, expected: None, fence: None, labels: 0, condition: None, outcome };
+    history.record(Duration::ZERO, append);
 }

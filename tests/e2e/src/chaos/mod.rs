@@ -1,7 +1,8 @@
 //! `make chaos`: random faults and changes, under load, on the local Kubernetes (docs: operator.md, "How it is
 //! tested").
 //!
-//! Each round creates a log with two writers, injects faults one or two at a time, and finally checks the log against
+//! Each round creates a log with two writers, a remote subscriber and a remote worker. It
+//! injects faults one or two at a time, and finally checks the log against
 //! the acknowledgements. After each fault the log must be Ready within the fault's deadline.
 
 mod faults;
@@ -15,7 +16,8 @@ pub use faults::{ActiveFault, DesiredState, Fault};
 
 use crate::Test;
 use crate::load::{Load, now_ms};
-use crate::synod::is_ready;
+use crate::remote_clients::RemoteClients;
+use crate::synod::{PODS, is_ready};
 
 /// Length of a round: the log remembers the writers' keys for as long.
 const ROUND: Duration = Duration::from_secs(600);
@@ -72,7 +74,7 @@ pub struct Report {
 ///
 /// # Panics
 /// If the log is not Ready in time after a fault, or an acknowledged entry is lost, appended twice or out of order,
-/// or a round's history is not linearizable.
+/// or a remote client ends, or a round's history is not linearizable.
 pub fn run(span: Duration, seed: u64) -> Report {
     let (began, mut report) = (Instant::now(), Report::default());
     let mut rng = Rng::new(seed);
@@ -80,14 +82,19 @@ pub fn run(span: Duration, seed: u64) -> Report {
         report.rounds += 1;
         println!("round {}", report.rounds);
         let test = Test::new("chaos");
-        let load = Load::with_new_log(&test, "");
+        test.install_operator();
+        test.apply_journal("log", 3, "", &format!(", access: {{grants: [{}]}}", RemoteClients::grant()));
+        test.wait_log("log", 3);
+        let (clients, load) = (RemoteClients::start(&test), Load::start(&test, &PODS[..2]));
         let recorder = history::Recorder::start(&test);
-        let mut round = Round { test: &test, load: &load, wanted: DesiredState::initial(&test), began };
+        let mut round =
+            Round { test: &test, load: &load, clients, wanted: DesiredState::initial(&test), began };
         let until = span.min(began.elapsed() + ROUND);
         while began.elapsed() < until {
             round.inject_faults(&mut rng, &mut report);
         }
         load.wait_for_progress(&test);
+        recorder.record_probes(&round.clients.probes);
         report.acknowledged += recorder.finish(&test, load, report.rounds);
     }
     report
@@ -96,6 +103,7 @@ pub fn run(span: Duration, seed: u64) -> Report {
 struct Round<'a> {
     test: &'a Test,
     load: &'a Load,
+    clients: RemoteClients<'a>,
     wanted: DesiredState,
     began: Instant,
 }
@@ -124,6 +132,9 @@ impl Round<'_> {
             std::thread::sleep(Duration::from_millis(1_000 + rng.below(MAX_FAULT_MS)));
         }
         let faults: Vec<Fault> = active.iter().map(|(fault, _)| *fault).collect();
+        let stopped = active.iter().filter(|(fault, _)| *fault == Fault::NodeStopped);
+        let stopped_nodes: Vec<String> =
+            stopped.map(|(_, active_fault)| active_fault.victim.clone()).collect();
         let mut reactions = Vec::new();
         // Undo in reverse order, so that each undo sees the state that its fault left.
         for (fault, mut active_fault) in active.into_iter().rev() {
@@ -145,6 +156,8 @@ impl Round<'_> {
             "  Ready after {:.1} s; at most {gap} ms without an append",
             took.as_secs_f64()
         ));
+        self.clients.replace_pods_on(&stopped_nodes);
+        self.clients.probe();
         for fault in faults {
             let stats = report.faults.entry(fault).or_default();
             stats.times += 1;
