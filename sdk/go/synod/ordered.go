@@ -321,6 +321,10 @@ func (o *ordered) failed(sequence uint64, err *Error, left bool, now time.Time) 
 			o.expired = o.expired || known == nil && due <= slot.acknowledged
 		}
 	}
+	// A gap only follows from the failure of an earlier request, which has the cause and the retry hint.
+	if err.Reason == ErrSequenceGap && o.draining && !o.expired && o.last != nil && o.last.retryable() {
+		err = o.last
+	}
 	// After its deadline an append is not retried.
 	for at, job := range slot.jobs {
 		if job.caller != nil && !now.Before(job.caller.deadline) {

@@ -1450,7 +1450,7 @@ type Retention struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// Keep at least this many entries.
 	Entries *uint64 `protobuf:"varint,1,opt,name=entries,proto3,oneof" json:"entries,omitempty"`
-	// Keep at least this many bytes of payload.
+	// Keep at least this many stored bytes: entries, and also requests that added none.
 	Bytes *uint64 `protobuf:"varint,2,opt,name=bytes,proto3,oneof" json:"bytes,omitempty"`
 	// Keep entries that are younger than this, in milliseconds of log time.
 	AgeMs *uint64 `protobuf:"varint,3,opt,name=age_ms,json=ageMs,proto3,oneof" json:"age_ms,omitempty"`

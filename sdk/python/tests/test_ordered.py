@@ -335,3 +335,15 @@ def test_a_batch_before_an_unknown_outcome_is_not_split() -> None:
     world.ordered.disconnected(transport("cut"))
     world.finish()
     assert world.check() == {"appended": 1, "rejected": 2, "unknown": 0, "cancelled": 0}
+
+
+def test_a_gap_does_not_hide_the_rejection_that_caused_it() -> None:
+    ordered = Ordered(deque())
+    ordered.opened(1)
+    for _ in range(2):
+        ordered.push(Append([b"x"], {}, 1, 5.0, Future()))
+        ordered.take(0.0)
+    ordered.failed(1, rejection(Reason.QUOTA_EXCEEDED, 8), 0.0)
+    ordered.failed(2, rejection(Reason.SEQUENCE_GAP, 9), 0.0)
+    ordered.expire(6.0)
+    assert [error.reason for _, error in ordered.outcomes] == [Reason.QUOTA_EXCEEDED] * 2

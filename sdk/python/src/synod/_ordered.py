@@ -402,6 +402,9 @@ class Ordered:
             else:
                 self._end_all(batch, final_error(failed, batch.maybe))
         batch.maybe = batch.maybe or kind is FailureKind.MAYBE
+        # A gap only follows from the failure of an earlier request, which has the cause and the retry hint.
+        if failed.reason is Reason.SEQUENCE_GAP and self.is_draining and not self.is_expired:
+            failed = self.last_error if self.last_error and self.last_error.is_retryable else failed
         # After its deadline an append is not retried, whatever the response suggests.
         for append in batch.appends:
             if append.deadline <= now:

@@ -328,6 +328,9 @@ impl Ordered {
                 ErrorClass::Transient => error,
             },
         };
+        // A gap only follows from the failure of an earlier request, which has the cause and the retry hint.
+        let is_effect = error.reason == Reason::SequenceGap && self.flow == Flow::Draining && !self.expired;
+        let error = self.last_error.take_if(|last| is_effect && last.is_retryable()).unwrap_or(error);
         let hint = error.retry_after;
         // A response at the deadline is final for the caller, even if it suggests a retry.
         if append.caller.as_ref().is_some_and(|caller| caller.deadline <= now) {

@@ -21,7 +21,7 @@
  */
 
 import { Deque } from "../deque.js";
-import { type SynodError, transportError } from "../errors.js";
+import { isRetryable, type SynodError, transportError } from "../errors.js";
 import type { AppendRequest, Uint64 } from "../wire/messages.js";
 import { BATCH_THRESHOLD, splitBatch, takeBatch } from "./batch.js";
 import {
@@ -183,7 +183,7 @@ export class Session {
     this.#inFlight -= 1;
     slot.stage = "queued";
     if ("appended" in attempt) return this.#settle(slot, attempt);
-    const error = "notSent" in attempt ? attempt.notSent : "lost" in attempt ? attempt.lost : attempt.failed;
+    let error = "notSent" in attempt ? attempt.notSent : "lost" in attempt ? attempt.lost : attempt.failed;
     if ("lost" in attempt) slot.mayBeAppended = true;
     if ("failed" in attempt) {
       const kind = classify(error, slot.job?.request);
@@ -201,6 +201,9 @@ export class Session {
         else this.#detach(slot, failure(error, slot.mayBeAppended));
       }
     }
+    // A gap only follows from the failure of an earlier request, which has the cause and the retry hint.
+    const isEffect = error.reason === "SEQUENCE_GAP" && this.#isDraining && !this.#isExpired;
+    if (isEffect && this.#lastError && isRetryable(this.#lastError)) error = this.#lastError;
     if (slot.job && slot.job.deadline <= now) this.#detach(slot, failure(error, slot.mayBeAppended));
     this.#lastError = error;
     this.#isDraining = true;
