@@ -104,6 +104,14 @@ impl Compactor {
         Ok((Compactor { index, dir, owner, generation, runs, merge: None }, damage))
     }
 
+    /// Whether a file in `dir` may have postings of entries up to `index`.
+    ///
+    /// # Errors
+    /// If the folder cannot be read.
+    pub fn has_files_through(dir: &Path, index: u64) -> io::Result<bool> {
+        Ok(list(dir)?.iter().any(|(_, name)| name.is_none_or(|name| name.span.first <= index)))
+    }
+
     /// Does a bounded amount of work: deletes unused files, then writes a memtable or continues a merge.
     ///
     /// # Errors

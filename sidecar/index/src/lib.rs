@@ -8,18 +8,22 @@
 //! - [`Index`] takes postings and hands out views. It does no I/O.
 //! - [`View`] searches, and reads files.
 //! - [`Compactor`] loads, writes, merges and deletes files.
+//! - [`Search`] and [`BloomFilter`] also serve history files, which have postings of their own.
 #![forbid(unsafe_code)]
 
 mod bloom;
 mod compactor;
 mod index;
 mod part;
+mod part_reader;
 mod run;
 mod search;
 mod types;
 mod view;
 
+pub use bloom::BloomFilter;
 pub use compactor::{Compactor, Progress, SpaceBudget};
 pub use index::{Index, Usage};
+pub use search::{PostingSource, Search, TermCursor};
 pub use types::{Direction, Error, Fingerprint, Item, Matches, Options, Posting, Span};
 pub use view::View;

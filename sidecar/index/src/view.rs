@@ -2,6 +2,7 @@
 
 use crate::index::Index;
 use crate::part::{Part, Source, Version};
+use crate::part_reader::PartReader;
 use crate::run::RunScan;
 use crate::search::Search;
 use crate::types::{Direction, Error, Fingerprint, Item, Matches, Span};
@@ -69,11 +70,16 @@ impl View {
                 parts.first().map_or(0, |(_, span)| span.last)
             }
         };
-        let mut search =
-            Search { index: &self.index, items, direction, start, limit, budget, found: Vec::new() };
+        let mut search = Search { items, direction, start, limit, budget, found: Vec::new() };
         let mut resume_at = None;
         for (part, span) in parts {
-            resume_at = search.search_part(part, span).map_err(|error| self.index.record_error(error))?;
+            // Most lookups end here, in most parts.
+            if !items.iter().any(|item| part.may_match(item, span)) {
+                *search.budget = search.budget.saturating_sub(items.len());
+                continue;
+            }
+            let reader = PartReader::new(&self.index, part);
+            resume_at = search.run(reader, span).map_err(|error| self.index.record_error(error))?;
             if resume_at.is_some() {
                 break;
             }
