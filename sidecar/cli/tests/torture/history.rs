@@ -5,7 +5,7 @@ use crate::common::{Member, stderr, until};
 use std::path::Path;
 use std::process::Command;
 use std::time::Duration;
-use synod_history::{Clients, History};
+use synod_linearizability::{Clients, History};
 
 /// Pause between two operations of a client.
 const PAUSE: Duration = Duration::from_millis(10);

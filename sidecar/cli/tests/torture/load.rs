@@ -9,7 +9,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 use synod_client::{AppendError, AppendOptions, Client, Consistency, ReadOptions, Reason};
-use synod_history::History;
+use synod_linearizability::History;
 use tokio::task::JoinHandle;
 
 /// Time limit of an append, in which the cluster must recover.
@@ -258,7 +258,7 @@ impl LogChecker<'_> {
 
     fn entry(&mut self, payload: &[u8]) {
         payload.hash(&mut self.digest);
-        if payload == NON_WRITER_ENTRY || payload.starts_with(synod_history::PREFIX.as_bytes()) {
+        if payload == NON_WRITER_ENTRY || payload.starts_with(synod_linearizability::PREFIX.as_bytes()) {
             return;
         }
         let (writer, call) = parse(payload);

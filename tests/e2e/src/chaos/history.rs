@@ -4,7 +4,7 @@ use std::path::PathBuf;
 use std::sync::mpsc::{RecvTimeoutError, Sender, channel};
 use std::time::Duration;
 
-use synod_history::{Clients, History, Operation, Outcome};
+use synod_linearizability::{Clients, History, Operation, Outcome};
 
 use crate::OrPanic;
 use crate::Test;
@@ -54,7 +54,7 @@ impl Recorder {
         for (index, payload) in probes {
             record_append(
                 &self.history,
-                synod_history::value_of(payload.as_bytes()),
+                synod_linearizability::value_of(payload.as_bytes()),
                 Outcome::Appended { index: *index },
             );
         }
@@ -81,7 +81,7 @@ impl Recorder {
     }
 }
 
-/// Converts a SHA-256 in hexadecimal as [`synod_history::value_of`] does.
+/// Converts a SHA-256 in hexadecimal as [`synod_linearizability::value_of`] does.
 fn digest_to_value(sha256: &str) -> u64 {
     u64::from_str_radix(&sha256[..16], 16).expect("a digest in hexadecimal")
 }

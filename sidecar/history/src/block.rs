@@ -1,0 +1,169 @@
+//! Blocks: the unit of compression, of checksums and of reads.
+//!
+//! ```text
+//!   block   a zstd frame | its xxh3-64, seeded with the block's offset (8)
+//! ```
+
+use crate::cache::{BlockKey, Cache};
+use crate::error::Error;
+use bytes::Bytes;
+use parking_lot::Mutex;
+use std::io::{self, Write};
+use std::os::unix::fs::FileExt;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use synod_log::codec::{DecodeError, Reader, Writer};
+use synod_log::limits;
+use xxhash_rust::xxh3::xxh3_64_with_seed;
+use zstd::bulk::{Compressor, Decompressor};
+
+const COMPRESSION_LEVEL: i32 = 3;
+/// No block is larger, compressed or not: the largest has one entry.
+const MAX_BYTES: u64 = 2 * limits::ENTRY_BYTES as u64;
+/// Bytes between two calls of a [`WriteCheck`].
+const CHECK_BYTES: u64 = 256 << 10;
+/// Decompression contexts that are kept for reuse, of about 100 KiB each.
+const IDLE_DECOMPRESSORS: usize = 8;
+
+/// Called before a writer's first block and then every 256 KiB. An error, such as a lack of space, ends the write.
+pub type WriteCheck = Arc<dyn Fn() -> io::Result<()> + Send + Sync>;
+
+/// Where a block is in its file.
+#[derive(Clone, Copy, Debug, Default)]
+pub(crate) struct Pointer {
+    pub(crate) offset: u64,
+    pub(crate) length: u64,
+}
+
+impl Pointer {
+    pub(crate) fn write(self, w: &mut Writer) {
+        w.varint(self.offset);
+        w.varint(self.length);
+    }
+
+    pub(crate) fn read(r: &mut Reader) -> Result<Pointer, DecodeError> {
+        Ok(Pointer { offset: r.varint()?, length: r.varint()? })
+    }
+}
+
+/// The decoded content of a block.
+pub(crate) trait Block: Sized + Send + Sync + 'static {
+    fn decode(bytes: Bytes) -> Result<Self, DecodeError>;
+    /// Approximate memory, in bytes.
+    fn memory(&self) -> usize;
+}
+
+/// Whether a block that is read enters the cache.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Access {
+    Lookup,
+    /// It does not, because a scan would evict everything else.
+    Scan,
+}
+
+/// Appends blocks to a file.
+pub(crate) struct BlockWriter<W> {
+    pub(crate) file: W,
+    pub(crate) offset: u64,
+    data_dir: PathBuf,
+    compressor: Compressor<'static>,
+    check: WriteCheck,
+    next_check: u64,
+}
+
+impl<W: Write> BlockWriter<W> {
+    pub(crate) fn new(file: W, data_dir: &Path, check: WriteCheck) -> Result<BlockWriter<W>, Error> {
+        let compressor = Compressor::new(COMPRESSION_LEVEL).map_err(|error| Error::io(data_dir, error))?;
+        Ok(BlockWriter { file, offset: 0, data_dir: data_dir.to_owned(), compressor, check, next_check: 0 })
+    }
+
+    pub(crate) fn append(&mut self, content: &[u8]) -> Result<Pointer, Error> {
+        self.try_append(content).map_err(|error| Error::io(&self.data_dir, error))
+    }
+
+    fn try_append(&mut self, content: &[u8]) -> io::Result<Pointer> {
+        if self.offset >= self.next_check {
+            (self.check)()?;
+            self.next_check = self.offset + CHECK_BYTES;
+        }
+        let mut block = self.compressor.compress(content)?;
+        block.extend(checksum(&block, self.offset));
+        self.file.write_all(&block)?;
+        let pointer = Pointer { offset: self.offset, length: block.len() as u64 };
+        self.offset += pointer.length;
+        Ok(pointer)
+    }
+}
+
+pub(crate) fn checksum(bytes: &[u8], offset: u64) -> [u8; 8] {
+    xxh3_64_with_seed(bytes, offset).to_le_bytes()
+}
+
+pub(crate) fn decompress(frame: &[u8]) -> io::Result<Vec<u8>> {
+    static IDLE: Mutex<Vec<Decompressor<'static>>> = Mutex::new(Vec::new());
+    let length = zstd::zstd_safe::get_frame_content_size(frame).ok().flatten();
+    let length = length.filter(|length| *length <= MAX_BYTES).ok_or(io::ErrorKind::InvalidData)?;
+    let reused = IDLE.lock().pop();
+    let mut decompressor = reused.map_or_else(Decompressor::new, Ok)?;
+    let content = decompressor.decompress(frame, length as usize)?;
+    let mut idle = IDLE.lock();
+    if idle.len() < IDLE_DECOMPRESSORS {
+        idle.push(decompressor);
+    }
+    Ok(content)
+}
+
+/// Reads the blocks of one file. Only the cache holds its descriptor.
+#[derive(Debug)]
+pub(crate) struct BlockReader {
+    path: PathBuf,
+    id: u64,
+    cache: Cache,
+}
+
+impl BlockReader {
+    pub(crate) fn new(path: PathBuf, cache: &Cache) -> Arc<BlockReader> {
+        Arc::new(BlockReader { path, id: cache.new_file_id(), cache: cache.clone() })
+    }
+
+    pub(crate) fn damaged(&self, why: impl ToString) -> Error {
+        Error::damaged(&self.path, why)
+    }
+
+    pub(crate) fn length(&self) -> Result<u64, Error> {
+        let metadata = self.cache.open(self.id, &self.path).and_then(|file| file.metadata());
+        metadata.map(|metadata| metadata.len()).map_err(|error| Error::of_read(&self.path, error))
+    }
+
+    /// Reads bytes that end with their checksum, and returns them without it.
+    pub(crate) fn read_checked(&self, Pointer { offset, length }: Pointer) -> Result<Vec<u8>, Error> {
+        let mut bytes = vec![0; length.min(MAX_BYTES) as usize];
+        let read =
+            self.cache.open(self.id, &self.path).and_then(|file| file.read_exact_at(&mut bytes, offset));
+        read.map_err(|error| Error::of_read(&self.path, error))?;
+        match bytes.split_last_chunk() {
+            Some((content, stored)) if *stored == checksum(content, offset) => bytes.truncate(content.len()),
+            _ => return Err(self.damaged(format!("the block at byte {offset} fails its checksum"))),
+        }
+        Ok(bytes)
+    }
+
+    pub(crate) fn read<T: Block>(&self, pointer: Pointer, access: Access) -> Result<Arc<T>, Error> {
+        let key = BlockKey { file: self.id, offset: pointer.offset };
+        if let Some(block) = self.cache.get(key) {
+            return Ok(block);
+        }
+        let content = decompress(&self.read_checked(pointer)?).map_err(|error| self.damaged(error))?;
+        let block = Arc::new(T::decode(content.into()).map_err(|error| self.damaged(error))?);
+        if access == Access::Lookup {
+            self.cache.insert(key, block.clone(), block.memory());
+        }
+        Ok(block)
+    }
+}
+
+impl Drop for BlockReader {
+    fn drop(&mut self) {
+        self.cache.close(self.id);
+    }
+}

@@ -1,0 +1,96 @@
+//! The decoded blocks and open descriptors of all files, each evicted by least recent use.
+
+use lru::LruCache;
+use parking_lot::Mutex;
+use std::any::Any;
+use std::fs::File;
+use std::io;
+use std::path::Path;
+use std::sync::Arc;
+
+const DEFAULT_BYTES: usize = 16 << 20;
+/// Descriptors that stay open. A read in progress keeps its own until it returns.
+const OPEN_FILES: usize = 16;
+/// Approximate memory of a cached block beside its content.
+const OVERHEAD_BYTES: usize = 256;
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+pub(crate) struct BlockKey {
+    pub(crate) file: u64,
+    pub(crate) offset: u64,
+}
+
+struct CachedBlock {
+    value: Arc<dyn Any + Send + Sync>,
+    bytes: usize,
+}
+
+#[derive(Debug)]
+struct State {
+    blocks: LruCache<BlockKey, CachedBlock>,
+    files: LruCache<u64, Arc<File>>,
+    bytes: usize,
+    max_bytes: usize,
+    last_file: u64,
+}
+
+/// A cache for any number of files, of 16 MiB by default; clones share it.
+#[derive(Clone, Debug)]
+pub struct Cache(Arc<Mutex<State>>);
+
+impl Default for Cache {
+    fn default() -> Cache {
+        Cache::new(DEFAULT_BYTES)
+    }
+}
+
+impl Cache {
+    /// A cache of about `max_bytes`.
+    pub fn new(max_bytes: usize) -> Cache {
+        let (blocks, files) = (LruCache::unbounded(), LruCache::unbounded());
+        Cache(Arc::new(Mutex::new(State { blocks, files, bytes: 0, max_bytes, last_file: 0 })))
+    }
+
+    /// Approximate memory in use, in bytes.
+    pub fn bytes(&self) -> usize {
+        self.0.lock().bytes
+    }
+
+    pub(crate) fn new_file_id(&self) -> u64 {
+        let mut state = self.0.lock();
+        state.last_file += 1;
+        state.last_file
+    }
+
+    pub(crate) fn get<T: Any + Send + Sync>(&self, key: BlockKey) -> Option<Arc<T>> {
+        self.0.lock().blocks.get(&key)?.value.clone().downcast().ok()
+    }
+
+    pub(crate) fn insert(&self, key: BlockKey, value: Arc<dyn Any + Send + Sync>, bytes: usize) {
+        let (mut state, bytes) = (self.0.lock(), bytes + OVERHEAD_BYTES);
+        let replaced = state.blocks.put(key, CachedBlock { value, bytes });
+        state.bytes = state.bytes + bytes - replaced.map_or(0, |block| block.bytes);
+        while state.bytes > state.max_bytes
+            && let Some((_, evicted)) = state.blocks.pop_lru()
+        {
+            state.bytes -= evicted.bytes;
+        }
+    }
+
+    pub(crate) fn open(&self, id: u64, path: &Path) -> io::Result<Arc<File>> {
+        if let Some(file) = self.0.lock().files.get(&id) {
+            return Ok(file.clone());
+        }
+        let file = Arc::new(File::open(path)?);
+        let mut state = self.0.lock();
+        state.files.put(id, file.clone());
+        let _evicted = (state.files.len() > OPEN_FILES).then(|| state.files.pop_lru());
+        drop(state);
+        Ok(file)
+    }
+
+    pub(crate) fn close(&self, id: u64) {
+        // Not under the lock: closing a removed file frees its space, which takes a while.
+        let _file = self.0.lock().files.pop(&id);
+    }
+}

@@ -1,0 +1,130 @@
+//! A block of entries. The headers are together, which compresses better and finds one entry without decoding the others.
+//!
+//! ```text
+//!   block    number of entries, length of the bodies, bodies, headers
+//!   body     optional fields, payload
+//!   header   index and time as differences, the grant's number in this block (and at first its name), two lengths
+//! ```
+
+use crate::block::Block;
+use crate::rows::read_after;
+use bytes::Bytes;
+use std::sync::Arc;
+use synod_log::codec::{DecodeError, Reader, Writer};
+use synod_log::state_machine::grants::Owner;
+use synod_log::value::{Entry, LogEntry};
+use synod_log::{Index, Time, limits};
+
+/// A block is no larger before compression, unless it has a single entry.
+const BLOCK_BYTES: usize = 64 << 10;
+/// Upper bound of a header, without the name of its grant.
+const HEADER_BYTES: usize = 32;
+
+/// The block that is being filled.
+#[derive(Default)]
+pub(crate) struct EntryBlockWriter {
+    bodies: Vec<u8>,
+    headers: Writer,
+    grants: Vec<Owner>,
+    count: usize,
+    pub(crate) last: Index,
+    time: u64,
+}
+
+impl EntryBlockWriter {
+    pub(crate) fn is_empty(&self) -> bool {
+        self.count == 0
+    }
+
+    pub(crate) fn has_room(&self, entry: &Entry) -> bool {
+        let headers = (self.count + 1) * HEADER_BYTES + (self.grants.len() + 1) * limits::GRANT_NAME_BYTES;
+        headers + self.bodies.len() + entry.encoded_fields().len() + entry.payload.len() <= BLOCK_BYTES
+    }
+
+    pub(crate) fn push(&mut self, index: Index, LogEntry { time, entry }: &LogEntry) {
+        let (w, time) = (&mut self.headers, time.map_or(0, |time| time.0 + 1));
+        w.varint(index.0 - self.last.0 - 1);
+        w.varint(time.wrapping_sub(self.time));
+        let known = self.grants.iter().position(|grant| *grant == entry.grant);
+        w.varint(known.unwrap_or(self.grants.len()) as u64);
+        if known.is_none() {
+            w.option(entry.grant.as_ref(), |w, name| w.short_bytes(name.as_bytes()));
+            self.grants.push(entry.grant.clone());
+        }
+        for part in [entry.encoded_fields(), &entry.payload] {
+            w.varint(part.len() as u64);
+            self.bodies.extend_from_slice(part);
+        }
+        (self.count, self.last, self.time) = (self.count + 1, index, time);
+    }
+
+    /// Returns the block, and begins the next.
+    pub(crate) fn take(&mut self) -> Bytes {
+        let EntryBlockWriter { mut bodies, headers, count, .. } = std::mem::take(self);
+        let mut w = Writer::with_capacity(bodies.len() + count * HEADER_BYTES);
+        w.varint(count as u64);
+        w.short_bytes(&bodies);
+        w.array(&headers.finish());
+        bodies.clear();
+        self.bodies = bodies;
+        w.finish()
+    }
+}
+
+struct Header {
+    index: Index,
+    time: u64,
+    grant: usize,
+    /// The offsets in the bodies of its fields, its payload and its end.
+    offsets: [u32; 3],
+}
+
+/// A block whose headers are decoded.
+pub(crate) struct EntryBlock {
+    bodies: Bytes,
+    headers: Vec<Header>,
+    grants: Vec<Owner>,
+}
+
+impl Block for EntryBlock {
+    fn decode(bytes: Bytes) -> Result<EntryBlock, DecodeError> {
+        let mut r = Reader::new(bytes);
+        let count = r.short_length("entries", BLOCK_BYTES / HEADER_BYTES, 5)?;
+        let bodies = r.short_bytes("bodies", u32::MAX as usize)?;
+        let (mut headers, mut grants) = (Vec::with_capacity(count), Vec::new());
+        let (mut index, mut time, mut end) = (0, 0_u64, 0);
+        for _ in 0..count {
+            (index, time) = (read_after(index + 1, &mut r)?, time.wrapping_add(r.varint()?));
+            let grant = r.short_length("grant", grants.len(), 0)?;
+            if grant == grants.len() {
+                grants.push(r.option(|r| r.short_text("grant", limits::GRANT_NAME_BYTES).map(Arc::new))?);
+            }
+            let (start, payload) = (end, end + r.short_length("fields", bodies.len() - end, 0)?);
+            end = payload + r.short_length("payload", bodies.len() - payload, 0)?;
+            let offsets = [start, payload, end].map(|offset| offset as u32);
+            headers.push(Header { index: Index(index), time, grant, offsets });
+        }
+        r.end().map(|()| EntryBlock { bodies, headers, grants })
+    }
+
+    fn memory(&self) -> usize {
+        self.bodies.len() + self.headers.len() * (size_of::<Header>() + HEADER_BYTES / 2)
+    }
+}
+
+impl EntryBlock {
+    /// The positions of the entries from `first` to `last`.
+    pub(crate) fn positions(&self, first: Index, last: Index) -> std::ops::Range<usize> {
+        let start = self.headers.partition_point(|header| header.index < first);
+        start..self.headers.partition_point(|header| header.index <= last)
+    }
+
+    /// The entry at a position. It shares the block's buffer.
+    pub(crate) fn get(&self, position: usize) -> Result<(Index, LogEntry), DecodeError> {
+        let Header { index, time, grant, offsets } = self.headers[position];
+        let [fields, payload, end] = offsets.map(|offset| offset as usize);
+        let (fields, payload) = (self.bodies.slice(fields..payload), self.bodies.slice(payload..end));
+        let entry = Entry::from_parts(payload, fields, self.grants[grant].clone())?;
+        Ok((index, LogEntry { time: time.checked_sub(1).map(Time), entry }))
+    }
+}

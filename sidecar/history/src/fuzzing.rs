@@ -1,0 +1,36 @@
+//! The entry point of the fuzz target.
+
+use crate::block::{Block, decompress};
+use crate::entries::{EntryBlock, EntryBlockWriter};
+use crate::footer::Footer;
+use crate::rows::BlockRow;
+use crate::table::Node;
+use bytes::Bytes;
+use synod_index::{BloomFilter, Posting};
+use synod_log::Index;
+use synod_log::history::StreamSummary;
+
+/// Passes arbitrary bytes to every decoder of this crate. They would never pass a checksum, so none is checked.
+///
+/// # Panics
+/// If a decoder panics, or entries are not read back as they were written.
+pub fn check_decoders(data: &[u8]) {
+    let bytes = Bytes::from(decompress(data).unwrap_or_else(|_| data.to_vec()));
+    drop(Footer::decode(bytes.clone()));
+    drop(BloomFilter::decode(bytes.clone()).map(|filter| filter.may_contain(u64::MAX)));
+    drop(Node::<BlockRow>::decode(bytes.clone()));
+    drop(Node::<Posting>::decode(bytes.clone()));
+    drop(Node::<StreamSummary>::decode(bytes.clone()));
+    let read = |bytes| {
+        let block = EntryBlock::decode(bytes)?;
+        block
+            .positions(Index(0), Index(u64::MAX))
+            .map(|position| block.get(position))
+            .collect::<Result<Vec<_>, _>>()
+    };
+    if let Ok(entries) = read(bytes) {
+        let mut writer = EntryBlockWriter::default();
+        entries.iter().for_each(|(index, logged)| writer.push(*index, logged));
+        assert_eq!(read(writer.take()), Ok(entries));
+    }
+}

@@ -1,0 +1,38 @@
+//! History files: the sealed entries of a range of the log, immutable, compressed and indexed (docs: storage.md, "History
+//! files"; decisions/0159).
+//!
+//! ```text
+//!   blocks of entries | block index | postings, filters | streams | types | footer
+//!   <----- data -----> <--------------------- tables -------------------->
+//! ```
+//!
+//! - [`FileWriter`] writes a file of any size in bounded memory. The bytes depend only on the range and the entries.
+//! - [`FileReader`] reads and searches one, through a [`Cache`] that all files share.
+//! - [`Import`], [`verify`] and [`copy`] handle whole files, which are named by their SHA-256.
+//!
+//! Every function may block.
+#![forbid(unsafe_code)]
+
+mod block;
+mod cache;
+mod entries;
+mod error;
+mod folder;
+mod footer;
+mod fuzzing;
+mod postings;
+mod reader;
+mod rows;
+mod sorter;
+mod table;
+mod writer;
+
+pub use block::WriteCheck;
+pub use cache::Cache;
+pub use error::Error;
+pub use folder::{FOLDER, Import, Verifier, copy, list, path, remove_unfinished, sync, verify};
+pub use fuzzing::check_decoders;
+pub use reader::FileReader;
+pub use rows::TypeSummary;
+pub use synod_index::Direction;
+pub use writer::{FileWriter, WriteOptions};
