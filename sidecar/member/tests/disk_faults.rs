@@ -287,3 +287,51 @@ fn no_space_for_the_next_segment_is_no_failure() {
     drop(opened);
     assert_eq!(stored_state(&open(&disk).unwrap()).rows, state.rows);
 }
+
+/// Property: a power cut at any point of a purge loses nothing, and none after it brings a trimmed row back.
+#[test]
+fn purge_removes_trimmed_bytes_and_survives_every_power_cut() {
+    let (disk, mut power) = (Disk::default(), PageCache::default());
+    disk.medium().recorded = Some(Vec::new());
+    let mut opened = open(&disk).unwrap();
+    let mut state = stored_state(&opened);
+    let [mut commits, _] = script();
+    // Slot 3 goes through the WAL, and slot 5 has rows in two segments.
+    commits.insert(3, vec![row_write(3, 2, 300)]);
+    commits.push(vec![row_write(5, 2, 100)]);
+    for writes in commits {
+        assert!(state.trim_through >= Slot(4) || !opened.storage.purge(Slot(4), u64::MAX).unwrap());
+        state.written = state.written.next();
+        writes.iter().for_each(|write| state.apply(write));
+        opened.storage.commit(state.written, &mut writes.iter()).unwrap();
+        opened.storage.run_background_work();
+    }
+    let files_with_row = |disk: &Disk| {
+        let has_row = |name: &String| {
+            let file = disk.open(name, false).unwrap();
+            let mut bytes = vec![0; file.len().unwrap() as usize];
+            file.read(0, &mut bytes).unwrap();
+            bytes.windows(100).any(|window| window == [3; 100])
+        };
+        disk.list().unwrap().into_iter().filter(has_row).collect::<Vec<_>>().join(" ")
+    };
+    let before = files_with_row(&disk);
+    assert!(before.contains("wal-") && before.contains(".redb"), "{before}");
+    disk.medium().recorded.replace(Vec::new()).unwrap().iter().for_each(|operation| power.record(operation));
+    let results = [0, 0, u64::MAX, 0].map(|max_copy_bytes| {
+        opened.storage.run_background_work();
+        opened.storage.purge(Slot(4), max_copy_bytes).unwrap()
+    });
+    assert_eq!(results, [false, false, false, true]);
+    assert_eq!(stored_state(&opened).rows, state.rows);
+    let operations = disk.medium().recorded.take().unwrap();
+    for (at, operation) in operations.iter().enumerate() {
+        power.record(operation);
+        for (fault, image) in power.power_cut_images() {
+            check_recovery(image, Some(&state), None, &format!("cut after operation {at}, {fault}"));
+        }
+    }
+    for (fault, image) in power.power_cut_images() {
+        assert_eq!(files_with_row(&Disk::with(image)), "", "{fault}");
+    }
+}

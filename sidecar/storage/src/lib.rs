@@ -25,6 +25,7 @@ macro_rules! mutant {
     };
 }
 
+mod carry;
 pub mod descriptors;
 mod encoding;
 mod fail_stop;

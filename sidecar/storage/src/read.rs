@@ -260,6 +260,11 @@ impl LogReader {
         LogReader { layout, recent, mover }
     }
 
+    /// The data directory.
+    pub fn data_dir(&self) -> std::path::PathBuf {
+        layout(&self.layout).files.path().to_owned()
+    }
+
     /// Returns the first index of the next readable extent after `from`; `None` if there is none.
     pub(crate) fn next_extent_after(&self, from: Index) -> Result<Option<Index>, StorageError> {
         let mut reader = IndexReader::new(layout(&self.layout))?;

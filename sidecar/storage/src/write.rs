@@ -1,6 +1,6 @@
 //! The database writer: each commit is one transaction in the newest segment.
 
-use crate::encoding::{self, EXTENTS, ExtentRow, META, ROWS, SKIPPED, SNAPSHOTS, Summary, name};
+use crate::encoding::{self, EXTENTS, META, ROWS, SKIPPED, SNAPSHOTS, Summary, name};
 use crate::files::explain_io_error;
 use crate::segment::contents::{IndexExtent, summarize_damaged};
 use crate::segment::layout::{CurrentLayout, CurrentSegment, Layout, OlderSegment, layout};
@@ -9,7 +9,7 @@ use crate::segment::{Db, Segment, begin};
 use crate::transaction::{Manifest, Meta, copy_member_state, put};
 use crate::wal_position::WalPosition;
 use crate::{Options, StorageError};
-use redb::{ReadableDatabase, ReadableTable, WriteTransaction};
+use redb::{ReadableDatabase, WriteTransaction};
 use std::sync::Arc;
 use synod_log::SystemState;
 use synod_paxos::{Slot, Storage, Write, WriteCounter};
@@ -137,18 +137,8 @@ impl RedbStorage {
             return Ok(false);
         }
         let transaction = self.current.database.begin_read()?;
-        let (mut left, max) = (0, self.options.min_segment_bytes / CARRY_DIVISOR);
-        for row in transaction.open_table(ROWS)?.range(trim + 1..)? {
-            left += row?.1.value().len() as u64 + 64;
-            if left > max {
-                return Ok(false);
-            }
-        }
-        let snapshots = transaction.open_table(SNAPSHOTS)?;
-        for (slot, _) in self.manifest.snapshots.iter().filter(|(_, number)| **number == summary.number) {
-            left += snapshots.get(slot)?.map_or(0, |state| state.value().len() as u64);
-        }
-        Ok(left <= max)
+        let max = self.options.min_segment_bytes / CARRY_DIVISOR;
+        Ok(self.manifest.bytes_to_carry(summary.number, &transaction, max)?.is_some())
     }
 
     /// Starts the next segment with everything that the current one has about the member. It copies the rows
@@ -180,34 +170,52 @@ impl RedbStorage {
             manifest.older.push(left);
             return Ok(());
         }
-        let trim = manifest.trim_through.0;
-        let mut rows = transaction.open_table(ROWS)?;
-        for row in before.open_table(ROWS)?.range(trim + 1..)? {
-            let (slot, stored) = row?;
-            let (slot, stored) = (slot.value(), stored.value());
-            rows.insert(slot, stored)?;
-            manifest.summary.add_row(slot);
-        }
-        let (mut extents, mut skipped) = (transaction.open_table(EXTENTS)?, transaction.open_table(SKIPPED)?);
-        for extent in before.open_table(EXTENTS)?.iter()?.rev() {
-            let (first, location) = extent?;
-            if ExtentRow::from(location.value()).slot <= trim {
-                break;
-            }
-            extents.insert(first.value(), location.value())?;
-            manifest.summary.add_extent(first.value(), ExtentRow::from(location.value()).slot);
-        }
-        for row in before.open_table(SKIPPED)?.range(trim + 1..)? {
-            let (slot, positions) = row?;
-            skipped.insert(slot.value(), positions.value())?;
-        }
-        let (mut snapshots, stored) = (transaction.open_table(SNAPSHOTS)?, before.open_table(SNAPSHOTS)?);
-        for (slot, segment) in manifest.snapshots.iter_mut().filter(|(_, segment)| **segment == left.number) {
-            if let Some(state) = stored.get(slot)? {
-                snapshots.insert(slot, state.value())?;
-                *segment = number;
+        manifest.carry(left.number, &before, transaction)
+    }
+
+    /// The numbers of all segments, oldest first.
+    pub(crate) fn segment_numbers(&self) -> Vec<u64> {
+        self.manifest.older.iter().map(|older| older.number).chain([self.current.number]).collect()
+    }
+
+    /// Whether all segments are intact, and have at most `max` bytes that are not trimmed.
+    fn can_carry_all(&self, mut max: u64) -> Result<bool, StorageError> {
+        let layout = layout(&self.layout);
+        for number in self.segment_numbers() {
+            let db = layout.find(number)?;
+            match self.manifest.bytes_to_carry(number, &db.begin_read()?, max)? {
+                Some(bytes) if !db.is_damaged() => max -= bytes,
+                _ => return Ok(false),
             }
         }
+        Ok(true)
+    }
+
+    /// Replaces all segments by a new one that has nothing trimmed, not even in free pages. Does nothing if that would
+    /// copy more than `max` bytes, if a segment cannot be read, or if there is no space.
+    pub(crate) fn replace_segments(&mut self, max: u64) -> Result<(), StorageError> {
+        self.worker.check()?;
+        if !self.can_carry_all(max).unwrap_or(false) {
+            return Ok(());
+        }
+        let next = match self.worker.take_next_blocking(self.current.number + 1) {
+            Err(StorageError::Full { .. }) => return Ok(()),
+            next => next?,
+        };
+        let summary = Summary { number: next.number, ..Summary::default() };
+        let mut manifest = Manifest { summary, older: Vec::new(), ..self.manifest.clone() };
+        let transaction = begin(&next.database)?;
+        copy_member_state(&self.current.database.begin_read()?, &transaction)?;
+        for number in self.segment_numbers() {
+            let db = layout(&self.layout).find(number)?;
+            manifest.carry(number, &db.begin_read()?, &transaction)?;
+            if db.is_damaged() {
+                return Err(StorageError::damaged("a segment", "a block could not be read for a copy"));
+            }
+        }
+        manifest.list(&mut transaction.open_table(META)?, self.worker.closed_through(self.current.number))?;
+        transaction.commit()?;
+        self.publish(manifest, Some(next));
         Ok(())
     }
 

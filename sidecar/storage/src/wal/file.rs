@@ -104,6 +104,17 @@ impl Wal {
         FILE_NAMES.iter().for_each(|name| drop(files.remove(name)));
     }
 
+    /// Overwrites all records, which must be in the database.
+    pub(crate) fn clear(&mut self, files: &dyn Files) -> std::io::Result<()> {
+        for (number, File { file, .. }) in self.files.iter().enumerate() {
+            fill(&**file, number, FIRST_RECORD_OFFSET..self.length)?;
+            file.sync_data()?;
+            files.drop_cached(FILE_NAMES[number]);
+        }
+        (self.current, self.at) = (0, FIRST_RECORD_OFFSET);
+        Ok(())
+    }
+
     /// The key in the WAL's records.
     pub(crate) fn key(&self) -> u64 {
         self.key
@@ -166,12 +177,18 @@ fn is_reusable(file: &dyn StorageBackend, number: usize, length: u64) -> bool {
 fn create(files: &dyn Files, number: usize, length: u64) -> std::io::Result<Box<dyn StorageBackend>> {
     let file = files.create(FILE_NAMES[number])?;
     file.set_len(length)?;
-    let blocks = length as usize / BLOCK;
+    fill(&*file, number, 0..length)?;
+    Ok(file)
+}
+
+/// Writes empty blocks over a range of a file.
+fn fill(file: &dyn StorageBackend, number: usize, range: std::ops::Range<u64>) -> std::io::Result<()> {
+    let blocks = range.end as usize / BLOCK;
     let (zeros, mut sectors) = (vec![0; FILL_BLOCKS.min(blocks) * BLOCK_CONTENT_BYTES], Vec::new());
-    for first in (0..blocks).step_by(FILL_BLOCKS) {
+    for first in (range.start as usize / BLOCK..blocks).step_by(FILL_BLOCKS) {
         let content = &zeros[..FILL_BLOCKS.min(blocks - first) * BLOCK_CONTENT_BYTES];
         let at = (first * BLOCK) as u64;
         file.write(at, sector::encode(content, number, at, &mut sectors))?;
     }
-    Ok(file)
+    Ok(())
 }

@@ -12,6 +12,7 @@
 //! docs/storage.md, "The WAL".
 
 mod file;
+mod purge;
 mod recent;
 mod record;
 mod replay;
@@ -275,6 +276,7 @@ pub struct LogStorage {
     extents: Vec<IndexExtent>,
     known_through: Slot,
     thread: Option<JoinHandle<()>>,
+    purge: Option<purge::Purge>,
 }
 
 impl LogStorage {
@@ -302,6 +304,7 @@ impl LogStorage {
             extents: Vec::new(),
             known_through,
             thread,
+            purge: None,
         };
         storage.request_wal()?;
         Ok(storage)

@@ -1,0 +1,80 @@
+//! Copies what is not trimmed out of a segment, so that its file can be removed.
+
+use crate::StorageError;
+use crate::encoding::{EXTENTS, ExtentRow, ROWS, SKIPPED, SNAPSHOTS};
+use crate::transaction::Manifest;
+use redb::{ReadTransaction, ReadableTable, WriteTransaction};
+
+/// Approximate bytes of a row's key and extent.
+const ROW_OVERHEAD_BYTES: u64 = 64;
+
+impl Manifest {
+    /// Bytes that [`Manifest::carry`] would copy from segment `number`; `None` if they exceed `max`. It reads the same
+    /// pages, so that damage shows before the copy.
+    pub(crate) fn bytes_to_carry(
+        &self,
+        number: u64,
+        from: &ReadTransaction,
+        max: u64,
+    ) -> Result<Option<u64>, StorageError> {
+        let (mut bytes, trim) = (0, self.trim_through.0);
+        for row in from.open_table(ROWS)?.range(trim + 1..)? {
+            bytes += row?.1.value().len() as u64 + ROW_OVERHEAD_BYTES;
+            if bytes > max {
+                return Ok(None);
+            }
+        }
+        for extent in from.open_table(EXTENTS)?.iter()?.rev() {
+            if ExtentRow::from(extent?.1.value()).slot <= trim {
+                break;
+            }
+        }
+        for row in from.open_table(SKIPPED)?.range(trim + 1..)? {
+            bytes += row?.1.value().len() as u64;
+        }
+        let snapshots = from.open_table(SNAPSHOTS)?;
+        for (slot, _) in self.snapshots.iter().filter(|(_, segment)| **segment == number) {
+            bytes += snapshots.get(slot)?.map_or(0, |state| state.value().len() as u64);
+        }
+        Ok((bytes <= max).then_some(bytes))
+    }
+
+    /// Copies from segment `number` into the one that this manifest describes. A row replaces an earlier copy, so
+    /// segments must be carried oldest first.
+    pub(crate) fn carry(
+        &mut self,
+        number: u64,
+        from: &ReadTransaction,
+        to: &WriteTransaction,
+    ) -> Result<(), StorageError> {
+        let trim = self.trim_through.0;
+        let mut rows = to.open_table(ROWS)?;
+        for row in from.open_table(ROWS)?.range(trim + 1..)? {
+            let (slot, stored) = row?;
+            rows.insert(slot.value(), stored.value())?;
+            self.summary.add_row(slot.value());
+        }
+        let (mut extents, mut skipped) = (to.open_table(EXTENTS)?, to.open_table(SKIPPED)?);
+        for extent in from.open_table(EXTENTS)?.iter()?.rev() {
+            let (first, location) = extent?;
+            let slot = ExtentRow::from(location.value()).slot;
+            if slot <= trim {
+                break;
+            }
+            extents.insert(first.value(), location.value())?;
+            self.summary.add_extent(first.value(), slot);
+        }
+        for row in from.open_table(SKIPPED)?.range(trim + 1..)? {
+            let (slot, positions) = row?;
+            skipped.insert(slot.value(), positions.value())?;
+        }
+        let (mut snapshots, stored) = (to.open_table(SNAPSHOTS)?, from.open_table(SNAPSHOTS)?);
+        for (slot, segment) in self.snapshots.iter_mut().filter(|(_, segment)| **segment == number) {
+            if let Some(state) = stored.get(slot)? {
+                snapshots.insert(slot, state.value())?;
+                *segment = self.summary.number;
+            }
+        }
+        Ok(())
+    }
+}
