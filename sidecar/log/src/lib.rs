@@ -8,6 +8,7 @@
 //! | [`value`] | what a slot contains: entries, commands and their operations |
 //! | [`state_machine`] | the replicated state: sessions, conditions, keys, queues, consumers, checkpoints and trimming |
 //! | [`resolver`] | what a member searches for before it proposes a conditional append or a claim |
+//! | [`history`] | which entries a seal or a rewrite keeps: retention rules and deletions |
 //! | [`query`] | selection of entries by type and tags |
 //! | [`genesis`], [`configuration`], [`settings`] | the first state, the members, and the replicated settings |
 //! | [`codec`], [`limits`], [`names`] | the encoding, and the bounds of all input |
@@ -41,6 +42,7 @@ pub mod codec;
 pub mod configuration;
 mod entry;
 pub mod genesis;
+pub mod history;
 mod levels;
 pub mod limits;
 #[cfg(feature = "mutants")]

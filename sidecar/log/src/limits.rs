@@ -8,7 +8,7 @@ use core::time::Duration;
 pub const BATCH_ENTRIES: usize = 4_096;
 /// Maximum size of an encoded value, in bytes: a full batch in which each entry has its own command with the
 /// longest grant, and the longest name or key.
-pub const VALUE_BYTES: usize = BATCH_BYTES + BATCH_ENTRIES * 416 + BATCH_FIELDS_BYTES + 1_024;
+pub const VALUE_BYTES: usize = BATCH_BYTES + BATCH_ENTRIES * 432 + BATCH_FIELDS_BYTES + 1_024;
 /// Maximum number of headers of one entry.
 pub const HEADERS: usize = 32;
 /// Maximum length of a header's name, in bytes; the minimum is 1.
@@ -82,3 +82,11 @@ pub const NAME_BYTES: usize = 253;
 pub const ALPHA: core::ops::RangeInclusive<u32> = 1..=4_096;
 /// Maximum number of configurations in the history. Older ones are dropped once they govern nothing.
 pub const HISTORY: usize = 4_096;
+/// Maximum number of history files.
+pub const HISTORY_FILES: usize = 1_024;
+/// Maximum number of snapshot points by which the age of entries is known.
+pub const TIMELINE_POINTS: usize = 256;
+/// Maximum number of sets of rules in their grace period.
+pub const FORMER_RULES: usize = 16;
+/// Maximum number of deletions that await their purge. Each member has them in memory.
+pub const TOMBSTONES: u64 = 1 << 20;

@@ -4,7 +4,7 @@ use crate::codec::{DecodeError, Reader, Writer};
 use crate::entry::Entry;
 use crate::limits;
 use crate::terms::check_name;
-pub use crate::terms::{QueryError, TermHash};
+pub use crate::terms::{QueryError, TermHash, category_of, wildcard_category};
 use alloc::string::String;
 use alloc::vec::Vec;
 
@@ -13,7 +13,7 @@ use alloc::vec::Vec;
 pub struct QueryItem<T = String> {
     /// The entry has any of these types; empty for any type.
     pub types: Vec<T>,
-    /// The entry has all of these tags.
+    /// The entry has all of these tags; `order:*` stands for any tag of the category `order`.
     pub tags: Vec<T>,
 }
 
@@ -94,10 +94,14 @@ impl Query {
         Ok(query)
     }
 
-    /// Whether the entry matches.
+    /// Whether the entry matches. A tombstone matches each item that names its stream or category, whatever else it names.
     pub fn matches(&self, entry: &Entry) -> bool {
         let event_type = entry.event_type();
+        let is_tombstone = entry.is_tombstone();
         let matches = |item: &QueryItem| {
+            if is_tombstone {
+                return item.tags.iter().any(|wanted| entry.has_tag(wanted));
+            }
             (item.types.is_empty() || item.types.iter().any(|wanted| Some(wanted.as_str()) == event_type))
                 && item.tags.iter().all(|wanted| entry.has_tag(wanted))
         };
@@ -106,11 +110,22 @@ impl Query {
 
     /// The same query over hashes.
     pub fn terms(&self) -> TermQuery {
+        let tag =
+            |tag: &String| wildcard_category(tag).map_or_else(|| TermHash::tag(tag), TermHash::category);
         let hash = |item: &QueryItem| QueryItem {
             types: item.types.iter().map(TermHash::event_type).collect(),
-            tags: item.tags.iter().map(TermHash::tag).collect(),
+            tags: item.tags.iter().map(tag).collect(),
         };
         Query { items: self.items.iter().map(hash).collect() }
+    }
+
+    /// The categories of each item's tags; nothing if no tag has one.
+    pub fn categories(&self) -> Vec<Vec<TermHash>> {
+        let of_item = |item: &QueryItem| {
+            item.tags.iter().filter_map(|tag| category_of(tag)).map(TermHash::category).collect()
+        };
+        let categories: Vec<Vec<TermHash>> = self.items.iter().map(of_item).collect();
+        if categories.iter().all(Vec::is_empty) { Vec::new() } else { categories }
     }
 
     /// Total length of the types and tags, in bytes.
@@ -120,6 +135,28 @@ impl Query {
 }
 
 impl TermQuery {
+    /// The query for the entries that have any of these terms, at least one.
+    pub(crate) fn any_of(terms: impl IntoIterator<Item = TermHash>) -> TermQuery {
+        Query { items: Vec::from([QueryItem { types: terms.into_iter().collect(), tags: Vec::new() }]) }
+    }
+
+    /// The query by which an index also finds the tombstones that match.
+    #[must_use]
+    pub fn with_tombstones(&self) -> TermQuery {
+        // A tombstone has its tag and category as terms, which is enough for an item that names nothing else.
+        let narrow = self.items.iter().filter(|item| item.tags.len() + item.types.len() > 1);
+        let types: Vec<TermHash> = narrow.flat_map(|item| &item.tags).map(|tag| tag.tombstone()).collect();
+        let is_needed = !types.is_empty() && !mutant!(TombstoneNeedsType);
+        let tombstones = is_needed.then_some(QueryItem { types, tags: Vec::new() });
+        Query { items: self.items.iter().cloned().chain(tombstones).collect() }
+    }
+
+    /// The query for the tombstones that may hide a match of this one, which has at least one item.
+    pub(crate) fn hiding_tombstones(&self) -> TermQuery {
+        let any = self.items.iter().any(|item| item.tags.is_empty()).then_some(TermHash::TOMBSTONE);
+        TermQuery::any_of(self.items.iter().flat_map(|item| &item.tags).map(|tag| tag.tombstone()).chain(any))
+    }
+
     /// The query for the entries that have this term.
     pub fn of(term: TermHash) -> TermQuery {
         Query { items: Vec::from([QueryItem { types: Vec::new(), tags: Vec::from([term]) }]) }

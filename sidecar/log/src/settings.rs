@@ -22,6 +22,7 @@ pub(crate) fn write(settings: &Settings, w: &mut Writer) {
     w.u32(settings.chain_interval);
     w.u64(nanos(settings.deduplication_window));
     w.u32(settings.conflict_window);
+    w.u64(settings.seal_bytes);
 }
 
 /// Decodes the output of [`write`].
@@ -54,6 +55,7 @@ pub(crate) fn read(r: &mut Reader) -> Result<Settings, DecodeError> {
         chain_interval: r.u32()?,
         deduplication_window: Duration::from_nanos(r.u64()?),
         conflict_window: r.u32()?,
+        seal_bytes: r.u64()?,
     };
     match settings.check_readable() {
         Ok(()) => Ok(settings),

@@ -2,13 +2,52 @@
 
 use crate::limits;
 use alloc::string::String;
+use sha2::{Digest as _, Sha256};
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
 /// The hash of a tag, a type or an idempotency key: what the conflict window and the tag index store.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct TermHash(pub u64);
 
+/// The first half of a name's SHA-256. Unlike a [`TermHash`], nobody can make it equal that of another's name.
+pub(crate) type NameDigest = [u8; 16];
+
+pub(crate) fn name_digest(name: &[u8]) -> NameDigest {
+    let digest = Sha256::digest(name);
+    core::array::from_fn(
+        |position| if mutant!(TagsComparedByShortHash) { digest[0] & 3 } else { digest[position] },
+    )
+}
+
+/// The category of a tag: what precedes its first colon, unless that is nothing.
+pub fn category_of(tag: &str) -> Option<&str> {
+    tag.get(..category_bytes(tag.as_bytes())?.len())
+}
+
+pub(crate) fn category_bytes(tag: &[u8]) -> Option<&[u8]> {
+    tag.iter().position(|byte| *byte == b':').filter(|colon| *colon > 0).map(|colon| &tag[..colon])
+}
+
+/// The category, if this tag of a query stands for all its streams: `order` for `order:*`.
+pub fn wildcard_category(tag: &str) -> Option<&str> {
+    tag.strip_suffix(":*").filter(|prefix| category_of(tag) == Some(prefix))
+}
+
 impl TermHash {
+    /// The term that every tombstone has.
+    pub const TOMBSTONE: TermHash = TermHash(0x9e37_79b9_7f4a_7c15);
+
+    /// The term of a category.
+    pub fn category(category: impl AsRef<[u8]>) -> TermHash {
+        TermHash(xxh3_64_with_seed(category.as_ref(), 4))
+    }
+
+    /// The term of the tombstones of this tag or category.
+    #[must_use]
+    pub fn tombstone(self) -> TermHash {
+        TermHash(xxh3_64_with_seed(&self.0.to_le_bytes(), 5))
+    }
+
     /// The term of a tag.
     pub fn tag(tag: impl AsRef<[u8]>) -> TermHash {
         TermHash(xxh3_64_with_seed(tag.as_ref(), 1))
@@ -41,6 +80,12 @@ pub enum QueryError {
     TooManyTags {
         /// Their number.
         found: usize,
+    },
+    /// The tag of an entry is a wildcard.
+    #[error("{tag:?} stands for a whole category, which only a query can name: give one stream")]
+    Wildcard {
+        /// The tag.
+        tag: String,
     },
     /// An item has neither a type nor a tag.
     #[error("an item of a query needs a type or a tag: to match every entry, give a query without items")]

@@ -9,6 +9,7 @@ extern crate alloc;
 
 mod ids;
 mod member;
+pub mod retention;
 pub mod settings;
 mod span;
 

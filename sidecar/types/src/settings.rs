@@ -13,6 +13,8 @@ pub const SESSION_ROWS: usize = 1_000_000;
 /// Maximum number of terms in the conflict window.
 pub const CONFLICT_WINDOW: usize = 32_768;
 
+/// The default and the highest distance between two seals, in bytes.
+pub const SEAL_BYTES: u64 = 64 << 20;
 /// The longest duration that settings may have: 100 years. In nanoseconds it fits into 64 bits.
 pub const MAX_DURATION: Duration = Duration::from_secs(100 * 365 * 24 * 3_600);
 
@@ -77,7 +79,7 @@ impl Default for Limits {
     }
 }
 
-/// What the log keeps. Entries beyond any of these bounds may be trimmed; without a bound none are.
+/// The default retention, for entries without a rule. Those beyond any of these bounds may be removed; without a bound none are.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Retention {
     /// Number of newest entries to keep.
@@ -110,6 +112,9 @@ pub struct Settings {
     /// Number of terms in the conflict window. The default, [`CONFLICT_WINDOW`], is also the highest value; simulations
     /// lower it.
     pub conflict_window: u32,
+    /// Bytes of slots after which their entries are sealed into a history file; at most a sixteenth of the volume counts.
+    /// The default, [`SEAL_BYTES`], is also the highest value.
+    pub seal_bytes: u64,
     /// Number of slots between two points at which members compare their chains. Default 1,024.
     pub chain_interval: u32,
     /// The format level that entries may use; it never falls.
@@ -127,6 +132,7 @@ impl Default for Settings {
             retention: Retention::default(),
             deduplication_window: Duration::from_secs(600),
             conflict_window: CONFLICT_WINDOW as u32,
+            seal_bytes: SEAL_BYTES,
             chain_interval: 1_024,
             format_level: Settings::FORMAT_LEVEL,
         }
@@ -164,6 +170,9 @@ pub enum SettingsError {
     /// A conflict window that is out of range.
     #[error("the conflict window has 1 to {CONFLICT_WINDOW} terms")]
     ConflictWindow,
+    /// A distance between seals that is out of range.
+    #[error("the distance between seals must be between 1 KiB and 64 MiB")]
+    SealBytes,
     /// A clock drift that is too large for leases.
     #[error("the clock drift must be between 0 and 20 percent")]
     ClockDrift,
@@ -240,6 +249,9 @@ impl Settings {
         }
         if !(1..=CONFLICT_WINDOW as u32).contains(&self.conflict_window) {
             return Err(SettingsError::ConflictWindow);
+        }
+        if !(1 << 10..=SEAL_BYTES).contains(&self.seal_bytes) {
+            return Err(SettingsError::SealBytes);
         }
         if self.clock_drift_percent > 20 {
             return Err(SettingsError::ClockDrift);

@@ -94,7 +94,11 @@ impl Fields {
 
     /// Decodes fields of at most `bound` bytes. Tags must be ascending, without duplicates.
     pub(super) fn read(r: &mut Reader, bound: usize) -> Result<Fields, DecodeError> {
-        let fields = Fields(r.short_bytes("optional fields", bound)?);
+        Fields::decode(r.short_bytes("optional fields", bound)?)
+    }
+
+    pub(super) fn decode(bytes: Bytes) -> Result<Fields, DecodeError> {
+        let fields = Fields(bytes);
         let mut inner = Reader::new(fields.0.clone());
         let mut last = 0;
         while !inner.is_at_end() {

@@ -1,9 +1,11 @@
 //! An entry: its payload, and optionally headers, a type and tags.
 
 mod fields;
+mod markers;
 mod tags;
 
 pub use fields::Fields;
+pub use markers::Marker;
 pub use tags::KeyRecord;
 
 use crate::codec::{DecodeError, Reader, Writer};
@@ -20,6 +22,7 @@ const HEADERS: u8 = 1;
 const TYPE: u8 = 2;
 const TAGS: u8 = 3;
 const KEY: u8 = 4;
+const MARKER: u8 = 5;
 /// Tag of a batch's time.
 const TIME_TAG: u8 = 1;
 /// Tag of the empty field that selects the compact encoding of a batch's commands.
@@ -172,6 +175,22 @@ impl Entry {
         &self.fields
     }
 
+    /// The encoded optional fields, for [`Entry::from_parts`].
+    pub fn encoded_fields(&self) -> &[u8] {
+        self.fields.bytes()
+    }
+
+    /// Returns the entry with these parts, sharing their buffers.
+    ///
+    /// # Errors
+    /// If `fields` are not those of an entry.
+    pub fn from_parts(payload: Bytes, fields: Bytes, grant: Owner) -> Result<Entry, DecodeError> {
+        if fields.is_empty() {
+            return Ok(Entry { payload, grant, fields: Fields::NONE });
+        }
+        Entry { payload, grant, fields: Fields::decode(fields)? }.checked()
+    }
+
     #[inline]
     pub(crate) fn read(r: &mut Reader, with_fields: bool) -> Result<Entry, DecodeError> {
         let payload = r.bytes("entry", limits::ENTRY_BYTES)?;
@@ -179,13 +198,16 @@ impl Entry {
     }
 
     fn read_fields(r: &mut Reader, payload: Bytes) -> Result<Entry, DecodeError> {
-        let fields = Fields::read(r, limits::ENTRY_BYTES)?;
-        if let Some(bytes) = fields.get(HEADERS) {
+        Entry { payload, grant: None, fields: Fields::read(r, limits::ENTRY_BYTES)? }.checked()
+    }
+
+    fn checked(self) -> Result<Entry, DecodeError> {
+        if let Some(bytes) = self.fields.get(HEADERS) {
             read_headers(bytes)?;
         }
-        let entry = Entry { payload, grant: None, fields };
-        entry.check_indexed_fields()?;
-        Ok(entry)
+        self.check_indexed_fields()?;
+        self.check_marker()?;
+        Ok(self)
     }
 }
 

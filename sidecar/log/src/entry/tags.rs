@@ -56,6 +56,9 @@ impl Entry {
         let mut encoded = Vec::new();
         for tag in tags.iter().collect::<BTreeSet<_>>() {
             terms::check_name("tag", tag)?;
+            if terms::wildcard_category(tag).is_some() {
+                return Err(QueryError::Wildcard { tag: tag.clone() });
+            }
             encoded.extend(u8::try_from(tag.len()));
             encoded.extend_from_slice(tag.as_bytes());
         }
@@ -76,7 +79,18 @@ impl Entry {
     }
 
     pub(crate) fn has_tag(&self, wanted: &str) -> bool {
-        self.tag_bytes().any(|tag| tag == wanted.as_bytes())
+        match terms::wildcard_category(wanted) {
+            Some(category) => self.categories().any(|own| own == category.as_bytes()),
+            None => self.tag_bytes().any(|tag| tag == wanted.as_bytes()),
+        }
+    }
+
+    /// The categories of the tags, each once: the tags of one category are adjacent.
+    fn categories(&self) -> impl Iterator<Item = &[u8]> {
+        let mut last = None;
+        self.tag_bytes()
+            .filter_map(terms::category_bytes)
+            .filter(move |next| last.replace(*next) != Some(*next))
     }
 
     pub(crate) fn tag_bytes(&self) -> impl Iterator<Item = &[u8]> {
@@ -96,17 +110,20 @@ impl Entry {
         self.fields = self.fields.with(KEY, Some(&w.finish()));
     }
 
-    /// The hashes of the type, the tags and the idempotency key.
+    /// The hashes of the type, the tags, their categories and the idempotency key, and those of a tombstone.
     pub fn terms(&self) -> impl Iterator<Item = TermHash> {
         let event_type = self.fields.find(TYPE).map(TermHash::event_type);
-        let key = self.key_record().map(|record| TermHash::key(record.key));
-        event_type.into_iter().chain(self.tag_bytes().map(TermHash::tag)).chain(key)
+        let streams = || self.tag_bytes().map(TermHash::tag).chain(self.categories().map(TermHash::category));
+        let tombstone =
+            self.is_tombstone().then(|| streams().map(TermHash::tombstone).chain([TermHash::TOMBSTONE]));
+        event_type.into_iter().chain(streams()).chain(self.key_term()).chain(tombstone.into_iter().flatten())
     }
 
     /// The number of [`Entry::terms`].
     pub(crate) fn term_count(&self) -> usize {
         let has = |field| usize::from(self.fields.find(field).is_some());
-        has(TYPE) + has(KEY) + self.tag_bytes().count()
+        let streams = self.tag_bytes().count() + self.categories().count();
+        has(TYPE) + has(KEY) + streams + if self.is_tombstone() { streams + 1 } else { 0 }
     }
 
     /// Checks the indexed fields of a decoded entry. A set of tags has only one valid encoding.

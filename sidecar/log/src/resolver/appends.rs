@@ -99,12 +99,18 @@ fn may_need_recheck(append: &Append) -> bool {
 /// The conflict in a current check because of which no attempt of the append can succeed, so that it need not be proposed.
 fn certain_conflict(append: &Append) -> Option<Index> {
     // A session must record the outcome. An attempt with the same key and another condition may have succeeded, and not be
-    // applied here yet. A trim may remove the conflict of a `retained_only` condition.
-    if append.identity != Identity::None || append.searched_condition()?.retained_only {
+    // applied here yet. Retention may remove the conflict of a `retained_only` condition, and a deletion that of one which
+    // expects no entry.
+    let condition = append.searched_condition()?;
+    let expects_nothing = condition.after == Index(0) && !mutant!(StaleMemberMissesDeletion);
+    if append.identity != Identity::None || condition.retained_only || expects_nothing {
         return None;
     }
     // The version may be that of a load after a trim which this member has not applied yet.
-    append.check().conflict.filter(|conflict| *conflict != Condition::UNKNOWN_VERSION)
+    append
+        .check()
+        .conflict
+        .filter(|conflict| ![Condition::UNKNOWN_VERSION, Condition::UNSEARCHED].contains(conflict))
 }
 
 /// The response to a write while the log is demoted, so that retries take no space in it. A key must have been searched for.
@@ -147,9 +153,10 @@ impl Attempt {
     ) -> Option<Result<Reply, ApplyError>> {
         let append = self.operation.as_append_mut()?;
         match result {
-            SearchResult::Checked(check) => {
+            SearchResult::Checked(check, jobs) => {
                 self.searches = self.searches.saturating_add(1);
                 append.set_check(check);
+                append.preconditions.get_or_insert_default().jobs = jobs;
             }
             SearchResult::KeyFound { index, entry } => match append.retry_of(index, &entry) {
                 Some(Ok(Reply::Appended { first, last, .. }))

@@ -87,7 +87,8 @@ impl Lookahead {
         page: impl IntoIterator<Item = (Index, &'a Entry)>,
         through: Index,
     ) {
-        self.matches.extend(page.into_iter().map(|(index, entry)| Match {
+        let jobs = page.into_iter().filter(|(_, entry)| entry.marker().is_none());
+        self.matches.extend(jobs.map(|(index, entry)| Match {
             index,
             group: config.group(entry),
             bytes: u32::try_from(entry.size()).unwrap_or(u32::MAX),

@@ -22,4 +22,4 @@ mod search;
 
 pub use appends::{Cancellation, Completion, Resolver, Step};
 pub use claims::{ClaimStep, Lookahead, QueueProgress};
-pub use search::{Finding, FirstMatch, Search, SearchResult};
+pub use search::{FirstMatch, Search, SearchResult, Source};

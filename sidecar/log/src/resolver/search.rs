@@ -1,12 +1,16 @@
 //! The search of the tag index for one append.
 
 use crate::limits;
-use crate::query::{TermHash, TermQuery};
+use crate::query::{Query, QueryItem, TermHash, TermQuery};
 use crate::types::{Index, RequestId};
-use crate::value::{Append, Condition, Entry, IndexCheck};
+use crate::value::{Append, Condition, Entry, IndexCheck, JobCheck, Marker};
+use alloc::collections::BTreeSet;
+use alloc::vec::Vec;
 
 /// The budget of an append's first search, so that an expensive condition does not delay the rest of its batch.
 const FIRST_BUDGET: usize = 2_048;
+/// What reading a candidate's entry takes from the budget.
+const READ_COST: usize = 4;
 
 /// The tag index's result for the first entry after an index that matches a query.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -34,24 +38,49 @@ pub struct Search {
     pub(super) condition: Option<Condition>,
     /// An earlier search has checked the condition up to this entry.
     pub(super) condition_clear_through: Index,
+    /// [`IndexCheck::removals`] of that search.
+    removals: u64,
+    /// The jobs that the append acknowledges.
+    jobs: Vec<Index>,
 }
 
-/// What [`Search::run`] found.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Finding {
-    /// This entry has the hash of the key. It must be read for [`SearchResult::KeyFound`].
-    Key(Index),
-    /// No entry has the key. This is the `conflict` of the [`IndexCheck`].
-    Conflict(Option<Index>),
-    /// The budget was not enough.
-    Exhausted,
+/// A member's entries at one moment: the files of one manifest, and the slots after them. All methods may block.
+pub trait Source {
+    /// Why it cannot be read now.
+    type Error;
+
+    /// The last index that it covers.
+    fn through(&self) -> Index;
+
+    /// [`Manifest::removals`](crate::history::Manifest::removals) of its manifest.
+    fn removals(&self) -> u64;
+
+    /// The first stored entry after `after` that has the query's terms. The candidates are taken from the budget.
+    ///
+    /// # Errors
+    /// If an index cannot be read.
+    fn first_match(
+        &self,
+        query: &TermQuery,
+        after: Index,
+        budget: &mut usize,
+    ) -> Result<FirstMatch, Self::Error>;
+
+    /// The entry as it is stored; `None` if it was removed.
+    ///
+    /// # Errors
+    /// If it cannot be read.
+    fn entry(&self, index: Index) -> Result<Option<Entry>, Self::Error>;
+
+    /// [`Tombstones::view`](crate::history::Tombstones::view), with at least the deletions up to [`Source::through`].
+    fn view(&self, index: Index, entry: Entry) -> Option<Entry>;
 }
 
 /// The result of a [`Search`].
 #[derive(Debug)]
 pub enum SearchResult {
     /// No retained entry has the key.
-    Checked(IndexCheck),
+    Checked(IndexCheck, Option<JobCheck>),
     /// The entry at `index` has the key's hash.
     KeyFound {
         /// Its index.
@@ -70,7 +99,7 @@ impl Search {
     /// The search that continues the append's check. `collision` is the last entry with the hash of its key, but with
     /// another key.
     pub(super) fn new(request: RequestId, append: &Append, collision: Index) -> Search {
-        let IndexCheck { through, conflict, .. } = append.check();
+        let IndexCheck { through, conflict, removals } = append.check();
         Search {
             request,
             is_expensive: false,
@@ -80,46 +109,121 @@ impl Search {
             condition: append.searched_condition().cloned(),
             // An earlier search stopped at its conflict, which may have been trimmed since.
             condition_clear_through: if conflict.is_some() { Index(0) } else { through },
+            removals,
+            jobs: append.ack().iter().flat_map(|ack| &ack.receipts).map(|receipt| receipt.index).collect(),
         }
     }
 
-    /// Searches an index that covers the entries after `trimmed` up to `through`. The key comes first, so that a retry gets
-    /// the first response.
-    ///
-    /// `first_match` searches the entries after an index, and takes the candidates that it examines from the budget.
+    /// Runs the search. The key comes first, so that a retry gets the first response.
     ///
     /// # Errors
-    /// Returns the first error of `first_match`.
-    pub fn run<E>(
-        &self,
-        trimmed: Index,
-        through: Index,
-        mut first_match: impl FnMut(&TermQuery, Index, &mut usize) -> Result<FirstMatch, E>,
-    ) -> Result<Finding, E> {
+    /// Returns the first error of the source.
+    pub fn run<S: Source>(&self, source: &S) -> Result<SearchResult, S::Error> {
         let budget = &mut if self.is_expensive { Search::FULL_BUDGET } else { FIRST_BUDGET };
         if let Some(key) = self.key {
-            match first_match(&TermQuery::of(key), self.key_clear_through.max(trimmed), budget)? {
-                FirstMatch::Found(index) => return Ok(Finding::Key(index)),
-                FirstMatch::Exhausted => return Ok(Finding::Exhausted),
+            match source.first_match(&TermQuery::of(key), self.key_clear_through, budget)? {
+                FirstMatch::Found(index) => {
+                    let mut entry = source.entry(index)?.unwrap_or_default();
+                    entry.payload.clear();
+                    return Ok(SearchResult::KeyFound { index, entry: entry.copied() });
+                }
+                FirstMatch::Exhausted => return Ok(SearchResult::Exhausted),
                 FirstMatch::Clear => {}
             }
         }
-        let Some(Condition { fail_if, after, exact, .. }) = &self.condition else {
-            return Ok(Finding::Conflict(None));
+        let conflict = match self.find_conflict(source, budget)? {
+            FirstMatch::Found(index) => Some(index),
+            FirstMatch::Clear => None,
+            FirstMatch::Exhausted => return Ok(SearchResult::Exhausted),
         };
-        let checked = self.condition_clear_through.max(trimmed);
-        if *exact && checked < *after && *after <= through {
-            match first_match(fail_if, after.previous(), budget)? {
+        let check = IndexCheck { removals: source.removals(), through: source.through(), conflict };
+        Ok(SearchResult::Checked(check, self.check_jobs(source)?))
+    }
+
+    fn find_conflict<S: Source>(&self, source: &S, budget: &mut usize) -> Result<FirstMatch, S::Error> {
+        let Some(Condition { fail_if, after, exact, .. }) = &self.condition else {
+            return Ok(FirstMatch::Clear);
+        };
+        // A purge may have removed the version together with the tombstone that followed it.
+        let checked =
+            if source.removals() == self.removals { self.condition_clear_through } else { Index(0) };
+        if *after == Index(0) {
+            let mut found =
+                fail_if.items.iter().map(|item| first_visible(source, item, *exact, checked, budget));
+            return found
+                .find(|found| !matches!(found, Ok(FirstMatch::Clear)))
+                .unwrap_or(Ok(FirstMatch::Clear));
+        }
+        let fail_if = fail_if.with_tombstones();
+        if *exact && checked < *after && *after <= source.through() {
+            match source.first_match(&fail_if, after.previous(), budget)? {
                 FirstMatch::Found(index) if index == *after => {}
-                FirstMatch::Found(later) => return Ok(Finding::Conflict(Some(later))),
-                FirstMatch::Clear => return Ok(Finding::Conflict(Some(Condition::UNKNOWN_VERSION))),
-                FirstMatch::Exhausted => return Ok(Finding::Exhausted),
+                FirstMatch::Clear => return Ok(FirstMatch::Found(Condition::UNKNOWN_VERSION)),
+                other => return Ok(other),
             }
         }
-        Ok(match first_match(fail_if, checked.max(*after), budget)? {
-            FirstMatch::Found(index) => Finding::Conflict(Some(index)),
-            FirstMatch::Clear => Finding::Conflict(None),
-            FirstMatch::Exhausted => Finding::Exhausted,
-        })
+        source.first_match(&fail_if, checked.max(*after), budget)
+    }
+
+    fn check_jobs<S: Source>(&self, source: &S) -> Result<Option<JobCheck>, S::Error> {
+        if self.jobs.is_empty()
+            || self.jobs.iter().any(|index| !(Index(1)..=source.through()).contains(index))
+        {
+            return Ok(None);
+        }
+        let mut tombstones = BTreeSet::new();
+        for &index in &self.jobs {
+            match visible(source, index)?.filter(|entry| entry.marker().is_none()) {
+                Some(entry) => tombstones.extend(entry.tags().map(|tag| TermHash::tag(tag).tombstone())),
+                None => return Ok(Some(JobCheck { deleted: Some(index), tombstones: Vec::new() })),
+            }
+        }
+        if tombstones.len() > limits::QUERY_TERMS {
+            tombstones = [TermHash::TOMBSTONE].into();
+        }
+        Ok(Some(JobCheck { deleted: None, tombstones: tombstones.into_iter().collect() }))
+    }
+}
+
+fn visible<S: Source>(source: &S, index: Index) -> Result<Option<Entry>, S::Error> {
+    Ok(source.entry(index)?.and_then(|entry| source.view(index, entry)))
+}
+
+/// The first match of an item after `after` that is neither a tombstone nor deleted. If the item `is_stream`, the marker of an
+/// idle stream ends the earlier ones too.
+fn first_visible<S: Source>(
+    source: &S,
+    item: &QueryItem<TermHash>,
+    is_stream: bool,
+    mut after: Index,
+    budget: &mut usize,
+) -> Result<FirstMatch, S::Error> {
+    let query = Query { items: Vec::from([item.clone()]) };
+    'candidates: loop {
+        let index = match source.first_match(&query, after, budget)? {
+            FirstMatch::Found(index) => index,
+            other => return Ok(other),
+        };
+        let Some(left) = budget.checked_sub(READ_COST) else { return Ok(FirstMatch::Exhausted) };
+        (*budget, after) = (left, index);
+        let Some(entry) = source.entry(index)?.filter(|entry| !entry.is_tombstone()) else { continue };
+        // Skip to the stream's next tombstone, so that the work does not depend on how much it has ended.
+        for tag in entry.tags().filter(|tag| item.tags.contains(&TermHash::tag(tag))) {
+            let end =
+                match source.first_match(&TermQuery::of(TermHash::tag(tag).tombstone()), index, budget)? {
+                    FirstMatch::Found(end) => end,
+                    FirstMatch::Clear => continue,
+                    FirstMatch::Exhausted => return Ok(FirstMatch::Exhausted),
+                };
+            let ends = |marker: Marker| marker.is_deletion() || is_stream && marker == Marker::Idle;
+            if source.entry(end)?.is_some_and(|end| end.has_tag(tag) && end.marker().is_some_and(ends)) {
+                after = end;
+                continue 'candidates;
+            }
+        }
+        let has_tags = |view: Entry| item.tags.iter().all(|tag| view.terms().any(|term| term == *tag));
+        if source.view(index, entry).is_some_and(has_tags) {
+            return Ok(FirstMatch::Found(index));
+        }
     }
 }

@@ -6,9 +6,10 @@ use super::preconditions::{Condition, Preconditions, Stub};
 use super::queues::Acknowledgement;
 use super::sessions::{CachedOutcome, Identity, IdentityRejected, Outcome};
 use crate::codec::{DecodeError, Reader, Writer};
-use crate::entry::{Entry, Fields};
+use crate::entry::{Entry, Fields, Marker};
 use crate::limits;
 use crate::owner::{GrantName, read_grant_name};
+use crate::query::{Query, QueryError, QueryItem};
 use crate::settings::Limits;
 use crate::types::{Index, SessionId, Slot};
 use alloc::boxed::Box;
@@ -40,6 +41,18 @@ impl Append {
     pub fn plain(payloads: Vec<Bytes>) -> Append {
         let entries = payloads.into_iter().map(Entry::from).collect();
         Append { identity: Identity::None, entries, preconditions: None }
+    }
+
+    /// Returns the append that ends an idle stream, if `version` is still its last entry.
+    ///
+    /// # Errors
+    /// If `tag` is not a valid tag.
+    pub fn idle_marker(tag: &str, version: Index) -> Result<Append, QueryError> {
+        let query = Query::new([QueryItem { types: Vec::new(), tags: [tag.into()].into() }].into())?;
+        let condition = Condition { exact: true, ..Condition::new(&query, version) };
+        let append =
+            Append { entries: [Entry::tombstone(tag, Marker::Idle)?].into(), ..Append::plain(Vec::new()) };
+        Ok(append.with_condition(Some(condition).filter(|_| !mutant!(IdleMarkerUnconditional))))
     }
 
     /// Returns this append with the condition, if there is one.
@@ -352,10 +365,14 @@ impl SystemState {
             return Ok(rejection);
         }
         append.check_limits(&self.settings.limits)?;
+        let has_fields = append.has_fields();
+        if has_fields && append.entries.iter().any(|entry| entry.marker().is_some()) {
+            self.admit_tombstones(&append.entries, append.condition().map(|condition| condition.after))?;
+        }
         if let Some(ack) = append.ack() {
             self.queues.acknowledge(ack, self.log_time);
         }
-        if append.has_fields() && !mutant!(BatchUnseen) {
+        if has_fields && !mutant!(BatchUnseen) {
             self.index_entries(tail.next(), &append.entries);
         }
         self.last_index = tail.plus(append.entries.len() as u64);
@@ -365,7 +382,7 @@ impl SystemState {
 
     /// Returns why the append's condition or acknowledgement fails, if it does.
     pub(super) fn find_rejection(&self, append: &Append) -> Result<Option<Outcome>, ApplyError> {
-        let lost = append.ack().and_then(|ack| self.queues.find_lost(ack));
+        let lost = self.find_lost_job(append)?;
         Ok(self.decide_condition(append)?.or(lost.map(|index| Outcome::LeaseLost { index })))
     }
 

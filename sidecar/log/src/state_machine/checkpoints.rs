@@ -231,10 +231,14 @@ impl Checkpoints {
     }
 
     fn save(&mut self, name: String, checkpoint: Checkpoint, context: &Context) -> Result<Reply, ApplyError> {
+        // A replica needs every entry after its checkpoint.
+        if checkpoint.index < context.removed {
+            return Err(ApplyError::Compacted { first: context.removed.next() });
+        }
         context.check_retained(checkpoint.index)?;
         self.check_name(&name, context)?;
         // The log was trimmed past all of them, so the name starts again: no trim has relied on the new checkpoint.
-        if self.get(&name).last().is_some_and(|newest| newest.index < context.trimmed) {
+        if self.get(&name).last().is_some_and(|newest| newest.index < context.removed) {
             self.remove(&name);
         }
         let new =

@@ -11,7 +11,7 @@ use super::outcome::{ApplyError, Reply};
 use super::preconditions::{Condition, IndexCheck};
 use super::sessions::{Identity, IdentityRejected, Outcome};
 use crate::entry::{Entry, KeyRecord};
-use crate::query::TermHash;
+use crate::query::{TermHash, TermQuery};
 use crate::types::Index;
 
 impl Append {
@@ -44,7 +44,7 @@ impl Append {
     pub fn retry_of(&self, index: Index, entry: &Entry) -> Option<Result<Reply, IdentityRejected>> {
         let (own, stored) = (self.indexed_key()?, entry.key_record()?);
         let last = index.plus(u64::from(stored.entries) - 1);
-        (own.key == stored.key).then_some(match own.digest == stored.digest {
+        entry.has_key(own.key).then_some(match own.digest == stored.digest {
             true => Ok(Reply::Appended { first: index, last, duplicate: true }),
             false => Err(IdentityRejected::Reused),
         })
@@ -54,12 +54,12 @@ impl Append {
     pub fn set_check(&mut self, check: IndexCheck) {
         let preconditions = self.preconditions.get_or_insert_default();
         preconditions.check = check;
-        preconditions.first_checked.get_or_insert(check.through.max(check.trimmed));
+        preconditions.first_checked.get_or_insert(check.through);
     }
 
     /// Whether the append needs a search of the tag index or the conflict window.
     pub fn needs_check(&self) -> bool {
-        self.searched_condition().is_some() || self.indexed_key().is_some()
+        self.searched_condition().is_some() || self.indexed_key().is_some() || self.ack().is_some()
     }
 
     /// The result of the last search.
@@ -93,49 +93,111 @@ impl SystemState {
 
     /// The index up to which a check covers the retained entries.
     fn searched_through(&self, check: IndexCheck) -> Result<Index, Undecided> {
-        let trimmed = self.trimming.base.index;
-        let is_plausible = check.trimmed <= trimmed && check.through <= self.last_index;
-        if is_plausible { Ok(check.through.max(trimmed)) } else { Err(Undecided) }
+        let manifest = &self.history.manifest;
+        let is_plausible = check.removals <= manifest.removals && check.through <= self.last_index;
+        let floor = if mutant!(CheckStartsAtTrimPoint) { self.trimming.base.index } else { manifest.floor() };
+        if is_plausible { Ok(check.through.max(floor)) } else { Err(Undecided) }
     }
 
     /// Decides the append's condition: returns its rejection, or `None` if it holds.
     pub(super) fn decide_condition(&self, append: &Append) -> Result<Option<Outcome>, Undecided> {
         let Some(condition) = append.condition() else { return Ok(None) };
-        let (trimmed, tail) = (self.trimming.base.index, self.last_index);
+        let (manifest, tail) = (&self.history.manifest, self.last_index);
         if condition.after > tail {
             return Ok(Some(Outcome::BeyondTail { tail }));
         }
         if condition.fail_if.matches_all() {
-            let after = if condition.retained_only { condition.after.max(trimmed) } else { condition.after };
+            let after =
+                if condition.retained_only { condition.after.max(manifest.floor()) } else { condition.after };
             return Ok((after < tail).then_some(Outcome::ConditionFailed { conflict: tail }));
         }
-        if condition.after < trimmed && !condition.retained_only && !mutant!(TrimmedRangePasses) {
-            return Ok(Some(Outcome::Compacted { first: trimmed.next() }));
+        let is_compacted = condition.after.max(Index(1)) <= manifest.compacted
+            && !self.history.rules.covers_terms(&condition.fail_if, &condition.categories);
+        if is_compacted
+            && condition.after < manifest.compacted
+            && !condition.retained_only
+            && !mutant!(TrimmedRangePasses)
+        {
+            return Ok(Some(Outcome::Compacted { first: manifest.compacted.next() }));
         }
+        // Once a version is compacted, nobody can tell whether the stream had it.
+        let has_version = condition.exact && condition.after > Index(0) && !is_compacted;
         let check = append.check();
+        let searched = self.searched_through(check)?;
         let conflict = match check.conflict {
-            Some(Condition::UNKNOWN_VERSION) if condition.after > trimmed.max(check.trimmed) => {
-                check.conflict
-            }
-            // Once a version is trimmed, nobody can tell whether the stream had it.
+            Some(Condition::UNKNOWN_VERSION) if has_version => check.conflict,
             Some(Condition::UNKNOWN_VERSION) | None => {
-                self.search_window(condition, self.searched_through(check)?)?
+                self.search_window(condition, has_version, searched)?
             }
-            Some(conflict) if conflict <= condition.after.max(trimmed) => return Err(Undecided),
-            Some(conflict) => Some(conflict),
+            Some(conflict) if conflict <= condition.after || conflict == Condition::UNSEARCHED => {
+                return Err(Undecided);
+            }
+            Some(conflict) if conflict <= manifest.removed && check.removals != manifest.removals => {
+                return Err(Undecided);
+            }
+            Some(conflict) => Some(self.check_not_deleted(condition, searched).map(|()| conflict)?),
         };
         Ok(conflict.map(|conflict| Outcome::ConditionFailed { conflict }))
     }
 
     /// Finds a conflict among the entries after `searched`.
-    fn search_window(&self, condition: &Condition, searched: Index) -> Result<Option<Index>, Undecided> {
-        let Condition { fail_if, after, exact, .. } = condition;
-        let conflict = self.conflicts.search(searched.max(*after))?.find(fail_if)?;
-        if conflict.is_some() || !exact || *after <= searched || mutant!(VersionUnchecked) {
-            return Ok(conflict);
+    fn search_window(
+        &self,
+        condition: &Condition,
+        has_version: bool,
+        searched: Index,
+    ) -> Result<Option<Index>, Undecided> {
+        let after = condition.after;
+        let has_tombstones = self.history.deletions.last_tombstone > searched;
+        let extended = has_tombstones.then(|| condition.fail_if.with_tombstones());
+        let fail_if = extended.as_ref().unwrap_or(&condition.fail_if);
+        if let Some(conflict) = self.conflicts.search(searched.max(after))?.find(fail_if)? {
+            return self.check_not_deleted(condition, conflict.previous()).map(|()| Some(conflict));
         }
-        let is_version = self.conflicts.search(after.previous())?.matches_at(fail_if, *after)?;
+        let is_version = !has_version
+            || mutant!(VersionUnchecked)
+            || after > self.history.manifest.floor()
+                && (after <= searched
+                    || self.conflicts.search(after.previous())?.matches_at(fail_if, after)?);
         Ok((!is_version).then_some(Condition::UNKNOWN_VERSION))
+    }
+
+    /// Fails if a tombstone after this index may have ended the conflict of a condition that expects no entry at all.
+    fn check_not_deleted(&self, condition: &Condition, after: Index) -> Result<(), Undecided> {
+        let may_be_deleted = condition.after == Index(0)
+            && self.history.deletions.last_tombstone > after
+            && self.conflicts.search(after)?.find(&condition.fail_if.hiding_tombstones())?.is_some();
+        if may_be_deleted && !mutant!(DeletedEntryConflicts) { Err(Undecided) } else { Ok(()) }
+    }
+
+    /// The first job that the append cannot acknowledge, because its receipt is not valid or its entry is deleted.
+    pub(super) fn find_lost_job(&self, append: &Append) -> Result<Option<Index>, Undecided> {
+        let Some(ack) = append.ack() else { return Ok(None) };
+        let (lost, last_deletion) = (self.queues.find_lost(ack), self.history.deletions.last);
+        if lost.is_some()
+            || ack.receipts.iter().all(|job| job.index > last_deletion)
+            || mutant!(DeletedJobAcknowledged)
+        {
+            return Ok(lost);
+        }
+        self.find_deleted_job(append)
+    }
+
+    fn find_deleted_job(&self, append: &Append) -> Result<Option<Index>, Undecided> {
+        let jobs = append
+            .preconditions
+            .as_ref()
+            .and_then(|preconditions| preconditions.jobs.as_ref())
+            .ok_or(Undecided)?;
+        let through = append.check().through;
+        let is_stale = jobs.deleted.is_none()
+            && self.history.deletions.last > through
+            && self
+                .conflicts
+                .search(through)?
+                .find(&TermQuery::any_of(jobs.tombstones.iter().copied()))?
+                .is_some();
+        if is_stale { Err(Undecided) } else { Ok(jobs.deleted) }
     }
 
     /// Extends the append's check to the end of the log, if the conflict window allows it. Returns false if the tag index
@@ -144,14 +206,26 @@ impl SystemState {
         if !append.needs_check() {
             return true;
         }
+        if self.find_lost_job(append).is_err() {
+            return false;
+        }
+        // A receipt that is not valid here may be so at a later slot, and the check of its job must not be extended unseen.
+        if self.find_deleted_job(append).is_err()
+            && let Some(preconditions) = &mut append.preconditions
+        {
+            preconditions.jobs = None;
+        }
         let conflict = match (self.check_key_unused(append), self.decide_condition(append)) {
             (Err(Undecided), _) | (_, Err(Undecided)) => return false,
             (_, Ok(Some(Outcome::ConditionFailed { conflict }))) => Some(conflict),
-            // Nothing was searched: the entries up to `after` do not count, and a trimmed range stays trimmed.
+            // A rule may be added before the append is applied, and then its range must be searched.
+            (_, Ok(Some(Outcome::Compacted { .. }))) if !mutant!(NewRuleSkipsSearch) => {
+                Some(Condition::UNSEARCHED)
+            }
             (_, Ok(_)) => None,
         };
         append.set_check(IndexCheck {
-            trimmed: self.trimming.base.index,
+            removals: self.history.manifest.removals,
             through: self.last_index,
             conflict,
         });

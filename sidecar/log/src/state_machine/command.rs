@@ -9,6 +9,7 @@ use super::checkpoints::CheckpointOperation;
 use super::consumers::ConsumerOperation;
 use super::demotion::DemotionOperation;
 use super::grants::{GrantOperation, Share};
+use super::history::HistoryOperation;
 use super::outcome::{ApplyError, CommandError, Origin, Reply};
 use super::queues::{QueueAction, QueueOperation};
 use super::sessions::SessionOperation;
@@ -74,8 +75,16 @@ pub enum Operation {
     Granted(Share, Box<Operation>),
     /// Limits or releases what grants hold.
     Grants(GrantOperation),
+    /// Changes the retention rules or the history files.
+    History(Box<HistoryOperation>),
     /// Does nothing, and needs [`Settings::TEST_FORMAT_LEVEL`]. No client can request it, and a release cannot decode it.
     TestOnly,
+}
+
+impl From<HistoryOperation> for Operation {
+    fn from(operation: HistoryOperation) -> Operation {
+        Operation::History(Box::new(operation))
+    }
 }
 
 impl Operation {
@@ -140,6 +149,7 @@ impl Operation {
             Operation::Queue(operation) => operation.size(),
             Operation::Consumer(operation) => operation.name().len(),
             Operation::Grants(operation) => operation.size(),
+            Operation::History(operation) => operation.size(),
             _ => 0,
         }
     }
@@ -158,6 +168,7 @@ impl Operation {
             | Operation::Archive(_)
             | Operation::Demotion(_)
             | Operation::Queue(_)
+            | Operation::History(_)
             | Operation::ForceTrim(_) => Settings::MIN_FORMAT_LEVEL,
             Operation::TestOnly => Settings::TEST_FORMAT_LEVEL,
         }
@@ -179,6 +190,7 @@ impl Operation {
             | Operation::Archive(_)
             | Operation::Demotion(_)
             | Operation::ForceTrim(_)
+            | Operation::History(_)
             | Operation::TestOnly => false,
         }
     }
@@ -200,10 +212,23 @@ impl Operation {
             Operation::Session(operation) => state.sessions.apply(operation, &state.context(share)),
             Operation::Consumer(operation) => state.consumers.apply(operation, &state.context(share)),
             Operation::Checkpoint(operation) => state.checkpoints.apply(operation, &state.context(share)),
-            Operation::Archive(operation) => Ok(operation.apply(&mut state.archive)),
+            Operation::Archive(operation) => {
+                let destination = state.archive.map(|hold| hold.destination);
+                let reply = operation.apply(&mut state.archive);
+                if state.archive.map(|hold| hold.destination) != destination {
+                    state.history.forget_archive();
+                }
+                Ok(reply)
+            }
+            Operation::History(operation) => {
+                state.change_history(*operation);
+                Ok(Reply::Done)
+            }
             Operation::Demotion(operation) => state.change_demotion(operation),
             Operation::ChangeSettings { expected_version, settings } => {
+                let retention = state.settings.retention;
                 let changed = state.settings.change(expected_version, settings)?;
+                state.note_default_retention(retention);
                 state.conflicts.resize(changed.conflict_window);
                 Ok(Reply::SettingsChanged(changed))
             }
@@ -243,6 +268,12 @@ impl Operation {
             Operation::Append(append) | Operation::FencedAppend { append, .. } => append.validate(),
             Operation::Consumer(operation) => operation.check_readable(),
             Operation::Queue(operation) => operation.validate(),
+            Operation::History(operation) => match &**operation {
+                HistoryOperation::SetPolicy(policy) => {
+                    policy.validate().map_err(|error| CommandError::Policy(error.into()))
+                }
+                _ => Ok(()),
+            },
             Operation::Granted(_, operation) => operation.check_readable(),
             Operation::Checkpoint(operation) => operation.validate(),
             Operation::ChangeSettings { settings, .. } => Ok(settings.check_readable()?),
@@ -283,6 +314,7 @@ impl Operation {
                 operation.write(w);
             }
             Operation::Grants(operation) => operation.write(w),
+            Operation::History(operation) => operation.write(w),
             Operation::TestOnly => w.u8(TEST_ONLY),
             Operation::ForceTrim(through) => {
                 w.u8(FORCE_TRIM);
@@ -303,7 +335,7 @@ impl Operation {
         }
     }
 
-    /// Each machine takes the tags of its new operations from its range. Tags from 96 on are free for new machines.
+    /// Each machine takes the tags of its new operations from its range. Tags from 112 on are free for new machines.
     fn read_tagged(tag: u8, r: &mut Reader) -> Result<Operation, DecodeError> {
         Ok(match tag {
             APPEND => Operation::Append(Append::read(r)?),
@@ -320,6 +352,7 @@ impl Operation {
             tag @ 56..72 => Operation::Queue(Box::new(QueueOperation::read(tag, r)?)),
             tag @ 80..88 => Operation::Demotion(DemotionOperation::read(tag, r)?),
             tag @ 88..96 => Operation::Grants(GrantOperation::read(tag, r)?),
+            tag @ 96..112 => HistoryOperation::read(tag, r)?.into(),
             tag => return Err(DecodeError::Unknown { what: "operation", found: tag.into() }),
         })
     }

@@ -104,6 +104,12 @@ impl ConflictWindow {
         }
     }
 
+    /// Evicts the entries up to `removed`, of which some no longer have their terms.
+    pub(super) fn evict_through(&mut self, removed: Index) {
+        let kept = self.postings.len() - self.postings.partition_point(|posting| posting.index <= removed);
+        self.evict(u32::try_from(kept).unwrap_or(u32::MAX));
+    }
+
     /// Starts a search of the entries after `after`.
     pub(super) fn search(&self, after: Index) -> Result<Search<'_>, Undecided> {
         if after < self.start && !mutant!(OverrunPasses) {

@@ -3,8 +3,7 @@
 use super::SystemState;
 use super::grants::{GrantName, GrantOperation, Owner};
 use super::outcome::Reply;
-use super::trimming::SnapshotPoint;
-use crate::settings::Retention;
+use crate::history::{QueueHold, Range, SnapshotPoint};
 use crate::types::Index;
 use alloc::collections::BTreeMap;
 use alloc::string::String;
@@ -31,18 +30,19 @@ pub struct Holdings {
 impl SystemState {
     /// Whether the log after `point` exceeds `times` its retention.
     pub fn exceeds_retention(&self, point: &SnapshotPoint, times: u32) -> bool {
-        let Retention { entries, bytes, age } = self.settings.retention;
-        let exceeds = |found: u64, limit: u64| found >= limit.saturating_mul(times.into());
-        entries.is_some_and(|limit| exceeds(self.last_index.0.saturating_sub(point.index.0), limit))
-            || bytes.is_some_and(|limit| exceeds(self.stored_bytes.saturating_sub(point.stored_bytes), limit))
-            || age
-                .is_some_and(|age| self.log_time.saturating_sub(point.log_time) >= age.saturating_mul(times))
+        let (end, former) = (self.end_point(), &self.history.rules.former);
+        point.exceeds(&end, &self.settings.retention, times)
+            && former.iter().all(|former| point.exceeds(&end, &former.retention, times))
     }
 
-    /// Records since when each snapshot point is beyond the retention.
+    /// Records since when each snapshot point is beyond the default retention, or the age of a rule.
     pub(super) fn update_due_points(&mut self) {
-        let due = self.trimming.points.partition_point(|point| self.exceeds_retention(point, 1));
-        self.trimming.due_since.resize(due, self.log_time);
+        let age = self.history.rules.shortest_age();
+        let due = self.timeline.points().partition_point(|point| {
+            self.exceeds_retention(point, 1)
+                || age.is_some_and(|age| self.log_time.saturating_sub(point.log_time) >= age)
+        });
+        self.timeline.set_due(due, self.log_time);
     }
 
     /// Each consumer, queue and checkpoint that protects entries: its owner, and the last index that it does not need.
@@ -52,32 +52,76 @@ impl SystemState {
         let checkpoints = self.checkpoints.holds().map(|(_, owner, index)| (owner, index));
         // One that has exceeded its limit cannot continue, so the later entries are of no use to it.
         let is_intact =
-            |(owner, index): &(&Owner, Index)| owner.is_none() || *index >= self.trimming.base.index;
+            |(owner, index): &(&Owner, Index)| owner.is_none() || *index >= self.history.manifest.start();
         consumers.chain(queues).chain(checkpoints).filter(is_intact)
     }
 
     /// The due snapshot points after `index`, each with the time for which `owner` has held it.
     fn held_points(&self, owner: &Owner, index: Index) -> impl Iterator<Item = (Index, Duration)> {
         let start = self.hold_limits.of(owner).map_or(Duration::ZERO, |hold| hold.since);
-        let held = self.trimming.due_points().filter(move |(point, _)| point.index > index);
+        let held = self.timeline.due_points().filter(move |(point, _)| point.index > index);
         held.map(move |(point, since)| (point.index, self.log_time.saturating_sub(since.max(start))))
     }
 
     /// The index past which nothing is trimmed: the lowest of those of the consumers, the queues, the checkpoints and the
     /// keys within the deduplication window. A grant protects an entry no longer than its limit allows.
     pub fn trim_limit(&self) -> Index {
-        let limits = self.holds().map(|(owner, index)| {
-            let Some(hold) = self.hold_limits.of(owner) else { return index };
-            let overdue = self.held_points(owner, index).take_while(|(_, held)| *held >= hold.limit);
-            overdue.last().map_or(index, |(point, _)| point)
-        });
+        let limits = self.holds().map(|(owner, index)| index.max(self.overdue_through(owner)));
         limits.chain(self.key_trim_limit()).min().unwrap_or(Index(u64::MAX))
+    }
+
+    /// The index up to which `owner` has held entries for as long as it may.
+    fn overdue_through(&self, owner: &Owner) -> Index {
+        let Some(hold) = self.hold_limits.of(owner) else { return Index(0) };
+        let overdue = self.held_points(owner, Index(0)).take_while(|(_, held)| *held >= hold.limit);
+        overdue.last().map_or(Index(0), |(point, _)| point)
+    }
+
+    /// The index after which a consumer or checkpoint at `index` holds every entry.
+    pub(super) fn reader_limit(&self, owner: &Owner, index: Index) -> Index {
+        if owner.is_some() && index < self.history.manifest.start() || mutant!(HeldEntryExpires) {
+            return Index(u64::MAX);
+        }
+        let purge = self.history.deletions.purge.zip(self.hold_limits.of(owner));
+        let overdue =
+            purge.filter(|(purge, hold)| self.log_time.saturating_sub(purge.not_before) >= hold.limit);
+        index.max(self.overdue_through(owner)).max(overdue.map_or(index, |(purge, _)| purge.target))
+    }
+
+    /// The index after which consumers and checkpoints hold every entry.
+    pub fn reader_hold(&self) -> Index {
+        let readers = self.consumers.holds().chain(self.checkpoints.holds());
+        readers.map(|(_, owner, index)| self.reader_limit(owner, index)).fold(self.last_index, Index::min)
+    }
+
+    /// The queues that may have unfinished jobs in `range`.
+    pub(super) fn queue_holds(&self, range: Range) -> Vec<QueueHold> {
+        let mut holds = Vec::new();
+        for queue in self.queues.all().values() {
+            let within = |index: &Index| *index <= range.through;
+            let jobs =
+                queue.jobs.rows().range(range.after.next()..).map(|(index, _)| *index).take_while(within);
+            let dead =
+                queue.dead_letters.range(range.after.next()..).map(|(index, _)| *index).take_while(within);
+            let mut rows: Vec<Index> = jobs.chain(dead).collect();
+            rows.sort_unstable();
+            if !rows.is_empty() || queue.scanned < range.through {
+                let is_intact = queue.check_retained(self.history.manifest.start()).is_ok();
+                let overdue = if is_intact { self.overdue_through(&queue.owner) } else { self.last_index };
+                let query = queue.config.query.clone();
+                holds.push(QueueHold { id: queue.id, scanned: queue.scanned, query, rows, overdue });
+            }
+        }
+        holds
     }
 
     /// Called before a grant creates a consumer, queue or checkpoint. If only others have kept the oldest due entries so far,
     /// that time is not the grant's. If nobody does, its hold continues, so that it cannot be renewed by creating a consumer again.
     pub(super) fn restart_hold_behind_others(&mut self, grant: &GrantName) {
-        let Some((oldest, _)) = self.trimming.due_points().next() else { return };
+        let removed = self.history.manifest.removed;
+        let Some((oldest, _)) = self.timeline.due_points().find(|(point, _)| point.index > removed) else {
+            return;
+        };
         let holds_it =
             self.holds().any(|(owner, index)| owner.as_ref() == Some(grant) && index < oldest.index);
         if !holds_it && (self.trim_limit() < oldest.index || self.is_held(oldest.slot)) {
@@ -87,19 +131,22 @@ impl SystemState {
 
     /// The shortest limit of a grant that holds back retention now. Log time must advance for it to end.
     pub fn hold_timer(&self) -> Option<Duration> {
-        let (newest, _) = self.trimming.due_points().last()?;
+        let (newest, _) = self.timeline.due_points().last()?;
         let holds = self.holds().filter(|(_, index)| *index < newest.index);
         holds.filter_map(|(owner, _)| Some(self.hold_limits.of(owner)?.limit)).min()
     }
 
     /// The stored bytes that retention would delete, and that have unfinished jobs or come after one.
     pub fn backlog_bytes(&self) -> u64 {
-        let Some((newest, _)) = self.trimming.due_points().last() else { return 0 };
-        let base = &self.trimming.base;
-        let queues = self.queues.all().values().filter(|queue| queue.trim_limit() >= base.index);
+        let Some((newest, _)) = self.timeline.due_points().last() else { return 0 };
+        let (base, manifest) = (&self.trimming.base, &self.history.manifest);
+        let queues =
+            self.queues.all().values().filter(|queue| queue.check_retained(manifest.start()).is_ok());
         let finished = queues.map(|queue| queue.finished_through()).min().unwrap_or(newest.index);
         let start = self.trimming.points.iter().rfind(|point| point.index <= finished).unwrap_or(base);
-        newest.stored_bytes.saturating_sub(start.stored_bytes)
+        let files =
+            manifest.files.iter().filter(|file| file.expiry.jobs.is_some() && file.through > finished);
+        newest.stored_bytes.saturating_sub(start.stored_bytes) + files.map(|file| file.length).sum::<u64>()
     }
 
     /// What each grant holds, for those that hold anything.
@@ -121,7 +168,11 @@ impl SystemState {
         }
         for (owner, index) in self.holds() {
             let longest = &mut all.entry(owner.clone()).or_default().retention_hold;
-            *longest = (*longest).max(self.held_points(owner, index).next().map(|(_, held)| held));
+            *longest = (*longest).max(
+                self.held_points(owner, index.max(self.history.manifest.removed))
+                    .next()
+                    .map(|(_, held)| held),
+            );
         }
         all.into_iter().filter_map(|(owner, holdings)| Some((owner?, holdings))).collect()
     }

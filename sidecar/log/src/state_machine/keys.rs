@@ -19,7 +19,7 @@ struct KeyedEntry {
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct IndexedKeys {
     newest: KeyedEntry,
-    /// Ascending, and not trimmed.
+    /// Ascending.
     before_points: Vec<KeyedEntry>,
     /// The newest keyed entry that was trimmed.
     trimmed: Index,
@@ -46,9 +46,24 @@ impl IndexedKeys {
         }
     }
 
+    /// The snapshot points up to this index are gone, so only the newest key before them can still limit a trim.
     pub(super) fn note_trim(&mut self, through: Index) {
+        self.before_points
+            .drain(..self.before_points.partition_point(|keyed| keyed.index <= through).saturating_sub(1));
+    }
+
+    /// The key record at this index, and maybe earlier ones, were dropped from history.
+    pub(super) fn note_dropped(&mut self, index: Index) {
+        if !mutant!(KeyHorizonStays) {
+            self.trimmed = self.trimmed.max(index);
+        }
+    }
+
+    /// All entries up to the snapshot point at this index are gone.
+    pub(super) fn drop_through(&mut self, through: Index) {
         let count = self.before_points.partition_point(|keyed| keyed.index <= through);
-        self.trimmed = self.before_points.drain(..count).next_back().map_or(self.trimmed, |last| last.index);
+        self.trimmed =
+            self.before_points.drain(..count).map(|keyed| keyed.index).fold(self.trimmed, Index::max);
     }
 
     /// The highest index of a snapshot point to which the log may be trimmed without losing a key younger than `window`.
@@ -73,7 +88,7 @@ impl IndexedKeys {
         };
         Ok(IndexedKeys {
             newest: read(r)?,
-            before_points: r.list("keyed entries", limits::SNAPSHOT_POINTS, 16, read)?,
+            before_points: r.list("keyed entries", limits::SNAPSHOT_POINTS + 1, 16, read)?,
             trimmed: Index(r.position("index")?),
         })
     }

@@ -13,6 +13,7 @@
 //! | `consumers` | named positions | [`ConsumerOperation`](value::ConsumerOperation) |
 //! | `checkpoints` | the applications' checkpoints | [`CheckpointOperation`](value::CheckpointOperation) |
 //! | `trimming` | snapshot points | [`Value::SnapshotPoint`], [`Value::Trim`] |
+//! | [`history`] | the manifest, retention rules and purges | [`HistoryOperation`](value::HistoryOperation), tombstones |
 //! | `archive` | the trim hold | [`ArchiveOperation`](value::ArchiveOperation) |
 //! | `demotion` | whether the log accepts writes | [`DemotionOperation`](value::DemotionOperation) |
 //! | [`grants`], `holds` | how long each grant may hold back retention | [`GrantOperation`](value::GrantOperation) |
@@ -34,6 +35,7 @@ mod consumers;
 mod demotion;
 mod dry_run;
 pub mod grants;
+pub mod history;
 mod holds;
 mod keys;
 mod leaders;
@@ -44,6 +46,7 @@ pub mod sessions;
 mod trimming;
 pub mod value;
 
+pub use crate::history::SnapshotPoint;
 pub use archive::ArchiveHold;
 pub use chain::Chain;
 pub use checkpoints::Checkpoints;
@@ -54,23 +57,26 @@ pub use holds::Holdings;
 pub use keys::IndexedKeys;
 pub use leaders::Leaders;
 pub use outcome::{ApplyError, CommandOutcome, Reply};
-pub use trimming::{SnapshotPoint, Trimming};
+pub use trimming::Trimming;
 
 use crate::codec::{DecodeError, Reader, Writer};
 use crate::configuration::{ChangeRejected, Configuration, ConfigurationHistory, OperationId};
 use crate::genesis::Genesis;
+use crate::history::Timeline;
+use crate::history::stored::Stored;
 use crate::settings::{self, Limits, Settings, nanos};
 use crate::types::{Ballot, Index, MemberId, Slot, Time};
 use alloc::vec::Vec;
 use bytes::Bytes;
 use core::time::Duration;
 use grants::{HoldLimits, Owner, Share};
+use history::History;
 use queues::Queues;
 use sessions::Sessions;
 use value::{Command, CommandError, DemotionOperation, Entry, Value};
 
 /// Version of the encoding.
-const VERSION: u8 = 4;
+const VERSION: u8 = 5;
 /// Approximate disk space of a slot beside its value, in bytes.
 pub const SLOT_OVERHEAD_BYTES: u64 = 64;
 
@@ -104,14 +110,18 @@ pub struct SystemState {
     pub conflicts: ConflictWindow,
     /// Where the entries with idempotency keys are.
     pub keys: IndexedKeys,
-    /// The work queues. The log is not trimmed past their jobs.
+    /// The work queues. Their unfinished jobs do not expire.
     pub queues: Queues,
-    /// Named positions past which the log is not trimmed.
+    /// Named positions after which no entry expires or is purged.
     pub consumers: Consumers,
     /// The application's newest checkpoints.
     pub checkpoints: Checkpoints,
     /// Where the log begins, and its snapshot points.
     pub trimming: Trimming,
+    /// The age of the entries.
+    pub timeline: Timeline,
+    /// The files with the sealed entries, and the rules for their retention.
+    pub history: History,
     /// The trim hold of the log's archive; `None` if trims do not wait for one.
     pub archive: Option<ArchiveHold>,
     /// Whether the log accepts writes, and which log takes over if not.
@@ -130,9 +140,11 @@ struct Context {
     /// Log time.
     now: Duration,
     limits: Limits,
-    /// The last index that was trimmed.
-    trimmed: Index,
-    /// The archive may have allowed a trim up to this index already, without knowing of the operation.
+    /// See [`Manifest::start`](crate::history::Manifest::start).
+    start: Index,
+    /// See [`Manifest::removed`](crate::history::Manifest::removed).
+    removed: Index,
+    /// The archive may have allowed a removal up to this index already, without knowing of the operation.
     archived: Index,
     last_index: Index,
 }
@@ -153,8 +165,8 @@ impl Context {
         if index > self.last_index {
             return Err(ApplyError::BeyondTail { tail: self.last_index });
         }
-        if index < self.trimmed {
-            return Err(ApplyError::Compacted { first: self.trimmed.next() });
+        if index < self.start {
+            return Err(ApplyError::Compacted { first: self.start.next() });
         }
         Ok(())
     }
@@ -213,6 +225,8 @@ impl SystemState {
             consumers: Consumers::default(),
             checkpoints: Checkpoints::default(),
             trimming: Trimming::default(),
+            timeline: Timeline::default(),
+            history: History::default(),
             archive: None,
             demotions: Demotions::default(),
             hold_limits: HoldLimits::default(),
@@ -254,14 +268,10 @@ impl SystemState {
             },
             Value::SnapshotPoint => self.add_snapshot_point(slot),
             Value::Trim { through } if self.is_held(through) && !mutant!(HoldOnlyAtProposer) => Effect::None,
-            Value::Trim { through } => {
-                let base = self.trimming.trim(through, self.trim_limit());
-                self.keys.note_trim(self.trimming.base.index);
-                self.queues.discard_trimmed_dead_letters(self.trimming.base.index);
-                base.map_or(Effect::None, Effect::Trim)
-            }
+            Value::Trim { through } => self.trim(through).map_or(Effect::None, Effect::Trim),
             Value::Recovered { members } => {
                 self.recoveries += 1;
+                self.history.recover();
                 // The log has a new id, which invalidates every receipt.
                 self.queues.release_leases();
                 Effect::Configuration {
@@ -279,11 +289,27 @@ impl SystemState {
         effect
     }
 
+    /// Trims only to a snapshot point, and only what may go, whatever the proposer assumed.
+    fn trim(&mut self, through: Slot) -> Option<SnapshotPoint> {
+        let point = self.trimming.point_at(through).filter(|point| self.may_trim(point))?;
+        self.trimming.trim(point);
+        self.note_trim(point, true);
+        self.queues.discard_trimmed_dead_letters(self.history.manifest.start());
+        Some(point)
+    }
+
     fn force_trim(&mut self, through: Slot) {
-        if let Some(base) = self.trimming.trim(through, Index(u64::MAX)) {
-            self.keys.note_trim(base.index);
-            self.queues.skip_through(base.index);
+        if let Some(point) = self.trimming.point_at(through) {
+            self.trimming.trim(point);
+            self.note_trim(point, false);
+            self.queues.skip_through(self.history.manifest.start());
         }
+    }
+
+    /// The position of the log after the applied slot.
+    fn end_point(&self) -> SnapshotPoint {
+        let (stored_bytes, log_time) = (self.stored_bytes, self.log_time);
+        SnapshotPoint { slot: self.applied, index: self.last_index, stored_bytes, log_time }
     }
 
     fn change_demotion(&mut self, operation: DemotionOperation) -> Result<Reply, ApplyError> {
@@ -306,10 +332,11 @@ impl SystemState {
     }
 
     fn add_snapshot_point(&mut self, slot: Slot) -> Effect {
-        let (index, stored_bytes, log_time) = (self.last_index, self.stored_bytes, self.log_time);
-        if !self.trimming.add(SnapshotPoint { slot, index, stored_bytes, log_time }) {
+        let point = SnapshotPoint { slot, ..self.end_point() };
+        if !self.trimming.add(point) {
             return Effect::None;
         }
+        self.timeline.add(point);
         self.keys.note_snapshot_point();
         Effect::SnapshotPoint
     }
@@ -330,6 +357,7 @@ impl SystemState {
         }
         self.sessions.expire(self.log_time, &self.settings.limits);
         self.consumers.expire(self.log_time);
+        self.tick_history();
         self.queues.expire(match mutant!(LeaseByWallClock) {
             true => Duration::from_micros(self.entry_time.0),
             false => self.log_time,
@@ -353,12 +381,17 @@ impl SystemState {
     }
 
     fn context(&self, share: Option<Share>) -> Context {
+        let manifest = &self.history.manifest;
         Context {
             share,
             now: self.log_time,
             limits: self.settings.limits,
-            trimmed: self.trimming.base.index,
-            archived: self.archive.and(self.trimming.points.last()).unwrap_or(&self.trimming.base).index,
+            start: manifest.start(),
+            removed: manifest.removed,
+            archived: self
+                .archive
+                .and(self.trimming.points.last())
+                .map_or(manifest.removed, |point| point.index),
             last_index: self.last_index,
         }
     }
@@ -417,6 +450,8 @@ impl SystemState {
         self.archive.iter().for_each(|hold| hold.write(&mut w));
         self.demotions.write(&mut w);
         self.hold_limits.write(&mut w);
+        self.timeline.write(&mut w);
+        self.history.write(&mut w);
         w.finish()
     }
 
@@ -453,6 +488,8 @@ impl SystemState {
             archive: r.bool()?.then(|| ArchiveHold::read(&mut r)).transpose()?,
             demotions: Demotions::read(&mut r)?,
             hold_limits: HoldLimits::read(&mut r)?,
+            timeline: Timeline::read(&mut r)?,
+            history: History::read(&mut r)?,
         };
         r.end()?;
         // Each state has only one valid encoding: a repeated session would make its tables

@@ -3,11 +3,13 @@
 use super::demotion::{Demotion, DemotionRejected};
 use crate::codec::Writer;
 use crate::entry::HeaderError;
+use crate::history::PolicyError;
 use crate::limits;
 use crate::names::NameError;
 use crate::query::QueryError;
 use crate::settings::{Settings, SettingsError};
 use crate::types::{Incarnation, Index, MemberId, RequestId, SessionId, Slot};
+use alloc::boxed::Box;
 use alloc::format;
 use alloc::string::String;
 use alloc::vec::Vec;
@@ -317,6 +319,18 @@ pub enum CommandError {
          item a rarer tag"
     )]
     ConditionTooExpensive,
+    /// The retention policy is invalid.
+    #[error(transparent)]
+    Policy(Box<PolicyError>),
+    /// Too many deletions await their purge.
+    #[error(
+        "{} deletions await their purge: run `synod purge`, which says what delays it, and retry",
+        limits::TOMBSTONES
+    )]
+    TooManyDeletions,
+    /// An entry has a marker that the rules in force do not allow.
+    #[error("only a deletion, or the marker of a stream that is idle by its rule, can be appended")]
+    Marker,
     /// An operation on a queue breaks this rule.
     #[error("{0}")]
     Queue(&'static str),

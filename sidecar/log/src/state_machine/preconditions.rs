@@ -3,20 +3,23 @@
 use super::outcome::CommandError;
 use super::queues::Acknowledgement;
 use crate::codec::{DecodeError, Reader, Writer};
+use crate::limits;
 use crate::query::{Query, TermHash, TermQuery};
 use crate::types::Index;
 use alloc::vec::Vec;
 
-/// No entry after `after` may match `fail_if`.
+/// No entry after `after` may match `fail_if`. If `after` is 0, tombstones and deleted entries do not count.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Condition {
     /// The conflicting entries.
     pub fail_if: TermQuery,
+    /// See [`Query::categories`]. Apply finds the retention rules by them.
+    pub categories: Vec<Vec<TermHash>>,
     /// The client has seen the matches up to this index.
     pub after: Index,
-    /// Ignore trimmed entries, instead of failing if any of them is after `after`.
+    /// Ignore the entries that the default retention has removed, instead of failing if any of them is after `after`.
     pub retained_only: bool,
-    /// The entry at `after` must match `fail_if` too, unless `after` is 0 or trimmed: it is a stream's version.
+    /// The entry at `after` must match `fail_if` too, unless `after` is 0 or compacted: it is a stream's version.
     pub exact: bool,
 }
 
@@ -24,24 +27,51 @@ impl Condition {
     /// The conflict of an `exact` condition whose entry at `after` does not match, if no later entry does.
     pub const UNKNOWN_VERSION: Index = Index(0);
 
+    /// Stands for the conflict of a condition that was not searched for, because its range is compacted.
+    pub const UNSEARCHED: Index = Index(u64::MAX);
+
     /// The condition that `last_index` is the last index of the log.
     pub fn at_tail(last_index: Index) -> Condition {
+        Condition::new(&Query { items: Vec::new() }, last_index)
+    }
+
+    /// The condition that no entry after `after` matches the query.
+    pub fn new(query: &Query, after: Index) -> Condition {
         Condition {
-            fail_if: Query { items: Vec::new() },
-            after: last_index,
+            fail_if: query.terms(),
+            categories: query.categories(),
+            after,
             retained_only: false,
             exact: false,
         }
     }
 }
 
-/// The result of a search of a member's tag index, in the entries after `trimmed` up to `through`: none of them has the
+fn write_terms(w: &mut Writer, terms: &[TermHash]) {
+    w.varint(terms.len() as u64);
+    terms.iter().for_each(|term| w.u64(term.0));
+}
+
+fn read_terms(r: &mut Reader) -> Result<Vec<TermHash>, DecodeError> {
+    (0..r.short_length("terms", limits::QUERY_TERMS, 8)?).map(|_| r.u64().map(TermHash)).collect()
+}
+
+/// What a member has found of the entries of an acknowledgement's jobs, up to the `through` of the [`IndexCheck`].
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct JobCheck {
+    /// A job whose entry is gone or redacted.
+    pub deleted: Option<Index>,
+    /// The terms of the tombstones that may delete another; at most [`limits::QUERY_TERMS`].
+    pub tombstones: Vec<TermHash>,
+}
+
+/// The result of a search of a member's tag index, in the entries up to `through`: none of them has the
 /// append's key, and none but `conflict` was found to match its condition. If the version of an `exact` condition is
 /// in that range, it was checked too. Clients cannot set it.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct IndexCheck {
-    /// The last index that was trimmed at that member when the search ended.
-    pub trimmed: Index,
+    /// [`Manifest::removals`](crate::history::Manifest::removals) of the entries that were searched.
+    pub removals: u64,
     /// The end of the search.
     pub through: Index,
     /// An entry that matches the condition, or [`Condition::UNKNOWN_VERSION`].
@@ -92,6 +122,8 @@ pub struct Preconditions {
     /// The first step's result; by default nothing was searched. It differs between retries, so it is not part of the
     /// request's digest.
     pub check: IndexCheck,
+    /// The first step's result for `ack`. It is needed only if a stream was deleted after one of the jobs.
+    pub jobs: Option<JobCheck>,
     /// The end of the first search. If a key was trimmed after it, that may have been a concurrent attempt of this request.
     pub first_checked: Option<Index>,
     /// Set if the entries were left out. Clients cannot set it.
@@ -102,8 +134,9 @@ impl Preconditions {
     /// An upper bound of the encoded size, in bytes. The checks have a fixed size, which every command is allowed.
     #[inline(never)]
     pub(super) fn size(&self) -> usize {
-        let condition = self.condition.as_ref().map_or(0, |condition| 12 * condition.fail_if.term_count());
-        condition + self.ack.as_ref().map_or(0, Acknowledgement::size)
+        let condition = self.condition.as_ref().map_or(0, |condition| 22 * condition.fail_if.term_count());
+        let jobs = self.jobs.as_ref().map_or(0, |jobs| 8 * jobs.tombstones.len());
+        condition + jobs + self.ack.as_ref().map_or(0, Acknowledgement::size)
     }
 
     pub(super) fn validate(&self) -> Result<(), CommandError> {
@@ -115,6 +148,8 @@ impl Preconditions {
     pub(super) fn write_request(&self, w: &mut Writer) {
         w.option(self.condition.as_ref(), |w, condition| {
             condition.fail_if.write(w, |w, term| w.u64(term.0));
+            w.varint(condition.categories.len() as u64);
+            condition.categories.iter().for_each(|terms| write_terms(w, terms));
             w.varint(condition.after.0);
             w.bool(condition.retained_only);
             w.bool(condition.exact);
@@ -124,9 +159,13 @@ impl Preconditions {
 
     pub(super) fn write(&self, w: &mut Writer) {
         self.write_request(w);
-        w.varint(self.check.trimmed.0);
+        w.varint(self.check.removals);
         w.varint(self.check.through.0);
         w.option(self.check.conflict, |w, index| w.varint(index.0));
+        w.option(self.jobs.as_ref(), |w, jobs| {
+            w.option(jobs.deleted, |w, index| w.varint(index.0));
+            write_terms(w, &jobs.tombstones);
+        });
         w.option(self.first_checked, |w, index| w.varint(index.0));
         w.option(self.stub, |w, stub| stub.write(w));
     }
@@ -135,12 +174,21 @@ impl Preconditions {
         let index = |r: &mut Reader| Ok(Index(r.varint()?));
         let condition = |r: &mut Reader| {
             let fail_if = Query::read(r, |r| Ok(TermHash(r.u64()?)))?;
-            Ok(Condition { fail_if, after: index(r)?, retained_only: r.bool()?, exact: r.bool()? })
+            let items = r.short_length("query items", limits::QUERY_ITEMS, 1)?;
+            let categories = (0..items).map(|_| read_terms(r)).collect::<Result<_, _>>()?;
+            Ok(Condition {
+                fail_if,
+                categories,
+                after: index(r)?,
+                retained_only: r.bool()?,
+                exact: r.bool()?,
+            })
         };
         Ok(Preconditions {
             condition: r.option(condition)?,
             ack: r.option(Acknowledgement::read)?,
-            check: IndexCheck { trimmed: index(r)?, through: index(r)?, conflict: r.option(index)? },
+            check: IndexCheck { removals: r.varint()?, through: index(r)?, conflict: r.option(index)? },
+            jobs: r.option(|r| Ok(JobCheck { deleted: r.option(index)?, tombstones: read_terms(r)? }))?,
             first_checked: r.option(index)?,
             stub: r.option(Stub::read)?,
         })

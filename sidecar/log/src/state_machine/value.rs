@@ -7,10 +7,11 @@ pub use super::command::{Command, Operation};
 pub use super::consumers::ConsumerOperation;
 pub use super::demotion::DemotionOperation;
 pub use super::grants::GrantOperation;
+pub use super::history::HistoryOperation;
 pub use super::outcome::{CommandError, Origin};
-pub use super::preconditions::{Condition, IndexCheck, Preconditions, Stub};
+pub use super::preconditions::{Condition, IndexCheck, JobCheck, Preconditions, Stub};
 pub use super::sessions::{Identity, SessionOperation};
-pub use crate::entry::{Entry, Fields, HeaderError, KeyRecord, LogEntry, TRACE};
+pub use crate::entry::{Entry, Fields, HeaderError, KeyRecord, LogEntry, Marker, TRACE};
 
 use super::compact;
 use crate::codec::{DecodeError, Reader, Writer};

@@ -19,13 +19,20 @@ pub(super) fn tagged(tags: &[&str]) -> Append {
 
 pub(super) fn conditional(tags: &[&str], after: u64, retained_only: bool) -> Append {
     let fail_if = query(tags).terms();
-    tagged(tags).with_condition(Some(Condition { fail_if, after: Index(after), retained_only, exact: false }))
+    tagged(tags).with_condition(Some(Condition {
+        categories: Vec::new(),
+        fail_if,
+        after: Index(after),
+        retained_only,
+        exact: false,
+    }))
 }
 
 /// An append to a stream that expects its version.
 pub(super) fn versioned(stream: &str, version: u64) -> Append {
     let fail_if = query(&[stream]).terms();
     tagged(&[stream]).with_condition(Some(Condition {
+        categories: Vec::new(),
         fail_if,
         after: Index(version),
         retained_only: false,

@@ -7,6 +7,7 @@ mod consumers;
 mod demotion;
 mod dry_run;
 mod grants;
+mod history;
 mod leaders;
 mod model;
 mod queues;

@@ -23,7 +23,7 @@ fn finish(resolver: &mut Resolver, state: &SystemState, request: u64, result: Se
 }
 
 fn checked(state: &SystemState, conflict: Option<Index>) -> SearchResult {
-    SearchResult::Checked(IndexCheck { trimmed: Index(0), through: state.last_index, conflict })
+    SearchResult::Checked(IndexCheck { removals: 0, through: state.last_index, conflict }, None)
 }
 
 fn proposed(steps: &[Step]) -> Vec<u64> {

@@ -25,6 +25,7 @@ use crate::limits;
 use crate::types::Index;
 use alloc::collections::BTreeMap;
 use alloc::string::String;
+use alloc::vec::Vec;
 use core::time::Duration;
 
 /// All queues of the log.
@@ -63,6 +64,25 @@ impl Queues {
         self.by_name.values_mut().for_each(|queue| queue.skip_through(lost));
     }
 
+    /// Forgets the rows whose entries a task has removed. See [`Outcome`](crate::history::Outcome).
+    pub(super) fn drop_jobs(&mut self, indexes: &[Index], overrun: &BTreeMap<u64, Index>) {
+        for queue in self.by_name.values_mut() {
+            let lost = overrun.get(&queue.id).filter(|lost| **lost > queue.finished_through());
+            queue.overrun = queue.overrun.max(lost.copied());
+            let is_dropped = |index: &Index| indexes.binary_search(index).is_ok();
+            queue.dead_letters.retain(|index, _| !is_dropped(index));
+            for index in Vec::from_iter(queue.jobs.rows().keys().copied().filter(is_dropped)) {
+                queue.jobs.remove(index);
+            }
+        }
+    }
+
+    /// Moves the queues that had missed nothing at the log's `former` start to its new one, before which they have no job.
+    pub(super) fn skip_removed(&mut self, former: Index, start: Index) {
+        let intact = self.by_name.values_mut().filter(|queue| queue.check_retained(former).is_ok());
+        intact.for_each(|queue| queue.skip_through(start));
+    }
+
     pub(super) fn expire(&mut self, now: Duration) {
         self.by_name.values_mut().for_each(|queue| queue.expire(now));
     }
@@ -95,7 +115,7 @@ impl Queues {
             (QueueAction::Delete, _) => QueueReply::Count(self.by_name.remove(&name).is_some().into()),
             (_, None) => return Err(ApplyError::NoSuchQueue { name }),
             (QueueAction::Claim { max, scan }, Some(queue)) => {
-                queue.check_retained(context.trimmed)?;
+                queue.check_retained(context.start)?;
                 queue.admit(&scan, context.last_index);
                 QueueReply::Claimed(queue.lease(max, context.now, &mut self.last_token), queue.config.lease)
             }
@@ -127,7 +147,7 @@ impl Queues {
             }
             (QueueAction::Delete, queue) => queue.is_none().then_some(Ok(QueueReply::Count(0))),
             (_, None) => Some(Err(ApplyError::NoSuchQueue { name: name.clone() })),
-            (QueueAction::Claim { .. }, Some(queue)) => queue.check_retained(context.trimmed).err().map(Err),
+            (QueueAction::Claim { .. }, Some(queue)) => queue.check_retained(context.start).err().map(Err),
             (QueueAction::Settle(receipts, settlement), Some(queue)) => {
                 let are_lost =
                     receipts.iter().all(|receipt| queue.job_to_settle(*receipt, settlement).is_none());
@@ -176,7 +196,7 @@ impl Queues {
             return Err(ApplyError::TooManyQueues);
         }
         if current.is_none() {
-            context.check_retained(after.unwrap_or(context.trimmed))?;
+            context.check_retained(after.unwrap_or(context.start))?;
         }
         Ok(config)
     }
@@ -195,7 +215,7 @@ impl Queues {
             return Ok(false);
         }
         self.last_token += 1;
-        let queue = Queue::new(self.last_token, context.owner(), config, after.unwrap_or(context.trimmed));
+        let queue = Queue::new(self.last_token, context.owner(), config, after.unwrap_or(context.start));
         self.by_name.insert(name, queue);
         Ok(true)
     }

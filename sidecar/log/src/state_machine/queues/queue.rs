@@ -42,6 +42,8 @@ pub struct Queue {
     pub jobs: Jobs,
     /// Its dead letters, by index.
     pub dead_letters: BTreeMap<Index, DeadLetter>,
+    /// The last unfinished job that has expired from history, because its grant had exceeded its retention hold.
+    pub overrun: Option<Index>,
 }
 
 /// The log time `span` after `now`, within the range that is stored.
@@ -59,6 +61,7 @@ impl Queue {
             acknowledged: 0,
             jobs: Jobs::default(),
             dead_letters: BTreeMap::new(),
+            overrun: None,
         }
     }
 
@@ -92,10 +95,8 @@ impl Queue {
     /// # Errors
     /// [`ApplyError::Compacted`] if the queue has exceeded its grant's retention hold.
     pub fn check_retained(&self, trimmed: Index) -> Result<(), ApplyError> {
-        match self.owner.is_some() && self.trim_limit() < trimmed {
-            true => Err(ApplyError::Compacted { first: trimmed.next() }),
-            false => Ok(()),
-        }
+        let lost = self.overrun.or((self.owner.is_some() && self.trim_limit() < trimmed).then_some(trimmed));
+        lost.map_or(Ok(()), |lost| Err(ApplyError::Compacted { first: lost.next() }))
     }
 
     pub(super) fn skip_through(&mut self, lost: Index) {
@@ -259,6 +260,7 @@ impl Queue {
         self.config.write(w);
         w.u64(self.scanned.0);
         w.u64(self.acknowledged);
+        w.option(self.overrun, |w, index| w.u64(index.0));
         w.list(self.jobs.rows(), |w, (index, job)| {
             w.varint(index.0);
             job.write(w);
@@ -274,6 +276,7 @@ impl Queue {
         let mut queue =
             Queue::new(r.u64()?, read_owner(r)?, QueueConfig::read(r)?, Index(r.position("index")?));
         queue.acknowledged = r.position("acknowledged jobs")?;
+        queue.overrun = r.option(|r| r.position("index").map(Index))?;
         let read_row = |r: &mut Reader, queue: &Queue| {
             let index = Index(r.varint()?);
             let is_new =

@@ -1,0 +1,124 @@
+//! Tombstones, and what remains of an entry after its deletion (docs: history.md, "Deletion").
+
+use super::tags::KeyRecord;
+use super::{Entry, Fields, HEADERS, KEY, MARKER, TAGS};
+use crate::codec::DecodeError;
+use crate::terms::{QueryError, TermHash, name_digest};
+use alloc::vec::Vec;
+use bytes::Bytes;
+
+/// What an entry is, if it is not an application's data.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Marker {
+    /// A tombstone: earlier entries are no longer in its stream.
+    Delete = 1,
+    /// As `Delete`, and those that remain in other streams are redacted.
+    Erase = 2,
+    /// The tombstone of a stream that has exceeded its `maxIdle`. It hides nothing, but the stream is new again.
+    Idle = 3,
+    /// An erased entry that remains in other streams, without payload and headers.
+    Redacted = 4,
+    /// Only the hashed key record of a removed entry. Clients never see it.
+    KeyOnly = 5,
+}
+
+impl Marker {
+    fn parse(bytes: &[u8]) -> Option<Marker> {
+        let all = [Marker::Delete, Marker::Erase, Marker::Idle, Marker::Redacted, Marker::KeyOnly];
+        all.into_iter().find(|marker| bytes == [*marker as u8])
+    }
+
+    /// Whether it ends its stream.
+    pub fn is_tombstone(self) -> bool {
+        self.is_deletion() || self == Marker::Idle
+    }
+
+    /// Whether it hides earlier entries.
+    pub fn is_deletion(self) -> bool {
+        matches!(self, Marker::Delete | Marker::Erase)
+    }
+}
+
+/// What stands for a key, which may be personal data, after its entry's removal: its term and its digest.
+fn hashed_key(key: &[u8]) -> Vec<u8> {
+    [&TermHash::key(key).0.to_le_bytes()[..], &name_digest(key)].concat()
+}
+
+impl Entry {
+    /// Returns the tombstone of a stream.
+    ///
+    /// # Errors
+    /// If `tag` is not a valid tag.
+    pub fn tombstone(tag: &str, marker: Marker) -> Result<Entry, QueryError> {
+        Ok(Entry::default().with_tags("", &[tag.into()])?.with_marker(marker))
+    }
+
+    /// The entry's marker; `None` for an application's data.
+    pub fn marker(&self) -> Option<Marker> {
+        Marker::parse(self.fields.find(MARKER)?)
+    }
+
+    /// Whether the entry ends its stream, which is its only tag.
+    pub fn is_tombstone(&self) -> bool {
+        self.marker().is_some_and(Marker::is_tombstone)
+    }
+
+    pub(super) fn check_marker(&self) -> Result<(), DecodeError> {
+        let is_valid = |marker: Marker| {
+            !marker.is_tombstone() || self.tag_bytes().count() == 1 && self.event_type().is_none()
+        };
+        match self.fields.find(MARKER).is_none_or(|bytes| Marker::parse(bytes).is_some_and(is_valid)) {
+            true => Ok(()),
+            false => Err(DecodeError::OutOfBounds { what: "marker", found: self.fields.len() as u64 }),
+        }
+    }
+
+    fn with_marker(self, marker: Marker) -> Entry {
+        Entry { fields: self.fields.with(MARKER, Some(&[marker as u8])), ..self }
+    }
+
+    fn is_key_hashed(&self) -> bool {
+        matches!(self.marker(), Some(Marker::Redacted | Marker::KeyOnly))
+    }
+
+    /// Whether this is the first entry of an append with this idempotency key.
+    pub fn has_key(&self, key: &[u8]) -> bool {
+        self.key_record().is_some_and(|record| {
+            if self.is_key_hashed() { record.key == hashed_key(key) } else { record.key == key }
+        })
+    }
+
+    pub(super) fn key_term(&self) -> Option<TermHash> {
+        let key = self.key_record()?.key;
+        let stored = key.first_chunk().filter(|_| self.is_key_hashed());
+        Some(stored.map_or_else(|| TermHash::key(key), |term| TermHash(u64::from_le_bytes(*term))))
+    }
+
+    /// The entry without its payload and headers.
+    pub(crate) fn redacted(&self) -> Entry {
+        let fields = self.fields.with(HEADERS, None);
+        let mut redacted = Entry { payload: Bytes::new(), grant: self.grant.clone(), fields };
+        if let Some(record) = self.key_record().filter(|_| !self.is_key_hashed()) {
+            redacted.set_key_record(KeyRecord { key: &hashed_key(record.key), ..record });
+        }
+        redacted.with_marker(Marker::Redacted)
+    }
+
+    /// The entry's key record alone, if it has one.
+    pub(crate) fn key_only(&self) -> Option<Entry> {
+        self.key_record()?;
+        let fields = Fields::one(KEY, self.redacted().fields.find(KEY)?);
+        Some(Entry { fields, ..Entry::default() }.with_marker(Marker::KeyOnly))
+    }
+
+    /// The entry with only the tags that `keep` accepts; `None` if no tag remains.
+    pub(crate) fn retain_tags(&self, keep: impl Fn(&[u8]) -> bool) -> Option<Entry> {
+        let mut encoded = Vec::new();
+        for tag in self.tag_bytes().filter(|tag| keep(tag)) {
+            encoded.extend(u8::try_from(tag.len()));
+            encoded.extend_from_slice(tag);
+        }
+        (!encoded.is_empty())
+            .then(|| Entry { fields: self.fields.with(TAGS, Some(&encoded)), ..self.clone() })
+    }
+}

@@ -1,0 +1,175 @@
+//! The manifest: the files that hold the sealed entries.
+
+use super::stored::{Stored, stored};
+use crate::codec::{DecodeError, Reader, Writer};
+use crate::types::{Digest, Index};
+use alloc::vec::Vec;
+use core::time::Duration;
+
+/// The indexes `(after, through]`.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
+pub struct Range {
+    /// The index before the first.
+    pub after: Index,
+    /// The last index.
+    pub through: Index,
+}
+stored!(Range: after, through);
+
+impl Range {
+    /// Whether the index is in the range.
+    pub fn contains(self, index: Index) -> bool {
+        self.after < index && index <= self.through
+    }
+
+    /// Extends `range` to an index after its end.
+    pub(super) fn extend(range: &mut Option<Range>, index: Index) {
+        range.get_or_insert(Range { after: index.previous(), through: index }).through = index;
+    }
+}
+
+impl core::fmt::Display for Range {
+    fn fmt(&self, f: &mut core::fmt::Formatter<'_>) -> core::fmt::Result {
+        write!(f, "{}-{}", self.after.next(), self.through)
+    }
+}
+
+/// The bytes of a file.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub struct Content {
+    /// Their number.
+    pub length: u64,
+    /// Their SHA-256.
+    pub digest: Digest,
+}
+
+/// What kept a file's entries when it was last examined, so that its next rewrite is scheduled without reading it. The
+/// default says that it must be examined.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Expiry {
+    /// The version of the rules.
+    pub(crate) rules: Option<u64>,
+    /// The log time of the examination.
+    pub(crate) examined_at: Duration,
+    /// When all entries with a `maxAge` have expired, or the first is overdue by half of its age.
+    pub(crate) due_at: Option<Duration>,
+    /// The entries that the default retention keeps.
+    pub(crate) by_default: Option<Range>,
+    /// Expired entries that a consumer or checkpoint holds.
+    pub(crate) held: Option<Range>,
+    /// Expired entries that are unfinished jobs, their number, and a bit for the id of each of their queues, modulo 64.
+    pub(crate) jobs: Option<Range>,
+    pub(crate) job_count: u64,
+    pub(crate) queues: u64,
+    /// If `maxIdle` or `keepLast` keeps entries: the index up to which their streams were known.
+    pub(crate) streams_through: Option<Index>,
+    /// The last entry with a key record.
+    pub(crate) last_key: Index,
+}
+stored!(Expiry: rules, examined_at, due_at, by_default, held, jobs, job_count, queues, streams_through, last_key);
+
+/// A file as the manifest lists it.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct HistoryFile {
+    /// It has all remaining entries after this index...
+    pub after: Index,
+    /// ...up to this one.
+    pub through: Index,
+    /// Its length in bytes.
+    pub length: u64,
+    /// Its SHA-256.
+    pub digest: Digest,
+    /// The first version of the manifest that lists it.
+    pub version: u64,
+    /// Its number of entries.
+    pub entries: u64,
+    /// Their size without compression, in bytes.
+    pub entry_bytes: u64,
+    /// When it is to be rewritten.
+    pub expiry: Expiry,
+}
+stored!(HistoryFile: after, through, length, digest, version, entries, entry_bytes, expiry);
+
+impl HistoryFile {
+    /// Returns a file that is not listed, counted or examined yet.
+    pub fn new(Range { after, through }: Range, Content { length, digest }: Content) -> HistoryFile {
+        let expiry = Expiry::default();
+        HistoryFile { after, through, length, digest, version: 0, entries: 0, entry_bytes: 0, expiry }
+    }
+
+    /// The indexes that it covers.
+    pub fn range(&self) -> Range {
+        Range { after: self.after, through: self.through }
+    }
+
+    /// Its length and digest.
+    pub fn content(&self) -> Content {
+        Content { length: self.length, digest: self.digest }
+    }
+}
+
+/// The files of a log, and what was removed from it.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Manifest {
+    /// Raised with each new file.
+    pub version: u64,
+    /// At most [`HISTORY_FILES`](crate::limits::HISTORY_FILES), ascending and disjoint. No entry remains between them.
+    pub files: Vec<HistoryFile>,
+    /// The entries up to this index are in the files, or removed.
+    pub sealed: Index,
+    /// The highest index that the default retention has removed, or that was lost.
+    pub compacted: Index,
+    /// The highest index that was removed or changed for any reason.
+    pub removed: Index,
+    /// Raised whenever entries are removed or changed.
+    pub removals: u64,
+    /// The deletions up to this index are applied to the files, and their tombstones are dropped.
+    pub stripped: Index,
+}
+stored!(Manifest: version, files, sealed, compacted, removed, removals, stripped);
+
+impl Manifest {
+    /// Encodes the manifest.
+    pub fn encode(&self, w: &mut Writer) {
+        self.write(w);
+    }
+
+    /// Decodes the output of [`Manifest::encode`].
+    ///
+    /// # Errors
+    /// If the bytes are not a manifest.
+    pub fn decode(r: &mut Reader) -> Result<Manifest, DecodeError> {
+        Manifest::read(r)
+    }
+
+    /// No entry up to this index remains.
+    pub fn floor(&self) -> Index {
+        self.files.first().map_or(self.sealed, |file| file.after)
+    }
+
+    /// The lowest position of a new consumer or queue.
+    pub fn start(&self) -> Index {
+        self.floor().min(self.compacted)
+    }
+
+    /// The positions of the files that overlap `range`.
+    pub(crate) fn positions(&self, range: Range) -> core::ops::Range<usize> {
+        let first = self.files.partition_point(|file| file.through <= range.after);
+        first..self.files.partition_point(|file| file.after < range.through).max(first)
+    }
+
+    /// The files that overlap `range`.
+    pub fn files_in(&self, range: Range) -> &[HistoryFile] {
+        &self.files[self.positions(range)]
+    }
+
+    /// The size of all files, in bytes.
+    pub fn bytes(&self) -> u64 {
+        self.files.iter().fold(0, |sum, file| sum.saturating_add(file.length))
+    }
+
+    /// The version of the newest file; 0 if there is none.
+    pub fn newest_version(&self) -> u64 {
+        self.files.iter().map(|file| file.version).max().unwrap_or(0)
+    }
+}

@@ -1,0 +1,97 @@
+//! What a set of rules would remove now, without a grace period and if nothing held any entry.
+
+use super::liveness::{Decision, Liveness, StreamTail, stream_rule};
+use crate::entry::{Entry, Marker};
+use crate::terms::{NameDigest, name_digest};
+use crate::types::Index;
+use crate::types::retention::Lifetime;
+use alloc::collections::BTreeMap;
+use alloc::vec;
+use alloc::vec::Vec;
+
+/// Maximum number of streams with `keepLast` or `maxIdle` that a plan follows. It bounds the memory, to about 32 MiB.
+const MAX_STREAMS: usize = 500_000;
+
+/// An amount of entries.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Count {
+    /// Their number.
+    pub entries: u64,
+    /// Their size without compression, in bytes.
+    pub bytes: u64,
+}
+
+/// The stored entries, without tombstones, by what would happen to them.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Plan {
+    /// What would remain.
+    pub kept: Count,
+    /// What each rule would remove, in the order of the rules.
+    pub by_rule: Vec<Count>,
+    /// What the default retention would remove.
+    pub by_default: Count,
+    /// Whether `keepLast` and `maxIdle` would remove more, because they have too many streams to follow.
+    pub is_lower_bound: bool,
+}
+
+#[derive(Default)]
+struct Stream {
+    remaining: u64,
+    last: Index,
+    tombstone: Index,
+}
+
+/// `scan` visits all entries in ascending order. It runs twice if a rule depends on streams.
+///
+/// # Errors
+/// That of `scan`.
+pub fn plan<E>(
+    liveness: &Liveness,
+    mut scan: impl FnMut(&mut dyn FnMut(Index, &Entry)) -> Result<(), E>,
+) -> Result<Plan, E> {
+    let rules = &liveness.rules.policy.rules;
+    let lifetime = |tag: &str| stream_rule(rules, tag).map(|position| rules[position].lifetime);
+    let is_by_stream = |lifetime| matches!(lifetime, Lifetime::KeepLast(_) | Lifetime::MaxIdle(_));
+    let followed = |tag: &str| lifetime(tag).is_some_and(is_by_stream).then(|| name_digest(tag.as_bytes()));
+
+    let mut plan = Plan { by_rule: vec![Count::default(); rules.len()], ..Plan::default() };
+    let mut streams = BTreeMap::<NameDigest, Stream>::new();
+    if rules.iter().any(|rule| is_by_stream(rule.lifetime)) {
+        scan(&mut |index, entry| {
+            for digest in entry.tags().filter_map(followed) {
+                if streams.len() >= MAX_STREAMS && !streams.contains_key(&digest) {
+                    plan.is_lower_bound = true;
+                    continue;
+                }
+                let stream = streams.entry(digest).or_default();
+                match entry.is_tombstone() {
+                    true => stream.tombstone = index,
+                    false => (stream.remaining, stream.last) = (stream.remaining + 1, index),
+                }
+            }
+        })?;
+    }
+    scan(&mut |index, entry| {
+        if entry.marker().is_some_and(|marker| marker != Marker::Redacted) {
+            return;
+        }
+        for digest in entry.tags().filter_map(followed) {
+            streams.entry(digest).and_modify(|stream| stream.remaining = stream.remaining.saturating_sub(1));
+        }
+        let tail = |tag: &str| {
+            let Some(stream) = streams.get(&name_digest(tag.as_bytes())) else {
+                return StreamTail::default();
+            };
+            let is_idle = matches!(lifetime(tag), Some(Lifetime::MaxIdle(idle)) if liveness.keep_for(stream.last, idle).is_none());
+            StreamTail { later: stream.remaining, has_ended: is_idle || stream.tombstone > index }
+        };
+        let count = match liveness.decide(index, entry, &tail) {
+            Decision::ExpiredByRule(position) => &mut plan.by_rule[position],
+            Decision::ExpiredByDefault => &mut plan.by_default,
+            _ => &mut plan.kept,
+        };
+        count.entries += 1;
+        count.bytes += entry.size() as u64;
+    })?;
+    Ok(plan)
+}

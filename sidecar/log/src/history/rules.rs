@@ -1,0 +1,129 @@
+//! The rules in force: the current ones, and those that still protect entries during their grace period.
+
+use super::stored::stored;
+use crate::limits;
+use crate::query::{Query, TermHash, TermQuery};
+use crate::settings::Retention;
+use crate::types::retention::{Lifetime, Policy, Rule, Selector};
+use alloc::string::String;
+use alloc::vec::Vec;
+use core::time::Duration;
+
+/// Rules that were replaced.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct FormerRules {
+    /// The rules.
+    pub rules: Vec<Rule>,
+    /// The default retention beside them.
+    pub retention: Retention,
+    /// The log time at which they were replaced.
+    pub since: Duration,
+}
+stored!(FormerRules: rules, retention, since);
+
+/// An entry is removed only if the policy and all former rules remove it.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Rules {
+    /// The newest policy.
+    pub policy: Policy,
+    /// Oldest first; at most [`limits::FORMER_RULES`].
+    pub former: Vec<FormerRules>,
+    /// Raised whenever the rules in force change.
+    pub version: u64,
+}
+stored!(Rules: policy, former, version);
+
+impl Rules {
+    /// The current rules, then the former ones.
+    pub(crate) fn sets(&self) -> impl Iterator<Item = &[Rule]> {
+        core::iter::once(&self.policy.rules[..]).chain(self.former.iter().map(|former| &former.rules[..]))
+    }
+
+    /// Whether only the default retention is in force.
+    pub fn is_empty(&self) -> bool {
+        self.sets().all(<[Rule]>::is_empty)
+    }
+
+    /// The log time from which only the newest policy is in force; `None` if it is already.
+    pub fn grace_ends_at(&self) -> Option<Duration> {
+        Some(self.former.last()?.since.saturating_add(self.policy.grace_period))
+    }
+
+    /// The shortest `maxAge` or `maxIdle`.
+    pub fn shortest_age(&self) -> Option<Duration> {
+        let age = |rule: &Rule| match rule.lifetime {
+            Lifetime::MaxAge(age) | Lifetime::MaxIdle(age) => Some(age),
+            Lifetime::Forever | Lifetime::KeepLast(_) => None,
+        };
+        self.policy.rules.iter().filter_map(age).min()
+    }
+
+    /// Each category that has a `maxIdle` in all rules in force, with the longest.
+    pub(crate) fn idle_limits(&self) -> impl Iterator<Item = (&String, Duration)> {
+        self.policy.rules.iter().filter_map(|Rule { selector, lifetime }| {
+            let (Selector::Category(category), Lifetime::MaxIdle(idle)) = (selector, lifetime) else {
+                return None;
+            };
+            let longer = |longest: Duration, former: &FormerRules| match former
+                .rules
+                .iter()
+                .find(|rule| rule.selector == *selector)?
+                .lifetime
+            {
+                Lifetime::MaxIdle(idle) => Some(longest.max(idle)),
+                _ => None,
+            };
+            Some((category, self.former.iter().try_fold(*idle, longer)?))
+        })
+    }
+
+    /// Whether a rule governs every entry that the query can match, so that the default retention does not concern it.
+    pub fn covers(&self, query: &Query) -> bool {
+        !self.is_empty() && self.covers_terms(&query.terms(), &query.categories())
+    }
+
+    pub(crate) fn covers_terms(&self, query: &TermQuery, categories: &[Vec<TermHash>]) -> bool {
+        let mut ruled = Vec::new();
+        for rule in self.sets().flatten() {
+            match &rule.selector {
+                Selector::Types(types) => ruled.extend(types.iter().map(TermHash::event_type)),
+                Selector::Category(category) => ruled.push(TermHash::category(category)),
+            }
+        }
+        let has_rule = |term: &TermHash| ruled.contains(term);
+        !query.matches_all()
+            && query.items.iter().enumerate().all(|(position, item)| {
+                !item.types.is_empty() && item.types.iter().all(has_rule)
+                    || categories.get(position).is_some_and(|categories| categories.iter().any(has_rule))
+            })
+    }
+
+    /// Starts the grace period of the current rules and this default retention.
+    pub(crate) fn begin_grace(&mut self, retention: Retention, now: Duration) {
+        let rules = self.policy.rules.clone();
+        self.former.retain(|former| (&former.rules, former.retention) != (&rules, retention));
+        if self.former.len() >= limits::FORMER_RULES {
+            // The oldest are those from before this series of changes, and so the most likely to be right.
+            self.former.remove(1);
+        }
+        self.former.push(FormerRules { rules, retention, since: now });
+    }
+
+    /// Whether `next` differs from the current rules only by more rules that keep for ever.
+    pub(crate) fn only_protects_more(&self, next: &[Rule]) -> bool {
+        let current = &self.policy.rules;
+        current.iter().all(|rule| next.contains(rule))
+            && next.iter().all(|rule| rule.lifetime == Lifetime::Forever || current.contains(rule))
+    }
+
+    /// The number of former rules whose grace period has ended at log time `now`.
+    pub(crate) fn lapsed(&self, now: Duration) -> usize {
+        self.former.partition_point(|former| now.saturating_sub(former.since) >= self.policy.grace_period)
+    }
+
+    pub(crate) fn end_grace(&mut self, now: Duration) {
+        if self.former.drain(..self.lapsed(now)).any(|former| former.rules != self.policy.rules) {
+            self.version = self.version.wrapping_add(1);
+        }
+    }
+}

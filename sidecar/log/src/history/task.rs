@@ -1,0 +1,339 @@
+//! A seal or a rewrite. Its outcome is a function of the task and the log's entries, so members can compare theirs.
+
+use super::liveness::{Decision, Liveness, stream_rule};
+use super::manifest::{Content, Expiry, HistoryFile, Manifest, Range};
+use super::storage::{Source, Storage};
+use super::stored::stored;
+use super::streams::Streams;
+use super::timeline::SnapshotPoint;
+use super::tombstones::Tombstones;
+use crate::entry::{Entry, LogEntry, Marker};
+use crate::query::Query;
+use crate::types::Index;
+use crate::types::retention::Lifetime;
+use alloc::collections::BTreeMap;
+use alloc::vec::Vec;
+use core::time::Duration;
+
+/// The unfinished jobs of one queue within a task's range.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct QueueHold {
+    pub(crate) id: u64,
+    /// Every match of `query` after this index is a job.
+    pub(crate) scanned: Index,
+    pub(crate) query: Query,
+    /// Its jobs and dead letters, ascending.
+    pub(crate) rows: Vec<Index>,
+    /// Its grant may no longer hold the entries up to this index.
+    pub(crate) overdue: Index,
+}
+stored!(QueueHold: id, scanned, query, rows, overdue);
+
+impl QueueHold {
+    fn has_row(&self, index: Index) -> bool {
+        self.rows.binary_search(&index).is_ok()
+    }
+
+    fn needs(&self, index: Index, entry: &Entry) -> bool {
+        entry.marker().is_none()
+            && (self.has_row(index) && !mutant!(JobExpires)
+                || index > self.scanned && self.query.matches(entry) && !mutant!(UnscannedJobExpires))
+    }
+}
+
+/// The replacement of a range of slots or files by at most one file, with all that it needs of the replicated state.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Task {
+    /// Unique within the log.
+    pub id: u64,
+    /// The entries that it reads.
+    pub range: Range,
+    /// The snapshot point at which a seal ends; `None` for a rewrite.
+    pub seal: Option<SnapshotPoint>,
+    /// It applies the deletions up to this index, and drops their tombstones; 0 unless it is part of a purge.
+    pub purge: Index,
+    pub(crate) liveness: Liveness,
+    /// Consumers and checkpoints hold the entries after this index.
+    pub(crate) hold: Index,
+    pub(crate) queues: Vec<QueueHold>,
+    pub(crate) deduplication_window: Duration,
+    /// Whether the input must be read even if neither a purge nor a rule for streams changes it.
+    pub(crate) is_expiry_due: bool,
+    /// The version of the settings and the id of the newest queue, to notice changes.
+    pub(crate) settings: u64,
+    pub(crate) newest_queue: u64,
+}
+stored!(Task: id, range, seal, purge, liveness, hold, queues, deduplication_window, is_expiry_due, settings, newest_queue);
+
+/// The result of a task.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Outcome {
+    /// The file with the remaining entries, if there are any. It is the input if nothing has changed.
+    pub file: Option<HistoryFile>,
+    /// The highest index that was removed or changed; 0 if there is none.
+    pub(crate) removed: Index,
+    /// The highest index that the default retention removed.
+    pub(crate) compacted: Index,
+    /// The highest index whose key record was dropped.
+    pub(crate) dropped_key: Index,
+    /// The rows of queues whose entries are gone or redacted.
+    pub(crate) dropped_jobs: Vec<Index>,
+    /// By the id of its queue, the last unfinished job that has expired because its grant's hold was overdue.
+    pub(crate) overrun: BTreeMap<u64, Index>,
+}
+stored!(Outcome: file, removed, compacted, dropped_key, dropped_jobs, overrun);
+
+impl Task {
+    /// Runs the task. `manifest` is that of a state which has the task, and `tombstones` has those up to [`Task::purge`].
+    ///
+    /// # Errors
+    /// The first error of the storage.
+    pub fn run<S: Storage>(
+        &self,
+        manifest: &Manifest,
+        tombstones: &Tombstones,
+        storage: &S,
+    ) -> Result<Outcome, S::Error> {
+        let inputs = if self.seal.is_some() { &[] } else { manifest.files_in(self.range) };
+        if let [file] = inputs
+            && let Some(outcome) = self.run_without_writing(file, manifest, tombstones, storage)?
+        {
+            return Ok(outcome);
+        }
+        let slots =
+            self.seal.filter(|_| self.range.after < self.range.through).map(|_| Source::Slots(self.range));
+        let mut filter = Filter::new(self, manifest, tombstones, storage)?;
+        let content = {
+            let read =
+                inputs.iter().map(Source::File).chain(slots).flat_map(|source| storage.entries(source));
+            let remaining =
+                read.filter_map(|read| read.map(|(index, logged)| filter.apply(index, logged)).transpose());
+            let mut remaining = remaining.peekable();
+            if remaining.peek().is_some() { Some(storage.write(self.range, remaining)?) } else { None }
+        };
+        Ok(filter.finish(content))
+    }
+
+    /// The outcome if the only input is dropped unread, or stays as it is.
+    fn run_without_writing<S: Storage>(
+        &self,
+        file: &HistoryFile,
+        manifest: &Manifest,
+        tombstones: &Tombstones,
+        storage: &S,
+    ) -> Result<Option<Outcome>, S::Error> {
+        // Only the first file's tombstones are certain to hide nothing in other files.
+        if file.after == manifest.floor() && self.has_expired_whole(file) {
+            let (removed, dropped_key) = (file.through, file.expiry.last_key);
+            return Ok(Some(Outcome { removed, compacted: removed, dropped_key, ..Outcome::default() }));
+        }
+        let mut filter = Filter::new(self, manifest, tombstones, storage)?;
+        if self.purges(file, tombstones, storage)? {
+            return Ok(None);
+        }
+        if !self.is_expiry_due && filter.streams.is_empty() {
+            let mut file = file.clone();
+            if let Some(through) = &mut file.expiry.streams_through {
+                (*through, file.expiry.examined_at) = (manifest.sealed, self.liveness.now);
+            }
+            return Ok(Some(Outcome { file: Some(file), ..Outcome::default() }));
+        }
+        for read in storage.entries(Source::File(file)) {
+            let (index, logged) = read?;
+            if filter.apply(index, logged).is_none() || filter.outcome.removed == index {
+                return Ok(None);
+            }
+        }
+        Ok(Some(filter.finish(Some(file.content()))))
+    }
+
+    fn has_expired_whole(&self, file: &HistoryFile) -> bool {
+        let last_key = file.expiry.last_key;
+        self.liveness.rules.is_empty()
+            && self.queues.is_empty()
+            && file.expiry.rules.is_some()
+            && file.through <= self.liveness.default_floor.min(self.hold)
+            && (last_key == Index(0) || self.liveness.keep_for(last_key, self.deduplication_window).is_none())
+    }
+
+    /// Whether the file has a tag that this task purges.
+    fn purges<S: Storage>(
+        &self,
+        file: &HistoryFile,
+        tombstones: &Tombstones,
+        storage: &S,
+    ) -> Result<bool, S::Error> {
+        if self.purge > file.after {
+            for stream in storage.streams(file, "") {
+                if tombstones.find(stream?.tag.as_bytes(), file.after, self.purge).is_some() {
+                    return Ok(true);
+                }
+            }
+        }
+        Ok(false)
+    }
+}
+
+/// Decides on a task's entries in their order.
+struct Filter<'a> {
+    task: &'a Task,
+    tombstones: &'a Tombstones,
+    streams: Streams,
+    sealed: Index,
+    outcome: Outcome,
+    expiry: Expiry,
+    last_expiry: Duration,
+    entries: u64,
+    entry_bytes: u64,
+}
+
+impl<'a> Filter<'a> {
+    fn new<S: Storage>(
+        task: &'a Task,
+        manifest: &Manifest,
+        tombstones: &'a Tombstones,
+        storage: &S,
+    ) -> Result<Filter<'a>, S::Error> {
+        let Liveness { rules, now, .. } = &task.liveness;
+        Ok(Filter {
+            task,
+            tombstones,
+            streams: Streams::load(storage, manifest, &rules.policy.rules, task.range)?,
+            sealed: manifest.sealed,
+            outcome: Outcome::default(),
+            expiry: Expiry { rules: Some(rules.version), examined_at: *now, ..Expiry::default() },
+            last_expiry: Duration::ZERO,
+            entries: 0,
+            entry_bytes: 0,
+        })
+    }
+
+    /// Returns what remains of the next entry.
+    fn apply(&mut self, index: Index, LogEntry { time, mut entry }: LogEntry) -> Option<(Index, LogEntry)> {
+        self.streams.advance(&entry);
+        let was_key_only = entry.marker() == Some(Marker::KeyOnly);
+        if was_key_only || !self.purge(index, &mut entry) || !self.retain(index, &entry) {
+            if !was_key_only {
+                self.note_removed(index);
+            }
+            entry = self.retain_key(index, &entry)?;
+        }
+        if entry.key_record().is_some() {
+            self.expiry.last_key = index;
+        }
+        self.streams.note_kept(&entry);
+        self.entries += 1;
+        self.entry_bytes += entry.size() as u64;
+        Some((index, LogEntry { time, entry }))
+    }
+
+    fn note_removed(&mut self, index: Index) {
+        self.outcome.removed = index;
+        let dropped = &mut self.outcome.dropped_jobs;
+        if dropped.last() != Some(&index) && self.task.queues.iter().any(|queue| queue.has_row(index)) {
+            dropped.push(index);
+        }
+    }
+
+    /// Applies the deletions to the entry. Returns whether any of it remains.
+    fn purge(&mut self, index: Index, entry: &mut Entry) -> bool {
+        if index > self.task.purge {
+            return true;
+        }
+        let view = self.tombstones.view_at(index, entry.clone(), self.task.purge);
+        let Some(view) = view.filter(|view| !view.marker().is_some_and(Marker::is_deletion)) else {
+            return false;
+        };
+        if view.marker() != entry.marker() {
+            self.note_removed(index);
+        } else if view.fields() != entry.fields() {
+            self.outcome.removed = index;
+        }
+        *entry = view;
+        true
+    }
+
+    fn decide(&self, index: Index, entry: &Entry) -> Decision {
+        let liveness = &self.task.liveness;
+        match entry.marker() {
+            Some(Marker::Delete | Marker::Erase) if !mutant!(TombstoneExpires) => Decision::Kept,
+            Some(Marker::Idle) => self.decide_idle_marker(index, entry.tags().next().unwrap_or_default()),
+            _ => liveness.decide(index, entry, &|tag| self.streams.tail(tag, index)),
+        }
+    }
+
+    /// The marker separates a stream from what remains of its predecessor, so it stays as long as that does.
+    fn decide_idle_marker(&self, index: Index, tag: &str) -> Decision {
+        let liveness = &self.task.liveness;
+        let rules = &liveness.rules.policy.rules;
+        match stream_rule(rules, tag).filter(|rule| matches!(rules[*rule].lifetime, Lifetime::MaxIdle(_))) {
+            None => Decision::Kept,
+            Some(_) if self.streams.may_have_earlier(tag) => Decision::KeptByStream,
+            Some(rule) => liveness
+                .keep_for(index, self.task.deduplication_window)
+                .unwrap_or(Decision::ExpiredByRule(rule)),
+        }
+    }
+
+    /// Returns whether retention, a consumer, a checkpoint or a queue keeps the entry.
+    fn retain(&mut self, index: Index, entry: &Entry) -> bool {
+        let decision = self.decide(index, entry);
+        if !decision.is_expired() {
+            self.note_kept(index, decision);
+            return true;
+        }
+        if index > self.task.hold {
+            Range::extend(&mut self.expiry.held, index);
+            return true;
+        }
+        let queues = self.task.queues.iter().filter(|queue| queue.needs(index, entry));
+        if let Some(queue) = queues.clone().find(|queue| index > queue.overdue) {
+            Range::extend(&mut self.expiry.jobs, index);
+            self.expiry.job_count += 1;
+            self.expiry.queues |= 1 << (queue.id % 64);
+            return true;
+        }
+        self.outcome.overrun.extend(queues.map(|queue| (queue.id, index)));
+        if decision == Decision::ExpiredByDefault && !mutant!(CompactionUnreported) {
+            self.outcome.compacted = index;
+        }
+        false
+    }
+
+    /// Returns the key record of a removed entry, while a retry may need it.
+    fn retain_key(&mut self, index: Index, entry: &Entry) -> Option<Entry> {
+        entry.key_record()?;
+        let kept = self.task.liveness.keep_for(index, self.task.deduplication_window);
+        let Some(decision) = kept.filter(|_| !mutant!(KeyRemovedWithEntry)) else {
+            self.outcome.dropped_key = index;
+            return None;
+        };
+        self.note_kept(index, decision);
+        entry.key_only()
+    }
+
+    fn note_kept(&mut self, index: Index, decision: Decision) {
+        match decision {
+            Decision::KeptByDefault => Range::extend(&mut self.expiry.by_default, index),
+            Decision::KeptByStream => self.expiry.streams_through = Some(self.sealed),
+            Decision::KeptUntil { expiry, age } => {
+                let overdue = expiry.saturating_add(age / 2);
+                self.expiry.due_at = Some(self.expiry.due_at.map_or(overdue, |due| due.min(overdue)));
+                self.last_expiry = self.last_expiry.max(expiry);
+            }
+            Decision::Kept | Decision::ExpiredByDefault | Decision::ExpiredByRule(_) => {}
+        }
+    }
+
+    fn finish(self, content: Option<Content>) -> Outcome {
+        let Filter { entries, entry_bytes, mut expiry, .. } = self;
+        expiry.due_at = expiry.due_at.map(|due| due.min(self.last_expiry));
+        let file = |content| HistoryFile {
+            entries,
+            entry_bytes,
+            expiry,
+            ..HistoryFile::new(self.task.range, content)
+        };
+        Outcome { file: content.map(file), ..self.outcome }
+    }
+}

@@ -1,0 +1,17 @@
+//! The machine that changes the manifest (docs: history.md, "Tasks").
+//!
+//! ```text
+//!   schedule --Begin--> task --each member runs it--> Report, Report, ... --a quorum agrees--> commit
+//! ```
+
+mod commit;
+mod deletions;
+mod operation;
+mod schedule;
+mod state;
+mod worker;
+
+pub use deletions::{PurgeDelay, PurgeStatus};
+pub use operation::{HistoryOperation, Report, Work};
+pub use state::{Deletions, History, Progress, Purge};
+pub use worker::{Local, Step, Worker};

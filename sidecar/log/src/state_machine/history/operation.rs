@@ -1,0 +1,128 @@
+//! The operations on history, and their encoding.
+
+use super::state::Progress;
+use crate::codec::{DecodeError, Reader, Writer};
+use crate::history::stored::{Stored, stored};
+use crate::history::{Outcome, Policy, Range};
+use crate::types::{Index, MemberId, Slot};
+use alloc::boxed::Box;
+use alloc::vec::Vec;
+
+const SET_POLICY: u8 = 96;
+const PURGE: u8 = 97;
+const SEAL: u8 = 98;
+const REWRITE: u8 = 99;
+const REPORT: u8 = 100;
+const PROGRESS: u8 = 101;
+const ARCHIVED: u8 = 102;
+const ARCHIVE_PURGED: u8 = 103;
+const ABANDON: u8 = 104;
+
+/// What a task does.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Work {
+    /// Seals the entries up to the snapshot point at this slot.
+    Seal(Slot),
+    /// Rewrites the files that make up this range.
+    Rewrite(Range),
+}
+
+/// A member's result of a task.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Report {
+    /// The task's id.
+    pub task: u64,
+    /// The member.
+    pub member: MemberId,
+    /// The outcome, whose file is durable there; `None` if the task failed.
+    pub outcome: Option<Outcome>,
+    /// The members that it is connected to. The commit waits for them, so that they need not fetch the file.
+    pub peers: Vec<MemberId>,
+    /// Whether it has waited long enough, so that a quorum suffices.
+    pub is_overdue: bool,
+}
+stored!(Report: task, member, outcome, peers, is_overdue);
+
+/// An operation on history. One that is out of date has no effect.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum HistoryOperation {
+    /// Replaces the retention rules.
+    SetPolicy(Policy),
+    /// Starts to purge all deletions so far.
+    Purge,
+    /// Begins a task, unless one is in progress.
+    Begin(Work),
+    /// Reports on the task, and commits or abandons it if that decides it.
+    Report(Box<Report>),
+    /// Records what a member's volume has.
+    Progress(MemberId, Progress),
+    /// Records that an archive has the listed files up to a version of the manifest.
+    Archived {
+        /// See [`ArchiveHold::destination`](crate::state_machine::ArchiveHold::destination).
+        destination: u64,
+        /// The version.
+        version: u64,
+    },
+    /// Records how far deletions have left an archive.
+    ArchivePurged {
+        /// As for `Archived`.
+        destination: u64,
+        /// See [`Deletions::archive_purged`](super::Deletions::archive_purged).
+        through: Index,
+    },
+    /// Gives up the lost files that make up this range.
+    Abandon(Range),
+}
+
+impl HistoryOperation {
+    /// The encoded size, in bytes.
+    pub(crate) fn size(&self) -> usize {
+        let mut w = Writer::default();
+        self.write(&mut w);
+        w.finish().len()
+    }
+
+    pub(crate) fn write(&self, w: &mut Writer) {
+        fn tagged(w: &mut Writer, tag: u8, first: &impl Stored) {
+            w.u8(tag);
+            first.write(w);
+        }
+        match self {
+            Self::SetPolicy(policy) => tagged(w, SET_POLICY, policy),
+            Self::Purge => w.u8(PURGE),
+            Self::Begin(Work::Seal(slot)) => tagged(w, SEAL, slot),
+            Self::Begin(Work::Rewrite(range)) => tagged(w, REWRITE, range),
+            Self::Report(report) => tagged(w, REPORT, &**report),
+            Self::Progress(member, progress) => {
+                tagged(w, PROGRESS, member);
+                progress.write(w);
+            }
+            Self::Archived { destination, version } => {
+                tagged(w, ARCHIVED, destination);
+                version.write(w);
+            }
+            Self::ArchivePurged { destination, through } => {
+                tagged(w, ARCHIVE_PURGED, destination);
+                through.write(w);
+            }
+            Self::Abandon(range) => tagged(w, ABANDON, range),
+        }
+    }
+
+    pub(crate) fn read(tag: u8, r: &mut Reader) -> Result<Self, DecodeError> {
+        Ok(match tag {
+            SET_POLICY => Self::SetPolicy(Stored::read(r)?),
+            PURGE => Self::Purge,
+            SEAL => Self::Begin(Work::Seal(Stored::read(r)?)),
+            REWRITE => Self::Begin(Work::Rewrite(Stored::read(r)?)),
+            REPORT => Self::Report(Report::read(r)?.into()),
+            PROGRESS => Self::Progress(Stored::read(r)?, Stored::read(r)?),
+            ARCHIVED => Self::Archived { destination: Stored::read(r)?, version: Stored::read(r)? },
+            ARCHIVE_PURGED => {
+                Self::ArchivePurged { destination: Stored::read(r)?, through: Stored::read(r)? }
+            }
+            ABANDON => Self::Abandon(Stored::read(r)?),
+            _ => return Err(DecodeError::Unknown { what: "operation", found: tag.into() }),
+        })
+    }
+}

@@ -1,0 +1,133 @@
+//! History's part of the replicated state.
+
+use crate::configuration::Configuration;
+use crate::history::stored::stored;
+use crate::history::{Manifest, Range, Rules, SnapshotPoint, Task};
+use crate::types::{Digest, Index, MemberId, Slot};
+use alloc::collections::BTreeMap;
+use alloc::sync::Arc;
+use core::time::Duration;
+
+/// What a member has reported of its volume.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Progress {
+    /// It has stored each listed file up to this version of the manifest.
+    pub version: u64,
+    /// Whether it has lost one of them since. That stops no trim, or a file that is lost everywhere would fill the disks.
+    pub has_damage: bool,
+    /// Its volume has no byte of what was deleted up to this index.
+    pub purged: Index,
+}
+stored!(Progress: version, has_damage, purged);
+
+/// One sweep over the files, oldest first.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Purge {
+    /// It applies the deletions up to this index.
+    pub target: Index,
+    /// It has passed the entries up to this index.
+    pub cursor: Index,
+    /// The log time at which it may begin.
+    pub not_before: Duration,
+    /// The number of its tombstones.
+    pub count: u64,
+}
+stored!(Purge: target, cursor, not_before, count);
+
+/// The progress of deletions. Its size does not depend on their number.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Deletions {
+    /// The newest deletion.
+    pub last: Index,
+    /// The newest tombstone of any kind.
+    pub last_tombstone: Index,
+    /// The number of deletions that the files do not reflect yet.
+    pub pending: u64,
+    /// The log time of the oldest deletion that no purge has taken.
+    pub waiting_since: Option<Duration>,
+    /// The log time of the oldest deletion that a purge has taken, until every member has completed it.
+    pub purging_since: Option<Duration>,
+    /// The sweep in progress.
+    pub purge: Option<Purge>,
+    /// The slot at which the last sweep ended. Earlier slots and snapshots may have deleted bytes.
+    pub swept_at: Slot,
+    /// No retained slot or snapshot, and no listed file, has what was deleted up to this index.
+    pub trimmed: Index,
+    /// The same for the objects in the archive of the trim hold.
+    pub archive_purged: Index,
+}
+stored!(Deletions: last, last_tombstone, pending, waiting_since, purging_since, purge, swept_at, trimmed, archive_purged);
+
+/// The manifest, the rules, and the work on them. Its large parts are shared, so a clone is cheap to make and to compare.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct History {
+    /// The files.
+    pub manifest: Arc<Manifest>,
+    /// The snapshot point at which the last seal ended. The log may be trimmed up to it.
+    pub sealed_point: SnapshotPoint,
+    /// The retention rules.
+    pub rules: Arc<Rules>,
+    /// The task in progress.
+    pub task: Option<Arc<Task>>,
+    /// The digest of each member's outcome of that task; `None` if it has failed.
+    pub(super) reports: BTreeMap<MemberId, Option<Digest>>,
+    /// The id of the newest task.
+    pub last_task: u64,
+    /// The range of the newest task, if it was abandoned.
+    pub failed: Option<Range>,
+    /// Whether the last seal was abandoned because it removed too much. The next one then removes nothing, so that no client
+    /// can keep the log from being sealed.
+    pub(super) was_seal_outdated: bool,
+    /// What each member has reported.
+    pub progress: BTreeMap<MemberId, Progress>,
+    /// The archive of the trim hold has the listed files up to this version.
+    pub archived: u64,
+    /// Deletions and their purge.
+    pub deletions: Deletions,
+}
+stored!(History: manifest, sealed_point, rules, task, reports, last_task, failed, was_seal_outdated, progress, archived, deletions);
+
+impl History {
+    /// What a member has reported.
+    pub fn progress_of(&self, member: MemberId) -> Progress {
+        self.progress.get(&member).copied().unwrap_or_default()
+    }
+
+    /// Whether a quorum of `configuration` has stored every file.
+    pub fn is_stored(&self, configuration: &Configuration) -> bool {
+        self.is_on_quorum(configuration, |_| true)
+    }
+
+    /// Whether a quorum of `configuration` has every file now.
+    pub fn is_intact(&self, configuration: &Configuration) -> bool {
+        self.is_on_quorum(configuration, |progress| !progress.has_damage)
+    }
+
+    fn is_on_quorum(&self, configuration: &Configuration, counts: impl Fn(&Progress) -> bool) -> bool {
+        let newest = self.manifest.newest_version();
+        let holders =
+            self.progress.iter().filter(|(_, progress)| progress.version >= newest && counts(progress));
+        newest == 0 || configuration.has_quorum(&holders.map(|(member, _)| *member).collect())
+    }
+
+    /// Whether a learner has fetched the history. It may lack the newest files, as it may lack the newest slots.
+    pub fn is_fetched_by(&self, member: MemberId) -> bool {
+        self.manifest.files.is_empty() || self.progress_of(member).version > 0
+    }
+
+    /// Forgets what is known of the members and the archive of a former cluster id.
+    pub(crate) fn recover(&mut self) {
+        self.end_task();
+        self.progress.clear();
+        self.forget_archive();
+    }
+
+    pub(crate) fn forget_archive(&mut self) {
+        (self.archived, self.deletions.archive_purged) = (0, Index(0));
+    }
+
+    pub(super) fn end_task(&mut self) {
+        self.task = None;
+        self.reports.clear();
+    }
+}

@@ -1,0 +1,55 @@
+//! The bounds of history. `tests/sim/tests/history` tests its decisions.
+
+use std::time::Duration;
+use synod_log::history::{SnapshotPoint, Timeline};
+use synod_log::state_machine::Effect;
+use synod_log::value::{Append, CommandError, Entry, Marker, Operation, Value};
+use synod_log::{ApplyError, Ballot, ClusterId, Genesis, Index, MemberId, Slot, SystemState, limits};
+
+#[test]
+fn timeline_underestimates_an_age_by_at_most_a_quarter() {
+    const POINTS: u64 = 30_000;
+    let (mut timeline, mut last) = (Timeline::default(), SnapshotPoint::default());
+    let mut points = Vec::new();
+    for number in 1..=POINTS {
+        // Bursts between quiet hours, for three years.
+        let (entries, seconds) = if number / 100 % 7 == 0 { (500_000, 1) } else { (10, 3_600) };
+        let (index, log_time) = (last.index.plus(entries), last.log_time + Duration::from_secs(seconds));
+        last = SnapshotPoint { slot: Slot(number), index, stored_bytes: 100 * index.0, log_time };
+        timeline.add(last);
+        points.push(last);
+    }
+    assert_eq!(timeline.points().len(), limits::TIMELINE_POINTS);
+    for point in points {
+        let (age, estimate) =
+            (last.log_time - point.log_time, last.log_time - timeline.time_of(point.index).unwrap());
+        assert!((age * 3 / 4..=age).contains(&estimate), "{estimate:?} for {age:?}");
+    }
+}
+
+#[test]
+fn pending_deletions_start_a_purge_and_are_bounded_without_growing_the_state() {
+    let mut state = SystemState::new(&Genesis::new(ClusterId([1; 16]), [(MemberId(1), "a".into())].into()));
+    let entries = vec![Entry::tombstone("user:1", Marker::Erase).unwrap(); limits::BATCH_ENTRIES];
+    let value = Value::internal_batch(
+        Ballot::ZERO,
+        [Operation::Append(Append { entries, ..Append::plain(Vec::new()) })],
+    )
+    .encode();
+    let mut sizes = Vec::new();
+    let error = loop {
+        let Ok(Effect::Batch { mut commands, .. }) = state.apply(state.applied.next(), &value) else {
+            unreachable!()
+        };
+        match commands.remove(0).result {
+            Ok(_) => sizes.push(state.encode().len()),
+            Err(error) => break error,
+        }
+    };
+    assert_eq!(
+        (error, state.last_index),
+        (ApplyError::Invalid(CommandError::TooManyDeletions), Index(limits::TOMBSTONES))
+    );
+    assert!(state.history.deletions.purge.is_some());
+    assert!(sizes.iter().all(|size| *size < sizes[4] + 64), "{sizes:?}");
+}
