@@ -9,9 +9,11 @@ use crate::storage::DurableState;
 use crate::types::{Ballot, ClusterId, Digest, Index, MemberId, Slot, WriteCounter};
 use alloc::collections::BTreeMap;
 use alloc::string::String;
+use alloc::sync::Arc;
 use alloc::vec::Vec;
 use sha2::{Digest as _, Sha256};
 use synod_log::genesis::Genesis;
+use synod_log::history::{Manifest, Range, Task};
 use synod_log::limits;
 use synod_log::names::{self, NameError};
 use synod_log::state_machine::{Effect, SystemState};
@@ -90,6 +92,20 @@ pub struct LostSlot {
     pub held: bool,
 }
 
+/// Number of tasks that a plan remembers.
+const MAX_TASKS: usize = 64;
+
+/// A seal or rewrite, with the manifests before and after it.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct CommittedTask {
+    /// The task.
+    pub task: Arc<Task>,
+    /// It lists the inputs.
+    pub before: Arc<Manifest>,
+    /// It lists the output.
+    pub after: Arc<Manifest>,
+}
+
 /// What a recovery would keep and lose, to be shown before anything is changed.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Plan {
@@ -120,6 +136,10 @@ pub struct Plan {
     /// The application's checkpoints that the kept log lists, by index. Their files are copied next to the
     /// disk.
     pub checkpoints: Vec<Checkpoint>,
+    /// The last tasks that the kept slots commit, oldest first. A history file that no survivor has can be rebuilt by its task.
+    pub tasks: Vec<CommittedTask>,
+    /// The ranges of the history files that are given up. The caller adds them, since the core knows no files.
+    pub lost_history: Vec<Range>,
     /// Entries that no version can read and that are left out at an administrator's request. Their slots become
     /// no-ops.
     pub skipped: BTreeMap<Slot, Digest>,
@@ -187,10 +207,10 @@ pub fn plan_streaming(
     let (mut kept, mut rows_hash, mut value_bytes) = (Vec::new(), Xxh3::new(), 0);
     let top = survivors.iter().filter_map(|disk| disk.rows.keys().next_back()).max();
     let top = top.copied().unwrap_or(trim_through).max(base.chosen_through);
-    let mut slot = trim_through.next();
+    let (mut slot, mut tasks) = (trim_through.next(), Vec::new());
     while slot <= top {
         let Some(mut row) = select_row_to_keep(survivors, stream, cluster, slot) else { break };
-        let effect = apply_row(&mut state, &mut row, skipped.get(&slot))?;
+        let effect = apply_row(&mut state, &mut row, skipped.get(&slot), &mut tasks)?;
         stream.keep(&row.value, &effect, &state);
         [slot.0, row.ballot.round, row.checksum]
             .iter()
@@ -218,7 +238,13 @@ pub fn plan_streaming(
     Ok(Plan {
         base: base.member,
         trim_through,
-        trimmed,
+        trimmed: if state.history.manifest.files.is_empty() {
+            trimmed
+        } else {
+            state.history.manifest.floor()
+        },
+        tasks,
+        lost_history: Vec::new(),
         snapshot,
         promised: survivors.iter().map(|disk| disk.promised).max().unwrap_or(Ballot::ZERO),
         kept_through,
@@ -237,11 +263,12 @@ pub fn plan_streaming(
     })
 }
 
-/// Applies a kept row, which becomes a no-op if it is unreadable and `skipped` is its digest.
+/// Applies a kept row, which becomes a no-op if it is unreadable and `skipped` is its digest. Records a commit in `tasks`.
 fn apply_row(
     state: &mut SystemState,
     row: &mut Row,
     skipped: Option<&Digest>,
+    tasks: &mut Vec<CommittedTask>,
 ) -> Result<Effect, RecoveryError> {
     if let Some(named) = skipped {
         if Value::decode(row.value.clone()).is_ok() || *named != digest(&row.value) {
@@ -250,7 +277,13 @@ fn apply_row(
         row.value = Value::NoOp.encode();
     }
     let undecodable = |_| RecoveryError::Undecodable { slot: row.slot, digest: digest(&row.value) };
-    state.apply(row.slot, &row.value).map_err(undecodable)
+    let (task, before) = (state.history.task.clone(), state.history.manifest.clone());
+    let effect = state.apply(row.slot, &row.value).map_err(undecodable)?;
+    if let Some(task) = task.filter(|_| state.history.manifest.version > before.version) {
+        tasks.drain(..tasks.len().saturating_sub(MAX_TASKS - 1));
+        tasks.push(CommittedTask { task, before, after: state.history.manifest.clone() });
+    }
+    Ok(effect)
 }
 
 impl Plan {
@@ -322,6 +355,7 @@ impl Plan {
             .for_each(|lost| number(lost.slot.0 << 2 | u64::from(lost.chosen) << 1 | u64::from(lost.held)));
         self.missing.iter().for_each(|member| number(member.0));
         self.skipped.iter().for_each(|(slot, _)| number(slot.0));
+        self.lost_history.iter().for_each(|range| number(range.through.0));
         hash.digest()
     }
 

@@ -165,7 +165,7 @@ impl Node {
         if let Change::Promote { member } = &entry.change {
             let progress = proposer.progress.get(member);
             let ready = progress.is_some_and(|p| p.caught_up) && proposer.has_promise_of(*member);
-            if !ready {
+            if !ready || !system.history.is_fetched_by(*member) {
                 let durable = progress.map_or(0, |p| p.durable_through.0);
                 let behind = self.shared.chosen_through.0.saturating_sub(durable);
                 return Err(Some(Rejection::NotCaughtUp { member: *member, behind }));
@@ -234,7 +234,7 @@ impl Node {
     /// Whether the member that `configuration` removed may retire. Every slot in which it voted must be
     /// chosen, and a quorum of a configuration in force without it must durably have that prefix and know it
     /// to be chosen. A later configuration also counts, since the members of the first one without it may be
-    /// gone by then.
+    /// gone by then. A quorum of the newest one must have the history files.
     pub(crate) fn can_retire(&self, configuration: &Configuration) -> bool {
         let Some(proposer) = self.proposer.as_ref().filter(|p| p.is_serving()) else { return false };
         let needed = configuration.effective_from.previous();
@@ -244,7 +244,10 @@ impl Node {
         // The newest ones first: the members of old ones are gone, and the status asks this for every removal.
         let since = self.shared.state().configurations.since(configuration.version);
         let held = since.iter().rev().any(|c| c.effective_from <= next && c.has_quorum(&holding));
-        self.shared.chosen_through >= needed && (held || mutant!(RetiredEarly))
+        let system = self.shared.state();
+        let has_history =
+            system.history.is_intact(system.configurations.latest()) || mutant!(RetiredWithoutHistory);
+        self.shared.chosen_through >= needed && has_history && (held || mutant!(RetiredEarly))
     }
 
     /// Tells connected removed members that may retire that their vote is no longer needed.

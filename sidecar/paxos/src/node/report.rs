@@ -50,8 +50,17 @@ impl Node {
         }
     }
 
+    /// The index after the last one that the default retention has removed, or that this member cannot read yet.
+    pub fn first_index(&self) -> Index {
+        let first = self.first_slot_index();
+        let manifest = self.shared.system.as_ref().map(|system| &system.history.manifest);
+        manifest
+            .filter(|manifest| first <= manifest.sealed.next())
+            .map_or(first, |manifest| manifest.compacted.next())
+    }
+
     /// The first index whose row this member has not deleted.
-    fn first_index(&self) -> Index {
+    pub fn first_slot_index(&self) -> Index {
         let Some(system) = &self.shared.system else { return Index(1) };
         // An installed snapshot is at a snapshot point; the trim to it is applied a few slots later.
         let point = system.trimming.point_at(self.shared.trim_through);
@@ -134,7 +143,8 @@ impl Node {
                 connected: self.shared.connected.contains(&member),
                 durable_through: progress.map_or(Slot(0), |p| p.durable_through),
                 silent: progress.and_then(|p| p.time_since_response(now)),
-                caught_up: progress.is_some_and(|p| p.caught_up),
+                caught_up: progress.is_some_and(|p| p.caught_up)
+                    && self.shared.state().history.is_fetched_by(member),
             }
         };
         members.into_iter().map(status).collect()

@@ -110,7 +110,7 @@ fn silent_member_blocks_a_level_increase() {
     assert_eq!(level(&mut lab, 1), OLD_LEVEL);
 }
 
-fn change(lab: &mut Lab, operation: u8, change: Change) -> Result<(), Rejection> {
+pub(super) fn change(lab: &mut Lab, operation: u8, change: Change) -> Result<(), Rejection> {
     let version = lab.member(1).node.system().map(|s: &SystemState| s.configurations.latest().version);
     let expected_version = version.expect("it belongs to a cluster");
     lab.member(1).outputs.clear();
@@ -120,7 +120,7 @@ fn change(lab: &mut Lab, operation: u8, change: Change) -> Result<(), Rejection>
     lab.admin_response(1)
 }
 
-fn join(lab: &mut Lab, member: MemberId, reads: u32) {
+pub(super) fn join(lab: &mut Lab, member: MemberId, reads: u32) {
     let digest = lab.member(1).disk.genesis.as_ref().expect("it is a bootstrap member").digest();
     let mut empty = DurableState::empty(member);
     empty.joined = Some((CLUSTER, digest));

@@ -8,6 +8,7 @@ mod evidence;
 mod faults;
 mod forwarding;
 mod full_disks;
+mod history;
 mod leaderless;
 mod leases;
 mod levels;

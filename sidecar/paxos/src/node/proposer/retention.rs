@@ -15,13 +15,8 @@ use synod_log::value::{Fields, Operation, Value};
 
 /// Number of snapshot points over the retained entries or bytes, approximately.
 const POINTS_PER_RETENTION: u64 = 8;
-/// Number of snapshot points over the whole log, approximately, if there is no retention or one that is larger than the
-/// disk. With them, a lower retention can free space at once.
+/// Number of snapshot points over the whole log, approximately, while its trim is held back.
 const POINTS_PER_WHOLE_LOG: u64 = 3;
-/// Minimum distance between such points, in bytes as [`log_bytes_after`] counts them.
-const MIN_DISTANCE_BYTES: u64 = 64 << 20;
-/// On a small volume that distance is one part in this many of its size.
-const VOLUME_DIVISOR: u64 = 16;
 /// Minimum distance between points without entries between them, in bytes. A point and its trim take space themselves, and
 /// must not make the next point due.
 const MIN_EMPTY_DISTANCE_BYTES: u64 = 64 << 10;
@@ -33,7 +28,8 @@ const MIN_BATCH_INTERVAL: Duration = Duration::from_secs(1);
 /// Maximum time between them. A new leader may be unable to count the time since the last batch, so this bounds what a
 /// change of the leader loses.
 const MAX_BATCH_INTERVAL: Duration = Duration::from_secs(60);
-/// A member that catches up delays the trim until the log holds this many times its retention.
+/// A member that catches up delays the trim until the log holds this many times its retention, or the distance
+/// between seals.
 const MAX_RETENTION_FACTOR: u32 = 2;
 
 /// What a leader proposes for retention, one entry at a time: a snapshot point, a trim, or an empty batch.
@@ -64,16 +60,16 @@ pub(crate) struct TrimContext<'a> {
 }
 
 impl TrimContext<'_> {
-    /// The latest snapshot point to which the log may be trimmed, considering retention, the slowest consumer, the
+    /// The latest snapshot point to which the log may be trimmed, considering history, retention, the slowest consumer, the
     /// archive, durable snapshots on a quorum, and members that are catching up.
     fn due_trim(&self, shared: &Shared) -> Option<SnapshotPoint> {
         let system = shared.state();
-        let beyond = |point: &&SnapshotPoint| system.exceeds_retention(point, 1);
-        let limit = system.trim_limit();
-        let consumed = |point: &&SnapshotPoint| limit >= point.index || mutant!(TrimPastConsumer);
+        let is_unneeded = |point: &&SnapshotPoint| {
+            (point.slot <= system.history.sealed_point.slot || system.exceeds_retention(point, 1))
+                && system.may_trim(point)
+        };
         let archived = |point: &&SnapshotPoint| !system.is_held(point.slot);
-        let mut snapshot_points =
-            system.trimming.points.iter().filter(beyond).filter(consumed).filter(archived);
+        let mut snapshot_points = system.trimming.points.iter().filter(is_unneeded).filter(archived);
         snapshot_points
             .rfind(|point| {
                 self.has_snapshot_on_quorum(shared, point.slot) && !self.is_needed_for_catch_up(shared, point)
@@ -103,7 +99,14 @@ impl TrimContext<'_> {
     /// Whether a connected member still needs slots up to `point` to catch up. This delays the trim, within
     /// bounds.
     fn is_needed_for_catch_up(&self, shared: &Shared, point: &SnapshotPoint) -> bool {
-        if mutant!(TrimDuringTransfer) || shared.state().exceeds_retention(point, MAX_RETENTION_FACTOR) {
+        let system = shared.state();
+        let longest = system.seal_distance(shared.space.size) * u64::from(MAX_RETENTION_FACTOR);
+        let is_long_sealed =
+            point.slot <= system.history.sealed_point.slot && log_bytes_after(system, point) >= longest;
+        if mutant!(TrimDuringTransfer)
+            || is_long_sealed
+            || system.exceeds_retention(point, MAX_RETENTION_FACTOR)
+        {
             return false;
         }
         let members = shared.state().configurations.latest().members.keys();
@@ -132,15 +135,18 @@ fn is_snapshot_point_due(system: &SystemState, volume: u64) -> bool {
         return false;
     }
     let last = system.trimming.points.last().copied().unwrap_or(system.trimming.base);
-    let min_distance =
-        if volume == 0 { MIN_DISTANCE_BYTES } else { MIN_DISTANCE_BYTES.min(volume / VOLUME_DIVISOR) };
-    if log_bytes_after(system, &last)
-        >= min_distance.max(log_bytes_after(system, &system.trimming.base) / POINTS_PER_WHOLE_LOG)
+    let distance = log_bytes_after(system, &last);
+    let is_empty = system.last_index == last.index && distance < MIN_EMPTY_DISTANCE_BYTES;
+    let by_size =
+        if many { log_bytes_after(system, &system.trimming.base) / POINTS_PER_WHOLE_LOG } else { 0 };
+    let seal_distance = system.seal_distance(volume);
+    let is_small_volume = seal_distance < system.settings.seal_bytes;
+    if (is_small_volume || !is_empty) && distance >= seal_distance.max(by_size)
+        || !many && system.does_history_need_point(&last)
     {
         return true;
     }
-    let distance = log_bytes_after(system, &last);
-    if many || system.last_index == last.index && distance < MIN_EMPTY_DISTANCE_BYTES {
+    if many || is_empty {
         return false;
     }
     let Retention { entries, bytes, age } = system.settings.retention;
@@ -156,15 +162,23 @@ fn longest_pause(system: &SystemState) -> Option<Duration> {
     if system.is_demoted() {
         return None;
     }
-    let age = system.settings.retention.age.filter(|_| system.last_index != system.trimming.base.index);
+    let age = system.settings.retention.age.filter(|_| system.last_index != system.history.manifest.floor());
     let keys = Some(system.settings.deduplication_window)
         .filter(|window| system.keys.has_recent(system.log_time, *window));
     let sessions = (system.sessions.open_session_count() > 0).then_some(system.settings.limits.session_idle);
     let job = system.queues.next_due().map(|due| due.saturating_sub(system.log_time));
-    let span = [age, system.consumers.shortest_expiry(), system.hold_timer(), keys, sessions, job]
-        .into_iter()
-        .flatten()
-        .min();
+    let span = [
+        age,
+        system.consumers.shortest_expiry(),
+        system.hold_timer(),
+        system.history_timer(),
+        keys,
+        sessions,
+        job,
+    ]
+    .into_iter()
+    .flatten()
+    .min();
     let periodic = span.map(|span| (span / POINTS_PER_MAX_AGE).clamp(MIN_BATCH_INTERVAL, MAX_BATCH_INTERVAL));
     periodic.into_iter().chain(job).min()
 }

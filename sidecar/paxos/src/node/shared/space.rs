@@ -46,13 +46,14 @@ impl Space {
         (self.level, self.size) = (level, size);
     }
 
-    /// Whether a leader has no space for this operation. The result of a job may use the first half of the reserve, since
-    /// finishing jobs lets the log be trimmed.
+    /// Whether a leader has no space for this operation. The result of a job and a tombstone may use the first half of the
+    /// reserve, since both free space.
     pub(crate) fn rejects(&self, operation: &Operation) -> bool {
         self.quorum_full
-            && operation
-                .as_append()
-                .is_some_and(|append| !append.is_needed_by_worker() || self.level == SpaceLevel::Spent)
+            && operation.as_append().is_some_and(|append| {
+                !(append.is_needed_by_worker() || append.entries.iter().all(|entry| entry.is_tombstone()))
+                    || self.level == SpaceLevel::Spent
+            })
     }
 
     /// Takes the space for a learnt row from the budget. Returns false if too little is left.
