@@ -3,6 +3,7 @@
 use crate::names::{CheckpointPart, Name, SlotsName};
 use crate::records::Prefix;
 use std::collections::BTreeMap;
+use synod_log::history::Manifest;
 use synod_log::value::Checkpoint;
 use synod_log::{ClusterId, Index, Slot, Time};
 
@@ -109,6 +110,19 @@ impl Catalog {
     /// The first part of a checkpoint that is missing; `None` if it is complete.
     pub(crate) fn missing_part(&self, checkpoint: Checkpoint) -> Option<CheckpointPart> {
         CheckpointPart::all(checkpoint).find(|part| !self.contains(Name::Checkpoint(*part)))
+    }
+
+    /// The parts of history files, each with the version of its file, ascending.
+    pub(crate) fn history_parts(&self) -> impl DoubleEndedIterator<Item = (u64, Name)> {
+        let all = self.objects.range(Name::Heartbeat..Name::Origin(0));
+        all.filter_map(
+            |(name, _)| if let Name::History(version, _) = name { Some((*version, *name)) } else { None },
+        )
+    }
+
+    /// The parts of the manifest's files that are missing.
+    pub(crate) fn missing_history(&self, manifest: &Manifest) -> impl Iterator<Item = Name> {
+        manifest.files.iter().flat_map(Name::parts_of).filter(|name| !self.contains(*name))
     }
 
     /// The complete checkpoints, ascending by index.

@@ -1,5 +1,6 @@
 //! Which objects may be deleted: those beyond the retention, those of former logs, and those of an unwanted branch.
 
+use crate::catalog::Catalog;
 use crate::error::{Error, Result};
 use crate::limits::MAX_BRANCHES;
 use crate::lineage::{Directory, covers};
@@ -7,13 +8,17 @@ use crate::listing::Listing;
 use crate::names::{Name, SlotsName};
 use crate::records::Prefix;
 use crate::store::Archive;
+use std::collections::BTreeSet;
 use std::time::Duration;
+use synod_log::history::Manifest;
+use synod_log::{Index, Slot};
 
 /// Returns the objects that no restore to the last `keep` of the log needs, in the order in which to delete them.
 ///
 /// Age is measured in log time, back from the archive's own end, so neither a wrong clock nor an outage expires anything.
 /// The oldest point that is kept needs the entries from its trim point on, whatever their age. Nothing expires in a forked
-/// archive: the objects at the fork are the evidence of it.
+/// archive: the objects at the fork are the evidence of it. After a purge, this uploads the retained end of an object that
+/// begins before that trim point, so that the object can go too.
 ///
 /// # Errors
 /// If the store fails, or the snapshot that would become the oldest cannot be read.
@@ -36,14 +41,64 @@ pub async fn expired_objects(archive: &Archive, keep: Duration) -> Result<Vec<Na
     let start = run.and_then(|run| run.starts.into_iter().rfind(|start| *start <= oldest.base));
     let Some(start) = start.filter(|start| start.0 > 0) else { return Ok(Vec::new()) };
     let Some(snapshot) = archive.find_snapshot(&catalog, start).await? else { return Ok(Vec::new()) };
-    let first_index = archive.get_snapshot(snapshot).await?.last_index;
+    let state = archive.get_snapshot(snapshot).await?;
+    let (manifest, listed) = (&state.history.manifest, state.checkpoints.states());
+    let is_purged = manifest.stripped > Index(0);
+    if is_purged {
+        split_at(archive, &catalog, start).await?;
+    }
     // Snapshots go first, so that an interrupted expiry advertises no range whose slots are being deleted.
     let snapshots = catalog
         .snapshots()
         .filter(|old| old.slot < start || old.slot == start && mutant!(BaseSnapshotExpired));
-    let slots = catalog.slots().filter(|name| name.last <= start).map(Name::Slots);
+    let slots = catalog
+        .slots()
+        .filter(|name| name.last <= start || is_purged && name.first <= start)
+        .map(Name::Slots);
+    // A checkpoint before the trim point is of use only if the entries after it are in history files.
+    let has_history = catalog.history_parts().next().is_some();
+    let oldest = listed.first().map_or(manifest.removed, |oldest| oldest.index.max(manifest.removed));
+    let first_index = if has_history { oldest } else { state.last_index };
     let parts = catalog.checkpoint_parts().filter(|part| part.index < first_index).map(Name::Checkpoint);
-    Ok(snapshots.map(Name::Snapshot).chain(slots).chain(parts).collect())
+    Ok(snapshots
+        .map(Name::Snapshot)
+        .chain(slots)
+        .chain(parts)
+        .chain(replaced_history(&catalog, manifest))
+        .collect())
+}
+
+/// The parts of the history files that had been replaced by the time of `manifest`.
+fn replaced_history(catalog: &Catalog, manifest: &Manifest) -> impl Iterator<Item = Name> {
+    let files = manifest.files.iter().filter(|_| !mutant!(ListedHistoryExpired));
+    let listed: BTreeSet<Name> = files.flat_map(Name::parts_of).collect();
+    let older = catalog.history_parts().filter(|(version, _)| *version <= manifest.version);
+    older.map(|(_, name)| name).filter(move |name| !listed.contains(name))
+}
+
+/// Uploads the slots after `start` of the object that reaches furthest across it.
+async fn split_at(archive: &Archive, catalog: &Catalog, start: Slot) -> Result<()> {
+    let Some(across) = catalog.slots().rfind(|name| name.first <= start && start < name.last) else {
+        return Ok(());
+    };
+    let mut slots = archive.get_slots(across).await?;
+    slots.values.drain(..usize::try_from(start.next().0 - across.first.0).map_err(Error::local)?);
+    let name = SlotsName::of(&slots, across.is_final);
+    archive.put_blocks(Name::Slots(name), slots.into_blocks()).await?;
+    archive.get_slots(name).await.map(drop)
+}
+
+/// Returns an index up to which no slot, snapshot or history file of the archive has what was deleted.
+///
+/// # Errors
+/// If the store fails, or the oldest snapshot cannot be read.
+pub async fn purged_through(archive: &Archive) -> Result<Index> {
+    let Listing { catalog, branches, .. } = Listing::load(archive).await?;
+    let is_start =
+        |oldest: &Prefix| branches.is_empty() && catalog.slots().all(|name| name.first > oldest.slot);
+    let Some(oldest) = catalog.snapshots().next().filter(is_start) else { return Ok(Index(0)) };
+    let manifest = archive.get_snapshot(oldest).await?.history.manifest;
+    Ok(if replaced_history(&catalog, &manifest).next().is_none() { manifest.stripped } else { Index(0) })
 }
 
 /// Returns the archives of the logs that this one took over from more than `keep` of log time ago, each with its objects in

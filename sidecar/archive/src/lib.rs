@@ -21,6 +21,7 @@ macro_rules! mutant {
 
 mod branches;
 mod catalog;
+mod deletions;
 mod directory;
 mod error;
 mod expiry;
@@ -49,8 +50,9 @@ mod verify;
 
 pub use branches::Branch;
 pub use catalog::{Catalog, ObjectInfo, Range};
+pub use deletions::Deletion;
 pub use error::{Error, Result};
-pub use expiry::{branch_objects, expired_objects, expired_predecessors};
+pub use expiry::{branch_objects, expired_objects, expired_predecessors, purged_through};
 pub use fuzzing::check_decoders;
 pub use keys::Keys;
 pub use limits::OBJECT_BYTES;

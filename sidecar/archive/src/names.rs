@@ -2,6 +2,7 @@
 
 use crate::records::{Position, Prefix, Slots};
 use std::fmt;
+use synod_log::history::HistoryFile;
 use synod_log::value::Checkpoint;
 use synod_log::{ClusterId, Digest, Index, MemberId, Slot, Time};
 
@@ -17,6 +18,8 @@ pub enum Name {
     Checkpoint(CheckpointPart),
     /// The last [`Heartbeat`](crate::Heartbeat).
     Heartbeat,
+    /// A part of a history file, after the first version of the manifest that lists it. It is stored as a checkpoint is.
+    History(u64, CheckpointPart),
     /// The genesis, with the log's recovery count. The count is in the name, so that reading it needs no key.
     Origin(u32),
     /// The values of consecutive slots.
@@ -142,6 +145,9 @@ impl fmt::Display for Name {
             Name::Checkpoint(CheckpointPart { index, digest, length, number }) => {
                 write!(f, "checkpoints/{:020}-{digest}-{length}-{number}", index.0)
             }
+            Name::History(version, CheckpointPart { index, digest, length, number }) => {
+                write!(f, "history/{version:020}-{index}-{digest}-{length}-{number}")
+            }
             Name::Heartbeat => f.write_str("heartbeat"),
             Name::Origin(recoveries) => write!(f, "origin-{recoveries}"),
             Name::Slots(SlotsName {
@@ -167,19 +173,34 @@ impl fmt::Display for Name {
     }
 }
 
+/// A history file as the checkpoint with the same bytes.
+pub(crate) fn as_checkpoint(file: &HistoryFile) -> Checkpoint {
+    Checkpoint { index: file.through, length: file.length, digest: file.digest }
+}
+
 impl Name {
+    /// The parts of a history file, in order.
+    pub(crate) fn parts_of(file: &HistoryFile) -> impl Iterator<Item = Name> {
+        CheckpointPart::all(as_checkpoint(file)).map(|part| Name::History(file.version, part))
+    }
+
     /// Parses a path relative to the archive; `None` for an object that is not ours.
     pub fn parse(text: &str) -> Option<Name> {
         let number = |text: &str| text.parse().ok().filter(|number| *number <= MAX_NUMBER);
         let digest = |text: &str| u64::from_str_radix(text, 16).ok();
         let fields: Vec<&str> = text.split(['/', '-']).collect();
-        let name = match fields[..] {
-            ["checkpoints", index, digest, length, part] => Name::Checkpoint(CheckpointPart {
+        let part = |fields: &[&str]| {
+            let [index, digest, length, part] = *fields else { return None };
+            Some(CheckpointPart {
                 index: Index(number(index)?),
                 digest: digest.parse().ok()?,
                 length: number(length)?,
                 number: number(part)?,
-            }),
+            })
+        };
+        let name = match fields[..] {
+            ["checkpoints", ..] => Name::Checkpoint(part(&fields[1..])?),
+            ["history", version, ..] => Name::History(number(version)?, part(&fields[2..])?),
             ["heartbeat"] => Name::Heartbeat,
             ["origin", recoveries] => Name::Origin(recoveries.parse().ok()?),
             ["slots", last, first, index, time, log_millis, base, parent, history, kind] => {

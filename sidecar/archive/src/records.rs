@@ -2,7 +2,9 @@
 
 use crate::limits::BLOCK_BYTES;
 use bytes::Bytes;
+use std::sync::Arc;
 use synod_log::codec::{DecodeError, Reader, Writer};
+use synod_log::history::Manifest;
 use synod_log::state_machine::{Chain, Checkpoints, Demotions};
 use synod_log::{ClusterId, Genesis, Index, MemberId, Slot, SystemState, Time, limits};
 
@@ -251,8 +253,8 @@ pub struct LogView {
     pub members: Vec<MemberId>,
     /// The member's log begins after this slot.
     pub trimmed: Slot,
-    /// The last index at the trim point.
-    pub trimmed_index: Index,
+    /// The history files.
+    pub manifest: Arc<Manifest>,
     /// The last slot that is applied and durable.
     pub end: Position,
     /// The snapshot points after `trimmed`, ascending, each with its last index.
@@ -276,7 +278,7 @@ impl LogView {
             recoveries: state.recoveries,
             members: state.configurations.latest().members.keys().copied().collect(),
             trimmed,
-            trimmed_index: base.index,
+            manifest: state.history.manifest.clone(),
             end: Position::of(state),
             points: points.map(|point| (point.slot, point.index)).collect(),
             checkpoints: state.checkpoints.clone(),
@@ -292,7 +294,7 @@ impl LogView {
             w.u32(self.recoveries);
             write_members(&self.members, w);
             w.u64(self.trimmed.0);
-            w.u64(self.trimmed_index.0);
+            self.manifest.encode(w);
             self.end.write(w);
             w.list(&self.points, |w, (slot, index)| [slot.0, index.0].into_iter().for_each(|n| w.u64(n)));
             self.checkpoints.write(w);
@@ -313,7 +315,7 @@ impl LogView {
                 recoveries: r.u32()?,
                 members: read_members(r)?,
                 trimmed: Slot(r.position("slot")?),
-                trimmed_index: Index(r.position("index")?),
+                manifest: Arc::new(Manifest::decode(r)?),
                 end: Position::read(r)?,
                 points: r.list("snapshot points", limits::SNAPSHOT_POINTS, 16, point)?,
                 checkpoints: Checkpoints::read(r)?,

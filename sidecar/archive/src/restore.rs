@@ -1,6 +1,7 @@
 //! A restore: streams an archive into a [`Sink`], up to a target, and ends the log with the start of a new cluster.
 
 use crate::catalog::Catalog;
+use crate::deletions::{self, Deletion};
 use crate::error::{Error, Result};
 use crate::listing::Listing;
 use crate::names::{Name, SlotsName};
@@ -10,6 +11,7 @@ use crate::summary::Summary;
 use crate::target::{Plan, Target};
 use bytes::Bytes;
 use std::collections::BTreeMap;
+use synod_log::history::{HistoryFile, Manifest};
 use synod_log::state_machine::{Checkpoints, Demotions, Effect};
 use synod_log::value::{Checkpoint, CheckpointOperation, DemotionOperation, Operation, Value};
 use synod_log::{Genesis, Index, MemberId, Slot, SystemState, Time};
@@ -33,6 +35,12 @@ pub trait Sink {
 
     /// Discards a complete checkpoint.
     fn remove_checkpoint(&mut self, checkpoint: &Checkpoint) -> Result<()>;
+
+    /// Discards all history files but these, and returns those of them that it lacks.
+    fn retain_history<'a>(&mut self, files: &'a [HistoryFile]) -> Result<Vec<&'a HistoryFile>>;
+
+    /// Adds the next part of a history file, as [`Sink::push_checkpoint`] does.
+    fn push_history(&mut self, file: &HistoryFile, offset: u64, bytes: &[u8]) -> Result<()>;
 
     /// Makes the slots so far, whose last gave `state`, survive a restart.
     fn persist(&mut self, state: &SystemState) -> Result<()>;
@@ -64,6 +72,8 @@ pub struct Completion {
     pub state: SystemState,
     /// Checkpoints that the source listed and the archive lacks.
     pub lost_checkpoints: Vec<Index>,
+    /// The source's deletions after the target, whose streams are back. Only a [`Takeover`](crate::Takeover) looks for them.
+    pub undone_deletions: Vec<Deletion>,
 }
 
 /// A restore in progress. It keeps its position between calls, so a standby only reads what is new.
@@ -87,6 +97,7 @@ pub struct Restore<S> {
     has_reached: bool,
     /// The complete checkpoints in the sink.
     checkpoints: Vec<Checkpoint>,
+    undone_deletions: Vec<Deletion>,
     progress: Progress,
 }
 
@@ -110,6 +121,7 @@ impl<S: Sink> Restore<S> {
             is_copy: false,
             has_reached: false,
             checkpoints: Vec::new(),
+            undone_deletions: Vec::new(),
             progress: replay.as_ref().map(position).unwrap_or_default(),
             replay,
         }
@@ -201,6 +213,7 @@ impl<S: Sink> Restore<S> {
         // A target before the first entry is a mistake, not a wish for an empty log.
         let is_valid = is_trimmed && (target == Target::End || state.last_index > Index(0));
         let (listed, base) = (state.checkpoints.clone(), state.trimming.base);
+        let manifest = state.history.manifest.clone();
         let substitutes = self.needed_substitutes(&replay);
         self.replay = Some(replay);
         stalled.map_or(Ok(()), Err)?;
@@ -221,10 +234,48 @@ impl<S: Sink> Restore<S> {
         if !is_valid {
             return Err(target.out_of_range(&summary));
         }
-        let read = self.read_checkpoints(&listed, &substitutes, base.index, report).await;
+        self.read_history(&manifest, report).await?;
+        let read = self.read_checkpoints(&listed, &substitutes, manifest.removed, report).await;
         // Only a replay from the start knows the older checkpoints that can replace a missing one.
         self.replay.take_if(|_| self.is_resumed && matches!(read, Err(Error::Missing(_))));
         read
+    }
+
+    /// Makes the sink's history files those of the manifest.
+    async fn read_history(&mut self, manifest: &Manifest, report: &mut dyn FnMut(Progress)) -> Result<()> {
+        let missing = self.sink.retain_history(&manifest.files)?;
+        self.progress.bytes_total += missing.iter().map(|file| file.length).sum::<u64>();
+        for file in missing {
+            let read = self.archive.get_history_file(file, |offset, bytes| {
+                self.progress.bytes_done += bytes.len() as u64;
+                report(self.progress);
+                self.sink.push_history(file, offset, bytes)
+            });
+            read.await?;
+        }
+        Ok(())
+    }
+
+    /// Finds the deletions after the target, and returns the warnings about them. These name no stream, since they are logged.
+    pub(crate) async fn find_undone_deletions(&mut self) -> Vec<String> {
+        self.undone_deletions.clear();
+        let Some(replay) = self.replay.as_ref().filter(|_| self.target != Target::End) else {
+            return Vec::new();
+        };
+        let search =
+            deletions::find_later(&self.archive, &self.catalog, &replay.state, &mut self.undone_deletions)
+                .await;
+        let count = self.undone_deletions.len();
+        let undone = (count > 0).then(|| {
+            format!(
+                "this restore undoes {count} deletions of streams: delete or erase them again. `synod restore -o json` to the \
+                 same target lists them"
+            )
+        });
+        let unknown = search
+            .err()
+            .map(|error| format!("streams that were deleted after the target may be back: {error}"));
+        undone.into_iter().chain(unknown).collect()
     }
 
     /// Whether the replay so far is a part of the plan's history, and not beyond the target.
@@ -250,7 +301,7 @@ impl<S: Sink> Restore<S> {
     /// For each name whose checkpoints were all replaced before an upload, an older one that the archive has and the
     /// application can start from.
     fn needed_substitutes(&self, replay: &Replay) -> BTreeMap<String, Checkpoint> {
-        let (state, trimmed) = (&replay.state, replay.state.trimming.base.index);
+        let (state, trimmed) = (&replay.state, replay.state.history.manifest.removed);
         let is_usable = |checkpoint: &Checkpoint| {
             (trimmed..=state.last_index).contains(&checkpoint.index)
                 && self.catalog.missing_part(*checkpoint).is_none()
@@ -417,6 +468,9 @@ impl<S: Sink> Restore<S> {
             let effect = state.apply(state.applied.next(), &value).map_err(Error::local)?;
             self.sink.push(&value, &effect, &state)?;
         }
-        Ok((Completion { source, state, lost_checkpoints }, self.sink))
+        Ok((
+            Completion { source, state, lost_checkpoints, undone_deletions: self.undone_deletions },
+            self.sink,
+        ))
     }
 }

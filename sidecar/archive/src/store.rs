@@ -5,7 +5,7 @@ use crate::error::{Error, Result};
 use crate::keys::Keys;
 use crate::limits::{BLOCK_BYTES, OBJECT_BYTES};
 use crate::marker::Marker;
-use crate::names::{BranchId, CheckpointPart, Name, PART_BYTES, SlotsName};
+use crate::names::{BranchId, CheckpointPart, Name, PART_BYTES, SlotsName, as_checkpoint};
 use crate::records::{Heartbeat, Prefix, Slots, Verification};
 use crate::{foreign, format};
 use bytes::Bytes;
@@ -18,6 +18,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use synod_log::codec::DecodeError;
+use synod_log::history::HistoryFile;
 use synod_log::value::Checkpoint;
 use synod_log::{ClusterId, Genesis, Slot, SystemState, Time, limits};
 
@@ -172,7 +173,7 @@ impl Archive {
         Ok(catalog)
     }
 
-    /// Updates a listing, except for the objects of slots before its last one, which are the most.
+    /// Updates a listing, except for the slots and history files before its last ones, which are the most.
     ///
     /// # Errors
     /// If the store fails; `catalog` is then unchanged.
@@ -186,7 +187,12 @@ impl Archive {
         self.collect(self.repository.request().list_with_offset(Some(&self.root), &offset), &mut fresh)
             .await?;
         self.collect(self.repository.request().list(Some(&self.path("checkpoints"))), &mut fresh).await?;
+        // After the slots, because a file is uploaded before the slot that lists it.
+        let newest = catalog.history_parts().next_back().map_or(0, |(version, _)| version);
+        let (folder, offset) = (self.path("history"), self.path(&format!("history/{newest:020}")));
+        self.collect(self.repository.request().list_with_offset(Some(&folder), &offset), &mut fresh).await?;
         catalog.objects.retain(|name, _| match name {
+            Name::History(version, _) => *version < newest,
             Name::Slots(slots) => slots.last < last,
             other => matches!(other, Name::Origin(_) | Name::Heartbeat),
         });
@@ -385,17 +391,38 @@ impl Archive {
     pub(crate) async fn get_checkpoint(
         &self,
         checkpoint: Checkpoint,
+        each: impl FnMut(u64, &[u8]) -> Result<()>,
+    ) -> Result<()> {
+        self.get_parts(checkpoint, Name::Checkpoint, each).await
+    }
+
+    /// Passes the parts of a history file to `each` with their offsets; the last one only if the digest matches.
+    ///
+    /// # Errors
+    /// If the store fails, a part is missing or damaged, or `each` fails.
+    pub async fn get_history_file(
+        &self,
+        file: &HistoryFile,
+        each: impl FnMut(u64, &[u8]) -> Result<()>,
+    ) -> Result<()> {
+        self.get_parts(as_checkpoint(file), |part| Name::History(file.version, part), each).await
+    }
+
+    async fn get_parts(
+        &self,
+        checkpoint: Checkpoint,
+        name_of: impl Fn(CheckpointPart) -> Name,
         mut each: impl FnMut(u64, &[u8]) -> Result<()>,
     ) -> Result<()> {
         let mut digest = ring::digest::Context::new(&ring::digest::SHA256);
         for part in CheckpointPart::all(checkpoint) {
-            let (name, range) = (Name::Checkpoint(part), part.bytes());
+            let (name, range) = (name_of(part), part.bytes());
             let bytes = self.get(name, PART_BYTES).await?;
             digest.update(&bytes);
             let is_wrong =
                 range.end == checkpoint.length && digest.clone().finish().as_ref() != checkpoint.digest.0;
             if bytes.len() as u64 != range.end - range.start || is_wrong {
-                return Err(self.damaged(name, "the checkpoint does not match its digest"));
+                return Err(self.damaged(name, "the file does not match its digest"));
             }
             each(range.start, &bytes)?;
         }

@@ -213,11 +213,17 @@ impl<S: Sink> Takeover<S> {
         self.restore.is_resumable |= order.mode == Mode::Standby;
         let polled = async {
             let mut readiness = self.catch_up(order, false, clock, report).await?;
+            let undone = if readiness == Readiness::Ready {
+                self.restore.find_undone_deletions().await
+            } else {
+                Vec::new()
+            };
             if readiness == Readiness::Ready && order.mode != Mode::Copy {
                 // The download may have taken long, and a partial listing misses a branch below the last slot.
                 readiness = self.catch_up(order, true, clock, report).await?;
             }
             if readiness == Readiness::Ready {
+                self.warnings.extend(undone);
                 self.recoveries = Some(self.leave_markers(order, open_backup()).await?);
             }
             // A switchover can still be aborted now, and must not hand over to a log whose backup fails.

@@ -9,6 +9,7 @@ use crate::store::Archive;
 use crate::summary::Summary;
 use crate::target::Target;
 use std::collections::{BTreeMap, BTreeSet};
+use synod_log::history::HistoryFile;
 use synod_log::{Genesis, Index, Slot, SystemState, limits};
 use xxhash_rust::xxh3::{xxh3_64, xxh3_128};
 
@@ -44,6 +45,10 @@ struct Verifier<'a> {
     archive: &'a Archive,
     catalog: &'a Catalog,
     report: Report,
+    /// The history files that the replayed slots have added, by version.
+    files: BTreeMap<u64, HistoryFile>,
+    /// No file after this version was replaced without waiting for the archive.
+    complete_since: u64,
     progress: &'a mut dyn FnMut(u64),
 }
 
@@ -72,14 +77,14 @@ pub async fn verify(archive: &Archive, since: Slot, progress: &mut dyn FnMut(u64
     }
 }
 
-/// Reads one of [`SCRUB_ROUNDS`] shares of the slots, snapshots and checkpoints again, and returns those that have been
+/// Reads one of [`SCRUB_ROUNDS`] shares of the objects again, and returns those that have been
 /// damaged or have lost their key since they were verified.
 ///
 /// # Errors
 /// If the store fails.
 pub async fn scrub(archive: &Archive, round: u64) -> Result<Vec<(Name, Error)>> {
     let is_due = |name: &Name| {
-        matches!(name, Name::Slots(_) | Name::Snapshot(_) | Name::Checkpoint(_))
+        matches!(name, Name::Slots(_) | Name::Snapshot(_) | Name::Checkpoint(_) | Name::History(..))
             && xxh3_64(name.to_string().as_bytes()) % SCRUB_ROUNDS == round % SCRUB_ROUNDS
     };
     let mut failures = Vec::new();
@@ -107,7 +112,8 @@ async fn verify_once(
     let unplanned = Target::End.plan(&catalog, &liveness, &summary).err();
     let problems = liveness.unreadable.into_iter().chain(unplanned).collect();
     let report = Report { summary, slot: Slot(0), index: Index(0), failures: Vec::new(), problems };
-    let mut verifier = Verifier { archive, catalog: &catalog, report, progress };
+    let mut verifier =
+        Verifier { archive, catalog: &catalog, report, files: BTreeMap::new(), complete_since: 0, progress };
     let origin = Name::Origin(catalog.recoveries().unwrap_or(0));
     let genesis = verifier.check(origin, archive.get_genesis(&catalog).await)?;
     let (mut last, mut first_index) = (None, Index(u64::MAX));
@@ -131,7 +137,14 @@ async fn verify_once(
     }
     if let Some(state) = last {
         verifier.check_end(&state);
+        // Nor does the log wait for a copy that `backup save` makes, which has no heartbeat after its last request.
+        if liveness.heartbeat.is_none_or(|heartbeat| heartbeat.time < state.entry_time) {
+            verifier.complete_since = u64::MAX;
+        }
+        let listed = state.history.manifest.files.iter().filter(|_| since == Slot(0));
+        verifier.files.extend(listed.map(|file| (file.version, file.clone())));
     }
+    verifier.read_history().await?;
     let report = verifier.report;
     Ok((report, catalog))
 }
@@ -197,10 +210,19 @@ impl Verifier<'_> {
     }
 
     async fn replay(&mut self, replay: &mut Replay, expected: &Expectations) -> Result<()> {
-        let archive = self.archive;
+        let (archive, mut version) = (self.archive, replay.state.history.manifest.version);
         let mut reader = ObjectReader::new(archive, self.catalog, replay.state.applied);
         while let Some((name, slots)) = reader.next(replay.state.applied).await? {
             replay.apply(&reader, name, slots, Target::End, &mut |_, _, state| {
+                let manifest = &state.history.manifest;
+                if state.history.archived == 0 {
+                    self.complete_since = manifest.version;
+                }
+                if manifest.version > version {
+                    let added = manifest.files.iter().filter(|file| file.version > version);
+                    self.files.extend(added.map(|file| (file.version, file.clone())));
+                    version = manifest.version;
+                }
                 let differs = |(name, hash): &&(Name, u128)| match name {
                     Name::Snapshot(of_branch) if of_branch.history != state.chain.history => false,
                     Name::Snapshot(_) => *hash != xxh3_128(&state.encode()),
@@ -217,11 +239,39 @@ impl Verifier<'_> {
         Ok(())
     }
 
+    /// Reads the files that the archive has. It lacks those that were replaced before its first upload.
+    async fn read_history(&mut self) -> Result<()> {
+        let archive = self.archive;
+        for file in std::mem::take(&mut self.files).values() {
+            if Name::parts_of(file).all(|name| self.catalog.contains(name)) {
+                let mut parts = Name::parts_of(file);
+                let each = |_, _: &[u8]| {
+                    parts.next().into_iter().try_for_each(|name| self.check(name, Ok(())).map(drop))
+                };
+                if let (Err(error), Some(name)) = (archive.get_history_file(file, each).await, parts.next()) {
+                    self.check::<()>(name, Err(error))?;
+                }
+            } else if file.version > self.complete_since {
+                self.report_missing(Name::parts_of(file));
+            }
+        }
+        Ok(())
+    }
+
+    fn report_missing(&mut self, needed: impl Iterator<Item = Name>) {
+        for name in needed.filter(|name| !self.catalog.contains(*name)) {
+            if self.report.failures.iter().all(|(known, _)| *known != name) {
+                self.report.failures.push((name, Error::Missing(self.archive.label(name))));
+            }
+        }
+    }
+
     /// Checks that each application could start from the end of the archive.
     fn check_end(&mut self, state: &SystemState) {
-        let base = state.trimming.base;
-        for (_, listed) in state.checkpoints.required(base.index) {
-            let usable = listed.iter().filter(|checkpoint| checkpoint.index >= base.index);
+        let manifest = &state.history.manifest;
+        self.report_missing(manifest.files.iter().flat_map(Name::parts_of));
+        for (_, listed) in state.checkpoints.required(manifest.removed) {
+            let usable = listed.iter().filter(|checkpoint| checkpoint.index >= manifest.removed);
             let missing: Option<Vec<_>> =
                 usable.map(|checkpoint| self.catalog.missing_part(*checkpoint)).collect();
             if let Some(part) = missing.and_then(|mut parts| parts.pop()) {

@@ -152,6 +152,8 @@ impl Uploader {
         });
         let limit =
             archived.min().filter(|_| !mutant!(ArchivedWithoutCheckpoint)).unwrap_or(Some(Index(u64::MAX)));
+        // A trim of sealed entries removes none, so it needs no checkpoint.
+        let limit = limit.max(Some(view.manifest.sealed).filter(|_| !view.manifest.files.is_empty()));
         let points =
             view.points.iter().filter(move |(slot, index)| *slot <= through && Some(*index) <= limit);
         points.map(|(slot, _)| *slot)
@@ -163,6 +165,31 @@ impl Uploader {
         self.covered_points(view).rfind(has_snapshot).filter(|_| self.catalog.recoveries().is_some())
     }
 
+    /// The version of the manifest up to which the archive has the files that `view` lists; 0 while it lacks one.
+    pub fn archived_history(&self, view: &LogView) -> u64 {
+        if self.catalog.missing_history(&view.manifest).next().is_none() {
+            view.manifest.newest_version()
+        } else {
+            0
+        }
+    }
+
+    /// The next object that must precede the slots of `view`, so that the archive's end can always be restored: a part of a
+    /// history file, or of a checkpoint on which a removal from history has relied.
+    fn next_prerequisite(&self, view: &LogView) -> Option<Name> {
+        let removed = view.manifest.removed;
+        let checkpoint = view.checkpoints.required(removed).filter(|_| view.manifest.version > 0).find_map(
+            |(_, listed)| {
+                let usable = listed.iter().filter(|checkpoint| checkpoint.index >= removed);
+                usable
+                    .map(|checkpoint| self.catalog.missing_part(*checkpoint))
+                    .collect::<Option<Vec<_>>>()?
+                    .pop()
+            },
+        );
+        self.catalog.missing_history(&view.manifest).min().or(checkpoint.map(Name::Checkpoint))
+    }
+
     /// Uploads the most urgent object that the archive lacks. Returns false if it lacks none.
     pub async fn step(&mut self, view: &LogView, source: &impl Source) -> Result<bool> {
         self.compare(view, source).await?;
@@ -172,6 +199,10 @@ impl Uploader {
             self.mark_ancestors(view, source).await?;
             self.upload(Name::Origin(view.recoveries), view, source).await?;
             self.is_origin_lost = false;
+        } else if let Some(name) =
+            self.next_prerequisite(view).filter(|_| !mutant!(SlotsBeforeHistory) || next > last)
+        {
+            self.upload(name, view, source).await?;
         } else if !self.has_base(view.trimmed) {
             self.upload_snapshot(view.trimmed, source).await?;
         } else if next <= last {
@@ -203,16 +234,17 @@ impl Uploader {
     }
 
     /// The newest covered point, unless its snapshot is archived. Any earlier snapshot serves a restore, so the points in
-    /// between need none.
+    /// between need none, except for the trim point after a purge: with it, all earlier objects can expire.
     fn missing_snapshot(&self, view: &LogView) -> Option<Slot> {
-        self.covered_points(view).next_back().filter(|slot| !self.has_snapshot(*slot))
+        let base = (view.manifest.stripped > Index(0) && view.trimmed > Slot(0)).then_some(view.trimmed);
+        self.covered_points(view).next_back().into_iter().chain(base).find(|slot| !self.has_snapshot(*slot))
     }
 
     /// The next part of a checkpoint that was begun, so that frequent checkpoints cannot starve all; else of the newest
     /// of a name, beginning with the name that holds back trims most.
     fn next_checkpoint_part(&self, view: &LogView) -> Option<CheckpointPart> {
         let useful = |checkpoint: &&Checkpoint| {
-            checkpoint.index >= view.trimmed_index && !self.unavailable.contains(checkpoint)
+            checkpoint.index >= view.manifest.removed && !self.unavailable.contains(checkpoint)
         };
         let listed = view.checkpoints.states();
         let parts =
@@ -233,7 +265,7 @@ impl Uploader {
         let content = match name {
             Name::Origin(_) => view.genesis.encode(),
             Name::Snapshot(snapshot) => return self.upload_snapshot(snapshot.slot, source).await,
-            Name::Checkpoint(part) => read_part(part, source).await?,
+            Name::Checkpoint(part) | Name::History(_, part) => read_part(part, source).await?,
             Name::Slots(name) if view.trimmed < name.first && name.last <= view.end.slot => {
                 let values = read_values(name.first..=name.last, 2 * OBJECT_BYTES, source).await?;
                 let slots = Slots { end: self.replay_to(name.last, view, source).await?, values };

@@ -18,7 +18,7 @@ pub trait Source {
     /// Returns the encoded state at a snapshot point.
     async fn snapshot(&self, slot: Slot) -> Result<Bytes>;
 
-    /// Returns the next few bytes of a checkpoint from `offset` on, at least one.
+    /// Returns the next few bytes of a checkpoint, or of the history file with its digest, from `offset` on, at least one.
     async fn checkpoint(&self, checkpoint: Checkpoint, offset: u64) -> Result<Bytes>;
 
     /// The last position among these slots that the member remembers. An object that ends there needs no replay.

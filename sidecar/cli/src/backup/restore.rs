@@ -11,7 +11,7 @@ use clap::Args;
 use serde::Serialize;
 use std::path::PathBuf;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
-use synod_archive::{BranchId, Mode, Order, Repository, Takeover, Target};
+use synod_archive::{BranchId, Deletion, Mode, Order, Repository, Takeover, Target};
 use synod_member::maintenance::backup::DraftSink;
 use synod_member::storage;
 use synod_paxos::{ClusterId, Index, Time};
@@ -61,6 +61,15 @@ struct RestoreReport {
     new_cluster_id: String,
     new_member: String,
     warnings: Vec<String>,
+    undone_deletions: Vec<UndoneDeletion>,
+}
+
+/// A stream that the source deleted after the target.
+#[derive(Debug, Serialize)]
+struct UndoneDeletion {
+    index: u64,
+    stream: String,
+    erase: bool,
 }
 
 impl RestoreOptions {
@@ -78,7 +87,7 @@ pub(crate) async fn restore(options: RestoreOptions) -> anyhow::Result<()> {
     storage::check_empty(&options.to)?;
     // An interrupted attempt may have left these.
     let is_ours = |name: &std::ffi::OsStr| {
-        ["lost+found", "successor", "checkpoints", "log"].iter().any(|ours| name == *ours)
+        ["lost+found", "successor", "checkpoints", "history", "log"].iter().any(|ours| name == *ours)
     };
     let mut files = std::fs::read_dir(&options.to).into_iter().flatten().flatten();
     anyhow::ensure!(
@@ -127,15 +136,18 @@ async fn restore_archive(repository: Repository, options: &RestoreOptions) -> an
     let marked = "no log was created, but the marker may stop the old one: retry, or run `synod demotion resume` there";
     let (completion, member) =
         install().map_err(|error| if options.take_over { error.context(marked) } else { error })?;
+    let undone =
+        |Deletion { index, stream, is_erasure }| UndoneDeletion { index: index.0, stream, erase: is_erasure };
     Ok(RestoreReport {
         source_cluster_id: status.source.map(|source| source.cluster.to_string()).unwrap_or_default(),
-        first_index: completion.source.trimming.base.index.next().0,
+        first_index: completion.source.history.manifest.floor().next().0,
         last_index: completion.source.last_index.0,
         last_time: known_time(completion.source.entry_time),
         lost_checkpoints: completion.lost_checkpoints.iter().map(|index| index.0).collect(),
         new_cluster_id: cluster.to_string(),
         new_member: member.to_string(),
         warnings: status.warnings,
+        undone_deletions: completion.undone_deletions.into_iter().map(undone).collect(),
     })
 }
 
@@ -157,6 +169,11 @@ fn print_report(report: &RestoreReport, output: Format) -> anyhow::Result<()> {
         ("New member", report.new_member.clone()),
     ];
     rows.extend(report.warnings.iter().map(|warning| ("Warning", warning.clone())));
+    let undone = report.undone_deletions.iter().take(20);
+    rows.extend(
+        undone
+            .map(|undone| (if undone.erase { "Erase again" } else { "Delete again" }, undone.stream.clone())),
+    );
     rows.retain(|(_, what)| !what.is_empty());
     offline::print(&rows)
 }

@@ -17,8 +17,8 @@ use synod_proto::admin::v1::{
     DescribeLogRequest, ReadCheckpointRequest, ReadSlotsRequest, ReadSnapshotRequest,
 };
 
-/// How often the log is described again after a read failed, as it does when the log is trimmed meanwhile.
-const ATTEMPTS: usize = 5;
+/// How often the log is described again after a read failed, as it does when the log is trimmed or rewritten meanwhile.
+const ATTEMPTS: usize = 20;
 
 #[derive(Clone, Debug, Args)]
 pub(crate) struct SaveOptions {

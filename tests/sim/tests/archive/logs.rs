@@ -25,7 +25,7 @@ pub(super) fn checkpoint_content(length: u64) -> Vec<u8> {
     content
 }
 
-fn checkpoint(index: Index, length: u64) -> Checkpoint {
+pub(super) fn checkpoint(index: Index, length: u64) -> Checkpoint {
     Checkpoint { index, length, digest: Digest(Sha256::digest(checkpoint_content(length)).into()) }
 }
 
@@ -231,12 +231,9 @@ impl Source for Member<'_> {
 
     async fn checkpoint(&self, checkpoint: Checkpoint, offset: u64) -> Result<Bytes> {
         let content = || Bytes::from(checkpoint_content(checkpoint.length)).slice(offset as usize..);
-        self.view
-            .checkpoints
-            .states()
-            .contains(&checkpoint)
-            .then(content)
-            .ok_or(Error::local("no such checkpoint"))
+        let is_history = self.view.manifest.files.iter().any(|file| file.digest == checkpoint.digest);
+        let is_listed = is_history || self.view.checkpoints.states().contains(&checkpoint);
+        is_listed.then(content).ok_or(Error::local("no such checkpoint"))
     }
 
     /// It has sampled a few positions, so that objects end both at those and after a replay.

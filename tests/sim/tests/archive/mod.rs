@@ -2,6 +2,7 @@
 
 mod damage;
 mod forks;
+mod history;
 mod lifecycle;
 mod logs;
 mod maintenance;
@@ -20,9 +21,10 @@ use store::FaultyStore;
 use synod_archive::{
     Archive, Completion, Error, Keys, Name, Prefix, Repository, Restore, Result, Sink, Target, Uploader,
 };
+use synod_log::history::HistoryFile;
 use synod_log::state_machine::Effect;
 use synod_log::value::Checkpoint;
-use synod_log::{Genesis, Index, Slot, SystemState, Time};
+use synod_log::{Digest, Genesis, Index, Slot, SystemState, Time};
 
 /// Objects of a few slots.
 const OBJECT_BYTES: usize = 4 << 10;
@@ -109,6 +111,7 @@ struct MemorySink {
     start: Option<SystemState>,
     values: Vec<Bytes>,
     checkpoints: BTreeMap<Index, Vec<u8>>,
+    history: BTreeMap<Digest, Vec<u8>>,
     /// What survives a restart.
     disk: Arc<parking_lot::Mutex<Option<PersistedLog>>>,
 }
@@ -152,6 +155,18 @@ impl Sink for MemorySink {
         Ok(())
     }
 
+    fn retain_history<'a>(&mut self, files: &'a [HistoryFile]) -> Result<Vec<&'a HistoryFile>> {
+        self.history.retain(|digest, bytes| {
+            files.iter().any(|file| (file.digest, file.length) == (*digest, bytes.len() as u64))
+        });
+        Ok(files.iter().filter(|file| !self.history.contains_key(&file.digest)).collect())
+    }
+
+    fn push_history(&mut self, file: &HistoryFile, _: u64, bytes: &[u8]) -> Result<()> {
+        self.history.entry(file.digest).or_default().extend(bytes);
+        Ok(())
+    }
+
     fn remove_checkpoint(&mut self, checkpoint: &Checkpoint) -> Result<()> {
         self.checkpoints.remove(&checkpoint.index).map(drop).ok_or(Error::local("no such checkpoint"))
     }
@@ -176,7 +191,9 @@ impl MemorySink {
         for checkpoint in &kept {
             assert!(self.checkpoints[&checkpoint.index] == checkpoint_content(checkpoint.length));
         }
-        let trimmed = state.trimming.base.index;
+        let files = state.history.manifest.files.iter();
+        assert!(self.history == files.map(|file| (file.digest, checkpoint_content(file.length))).collect());
+        let trimmed = state.history.manifest.removed;
         let is_usable =
             |listed: &Checkpoint| listed.index >= trimmed && self.checkpoints.contains_key(&listed.index);
         for (name, _) in completion.source.checkpoints.required(trimmed) {

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use std::time::Duration;
 use synod_log::Slot;
 use synod_log::state_machine::ArchiveHold;
-use synod_log::value::{ArchiveOperation, Operation};
+use synod_log::value::{ArchiveOperation, HistoryOperation, Operation};
 use tokio::time::{Instant, sleep};
 
 /// Time between two reads of the backup file.
@@ -17,7 +17,7 @@ const SAMPLE_INTERVAL: Duration = Duration::from_millis(100);
 /// Largest number of samples. Beyond them, an upload finds positions by a replay.
 const MAX_SAMPLES: usize = 4_096;
 /// Timeout of a change of the hold.
-const PROPOSAL_TIMEOUT: Duration = Duration::from_secs(2);
+pub(super) const PROPOSAL_TIMEOUT: Duration = Duration::from_secs(2);
 /// An archive counts as behind if it has lacked a slot for this much longer than the interval.
 const MAX_DELAY: Duration = Duration::from_secs(10);
 
@@ -35,6 +35,7 @@ pub(super) async fn run(state: Arc<State>, source: ConfigSource) {
             // An unreadable file must not be taken for the wish to release the hold.
             if is_known {
                 update_hold(&state, config.as_deref()).await;
+                report_history(&state).await;
             }
             sleep(if config.is_some() { SAMPLE_INTERVAL } else { RELOAD_INTERVAL }).await;
         }
@@ -109,6 +110,22 @@ async fn update_hold(state: &State, config: Option<&BackupConfig>) {
         (Ok(_), ArchiveOperation::Release) => tracing::warn!("trimming no longer waits for the archive"),
         (Ok(_), ArchiveOperation::Hold { .. }) => tracing::info!("trimming waits for the archive"),
         (outcome, _) => tracing::debug!(?operation, ?outcome, "proposed a change of the trim hold"),
+    }
+}
+
+/// Tells the log which history files the archive has, so that they may be replaced.
+async fn report_history(state: &State) {
+    let handle = state.shared().handle();
+    let (own, version) = {
+        let progress = state.progress.lock();
+        (progress.destination, progress.archived_history)
+    };
+    let held = handle.summary().archive.map(|hold| hold.destination);
+    let reported = handle.watch_history().borrow().archived;
+    if let Some(destination) = held.filter(|_| held == own && version > reported) {
+        let operation = HistoryOperation::Archived { destination, version }.into();
+        let outcome = handle.propose_and_wait(operation, Some(Instant::now() + PROPOSAL_TIMEOUT)).await;
+        tracing::debug!(version, ?outcome, "reported the archived history files");
     }
 }
 

@@ -1,11 +1,13 @@
 //! Merging and expiry at the leader, and verification at a follower (docs: backup.md, "Maintenance").
 
+use super::control::PROPOSAL_TIMEOUT;
 use super::source::MemberSource;
 use super::state::{Job, State, record_outcome};
 use crate::runtime::clock;
 use std::sync::Arc;
 use std::time::Duration;
 use synod_archive::{Archive, BranchId, Error, OBJECT_BYTES, Report, Result, Uploader, Verification};
+use synod_log::value::HistoryOperation;
 use synod_paxos::{Slot, Time};
 use tokio::time::{Instant, sleep};
 
@@ -78,6 +80,7 @@ async fn check(job: &Job, started: Instant, compacted: &mut Option<Instant>) -> 
             let expired = synod_archive::expired_objects(&archive, keep).await?;
             deleted += expired.len();
             archive.delete(expired).await?;
+            report_purge(job, &archive).await?;
             // A former log goes only if this one's archive is known to be good.
             let verification = job.with_progress(|progress| progress.verification.clone()).flatten();
             if verification.is_some_and(|last| last.error.is_empty()) {
@@ -89,6 +92,25 @@ async fn check(job: &Job, started: Instant, compacted: &mut Option<Instant>) -> 
         }
         tracing::debug!(merged, deleted, "the archive was compacted");
         *compacted = Some(Instant::now());
+    }
+    Ok(())
+}
+
+/// Tells the log how far deletions have left the archive, until all have. In an idle log, these requests also advance the log
+/// time by which the objects expire.
+async fn report_purge(job: &Job, archive: &Archive) -> Result<()> {
+    let handle = job.state.shared().handle();
+    let deletions = handle.watch_history().borrow().deletions;
+    if deletions.archive_purged < deletions.trimmed {
+        let through = synod_archive::purged_through(archive).await?;
+        let operation = HistoryOperation::ArchivePurged {
+            destination: job.config.location.destination(job.cluster),
+            through,
+        };
+        handle
+            .propose_and_wait(operation.into(), Some(Instant::now() + PROPOSAL_TIMEOUT))
+            .await
+            .map_err(Error::local)?;
     }
     Ok(())
 }

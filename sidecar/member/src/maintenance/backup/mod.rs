@@ -25,14 +25,16 @@ pub(crate) use source::MemberSource;
 pub(crate) use state::{BackupStatus, HoldStatus};
 
 use crate::maintenance::checkpoints::Checkpoints;
+use crate::maintenance::history::ArchivedFiles;
 use crate::maintenance::recovery::LogReplacement;
 use crate::replica::shared::Shared;
 use parking_lot::Mutex;
-use state::State;
-use std::path::PathBuf;
+use state::{Job, State, run_on_thread};
+use std::path::{Path, PathBuf};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 use synod_archive::{Error, Traffic};
+use synod_log::history::HistoryFile;
 use tokio::sync::{mpsc, oneshot};
 use tokio::task::JoinHandle;
 use tracing::Instrument;
@@ -111,5 +113,30 @@ impl Backup {
         if tokio::time::timeout(FINAL_UPLOAD_TIMEOUT, uploads).await.is_err() {
             tracing::warn!("the last upload did not finish in time: the archive may lack the end of the log");
         }
+    }
+}
+
+impl ArchivedFiles for Backup {
+    async fn fetch(&self, data_dir: &Path, file: &HistoryFile) -> Result<(), Error> {
+        let configured = self.state.config.borrow().clone().zip(self.shared().cluster());
+        let (config, cluster) = configured.ok_or_else(|| Error::local("this member has no backup"))?;
+        let (job, data_dir, file) =
+            (Job { state: self.state.clone(), config, cluster }, data_dir.to_owned(), file.clone());
+        let (mut reply, response) = oneshot::channel();
+        let work = async move || {
+            let download = async {
+                let mut import = synod_history::Import::create(&data_dir).map_err(Error::local)?;
+                job.open()?
+                    .get_history_file(&file, |_, bytes| import.push(bytes).map_err(Error::local))
+                    .await?;
+                import.finish(&file).map_err(Error::local)
+            };
+            tokio::select! {
+                outcome = download => drop(reply.send(outcome)),
+                () = reply.closed() => {}
+            }
+        };
+        run_on_thread(self.state.shared().clone(), work).await;
+        response.await.unwrap_or_else(|_| Err(Error::local("this member is stopping")))
     }
 }

@@ -3,18 +3,24 @@
 use crate::maintenance::checkpoints::Import;
 use crate::storage::{self, Draft};
 use bytes::Bytes;
+use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 use synod_archive::{Error, Result, Sink};
+use synod_log::history::{Content, HistoryFile};
 use synod_log::state_machine::Effect;
 use synod_log::value::Checkpoint;
 use synod_log::{Ballot, ClusterId, Genesis, MemberId, Slot, SystemState};
 
-/// The log and the checkpoints of a new cluster, beside whatever the directory holds. All methods block.
+/// The log, history files and checkpoints of a new cluster, beside whatever the directory holds. All methods block.
 pub struct DraftSink {
     dir: PathBuf,
     cluster: ClusterId,
     log: Option<Draft>,
     checkpoints: Import,
+    /// The history file that is being received.
+    import: Option<synod_history::Import>,
+    /// The history files that this process has written or checked.
+    verified: BTreeSet<Content>,
 }
 
 impl DraftSink {
@@ -30,6 +36,8 @@ impl DraftSink {
             dir: dir.to_owned(),
             cluster,
             log: None,
+            import: None,
+            verified: BTreeSet::new(),
             checkpoints: Import::new(&Draft::directory(dir)).map_err(checkpoint_error)?,
         })
     }
@@ -38,7 +46,7 @@ impl DraftSink {
         self.log.as_mut().ok_or_else(|| Error::local("the restored log was not begun"))
     }
 
-    /// Completes the draft, whose last slot gave `state`, for a new member with this name, and moves the checkpoints into
+    /// Completes the draft, whose last slot gave `state`, for a new member with this name, and moves the other files into
     /// the directory. The caller then installs the draft. Returns the member's id.
     ///
     /// # Errors
@@ -48,12 +56,28 @@ impl DraftSink {
         let log = self.log.ok_or_else(|| Error::local("the restored log was not begun"))?;
         log.finish(state, Ballot::ZERO, member, name).map_err(Error::local)?;
         self.checkpoints.move_to(&self.dir).map_err(checkpoint_error)?;
+        move_history(&self.dir, &state.history.manifest.files).map_err(history_error)?;
         Ok(member)
     }
 }
 
 fn checkpoint_error(error: std::io::Error) -> Error {
     Error::Local(format!("a restored checkpoint cannot be written: {error}"))
+}
+
+fn history_error(error: impl std::fmt::Display) -> Error {
+    Error::Local(format!("a restored history file cannot be written: {error}"))
+}
+
+fn move_history(dir: &Path, files: &[HistoryFile]) -> std::io::Result<()> {
+    for HistoryFile { digest, .. } in files {
+        std::fs::create_dir_all(dir.join(synod_history::FOLDER))?;
+        std::fs::rename(
+            synod_history::path(&Draft::directory(dir), digest),
+            synod_history::path(dir, digest),
+        )?;
+    }
+    synod_history::sync(dir)
 }
 
 impl Sink for DraftSink {
@@ -81,6 +105,37 @@ impl Sink for DraftSink {
 
     fn push_checkpoint(&mut self, checkpoint: &Checkpoint, offset: u64, bytes: &[u8]) -> Result<()> {
         self.checkpoints.push(checkpoint, offset, bytes).map_err(checkpoint_error)
+    }
+
+    fn retain_history<'a>(&mut self, files: &'a [HistoryFile]) -> Result<Vec<&'a HistoryFile>> {
+        let (draft, verified) = (Draft::directory(&self.dir), std::mem::take(&mut self.verified));
+        self.import = None;
+        synod_history::remove_unfinished(&draft).map_err(history_error)?;
+        for content in synod_history::list(&draft).map_err(history_error)? {
+            let listed = files.iter().find(|file| file.content() == content);
+            if listed.is_some_and(|file| {
+                verified.contains(&content) || synod_history::verify(&draft, file).is_ok()
+            }) {
+                self.verified.insert(content);
+            } else {
+                std::fs::remove_file(synod_history::path(&draft, &content.digest)).map_err(history_error)?;
+            }
+        }
+        Ok(files.iter().filter(|file| !self.verified.contains(&file.content())).collect())
+    }
+
+    fn push_history(&mut self, file: &HistoryFile, offset: u64, bytes: &[u8]) -> Result<()> {
+        let create = || synod_history::Import::create(&Draft::directory(&self.dir));
+        let mut import =
+            self.import.take().filter(|_| offset > 0).map_or_else(create, Ok).map_err(history_error)?;
+        import.push(bytes).map_err(history_error)?;
+        if import.length() < file.length {
+            self.import = Some(import);
+        } else {
+            import.finish(file).map_err(history_error)?;
+            self.verified.insert(file.content());
+        }
+        Ok(())
     }
 
     fn remove_checkpoint(&mut self, checkpoint: &Checkpoint) -> Result<()> {

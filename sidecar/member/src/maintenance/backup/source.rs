@@ -1,13 +1,15 @@
 //! This member's log as the source of an upload or an export.
 
-use crate::maintenance::checkpoints::Checkpoints;
+use crate::maintenance::checkpoints::{CHUNK_BYTES, Checkpoints};
 use crate::replica::driver::Handle;
 use crate::runtime::blocking::run_blocking;
 use bytes::Bytes;
 use futures::TryStreamExt;
 use std::ops::RangeInclusive;
+use std::os::unix::fs::FileExt;
 use std::time::Duration;
 use synod_archive::{Error, LogView, Position, Result, Source};
+use synod_log::history::HistoryFile;
 use synod_log::value::Checkpoint;
 use synod_paxos::status::MemberState;
 use synod_paxos::{Consistency, Slot, bounds};
@@ -53,6 +55,25 @@ impl MemberSource {
         Ok(view)
     }
 
+    /// Reads a chunk of a history file. The whole file is checked at its first and its last chunk, so that an archive never has
+    /// all parts of a damaged copy.
+    async fn read_history(&self, file: HistoryFile, offset: u64) -> Result<Bytes> {
+        let store = self.handle.history_store().clone();
+        let read = move || {
+            let rest = usize::try_from(file.length.saturating_sub(offset)).unwrap_or(usize::MAX);
+            let mut chunk = vec![0; rest.min(CHUNK_BYTES)];
+            let opened = std::fs::File::open(synod_history::path(store.data_dir(), &file.digest));
+            let read = opened.and_then(|opened| opened.read_exact_at(&mut chunk, offset));
+            if offset == 0 || (1..=CHUNK_BYTES).contains(&rest) || read.is_err() {
+                store
+                    .read(&file, |_| synod_history::verify(store.data_dir(), &file))
+                    .map_err(Error::local)?;
+            }
+            read.map(|()| chunk.into()).map_err(Error::local)
+        };
+        run_blocking(read).await
+    }
+
     /// Like [`MemberSource::view`], with every entry that was acknowledged before the call.
     pub(crate) async fn linearizable_view(&self) -> Result<LogView> {
         self.handle
@@ -93,6 +114,10 @@ impl Source for MemberSource {
     }
 
     async fn checkpoint(&self, checkpoint: Checkpoint, offset: u64) -> Result<Bytes> {
+        let manifest = self.handle.watch_history().borrow().manifest.clone();
+        if let Some(file) = manifest.files.iter().find(|file| file.digest == checkpoint.digest) {
+            return self.read_history(file.clone(), offset).await;
+        }
         let chunk = std::pin::pin!(self.checkpoints.read(checkpoint, offset)).try_next().await;
         chunk
             .map(Option::unwrap_or_default)

@@ -43,6 +43,8 @@ pub(super) struct Progress {
     pub(super) checked: Option<Instant>,
     /// The snapshot point to which the hold may be raised.
     pub(super) archived: Slot,
+    /// The version of the manifest whose files the archive has.
+    pub(super) archived_history: u64,
     pub(super) summary: Option<Summary>,
     /// The other history or log that competes with this one.
     pub(super) conflict: Option<Error>,

@@ -198,7 +198,9 @@ impl Session {
             self.heartbeat = Some(Instant::now());
         }
         let raises_hold = uploader.archived_point(&view) > job.with_progress(|progress| progress.archived);
-        if is_flush || is_new_leader || raises_hold {
+        let adds_history =
+            Some(uploader.archived_history(&view)) > job.with_progress(|progress| progress.archived_history);
+        if is_flush || is_new_leader || raises_hold || adds_history {
             // The archive may have vanished or forked since the last listing, and a trim cannot be undone.
             uploader.refresh().await?;
             confirm(job, uploader, &view).await?;
@@ -309,6 +311,7 @@ async fn confirm(job: &Job, uploader: &mut Uploader, view: &LogView) -> Result<(
         if let Some(conflict) = conflict.as_ref().filter(|conflict| Some(conflict.reason()) != known) {
             tracing::warn!(%conflict, "the backup has a conflict");
         }
+        progress.archived_history = uploader.archived_history(view);
         (progress.archived, progress.conflict) = (archived, conflict);
     });
     Ok(())

@@ -1,0 +1,128 @@
+//! History files in the archive. Their bytes are arbitrary here; `history` tests what they contain.
+
+use super::logs::{Log, checkpoint};
+use super::{Bucket, MemorySink};
+use futures::executor::block_on;
+use std::time::Duration;
+use synod_archive::{
+    Deletion, Error, Mode, Name, Order, Takeover, Target, expired_objects, purged_through, verify,
+};
+use synod_log::history::{Content, HistoryFile, Outcome, Range};
+use synod_log::state_machine::history::{Report, Work};
+use synod_log::value::{Append, Entry, HistoryOperation, Marker, Operation, Value};
+use synod_log::{ClusterId, Index, MemberId, Slot};
+
+fn run_task(log: &mut Log, work: Work) {
+    log.batch(vec![HistoryOperation::Begin(work).into()]);
+    let (task, bytes) = (log.last().history.task.clone().unwrap(), checkpoint(Index(0), 1_000 + log.end().0));
+    let mut outcome = Outcome::default();
+    outcome.file = Some(HistoryFile::new(task.range, Content { length: bytes.length, digest: bytes.digest }));
+    for member in [MemberId(1), MemberId(2)] {
+        let report = Report {
+            task: task.id,
+            member,
+            outcome: Some(outcome.clone()),
+            peers: vec![MemberId(2)],
+            is_overdue: false,
+        };
+        log.batch(vec![HistoryOperation::Report(report.into()).into()]);
+    }
+}
+
+fn append_and_seal(log: &mut Log) {
+    log.append(&[1], "an entry");
+    let through = log.push(&Value::SnapshotPoint);
+    run_task(log, Work::Seal(through));
+    log.push(&Value::Trim { through });
+    assert_eq!(log.last().trimming.base.slot, through);
+}
+
+/// A log of eight sealed entries, whose second and third files were merged early.
+fn log_with_history() -> Log {
+    let mut log = Log::new(1);
+    log.save_checkpoint(10);
+    (0..3).for_each(|_| append_and_seal(&mut log));
+    run_task(&mut log, Work::Rewrite(Range { after: Index(1), through: Index(3) }));
+    (0..5).for_each(|_| append_and_seal(&mut log));
+    log
+}
+
+fn history_objects(bucket: &Bucket) -> Vec<Name> {
+    bucket.names().into_iter().filter(|name| matches!(name, Name::History(..))).collect()
+}
+
+#[test]
+fn archive_is_restorable_after_every_object() {
+    let log = log_with_history();
+    let bucket = Bucket::new(&log);
+    bucket.upload(&log, Slot(3));
+    for member in (4..=log.end().0).map(|slot| log.member_at(Slot(slot))) {
+        let mut uploader = bucket.uploader();
+        while block_on(uploader.step(&member.view, &member)).unwrap() {
+            let (completion, sink) = bucket.restore(Target::End).unwrap();
+            sink.check(&log, &completion);
+        }
+        assert_eq!(uploader.archived_history(&member.view), member.view.manifest.version);
+    }
+    (1..=8).for_each(|index| drop(bucket.check(&log, Target::Index(Index(index))).unwrap()));
+}
+
+#[test]
+fn only_replaced_files_expire() {
+    let log = log_with_history();
+    let bucket = Bucket::new(&log);
+    bucket.follow(&log);
+    assert_eq!(history_objects(&bucket).len(), 9);
+    let expired = block_on(expired_objects(&bucket.archive, Duration::from_secs(5))).unwrap();
+    block_on(bucket.archive.delete(expired)).unwrap();
+    assert_eq!(history_objects(&bucket).len(), 7);
+    assert_eq!(bucket.check(&log, Target::End).unwrap().lost_checkpoints, []);
+}
+
+#[test]
+fn missing_file_fails_restore_and_verification_until_it_is_uploaded_again() {
+    let log = log_with_history();
+    let bucket = Bucket::new(&log);
+    bucket.follow(&log);
+    let lost = history_objects(&bucket)[0];
+    block_on(bucket.archive.delete([lost])).unwrap();
+    let failures = || block_on(verify(&bucket.archive, Slot(0), &mut drop)).unwrap().failures;
+    assert!(matches!(failures()[..], [(name, Error::Missing(_))] if name == lost));
+    assert!(matches!(bucket.restore(Target::End), Err(Error::Missing(_))));
+    bucket.upload(&log, log.end());
+    assert_eq!(failures(), []);
+}
+
+#[test]
+fn erasure_is_listed_by_earlier_restores_until_it_expires_from_a_merged_object() {
+    let mut log = Log::new(1);
+    log.append(&[1], "a secret");
+    let entries = vec![Entry::tombstone("user:1", Marker::Erase).unwrap()];
+    log.batch(vec![
+        Operation::Append(Append { entries, ..Append::plain(Vec::new()) }),
+        HistoryOperation::Purge.into(),
+    ]);
+    (0..2).for_each(|_| append_and_seal(&mut log));
+    let bucket = Bucket::new(&log);
+    bucket.follow(&log);
+    block_on(synod_archive::merge(&bucket.archive, 1 << 20)).unwrap();
+
+    let mut takeover = Takeover::new(bucket.archive.repository().clone(), MemorySink::default());
+    let (target, new_cluster) = (Target::Index(Index(1)), ClusterId([9; 16]));
+    let order =
+        Order { mode: Mode::Copy, source: None, branch: None, target, is_confirmed: true, new_cluster };
+    block_on(takeover.poll(&order, &|| Ok(None), &|| Duration::ZERO, &mut drop)).unwrap();
+    assert!(takeover.status().warnings.iter().any(|warning| warning.contains("undoes 1 deletions")));
+    let erasure = Deletion { index: Index(2), stream: "user:1".into(), is_erasure: true };
+    assert_eq!(takeover.complete().unwrap().0.undone_deletions, [erasure]);
+
+    for _ in 0..5 {
+        let slot = log.batch(Vec::new());
+        bucket.upload(&log, slot);
+    }
+    assert_eq!(block_on(purged_through(&bucket.archive)), Ok(Index(0)));
+    let expired = block_on(expired_objects(&bucket.archive, Duration::from_secs(1))).unwrap();
+    block_on(bucket.archive.delete(expired)).unwrap();
+    assert_eq!(block_on(purged_through(&bucket.archive)), Ok(Index(2)));
+    bucket.check(&log, Target::End).unwrap();
+}
