@@ -14,13 +14,11 @@ use synod_log::state_machine::SystemState;
 use synod_member::api::entry_json::JsonEntry;
 use synod_paxos::{Ballot, DurableState, Index};
 
+use synod_log::history::{Manifest, Range, Source, Storage};
+use synod_log::value::LogEntry;
 use synod_member::maintenance::checkpoints::{self, Integrity};
+use synod_member::maintenance::history::{self, Disks};
 use synod_member::storage::{self, CheckReport, Offline, Rows, SegmentFile, StorageError};
-
-/// Entries of one read while exporting.
-const EXPORT_PAGE_ENTRIES: usize = 4_096;
-/// Bytes of one read while exporting.
-const EXPORT_PAGE_BYTES: usize = 4 << 20;
 
 #[derive(Clone, Debug, Args)]
 pub(super) struct Directory {
@@ -54,6 +52,8 @@ impl Directory {
         checkpoints::copy_all(&self.dir, to).with_context(|| {
             format!("the checkpoints of {} cannot be copied to {}", self.dir.display(), to.display())
         })?;
+        history::copy_all(&self.dir, to)
+            .with_context(|| format!("the history cannot be copied to {}", to.display()))?;
         Ok(Offline::open(&self.dir, Some(to))?)
     }
 }
@@ -96,6 +96,8 @@ struct InspectReport {
     sessions: usize,
     snapshots: Vec<u64>,
     segments: Vec<Segment>,
+    history_files: usize,
+    history_bytes: u64,
 }
 
 #[derive(Debug, Serialize)]
@@ -137,10 +139,19 @@ fn stored_system(state: &DurableState) -> anyhow::Result<Option<SystemState>> {
     }
 }
 
+/// The first and the last index in history files and slots.
+fn entry_span(offline: &Offline, manifest: &Manifest) -> anyhow::Result<Option<(Index, Index)>> {
+    let slots = offline.span()?;
+    let last = slots.map_or(manifest.sealed, |(_, last)| last.max(manifest.sealed));
+    Ok(manifest.files.first().map(|oldest| (oldest.after.next(), last)).or(slots))
+}
+
 fn inspect_report(offline: &Offline) -> anyhow::Result<InspectReport> {
     let state = offline.state(Rows::None)?;
     let system = stored_system(&state)?;
-    let span = offline.span()?;
+    let chosen = offline.state(Rows::AboveApplied).ok().and_then(|state| system_at_chosen(&state));
+    let manifest = chosen.map(|system| system.history.manifest).unwrap_or_default();
+    let span = entry_span(offline, &manifest)?;
     let configuration = system.as_ref().map(|system| {
         let latest = system.configurations.latest();
         let named = |voter| {
@@ -167,6 +178,8 @@ fn inspect_report(offline: &Offline) -> anyhow::Result<InspectReport> {
         configuration,
         sessions: system.as_ref().map_or(0, |system| system.sessions.open_session_count()),
         snapshots: state.snapshots.keys().map(|slot| slot.0).collect(),
+        history_files: manifest.files.len(),
+        history_bytes: manifest.bytes(),
         segments: offline.segments()?.into_iter().map(segment_report).collect(),
     })
 }
@@ -238,6 +251,7 @@ pub(super) fn inspect(options: &InspectOptions) -> anyhow::Result<()> {
         ),
         ("Rows", found.rows.to_string()),
         ("Files", describe_segments(&found.segments)),
+        ("History", format!("{} files, {} MiB", found.history_files, found.history_bytes >> 20)),
         ("Sessions", found.sessions.to_string()),
         ("Starts", found.starts.to_string()),
         ("Writes", found.writes.to_string()),
@@ -254,14 +268,16 @@ struct VerifyReport<'a> {
     snapshots: u64,
     checkpoints: u64,
     missing_checkpoints: u64,
+    history_files: u64,
     damaged: &'a [String],
 }
 
-/// What a directory has of the checkpoints that its log names.
+/// What a directory has of the checkpoints and history files that its log names.
 #[derive(Debug, Default)]
-struct CheckpointReport {
+struct FileReport {
     intact: u64,
     missing: u64,
+    history_files: u64,
     damaged: Vec<String>,
 }
 
@@ -280,8 +296,8 @@ fn system_at_chosen(state: &DurableState) -> Option<SystemState> {
     Some(system)
 }
 
-fn verify_checkpoints(offline: &Offline, dir: &Path) -> anyhow::Result<CheckpointReport> {
-    let mut report = CheckpointReport::default();
+fn verify_files(offline: &Offline, dir: &Path) -> anyhow::Result<FileReport> {
+    let mut report = FileReport::default();
     let Some(system) = system_at_chosen(&offline.state(Rows::AboveApplied)?) else { return Ok(report) };
     let progress = status::byte_progress_bar(
         system.checkpoints.states().iter().map(|checkpoint| checkpoint.length).sum(),
@@ -294,11 +310,20 @@ fn verify_checkpoints(offline: &Offline, dir: &Path) -> anyhow::Result<Checkpoin
             Integrity::Damaged(why) => report.damaged.push(why),
         }
     }
+    progress.inc_length(system.history.manifest.bytes());
+    for file in &system.history.manifest.files {
+        progress.set_message(format!("history {}", file.range()));
+        match synod_history::verify(dir, file) {
+            Ok(()) => report.history_files += 1,
+            Err(error) => report.damaged.push(format!("entries {}: {error}", file.range())),
+        }
+        progress.inc(file.length);
+    }
     progress.finish_and_clear();
     Ok(report)
 }
 
-/// Reads every row and every checkpoint; fails if one is damaged.
+/// Reads every row, checkpoint and history file; fails if one is damaged.
 pub(super) fn fsck(options: &InspectOptions) -> anyhow::Result<()> {
     let offline = options.directory.open()?;
     // If the rows cannot be counted, the check reports why.
@@ -308,12 +333,11 @@ pub(super) fn fsck(options: &InspectOptions) -> anyhow::Result<()> {
     let checked = offline.check(|| progress.inc(1))?;
     progress.finish_and_clear();
     let CheckReport { rows, entries, bytes, snapshots, mut damaged } = checked;
-    let checkpoints =
-        verify_checkpoints(&offline, &options.directory.dir).unwrap_or_else(|error| CheckpointReport {
-            damaged: vec![format!("the log's list of checkpoints: {error}")],
-            ..CheckpointReport::default()
-        });
-    let CheckpointReport { intact, missing, damaged: bad } = checkpoints;
+    let checkpoints = verify_files(&offline, &options.directory.dir).unwrap_or_else(|error| FileReport {
+        damaged: vec![format!("the log's list of checkpoints: {error}")],
+        ..FileReport::default()
+    });
+    let FileReport { intact, missing, history_files, damaged: bad } = checkpoints;
     damaged.extend(bad);
     let healthy = damaged.is_empty();
     if options.output == Format::Json {
@@ -325,12 +349,13 @@ pub(super) fn fsck(options: &InspectOptions) -> anyhow::Result<()> {
             snapshots,
             checkpoints: intact,
             missing_checkpoints: missing,
+            history_files,
             damaged: &damaged,
         };
         print_json(&verified)?;
     } else {
         print_line(format_args!(
-            "{rows} rows, {entries} entries, {bytes} bytes, {snapshots} snapshots, {intact} checkpoints"
+            "{rows} rows, {entries} entries, {bytes} bytes, {snapshots} snapshots, {intact} checkpoints, {history_files} history files"
         ))?;
         if missing > 0 {
             print_line(format_args!(
@@ -364,7 +389,9 @@ fn last_accepted_index(offline: &Offline) -> Option<Index> {
 /// Entries as lines of JSON: `text` where the payload is UTF-8, else `base64`.
 pub(super) fn export(options: &ExportOptions) -> anyhow::Result<()> {
     let offline = options.directory.open()?;
-    let span = offline.span()?;
+    let system = system_at_chosen(&offline.state(Rows::AboveApplied)?);
+    let history = system.map(|system| system.history).unwrap_or_default();
+    let (manifest, span) = (&history.manifest, entry_span(&offline, &history.manifest)?);
     let last = span.map_or(Index(0), |(_, last)| last);
     if let Some(accepted) = last_accepted_index(&offline).filter(|accepted| *accepted > last) {
         eprintln!(
@@ -377,21 +404,25 @@ pub(super) fn export(options: &ExportOptions) -> anyhow::Result<()> {
     if Index(options.from) < first && options.from > 1 {
         bail!("index {} is trimmed here: the log of this disk begins at {first}", options.from);
     }
-    let reader = offline.reader();
+    let unreadable = "this disk cannot be exported: run `synod fsck` for details";
+    let disks = Disks::new(&options.directory.dir, &[], vec![offline.reader()]);
+    let tombstones = disks.tombstones(manifest, history.deletions.last.min(last)).context(unreadable)?;
+    let range = Range { after: first.max(Index(options.from)).previous(), through: last };
+    let slots = Source::Slots(Range { after: range.after.max(manifest.sealed), ..range });
     let mut out = BufWriter::new(std::io::stdout().lock());
-    let mut next = first.max(Index(options.from));
-    while next <= last {
-        let found = reader.entries(next, last, EXPORT_PAGE_ENTRIES, EXPORT_PAGE_BYTES)?;
-        if found.is_empty() {
-            bail!("entry {next} is missing on this disk: run `synod fsck` for details");
-        }
-        for entry in found {
-            // Convert to an I/O error, so that a closed pipe is recognised and ignored.
-            serde_json::to_writer(&mut out, &JsonEntry::from_logged(next.0, &entry))
-                .map_err(std::io::Error::from)?;
-            out.write_all(b"\n")?;
-            next = next.next();
-        }
+    for read in manifest
+        .files_in(range)
+        .iter()
+        .map(Source::File)
+        .chain([slots])
+        .flat_map(|source| disks.entries(source))
+    {
+        let (index, LogEntry { time, entry }) = read.context(unreadable)?;
+        let Some(entry) = tombstones.view(index, entry).filter(|_| range.contains(index)) else { continue };
+        // Convert to an I/O error, so that a closed pipe is recognised and ignored.
+        serde_json::to_writer(&mut out, &JsonEntry::from_logged(index.0, &LogEntry { time, entry }))
+            .map_err(std::io::Error::from)?;
+        out.write_all(b"\n")?;
     }
     Ok(out.flush()?)
 }

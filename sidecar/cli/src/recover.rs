@@ -8,9 +8,11 @@ use clap::Args;
 use serde::Serialize;
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
+use synod_log::history::HistoryFile;
 use synod_log::value::Checkpoint;
 use synod_member::maintenance::checkpoints::{self, Integrity};
-use synod_member::storage::{self, Offline, Rows, Survivors};
+use synod_member::maintenance::history::Disks;
+use synod_member::storage::{self, LogReader, Offline, Rows, Survivors};
 use synod_paxos::recovery::{Plan, RecoveryError, RecoveryOptions};
 use synod_paxos::types::ParseError;
 use synod_paxos::{ClusterId, Digest, DurableState, MemberId, Slot};
@@ -62,6 +64,8 @@ struct RecoveryReport {
     of_which_known_chosen: u64,
     last_index: u64,
     lost_slots: Vec<LostSlot>,
+    /// The indexes of each history file that no directory has, and that cannot be rebuilt.
+    lost_history: Vec<String>,
     /// Slots after the first gap that `--begin-after` takes.
     later_beginnings: Vec<u64>,
     skipped_slots: Vec<SkippedSlot>,
@@ -110,24 +114,16 @@ struct LostSlot {
 /// Recovers from the permanent loss of a quorum. Only reports, unless the plan's code is given and every missing voter is
 /// attested destroyed.
 pub(super) fn recover(options: &RecoverOptions) -> anyhow::Result<()> {
-    let opened = options.from.iter().map(|dir| {
-        let open = || {
-            let offline = Offline::open(dir, None)?;
-            if let Some(gap) = offline.wal_gap()? {
-                eprintln!("warning: {}: {gap}", dir.display());
-            }
-            anyhow::Ok((offline.state(Rows::AboveApplied)?, offline.view()?))
-        };
-        open().with_context(|| format!("{} cannot be used as it is", dir.display()))
-    });
-    let (disks, views) = opened.collect::<anyhow::Result<_>>()?;
+    let (disks, views, readers) =
+        options.from.iter().map(|dir| open_survivor(dir)).collect::<anyhow::Result<_>>()?;
     let (disks, quarantined) = clear_quarantines(disks, options.quarantined);
     let survivors = Survivors { disks, views };
     let choices = RecoveryOptions {
         skipped: options.skip.iter().copied().collect(),
         begin_after: options.begin_after.map(Slot),
     };
-    let plan = survivors.plan(&choices)?.map_err(|error| explain(error, &survivors.disks))?;
+    let mut plan = survivors.plan(&choices)?.map_err(|error| explain(error, &survivors.disks))?;
+    let history = HistorySources::find(&mut plan, &options.from, readers)?;
     let sources = find_checkpoint_sources(&plan.checkpoints, &options.from)?;
     let undecided = survivors.disks.iter().filter(|disk| disk.undecided && !plan.missing.is_empty());
     let mut report = RecoveryReport {
@@ -143,6 +139,7 @@ pub(super) fn recover(options: &RecoverOptions) -> anyhow::Result<()> {
             .iter()
             .map(|lost| LostSlot { slot: lost.slot.0, known_chosen: lost.chosen, held: lost.held })
             .collect(),
+        lost_history: plan.lost_history.iter().map(ToString::to_string).collect(),
         later_beginnings: plan.later.iter().map(|slot| slot.0).collect(),
         skipped_slots: plan
             .skipped
@@ -166,12 +163,67 @@ pub(super) fn recover(options: &RecoverOptions) -> anyhow::Result<()> {
             "the plan is not the one of --approve {approve}: run it again without --approve, and review the new report"
         );
     }
-    let (cluster, member) = create_cluster(&survivors, &choices, &plan, &sources, options)?;
+    let (cluster, member) = create_cluster(&survivors, &choices, &plan, &sources, &history, options)?;
     (report.done, report.new_cluster_id, report.new_member) =
         (true, Some(cluster.to_string()), Some(member.to_string()));
     print_report(&report, options.output).with_context(|| {
         OutputFailed(format!("the new log of member {member} is in {}", options.to.display()))
     })
+}
+
+fn open_survivor(dir: &Path) -> anyhow::Result<(DurableState, storage::View, LogReader)> {
+    let open = || {
+        let offline = Offline::open(dir, None)?;
+        if let Some(gap) = offline.wal_gap()? {
+            eprintln!("warning: {}: {gap}", dir.display());
+        }
+        anyhow::Ok((offline.state(Rows::AboveApplied)?, offline.view()?, offline.reader()))
+    };
+    open().with_context(|| format!("{} cannot be used as it is", dir.display()))
+}
+
+/// The history files of the new log, each with a directory that has it.
+struct HistorySources {
+    files: Vec<(HistoryFile, PathBuf)>,
+    /// Has the rebuilt ones, since the survivors' directories are never written.
+    _scratch: Option<tempfile::TempDir>,
+}
+
+impl HistorySources {
+    /// Reads every file, rebuilds the missing ones if it can, and gives up the rest in the plan.
+    fn find(plan: &mut Plan, dirs: &[PathBuf], slots: Vec<LogReader>) -> anyhow::Result<HistorySources> {
+        let (manifest, mut files, mut missing) =
+            (plan.state.history.manifest.clone(), Vec::new(), Vec::new());
+        let progress = status::byte_progress_bar(manifest.bytes())?.with_message("reading history");
+        for file in &manifest.files {
+            match dirs.iter().find(|dir| synod_history::verify(dir, file).is_ok()) {
+                Some(dir) => files.push((file.clone(), dir.clone())),
+                None => missing.push(file.clone()),
+            }
+            progress.inc(file.length);
+        }
+        progress.finish_and_clear();
+        let scratch = (!missing.is_empty()).then(tempfile::tempdir).transpose();
+        let scratch =
+            scratch.context("missing history files cannot be rebuilt: set TMPDIR to a writable directory")?;
+        if let Some(scratch) = &scratch {
+            Disks::new(scratch.path(), dirs, slots).rebuild(plan, &missing);
+            missing.retain(|file| !plan.lost_history.contains(&file.range()));
+            files.extend(missing.into_iter().map(|file| (file, scratch.path().to_owned())));
+        }
+        Ok(HistorySources { files, _scratch: scratch })
+    }
+
+    fn copy(&self, to: &Path) -> anyhow::Result<()> {
+        let progress = status::byte_progress_bar(self.files.iter().map(|(file, _)| file.length).sum())?;
+        progress.set_message("copying history");
+        for (file, from) in &self.files {
+            synod_history::copy(from, to, file)?;
+            progress.inc(file.length);
+        }
+        progress.finish_and_clear();
+        Ok(())
+    }
 }
 
 /// Adds the option that resolves the error.
@@ -259,6 +311,7 @@ fn create_cluster(
     choices: &RecoveryOptions,
     plan: &Plan,
     sources: &[Source<'_>],
+    history: &HistorySources,
     options: &RecoverOptions,
 ) -> anyhow::Result<(ClusterId, MemberId)> {
     let cluster = ClusterId(uuid::Uuid::new_v4().into_bytes());
@@ -268,6 +321,7 @@ fn create_cluster(
     synod_log::names::check(&options.name).map_err(RecoveryError::Name)?;
     storage::check_empty(&options.to)?;
     copy_checkpoints(sources, &options.to)?;
+    history.copy(&options.to)?;
     let destination = storage::Destination { dir: &options.to, cluster, member, name: &options.name };
     survivors.draft(choices, plan, destination)?;
     storage::install_draft(&options.to)?;
@@ -335,6 +389,7 @@ fn print_report(plan: &RecoveryReport, output: Format) -> anyhow::Result<()> {
         ("Kept, unsure", format!("{unsure} slots that may never have been acknowledged")),
         ("Given up", abandoned),
         ("Lost", lost),
+        ("LOST entries", plan.lost_history.join(", ")),
         ("Possibly lost", undecided.collect::<Vec<_>>().join("\n")),
         ("You could", later),
         ("Left out", skipped.join("\n")),

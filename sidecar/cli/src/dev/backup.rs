@@ -3,7 +3,7 @@
 use anyhow::{Context, bail};
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
-use synod_member::maintenance::checkpoints;
+use synod_member::maintenance::{checkpoints, history};
 use synod_member::storage::{self, Offline, Rows};
 use synod_paxos::ClusterId;
 use synod_paxos::recovery::{self, Plan, RecoveryOptions};
@@ -28,6 +28,7 @@ impl Backup {
             let disk = Offline::open(dir, None).and_then(|offline| offline.state(Rows::All));
             disks.push(disk.with_context(|| format!("{} cannot be read", dir.display()))?);
             checkpoints::copy_all(dir, checkpoints.path())?;
+            history::copy_all(dir, checkpoints.path())?;
         }
         Ok(Backup { plan: recovery::plan_with(&disks, &RecoveryOptions::default())?, checkpoints })
     }
@@ -46,6 +47,7 @@ impl Backup {
         for (disk, dir) in disks.iter().zip(dirs.values()) {
             std::fs::remove_dir_all(dir).with_context(|| format!("{} cannot be removed", dir.display()))?;
             checkpoints::copy_all(self.checkpoints.path(), dir)?;
+            history::copy_all(self.checkpoints.path(), dir)?;
             storage::create(dir, disk)?;
         }
         Ok(())

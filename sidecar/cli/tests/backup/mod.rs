@@ -3,6 +3,7 @@
 mod demotion;
 mod failures;
 mod forks;
+mod history;
 mod restores;
 mod servers;
 mod standby;

@@ -20,7 +20,7 @@ use std::collections::{BTreeMap, VecDeque};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use synod_log::state_machine::Effect;
-use synod_log::value::Value;
+use synod_log::value::{HistoryOperation, Value};
 use synod_log::{Genesis, SystemState};
 use synod_paxos::recovery::{self, Plan, RecoveryError, RecoveryOptions, RowStream};
 use synod_paxos::{Ballot, ClusterId, DurableState, MemberId, Row, Slot, Storage, Write, WriteCounter, row};
@@ -186,6 +186,19 @@ impl Draft {
         Ok(())
     }
 
+    /// Adds the slot that gives up a plan's lost history files, if there are any. Returns the state after it.
+    fn abandon_lost_history(&mut self, plan: &Plan) -> Result<SystemState, StorageError> {
+        let mut state = plan.state.clone();
+        if !plan.lost_history.is_empty() {
+            let operations = plan.lost_history.iter().map(|range| HistoryOperation::Abandon(*range).into());
+            let value = Value::internal_batch(state.highest_ballot(), operations);
+            let bytes = value.encode();
+            let effect = state.apply_decoded(state.applied.next(), &bytes, value);
+            self.push(&bytes, &effect, &state)?;
+        }
+        Ok(state)
+    }
+
     fn push_row(&mut self, slot: Slot, ballot: Ballot, value: Bytes) {
         self.bytes += value.len();
         let checksum = row::checksum(self.cluster, slot, ballot, &value);
@@ -321,9 +334,15 @@ impl Survivors {
     ) -> Result<(), StorageError> {
         let mut stream = self.stream(Some(destination));
         let again = recovery::plan_streaming(&self.disks, choices, &mut stream);
-        let is_same = again.is_ok_and(|again| again.fingerprint() == plan.fingerprint());
+        let is_same = again.is_ok_and(|mut again| {
+            again.lost_history.clone_from(&plan.lost_history);
+            again.fingerprint() == plan.fingerprint()
+        });
         let finished = stream.result.and_then(|()| match stream.draft.filter(|_| is_same) {
-            Some(draft) => draft.finish(&plan.state, plan.promised, destination.member, destination.name),
+            Some(mut draft) => {
+                let state = draft.abandon_lost_history(plan)?;
+                draft.finish(&state, plan.promised, destination.member, destination.name)
+            }
             None => Err(StorageError::damaged("the log", "it has changed since the recovery was planned")),
         });
         if finished.is_err()

@@ -13,6 +13,7 @@ mod disks;
 pub use disks::PeerDiskService;
 
 use crate::maintenance::checkpoints::Checkpoints;
+use crate::maintenance::history;
 use crate::replica::driver::{RequestError, StatusReport};
 use crate::runtime::blocking::run_blocking;
 use crate::storage::{self, LogReader, StorageError, Survivors};
@@ -374,6 +375,7 @@ impl Recovery {
         if let Some(alive) = context.linked_members().into_iter().find(is_left_out) {
             return Err(Rejected::Alive(alive));
         }
+        let plan = self.gather_history(plan).await;
         let lost_checkpoints = self.fetch_missing_checkpoints(&plan).await;
         Ok(RecoveryPlan { plan, survivors: positions, lost_checkpoints, votes, disks })
     }
@@ -382,6 +384,25 @@ impl Recovery {
     async fn fetch(&self, member: MemberId, genesis: &Genesis, from: Slot) -> Result<DurableState, Rejected> {
         let fetched = disks::fetch(&self.0.context, member, genesis, from).await;
         fetched.map_err(|status| Rejected::Survivor { member, why: status.message().to_owned() })
+    }
+
+    /// Fetches or rebuilds the history files that this disk lacks, and returns the plan that gives up the rest.
+    async fn gather_history(&self, mut plan: Plan) -> Plan {
+        let (handle, mut missing) = (self.0.context.shared.handle(), Vec::new());
+        for file in &plan.state.history.manifest.files {
+            if !handle.history_store().has(file)
+                && let Err(error) = history::fetch_from_peers(&self.0.context, file).await
+            {
+                tracing::warn!(%error, range = %file.range(), "no other survivor supplies a history file");
+                missing.push(file.clone());
+            }
+        }
+        let disks = history::Disks::new(&self.0.data_dir, &[], vec![handle.reader()]);
+        run_blocking(move || {
+            disks.rebuild(&mut plan, &missing);
+            plan
+        })
+        .await
     }
 
     /// Fetches checkpoints that the kept log names and this disk lacks; returns those that no survivor has.
