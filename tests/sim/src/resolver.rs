@@ -3,9 +3,10 @@
 use crate::streams::requests::matches;
 use std::collections::BTreeMap;
 use std::convert::Infallible;
+use synod_log::history::Manifest;
 use synod_log::query::{TermHash, TermQuery};
-use synod_log::resolver::{Finding, FirstMatch, Lookahead, QueueProgress, Resolver, Search, SearchResult};
-use synod_log::value::{Entry, IndexCheck};
+use synod_log::resolver::{FirstMatch, Lookahead, QueueProgress, Resolver, Search, Source};
+use synod_log::value::Entry;
 use synod_log::{Index, RequestId, Time};
 
 /// What each entry takes from the budget of a condition's first search, so that some searches need a second one.
@@ -49,16 +50,46 @@ pub(crate) fn entries(log: &Log, after: Index, through: Index) -> impl Iterator<
     later.take_while(move |(index, _)| *index <= through)
 }
 
-/// Runs a search at a member that has the entries after `trimmed` up to `through`.
-pub(crate) fn run_search(search: &Search, log: &Log, trimmed: Index, through: Index) -> SearchResult {
-    let first_match = |query: &TermQuery, after, budget: &mut usize| {
+/// The entries of a member that has no history files, for one search.
+pub(crate) struct Scan<'a> {
+    pub(crate) log: &'a Log,
+    pub(crate) manifest: &'a Manifest,
+    pub(crate) through: Index,
+    pub(crate) is_expensive: bool,
+}
+
+impl Source for Scan<'_> {
+    type Error = Infallible;
+
+    fn through(&self) -> Index {
+        self.through
+    }
+
+    fn removals(&self) -> u64 {
+        self.manifest.removals
+    }
+
+    fn entry(&self, index: Index) -> Result<Option<Entry>, Infallible> {
+        Ok(self.log.get(&index).filter(|_| index > self.manifest.sealed).map(|(entry, _)| entry.clone()))
+    }
+
+    fn view(&self, _: Index, entry: Entry) -> Option<Entry> {
+        Some(entry)
+    }
+
+    fn first_match(
+        &self,
+        query: &TermQuery,
+        after: Index,
+        budget: &mut usize,
+    ) -> Result<FirstMatch, Infallible> {
         let key = query.items.first().and_then(|item| item.tags.first());
-        for (index, entry) in entries(log, trimmed.max(after), through) {
+        for (index, entry) in entries(self.log, self.manifest.sealed.max(after), self.through) {
             let has_key = entry.key_record().is_some_and(|record| key == Some(&TermHash::key(record.key)));
             if has_key || matches(query, entry) {
-                return Ok::<_, Infallible>(FirstMatch::Found(index));
+                return Ok(FirstMatch::Found(index));
             }
-            if !search.is_expensive && entry.tags().next().is_some() {
+            if !self.is_expensive && entry.tags().next().is_some() {
                 let Some(rest) = budget.checked_sub(FIRST_SEARCH_COST) else {
                     return Ok(FirstMatch::Exhausted);
                 };
@@ -66,11 +97,5 @@ pub(crate) fn run_search(search: &Search, log: &Log, trimmed: Index, through: In
             }
         }
         Ok(FirstMatch::Clear)
-    };
-    let Ok(finding) = search.run(trimmed, through, first_match);
-    match finding {
-        Finding::Key(index) => SearchResult::KeyFound { index, entry: log[&index].0.clone() },
-        Finding::Conflict(conflict) => SearchResult::Checked(IndexCheck { trimmed, through, conflict }),
-        Finding::Exhausted => SearchResult::Exhausted,
     }
 }

@@ -2,6 +2,7 @@
 #![allow(clippy::unwrap_used)]
 
 mod archive;
+mod history;
 #[path = "../../../sidecar/paxos/tests/common/mutants.rs"]
 mod mutant_switch;
 mod mutants;

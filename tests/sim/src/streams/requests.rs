@@ -114,6 +114,7 @@ impl Events {
 
     pub(crate) fn preconditions(&self) -> Option<Box<Preconditions>> {
         let condition = self.after.map(|after| Condition {
+            categories: Vec::new(),
             fail_if: self.query().terms(),
             after: Index(after),
             retained_only: self.retained_only,

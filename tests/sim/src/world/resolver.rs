@@ -3,7 +3,7 @@
 use super::{Effect, World};
 use crate::action;
 use crate::coverage::Rule;
-use crate::resolver::{Batch, PendingClaim, entries, run_search};
+use crate::resolver::{self, Batch, PendingClaim, entries};
 use crate::streams::requests::{QueueRequest, queue_config, queue_name};
 use crate::violation::{Violation, violation};
 use std::collections::BTreeMap;
@@ -101,10 +101,15 @@ impl World {
         let Some(Batch { searches, through }) = member.resolver.batch.take() else { return Ok(false) };
         self.trace.step(self.now, 14, id.0, searches.len() as u64);
         let state = member.node.as_ref().and_then(Node::system);
-        let trimmed = state.map_or(Index(0), |state| state.trimming.base.index);
+        let manifest = &state.map(|state| state.history.manifest.clone()).unwrap_or_default();
         let mut results = BTreeMap::new();
         for search in searches {
-            let result = run_search(&search, &self.oracle.log, trimmed, through);
+            let Ok(result) = search.run(&resolver::Scan {
+                log: &self.oracle.log,
+                manifest,
+                through,
+                is_expensive: search.is_expensive,
+            });
             if search.is_expensive {
                 self.coverage.count_rule(Rule::ExpensiveSearch);
             }
