@@ -50,10 +50,9 @@ impl RequestGenerator {
                 .unwrap_or_default();
         }
         let condition = (options & 1 != 0).then(|| Condition {
-            fail_if: self.query().terms(),
-            after: Index(self.likely_number()),
             retained_only: options & 2 != 0,
             exact: options & 32 != 0,
+            ..Condition::new(&self.query(), Index(self.likely_number()))
         });
         let ack = (options & 4 != 0)
             .then(|| Acknowledgement { queue: self.common_name(), receipts: self.receipts() });
@@ -62,8 +61,8 @@ impl RequestGenerator {
             append.index_key();
         }
         if options & 16 != 0 {
-            let (trimmed, through) = (Index(self.likely_number()), Index(self.likely_number()));
-            append.set_check(IndexCheck { trimmed, through, conflict: self.optional_number().map(Index) });
+            let (removals, through) = (self.likely_number(), Index(self.likely_number()));
+            append.set_check(IndexCheck { removals, through, conflict: self.optional_number().map(Index) });
         }
         append
     }

@@ -4,6 +4,7 @@
 //! Invariant: the cache ends at the last applied index, and every slot before its first one is durable and
 //! known to be chosen on disk. So each index is in the cache or can be read from the disk.
 
+use super::history::applied::AppliedHistory;
 use parking_lot::Mutex;
 use std::collections::VecDeque;
 use std::ops::RangeInclusive;
@@ -64,15 +65,18 @@ pub struct EntryCache {
     position: watch::Sender<Position>,
     /// The last index that was trimmed from this member's log.
     trimmed: AtomicU64,
+    /// Never older than `position`.
+    pub(crate) history: AppliedHistory,
 }
 
 impl EntryCache {
-    /// An empty cache that starts after the position that the disk had applied; the log begins at `first`.
+    /// An empty cache that starts after the position that the disk had applied; the slots begin at `first`.
     pub fn new(position: Position, first: Index) -> EntryCache {
         EntryCache {
             state: Mutex::default(),
             position: watch::Sender::new(position),
             trimmed: AtomicU64::new(first.previous().0),
+            history: AppliedHistory::default(),
         }
     }
 
@@ -93,13 +97,30 @@ impl EntryCache {
         self.position.send_replace(position);
     }
 
+    /// Takes the history of a state whose entries were not applied here.
+    pub(crate) fn reset_history(&self, system: Option<&SystemState>) {
+        if let Some(system) = system {
+            self.history.reset(&system.history);
+        }
+    }
+
     /// Records that the log was trimmed through `index`.
     pub(crate) fn trim(&self, index: Index) {
         self.trimmed.fetch_max(index.0, Ordering::Release);
     }
 
-    /// The first index that can be read here.
-    pub fn first_index(&self) -> Index {
+    /// The index after the last one that the default retention has removed.
+    pub(crate) fn first_index(&self) -> Index {
+        self.history.read().history.manifest.compacted.next()
+    }
+
+    /// The first index that is read from the slots, and that the tag index covers.
+    pub(crate) fn first_unsealed(&self) -> Index {
+        self.history.read().history.manifest.sealed.next().max(self.first_slot_index())
+    }
+
+    /// The first index that the slots have.
+    pub(crate) fn first_slot_index(&self) -> Index {
         Index(self.trimmed.load(Ordering::Acquire)).next()
     }
 
@@ -107,6 +128,9 @@ impl EntryCache {
     pub(crate) fn extend(&self, applied: &mut Vec<Applied>, system: Option<&SystemState>) {
         let Some(last) = applied.last() else { return };
         let slot = last.slot;
+        if let Some(system) = system {
+            self.history.advance(&system.history, applied);
+        }
         let mut index = self.position().index;
         {
             let mut state = self.state.lock();

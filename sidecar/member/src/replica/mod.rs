@@ -2,7 +2,9 @@
 
 pub mod driver;
 pub(crate) mod entry_cache;
+pub(crate) mod history;
 pub(crate) mod indexer;
+pub(crate) mod log_view;
 pub(crate) mod page_cache;
 pub mod shared;
 pub(crate) mod tag_index;

@@ -63,6 +63,16 @@ pub struct Metrics {
     pub index_damaged: Counter,
     /// Intact parts of the tag index that differed from the log.
     pub index_mismatches: Counter,
+    /// History files that seals and rewrites wrote.
+    pub history_files_written: Counter,
+    /// Their bytes.
+    pub history_written_bytes: Counter,
+    /// Bytes of history files received from peers.
+    pub history_fetched_bytes: Counter,
+    /// Times that a history file on this disk was found damaged.
+    pub history_files_damaged: Counter,
+    /// Seals and rewrites that failed at this member.
+    pub history_task_failures: Counter,
     /// Open subscriptions and role watches of remote clients.
     pub grant_subscriptions: GaugeByGrant,
     /// Checkpoints saved through this member.
@@ -106,6 +116,11 @@ impl Default for Metrics {
             scrub_slot: Gauge::default(),
             index_damaged: Counter::default(),
             index_mismatches: Counter::default(),
+            history_files_written: Counter::default(),
+            history_written_bytes: Counter::default(),
+            history_fetched_bytes: Counter::default(),
+            history_files_damaged: Counter::default(),
+            history_task_failures: Counter::default(),
             grant_subscriptions: GaugeByGrant::default(),
             checkpoints_saved: Counter::default(),
             checkpoint_conflicts: Counter::default(),

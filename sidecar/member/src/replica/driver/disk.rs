@@ -14,6 +14,7 @@ use std::thread;
 use std::time::{Duration, Instant};
 use synod_paxos::messages::ViewId;
 use synod_paxos::{Completed, Row, Slot, WriteBatch, storage};
+use tokio::sync::oneshot;
 
 /// Bytes of values in one transaction, above which the rest waits for the next one.
 const TRANSACTION_BYTES: usize = 16 << 20;
@@ -27,6 +28,21 @@ pub(super) struct WriteJob {
     pub(super) extents: Vec<IndexExtent>,
     /// Every slot up to this one that added entries has its index extent in this job or an earlier one.
     pub(super) known_through: Slot,
+}
+
+/// A call of [`LogStorage::purge`].
+#[derive(Debug)]
+pub(crate) struct PurgeJob {
+    pub(super) through: Slot,
+    pub(super) max_copy_bytes: u64,
+    pub(super) reply: oneshot::Sender<bool>,
+}
+
+/// A request to the writer.
+#[derive(Debug)]
+pub(super) enum WriterJob {
+    Write(WriteJob),
+    Purge(PurgeJob),
 }
 
 /// A result from one of the disk threads.
@@ -63,41 +79,50 @@ pub(super) fn start_writer(
     mut storage: LogStorage,
     metrics: Arc<Metrics>,
     notify: impl Fn(DiskEvent) + Send + 'static,
-) -> io::Result<(Sender<WriteJob>, thread::JoinHandle<()>)> {
+) -> io::Result<(Sender<WriterJob>, thread::JoinHandle<()>)> {
     let (sender, jobs) = channel();
     let thread = thread::Builder::new().name("synod-disk".to_owned()).spawn(move || {
-        while let Some(batches) = next_group(&jobs, &mut storage) {
+        let mut run = |first| {
+            let (batches, purge) = next_group(first, &jobs, &mut storage);
             let began = Instant::now();
             metrics.commit_batches.inc_by(batches.len() as u64);
-            match storage::commit(batches, &mut storage) {
-                Ok(Some(completed)) => {
-                    metrics.commit_seconds.observe(began.elapsed().as_secs_f64());
-                    notify(DiskEvent::Persisted(completed, storage.indexed_through()));
-                }
-                Ok(None) => {}
-                Err(error) => {
-                    notify(DiskEvent::Failed(error));
-                    return;
-                }
+            if let Some(completed) = storage::commit(batches, &mut storage)? {
+                metrics.commit_seconds.observe(began.elapsed().as_secs_f64());
+                notify(DiskEvent::Persisted(completed, storage.indexed_through()));
             }
+            if let Some(PurgeJob { through, max_copy_bytes, reply }) = purge {
+                // The caller may be gone.
+                let _ = reply.send(storage.purge(through, max_copy_bytes)?);
+            }
+            Ok(())
+        };
+        if let Err(error) = jobs.iter().try_for_each(&mut run) {
+            notify(DiskEvent::Failed(error));
         }
     })?;
     Ok((sender, thread))
 }
 
-/// Everything that is queued, up to [`TRANSACTION_BYTES`]; `None` once the sender is dropped
-/// and the queue is empty.
-fn next_group(jobs: &Receiver<WriteJob>, storage: &mut LogStorage) -> Option<Vec<WriteBatch>> {
-    let mut batches = Vec::new();
-    let mut bytes = 0;
-    let mut next = jobs.recv().ok();
-    while let Some(WriteJob { batch, extents, known_through }) = next {
+/// The writes that are queued from `first` on, up to [`TRANSACTION_BYTES`] or to a purge.
+fn next_group(
+    first: WriterJob,
+    jobs: &Receiver<WriterJob>,
+    storage: &mut LogStorage,
+) -> (Vec<WriteBatch>, Option<PurgeJob>) {
+    let (mut batches, mut bytes) = (Vec::new(), 0);
+    for job in std::iter::once(first).chain(jobs.try_iter()) {
+        let WriteJob { batch, extents, known_through } = match job {
+            WriterJob::Write(write) => write,
+            WriterJob::Purge(purge) => return (batches, Some(purge)),
+        };
         storage.add_extents(extents, known_through);
         bytes += batch.value_bytes();
         batches.push(batch);
-        next = if bytes < TRANSACTION_BYTES { jobs.try_recv().ok() } else { None };
+        if bytes >= TRANSACTION_BYTES {
+            break;
+        }
     }
-    (!batches.is_empty()).then_some(batches)
+    (batches, None)
 }
 
 /// Starts the reader; it ends when its sender is dropped.

@@ -1,21 +1,23 @@
 //! The driver's interface for the servers and the transport.
 
-use super::disk::DiskEvent;
+use super::disk::{DiskEvent, PurgeJob};
 use super::in_flight::{APPENDS_IN_FLIGHT_BYTES, InFlight, InFlightPermit};
 use super::peers::Link;
 use super::reports::{ApplicationState, History, StatusReport, StatusSummary};
 use crate::replica::entry_cache::{EntryCache, Position};
+use crate::replica::history::applied::AppliedHistory;
+use crate::replica::history::store::HistoryStore;
 use crate::replica::page_cache::PageCache;
 use crate::replica::tag_index::TagIndex;
-use crate::storage::{LogReader, ScrubPosition, ScrubReport, StorageError};
+use crate::storage::LogReader;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 use synod_archive::LogView;
 use synod_log::resolver::{Search, SearchResult};
-use synod_log::state_machine::{Checkpoints, Reply, SystemState};
-use synod_log::value::{Append, LogEntry, Operation};
+use synod_log::state_machine::{Checkpoints, Reply, SystemState, history};
+use synod_log::value::{Append, Operation};
 use synod_paxos::space::Volume;
 use synod_paxos::{
     AdminCommand, AdminOutcome, Consistency, Incarnation, Incoming, Index, MemberId, Rejection, RequestId,
@@ -51,11 +53,6 @@ impl ReplyChannel {
         }
     }
 }
-
-/// Bytes of rows after a damaged one that are checked for further damage.
-const SCRUB_AHEAD_BYTES: u64 = 16 << 20;
-/// How long a reader waits for a damaged row to be repaired from peers.
-const HEAL_TIMEOUT: Duration = Duration::from_secs(30);
 
 type Inspector = dyn FnOnce(Option<&SystemState>) + Send;
 
@@ -95,6 +92,7 @@ pub(crate) enum Command {
     /// That incarnation of the peer has ended: nothing listens any more at the
     /// address where it was connected.
     PeerGone(MemberId, Incarnation),
+    Purge(PurgeJob),
     Disk(DiskEvent),
     Stop,
 }
@@ -119,20 +117,6 @@ pub enum RequestError {
     Stopping,
 }
 
-/// The limits of one read from the log.
-#[derive(Clone, Copy, Debug)]
-pub struct PageSize {
-    /// At most this many entries.
-    pub entries: usize,
-    /// About this many bytes.
-    pub bytes: usize,
-}
-
-impl PageSize {
-    /// A single entry, of any size.
-    pub const ONE: PageSize = PageSize { entries: 1, bytes: 1 };
-}
-
 /// A handle to a running driver; clones share it.
 #[derive(Clone, Debug)]
 pub struct Handle(pub(super) Arc<HandleInner>);
@@ -149,6 +133,7 @@ pub(super) struct HandleInner {
     pub(super) in_flight: InFlight,
     pub(super) cache: Arc<EntryCache>,
     pub(super) tag_index: TagIndex,
+    pub(super) history_store: HistoryStore,
     pub(super) page_cache: PageCache,
     /// The last index that the disk had when the driver started.
     pub(super) recovered_index: Index,
@@ -423,9 +408,29 @@ impl Handle {
         self.0.cache.position()
     }
 
-    /// The first index that can be read here; earlier entries were trimmed.
+    /// The index after the last one that the default retention has removed.
     pub fn first_index(&self) -> Index {
         self.0.cache.first_index()
+    }
+
+    /// The first index that the slots have.
+    pub(crate) fn first_slot_index(&self) -> Index {
+        self.0.cache.first_slot_index()
+    }
+
+    /// The first index that is read from the slots, and that the tag index covers.
+    pub(crate) fn first_unsealed(&self) -> Index {
+        self.0.cache.first_unsealed()
+    }
+
+    /// History's part of the applied state, and its changes. It may be ahead of [`Handle::position`] for a moment.
+    pub(crate) fn watch_history(&self) -> watch::Receiver<Arc<history::History>> {
+        self.0.cache.history.watch()
+    }
+
+    /// The same with the table of tombstones.
+    pub(crate) fn applied_history(&self) -> &AppliedHistory {
+        &self.0.cache.history
     }
 
     /// Whether this applied entry and all later ones are in memory.
@@ -436,6 +441,18 @@ impl Handle {
     /// The pages of this log that were encoded for subscribers.
     pub(crate) fn page_cache(&self) -> &PageCache {
         &self.0.page_cache
+    }
+
+    /// The history files on this disk.
+    pub(crate) fn history_store(&self) -> &HistoryStore {
+        &self.0.history_store
+    }
+
+    /// See [`LogStorage::purge`](crate::storage::LogStorage::purge).
+    pub(crate) async fn purge_slots(&self, through: Slot, max_copy_bytes: u64) -> bool {
+        let (reply, response) = oneshot::channel();
+        self.send_command(Command::Purge(PurgeJob { through, max_copy_bytes, reply }));
+        response.await.unwrap_or(false)
     }
 
     /// The tag index of this log.
@@ -456,126 +473,6 @@ impl Handle {
     /// The applied position, and its changes.
     pub fn watch(&self) -> watch::Receiver<Position> {
         self.0.cache.watch()
-    }
-
-    /// Returns entries `from ..= through`, where `through` is applied: from memory, or else from the disk on
-    /// a thread that may block. It returns at most `entries` and about `bytes`, but at least one entry. If
-    /// the first one's row is damaged, it asks the peers for the row and waits.
-    ///
-    /// # Errors
-    /// If the disk cannot be read, or no peer supplies the row within [`HEAL_TIMEOUT`].
-    pub async fn entries(
-        &self,
-        from: Index,
-        through: Index,
-        bounds: PageSize,
-    ) -> Result<Vec<LogEntry>, StorageError> {
-        self.with_repair(|| self.try_entries(from, through, bounds)).await
-    }
-
-    /// As [`Handle::entries`], but does not wait for the repair.
-    pub(crate) async fn try_entries(
-        &self,
-        from: Index,
-        through: Index,
-        PageSize { entries, bytes }: PageSize,
-    ) -> Result<Vec<LogEntry>, StorageError> {
-        match self.0.cache.entries(from..=through, entries, bytes) {
-            Ok(found) => Ok(found),
-            Err(stored) => self.read_stored(move |reader| reader.entries(from, stored, entries, bytes)).await,
-        }
-    }
-
-    /// Returns the entries at these applied indexes, and ends after about `bytes`, with one entry at least. If they are sorted,
-    /// each slot's row is read once. It does not wait for the repair of a damaged row.
-    pub(crate) async fn try_entries_at(
-        &self,
-        indexes: &[Index],
-        bytes: usize,
-    ) -> Result<Vec<LogEntry>, StorageError> {
-        let cached = |index: Index| self.0.cache.entries(index..=index, 1, 1).ok();
-        let (mut found, mut left) = (Vec::new(), bytes.max(1));
-        while let Some((next, rest)) = indexes[found.len()..].split_first().filter(|_| left > 0) {
-            let more = match cached(*next) {
-                Some(entry) => entry,
-                None => {
-                    let following = rest.iter().take_while(|index| cached(**index).is_none());
-                    let stored: Arc<[Index]> = std::iter::once(next).chain(following).copied().collect();
-                    self.read_stored(move |reader| reader.entries_at(&stored, left)).await?
-                }
-            };
-            if more.is_empty() {
-                return Err(StorageError::Damaged {
-                    what: "the log",
-                    why: format!("entry {next} is missing"),
-                });
-            }
-            left = left.saturating_sub(more.iter().map(|logged| logged.entry.size()).sum());
-            found.extend(more);
-        }
-        Ok(found)
-    }
-
-    /// Reads entries from the disk, and asks the peers for a damaged row.
-    async fn read_stored(
-        &self,
-        read: impl FnOnce(&LogReader) -> Result<Vec<LogEntry>, StorageError> + Send + 'static,
-    ) -> Result<Vec<LogEntry>, StorageError> {
-        let reader = self.0.reader.clone();
-        let reading = tokio::task::spawn_blocking(move || read(&reader));
-        let found =
-            reading.await.map_err(|e| StorageError::Damaged { what: "the log", why: e.to_string() })?;
-        if let Err(StorageError::DamagedRow { slot }) = found
-            && !self.status().await.is_ok_and(|report| report.status.damaged.contains(&slot))
-        {
-            // The rows after a damaged one are often damaged as well: request all of them at once.
-            let more =
-                self.scrub(ScrubPosition::Row(slot), SCRUB_AHEAD_BYTES).await.map(|found| found.damaged);
-            self.report_damaged_row(slot);
-            more.unwrap_or_default().into_iter().for_each(|slot| self.report_damaged_row(slot));
-        }
-        found
-    }
-
-    /// Runs `attempt`, and again after each repair while it meets a damaged row, for up to [`HEAL_TIMEOUT`]. Whatever an
-    /// attempt has acquired is released during the wait.
-    pub(crate) async fn with_repair<T, F: Future<Output = Result<T, StorageError>>>(
-        &self,
-        attempt: impl Fn() -> F,
-    ) -> Result<T, StorageError> {
-        let (mut healed, mut until) = (self.0.healed.clone(), None);
-        loop {
-            // Before the disk is read, so that a row that is repaired in the meantime is noticed.
-            healed.mark_unchanged();
-            let found = attempt().await;
-            let Err(StorageError::DamagedRow { .. }) = found else { return found };
-            let until = *until.get_or_insert_with(|| Instant::now() + HEAL_TIMEOUT);
-            match tokio::time::timeout_at(until, healed.changed()).await {
-                Ok(Ok(())) => {}
-                // No peer has the row, or the driver has ended.
-                Ok(Err(_)) | Err(_) => return found,
-            }
-        }
-    }
-
-    /// Rereads about `bytes` of the log and reports the damage, on a thread that may block.
-    ///
-    /// # Errors
-    /// If the newest segment cannot be read.
-    pub(crate) async fn scrub(&self, from: ScrubPosition, bytes: u64) -> Result<ScrubReport, StorageError> {
-        let reader = self.0.reader.clone();
-        let reading = tokio::task::spawn_blocking(move || reader.scrub(from, bytes));
-        reading.await.map_err(|e| StorageError::Damaged { what: "the log", why: e.to_string() })?
-    }
-
-    /// Reports the row of `slot` as damaged on this disk, so that it is repaired.
-    pub(crate) fn report_damaged_row(&self, slot: Slot) {
-        self.send_command(Command::Damaged(slot));
-    }
-
-    /// Reports the snapshot at `slot` as damaged on this disk, so that it is rewritten.
-    pub(crate) fn report_damaged_snapshot(&self, slot: Slot) {
-        self.send_command(Command::DamagedSnapshot(slot));
     }
 
     /// Reports this member's volume, and the peers whose disks are too full for appends.

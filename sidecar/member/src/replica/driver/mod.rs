@@ -17,22 +17,25 @@ mod peers;
 mod pending;
 mod reports;
 mod responses;
+mod slot_reads;
 
 pub use crate::replica::entry_cache::{EntryCache, Position};
 use handle::HandleInner;
 pub(crate) use handle::{Command, TailReader};
-pub use handle::{CommandOutcome, Handle, PageSize, ReplyChannel, RequestError};
+pub use handle::{CommandOutcome, Handle, ReplyChannel, RequestError};
 pub use in_flight::APPENDS_IN_FLIGHT_BYTES;
 pub use peers::Identity;
 pub(crate) use peers::Link;
 pub use reports::{ApplicationState, History, StatusReport, StatusSummary};
+pub use slot_reads::PageSize;
 
+use crate::replica::history::store::HistoryStore;
 use crate::replica::page_cache::PageCache;
 use crate::replica::tag_index::TagIndex;
 use crate::replica::telemetry::Metrics;
 use crate::runtime::clock;
 use crate::storage::{IndexExtent, LogReader, Opened, StorageError};
-use disk::{DiskEvent, ViewJob, WriteJob};
+use disk::{DiskEvent, ViewJob, WriteJob, WriterJob};
 use pending::{Pending, Reply};
 use std::collections::HashMap;
 use std::sync::atomic::AtomicU64;
@@ -133,7 +136,7 @@ pub struct Driver {
     node: Node,
     commands: mpsc::UnboundedReceiver<Command>,
     messages: mpsc::Receiver<(Incoming, OwnedSemaphorePermit)>,
-    writer: blocking::Sender<WriteJob>,
+    writer: blocking::Sender<WriterJob>,
     view_reader: blocking::Sender<ViewJob>,
     reader: LogReader,
     links: HashMap<MemberId, Vec<Box<dyn Link>>>,
@@ -186,7 +189,8 @@ impl Driver {
             node.override_election(clock::now(), election);
         }
         let status = node.status(clock::now());
-        let cache = Arc::new(EntryCache::new(position, status.first_index));
+        let cache = Arc::new(EntryCache::new(position, node.first_slot_index()));
+        cache.reset_history(node.system());
         let tag_index = TagIndex::new(cache.clone(), metrics.clone());
         let checkpoints = node.system().map(|system| system.checkpoints.clone()).unwrap_or_default();
         let checkpoints = watch::Sender::new(checkpoints);
@@ -211,6 +215,7 @@ impl Driver {
             in_flight: in_flight::InFlight::new(),
             cache: cache.clone(),
             tag_index,
+            history_store: HistoryStore::open(&reader.data_dir(), metrics.clone())?,
             page_cache: PageCache::default(),
             recovered_index: status.last_index,
             checkpoints: checkpoints.subscribe(),
@@ -423,6 +428,8 @@ impl Driver {
                 self.handle(Input::PeerGone { member, incarnation });
             }
             Command::Disk(event) => self.handle_disk_event(event)?,
+            // A writer that has failed reports that itself.
+            Command::Purge(job) => drop(self.writer.send(WriterJob::Purge(job))),
             Command::Stop => self.stopping = true,
         }
         Ok(())
@@ -496,6 +503,7 @@ impl Driver {
                     // The snapshot contains what was applied before; the log continues after it.
                     applied.clear();
                     self.extents.install(slot);
+                    self.cache.reset_history(self.node.system());
                     self.cache.install(Position::new(slot, index, self.node.system()));
                 }
                 Output::Trimmed { index, .. } => self.cache.trim(index),
@@ -560,8 +568,9 @@ impl Driver {
                 }
             }
             let extents = std::mem::take(&mut self.extents.new);
+            let job = WriteJob { batch, extents, known_through: self.extents.known_through };
             // This fails only after the writer has ended, and its reason is already in the queue.
-            drop(self.writer.send(WriteJob { batch, extents, known_through: self.extents.known_through }));
+            drop(self.writer.send(WriterJob::Write(job)));
         }
     }
 

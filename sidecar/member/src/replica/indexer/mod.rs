@@ -15,6 +15,7 @@ pub(crate) use scrub::compare_with_log;
 pub(crate) use searches::find_key;
 
 use crate::replica::driver::Handle;
+use crate::replica::log_view;
 use crate::replica::shared::Shared;
 use crate::runtime::blocking::run_blocking;
 use crate::runtime::space::{self, Space};
@@ -27,7 +28,7 @@ use synod_index::{Compactor, Error, Progress, SpaceBudget, Span};
 use tokio::time::sleep;
 
 /// The index's folder in the data directory.
-const FOLDER: &str = "index";
+pub(crate) const FOLDER: &str = "index";
 /// Shortest interval between two checks for the log's first term. Until then, appends do not wake this task each time.
 const FIRST_TERM_INTERVAL: Duration = Duration::from_millis(20);
 /// Interval of checks for trims and free space, and of attempts after an error.
@@ -41,7 +42,8 @@ pub(crate) async fn run(shared: Arc<Shared>) {
     loop {
         identity.mark_unchanged();
         let handle = shared.handle();
-        tokio::join!(maintain(&handle, shared.space()), searches::run_searches(&handle));
+        let tombstones = unless_stopped(&handle, log_view::load_tombstones(&handle));
+        tokio::join!(maintain(&handle, shared.space()), searches::run_searches(&handle), tombstones);
         // Another log has another identity. The sender lives as long as `shared`.
         drop(identity.changed().await);
     }
@@ -107,7 +109,7 @@ async fn feed(handle: &Handle) {
     let mut unwritten_bytes = 0;
     loop {
         let applied = Span { first: 1, last: positions.borrow_and_update().index.0 };
-        index.trim(handle.first_index().previous().0);
+        index.trim(handle.first_unsealed().previous().0);
         // A trim, a load or the end of a hole advances the index over postings that the watches have not seen.
         state.watches.skip_to(index.through().min(applied.last));
         state.progress.notify_waiters();
@@ -136,7 +138,7 @@ async fn feed(handle: &Handle) {
                     tokio::task::yield_now().await;
                 }
             }
-            Err(error) if handle.first_index().0 <= span.first => {
+            Err(error) if handle.first_unsealed().0 <= span.first => {
                 tracing::error!(%error, index = span.first, "the log cannot be read for the tag index");
                 sleep(CHECK_INTERVAL).await;
             }
@@ -155,7 +157,7 @@ async fn read_page(handle: &Handle, span: Span) -> Result<Page, StorageError> {
         state.progress.notify_waiters();
         let mut positions = handle.watch();
         let until_trimmed = async {
-            while handle.first_index().0 <= span.first {
+            while handle.first_unsealed().0 <= span.first {
                 state.watches.trigger_all();
                 // The handle keeps the sender alive.
                 drop(positions.changed().await);

@@ -31,7 +31,7 @@ pub(crate) async fn compare_with_log(handle: &Handle, limiter: &RateLimiter) -> 
         match fingerprint_of_log(handle, span, limiter).await {
             Ok(expected) if expected == stored => {}
             // The next pass compares what is left of the part.
-            _ if handle.first_index().0 > span.first => {}
+            _ if handle.first_unsealed().0 > span.first => {}
             Ok(_) => {
                 tracing::error!(
                     span.first,

@@ -6,7 +6,7 @@ mod view;
 mod watches;
 
 pub(crate) use state::State;
-pub(crate) use view::{IndexError, IndexRange, IndexView};
+pub(crate) use view::{IndexView, items};
 pub(crate) use watches::MatchWatch;
 
 use crate::replica::entry_cache::EntryCache;
@@ -47,34 +47,17 @@ impl TagIndex {
         IndexView::new(self.0.clone())
     }
 
-    /// Returns a view that covers `at_least`, which is applied here; at once if the index does.
+    /// Returns a view that covers `at_least`, which is applied here; a shorter one if the index is
+    /// [stalled](State::is_stalled).
     ///
     /// # Errors
     /// [`Behind`] at the deadline.
     pub(crate) async fn view(&self, at_least: Index, deadline: Instant) -> Result<IndexView, Behind> {
-        self.wait_for_view(at_least, deadline, || false).await
-    }
-
-    /// As [`TagIndex::view`], but returns a shorter view if the index is [stalled](State::is_stalled).
-    pub(crate) async fn view_unless_stalled(
-        &self,
-        at_least: Index,
-        deadline: Instant,
-    ) -> Result<IndexView, Behind> {
-        self.wait_for_view(at_least, deadline, || self.0.is_stalled()).await
-    }
-
-    async fn wait_for_view(
-        &self,
-        at_least: Index,
-        deadline: Instant,
-        gives_up: impl Fn() -> bool,
-    ) -> Result<IndexView, Behind> {
         loop {
             // Created before the view, so that no progress is missed.
             let progress = self.0.progress.notified();
             let view = self.current_view();
-            if view.through() >= at_least || gives_up() {
+            if view.through() >= at_least || self.0.is_stalled() {
                 return Ok(view);
             }
             let behind = Behind { through: view.through() };
@@ -97,7 +80,7 @@ impl TagIndex {
             let view = self.current_view();
             view.through() >= announced
                 && !view.may_match(query, after)
-                && state.log.first_index() <= after.next()
+                && state.log.first_unsealed() <= after.next()
         };
         if !is_clear || (state.is_stalled() && state.log.position().last_tagged > after) {
             watch.trigger();

@@ -44,7 +44,7 @@ impl State {
     /// The entry at which the index has stopped because the log cannot be read.
     pub(crate) fn unreadable_entry(&self) -> Option<u64> {
         Some(self.unreadable.load(Ordering::Acquire))
-            .filter(|index| *index >= self.log.first_index().0.max(1))
+            .filter(|index| *index >= self.log.first_unsealed().0.max(1))
     }
 
     /// Logs an error of the index, and starts the rebuild after damage.

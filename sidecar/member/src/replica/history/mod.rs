@@ -1,0 +1,4 @@
+//! History at this member: its files, and the applied state that lists them.
+
+pub(crate) mod applied;
+pub(crate) mod store;

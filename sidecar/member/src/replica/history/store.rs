@@ -1,0 +1,147 @@
+//! The history files on this disk: which are here and intact, and their shared cache.
+
+use crate::replica::telemetry::Metrics;
+use parking_lot::Mutex;
+use std::collections::BTreeMap;
+use std::io;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use synod_history::{Cache, Error, FileReader};
+use synod_log::Digest;
+use synod_log::history::{Content, HistoryFile, Range};
+use tokio::sync::watch;
+
+#[derive(Debug)]
+struct LocalFile {
+    length: u64,
+    /// A damaged file stays until it is replaced, and its intact blocks are still read: it may be the only copy.
+    is_damaged: bool,
+    reader: Option<FileReader>,
+}
+
+#[derive(Debug)]
+struct Inner {
+    data_dir: PathBuf,
+    /// Never locked during I/O, because the driver's thread reads it.
+    files: Mutex<BTreeMap<Digest, LocalFile>>,
+    cache: Cache,
+    changes: watch::Sender<()>,
+    metrics: Arc<Metrics>,
+}
+
+/// The durable files of one data directory; clones share it.
+#[derive(Clone, Debug)]
+pub(crate) struct HistoryStore(Arc<Inner>);
+
+impl HistoryStore {
+    /// Lists the files. Blocks.
+    pub(crate) fn open(data_dir: &Path, metrics: Arc<Metrics>) -> io::Result<HistoryStore> {
+        let (files, cache, changes) = Default::default();
+        let store =
+            HistoryStore(Arc::new(Inner { data_dir: data_dir.to_owned(), files, cache, changes, metrics }));
+        let found = crate::runtime::descriptors::wait("the history", || {
+            // A killed process may have renamed a file without making its name durable.
+            synod_history::sync(data_dir)?;
+            synod_history::list(data_dir)
+        })?;
+        found.into_iter().for_each(|content| store.add(content));
+        Ok(store)
+    }
+
+    pub(crate) fn data_dir(&self) -> &Path {
+        &self.0.data_dir
+    }
+
+    pub(crate) fn metrics(&self) -> &Metrics {
+        &self.0.metrics
+    }
+
+    pub(crate) fn cache_bytes(&self) -> usize {
+        self.0.cache.bytes()
+    }
+
+    /// Changes when a file arrives, is found damaged, or is removed.
+    pub(crate) fn changes(&self) -> watch::Receiver<()> {
+        self.0.changes.subscribe()
+    }
+
+    /// Whether the file is here, and not known to be damaged.
+    pub(crate) fn has(&self, file: &HistoryFile) -> bool {
+        self.intact_length(&file.digest) == Some(file.length)
+    }
+
+    /// The length of a file that is here and not known to be damaged.
+    pub(crate) fn intact_length(&self, digest: &Digest) -> Option<u64> {
+        self.0.files.lock().get(digest).filter(|local| !local.is_damaged).map(|local| local.length)
+    }
+
+    /// All files, whether a manifest lists them or not.
+    pub(crate) fn digests(&self) -> Vec<Digest> {
+        self.0.files.lock().keys().copied().collect()
+    }
+
+    /// The range that a file says it covers. Blocks.
+    pub(crate) fn range_of(&self, digest: &Digest) -> Result<Range, Error> {
+        self.reader(digest).map(|reader| reader.range())
+    }
+
+    fn reader(&self, digest: &Digest) -> Result<FileReader, Error> {
+        if let Some(reader) = self.0.files.lock().get(digest).and_then(|local| local.reader.clone()) {
+            return Ok(reader);
+        }
+        let reader = FileReader::open(self.data_dir(), digest, &self.0.cache)?;
+        if let Some(local) = self.0.files.lock().get_mut(digest) {
+            local.reader.get_or_insert_with(|| reader.clone());
+        }
+        Ok(reader)
+    }
+
+    /// Reads from a file, and has it repaired if it is damaged. Blocks.
+    ///
+    /// A reader keeps no file from being removed. After an error, it must try again with the newest manifest.
+    pub(crate) fn read<T>(
+        &self,
+        file: &HistoryFile,
+        read: impl FnOnce(&FileReader) -> Result<T, Error>,
+    ) -> Result<T, Error> {
+        let result = self.reader(&file.digest).and_then(|reader| {
+            if reader.range() != file.range() {
+                let file = synod_history::path(self.data_dir(), &file.digest);
+                return Err(Error::Damaged { file, why: "it has the content of another file".into() });
+            }
+            read(&reader)
+        });
+        result.inspect_err(|error| self.report(&file.digest, error))
+    }
+
+    /// Has a file repaired, if the error is a sign of damage.
+    pub(crate) fn report(&self, digest: &Digest, error: &Error) {
+        let mark = |local: &mut LocalFile| !std::mem::replace(&mut local.is_damaged, true);
+        if !matches!(error, Error::Io { .. }) && self.0.files.lock().get_mut(digest).is_some_and(mark) {
+            tracing::error!(%error, "a history file is fetched again, from a peer or the archive");
+            self.0.metrics.history_files_damaged.inc();
+            self.0.changes.send_replace(());
+        }
+    }
+
+    /// Records that a file is durable and intact.
+    pub(crate) fn add(&self, Content { length, digest }: Content) {
+        let _replaced =
+            self.0.files.lock().insert(digest, LocalFile { length, is_damaged: false, reader: None });
+        self.0.changes.send_replace(());
+    }
+
+    /// Removes a file, without a sync. Blocks.
+    pub(crate) fn remove(&self, digest: &Digest) -> io::Result<()> {
+        // First, so that a reader that misses the file does not report damage.
+        let removed = self.0.files.lock().remove(digest);
+        match std::fs::remove_file(synod_history::path(self.data_dir(), digest)) {
+            Err(error) if error.kind() != io::ErrorKind::NotFound => {
+                self.0.files.lock().extend(removed.map(|local| (*digest, local)));
+                return Err(error);
+            }
+            _ => self.0.changes.send_replace(()),
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,162 @@
+//! Reads entries as they are stored, from files and from slots. All indexes must be applied.
+
+use super::view::{ReadError, ReadView};
+use crate::replica::driver::PageSize;
+use crate::runtime::blocking::run_blocking;
+use crate::storage::StorageError;
+use synod_index::Direction;
+use synod_log::Index;
+use synod_log::history::Range;
+use synod_log::value::LogEntry;
+
+/// The entries in a part of the log.
+#[derive(Debug)]
+pub(crate) struct Page {
+    /// Each with its index, in the order of the scan.
+    pub(crate) entries: Vec<(Index, LogEntry)>,
+    /// The last index that was examined; the lowest one if the scan went backwards.
+    pub(crate) through: Index,
+}
+
+/// The last index of a range in the order of a scan.
+pub(super) fn end(range: Range, direction: Direction) -> Index {
+    match direction {
+        Direction::Forward => range.through.max(range.after),
+        Direction::Backward => range.after.next(),
+    }
+}
+
+/// The index that a scan reaches just before this one.
+pub(super) fn before(index: Index, direction: Direction) -> Index {
+    match direction {
+        Direction::Forward => index.previous(),
+        Direction::Backward => index.next(),
+    }
+}
+
+impl ReadView {
+    /// The first entries of `range` in this direction. The page is empty only if the range has none.
+    pub(crate) async fn read_range(
+        &self,
+        range: Range,
+        direction: Direction,
+        bounds: PageSize,
+    ) -> Result<Page, ReadError> {
+        let unsealed = self.unsealed(range);
+        if self.files(range, direction).next().is_some()
+            && (direction == Direction::Forward || unsealed.is_none())
+        {
+            let (view, sealed) =
+                (self.clone(), Range { through: range.through.min(self.history.manifest.sealed), ..range });
+            let page = run_blocking(move || view.scan_files(sealed, direction, bounds)).await?;
+            if !page.entries.is_empty() {
+                return Ok(page);
+            }
+        }
+        let entries = match (unsealed, direction) {
+            (None, _) => Vec::new(),
+            (Some(Range { after, through }), Direction::Forward) => {
+                self.check_slots(after.next())?;
+                let found = self.handle.try_entries(after.next(), through, bounds).await;
+                (after.next().0..).map(Index).zip(self.slot_result(after.next(), found)?).collect()
+            }
+            (Some(Range { after, through }), Direction::Backward) => {
+                let indexes: Vec<_> =
+                    (after.next().0..=through.0).rev().map(Index).take(bounds.entries).collect();
+                self.read_at(&indexes, bounds.bytes).await?.0
+            }
+        };
+        Ok(Page { through: entries.last().map_or(end(range, direction), |(index, _)| *index), entries })
+    }
+
+    fn scan_files(&self, range: Range, direction: Direction, bounds: PageSize) -> Result<Page, ReadError> {
+        let (mut entries, mut bytes) = (Vec::new(), 0);
+        for file in self.files(range, direction) {
+            let full_at = self.read_file(file, |reader| {
+                for read in reader.entries(range.after.next()..=range.through, direction) {
+                    let (index, logged) = read?;
+                    bytes += logged.entry.size();
+                    entries.push((index, logged));
+                    if entries.len() >= bounds.entries || bytes >= bounds.bytes {
+                        return Ok(Some(index));
+                    }
+                }
+                Ok(None)
+            });
+            // Return what can be read first; the next page reports the error.
+            if let Some(through) =
+                full_at.or_else(|error| entries.last().map(|(index, _)| Some(*index)).ok_or(error))?
+            {
+                return Ok(Page { entries, through });
+            }
+        }
+        Ok(Page { entries, through: end(range, direction) })
+    }
+
+    /// The entries that remain at these indexes, which ascend or descend. It ends after about `bytes`, and also returns the
+    /// number of indexes that it has examined.
+    pub(crate) async fn read_at(
+        &self,
+        indexes: &[Index],
+        bytes: usize,
+    ) -> Result<(Vec<(Index, LogEntry)>, usize), ReadError> {
+        let sealed = self.history.manifest.sealed;
+        let (mut entries, mut examined, mut left) = (Vec::new(), 0, bytes.max(1));
+        while let Some(&first) = indexes.get(examined).filter(|_| left > 0) {
+            let rest = &indexes[examined..];
+            let run = &rest[..rest.partition_point(|index| (*index <= sealed) == (first <= sealed))];
+            let found = if first <= sealed {
+                let (view, run) = (self.clone(), run.to_vec());
+                run_blocking(move || view.sealed_entries(&run, left)).await?
+            } else {
+                let lowest = run.iter().copied().fold(first, Index::min);
+                self.check_slots(lowest)?;
+                self.slot_result(lowest, self.handle.try_entries_at(run, left).await)?
+                    .into_iter()
+                    .map(Some)
+                    .collect()
+            };
+            examined += found.len();
+            left = left.saturating_sub(found.iter().flatten().map(|logged| logged.entry.size()).sum());
+            entries.extend(run.iter().zip(found).filter_map(|(index, logged)| Some((*index, logged?))));
+        }
+        Ok((entries, examined))
+    }
+
+    fn sealed_entries(
+        &self,
+        indexes: &[Index],
+        mut bytes: usize,
+    ) -> Result<Vec<Option<LogEntry>>, ReadError> {
+        let mut found = Vec::new();
+        while let Some(index) = indexes.get(found.len()).filter(|_| bytes > 0) {
+            let logged = self.sealed_entry(*index)?;
+            bytes = bytes.saturating_sub(logged.as_ref().map_or(0, |logged| logged.entry.size()));
+            found.push(logged);
+        }
+        Ok(found)
+    }
+
+    /// Blocks. `None` if the entry was removed.
+    pub(super) fn sealed_entry(&self, index: Index) -> Result<Option<LogEntry>, ReadError> {
+        let file = self.history.manifest.files_in(Range { after: index.previous(), through: index }).first();
+        file.map_or(Ok(None), |file| self.read_file(file, |reader| reader.entry(index)))
+    }
+
+    /// Fails if the slots begin after this index. A later manifest says where its entry is.
+    pub(super) fn check_slots(&self, index: Index) -> Result<(), ReadError> {
+        if index < self.handle.first_slot_index() { Err(ReadError::Pending) } else { Ok(()) }
+    }
+
+    /// The result of a read of the slots from `first` on: at least one entry.
+    pub(super) fn slot_result(
+        &self,
+        first: Index,
+        found: Result<Vec<LogEntry>, StorageError>,
+    ) -> Result<Vec<LogEntry>, ReadError> {
+        // Checked after the read, so that a concurrent trim is not reported as damage (docs: reliability.md, fault 41).
+        self.check_slots(first)?;
+        let missing = || StorageError::Damaged { what: "the log", why: format!("entry {first} is missing") };
+        Ok(Some(found?).filter(|found| !found.is_empty()).ok_or_else(missing)?)
+    }
+}

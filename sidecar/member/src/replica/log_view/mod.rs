@@ -1,0 +1,18 @@
+//! Reads the applied log as one sequence of entries (docs: decisions/0160).
+//!
+//! ```text
+//!   | history files, with their postings | slots, with the tag index |
+//!   1                                 sealed                    applied     ...minus what tombstones hide
+//! ```
+
+mod entries;
+mod names;
+mod search;
+mod tombstones;
+mod view;
+
+pub(crate) use entries::Page;
+pub(crate) use names::{Listing, NameCache, NameKind};
+pub(crate) use search::{Scan, Searcher};
+pub(crate) use tombstones::{load_tombstones, tombstones};
+pub(crate) use view::{ReadError, ReadView, with_view};

@@ -1,0 +1,267 @@
+//! Searches the postings of the files and the tag index as one index. It compares hashes, and finds deleted entries too.
+
+use super::entries::{Page, before, end};
+use super::view::{ReadError, ReadView};
+use crate::replica::driver::PageSize;
+use crate::replica::tag_index::{self, Behind, IndexView};
+use crate::runtime::blocking::run_blocking;
+use std::cell::{Cell, RefCell};
+use synod_index::{Direction, Matches, Span};
+use synod_log::history::Range;
+use synod_log::query::TermQuery;
+use synod_log::resolver::{FirstMatch, Search, SearchResult, Source};
+use synod_log::value::{Entry, LogEntry};
+use synod_log::{Index, limits};
+use tokio::sync::Semaphore;
+use tokio::time::Instant;
+
+/// The budget of a search in memory that runs on the request's own thread.
+const INLINE_BUDGET: usize = 4_096;
+/// Matches that a count keeps in memory.
+const COUNT_PAGE: usize = 4_096;
+/// A count's budget for each match that it may find.
+const COUNT_BUDGET_PER_MATCH: usize = 4;
+/// What is read at once of entries that are close together, such as the jobs of an acknowledgement.
+const READ_AHEAD: PageSize = PageSize { entries: 128, bytes: 256 << 10 };
+
+/// Permits for searches on blocking threads, so that costly queries leave threads for other reads.
+static SEARCH_PERMITS: Semaphore = Semaphore::const_new(4);
+
+/// Where one page comes from.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Scan {
+    /// It is applied.
+    pub(crate) range: Range,
+    pub(crate) direction: Direction,
+    pub(crate) bounds: PageSize,
+}
+
+/// The indexes that may match, in the order of the scan, and the last index that was searched for them.
+pub(crate) struct Candidates {
+    indexes: Vec<Index>,
+    through: Index,
+}
+
+impl Scan {
+    pub(crate) fn forward(range: Range, bounds: PageSize) -> Scan {
+        Scan { range, direction: Direction::Forward, bounds }
+    }
+
+    /// `None` if every entry is a candidate. The search advances by one index at least, unless the range is empty.
+    pub(crate) async fn candidates(
+        mut self,
+        view: &ReadView,
+        terms: &TermQuery,
+        deadline: Instant,
+    ) -> Result<Option<Candidates>, ReadError> {
+        if terms.matches_all() || self.range.after >= self.range.through {
+            return Ok(None);
+        }
+        let searcher = Searcher::partial(view.clone(), self.range, deadline).await?;
+        if searcher.through < self.range.through {
+            // The index cannot grow on this disk. Reads and claims must go on, since they may free space.
+            match self.direction {
+                Direction::Forward if searcher.through > self.range.after => {
+                    self.range.through = searcher.through
+                }
+                _ => return Ok(None),
+            }
+        }
+        let found = self.search(searcher, terms).await?;
+        let through = found
+            .resume_at
+            .map_or(end(self.range, self.direction), |next| before(Index(next), self.direction));
+        Ok(Some(Candidates { indexes: found.indexes.into_iter().map(Index).collect(), through }))
+    }
+
+    async fn search(self, searcher: Searcher, terms: &TermQuery) -> Result<Matches, ReadError> {
+        if searcher.view.files(self.range, self.direction).next().is_none()
+            && searcher.index.is_in_memory(self.range)
+        {
+            let found = searcher.search(terms, self, &mut { INLINE_BUDGET })?;
+            if found.resume_at.is_none() || found.indexes.len() == self.bounds.entries {
+                return Ok(found);
+            }
+        }
+        // The semaphore is never closed. The permit outlives a request that is cancelled.
+        let (permit, terms) = (SEARCH_PERMITS.acquire().await.ok(), terms.clone());
+        run_blocking(move || {
+            let _permit = permit;
+            searcher.search(&terms, self, &mut { limits::PAGE_CANDIDATES })
+        })
+        .await
+    }
+
+    /// Reads the first candidates as they are stored.
+    pub(crate) async fn read(
+        self,
+        view: &ReadView,
+        candidates: Option<Candidates>,
+    ) -> Result<Page, ReadError> {
+        let Some(Candidates { indexes, through }) = candidates else {
+            return view.read_range(self.range, self.direction, self.bounds).await;
+        };
+        let (entries, examined) = view.read_at(&indexes, self.bounds.bytes).await?;
+        Ok(Page {
+            entries,
+            through: indexes.get(examined).map_or(through, |unread| before(*unread, self.direction)),
+        })
+    }
+}
+
+/// A view with a tag index that continues where its files end. Its searches block.
+pub(crate) struct Searcher {
+    view: ReadView,
+    index: IndexView,
+    through: Index,
+}
+
+impl Searcher {
+    /// For searches within `range`, which was applied before the view was taken.
+    pub(crate) async fn new(view: ReadView, range: Range, deadline: Instant) -> Result<Searcher, ReadError> {
+        let searcher = Searcher::partial(view, range, deadline).await?;
+        if searcher.through < range.through {
+            Err(Behind { through: searcher.through }.into())
+        } else {
+            Ok(searcher)
+        }
+    }
+
+    /// As [`Searcher::new`], but it ends earlier if the tag index is stalled.
+    async fn partial(view: ReadView, range: Range, deadline: Instant) -> Result<Searcher, ReadError> {
+        let unsealed = view.unsealed(range);
+        let index = view.handle.tag_index().view(unsealed.unwrap_or_default().through, deadline).await?;
+        // The index forgets what a later manifest has sealed.
+        if unsealed.is_some_and(|unsealed| unsealed.after.next() < view.handle.first_unsealed()) {
+            return Err(ReadError::Pending);
+        }
+        let through = index.through().max(view.history.manifest.sealed).min(range.through);
+        Ok(Searcher { view, index, through })
+    }
+
+    fn search(&self, query: &TermQuery, scan: Scan, budget: &mut usize) -> Result<Matches, ReadError> {
+        let (Scan { range, direction, bounds }, items) = (scan, tag_index::items(query));
+        let files = self.view.files(range, direction).map(|file| {
+            (
+                Range { after: file.after.max(range.after), through: file.through.min(range.through) },
+                Some(file),
+            )
+        });
+        let slots = |when| self.view.unsealed(range).filter(|_| direction == when).map(|range| (range, None));
+        let parts = slots(Direction::Backward).into_iter().chain(files).chain(slots(Direction::Forward));
+        let mut indexes = Vec::new();
+        for (number, (part, file)) in parts.enumerate() {
+            let (span, limit) =
+                (Span { first: part.after.next().0, last: part.through.0 }, bounds.entries - indexes.len());
+            if limit == 0 || number > 0 && *budget == 0 {
+                let start = if direction == Direction::Forward { span.first } else { span.last };
+                return Ok(Matches { indexes, resume_at: Some(start) });
+            }
+            let found = match file {
+                Some(file) => self
+                    .view
+                    .read_file(file, |reader| reader.search(&items, span, direction, limit, budget))?,
+                None => self
+                    .index
+                    .search(&items, part, direction, limit, budget)
+                    .map_err(|_| Behind { through: self.view.handle.tag_index().current_view().through() })?,
+            };
+            indexes.extend(found.indexes);
+            if found.resume_at.is_some() {
+                return Ok(Matches { indexes, ..found });
+            }
+        }
+        Ok(Matches { indexes, resume_at: None })
+    }
+
+    fn scan_after(&self, after: Index, entries: usize) -> Scan {
+        Scan::forward(Range { after, through: self.through }, PageSize { entries, ..PageSize::ONE })
+    }
+
+    /// Counts the matches after an index up to `limit`, and returns the first too. Its work is proportional to `limit`, so for a
+    /// query whose candidates rarely match the count is a lower bound.
+    pub(crate) fn count(
+        &self,
+        query: &TermQuery,
+        mut after: Index,
+        limit: usize,
+    ) -> Result<(usize, Option<Index>), ReadError> {
+        let mut budget = (limit * COUNT_BUDGET_PER_MATCH).max(limits::PAGE_CANDIDATES);
+        let (mut count, mut first) = (0, None);
+        while count < limit && budget > 0 {
+            let found =
+                self.search(query, self.scan_after(after, COUNT_PAGE.min(limit - count)), &mut budget)?;
+            first = first.or(found.indexes.first().copied().map(Index));
+            count += found.indexes.len();
+            let Some(next) = found.resume_at else { break };
+            after = Index(next).previous();
+        }
+        Ok((count, first))
+    }
+
+    /// Runs a search of the resolver; `None` if it must be repeated.
+    pub(crate) fn resolve(&self, search: &Search) -> Option<SearchResult> {
+        let source =
+            ResolverSource { searcher: self, recent: RefCell::default(), is_invalid: Cell::default() };
+        search.run(&source).ok().filter(|_| !source.is_invalid.get())
+    }
+}
+
+struct ResolverSource<'a> {
+    searcher: &'a Searcher,
+    /// The entries that were last read from the slots, and the index of the first.
+    recent: RefCell<(Index, Vec<LogEntry>)>,
+    /// Whether the table of tombstones could not be used.
+    is_invalid: Cell<bool>,
+}
+
+impl Source for ResolverSource<'_> {
+    type Error = ReadError;
+
+    fn through(&self) -> Index {
+        self.searcher.through
+    }
+
+    fn removals(&self) -> u64 {
+        self.searcher.view.history.manifest.removals
+    }
+
+    fn first_match(
+        &self,
+        query: &TermQuery,
+        after: Index,
+        budget: &mut usize,
+    ) -> Result<FirstMatch, ReadError> {
+        let found = self.searcher.search(query, self.searcher.scan_after(after, 1), budget)?;
+        Ok(match (found.indexes.first(), found.resume_at) {
+            (Some(index), _) => FirstMatch::Found(Index(*index)),
+            (None, Some(_)) => FirstMatch::Exhausted,
+            (None, None) => FirstMatch::Clear,
+        })
+    }
+
+    fn entry(&self, index: Index) -> Result<Option<Entry>, ReadError> {
+        let view = &self.searcher.view;
+        if index <= view.history.manifest.sealed {
+            return Ok(view.sealed_entry(index)?.map(|logged| logged.entry));
+        }
+        let (first, entries) = &mut *self.recent.borrow_mut();
+        let offset = index
+            .0
+            .checked_sub(first.0)
+            .and_then(|offset| usize::try_from(offset).ok())
+            .unwrap_or(usize::MAX);
+        if let Some(logged) = entries.get(offset) {
+            return Ok(Some(logged.entry.clone()));
+        }
+        let bounds = if offset < entries.len() + READ_AHEAD.entries / 8 { READ_AHEAD } else { PageSize::ONE };
+        view.check_slots(index)?;
+        (*first, *entries) =
+            (index, view.slot_result(index, view.handle.blocking_entries(index, self.through(), bounds))?);
+        Ok(entries.first().map(|logged| logged.entry.clone()))
+    }
+
+    fn view(&self, index: Index, entry: Entry) -> Option<Entry> {
+        self.searcher.view.visible(index, entry).inspect_err(|_| self.is_invalid.set(true)).ok()?
+    }
+}

@@ -1,0 +1,142 @@
+//! A view pins nothing: if what it refers to is gone, the read fails, and is repeated with a new view.
+
+use crate::replica::driver::Handle;
+use crate::replica::tag_index::Behind;
+use crate::storage::StorageError;
+use std::sync::Arc;
+use std::time::Duration;
+use synod_history::FileReader;
+use synod_index::Direction;
+use synod_log::Index;
+use synod_log::history::{HistoryFile, Range};
+use synod_log::state_machine::history::History;
+use synod_log::value::{Entry, LogEntry};
+use tokio::time::Instant;
+
+/// The longest pause between two attempts of a read.
+const MAX_RETRY_DELAY: Duration = Duration::from_millis(100);
+
+/// Why a view cannot be read.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum ReadError {
+    /// Entries that the reader must not miss were removed.
+    #[error("entries before index {first} were removed")]
+    Compacted { first: Index },
+    /// The view is outdated, or the member has yet to replay a seal or to load its tombstones.
+    #[error("this member is catching up with its history: try again, or use another member")]
+    Pending,
+    #[error("a history file cannot be read at this member ({0}): try again, or use another member")]
+    File(#[from] synod_history::Error),
+    #[error(transparent)]
+    Index(#[from] Behind),
+    #[error(transparent)]
+    Storage(#[from] StorageError),
+}
+
+/// The log with one manifest.
+#[derive(Clone, Debug)]
+pub(crate) struct ReadView {
+    pub(crate) handle: Handle,
+    pub(crate) history: Arc<History>,
+    /// Of the table of tombstones.
+    pub(super) generation: u64,
+    /// Later deletions are ignored, so that none takes effect in the middle of a page.
+    horizon: Index,
+}
+
+/// Runs `attempt` with new views until it succeeds or fails for a lasting reason. It waits for files and indexes until the
+/// deadline, and for a damaged row as [`Handle::with_repair`] does.
+pub(crate) async fn with_view<T, F: Future<Output = Result<T, ReadError>>>(
+    handle: &Handle,
+    deadline: Instant,
+    attempt: impl Fn(ReadView) -> F,
+) -> Result<T, ReadError> {
+    let attempt = || async {
+        match attempt(ReadView::new(handle)).await {
+            Err(ReadError::Storage(error)) => Err(error),
+            other => Ok(other),
+        }
+    };
+    let mut delay = Duration::from_millis(1);
+    loop {
+        let result = handle.with_repair(attempt).await?;
+        let is_final =
+            matches!(result, Ok(_) | Err(ReadError::Compacted { .. })) || Instant::now() >= deadline;
+        if is_final
+            || tokio::time::timeout_at(deadline.min(Instant::now() + delay), handle.stopped()).await.is_ok()
+        {
+            return result;
+        }
+        delay = MAX_RETRY_DELAY.min(delay * 2);
+    }
+}
+
+impl ReadView {
+    /// A view of at least what the member has applied by now.
+    pub(crate) fn new(handle: &Handle) -> ReadView {
+        let published = handle.applied_history().read();
+        let (history, generation) = (published.history.clone(), published.generation);
+        ReadView { handle: handle.clone(), horizon: history.deletions.last, history, generation }
+    }
+
+    /// The view without the deletions after a read point.
+    pub(crate) fn at(self, read_point: Index) -> ReadView {
+        ReadView { horizon: self.horizon.min(read_point), ..self }
+    }
+
+    /// Whether no entry from this index on is hidden, changed or removed.
+    pub(crate) fn is_unchanged_from(&self, index: Index) -> bool {
+        index >= self.horizon && index > self.history.manifest.removed
+    }
+
+    /// The part of `range` that is read from the slots.
+    pub(super) fn unsealed(&self, range: Range) -> Option<Range> {
+        let after = range.after.max(self.history.manifest.sealed);
+        (after < range.through).then_some(Range { after, ..range })
+    }
+
+    /// The files that overlap `range`, in the order of a scan.
+    pub(super) fn files(&self, range: Range, direction: Direction) -> impl Iterator<Item = &HistoryFile> {
+        let mut files =
+            if range.after < range.through { self.history.manifest.files_in(range) } else { &[] }.iter();
+        std::iter::from_fn(
+            move || if direction == Direction::Forward { files.next() } else { files.next_back() },
+        )
+    }
+
+    /// Blocks.
+    pub(super) fn read_file<T>(
+        &self,
+        file: &HistoryFile,
+        read: impl FnOnce(&FileReader) -> Result<T, synod_history::Error>,
+    ) -> Result<T, ReadError> {
+        Ok(self.handle.history_store().read(file, read)?)
+    }
+
+    /// A stored entry as readers see it; `None` if it is gone.
+    pub(super) fn visible(&self, index: Index, entry: Entry) -> Result<Option<Entry>, ReadError> {
+        if self.is_unchanged_from(index) {
+            return Ok(Some(entry));
+        }
+        let published = self.handle.applied_history().read();
+        if published.generation != self.generation || index < published.unloaded {
+            return Err(ReadError::Pending);
+        }
+        Ok(published.tombstones.view_at(index, entry, self.horizon))
+    }
+
+    /// Stored entries as readers see them.
+    pub(crate) fn hide_deleted(
+        &self,
+        entries: Vec<(Index, LogEntry)>,
+    ) -> Result<Vec<(Index, LogEntry)>, ReadError> {
+        if entries.iter().all(|(index, _)| self.is_unchanged_from(*index)) {
+            return Ok(entries);
+        }
+        let mut remaining = Vec::with_capacity(entries.len());
+        for (index, LogEntry { time, entry }) in entries {
+            remaining.extend(self.visible(index, entry)?.map(|entry| (index, LogEntry { time, entry })));
+        }
+        Ok(remaining)
+    }
+}
