@@ -14,7 +14,7 @@ use synod_log::limits;
 use synod_log::query::{Query, QueryItem};
 use synod_log::settings::{ElectionSettings, Limits, Retention, Settings};
 use synod_log::state_machine::Reply;
-use synod_log::value::{self, Append, Condition, Entry, LogEntry, Operation, Preconditions};
+use synod_log::value::{self, Append, Condition, Entry, LogEntry, Marker, Operation, Preconditions};
 use synod_paxos::status::{MemberState, Role};
 use synod_paxos::{ClusterId, Index, MemberId, SessionId, Slot, Status};
 use synod_proto::v1::{self, Reason, append_request};
@@ -148,6 +148,7 @@ pub(super) fn status_to_proto(
         disk: Some(disk_to_proto(shared.space(), status.disk_hangs)),
         access_version: shared.access().version(),
         demoted: shared.handle().summary().demotion.is_some(),
+        history: None,
         damage: describe_damage(&status.damaged, shared.handle().tag_index().state().unreadable_entry()),
     }
 }
@@ -202,6 +203,7 @@ pub(super) fn settings_to_proto(settings: &Settings) -> v1::Settings {
         retention,
         deduplication_window,
         conflict_window: _,
+        seal_bytes,
         chain_interval: _,
         format_level,
     } = settings;
@@ -226,6 +228,7 @@ pub(super) fn settings_to_proto(settings: &Settings) -> v1::Settings {
             deduplication_window_ms: Some(millis(*deduplication_window)),
         }),
         format_level: Some(*format_level),
+        seal_bytes: Some(*seal_bytes),
     }
 }
 
@@ -259,6 +262,7 @@ pub(super) fn changed_settings(base: Settings, wanted: &v1::Settings) -> Setting
         next.retention = Retention { entries, bytes, age: age_ms.map(span) };
         next.deduplication_window = deduplication_window_ms.map_or(base.deduplication_window, span);
     }
+    next.seal_bytes = wanted.seal_bytes.unwrap_or(base.seal_bytes);
     next.format_level = wanted.format_level.unwrap_or(base.format_level);
     next
 }
@@ -281,8 +285,10 @@ fn new_entries(entries: Vec<v1::NewEntry>) -> Result<Vec<Entry>> {
     check_header_count(entries.iter().map(|entry| entry.headers.len()).sum())?;
     // Not `collect`: it would reuse the request's larger allocation, and keep it for as long as the append waits.
     let mut converted = Vec::with_capacity(entries.len());
-    for v1::NewEntry { payload, headers, r#type, tags } in entries {
-        converted.push(if headers.is_empty() && r#type.is_empty() && tags.is_empty() {
+    for v1::NewEntry { payload, headers, r#type, tags, tombstone } in entries {
+        converted.push(if tombstone != 0 {
+            new_tombstone(tombstone, &tags, payload.is_empty() && headers.is_empty() && r#type.is_empty())?
+        } else if headers.is_empty() && r#type.is_empty() && tags.is_empty() {
             Entry::from(payload)
         } else {
             let entry = Entry::new(payload, &headers).map_err(failure::invalid)?;
@@ -292,8 +298,20 @@ fn new_entries(entries: Vec<v1::NewEntry>) -> Result<Vec<Entry>> {
     Ok(converted)
 }
 
+fn new_tombstone(kind: i32, tags: &[String], has_only_tags: bool) -> Result<Entry> {
+    let marker = match v1::Tombstone::try_from(kind) {
+        Ok(v1::Tombstone::Delete) => Marker::Delete,
+        Ok(v1::Tombstone::Erase) => Marker::Erase,
+        _ => return Err(failure::invalid("`tombstone` must be DELETE or ERASE")),
+    };
+    match tags {
+        [tag] if has_only_tags => Entry::tombstone(tag, marker).map_err(failure::invalid),
+        _ => Err(failure::invalid("a tombstone has exactly one tag, and no payload, headers or type")),
+    }
+}
+
 fn condition(v1::Condition { fail_if, after, retained_only, exact }: v1::Condition) -> Result<Condition> {
-    Ok(Condition { fail_if: query(fail_if)?.terms(), after: Index(after), retained_only, exact })
+    Ok(Condition { retained_only, exact, ..Condition::new(&query(fail_if)?, Index(after)) })
 }
 
 /// A required query, in the core's form.
@@ -313,7 +331,14 @@ pub(super) fn entry(index: u64, logged: LogEntry) -> v1::Entry {
     }
     let r#type = entry.event_type().unwrap_or_default().to_owned();
     let (headers, tags) = (entry.headers(), entry.tags().map(str::to_owned).collect());
-    v1::Entry { index, payload: entry.payload, time, headers, r#type, tags, grant }
+    let tombstone = i32::from(match entry.marker() {
+        Some(Marker::Delete) => v1::Tombstone::Delete,
+        Some(Marker::Erase) => v1::Tombstone::Erase,
+        Some(Marker::Idle) => v1::Tombstone::Idle,
+        Some(Marker::Redacted | Marker::KeyOnly) | None => v1::Tombstone::Unspecified,
+    });
+    let redacted = entry.marker() == Some(Marker::Redacted);
+    v1::Entry { index, payload: entry.payload, time, headers, r#type, tags, grant, tombstone, redacted }
 }
 
 /// An append to the log with this id, in the core's form.

@@ -15,7 +15,7 @@ use time::format_description::well_known::Rfc3339;
 #[derive(Debug, PartialEq, Eq, Serialize, JsonSchema)]
 #[schemars(rename = "Entry")]
 pub struct JsonEntry {
-    /// The position in the log: 1 for the first entry, without gaps.
+    /// The position in the log: 1 for the first entry. Removed entries leave gaps.
     pub index: u64,
     /// The payload, if it is UTF-8.
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -38,6 +38,12 @@ pub struct JsonEntry {
     /// The grant of the client that appended it; absent for a member's own socket.
     #[serde(skip_serializing_if = "Option::is_none")]
     grant: Option<String>,
+    /// `delete`, `erase` or `idle` if this entry ends the stream of its only tag.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    tombstone: Option<&'static str>,
+    /// True if one of its streams was erased, so that it has lost its payload and headers; otherwise absent.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    redacted: bool,
 }
 
 impl JsonEntry {
@@ -61,6 +67,8 @@ impl JsonEntry {
             tags: Vec::new(),
             headers,
             grant: None,
+            tombstone: None,
+            redacted: false,
         }
     }
 
@@ -76,22 +84,33 @@ impl JsonEntry {
         JsonEntry { grant, ..self }
     }
 
+    /// The same entry as a tombstone, or as a redacted one.
+    #[must_use]
+    pub fn with_markers(self, tombstone: v1::Tombstone, redacted: bool) -> JsonEntry {
+        let tombstone = match tombstone {
+            v1::Tombstone::Unspecified => None,
+            v1::Tombstone::Delete => Some("delete"),
+            v1::Tombstone::Erase => Some("erase"),
+            v1::Tombstone::Idle => Some("idle"),
+        };
+        JsonEntry { tombstone, redacted, ..self }
+    }
+
     /// An entry read from a disk.
     pub fn from_logged(index: u64, logged: &LogEntry) -> JsonEntry {
-        let LogEntry { entry, time } = logged;
-        JsonEntry::new(index, &entry.payload, *time, entry.headers())
-            .with_tags(entry.event_type().map(str::to_owned), entry.tags().map(str::to_owned).collect())
-            .with_grant(entry.grant.as_deref().cloned())
+        super::convert::entry(index, logged.clone()).into()
     }
 }
 
 impl From<v1::Entry> for JsonEntry {
     fn from(wire: v1::Entry) -> JsonEntry {
-        let v1::Entry { index, payload, time, headers, r#type, tags, grant } = wire;
+        let tombstone = wire.tombstone();
+        let v1::Entry { index, payload, time, headers, r#type, tags, grant, tombstone: _, redacted } = wire;
         let time = time.and_then(|time| synod_proto::micros(&time)).map(Time);
         let event_type = Some(r#type).filter(|name| !name.is_empty());
         JsonEntry::new(index, &payload, time, headers)
             .with_tags(event_type, tags)
+            .with_markers(tombstone, redacted)
             .with_grant(Some(grant).filter(|name| !name.is_empty()))
     }
 }

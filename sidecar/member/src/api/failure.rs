@@ -3,6 +3,7 @@
 
 use crate::net::connections::SocketRejection;
 use crate::replica::driver::RequestError;
+use crate::replica::log_view::ReadError;
 use crate::replica::shared::Shared;
 use crate::replica::tag_index::Behind;
 use crate::runtime::space::DiskFull;
@@ -31,6 +32,9 @@ const DEMOTED_RETRY_HINT: Duration = Duration::from_millis(250);
 const IMPAIRED_RETRY_HINT: Duration = Duration::from_millis(200);
 /// Retry hint when too much is waiting.
 pub(super) const BACKPRESSURE_RETRY_HINT: Duration = Duration::from_millis(20);
+
+const RULE_ADVICE: &str = "To exempt streams such as `order:17` from the default retention, add a rule such as \
+                           {category: order, keep: forever}";
 
 /// A failure with the given reason.
 pub fn rejected(reason: Reason, message: impl ToString) -> Failure {
@@ -118,7 +122,8 @@ pub fn disk_full(why: DiskFull) -> Failure {
         }
         DiskFull::Quorum => return rejected(Reason::DiskFull, Rejection::QuorumFull),
     };
-    let message = format!("the disk of {whose} is almost full: make the volume larger or trim the log");
+    let message =
+        format!("the disk of {whose} is almost full: make the volume larger or shorten the retention");
     rejected(Reason::DiskFull, message)
 }
 
@@ -133,8 +138,10 @@ fn invalid_command(error: &CommandError) -> Failure {
         | CommandError::Query(_)
         | CommandError::Queue(_)
         | CommandError::ConditionTooExpensive
+        | CommandError::Marker
+        | CommandError::TooManyDeletions
         | CommandError::Expiry => rejected(Reason::Invalid, error),
-        CommandError::Settings(_) => rejected(Reason::InvalidSettings, error),
+        CommandError::Settings(_) | CommandError::Policy(_) => rejected(Reason::InvalidSettings, error),
         CommandError::EntryTooLarge { .. } => rejected(Reason::EntryTooLarge, error),
         CommandError::TooLarge { .. } | CommandError::TooManyTags { .. } => {
             rejected(Reason::RequestTooLarge, error)
@@ -262,6 +269,22 @@ impl From<Behind> for Box<Failure> {
     }
 }
 
+impl From<ReadError> for Box<Failure> {
+    fn from(error: ReadError) -> Box<Failure> {
+        Box::new(match error {
+            ReadError::Compacted { first } => compacted(first, None),
+            ReadError::Index(behind) => return behind.into(),
+            ReadError::Pending | ReadError::File(_) => {
+                rejected(Reason::Behind, error).retry_after(IMPAIRED_RETRY_HINT)
+            }
+            ReadError::Storage(error) => {
+                tracing::error!(%error, "the log cannot be read");
+                storage_error(&error)
+            }
+        })
+    }
+}
+
 /// An append that the core rejected.
 pub fn append_rejection(inner: &Rejection) -> Failure {
     match inner {
@@ -273,8 +296,8 @@ pub fn append_rejection(inner: &Rejection) -> Failure {
         Rejection::NoLeader => rejection(inner).retry_after(NEW_LEADER_RETRY_HINT),
         Rejection::State(ApplyError::Compacted { first }) => {
             let message = format!(
-                "the condition cannot be checked, because the entries before index {first} were trimmed: pass the index \
-                 of a checkpoint or projection as `after`, or set `retained_only`"
+                "the condition cannot be checked, because entries before index {first} were removed: pass the index \
+                 of a checkpoint or projection as `after`, or set `retained_only`. {RULE_ADVICE}"
             );
             Failure { message, ..compacted(*first, None) }
         }
@@ -297,14 +320,14 @@ pub fn append_error(error: &RequestError) -> Failure {
     .of_append()
 }
 
-/// The requested entries were trimmed; `checkpoint` is the index of the newest checkpoint.
+/// The requested entries were removed; `checkpoint` is the index of the newest checkpoint.
 pub fn compacted(first: Index, checkpoint: Option<Index>) -> Failure {
-    let begins = format!("the log begins at index {first} now; earlier entries were trimmed");
+    let begins = format!("the log begins at index {first} now; earlier entries were removed");
     let message = match checkpoint {
         Some(index) => {
             format!("{begins}: load the checkpoint at index {index} and read the entries after it")
         }
-        None => format!("{begins}: read from there"),
+        None => format!("{begins}: read from there, or set `retained_only`. {RULE_ADVICE}"),
     };
     let checkpoint = checkpoint.map(|index| index.0);
     Failure { first_index: Some(first.0), checkpoint, ..rejected(Reason::Compacted, message) }

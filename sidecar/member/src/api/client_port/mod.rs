@@ -108,7 +108,11 @@ impl ClientGate {
             return Err(failure::impaired().into());
         }
         // Readers belong on learners, where they take nothing from the quorum.
-        let is_reader = principal.grant.allow.iter().all(|permission| *permission == Permission::Read);
+        let is_reader = principal
+            .grant
+            .allow
+            .iter()
+            .all(|permission| matches!(permission, Permission::Read | Permission::Raw));
         let is_connected = |member| status.peers.iter().any(|peer| peer.member == member && peer.connected);
         let mut members = report.configuration.iter().flat_map(|(configuration, _)| &configuration.members);
         if is_reader

@@ -37,6 +37,8 @@ const RULES: &[Rule] = &[
     rule("/synod.v1.Log/ReadBatch", Some(Read), Delivery::Unary),
     rule("/synod.v1.Log/Subscribe", Some(Read), Delivery::Watch),
     rule("/synod.v1.Log/Tail", Some(Read), Delivery::Unary),
+    rule("/synod.v1.Log/ListStreams", Some(Read), Delivery::Unary),
+    rule("/synod.v1.Log/ListTypes", Some(Read), Delivery::Unary),
     rule("/synod.v1.Consumers/Register", Some(Consume), Delivery::Unary),
     rule("/synod.v1.Consumers/Advance", Some(Consume), Delivery::Unary),
     rule("/synod.v1.Consumers/Seek", Some(Consume), Delivery::Unary),

@@ -95,6 +95,8 @@ adapt! {
         open_session(OpenSessionRequest) -> OpenSessionResponse = open_session;
         close_session(CloseSessionRequest) -> CloseSessionResponse = close_session;
         tail(TailRequest) -> TailResponse = tail;
+        list_types(ListTypesRequest) -> ListTypesResponse = list_types;
+        list_streams(ListStreamsRequest) -> ListStreamsResponse = list_streams;
     }
     type AppendStreamStream = append_stream::Responses;
     type SubscribeStream = RpcStream<SubscribeResponse>;

@@ -46,7 +46,7 @@ struct Condition {
     /// Consider only the entries that are still in the log, instead of failing with `COMPACTED`.
     #[serde(default)]
     retained_only: bool,
-    /// The entry at `after` must itself match `fail_if`, unless `after` is 0 or has been trimmed. Set it if `after` is a
+    /// The entry at `after` must itself match `fail_if`, unless `after` is 0 or has been removed. Set it if `after` is a
     /// stream's version.
     #[serde(default)]
     exact: bool,
@@ -63,7 +63,7 @@ struct Acknowledgement {
     receipts: List<String, MAX_JOBS>,
 }
 
-/// An entry: either `text` or `base64`.
+/// An entry: one of `text`, `base64` and `tombstone`.
 #[derive(Debug, Default, Deserialize, Serialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 #[schemars(rename = "NewEntry")]
@@ -83,6 +83,16 @@ pub(super) struct JsonNewEntry {
     #[serde(default)]
     #[schemars(with = "Vec<String>", length(max = limits::TAGS))]
     tags: List<String, { limits::TAGS }>,
+    /// Makes this entry a tombstone, which deletes its stream. It has exactly one tag and nothing else.
+    tombstone: Option<Tombstone>,
+}
+
+/// How a stream is deleted. With `erase`, its bytes are purged by a deadline, also from entries that are in other streams.
+#[derive(Clone, Copy, Debug, Deserialize, Serialize, JsonSchema)]
+#[serde(rename_all = "lowercase")]
+enum Tombstone {
+    Delete,
+    Erase,
 }
 
 /// Headers by name, each at most once. Parsing stops at the bound, so that more headers use no memory.
@@ -202,6 +212,7 @@ impl JsonNewEntry {
     /// `position` is its number in the request, from 1.
     fn into_entry(self, position: usize) -> Result<NewEntry, Problem> {
         let payload = match (self.text, self.base64) {
+            (None, None) if self.tombstone.is_some() => Bytes::new(),
             (Some(text), None) => Bytes::from(text),
             (None, Some(text)) => STANDARD.decode(text).map(Bytes::from).map_err(|error| {
                 Problem::new(Reason::Malformed, format!("entry {position} is not base64: {error}"))
@@ -211,6 +222,17 @@ impl JsonNewEntry {
                 return Err(Problem::new(Reason::Malformed, message));
             }
         };
-        Ok(NewEntry { payload, headers: self.headers.0, r#type: self.event_type, tags: self.tags.0 })
+        let tombstone = i32::from(match self.tombstone {
+            None => v1::Tombstone::Unspecified,
+            Some(Tombstone::Delete) => v1::Tombstone::Delete,
+            Some(Tombstone::Erase) => v1::Tombstone::Erase,
+        });
+        Ok(NewEntry {
+            payload,
+            headers: self.headers.0,
+            r#type: self.event_type,
+            tags: self.tags.0,
+            tombstone,
+        })
     }
 }

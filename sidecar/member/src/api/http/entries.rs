@@ -4,7 +4,7 @@ use super::input::IndexOrKeyword;
 use super::problem::Problem;
 use super::{ApiRequest, ApiResult, Service, append_body, events, filter, input, json_response};
 use crate::api::entry_json::JsonEntry;
-use crate::api::service::{RequestContext, checkpoints};
+use crate::api::service::checkpoints;
 use crate::api::{failure, log_id};
 use axum::http::{HeaderMap, HeaderValue};
 use bytes::Bytes;
@@ -12,7 +12,6 @@ use schemars::JsonSchema;
 use serde::Serialize;
 use synod_log::{Index, limits};
 use synod_proto::v1::append_request::Identity;
-use synod_proto::v1::consistency::Kind;
 use synod_proto::v1::subscribe_request::{End, Start};
 use synod_proto::v1::subscribe_response::Event;
 use synod_proto::v1::{
@@ -41,44 +40,35 @@ pub(super) struct Appended {
 /// A page of entries, and the range of the log.
 #[derive(Debug, Serialize, JsonSchema)]
 pub(super) struct Page {
-    /// The entries in the requested order; empty if there are none yet. With a filter, a page may be empty before the end.
+    /// The entries in the requested order; empty if there are none yet. A page may be empty before the end.
     entries: Vec<JsonEntry>,
     /// The start of the next page; backwards, 0 after the last page.
     next: u64,
     /// The index up to which the log was searched; backwards, at which the search began. Use it as a condition's `after`.
     through: u64,
-    /// The first index that this member can still return.
+    /// The lowest start at which this read does not fail with `COMPACTED`.
     first_index: u64,
     /// The last index, as fresh as requested; `first_index - 1` if no entry can be read.
     last_index: u64,
 }
 
-/// A page of a stream.
-#[derive(Debug, Serialize, JsonSchema)]
-pub(super) struct StreamPage {
-    /// The entries, oldest first.
-    entries: Vec<JsonEntry>,
-    /// The stream's version, to append with as `expected`: the index of its last entry, or the last trimmed index if the
-    /// log retains none. Only the last page has it.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    version: Option<u64>,
-    /// Where the stream continues: pass it as `from`. Absent on the last page.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    next: Option<u64>,
-}
-
 /// The range of the log.
 #[derive(Debug, Serialize, JsonSchema)]
 pub(super) struct Tail {
-    /// The first index that this member can still return.
+    /// The index after the last entry that the default retention has removed. Rules may keep earlier entries.
     first_index: u64,
     /// The last index, as fresh as requested; `first_index - 1` if no entry can be read.
     last_index: u64,
 }
 
 /// Appends entries; to the stream in the path, if there is one.
-pub(super) async fn append(service: &Service, incoming: ApiRequest) -> ApiResult {
-    let body = input::read_body(incoming.body).await?;
+pub(super) async fn append(service: &Service, mut incoming: ApiRequest) -> ApiResult {
+    let body = input::read_body(std::mem::take(&mut incoming.body)).await?;
+    submit(service, parse_body(body, &incoming.headers)?, incoming).await
+}
+
+/// Appends `content` as the parameters, the headers and the path say.
+pub(super) async fn submit(service: &Service, content: AppendRequest, incoming: ApiRequest) -> ApiResult {
     let key = input::idempotency_key(&incoming.headers)?;
     let minted_at = incoming.query.number("minted_at")?;
     if minted_at.is_some() && key.is_none() {
@@ -87,7 +77,7 @@ pub(super) async fn append(service: &Service, incoming: ApiRequest) -> ApiResult
     let mut request = AppendRequest {
         fence: incoming.query.number("fence")?,
         identity: key.map(|key| Identity::Key(IdempotencyKey { key, minted_at })),
-        ..parse_body(body, &incoming.headers)?
+        ..content
     };
     add_parameters(&mut request, &incoming.query, incoming.name)?;
     let v1::AppendResponse { first_index, last_index, duplicate } =
@@ -148,7 +138,7 @@ fn add_parameters(request: &mut AppendRequest, query: &input::Query, stream: Str
             false => Condition {
                 fail_if: Some(filter::of_stream(stream)),
                 after,
-                retained_only: false,
+                retained_only: query.flag("retained_only")?,
                 exact: true,
             },
         };
@@ -166,7 +156,7 @@ pub(super) async fn tail(service: &Service, incoming: ApiRequest) -> ApiResult {
 }
 
 /// The request for a page that the parameters describe, except for its start.
-fn page_request(query: &input::Query) -> Result<ReadRequest, Problem> {
+pub(super) fn page_request(query: &input::Query) -> Result<ReadRequest, Problem> {
     Ok(ReadRequest {
         from: 0,
         limit: query.bounded_number("limit", DEFAULT_PAGE_ENTRIES, MAX_PAGE_ENTRIES)?,
@@ -175,6 +165,8 @@ fn page_request(query: &input::Query) -> Result<ReadRequest, Problem> {
         reverse: query.flag("reverse")?,
         consistency: Some(query.consistency()?),
         query: None,
+        retained_only: query.flag("retained_only")?,
+        raw: query.flag("raw")?,
     })
 }
 
@@ -182,14 +174,16 @@ pub(super) async fn read(service: &Service, incoming: ApiRequest) -> ApiResult {
     let requested = start(incoming.query.number("from")?)?;
     let mut request = page_request(&incoming.query)?;
     request.query = filter::from_parameters(&incoming.query)?;
-    let reverse = request.reverse;
+    // When reading backwards, 0 stands for the end of the log.
+    request.from = requested.unwrap_or(if request.reverse { 0 } else { 1 });
     let page = loop {
-        // When reading backwards, 0 stands for the end of the log.
-        request.from =
-            requested.unwrap_or_else(|| if reverse { 0 } else { service.shared.handle().first_index().0 });
         match service.read(&incoming.context, request.clone()).await {
-            // The log was trimmed in the meantime. Its start only moves forward, so the loop ends.
-            Err(failure) if requested.is_none() && !reverse && failure.reason() == Reason::Compacted => {}
+            // The start of the log only moves forward, so the loop ends.
+            Err(failure)
+                if requested.is_none() && !request.reverse && failure.first_index() > request.from =>
+            {
+                request.from = failure.first_index();
+            }
             page => break page?.response,
         }
     };
@@ -198,50 +192,8 @@ pub(super) async fn read(service: &Service, incoming: ApiRequest) -> ApiResult {
     json_response(&Page { entries, next, through, first_index, last_index })
 }
 
-/// Reads a stream from index 1 by default, so that a trimmed history is an error and not a shorter one.
-pub(super) async fn read_stream(service: &Service, incoming: ApiRequest) -> ApiResult {
-    let from = start(incoming.query.number("from")?)?.unwrap_or(1);
-    let query = Some(filter::of_stream(incoming.name));
-    let request = ReadRequest { from, query, ..page_request(&incoming.query)? };
-    let page = service.read(&incoming.context, request.clone()).await?.response;
-    let next = Some(page.next).filter(|next| *next <= page.last_index);
-    let version = match (next, page.entries.last()) {
-        (Some(_), _) => None,
-        (None, Some(last)) => Some(last.index),
-        (None, None) => Some(earlier_version(service, &incoming.context, request, page.last_index).await?),
-    };
-    let entries = page.entries.into_iter().map(JsonEntry::from).collect();
-    json_response(&StreamPage { entries, version, next })
-}
-
-/// The version of a stream in which the forward read `empty` found no entry up to `tail`.
-async fn earlier_version(
-    service: &Service,
-    context: &RequestContext,
-    empty: ReadRequest,
-    tail: u64,
-) -> Result<u64, Problem> {
-    let (mut from, mut trimmed) = (empty.from - 1, 0);
-    if from > tail {
-        let message = format!("the log ends at index {tail}: read from {} or earlier", tail + 1);
-        return Err(v1::Failure { tail: Some(tail), ..failure::rejected(Reason::BeyondTail, message) }.into());
-    }
-    let consistency =
-        Some(v1::Consistency { kind: Some(Kind::Sequential(v1::Sequential { at_least: tail })) });
-    while from > 0 {
-        let request = ReadRequest { from, limit: 1, reverse: true, consistency, ..empty.clone() };
-        let page = service.read(context, request).await?.response;
-        if let Some(last) = page.entries.first() {
-            return Ok(last.index);
-        }
-        (from, trimmed) = (page.next, page.first_index - 1);
-    }
-    // Entries after `tail` were not searched, and may have been trimmed since.
-    Ok(trimmed.min(tail))
-}
-
 /// The index to begin at, if the request gives one.
-fn start(from: Option<u64>) -> Result<Option<u64>, Problem> {
+pub(super) fn start(from: Option<u64>) -> Result<Option<u64>, Problem> {
     match from {
         Some(0) => Err(Problem::new(Reason::Index, "indexes begin at 1: read from 1 for the whole log")),
         from => Ok(from),
@@ -290,7 +242,14 @@ pub(super) async fn follow(service: &Service, incoming: ApiRequest) -> ApiResult
     });
     let resume_from = incoming.headers.get("last-event-id").map(|id| resume_index(service, id));
     let log = log_id::log_id(&service.shared).ok_or_else(|| log_id::no_log_failure(&service.shared))?;
-    let first = service.shared.handle().first_index().0;
+    let request = SubscribeRequest {
+        start: None,
+        query: filter::from_parameters(&incoming.query)?,
+        end,
+        retained_only: incoming.query.flag("retained_only")?,
+        raw: incoming.query.flag("raw")?,
+    };
+    let Index(first) = service.first_readable(&incoming.context, &request)?;
     let start = resume_from.transpose()?.map(Start::From).or(beginning).unwrap_or(Start::From(first));
     if matches!(start, Start::From(from) if from < first) {
         let (failure, name) =
@@ -304,20 +263,20 @@ pub(super) async fn follow(service: &Service, incoming: ApiRequest) -> ApiResult
         Start::Time(_) => u64::MAX,
         _ => 0,
     };
-    let query = filter::from_parameters(&incoming.query)?;
-    let is_filtered = query.is_some();
+    let is_filtered = request.query.is_some();
     let messages =
-        service.subscribe(&incoming.context, SubscribeRequest { start: Some(start), query, end }).await?;
-    if !is_filtered {
-        return Ok(events::response(messages, move |message| text(message, &log)));
-    }
+        service.subscribe(&incoming.context, SubscribeRequest { start: Some(start), ..request }).await?;
     Ok(events::response(messages, move |message| {
+        // Without a filter, progress is news only after a gap.
+        if !is_filtered && message.event.is_some() {
+            return text(message, &log);
+        }
         let progress = progress_event(&message, &log, first_id);
         [text(message, &log), progress.into()].concat().into()
     }))
 }
 
-/// The event that reports how far a filtered stream has searched; empty if the message's last entry says that.
+/// The event that reports how far a stream has searched; empty if the message's last entry says that.
 fn progress_event(message: &SubscribeResponse, log: &str, first_id: u64) -> String {
     let through = message.through;
     if through <= message.entries.last().map_or(0, |entry| entry.index) {

@@ -15,6 +15,7 @@ mod problem;
 mod queues;
 mod role;
 mod routes;
+mod streams;
 
 use super::log_id::LogHeader;
 use super::service::{RequestContext, Service};
@@ -100,14 +101,13 @@ async fn dispatch(service: &Service, log: &LogHeader, request: Request) -> ApiRe
         }
         Some(Endpoint::SaveCheckpoint) => checkpoints::discard(body).await,
         _ => {
-            // Ignoring it would create a queue of every entry, or settle jobs with other options than were meant.
+            // Ignoring it would create a queue of every entry, or settle jobs or delete a stream with other options than
+            // were meant.
             if input::discard_body(body).await
                 && endpoint.is_some()
-                && parts.uri.path().starts_with("/v1/queues/")
+                && (parts.uri.path().starts_with("/v1/queues/") || endpoint == Some(Endpoint::DeleteStream))
             {
-                return Err(Problem::invalid(
-                    "a request to a queue has no body: pass its options as URL parameters",
-                ));
+                return Err(Problem::invalid("this request has no body: pass its options as URL parameters"));
             }
             Body::empty()
         }
@@ -126,7 +126,10 @@ async fn dispatch(service: &Service, log: &LogHeader, request: Request) -> ApiRe
 async fn handle(service: &Service, endpoint: Endpoint, incoming: ApiRequest) -> ApiResult {
     match endpoint {
         Endpoint::Append | Endpoint::AppendToStream => entries::append(service, incoming).await,
-        Endpoint::ReadStream => entries::read_stream(service, incoming).await,
+        Endpoint::ReadStream => streams::read(service, incoming).await,
+        Endpoint::DeleteStream => streams::delete(service, incoming).await,
+        Endpoint::ListStreams => streams::list(service, incoming).await,
+        Endpoint::ListTypes => streams::list_types(service, incoming).await,
         Endpoint::Read => entries::read(service, incoming).await,
         Endpoint::Follow => entries::follow(service, incoming).await,
         Endpoint::Tail => entries::tail(service, incoming).await,

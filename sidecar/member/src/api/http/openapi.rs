@@ -76,7 +76,7 @@ fn operation(route: &Route, failure: &Value, schemas: &mut SchemaGenerator) -> V
             "content": { "application/octet-stream": {} },
         });
     }
-    if route.endpoint.is_append() {
+    if matches!(route.endpoint, Endpoint::Append | Endpoint::AppendToStream) {
         operation["requestBody"] = json!({
             "required": true,
             "description": "The payload of one entry; or, as application/json, several entries.",

@@ -106,10 +106,10 @@ pub(super) const CHECKPOINT_NAME: &[Parameter] = &[param(
     "The name of the checkpoints; by default `default`, and for a remote client `GRANT/default`.",
 )];
 pub(super) const ALL_NAMES: &[Parameter] =
-    &[param("all", Value::Word(&["true", "false"]), "true: list every name that the client may use.")];
+    &[param("all", FLAG, "true: list every name that the client may use.")];
 pub(super) const REVERSE: &[Parameter] = &[param(
     "reverse",
-    Value::Word(&["true", "false"]),
+    FLAG,
     "true: return the newest entries first, from `from` or the end of the log backwards.",
 )];
 pub(super) const INDEX: &[Parameter] =
@@ -175,7 +175,7 @@ pub(super) const FILTER: &[Parameter] = &[
     param(
         "tag",
         Value::List(&TAG, limits::TAGS),
-        "Only entries with this tag; if repeated, with all of them.",
+        "Only entries with this tag; if repeated, with all of them. `order:*` is any tag of the category `order`.",
     ),
     param(
         "query",
@@ -186,8 +186,33 @@ pub(super) const FILTER: &[Parameter] = &[
 pub(super) const STREAM_FROM: &[Parameter] = &[param(
     "from",
     Value::Number(1, u64::MAX),
-    "The index at which to begin; 1 by default. The request fails with COMPACTED if that entry was trimmed.",
+    "The index at which to begin; 1 by default. The request fails with COMPACTED if the default retention may have \
+     removed a later entry of the stream.",
 )];
+const FLAG: Value = Value::Word(&["true", "false"]);
+pub(super) const RETAINED_ONLY: &[Parameter] = &[param(
+    "retained_only",
+    FLAG,
+    "true: consider the entries that remain, instead of failing with COMPACTED.",
+)];
+pub(super) const RAW: &[Parameter] = &[param(
+    "raw",
+    FLAG,
+    "true: return the entries as they were appended, also those of deleted streams, or fail with COMPACTED.",
+)];
+pub(super) const ERASE: &[Parameter] = &[param(
+    "erase",
+    FLAG,
+    "true: also redact the entries that are in other streams, and purge the bytes by a deadline.",
+)];
+/// Maximum number of streams or types in a page.
+pub(super) const MAX_NAMES: u64 = 1_000;
+pub(super) const CATEGORY: &[Parameter] =
+    &[param("category", Value::AnyText, "Only the streams of this category, such as `order`.")];
+pub(super) const NAME_PAGE: &[Parameter] = &[
+    param("after", Value::AnyText, "Return the names after this one."),
+    param("limit", Value::Number(1, MAX_NAMES), "Maximum number of names; 100 by default."),
+];
 pub(super) const QUEUE: &[Parameter] = &[
     param(
         "after",
@@ -246,5 +271,5 @@ pub(super) const DEAD_LETTER_PAGE: &[Parameter] = &[
 ];
 pub(super) const DEAD_LETTERS: &[Parameter] = &[
     param("index", Value::List(&INDEXES, MAX_VALUES), "The index of a dead letter; may be repeated."),
-    param("all", Value::Word(&["true", "false"]), "true: all dead letters, instead of `index`."),
+    param("all", FLAG, "true: all dead letters, instead of `index`."),
 ];

@@ -2,12 +2,13 @@
 
 use super::checkpoints::{Checkpoint, Checkpoints, CheckpointsDeleted, UploadProgress};
 use super::consumers::{Consumer, Consumers, Position, Registered, Removed};
-use super::entries::{Appended, Page, StreamPage, Tail};
+use super::entries::{Appended, Page, Tail};
 use super::info::Info;
 use super::input;
 use super::parameters::*;
 use super::problem::Problem;
 use super::queues::{Claimed, Count, Created, DeadLetters, Deleted, Queue, Queues, Settled};
+use super::streams::{StreamPage, Streams, Types};
 use axum::http::Method;
 use schemars::{Schema, SchemaGenerator};
 use std::collections::BTreeMap;
@@ -22,6 +23,9 @@ pub(super) enum Endpoint {
     Tail,
     AppendToStream,
     ReadStream,
+    DeleteStream,
+    ListStreams,
+    ListTypes,
     Status,
     History,
     Info,
@@ -56,15 +60,17 @@ pub(super) enum Endpoint {
 impl Endpoint {
     /// Whether the request appends entries, so that its failure has an outcome.
     pub(super) fn is_append(self) -> bool {
-        matches!(self, Endpoint::Append | Endpoint::AppendToStream)
+        matches!(self, Endpoint::Append | Endpoint::AppendToStream | Endpoint::DeleteStream)
     }
 
     /// The path of the RPC that returns or changes the same data.
     pub(super) fn rpc(self) -> &'static str {
         match self {
-            Endpoint::Append | Endpoint::AppendToStream => "/synod.v1.Log/Append",
+            Endpoint::Append | Endpoint::AppendToStream | Endpoint::DeleteStream => "/synod.v1.Log/Append",
             Endpoint::Read | Endpoint::ReadStream => "/synod.v1.Log/Read",
             Endpoint::Follow => "/synod.v1.Log/Subscribe",
+            Endpoint::ListStreams => "/synod.v1.Log/ListStreams",
+            Endpoint::ListTypes => "/synod.v1.Log/ListTypes",
             Endpoint::Tail => "/synod.v1.Log/Tail",
             Endpoint::Status => "/synod.v1.Cluster/Status",
             Endpoint::History => "/synod.v1.Cluster/History",
@@ -159,7 +165,7 @@ pub(super) const ROUTES: &[Route] = &[
         )
     },
     Route {
-        query: &[FILTER, FROM, REVERSE, PAGE, CONSISTENCY, TIMEOUT],
+        query: &[FILTER, RETAINED_ONLY, RAW, FROM, REVERSE, PAGE, CONSISTENCY, TIMEOUT],
         ..route(
             "GET",
             ENTRIES,
@@ -169,7 +175,7 @@ pub(super) const ROUTES: &[Route] = &[
         )
     },
     Route {
-        query: &[FILTER, STREAM],
+        query: &[FILTER, RETAINED_ONLY, RAW, STREAM],
         headers: LAST_EVENT_ID,
         ..route("GET", "/v1/entries/stream", Endpoint::Follow, FOLLOWS, ResponseKind::Events)
     },
@@ -184,7 +190,7 @@ pub(super) const ROUTES: &[Route] = &[
         )
     },
     Route {
-        query: &[STREAM_FROM, PAGE, CONSISTENCY, TIMEOUT],
+        query: &[STREAM_FROM, RETAINED_ONLY, PAGE, CONSISTENCY, TIMEOUT],
         ..route(
             "GET",
             STREAM_PATH,
@@ -194,9 +200,22 @@ pub(super) const ROUTES: &[Route] = &[
         )
     },
     Route {
-        query: &[EXPECTED, LABELS, APPEND, TIMEOUT],
+        query: &[EXPECTED, RETAINED_ONLY, LABELS, APPEND, TIMEOUT],
         headers: KEY,
         ..route("POST", STREAM_PATH, Endpoint::AppendToStream, "Append entries to a stream.", APPENDED)
+    },
+    Route {
+        query: &[ERASE, EXPECTED, RETAINED_ONLY, APPEND, TIMEOUT],
+        headers: KEY,
+        ..route("DELETE", STREAM_PATH, Endpoint::DeleteStream, "Delete a stream, by a tombstone.", APPENDED)
+    },
+    Route {
+        query: &[CATEGORY, NAME_PAGE, CONSISTENCY, TIMEOUT],
+        ..route("GET", "/v1/streams", Endpoint::ListStreams, "A page of the streams.", STREAMS)
+    },
+    Route {
+        query: &[NAME_PAGE, CONSISTENCY, TIMEOUT],
+        ..route("GET", "/v1/types", Endpoint::ListTypes, "A page of the types of entries.", TYPES)
     },
     route(
         "GET",
@@ -423,13 +442,15 @@ pub(super) const ROUTES: &[Route] = &[
 ];
 
 const APPENDED: ResponseKind = ResponseKind::Json(schema_of::<Appended>);
+const STREAMS: ResponseKind = ResponseKind::Json(schema_of::<Streams>);
+const TYPES: ResponseKind = ResponseKind::Json(schema_of::<Types>);
 const POSITION: ResponseKind = ResponseKind::Json(schema_of::<Position>);
 const SETTLED: ResponseKind = ResponseKind::Json(schema_of::<Settled>);
 const COUNT: ResponseKind = ResponseKind::Json(schema_of::<Count>);
 const HISTORY: &str = "The newest configurations and leaderships of the cluster.";
 const ROLES: &str = "Whether this member leads, as server-sent events: now and after each change.";
 const FOLLOWS: &str =
-    "Entries as server-sent events: from an index on, then new ones, without gaps or duplicates.";
+    "Entries as server-sent events: from an index on, then new ones, in order and each once.";
 
 impl Route {
     /// The query parameters.

@@ -8,7 +8,7 @@ use crate::net::access::Cost;
 use crate::net::audit;
 use crate::replica::driver::Handle;
 use crate::runtime::rate_limit::Throttle;
-use crate::runtime::space::{DiskFull, SpaceLevel, reserve_for_size};
+use crate::runtime::space::{DiskFull, SpaceLevel};
 use parking_lot::Mutex;
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -115,6 +115,9 @@ impl Service {
         }
         let exemption =
             operation.as_append().is_some_and(Append::is_needed_by_worker).then_some(Exemption::JobResult);
+        let deletes = |append: &Append| append.entries.iter().all(|entry| entry.marker().is_some());
+        let exemption =
+            exemption.or(operation.as_append().is_some_and(deletes).then_some(Exemption::Tombstones));
         self.admit(context, handle, operation, exemption).await
     }
 
@@ -126,7 +129,8 @@ impl Service {
         exemption: Option<Exemption>,
     ) -> Result<()> {
         let space = self.shared.space();
-        if space.level() == SpaceLevel::Low && (exemption.is_some() || space.rejection_reason().is_none()) {
+        let is_limited = space.level() == SpaceLevel::Low || space.append_rate().is_some();
+        if is_limited && (exemption.is_some() || space.rejection_reason().is_none()) {
             Box::pin(self.slow_down(context, handle, disk_bytes(operation))).await?;
         }
         if context.remote.is_some() {
@@ -149,6 +153,7 @@ impl Service {
 
     /// Delays a write in proportion to the space that is left, as RocksDB does before a write stall. Free space is measured
     /// only after writes, so a client at full speed would use up the reserve before any of its requests is rejected.
+    /// The same delay bounds the unsealed backlog.
     async fn slow_down(&self, context: &RequestContext, handle: &Handle, bytes: u64) -> Result<()> {
         let space = self.shared.space();
         let [(bytes_in_flight, _), _] = handle.queue_usage();
@@ -157,6 +162,12 @@ impl Service {
             .headroom()
             .saturating_sub(4 * bytes_in_flight as u64)
             .max(space.reserve() / MIN_RATE_DIVISOR);
+        let (rate, message) = match space.append_rate().filter(|sealed| *sealed < rate || rate == 0) {
+            Some(rate) => {
+                (rate, "writes are slowed down until the history's compression has caught up: retry")
+            }
+            None => (rate, "writes are slowed down, because the disk is nearly full: retry, and free space"),
+        };
         let delay = {
             let mut throttles = self.disk.throttles.lock();
             // Forget the grants that no longer exist.
@@ -165,10 +176,8 @@ impl Service {
             }
             throttles.entry(context.owner()).or_default().reserve(Instant::now(), bytes, rate, WRITE_BURST)
         };
-        let delay = delay.map_err(|wait| {
-            let message = "writes are slowed down, because the disk is nearly full: retry, and free space";
-            failure::rejected(Reason::Backpressure, message).retry_after(wait)
-        })?;
+        let delay =
+            delay.map_err(|wait| failure::rejected(Reason::Backpressure, message).retry_after(wait))?;
         if !delay.is_zero() {
             tokio::time::sleep(delay).await;
         }
@@ -186,14 +195,14 @@ impl Service {
         let (level, reserve) = (space.level(), space.reserve());
         let can_apply = match exemption {
             _ if level < SpaceLevel::Spent => true,
-            Exemption::JobResult => false,
+            Exemption::JobResult | Exemption::Tombstones => false,
             // A follower may drop the slot, and then never deliver the jobs.
             Exemption::Claim => handle.summary().leads,
             _ => true,
         };
-        // A reserve may be configured that is larger than the disk.
-        let floor = reserve.min(reserve_for_size(space.bytes().1)) / FLOOR_DIVISOR;
-        let period = Period { first_index: handle.first_index(), times_with_room: space.times_with_room() };
+        let floor = space.bounded_reserve() / FLOOR_DIVISOR;
+        let period =
+            Period { first_index: handle.first_slot_index(), times_with_room: space.times_with_room() };
         let usable = if level >= SpaceLevel::Full { reserve } else { reserve / PEER_BUDGET_DIVISOR };
         can_apply
             && space.free() >= if exemption == Exemption::Release { floor / 2 } else { floor }

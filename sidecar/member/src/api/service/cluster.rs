@@ -2,7 +2,7 @@
 
 use super::{RequestContext, ResponseStream, Service};
 use crate::api::failure::{self, Result, ensure_active};
-use crate::api::{convert, log_id};
+use crate::api::{convert, log_id, retention_status};
 use crate::replica::driver::StatusSummary;
 use crate::replica::shared::Shared;
 use std::sync::Arc;
@@ -16,9 +16,11 @@ use synod_proto::v1::{
 use tokio::sync::watch;
 
 /// Features that a client may rely on besides the requests themselves. Names are added and never removed.
-const FEATURES: [&str; 11] = [
+const FEATURES: [&str; 13] = [
+    "categories",
     "consumers",
     "checkpoints",
+    "deletion",
     "entry-time",
     "fence",
     "headers",
@@ -41,6 +43,7 @@ pub(crate) async fn status(shared: &Shared) -> Result<StatusResponse> {
     {
         status.reason = duplicate;
     }
+    status.history = retention_status::status(shared).await?;
     Ok(status)
 }
 
@@ -95,10 +98,15 @@ impl RoleWatcher {
 impl Service {
     pub(in crate::api) async fn status(
         &self,
-        _: &RequestContext,
+        context: &RequestContext,
         _: StatusRequest,
     ) -> Result<StatusResponse> {
-        status(&self.shared).await
+        let mut status = status(&self.shared).await?;
+        // It names the categories and the consumers of other grants.
+        status
+            .history
+            .take_if(|_| context.remote.as_ref().is_some_and(|remote| !remote.principal.grant.all_consumers));
+        Ok(status)
     }
 
     pub(in crate::api) async fn history(

@@ -1,4 +1,4 @@
-//! Consumers: durable, named positions that hold back trimming.
+//! Consumers: durable, named positions that hold back retention.
 //!
 //! All requests are idempotent: a position moves back only by an explicit seek, and a removed consumer stays removed.
 
@@ -18,6 +18,12 @@ use synod_proto::v1::{
 };
 
 impl Service {
+    /// Where a new consumer starts. Rules keep entries before those that the default retention has removed.
+    fn first_position(&self) -> Index {
+        let history = self.shared.handle().applied_history().read().history.clone();
+        if history.rules.is_empty() { history.manifest.compacted } else { history.manifest.start() }
+    }
+
     /// Executes an operation that sets a position. Returns the resulting position.
     async fn set_position(
         &self,
@@ -52,7 +58,7 @@ impl Service {
         context.check_consumer(&name)?;
         let expiry = expiry.map(|expiry| synod_proto::span(&expiry).unwrap_or(Duration::MAX));
         let from_first_retained = index.is_none();
-        let mut index = index.map_or_else(|| self.shared.handle().first_index().previous(), Index);
+        let mut index = index.map_or_else(|| self.first_position(), Index);
         loop {
             let name = name.clone();
             let operation = match expiry {

@@ -1,9 +1,10 @@
 //! Appends, sessions, reads and subscriptions.
 
+use super::read::consistency;
 use super::read::flow_control::{SLOW_READER_TIMEOUT, with_flow_control};
-use super::read::pages::{self, PAGE, PagePermit, PageReader};
+use super::read::pages::{self, PAGE, PagePermit};
+use super::read::selection::{Mode, Selection};
 use super::read::subscription::{self, Format, Subscription};
-use super::read::{consistency, filter};
 use super::{RequestContext, ResponseStream, Service, checkpoints, trace_headers};
 use crate::api::convert;
 use crate::api::failure::{self, Result, ensure_active};
@@ -11,11 +12,12 @@ use crate::net::connections::ResponseMemory;
 use crate::net::spans;
 use crate::replica::driver::{Handle, PageSize};
 use crate::replica::indexer;
-use crate::replica::tag_index::IndexRange;
+use crate::replica::log_view::{ReadError, ReadView, Scan, with_view};
 use crate::runtime::clock;
 use futures::TryStreamExt;
 use std::sync::Arc;
-use synod_log::query::Query;
+use synod_index::Direction;
+use synod_log::history::Range;
 use synod_log::state_machine::Reply;
 use synod_log::value::{Identity, Operation, SessionOperation};
 use synod_paxos::{Index, SessionId};
@@ -25,7 +27,6 @@ use synod_proto::v1::{
     OpenSessionRequest, OpenSessionResponse, ReadBatchRequest, ReadBatchResponse, ReadRange, ReadRequest,
     ReadResponse, Reason, SubscribeRequest, SubscribeResponse, TailRequest, TailResponse,
 };
-use tokio::time::Instant;
 
 /// Approximate limits of the largest page that can be requested.
 const MAX_PAGE: PageSize = PageSize { entries: 4_096, bytes: 1 << 20 };
@@ -178,17 +179,19 @@ impl Service {
         if ranges.iter().any(|range| range.from == 0) {
             return Err(index_zero());
         }
+        let selection = Selection::requested(context.remote.as_ref(), None, Mode::Default)?;
         let (handle, last) = consistency::read_point(&self.shared, consistency, context.deadline).await?;
         let permit = pages::acquire_permit().await;
-        let (pages, bytes) = read_ranges(&handle, ranges, last).await;
+        let (pages, bytes) = read_ranges(&ReadView::new(&handle).at(last), &selection, ranges, last).await;
         let bytes = bytes + pages.len() * ITEM_OVERHEAD;
         let memory = ResponseMemory { bytes, read_permit: Some(Arc::new(read_permit)) };
         Ok(Page { response: ReadBatchResponse { pages }, memory, permit })
     }
 
     pub(in crate::api) async fn read(&self, context: &RequestContext, request: ReadRequest) -> Result<Page> {
-        let ReadRequest { from, limit, max_bytes, reverse, consistency, query } = request;
-        let query = parse_filter(query)?;
+        let ReadRequest { from, limit, max_bytes, reverse, consistency, query, retained_only, raw } = request;
+        let selection =
+            &Selection::requested(context.remote.as_ref(), query, Mode::new(retained_only, raw)?)?;
         let read_permit = self.read_permit(context)?;
         if from == 0 && !reverse {
             return Err(index_zero());
@@ -199,31 +202,50 @@ impl Service {
             bytes: clamp(u64::from(max_bytes), PAGE.bytes, MAX_PAGE.bytes),
         };
         let newest = if from == 0 { last } else { last.min(Index(from)) };
-        let (entries, next, through, permit) = if reverse {
-            let (entries, oldest, permit) =
-                read_backwards(&handle, query, newest, bounds, context.deadline).await?;
-            // When reading backwards, nothing follows the first retained entry.
-            (entries, if oldest <= handle.first_index() { 0 } else { oldest.0 - 1 }, newest, permit)
-        } else {
-            let range = IndexRange { after: Index(from).previous(), through: last };
-            let (entries, through, permit) =
-                read_forwards(&handle, query, range, bounds, context.deadline).await.map_err(|failure| {
-                    checkpoints::add_hint(failure, &handle, &context.default_checkpoint_name())
-                })?;
-            (entries, through.next().0, through.min(last), permit)
+        let scan = match reverse {
+            true => Scan {
+                range: Range { after: Index(0), through: newest },
+                direction: Direction::Backward,
+                bounds,
+            },
+            false => Scan::forward(Range { after: Index(from).previous(), through: last }, bounds),
         };
+        let read = |view: ReadView| async move {
+            Ok((
+                selection.first_in(&view.history),
+                selection.page(&view.at(last), scan, context.deadline).await?,
+            ))
+        };
+        let (first, (page, permit)) =
+            Box::pin(with_view(&handle, context.deadline, read)).await.map_err(|error| {
+                checkpoints::add_hint(error.into(), &handle, &context.default_checkpoint_name())
+            })?;
+        let (next, through) = match reverse {
+            true => (if page.through <= first { 0 } else { page.through.0 - 1 }, newest),
+            false => (page.through.next().0, page.through.min(last)),
+        };
+        let entries = selection.messages(page.entries);
         let bytes = entries.iter().map(memory_size).sum();
         Ok(Page {
             response: ReadResponse {
                 entries,
                 next,
-                first_index: handle.first_index().0,
+                first_index: first.0,
                 last_index: last.0,
                 through: through.0,
             },
             memory: ResponseMemory { bytes, read_permit: Some(Arc::new(read_permit)) },
             permit,
         })
+    }
+
+    /// The lowest index at which this subscription can start now.
+    pub(in crate::api) fn first_readable(
+        &self,
+        context: &RequestContext,
+        request: &SubscribeRequest,
+    ) -> Result<Index> {
+        Ok(subscribed(context, request)?.first_index(&self.shared.handle()))
     }
 
     pub(in crate::api) async fn subscribe(
@@ -248,16 +270,16 @@ impl Service {
     async fn subscribe_as(
         &self,
         context: &RequestContext,
-        mut request: SubscribeRequest,
+        request: SubscribeRequest,
         format: Format,
     ) -> Result<ResponseStream<SubscribeResponse>> {
-        let query = parse_filter(request.query.take())?;
+        let selection = subscribed(context, &request)?;
         if let Some(Start::Consumer(name)) = &request.start {
             context.check_consumer(name)?;
         }
         let permit = self.subscriber_permit(context)?;
         let subscription =
-            Subscription::begin(self.shared.clone(), request, query, format, permit, context.deadline)
+            Subscription::begin(self.shared.clone(), request, selection, format, permit, context.deadline)
                 .await?;
         let state = (Box::new(subscription), context.trace.clone());
         let messages = futures::stream::try_unfold(state, |(mut subscription, trace)| async move {
@@ -298,17 +320,28 @@ fn clamp(wanted: u64, default: usize, max: usize) -> usize {
 }
 
 /// Returns a page for each range, empty if it is not served, and the memory of their entries in bytes.
-async fn read_ranges(handle: &Handle, ranges: Vec<ReadRange>, last: Index) -> (Vec<ReadResponse>, usize) {
+async fn read_ranges(
+    view: &ReadView,
+    selection: &Selection,
+    ranges: Vec<ReadRange>,
+    last: Index,
+) -> (Vec<ReadResponse>, usize) {
     let (mut pages, mut bytes, mut stored) = (vec![ReadResponse::default(); ranges.len()], 0, 0);
+    // A grant with categories needs a search for each range.
+    if selection.is_filtered() {
+        return (pages, 0);
+    }
     for (page, range) in pages.iter_mut().zip(ranges) {
-        let is_stored = range.from <= last.0 && !handle.is_cached(Index(range.from));
+        let from = Index(range.from);
+        let is_stored =
+            from <= last && (from <= view.history.manifest.sealed || !view.handle.is_cached(from));
         stored += usize::from(is_stored);
         if bytes >= MAX_PAGE.bytes || (is_stored && stored > MAX_STORED_RANGES) {
             continue;
         }
-        match read_range(handle, range, last, MAX_PAGE.bytes - bytes).await {
+        match read_range(view, selection, range, last, MAX_PAGE.bytes - bytes).await {
             Ok(found) => *page = found,
-            Err(failure) if failure.reason() == Reason::Compacted => {}
+            Err(ReadError::Compacted { .. }) => {}
             // The disk fails. The client reads the remaining ranges one by one, which waits for a repair.
             Err(_) => stored = MAX_STORED_RANGES,
         }
@@ -319,61 +352,32 @@ async fn read_ranges(handle: &Handle, ranges: Vec<ReadRange>, last: Index) -> (V
 
 /// Returns one page of a batch, which takes about `max_bytes` of memory at most.
 async fn read_range(
-    handle: &Handle,
+    view: &ReadView,
+    selection: &Selection,
     range: ReadRange,
     last: Index,
     max_bytes: usize,
-) -> Result<ReadResponse> {
+) -> Result<ReadResponse, ReadError> {
     let limit = clamp(range.limit, PAGE.entries, MAX_PAGE.entries).min(max_bytes.div_ceil(ITEM_OVERHEAD));
-    let mut reader = PageReader { handle: handle.clone(), next: Index(range.from) };
-    let entries =
-        reader.try_page(last, PageSize { entries: limit, bytes: max_bytes.min(PAGE.bytes) }).await?;
-    let (next, through) = (reader.next.0, reader.next.previous().min(last).0);
-    Ok(ReadResponse { entries, next, first_index: handle.first_index().0, last_index: last.0, through })
+    let (from, bounds) = (Index(range.from), PageSize { entries: limit, bytes: max_bytes.min(PAGE.bytes) });
+    selection.check_start(view, from)?;
+    let page =
+        view.read_range(Range { after: from.previous(), through: last }, Direction::Forward, bounds).await?;
+    Ok(ReadResponse {
+        entries: selection.messages(selection.select(view, page.entries)?),
+        next: page.through.next().0,
+        first_index: selection.first_in(&view.history).0,
+        last_index: last.0,
+        through: page.through.min(last).0,
+    })
 }
 
-/// The query of a read or subscription; `None` if it matches every entry.
-fn parse_filter(query: Option<v1::Query>) -> Result<Option<Query>> {
-    query.filter(|query| !query.items.is_empty()).map(|query| convert::query(Some(query))).transpose()
-}
-
-/// Returns the first page of `range`, the index up to which it is complete, and its permit.
-async fn read_forwards(
-    handle: &Handle,
-    query: Option<Query>,
-    range: IndexRange,
-    bounds: PageSize,
-    deadline: Instant,
-) -> Result<(Vec<Entry>, Index, Option<PagePermit>)> {
-    if let Some(query) = query {
-        let (found, permit) = filter::first_matches(handle, &query, range, bounds, deadline).await?;
-        let through = found.through;
-        return Ok((found.into_messages(), through, permit));
-    }
-    let mut reader = PageReader { handle: handle.clone(), next: range.after.next() };
-    let (entries, permit) = reader.page(range.through, bounds).await?;
-    Ok((entries, reader.next.previous(), permit))
-}
-
-/// Returns the page that ends at `newest`, newest first, the index down to which it is complete, and its permit.
-async fn read_backwards(
-    handle: &Handle,
-    query: Option<Query>,
-    newest: Index,
-    bounds: PageSize,
-    deadline: Instant,
-) -> Result<(Vec<Entry>, Index, Option<PagePermit>)> {
-    if let Some(query) = query {
-        let (found, permit) = filter::last_matches(handle, &query, newest, bounds, deadline).await?;
-        let oldest = found.through;
-        return Ok((found.into_messages(), oldest, permit));
-    }
-    let (entries, permit) = match newest < handle.first_index() {
-        true => (Vec::new(), None),
-        false => PageReader::page_backwards(handle, newest, bounds).await?,
-    };
-    let oldest = Index(entries.last().map_or(0, |oldest| oldest.index));
-    Ok((entries, oldest, permit))
+fn subscribed(context: &RequestContext, request: &SubscribeRequest) -> Result<Selection> {
+    Selection::requested(
+        context.remote.as_ref(),
+        request.query.clone(),
+        Mode::new(request.retained_only, request.raw)?,
+    )
 }
 
 /// Approximate memory that an entry of a page takes, in bytes.

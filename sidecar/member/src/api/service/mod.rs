@@ -8,10 +8,11 @@ mod audit;
 pub(super) mod checkpoints;
 pub(super) mod cluster;
 mod consumers;
+mod listing;
 pub(super) mod log;
 mod permits;
 pub(crate) mod queues;
-mod read;
+pub(super) mod read;
 mod reserve;
 pub(super) mod scope;
 mod session_quota;
@@ -21,6 +22,7 @@ use super::failure::{self, Result};
 use crate::maintenance::checkpoints::Checkpoints;
 use crate::net::connections::Caller;
 use crate::net::spans::Trace;
+use crate::replica::log_view::NameCache;
 use crate::replica::shared::Shared;
 use futures::Stream;
 use permits::{Permit, Permits};
@@ -29,6 +31,7 @@ use session_quota::SessionQuotas;
 use std::pin::Pin;
 use std::sync::Arc;
 use std::time::Duration;
+use synod_log::ClusterId;
 use synod_proto::v1::Reason;
 use tokio::time::Instant;
 use tonic::Extensions;
@@ -38,6 +41,8 @@ const MAX_CLAIMS: usize = 1_024;
 /// Largest number of concurrent reads at one member. Each holds up to two pages that its client has not read yet, or
 /// waits for a read point.
 const MAX_READS: usize = 1_024;
+/// Largest number of listings of streams or types at one member. They run one at a time.
+const MAX_LISTINGS: usize = 16;
 /// Timeout of a request that sets none.
 const DEFAULT_TIMEOUT: Duration = Duration::from_secs(30);
 
@@ -100,6 +105,9 @@ pub(crate) struct Service {
     subscribers: Permits,
     claims: Permits,
     reads: Permits,
+    listings: Permits,
+    /// With the log that they are from.
+    names: tokio::sync::Mutex<(Option<ClusterId>, NameCache)>,
     fetches: Permits,
     remote_uploads: Permits,
     sessions: SessionQuotas,
@@ -117,6 +125,8 @@ impl Service {
             subscribers: Permits::new(max_subscriptions).with_gauge(subscriptions),
             claims: Permits::new(MAX_CLAIMS),
             reads: Permits::new(MAX_READS),
+            listings: Permits::new(MAX_LISTINGS),
+            names: tokio::sync::Mutex::default(),
             fetches: Permits::new(checkpoints::MAX_FETCHES),
             remote_uploads: Permits::new(checkpoints::MAX_REMOTE_UPLOADS),
             sessions: SessionQuotas::default(),

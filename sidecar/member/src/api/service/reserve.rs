@@ -6,7 +6,7 @@ use synod_log::state_machine::queues::{QueueAction, Settlement};
 use synod_log::value::{CheckpointOperation, ConsumerOperation, Operation};
 use synod_log::{Index, SystemState};
 
-/// A kind of request that is accepted on a full disk, because it leads to a trim. Each has a budget of its own, so that a
+/// A kind of request that is accepted on a full disk, because it frees space. Each has a budget of its own, so that a
 /// flood of one kind does not block the others.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Exemption {
@@ -21,6 +21,8 @@ pub(super) enum Exemption {
     Position,
     /// A worker needs a session for its results.
     Session,
+    /// An append of tombstones.
+    Tombstones,
     /// A deletion, or a consumer passes a snapshot point. Nothing can be created meanwhile, so these are few.
     Release,
 }
@@ -68,7 +70,7 @@ impl Exemption {
         match self {
             Exemption::JobResult => 8,
             Exemption::Claim | Exemption::Settlement | Exemption::Upkeep | Exemption::Release => 16,
-            Exemption::Position | Exemption::Session => 32,
+            Exemption::Position | Exemption::Session | Exemption::Tombstones => 32,
         }
     }
 }

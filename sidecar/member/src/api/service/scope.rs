@@ -1,12 +1,14 @@
-//! Confines a remote client to its grant: its own idempotency keys, sessions, consumers and queues, and no leader's privileges.
+//! Confines a remote client to its grant: its categories, its own idempotency keys, sessions, consumers and queues, and no
+//! leader's privileges.
 
+use crate::api::convert;
 use crate::api::failure::{self, Result};
-use crate::net::access::{Permission, Principal, token_expired};
+use crate::net::access::{Categories, Permission, Principal, token_expired};
 use sha2::{Digest, Sha256};
 use std::time::Duration;
 use synod_log::{SessionId, limits};
 use synod_proto::v1::append_request::Identity;
-use synod_proto::v1::{AppendRequest, Failure, Reason};
+use synod_proto::v1::{AppendRequest, Failure, NewEntry, Query, QueryItem, Reason, Tombstone};
 use tokio::sync::watch;
 use tokio::time::Instant;
 
@@ -60,9 +62,14 @@ impl Remote {
         if let Some(ack) = &request.ack {
             self.check_name("queue", &ack.queue)?;
         }
-        if request.condition.is_some() {
+        self.check_entries(&request.entries)?;
+        if let Some(condition) = &mut request.condition {
             // A condition is a question about the content of the log.
             self.principal.require("conditional append", Some(Permission::Read))?;
+            // Without items it asks only for the last index, which is no secret.
+            if let Some(query) = condition.fail_if.as_mut().filter(|query| !query.items.is_empty()) {
+                self.scope_query("conditional append", query)?;
+            }
         }
         if request.fence.is_some() {
             return Err(self
@@ -78,6 +85,67 @@ impl Remote {
             _ => {}
         }
         Ok(())
+    }
+
+    fn check_entries(&self, entries: &[NewEntry]) -> Result<()> {
+        if entries.iter().any(|entry| entry.tombstone() != Tombstone::Unspecified) {
+            self.principal.require("delete", Some(Permission::Delete))?;
+        }
+        let Some(allowed) = &self.principal.grant.categories.append else { return Ok(()) };
+        if entries
+            .iter()
+            .all(|entry| !entry.tags.is_empty() && entry.tags.iter().all(|tag| allowed.contain(tag)))
+        {
+            return Ok(());
+        }
+        let why = "may append only entries that have tags, all of them in the grant's `categories.append`";
+        Err(self.principal.deny("append", why))
+    }
+
+    /// The categories that it may read; `None` for the whole log.
+    pub(super) fn readable(&self) -> Option<&Categories> {
+        self.principal.grant.categories.read.as_ref()
+    }
+
+    /// Denies a request that would reveal other categories. The audit log gets no tag, since a tag may have to be erased.
+    pub(super) fn deny_category(&self, request: &str) -> Box<Failure> {
+        self.principal
+            .deny(request, "may read only the streams in the grant's `categories.read`: name one of those")
+    }
+
+    /// Fails unless it may read the streams whose tags begin with `prefix`.
+    pub(super) fn check_readable(&self, request: &str, prefix: &str) -> Result<()> {
+        match self.readable() {
+            Some(allowed) if !allowed.contain(prefix) => Err(self.deny_category(request)),
+            _ => Ok(()),
+        }
+    }
+
+    /// Narrows a query to the categories that it may read. Fails if the query names a tag outside them.
+    pub(super) fn scope_query(&self, request: &str, query: &mut Query) -> Result<()> {
+        let Some(allowed) = self.readable() else { return Ok(()) };
+        // Validated first, so that the copies below are small.
+        convert::query(Some(query.clone()))?;
+        query
+            .items
+            .iter()
+            .flat_map(|item| &item.tags)
+            .try_for_each(|tag| self.check_readable(request, tag))?;
+        let matches_all = query.items.is_empty();
+        let untagged = query.items.extract_if(.., |item| item.tags.is_empty());
+        let types: Vec<String> = untagged.flat_map(|item| item.types).collect();
+        if types.len() * allowed.patterns().count() > limits::QUERY_TERMS {
+            return Err(failure::invalid(
+                "the query is too large for all of the grant's categories: name a category in it",
+            ));
+        }
+        if matches_all || !types.is_empty() {
+            query
+                .items
+                .extend(allowed.patterns().map(|tag| QueryItem { types: types.clone(), tags: vec![tag] }));
+        }
+        // With no category, nothing is left, and that would match every entry.
+        if query.items.is_empty() { Err(self.deny_category(request)) } else { Ok(()) }
     }
 
     fn hash(&self, domain: &str, data: &[u8]) -> [u8; 32] {

@@ -25,6 +25,10 @@ pub(super) fn inject(operation: Operation, trace: Option<&Trace>, settings: Opti
 fn with(append: Append, Trace(trace): &Trace, settings: &Settings) -> Append {
     let mut headers = 0;
     let traced = append.entries.iter().map(|entry| {
+        // A tombstone has nothing but its tag.
+        if entry.marker().is_some() {
+            return Some(entry.clone());
+        }
         let mut all = entry.headers();
         all.entry(TRACE.to_owned()).or_insert_with(|| trace.clone());
         headers += all.len();

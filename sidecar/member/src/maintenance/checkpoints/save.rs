@@ -70,8 +70,7 @@ pub struct Upload {
 impl Checkpoints {
     /// Checks whether a state at `index` may be saved, as far as this member knows.
     async fn check_index(&self, name: &str, index: Index, digest: Option<Digest>) -> Result<(), Error> {
-        let ApplicationState { checkpoints, configuration, first_index, mut last_index, .. } =
-            self.application().await?;
+        let ApplicationState { checkpoints, configuration, mut last_index, .. } = self.application().await?;
         if configuration.is_none() {
             return Err(Error::NotActive);
         }
@@ -89,8 +88,9 @@ impl Checkpoints {
         {
             return Err(Error::Superseded { newest: newest.index });
         }
-        if index < first_index.previous() && !is_named {
-            return Err(Error::Compacted { first: first_index });
+        let removed = self.shared().handle().watch_history().borrow().manifest.removed;
+        if index < removed && !is_named {
+            return Err(Error::Compacted { first: removed.next() });
         }
         Ok(())
     }

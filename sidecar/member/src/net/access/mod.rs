@@ -3,12 +3,14 @@
 //! A client presents a JWT, which is verified locally against the keys of its issuer. The access file maps the token's
 //! issuer and subject to a grant. The file is reloaded while the member runs, and every check uses its current content.
 
+mod categories;
 mod keys;
 mod policy;
 mod quota;
 mod signer;
 mod token;
 
+pub(crate) use categories::{Categories, is_category};
 pub(crate) use policy::{Grant, Permission};
 pub(crate) use quota::Cost;
 pub use signer::Signer;
@@ -253,6 +255,10 @@ impl Access {
     }
 }
 
+fn has_same_scope(a: &Grant, b: &Grant) -> bool {
+    a.categories == b.categories && a.allow.contains(&Permission::Raw) == b.allow.contains(&Permission::Raw)
+}
+
 fn record_load(result: &str, detail: &str) {
     Actor::default().record(Event::Admin, "LoadAccessFile", result, detail);
 }
@@ -304,6 +310,10 @@ impl Principal {
             Some(permission) if !grant.allow.contains(&permission) => {
                 Err(self
                     .denial(&format!("lacks the permission `{permission}`: add it to the grant's `allow`")))
+            }
+            // What a stream may see was decided at its start. Clients resume it after this error.
+            _ if !Arc::ptr_eq(&grant, &self.grant) && !has_same_scope(&grant, &self.grant) => {
+                Err(Failure::new(Reason::TokenExpired, "the grant has changed: retry").into())
             }
             _ => Ok(()),
         }

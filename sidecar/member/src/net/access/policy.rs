@@ -2,6 +2,7 @@
 //!
 //! Unknown fields are errors: one from a later version may be a restriction, which must not be ignored.
 
+use super::categories::CategoryLimits;
 use super::quota::Quota;
 use serde::Deserialize;
 use std::collections::{BTreeSet, HashSet};
@@ -28,6 +29,10 @@ pub(crate) enum Permission {
     Consume,
     /// Saving checkpoints. It is separate because a checkpoint replaces the application's state and lets the log be trimmed.
     Checkpoint,
+    /// Appends of tombstones, which delete or erase streams.
+    Delete,
+    /// Reads that show the entries of deleted streams until they are removed: those of replicas, and exports.
+    Raw,
 }
 
 /// An identity: the `sub` of a token, and the name of its issuer in the file.
@@ -57,20 +62,23 @@ pub(crate) struct Grant {
     pub(crate) allow: BTreeSet<Permission>,
     /// Whether `consume` covers every consumer, and not only those named `NAME/...`.
     #[serde(default)]
-    all_consumers: bool,
+    pub(crate) all_consumers: bool,
+    #[serde(default)]
+    pub(crate) categories: CategoryLimits,
     #[serde(default)]
     pub(crate) quota: Quota,
 }
 
 impl Grant {
     pub(super) fn anonymous() -> Grant {
-        let allow =
-            [Permission::Read, Permission::Append, Permission::Consume, Permission::Checkpoint].into();
+        use Permission::*;
+        let allow = [Read, Append, Consume, Checkpoint, Delete, Raw].into();
         Grant {
             name: "anonymous".to_owned(),
             subjects: Vec::new(),
             allow,
             all_consumers: true,
+            categories: CategoryLimits::default(),
             quota: Quota::default(),
         }
     }
@@ -152,6 +160,15 @@ impl AccessFile {
         {
             return Err(format!("quota.rowsPercent of grant {} must be 1 to 100", grant.name));
         }
+        let sees_all = |grant: &Grant| grant.all_consumers || grant.allow.contains(&Permission::Raw);
+        if let Some(grant) =
+            file.grants.iter().find(|grant| grant.categories.read.is_some() && sees_all(grant))
+        {
+            return Err(format!(
+                "grant {} has `categories.read`, which `raw` and `allConsumers` would bypass: remove them",
+                grant.name
+            ));
+        }
         let mut subjects = HashSet::new();
         for subject in file.grants.iter().flat_map(|grant| &grant.subjects) {
             if !issuers.contains(subject.issuer.as_str()) {
@@ -193,7 +210,8 @@ mod tests {
             "issuers": [{"name": "corp", "issuer": "https://id.example"}],
             "grants": [
                 {"name": "bill", "subjects": [{"issuer": "corp", "subject": "a"}], "allow": ["consume"]},
-                {"name": "billing", "subjects": [{"issuer": "corp", "subject": "b"}], "allow": ["consume"], "quota": {}},
+                {"name": "billing", "subjects": [{"issuer": "corp", "subject": "b"}], "allow": ["consume"], "quota": {},
+                 "categories": {"read": ["invoice"]}, "allConsumers": false},
             ],
         })
     }
@@ -217,6 +235,10 @@ mod tests {
             ("/grants/1/quota", json!({"rowsPercent": 0}), "1 to 100"),
             ("/grants/1/quota", json!({"bytesPerSecond": 0}), "nonzero"),
             ("/grants/1/quota", json!({"bytes": 1}), "unknown field"),
+            ("/grants/1/categories/read/0", json!("invoice:*"), "before its colon"),
+            ("/grants/1/categories", json!({"write": []}), "unknown field"),
+            ("/grants/1/allConsumers", json!(true), "would bypass"),
+            ("/grants/1/allow/0", json!("raw"), "would bypass"),
             ("/grants/1/allow/0", json!("admin"), "unknown variant"),
             ("/issuers", json!([{"name": "corp", "issuer": "x"}, {"name": "b", "issuer": "x"}]), "keep one"),
             ("/issuers/0", json!({"name": "corp", "issuer": "x", "audience": ""}), "audience is empty"),

@@ -229,7 +229,13 @@ mod tests {
             |items, terms| Query { items: vec![QueryItem { types: names(terms), tags: Vec::new() }; items] };
         let request = |entries, tags, fail_if| {
             let headers = [("a", ""), ("b", "")].map(|(name, value)| (name.into(), value.into())).into();
-            let event = NewEntry { payload: "x".into(), headers, r#type: "t".into(), tags: names(tags) };
+            let event = NewEntry {
+                tombstone: 0,
+                payload: "x".into(),
+                headers,
+                r#type: "t".into(),
+                tags: names(tags),
+            };
             let condition =
                 Some(Condition { fail_if: Some(fail_if), after: 1, retained_only: true, exact: true });
             let entries = vec![event; entries];

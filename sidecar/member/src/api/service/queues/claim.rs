@@ -1,21 +1,22 @@
 //! Claims: the waiting and the I/O around the resolver's [`Lookahead`], which decides what a claim proposes.
 
+use super::jobs::JobReader;
 use super::status::QueueState;
-use super::{config, read_entries, unknown_queue};
+use super::{config, unknown_queue};
 use crate::api::failure::{self, Result, ensure_active, ensure_writable};
-use crate::api::service::read::{consistency, filter};
+use crate::api::service::read::consistency;
 use crate::api::service::{RequestContext, Service};
-use crate::api::{convert, log_id, receipts};
+use crate::api::{log_id, receipts};
 use crate::replica::driver::{Handle, PageSize};
 use crate::replica::shared::Shared;
-use crate::replica::tag_index::IndexRange;
 use futures::future::OptionFuture;
 use parking_lot::Mutex;
 use std::collections::HashMap;
 use std::sync::Arc;
 use std::time::Duration;
+use synod_log::history::Range;
 use synod_log::resolver::{ClaimStep, Lookahead};
-use synod_log::state_machine::queues::{Lease, QueueAction, QueueReply, Scan};
+use synod_log::state_machine::queues::{Lease, QueueAction, QueueReply, Scan, Settlement};
 use synod_log::{ClusterId, Index, limits};
 use synod_proto::v1::{ClaimRequest, ClaimResponse, Job, Reason};
 use tokio::sync::watch;
@@ -29,9 +30,6 @@ const PROPOSAL_TIME: Duration = Duration::from_secs(1);
 const LOOKAHEAD_PAGE: PageSize = PageSize { entries: 1_024, bytes: 1 << 20 };
 /// Pause before a waiting claim looks again after a change of the log that brought it nothing.
 const IDLE_DELAY: Duration = Duration::from_millis(1);
-
-/// Pause before a claim looks again at a queue whose next jobs were trimmed.
-const TRIM_DELAY: Duration = Duration::from_millis(10);
 
 /// The dispatchers of the queues from which jobs were claimed through this member, by log and queue id.
 #[derive(Default)]
@@ -100,6 +98,7 @@ impl Claim<'_> {
                     false => return Err(unknown_queue(self.name)),
                 }
             };
+            self.context.check_queue_config(&state.config)?;
             if let Some(failure) = state.compacted_failure() {
                 match self.catch_up().await? {
                     true => continue,
@@ -108,25 +107,24 @@ impl Claim<'_> {
             }
             let (dispatcher, lease) =
                 (service.dispatchers.get(self.log, state.progress.id), state.config.lease);
-            let (step, _demand) = self.wait_for_jobs(&dispatcher, state).await?;
+            let (step, _demand) = self.wait_for_jobs(&dispatcher, state.clone()).await?;
             let waited = began.elapsed();
             let scan = match step {
                 Step::Propose(scan) => scan,
                 Step::Restart => continue,
                 Step::GiveUp if self.catch_up().await? => continue,
-                Step::GiveUp => return self.respond(&[], lease, waited).await,
+                Step::GiveUp => return Ok(response(Vec::new(), lease, waited)),
             };
             let action = QueueAction::Claim { max: self.max, scan };
-            match service.update_queue(self.context, self.name, action).await? {
-                // Other claims came first, or the new jobs wait for their groups.
-                QueueReply::Claimed(leases, _)
-                    if leases.is_empty() && Instant::now() < self.last_attempt() =>
-                {
-                    self.is_current = true;
-                }
-                QueueReply::Claimed(leases, lease) => return self.respond(&leases, lease, waited).await,
+            let (jobs, lease) = match service.update_queue(self.context, self.name, action).await? {
+                QueueReply::Claimed(leases, lease) => (self.deliver(service, &state, &leases).await?, lease),
                 other => unreachable!("the core replied to a claim with {other:?}"),
+            };
+            if !jobs.is_empty() || Instant::now() >= self.last_attempt() {
+                return Ok(response(jobs, lease, waited));
             }
+            // Other claims came first, or the new jobs are deleted or wait for their groups.
+            self.is_current = true;
         }
     }
 
@@ -154,18 +152,9 @@ impl Claim<'_> {
         for round in 0_u64.. {
             let is_waiting = Instant::now() < self.wait_until;
             let reserved = || if is_waiting { *demand.borrow_and_update() } else { 0 };
-            match self.resolve(dispatcher, &state, reserved).await {
-                Ok(Some(scan)) => {
-                    dispatcher.demand.send_modify(|demand| *demand += self.max as usize);
-                    return Ok((Step::Propose(scan), Some(Demand(dispatcher, self.max as usize))));
-                }
-                Ok(None) => {}
-                // The log was trimmed since the state was read, or the state has not reached that trim yet.
-                Err(failure) if failure.reason() == Reason::Compacted => {
-                    tokio::time::sleep(TRIM_DELAY).await;
-                    break;
-                }
-                Err(failure) => return Err(failure),
+            if let Some(scan) = self.resolve(dispatcher, &state, reserved).await? {
+                dispatcher.demand.send_modify(|demand| *demand += self.max as usize);
+                return Ok((Step::Propose(scan), Some(Demand(dispatcher, self.max as usize))));
             }
             if !is_waiting {
                 return Ok((Step::GiveUp, None));
@@ -183,7 +172,9 @@ impl Claim<'_> {
             self.wait_for(change).await?;
             positions.mark_unchanged();
             match QueueState::read(&self.handle, self.name).await? {
-                Some(next) if next.progress.id == state.progress.id => state = next,
+                Some(next) if next.progress.id == state.progress.id && next.compacted.is_none() => {
+                    state = next
+                }
                 _ => break,
             }
         }
@@ -213,8 +204,8 @@ impl Claim<'_> {
                 .into());
             }
             let through = self.handle.applied(progress.last_index, deadline).await?;
-            let range = IndexRange { after, through };
-            let found = filter::matches(self.shared, &config.query, range, LOOKAHEAD_PAGE, deadline).await?;
+            let reader = JobReader { handle: &self.handle, query: &config.query, deadline };
+            let found = reader.search(Range { after, through }, LOOKAHEAD_PAGE).await?;
             lookahead.record(
                 config,
                 found.entries.iter().map(|(index, logged)| (*index, &logged.entry)),
@@ -242,17 +233,40 @@ impl Claim<'_> {
         ensure_writable(self.shared)
     }
 
-    async fn respond(&self, leases: &[Lease], lease: Duration, waited: Duration) -> Result<ClaimResponse> {
-        let indexes: Vec<Index> = leases.iter().map(|lease| lease.receipt.index).collect();
-        let entries = read_entries(&self.handle, &indexes, self.context.deadline).await?;
-        let jobs = leases.iter().zip(entries).map(|(lease, logged)| Job {
-            entry: Some(convert::entry(lease.receipt.index.0, logged)),
-            attempt: lease.attempt,
-            receipt: receipts::format(lease.receipt, self.log),
-        });
-        let [lease, waited] = [lease, waited].map(synod_proto::duration).map(Some);
-        Ok(ClaimResponse { jobs: jobs.collect(), lease, waited })
+    /// Returns the leased jobs, and acknowledges those whose entries were deleted instead.
+    async fn deliver(&self, service: &Service, state: &QueueState, leases: &[Lease]) -> Result<Vec<Job>> {
+        let mut indexes: Vec<Index> = leases.iter().map(|lease| lease.receipt.index).collect();
+        indexes.sort_unstable();
+        let mut entries = state
+            .reader(&self.handle, self.context.deadline)
+            .read(self.context.remote.as_ref(), &indexes)
+            .await?;
+        let (mut jobs, mut dropped) = (Vec::new(), Vec::new());
+        for &Lease { receipt, attempt } in leases {
+            match entries.remove(&receipt.index) {
+                None => dropped.push(receipt),
+                entry => jobs.push(Job { entry, attempt, receipt: receipts::format(receipt, self.log) }),
+            }
+        }
+        if dropped.is_empty() {
+            return Ok(jobs);
+        }
+        // If the queue was created again meanwhile, they may be the jobs of another query.
+        let settlement = match QueueState::read(&self.handle, self.name).await? {
+            Some(now) if now.progress.id == state.progress.id => Settlement::Ack,
+            _ => Settlement::Release,
+        };
+        match service.update_queue(self.context, self.name, QueueAction::Settle(dropped, settlement)).await {
+            Err(failure) if jobs.is_empty() => Err(failure),
+            // After a failure, their leases expire, and another claim drops them.
+            _ => Ok(jobs),
+        }
     }
+}
+
+fn response(jobs: Vec<Job>, lease: Duration, waited: Duration) -> ClaimResponse {
+    let [lease, waited] = [lease, waited].map(synod_proto::duration).map(Some);
+    ClaimResponse { jobs, lease, waited }
 }
 
 impl Service {

@@ -2,28 +2,28 @@
 
 mod claim;
 mod config;
+mod jobs;
 mod monitor;
 mod status;
 
 pub(super) use claim::Dispatchers;
 pub(crate) use monitor::{QueueStats, monitor};
 
-use super::read::{consistency, pages};
+use super::read::consistency;
 use super::{RequestContext, Service};
 use crate::api::failure::{self, Result};
-use crate::api::{convert, receipts};
+use crate::api::receipts;
 use crate::net::access::Permission;
-use crate::replica::driver::Handle;
+use jobs::JobReader;
 use status::QueueState;
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound;
 use synod_log::state_machine::Reply;
-use synod_log::state_machine::queues::{QueueAction, QueueOperation, QueueReply, Settlement};
-use synod_log::value::{LogEntry, Operation};
+use synod_log::state_machine::queues::{self, QueueAction, QueueOperation, QueueReply, Settlement};
+use synod_log::value::Operation;
 use synod_log::{ApplyError, Index, limits};
 use synod_proto::v1::settle_request::Action;
 use synod_proto::v1::*;
-use tokio::time::Instant;
 
 /// Number of dead letters in a page unless the request says otherwise.
 const DEFAULT_DEAD_LETTERS: usize = 100;
@@ -36,18 +36,19 @@ fn operation(name: &str, action: QueueAction) -> Operation {
     Operation::Queue(Box::new(QueueOperation { name: name.to_owned(), action }))
 }
 
-/// Reads the entries at these ascending indexes, which the driver has applied.
-async fn read_entries(handle: &Handle, indexes: &[Index], deadline: Instant) -> Result<Vec<LogEntry>> {
-    let (Some(first), Some(last)) = (indexes.first(), indexes.last()) else { return Ok(Vec::new()) };
-    handle.applied(*last, deadline).await?;
-    let found = pages::read_with_permit(handle, || handle.try_entries_at(indexes, usize::MAX)).await;
-    found.map(|(entries, _)| entries).map_err(|error| match handle.first_index() {
-        // Another client has finished the job meanwhile.
-        retained if *first < retained => {
-            Box::new(failure::rejected(Reason::Behind, "the queue changed: retry"))
-        }
-        _ => Box::new(failure::storage_error(&error)),
-    })
+/// The first dead letters after an index: at most `limit`, and about a batch of bytes.
+fn dead_letter_page(
+    queue: &queues::Queue,
+    after: Index,
+    limit: usize,
+) -> BTreeMap<Index, queues::DeadLetter> {
+    let mut bytes = 0;
+    let letters = queue.dead_letters.range((Bound::Excluded(after), Bound::Unbounded));
+    let page = letters.take(limit).take_while(|(_, letter)| {
+        bytes += letter.job.bytes as usize;
+        bytes <= limits::BATCH_BYTES || bytes == letter.job.bytes as usize
+    });
+    page.map(|(index, letter)| (*index, letter.clone())).collect()
 }
 
 /// Cuts an error to the length that a dead letter keeps.
@@ -82,6 +83,24 @@ fn selection(indexes: Vec<u64>, all: bool) -> Result<Option<Vec<Index>>> {
 }
 
 impl RequestContext {
+    /// Whether such a queue reveals only categories that the client may read. Another client may have created it.
+    fn may_read_queue(&self, queues::QueueConfig { query, order_by, .. }: &queues::QueueConfig) -> bool {
+        let Some(readable) = self.remote.as_ref().and_then(|remote| remote.readable()) else { return true };
+        !query.matches_all()
+            && query
+                .items
+                .iter()
+                .all(|item| !item.tags.is_empty() && item.tags.iter().all(|tag| readable.contain(tag)))
+            && (order_by.is_empty() || readable.contain(order_by))
+    }
+
+    fn check_queue_config(&self, config: &queues::QueueConfig) -> Result<()> {
+        match &self.remote {
+            Some(remote) if !self.may_read_queue(config) => Err(remote.deny_category("queue")),
+            _ => Ok(()),
+        }
+    }
+
     /// Fails unless the client may use this queue and see the log's entries through it.
     fn check_queue_and_read(&self, name: &str) -> Result<()> {
         self.check_queue(name)?;
@@ -112,7 +131,12 @@ impl Service {
     ) -> Result<CreateQueueResponse> {
         let CreateQueueRequest { name, config, after } = request;
         context.check_queue_and_read(&name)?;
-        let config = config::from_proto(config.unwrap_or_default())?;
+        let mut config = config.unwrap_or_default();
+        if let (Some(remote), Some(query)) = (&context.remote, &mut config.query) {
+            remote.scope_query("queue", query)?;
+        }
+        let config = config::from_proto(config)?;
+        context.check_queue_config(&config)?;
         let reply = self
             .update_queue(context, &name, QueueAction::Create { config, after: after.map(Index) })
             .await?;
@@ -189,6 +213,7 @@ impl Service {
         let _permit = self.read_permit(context)?;
         let (handle, _) = consistency::read_point(&self.shared, consistency, context.deadline).await?;
         let state = QueueState::read(&handle, &name).await?.ok_or_else(|| unknown_queue(&name))?;
+        context.check_queue_config(&state.config)?;
         Ok(GetQueueResponse { queue: Some(state.describe(&self.shared, context.deadline).await?) })
     }
 
@@ -201,8 +226,9 @@ impl Service {
         let (handle, _) =
             consistency::read_point(&self.shared, request.consistency, context.deadline).await?;
         let mut queues = Vec::new();
-        for state in QueueState::read_all(&handle).await?.iter().filter(|state| context.may_see(&state.name))
-        {
+        let mut states = QueueState::read_all(&handle).await?;
+        states.retain(|state| context.may_see(&state.name) && context.may_read_queue(&state.config));
+        for state in states {
             queues.push(state.describe(&self.shared, context.deadline).await?);
         }
         Ok(ListQueuesResponse { queues })
@@ -218,27 +244,29 @@ impl Service {
         let (handle, _) = consistency::read_point(&self.shared, consistency, context.deadline).await?;
         let limit =
             if limit == 0 { DEFAULT_DEAD_LETTERS } else { limits::JOBS_PER_REQUEST.min(limit as usize) };
-        let wanted = name.clone();
-        let page = handle.inspect(move |system| {
-            let letters = &system.queues.all().get(&wanted)?.dead_letters;
-            let mut bytes = 0;
-            let page = letters
-                .range((Bound::Excluded(Index(after).max(system.trimming.base.index)), Bound::Unbounded))
-                .take(limit)
-                .take_while(|(_, letter)| {
-                    bytes += letter.job.bytes as usize;
-                    bytes <= limits::BATCH_BYTES || bytes == letter.job.bytes as usize
-                });
-            Some(page.map(|(index, letter)| (*index, letter.clone())).collect::<BTreeMap<_, _>>())
-        });
-        let page = page.await?.flatten().ok_or_else(|| unknown_queue(&name))?;
-        let entries =
-            read_entries(&handle, &page.keys().copied().collect::<Vec<_>>(), context.deadline).await?;
-        let dead_letters = page.into_iter().zip(entries).map(|((index, letter), logged)| DeadLetter {
-            entry: Some(convert::entry(index.0, logged)),
-            attempts: letter.job.attempts,
-            error: letter.error,
-        });
-        Ok(ListDeadLettersResponse { dead_letters: dead_letters.collect() })
+        let (mut after, mut dead_letters) = (Index(after), Vec::new());
+        // An empty page is the last one, so pages of deleted entries are skipped.
+        while dead_letters.is_empty() {
+            let wanted = name.clone();
+            let page = handle.inspect(move |system| {
+                let queue = system.queues.all().get(&wanted)?;
+                Some((queue.config.clone(), dead_letter_page(queue, after, limit)))
+            });
+            let (config, page) = page.await?.flatten().ok_or_else(|| unknown_queue(&name))?;
+            context.check_queue_config(&config)?;
+            let indexes: Vec<Index> = page.keys().copied().collect();
+            let Some(last) = indexes.last() else { break };
+            after = *last;
+            let reader = JobReader { handle: &handle, query: &config.query, deadline: context.deadline };
+            let mut entries = reader.read(context.remote.as_ref(), &indexes).await?;
+            dead_letters.extend(page.into_iter().filter_map(|(index, letter)| {
+                Some(DeadLetter {
+                    entry: Some(entries.remove(&index)?),
+                    attempts: letter.job.attempts,
+                    error: letter.error,
+                })
+            }));
+        }
+        Ok(ListDeadLettersResponse { dead_letters })
     }
 }

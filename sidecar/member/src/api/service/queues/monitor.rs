@@ -1,16 +1,16 @@
-//! What the leader does for queues without a request: it keeps them from holding back a trim, and samples their metrics.
+//! What the leader does for queues without a request: it keeps them from holding back retention, and samples their metrics.
 
 use super::operation;
 use super::status::QueueState;
 use crate::api::failure::Result;
-use crate::api::service::read::filter;
+use crate::api::service::read::pages::PAGE;
 use crate::replica::driver::PageSize;
 use crate::replica::shared::Shared;
-use crate::replica::tag_index::IndexRange;
 use parking_lot::Mutex;
 use std::sync::Arc;
 use std::time::Duration;
 use synod_log::Index;
+use synod_log::history::Range;
 use synod_log::state_machine::SystemState;
 use synod_log::state_machine::queues::{QueueAction, Scan};
 use synod_proto::v1;
@@ -44,10 +44,12 @@ pub(crate) async fn monitor(shared: Arc<Shared>, stats: QueueStats) {
     }
 }
 
-/// Each queue, with the first snapshot point that it has not scanned.
+/// Each queue, with the first index to which it is worth moving: a snapshot point, or the end of the deleted entries and gaps
+/// that its backlog would count.
 fn read_states(system: &SystemState) -> Vec<(QueueState, Option<Index>)> {
-    let next_point =
-        |scanned| system.trimming.points.iter().map(|point| point.index).find(|index| *index > scanned);
+    let ends = [system.history.deletions.last_tombstone, system.history.manifest.sealed];
+    let points = system.trimming.points.iter().map(|point| point.index).chain(ends);
+    let next_point = |scanned| points.clone().filter(|index| *index > scanned).min();
     let queues = system.queues.all().iter();
     queues.map(|(name, queue)| (QueueState::new(name, queue, system), next_point(queue.scanned))).collect()
 }
@@ -56,16 +58,18 @@ fn read_states(system: &SystemState) -> Vec<(QueueState, Option<Index>)> {
 async fn advance(shared: &Shared, state: &QueueState, point: Index, deadline: Instant) -> Result<()> {
     let (handle, mut through) = (shared.handle(), state.progress.scanned);
     handle.applied(state.progress.last_index, deadline).await?;
+    let mut bounds = PageSize::ONE;
     while through < state.progress.last_index && Instant::now() + TIMEOUT / 2 < deadline {
-        let range = IndexRange { after: through, through: state.progress.last_index };
-        let found = filter::matches(shared, &state.config.query, range, PageSize::ONE, deadline).await?;
+        let range = Range { after: through, through: state.progress.last_index };
+        let found = state.reader(&handle, deadline).search(range, bounds).await?;
         match found.entries.first() {
             Some((job, _)) if *job <= point => return Ok(()),
             Some((job, _)) => {
                 through = job.previous();
                 break;
             }
-            None => through = found.through,
+            // More deleted entries may follow.
+            None => (through, bounds) = (found.through, PAGE),
         }
     }
     let scan = Scan { queue: state.progress.id, after: state.progress.scanned, through, matches: Vec::new() };

@@ -1,22 +1,23 @@
 //! What a member reports of a queue.
 
-use super::{config, read_entries};
+use super::config;
+use super::jobs::JobReader;
 use crate::api::failure::{self, Result};
 use crate::replica::driver::Handle;
+use crate::replica::log_view::{ReadError, ReadView, Searcher, with_view};
 use crate::replica::shared::Shared;
-use crate::replica::tag_index::Behind;
 use crate::runtime::blocking::run_blocking;
-use synod_log::resolver::{FirstMatch, QueueProgress};
+use synod_log::history::Range;
+use synod_log::resolver::QueueProgress;
 use synod_log::state_machine::SystemState;
 use synod_log::state_machine::queues::{Queue, QueueConfig};
-use synod_log::value::LogEntry;
-use synod_log::{Index, limits};
-use synod_proto::v1::{self, Reason};
+use synod_log::{ApplyError, Index};
+use synod_proto::v1;
 use tokio::sync::Semaphore;
 use tokio::time::Instant;
 
 /// Jobs that a queue does not track yet are counted up to this number.
-const MAX_COUNT: u64 = 1_000_000;
+const MAX_COUNT: usize = 1_000_000;
 
 /// Counts run one at a time, so that they cannot take the threads that reads need.
 static COUNT_PERMIT: Semaphore = Semaphore::const_new(1);
@@ -42,7 +43,7 @@ pub(super) struct QueueState {
 impl QueueState {
     pub(super) fn new(name: &str, queue: &Queue, system: &SystemState) -> QueueState {
         let (jobs, progress) = (&queue.jobs, QueueProgress::new(queue, system.last_index));
-        let (tracked, trimmed) = (jobs.rows().len(), system.trimming.base.index);
+        let tracked = jobs.rows().len();
         // A group of more than half of the jobs leaves fewer than half of them to be leased or delayed.
         let may_be_blocked = progress.free_rows == 0
             && progress.available == 0
@@ -51,7 +52,10 @@ impl QueueState {
             name: name.to_owned(),
             config: queue.config.clone(),
             progress,
-            compacted: queue.check_retained(trimmed).is_err().then(|| trimmed.next()),
+            compacted: match queue.check_retained(system.history.manifest.start()) {
+                Err(ApplyError::Compacted { first }) => Some(first),
+                _ => None,
+            },
             tracked,
             leased: jobs.leased(),
             delayed: jobs.delayed(),
@@ -70,7 +74,7 @@ impl QueueState {
         let first = self.compacted?;
         let message = format!(
             "the queue has exceeded its grant's retention hold, and its jobs before index {first} were \
-             trimmed: delete it and create it again"
+             removed: delete it and create it again"
         );
         Some(v1::Failure { message, ..failure::compacted(first, None) })
     }
@@ -92,9 +96,9 @@ impl QueueState {
     pub(super) async fn describe(&self, shared: &Shared, deadline: Instant) -> Result<v1::Queue> {
         let handle = shared.handle();
         handle.applied(self.progress.last_index, deadline).await?;
-        let (untracked, first_untracked) = self.count_untracked(shared, deadline).await?;
+        let (untracked, first_untracked) = self.count_untracked(&handle, deadline).await?;
         let oldest = self.oldest.or(first_untracked);
-        let time = read_optional(&handle, oldest, deadline).await.and_then(|logged| logged.time);
+        let time = self.read_job(&handle, oldest, deadline).await.and_then(|entry| entry.time);
         let count = |count| u32::try_from(count).unwrap_or(u32::MAX);
         Ok(v1::Queue {
             name: self.name.clone(),
@@ -106,37 +110,35 @@ impl QueueState {
             acknowledged: self.acknowledged,
             scanned: self.progress.scanned.0,
             oldest_index: oldest.unwrap_or_default().0,
-            oldest_time: time.map(|time| synod_proto::timestamp(time.0)),
+            oldest_time: time,
             stalled: self.explain_stall(&handle, untracked, deadline).await.unwrap_or_default(),
         })
     }
 
     /// The number of matches after `scanned`, and the first of them.
-    async fn count_untracked(&self, shared: &Shared, deadline: Instant) -> Result<(u64, Option<Index>)> {
+    async fn count_untracked(&self, handle: &Handle, deadline: Instant) -> Result<(u64, Option<Index>)> {
         let (after, entries) =
             (self.progress.scanned, self.progress.last_index.0.saturating_sub(self.progress.scanned.0));
         if entries == 0 || self.config.query.matches_all() {
             return Ok((entries, (entries > 0).then(|| after.next())));
         }
-        let view =
-            shared.handle().tag_index().view_unless_stalled(self.progress.last_index, deadline).await?;
-        if view.through() < self.progress.last_index {
-            // The index is stalled. A backlog of 0 would make an autoscaler stop the workers.
-            return Err(Behind { through: view.through() }.into());
-        }
-        // The semaphore is never closed. The permit outlives a request that is cancelled.
-        let (permit, terms) = (COUNT_PERMIT.acquire().await.ok(), self.config.query.terms());
-        let counted = run_blocking(move || {
-            let _permit = permit;
-            let first = match view.first_match(&terms, after, &mut { limits::PAGE_CANDIDATES })? {
-                FirstMatch::Found(index) => Some(index),
-                FirstMatch::Clear | FirstMatch::Exhausted => None,
+        let range = Range { after, through: self.progress.last_index };
+        let count = |view: ReadView| async move {
+            // A stalled index is an error at once. A backlog of 0 would make an autoscaler stop the workers.
+            let searcher = match Searcher::new(view, range, deadline).await {
+                Err(ReadError::Index(behind)) => return Ok(Err(behind)),
+                searcher => searcher?,
             };
-            view.count(&terms, after, MAX_COUNT).map(|count| (count, first))
-        });
-        let rebuilding =
-            |_| failure::rejected(Reason::Behind, "this member's tag index is being rebuilt: retry").into();
-        counted.await.map_err(rebuilding)
+            // The semaphore is never closed. The permit outlives a request that is cancelled.
+            let (permit, terms) = (COUNT_PERMIT.acquire().await.ok(), self.config.query.terms());
+            run_blocking(move || {
+                let _permit = permit;
+                searcher.count(&terms, after, MAX_COUNT).map(Ok)
+            })
+            .await
+        };
+        let (count, first) = with_view(handle, deadline, count).await??;
+        Ok((count as u64, first))
     }
 
     async fn explain_stall(&self, handle: &Handle, untracked: u64, deadline: Instant) -> Option<String> {
@@ -158,17 +160,21 @@ impl QueueState {
                 )
             });
         };
-        let logged = read_optional(handle, Some(oldest), deadline).await?;
+        let entry = self.read_job(handle, Some(oldest), deadline).await?;
         Some(format!(
             "the group {:?} has {size} of its {} tracked jobs, which wait for the job at index {oldest}: finish or \
              dead-letter that job, or raise `max_in_flight`",
-            self.config.group_tag(&logged.entry)?,
+            entry.tags.iter().find(|tag| tag.starts_with(&self.config.order_by))?,
             self.tracked
         ))
     }
-}
 
-/// Reads a job's entry, unless it was finished and trimmed meanwhile or cannot be read.
-async fn read_optional(handle: &Handle, index: Option<Index>, deadline: Instant) -> Option<LogEntry> {
-    read_entries(handle, &[index?], deadline).await.ok()?.pop()
+    pub(super) fn reader<'a>(&'a self, handle: &'a Handle, deadline: Instant) -> JobReader<'a> {
+        JobReader { handle, query: &self.config.query, deadline }
+    }
+
+    /// Reads a job's entry, unless it was removed or cannot be read.
+    async fn read_job(&self, handle: &Handle, index: Option<Index>, deadline: Instant) -> Option<v1::Entry> {
+        self.reader(handle, deadline).read(None, &[index?]).await.ok()?.into_values().next()
+    }
 }

@@ -1,8 +1,8 @@
-//! Reading the log: consistency, pages, filters and subscriptions.
+//! Reading the log: consistency, pages, selections and subscriptions.
 
 pub(crate) mod consistency;
-pub(crate) mod filter;
 pub(crate) mod flow_control;
 pub(crate) mod pages;
+pub(crate) mod selection;
 pub(crate) mod subscription;
 pub(crate) mod time_search;

@@ -1,17 +1,17 @@
 //! Subscriptions: entries from a position on, then new ones as they are applied.
 
-use super::pages;
-use super::pages::{PAGE, PageReader};
-use super::time_search;
-use super::{consistency, filter};
+use super::pages::{self, PAGE, PagePermit};
+use super::selection::Selection;
+use super::{consistency, time_search};
 use crate::api::failure::{self, Result, ensure_active};
 use crate::api::service::permits::Permit;
 use crate::replica::driver::{Handle, Position, StatusSummary, TailReader};
+use crate::replica::log_view::{ReadError, ReadView, Scan, with_view};
 use crate::replica::shared::Shared;
-use crate::replica::tag_index::{IndexRange, MatchWatch};
+use crate::replica::tag_index::MatchWatch;
 use std::sync::Arc;
 use std::time::Duration;
-use synod_log::query::{Query, TermQuery};
+use synod_log::history::Range;
 use synod_log::{Index, Time};
 use synod_proto::Timestamp;
 use synod_proto::v1::subscribe_request::{End, Start};
@@ -22,7 +22,7 @@ use tokio::time::Instant;
 
 /// Time without a message after which a stream sends a heartbeat.
 const HEARTBEAT: Duration = Duration::from_secs(10);
-/// Time without a message after which a filtered stream reports how far it has searched, if that has advanced.
+/// Time without a message after which a stream reports how far it has searched, if that has advanced.
 const PROGRESS_INTERVAL: Duration = Duration::from_secs(1);
 /// With many subscriptions that time is this much for each, which bounds the wake-ups of all of them together.
 const PROGRESS_INTERVAL_EACH: Duration = Duration::from_millis(1);
@@ -32,9 +32,9 @@ pub(crate) struct Subscription {
     positions: watch::Receiver<Position>,
     summary: watch::Receiver<StatusSummary>,
     shared: Arc<Shared>,
-    reader: PageReader,
-    /// The filter, and its hashes.
-    query: Option<(Query, TermQuery)>,
+    handle: Handle,
+    next: Index,
+    selection: Selection,
     format: Format,
     /// `through` of the last message.
     reported: Index,
@@ -62,7 +62,7 @@ pub(crate) struct Message {
     pub(crate) response: SubscribeResponse,
     /// The index of its first entry.
     first: Option<u64>,
-    _permit: Option<pages::PagePermit>,
+    _permit: Option<PagePermit>,
 }
 
 /// The next step of the subscription.
@@ -77,10 +77,10 @@ enum Step {
 
 impl Subscription {
     /// Determines the start and the end. If this needs a fresh view, it waits for one until `deadline`.
-    pub(crate) async fn begin(
+    pub(in crate::api) async fn begin(
         shared: Arc<Shared>,
         request: SubscribeRequest,
-        query: Option<Query>,
+        selection: Selection,
         format: Format,
         permit: Permit,
         deadline: Instant,
@@ -104,7 +104,7 @@ impl Subscription {
                 return Err(failure::rejected(Reason::Index, message).into());
             }
             Some(Start::From(index)) => Index(index),
-            Some(Start::FirstRetained(_)) => handle.first_index(),
+            Some(Start::FirstRetained(_)) => selection.first_index(&handle),
             Some(Start::Now(_)) => last.next(),
             Some(Start::Consumer(name)) => {
                 // Another owner may have moved it since the tail was read.
@@ -112,7 +112,9 @@ impl Subscription {
                 last = last.max(done);
                 done.next()
             }
-            Some(Start::Time(_)) => time_search::index_at(&handle, not_before.unwrap_or_default()).await?,
+            Some(Start::Time(_)) => time_search::index_at(&handle, not_before.unwrap_or_default(), deadline)
+                .await?
+                .max(selection.first_index(&handle)),
         };
         let until = match request.end {
             None => None,
@@ -124,10 +126,11 @@ impl Subscription {
             positions: handle.watch(),
             summary: handle.watch_summary(),
             shared,
-            reader: PageReader { handle, next },
-            query: query.map(|query| (query.clone(), query.terms())),
+            handle,
+            next,
             // The start by time is found among the entries.
-            format: if not_before.is_some() { Format::Entries } else { format },
+            format: if not_before.is_some() || selection.is_filtered() { Format::Entries } else { format },
+            selection,
             reported: next.previous(),
             until,
             not_before,
@@ -140,11 +143,11 @@ impl Subscription {
     /// The next message; `None` at the requested end.
     pub(crate) async fn message(&mut self) -> Result<Option<Message>> {
         loop {
-            if self.until.is_some_and(|until| self.reader.next > until) {
+            if self.until.is_some_and(|until| self.next > until) {
                 return Ok(self.has_progress().then(|| self.notice(None)));
             }
-            self.reader.check_retained()?;
-            if let Some(last) = self.catching_up.filter(|last| self.reader.next > *last) {
+            self.selection.check_start(&ReadView::new(&self.handle), self.next)?;
+            if let Some(last) = self.catching_up.filter(|last| self.next > *last) {
                 self.catching_up = None;
                 let event = Event::CaughtUp(CaughtUp { last_index: last.0 });
                 return Ok(Some(self.notice(Some(event))));
@@ -155,7 +158,7 @@ impl Subscription {
                     match Box::pin(self.read(self.until.map_or(through, |until| until.min(through)))).await {
                         Ok(None) => {}
                         Ok(message) => return Ok(message),
-                        // The subscription waits while the tag index is rebuilt.
+                        // The subscription waits while the tag index is rebuilt, or a history file is fetched.
                         Err(failure) if failure.reason() == Reason::Behind => {
                             return Ok(Some(self.heartbeat()));
                         }
@@ -181,13 +184,13 @@ impl Subscription {
         PROGRESS_INTERVAL.max(PROGRESS_INTERVAL_EACH * open)
     }
 
-    /// Whether a filtered stream has searched beyond what it has reported.
+    /// Whether the stream has searched beyond what it has reported.
     fn has_progress(&self) -> bool {
-        self.query.is_some() && self.reader.next.previous() > self.reported
+        (self.selection.is_filtered() || self.not_before.is_none()) && self.next.previous() > self.reported
     }
 
     fn response(&mut self, entries: Vec<Entry>, event: Option<Event>) -> SubscribeResponse {
-        (self.reported, self.last_message) = (self.reader.next.previous(), Instant::now());
+        (self.reported, self.last_message) = (self.next.previous(), Instant::now());
         SubscribeResponse { entries, through: self.reported.0, event }
     }
 
@@ -203,24 +206,14 @@ impl Subscription {
 
     /// Reads the next page up to `through`, which is applied. `None` if it has no entry to send.
     async fn read(&mut self, through: Index) -> Result<Option<Message>> {
-        let from = self.reader.next.0;
-        let (mut entries, permit) = match &self.query {
-            None => match self.format {
-                Format::Entries => self.reader.page(through, PAGE).await?,
-                Format::EncodedPages => self.reader.encoded_pages(through).await?,
-            },
-            Some((query, _)) => {
-                let range = IndexRange { after: self.reader.next.previous(), through };
-                let deadline = self.last_message + HEARTBEAT;
-                let (found, permit) = tokio::select! {
-                    biased;
-                    page = filter::first_matches(&self.reader.handle, query, range, PAGE, deadline) => page?,
-                    () = self.shared.stopped() => return Err(failure::stopping().into()),
-                };
-                self.reader.next = found.through.next();
-                (found.into_messages(), permit)
-            }
+        let (from, deadline) = (self.next.0, self.last_message + HEARTBEAT);
+        let range = Range { after: self.next.previous(), through };
+        let (mut entries, searched, permit) = tokio::select! {
+            biased;
+            page = with_view(&self.handle, deadline, |view| self.page(view, range, deadline)) => page?,
+            () = self.shared.stopped() => return Err(failure::stopping().into()),
         };
+        self.next = searched.next();
         if let Some(time) = self.not_before {
             entries.retain(|entry| time_search::is_at_or_after(entry, time));
             self.not_before = self.not_before.filter(|_| entries.is_empty());
@@ -234,10 +227,30 @@ impl Subscription {
         }))
     }
 
+    /// The first entries of `range`, the index up to which they are complete, and their permit.
+    async fn page(
+        &self,
+        view: ReadView,
+        range: Range,
+        deadline: Instant,
+    ) -> Result<(Vec<Entry>, Index, Option<PagePermit>), ReadError> {
+        if self.format == Format::EncodedPages && view.is_unchanged_from(range.after.next()) {
+            // The subscribers who wait for a permit then find this page in the cache.
+            let permit = pages::acquire_permit().await;
+            let (entries, through) = pages::encoded_pages(&view, range).await?;
+            return Ok((entries, through, permit));
+        }
+        let (page, permit) =
+            Box::pin(self.selection.page(&view, Scan::forward(range, PAGE), deadline)).await?;
+        Ok((self.selection.messages(page.entries), page.through, permit))
+    }
+
     async fn next_step(&mut self) -> Step {
         let progress_interval = self.progress_interval();
-        let PageReader { handle, next } = &mut self.reader;
-        let watch = self.query.as_ref().map(|(_, terms)| handle.tag_index().watch(terms, next.previous()));
+        let may_progress = self.selection.is_filtered() || self.has_progress();
+        let Subscription { handle, next, selection, .. } = self;
+        let watch =
+            selection.is_filtered().then(|| handle.tag_index().watch(&selection.terms, next.previous()));
         let bound = self.until.into_iter().chain(self.catching_up).min();
         let step = tokio::select! {
             biased;
@@ -250,10 +263,10 @@ impl Subscription {
             }
             () = handle.stopped() => Step::Stopping,
             () = tokio::time::sleep_until(self.last_message + HEARTBEAT) => Step::Heartbeat,
-            () = tokio::time::sleep(progress_interval), if watch.is_some() => Step::Progress,
+            () = tokio::time::sleep(progress_interval), if may_progress => Step::Progress,
         };
         if let Some(watch) = watch {
-            // Without this, a trim of entries that do not match would end a subscription that missed nothing.
+            // Without this, the removal of entries that do not match would end a subscription that missed nothing.
             let clear = watch.clear_through();
             *next = self.until.map_or(clear, |until| until.min(clear)).next().max(*next);
         }

@@ -1,27 +1,31 @@
 //! Finds the position of a time in the log.
 
-use super::pages::PageReader;
+use super::pages::acquire_permit;
 use crate::api::failure::Result;
 use crate::replica::driver::{Handle, PageSize};
-use synod_paxos::{Index, Time};
+use crate::replica::log_view::{ReadView, with_view};
+use synod_index::Direction;
+use synod_log::history::Range;
+use synod_log::{Index, Time};
 use synod_proto::v1::Entry;
+use tokio::time::Instant;
 
-/// Returns the first readable index whose entry has `time` or a later one; if there is none, the index after
-/// the last entry. Times never decrease along the log, so a binary search reads only a few entries.
-pub(crate) async fn index_at(handle: &Handle, time: Time) -> Result<Index> {
-    let (mut from, mut end) = (handle.first_index(), handle.position().index.next());
-    while from < end {
-        let middle = Index(from.0 + (end.0 - from.0) / 2);
-        let mut reader = PageReader { handle: handle.clone(), next: middle };
-        match reader.page(middle, PageSize::ONE).await {
-            Ok((page, _)) if page.first().is_some_and(|entry| is_at_or_after(entry, time)) => end = middle,
-            Ok(_) => from = middle.next(),
-            // This entry was trimmed in the meantime, and so was everything before it.
-            Err(_) if middle < handle.first_index() => from = handle.first_index(),
-            Err(failure) => return Err(failure),
+/// Returns the index after the last stored entry that is older than `time`. Times never decrease along the log, so a binary
+/// search reads only a few entries.
+pub(crate) async fn index_at(handle: &Handle, time: Time, deadline: Instant) -> Result<Index> {
+    let (mut older, mut through) = (Index(0), handle.position().index);
+    while older < through {
+        let upper_half = Range { after: Index(older.0.midpoint(through.0)), through };
+        let read = |view: ReadView| async move {
+            let _permit = acquire_permit().await;
+            view.read_range(upper_half, Direction::Forward, PageSize::ONE).await
+        };
+        match with_view(handle, deadline, read).await?.entries.first() {
+            Some((index, logged)) if logged.time < Some(time) => older = *index,
+            _ => through = upper_half.after,
         }
     }
-    Ok(from.max(handle.first_index()))
+    Ok(older.next())
 }
 
 /// Whether an entry has `time` or a later one. An entry without a time precedes all others.

@@ -1,0 +1,89 @@
+//! Lists of streams and of types.
+
+use super::read::consistency;
+use super::{RequestContext, Service};
+use crate::api::failure::{self, Result};
+use crate::net::access::is_category;
+use crate::replica::driver::RequestError;
+use crate::replica::log_view::{Listing, NameCache, NameKind, ReadView, with_view};
+use synod_log::limits;
+use synod_proto::v1::{
+    ListStreamsRequest, ListStreamsResponse, ListTypesRequest, ListTypesResponse, Reason, StreamInfo,
+};
+
+/// Names in one page.
+const DEFAULT_NAMES: usize = 100;
+const MAX_NAMES: usize = 1_000;
+
+impl Service {
+    pub(in crate::api) async fn list_streams(
+        &self,
+        context: &RequestContext,
+        ListStreamsRequest { category, after, limit, consistency }: ListStreamsRequest,
+    ) -> Result<ListStreamsResponse> {
+        let prefix = match category.as_str() {
+            "" => category,
+            name if is_category(name) => category + ":",
+            _ => {
+                return Err(failure::invalid(
+                    "`category` is the part of a tag before its colon, such as \"order\"",
+                ));
+            }
+        };
+        let page = ListTypesRequest { after, limit, consistency };
+        let (listing, next) = self.list_names(context, NameKind::Stream, &prefix, page).await?;
+        let streams =
+            listing.names.into_iter().filter(|(_, last)| !last.is_tombstone).map(|(name, last)| StreamInfo {
+                name,
+                version: last.index.0,
+                time: last.time.map(|time| synod_proto::timestamp(time.0)),
+            });
+        Ok(ListStreamsResponse { streams: streams.collect(), next })
+    }
+
+    pub(in crate::api) async fn list_types(
+        &self,
+        context: &RequestContext,
+        request: ListTypesRequest,
+    ) -> Result<ListTypesResponse> {
+        let (listing, next) = self.list_names(context, NameKind::Type, "", request).await?;
+        Ok(ListTypesResponse { types: listing.names.into_keys().collect(), next })
+    }
+
+    /// A page of the names with this prefix, and `after` of the next page.
+    async fn list_names(
+        &self,
+        context: &RequestContext,
+        kind: NameKind,
+        prefix: &str,
+        ListTypesRequest { after, limit, consistency }: ListTypesRequest,
+    ) -> Result<(Listing, String)> {
+        context.remote.iter().try_for_each(|remote| remote.check_readable("list", prefix))?;
+        if after.len() > limits::TAG_BYTES {
+            return Err(failure::invalid("`after` is a name of at most 255 bytes"));
+        }
+        let _permit = self.listings.try_acquire(context.grant()).map_err(|limit| {
+            let message = format!("{limit} listings are already in flight: retry");
+            failure::rejected(Reason::Backpressure, message).retry_after(failure::BACKPRESSURE_RETRY_HINT)
+        })?;
+        let log = self.shared.cluster();
+        let (handle, last) = consistency::read_point(&self.shared, consistency, context.deadline).await?;
+        let limit = if limit == 0 { DEFAULT_NAMES } else { MAX_NAMES.min(limit as usize) };
+        // One more name shows whether there is another page.
+        let page = &Listing::new(kind, (after + "\0").max(prefix.to_owned()), limit + 1);
+        let list = |view: ReadView| async move {
+            let (cached_log, cache) = &mut *self.names.lock().await;
+            if std::mem::replace(cached_log, log) != log {
+                *cache = NameCache::default();
+            }
+            cache.list(view, last, page.clone()).await
+        };
+        let listed =
+            tokio::time::timeout_at(context.deadline, with_view(&handle, context.deadline, list)).await;
+        let mut listing = listed.map_err(|_| RequestError::Deadline)??;
+        listing.names.retain(|name, _| name.starts_with(prefix));
+        let has_more = listing.names.len() > limit && listing.names.pop_last().is_some();
+        let next = listing.names.keys().next_back().filter(|_| has_more).cloned().unwrap_or_default();
+        Ok((listing, next))
+    }
+}

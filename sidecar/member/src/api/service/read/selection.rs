@@ -1,0 +1,146 @@
+//! Which entries a reader gets: an index proposes candidates, and the entries themselves decide.
+
+use super::pages::{PagePermit, acquire_permit};
+use crate::api::convert;
+use crate::api::failure::{self, Result};
+use crate::api::service::scope::Remote;
+use crate::net::access::{Grant, Permission};
+use crate::replica::driver::Handle;
+use crate::replica::log_view::{Page, ReadError, ReadView, Scan};
+use std::sync::Arc;
+use synod_index::Direction;
+use synod_log::Index;
+use synod_log::query::{Query, TermQuery};
+use synod_log::state_machine::history::History;
+use synod_log::value::LogEntry;
+use synod_proto::v1;
+use tokio::time::Instant;
+
+/// What a reader accepts of removals (docs: socket.md, "Reading after retention").
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(in crate::api) enum Mode {
+    /// Those by rules and by deletion.
+    Default,
+    /// All.
+    RetainedOnly,
+    /// None, and nothing is hidden from it.
+    Raw,
+}
+
+impl Mode {
+    pub(in crate::api) fn new(retained_only: bool, raw: bool) -> Result<Mode> {
+        match (retained_only, raw) {
+            (false, false) => Ok(Mode::Default),
+            (true, false) => Ok(Mode::RetainedOnly),
+            (false, true) => Ok(Mode::Raw),
+            (true, true) => {
+                Err(failure::invalid("a raw read never skips entries: set either `raw` or `retained_only`"))
+            }
+        }
+    }
+}
+
+/// What one reader asks for, within its grant.
+pub(in crate::api) struct Selection {
+    query: Query,
+    /// The query's hashes, with those of its tombstones.
+    pub(super) terms: TermQuery,
+    mode: Mode,
+    /// Set if it limits the categories that the reader may see.
+    grant: Option<Arc<Grant>>,
+}
+
+impl Selection {
+    /// For a query that is known to be within the client's grant.
+    pub(in crate::api) fn new(remote: Option<&Remote>, query: Query, mode: Mode) -> Selection {
+        let grant =
+            remote.filter(|remote| remote.readable().is_some()).map(|remote| remote.principal.grant.clone());
+        Selection { terms: query.terms().with_tombstones(), query, mode, grant }
+    }
+
+    /// Validates and authorizes a request.
+    pub(in crate::api) fn requested(
+        remote: Option<&Remote>,
+        query: Option<v1::Query>,
+        mode: Mode,
+    ) -> Result<Selection> {
+        let mut query = query.unwrap_or_default();
+        if let Some(remote) = remote {
+            if mode == Mode::Raw {
+                remote.principal.require("raw read", Some(Permission::Raw))?;
+            }
+            remote.scope_query("read", &mut query)?;
+        }
+        Ok(Selection::new(remote, convert::query(Some(query))?, mode))
+    }
+
+    pub(in crate::api) fn is_filtered(&self) -> bool {
+        !self.query.matches_all()
+    }
+
+    /// The lowest index at which it can start now.
+    pub(in crate::api) fn first_index(&self, handle: &Handle) -> Index {
+        let history = handle.applied_history().read().history.clone();
+        self.first_in(&history)
+    }
+
+    pub(in crate::api) fn first_in(&self, History { manifest, rules, .. }: &History) -> Index {
+        match self.mode {
+            Mode::Raw => manifest.removed.next(),
+            Mode::Default if manifest.compacted > Index(0) && !rules.covers(&self.query) => {
+                manifest.compacted.next()
+            }
+            Mode::Default | Mode::RetainedOnly => Index(1),
+        }
+    }
+
+    /// Fails if it cannot start at this index.
+    pub(in crate::api) fn check_start(&self, view: &ReadView, from: Index) -> Result<(), ReadError> {
+        match (from <= view.history.manifest.removed).then(|| self.first_in(&view.history)) {
+            Some(first) if from < first => Err(ReadError::Compacted { first }),
+            _ => Ok(()),
+        }
+    }
+
+    /// Returns the first page of a scan, and the permit for its memory. Backwards, it ends at [`Selection::first_in`].
+    pub(in crate::api) async fn page(
+        &self,
+        view: &ReadView,
+        mut scan: Scan,
+        deadline: Instant,
+    ) -> Result<(Page, Option<PagePermit>), ReadError> {
+        match scan.direction {
+            Direction::Forward => self.check_start(view, scan.range.after.next())?,
+            Direction::Backward => {
+                scan.range.after = scan.range.after.max(self.first_in(&view.history).previous())
+            }
+        }
+        let candidates = scan.candidates(view, &self.terms, deadline).await?;
+        let permit = acquire_permit().await;
+        let Page { entries, through } = scan.read(view, candidates).await?;
+        Ok((Page { entries: self.select(view, entries)?, through }, permit))
+    }
+
+    /// What it gets of these stored entries.
+    pub(in crate::api) fn select(
+        &self,
+        view: &ReadView,
+        stored: Vec<(Index, LogEntry)>,
+    ) -> Result<Vec<(Index, LogEntry)>, ReadError> {
+        let mut entries = if self.mode == Mode::Raw { stored } else { view.hide_deleted(stored)? };
+        if self.is_filtered() {
+            entries.retain(|(_, logged)| self.query.matches(&logged.entry));
+        }
+        Ok(entries)
+    }
+
+    /// Selected entries as messages, without the tags that the grant may not read.
+    pub(in crate::api) fn messages(&self, entries: Vec<(Index, LogEntry)>) -> Vec<v1::Entry> {
+        let mut messages: Vec<_> =
+            entries.into_iter().map(|(index, logged)| convert::entry(index.0, logged)).collect();
+        if let Some(readable) = self.grant.as_ref().and_then(|grant| grant.categories.read.as_ref()) {
+            messages.iter_mut().for_each(|entry| entry.tags.retain(|tag| readable.contain(tag)));
+        }
+        messages
+    }
+}

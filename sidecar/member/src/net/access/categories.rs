@@ -1,0 +1,55 @@
+//! Limits a grant to some categories of streams (docs: remote-access.md, "Categories").
+
+use serde::Deserialize;
+use std::collections::BTreeSet;
+use synod_log::limits;
+
+/// Largest number of categories in one list.
+const MAX_CATEGORIES: usize = 64;
+
+/// The categories of a grant. An absent list is no limit.
+#[derive(Debug, Default, PartialEq, Eq, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub(crate) struct CategoryLimits {
+    /// For reads, conditions, queues and listings.
+    pub(crate) read: Option<Categories>,
+    /// For appends and deletions.
+    pub(crate) append: Option<Categories>,
+}
+
+/// Names of categories.
+#[derive(Debug, PartialEq, Eq, Deserialize)]
+#[serde(try_from = "BTreeSet<String>")]
+pub(crate) struct Categories(BTreeSet<String>);
+
+impl TryFrom<BTreeSet<String>> for Categories {
+    type Error = String;
+
+    fn try_from(names: BTreeSet<String>) -> Result<Categories, String> {
+        if names.len() > MAX_CATEGORIES {
+            return Err(format!("a list of `categories` has at most {MAX_CATEGORIES} names"));
+        }
+        match names.iter().find(|name| !is_category(name)) {
+            Some(name) => Err(format!("{name:?} in `categories` is not the part of a tag before its colon")),
+            None => Ok(Categories(names)),
+        }
+    }
+}
+
+/// Whether a query can name this category.
+pub(crate) fn is_category(name: &str) -> bool {
+    (1..=limits::TAG_BYTES - ":*".len()).contains(&name.len())
+        && !name.contains(|c: char| c == ':' || c.is_control())
+}
+
+impl Categories {
+    /// Whether this tag, or every tag with this prefix, is in one of them.
+    pub(crate) fn contain(&self, tag: &str) -> bool {
+        tag.split_once(':').is_some_and(|(category, _)| self.0.contains(category))
+    }
+
+    /// Each of them as a query names it.
+    pub(crate) fn patterns(&self) -> impl Iterator<Item = String> {
+        self.0.iter().map(|name| format!("{name}:*"))
+    }
+}
