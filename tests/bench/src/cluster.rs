@@ -1,5 +1,6 @@
 //! Real sidecar processes on loopback.
 
+use crate::volume::Volume;
 use anyhow::{Context, bail};
 use clap::Args;
 use std::fs;
@@ -24,6 +25,9 @@ pub(crate) struct Setup {
     /// disks only.
     #[arg(long, value_name = "DIR")]
     dir: Option<PathBuf>,
+    /// The size of each voter's own file system in MiB, if it has one.
+    #[arg(skip)]
+    volume_size: Option<u64>,
 }
 
 impl Setup {
@@ -34,7 +38,12 @@ impl Setup {
 
     /// The same setup with another executable.
     pub(crate) fn with_program(&self, sidecar: &Path) -> Setup {
-        Setup { sidecar: sidecar.to_owned(), dir: self.dir.clone() }
+        Setup { sidecar: sidecar.to_owned(), ..self.clone() }
+    }
+
+    /// The same setup with a file system of this size for each voter.
+    pub(crate) fn with_volumes(&self, mebibytes: u64) -> Setup {
+        Setup { volume_size: Some(mebibytes), ..self.clone() }
     }
 
     /// The directory in which others are created; `None` for the default.
@@ -242,6 +251,7 @@ pub(crate) async fn poll_until<T, F: Future<Output = Option<T>>>(
 pub(crate) struct Cluster {
     /// Declared before the directory, so that the processes are killed before it is removed.
     pub(crate) members: Vec<Member>,
+    volumes: Vec<Volume>,
     dir: tempfile::TempDir,
     sidecar: PathBuf,
     started: usize,
@@ -271,8 +281,17 @@ impl Cluster {
     async fn form(setup: &Setup, voters: usize, credentials: Option<PathBuf>) -> anyhow::Result<Cluster> {
         let dir = temp_dir(setup.dir.as_deref())?;
         let (members, id) = (Vec::new(), uuid::Uuid::new_v4());
-        let mut cluster = Cluster { members, dir, sidecar: setup.sidecar.clone(), started: 0, credentials };
-        for _ in 0..voters {
+        let mut cluster = Cluster {
+            members,
+            volumes: Vec::new(),
+            dir,
+            sidecar: setup.sidecar.clone(),
+            started: 0,
+            credentials,
+        };
+        for number in 0..voters {
+            let data_dir = cluster.dir.path().join(format!("dev-{number}"));
+            cluster.volumes.extend(setup.volume_size.map(|size| Volume::mount(&data_dir, size)).transpose()?);
             cluster.add().await?;
         }
         let mut arguments = vec!["initialize".to_owned(), format!("--cluster-id={id}")];
@@ -297,6 +316,7 @@ impl Cluster {
     pub(crate) async fn start_in(setup: &Setup, dir: tempfile::TempDir) -> anyhow::Result<Cluster> {
         let mut cluster = Cluster {
             members: Vec::new(),
+            volumes: Vec::new(),
             dir,
             sidecar: setup.sidecar.clone(),
             started: 0,
@@ -322,6 +342,25 @@ impl Cluster {
         member.id = poll_until("the member starts", || async { member.status().await.ok() }).await?.member;
         self.members.push(member);
         Ok(self.members.len() - 1)
+    }
+
+    /// Adds a member that [`Cluster::add`] has started to the configuration, as a learner.
+    pub(crate) async fn add_learner(&self, new: usize) -> anyhow::Result<()> {
+        let leader = self.leader().await?;
+        let mut status = tokio::process::Command::new(&self.sidecar);
+        let status = status
+            .args(["status", "-o", "json", "--socket"])
+            .arg(&self.members[leader].socket)
+            .output()
+            .await?;
+        let status: serde_json::Value = serde_json::from_slice(&status.stdout)?;
+        let field = |name: &str| status[name].as_str().with_context(|| format!("the status has no {name}"));
+        self.admin(
+            new,
+            &["join", "--cluster-id", field("cluster_id")?, "--genesis-digest", field("genesis_digest")?],
+        )?;
+        let Member { id, name, .. } = &self.members[new];
+        self.admin(leader, &["add-learner", "--member", &member_id(*id), "--name", name]).map(drop)
     }
 
     /// Kills the processes of these members, then starts new ones with the same directories. Returns

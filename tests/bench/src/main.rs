@@ -12,6 +12,7 @@ mod disturbance;
 mod fail_over;
 mod fan_out;
 mod figure;
+mod history;
 mod load;
 mod measure;
 mod page;
@@ -19,6 +20,7 @@ mod probe;
 mod report;
 mod scale;
 mod streams;
+mod volume;
 
 use clap::{Parser, Subcommand};
 use load::{AppendOptions, Format, ReadOptions};
@@ -67,6 +69,8 @@ enum Command {
     FanOut(fan_out::Options),
     /// Measure streams, conditional appends, idempotency keys and work queues, beside NATS JetStream.
     Streams(streams::Options),
+    /// Measure history files: their size, the cost of sealing, reads, retention on small volumes, and erasure.
+    History(history::Options),
     /// A worker process of `streams`.
     #[command(hide = true)]
     QueueWorker(streams::WorkerOptions),
@@ -103,6 +107,7 @@ async fn run(command: Command) -> anyhow::Result<()> {
         Command::Soak(options) => scale::soak(options).await,
         Command::FanOut(options) => fan_out::run(&options).await,
         Command::Streams(options) => streams::run(options).await,
+        Command::History(options) => history::run(options).await,
         Command::QueueWorker(options) => streams::work(options).await,
     }
 }

@@ -1,0 +1,108 @@
+//! The cluster that is measured, and its data.
+
+use crate::cluster::{Cluster, Member, Setup};
+use anyhow::ensure;
+use bytes::Bytes;
+use futures::{StreamExt, TryStreamExt};
+use std::hash::{BuildHasher, RandomState};
+use std::path::PathBuf;
+use std::time::Duration;
+use synod_client::{AppendOptions, Client, NewEntry};
+
+/// Entries of a request in batches.
+pub(super) const BATCH: u64 = 100;
+
+/// Bytes that neither compress nor repeat.
+pub(super) fn random_bytes(length: usize) -> Bytes {
+    let (hasher, mut bytes) = (RandomState::new(), Vec::with_capacity(length + 8));
+    while bytes.len() < length {
+        bytes.extend_from_slice(&hasher.hash_one(bytes.len()).to_le_bytes());
+    }
+    Bytes::from(bytes).slice(..length)
+}
+
+/// An event of about 100 bytes of JSON, with a random id.
+pub(super) fn event(stream: u64, number: u64) -> NewEntry {
+    let id = RandomState::new().hash_one(number);
+    let cents = id % 100_000;
+    let json = format!(
+        r#"{{"id":"{id:016x}","order":{stream},"sequence":{number},"cents":{cents},"currency":"EUR"}}"#
+    );
+    NewEntry::new(json).event_type("paid").tag(stream_tag(stream))
+}
+
+pub(super) fn stream_tag(stream: u64) -> String {
+    format!("order:{stream}")
+}
+
+/// Runs `work`, and takes a sample at each interval until it ends.
+pub(super) async fn with_samples<T, S>(
+    work: impl Future<Output = anyhow::Result<T>>,
+    interval: Duration,
+    sample: impl AsyncFn() -> anyhow::Result<S>,
+) -> anyhow::Result<(T, Vec<S>)> {
+    let (mut work, mut samples) = (std::pin::pin!(work), Vec::new());
+    loop {
+        let result = tokio::time::timeout(interval, &mut work).await;
+        samples.push(sample().await?);
+        if let Ok(result) = result {
+            return Ok((result?, samples));
+        }
+    }
+}
+
+/// A cluster, and a client of its first leader.
+pub(super) struct Subject {
+    pub(super) cluster: Cluster,
+    pub(super) client: Client,
+    leader: usize,
+    program: PathBuf,
+}
+
+impl Subject {
+    pub(super) async fn start(setup: &Setup, voters: usize) -> anyhow::Result<Subject> {
+        let cluster = Cluster::start_formed(setup, voters).await?;
+        let leader = cluster.leader().await?;
+        let client = cluster.members[leader].client()?.timeout(Duration::from_secs(120));
+        Ok(Subject { cluster, client, leader, program: setup.program().to_owned() })
+    }
+
+    pub(super) fn leader(&self) -> &Member {
+        &self.cluster.members[self.leader]
+    }
+
+    /// The largest resident memory that a member has had, in bytes.
+    pub(super) fn peak_memory(&self) -> f64 {
+        self.cluster.members.iter().map(|member| member.usage().resident).max().unwrap_or_default() as f64
+    }
+
+    /// Runs a command of `synod` that uses the admin socket.
+    pub(super) async fn command(&self, arguments: &[&str]) -> anyhow::Result<()> {
+        let mut command = tokio::process::Command::new(&self.program);
+        let output = command.args(arguments).arg("--data-dir").arg(&self.leader().dir).output().await?;
+        ensure!(output.status.success(), "{arguments:?}: {}", String::from_utf8_lossy(&output.stderr));
+        Ok(())
+    }
+
+    /// Appends `count` entries in batches. Few are in flight, since the baseline reads a whole slot for each entry.
+    pub(super) async fn fill(&self, count: u64, entry: impl Fn(u64) -> NewEntry) -> anyhow::Result<()> {
+        let appends = (0..count).step_by(BATCH as usize).map(|first| {
+            let entries = (first..count.min(first + BATCH)).map(&entry).collect();
+            self.client.append_entries(entries, AppendOptions::default())
+        });
+        Ok(futures::stream::iter(appends).buffered(2).map_ok(drop).try_collect().await?)
+    }
+
+    pub(super) async fn purge(&self) -> anyhow::Result<()> {
+        self.command(&["purge", "--timeout=30m"]).await
+    }
+
+    /// Moves every entry into history files, as a purge does. A baseline has none, and stays as it is.
+    pub(super) async fn seal(&self) -> anyhow::Result<()> {
+        if self.leader().status().await?.history.is_none() {
+            return Ok(());
+        }
+        self.client.stream("unused").erase(None).await?;
+        self.purge().await
+    }
+}
