@@ -33,7 +33,16 @@ pub const DECODERS: &[(&str, Decoder)] = &[
     ("token", token),
     ("connect", connect),
     ("archive", archive),
+    ("history", history),
 ];
+
+/// A block of a history file, or its footer.
+///
+/// # Panics
+/// If a decoder panics, or entries are not read back unchanged.
+pub fn history(bytes: &[u8]) {
+    synod_history::check_decoders(bytes);
+}
 
 /// An object of an archive, its name, or one of the records in it.
 ///

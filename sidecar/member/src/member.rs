@@ -17,6 +17,7 @@ use crate::api::metric_labels::observer;
 use crate::api::service::Service;
 use crate::maintenance::backup::{self, Backup};
 use crate::maintenance::checkpoints::{CheckpointWorker, Checkpoints, PeerCheckpointsService};
+use crate::maintenance::history::{self, PeerHistoryService};
 use crate::maintenance::recovery::{PeerDiskService, Recovery};
 use crate::maintenance::scrub::{self, Scrubber};
 use crate::net::connections::{
@@ -370,6 +371,7 @@ impl Member {
             .max_frame_size(PEER_FRAME_BYTES)
             .add_service(streams)
             .add_service(Offload::new(transfers))
+            .add_service(Offload::new(PeerHistoryService::server(context.clone())))
             .add_service(Offload::new(PeerDiskService::server(context.clone())));
         let shared = self.shared.clone();
         let incoming = secured(peer_listener, listener_limits.peer);
@@ -433,6 +435,7 @@ impl Member {
         let worker = CheckpointWorker::new(checkpoints);
         self.tasks.push(tokio::spawn(worker.run().in_current_span()));
         self.tasks.push(tokio::spawn(indexer::run(self.shared.clone()).in_current_span()));
+        self.tasks.push(tokio::spawn(history::run(context.clone(), self.backup.clone()).in_current_span()));
         let scrubber = Scrubber {
             shared: self.shared.clone(),
             metrics,

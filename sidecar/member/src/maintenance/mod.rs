@@ -1,6 +1,8 @@
-//! Work beside consensus: backup and restore, checkpoints, disaster recovery and scrubbing.
+//! Work beside consensus: backup and restore, checkpoints, history files, disaster recovery and scrubbing.
 
 pub mod backup;
 pub mod checkpoints;
+pub mod history;
 pub mod recovery;
 pub mod scrub;
+mod transfer;

@@ -1,6 +1,7 @@
 //! The scrubber: rereads the whole log in the background at intervals, and has damaged rows repaired from peers
 //! (docs: storage.md, "The scrubber"; protocol.md, "Integrity").
 
+use crate::maintenance::history;
 use crate::replica::indexer;
 use crate::replica::shared::Shared;
 use crate::replica::telemetry::Metrics;
@@ -57,7 +58,9 @@ impl Scrubber {
         let limiter = RateLimiter::new(self.options.rate);
         loop {
             let began = Instant::now();
-            match self.scrub_once(&limiter).await {
+            let scrubbed = self.scrub_once(&limiter).await;
+            history::scrub(&self.shared.handle(), &limiter).await;
+            match scrubbed {
                 Ok(()) => drop(self.metrics.scrub_passes.inc()),
                 // The scrubber only reports an unreadable log. The member fails when it needs the data itself.
                 Err(error) => tracing::error!(%error, "the log cannot be scrubbed; {}", self.advice()),

@@ -50,7 +50,13 @@ impl DiskOpener<'_> {
                 };
                 match opening.await {
                     Err(StorageError::Full { .. }) => {}
-                    opened => return Ok(opened?),
+                    opened => {
+                        // Only now is it certain that no other process writes them.
+                        let (opened, dir) = (opened?, self.config.data_dir.clone());
+                        synod_history::remove_unfinished(&dir)
+                            .map_err(|error| StorageError::Unusable { dir, error })?;
+                        return Ok(opened);
+                    }
                 }
             }
             let dir = &self.config.data_dir;

@@ -14,6 +14,7 @@ use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU8, AtomicU64, Ordering};
+use std::time::{Duration, Instant};
 use synod_paxos::MemberId;
 pub use synod_paxos::space::{DiskFull, SpaceLevel};
 use synod_paxos::space::{LOW, Volume};
@@ -33,6 +34,10 @@ const MIN_FREE_TO_START: u64 = 1 << 20;
 const LOW_INODE_THRESHOLD: u64 = 16;
 /// Workers get free space of one part in this many of the backlog that holds back retention.
 const BACKLOG_DIVISOR: u64 = 8;
+/// A seal or a rewrite leaves one part in this many of the reserve.
+const TASK_FLOOR_DIVISOR: u64 = 4;
+/// Shortest interval between warnings about low space. Each seal takes space and frees it, so the bound is crossed often.
+const WARNING_INTERVAL: Duration = Duration::from_secs(600);
 /// Name of the ballast file in the data directory.
 const BALLAST_FILE: &str = "reserve";
 
@@ -47,7 +52,13 @@ struct Inner {
     others: AtomicU8,
     /// Bytes above the reserve that are kept for working off a backlog.
     for_workers: AtomicU64,
+    /// Bytes above the reserve that are kept for a seal or a rewrite.
+    for_history: AtomicU64,
+    /// The limit of appends while seals are behind, in bytes per second; 0 if there is none.
+    append_rate: AtomicU64,
     times_with_room: AtomicU64,
+    /// When the warning about low space was last logged.
+    warned_at: Mutex<Option<Instant>>,
     /// Whether the shortage of inodes was already logged.
     few_inodes: AtomicBool,
     /// Whether the disk is full at each peer that ever reported so.
@@ -69,7 +80,10 @@ impl Space {
             space_level: AtomicU8::new(SpaceLevel::Plenty as u8),
             others: AtomicU8::new(0),
             for_workers: AtomicU64::new(0),
+            for_history: AtomicU64::new(0),
+            append_rate: AtomicU64::new(0),
             times_with_room: AtomicU64::new(0),
+            warned_at: Mutex::default(),
             few_inodes: AtomicBool::new(false),
             peers: Mutex::default(),
         }))
@@ -101,9 +115,38 @@ impl Space {
         self.0.reserve
     }
 
-    /// Free bytes above the reserve.
+    /// Free bytes above the reserve and the space for history.
     pub(crate) fn headroom(&self) -> u64 {
-        self.free().saturating_sub(self.0.reserve)
+        self.free().saturating_sub(self.0.reserve).saturating_sub(self.0.for_history.load(Ordering::Relaxed))
+    }
+
+    /// Records the bytes that a seal or a rewrite may need, and the rate of appends with which seals keep up. These tasks
+    /// free a full disk, so appends must leave them what does not fit into the first half of the reserve.
+    pub(crate) fn note_history(&self, task_bytes: u64, append_rate: Option<u64>) {
+        self.0.for_history.store(task_bytes.saturating_sub(self.0.reserve / 2), Ordering::Relaxed);
+        self.0.append_rate.store(append_rate.unwrap_or(0), Ordering::Relaxed);
+    }
+
+    /// The limit of appends while seals are behind, in bytes per second.
+    pub(crate) fn append_rate(&self) -> Option<u64> {
+        Some(self.0.append_rate.load(Ordering::Relaxed)).filter(|rate| *rate > 0)
+    }
+
+    /// The reserve, unless that is more than the default: one may be configured that is larger than the disk.
+    pub(crate) fn bounded_reserve(&self) -> u64 {
+        self.0.reserve.min(reserve_for_size(self.bytes().1))
+    }
+
+    /// Whether a seal or a rewrite may write more. Blocks.
+    pub(crate) fn has_room_for_task(&self) -> bool {
+        let floor = (self.bounded_reserve() / TASK_FLOOR_DIVISOR).max(MIN_FREE_TO_START);
+        free_bytes(self.dir()).is_none_or(|free| free >= floor)
+    }
+
+    /// Whether half of the reserve is left after a file of this length. Blocks.
+    pub(crate) fn has_room_to_fetch(&self, length: u64) -> bool {
+        let floor = (self.bounded_reserve() / 2).max(MIN_FREE_TO_START);
+        free_bytes(self.dir()).is_none_or(|free| free.saturating_sub(length) >= floor)
     }
 
     /// Records how many bytes only unfinished jobs keep from being trimmed. Finishing them writes to the log before it
@@ -130,7 +173,9 @@ impl Space {
         self.0.free.store(free, Ordering::Relaxed);
         self.0.total.store(total, Ordering::Relaxed);
         let before = self.level();
-        let now = SpaceLevel::of(free, self.0.reserve, before);
+        let level = |free| SpaceLevel::of(free, self.0.reserve, before);
+        let for_appends = free.saturating_sub(self.0.for_history.load(Ordering::Relaxed));
+        let now = level(free).max(level(for_appends).min(SpaceLevel::Full));
         self.0.space_level.store(now as u8, Ordering::Relaxed);
         if now != before {
             log_level_change(before, now, free, &self.0);
@@ -144,7 +189,7 @@ impl Space {
 
     /// Whether the free space is so far from every bound that rare checks are enough.
     pub fn is_far_from_limits(&self) -> bool {
-        self.free() > self.0.reserve.saturating_mul(4 * LOW)
+        self.headroom() > self.0.reserve.saturating_mul(4 * LOW - 1)
     }
 
     /// Records whether a peer reports its disk as full.
@@ -290,9 +335,13 @@ fn log_level_change(before: SpaceLevel, now: SpaceLevel, free: u64, inner: &Inne
     let dir = dir.display();
     match now {
         SpaceLevel::Plenty => tracing::info!(%dir, free, "the disk has space again"),
-        SpaceLevel::Low if before < SpaceLevel::Low => tracing::warn!(
-            %dir, free, reserve, "the disk is getting full: make the volume larger or lower the retention"
-        ),
+        SpaceLevel::Low if before < SpaceLevel::Low => {
+            let mut warned_at = inner.warned_at.lock();
+            if warned_at.is_none_or(|at| at.elapsed() >= WARNING_INTERVAL) {
+                *warned_at = Some(Instant::now());
+                tracing::warn!(%dir, free, reserve, "the disk is getting full: make the volume larger or lower the retention");
+            }
+        }
         SpaceLevel::Low => tracing::info!(%dir, free, "the disk has space again: appends are accepted"),
         SpaceLevel::Full if before < SpaceLevel::Full => {
             tracing::error!(%dir, free, reserve, "the disk is almost full: appends are rejected");

@@ -11,7 +11,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 /// Names of the parts, as metrics show them: those of the files and folders in the data directory.
-const PARTS: [&str; 6] = ["log", "index", "checkpoints", "reserve", "former_logs", "other"];
+const PARTS: [&str; 7] = ["log", "history", "index", "checkpoints", "reserve", "former_logs", "other"];
 
 /// Bytes on the disk for each of [`PARTS`].
 type Bytes = [u64; PARTS.len()];
@@ -60,8 +60,8 @@ fn measure(dir: &Path) -> io::Result<Bytes> {
         let name = entry.file_name();
         let part = match name.to_str() {
             // Moved aside by `renew` or a recovery.
-            Some(name) if name.starts_with("log.") => 4,
-            name => PARTS[..4].iter().position(|part| name == Some(*part)).unwrap_or(5),
+            Some(name) if name.starts_with("log.") => 5,
+            name => PARTS[..5].iter().position(|part| name == Some(*part)).unwrap_or(6),
         };
         bytes[part] += allocated_bytes(&entry.path())?;
     }
@@ -104,8 +104,15 @@ mod tests {
         let found = usage.scan(Duration::from_secs(60)).await;
         // Folders take some blocks of their own.
         let found: Vec<_> = found.into_iter().map(|(part, bytes)| (part, bytes >> 16)).collect();
-        let expected =
-            [("log", 2), ("index", 0), ("checkpoints", 8), ("reserve", 16), ("former_logs", 4), ("other", 0)];
+        let expected = [
+            ("log", 2),
+            ("history", 0),
+            ("index", 0),
+            ("checkpoints", 8),
+            ("reserve", 16),
+            ("former_logs", 4),
+            ("other", 0),
+        ];
         assert_eq!(found, expected);
         fs::remove_dir_all(dir.path()).unwrap();
         assert_eq!(usage.scan(Duration::from_secs(60)).await, []);

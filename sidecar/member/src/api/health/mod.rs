@@ -3,6 +3,7 @@
 pub(crate) mod backup;
 mod disk_usage;
 mod grants;
+mod history;
 mod queues;
 mod tag_index;
 
@@ -175,15 +176,9 @@ async fn metrics(State(health): State<Health>) -> Response {
     register_consumers(&mut now, &application);
     queues::register_queues(&mut now, &health.queue_stats.lock());
     grants::register_grants(&mut now, &super::grants::usage(&running.shared).await.unwrap_or_default());
-    let stored = running.shared.handle().inspect(|system| system.stored_bytes).await.ok().flatten();
-    counter(
-        &mut now,
-        "stored_bytes",
-        "Bytes of all slots so far, as retention counts them",
-        stored.unwrap_or(0),
-    );
     register_replicated_state(&mut now, &report);
     backup::register_backup(&mut now, &running.backup);
+    history::register_history(&mut now, &running.shared).await;
     tag_index::register_tag_index(&mut now, &running.shared.handle());
     register_disk_usage(&mut now, running.usage.scan(LOOP_TIMEOUT).await);
     let encoded = encode_registry(&mut text, &running.live_registry)

@@ -29,7 +29,6 @@ use crate::replica::driver::{ApplicationState, RequestError};
 use crate::replica::shared::Shared;
 use crate::replica::telemetry::Metrics;
 use crate::runtime::blocking::run_blocking;
-use crate::runtime::rate_limit::RateLimiter;
 use crate::transport::Context;
 use bytes::Bytes;
 use file::{CheckpointReader, ReadError};
@@ -155,7 +154,6 @@ struct Inner {
     metrics: Arc<Metrics>,
     store: Store,
     saves: Arc<Semaphore>,
-    limiter: RateLimiter,
     /// Wakes the worker when there is something to fetch or check.
     wake: Notify,
 }
@@ -185,7 +183,6 @@ impl Checkpoints {
             metrics,
             store: Store::open(data_dir, reserve.saturating_mul(2)),
             saves: Arc::new(Semaphore::new(MAX_UPLOADS)),
-            limiter: RateLimiter::new(PEER_RATE),
             wake: Notify::new(),
         }))
     }

@@ -1,37 +1,23 @@
 //! The service through which members request checkpoints from each other.
 
-use super::file::BLOCK_BYTES;
-use super::{Checkpoints, Error, from_proto};
-use futures::Stream;
-use std::pin::Pin;
-use std::sync::Arc;
+use super::{Checkpoints, Error, PEER_RATE, from_proto};
+use crate::maintenance::transfer::{Chunks, MAX_REQUEST_BYTES, Sender};
 use synod_proto::peer::v1::peer_checkpoints_server::{PeerCheckpoints, PeerCheckpointsServer};
-use synod_proto::peer::v1::{
-    CheckpointChunk, HoldCheckpointRequest, HoldCheckpointResponse, ReadCheckpointRequest,
-};
-use tokio::sync::Semaphore;
+use synod_proto::peer::v1::{HoldCheckpointRequest, HoldCheckpointResponse, ReadCheckpointRequest};
 use tonic::{Request, Response, Status};
-use xxhash_rust::xxh3::xxh3_64;
-
-/// Number of simultaneous transfers to peers; further ones wait.
-const MAX_TRANSFERS: usize = 16;
-/// Largest request in bytes: a request holds only a few ids.
-const MAX_MESSAGE_BYTES: usize = 4 << 10;
 
 /// Serves one member's checkpoints to its peers.
 #[derive(Clone)]
 pub struct PeerCheckpointsService {
     checkpoints: Checkpoints,
-    reads: Arc<Semaphore>,
+    sender: Sender,
 }
-
-type Chunks = Pin<Box<dyn Stream<Item = Result<CheckpointChunk, Status>> + Send>>;
 
 impl PeerCheckpointsService {
     /// The service, for a router.
     pub fn server(checkpoints: Checkpoints) -> PeerCheckpointsServer<PeerCheckpointsService> {
-        let service = PeerCheckpointsService { checkpoints, reads: Arc::new(Semaphore::new(MAX_TRANSFERS)) };
-        PeerCheckpointsServer::new(service).max_decoding_message_size(MAX_MESSAGE_BYTES)
+        let service = PeerCheckpointsService { checkpoints, sender: Sender::new(PEER_RATE) };
+        PeerCheckpointsServer::new(service).max_decoding_message_size(MAX_REQUEST_BYTES)
     }
 }
 
@@ -67,31 +53,17 @@ impl PeerCheckpoints for PeerCheckpointsService {
             .await?;
         let ReadCheckpointRequest { checkpoint: wanted, offset, .. } = request.into_inner();
         let wanted = from_proto(wanted).ok_or_else(malformed)?;
-        let checkpoints = self.checkpoints.clone();
-        let permit = self.reads.clone().acquire_owned().await;
-        let permit = permit.map_err(|_| Status::unavailable("this member is stopping"))?;
-        let Some(local) = checkpoints.open_local(wanted).await else {
+        let transfer = self.sender.admit().await?;
+        let Some(local) = self.checkpoints.open_local(wanted).await else {
             return Err(Status::not_found("this member does not have the checkpoint"));
         };
-        let chunks = futures::stream::try_unfold((offset, permit), move |(offset, permit)| {
-            let (checkpoints, local) = (checkpoints.clone(), local.clone());
+        Ok(transfer.send(offset..wanted.length, move |offset| {
+            let local = local.clone();
             async move {
-                if offset >= wanted.length {
-                    return Ok(None);
-                }
-                checkpoints
-                    .0
-                    .limiter
-                    .acquire(usize::try_from(BLOCK_BYTES.min(wanted.length - offset)).unwrap_or(0))
-                    .await;
-                let bytes = local.read(offset).await;
-                let bytes = bytes
-                    .ok_or_else(|| Status::data_loss("this member does not have the complete checkpoint"))?;
-                checkpoints.0.metrics.checkpoint_bytes_sent.inc_by(bytes.len() as u64);
-                let offset = offset + bytes.len() as u64;
-                Ok(Some((CheckpointChunk { checksum: xxh3_64(&bytes), bytes }, (offset, permit))))
+                let bytes = local.read(offset).await?;
+                local.checkpoints.0.metrics.checkpoint_bytes_sent.inc_by(bytes.len() as u64);
+                Some(bytes)
             }
-        });
-        Ok(Response::new(Box::pin(chunks)))
+        }))
     }
 }

@@ -2,20 +2,16 @@
 
 use super::file::{CheckpointWriter, FileId, WriteLock};
 use super::{Checkpoints, Error, LocalCheckpoint, to_proto};
+use crate::maintenance::transfer::{self, next_chunk};
 use crate::runtime::blocking::run_blocking;
 use bytes::Bytes;
 use futures::Stream;
-use std::time::Duration;
 use synod_log::MemberId;
 use synod_log::value::Checkpoint;
 use synod_proto::peer::v1::peer_checkpoints_client::PeerCheckpointsClient;
-use synod_proto::peer::v1::{Between, CheckpointChunk, ReadCheckpointRequest};
+use synod_proto::peer::v1::{Between, FileChunk, ReadCheckpointRequest};
 use tonic::transport::Channel;
 use tonic::{Status, Streaming};
-use xxhash_rust::xxh3::xxh3_64;
-
-/// Timeout for a peer's next chunk; its rate limiter never delays one that long.
-const CHUNK_TIMEOUT: Duration = Duration::from_secs(15);
 
 impl Checkpoints {
     /// The header of each message between members.
@@ -32,34 +28,17 @@ impl Checkpoints {
         Ok(PeerCheckpointsClient::new(channel))
     }
 
-    /// Reachable members that may have a checkpoint: `first`, then the others, with the leader last because
-    /// it has the most work.
-    fn candidate_sources(&self, first: Option<MemberId>, leader: Option<MemberId>) -> Vec<MemberId> {
-        let mut others = self.0.context.linked_members();
-        others.retain(|member| Some(*member) != first);
-        others.sort_by_key(|member| Some(*member) == leader);
-        first.into_iter().chain(others).collect()
-    }
-
-    async fn leader(&self) -> Option<MemberId> {
-        let report = self.0.shared.handle().status().await.ok()?;
-        report.status.leader.map(|ballot| ballot.member)
-    }
-
     /// Opens a peer's copy of a checkpoint.
     async fn open_at_peer(
         &self,
         peer: MemberId,
         checkpoint: &Checkpoint,
         offset: u64,
-    ) -> Result<Streaming<CheckpointChunk>, Status> {
+    ) -> Result<Streaming<FileChunk>, Status> {
         let between = self.between(peer).map_err(|error| Status::failed_precondition(error.to_string()))?;
         let request =
             ReadCheckpointRequest { between: Some(between), checkpoint: Some(to_proto(checkpoint)), offset };
-        let opening = async { Ok(self.connect_to_peer(peer).await?.read(request).await?.into_inner()) };
-        tokio::time::timeout(CHUNK_TIMEOUT, opening)
-            .await
-            .unwrap_or_else(|_| Err(Status::deadline_exceeded("the request timed out")))
+        transfer::open(async { self.connect_to_peer(peer).await?.read(request).await }).await
     }
 
     /// Fetches the checkpoint to this disk if it is missing, from `first` or any other member that has it. An
@@ -76,9 +55,8 @@ impl Checkpoints {
         if reader.map_err(|error| self.0.store.failed(error))?.is_some() {
             return Ok(());
         }
-        let leader = self.leader().await;
         let mut why = "no peer is connected".to_owned();
-        for peer in self.candidate_sources(first, leader) {
+        for peer in transfer::sources(&self.0.context, first) {
             match self.pull(&checkpoint, peer, write_lock.clone()).await {
                 Ok(()) => {
                     tracing::info!(index = checkpoint.index.0, bytes = checkpoint.length, %peer, "a checkpoint was fetched");
@@ -182,7 +160,7 @@ enum Source {
     /// No source yet, or the last one failed.
     Unknown,
     Local(LocalCheckpoint),
-    Peer(Streaming<CheckpointChunk>),
+    Peer(Streaming<FileChunk>),
 }
 
 struct CheckpointStream {
@@ -213,8 +191,7 @@ impl CheckpointStream {
             return Ok(Some(self.consume(bytes)));
         }
         let mut why = "no peer is connected".to_owned();
-        let leader = self.checkpoints.leader().await;
-        for peer in self.checkpoints.candidate_sources(None, leader) {
+        for peer in transfer::sources(&self.checkpoints.0.context, None) {
             let opened = async {
                 let mut chunks = self.checkpoints.open_at_peer(peer, &self.checkpoint, self.offset).await?;
                 Ok::<_, Status>((next_chunk(&mut chunks).await?, chunks))
@@ -238,19 +215,6 @@ impl CheckpointStream {
     fn consume(&mut self, bytes: Bytes) -> Bytes {
         self.offset += bytes.len() as u64;
         bytes
-    }
-}
-
-/// The next bytes, as the peer sent them.
-async fn next_chunk(chunks: &mut Streaming<CheckpointChunk>) -> Result<Option<Bytes>, Status> {
-    let chunk = tokio::time::timeout(CHUNK_TIMEOUT, chunks.message()).await;
-    let chunk = chunk.map_err(|_| Status::deadline_exceeded("the transfer stalled"))??;
-    match chunk {
-        Some(CheckpointChunk { bytes, checksum }) if xxh3_64(&bytes) == checksum && !bytes.is_empty() => {
-            Ok(Some(bytes))
-        }
-        Some(_) => Err(Status::data_loss("the received data fails its checksum")),
-        None => Ok(None),
     }
 }
 

@@ -1,0 +1,70 @@
+//! Metrics of the history files and of purging.
+
+use crate::replica::shared::Shared;
+use prometheus_client::metrics::counter::ConstCounter;
+use prometheus_client::metrics::gauge::Gauge;
+use prometheus_client::registry::Registry;
+
+pub(super) async fn register_history(registry: &mut Registry, shared: &Shared) {
+    let handle = shared.handle();
+    let read = handle.inspect(|state| {
+        let purge = state.purge_status();
+        (
+            state.history.clone(),
+            state.stored_bytes,
+            state.unsealed_bytes(),
+            purge.through,
+            purge.age.unwrap_or_default(),
+        )
+    });
+    let (history, stored, unsealed, purged, age) = read.await.ok().flatten().unwrap_or_default();
+    registry.register(
+        "stored_bytes",
+        "Bytes of all slots so far, as retention counts them",
+        ConstCounter::new(stored),
+    );
+    let (store, manifest) = (handle.history_store(), &history.manifest);
+    let missing = manifest.files.iter().filter(|file| !store.has(file)).count();
+    let entry_bytes = manifest.files.iter().map(|file| file.entry_bytes).sum();
+    let overdue = age.saturating_sub(history.rules.policy.purge_within).as_secs();
+    let is_slowing = shared.space().append_rate().is_some();
+    for (name, help, value) in [
+        ("history_files", "History files in the manifest", manifest.files.len() as u64),
+        ("history_files_missing", "History files that are absent or damaged at this member", missing as u64),
+        ("history_bytes", "Size of the history files", manifest.bytes()),
+        ("history_entry_bytes", "Size of their entries without compression", entry_bytes),
+        ("history_sealed_index", "The last index that is sealed", manifest.sealed.0),
+        ("history_unsealed_bytes", "Size of the slots that are not sealed", unsealed),
+        ("history_slows_appends", "Whether appends are slowed until seals catch up", is_slowing.into()),
+        ("history_cache_bytes", "Approximate memory of cached blocks", store.cache_bytes() as u64),
+        (
+            "purge_pending_deletions",
+            "Deletions that the history files do not reflect yet",
+            history.deletions.pending,
+        ),
+        ("purge_completed_index", "The index up to which deletions are purged from all volumes", purged.0),
+        (
+            "purge_overdue_seconds",
+            "Log time by which the oldest unpurged deletion exceeds purgeWithin",
+            overdue,
+        ),
+    ] {
+        let gauge = Gauge::<i64>::default();
+        gauge.set(i64::try_from(value).unwrap_or(i64::MAX));
+        registry.register(name, help, gauge);
+    }
+    let metrics = store.metrics();
+    for (name, help, counter) in [
+        ("history_files_written", "Files that seals and rewrites wrote", &metrics.history_files_written),
+        ("history_written_bytes", "Bytes that seals and rewrites wrote", &metrics.history_written_bytes),
+        ("history_fetched_bytes", "Bytes of history files from peers", &metrics.history_fetched_bytes),
+        (
+            "history_files_damaged",
+            "Times that a history file was found damaged",
+            &metrics.history_files_damaged,
+        ),
+        ("history_task_failures", "Seals and rewrites that failed here", &metrics.history_task_failures),
+    ] {
+        registry.register(name, help, counter.clone());
+    }
+}

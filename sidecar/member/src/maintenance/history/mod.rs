@@ -1,0 +1,49 @@
+//! Keeps this member's history files in line with the manifest (docs: storage.md, "History files").
+//!
+//! ```text
+//!   worker      removes garbage, clears the volume for a purge, runs the log's task, reports
+//!   repair      fetches the listed files that are missing or damaged, from peers or else the archive
+//!   idle        at the leader: ends the streams that exceed their maxIdle
+//!   admission   keeps space for the next task, and slows appends that outrun the seals
+//! ```
+
+mod admission;
+mod garbage;
+mod idle;
+mod offline;
+mod peer;
+mod purge;
+mod repair;
+mod storage;
+mod worker;
+
+pub use offline::{Disks, copy_all};
+pub(crate) use peer::{PeerHistoryService, fetch_from_peers};
+pub(crate) use repair::ArchivedFiles;
+pub(crate) use repair::scrub;
+pub use storage::TaskError;
+
+use crate::transport::Context;
+
+/// Maintains the files of each log that this process has, one after another.
+pub(crate) async fn run(context: Context, backup: impl ArchivedFiles) {
+    let shared = &context.shared;
+    let mut identity = shared.identity();
+    loop {
+        identity.mark_unchanged();
+        let handle = shared.handle();
+        tokio::select! {
+            biased;
+            () = shared.stopped() => return,
+            () = handle.stopped() => {}
+            () = worker::run(&context, &handle) => {}
+            () = repair::run(&context, &handle, &backup) => {}
+            () = garbage::collect_while_out_of_space(&context, &handle) => {}
+            () = idle::run(shared, &handle) => {}
+            () = admission::run(shared.space(), &handle) => {}
+        }
+        drop(handle);
+        // Another log has another identity. The sender lives as long as `shared`.
+        drop(identity.changed().await);
+    }
+}

@@ -1,0 +1,150 @@
+//! Sends history files to peers, and fetches them.
+
+use crate::maintenance::transfer::{self, Chunks, MAX_REQUEST_BYTES, Sender};
+use crate::runtime::blocking::run_blocking;
+use crate::transport::Context;
+use bytes::Bytes;
+use std::fs::File;
+use std::os::unix::fs::FileExt;
+use std::sync::Arc;
+use synod_history::{Error, Import};
+use synod_log::history::{HistoryFile, Manifest};
+use synod_log::{Digest, MemberId};
+use synod_proto::peer::v1::peer_history_client::PeerHistoryClient;
+use synod_proto::peer::v1::peer_history_server::{PeerHistory, PeerHistoryServer};
+use synod_proto::peer::v1::{
+    FileChunk, ListHistoryFilesRequest, ListHistoryFilesResponse, ReadHistoryFileRequest,
+};
+use tonic::{Request, Response, Status, Streaming};
+
+const CHUNK_BYTES: u64 = 512 << 10;
+/// Rate at which one member sends files to all its peers together, in bytes per second.
+const RATE: u64 = 512 << 20;
+
+/// Serves one member's files to its peers.
+#[derive(Clone)]
+pub(crate) struct PeerHistoryService {
+    context: Context,
+    sender: Sender,
+}
+
+impl PeerHistoryService {
+    /// The service, for a router.
+    pub(crate) fn server(context: Context) -> PeerHistoryServer<PeerHistoryService> {
+        let service = PeerHistoryService { context, sender: Sender::new(RATE) };
+        PeerHistoryServer::new(service).max_decoding_message_size(MAX_REQUEST_BYTES)
+    }
+}
+
+#[tonic::async_trait]
+impl PeerHistory for PeerHistoryService {
+    type ReadStream = Chunks;
+
+    async fn list(
+        &self,
+        request: Request<ListHistoryFilesRequest>,
+    ) -> Result<Response<ListHistoryFilesResponse>, Status> {
+        self.context.authorize(request.extensions(), request.get_ref().between.as_ref()).await?;
+        let handle = self.context.shared.handle();
+        let read = handle.inspect(|state| {
+            state.history.is_intact(state.configurations.latest()).then(|| state.history.manifest.clone())
+        });
+        let Ok(Some(Some(manifest))) = read.await else {
+            return Err(Status::unavailable("no quorum has all files"));
+        };
+        let digests = manifest.files.iter().map(|file| Bytes::copy_from_slice(&file.digest.0)).collect();
+        Ok(Response::new(ListHistoryFilesResponse { version: manifest.version, digests }))
+    }
+
+    async fn read(&self, request: Request<ReadHistoryFileRequest>) -> Result<Response<Chunks>, Status> {
+        self.context.authorize(request.extensions(), request.get_ref().between.as_ref()).await?;
+        let ReadHistoryFileRequest { digest, offset, .. } = request.into_inner();
+        let digest =
+            Digest(digest[..].try_into().map_err(|_| Status::invalid_argument("a digest has 32 bytes"))?);
+        let transfer = self.sender.admit().await?;
+        let store = self.context.shared.handle().history_store().clone();
+        let length =
+            store.intact_length(&digest).ok_or_else(|| Status::not_found("it has no intact copy"))?;
+        let open = move || {
+            let path = synod_history::path(store.data_dir(), &digest);
+            File::open(&path)
+                .map_err(|error| Error::of_read(&path, error))
+                .inspect_err(|error| store.report(&digest, error))
+        };
+        let file =
+            Arc::new(run_blocking(open).await.map_err(|error| Status::unavailable(error.to_string()))?);
+        Ok(transfer.send(offset..length, move |offset| {
+            let (file, mut bytes) = (file.clone(), vec![0; CHUNK_BYTES.min(length - offset) as usize]);
+            run_blocking(move || file.read_exact_at(&mut bytes, offset).ok().map(|()| bytes.into()))
+        }))
+    }
+}
+
+/// The files of `own` that the leader's manifest has listed too, and lists no more; `None` if the leader does not say.
+pub(super) async fn replaced_at_leader(context: &Context, own: &Manifest) -> Option<Vec<Digest>> {
+    let leader = context.shared.handle().summary().leader?;
+    let request = ListHistoryFilesRequest { between: context.between(leader) };
+    let response = PeerHistoryClient::new(context.channel(leader).await.ok()?).list(request).await.ok()?;
+    let ListHistoryFilesResponse { version, digests } = response.into_inner();
+    let known = own.files.iter().filter(|file| file.version <= version).map(|file| file.digest);
+    Some(known.filter(|digest| !digests.iter().any(|listed| **listed == digest.0)).collect())
+}
+
+async fn request(
+    context: &Context,
+    peer: MemberId,
+    digest: Digest,
+    offset: u64,
+) -> Result<Streaming<FileChunk>, Status> {
+    let digest = Bytes::copy_from_slice(&digest.0);
+    let request = ReadHistoryFileRequest { between: context.between(peer), digest, offset };
+    transfer::open(async { PeerHistoryClient::new(context.channel(peer).await?).read(request).await }).await
+}
+
+/// Receives the rest of the file from one peer. What has arrived stays in `partial` if the connection fails.
+async fn receive(
+    context: &Context,
+    peer: MemberId,
+    file: &HistoryFile,
+    partial: &mut Option<Import>,
+) -> Result<(), Status> {
+    let store = context.shared.handle().history_store().clone();
+    let offset = partial.as_ref().map_or(0, Import::length);
+    let mut chunks = request(context, peer, file.digest, offset).await?;
+    while let Some(bytes) = transfer::next_chunk(&mut chunks).await? {
+        store.metrics().history_fetched_bytes.inc_by(bytes.len() as u64);
+        let (store, file, import) = (store.clone(), file.clone(), partial.take());
+        let write = move || {
+            let mut import = import.map_or_else(|| Import::create(store.data_dir()), Ok)?;
+            import.push(&bytes)?;
+            if import.length() < file.length {
+                return Ok(Some(import));
+            }
+            import.finish(&file)?;
+            store.add(file.content());
+            Ok(None)
+        };
+        *partial = run_blocking(write).await.map_err(|error: Error| Status::data_loss(error.to_string()))?;
+        if partial.is_none() {
+            return Ok(());
+        }
+    }
+    *partial = None;
+    Err(Status::data_loss("its copy is too short"))
+}
+
+/// Fetches a file into this member's store, and returns when it is durable. The error says why each peer has failed.
+pub(crate) async fn fetch_from_peers(context: &Context, file: &HistoryFile) -> Result<(), String> {
+    let (mut partial, mut failures) = (None, Vec::new());
+    for peer in transfer::sources(context, None) {
+        let is_resumed = partial.is_some();
+        let mut received = receive(context, peer, file, &mut partial).await;
+        if received.is_err() && is_resumed && partial.is_none() {
+            // The wrong bytes may have been the previous peer's.
+            received = receive(context, peer, file, &mut partial).await;
+        }
+        let Err(status) = received else { return Ok(()) };
+        failures.push(format!("{peer}: {}", status.message()));
+    }
+    Err(if failures.is_empty() { "no peer is connected".into() } else { failures.join("; ") })
+}
