@@ -3,6 +3,7 @@
 
 use crate::common::mounts::{Filler, Mounts, free_bytes};
 use crate::common::{Cluster, Member, free_address, id, read_retained, stderr, until};
+use crate::history::random_bytes;
 use bytes::Bytes;
 use futures::TryStreamExt;
 use std::path::PathBuf;
@@ -64,14 +65,23 @@ async fn is_rejected(client: Client) -> Result<bool, String> {
     }
 }
 
-/// Appends through all members in turn until each one rejects, and returns the last index.
+/// Waits until no log grows and no disk changes for a second.
+async fn settle(cluster: &Cluster) {
+    let state = |member: &Member| (member.metric("synod_stored_bytes_total"), free_bytes(&member.data_dir));
+    until("seals and trims end", || async {
+        let before = Vec::from_iter(cluster.members.iter().map(state));
+        tokio::time::sleep(Duration::from_secs(1)).await;
+        cluster.members.iter().map(state).eq(before).then_some(()).ok_or(())
+    })
+    .await;
+}
+
+/// Appends through all members in turn until each one rejects and no seal frees space any more, and returns the last index.
 async fn fill(cluster: &Cluster) -> u64 {
     let (mut last, mut rejected) = (0, 0);
     for number in 0_u64.. {
         let member = &cluster.members[number as usize % 3];
-        let mut entry = vec![b'x'; ENTRY];
-        entry[..8].copy_from_slice(&number.to_le_bytes());
-        match append(member, entry.into()).await {
+        match append(member, random_bytes(ENTRY)).await {
             Ok(index) => (last, rejected) = (index, 0),
             Err(error) => {
                 assert_eq!(error.reason, Reason::DiskFull);
@@ -82,7 +92,9 @@ async fn fill(cluster: &Cluster) -> u64 {
                 rejected += 1;
             }
         }
-        if rejected == 6 {
+        if rejected == 3 {
+            settle(cluster).await;
+        } else if rejected == 6 {
             break;
         }
     }
@@ -121,14 +133,15 @@ async fn full_disks_reject_appends_only() {
         assert!(!member.has_ended(), "{} ended", member.name);
         assert!(free_bytes(&member.data_dir) < 2 * RESERVE);
     }
-    // Logged once, with the warning first.
+    // Logged at each change, not at each check. A seal may free space, so a disk can become full several times.
     let full: Vec<&Member> = cluster.members.iter().filter(|m| m.metric("synod_disk_full") == 1).collect();
     assert!(full.len() > 1, "a quorum has no space");
     for member in &full {
         assert_eq!(count_in_log(member, "the disk is getting full"), 1);
-        assert_eq!(count_in_log(member, "the disk is almost full: appends are rejected"), 1);
+        assert!((1..=6).contains(&count_in_log(member, "the disk is almost full: appends are rejected")));
         assert_eq!(member.metric("synod_disk_low"), 1);
-        assert!(member.metric("synod_disk_free_bytes") < RESERVE);
+        // With the hysteresis, and the space for a rewrite.
+        assert!(member.metric("synod_disk_free_bytes") < 2 * RESERVE);
         let disk = member.status().await.disk.unwrap();
         assert_eq!((disk.space_level(), disk.reserve_bytes), (SpaceLevel::Full, RESERVE));
         assert!(member.ready().await.ready, "reads go on");
@@ -212,7 +225,7 @@ async fn removing_a_forgotten_consumer_frees_a_full_disk() {
     let error = loop {
         // The leader decides on snapshot points once per heartbeat, so the disk must not fill within a few of them.
         tokio::time::sleep(Duration::from_millis(10)).await;
-        if let Err(error) = append(member, vec![b'x'; ENTRY].into()).await {
+        if let Err(error) = append(member, random_bytes(ENTRY)).await {
             break error;
         }
     };
@@ -278,7 +291,7 @@ async fn a_trim_frees_a_member_that_drops_entries() {
     let (member, spent) = (&cluster.members[leader], &cluster.members[(leader + 1) % 3]);
     set_retention(&cluster, 64 * MIB).await;
     for _ in 0..200 {
-        append(member, vec![b'x'; ENTRY].into()).await.unwrap();
+        append(member, random_bytes(ENTRY)).await.unwrap();
     }
     log_length_and_start(spent).await;
     let _filler = exhaust_reserve(spent).await;

@@ -18,7 +18,7 @@ use std::time::Instant;
 use template::Template;
 
 /// The cells of the gate: every kind of damage, mostly while the only other holder of an append is away.
-const SAMPLE_CASES: [&str; 12] = [
+const SAMPLE_CASES: [&str; 13] = [
     "log/wal-0 truncate on-follower leader-away",
     "log/wal-0 zero on-leader follower-away",
     "log/wal-0 flip-last on-follower leader-away",
@@ -31,6 +31,7 @@ const SAMPLE_CASES: [&str; 12] = [
     "log/segment-0000000002.redb old-copy on-follower leader-away",
     "log/segment-0000000002.redb delete on-follower leader-away",
     "checkpoints/*.checkpoint truncate on-leader follower-away",
+    "history/* flip-head on-follower leader-away",
 ];
 /// Cells that run at once for each core. A cell mostly waits for elections.
 const CASES_PER_CORE: usize = 3;
@@ -44,6 +45,8 @@ fn block_on<T>(future: impl Future<Output = T>) -> T {
 fn file_name(cell: &FaultCase) -> &str {
     if cell.file.starts_with("checkpoints") {
         "checkpoints/*.checkpoint"
+    } else if cell.file.starts_with("history") {
+        "history/*"
     } else {
         cell.file.to_str().unwrap()
     }

@@ -11,7 +11,7 @@ use synod_paxos::Storage;
 pub(super) const ELECTION_TIMEOUT: Duration = Duration::from_millis(300);
 const ENTRIES: u64 = 60;
 
-/// Three data directories with a closed segment, a newest one, a WAL, a checkpoint and a reserve.
+/// Three data directories with a history file, a closed segment, a newest one, a WAL, a checkpoint and a reserve.
 pub(super) struct Template {
     dir: tempfile::TempDir,
     cluster_id: uuid::Uuid,
@@ -52,6 +52,25 @@ async fn append(cluster: &Cluster, entries: &[String]) {
     }
 }
 
+/// Moves the entries so far into one history file.
+async fn seal(cluster: &Cluster) {
+    let set_distance = async |bytes: u64| {
+        let output =
+            cluster.members[cluster.leader().await].admin(&["settings", &format!("--seal-bytes={bytes}")]);
+        assert!(output.status.success(), "{}", stderr(&output));
+    };
+    set_distance(2 << 10).await;
+    for member in &cluster.members {
+        until("the entries are sealed and trimmed", || async {
+            let files =
+                ["synod_history_files", "synod_history_files_missing"].map(|name| member.metric(name));
+            if files == [1, 0] && member.status().await.trim_through > 0 { Ok(()) } else { Err(files) }
+        })
+        .await;
+    }
+    set_distance(64 << 20).await;
+}
+
 fn stop(cluster: &mut Cluster) {
     for member in &mut cluster.members {
         assert_eq!(member.terminate(), Some(0), "{:?}", member.log_tail());
@@ -68,6 +87,9 @@ impl Template {
         assert!(output.status.success(), "{}", stderr(&output));
         let entries: Vec<String> = (1..=ENTRIES).map(|index| format!("entry {index:0>200}")).collect();
         let (first, second) = entries.split_at(entries.len() - 10);
+        let (sealed, first) = first.split_at(10);
+        append(&cluster, sealed).await;
+        seal(&cluster).await;
         append(&cluster, first).await;
         stop(&mut cluster);
         for member in &mut cluster.members {

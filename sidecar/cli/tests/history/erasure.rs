@@ -1,0 +1,106 @@
+//! Erasure, checked on the bytes. The search knows only the compression of files, so it does not rely on their readers.
+
+use super::*;
+use crate::streams::{claim_one, create_queue, with_key};
+use std::collections::BTreeSet;
+use std::path::Path;
+use synod_client::QueueOptions;
+use synod_log::codec::Reader;
+
+/// In everything that must go.
+const SECRET: &str = "Zq7secret";
+/// In an entry that must stay, so that a search which finds nothing at all fails.
+const CONTROL: &str = "Xv4control";
+const ZSTD_MAGIC: [u8; 4] = [0x28, 0xb5, 0x2f, 0xfd];
+
+/// The decompressed blocks of an archive's object.
+fn archive_content(bytes: Bytes) -> Option<Vec<u8>> {
+    let (mut r, mut content) = (Reader::new(bytes), Vec::new());
+    r.array::<8>().ok().filter(|magic| magic.starts_with(b"SYNODAR"))?;
+    r.array::<52>().ok()?;
+    while r.u8().is_ok() {
+        let (length, stored) = (r.u32().ok()?, r.bytes("block", usize::MAX).ok()?);
+        content.extend(lz4_flex::block::decompress(&stored[..stored.len() - 16], length as usize).unwrap());
+    }
+    Some(content)
+}
+
+/// Whether the text is in the bytes, or in any zstd frame among them.
+fn contains(bytes: &[u8], text: &str) -> bool {
+    let in_frame = |at: usize| {
+        let length = zstd::zstd_safe::find_frame_compressed_size(&bytes[at..]).ok();
+        let content = length.and_then(|length| zstd::decode_all(&bytes[at..at + length]).ok());
+        content.is_some_and(|content| contains(&content, text))
+    };
+    memchr::memmem::find(bytes, text.as_bytes()).is_some()
+        || memchr::memmem::find_iter(bytes, &ZSTD_MAGIC).any(in_frame)
+}
+
+/// The files below `path` that have the text. One that is removed meanwhile has nothing.
+fn files_with(path: &Path, text: &str) -> BTreeSet<String> {
+    if let Ok(folder) = std::fs::read_dir(path) {
+        return folder.flat_map(|file| files_with(&file.unwrap().path(), text)).collect();
+    }
+    let (bytes, name) = (Bytes::from(std::fs::read(path).unwrap_or_default()), path.display().to_string());
+    let content = archive_content(bytes.clone()).map_or(bytes, Bytes::from);
+    (contains(&content, text) || name.contains(text)).then_some(name).into_iter().collect()
+}
+
+/// Puts the secret into a payload, a header, a tag, a key, a rejected request, and an entry that another stream shares.
+async fn append_secrets(client: &Client, tag: &str, round: u32) {
+    let entry = || NewEntry::new(SECRET.repeat(3)).header("note", SECRET).event_type("job");
+    let (stream, key) = (client.stream(tag), with_key(&format!("{SECRET}-{round}")));
+    stream.append_with(vec![entry(), entry().tag("order:1")], None, key).await.unwrap();
+    stream.append(entry(), 0).await.unwrap_err();
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "suite: process"]
+async fn erased_bytes_are_in_no_volume_and_no_object() {
+    let mut cluster = start(3, add_backup).await;
+    let (client, tag) = (connect(&cluster.members[0]), format!("user:{SECRET}"));
+    client.stream("order:1").append(CONTROL.repeat(3), 0).await.unwrap();
+    let queue =
+        create_queue(&client, QueueOptions { order_by: Some("user:".into()), ..QueueOptions::default() })
+            .await;
+    append_secrets(&client, &tag, 0).await;
+    // The replicated state has the errors of jobs.
+    queue.dead_letter(&[claim_one(&queue).await], SECRET).await.unwrap();
+    seal(&cluster).await;
+    append_secrets(&client, &tag, 1).await;
+
+    let (absent, archive) = (&mut cluster.members[2], cluster.dir.path().join("archive"));
+    absent.kill();
+    crate::common::copy_log(&absent.data_dir, &absent.data_dir.join("log.00000000000000a1"));
+    let found = files_with(cluster.dir.path(), SECRET);
+    for place in ["n0/history/", "n0/log/wal-", "n0/log/segment-", "n2/log.0", "archive/"] {
+        assert!(found.iter().any(|name| name.contains(place)), "{place}: {found:#?}");
+    }
+
+    let erased = client.stream(&tag).erase(None).await.unwrap().last_index;
+    set_retention(&cluster, json!({"purgeWithin": "1s"})).await;
+    for member in &cluster.members[..2] {
+        until("a present member is purged", || async {
+            let found = files_with(&member.data_dir, SECRET);
+            if found.is_empty() { Ok(()) } else { Err(found) }
+        })
+        .await;
+        assert_eq!(member.metric("synod_purge_completed_index"), 0, "a member is absent");
+    }
+    cluster.members[2].start();
+    await_metric(&cluster.members[0], "synod_purge_completed_index", |index| index >= erased).await;
+    for member in &cluster.members {
+        assert_eq!(files_with(&member.data_dir, SECRET), BTreeSet::new());
+        assert!(!files_with(&member.data_dir.join("history"), CONTROL).is_empty());
+    }
+    let (shared, _) = client.stream("order:1").load().await.unwrap();
+    assert_eq!(Vec::from_iter(shared.iter().map(|entry| entry.redacted)), [false, true, true]);
+
+    // Nothing more is appended: the archive must not need that.
+    until("the archive's old objects expire", || async {
+        let found = files_with(&archive, SECRET);
+        if found.is_empty() { Ok(()) } else { Err(found) }
+    })
+    .await;
+    assert!(!files_with(&archive, CONTROL).is_empty());
+}
