@@ -43,14 +43,8 @@ pub(super) async fn run(options: &Options) -> anyhow::Result<Vec<Figure>> {
     let Options { job_age, job_rate, volume_mib, .. } = options;
     let subject = Subject::start(&options.setup.with_volumes(*volume_mib), 3).await?;
     let rules = tempfile::NamedTempFile::new()?;
-    // A new rule waits for the grace period that was in force before it.
-    for policy in [
-        json!({"gracePeriod": "0s"}),
-        json!({"gracePeriod": "0s", "rules": [{"types": ["job"], "maxAge": job_age}]}),
-    ] {
-        std::fs::write(&rules, policy.to_string())?;
-        subject.command(&["retention", "set", &rules.path().to_string_lossy(), "--yes"]).await?;
-    }
+    std::fs::write(&rules, json!({"rules": [{"types": ["job"], "maxAge": job_age}]}).to_string())?;
+    subject.command(&["retention", "set", &rules.path().to_string_lossy()]).await?;
     let (client, streams) = (&subject.client, options.jobs / BATCH / STREAM_EVENTS);
     let (queue, jobs) = (client.queue("jobs"), streams * STREAM_EVENTS * BATCH);
     queue.create(Query::types(["job"])).await?;

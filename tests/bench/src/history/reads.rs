@@ -29,8 +29,8 @@ async fn load(client: &Client, stream: u64) -> anyhow::Result<()> {
 /// Seconds until a new learner can load a stream, which needs the whole log and its index.
 async fn catch_up(subject: &mut Subject, entries: u64) -> anyhow::Result<f64> {
     let new = subject.cluster.add().await?;
-    subject.cluster.add_learner(new).await?;
     let (began, client) = (Instant::now(), subject.cluster.members[new].client()?);
+    subject.cluster.add_learner(new).await?;
     let wait = async {
         while !client.tail(Consistency::Sequential).await.is_ok_and(|last| last >= entries)
             || load(&client, 0).await.is_err()
