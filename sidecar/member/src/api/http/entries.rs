@@ -145,6 +145,8 @@ fn add_parameters(request: &mut AppendRequest, query: &input::Query, stream: Str
         if request.condition.replace(condition).is_some() {
             return Err(Problem::invalid("give either the parameter expected or a condition in the body"));
         }
+    } else if query.has("retained_only") {
+        return Err(Problem::invalid("retained_only requires the parameter expected"));
     }
     Ok(())
 }
