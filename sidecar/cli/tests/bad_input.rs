@@ -56,7 +56,12 @@ async fn oversized_requests_are_rejected() {
     let error = synod_client::wire::error(&status.message().await.unwrap_err());
     assert_eq!(error.reason, Reason::RequestTooLarge, "{error}");
     let status = log
-        .subscribe(SubscribeRequest { start: Some(Start::From(0)), query: None, end: None })
+        .subscribe(SubscribeRequest {
+            start: Some(Start::From(0)),
+            query: None,
+            end: None,
+            ..Default::default()
+        })
         .await
         .unwrap_err();
     assert!(status.message().contains("indexes begin at 1"), "{status}");

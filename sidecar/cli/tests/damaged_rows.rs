@@ -47,7 +47,12 @@ async fn only_the_readers_of_a_damaged_row_wait_and_the_status_names_it() {
     for (query, reverse) in
         [(None, false), (None, true), (of_type("old"), false)].iter().cycle().take(24).cloned()
     {
-        let subscribe = SubscribeRequest { start: Some(Start::From(1)), query: query.clone(), end: None };
+        let subscribe = SubscribeRequest {
+            start: Some(Start::From(1)),
+            query: query.clone(),
+            end: None,
+            ..Default::default()
+        };
         let mut stream = log.subscribe(subscribe).await.unwrap().into_inner();
         waiting.push(tokio::spawn(async move { drop(stream.message().await) }));
         let (mut log, read) =
@@ -61,8 +66,12 @@ async fn only_the_readers_of_a_damaged_row_wait_and_the_status_names_it() {
         })
         .await;
         assert!(damage.contains("rows of the log are damaged"), "{damage}");
-        let subscribe =
-            SubscribeRequest { start: Some(Start::From(last + 1)), query: of_type("job"), end: None };
+        let subscribe = SubscribeRequest {
+            start: Some(Start::From(last + 1)),
+            query: of_type("job"),
+            end: None,
+            ..Default::default()
+        };
         let mut jobs = log.subscribe(subscribe).await.unwrap().into_inner();
         let config = Some(QueueConfig { query: of_type("job"), ..QueueConfig::default() });
         queues.create(CreateQueueRequest { name: "jobs".into(), config, after: Some(last) }).await.unwrap();

@@ -72,7 +72,7 @@ async fn pages_read_both_ways_and_report_log_bounds() {
 }
 
 async fn subscribe_range(member: &Member, start: Start, end: End) -> Vec<SubscribeResponse> {
-    let request = SubscribeRequest { start: Some(start), query: None, end: Some(end) };
+    let request = SubscribeRequest { start: Some(start), query: None, end: Some(end), ..Default::default() };
     let messages = log(member).subscribe(request).await.unwrap().into_inner();
     messages.try_collect().await.unwrap()
 }
@@ -108,7 +108,8 @@ async fn a_subscription_begins_at_a_time() {
     assert_eq!(given, [0_u64; 0]);
     for bad in [(-1, 0), (1, -1), (1, 1_000_000_000)] {
         let time = synod_proto::Timestamp { seconds: bad.0, nanos: bad.1 };
-        let request = SubscribeRequest { start: Some(Start::Time(time)), query: None, end: None };
+        let request =
+            SubscribeRequest { start: Some(Start::Time(time)), query: None, end: None, ..Default::default() };
         assert_eq!(reason(&log(member).subscribe(request).await.unwrap_err()), Reason::Invalid, "{bad:?}");
     }
     // The same with the SDK, also across a disconnect.
@@ -139,7 +140,12 @@ async fn a_subscription_says_when_it_has_caught_up() {
     let messages = subscribe_range(member, Start::FirstRetained(FirstRetained {}), End::Until(3)).await;
     assert_eq!(messages.iter().map(|m| m.entries.len()).sum::<usize>(), 3);
     let mut live = log(member)
-        .subscribe(SubscribeRequest { start: Some(Start::Now(Now {})), query: None, end: None })
+        .subscribe(SubscribeRequest {
+            start: Some(Start::Now(Now {})),
+            query: None,
+            end: None,
+            ..Default::default()
+        })
         .await
         .unwrap()
         .into_inner();
@@ -148,7 +154,12 @@ async fn a_subscription_says_when_it_has_caught_up() {
     append(member, 1).await;
     assert_eq!(live.message().await.unwrap().unwrap().entries[0].index, 4);
     let mut whole = log(member)
-        .subscribe(SubscribeRequest { start: Some(Start::From(1)), query: None, end: None })
+        .subscribe(SubscribeRequest {
+            start: Some(Start::From(1)),
+            query: None,
+            end: None,
+            ..Default::default()
+        })
         .await
         .unwrap()
         .into_inner();
@@ -170,7 +181,12 @@ async fn inactive_member_serves_nothing() {
     let leader = cluster.leader().await;
     let (gone, stays) = ((leader + 1) % 3, leader);
     let mut live = log(&cluster.members[gone])
-        .subscribe(SubscribeRequest { start: Some(Start::From(1)), query: None, end: None })
+        .subscribe(SubscribeRequest {
+            start: Some(Start::From(1)),
+            query: None,
+            end: None,
+            ..Default::default()
+        })
         .await
         .unwrap()
         .into_inner();
@@ -211,7 +227,7 @@ async fn assert_serves_nothing(member: &Member, state: MemberState) {
         rejections.push(log(member).read(request).await.unwrap_err());
     }
     for start in [Start::From(1), Start::FirstRetained(FirstRetained {}), Start::Now(Now {})] {
-        let request = SubscribeRequest { start: Some(start), query: None, end: None };
+        let request = SubscribeRequest { start: Some(start), query: None, end: None, ..Default::default() };
         rejections.push(log(member).subscribe(request).await.unwrap_err());
     }
     let entries = vec!["entry".into()];

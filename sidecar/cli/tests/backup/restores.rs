@@ -114,8 +114,12 @@ async fn a_saved_copy_restores_to_an_index_or_a_time_or_creates_nothing() {
 
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "suite: backup"]
-async fn a_remote_client_saves_a_copy_only_with_read_and_checkpoint() {
-    let grants = [grant("reader", &["read"]), grant("backup", &["read", "checkpoint"])];
+async fn a_remote_client_saves_a_copy_only_with_read_checkpoint_and_raw() {
+    let grants = [
+        grant("reader", &["read"]),
+        grant("app", &["read", "checkpoint"]),
+        grant("backup", &["read", "checkpoint", "raw"]),
+    ];
     let secured = SecuredCluster::start(1, &grants).await;
     let (dir, member) = (secured.cluster.dir.path(), &secured.cluster.members[0]);
     change_settings(member, "--retain-entries=8");
@@ -128,6 +132,8 @@ async fn a_remote_client_saves_a_copy_only_with_read_and_checkpoint() {
         ["backup", "save", text(&copy), &endpoint, "--token-file", text(&token), "--ca-file", text(&ca)];
     std::fs::write(&token, secured.token("reader")).unwrap();
     assert!(run_failing(&save).contains("checkpoint") && !copy.exists());
+    std::fs::write(&token, secured.token("app")).unwrap();
+    assert!(run_failing(&save).contains("`raw`") && !copy.exists());
     std::fs::write(&token, secured.token("backup")).unwrap();
     assert_eq!(run_json(&save)["last_index"], last);
     let restored = restore(text(&copy), &[]).await;

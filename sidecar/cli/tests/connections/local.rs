@@ -166,7 +166,12 @@ async fn unread_responses() {
                 ("Read", grpc_frame(&ReadRequest { from: 1, ..ReadRequest::default() })),
                 (
                     "Subscribe",
-                    grpc_frame(&SubscribeRequest { start: Some(Start::From(1)), query: None, end: None }),
+                    grpc_frame(&SubscribeRequest {
+                        start: Some(Start::From(1)),
+                        query: None,
+                        end: None,
+                        ..Default::default()
+                    }),
                 ),
             ] {
                 let mut raw = Raw::connect(&member.socket).await;
@@ -267,7 +272,15 @@ async fn idle_connections_are_evicted() {
     let mut busy = Vec::new();
     let rejected = loop {
         let mut log = LogClient::new(tonic_channel(&member.socket).await);
-        match log.subscribe(SubscribeRequest { start: Some(Start::From(1)), query: None, end: None }).await {
+        match log
+            .subscribe(SubscribeRequest {
+                start: Some(Start::From(1)),
+                query: None,
+                end: None,
+                ..Default::default()
+            })
+            .await
+        {
             Ok(pages) => busy.push((log, pages)),
             Err(status) => break status,
         }

@@ -80,7 +80,12 @@ fn read_request(max_bytes: u32) -> Bytes {
 }
 
 fn subscriptions() -> Bytes {
-    grpc_frame(&SubscribeRequest { start: Some(Start::From(1)), query: None, end: None })
+    grpc_frame(&SubscribeRequest {
+        start: Some(Start::From(1)),
+        query: None,
+        end: None,
+        ..Default::default()
+    })
 }
 
 /// Opens calls on connections that are never read, and waits until the member has answered each request

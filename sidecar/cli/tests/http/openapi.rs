@@ -2,10 +2,11 @@
 
 use super::*;
 
-const OPERATIONS: [&str; 35] = [
+const OPERATIONS: [&str; 38] = [
     "delete /v1/checkpoints",
     "delete /v1/consumers/{name}",
     "delete /v1/queues/{name}",
+    "delete /v1/streams/{tag}",
     "get /openapi.json",
     "get /v1/checkpoints",
     "get /v1/checkpoints/newest",
@@ -22,8 +23,10 @@ const OPERATIONS: [&str; 35] = [
     "get /v1/queues/{name}/dead-letters",
     "get /v1/role",
     "get /v1/status",
+    "get /v1/streams",
     "get /v1/streams/{tag}",
     "get /v1/tail",
+    "get /v1/types",
     "patch /v1/consumers/{name}",
     "post /v1/consumers/{name}",
     "post /v1/entries",
@@ -164,7 +167,8 @@ async fn responses_match_the_api_description() {
             }
             // Not a number: the request is rejected for that, and has no other effect.
             let name = response["name"].as_str().unwrap();
-            if ["type", "tag", "order_by", "error", "name"].contains(&name) {
+            let is_name = name == "after" && response["schema"]["type"] == "string";
+            if is_name || ["type", "tag", "order_by", "error", "name", "category"].contains(&name) {
                 continue;
             }
             let query = if query.is_empty() { "?".to_owned() } else { format!("{query}&") };
@@ -237,7 +241,7 @@ async fn the_documented_commands_work() {
         }
         count += 1;
     }
-    assert_eq!(count, 32);
-    assert_eq!(curl_ok(socket, "/v1/tail", &[]).await["last_index"], 8);
+    assert_eq!(count, 35);
+    assert_eq!(curl_ok(socket, "/v1/tail", &[]).await["last_index"], 9);
     assert_eq!(curl_ok(socket, "/v1/queues/welcome", &[]).await["acknowledged"], 1);
 }

@@ -145,3 +145,52 @@ async fn jobs_are_claimed_and_settled() {
         crate::common::command(&["queue", "get", "q", "-o", "json", "--socket", socket.to_str().unwrap()]);
     assert_eq!(&serde_json::from_slice::<Value>(&printed.stdout).unwrap(), queue);
 }
+
+#[tokio::test]
+#[ignore = "suite: process"]
+async fn streams_are_listed_and_deleted() {
+    let cluster = Cluster::start_formed(1).await;
+    let (socket, delete) = (&cluster.members[0].socket, ["-X", "DELETE"]);
+    curl_ok(socket, "/v1/streams/user:1?type=joined", &["-d", "Ada"]).await;
+    curl_ok(socket, "/v1/streams/user:1?type=met&tag=user:2", &["-d", "Ada, Bob"]).await;
+    let page = curl_ok(socket, "/v1/streams?category=user&limit=1", &[]).await;
+    assert_eq!((&page["streams"][0]["version"], &page["next"]), (&json!(2), &json!("user:1")));
+    assert_eq!(curl_ok(socket, "/v1/types?after=joined", &[]).await, json!({"types": ["met"]}));
+
+    assert_eq!(
+        curl(socket, "/v1/streams/user:1?expected=1", &delete).await.reason(),
+        (412, "CONDITION_FAILED")
+    );
+    for (path, arguments) in [
+        ("/v1/streams/user:*", &delete[..]),
+        ("/v1/streams/user:*", &[]),
+        ("/v1/streams/user:1", &["-X", "DELETE", "-d", "erase=true"]),
+        ("/v1/streams?category=user:", &[]),
+        ("/v1/entries?raw=true&retained_only=true", &[]),
+    ] {
+        assert_eq!(curl(socket, path, arguments).await.reason(), (400, "INVALID"), "{path}");
+    }
+    for entry in
+        [json!({"tombstone": "erase"}), json!({"tombstone": "erase", "tags": ["user:1"], "text": "x"})]
+    {
+        assert_eq!(
+            post_json(socket, "/v1/entries", &json!({"entries": [entry]})).await.reason(),
+            (400, "INVALID")
+        );
+    }
+    curl_ok(socket, "/v1/streams/user:1?expected=2&erase=true", &delete).await;
+    assert_eq!(
+        curl_ok(socket, "/v1/streams/user:1", &[]).await,
+        json!({"entries": [], "restarted": true, "version": 0})
+    );
+    assert_eq!(curl_ok(socket, "/v1/streams/user:1?from=4", &[]).await["version"], 0);
+    let mut page = curl_ok(socket, "/v1/entries", &[]).await;
+    without_times(&mut page["entries"]);
+    let redacted = json!({"index": 2, "text": "", "type": "met", "tags": ["user:2"], "redacted": true});
+    assert_eq!(
+        page["entries"],
+        json!([redacted, {"index": 3, "text": "", "tags": ["user:1"], "tombstone": "erase"}])
+    );
+    assert_eq!(indexes(&curl_ok(socket, "/v1/entries?raw=true", &[]).await), [1, 2, 3]);
+    assert_eq!(curl_ok(socket, "/v1/streams", &[]).await["streams"][0]["name"], "user:2");
+}

@@ -6,10 +6,11 @@ pub(super) const MUTANTS: &[Mutant] = &[
     Mutant {
         name: "index-takes-and-for-or",
         file: "replica/tag_index/view.rs",
-        original: "let items: Vec<Item> = query.items.iter().map(item).collect();",
-        patched: "ORIGINAL
-            let any = |item: Item| Item { any_of: [item.any_of, item.all_of].concat(), all_of: Vec::new() };
-            let items: Vec<Item> = if ACTIVE { items.into_iter().map(any).collect() } else { items };",
+        original: "query.items.iter().map(item)",
+        patched: "ORIGINAL.map(|item| match ACTIVE {
+            true => Item { any_of: [item.any_of, item.all_of].concat(), all_of: Vec::new() },
+            false => item,
+        })",
         // A read compares each candidate with the query, so only a condition shows it.
         killed_by: "reads::conditions_on_old_entries_equal_a_full_scan",
     },
@@ -24,10 +25,12 @@ pub(super) const MUTANTS: &[Mutant] = &[
     },
     Mutant {
         name: "through-from-a-later-view",
-        file: "api/service/read/filter.rs",
-        original: "// Checked last: a trim",
-        patched: "if ACTIVE && is_forward && through == self.end() { through = handle.position().index; }
-            ORIGINAL",
+        file: "api/service/log.rs",
+        original: "(page.through.next().0, page.through.min(last))",
+        patched: "if ACTIVE && page.through == last {
+            let later = handle.position().index;
+            (later.next().0, later)
+        } else { ORIGINAL }",
         killed_by: "reads::through_is_from_the_view_of_the_entries",
     },
     Mutant {

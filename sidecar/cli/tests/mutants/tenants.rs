@@ -22,7 +22,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
         file: "net/access/quota.rs",
         original: "self.rows_percent.unwrap_or(DEFAULT_ROWS_PERCENT)",
         patched: "if ACTIVE { 100 } else { ORIGINAL }",
-        killed_by: "hostile::short_floods_stop_no_other_tenant",
+        killed_by: "bounds::one_grant_takes_neither_a_table_nor_the_last_space",
     },
     Mutant {
         name: "subscriptions-not-divided",
@@ -36,14 +36,14 @@ pub(super) const MUTANTS: &[Mutant] = &[
         file: "api/service/reserve.rs",
         original: "let fits =",
         patched: "ORIGINAL ACTIVE ||",
-        killed_by: "hostile::floods_leave_the_reserve_of_a_full_disk",
+        killed_by: "bounds::one_grant_takes_neither_a_table_nor_the_last_space",
     },
     Mutant {
         name: "writes-not-slowed-down",
         file: "api/service/admission.rs",
         original: "space.level() == SpaceLevel::Low",
         patched: "!ACTIVE && ORIGINAL",
-        killed_by: "hostile::floods_leave_the_reserve_of_a_full_disk",
+        killed_by: "bounds::one_grant_takes_neither_a_table_nor_the_last_space",
     },
     Mutant {
         name: "release-keeps-consumers",

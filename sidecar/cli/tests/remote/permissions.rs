@@ -62,6 +62,7 @@ async fn all_requests(secured: &SecuredCluster) -> Vec<(String, String)> {
 async fn member_exports_what_the_permission_table_says() {
     let mut grants = ALL.map(|permission| grant(permission, &[permission])).to_vec();
     grants.push(grant("worker", &["read", "consume"]));
+    grants.push(grant("deleter", &["append", "delete"]));
     grants
         .iter_mut()
         .filter(|grant| grant["allow"].to_string().contains("consume"))
@@ -86,6 +87,9 @@ async fn member_exports_what_the_permission_table_says() {
         }
         if !cells.contains("yes") && status(Some("worker")).await != 403 {
             cells = " with `consume` | | with `read` | |".to_owned();
+        }
+        if cells == " | | | |" && status(Some("deleter")).await != 403 {
+            cells = " | with `delete` | | |".to_owned();
         }
         let row = format!("| `{}` |{cells}", format!("{method} {path}").trim());
         match path.starts_with("/synod.") && !path.starts_with("/synod.v1.") {
@@ -144,7 +148,12 @@ async fn keys_sessions_and_consumers_belong_to_their_grant() {
         failure(
             log.subscribe(with_token(
                 &bill,
-                SubscribeRequest { start: Some(Start::Consumer(name())), query: None, end: None },
+                SubscribeRequest {
+                    start: Some(Start::Consumer(name())),
+                    query: None,
+                    end: None,
+                    ..Default::default()
+                },
             ))
             .await,
         ),
@@ -191,13 +200,14 @@ async fn remote_client_is_never_the_leader() {
 async fn streams_end_with_their_permission() {
     let secured = SecuredCluster::start(1, &[grant("app", &ALL), grant("other", &ALL)]).await;
     let (app, other) = (secured.token("app"), secured.token("other"));
-    let subscribe = SubscribeRequest { start: Some(Start::From(1)), query: None, end: None };
+    let subscribe =
+        SubscribeRequest { start: Some(Start::From(1)), query: None, end: None, ..Default::default() };
     let mut entries = secured.log().subscribe(with_token(&app, subscribe)).await.unwrap().into_inner();
     let mut unaffected = secured
         .log()
         .subscribe(with_token(
             &other,
-            SubscribeRequest { start: Some(Start::From(1)), query: None, end: None },
+            SubscribeRequest { start: Some(Start::From(1)), query: None, end: None, ..Default::default() },
         ))
         .await
         .unwrap()

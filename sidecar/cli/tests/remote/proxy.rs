@@ -28,7 +28,8 @@ async fn append_until(client: Client, stop: Arc<AtomicBool>) -> u64 {
 
 /// A subscription through the proxy that gets no entries, and that no SDK resumes.
 async fn plain_stream(secured: &SecuredCluster) -> tonic::Streaming<SubscribeResponse> {
-    let request = SubscribeRequest { start: Some(Start::From(u64::MAX)), query: None, end: None };
+    let request =
+        SubscribeRequest { start: Some(Start::From(u64::MAX)), query: None, end: None, ..Default::default() };
     LogClient::new(channel(&secured.path("proxy.sock")).unwrap())
         .subscribe(request)
         .await

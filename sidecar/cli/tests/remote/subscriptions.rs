@@ -28,7 +28,7 @@ async fn subscribe(
 ) -> Result<Streaming<SubscribeResponse>, Status> {
     let query =
         Some(Query { items: vec![QueryItem { types: Vec::new(), tags: vec![format!("user-{user}")] }] });
-    let request = SubscribeRequest { start: Some(Start::From(1)), query, end: None };
+    let request = SubscribeRequest { start: Some(Start::From(1)), query, end: None, ..Default::default() };
     Ok(LogClient::new(channel.clone()).subscribe(with_token(token, request)).await?.into_inner())
 }
 

@@ -75,7 +75,8 @@ async fn stream_ends_with_its_token() {
     let mut short = claims("app");
     short["exp"] = (now() + 4).into();
     let (token, mut log) = (secured.signer.sign(&short).unwrap(), secured.log());
-    let subscribe = SubscribeRequest { start: Some(Start::From(1)), query: None, end: None };
+    let subscribe =
+        SubscribeRequest { start: Some(Start::From(1)), query: None, end: None, ..Default::default() };
     let mut entries = log.subscribe(with_token(&token, subscribe)).await.unwrap().into_inner();
     let mut appends =
         log.append_stream(with_token(&token, futures::stream::pending())).await.unwrap().into_inner();

@@ -61,8 +61,12 @@ async fn invalid_queries_and_entries_are_rejected() {
         // Only reads and subscriptions may omit their query.
         if query.is_some() {
             assert_rejected(what, log.read(read(query.clone())).await, Reason::Invalid);
-            let request =
-                v1::SubscribeRequest { start: Some(Start::From(1)), query: query.clone(), end: None };
+            let request = v1::SubscribeRequest {
+                start: Some(Start::From(1)),
+                query: query.clone(),
+                end: None,
+                ..Default::default()
+            };
             assert_rejected(what, log.subscribe(request).await, Reason::Invalid);
         }
         let condition = v1::Condition { fail_if: query.clone(), ..Default::default() };

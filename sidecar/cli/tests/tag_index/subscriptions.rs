@@ -15,7 +15,8 @@ pub(super) struct Subscriber {
 
 impl Subscriber {
     pub(super) async fn new(log: &Log, query: &Query, start: Start, end: Option<End>) -> Subscriber {
-        let request = SubscribeRequest { start: Some(start), query: Some(query.clone()), end };
+        let request =
+            SubscribeRequest { start: Some(start), query: Some(query.clone()), end, ..Default::default() };
         Subscriber { messages: log.0.clone().subscribe(request).await.unwrap().into_inner() }
     }
 

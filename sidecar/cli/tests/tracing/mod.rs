@@ -174,7 +174,12 @@ async fn a_trace_goes_through_the_log_to_subscribers() {
     log(member).append(traced_request(AppendRequest { identity: None, ..keyed() }, "00")).await.unwrap();
     let parent = format!("traceparent: 00-{TRACE}-{CALLER}-01");
     curl(member, "/v1/entries", &["-H", &parent, "-d", "over HTTP"]).await;
-    let whole = SubscribeRequest { start: Some(Start::From(1)), query: None, end: Some(End::Until(3)) };
+    let whole = SubscribeRequest {
+        start: Some(Start::From(1)),
+        query: None,
+        end: Some(End::Until(3)),
+        ..Default::default()
+    };
     let mut stream = log(member).subscribe(in_trace(whole, OTHER, "01")).await.unwrap().into_inner();
     let mut entries: Vec<Entry> = Vec::new();
     while let Some(message) = stream.message().await.unwrap() {

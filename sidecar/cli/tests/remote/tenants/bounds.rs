@@ -235,3 +235,54 @@ async fn duplicate_result_finishes_its_job_and_entries_keep_their_grant() {
         [Some("app"), Some("app"), Some("app"), None]
     );
 }
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "suite: process"]
+async fn one_grant_takes_neither_a_table_nor_the_last_space() {
+    let lab = Lab::start(1, &[grant("greedy", &ALL), grant("app", &ALL)]).await;
+    let (greedy, app, member) = (lab.tenant("greedy", 0), lab.tenant("app", 0), &lab.members()[0]);
+    let session = greedy.open_session().await.unwrap();
+    while greedy.open_session().await.is_ok() {}
+    assert_eq!(reason(greedy.open_session().await), Reason::TooManySessions);
+    app.open_session().await.unwrap();
+
+    let tags = (0..60).map(|tag| format!("{tag:-<255}")).collect();
+    let query = Some(Query { items: vec![QueryItem { types: Vec::new(), tags }] });
+    let update = async |tenant: &Tenant, max_attempts| {
+        let config = Some(QueueConfig { query: query.clone(), max_attempts, ..QueueConfig::default() });
+        tenant
+            .call::<()>("Queues/Create", CreateQueueRequest { name: tenant.own("jobs"), config, after: None })
+            .await
+    };
+    update(&greedy, 1).await.unwrap();
+    update(&app, 1).await.unwrap();
+
+    // These appends are rejected, so the disk stays low without becoming full.
+    let filler = Filler::new(&member.data_dir, RESERVE + (1 << 20));
+    let identity =
+        Some(append_request::Identity::Session(SessionCall { session, sequence: 1 << 30, acknowledged: 0 }));
+    let request = AppendRequest { identity, ..append_of("job", 500 << 10) };
+    until("writes are slowed down", || async {
+        let outcomes = futures::future::join_all((0..24).map(|_| greedy.append(request.clone()))).await;
+        let is_slowed =
+            |failure: &Failure| failure.reason() == Reason::Backpressure && failure.message.contains("disk");
+        outcomes
+            .iter()
+            .any(|outcome| outcome.as_ref().is_err_and(|failure| is_slowed(failure)))
+            .then_some(())
+            .ok_or(outcomes)
+    })
+    .await;
+
+    drop(filler);
+    let _filler = Filler::new(&member.data_dir, RESERVE - (1 << 20));
+    until("the disk is full", || async { (member.metric("synod_disk_full") == 1).then_some(()).ok_or(()) })
+        .await;
+    let mut updates = 0;
+    while update(&greedy, 2 + updates % 2).await.is_ok() {
+        updates += 1;
+        assert!(u64::from(updates) * (15 << 10) < RESERVE / 8, "the budget does not end");
+    }
+    assert_eq!(reason(update(&greedy, 4).await), Reason::DiskFull);
+    update(&app, 2).await.unwrap();
+}

@@ -22,7 +22,7 @@ const ROUND_BYTES: u64 = 4 << 10;
 /// The well-behaved grant first, then one for each permission, and one with all.
 fn grants() -> Vec<Value> {
     let single = ALL.map(|permission| grant(permission, &[permission]));
-    [&[grant("good", &ALL)], &single[..], &[grant("all", &ALL)]].concat()
+    [&[grant("good", &ALL)], &single[..], &[grant("all", &[&ALL[..], &["delete", "raw"]].concat())]].concat()
 }
 
 /// What a new instance of a well-behaved application does. It needs a row in each table.

@@ -109,9 +109,15 @@ impl Builder<'_> {
         matches!(self.shape, Shape::Failing | Shape::Maximal)
     }
 
+    /// Whether its entries are tombstones.
+    fn deletes(&self) -> bool {
+        self.variant == 3 && !self.is_large()
+    }
+
     fn includes(&self, message: &DescriptorProto, field: &FieldDescriptorProto) -> bool {
         match (field.name(), field.oneof_index) {
             ("fence" | "length", Some(_)) | ("wait", _) => false,
+            ("payload" | "headers" | "type", _) => !self.deletes(),
             ("condition" | "expiry", _) => self.variant % 4 == 2,
             ("ack", None) => self.variant >= VARIANTS / 2,
             _ if field.proto3_optional() => self.shape == Shape::Failing,
@@ -150,7 +156,7 @@ impl Builder<'_> {
                 if is_real { receipt.clone() } else { format!("{}-{FAR}-{log}", FAR + item) }
             }
             ("key", _) => format!("header-{item}"),
-            ("order_by", _) => String::new(),
+            ("order_by" | "category", _) => String::new(),
             _ => format!("{item:-<width$}", width = if self.is_large() { 255 } else { 1 }),
         }
     }
@@ -171,6 +177,9 @@ impl Builder<'_> {
         match (field, self.shape) {
             ("index" | "indexes" | "after" | "minted_at" | "sequence", Shape::Failing) => FAR + item,
             ("index" | "indexes" | "after" | "from" | "until", _) => self.has.last_index + item,
+            ("tombstone", _) if self.deletes() => 1 + self.number / VARIANTS % 2,
+            ("raw", _) => u64::from(self.variant == 5),
+            ("retained_only", _) => u64::from(self.variant == 6),
             ("session", _) => self.has.session,
             ("sequence", _) => 1 + self.number / 2,
             ("request_id", _) => 1 + self.variant,

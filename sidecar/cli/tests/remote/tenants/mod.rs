@@ -2,6 +2,7 @@
 //! has a way out.
 
 mod bounds;
+mod categories;
 mod hostile;
 mod messages;
 
@@ -9,6 +10,7 @@ use super::{ALL, SecuredCluster, grant, with_token};
 use crate::common::mounts::Mounts;
 use crate::common::{Member, TIMEOUT, command, stderr, until};
 use prost::Message;
+use ring::rand::{SecureRandom, SystemRandom};
 use serde_json::Value;
 use synod_proto::v1::*;
 use tonic::transport::Channel;
@@ -99,8 +101,10 @@ fn of_type(name: &str) -> Option<Query> {
 }
 
 fn append_of(r#type: &str, bytes: usize) -> AppendRequest {
-    let entry =
-        NewEntry { payload: vec![b'x'; bytes].into(), r#type: r#type.to_owned(), ..NewEntry::default() };
+    // Random, or history files would compress it, and no disk would fill.
+    let mut payload = vec![0; bytes];
+    SystemRandom::new().fill(&mut payload).unwrap();
+    let entry = NewEntry { payload: payload.into(), r#type: r#type.to_owned(), ..NewEntry::default() };
     AppendRequest { entries: vec![entry], ..AppendRequest::default() }
 }
 

@@ -1,0 +1,165 @@
+//! Grants that are limited to categories, and the permissions `delete` and `raw`.
+
+use super::*;
+use crate::remote::stream_failure;
+use serde_json::json;
+use subscribe_request::Start;
+
+fn limited(categories: &[&str]) -> Value {
+    let mut grant = grant("shop", &["read", "append", "consume", "delete"]);
+    grant["categories"] = json!({"read": categories, "append": categories});
+    grant
+}
+
+fn tagged(tags: &[&str]) -> AppendRequest {
+    let mut request = append_of("job", 1);
+    request.entries[0].tags = tags.iter().map(|tag| (*tag).to_owned()).collect();
+    request
+}
+
+fn tombstone(tag: &str) -> AppendRequest {
+    let entry =
+        NewEntry { tags: vec![tag.to_owned()], tombstone: Tombstone::Erase.into(), ..NewEntry::default() };
+    AppendRequest { entries: vec![entry], ..AppendRequest::default() }
+}
+
+fn of_tags(tags: &[&str]) -> Option<Query> {
+    Some(Query {
+        items: vec![QueryItem {
+            types: Vec::new(),
+            tags: tags.iter().map(|tag| (*tag).to_owned()).collect(),
+        }],
+    })
+}
+
+fn unless(fail_if: Option<Query>, after: u64) -> AppendRequest {
+    AppendRequest {
+        condition: Some(Condition { fail_if, after, ..Condition::default() }),
+        ..tagged(&["order:9"])
+    }
+}
+
+/// What `shop` may see of the entries of [`start`].
+#[track_caller]
+fn assert_only_orders(entries: impl IntoIterator<Item = Entry>) {
+    let seen: Vec<_> =
+        entries.into_iter().map(|entry| format!("{} {}", entry.index, entry.tags.join(" "))).collect();
+    assert_eq!(seen, ["2 order:1", "3 order:2"]);
+}
+
+/// Returns a client with the grant `shop`, and one without limits.
+async fn start(shop: Value) -> (SecuredCluster, [Tenant; 2]) {
+    let secured = SecuredCluster::start(1, &[shop, grant("other", &ALL)]).await;
+    let connect =
+        |name: &str| Tenant { name: name.to_owned(), token: secured.token(name), channel: secured.channel() };
+    let tenants = ["shop", "other"].map(connect);
+    for tags in [&["salary:1"][..], &["order:1"], &["order:2", "salary:1"], &["order", "orders:1"], &[]] {
+        tenants[1].append(tagged(tags)).await.unwrap();
+    }
+    (secured, tenants)
+}
+
+#[tokio::test]
+async fn other_categories_are_neither_shown_nor_changed() {
+    let (_secured, [shop, other]) = start(limited(&["order"])).await;
+    let read = |query| ReadRequest { from: 1, query, ..ReadRequest::default() };
+    for query in [None, Some(Query::default()), of_type("job"), of_tags(&["order:*"])] {
+        assert_only_orders(shop.call::<ReadResponse>("Log/Read", read(query)).await.unwrap().entries);
+    }
+    assert_only_orders(
+        shop.subscribe(Start::From(1)).await.unwrap().message().await.unwrap().unwrap().entries,
+    );
+    let batch = ReadBatchRequest { ranges: vec![ReadRange { from: 1, limit: 0 }], consistency: None };
+    assert_eq!(
+        shop.call::<ReadBatchResponse>("Log/ReadBatch", batch).await.unwrap().pages,
+        [ReadResponse::default()]
+    );
+    let list = |category: &str| ListStreamsRequest {
+        category: category.to_owned(),
+        after: "a".into(),
+        ..Default::default()
+    };
+    let listed = shop.call::<ListStreamsResponse>("Log/ListStreams", list("order")).await.unwrap();
+    assert_eq!((listed.streams.len(), listed.next.as_str()), (2, ""));
+    shop.create_queue(None).await.unwrap();
+    assert_only_orders(shop.claim(9).await.unwrap().into_iter().filter_map(|job| job.entry));
+    assert_eq!(shop.append(unless(of_type("job"), 3)).await.unwrap().last_index, 6);
+
+    let queue = |query, order_by: &str| CreateQueueRequest {
+        name: shop.own("spy"),
+        config: Some(QueueConfig { query, order_by: order_by.to_owned(), ..QueueConfig::default() }),
+        after: None,
+    };
+    let mut outcomes: Vec<Outcome<()>> = vec![
+        shop.call("Log/ListStreams", list("")).await,
+        shop.call("Log/ListStreams", list("salary")).await,
+        shop.call("Log/ListTypes", ListTypesRequest::default()).await,
+        shop.call("Queues/Create", queue(of_type("job"), "salary:")).await,
+        shop.call("Log/Append", tagged(&[])).await,
+        shop.call("Log/Append", tombstone("salary:1")).await,
+        other.call("Log/Append", tombstone("order:1")).await,
+        other.call("Log/Read", ReadRequest { raw: true, ..read(None) }).await,
+    ];
+    for tags in
+        [&["salary:1"][..], &["salary:2"], &["salary:*"], &["order:2", "salary:1"], &["order"], &["orders:1"]]
+    {
+        outcomes.push(shop.call("Log/Read", read(of_tags(tags))).await);
+        outcomes.push(shop.call("Log/Append", tagged(tags)).await);
+        outcomes.push(shop.call("Log/Append", unless(of_tags(tags), 0)).await);
+        outcomes.push(shop.call("Queues/Create", queue(of_tags(tags), "")).await);
+    }
+    for (number, outcome) in outcomes.into_iter().enumerate() {
+        assert_eq!(
+            outcome.map_err(|failure| failure.reason()),
+            Err(Reason::PermissionDenied),
+            "request {number}"
+        );
+    }
+    assert_eq!(shop.append(tombstone("order:1")).await.unwrap().last_index, 7);
+}
+
+#[tokio::test]
+async fn new_limit_applies_to_subscriptions_and_queues_that_exist() {
+    let (secured, [shop, _]) = start(grant("shop", &ALL)).await;
+    shop.create_queue(None).await.unwrap();
+    let mut entries = shop.subscribe(Start::Now(Now {})).await.unwrap();
+    entries.message().await.unwrap();
+    secured.set_grants(&[limited(&["order"])]).await;
+    assert_eq!(stream_failure(&mut entries).await.reason(), Reason::TokenExpired);
+
+    let (name, shop) = (shop.own("jobs"), Tenant { channel: secured.channel(), ..shop });
+    for outcome in [
+        shop.claim(1).await.map(drop),
+        shop.call("Queues/Get", GetQueueRequest { name: name.clone(), consistency: None }).await,
+        shop.call("Queues/ListDeadLetters", ListDeadLettersRequest { name, ..Default::default() }).await,
+    ] {
+        assert_eq!(reason(outcome), Reason::PermissionDenied);
+    }
+    assert_eq!(
+        shop.call::<ListQueuesResponse>("Queues/List", ListQueuesRequest::default()).await.unwrap().queues,
+        []
+    );
+
+    secured.set_grants(&[limited(&[])]).await;
+    let shop = Tenant { channel: secured.channel(), ..shop };
+    assert_eq!(reason(shop.subscribe(Start::From(1)).await), Reason::PermissionDenied);
+}
+
+#[tokio::test]
+#[ignore = "suite: process"]
+async fn stream_is_deleted_on_a_full_disk() {
+    let lab = Lab::start(1, &[grant("shop", &["append", "consume", "delete"])]).await;
+    let shop = lab.tenant("shop", 0);
+    shop.register("hold").await.unwrap();
+    shop.append(tagged(&["order:1"])).await.unwrap();
+    let dir = &lab.members()[0].data_dir;
+    let free = rustix::fs::statvfs(dir).map(|disk| disk.f_bavail * disk.f_frsize).unwrap();
+    std::fs::write(dir.join("filler"), vec![1; (free - RESERVE * 3 / 4) as usize]).unwrap();
+    shop.fill("", 1).await;
+    shop.append(tombstone("order:1")).await.unwrap();
+    let mixed = [tombstone("order:1").entries, tagged(&["order:1"]).entries].concat();
+    assert_eq!(
+        reason(shop.append(AppendRequest { entries: mixed, ..Default::default() }).await),
+        Reason::DiskFull
+    );
+}
