@@ -7,11 +7,13 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 use synod_log::Genesis;
 use synod_log::configuration::{Change, ConfigurationEntry};
+use synod_log::history::{Content, HistoryFile, Lifetime, Outcome, Policy, Range, Rule, Selector};
 use synod_log::settings::Settings;
 use synod_log::state_machine::SystemState;
+use synod_log::state_machine::history::{HistoryOperation, Progress, Report, Work};
 use synod_log::value::{
-    Append, Command, Condition, ConsumerOperation, DemotionOperation, Entry, Fields, Identity, Operation,
-    Origin, SessionOperation, Value,
+    Append, Command, Condition, ConsumerOperation, DemotionOperation, Entry, Fields, Identity, Marker,
+    Operation, Origin, SessionOperation, Value,
 };
 use synod_paxos::{
     AdminCommand, Ballot, ClusterId, DurableState, Incarnation, Index, Input, Instant, MemberId, Node,
@@ -98,6 +100,17 @@ fn operations() -> Vec<Operation> {
         Operation::Append(append.with_condition(tail.map(Condition::at_tail)))
     };
     let key = Bytes::from_static(b"a key");
+    let tombstone = Entry::tombstone("order:1", Marker::Erase).expect("a valid tag");
+    let rule = Rule { selector: Selector::Category("order".into()), lifetime: Lifetime::KeepLast(1) };
+    let (range, mut outcome) = (Range { after: Index(0), through: Index(3) }, Outcome::default());
+    outcome.file = Some(HistoryFile::new(range, Content { length: 99, digest: synod_log::Digest([7; 32]) }));
+    let report = Report {
+        task: 1,
+        member: MemberId(1),
+        outcome: Some(outcome),
+        peers: vec![MemberId(2)],
+        is_overdue: false,
+    };
     vec![
         append(Identity::None, None),
         append(Identity::None, Some(Index(4))),
@@ -118,6 +131,12 @@ fn operations() -> Vec<Operation> {
         Operation::Consumer(ConsumerOperation::Seek { name: "reader".into(), index: Index(1) }),
         Operation::FencedAppend { fence: Slot(2), append: headed.clone() },
         Operation::Append(headed),
+        Operation::Append(Append { entries: vec![tombstone], ..Append::plain(Vec::new()) }),
+        HistoryOperation::SetPolicy(Policy { rules: vec![rule], ..Policy::default() }).into(),
+        HistoryOperation::Purge.into(),
+        HistoryOperation::Begin(Work::Rewrite(range)).into(),
+        HistoryOperation::Report(Box::new(report)).into(),
+        HistoryOperation::Progress(MemberId(1), Progress::default()).into(),
     ]
 }
 
@@ -192,6 +211,7 @@ fn requests() -> Vec<Seed> {
         headers: [("a".into(), "b".into())].into(),
         r#type: "t".into(),
         tags: vec!["s".into()],
+        ..Default::default()
     };
     let headed = v1::AppendRequest { entries: vec![new], ..append.clone() };
     let stream = v1::AppendStreamRequest { request_id: 1, append: Some(append.clone()), timeout_ms: 100 };
