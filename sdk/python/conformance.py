@@ -86,6 +86,7 @@ def payload_json(data: bytes) -> dict:
 def entry_json(entry: synod.Entry) -> dict:
     time = entry.time and entry.time.astimezone(timezone.utc).isoformat().replace("+00:00", "Z")
     labels = {"headers": entry.headers or None, "type": entry.type or None, "tags": entry.tags or None}
+    labels |= {"tombstone": entry.tombstone, "redacted": entry.redacted}
     return {"index": entry.index, **payload_json(entry.payload), **labels, "grant": entry.grant or None, "time": time}
 
 
@@ -297,9 +298,22 @@ class Adapter:
     async def read(self, args):
         start = None if args.get("reverse") and args.get("from") == 0 else args.get("from")
         stream = source(self._clients[args.get("client")], args).read(
-            start, **options(args, "query", "limit", "reverse")
+            start, **options(args, "query", "limit", "reverse", "retained_only", "raw")
         )
         return {"entries": [entry_json(entry) for entry in await take(args, stream, None)]}
+
+    async def delete(self, args):
+        given = {name: args[name] for name in ("expected", "erase") if name in args}
+        done = await invoke(args, source(self._log(args), args).delete, **given, **options(args))
+        return {"index": done.first_index}
+
+    async def streams(self, args):
+        given = options(args, "category", "limit")
+        streams = await invoke(args, self._log(args).streams, after=args.get("after_name", ""), **given)
+        return {"streams": [{"name": stream.name, "version": stream.version} for stream in streams]}
+
+    async def types(self, args):
+        return {"types": await invoke(args, self._log(args).types, **options(args))}
 
     async def load(self, args):
         loaded = await invoke(args, source(self._log(args), args).load, **options(args, "query", "start"))
@@ -314,7 +328,11 @@ class Adapter:
                 place = {"start": datetime.fromisoformat(start["time"].replace("Z", "+00:00"))}
         until = end["index"] if isinstance(end, dict) else end
         stream = await invoke(
-            args, source(self._log(args), args).subscribe, **place, until=until, **options(args, "query")
+            args,
+            source(self._log(args), args).subscribe,
+            **place,
+            until=until,
+            **options(args, "query", "retained_only", "raw"),
         )
         return stream if uses_aio(args) else AsyncSubscription(stream)
 

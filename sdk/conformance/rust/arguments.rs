@@ -29,6 +29,11 @@ pub(crate) struct Arguments {
     pub(crate) from: Option<u64>,
     pub(crate) limit: Option<u64>,
     pub(crate) reverse: bool,
+    pub(crate) retained_only: bool,
+    pub(crate) raw: bool,
+    pub(crate) erase: bool,
+    pub(crate) category: String,
+    pub(crate) after_name: String,
     pub(crate) consistency: Fresh,
     pub(crate) start: StartArgument,
     pub(crate) end: Option<End>,
@@ -231,6 +236,7 @@ impl Payload {
                 headers: headers.clone(),
                 event_type: event_type.clone(),
                 tags: tags.clone(),
+                tombstone: None,
             },
         }
     }
@@ -296,6 +302,8 @@ pub(crate) fn entry_to_json(entry: Entry) -> Value {
         formatted["headers"] = json!(entry.headers);
     }
     formatted["grant"] = json!(entry.grant);
+    formatted["tombstone"] = json!(entry.tombstone.map(synod_client::Tombstone::as_str));
+    formatted["redacted"] = json!(entry.redacted);
     formatted["type"] = json!(entry.event_type);
     if !entry.tags.is_empty() {
         formatted["tags"] = json!(entry.tags);

@@ -13,8 +13,8 @@ use std::sync::Arc;
 use std::time::Duration;
 use synod_client::machine::{Replica, ReplicaOptions};
 use synod_client::{
-    AppendOptions, Client, ConnectionEvent, Deduplication, IdempotencyKey, LoadOptions, NewEntry,
-    ReadOptions, RegisterOptions, SubscribeOptions, Subscription,
+    AppendOptions, Client, ConnectionEvent, Deduplication, IdempotencyKey, ListOptions, LoadOptions,
+    NewEntry, ReadOptions, RegisterOptions, SubscribeOptions, Subscription,
 };
 
 /// A subscription, and whether it was closed. Closing one is dropping it.
@@ -86,6 +86,7 @@ impl Adapter {
                 "append" => self.append(&arguments).await,
                 "client" | "on" => self.connection(call, &arguments).await,
                 "read" | "subscribe" => self.read(call, &arguments).await,
+                "delete" | "streams" | "types" => self.streams(call, &arguments).await,
                 "load" => self.load(&arguments).await,
                 "queue" | "queues" => self.queues.call(call, &self.client(&arguments)?, &arguments).await,
                 "worker" => self.queues.worker_call(call, &self.client(&arguments)?, &arguments).await,
@@ -142,6 +143,30 @@ impl Adapter {
         Ok(json!({"first_index": done.first_index, "count": count, "duplicate": done.duplicate}))
     }
 
+    async fn streams(&self, call: &str, arguments: &Arguments) -> Result<Value, Problem> {
+        let (client, consistency) = (self.client(arguments)?, arguments.consistency.into());
+        match call {
+            "delete" => {
+                let stream = client.stream(arguments.tag().unwrap_or_default());
+                let done = match arguments.erase {
+                    true => stream.erase(arguments.expected).await?,
+                    false => stream.delete(arguments.expected).await?,
+                };
+                Ok(json!({"index": done.first_index}))
+            }
+            "streams" => {
+                let (category, after) = (arguments.category.clone(), arguments.after_name.clone());
+                let limit = arguments.limit.and_then(|limit| limit.try_into().ok());
+                let streams = client.streams(ListOptions { category, after, limit, consistency }).await?;
+                let streams =
+                    streams.iter().map(|stream| json!({"name": stream.name, "version": stream.version}));
+                Ok(json!({"streams": Vec::from_iter(streams)}))
+            }
+            "types" => Ok(json!({"types": client.types(consistency).await?})),
+            _ => unknown_call(call),
+        }
+    }
+
     async fn load(&self, arguments: &Arguments) -> Result<Value, Problem> {
         let client = self.client(arguments)?;
         let mut options = LoadOptions { consistency: arguments.consistency.into(), ..LoadOptions::default() };
@@ -158,8 +183,14 @@ impl Adapter {
 
     async fn read(&self, call: &str, arguments: &Arguments) -> Result<Value, Problem> {
         let (client, query) = (self.client(arguments)?, arguments.query()?);
-        let options =
-            SubscribeOptions { until: arguments.until(), give_up_after: None, query: query.clone() };
+        let Arguments { retained_only, raw, .. } = *arguments;
+        let options = SubscribeOptions {
+            until: arguments.until(),
+            give_up_after: None,
+            query: query.clone(),
+            retained_only,
+            raw,
+        };
         let open = async {
             match arguments.tag() {
                 Some(tag) => client.stream(tag).subscribe_with(arguments.start(), options).await,
@@ -172,7 +203,14 @@ impl Adapter {
         match call {
             "read" => {
                 let Arguments { limit, reverse, consistency, .. } = *arguments;
-                let options = ReadOptions { limit, reverse, consistency: consistency.into(), query };
+                let options = ReadOptions {
+                    limit,
+                    reverse,
+                    consistency: consistency.into(),
+                    query,
+                    retained_only,
+                    raw,
+                };
                 let entries = match arguments.tag() {
                     Some(tag) => client.stream(tag).read(arguments.from, options),
                     None => client.read(arguments.from, options),

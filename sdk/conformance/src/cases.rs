@@ -59,6 +59,8 @@ pub(crate) enum Step {
     },
     /// Options of `synod admin settings`.
     Settings(Map<String, Value>),
+    /// The file of `synod retention set`.
+    Retention(Value),
     Access(AccessChange),
     /// For what only time changes, such as an expiry.
     Wait(Duration),
@@ -124,9 +126,20 @@ fn string_field(value: &Value, key: &str) -> anyhow::Result<String> {
 }
 
 fn parse_step(value: &Value) -> anyhow::Result<Step> {
-    const KEYS: [&str; 12] = [
-        "call", "args", "gives", "fails", "until", "repeat", "fault", "member", "settings", "together",
-        "wait_ms", "access",
+    const KEYS: [&str; 13] = [
+        "call",
+        "args",
+        "gives",
+        "fails",
+        "until",
+        "repeat",
+        "fault",
+        "member",
+        "settings",
+        "retention",
+        "together",
+        "wait_ms",
+        "access",
     ];
     let step = value.as_object().context("a step is an object")?;
     if let Some(other) = step.keys().find(|key| !KEYS.contains(&key.as_str())) {
@@ -145,6 +158,9 @@ fn parse_step(value: &Value) -> anyhow::Result<Step> {
     }
     if let Some(change) = step.get("access") {
         return Ok(Step::Access(serde_json::from_value(change.clone()).context("`access` is invalid")?));
+    }
+    if let Some(retention) = step.get("retention") {
+        return Ok(Step::Retention(retention.clone()));
     }
     if let Some(settings) = step.get("settings") {
         return Ok(Step::Settings(settings.as_object().context("`settings` is an object")?.clone()));

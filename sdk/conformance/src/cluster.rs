@@ -193,6 +193,14 @@ impl Cluster {
         self.run(&arguments, Path::new("")).map(drop)
     }
 
+    /// Sets the retention rules. Nothing undoes that, so the case needs a fresh cluster.
+    pub(crate) fn set_retention(&self, retention: &Value) -> anyhow::Result<()> {
+        let [file, dir] =
+            ["retention.json", "dev-0"].map(|name| self.dev.directory().join(name).display().to_string());
+        std::fs::write(&file, retention.to_string())?;
+        self.run(&["retention", "set", &file, "--yes", "--data-dir", &dir], Path::new("")).map(drop)
+    }
+
     /// Undoes what the case has done to the cluster.
     pub(crate) fn restore(&mut self) -> anyhow::Result<()> {
         self.heal()?;

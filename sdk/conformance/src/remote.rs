@@ -13,7 +13,7 @@ use synod_member::net::access::Signer;
 
 const AUDIENCE: &str = "synod.dev/dev/dev";
 const ISSUER: &str = "conformance";
-const ALL_PERMISSIONS: [&str; 4] = ["read", "append", "consume", "checkpoint"];
+const ALL_PERMISSIONS: [&str; 6] = ["read", "append", "consume", "checkpoint", "delete", "raw"];
 
 /// How the adapter reaches its member.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]

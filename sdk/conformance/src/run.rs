@@ -98,6 +98,7 @@ fn run_step(
         Step::Until(steps) => return retry_steps(steps, cluster, adapter, names),
         Step::Together(_) | Step::Call(_) => {}
         Step::Fault { fault, member } => return cluster.inject_fault(fault, member),
+        Step::Retention(retention) => return cluster.set_retention(retention),
         Step::Settings(options) => return cluster.set(options),
         Step::Access(change) => return cluster.change_access(change),
         Step::Wait(time) => {
@@ -131,6 +132,7 @@ fn send(
             Ok(())
         }
         Step::Fault { fault, member } => cluster.inject_fault(fault, member),
+        Step::Retention(retention) => cluster.set_retention(retention),
         Step::Settings(options) => cluster.set(options),
         Step::Access(change) => cluster.change_access(change),
         Step::Wait(time) => {

@@ -107,7 +107,8 @@ func (r *Replica[R]) restoreAndSubscribe(ctx context.Context) (*synod.Subscripti
 		if err != nil {
 			return nil, err
 		}
-		entries, err := r.client.Subscribe(ctx, synod.FromIndex(r.Applied()+1))
+		// Every replica must apply the same entries, whenever it reads them.
+		entries, err := r.client.Subscribe(ctx, synod.FromIndex(r.Applied()+1), synod.Raw)
 		if !errors.Is(err, synod.ErrCompacted) {
 			return entries, err
 		}

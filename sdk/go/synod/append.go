@@ -18,8 +18,10 @@ type NewEntry struct {
 	Headers map[string]string
 	// Type says what happened, such as "withdrawn": at most 255 bytes.
 	Type string
-	// Tags are the streams that the entry belongs to, such as "account-17": at most 64, each 1 to 255 bytes.
+	// Tags are the streams that the entry belongs to, such as "account:17": at most 64, each 1 to 255 bytes.
 	Tags []string
+	// Tombstone makes the entry delete its stream: see [Stream.Delete]. It has one tag and nothing else then.
+	Tombstone Tombstone
 }
 
 // Appended has the indexes of appended entries.

@@ -100,6 +100,7 @@ func (a *appendOptions) encodeAck() (*synodpb.Acknowledgement, *Error) {
 // copyEntry makes own a validated copy of entry, with what the options add to every entry.
 func (a *appendOptions) copyEntry(own *synodpb.NewEntry, entry NewEntry) *Error {
 	own.Payload, own.Type, own.Tags = bytes.Clone(entry.Payload), cmp.Or(entry.Type, a.eventType), sortedSet(entry.Tags, a.tags)
+	own.Tombstone = synodpb.Tombstone(entry.Tombstone)
 	if size := len(a.headers) + len(entry.Headers); size > 0 {
 		own.Headers = make(map[string]string, size)
 		maps.Copy(own.Headers, a.headers)

@@ -82,7 +82,7 @@ func newJob(caller *Pending, request *synodpb.AppendRequest) job {
 	size := proto.Size(request) + 64
 	isPlain := len(request.Entries) > 0 && request.Condition == nil && request.Ack == nil && request.Fence == nil &&
 		!slices.ContainsFunc(request.Entries, func(entry *synodpb.NewEntry) bool {
-			return len(entry.Headers)+len(entry.Type)+len(entry.Tags) > 0
+			return len(entry.Headers)+len(entry.Type)+len(entry.Tags) > 0 || entry.Tombstone != 0
 		})
 	return job{caller: caller, request: request, size: size, canBatch: isPlain && size <= batchBytes}
 }

@@ -26,7 +26,7 @@ type Query struct {
 	all   bool
 }
 
-// Tags selects the entries that have all of these tags.
+// Tags selects the entries that have all of these tags. "order:*" stands for any tag of the category "order".
 func Tags(tags ...string) Query { return Match(QueryItem{Tags: tags}) }
 
 // Types selects the entries that have any of these types.

@@ -62,7 +62,7 @@ func (c *Client) wire(consistency Consistency) *synodpb.Consistency {
 
 // Entry is an entry of the log.
 type Entry struct {
-	// Index is the entry's position, from 1, without gaps.
+	// Index is the entry's position, from 1. Removed entries leave gaps.
 	Index uint64
 	// Payload is what was appended.
 	Payload []byte
@@ -76,6 +76,10 @@ type Entry struct {
 	Tags []string
 	// Grant is the grant that appended the entry; it is empty for a member's own socket.
 	Grant string
+	// Tombstone is not 0 if the entry ends the stream of its only tag. It has no payload then.
+	Tombstone Tombstone
+	// Redacted: one of the entry's streams was erased, so it has lost its payload and headers.
+	Redacted bool
 }
 
 // Text returns the payload as a string. It does not check that it is UTF-8.
@@ -84,7 +88,7 @@ func (e Entry) Text() string { return string(e.Payload) }
 func entryOf(wire *synodpb.Entry) Entry {
 	entry := Entry{
 		Index: wire.GetIndex(), Payload: wire.GetPayload(), Headers: wire.GetHeaders(), Type: wire.GetType(), Tags: wire.GetTags(),
-		Grant: wire.GetGrant(),
+		Grant: wire.GetGrant(), Tombstone: Tombstone(wire.GetTombstone()), Redacted: wire.GetRedacted(),
 	}
 	if wire.GetTime() != nil {
 		entry.Time = wire.GetTime().AsTime()
@@ -112,7 +116,26 @@ func Limit(entries uint64) ReadOption { return readOption(func(r *readOptions) {
 // Reverse returns the newest entries first, from [FromIndex] or else from the end of the log.
 func Reverse() ReadOption { return readOption(func(r *readOptions) { r.reverse = true }) }
 
+// Mode says how a read or a subscription treats removed entries. It is an option of both.
+type Mode uint8
+
+const (
+	// RetainedOnly returns the entries that remain, instead of failing with [ErrCompacted] where the default retention has
+	// removed some.
+	RetainedOnly Mode = 1 << iota
+	// Raw returns the entries as they were appended, also those of deleted streams, and fails with [ErrCompacted] if any
+	// was removed. A remote client needs the permission "raw".
+	Raw
+)
+
+func (m Mode) read(r *readOptions) { r.mode |= m }
+
+func (m Mode) subscribe(s *subscribeOptions) { s.mode |= m }
+
+func (m Mode) has(flag Mode) bool { return m&flag != 0 }
+
 type readOptions struct {
+	mode        Mode
 	start       *Start
 	consistency Consistency
 	reverse     bool
@@ -137,6 +160,13 @@ func (r *readOptions) apply(options []ReadOption) *Error {
 		}
 	}
 	return cmp.Or(err, r.consistency.validate())
+}
+
+func (r *readOptions) request(from uint64, consistency *synodpb.Consistency) *synodpb.ReadRequest {
+	return &synodpb.ReadRequest{
+		From: from, Reverse: r.reverse, Limit: pageLimit(r.limit), Consistency: consistency, Query: r.filter,
+		RetainedOnly: r.mode.has(RetainedOnly), Raw: r.mode.has(Raw),
+	}
 }
 
 // Read iterates over the entries from a start, by default the first retained one, to the end that the log has when the
@@ -175,7 +205,7 @@ func (c *Client) load(ctx context.Context, query Query, options []ReadOption) (m
 	if err := cmp.Or(validContext(ctx), set.apply(options)); err != nil {
 		return matches{}, err
 	}
-	if set.reverse || set.limit != math.MaxUint64 || set.start.kind != fromIndex {
+	if set.reverse || set.mode != 0 || set.limit != math.MaxUint64 || set.start.kind != fromIndex {
 		return matches{}, invalid("the options of Load are a Consistency and FromIndex: use Read for a part of the entries")
 	}
 	var entries []Entry
@@ -191,7 +221,7 @@ func (c *Client) load(ctx context.Context, query Query, options []ReadOption) (m
 
 // firstPage returns the first page of a read, and the index of its first entry.
 func (c *Client) firstPage(ctx context.Context, set readOptions) (*synodpb.ReadResponse, uint64, error) {
-	request := &synodpb.ReadRequest{Reverse: set.reverse, Limit: pageLimit(set.limit), Consistency: c.wire(set.consistency), Query: set.filter}
+	request := set.request(0, c.wire(set.consistency))
 	if set.start != nil {
 		request.From = set.start.index
 	}
@@ -222,19 +252,19 @@ func pageLimit(left uint64) uint64 {
 }
 
 // pages yields entries until the caller stops, the read ends or a request fails. It returns the end of the log at the
-// first page. With a filter, a page may be empty before the end.
+// first page. A page may be empty before the end.
 func (c *Client) pages(ctx context.Context, set readOptions, yield func(Entry, error) bool) (uint64, error) {
 	if set.limit == 0 {
 		return 0, nil
 	}
 	page, due, err := c.firstPage(ctx, set)
 	// The first page fixes the end; the others must only not be older.
-	last, isFiltered := page.GetLastIndex(), set.filter != nil
+	last, allowsGaps := page.GetLastIndex(), set.filter != nil || !set.mode.has(Raw)
 	c.NotBefore(last)
 	for err == nil {
 		for _, wire := range page.GetEntries() {
 			index := wire.GetIndex()
-			if isAhead := (index > due) != set.reverse; index != due && !(isFiltered && isAhead) {
+			if isAhead := (index > due) != set.reverse; index != due && !(allowsGaps && isAhead) {
 				return last, outOfOrder(index, due)
 			}
 			if due = index + 1; set.reverse {
@@ -244,13 +274,13 @@ func (c *Client) pages(ctx context.Context, set readOptions, yield func(Entry, e
 				return last, nil
 			}
 		}
-		if isFiltered {
+		if allowsGaps {
 			due = page.GetNext()
 		}
-		if due > last || page.GetNext() == 0 || len(page.GetEntries()) == 0 && !isFiltered {
+		if due > last || page.GetNext() == 0 || len(page.GetEntries()) == 0 && !allowsGaps {
 			return last, nil
 		}
-		request := &synodpb.ReadRequest{From: due, Reverse: set.reverse, Limit: pageLimit(set.limit), Consistency: atLeast(last), Query: set.filter}
+		request := set.request(due, atLeast(last))
 		page, err = retry(ctx, c, c.log.Read, request)
 	}
 	return last, err

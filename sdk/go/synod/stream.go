@@ -5,18 +5,32 @@ import (
 	"iter"
 	"slices"
 	"strconv"
+
+	"synod.dev/sdk/go/synodpb"
+)
+
+// Tombstone says how an entry ends its stream. It is 0 for an ordinary entry.
+type Tombstone int32
+
+const (
+	// TombstoneDelete is appended by [Stream.Delete].
+	TombstoneDelete = Tombstone(synodpb.Tombstone_TOMBSTONE_DELETE)
+	// TombstoneErase is appended by [Stream.Erase].
+	TombstoneErase = Tombstone(synodpb.Tombstone_TOMBSTONE_ERASE)
+	// TombstoneIdle is appended by the log when a stream has exceeded the maxIdle of its retention rule.
+	TombstoneIdle = Tombstone(synodpb.Tombstone_TOMBSTONE_IDLE)
 )
 
 // Stream is the entries with one tag, such as the events of an account. Its version is the index of its last entry.
 //
-//	events, version, err := client.Stream("account-17").Load(ctx)
-//	_, err = client.Stream("account-17").Append(ctx, withdrawn, synod.WithExpectedVersion(version))
+//	events, version, err := client.Stream("account:17").Load(ctx)
+//	_, err = client.Stream("account:17").Append(ctx, withdrawn, synod.WithExpectedVersion(version))
 type Stream struct {
 	client *Client
 	tag    string
 }
 
-// Stream returns the stream of a tag, 1 to 255 bytes. It sends no request: streams are neither created nor deleted.
+// Stream returns the stream of a tag, 1 to 255 bytes. It sends no request: a stream needs no creation.
 func (c *Client) Stream(tag string) *Stream { return &Stream{client: c, tag: tag} }
 
 // WithExpectedVersion appends to a [Stream] only if this is its version, as [Stream.Load] returns it; 0 expects an empty
@@ -37,16 +51,42 @@ func (s *Stream) Query() Query {
 // Load returns the stream's entries, as [Client.Load] does, and its version: the index of its last entry, also if that is
 // before the start, or the last trimmed index if the log retains none of its entries. It fails with [ErrBeyondTail] if the
 // log ends before the index that precedes the start.
+//
+// A tombstone ends the stream: earlier entries are left out, and the version is 0 until the next append. With a start after
+// 1, the tombstone is returned as the first entry, so that the caller discards the state that it has.
 func (s *Stream) Load(ctx context.Context, options ...ReadOption) (entries []Entry, version uint64, err error) {
 	result, err := s.client.load(ctx, s.Query(), options)
 	switch {
 	case err != nil:
 		return nil, 0, err
 	case len(result.entries) > 0:
-		return result.entries, result.entries[len(result.entries)-1].Index, nil
+		return s.sinceTombstone(result), s.versionAfter(result.entries[len(result.entries)-1]), nil
 	}
 	version, err = s.earlierVersion(ctx, result)
 	return nil, version, err
+}
+
+func (s *Stream) endsWith(entry Entry) bool {
+	return entry.Tombstone != 0 && slices.Contains(entry.Tags, s.tag)
+}
+
+func (s *Stream) versionAfter(last Entry) uint64 {
+	if s.endsWith(last) {
+		return 0
+	}
+	return last.Index
+}
+
+func (s *Stream) sinceTombstone(found matches) []Entry {
+	for at, entry := range slices.Backward(found.entries) {
+		if s.endsWith(entry) {
+			if found.before == 0 {
+				at++
+			}
+			return found.entries[at:]
+		}
+	}
+	return found.entries
 }
 
 // earlierVersion returns the version of a stream in which a load found no entry.
@@ -61,7 +101,7 @@ func (s *Stream) earlierVersion(ctx context.Context, empty matches) (uint64, err
 	}
 	// The client has seen the index through, so a sequential read includes it.
 	for entry, err := range s.Read(ctx, FromIndex(empty.before), Reverse(), Limit(1), Sequential) {
-		return entry.Index, err
+		return s.versionAfter(entry), err
 	}
 	bounds, err := s.client.Bounds(ctx, Sequential)
 	if err != nil {
@@ -84,6 +124,18 @@ func (s *Stream) AppendMany(ctx context.Context, entries []NewEntry, options ...
 // Submit begins an append of entries with the stream's tag: see [Client.Submit].
 func (s *Stream) Submit(ctx context.Context, entries []NewEntry, options ...AppendOption) *Pending {
 	return s.client.Submit(ctx, entries, append(slices.Clip(options), func(a *appendOptions) { a.stream = &s.tag })...)
+}
+
+// Delete deletes the stream by appending a tombstone; it takes [WithExpectedVersion]. The stream's entries are hidden at
+// once, except from their other streams, and the stream is new again. A remote client needs the permission "delete".
+func (s *Stream) Delete(ctx context.Context, options ...AppendOption) (Appended, error) {
+	return s.AppendMany(ctx, []NewEntry{{Tombstone: TombstoneDelete}}, options...)
+}
+
+// Erase is like [Stream.Delete], but entries that are also in other streams lose their payload and headers, and the bytes
+// are purged from the volumes by the log's deadline.
+func (s *Stream) Erase(ctx context.Context, options ...AppendOption) (Appended, error) {
+	return s.AppendMany(ctx, []NewEntry{{Tombstone: TombstoneErase}}, options...)
 }
 
 // Read is [Client.Read] for this stream.

@@ -89,6 +89,7 @@ func (o subscribeOption) subscribe(s *subscribeOptions) { o(s) }
 func (q Query) subscribe(s *subscribeOptions) { s.queries = append(s.queries, q) }
 
 type subscribeOptions struct {
+	mode        Mode
 	until       *uint64
 	untilTail   bool
 	giveUpAfter *time.Duration
@@ -131,7 +132,7 @@ func (o *subscribeOptions) apply(options []SubscribeOption) (err *Error) {
 }
 
 // Subscription delivers the entries from a fixed start, then new ones as they are appended. It resumes after a
-// disconnect, without a gap or a duplicate. It is safe for concurrent use. Close it.
+// disconnect, and skips or repeats no entry. It is safe for concurrent use. Close it.
 type Subscription struct {
 	client *Client
 	cancel context.CancelFunc
@@ -330,7 +331,7 @@ func (s *Subscription) receive(ctx context.Context) *Error {
 		failure = nil
 	}
 	reopen := false
-	request.Query = s.options.filter
+	request.Query, request.RetainedOnly, request.Raw = s.options.filter, s.options.mode.has(RetainedOnly), s.options.mode.has(Raw)
 	for message, err := range messages(ctx, s.client.log.Subscribe, request) {
 		if err != nil {
 			failure = err
@@ -370,10 +371,10 @@ func (s *Subscription) handle(ctx context.Context, message *synodpb.SubscribeRes
 		s.caughtUp.Store(true)
 	}
 	s.accept()
-	isFiltered := s.options.filter != nil
+	allowsGaps := s.options.filter != nil || !s.options.mode.has(Raw)
 	for _, wire := range message.GetEntries() {
 		index, due := wire.GetIndex(), s.start.index
-		if s.start.kind == fromIndex && index != due && !(isFiltered && index > due) {
+		if s.start.kind == fromIndex && index != due && !(allowsGaps && index > due) {
 			return outOfOrder(index, due)
 		}
 		if err := s.release(ctx, false); err != nil {
@@ -385,7 +386,7 @@ func (s *Subscription) handle(ctx context.Context, message *synodpb.SubscribeRes
 			s.held = &entry
 		}
 	}
-	if through := message.GetThrough(); isFiltered && through >= max(s.start.index, 1) {
+	if through := message.GetThrough(); allowsGaps && through >= max(s.start.index, 1) {
 		if s.start.kind == fromTime {
 			s.notBefore = s.start.time
 		}

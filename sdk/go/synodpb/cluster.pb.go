@@ -695,7 +695,9 @@ type StatusResponse struct {
 	// Whether the log rejects writes with DEMOTED, as far as this member has applied it. It is ready all the same.
 	Demoted bool `protobuf:"varint,29,opt,name=demoted,proto3" json:"demoted,omitempty"`
 	// Which rows of its log are damaged and not repaired yet, and what fails until then; empty if none is known.
-	Damage        string `protobuf:"bytes,30,opt,name=damage,proto3" json:"damage,omitempty"`
+	Damage string `protobuf:"bytes,30,opt,name=damage,proto3" json:"damage,omitempty"`
+	// History files, retention rules and the purge. Unset without a log, and for a grant without `allConsumers`.
+	History       *HistoryStatus `protobuf:"bytes,31,opt,name=history,proto3" json:"history,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -940,6 +942,432 @@ func (x *StatusResponse) GetDamage() string {
 	return ""
 }
 
+func (x *StatusResponse) GetHistory() *HistoryStatus {
+	if x != nil {
+		return x.History
+	}
+	return nil
+}
+
+// The sealed part of the log and what is removed from it, as far as a member has applied the log.
+type HistoryStatus struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// Number of history files.
+	Files uint64 `protobuf:"varint,1,opt,name=files,proto3" json:"files,omitempty"`
+	// Their size on disk.
+	Bytes uint64 `protobuf:"varint,2,opt,name=bytes,proto3" json:"bytes,omitempty"`
+	// The entries up to this index are in those files, or removed.
+	SealedThrough uint64 `protobuf:"varint,3,opt,name=sealed_through,json=sealedThrough,proto3" json:"sealed_through,omitempty"`
+	// The highest index that the default retention has removed, or that was lost.
+	CompactedThrough uint64 `protobuf:"varint,4,opt,name=compacted_through,json=compactedThrough,proto3" json:"compacted_through,omitempty"`
+	// The highest index that was removed or changed on disk for any reason.
+	RemovedThrough uint64 `protobuf:"varint,5,opt,name=removed_through,json=removedThrough,proto3" json:"removed_through,omitempty"`
+	// The newest retention rules.
+	Policy *RetentionPolicy `protobuf:"bytes,6,opt,name=policy,proto3" json:"policy,omitempty"`
+	// Milliseconds of log time for which former rules still protect their entries; unset if none do.
+	GraceLeftMs *uint64 `protobuf:"varint,7,opt,name=grace_left_ms,json=graceLeftMs,proto3,oneof" json:"grace_left_ms,omitempty"`
+	// How far deleted entries have left the volumes.
+	Purge *PurgeStatus `protobuf:"bytes,8,opt,name=purge,proto3" json:"purge,omitempty"`
+	// The files of which this member has no intact copy, oldest first.
+	MissingFiles  []*MissingFile `protobuf:"bytes,9,rep,name=missing_files,json=missingFiles,proto3" json:"missing_files,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *HistoryStatus) Reset() {
+	*x = HistoryStatus{}
+	mi := &file_synod_v1_cluster_proto_msgTypes[7]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *HistoryStatus) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*HistoryStatus) ProtoMessage() {}
+
+func (x *HistoryStatus) ProtoReflect() protoreflect.Message {
+	mi := &file_synod_v1_cluster_proto_msgTypes[7]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use HistoryStatus.ProtoReflect.Descriptor instead.
+func (*HistoryStatus) Descriptor() ([]byte, []int) {
+	return file_synod_v1_cluster_proto_rawDescGZIP(), []int{7}
+}
+
+func (x *HistoryStatus) GetFiles() uint64 {
+	if x != nil {
+		return x.Files
+	}
+	return 0
+}
+
+func (x *HistoryStatus) GetBytes() uint64 {
+	if x != nil {
+		return x.Bytes
+	}
+	return 0
+}
+
+func (x *HistoryStatus) GetSealedThrough() uint64 {
+	if x != nil {
+		return x.SealedThrough
+	}
+	return 0
+}
+
+func (x *HistoryStatus) GetCompactedThrough() uint64 {
+	if x != nil {
+		return x.CompactedThrough
+	}
+	return 0
+}
+
+func (x *HistoryStatus) GetRemovedThrough() uint64 {
+	if x != nil {
+		return x.RemovedThrough
+	}
+	return 0
+}
+
+func (x *HistoryStatus) GetPolicy() *RetentionPolicy {
+	if x != nil {
+		return x.Policy
+	}
+	return nil
+}
+
+func (x *HistoryStatus) GetGraceLeftMs() uint64 {
+	if x != nil && x.GraceLeftMs != nil {
+		return *x.GraceLeftMs
+	}
+	return 0
+}
+
+func (x *HistoryStatus) GetPurge() *PurgeStatus {
+	if x != nil {
+		return x.Purge
+	}
+	return nil
+}
+
+func (x *HistoryStatus) GetMissingFiles() []*MissingFile {
+	if x != nil {
+		return x.MissingFiles
+	}
+	return nil
+}
+
+// A history file that a member lacks.
+type MissingFile struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// Its name: its SHA-256 in hexadecimal.
+	Name string `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
+	// The first index of its range.
+	FirstIndex uint64 `protobuf:"varint,2,opt,name=first_index,json=firstIndex,proto3" json:"first_index,omitempty"`
+	// The last index of its range.
+	LastIndex     uint64 `protobuf:"varint,3,opt,name=last_index,json=lastIndex,proto3" json:"last_index,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *MissingFile) Reset() {
+	*x = MissingFile{}
+	mi := &file_synod_v1_cluster_proto_msgTypes[8]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *MissingFile) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*MissingFile) ProtoMessage() {}
+
+func (x *MissingFile) ProtoReflect() protoreflect.Message {
+	mi := &file_synod_v1_cluster_proto_msgTypes[8]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use MissingFile.ProtoReflect.Descriptor instead.
+func (*MissingFile) Descriptor() ([]byte, []int) {
+	return file_synod_v1_cluster_proto_rawDescGZIP(), []int{8}
+}
+
+func (x *MissingFile) GetName() string {
+	if x != nil {
+		return x.Name
+	}
+	return ""
+}
+
+func (x *MissingFile) GetFirstIndex() uint64 {
+	if x != nil {
+		return x.FirstIndex
+	}
+	return 0
+}
+
+func (x *MissingFile) GetLastIndex() uint64 {
+	if x != nil {
+		return x.LastIndex
+	}
+	return 0
+}
+
+// How far deleted entries have left the volumes. The purge is complete if `purged_through` has reached `deleted_through`.
+type PurgeStatus struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// The index of the newest tombstone that deletes or erases; 0 if there is none.
+	DeletedThrough uint64 `protobuf:"varint,1,opt,name=deleted_through,json=deletedThrough,proto3" json:"deleted_through,omitempty"`
+	// No member's volume has what the tombstones up to this index have deleted.
+	PurgedThrough uint64 `protobuf:"varint,2,opt,name=purged_through,json=purgedThrough,proto3" json:"purged_through,omitempty"`
+	// What the purge waits for, for people.
+	WaitsFor []string `protobuf:"bytes,3,rep,name=waits_for,json=waitsFor,proto3" json:"waits_for,omitempty"`
+	// Whether a deletion is older than the policy's deadline, and not purged.
+	Overdue bool `protobuf:"varint,4,opt,name=overdue,proto3" json:"overdue,omitempty"`
+	// As `purged_through`, for the log's archive; unset without a backup. It rises only if the backup has a `keep`.
+	ArchivePurgedThrough *uint64 `protobuf:"varint,5,opt,name=archive_purged_through,json=archivePurgedThrough,proto3,oneof" json:"archive_purged_through,omitempty"`
+	unknownFields        protoimpl.UnknownFields
+	sizeCache            protoimpl.SizeCache
+}
+
+func (x *PurgeStatus) Reset() {
+	*x = PurgeStatus{}
+	mi := &file_synod_v1_cluster_proto_msgTypes[9]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *PurgeStatus) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*PurgeStatus) ProtoMessage() {}
+
+func (x *PurgeStatus) ProtoReflect() protoreflect.Message {
+	mi := &file_synod_v1_cluster_proto_msgTypes[9]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use PurgeStatus.ProtoReflect.Descriptor instead.
+func (*PurgeStatus) Descriptor() ([]byte, []int) {
+	return file_synod_v1_cluster_proto_rawDescGZIP(), []int{9}
+}
+
+func (x *PurgeStatus) GetDeletedThrough() uint64 {
+	if x != nil {
+		return x.DeletedThrough
+	}
+	return 0
+}
+
+func (x *PurgeStatus) GetPurgedThrough() uint64 {
+	if x != nil {
+		return x.PurgedThrough
+	}
+	return 0
+}
+
+func (x *PurgeStatus) GetWaitsFor() []string {
+	if x != nil {
+		return x.WaitsFor
+	}
+	return nil
+}
+
+func (x *PurgeStatus) GetOverdue() bool {
+	if x != nil {
+		return x.Overdue
+	}
+	return false
+}
+
+func (x *PurgeStatus) GetArchivePurgedThrough() uint64 {
+	if x != nil && x.ArchivePurgedThrough != nil {
+		return *x.ArchivePurgedThrough
+	}
+	return 0
+}
+
+// Retention rules. Entries without a rule have the retention of the settings.
+type RetentionPolicy struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// At most one rule for each type and each category, and at most 256 of those together.
+	Rules []*RetentionRule `protobuf:"bytes,1,rep,name=rules,proto3" json:"rules,omitempty"`
+	// Milliseconds after a change for which the former rules still protect their entries; if unset, an hour.
+	GracePeriodMs *uint64 `protobuf:"varint,2,opt,name=grace_period_ms,json=gracePeriodMs,proto3,oneof" json:"grace_period_ms,omitempty"`
+	// Milliseconds within which deleted entries leave every volume; if unset, 7 days.
+	PurgeWithinMs *uint64 `protobuf:"varint,3,opt,name=purge_within_ms,json=purgeWithinMs,proto3,oneof" json:"purge_within_ms,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *RetentionPolicy) Reset() {
+	*x = RetentionPolicy{}
+	mi := &file_synod_v1_cluster_proto_msgTypes[10]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *RetentionPolicy) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*RetentionPolicy) ProtoMessage() {}
+
+func (x *RetentionPolicy) ProtoReflect() protoreflect.Message {
+	mi := &file_synod_v1_cluster_proto_msgTypes[10]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use RetentionPolicy.ProtoReflect.Descriptor instead.
+func (*RetentionPolicy) Descriptor() ([]byte, []int) {
+	return file_synod_v1_cluster_proto_rawDescGZIP(), []int{10}
+}
+
+func (x *RetentionPolicy) GetRules() []*RetentionRule {
+	if x != nil {
+		return x.Rules
+	}
+	return nil
+}
+
+func (x *RetentionPolicy) GetGracePeriodMs() uint64 {
+	if x != nil && x.GracePeriodMs != nil {
+		return *x.GracePeriodMs
+	}
+	return 0
+}
+
+func (x *RetentionPolicy) GetPurgeWithinMs() uint64 {
+	if x != nil && x.PurgeWithinMs != nil {
+		return *x.PurgeWithinMs
+	}
+	return 0
+}
+
+// How long some entries are kept. It has either `types` or `category`, and exactly one other field.
+type RetentionRule struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// It governs the entries of these types, whatever their streams.
+	Types []string `protobuf:"bytes,1,rep,name=types,proto3" json:"types,omitempty"`
+	// It governs the streams of this category.
+	Category *string `protobuf:"bytes,2,opt,name=category,proto3,oneof" json:"category,omitempty"`
+	// Keep each entry for this many milliseconds of log time, at least 1,000.
+	MaxAgeMs *uint64 `protobuf:"varint,3,opt,name=max_age_ms,json=maxAgeMs,proto3,oneof" json:"max_age_ms,omitempty"`
+	// Keep a whole stream for this many milliseconds after its last entry, at least 1,000. Needs a category.
+	MaxIdleMs *uint64 `protobuf:"varint,4,opt,name=max_idle_ms,json=maxIdleMs,proto3,oneof" json:"max_idle_ms,omitempty"`
+	// Keep this many of the newest entries of each stream. Needs a category.
+	KeepLast *uint64 `protobuf:"varint,5,opt,name=keep_last,json=keepLast,proto3,oneof" json:"keep_last,omitempty"`
+	// Keep the entries until they are deleted.
+	Forever       bool `protobuf:"varint,6,opt,name=forever,proto3" json:"forever,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *RetentionRule) Reset() {
+	*x = RetentionRule{}
+	mi := &file_synod_v1_cluster_proto_msgTypes[11]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *RetentionRule) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*RetentionRule) ProtoMessage() {}
+
+func (x *RetentionRule) ProtoReflect() protoreflect.Message {
+	mi := &file_synod_v1_cluster_proto_msgTypes[11]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use RetentionRule.ProtoReflect.Descriptor instead.
+func (*RetentionRule) Descriptor() ([]byte, []int) {
+	return file_synod_v1_cluster_proto_rawDescGZIP(), []int{11}
+}
+
+func (x *RetentionRule) GetTypes() []string {
+	if x != nil {
+		return x.Types
+	}
+	return nil
+}
+
+func (x *RetentionRule) GetCategory() string {
+	if x != nil && x.Category != nil {
+		return *x.Category
+	}
+	return ""
+}
+
+func (x *RetentionRule) GetMaxAgeMs() uint64 {
+	if x != nil && x.MaxAgeMs != nil {
+		return *x.MaxAgeMs
+	}
+	return 0
+}
+
+func (x *RetentionRule) GetMaxIdleMs() uint64 {
+	if x != nil && x.MaxIdleMs != nil {
+		return *x.MaxIdleMs
+	}
+	return 0
+}
+
+func (x *RetentionRule) GetKeepLast() uint64 {
+	if x != nil && x.KeepLast != nil {
+		return *x.KeepLast
+	}
+	return 0
+}
+
+func (x *RetentionRule) GetForever() bool {
+	if x != nil {
+		return x.Forever
+	}
+	return false
+}
+
 // The state of a member's disk.
 type Disk struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -959,7 +1387,7 @@ type Disk struct {
 
 func (x *Disk) Reset() {
 	*x = Disk{}
-	mi := &file_synod_v1_cluster_proto_msgTypes[7]
+	mi := &file_synod_v1_cluster_proto_msgTypes[12]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -971,7 +1399,7 @@ func (x *Disk) String() string {
 func (*Disk) ProtoMessage() {}
 
 func (x *Disk) ProtoReflect() protoreflect.Message {
-	mi := &file_synod_v1_cluster_proto_msgTypes[7]
+	mi := &file_synod_v1_cluster_proto_msgTypes[12]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -984,7 +1412,7 @@ func (x *Disk) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Disk.ProtoReflect.Descriptor instead.
 func (*Disk) Descriptor() ([]byte, []int) {
-	return file_synod_v1_cluster_proto_rawDescGZIP(), []int{7}
+	return file_synod_v1_cluster_proto_rawDescGZIP(), []int{12}
 }
 
 func (x *Disk) GetFreeBytes() uint64 {
@@ -1031,7 +1459,7 @@ type HistoryRequest struct {
 
 func (x *HistoryRequest) Reset() {
 	*x = HistoryRequest{}
-	mi := &file_synod_v1_cluster_proto_msgTypes[8]
+	mi := &file_synod_v1_cluster_proto_msgTypes[13]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1043,7 +1471,7 @@ func (x *HistoryRequest) String() string {
 func (*HistoryRequest) ProtoMessage() {}
 
 func (x *HistoryRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_synod_v1_cluster_proto_msgTypes[8]
+	mi := &file_synod_v1_cluster_proto_msgTypes[13]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1056,7 +1484,7 @@ func (x *HistoryRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use HistoryRequest.ProtoReflect.Descriptor instead.
 func (*HistoryRequest) Descriptor() ([]byte, []int) {
-	return file_synod_v1_cluster_proto_rawDescGZIP(), []int{8}
+	return file_synod_v1_cluster_proto_rawDescGZIP(), []int{13}
 }
 
 // A leadership that has started.
@@ -1072,7 +1500,7 @@ type LeadershipRecord struct {
 
 func (x *LeadershipRecord) Reset() {
 	*x = LeadershipRecord{}
-	mi := &file_synod_v1_cluster_proto_msgTypes[9]
+	mi := &file_synod_v1_cluster_proto_msgTypes[14]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1084,7 +1512,7 @@ func (x *LeadershipRecord) String() string {
 func (*LeadershipRecord) ProtoMessage() {}
 
 func (x *LeadershipRecord) ProtoReflect() protoreflect.Message {
-	mi := &file_synod_v1_cluster_proto_msgTypes[9]
+	mi := &file_synod_v1_cluster_proto_msgTypes[14]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1097,7 +1525,7 @@ func (x *LeadershipRecord) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LeadershipRecord.ProtoReflect.Descriptor instead.
 func (*LeadershipRecord) Descriptor() ([]byte, []int) {
-	return file_synod_v1_cluster_proto_rawDescGZIP(), []int{9}
+	return file_synod_v1_cluster_proto_rawDescGZIP(), []int{14}
 }
 
 func (x *LeadershipRecord) GetFencingEpoch() uint64 {
@@ -1127,7 +1555,7 @@ type HistoryResponse struct {
 
 func (x *HistoryResponse) Reset() {
 	*x = HistoryResponse{}
-	mi := &file_synod_v1_cluster_proto_msgTypes[10]
+	mi := &file_synod_v1_cluster_proto_msgTypes[15]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1139,7 +1567,7 @@ func (x *HistoryResponse) String() string {
 func (*HistoryResponse) ProtoMessage() {}
 
 func (x *HistoryResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_synod_v1_cluster_proto_msgTypes[10]
+	mi := &file_synod_v1_cluster_proto_msgTypes[15]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1152,7 +1580,7 @@ func (x *HistoryResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use HistoryResponse.ProtoReflect.Descriptor instead.
 func (*HistoryResponse) Descriptor() ([]byte, []int) {
-	return file_synod_v1_cluster_proto_rawDescGZIP(), []int{10}
+	return file_synod_v1_cluster_proto_rawDescGZIP(), []int{15}
 }
 
 func (x *HistoryResponse) GetConfigurations() []*Configuration {
@@ -1184,14 +1612,16 @@ type Settings struct {
 	Retention *Retention `protobuf:"bytes,5,opt,name=retention,proto3" json:"retention,omitempty"`
 	// The format that entries may use. It can be raised by one when every member can read the next level, and never
 	// lowered. If unset, it does not change.
-	FormatLevel   *uint32 `protobuf:"varint,6,opt,name=format_level,json=formatLevel,proto3,oneof" json:"format_level,omitempty"`
+	FormatLevel *uint32 `protobuf:"varint,6,opt,name=format_level,json=formatLevel,proto3,oneof" json:"format_level,omitempty"`
+	// Stored bytes after which entries are sealed into a history file, from 1 KiB to 64 MiB. If unset, it does not change.
+	SealBytes     *uint64 `protobuf:"varint,7,opt,name=seal_bytes,json=sealBytes,proto3,oneof" json:"seal_bytes,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *Settings) Reset() {
 	*x = Settings{}
-	mi := &file_synod_v1_cluster_proto_msgTypes[11]
+	mi := &file_synod_v1_cluster_proto_msgTypes[16]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1203,7 +1633,7 @@ func (x *Settings) String() string {
 func (*Settings) ProtoMessage() {}
 
 func (x *Settings) ProtoReflect() protoreflect.Message {
-	mi := &file_synod_v1_cluster_proto_msgTypes[11]
+	mi := &file_synod_v1_cluster_proto_msgTypes[16]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1216,7 +1646,7 @@ func (x *Settings) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Settings.ProtoReflect.Descriptor instead.
 func (*Settings) Descriptor() ([]byte, []int) {
-	return file_synod_v1_cluster_proto_rawDescGZIP(), []int{11}
+	return file_synod_v1_cluster_proto_rawDescGZIP(), []int{16}
 }
 
 func (x *Settings) GetVersion() uint64 {
@@ -1261,6 +1691,13 @@ func (x *Settings) GetFormatLevel() uint32 {
 	return 0
 }
 
+func (x *Settings) GetSealBytes() uint64 {
+	if x != nil && x.SealBytes != nil {
+		return *x.SealBytes
+	}
+	return 0
+}
+
 // When a member tries to lead.
 type Election struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -1274,7 +1711,7 @@ type Election struct {
 
 func (x *Election) Reset() {
 	*x = Election{}
-	mi := &file_synod_v1_cluster_proto_msgTypes[12]
+	mi := &file_synod_v1_cluster_proto_msgTypes[17]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1286,7 +1723,7 @@ func (x *Election) String() string {
 func (*Election) ProtoMessage() {}
 
 func (x *Election) ProtoReflect() protoreflect.Message {
-	mi := &file_synod_v1_cluster_proto_msgTypes[12]
+	mi := &file_synod_v1_cluster_proto_msgTypes[17]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1299,7 +1736,7 @@ func (x *Election) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Election.ProtoReflect.Descriptor instead.
 func (*Election) Descriptor() ([]byte, []int) {
-	return file_synod_v1_cluster_proto_rawDescGZIP(), []int{12}
+	return file_synod_v1_cluster_proto_rawDescGZIP(), []int{17}
 }
 
 func (x *Election) GetHeartbeatMs() uint32 {
@@ -1330,7 +1767,7 @@ type Reads struct {
 
 func (x *Reads) Reset() {
 	*x = Reads{}
-	mi := &file_synod_v1_cluster_proto_msgTypes[13]
+	mi := &file_synod_v1_cluster_proto_msgTypes[18]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1342,7 +1779,7 @@ func (x *Reads) String() string {
 func (*Reads) ProtoMessage() {}
 
 func (x *Reads) ProtoReflect() protoreflect.Message {
-	mi := &file_synod_v1_cluster_proto_msgTypes[13]
+	mi := &file_synod_v1_cluster_proto_msgTypes[18]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1355,7 +1792,7 @@ func (x *Reads) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Reads.ProtoReflect.Descriptor instead.
 func (*Reads) Descriptor() ([]byte, []int) {
-	return file_synod_v1_cluster_proto_rawDescGZIP(), []int{13}
+	return file_synod_v1_cluster_proto_rawDescGZIP(), []int{18}
 }
 
 func (x *Reads) GetLeases() bool {
@@ -1389,7 +1826,7 @@ type Limits struct {
 
 func (x *Limits) Reset() {
 	*x = Limits{}
-	mi := &file_synod_v1_cluster_proto_msgTypes[14]
+	mi := &file_synod_v1_cluster_proto_msgTypes[19]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1401,7 +1838,7 @@ func (x *Limits) String() string {
 func (*Limits) ProtoMessage() {}
 
 func (x *Limits) ProtoReflect() protoreflect.Message {
-	mi := &file_synod_v1_cluster_proto_msgTypes[14]
+	mi := &file_synod_v1_cluster_proto_msgTypes[19]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1414,7 +1851,7 @@ func (x *Limits) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Limits.ProtoReflect.Descriptor instead.
 func (*Limits) Descriptor() ([]byte, []int) {
-	return file_synod_v1_cluster_proto_rawDescGZIP(), []int{14}
+	return file_synod_v1_cluster_proto_rawDescGZIP(), []int{19}
 }
 
 func (x *Limits) GetEntryBytes() uint32 {
@@ -1445,7 +1882,7 @@ func (x *Limits) GetSessionIdleMs() uint64 {
 	return 0
 }
 
-// How much of the log is kept. An unset field requires nothing.
+// The default retention, for entries without a rule. An unset field requires nothing.
 type Retention struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// Keep at least this many entries.
@@ -1463,7 +1900,7 @@ type Retention struct {
 
 func (x *Retention) Reset() {
 	*x = Retention{}
-	mi := &file_synod_v1_cluster_proto_msgTypes[15]
+	mi := &file_synod_v1_cluster_proto_msgTypes[20]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1475,7 +1912,7 @@ func (x *Retention) String() string {
 func (*Retention) ProtoMessage() {}
 
 func (x *Retention) ProtoReflect() protoreflect.Message {
-	mi := &file_synod_v1_cluster_proto_msgTypes[15]
+	mi := &file_synod_v1_cluster_proto_msgTypes[20]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1488,7 +1925,7 @@ func (x *Retention) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Retention.ProtoReflect.Descriptor instead.
 func (*Retention) Descriptor() ([]byte, []int) {
-	return file_synod_v1_cluster_proto_rawDescGZIP(), []int{15}
+	return file_synod_v1_cluster_proto_rawDescGZIP(), []int{20}
 }
 
 func (x *Retention) GetEntries() uint64 {
@@ -1528,7 +1965,7 @@ type WatchRoleRequest struct {
 
 func (x *WatchRoleRequest) Reset() {
 	*x = WatchRoleRequest{}
-	mi := &file_synod_v1_cluster_proto_msgTypes[16]
+	mi := &file_synod_v1_cluster_proto_msgTypes[21]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1540,7 +1977,7 @@ func (x *WatchRoleRequest) String() string {
 func (*WatchRoleRequest) ProtoMessage() {}
 
 func (x *WatchRoleRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_synod_v1_cluster_proto_msgTypes[16]
+	mi := &file_synod_v1_cluster_proto_msgTypes[21]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1553,7 +1990,7 @@ func (x *WatchRoleRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use WatchRoleRequest.ProtoReflect.Descriptor instead.
 func (*WatchRoleRequest) Descriptor() ([]byte, []int) {
-	return file_synod_v1_cluster_proto_rawDescGZIP(), []int{16}
+	return file_synod_v1_cluster_proto_rawDescGZIP(), []int{21}
 }
 
 // The member's role. The first message is sent when the member has applied a leadership, usually at once. After 10 s
@@ -1576,7 +2013,7 @@ type WatchRoleResponse struct {
 
 func (x *WatchRoleResponse) Reset() {
 	*x = WatchRoleResponse{}
-	mi := &file_synod_v1_cluster_proto_msgTypes[17]
+	mi := &file_synod_v1_cluster_proto_msgTypes[22]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1588,7 +2025,7 @@ func (x *WatchRoleResponse) String() string {
 func (*WatchRoleResponse) ProtoMessage() {}
 
 func (x *WatchRoleResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_synod_v1_cluster_proto_msgTypes[17]
+	mi := &file_synod_v1_cluster_proto_msgTypes[22]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1601,7 +2038,7 @@ func (x *WatchRoleResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use WatchRoleResponse.ProtoReflect.Descriptor instead.
 func (*WatchRoleResponse) Descriptor() ([]byte, []int) {
-	return file_synod_v1_cluster_proto_rawDescGZIP(), []int{17}
+	return file_synod_v1_cluster_proto_rawDescGZIP(), []int{22}
 }
 
 func (x *WatchRoleResponse) GetRole() Role {
@@ -1648,7 +2085,7 @@ type MembersRequest struct {
 
 func (x *MembersRequest) Reset() {
 	*x = MembersRequest{}
-	mi := &file_synod_v1_cluster_proto_msgTypes[18]
+	mi := &file_synod_v1_cluster_proto_msgTypes[23]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1660,7 +2097,7 @@ func (x *MembersRequest) String() string {
 func (*MembersRequest) ProtoMessage() {}
 
 func (x *MembersRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_synod_v1_cluster_proto_msgTypes[18]
+	mi := &file_synod_v1_cluster_proto_msgTypes[23]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1673,7 +2110,7 @@ func (x *MembersRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MembersRequest.ProtoReflect.Descriptor instead.
 func (*MembersRequest) Descriptor() ([]byte, []int) {
-	return file_synod_v1_cluster_proto_rawDescGZIP(), []int{18}
+	return file_synod_v1_cluster_proto_rawDescGZIP(), []int{23}
 }
 
 // A member of the newest known configuration.
@@ -1697,7 +2134,7 @@ type Member struct {
 
 func (x *Member) Reset() {
 	*x = Member{}
-	mi := &file_synod_v1_cluster_proto_msgTypes[19]
+	mi := &file_synod_v1_cluster_proto_msgTypes[24]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1709,7 +2146,7 @@ func (x *Member) String() string {
 func (*Member) ProtoMessage() {}
 
 func (x *Member) ProtoReflect() protoreflect.Message {
-	mi := &file_synod_v1_cluster_proto_msgTypes[19]
+	mi := &file_synod_v1_cluster_proto_msgTypes[24]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1722,7 +2159,7 @@ func (x *Member) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Member.ProtoReflect.Descriptor instead.
 func (*Member) Descriptor() ([]byte, []int) {
-	return file_synod_v1_cluster_proto_rawDescGZIP(), []int{19}
+	return file_synod_v1_cluster_proto_rawDescGZIP(), []int{24}
 }
 
 func (x *Member) GetMember() uint64 {
@@ -1778,7 +2215,7 @@ type MembersResponse struct {
 
 func (x *MembersResponse) Reset() {
 	*x = MembersResponse{}
-	mi := &file_synod_v1_cluster_proto_msgTypes[20]
+	mi := &file_synod_v1_cluster_proto_msgTypes[25]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1790,7 +2227,7 @@ func (x *MembersResponse) String() string {
 func (*MembersResponse) ProtoMessage() {}
 
 func (x *MembersResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_synod_v1_cluster_proto_msgTypes[20]
+	mi := &file_synod_v1_cluster_proto_msgTypes[25]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1803,7 +2240,7 @@ func (x *MembersResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MembersResponse.ProtoReflect.Descriptor instead.
 func (*MembersResponse) Descriptor() ([]byte, []int) {
-	return file_synod_v1_cluster_proto_rawDescGZIP(), []int{20}
+	return file_synod_v1_cluster_proto_rawDescGZIP(), []int{25}
 }
 
 func (x *MembersResponse) GetMembers() []*Member {
@@ -1822,7 +2259,7 @@ type ServerInfoRequest struct {
 
 func (x *ServerInfoRequest) Reset() {
 	*x = ServerInfoRequest{}
-	mi := &file_synod_v1_cluster_proto_msgTypes[21]
+	mi := &file_synod_v1_cluster_proto_msgTypes[26]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1834,7 +2271,7 @@ func (x *ServerInfoRequest) String() string {
 func (*ServerInfoRequest) ProtoMessage() {}
 
 func (x *ServerInfoRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_synod_v1_cluster_proto_msgTypes[21]
+	mi := &file_synod_v1_cluster_proto_msgTypes[26]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1847,7 +2284,7 @@ func (x *ServerInfoRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ServerInfoRequest.ProtoReflect.Descriptor instead.
 func (*ServerInfoRequest) Descriptor() ([]byte, []int) {
-	return file_synod_v1_cluster_proto_rawDescGZIP(), []int{21}
+	return file_synod_v1_cluster_proto_rawDescGZIP(), []int{26}
 }
 
 // The member's versions, features and limits.
@@ -1871,7 +2308,7 @@ type ServerInfoResponse struct {
 
 func (x *ServerInfoResponse) Reset() {
 	*x = ServerInfoResponse{}
-	mi := &file_synod_v1_cluster_proto_msgTypes[22]
+	mi := &file_synod_v1_cluster_proto_msgTypes[27]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1883,7 +2320,7 @@ func (x *ServerInfoResponse) String() string {
 func (*ServerInfoResponse) ProtoMessage() {}
 
 func (x *ServerInfoResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_synod_v1_cluster_proto_msgTypes[22]
+	mi := &file_synod_v1_cluster_proto_msgTypes[27]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1896,7 +2333,7 @@ func (x *ServerInfoResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ServerInfoResponse.ProtoReflect.Descriptor instead.
 func (*ServerInfoResponse) Descriptor() ([]byte, []int) {
-	return file_synod_v1_cluster_proto_rawDescGZIP(), []int{22}
+	return file_synod_v1_cluster_proto_rawDescGZIP(), []int{27}
 }
 
 func (x *ServerInfoResponse) GetVersion() string {
@@ -1972,7 +2409,7 @@ type ServerLimits struct {
 
 func (x *ServerLimits) Reset() {
 	*x = ServerLimits{}
-	mi := &file_synod_v1_cluster_proto_msgTypes[23]
+	mi := &file_synod_v1_cluster_proto_msgTypes[28]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1984,7 +2421,7 @@ func (x *ServerLimits) String() string {
 func (*ServerLimits) ProtoMessage() {}
 
 func (x *ServerLimits) ProtoReflect() protoreflect.Message {
-	mi := &file_synod_v1_cluster_proto_msgTypes[23]
+	mi := &file_synod_v1_cluster_proto_msgTypes[28]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1997,7 +2434,7 @@ func (x *ServerLimits) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ServerLimits.ProtoReflect.Descriptor instead.
 func (*ServerLimits) Descriptor() ([]byte, []int) {
-	return file_synod_v1_cluster_proto_rawDescGZIP(), []int{23}
+	return file_synod_v1_cluster_proto_rawDescGZIP(), []int{28}
 }
 
 func (x *ServerLimits) GetEntryBytes() uint64 {
@@ -2109,7 +2546,7 @@ const file_synod_v1_cluster_proto_rawDesc = "" +
 	"\x04name\x18\x02 \x01(\tR\x04name\x12\x18\n" +
 	"\aversion\x18\x03 \x01(\x04R\aversion\x12\x18\n" +
 	"\aretired\x18\x04 \x01(\bR\aretired\"\x0f\n" +
-	"\rStatusRequest\"\xe7\b\n" +
+	"\rStatusRequest\"\x9a\t\n" +
 	"\x0eStatusResponse\x12\x16\n" +
 	"\x06member\x18\x01 \x01(\x06R\x06member\x12\x12\n" +
 	"\x04name\x18\x02 \x01(\tR\x04name\x12 \n" +
@@ -2143,8 +2580,52 @@ const file_synod_v1_cluster_proto_rawDesc = "" +
 	"\x04disk\x18\x1b \x01(\v2\x0e.synod.v1.DiskR\x04disk\x12%\n" +
 	"\x0eaccess_version\x18\x1c \x01(\tR\raccessVersion\x12\x18\n" +
 	"\ademoted\x18\x1d \x01(\bR\ademoted\x12\x16\n" +
-	"\x06damage\x18\x1e \x01(\tR\x06damageB\t\n" +
-	"\a_leader\"\xbc\x01\n" +
+	"\x06damage\x18\x1e \x01(\tR\x06damage\x121\n" +
+	"\ahistory\x18\x1f \x01(\v2\x17.synod.v1.HistoryStatusR\ahistoryB\t\n" +
+	"\a_leader\"\x8f\x03\n" +
+	"\rHistoryStatus\x12\x14\n" +
+	"\x05files\x18\x01 \x01(\x04R\x05files\x12\x14\n" +
+	"\x05bytes\x18\x02 \x01(\x04R\x05bytes\x12%\n" +
+	"\x0esealed_through\x18\x03 \x01(\x04R\rsealedThrough\x12+\n" +
+	"\x11compacted_through\x18\x04 \x01(\x04R\x10compactedThrough\x12'\n" +
+	"\x0fremoved_through\x18\x05 \x01(\x04R\x0eremovedThrough\x121\n" +
+	"\x06policy\x18\x06 \x01(\v2\x19.synod.v1.RetentionPolicyR\x06policy\x12'\n" +
+	"\rgrace_left_ms\x18\a \x01(\x04H\x00R\vgraceLeftMs\x88\x01\x01\x12+\n" +
+	"\x05purge\x18\b \x01(\v2\x15.synod.v1.PurgeStatusR\x05purge\x12:\n" +
+	"\rmissing_files\x18\t \x03(\v2\x15.synod.v1.MissingFileR\fmissingFilesB\x10\n" +
+	"\x0e_grace_left_ms\"a\n" +
+	"\vMissingFile\x12\x12\n" +
+	"\x04name\x18\x01 \x01(\tR\x04name\x12\x1f\n" +
+	"\vfirst_index\x18\x02 \x01(\x04R\n" +
+	"firstIndex\x12\x1d\n" +
+	"\n" +
+	"last_index\x18\x03 \x01(\x04R\tlastIndex\"\xea\x01\n" +
+	"\vPurgeStatus\x12'\n" +
+	"\x0fdeleted_through\x18\x01 \x01(\x04R\x0edeletedThrough\x12%\n" +
+	"\x0epurged_through\x18\x02 \x01(\x04R\rpurgedThrough\x12\x1b\n" +
+	"\twaits_for\x18\x03 \x03(\tR\bwaitsFor\x12\x18\n" +
+	"\aoverdue\x18\x04 \x01(\bR\aoverdue\x129\n" +
+	"\x16archive_purged_through\x18\x05 \x01(\x04H\x00R\x14archivePurgedThrough\x88\x01\x01B\x19\n" +
+	"\x17_archive_purged_through\"\xc2\x01\n" +
+	"\x0fRetentionPolicy\x12-\n" +
+	"\x05rules\x18\x01 \x03(\v2\x17.synod.v1.RetentionRuleR\x05rules\x12+\n" +
+	"\x0fgrace_period_ms\x18\x02 \x01(\x04H\x00R\rgracePeriodMs\x88\x01\x01\x12+\n" +
+	"\x0fpurge_within_ms\x18\x03 \x01(\x04H\x01R\rpurgeWithinMs\x88\x01\x01B\x12\n" +
+	"\x10_grace_period_msB\x12\n" +
+	"\x10_purge_within_ms\"\x84\x02\n" +
+	"\rRetentionRule\x12\x14\n" +
+	"\x05types\x18\x01 \x03(\tR\x05types\x12\x1f\n" +
+	"\bcategory\x18\x02 \x01(\tH\x00R\bcategory\x88\x01\x01\x12!\n" +
+	"\n" +
+	"max_age_ms\x18\x03 \x01(\x04H\x01R\bmaxAgeMs\x88\x01\x01\x12#\n" +
+	"\vmax_idle_ms\x18\x04 \x01(\x04H\x02R\tmaxIdleMs\x88\x01\x01\x12 \n" +
+	"\tkeep_last\x18\x05 \x01(\x04H\x03R\bkeepLast\x88\x01\x01\x12\x18\n" +
+	"\aforever\x18\x06 \x01(\bR\aforeverB\v\n" +
+	"\t_categoryB\r\n" +
+	"\v_max_age_msB\x0e\n" +
+	"\f_max_idle_msB\f\n" +
+	"\n" +
+	"_keep_last\"\xbc\x01\n" +
 	"\x04Disk\x12\x1d\n" +
 	"\n" +
 	"free_bytes\x18\x01 \x01(\x04R\tfreeBytes\x12#\n" +
@@ -2160,15 +2641,18 @@ const file_synod_v1_cluster_proto_rawDesc = "" +
 	"\x06ballot\x18\x02 \x01(\v2\x10.synod.v1.BallotR\x06ballot\"\x88\x01\n" +
 	"\x0fHistoryResponse\x12?\n" +
 	"\x0econfigurations\x18\x01 \x03(\v2\x17.synod.v1.ConfigurationR\x0econfigurations\x124\n" +
-	"\aleaders\x18\x02 \x03(\v2\x1a.synod.v1.LeadershipRecordR\aleaders\"\x91\x02\n" +
+	"\aleaders\x18\x02 \x03(\v2\x1a.synod.v1.LeadershipRecordR\aleaders\"\xc4\x02\n" +
 	"\bSettings\x12\x18\n" +
 	"\aversion\x18\x01 \x01(\x04R\aversion\x12.\n" +
 	"\belection\x18\x02 \x01(\v2\x12.synod.v1.ElectionR\belection\x12%\n" +
 	"\x05reads\x18\x03 \x01(\v2\x0f.synod.v1.ReadsR\x05reads\x12(\n" +
 	"\x06limits\x18\x04 \x01(\v2\x10.synod.v1.LimitsR\x06limits\x121\n" +
 	"\tretention\x18\x05 \x01(\v2\x13.synod.v1.RetentionR\tretention\x12&\n" +
-	"\fformat_level\x18\x06 \x01(\rH\x00R\vformatLevel\x88\x01\x01B\x0f\n" +
-	"\r_format_level\"L\n" +
+	"\fformat_level\x18\x06 \x01(\rH\x00R\vformatLevel\x88\x01\x01\x12\"\n" +
+	"\n" +
+	"seal_bytes\x18\a \x01(\x04H\x01R\tsealBytes\x88\x01\x01B\x0f\n" +
+	"\r_format_levelB\r\n" +
+	"\v_seal_bytes\"L\n" +
 	"\bElection\x12!\n" +
 	"\fheartbeat_ms\x18\x01 \x01(\rR\vheartbeatMs\x12\x1d\n" +
 	"\n" +
@@ -2278,7 +2762,7 @@ func file_synod_v1_cluster_proto_rawDescGZIP() []byte {
 }
 
 var file_synod_v1_cluster_proto_enumTypes = make([]protoimpl.EnumInfo, 3)
-var file_synod_v1_cluster_proto_msgTypes = make([]protoimpl.MessageInfo, 24)
+var file_synod_v1_cluster_proto_msgTypes = make([]protoimpl.MessageInfo, 29)
 var file_synod_v1_cluster_proto_goTypes = []any{
 	(MemberState)(0),           // 0: synod.v1.MemberState
 	(Role)(0),                  // 1: synod.v1.Role
@@ -2290,23 +2774,28 @@ var file_synod_v1_cluster_proto_goTypes = []any{
 	(*RemovedMember)(nil),      // 7: synod.v1.RemovedMember
 	(*StatusRequest)(nil),      // 8: synod.v1.StatusRequest
 	(*StatusResponse)(nil),     // 9: synod.v1.StatusResponse
-	(*Disk)(nil),               // 10: synod.v1.Disk
-	(*HistoryRequest)(nil),     // 11: synod.v1.HistoryRequest
-	(*LeadershipRecord)(nil),   // 12: synod.v1.LeadershipRecord
-	(*HistoryResponse)(nil),    // 13: synod.v1.HistoryResponse
-	(*Settings)(nil),           // 14: synod.v1.Settings
-	(*Election)(nil),           // 15: synod.v1.Election
-	(*Reads)(nil),              // 16: synod.v1.Reads
-	(*Limits)(nil),             // 17: synod.v1.Limits
-	(*Retention)(nil),          // 18: synod.v1.Retention
-	(*WatchRoleRequest)(nil),   // 19: synod.v1.WatchRoleRequest
-	(*WatchRoleResponse)(nil),  // 20: synod.v1.WatchRoleResponse
-	(*MembersRequest)(nil),     // 21: synod.v1.MembersRequest
-	(*Member)(nil),             // 22: synod.v1.Member
-	(*MembersResponse)(nil),    // 23: synod.v1.MembersResponse
-	(*ServerInfoRequest)(nil),  // 24: synod.v1.ServerInfoRequest
-	(*ServerInfoResponse)(nil), // 25: synod.v1.ServerInfoResponse
-	(*ServerLimits)(nil),       // 26: synod.v1.ServerLimits
+	(*HistoryStatus)(nil),      // 10: synod.v1.HistoryStatus
+	(*MissingFile)(nil),        // 11: synod.v1.MissingFile
+	(*PurgeStatus)(nil),        // 12: synod.v1.PurgeStatus
+	(*RetentionPolicy)(nil),    // 13: synod.v1.RetentionPolicy
+	(*RetentionRule)(nil),      // 14: synod.v1.RetentionRule
+	(*Disk)(nil),               // 15: synod.v1.Disk
+	(*HistoryRequest)(nil),     // 16: synod.v1.HistoryRequest
+	(*LeadershipRecord)(nil),   // 17: synod.v1.LeadershipRecord
+	(*HistoryResponse)(nil),    // 18: synod.v1.HistoryResponse
+	(*Settings)(nil),           // 19: synod.v1.Settings
+	(*Election)(nil),           // 20: synod.v1.Election
+	(*Reads)(nil),              // 21: synod.v1.Reads
+	(*Limits)(nil),             // 22: synod.v1.Limits
+	(*Retention)(nil),          // 23: synod.v1.Retention
+	(*WatchRoleRequest)(nil),   // 24: synod.v1.WatchRoleRequest
+	(*WatchRoleResponse)(nil),  // 25: synod.v1.WatchRoleResponse
+	(*MembersRequest)(nil),     // 26: synod.v1.MembersRequest
+	(*Member)(nil),             // 27: synod.v1.Member
+	(*MembersResponse)(nil),    // 28: synod.v1.MembersResponse
+	(*ServerInfoRequest)(nil),  // 29: synod.v1.ServerInfoRequest
+	(*ServerInfoResponse)(nil), // 30: synod.v1.ServerInfoResponse
+	(*ServerLimits)(nil),       // 31: synod.v1.ServerLimits
 }
 var file_synod_v1_cluster_proto_depIdxs = []int32{
 	4,  // 0: synod.v1.Configuration.members:type_name -> synod.v1.ConfiguredMember
@@ -2317,35 +2806,40 @@ var file_synod_v1_cluster_proto_depIdxs = []int32{
 	5,  // 5: synod.v1.StatusResponse.configuration:type_name -> synod.v1.Configuration
 	6,  // 6: synod.v1.StatusResponse.peers:type_name -> synod.v1.PeerStatus
 	7,  // 7: synod.v1.StatusResponse.removed:type_name -> synod.v1.RemovedMember
-	14, // 8: synod.v1.StatusResponse.settings:type_name -> synod.v1.Settings
-	10, // 9: synod.v1.StatusResponse.disk:type_name -> synod.v1.Disk
-	2,  // 10: synod.v1.Disk.space_level:type_name -> synod.v1.SpaceLevel
-	3,  // 11: synod.v1.LeadershipRecord.ballot:type_name -> synod.v1.Ballot
-	5,  // 12: synod.v1.HistoryResponse.configurations:type_name -> synod.v1.Configuration
-	12, // 13: synod.v1.HistoryResponse.leaders:type_name -> synod.v1.LeadershipRecord
-	15, // 14: synod.v1.Settings.election:type_name -> synod.v1.Election
-	16, // 15: synod.v1.Settings.reads:type_name -> synod.v1.Reads
-	17, // 16: synod.v1.Settings.limits:type_name -> synod.v1.Limits
-	18, // 17: synod.v1.Settings.retention:type_name -> synod.v1.Retention
-	1,  // 18: synod.v1.WatchRoleResponse.role:type_name -> synod.v1.Role
-	22, // 19: synod.v1.MembersResponse.members:type_name -> synod.v1.Member
-	26, // 20: synod.v1.ServerInfoResponse.limits:type_name -> synod.v1.ServerLimits
-	0,  // 21: synod.v1.ServerInfoResponse.state:type_name -> synod.v1.MemberState
-	8,  // 22: synod.v1.Cluster.Status:input_type -> synod.v1.StatusRequest
-	11, // 23: synod.v1.Cluster.History:input_type -> synod.v1.HistoryRequest
-	21, // 24: synod.v1.Cluster.Members:input_type -> synod.v1.MembersRequest
-	19, // 25: synod.v1.Cluster.WatchRole:input_type -> synod.v1.WatchRoleRequest
-	24, // 26: synod.v1.Cluster.ServerInfo:input_type -> synod.v1.ServerInfoRequest
-	9,  // 27: synod.v1.Cluster.Status:output_type -> synod.v1.StatusResponse
-	13, // 28: synod.v1.Cluster.History:output_type -> synod.v1.HistoryResponse
-	23, // 29: synod.v1.Cluster.Members:output_type -> synod.v1.MembersResponse
-	20, // 30: synod.v1.Cluster.WatchRole:output_type -> synod.v1.WatchRoleResponse
-	25, // 31: synod.v1.Cluster.ServerInfo:output_type -> synod.v1.ServerInfoResponse
-	27, // [27:32] is the sub-list for method output_type
-	22, // [22:27] is the sub-list for method input_type
-	22, // [22:22] is the sub-list for extension type_name
-	22, // [22:22] is the sub-list for extension extendee
-	0,  // [0:22] is the sub-list for field type_name
+	19, // 8: synod.v1.StatusResponse.settings:type_name -> synod.v1.Settings
+	15, // 9: synod.v1.StatusResponse.disk:type_name -> synod.v1.Disk
+	10, // 10: synod.v1.StatusResponse.history:type_name -> synod.v1.HistoryStatus
+	13, // 11: synod.v1.HistoryStatus.policy:type_name -> synod.v1.RetentionPolicy
+	12, // 12: synod.v1.HistoryStatus.purge:type_name -> synod.v1.PurgeStatus
+	11, // 13: synod.v1.HistoryStatus.missing_files:type_name -> synod.v1.MissingFile
+	14, // 14: synod.v1.RetentionPolicy.rules:type_name -> synod.v1.RetentionRule
+	2,  // 15: synod.v1.Disk.space_level:type_name -> synod.v1.SpaceLevel
+	3,  // 16: synod.v1.LeadershipRecord.ballot:type_name -> synod.v1.Ballot
+	5,  // 17: synod.v1.HistoryResponse.configurations:type_name -> synod.v1.Configuration
+	17, // 18: synod.v1.HistoryResponse.leaders:type_name -> synod.v1.LeadershipRecord
+	20, // 19: synod.v1.Settings.election:type_name -> synod.v1.Election
+	21, // 20: synod.v1.Settings.reads:type_name -> synod.v1.Reads
+	22, // 21: synod.v1.Settings.limits:type_name -> synod.v1.Limits
+	23, // 22: synod.v1.Settings.retention:type_name -> synod.v1.Retention
+	1,  // 23: synod.v1.WatchRoleResponse.role:type_name -> synod.v1.Role
+	27, // 24: synod.v1.MembersResponse.members:type_name -> synod.v1.Member
+	31, // 25: synod.v1.ServerInfoResponse.limits:type_name -> synod.v1.ServerLimits
+	0,  // 26: synod.v1.ServerInfoResponse.state:type_name -> synod.v1.MemberState
+	8,  // 27: synod.v1.Cluster.Status:input_type -> synod.v1.StatusRequest
+	16, // 28: synod.v1.Cluster.History:input_type -> synod.v1.HistoryRequest
+	26, // 29: synod.v1.Cluster.Members:input_type -> synod.v1.MembersRequest
+	24, // 30: synod.v1.Cluster.WatchRole:input_type -> synod.v1.WatchRoleRequest
+	29, // 31: synod.v1.Cluster.ServerInfo:input_type -> synod.v1.ServerInfoRequest
+	9,  // 32: synod.v1.Cluster.Status:output_type -> synod.v1.StatusResponse
+	18, // 33: synod.v1.Cluster.History:output_type -> synod.v1.HistoryResponse
+	28, // 34: synod.v1.Cluster.Members:output_type -> synod.v1.MembersResponse
+	25, // 35: synod.v1.Cluster.WatchRole:output_type -> synod.v1.WatchRoleResponse
+	30, // 36: synod.v1.Cluster.ServerInfo:output_type -> synod.v1.ServerInfoResponse
+	32, // [32:37] is the sub-list for method output_type
+	27, // [27:32] is the sub-list for method input_type
+	27, // [27:27] is the sub-list for extension type_name
+	27, // [27:27] is the sub-list for extension extendee
+	0,  // [0:27] is the sub-list for field type_name
 }
 
 func init() { file_synod_v1_cluster_proto_init() }
@@ -2354,17 +2848,21 @@ func file_synod_v1_cluster_proto_init() {
 		return
 	}
 	file_synod_v1_cluster_proto_msgTypes[6].OneofWrappers = []any{}
+	file_synod_v1_cluster_proto_msgTypes[7].OneofWrappers = []any{}
+	file_synod_v1_cluster_proto_msgTypes[9].OneofWrappers = []any{}
+	file_synod_v1_cluster_proto_msgTypes[10].OneofWrappers = []any{}
 	file_synod_v1_cluster_proto_msgTypes[11].OneofWrappers = []any{}
-	file_synod_v1_cluster_proto_msgTypes[13].OneofWrappers = []any{}
-	file_synod_v1_cluster_proto_msgTypes[15].OneofWrappers = []any{}
-	file_synod_v1_cluster_proto_msgTypes[17].OneofWrappers = []any{}
+	file_synod_v1_cluster_proto_msgTypes[16].OneofWrappers = []any{}
+	file_synod_v1_cluster_proto_msgTypes[18].OneofWrappers = []any{}
+	file_synod_v1_cluster_proto_msgTypes[20].OneofWrappers = []any{}
+	file_synod_v1_cluster_proto_msgTypes[22].OneofWrappers = []any{}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_synod_v1_cluster_proto_rawDesc), len(file_synod_v1_cluster_proto_rawDesc)),
 			NumEnums:      3,
-			NumMessages:   24,
+			NumMessages:   29,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

@@ -56,7 +56,7 @@ const (
 	Reason_REASON_TOO_MANY_SESSIONS Reason = 13
 	// This member belongs to no cluster, or is no longer active in it; `state` says which. Use another member.
 	Reason_REASON_NOT_ACTIVE Reason = 14
-	// The log begins at `first_index` now: read from there. If there is a `checkpoint`, start with the state at it.
+	// Entries before `first_index` were removed: read from there, or set `retained_only`. A retention rule keeps a category or a type. If there is a `checkpoint`, start with the state at it.
 	Reason_REASON_COMPACTED Reason = 15
 	// The log ends at `tail`: use an index up to that one. Of an append with a key, an earlier attempt with an unknown outcome may still be appended.
 	Reason_REASON_BEYOND_TAIL Reason = 16
@@ -82,7 +82,7 @@ const (
 	Reason_REASON_DISK Reason = 26
 	// Too many requests are in flight: back off, then retry.
 	Reason_REASON_BACKPRESSURE Reason = 27
-	// The disk of this member, of the leader or of too many voters is almost full: enlarge the volume or trim the log.
+	// The disk of this member, of the leader or of too many voters is almost full: enlarge the volume, or shorten the retention.
 	Reason_REASON_DISK_FULL Reason = 28
 	// An entry is too large: send less.
 	Reason_REASON_ENTRY_TOO_LARGE Reason = 29

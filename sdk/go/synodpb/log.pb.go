@@ -28,6 +28,63 @@ const (
 	_ = protoimpl.EnforceVersion(protoimpl.MaxVersion - 20)
 )
 
+// An entry that ends its stream. It matches every query item that names its tag or its category, whatever the types.
+type Tombstone int32
+
+const (
+	// An ordinary entry.
+	Tombstone_TOMBSTONE_UNSPECIFIED Tombstone = 0
+	// Earlier entries lose the tag, and those that are in no other stream are removed.
+	Tombstone_TOMBSTONE_DELETE Tombstone = 1
+	// As DELETE, but entries that are in other streams are redacted, and the bytes are purged by a deadline.
+	Tombstone_TOMBSTONE_ERASE Tombstone = 2
+	// The stream has exceeded the `maxIdle` of its rule, and its earlier entries expire. Only the log appends this.
+	Tombstone_TOMBSTONE_IDLE Tombstone = 3
+)
+
+// Enum value maps for Tombstone.
+var (
+	Tombstone_name = map[int32]string{
+		0: "TOMBSTONE_UNSPECIFIED",
+		1: "TOMBSTONE_DELETE",
+		2: "TOMBSTONE_ERASE",
+		3: "TOMBSTONE_IDLE",
+	}
+	Tombstone_value = map[string]int32{
+		"TOMBSTONE_UNSPECIFIED": 0,
+		"TOMBSTONE_DELETE":      1,
+		"TOMBSTONE_ERASE":       2,
+		"TOMBSTONE_IDLE":        3,
+	}
+)
+
+func (x Tombstone) Enum() *Tombstone {
+	p := new(Tombstone)
+	*p = x
+	return p
+}
+
+func (x Tombstone) String() string {
+	return protoimpl.X.EnumStringOf(x.Descriptor(), protoreflect.EnumNumber(x))
+}
+
+func (Tombstone) Descriptor() protoreflect.EnumDescriptor {
+	return file_synod_v1_log_proto_enumTypes[0].Descriptor()
+}
+
+func (Tombstone) Type() protoreflect.EnumType {
+	return &file_synod_v1_log_proto_enumTypes[0]
+}
+
+func (x Tombstone) Number() protoreflect.EnumNumber {
+	return protoreflect.EnumNumber(x)
+}
+
+// Deprecated: Use Tombstone.Descriptor instead.
+func (Tombstone) EnumDescriptor() ([]byte, []int) {
+	return file_synod_v1_log_proto_rawDescGZIP(), []int{0}
+}
+
 // The read consistency. The default is linearizable.
 type Consistency struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -406,9 +463,13 @@ type NewEntry struct {
 	Headers map[string]string `protobuf:"bytes,2,rep,name=headers,proto3" json:"headers,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"bytes,2,opt,name=value"`
 	// What happened, such as "withdrawn": at most 255 bytes without control characters; empty for none.
 	Type string `protobuf:"bytes,3,opt,name=type,proto3" json:"type,omitempty"`
-	// The streams that the entry belongs to, such as "account-17": at most 64, each 1 to 255 bytes without control
-	// characters. They are a set, and are returned in sorted order.
-	Tags          []string `protobuf:"bytes,4,rep,name=tags,proto3" json:"tags,omitempty"`
+	// The streams that the entry belongs to, such as "account:17": at most 64, each 1 to 255 bytes without control
+	// characters. They are a set, and are returned in sorted order. The part before the first colon is the stream's
+	// category. A tag such as "account:*" is for queries, and is rejected here.
+	Tags []string `protobuf:"bytes,4,rep,name=tags,proto3" json:"tags,omitempty"`
+	// DELETE or ERASE makes this entry a tombstone, which deletes its stream. It has exactly one tag and no other field. A
+	// remote client needs the permission `delete`.
+	Tombstone     Tombstone `protobuf:"varint,5,opt,name=tombstone,proto3,enum=synod.v1.Tombstone" json:"tombstone,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -471,6 +532,13 @@ func (x *NewEntry) GetTags() []string {
 	return nil
 }
 
+func (x *NewEntry) GetTombstone() Tombstone {
+	if x != nil {
+		return x.Tombstone
+	}
+	return Tombstone_TOMBSTONE_UNSPECIFIED
+}
+
 // Selects entries by type and tags, as in the Dynamic Consistency Boundary specification.
 type Query struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -523,7 +591,7 @@ type QueryItem struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// The entry has any of these types; empty for any type.
 	Types []string `protobuf:"bytes,1,rep,name=types,proto3" json:"types,omitempty"`
-	// The entry has all of these tags: at most 64.
+	// The entry has all of these tags: at most 64. "order:*" stands for any tag of the category "order".
 	Tags          []string `protobuf:"bytes,2,rep,name=tags,proto3" json:"tags,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -580,11 +648,12 @@ type Condition struct {
 	// append succeeds only if `after` is the last index of the log.
 	FailIf *Query `protobuf:"bytes,1,opt,name=fail_if,json=failIf,proto3" json:"fail_if,omitempty"`
 	// The index up to which the caller has seen the matches: a stream's version, or `through` of a read. With 0, no match
-	// may exist. Fails with COMPACTED if entries after it were trimmed, and with BEYOND_TAIL if the log ends before it.
+	// may exist, except in streams that were deleted since. Fails with COMPACTED if the default retention may have removed a
+	// match after it, and with BEYOND_TAIL if the log ends before it.
 	After uint64 `protobuf:"varint,2,opt,name=after,proto3" json:"after,omitempty"`
 	// Consider only the entries that are still in the log, instead of failing with COMPACTED.
 	RetainedOnly bool `protobuf:"varint,3,opt,name=retained_only,json=retainedOnly,proto3" json:"retained_only,omitempty"`
-	// The entry at `after` must itself match `fail_if`, unless `after` is 0 or has been trimmed; otherwise the request fails
+	// The entry at `after` must itself match `fail_if`, unless `after` is 0 or has been removed; otherwise the request fails
 	// with CONDITION_FAILED. Set it when `after` is a stream's version, and not when it is `through` of a read.
 	Exact         bool `protobuf:"varint,4,opt,name=exact,proto3" json:"exact,omitempty"`
 	unknownFields protoimpl.UnknownFields
@@ -1220,7 +1289,7 @@ func (*AppendStreamResponse_Failure) isAppendStreamResponse_Outcome() {}
 // One entry of the log.
 type Entry struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// The position in the log: 1 for the first entry, without gaps.
+	// The position in the log: 1 for the first entry. An index is never used again, so removed entries leave gaps.
 	Index uint64 `protobuf:"varint,1,opt,name=index,proto3" json:"index,omitempty"`
 	// The application's data.
 	Payload []byte `protobuf:"bytes,2,opt,name=payload,proto3" json:"payload,omitempty"`
@@ -1233,7 +1302,11 @@ type Entry struct {
 	// Its tags, sorted.
 	Tags []string `protobuf:"bytes,6,rep,name=tags,proto3" json:"tags,omitempty"`
 	// The grant of the client that appended it, as the member recorded it; empty for a member's own socket.
-	Grant         string `protobuf:"bytes,7,opt,name=grant,proto3" json:"grant,omitempty"`
+	Grant string `protobuf:"bytes,7,opt,name=grant,proto3" json:"grant,omitempty"`
+	// Set if this entry ends the stream of its only tag.
+	Tombstone Tombstone `protobuf:"varint,8,opt,name=tombstone,proto3,enum=synod.v1.Tombstone" json:"tombstone,omitempty"`
+	// Whether one of its streams was erased, so that it has lost its payload and headers.
+	Redacted      bool `protobuf:"varint,9,opt,name=redacted,proto3" json:"redacted,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1317,6 +1390,20 @@ func (x *Entry) GetGrant() string {
 	return ""
 }
 
+func (x *Entry) GetTombstone() Tombstone {
+	if x != nil {
+		return x.Tombstone
+	}
+	return Tombstone_TOMBSTONE_UNSPECIFIED
+}
+
+func (x *Entry) GetRedacted() bool {
+	if x != nil {
+		return x.Redacted
+	}
+	return false
+}
+
 // A request for a page of entries.
 type ReadRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -1332,7 +1419,13 @@ type ReadRequest struct {
 	// Return the newest entries first, from `from` backwards.
 	Reverse bool `protobuf:"varint,5,opt,name=reverse,proto3" json:"reverse,omitempty"`
 	// Return only the entries that match; if unset, all. At most 65,536 candidates are examined for one page.
-	Query         *Query `protobuf:"bytes,8,opt,name=query,proto3" json:"query,omitempty"`
+	Query *Query `protobuf:"bytes,8,opt,name=query,proto3" json:"query,omitempty"`
+	// Return the entries that remain, instead of failing with COMPACTED where the default retention has removed some. Not
+	// needed if retention rules cover the query.
+	RetainedOnly bool `protobuf:"varint,9,opt,name=retained_only,json=retainedOnly,proto3" json:"retained_only,omitempty"`
+	// For replicated state machines: return the entries as they were appended, also those of deleted streams, or fail with
+	// COMPACTED if any from the start on was removed or changed. A remote client needs the permission `raw`.
+	Raw           bool `protobuf:"varint,10,opt,name=raw,proto3" json:"raw,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1409,6 +1502,20 @@ func (x *ReadRequest) GetQuery() *Query {
 	return nil
 }
 
+func (x *ReadRequest) GetRetainedOnly() bool {
+	if x != nil {
+		return x.RetainedOnly
+	}
+	return false
+}
+
+func (x *ReadRequest) GetRaw() bool {
+	if x != nil {
+		return x.Raw
+	}
+	return false
+}
+
 // A request for several pages.
 type ReadBatchRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -1464,7 +1571,7 @@ func (x *ReadBatchRequest) GetConsistency() *Consistency {
 	return nil
 }
 
-// Consecutive entries to read.
+// Entries to read.
 type ReadRange struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// The index of the first entry, from 1.
@@ -1523,7 +1630,7 @@ func (x *ReadRange) GetLimit() uint64 {
 type ReadBatchResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// A page for each range, in their order. A page whose `next` is 0 was not served, because the response was full, 16
-	// others came from the disk, or its first entry is trimmed or unreadable. `Read` returns that page, or the error.
+	// others came from the disk, or its start is compacted or unreadable. `Read` returns that page, or the error.
 	Pages         []*ReadResponse `protobuf:"bytes,1,rep,name=pages,proto3" json:"pages,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -1573,7 +1680,7 @@ type ReadResponse struct {
 	Entries []*Entry `protobuf:"bytes,1,rep,name=entries,proto3" json:"entries,omitempty"`
 	// The start of the next page. With `reverse`, 0 if this was the last page.
 	Next uint64 `protobuf:"varint,2,opt,name=next,proto3" json:"next,omitempty"`
-	// The first index that this member can still return.
+	// The lowest start at which this read does not fail with COMPACTED.
 	FirstIndex uint64 `protobuf:"varint,3,opt,name=first_index,json=firstIndex,proto3" json:"first_index,omitempty"`
 	// The last index, as fresh as requested; `first_index - 1` if no entry can be read.
 	LastIndex uint64 `protobuf:"varint,4,opt,name=last_index,json=lastIndex,proto3" json:"last_index,omitempty"`
@@ -1664,6 +1771,10 @@ type SubscribeRequest struct {
 	Start isSubscribeRequest_Start `protobuf_oneof:"start"`
 	// Send only the entries that match; if unset, all.
 	Query *Query `protobuf:"bytes,10,opt,name=query,proto3" json:"query,omitempty"`
+	// As in ReadRequest.
+	RetainedOnly bool `protobuf:"varint,11,opt,name=retained_only,json=retainedOnly,proto3" json:"retained_only,omitempty"`
+	// As in ReadRequest.
+	Raw bool `protobuf:"varint,12,opt,name=raw,proto3" json:"raw,omitempty"`
 	// Where to end. If unset, the stream does not end.
 	//
 	// Types that are valid to be assigned to End:
@@ -1762,6 +1873,20 @@ func (x *SubscribeRequest) GetQuery() *Query {
 		return x.Query
 	}
 	return nil
+}
+
+func (x *SubscribeRequest) GetRetainedOnly() bool {
+	if x != nil {
+		return x.RetainedOnly
+	}
+	return false
+}
+
+func (x *SubscribeRequest) GetRaw() bool {
+	if x != nil {
+		return x.Raw
+	}
+	return false
 }
 
 func (x *SubscribeRequest) GetEnd() isSubscribeRequest_End {
@@ -1961,9 +2086,9 @@ func (*AtTail) Descriptor() ([]byte, []int) {
 // The next entries, or an event of the stream.
 type SubscribeResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// Entries in order, directly after the previous ones; with a query, the next matches.
+	// The next entries or matches, in order. Their indexes may have gaps.
 	Entries []*Entry `protobuf:"bytes,1,rep,name=entries,proto3" json:"entries,omitempty"`
-	// Every match up to this index has been sent: resume after it, and advance a consumer to it. With a query, a message
+	// Every match up to this index has been sent: resume after it, and advance a consumer to it. A message
 	// may have nothing else.
 	Through uint64 `protobuf:"varint,4,opt,name=through,proto3" json:"through,omitempty"`
 	// Set only if there are no entries.
@@ -2207,7 +2332,7 @@ type TailResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// The last index; 0 if the log is empty.
 	LastIndex uint64 `protobuf:"varint,1,opt,name=last_index,json=lastIndex,proto3" json:"last_index,omitempty"`
-	// The first index that this member can still return; `last_index + 1` if there is none.
+	// The index after the last entry that the default retention has removed. Rules may keep earlier entries.
 	FirstIndex    uint64 `protobuf:"varint,2,opt,name=first_index,json=firstIndex,proto3" json:"first_index,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -2257,6 +2382,317 @@ func (x *TailResponse) GetFirstIndex() uint64 {
 	return 0
 }
 
+// A request for a page of streams.
+type ListStreamsRequest struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// List only the streams of this category, such as "order"; empty for all streams.
+	Category string `protobuf:"bytes,1,opt,name=category,proto3" json:"category,omitempty"`
+	// List the names after this one: `next` of the previous page, or empty for the first page.
+	After string `protobuf:"bytes,2,opt,name=after,proto3" json:"after,omitempty"`
+	// Maximum number of streams, up to 1,000; 0 for the default, 100.
+	Limit uint32 `protobuf:"varint,3,opt,name=limit,proto3" json:"limit,omitempty"`
+	// The read consistency.
+	Consistency   *Consistency `protobuf:"bytes,4,opt,name=consistency,proto3" json:"consistency,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ListStreamsRequest) Reset() {
+	*x = ListStreamsRequest{}
+	mi := &file_synod_v1_log_proto_msgTypes[34]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ListStreamsRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ListStreamsRequest) ProtoMessage() {}
+
+func (x *ListStreamsRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_synod_v1_log_proto_msgTypes[34]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ListStreamsRequest.ProtoReflect.Descriptor instead.
+func (*ListStreamsRequest) Descriptor() ([]byte, []int) {
+	return file_synod_v1_log_proto_rawDescGZIP(), []int{34}
+}
+
+func (x *ListStreamsRequest) GetCategory() string {
+	if x != nil {
+		return x.Category
+	}
+	return ""
+}
+
+func (x *ListStreamsRequest) GetAfter() string {
+	if x != nil {
+		return x.After
+	}
+	return ""
+}
+
+func (x *ListStreamsRequest) GetLimit() uint32 {
+	if x != nil {
+		return x.Limit
+	}
+	return 0
+}
+
+func (x *ListStreamsRequest) GetConsistency() *Consistency {
+	if x != nil {
+		return x.Consistency
+	}
+	return nil
+}
+
+// A stream that has entries.
+type StreamInfo struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// Its tag.
+	Name string `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
+	// The index of its last entry.
+	Version uint64 `protobuf:"varint,2,opt,name=version,proto3" json:"version,omitempty"`
+	// The time of that entry.
+	Time          *timestamppb.Timestamp `protobuf:"bytes,3,opt,name=time,proto3" json:"time,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *StreamInfo) Reset() {
+	*x = StreamInfo{}
+	mi := &file_synod_v1_log_proto_msgTypes[35]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *StreamInfo) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*StreamInfo) ProtoMessage() {}
+
+func (x *StreamInfo) ProtoReflect() protoreflect.Message {
+	mi := &file_synod_v1_log_proto_msgTypes[35]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use StreamInfo.ProtoReflect.Descriptor instead.
+func (*StreamInfo) Descriptor() ([]byte, []int) {
+	return file_synod_v1_log_proto_rawDescGZIP(), []int{35}
+}
+
+func (x *StreamInfo) GetName() string {
+	if x != nil {
+		return x.Name
+	}
+	return ""
+}
+
+func (x *StreamInfo) GetVersion() uint64 {
+	if x != nil {
+		return x.Version
+	}
+	return 0
+}
+
+func (x *StreamInfo) GetTime() *timestamppb.Timestamp {
+	if x != nil {
+		return x.Time
+	}
+	return nil
+}
+
+// A page of streams.
+type ListStreamsResponse struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// The streams, in the byte order of their names. A page may be short or empty before the end.
+	Streams []*StreamInfo `protobuf:"bytes,1,rep,name=streams,proto3" json:"streams,omitempty"`
+	// `after` of the next page; empty if this is the last one.
+	Next          string `protobuf:"bytes,2,opt,name=next,proto3" json:"next,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ListStreamsResponse) Reset() {
+	*x = ListStreamsResponse{}
+	mi := &file_synod_v1_log_proto_msgTypes[36]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ListStreamsResponse) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ListStreamsResponse) ProtoMessage() {}
+
+func (x *ListStreamsResponse) ProtoReflect() protoreflect.Message {
+	mi := &file_synod_v1_log_proto_msgTypes[36]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ListStreamsResponse.ProtoReflect.Descriptor instead.
+func (*ListStreamsResponse) Descriptor() ([]byte, []int) {
+	return file_synod_v1_log_proto_rawDescGZIP(), []int{36}
+}
+
+func (x *ListStreamsResponse) GetStreams() []*StreamInfo {
+	if x != nil {
+		return x.Streams
+	}
+	return nil
+}
+
+func (x *ListStreamsResponse) GetNext() string {
+	if x != nil {
+		return x.Next
+	}
+	return ""
+}
+
+// A request for a page of types.
+type ListTypesRequest struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// List the names after this one: `next` of the previous page, or empty for the first page.
+	After string `protobuf:"bytes,1,opt,name=after,proto3" json:"after,omitempty"`
+	// Maximum number of types, up to 1,000; 0 for the default, 100.
+	Limit uint32 `protobuf:"varint,2,opt,name=limit,proto3" json:"limit,omitempty"`
+	// The read consistency.
+	Consistency   *Consistency `protobuf:"bytes,3,opt,name=consistency,proto3" json:"consistency,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ListTypesRequest) Reset() {
+	*x = ListTypesRequest{}
+	mi := &file_synod_v1_log_proto_msgTypes[37]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ListTypesRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ListTypesRequest) ProtoMessage() {}
+
+func (x *ListTypesRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_synod_v1_log_proto_msgTypes[37]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ListTypesRequest.ProtoReflect.Descriptor instead.
+func (*ListTypesRequest) Descriptor() ([]byte, []int) {
+	return file_synod_v1_log_proto_rawDescGZIP(), []int{37}
+}
+
+func (x *ListTypesRequest) GetAfter() string {
+	if x != nil {
+		return x.After
+	}
+	return ""
+}
+
+func (x *ListTypesRequest) GetLimit() uint32 {
+	if x != nil {
+		return x.Limit
+	}
+	return 0
+}
+
+func (x *ListTypesRequest) GetConsistency() *Consistency {
+	if x != nil {
+		return x.Consistency
+	}
+	return nil
+}
+
+// A page of types.
+type ListTypesResponse struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// The types, in byte order. A type of deleted entries is listed until they are removed from the disk.
+	Types []string `protobuf:"bytes,1,rep,name=types,proto3" json:"types,omitempty"`
+	// `after` of the next page; empty if this is the last one.
+	Next          string `protobuf:"bytes,2,opt,name=next,proto3" json:"next,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ListTypesResponse) Reset() {
+	*x = ListTypesResponse{}
+	mi := &file_synod_v1_log_proto_msgTypes[38]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ListTypesResponse) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ListTypesResponse) ProtoMessage() {}
+
+func (x *ListTypesResponse) ProtoReflect() protoreflect.Message {
+	mi := &file_synod_v1_log_proto_msgTypes[38]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ListTypesResponse.ProtoReflect.Descriptor instead.
+func (*ListTypesResponse) Descriptor() ([]byte, []int) {
+	return file_synod_v1_log_proto_rawDescGZIP(), []int{38}
+}
+
+func (x *ListTypesResponse) GetTypes() []string {
+	if x != nil {
+		return x.Types
+	}
+	return nil
+}
+
+func (x *ListTypesResponse) GetNext() string {
+	if x != nil {
+		return x.Next
+	}
+	return ""
+}
+
 var File_synod_v1_log_proto protoreflect.FileDescriptor
 
 const file_synod_v1_log_proto_rawDesc = "" +
@@ -2287,12 +2723,13 @@ const file_synod_v1_log_proto_rawDesc = "" +
 	"\n" +
 	"\bidentityB\b\n" +
 	"\x06_fenceJ\x04\b\x01\x10\x02J\x04\b\b\x10\tJ\x04\b\t\x10\n" +
-	"\"\xc3\x01\n" +
+	"\"\xf6\x01\n" +
 	"\bNewEntry\x12\x18\n" +
 	"\apayload\x18\x01 \x01(\fR\apayload\x129\n" +
 	"\aheaders\x18\x02 \x03(\v2\x1f.synod.v1.NewEntry.HeadersEntryR\aheaders\x12\x12\n" +
 	"\x04type\x18\x03 \x01(\tR\x04type\x12\x12\n" +
-	"\x04tags\x18\x04 \x03(\tR\x04tags\x1a:\n" +
+	"\x04tags\x18\x04 \x03(\tR\x04tags\x121\n" +
+	"\ttombstone\x18\x05 \x01(\x0e2\x13.synod.v1.TombstoneR\ttombstone\x1a:\n" +
 	"\fHeadersEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
 	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"2\n" +
@@ -2341,7 +2778,7 @@ const file_synod_v1_log_proto_rawDesc = "" +
 	"request_id\x18\x01 \x01(\x04R\trequestId\x126\n" +
 	"\bappended\x18\x02 \x01(\v2\x18.synod.v1.AppendResponseH\x00R\bappended\x12-\n" +
 	"\afailure\x18\x03 \x01(\v2\x11.synod.v1.FailureH\x00R\afailureB\t\n" +
-	"\aoutcome\"\x99\x02\n" +
+	"\aoutcome\"\xe8\x02\n" +
 	"\x05Entry\x12\x14\n" +
 	"\x05index\x18\x01 \x01(\x04R\x05index\x12\x18\n" +
 	"\apayload\x18\x02 \x01(\fR\apayload\x12.\n" +
@@ -2349,17 +2786,22 @@ const file_synod_v1_log_proto_rawDesc = "" +
 	"\aheaders\x18\x04 \x03(\v2\x1c.synod.v1.Entry.HeadersEntryR\aheaders\x12\x12\n" +
 	"\x04type\x18\x05 \x01(\tR\x04type\x12\x12\n" +
 	"\x04tags\x18\x06 \x03(\tR\x04tags\x12\x14\n" +
-	"\x05grant\x18\a \x01(\tR\x05grant\x1a:\n" +
+	"\x05grant\x18\a \x01(\tR\x05grant\x121\n" +
+	"\ttombstone\x18\b \x01(\x0e2\x13.synod.v1.TombstoneR\ttombstone\x12\x1a\n" +
+	"\bredacted\x18\t \x01(\bR\bredacted\x1a:\n" +
 	"\fHeadersEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
-	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"\xce\x01\n" +
+	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"\x85\x02\n" +
 	"\vReadRequest\x12\x12\n" +
 	"\x04from\x18\x01 \x01(\x04R\x04from\x12\x14\n" +
 	"\x05limit\x18\x02 \x01(\x04R\x05limit\x127\n" +
 	"\vconsistency\x18\x03 \x01(\v2\x15.synod.v1.ConsistencyR\vconsistency\x12\x1b\n" +
 	"\tmax_bytes\x18\x04 \x01(\rR\bmaxBytes\x12\x18\n" +
 	"\areverse\x18\x05 \x01(\bR\areverse\x12%\n" +
-	"\x05query\x18\b \x01(\v2\x0f.synod.v1.QueryR\x05query\"x\n" +
+	"\x05query\x18\b \x01(\v2\x0f.synod.v1.QueryR\x05query\x12#\n" +
+	"\rretained_only\x18\t \x01(\bR\fretainedOnly\x12\x10\n" +
+	"\x03raw\x18\n" +
+	" \x01(\bR\x03raw\"x\n" +
 	"\x10ReadBatchRequest\x12+\n" +
 	"\x06ranges\x18\x01 \x03(\v2\x13.synod.v1.ReadRangeR\x06ranges\x127\n" +
 	"\vconsistency\x18\x02 \x01(\v2\x15.synod.v1.ConsistencyR\vconsistency\"5\n" +
@@ -2375,7 +2817,7 @@ const file_synod_v1_log_proto_rawDesc = "" +
 	"firstIndex\x12\x1d\n" +
 	"\n" +
 	"last_index\x18\x04 \x01(\x04R\tlastIndex\x12\x18\n" +
-	"\athrough\x18\x05 \x01(\x04R\athrough\"\xd4\x02\n" +
+	"\athrough\x18\x05 \x01(\x04R\athrough\"\x8b\x03\n" +
 	"\x10SubscribeRequest\x12\x14\n" +
 	"\x04from\x18\x01 \x01(\x04H\x00R\x04from\x12@\n" +
 	"\x0efirst_retained\x18\x02 \x01(\v2\x17.synod.v1.FirstRetainedH\x00R\rfirstRetained\x12!\n" +
@@ -2383,7 +2825,9 @@ const file_synod_v1_log_proto_rawDesc = "" +
 	"\bconsumer\x18\x04 \x01(\tH\x00R\bconsumer\x120\n" +
 	"\x04time\x18\x05 \x01(\v2\x1a.google.protobuf.TimestampH\x00R\x04time\x12%\n" +
 	"\x05query\x18\n" +
-	" \x01(\v2\x0f.synod.v1.QueryR\x05query\x12\x16\n" +
+	" \x01(\v2\x0f.synod.v1.QueryR\x05query\x12#\n" +
+	"\rretained_only\x18\v \x01(\bR\fretainedOnly\x12\x10\n" +
+	"\x03raw\x18\f \x01(\bR\x03raw\x12\x16\n" +
 	"\x05until\x18\a \x01(\x04H\x01R\x05until\x12&\n" +
 	"\x04tail\x18\b \x01(\v2\x10.synod.v1.AtTailH\x01R\x04tailB\a\n" +
 	"\x05startB\x05\n" +
@@ -2409,7 +2853,32 @@ const file_synod_v1_log_proto_rawDesc = "" +
 	"\n" +
 	"last_index\x18\x01 \x01(\x04R\tlastIndex\x12\x1f\n" +
 	"\vfirst_index\x18\x02 \x01(\x04R\n" +
-	"firstIndex2\xac\x04\n" +
+	"firstIndex\"\x95\x01\n" +
+	"\x12ListStreamsRequest\x12\x1a\n" +
+	"\bcategory\x18\x01 \x01(\tR\bcategory\x12\x14\n" +
+	"\x05after\x18\x02 \x01(\tR\x05after\x12\x14\n" +
+	"\x05limit\x18\x03 \x01(\rR\x05limit\x127\n" +
+	"\vconsistency\x18\x04 \x01(\v2\x15.synod.v1.ConsistencyR\vconsistency\"j\n" +
+	"\n" +
+	"StreamInfo\x12\x12\n" +
+	"\x04name\x18\x01 \x01(\tR\x04name\x12\x18\n" +
+	"\aversion\x18\x02 \x01(\x04R\aversion\x12.\n" +
+	"\x04time\x18\x03 \x01(\v2\x1a.google.protobuf.TimestampR\x04time\"Y\n" +
+	"\x13ListStreamsResponse\x12.\n" +
+	"\astreams\x18\x01 \x03(\v2\x14.synod.v1.StreamInfoR\astreams\x12\x12\n" +
+	"\x04next\x18\x02 \x01(\tR\x04next\"w\n" +
+	"\x10ListTypesRequest\x12\x14\n" +
+	"\x05after\x18\x01 \x01(\tR\x05after\x12\x14\n" +
+	"\x05limit\x18\x02 \x01(\rR\x05limit\x127\n" +
+	"\vconsistency\x18\x03 \x01(\v2\x15.synod.v1.ConsistencyR\vconsistency\"=\n" +
+	"\x11ListTypesResponse\x12\x14\n" +
+	"\x05types\x18\x01 \x03(\tR\x05types\x12\x12\n" +
+	"\x04next\x18\x02 \x01(\tR\x04next*e\n" +
+	"\tTombstone\x12\x19\n" +
+	"\x15TOMBSTONE_UNSPECIFIED\x10\x00\x12\x14\n" +
+	"\x10TOMBSTONE_DELETE\x10\x01\x12\x13\n" +
+	"\x0fTOMBSTONE_ERASE\x10\x02\x12\x12\n" +
+	"\x0eTOMBSTONE_IDLE\x10\x032\xbe\x05\n" +
 	"\x03Log\x12;\n" +
 	"\x06Append\x12\x17.synod.v1.AppendRequest\x1a\x18.synod.v1.AppendResponse\x12Q\n" +
 	"\fAppendStream\x12\x1d.synod.v1.AppendStreamRequest\x1a\x1e.synod.v1.AppendStreamResponse(\x010\x01\x125\n" +
@@ -2417,6 +2886,8 @@ const file_synod_v1_log_proto_rawDesc = "" +
 	"\tReadBatch\x12\x1a.synod.v1.ReadBatchRequest\x1a\x1b.synod.v1.ReadBatchResponse\x12F\n" +
 	"\tSubscribe\x12\x1a.synod.v1.SubscribeRequest\x1a\x1b.synod.v1.SubscribeResponse0\x01\x125\n" +
 	"\x04Tail\x12\x15.synod.v1.TailRequest\x1a\x16.synod.v1.TailResponse\x12J\n" +
+	"\vListStreams\x12\x1c.synod.v1.ListStreamsRequest\x1a\x1d.synod.v1.ListStreamsResponse\x12D\n" +
+	"\tListTypes\x12\x1a.synod.v1.ListTypesRequest\x1a\x1b.synod.v1.ListTypesResponse\x12J\n" +
 	"\vOpenSession\x12\x1c.synod.v1.OpenSessionRequest\x1a\x1d.synod.v1.OpenSessionResponse\x12M\n" +
 	"\fCloseSession\x12\x1d.synod.v1.CloseSessionRequest\x1a\x1e.synod.v1.CloseSessionResponseb\x06proto3"
 
@@ -2432,102 +2903,119 @@ func file_synod_v1_log_proto_rawDescGZIP() []byte {
 	return file_synod_v1_log_proto_rawDescData
 }
 
-var file_synod_v1_log_proto_msgTypes = make([]protoimpl.MessageInfo, 36)
+var file_synod_v1_log_proto_enumTypes = make([]protoimpl.EnumInfo, 1)
+var file_synod_v1_log_proto_msgTypes = make([]protoimpl.MessageInfo, 41)
 var file_synod_v1_log_proto_goTypes = []any{
-	(*Consistency)(nil),           // 0: synod.v1.Consistency
-	(*Linearizable)(nil),          // 1: synod.v1.Linearizable
-	(*Sequential)(nil),            // 2: synod.v1.Sequential
-	(*StaleBounded)(nil),          // 3: synod.v1.StaleBounded
-	(*AppendRequest)(nil),         // 4: synod.v1.AppendRequest
-	(*NewEntry)(nil),              // 5: synod.v1.NewEntry
-	(*Query)(nil),                 // 6: synod.v1.Query
-	(*QueryItem)(nil),             // 7: synod.v1.QueryItem
-	(*Condition)(nil),             // 8: synod.v1.Condition
-	(*Acknowledgement)(nil),       // 9: synod.v1.Acknowledgement
-	(*SessionCall)(nil),           // 10: synod.v1.SessionCall
-	(*IdempotencyKey)(nil),        // 11: synod.v1.IdempotencyKey
-	(*AppendResponse)(nil),        // 12: synod.v1.AppendResponse
-	(*OpenSessionRequest)(nil),    // 13: synod.v1.OpenSessionRequest
-	(*OpenSessionResponse)(nil),   // 14: synod.v1.OpenSessionResponse
-	(*CloseSessionRequest)(nil),   // 15: synod.v1.CloseSessionRequest
-	(*CloseSessionResponse)(nil),  // 16: synod.v1.CloseSessionResponse
-	(*AppendStreamRequest)(nil),   // 17: synod.v1.AppendStreamRequest
-	(*AppendStreamResponse)(nil),  // 18: synod.v1.AppendStreamResponse
-	(*Entry)(nil),                 // 19: synod.v1.Entry
-	(*ReadRequest)(nil),           // 20: synod.v1.ReadRequest
-	(*ReadBatchRequest)(nil),      // 21: synod.v1.ReadBatchRequest
-	(*ReadRange)(nil),             // 22: synod.v1.ReadRange
-	(*ReadBatchResponse)(nil),     // 23: synod.v1.ReadBatchResponse
-	(*ReadResponse)(nil),          // 24: synod.v1.ReadResponse
-	(*SubscribeRequest)(nil),      // 25: synod.v1.SubscribeRequest
-	(*FirstRetained)(nil),         // 26: synod.v1.FirstRetained
-	(*Now)(nil),                   // 27: synod.v1.Now
-	(*AtTail)(nil),                // 28: synod.v1.AtTail
-	(*SubscribeResponse)(nil),     // 29: synod.v1.SubscribeResponse
-	(*CaughtUp)(nil),              // 30: synod.v1.CaughtUp
-	(*Heartbeat)(nil),             // 31: synod.v1.Heartbeat
-	(*TailRequest)(nil),           // 32: synod.v1.TailRequest
-	(*TailResponse)(nil),          // 33: synod.v1.TailResponse
-	nil,                           // 34: synod.v1.NewEntry.HeadersEntry
-	nil,                           // 35: synod.v1.Entry.HeadersEntry
-	(*durationpb.Duration)(nil),   // 36: google.protobuf.Duration
-	(*Failure)(nil),               // 37: synod.v1.Failure
-	(*timestamppb.Timestamp)(nil), // 38: google.protobuf.Timestamp
+	(Tombstone)(0),                // 0: synod.v1.Tombstone
+	(*Consistency)(nil),           // 1: synod.v1.Consistency
+	(*Linearizable)(nil),          // 2: synod.v1.Linearizable
+	(*Sequential)(nil),            // 3: synod.v1.Sequential
+	(*StaleBounded)(nil),          // 4: synod.v1.StaleBounded
+	(*AppendRequest)(nil),         // 5: synod.v1.AppendRequest
+	(*NewEntry)(nil),              // 6: synod.v1.NewEntry
+	(*Query)(nil),                 // 7: synod.v1.Query
+	(*QueryItem)(nil),             // 8: synod.v1.QueryItem
+	(*Condition)(nil),             // 9: synod.v1.Condition
+	(*Acknowledgement)(nil),       // 10: synod.v1.Acknowledgement
+	(*SessionCall)(nil),           // 11: synod.v1.SessionCall
+	(*IdempotencyKey)(nil),        // 12: synod.v1.IdempotencyKey
+	(*AppendResponse)(nil),        // 13: synod.v1.AppendResponse
+	(*OpenSessionRequest)(nil),    // 14: synod.v1.OpenSessionRequest
+	(*OpenSessionResponse)(nil),   // 15: synod.v1.OpenSessionResponse
+	(*CloseSessionRequest)(nil),   // 16: synod.v1.CloseSessionRequest
+	(*CloseSessionResponse)(nil),  // 17: synod.v1.CloseSessionResponse
+	(*AppendStreamRequest)(nil),   // 18: synod.v1.AppendStreamRequest
+	(*AppendStreamResponse)(nil),  // 19: synod.v1.AppendStreamResponse
+	(*Entry)(nil),                 // 20: synod.v1.Entry
+	(*ReadRequest)(nil),           // 21: synod.v1.ReadRequest
+	(*ReadBatchRequest)(nil),      // 22: synod.v1.ReadBatchRequest
+	(*ReadRange)(nil),             // 23: synod.v1.ReadRange
+	(*ReadBatchResponse)(nil),     // 24: synod.v1.ReadBatchResponse
+	(*ReadResponse)(nil),          // 25: synod.v1.ReadResponse
+	(*SubscribeRequest)(nil),      // 26: synod.v1.SubscribeRequest
+	(*FirstRetained)(nil),         // 27: synod.v1.FirstRetained
+	(*Now)(nil),                   // 28: synod.v1.Now
+	(*AtTail)(nil),                // 29: synod.v1.AtTail
+	(*SubscribeResponse)(nil),     // 30: synod.v1.SubscribeResponse
+	(*CaughtUp)(nil),              // 31: synod.v1.CaughtUp
+	(*Heartbeat)(nil),             // 32: synod.v1.Heartbeat
+	(*TailRequest)(nil),           // 33: synod.v1.TailRequest
+	(*TailResponse)(nil),          // 34: synod.v1.TailResponse
+	(*ListStreamsRequest)(nil),    // 35: synod.v1.ListStreamsRequest
+	(*StreamInfo)(nil),            // 36: synod.v1.StreamInfo
+	(*ListStreamsResponse)(nil),   // 37: synod.v1.ListStreamsResponse
+	(*ListTypesRequest)(nil),      // 38: synod.v1.ListTypesRequest
+	(*ListTypesResponse)(nil),     // 39: synod.v1.ListTypesResponse
+	nil,                           // 40: synod.v1.NewEntry.HeadersEntry
+	nil,                           // 41: synod.v1.Entry.HeadersEntry
+	(*durationpb.Duration)(nil),   // 42: google.protobuf.Duration
+	(*Failure)(nil),               // 43: synod.v1.Failure
+	(*timestamppb.Timestamp)(nil), // 44: google.protobuf.Timestamp
 }
 var file_synod_v1_log_proto_depIdxs = []int32{
-	1,  // 0: synod.v1.Consistency.linearizable:type_name -> synod.v1.Linearizable
-	2,  // 1: synod.v1.Consistency.sequential:type_name -> synod.v1.Sequential
-	3,  // 2: synod.v1.Consistency.stale_bounded:type_name -> synod.v1.StaleBounded
-	36, // 3: synod.v1.StaleBounded.max:type_name -> google.protobuf.Duration
-	5,  // 4: synod.v1.AppendRequest.entries:type_name -> synod.v1.NewEntry
-	8,  // 5: synod.v1.AppendRequest.condition:type_name -> synod.v1.Condition
-	9,  // 6: synod.v1.AppendRequest.ack:type_name -> synod.v1.Acknowledgement
-	10, // 7: synod.v1.AppendRequest.session:type_name -> synod.v1.SessionCall
-	11, // 8: synod.v1.AppendRequest.key:type_name -> synod.v1.IdempotencyKey
-	34, // 9: synod.v1.NewEntry.headers:type_name -> synod.v1.NewEntry.HeadersEntry
-	7,  // 10: synod.v1.Query.items:type_name -> synod.v1.QueryItem
-	6,  // 11: synod.v1.Condition.fail_if:type_name -> synod.v1.Query
-	4,  // 12: synod.v1.AppendStreamRequest.append:type_name -> synod.v1.AppendRequest
-	12, // 13: synod.v1.AppendStreamResponse.appended:type_name -> synod.v1.AppendResponse
-	37, // 14: synod.v1.AppendStreamResponse.failure:type_name -> synod.v1.Failure
-	38, // 15: synod.v1.Entry.time:type_name -> google.protobuf.Timestamp
-	35, // 16: synod.v1.Entry.headers:type_name -> synod.v1.Entry.HeadersEntry
-	0,  // 17: synod.v1.ReadRequest.consistency:type_name -> synod.v1.Consistency
-	6,  // 18: synod.v1.ReadRequest.query:type_name -> synod.v1.Query
-	22, // 19: synod.v1.ReadBatchRequest.ranges:type_name -> synod.v1.ReadRange
-	0,  // 20: synod.v1.ReadBatchRequest.consistency:type_name -> synod.v1.Consistency
-	24, // 21: synod.v1.ReadBatchResponse.pages:type_name -> synod.v1.ReadResponse
-	19, // 22: synod.v1.ReadResponse.entries:type_name -> synod.v1.Entry
-	26, // 23: synod.v1.SubscribeRequest.first_retained:type_name -> synod.v1.FirstRetained
-	27, // 24: synod.v1.SubscribeRequest.now:type_name -> synod.v1.Now
-	38, // 25: synod.v1.SubscribeRequest.time:type_name -> google.protobuf.Timestamp
-	6,  // 26: synod.v1.SubscribeRequest.query:type_name -> synod.v1.Query
-	28, // 27: synod.v1.SubscribeRequest.tail:type_name -> synod.v1.AtTail
-	19, // 28: synod.v1.SubscribeResponse.entries:type_name -> synod.v1.Entry
-	30, // 29: synod.v1.SubscribeResponse.caught_up:type_name -> synod.v1.CaughtUp
-	31, // 30: synod.v1.SubscribeResponse.heartbeat:type_name -> synod.v1.Heartbeat
-	0,  // 31: synod.v1.TailRequest.consistency:type_name -> synod.v1.Consistency
-	4,  // 32: synod.v1.Log.Append:input_type -> synod.v1.AppendRequest
-	17, // 33: synod.v1.Log.AppendStream:input_type -> synod.v1.AppendStreamRequest
-	20, // 34: synod.v1.Log.Read:input_type -> synod.v1.ReadRequest
-	21, // 35: synod.v1.Log.ReadBatch:input_type -> synod.v1.ReadBatchRequest
-	25, // 36: synod.v1.Log.Subscribe:input_type -> synod.v1.SubscribeRequest
-	32, // 37: synod.v1.Log.Tail:input_type -> synod.v1.TailRequest
-	13, // 38: synod.v1.Log.OpenSession:input_type -> synod.v1.OpenSessionRequest
-	15, // 39: synod.v1.Log.CloseSession:input_type -> synod.v1.CloseSessionRequest
-	12, // 40: synod.v1.Log.Append:output_type -> synod.v1.AppendResponse
-	18, // 41: synod.v1.Log.AppendStream:output_type -> synod.v1.AppendStreamResponse
-	24, // 42: synod.v1.Log.Read:output_type -> synod.v1.ReadResponse
-	23, // 43: synod.v1.Log.ReadBatch:output_type -> synod.v1.ReadBatchResponse
-	29, // 44: synod.v1.Log.Subscribe:output_type -> synod.v1.SubscribeResponse
-	33, // 45: synod.v1.Log.Tail:output_type -> synod.v1.TailResponse
-	14, // 46: synod.v1.Log.OpenSession:output_type -> synod.v1.OpenSessionResponse
-	16, // 47: synod.v1.Log.CloseSession:output_type -> synod.v1.CloseSessionResponse
-	40, // [40:48] is the sub-list for method output_type
-	32, // [32:40] is the sub-list for method input_type
-	32, // [32:32] is the sub-list for extension type_name
-	32, // [32:32] is the sub-list for extension extendee
-	0,  // [0:32] is the sub-list for field type_name
+	2,  // 0: synod.v1.Consistency.linearizable:type_name -> synod.v1.Linearizable
+	3,  // 1: synod.v1.Consistency.sequential:type_name -> synod.v1.Sequential
+	4,  // 2: synod.v1.Consistency.stale_bounded:type_name -> synod.v1.StaleBounded
+	42, // 3: synod.v1.StaleBounded.max:type_name -> google.protobuf.Duration
+	6,  // 4: synod.v1.AppendRequest.entries:type_name -> synod.v1.NewEntry
+	9,  // 5: synod.v1.AppendRequest.condition:type_name -> synod.v1.Condition
+	10, // 6: synod.v1.AppendRequest.ack:type_name -> synod.v1.Acknowledgement
+	11, // 7: synod.v1.AppendRequest.session:type_name -> synod.v1.SessionCall
+	12, // 8: synod.v1.AppendRequest.key:type_name -> synod.v1.IdempotencyKey
+	40, // 9: synod.v1.NewEntry.headers:type_name -> synod.v1.NewEntry.HeadersEntry
+	0,  // 10: synod.v1.NewEntry.tombstone:type_name -> synod.v1.Tombstone
+	8,  // 11: synod.v1.Query.items:type_name -> synod.v1.QueryItem
+	7,  // 12: synod.v1.Condition.fail_if:type_name -> synod.v1.Query
+	5,  // 13: synod.v1.AppendStreamRequest.append:type_name -> synod.v1.AppendRequest
+	13, // 14: synod.v1.AppendStreamResponse.appended:type_name -> synod.v1.AppendResponse
+	43, // 15: synod.v1.AppendStreamResponse.failure:type_name -> synod.v1.Failure
+	44, // 16: synod.v1.Entry.time:type_name -> google.protobuf.Timestamp
+	41, // 17: synod.v1.Entry.headers:type_name -> synod.v1.Entry.HeadersEntry
+	0,  // 18: synod.v1.Entry.tombstone:type_name -> synod.v1.Tombstone
+	1,  // 19: synod.v1.ReadRequest.consistency:type_name -> synod.v1.Consistency
+	7,  // 20: synod.v1.ReadRequest.query:type_name -> synod.v1.Query
+	23, // 21: synod.v1.ReadBatchRequest.ranges:type_name -> synod.v1.ReadRange
+	1,  // 22: synod.v1.ReadBatchRequest.consistency:type_name -> synod.v1.Consistency
+	25, // 23: synod.v1.ReadBatchResponse.pages:type_name -> synod.v1.ReadResponse
+	20, // 24: synod.v1.ReadResponse.entries:type_name -> synod.v1.Entry
+	27, // 25: synod.v1.SubscribeRequest.first_retained:type_name -> synod.v1.FirstRetained
+	28, // 26: synod.v1.SubscribeRequest.now:type_name -> synod.v1.Now
+	44, // 27: synod.v1.SubscribeRequest.time:type_name -> google.protobuf.Timestamp
+	7,  // 28: synod.v1.SubscribeRequest.query:type_name -> synod.v1.Query
+	29, // 29: synod.v1.SubscribeRequest.tail:type_name -> synod.v1.AtTail
+	20, // 30: synod.v1.SubscribeResponse.entries:type_name -> synod.v1.Entry
+	31, // 31: synod.v1.SubscribeResponse.caught_up:type_name -> synod.v1.CaughtUp
+	32, // 32: synod.v1.SubscribeResponse.heartbeat:type_name -> synod.v1.Heartbeat
+	1,  // 33: synod.v1.TailRequest.consistency:type_name -> synod.v1.Consistency
+	1,  // 34: synod.v1.ListStreamsRequest.consistency:type_name -> synod.v1.Consistency
+	44, // 35: synod.v1.StreamInfo.time:type_name -> google.protobuf.Timestamp
+	36, // 36: synod.v1.ListStreamsResponse.streams:type_name -> synod.v1.StreamInfo
+	1,  // 37: synod.v1.ListTypesRequest.consistency:type_name -> synod.v1.Consistency
+	5,  // 38: synod.v1.Log.Append:input_type -> synod.v1.AppendRequest
+	18, // 39: synod.v1.Log.AppendStream:input_type -> synod.v1.AppendStreamRequest
+	21, // 40: synod.v1.Log.Read:input_type -> synod.v1.ReadRequest
+	22, // 41: synod.v1.Log.ReadBatch:input_type -> synod.v1.ReadBatchRequest
+	26, // 42: synod.v1.Log.Subscribe:input_type -> synod.v1.SubscribeRequest
+	33, // 43: synod.v1.Log.Tail:input_type -> synod.v1.TailRequest
+	35, // 44: synod.v1.Log.ListStreams:input_type -> synod.v1.ListStreamsRequest
+	38, // 45: synod.v1.Log.ListTypes:input_type -> synod.v1.ListTypesRequest
+	14, // 46: synod.v1.Log.OpenSession:input_type -> synod.v1.OpenSessionRequest
+	16, // 47: synod.v1.Log.CloseSession:input_type -> synod.v1.CloseSessionRequest
+	13, // 48: synod.v1.Log.Append:output_type -> synod.v1.AppendResponse
+	19, // 49: synod.v1.Log.AppendStream:output_type -> synod.v1.AppendStreamResponse
+	25, // 50: synod.v1.Log.Read:output_type -> synod.v1.ReadResponse
+	24, // 51: synod.v1.Log.ReadBatch:output_type -> synod.v1.ReadBatchResponse
+	30, // 52: synod.v1.Log.Subscribe:output_type -> synod.v1.SubscribeResponse
+	34, // 53: synod.v1.Log.Tail:output_type -> synod.v1.TailResponse
+	37, // 54: synod.v1.Log.ListStreams:output_type -> synod.v1.ListStreamsResponse
+	39, // 55: synod.v1.Log.ListTypes:output_type -> synod.v1.ListTypesResponse
+	15, // 56: synod.v1.Log.OpenSession:output_type -> synod.v1.OpenSessionResponse
+	17, // 57: synod.v1.Log.CloseSession:output_type -> synod.v1.CloseSessionResponse
+	48, // [48:58] is the sub-list for method output_type
+	38, // [38:48] is the sub-list for method input_type
+	38, // [38:38] is the sub-list for extension type_name
+	38, // [38:38] is the sub-list for extension extendee
+	0,  // [0:38] is the sub-list for field type_name
 }
 
 func init() { file_synod_v1_log_proto_init() }
@@ -2568,13 +3056,14 @@ func file_synod_v1_log_proto_init() {
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_synod_v1_log_proto_rawDesc), len(file_synod_v1_log_proto_rawDesc)),
-			NumEnums:      0,
-			NumMessages:   36,
+			NumEnums:      1,
+			NumMessages:   41,
 			NumExtensions: 0,
 			NumServices:   1,
 		},
 		GoTypes:           file_synod_v1_log_proto_goTypes,
 		DependencyIndexes: file_synod_v1_log_proto_depIdxs,
+		EnumInfos:         file_synod_v1_log_proto_enumTypes,
 		MessageInfos:      file_synod_v1_log_proto_msgTypes,
 	}.Build()
 	File_synod_v1_log_proto = out.File

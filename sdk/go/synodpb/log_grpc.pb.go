@@ -30,6 +30,8 @@ const (
 	Log_ReadBatch_FullMethodName    = "/synod.v1.Log/ReadBatch"
 	Log_Subscribe_FullMethodName    = "/synod.v1.Log/Subscribe"
 	Log_Tail_FullMethodName         = "/synod.v1.Log/Tail"
+	Log_ListStreams_FullMethodName  = "/synod.v1.Log/ListStreams"
+	Log_ListTypes_FullMethodName    = "/synod.v1.Log/ListTypes"
 	Log_OpenSession_FullMethodName  = "/synod.v1.Log/OpenSession"
 	Log_CloseSession_FullMethodName = "/synod.v1.Log/CloseSession"
 )
@@ -44,16 +46,20 @@ type LogClient interface {
 	Append(ctx context.Context, in *AppendRequest, opts ...grpc.CallOption) (*AppendResponse, error)
 	// Sends many appends on one stream. A response has the id of its request; responses arrive in any order.
 	AppendStream(ctx context.Context, opts ...grpc.CallOption) (grpc.BidiStreamingClient[AppendStreamRequest, AppendStreamResponse], error)
-	// Returns a page of entries, the start of the next page, and the range of the log. With a query, a page may be empty
-	// before the end: continue at `next`.
+	// Returns a page of entries, the start of the next page, and the range of the log. Retention, deletion and queries
+	// leave gaps, so a page may be empty before the end: continue at `next`.
 	Read(ctx context.Context, in *ReadRequest, opts ...grpc.CallOption) (*ReadResponse, error)
 	// Returns a page for each of several ranges, all from one view of the log. For many small reads it costs far less than
 	// a request for each.
 	ReadBatch(ctx context.Context, in *ReadBatchRequest, opts ...grpc.CallOption) (*ReadBatchResponse, error)
-	// Streams the entries from a start on, then new ones as they are appended, without gaps or duplicates.
+	// Streams the entries from a start on, then new ones as they are appended: in order, and each once.
 	Subscribe(ctx context.Context, in *SubscribeRequest, opts ...grpc.CallOption) (grpc.ServerStreamingClient[SubscribeResponse], error)
 	// Returns the range of the log.
 	Tail(ctx context.Context, in *TailRequest, opts ...grpc.CallOption) (*TailResponse, error)
+	// Returns a page of the streams that have entries, in the order of their names.
+	ListStreams(ctx context.Context, in *ListStreamsRequest, opts ...grpc.CallOption) (*ListStreamsResponse, error)
+	// Returns a page of the types that stored entries have, in the order of their names.
+	ListTypes(ctx context.Context, in *ListTypesRequest, opts ...grpc.CallOption) (*ListTypesResponse, error)
 	// Opens a session, in which each sequence number is appended at most once.
 	OpenSession(ctx context.Context, in *OpenSessionRequest, opts ...grpc.CallOption) (*OpenSessionResponse, error)
 	// Closes a session. An idle session expires without it.
@@ -140,6 +146,26 @@ func (c *logClient) Tail(ctx context.Context, in *TailRequest, opts ...grpc.Call
 	return out, nil
 }
 
+func (c *logClient) ListStreams(ctx context.Context, in *ListStreamsRequest, opts ...grpc.CallOption) (*ListStreamsResponse, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(ListStreamsResponse)
+	err := c.cc.Invoke(ctx, Log_ListStreams_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
+func (c *logClient) ListTypes(ctx context.Context, in *ListTypesRequest, opts ...grpc.CallOption) (*ListTypesResponse, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(ListTypesResponse)
+	err := c.cc.Invoke(ctx, Log_ListTypes_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
 func (c *logClient) OpenSession(ctx context.Context, in *OpenSessionRequest, opts ...grpc.CallOption) (*OpenSessionResponse, error) {
 	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
 	out := new(OpenSessionResponse)
@@ -170,16 +196,20 @@ type LogServer interface {
 	Append(context.Context, *AppendRequest) (*AppendResponse, error)
 	// Sends many appends on one stream. A response has the id of its request; responses arrive in any order.
 	AppendStream(grpc.BidiStreamingServer[AppendStreamRequest, AppendStreamResponse]) error
-	// Returns a page of entries, the start of the next page, and the range of the log. With a query, a page may be empty
-	// before the end: continue at `next`.
+	// Returns a page of entries, the start of the next page, and the range of the log. Retention, deletion and queries
+	// leave gaps, so a page may be empty before the end: continue at `next`.
 	Read(context.Context, *ReadRequest) (*ReadResponse, error)
 	// Returns a page for each of several ranges, all from one view of the log. For many small reads it costs far less than
 	// a request for each.
 	ReadBatch(context.Context, *ReadBatchRequest) (*ReadBatchResponse, error)
-	// Streams the entries from a start on, then new ones as they are appended, without gaps or duplicates.
+	// Streams the entries from a start on, then new ones as they are appended: in order, and each once.
 	Subscribe(*SubscribeRequest, grpc.ServerStreamingServer[SubscribeResponse]) error
 	// Returns the range of the log.
 	Tail(context.Context, *TailRequest) (*TailResponse, error)
+	// Returns a page of the streams that have entries, in the order of their names.
+	ListStreams(context.Context, *ListStreamsRequest) (*ListStreamsResponse, error)
+	// Returns a page of the types that stored entries have, in the order of their names.
+	ListTypes(context.Context, *ListTypesRequest) (*ListTypesResponse, error)
 	// Opens a session, in which each sequence number is appended at most once.
 	OpenSession(context.Context, *OpenSessionRequest) (*OpenSessionResponse, error)
 	// Closes a session. An idle session expires without it.
@@ -211,6 +241,12 @@ func (UnimplementedLogServer) Subscribe(*SubscribeRequest, grpc.ServerStreamingS
 }
 func (UnimplementedLogServer) Tail(context.Context, *TailRequest) (*TailResponse, error) {
 	return nil, status.Error(codes.Unimplemented, "method Tail not implemented")
+}
+func (UnimplementedLogServer) ListStreams(context.Context, *ListStreamsRequest) (*ListStreamsResponse, error) {
+	return nil, status.Error(codes.Unimplemented, "method ListStreams not implemented")
+}
+func (UnimplementedLogServer) ListTypes(context.Context, *ListTypesRequest) (*ListTypesResponse, error) {
+	return nil, status.Error(codes.Unimplemented, "method ListTypes not implemented")
 }
 func (UnimplementedLogServer) OpenSession(context.Context, *OpenSessionRequest) (*OpenSessionResponse, error) {
 	return nil, status.Error(codes.Unimplemented, "method OpenSession not implemented")
@@ -329,6 +365,42 @@ func _Log_Tail_Handler(srv interface{}, ctx context.Context, dec func(interface{
 	return interceptor(ctx, in, info, handler)
 }
 
+func _Log_ListStreams_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(ListStreamsRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(LogServer).ListStreams(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: Log_ListStreams_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(LogServer).ListStreams(ctx, req.(*ListStreamsRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
+func _Log_ListTypes_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(ListTypesRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(LogServer).ListTypes(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: Log_ListTypes_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(LogServer).ListTypes(ctx, req.(*ListTypesRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
 func _Log_OpenSession_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
 	in := new(OpenSessionRequest)
 	if err := dec(in); err != nil {
@@ -387,6 +459,14 @@ var Log_ServiceDesc = grpc.ServiceDesc{
 		{
 			MethodName: "Tail",
 			Handler:    _Log_Tail_Handler,
+		},
+		{
+			MethodName: "ListStreams",
+			Handler:    _Log_ListStreams_Handler,
+		},
+		{
+			MethodName: "ListTypes",
+			Handler:    _Log_ListTypes_Handler,
 		},
 		{
 			MethodName: "OpenSession",

@@ -87,6 +87,7 @@ mod consumers;
 mod endpoint;
 mod error;
 mod events;
+mod listing;
 #[cfg(feature = "machine")]
 pub mod machine;
 mod query;
@@ -98,6 +99,7 @@ mod status;
 mod streams;
 #[cfg(feature = "testing")]
 pub mod testing;
+mod tombstone;
 mod transport;
 #[cfg(feature = "wire")]
 pub mod wire;
@@ -112,6 +114,7 @@ pub use endpoint::Endpoint;
 pub use error::CheckpointError;
 pub use error::{AppendError, ConnectError, RequestError};
 pub use events::{ConnectionEvent, ConnectionEvents};
+pub use listing::{ListOptions, StreamInfo};
 pub use query::{Condition, Query, QueryItem};
 pub use queues::{DeadLetter, Job, JobError, Queue, QueueOptions, QueueStatus, Selection, WorkOptions};
 pub use read::{
@@ -121,6 +124,7 @@ pub use role::{Leadership, Leaderships};
 pub use status::{MemberState, Role, Status, Tail};
 pub use streams::EventStream;
 pub use synod_proto::v1::{Outcome, Reason};
+pub use tombstone::Tombstone;
 
 use bytes::Bytes;
 use connect::Target;

@@ -12,8 +12,8 @@ const TERMS: usize = 1_024;
 ///
 /// ```
 /// # use synod_client::Query;
-/// let accounts = Query::tags(["account-17"]).or(Query::tags(["account-18"]));
-/// let closures = Query::item(["closed", "frozen"], ["account-17"]);
+/// let accounts = Query::tags(["account:17"]).or(Query::tags(["account:18"]));
+/// let closures = Query::item(["closed", "frozen"], ["account:17"]);
 /// ```
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Query {
@@ -39,7 +39,7 @@ impl Query {
         Query { items: Vec::new() }
     }
 
-    /// Matches the entries that have all of these tags.
+    /// Matches the entries that have all of these tags. `order:*` stands for any tag of the category `order`.
     pub fn tags(tags: impl IntoIterator<Item: Into<String>>) -> Query {
         Query::item(NONE, tags)
     }

@@ -2,16 +2,16 @@
 
 use crate::{
     AppendError, AppendOptions, Appended, Client, Condition, Consistency, Entries, Entry, LoadOptions,
-    NewEntry, Query, ReadOptions, RequestError, Start, SubscribeOptions, Subscription,
+    NewEntry, Query, ReadOptions, RequestError, Start, SubscribeOptions, Subscription, Tombstone,
 };
 use futures::TryStreamExt;
 use synod_proto::v1::Reason;
 
-/// The entries with one tag. A stream is not created or deleted, and its version is the index of its last entry.
+/// The entries with one tag. A stream needs no creation, and its version is the index of its last entry.
 ///
 /// ```no_run
 /// # async fn example(log: synod_client::Client) -> Result<(), Box<dyn std::error::Error>> {
-/// let account = log.stream("account-17");
+/// let account = log.stream("account:17");
 /// let (events, version) = account.load().await?;
 /// // ... decide, then append unless the stream has changed meanwhile:
 /// account.append("withdrawn 10", version).await?;
@@ -41,7 +41,7 @@ impl EventStream {
     /// Returns all its entries, and its version; 0 if it has no entries.
     ///
     /// # Errors
-    /// See [`RequestError`]; `Reason::Compacted` if the log was trimmed, since the history may be incomplete then.
+    /// See [`RequestError`]; `Reason::Compacted` if the default retention may have removed some of them.
     pub async fn load(&self) -> Result<(Vec<Entry>, u64), RequestError> {
         self.load_with(LoadOptions::default()).await
     }
@@ -49,15 +49,29 @@ impl EventStream {
     /// Returns its entries from [`LoadOptions::start`] on, and its version: the index of its last entry, also if that is
     /// before the start, or the last trimmed index if the log retains none of its entries.
     ///
+    /// A tombstone ends the stream: earlier entries are left out, and the version is 0 until the next append. With a start after
+    /// 1, the tombstone is returned as the first entry, so that the caller discards the state that it has.
+    ///
     /// # Errors
     /// See [`Client::load_with`]; `Reason::BeyondTail` if the log ends before `start - 1`.
     pub async fn load_with(&self, options: LoadOptions) -> Result<(Vec<Entry>, u64), RequestError> {
-        let (entries, through) = self.client.load_with(self.query(), options).await?;
+        let (mut entries, through) = self.client.load_with(self.query(), options).await?;
         let version = match entries.last() {
-            Some(last) => last.index,
+            Some(last) => self.version_after(last),
             None => self.version_before(options.start, through).await?,
         };
+        if let Some(end) = entries.iter().rposition(|entry| self.ends_with(entry)) {
+            entries.drain(..end + usize::from(options.start == 1));
+        }
         Ok((entries, version))
+    }
+
+    fn ends_with(&self, entry: &Entry) -> bool {
+        entry.tombstone.is_some() && entry.tags.contains(&self.tag)
+    }
+
+    fn version_after(&self, last: &Entry) -> u64 {
+        if self.ends_with(last) { 0 } else { last.index }
     }
 
     /// Returns the version of a stream that has no entry from `start` up to `through`, the last index of the log.
@@ -74,9 +88,9 @@ impl EventStream {
         }
         // The client has seen `through`, so a sequential read includes it.
         let consistency = Consistency::Sequential;
-        let options = ReadOptions { limit: Some(1), reverse: true, consistency, query: None };
+        let options = ReadOptions { limit: Some(1), reverse: true, consistency, ..ReadOptions::default() };
         match self.read(start - 1, options).try_next().await? {
-            Some(last) => Ok(last.index),
+            Some(last) => Ok(self.version_after(&last)),
             // Entries after `through` were not searched, and may have been trimmed since.
             None => Ok(through.min(self.client.bounds(consistency).await?.first_index - 1)),
         }
@@ -118,6 +132,24 @@ impl EventStream {
         }
         let entries = entries.into_iter().map(|entry| entry.tag(&self.tag)).collect();
         self.client.append_entries(entries, options).await
+    }
+
+    /// Deletes the stream by appending a tombstone; `expected` is as in [`EventStream::append`]. Its entries are hidden at once,
+    /// except from their other streams, and the stream is new again. A remote client needs the permission `delete`.
+    ///
+    /// # Errors
+    /// As [`EventStream::append`].
+    pub async fn delete(&self, expected: impl Into<Option<u64>>) -> Result<Appended, AppendError> {
+        self.append(NewEntry::tombstone(&self.tag, Tombstone::Delete), expected).await
+    }
+
+    /// Like [`EventStream::delete`], but entries that are also in other streams lose their payload and headers, and the bytes are
+    /// purged from the volumes by the log's deadline.
+    ///
+    /// # Errors
+    /// As [`EventStream::append`].
+    pub async fn erase(&self, expected: impl Into<Option<u64>>) -> Result<Appended, AppendError> {
+        self.append(NewEntry::tombstone(&self.tag, Tombstone::Erase), expected).await
     }
 
     /// Like [`Client::read`], with this stream in place of [`ReadOptions::query`].

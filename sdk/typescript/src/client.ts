@@ -10,6 +10,7 @@ import { type Endpoint, endpointTarget, socketTarget, type Target, targetFromEnv
 import { type Entry, type NewEntry, validateEntry } from "./entry.js";
 import { messageOf, noClusterError, warn } from "./errors.js";
 import { EventStream } from "./event-stream.js";
+import { type ListOptions, listStreams, listTypes, type StreamInfo } from "./listing.js";
 import type { Query } from "./query.js";
 import { listQueues, Queue, type QueueInfo } from "./queues/queue.js";
 import { type LoadOptions, load, type Matches, type ReadOptions, read } from "./read.js";
@@ -163,9 +164,19 @@ export class Client implements AsyncDisposable {
     return load(this.#requests, query, options);
   }
 
-  /** The stream of the entries with this tag. It sends no request: streams are neither created nor deleted. */
+  /** The stream of the entries with this tag. It sends no request: a stream needs no creation. */
   stream(tag: string): EventStream {
     return new EventStream(this, tag);
+  }
+
+  /** The streams that have entries, in the byte order of their names. A long list is not one view of the log. */
+  streams(options?: ListOptions): Promise<StreamInfo[]> {
+    return listStreams(this.#requests, options);
+  }
+
+  /** The types of the stored entries, in byte order. */
+  types(options?: ConsistencyOptions): Promise<string[]> {
+    return listTypes(this.#requests, options);
   }
 
   /** The work queue with this name. It sends no request: see `Queue.create`. */

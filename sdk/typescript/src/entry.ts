@@ -11,15 +11,21 @@ export type Headers = Readonly<Record<string, string>>;
 export interface Labels {
   /** What happened, such as "withdrawn": at most 255 bytes. */
   type?: string | undefined;
-  /** The streams that it belongs to, such as "account-17": at most 64, each 1 to 255 bytes. */
+  /** The streams that it belongs to, such as "account:17": at most 64, each 1 to 255 bytes. */
   tags?: readonly string[] | undefined;
 }
 
 const LABELS = { type: validate.string, tags: validate.stringSet };
 
+/** How an entry ends its stream: by `EventStream.delete`, or because it has exceeded the `maxIdle` of its retention rule. */
+export type Tombstone = "delete" | "erase" | "idle";
+
+/** By their numbers in `synod.v1.Tombstone`. */
+const TOMBSTONES = [undefined, "delete", "erase", "idle"] as const;
+
 /** One entry of the log. */
 export class Entry {
-  /** Its position: from 1, without gaps. */
+  /** Its position: from 1. Removed entries leave gaps. */
   readonly index: number;
   /** The appended bytes. They share memory with neighbouring entries: copy what you retain for long. */
   readonly payload: Buffer;
@@ -30,6 +36,10 @@ export class Entry {
   readonly tags: readonly string[];
   /** The grant that appended it; empty if it came through a member's own socket. */
   readonly grant: string = "";
+  /** Set if it ends the stream of its only tag. It has no payload then. */
+  readonly tombstone: Tombstone | undefined = undefined;
+  /** Whether one of its streams was erased, so that it has lost its payload and headers. */
+  readonly redacted: boolean = false;
   /** When it was proposed, by the wall clock of the leader, and never before the previous entry. */
   readonly time: Date | undefined;
 
@@ -51,7 +61,7 @@ export class Entry {
 }
 
 /** An entry of a response. It bypasses the constructor, which would copy the payload. */
-export function decodeEntry({ index, payload, headers, type, tags, grant, time }: wire.Entry): Entry {
+export function decodeEntry({ index, payload, headers, type, tags, grant, tombstone, redacted, time }: wire.Entry): Entry {
   const entry = Object.create(Entry.prototype);
   entry.index = toNumber(index);
   // An empty payload is not on the wire.
@@ -60,12 +70,20 @@ export function decodeEntry({ index, payload, headers, type, tags, grant, time }
   entry.type = type ?? "";
   entry.tags = tags ?? [];
   entry.grant = grant ?? "";
+  entry.tombstone = TOMBSTONES[tombstone ?? 0];
+  entry.redacted = redacted ?? false;
   entry.time = time ? toDate(time) : undefined;
   return entry;
 }
 
-/** An entry to append: a string (as UTF-8), bytes, or either with up to 32 headers, a type and tags. */
-export type NewEntry = string | Uint8Array | ({ payload: string | Uint8Array; headers?: Headers | undefined } & Labels);
+/**
+ * An entry to append: a string (as UTF-8), bytes, or either with up to 32 headers, a type and tags. With `tombstone`, it has one
+ * tag and an empty payload, and deletes that stream: see `EventStream.delete`.
+ */
+export type NewEntry =
+  | string
+  | Uint8Array
+  | ({ payload: string | Uint8Array; headers?: Headers | undefined; tombstone?: Tombstone | undefined } & Labels);
 
 /** A validated copy of a NewEntry. */
 export interface OwnedEntry {
@@ -73,6 +91,17 @@ export interface OwnedEntry {
   headers?: Headers;
   type?: string;
   tags?: string[];
+  tombstone?: Tombstone;
+}
+
+export function encodeEntry(entry: OwnedEntry): wire.NewEntry {
+  const ordinary: Omit<OwnedEntry, "tombstone"> = entry;
+  return entry.tombstone ? { ...entry, tombstone: TOMBSTONES.indexOf(entry.tombstone) } : ordinary;
+}
+
+function validateTombstone(value: unknown, name: string): Tombstone {
+  if (value !== "delete" && value !== "erase") throw validate.wrongType(name, '"delete" or "erase"', value);
+  return value;
 }
 
 function validateHeaders(value: unknown, name: string): Headers {
@@ -85,13 +114,17 @@ function validateHeaders(value: unknown, name: string): Headers {
   );
 }
 
+const ENTRY_FIELDS = { payload: validate.bytes, headers: validateHeaders, tombstone: validateTombstone, ...LABELS };
+
 export function validateEntry(value: unknown, name: string): OwnedEntry {
   if (typeof value === "string" || types.isUint8Array(value)) return { payload: validate.bytes(value, name) };
-  if (value instanceof Entry)
-    return validateEntry({ payload: value.payload, headers: value.headers, type: value.type, tags: value.tags }, name);
+  if (value instanceof Entry) {
+    const { payload, headers, type, tags, tombstone } = value;
+    return validateEntry({ payload, headers, type, tags, tombstone }, name);
+  }
   if (!validate.isRecord(value) || !("payload" in value)) {
     throw validate.wrongType(name, "a string, a Uint8Array or { payload, headers, type, tags }", value);
   }
-  const { payload, ...rest } = validate.fields(value, name, { payload: validate.bytes, headers: validateHeaders, ...LABELS });
+  const { payload, ...rest } = validate.fields(value, name, ENTRY_FIELDS);
   return { payload: payload ?? validate.bytes(payload, `${name}.payload`), ...rest };
 }

@@ -15,6 +15,12 @@ export interface StreamAppendOptions extends AppendOptions {
   expected?: number;
 }
 
+/** The options of `EventStream.delete`. */
+export interface DeleteOptions extends Omit<StreamAppendOptions, "type" | "tags"> {
+  /** Also redact the entries that are in other streams, and purge the bytes from the volumes by the log's deadline. */
+  erase?: boolean | undefined;
+}
+
 /** The result of `EventStream.load`. */
 export interface History {
   /** The stream's entries, oldest first. */
@@ -58,14 +64,29 @@ export class EventStream {
   /**
    * The stream's entries, and its version. Fails with CompactedError if the start was trimmed, and with `BEYOND_TAIL` if the log
    * ends before `start - 1`.
+   *
+   * A tombstone ends the stream: earlier entries are left out, and the version is 0 until the next append. With a `start` after 1,
+   * the tombstone is returned as the first entry, so that you discard the state that you have.
    */
   async load(options?: LoadOptions): Promise<History> {
     const { start = 1, timeout, signal } = options ?? {};
     const { entries, through } = await this.#log.load(this.query, options);
+    const last = entries.at(-1);
     // The client has seen `through`, so a sequential read includes it.
-    const version =
-      entries.at(-1)?.index ?? (await this.#versionBefore(start, through, { consistency: "sequential", timeout, signal }));
+    const version = last
+      ? this.#versionAfter(last)
+      : await this.#versionBefore(start, through, { consistency: "sequential", timeout, signal });
+    const end = entries.findLastIndex((entry) => this.#endsWith(entry));
+    if (end >= 0) entries.splice(0, start === 1 ? end + 1 : end);
     return { entries, version };
+  }
+
+  #endsWith(entry: Entry): boolean {
+    return entry.tombstone !== undefined && entry.tags.includes(this.tag);
+  }
+
+  #versionAfter(last: Entry): number {
+    return this.#endsWith(last) ? 0 : last.index;
   }
 
   /** The version of a stream that has no entry from `start` up to `through`, the last index of the log. */
@@ -75,7 +96,7 @@ export class EventStream {
       throw new SynodError({ reason: "BEYOND_TAIL", message, metadata: { tail: String(through) } });
     }
     if (start === 1) return 0;
-    for await (const last of this.read(start - 1, { ...options, limit: 1, reverse: true })) return last.index;
+    for await (const last of this.read(start - 1, { ...options, limit: 1, reverse: true })) return this.#versionAfter(last);
     // Entries after `through` were not searched, and may have been trimmed since.
     return Math.min((await this.#log.bounds(options)).firstIndex - 1, through);
   }
@@ -91,6 +112,16 @@ export class EventStream {
   /** Appends entries with the stream's tag, all or none: see `append`. */
   async appendMany(entries: readonly NewEntry[], options?: StreamAppendOptions): Promise<AppendResult> {
     return this.#log.appendMany(entries, this.#appendOptions(options));
+  }
+
+  /**
+   * Deletes the stream by appending a tombstone. Its entries are hidden at once, except from their other streams, and the stream
+   * is new again. A remote client needs the permission `delete`.
+   */
+  async delete(options: DeleteOptions = {}): Promise<AppendResult> {
+    if (!validate.isRecord(options as unknown)) throw validate.wrongType("options", "an object", options);
+    const { erase = false, ...rest } = options;
+    return this.append({ payload: "", tombstone: validate.boolean(erase, "erase") ? "erase" : "delete" }, rest);
   }
 
   #appendOptions(options: unknown): AppendOptions {

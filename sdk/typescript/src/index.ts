@@ -15,7 +15,7 @@ export type { ConnectionEvent } from "./connect.js";
 export type { Consumer, Consumers, RegisterOptions } from "./consumers.js";
 export type { Consistency, ConsistencyOptions, RequestOptions } from "./context.js";
 export type { Endpoint } from "./endpoint.js";
-export { Entry, type Headers, type Labels, type NewEntry } from "./entry.js";
+export { Entry, type Headers, type Labels, type NewEntry, type Tombstone } from "./entry.js";
 export {
   AppendError,
   CompactedError,
@@ -26,8 +26,9 @@ export {
   type Reason,
   SynodError,
 } from "./errors.js";
-export type { EventStream, History, StreamAppendOptions } from "./event-stream.js";
+export type { DeleteOptions, EventStream, History, StreamAppendOptions } from "./event-stream.js";
 export type { NextOptions } from "./feed.js";
+export type { ListOptions, StreamInfo } from "./listing.js";
 export { type Condition, lastIndexIs, type Query, type QueryItem } from "./query.js";
 export type { Job } from "./queues/job.js";
 export type {
@@ -41,6 +42,6 @@ export type {
   WorkOptions,
 } from "./queues/queue.js";
 export type { Handler } from "./queues/worker.js";
-export type { LoadOptions, Matches, ReadOptions } from "./read.js";
+export type { LoadOptions, Matches, ModeOptions, ReadOptions } from "./read.js";
 export type { Leadership, RoleWatch } from "./role.js";
 export type { Start, SubscribeOptions, Subscription } from "./subscription.js";

@@ -287,7 +287,8 @@ export class Replica<M extends StateMachine> implements AsyncDisposable {
     for (;;) {
       try {
         await this.#restore(options);
-        return await this.#log.subscribe(this.#applied + 1, options);
+        // Every replica must apply the same entries, whenever it reads them.
+        return await this.#log.subscribe(this.#applied + 1, { ...options, raw: true });
       } catch (error) {
         // Newer checkpoints may have replaced this one during its transfer, or allowed a trim past it.
         if (hasReason(error, "NO_CHECKPOINT")) continue;

@@ -9,8 +9,21 @@ import { throwIfAborted } from "./wait.js";
 import { toNumber } from "./wire/codec.js";
 import type { ReadResponse } from "./wire/messages.js";
 
+/** How a read or a subscription treats removed entries. */
+export interface ModeOptions {
+  /** Return the entries that remain, instead of failing with CompactedError where the default retention has removed some. */
+  retainedOnly?: boolean | undefined;
+  /**
+   * Return the entries as they were appended, also those of deleted streams, and fail with CompactedError if any was removed. A
+   * remote client needs the permission `raw`.
+   */
+  raw?: boolean | undefined;
+}
+
+export const MODE_OPTIONS = { retainedOnly: validate.boolean, raw: validate.boolean };
+
 /** The options of `Client.read`. The timeout applies to each page. */
-export interface ReadOptions extends ConsistencyOptions {
+export interface ReadOptions extends ConsistencyOptions, ModeOptions {
   /** Return and count only the entries that match. */
   query?: Query | undefined;
   /** The maximum number of entries. By default the read ends where the log ended at its first page. */
@@ -33,7 +46,13 @@ export interface Matches {
   through: number;
 }
 
-const READ_OPTIONS = { ...CONSISTENCY_OPTIONS, query: validateQuery, limit: validate.integer, reverse: validate.boolean };
+const READ_OPTIONS = {
+  ...CONSISTENCY_OPTIONS,
+  ...MODE_OPTIONS,
+  query: validateQuery,
+  limit: validate.integer,
+  reverse: validate.boolean,
+};
 const LOAD_OPTIONS = { ...CONSISTENCY_OPTIONS, start: validate.positiveInteger };
 
 /** Validates the arguments now, and reads when the result is iterated. */
@@ -51,7 +70,7 @@ export async function load(channel: Channel, query: unknown, given: unknown): Pr
   return matches;
 }
 
-/** Sets `end.through` to the end of the log at the first page. With a query, a page may be empty before the end. */
+/** Sets `end.through` to the end of the log at the first page. A page may be empty before the end. */
 async function* entries(
   channel: Channel,
   from: number | undefined,
@@ -59,7 +78,8 @@ async function* entries(
   end = { through: 0 },
 ): AsyncGenerator<Entry, void, undefined> {
   const { context } = channel;
-  const { reverse = false, query } = options;
+  const { reverse = false, retainedOnly = false, raw = false, query } = options;
+  const allowsGaps = query !== undefined || !raw;
   const signals = [options.signal, context.closed];
   let next = from ?? (reverse ? 0 : 1);
   let remaining = options.limit ?? Infinity;
@@ -72,7 +92,7 @@ async function* entries(
     const consistency = isFirstPage ? context.encodeConsistency(options.consistency) : { sequential: { atLeast: last } };
     let page: ReadResponse;
     try {
-      const read = { from: next, limit: limit === Infinity ? 0 : limit, reverse, consistency };
+      const read = { from: next, limit: limit === Infinity ? 0 : limit, reverse, retainedOnly, raw, consistency };
       page = await channel.request("Log/Read", { ...read, query: query ? encodeQuery(query) : null }, options);
     } catch (error) {
       const isSeekingStart = isFirstPage && from === undefined && !reverse;
@@ -88,13 +108,13 @@ async function* entries(
     for (const entry of found) {
       throwIfAborted(signals);
       const step = reverse ? -1 : 1;
-      if (query ? (entry.index - next) * step < 0 : entry.index !== next) throw outOfOrderError(entry.index, next);
+      if (allowsGaps ? (entry.index - next) * step < 0 : entry.index !== next) throw outOfOrderError(entry.index, next);
       if (entry.index > last) return;
       next = entry.index + step;
       remaining -= 1;
       yield entry;
     }
-    if (query) next = toNumber(page.next);
-    if ((found.length === 0 && !query) || next === 0 || (reverse && toNumber(page.next) === 0)) return;
+    if (allowsGaps) next = toNumber(page.next);
+    if ((found.length === 0 && !allowsGaps) || next === 0 || (reverse && toNumber(page.next) === 0)) return;
   }
 }

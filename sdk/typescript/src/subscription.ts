@@ -5,6 +5,7 @@ import { decodeEntry, type Entry } from "./entry.js";
 import { isReconnectable, outOfOrderError, transportError } from "./errors.js";
 import { Feed, FeedBuffer } from "./feed.js";
 import { encodeQuery, type Query, validateQuery } from "./query.js";
+import { MODE_OPTIONS, type ModeOptions } from "./read.js";
 import { MIN_BACKOFF, retry } from "./retry.js";
 import * as validate from "./validate.js";
 import { now, sleep } from "./wait.js";
@@ -18,7 +19,7 @@ import type { SubscribeRequest, SubscribeResponse } from "./wire/messages.js";
 export type Start = number | "first" | "now" | { consumer: string } | { time: Date };
 
 /** The options of `Client.subscribe`. */
-export interface SubscribeOptions {
+export interface SubscribeOptions extends ModeOptions {
   /** Deliver only the entries that match. */
   query?: Query | undefined;
   /** The index of the last entry, or `tail`: the last one that was acknowledged before the call. By default there is no end. */
@@ -48,11 +49,17 @@ function validateUntil(value: unknown, name: string): number | "tail" {
   throw validate.wrongType(name, 'an index or "tail"', value);
 }
 
-const SUBSCRIBE_OPTIONS = { ...REQUEST_OPTIONS, query: validateQuery, until: validateUntil, giveUpAfter: validate.duration };
+const SUBSCRIBE_OPTIONS = {
+  ...REQUEST_OPTIONS,
+  ...MODE_OPTIONS,
+  query: validateQuery,
+  until: validateUntil,
+  giveUpAfter: validate.duration,
+};
 
 type OwnedOptions = validate.Fields<typeof SUBSCRIBE_OPTIONS>;
 
-/** Entries in order, without a gap or a duplicate. Close it, or read it to its end. */
+/** Entries in order, each once. Close it, or read it to its end. */
 export class Subscription extends Feed<Entry> {
   readonly #receiver: Receiver;
 
@@ -176,8 +183,13 @@ class Receiver {
   }
 
   #openStream(): ResponseStream<SubscribeResponse> {
-    const { query } = this.#options;
-    return this.#channel.serverStream("Log/Subscribe", { ...this.#request(), query: query ? encodeQuery(query) : null });
+    const { query, retainedOnly = false, raw = false } = this.#options;
+    return this.#channel.serverStream("Log/Subscribe", {
+      ...this.#request(),
+      retainedOnly,
+      raw,
+      query: query ? encodeQuery(query) : null,
+    });
   }
 
   #request(): SubscribeRequest {
@@ -192,11 +204,11 @@ class Receiver {
   #accept(message: SubscribeResponse): void {
     // Entries that are not buffered must not move the position.
     this.buffer.signal.throwIfAborted();
-    const { query } = this.#options;
+    const allowsGaps = this.#options.query !== undefined || !this.#options.raw;
     const entries = (message.entries ?? []).map(decodeEntry);
     let next = this.#position;
     for (const { index } of entries) {
-      if (typeof next === "number" && (query ? index < next : index !== next)) throw outOfOrderError(index, next);
+      if (typeof next === "number" && (allowsGaps ? index < next : index !== next)) throw outOfOrderError(index, next);
       next = index + 1;
       this.#channel.context.observeIndex(index);
     }
@@ -211,7 +223,7 @@ class Receiver {
       }
       this.#markCaughtUp();
     }
-    if (query) this.#skipThrough(toNumber(message.through));
+    if (allowsGaps) this.#skipThrough(toNumber(message.through));
     const notBefore = this.#notBefore;
     const wanted = notBefore ? entries.filter(({ time }) => time !== undefined && time >= notBefore) : entries;
     // During the backlog another message follows at once. Waiting for it makes `caughtUp` true with the backlog's last entry,
@@ -219,7 +231,7 @@ class Receiver {
     this.buffer.push(wanted, this.backlog === Infinity);
   }
 
-  /** Moves the position over entries that do not match. */
+  /** Moves the position over entries that were removed or do not match. */
   #skipThrough(through: number): void {
     const position = this.#position;
     if (through < (typeof position === "number" ? position : 1)) return;

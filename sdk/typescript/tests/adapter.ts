@@ -125,8 +125,10 @@ function formatBytes(payload: Buffer): { text?: string; base64?: string } {
   return Buffer.from(text).equals(payload) ? { text } : { base64: payload.toString("base64") };
 }
 
-const formatEntry = ({ index, payload, headers, type, tags, grant, time }: Entry): object => ({
+const formatEntry = ({ index, payload, headers, type, tags, grant, tombstone, redacted, time }: Entry): object => ({
   index,
+  tombstone,
+  redacted,
   ...formatBytes(payload),
   headers: Object.keys(headers).length > 0 ? headers : undefined,
   type: type || undefined,
@@ -150,12 +152,12 @@ const source = (log: Client, stream: string | undefined): Client | EventStream =
   stream === undefined ? log : log.stream(stream);
 
 function subscribe(
-  { start, end, stream, query }: Record<string, Unchecked>,
+  { start, end, stream, query, retained_only, raw }: Record<string, Unchecked>,
   log: Client,
   options: object,
 ): Promise<Subscription> {
   const position: Start = start?.time ? { time: new Date(start.time) } : (start?.index ?? start);
-  const all = { ...options, query, until: end?.index ?? end };
+  const all = { ...options, query, retainedOnly: retained_only, raw, until: end?.index ?? end };
   return source(log, stream).subscribe(position, all);
 }
 
@@ -189,12 +191,28 @@ const handlers: Record<string, Handler> = {
     const { firstIndex, lastIndex, duplicate } = await result;
     return { first_index: firstIndex, count: lastIndex - firstIndex + 1, duplicate };
   },
-  async read({ from, limit, reverse, stream, query }, log, options) {
+  async read({ from, limit, reverse, stream, query, retained_only, raw }, log, options) {
     const entries: object[] = [];
-    for await (const entry of source(log, stream).read(from, { ...options, query, limit, reverse }))
+    for await (const entry of source(log, stream).read(from, {
+      ...options,
+      query,
+      retainedOnly: retained_only,
+      raw,
+      limit,
+      reverse,
+    }))
       entries.push(formatEntry(entry));
     return { entries };
   },
+  async delete({ stream, expected, erase }, log, common) {
+    const options = { ...common, erase };
+    if (expected !== undefined) options.expected = expected ?? undefined;
+    return { index: (await log.stream(stream).delete(options)).firstIndex };
+  },
+  streams: async ({ category, after_name, limit }, log, options) => ({
+    streams: await log.streams({ ...options, category, after: after_name, limit }),
+  }),
+  types: async (_, log, options) => ({ types: await log.types(options) }),
   async load({ query, stream, start }, log, common) {
     const options = { ...common, start };
     const loaded = await (stream === undefined ? log.load(query, options) : log.stream(stream).load(options));

@@ -75,6 +75,7 @@ fn to_condition(condition: &AppendCondition) -> Result<Condition, Error> {
 
 fn to_entry(event: &Event) -> NewEntry {
     NewEntry {
+        tombstone: None,
         payload: event.data().clone(),
         headers: event
             .metadata()

@@ -43,7 +43,22 @@ type arguments struct {
 	Condition            *condition      `json:"condition"`
 	Expected             version         `json:"expected"`
 	Ack                  []string        `json:"ack"`
+	RetainedOnly         bool            `json:"retained_only"`
+	Raw                  bool            `json:"raw"`
+	Erase                bool            `json:"erase"`
+	Category             string          `json:"category"`
+	AfterName            string          `json:"after_name"`
 	queueArguments
+}
+
+func (a arguments) mode() (mode synod.Mode) {
+	if a.RetainedOnly {
+		mode |= synod.RetainedOnly
+	}
+	if a.Raw {
+		mode |= synod.Raw
+	}
+	return mode
 }
 
 func milliseconds(count int64) time.Duration { return time.Duration(count) * time.Millisecond }
@@ -107,8 +122,10 @@ func text(into object, content []byte) {
 	}
 }
 
+var tombstones = map[synod.Tombstone]any{synod.TombstoneDelete: "delete", synod.TombstoneErase: "erase", synod.TombstoneIdle: "idle"}
+
 func entryJSON(entry synod.Entry) object {
-	fields := object{"index": entry.Index}
+	fields := object{"index": entry.Index, "redacted": entry.Redacted, "tombstone": tombstones[entry.Tombstone]}
 	text(fields, entry.Payload)
 	if len(entry.Headers) > 0 {
 		fields["headers"] = entry.Headers
@@ -213,7 +230,7 @@ func (a arguments) subscription() (synod.Start, []synod.SubscribeOption) {
 	if a.Start != nil {
 		from = a.Start.Start
 	}
-	var options []synod.SubscribeOption
+	options := []synod.SubscribeOption{a.mode()}
 	if a.End != nil {
 		options = append(options, a.End.SubscribeOption)
 	}

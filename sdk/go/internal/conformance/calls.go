@@ -18,6 +18,9 @@ import (
 func (a *adapter) table() map[string]func(call) later {
 	return map[string]func(call) later{
 		"append":             a.appendEntries,
+		"delete":             unordered(deleteStream),
+		"streams":            unordered(streams),
+		"types":              unordered(types),
 		"load":               unordered(load),
 		"read":               unordered(read),
 		"subscribe":          unordered(subscribe),
@@ -128,7 +131,7 @@ func (a *adapter) appendEntries(c call) later {
 }
 
 func read(c call) (any, error) {
-	options := []synod.ReadOption{c.Consistency.of()}
+	options := []synod.ReadOption{c.Consistency.of(), c.mode()}
 	if c.From != nil && (*c.From > 0 || !c.Reverse) {
 		options = append(options, synod.FromIndex(*c.From))
 	}
@@ -142,6 +145,34 @@ func read(c call) (any, error) {
 		options = append(options, c.Query.Query)
 	}
 	return collect(c.source().Read(c.ctx, options...), nil)
+}
+
+func deleteStream(c call) (any, error) {
+	var options []synod.AppendOption
+	if c.Expected.AppendOption != nil {
+		options = append(options, c.Expected.AppendOption)
+	}
+	remove := c.client.Stream(c.Stream.tag).Delete
+	if c.Erase {
+		remove = c.client.Stream(c.Stream.tag).Erase
+	}
+	done, err := remove(c.ctx, options...)
+	return object{"index": done.FirstIndex}, err
+}
+
+func streams(c call) (any, error) {
+	options := synod.ListOptions{Category: c.Category, After: c.AfterName, Consistency: c.Consistency.of()}
+	if c.Limit != nil {
+		options.Limit = *c.Limit
+	}
+	all, err := c.client.Streams(c.ctx, options)
+	format := func(info synod.StreamInfo) object { return object{"name": info.Name, "version": info.Version} }
+	return object{"streams": listJSON(all, format)}, err
+}
+
+func types(c call) (any, error) {
+	all, err := c.client.Types(c.ctx, c.Consistency.of())
+	return object{"types": append([]string{}, all...)}, err
 }
 
 func load(c call) (any, error) {

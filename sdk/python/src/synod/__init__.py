@@ -23,10 +23,11 @@ from synod._errors import (
     SynodError,
 )
 from synod._job import Job
+from synod._listing import StreamInfo
 from synod._ordered import Appended
 from synod._query import Condition, Query
 from synod._queues import DeadLetter, Queue, QueueConfig, QueueInfo
-from synod._reads import Consistency, Entry, Matches, StaleBounded
+from synod._reads import Consistency, Entry, Matches, StaleBounded, Tombstone
 from synod._role import Leadership
 from synod._stream import Stream
 from synod._subscription import Start, Subscription, Until
@@ -68,7 +69,9 @@ __all__ = [
     "Status",
     "Stream",
     "StreamAppendOptions",
+    "StreamInfo",
     "Subscription",
     "SynodError",
+    "Tombstone",
     "Until",
 ]

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Collection, Mapping, Sequence
 from dataclasses import dataclass, field
-from typing import Any, NamedTuple, TypedDict, cast
+from typing import Any, Literal, NamedTuple, TypedDict, cast
 
 from synod import _validate
 from synod._errors import NotAppendedError, Reason
@@ -16,6 +16,7 @@ from synod.v1 import log_pb2
 _MAX_ENTRIES, _MAX_HEADERS, _MAX_TAGS, _MAX_BYTES = 4_096, 8_192, 8_192, 3 << 20
 #: Bytes that an entry counts in addition to its content.
 _ENTRY_OVERHEAD = 64
+_TOMBSTONES = {None: None, "delete": log_pb2.TOMBSTONE_DELETE, "erase": log_pb2.TOMBSTONE_ERASE}
 
 
 @dataclass(frozen=True)
@@ -27,8 +28,15 @@ class NewEntry:
     headers: Mapping[str, str] = field(default_factory=dict)
     #: What happened, such as "withdrawn": at most 255 bytes.
     type: str = field(default="", kw_only=True)
-    #: The streams that it belongs to, such as "account-17": at most 64, each 1 to 255 bytes.
+    #: The streams that it belongs to, such as "account:17": at most 64, each 1 to 255 bytes.
     tags: Collection[str] = field(default=(), kw_only=True)
+    #: Makes it delete its stream: see `EventStream.delete`. It has one tag and nothing else then.
+    tombstone: Literal["delete", "erase"] | None = field(default=None, kw_only=True)
+
+
+def tombstone(erase: bool) -> NewEntry:
+    """A tombstone without its tag."""
+    return NewEntry(b"", tombstone="erase" if _validate.flag("erase", erase) else "delete")
 
 
 #: What can be appended. A str is appended as UTF-8.
@@ -125,7 +133,7 @@ class AppendRequest:
             receipts = [job.receipt for job in self.jobs]
             self.fields["ack"] = log_pb2.Acknowledgement(queue=self.jobs[0].queue, receipts=receipts)
         self.size += sum(self.fields[name].ByteSize() for name in ("condition", "ack") if name in self.fields)
-        if self._headers or self._tags or any(copy.type for copy in copies):
+        if self._headers or self._tags or any(copy.type or copy.tombstone for copy in copies):
             self.fields["entries"] = [log_pb2.NewEntry(**copy._asdict()) for copy in copies]
             self.size += sum(entry.ByteSize() for entry in self.fields["entries"])
         else:
@@ -167,6 +175,7 @@ class _Copy(NamedTuple):
     headers: dict[str, str]
     type: str
     tags: tuple[str, ...]
+    tombstone: int | None = None
 
 
 def _copies(entries: Sequence[Payload], options: AppendOptions) -> list[_Copy]:
@@ -180,6 +189,8 @@ def _copy(name: str, entry: Payload, kind: str, tags: tuple[str, ...]) -> _Copy:
         return _Copy(_validate.data(name, entry), {}, kind, tags)
     if not isinstance(entry.headers, Mapping):
         raise _validate.wrong_type(f"{name}.headers", "a dict", entry.headers)
+    if entry.tombstone not in _TOMBSTONES:
+        raise ValueError(f'{name}.tombstone must be "delete", "erase" or None, not {entry.tombstone!r}')
     headers = {
         _validate.text(f"a name in {name}.headers", key): _validate.text(f"{name}.headers[{key!r}]", value)
         for key, value in entry.headers.items()
@@ -189,4 +200,5 @@ def _copy(name: str, entry: Payload, kind: str, tags: tuple[str, ...]) -> _Copy:
         headers,
         _validate.text(f"{name}.type", entry.type) or kind,
         tuple(sorted({*_validate.texts(f"{name}.tags", entry.tags), *tags})),
+        _TOMBSTONES[entry.tombstone],
     )

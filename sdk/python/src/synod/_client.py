@@ -10,13 +10,14 @@ from dataclasses import dataclass
 from typing import TYPE_CHECKING, Any, NamedTuple
 
 from synod import _reads, _subscription, _validate
-from synod._append_request import AppendOptions, AppendRequest, Payload, StreamAppendOptions, stream_options
+from synod._append_request import AppendOptions, AppendRequest, Payload, StreamAppendOptions, stream_options, tombstone
 from synod._appends import Appender, AppendFuture
 from synod._checkpoints import Checkpoints
 from synod._connection import Connection
 from synod._consumers import Consumers
 from synod._endpoint import Endpoint, Target
 from synod._errors import Reason, SynodError
+from synod._listing import StreamInfo, list_streams, list_types
 from synod._ordered import Appended
 from synod._query import Query
 from synod._queues import Queue, QueueInfo, list_queues
@@ -140,6 +141,8 @@ class Client:
         start: int | None = None,
         *,
         query: Query | None = None,
+        retained_only: bool = False,
+        raw: bool = False,
         limit: int | None = None,
         reverse: bool = False,
         consistency: Consistency = "linearizable",
@@ -149,8 +152,12 @@ class Client:
         With `reverse` the newest come first, from `start` or the end of the log. Nothing is sent before the first entry
         is requested, and `timeout` applies to each page. With `query`, only matching entries are returned and counted.
 
-        The iterator raises CompactedError if `start` has been trimmed."""
-        return _reads.read(self._connection, start, query, limit, reverse, consistency, timeout)
+        The iterator raises CompactedError if the default retention may have removed a match, unless `retained_only` is
+        set. With `raw` it returns the entries as they were appended, also those of deleted streams, and raises
+        CompactedError if any was removed; a remote client needs the permission "raw"."""
+        return _reads.read(
+            self._connection, start, query, limit, reverse, consistency, timeout, retained_only=retained_only, raw=raw
+        )
 
     def load(
         self, query: Query, *, start: int = 1, consistency: Consistency = "linearizable", timeout: float | None = None
@@ -162,8 +169,26 @@ class Client:
         return _reads.load(self._connection, query, start, consistency, timeout)
 
     def stream(self, tag: str) -> EventStream:
-        """The stream of the entries with this tag. It sends no request: streams are neither created nor deleted."""
+        """The stream of the entries with this tag. It sends no request: a stream needs no creation."""
         return EventStream(self, tag)
+
+    def streams(
+        self,
+        category: str = "",
+        *,
+        after: str = "",
+        limit: int | None = None,
+        consistency: Consistency = "linearizable",
+        timeout: float | None = None,
+    ) -> list[StreamInfo]:
+        """The streams that have entries, in the byte order of their names: all, or those of a `category` such as "order".
+        To continue a list that has reached `limit`, pass its last name as `after`. `timeout` applies to each page, and a
+        long list is not one view of the log."""
+        return list_streams(self._connection, category, after, limit, consistency, timeout)
+
+    def types(self, *, consistency: Consistency = "linearizable", timeout: float | None = None) -> list[str]:
+        """The types of the stored entries, in byte order."""
+        return list_types(self._connection, consistency, timeout)
 
     def queue(self, name: str) -> Queue:
         """The work queue with this name. It sends no request: see `Queue.create`."""
@@ -178,6 +203,8 @@ class Client:
         start: Start | None = None,
         *,
         query: Query | None = None,
+        retained_only: bool = False,
+        raw: bool = False,
         consumer: str | None = None,
         until: Until | None = None,
         give_up_after: float | None = None,
@@ -187,9 +214,11 @@ class Client:
         the member has accepted the subscription, within `timeout`; its start and its end, `until`, are then fixed.
 
         With `query` it delivers only matching entries. It reconnects without a limit, or fails after `give_up_after`
-        seconds without a connection."""
+        seconds without a connection. `retained_only` and `raw` are as in `read`."""
         timeout = self._connection.timeout(timeout)
-        cursor = _subscription.cursor_of(start, consumer, query, until, give_up_after)
+        cursor = _subscription.cursor_of(
+            start, consumer, query, until, give_up_after, retained_only=retained_only, raw=raw
+        )
         subscription = Subscription(self._connection, lambda link: _subscription.follow(link, cursor, timeout))
         return subscription._open(timeout)
 
@@ -268,9 +297,21 @@ class EventStream:
     ) -> History:
         """The stream's entries from the index `start`, and its version.
 
+        A tombstone ends the stream: earlier entries are left out, and the version is 0 until the next append. With a
+        `start` after 1, the tombstone is returned as the first entry, so that you discard the state that you have.
+
         Raises CompactedError if `start` was trimmed, and BEYOND_TAIL if the log ends before `start - 1`."""
         entries, through = self._client.load(self.query, start=start, consistency=consistency, timeout=timeout)
-        return History(entries, entries[-1].index if entries else self._version_before(start, through, timeout))
+        version = self._version_after(entries[-1]) if entries else self._version_before(start, through, timeout)
+        if ends := [at for at, entry in enumerate(entries) if self._ends_with(entry)]:
+            del entries[: ends[-1] + 1 if start == 1 else ends[-1]]
+        return History(entries, version)
+
+    def _ends_with(self, entry: Entry) -> bool:
+        return entry.tombstone is not None and self.tag in entry.tags
+
+    def _version_after(self, last: Entry) -> int:
+        return 0 if self._ends_with(last) else last.index
 
     def _version_before(self, start: int, through: int, timeout: float | None) -> int:
         """The version of a stream that has no entry from `start` up to `through`, the last index of the log."""
@@ -282,7 +323,7 @@ class EventStream:
         # The client has seen `through`, so a sequential read includes it.
         with self.read(start - 1, limit=1, reverse=True, consistency="sequential", timeout=timeout) as earlier:
             if (last := earlier.next()) is not None:
-                return last.index
+                return self._version_after(last)
         # Entries after `through` were not searched, and may have been trimmed since.
         return min(self._client.bounds(consistency="sequential", timeout=timeout).first_index - 1, through)
 
@@ -299,6 +340,14 @@ class EventStream:
     def submit(self, entries: Sequence[Payload], **options: Unpack[StreamAppendOptions]) -> Future[Appended]:
         """Like `append_many`, but does not wait: see `Client.submit`."""
         return self._client.submit(entries, **stream_options(self.tag, options))
+
+    def delete(self, *, erase: bool = False, **options: Unpack[StreamAppendOptions]) -> Appended:
+        """Deletes the stream by appending a tombstone; it takes `expected`. The stream's entries are hidden at once, except
+        from their other streams, and the stream is new again. A remote client needs the permission "delete".
+
+        With `erase`, entries that are also in other streams lose their payload and headers, and the bytes are purged from
+        the volumes by the log's deadline."""
+        return self.append(tombstone(erase), **options)
 
     def read(self, start: int | None = None, **options: Any) -> Stream[Entry]:
         """`Client.read` for this stream."""

@@ -15,7 +15,7 @@ class Query:
     """Selects the entries that have any of `types` and all of `tags`; at least one of them is required.
 
     `a | b` selects what either selects. A query is immutable, and has at most 128 such alternatives, with 1,024 types
-    and tags together."""
+    and tags together. The tag "order:*" stands for any tag of the category "order"."""
 
     __slots__ = ("_items",)
 

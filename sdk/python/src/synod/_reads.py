@@ -35,12 +35,20 @@ class StaleBounded:
 #: "sequential" is what this member has applied, but never less than this client has seen; it works without a leader.
 Consistency = Literal["linearizable", "sequential"] | StaleBounded
 
+#: How an entry ends its stream: by `EventStream.delete`, or because it has exceeded the maxIdle of its retention rule.
+Tombstone = Literal["delete", "erase", "idle"]
+_TOMBSTONES: dict[int, Tombstone] = {
+    log_pb2.TOMBSTONE_DELETE: "delete",
+    log_pb2.TOMBSTONE_ERASE: "erase",
+    log_pb2.TOMBSTONE_IDLE: "idle",
+}
+
 
 @dataclass(frozen=True)
 class Entry:
     """An entry of the log."""
 
-    #: Its position, from 1, without gaps.
+    #: Its position, from 1. Removed entries leave gaps.
     index: int
     #: What was appended.
     payload: bytes
@@ -54,6 +62,10 @@ class Entry:
     tags: tuple[str, ...] = ()
     #: The grant that appended it; empty if it came through a member's own socket.
     grant: str = ""
+    #: Set if it ends the stream of its only tag. It has no payload then.
+    tombstone: Tombstone | None = None
+    #: One of its streams was erased, so it has lost its payload and headers.
+    redacted: bool = False
 
     @property
     def text(self) -> str:
@@ -78,17 +90,18 @@ def decode_time(wire: Timestamp) -> datetime:
 def decode_entry(wire: log_pb2.Entry) -> Entry:
     """The entry of a response."""
     time = decode_time(wire.time) if wire.HasField("time") else None
-    return Entry(wire.index, wire.payload, time, dict(wire.headers), wire.type, tuple(wire.tags), wire.grant)
+    headers, tags, tombstone = dict(wire.headers), tuple(wire.tags), _TOMBSTONES.get(wire.tombstone)
+    return Entry(wire.index, wire.payload, time, headers, wire.type, tags, wire.grant, tombstone, wire.redacted)
 
 
 def decode(
-    connection: Connection, page: Sequence[log_pb2.Entry], due: int | None, step: int = 1, *, is_filtered: bool
+    connection: Connection, page: Sequence[log_pb2.Entry], due: int | None, step: int = 1, *, allows_gaps: bool
 ) -> list[Entry]:
-    """The entries of a page that starts at `due`. A duplicate must never reach the application, nor a gap unless there
-    is a filter."""
+    """The entries of a page that starts at `due`. A duplicate must never reach the application, nor a gap in a
+    raw read of all entries."""
     entries = []
     for wire in page:
-        if due is not None and wire.index != due and not (is_filtered and (wire.index - due) * step > 0):
+        if due is not None and wire.index != due and not (allows_gaps and (wire.index - due) * step > 0):
             raise SynodError(Reason.OUT_OF_ORDER, f"the member sent entry {wire.index} and not the next one, {due}")
         due = wire.index + step
         entries.append(decode_entry(wire))
@@ -130,6 +143,9 @@ def read(
     reverse: bool,
     consistency: Consistency,
     timeout: float | None,
+    *,
+    retained_only: bool,
+    raw: bool,
 ) -> Stream[Entry]:
     """A lazy read with these options."""
     _validate.optional_integer("start", start, 1)
@@ -137,6 +153,7 @@ def read(
     consistency_of(consistency, connection)
     wire = None if query is None else encode_query("query", query)
     reader = _Reader(connection, wire, consistency, connection.timeout(timeout))
+    reader.retained_only, reader.raw = _validate.flag("retained_only", retained_only), _validate.flag("raw", raw)
     pages = reader.backward if _validate.flag("reverse", reverse) else reader.forward
 
     def source(_: object) -> Source[Entry]:
@@ -155,15 +172,22 @@ def load(connection: Connection, query: Query, start: int, consistency: Consiste
 
 @dataclass
 class _Reader:
-    """The pages of one read. With a query, a page may be empty before the end."""
+    """The pages of one read. A page may be empty before the end."""
 
     connection: Connection
     query: log_pb2.Query | None
     consistency: Consistency
     timeout: float
+    retained_only: bool = False
+    raw: bool = False
+
+    @property
+    def allows_gaps(self) -> bool:
+        return self.query is not None or not self.raw
 
     def _page(self, start: int, limit: int | None, **fields: Any) -> Any:
         request = log_pb2.ReadRequest(limit=min(limit or 0, _PAGE_ENTRIES), query=self.query, **fields)
+        request.retained_only, request.raw = self.retained_only, self.raw
         setattr(request, "from", start)
         return self.connection.request(self.connection.log.Read, request, self.timeout)
 
@@ -178,14 +202,14 @@ class _Reader:
                 if start is not None or error.first_index <= due:
                     raise
                 due = error.first_index
-        last, is_filtered = page.last_index, self.query is not None
+        last, allows_gaps = page.last_index, self.allows_gaps
         self.connection.observe(last)
         while True:
-            entries = decode(self.connection, page.entries, due, is_filtered=is_filtered)
+            entries = decode(self.connection, page.entries, due, allows_gaps=allows_gaps)
             entries = [entry for entry in entries if entry.index <= last]
-            due = page.next if is_filtered else due + len(entries)
+            due = page.next if allows_gaps else due + len(entries)
             limit = None if limit is None else limit - len(entries)
-            is_last = due > last or limit == 0 or not (entries or is_filtered)
+            is_last = due > last or limit == 0 or not (entries or allows_gaps)
             yield Page(entries, is_last, through=min(due - 1, last))
             if is_last:
                 return
@@ -193,13 +217,13 @@ class _Reader:
 
     def backward(self, start: int | None, limit: int | None) -> Iterator[Page[Entry]]:
         """Pages down to the limit, or to the first retained entry."""
-        due, fresh, is_filtered = None, consistency_of(self.consistency, self.connection), self.query is not None
+        due, fresh, allows_gaps = None, consistency_of(self.consistency, self.connection), self.allows_gaps
         while True:
             page = self._page(due or start or 0, limit, consistency=fresh, reverse=True)
-            entries = decode(self.connection, page.entries, due, -1, is_filtered=is_filtered)
+            entries = decode(self.connection, page.entries, due, -1, allows_gaps=allows_gaps)
             limit = None if limit is None else limit - len(entries)
-            is_last = not page.next or limit == 0 or not (entries or is_filtered)
+            is_last = not page.next or limit == 0 or not (entries or allows_gaps)
             yield Page(entries, is_last)
             if is_last:
                 return
-            due, fresh = page.next if is_filtered else entries[-1].index - 1, _sequential(page.next)
+            due, fresh = page.next if allows_gaps else entries[-1].index - 1, _sequential(page.next)

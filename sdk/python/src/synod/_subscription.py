@@ -24,8 +24,8 @@ Until = int | Literal["tail"]
 
 
 class Subscription(Stream[Entry]):
-    """Entries from a fixed start, then new ones as they are appended. It resumes after a disconnect, without a gap or a
-    duplicate."""
+    """Entries from a fixed start, then new ones as they are appended. It resumes after a disconnect, and skips or
+    repeats no entry."""
 
     @property
     def caught_up(self) -> bool:
@@ -49,10 +49,18 @@ class Subscription(Stream[Entry]):
 
 
 def cursor_of(
-    start: Start | None, consumer: str | None, query: Query | None, until: Until | None, give_up_after: float | None
+    start: Start | None,
+    consumer: str | None,
+    query: Query | None,
+    until: Until | None,
+    give_up_after: float | None,
+    *,
+    retained_only: bool = False,
+    raw: bool = False,
 ) -> Cursor:
     """Validates the options of a subscription."""
     request = _request(start, consumer)
+    request.retained_only, request.raw = _validate.flag("retained_only", retained_only), _validate.flag("raw", raw)
     if query is not None:
         request.query.CopyFrom(encode_query("query", query))
     if isinstance(until, str) and until != "tail":
@@ -110,15 +118,15 @@ class Cursor:
         request, self.is_accepted, self.lost_at = self.request, True, None
         self.backoff.reset()
         self.must_reopen = request.HasField("time") and message.HasField("caught_up")
-        is_filtered = request.HasField("query")
-        entries = _reads.decode(connection, message.entries, getattr(request, "from") or None, is_filtered=is_filtered)
+        allows_gaps = request.HasField("query") or not request.raw
+        entries = _reads.decode(connection, message.entries, getattr(request, "from") or None, allows_gaps=allows_gaps)
         if request.HasField("time"):
             self.since = request.time.ToDatetime(timezone.utc)
         if entries:
             setattr(request, "from", entries[-1].index + 1)
         elif message.HasField("caught_up") and not request.HasField("from"):
             setattr(request, "from", message.caught_up.last_index + 1)
-        if is_filtered and message.through >= max(getattr(request, "from"), 1):
+        if allows_gaps and message.through >= max(getattr(request, "from"), 1):
             setattr(request, "from", message.through + 1)
         if self.since is not None:
             entries = [entry for entry in entries if entry.time is not None and entry.time >= self.since]

@@ -24,7 +24,7 @@ from typing import TYPE_CHECKING, Any, BinaryIO, Concatenate, Generic, ParamSpec
 
 from synod import _subscription, _validate
 from synod._aio_subscription import Channels, TaskSubscription
-from synod._append_request import AppendOptions, Payload, StreamAppendOptions, stream_options
+from synod._append_request import AppendOptions, Payload, StreamAppendOptions, stream_options, tombstone
 from synod._appends import AppendFuture
 from synod._checkpoints import Checkpoint, Checkpoints, state_file
 from synod._client import Client, EventStream
@@ -283,6 +283,10 @@ class AsyncEventStream(_Wrapper[EventStream]):
         """See `synod.EventStream.append_many`."""
         return self._client.append_many(entries, **stream_options(self.tag, options))
 
+    def delete(self, *, erase: bool = False, **options: Unpack[StreamAppendOptions]) -> Coroutine[Any, Any, Appended]:
+        """See `synod.EventStream.delete`."""
+        return self.append(tombstone(erase), **options)
+
     def read(self, start: int | None = None, **options: Any) -> AsyncStream[Entry]:
         """`AsyncClient.read` for this stream."""
         return self._client.read(start, query=self.query, **options)
@@ -403,6 +407,8 @@ class AsyncClient(_Wrapper[Client]):
         start: int | None = None,
         *,
         query: Query | None = None,
+        retained_only: bool = False,
+        raw: bool = False,
         limit: int | None = None,
         reverse: bool = False,
         consistency: Consistency = "linearizable",
@@ -410,7 +416,14 @@ class AsyncClient(_Wrapper[Client]):
     ) -> AsyncStream[Entry]:
         """See `synod.Client.read`."""
         entries = self._blocking.read(
-            start, query=query, limit=limit, reverse=reverse, consistency=consistency, timeout=timeout
+            start,
+            query=query,
+            retained_only=retained_only,
+            raw=raw,
+            limit=limit,
+            reverse=reverse,
+            consistency=consistency,
+            timeout=timeout,
         )
         return AsyncStream(entries)
 
@@ -427,6 +440,8 @@ class AsyncClient(_Wrapper[Client]):
         start: Start | None = None,
         *,
         query: Query | None = None,
+        retained_only: bool = False,
+        raw: bool = False,
         consumer: str | None = None,
         until: Until | None = None,
         give_up_after: float | None = None,
@@ -434,7 +449,10 @@ class AsyncClient(_Wrapper[Client]):
     ) -> AsyncSubscription:
         """See `synod.Client.subscribe`."""
         timeout = self._connection.timeout(timeout)
-        deadline, cursor = deadline_of(timeout), _subscription.cursor_of(start, consumer, query, until, give_up_after)
+        deadline = deadline_of(timeout)
+        cursor = _subscription.cursor_of(
+            start, consumer, query, until, give_up_after, retained_only=retained_only, raw=raw
+        )
         if cursor.ends_at_tail:
             cursor.request.until = await self.tail(timeout=timeout)
         subscription = TaskSubscription(self._connection, self._channels, cursor)
@@ -454,6 +472,8 @@ class AsyncClient(_Wrapper[Client]):
         self._blocking.on_connection(listener)
 
     load = _awaited(Client.load)
+    streams = _awaited(Client.streams)
+    types = _awaited(Client.types)
     queues = _awaited(Client.queues)
     tail = _awaited(Client.tail)
     bounds = _awaited(Client.bounds)

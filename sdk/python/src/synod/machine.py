@@ -378,7 +378,8 @@ class Replica(Generic[M]):
                     self._call("restore", index, state)
                     self._applied = self._checkpoint = index
             try:
-                return self._log.subscribe(self._applied + 1, timeout=timeout)
+                # Every replica must apply the same entries, whenever it reads them.
+                return self._log.subscribe(self._applied + 1, raw=True, timeout=timeout)
             except CompactedError:
                 trimmed_after = self._applied
 

@@ -1,6 +1,7 @@
 //! The entries of an append, and what must hold for them to be appended.
 
 use crate::error::RequestError;
+use crate::tombstone::Tombstone;
 use bytes::Bytes;
 use std::collections::BTreeMap;
 use synod_proto::v1::append_request::Identity;
@@ -17,7 +18,7 @@ const TAGS: usize = 8_192;
 ///
 /// ```
 /// # use synod_client::NewEntry;
-/// let entry = NewEntry::new("4711: 3 screws").event_type("ordered").tag("order-4711");
+/// let entry = NewEntry::new("4711: 3 screws").event_type("ordered").tag("order:4711");
 /// ```
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct NewEntry {
@@ -31,12 +32,19 @@ pub struct NewEntry {
     /// The streams that it belongs to: at most 64, each 1 to 255 bytes without control characters. They count against the
     /// entry's limit, too.
     pub tags: Vec<String>,
+    /// Makes it a tombstone, which has one tag and nothing else.
+    pub tombstone: Option<Tombstone>,
 }
 
 impl NewEntry {
     /// Returns an entry that has only a payload.
     pub fn new(payload: impl Into<Bytes>) -> NewEntry {
         NewEntry { payload: payload.into(), ..NewEntry::default() }
+    }
+
+    /// Returns a tombstone for the stream `tag`, to delete many streams in one append. See [`crate::EventStream::delete`].
+    pub fn tombstone(tag: impl Into<String>, kind: Tombstone) -> NewEntry {
+        NewEntry { tombstone: Some(kind), ..NewEntry::default() }.tag(tag)
     }
 
     /// Sets the type.
@@ -94,11 +102,12 @@ impl From<Vec<Bytes>> for Content {
 
 impl From<Vec<NewEntry>> for Content {
     fn from(entries: Vec<NewEntry>) -> Content {
-        let entry = |NewEntry { payload, headers, event_type, tags }| v1::NewEntry {
+        let entry = |NewEntry { payload, headers, event_type, tags, tombstone }| v1::NewEntry {
             payload,
             headers,
             r#type: event_type.unwrap_or_default(),
             tags,
+            tombstone: tombstone.map(Tombstone::to_wire).unwrap_or_default().into(),
         };
         Content::new(Entries::Full(entries.into_iter().map(entry).collect()))
     }
@@ -142,7 +151,7 @@ impl Content {
 
     /// Approximate size while the append is in flight, in bytes.
     pub(super) fn bytes(&self) -> usize {
-        let entry = |v1::NewEntry { payload, headers, r#type, tags }: &v1::NewEntry| {
+        let entry = |v1::NewEntry { payload, headers, r#type, tags, .. }: &v1::NewEntry| {
             let texts = headers.keys().chain(headers.values()).chain(tags);
             payload.len() + 64 + r#type.len() + text_bytes(texts)
         };

@@ -92,7 +92,9 @@ pub(super) async fn resume<M: Machine>(
             })?;
             shared.applied.send_replace(index);
         }
-        match log.subscribe(index.max(applied) + 1).await {
+        // Every replica must apply the same entries, whenever it reads them.
+        let raw = crate::SubscribeOptions { raw: true, ..Default::default() };
+        match log.subscribe_with(index.max(applied) + 1, raw).await {
             // A newer checkpoint may have allowed the trim.
             Err(error) if error.reason == Reason::Compacted && trimmed_after < Some(index) => {
                 trimmed_after = Some(index)

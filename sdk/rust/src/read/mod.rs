@@ -12,6 +12,7 @@ use crate::Client;
 use crate::error::RequestError;
 use crate::query::{self, Query};
 use crate::retry::with_retries;
+use crate::tombstone::Tombstone;
 use crate::transport::Transport;
 use bytes::Bytes;
 use futures::stream::{BoxStream, Stream, StreamExt};
@@ -76,6 +77,11 @@ pub struct ReadOptions {
     pub consistency: Consistency,
     /// Returns only the entries that match; `limit` counts those.
     pub query: Option<Query>,
+    /// Returns the entries that remain, instead of failing with `Reason::Compacted` where the default retention has removed some.
+    pub retained_only: bool,
+    /// Returns the entries as they were appended, also those of deleted streams, and fails with `Reason::Compacted` if any was
+    /// removed. A remote client needs the permission `raw`.
+    pub raw: bool,
 }
 
 /// Options of a load.
@@ -97,7 +103,7 @@ impl Default for LoadOptions {
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Entry {
-    /// Its position, from 1, without gaps.
+    /// Its position, from 1. Removed entries leave gaps.
     pub index: u64,
     /// The appended data.
     pub payload: Bytes,
@@ -112,6 +118,10 @@ pub struct Entry {
     pub tags: Vec<String>,
     /// The grant that appended it; `None` if it came through a member's own socket.
     pub grant: Option<String>,
+    /// Set if this entry ends the stream of its only tag. It has no payload then.
+    pub tombstone: Option<Tombstone>,
+    /// Whether one of its streams was erased, so that it has lost its payload and headers.
+    pub redacted: bool,
 }
 
 impl Entry {
@@ -125,6 +135,8 @@ impl Entry {
             event_type: None,
             tags: Vec::new(),
             grant: None,
+            tombstone: None,
+            redacted: false,
         }
     }
 
@@ -139,10 +151,12 @@ impl Entry {
 
 impl From<v1::Entry> for Entry {
     fn from(entry: v1::Entry) -> Entry {
-        let v1::Entry { index, payload, time, headers, r#type, tags, grant } = entry;
+        let tombstone = Tombstone::from_wire(entry.tombstone());
+        let v1::Entry { index, payload, time, headers, r#type, tags, grant, redacted, .. } = entry;
         let grant = Some(grant).filter(|name| !name.is_empty());
         let event_type = Some(r#type).filter(|name| !name.is_empty());
-        Entry { index, payload, time: time.and_then(system_time), headers, event_type, tags, grant }
+        let time = time.and_then(system_time);
+        Entry { index, payload, time, headers, event_type, tags, grant, tombstone, redacted }
     }
 }
 
@@ -203,14 +217,14 @@ fn entries<S: Source>(source: S) -> BoxStream<'static, Result<Entry, RequestErro
     )
 }
 
-/// Received entries, and the index of the next one. A duplicate, or a gap without a filter, would be a bug of the member, and
-/// must not reach the application.
+/// Received entries, and the index of the next one. A duplicate, or a gap in a raw read of all entries, would be a bug of the
+/// member, and must not reach the application.
 #[derive(Default)]
 struct Page {
     entries: VecDeque<Entry>,
     /// `None` accepts any first index.
     next: Option<u64>,
-    is_filtered: bool,
+    allows_gaps: bool,
     /// Every match up to this index has been received; 0 if that is not known.
     searched: u64,
 }
@@ -219,7 +233,7 @@ impl Page {
     fn pop(&mut self) -> Result<Option<Entry>, RequestError> {
         let Some(entry) = self.entries.pop_front() else { return Ok(None) };
         let due = *self.next.get_or_insert(entry.index);
-        if entry.index < due || (entry.index > due && !self.is_filtered) {
+        if entry.index < due || (entry.index > due && !self.allows_gaps) {
             return Err(out_of_order(entry.index, due));
         }
         self.next = Some(entry.index + 1);
@@ -238,7 +252,7 @@ impl Page {
 
     /// After the last received match, continues where the search has ended.
     fn skip_searched(&mut self) {
-        if self.is_filtered && self.entries.is_empty() && self.searched > 0 {
+        if self.allows_gaps && self.entries.is_empty() && self.searched > 0 {
             self.next = self.next.max(Some(self.searched.saturating_add(1)));
         }
     }
@@ -258,10 +272,13 @@ struct Pager {
     /// The consistency of the first page.
     consistency: Consistency,
     filter: Option<v1::Query>,
+    retained_only: bool,
+    raw: bool,
 }
 
 impl Pager {
-    fn new(client: &Client, consistency: Consistency, query: Option<Query>) -> Result<Pager, RequestError> {
+    fn new(client: &Client, options: ReadOptions) -> Result<Pager, RequestError> {
+        let ReadOptions { consistency, query, retained_only, raw, .. } = options;
         let (channel, seen) = (client.channels.requests.clone(), client.seen.clone());
         let batcher = client.reads.clone();
         Ok(Pager {
@@ -271,12 +288,19 @@ impl Pager {
             timeout: client.timeout,
             consistency,
             filter: query::filter(query)?,
+            retained_only,
+            raw,
         })
+    }
+
+    fn allows_gaps(&self) -> bool {
+        self.filter.is_some() || !self.raw
     }
 
     async fn fetch(&self, read: ReadRequest) -> Result<ReadResponse, RequestError> {
         let send = |request| async { log(self.channel.clone()).read(request).await };
-        if self.filter.is_none() {
+        let Pager { retained_only, raw, .. } = *self;
+        if self.filter.is_none() && !retained_only && !raw {
             let began = Instant::now();
             let _in_progress = self.batcher.begin();
             if let Some(page) = self.batcher.read(&read, self.timeout).await {
@@ -284,7 +308,7 @@ impl Pager {
             }
             return with_retries(self.timeout.saturating_sub(began.elapsed()), read, send).await;
         }
-        let request = ReadRequest { query: self.filter.clone(), ..read };
+        let request = ReadRequest { query: self.filter.clone(), retained_only, raw, ..read };
         let page = with_retries(self.timeout, request, send).await?;
         // The absence of a match has been seen, too.
         self.seen.fetch_max(page.through.min(page.last_index), Ordering::Relaxed);
@@ -304,23 +328,24 @@ struct ForwardReader {
 
 impl ForwardReader {
     fn new(pager: Pager, from: Option<u64>, limit: Option<u64>) -> ForwardReader {
-        let page = Page { next: from, is_filtered: pager.filter.is_some(), ..Page::default() };
+        let page = Page { next: from, allows_gaps: pager.allows_gaps(), ..Page::default() };
         ForwardReader { pager, page, left: limit.unwrap_or(u64::MAX), through: None }
     }
 }
 
 impl Source for ForwardReader {
     async fn advance(&mut self) -> Result<Option<Entry>, RequestError> {
+        let mut first_retained = 1;
         loop {
             if let Some(entry) = self.page.pop()? {
                 self.left -= 1;
                 return Ok(Some(entry));
             }
-            let Pager { channel, seen, timeout, consistency, .. } = &self.pager;
+            let Pager { seen, consistency, .. } = &self.pager;
             let from = match self.page.next {
                 Some(0) => return Err(RequestError::invalid_argument("from is 0, but indexes begin at 1")),
                 Some(next) => next,
-                None => tail(channel, *timeout, Some(sequential(0))).await?.first_index,
+                None => first_retained,
             };
             if self.left == 0 || self.through.is_some_and(|through| from > through) {
                 return Ok(None);
@@ -334,8 +359,13 @@ impl Source for ForwardReader {
             let limit = if wanted == u64::MAX { 0 } else { wanted };
             let request = ReadRequest { from, limit, consistency, ..ReadRequest::default() };
             let mut read = match self.pager.fetch(request).await {
-                // The first retained entry was trimmed just now.
-                Err(error) if error.reason == Reason::Compacted && self.page.next.is_none() => continue,
+                // Where the retained entries begin depends on the query, so only the read itself can tell.
+                Err(RequestError { reason: Reason::Compacted, first_index: Some(first), .. })
+                    if self.page.next.is_none() && first > from =>
+                {
+                    first_retained = first;
+                    continue;
+                }
                 read => read?,
             };
             let through = *self.through.get_or_insert(read.last_index);
@@ -343,7 +373,7 @@ impl Source for ForwardReader {
                 return Ok(None);
             }
             // Ending here would pass off part of the entries as all of them.
-            if read.entries.is_empty() && (read.next <= from || !self.page.is_filtered) {
+            if read.entries.is_empty() && (read.next <= from || !self.page.allows_gaps) {
                 return Err(RequestError::local(
                     Reason::OutOfOrder,
                     format!("the member sent nothing from {from} on"),
@@ -357,8 +387,8 @@ impl Source for ForwardReader {
 
 /// Returns the entries from `from`; without it from the first retained entry, or backwards from the tail.
 pub(crate) fn read(client: &Client, from: Option<u64>, options: ReadOptions) -> Entries {
-    let ReadOptions { limit, reverse, consistency, query } = options;
-    Entries(match Pager::new(client, consistency, query) {
+    let ReadOptions { limit, reverse, .. } = options;
+    Entries(match Pager::new(client, options) {
         Ok(pager) if reverse => entries(reverse::ReverseReader::new(pager, from.unwrap_or(0), limit)),
         Ok(pager) => entries(ForwardReader::new(pager, from, limit)),
         Err(error) => futures::stream::iter([Err(error)]).boxed(),
@@ -371,7 +401,8 @@ pub(crate) async fn load(
     query: Query,
     options: LoadOptions,
 ) -> Result<(Vec<Entry>, u64), RequestError> {
-    let pager = Pager::new(client, options.consistency, Some(query))?;
+    let read = ReadOptions { consistency: options.consistency, query: Some(query), ..ReadOptions::default() };
+    let pager = Pager::new(client, read)?;
     let (mut reader, mut entries) = (ForwardReader::new(pager, Some(options.start), None), Vec::new());
     while let Some(entry) = reader.advance().await? {
         entries.push(entry);

@@ -15,7 +15,7 @@ pub(super) struct ReverseReader {
     /// Where the next page begins. Before the first page, 0 is the tail; afterwards, it is the end.
     next: u64,
     has_fetched: bool,
-    /// The index of the next entry, or with a filter the highest one; `None` before the first one, which may be any.
+    /// The highest index that the next entry may have; `None` before the first one, which may be any.
     due: Option<u64>,
 }
 
@@ -24,13 +24,13 @@ impl Source for ReverseReader {
         if self.left == 0 {
             return Ok(None);
         }
-        // With a filter, a page may be empty before the end.
+        // A page may be empty before the end.
         while self.entries.is_empty() && !(self.has_fetched && self.next == 0) {
             self.fetch().await?;
         }
         let Some(entry) = self.entries.pop_front() else { return Ok(None) };
         if let Some(due) = self.due
-            && (entry.index > due || (entry.index < due && self.pager.filter.is_none()))
+            && (entry.index > due || (entry.index < due && !self.pager.allows_gaps()))
         {
             return Err(out_of_order(entry.index, due));
         }

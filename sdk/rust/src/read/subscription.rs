@@ -69,10 +69,14 @@ pub struct SubscribeOptions {
     pub give_up_after: Option<Duration>,
     /// Returns only the entries that match.
     pub query: Option<Query>,
+    /// As [`crate::ReadOptions::retained_only`].
+    pub retained_only: bool,
+    /// As [`crate::ReadOptions::raw`].
+    pub raw: bool,
 }
 
 /// Entries from a start on, followed by new ones. If the connection breaks, the subscription resumes after the last returned
-/// entry, without gaps or duplicates. It ends at its configured end, or with an error that a retry cannot resolve. Drop it to
+/// entry, and skips or repeats none. It ends at its configured end, or with an error that a retry cannot resolve. Drop it to
 /// close it.
 ///
 /// As a [`Stream`] it yields its error once and then ends; [`Subscription::recv`] keeps returning the error. Both are
@@ -195,6 +199,7 @@ impl Subscriber {
             Some(subscribe_request::End::Until(until)) => until,
             _ => u64::MAX,
         };
+        let has_start_index = self.page.next.is_some();
         self.page.fill(entries, through.min(until), &self.seen);
         self.report_through(0);
         let Some(Event::CaughtUp(caught_up)) = event else { return };
@@ -203,8 +208,8 @@ impl Subscriber {
             return;
         }
         self.progress.caught_up.store(true, Ordering::Relaxed);
-        if self.page.next.is_none() {
-            self.page.next = Some(caught_up.last_index + 1);
+        if !has_start_index {
+            self.page.next = self.page.next.max(Some(caught_up.last_index + 1));
             // Only from an index does the member report trimmed entries; from a time it would skip them.
             self.stream.take_if(|_| self.not_before.is_some());
         }
@@ -291,9 +296,14 @@ pub(crate) async fn subscribe(
         Until::Index(index) => Some(index),
         Until::Tail => Some(tail(&channel, timeout, None).await?.last_index),
     };
-    let is_filtered = filter.is_some();
-    let request =
-        SubscribeRequest { start: Some(start), query: filter, end: end.map(subscribe_request::End::Until) };
+    let allows_gaps = filter.is_some() || !options.raw;
+    let request = SubscribeRequest {
+        start: Some(start),
+        query: filter,
+        end: end.map(subscribe_request::End::Until),
+        retained_only: options.retained_only,
+        raw: options.raw,
+    };
     let send = |request| async {
         let mut stream = log(channel.clone()).subscribe(request).await?.into_inner();
         let first = tokio::time::timeout_at(deadline, stream.message()).await;
@@ -311,7 +321,7 @@ pub(crate) async fn subscribe(
         ends_at_tail: options.until == Until::Tail,
         give_up_after: options.give_up_after,
         give_up_at: None,
-        page: Page { next, is_filtered, ..Page::default() },
+        page: Page { next, allows_gaps, ..Page::default() },
         stream: Some(stream),
         ending: None,
         not_before,

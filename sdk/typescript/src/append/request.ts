@@ -1,6 +1,6 @@
 /** The options of an append, and its encoding. */
 import { REQUEST_OPTIONS, type RequestOptions } from "../context.js";
-import type { OwnedEntry } from "../entry.js";
+import { encodeEntry, type OwnedEntry } from "../entry.js";
 import { type Condition, encodeQuery, validateCondition } from "../query.js";
 import { type Job, validateAck } from "../queues/job.js";
 import * as validate from "../validate.js";
@@ -109,7 +109,7 @@ export function encodeAppend(entries: OwnedEntry[], options: OwnedOptions): Enco
     if (tags) entry.tags = [...new Set([...(entry.tags ?? []), ...tags])];
   }
   const total = measure(entries);
-  const request: AppendRequest = { entries };
+  const request: AppendRequest = { entries: entries.map(encodeEntry) };
   if (condition) {
     request.condition = { ...condition, failIf: encodeQuery(condition.failIf) };
     if (condition.failIf !== "all") total.size += sizeOf(condition.failIf.flatMap((item) => [...item.types, ...item.tags]));
@@ -128,5 +128,8 @@ export function encodeAppend(entries: OwnedEntry[], options: OwnedOptions): Enco
 /** Whether an append has entries and nothing but their payloads, so that it cannot make the log reject others in its batch. */
 export function isPlain({ entries, condition, ack, fence }: AppendRequest): boolean {
   if (!entries?.length || condition || ack || fence !== undefined) return false;
-  return entries.every(({ headers, type, tags }) => !type && !tags?.length && (!headers || Object.keys(headers).length === 0));
+  return entries.every(
+    ({ headers, type, tags, tombstone }) =>
+      !type && !tombstone && !tags?.length && (!headers || Object.keys(headers).length === 0),
+  );
 }

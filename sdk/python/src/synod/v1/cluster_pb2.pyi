@@ -121,7 +121,7 @@ class StatusRequest(_message.Message):
     def __init__(self) -> None: ...
 
 class StatusResponse(_message.Message):
-    __slots__ = ("member", "name", "incarnation", "state", "cluster_id", "genesis_digest", "role", "promised", "leader", "leader_ballot", "fencing_epoch", "trim_through", "chosen_through", "durable_through", "applied_slot", "last_index", "configuration", "configuration_in_force", "peers", "removed", "ready", "reason", "version", "settings", "lease", "reads_under_lease", "disk", "access_version", "demoted", "damage")
+    __slots__ = ("member", "name", "incarnation", "state", "cluster_id", "genesis_digest", "role", "promised", "leader", "leader_ballot", "fencing_epoch", "trim_through", "chosen_through", "durable_through", "applied_slot", "last_index", "configuration", "configuration_in_force", "peers", "removed", "ready", "reason", "version", "settings", "lease", "reads_under_lease", "disk", "access_version", "demoted", "damage", "history")
     MEMBER_FIELD_NUMBER: _ClassVar[int]
     NAME_FIELD_NUMBER: _ClassVar[int]
     INCARNATION_FIELD_NUMBER: _ClassVar[int]
@@ -152,6 +152,7 @@ class StatusResponse(_message.Message):
     ACCESS_VERSION_FIELD_NUMBER: _ClassVar[int]
     DEMOTED_FIELD_NUMBER: _ClassVar[int]
     DAMAGE_FIELD_NUMBER: _ClassVar[int]
+    HISTORY_FIELD_NUMBER: _ClassVar[int]
     member: int
     name: str
     incarnation: int
@@ -182,7 +183,80 @@ class StatusResponse(_message.Message):
     access_version: str
     demoted: bool
     damage: str
-    def __init__(self, member: _Optional[int] = ..., name: _Optional[str] = ..., incarnation: _Optional[int] = ..., state: _Optional[_Union[MemberState, str]] = ..., cluster_id: _Optional[bytes] = ..., genesis_digest: _Optional[bytes] = ..., role: _Optional[_Union[Role, str]] = ..., promised: _Optional[_Union[Ballot, _Mapping]] = ..., leader: _Optional[int] = ..., leader_ballot: _Optional[_Union[Ballot, _Mapping]] = ..., fencing_epoch: _Optional[int] = ..., trim_through: _Optional[int] = ..., chosen_through: _Optional[int] = ..., durable_through: _Optional[int] = ..., applied_slot: _Optional[int] = ..., last_index: _Optional[int] = ..., configuration: _Optional[_Union[Configuration, _Mapping]] = ..., configuration_in_force: bool = ..., peers: _Optional[_Iterable[_Union[PeerStatus, _Mapping]]] = ..., removed: _Optional[_Iterable[_Union[RemovedMember, _Mapping]]] = ..., ready: bool = ..., reason: _Optional[str] = ..., version: _Optional[str] = ..., settings: _Optional[_Union[Settings, _Mapping]] = ..., lease: bool = ..., reads_under_lease: _Optional[int] = ..., disk: _Optional[_Union[Disk, _Mapping]] = ..., access_version: _Optional[str] = ..., demoted: bool = ..., damage: _Optional[str] = ...) -> None: ...
+    history: HistoryStatus
+    def __init__(self, member: _Optional[int] = ..., name: _Optional[str] = ..., incarnation: _Optional[int] = ..., state: _Optional[_Union[MemberState, str]] = ..., cluster_id: _Optional[bytes] = ..., genesis_digest: _Optional[bytes] = ..., role: _Optional[_Union[Role, str]] = ..., promised: _Optional[_Union[Ballot, _Mapping]] = ..., leader: _Optional[int] = ..., leader_ballot: _Optional[_Union[Ballot, _Mapping]] = ..., fencing_epoch: _Optional[int] = ..., trim_through: _Optional[int] = ..., chosen_through: _Optional[int] = ..., durable_through: _Optional[int] = ..., applied_slot: _Optional[int] = ..., last_index: _Optional[int] = ..., configuration: _Optional[_Union[Configuration, _Mapping]] = ..., configuration_in_force: bool = ..., peers: _Optional[_Iterable[_Union[PeerStatus, _Mapping]]] = ..., removed: _Optional[_Iterable[_Union[RemovedMember, _Mapping]]] = ..., ready: bool = ..., reason: _Optional[str] = ..., version: _Optional[str] = ..., settings: _Optional[_Union[Settings, _Mapping]] = ..., lease: bool = ..., reads_under_lease: _Optional[int] = ..., disk: _Optional[_Union[Disk, _Mapping]] = ..., access_version: _Optional[str] = ..., demoted: bool = ..., damage: _Optional[str] = ..., history: _Optional[_Union[HistoryStatus, _Mapping]] = ...) -> None: ...
+
+class HistoryStatus(_message.Message):
+    __slots__ = ("files", "bytes", "sealed_through", "compacted_through", "removed_through", "policy", "grace_left_ms", "purge", "missing_files")
+    FILES_FIELD_NUMBER: _ClassVar[int]
+    BYTES_FIELD_NUMBER: _ClassVar[int]
+    SEALED_THROUGH_FIELD_NUMBER: _ClassVar[int]
+    COMPACTED_THROUGH_FIELD_NUMBER: _ClassVar[int]
+    REMOVED_THROUGH_FIELD_NUMBER: _ClassVar[int]
+    POLICY_FIELD_NUMBER: _ClassVar[int]
+    GRACE_LEFT_MS_FIELD_NUMBER: _ClassVar[int]
+    PURGE_FIELD_NUMBER: _ClassVar[int]
+    MISSING_FILES_FIELD_NUMBER: _ClassVar[int]
+    files: int
+    bytes: int
+    sealed_through: int
+    compacted_through: int
+    removed_through: int
+    policy: RetentionPolicy
+    grace_left_ms: int
+    purge: PurgeStatus
+    missing_files: _containers.RepeatedCompositeFieldContainer[MissingFile]
+    def __init__(self, files: _Optional[int] = ..., bytes: _Optional[int] = ..., sealed_through: _Optional[int] = ..., compacted_through: _Optional[int] = ..., removed_through: _Optional[int] = ..., policy: _Optional[_Union[RetentionPolicy, _Mapping]] = ..., grace_left_ms: _Optional[int] = ..., purge: _Optional[_Union[PurgeStatus, _Mapping]] = ..., missing_files: _Optional[_Iterable[_Union[MissingFile, _Mapping]]] = ...) -> None: ...
+
+class MissingFile(_message.Message):
+    __slots__ = ("name", "first_index", "last_index")
+    NAME_FIELD_NUMBER: _ClassVar[int]
+    FIRST_INDEX_FIELD_NUMBER: _ClassVar[int]
+    LAST_INDEX_FIELD_NUMBER: _ClassVar[int]
+    name: str
+    first_index: int
+    last_index: int
+    def __init__(self, name: _Optional[str] = ..., first_index: _Optional[int] = ..., last_index: _Optional[int] = ...) -> None: ...
+
+class PurgeStatus(_message.Message):
+    __slots__ = ("deleted_through", "purged_through", "waits_for", "overdue", "archive_purged_through")
+    DELETED_THROUGH_FIELD_NUMBER: _ClassVar[int]
+    PURGED_THROUGH_FIELD_NUMBER: _ClassVar[int]
+    WAITS_FOR_FIELD_NUMBER: _ClassVar[int]
+    OVERDUE_FIELD_NUMBER: _ClassVar[int]
+    ARCHIVE_PURGED_THROUGH_FIELD_NUMBER: _ClassVar[int]
+    deleted_through: int
+    purged_through: int
+    waits_for: _containers.RepeatedScalarFieldContainer[str]
+    overdue: bool
+    archive_purged_through: int
+    def __init__(self, deleted_through: _Optional[int] = ..., purged_through: _Optional[int] = ..., waits_for: _Optional[_Iterable[str]] = ..., overdue: bool = ..., archive_purged_through: _Optional[int] = ...) -> None: ...
+
+class RetentionPolicy(_message.Message):
+    __slots__ = ("rules", "grace_period_ms", "purge_within_ms")
+    RULES_FIELD_NUMBER: _ClassVar[int]
+    GRACE_PERIOD_MS_FIELD_NUMBER: _ClassVar[int]
+    PURGE_WITHIN_MS_FIELD_NUMBER: _ClassVar[int]
+    rules: _containers.RepeatedCompositeFieldContainer[RetentionRule]
+    grace_period_ms: int
+    purge_within_ms: int
+    def __init__(self, rules: _Optional[_Iterable[_Union[RetentionRule, _Mapping]]] = ..., grace_period_ms: _Optional[int] = ..., purge_within_ms: _Optional[int] = ...) -> None: ...
+
+class RetentionRule(_message.Message):
+    __slots__ = ("types", "category", "max_age_ms", "max_idle_ms", "keep_last", "forever")
+    TYPES_FIELD_NUMBER: _ClassVar[int]
+    CATEGORY_FIELD_NUMBER: _ClassVar[int]
+    MAX_AGE_MS_FIELD_NUMBER: _ClassVar[int]
+    MAX_IDLE_MS_FIELD_NUMBER: _ClassVar[int]
+    KEEP_LAST_FIELD_NUMBER: _ClassVar[int]
+    FOREVER_FIELD_NUMBER: _ClassVar[int]
+    types: _containers.RepeatedScalarFieldContainer[str]
+    category: str
+    max_age_ms: int
+    max_idle_ms: int
+    keep_last: int
+    forever: bool
+    def __init__(self, types: _Optional[_Iterable[str]] = ..., category: _Optional[str] = ..., max_age_ms: _Optional[int] = ..., max_idle_ms: _Optional[int] = ..., keep_last: _Optional[int] = ..., forever: bool = ...) -> None: ...
 
 class Disk(_message.Message):
     __slots__ = ("free_bytes", "reserve_bytes", "space_level", "total_bytes", "stalled")
@@ -219,20 +293,22 @@ class HistoryResponse(_message.Message):
     def __init__(self, configurations: _Optional[_Iterable[_Union[Configuration, _Mapping]]] = ..., leaders: _Optional[_Iterable[_Union[LeadershipRecord, _Mapping]]] = ...) -> None: ...
 
 class Settings(_message.Message):
-    __slots__ = ("version", "election", "reads", "limits", "retention", "format_level")
+    __slots__ = ("version", "election", "reads", "limits", "retention", "format_level", "seal_bytes")
     VERSION_FIELD_NUMBER: _ClassVar[int]
     ELECTION_FIELD_NUMBER: _ClassVar[int]
     READS_FIELD_NUMBER: _ClassVar[int]
     LIMITS_FIELD_NUMBER: _ClassVar[int]
     RETENTION_FIELD_NUMBER: _ClassVar[int]
     FORMAT_LEVEL_FIELD_NUMBER: _ClassVar[int]
+    SEAL_BYTES_FIELD_NUMBER: _ClassVar[int]
     version: int
     election: Election
     reads: Reads
     limits: Limits
     retention: Retention
     format_level: int
-    def __init__(self, version: _Optional[int] = ..., election: _Optional[_Union[Election, _Mapping]] = ..., reads: _Optional[_Union[Reads, _Mapping]] = ..., limits: _Optional[_Union[Limits, _Mapping]] = ..., retention: _Optional[_Union[Retention, _Mapping]] = ..., format_level: _Optional[int] = ...) -> None: ...
+    seal_bytes: int
+    def __init__(self, version: _Optional[int] = ..., election: _Optional[_Union[Election, _Mapping]] = ..., reads: _Optional[_Union[Reads, _Mapping]] = ..., limits: _Optional[_Union[Limits, _Mapping]] = ..., retention: _Optional[_Union[Retention, _Mapping]] = ..., format_level: _Optional[int] = ..., seal_bytes: _Optional[int] = ...) -> None: ...
 
 class Election(_message.Message):
     __slots__ = ("heartbeat_ms", "timeout_ms")

@@ -4,12 +4,24 @@ from google.protobuf import duration_pb2 as _duration_pb2
 from google.protobuf import timestamp_pb2 as _timestamp_pb2
 from synod.v1 import errors_pb2 as _errors_pb2
 from google.protobuf.internal import containers as _containers
+from google.protobuf.internal import enum_type_wrapper as _enum_type_wrapper
 from google.protobuf import descriptor as _descriptor
 from google.protobuf import message as _message
 from collections.abc import Iterable as _Iterable, Mapping as _Mapping
 from typing import ClassVar as _ClassVar, Optional as _Optional, Union as _Union
 
 DESCRIPTOR: _descriptor.FileDescriptor
+
+class Tombstone(int, metaclass=_enum_type_wrapper.EnumTypeWrapper):
+    __slots__ = ()
+    TOMBSTONE_UNSPECIFIED: _ClassVar[Tombstone]
+    TOMBSTONE_DELETE: _ClassVar[Tombstone]
+    TOMBSTONE_ERASE: _ClassVar[Tombstone]
+    TOMBSTONE_IDLE: _ClassVar[Tombstone]
+TOMBSTONE_UNSPECIFIED: Tombstone
+TOMBSTONE_DELETE: Tombstone
+TOMBSTONE_ERASE: Tombstone
+TOMBSTONE_IDLE: Tombstone
 
 class Consistency(_message.Message):
     __slots__ = ("linearizable", "sequential", "stale_bounded")
@@ -56,7 +68,7 @@ class AppendRequest(_message.Message):
     def __init__(self, entries: _Optional[_Iterable[_Union[NewEntry, _Mapping]]] = ..., condition: _Optional[_Union[Condition, _Mapping]] = ..., ack: _Optional[_Union[Acknowledgement, _Mapping]] = ..., fence: _Optional[int] = ..., session: _Optional[_Union[SessionCall, _Mapping]] = ..., key: _Optional[_Union[IdempotencyKey, _Mapping]] = ...) -> None: ...
 
 class NewEntry(_message.Message):
-    __slots__ = ("payload", "headers", "type", "tags")
+    __slots__ = ("payload", "headers", "type", "tags", "tombstone")
     class HeadersEntry(_message.Message):
         __slots__ = ("key", "value")
         KEY_FIELD_NUMBER: _ClassVar[int]
@@ -68,11 +80,13 @@ class NewEntry(_message.Message):
     HEADERS_FIELD_NUMBER: _ClassVar[int]
     TYPE_FIELD_NUMBER: _ClassVar[int]
     TAGS_FIELD_NUMBER: _ClassVar[int]
+    TOMBSTONE_FIELD_NUMBER: _ClassVar[int]
     payload: bytes
     headers: _containers.ScalarMap[str, str]
     type: str
     tags: _containers.RepeatedScalarFieldContainer[str]
-    def __init__(self, payload: _Optional[bytes] = ..., headers: _Optional[_Mapping[str, str]] = ..., type: _Optional[str] = ..., tags: _Optional[_Iterable[str]] = ...) -> None: ...
+    tombstone: Tombstone
+    def __init__(self, payload: _Optional[bytes] = ..., headers: _Optional[_Mapping[str, str]] = ..., type: _Optional[str] = ..., tags: _Optional[_Iterable[str]] = ..., tombstone: _Optional[_Union[Tombstone, str]] = ...) -> None: ...
 
 class Query(_message.Message):
     __slots__ = ("items",)
@@ -177,7 +191,7 @@ class AppendStreamResponse(_message.Message):
     def __init__(self, request_id: _Optional[int] = ..., appended: _Optional[_Union[AppendResponse, _Mapping]] = ..., failure: _Optional[_Union[_errors_pb2.Failure, _Mapping]] = ...) -> None: ...
 
 class Entry(_message.Message):
-    __slots__ = ("index", "payload", "time", "headers", "type", "tags", "grant")
+    __slots__ = ("index", "payload", "time", "headers", "type", "tags", "grant", "tombstone", "redacted")
     class HeadersEntry(_message.Message):
         __slots__ = ("key", "value")
         KEY_FIELD_NUMBER: _ClassVar[int]
@@ -192,6 +206,8 @@ class Entry(_message.Message):
     TYPE_FIELD_NUMBER: _ClassVar[int]
     TAGS_FIELD_NUMBER: _ClassVar[int]
     GRANT_FIELD_NUMBER: _ClassVar[int]
+    TOMBSTONE_FIELD_NUMBER: _ClassVar[int]
+    REDACTED_FIELD_NUMBER: _ClassVar[int]
     index: int
     payload: bytes
     time: _timestamp_pb2.Timestamp
@@ -199,22 +215,28 @@ class Entry(_message.Message):
     type: str
     tags: _containers.RepeatedScalarFieldContainer[str]
     grant: str
-    def __init__(self, index: _Optional[int] = ..., payload: _Optional[bytes] = ..., time: _Optional[_Union[datetime.datetime, _timestamp_pb2.Timestamp, _Mapping]] = ..., headers: _Optional[_Mapping[str, str]] = ..., type: _Optional[str] = ..., tags: _Optional[_Iterable[str]] = ..., grant: _Optional[str] = ...) -> None: ...
+    tombstone: Tombstone
+    redacted: bool
+    def __init__(self, index: _Optional[int] = ..., payload: _Optional[bytes] = ..., time: _Optional[_Union[datetime.datetime, _timestamp_pb2.Timestamp, _Mapping]] = ..., headers: _Optional[_Mapping[str, str]] = ..., type: _Optional[str] = ..., tags: _Optional[_Iterable[str]] = ..., grant: _Optional[str] = ..., tombstone: _Optional[_Union[Tombstone, str]] = ..., redacted: bool = ...) -> None: ...
 
 class ReadRequest(_message.Message):
-    __slots__ = ("limit", "consistency", "max_bytes", "reverse", "query")
+    __slots__ = ("limit", "consistency", "max_bytes", "reverse", "query", "retained_only", "raw")
     FROM_FIELD_NUMBER: _ClassVar[int]
     LIMIT_FIELD_NUMBER: _ClassVar[int]
     CONSISTENCY_FIELD_NUMBER: _ClassVar[int]
     MAX_BYTES_FIELD_NUMBER: _ClassVar[int]
     REVERSE_FIELD_NUMBER: _ClassVar[int]
     QUERY_FIELD_NUMBER: _ClassVar[int]
+    RETAINED_ONLY_FIELD_NUMBER: _ClassVar[int]
+    RAW_FIELD_NUMBER: _ClassVar[int]
     limit: int
     consistency: Consistency
     max_bytes: int
     reverse: bool
     query: Query
-    def __init__(self, limit: _Optional[int] = ..., consistency: _Optional[_Union[Consistency, _Mapping]] = ..., max_bytes: _Optional[int] = ..., reverse: bool = ..., query: _Optional[_Union[Query, _Mapping]] = ..., **kwargs) -> None: ...
+    retained_only: bool
+    raw: bool
+    def __init__(self, limit: _Optional[int] = ..., consistency: _Optional[_Union[Consistency, _Mapping]] = ..., max_bytes: _Optional[int] = ..., reverse: bool = ..., query: _Optional[_Union[Query, _Mapping]] = ..., retained_only: bool = ..., raw: bool = ..., **kwargs) -> None: ...
 
 class ReadBatchRequest(_message.Message):
     __slots__ = ("ranges", "consistency")
@@ -252,13 +274,15 @@ class ReadResponse(_message.Message):
     def __init__(self, entries: _Optional[_Iterable[_Union[Entry, _Mapping]]] = ..., next: _Optional[int] = ..., first_index: _Optional[int] = ..., last_index: _Optional[int] = ..., through: _Optional[int] = ...) -> None: ...
 
 class SubscribeRequest(_message.Message):
-    __slots__ = ("first_retained", "now", "consumer", "time", "query", "until", "tail")
+    __slots__ = ("first_retained", "now", "consumer", "time", "query", "retained_only", "raw", "until", "tail")
     FROM_FIELD_NUMBER: _ClassVar[int]
     FIRST_RETAINED_FIELD_NUMBER: _ClassVar[int]
     NOW_FIELD_NUMBER: _ClassVar[int]
     CONSUMER_FIELD_NUMBER: _ClassVar[int]
     TIME_FIELD_NUMBER: _ClassVar[int]
     QUERY_FIELD_NUMBER: _ClassVar[int]
+    RETAINED_ONLY_FIELD_NUMBER: _ClassVar[int]
+    RAW_FIELD_NUMBER: _ClassVar[int]
     UNTIL_FIELD_NUMBER: _ClassVar[int]
     TAIL_FIELD_NUMBER: _ClassVar[int]
     first_retained: FirstRetained
@@ -266,9 +290,11 @@ class SubscribeRequest(_message.Message):
     consumer: str
     time: _timestamp_pb2.Timestamp
     query: Query
+    retained_only: bool
+    raw: bool
     until: int
     tail: AtTail
-    def __init__(self, first_retained: _Optional[_Union[FirstRetained, _Mapping]] = ..., now: _Optional[_Union[Now, _Mapping]] = ..., consumer: _Optional[str] = ..., time: _Optional[_Union[datetime.datetime, _timestamp_pb2.Timestamp, _Mapping]] = ..., query: _Optional[_Union[Query, _Mapping]] = ..., until: _Optional[int] = ..., tail: _Optional[_Union[AtTail, _Mapping]] = ..., **kwargs) -> None: ...
+    def __init__(self, first_retained: _Optional[_Union[FirstRetained, _Mapping]] = ..., now: _Optional[_Union[Now, _Mapping]] = ..., consumer: _Optional[str] = ..., time: _Optional[_Union[datetime.datetime, _timestamp_pb2.Timestamp, _Mapping]] = ..., query: _Optional[_Union[Query, _Mapping]] = ..., retained_only: bool = ..., raw: bool = ..., until: _Optional[int] = ..., tail: _Optional[_Union[AtTail, _Mapping]] = ..., **kwargs) -> None: ...
 
 class FirstRetained(_message.Message):
     __slots__ = ()
@@ -319,3 +345,51 @@ class TailResponse(_message.Message):
     last_index: int
     first_index: int
     def __init__(self, last_index: _Optional[int] = ..., first_index: _Optional[int] = ...) -> None: ...
+
+class ListStreamsRequest(_message.Message):
+    __slots__ = ("category", "after", "limit", "consistency")
+    CATEGORY_FIELD_NUMBER: _ClassVar[int]
+    AFTER_FIELD_NUMBER: _ClassVar[int]
+    LIMIT_FIELD_NUMBER: _ClassVar[int]
+    CONSISTENCY_FIELD_NUMBER: _ClassVar[int]
+    category: str
+    after: str
+    limit: int
+    consistency: Consistency
+    def __init__(self, category: _Optional[str] = ..., after: _Optional[str] = ..., limit: _Optional[int] = ..., consistency: _Optional[_Union[Consistency, _Mapping]] = ...) -> None: ...
+
+class StreamInfo(_message.Message):
+    __slots__ = ("name", "version", "time")
+    NAME_FIELD_NUMBER: _ClassVar[int]
+    VERSION_FIELD_NUMBER: _ClassVar[int]
+    TIME_FIELD_NUMBER: _ClassVar[int]
+    name: str
+    version: int
+    time: _timestamp_pb2.Timestamp
+    def __init__(self, name: _Optional[str] = ..., version: _Optional[int] = ..., time: _Optional[_Union[datetime.datetime, _timestamp_pb2.Timestamp, _Mapping]] = ...) -> None: ...
+
+class ListStreamsResponse(_message.Message):
+    __slots__ = ("streams", "next")
+    STREAMS_FIELD_NUMBER: _ClassVar[int]
+    NEXT_FIELD_NUMBER: _ClassVar[int]
+    streams: _containers.RepeatedCompositeFieldContainer[StreamInfo]
+    next: str
+    def __init__(self, streams: _Optional[_Iterable[_Union[StreamInfo, _Mapping]]] = ..., next: _Optional[str] = ...) -> None: ...
+
+class ListTypesRequest(_message.Message):
+    __slots__ = ("after", "limit", "consistency")
+    AFTER_FIELD_NUMBER: _ClassVar[int]
+    LIMIT_FIELD_NUMBER: _ClassVar[int]
+    CONSISTENCY_FIELD_NUMBER: _ClassVar[int]
+    after: str
+    limit: int
+    consistency: Consistency
+    def __init__(self, after: _Optional[str] = ..., limit: _Optional[int] = ..., consistency: _Optional[_Union[Consistency, _Mapping]] = ...) -> None: ...
+
+class ListTypesResponse(_message.Message):
+    __slots__ = ("types", "next")
+    TYPES_FIELD_NUMBER: _ClassVar[int]
+    NEXT_FIELD_NUMBER: _ClassVar[int]
+    types: _containers.RepeatedScalarFieldContainer[str]
+    next: str
+    def __init__(self, types: _Optional[_Iterable[str]] = ..., next: _Optional[str] = ...) -> None: ...

@@ -1,0 +1,79 @@
+package synod
+
+import (
+	"cmp"
+	"context"
+	"math"
+	"time"
+
+	"synod.dev/sdk/go/synodpb"
+)
+
+// pageNames is the maximum number of names in a page.
+const pageNames = 1_000
+
+// ListOptions select the streams of [Client.Streams]. The zero value selects all.
+type ListOptions struct {
+	// Category limits the list to one category, such as "order".
+	Category string
+	// After is the name after which the list begins. To continue a list, pass its last name.
+	After string
+	// Limit is the maximum number of streams; 0 for all. A shorter list is complete.
+	Limit       uint64
+	Consistency Consistency
+}
+
+// StreamInfo describes a stream that has entries.
+type StreamInfo struct {
+	// Name is its tag.
+	Name string
+	// Version is the index of its last entry.
+	Version uint64
+	// Time is the time of that entry.
+	Time time.Time
+}
+
+// Streams returns the streams that have entries, in the byte order of their names. A long list is not one view of the log.
+func (c *Client) Streams(ctx context.Context, options ListOptions) ([]StreamInfo, error) {
+	misuse := cmp.Or(validText("Category", options.Category), validText("After", options.After))
+	if err := cmp.Or(validContext(ctx), misuse, options.Consistency.validate()); err != nil {
+		return nil, err
+	}
+	var streams []StreamInfo
+	wanted := cmp.Or(options.Limit, math.MaxUint64)
+	for after := options.After; ; {
+		page, err := retry(ctx, c, c.log.ListStreams, &synodpb.ListStreamsRequest{
+			Category: options.Category, After: after, Consistency: c.wire(options.Consistency),
+			Limit: uint32(min(wanted-uint64(len(streams)), pageNames)),
+		})
+		if err != nil {
+			return nil, err
+		}
+		for _, wire := range page.GetStreams() {
+			c.NotBefore(wire.GetVersion())
+			streams = append(streams, StreamInfo{Name: wire.GetName(), Version: wire.GetVersion(), Time: wire.GetTime().AsTime()})
+		}
+		if after = page.GetNext(); after == "" || uint64(len(streams)) >= wanted {
+			return streams, nil
+		}
+	}
+}
+
+// Types returns the types of the stored entries, in byte order.
+func (c *Client) Types(ctx context.Context, consistency Consistency) ([]string, error) {
+	if err := cmp.Or(validContext(ctx), consistency.validate()); err != nil {
+		return nil, err
+	}
+	var types []string
+	for after := ""; ; {
+		request := &synodpb.ListTypesRequest{After: after, Limit: pageNames, Consistency: c.wire(consistency)}
+		page, err := retry(ctx, c, c.log.ListTypes, request)
+		if err != nil {
+			return nil, err
+		}
+		types = append(types, page.GetTypes()...)
+		if after = page.GetNext(); after == "" {
+			return types, nil
+		}
+	}
+}
