@@ -11,8 +11,8 @@ use synod_client::{MemberState, Reason};
 use synod_member::api::views;
 use synod_paxos::ClusterId;
 use synod_proto::admin::v1::{
-    ChangeRequest, ChangeResponse, ChangeSettingsRequest, GenesisMember, InitializeRequest, JoinRequest,
-    RenewRequest, TransferLeaderRequest,
+    AbandonFileRequest, ChangeRequest, ChangeResponse, ChangeSettingsRequest, GenesisMember,
+    InitializeRequest, JoinRequest, RenewRequest, TransferLeaderRequest,
 };
 use synod_proto::v1::{Election, Reads, Settings, StatusRequest, StatusResponse};
 use tokio::time::{Instant, sleep};
@@ -38,6 +38,13 @@ pub(super) enum Command {
     Settings(ChangeSettings),
     /// Give a member that was removed, or that has never been active, a new identity.
     Renew(Renew),
+    /// Give up a history file that all members and the backup have lost. Its entries are gone permanently.
+    AbandonFile {
+        /// The file's name; `status -o json` shows it in history.missing_files.
+        name: String,
+        #[command(flatten)]
+        data_dir: DataDir,
+    },
 }
 
 #[derive(Clone, Debug, Args)]
@@ -149,6 +156,9 @@ pub(super) struct ChangeSettings {
     /// Retain entries with an idempotency key for at least this long, such as 10m, so that retries are recognized.
     #[arg(long, value_name = "DURATION", value_parser = units::parse_duration)]
     deduplication_window: Option<Duration>,
+    /// Seal entries into a history file after this many stored bytes; 1KiB to 64MiB.
+    #[arg(long, value_name = "SIZE", value_parser = units::parse_bytes)]
+    seal_bytes: Option<u64>,
     /// Raise the format level by one, once every member runs a version that reads it. It never falls, and older versions
     /// can no longer start on the log. Run it at the leader.
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u32).range(1..))]
@@ -176,6 +186,7 @@ pub(super) async fn run(command: Command) -> anyhow::Result<()> {
         Command::TransferLeader(options) => transfer_leadership(options).await,
         Command::Settings(options) => show_or_change_settings(options).await,
         Command::Renew(options) => renew(options).await,
+        Command::AbandonFile { name, data_dir } => abandon_file(name, &data_dir).await,
     }
 }
 
@@ -330,6 +341,7 @@ async fn show_or_change_settings(options: ChangeSettings) -> anyhow::Result<()> 
     set(&mut retention.bytes, bound(options.retain_bytes));
     set(&mut retention.age_ms, bound(options.retain_age.map(units::millis)));
     set(&mut retention.deduplication_window_ms, options.deduplication_window.map(units::millis).map(Some));
+    set(&mut wanted.seal_bytes, options.seal_bytes.map(Some));
     set(&mut wanted.format_level, options.format_level.map(Some));
     if wanted == now {
         return print_json(&views::Settings::from(&now));
@@ -362,4 +374,10 @@ async fn renew(options: Renew) -> anyhow::Result<()> {
     let response =
         options.data_dir.admin()?.renew(request).await.map_err(|status| options.data_dir.explain(status))?;
     print_done(format_args!("this disk is member {} now", views::member(response.into_inner().member)))
+}
+
+async fn abandon_file(name: String, data_dir: &DataDir) -> anyhow::Result<()> {
+    let response = data_dir.admin()?.abandon_file(AbandonFileRequest { name }).await;
+    let entries = response.map_err(|status| data_dir.explain(status))?.into_inner().entries;
+    print_done(format_args!("the file is abandoned, and {entries} entries are lost"))
 }

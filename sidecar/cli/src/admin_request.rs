@@ -5,6 +5,7 @@ use crate::{Format, units};
 use clap::Args;
 use std::time::Duration;
 use synod_client::Reason;
+use synod_proto::v1::{StatusRequest, StatusResponse};
 use tokio::time::Instant;
 use tonic::{Request, Response, Status};
 
@@ -17,13 +18,23 @@ pub(crate) struct Options {
     pub(crate) member: DataDir,
     /// Timeout of each request, including retries, such as 30s or 5m.
     #[arg(long, default_value = "25s", value_name = "DURATION", value_parser = units::parse_timeout)]
-    timeout: Duration,
+    pub(crate) timeout: Duration,
     /// text for people, json for programs.
     #[arg(short, long, value_enum, default_value_t = Format::Text)]
     pub(crate) output: Format,
 }
 
+/// Adapts `--timeout` to a command whose time grows with the log.
+pub(crate) fn long_timeout(option: clap::Arg) -> clap::Arg {
+    option.default_value("1h").help("How long to wait for the result, such as 30s or 5m")
+}
+
 impl Options {
+    pub(crate) async fn status(&self) -> anyhow::Result<StatusResponse> {
+        let mut admin = self.member.admin()?;
+        self.send(StatusRequest {}, async |request| admin.status(request).await).await
+    }
+
     /// Sends an idempotent request, again if the leader changes.
     pub(crate) async fn send<Q: Clone, A>(
         &self,

@@ -19,6 +19,8 @@ pub(super) fn command(words: &[OsString], entry: &Entry, log_id: &str) -> anyhow
         .env("SYNOD_ENTRY_INDEX", entry.index.to_string())
         .env("SYNOD_ENTRY_TYPE", entry.event_type.as_deref().unwrap_or_default())
         .env("SYNOD_ENTRY_TAGS", entry.tags.join("\n"))
+        .env("SYNOD_ENTRY_TOMBSTONE", entry.tombstone.map_or("", synod_client::Tombstone::as_str))
+        .env("SYNOD_ENTRY_REDACTED", if entry.redacted { "true" } else { "" })
         // Not SYNOD_LOG_ID, which would bind a `synod` that the command runs against another log.
         .env("SYNOD_ENTRY_LOG_ID", log_id);
     Ok(command)

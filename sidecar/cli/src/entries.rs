@@ -15,10 +15,11 @@ use std::pin::Pin;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 use synod_client::{
     Client, Consistency, Entry, Query, ReadOptions as ClientReadOptions, Reason, RequestError, Start,
-    SubscribeOptions, Until,
+    SubscribeOptions, Tombstone, Until,
 };
 use synod_member::api::entry_json::JsonEntry;
 use synod_paxos::Time;
+use synod_proto::v1;
 
 #[derive(Clone, Copy, Debug, ValueEnum)]
 enum Freshness {
@@ -28,6 +29,27 @@ enum Freshness {
     Sequential,
     /// Everything that was acknowledged up to --max-staleness ago.
     StaleBounded,
+}
+
+/// How removed entries are treated.
+#[derive(Clone, Copy, Debug, Args)]
+struct Mode {
+    /// Print the entries that remain, instead of failing where the default retention has removed some.
+    #[arg(long)]
+    retained_only: bool,
+    /// Print the entries as they were appended, also those of deleted streams; fail if any was removed from the disk. A remote
+    /// client needs the permission raw.
+    #[arg(long, conflicts_with = "retained_only")]
+    show_deleted: bool,
+}
+
+impl Mode {
+    /// The options of a read of what this member has applied.
+    fn read_options(self, query: Option<Query>) -> ClientReadOptions {
+        let Mode { retained_only, show_deleted: raw } = self;
+        let consistency = Consistency::Sequential;
+        ClientReadOptions { limit: None, reverse: false, consistency, query, retained_only, raw }
+    }
 }
 
 #[derive(Clone, Debug, Args)]
@@ -78,6 +100,8 @@ pub(super) struct TailOptions {
     #[arg(long, default_value = "1s", value_name = "DURATION", value_parser = units::parse_duration)]
     max_staleness: Duration,
     #[command(flatten)]
+    mode: Mode,
+    #[command(flatten)]
     print: PrintOptions,
 }
 
@@ -91,25 +115,25 @@ pub(super) async fn tail(options: TailOptions) -> anyhow::Result<()> {
     let bounds = client.bounds(consistency).await.map_err(|error| options.member.explain(error))?;
     let last = bounds.last_index;
     let form = options.print.format();
-    let query = options.filter.query();
+    let read = options.mode.read_options(options.filter.query());
     let until = if options.follow { Until::Never } else { Until::Index(last) };
     let subscribe = |start| {
-        client.subscribe_with(start, SubscribeOptions { until, give_up_after: None, query: query.clone() })
+        let ClientReadOptions { query, retained_only, raw, .. } = read.clone();
+        client
+            .subscribe_with(start, SubscribeOptions { until, give_up_after: None, query, retained_only, raw })
     };
     if let Some(since) = options.since {
         return print(subscribe(Start::Time(since)).await?, form).await;
     }
-    let mut from = match (options.from, &query) {
-        (Some(from), _) => from,
-        (None, Some(query)) => start_of_last_matches(&client, query, options.count, last).await?,
-        // There may be fewer entries than requested, because the log was trimmed.
-        (None, None) => bounds.first_index.max(last.saturating_sub(options.count) + 1),
+    let mut from = match options.from {
+        Some(from) => from,
+        None => start_of_last_matches(&client, &read, options.count, last).await?,
     };
     loop {
         let entries = match options.follow {
             true => futures::stream::once(subscribe(Start::Index(from))).try_flatten().boxed(),
             false if from > last => return Ok(()),
-            false => read_range(&client, from, last, query.clone()),
+            false => read_range(&client, from, last, read.clone()),
         };
         let mut entries = entries.peekable();
         match Pin::new(&mut entries).peek().await {
@@ -127,12 +151,11 @@ pub(super) async fn tail(options: TailOptions) -> anyhow::Result<()> {
 /// Returns the index of the oldest of the last `count` matches up to `last`; `last + 1` if there is none.
 async fn start_of_last_matches(
     client: &Client,
-    query: &Query,
+    options: &ClientReadOptions,
     count: u64,
     last: u64,
 ) -> Result<u64, RequestError> {
-    let (limit, query) = (Some(count), Some(query.clone()));
-    let options = ClientReadOptions { limit, reverse: true, consistency: Consistency::Sequential, query };
+    let options = ClientReadOptions { limit: Some(count), reverse: true, ..options.clone() };
     client.read(last, options).try_fold(last + 1, |start, entry| ready(Ok(start.min(entry.index)))).await
 }
 
@@ -141,10 +164,9 @@ fn read_range(
     client: &Client,
     from: u64,
     to: u64,
-    query: Option<Query>,
+    options: ClientReadOptions,
 ) -> BoxStream<'static, Result<Entry, RequestError>> {
-    let limit = Some(to + 1 - from);
-    let options = ClientReadOptions { limit, reverse: false, consistency: Consistency::Sequential, query };
+    let options = ClientReadOptions { limit: Some(to + 1 - from), ..options };
     client.read(from, options).try_take_while(move |entry| ready(Ok(entry.index <= to))).boxed()
 }
 
@@ -165,6 +187,8 @@ pub(super) struct ReadOptions {
     #[arg(value_name = "TO")]
     to: Option<u64>,
     #[command(flatten)]
+    mode: Mode,
+    #[command(flatten)]
     print: PrintOptions,
 }
 
@@ -182,7 +206,7 @@ pub(super) async fn read(options: ReadOptions) -> anyhow::Result<()> {
         bail!("TO ({to}) is before FROM ({from})");
     }
     let form = options.print.format();
-    print(read_range(&client, from, to, options.filter.query()), form).await
+    print(read_range(&client, from, to, options.mode.read_options(options.filter.query())), form).await
 }
 
 /// How entries are printed.
@@ -211,14 +235,25 @@ pub(super) fn write_entry(out: &mut impl Write, entry: &Entry, form: EntryFormat
             out.write_all(&entry.payload)?;
             out.write_all(b"\n")
         }
-        EntryFormat::As(Format::Text) => writeln!(out, "{}\t{}", entry.index, escape_bytes(&entry.payload)),
+        EntryFormat::As(Format::Text) => writeln!(out, "{}\t{}", entry.index, entry_text(entry)),
         EntryFormat::As(Format::Json) => {
             writeln!(out, "{}", escape_output(serde_json::to_string(&entry_json(entry))?))
         }
         EntryFormat::TextWithGrant => {
             let grant = entry.grant.as_deref().unwrap_or("(local)");
-            writeln!(out, "{}\t{grant}\t{}", entry.index, escape_bytes(&entry.payload))
+            writeln!(out, "{}\t{grant}\t{}", entry.index, entry_text(entry))
         }
+    }
+}
+
+/// The payload, or why there is none. A tab sets the latter apart, since one in a payload is escaped.
+fn entry_text(entry: &Entry) -> String {
+    match entry.tombstone {
+        Some(kind) => {
+            format!("\t(tombstone: {} {})", kind.as_str(), escape_bytes(entry.tags.concat().as_bytes()))
+        }
+        None if entry.redacted => "\t(redacted)".to_owned(),
+        None => escape_bytes(&entry.payload),
     }
 }
 
@@ -227,7 +262,14 @@ pub(super) fn log_time(time: SystemTime) -> Option<Time> {
 }
 
 pub(super) fn entry_json(entry: &Entry) -> JsonEntry {
+    let tombstone = match entry.tombstone {
+        None => v1::Tombstone::Unspecified,
+        Some(Tombstone::Delete) => v1::Tombstone::Delete,
+        Some(Tombstone::Erase) => v1::Tombstone::Erase,
+        Some(Tombstone::Idle) => v1::Tombstone::Idle,
+    };
     JsonEntry::new(entry.index, &entry.payload, entry.time.and_then(log_time), entry.headers.clone())
         .with_tags(entry.event_type.clone(), entry.tags.clone())
         .with_grant(entry.grant.clone())
+        .with_markers(tombstone, entry.redacted)
 }

@@ -7,7 +7,8 @@ use synod_client::Query;
 /// Selects the entries that match every option that is given.
 #[derive(Clone, Debug, Args)]
 pub(super) struct Filter {
-    /// Only entries of this stream; if repeated, of any of them. A stream is the entries with one tag.
+    /// Only entries of this stream; if repeated, of any of them. A stream is the entries with one tag; 'order:*' is every
+    /// stream of the category order.
     #[arg(long = "stream", value_name = "TAG", value_parser = NonEmptyStringValueParser::new(), help_heading = "Filter")]
     streams: Vec<String>,
     /// Only entries with this tag; if repeated, with all of them.

@@ -8,10 +8,10 @@ pub(super) const CONNECTION: &str = "Connection";
 /// Every visible command, under its heading.
 const GROUPS: [(&str, &[&str]); 7] = [
     ("Run a log", &["dev", "run", "proxy"]),
-    ("Write and read", &["append", "tail", "read", "subscribe"]),
+    ("Write and read", &["append", "tail", "read", "subscribe", "stream", "types"]),
     ("Manage application state", &["consumers", "queue", "checkpoint"]),
     ("Monitor", &["status", "members", "cluster-history", "role", "ui"]),
-    ("Administer", &["admin", "grants", "wait", "probe", "prestop", "completion"]),
+    ("Administer", &["admin", "retention", "purge", "grants", "wait", "probe", "prestop", "completion"]),
     ("Back up and recover", &["backup", "restore", "demotion", "recover"]),
     ("Read a stopped member's disk", &["inspect", "fsck", "export"]),
 ];
@@ -92,8 +92,8 @@ mod tests {
     #[test]
     fn only_generic_verbs_name_several_commands() {
         // Each does the same to the thing that its parent command names.
-        const GENERIC: [&str; 8] =
-            ["backup", "delete", "list", "remove", "restore", "resume", "save", "status"];
+        const GENERIC: [&str; 9] =
+            ["backup", "delete", "list", "remove", "restore", "resume", "save", "show", "status"];
         let mut seen = BTreeSet::new();
         for command in tree(&crate::command()) {
             let name = command.get_name().to_owned();

@@ -20,11 +20,14 @@ mod help;
 mod logging;
 mod offline;
 mod proxy;
+mod purge;
 mod queue;
 mod recover;
+mod retention;
 mod role;
 mod run;
 mod status;
+mod streams;
 mod subscribe;
 mod ui;
 mod units;
@@ -71,10 +74,21 @@ enum Command {
     /// Prints the entries that the consumer has not processed, then new ones; or passes them to a command, and advances the
     /// consumer when it succeeds.
     Subscribe(subscribe::Options),
+    /// List, delete and erase streams.
+    #[command(subcommand)]
+    Stream(streams::Command),
+    /// List the types of the stored entries.
+    Types(status::Options),
+    /// Show, try out and set how long entries are kept.
+    #[command(subcommand)]
+    Retention(retention::Command),
+    /// Remove the bytes of deleted streams from all volumes now, and wait for it.
+    #[command(mut_arg("timeout", admin_request::long_timeout))]
+    Purge(admin_request::Options),
     /// Save, fetch and list checkpoints: the application's state at an index.
     #[command(subcommand)]
     Checkpoint(checkpoints::Command),
-    /// Manage consumers: named positions that the log is not trimmed past.
+    /// Manage consumers: named positions after which retention keeps all entries.
     #[command(subcommand)]
     Consumers(consumers::Command),
     /// Manage work queues, and run a command for each job.
@@ -232,6 +246,10 @@ async fn dispatch(command: Command) -> anyhow::Result<()> {
         Command::Tail(options) => entries::tail(options).await,
         Command::Read(options) => entries::read(options).await,
         Command::Subscribe(options) => subscribe::run(options).await,
+        Command::Stream(command) => streams::run(command).await,
+        Command::Types(options) => streams::types(options).await,
+        Command::Retention(command) => retention::run(command).await,
+        Command::Purge(options) => purge::run(options).await,
         Command::Checkpoint(command) => checkpoints::run(command).await,
         Command::Consumers(command) => consumers::run(command).await,
         Command::Queue(command) => queue::run(command).await,

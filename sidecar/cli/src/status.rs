@@ -6,19 +6,22 @@ use super::escape::escape_output;
 use super::failure::print_line;
 use clap::Args;
 use comfy_table::{ContentArrangement, Table, TableStyle, presets};
-use indicatif::{ProgressBar, ProgressStyle};
+use indicatif::{HumanBytes, ProgressBar, ProgressStyle};
 use std::io::Write;
+use std::time::Duration;
+use synod_member::api::retention_status::format_wait;
 use synod_member::api::views::{self, History, Status};
+use synod_proto::v1::{HistoryStatus, MissingFile, PurgeStatus};
 
 const WIDTH: u16 = 80;
 
 #[derive(Clone, Debug, Args)]
 pub(super) struct Options {
     #[command(flatten)]
-    member: Member,
+    pub(super) member: Member,
     /// text for people, json for programs.
     #[arg(short, long, value_enum, default_value_t = Format::Text)]
-    output: Format,
+    pub(super) output: Format,
 }
 
 pub(super) fn table(style: TableStyle) -> Table {
@@ -42,13 +45,14 @@ fn yes_or_no(value: bool) -> &'static str {
     if value { "yes" } else { "no" }
 }
 
-async fn fetch_status(options: &Options) -> anyhow::Result<synod_proto::v1::StatusResponse> {
+pub(super) async fn fetch_status(options: &Options) -> anyhow::Result<synod_proto::v1::StatusResponse> {
     let status = synod_client::wire::status(&options.member.client()?).await;
     status.map_err(|error| options.member.explain(error))
 }
 
 pub(super) async fn status(options: Options) -> anyhow::Result<()> {
-    let status = Status::from(&fetch_status(&options).await?);
+    let response = fetch_status(&options).await?;
+    let status = Status::from(&response);
     if options.output == Format::Json {
         return print_json(&status);
     }
@@ -99,9 +103,55 @@ pub(super) async fn status(options: Options) -> anyhow::Result<()> {
         let stalled = if disk.stalled { "; stalled: writes do not complete" } else { "" };
         row("Disk", format!("{} MiB free{space_level}{stalled}", disk.free_bytes >> 20));
     }
+    if let Some(history) = &response.history {
+        history_rows(history, &mut row);
+    }
     row("Starts", status.incarnation.to_string());
     row("Version", status.version);
     print(&table)
+}
+
+/// Adds the rows about history that have something to say.
+fn history_rows(history: &HistoryStatus, row: &mut impl FnMut(&str, String)) {
+    if history.files > 0 {
+        row(
+            "History",
+            format!("{}, sealed up to index {}", HumanBytes(history.bytes), history.sealed_through),
+        );
+    }
+    if let Some(MissingFile { first_index, last_index, .. }) = history.missing_files.first() {
+        let files = pluralize(history.missing_files.len(), "history file");
+        row("Missing", format!("{files}; the first has the indexes {first_index} to {last_index}"));
+    }
+    if let Some(grace) = describe_grace(history) {
+        row("Retention", grace);
+    }
+    match &history.purge {
+        Some(purge) if purge.purged_through < purge.deleted_through => {
+            let overdue = if purge.overdue { "overdue: " } else { "" };
+            row("Purge", format!("{overdue}waits for {}", purge.waits_for.join("; ")));
+        }
+        Some(purge) if purge.purged_through > 0 => {
+            row("Purge", format!("complete, up to index {}", purge.purged_through))
+        }
+        _ => {}
+    }
+    if let Some(note) = history.purge.as_ref().and_then(describe_archive_purge) {
+        row("Backup", note);
+    }
+}
+
+/// Says so if the archive has deleted entries that the volumes no longer have.
+pub(super) fn describe_archive_purge(purge: &PurgeStatus) -> Option<String> {
+    let through = purge.archive_purged_through.filter(|through| *through < purge.purged_through)?;
+    Some(format!(
+        "the archive has what was deleted after index {through}, until the backup's keep has passed"
+    ))
+}
+
+pub(super) fn describe_grace(history: &HistoryStatus) -> Option<String> {
+    let left = format_wait(Duration::from_millis(history.grace_left_ms?));
+    Some(format!("the former rules protect their entries for another {left}"))
 }
 
 pub(super) async fn members(options: Options) -> anyhow::Result<()> {

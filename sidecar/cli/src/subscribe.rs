@@ -30,6 +30,9 @@ pub(super) struct Options {
     consumer: String,
     #[command(flatten)]
     filter: Filter,
+    /// Continue with the entries that remain, instead of failing where the default retention has removed some.
+    #[arg(long)]
+    retained_only: bool,
     /// Advance the consumer as soon as entries are printed. Entries that a pipe has buffered are lost if its reader fails.
     #[arg(long, conflicts_with = "command")]
     auto_advance: bool,
@@ -43,7 +46,7 @@ pub(super) struct Options {
     #[arg(long, conflicts_with = "output")]
     raw: bool,
     /// Run this command for each entry, with the payload as its standard input, and SYNOD_ENTRY_INDEX, SYNOD_ENTRY_TYPE,
-    /// SYNOD_ENTRY_TAGS (one a line) and SYNOD_ENTRY_LOG_ID set. The
+    /// SYNOD_ENTRY_TAGS (one a line), SYNOD_ENTRY_TOMBSTONE, SYNOD_ENTRY_REDACTED and SYNOD_ENTRY_LOG_ID set. The
     /// consumer advances when it exits with 0; otherwise this program stops, and the entry is delivered again next time.
     #[arg(last = true, value_name = "COMMAND")]
     command: Vec<OsString>,
@@ -118,8 +121,12 @@ pub(super) async fn run(options: Options) -> anyhow::Result<()> {
     let size = if prints { PRINT_BATCH } else { options.batch.map_or(1, usize::from) };
     let (advances, query) = (!prints || options.auto_advance, options.filter.query());
     let tick = if advances && query.is_some() { refresh.min(SKIP_INTERVAL) } else { refresh };
-    let subscription =
-        client.subscribe_with(position + 1, SubscribeOptions { query, ..SubscribeOptions::default() });
+    // A new consumer starts with the entries that remain, and holds them from then on.
+    let retained_only = registered.created || options.retained_only;
+    let subscription = client.subscribe_with(
+        position + 1,
+        SubscribeOptions { query, retained_only, ..SubscribeOptions::default() },
+    );
     let mut batches = subscription.await.map_err(explain)?.ready_chunks(size);
     // A signal is handled between two runs of the command, so that none is left behind. Printing can block, and just ends.
     let mut stop =

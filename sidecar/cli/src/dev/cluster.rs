@@ -24,7 +24,7 @@ use tokio::sync::Mutex;
 use tokio::task::spawn_blocking;
 use tokio::time::Instant;
 
-const STARTUP_TIMEOUT: Duration = Duration::from_secs(30);
+pub(super) const STARTUP_TIMEOUT: Duration = Duration::from_secs(30);
 const POLL_INTERVAL: Duration = Duration::from_millis(10);
 /// Timeout of a request for a member's role.
 const ROLE_TIMEOUT: Duration = Duration::from_secs(1);
@@ -216,7 +216,7 @@ impl Cluster {
         }
     }
 
-    fn data_dir(&self, number: usize) -> PathBuf {
+    pub(super) fn data_dir(&self, number: usize) -> PathBuf {
         self.dir.join(format!("dev-{number}"))
     }
 

@@ -9,7 +9,9 @@ mod ui;
 
 use super::failure::{print_line, print_stderr};
 use super::stop_signal;
+use crate::connect::DataDir;
 use crate::logging::{LogFormat, start_logging};
+use crate::{Format, admin_request, retention};
 use anyhow::{Context, bail};
 use clap::{Args, Subcommand};
 use cluster::Cluster;
@@ -39,6 +41,9 @@ pub(super) struct Options {
     /// For a fault: the directory of the running cluster.
     #[arg(long, env = "SYNOD_DEV_DIR", global = true, value_name = "DIR")]
     dir: Option<PathBuf>,
+    /// Set the retention rules in this file at the start: see `synod retention set --help`.
+    #[arg(long, value_name = "FILE")]
+    retention: Option<PathBuf>,
     #[command(flatten)]
     remote: remote::RemoteOptions,
     #[command(flatten)]
@@ -146,6 +151,7 @@ pub(super) async fn run(options: Options) -> anyhow::Result<()> {
 async fn serve(options: Options) -> anyhow::Result<()> {
     start_logging(LogFormat::Text, &options.log)?;
     options.archive.config()?;
+    let retention = options.retention.as_deref().map(retention::file::read).transpose()?;
     let (dir, _temporary) = match &options.dir {
         Some(dir) => (std::path::absolute(dir)?, None),
         None => {
@@ -174,7 +180,7 @@ async fn serve(options: Options) -> anyhow::Result<()> {
     let cluster = Arc::new(Cluster::start(&dir, &options).await?);
     let serving = tokio::spawn(control::serve(listener, cluster.clone()));
     let outcome = tokio::select! {
-        formed = cluster.form() => formed.map(|()| true),
+        formed = form(&cluster, retention) => formed.map(|()| true),
         signal = &mut stop => signal.map(|()| false),
     };
     let outcome = match outcome {
@@ -192,6 +198,14 @@ async fn serve(options: Options) -> anyhow::Result<()> {
     serving.abort();
     cluster.stop().await;
     outcome
+}
+
+async fn form(cluster: &Cluster, retention: Option<retention::file::Retention>) -> anyhow::Result<()> {
+    cluster.form().await?;
+    let Some(retention) = retention else { return Ok(()) };
+    let member = DataDir { data_dir: cluster.data_dir(0) };
+    let options = admin_request::Options { member, timeout: cluster::STARTUP_TIMEOUT, output: Format::Text };
+    retention::set(retention, &options).await
 }
 
 /// Reports members that exit on their own; the others continue.

@@ -126,7 +126,7 @@ fn write_token(dir: &Path) -> anyhow::Result<()> {
         "grants": [{
             "name": "dev",
             "subjects": [{"issuer": "dev", "subject": "dev"}],
-            "allow": ["read", "append", "consume", "checkpoint"],
+            "allow": ["read", "append", "consume", "checkpoint", "delete", "raw"],
             "allConsumers": true,
         }],
     });

@@ -241,3 +241,65 @@ async fn await_end_of_child(cluster: &Cluster) {
     })
     .await;
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn retention_is_planned_and_set_and_streams_are_purged() {
+    let cluster = Cluster::start_formed(1).await;
+    let member = &cluster.members[0];
+    let admin = |words: &str| format!("{words} --data-dir {}", member.data_dir.display());
+    run(member, "append --stream config:a --type set 1 2 3");
+    run(member, "append --stream user:1 secret");
+    assert_eq!(run(member, "stream delete user:1 --erase --expected 4"), "5\n");
+    assert_eq!(run(member, "tail -n 2"), "3\t3\n5\t\t(tombstone: erase user:1)\n");
+    assert_eq!(run(member, "read 4 4 --show-deleted"), "4\tsecret\n");
+    assert_eq!(run_json(member, "stream list")["name"], "config:a");
+    assert_eq!(run(member, "types"), "set\n");
+
+    let rules = json!([{"category": "config", "keepLast": 1}]);
+    std::fs::write(cluster.dir.path().join("rules"), json!({"rules": rules, "maxAge": "9d"}).to_string())
+        .unwrap();
+    let plan = run_json(member, &admin("retention plan rules"));
+    assert_eq!([&plan["by_rule"][0]["entries"], &plan["kept"]["entries"]], [2, 1]);
+    assert!(stderr(&synod(member, &admin("retention set rules")).output().unwrap()).contains("add --yes"));
+    assert_eq!(run_json(member, "retention show")["rules"], json!([]));
+    assert!(run(member, &admin("retention set rules --yes")).contains("the former rules protect"));
+    let shown = run_json(member, "retention show");
+    assert_eq!([&shown["rules"], &shown["maxAge"]], [&rules, &json!("9d")]);
+
+    assert_eq!(run_json(member, "status")["history"]["purge"]["complete"], false);
+    assert_eq!(run_json(member, &admin("purge --timeout 1m"))["purged_through"], 5);
+    assert_eq!(run_json(member, "status")["history"]["purge"]["complete"], true);
+    assert_eq!(run(member, "read 1 --raw"), "1\n2\n3\n", "the grace period protects them");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "suite: process"]
+async fn only_a_lost_history_file_can_be_abandoned() {
+    let mut cluster = Cluster::start_formed(1).await;
+    let member = &mut cluster.members[0];
+    // A purge seals the log.
+    run(member, "append lost");
+    run(member, "stream delete none");
+    run(member, &format!("purge --timeout 1m --data-dir {}", member.data_dir.display()));
+    let file = std::fs::read_dir(member.data_dir.join("history"))
+        .unwrap()
+        .map(Result::unwrap)
+        .find(|file| file.file_name().len() == 64)
+        .unwrap();
+    let name = file.file_name().into_string().unwrap();
+    assert!(stderr(&member.admin(&["abandon-file", &name])).contains("misses no file"));
+    member.kill();
+    std::fs::remove_file(file.path()).unwrap();
+    member.start();
+    member.ready().await;
+    // Without a key, which the lost file might have.
+    member.client().append("later").await.unwrap();
+    assert_eq!(run_json(member, "status")["history"]["missing_files"][0]["name"], name);
+    until("the member to report the loss", || async {
+        let output = member.admin(&["abandon-file", &name]);
+        output.status.success().then_some(()).ok_or(stderr(&output))
+    })
+    .await;
+    assert!(stderr(&synod(member, "read 1").output().unwrap()).contains("COMPACTED"));
+    assert_eq!(run(member, "read 1 --retained-only"), "3\tlater\n");
+}

@@ -6,7 +6,7 @@
 use super::audited::Audited;
 use super::grpc::split_request;
 use super::service::{RequestContext, cluster};
-use super::{convert, failure};
+use super::{convert, failure, retention};
 use crate::maintenance::recovery::{ApprovedRecovery, Recovery, Rejected, Survivor};
 use crate::net::audit::Event;
 use crate::net::connections::Caller;
@@ -25,11 +25,12 @@ use synod_paxos::{AdminCommand, AdminOutcome, ClusterId, MemberId, Rejection};
 use synod_proto::admin::v1::admin_server::{Admin, AdminServer};
 use synod_proto::admin::v1::local_server::{Local, LocalServer};
 use synod_proto::admin::v1::{
-    ChangeRequest, ChangeResponse, ChangeSettingsRequest, ChangeSettingsResponse, InitializeRequest,
-    InitializeResponse, JoinRequest, JoinResponse, ListGrantsRequest, ListGrantsResponse,
-    PlanRecoveryRequest, PlanRecoveryResponse, PrepareStopRequest, PrepareStopResponse, RecoverRequest,
-    RecoverResponse, ReleaseGrantRequest, ReleaseGrantResponse, RenewRequest, RenewResponse,
-    TransferLeaderRequest, TransferLeaderResponse,
+    AbandonFileRequest, AbandonFileResponse, ChangeRequest, ChangeResponse, ChangeSettingsRequest,
+    ChangeSettingsResponse, InitializeRequest, InitializeResponse, JoinRequest, JoinResponse,
+    ListGrantsRequest, ListGrantsResponse, PlanRecoveryRequest, PlanRecoveryResponse, PlanRetentionRequest,
+    PlanRetentionResponse, PrepareStopRequest, PrepareStopResponse, PurgeRequest, PurgeResponse,
+    RecoverRequest, RecoverResponse, ReleaseGrantRequest, ReleaseGrantResponse, RenewRequest, RenewResponse,
+    SetRetentionRequest, SetRetentionResponse, TransferLeaderRequest, TransferLeaderResponse,
 };
 use synod_proto::v1::{HistoryRequest, HistoryResponse, Reason, StatusRequest, StatusResponse};
 use tokio::sync::{mpsc, oneshot};
@@ -218,6 +219,38 @@ impl Admin for AdminService {
         Ok(Response::new(ReleaseGrantResponse { released }))
     }
 
+    async fn set_retention(
+        &self,
+        request: Request<SetRetentionRequest>,
+    ) -> Result<Response<SetRetentionResponse>, Status> {
+        let (context, request) = split_request(request);
+        let cluster = parse_cluster_id(&request.cluster_id)?;
+        retention::set(&self.shared, cluster, request, context.deadline).await?;
+        Ok(Response::new(SetRetentionResponse {}))
+    }
+
+    async fn plan_retention(
+        &self,
+        request: Request<PlanRetentionRequest>,
+    ) -> Result<Response<PlanRetentionResponse>, Status> {
+        let (context, request) = split_request(request);
+        Ok(Response::new(retention::plan(&self.shared, request, context.deadline).await?))
+    }
+
+    async fn purge(&self, request: Request<PurgeRequest>) -> Result<Response<PurgeResponse>, Status> {
+        let through = retention::purge(&self.shared, split_request(request).0.deadline).await?;
+        Ok(Response::new(PurgeResponse { through: through.0 }))
+    }
+
+    async fn abandon_file(
+        &self,
+        request: Request<AbandonFileRequest>,
+    ) -> Result<Response<AbandonFileResponse>, Status> {
+        let (context, request) = split_request(request);
+        let entries = retention::abandon_file(&self.shared, &request.name, context.deadline).await?;
+        Ok(Response::new(AbandonFileResponse { entries }))
+    }
+
     async fn history(&self, _: Request<HistoryRequest>) -> Result<Response<HistoryResponse>, Status> {
         Ok(Response::new(cluster::history(&self.shared).await?))
     }
@@ -351,6 +384,7 @@ impl Admin for AdminService {
             lost_slots: plan.lost.len() as u64,
             lost_chosen_slots: lost as u64,
             must_be_destroyed: plan.missing.iter().map(|member| member.0).collect(),
+            lost_history: plan.lost_history.iter().map(ToString::to_string).collect(),
             lost_checkpoints: planned.lost_checkpoints.iter().map(|index| index.0).collect(),
         }))
     }

@@ -60,6 +60,7 @@ audit!(Admin {
         status(StatusRequest) -> StatusResponse;
         history(HistoryRequest) -> HistoryResponse;
         plan_recovery(PlanRecoveryRequest) -> PlanRecoveryResponse;
+        plan_retention(PlanRetentionRequest) -> PlanRetentionResponse;
         list_grants(ListGrantsRequest) -> ListGrantsResponse;
     }
     changes {
@@ -74,6 +75,10 @@ audit!(Admin {
             |r| format!("{:?}", r.settings.unwrap_or_default());
         renew(RenewRequest) -> RenewResponse = "Renew", |r| format!("member {}", MemberId(r.member));
         recover(RecoverRequest) -> RecoverResponse = "Recover", |r| log_id(&r.new_cluster_id);
+        set_retention(SetRetentionRequest) -> SetRetentionResponse = "SetRetention",
+            |r| format!("{:?}, {:?}", r.policy, r.retention);
+        purge(PurgeRequest) -> PurgeResponse = "Purge", |_| String::new();
+        abandon_file(AbandonFileRequest) -> AbandonFileResponse = "AbandonFile", |r| r.name.clone();
         release_grant(ReleaseGrantRequest) -> ReleaseGrantResponse = "ReleaseGrant", |r| r.name.clone();
     }
 });

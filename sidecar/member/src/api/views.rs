@@ -3,6 +3,7 @@
 #![expect(missing_docs, reason = "the messages of the API document each field")]
 
 use serde::Serialize;
+use serde_json::{Value, json};
 use synod_paxos::types::{ClusterId, MemberId};
 use synod_proto::v1;
 
@@ -111,6 +112,7 @@ pub struct Settings {
     pub retain_bytes: Option<u64>,
     pub retain_age_ms: Option<u64>,
     pub deduplication_window_ms: Option<u64>,
+    pub seal_bytes: Option<u64>,
     pub format_level: Option<u32>,
 }
 
@@ -134,6 +136,7 @@ impl From<&v1::Settings> for Settings {
             retain_bytes: retention.bytes,
             retain_age_ms: retention.age_ms,
             deduplication_window_ms: retention.deduplication_window_ms,
+            seal_bytes: wire.seal_bytes,
             format_level: wire.format_level,
         }
     }
@@ -182,6 +185,7 @@ pub struct Status {
     pub demoted: bool,
     /// Which rows of the log are damaged and what fails until their repair; empty if none is known.
     pub damage: String,
+    pub history: Option<Value>,
     pub version: String,
 }
 
@@ -258,14 +262,54 @@ impl From<&v1::StatusResponse> for Status {
             disk: wire.disk.as_ref().map(Disk::from),
             access_version: wire.access_version.clone(),
             demoted: wire.demoted,
+            history: wire.history.as_ref().map(history_status),
             damage: wire.damage.clone(),
             version: wire.version.clone(),
         }
     }
 }
 
+fn history_status(wire: &v1::HistoryStatus) -> Value {
+    let (policy, purge) = (wire.policy.clone().unwrap_or_default(), wire.purge.clone().unwrap_or_default());
+    let rules = policy.rules.iter().map(|rule| {
+        json!({
+            "types": rule.types,
+            "category": rule.category,
+            "max_age_ms": rule.max_age_ms,
+            "max_idle_ms": rule.max_idle_ms,
+            "keep_last": rule.keep_last,
+            "forever": rule.forever,
+        })
+    });
+    let missing = wire.missing_files.iter().map(
+        |file| json!({"name": file.name, "first_index": file.first_index, "last_index": file.last_index}),
+    );
+    json!({
+        "files": wire.files,
+        "bytes": wire.bytes,
+        "missing_files": Vec::from_iter(missing),
+        "sealed_through": wire.sealed_through,
+        "compacted_through": wire.compacted_through,
+        "removed_through": wire.removed_through,
+        "policy": {
+            "rules": Vec::from_iter(rules),
+            "grace_period_ms": policy.grace_period_ms,
+            "purge_within_ms": policy.purge_within_ms,
+        },
+        "grace_left_ms": wire.grace_left_ms,
+        "purge": {
+            "complete": purge.purged_through >= purge.deleted_through,
+            "deleted_through": purge.deleted_through,
+            "purged_through": purge.purged_through,
+            "archive_purged_through": purge.archive_purged_through,
+            "overdue": purge.overdue,
+            "waits_for": purge.waits_for,
+        },
+    })
+}
+
 /// A member's status, as every command prints it.
-pub fn status(wire: &v1::StatusResponse) -> serde_json::Result<serde_json::Value> {
+pub fn status(wire: &v1::StatusResponse) -> serde_json::Result<Value> {
     serde_json::to_value(Status::from(wire))
 }
 

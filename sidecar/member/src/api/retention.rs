@@ -1,0 +1,182 @@
+//! The admin requests that set and plan retention, purge, and give up a lost file. They work on a full disk too.
+
+use super::convert::changed_settings;
+use super::failure::{self, Result, ensure_active};
+use super::retention_status::policy_from_proto;
+use super::service::read::pages::PAGE;
+use crate::replica::driver::Handle;
+use crate::replica::log_view::{Page, with_view};
+use crate::replica::shared::Shared;
+use crate::runtime::blocking::run_blocking;
+use std::time::Duration;
+use synod_index::Direction;
+use synod_log::Index;
+use synod_log::history::{self, Count, Policy, Range};
+use synod_log::settings::{Retention, Settings};
+use synod_log::state_machine::SystemState;
+use synod_log::state_machine::history::HistoryOperation;
+use synod_log::value::{Entry, Operation};
+use synod_paxos::{ClusterId, Consistency, Rejection};
+use synod_proto::admin::v1::{EntryCount, PlanRetentionRequest, PlanRetentionResponse, SetRetentionRequest};
+use synod_proto::v1;
+use tokio::sync::{Semaphore, mpsc, oneshot};
+use tokio::time::Instant;
+
+/// How long a plan waits for a page that cannot be read.
+const PAGE_TIMEOUT: Duration = Duration::from_secs(10);
+
+/// One plan at a time, because each takes a thread and tens of MiB.
+static PLAN_PERMIT: Semaphore = Semaphore::const_new(1);
+
+/// A linearizable read of the replicated state.
+async fn read_state<T: Send + 'static>(
+    shared: &Shared,
+    deadline: Instant,
+    read: impl FnOnce(&SystemState) -> T + Send + 'static,
+) -> Result<T> {
+    ensure_active(shared)?;
+    shared.handle().read_point(Consistency::Linearizable, deadline).await?;
+    Ok(shared.handle().inspect(read).await?.ok_or_else(failure::stopping)?)
+}
+
+async fn propose(shared: &Shared, operation: impl Into<Operation>, deadline: Instant) -> Result<()> {
+    Ok(shared.handle().propose_and_wait(operation.into(), Some(deadline)).await.map(drop)?)
+}
+
+fn valid_policy(policy: Option<v1::RetentionPolicy>) -> Result<Policy> {
+    let policy =
+        policy.ok_or_else(|| failure::invalid("policy is required: send an empty one for no rules"))?;
+    policy_from_proto(policy).map_err(failure::invalid)
+}
+
+fn with_retention(base: Settings, retention: Option<v1::Retention>) -> Result<Settings> {
+    let settings = changed_settings(base, &v1::Settings { retention, ..v1::Settings::default() });
+    settings.validate().map(|()| settings).map_err(failure::invalid)
+}
+
+/// The retention that keeps whatever either keeps.
+fn union(a: Retention, b: Retention) -> Retention {
+    fn higher<T: Ord>(a: Option<T>, b: Option<T>) -> Option<T> {
+        Some(a?.max(b?))
+    }
+    Retention {
+        entries: higher(a.entries, b.entries),
+        bytes: higher(a.bytes, b.bytes),
+        age: higher(a.age, b.age),
+    }
+}
+
+/// The rules and the default are two operations. The default is raised before the rules change and lowered afterwards, so
+/// that an entry which moves from one to the other is never without protection.
+pub(super) async fn set(
+    shared: &Shared,
+    cluster: ClusterId,
+    request: SetRetentionRequest,
+    deadline: Instant,
+) -> Result<()> {
+    let policy = valid_policy(request.policy)?;
+    let mut current = read_state(shared, deadline, |state| state.settings).await?;
+    if let Some(actual) = shared.handle().status().await?.status.cluster.filter(|actual| *actual != cluster) {
+        return Err(failure::rejection(&Rejection::OtherCluster { actual }).into());
+    }
+    let wanted = with_retention(current, request.retention)?;
+    let between = Settings { retention: union(current.retention, wanted.retention), ..current };
+    change_settings(shared, &mut current, between, deadline).await?;
+    propose(shared, HistoryOperation::SetPolicy(policy), deadline).await?;
+    change_settings(shared, &mut current, wanted, deadline).await
+}
+
+async fn change_settings(
+    shared: &Shared,
+    current: &mut Settings,
+    next: Settings,
+    deadline: Instant,
+) -> Result<()> {
+    let settings = Settings { version: current.version, ..next };
+    if settings != *current {
+        propose(shared, Operation::ChangeSettings { expected_version: current.version, settings }, deadline)
+            .await?;
+        *current = Settings { version: current.version + 1, ..next };
+    }
+    Ok(())
+}
+
+/// Reads page by page as a client does, so that seals, trims and rewrites may continue meanwhile.
+pub(super) async fn plan(
+    shared: &Shared,
+    request: PlanRetentionRequest,
+    deadline: Instant,
+) -> Result<PlanRetentionResponse> {
+    let (policy, retention) = (valid_policy(request.policy)?, request.retention);
+    let _permit = PLAN_PERMIT.acquire().await;
+    let preview = move |state: &SystemState| {
+        with_retention(state.settings, retention).map(|settings| state.preview(policy, &settings.retention))
+    };
+    let liveness = read_state(shared, deadline, preview).await??;
+    let handle = shared.handle();
+    let through = handle.read_point(Consistency::Linearizable, deadline).await?;
+    // If this request is dropped, the channel closes and the thread ends.
+    let (requests, mut requested) = mpsc::channel(1);
+    let scan = move |visit: &mut dyn FnMut(Index, &Entry)| -> Result<()> {
+        let mut after = Index(0);
+        while after < through {
+            let (reply, response) = oneshot::channel::<Result<Page>>();
+            requests.blocking_send((Range { after, through }, reply)).map_err(|_| failure::stopping())?;
+            let page = response.blocking_recv().map_err(|_| failure::stopping())??;
+            page.entries.iter().for_each(|(index, logged)| visit(*index, &logged.entry));
+            after = page.through;
+        }
+        Ok(())
+    };
+    let serve = async {
+        while let Some((range, reply)) = requested.recv().await {
+            drop(reply.send(read_page(&handle, range).await));
+        }
+    };
+    let plan = tokio::join!(run_blocking(move || history::plan(&liveness, scan)), serve).0?;
+    let count = |Count { entries, bytes }| EntryCount { entries, bytes };
+    Ok(PlanRetentionResponse {
+        kept: Some(count(plan.kept)),
+        by_rule: plan.by_rule.into_iter().map(count).collect(),
+        by_default: Some(count(plan.by_default)),
+        lower_bound: plan.is_lower_bound,
+    })
+}
+
+async fn read_page(handle: &Handle, range: Range) -> Result<Page> {
+    let page = with_view(handle, Instant::now() + PAGE_TIMEOUT, |view| async move {
+        let Page { entries, through } = view.read_range(range, Direction::Forward, PAGE).await?;
+        Ok(Page { entries: view.hide_deleted(entries)?, through })
+    });
+    Ok(page.await?)
+}
+
+/// Starts a purge, and returns the newest deletion that it is sure to cover.
+pub(super) async fn purge(shared: &Shared, deadline: Instant) -> Result<Index> {
+    let through = read_state(shared, deadline, |state| state.history.deletions.last).await?;
+    propose(shared, HistoryOperation::Purge, deadline).await?;
+    Ok(through)
+}
+
+/// Returns the number of entries that are lost.
+pub(super) async fn abandon_file(shared: &Shared, name: &str, deadline: Instant) -> Result<u64> {
+    let read = |state: &SystemState| (state.history.clone(), state.configurations.latest().members.clone());
+    let (history, members) = read_state(shared, deadline, read).await?;
+    let file = history.manifest.files.iter().find(|file| hex::encode(file.digest.0) == name);
+    let Some(file) = file.filter(|file| !shared.handle().history_store().has(file)) else {
+        return Err(failure::invalid(
+            "this member misses no file of that name: see history.missing_files of its status",
+        ));
+    };
+    for (id, member) in members {
+        let progress = history.progress_of(id);
+        if progress.version >= file.version && !progress.has_damage {
+            let name = member.name;
+            return Err(failure::invalid(format!(
+                "member {id} ({name}) may have a copy: wait for the repair, start that member, or remove it"
+            )));
+        }
+    }
+    propose(shared, HistoryOperation::Abandon(file.range()), deadline).await?;
+    Ok(file.entries)
+}
