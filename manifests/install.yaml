@@ -144,7 +144,8 @@ spec:
                         allow:
                           description: |-
                             `read`: entries, checkpoints and the status. `append`: appends and sessions. `consume`: the consumers and queues
-                            whose name begins with the grant's name and a slash. `checkpoint`: saving checkpoints.
+                            whose name begins with the grant's name and a slash. `checkpoint`: saving checkpoints. `delete`: with `append`, deleting
+                            and erasing streams. `raw`: reading deleted entries until they are purged, which replicated state machines need.
                           items:
                             description: What a grant can allow.
                             enum:
@@ -152,11 +153,36 @@ spec:
                             - append
                             - consume
                             - checkpoint
+                            - delete
+                            - raw
                             type: string
-                          maxItems: 4
+                          maxItems: 6
                           minItems: 1
                           type: array
                           x-kubernetes-list-type: set
+                        categories:
+                          description: Limits the grant to the streams of some categories.
+                          nullable: true
+                          properties:
+                            append:
+                              description: Those that it may append to.
+                              items:
+                                maxLength: 253
+                                pattern: ^[^:*]+$
+                                type: string
+                              maxItems: 64
+                              nullable: true
+                              type: array
+                            read:
+                              description: Those that it may read.
+                              items:
+                                maxLength: 253
+                                pattern: ^[^:*]+$
+                                type: string
+                              maxItems: 64
+                              nullable: true
+                              type: array
+                          type: object
                         name:
                           description: Scopes the clients' idempotency keys, sessions and consumers, so renaming a grant discards its keys and sessions.
                           maxLength: 63
@@ -256,6 +282,8 @@ spec:
                       x-kubernetes-validations:
                       - message: 'a grant needs serviceAccounts or subjects: name its clients, or remove it'
                         rule: (has(self.serviceAccounts) && size(self.serviceAccounts) > 0) || (has(self.subjects) && size(self.subjects) > 0)
+                      - message: categories.read excludes the permission raw and allConsumers, which would reveal other categories
+                        rule: '!has(self.categories) || !has(self.categories.read) || !(''raw'' in self.allow || has(self.allConsumers) && self.allConsumers)'
                     maxItems: 256
                     type: array
                     x-kubernetes-list-map-keys:
@@ -765,16 +793,22 @@ spec:
                     nullable: true
                     type: string
                     x-kubernetes-validations:
-                    - message: retention.deduplicationWindow must be a duration in ms, s, m or h, such as 10m
-                      rule: self.matches('^[0-9]{1,9}(ms|s|m|h)$')
+                    - message: retention.deduplicationWindow must be a duration in ms, s, m, h or d, such as 10m
+                      rule: self.matches('^[0-9]{1,9}(ms|s|m|h|d)$')
+                  gracePeriod:
+                    description: For how long after a change the former rules still protect their entries, so that a mistake can be undone; 1h by default.
+                    maxLength: 16
+                    nullable: true
+                    pattern: ^[0-9]{1,9}(ms|s|m|h|d)$
+                    type: string
                   maxAge:
-                    description: Age up to which entries are kept, such as 168h.
+                    description: Age up to which entries are kept, such as 7d.
                     maxLength: 16
                     nullable: true
                     type: string
                     x-kubernetes-validations:
-                    - message: retention.maxAge must be a duration in ms, s, m or h, such as 168h
-                      rule: self.matches('^[0-9]{1,9}(ms|s|m|h)$')
+                    - message: retention.maxAge must be a duration in ms, s, m, h or d, such as 7d
+                      rule: self.matches('^[0-9]{1,9}(ms|s|m|h|d)$')
                   maxBytes:
                     description: Size of the entries to keep, such as 10Gi.
                     maxLength: 32
@@ -789,6 +823,66 @@ spec:
                     minimum: 1.0
                     nullable: true
                     type: integer
+                  purgeWithin:
+                    description: The time within which the bytes of deleted streams leave every volume; 7d by default.
+                    maxLength: 16
+                    nullable: true
+                    pattern: ^[0-9]{1,9}(ms|s|m|h|d)$
+                    type: string
+                  rules:
+                    description: Rules by type and by category. That of an entry's type decides; otherwise it lives as long as its longest-lived stream.
+                    items:
+                      description: How long the entries of some types, or the streams of a category, are kept.
+                      properties:
+                        category:
+                          description: 'It governs the streams of this category: `order` for `order:17`.'
+                          maxLength: 255
+                          nullable: true
+                          pattern: ^[^:*]+$
+                          type: string
+                        keep:
+                          description: The value of `keep`.
+                          enum:
+                          - forever
+                          nullable: true
+                          type: string
+                        keepLast:
+                          description: Keeps this many of the newest entries of each stream.
+                          format: int64
+                          minimum: 1.0
+                          nullable: true
+                          type: integer
+                        maxAge:
+                          description: Keeps each entry for this long, such as 7d.
+                          maxLength: 16
+                          nullable: true
+                          pattern: ^[0-9]{1,9}(ms|s|m|h|d)$
+                          type: string
+                        maxIdle:
+                          description: Keeps a whole stream for this long after its last entry, such as 24h.
+                          maxLength: 16
+                          nullable: true
+                          pattern: ^[0-9]{1,9}(ms|s|m|h|d)$
+                          type: string
+                        types:
+                          description: It governs the entries of these types, whatever their streams.
+                          items:
+                            maxLength: 255
+                            minLength: 1
+                            type: string
+                          maxItems: 256
+                          minItems: 1
+                          type: array
+                      type: object
+                      x-kubernetes-validations:
+                      - message: give either types or a category
+                        rule: has(self.types) != has(self.category)
+                      - message: give exactly one of maxAge, maxIdle, keepLast and keep
+                        rule: '[has(self.maxAge), has(self.maxIdle), has(self.keepLast), has(self.keep)].exists_one(given, given)'
+                      - message: 'maxIdle and keepLast apply to streams: give a category, not types'
+                        rule: has(self.category) || !(has(self.maxIdle) || has(self.keepLast))
+                    maxItems: 256
+                    type: array
                 type: object
               service:
                 description: A Service for the application's ports. None by default.
@@ -1716,6 +1810,39 @@ spec:
                 - newClusterId
                 - phase
                 type: object
+              retention:
+                description: The grace period of changed rules and the purge of deleted streams, as of the last 30 s.
+                nullable: true
+                properties:
+                  archivePurgedThrough:
+                    description: The same for the log's archive, if there is a backup. It rises only with `backup.keep`.
+                    format: int64
+                    nullable: true
+                    type: integer
+                  deletedThrough:
+                    default: 0
+                    description: Index of the newest tombstone that deletes or erases a stream.
+                    format: int64
+                    type: integer
+                  graceMinutesLeft:
+                    description: Minutes for which former rules still protect their entries, rounded up.
+                    format: int64
+                    nullable: true
+                    type: integer
+                  purgeOverdue:
+                    description: Whether a deletion is older than `purgeWithin`, and not purged.
+                    type: boolean
+                  purgeWaitsFor:
+                    description: What the purge waits for.
+                    items:
+                      type: string
+                    type: array
+                  purgedThrough:
+                    default: 0
+                    description: No member's volume has what the tombstones up to this index have deleted. `leftoverPVCs` may.
+                    format: int64
+                    type: integer
+                type: object
               selector:
                 description: Label selector of the pods, for `/scale`.
                 type: string
@@ -1904,6 +2031,11 @@ spec:
                     description: How many of the lost slots were chosen, so that their entries may have been acknowledged.
                     format: int64
                     type: integer
+                  lostHistory:
+                    description: The indexes of each history file that no survivor has, as FIRST-LAST. Its entries are lost.
+                    items:
+                      type: string
+                    type: array
                   lostSlots:
                     description: Number of slots after the kept ones that a survivor knows of, and that would be lost.
                     format: int64

@@ -82,7 +82,9 @@ groups:
           summary: The disk of {{ $labels.namespace }}/{{ $labels.pod }} takes {{ $value | humanizeDuration }} for a write.
           description: If it is the leader's, or one of a majority, each append waits for it.
       - alert: SynodDiskDamaged
-        expr: max by (namespace, paxoscluster, pod) (synod_rows_awaiting_repair) > 0
+        expr: >-
+          max by (namespace, paxoscluster, pod) (synod_rows_awaiting_repair > 0
+          or synod_history_files_missing > 0 and delta(synod_history_files_missing[10m]) >= 0)
         for: 15m
         labels: {severity: warning}
         annotations:
@@ -127,6 +129,13 @@ groups:
         annotations:
           summary: The grant {{ $labels.grant }} holds back the retention of {{ $labels.namespace }}/{{ $labels.paxoscluster }}.
           description: It is revoked, so the disks will fill; or it has used half of its retentionHold, after which it loses entries.
+      - alert: SynodPurgeOverdue
+        expr: max by (namespace, paxoscluster) (synod_purge_overdue_seconds) > 0
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: Erased data of {{ $labels.namespace }}/{{ $labels.paxoscluster }} is on the volumes after its deadline.
+          description: The status says what the purge waits for.
       - alert: SynodLeaderUnstable
         expr: >-
           max by (namespace, paxoscluster) (changes(synod_fencing_epoch[30m])) > 5

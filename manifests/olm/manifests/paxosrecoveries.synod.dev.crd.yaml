@@ -140,6 +140,11 @@ spec:
                     description: How many of the lost slots were chosen, so that their entries may have been acknowledged.
                     format: int64
                     type: integer
+                  lostHistory:
+                    description: The indexes of each history file that no survivor has, as FIRST-LAST. Its entries are lost.
+                    items:
+                      type: string
+                    type: array
                   lostSlots:
                     description: Number of slots after the kept ones that a survivor knows of, and that would be lost.
                     format: int64

@@ -17,7 +17,7 @@ use crate::model::names::{
 use crate::model::observation::Write;
 use crate::model::settings::Settings;
 use crate::observe::Observation;
-use crate::plan::{Plan, PvcIdentity, RESTORE_ORDINAL, RoleLabel, Step};
+use crate::plan::{Change, Plan, PvcIdentity, RESTORE_ORDINAL, RoleLabel, Step};
 use crate::validate::Desired;
 
 use super::budget::{label_pod, update_counted_pods};
@@ -55,9 +55,14 @@ pub(super) async fn execute_step(
             let pod = desired.name.pod(change.ordinal);
             step_ctx.send(change.via, MemberRequest::AddLearner(change.clone(), pod)).await?;
         }
-        Step::Promote(change) => step_ctx.send(change.via, MemberRequest::Promote(change.clone())).await?,
+        Step::Promote(change) => return step_ctx.promote(change).await,
         Step::RemoveMember(change) => {
             step_ctx.send(change.via, MemberRequest::Remove(change.clone())).await?
+        }
+        &Step::SetRetention { via, cluster, ref policy, default } => {
+            step_ctx
+                .send(via, MemberRequest::SetRetention { cluster, policy: policy.clone(), default })
+                .await?;
         }
         Step::ChangeSettings { via, cluster, version, settings } => {
             let request =
@@ -137,6 +142,14 @@ struct StepContext<'a> {
 }
 
 impl StepContext<'_> {
+    async fn promote(&self, change: &Change) -> Result<Outcome, Error> {
+        match self.send(change.via, MemberRequest::Promote(change.clone())).await {
+            // Fetching the history files may take long, so this is a wait and not a stale plan.
+            Err(Error::Member { source: MemberError::NotCaughtUp(why), .. }) => Ok(Outcome::Blocked(why)),
+            sent => sent.map(|()| Outcome::Done),
+        }
+    }
+
     fn pvcs(&self) -> Api<PersistentVolumeClaim> {
         Api::namespaced(self.ctx.client.clone(), &self.desired.name.namespace)
     }
@@ -163,7 +176,7 @@ impl StepContext<'_> {
         // them was initialized.
         let recorded = self.observation.observed.status.bootstrap.as_ref().and_then(|b| b.settings.as_ref());
         let recorded = recorded.filter(|_| !mutant!(BootstrapUsesCurrentSettings)).map(Settings::from);
-        let settings = recorded.unwrap_or(self.desired.settings);
+        let settings = recorded.unwrap_or(self.desired.initial_settings());
         for ordinal in targets {
             self.send(*ordinal, MemberRequest::Initialize { cluster, members: members.clone(), settings })
                 .await?;

@@ -47,6 +47,9 @@ fn default_ca_rotation_delay() -> String {
 #[x_kube(validation = Rule::new(
     "(has(self.serviceAccounts) && size(self.serviceAccounts) > 0) || (has(self.subjects) && size(self.subjects) > 0)"
 ).message("a grant needs serviceAccounts or subjects: name its clients, or remove it"))]
+#[x_kube(validation = Rule::new(
+    "!has(self.categories) || !has(self.categories.read) || !('raw' in self.allow || has(self.allConsumers) && self.allConsumers)"
+).message("categories.read excludes the permission raw and allConsumers, which would reveal other categories"))]
 pub struct Grant {
     /// Scopes the clients' idempotency keys, sessions and consumers, so renaming a grant discards its keys and sessions.
     #[schemars(length(min = 1, max = 63), regex(pattern = r"^[a-z0-9-]+$"))]
@@ -63,9 +66,14 @@ pub struct Grant {
     pub subjects: Vec<Subject>,
 
     /// `read`: entries, checkpoints and the status. `append`: appends and sessions. `consume`: the consumers and queues
-    /// whose name begins with the grant's name and a slash. `checkpoint`: saving checkpoints.
-    #[schemars(length(min = 1, max = 4), extend("x-kubernetes-list-type" = "set"))]
+    /// whose name begins with the grant's name and a slash. `checkpoint`: saving checkpoints. `delete`: with `append`, deleting
+    /// and erasing streams. `raw`: reading deleted entries until they are purged, which replicated state machines need.
+    #[schemars(length(min = 1, max = 6), extend("x-kubernetes-list-type" = "set"))]
     pub allow: Vec<Permission>,
+
+    /// Limits the grant to the streams of some categories.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub categories: Option<Categories>,
 
     /// Whether the permissions cover all consumers, queues and checkpoints of the log, whatever their names.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
@@ -74,6 +82,20 @@ pub struct Grant {
     /// Limits for all of the grant's clients together.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub quota: Option<Quota>,
+}
+
+/// The categories of a grant, such as `order` for the stream `order:17`. Without a list there is no limit; an empty one allows nothing.
+#[derive(KubeSchema, Clone, Debug, PartialEq, Serialize, Deserialize)]
+pub struct Categories {
+    /// Those that it may read.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(length(max = 64), inner(length(max = 253), regex(pattern = r"^[^:*]+$")))]
+    pub read: Option<Vec<String>>,
+
+    /// Those that it may append to.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(length(max = 64), inner(length(max = 253), regex(pattern = r"^[^:*]+$")))]
+    pub append: Option<Vec<String>>,
 }
 
 /// What the clients of a grant may use.
@@ -148,6 +170,10 @@ pub enum Permission {
     Consume,
     /// Saving checkpoints.
     Checkpoint,
+    /// Deleting and erasing streams.
+    Delete,
+    /// Reading entries as they were appended.
+    Raw,
 }
 
 /// An OpenID Connect provider.

@@ -14,6 +14,7 @@ mod backup;
 mod metadata;
 mod raw;
 mod recovery;
+mod retention;
 mod sidecar;
 mod socket;
 mod status;
@@ -24,8 +25,8 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 pub use access::{
-    AccessStatus, ExternalService, Grant, Issuer, KUBERNETES_ISSUER, Permission, Quota, RemoteAccess,
-    ServiceAccountRef, ServiceType, Subject,
+    AccessStatus, Categories, ExternalService, Grant, Issuer, KUBERNETES_ISSUER, Permission, Quota,
+    RemoteAccess, ServiceAccountRef, ServiceType, Subject,
 };
 pub(crate) use backup::default_interval;
 pub use backup::{
@@ -37,6 +38,7 @@ pub use raw::{PodTemplate, RawObject, Resources};
 pub use recovery::{
     ClusterRef, PaxosRecovery, PaxosRecoverySpec, PaxosRecoveryStatus, Phase, RecoveryReport, SurvivorStatus,
 };
+pub use retention::{Keep, Retention, RetentionRule, RetentionStatus};
 pub use sidecar::{Scrub, Sidecar};
 pub use socket::{Socket, Tracing};
 pub use status::{
@@ -335,40 +337,6 @@ impl Default for Reads {
     fn default() -> Self {
         Reads { leases: false, max_clock_drift: default_drift() }
     }
-}
-
-/// How much of the log is kept.
-#[derive(KubeSchema, Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
-#[serde(rename_all = "camelCase")]
-pub struct Retention {
-    /// Number of entries to keep.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    #[schemars(range(min = 1))]
-    pub max_entries: Option<i64>,
-
-    /// Size of the entries to keep, such as 10Gi.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    #[schemars(length(max = 32))]
-    #[x_kube(validation = Rule::new("isQuantity(self)").message(
-        "retention.maxBytes must be a quantity, such as 5Gi"
-    ))]
-    pub max_bytes: Option<String>,
-
-    /// Age up to which entries are kept, such as 168h.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    #[schemars(length(max = 16))]
-    #[x_kube(validation = Rule::new("self.matches('^[0-9]{1,9}(ms|s|m|h)$')").message(
-        "retention.maxAge must be a duration in ms, s, m or h, such as 168h"
-    ))]
-    pub max_age: Option<String>,
-
-    /// Entries with an idempotency key are kept for at least this long, so that retries are recognized; 10m by default.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    #[schemars(length(max = 16))]
-    #[x_kube(validation = Rule::new("self.matches('^[0-9]{1,9}(ms|s|m|h)$')").message(
-        "retention.deduplicationWindow must be a duration in ms, s, m or h, such as 10m"
-    ))]
-    pub deduplication_window: Option<String>,
 }
 
 /// The application's Service.

@@ -138,6 +138,9 @@ pub struct RecoveryReport {
     /// Indexes of the application's checkpoints that no survivor has.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub lost_checkpoints: Vec<i64>,
+    /// The indexes of each history file that no survivor has, as FIRST-LAST. Its entries are lost.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub lost_history: Vec<String>,
     /// Ids of the other voters: they must be destroyed, and `spec.acknowledgedLoss` must name them.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub must_be_destroyed: Vec<String>,

@@ -9,7 +9,7 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use strum::{IntoStaticStr, VariantArray};
 
-use super::{AccessStatus, BackupStatus, Demotion, RestoreStatus};
+use super::{AccessStatus, BackupStatus, Demotion, RestoreStatus, RetentionStatus};
 
 /// The observed state of a cluster.
 #[derive(KubeSchema, Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
@@ -100,6 +100,10 @@ pub struct PaxosClusterStatus {
     /// The archive of the log, if the spec has `backup`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub backup: Option<BackupStatus>,
+
+    /// The grace period of changed rules and the purge of deleted streams, as of the last 30 s.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub retention: Option<RetentionStatus>,
 
     /// The restore that creates the log, or has created it.
     #[serde(default, skip_serializing_if = "Option::is_none")]

@@ -1,8 +1,11 @@
 //! Converts the messages of the API to observed types. Unknown enum values are read as "not known", never as
 //! an error: the operator must still be able to read the status of a newer sidecar.
 
+use synod_proto::admin::v1::{ChangeSettingsRequest, SetRetentionRequest};
 use synod_proto::v1 as wire;
+use synod_types::retention::{Policy, PolicyError, RuleFields};
 
+use crate::crd::RetentionStatus;
 use crate::model::names::{ClusterId, MemberId};
 use crate::model::observation::{
     Ballot, Config, ConfigMember, DiskSpace, MemberState, Peer, Removed, Report, Trust,
@@ -41,6 +44,7 @@ pub(super) fn report(response: wire::StatusResponse) -> Result<Report, MemberErr
         wire::MemberState::Removed => MemberState::Removed,
     };
     let ballot = |b: &wire::Ballot| Ballot { round: b.round, member: MemberId(b.member) };
+    let history = response.history.clone().unwrap_or_default();
     Ok(Report {
         member: MemberId(response.member),
         incarnation: response.incarnation,
@@ -67,6 +71,8 @@ pub(super) fn report(response: wire::StatusResponse) -> Result<Report, MemberErr
         access_version: response.access_version,
         demoted: response.demoted,
         settings: response.settings.as_ref().map(versioned_settings),
+        retention: retention_status(&history),
+        policy: history.policy.and_then(|policy| policy_from_proto(policy).ok()),
     })
 }
 
@@ -117,6 +123,7 @@ pub(super) fn settings(s: &Settings) -> wire::Settings {
         }),
         // Only a user raises the format level for now.
         format_level: None,
+        seal_bytes: None,
     }
 }
 
@@ -135,4 +142,55 @@ fn peer(p: &wire::PeerStatus) -> Peer {
 
 fn removed_member(r: &wire::RemovedMember) -> Removed {
     Removed { member: MemberId(r.member), version: r.version, retired: r.retired }
+}
+
+pub(super) fn settings_request(cluster: ClusterId, version: u64, wanted: &Settings) -> ChangeSettingsRequest {
+    let cluster_id = cluster_id_bytes(cluster).into();
+    ChangeSettingsRequest { cluster_id, expected_version: version, settings: Some(settings(wanted)) }
+}
+
+pub(super) fn retention_request(
+    cluster: ClusterId,
+    policy: &Policy,
+    default: Retention,
+) -> SetRetentionRequest {
+    let Retention { entries, bytes, age_ms } = default;
+    SetRetentionRequest {
+        cluster_id: cluster_id_bytes(cluster).into(),
+        policy: Some(policy_to_proto(policy)),
+        retention: Some(wire::Retention { entries, bytes, age_ms, deduplication_window_ms: None }),
+    }
+}
+
+fn retention_status(history: &wire::HistoryStatus) -> RetentionStatus {
+    let number = |value: u64| i64::try_from(value).unwrap_or(i64::MAX);
+    let purge = history.purge.clone().unwrap_or_default();
+    RetentionStatus {
+        grace_minutes_left: history.grace_left_ms.map(|left| number(left.div_ceil(60_000))),
+        deleted_through: number(purge.deleted_through),
+        purged_through: number(purge.purged_through),
+        archive_purged_through: purge.archive_purged_through.map(number),
+        purge_waits_for: purge.waits_for,
+        purge_overdue: purge.overdue,
+    }
+}
+
+fn policy_from_proto(policy: wire::RetentionPolicy) -> Result<Policy, PolicyError> {
+    let rules = policy.rules.into_iter().map(|rule| {
+        let wire::RetentionRule { types, category, max_age_ms, max_idle_ms, keep_last, forever } = rule;
+        RuleFields { types, category, max_age_ms, max_idle_ms, keep_last, forever }
+    });
+    Policy::from_fields(rules, policy.grace_period_ms, policy.purge_within_ms)
+}
+
+fn policy_to_proto(policy: &Policy) -> wire::RetentionPolicy {
+    let rules = policy.rules.iter().map(|rule| {
+        let RuleFields { types, category, max_age_ms, max_idle_ms, keep_last, forever } = rule.into();
+        wire::RetentionRule { types, category, max_age_ms, max_idle_ms, keep_last, forever }
+    });
+    wire::RetentionPolicy {
+        rules: rules.collect(),
+        grace_period_ms: policy.grace_period.as_millis().try_into().ok(),
+        purge_within_ms: policy.purge_within.as_millis().try_into().ok(),
+    }
 }

@@ -12,16 +12,17 @@ use std::time::Duration;
 use futures::future::BoxFuture;
 use parking_lot::Mutex;
 use synod_proto::admin::v1::{
-    ChangeRequest, ChangeSettingsRequest, GenesisMember, InitializeRequest, JoinRequest, PlanRecoveryRequest,
-    PlanRecoveryResponse, RecoverRequest, RenewRequest, TransferLeaderRequest,
+    ChangeRequest, GenesisMember, InitializeRequest, JoinRequest, PlanRecoveryRequest, PlanRecoveryResponse,
+    RecoverRequest, RenewRequest, TransferLeaderRequest,
 };
 use synod_proto::v1::{Failure, Reason, StatusRequest};
+use synod_types::retention::Policy;
 use tonic::transport::{Certificate, Channel, ClientTlsConfig, Endpoint, Identity};
 
 use crate::model::backup::{ArchiveListing, ArchiveLocation, BackupReport, RestoreRequest};
 use crate::model::names::{ClusterId, MemberId, PORT_ADMIN};
 use crate::model::observation::Report;
-use crate::model::settings::Settings;
+use crate::model::settings::{Retention, Settings};
 use crate::plan::Change;
 use crate::tls::CertifiedKey;
 
@@ -101,6 +102,15 @@ pub enum MemberRequest {
         version: u64,
         /// The new settings.
         settings: Settings,
+    },
+    /// Replaces the retention rules and the default retention.
+    SetRetention {
+        /// The cluster's id.
+        cluster: ClusterId,
+        /// The rules.
+        policy: Policy,
+        /// The default retention.
+        default: Retention,
     },
     /// Transfers leadership to a voter.
     Transfer {
@@ -236,6 +246,7 @@ impl MemberError {
     fn should_close_connection(&self) -> bool {
         match self {
             MemberError::Unreachable { .. } | MemberError::Malformed(_) => true,
+            MemberError::NotCaughtUp(_) => false,
             // A member that starts closes this connection.
             MemberError::DiskFull => true,
             MemberError::Rejected { code, .. } => matches!(
@@ -308,20 +319,20 @@ async fn dispatch(
         }
         MemberRequest::Promote(change) => {
             let request = with_timeout(change_request(&change, String::new()), CHANGE_TIMEOUT);
-            client.promote(request).await.map_err(rpc_error("Promote"))?;
+            client.promote(request).await.map_err(promotion_error)?;
         }
         MemberRequest::Remove(change) => {
             let request = with_timeout(change_request(&change, String::new()), CHANGE_TIMEOUT);
             client.remove_member(request).await.map_err(rpc_error("RemoveMember"))?;
         }
         MemberRequest::ChangeSettings { cluster, version, settings } => {
-            let settings = Some(convert::settings(&settings));
-            let cluster_id = bytes(cluster).into();
-            let request = ChangeSettingsRequest { cluster_id, expected_version: version, settings };
-            client
-                .change_settings(with_timeout(request, CHANGE_TIMEOUT))
-                .await
-                .map_err(rpc_error("ChangeSettings"))?;
+            let request =
+                with_timeout(convert::settings_request(cluster, version, &settings), CHANGE_TIMEOUT);
+            client.change_settings(request).await.map_err(rpc_error("ChangeSettings"))?;
+        }
+        MemberRequest::SetRetention { cluster, policy, default } => {
+            let request = with_timeout(convert::retention_request(cluster, &policy, default), CHANGE_TIMEOUT);
+            client.set_retention(request).await.map_err(rpc_error("SetRetention"))?;
         }
         MemberRequest::Transfer { cluster, to } => {
             let request = TransferLeaderRequest { cluster_id: bytes(cluster).into(), to: Some(to.0) };
@@ -387,6 +398,15 @@ fn status_error(status: tonic::Status) -> MemberError {
     match Failure::from_status(&status) {
         Some(failure) if failure.reason() == Reason::DiskFull => MemberError::DiskFull,
         _ => rpc_error("Status")(status),
+    }
+}
+
+fn promotion_error(status: tonic::Status) -> MemberError {
+    match Failure::from_status(&status) {
+        Some(failure) if failure.reason() == Reason::NotCaughtUp => {
+            MemberError::NotCaughtUp(status.message().to_owned())
+        }
+        _ => rpc_error("Promote")(status),
     }
 }
 

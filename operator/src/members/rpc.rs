@@ -31,6 +31,9 @@ pub enum MemberError {
     /// The member has not started, and waits for space on its disk.
     #[error("its disk is full, and it starts when there is space")]
     DiskFull,
+    /// The learner lacks entries or history files, and cannot vote yet.
+    #[error("{0}")]
+    NotCaughtUp(String),
     /// The response is invalid.
     #[error("its response is invalid: {0}")]
     Malformed(String),

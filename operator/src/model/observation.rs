@@ -15,7 +15,7 @@ use uuid::Uuid;
 use crate::crd::PaxosClusterStatus;
 use crate::model::backup::{ArchiveListings, BackupReport};
 use crate::model::names::{ClusterId, MemberId};
-use crate::model::settings::VersionedSettings;
+use crate::model::settings::{Policy, VersionedSettings};
 
 /// Everything that one reconcile knows.
 #[derive(Clone, Debug, PartialEq)]
@@ -372,6 +372,10 @@ pub struct Report {
     pub demoted: bool,
     /// The replicated settings; `None` before it knows a log, and from sidecars without such settings.
     pub settings: Option<VersionedSettings>,
+    /// The retention rules; `None` before it knows a log, and if this operator does not understand them.
+    pub policy: Option<Policy>,
+    /// The grace period and the purge.
+    pub retention: crate::crd::RetentionStatus,
 }
 
 /// The space on a member's disk.

@@ -6,6 +6,8 @@
 //!
 //! docs: operator-rules.md, rule 10.
 
+pub use synod_types::retention::Policy;
+
 use crate::crd::InitialSettings;
 
 /// The settings as comparable values.
@@ -28,6 +30,19 @@ pub struct Settings {
 impl Settings {
     /// The deduplication window of a new log, in milliseconds.
     pub const DEFAULT_DEDUPLICATION_WINDOW_MS: u64 = 600_000;
+}
+
+impl Default for Settings {
+    fn default() -> Settings {
+        Settings {
+            heartbeat_ms: 100,
+            election_timeout_ms: 1000,
+            leases: false,
+            clock_drift_percent: 5,
+            retention: Retention::default(),
+            deduplication_window_ms: Settings::DEFAULT_DEDUPLICATION_WINDOW_MS,
+        }
+    }
 }
 
 /// How much of the log is kept; `None` means no bound.

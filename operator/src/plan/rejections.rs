@@ -74,6 +74,7 @@ impl View<'_> {
             | Step::CompleteRestore { .. }
             | Step::ConfirmBootstrap
             | Step::SyncMetadata { .. }
+            | Step::SetRetention { .. }
             | Step::ChangeSettings { .. }
             | Step::TransferLeader { .. }
             | Step::TakeLeadership { .. } => false,

@@ -15,6 +15,17 @@ pub(super) fn decide(view: &View<'_>) -> Decision {
     // A sidecar that reports no settings cannot change any.
     let Some(now) = leader.settings else { return Decision::Idle };
     let wanted = view.desired.settings;
+    // The rules come first: a lower default must not take entries that a new rule keeps.
+    let Some(policy) = &leader.policy else { return Decision::Idle };
+    if *policy != view.desired.policy {
+        let step = Step::SetRetention {
+            via,
+            cluster,
+            policy: view.desired.policy.clone(),
+            default: wanted.retention,
+        };
+        return Decision::step(step, OperationType::Configure, None);
+    }
     if now.values == wanted || mutant!(SettingsNotUpdated) {
         return Decision::Idle;
     }

@@ -18,7 +18,7 @@ use k8s_openapi::jiff::Timestamp;
 
 use crate::crd::{
     BootstrapMember, BootstrapStatus, LeftoverPvc, LeftoverReason, MemberRole, MemberStatus, OperationStatus,
-    PaxosClusterStatus, Reason,
+    PaxosClusterStatus, Reason, RetentionStatus,
 };
 use crate::model::names::MemberId;
 use crate::model::observation::{MemberState, Observed, ObservedPvc};
@@ -54,6 +54,7 @@ pub fn compose(
     }
     status.leader = view.leader.map(|(ordinal, _)| desired.name.pod(ordinal));
     if let Some((_, leader)) = view.leader {
+        status.retention = Some(leader.retention.clone()).filter(|now| *now != RetentionStatus::default());
         status.version = Some(leader.version.clone()).filter(|v| !v.is_empty());
     }
     let last =
@@ -108,7 +109,7 @@ fn record_step(status: &mut PaxosClusterStatus, desired: &Desired, plan: &Plan) 
                 member_id: id.to_string(),
             };
             let members = members.iter().map(member).collect();
-            let settings = Some(settings.unwrap_or(desired.settings).into());
+            let settings = Some(settings.unwrap_or(desired.initial_settings()).into());
             status.bootstrap = Some(BootstrapStatus { members, done: false, settings });
         }
         Some(Step::ConfirmBootstrap) => {
@@ -245,6 +246,7 @@ fn has_changed(old: &PaxosClusterStatus, new: &PaxosClusterStatus) -> bool {
 fn without_positions(status: &PaxosClusterStatus) -> PaxosClusterStatus {
     let mut status = status.clone();
     status.last_index = None;
+    status.retention = None;
     backup::remove_positions(&mut status);
     for member in &mut status.members {
         member.chosen_through = None;

@@ -5,7 +5,8 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use super::{Invalid, parse_age, parse_quantity};
 use crate::crd::{
-    ExternalService, Grant, Issuer, KUBERNETES_ISSUER, PaxosClusterSpec, Permission, Quota, Subject, TlsMode,
+    Categories, ExternalService, Grant, Issuer, KUBERNETES_ISSUER, PaxosClusterSpec, Permission, Quota,
+    Subject, TlsMode,
 };
 
 /// Largest number of namespaces with a granted ServiceAccount. The operator maintains a ConfigMap in each.
@@ -37,6 +38,8 @@ pub struct ResolvedGrant {
     subjects: BTreeSet<Subject>,
     allow: Vec<Permission>,
     all_consumers: bool,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    categories: Option<Categories>,
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     quota: BTreeMap<&'static str, u64>,
 }
@@ -58,6 +61,16 @@ fn resolve_quota(quota: Option<&Quota>) -> Option<BTreeMap<&'static str, u64>> {
     ];
     let given = fields.into_iter().filter_map(|(name, value)| Some((name, value?)));
     given.map(|(name, value)| Some((name, value.filter(|value| *value > 0)?))).collect()
+}
+
+/// The members would reject the whole file for one invalid category.
+fn has_valid_categories(grant: &Grant) -> bool {
+    let Some(Categories { read, append }) = &grant.categories else { return true };
+    let is_name = |name: &String| {
+        (1..=253).contains(&name.len()) && !name.contains(|c: char| c.is_control() || ":*".contains(c))
+    };
+    let reveals_others = grant.all_consumers || grant.allow.contains(&Permission::Raw);
+    read.iter().chain(append).flatten().all(is_name) && !(read.is_some() && reveals_others)
 }
 
 /// Leaves out each issuer that has the `iss` of an earlier one, since a token could not tell them apart.
@@ -91,7 +104,11 @@ pub(super) fn resolve(
     let mut namespaces = BTreeSet::new();
     let mut grants = Vec::new();
     for grant in &access.grants {
-        let Grant { name, service_accounts, subjects, allow, all_consumers, quota } = grant;
+        let Grant { name, service_accounts, subjects, allow, all_consumers, categories, quota } = grant;
+        if !has_valid_categories(grant) {
+            report(format!("grant {name} is denied, because its categories are invalid: correct them"));
+            continue;
+        }
         let Some(quota) = resolve_quota(quota.as_ref()) else {
             report(format!("grant {name} is denied, because a value of its quota is invalid: correct it"));
             continue;
@@ -120,8 +137,9 @@ pub(super) fn resolve(
                 ));
             }
         }
-        let (name, allow) = (name.clone(), allow.clone());
-        grants.push(ResolvedGrant { name, subjects: valid, allow, all_consumers: *all_consumers, quota });
+        let (name, allow, categories) = (name.clone(), allow.clone(), categories.clone());
+        let all_consumers = *all_consumers;
+        grants.push(ResolvedGrant { name, subjects: valid, allow, all_consumers, categories, quota });
     }
     remove_ambiguous_subjects(&mut grants, &mut report);
     remove_excess_subjects(&mut grants, &mut report);
@@ -223,6 +241,19 @@ mod tests {
             "bytesPerSecond": 1_536, "requestsPerSecond": 2, "rowsPercent": 3, "subscriptions": 4, "retentionHoldSeconds": 3_600,
         });
         assert_eq!((&json!(grants[0])["quota"], grants.len(), errors), (&expected, 1, 2));
+    }
+
+    #[test]
+    fn empty_list_of_categories_stays_a_limit() {
+        let limits = json!({ "read": ["order"], "append": [] });
+        let grants = json!([
+            { "name": "a", "allow": ["read"], "categories": limits },
+            { "name": "b", "allow": ["raw"], "categories": limits },
+            { "name": "c", "allow": ["read"], "categories": { "append": ["a\nb"] } },
+        ]);
+        let spec = serde_json::from_value(json!({ "access": { "grants": grants } })).unwrap();
+        let grants = resolve(&spec, "prod", drop).unwrap().grants;
+        assert_eq!((&json!(grants[0])["categories"], grants.len()), (&limits, 1));
     }
 
     #[test]

@@ -7,11 +7,13 @@ mod access;
 mod backup;
 mod metadata;
 mod quantity;
+mod retention;
 mod template;
 
 use std::time::Duration;
 
 use serde_json::Value;
+use synod_types::retention::{Policy, PolicyError};
 use synod_types::settings::MAX_DURATION;
 use synod_types::{ElectionSettings, parse_duration};
 use thiserror::Error;
@@ -55,6 +57,8 @@ pub struct Desired {
     pub auto_grow: Option<AutoGrowRule>,
     /// The desired settings of the log.
     pub settings: Settings,
+    /// The desired retention rules.
+    pub policy: Policy,
     /// Seconds a step may take before the cluster is reported as stalled.
     pub deadline_seconds: i64,
     /// How long the node of a bound volume must have been gone before its member is
@@ -117,6 +121,13 @@ impl Desired {
         self.replicas.min(self.max_voters)
     }
 
+    /// The settings of a new log. If there are rules, the default retention is set after them, so that it takes none of their entries.
+    pub fn initial_settings(&self) -> Settings {
+        let retention =
+            if self.policy.rules.is_empty() { self.settings.retention } else { Retention::default() };
+        Settings { retention, ..self.settings }
+    }
+
     /// The directories that the members need access to.
     pub fn archive_locations(&self) -> impl Iterator<Item = &ArchiveLocation> {
         let own = self.backup.iter().map(|backup| &backup.location);
@@ -173,6 +184,9 @@ pub enum Invalid {
     /// The template uses something reserved or forbidden.
     #[error("spec.template: {0}")]
     Template(String),
+    /// A retention rule is invalid.
+    #[error("spec.retention.{0}; edit the PaxosCluster")]
+    Retention(PolicyError),
     /// A grant is invalid.
     #[error("spec.access: {0}")]
     Access(String),
@@ -225,16 +239,9 @@ pub fn validate(cluster: &PaxosCluster, image: &str, domain: &str) -> Result<Des
         spec_error(Part::Storage, why);
         u64::MAX
     });
-    let settings = settings(&spec).unwrap_or_else(|why| {
+    let (settings, policy) = settings(&spec).unwrap_or_else(|why| {
         spec_error(Part::Settings, why);
-        Settings {
-            heartbeat_ms: 100,
-            election_timeout_ms: 1000,
-            leases: false,
-            clock_drift_percent: 5,
-            retention: Retention::default(),
-            deduplication_window_ms: Settings::DEFAULT_DEDUPLICATION_WINDOW_MS,
-        }
+        (Settings::default(), Policy::default())
     });
     if spec.tls.mode == TlsMode::Provided && spec.tls.secret_name.is_none() {
         spec_error(Part::Tls, Invalid::NoSecret);
@@ -257,6 +264,7 @@ pub fn validate(cluster: &PaxosCluster, image: &str, domain: &str) -> Result<Des
         restore: restore.ok().flatten(),
         auto_grow,
         settings,
+        policy,
         deadline_seconds: spec.progress_deadline_seconds,
         replace_after_ms,
         metadata,
@@ -339,19 +347,20 @@ fn auto_grow(spec: &PaxosClusterSpec) -> Result<Option<AutoGrowRule>, Invalid> {
     }))
 }
 
-fn settings(spec: &PaxosClusterSpec) -> Result<Settings, Invalid> {
+fn settings(spec: &PaxosClusterSpec) -> Result<(Settings, Policy), Invalid> {
     let heartbeat_ms = parse_millis("election.heartbeat", &spec.election.heartbeat)?;
     let election_timeout_ms = parse_millis("election.timeout", &spec.election.timeout)?;
     let [heartbeat, timeout] = [heartbeat_ms, election_timeout_ms].map(|ms| Duration::from_millis(ms.into()));
     ElectionSettings { heartbeat, timeout }.validate().map_err(|_| Invalid::Election)?;
-    Ok(Settings {
+    let settings = Settings {
         heartbeat_ms,
         election_timeout_ms,
         leases: spec.reads.leases,
         clock_drift_percent: parse_percent("reads.maxClockDrift", &spec.reads.max_clock_drift, 20)?,
         retention: retention(spec)?,
         deduplication_window_ms: deduplication_window(spec)?,
-    })
+    };
+    Ok((settings, retention::policy(spec.retention.as_ref()).map_err(Invalid::Retention)?))
 }
 
 fn replace_after(spec: &PaxosClusterSpec) -> Result<u64, Invalid> {
@@ -392,7 +401,7 @@ fn retention(spec: &PaxosClusterSpec) -> Result<Retention, Invalid> {
         parse_quantity(text).filter(|n| *n > 0).ok_or_else(|| malformed("retention.maxBytes", text, hint))
     });
     let age_ms = wanted.max_age.as_deref().map(|text| {
-        let hint = "it must be a duration above zero in ms, s, m or h, such as 168h, and at most 876000h";
+        let hint = "it must be a duration above zero in ms, s, m, h or d, such as 168h, and at most 876000h";
         let fits = |ms: &u64| *ms > 0 && Duration::from_millis(*ms) <= MAX_DURATION;
         parse_age(text).filter(fits).ok_or_else(|| malformed("retention.maxAge", text, hint))
     });
@@ -406,7 +415,7 @@ fn deduplication_window(spec: &PaxosClusterSpec) -> Result<u64, Invalid> {
         Invalid::Malformed {
             field: "retention.deduplicationWindow",
             value: text.to_owned(),
-            hint: "it must be a duration in ms, s, m or h, such as 10m, and at most 876000h",
+            hint: "it must be a duration in ms, s, m, h or d, such as 10m, and at most 876000h",
         }
     })
 }
@@ -519,7 +528,7 @@ mod tests {
                     max_entries,
                     max_bytes: max_bytes.map(str::to_owned),
                     max_age: max_age.map(str::to_owned),
-                    deduplication_window: None,
+                    ..Default::default()
                 });
             })
         };

@@ -76,6 +76,13 @@ fn leases_are_enabled_on_a_running_log() {
             });
         }
     }
+    let rules = json!([{"category": "order", "keep": "forever"}, {"types": ["mail"], "maxAge": "7d"}]);
+    test.patch("paxos", "log", &json!({"spec": {"retention": {"rules": rules}}}));
+    test.wait("the log to have the rules", 60, || {
+        let shown = test.exec("log-0", "synod", &["synod", "retention", "show", "-o", "json"]);
+        (serde_json::from_str::<serde_json::Value>(&shown).ok()?["rules"] == rules).then_some(())
+    });
+    test.wait_log("log", 3);
     assert_eq!(started(), before, "no pod was restarted");
     let history = test.history("log-0");
     assert_eq!(history["configurations"].as_array().map(Vec::len), Some(1), "{history}");
@@ -96,6 +103,8 @@ fn invalid_specs_are_rejected_with_advice() {
         (with_replicas("16"), "replicas"),
         (log_manifest("bad", 3, &template("hostNetwork: true")), "hostNetwork"),
         (log_manifest("bad", 3, reserved), "synod"),
+        (log_manifest("bad", 3, ", retention: {rules: [{types: [a], keepLast: 1}]}"), "give a category"),
+        (log_manifest("bad", 3, ", retention: {rules: [{category: a}]}"), "exactly one of"),
     ] {
         test.assert_rejected("bad", &manifest, advice);
     }

@@ -13,7 +13,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use synod_operator::model::names::{ClusterId, MemberId};
 use synod_operator::model::observation::{Config, ConfigMember, MemberState};
-use synod_operator::model::settings::{Settings, VersionedSettings};
+use synod_operator::model::settings::{Policy, Settings, VersionedSettings};
 use uuid::Uuid;
 
 pub use backup::Backups;
@@ -138,6 +138,8 @@ pub struct Log {
     pub removed: Vec<RemovedMember>,
     /// The settings in force.
     pub settings: VersionedSettings,
+    /// The retention rules.
+    pub policy: Policy,
     /// The leader.
     pub leader: Option<MemberId>,
     /// The leader's ballot.
@@ -157,6 +159,7 @@ impl Log {
             configs: vec![Chosen { config: genesis.config(), at: 1 }],
             removed: Vec::new(),
             settings: genesis.settings(),
+            policy: Policy::default(),
             leader: None,
             ballot: 0,
             pending_until: 0,

@@ -36,6 +36,10 @@ const FIELDS_TESTED_ELSEWHERE: [(&str, &str); 15] = [
     ("restoreFrom.until.index", "blocked_restore_names_the_field_and_continues_once_it_is_corrected"),
 ];
 
+fn retention(value: Value) -> Option<Retention> {
+    serde_json::from_value(value).expect("the fields of spec.retention")
+}
+
 fn sidecar(value: Value) -> Option<Sidecar> {
     serde_json::from_value(value).expect("the fields of spec.sidecar")
 }
@@ -140,17 +144,16 @@ fn field_changes() -> Vec<(&'static str, Change)> {
         ("election.timeout", |s| s.election.timeout = "2s".into()),
         ("reads.leases", |s| s.reads.leases = true),
         ("reads.maxClockDrift", |s| s.reads.max_clock_drift = "7%".into()),
-        ("retention.maxEntries", |s| {
-            s.retention = Some(Retention { max_entries: Some(1), ..Retention::default() });
-        }),
-        ("retention.maxBytes", |s| {
-            s.retention = Some(Retention { max_bytes: Some("1Gi".into()), ..Retention::default() });
-        }),
-        ("retention.maxAge", |s| {
-            s.retention = Some(Retention { max_age: Some("1h".into()), ..Retention::default() });
-        }),
+        ("retention.maxEntries", |s| s.retention = retention(json!({ "maxEntries": 1 }))),
+        ("retention.maxBytes", |s| s.retention = retention(json!({ "maxBytes": "1Gi" }))),
+        ("retention.maxAge", |s| s.retention = retention(json!({ "maxAge": "1h" }))),
         ("retention.deduplicationWindow", |s| {
-            s.retention = Some(Retention { deduplication_window: Some("1h".into()), ..Retention::default() });
+            s.retention = retention(json!({ "deduplicationWindow": "1h" }))
+        }),
+        ("retention.gracePeriod", |s| s.retention = retention(json!({ "gracePeriod": "1d" }))),
+        ("retention.purgeWithin", |s| s.retention = retention(json!({ "purgeWithin": "1d" }))),
+        ("retention.rules", |s| {
+            s.retention = retention(json!({ "rules": [{ "category": "a", "keepLast": 1 }] }))
         }),
         ("resources", |s| s.resources = json!({ "limits": { "memory": "1Gi" } }).as_object().cloned()),
         ("service.ports", |s| {

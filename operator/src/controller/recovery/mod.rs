@@ -388,6 +388,7 @@ impl TargetCluster {
             unsure_slots: number(planned.kept_through.saturating_sub(planned.chosen_through)),
             lost_slots: number(planned.lost_slots),
             lost_chosen_slots: number(planned.lost_chosen_slots),
+            lost_history: planned.lost_history.clone(),
             lost_checkpoints: planned.lost_checkpoints.iter().map(|index| number(*index)).collect(),
             must_be_destroyed: planned.must_be_destroyed.iter().map(|id| MemberId(*id).to_string()).collect(),
         }

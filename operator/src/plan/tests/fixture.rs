@@ -100,6 +100,8 @@ pub(crate) fn report(member: MemberId, cluster: Option<ClusterId>) -> Report {
         trust: Trust::Newest,
         access_version: String::new(),
         demoted: false,
+        policy: Some(Default::default()),
+        retention: Default::default(),
         settings: None,
     }
 }
@@ -445,6 +447,7 @@ fn step_summary(step: &Step) -> String {
         Step::AddLearner(c) => format!("add {}", c.ordinal),
         Step::Promote(c) => format!("promote {}", c.ordinal),
         Step::RemoveMember(c) => format!("remove {}", c.ordinal),
+        Step::SetRetention { .. } => "retention".into(),
         Step::ChangeSettings { .. } => "settings".into(),
         Step::TransferLeader { from, to, .. } => format!("transfer {from}->{to}"),
         Step::TakeLeadership { ordinal, .. } => format!("lead {ordinal}"),

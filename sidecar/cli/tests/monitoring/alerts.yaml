@@ -408,3 +408,29 @@ tests:
             exp_annotations:
               summary: "The grant web holds back the retention of ns/shop."
               description: "It is revoked, so the disks will fill; or it has used half of its retentionHold, after which it loses entries."
+  - name: "SynodPurgeOverdue: only after the deadline"
+    interval: 1m
+    input_series:
+      - {series: 'synod_purge_overdue_seconds{namespace="ns", paxoscluster="shop"}', values: '0x10 60+60x10'}
+    alert_rule_test:
+      - {eval_time: 14m, alertname: SynodPurgeOverdue, exp_alerts: []}
+      - eval_time: 17m
+        alertname: SynodPurgeOverdue
+        exp_alerts:
+          - exp_labels: {severity: warning, namespace: ns, paxoscluster: shop}
+            exp_annotations:
+              summary: "Erased data of ns/shop is on the volumes after its deadline."
+              description: "The status says what the purge waits for."
+  - name: "SynodDiskDamaged: a history file that stays missing, and not a member that is fetching them"
+    interval: 1m
+    input_series:
+      - {series: 'synod_history_files_missing{namespace="ns", paxoscluster="shop", pod="shop-0"}', values: '1x30'}
+      - {series: 'synod_history_files_missing{namespace="ns", paxoscluster="shop", pod="shop-1"}', values: '500-10x30'}
+    alert_rule_test:
+      - eval_time: 25m
+        alertname: SynodDiskDamaged
+        exp_alerts:
+          - exp_labels: {severity: warning, namespace: ns, paxoscluster: shop, pod: shop-0}
+            exp_annotations:
+              summary: "Entries on the disk of ns/shop-0 are damaged and not healed."
+              description: "No peer has supplied them. Reads of these entries fail at this member."

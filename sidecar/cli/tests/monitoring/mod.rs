@@ -13,7 +13,7 @@ use live::{Prometheus, dashboard, document, get, metrics_in, programs, root};
 use synod_client::AppendOptions;
 
 /// Largest number of alerts: more are not read.
-const MAX_ALERTS: usize = 20;
+const MAX_ALERTS: usize = 21;
 
 /// Each alert is quiet and fires as alerts.yaml says.
 #[test]

@@ -60,6 +60,12 @@ impl Members {
                 }
                 log.settings = VersionedSettings { version: version + 1, values: *settings };
             }
+            MemberRequest::SetRetention { cluster, policy, default } => {
+                self.require_leader(&uid, *cluster, "SetRetention")?;
+                let Some(log) = self.logs.get_mut(cluster) else { return Ok(MemberResponse::Done) };
+                (log.policy, log.settings.values.retention) = (policy.clone(), *default);
+                log.settings.version += 1;
+            }
             MemberRequest::Transfer { cluster, to } => self.transfer(&uid, *cluster, *to)?,
             MemberRequest::Renew(member, left) => self.renew(now, &uid, *member, *left)?,
             MemberRequest::PlanRecovery { cluster, survivors } => {
@@ -260,6 +266,8 @@ impl Members {
             disk_hangs: self.hung.contains(uid),
             trust: Trust::Newest,
             access_version: self.access_versions.get(uid).cloned().unwrap_or_default(),
+            policy: log.map(|log| log.policy.clone()),
+            retention: Default::default(),
             demoted: self.demotion(uid).is_some(),
         }
     }

@@ -362,6 +362,7 @@ fn member_step(world: &World, pod: &str, request: &MemberRequest) -> Option<Stri
         MemberRequest::AddLearner(change, _) => format!("add {}", change.ordinal),
         MemberRequest::Promote(change) => format!("promote {}", change.ordinal),
         MemberRequest::Remove(change) => format!("remove {}", change.ordinal),
+        MemberRequest::SetRetention { .. } => "retention".into(),
         MemberRequest::ChangeSettings { .. } => "settings".into(),
         MemberRequest::Transfer { to, .. } => {
             format!("transfer {at}->{}", ordinal(&world.members.process_of(*to)?.1.pod))

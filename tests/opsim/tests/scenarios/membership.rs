@@ -26,6 +26,19 @@ fn bootstrap_uses_the_recorded_settings() {
 }
 
 #[test]
+fn default_retention_never_applies_without_the_rules() {
+    let rule = json!({ "category": "order", "keep": "forever" });
+    let mut s = new(json!({ "retention": { "rules": [rule], "maxEntries": 100 } }));
+    s.settle();
+    assert!(s.status()["bootstrap"]["settings"]["maxEntries"].is_null());
+    s.apply(json!({ "retention": { "rules": [rule, rule], "maxEntries": 1 } }));
+    assert!(s.status()["conditions"].to_string().contains("spec.retention.rules[1].category"));
+    let log = &s.members.logs[&s.log().unwrap()];
+    assert_eq!((log.policy.rules.len(), log.settings.values.retention.entries), (1, Some(100)));
+    assert_eq!(s.steps[4..], ["retention"]);
+}
+
+#[test]
 fn scale_up_adds_one_member_at_a_time() {
     let mut s = formed(json!({ "replicas": 1 }));
     s.apply(json!({ "replicas": 3 }));

@@ -1,0 +1,23 @@
+//! Validates the rules in `spec.retention`.
+
+use synod_types::retention::{Policy, PolicyError, RuleFields, parse_millis};
+
+use crate::crd::Retention;
+
+pub(super) fn policy(spec: Option<&Retention>) -> Result<Policy, PolicyError> {
+    let Some(spec) = spec else { return Ok(Policy::default()) };
+    let mut rules = Vec::new();
+    for (position, rule) in spec.rules.iter().enumerate() {
+        rules.push(RuleFields {
+            types: rule.types.clone(),
+            category: rule.category.clone(),
+            max_age_ms: parse_millis(&format!("rules[{position}].maxAge"), rule.max_age.as_deref())?,
+            max_idle_ms: parse_millis(&format!("rules[{position}].maxIdle"), rule.max_idle.as_deref())?,
+            // A negative number is as invalid as 0.
+            keep_last: rule.keep_last.map(|count| count.try_into().unwrap_or(0)),
+            forever: rule.keep.is_some(),
+        });
+    }
+    let grace_period = parse_millis("gracePeriod", spec.grace_period.as_deref())?;
+    Policy::from_fields(rules, grace_period, parse_millis("purgeWithin", spec.purge_within.as_deref())?)
+}
