@@ -13,8 +13,9 @@ import { element, navigate, notice, render } from "./dom.js";
 import { entries } from "./entries.js";
 import { overview } from "./overview.js";
 import { queues } from "./queues.js";
+import { streams } from "./streams.js";
 
-const VIEWS = { "/": overview, "/entries": entries, "/consumers": consumers, "/queues": queues };
+const VIEWS = { "/": overview, "/entries": entries, "/streams": streams, "/consumers": consumers, "/queues": queues };
 const POLL_MS = 1_000;
 const THEME_KEY = "synod-theme";
 

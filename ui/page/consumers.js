@@ -19,7 +19,7 @@ export function consumers(root) {
     if (signal.aborted) return;
     if (response instanceof Error) return render(list, panel("Consumers", null, notice(response.message)));
     const { consumers } = response;
-    render(list, panel("Consumers", "The log is not trimmed past a consumer's position",
+    render(list, panel("Consumers", "Retention keeps the entries after a consumer's position",
       consumers.length
         ? table("consumers", ["Name", "Position.number", "Lag.number", "Progress.progress", "Expires when idle for.number"], consumers.map((consumer) => row(consumer, response)))
         : emptyState("There are no consumers", "Register one with ", element("code", {}, "synod consumers register NAME"),

@@ -4,10 +4,10 @@
 //   at=N | time=T      a page around an index or a time; with none of these four, the live tail
 //   entry=N, format    the entry whose details are open
 
-import { cluster, read } from "./cluster.js";
+import { cluster } from "./cluster.js";
 import { element, emptyState, facts, navigate, notice, render, table, url } from "./dom.js";
 import { bytes, count, printable, timestamp } from "./format.js";
-import { PAGE_ENTRIES, firstPage, indexAt, readEntry, scan } from "./log.js";
+import { PAGE_ENTRIES, firstPage, indexAt, readBounds, readEntry, scan } from "./log.js";
 import { download, formatPayload, formatsOf, payloadSize, preview } from "./payload.js";
 
 /** How many newer entries are shown above the target of a jump. */
@@ -32,7 +32,7 @@ async function locate({ to, from, at, time }, bounds, signal) {
   if (index === null) return locateTime(Date.parse(time), bounds, signal);
   if (Number.isNaN(index)) throw new Error("The index in the address is not valid.");
   if (index >= first && index <= last) return { index };
-  const warning = index > 0 && index < first ? `Entry ${count(index)} was trimmed.` : `The log has no entry ${count(index)}.`;
+  const warning = index > 0 && index < first ? `Entry ${count(index)} was removed.` : `The log has no entry ${count(index)}.`;
   return { outside: { warning, isAfterEnd: index > last } };
 }
 
@@ -53,7 +53,7 @@ async function locateTime(time, bounds, signal) {
  */
 async function loadPage({ filter, position, isLive }, previous, signal) {
   const logId = cluster.logId;
-  const bounds = await read("tail", {}, signal);
+  const bounds = await readBounds(signal);
   const { first_index: first, last_index: last } = bounds;
   const older = (from, until = first, limit = PAGE_ENTRIES) => scan({ filter, from, until, limit, reverse: true }, signal);
   const newer = (from, limit) => scan({ filter, from, until: last, limit, reverse: false }, signal);
@@ -68,6 +68,8 @@ async function loadPage({ filter, position, isLive }, previous, signal) {
     if (last <= known.high) return { ...known, entries: retained, first, low: Math.max(known.low, first) };
     const { entries, next } = await older(last, known.high + 1);
     if (next > known.high) return page(entries, next + 1, last);
+    // A tombstone may hide or redact entries that are on the page.
+    if (retained.length && entries.some((entry) => entry.tombstone)) return loadPage({ filter, position, isLive }, null, signal);
     const all = [...entries, ...retained];
     const shown = firstPage(all);
     return page(shown, shown.length < all.length ? shown.at(-1).index : known.low, last);
@@ -98,7 +100,7 @@ export function entries(root) {
 
   root.append(
     element("div.toolbar", {},
-      field("Stream or tag", { placeholder: "e.g. account-17" }, (tag) => withTerm("tag", tag)),
+      field("Stream or tag", { placeholder: "e.g. order:17, order:*" }, (tag) => withTerm("tag", tag)),
       field("Type", { placeholder: "e.g. withdrawn" }, (type) => withTerm("type", type)),
       field("Go to index", { placeholder: "e.g. 1200", inputmode: "numeric", pattern: "[0-9][0-9,]{0,18}" }, (index) => link({ at: index.replaceAll(",", "") })),
       field("Go to time", { type: "datetime-local", step: 1, max: "9999-12-31T23:59" }, (time) => link({ time: new Date(time).toISOString() })),
@@ -166,7 +168,7 @@ export function entries(root) {
 
   async function loadSelected(signal) {
     const found = state.entry === null ? null : page?.entries.find(({ index }) => index === state.entry)
-      ?? await readEntry(state.entry, signal).catch((failure) => failure) ?? new Error("The log has no such entry yet.");
+      ?? await readEntry(state.entry, signal).catch((failure) => failure) ?? new Error("The log has no such entry: it was removed, or is still to come.");
     if (signal.aborted) return;
     selected = found;
     drawDetails();
@@ -198,7 +200,7 @@ export function entries(root) {
 
 function emptyPage({ first, last, low, high }) {
   if (last === 0) return emptyState("The log is empty", "Append an entry with ", element("code", {}, "synod append hello"), ".");
-  if (last < first) return emptyState("All entries were trimmed", `The last index is ${count(last)}.`);
+  if (last < first) return emptyState("All entries were removed", `The last index is ${count(last)}.`);
   return emptyState("No entry matches", `The indexes ${count(low)} to ${count(high)} were searched.`);
 }
 
@@ -226,6 +228,7 @@ function entryDetails(entry, requestedFormat, tagChip, formatUrl) {
       ["Time", [timestamp(entry.time), element("span.note.mono", {}, entry.time)]],
       entry.type && ["Type", printable(entry.type)],
       entry.tags && ["Tags", entry.tags.map(tagChip)],
+      (entry.tombstone || entry.redacted) && ["State", preview(entry)],
       ["Appended by", entry.grant ? `Grant ${printable(entry.grant)}` : "A member's own socket"],
       headers.length > 0 && ["Headers", headers],
       ["Size", bytes(payloadSize(entry))],

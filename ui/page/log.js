@@ -21,7 +21,7 @@ export async function scan({ filter, from, until, reverse, limit = PAGE_ENTRIES 
   for (let request = 0; request < PAGE_REQUESTS; request++) {
     if (!isInRange(next) || entries.length >= limit || characters >= PAGE_CHARACTERS) break;
     const most = Math.min(limit - entries.length, Math.abs(until - next) + 1);
-    const page = await read("entries", { ...filter, from: next, reverse, limit: most, max_bytes: 1 << 20 }, signal);
+    const page = await read("entries", { ...filter, from: next, reverse, limit: most, max_bytes: 1 << 20, retained_only: true }, signal);
     entries.push(...page.entries.filter((entry) => isInRange(entry.index)));
     characters += page.entries.reduce((sum, entry) => sum + payloadLength(entry), 0);
     next = page.next;
@@ -36,9 +36,19 @@ export function firstPage(entries) {
   return entries.slice(0, PAGE_ENTRIES).filter(fits);
 }
 
-/** Returns the entry at an index; undefined if it is beyond the end. */
+const firstFrom = (from, signal) => read("entries", { from, limit: 1, retained_only: true }, signal);
+
+/** Returns the range of the log. Retention rules may keep entries from before what the default retention has removed. */
+export async function readBounds(signal) {
+  const bounds = await read("tail", {}, signal);
+  if (bounds.first_index === 1) return bounds;
+  const { entries, next } = await firstFrom(1, signal);
+  return { ...bounds, first_index: Math.min(entries[0]?.index ?? next, bounds.first_index) };
+}
+
+/** Returns the entry at an index; undefined if it was removed or is beyond the end. */
 export async function readEntry(index, signal) {
-  return (await read("entries", { from: index, limit: 1 }, signal)).entries[0];
+  return (await firstFrom(index, signal)).entries.find((entry) => entry.index === index);
 }
 
 /** Returns the first index with `time` (milliseconds) or a later one, else the last index. Times never decrease along the log. */
@@ -46,7 +56,8 @@ export async function indexAt(time, { first_index: first, last_index: last }, si
   let [low, high] = [first, last];
   while (low < high) {
     const middle = Math.floor((low + high) / 2);
-    if (Date.parse((await readEntry(middle, signal))?.time) >= time) high = middle;
+    const [entry] = (await scan({ from: middle, until: high, reverse: false, limit: 1 }, signal)).entries;
+    if (!entry || Date.parse(entry.time) >= time) high = middle;
     else low = middle + 1;
   }
   return high;

@@ -62,7 +62,7 @@ function keyNumbers() {
     tile("Healthy members", `${healthy} of ${members.length}`, voters ? `a quorum is ${Math.floor(voters / 2) + 1}` : null,
       healthy < members.length ? "warning" : ""),
     tile("Last index", count(reference && lastIndex),
-      firstIndex > 1 ? `trimmed before ${count(firstIndex)}` : firstIndex ? "nothing is trimmed" : null),
+      firstIndex > 1 ? `expired by default before ${count(firstIndex)}` : firstIndex ? "of the newest entry" : null),
     tile("Append rate", count(rate.Entries), "entries per second"),
     tile("Append latency", duration(latency.Mean), latency.p99 ? `mean; p99 ${duration(latency.p99)}` : "mean"),
     tile("Free disk space", bytes(Math.min(...free)), free.length > 1 ? "on the fullest member" : "on this member"),

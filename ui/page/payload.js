@@ -8,6 +8,7 @@ const MAX_TEXT_CHARACTERS = 128 << 10;
 const MAX_HEX_BYTES = 32 << 10;
 const MAX_JSON_TOKENS = 20_000;
 const MAX_INDENT = 24;
+const TOMBSTONES = { delete: "stream deleted", erase: "stream erased", idle: "stream expired" };
 const JSON_TOKEN = /"[^"\\]*(?:\\.[^"\\]*)*"|\{\s*\}|\[\s*\]|[{}[\],:]|[^\s{}[\],:"]+/g;
 
 const decode = (base64) => Uint8Array.from(atob(base64), (character) => character.charCodeAt(0));
@@ -24,6 +25,7 @@ export function payloadSize(entry) {
 
 /** Returns the beginning of a payload, for one line of a table. */
 export function preview(entry) {
+  if (entry.tombstone || entry.redacted) return element("span.kind", {}, TOMBSTONES[entry.tombstone] ?? "redacted");
   if (entry.text === undefined) return [element("span.kind", {}, "hex"), hex(decode(entry.base64.slice(0, 64)))];
   return entry.text === "" ? element("span.kind", {}, "empty") : printable(entry.text.slice(0, PREVIEW_CHARACTERS));
 }

@@ -3,7 +3,7 @@
 /// The page, at the path of each view.
 pub(crate) const PAGE: &str = include_str!("../page/index.html");
 /// The paths of the views.
-pub(crate) const VIEWS: [&str; 4] = ["/", "/entries", "/consumers", "/queues"];
+pub(crate) const VIEWS: [&str; 5] = ["/", "/entries", "/streams", "/consumers", "/queues"];
 
 macro_rules! embed {
     ($($name:literal),* $(,)?) => { &[$(($name, include_str!(concat!("../page/", $name)))),*] };
@@ -24,6 +24,7 @@ const FILES: &[(&str, &str)] = embed![
     "overview.js",
     "payload.js",
     "queues.js",
+    "streams.js",
     "style.css",
     "vendor/LICENSE",
     "vendor/uPlot.iife.min.js",

@@ -15,8 +15,15 @@ use serde_json::json;
 use std::sync::Arc;
 
 /// The routes of a member's API that the page reads. No other request reaches a member.
-const MEMBER_ROUTES: [&str; 5] =
-    ["/v1/entries", "/v1/tail", "/v1/consumers", "/v1/queues", "/v1/queues/{queue}/dead-letters"];
+const MEMBER_ROUTES: [&str; 7] = [
+    "/v1/entries",
+    "/v1/tail",
+    "/v1/streams",
+    "/v1/types",
+    "/v1/consumers",
+    "/v1/queues",
+    "/v1/queues/{queue}/dead-letters",
+];
 const MEMBERS_PREFIX: &str = "/api/members/";
 const JSON: [(axum::http::HeaderName, &str); 1] = [(CONTENT_TYPE, "application/json")];
 

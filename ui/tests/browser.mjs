@@ -2,7 +2,7 @@
 
 import assert from "node:assert/strict";
 import { execFileSync } from "node:child_process";
-import { readFileSync } from "node:fs";
+import { readFileSync, writeFileSync } from "node:fs";
 import { dirname, join } from "node:path";
 import { test } from "node:test";
 import {
@@ -182,11 +182,30 @@ test("an open page follows the ends of the log as it grows and is trimmed", asyn
   await until(appendAndWait, (tail) => tail.first_index > 4);
   await expectText(page, ".empty strong", "No entry matches");
   await visit("at=2");
-  await expectText(page, ".list .notice", /Entry 2 was trimmed/);
+  await expectText(page, ".list .notice", /Entry 2 was removed/);
   await screenshot(page, "trimmed");
   await click(page, "Live tail");
   configure("--retain-age", "1000ms");
-  await expectText(page, ".empty strong", "All entries were trimmed");
+  await expectText(page, ".empty strong", "All entries were removed");
+});
+
+test("streams and rules are listed, and an erased stream leaves the live tail", async (t) => {
+  const dev = await startDev(t, 1, (dir) => {
+    writeFileSync(join(dir, "rules"), "rules: [{category: chat, maxIdle: 2d}, {types: [paid], keep: forever}]");
+    return ["--retention", join(dir, "rules")];
+  });
+  await dev.append([{ text: "secret", tags: ["user:1"] }, { text: "secret", type: "paid", tags: ["user:1", "order:1"] }]);
+  const page = await open(t, dev.url.replace("/#", "/streams#"));
+  await expectText(page, "section:has(h2:text('Retention')) dd", /chat:\* until idle for 2 d/);
+  await expectText(page, "td.name", "order:1");
+  await screenshot(page, "streams");
+  await click(page, "user");
+  await expectText(page, "td.name", "user:1");
+  await click(page, "Entries");
+  await expectIndexes(page, [2, 1]);
+  await dev.call("DELETE", "/v1/streams/user:1?erase=true");
+  await expectIndexes(page, [3, 2]);
+  assert.deepEqual(await page.locator("td.payload").allTextContents(), ["stream erased", "redacted"]);
 });
 
 test("hostile payloads and names are shown as text", async (t) => {
