@@ -149,6 +149,18 @@ fn migrate() {
 
 #[test]
 #[ignore = "suite: interop"]
+fn retention() {
+    works("docs/guides/retention.md");
+}
+
+#[test]
+#[ignore = "suite: interop"]
+fn delete() {
+    works("docs/guides/delete.md");
+}
+
+#[test]
+#[ignore = "suite: interop"]
 fn sizing() {
     works("docs/guides/sizing.md");
 }

@@ -46,6 +46,8 @@ pub(crate) const PAGES: &[&str] = &[
     "docs/guides/streams.md",
     "docs/guides/queues.md",
     "docs/guides/idempotency.md",
+    "docs/guides/retention.md",
+    "docs/guides/delete.md",
     "docs/guides/web-ui.md",
     "docs/guides/event-sourcing.md",
     "docs/guides/migrate.md",
