@@ -5,7 +5,7 @@ use futures::future::join_all;
 use std::collections::BTreeMap;
 use std::path::Path;
 use synod_client::{Condition, LoadOptions};
-use synod_history::{Clients, History};
+use synod_linearizability::{Clients, History};
 use tokio_util::sync::CancellationToken;
 
 #[tokio::test(flavor = "multi_thread")]
