@@ -19,6 +19,8 @@ mod log_id;
 pub(crate) mod metric_labels;
 pub mod proxy;
 mod receipts;
+mod retention;
+pub mod retention_status;
 pub(crate) mod service;
 mod validation;
 pub mod views;
