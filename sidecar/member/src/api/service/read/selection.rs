@@ -1,6 +1,6 @@
 //! Which entries a reader gets: an index proposes candidates, and the entries themselves decide.
 
-use super::pages::{PagePermit, acquire_permit};
+use super::pages::{PAGE, PagePermit, acquire_permit};
 use crate::api::convert;
 use crate::api::failure::{self, Result};
 use crate::api::service::scope::Remote;
@@ -115,10 +115,24 @@ impl Selection {
                 scan.range.after = scan.range.after.max(self.first_in(&view.history).previous())
             }
         }
-        let candidates = scan.candidates(view, &self.terms, deadline).await?;
-        let permit = acquire_permit().await;
-        let Page { entries, through } = scan.read(view, candidates).await?;
-        Ok((Page { entries: self.select(view, entries)?, through }, permit))
+        let limit = scan.bounds.entries;
+        loop {
+            let candidates = scan.candidates(view, &self.terms, deadline).await?;
+            let permit = acquire_permit().await;
+            let Page { entries: stored, mut through } = scan.read(view, candidates).await?;
+            let is_full = stored.len() >= limit;
+            let mut entries = self.select(view, stored)?;
+            // Otherwise a read with a limit of 1 would take a request for each entry of a deleted stream.
+            if entries.is_empty() && is_full && scan.bounds.entries < PAGE.entries {
+                scan.bounds.entries = PAGE.entries;
+                continue;
+            }
+            if entries.len() > limit {
+                entries.truncate(limit);
+                through = entries.last().map_or(through, |(index, _)| *index);
+            }
+            return Ok((Page { entries, through }, permit));
+        }
     }
 
     /// What it gets of these stored entries.
