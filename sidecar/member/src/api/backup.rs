@@ -294,6 +294,7 @@ impl ExportService {
         let (context, message) = split_request(request);
         if let Some(remote) = &context.remote {
             remote.principal.require("export", Some(Permission::Checkpoint))?;
+            remote.principal.require("export", Some(Permission::Raw))?;
         }
         failure::ensure_active(self.checkpoints.shared())?;
         let own = context.remote.as_ref().map(|remote| {
