@@ -16,7 +16,7 @@ use synod_log::value::{Entry, LogEntry};
 use synod_log::{Index, Time, limits};
 
 /// A block is no larger before compression, unless it has a single entry.
-const BLOCK_BYTES: usize = 64 << 10;
+const BLOCK_BYTES: usize = 32 << 10;
 /// Upper bound of a header, without the name of its grant.
 const HEADER_BYTES: usize = 32;
 
