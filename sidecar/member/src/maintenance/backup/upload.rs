@@ -22,6 +22,8 @@ const MARKER_INTERVAL: Duration = Duration::from_secs(10);
 const PROPOSAL_TIMEOUT: Duration = Duration::from_secs(2);
 /// Time between two reads of the credentials and keys.
 const RELOAD_INTERVAL: Duration = Duration::from_secs(5);
+/// How often a round is repeated at once.
+const MAX_REPEATS: usize = 3;
 /// Pause after a failure: the first one, and the longest.
 const MIN_BACKOFF: Duration = Duration::from_millis(250);
 const MAX_BACKOFF: Duration = Duration::from_secs(5);
@@ -88,7 +90,7 @@ impl Session {
             });
             let mut pause = POLL_INTERVAL;
             if let Some((flushes, has_failed)) = waiting.flatten() {
-                let outcome = self.round(!flushes.is_empty(), has_failed).await;
+                let outcome = self.round_despite_trims(!flushes.is_empty(), has_failed).await;
                 self.job
                     .with_progress(|progress| record_outcome(&mut progress.failure, "the backup", &outcome));
                 // After a fork, a restore has these entries only if the user chooses their branch.
@@ -151,6 +153,27 @@ impl Session {
             uploader.refresh().await?;
         }
         confirm(job, uploader, &source.view().await?).await.map(|()| true)
+    }
+
+    /// A trim or a rewrite may remove what an older view names. That is no failure, so the round is repeated a few times.
+    async fn round_despite_trims(&mut self, is_flush: bool, has_failed: bool) -> Result<()> {
+        let handle = self.job.state.shared().handle();
+        let extent =
+            async || handle.inspect(|state| (state.trimming.base, state.history.manifest.clone())).await.ok();
+        let mut outcome = self.round(is_flush, has_failed).await;
+        let mut seen = None;
+        for _ in 0..MAX_REPEATS {
+            if !matches!(outcome, Err(Error::Local(_))) {
+                break;
+            }
+            let now = extent().await;
+            if seen == now {
+                break;
+            }
+            (seen, self.is_current) = (now, false);
+            outcome = self.round(is_flush, has_failed).await;
+        }
+        outcome
     }
 
     /// Does what is due.
