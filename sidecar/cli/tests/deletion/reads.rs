@@ -93,4 +93,23 @@ async fn only_reads_that_no_rule_covers_are_compacted() {
     let mut orders = client.stream("order:1").subscribe(Start::First).await.unwrap();
     assert_eq!(tokio::time::timeout(TIMEOUT, orders.recv()).await.unwrap().unwrap().unwrap().index, 1);
     client.stream("order:2").append("new", 0).await.unwrap();
+
+    // A reader without a start never skips what a rule has kept.
+    assert_eq!(indexes(read(&client, ReadOptions::default()).await)[0], 1);
+    let first = async |query| {
+        client
+            .subscribe_with(Start::First, SubscribeOptions { query, ..Default::default() })
+            .await?
+            .recv()
+            .await
+            .map(Option::unwrap)
+    };
+    assert_eq!(first(None).await.unwrap().index, 1);
+    let error: RequestError = first(by_type().query).await.unwrap_err();
+    assert_eq!((error.reason, error.first_index), (Reason::Compacted, None));
+    until("the version of an empty stream is accepted", || async {
+        let version = client.bounds(Consistency::Linearizable).await.unwrap().first_index - 1;
+        client.stream("order:3").append("new", version).await
+    })
+    .await;
 }

@@ -111,8 +111,10 @@ impl SystemState {
                 if condition.retained_only { condition.after.max(manifest.floor()) } else { condition.after };
             return Ok((after < tail).then_some(Outcome::ConditionFailed { conflict: tail }));
         }
-        let is_compacted = condition.after.max(Index(1)) <= manifest.compacted
-            && !self.history.rules.covers_terms(&condition.fail_if, &condition.categories);
+        // A load gives the last compacted index as the version of a stream without entries, whatever the rules.
+        let is_compacted = condition.after == manifest.compacted
+            || condition.after < manifest.compacted
+                && !self.history.rules.covers_terms(&condition.fail_if, &condition.categories);
         if is_compacted
             && condition.after < manifest.compacted
             && !condition.retained_only

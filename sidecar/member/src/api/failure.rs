@@ -273,6 +273,10 @@ impl From<ReadError> for Box<Failure> {
     fn from(error: ReadError) -> Box<Failure> {
         Box::new(match error {
             ReadError::Compacted { first } => compacted(first, None),
+            ReadError::Incomplete { first } => rejected(
+                Reason::Compacted,
+                format!("{error}: read from index {first}, or set `retained_only`. {RULE_ADVICE}"),
+            ),
             ReadError::Index(behind) => return behind.into(),
             ReadError::Pending | ReadError::File(_) => {
                 rejected(Reason::Behind, error).retry_after(IMPAIRED_RETRY_HINT)

@@ -22,6 +22,9 @@ pub(crate) enum ReadError {
     /// Entries that the reader must not miss were removed.
     #[error("entries before index {first} were removed")]
     Compacted { first: Index },
+    /// As `Compacted`, but rules keep other entries there, so a client must not continue at `first` by itself.
+    #[error("some entries before index {first} were removed")]
+    Incomplete { first: Index },
     /// The view is outdated, or the member has yet to replay a seal or to load its tombstones.
     #[error("this member is catching up with its history: try again, or use another member")]
     Pending,
@@ -61,7 +64,8 @@ pub(crate) async fn with_view<T, F: Future<Output = Result<T, ReadError>>>(
     loop {
         let result = handle.with_repair(attempt).await?;
         let is_final =
-            matches!(result, Ok(_) | Err(ReadError::Compacted { .. })) || Instant::now() >= deadline;
+            matches!(result, Ok(_) | Err(ReadError::Compacted { .. } | ReadError::Incomplete { .. }))
+                || Instant::now() >= deadline;
         if is_final
             || tokio::time::timeout_at(deadline.min(Instant::now() + delay), handle.stopped()).await.is_ok()
         {
