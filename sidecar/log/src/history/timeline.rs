@@ -98,6 +98,15 @@ impl Timeline {
         self.points.get(position).map(|point| point.log_time)
     }
 
+    /// The last index when the log had so many stored bytes, by linear interpolation up to its `end`.
+    pub(crate) fn index_at(&self, stored_bytes: u64, end: &SnapshotPoint) -> Index {
+        let (before, after) =
+            self.points.split_at(self.points.partition_point(|point| point.stored_bytes <= stored_bytes));
+        let before = before.last().copied().unwrap_or_default();
+        let [entries, bytes, _] = before.distances(after.first().unwrap_or(end)).map(u128::from);
+        before.index.plus((entries * u128::from(stored_bytes - before.stored_bytes) / bytes.max(1)) as u64)
+    }
+
     /// The index of the last of the first points for which `is_old` holds; 0 if there is none.
     pub(crate) fn last_index(&self, is_old: impl Fn(&SnapshotPoint) -> bool) -> Index {
         self.points[..self.points.partition_point(is_old)].last().map_or(Index(0), |point| point.index)

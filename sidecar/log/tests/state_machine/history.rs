@@ -1,10 +1,11 @@
 //! The bounds of history. `tests/sim/tests/history` tests its decisions.
 
 use std::time::Duration;
-use synod_log::history::{SnapshotPoint, Timeline};
+use synod_log::history::{Policy, SnapshotPoint, Timeline, plan};
+use synod_log::settings::Retention;
 use synod_log::state_machine::Effect;
-use synod_log::value::{Append, CommandError, Entry, Marker, Operation, Value};
-use synod_log::{ApplyError, Ballot, ClusterId, Genesis, Index, MemberId, Slot, SystemState, limits};
+use synod_log::value::{Append, CommandError, Entry, LogEntry, Marker, Operation, Value};
+use synod_log::{ApplyError, Ballot, ClusterId, Genesis, Index, MemberId, Slot, SystemState, Time, limits};
 
 #[test]
 fn timeline_underestimates_an_age_by_at_most_a_quarter() {
@@ -52,4 +53,23 @@ fn pending_deletions_start_a_purge_and_are_bounded_without_growing_the_state() {
     );
     assert!(state.history.deletions.purge.is_some());
     assert!(sizes.iter().all(|size| *size < sizes[4] + 64), "{sizes:?}");
+}
+
+#[test]
+fn plan_counts_entries_that_have_no_snapshot_point_yet() {
+    let mut state = SystemState::new(&Genesis::new(ClusterId([1; 16]), [(MemberId(1), "a".into())].into()));
+    (state.last_index, state.stored_bytes) = (Index(100), 10_000);
+    let removed = |entries, bytes, age| {
+        let preview = state.preview(Policy::default(), &Retention { entries, bytes, age }, Time(100));
+        let plan = plan::<()>(&preview, |visit| {
+            (1..=100)
+                .for_each(|n| visit(Index(n), &LogEntry { time: Some(Time(n)), entry: Entry::default() }));
+            Ok(())
+        });
+        plan.unwrap().by_default.entries
+    };
+    assert_eq!(removed(None, None, None), 0);
+    assert_eq!(removed(Some(10), None, None), 90);
+    assert_eq!(removed(None, Some(2_000), None), 80);
+    assert_eq!(removed(None, None, Some(Duration::from_micros(30))), 70);
 }

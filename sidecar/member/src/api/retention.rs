@@ -8,6 +8,7 @@ use crate::replica::driver::Handle;
 use crate::replica::log_view::{Page, with_view};
 use crate::replica::shared::Shared;
 use crate::runtime::blocking::run_blocking;
+use crate::runtime::clock;
 use std::time::Duration;
 use synod_index::Direction;
 use synod_log::Index;
@@ -15,7 +16,7 @@ use synod_log::history::{self, Count, Policy, Range};
 use synod_log::settings::{Retention, Settings};
 use synod_log::state_machine::SystemState;
 use synod_log::state_machine::history::HistoryOperation;
-use synod_log::value::{Entry, Operation};
+use synod_log::value::{LogEntry, Operation};
 use synod_paxos::{ClusterId, Consistency, Rejection};
 use synod_proto::admin::v1::{EntryCount, PlanRetentionRequest, PlanRetentionResponse, SetRetentionRequest};
 use synod_proto::v1;
@@ -110,20 +111,21 @@ pub(super) async fn plan(
     let (policy, retention) = (valid_policy(request.policy)?, request.retention);
     let _permit = PLAN_PERMIT.acquire().await;
     let preview = move |state: &SystemState| {
-        with_retention(state.settings, retention).map(|settings| state.preview(policy, &settings.retention))
+        with_retention(state.settings, retention)
+            .map(|settings| state.preview(policy, &settings.retention, clock::wall_time()))
     };
-    let liveness = read_state(shared, deadline, preview).await??;
+    let preview = read_state(shared, deadline, preview).await??;
     let handle = shared.handle();
     let through = handle.read_point(Consistency::Linearizable, deadline).await?;
     // If this request is dropped, the channel closes and the thread ends.
     let (requests, mut requested) = mpsc::channel(1);
-    let scan = move |visit: &mut dyn FnMut(Index, &Entry)| -> Result<()> {
+    let scan = move |visit: &mut dyn FnMut(Index, &LogEntry)| -> Result<()> {
         let mut after = Index(0);
         while after < through {
             let (reply, response) = oneshot::channel::<Result<Page>>();
             requests.blocking_send((Range { after, through }, reply)).map_err(|_| failure::stopping())?;
             let page = response.blocking_recv().map_err(|_| failure::stopping())??;
-            page.entries.iter().for_each(|(index, logged)| visit(*index, &logged.entry));
+            page.entries.iter().for_each(|(index, logged)| visit(*index, logged));
             after = page.through;
         }
         Ok(())
@@ -133,7 +135,7 @@ pub(super) async fn plan(
             drop(reply.send(read_page(&handle, range).await));
         }
     };
-    let plan = tokio::join!(run_blocking(move || history::plan(&liveness, scan)), serve).0?;
+    let plan = tokio::join!(run_blocking(move || history::plan(&preview, scan)), serve).0?;
     let count = |Count { entries, bytes }| EntryCount { entries, bytes };
     Ok(PlanRetentionResponse {
         kept: Some(count(plan.kept)),
