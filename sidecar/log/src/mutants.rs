@@ -172,6 +172,7 @@ bugs! {
     KeyRemovedWithEntry = "key-removed-with-entry",
     AgeFromEarlierPoint = "age-from-earlier-point",
     DeletionTakesOtherStreams = "deletion-takes-other-streams",
+    ErasureMissesDeletedStream = "erasure-misses-a-deleted-stream",
     ErasureKeepsPayload = "erasure-keeps-payload",
     TombstoneNeedsType = "tombstone-needs-type",
     StaleMemberMissesDeletion = "stale-member-misses-deletion",

@@ -32,6 +32,8 @@ fn rows(entries: Result<Vec<Entry>, RequestError>) -> Vec<Row> {
 
 struct Model {
     rows: Vec<Row>,
+    /// The streams that each entry was appended to.
+    streams: BTreeMap<u64, Vec<&'static str>>,
     random: Random,
 }
 
@@ -47,6 +49,7 @@ impl Model {
             tags.extend(self.random.pick(&STREAMS).copied().filter(|second| *second > tags[0]));
             let event_type = self.random.pick(&["x", "y"]).copied().unwrap().to_owned();
             let index = append(client, &event_type, &tags).await;
+            self.streams.insert(index, tags.clone());
             let tags = tags.into_iter().map(str::to_owned).collect();
             self.rows.push(Row { index, event_type, tags, is_redacted: false });
         }
@@ -55,7 +58,7 @@ impl Model {
     async fn delete(&mut self, client: &Client, tag: &str, erases: bool) {
         let (stream, version) = (client.stream(tag), self.versions().get(tag).copied().unwrap_or(0));
         if erases { stream.erase(version).await } else { stream.delete(version).await }.unwrap();
-        for row in self.rows.iter_mut().filter(|row| row.tags.iter().any(|own| own == tag)) {
+        for row in self.rows.iter_mut().filter(|row| self.streams[&row.index].contains(&tag)) {
             row.tags.retain(|own| own != tag);
             row.is_redacted |= erases;
         }
@@ -141,7 +144,7 @@ impl Model {
 
 async fn compare(members: usize, rounds: usize) {
     let (mut cluster, client) = start(members).await;
-    let mut model = Model { rows: Vec::new(), random: Random::new(rounds as u64) };
+    let mut model = Model { streams: BTreeMap::new(), rows: Vec::new(), random: Random::new(rounds as u64) };
     let reader = members - 1;
     for round in 0..rounds {
         model.change(&client).await;

@@ -1,9 +1,9 @@
 //! Tombstones, and what remains of an entry after its deletion (docs: history.md, "Deletion").
 
 use super::tags::KeyRecord;
-use super::{Entry, Fields, HEADERS, KEY, MARKER, TAGS};
+use super::{Entry, FORMER_TAGS, Fields, HEADERS, KEY, MARKER, TAGS};
 use crate::codec::DecodeError;
-use crate::terms::{QueryError, TermHash, name_digest};
+use crate::terms::{NameDigest, QueryError, TermHash, name_digest};
 use alloc::vec::Vec;
 use bytes::Bytes;
 
@@ -96,7 +96,7 @@ impl Entry {
 
     /// The entry without its payload and headers.
     pub(crate) fn redacted(&self) -> Entry {
-        let fields = self.fields.with(HEADERS, None);
+        let fields = self.fields.with(HEADERS, None).with(FORMER_TAGS, None);
         let mut redacted = Entry { payload: Bytes::new(), grant: self.grant.clone(), fields };
         if let Some(record) = self.key_record().filter(|_| !self.is_key_hashed()) {
             redacted.set_key_record(KeyRecord { key: &hashed_key(record.key), ..record });
@@ -111,14 +111,23 @@ impl Entry {
         Some(Entry { fields, ..Entry::default() }.with_marker(Marker::KeyOnly))
     }
 
+    /// The digests of the deleted streams that the entry was in, by which a later erasure finds it.
+    pub(crate) fn former_tags(&self) -> &[NameDigest] {
+        self.fields.find(FORMER_TAGS).unwrap_or_default().as_chunks().0
+    }
+
     /// The entry with only the tags that `keep` accepts; `None` if no tag remains.
-    pub(crate) fn retain_tags(&self, keep: impl Fn(&[u8]) -> bool) -> Option<Entry> {
-        let mut encoded = Vec::new();
-        for tag in self.tag_bytes().filter(|tag| keep(tag)) {
-            encoded.extend(u8::try_from(tag.len()));
-            encoded.extend_from_slice(tag);
+    pub(crate) fn retain_tags(&self, keep: impl Fn(&NameDigest) -> bool) -> Option<Entry> {
+        let (mut encoded, mut former) = (Vec::new(), self.former_tags().to_vec());
+        for (tag, digest) in self.tag_bytes().map(|tag| (tag, name_digest(tag))) {
+            if keep(&digest) {
+                encoded.extend(u8::try_from(tag.len()));
+                encoded.extend_from_slice(tag);
+            } else {
+                former.push(digest);
+            }
         }
-        (!encoded.is_empty())
-            .then(|| Entry { fields: self.fields.with(TAGS, Some(&encoded)), ..self.clone() })
+        let fields = || self.fields.with(TAGS, Some(&encoded)).with(FORMER_TAGS, Some(former.as_flattened()));
+        (!encoded.is_empty()).then(|| Entry { fields: fields(), ..self.clone() })
     }
 }

@@ -23,6 +23,8 @@ const TYPE: u8 = 2;
 const TAGS: u8 = 3;
 const KEY: u8 = 4;
 const MARKER: u8 = 5;
+/// Tag of the digests of the streams from which an entry was deleted.
+const FORMER_TAGS: u8 = 6;
 /// Tag of a batch's time.
 const TIME_TAG: u8 = 1;
 /// Tag of the empty field that selects the compact encoding of a batch's commands.

@@ -65,8 +65,10 @@ pub struct Expiry {
     pub(crate) streams_through: Option<Index>,
     /// The last entry with a key record.
     pub(crate) last_key: Index,
+    /// Whether an erasure may concern an entry that the file's dictionary no longer lists for that stream.
+    pub(crate) has_former_tags: bool,
 }
-stored!(Expiry: rules, examined_at, due_at, by_default, held, jobs, job_count, queues, streams_through, last_key);
+stored!(Expiry: rules, examined_at, due_at, by_default, held, jobs, job_count, queues, streams_through, last_key, has_former_tags);
 
 /// A file as the manifest lists it.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -9,6 +9,7 @@ use super::timeline::SnapshotPoint;
 use super::tombstones::Tombstones;
 use crate::entry::{Entry, LogEntry, Marker};
 use crate::query::Query;
+use crate::terms::name_digest;
 use crate::types::Index;
 use crate::types::retention::Lifetime;
 use alloc::collections::BTreeMap;
@@ -131,7 +132,9 @@ impl Task {
         if self.purges(file, tombstones, storage)? {
             return Ok(None);
         }
-        if !self.is_expiry_due && filter.streams.is_empty() {
+        let may_redact =
+            self.purge > file.after && file.expiry.has_former_tags && !mutant!(ErasureMissesDeletedStream);
+        if !self.is_expiry_due && !may_redact && filter.streams.is_empty() {
             let mut file = file.clone();
             if let Some(through) = &mut file.expiry.streams_through {
                 (*through, file.expiry.examined_at) = (manifest.sealed, self.liveness.now);
@@ -165,7 +168,7 @@ impl Task {
     ) -> Result<bool, S::Error> {
         if self.purge > file.after {
             for stream in storage.streams(file, "") {
-                if tombstones.find(stream?.tag.as_bytes(), file.after, self.purge).is_some() {
+                if tombstones.ends(&name_digest(stream?.tag.as_bytes()), file.after, self.purge) {
                     return Ok(true);
                 }
             }
@@ -221,6 +224,7 @@ impl<'a> Filter<'a> {
         if entry.key_record().is_some() {
             self.expiry.last_key = index;
         }
+        self.expiry.has_former_tags |= !entry.former_tags().is_empty();
         self.streams.note_kept(&entry);
         self.entries += 1;
         self.entry_bytes += entry.size() as u64;

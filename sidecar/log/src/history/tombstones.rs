@@ -3,48 +3,53 @@
 use crate::entry::{Entry, Marker};
 use crate::terms::{NameDigest, name_digest};
 use crate::types::Index;
-use alloc::collections::BTreeMap;
+use alloc::collections::BTreeSet;
 
 /// The tombstones that hide entries: about 40 bytes each, and at most [`TOMBSTONES`](crate::limits::TOMBSTONES).
 #[derive(Clone, Debug, Default)]
-pub struct Tombstones(BTreeMap<(NameDigest, Index), Marker>);
+pub struct Tombstones {
+    deleted: Table,
+    erased: Table,
+}
+
+type Table = BTreeSet<(NameDigest, Index)>;
+
+/// Whether the table has a tombstone of the stream in `(after, through]`.
+fn has(table: &Table, stream: &NameDigest, after: Index, through: Index) -> bool {
+    after < through && table.range((*stream, after.next())..=(*stream, through)).next().is_some()
+}
 
 impl Tombstones {
     /// Records an applied entry if it is a deletion. Order and repetition do not matter.
     pub fn add(&mut self, index: Index, entry: &Entry) {
-        if let Some(marker) = entry.marker()
-            && let Some(tag) = entry.tags().next()
-        {
-            self.insert(index, tag, marker);
-        }
-    }
-
-    /// As [`Tombstones::add`], without the entry.
-    pub fn insert(&mut self, index: Index, tag: &str, marker: Marker) {
-        if marker.is_deletion() {
-            self.0.insert((name_digest(tag.as_bytes()), index), marker);
-        }
+        let table = match entry.marker() {
+            Some(Marker::Delete) => &mut self.deleted,
+            Some(Marker::Erase) => &mut self.erased,
+            _ => return,
+        };
+        table.extend(entry.tag_bytes().map(|tag| (name_digest(tag), index)));
     }
 
     /// Forgets the tombstones up to [`Manifest::stripped`](super::Manifest::stripped).
     pub fn prune(&mut self, stripped: Index) {
-        self.0.retain(|(_, index), _| *index > stripped);
+        for table in [&mut self.deleted, &mut self.erased] {
+            table.retain(|(_, index)| *index > stripped);
+        }
     }
 
     /// The number of tombstones.
     pub fn len(&self) -> usize {
-        self.0.len()
+        self.deleted.len() + self.erased.len()
     }
 
     /// Whether nothing is hidden.
     pub fn is_empty(&self) -> bool {
-        self.0.is_empty()
+        self.len() == 0
     }
 
-    /// The first deletion of the stream in `(after, through]`.
-    pub fn find(&self, tag: &[u8], after: Index, through: Index) -> Option<Marker> {
-        let digest = (after < through && !self.is_empty()).then(|| name_digest(tag))?;
-        self.0.range((digest, after.next())..=(digest, through)).next().map(|(_, marker)| *marker)
+    /// Whether the stream was deleted or erased in `(after, through]`.
+    pub(super) fn ends(&self, stream: &NameDigest, after: Index, through: Index) -> bool {
+        [&self.deleted, &self.erased].iter().any(|table| has(table, stream, after, through))
     }
 
     /// The entry as a reader sees it; `None` if it is gone.
@@ -54,21 +59,19 @@ impl Tombstones {
     }
 
     /// As [`Tombstones::view`], with only the deletions up to `through`.
-    ///
-    /// The first deletion of each stream decides whether the entry is redacted, so the result does not depend on whether a
-    /// purge has come between two of them.
-    pub fn view_at(&self, index: Index, entry: Entry, through: Index) -> Option<Entry> {
-        let deletion = |tag: &[u8]| self.find(tag, index, through);
+    pub fn view_at(&self, index: Index, mut entry: Entry, through: Index) -> Option<Entry> {
         match entry.marker() {
             Some(Marker::KeyOnly) => return None,
-            Some(Marker::Delete | Marker::Erase) => return Some(entry),
-            _ if self.is_empty() || entry.tag_bytes().all(|tag| deletion(tag).is_none()) => {
+            marker if marker.is_some_and(Marker::is_deletion) || self.is_empty() || index >= through => {
                 return Some(entry);
             }
             _ => {}
         }
-        let rest = entry.retain_tags(|tag| deletion(tag).is_none() && !mutant!(DeletionTakesOtherStreams))?;
-        let is_erased = entry.tag_bytes().any(|tag| deletion(tag) == Some(Marker::Erase));
-        Some(if is_erased && !mutant!(ErasureKeepsPayload) { rest.redacted() } else { rest })
+        let has_ended = |stream: &NameDigest| self.ends(stream, index, through);
+        if entry.tag_bytes().any(|tag| has_ended(&name_digest(tag))) {
+            entry = entry.retain_tags(|stream| !has_ended(stream) && !mutant!(DeletionTakesOtherStreams))?;
+        }
+        let is_erased = entry.former_tags().iter().any(|stream| has(&self.erased, stream, index, through));
+        Some(if is_erased && !mutant!(ErasureKeepsPayload) { entry.redacted() } else { entry })
     }
 }

@@ -174,6 +174,7 @@ impl Search {
         let mut tombstones = BTreeSet::new();
         for &index in &self.jobs {
             match visible(source, index)?.filter(|entry| entry.marker().is_none()) {
+                Some(entry) if !entry.former_tags().is_empty() => tombstones.extend([TermHash::TOMBSTONE]),
                 Some(entry) => tombstones.extend(entry.tags().map(|tag| TermHash::tag(tag).tombstone())),
                 None => return Ok(Some(JobCheck { deleted: Some(index), tombstones: Vec::new() })),
             }

@@ -102,7 +102,7 @@ impl Model {
             for row in
                 self.rows.iter_mut().filter(|row| !row.original.marker().is_some_and(Marker::is_deletion))
             {
-                row.is_redacted |= row.tags.contains(&tags[0]) && entry.marker() == Some(Marker::Erase);
+                row.is_redacted |= row.has_tag(&tags[0]) && entry.marker() == Some(Marker::Erase);
                 row.tags.retain(|tag| *tag != tags[0]);
             }
         }

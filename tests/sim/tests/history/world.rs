@@ -431,6 +431,17 @@ impl World {
             "no quorum"
         );
         assert!(history.deletions.trimmed <= trimming.base.index, "purged entries are still in slots");
+        if history.progress != before.progress {
+            let status = self.head.state.purge_status();
+            let mut unpurged = self.model.rows[status.through.0 as usize..].iter();
+            let oldest = unpurged.find(|row| row.original.marker().is_some_and(Marker::is_deletion));
+            if let Some(oldest) = oldest.filter(|_| status.through == history.manifest.stripped) {
+                assert!(
+                    status.age <= Some(self.model.now - oldest.time),
+                    "a completed purge counts as overdue"
+                );
+            }
+        }
         self.coverage.extend(history.failed.map(|_| "abandoned task"));
         if history.manifest != before.manifest {
             let is_listed =
