@@ -207,7 +207,7 @@ fn unknown_outcome_prefix(error: &RequestError) -> &'static str {
 
 fn describe_conflict(conflict: u64) -> String {
     match conflict {
-        0 => "the stream never had this version".to_owned(),
+        0 => "the stream never had this version, or it was removed".to_owned(),
         index => format!("entry {index} matches it"),
     }
 }

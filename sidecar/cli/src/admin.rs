@@ -39,6 +39,8 @@ pub(super) enum Command {
     /// Give a member that was removed, or that has never been active, a new identity.
     Renew(Renew),
     /// Give up a history file that all members and the backup have lost. Its entries are gone permanently.
+    ///
+    /// Its tombstones are lost too: delete or erase again the streams that were not purged yet.
     AbandonFile {
         /// The file's name; `status -o json` shows it in history.missing_files.
         name: String,
@@ -379,5 +381,8 @@ async fn renew(options: Renew) -> anyhow::Result<()> {
 async fn abandon_file(name: String, data_dir: &DataDir) -> anyhow::Result<()> {
     let response = data_dir.admin()?.abandon_file(AbandonFileRequest { name }).await;
     let entries = response.map_err(|status| data_dir.explain(status))?.into_inner().entries;
+    eprintln!(
+        "warning: its tombstones are lost too: repeat the deletions and erasures that were not purged yet"
+    );
     print_done(format_args!("the file is abandoned, and {entries} entries are lost"))
 }

@@ -43,7 +43,7 @@ pub(crate) async fn administer(cluster: &Cluster, arguments: &[&str]) {
     assert!(output.status.success(), "{arguments:?}: {}", stderr(&output));
 }
 
-async fn set_retention(cluster: &Cluster, retention: Value) {
+pub(crate) async fn set_retention(cluster: &Cluster, retention: Value) {
     let file = cluster.dir.path().join("retention.json");
     std::fs::write(&file, retention.to_string()).unwrap();
     administer(cluster, &["retention", "set", file.to_str().unwrap(), "--yes"]).await;

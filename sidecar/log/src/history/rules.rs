@@ -49,11 +49,12 @@ impl Rules {
         Some(self.former.last()?.since.saturating_add(self.policy.grace_period))
     }
 
-    /// The shortest `maxAge` or `maxIdle`.
+    /// The shortest `maxAge` or `maxIdle`. A `keepLast` counts as an hour, the interval at which it is applied.
     pub fn shortest_age(&self) -> Option<Duration> {
         let age = |rule: &Rule| match rule.lifetime {
             Lifetime::MaxAge(age) | Lifetime::MaxIdle(age) => Some(age),
-            Lifetime::Forever | Lifetime::KeepLast(_) => None,
+            Lifetime::KeepLast(_) => Some(Duration::from_secs(3_600)),
+            Lifetime::Forever => None,
         };
         self.policy.rules.iter().filter_map(age).min()
     }

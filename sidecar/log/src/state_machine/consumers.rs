@@ -4,6 +4,7 @@ use super::Context;
 use super::grants::{Owner, read_owner, write_owner};
 use super::outcome::{ApplyError, CommandError, Reply};
 use crate::codec::{DecodeError, Reader, Writer};
+use crate::history::stored::Stored;
 use crate::limits;
 use crate::names::{self, NameError};
 use crate::settings::{Settings, nanos};
@@ -151,6 +152,8 @@ pub struct Consumers {
     leases: BTreeMap<String, Lease>,
     /// The grants that registered them; local clients are left out.
     owners: BTreeMap<String, Owner>,
+    /// For those that have exceeded their grant's retention hold: the last index that was removed ahead of them.
+    overrun: BTreeMap<String, Index>,
 }
 
 impl Consumers {
@@ -175,6 +178,23 @@ impl Consumers {
         self.positions.remove(name);
         self.leases.remove(name);
         self.owners.remove(name);
+        self.overrun.remove(name);
+    }
+
+    /// Marks the consumers that had not reached a removed entry.
+    pub(super) fn note_overrun(&mut self, removed: Index) {
+        for (name, _) in self.positions.iter().filter(|(_, position)| **position < removed) {
+            let last = self.overrun.entry(name.clone()).or_default();
+            *last = removed.max(*last);
+        }
+    }
+
+    /// Checks that a consumer has missed no entry.
+    ///
+    /// # Errors
+    /// [`ApplyError::Compacted`] if it may have, until it is moved by a seek.
+    pub fn check_intact(&self, name: &str) -> Result<(), ApplyError> {
+        self.overrun.get(name).map_or(Ok(()), |last| Err(ApplyError::Compacted { first: last.next() }))
     }
 
     /// Returns the position after the operation, or `None` if there is no consumer then.
@@ -187,6 +207,9 @@ impl Consumers {
             }
             (Op::Seek { index, .. }, Some(_)) => context.check_retained(*index).map(|()| Some(*index)),
             (Op::Set { index, .. } | Op::Advance { index, .. } | Op::Lease { index, .. }, Some(position)) => {
+                if index > position {
+                    self.check_intact(operation.name())?;
+                }
                 match *index > context.last_index {
                     true => Err(ApplyError::BeyondTail { tail: context.last_index }),
                     false => Ok(Some(*index.max(position))),
@@ -212,6 +235,7 @@ impl Consumers {
     ) -> Option<Result<Reply, ApplyError>> {
         let name = operation.name();
         let renews = self.leases.contains_key(name)
+            || self.overrun.contains_key(name) && matches!(operation, ConsumerOperation::Seek { .. })
             || matches!(operation, ConsumerOperation::Lease { expiry, .. } if !expiry.is_zero());
         match self.decide(operation, context) {
             Ok(next) if renews || next.as_ref() != self.positions.get(name) => None,
@@ -230,6 +254,9 @@ impl Consumers {
             return Ok(Reply::ConsumerRemoved);
         };
         self.renew(name, context.now);
+        if matches!(operation, ConsumerOperation::Seek { .. }) {
+            self.overrun.remove(name);
+        }
         if let ConsumerOperation::Lease { expiry, .. } = operation {
             match expiry.is_zero() {
                 true => self.leases.remove(name),
@@ -256,6 +283,7 @@ impl Consumers {
         {
             self.positions.remove(&name);
             self.owners.remove(&name);
+            self.overrun.remove(&name);
         }
     }
 
@@ -273,6 +301,7 @@ impl Consumers {
             w.bytes(name.as_bytes());
             write_owner(owner, w);
         });
+        self.overrun.write(w);
     }
 
     pub(super) fn read(r: &mut Reader) -> Result<Consumers, DecodeError> {
@@ -287,6 +316,6 @@ impl Consumers {
         })?;
         let owners =
             r.list("consumer owners", limits::CONSUMERS, 5, |r| Ok((read_name(r)?, read_owner(r)?)))?;
-        Ok(Consumers { positions, leases, owners })
+        Ok(Consumers { positions, leases, owners, overrun: Stored::read(r)? })
     }
 }

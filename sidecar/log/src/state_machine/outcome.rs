@@ -166,7 +166,7 @@ pub enum ApplyError {
     /// The append's condition or key cannot be decided from its check and the conflict window. Nothing is remembered of
     /// it, so its member searches the tag index again and resubmits it.
     #[error(
-        "this member's index was too far behind to decide the condition or key: retry, or use another member"
+        "this member's index was too far behind to decide the condition or key, or it lacks a history file: retry, or use another member"
     )]
     Recheck,
     /// A receipt in the append's acknowledgement is not valid.
@@ -206,7 +206,7 @@ pub enum ApplyError {
 fn describe_conflict(conflict: Index) -> String {
     match conflict {
         Index(0) => {
-            "the stream never had the expected version: load it, and pass the version that the load returns"
+            "the stream does not have the expected version: load it, and pass the version that the load returns"
                 .into()
         }
         index => format!(

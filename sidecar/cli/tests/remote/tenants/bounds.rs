@@ -286,3 +286,26 @@ async fn one_grant_takes_neither_a_table_nor_the_last_space() {
     assert_eq!(reason(update(&greedy, 4).await), Reason::DiskFull);
     update(&app, 2).await.unwrap();
 }
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "suite: process"]
+async fn consumer_that_a_rule_has_passed_is_compacted_until_a_seek() {
+    let lab = Lab::start(1, &[with_quota("app", json!({"retentionHoldSeconds": 1}))]).await;
+    let (app, rules) = (lab.tenant("app", 0), json!({"rules": [{"types": ["job"], "maxAge": "1s"}]}));
+    crate::history::set_retention(&lab.secured.cluster, rules).await;
+    app.register("view").await.unwrap();
+    app.append(append_of("job", 1)).await.unwrap();
+    let subscribe = async || {
+        app.subscribe(subscribe_request::Start::Consumer(app.own("view")))
+            .await?
+            .message()
+            .await
+            .map_err(to_failure)
+    };
+    let failure = until("the entry expires", || async { subscribe().await.err().ok_or(()) }).await;
+    let advance =
+        app.call::<()>("Consumers/Advance", AdvanceConsumerRequest { name: app.own("view"), index: 1 }).await;
+    assert_eq!([failure.reason(), reason(advance)], [Reason::Compacted; 2]);
+    app.call::<()>("Consumers/Seek", SeekConsumerRequest { name: app.own("view"), index: 1 }).await.unwrap();
+    subscribe().await.unwrap();
+}

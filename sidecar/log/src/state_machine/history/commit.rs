@@ -3,11 +3,11 @@
 use super::operation::{HistoryOperation, Report, Work};
 use crate::codec::Writer;
 use crate::history::stored::Stored;
-use crate::history::{HistoryFile, Liveness, Outcome, Policy, Range, Rules, SnapshotPoint, Task};
+use crate::history::{HistoryFile, Liveness, Outcome, Policy, Preview, Range, SnapshotPoint, Task};
 use crate::limits;
 use crate::settings::Retention;
 use crate::state_machine::SystemState;
-use crate::types::{Digest, Index, MemberId};
+use crate::types::{Digest, Index, MemberId, Time};
 use alloc::collections::BTreeSet;
 use alloc::sync::Arc;
 use core::time::Duration;
@@ -88,15 +88,13 @@ impl SystemState {
         }
     }
 
-    /// How this policy and default retention would decide now, for [`plan`](crate::history::plan).
-    pub fn preview(&self, policy: Policy, retention: &Retention) -> Liveness {
-        let end = self.end_point();
-        Liveness {
-            now: self.log_time,
-            timeline: self.timeline.clone(),
-            rules: Arc::new(Rules { policy, ..Rules::default() }),
-            default_floor: self.timeline.last_index(|point| point.exceeds(&end, retention, 1)),
-        }
+    /// This policy and default retention at the wall clock's time `now`, for [`plan`](crate::history::plan).
+    pub fn preview(&self, policy: Policy, retention: &Retention, now: Time) -> Preview {
+        let by_entries = retention.entries.map(|count| Index(self.last_index.0.saturating_sub(count)));
+        let by_bytes = retention
+            .bytes
+            .map(|bytes| self.timeline.index_at(self.stored_bytes.saturating_sub(bytes), &self.end_point()));
+        Preview { policy, floor: by_entries.max(by_bytes).unwrap_or_default(), age: retention.age, now }
     }
 
     /// Whether no archive waits for the file.
@@ -232,6 +230,10 @@ impl SystemState {
         self.keys.note_dropped(outcome.dropped_key);
         self.conflicts.evict_through(outcome.dropped_key);
         self.note_removal(outcome.removed, outcome.compacted);
+        // Unless only the default retention has removed them, no read would tell a consumer of what it has missed.
+        if outcome.removed > outcome.compacted || !self.history.rules.is_empty() {
+            self.consumers.note_overrun(outcome.removed);
+        }
         self.queues.drop_jobs(&outcome.dropped_jobs, &outcome.overrun);
         self.queues.skip_removed(start, self.history.manifest.start());
     }
@@ -258,6 +260,10 @@ impl SystemState {
         let manifest = Arc::make_mut(&mut self.history.manifest);
         let start = manifest.start();
         manifest.files.drain(manifest.positions(range));
+        let deletions = &mut self.history.deletions;
+        if range.after.max(manifest.stripped) < range.through.min(deletions.last) {
+            deletions.losses = deletions.losses.wrapping_add(1);
+        }
         self.keys.note_dropped(range.through);
         self.note_removal(range.through, range.through);
         self.queues.skip_removed(start, self.history.manifest.start());

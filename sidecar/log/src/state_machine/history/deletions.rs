@@ -94,12 +94,13 @@ impl SystemState {
         let deletions = &mut self.history.deletions;
         let not_before = Duration::from_nanos(nanos(self.log_time.saturating_add(delay)));
         if let Some(since) = deletions.waiting_since.take() {
-            deletions.purging_since.get_or_insert(since);
+            let since = deletions.purge.map_or(since, |unfinished| unfinished.since);
             deletions.purge = Some(Purge {
                 target: deletions.last,
                 cursor: Index(0),
                 not_before,
                 count: deletions.pending,
+                since,
             });
         }
         if let Some(purge) = &mut deletions.purge {
@@ -136,16 +137,14 @@ impl SystemState {
         if let Some(purge) = deletions.purge.take_if(|purge| purge.cursor >= purge.target) {
             Arc::make_mut(manifest).stripped = purge.target;
             deletions.pending = deletions.pending.saturating_sub(purge.count);
+            deletions.clearing_since.get_or_insert(purge.since);
             deletions.swept_at = self.applied.next();
         }
         if self.trimming.base.slot >= deletions.swept_at || mutant!(PurgeSkipsSlots) {
             deletions.trimmed = manifest.stripped;
         }
-        if deletions.purging_since.is_some()
-            && deletions.purge.is_none()
-            && self.purged_through() >= self.history.manifest.stripped
-        {
-            self.history.deletions.purging_since = None;
+        if deletions.clearing_since.is_some() && self.purged_through() >= self.history.manifest.stripped {
+            self.history.deletions.clearing_since = None;
         }
     }
 
@@ -187,10 +186,7 @@ impl SystemState {
         let members = self.configurations.latest().members.keys().copied();
         let is_behind = |member: &MemberId| self.history.progress_of(*member).purged < deletions.trimmed;
         delays.extend(members.filter(is_behind).map(PurgeDelay::Member));
-        let age = deletions
-            .purging_since
-            .or(deletions.waiting_since)
-            .map(|since| self.log_time.saturating_sub(since));
+        let age = deletions.oldest().map(|since| self.log_time.saturating_sub(since));
         PurgeStatus {
             through: self.purged_through(),
             archive_through: self.archive.map(|_| deletions.archive_purged),

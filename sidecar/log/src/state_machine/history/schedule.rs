@@ -80,7 +80,7 @@ impl SystemState {
         };
         let may_expire = !history.rules.is_empty() && self.last_index > history.manifest.sealed
             || history.manifest.files.iter().any(waits);
-        let purge = history.deletions.waiting_since.or(history.deletions.purging_since);
+        let purge = history.deletions.oldest();
         let timers = [
             may_expire.then(|| self.seal_age()),
             history.rules.grace_ends_at().map(|_| history.rules.policy.grace_period),

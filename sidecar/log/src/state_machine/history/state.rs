@@ -31,8 +31,10 @@ pub struct Purge {
     pub not_before: Duration,
     /// The number of its tombstones.
     pub count: u64,
+    /// The log time of the oldest.
+    pub since: Duration,
 }
-stored!(Purge: target, cursor, not_before, count);
+stored!(Purge: target, cursor, not_before, count, since);
 
 /// The progress of deletions. Its size does not depend on their number.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -45,8 +47,8 @@ pub struct Deletions {
     pub pending: u64,
     /// The log time of the oldest deletion that no purge has taken.
     pub waiting_since: Option<Duration>,
-    /// The log time of the oldest deletion that a purge has taken, until every member has completed it.
-    pub purging_since: Option<Duration>,
+    /// The log time of the oldest deletion that a sweep has passed, until every member has cleared its volume.
+    pub clearing_since: Option<Duration>,
     /// The sweep in progress.
     pub purge: Option<Purge>,
     /// The slot at which the last sweep ended. Earlier slots and snapshots may have deleted bytes.
@@ -55,8 +57,17 @@ pub struct Deletions {
     pub trimmed: Index,
     /// The same for the objects in the archive of the trim hold.
     pub archive_purged: Index,
+    /// How often a file was given up that may have had pending tombstones. Each member then reloads its table.
+    pub losses: u64,
 }
-stored!(Deletions: last, last_tombstone, pending, waiting_since, purging_since, purge, swept_at, trimmed, archive_purged);
+stored!(Deletions: last, last_tombstone, pending, waiting_since, clearing_since, purge, swept_at, trimmed, archive_purged, losses);
+
+impl Deletions {
+    /// The log time of the oldest deletion that is not purged from every volume.
+    pub(super) fn oldest(&self) -> Option<Duration> {
+        self.clearing_since.or(self.purge.map(|purge| purge.since)).or(self.waiting_since)
+    }
+}
 
 /// The manifest, the rules, and the work on them. Its large parts are shared, so a clone is cheap to make and to compare.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]

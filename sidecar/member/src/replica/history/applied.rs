@@ -56,17 +56,17 @@ impl AppliedHistory {
 
     /// Publishes the state after these slots.
     pub(crate) fn advance(&self, history: &History, applied: &[Applied]) {
-        let (last_deletion, stripped) = match &*self.read().history {
+        let (deletions, stripped) = match &*self.read().history {
             before if before == history => return,
-            before => (before.deletions.last, before.manifest.stripped),
+            before => (before.deletions, before.manifest.stripped),
         };
-        // Older files have replaced lost ones, and have tombstones again.
-        if history.manifest.stripped < stripped {
+        // Members that start later cannot have the lost tombstones, and all must agree.
+        if history.deletions.losses != deletions.losses {
             return self.reset(history);
         }
         let (history, mut published) = (Arc::new(history.clone()), self.published.write());
         published.history = history.clone();
-        if history.deletions.last > last_deletion {
+        if history.deletions.last > deletions.last {
             let tombstones = Arc::make_mut(&mut published.tombstones);
             let entries = applied.iter().flat_map(|slot| (slot.first.0..).zip(&slot.entries));
             entries.for_each(|(index, entry)| tombstones.add(Index(index), entry));

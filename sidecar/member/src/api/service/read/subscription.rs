@@ -104,7 +104,7 @@ impl Subscription {
                 return Err(failure::rejected(Reason::Index, message).into());
             }
             Some(Start::From(index)) => Index(index),
-            Some(Start::FirstRetained(_)) => selection.first_index(&handle),
+            Some(Start::FirstRetained(_)) => selection.first_retained(&handle),
             Some(Start::Now(_)) => last.next(),
             Some(Start::Consumer(name)) => {
                 // Another owner may have moved it since the tail was read.
@@ -114,7 +114,7 @@ impl Subscription {
             }
             Some(Start::Time(_)) => time_search::index_at(&handle, not_before.unwrap_or_default(), deadline)
                 .await?
-                .max(selection.first_index(&handle)),
+                .max(selection.first_retained(&handle)),
         };
         let until = match request.end {
             None => None,
@@ -302,7 +302,11 @@ fn parse_time(wire: &Timestamp) -> Result<Time> {
 
 /// The position of a consumer.
 async fn consumer_position(handle: &Handle, name: &str) -> Result<Index> {
-    let index = handle.application().await?.consumers.get(name).copied();
+    let own = name.to_owned();
+    let read = handle.inspect(move |state| {
+        state.consumers.check_intact(&own).map(|()| state.consumers.positions.get(&own).copied())
+    });
+    let index = read.await?.transpose().map_err(|error| failure::rejection(&error.into()))?.flatten();
     Ok(index.ok_or_else(|| failure::unknown_consumer(name))?)
 }
 
