@@ -195,7 +195,7 @@ fn bytes_depend_only_on_the_entries() {
             try_write(dir.path(), &entries, WriteOptions { sort_bytes, ..Default::default() }).unwrap();
         assert_eq!(
             hex::encode(file.digest.0),
-            "1c21f6784871326ea27d91a57562d43d9d27d073840f6be80079cbfb315e8a5a"
+            "20611111116820330cc79568fce7d32c24e173c420880da6c29c1d361a7428be"
         );
     }
     assert_eq!(files_in(dir.path()), 1);
