@@ -210,7 +210,8 @@ async fn duplicate_result_finishes_its_job_and_entries_keep_their_grant() {
         let last = app.append(append_of("job", 1)).await.unwrap().last_index;
         let identity =
             Some(append_request::Identity::Key(IdempotencyKey { key: "order".into(), minted_at: None }));
-        let result = app.result(&app.claim(1).await.unwrap(), 1);
+        let mut result = app.result(&app.claim(1).await.unwrap(), 1);
+        result.entries[0].payload = "the same".into();
         let request = AppendRequest { identity, condition: Some(Condition::last_index_is(last)), ..result };
         assert_eq!(
             app.append(request.clone()).await.unwrap(),
