@@ -4,14 +4,14 @@
 //!   block   a zstd frame | its xxh3-64, seeded with the block's offset (8)
 //! ```
 
-use crate::cache::{BlockKey, Cache};
+use crate::cache::{BlockKey, Cache, OpenFile};
 use crate::error::Error;
 use bytes::Bytes;
 use parking_lot::Mutex;
 use std::io::{self, Write};
 use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 use synod_log::codec::{DecodeError, Reader, Writer};
 use synod_log::limits;
 use xxhash_rust::xxh3::xxh3_64_with_seed;
@@ -37,6 +37,10 @@ pub(crate) struct Pointer {
 }
 
 impl Pointer {
+    pub(crate) fn bytes(self) -> std::ops::Range<u64> {
+        self.offset..self.offset.saturating_add(self.length.min(MAX_BYTES))
+    }
+
     pub(crate) fn write(self, w: &mut Writer) {
         w.varint(self.offset);
         w.varint(self.length);
@@ -100,6 +104,12 @@ pub(crate) fn checksum(bytes: &[u8], offset: u64) -> [u8; 8] {
     xxh3_64_with_seed(bytes, offset).to_le_bytes()
 }
 
+/// The bytes before their checksum, if that is right.
+fn strip_checksum(bytes: Bytes, offset: u64) -> Option<Bytes> {
+    let (content, stored) = bytes.split_last_chunk()?;
+    (*stored == checksum(content, offset)).then(|| bytes.slice(..content.len()))
+}
+
 pub(crate) fn decompress(frame: &[u8]) -> io::Result<Vec<u8>> {
     static IDLE: Mutex<Vec<Decompressor<'static>>> = Mutex::new(Vec::new());
     let length = zstd::zstd_safe::get_frame_content_size(frame).ok().flatten();
@@ -120,41 +130,69 @@ pub(crate) struct BlockReader {
     path: PathBuf,
     id: u64,
     cache: Cache,
+    /// What remains after an eviction. Each read checks for that, because an eviction or a recall may replace the file at any time.
+    pub(crate) tables: OnceLock<Pointer>,
 }
 
 impl BlockReader {
     pub(crate) fn new(path: PathBuf, cache: &Cache) -> Arc<BlockReader> {
-        Arc::new(BlockReader { path, id: cache.new_file_id(), cache: cache.clone() })
+        Arc::new(BlockReader { path, id: cache.new_file_id(), cache: cache.clone(), tables: OnceLock::new() })
     }
 
     pub(crate) fn damaged(&self, why: impl ToString) -> Error {
         Error::damaged(&self.path, why)
     }
 
-    pub(crate) fn length(&self) -> Result<u64, Error> {
-        let metadata = self.cache.open(self.id, &self.path).and_then(|file| file.metadata());
-        metadata.map(|metadata| metadata.len()).map_err(|error| Error::of_read(&self.path, error))
+    pub(crate) fn evicted(&self) -> Error {
+        Error::Evicted { file: self.path.clone() }
     }
 
-    /// Reads bytes that end with their checksum, and returns them without it.
-    pub(crate) fn read_checked(&self, Pointer { offset, length }: Pointer) -> Result<Vec<u8>, Error> {
+    fn open(&self) -> Result<Arc<OpenFile>, Error> {
+        self.cache.open(self.id, &self.path).map_err(|error| Error::of_read(&self.path, error))
+    }
+
+    fn read_at(&self, open: &OpenFile, Pointer { offset, length }: Pointer) -> Result<Bytes, Error> {
         let mut bytes = vec![0; length.min(MAX_BYTES) as usize];
-        let read =
-            self.cache.open(self.id, &self.path).and_then(|file| file.read_exact_at(&mut bytes, offset));
-        read.map_err(|error| Error::of_read(&self.path, error))?;
-        match bytes.split_last_chunk() {
-            Some((content, stored)) if *stored == checksum(content, offset) => bytes.truncate(content.len()),
-            _ => return Err(self.damaged(format!("the block at byte {offset} fails its checksum"))),
-        }
-        Ok(bytes)
+        open.file.read_exact_at(&mut bytes, offset).map_err(|error| Error::of_read(&self.path, error))?;
+        Ok(bytes.into())
+    }
+
+    /// Returns the last bytes without their checksum, and the file's length on the disk.
+    pub(crate) fn read_footer(&self, length: u64) -> Result<(Bytes, u64), Error> {
+        let open = self.open()?;
+        let offset = open.length.checked_sub(length).ok_or_else(|| self.damaged("it is too short"))?;
+        let bytes = strip_checksum(self.read_at(&open, Pointer { offset, length })?, 0);
+        Ok((bytes.ok_or_else(|| self.damaged("its footer fails its checksum"))?, open.length))
     }
 
     pub(crate) fn read<T: Block>(&self, pointer: Pointer, access: Access) -> Result<Arc<T>, Error> {
+        self.decode(pointer, access, || {
+            let open = self.open()?;
+            let evicted = self
+                .tables
+                .get()
+                .filter(|tables| tables.length == open.length)
+                .map_or(0, |tables| tables.offset);
+            let offset = pointer.offset.checked_sub(evicted).ok_or_else(|| self.evicted())?;
+            self.read_at(&open, Pointer { offset, ..pointer })
+        })
+    }
+
+    /// Returns a block from the cache, or else from its `stored` bytes.
+    pub(crate) fn decode<T: Block>(
+        &self,
+        pointer: Pointer,
+        access: Access,
+        stored: impl FnOnce() -> Result<Bytes, Error>,
+    ) -> Result<Arc<T>, Error> {
         let key = BlockKey { file: self.id, offset: pointer.offset };
         if let Some(block) = self.cache.get(key) {
             return Ok(block);
         }
-        let content = decompress(&self.read_checked(pointer)?).map_err(|error| self.damaged(error))?;
+        let frame = strip_checksum(stored()?, pointer.offset).ok_or_else(|| {
+            self.damaged(format!("the block at byte {} fails its checksum", pointer.offset))
+        })?;
+        let content = decompress(&frame).map_err(|error| self.damaged(error))?;
         let block = Arc::new(T::decode(content.into()).map_err(|error| self.damaged(error))?);
         if access == Access::Lookup {
             self.cache.insert(key, block.clone(), block.memory());

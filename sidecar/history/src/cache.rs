@@ -20,6 +20,13 @@ pub(crate) struct BlockKey {
     pub(crate) offset: u64,
 }
 
+/// A descriptor, and the length of its file when it was opened.
+#[derive(Debug)]
+pub(crate) struct OpenFile {
+    pub(crate) file: File,
+    pub(crate) length: u64,
+}
+
 struct CachedBlock {
     value: Arc<dyn Any + Send + Sync>,
     bytes: usize,
@@ -28,7 +35,7 @@ struct CachedBlock {
 #[derive(Debug)]
 struct State {
     blocks: LruCache<BlockKey, CachedBlock>,
-    files: LruCache<u64, Arc<File>>,
+    files: LruCache<u64, Arc<OpenFile>>,
     bytes: usize,
     max_bytes: usize,
     last_file: u64,
@@ -77,11 +84,12 @@ impl Cache {
         }
     }
 
-    pub(crate) fn open(&self, id: u64, path: &Path) -> io::Result<Arc<File>> {
+    pub(crate) fn open(&self, id: u64, path: &Path) -> io::Result<Arc<OpenFile>> {
         if let Some(file) = self.0.lock().files.get(&id) {
             return Ok(file.clone());
         }
-        let file = Arc::new(File::open(path)?);
+        let file = File::open(path)?;
+        let file = Arc::new(OpenFile { length: file.metadata()?.len(), file });
         let mut state = self.0.lock();
         state.files.put(id, file.clone());
         let _evicted = (state.files.len() > OPEN_FILES).then(|| state.files.pop_lru());

@@ -20,6 +20,12 @@ pub enum Error {
         /// What is wrong with it.
         why: String,
     },
+    /// Only the file's tables are on this disk.
+    #[error("the entries of the history file {} are only in object storage: they need the archive", file.display())]
+    Evicted {
+        /// Its path.
+        file: PathBuf,
+    },
     /// The system cannot read or write at the moment, which says nothing about the file.
     #[error("{} cannot be used now: {error}", file.display())]
     Io {

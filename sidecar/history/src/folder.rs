@@ -1,13 +1,15 @@
-//! Whole files in a data directory. A file gets its name only when it is complete and synced.
+//! The files in a data directory. A file gets its name only when it is complete and synced.
+//!
+//! An evicted file keeps its name, and has only its tables. So one rename evicts or recalls it, and its length says which it is.
 
 use crate::error::Error;
 use sha2::{Digest as _, Sha256};
 use std::fs::{self, DirEntry, File, Permissions};
-use std::io::{self, Read, Write};
+use std::io::{self, Read, Seek, SeekFrom, Write};
 use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
 use synod_log::Digest;
-use synod_log::history::{Content, HistoryFile};
+use synod_log::history::{Content, FileKey, HistoryFile, Layout, LocalCopy};
 use tempfile::NamedTempFile;
 
 /// The folder of the files in a data directory.
@@ -20,6 +22,19 @@ const READ_BYTES: u64 = 1 << 20;
 /// The path of the file with this digest.
 pub fn path(data_dir: &Path, digest: &Digest) -> PathBuf {
     data_dir.join(FOLDER).join(hex::encode(digest.0))
+}
+
+fn tables_of(file: &HistoryFile) -> Content {
+    Content { length: file.length.saturating_sub(file.layout.data_bytes), digest: file.layout.tables }
+}
+
+/// What a copy of this length has of the file, if it is intact.
+pub fn copy_of(file: &HistoryFile, length: u64) -> LocalCopy {
+    match length {
+        _ if length == file.length => LocalCopy::Whole,
+        _ if length == tables_of(file).length => LocalCopy::Tables,
+        _ => LocalCopy::Missing,
+    }
 }
 
 fn read_folder(data_dir: &Path) -> io::Result<Vec<DirEntry>> {
@@ -93,8 +108,8 @@ impl ContentHasher {
         Content { length: self.length, digest: Digest(self.sha256.clone().finalize().into()) }
     }
 
-    fn check(&self, expected: Content, path: &Path) -> Result<(), Error> {
-        match self.content() == expected {
+    fn check(&self, expected: &HistoryFile, path: &Path) -> Result<(), Error> {
+        match [expected.content(), tables_of(expected)].contains(&self.content()) {
             true => Ok(()),
             false => Err(Error::damaged(path, "its length or SHA-256 differs from the manifest")),
         }
@@ -107,6 +122,8 @@ pub struct Import {
     data_dir: PathBuf,
     file: NamedTempFile,
     hasher: ContentHasher,
+    /// Of the tables alone, once a writer has reached them.
+    tables: Option<ContentHasher>,
 }
 
 impl Import {
@@ -119,6 +136,7 @@ impl Import {
             data_dir: data_dir.to_owned(),
             file: create_unfinished(data_dir)?,
             hasher: ContentHasher::default(),
+            tables: None,
         })
     }
 
@@ -135,24 +153,35 @@ impl Import {
         self.write_all(bytes).map_err(|error| Error::io(self.file.path(), error))
     }
 
-    /// Makes the file durable under its name, in the place of a damaged copy.
+    /// Makes the file durable under its name, in the place of any other copy.
     ///
     /// # Errors
-    /// [`Error::Damaged`] if the bytes are not those of `expected`; or if the disk fails.
+    /// [`Error::Damaged`] if the bytes are neither `expected` nor its tables; or if the disk fails.
     pub fn finish(self, expected: &HistoryFile) -> Result<(), Error> {
-        self.hasher.check(expected.content(), &path(&self.data_dir, &expected.digest))?;
-        self.persist().map(drop)
+        self.hasher.check(expected, &path(&self.data_dir, &expected.digest))?;
+        self.persist(&expected.digest)
     }
 
-    pub(crate) fn persist(self) -> Result<Content, Error> {
-        let content = self.hasher.content();
-        let path = path(&self.data_dir, &content.digest);
+    pub(crate) fn begin_tables(&mut self) {
+        self.tables = Some(ContentHasher::default());
+    }
+
+    /// As [`Import::finish`], for a file that no manifest lists yet.
+    pub(crate) fn finish_new(mut self) -> Result<(Content, Layout), Error> {
+        let (content, tables) = (self.hasher.content(), self.tables.take().unwrap_or_default().content());
+        let key = FileKey(self.hasher.sha256.clone().chain_update(b"synod history key").finalize().into());
+        self.persist(&content.digest)?;
+        Ok((content, Layout { data_bytes: content.length - tables.length, tables: tables.digest, key }))
+    }
+
+    fn persist(self, digest: &Digest) -> Result<(), Error> {
+        let path = path(&self.data_dir, digest);
         let persist = || {
             self.file.as_file().sync_all()?;
             fs::rename(self.file.path(), &path)?;
             sync(&self.data_dir)
         };
-        persist().map(|()| content).map_err(|error| Error::io(&path, error))
+        persist().map_err(|error| Error::io(&path, error))
     }
 }
 
@@ -161,6 +190,7 @@ impl Write for Import {
         let syncs = self.length() / SYNC_BYTES;
         self.file.as_file().write_all(bytes)?;
         self.hasher.update(bytes);
+        self.tables.iter_mut().for_each(|tables| tables.update(bytes));
         if self.length() / SYNC_BYTES > syncs {
             self.file.as_file().sync_data()?;
         }
@@ -172,12 +202,12 @@ impl Write for Import {
     }
 }
 
-/// Reads a file in chunks, and compares it with its digest at the end.
+/// Reads a file, whole or evicted, in chunks, and compares it with its digest at the end.
 #[derive(Debug)]
 pub struct Verifier {
     path: PathBuf,
     file: File,
-    expected: Content,
+    expected: HistoryFile,
     hasher: ContentHasher,
 }
 
@@ -189,7 +219,20 @@ impl Verifier {
     pub fn open(data_dir: &Path, expected: &HistoryFile) -> Result<Verifier, Error> {
         let path = path(data_dir, &expected.digest);
         let file = File::open(&path).map_err(|error| Error::of_read(&path, error))?;
-        Ok(Verifier { path, file, expected: expected.content(), hasher: ContentHasher::default() })
+        Ok(Verifier { path, file, expected: expected.clone(), hasher: ContentHasher::default() })
+    }
+
+    /// The number of bytes so far.
+    pub fn length(&self) -> u64 {
+        self.hasher.length
+    }
+
+    fn copy_to(mut self, data_dir: &Path) -> Result<(), Error> {
+        let mut import = Import::create(data_dir)?;
+        while let Some(chunk) = self.next_chunk()? {
+            import.push(&chunk)?;
+        }
+        import.finish(&self.expected)
     }
 
     /// The next MiB; `None` at the end of an intact file.
@@ -204,31 +247,49 @@ impl Verifier {
             .map_err(|error| Error::of_read(&self.path, error))?;
         self.hasher.update(&chunk);
         if chunk.is_empty() {
-            self.hasher.check(self.expected, &self.path).map(|()| None)
+            self.hasher.check(&self.expected, &self.path).map(|()| None)
         } else {
             Ok(Some(chunk))
         }
     }
 }
 
-/// Compares a file with its digest.
+/// Compares a whole file with its digest.
+///
+/// # Errors
+/// If it is missing, unreadable, damaged or evicted.
+pub fn verify(data_dir: &Path, file: &HistoryFile) -> Result<(), Error> {
+    match verify_any(data_dir, file)? {
+        LocalCopy::Whole => Ok(()),
+        _ => Err(Error::Evicted { file: path(data_dir, &file.digest) }),
+    }
+}
+
+/// Compares a whole or evicted file with its digest, and returns which it is.
 ///
 /// # Errors
 /// If it is missing, unreadable or damaged.
-pub fn verify(data_dir: &Path, file: &HistoryFile) -> Result<(), Error> {
+pub fn verify_any(data_dir: &Path, file: &HistoryFile) -> Result<LocalCopy, Error> {
     let mut verifier = Verifier::open(data_dir, file)?;
     while verifier.next_chunk()?.is_some() {}
-    Ok(())
+    Ok(copy_of(file, verifier.length()))
 }
 
-/// Copies a file from one data directory to another.
+/// Copies a whole or evicted file from one data directory to another.
 ///
 /// # Errors
 /// If it is missing, unreadable or damaged, or cannot be written.
 pub fn copy(from: &Path, to: &Path, file: &HistoryFile) -> Result<(), Error> {
-    let (mut verifier, mut import) = (Verifier::open(from, file)?, Import::create(to)?);
-    while let Some(chunk) = verifier.next_chunk()? {
-        import.push(&chunk)?;
-    }
-    import.finish(file)
+    Verifier::open(from, file)?.copy_to(to)
+}
+
+/// Replaces a file by its tables, atomically. Until then they take their space twice.
+///
+/// # Errors
+/// If they are missing, unreadable or damaged, or cannot be written.
+pub fn evict(data_dir: &Path, file: &HistoryFile) -> Result<(), Error> {
+    let mut verifier = Verifier::open(data_dir, file)?;
+    let start = SeekFrom::End(0_i64.saturating_sub_unsigned(tables_of(file).length));
+    verifier.file.seek(start).map_err(|error| Error::of_read(&verifier.path, error))?;
+    verifier.copy_to(data_dir)
 }

@@ -3,7 +3,7 @@
 use crate::block::{Block, decompress};
 use crate::entries::{EntryBlock, EntryBlockWriter};
 use crate::footer::Footer;
-use crate::rows::BlockRow;
+use crate::rows::{BlockRow, TimeRow, TombstoneRow};
 use crate::table::Node;
 use bytes::Bytes;
 use synod_index::{BloomFilter, Posting};
@@ -21,6 +21,8 @@ pub fn check_decoders(data: &[u8]) {
     drop(Node::<BlockRow>::decode(bytes.clone()));
     drop(Node::<Posting>::decode(bytes.clone()));
     drop(Node::<StreamSummary>::decode(bytes.clone()));
+    drop(Node::<TimeRow>::decode(bytes.clone()));
+    drop(Node::<TombstoneRow>::decode(bytes.clone()));
     let read = |bytes| {
         let block = EntryBlock::decode(bytes)?;
         block

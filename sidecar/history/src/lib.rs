@@ -2,19 +2,21 @@
 //! files"; decisions/0159).
 //!
 //! ```text
-//!   blocks of entries | block index | postings, filters | streams | types | footer
-//!   <----- data -----> <--------------------- tables -------------------->
+//!   blocks of entries | block index | postings, filters | streams | types | times | tombstones | footer
+//!   <----- data -----> <------------------------------- tables ------------------------------->
 //! ```
 //!
 //! - [`FileWriter`] writes a file of any size in bounded memory. The bytes depend only on the range and the entries.
 //! - [`FileReader`] reads and searches one, through a [`Cache`] that all files share.
 //! - [`Import`], [`verify`] and [`copy`] handle whole files, which are named by their SHA-256.
+//! - [`evict`] keeps only the tables. A reader then gets its blocks of entries from a [`DataSource`].
 //!
 //! Every function may block.
 #![forbid(unsafe_code)]
 
 mod block;
 mod cache;
+mod columns;
 mod entries;
 mod error;
 mod folder;
@@ -30,9 +32,11 @@ mod writer;
 pub use block::WriteCheck;
 pub use cache::Cache;
 pub use error::Error;
-pub use folder::{FOLDER, Import, Verifier, copy, list, path, remove_unfinished, sync, verify};
+pub use folder::{
+    FOLDER, Import, Verifier, copy, copy_of, evict, list, path, remove_unfinished, sync, verify, verify_any,
+};
 pub use fuzzing::check_decoders;
-pub use reader::FileReader;
+pub use reader::{BlockLocation, DataSource, FileReader};
 pub use rows::TypeSummary;
 pub use synod_index::Direction;
 pub use writer::{FileWriter, WriteOptions};

@@ -7,22 +7,48 @@ use crate::error::Error;
 use crate::folder::path;
 use crate::footer::{FOOTER_BYTES, Footer};
 use crate::postings::PostingReader;
-use crate::rows::{BlockRow, TypeSummary};
+use crate::rows::{BlockRow, TimeRow, TombstoneRow, TypeSummary};
 use crate::table::Rows;
+use bytes::Bytes;
 use std::ops::RangeInclusive;
 use std::path::Path;
 use std::sync::Arc;
-use synod_index::{Direction, Item, Matches, Posting, Search, Span};
+use synod_index::{Direction, Item, Matches, Search, Span};
 use synod_log::history::{Range, StreamSummary};
-use synod_log::query::TermHash;
-use synod_log::value::LogEntry;
-use synod_log::{Digest, Index};
+use synod_log::value::{Entry, LogEntry};
+use synod_log::{Digest, Index, Time};
+
+/// Returns a range of the bytes of an evicted file; `None` fails the read with [`Error::Evicted`].
+pub type DataSource = Arc<dyn Fn(std::ops::Range<u64>) -> Option<Bytes> + Send + Sync>;
+
+/// Where a block of entries is.
+#[derive(Clone, Debug)]
+pub struct BlockLocation {
+    /// The index of its last entry.
+    pub last: Index,
+    /// Its bytes in the whole file.
+    pub bytes: std::ops::Range<u64>,
+}
+
+impl From<BlockRow> for BlockLocation {
+    fn from(row: BlockRow) -> BlockLocation {
+        BlockLocation { last: Index(row.last), bytes: row.block.bytes() }
+    }
+}
 
 /// An open file. It holds only the footer, and clones share it. An iterator must not be used after an error.
-#[derive(Clone, Debug)]
+#[derive(Clone)]
 pub struct FileReader {
     blocks: Arc<BlockReader>,
     footer: Arc<Footer>,
+    local_bytes: u64,
+    source: Option<DataSource>,
+}
+
+impl std::fmt::Debug for FileReader {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        write!(f, "FileReader({})", self.range())
+    }
 }
 
 impl FileReader {
@@ -32,11 +58,21 @@ impl FileReader {
     /// If the file is missing, unreadable or damaged.
     pub fn open(data_dir: &Path, digest: &Digest, cache: &Cache) -> Result<FileReader, Error> {
         let blocks = BlockReader::new(path(data_dir, digest), cache);
-        let offset =
-            blocks.length()?.checked_sub(FOOTER_BYTES).ok_or_else(|| blocks.damaged("it is too short"))?;
-        let bytes = blocks.read_checked(Pointer { offset, length: FOOTER_BYTES })?;
-        let footer = Footer::decode(bytes.into()).map_err(|error| blocks.damaged(error))?;
-        Ok(FileReader { blocks, footer: Arc::new(footer) })
+        let (bytes, local_bytes) = blocks.read_footer(FOOTER_BYTES)?;
+        let footer = Footer::decode(bytes).map_err(|error| blocks.damaged(error))?;
+        let tables =
+            Pointer { offset: footer.data_bytes, length: footer.length.saturating_sub(footer.data_bytes) };
+        if ![footer.length, tables.length].contains(&local_bytes) {
+            return Err(blocks.damaged("its length differs from that in its footer"));
+        }
+        blocks.tables.get_or_init(|| tables);
+        Ok(FileReader { blocks, footer: Arc::new(footer), local_bytes, source: None })
+    }
+
+    /// A reader that gets the blocks which are not on the disk from `source`.
+    #[must_use]
+    pub fn with_source(&self, source: DataSource) -> FileReader {
+        FileReader { source: Some(source), ..self.clone() }
     }
 
     /// The indexes that the file covers.
@@ -44,9 +80,57 @@ impl FileReader {
         self.footer.range
     }
 
-    /// The length of the file's first part, which only reads of entries need.
-    pub fn data_bytes(&self) -> u64 {
-        self.footer.data_bytes
+    /// The file's length on the disk when it was opened.
+    pub fn local_bytes(&self) -> u64 {
+        self.local_bytes
+    }
+
+    /// Whether it had only its tables then.
+    pub fn is_evicted(&self) -> bool {
+        self.local_bytes < self.footer.length
+    }
+
+    fn read_entries(&self, pointer: Pointer, access: Access) -> Result<Arc<EntryBlock>, Error> {
+        if !self.is_evicted() {
+            match self.blocks.read(pointer, access) {
+                Err(Error::Evicted { .. }) => {}
+                local => return local,
+            }
+        }
+        // Before the cache, so that a caller learns at its first block that it must fetch a page.
+        let bytes = self.source.as_ref().and_then(|source| source(pointer.bytes()));
+        let bytes = bytes.ok_or_else(|| self.blocks.evicted())?;
+        self.blocks.decode(pointer, access, || Ok(bytes))
+    }
+
+    fn block_rows(&self, start: Index, direction: Direction) -> Result<Rows<BlockRow>, Error> {
+        let before = match direction {
+            Direction::Forward => start.0.saturating_sub(1),
+            Direction::Backward => self.find_block(start)?.map_or(u64::MAX, |row| row.last),
+        };
+        Ok(self.footer.blocks.rows(&self.blocks, direction, |row: &BlockRow| row.last <= before))
+    }
+
+    /// The blocks that a scan from this index reads. Forwards, the first is the one that [`FileReader::entry`] reads.
+    ///
+    /// # Errors
+    /// If the block index is unreadable or damaged.
+    pub fn locate(
+        &self,
+        start: Index,
+        direction: Direction,
+    ) -> Result<impl Iterator<Item = Result<BlockLocation, Error>> + use<>, Error> {
+        Ok(self.block_rows(start, direction)?.map(|row| row.map(BlockLocation::from)))
+    }
+
+    /// The time of the first entry from this index on, with the last index that shares it. It needs only the tables.
+    ///
+    /// # Errors
+    /// If they are unreadable or damaged.
+    pub fn time_from(&self, index: Index) -> Result<Option<(Index, Option<Time>)>, Error> {
+        let is_before = |row: &TimeRow| row.last < index;
+        let found = self.footer.times.seek(&self.blocks, Direction::Forward, Access::Lookup, is_before)?;
+        Ok(found.map(|found| (found.row().last, found.row().time)))
     }
 
     /// The block that has this index, or else the next one.
@@ -80,7 +164,7 @@ impl FileReader {
     /// If a block is unreadable or damaged.
     pub fn entry(&self, index: Index) -> Result<Option<LogEntry>, Error> {
         let Some(row) = self.find_block(index)? else { return Ok(None) };
-        let block = self.blocks.read::<EntryBlock>(row.block, Access::Lookup)?;
+        let block = self.read_entries(row.block, Access::Lookup)?;
         let Some(position) = block.positions(index, index).next() else { return Ok(None) };
         let (_, LogEntry { time, entry }) =
             block.get(position).map_err(|error| self.blocks.damaged(error))?;
@@ -121,17 +205,17 @@ impl FileReader {
         rows.map(|row| row.map(|row| TypeSummary { name: row.tag, entries: row.entries, last: row.last }))
     }
 
-    /// The tombstones of all kinds, ascending.
-    pub fn tombstones(&self) -> impl Iterator<Item = Result<(Index, LogEntry), Error>> + use<> {
-        let (this, term) = (self.clone(), TermHash::TOMBSTONE.0);
-        let read = move |posting: Result<Posting, Error>| {
-            let index = Index(posting?.index);
-            Ok(this.entry(index)?.filter(|logged| logged.entry.is_tombstone()).map(|logged| (index, logged)))
-        };
-        let postings =
-            self.footer.postings.rows(&self.blocks, Direction::Forward, |row: &Posting| row.term < term);
-        let postings = postings.take_while(move |row| !row.as_ref().is_ok_and(|row| row.term > term));
-        postings.map(read).filter_map(Result::transpose)
+    /// The tombstones of all kinds up to an index, newest first. They are from the tables, and have only their tags and markers.
+    pub fn tombstones(&self, through: Index) -> impl Iterator<Item = Result<(Index, Entry), Error>> + use<> {
+        let blocks = self.blocks.clone();
+        let rows = self
+            .footer
+            .tombstones
+            .rows(&blocks, Direction::Backward, |row: &TombstoneRow| row.index <= through);
+        rows.map(move |row| {
+            let TombstoneRow { index, marker, tag } = row?;
+            Ok((index, Entry::tombstone(&tag, marker).map_err(|error| blocks.damaged(error))?))
+        })
     }
 }
 
@@ -149,18 +233,12 @@ struct Entries {
 impl Entries {
     /// Reads the next block; false if there is none in the range.
     fn next_block(&mut self) -> Result<bool, Error> {
-        let FileReader { blocks, footer } = &self.reader;
         let (rows, access) = match &mut self.rows {
             _ if self.is_last_block => return Ok(false),
             Some(rows) => (rows, Access::Scan),
             none => {
-                let before = match self.direction {
-                    Direction::Forward => self.first.0.saturating_sub(1),
-                    Direction::Backward => {
-                        self.reader.find_block(self.last)?.map_or(u64::MAX, |row| row.last)
-                    }
-                };
-                let rows = footer.blocks.rows(blocks, self.direction, |row: &BlockRow| row.last <= before);
+                let start = if self.direction == Direction::Forward { self.first } else { self.last };
+                let rows = self.reader.block_rows(start, self.direction)?;
                 // A reader of small pages returns to this block.
                 (none.insert(rows), Access::Lookup)
             }
@@ -169,7 +247,7 @@ impl Entries {
             return Ok(false);
         };
         self.is_last_block = self.direction == Direction::Forward && row.last >= self.last.0;
-        let block = blocks.read::<EntryBlock>(row.block, access)?;
+        let block = self.reader.read_entries(row.block, access)?;
         let positions = block.positions(self.first, self.last);
         self.block = Some((block, positions));
         Ok(true)

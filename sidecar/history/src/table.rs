@@ -1,11 +1,12 @@
 //! A sorted table: a static B+ tree that is written bottom-up, one node in each block.
 //!
 //! ```text
-//!   node   height (1), number of rows, rows, and above the leaves a pointer for each row
+//!   node   height (1), number of rows, their columns, and above the leaves a pointer for each row
 //! ```
 //! A row of a branch is the last row of its child.
 
 use crate::block::{Access, Block, BlockReader, BlockWriter, Pointer};
+use crate::columns::{ColumnReader, ColumnWriter};
 use crate::error::Error;
 use bytes::Bytes;
 use std::cmp::Ordering;
@@ -22,8 +23,8 @@ pub(crate) trait Row: Clone + Send + Sync + 'static {
     /// Compares the keys, which are unique in a table.
     fn compare(&self, other: &Self) -> Ordering;
     /// Encodes the row as a difference from the previous one in its node.
-    fn write(&self, previous: Option<&Self>, w: &mut Writer);
-    fn read(previous: Option<&Self>, r: &mut Reader) -> Result<Self, DecodeError>;
+    fn write(&self, previous: Option<&Self>, w: &mut ColumnWriter);
+    fn read(previous: Option<&Self>, r: &mut ColumnReader) -> Result<Self, DecodeError>;
     /// Combines two rows with one key; their order must not matter.
     fn absorb(&mut self, _other: &Self) {}
     /// Approximate memory, in bytes.
@@ -46,8 +47,9 @@ impl<T: Row> Node<T> {
         let mut w = Writer::with_capacity(16 * self.rows.len());
         w.u8(self.height);
         w.varint(self.rows.len() as u64);
-        let mut previous = None;
-        self.rows.iter().for_each(|row| row.write(previous.replace(row), &mut w));
+        let (mut previous, mut columns) = (None, ColumnWriter::default());
+        self.rows.iter().for_each(|row| row.write(previous.replace(row), &mut columns));
+        columns.finish(&mut w);
         self.children.iter().for_each(|child| child.write(&mut w));
         w.finish()
     }
@@ -56,10 +58,10 @@ impl<T: Row> Node<T> {
 impl<T: Row> Block for Node<T> {
     fn decode(bytes: Bytes) -> Result<Node<T>, DecodeError> {
         let mut r = Reader::new(bytes);
-        let (height, count) = (r.u8()?, r.short_length("rows", T::PER_NODE, 1)?);
-        let mut rows = Vec::with_capacity(count);
+        let (height, count) = (r.u8()?, r.short_length("rows", T::PER_NODE, 0)?);
+        let (mut rows, mut columns) = (Vec::with_capacity(count), ColumnReader::new(&mut r)?);
         for _ in 0..count {
-            rows.push(T::read(rows.last(), &mut r)?);
+            rows.push(T::read(rows.last(), &mut columns)?);
         }
         if rows.is_empty() || !rows.is_sorted_by(|one, next| one.compare(next).is_lt()) {
             return Err(DecodeError::OutOfOrder);

@@ -4,16 +4,16 @@ use crate::block::{BlockWriter, WriteCheck};
 use crate::entries::EntryBlockWriter;
 use crate::error::Error;
 use crate::folder::Import;
-use crate::footer::Footer;
+use crate::footer::{FOOTER_BYTES, Footer};
 use crate::postings::write_postings;
-use crate::rows::BlockRow;
+use crate::rows::{BlockRow, TimeRow, TombstoneRow};
 use crate::sorter::{Scratch, Sorter};
 use crate::table::Table;
 use std::path::Path;
 use std::sync::Arc;
 use synod_index::Posting;
 use synod_log::Index;
-use synod_log::history::{Content, Range, StreamSummary};
+use synod_log::history::{Content, Layout, Range, StreamSummary};
 use synod_log::value::{Entry, LogEntry};
 
 /// The resources of a writer. They do not affect the file's bytes.
@@ -42,6 +42,10 @@ pub struct FileWriter {
     postings: Sorter<Posting>,
     streams: Sorter<StreamSummary>,
     types: Sorter<StreamSummary>,
+    times: Sorter<TimeRow>,
+    /// The row of the last entry, which the next one may extend.
+    time: Option<TimeRow>,
+    tombstones: Sorter<TombstoneRow>,
 }
 
 impl FileWriter {
@@ -61,6 +65,9 @@ impl FileWriter {
             postings: Sorter::new(sort_bytes),
             streams: Sorter::new(sort_bytes),
             types: Sorter::new(sort_bytes / 8),
+            times: Sorter::new(sort_bytes / 8),
+            time: None,
+            tombstones: Sorter::new(sort_bytes / 8),
         })
     }
 
@@ -83,12 +90,20 @@ impl FileWriter {
             self.end_block()?;
         }
         self.block.push(index, logged);
+        let previous = self.time.replace(TimeRow { last: index, time: logged.time });
+        if let Some(row) = previous.filter(|row| row.time != logged.time) {
+            self.times.push(row, &mut self.scratch)?;
+        }
         if logged.entry.has_fields() { self.add_to_tables(index, &logged.entry) } else { Ok(()) }
     }
 
     fn add_to_tables(&mut self, index: Index, entry: &Entry) -> Result<(), Error> {
         let scratch = &mut self.scratch;
-        let (entries, tombstone) = if entry.is_tombstone() { (0, index) } else { (1, Index(0)) };
+        let marker = entry.marker().filter(|marker| marker.is_tombstone());
+        if let Some(marker) = marker {
+            self.tombstones.push(TombstoneRow { index, marker, tag: entry.tags().collect() }, scratch)?;
+        }
+        let (entries, tombstone) = if marker.is_some() { (0, index) } else { (1, Index(0)) };
         let row = |name: &str| StreamSummary { tag: name.to_owned(), entries, last: index, tombstone };
         entry
             .terms()
@@ -109,17 +124,33 @@ impl FileWriter {
     ///
     /// # Errors
     /// If the disk or the check fails.
-    pub fn finish(mut self) -> Result<Content, Error> {
+    pub fn finish(mut self) -> Result<(Content, Layout), Error> {
         self.end_block()?;
         let (out, scratch) = (&mut self.out, &mut self.scratch);
         let data_bytes = out.offset;
+        out.file.begin_tables();
         let blocks = Table::write(self.blocks.finish(scratch)?, out)?;
         let (postings, filters) = write_postings(self.postings.finish(scratch)?, out)?;
         let streams = Table::write(self.streams.finish(scratch)?, out)?;
         let types = Table::write(self.types.finish(scratch)?, out)?;
+        self.time.into_iter().try_for_each(|row| self.times.push(row, scratch))?;
+        let times = Table::write(self.times.finish(scratch)?, out)?;
+        let tombstones = Table::write(self.tombstones.finish(scratch)?, out)?;
         drop(self.scratch);
-        let footer = Footer { range: self.range, data_bytes, blocks, postings, filters, streams, types };
-        out.file.push(&footer.encode(out.offset))?;
-        self.out.file.persist()
+        let (range, length) = (self.range, out.offset + FOOTER_BYTES);
+        let footer = Footer {
+            range,
+            data_bytes,
+            length,
+            blocks,
+            postings,
+            filters,
+            streams,
+            types,
+            times,
+            tombstones,
+        };
+        out.file.push(&footer.encode())?;
+        self.out.file.finish_new()
     }
 }

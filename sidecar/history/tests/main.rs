@@ -7,7 +7,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use synod_history::{Cache, Direction, Error, FileReader, FileWriter, Import, WriteOptions};
 use synod_index::{Item, Span};
-use synod_log::history::{HistoryFile, Range, StreamSummary};
+use synod_log::history::{HistoryFile, LocalCopy, Range, StreamSummary};
 use synod_log::query::TermHash;
 use synod_log::value::{Entry, LogEntry, Marker};
 use synod_log::{Index, Time, limits};
@@ -46,7 +46,7 @@ fn try_write(dir: &Path, entries: &Entries, options: WriteOptions) -> Result<His
     let range = Range { after: Index(100), through: entries.last().unwrap().0.plus(5) };
     let mut writer = FileWriter::create(dir, range, options)?;
     entries.iter().try_for_each(|(index, logged)| writer.push(*index, logged))?;
-    Ok(HistoryFile::new(range, writer.finish()?))
+    writer.finish().map(|(content, layout)| HistoryFile::new(range, content, layout))
 }
 
 fn write(entries: &Entries, cache: &Cache) -> (tempfile::TempDir, HistoryFile, FileReader) {
@@ -113,8 +113,6 @@ fn reads_equal_the_list_in_a_bounded_cache() {
         assert!(reader.entry(*range.start()).unwrap().as_ref() == first.map(|(_, logged)| logged));
         assert!(cache.bytes() <= 200_000);
     }
-    entries.retain(|(_, logged)| logged.entry.is_tombstone());
-    assert_eq!(collect(reader.tombstones()), entries);
 }
 
 #[test]
@@ -195,7 +193,7 @@ fn bytes_depend_only_on_the_entries() {
             try_write(dir.path(), &entries, WriteOptions { sort_bytes, ..Default::default() }).unwrap();
         assert_eq!(
             hex::encode(file.digest.0),
-            "20611111116820330cc79568fce7d32c24e173c420880da6c29c1d361a7428be"
+            "2bb5b82c484ce4c29f4b2faabd0f7d0a104d92186e840e89942f58848a89a407"
         );
     }
     assert_eq!(files_in(dir.path()), 1);
@@ -210,6 +208,8 @@ fn every_damaged_byte_is_reported_by_a_read() {
         reader.entries(ALL, Direction::Forward).try_for_each(|read| read.map(drop))?;
         reader.streams("").try_for_each(|read| read.map(drop))?;
         reader.types("").try_for_each(|read| read.map(drop))?;
+        reader.tombstones(file.through).try_for_each(|read| read.map(drop))?;
+        reader.time_from(Index(1))?;
         let items = [Item { any_of: vec![TermHash::tag("order:1").0], all_of: vec![] }];
         search(&reader, &items, Span { first: 1, last: 999 }, Direction::Forward).map(drop)
     };
@@ -242,7 +242,7 @@ fn decoders_survive_changed_blocks() {
         rest = &rest[length + 8..];
     }
     blocks.push(rest[..rest.len() - 8].to_vec());
-    assert_eq!(blocks.len(), 8);
+    assert_eq!(blocks.len(), 10);
     for (number, block) in blocks.iter().enumerate() {
         if std::env::var_os("UPDATE").is_some() {
             std::fs::write(format!("../../fuzz/corpus/history/block-{number}"), block).unwrap();
@@ -254,19 +254,85 @@ fn decoders_survive_changed_blocks() {
 }
 
 #[test]
-fn searches_and_dictionaries_need_no_data() {
-    let (dir, file, reader) = write(&entries(2_000), &Cache::default());
-    let path = synod_history::path(dir.path(), &file.digest);
-    let mut bytes = std::fs::read(&path).unwrap();
-    bytes[..reader.data_bytes() as usize].fill(0);
-    std::fs::write(path, bytes).unwrap();
+fn evicted_file_serves_all_but_entries() {
+    let entries = entries(2_000);
+    let (dir, file, _) = write(&entries, &Cache::default());
+    synod_history::evict(dir.path(), &file).unwrap();
+    let reader = FileReader::open(dir.path(), &file.digest, &Cache::default()).unwrap();
     let items = [Item { any_of: vec![TermHash::category("order").0], all_of: vec![] }];
     assert_eq!(
         search(&reader, &items, Span { first: 1, last: 9_999 }, Direction::Forward).unwrap().len(),
         1_800
     );
     assert_eq!(collect(reader.streams("")).len(), 1_850);
-    assert!(reader.entry(Index(200)).is_err());
+    assert!(
+        entries
+            .iter()
+            .all(|(index, logged)| reader.time_from(*index).unwrap() == Some((*index, logged.time)))
+    );
+    let tombstones = entries[..=1_007].iter().rev().filter(|(_, logged)| logged.entry.is_tombstone());
+    assert!(
+        collect(reader.tombstones(entries[1_007].0))
+            .into_iter()
+            .eq(tombstones.map(|(index, logged)| (*index, logged.entry.clone())))
+    );
+    assert!(matches!(reader.entry(Index(200)), Err(Error::Evicted { .. })));
+    assert!(matches!(synod_history::verify(dir.path(), &file), Err(Error::Evicted { .. })));
+    let other = tempfile::tempdir().unwrap();
+    synod_history::copy(dir.path(), other.path(), &file).unwrap();
+    assert_eq!(synod_history::verify_any(other.path(), &file).unwrap(), LocalCopy::Tables);
+}
+
+#[test]
+fn reader_continues_from_its_source_after_an_eviction() {
+    let (entries, cache) = (entries(3_000), Cache::new(0));
+    let (dir, file, reader) = write(&entries, &cache);
+    let whole = bytes::Bytes::from(std::fs::read(synod_history::path(dir.path(), &file.digest)).unwrap());
+    synod_history::evict(dir.path(), &file).unwrap();
+    // They take the place of its descriptor.
+    let _others = collect((0..16).map(|_| FileReader::open(dir.path(), &file.digest, &cache)));
+    let (sender, requests) = std::sync::mpsc::channel();
+    let reader = reader.with_source(Arc::new(move |bytes| {
+        sender.send(bytes.clone()).unwrap();
+        Some(whole.slice(bytes.start as usize..bytes.end as usize))
+    }));
+    for (direction, start) in DIRECTIONS.into_iter().zip([file.after, file.through]) {
+        assert!(collect(reader.entries(ALL, direction)) == in_order(entries.clone(), direction));
+        assert!(
+            requests
+                .try_iter()
+                .eq(reader.locate(start, direction).unwrap().map(|block| block.unwrap().bytes))
+        );
+    }
+}
+
+#[test]
+fn damaged_tables_do_not_replace_their_file() {
+    let (dir, file, _) = write(&entries(12), &Cache::default());
+    let path = synod_history::path(dir.path(), &file.digest);
+    let mut bytes = std::fs::read(&path).unwrap();
+    bytes[file.layout.data_bytes as usize] ^= 1;
+    std::fs::write(&path, &bytes).unwrap();
+    assert!(matches!(synod_history::evict(dir.path(), &file), Err(Error::Damaged { .. })));
+    assert_eq!((std::fs::read(path).unwrap(), files_in(dir.path())), (bytes, 1));
+}
+
+/// The tables bound the size of a tiered log (docs: storage.md, "Eviction").
+#[test]
+fn tables_take_at_most_14_bytes_for_an_entry() {
+    const COUNT: u64 = 500_000;
+    let (dir, after) = (tempfile::tempdir().unwrap(), Index(100_000_000));
+    let range = Range { after, through: after.plus(COUNT) };
+    let mut writer = FileWriter::create(dir.path(), range, WriteOptions::default()).unwrap();
+    for n in 1..=COUNT {
+        let entry =
+            Entry::default().with_tags("placed", &[format!("order:{}", random(n) % 1_000_000)]).unwrap();
+        writer.push(after.plus(n), &LogEntry { time: Some(Time(n / 100 * 977)), entry }).unwrap();
+    }
+    let (content, layout) = writer.finish().unwrap();
+    let bytes = (content.length - layout.data_bytes) as f64 / COUNT as f64;
+    println!("{bytes:.2} bytes for an entry");
+    assert!(bytes <= 14.0);
 }
 
 #[test]
