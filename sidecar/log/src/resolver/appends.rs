@@ -172,6 +172,11 @@ impl Attempt {
                 Some(outcome) => return Some(outcome.map_err(ApplyError::from)),
                 None => self.collision = index,
             },
+            SearchResult::Unavailable => {
+                return Some(
+                    state.and_then(|state| state.duplicate_reply(append)).ok_or(ApplyError::Recheck),
+                );
+            }
             SearchResult::Exhausted if !self.is_expensive => self.is_expensive = true,
             SearchResult::Exhausted => {
                 let duplicate = state.and_then(|state| state.duplicate_reply(append));

@@ -72,6 +72,27 @@ pub trait Source {
     /// If it cannot be read.
     fn entry(&self, index: Index) -> Result<Option<Entry>, Self::Error>;
 
+    /// Whether [`Source::entry`] would need object storage. No other method does.
+    fn is_remote(&self, _index: Index) -> bool {
+        false
+    }
+
+    /// At least the tag and the marker of the entry, if it is a tombstone.
+    ///
+    /// # Errors
+    /// If it cannot be read.
+    fn tombstone(&self, index: Index) -> Result<Option<Entry>, Self::Error> {
+        Ok(self.entry(index)?.filter(Entry::is_tombstone))
+    }
+
+    /// Whether a remote entry with the hash of this tag has the tag itself, as far as the names in its file tell.
+    ///
+    /// # Errors
+    /// If they cannot be read.
+    fn has_tag(&self, index: Index, tag: &str) -> Result<bool, Self::Error> {
+        Ok(self.entry(index)?.is_some_and(|entry| entry.has_tag(tag)))
+    }
+
     /// [`Tombstones::view`](crate::history::Tombstones::view), with at least the deletions up to [`Source::through`].
     fn view(&self, index: Index, entry: Entry) -> Option<Entry>;
 }
@@ -90,6 +111,8 @@ pub enum SearchResult {
     },
     /// The budget was not enough.
     Exhausted,
+    /// It needs a remote entry, and the object store does not deliver that now.
+    Unavailable,
 }
 
 impl Search {
@@ -172,7 +195,16 @@ impl Search {
             return Ok(None);
         }
         let mut tombstones = BTreeSet::new();
+        // Without a later tombstone, a remote entry is a job for as long as its receipt is valid.
+        let first_remote = self.jobs.iter().copied().filter(|index| source.is_remote(*index)).min();
+        let tombstone_after =
+            |index| source.first_match(&TermQuery::of(TermHash::TOMBSTONE), index, &mut { FIRST_BUDGET });
+        let is_clear = first_remote.map(tombstone_after).transpose()? == Some(FirstMatch::Clear);
         for &index in &self.jobs {
+            if is_clear && Some(index) >= first_remote {
+                tombstones.insert(TermHash::TOMBSTONE);
+                continue;
+            }
             match visible(source, index)?.filter(|entry| entry.marker().is_none()) {
                 Some(entry) if !entry.former_tags().is_empty() => tombstones.extend([TermHash::TOMBSTONE]),
                 Some(entry) => tombstones.extend(entry.tags().map(|tag| TermHash::tag(tag).tombstone())),
@@ -200,6 +232,7 @@ fn first_visible<S: Source>(
     budget: &mut usize,
 ) -> Result<FirstMatch, S::Error> {
     let query = Query { items: Vec::from([item.clone()]) };
+    let ends = |marker: Marker| marker.is_deletion() || is_stream && marker == Marker::Idle;
     'candidates: loop {
         let index = match source.first_match(&query, after, budget)? {
             FirstMatch::Found(index) => index,
@@ -207,6 +240,17 @@ fn first_visible<S: Source>(
         };
         let Some(left) = budget.checked_sub(READ_COST) else { return Ok(FirstMatch::Exhausted) };
         (*budget, after) = (left, index);
+        if source.is_remote(index) {
+            match examine_unread(source, item, index, ends, budget)? {
+                Candidate::Visible => return Ok(FirstMatch::Found(index)),
+                Candidate::HiddenThrough(end) => {
+                    after = end;
+                    continue;
+                }
+                Candidate::Exhausted => return Ok(FirstMatch::Exhausted),
+                Candidate::Unknown => {}
+            }
+        }
         let Some(entry) = source.entry(index)?.filter(|entry| !entry.is_tombstone()) else { continue };
         // Skip to the stream's next tombstone, so that the work does not depend on how much it has ended.
         for tag in entry.tags().filter(|tag| item.tags.contains(&TermHash::tag(tag))) {
@@ -216,8 +260,7 @@ fn first_visible<S: Source>(
                     FirstMatch::Clear => continue,
                     FirstMatch::Exhausted => return Ok(FirstMatch::Exhausted),
                 };
-            let ends = |marker: Marker| marker.is_deletion() || is_stream && marker == Marker::Idle;
-            if source.entry(end)?.is_some_and(|end| end.has_tag(tag) && end.marker().is_some_and(ends)) {
+            if source.tombstone(end)?.is_some_and(|end| end.has_tag(tag) && end.marker().is_some_and(ends)) {
                 after = end;
                 continue 'candidates;
             }
@@ -227,4 +270,45 @@ fn first_visible<S: Source>(
             return Ok(FirstMatch::Found(index));
         }
     }
+}
+
+/// What is known of a match without its entry.
+enum Candidate {
+    Visible,
+    /// No match up to this index is visible.
+    HiddenThrough(Index),
+    /// A later tombstone may end one of its streams that the item does not name.
+    Unknown,
+    Exhausted,
+}
+
+/// Decides on a match by the postings and the tombstones alone. `ends` says which markers end a stream.
+fn examine_unread<S: Source>(
+    source: &S,
+    item: &QueryItem<TermHash>,
+    index: Index,
+    ends: impl Fn(Marker) -> bool,
+    budget: &mut usize,
+) -> Result<Candidate, S::Error> {
+    if source.tombstone(index)?.is_some() {
+        return Ok(Candidate::HiddenThrough(index));
+    }
+    let mut candidate = Candidate::Visible;
+    for term in
+        item.tags.iter().map(|tag| tag.tombstone()).chain(item.tags.is_empty().then_some(TermHash::TOMBSTONE))
+    {
+        let end = match source.first_match(&TermQuery::of(term), index, budget)? {
+            FirstMatch::Found(end) => end,
+            FirstMatch::Clear => continue,
+            FirstMatch::Exhausted => return Ok(Candidate::Exhausted),
+        };
+        if let Some(tombstone) = source.tombstone(end)?.filter(|entry| entry.marker().is_some_and(&ends))
+            && let Some(tag) = tombstone.tags().find(|tag| item.tags.contains(&TermHash::tag(tag)))
+            && source.has_tag(index, tag)?
+        {
+            return Ok(Candidate::HiddenThrough(end));
+        }
+        candidate = Candidate::Unknown;
+    }
+    Ok(candidate)
 }
