@@ -23,10 +23,10 @@ use synod_member::storage::{self, CheckReport, Offline, Rows, SegmentFile, Stora
 #[derive(Clone, Debug, Args)]
 pub(super) struct Directory {
     /// The member's data directory. The member must be stopped; nothing is written to it.
-    dir: PathBuf,
+    pub(super) dir: PathBuf,
     /// Make a copy in this empty directory and read that: needed after a member was killed.
     #[arg(long, value_name = "DIR")]
-    copy_to: Option<PathBuf>,
+    pub(super) copy_to: Option<PathBuf>,
 }
 
 impl Directory {
@@ -67,13 +67,10 @@ pub(super) struct InspectOptions {
     output: Format,
 }
 
-#[derive(Clone, Debug, Args)]
 pub(super) struct ExportOptions {
-    #[command(flatten)]
-    directory: Directory,
+    pub(super) directory: Directory,
     /// The first index to print.
-    #[arg(long, default_value_t = 1)]
-    from: u64,
+    pub(super) from: u64,
 }
 
 #[derive(Debug, Serialize)]
@@ -98,6 +95,7 @@ struct InspectReport {
     segments: Vec<Segment>,
     history_files: usize,
     history_bytes: u64,
+    remote_history_files: usize,
 }
 
 #[derive(Debug, Serialize)]
@@ -180,6 +178,7 @@ fn inspect_report(offline: &Offline) -> anyhow::Result<InspectReport> {
         snapshots: state.snapshots.keys().map(|slot| slot.0).collect(),
         history_files: manifest.files.len(),
         history_bytes: manifest.bytes(),
+        remote_history_files: manifest.files.iter().filter(|file| file.is_remote()).count(),
         segments: offline.segments()?.into_iter().map(segment_report).collect(),
     })
 }
@@ -252,6 +251,7 @@ pub(super) fn inspect(options: &InspectOptions) -> anyhow::Result<()> {
         ("Rows", found.rows.to_string()),
         ("Files", describe_segments(&found.segments)),
         ("History", format!("{} files, {} MiB", found.history_files, found.history_bytes >> 20)),
+        ("Tiered files", found.remote_history_files.to_string()),
         ("Sessions", found.sessions.to_string()),
         ("Starts", found.starts.to_string()),
         ("Writes", found.writes.to_string()),
@@ -269,6 +269,7 @@ struct VerifyReport<'a> {
     checkpoints: u64,
     missing_checkpoints: u64,
     history_files: u64,
+    evicted_files: u64,
     damaged: &'a [String],
 }
 
@@ -278,6 +279,7 @@ struct FileReport {
     intact: u64,
     missing: u64,
     history_files: u64,
+    evicted_files: u64,
     damaged: Vec<String>,
 }
 
@@ -315,6 +317,8 @@ fn verify_files(offline: &Offline, dir: &Path) -> anyhow::Result<FileReport> {
         progress.set_message(format!("history {}", file.range()));
         match synod_history::verify(dir, file) {
             Ok(()) => report.history_files += 1,
+            // Its tables are intact. The state on a disk may be older than an eviction.
+            Err(synod_history::Error::Evicted { .. }) => report.evicted_files += 1,
             Err(error) => report.damaged.push(format!("entries {}: {error}", file.range())),
         }
         progress.inc(file.length);
@@ -337,7 +341,7 @@ pub(super) fn fsck(options: &InspectOptions) -> anyhow::Result<()> {
         damaged: vec![format!("the log's list of checkpoints: {error}")],
         ..FileReport::default()
     });
-    let FileReport { intact, missing, history_files, damaged: bad } = checkpoints;
+    let FileReport { intact, missing, history_files, evicted_files, damaged: bad } = checkpoints;
     damaged.extend(bad);
     let healthy = damaged.is_empty();
     if options.output == Format::Json {
@@ -350,6 +354,7 @@ pub(super) fn fsck(options: &InspectOptions) -> anyhow::Result<()> {
             checkpoints: intact,
             missing_checkpoints: missing,
             history_files,
+            evicted_files,
             damaged: &damaged,
         };
         print_json(&verified)?;
@@ -357,6 +362,11 @@ pub(super) fn fsck(options: &InspectOptions) -> anyhow::Result<()> {
         print_line(format_args!(
             "{rows} rows, {entries} entries, {bytes} bytes, {snapshots} snapshots, {intact} checkpoints, {history_files} history files"
         ))?;
+        if evicted_files > 0 {
+            print_line(format_args!(
+                "{evicted_files} more history files have only their tables here: `synod backup verify` checks their entries"
+            ))?;
+        }
         if missing > 0 {
             print_line(format_args!(
                 "{missing} checkpoints are not here: the running member fetches them from others"

@@ -25,6 +25,14 @@ fn archive_content(bytes: Bytes) -> Option<Vec<u8>> {
     Some(content)
 }
 
+/// The content of the frames in an archived part of a history file.
+fn history_content(bytes: &[u8], path: &str) -> Option<Vec<u8>> {
+    let (frames, _) = bytes.split_last_chunk::<16>().filter(|_| path.contains("/history/0000000000"))?;
+    let content =
+        frames.chunks(12 + (16 << 10) + 16).map(|frame| frame.get(12..frame.len().checked_sub(16)?));
+    Some(content.collect::<Option<Vec<_>>>()?.concat())
+}
+
 /// Whether the text is in the bytes, or in any zstd frame among them.
 fn contains(bytes: &[u8], text: &str) -> bool {
     let in_frame = |at: usize| {
@@ -42,7 +50,8 @@ fn files_with(path: &Path, text: &str) -> BTreeSet<String> {
         return folder.flat_map(|file| files_with(&file.unwrap().path(), text)).collect();
     }
     let (bytes, name) = (Bytes::from(std::fs::read(path).unwrap_or_default()), path.display().to_string());
-    let content = archive_content(bytes.clone()).map_or(bytes, Bytes::from);
+    let content =
+        archive_content(bytes.clone()).or_else(|| history_content(&bytes, &name)).map_or(bytes, Bytes::from);
     (contains(&content, text) || name.contains(text)).then_some(name).into_iter().collect()
 }
 
@@ -103,4 +112,30 @@ async fn erased_bytes_are_in_no_volume_and_no_object() {
     })
     .await;
     assert!(!files_with(&archive, CONTROL).is_empty());
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "suite: process"]
+async fn erasure_reaches_evicted_files() {
+    let cluster = start(1, add_backup).await;
+    tiering::enable(&cluster).await;
+    set_retention(&cluster, json!({"deduplicationWindow": "0s"})).await;
+    let (client, tag) = (connect(&cluster.members[0]), format!("user:{SECRET}"));
+    client.stream("order:1").append(CONTROL.repeat(3), 0).await.unwrap();
+    append_secrets(&client, &tag, 0).await;
+    tiering::evict(&cluster).await;
+    let tables = cluster.members[0].data_dir.join("history");
+    assert!(files_with(&tables, CONTROL).is_empty() && !files_with(&tables, SECRET).is_empty());
+
+    client.stream(&tag).erase(None).await.unwrap();
+    administer(&cluster, &["purge", "--timeout=60s"]).await;
+    until("no file has the secret", || async {
+        let found = files_with(cluster.dir.path(), SECRET);
+        if found.is_empty() { Ok(()) } else { Err(found) }
+    })
+    .await;
+    tiering::evict(&cluster).await;
+    let (shared, _) = client.stream("order:1").load().await.unwrap();
+    assert_eq!(Vec::from_iter(shared.iter().map(|entry| entry.redacted)), [false, true]);
+    assert!(!files_with(&archive_dir(&cluster.members[0]), CONTROL).is_empty());
 }

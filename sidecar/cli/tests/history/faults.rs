@@ -6,7 +6,8 @@ use crate::common::mounts::Mounts;
 use crate::common::preload;
 
 /// Kills its process at the step that the file `STEP` names, and removes that file. A rewrite is told from a seal by the
-/// range in the new file's footer: it begins before the end of the last one that this process wrote.
+/// range in the new file's footer: it begins before the end of the last one that this process wrote. An eviction writes less
+/// than the length in the footer.
 const KILLER: &str = r#"
 #define _GNU_SOURCE
 #include <fcntl.h>
@@ -36,10 +37,11 @@ ssize_t write(int fd, const void *bytes, size_t length) {
     return written;
 }
 int fsync(int fd) {
-    unsigned long long range[2];
+    unsigned long long range[4];
     int is_file = is_at(fd, "/history/"), is_folder = !is_file && is_at(fd, "/history");
-    if (is_file && pread(fd, range, 16, lseek(fd, 0, SEEK_END) - 112) == 16) {
+    if (is_file && pread(fd, range, 32, lseek(fd, 0, SEEK_END) - 152) == 32) {
         task = range[0] < sealed ? "rewrite" : sealed && range[0] == sealed ? "seal" : "";
+        if (range[3] > (unsigned long long)lseek(fd, 0, SEEK_END)) task = "eviction";
         if (range[1] > sealed) sealed = range[1];
     }
     if (is_file || is_folder) step(task, is_file ? "written" : "renamed");
@@ -71,6 +73,16 @@ const STEPS: [&str; 11] = [
     "rewrite collected",
 ];
 
+const TIERED_STEPS: [&str; 7] = [
+    "eviction written",
+    "eviction synced",
+    "eviction renamed",
+    "eviction durable",
+    "seal durable",
+    "rewrite renamed",
+    "rewrite collected",
+];
+
 fn step_file(member: &Member) -> PathBuf {
     member.socket.with_extension("step")
 }
@@ -86,6 +98,16 @@ async fn kill_at(member: &mut Member, step: &str) {
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "suite: streams"]
 async fn kills_power_cuts_and_replacements_lose_nothing() {
+    run_faults(false).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "suite: streams"]
+async fn kills_power_cuts_and_replacements_lose_nothing_of_a_tiered_log() {
+    run_faults(true).await;
+}
+
+async fn run_faults(is_tiered: bool) {
     let (mounts, mut disks) = (Mounts::new(), Vec::new());
     let mut cluster = start(3, |member| {
         add_backup(member);
@@ -98,7 +120,12 @@ async fn kills_power_cuts_and_replacements_lose_nothing() {
     })
     .await;
     let workload = Workload::start(&cluster).await;
-    for (round, step) in STEPS.iter().enumerate() {
+    if is_tiered {
+        administer(&cluster, &["admin", "settings", "--deduplication-window=20s"]).await;
+        tiering::enable(&cluster).await;
+    }
+    let steps = if is_tiered { &TIERED_STEPS[..] } else { &STEPS };
+    for (round, step) in steps.iter().enumerate() {
         for cuts_power in [false, true] {
             let victim = (cluster.leader().await + (round + usize::from(cuts_power)) % 2) % 3;
             kill_at(&mut cluster.members[victim], step).await;

@@ -4,6 +4,7 @@ mod erasure;
 mod faults;
 mod files;
 mod space;
+mod tiering;
 mod workload;
 
 use crate::common::{Cluster, Member, command, id, stderr, until};

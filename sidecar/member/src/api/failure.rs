@@ -3,7 +3,7 @@
 
 use crate::net::connections::SocketRejection;
 use crate::replica::driver::RequestError;
-use crate::replica::log_view::ReadError;
+use crate::replica::log_view::{ColdError, ReadError};
 use crate::replica::shared::Shared;
 use crate::replica::tag_index::Behind;
 use crate::runtime::space::DiskFull;
@@ -278,7 +278,8 @@ impl From<ReadError> for Box<Failure> {
                 format!("{error}: read from index {first}, or set `retained_only`. {RULE_ADVICE}"),
             ),
             ReadError::Index(behind) => return behind.into(),
-            ReadError::Pending | ReadError::File(_) => {
+            ReadError::Cold(ColdError::Lost { .. }) => rejected(Reason::Damaged, error),
+            ReadError::Pending | ReadError::File(_) | ReadError::Evicted(_) | ReadError::Cold(_) => {
                 rejected(Reason::Behind, error).retry_after(IMPAIRED_RETRY_HINT)
             }
             ReadError::Storage(error) => {

@@ -67,12 +67,20 @@ pub struct Metrics {
     pub history_files_written: Counter,
     /// Their bytes.
     pub history_written_bytes: Counter,
-    /// Bytes of history files received from peers.
+    /// Bytes of history files received from peers or the archive.
     pub history_fetched_bytes: Counter,
     /// Times that a history file on this disk was found damaged.
     pub history_files_damaged: Counter,
     /// Seals and rewrites that failed at this member.
     pub history_task_failures: Counter,
+    /// Files whose data this member dropped.
+    pub history_evictions: Counter,
+    /// Ranges requested from object storage for evicted entries.
+    pub history_cold_requests: Counter,
+    /// Bytes that those requests returned.
+    pub history_cold_read_bytes: Counter,
+    /// Those requests that failed or timed out.
+    pub history_cold_failures: Counter,
     /// Open subscriptions and role watches of remote clients.
     pub grant_subscriptions: GaugeByGrant,
     /// Checkpoints saved through this member.
@@ -121,6 +129,10 @@ impl Default for Metrics {
             history_fetched_bytes: Counter::default(),
             history_files_damaged: Counter::default(),
             history_task_failures: Counter::default(),
+            history_evictions: Counter::default(),
+            history_cold_requests: Counter::default(),
+            history_cold_read_bytes: Counter::default(),
+            history_cold_failures: Counter::default(),
             grant_subscriptions: GaugeByGrant::default(),
             checkpoints_saved: Counter::default(),
             checkpoint_conflicts: Counter::default(),

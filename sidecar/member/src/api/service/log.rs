@@ -342,7 +342,7 @@ async fn read_ranges(
         match read_range(view, selection, range, last, MAX_PAGE.bytes - bytes).await {
             Ok(found) => *page = found,
             Err(ReadError::Compacted { .. } | ReadError::Incomplete { .. }) => {}
-            // The disk fails. The client reads the remaining ranges one by one, which waits for a repair.
+            // The client reads the remaining ranges one by one, which waits for a repair or for object storage.
             Err(_) => stored = MAX_STORED_RANGES,
         }
         bytes += page.entries.iter().map(memory_size).sum::<usize>();

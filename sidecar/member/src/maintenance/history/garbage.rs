@@ -59,7 +59,9 @@ impl Protection {
         let History { manifest, task, .. } = &self.history;
         let may_be_output = task.as_ref().is_some_and(|task| *range == Some(task.range));
         let replacements = range.map_or(&[][..], |range| manifest.files_in(range));
-        let is_replaced = replacements.iter().all(|file| self.is_stored_on_quorum && store.has(file));
+        let is_replaced = replacements
+            .iter()
+            .all(|file| self.is_stored_on_quorum && store.local_copy(file) >= file.minimum());
         manifest.files.iter().any(|file| file.digest == *digest)
             || may_be_output
             || !(is_replaced || self.may_make_room)

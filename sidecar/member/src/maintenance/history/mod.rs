@@ -2,12 +2,14 @@
 //!
 //! ```text
 //!   worker      removes garbage, clears the volume for a purge, runs the log's task, reports
-//!   repair      fetches the listed files that are missing or damaged, from peers or else the archive
+//!   repair      fetches the listed files that are missing or damaged, from peers or else the archive; recalls evicted ones
+//!   eviction    drops the data of files that are in object storage
 //!   idle        at the leader: ends the streams that exceed their maxIdle
 //!   admission   keeps space for the next task, and slows appends that outrun the seals
 //! ```
 
 mod admission;
+mod eviction;
 mod garbage;
 mod idle;
 mod offline;
@@ -18,26 +20,31 @@ mod storage;
 mod worker;
 
 pub use offline::{Disks, copy_all};
-pub(crate) use peer::{PeerHistoryService, fetch_from_peers};
-pub(crate) use repair::ArchivedFiles;
+pub(crate) use peer::{PeerHistoryService, confirm_no_copy, fetch_from_peers};
 pub(crate) use repair::scrub;
 pub use storage::TaskError;
 
+use crate::replica::history::tier::Tier;
 use crate::transport::Context;
+use eviction::Evictor;
+use std::sync::Arc;
 
 /// Maintains the files of each log that this process has, one after another.
-pub(crate) async fn run(context: Context, backup: impl ArchivedFiles) {
+pub(crate) async fn run(context: Context, tier: Arc<dyn Tier>) {
     let shared = &context.shared;
     let mut identity = shared.identity();
     loop {
         identity.mark_unchanged();
-        let handle = shared.handle();
+        let (handle, evictor) = (shared.handle(), Evictor::default());
+        handle.history_store().cold().set_tier(&tier);
         tokio::select! {
             biased;
             () = shared.stopped() => return,
             () = handle.stopped() => {}
-            () = worker::run(&context, &handle) => {}
-            () = repair::run(&context, &handle, &backup) => {}
+            () = worker::run(&context, &handle, &evictor) => {}
+            () = evictor.run(&context, &handle) => {}
+            () = repair::run(&context, &handle) => {}
+            () = repair::recall(&context, &handle) => {}
             () = garbage::collect_while_out_of_space(&context, &handle) => {}
             () = idle::run(shared, &handle) => {}
             () = admission::run(shared.space(), &handle) => {}

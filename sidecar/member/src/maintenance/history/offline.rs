@@ -5,7 +5,9 @@ use crate::storage::LogReader;
 use std::path::{Path, PathBuf};
 use synod_history::{Cache, Direction, FileReader, FileWriter, WriteOptions};
 use synod_log::Index;
-use synod_log::history::{Content, HistoryFile, Manifest, Range, Source, Storage, StreamSummary, Tombstones};
+use synod_log::history::{
+    Content, HistoryFile, Layout, Manifest, Range, Source, Storage, StreamSummary, Tombstones,
+};
 use synod_log::value::LogEntry;
 use synod_paxos::recovery::{CommittedTask, Plan};
 
@@ -42,9 +44,12 @@ impl Disks {
         Disks { dir: dir.to_owned(), others: others.to_vec(), slots, cache: Cache::default() }
     }
 
-    /// The first directory that has every byte of the file.
+    /// The first directory that has what a member needs of the file.
     fn find(&self, file: &HistoryFile) -> Option<&PathBuf> {
-        self.others.iter().chain([&self.dir]).find(|dir| synod_history::verify(dir, file).is_ok())
+        self.others
+            .iter()
+            .chain([&self.dir])
+            .find(|dir| synod_history::verify_any(dir, file).is_ok_and(|copy| copy >= file.minimum()))
     }
 
     fn read_file<'a, T: 'a, I: Iterator<Item = Result<T, synod_history::Error>> + 'a>(
@@ -53,7 +58,8 @@ impl Disks {
         items: impl FnOnce(&FileReader) -> I,
     ) -> Items<'a, T> {
         let open = |dir: &PathBuf| FileReader::open(dir, &file.digest, &self.cache);
-        match self.others.iter().map(open).find(Result::is_ok).unwrap_or_else(|| open(&self.dir)) {
+        let copies = self.others.iter().chain([&self.dir]).flat_map(open);
+        match copies.min_by_key(FileReader::is_evicted).map_or_else(|| open(&self.dir), Ok) {
             Ok(reader) => Box::new(items(&reader).map(|item| Ok(item?))),
             Err(error) => Box::new(std::iter::once(Err(error.into()))),
         }
@@ -82,10 +88,11 @@ impl Disks {
     pub fn tombstones(&self, manifest: &Manifest, through: Index) -> Result<Tombstones, TaskError> {
         let mut tombstones = Tombstones::default();
         let files = manifest.files_in(Range { after: manifest.stripped, through }).iter();
-        let sealed = files.flat_map(|file| self.read_file(file, FileReader::tombstones));
-        for read in sealed.chain(self.read_slots(Range { after: manifest.sealed, through })) {
-            let (index, logged) = read?;
-            tombstones.add(index, &logged.entry);
+        let sealed = files.flat_map(|file| self.read_file(file, |reader| reader.tombstones(file.through)));
+        let slots = self.read_slots(Range { after: manifest.sealed, through });
+        for read in sealed.chain(slots.map(|read| read.map(|(index, logged)| (index, logged.entry)))) {
+            let (index, entry) = read?;
+            tombstones.add(index, &entry);
         }
         Ok(tombstones)
     }
@@ -134,7 +141,7 @@ impl Storage for Disks {
         &self,
         range: Range,
         entries: impl Iterator<Item = Result<(Index, LogEntry), TaskError>>,
-    ) -> Result<Content, TaskError> {
+    ) -> Result<(Content, Layout), TaskError> {
         let mut writer = FileWriter::create(&self.dir, range, WriteOptions::default())?;
         for read in entries {
             let (index, logged) = read?;

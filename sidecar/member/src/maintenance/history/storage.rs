@@ -1,19 +1,26 @@
 //! This member's slots and files, as the decisions in [`synod_log::history`] read and write them.
 
 use crate::replica::driver::{Handle, PageSize};
+use crate::replica::history::cold::{ColdStore, REQUEST_BYTES};
 use crate::replica::shared::Shared;
 use crate::runtime::blocking::run_blocking;
 use crate::runtime::space::Space;
 use crate::storage::StorageError;
 use std::io;
 use std::sync::{Arc, Weak};
-use synod_history::{Direction, FileReader, FileWriter, WriteOptions};
+use std::time::Duration;
+use synod_history::{DataSource, Direction, FileReader, FileWriter, WriteOptions};
 use synod_log::Index;
-use synod_log::history::{Content, HistoryFile, Range, Source, Storage, StreamSummary};
+use synod_log::history::{Content, HistoryFile, Layout, Range, Source, Storage, StreamSummary};
 use synod_log::value::LogEntry;
-use tokio::sync::mpsc;
+use tokio::sync::{mpsc, oneshot};
+use tokio::time::Instant;
 
 const PAGE: PageSize = PageSize { entries: 16_384, bytes: 2 << 20 };
+const READ_AHEAD_BYTES: u64 = 6 << 20;
+/// How long a rewrite waits for a block from object storage. Seals wait for the rewrite, so it is short while the store fails.
+const COLD_TIMEOUT: Duration = Duration::from_secs(5);
+const FAILING_TIMEOUT: Duration = Duration::from_millis(500);
 
 /// Why work on the history has failed.
 #[derive(Debug, thiserror::Error)]
@@ -63,6 +70,22 @@ async fn read_page(handle: &Handle, from: Index, through: Index) -> Result<Vec<L
         handle.entries(from, through, PAGE).await?
     };
     if page.is_empty() { Err(TaskError::Trimmed(from)) } else { Ok(page) }
+}
+
+/// Reads an evicted file from its start to its end.
+fn cold_source(cold: Arc<ColdStore>, file: HistoryFile) -> DataSource {
+    Arc::new(move |bytes| {
+        let read = cold.read(&file, bytes.clone());
+        let ahead = (bytes.end + READ_AHEAD_BYTES).next_multiple_of(REQUEST_BYTES);
+        cold.read(&file, bytes.end..ahead.min(file.layout.data_bytes));
+        if let Some(result) = read.try_get() {
+            return result.ok();
+        }
+        let deadline = Instant::now() + if cold.is_failing() { FAILING_TIMEOUT } else { COLD_TIMEOUT };
+        let (reply, response) = oneshot::channel();
+        tokio::spawn(async move { drop(reply.send(read.get(deadline).await)) });
+        response.blocking_recv().ok()?.inspect_err(|error| cold.note_failure(error)).ok()
+    })
 }
 
 impl LocalStorage {
@@ -118,7 +141,8 @@ impl Storage for LocalStorage {
         match source {
             Source::Slots(range) => self.read_slots(range),
             Source::File(file) => self.read_file(file, |reader| {
-                reader.entries(file.after.next()..=file.through, Direction::Forward)
+                let source = cold_source(self.handle.history_store().cold().clone(), file.clone());
+                reader.with_source(source).entries(file.after.next()..=file.through, Direction::Forward)
             }),
         }
     }
@@ -135,7 +159,7 @@ impl Storage for LocalStorage {
         &self,
         range: Range,
         entries: impl Iterator<Item = Result<(Index, LogEntry), TaskError>>,
-    ) -> Result<Content, TaskError> {
+    ) -> Result<(Content, Layout), TaskError> {
         let (store, space, caller) = (self.handle.history_store(), self.space.clone(), self.caller.clone());
         let check = Arc::new(move || match caller.strong_count() {
             0 => Err(io::Error::other(TaskError::Cancelled)),
@@ -151,10 +175,10 @@ impl Storage for LocalStorage {
             let (index, logged) = read?;
             writer.push(index, &logged)?;
         }
-        let content = writer.finish()?;
+        let (content, layout) = writer.finish()?;
         store.add(content);
         store.metrics().history_files_written.inc();
         store.metrics().history_written_bytes.inc_by(content.length);
-        Ok(content)
+        Ok((content, layout))
     }
 }

@@ -1,5 +1,6 @@
 //! The I/O of [`Worker`]. Garbage is removed in the same loop, so no file disappears between a check and its report.
 
+use super::eviction::{Evictor, excess_bytes};
 use super::garbage::Collector;
 use super::purge::Purger;
 use super::storage::with_storage;
@@ -12,6 +13,7 @@ use std::sync::Arc;
 use std::time::Duration;
 use synod_log::history::{Manifest, Outcome, Task};
 use synod_log::state_machine::history::{Local, Step, Worker};
+use synod_log::{Index, MemberId};
 use synod_paxos::status::MemberState;
 use tokio::time::{Instant, sleep};
 
@@ -22,7 +24,7 @@ const IDLE_INTERVAL: Duration = Duration::from_secs(1);
 const TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Runs until it is dropped.
-pub(super) async fn run(context: &Context, handle: &Handle) {
+pub(super) async fn run(context: &Context, handle: &Handle, evictor: &Evictor) {
     let (shared, store) = (&context.shared, handle.history_store());
     let (mut worker, mut collector, mut purger) =
         (Worker::default(), Collector::default(), Purger::default());
@@ -33,24 +35,29 @@ pub(super) async fn run(context: &Context, handle: &Handle) {
         let seen = history.borrow_and_update().clone();
         let (member, mut positions) = (shared.identity().borrow().member, handle.watch());
         files.mark_unchanged();
+        let paused = evictor.pause().await;
         let has_no_garbage = collector.collect(handle, shared.space()).await;
         let is_purging = seen.deletions.trimmed > purger.through().max(seen.progress_of(member).purged);
         if is_purging && has_no_garbage {
             purger.step(handle, &seen.deletions).await;
         }
-        let (is_leader, peers, volume) =
-            (handle.summary().leads, context.linked_members(), shared.space().bytes().1);
-        let local = Local { now: clock::now(), member, is_leader, peers, volume, purged: purger.through() };
-        let store = store.clone();
+        let local = local(context, handle, member, purger.through());
+        let (store, is_leader) = (store.clone(), local.is_leader);
         let next = handle.inspect(move |state| {
-            (worker.next(state, &local, |file| store.has(file)), state.history.manifest.clone(), worker)
+            (
+                worker.next(state, &local, |file| store.local_copy(file)),
+                state.history.manifest.clone(),
+                worker,
+            )
         });
         let (step, manifest);
         (step, manifest, worker) = next.await.ok().flatten().unwrap_or_default();
+        drop(paused);
         let is_busy = is_purging || step.is_some() || seen.task.is_some();
         match step {
             Some(Step::Run(task)) => {
                 if manifest != seen.manifest {
+                    let _paused = evictor.pause().await;
                     // The task may need the space of the previous one's inputs.
                     collector.collect(handle, shared.space()).await;
                 }
@@ -61,6 +68,10 @@ pub(super) async fn run(context: &Context, handle: &Handle) {
             // The next step follows from the state, whatever the response.
             Some(Step::Propose(operation)) => {
                 drop(handle.propose_and_wait(operation.into(), Some(Instant::now() + TIMEOUT)).await);
+            }
+            Some(Step::Evict(_)) => {
+                evictor.wake();
+                continue;
             }
             None => {}
         }
@@ -83,6 +94,20 @@ pub(super) async fn run(context: &Context, handle: &Handle) {
             Ok(()) = growth, if is_leader => {}
             () = sleep(if is_busy { BUSY_INTERVAL } else { IDLE_INTERVAL }) => {}
         }
+    }
+}
+
+fn local(context: &Context, handle: &Handle, member: MemberId, purged: Index) -> Local {
+    let (space, is_leader, peers) =
+        (context.shared.space(), handle.summary().leads, context.linked_members());
+    Local {
+        now: clock::now(),
+        member,
+        is_leader,
+        peers,
+        volume: space.bytes().1,
+        purged,
+        excess_bytes: excess_bytes(space),
     }
 }
 

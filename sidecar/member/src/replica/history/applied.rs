@@ -5,7 +5,7 @@ use std::sync::Arc;
 use synod_log::Index;
 use synod_log::history::Tombstones;
 use synod_log::state_machine::history::History;
-use synod_log::value::LogEntry;
+use synod_log::value::Entry;
 use synod_paxos::Applied;
 use tokio::sync::watch;
 
@@ -82,11 +82,11 @@ impl AppliedHistory {
     }
 
     /// Takes entries that were read in `generation`, among them all unloaded tombstones from index `from` on.
-    pub(crate) fn load(&self, generation: u64, from: Index, entries: &[(Index, LogEntry)]) {
+    pub(crate) fn load(&self, generation: u64, from: Index, entries: &[(Index, Entry)]) {
         let mut published = self.published.write();
         if published.generation == generation {
             let tombstones = Arc::make_mut(&mut published.tombstones);
-            entries.iter().for_each(|(index, logged)| tombstones.add(*index, &logged.entry));
+            entries.iter().for_each(|(index, entry)| tombstones.add(*index, entry));
             published.set_unloaded(from.previous());
         }
     }

@@ -1,5 +1,6 @@
 //! The history files on this disk: which are here and intact, and their shared cache.
 
+use super::cold::ColdStore;
 use crate::replica::telemetry::Metrics;
 use parking_lot::Mutex;
 use std::collections::BTreeMap;
@@ -8,7 +9,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use synod_history::{Cache, Error, FileReader};
 use synod_log::Digest;
-use synod_log::history::{Content, HistoryFile, Range};
+use synod_log::history::{Content, HistoryFile, LocalCopy, Range};
 use tokio::sync::watch;
 
 #[derive(Debug)]
@@ -25,6 +26,7 @@ struct Inner {
     /// Never locked during I/O, because the driver's thread reads it.
     files: Mutex<BTreeMap<Digest, LocalFile>>,
     cache: Cache,
+    cold: Arc<ColdStore>,
     changes: watch::Sender<()>,
     metrics: Arc<Metrics>,
 }
@@ -37,8 +39,15 @@ impl HistoryStore {
     /// Lists the files. Blocks.
     pub(crate) fn open(data_dir: &Path, metrics: Arc<Metrics>) -> io::Result<HistoryStore> {
         let (files, cache, changes) = Default::default();
-        let store =
-            HistoryStore(Arc::new(Inner { data_dir: data_dir.to_owned(), files, cache, changes, metrics }));
+        let cold = ColdStore::new(metrics.clone());
+        let store = HistoryStore(Arc::new(Inner {
+            data_dir: data_dir.to_owned(),
+            files,
+            cache,
+            cold,
+            changes,
+            metrics,
+        }));
         let found = crate::runtime::descriptors::wait("the history", || {
             // A killed process may have renamed a file without making its name durable.
             synod_history::sync(data_dir)?;
@@ -56,6 +65,10 @@ impl HistoryStore {
         &self.0.metrics
     }
 
+    pub(crate) fn cold(&self) -> &Arc<ColdStore> {
+        &self.0.cold
+    }
+
     pub(crate) fn cache_bytes(&self) -> usize {
         self.0.cache.bytes()
     }
@@ -65,14 +78,25 @@ impl HistoryStore {
         self.0.changes.subscribe()
     }
 
-    /// Whether the file is here, and not known to be damaged.
+    /// Whether the whole file is here, and not known to be damaged.
     pub(crate) fn has(&self, file: &HistoryFile) -> bool {
         self.intact_length(&file.digest) == Some(file.length)
+    }
+
+    /// What is here of the file, and not known to be damaged.
+    pub(crate) fn local_copy(&self, file: &HistoryFile) -> LocalCopy {
+        self.intact_length(&file.digest)
+            .map_or(LocalCopy::Missing, |length| synod_history::copy_of(file, length))
     }
 
     /// The length of a file that is here and not known to be damaged.
     pub(crate) fn intact_length(&self, digest: &Digest) -> Option<u64> {
         self.0.files.lock().get(digest).filter(|local| !local.is_damaged).map(|local| local.length)
+    }
+
+    /// Whether a copy with the whole length is here, even if it is damaged.
+    pub(crate) fn has_data(&self, file: &HistoryFile) -> bool {
+        self.0.files.lock().get(&file.digest).is_some_and(|local| local.length == file.length)
     }
 
     /// All files, whether a manifest lists them or not.
@@ -90,7 +114,10 @@ impl HistoryStore {
             return Ok(reader);
         }
         let reader = FileReader::open(self.data_dir(), digest, &self.0.cache)?;
-        if let Some(local) = self.0.files.lock().get_mut(digest) {
+        // The file may have been evicted or recalled meanwhile.
+        if let Some(local) =
+            self.0.files.lock().get_mut(digest).filter(|local| local.length == reader.local_bytes())
+        {
             local.reader.get_or_insert_with(|| reader.clone());
         }
         Ok(reader)
@@ -117,18 +144,32 @@ impl HistoryStore {
     /// Has a file repaired, if the error is a sign of damage.
     pub(crate) fn report(&self, digest: &Digest, error: &Error) {
         let mark = |local: &mut LocalFile| !std::mem::replace(&mut local.is_damaged, true);
-        if !matches!(error, Error::Io { .. }) && self.0.files.lock().get_mut(digest).is_some_and(mark) {
+        if !matches!(error, Error::Io { .. } | Error::Evicted { .. })
+            && self.0.files.lock().get_mut(digest).is_some_and(mark)
+        {
             tracing::error!(%error, "a history file is fetched again, from a peer or the archive");
             self.0.metrics.history_files_damaged.inc();
             self.0.changes.send_replace(());
         }
     }
 
-    /// Records that a file is durable and intact.
+    /// Records that a file, whole or evicted, is durable and intact.
     pub(crate) fn add(&self, Content { length, digest }: Content) {
         let _replaced =
             self.0.files.lock().insert(digest, LocalFile { length, is_damaged: false, reader: None });
         self.0.changes.send_replace(());
+    }
+
+    /// Replaces a whole file by its tables. Blocks.
+    pub(crate) fn evict(&self, file: &HistoryFile) -> Result<(), Error> {
+        // First, so that this never claims more than the disk has.
+        self.add(Content { length: file.length - file.layout.data_bytes, ..file.content() });
+        synod_history::evict(self.data_dir(), file).inspect_err(|error| {
+            if let Ok(metadata) = synod_history::path(self.data_dir(), &file.digest).metadata() {
+                self.add(Content { length: metadata.len(), ..file.content() });
+            }
+            self.report(&file.digest, error);
+        })
     }
 
     /// Removes a file, without a sync. Blocks.

@@ -1,13 +1,14 @@
 //! Reads entries as they are stored, from files and from slots. All indexes must be applied.
 
+use super::cold::{FetchPlan, file_of};
 use super::view::{ReadError, ReadView};
 use crate::replica::driver::PageSize;
 use crate::runtime::blocking::run_blocking;
 use crate::storage::StorageError;
 use synod_index::Direction;
-use synod_log::Index;
 use synod_log::history::Range;
 use synod_log::value::LogEntry;
+use synod_log::{Index, Time};
 
 /// The entries in a part of the log.
 #[derive(Debug)]
@@ -32,6 +33,10 @@ pub(super) fn before(index: Index, direction: Direction) -> Index {
         Direction::Forward => index.previous(),
         Direction::Backward => index.next(),
     }
+}
+
+fn is_evicted<T>(result: &Result<T, ReadError>) -> bool {
+    matches!(result, Err(ReadError::File(synod_history::Error::Evicted { .. })))
 }
 
 impl ReadView {
@@ -83,6 +88,10 @@ impl ReadView {
                 }
                 Ok(None)
             });
+            if entries.is_empty() && is_evicted(&full_at) {
+                let (store, files) = (self.handle.history_store(), self.files(range, direction));
+                return Err(ReadError::Evicted(FetchPlan::of_range(store, files, range, direction, bounds)?));
+            }
             // Return what can be read first; the next page reports the error.
             if let Some(through) =
                 full_at.or_else(|error| entries.last().map(|(index, _)| Some(*index)).ok_or(error))?
@@ -93,8 +102,8 @@ impl ReadView {
         Ok(Page { entries, through: end(range, direction) })
     }
 
-    /// The entries that remain at these indexes, which ascend or descend. It ends after about `bytes`, and also returns the
-    /// number of indexes that it has examined.
+    /// The entries that remain at these indexes, which ascend or descend. It ends after about `bytes` or at an evicted
+    /// entry, and also returns the number of indexes that it has examined.
     pub(crate) async fn read_at(
         &self,
         indexes: &[Index],
@@ -107,7 +116,10 @@ impl ReadView {
             let run = &rest[..rest.partition_point(|index| (*index <= sealed) == (first <= sealed))];
             let found = if first <= sealed {
                 let (view, run) = (self.clone(), run.to_vec());
-                run_blocking(move || view.sealed_entries(&run, left)).await?
+                match run_blocking(move || view.sealed_entries(&run, left)).await {
+                    Err(ReadError::Evicted(_)) if examined > 0 => break,
+                    found => found?,
+                }
             } else {
                 let lowest = run.iter().copied().fold(first, Index::min);
                 self.check_slots(lowest)?;
@@ -130,7 +142,15 @@ impl ReadView {
     ) -> Result<Vec<Option<LogEntry>>, ReadError> {
         let mut found = Vec::new();
         while let Some(index) = indexes.get(found.len()).filter(|_| bytes > 0) {
-            let logged = self.sealed_entry(*index)?;
+            let logged = match self.sealed_entry(*index) {
+                read if !is_evicted(&read) => read?,
+                _ if found.is_empty() => {
+                    let plan =
+                        FetchPlan::of_indexes(self.handle.history_store(), &self.history.manifest, indexes)?;
+                    return Err(ReadError::Evicted(plan));
+                }
+                _ => break,
+            };
             bytes = bytes.saturating_sub(logged.as_ref().map_or(0, |logged| logged.entry.size()));
             found.push(logged);
         }
@@ -139,8 +159,26 @@ impl ReadView {
 
     /// Blocks. `None` if the entry was removed.
     pub(super) fn sealed_entry(&self, index: Index) -> Result<Option<LogEntry>, ReadError> {
-        let file = self.history.manifest.files_in(Range { after: index.previous(), through: index }).first();
+        let file = file_of(&self.history.manifest, index);
         file.map_or(Ok(None), |file| self.read_file(file, |reader| reader.entry(index)))
+    }
+
+    /// The time of the first stored entry after `range.after`, and an index with that time. It needs no object storage.
+    pub(crate) async fn first_time(&self, range: Range) -> Result<Option<(Index, Option<Time>)>, ReadError> {
+        let view = self.clone();
+        match (run_blocking(move || view.first_sealed_time(range)).await?, self.unsealed(range)) {
+            (None, Some(unsealed)) => {
+                let page = self.read_range(unsealed, Direction::Forward, PageSize::ONE).await?;
+                Ok(page.entries.first().map(|(index, logged)| (*index, logged.time)))
+            }
+            (sealed, _) => Ok(sealed),
+        }
+    }
+
+    /// As [`ReadView::first_time`], among the files. Blocks.
+    pub(super) fn first_sealed_time(&self, range: Range) -> Result<Option<(Index, Option<Time>)>, ReadError> {
+        let read = |file| self.read_file(file, |reader| reader.time_from(range.after.next())).transpose();
+        self.files(range, Direction::Forward).find_map(read).transpose()
     }
 
     /// Fails if the slots begin after this index. A later manifest says where its entry is.

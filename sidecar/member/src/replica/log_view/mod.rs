@@ -5,12 +5,14 @@
 //!   1                                 sealed                    applied     ...minus what tombstones hide
 //! ```
 
+mod cold;
 mod entries;
 mod names;
 mod search;
 mod tombstones;
 mod view;
 
+pub(crate) use cold::ColdError;
 pub(crate) use entries::Page;
 pub(crate) use names::{Listing, NameCache, NameKind};
 pub(crate) use search::{Scan, Searcher};

@@ -105,7 +105,8 @@ impl Listing {
             for last in
                 self.names.values_mut().filter(|last| last.index <= manifest.sealed && !last.is_tombstone)
             {
-                last.time = view.sealed_entry(last.index)?.and_then(|logged| logged.time);
+                let range = Range { after: last.index.previous(), through: last.index };
+                last.time = view.first_sealed_time(range)?.and_then(|(_, time)| time);
             }
         }
         Ok(self)

@@ -1,13 +1,16 @@
 //! Searches the postings of the files and the tag index as one index. It compares hashes, and finds deleted entries too.
 
+use super::cold::{ColdError, evicted_block};
 use super::entries::{Page, before, end};
 use super::view::{ReadError, ReadView};
 use crate::replica::driver::PageSize;
 use crate::replica::tag_index::{self, Behind, IndexView};
 use crate::runtime::blocking::run_blocking;
 use std::cell::{Cell, RefCell};
+use std::sync::Arc;
+use std::time::Duration;
 use synod_index::{Direction, Matches, Span};
-use synod_log::history::Range;
+use synod_log::history::{HistoryFile, Range};
 use synod_log::query::TermQuery;
 use synod_log::resolver::{FirstMatch, Search, SearchResult, Source};
 use synod_log::value::{Entry, LogEntry};
@@ -23,6 +26,8 @@ const COUNT_PAGE: usize = 4_096;
 const COUNT_BUDGET_PER_MATCH: usize = 4;
 /// What is read at once of entries that are close together, such as the jobs of an acknowledgement.
 const READ_AHEAD: PageSize = PageSize { entries: 128, bytes: 256 << 10 };
+/// How long a search is repeated for an evicted entry, before its append is rejected.
+const COLD_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Permits for searches on blocking threads, so that costly queries leave threads for other reads.
 static SEARCH_PERMITS: Semaphore = Semaphore::const_new(4);
@@ -203,7 +208,10 @@ impl Searcher {
     pub(crate) fn resolve(&self, search: &Search) -> Option<SearchResult> {
         let source =
             ResolverSource { searcher: self, recent: RefCell::default(), is_invalid: Cell::default() };
-        search.run(&source).ok().filter(|_| !source.is_invalid.get())
+        match search.run(&source) {
+            Err(ReadError::Cold(_)) => Some(SearchResult::Unavailable),
+            result => result.ok().filter(|_| !source.is_invalid.get()),
+        }
     }
 }
 
@@ -213,6 +221,24 @@ struct ResolverSource<'a> {
     recent: RefCell<(Index, Vec<LogEntry>)>,
     /// Whether the table of tombstones could not be used.
     is_invalid: Cell<bool>,
+}
+
+impl ResolverSource<'_> {
+    /// Requests the entry's block, and never waits for it: the other searches of the batch would wait too.
+    fn evicted_entry(&self, file: &HistoryFile, index: Index) -> Result<Option<LogEntry>, ReadError> {
+        let view = &self.searcher.view;
+        let Some(bytes) = view.read_file(file, |reader| evicted_block(reader, index))? else {
+            return view.sealed_entry(index);
+        };
+        let read = view.handle.history_store().cold().read(file, bytes);
+        match read.try_get() {
+            Some(Ok(block)) => view.read_file(file, |reader| {
+                reader.with_source(Arc::new(move |_| Some(block.clone()))).entry(index)
+            }),
+            None if read.age() < COLD_TIMEOUT => Err(ReadError::Pending),
+            _ => Err(ColdError::Busy.into()),
+        }
+    }
 }
 
 impl Source for ResolverSource<'_> {
@@ -240,8 +266,31 @@ impl Source for ResolverSource<'_> {
         })
     }
 
+    fn is_remote(&self, index: Index) -> bool {
+        self.searcher.view.evicted_file(index).is_some()
+    }
+
+    fn tombstone(&self, index: Index) -> Result<Option<Entry>, ReadError> {
+        let view = &self.searcher.view;
+        let Some(file) = view.evicted_file(index) else {
+            return Ok(self.entry(index)?.filter(Entry::is_tombstone));
+        };
+        let newest = view.read_file(file, |reader| reader.tombstones(index).next().transpose())?;
+        Ok(newest.filter(|(at, _)| *at == index).map(|(_, entry)| entry))
+    }
+
+    fn has_tag(&self, index: Index, tag: &str) -> Result<bool, ReadError> {
+        let view = &self.searcher.view;
+        let file = view.evicted_file(index).ok_or(ReadError::Pending)?;
+        let stream = view.read_file(file, |reader| reader.streams(tag).next().transpose())?;
+        Ok(stream.is_some_and(|stream| stream.tag == tag && stream.entries > 0 && stream.last >= index))
+    }
+
     fn entry(&self, index: Index) -> Result<Option<Entry>, ReadError> {
         let view = &self.searcher.view;
+        if let Some(file) = view.evicted_file(index) {
+            return Ok(self.evicted_entry(file, index)?.map(|logged| logged.entry));
+        }
         if index <= view.history.manifest.sealed {
             return Ok(view.sealed_entry(index)?.map(|logged| logged.entry));
         }

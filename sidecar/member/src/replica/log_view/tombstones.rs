@@ -3,6 +3,7 @@
 use super::search::Scan;
 use super::view::{ReadError, ReadView, with_view};
 use crate::replica::driver::{Handle, PageSize};
+use crate::runtime::blocking::run_blocking;
 use std::future::ready;
 use std::sync::Arc;
 use std::time::Duration;
@@ -50,13 +51,26 @@ async fn load_page(view: ReadView, deadline: Instant) -> Result<(), ReadError> {
         return Err(ReadError::Pending);
     }
     let all = Range { after: view.history.manifest.stripped, through };
-    let newest_file = view.files(all, Direction::Backward).next();
-    let range = view
-        .unsealed(all)
-        .unwrap_or(Range { after: newest_file.map_or(all.after, |file| file.after.max(all.after)), through });
+    let Some(range) = view.unsealed(all) else {
+        return run_blocking(move || load_sealed_page(&view, all)).await;
+    };
     let scan = Scan { range, direction: Direction::Backward, bounds: PAGE };
     let candidates = scan.candidates(&view, &TermQuery::of(TermHash::TOMBSTONE), deadline).await?;
     let page = scan.read(&view, candidates).await?;
-    view.handle.applied_history().load(view.generation, page.through, &page.entries);
+    let entries = Vec::from_iter(page.entries.into_iter().map(|(index, logged)| (index, logged.entry)));
+    view.handle.applied_history().load(view.generation, page.through, &entries);
+    Ok(())
+}
+
+/// Reads only the tables of a file. Blocks.
+fn load_sealed_page(view: &ReadView, range: Range) -> Result<(), ReadError> {
+    let (mut from, mut entries) = (range.after.next(), Vec::<(Index, _)>::new());
+    if let Some(file) = view.files(range, Direction::Backward).next() {
+        entries =
+            view.read_file(file, |reader| reader.tombstones(range.through).take(PAGE.entries).collect())?;
+        from = entries.get(PAGE.entries - 1).map_or(file.after.next(), |(index, _)| *index).max(from);
+        entries.retain(|(index, _)| *index >= from);
+    }
+    view.handle.applied_history().load(view.generation, from, &entries);
     Ok(())
 }

@@ -1,20 +1,25 @@
 //! A view pins nothing: if what it refers to is gone, the read fails, and is repeated with a new view.
 
+use super::cold::{ColdError, FetchPlan, FetchedBlocks, file_of};
 use crate::replica::driver::Handle;
 use crate::replica::tag_index::Behind;
 use crate::storage::StorageError;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 use synod_history::FileReader;
 use synod_index::Direction;
 use synod_log::Index;
-use synod_log::history::{HistoryFile, Range};
+use synod_log::history::{HistoryFile, LocalCopy, Range};
 use synod_log::state_machine::history::History;
 use synod_log::value::{Entry, LogEntry};
 use tokio::time::Instant;
 
 /// The longest pause between two attempts of a read.
 const MAX_RETRY_DELAY: Duration = Duration::from_millis(100);
+/// How long a read waits for object storage, or for the repair of an object.
+const COLD_TIMEOUT: Duration = Duration::from_secs(5);
+/// With less time left it is not repeated, so that a timeout does not hide the cause.
+const COLD_ATTEMPT: Duration = Duration::from_secs(1);
 
 /// Why a view cannot be read.
 #[derive(Debug, thiserror::Error)]
@@ -30,6 +35,11 @@ pub(crate) enum ReadError {
     Pending,
     #[error("a history file cannot be read at this member ({0}): try again, or use another member")]
     File(#[from] synod_history::Error),
+    /// The first entry is evicted. [`with_view`] fetches these blocks for the next attempt.
+    #[error("the entries have just moved to object storage: try again")]
+    Evicted(FetchPlan),
+    #[error(transparent)]
+    Cold(#[from] ColdError),
     #[error(transparent)]
     Index(#[from] Behind),
     #[error(transparent)]
@@ -45,27 +55,48 @@ pub(crate) struct ReadView {
     pub(super) generation: u64,
     /// Later deletions are ignored, so that none takes effect in the middle of a page.
     horizon: Index,
+    fetched: Option<Arc<FetchedBlocks>>,
 }
 
 /// Runs `attempt` with new views until it succeeds or fails for a lasting reason. It waits for files and indexes until the
-/// deadline, and for a damaged row as [`Handle::with_repair`] does.
+/// deadline, and for a damaged row as [`Handle::with_repair`] does. An attempt must read at most one page of sealed entries.
 pub(crate) async fn with_view<T, F: Future<Output = Result<T, ReadError>>>(
     handle: &Handle,
     deadline: Instant,
     attempt: impl Fn(ReadView) -> F,
 ) -> Result<T, ReadError> {
+    // Set when the read first needs object storage.
+    let cold_deadline = OnceLock::new();
     let attempt = || async {
-        match attempt(ReadView::new(handle)).await {
-            Err(ReadError::Storage(error)) => Err(error),
-            other => Ok(other),
+        let mut fetched = None;
+        loop {
+            let is_first = fetched.is_none();
+            let plan = match attempt(ReadView { fetched, ..ReadView::new(handle) }).await {
+                Err(ReadError::Evicted(plan)) if is_first => plan,
+                Err(ReadError::Storage(error)) => return Err(error),
+                other => return Ok(other),
+            };
+            let deadline = *cold_deadline.get_or_init(|| deadline.min(Instant::now() + COLD_TIMEOUT));
+            let manifest = handle.applied_history().read().history.manifest.clone();
+            match Box::pin(plan.fetch(handle.history_store(), &manifest, deadline)).await {
+                Ok(blocks) => fetched = Some(blocks),
+                Err(error) => return Ok(Err(error.into())),
+            }
         }
     };
     let mut delay = Duration::from_millis(1);
     loop {
         let result = handle.with_repair(attempt).await?;
-        let is_final =
-            matches!(result, Ok(_) | Err(ReadError::Compacted { .. } | ReadError::Incomplete { .. }))
-                || Instant::now() >= deadline;
+        let is_final = match &result {
+            Ok(_)
+            | Err(
+                ReadError::Compacted { .. } | ReadError::Incomplete { .. } | ReadError::Cold(ColdError::Busy),
+            ) => true,
+            Err(ReadError::Cold(_)) => {
+                Instant::now() + COLD_ATTEMPT >= *cold_deadline.get().unwrap_or(&deadline)
+            }
+            Err(_) => Instant::now() >= *cold_deadline.get().unwrap_or(&deadline),
+        };
         if is_final
             || tokio::time::timeout_at(deadline.min(Instant::now() + delay), handle.stopped()).await.is_ok()
         {
@@ -80,7 +111,13 @@ impl ReadView {
     pub(crate) fn new(handle: &Handle) -> ReadView {
         let published = handle.applied_history().read();
         let (history, generation) = (published.history.clone(), published.generation);
-        ReadView { handle: handle.clone(), horizon: history.deletions.last, history, generation }
+        ReadView {
+            handle: handle.clone(),
+            horizon: history.deletions.last,
+            history,
+            generation,
+            fetched: None,
+        }
     }
 
     /// The view without the deletions after a read point.
@@ -114,7 +151,17 @@ impl ReadView {
         file: &HistoryFile,
         read: impl FnOnce(&FileReader) -> Result<T, synod_history::Error>,
     ) -> Result<T, ReadError> {
-        Ok(self.handle.history_store().read(file, read)?)
+        let digest = file.digest;
+        Ok(self.handle.history_store().read(file, |reader| match self.fetched.clone() {
+            Some(fetched) => read(&reader.with_source(Arc::new(move |bytes| fetched.get(digest, bytes)))),
+            None => read(reader),
+        })?)
+    }
+
+    /// The file of this index, if only its tables are here.
+    pub(crate) fn evicted_file(&self, index: Index) -> Option<&HistoryFile> {
+        file_of(&self.history.manifest, index)
+            .filter(|file| self.handle.history_store().local_copy(file) == LocalCopy::Tables)
     }
 
     /// A stored entry as readers see it; `None` if it is gone.

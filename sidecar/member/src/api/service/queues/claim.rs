@@ -8,6 +8,7 @@ use crate::api::service::read::consistency;
 use crate::api::service::{RequestContext, Service};
 use crate::api::{log_id, receipts};
 use crate::replica::driver::{Handle, PageSize};
+use crate::replica::log_view::ReadView;
 use crate::replica::shared::Shared;
 use futures::future::OptionFuture;
 use parking_lot::Mutex;
@@ -237,10 +238,20 @@ impl Claim<'_> {
     async fn deliver(&self, service: &Service, state: &QueueState, leases: &[Lease]) -> Result<Vec<Job>> {
         let mut indexes: Vec<Index> = leases.iter().map(|lease| lease.receipt.index).collect();
         indexes.sort_unstable();
-        let mut entries = state
-            .reader(&self.handle, self.context.deadline)
-            .read(self.context.remote.as_ref(), &indexes)
-            .await?;
+        let (view, mut deadline) = (ReadView::new(&self.handle), self.context.deadline);
+        if indexes.iter().any(|index| view.evicted_file(*index).is_some()) {
+            // Leave time to release the jobs, so that an outage of the object store uses none of their attempts.
+            deadline = Instant::now()
+                + deadline.saturating_duration_since(Instant::now()).min(state.config.lease) / 2;
+        }
+        let read = state.reader(&self.handle, deadline).read(self.context.remote.as_ref(), &indexes).await;
+        if read.is_err() {
+            let release =
+                QueueAction::Settle(leases.iter().map(|lease| lease.receipt).collect(), Settlement::Release);
+            // After a failure, their leases expire.
+            drop(service.update_queue(self.context, self.name, release).await);
+        }
+        let mut entries = read?;
         let (mut jobs, mut dropped) = (Vec::new(), Vec::new());
         for &Lease { receipt, attempt } in leases {
             match entries.remove(&receipt.index) {

@@ -41,11 +41,17 @@ impl JobReader<'_> {
         let Some(last) = indexes.last() else { return Ok(BTreeMap::new()) };
         self.handle.applied(*last, self.deadline).await?;
         let selection = &Selection::new(remote, self.query.clone(), Mode::RetainedOnly);
-        let read = |view: ReadView| async move {
-            let _permit = acquire_permit().await;
-            selection.select(&view, view.read_at(indexes, usize::MAX).await?.0)
-        };
-        let mut entries = with_view(self.handle, self.deadline, read).await?;
+        let (mut entries, mut rest) = (Vec::new(), indexes);
+        while !rest.is_empty() {
+            let read = |view: ReadView| async move {
+                let _permit = acquire_permit().await;
+                let (stored, examined) = view.read_at(rest, usize::MAX).await?;
+                Ok((selection.select(&view, stored)?, examined))
+            };
+            let (page, examined) = with_view(self.handle, self.deadline, read).await?;
+            entries.extend(page);
+            rest = &rest[examined..];
+        }
         entries.retain(|(_, logged)| logged.entry.marker().is_none());
         Ok(selection.messages(entries).into_iter().map(|entry| (Index(entry.index), entry)).collect())
     }

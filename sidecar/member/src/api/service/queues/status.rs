@@ -98,7 +98,7 @@ impl QueueState {
         handle.applied(self.progress.last_index, deadline).await?;
         let (untracked, first_untracked) = self.count_untracked(&handle, deadline).await?;
         let oldest = self.oldest.or(first_untracked);
-        let time = self.read_job(&handle, oldest, deadline).await.and_then(|entry| entry.time);
+        let time = self.time_of(&handle, oldest, deadline).await;
         let count = |count| u32::try_from(count).unwrap_or(u32::MAX);
         Ok(v1::Queue {
             name: self.name.clone(),
@@ -160,7 +160,7 @@ impl QueueState {
                 )
             });
         };
-        let entry = self.read_job(handle, Some(oldest), deadline).await?;
+        let entry = self.read_job(handle, oldest, deadline).await?;
         Some(format!(
             "the group {:?} has {size} of its {} tracked jobs, which wait for the job at index {oldest}: finish or \
              dead-letter that job, or raise `max_in_flight`",
@@ -173,8 +173,23 @@ impl QueueState {
         JobReader { handle, query: &self.config.query, deadline }
     }
 
+    /// The time of a job. A status must not wait for object storage.
+    async fn time_of(
+        &self,
+        handle: &Handle,
+        index: Option<Index>,
+        deadline: Instant,
+    ) -> Option<synod_proto::Timestamp> {
+        let (view, index) = (ReadView::new(handle), index?);
+        if view.evicted_file(index).is_none() {
+            return self.read_job(handle, index, deadline).await?.time;
+        }
+        let (_, time) = view.first_time(Range { after: index.previous(), through: index }).await.ok()??;
+        time.map(|time| synod_proto::timestamp(time.0))
+    }
+
     /// Reads a job's entry, unless it was removed or cannot be read.
-    async fn read_job(&self, handle: &Handle, index: Option<Index>, deadline: Instant) -> Option<v1::Entry> {
-        self.reader(handle, deadline).read(None, &[index?]).await.ok()?.into_values().next()
+    async fn read_job(&self, handle: &Handle, index: Index, deadline: Instant) -> Option<v1::Entry> {
+        self.reader(handle, deadline).read(None, &[index]).await.ok()?.into_values().next()
     }
 }

@@ -2,9 +2,8 @@
 
 use super::pages::acquire_permit;
 use crate::api::failure::Result;
-use crate::replica::driver::{Handle, PageSize};
+use crate::replica::driver::Handle;
 use crate::replica::log_view::{ReadView, with_view};
-use synod_index::Direction;
 use synod_log::history::Range;
 use synod_log::{Index, Time};
 use synod_proto::v1::Entry;
@@ -18,10 +17,10 @@ pub(crate) async fn index_at(handle: &Handle, time: Time, deadline: Instant) -> 
         let upper_half = Range { after: Index(older.0.midpoint(through.0)), through };
         let read = |view: ReadView| async move {
             let _permit = acquire_permit().await;
-            view.read_range(upper_half, Direction::Forward, PageSize::ONE).await
+            view.first_time(upper_half).await
         };
-        match with_view(handle, deadline, read).await?.entries.first() {
-            Some((index, logged)) if logged.time < Some(time) => older = *index,
+        match with_view(handle, deadline, read).await? {
+            Some((index, found)) if found < Some(time) => older = index,
             _ => through = upper_half.after,
         }
     }
