@@ -59,6 +59,14 @@ function describeRule({ types, category, max_age_ms: age, max_idle_ms: idle, kee
   return element("div", {}, element("code", {}, printable(category ? `${category}:*` : types.join(", "))), ` ${lifetime}`);
 }
 
+function describeTiering({ enabled, recalling, damaged_files: damaged, ...sizes }) {
+  if (!enabled && !recalling) return "Off";
+  return [
+    `${recalling ? "Ending: " : ""}${bytes(sizes.local_bytes)} local, ${bytes(sizes.remote_bytes)} remote `,
+    ...damaged.slice(0, 3).map((file) => badge(`${count(file.first_index)} to ${count(file.last_index)} damaged in the archive`, "warning")),
+  ];
+}
+
 function retentionPanel({ history, settings } = {}) {
   if (!history || !settings) return panel("Retention", null, emptyState("Unknown", "On a client port, this needs a grant with allConsumers."));
   const { policy, purge, grace_left_ms: grace } = history;
@@ -68,6 +76,7 @@ function retentionPanel({ history, settings } = {}) {
     ["Rules", policy.rules.length ? policy.rules.map(describeRule) : "None"],
     ["Default", bounds.join(", ") || "Forever"],
     ["History", `${bytes(history.bytes)} in ${count(history.files)} files, up to index ${count(history.sealed_through)}`],
+    ["Tiering", describeTiering(history.tiering)],
     ["Purge", purge.complete ? "Nothing to purge" : printable(`Waits for ${purge.waits_for.join("; ")}`)],
   ]));
 }

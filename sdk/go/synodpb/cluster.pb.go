@@ -954,7 +954,7 @@ type HistoryStatus struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// Number of history files.
 	Files uint64 `protobuf:"varint,1,opt,name=files,proto3" json:"files,omitempty"`
-	// Their size on disk.
+	// Their size after compression, evicted data included.
 	Bytes uint64 `protobuf:"varint,2,opt,name=bytes,proto3" json:"bytes,omitempty"`
 	// The entries up to this index are in those files, or removed.
 	SealedThrough uint64 `protobuf:"varint,3,opt,name=sealed_through,json=sealedThrough,proto3" json:"sealed_through,omitempty"`
@@ -969,7 +969,9 @@ type HistoryStatus struct {
 	// How far deleted entries have left the volumes.
 	Purge *PurgeStatus `protobuf:"bytes,8,opt,name=purge,proto3" json:"purge,omitempty"`
 	// The files of which this member has no intact copy, oldest first.
-	MissingFiles  []*MissingFile `protobuf:"bytes,9,rep,name=missing_files,json=missingFiles,proto3" json:"missing_files,omitempty"`
+	MissingFiles []*MissingFile `protobuf:"bytes,9,rep,name=missing_files,json=missingFiles,proto3" json:"missing_files,omitempty"`
+	// What is on this member's volume, and what is in the archive.
+	Tiering       *TieringStatus `protobuf:"bytes,10,opt,name=tiering,proto3" json:"tiering,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1067,7 +1069,159 @@ func (x *HistoryStatus) GetMissingFiles() []*MissingFile {
 	return nil
 }
 
-// A history file that a member lacks.
+func (x *HistoryStatus) GetTiering() *TieringStatus {
+	if x != nil {
+		return x.Tiering
+	}
+	return nil
+}
+
+// Where the history files are. A file can be both local and remote.
+type TieringStatus struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// Whether members may evict files that the archive has.
+	Enabled bool `protobuf:"varint,1,opt,name=enabled,proto3" json:"enabled,omitempty"`
+	// The most that a member keeps of the data that it may evict; unset if only its volume bounds that.
+	LocalBytesLimit *uint64 `protobuf:"varint,2,opt,name=local_bytes_limit,json=localBytesLimit,proto3,oneof" json:"local_bytes_limit,omitempty"`
+	// Number of files that this member has whole.
+	LocalFiles uint64 `protobuf:"varint,3,opt,name=local_files,json=localFiles,proto3" json:"local_files,omitempty"`
+	// Bytes on this member's volume: those files, and the tables of the evicted ones.
+	LocalBytes uint64 `protobuf:"varint,4,opt,name=local_bytes,json=localBytes,proto3" json:"local_bytes,omitempty"`
+	// Number of files whose copy in the archive may be the only one.
+	RemoteFiles uint64 `protobuf:"varint,5,opt,name=remote_files,json=remoteFiles,proto3" json:"remote_files,omitempty"`
+	// Their size.
+	RemoteBytes uint64 `protobuf:"varint,6,opt,name=remote_bytes,json=remoteBytes,proto3" json:"remote_bytes,omitempty"`
+	// The size of the files that are not yet read back from the archive, and so cannot be evicted; 0 unless `enabled`.
+	UnverifiedBytes uint64 `protobuf:"varint,7,opt,name=unverified_bytes,json=unverifiedBytes,proto3" json:"unverified_bytes,omitempty"`
+	// Whether tiering is off, and a quorum has yet to download the evicted files.
+	Recalling bool `protobuf:"varint,8,opt,name=recalling,proto3" json:"recalling,omitempty"`
+	// Whether the archive may have the only copy of an entry. Its destination must not change then.
+	DependsOnArchive bool `protobuf:"varint,9,opt,name=depends_on_archive,json=dependsOnArchive,proto3" json:"depends_on_archive,omitempty"`
+	// The files whose copy in the archive is lost or damaged, oldest first.
+	DamagedFiles []*MissingFile `protobuf:"bytes,10,rep,name=damaged_files,json=damagedFiles,proto3" json:"damaged_files,omitempty"`
+	// The size of the tables of all files, such as their postings. They are never evicted.
+	TableBytes uint64 `protobuf:"varint,11,opt,name=table_bytes,json=tableBytes,proto3" json:"table_bytes,omitempty"`
+	// Bytes that this member has evicted, and would download if tiering were off.
+	EvictedBytes  uint64 `protobuf:"varint,12,opt,name=evicted_bytes,json=evictedBytes,proto3" json:"evicted_bytes,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *TieringStatus) Reset() {
+	*x = TieringStatus{}
+	mi := &file_synod_v1_cluster_proto_msgTypes[8]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *TieringStatus) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*TieringStatus) ProtoMessage() {}
+
+func (x *TieringStatus) ProtoReflect() protoreflect.Message {
+	mi := &file_synod_v1_cluster_proto_msgTypes[8]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use TieringStatus.ProtoReflect.Descriptor instead.
+func (*TieringStatus) Descriptor() ([]byte, []int) {
+	return file_synod_v1_cluster_proto_rawDescGZIP(), []int{8}
+}
+
+func (x *TieringStatus) GetEnabled() bool {
+	if x != nil {
+		return x.Enabled
+	}
+	return false
+}
+
+func (x *TieringStatus) GetLocalBytesLimit() uint64 {
+	if x != nil && x.LocalBytesLimit != nil {
+		return *x.LocalBytesLimit
+	}
+	return 0
+}
+
+func (x *TieringStatus) GetLocalFiles() uint64 {
+	if x != nil {
+		return x.LocalFiles
+	}
+	return 0
+}
+
+func (x *TieringStatus) GetLocalBytes() uint64 {
+	if x != nil {
+		return x.LocalBytes
+	}
+	return 0
+}
+
+func (x *TieringStatus) GetRemoteFiles() uint64 {
+	if x != nil {
+		return x.RemoteFiles
+	}
+	return 0
+}
+
+func (x *TieringStatus) GetRemoteBytes() uint64 {
+	if x != nil {
+		return x.RemoteBytes
+	}
+	return 0
+}
+
+func (x *TieringStatus) GetUnverifiedBytes() uint64 {
+	if x != nil {
+		return x.UnverifiedBytes
+	}
+	return 0
+}
+
+func (x *TieringStatus) GetRecalling() bool {
+	if x != nil {
+		return x.Recalling
+	}
+	return false
+}
+
+func (x *TieringStatus) GetDependsOnArchive() bool {
+	if x != nil {
+		return x.DependsOnArchive
+	}
+	return false
+}
+
+func (x *TieringStatus) GetDamagedFiles() []*MissingFile {
+	if x != nil {
+		return x.DamagedFiles
+	}
+	return nil
+}
+
+func (x *TieringStatus) GetTableBytes() uint64 {
+	if x != nil {
+		return x.TableBytes
+	}
+	return 0
+}
+
+func (x *TieringStatus) GetEvictedBytes() uint64 {
+	if x != nil {
+		return x.EvictedBytes
+	}
+	return 0
+}
+
+// A history file that a member or the archive lacks.
 type MissingFile struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// Its name: its SHA-256 in hexadecimal.
@@ -1082,7 +1236,7 @@ type MissingFile struct {
 
 func (x *MissingFile) Reset() {
 	*x = MissingFile{}
-	mi := &file_synod_v1_cluster_proto_msgTypes[8]
+	mi := &file_synod_v1_cluster_proto_msgTypes[9]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1094,7 +1248,7 @@ func (x *MissingFile) String() string {
 func (*MissingFile) ProtoMessage() {}
 
 func (x *MissingFile) ProtoReflect() protoreflect.Message {
-	mi := &file_synod_v1_cluster_proto_msgTypes[8]
+	mi := &file_synod_v1_cluster_proto_msgTypes[9]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1107,7 +1261,7 @@ func (x *MissingFile) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MissingFile.ProtoReflect.Descriptor instead.
 func (*MissingFile) Descriptor() ([]byte, []int) {
-	return file_synod_v1_cluster_proto_rawDescGZIP(), []int{8}
+	return file_synod_v1_cluster_proto_rawDescGZIP(), []int{9}
 }
 
 func (x *MissingFile) GetName() string {
@@ -1150,7 +1304,7 @@ type PurgeStatus struct {
 
 func (x *PurgeStatus) Reset() {
 	*x = PurgeStatus{}
-	mi := &file_synod_v1_cluster_proto_msgTypes[9]
+	mi := &file_synod_v1_cluster_proto_msgTypes[10]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1162,7 +1316,7 @@ func (x *PurgeStatus) String() string {
 func (*PurgeStatus) ProtoMessage() {}
 
 func (x *PurgeStatus) ProtoReflect() protoreflect.Message {
-	mi := &file_synod_v1_cluster_proto_msgTypes[9]
+	mi := &file_synod_v1_cluster_proto_msgTypes[10]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1175,7 +1329,7 @@ func (x *PurgeStatus) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PurgeStatus.ProtoReflect.Descriptor instead.
 func (*PurgeStatus) Descriptor() ([]byte, []int) {
-	return file_synod_v1_cluster_proto_rawDescGZIP(), []int{9}
+	return file_synod_v1_cluster_proto_rawDescGZIP(), []int{10}
 }
 
 func (x *PurgeStatus) GetDeletedThrough() uint64 {
@@ -1228,7 +1382,7 @@ type RetentionPolicy struct {
 
 func (x *RetentionPolicy) Reset() {
 	*x = RetentionPolicy{}
-	mi := &file_synod_v1_cluster_proto_msgTypes[10]
+	mi := &file_synod_v1_cluster_proto_msgTypes[11]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1240,7 +1394,7 @@ func (x *RetentionPolicy) String() string {
 func (*RetentionPolicy) ProtoMessage() {}
 
 func (x *RetentionPolicy) ProtoReflect() protoreflect.Message {
-	mi := &file_synod_v1_cluster_proto_msgTypes[10]
+	mi := &file_synod_v1_cluster_proto_msgTypes[11]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1253,7 +1407,7 @@ func (x *RetentionPolicy) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RetentionPolicy.ProtoReflect.Descriptor instead.
 func (*RetentionPolicy) Descriptor() ([]byte, []int) {
-	return file_synod_v1_cluster_proto_rawDescGZIP(), []int{10}
+	return file_synod_v1_cluster_proto_rawDescGZIP(), []int{11}
 }
 
 func (x *RetentionPolicy) GetRules() []*RetentionRule {
@@ -1298,7 +1452,7 @@ type RetentionRule struct {
 
 func (x *RetentionRule) Reset() {
 	*x = RetentionRule{}
-	mi := &file_synod_v1_cluster_proto_msgTypes[11]
+	mi := &file_synod_v1_cluster_proto_msgTypes[12]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1310,7 +1464,7 @@ func (x *RetentionRule) String() string {
 func (*RetentionRule) ProtoMessage() {}
 
 func (x *RetentionRule) ProtoReflect() protoreflect.Message {
-	mi := &file_synod_v1_cluster_proto_msgTypes[11]
+	mi := &file_synod_v1_cluster_proto_msgTypes[12]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1323,7 +1477,7 @@ func (x *RetentionRule) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RetentionRule.ProtoReflect.Descriptor instead.
 func (*RetentionRule) Descriptor() ([]byte, []int) {
-	return file_synod_v1_cluster_proto_rawDescGZIP(), []int{11}
+	return file_synod_v1_cluster_proto_rawDescGZIP(), []int{12}
 }
 
 func (x *RetentionRule) GetTypes() []string {
@@ -1387,7 +1541,7 @@ type Disk struct {
 
 func (x *Disk) Reset() {
 	*x = Disk{}
-	mi := &file_synod_v1_cluster_proto_msgTypes[12]
+	mi := &file_synod_v1_cluster_proto_msgTypes[13]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1399,7 +1553,7 @@ func (x *Disk) String() string {
 func (*Disk) ProtoMessage() {}
 
 func (x *Disk) ProtoReflect() protoreflect.Message {
-	mi := &file_synod_v1_cluster_proto_msgTypes[12]
+	mi := &file_synod_v1_cluster_proto_msgTypes[13]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1412,7 +1566,7 @@ func (x *Disk) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Disk.ProtoReflect.Descriptor instead.
 func (*Disk) Descriptor() ([]byte, []int) {
-	return file_synod_v1_cluster_proto_rawDescGZIP(), []int{12}
+	return file_synod_v1_cluster_proto_rawDescGZIP(), []int{13}
 }
 
 func (x *Disk) GetFreeBytes() uint64 {
@@ -1459,7 +1613,7 @@ type HistoryRequest struct {
 
 func (x *HistoryRequest) Reset() {
 	*x = HistoryRequest{}
-	mi := &file_synod_v1_cluster_proto_msgTypes[13]
+	mi := &file_synod_v1_cluster_proto_msgTypes[14]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1471,7 +1625,7 @@ func (x *HistoryRequest) String() string {
 func (*HistoryRequest) ProtoMessage() {}
 
 func (x *HistoryRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_synod_v1_cluster_proto_msgTypes[13]
+	mi := &file_synod_v1_cluster_proto_msgTypes[14]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1484,7 +1638,7 @@ func (x *HistoryRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use HistoryRequest.ProtoReflect.Descriptor instead.
 func (*HistoryRequest) Descriptor() ([]byte, []int) {
-	return file_synod_v1_cluster_proto_rawDescGZIP(), []int{13}
+	return file_synod_v1_cluster_proto_rawDescGZIP(), []int{14}
 }
 
 // A leadership that has started.
@@ -1500,7 +1654,7 @@ type LeadershipRecord struct {
 
 func (x *LeadershipRecord) Reset() {
 	*x = LeadershipRecord{}
-	mi := &file_synod_v1_cluster_proto_msgTypes[14]
+	mi := &file_synod_v1_cluster_proto_msgTypes[15]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1512,7 +1666,7 @@ func (x *LeadershipRecord) String() string {
 func (*LeadershipRecord) ProtoMessage() {}
 
 func (x *LeadershipRecord) ProtoReflect() protoreflect.Message {
-	mi := &file_synod_v1_cluster_proto_msgTypes[14]
+	mi := &file_synod_v1_cluster_proto_msgTypes[15]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1525,7 +1679,7 @@ func (x *LeadershipRecord) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LeadershipRecord.ProtoReflect.Descriptor instead.
 func (*LeadershipRecord) Descriptor() ([]byte, []int) {
-	return file_synod_v1_cluster_proto_rawDescGZIP(), []int{14}
+	return file_synod_v1_cluster_proto_rawDescGZIP(), []int{15}
 }
 
 func (x *LeadershipRecord) GetFencingEpoch() uint64 {
@@ -1555,7 +1709,7 @@ type HistoryResponse struct {
 
 func (x *HistoryResponse) Reset() {
 	*x = HistoryResponse{}
-	mi := &file_synod_v1_cluster_proto_msgTypes[15]
+	mi := &file_synod_v1_cluster_proto_msgTypes[16]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1567,7 +1721,7 @@ func (x *HistoryResponse) String() string {
 func (*HistoryResponse) ProtoMessage() {}
 
 func (x *HistoryResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_synod_v1_cluster_proto_msgTypes[15]
+	mi := &file_synod_v1_cluster_proto_msgTypes[16]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1580,7 +1734,7 @@ func (x *HistoryResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use HistoryResponse.ProtoReflect.Descriptor instead.
 func (*HistoryResponse) Descriptor() ([]byte, []int) {
-	return file_synod_v1_cluster_proto_rawDescGZIP(), []int{15}
+	return file_synod_v1_cluster_proto_rawDescGZIP(), []int{16}
 }
 
 func (x *HistoryResponse) GetConfigurations() []*Configuration {
@@ -1621,7 +1775,7 @@ type Settings struct {
 
 func (x *Settings) Reset() {
 	*x = Settings{}
-	mi := &file_synod_v1_cluster_proto_msgTypes[16]
+	mi := &file_synod_v1_cluster_proto_msgTypes[17]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1633,7 +1787,7 @@ func (x *Settings) String() string {
 func (*Settings) ProtoMessage() {}
 
 func (x *Settings) ProtoReflect() protoreflect.Message {
-	mi := &file_synod_v1_cluster_proto_msgTypes[16]
+	mi := &file_synod_v1_cluster_proto_msgTypes[17]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1646,7 +1800,7 @@ func (x *Settings) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Settings.ProtoReflect.Descriptor instead.
 func (*Settings) Descriptor() ([]byte, []int) {
-	return file_synod_v1_cluster_proto_rawDescGZIP(), []int{16}
+	return file_synod_v1_cluster_proto_rawDescGZIP(), []int{17}
 }
 
 func (x *Settings) GetVersion() uint64 {
@@ -1711,7 +1865,7 @@ type Election struct {
 
 func (x *Election) Reset() {
 	*x = Election{}
-	mi := &file_synod_v1_cluster_proto_msgTypes[17]
+	mi := &file_synod_v1_cluster_proto_msgTypes[18]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1723,7 +1877,7 @@ func (x *Election) String() string {
 func (*Election) ProtoMessage() {}
 
 func (x *Election) ProtoReflect() protoreflect.Message {
-	mi := &file_synod_v1_cluster_proto_msgTypes[17]
+	mi := &file_synod_v1_cluster_proto_msgTypes[18]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1736,7 +1890,7 @@ func (x *Election) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Election.ProtoReflect.Descriptor instead.
 func (*Election) Descriptor() ([]byte, []int) {
-	return file_synod_v1_cluster_proto_rawDescGZIP(), []int{17}
+	return file_synod_v1_cluster_proto_rawDescGZIP(), []int{18}
 }
 
 func (x *Election) GetHeartbeatMs() uint32 {
@@ -1767,7 +1921,7 @@ type Reads struct {
 
 func (x *Reads) Reset() {
 	*x = Reads{}
-	mi := &file_synod_v1_cluster_proto_msgTypes[18]
+	mi := &file_synod_v1_cluster_proto_msgTypes[19]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1779,7 +1933,7 @@ func (x *Reads) String() string {
 func (*Reads) ProtoMessage() {}
 
 func (x *Reads) ProtoReflect() protoreflect.Message {
-	mi := &file_synod_v1_cluster_proto_msgTypes[18]
+	mi := &file_synod_v1_cluster_proto_msgTypes[19]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1792,7 +1946,7 @@ func (x *Reads) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Reads.ProtoReflect.Descriptor instead.
 func (*Reads) Descriptor() ([]byte, []int) {
-	return file_synod_v1_cluster_proto_rawDescGZIP(), []int{18}
+	return file_synod_v1_cluster_proto_rawDescGZIP(), []int{19}
 }
 
 func (x *Reads) GetLeases() bool {
@@ -1826,7 +1980,7 @@ type Limits struct {
 
 func (x *Limits) Reset() {
 	*x = Limits{}
-	mi := &file_synod_v1_cluster_proto_msgTypes[19]
+	mi := &file_synod_v1_cluster_proto_msgTypes[20]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1838,7 +1992,7 @@ func (x *Limits) String() string {
 func (*Limits) ProtoMessage() {}
 
 func (x *Limits) ProtoReflect() protoreflect.Message {
-	mi := &file_synod_v1_cluster_proto_msgTypes[19]
+	mi := &file_synod_v1_cluster_proto_msgTypes[20]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1851,7 +2005,7 @@ func (x *Limits) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Limits.ProtoReflect.Descriptor instead.
 func (*Limits) Descriptor() ([]byte, []int) {
-	return file_synod_v1_cluster_proto_rawDescGZIP(), []int{19}
+	return file_synod_v1_cluster_proto_rawDescGZIP(), []int{20}
 }
 
 func (x *Limits) GetEntryBytes() uint32 {
@@ -1900,7 +2054,7 @@ type Retention struct {
 
 func (x *Retention) Reset() {
 	*x = Retention{}
-	mi := &file_synod_v1_cluster_proto_msgTypes[20]
+	mi := &file_synod_v1_cluster_proto_msgTypes[21]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1912,7 +2066,7 @@ func (x *Retention) String() string {
 func (*Retention) ProtoMessage() {}
 
 func (x *Retention) ProtoReflect() protoreflect.Message {
-	mi := &file_synod_v1_cluster_proto_msgTypes[20]
+	mi := &file_synod_v1_cluster_proto_msgTypes[21]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1925,7 +2079,7 @@ func (x *Retention) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Retention.ProtoReflect.Descriptor instead.
 func (*Retention) Descriptor() ([]byte, []int) {
-	return file_synod_v1_cluster_proto_rawDescGZIP(), []int{20}
+	return file_synod_v1_cluster_proto_rawDescGZIP(), []int{21}
 }
 
 func (x *Retention) GetEntries() uint64 {
@@ -1965,7 +2119,7 @@ type WatchRoleRequest struct {
 
 func (x *WatchRoleRequest) Reset() {
 	*x = WatchRoleRequest{}
-	mi := &file_synod_v1_cluster_proto_msgTypes[21]
+	mi := &file_synod_v1_cluster_proto_msgTypes[22]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1977,7 +2131,7 @@ func (x *WatchRoleRequest) String() string {
 func (*WatchRoleRequest) ProtoMessage() {}
 
 func (x *WatchRoleRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_synod_v1_cluster_proto_msgTypes[21]
+	mi := &file_synod_v1_cluster_proto_msgTypes[22]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1990,7 +2144,7 @@ func (x *WatchRoleRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use WatchRoleRequest.ProtoReflect.Descriptor instead.
 func (*WatchRoleRequest) Descriptor() ([]byte, []int) {
-	return file_synod_v1_cluster_proto_rawDescGZIP(), []int{21}
+	return file_synod_v1_cluster_proto_rawDescGZIP(), []int{22}
 }
 
 // The member's role. The first message is sent when the member has applied a leadership, usually at once. After 10 s
@@ -2013,7 +2167,7 @@ type WatchRoleResponse struct {
 
 func (x *WatchRoleResponse) Reset() {
 	*x = WatchRoleResponse{}
-	mi := &file_synod_v1_cluster_proto_msgTypes[22]
+	mi := &file_synod_v1_cluster_proto_msgTypes[23]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2025,7 +2179,7 @@ func (x *WatchRoleResponse) String() string {
 func (*WatchRoleResponse) ProtoMessage() {}
 
 func (x *WatchRoleResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_synod_v1_cluster_proto_msgTypes[22]
+	mi := &file_synod_v1_cluster_proto_msgTypes[23]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2038,7 +2192,7 @@ func (x *WatchRoleResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use WatchRoleResponse.ProtoReflect.Descriptor instead.
 func (*WatchRoleResponse) Descriptor() ([]byte, []int) {
-	return file_synod_v1_cluster_proto_rawDescGZIP(), []int{22}
+	return file_synod_v1_cluster_proto_rawDescGZIP(), []int{23}
 }
 
 func (x *WatchRoleResponse) GetRole() Role {
@@ -2085,7 +2239,7 @@ type MembersRequest struct {
 
 func (x *MembersRequest) Reset() {
 	*x = MembersRequest{}
-	mi := &file_synod_v1_cluster_proto_msgTypes[23]
+	mi := &file_synod_v1_cluster_proto_msgTypes[24]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2097,7 +2251,7 @@ func (x *MembersRequest) String() string {
 func (*MembersRequest) ProtoMessage() {}
 
 func (x *MembersRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_synod_v1_cluster_proto_msgTypes[23]
+	mi := &file_synod_v1_cluster_proto_msgTypes[24]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2110,7 +2264,7 @@ func (x *MembersRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MembersRequest.ProtoReflect.Descriptor instead.
 func (*MembersRequest) Descriptor() ([]byte, []int) {
-	return file_synod_v1_cluster_proto_rawDescGZIP(), []int{23}
+	return file_synod_v1_cluster_proto_rawDescGZIP(), []int{24}
 }
 
 // A member of the newest known configuration.
@@ -2134,7 +2288,7 @@ type Member struct {
 
 func (x *Member) Reset() {
 	*x = Member{}
-	mi := &file_synod_v1_cluster_proto_msgTypes[24]
+	mi := &file_synod_v1_cluster_proto_msgTypes[25]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2146,7 +2300,7 @@ func (x *Member) String() string {
 func (*Member) ProtoMessage() {}
 
 func (x *Member) ProtoReflect() protoreflect.Message {
-	mi := &file_synod_v1_cluster_proto_msgTypes[24]
+	mi := &file_synod_v1_cluster_proto_msgTypes[25]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2159,7 +2313,7 @@ func (x *Member) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Member.ProtoReflect.Descriptor instead.
 func (*Member) Descriptor() ([]byte, []int) {
-	return file_synod_v1_cluster_proto_rawDescGZIP(), []int{24}
+	return file_synod_v1_cluster_proto_rawDescGZIP(), []int{25}
 }
 
 func (x *Member) GetMember() uint64 {
@@ -2215,7 +2369,7 @@ type MembersResponse struct {
 
 func (x *MembersResponse) Reset() {
 	*x = MembersResponse{}
-	mi := &file_synod_v1_cluster_proto_msgTypes[25]
+	mi := &file_synod_v1_cluster_proto_msgTypes[26]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2227,7 +2381,7 @@ func (x *MembersResponse) String() string {
 func (*MembersResponse) ProtoMessage() {}
 
 func (x *MembersResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_synod_v1_cluster_proto_msgTypes[25]
+	mi := &file_synod_v1_cluster_proto_msgTypes[26]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2240,7 +2394,7 @@ func (x *MembersResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MembersResponse.ProtoReflect.Descriptor instead.
 func (*MembersResponse) Descriptor() ([]byte, []int) {
-	return file_synod_v1_cluster_proto_rawDescGZIP(), []int{25}
+	return file_synod_v1_cluster_proto_rawDescGZIP(), []int{26}
 }
 
 func (x *MembersResponse) GetMembers() []*Member {
@@ -2259,7 +2413,7 @@ type ServerInfoRequest struct {
 
 func (x *ServerInfoRequest) Reset() {
 	*x = ServerInfoRequest{}
-	mi := &file_synod_v1_cluster_proto_msgTypes[26]
+	mi := &file_synod_v1_cluster_proto_msgTypes[27]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2271,7 +2425,7 @@ func (x *ServerInfoRequest) String() string {
 func (*ServerInfoRequest) ProtoMessage() {}
 
 func (x *ServerInfoRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_synod_v1_cluster_proto_msgTypes[26]
+	mi := &file_synod_v1_cluster_proto_msgTypes[27]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2284,7 +2438,7 @@ func (x *ServerInfoRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ServerInfoRequest.ProtoReflect.Descriptor instead.
 func (*ServerInfoRequest) Descriptor() ([]byte, []int) {
-	return file_synod_v1_cluster_proto_rawDescGZIP(), []int{26}
+	return file_synod_v1_cluster_proto_rawDescGZIP(), []int{27}
 }
 
 // The member's versions, features and limits.
@@ -2308,7 +2462,7 @@ type ServerInfoResponse struct {
 
 func (x *ServerInfoResponse) Reset() {
 	*x = ServerInfoResponse{}
-	mi := &file_synod_v1_cluster_proto_msgTypes[27]
+	mi := &file_synod_v1_cluster_proto_msgTypes[28]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2320,7 +2474,7 @@ func (x *ServerInfoResponse) String() string {
 func (*ServerInfoResponse) ProtoMessage() {}
 
 func (x *ServerInfoResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_synod_v1_cluster_proto_msgTypes[27]
+	mi := &file_synod_v1_cluster_proto_msgTypes[28]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2333,7 +2487,7 @@ func (x *ServerInfoResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ServerInfoResponse.ProtoReflect.Descriptor instead.
 func (*ServerInfoResponse) Descriptor() ([]byte, []int) {
-	return file_synod_v1_cluster_proto_rawDescGZIP(), []int{27}
+	return file_synod_v1_cluster_proto_rawDescGZIP(), []int{28}
 }
 
 func (x *ServerInfoResponse) GetVersion() string {
@@ -2409,7 +2563,7 @@ type ServerLimits struct {
 
 func (x *ServerLimits) Reset() {
 	*x = ServerLimits{}
-	mi := &file_synod_v1_cluster_proto_msgTypes[28]
+	mi := &file_synod_v1_cluster_proto_msgTypes[29]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2421,7 +2575,7 @@ func (x *ServerLimits) String() string {
 func (*ServerLimits) ProtoMessage() {}
 
 func (x *ServerLimits) ProtoReflect() protoreflect.Message {
-	mi := &file_synod_v1_cluster_proto_msgTypes[28]
+	mi := &file_synod_v1_cluster_proto_msgTypes[29]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2434,7 +2588,7 @@ func (x *ServerLimits) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ServerLimits.ProtoReflect.Descriptor instead.
 func (*ServerLimits) Descriptor() ([]byte, []int) {
-	return file_synod_v1_cluster_proto_rawDescGZIP(), []int{28}
+	return file_synod_v1_cluster_proto_rawDescGZIP(), []int{29}
 }
 
 func (x *ServerLimits) GetEntryBytes() uint64 {
@@ -2582,7 +2736,7 @@ const file_synod_v1_cluster_proto_rawDesc = "" +
 	"\ademoted\x18\x1d \x01(\bR\ademoted\x12\x16\n" +
 	"\x06damage\x18\x1e \x01(\tR\x06damage\x121\n" +
 	"\ahistory\x18\x1f \x01(\v2\x17.synod.v1.HistoryStatusR\ahistoryB\t\n" +
-	"\a_leader\"\x8f\x03\n" +
+	"\a_leader\"\xc2\x03\n" +
 	"\rHistoryStatus\x12\x14\n" +
 	"\x05files\x18\x01 \x01(\x04R\x05files\x12\x14\n" +
 	"\x05bytes\x18\x02 \x01(\x04R\x05bytes\x12%\n" +
@@ -2592,8 +2746,28 @@ const file_synod_v1_cluster_proto_rawDesc = "" +
 	"\x06policy\x18\x06 \x01(\v2\x19.synod.v1.RetentionPolicyR\x06policy\x12'\n" +
 	"\rgrace_left_ms\x18\a \x01(\x04H\x00R\vgraceLeftMs\x88\x01\x01\x12+\n" +
 	"\x05purge\x18\b \x01(\v2\x15.synod.v1.PurgeStatusR\x05purge\x12:\n" +
-	"\rmissing_files\x18\t \x03(\v2\x15.synod.v1.MissingFileR\fmissingFilesB\x10\n" +
-	"\x0e_grace_left_ms\"a\n" +
+	"\rmissing_files\x18\t \x03(\v2\x15.synod.v1.MissingFileR\fmissingFiles\x121\n" +
+	"\atiering\x18\n" +
+	" \x01(\v2\x17.synod.v1.TieringStatusR\atieringB\x10\n" +
+	"\x0e_grace_left_ms\"\xf1\x03\n" +
+	"\rTieringStatus\x12\x18\n" +
+	"\aenabled\x18\x01 \x01(\bR\aenabled\x12/\n" +
+	"\x11local_bytes_limit\x18\x02 \x01(\x04H\x00R\x0flocalBytesLimit\x88\x01\x01\x12\x1f\n" +
+	"\vlocal_files\x18\x03 \x01(\x04R\n" +
+	"localFiles\x12\x1f\n" +
+	"\vlocal_bytes\x18\x04 \x01(\x04R\n" +
+	"localBytes\x12!\n" +
+	"\fremote_files\x18\x05 \x01(\x04R\vremoteFiles\x12!\n" +
+	"\fremote_bytes\x18\x06 \x01(\x04R\vremoteBytes\x12)\n" +
+	"\x10unverified_bytes\x18\a \x01(\x04R\x0funverifiedBytes\x12\x1c\n" +
+	"\trecalling\x18\b \x01(\bR\trecalling\x12,\n" +
+	"\x12depends_on_archive\x18\t \x01(\bR\x10dependsOnArchive\x12:\n" +
+	"\rdamaged_files\x18\n" +
+	" \x03(\v2\x15.synod.v1.MissingFileR\fdamagedFiles\x12\x1f\n" +
+	"\vtable_bytes\x18\v \x01(\x04R\n" +
+	"tableBytes\x12#\n" +
+	"\revicted_bytes\x18\f \x01(\x04R\fevictedBytesB\x14\n" +
+	"\x12_local_bytes_limit\"a\n" +
 	"\vMissingFile\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x1f\n" +
 	"\vfirst_index\x18\x02 \x01(\x04R\n" +
@@ -2762,7 +2936,7 @@ func file_synod_v1_cluster_proto_rawDescGZIP() []byte {
 }
 
 var file_synod_v1_cluster_proto_enumTypes = make([]protoimpl.EnumInfo, 3)
-var file_synod_v1_cluster_proto_msgTypes = make([]protoimpl.MessageInfo, 29)
+var file_synod_v1_cluster_proto_msgTypes = make([]protoimpl.MessageInfo, 30)
 var file_synod_v1_cluster_proto_goTypes = []any{
 	(MemberState)(0),           // 0: synod.v1.MemberState
 	(Role)(0),                  // 1: synod.v1.Role
@@ -2775,27 +2949,28 @@ var file_synod_v1_cluster_proto_goTypes = []any{
 	(*StatusRequest)(nil),      // 8: synod.v1.StatusRequest
 	(*StatusResponse)(nil),     // 9: synod.v1.StatusResponse
 	(*HistoryStatus)(nil),      // 10: synod.v1.HistoryStatus
-	(*MissingFile)(nil),        // 11: synod.v1.MissingFile
-	(*PurgeStatus)(nil),        // 12: synod.v1.PurgeStatus
-	(*RetentionPolicy)(nil),    // 13: synod.v1.RetentionPolicy
-	(*RetentionRule)(nil),      // 14: synod.v1.RetentionRule
-	(*Disk)(nil),               // 15: synod.v1.Disk
-	(*HistoryRequest)(nil),     // 16: synod.v1.HistoryRequest
-	(*LeadershipRecord)(nil),   // 17: synod.v1.LeadershipRecord
-	(*HistoryResponse)(nil),    // 18: synod.v1.HistoryResponse
-	(*Settings)(nil),           // 19: synod.v1.Settings
-	(*Election)(nil),           // 20: synod.v1.Election
-	(*Reads)(nil),              // 21: synod.v1.Reads
-	(*Limits)(nil),             // 22: synod.v1.Limits
-	(*Retention)(nil),          // 23: synod.v1.Retention
-	(*WatchRoleRequest)(nil),   // 24: synod.v1.WatchRoleRequest
-	(*WatchRoleResponse)(nil),  // 25: synod.v1.WatchRoleResponse
-	(*MembersRequest)(nil),     // 26: synod.v1.MembersRequest
-	(*Member)(nil),             // 27: synod.v1.Member
-	(*MembersResponse)(nil),    // 28: synod.v1.MembersResponse
-	(*ServerInfoRequest)(nil),  // 29: synod.v1.ServerInfoRequest
-	(*ServerInfoResponse)(nil), // 30: synod.v1.ServerInfoResponse
-	(*ServerLimits)(nil),       // 31: synod.v1.ServerLimits
+	(*TieringStatus)(nil),      // 11: synod.v1.TieringStatus
+	(*MissingFile)(nil),        // 12: synod.v1.MissingFile
+	(*PurgeStatus)(nil),        // 13: synod.v1.PurgeStatus
+	(*RetentionPolicy)(nil),    // 14: synod.v1.RetentionPolicy
+	(*RetentionRule)(nil),      // 15: synod.v1.RetentionRule
+	(*Disk)(nil),               // 16: synod.v1.Disk
+	(*HistoryRequest)(nil),     // 17: synod.v1.HistoryRequest
+	(*LeadershipRecord)(nil),   // 18: synod.v1.LeadershipRecord
+	(*HistoryResponse)(nil),    // 19: synod.v1.HistoryResponse
+	(*Settings)(nil),           // 20: synod.v1.Settings
+	(*Election)(nil),           // 21: synod.v1.Election
+	(*Reads)(nil),              // 22: synod.v1.Reads
+	(*Limits)(nil),             // 23: synod.v1.Limits
+	(*Retention)(nil),          // 24: synod.v1.Retention
+	(*WatchRoleRequest)(nil),   // 25: synod.v1.WatchRoleRequest
+	(*WatchRoleResponse)(nil),  // 26: synod.v1.WatchRoleResponse
+	(*MembersRequest)(nil),     // 27: synod.v1.MembersRequest
+	(*Member)(nil),             // 28: synod.v1.Member
+	(*MembersResponse)(nil),    // 29: synod.v1.MembersResponse
+	(*ServerInfoRequest)(nil),  // 30: synod.v1.ServerInfoRequest
+	(*ServerInfoResponse)(nil), // 31: synod.v1.ServerInfoResponse
+	(*ServerLimits)(nil),       // 32: synod.v1.ServerLimits
 }
 var file_synod_v1_cluster_proto_depIdxs = []int32{
 	4,  // 0: synod.v1.Configuration.members:type_name -> synod.v1.ConfiguredMember
@@ -2806,40 +2981,42 @@ var file_synod_v1_cluster_proto_depIdxs = []int32{
 	5,  // 5: synod.v1.StatusResponse.configuration:type_name -> synod.v1.Configuration
 	6,  // 6: synod.v1.StatusResponse.peers:type_name -> synod.v1.PeerStatus
 	7,  // 7: synod.v1.StatusResponse.removed:type_name -> synod.v1.RemovedMember
-	19, // 8: synod.v1.StatusResponse.settings:type_name -> synod.v1.Settings
-	15, // 9: synod.v1.StatusResponse.disk:type_name -> synod.v1.Disk
+	20, // 8: synod.v1.StatusResponse.settings:type_name -> synod.v1.Settings
+	16, // 9: synod.v1.StatusResponse.disk:type_name -> synod.v1.Disk
 	10, // 10: synod.v1.StatusResponse.history:type_name -> synod.v1.HistoryStatus
-	13, // 11: synod.v1.HistoryStatus.policy:type_name -> synod.v1.RetentionPolicy
-	12, // 12: synod.v1.HistoryStatus.purge:type_name -> synod.v1.PurgeStatus
-	11, // 13: synod.v1.HistoryStatus.missing_files:type_name -> synod.v1.MissingFile
-	14, // 14: synod.v1.RetentionPolicy.rules:type_name -> synod.v1.RetentionRule
-	2,  // 15: synod.v1.Disk.space_level:type_name -> synod.v1.SpaceLevel
-	3,  // 16: synod.v1.LeadershipRecord.ballot:type_name -> synod.v1.Ballot
-	5,  // 17: synod.v1.HistoryResponse.configurations:type_name -> synod.v1.Configuration
-	17, // 18: synod.v1.HistoryResponse.leaders:type_name -> synod.v1.LeadershipRecord
-	20, // 19: synod.v1.Settings.election:type_name -> synod.v1.Election
-	21, // 20: synod.v1.Settings.reads:type_name -> synod.v1.Reads
-	22, // 21: synod.v1.Settings.limits:type_name -> synod.v1.Limits
-	23, // 22: synod.v1.Settings.retention:type_name -> synod.v1.Retention
-	1,  // 23: synod.v1.WatchRoleResponse.role:type_name -> synod.v1.Role
-	27, // 24: synod.v1.MembersResponse.members:type_name -> synod.v1.Member
-	31, // 25: synod.v1.ServerInfoResponse.limits:type_name -> synod.v1.ServerLimits
-	0,  // 26: synod.v1.ServerInfoResponse.state:type_name -> synod.v1.MemberState
-	8,  // 27: synod.v1.Cluster.Status:input_type -> synod.v1.StatusRequest
-	16, // 28: synod.v1.Cluster.History:input_type -> synod.v1.HistoryRequest
-	26, // 29: synod.v1.Cluster.Members:input_type -> synod.v1.MembersRequest
-	24, // 30: synod.v1.Cluster.WatchRole:input_type -> synod.v1.WatchRoleRequest
-	29, // 31: synod.v1.Cluster.ServerInfo:input_type -> synod.v1.ServerInfoRequest
-	9,  // 32: synod.v1.Cluster.Status:output_type -> synod.v1.StatusResponse
-	18, // 33: synod.v1.Cluster.History:output_type -> synod.v1.HistoryResponse
-	28, // 34: synod.v1.Cluster.Members:output_type -> synod.v1.MembersResponse
-	25, // 35: synod.v1.Cluster.WatchRole:output_type -> synod.v1.WatchRoleResponse
-	30, // 36: synod.v1.Cluster.ServerInfo:output_type -> synod.v1.ServerInfoResponse
-	32, // [32:37] is the sub-list for method output_type
-	27, // [27:32] is the sub-list for method input_type
-	27, // [27:27] is the sub-list for extension type_name
-	27, // [27:27] is the sub-list for extension extendee
-	0,  // [0:27] is the sub-list for field type_name
+	14, // 11: synod.v1.HistoryStatus.policy:type_name -> synod.v1.RetentionPolicy
+	13, // 12: synod.v1.HistoryStatus.purge:type_name -> synod.v1.PurgeStatus
+	12, // 13: synod.v1.HistoryStatus.missing_files:type_name -> synod.v1.MissingFile
+	11, // 14: synod.v1.HistoryStatus.tiering:type_name -> synod.v1.TieringStatus
+	12, // 15: synod.v1.TieringStatus.damaged_files:type_name -> synod.v1.MissingFile
+	15, // 16: synod.v1.RetentionPolicy.rules:type_name -> synod.v1.RetentionRule
+	2,  // 17: synod.v1.Disk.space_level:type_name -> synod.v1.SpaceLevel
+	3,  // 18: synod.v1.LeadershipRecord.ballot:type_name -> synod.v1.Ballot
+	5,  // 19: synod.v1.HistoryResponse.configurations:type_name -> synod.v1.Configuration
+	18, // 20: synod.v1.HistoryResponse.leaders:type_name -> synod.v1.LeadershipRecord
+	21, // 21: synod.v1.Settings.election:type_name -> synod.v1.Election
+	22, // 22: synod.v1.Settings.reads:type_name -> synod.v1.Reads
+	23, // 23: synod.v1.Settings.limits:type_name -> synod.v1.Limits
+	24, // 24: synod.v1.Settings.retention:type_name -> synod.v1.Retention
+	1,  // 25: synod.v1.WatchRoleResponse.role:type_name -> synod.v1.Role
+	28, // 26: synod.v1.MembersResponse.members:type_name -> synod.v1.Member
+	32, // 27: synod.v1.ServerInfoResponse.limits:type_name -> synod.v1.ServerLimits
+	0,  // 28: synod.v1.ServerInfoResponse.state:type_name -> synod.v1.MemberState
+	8,  // 29: synod.v1.Cluster.Status:input_type -> synod.v1.StatusRequest
+	17, // 30: synod.v1.Cluster.History:input_type -> synod.v1.HistoryRequest
+	27, // 31: synod.v1.Cluster.Members:input_type -> synod.v1.MembersRequest
+	25, // 32: synod.v1.Cluster.WatchRole:input_type -> synod.v1.WatchRoleRequest
+	30, // 33: synod.v1.Cluster.ServerInfo:input_type -> synod.v1.ServerInfoRequest
+	9,  // 34: synod.v1.Cluster.Status:output_type -> synod.v1.StatusResponse
+	19, // 35: synod.v1.Cluster.History:output_type -> synod.v1.HistoryResponse
+	29, // 36: synod.v1.Cluster.Members:output_type -> synod.v1.MembersResponse
+	26, // 37: synod.v1.Cluster.WatchRole:output_type -> synod.v1.WatchRoleResponse
+	31, // 38: synod.v1.Cluster.ServerInfo:output_type -> synod.v1.ServerInfoResponse
+	34, // [34:39] is the sub-list for method output_type
+	29, // [29:34] is the sub-list for method input_type
+	29, // [29:29] is the sub-list for extension type_name
+	29, // [29:29] is the sub-list for extension extendee
+	0,  // [0:29] is the sub-list for field type_name
 }
 
 func init() { file_synod_v1_cluster_proto_init() }
@@ -2849,20 +3026,21 @@ func file_synod_v1_cluster_proto_init() {
 	}
 	file_synod_v1_cluster_proto_msgTypes[6].OneofWrappers = []any{}
 	file_synod_v1_cluster_proto_msgTypes[7].OneofWrappers = []any{}
-	file_synod_v1_cluster_proto_msgTypes[9].OneofWrappers = []any{}
+	file_synod_v1_cluster_proto_msgTypes[8].OneofWrappers = []any{}
 	file_synod_v1_cluster_proto_msgTypes[10].OneofWrappers = []any{}
 	file_synod_v1_cluster_proto_msgTypes[11].OneofWrappers = []any{}
-	file_synod_v1_cluster_proto_msgTypes[16].OneofWrappers = []any{}
-	file_synod_v1_cluster_proto_msgTypes[18].OneofWrappers = []any{}
-	file_synod_v1_cluster_proto_msgTypes[20].OneofWrappers = []any{}
-	file_synod_v1_cluster_proto_msgTypes[22].OneofWrappers = []any{}
+	file_synod_v1_cluster_proto_msgTypes[12].OneofWrappers = []any{}
+	file_synod_v1_cluster_proto_msgTypes[17].OneofWrappers = []any{}
+	file_synod_v1_cluster_proto_msgTypes[19].OneofWrappers = []any{}
+	file_synod_v1_cluster_proto_msgTypes[21].OneofWrappers = []any{}
+	file_synod_v1_cluster_proto_msgTypes[23].OneofWrappers = []any{}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_synod_v1_cluster_proto_rawDesc), len(file_synod_v1_cluster_proto_rawDesc)),
 			NumEnums:      3,
-			NumMessages:   29,
+			NumMessages:   30,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

@@ -42,7 +42,7 @@ pub(super) enum Command {
     ///
     /// Its tombstones are lost too: delete or erase again the streams that were not purged yet.
     AbandonFile {
-        /// The file's name; `status -o json` shows it in history.missing_files.
+        /// The file's name; `status -o json` shows it in history.missing_files or history.tiering.damaged_files.
         name: String,
         #[command(flatten)]
         data_dir: DataDir,

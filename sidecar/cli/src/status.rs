@@ -11,7 +11,7 @@ use std::io::Write;
 use std::time::Duration;
 use synod_member::api::retention_status::format_wait;
 use synod_member::api::views::{self, History, Status};
-use synod_proto::v1::{HistoryStatus, MissingFile, PurgeStatus};
+use synod_proto::v1::{HistoryStatus, MissingFile, PurgeStatus, TieringStatus};
 
 const WIDTH: u16 = 80;
 
@@ -119,9 +119,17 @@ fn history_rows(history: &HistoryStatus, row: &mut impl FnMut(&str, String)) {
             format!("{}, sealed up to index {}", HumanBytes(history.bytes), history.sealed_through),
         );
     }
-    if let Some(MissingFile { first_index, last_index, .. }) = history.missing_files.first() {
-        let files = pluralize(history.missing_files.len(), "history file");
-        row("Missing", format!("{files}; the first has the indexes {first_index} to {last_index}"));
+    let tiering = history.tiering.clone().unwrap_or_default();
+    if let Some(description) = describe_tiering(&tiering) {
+        row("Tiering", description);
+    }
+    for (name, files, place) in
+        [("Missing", &history.missing_files, ""), ("Damaged", &tiering.damaged_files, " in the archive")]
+    {
+        if let Some(MissingFile { first_index, last_index, .. }) = files.first() {
+            let files = pluralize(files.len(), "history file");
+            row(name, format!("{files}{place}; the first has the indexes {first_index} to {last_index}"));
+        }
     }
     if let Some(grace) = describe_grace(history) {
         row("Retention", grace);
@@ -139,6 +147,17 @@ fn history_rows(history: &HistoryStatus, row: &mut impl FnMut(&str, String)) {
     if let Some(note) = history.purge.as_ref().and_then(describe_archive_purge) {
         row("Backup", note);
     }
+}
+
+/// `None` if tiering is off, and no file is remote.
+pub(super) fn describe_tiering(tiering: &TieringStatus) -> Option<String> {
+    let [local, remote, unverified, evicted] =
+        [tiering.local_bytes, tiering.remote_bytes, tiering.unverified_bytes, tiering.evicted_bytes]
+            .map(HumanBytes);
+    if tiering.enabled {
+        return Some(format!("on: {local} local, {remote} remote, {unverified} to verify"));
+    }
+    tiering.recalling.then(|| format!("ending, so keep the backup: this member has {evicted} to download"))
 }
 
 /// Says so if the archive has deleted entries that the volumes no longer have.

@@ -66,8 +66,12 @@ async fn commands_print_expected_output() {
 }
 
 fn start_dev(dir: &Path, replicas: &str) -> (Child, Vec<String>) {
+    start_dev_with(dir, &["--replicas", replicas])
+}
+
+fn start_dev_with(dir: &Path, options: &[&str]) -> (Child, Vec<String>) {
     let mut dev = binary();
-    dev.args(["dev", "--replicas", replicas, "--dir"]).arg(dir).stdout(Stdio::piped());
+    dev.args(["dev", "--dir"]).arg(dir).args(options).stdout(Stdio::piped());
     let mut dev = dev.spawn().unwrap();
     let mut sockets = Vec::new();
     for line in BufReader::new(dev.stdout.take().unwrap()).lines().map(Result::unwrap) {
@@ -111,6 +115,20 @@ fn dev_runs_a_cluster() {
     interrupt(dev);
     let wrong = binary().args(["dev", "--replicas", "4", "--dir"]).arg(dir.path()).output().unwrap();
     assert!(stderr(&wrong).contains("3 replicas"), "{}", stderr(&wrong));
+}
+
+#[test]
+#[ignore = "suite: process"]
+fn dev_enables_tiering() {
+    let [dir, bucket] = [(); 2].map(|()| tempfile::tempdir().unwrap());
+    let options =
+        ["--replicas=1", "--tiered", "--local-bytes=1MiB", "--backup", bucket.path().to_str().unwrap()];
+    let (dev, sockets) = start_dev_with(dir.path(), &options);
+    let [text, status] =
+        ["text", "json"].map(|format| run_at_socket(Path::new(&sockets[0]), &["status", "-o", format]));
+    interrupt(dev);
+    assert!(text.contains("on: 0 B local, 0 B remote"), "{text}");
+    assert_eq!(json(&status)["history"]["tiering"]["local_bytes_limit"], 1 << 20);
 }
 
 /// Runs a `dev` command that injects a fault into the cluster in `dir`.

@@ -11,7 +11,7 @@ use super::failure::{print_line, print_stderr};
 use super::stop_signal;
 use crate::connect::DataDir;
 use crate::logging::{LogFormat, start_logging};
-use crate::{Format, admin_request, retention};
+use crate::{Format, admin_request, retention, tiering};
 use anyhow::{Context, bail};
 use clap::{Args, Subcommand};
 use cluster::Cluster;
@@ -44,6 +44,12 @@ pub(super) struct Options {
     /// Set the retention rules in this file at the start: see `synod retention set --help`.
     #[arg(long, value_name = "FILE")]
     retention: Option<PathBuf>,
+    /// Enable tiering: members may keep old history files only in --backup. It stays on until `synod tiering disable`.
+    #[arg(long, requires = "backup", conflicts_with = "backup_skip_when_behind")]
+    tiered: bool,
+    /// The most that a member keeps of the data that it may evict. Default: it evicts when its disk is half full.
+    #[arg(long, requires = "tiered", value_name = "SIZE", value_parser = crate::units::parse_bytes)]
+    local_bytes: Option<u64>,
     #[command(flatten)]
     remote: remote::RemoteOptions,
     #[command(flatten)]
@@ -180,7 +186,7 @@ async fn serve(options: Options) -> anyhow::Result<()> {
     let cluster = Arc::new(Cluster::start(&dir, &options).await?);
     let serving = tokio::spawn(control::serve(listener, cluster.clone()));
     let outcome = tokio::select! {
-        formed = form(&cluster, retention) => formed.map(|()| true),
+        formed = form(&cluster, retention, &options) => formed.map(|()| true),
         signal = &mut stop => signal.map(|()| false),
     };
     let outcome = match outcome {
@@ -200,12 +206,21 @@ async fn serve(options: Options) -> anyhow::Result<()> {
     outcome
 }
 
-async fn form(cluster: &Cluster, retention: Option<retention::file::Retention>) -> anyhow::Result<()> {
+async fn form(
+    cluster: &Cluster,
+    retention: Option<retention::file::Retention>,
+    options: &Options,
+) -> anyhow::Result<()> {
     cluster.form().await?;
-    let Some(retention) = retention else { return Ok(()) };
     let member = DataDir { data_dir: cluster.data_dir(0) };
-    let options = admin_request::Options { member, timeout: cluster::STARTUP_TIMEOUT, output: Format::Text };
-    retention::set(retention, &options).await
+    let admin = admin_request::Options { member, timeout: cluster::STARTUP_TIMEOUT, output: Format::Text };
+    if let Some(retention) = retention {
+        retention::set(retention, &admin).await?;
+    }
+    if options.tiered {
+        tiering::set(true, options.local_bytes, &admin).await?;
+    }
+    Ok(())
 }
 
 /// Reports members that exit on their own; the others continue.

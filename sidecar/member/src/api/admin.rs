@@ -12,6 +12,7 @@ use crate::net::audit::Event;
 use crate::net::connections::Caller;
 use crate::net::tls::{CertificateRole, Tls};
 use crate::replica::shared::Shared;
+use crate::transport::Context;
 use crate::transport::wire;
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -30,7 +31,8 @@ use synod_proto::admin::v1::{
     ListGrantsRequest, ListGrantsResponse, PlanRecoveryRequest, PlanRecoveryResponse, PlanRetentionRequest,
     PlanRetentionResponse, PrepareStopRequest, PrepareStopResponse, PurgeRequest, PurgeResponse,
     RecoverRequest, RecoverResponse, ReleaseGrantRequest, ReleaseGrantResponse, RenewRequest, RenewResponse,
-    SetRetentionRequest, SetRetentionResponse, TransferLeaderRequest, TransferLeaderResponse,
+    SetRetentionRequest, SetRetentionResponse, SetTieringRequest, SetTieringResponse, TransferLeaderRequest,
+    TransferLeaderResponse,
 };
 use synod_proto::v1::{HistoryRequest, HistoryResponse, Reason, StatusRequest, StatusResponse};
 use tokio::sync::{mpsc, oneshot};
@@ -98,6 +100,7 @@ pub struct Renewal {
 /// The admin service of one member.
 #[derive(Clone)]
 pub struct AdminService {
+    peers: Context,
     shared: Arc<Shared>,
     renewals: mpsc::Sender<Renewal>,
     recovery: Recovery,
@@ -116,8 +119,8 @@ impl Interceptor for AccessInterceptor {
 
 impl AdminService {
     /// A service that passes renewals to the member's supervisor.
-    pub fn new(shared: Arc<Shared>, renewals: mpsc::Sender<Renewal>, recovery: Recovery) -> AdminService {
-        AdminService { shared, renewals, recovery }
+    pub(crate) fn new(peers: Context, renewals: mpsc::Sender<Renewal>, recovery: Recovery) -> AdminService {
+        AdminService { shared: peers.shared.clone(), peers, renewals, recovery }
     }
 
     /// The service behind the access check, for a router.
@@ -229,6 +232,16 @@ impl Admin for AdminService {
         Ok(Response::new(SetRetentionResponse {}))
     }
 
+    async fn set_tiering(
+        &self,
+        request: Request<SetTieringRequest>,
+    ) -> Result<Response<SetTieringResponse>, Status> {
+        let (context, request) = split_request(request);
+        let cluster = parse_cluster_id(&request.cluster_id)?;
+        retention::set_tiering(&self.shared, cluster, request, context.deadline).await?;
+        Ok(Response::new(SetTieringResponse {}))
+    }
+
     async fn plan_retention(
         &self,
         request: Request<PlanRetentionRequest>,
@@ -247,7 +260,7 @@ impl Admin for AdminService {
         request: Request<AbandonFileRequest>,
     ) -> Result<Response<AbandonFileResponse>, Status> {
         let (context, request) = split_request(request);
-        let entries = retention::abandon_file(&self.shared, &request.name, context.deadline).await?;
+        let entries = retention::abandon_file(&self.peers, &request.name, context.deadline).await?;
         Ok(Response::new(AbandonFileResponse { entries }))
     }
 

@@ -77,6 +77,8 @@ audit!(Admin {
         recover(RecoverRequest) -> RecoverResponse = "Recover", |r| log_id(&r.new_cluster_id);
         set_retention(SetRetentionRequest) -> SetRetentionResponse = "SetRetention",
             |r| format!("{:?}, {:?}", r.policy, r.retention);
+        set_tiering(SetTieringRequest) -> SetTieringResponse = "SetTiering",
+            |r| format!("enabled {}, local bytes {:?}", r.enabled, r.local_bytes);
         purge(PurgeRequest) -> PurgeResponse = "Purge", |_| String::new();
         abandon_file(AbandonFileRequest) -> AbandonFileResponse = "AbandonFile", |r| r.name.clone();
         release_grant(ReleaseGrantRequest) -> ReleaseGrantResponse = "ReleaseGrant", |r| r.name.clone();

@@ -1,30 +1,38 @@
-//! The admin requests that set and plan retention, purge, and give up a lost file. They work on a full disk too.
+//! The admin requests that set and plan retention, set tiering, purge, and give up a lost file. They work on a full disk too.
 
 use super::convert::changed_settings;
 use super::failure::{self, Result, ensure_active};
 use super::retention_status::policy_from_proto;
 use super::service::read::pages::PAGE;
+use crate::maintenance::history::confirm_no_copy;
 use crate::replica::driver::Handle;
 use crate::replica::log_view::{Page, with_view};
 use crate::replica::shared::Shared;
 use crate::runtime::blocking::run_blocking;
 use crate::runtime::clock;
+use crate::transport::Context;
+use std::fmt::Display;
 use std::time::Duration;
 use synod_index::Direction;
 use synod_log::Index;
-use synod_log::history::{self, Count, Policy, Range};
+use synod_log::history::{self, Count, HistoryFile, Policy, Range};
 use synod_log::settings::{Retention, Settings};
 use synod_log::state_machine::SystemState;
 use synod_log::state_machine::history::HistoryOperation;
 use synod_log::value::{LogEntry, Operation};
 use synod_paxos::{ClusterId, Consistency, Rejection};
-use synod_proto::admin::v1::{EntryCount, PlanRetentionRequest, PlanRetentionResponse, SetRetentionRequest};
+use synod_proto::admin::v1::{
+    EntryCount, PlanRetentionRequest, PlanRetentionResponse, SetRetentionRequest, SetTieringRequest,
+};
 use synod_proto::v1;
 use tokio::sync::{Semaphore, mpsc, oneshot};
-use tokio::time::Instant;
+use tokio::time::{Instant, timeout_at};
 
 /// How long a plan waits for a page that cannot be read.
 const PAGE_TIMEOUT: Duration = Duration::from_secs(10);
+
+/// Bytes of one read of a file that is to be given up.
+const CHECK_BYTES: u64 = 8 << 20;
 
 /// One plan at a time, because each takes a thread and tens of MiB.
 static PLAN_PERMIT: Semaphore = Semaphore::const_new(1);
@@ -42,6 +50,13 @@ async fn read_state<T: Send + 'static>(
 
 async fn propose(shared: &Shared, operation: impl Into<Operation>, deadline: Instant) -> Result<()> {
     Ok(shared.handle().propose_and_wait(operation.into(), Some(deadline)).await.map(drop)?)
+}
+
+async fn ensure_cluster(shared: &Shared, cluster: ClusterId) -> Result<()> {
+    match shared.handle().status().await?.status.cluster.filter(|actual| *actual != cluster) {
+        Some(actual) => Err(failure::rejection(&Rejection::OtherCluster { actual }).into()),
+        None => Ok(()),
+    }
 }
 
 fn valid_policy(policy: Option<v1::RetentionPolicy>) -> Result<Policy> {
@@ -77,9 +92,7 @@ pub(super) async fn set(
 ) -> Result<()> {
     let policy = valid_policy(request.policy)?;
     let mut current = read_state(shared, deadline, |state| state.settings).await?;
-    if let Some(actual) = shared.handle().status().await?.status.cluster.filter(|actual| *actual != cluster) {
-        return Err(failure::rejection(&Rejection::OtherCluster { actual }).into());
-    }
+    ensure_cluster(shared, cluster).await?;
     let wanted = with_retention(current, request.retention)?;
     let between = Settings { retention: union(current.retention, wanted.retention), ..current };
     change_settings(shared, &mut current, between, deadline).await?;
@@ -160,25 +173,70 @@ pub(super) async fn purge(shared: &Shared, deadline: Instant) -> Result<Index> {
     Ok(through)
 }
 
+/// The check for a backup only gives an early error: without one, no file is ever verified or evicted.
+pub(super) async fn set_tiering(
+    shared: &Shared,
+    cluster: ClusterId,
+    SetTieringRequest { enabled: is_enabled, local_bytes, .. }: SetTieringRequest,
+    deadline: Instant,
+) -> Result<()> {
+    if local_bytes.is_some() && !is_enabled {
+        return Err(failure::invalid("local_bytes needs enabled: without tiering, all files are local"));
+    }
+    let has_backup = read_state(shared, deadline, |state| state.archive.is_some()).await?;
+    ensure_cluster(shared, cluster).await?;
+    if is_enabled && !has_backup {
+        return Err(failure::invalid(
+            "tiering needs a backup: configure the same one at every member, and try again",
+        ));
+    }
+    propose(shared, HistoryOperation::SetTiering { is_enabled, local_bytes }, deadline).await
+}
+
 /// Returns the number of entries that are lost.
-pub(super) async fn abandon_file(shared: &Shared, name: &str, deadline: Instant) -> Result<u64> {
+pub(super) async fn abandon_file(peers: &Context, name: &str, deadline: Instant) -> Result<u64> {
+    let (shared, me) = (&peers.shared, peers.shared.identity().borrow().member);
     let read = |state: &SystemState| (state.history.clone(), state.configurations.latest().members.clone());
     let (history, members) = read_state(shared, deadline, read).await?;
     let file = history.manifest.files.iter().find(|file| hex::encode(file.digest.0) == name);
     let Some(file) = file.filter(|file| !shared.handle().history_store().has(file)) else {
         return Err(failure::invalid(
-            "this member misses no file of that name: see history.missing_files of its status",
+            "this member misses no file of that name: see history.missing_files and history.tiering.damaged_files of its status",
         ));
     };
     for (id, member) in members {
         let progress = history.progress_of(id);
-        if progress.version >= file.version && !progress.has_damage {
+        let has_no_copy = match file.is_remote() {
+            // Members do not report what they have evicted.
+            true => id == me || timeout_at(deadline, confirm_no_copy(peers, id, file)).await == Ok(true),
+            false => progress.version < file.version || progress.has_damage,
+        };
+        if !has_no_copy {
             let name = member.name;
             return Err(failure::invalid(format!(
                 "member {id} ({name}) may have a copy: wait for the repair, start that member, or remove it"
             )));
         }
     }
+    // After the members, because one of them may have repaired the archive and then evicted its copy.
+    if file.is_remote() {
+        ensure_lost_in_archive(shared, file, deadline).await?;
+    }
     propose(shared, HistoryOperation::Abandon(file.range()), deadline).await?;
     Ok(file.entries)
+}
+
+/// Reads the file again, because the replicated mark may be older than a repair of the bucket.
+async fn ensure_lost_in_archive(shared: &Shared, file: &HistoryFile, deadline: Instant) -> Result<()> {
+    let unknown =
+        |why: &dyn Display| failure::invalid(format!("the archive may have a copy, so try again: {why}"));
+    let tier = shared.handle().history_store().cold().tier().map_err(|error| unknown(&error))?;
+    for start in (0..file.length).step_by(CHECK_BYTES as usize) {
+        let read = tier.read(file, start..file.length.min(start + CHECK_BYTES));
+        match timeout_at(deadline, read).await.map_err(|elapsed| unknown(&elapsed))? {
+            Err(synod_archive::Error::Missing(_) | synod_archive::Error::Damaged { .. }) => return Ok(()),
+            read => drop(read.map_err(|error| unknown(&error))?),
+        }
+    }
+    Err(failure::invalid("the archive has an intact copy, so the file is not lost"))
 }

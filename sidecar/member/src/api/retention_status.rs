@@ -3,9 +3,9 @@
 use super::failure;
 use crate::replica::shared::Shared;
 use std::time::Duration;
-use synod_log::history::{Policy, PolicyError};
+use synod_log::history::{HistoryFile, LocalCopy, Policy, PolicyError, RemoteCopy};
 use synod_log::state_machine::SystemState;
-use synod_log::state_machine::history::PurgeDelay;
+use synod_log::state_machine::history::{History, PurgeDelay};
 use synod_log::types::retention::RuleFields;
 use synod_proto::v1;
 
@@ -42,12 +42,8 @@ pub(super) async fn status(shared: &Shared) -> failure::Result<Option<v1::Histor
     let state = handle.inspect(|state| (state.history.clone(), state.log_time, purge_status(state))).await?;
     let Some((history, now, purge)) = state else { return Ok(None) };
     let manifest = &history.manifest;
-    let missing = manifest.files.iter().filter(|file| !handle.history_store().has(file));
-    let missing = missing.map(|file| v1::MissingFile {
-        name: hex::encode(file.digest.0),
-        first_index: file.after.next().0,
-        last_index: file.through.0,
-    });
+    let copy_of = |file: &HistoryFile| handle.history_store().local_copy(file);
+    let missing = manifest.files.iter().filter(|file| copy_of(file) < file.minimum()).map(missing_file);
     let grace_left = history.rules.grace_ends_at().map(|end| end.saturating_sub(now));
     Ok(Some(v1::HistoryStatus {
         files: manifest.files.len() as u64,
@@ -59,7 +55,53 @@ pub(super) async fn status(shared: &Shared) -> failure::Result<Option<v1::Histor
         grace_left_ms: grace_left.and_then(|left| left.as_millis().try_into().ok()),
         purge: Some(purge),
         missing_files: missing.collect(),
+        tiering: Some(tiering_status(&history, copy_of)),
     }))
+}
+
+fn missing_file(file: &HistoryFile) -> v1::MissingFile {
+    v1::MissingFile {
+        name: hex::encode(file.digest.0),
+        first_index: file.after.next().0,
+        last_index: file.through.0,
+    }
+}
+
+fn tiering_status(history: &History, copy_of: impl Fn(&HistoryFile) -> LocalCopy) -> v1::TieringStatus {
+    let mut status = v1::TieringStatus {
+        enabled: history.tiering.is_enabled,
+        local_bytes_limit: history.tiering.local_bytes,
+        recalling: history.is_recalling(),
+        depends_on_archive: history.has_remote_files(),
+        ..v1::TieringStatus::default()
+    };
+    for file in &history.manifest.files {
+        let table_bytes = file.length.saturating_sub(file.layout.data_bytes);
+        status.table_bytes += table_bytes;
+        match copy_of(file) {
+            LocalCopy::Missing => {}
+            LocalCopy::Tables => {
+                status.local_bytes += table_bytes;
+                status.evicted_bytes += file.layout.data_bytes;
+            }
+            LocalCopy::Whole => {
+                status.local_files += 1;
+                status.local_bytes += file.length;
+            }
+        }
+        if file.is_remote() {
+            status.remote_files += 1;
+            status.remote_bytes += file.length;
+        }
+        match file.remote {
+            RemoteCopy::None | RemoteCopy::Inherited if status.enabled => {
+                status.unverified_bytes += file.length
+            }
+            RemoteCopy::Damaged => status.damaged_files.push(missing_file(file)),
+            _ => {}
+        }
+    }
+    status
 }
 
 fn purge_status(state: &SystemState) -> v1::PurgeStatus {

@@ -269,6 +269,33 @@ impl From<&v1::StatusResponse> for Status {
     }
 }
 
+fn missing_files(files: &[v1::MissingFile]) -> Value {
+    files
+        .iter()
+        .map(
+            |file| json!({"name": file.name, "first_index": file.first_index, "last_index": file.last_index}),
+        )
+        .collect()
+}
+
+/// Where the history files are.
+pub fn tiering_status(wire: &v1::TieringStatus) -> Value {
+    json!({
+        "enabled": wire.enabled,
+        "local_bytes_limit": wire.local_bytes_limit,
+        "local_files": wire.local_files,
+        "local_bytes": wire.local_bytes,
+        "table_bytes": wire.table_bytes,
+        "evicted_bytes": wire.evicted_bytes,
+        "remote_files": wire.remote_files,
+        "remote_bytes": wire.remote_bytes,
+        "unverified_bytes": wire.unverified_bytes,
+        "recalling": wire.recalling,
+        "depends_on_archive": wire.depends_on_archive,
+        "damaged_files": missing_files(&wire.damaged_files),
+    })
+}
+
 fn history_status(wire: &v1::HistoryStatus) -> Value {
     let (policy, purge) = (wire.policy.clone().unwrap_or_default(), wire.purge.clone().unwrap_or_default());
     let rules = policy.rules.iter().map(|rule| {
@@ -281,13 +308,11 @@ fn history_status(wire: &v1::HistoryStatus) -> Value {
             "forever": rule.forever,
         })
     });
-    let missing = wire.missing_files.iter().map(
-        |file| json!({"name": file.name, "first_index": file.first_index, "last_index": file.last_index}),
-    );
     json!({
         "files": wire.files,
         "bytes": wire.bytes,
-        "missing_files": Vec::from_iter(missing),
+        "missing_files": missing_files(&wire.missing_files),
+        "tiering": tiering_status(&wire.tiering.clone().unwrap_or_default()),
         "sealed_through": wire.sealed_through,
         "compacted_through": wire.compacted_through,
         "removed_through": wire.removed_through,

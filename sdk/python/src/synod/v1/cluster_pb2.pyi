@@ -187,7 +187,7 @@ class StatusResponse(_message.Message):
     def __init__(self, member: _Optional[int] = ..., name: _Optional[str] = ..., incarnation: _Optional[int] = ..., state: _Optional[_Union[MemberState, str]] = ..., cluster_id: _Optional[bytes] = ..., genesis_digest: _Optional[bytes] = ..., role: _Optional[_Union[Role, str]] = ..., promised: _Optional[_Union[Ballot, _Mapping]] = ..., leader: _Optional[int] = ..., leader_ballot: _Optional[_Union[Ballot, _Mapping]] = ..., fencing_epoch: _Optional[int] = ..., trim_through: _Optional[int] = ..., chosen_through: _Optional[int] = ..., durable_through: _Optional[int] = ..., applied_slot: _Optional[int] = ..., last_index: _Optional[int] = ..., configuration: _Optional[_Union[Configuration, _Mapping]] = ..., configuration_in_force: bool = ..., peers: _Optional[_Iterable[_Union[PeerStatus, _Mapping]]] = ..., removed: _Optional[_Iterable[_Union[RemovedMember, _Mapping]]] = ..., ready: bool = ..., reason: _Optional[str] = ..., version: _Optional[str] = ..., settings: _Optional[_Union[Settings, _Mapping]] = ..., lease: bool = ..., reads_under_lease: _Optional[int] = ..., disk: _Optional[_Union[Disk, _Mapping]] = ..., access_version: _Optional[str] = ..., demoted: bool = ..., damage: _Optional[str] = ..., history: _Optional[_Union[HistoryStatus, _Mapping]] = ...) -> None: ...
 
 class HistoryStatus(_message.Message):
-    __slots__ = ("files", "bytes", "sealed_through", "compacted_through", "removed_through", "policy", "grace_left_ms", "purge", "missing_files")
+    __slots__ = ("files", "bytes", "sealed_through", "compacted_through", "removed_through", "policy", "grace_left_ms", "purge", "missing_files", "tiering")
     FILES_FIELD_NUMBER: _ClassVar[int]
     BYTES_FIELD_NUMBER: _ClassVar[int]
     SEALED_THROUGH_FIELD_NUMBER: _ClassVar[int]
@@ -197,6 +197,7 @@ class HistoryStatus(_message.Message):
     GRACE_LEFT_MS_FIELD_NUMBER: _ClassVar[int]
     PURGE_FIELD_NUMBER: _ClassVar[int]
     MISSING_FILES_FIELD_NUMBER: _ClassVar[int]
+    TIERING_FIELD_NUMBER: _ClassVar[int]
     files: int
     bytes: int
     sealed_through: int
@@ -206,7 +207,36 @@ class HistoryStatus(_message.Message):
     grace_left_ms: int
     purge: PurgeStatus
     missing_files: _containers.RepeatedCompositeFieldContainer[MissingFile]
-    def __init__(self, files: _Optional[int] = ..., bytes: _Optional[int] = ..., sealed_through: _Optional[int] = ..., compacted_through: _Optional[int] = ..., removed_through: _Optional[int] = ..., policy: _Optional[_Union[RetentionPolicy, _Mapping]] = ..., grace_left_ms: _Optional[int] = ..., purge: _Optional[_Union[PurgeStatus, _Mapping]] = ..., missing_files: _Optional[_Iterable[_Union[MissingFile, _Mapping]]] = ...) -> None: ...
+    tiering: TieringStatus
+    def __init__(self, files: _Optional[int] = ..., bytes: _Optional[int] = ..., sealed_through: _Optional[int] = ..., compacted_through: _Optional[int] = ..., removed_through: _Optional[int] = ..., policy: _Optional[_Union[RetentionPolicy, _Mapping]] = ..., grace_left_ms: _Optional[int] = ..., purge: _Optional[_Union[PurgeStatus, _Mapping]] = ..., missing_files: _Optional[_Iterable[_Union[MissingFile, _Mapping]]] = ..., tiering: _Optional[_Union[TieringStatus, _Mapping]] = ...) -> None: ...
+
+class TieringStatus(_message.Message):
+    __slots__ = ("enabled", "local_bytes_limit", "local_files", "local_bytes", "remote_files", "remote_bytes", "unverified_bytes", "recalling", "depends_on_archive", "damaged_files", "table_bytes", "evicted_bytes")
+    ENABLED_FIELD_NUMBER: _ClassVar[int]
+    LOCAL_BYTES_LIMIT_FIELD_NUMBER: _ClassVar[int]
+    LOCAL_FILES_FIELD_NUMBER: _ClassVar[int]
+    LOCAL_BYTES_FIELD_NUMBER: _ClassVar[int]
+    REMOTE_FILES_FIELD_NUMBER: _ClassVar[int]
+    REMOTE_BYTES_FIELD_NUMBER: _ClassVar[int]
+    UNVERIFIED_BYTES_FIELD_NUMBER: _ClassVar[int]
+    RECALLING_FIELD_NUMBER: _ClassVar[int]
+    DEPENDS_ON_ARCHIVE_FIELD_NUMBER: _ClassVar[int]
+    DAMAGED_FILES_FIELD_NUMBER: _ClassVar[int]
+    TABLE_BYTES_FIELD_NUMBER: _ClassVar[int]
+    EVICTED_BYTES_FIELD_NUMBER: _ClassVar[int]
+    enabled: bool
+    local_bytes_limit: int
+    local_files: int
+    local_bytes: int
+    remote_files: int
+    remote_bytes: int
+    unverified_bytes: int
+    recalling: bool
+    depends_on_archive: bool
+    damaged_files: _containers.RepeatedCompositeFieldContainer[MissingFile]
+    table_bytes: int
+    evicted_bytes: int
+    def __init__(self, enabled: bool = ..., local_bytes_limit: _Optional[int] = ..., local_files: _Optional[int] = ..., local_bytes: _Optional[int] = ..., remote_files: _Optional[int] = ..., remote_bytes: _Optional[int] = ..., unverified_bytes: _Optional[int] = ..., recalling: bool = ..., depends_on_archive: bool = ..., damaged_files: _Optional[_Iterable[_Union[MissingFile, _Mapping]]] = ..., table_bytes: _Optional[int] = ..., evicted_bytes: _Optional[int] = ...) -> None: ...
 
 class MissingFile(_message.Message):
     __slots__ = ("name", "first_index", "last_index")
