@@ -8,12 +8,15 @@ pub(super) const CONNECTION: &str = "Connection";
 /// Every visible command, under its heading.
 const GROUPS: [(&str, &[&str]); 7] = [
     ("Run a log", &["dev", "run", "proxy"]),
-    ("Write and read", &["append", "tail", "read", "subscribe", "stream", "types"]),
+    ("Write and read", &["append", "tail", "read", "subscribe", "stream", "types", "export"]),
     ("Manage application state", &["consumers", "queue", "checkpoint"]),
     ("Monitor", &["status", "members", "cluster-history", "role", "ui"]),
-    ("Administer", &["admin", "retention", "purge", "grants", "wait", "probe", "prestop", "completion"]),
+    (
+        "Administer",
+        &["admin", "retention", "tiering", "purge", "grants", "wait", "probe", "prestop", "completion"],
+    ),
     ("Back up and recover", &["backup", "restore", "demotion", "recover"]),
-    ("Read a stopped member's disk", &["inspect", "fsck", "export"]),
+    ("Read a stopped member's disk", &["inspect", "fsck"]),
 ];
 
 /// Applies the layout to the root command.

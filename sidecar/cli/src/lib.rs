@@ -13,6 +13,7 @@ mod demotion;
 mod dev;
 mod entries;
 mod escape;
+mod export;
 mod failure;
 mod filter;
 mod grants;
@@ -29,6 +30,7 @@ mod run;
 mod status;
 mod streams;
 mod subscribe;
+mod tiering;
 mod ui;
 mod units;
 mod wait;
@@ -82,6 +84,9 @@ enum Command {
     /// Show, try out and set how long entries are kept.
     #[command(subcommand)]
     Retention(retention::Command),
+    /// Keep old entries only in object storage. On Kubernetes, edit spec.history instead.
+    #[command(subcommand)]
+    Tiering(tiering::Command),
     /// Remove the bytes of deleted streams from all volumes now, and wait for it.
     #[command(mut_arg("timeout", admin_request::long_timeout))]
     Purge(admin_request::Options),
@@ -123,8 +128,8 @@ enum Command {
     Inspect(offline::InspectOptions),
     /// Check every row of a data directory, and report damage.
     Fsck(offline::InspectOptions),
-    /// Print the entries of a data directory as lines of JSON.
-    Export(offline::ExportOptions),
+    /// Export a log or its backup as Parquet, or a data directory as lines of JSON.
+    Export(Box<export::Options>),
     /// Save a running log, and list, verify and prune archives.
     #[command(subcommand)]
     Backup(backup::Command),
@@ -249,6 +254,7 @@ async fn dispatch(command: Command) -> anyhow::Result<()> {
         Command::Stream(command) => streams::run(command).await,
         Command::Types(options) => streams::types(options).await,
         Command::Retention(command) => retention::run(command).await,
+        Command::Tiering(command) => tiering::run(command).await,
         Command::Purge(options) => purge::run(options).await,
         Command::Checkpoint(command) => checkpoints::run(command).await,
         Command::Consumers(command) => consumers::run(command).await,
@@ -265,7 +271,7 @@ async fn dispatch(command: Command) -> anyhow::Result<()> {
         Command::Prestop(options) => wait::prestop(options).await,
         Command::Inspect(options) => offline::inspect(&options),
         Command::Fsck(options) => offline::fsck(&options),
-        Command::Export(options) => offline::export(&options),
+        Command::Export(options) => export::run(*options).await,
         Command::Backup(command) => backup::run(command).await,
         Command::Restore(options) => backup::restore(options).await,
         Command::Grants(command) => grants::run(command).await,

@@ -6,7 +6,7 @@ mod restore;
 mod save;
 mod status;
 
-pub(crate) use options::BackupOptions;
+pub(crate) use options::{BackupOptions, StoreOptions};
 pub(crate) use restore::{RestoreOptions, restore};
 
 use crate::connect::{parse_cluster, print_json};
@@ -14,7 +14,6 @@ use crate::failure::print_line;
 use crate::status::byte_progress_bar;
 use crate::{AlreadyReported, Format, offline};
 use clap::{Args, Subcommand};
-use options::StoreOptions;
 use report::ArchiveReport;
 use std::time::Duration;
 use synod_archive::{Archive, BranchId};

@@ -55,7 +55,7 @@ impl StoreOptions {
         }
     }
 
-    pub(super) fn open(&self, url: &str) -> synod_archive::Result<Repository> {
+    pub(crate) fn open(&self, url: &str) -> synod_archive::Result<Repository> {
         // Shows the warnings about foreign objects. It fails only if logging has started already.
         drop(start_logging(LogFormat::Text, "synod_archive=warn"));
         self.location(url).open()

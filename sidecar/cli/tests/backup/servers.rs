@@ -70,6 +70,19 @@ async fn start_seaweedfs() -> Server {
     server
 }
 
+/// Exports the archive into the same bucket.
+fn export_twice(url: &str, access: &[&str], last: u64) {
+    let destination = access.iter().take_while(|word| **word != "--backup-keys-dir");
+    let destination = Vec::from_iter(destination.map(|word| word.replace("--backup-", "--to-")));
+    let mut arguments =
+        [&["export", "--format=parquet", "--to=s3://backups/lake", "--archive", url], access].concat();
+    arguments.extend(destination.iter().map(String::as_str));
+    for files in [1, 0] {
+        let report = run_json(&arguments);
+        assert!(report["files"] == files && report["last_index"] == last, "{report}");
+    }
+}
+
 /// Backs up a trimmed log with a checkpoint of several parts, encrypted, then restores it. `wrong_secret` is one that the
 /// server rejects.
 async fn back_up_and_restore(server: &Server, wrong_secret: Option<&str>) {
@@ -125,6 +138,7 @@ async fn back_up_and_restore(server: &Server, wrong_secret: Option<&str>) {
             .contains("create the bucket")
     );
     assert_eq!(run_json(&[&["backup", "verify", url], &access[..]].concat())["replayed_index"], last);
+    export_twice(url, &access, last);
     let restored = restore(url, &access).await;
     assert_eq!(restored.members[0].status().await.last_index, last);
     let fetched = restored.members[0].client().checkpoints().fetch(None).await.unwrap();

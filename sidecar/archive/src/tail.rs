@@ -1,0 +1,52 @@
+//! The end of an archived log, for a reader that wants its entries and no data directory.
+
+use crate::error::{Error, Result};
+use crate::listing::Listing;
+use crate::replay::{ObjectReader, Replay};
+use crate::store::Archive;
+use crate::target::Target;
+use std::collections::VecDeque;
+use synod_log::state_machine::Effect;
+use synod_log::value::LogEntry;
+use synod_log::{Index, Slot, SystemState};
+
+/// What an archived log has besides its history files.
+#[derive(Debug)]
+pub struct Tail {
+    /// The state after the last archived slot. Its manifest lists the files.
+    pub state: SystemState,
+    /// The entries after those files, ascending, including deleted ones. The log bounds their size.
+    pub unsealed: VecDeque<(Index, LogEntry)>,
+}
+
+/// Replays the archive from the log's trim point to its end.
+///
+/// # Errors
+/// If the store fails, or an object that the replay needs is missing or damaged.
+pub async fn read_tail(archive: &Archive) -> Result<Tail> {
+    let gap = || Error::Gap("the archive lacks a part of the log: run `synod backup verify`".to_owned());
+    let listing = Listing::load(archive).await?;
+    let catalog = listing.select(archive)?;
+    let summary = listing.summary(archive.cluster(), Some(catalog));
+    let plan = Target::End.plan(catalog, &listing.liveness_of(catalog), &summary)?;
+    let mut replay = Replay::new(match *plan.starts.first().ok_or_else(gap)? {
+        Slot(0) => SystemState::new(&archive.get_genesis(catalog).await?),
+        slot => archive.get_snapshot(archive.find_snapshot(catalog, slot).await?.ok_or_else(gap)?).await?,
+    });
+    let (start, mut unsealed) = (replay.state.last_index, VecDeque::new());
+    let mut reader = ObjectReader::new(archive, catalog, replay.state.applied);
+    while let Some((name, slots)) = reader.next(replay.state.applied).await? {
+        replay.apply(&reader, name, slots, Target::End, &mut |_, effect, state| {
+            if let Effect::Batch { first, time, entries, .. } = effect {
+                let entries = entries.iter().map(|entry| LogEntry { time: *time, entry: entry.clone() });
+                unsealed.extend((first.0..).map(Index).zip(entries));
+            }
+            unsealed.drain(..unsealed.partition_point(|(index, _)| *index <= state.history.manifest.sealed));
+            Ok(())
+        })?;
+    }
+    if replay.state.applied < plan.run.end.last || replay.state.history.manifest.sealed < start {
+        return Err(reader.failures.pop().map_or_else(gap, |(_, error)| error));
+    }
+    Ok(Tail { state: replay.state, unsealed })
+}

@@ -1,0 +1,92 @@
+//! Reads an archive as a client reads the log. One history file at a time is on the local disk, so the log may have any size.
+
+use super::dataset::{Dataset, Extent, Report};
+use anyhow::Context;
+use std::time::{Duration, UNIX_EPOCH};
+use synod_archive::{Archive, Error, Repository, Tail};
+use synod_client::{Entry, Tombstone};
+use synod_history::{Cache, Direction, FileReader, Import};
+use synod_log::Index;
+use synod_log::history::{HistoryFile, LocalCopy, Range, Tombstones};
+use synod_log::value::{LogEntry, Marker};
+use tempfile::TempDir;
+
+pub(super) async fn export(archive: &Archive, to: Repository, file_bytes: u64) -> anyhow::Result<Report> {
+    let tail = synod_archive::read_tail(archive).await?;
+    let (manifest, through) = (&tail.state.history.manifest, tail.state.last_index);
+    let extent = Extent { log: archive.cluster(), first: manifest.floor().next().0, last: through.0 };
+    let mut dataset = Dataset::open(to, extent, file_bytes).await?;
+    let after = Index(dataset.exported()).min(through);
+    let tombstones = find_tombstones(archive, &tail, after).await?;
+    let mut push = async |(index, LogEntry { time, entry }): (Index, LogEntry)| {
+        let Some(entry) = tombstones.view(index, entry).filter(|_| index > after) else { return Ok(()) };
+        dataset.push(&client_entry(index, LogEntry { time, entry })).await
+    };
+    for file in manifest.files_in(Range { after, through }) {
+        let (reader, _dir) = download(archive, file, LocalCopy::Whole).await?;
+        for read in reader.entries(after.next()..=file.through, Direction::Forward) {
+            push(read?).await?;
+        }
+    }
+    for entry in tail.unsealed {
+        push(entry).await?;
+    }
+    dataset.finish().await
+}
+
+/// The deletions that hide entries after `after`, and that the files do not reflect yet.
+async fn find_tombstones(archive: &Archive, tail: &Tail, after: Index) -> anyhow::Result<Tombstones> {
+    let (history, mut tombstones) = (&tail.state.history, Tombstones::default());
+    tail.unsealed.iter().for_each(|(index, logged)| tombstones.add(*index, &logged.entry));
+    let range = Range { after: after.max(history.manifest.stripped), through: history.deletions.last };
+    if range.after >= range.through {
+        return Ok(tombstones);
+    }
+    for file in history.manifest.files_in(range) {
+        let (reader, _dir) = download(archive, file, LocalCopy::Tables).await?;
+        for read in reader.tombstones(range.through) {
+            let (index, entry) = read?;
+            tombstones.add(index, &entry);
+        }
+    }
+    Ok(tombstones)
+}
+
+/// The reader works for as long as the directory exists.
+async fn download(
+    archive: &Archive,
+    file: &HistoryFile,
+    copy: LocalCopy,
+) -> anyhow::Result<(FileReader, TempDir)> {
+    // Only for this user, because the file is decrypted.
+    let private = std::os::unix::fs::PermissionsExt::from_mode(0o700);
+    let dir = tempfile::Builder::new().prefix("synod-export-").permissions(private).tempdir();
+    let dir = dir.context("set TMPDIR to a writable directory")?;
+    let mut import = Import::create(dir.path())?;
+    let mut push = |bytes: &[u8]| import.push(bytes).map_err(Error::local);
+    let downloaded = if copy == LocalCopy::Whole {
+        archive.get_history_file(file, |_, bytes| push(bytes)).await
+    } else {
+        archive.read_history(file, file.layout.data_bytes..file.length).await.and_then(|bytes| push(&bytes))
+    };
+    downloaded.with_context(|| format!("entries {} cannot be read", file.range()))?;
+    import.finish(file)?;
+    Ok((FileReader::open(dir.path(), &file.digest, &Cache::default())?, dir))
+}
+
+fn client_entry(index: Index, LogEntry { time, entry }: LogEntry) -> Entry {
+    let mut converted = Entry::new(index.0, entry.payload.clone());
+    converted.time = time.map(|time| UNIX_EPOCH + Duration::from_micros(time.0));
+    converted.event_type = entry.event_type().map(str::to_owned);
+    converted.tags = entry.tags().map(str::to_owned).collect();
+    converted.headers = entry.headers();
+    converted.grant = entry.grant.as_deref().cloned();
+    converted.redacted = entry.marker() == Some(Marker::Redacted);
+    converted.tombstone = match entry.marker() {
+        Some(Marker::Delete) => Some(Tombstone::Delete),
+        Some(Marker::Erase) => Some(Tombstone::Erase),
+        Some(Marker::Idle) => Some(Tombstone::Idle),
+        Some(Marker::Redacted | Marker::KeyOnly) | None => None,
+    };
+    converted
+}

@@ -1,0 +1,144 @@
+//! `export`: a stopped member's entries as JSON lines, or those of a running log or an archive as Parquet (docs:
+//! guides/analytics.md).
+
+mod archive;
+mod columns;
+mod dataset;
+
+use crate::backup::StoreOptions;
+use crate::connect::{Member, print_json};
+use crate::failure::print_done;
+use crate::{Format, offline, units};
+use anyhow::{Context, bail};
+use clap::{Args, ValueEnum};
+use dataset::{Dataset, Extent, Report};
+use futures::TryStreamExt;
+use std::path::PathBuf;
+use synod_archive::{BranchId, Location, Repository};
+use synod_client::{Consistency, ReadOptions};
+
+const EXAMPLES: &str = "Examples:
+  synod export --format parquet --to s3://lake/shop
+  synod export --format parquet --to lake --archive s3://backups/prod/shop
+  synod export /data > entries.jsonl";
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
+enum FileFormat {
+    /// A line of JSON for each entry of DIR, on standard output.
+    Jsonl,
+    /// Files in --to, from the running log or from --archive. A later run adds only what is new.
+    Parquet,
+}
+
+#[derive(Clone, Debug, Args)]
+#[command(after_help = EXAMPLES)]
+pub(crate) struct Options {
+    /// For jsonl: the member's data directory. The member must be stopped; nothing is written to it.
+    #[arg(required_unless_present_any = ["to", "format"], conflicts_with_all = ["to", "archive", "output", "file_bytes"])]
+    dir: Option<PathBuf>,
+    /// The format of the entries.
+    #[arg(long, value_enum, default_value_t = FileFormat::Jsonl)]
+    format: FileFormat,
+    /// Make a copy of DIR in this empty directory and read that: needed after a member was killed.
+    #[arg(long, value_name = "DIR", conflicts_with = "to")]
+    copy_to: Option<PathBuf>,
+    /// The first index of DIR to print.
+    #[arg(long, default_value_t = 1, value_name = "INDEX", conflicts_with = "to")]
+    from: u64,
+    /// Read the backup at this URL instead of the running log: its newest log, or that of --log-id.
+    #[arg(long, value_name = "URL")]
+    archive: Option<String>,
+    /// The branch, if the archive has forked; `backup list` shows them.
+    #[arg(long, value_name = "ID", requires = "archive")]
+    branch: Option<BranchId>,
+    /// The summary: text for people, json for programs.
+    #[arg(short, long, value_enum, default_value_t = Format::Text)]
+    output: Format,
+    #[command(flatten)]
+    destination: Destination,
+    #[command(flatten)]
+    member: Member,
+    #[command(flatten)]
+    store: StoreOptions,
+}
+
+#[derive(Clone, Debug, Args)]
+#[command(next_help_heading = "Destination of Parquet files")]
+struct Destination {
+    /// s3://BUCKET/PATH, gs://, az:// or a directory. The files are not encrypted.
+    #[arg(long, value_name = "URL", required_if_eq("format", "parquet"))]
+    to: Option<String>,
+    /// The URL of an S3-compatible server, instead of AWS.
+    #[arg(long, value_name = "URL")]
+    to_endpoint: Option<String>,
+    /// The bucket's region.
+    #[arg(long, value_name = "REGION")]
+    to_region: Option<String>,
+    /// A PEM file with CAs to trust for the server, in addition to the public ones.
+    #[arg(long, value_name = "FILE")]
+    to_ca_file: Option<PathBuf>,
+    /// A directory with a file for each credential. Default: the provider's environment variables, or the machine's identity.
+    #[arg(long, value_name = "DIR")]
+    to_credentials_dir: Option<PathBuf>,
+    /// Begin a new file after this size. A file is built in memory.
+    #[arg(long, default_value = "64MiB", value_name = "SIZE", value_parser = units::parse_bytes)]
+    file_bytes: u64,
+}
+
+impl Destination {
+    fn open(&self) -> anyhow::Result<Repository> {
+        let location = Location {
+            url: self.to.clone().unwrap_or_default(),
+            endpoint: self.to_endpoint.clone(),
+            region: self.to_region.clone(),
+            ca_file: self.to_ca_file.clone(),
+            credentials_dir: self.to_credentials_dir.clone(),
+            ..Location::default()
+        };
+        location.open().context("--to cannot be used")
+    }
+}
+
+pub(crate) async fn run(options: Options) -> anyhow::Result<()> {
+    if options.format == FileFormat::Jsonl {
+        let Options { dir: Some(dir), copy_to, from, .. } = options else {
+            bail!("JSON lines need a data directory: name one, or use --format parquet");
+        };
+        return offline::export(&offline::ExportOptions {
+            directory: offline::Directory { dir, copy_to },
+            from,
+        });
+    }
+    let (to, file_bytes) = (options.destination.open()?, options.destination.file_bytes);
+    let report = match &options.archive {
+        Some(url) => {
+            let source = options.store.open(url)?.select(options.member.socket.log_id()).await?;
+            archive::export(&source.with_branch(options.branch), to, file_bytes).await?
+        }
+        None => export_running_log(&options.member, to, file_bytes).await?,
+    };
+    let Report { entries, files, last_index, .. } = report;
+    match options.output {
+        Format::Json => print_json(&report),
+        Format::Text => print_done(format_args!(
+            "exported up to index {last_index}; new entries: {entries}, new files: {files}"
+        )),
+    }
+}
+
+async fn export_running_log(member: &Member, to: Repository, file_bytes: u64) -> anyhow::Result<Report> {
+    let client = member.client()?;
+    // This binds the client, so a restore during the export fails it.
+    let log = client.log_id().await.map_err(|error| member.explain(error))?.parse()?;
+    let bounds = client.bounds(Consistency::Linearizable).await?;
+    let extent = Extent { log, first: bounds.first_index, last: bounds.last_index };
+    let mut dataset = Dataset::open(to, extent, file_bytes).await?;
+    if dataset.exported() < extent.last {
+        let options = ReadOptions { retained_only: true, ..ReadOptions::default() };
+        let mut entries = std::pin::pin!(client.read(dataset.exported() + 1, options));
+        while let Some(entry) = entries.try_next().await?.filter(|entry| entry.index <= extent.last) {
+            dataset.push(&entry).await?;
+        }
+    }
+    dataset.finish().await
+}
