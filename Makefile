@@ -5,7 +5,7 @@ SHELL := /bin/bash
 .DEFAULT_GOAL := help
 SUITES := test-process test-simulation test-torture test-sdk test-kubernetes test-e2e test-mutants test-search test-interop test-upgrade test-backup test-streams test-ui test-tools
 .PHONY: help try demo demo-down cluster cluster-down test $(SUITES) test-all suites lint verify advisories fix tools rust
-.PHONY: sdks chaos bench-operator bench bench-backup bench-history sim sim-explain opsim opsim-explain mutants search fuzz torture volumes powercut
+.PHONY: sdks chaos bench-operator bench bench-backup bench-history bench-tiering sim sim-explain opsim opsim-explain mutants search fuzz torture volumes powercut
 .PHONY: fault-pairs
 .PHONY: cover docs sbom release dist install
 # Targets share target/ and the local Kubernetes.
@@ -253,6 +253,10 @@ bench: rust ## Compare with etcd and NATS on this machine: make bench, QUICK=1, 
 bench-history: rust ## Measure history files, retention and erasure; needs root. BENCH_ARGS='--help' for sizes and a baseline
 	@cargo build --release --locked --package synod-cli --package synod-bench
 	@SYNOD_BENCH_PROGRAM=target/release/synod unshare --mount target/release/synod-bench history $(BENCH_ARGS)
+
+bench-tiering: rust ## Measure tiering and distance; needs root, micromamba and 35 GB. BENCH_ARGS='--help' for parts and sizes
+	@cargo build --release --locked --package synod-cli --package synod-bench
+	@SYNOD_BENCH_S3="$$(tests/tools/s3 seaweedfs)" SYNOD_BENCH_PROGRAM=target/release/synod unshare --mount target/release/synod-bench tiering $(BENCH_ARGS)
 
 bench-backup: rust ## Measure backup and restore, beside PostgreSQL's WAL replay; needs Go and Debian's postgresql
 	@cargo build --release --locked --package synod-cli --package synod-bench

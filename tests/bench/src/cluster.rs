@@ -1,5 +1,6 @@
 //! Real sidecar processes on loopback.
 
+use crate::relay::{Delays, Relay};
 use crate::volume::Volume;
 use anyhow::{Context, bail};
 use clap::Args;
@@ -28,6 +29,9 @@ pub(crate) struct Setup {
     /// The size of each voter's own file system in MiB, if it has one.
     #[arg(skip)]
     volume_size: Option<u64>,
+    /// The latency between members, if any is added.
+    #[arg(skip)]
+    peer_delays: Option<Delays>,
 }
 
 impl Setup {
@@ -44,6 +48,11 @@ impl Setup {
     /// The same setup with a file system of this size for each voter.
     pub(crate) fn with_volumes(&self, mebibytes: u64) -> Setup {
         Setup { volume_size: Some(mebibytes), ..self.clone() }
+    }
+
+    /// The same setup with a relay before each member's peer port.
+    pub(crate) fn with_peer_delays(&self, delays: Delays) -> Setup {
+        Setup { peer_delays: Some(delays), ..self.clone() }
     }
 
     /// The directory in which others are created; `None` for the default.
@@ -90,6 +99,21 @@ const TIMEOUT: Duration = Duration::from_secs(60);
 /// Pause between two checks.
 pub(crate) const POLL_INTERVAL: Duration = Duration::from_millis(20);
 
+/// Where a member listens for its peers, and where they dial it. The two differ if a relay is between them.
+#[derive(Clone, Copy)]
+struct PeerAddress {
+    listen: SocketAddr,
+    advertised: SocketAddr,
+}
+
+impl PeerAddress {
+    fn allocate(delays: Option<Delays>) -> anyhow::Result<PeerAddress> {
+        let listen = free_address()?;
+        let relay = delays.map(|delays| Relay::start(listen, delays)).transpose()?;
+        Ok(PeerAddress { listen, advertised: relay.map_or(listen, |relay| relay.address) })
+    }
+}
+
 /// A member's directory and its process, which is killed when this is dropped.
 pub(crate) struct Member {
     pub(crate) name: String,
@@ -97,7 +121,7 @@ pub(crate) struct Member {
     pub(crate) socket: PathBuf,
     pub(crate) id: u64,
     pub(crate) client_port: Option<SocketAddr>,
-    peer: SocketAddr,
+    peer: PeerAddress,
     process: Child,
 }
 
@@ -152,7 +176,7 @@ impl Member {
         sidecar: &Path,
         dir: &Path,
         name: &str,
-        peer: SocketAddr,
+        peer: PeerAddress,
         credentials: Option<&Path>,
     ) -> anyhow::Result<Member> {
         let (socket, data) = (dir.join(format!("{name}.sock")), dir.join(name));
@@ -161,7 +185,8 @@ impl Member {
             command.env_remove(variable);
         }
         command.arg("run").arg("--data-dir").arg(&data).arg("--socket").arg(&socket);
-        command.args(["--peer-listen", &peer.to_string(), "--name", name]);
+        command.args(["--peer-listen", &peer.listen.to_string(), "--name", name]);
+        command.arg(format!("--advertise={}", peer.advertised));
         command.arg("--peers-file").arg(dir.join("peers"));
         let client_port = credentials.map(|_| free_address()).transpose()?;
         if let (Some(credentials), Some(port)) = (credentials, client_port) {
@@ -226,7 +251,7 @@ pub(crate) fn free_address() -> anyhow::Result<SocketAddr> {
     Ok(TcpListener::bind("127.0.0.1:0")?.local_addr()?)
 }
 
-fn member_id(id: u64) -> String {
+pub(crate) fn member_id(id: u64) -> String {
     format!("{id:016x}")
 }
 
@@ -255,6 +280,7 @@ pub(crate) struct Cluster {
     dir: tempfile::TempDir,
     sidecar: PathBuf,
     started: usize,
+    peer_delays: Option<Delays>,
     /// The directory with the certificates and the access file, if the members have client ports.
     credentials: Option<PathBuf>,
 }
@@ -287,6 +313,7 @@ impl Cluster {
             dir,
             sidecar: setup.sidecar.clone(),
             started: 0,
+            peer_delays: setup.peer_delays,
             credentials,
         };
         for number in 0..voters {
@@ -320,6 +347,7 @@ impl Cluster {
             dir,
             sidecar: setup.sidecar.clone(),
             started: 0,
+            peer_delays: setup.peer_delays,
             credentials: None,
         };
         cluster.add().await?;
@@ -334,10 +362,15 @@ impl Cluster {
             &self.sidecar,
             self.dir.path(),
             &name,
-            free_address()?,
+            PeerAddress::allocate(self.peer_delays)?,
             self.credentials.as_deref(),
         )?;
-        let peers = self.members.iter().chain([&member]).map(|m| format!("{}\n", m.peer)).collect::<String>();
+        let peers = self
+            .members
+            .iter()
+            .chain([&member])
+            .map(|m| format!("{}\n", m.peer.advertised))
+            .collect::<String>();
         fs::write(self.dir.path().join("peers"), peers)?;
         member.id = poll_until("the member starts", || async { member.status().await.ok() }).await?.member;
         self.members.push(member);

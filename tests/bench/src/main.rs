@@ -17,6 +17,7 @@ mod load;
 mod measure;
 mod page;
 mod probe;
+mod relay;
 mod report;
 mod scale;
 mod streams;
@@ -71,6 +72,8 @@ enum Command {
     Streams(streams::Options),
     /// Measure history files: their size, the cost of sealing, reads, retention on small volumes, and erasure.
     History(history::Options),
+    /// Measure a log that is larger than its volume, with an S3 server 30 ms away, and appends over distance. Needs root.
+    Tiering(history::tiering::Options),
     /// A worker process of `streams`.
     #[command(hide = true)]
     QueueWorker(streams::WorkerOptions),
@@ -108,6 +111,7 @@ async fn run(command: Command) -> anyhow::Result<()> {
         Command::FanOut(options) => fan_out::run(&options).await,
         Command::Streams(options) => streams::run(options).await,
         Command::History(options) => history::run(options).await,
+        Command::Tiering(options) => history::tiering::run(options).await,
         Command::QueueWorker(options) => streams::work(options).await,
     }
 }

@@ -6,6 +6,7 @@ mod erasure;
 mod jobs;
 mod reads;
 mod subject;
+pub(crate) mod tiering;
 
 use crate::cluster::Setup;
 use crate::figure::{self, Bound, Figure};
