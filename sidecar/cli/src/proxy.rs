@@ -37,6 +37,9 @@ pub(super) struct Options {
     /// The PaxosCluster, for error messages; set in pods with an injected proxy.
     #[arg(long, env = "SYNOD_PAXOS_CLUSTER", value_name = "NAMESPACE/NAME")]
     paxos_cluster: Option<String>,
+    /// The proxy's zone. It prefers the members that run with the same --zone.
+    #[arg(long, env = "SYNOD_ZONE", value_parser = super::run::parse_zone, value_name = "NAME")]
+    zone: Option<String>,
     /// Do not serve, but wait until a proxy listens on the socket, for at most 30 s: for a postStart hook.
     #[arg(long)]
     wait: bool,
@@ -66,7 +69,8 @@ pub(super) async fn run(options: Options) -> anyhow::Result<()> {
     start_logging(options.log_format, &options.log)?;
     let mut signal = Ok(());
     let stop = async { signal = stop_signal().await };
-    let upstream = Upstream { endpoint, token_file, ca_file, paxos_cluster };
+    let zone = options.zone.filter(|zone| !zone.is_empty());
+    let upstream = Upstream { endpoint, token_file, ca_file, paxos_cluster, zone };
     proxy::serve(&socket, options.socket_mode, upstream, stop).await?;
     signal
 }

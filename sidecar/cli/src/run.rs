@@ -55,6 +55,9 @@ pub(super) struct Options {
     /// token, which is allowed only on loopback or with --insecure.
     #[arg(long, env = "SYNOD_ACCESS_FILE", requires = "client_listen", value_name = "FILE")]
     access_file: Option<PathBuf>,
+    /// This member's zone. Proxies prefer the members in their own.
+    #[arg(long, env = "SYNOD_ZONE", value_parser = parse_zone, value_name = "NAME")]
+    zone: Option<String>,
     /// Listen address for /startupz, /readyz, /livez and /metrics.
     #[arg(long, env = "SYNOD_HEALTH_LISTEN", value_name = "ADDRESS")]
     health_listen: Option<SocketAddr>,
@@ -138,6 +141,14 @@ pub(super) struct Options {
     archive: BackupOptions,
 }
 
+/// An empty name is valid, and means no zone: Kubernetes sets that for a pod without the label.
+pub(super) fn parse_zone(text: &str) -> Result<String, &'static str> {
+    let is_valid = text.len() <= 63 && text.bytes().all(|byte| byte.is_ascii_graphic());
+    is_valid
+        .then(|| text.to_owned())
+        .ok_or("write at most 63 ASCII characters without spaces, such as eu-west-1a")
+}
+
 pub(super) fn parse_mode(text: &str) -> Result<u32, String> {
     let mode = u32::from_str_radix(text, 8).ok().filter(|mode| *mode <= 0o777);
     mode.ok_or_else(|| "a mode has up to four octal digits, for instance 0660".to_owned())
@@ -193,9 +204,11 @@ impl Options {
             peer_listen: self.peer_listen,
             admin_listen: self.admin_listen,
             health_listen: self.health_listen,
-            client_port: self
-                .client_listen
-                .map(|address| ClientPort { address, access_file: self.access_file }),
+            client_port: self.client_listen.map(|address| ClientPort {
+                address,
+                access_file: self.access_file,
+                zone: self.zone.filter(|zone| !zone.is_empty()),
+            }),
             name: self.name,
             namespace: self.namespace.unwrap_or_default(),
             advertise: self.advertise,

@@ -179,6 +179,10 @@ impl SecuredCluster {
 
     /// Starts a proxy that reads the files `endpoint`, `token` and `proxy-ca.crt`.
     fn spawn_proxy(&self) -> Child {
+        self.proxy_command().spawn().unwrap()
+    }
+
+    fn proxy_command(&self) -> Command {
         let mut command = Command::from(binary());
         command.args(["proxy", "--log=error"]).stdin(Stdio::null()).kill_on_drop(true);
         for (option, file) in [
@@ -189,15 +193,19 @@ impl SecuredCluster {
         ] {
             command.arg(format!("--{option}={}", self.path(file).display()));
         }
-        command.spawn().unwrap()
+        command
     }
 
     /// Starts a proxy to all members, with a token of `subject`.
     fn proxy(&self, subject: &str) -> Child {
+        self.proxy_in_zone(subject, "")
+    }
+
+    fn proxy_in_zone(&self, subject: &str, zone: &str) -> Child {
         self.write("token", &self.token(subject));
         self.write("proxy-ca.crt", &self.ca.pem);
         self.write_endpoint(0..self.ports.len());
-        self.spawn_proxy()
+        self.proxy_command().env("SYNOD_ZONE", zone).spawn().unwrap()
     }
 
     fn proxied_client(&self) -> Client {

@@ -191,6 +191,25 @@ async fn readers_go_to_a_learner_while_there_is_one() {
     assert_eq!(role(&secured).await, Role::Leader);
 }
 
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "suite: process"]
+async fn proxy_uses_its_own_zone_while_a_member_there_responds() {
+    let secured = SecuredCluster::start_prepared(3, 0, &[grant("app", &ALL)], |member| {
+        member.extra.push(format!("--zone=zone-of-{}", member.name));
+    })
+    .await;
+    let near = &secured.cluster.members[(secured.cluster.leader().await + 1) % 3];
+    let _proxy = secured.proxy_in_zone("app", &format!("zone-of-{}", near.name));
+    let chosen = async || synod_client::wire::status(&secured.proxied_client()).await.unwrap().name;
+    secured.proxied_client().append("near").await.unwrap();
+    // The order of the addresses is random.
+    for _ in 0..10 {
+        assert_eq!(chosen().await, near.name);
+    }
+    near.signal(Signal::STOP);
+    assert_ne!(chosen().await, near.name);
+}
+
 /// `SYNOD_PROXY_KILLS` sets the number of kills.
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "suite: process"]

@@ -19,6 +19,8 @@ pub struct ClientPort {
     pub address: SocketAddr,
     /// The file with issuers and grants; `None`: every client has all permissions, without a token.
     pub access_file: Option<PathBuf>,
+    /// The member's zone. Proxies in another one use it only if no member in theirs accepts them.
+    pub zone: Option<String>,
 }
 
 impl Member {
@@ -30,7 +32,7 @@ impl Member {
         tls: Option<Tls>,
         services: &Services,
     ) -> Result<(), StartError> {
-        let Some(ClientPort { address, access_file }) = &self.config.client_port else { return Ok(()) };
+        let Some(ClientPort { address, access_file, zone }) = &self.config.client_port else { return Ok(()) };
         let (shared, access) = (self.shared.clone(), self.shared.access().clone());
         if let Some(file) = access_file {
             let mut source = AccessSource::new(file, &self.config.data_dir);
@@ -51,7 +53,7 @@ impl Member {
             allowed: Vec::new(),
             http_api: Some(HttpApi { routes: enforce(http_api.routes, true), ..http_api }),
             observer: observer(&services.requests),
-            gates: Some(gate_factory(shared.clone())),
+            gates: Some(gate_factory(shared.clone(), zone.clone())),
         };
         self.servers.push(tokio::spawn(async move {
             connections::serve(enforce(routes, false), incoming, options, shared.stopped()).await;

@@ -26,11 +26,12 @@ use xxhash_rust::xxh3::xxh3_64;
 pub(crate) use revocation::enforce;
 
 /// The gates of the client port's connections.
-pub(crate) fn gate_factory(shared: Arc<Shared>) -> GateFactory {
+pub(crate) fn gate_factory(shared: Arc<Shared>, zone: Option<String>) -> GateFactory {
     Arc::new(move |caller| {
         Arc::new(ClientGate {
             shared: shared.clone(),
             access: shared.access().clone(),
+            zone: zone.clone(),
             caller,
             tunnel: OnceLock::new(),
             last_token: Mutex::default(),
@@ -43,6 +44,8 @@ pub(crate) fn gate_factory(shared: Arc<Shared>) -> GateFactory {
 struct ClientGate {
     shared: Arc<Shared>,
     access: Arc<Access>,
+    /// This member's zone.
+    zone: Option<String>,
     caller: Caller,
     /// The credential of all requests, if the connection is a tunnel.
     tunnel: OnceLock<Arc<Credential>>,
@@ -174,6 +177,13 @@ impl Gate for ClientGate {
     async fn open_tunnel(&self, headers: &HeaderMap) -> Result<()> {
         let principal = self.authenticate(headers, "CONNECT").await?;
         ensure_active(&self.shared)?;
+        if headers
+            .get(tunnel::ZONE_HEADER)
+            .zip(self.zone.as_deref())
+            .is_some_and(|(wanted, own)| wanted != own)
+        {
+            return Err(failure::rejected(Reason::Unreachable, "this member is in another zone").into());
+        }
         if headers.contains_key(tunnel::MAY_DECLINE_HEADER) {
             self.ensure_preferred(&principal).await?;
         }

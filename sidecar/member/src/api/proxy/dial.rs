@@ -1,7 +1,7 @@
 //! Opens a tunnel to the best member that responds.
 
 use crate::error_chain;
-use crate::net::connections::tunnel;
+use crate::net::connections::tunnel::{self, Preference};
 use crate::net::tls;
 use crate::runtime::clock;
 use futures::StreamExt;
@@ -25,6 +25,10 @@ use xxhash_rust::xxh3::xxh3_64_with_seed;
 
 /// Delay before the next address is tried while the previous ones have not responded (RFC 8305, section 5).
 const ATTEMPT_DELAY: Duration = Duration::from_millis(250);
+/// The same while a member in the proxy's zone is sought, so that distant members do not use up that time.
+const ZONE_ATTEMPT_DELAY: Duration = Duration::from_millis(50);
+/// The part of the first pass in which only members in the proxy's zone accept.
+const ZONE_TIMEOUT: Duration = Duration::from_millis(750);
 /// Timeout of name resolution. With the two passes it stays below the 10 s in which a request must fail, and below
 /// the SDKs' timeouts for a connection.
 const RESOLVE_TIMEOUT: Duration = Duration::from_secs(3);
@@ -118,6 +122,8 @@ pub struct Upstream {
     pub ca_file: Option<PathBuf>,
     /// The PaxosCluster as `NAMESPACE/NAME`, if the proxy was injected into a pod. Only error messages use it.
     pub paxos_cluster: Option<String>,
+    /// The zone whose members are preferred, in printable ASCII.
+    pub zone: Option<String>,
 }
 
 /// What an attempt needs besides an address.
@@ -156,10 +162,17 @@ impl Upstream {
         let addresses = dialer.endpoint.resolve().await?;
         let (host, port) = &dialer.endpoint.hosts[0];
         let mut failures = Vec::new();
-        for (may_decline, limit) in [(true, FIRST_PASS_TIMEOUT), (false, SECOND_PASS_TIMEOUT)] {
+        let first_pass = match &self.zone {
+            Some(zone) => vec![
+                (Preference::Zone(zone), ZONE_TIMEOUT),
+                (Preference::Suitable, FIRST_PASS_TIMEOUT - ZONE_TIMEOUT),
+            ],
+            None => vec![(Preference::Suitable, FIRST_PASS_TIMEOUT)],
+        };
+        for (preference, limit) in first_pass.into_iter().chain([(Preference::Any, SECOND_PASS_TIMEOUT)]) {
             failures.clear();
             if let Ok(Some(tunnel)) =
-                timeout(limit, dialer.race_addresses(&addresses, may_decline, &mut failures)).await
+                timeout(limit, dialer.race_addresses(&addresses, preference, &mut failures)).await
             {
                 return Ok(tunnel);
             }
@@ -233,14 +246,15 @@ impl Dialer {
     async fn race_addresses(
         &self,
         addresses: &[Target<'_>],
-        may_decline: bool,
+        preference: Preference<'_>,
         failures: &mut Vec<Failure>,
     ) -> Option<Box<dyn Tunnel>> {
         let (mut addresses, mut attempts) = (addresses.iter(), FuturesUnordered::new());
+        let delay =
+            if matches!(preference, Preference::Zone(_)) { ZONE_ATTEMPT_DELAY } else { ATTEMPT_DELAY };
         loop {
-            attempts
-                .extend(addresses.next().map(|&(address, host)| self.attempt(address, host, may_decline)));
-            if let Ok(finished) = timeout(ATTEMPT_DELAY, attempts.next()).await {
+            attempts.extend(addresses.next().map(|&(address, host)| self.attempt(address, host, preference)));
+            if let Ok(finished) = timeout(delay, attempts.next()).await {
                 match finished? {
                     Ok(tunnel) => return Some(tunnel),
                     Err(failure) => failures.push(*failure),
@@ -253,7 +267,7 @@ impl Dialer {
         &self,
         address: SocketAddr,
         host: &str,
-        may_decline: bool,
+        preference: Preference<'_>,
     ) -> Result<Box<dyn Tunnel>, Box<Failure>> {
         let opening = async {
             if self.tls.is_none() && self.token.is_some() && !address.ip().is_loopback() {
@@ -273,8 +287,7 @@ impl Dialer {
                 None => Box::new(stream),
             };
             let declined =
-                tunnel::request(&mut stream, &address.to_string(), self.token.as_deref(), may_decline)
-                    .await?;
+                tunnel::request(&mut stream, &address.to_string(), self.token.as_deref(), preference).await?;
             Ok((stream, declined))
         };
         match opening.await {

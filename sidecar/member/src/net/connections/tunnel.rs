@@ -10,12 +10,25 @@ use tonic::codegen::http::{HeaderMap, HeaderName, HeaderValue};
 
 /// Request header: the client has other members to try, so this one should decline unless it is a good choice.
 pub(crate) const MAY_DECLINE_HEADER: &str = "synod-may-decline";
+/// Request header: the client's zone. A member in another one declines.
+pub(crate) const ZONE_HEADER: &str = "synod-zone";
 /// Response header: why the tunnel was not opened, as a `Failure` in base64.
 const FAILURE_HEADER: &str = "synod-failure";
 /// Largest request or response head, in bytes.
 const MAX_HEAD_BYTES: usize = 16 << 10;
 /// Largest number of headers.
 const MAX_HEADERS: usize = 16;
+
+/// Which members should accept a tunnel.
+#[derive(Clone, Copy)]
+pub(crate) enum Preference<'a> {
+    /// A good choice in this zone, whose name must be printable ASCII.
+    Zone(&'a str),
+    /// A good choice in any zone.
+    Suitable,
+    /// Every active member.
+    Any,
+}
 
 fn invalid(why: impl ToString) -> io::Error {
     io::Error::new(io::ErrorKind::InvalidData, why.to_string())
@@ -82,11 +95,15 @@ pub(crate) async fn request(
     stream: &mut (impl AsyncRead + AsyncWrite + Unpin),
     authority: &str,
     token: Option<&str>,
-    may_decline: bool,
+    preference: Preference<'_>,
 ) -> io::Result<Option<Failure>> {
     let token = token.map(|token| format!("authorization: Bearer {token}\r\n")).unwrap_or_default();
-    let may_decline = if may_decline { format!("{MAY_DECLINE_HEADER}: 1\r\n") } else { String::new() };
-    let head = format!("CONNECT {authority} HTTP/1.1\r\nhost: {authority}\r\n{token}{may_decline}\r\n");
+    let preference = match preference {
+        Preference::Zone(zone) => format!("{MAY_DECLINE_HEADER}: 1\r\n{ZONE_HEADER}: {zone}\r\n"),
+        Preference::Suitable => format!("{MAY_DECLINE_HEADER}: 1\r\n"),
+        Preference::Any => String::new(),
+    };
+    let head = format!("CONNECT {authority} HTTP/1.1\r\nhost: {authority}\r\n{token}{preference}\r\n");
     stream.write_all(head.as_bytes()).await?;
     stream.flush().await?;
     let head = read_head(stream, Vec::new()).await?;
