@@ -501,12 +501,48 @@ spec:
                   rule: duration(self.timeout) >= duration(self.heartbeat) + duration(self.heartbeat) + duration(self.heartbeat) + duration(self.heartbeat) + duration(self.heartbeat) + duration(self.heartbeat) + duration(self.heartbeat) + duration(self.heartbeat) + duration(self.heartbeat) + duration(self.heartbeat)
                 - message: election.heartbeat must be at least 20ms and election.timeout at most 60s
                   rule: duration(self.heartbeat) >= duration('20ms') && duration(self.timeout) <= duration('60s')
+              history:
+                description: Where older entries are stored; on every volume by default. A change needs no restart.
+                nullable: true
+                properties:
+                  localBytes:
+                    description: |-
+                      With `tiered`: the most that a member keeps of the data that it may evict, such as 5Gi. In any case it evicts when
+                      its volume is about half full.
+                    maxLength: 32
+                    nullable: true
+                    type: string
+                    x-kubernetes-validations:
+                    - message: history.localBytes must be a quantity, such as 5Gi
+                      rule: isQuantity(self) && !self.startsWith('-')
+                  tiered:
+                    default: false
+                    description: |-
+                      Lets members evict older entries that the archive of `backup` has, so that the log can be larger than a volume. The
+                      bucket then has their only copy. If it is turned off, the members download them again.
+                    type: boolean
+                type: object
               image:
                 description: Image of the sidecar. Defaults to the one that the operator was installed with.
                 maxLength: 512
                 minLength: 1
                 nullable: true
                 type: string
+              leader:
+                description: Where the leader should run; anywhere by default. A change needs no restart.
+                nullable: true
+                properties:
+                  preferredZones:
+                    description: |-
+                      Values of the node label topology.kubernetes.io/zone, best first. The operator moves leadership to a voter in a better
+                      zone that has been healthy for 30 s, and waits longer each time if it does not stay there.
+                    items:
+                      maxLength: 63
+                      minLength: 1
+                      type: string
+                    maxItems: 15
+                    type: array
+                type: object
               maxVoters:
                 default: 7
                 description: 'Maximum number of members that vote: odd, 1 to 15. Further members only receive the log.'
@@ -1493,6 +1529,149 @@ spec:
                 items:
                   type: string
                 type: array
+              history:
+                description: What is on the volumes and what is in the archive, if the log is tiered.
+                nullable: true
+                properties:
+                  damagedRanges:
+                    description: The indexes of the files whose copy in the archive is lost or damaged, as FIRST-LAST. At most the oldest 16.
+                    items:
+                      type: string
+                    type: array
+                  dependsOnArchive:
+                    default: false
+                    description: Whether the archive may have the only copy of an entry. Without `tiered`, the members are downloading those.
+                    type: boolean
+                  localBytes:
+                    default: 0
+                    description: The size of the history on the leader's volume.
+                    format: int64
+                    type: integer
+                  pinnedBackup:
+                    description: The backup that the log may depend on. The members keep it if `spec.backup` is removed, or names another store.
+                    nullable: true
+                    properties:
+                      ca:
+                        description: A Secret whose `ca.crt` is trusted for the store, in addition to the public CAs.
+                        nullable: true
+                        properties:
+                          secretName:
+                            description: Its name.
+                            maxLength: 253
+                            pattern: ^[a-z0-9]([-a-z0-9.]*[a-z0-9])?$
+                            type: string
+                        required:
+                        - secretName
+                        type: object
+                      credentials:
+                        description: |-
+                          A Secret with AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY; or GOOGLE_SERVICE_ACCOUNT_KEY; or
+                          AZURE_STORAGE_ACCOUNT_NAME and AZURE_STORAGE_ACCOUNT_KEY. By default, the workload identity of the template's
+                          ServiceAccount is used.
+                        nullable: true
+                        properties:
+                          secretName:
+                            description: Its name.
+                            maxLength: 253
+                            pattern: ^[a-z0-9]([-a-z0-9.]*[a-z0-9])?$
+                            type: string
+                        required:
+                        - secretName
+                        type: object
+                      disableChecksums:
+                        description: 'S3: omits the checksum header of uploads, for a server that rejects it. A bucket with Object Lock needs the header.'
+                        nullable: true
+                        type: boolean
+                      encryption:
+                        description: |-
+                          A Secret with the encryption keys by id, each 32 bytes as hex or base64. With several, `current` has the id of the
+                          one to write with. Keep a copy outside this Kubernetes cluster: nothing can be restored without it.
+                        nullable: true
+                        properties:
+                          secretName:
+                            description: Its name.
+                            maxLength: 253
+                            pattern: ^[a-z0-9]([-a-z0-9.]*[a-z0-9])?$
+                            type: string
+                        required:
+                        - secretName
+                        type: object
+                      endpoint:
+                        description: The URL of an S3-compatible server, such as https://s3.example.com. By default, the provider's own.
+                        maxLength: 512
+                        nullable: true
+                        type: string
+                        x-kubernetes-validations:
+                        - message: endpoint must be a URL without credentials, such as https://s3.example.com:9000
+                          rule: self.matches('^https?://[^/@?# ]+(/[^@?# ]*)?$')
+                      interval:
+                        default: 5s
+                        description: 'Longest time that an acknowledged entry waits for its upload, 100ms to 1h: about as much is lost with all volumes.'
+                        maxLength: 16
+                        type: string
+                        x-kubernetes-validations:
+                        - message: backup.interval must be a duration from 100ms to 1h, such as 5s
+                          rule: self.matches('^[0-9]{1,7}(ms|s|m|h)$') && duration(self) >= duration('100ms') && duration(self) <= duration('1h')
+                      keep:
+                        description: How far back the log can be restored, such as 30d. By default, nothing expires.
+                        maxLength: 16
+                        nullable: true
+                        type: string
+                        x-kubernetes-validations:
+                        - message: backup.keep must be a number of hours or days, such as 30d; leave it out to keep everything
+                          rule: self.matches('^[1-9][0-9]{0,4}(h|d)$')
+                      kmsKeyId:
+                        description: 'S3: the id or ARN of the KMS key for server-side encryption (SSE-KMS). By default, the bucket''s setting applies.'
+                        maxLength: 2048
+                        minLength: 1
+                        nullable: true
+                        type: string
+                      region:
+                        description: The region of the bucket.
+                        maxLength: 64
+                        minLength: 1
+                        nullable: true
+                        type: string
+                      url:
+                        description: |-
+                          s3://BUCKET/PATH, gs://BUCKET/PATH or az://CONTAINER/PATH. The archive is in NAMESPACE/NAME/CLUSTER-ID below it, so
+                          many clusters can share a URL.
+                        maxLength: 512
+                        type: string
+                        x-kubernetes-validations:
+                        - message: backup.url must be s3://BUCKET/PATH, gs://BUCKET/PATH or az://CONTAINER/PATH; put credentials in the Secret of backup.credentials, and the address of an S3-compatible server in backup.endpoint
+                          rule: self.matches('^(s3|gs|az)://[^/@?# ]+(/[^@?# ]*)?$')
+                      virtualHosted:
+                        description: 'S3: addresses the bucket as BUCKET.HOST instead of HOST/BUCKET.'
+                        nullable: true
+                        type: boolean
+                      whenBehind:
+                        default: Hold
+                        description: |-
+                          What happens while the archive is behind. `Hold`: the log is not trimmed, even if its disks fill up. `Skip`: it is
+                          trimmed when a disk is nearly full, which leaves a gap in the archive.
+                        enum:
+                        - Hold
+                        - Skip
+                        type: string
+                    required:
+                    - url
+                    type: object
+                  remoteBytes:
+                    default: 0
+                    description: The size of the files whose copy in the archive may be the only one.
+                    format: int64
+                    type: integer
+                  tiered:
+                    default: false
+                    description: Whether members may evict history files.
+                    type: boolean
+                  unverifiedBytes:
+                    default: 0
+                    description: The size of the files that cannot be evicted, because they are not yet read back from the archive.
+                    format: int64
+                    type: integer
+                type: object
               lastIndex:
                 description: Index of the last entry, as of the last 30 s.
                 format: int64
@@ -1579,7 +1758,7 @@ spec:
                       - None
                       type: string
                     zone:
-                      description: The zone of its node, if any. Requires Kubernetes 1.35 or later.
+                      description: The zone of its node, if any. Requires Kubernetes 1.35 or later, or `spec.leader`.
                       nullable: true
                       type: string
                   required:
@@ -1874,6 +2053,8 @@ spec:
           rule: '!has(self.spec.access) || self.spec.tls.mode != ''Disabled'''
         - message: restoreFrom needs a url, unless the archive is in the store of spec.backup
           rule: '!has(self.spec.restoreFrom) || has(self.spec.restoreFrom.url) || has(self.spec.backup)'
+        - message: history.tiered needs a backup with whenBehind Hold, because the archive has the only copy of older entries
+          rule: '!has(self.spec.history) || !self.spec.history.tiered || (has(self.spec.backup) && self.spec.backup.whenBehind == ''Hold'')'
     served: true
     storage: true
     subresources:

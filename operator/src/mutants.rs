@@ -106,6 +106,16 @@ pub enum Mutant {
     DelayedInitializeIgnored,
     ObjectsWrittenFromCachedSpec,
     NoSearchWithoutConfiguration,
+    PinnedBackupIgnored,
+    PinIgnoresEndpoint,
+    TieredBeforePin,
+    PinReleasedBeforeRecall,
+    PinReleasedWithoutLeader,
+    TieredRestoreBeforePin,
+    UnprovenBackupPinned,
+    LeadershipReturnedAtOnce,
+    LeadershipReturnedWithoutBackoff,
+    PromotionIgnoresZones,
 }
 
 impl Mutant {

@@ -64,22 +64,24 @@ pub(super) async fn execute_step(
                 .send(via, MemberRequest::SetRetention { cluster, policy: policy.clone(), default })
                 .await?;
         }
-        Step::ChangeSettings { via, cluster, version, settings } => {
-            let request =
-                MemberRequest::ChangeSettings { cluster: *cluster, version: *version, settings: *settings };
-            step_ctx.send(*via, request).await?;
+        &Step::ChangeSettings { via, cluster, version, settings } => {
+            step_ctx.send(via, MemberRequest::ChangeSettings { cluster, version, settings }).await?;
+        }
+        &Step::SetTiering { via, cluster, tiering } => {
+            let request = MemberRequest::SetTiering(cluster, tiering);
+            return step_ctx.send_or_wait(via, request, "the tiering settings").await;
+        }
+        Step::ReturnLeadership { from, member, cluster, .. } => {
+            // A transfer that fails interrupts appends too.
+            ctx.with_leader_return(&desired.name.uid, |timer| timer.record_attempt(ctx.now()));
+            step_ctx.send(*from, MemberRequest::Transfer { cluster: *cluster, to: *member }).await?;
         }
         Step::TransferLeader { from, member, cluster, .. } => {
             step_ctx.send(*from, MemberRequest::Transfer { cluster: *cluster, to: *member }).await?;
         }
         Step::TakeLeadership { ordinal, member, cluster, .. } => {
-            let requested =
-                step_ctx.send(*ordinal, MemberRequest::Transfer { cluster: *cluster, to: *member }).await;
-            // A rejection is not treated as a stale plan, which would retry at once.
-            if let Err(Error::Member { source: source @ MemberError::Rejected { .. }, pod }) = requested {
-                return Ok(Outcome::Blocked(format!("{pod} does not accept the leadership: {source}")));
-            }
-            requested?;
+            let request = MemberRequest::Transfer { cluster: *cluster, to: *member };
+            return step_ctx.send_or_wait(*ordinal, request, "the leadership").await;
         }
         Step::Renew { ordinal, member, left } => {
             step_ctx.send(*ordinal, MemberRequest::Renew(*member, *left)).await?
@@ -162,6 +164,16 @@ impl StepContext<'_> {
     async fn send(&self, ordinal: u32, request: MemberRequest) -> Result<(), Error> {
         let response = self.observation.send(self.ctx, self.desired, ordinal, request).await;
         response.map(drop).map_err(|source| Error::Member { pod: self.desired.name.pod(ordinal), source })
+    }
+
+    /// As [`StepContext::send`], but a rejection is not treated as a stale plan, which would retry at once.
+    async fn send_or_wait(&self, ordinal: u32, request: MemberRequest, what: &str) -> Result<Outcome, Error> {
+        match self.send(ordinal, request).await {
+            Err(Error::Member { source: source @ MemberError::Rejected { .. }, pod }) => {
+                Ok(Outcome::Blocked(format!("{pod} does not accept {what}: {source}")))
+            }
+            sent => sent.map(|()| Outcome::Done),
+        }
     }
 
     async fn initialize(

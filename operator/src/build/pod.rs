@@ -156,6 +156,15 @@ pub(super) fn socket_variables() -> [Value; 2] {
     ]
 }
 
+/// The pod's zone, by which a proxy finds a member near it. It is empty before Kubernetes 1.35.
+pub(super) fn zone_variable() -> Value {
+    field_variable("SYNOD_ZONE", &format!("metadata.labels['{LABEL_ZONE}']"))
+}
+
+fn field_variable(name: &str, path: &str) -> Value {
+    json!({ "name": name, "valueFrom": { "fieldRef": { "apiVersion": "v1", "fieldPath": path } } })
+}
+
 /// The socket's directory in an application container. Read-only: it can connect to the socket, but not replace it.
 pub(crate) fn socket_mount() -> Value {
     json!({ "name": SOCKET_VOLUME, "mountPath": SOCKET_DIR, "readOnly": true })
@@ -278,13 +287,13 @@ fn sidecar_environment(parts: &PodInputs, more: &[(&str, String)]) -> Value {
         PodSecurity::Restricted => "0660",
         PodSecurity::Platform => "0666",
     });
-    let field = |name: &str, path: &str| json!({ "name": name, "valueFrom": { "fieldRef": { "apiVersion": "v1", "fieldPath": path } } });
     let mut env = vec![
-        field("POD_NAME", "metadata.name"),
-        field("POD_IP", "status.podIP"),
+        field_variable("POD_NAME", "metadata.name"),
+        field_variable("POD_IP", "status.podIP"),
         // From the downward API, so that a restored pod has its real namespace. A variable, not an argument: older
         // sidecars ignore it.
-        field("SYNOD_NAMESPACE", "metadata.namespace"),
+        field_variable("SYNOD_NAMESPACE", "metadata.namespace"),
+        zone_variable(),
         json!({ "name": "SYNOD_SOCKET", "value": SOCKET_PATH }),
         json!({ "name": "SYNOD_SOCKET_MODE", "value": mode }),
         json!({ "name": "SYNOD_LOG_FORMAT", "value": "json" }),

@@ -3,7 +3,9 @@
 
 use serde_json::{Value, json};
 
-use super::pod::{SOCKET_DIR, SOCKET_PATH, SOCKET_VOLUME, UID, socket_mount, socket_variables};
+use super::pod::{
+    SOCKET_DIR, SOCKET_PATH, SOCKET_VOLUME, UID, socket_mount, socket_variables, zone_variable,
+};
 use crate::model::names::{CONTAINER, LogRef};
 
 /// The volume with the token, the endpoint and the CA bundle. Only the proxy mounts it.
@@ -73,6 +75,7 @@ impl Proxy {
                 variable("SYNOD_CA_FILE", format!("{CREDENTIALS_DIR}/ca.crt")),
                 variable("SYNOD_TOKEN_FILE", format!("{CREDENTIALS_DIR}/token")),
                 variable("SYNOD_LOG_FORMAT", "json".into()),
+                zone_variable(),
             ],
             "volumeMounts": [
                 { "name": SOCKET_VOLUME, "mountPath": SOCKET_DIR },

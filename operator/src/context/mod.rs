@@ -1,6 +1,7 @@
 //! State that all reconciles share: the clients, the settings, the metrics, and caches that may be lost at any time.
 
 mod cache;
+mod leader_return;
 mod leases;
 pub mod metrics;
 pub mod rollout_slots;
@@ -30,6 +31,7 @@ use watch_cache::WatchCache;
 
 pub use cache::{CachedReads, ClusterObjects};
 pub(crate) use cache::{Inherited, LeaderPoll};
+pub(crate) use leader_return::{Candidate, LeaderReturn};
 pub use leases::Leases;
 
 /// Seconds for which an applied object that is not watched is assumed to be unchanged.
@@ -135,6 +137,8 @@ struct Memory {
     partitioned: BTreeMap<String, Timestamp>,
     /// Time since which every reconcile has found a quorum without a leader.
     leaderless_since: Option<Timestamp>,
+    /// When leadership may return to a preferred zone.
+    leader_return: LeaderReturn,
     /// The last time at which no pod was missing.
     complete_at: Option<Timestamp>,
     /// The state of the connection ConfigMaps. Losing it makes a CA rotation wait longer.
@@ -312,6 +316,11 @@ impl Context {
             m.leaderless_since = is_leaderless.then(|| m.leaderless_since.unwrap_or(now));
             m.leaderless_since.map_or(0, |since| now.duration_since(since).as_secs())
         })
+    }
+
+    /// Updates the timer for the return of leadership to a preferred zone.
+    pub(crate) fn with_leader_return<T>(&self, uid: &str, update: impl FnOnce(&mut LeaderReturn) -> T) -> T {
+        self.with_memory(uid, |m| update(&mut m.leader_return))
     }
 
     /// Records whether the StatefulSet has all its pods. Returns the last time at which it had.

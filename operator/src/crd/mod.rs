@@ -11,6 +11,7 @@
 
 mod access;
 mod backup;
+mod history;
 mod metadata;
 mod raw;
 mod recovery;
@@ -33,6 +34,7 @@ pub use backup::{
     Backup, BackupStatus, Demotion, DemotionPhase, IfEmpty, RestorableRange, RestoreFrom, RestoreMode,
     RestorePhase, RestoreProgress, RestoreStatus, SecretRef, StoreAccess, Until, Verification, WhenBehind,
 };
+pub use history::{History, HistoryStatus};
 pub use metadata::CustomMetadata;
 pub use raw::{PodTemplate, RawObject, Resources};
 pub use recovery::{
@@ -105,6 +107,10 @@ pub use storage::{AutoGrow, ReplaceLost, ReplacePolicy, Storage, WhenDeleted, Wh
     ),
     validation = Rule::new("!has(self.spec.restoreFrom) || has(self.spec.restoreFrom.url) || has(self.spec.backup)").message(
         "restoreFrom needs a url, unless the archive is in the store of spec.backup"
+    ),
+    validation = Rule::new("!has(self.spec.history) || !self.spec.history.tiered \
+                        || (has(self.spec.backup) && self.spec.backup.whenBehind == 'Hold')").message(
+        "history.tiered needs a backup with whenBehind Hold, because the archive has the only copy of older entries"
     )
 )]
 #[serde(rename_all = "camelCase")]
@@ -163,6 +169,10 @@ pub struct PaxosClusterSpec {
     #[serde(default)]
     pub election: Election,
 
+    /// Where the leader should run; anywhere by default. A change needs no restart.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub leader: Option<Leader>,
+
     /// How reads are served. A change needs no restart.
     #[serde(default)]
     pub reads: Reads,
@@ -170,6 +180,10 @@ pub struct PaxosClusterSpec {
     /// How much of the log is kept; everything by default. A change needs no restart.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub retention: Option<Retention>,
+
+    /// Where older entries are stored; on every volume by default. A change needs no restart.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub history: Option<History>,
 
     /// Continuous backup to object storage. None by default. Adding or removing this field, or naming other Secrets in it,
     /// restarts the pods one at a time; other changes do not.
@@ -251,8 +265,10 @@ impl Default for PaxosClusterSpec {
             socket: Socket::default(),
             access: None,
             election: Election::default(),
+            leader: None,
             reads: Reads::default(),
             retention: None,
+            history: None,
             backup: None,
             restore_from: None,
             resources: None,
@@ -310,6 +326,17 @@ impl Default for Election {
     fn default() -> Self {
         Election { heartbeat: default_heartbeat(), timeout: default_election_timeout() }
     }
+}
+
+/// Where the leader should run.
+#[derive(KubeSchema, Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub struct Leader {
+    /// Values of the node label topology.kubernetes.io/zone, best first. The operator moves leadership to a voter in a better
+    /// zone that has been healthy for 30 s, and waits longer each time if it does not stay there.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    #[schemars(length(max = 15), inner(length(min = 1, max = 63)))]
+    pub preferred_zones: Vec<String>,
 }
 
 /// How reads are served.

@@ -1,7 +1,7 @@
 //! `status` of a PaxosCluster: what the operator last observed, and why it waits.
 //!
 //! The log's configuration is the source of truth, and the status is a cache of it. The exceptions are `clusterId`,
-//! `bootstrap` and `restore`, which are written before they are used (docs: operator-rules.md, rule 1).
+//! `bootstrap`, `restore` and `history.pinnedBackup`, which are written before they are used (docs: operator-rules.md, rule 1).
 
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 use kube::KubeSchema;
@@ -9,7 +9,7 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use strum::{IntoStaticStr, VariantArray};
 
-use super::{AccessStatus, BackupStatus, Demotion, RestoreStatus, RetentionStatus};
+use super::{AccessStatus, BackupStatus, Demotion, HistoryStatus, RestoreStatus, RetentionStatus};
 
 /// The observed state of a cluster.
 #[derive(KubeSchema, Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
@@ -104,6 +104,10 @@ pub struct PaxosClusterStatus {
     /// The grace period of changed rules and the purge of deleted streams, as of the last 30 s.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub retention: Option<RetentionStatus>,
+
+    /// What is on the volumes and what is in the archive, if the log is tiered.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub history: Option<HistoryStatus>,
 
     /// The restore that creates the log, or has created it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -272,7 +276,7 @@ pub struct MemberStatus {
     /// Whether it leads.
     #[serde(default)]
     pub leader: bool,
-    /// The zone of its node, if any. Requires Kubernetes 1.35 or later.
+    /// The zone of its node, if any. Requires Kubernetes 1.35 or later, or `spec.leader`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub zone: Option<String>,
     /// Every slot up to this one is known to it as chosen.
@@ -349,6 +353,8 @@ pub enum ConditionType {
     AccessReady,
     /// Entries reach the archive, and it can be restored. The condition is absent without `spec.backup`.
     BackupReady,
+    /// A quorum would remain after the loss of any one zone. The condition is absent without zones.
+    ZoneRedundant,
     /// Another operator also watches the namespace. The condition is absent otherwise.
     Contested,
 }
@@ -439,6 +445,10 @@ pub enum Reason {
     Healthy,
     /// Voters share a node.
     VotersShareNode,
+    /// The voters outside one zone are no quorum.
+    VotersShareZone,
+    /// A voter's zone is not known.
+    ZoneUnknown,
     /// One or two voters: drains are blocked by the budget.
     DrainsBlocked,
     /// One or two voters, although the spec requests more.

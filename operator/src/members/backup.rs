@@ -69,6 +69,7 @@ pub(super) async fn restore(channel: Channel, request: &RestoreRequest) -> Resul
         branch: request.branch.clone().unwrap_or_default(),
         mode: mode.into(),
         confirmed: request.confirmed,
+        tiered: request.tiered,
         new_cluster_id: cluster_id_bytes(request.cluster).into(),
     };
     let response = BackupClient::new(channel).restore(with_timeout(request, STATUS_TIMEOUT)).await;

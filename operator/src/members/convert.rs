@@ -1,18 +1,21 @@
 //! Converts the messages of the API to observed types. Unknown enum values are read as "not known", never as
 //! an error: the operator must still be able to read the status of a newer sidecar.
 
-use synod_proto::admin::v1::{ChangeSettingsRequest, SetRetentionRequest};
+use synod_proto::admin::v1::{ChangeSettingsRequest, SetRetentionRequest, SetTieringRequest};
 use synod_proto::v1 as wire;
 use synod_types::retention::{Policy, PolicyError, RuleFields};
 
-use crate::crd::RetentionStatus;
+use crate::crd::{HistoryStatus, RetentionStatus};
 use crate::model::names::{ClusterId, MemberId};
 use crate::model::observation::{
     Ballot, Config, ConfigMember, DiskSpace, MemberState, Peer, Removed, Report, Trust,
 };
-use crate::model::settings::{Retention, Settings, VersionedSettings};
+use crate::model::settings::{Retention, Settings, Tiering, VersionedSettings};
 
 use super::rpc::MemberError;
+
+/// Number of damaged ranges that the status lists.
+const MAX_DAMAGED_RANGES: usize = 16;
 
 /// A cluster id in the form of the API: 16 bytes.
 pub(super) fn cluster_id_bytes(cluster: ClusterId) -> Vec<u8> {
@@ -72,6 +75,11 @@ pub(super) fn report(response: wire::StatusResponse) -> Result<Report, MemberErr
         demoted: response.demoted,
         settings: response.settings.as_ref().map(versioned_settings),
         retention: retention_status(&history),
+        tiering: history
+            .tiering
+            .as_ref()
+            .map(|t| Tiering { is_enabled: t.enabled, local_bytes: t.local_bytes_limit }),
+        history: history.tiering.as_ref().map(history_status).unwrap_or_default(),
         policy: history.policy.and_then(|policy| policy_from_proto(policy).ok()),
     })
 }
@@ -159,6 +167,25 @@ pub(super) fn retention_request(
         cluster_id: cluster_id_bytes(cluster).into(),
         policy: Some(policy_to_proto(policy)),
         retention: Some(wire::Retention { entries, bytes, age_ms, deduplication_window_ms: None }),
+    }
+}
+
+pub(super) fn tiering_request(cluster: ClusterId, tiering: Tiering) -> SetTieringRequest {
+    let Tiering { is_enabled, local_bytes } = tiering;
+    SetTieringRequest { cluster_id: cluster_id_bytes(cluster).into(), enabled: is_enabled, local_bytes }
+}
+
+fn history_status(tiering: &wire::TieringStatus) -> HistoryStatus {
+    let number = |value: u64| i64::try_from(value).unwrap_or(i64::MAX);
+    let damaged = tiering.damaged_files.iter().take(MAX_DAMAGED_RANGES);
+    HistoryStatus {
+        tiered: tiering.enabled,
+        depends_on_archive: tiering.depends_on_archive,
+        local_bytes: number(tiering.local_bytes),
+        remote_bytes: number(tiering.remote_bytes),
+        unverified_bytes: number(tiering.unverified_bytes),
+        damaged_ranges: damaged.map(|file| format!("{}-{}", file.first_index, file.last_index)).collect(),
+        pinned_backup: None,
     }
 }
 

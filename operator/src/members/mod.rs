@@ -22,7 +22,7 @@ use tonic::transport::{Certificate, Channel, ClientTlsConfig, Endpoint, Identity
 use crate::model::backup::{ArchiveListing, ArchiveLocation, BackupReport, RestoreRequest};
 use crate::model::names::{ClusterId, MemberId, PORT_ADMIN};
 use crate::model::observation::Report;
-use crate::model::settings::{Retention, Settings};
+use crate::model::settings::{Retention, Settings, Tiering};
 use crate::plan::Change;
 use crate::tls::CertifiedKey;
 
@@ -112,6 +112,8 @@ pub enum MemberRequest {
         /// The default retention.
         default: Retention,
     },
+    /// Changes the tiering settings.
+    SetTiering(ClusterId, Tiering),
     /// Transfers leadership to a voter.
     Transfer {
         /// The cluster's id.
@@ -301,12 +303,7 @@ async fn dispatch(
         MemberRequest::Restore(request) => backup::restore(channel, &request).await?,
         MemberRequest::CancelRestore => backup::cancel_restore(channel).await?,
         MemberRequest::Initialize { cluster, members, settings } => {
-            let members =
-                members.into_iter().map(|(name, id)| GenesisMember { member: id.0, name }).collect();
-            let settings = Some(convert::settings(&settings));
-            let cluster_id = bytes(cluster).into();
-            let request = InitializeRequest { cluster_id, members, alpha: 0, settings };
-            let request = with_timeout(request, CHANGE_TIMEOUT);
+            let request = with_timeout(initialize_request(cluster, members, &settings), CHANGE_TIMEOUT);
             client.initialize(request).await.map_err(rpc_error("Initialize"))?;
         }
         MemberRequest::Join { cluster, digest } => {
@@ -333,6 +330,10 @@ async fn dispatch(
         MemberRequest::SetRetention { cluster, policy, default } => {
             let request = with_timeout(convert::retention_request(cluster, &policy, default), CHANGE_TIMEOUT);
             client.set_retention(request).await.map_err(rpc_error("SetRetention"))?;
+        }
+        MemberRequest::SetTiering(cluster, tiering) => {
+            let request = with_timeout(convert::tiering_request(cluster, tiering), CHANGE_TIMEOUT);
+            client.set_tiering(request).await.map_err(rpc_error("SetTiering"))?;
         }
         MemberRequest::Transfer { cluster, to } => {
             let request = TransferLeaderRequest { cluster_id: bytes(cluster).into(), to: Some(to.0) };
@@ -380,6 +381,19 @@ async fn status(mut client: AdminClient, target: &Target) -> Result<MemberRespon
         return Err(MemberError::Malformed(why));
     }
     Ok(MemberResponse::Report(Box::new(convert::report(response)?)))
+}
+
+fn initialize_request(
+    cluster: ClusterId,
+    members: Vec<(String, MemberId)>,
+    settings: &Settings,
+) -> InitializeRequest {
+    InitializeRequest {
+        cluster_id: convert::cluster_id_bytes(cluster).into(),
+        members: members.into_iter().map(|(name, id)| GenesisMember { member: id.0, name }).collect(),
+        alpha: 0,
+        settings: Some(convert::settings(settings)),
+    }
 }
 
 fn change_request(change: &Change, name: String) -> ChangeRequest {

@@ -97,6 +97,8 @@ pub struct RestoreRequest {
     pub mode: RestoreMode,
     /// Whether the user has chosen `source`, `branch` and `until` for this very restore.
     pub confirmed: bool,
+    /// Whether evicted history is copied into the cluster's own archive, instead of being downloaded.
+    pub tiered: bool,
     /// The new log's id.
     pub cluster: ClusterId,
 }

@@ -15,7 +15,7 @@ use uuid::Uuid;
 use crate::crd::PaxosClusterStatus;
 use crate::model::backup::{ArchiveListings, BackupReport};
 use crate::model::names::{ClusterId, MemberId};
-use crate::model::settings::{Policy, VersionedSettings};
+use crate::model::settings::{Policy, Tiering, VersionedSettings};
 
 /// Everything that one reconcile knows.
 #[derive(Clone, Debug, PartialEq)]
@@ -85,6 +85,8 @@ pub struct Observed {
     pub partitioned: BTreeSet<String>,
     /// Seconds for which every reconcile has found a quorum that responds and has no leader.
     pub leaderless_seconds: i64,
+    /// Whether a voter in a better zone than the leader's has been fit to lead for long enough.
+    pub is_leader_return_due: bool,
     /// Why pods could not be created (FailedCreate events), newest first.
     pub failed_creates: Vec<String>,
     /// The existing nodes, by name; `None` if the operator may not read them.
@@ -207,7 +209,7 @@ pub struct ObservedPod {
     pub ip: Option<String>,
     /// Its node; `None` before it has one.
     pub node: Option<String>,
-    /// The zone of its node; `None` where nodes have none, and before Kubernetes 1.35.
+    /// The zone of its node; `None` where nodes have none, and before Kubernetes 1.35 without `spec.leader`.
     pub zone: Option<String>,
     /// Whether it is Ready, including the application's containers.
     pub ready: bool,
@@ -376,6 +378,10 @@ pub struct Report {
     pub policy: Option<Policy>,
     /// The grace period and the purge.
     pub retention: crate::crd::RetentionStatus,
+    /// The tiering settings; `None` before it knows a log.
+    pub tiering: Option<Tiering>,
+    /// What is local and what is remote.
+    pub history: crate::crd::HistoryStatus,
 }
 
 /// The space on a member's disk.

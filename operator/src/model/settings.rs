@@ -56,6 +56,15 @@ pub struct Retention {
     pub age_ms: Option<u64>,
 }
 
+/// `spec.history`.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Tiering {
+    /// Whether members may evict history files.
+    pub is_enabled: bool,
+    /// The most that a member keeps of the data that it may evict; `None` unless it is enabled.
+    pub local_bytes: Option<u64>,
+}
+
 impl From<Settings> for InitialSettings {
     fn from(settings: Settings) -> InitialSettings {
         InitialSettings {

@@ -16,7 +16,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use k8s_openapi::api::core::v1::ConfigMap;
 use kube::{Api, ResourceExt};
 
-use crate::context::{ClusterObjects, Context, budget_key, stateful_set_key, status_of};
+use crate::context::{Candidate, ClusterObjects, Context, budget_key, stateful_set_key, status_of};
 use crate::crd::PaxosCluster;
 use crate::members::{Access, MemberError, MemberRequest, MemberResponse, target};
 use crate::model::names::{
@@ -138,6 +138,7 @@ pub async fn observe(
         publication: ctx.publication(&name.uid),
         partitioned: BTreeSet::new(),
         leaderless_seconds: 0,
+        is_leader_return_due: false,
         template_rejected: ctx.was_recently_rejected(&name.uid, &stateful_set_key(desired)),
         failed_creates,
         nodes: nodes.map(|n| (*n).clone()),
@@ -202,6 +203,14 @@ pub(crate) fn add_durations(ctx: &Context, desired: &Desired, observed: &mut Obs
     let is_leaderless = view.unreachable_leader.is_none()
         && view.quorum_blocker().is_some_and(|blocker| blocker.kind == BlockerKind::NoLeader);
     let partitioned = plan::partitioned_pods(&view);
+    let candidate = view.preferred_leader().zip(view.leader).map(|((_, report), (_, leader))| Candidate {
+        member: report.member,
+        incarnation: report.incarnation,
+        ballot: leader.ballot,
+        observed_since: observed.observed_since,
+    });
+    observed.is_leader_return_due =
+        ctx.with_leader_return(&desired.name.uid, |timer| timer.track(candidate, observed.now));
     observed.partitioned = ctx.track_partitioned_pods(&desired.name.uid, partitioned);
     observed.leaderless_seconds = ctx.track_leaderless_seconds(&desired.name.uid, is_leaderless);
 }

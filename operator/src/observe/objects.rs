@@ -10,7 +10,7 @@ use k8s_openapi::apimachinery::pkg::util::intstr::IntOrString;
 use kube::api::ListParams;
 use kube::{Api, ResourceExt};
 
-use super::{convert, secrets};
+use super::{convert, placement, secrets};
 use crate::build::{self, Kind};
 use crate::context::{ClusterObjects, Context, Inherited};
 use crate::error::Error;
@@ -71,7 +71,10 @@ pub async fn read(ctx: &Context, desired: &Desired, is_deleting: bool) -> Result
         })?;
     inherited.tls_id = tls_id.or(inherited.tls_id);
     // Keep only what is used: the objects of many stable clusters would fill the operator's memory.
-    let (observed_set, pods) = (own_set.map(convert::stateful_set), convert::pods(name, &pods));
+    let (observed_set, mut pods) = (own_set.map(convert::stateful_set), convert::pods(name, &pods));
+    if desired.spec.leader.is_some() {
+        placement::add_zones(ctx, &mut pods).await?;
+    }
     // Another application's StatefulSet of this name has PVCs of these names, too.
     if ownership != Some(None) && !mutant!(UnlabelledPvcsIgnored) {
         let pod_count = pods.keys().last().map_or(0, |ordinal| ordinal + 1);

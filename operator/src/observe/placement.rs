@@ -1,4 +1,4 @@
-//! Finds out whether a pod can be scheduled on a node that can use its volume. docs: operator-rules.md, rule 9.
+//! Finds a pod's zone, and whether it can be scheduled on a node that can use its volume. docs: operator-rules.md, rule 9.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -9,10 +9,26 @@ use kube::api::ListParams;
 
 use super::nodes;
 use crate::context::Context;
-use crate::error::http_status;
+use crate::error::{Error, http_status};
+use crate::model::names::LABEL_ZONE;
 use crate::model::observation::{FailureKind, Observed, ObservedNode, ObservedPod, Obstacle, ObstacleKind};
 use crate::plan::View;
 use crate::validate::Desired;
+
+/// Reads the zones of pods from their nodes, where Kubernetes has not copied the label: it does from 1.35 on.
+pub(super) async fn add_zones(ctx: &Context, pods: &mut BTreeMap<u32, ObservedPod>) -> Result<(), Error> {
+    let api: Api<Node> = Api::all(ctx.client.clone());
+    for pod in pods.values_mut().filter(|pod| pod.zone.is_none()) {
+        let Some(node) = &pod.node else { continue };
+        match api.get_metadata_opt(node).await {
+            Ok(node) => pod.zone = node.and_then(|node| node.metadata.labels?.remove(LABEL_ZONE)),
+            // The condition `ZoneRedundant` reports it.
+            Err(error) if http_status(&error) == Some(403) => break,
+            Err(error) => return Err(Error::api("reading a node")(error)),
+        }
+    }
+    Ok(())
+}
 
 /// Sets [`ObservedPod::obstacle`] of the pods that are unschedulable or due for a restart.
 pub(super) async fn add_obstacles(ctx: &Context, desired: &Desired, observed: &mut Observed) {

@@ -18,6 +18,8 @@
 //!  9 scale down, and clean up                                    (scale_down)
 //! 10 roll                                                        (roll)
 //! 11 scale up                                                    (scale_up)
+//!  - turn tiering on or off                                      (tiering)
+//!  - return leadership to a preferred zone                       (zones)
 //! ```
 //!
 //! Phase 4 needs a leader, so it comes after 7. Each phase is idle, chooses a step, or says why it is blocked. A phase
@@ -43,7 +45,9 @@ mod settings;
 mod size;
 mod standby;
 mod step;
+mod tiering;
 mod view;
+mod zones;
 
 #[cfg(test)]
 pub(crate) mod tests;
@@ -182,7 +186,7 @@ fn decide(view: &View<'_>) -> Decision {
     if let Some(blocker) = view.pending_change_blocker() {
         return Decision::Wait(blocker, view.running_operation());
     }
-    let phases: [fn(&View<'_>) -> Decision; 8] = [
+    let phases: [fn(&View<'_>) -> Decision; 10] = [
         replace::restore_voters,
         replace::resume,
         replace::begin,
@@ -191,6 +195,8 @@ fn decide(view: &View<'_>) -> Decision {
         scale_down::decide,
         roll::decide,
         scale_up::decide,
+        tiering::decide,
+        zones::decide,
     ];
     let mut stuck: Option<(Blocker, Option<Operation>)> = None;
     for phase in phases {

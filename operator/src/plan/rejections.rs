@@ -74,6 +74,8 @@ impl View<'_> {
             | Step::CompleteRestore { .. }
             | Step::ConfirmBootstrap
             | Step::SyncMetadata { .. }
+            | Step::SetTiering { .. }
+            | Step::ReturnLeadership { .. }
             | Step::SetRetention { .. }
             | Step::ChangeSettings { .. }
             | Step::TransferLeader { .. }

@@ -15,13 +15,17 @@ use super::{BlockerKind, Decision, Step, View, scale_down, scale_up};
 const KIND: OperationType = OperationType::Replace;
 
 /// Promotes any caught-up learner while the log has fewer voters than the spec requests. This comes before all other changes:
-/// the ordinal that lost its voter may take long to get a new disk.
+/// the ordinal that lost its voter may take long to get a new disk. The zone with the fewest voters comes first.
 pub(super) fn restore_voters(view: &View<'_>) -> Decision {
     if has_all_voters(view) || mutant!(SpareLearnerIgnored) {
         return Decision::Idle;
     }
+    let mut learners: Vec<u32> = spare_learners(view).collect();
+    if !mutant!(PromotionIgnoresZones) {
+        learners.sort_by_key(|o| (view.voters_in_zone_of(*o).unwrap_or(usize::MAX), view.zone_rank(*o)));
+    }
     let mut promotions =
-        spare_learners(view).map(|ordinal| view.wait_if_rejected(scale_up::admit(view, ordinal)));
+        learners.into_iter().map(|ordinal| view.wait_if_rejected(scale_up::admit(view, ordinal)));
     match promotions.find(|decision| matches!(decision, Decision::Do(..))) {
         // An operation in progress keeps its record, and so its deadline.
         Some(Decision::Do(step, own)) => Decision::Do(step, view.running_operation().unwrap_or(own)),

@@ -2,6 +2,7 @@
 //! docs: operator-rules.md, "Backup and restore".
 
 use super::{Blocker, BlockerKind, Decision, Step, View, standby};
+use crate::build::backup_version;
 use crate::crd::{IfEmpty, OperationType, RestoreMode, RestorePhase, RestoreStatus};
 use crate::model::backup::{ArchiveLocation, ArchiveSummary, BackupProblem, RestoreRequest, RestoreState};
 use crate::model::names::{ANNOTATION_CONFIRM_RESTORE, ANNOTATION_FORCE_TAKEOVER, ClusterId, MemberId};
@@ -244,7 +245,12 @@ fn proceed(view: &View<'_>, order: &RestoreStatus, request: RestoreRequest) -> D
     let was_sent = order.requested_generation == Some(view.observed.generation)
         && (order.request_hash == Some(request.digest()) || mutant!(AnnotationNotSent));
     let Some(state) = view.restore_state().filter(|_| was_sent && is_plausible) else {
-        return act(view, Step::Restore(Box::new(request)));
+        return match tiered_restore_obstacle(view)
+            .filter(|_| request.tiered && !mutant!(TieredRestoreBeforePin))
+        {
+            Some(why) => wait(view, BlockerKind::PodsStarting, why),
+            None => act(view, Step::Restore(Box::new(request))),
+        };
     };
     let at = &request.location;
     match (phase, &state.problem) {
@@ -275,6 +281,24 @@ fn proceed(view: &View<'_>, order: &RestoreStatus, request: RestoreRequest) -> D
             Decision::Wait(Blocker::new(BlockerKind::Restoring, why), None)
         }
     }
+}
+
+/// Why the member must not copy into its archive yet: that might not be the one that the new log keeps.
+fn tiered_restore_obstacle(view: &View<'_>) -> Option<String> {
+    if !view.is_backup_pinned() {
+        return Some("spec.backup is being pinned in the status".into());
+    }
+    let state = view.observed.backups.get(&RESTORE_ORDINAL).and_then(|report| report.backup.as_ref());
+    let version = backup_version(view.desired.backup.as_ref()?);
+    state.is_none_or(|state| state.version != version).then(|| {
+        let problem =
+            state.and_then(|state| Some(format!(": {}", state.problem.as_ref()?.describe("spec.backup"))));
+        format!(
+            "{} has not loaded spec.backup yet{}",
+            view.desired.name.pod(RESTORE_ORDINAL),
+            problem.unwrap_or_default()
+        )
+    })
 }
 
 fn confirm_command(view: &View<'_>, order: &RestoreStatus) -> String {

@@ -60,6 +60,7 @@ impl<'a> View<'a> {
             until: None,
             mode: RestoreMode::Takeover,
             confirmed: false,
+            tiered: self.is_backup_pinned() || self.desired.is_tiered(),
             cluster: order.new_cluster_id.parse().ok()?,
         };
         if let Some(own) = self.overriding_directory(order) {

@@ -4,6 +4,7 @@
 use super::{Blocker, BlockerKind, Decision, Step, View, majority};
 use crate::crd::OperationType;
 use crate::model::observation::{MemberState, ObservedPvc};
+use crate::validate::Invalid;
 
 /// Longest time for which hibernation waits for an upload, in seconds: twice the default interval.
 const UPLOAD_WAIT_SECONDS: i64 = 10;
@@ -58,7 +59,7 @@ pub(super) fn decide(view: &View<'_>) -> Decision {
         },
         // Do not create pods from an invalid template or a log with invalid settings. An existing StatefulSet that is
         // hibernated has a template already, and its log has settings, so it can wake with those.
-        set if !view.desired.errors.is_empty() && (set.is_none() || view.cluster.is_none()) => {
+        set if has_errors(view) && (set.is_none() || view.cluster.is_none()) => {
             let why: Vec<String> = view.desired.errors.iter().map(|f| f.why.to_string()).collect();
             Decision::Wait(Blocker::new(BlockerKind::InvalidSpec, why.join("; ")), None)
         }
@@ -73,6 +74,11 @@ pub(super) fn decide(view: &View<'_>) -> Decision {
             Decision::step(Step::Scale { from: current, to }, kind, None)
         }
     }
+}
+
+/// A pinned backup is no reason to stay down: only running members can end it.
+fn has_errors(view: &View<'_>) -> bool {
+    view.desired.errors.iter().any(|error| !matches!(error.why, Invalid::BackupPinned { .. }))
 }
 
 /// Whether a working backup lacks entries, and hibernation has just begun. The members also upload when they stop, but then

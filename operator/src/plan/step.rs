@@ -9,7 +9,7 @@ use super::blocker::Blocker;
 use crate::crd::{OperationType, RestoreMode};
 use crate::model::backup::{RestoreRequest, RestoreTarget};
 use crate::model::names::{ClusterId, MemberId};
-use crate::model::settings::{Retention, Settings};
+use crate::model::settings::{Retention, Settings, Tiering};
 use crate::validate::Desired;
 
 /// The next action, and what to report about it.
@@ -179,6 +179,26 @@ pub enum Step {
         /// The new settings.
         settings: Settings,
     },
+    /// Changes the tiering settings.
+    SetTiering {
+        /// Ordinal of the leader, which receives the request.
+        via: u32,
+        /// The cluster's id.
+        cluster: ClusterId,
+        /// The new settings.
+        tiering: Tiering,
+    },
+    /// Transfers leadership to a preferred zone.
+    ReturnLeadership {
+        /// Ordinal of the current leader.
+        from: u32,
+        /// Ordinal of the new leader.
+        to: u32,
+        /// Its member id.
+        member: MemberId,
+        /// The cluster's id.
+        cluster: ClusterId,
+    },
     /// Transfers leadership.
     TransferLeader {
         /// Ordinal of the current leader.
@@ -339,6 +359,9 @@ pub fn describe(desired: &Desired, step: &Step) -> String {
                 settings.heartbeat_ms, settings.election_timeout_ms
             )
         }
+        Step::SetTiering { tiering, .. } if tiering.is_enabled => "sets tiering as in the spec".into(),
+        Step::SetTiering { .. } => "turns tiering off: the members download what they have evicted".into(),
+        Step::ReturnLeadership { to, .. } => format!("has {} lead, which is in a preferred zone", pod(to)),
         Step::TransferLeader { from, to, .. } => {
             format!("transfers leadership from {} to {}", pod(from), pod(to))
         }

@@ -398,13 +398,37 @@ impl<'a> View<'a> {
     }
 
     /// The voter that should take over leadership from the member at `from`: one that appends can rely on,
-    /// preferably with space on its disk, with the newest revision and one that stays; among those, the lowest ordinal.
+    /// preferably with space on its disk, with the newest revision and one that stays; then by zone and ordinal.
     pub fn next_leader(&self, from: u32) -> Option<(u32, MemberId)> {
         let fit = self.voters().into_iter().filter(|m| self.can_lead(*m));
         let candidates =
             fit.filter_map(|m| self.member_ordinals.get(&m).map(|o| (*o, m))).filter(|(o, _)| *o != from);
         let is_full = |o| self.observed.reports.get(&o).is_some_and(|r| r.disk_space == DiskSpace::Full);
-        candidates.min_by_key(|(o, m)| (is_full(*o), self.is_leaving_or_restarting(*o), *o, *m))
+        candidates
+            .min_by_key(|(o, m)| (is_full(*o), self.is_leaving_or_restarting(*o), self.zone_rank(*o), *o, *m))
+    }
+
+    /// The zone of an ordinal. While its pod has no node, that is where its volume was last used.
+    pub(crate) fn zone(&self, ordinal: u32) -> Option<&'a str> {
+        let o = self.observed;
+        if let Some(pod) = o.pods.get(&ordinal).filter(|pod| pod.node.is_some()) {
+            return pod.zone.as_deref();
+        }
+        let pvc = &o.pvcs.get(&ordinal)?.uid;
+        o.status.members.iter().find(|member| member.pvc_uid.as_ref() == Some(pvc))?.zone.as_deref()
+    }
+
+    /// The position of an ordinal's zone in `spec.leader.preferredZones`. All other zones come last.
+    pub(super) fn zone_rank(&self, ordinal: u32) -> usize {
+        let mut preferred = self.desired.preferred_zones().iter();
+        preferred.position(|zone| Some(zone.as_str()) == self.zone(ordinal)).unwrap_or(usize::MAX)
+    }
+
+    /// The number of voters in the zone of an ordinal; `None` if that is not known.
+    pub(crate) fn voters_in_zone_of(&self, ordinal: u32) -> Option<usize> {
+        let zone = self.zone(ordinal)?;
+        let ordinals = self.voters().into_iter().filter_map(|member| self.member_ordinals.get(&member));
+        Some(ordinals.filter(|other| self.zone(**other) == Some(zone)).count())
     }
 
     /// Whether the pod has an older revision; `None` if that cannot be known yet.
@@ -430,7 +454,7 @@ impl<'a> View<'a> {
             Step::Evict { ordinal, .. } | Step::DeletePod { ordinal, .. } => {
                 self.members_at(*ordinal).into_iter().any(|m| self.is_live_voter(m))
             }
-            Step::TransferLeader { .. } | Step::TakeLeadership { .. } => true,
+            Step::TransferLeader { .. } | Step::TakeLeadership { .. } | Step::ReturnLeadership { .. } => true,
             _ => false,
         }
     }

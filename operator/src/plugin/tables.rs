@@ -105,8 +105,7 @@ pub(super) fn status(object: &Value, responses: &[Response]) -> String {
     let active = responses.iter().flat_map(|(_, response)| response).filter(|m| m["state"] == "active");
     let indexes = active.map(|member| &member["last_index"]).chain([&status["lastIndex"]]);
     row("Last index", format_scalar(&indexes.filter_map(Value::as_u64).max().into()));
-    condition(status, "BackupReady").into_iter().for_each(|backup| row("Backup", backup_state(backup)));
-    succession(status).into_iter().for_each(|(name, value)| row(name, value));
+    redundancy(status).chain(succession(status)).for_each(|(name, value)| row(name, value));
     let operation = &status["operation"];
     if operation.is_object() {
         let at = operation["member"].as_str().map(|pod| format!(" of {pod}")).unwrap_or_default();
@@ -123,6 +122,23 @@ pub(super) fn status(object: &Value, responses: &[Response]) -> String {
         row("Operation", "none".into());
     }
     format!("{}\n{}", render_table(&summary), pods_table(responses))
+}
+
+/// Rows about the zones, the backup and tiering.
+fn redundancy(status: &Value) -> impl Iterator<Item = (&'static str, String)> {
+    let zones = condition(status, "ZoneRedundant").map(|zones| ("Zones", format_scalar(&zones["message"])));
+    let backup = condition(status, "BackupReady").map(|backup| ("Backup", backup_state(backup)));
+    let history = status.get("history").map(|history| {
+        let state = match (history["tiered"] == true, history["dependsOnArchive"] == true) {
+            (true, _) => "tiered",
+            (false, true) => "being downloaded",
+            (false, false) => "not tiered yet",
+        };
+        let [local, remote] =
+            ["localBytes", "remoteBytes"].map(|key| history[key].as_u64().unwrap_or(0).div_ceil(1 << 20));
+        ("History", format!("{state}: {local} MiB local, {remote} MiB remote"))
+    });
+    [zones, backup, history].into_iter().flatten()
 }
 
 /// Rows about the log that takes over from this one, and about the archive that a standby or a restore reads.

@@ -24,9 +24,19 @@ fn current_states<'a>(view: &View<'a>, policy: &BackupPolicy) -> Vec<(u32, &'a B
 }
 
 /// The leader's state, whichever file it has loaded.
-fn leader_state<'a>(view: &View<'a>) -> Option<(u32, &'a BackupState)> {
+pub(super) fn leader_state<'a>(view: &View<'a>) -> Option<(u32, &'a BackupState)> {
     let (ordinal, _) = view.leader?;
     Some((ordinal, view.observed.backups.get(&ordinal)?.backup.as_ref()?))
+}
+
+/// Whether the leader has accepted the current backup file, and has archived this log there.
+pub(super) fn is_leader_archiving(view: &View<'_>) -> bool {
+    leader_state(view).zip(view.desired.backup.as_ref()).is_some_and(|((_, state), policy)| {
+        let archive = state.archive.as_ref().filter(|archive| Some(archive.cluster) == view.cluster);
+        state.version == backup_version(policy)
+            && state.problem.is_none()
+            && archive.is_some_and(|archive| !archive.ranges.is_empty())
+    })
 }
 
 /// The newest view of this log's archive, and the ordinal of the member that has it.
@@ -68,6 +78,14 @@ pub(super) fn backup_condition(view: &View<'_>, status: &PaxosClusterStatus) -> 
         let is_forked = conflict.reason == Reason::ArchiveForked.as_str();
         let reason = if is_forked { Reason::ArchiveForked } else { Reason::SuccessorExists };
         return fails(reason, conflict.message.clone());
+    }
+    if let Some(history) = status.history.as_ref().filter(|history| !history.damaged_ranges.is_empty()) {
+        let why = format!(
+            "the archive's copy of the entries {} is lost or damaged, and may be the only one: restore the objects that \
+             `synod status` names from a version or a replica of the bucket",
+            history.damaged_ranges.join(", ")
+        );
+        return fails(Reason::ArchiveDamaged, why);
     }
     if let Some(message) = describe_failure(view, policy) {
         return fails(Reason::BackupFailing, message);
@@ -147,11 +165,16 @@ pub(super) fn hold_advice(view: &View<'_>) -> Option<String> {
         state.hold == TrimHold::Behind
             && (state.problem.is_some() || state.lag_ms > policy.interval_ms + TOLERATED_LAG_MS)
     });
+    let skip = match view.is_backup_pinned() {
+        true => "",
+        false => {
+            "; or accept a gap in the archive, and set spec.backup.whenBehind to Skip or remove spec.backup"
+        }
+    };
     is_held.then(|| {
         format!(
             "the log is not trimmed, because the archive {} is behind: repair the backup (the condition BackupReady says \
-             why it fails), or raise spec.storage.size; or accept a gap in the archive, and set spec.backup.whenBehind to \
-             Skip or remove spec.backup",
+             why it fails), or raise spec.storage.size{skip}",
             policy.location
         )
     })

@@ -93,15 +93,14 @@ pub(super) fn set_all(
     demotion::override_conditions(&view.desired.name.name, status.demotion.as_ref(), &mut all);
     let generation = view.observed.generation;
     let contested = recent_contested_condition(status, view.observed.now);
-    let backup =
-        super::backup::backup_condition(view, status).map(|value| (ConditionType::BackupReady, value));
+    let optional = [
+        (ConditionType::AccessReady, super::access::access_condition(view, rejected.as_ref())),
+        (ConditionType::BackupReady, super::backup::backup_condition(view, status)),
+        (ConditionType::ZoneRedundant, super::zones::zone_condition(view)),
+    ];
     status.conditions = all
         .into_iter()
-        .chain(
-            super::access::access_condition(view, rejected.as_ref())
-                .map(|value| (ConditionType::AccessReady, value)),
-        )
-        .chain(backup)
+        .chain(optional.into_iter().filter_map(|(kind, value)| Some((kind, value?))))
         .map(|(kind, value)| condition(status, kind, value, generation, view.observed.now))
         .chain(contested)
         .collect();

@@ -7,9 +7,11 @@ mod access;
 mod backup;
 mod condition_value;
 mod conditions;
+mod history;
 mod restore;
 #[cfg(test)]
 mod tests;
+mod zones;
 
 use std::collections::BTreeSet;
 
@@ -67,6 +69,7 @@ pub fn compose(
     status.volume_size = view.smallest_volume_size();
     status.access = access::access_status(&view);
     status.backup = backup::backup_status(&view);
+    status.history = history::history_status(&view, &status);
     status.demotion = backup::demotion(&view);
     let count = |n: usize| i32::try_from(n).unwrap_or(i32::MAX);
     status.replicas = count(observed.pods.len());
@@ -75,22 +78,27 @@ pub fn compose(
     status.updated_replicas = count(updated);
     status.selector = desired.name.selector();
     status.observed_generation = Some(observed.generation);
-    conditions::set_all(&mut status, &view, plan, outcome, &combine_rejections(desired, rejections));
+    conditions::set_all(&mut status, &view, plan, outcome, &combine_rejections(&view, rejections));
     status
 }
 
 /// Combines the invalid parts of the spec and the rejections into one message, most serious first.
-fn combine_rejections(desired: &Desired, rejections: &[Rejection]) -> Option<Rejection> {
-    let errors = desired.errors.iter().map(|spec_error| {
+fn combine_rejections(view: &View<'_>, rejections: &[Rejection]) -> Option<Rejection> {
+    let errors = view.desired.errors.iter().map(|spec_error| {
         let reason = match spec_error.part {
             Part::Template => Reason::InvalidTemplate,
-            Part::Settings | Part::Storage | Part::Tls | Part::Access | Part::Backup | Part::Restore => {
-                Reason::InvalidSpec
-            }
+            Part::Settings
+            | Part::Storage
+            | Part::Tls
+            | Part::Access
+            | Part::Backup
+            | Part::Restore
+            | Part::History => Reason::InvalidSpec,
         };
         Rejection { reason, message: spec_error.why.to_string() }
     });
-    let mut all: Vec<Rejection> = errors.chain(rejections.iter().cloned()).collect();
+    let mut all: Vec<Rejection> =
+        errors.chain(history::missing_archive(view)).chain(rejections.iter().cloned()).collect();
     let mut reported = BTreeSet::new();
     all.retain(|r| reported.insert(r.message.clone()));
     let reason = all.first()?.reason;
@@ -211,7 +219,7 @@ fn member_status(view: &View<'_>, ordinal: u32) -> MemberStatus {
         pvc_uid: o.pvcs.get(&ordinal).map(|c| c.uid.clone()),
         role,
         leader: view.leader.is_some_and(|(leader, _)| leader == ordinal),
-        zone: o.pods.get(&ordinal).and_then(|pod| pod.zone.clone()),
+        zone: view.zone(ordinal).map(str::to_owned),
         // An unreachable member keeps its last known position, which a user needs after the loss of a quorum.
         chosen_through: report.map(|r| number(r.chosen_through)).or(before.and_then(|m| m.chosen_through)),
         applied_index: report.map(|r| number(r.last_index)).or(before.and_then(|m| m.applied_index)),
@@ -247,6 +255,9 @@ fn without_positions(status: &PaxosClusterStatus) -> PaxosClusterStatus {
     let mut status = status.clone();
     status.last_index = None;
     status.retention = None;
+    if let Some(history) = &mut status.history {
+        (history.local_bytes, history.remote_bytes, history.unverified_bytes) = (0, 0, 0);
+    }
     backup::remove_positions(&mut status);
     for member in &mut status.members {
         member.chosen_through = None;

@@ -5,6 +5,7 @@
 
 mod access;
 mod backup;
+mod history;
 mod metadata;
 mod quantity;
 mod retention;
@@ -21,7 +22,7 @@ use thiserror::Error;
 use crate::crd::{AutoGrow, CustomMetadata, PaxosCluster, PaxosClusterSpec, Scrub, Sidecar, TlsMode};
 use crate::model::backup::ArchiveLocation;
 use crate::model::names::ClusterName;
-use crate::model::settings::{Retention, Settings};
+use crate::model::settings::{Retention, Settings, Tiering};
 
 pub use access::{AccessRules, ResolvedGrant};
 pub use backup::{BackupPolicy, RestoreSource};
@@ -35,7 +36,7 @@ const MIN_STORAGE: u64 = 64 << 20;
 pub struct Desired {
     /// The cluster's location and names.
     pub name: ClusterName,
-    /// The spec as written.
+    /// The spec as written, but with the backup that a tiered log depends on.
     pub spec: PaxosClusterSpec,
     /// Desired number of members, 0 to 15.
     pub replicas: u32,
@@ -59,6 +60,8 @@ pub struct Desired {
     pub settings: Settings,
     /// The desired retention rules.
     pub policy: Policy,
+    /// The desired tiering settings; `None` if they are invalid.
+    pub tiering: Option<Tiering>,
     /// Seconds a step may take before the cluster is reported as stalled.
     pub deadline_seconds: i64,
     /// How long the node of a bound volume must have been gone before its member is
@@ -113,6 +116,8 @@ pub enum Part {
     Backup,
     /// `restoreFrom`: no log is created.
     Restore,
+    /// `history`: tiering and the backup that it needs stay as they are.
+    History,
 }
 
 impl Desired {
@@ -132,6 +137,16 @@ impl Desired {
     pub fn archive_locations(&self) -> impl Iterator<Item = &ArchiveLocation> {
         let own = self.backup.iter().map(|backup| &backup.location);
         own.chain(self.restore.iter().map(|source| &source.location))
+    }
+
+    /// Whether the spec validly asks for tiering.
+    pub fn is_tiered(&self) -> bool {
+        self.tiering.is_some_and(|tiering| tiering.is_enabled)
+    }
+
+    /// The zones in which the leader should run, best first.
+    pub fn preferred_zones(&self) -> &[String] {
+        self.spec.leader.as_ref().map_or(&[], |leader| &leader.preferred_zones)
     }
 
     /// Whether this part of the spec is invalid.
@@ -195,6 +210,19 @@ pub enum Invalid {
         "spec.restoreFrom.url is missing, and there is no spec.backup to take it from; edit the PaxosCluster"
     )]
     NoRestoreUrl,
+    /// Tiering without an archive that has every entry.
+    #[error("spec.history.tiered needs spec.backup with whenBehind Hold; edit the PaxosCluster")]
+    TieredWithoutBackup,
+    /// The spec would take away the archive of evicted entries.
+    #[error(
+        "the backup stays at {url} (status.history.pinnedBackup), which may have the only copy of older entries: {advice}"
+    )]
+    BackupPinned {
+        /// The URL of that backup.
+        url: String,
+        /// What to do.
+        advice: &'static str,
+    },
     /// A store's Secret is one of the cluster's own.
     #[error("the Secret {0} holds the cluster's private keys: name another one for the object store")]
     ReservedSecret(String),
@@ -212,7 +240,7 @@ pub enum Invalid {
 /// If no part of the spec can be executed; says what to do about it.
 pub fn validate(cluster: &PaxosCluster, image: &str, domain: &str) -> Result<Desired, Invalid> {
     let meta = &cluster.metadata;
-    let spec = cluster.spec.clone();
+    let mut spec = cluster.spec.clone();
     let name = ClusterName::new(
         meta.namespace.as_deref().ok_or(Invalid::NoMetadata("namespace"))?,
         meta.name.as_deref().ok_or(Invalid::NoMetadata("name"))?,
@@ -223,6 +251,7 @@ pub fn validate(cluster: &PaxosCluster, image: &str, domain: &str) -> Result<Des
     let max_voters = check_range("maxVoters", spec.max_voters.into(), 1, 15)?;
     let mut errors = Vec::new();
     let mut spec_error = |part, why| errors.push(SpecError { part, why });
+    let tiering = history::resolve(&mut spec, cluster.status.as_ref(), |why| spec_error(Part::History, why));
     let storage_bytes = storage_bytes(&spec).unwrap_or_else(|why| {
         spec_error(Part::Storage, why);
         0
@@ -265,6 +294,7 @@ pub fn validate(cluster: &PaxosCluster, image: &str, domain: &str) -> Result<Des
         auto_grow,
         settings,
         policy,
+        tiering,
         deadline_seconds: spec.progress_deadline_seconds,
         replace_after_ms,
         metadata,

@@ -28,4 +28,5 @@ mod restore;
 mod spec_changes;
 mod stalls;
 mod standby;
+mod tiering;
 mod upgrades;

@@ -10,6 +10,7 @@ use synod_e2e::Test;
 use synod_e2e::external::ExternalObjects;
 use synod_e2e::load::Load;
 use synod_e2e::nodes::PolicyEnforcement;
+use synod_e2e::remote_clients::RemoteClients;
 use synod_e2e::synod::{PODS, SYSTEM, condition};
 
 /// Admission policies that assign users to the pods of one namespace and reject all others.
@@ -149,6 +150,39 @@ fn exclusive_voters_are_spread_over_three_zones() {
         nodes.insert(node);
     }
     assert_eq!(nodes.len(), 3, "{members:?}");
+}
+
+#[test]
+#[ignore = "suite: e2e"]
+fn exclusive_leader_and_proxy_prefer_their_zones() {
+    let test = Test::new("preferred-zones");
+    test.install_operator();
+    let _zones = Zones::new(&test);
+    test.apply_log("log", 3, &format!(", leader: {{}}, access: {{grants: [{}]}}", RemoteClients::grant()));
+    test.wait_log("log", 3);
+    test.wait_condition("ZoneRedundant", "Healthy", "survives");
+
+    // Earlier versions do not tell a pod its zone.
+    if matches!(test.cluster.layout().config.kubernetes, Kubernetes::V1_36) {
+        RemoteClients::start(&test);
+        let near = PODS.into_iter().find(|pod| test.node_of(pod) == test.node_of("clients-1")).unwrap();
+        for _ in 0..8 {
+            let status = test.exec("clients-1", "subscriber", &["synod", "status", "-o", "json"]);
+            assert_eq!(serde_json::from_str::<Value>(&status).unwrap()["name"], near);
+        }
+    }
+
+    let first = test.leader("log");
+    let preferred = PODS.into_iter().find(|pod| *pod != first).unwrap();
+    let zone = format!("zone-of-{}", test.node_of(preferred));
+    test.patch("paxos", "log", &json!({ "spec": { "leader": { "preferredZones": [zone] } } }));
+    let wait_for_leader = |what: &str, is_preferred: bool| {
+        test.wait(what, 180, || ((test.leader("log") == preferred) == is_preferred).then_some(()));
+    };
+    wait_for_leader("a leader in the preferred zone", true);
+    test.kubectl(&["delete", "pod", preferred, "--wait=false"]);
+    wait_for_leader("a leader in another zone", false);
+    wait_for_leader("the return of the leadership", true);
 }
 
 /// A policy that denies all connections of a namespace's pods.

@@ -6,6 +6,7 @@ mod causes;
 mod deletion;
 mod drains;
 mod readiness;
+mod tiering;
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -136,6 +137,7 @@ impl Invariants {
             self.true_at.insert("Available", at);
         }
         self.check_single_log(world);
+        self.check_evicted_entries(world);
     }
 
     fn check_single_log(&mut self, world: &World) {

@@ -8,6 +8,7 @@ mod backup;
 mod bootstrap;
 mod leader;
 mod requests;
+mod tiering;
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -17,6 +18,7 @@ use synod_operator::model::settings::{Policy, Settings, VersionedSettings};
 use uuid::Uuid;
 
 pub use backup::Backups;
+pub use tiering::Tier;
 
 /// Time without a leader after which a new one is elected, in milliseconds.
 const ELECTION_TIMEOUT: i64 = 1_500;

@@ -15,7 +15,10 @@ use crate::plan::tests::fixture::{Fixture, desired};
 type Change = fn(&mut PaxosClusterSpec);
 
 /// Fields whose effect appears only with time or after other steps, and the tests that cover them.
-const FIELDS_TESTED_ELSEWHERE: [(&str, &str); 15] = [
+const FIELDS_TESTED_ELSEWHERE: [(&str, &str); 18] = [
+    ("history.tiered", "tiering_follows_the_spec_without_a_restart"),
+    ("history.localBytes", "tiering_follows_the_spec_without_a_restart"),
+    ("leader.preferredZones", "leadership_returns_to_the_best_zone_after_a_failure"),
     ("maxVoters", "members_beyond_max_voters_do_not_vote"),
     ("access.caRotationDelay", "members_use_a_new_ca_only_after_clients_have_it"),
     ("access.external.dnsNames", "certificates_get_the_names_that_clients_dial"),
@@ -225,6 +228,8 @@ fn every_field_of_the_schema_has_a_test() {
         include_str!("../../../../tests/opsim/tests/scenarios/access.rs"),
         include_str!("../../../../tests/opsim/tests/scenarios/backup.rs"),
         include_str!("../../../../tests/opsim/tests/scenarios/takeover.rs"),
+        include_str!("../../../../tests/opsim/tests/scenarios/tiering.rs"),
+        include_str!("../../../../tests/opsim/tests/scenarios/zones.rs"),
         include_str!("../../plan/tests/replacement.rs"),
         include_str!("../../plan/tests/volumes.rs"),
         include_str!("../../status/tests.rs"),

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use serde_json::{Value, json};
 
-use super::spec::replacement;
+use super::spec::{backup_of, replacement};
 use super::{elements, reject, text};
 use crate::model::names::{ANNOTATION_CONFIRM_RESTORE, ANNOTATION_FORCE_TAKEOVER, LABEL_CLUSTER};
 use crate::plugin::{Cluster, PluginError, RESOURCE, poll_for};
@@ -115,12 +115,23 @@ fn manifest(object: &Value, from: &Value) -> Value {
     metadata.insert("annotations".into(), annotations.into());
     let mut spec = object["spec"].clone();
     spec["restoreFrom"] = from.clone();
+    // A pinned backup would be forgotten with the status.
+    if let Ok(backup) = backup_of(object) {
+        spec["backup"] = backup.clone();
+    }
     json!({ "apiVersion": object["apiVersion"], "kind": object["kind"], "metadata": metadata, "spec": spec })
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn manifest_has_the_pinned_backup() {
+        let status = json!({ "history": { "pinnedBackup": { "url": "s3://old" } } });
+        let object = json!({ "spec": { "backup": { "url": "s3://new" } }, "status": status });
+        assert_eq!(manifest(&object, &json!({}))["spec"]["backup"]["url"], "s3://old");
+    }
 
     #[test]
     fn manifest_keeps_what_the_user_wrote_through_repeated_recreation() {

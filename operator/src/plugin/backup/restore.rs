@@ -158,7 +158,9 @@ impl Restore {
 /// Keeps what members need, such as the ServiceAccount and the placement. A second application would repeat the effects of the
 /// first, and its labels would attract the traffic of the first one's Services.
 fn remove_application(spec: &mut Map<String, Value>) {
-    spec.retain(|field, _| !APPLICATION_FIELDS.contains(&field.as_str()));
+    // The copy of a tiered log may not fit a volume either, so it needs an archive of its own.
+    let is_tiered = spec.get("history").is_some_and(|history| history["tiered"] == true);
+    spec.retain(|field, _| !APPLICATION_FIELDS.contains(&field.as_str()) || (is_tiered && field == "backup"));
     let Some(template) = spec.get_mut("template") else { return };
     let mut pod = template["spec"].as_object().cloned().unwrap_or_default();
     pod.retain(|field, _| {
@@ -211,6 +213,13 @@ mod tests {
             json!({ "template": { "spec": { "serviceAccountName": "shop" } }, "restoreFrom": from })
         );
         assert_eq!(desired(3, |valid| *valid = serde_json::from_value(spec).unwrap()).errors, []);
+    }
+
+    #[test]
+    fn copy_of_a_tiered_log_has_a_backup() {
+        let mut spec = json!({ "history": { "tiered": true }, "backup": { "url": "s3://b" }, "access": {} });
+        remove_application(spec.as_object_mut().unwrap());
+        assert_eq!(spec, json!({ "history": { "tiered": true }, "backup": { "url": "s3://b" } }));
     }
 
     #[test]

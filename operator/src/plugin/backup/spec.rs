@@ -7,9 +7,9 @@ use super::{reject, text};
 use crate::crd::StoreAccess;
 use crate::plugin::PluginError;
 
-/// The `spec.backup` of a PaxosCluster, which must have one.
+/// The backup that the members of a PaxosCluster use, which must have one.
 pub(super) fn backup_of(object: &Value) -> Result<&Value, PluginError> {
-    match &object["spec"]["backup"] {
+    match object.pointer("/status/history/pinnedBackup").unwrap_or(&object["spec"]["backup"]) {
         backup @ Value::Object(_) => Ok(backup),
         _ => reject(format!(
             "{} has no backup: set spec.backup.url, such as s3://BUCKET/synod; see `kubectl explain paxos.spec.backup`",

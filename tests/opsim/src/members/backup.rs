@@ -16,6 +16,7 @@ use synod_operator::model::observation::MemberState;
 use synod_operator::model::settings::Settings;
 
 use super::Members;
+use super::tiering::Tier;
 
 /// Entries that a member restores in a second.
 const RESTORE_RATE: u64 = 10;
@@ -29,6 +30,8 @@ pub struct Backups {
     pub archives: BTreeMap<String, BTreeMap<ClusterId, u64>>,
     /// The archived logs that still run somewhere.
     pub running: BTreeSet<ClusterId>,
+    /// The logs that are or were tiered, and those that are being restored so.
+    pub tiers: BTreeMap<ClusterId, Tier>,
     /// The demoted logs.
     pub demotions: BTreeMap<ClusterId, Demotion>,
     /// The conflict that members report about their archive.
@@ -142,14 +145,24 @@ impl Members {
         let backups = &self.backups;
         let log = self.processes.get(uid).and_then(|process| self.disks.get(&process.volume)?.log());
         let failing_ms = backups.outage.as_ref().map_or(0, |(_, since)| (now - since).cast_unsigned());
+        let tier = log.and_then(|log| backups.tiers.get(&log));
+        let rejection = tier.filter(|tier| tier.is_cut_off_by(&backups.file)).map(|_| BackupProblem {
+            field: "url".into(),
+            reason: "InvalidConfig".into(),
+            message: "the log depends on another archive".into(),
+        });
         let backup = backups.own_directory().map(|directory| BackupState {
             version: backups.file["version"].as_str().unwrap_or_default().to_owned(),
             archive: backups.summaries(&directory).into_iter().find(|archive| Some(archive.cluster) == log),
             lag_ms: failing_ms,
-            problem: backups.outage.as_ref().map(|(problem, _)| BackupProblem {
-                message: format!("{} (request {now})", problem.message),
-                ..problem.clone()
-            }),
+            problem: backups
+                .outage
+                .as_ref()
+                .map(|(problem, _)| BackupProblem {
+                    message: format!("{} (request {now})", problem.message),
+                    ..problem.clone()
+                })
+                .or(rejection),
             failing_ms,
             hold: if failing_ms > 0 { TrimHold::Behind } else { TrimHold::Clear },
             verification: backups.verification.clone(),
@@ -183,6 +196,9 @@ impl Members {
         if let Some(directory) = self.backups.own_directory().filter(|_| self.backups.outage.is_none()) {
             let led = self.logs.iter().filter(|(id, _)| self.leader_process(**id).is_some());
             let ends: Vec<_> = led.map(|(id, log)| (*id, log.end)).collect();
+            for (id, end) in &ends {
+                self.backups.tiers.entry(*id).and_modify(|tier| tier.advance(&self.backups.file, *end));
+            }
             self.backups.archives.entry(directory).or_default().extend(ends);
         }
         for (uid, (request, state)) in self.backups.restores.clone() {
@@ -194,6 +210,11 @@ impl Members {
                 problem: Some(problem),
                 ..state
             });
+            if request.tiered {
+                let tier = self.backups.tiers.entry(request.cluster).or_default();
+                tier.settings.is_enabled = true;
+                tier.advance(&self.backups.file, state.progress.index.cast_unsigned());
+            }
             if state.phase == RestorePhase::Done {
                 self.become_only_member(now, &uid, request.cluster, source_settings());
                 let superseded = state.source.filter(|_| request.mode != RestoreMode::Copy);

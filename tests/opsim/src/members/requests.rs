@@ -66,6 +66,10 @@ impl Members {
                 (log.policy, log.settings.values.retention) = (policy.clone(), *default);
                 log.settings.version += 1;
             }
+            MemberRequest::SetTiering(cluster, tiering) => {
+                self.require_leader(&uid, *cluster, "SetTiering")?;
+                self.backups.tiers.entry(*cluster).or_default().settings = *tiering;
+            }
             MemberRequest::Transfer { cluster, to } => self.transfer(&uid, *cluster, *to)?,
             MemberRequest::Renew(member, left) => self.renew(now, &uid, *member, *left)?,
             MemberRequest::PlanRecovery { cluster, survivors } => {
@@ -241,6 +245,7 @@ impl Members {
         let leader = if leads { Some(process.member) } else { followed.map(|(_, p)| p.member) };
         let peers = config.iter().filter(|_| leads).flat_map(|c| &c.members).map(|m| self.peer(uid, m, log));
         let ready = process.state == MemberState::Active && process.caught_up_once;
+        let tier = disk.log().and_then(|id| self.backups.tiers.get(&id)).cloned().unwrap_or_default();
         Report {
             member: process.member,
             incarnation: disk.incarnation,
@@ -268,6 +273,8 @@ impl Members {
             access_version: self.access_versions.get(uid).cloned().unwrap_or_default(),
             policy: log.map(|log| log.policy.clone()),
             retention: Default::default(),
+            tiering: log.map(|_| tier.settings),
+            history: tier.status(),
             demoted: self.demotion(uid).is_some(),
         }
     }

@@ -363,6 +363,7 @@ fn member_step(world: &World, pod: &str, request: &MemberRequest) -> Option<Stri
         MemberRequest::Promote(change) => format!("promote {}", change.ordinal),
         MemberRequest::Remove(change) => format!("remove {}", change.ordinal),
         MemberRequest::SetRetention { .. } => "retention".into(),
+        MemberRequest::SetTiering(..) => "tiering".into(),
         MemberRequest::ChangeSettings { .. } => "settings".into(),
         MemberRequest::Transfer { to, .. } => {
             format!("transfer {at}->{}", ordinal(&world.members.process_of(*to)?.1.pod))

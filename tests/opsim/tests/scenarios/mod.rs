@@ -13,7 +13,9 @@ mod races;
 mod recovery;
 mod rejections;
 mod takeover;
+mod tiering;
 mod upgrades;
+mod zones;
 
 use serde_json::{Value, json};
 use synod_operator::mutants::{self, Mutant};
