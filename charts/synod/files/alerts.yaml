@@ -167,12 +167,13 @@ groups:
       - alert: SynodBackupUnverified
         expr: >-
           max by (namespace, paxoscluster) (synod_backup_verification_failed) == 1
+          or max by (namespace, paxoscluster) (synod_history_remote_files_damaged) > 0
           or time() - max by (namespace, paxoscluster) (synod_backup_verified_timestamp_seconds > 0) > 3 * 86400
         for: 15m
         labels: {severity: warning}
         annotations:
           summary: The archive of {{ $labels.namespace }}/{{ $labels.paxoscluster }} may not be restorable.
-          description: Its last verification found damage, or is more than three days old.
+          description: It is damaged, or was not verified for three days. A tiered log may have no other copy.
       - alert: SynodBackupConflict
         expr: >-
           max by (namespace, paxoscluster) (synod_backup_conflict) == 1

@@ -331,11 +331,11 @@ tests:
           - exp_labels: {severity: warning, namespace: ns, paxoscluster: shop}
             exp_annotations:
               summary: "The archive of ns/shop may not be restorable."
-              description: "Its last verification found damage, or is more than three days old."
+              description: "It is damaged, or was not verified for three days. A tiered log may have no other copy."
           - exp_labels: {severity: warning, namespace: ns, paxoscluster: web}
             exp_annotations:
               summary: "The archive of ns/web may not be restorable."
-              description: "Its last verification found damage, or is more than three days old."
+              description: "It is damaged, or was not verified for three days. A tiered log may have no other copy."
   - name: "SynodOperatorAbsent: a follower does not act"
     interval: 1m
     input_series:
@@ -408,6 +408,19 @@ tests:
             exp_annotations:
               summary: "The grant web holds back the retention of ns/shop."
               description: "It is revoked, so the disks will fill; or it has used half of its retentionHold, after which it loses entries."
+  - name: "SynodBackupUnverified: a history object that stays damaged, and not one that is repaired"
+    interval: 1m
+    input_series:
+      - {series: 'synod_history_remote_files_damaged{namespace="ns", paxoscluster="shop"}', values: '1x5 0x5 2x20'}
+    alert_rule_test:
+      - {eval_time: 20m, alertname: SynodBackupUnverified, exp_alerts: []}
+      - eval_time: 28m
+        alertname: SynodBackupUnverified
+        exp_alerts:
+          - exp_labels: {severity: warning, namespace: ns, paxoscluster: shop}
+            exp_annotations:
+              summary: "The archive of ns/shop may not be restorable."
+              description: "It is damaged, or was not verified for three days. A tiered log may have no other copy."
   - name: "SynodPurgeOverdue: only after the deadline"
     interval: 1m
     input_series:
