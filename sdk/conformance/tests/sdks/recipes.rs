@@ -30,6 +30,7 @@ recipes! {
     kv_rust: "kv-rust",
     kv_typescript: "kv-typescript",
     lock: "lock",
+    shards: "shards",
     singleton: "singleton",
 }
 

@@ -167,6 +167,30 @@ fn sizing() {
 
 #[test]
 #[ignore = "suite: interop"]
+fn tiering() {
+    works("docs/guides/tiering.md");
+}
+
+#[test]
+#[ignore = "suite: interop"]
+fn zones() {
+    works("docs/guides/zones.md");
+}
+
+#[test]
+#[ignore = "suite: interop"]
+fn sharding() {
+    works("docs/guides/sharding.md");
+}
+
+#[test]
+#[ignore = "suite: interop"]
+fn analytics() {
+    works("docs/guides/analytics.md");
+}
+
+#[test]
+#[ignore = "suite: interop"]
 fn web_ui() {
     works("docs/guides/web-ui.md");
 }
