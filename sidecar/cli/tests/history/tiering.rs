@@ -278,7 +278,8 @@ async fn eviction_frees_a_full_follower_and_a_recall_does_not_fill_it() {
     administer(&cluster, &["tiering", "enable"]).await;
     await_metric(small, "synod_history_remote_bytes", |bytes| bytes > 80 << 20).await;
     assert_eq!(read(&connect(small), None).await.len(), 130);
-    await_metric(small, "synod_disk_free_bytes", |bytes| bytes > 48 << 20).await;
+    await_metric(small, "synod_history_local_bytes", |bytes| bytes < 16 << 20).await;
+    await_metric(small, "synod_disk_full", |is_full| is_full == 0).await;
 
     administer(&cluster, &["tiering", "disable"]).await;
     let said = || std::fs::read_to_string(small.log_file.as_ref().unwrap()).unwrap();
