@@ -43,6 +43,82 @@ pub struct Content {
     pub digest: Digest,
 }
 
+/// The key that encrypts a file in the archive. It follows from the file's bytes, and not from their digest (docs:
+/// decisions/0162).
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub struct FileKey(pub [u8; 32]);
+
+impl core::fmt::Debug for FileKey {
+    fn fmt(&self, f: &mut core::fmt::Formatter<'_>) -> core::fmt::Result {
+        f.write_str("FileKey(..)")
+    }
+}
+
+/// What is needed to use a file without having all of it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Layout {
+    /// The length of the blocks of entries, after which the tables begin.
+    pub data_bytes: u64,
+    /// The SHA-256 of the bytes from there on.
+    pub tables: Digest,
+    /// The SHA-256 of the file followed by `synod history key`.
+    pub key: FileKey,
+}
+stored!(Layout: data_bytes, tables, key);
+
+impl Default for Layout {
+    fn default() -> Layout {
+        Layout { data_bytes: 0, tables: Digest([0; 32]), key: FileKey([0; 32]) }
+    }
+}
+
+/// The copy of a file on which members may rely in place of their own (docs: tiering.md).
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum RemoteCopy {
+    /// There is none, although the archive may have the file as a backup.
+    None,
+    /// It was verified under a former cluster id. A restore has copied it; after a recovery, the uploader does.
+    Inherited,
+    /// It was read back from the archive of the trim hold.
+    Verified,
+    /// It has been found missing or damaged since.
+    Damaged,
+}
+
+/// How much of a file a member has, intact and durable.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum LocalCopy {
+    /// Nothing.
+    Missing,
+    /// What searches need.
+    Tables,
+    /// Every byte.
+    Whole,
+}
+
+impl Stored for FileKey {
+    fn write(&self, w: &mut Writer) {
+        w.array(&self.0);
+    }
+
+    fn read(r: &mut Reader) -> Result<Self, DecodeError> {
+        r.array().map(FileKey)
+    }
+}
+
+impl Stored for RemoteCopy {
+    fn write(&self, w: &mut Writer) {
+        w.u8(*self as u8);
+    }
+
+    fn read(r: &mut Reader) -> Result<Self, DecodeError> {
+        let (all, found) = ([Self::None, Self::Inherited, Self::Verified, Self::Damaged], r.u8()?);
+        all.get(usize::from(found))
+            .copied()
+            .ok_or(DecodeError::Unknown { what: "remote copy", found: found.into() })
+    }
+}
+
 /// What kept a file's entries when it was last examined, so that its next rewrite is scheduled without reading it. The
 /// default says that it must be examined.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -89,14 +165,43 @@ pub struct HistoryFile {
     pub entry_bytes: u64,
     /// When it is to be rewritten.
     pub expiry: Expiry,
+    /// Its parts, and its key.
+    pub layout: Layout,
+    /// Its copy in object storage.
+    pub remote: RemoteCopy,
 }
-stored!(HistoryFile: after, through, length, digest, version, entries, entry_bytes, expiry);
+stored!(HistoryFile: after, through, length, digest, version, entries, entry_bytes, expiry, layout, remote);
 
 impl HistoryFile {
     /// Returns a file that is not listed, counted or examined yet.
-    pub fn new(Range { after, through }: Range, Content { length, digest }: Content) -> HistoryFile {
-        let expiry = Expiry::default();
-        HistoryFile { after, through, length, digest, version: 0, entries: 0, entry_bytes: 0, expiry }
+    pub fn new(
+        Range { after, through }: Range,
+        Content { length, digest }: Content,
+        layout: Layout,
+    ) -> HistoryFile {
+        let (expiry, remote) = (Expiry::default(), RemoteCopy::None);
+        HistoryFile {
+            after,
+            through,
+            length,
+            digest,
+            version: 0,
+            entries: 0,
+            entry_bytes: 0,
+            expiry,
+            layout,
+            remote,
+        }
+    }
+
+    /// Whether members may have only its tables.
+    pub fn is_remote(&self) -> bool {
+        self.remote != RemoteCopy::None
+    }
+
+    /// What a member needs of the file to serve it.
+    pub fn minimum(&self) -> LocalCopy {
+        if self.is_remote() { LocalCopy::Tables } else { LocalCopy::Whole }
     }
 
     /// The indexes that it covers.

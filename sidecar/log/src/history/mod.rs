@@ -22,7 +22,7 @@ mod tombstones;
 
 pub use crate::types::retention::{Lifetime, Policy, PolicyError, Rule, Selector};
 pub use liveness::Liveness;
-pub use manifest::{Content, Expiry, HistoryFile, Manifest, Range};
+pub use manifest::{Content, Expiry, FileKey, HistoryFile, Layout, LocalCopy, Manifest, Range, RemoteCopy};
 pub use plan::{Count, Plan, Preview, plan};
 pub use rules::{FormerRules, Rules};
 pub use storage::{Source, Storage, StreamSummary};

@@ -1,6 +1,6 @@
 //! What history's decisions need of a member's disk.
 
-use super::manifest::{Content, HistoryFile, Range};
+use super::manifest::{Content, HistoryFile, Layout, Range};
 use crate::entry::LogEntry;
 use crate::types::Index;
 use alloc::string::String;
@@ -50,5 +50,5 @@ pub trait Storage {
         &self,
         range: Range,
         entries: impl Iterator<Item = Result<(Index, LogEntry), Self::Error>>,
-    ) -> Result<Content, Self::Error>;
+    ) -> Result<(Content, Layout), Self::Error>;
 }

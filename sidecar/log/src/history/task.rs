@@ -1,7 +1,7 @@
 //! A seal or a rewrite. Its outcome is a function of the task and the log's entries, so members can compare theirs.
 
 use super::liveness::{Decision, Liveness, stream_rule};
-use super::manifest::{Content, Expiry, HistoryFile, Manifest, Range};
+use super::manifest::{Content, Expiry, HistoryFile, Layout, Manifest, Range, RemoteCopy};
 use super::storage::{Source, Storage};
 use super::stored::stored;
 use super::streams::Streams;
@@ -135,7 +135,8 @@ impl Task {
         let may_redact =
             self.purge > file.after && file.expiry.has_former_tags && !mutant!(ErasureMissesDeletedStream);
         if !self.is_expiry_due && !may_redact && filter.streams.is_empty() {
-            let mut file = file.clone();
+            // The mark may change during the task, and members must report the same outcome.
+            let mut file = HistoryFile { remote: RemoteCopy::None, ..file.clone() };
             if let Some(through) = &mut file.expiry.streams_through {
                 (*through, file.expiry.examined_at) = (manifest.sealed, self.liveness.now);
             }
@@ -147,7 +148,7 @@ impl Task {
                 return Ok(None);
             }
         }
-        Ok(Some(filter.finish(Some(file.content()))))
+        Ok(Some(filter.finish(Some((file.content(), file.layout)))))
     }
 
     fn has_expired_whole(&self, file: &HistoryFile) -> bool {
@@ -329,14 +330,14 @@ impl<'a> Filter<'a> {
         }
     }
 
-    fn finish(self, content: Option<Content>) -> Outcome {
+    fn finish(self, content: Option<(Content, Layout)>) -> Outcome {
         let Filter { entries, entry_bytes, mut expiry, .. } = self;
         expiry.due_at = expiry.due_at.map(|due| due.min(self.last_expiry));
-        let file = |content| HistoryFile {
+        let file = |(content, layout)| HistoryFile {
             entries,
             entry_bytes,
             expiry,
-            ..HistoryFile::new(self.task.range, content)
+            ..HistoryFile::new(self.task.range, content, layout)
         };
         Outcome { file: content.map(file), ..self.outcome }
     }

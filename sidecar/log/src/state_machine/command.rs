@@ -212,6 +212,11 @@ impl Operation {
             Operation::Session(operation) => state.sessions.apply(operation, &state.context(share)),
             Operation::Consumer(operation) => state.consumers.apply(operation, &state.context(share)),
             Operation::Checkpoint(operation) => state.checkpoints.apply(operation, &state.context(share)),
+            Operation::Archive(ArchiveOperation::Hold { .. } | ArchiveOperation::Release)
+                if state.history.is_pinned() =>
+            {
+                Ok(Reply::Done)
+            }
             Operation::Archive(operation) => {
                 let destination = state.archive.map(|hold| hold.destination);
                 let reply = operation.apply(&mut state.archive);

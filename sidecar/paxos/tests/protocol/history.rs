@@ -16,7 +16,13 @@ fn apply(lab: &mut Lab, operation: impl Into<Operation>) {
 }
 
 fn report_files(lab: &mut Lab, member: u64, has_damage: bool) {
-    apply(lab, HistoryOperation::Progress(m(member), Progress { version: 1, has_damage, purged: Index(0) }));
+    apply(
+        lab,
+        HistoryOperation::Progress(
+            m(member),
+            Progress { version: 1, has_damage, purged: Index(0), epoch: 0 },
+        ),
+    );
 }
 
 /// Three voters, of which the first two have sealed the only entry.
@@ -27,7 +33,11 @@ fn sealed_by_two() -> Lab {
     apply(&mut lab, HistoryOperation::Begin(work));
     let (task, mut outcome) =
         (lab.member(1).node.system().unwrap().history.task.clone().unwrap(), Outcome::default());
-    outcome.file = Some(HistoryFile::new(task.range, Content { length: 100, digest: Digest([1; 32]) }));
+    outcome.file = Some(HistoryFile::new(
+        task.range,
+        Content { length: 100, digest: Digest([1; 32]) },
+        Default::default(),
+    ));
     for member in [m(1), m(2)] {
         assert_eq!(lab.status(1).trim_through, Slot(0));
         let report = Report {

@@ -3,7 +3,9 @@
 use super::operation::{HistoryOperation, Report, Work};
 use crate::codec::Writer;
 use crate::history::stored::Stored;
-use crate::history::{HistoryFile, Liveness, Outcome, Policy, Preview, Range, SnapshotPoint, Task};
+use crate::history::{
+    HistoryFile, Liveness, Outcome, Policy, Preview, Range, RemoteCopy, SnapshotPoint, Task,
+};
 use crate::limits;
 use crate::settings::Retention;
 use crate::state_machine::SystemState;
@@ -47,7 +49,16 @@ impl SystemState {
                 }
             }
             HistoryOperation::Abandon(range) => self.abandon(range),
+            HistoryOperation::SetTiering { is_enabled, local_bytes } => {
+                self.set_tiering(is_enabled, local_bytes)
+            }
+            HistoryOperation::Checked(check) => self.record_check(check),
+            HistoryOperation::ResetTiering => {
+                self.set_tiering(false, None);
+                self.history.forget_remote_copies();
+            }
         }
+        self.finish_recall();
         let members = &self.configurations.latest().members;
         self.history.progress.retain(|member, _| members.contains_key(member));
         self.tick_history();
@@ -210,8 +221,11 @@ impl SystemState {
         let file = outcome.file.map(|file| {
             let same = manifest.files_in(task.range).iter().find(|input| input.digest == file.digest);
             let version = same.map_or(manifest.version.saturating_add(1), |input| input.version);
+            let remote = same
+                .filter(|_| !mutant!(RewriteForgetsRemoteCopy))
+                .map_or(RemoteCopy::None, |input| input.remote);
             manifest.version = manifest.version.max(version);
-            HistoryFile { version, ..file }
+            HistoryFile { version, remote, ..file }
         });
         manifest.files.splice(manifest.positions(task.range), file);
         for member in holders {

@@ -9,9 +9,10 @@ mod deletions;
 mod operation;
 mod schedule;
 mod state;
+mod tiering;
 mod worker;
 
 pub use deletions::{PurgeDelay, PurgeStatus};
-pub use operation::{HistoryOperation, Report, Work};
-pub use state::{Deletions, History, Progress, Purge};
+pub use operation::{HistoryOperation, RemoteCheck, Report, Work};
+pub use state::{Deletions, History, Progress, Purge, Tiering};
 pub use worker::{Local, Step, Worker};

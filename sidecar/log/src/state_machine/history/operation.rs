@@ -17,6 +17,9 @@ const PROGRESS: u8 = 101;
 const ARCHIVED: u8 = 102;
 const ARCHIVE_PURGED: u8 = 103;
 const ABANDON: u8 = 104;
+const SET_TIERING: u8 = 105;
+const CHECKED: u8 = 106;
+const RESET_TIERING: u8 = 107;
 
 /// What a task does.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -42,6 +45,18 @@ pub struct Report {
     pub is_overdue: bool,
 }
 stored!(Report: task, member, outcome, peers, is_overdue);
+
+/// The result of reading a file back from an archive.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct RemoteCheck {
+    /// See [`ArchiveHold::destination`](crate::state_machine::ArchiveHold::destination).
+    pub destination: u64,
+    /// The file's version.
+    pub version: u64,
+    /// Whether it matches its digest.
+    pub is_intact: bool,
+}
+stored!(RemoteCheck: destination, version, is_intact);
 
 /// An operation on history. One that is out of date has no effect.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -72,6 +87,17 @@ pub enum HistoryOperation {
     },
     /// Gives up the lost files that make up this range.
     Abandon(Range),
+    /// Changes the settings of [`Tiering`](super::Tiering).
+    SetTiering {
+        /// Turning it off begins a recall.
+        is_enabled: bool,
+        /// See [`Tiering::local_bytes`](super::Tiering::local_bytes).
+        local_bytes: Option<u64>,
+    },
+    /// Records the state of a file's remote copy.
+    Checked(RemoteCheck),
+    /// Turns tiering off without a recall, at the end of a restore that has downloaded every file.
+    ResetTiering,
 }
 
 impl HistoryOperation {
@@ -106,6 +132,12 @@ impl HistoryOperation {
                 through.write(w);
             }
             Self::Abandon(range) => tagged(w, ABANDON, range),
+            Self::SetTiering { is_enabled, local_bytes } => {
+                tagged(w, SET_TIERING, is_enabled);
+                local_bytes.write(w);
+            }
+            Self::Checked(check) => tagged(w, CHECKED, check),
+            Self::ResetTiering => w.u8(RESET_TIERING),
         }
     }
 
@@ -122,6 +154,9 @@ impl HistoryOperation {
                 Self::ArchivePurged { destination: Stored::read(r)?, through: Stored::read(r)? }
             }
             ABANDON => Self::Abandon(Stored::read(r)?),
+            SET_TIERING => Self::SetTiering { is_enabled: Stored::read(r)?, local_bytes: Stored::read(r)? },
+            CHECKED => Self::Checked(Stored::read(r)?),
+            RESET_TIERING => Self::ResetTiering,
             _ => return Err(DecodeError::Unknown { what: "operation", found: tag.into() }),
         })
     }

@@ -2,7 +2,7 @@
 
 use crate::configuration::Configuration;
 use crate::history::stored::stored;
-use crate::history::{Manifest, Range, Rules, SnapshotPoint, Task};
+use crate::history::{HistoryFile, LocalCopy, Manifest, Range, RemoteCopy, Rules, SnapshotPoint, Task};
 use crate::types::{Digest, Index, MemberId, Slot};
 use alloc::collections::BTreeMap;
 use alloc::sync::Arc;
@@ -17,8 +17,24 @@ pub struct Progress {
     pub has_damage: bool,
     /// Its volume has no byte of what was deleted up to this index.
     pub purged: Index,
+    /// The last [`Tiering::epoch`] in which it had all that was [required](History::required).
+    pub epoch: u64,
 }
-stored!(Progress: version, has_damage, purged);
+stored!(Progress: version, has_damage, purged, epoch);
+
+/// The settings of tiering.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Tiering {
+    /// Whether members may evict verified files.
+    pub is_enabled: bool,
+    /// The most data of such files that a member keeps, in bytes; `None`: what its volume allows.
+    pub local_bytes: Option<u64>,
+    /// Raised whenever tiering is turned on or off.
+    pub epoch: u64,
+    /// The epoch of the last completed recall. A report from before it may have counted tables as files.
+    pub recalled: u64,
+}
+stored!(Tiering: is_enabled, local_bytes, epoch, recalled);
 
 /// One sweep over the files, oldest first.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -95,8 +111,10 @@ pub struct History {
     pub archived: u64,
     /// Deletions and their purge.
     pub deletions: Deletions,
+    /// Whether files are evicted to the archive.
+    pub tiering: Tiering,
 }
-stored!(History: manifest, sealed_point, rules, task, reports, last_task, failed, was_seal_outdated, progress, archived, deletions);
+stored!(History: manifest, sealed_point, rules, task, reports, last_task, failed, was_seal_outdated, progress, archived, deletions, tiering);
 
 impl History {
     /// What a member has reported.
@@ -111,7 +129,40 @@ impl History {
 
     /// Whether a quorum of `configuration` has every file now.
     pub fn is_intact(&self, configuration: &Configuration) -> bool {
-        self.is_on_quorum(configuration, |progress| !progress.has_damage)
+        self.is_intact_since(
+            if mutant!(TablesCountAfterRecall) { 0 } else { self.tiering.recalled },
+            configuration,
+        )
+    }
+
+    pub(super) fn is_intact_since(&self, epoch: u64, configuration: &Configuration) -> bool {
+        self.is_on_quorum(configuration, |progress| !progress.has_damage && progress.epoch >= epoch)
+    }
+
+    /// What a member must fetch of a file. During a recall, that is more than [`HistoryFile::minimum`].
+    pub fn required(&self, file: &HistoryFile) -> LocalCopy {
+        if self.tiering.is_enabled { file.minimum() } else { LocalCopy::Whole }
+    }
+
+    /// Whether object storage may have the only copy of an entry.
+    pub fn has_remote_files(&self) -> bool {
+        self.manifest.files.iter().any(HistoryFile::is_remote)
+    }
+
+    /// Whether tiering is off, and the members are still downloading.
+    pub fn is_recalling(&self) -> bool {
+        !self.tiering.is_enabled && self.has_remote_files()
+    }
+
+    /// Whether the trim hold can neither be released nor moved. A restored or recovered log is pinned to the first archive
+    /// that has all its files, so a wrong URL can be corrected.
+    pub fn is_pinned(&self) -> bool {
+        self.archived > 0 && self.has_remote_files() && !mutant!(TierReleased)
+    }
+
+    pub(super) fn forget_remote_copies(&mut self) {
+        Arc::make_mut(&mut self.manifest).files.iter_mut().for_each(|file| file.remote = RemoteCopy::None);
+        self.tiering.recalled = self.tiering.epoch;
     }
 
     fn is_on_quorum(&self, configuration: &Configuration, counts: impl Fn(&Progress) -> bool) -> bool {
@@ -131,6 +182,11 @@ impl History {
         self.end_task();
         self.progress.clear();
         self.forget_archive();
+        for file in &mut Arc::make_mut(&mut self.manifest).files {
+            if file.remote == RemoteCopy::Verified && !mutant!(ParentsCopyCounts) {
+                file.remote = RemoteCopy::Inherited;
+            }
+        }
     }
 
     pub(crate) fn forget_archive(&mut self) {

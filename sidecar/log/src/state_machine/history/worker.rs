@@ -2,9 +2,10 @@
 
 use super::operation::{HistoryOperation, Report, Work};
 use super::state::{History, Progress};
-use crate::history::{HistoryFile, Outcome, Task};
+use crate::history::{HistoryFile, LocalCopy, Outcome, Task};
 use crate::state_machine::SystemState;
 use crate::types::{Index, Instant, MemberId};
+use alloc::boxed::Box;
 use alloc::collections::BTreeMap;
 use alloc::sync::Arc;
 use alloc::vec::Vec;
@@ -32,6 +33,8 @@ pub struct Local {
     pub volume: u64,
     /// The highest [`Deletions::trimmed`](super::Deletions::trimmed) for which it has cleared its volume.
     pub purged: Index,
+    /// By how much its volume is fuller than it should be with tiering, in bytes.
+    pub excess_bytes: u64,
 }
 
 /// A member's next step.
@@ -41,6 +44,9 @@ pub enum Step {
     Run(Arc<Task>),
     /// Propose the operation, and wait for any outcome.
     Propose(HistoryOperation),
+    /// Drop the file's data, if the archive still has it and [`SystemState::may_evict`] agrees. [`Worker::next`] must not be
+    /// called between that check and the drop.
+    Evict(Box<HistoryFile>),
 }
 
 #[derive(Debug)]
@@ -72,23 +78,32 @@ pub struct Worker {
     failures: BTreeMap<Index, Backoff>,
     last_failure: u64,
     was_seal: bool,
+    /// The version of the file that was last to be evicted, and when that is repeated.
+    eviction: Option<(u64, Instant)>,
 }
 
 impl Worker {
-    /// Returns the next step; `None` until the state changes or time passes. `has_file` says whether a file is intact and
-    /// durable at this member.
+    /// Returns the next step; `None` until the state changes or time passes. `copy_of` says what this member has.
     pub fn next(
         &mut self,
         state: &SystemState,
         local: &Local,
-        has_file: impl Fn(&HistoryFile) -> bool,
+        copy_of: impl Fn(&HistoryFile) -> LocalCopy,
     ) -> Option<Step> {
         let history = &state.history;
         if !state.configurations.latest().members.contains_key(&local.member) {
             return None;
         }
-        if let Some(progress) = new_progress(history, local, has_file) {
+        if let Some(progress) = new_progress(history, local, &copy_of) {
             return Some(Step::Propose(HistoryOperation::Progress(local.member, progress)));
+        }
+        if let Some(file) = state.next_eviction(local.excess_bytes, copy_of)
+            && self
+                .eviction
+                .is_none_or(|(version, retry_at)| version != file.version || local.now >= retry_at)
+        {
+            self.eviction = Some((file.version, local.now.after(MIN_WAIT)));
+            return Some(Step::Evict(file.clone().into()));
         }
         let Some(task) = &history.task else {
             let work = if local.is_leader { self.choose(state, local) } else { None };
@@ -147,15 +162,17 @@ impl Worker {
 fn new_progress(
     history: &History,
     local: &Local,
-    has_file: impl Fn(&HistoryFile) -> bool,
+    copy_of: impl Fn(&HistoryFile) -> LocalCopy,
 ) -> Option<Progress> {
     let reported = history.progress_of(local.member);
+    let has_required = history.manifest.files.iter().all(|file| copy_of(file) >= history.required(file));
     let mut progress = Progress {
         version: history.manifest.newest_version().max(reported.version),
         has_damage: false,
         purged: local.purged.max(reported.purged),
+        epoch: if has_required { history.tiering.epoch } else { reported.epoch },
     };
-    for missing in history.manifest.files.iter().filter(|file| !has_file(file)) {
+    for missing in history.manifest.files.iter().filter(|file| copy_of(file) < file.minimum()) {
         match missing.version <= reported.version {
             true => progress.has_damage = true,
             false => progress.version = reported.version,
