@@ -3,7 +3,7 @@
 use crate::names::{CheckpointPart, Name, SlotsName};
 use crate::records::Prefix;
 use std::collections::BTreeMap;
-use synod_log::history::Manifest;
+use synod_log::history::HistoryFile;
 use synod_log::value::Checkpoint;
 use synod_log::{ClusterId, Index, Slot, Time};
 
@@ -120,9 +120,9 @@ impl Catalog {
         )
     }
 
-    /// The parts of the manifest's files that are missing.
-    pub(crate) fn missing_history(&self, manifest: &Manifest) -> impl Iterator<Item = Name> {
-        manifest.files.iter().flat_map(Name::parts_of).filter(|name| !self.contains(*name))
+    /// The first part of a history file that is missing; `None` if it is complete.
+    pub(crate) fn missing_history(&self, file: &HistoryFile) -> Option<Name> {
+        Name::parts_of(file).find(|name| !self.contains(*name))
     }
 
     /// The complete checkpoints, ascending by index.

@@ -156,7 +156,7 @@ impl Error {
     }
 
     /// Whether only one object is unusable, so that another with the same content can replace it.
-    pub(crate) fn is_of_one_object(&self) -> bool {
+    pub fn is_of_one_object(&self) -> bool {
         matches!(
             self,
             Error::Damaged { .. }

@@ -8,6 +8,7 @@ use crate::listing::Listing;
 use crate::names::{Name, SlotsName};
 use crate::records::Prefix;
 use crate::store::Archive;
+use crate::takeover::SOURCE_TIMEOUT;
 use std::collections::BTreeSet;
 use std::time::Duration;
 use synod_log::history::Manifest;
@@ -124,6 +125,10 @@ pub async fn expired_predecessors(archive: &Archive, keep: Duration) -> Result<V
             continue;
         };
         if covers(marker, listing)
+            && !directory
+                .archives
+                .get(&cluster)
+                .is_some_and(|own| may_serve_history(&listing.catalog, &own.catalog, keep))
             && Duration::from_millis(end.log_millis.saturating_sub(marker.log_millis)) > keep
         {
             // The last slots go last, so that the marker still covers the archive after an interruption.
@@ -133,6 +138,18 @@ pub async fn expired_predecessors(archive: &Archive, keep: Duration) -> Result<V
         }
     }
     Ok(expired)
+}
+
+/// Whether a former log has history files, and has run within `keep` by the store's clock. It may have evicted them.
+fn may_serve_history(former: &Catalog, own: &Catalog, keep: Duration) -> bool {
+    let now = own.objects.values().map(|object| object.modified.0).max().unwrap_or(0);
+    let silence = former
+        .objects
+        .get(&Name::Heartbeat)
+        .map(|last| Duration::from_micros(now.saturating_sub(last.modified.0)));
+    former.history_parts().next().is_some()
+        && silence.is_some_and(|silence| silence <= keep.max(SOURCE_TIMEOUT))
+        && !mutant!(RunningPredecessorExpires)
 }
 
 /// Returns the objects that only the branch which `archive` names needs, in the order in which to delete them.

@@ -1,4 +1,4 @@
-//! The container of every object: compressed blocks, each with a checksum or encrypted.
+//! The container of all objects but history files: compressed blocks, each with a checksum or encrypted.
 //!
 //! ```text
 //!  header  "SYNODAR2" | key id (u32 length, empty: plaintext) | salt 32 | key check 8 | xxh3-64 of these
@@ -23,7 +23,7 @@ const MAGIC: [u8; 8] = *b"SYNODAR2";
 const OLD_MAGIC: [u8; 8] = *b"SYNODAR1";
 /// Largest plain block, in bytes.
 const MAX_BLOCK_BYTES: usize = BLOCK_BYTES + limits::VALUE_BYTES + 4;
-const TAG_BYTES: usize = 16;
+pub(crate) const TAG_BYTES: usize = 16;
 
 /// Protects the blocks of one object.
 struct Sealer {
@@ -74,7 +74,7 @@ impl Sealer {
     }
 }
 
-fn checksum(associated: &[u8], data: &[u8]) -> [u8; TAG_BYTES] {
+pub(crate) fn checksum(associated: &[u8], data: &[u8]) -> [u8; TAG_BYTES] {
     let mut hash = Xxh3::new();
     hash.update(associated);
     hash.update(data);

@@ -1,12 +1,15 @@
 //! The entry point of the fuzz target.
 
 use crate::format::{open, seal};
+use crate::frames::{FrameCodec, frames_of};
 use crate::keys::Keys;
 use crate::limits::BLOCK_BYTES;
 use crate::marker::Marker;
 use crate::names::Name;
 use crate::records::{Heartbeat, LogView, Slots, Verification};
 use bytes::Bytes;
+use synod_log::Digest;
+use synod_log::history::{Content, HistoryFile, Layout, Range};
 
 /// Passes arbitrary bytes to every decoder of this crate, for fuzzing.
 ///
@@ -20,6 +23,17 @@ pub fn check_decoders(data: &[u8]) {
         sealed.and_then(|sealed| open(&keys, "fuzz", sealed.into(), BLOCK_BYTES)),
         Ok(vec![bytes.clone()])
     );
+    let length = bytes.len() as u64;
+    let file =
+        HistoryFile::new(Range::default(), Content { length, digest: Digest([0; 32]) }, Layout::default());
+    for codec in [false, true].into_iter().flat_map(|is_encrypted| FrameCodec::new(&file, is_encrypted)) {
+        drop(codec.decode(0..length, &bytes));
+        let object = codec.encode(0, &bytes).unwrap_or_default();
+        assert_eq!(
+            frames_of(&object).and_then(|frames| codec.decode(0..length, frames)),
+            Some(bytes.to_vec())
+        );
+    }
     // Random input never passes a checksum, so what follows the checksum gets it directly.
     drop(lz4_flex::block::decompress(&bytes, 4_096));
     let (position, values) = bytes.split_at(bytes.len().min(64));

@@ -58,9 +58,10 @@ impl Listing {
         Ok(())
     }
 
-    /// Whether the log itself has left nothing here. Markers outlive an expired archive.
+    /// Whether the log itself has left nothing here. Markers outlive an expired archive, and a restore copies history files
+    /// before its log exists.
     pub(crate) fn is_empty(&self) -> bool {
-        self.catalog.objects.len() == self.catalog.successors().count()
+        self.catalog.objects.len() == self.catalog.successors().count() + self.catalog.history_parts().count()
             && self.liveness == Liveness::default()
     }
 

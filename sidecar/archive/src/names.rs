@@ -2,7 +2,7 @@
 
 use crate::records::{Position, Prefix, Slots};
 use std::fmt;
-use synod_log::history::HistoryFile;
+use synod_log::history::{HistoryFile, Manifest};
 use synod_log::value::Checkpoint;
 use synod_log::{ClusterId, Digest, Index, MemberId, Slot, Time};
 
@@ -18,7 +18,7 @@ pub enum Name {
     Checkpoint(CheckpointPart),
     /// The last [`Heartbeat`](crate::Heartbeat).
     Heartbeat,
-    /// A part of a history file, after the first version of the manifest that lists it. It is stored as a checkpoint is.
+    /// A part of a history file, after the first version of the manifest that lists it.
     History(u64, CheckpointPart),
     /// The genesis, with the log's recovery count. The count is in the name, so that reading it needs no key.
     Origin(u32),
@@ -182,6 +182,12 @@ impl Name {
     /// The parts of a history file, in order.
     pub(crate) fn parts_of(file: &HistoryFile) -> impl Iterator<Item = Name> {
         CheckpointPart::all(as_checkpoint(file)).map(|part| Name::History(file.version, part))
+    }
+
+    /// The listed history file of which this object is a part.
+    pub fn file_in(self, manifest: &Manifest) -> Option<&HistoryFile> {
+        let Name::History(version, part) = self else { return None };
+        manifest.files.iter().find(|file| file.version == version && as_checkpoint(file) == part.checkpoint())
     }
 
     /// Parses a path relative to the archive; `None` for an object that is not ours.

@@ -6,18 +6,24 @@ use crate::error::{Error, Result};
 use crate::listing::Listing;
 use crate::names::{Name, SlotsName};
 use crate::replay::{ObjectReader, Replay};
+use crate::restore_history::Destination;
 use crate::store::Archive;
 use crate::summary::Summary;
 use crate::target::{Plan, Target};
 use bytes::Bytes;
 use std::collections::BTreeMap;
-use synod_log::history::{HistoryFile, Manifest};
+use synod_log::history::{HistoryFile, LocalCopy, Manifest};
 use synod_log::state_machine::{Checkpoints, Demotions, Effect};
-use synod_log::value::{Checkpoint, CheckpointOperation, DemotionOperation, Operation, Value};
+use synod_log::value::{
+    Checkpoint, CheckpointOperation, DemotionOperation, HistoryOperation, Operation, Value,
+};
 use synod_log::{Genesis, Index, MemberId, Slot, SystemState, Time};
 
 /// How often the archive is listed before a missing object is an error: a merge may replace objects at any time.
 const LISTINGS: usize = 3;
+
+/// Opens the archive of the new log, if remote files are to be copied there.
+pub(crate) type OpenDestination<'a> = &'a dyn Fn() -> Result<Option<Archive>>;
 
 /// Receives a restored log. Nothing of it may be used before [`Restore::complete`] has succeeded.
 pub trait Sink {
@@ -36,11 +42,14 @@ pub trait Sink {
     /// Discards a complete checkpoint.
     fn remove_checkpoint(&mut self, checkpoint: &Checkpoint) -> Result<()>;
 
-    /// Discards all history files but these, and returns those of them that it lacks.
-    fn retain_history<'a>(&mut self, files: &'a [HistoryFile]) -> Result<Vec<&'a HistoryFile>>;
+    /// Discards all history files but these copies, and returns those of them that it lacks.
+    fn retain_history<'a>(
+        &mut self,
+        files: Vec<(&'a HistoryFile, LocalCopy)>,
+    ) -> Result<Vec<(&'a HistoryFile, LocalCopy)>>;
 
-    /// Adds the next part of a history file, as [`Sink::push_checkpoint`] does.
-    fn push_history(&mut self, file: &HistoryFile, offset: u64, bytes: &[u8]) -> Result<()>;
+    /// Takes the next part of a history file, as [`Sink::push_checkpoint`] does, and keeps what belongs to `copy`.
+    fn push_history(&mut self, file: &HistoryFile, copy: LocalCopy, offset: u64, bytes: &[u8]) -> Result<()>;
 
     /// Makes the slots so far, whose last gave `state`, survive a restart.
     fn persist(&mut self, state: &SystemState) -> Result<()>;
@@ -97,6 +106,8 @@ pub struct Restore<S> {
     has_reached: bool,
     /// The complete checkpoints in the sink.
     checkpoints: Vec<Checkpoint>,
+    /// Where the remote files are; `None` if the sink has all of every file.
+    destination: Option<Destination>,
     undone_deletions: Vec<Deletion>,
     progress: Progress,
 }
@@ -121,6 +132,7 @@ impl<S: Sink> Restore<S> {
             is_copy: false,
             has_reached: false,
             checkpoints: Vec::new(),
+            destination: None,
             undone_deletions: Vec::new(),
             progress: replay.as_ref().map(position).unwrap_or_default(),
             replay,
@@ -136,6 +148,7 @@ impl<S: Sink> Restore<S> {
     /// if it is a part of that history.
     pub(crate) fn switch_to(&mut self, archive: Archive) {
         (self.archive, self.listing, self.has_reached) = (archive, Listing::default(), false);
+        self.destination = None;
     }
 
     pub(crate) fn listing(&self) -> &Listing {
@@ -172,10 +185,19 @@ impl<S: Sink> Restore<S> {
     /// # Errors
     /// If the source's exact state at the target cannot be restored. It may be called again.
     pub async fn advance(&mut self, target: Target, report: &mut dyn FnMut(Progress)) -> Result<()> {
+        self.advance_tiered(target, &|| Ok(None), report).await
+    }
+
+    pub(crate) async fn advance_tiered(
+        &mut self,
+        target: Target,
+        open: OpenDestination<'_>,
+        report: &mut dyn FnMut(Progress),
+    ) -> Result<()> {
         self.has_reached = false;
         let mut result = Ok(());
         for _ in 0..LISTINGS {
-            result = self.try_advance(target, report).await;
+            result = self.try_advance(target, open, report).await;
             if !matches!(result, Err(Error::Missing(_) | Error::Gap(_))) {
                 break;
             }
@@ -190,7 +212,12 @@ impl<S: Sink> Restore<S> {
         result
     }
 
-    async fn try_advance(&mut self, target: Target, report: &mut dyn FnMut(Progress)) -> Result<()> {
+    async fn try_advance(
+        &mut self,
+        target: Target,
+        open: OpenDestination<'_>,
+        report: &mut dyn FnMut(Progress),
+    ) -> Result<()> {
         self.listing.refresh(&self.archive).await?;
         self.catalog = self.listing.select(&self.archive)?.clone();
         let (liveness, summary) = (self.listing.liveness_of(&self.catalog), self.summary());
@@ -234,25 +261,56 @@ impl<S: Sink> Restore<S> {
         if !is_valid {
             return Err(target.out_of_range(&summary));
         }
-        self.read_history(&manifest, report).await?;
+        self.read_history(&manifest, open, report).await?;
         let read = self.read_checkpoints(&listed, &substitutes, manifest.removed, report).await;
         // Only a replay from the start knows the older checkpoints that can replace a missing one.
         self.replay.take_if(|_| self.is_resumed && matches!(read, Err(Error::Missing(_))));
         read
     }
 
-    /// Makes the sink's history files those of the manifest.
-    async fn read_history(&mut self, manifest: &Manifest, report: &mut dyn FnMut(Progress)) -> Result<()> {
-        let missing = self.sink.retain_history(&manifest.files)?;
-        self.progress.bytes_total += missing.iter().map(|file| file.length).sum::<u64>();
-        for file in missing {
-            let read = self.archive.get_history_file(file, |offset, bytes| {
-                self.progress.bytes_done += bytes.len() as u64;
-                report(self.progress);
-                self.sink.push_history(file, offset, bytes)
-            });
-            read.await?;
+    /// Makes the sink's history files those of the manifest. It gets tables only from a copy that is read back.
+    async fn read_history(
+        &mut self,
+        manifest: &Manifest,
+        open: OpenDestination<'_>,
+        report: &mut dyn FnMut(Progress),
+    ) -> Result<()> {
+        let (previous, mut destination) = (self.destination.take(), None);
+        if (previous.is_some() || manifest.files.iter().any(HistoryFile::is_remote))
+            && let Some(archive) = open()?
+        {
+            destination.insert(Destination::open(archive, previous).await?).retain(manifest).await?;
         }
+        let wanted = manifest
+            .files
+            .iter()
+            .map(|file| (file, if destination.is_some() { file.minimum() } else { LocalCopy::Whole }));
+        let (mut missing, others): (Vec<_>, _) = wanted.partition(|(file, _)| {
+            file.is_remote() && destination.as_ref().is_some_and(|own| !own.has(file))
+        });
+        missing.extend(self.sink.retain_history(others)?);
+        let downloads =
+            |(file, copy): &(&HistoryFile, _)| file.length * if *copy == LocalCopy::Tables { 2 } else { 1 };
+        self.progress.bytes_total += missing.iter().map(downloads).sum::<u64>();
+        for (file, copy) in missing {
+            let mut count = |bytes| {
+                self.progress.bytes_done += bytes;
+                report(self.progress);
+            };
+            let mut own = destination.as_mut().filter(|_| copy == LocalCopy::Tables);
+            if let Some(own) = &mut own {
+                own.copy(&self.archive, file, &mut count).await?;
+            }
+            let push = |offset, bytes: &[u8]| {
+                count(bytes.len() as u64);
+                self.sink.push_history(file, copy, offset, bytes)
+            };
+            match own {
+                Some(own) => own.read_back(file, push).await?,
+                None => self.archive.get_history_file(file, push).await?,
+            }
+        }
+        self.destination = destination;
         Ok(())
     }
 
@@ -443,7 +501,10 @@ impl<S: Sink> Restore<S> {
     pub fn complete(mut self, recoveries: u32) -> Result<(Completion, S)> {
         let replay = self.replay.take().filter(|_| self.has_reached);
         let replay = replay.ok_or_else(|| Error::local("the restore has not reached its target"))?;
-        let (corrections, source) = (self.checkpoint_corrections(&replay), replay.state);
+        let (mut corrections, source) = (self.checkpoint_corrections(&replay), replay.state);
+        if source.history.has_remote_files() && self.destination.is_none() && !mutant!(RestoreKeepsTiering) {
+            corrections.push(HistoryOperation::ResetTiering.into());
+        }
         let lost =
             source.checkpoints.states().into_iter().filter(|listed| !self.checkpoints.contains(listed));
         let lost_checkpoints: Vec<Index> = lost.map(|checkpoint| checkpoint.index).collect();

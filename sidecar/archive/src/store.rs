@@ -5,7 +5,7 @@ use crate::error::{Error, Result};
 use crate::keys::Keys;
 use crate::limits::{BLOCK_BYTES, OBJECT_BYTES};
 use crate::marker::Marker;
-use crate::names::{BranchId, CheckpointPart, Name, PART_BYTES, SlotsName, as_checkpoint};
+use crate::names::{BranchId, CheckpointPart, Name, PART_BYTES, SlotsName};
 use crate::records::{Heartbeat, Prefix, Slots, Verification};
 use crate::{foreign, format};
 use bytes::Bytes;
@@ -15,10 +15,11 @@ use object_store::path::Path;
 use object_store::{ObjectMeta, ObjectStore, ObjectStoreExt, PutPayload};
 use parking_lot::Mutex;
 use std::collections::BTreeMap;
+use std::ops::Range;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::Duration;
 use synod_log::codec::DecodeError;
-use synod_log::history::HistoryFile;
 use synod_log::value::Checkpoint;
 use synod_log::{ClusterId, Genesis, Slot, SystemState, Time, limits};
 
@@ -88,6 +89,7 @@ impl Repository {
             repository: self.clone(),
             cluster,
             branch: None,
+            read_rate: None,
         }
     }
 
@@ -103,6 +105,25 @@ impl Repository {
         clusters.sort_unstable();
         clusters.dedup();
         Ok(clusters)
+    }
+
+    /// The names of the plain files in this directory, such as those of an export.
+    ///
+    /// # Errors
+    /// If the store fails.
+    pub async fn list_files(&self) -> Result<Vec<String>> {
+        let listing = self.request().list_with_delimiter(Some(&self.prefix)).await;
+        let objects = listing.map_err(|error| self.explain(&error))?.objects;
+        Ok(objects.iter().filter_map(|object| object.location.filename()).map(str::to_owned).collect())
+    }
+
+    /// Stores a plain file in this directory atomically, without encryption.
+    ///
+    /// # Errors
+    /// If the store fails.
+    pub async fn put_file(&self, name: &str, content: Bytes) -> Result<()> {
+        let put = self.request().put(&self.prefix.clone().join(name), content.into()).await;
+        put.map(drop).map_err(|error| self.explain(&error))
     }
 
     fn request(&self) -> &dyn ObjectStore {
@@ -131,6 +152,7 @@ pub struct Archive {
     root: Path,
     cluster: ClusterId,
     pub(crate) branch: Option<BranchId>,
+    read_rate: Option<u32>,
 }
 
 impl Archive {
@@ -138,6 +160,12 @@ impl Archive {
     #[must_use]
     pub fn with_branch(self, branch: Option<BranchId>) -> Archive {
         Archive { branch, ..self }
+    }
+
+    /// Pauses after each download of a whole object, so that a reader stays below this many bytes per second, at least 1.
+    #[must_use]
+    pub fn with_read_rate(self, bytes_per_second: u32) -> Archive {
+        Archive { read_rate: Some(bytes_per_second.max(1)), ..self }
     }
 
     /// The id of the archived log.
@@ -250,6 +278,10 @@ impl Archive {
         blocks: impl Iterator<Item = Bytes>,
     ) -> Result<ObjectInfo> {
         let payload = PutPayload::from_iter(format::seal(&self.repository.keys, &self.label(name), blocks)?);
+        self.put_object(name, payload).await
+    }
+
+    pub(crate) async fn put_object(&self, name: Name, payload: PutPayload) -> Result<ObjectInfo> {
         let bytes = payload.content_length() as u64;
         let put = self.repository.request().put(&self.path(&name.to_string()), payload).await;
         put.map_err(|error| self.repository.explain(&error))?;
@@ -279,10 +311,28 @@ impl Archive {
     pub(crate) async fn fetch(&self, name: Name) -> Result<Bytes> {
         let fetched =
             async { self.repository.request().get(&self.path(&name.to_string())).await?.bytes().await };
-        fetched.await.map_err(|error| match error {
+        let object = fetched.await.map_err(|error| self.read_error(name, &error))?;
+        if let Some(rate) = self.read_rate {
+            tokio::time::sleep(Duration::from_secs(object.len() as u64) / rate).await;
+        }
+        Ok(object)
+    }
+
+    pub(crate) async fn fetch_range(&self, name: Name, bytes: Range<u64>) -> Result<Bytes> {
+        let fetched = self.repository.request().get_range(&self.path(&name.to_string()), bytes).await;
+        fetched.map_err(|error| self.read_error(name, &error))
+    }
+
+    pub(crate) async fn size(&self, name: Name) -> Result<u64> {
+        let found = self.repository.request().head(&self.path(&name.to_string())).await;
+        found.map(|object| object.size).map_err(|error| self.read_error(name, &error))
+    }
+
+    fn read_error(&self, name: Name, error: &object_store::Error) -> Error {
+        match error {
             object_store::Error::NotFound { .. } => Error::Missing(self.label(name)),
-            error => self.repository.explain(&error),
-        })
+            error => self.repository.explain(error),
+        }
     }
 
     pub(crate) fn damaged(&self, name: Name, why: impl ToString) -> Error {
@@ -393,31 +443,26 @@ impl Archive {
         checkpoint: Checkpoint,
         each: impl FnMut(u64, &[u8]) -> Result<()>,
     ) -> Result<()> {
-        self.get_parts(checkpoint, Name::Checkpoint, each).await
+        self.get_parts(
+            checkpoint,
+            Name::Checkpoint,
+            |part| self.get(Name::Checkpoint(part), PART_BYTES),
+            each,
+        )
+        .await
     }
 
-    /// Passes the parts of a history file to `each` with their offsets; the last one only if the digest matches.
-    ///
-    /// # Errors
-    /// If the store fails, a part is missing or damaged, or `each` fails.
-    pub async fn get_history_file(
-        &self,
-        file: &HistoryFile,
-        each: impl FnMut(u64, &[u8]) -> Result<()>,
-    ) -> Result<()> {
-        self.get_parts(as_checkpoint(file), |part| Name::History(file.version, part), each).await
-    }
-
-    async fn get_parts(
+    pub(crate) async fn get_parts<F: Future<Output = Result<Bytes>>>(
         &self,
         checkpoint: Checkpoint,
         name_of: impl Fn(CheckpointPart) -> Name,
+        get: impl Fn(CheckpointPart) -> F,
         mut each: impl FnMut(u64, &[u8]) -> Result<()>,
     ) -> Result<()> {
         let mut digest = ring::digest::Context::new(&ring::digest::SHA256);
         for part in CheckpointPart::all(checkpoint) {
             let (name, range) = (name_of(part), part.bytes());
-            let bytes = self.get(name, PART_BYTES).await?;
+            let bytes = get(part).await?;
             digest.update(&bytes);
             let is_wrong =
                 range.end == checkpoint.length && digest.clone().finish().as_ref() != checkpoint.digest.0;

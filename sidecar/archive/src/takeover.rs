@@ -6,7 +6,7 @@ use crate::lineage::Directory;
 use crate::marker::{Choice, Marker, MarkerKind};
 use crate::names::{BranchId, Name};
 use crate::records::{Position, Prefix};
-use crate::restore::{Completion, Progress, Restore, Sink};
+use crate::restore::{Completion, OpenDestination, Progress, Restore, Sink};
 use crate::store::{Archive, Repository};
 use crate::summary::{Liveness, Summary};
 use crate::target::Target;
@@ -145,6 +145,8 @@ pub struct Takeover<S> {
     warnings: Vec<String>,
     /// The recovery count to exceed; `None` until the restore is ready.
     recoveries: Option<u32>,
+    /// Whether remote history files are copied to the new log's archive, if it has one, instead of the sink. On by default.
+    pub keeps_tiering: bool,
 }
 
 impl<S: Sink> Takeover<S> {
@@ -153,7 +155,17 @@ impl<S: Sink> Takeover<S> {
         // The first poll replaces the archive.
         let restore = Restore::new(repository.archive(ClusterId([0; 16])), sink);
         let (directory, listed_at, timer, persisted, warnings, recoveries) = Default::default();
-        Takeover { repository, restore, directory, listed_at, timer, persisted, warnings, recoveries }
+        Takeover {
+            repository,
+            restore,
+            directory,
+            listed_at,
+            timer,
+            persisted,
+            warnings,
+            recoveries,
+            keeps_tiering: true,
+        }
     }
 
     /// The directory that is read.
@@ -197,7 +209,7 @@ impl<S: Sink> Takeover<S> {
     /// Reads what is new, and decides whether the new log may be created. Call it about once a second.
     ///
     /// `open_backup` opens the directory to which the new log will archive, and is called only when that log is about to be
-    /// created. `clock` is monotonic, and `report` is called after each object.
+    /// created, or has remote files. `clock` is monotonic, and `report` is called after each object.
     /// The order may change between two calls, except for its `new_cluster`.
     ///
     /// # Errors
@@ -211,8 +223,13 @@ impl<S: Sink> Takeover<S> {
     ) -> Result<Readiness> {
         (self.recoveries, self.restore.is_copy) = (None, order.mode == Mode::Copy);
         self.restore.is_resumable |= order.mode == Mode::Standby;
+        let keeps_tiering = self.keeps_tiering;
+        let open = &|| {
+            let backup = if keeps_tiering { open_backup().map_err(own_backup_error)? } else { None };
+            Ok(backup.map(|backup| backup.archive(order.new_cluster)))
+        };
         let polled = async {
-            let mut readiness = self.catch_up(order, false, clock, report).await?;
+            let mut readiness = self.catch_up(order, false, open, clock, report).await?;
             let undone = if readiness == Readiness::Ready {
                 self.restore.find_undone_deletions().await
             } else {
@@ -220,7 +237,7 @@ impl<S: Sink> Takeover<S> {
             };
             if readiness == Readiness::Ready && order.mode != Mode::Copy {
                 // The download may have taken long, and a partial listing misses a branch below the last slot.
-                readiness = self.catch_up(order, true, clock, report).await?;
+                readiness = self.catch_up(order, true, open, clock, report).await?;
             }
             if readiness == Readiness::Ready {
                 self.warnings.extend(undone);
@@ -249,6 +266,7 @@ impl<S: Sink> Takeover<S> {
         &mut self,
         order: &Order,
         is_final: bool,
+        open: OpenDestination<'_>,
         clock: &dyn Fn() -> Duration,
         report: &mut dyn FnMut(Progress),
     ) -> Result<Readiness> {
@@ -272,7 +290,7 @@ impl<S: Sink> Takeover<S> {
             self.timer.note_response(clock());
             report(progress);
         };
-        self.restore.advance(resolved.target, &mut report).await?;
+        self.restore.advance_tiered(resolved.target, open, &mut report).await?;
         let readiness = self.decide(&resolved)?;
         let end = self.restore.state().map(Prefix::of);
         if readiness == Readiness::Following && lists && self.persisted != end {

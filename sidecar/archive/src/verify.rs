@@ -9,7 +9,7 @@ use crate::store::Archive;
 use crate::summary::Summary;
 use crate::target::Target;
 use std::collections::{BTreeMap, BTreeSet};
-use synod_log::history::HistoryFile;
+use synod_log::history::{HistoryFile, Manifest};
 use synod_log::{Genesis, Index, Slot, SystemState, limits};
 use xxhash_rust::xxh3::{xxh3_64, xxh3_128};
 
@@ -78,20 +78,26 @@ pub async fn verify(archive: &Archive, since: Slot, progress: &mut dyn FnMut(u64
 }
 
 /// Reads one of [`SCRUB_ROUNDS`] shares of the objects again, and returns those that have been
-/// damaged or have lost their key since they were verified.
+/// damaged or have lost their key since they were verified. The files of `manifest` are authenticated, and replaced ones only
+/// compared with their checksums.
 ///
 /// # Errors
 /// If the store fails.
-pub async fn scrub(archive: &Archive, round: u64) -> Result<Vec<(Name, Error)>> {
+pub async fn scrub(archive: &Archive, round: u64, manifest: &Manifest) -> Result<Vec<(Name, Error)>> {
     let is_due = |name: &Name| {
         matches!(name, Name::Slots(_) | Name::Snapshot(_) | Name::Checkpoint(_) | Name::History(..))
             && xxh3_64(name.to_string().as_bytes()) % SCRUB_ROUNDS == round % SCRUB_ROUNDS
     };
     let mut failures = Vec::new();
     for name in archive.list().await?.objects.into_keys().filter(is_due) {
-        match archive.get(name, limits::SNAPSHOT_BYTES).await {
+        let read = match (name, name.file_in(manifest)) {
+            (Name::History(_, part), Some(file)) => archive.get_history_part(file, part).await.map(drop),
+            (Name::History(..), None) => archive.check_history_object(name).await,
+            _ => archive.get(name, limits::SNAPSHOT_BYTES).await.map(drop),
+        };
+        match read {
             // It was merged or has expired meanwhile; `verify` finds gaps.
-            Ok(_) | Err(Error::Missing(_)) => {}
+            Ok(()) | Err(Error::Missing(_)) => {}
             Err(error) if error.is_of_one_object() => failures.push((name, error)),
             Err(error) => return Err(error),
         }

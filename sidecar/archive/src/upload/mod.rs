@@ -4,8 +4,10 @@
 
 mod comparison;
 mod conflicts;
+mod remote_copy;
 mod source;
 
+pub use remote_copy::check_remote_copy;
 pub use source::Source;
 
 use crate::catalog::{Catalog, ObjectInfo, Run};
@@ -19,6 +21,7 @@ use crate::summary::Summary;
 use comparison::OwnHistory;
 use source::{read_part, read_values};
 use std::ops::RangeInclusive;
+use synod_log::history::{HistoryFile, RemoteCopy};
 use synod_log::value::Checkpoint;
 use synod_log::{Index, MemberId, Slot, SystemState, Time};
 
@@ -43,6 +46,9 @@ pub struct Uploader {
     replay: Option<SystemState>,
     /// Older checkpoints that the source could not supply.
     unavailable: Vec<Checkpoint>,
+    /// Whether this is the archive of the trim hold. A file that it has lost after a verification then stops no upload, since no
+    /// member may have it: the hold would fill the disks.
+    pub is_tier: bool,
 }
 
 impl Uploader {
@@ -78,6 +84,7 @@ impl Uploader {
             object_bytes,
             replay,
             unavailable,
+            is_tier: false,
         })
     }
 
@@ -165,13 +172,26 @@ impl Uploader {
         self.covered_points(view).rfind(has_snapshot).filter(|_| self.catalog.recoveries().is_some())
     }
 
+    fn was_verified(&self, file: &HistoryFile) -> bool {
+        self.is_tier && matches!(file.remote, RemoteCopy::Verified | RemoteCopy::Damaged)
+    }
+
+    fn next_history_part(&self, view: &LogView) -> Option<Name> {
+        let files = view.manifest.files.iter().filter(|file| !self.was_verified(file));
+        files.filter_map(|file| self.catalog.missing_history(file)).min()
+    }
+
+    /// The files that were verified here, and that the last listing lacks.
+    pub fn unlisted_history<'a>(&self, view: &'a LogView) -> impl Iterator<Item = &'a HistoryFile> {
+        view.manifest
+            .files
+            .iter()
+            .filter(|file| self.was_verified(file) && self.listing.catalog.missing_history(file).is_some())
+    }
+
     /// The version of the manifest up to which the archive has the files that `view` lists; 0 while it lacks one.
     pub fn archived_history(&self, view: &LogView) -> u64 {
-        if self.catalog.missing_history(&view.manifest).next().is_none() {
-            view.manifest.newest_version()
-        } else {
-            0
-        }
+        if self.next_history_part(view).is_none() { view.manifest.newest_version() } else { 0 }
     }
 
     /// The next object that must precede the slots of `view`, so that the archive's end can always be restored: a part of a
@@ -187,7 +207,7 @@ impl Uploader {
                     .pop()
             },
         );
-        self.catalog.missing_history(&view.manifest).min().or(checkpoint.map(Name::Checkpoint))
+        self.next_history_part(view).or(checkpoint.map(Name::Checkpoint))
     }
 
     /// Uploads the most urgent object that the archive lacks. Returns false if it lacks none.
@@ -265,7 +285,13 @@ impl Uploader {
         let content = match name {
             Name::Origin(_) => view.genesis.encode(),
             Name::Snapshot(snapshot) => return self.upload_snapshot(snapshot.slot, source).await,
-            Name::Checkpoint(part) | Name::History(_, part) => read_part(part, source).await?,
+            Name::Checkpoint(part) => read_part(part, source).await?,
+            Name::History(_, part) => {
+                let file = name
+                    .file_in(&view.manifest)
+                    .ok_or_else(|| Error::Local(format!("{name} was replaced")))?;
+                return self.upload_history(file, part, source).await;
+            }
             Name::Slots(name) if view.trimmed < name.first && name.last <= view.end.slot => {
                 let values = read_values(name.first..=name.last, 2 * OBJECT_BYTES, source).await?;
                 let slots = Slots { end: self.replay_to(name.last, view, source).await?, values };
@@ -278,6 +304,26 @@ impl Uploader {
         };
         let object = self.archive.put(name, content).await?;
         self.record(name, object);
+        Ok(())
+    }
+
+    async fn upload_history(
+        &mut self,
+        file: &HistoryFile,
+        part: CheckpointPart,
+        source: &impl Source,
+    ) -> Result<()> {
+        // A recovered log finds its evicted files in the archive of its parent.
+        let inherited = match file.remote {
+            RemoteCopy::Inherited => self.archive.find_history(file, part.bytes()).await.ok(),
+            _ => None,
+        };
+        let content = match inherited {
+            Some(content) => content,
+            None => read_part(part, source).await?,
+        };
+        let object = self.archive.put_history_part(file, part, content).await?;
+        self.record(Name::History(file.version, part), object);
         Ok(())
     }
 

@@ -1,0 +1,77 @@
+//! The new log's own archive, into which a restore copies the files that were remote at its source (docs: tiering.md).
+
+use crate::catalog::Catalog;
+use crate::error::{Error, Result};
+use crate::history::parts;
+use crate::names::Name;
+use crate::store::Archive;
+use std::collections::BTreeSet;
+use synod_log::history::{HistoryFile, Manifest};
+
+#[derive(Debug)]
+pub(crate) struct Destination {
+    archive: Archive,
+    catalog: Catalog,
+}
+
+fn own_error(error: Error) -> Error {
+    if matches!(error, Error::Local(_)) { error } else { Error::OwnBackup(error.to_string()) }
+}
+
+impl Destination {
+    /// Lists the archive, unless it is that of `previous`.
+    pub(crate) async fn open(archive: Archive, previous: Option<Destination>) -> Result<Destination> {
+        let catalog =
+            match previous.filter(|old| old.archive.repository().is_same_directory(archive.repository())) {
+                Some(same) => same.catalog,
+                None => archive.list().await.map_err(own_error)?,
+            };
+        Ok(Destination { archive, catalog })
+    }
+
+    pub(crate) fn has(&self, file: &HistoryFile) -> bool {
+        self.catalog.missing_history(file).is_none() || mutant!(RestoreTrustsOldCopies)
+    }
+
+    /// Copies a file, and calls `copied` with the length of each part.
+    pub(crate) async fn copy(
+        &mut self,
+        source: &Archive,
+        file: &HistoryFile,
+        mut copied: impl FnMut(u64),
+    ) -> Result<()> {
+        if mutant!(RestoreReliesOnParent) {
+            self.archive = source.clone();
+        }
+        for part in parts(file) {
+            let content = source.find_history(file, part.bytes()).await?;
+            let length = content.len() as u64;
+            let object = self.archive.put_history_part(file, part, content).await.map_err(own_error)?;
+            self.catalog.objects.insert(Name::History(file.version, part), object);
+            copied(length);
+        }
+        Ok(())
+    }
+
+    /// As [`Archive::get_history_file`].
+    pub(crate) async fn read_back(
+        &self,
+        file: &HistoryFile,
+        each: impl FnMut(u64, &[u8]) -> Result<()>,
+    ) -> Result<()> {
+        self.archive.get_history_file(file, each).await.map_err(own_error)
+    }
+
+    /// Deletes the copies of the files that the source has replaced since, so that its erasures reach a standby.
+    pub(crate) async fn retain(&mut self, manifest: &Manifest) -> Result<()> {
+        // A log has run under this id, and may need them.
+        if self.catalog.recoveries().is_some() {
+            return Ok(());
+        }
+        let listed: BTreeSet<Name> = manifest.files.iter().flat_map(Name::parts_of).collect();
+        let copies = self.catalog.history_parts().map(|(_, name)| name);
+        let replaced: BTreeSet<Name> = copies.filter(|name| !listed.contains(name)).collect();
+        self.catalog.objects.retain(|name, _| !replaced.contains(name));
+        self.archive.delete(replaced).await.map_err(own_error)
+    }
+}
