@@ -8,7 +8,7 @@ use clap::Args;
 use serde::Serialize;
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
-use synod_log::history::HistoryFile;
+use synod_log::history::{HistoryFile, LocalCopy};
 use synod_log::value::Checkpoint;
 use synod_member::maintenance::checkpoints::{self, Integrity};
 use synod_member::maintenance::history::Disks;
@@ -196,8 +196,13 @@ impl HistorySources {
             (plan.state.history.manifest.clone(), Vec::new(), Vec::new());
         let progress = status::byte_progress_bar(manifest.bytes())?.with_message("reading history");
         for file in &manifest.files {
-            match dirs.iter().find(|dir| synod_history::verify(dir, file).is_ok()) {
+            let find = |copy| {
+                dirs.iter().find(|dir| synod_history::verify_any(dir, file).is_ok_and(|found| found == copy))
+            };
+            match find(LocalCopy::Whole).or_else(|| file.is_remote().then(|| find(LocalCopy::Tables))?) {
                 Some(dir) => files.push((file.clone(), dir.clone())),
+                // The new log takes it from the archive.
+                None if file.is_remote() => {}
                 None => missing.push(file.clone()),
             }
             progress.inc(file.length);

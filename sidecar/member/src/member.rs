@@ -202,7 +202,7 @@ impl Services {
         let restorer = backup.restorer(data_dir.clone(), name.clone(), replacements.clone());
         let recovery = Recovery::new(context.clone(), checkpoints.clone(), data_dir, name, replacements);
         let services = Services {
-            admin: AdminService::new(supervisor.shared.clone(), renewals, recovery),
+            admin: AdminService::new(context.clone(), renewals, recovery),
             backup: BackupService::new(backup.clone(), restorer),
             checkpoints,
             listener_limits,
@@ -435,7 +435,8 @@ impl Member {
         let worker = CheckpointWorker::new(checkpoints);
         self.tasks.push(tokio::spawn(worker.run().in_current_span()));
         self.tasks.push(tokio::spawn(indexer::run(self.shared.clone()).in_current_span()));
-        self.tasks.push(tokio::spawn(history::run(context.clone(), self.backup.clone()).in_current_span()));
+        self.tasks
+            .push(tokio::spawn(history::run(context.clone(), self.backup.start_tier()).in_current_span()));
         let scrubber = Scrubber {
             shared: self.shared.clone(),
             metrics,

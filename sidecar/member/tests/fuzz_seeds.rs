@@ -103,7 +103,11 @@ fn operations() -> Vec<Operation> {
     let tombstone = Entry::tombstone("order:1", Marker::Erase).expect("a valid tag");
     let rule = Rule { selector: Selector::Category("order".into()), lifetime: Lifetime::KeepLast(1) };
     let (range, mut outcome) = (Range { after: Index(0), through: Index(3) }, Outcome::default());
-    outcome.file = Some(HistoryFile::new(range, Content { length: 99, digest: synod_log::Digest([7; 32]) }));
+    outcome.file = Some(HistoryFile::new(
+        range,
+        Content { length: 99, digest: synod_log::Digest([7; 32]) },
+        Default::default(),
+    ));
     let report = Report {
         task: 1,
         member: MemberId(1),

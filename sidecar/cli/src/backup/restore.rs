@@ -31,6 +31,10 @@ pub(crate) struct RestoreOptions {
     /// becomes the newest. If the archive is encrypted and the old log still runs, it stops accepting writes.
     #[arg(long, requires = "cluster_id")]
     take_over: bool,
+    /// Copy the evicted history of a tiered log within the store, instead of downloading it. The new log must back up to the
+    /// same URL. Without this, all history must fit the disk, and tiering is off in the new log.
+    #[arg(long)]
+    tiered: bool,
     /// An empty directory for the first member of the new cluster.
     #[arg(long, value_name = "DIR")]
     to: PathBuf,
@@ -118,6 +122,7 @@ async fn restore_archive(repository: Repository, options: &RestoreOptions) -> an
         new_cluster: cluster,
     };
     let mut takeover = Takeover::new(repository.clone(), DraftSink::new(&options.to, cluster)?);
+    takeover.keeps_tiering = options.tiered;
     let bar =
         byte_progress_bar(0)?.with_message("restoring").with_finish(indicatif::ProgressFinish::AndClear);
     let mut report = |progress: synod_archive::Progress| {

@@ -1,6 +1,7 @@
 //! Backup and restore with real members (docs: backup.md). `tests/sim/tests/archive` tests the archive itself.
 
 mod demotion;
+mod export;
 mod failures;
 mod forks;
 mod history;
@@ -9,6 +10,8 @@ mod servers;
 mod standby;
 mod stores;
 mod streams;
+mod tiering;
+mod tiering_commands;
 
 use crate::common::{Cluster, Member, TIMEOUT, command, read_all, stderr, until};
 use serde_json::{Value, json};

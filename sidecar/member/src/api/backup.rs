@@ -252,7 +252,8 @@ impl backup_server::Backup for BackupService {
             is_confirmed: request.confirmed,
             new_cluster: parse_cluster_id(&request.new_cluster_id)?,
         };
-        let order = RestoreOrder { location: location(request.location)?, details };
+        let order =
+            RestoreOrder { location: location(request.location)?, details, is_tiered: request.tiered };
         let status = self.restorer.request(Some(order)).map_err(|why| rejected(Reason::NotRenewable, why))?;
         Ok(Response::new(wire::RestoreResponse { restore: Some(restore_state(status)) }))
     }

@@ -1,10 +1,11 @@
 //! Reloads the settings, samples the log, and keeps the trim hold in line with both (docs: backup.md, "The trim hold").
 
-use super::config::{BackupConfig, ConfigSource, WhenBehind};
+use super::config::{BackupConfig, BackupFile, ConfigSource, WhenBehind};
 use super::state::{Progress, State};
 use crate::runtime::space::SpaceLevel;
 use std::sync::Arc;
 use std::time::Duration;
+use synod_archive::Error;
 use synod_log::Slot;
 use synod_log::state_machine::ArchiveHold;
 use synod_log::value::{ArchiveOperation, HistoryOperation, Operation};
@@ -48,7 +49,7 @@ pub(super) async fn run(state: Arc<State>, source: ConfigSource) {
 
 /// Returns whether the settings are valid. Otherwise the last valid ones stay in force.
 async fn reload(state: &State, source: &ConfigSource) -> bool {
-    match source.load().await {
+    match source.load().await.and_then(|file| check_destination(state, file)) {
         Ok(file) => {
             let config = file.backup.map(Arc::new);
             state.config.send_if_modified(|current| std::mem::replace(current, config.clone()) != config);
@@ -62,6 +63,21 @@ async fn reload(state: &State, source: &ConfigSource) -> bool {
             false
         }
     }
+}
+
+/// Rejects settings that would take the archive away from a log whose history it has.
+fn check_destination(state: &State, file: BackupFile) -> Result<BackupFile, Error> {
+    let handle = state.shared().handle();
+    let configured = file.backup.as_ref().zip(state.shared().cluster());
+    let wanted = configured.map(|(config, cluster)| config.location.destination(cluster));
+    let held = handle.summary().archive.map(|hold| hold.destination);
+    if wanted != held && handle.watch_history().borrow().is_pinned() {
+        let message = "the archive has the only copy of tiered history, so the backup can be neither removed nor moved. \
+                       Put the previous URL, endpoint and name back; to change them, run `synod tiering disable` first, and \
+                       wait for the recall";
+        return Err(Error::config("url", message));
+    }
+    Ok(file)
 }
 
 /// Records the log's position if it has changed.
@@ -96,13 +112,20 @@ async fn update_hold(state: &State, config: Option<&BackupConfig>) {
     if core.settings.is_none() {
         return;
     }
+    let is_pinned = handle.watch_history().borrow().is_pinned();
     let operation = {
         let progress = state.progress.lock();
         let is_low = || space.level() >= SpaceLevel::Low || !space.full_peers().is_empty();
-        let skips = config.is_some_and(|config| {
-            config.when_behind == WhenBehind::Skip && is_behind(&progress, config) && is_low()
-        });
-        next_operation(core.archive, core.leads, progress.destination.filter(|_| !skips), progress.archived)
+        let skips = !is_pinned
+            && config.is_some_and(|config| {
+                config.when_behind == WhenBehind::Skip && is_behind(&progress, config) && is_low()
+            });
+        next_operation(
+            core.archive,
+            core.leads && !is_pinned,
+            progress.destination.filter(|_| !skips),
+            progress.archived,
+        )
     };
     let Some(operation) = operation else { return };
     let deadline = Instant::now() + PROPOSAL_TIMEOUT;

@@ -16,6 +16,9 @@ const CHECKS_PER_INTERVAL: u32 = 12;
 /// A verification that lies further in the future is repeated.
 const MAX_CLOCK_SKEW_MICROS: u64 = 86_400_000_000;
 
+/// The rate at which older objects are read again, in bytes per second.
+const VERIFY_RATE: u32 = 32 << 20;
+
 /// Runs until the member shuts down.
 pub(super) async fn run(state: Arc<State>) {
     let work = |job: Job| async move {
@@ -117,10 +120,13 @@ async fn report_purge(job: &Job, archive: &Archive) -> Result<()> {
 
 /// Verifies what is new since a slot and this round's share of the older objects, and repairs what this member still has.
 async fn verify(job: &Job, archive: &Archive, since: Slot, round: u64) -> Result<Verification> {
+    let (paced, history) =
+        (archive.clone().with_read_rate(VERIFY_RATE), job.state.shared().handle().watch_history());
     let inspect = async || {
+        let manifest = history.borrow().manifest.clone();
         let mut report = synod_archive::verify(archive, since, &mut drop).await?;
         let mut older =
-            if since > Slot(0) { synod_archive::scrub(archive, round).await? } else { Vec::new() };
+            if since > Slot(0) { synod_archive::scrub(&paced, round, &manifest).await? } else { Vec::new() };
         older.retain(|failure| !report.failures.contains(failure));
         report.failures.append(&mut older);
         Ok::<_, Error>(report)
@@ -140,8 +146,14 @@ async fn verify(job: &Job, archive: &Archive, since: Slot, round: u64) -> Result
 }
 
 async fn repair(job: &Job, archive: &Archive, report: &Report) -> Result<()> {
-    let source = MemberSource::new(&job.state.checkpoints);
+    let source = MemberSource::for_upload(&job.state.checkpoints);
     let (view, mut uploader) = (source.view().await?, Uploader::open(archive.clone(), OBJECT_BYTES).await?);
+    uploader.is_tier = job.has_hold();
+    report
+        .failures
+        .iter()
+        .filter_map(|(name, _)| name.file_in(&view.manifest))
+        .for_each(|file| job.state.suspect(file));
     // An object whose key is missing here may be intact, and is left alone.
     for (name, _) in report
         .failures

@@ -1,10 +1,12 @@
 //! Backup and restore of this member's log (docs: backup.md). The archive itself is `synod-archive`.
 //!
 //! ```text
-//!  control      reloads the settings, samples the log's position, proposes changes of the trim hold
-//!  upload       slots, checkpoints, snapshots and the heartbeat          | each on a thread of its own,
-//!  maintenance  merging, expiry and verification                         | and only while it has work
-//!  restore      of an uninitialized member, also as a standby            |
+//!  control        reloads the settings, samples the log's position, proposes changes of the trim hold
+//!  upload         slots, checkpoints, snapshots and the heartbeat          | each on a thread of its own,
+//!  maintenance    merging, expiry and verification                         | and only while it has work
+//!  remote_copies  reads history files back, and repairs them               |
+//!  tier           ranged reads of history files                            |
+//!  restore        of an uninitialized member, also as a standby            |
 //! ```
 //! None of them is on the path of an append: they read from views of the disk, as the scrubber does. The control loop
 //! never waits for the store, so the hold can be released while the store hangs.
@@ -12,10 +14,12 @@
 mod config;
 mod control;
 mod maintenance;
+mod remote_copies;
 mod restore;
 mod sink;
 mod source;
 mod state;
+mod tier;
 mod upload;
 
 pub use config::{BackupConfig, ConfigSource, WhenBehind};
@@ -25,16 +29,15 @@ pub(crate) use source::MemberSource;
 pub(crate) use state::{BackupStatus, HoldStatus};
 
 use crate::maintenance::checkpoints::Checkpoints;
-use crate::maintenance::history::ArchivedFiles;
 use crate::maintenance::recovery::LogReplacement;
+use crate::replica::history::tier::Tier;
 use crate::replica::shared::Shared;
 use parking_lot::Mutex;
-use state::{Job, State, run_on_thread};
-use std::path::{Path, PathBuf};
+use state::State;
+use std::path::PathBuf;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 use synod_archive::{Error, Traffic};
-use synod_log::history::HistoryFile;
 use tokio::sync::{mpsc, oneshot};
 use tokio::task::JoinHandle;
 use tracing::Instrument;
@@ -56,6 +59,7 @@ impl Backup {
         let state = Arc::new(State::new(checkpoints));
         tokio::spawn(control::run(state.clone(), source).in_current_span());
         tokio::spawn(maintenance::run(state.clone()).in_current_span());
+        tokio::spawn(remote_copies::run(state.clone()).in_current_span());
         let uploads = tokio::spawn(upload::run(state.clone()).in_current_span());
         Backup { state, uploads: Arc::new(Mutex::new(Some(uploads))), restorer: Arc::default() }
     }
@@ -70,6 +74,11 @@ impl Backup {
         self.restorer
             .get_or_init(|| Restorer::start(self.state.clone(), data_dir, name, replacements))
             .clone()
+    }
+
+    /// Starts the task that reads history files from the archive.
+    pub(crate) fn start_tier(&self) -> Arc<dyn Tier> {
+        Arc::new(tier::ArchiveTier::start(self.state.clone()))
     }
 
     /// The state of the restore, while this member is a standby.
@@ -113,30 +122,5 @@ impl Backup {
         if tokio::time::timeout(FINAL_UPLOAD_TIMEOUT, uploads).await.is_err() {
             tracing::warn!("the last upload did not finish in time: the archive may lack the end of the log");
         }
-    }
-}
-
-impl ArchivedFiles for Backup {
-    async fn fetch(&self, data_dir: &Path, file: &HistoryFile) -> Result<(), Error> {
-        let configured = self.state.config.borrow().clone().zip(self.shared().cluster());
-        let (config, cluster) = configured.ok_or_else(|| Error::local("this member has no backup"))?;
-        let (job, data_dir, file) =
-            (Job { state: self.state.clone(), config, cluster }, data_dir.to_owned(), file.clone());
-        let (mut reply, response) = oneshot::channel();
-        let work = async move || {
-            let download = async {
-                let mut import = synod_history::Import::create(&data_dir).map_err(Error::local)?;
-                job.open()?
-                    .get_history_file(&file, |_, bytes| import.push(bytes).map_err(Error::local))
-                    .await?;
-                import.finish(&file).map_err(Error::local)
-            };
-            tokio::select! {
-                outcome = download => drop(reply.send(outcome)),
-                () = reply.closed() => {}
-            }
-        };
-        run_on_thread(self.state.shared().clone(), work).await;
-        response.await.unwrap_or_else(|_| Err(Error::local("this member is stopping")))
     }
 }

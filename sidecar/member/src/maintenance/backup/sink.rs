@@ -6,7 +6,7 @@ use bytes::Bytes;
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 use synod_archive::{Error, Result, Sink};
-use synod_log::history::{Content, HistoryFile};
+use synod_log::history::{Content, HistoryFile, LocalCopy};
 use synod_log::state_machine::Effect;
 use synod_log::value::Checkpoint;
 use synod_log::{Ballot, ClusterId, Genesis, MemberId, Slot, SystemState};
@@ -69,6 +69,12 @@ fn history_error(error: impl std::fmt::Display) -> Error {
     Error::Local(format!("a restored history file cannot be written: {error}"))
 }
 
+/// A copy as a listing of the folder shows it.
+fn content_of(file: &HistoryFile, copy: LocalCopy) -> Content {
+    let evicted = if copy == LocalCopy::Tables { file.layout.data_bytes } else { 0 };
+    Content { length: file.length.saturating_sub(evicted), digest: file.digest }
+}
+
 fn move_history(dir: &Path, files: &[HistoryFile]) -> std::io::Result<()> {
     for HistoryFile { digest, .. } in files {
         std::fs::create_dir_all(dir.join(synod_history::FOLDER))?;
@@ -107,33 +113,39 @@ impl Sink for DraftSink {
         self.checkpoints.push(checkpoint, offset, bytes).map_err(checkpoint_error)
     }
 
-    fn retain_history<'a>(&mut self, files: &'a [HistoryFile]) -> Result<Vec<&'a HistoryFile>> {
+    fn retain_history<'a>(
+        &mut self,
+        mut files: Vec<(&'a HistoryFile, LocalCopy)>,
+    ) -> Result<Vec<(&'a HistoryFile, LocalCopy)>> {
         let (draft, verified) = (Draft::directory(&self.dir), std::mem::take(&mut self.verified));
         self.import = None;
         synod_history::remove_unfinished(&draft).map_err(history_error)?;
         for content in synod_history::list(&draft).map_err(history_error)? {
-            let listed = files.iter().find(|file| file.content() == content);
-            if listed.is_some_and(|file| {
-                verified.contains(&content) || synod_history::verify(&draft, file).is_ok()
+            let listed = files.iter().find(|(file, copy)| content_of(file, *copy) == content);
+            if listed.is_some_and(|(file, _)| {
+                verified.contains(&content) || synod_history::verify_any(&draft, file).is_ok()
             }) {
                 self.verified.insert(content);
             } else {
                 std::fs::remove_file(synod_history::path(&draft, &content.digest)).map_err(history_error)?;
             }
         }
-        Ok(files.iter().filter(|file| !self.verified.contains(&file.content())).collect())
+        files.retain(|(file, copy)| !self.verified.contains(&content_of(file, *copy)));
+        Ok(files)
     }
 
-    fn push_history(&mut self, file: &HistoryFile, offset: u64, bytes: &[u8]) -> Result<()> {
+    fn push_history(&mut self, file: &HistoryFile, copy: LocalCopy, offset: u64, bytes: &[u8]) -> Result<()> {
         let create = || synod_history::Import::create(&Draft::directory(&self.dir));
         let mut import =
             self.import.take().filter(|_| offset > 0).map_or_else(create, Ok).map_err(history_error)?;
-        import.push(bytes).map_err(history_error)?;
-        if import.length() < file.length {
+        let content = content_of(file, copy);
+        let skipped = (file.length - content.length).saturating_sub(offset).min(bytes.len() as u64);
+        import.push(&bytes[skipped as usize..]).map_err(history_error)?;
+        if import.length() < content.length {
             self.import = Some(import);
         } else {
             import.finish(file).map_err(history_error)?;
-            self.verified.insert(file.content());
+            self.verified.insert(content);
         }
         Ok(())
     }

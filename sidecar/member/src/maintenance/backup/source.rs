@@ -5,10 +5,12 @@ use crate::replica::driver::Handle;
 use crate::runtime::blocking::run_blocking;
 use bytes::Bytes;
 use futures::TryStreamExt;
+use parking_lot::Mutex;
 use std::ops::RangeInclusive;
 use std::os::unix::fs::FileExt;
 use std::time::Duration;
 use synod_archive::{Error, LogView, Position, Result, Source};
+use synod_log::Digest;
 use synod_log::history::HistoryFile;
 use synod_log::value::Checkpoint;
 use synod_paxos::status::MemberState;
@@ -27,6 +29,8 @@ pub(crate) struct MemberSource {
     checkpoints: Checkpoints,
     /// Sampled positions, ascending.
     pub(super) positions: Vec<Position>,
+    /// In an upload, the history file that was last compared with its digest.
+    verified: Option<Mutex<Option<Digest>>>,
 }
 
 impl MemberSource {
@@ -36,7 +40,13 @@ impl MemberSource {
             handle: checkpoints.shared().handle(),
             checkpoints: checkpoints.clone(),
             positions: Vec::new(),
+            verified: None,
         }
+    }
+
+    /// A source that checks a history file wherever an upload begins, since that may replace the only other copy of a part.
+    pub(super) fn for_upload(checkpoints: &Checkpoints) -> MemberSource {
+        MemberSource { verified: Some(Mutex::default()), ..MemberSource::new(checkpoints) }
     }
 
     /// What this member has applied, once all of it is durable here.
@@ -59,19 +69,34 @@ impl MemberSource {
     /// all parts of a damaged copy.
     async fn read_history(&self, file: HistoryFile, offset: u64) -> Result<Bytes> {
         let store = self.handle.history_store().clone();
+        let end = file.length.min(offset.saturating_add(CHUNK_BYTES as u64)).max(offset);
+        if file.is_remote() && !store.has(&file) {
+            let unavailable =
+                |error| Error::Local(format!("the evicted entries {} cannot be read: {error}", file.range()));
+            return store.cold().download(&file, offset..end).await.map_err(unavailable);
+        }
+        let (digest, is_last) = (Some(file.digest), offset < end && end == file.length);
+        let is_first = offset == 0 || self.verified.as_ref().is_some_and(|last| *last.lock() != digest);
         let read = move || {
-            let rest = usize::try_from(file.length.saturating_sub(offset)).unwrap_or(usize::MAX);
-            let mut chunk = vec![0; rest.min(CHUNK_BYTES)];
-            let opened = std::fs::File::open(synod_history::path(store.data_dir(), &file.digest));
-            let read = opened.and_then(|opened| opened.read_exact_at(&mut chunk, offset));
-            if offset == 0 || (1..=CHUNK_BYTES).contains(&rest) || read.is_err() {
+            let mut chunk = vec![0; (end - offset) as usize];
+            let read =
+                std::fs::File::open(synod_history::path(store.data_dir(), &file.digest)).and_then(|opened| {
+                    // An eviction replaces the file by its tables.
+                    if opened.metadata()?.len() != file.length {
+                        return Err(std::io::ErrorKind::UnexpectedEof.into());
+                    }
+                    opened.read_exact_at(&mut chunk, offset)
+                });
+            if is_first || is_last || read.is_err() {
                 store
                     .read(&file, |_| synod_history::verify(store.data_dir(), &file))
                     .map_err(Error::local)?;
             }
             read.map(|()| chunk.into()).map_err(Error::local)
         };
-        run_blocking(read).await
+        let chunk = run_blocking(read).await?;
+        self.verified.iter().for_each(|last| *last.lock() = digest);
+        Ok(chunk)
     }
 
     /// Like [`MemberSource::view`], with every entry that was acknowledged before the call.

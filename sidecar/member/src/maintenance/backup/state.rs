@@ -5,10 +5,11 @@ use crate::maintenance::checkpoints::Checkpoints;
 use crate::replica::shared::Shared;
 use crate::runtime::blocking::run_blocking;
 use parking_lot::Mutex;
-use std::collections::VecDeque;
+use std::collections::{BTreeSet, VecDeque};
 use std::sync::Arc;
 use std::time::Duration;
 use synod_archive::{Archive, Error, LogView, Position, Summary, Traffic, Verification};
+use synod_log::history::{HistoryFile, Range};
 use synod_paxos::{ClusterId, Index, Slot};
 use tokio::sync::{oneshot, watch};
 use tokio::time::Instant;
@@ -26,6 +27,8 @@ pub(super) struct State {
     pub(super) file: Mutex<(String, Option<Error>)>,
     pub(super) progress: Mutex<Progress>,
     pub(super) traffic: Arc<Traffic>,
+    /// The versions of the remote files that a read or a listing has missed, until they are checked.
+    pub(super) suspects: Mutex<BTreeSet<u64>>,
 }
 
 /// What is known about the archive at one destination.
@@ -45,6 +48,8 @@ pub(super) struct Progress {
     pub(super) archived: Slot,
     /// The version of the manifest whose files the archive has.
     pub(super) archived_history: u64,
+    /// A remote file that the last listing lacked.
+    pub(super) unlisted_history: Option<Range>,
     pub(super) summary: Option<Summary>,
     /// The other history or log that competes with this one.
     pub(super) conflict: Option<Error>,
@@ -52,6 +57,8 @@ pub(super) struct Progress {
     pub(super) failure: Option<Outage>,
     /// The error of the last merge, expiry or verification that could not be completed.
     pub(super) maintenance_failure: Option<Outage>,
+    /// The same for reading history files back.
+    pub(super) tier_failure: Option<Outage>,
     pub(super) verification: Option<Verification>,
     /// Callers that wait for an upload.
     pub(super) flushes: Vec<oneshot::Sender<Result<(), Error>>>,
@@ -104,12 +111,17 @@ impl Progress {
 impl State {
     pub(super) fn new(checkpoints: Checkpoints) -> State {
         let (config, is_finishing) = (watch::Sender::new(None), watch::Sender::new(false));
-        let (file, progress, traffic) = Default::default();
-        State { checkpoints, config, is_finishing, file, progress, traffic }
+        let (file, progress, traffic, suspects) = Default::default();
+        State { checkpoints, config, is_finishing, file, progress, traffic, suspects }
     }
 
     pub(super) fn shared(&self) -> &Arc<Shared> {
         self.checkpoints.shared()
+    }
+
+    /// Has a remote file read back, and repaired if it is lost.
+    pub(super) fn suspect(&self, file: &HistoryFile) {
+        self.suspects.lock().extend(file.is_remote().then_some(file.version));
     }
 
     pub(super) fn status(&self) -> Option<BackupStatus> {
@@ -119,7 +131,11 @@ impl State {
         }
         let (core, progress, now) =
             (self.shared().handle().summary().clone(), self.progress.lock(), Instant::now());
-        let failure = progress.failure.as_ref().or(progress.maintenance_failure.as_ref());
+        let failure = progress
+            .failure
+            .as_ref()
+            .or(progress.maintenance_failure.as_ref())
+            .or(progress.tier_failure.as_ref());
         let failure = failure.map(|Outage { error, since }| (error.clone(), since.elapsed()));
         let as_of = if core.leads || progress.failure.is_some() { Some(now) } else { progress.checked };
         // A point beyond the newest checkpoint cannot be trimmed to anyway.
@@ -194,6 +210,12 @@ impl Job {
     /// Reads the credentials and keys, and returns the archive.
     pub(super) fn open(&self) -> Result<Archive, Error> {
         Ok(self.config.location.open()?.with_traffic(self.state.traffic.clone()).archive(self.cluster))
+    }
+
+    /// Whether the trim hold is that of this job's archive.
+    pub(super) fn has_hold(&self) -> bool {
+        let hold = self.state.shared().handle().summary().archive;
+        hold.is_some_and(|hold| hold.destination == self.config.location.destination(self.cluster))
     }
 
     /// Reads or changes what is known about this job's archive. Does nothing if that is no longer the destination, so

@@ -7,6 +7,7 @@ use crate::runtime::clock;
 use std::sync::Arc;
 use std::time::Duration;
 use synod_archive::{Error, Heartbeat, LogView, OBJECT_BYTES, Result, Uploader};
+use synod_log::history::RemoteCopy;
 use synod_log::value::Operation;
 use tokio::time::{Instant, sleep};
 
@@ -96,7 +97,9 @@ impl Session {
                 // After a fork, a restore has these entries only if the user chooses their branch.
                 let conflict = self.job.with_progress(|progress| progress.conflict.clone()).flatten();
                 let fork = conflict.filter(|conflict| matches!(conflict, Error::Forked(_)));
-                let response = outcome.clone().and(fork.map_or(Ok(()), Err));
+                let response = outcome.clone().and(
+                    fork.or_else(|| flushes.first().and_then(|_| self.lost_history())).map_or(Ok(()), Err),
+                );
                 // A caller may be gone.
                 flushes.into_iter().for_each(|flush| drop(flush.send(response.clone())));
                 match outcome {
@@ -106,6 +109,17 @@ impl Session {
             }
             sleep(pause).await;
         }
+    }
+
+    /// A lost file stops no upload, but a restore needs it.
+    fn lost_history(&self) -> Option<Error> {
+        let history = self.job.state.shared().handle().watch_history().borrow().clone();
+        let unlisted = self.job.with_progress(|progress| progress.unlisted_history).flatten();
+        let damaged = history.manifest.files.iter().find(|file| file.remote == RemoteCopy::Damaged);
+        let range = unlisted.or(damaged.map(|file| file.range()))?;
+        Some(Error::Gap(format!(
+            "the archive has lost the history file with the entries {range}: see `synod status`"
+        )))
     }
 
     /// Lists the archive if there is no listing, it is old, or the credentials have changed. Returns whether it did.
@@ -127,6 +141,7 @@ impl Session {
     async fn list(&mut self, leads: bool, is_needed: bool) -> Result<bool> {
         let is_fresh = self.ensure_open().await?;
         let (job, Some(uploader)) = (&self.job, &mut self.uploader) else { return Ok(false) };
+        uploader.is_tier = job.has_hold();
         let mut is_due = is_fresh || is_needed || self.refreshed.elapsed() >= HEARTBEAT_INTERVAL;
         if !is_due && leads && self.markers_checked.elapsed() >= MARKER_INTERVAL {
             self.markers_checked = Instant::now();
@@ -246,6 +261,7 @@ impl Session {
         self.listed = Instant::now();
         let is_fresh = self.ensure_open().await?;
         let uploader = self.uploader.as_mut().ok_or_else(|| Error::local("the archive is not open"))?;
+        uploader.is_tier = self.job.has_hold();
         if !is_fresh {
             uploader.refresh().await?;
         }
@@ -283,7 +299,7 @@ async fn apply_required_operation(job: &Job, uploader: &Uploader, source: &Membe
 }
 
 fn source_with_positions(job: &Job) -> MemberSource {
-    let mut source = MemberSource::new(&job.state.checkpoints);
+    let mut source = MemberSource::for_upload(&job.state.checkpoints);
     let positions =
         job.with_progress(|progress| progress.samples.iter().map(|(_, position)| *position).collect());
     source.positions = positions.unwrap_or_default();
@@ -328,12 +344,14 @@ fn publish(job: &Job, uploader: &Uploader, view: &LogView) {
 async fn confirm(job: &Job, uploader: &mut Uploader, view: &LogView) -> Result<()> {
     uploader.compare(view, &source_with_positions(job)).await?;
     publish(job, uploader, view);
+    uploader.unlisted_history(view).for_each(|file| job.state.suspect(file));
     let (archived, conflict) = (uploader.archived_point(view).unwrap_or_default(), uploader.conflict(view));
     job.with_progress(|progress| {
         let known = progress.conflict.as_ref().map(Error::reason);
         if let Some(conflict) = conflict.as_ref().filter(|conflict| Some(conflict.reason()) != known) {
             tracing::warn!(%conflict, "the backup has a conflict");
         }
+        progress.unlisted_history = uploader.unlisted_history(view).next().map(|file| file.range());
         progress.archived_history = uploader.archived_history(view);
         (progress.archived, progress.conflict) = (archived, conflict);
     });

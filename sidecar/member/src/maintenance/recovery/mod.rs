@@ -390,8 +390,10 @@ impl Recovery {
     async fn gather_history(&self, mut plan: Plan) -> Plan {
         let (handle, mut missing) = (self.0.context.shared.handle(), Vec::new());
         for file in &plan.state.history.manifest.files {
-            if !handle.history_store().has(file)
-                && let Err(error) = history::fetch_from_peers(&self.0.context, file).await
+            // The new log takes a remote file from the archive, which has its tables too.
+            if !file.is_remote()
+                && !handle.history_store().has(file)
+                && let Err(error) = history::fetch_from_peers(&self.0.context, file, file.minimum()).await
             {
                 tracing::warn!(%error, range = %file.range(), "no other survivor supplies a history file");
                 missing.push(file.clone());

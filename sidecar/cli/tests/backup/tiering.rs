@@ -1,0 +1,157 @@
+//! The archive as the only copy of history: changed settings, lost objects, restores and recoveries.
+
+use super::standby::{reach, request};
+use super::*;
+use crate::common::mounts::Mounts;
+use crate::history::{administer, await_metric, read, seal};
+use bytes::Bytes;
+use synod_proto::admin::v1::{RestoreMode, RestorePhase};
+
+async fn await_evicted(member: &Member, count: u64) {
+    await_metric(member, "synod_history_files_evicted", |files| files == count).await;
+}
+
+/// A member with two verified history files, and its entries.
+async fn tiered_log(local_bytes: &str, prepare: impl FnMut(&mut Member)) -> (Cluster, Vec<(u64, Bytes)>) {
+    let cluster = Cluster::start_with(1, prepare).await;
+    cluster.form().await;
+    let member = &cluster.members[0];
+    change_settings(member, "--seal-bytes=32768");
+    backup_until(member, "trims wait", |state| state.hold() == TrimHold::Current).await;
+    seal(&cluster).await;
+    seal(&cluster).await;
+    let entries = read(&member.client(), None).await;
+    administer(&cluster, &["tiering", "enable", "--local-bytes", local_bytes]).await;
+    await_metric(member, "synod_history_unverified_bytes", |bytes| bytes == 0).await;
+    flush(member).await;
+    (cluster, entries)
+}
+
+async fn restart(member: &mut Member) {
+    member.kill();
+    member.start();
+    member.ready().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "suite: process"]
+async fn restored_and_recovered_logs_outlive_the_archive_of_their_parent() {
+    let [bucket, copy] = [(); 2].map(|()| tempfile::tempdir().unwrap());
+    let (url, backup) = (text(bucket.path()), settings(text(bucket.path())));
+    let (mut source, entries) = tiered_log("0", |member| prepare(member, &backup)).await;
+    let (member, parent) = (&mut source.members[0], source.cluster_id.to_string());
+    await_evicted(member, 2).await;
+    run_json(&["backup", "save", text(copy.path()), "--socket", text(&member.socket)]);
+    let whole = restore(text(copy.path()), &[]).await;
+
+    let standby = Cluster::start_with(1, |new| prepare(new, &backup)).await;
+    backup_until(&standby.members[0], "the settings are read", |_| true).await;
+    let mut order = request(url, RestoreMode::Standby);
+    order.tiered = true;
+    reach(&standby.members[0], &order, RestorePhase::Following, 2).await;
+    order.set_mode(RestoreMode::Copy);
+    reach(&standby.members[0], &order, RestorePhase::Done, 2).await;
+    let restored = Cluster::start_with(1, |new| {
+        let (to, name) = (text(&new.data_dir), &new.name);
+        run_json(&[
+            "restore",
+            "--tiered",
+            "--from",
+            url,
+            "--cluster-id",
+            &parent,
+            "--to",
+            to,
+            "--name",
+            name,
+        ]);
+        prepare(new, &backup);
+    })
+    .await;
+    assert_eq!(member.terminate(), Some(0));
+    let recovered = Cluster::start_with(1, |new| {
+        let arguments =
+            ["recover", "--from", text(&member.data_dir), "--to", text(&new.data_dir), "--name", &new.name];
+        let plan = run_json(&arguments);
+        assert_eq!(plan["lost_history"], json!([]));
+        run_json(&[&arguments[..], &["--approve", plan["approve"].as_str().unwrap()]].concat());
+        prepare(new, &backup);
+    })
+    .await;
+    archived(&recovered.members[0], 2).await;
+
+    std::fs::remove_dir_all(bucket.path().join(parent)).unwrap();
+    for (log, evicted) in [(whole, 0), (standby, 2), (restored, 2), (recovered, 2)] {
+        log.members[0].ready().await;
+        await_evicted(&log.members[0], evicted).await;
+        await_metric(&log.members[0], "synod_history_unverified_bytes", |bytes| bytes == 0).await;
+        assert!(read(&log.members[0].client(), None).await == entries);
+        seal(&log).await;
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "suite: process"]
+async fn no_change_of_the_backup_loses_evicted_entries() {
+    let [bucket, other, keys] = [(); 3].map(|()| tempfile::tempdir().unwrap());
+    let mut backup = settings(text(bucket.path()));
+    backup["location"]["keysDir"] = json!(keys.path());
+    std::fs::write(keys.path().join("key"), "01".repeat(32)).unwrap();
+    let (mut cluster, entries) = tiered_log("0", |member| prepare(member, &backup)).await;
+    let member = &mut cluster.members[0];
+    await_evicted(member, 2).await;
+    let is_rejected = |state: &BackupState| format!("{state:?}").contains("neither removed nor moved");
+    for edit in [Value::Null, settings(text(other.path()))] {
+        configure(member, &edit);
+        backup_until(member, "the edit is rejected", is_rejected).await;
+        assert!(read(&member.client(), None).await == entries);
+        restart(member).await;
+        assert_ne!(backup_until(member, "it is still rejected", is_rejected).await.hold(), TrimHold::None);
+        configure(member, &backup);
+        backup_until(member, "the edit is undone", |state| !is_rejected(state)).await;
+    }
+
+    std::fs::write(keys.path().join("key"), "02".repeat(32)).unwrap();
+    restart(member).await;
+    assert!(read(&member.client(), None).await == entries);
+
+    configure(member, &settings(text(other.path())));
+    administer(&cluster, &["tiering", "disable"]).await;
+    archived(&cluster.members[0], 2).await;
+    drop(bucket);
+    for log in [restore(text(other.path()), &[]).await, cluster] {
+        assert!(read(&log.members[0].client(), None).await == entries);
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "suite: process"]
+async fn lost_object_is_repaired_from_a_volume_or_else_reported_without_stopping_trims() {
+    let bucket = tempfile::tempdir().unwrap();
+    // A disk that is more than half full would have the files evicted at once.
+    let mounts = Mounts::new();
+    let (cluster, entries) = tiered_log("1GiB", |member| {
+        prepare(member, &settings(text(bucket.path())));
+        member.data_dir = mounts.mount_tmpfs(&member.data_dir, 4_096);
+    })
+    .await;
+    let (member, folder) =
+        (&cluster.members[0], bucket.path().join(format!("{}/history", cluster.cluster_id)));
+    let object = std::fs::read_dir(folder).unwrap().map(|file| file.unwrap().path()).min().unwrap();
+    let content = std::fs::read(&object).unwrap();
+    std::fs::remove_file(&object).unwrap();
+    administer(&cluster, &["tiering", "enable", "--local-bytes", "0"]).await;
+    await_evicted(member, 2).await;
+    assert!(std::fs::read(&object).unwrap() == content);
+
+    std::fs::remove_file(&object).unwrap();
+    let failure = service(member).flush_backup(FlushBackupRequest {}).await.unwrap_err();
+    assert!(failure.message().contains("entries 1-1"), "{failure}");
+    await_metric(member, "synod_history_remote_files_damaged", |files| files == 1).await;
+    seal(&cluster).await;
+
+    std::fs::write(&object, content).unwrap();
+    await_metric(member, "synod_history_remote_files_damaged", |files| files == 0).await;
+    assert!(read(&member.client(), None).await[..2] == entries);
+    flush(member).await;
+}
