@@ -1,22 +1,22 @@
 //! History files in the archive. Their bytes are arbitrary here; `history` tests what they contain.
 
-use super::logs::{Log, checkpoint};
-use super::{Bucket, MemorySink};
+use super::logs::{Log, checkpoint_content, history_file};
+use super::{Bucket, MemorySink, test_keys};
 use futures::executor::block_on;
 use std::time::Duration;
 use synod_archive::{
-    Deletion, Error, Mode, Name, Order, Takeover, Target, expired_objects, purged_through, verify,
+    Deletion, Error, Keys, Mode, Name, Order, Takeover, Target, check_remote_copy, expired_objects,
+    expired_predecessors, purged_through, verify,
 };
-use synod_log::history::{Content, HistoryFile, Outcome, Range};
+use synod_log::history::{Outcome, Range};
 use synod_log::state_machine::history::{Report, Work};
 use synod_log::value::{Append, Entry, HistoryOperation, Marker, Operation, Value};
 use synod_log::{ClusterId, Index, MemberId, Slot};
 
 fn run_task(log: &mut Log, work: Work) {
     log.batch(vec![HistoryOperation::Begin(work).into()]);
-    let (task, bytes) = (log.last().history.task.clone().unwrap(), checkpoint(Index(0), 1_000 + log.end().0));
-    let mut outcome = Outcome::default();
-    outcome.file = Some(HistoryFile::new(task.range, Content { length: bytes.length, digest: bytes.digest }));
+    let (task, mut outcome) = (log.last().history.task.clone().unwrap(), Outcome::default());
+    outcome.file = Some(history_file(task.range, 1_000 + log.end().0));
     for member in [MemberId(1), MemberId(2)] {
         let report = Report {
             task: task.id,
@@ -125,4 +125,57 @@ fn erasure_is_listed_by_earlier_restores_until_it_expires_from_a_merged_object()
     block_on(bucket.archive.delete(expired)).unwrap();
     assert_eq!(block_on(purged_through(&bucket.archive)), Ok(Index(2)));
     bucket.check(&log, Target::End).unwrap();
+}
+
+#[test]
+fn ranged_reads_are_exact_and_need_none_of_the_users_keys() {
+    const PART: u64 = 8 << 20;
+    let (log, file) = (Log::new(1), history_file(Range::default(), PART + 40_000));
+    let (content, mut member) = (checkpoint_content(file.length), log.member_at(log.end()));
+    std::sync::Arc::make_mut(&mut member.view.manifest).files.push(file.clone());
+    let other_keys = Keys::parse([("new".to_owned(), "09".repeat(32))].into()).unwrap();
+    for is_encrypted in [false, true] {
+        let keys = if is_encrypted { test_keys() } else { Keys::default() };
+        let bucket = Bucket::with_keys(&log, Bucket::new(&log).store, keys);
+        assert_eq!(block_on(check_remote_copy(&bucket.archive, &file, Some(&member))), Ok(true));
+        let read = |bytes| block_on(bucket.archive.read_history(&file, bytes));
+        for bytes in [0..0, 0..1, 16_383..16_385, PART - 1..PART, PART - 9..PART + 9, PART..file.length] {
+            assert!(read(bytes.clone()).unwrap() == content[bytes.start as usize..bytes.end as usize]);
+        }
+        // With keys, plaintext may be forged.
+        let rotated = Bucket::with_keys(&log, bucket.store.clone(), other_keys.clone());
+        assert_eq!(block_on(rotated.archive.is_history_intact(&file)), Ok(is_encrypted));
+
+        let path = bucket.path(history_objects(&bucket)[1]);
+        let object = bucket.store.read(&path);
+        assert_eq!(object.windows(17).any(|bytes| bytes == b"application state"), !is_encrypted);
+        let frame = 12 + (16 << 10) + 16;
+        let moved = [&object[..frame], &object[..frame], &object[2 * frame..]].concat();
+        for damaged in [moved.into(), object.slice(..frame + 100), object.slice(..frame)] {
+            bucket.store.write(&path, Some(damaged));
+            assert!(matches!(read(PART + 20_000..PART + 20_001), Err(Error::Damaged { .. })));
+            read(PART - 1..PART + 1).unwrap();
+        }
+    }
+}
+
+#[test]
+fn former_log_keeps_its_history_while_it_runs() {
+    let log = log_with_history();
+    let bucket = Bucket::new(&log);
+    bucket.follow(&log);
+    let (repository, cluster) = (bucket.archive.repository(), ClusterId([9; 16]));
+    let mut takeover = Takeover::new(repository.clone(), MemorySink::default());
+    let order = Order { source: Some(log.genesis.cluster), ..Order::new(Mode::Force, cluster) };
+    block_on(takeover.poll(&order, &|| Ok(Some(repository.clone())), &|| Duration::ZERO, &mut drop)).unwrap();
+    let mut successor = log.restored(&takeover.complete().unwrap().1, cluster);
+    let own = Bucket::with_keys(&successor, bucket.store.clone(), Keys::default());
+    for _ in 0..3 {
+        let slot = successor.append(&[1], "an entry");
+        own.upload(&successor, slot);
+    }
+    let expired = || block_on(expired_predecessors(&own.archive, Duration::from_secs(1))).unwrap().len();
+    assert_eq!(expired(), 0);
+    block_on(bucket.archive.delete([Name::Heartbeat])).unwrap();
+    assert_eq!(expired(), 1);
 }

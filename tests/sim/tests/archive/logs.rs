@@ -6,6 +6,7 @@ use sha2::{Digest as _, Sha256};
 use std::ops::RangeInclusive;
 use std::time::Duration;
 use synod_archive::{Error, LogView, Position, Result, Source, Target};
+use synod_log::history::{Content, FileKey, HistoryFile, Layout, Range};
 use synod_log::value::{Append, Checkpoint, CheckpointOperation, Command, Fields, Operation, Origin, Value};
 use synod_log::{
     Ballot, ClusterId, Digest, Genesis, Incarnation, Index, MemberId, RequestId, Slot, SystemState, Time,
@@ -27,6 +28,13 @@ pub(super) fn checkpoint_content(length: u64) -> Vec<u8> {
 
 pub(super) fn checkpoint(index: Index, length: u64) -> Checkpoint {
     Checkpoint { index, length, digest: Digest(Sha256::digest(checkpoint_content(length)).into()) }
+}
+
+/// A history file with the bytes of the checkpoint of this length.
+pub(super) fn history_file(range: Range, length: u64) -> HistoryFile {
+    let digest = checkpoint(Index(0), length).digest;
+    let layout = Layout { data_bytes: length / 2, key: FileKey([length as u8; 32]), ..Layout::default() };
+    HistoryFile::new(range, Content { length, digest }, layout)
 }
 
 #[derive(Clone)]
@@ -52,8 +60,14 @@ impl Log {
 
     /// A log of three members whose first slot starts a leadership.
     pub(super) fn new(id: u8) -> Log {
+        Log::with(id, |_| {})
+    }
+
+    pub(super) fn with(id: u8, change: impl FnOnce(&mut Genesis)) -> Log {
         let members = (1..=3).map(|n| (MemberId(n), format!("m{n}"))).collect();
-        let mut log = Log::of(Genesis::new(ClusterId([id; 16]), members));
+        let mut genesis = Genesis::new(ClusterId([id; 16]), members);
+        change(&mut genesis);
+        let mut log = Log::of(genesis);
         log.push(&Value::LeaderStart { ballot: BALLOT });
         log
     }

@@ -10,6 +10,7 @@ mod restores;
 mod simulation;
 mod store;
 mod takeovers;
+mod tiering;
 mod uploads;
 
 use bytes::Bytes;
@@ -21,7 +22,7 @@ use store::FaultyStore;
 use synod_archive::{
     Archive, Completion, Error, Keys, Name, Prefix, Repository, Restore, Result, Sink, Target, Uploader,
 };
-use synod_log::history::HistoryFile;
+use synod_log::history::{HistoryFile, LocalCopy};
 use synod_log::state_machine::Effect;
 use synod_log::value::Checkpoint;
 use synod_log::{Digest, Genesis, Index, Slot, SystemState, Time};
@@ -111,7 +112,7 @@ struct MemorySink {
     start: Option<SystemState>,
     values: Vec<Bytes>,
     checkpoints: BTreeMap<Index, Vec<u8>>,
-    history: BTreeMap<Digest, Vec<u8>>,
+    history: BTreeMap<Digest, LocalCopy>,
     /// What survives a restart.
     disk: Arc<parking_lot::Mutex<Option<PersistedLog>>>,
 }
@@ -155,15 +156,19 @@ impl Sink for MemorySink {
         Ok(())
     }
 
-    fn retain_history<'a>(&mut self, files: &'a [HistoryFile]) -> Result<Vec<&'a HistoryFile>> {
-        self.history.retain(|digest, bytes| {
-            files.iter().any(|file| (file.digest, file.length) == (*digest, bytes.len() as u64))
-        });
-        Ok(files.iter().filter(|file| !self.history.contains_key(&file.digest)).collect())
+    fn retain_history<'a>(
+        &mut self,
+        mut files: Vec<(&'a HistoryFile, LocalCopy)>,
+    ) -> Result<Vec<(&'a HistoryFile, LocalCopy)>> {
+        self.history
+            .retain(|digest, own| files.iter().any(|(file, copy)| (file.digest, *copy) == (*digest, *own)));
+        files.retain(|(file, _)| !self.history.contains_key(&file.digest));
+        Ok(files)
     }
 
-    fn push_history(&mut self, file: &HistoryFile, _: u64, bytes: &[u8]) -> Result<()> {
-        self.history.entry(file.digest).or_default().extend(bytes);
+    fn push_history(&mut self, file: &HistoryFile, copy: LocalCopy, _: u64, bytes: &[u8]) -> Result<()> {
+        assert!(bytes == checkpoint_content(file.length));
+        self.history.insert(file.digest, copy);
         Ok(())
     }
 
@@ -192,7 +197,7 @@ impl MemorySink {
             assert!(self.checkpoints[&checkpoint.index] == checkpoint_content(checkpoint.length));
         }
         let files = state.history.manifest.files.iter();
-        assert!(self.history == files.map(|file| (file.digest, checkpoint_content(file.length))).collect());
+        assert!(self.history == files.map(|file| (file.digest, file.minimum())).collect());
         let trimmed = state.history.manifest.removed;
         let is_usable =
             |listed: &Checkpoint| listed.index >= trimmed && self.checkpoints.contains_key(&listed.index);

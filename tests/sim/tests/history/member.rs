@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use std::rc::Rc;
 use std::sync::Arc;
 use synod_log::history::{
-    Content, HistoryFile, Manifest, Range, Source, Storage, StreamSummary, Task, Tombstones,
+    Content, HistoryFile, Layout, Manifest, Range, Source, Storage, StreamSummary, Task, Tombstones,
 };
 use synod_log::query::{QueryItem, TermHash, TermQuery};
 use synod_log::resolver::{self, FirstMatch, Resolver, SearchResult};
@@ -100,7 +100,7 @@ impl Storage for Member {
         &self,
         range: Range,
         entries: impl Iterator<Item = Result<(Index, LogEntry), Missing>>,
-    ) -> Result<Content, Missing> {
+    ) -> Result<(Content, Layout), Missing> {
         let (mut file, mut hash) = (Entries::new(), Xxh3::with_seed(range.after.0 << 32 | range.through.0));
         for read in entries {
             let (index, LogEntry { mut entry, .. }) = read?;
@@ -113,7 +113,7 @@ impl Storage for Member {
         let digest = Digest(hash.digest128().to_le_bytes().repeat(2).try_into().unwrap());
         let length = 100 + 10 * file.len() as u64;
         self.files.borrow_mut().insert(digest, Rc::new(file));
-        Ok(Content { length, digest })
+        Ok((Content { length, digest }, Layout::default()))
     }
 }
 
@@ -155,6 +155,11 @@ impl resolver::Source for View {
 
     fn entry(&self, index: Index) -> Result<Option<Entry>, Missing> {
         Ok(self.parts.iter().find_map(|part| part.get(&index)).cloned())
+    }
+
+    /// Both ways to examine a match must give the model's results.
+    fn is_remote(&self, index: Index) -> bool {
+        index.0.is_multiple_of(2)
     }
 
     fn view(&self, index: Index, entry: Entry) -> Option<Entry> {

@@ -7,7 +7,7 @@ use bytes::Bytes;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 use synod_log::configuration::{Change, ConfigurationEntry};
-use synod_log::history::{HistoryFile, idle_streams};
+use synod_log::history::{HistoryFile, LocalCopy, idle_streams};
 use synod_log::resolver::{self, Completion};
 use synod_log::state_machine::Effect;
 use synod_log::state_machine::history::{History, Local, Step};
@@ -284,12 +284,23 @@ impl World {
             return;
         }
         let purged = member.state.history.deletions.trimmed;
-        let local =
-            Local { now: self.clock, member: id, is_leader: peers[0] == id, peers, volume: 0, purged };
-        match member
-            .worker
-            .next(&member.state, &local, |file| member.files.borrow().contains_key(&file.digest))
-        {
+        let local = Local {
+            now: self.clock,
+            member: id,
+            is_leader: peers[0] == id,
+            peers,
+            volume: 0,
+            purged,
+            excess_bytes: 0,
+        };
+        match member.worker.next(&member.state, &local, |file| {
+            if member.files.borrow().contains_key(&file.digest) {
+                LocalCopy::Whole
+            } else {
+                LocalCopy::Missing
+            }
+        }) {
+            Some(Step::Evict(_)) => unreachable!("`archive::tiering` simulates evictions"),
             Some(Step::Run(task)) => member.running = Some((task, member.state.history.manifest.clone())),
             Some(Step::Propose(operation)) => {
                 self.proposals.push(Proposal {
