@@ -6,11 +6,12 @@
 //!  frame  nonce 12 | up to 16 KiB of the file | tag 16
 //! ```
 //! The tag is that of AES-256-GCM with the file's own key and a random nonce; without encryption the nonce is zero, and the tag
-//! an xxh3-128. Both cover the file's digest and the frame's offset. The last checksum needs no key.
+//! only authenticates. Both cover the file's digest and the frame's offset. The last checksum needs no key.
 
 use crate::error::{Error, Result};
 use crate::format::{TAG_BYTES, checksum};
 use ring::aead::{AES_256_GCM, Aad, LessSafeKey, NONCE_LEN, Nonce, Tag, UnboundKey};
+use ring::error::Unspecified;
 use ring::rand::{SecureRandom, SystemRandom};
 use std::ops::Range;
 use synod_log::Digest;
@@ -45,7 +46,7 @@ pub(crate) struct FrameCodec {
 }
 
 impl FrameCodec {
-    /// If the archive `is_encrypted`, plaintext frames are neither written nor accepted.
+    /// Both kinds of frames are read in any archive, so turning encryption on or off makes no history look damaged.
     pub(crate) fn new(file: &HistoryFile, is_encrypted: bool) -> Result<FrameCodec> {
         let key = UnboundKey::new(&AES_256_GCM, &file.layout.key.0)
             .map_err(|_| Error::local("a key is invalid"))?;
@@ -54,6 +55,12 @@ impl FrameCodec {
 
     fn associated_data(&self, offset: u64) -> Vec<u8> {
         [&self.digest.0[..], &offset.to_le_bytes()].concat()
+    }
+
+    /// GMAC. The nonce may repeat, because whoever reads a file's plaintext has its key anyway.
+    fn plaintext_tag(&self, associated: &[u8], plain: &[u8]) -> std::result::Result<Tag, Unspecified> {
+        let nonce = Nonce::assume_unique_for_key([0; NONCE_LEN]);
+        self.cipher.seal_in_place_separate_tag(nonce, Aad::from([associated, plain].concat()), &mut [])
     }
 
     /// The object for the part that begins at this offset of the file.
@@ -77,7 +84,7 @@ impl FrameCodec {
                 );
                 object.extend_from_slice(tag.map_err(failed)?.as_ref());
             } else {
-                object.extend(checksum(&associated, plain));
+                object.extend_from_slice(self.plaintext_tag(&associated, plain).map_err(failed)?.as_ref());
             }
             offset += FRAME_BYTES;
         }
@@ -92,22 +99,17 @@ impl FrameCodec {
             let (nonce, rest) = frame.split_first_chunk::<NONCE_LEN>()?;
             let (stored, tag) = rest.split_last_chunk::<TAG_BYTES>()?;
             let start = content.len();
-            let associated = self.associated_data(bytes.start + start as u64);
+            let mut associated = self.associated_data(bytes.start + start as u64);
             content.extend_from_slice(stored);
-            if self.is_encrypted || *nonce != [0; NONCE_LEN] {
-                let (nonce, associated) = (Nonce::assume_unique_for_key(*nonce), Aad::from(associated));
-                self.cipher
-                    .open_in_place_separate_tag(
-                        nonce,
-                        associated,
-                        Tag::from(*tag),
-                        &mut content[start..],
-                        0..,
-                    )
-                    .ok()?;
-            } else if *tag != checksum(&associated, stored) {
-                return None;
+            let mut ciphertext = &mut content[start..];
+            if *nonce == [0; NONCE_LEN] {
+                associated.extend_from_slice(stored);
+                ciphertext = &mut [];
             }
+            let (nonce, associated) = (Nonce::assume_unique_for_key(*nonce), Aad::from(associated));
+            self.cipher
+                .open_in_place_separate_tag(nonce, associated, Tag::from(*tag), ciphertext, 0..)
+                .ok()?;
         }
         (content.len() as u64 == bytes.end - bytes.start).then_some(content)
     }
