@@ -8,6 +8,7 @@ use crate::store::Archive;
 use bytes::Bytes;
 use futures::{StreamExt, TryStreamExt};
 use std::ops::Range;
+use synod_log::Genesis;
 use synod_log::history::HistoryFile;
 
 /// Number of requests in flight for the sizes of one file's parts.
@@ -116,6 +117,47 @@ impl Archive {
             }
         }
         Err(own_error)
+    }
+
+    /// Like [`Archive::get_history_file`], with the fallback of [`Archive::find_history`].
+    pub(crate) async fn find_history_file(
+        &self,
+        file: &HistoryFile,
+        each: impl FnMut(u64, &[u8]) -> Result<()>,
+    ) -> Result<()> {
+        let find = |part: CheckpointPart| self.find_history(file, part.bytes());
+        self.get_parts(as_checkpoint(file), |part| Name::History(file.version, part), find, each).await
+    }
+
+    /// Whether a restored or recovered log has come from this directory: it has one of the `evicted` files, or the archive of an
+    /// ancestor. Otherwise a missing file is a sign of a wrong URL, not of a loss.
+    ///
+    /// # Errors
+    /// If the store fails.
+    pub async fn is_beside_ancestor(
+        &self,
+        genesis: &Genesis,
+        evicted: impl Iterator<Item = &HistoryFile>,
+    ) -> Result<bool> {
+        for file in evicted {
+            match self.find_history(file, 0..1).await {
+                Err(error) if error.is_of_one_object() => {}
+                found => return found.map(|_| true),
+            }
+        }
+        for cluster in
+            self.repository().clusters().await?.into_iter().filter(|other| *other != self.cluster())
+        {
+            let other = self.repository().archive(cluster);
+            if other
+                .get_genesis(&other.list().await?)
+                .await
+                .is_ok_and(|found| found.members == genesis.members)
+            {
+                return Ok(true);
+            }
+        }
+        Ok(false)
     }
 
     async fn confirm_part(&self, file: &HistoryFile, part: CheckpointPart) -> Result<()> {

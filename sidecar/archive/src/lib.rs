@@ -66,6 +66,7 @@ pub use merge::{delete_merged, merge};
 pub use names::{BranchId, CheckpointPart, Name, SlotsName};
 pub use records::{Heartbeat, LogView, Position, Prefix, Verification};
 pub use restore::{Completion, Progress, Restore, Sink};
+pub use restore_history::HistoryOptions;
 pub use store::{Archive, Repository, Traffic};
 pub use summary::{Lineage, Summary, format_time};
 pub use tail::{Tail, read_tail};

@@ -6,13 +6,13 @@ use crate::error::{Error, Result};
 use crate::listing::Listing;
 use crate::names::{Name, SlotsName};
 use crate::replay::{ObjectReader, Replay};
-use crate::restore_history::Destination;
+use crate::restore_history::{Destination, HistoryOptions};
 use crate::store::Archive;
 use crate::summary::Summary;
 use crate::target::{Plan, Target};
 use bytes::Bytes;
 use std::collections::BTreeMap;
-use synod_log::history::{HistoryFile, LocalCopy, Manifest};
+use synod_log::history::{HistoryFile, LocalCopy, Manifest, Range};
 use synod_log::state_machine::{Checkpoints, Demotions, Effect};
 use synod_log::value::{
     Checkpoint, CheckpointOperation, DemotionOperation, HistoryOperation, Operation, Value,
@@ -81,6 +81,8 @@ pub struct Completion {
     pub state: SystemState,
     /// Checkpoints that the source listed and the archive lacks.
     pub lost_checkpoints: Vec<Index>,
+    /// The [expendable](HistoryOptions::expendable) files that were given up.
+    pub lost_history: Vec<Range>,
     /// The source's deletions after the target, whose streams are back. Only a [`Takeover`](crate::Takeover) looks for them.
     pub undone_deletions: Vec<Deletion>,
 }
@@ -108,6 +110,8 @@ pub struct Restore<S> {
     checkpoints: Vec<Checkpoint>,
     /// Where the remote files are; `None` if the sink has all of every file.
     destination: Option<Destination>,
+    pub(crate) history: HistoryOptions,
+    lost_history: Vec<Range>,
     undone_deletions: Vec<Deletion>,
     progress: Progress,
 }
@@ -133,6 +137,8 @@ impl<S: Sink> Restore<S> {
             has_reached: false,
             checkpoints: Vec::new(),
             destination: None,
+            history: HistoryOptions::default(),
+            lost_history: Vec::new(),
             undone_deletions: Vec::new(),
             progress: replay.as_ref().map(position).unwrap_or_default(),
             replay,
@@ -240,7 +246,7 @@ impl<S: Sink> Restore<S> {
         // A target before the first entry is a mistake, not a wish for an empty log.
         let is_valid = is_trimmed && (target == Target::End || state.last_index > Index(0));
         let (listed, base) = (state.checkpoints.clone(), state.trimming.base);
-        let manifest = state.history.manifest.clone();
+        let mut manifest = Manifest::clone(&state.history.manifest);
         let substitutes = self.needed_substitutes(&replay);
         self.replay = Some(replay);
         stalled.map_or(Ok(()), Err)?;
@@ -261,11 +267,24 @@ impl<S: Sink> Restore<S> {
         if !is_valid {
             return Err(target.out_of_range(&summary));
         }
+        self.give_up_lost_history(&mut manifest).await?;
         self.read_history(&manifest, open, report).await?;
         let read = self.read_checkpoints(&listed, &substitutes, manifest.removed, report).await;
         // Only a replay from the start knows the older checkpoints that can replace a missing one.
         self.replay.take_if(|_| self.is_resumed && matches!(read, Err(Error::Missing(_))));
         read
+    }
+
+    async fn give_up_lost_history(&mut self, manifest: &mut Manifest) -> Result<()> {
+        self.lost_history.clear();
+        for file in manifest.files.iter().filter(|file| self.history.expendable.contains(&file.digest)) {
+            match self.archive.find_history_file(file, |_, _| Ok(())).await {
+                Err(error) if error.is_of_one_object() => self.lost_history.push(file.range()),
+                read => read?,
+            }
+        }
+        manifest.files.retain(|file| !self.lost_history.contains(&file.range()));
+        Ok(())
     }
 
     /// Makes the sink's history files those of the manifest. It gets tables only from a copy that is read back.
@@ -307,7 +326,7 @@ impl<S: Sink> Restore<S> {
             };
             match own {
                 Some(own) => own.read_back(file, push).await?,
-                None => self.archive.get_history_file(file, push).await?,
+                None => self.archive.find_history_file(file, push).await?,
             }
         }
         self.destination = destination;
@@ -502,7 +521,12 @@ impl<S: Sink> Restore<S> {
         let replay = self.replay.take().filter(|_| self.has_reached);
         let replay = replay.ok_or_else(|| Error::local("the restore has not reached its target"))?;
         let (mut corrections, source) = (self.checkpoint_corrections(&replay), replay.state);
-        if source.history.has_remote_files() && self.destination.is_none() && !mutant!(RestoreKeepsTiering) {
+        corrections
+            .extend(self.lost_history.iter().map(|range| Operation::from(HistoryOperation::Abandon(*range))));
+        let has_downloaded = source.history.has_remote_files() && self.destination.is_none();
+        if (has_downloaded || source.history.tiering.is_enabled && !self.history.keeps_tiering)
+            && !mutant!(RestoreKeepsTiering)
+        {
             corrections.push(HistoryOperation::ResetTiering.into());
         }
         let lost =
@@ -530,7 +554,13 @@ impl<S: Sink> Restore<S> {
             self.sink.push(&value, &effect, &state)?;
         }
         Ok((
-            Completion { source, state, lost_checkpoints, undone_deletions: self.undone_deletions },
+            Completion {
+                source,
+                state,
+                lost_checkpoints,
+                lost_history: self.lost_history,
+                undone_deletions: self.undone_deletions,
+            },
             self.sink,
         ))
     }

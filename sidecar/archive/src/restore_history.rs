@@ -6,7 +6,17 @@ use crate::history::parts;
 use crate::names::Name;
 use crate::store::Archive;
 use std::collections::BTreeSet;
+use synod_log::Digest;
 use synod_log::history::{HistoryFile, Manifest};
+
+/// What a restore does with history files.
+#[derive(Clone, Debug, Default)]
+pub struct HistoryOptions {
+    /// Whether remote files are copied to the new log's archive, if it has one. Otherwise the sink gets them, and tiering is off.
+    pub keeps_tiering: bool,
+    /// The files that the new log gives up, if the archive has lost them.
+    pub expendable: Vec<Digest>,
+}
 
 #[derive(Debug)]
 pub(crate) struct Destination {

@@ -7,6 +7,7 @@ use crate::marker::{Choice, Marker, MarkerKind};
 use crate::names::{BranchId, Name};
 use crate::records::{Position, Prefix};
 use crate::restore::{Completion, OpenDestination, Progress, Restore, Sink};
+use crate::restore_history::HistoryOptions;
 use crate::store::{Archive, Repository};
 use crate::summary::{Liveness, Summary};
 use crate::target::Target;
@@ -145,8 +146,6 @@ pub struct Takeover<S> {
     warnings: Vec<String>,
     /// The recovery count to exceed; `None` until the restore is ready.
     recoveries: Option<u32>,
-    /// Whether remote history files are copied to the new log's archive, if it has one, instead of the sink. On by default.
-    pub keeps_tiering: bool,
 }
 
 impl<S: Sink> Takeover<S> {
@@ -155,17 +154,12 @@ impl<S: Sink> Takeover<S> {
         // The first poll replaces the archive.
         let restore = Restore::new(repository.archive(ClusterId([0; 16])), sink);
         let (directory, listed_at, timer, persisted, warnings, recoveries) = Default::default();
-        Takeover {
-            repository,
-            restore,
-            directory,
-            listed_at,
-            timer,
-            persisted,
-            warnings,
-            recoveries,
-            keeps_tiering: true,
-        }
+        Takeover { repository, restore, directory, listed_at, timer, persisted, warnings, recoveries }
+    }
+
+    /// The options for history files, which apply from the next poll on.
+    pub fn history(&mut self) -> &mut HistoryOptions {
+        &mut self.restore.history
     }
 
     /// The directory that is read.
@@ -223,7 +217,7 @@ impl<S: Sink> Takeover<S> {
     ) -> Result<Readiness> {
         (self.recoveries, self.restore.is_copy) = (None, order.mode == Mode::Copy);
         self.restore.is_resumable |= order.mode == Mode::Standby;
-        let keeps_tiering = self.keeps_tiering;
+        let keeps_tiering = self.restore.history.keeps_tiering;
         let open = &|| {
             let backup = if keeps_tiering { open_backup().map_err(own_backup_error)? } else { None };
             Ok(backup.map(|backup| backup.archive(order.new_cluster)))

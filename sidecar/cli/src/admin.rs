@@ -40,7 +40,9 @@ pub(super) enum Command {
     Renew(Renew),
     /// Give up a history file that all members and the backup have lost. Its entries are gone permanently.
     ///
-    /// Its tombstones are lost too: delete or erase again the streams that were not purged yet.
+    /// Its tombstones are lost too: delete or erase again the streams that were not purged yet. Earlier entries stay, but
+    /// any stream may now be incomplete: reads from before the gap get COMPACTED, unless they use --retained-only or a retention
+    /// rule covers their streams.
     AbandonFile {
         /// The file's name; `status -o json` shows it in history.missing_files or history.tiering.damaged_files.
         name: String,

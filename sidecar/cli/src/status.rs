@@ -157,7 +157,7 @@ pub(super) fn describe_tiering(tiering: &TieringStatus) -> Option<String> {
     if tiering.enabled {
         return Some(format!("on: {local} local, {remote} remote, {unverified} to verify"));
     }
-    tiering.recalling.then(|| format!("ending, so keep the backup: this member has {evicted} to download"))
+    tiering.recalling.then(|| format!("ending, so keep the backup: this member has {evicted} to download, and needs that much free space"))
 }
 
 /// Says so if the archive has deleted entries that the volumes no longer have.

@@ -11,7 +11,8 @@ use clap::Args;
 use serde::Serialize;
 use std::path::PathBuf;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
-use synod_archive::{BranchId, Deletion, Mode, Order, Repository, Takeover, Target};
+use synod_archive::{BranchId, Deletion, HistoryOptions, Mode, Order, Repository, Takeover, Target};
+use synod_log::Digest;
 use synod_member::maintenance::backup::DraftSink;
 use synod_member::storage;
 use synod_paxos::{ClusterId, Index, Time};
@@ -35,6 +36,10 @@ pub(crate) struct RestoreOptions {
     /// same URL. Without this, all history must fit the disk, and tiering is off in the new log.
     #[arg(long)]
     tiered: bool,
+    /// Restore without this history file if the archive has lost it, as `synod admin abandon-file` would. Its SHA-256 is in the
+    /// name of the object that a failed restore reports. May be repeated.
+    #[arg(long, value_name = "SHA256", value_parser = |text: &str| text.parse::<Digest>().map_err(|_| "it has 64 hexadecimal digits"))]
+    abandon_file: Vec<Digest>,
     /// An empty directory for the first member of the new cluster.
     #[arg(long, value_name = "DIR")]
     to: PathBuf,
@@ -62,6 +67,8 @@ struct RestoreReport {
     last_time: Option<String>,
     /// Checkpoints that the source listed and the archive lacks.
     lost_checkpoints: Vec<u64>,
+    /// The indexes of each history file that was given up.
+    lost_history: Vec<String>,
     new_cluster_id: String,
     new_member: String,
     warnings: Vec<String>,
@@ -122,7 +129,8 @@ async fn restore_archive(repository: Repository, options: &RestoreOptions) -> an
         new_cluster: cluster,
     };
     let mut takeover = Takeover::new(repository.clone(), DraftSink::new(&options.to, cluster)?);
-    takeover.keeps_tiering = options.tiered;
+    *takeover.history() =
+        HistoryOptions { keeps_tiering: options.tiered, expendable: options.abandon_file.clone() };
     let bar =
         byte_progress_bar(0)?.with_message("restoring").with_finish(indicatif::ProgressFinish::AndClear);
     let mut report = |progress: synod_archive::Progress| {
@@ -149,6 +157,7 @@ async fn restore_archive(repository: Repository, options: &RestoreOptions) -> an
         last_index: completion.source.last_index.0,
         last_time: known_time(completion.source.entry_time),
         lost_checkpoints: completion.lost_checkpoints.iter().map(|index| index.0).collect(),
+        lost_history: completion.lost_history.iter().map(ToString::to_string).collect(),
         new_cluster_id: cluster.to_string(),
         new_member: member.to_string(),
         warnings: status.warnings,
@@ -169,6 +178,7 @@ fn print_report(report: &RestoreReport, output: Format) -> anyhow::Result<()> {
         ("Source", report.source_cluster_id.clone()),
         ("Restored", entries),
         ("Last entry", report.last_time.clone().unwrap_or_default()),
+        ("LOST entries", report.lost_history.join(", ")),
         ("Lost checkpoints", lost.join(", ")),
         ("New cluster", report.new_cluster_id.clone()),
         ("New member", report.new_member.clone()),

@@ -27,6 +27,23 @@ async fn tiered_log(local_bytes: &str, prepare: impl FnMut(&mut Member)) -> (Clu
     (cluster, entries)
 }
 
+async fn recover(from: &Member, backup: &Value) -> Cluster {
+    Cluster::start_with(1, |new| {
+        let arguments =
+            ["recover", "--from", text(&from.data_dir), "--to", text(&new.data_dir), "--name", &new.name];
+        let plan = run_json(&arguments);
+        assert_eq!(plan["lost_history"], json!([]));
+        run_json(&[&arguments[..], &["--approve", plan["approve"].as_str().unwrap()]].concat());
+        prepare(new, backup);
+    })
+    .await
+}
+
+fn first_object(bucket: &Path, log: &Cluster) -> PathBuf {
+    let folder = std::fs::read_dir(bucket.join(format!("{}/history", log.cluster_id)));
+    folder.unwrap().map(|file| file.unwrap().path()).min().unwrap()
+}
+
 async fn restart(member: &mut Member) {
     member.kill();
     member.start();
@@ -69,15 +86,7 @@ async fn restored_and_recovered_logs_outlive_the_archive_of_their_parent() {
     })
     .await;
     assert_eq!(member.terminate(), Some(0));
-    let recovered = Cluster::start_with(1, |new| {
-        let arguments =
-            ["recover", "--from", text(&member.data_dir), "--to", text(&new.data_dir), "--name", &new.name];
-        let plan = run_json(&arguments);
-        assert_eq!(plan["lost_history"], json!([]));
-        run_json(&[&arguments[..], &["--approve", plan["approve"].as_str().unwrap()]].concat());
-        prepare(new, &backup);
-    })
-    .await;
+    let recovered = recover(member, &backup).await;
     archived(&recovered.members[0], 2).await;
 
     std::fs::remove_dir_all(bucket.path().join(parent)).unwrap();
@@ -135,9 +144,7 @@ async fn lost_object_is_repaired_from_a_volume_or_else_reported_without_stopping
         member.data_dir = mounts.mount_tmpfs(&member.data_dir, 4_096);
     })
     .await;
-    let (member, folder) =
-        (&cluster.members[0], bucket.path().join(format!("{}/history", cluster.cluster_id)));
-    let object = std::fs::read_dir(folder).unwrap().map(|file| file.unwrap().path()).min().unwrap();
+    let (member, object) = (&cluster.members[0], first_object(bucket.path(), &cluster));
     let content = std::fs::read(&object).unwrap();
     std::fs::remove_file(&object).unwrap();
     administer(&cluster, &["tiering", "enable", "--local-bytes", "0"]).await;
@@ -154,4 +161,32 @@ async fn lost_object_is_repaired_from_a_volume_or_else_reported_without_stopping
     await_metric(member, "synod_history_remote_files_damaged", |files| files == 0).await;
     assert!(read(&member.client(), None).await[..2] == entries);
     flush(member).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "suite: process"]
+async fn object_that_is_lost_with_the_cluster_costs_only_its_entries() {
+    let [bucket, wrong] = [(); 2].map(|()| tempfile::tempdir().unwrap());
+    let (url, backup) = (text(bucket.path()), settings(text(bucket.path())));
+    let (mut source, entries) = tiered_log("0", |member| prepare(member, &backup)).await;
+    await_evicted(&source.members[0], 2).await;
+    assert_eq!(source.members[0].terminate(), Some(0));
+    let object = first_object(bucket.path(), &source);
+    std::fs::remove_file(&object).unwrap();
+    let name = text(&object).rsplit('-').nth(2).unwrap();
+    assert!(run_failing(&["restore", "--from", url, "--to", text(&wrong.path().join("new"))]).contains(name));
+    let restored = restore(url, &["--abandon-file", name]).await;
+    assert!(read(&restored.members[0].client(), None).await == entries[1..]);
+
+    let recovered = recover(&source.members[0], &settings(text(wrong.path()))).await;
+    let member = &recovered.members[0];
+    backup_until(member, "the URL is questioned", |state| {
+        format!("{state:?}").contains("history is not there")
+    })
+    .await;
+    assert!(stderr(&member.admin(&["abandon-file", name])).contains("URL of the former log"));
+    configure(member, &backup);
+    await_metric(member, "synod_history_remote_files_damaged", |files| files == 1).await;
+    seal(&recovered).await;
+    await_evicted(member, 3).await;
 }

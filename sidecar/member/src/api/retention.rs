@@ -222,6 +222,11 @@ pub(super) async fn abandon_file(peers: &Context, name: &str, deadline: Instant)
     if file.is_remote() {
         ensure_lost_in_archive(shared, file, deadline).await?;
     }
+    if file.remote == synod_log::history::RemoteCopy::Inherited {
+        return Err(failure::invalid(
+            "the file may be at the URL of the former log: see `synod backup status`",
+        ));
+    }
     propose(shared, HistoryOperation::Abandon(file.range()), deadline).await?;
     Ok(file.entries)
 }

@@ -9,8 +9,8 @@ use synod_archive::{
     expired_predecessors, purged_through, verify,
 };
 use synod_log::history::{Outcome, Range};
-use synod_log::state_machine::history::{Report, Work};
-use synod_log::value::{Append, Entry, HistoryOperation, Marker, Operation, Value};
+use synod_log::state_machine::history::{RemoteCheck, Report, Work};
+use synod_log::value::{Append, ArchiveOperation, Entry, HistoryOperation, Marker, Operation, Value};
 use synod_log::{ClusterId, Index, MemberId, Slot};
 
 fn run_task(log: &mut Log, work: Work) {
@@ -142,9 +142,12 @@ fn ranged_reads_are_exact_and_need_none_of_the_users_keys() {
         for bytes in [0..0, 0..1, 16_383..16_385, PART - 1..PART, PART - 9..PART + 9, PART..file.length] {
             assert!(read(bytes.clone()).unwrap() == content[bytes.start as usize..bytes.end as usize]);
         }
-        // With keys, plaintext may be forged.
         let rotated = Bucket::with_keys(&log, bucket.store.clone(), other_keys.clone());
-        assert_eq!(block_on(rotated.archive.is_history_intact(&file)), Ok(is_encrypted));
+        assert_eq!(block_on(rotated.archive.is_history_intact(&file)), Ok(true));
+        // Frames that were written without the file's key are forged.
+        let mut secret = file.clone();
+        secret.layout.key.0[0] ^= 1;
+        assert_eq!(block_on(rotated.archive.is_history_intact(&secret)), Ok(false));
 
         let path = bucket.path(history_objects(&bucket)[1]);
         let object = bucket.store.read(&path);
@@ -178,4 +181,20 @@ fn former_log_keeps_its_history_while_it_runs() {
     assert_eq!(expired(), 0);
     block_on(bucket.archive.delete([Name::Heartbeat])).unwrap();
     assert_eq!(expired(), 1);
+}
+
+#[test]
+fn only_a_check_of_the_held_archive_counts() {
+    let mut log = log_with_history();
+    log.batch(vec![
+        Operation::Archive(ArchiveOperation::Hold { destination: 2 }),
+        HistoryOperation::SetTiering { is_enabled: true, local_bytes: None }.into(),
+        HistoryOperation::Archived { destination: 2, version: 1 }.into(),
+    ]);
+    for destination in [1, 2] {
+        log.batch(vec![
+            HistoryOperation::Checked(RemoteCheck { destination, version: 1, is_intact: true }).into(),
+        ]);
+        assert_eq!(log.last().history.has_remote_files(), destination == 2);
+    }
 }

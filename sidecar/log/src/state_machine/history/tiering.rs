@@ -43,7 +43,7 @@ impl SystemState {
         let is_held =
             self.archive.is_some_and(|hold| hold.destination == destination) || mutant!(CheckOfOtherArchive);
         let is_checked = |file: &HistoryFile| {
-            file.version == version && self.accepts_check(file) && (is_intact || file.is_remote())
+            file.version == version && if is_intact { self.accepts_check(file) } else { file.is_remote() }
         };
         if let Some(position) = self.history.manifest.files.iter().position(is_checked).filter(|_| is_held) {
             Arc::make_mut(&mut self.history.manifest).files[position].remote =

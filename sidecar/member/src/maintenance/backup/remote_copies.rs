@@ -77,7 +77,10 @@ impl Verifier<'_> {
             handle.inspect(|state| Vec::from_iter(state.unverified_files().cloned())).await.ok()??;
         self.job.state.suspects.lock().retain(|version| {
             let mut listed = history.manifest.files.iter();
-            let suspect = listed.find(|file| file.version == *version && file.remote == RemoteCopy::Verified);
+            let suspect = listed.find(|file| {
+                file.version == *version
+                    && matches!(file.remote, RemoteCopy::Verified | RemoteCopy::Inherited)
+            });
             files.extend(suspect.cloned());
             suspect.is_some()
         });
@@ -109,6 +112,23 @@ impl Verifier<'_> {
         ranked.min_by_key(|(rank, _)| *rank).map(|(_, file)| file)
     }
 
+    /// A log must not be pinned to a mistyped URL by taking its files for lost.
+    async fn check_location(&self) -> Result<()> {
+        let (handle, view) =
+            (self.job.state.shared().handle(), MemberSource::new(&self.job.state.checkpoints).view().await?);
+        let is_pinned = handle.watch_history().borrow().is_pinned();
+        let evicted =
+            view.manifest.files.iter().filter(|file| file.is_remote() && !handle.history_store().has(file));
+        if is_pinned || self.job.open()?.is_beside_ancestor(&view.genesis, evicted).await? {
+            return Ok(());
+        }
+        Err(Error::config(
+            "url",
+            "this log's evicted history is not there: use the URL and name of the log that it was recovered from, or \
+                       those that it had during its restore",
+        ))
+    }
+
     async fn check(&self, file: &HistoryFile) -> Result<()> {
         let (job, handle) = (self.job, self.job.state.shared().handle());
         let local =
@@ -119,6 +139,9 @@ impl Verifier<'_> {
                 "the store does not return the history file {} as it was uploaded",
                 file.range()
             )));
+        }
+        if !is_intact && file.remote == RemoteCopy::Inherited {
+            self.check_location().await?;
         }
         if file.remote != if is_intact { RemoteCopy::Verified } else { RemoteCopy::Damaged } {
             let destination = job.config.location.destination(job.cluster);

@@ -32,7 +32,7 @@ const RESTART_PAUSE: Duration = Duration::from_mins(5);
 pub(crate) struct RestoreOrder {
     pub(crate) location: Location,
     pub(crate) details: Order,
-    /// See [`Takeover::keeps_tiering`].
+    /// See [`synod_archive::HistoryOptions::keeps_tiering`].
     pub(crate) is_tiered: bool,
 }
 
@@ -268,7 +268,7 @@ impl Inner {
         };
         let config = self.state.config.borrow().clone();
         let open_backup = || config.as_ref().map(|config| config.location.open()).transpose();
-        takeover.keeps_tiering = order.is_tiered;
+        takeover.history().keeps_tiering = order.is_tiered;
         let polled_at = Instant::now();
         let poll = async {
             if order.location.has_changed(takeover.repository()) {

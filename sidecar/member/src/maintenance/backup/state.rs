@@ -131,11 +131,11 @@ impl State {
         }
         let (core, progress, now) =
             (self.shared().handle().summary().clone(), self.progress.lock(), Instant::now());
-        let failure = progress
-            .failure
-            .as_ref()
-            .or(progress.maintenance_failure.as_ref())
-            .or(progress.tier_failure.as_ref());
+        // A wrong location explains why uploads fail.
+        let failure = [&progress.tier_failure, &progress.failure, &progress.maintenance_failure]
+            .into_iter()
+            .flatten()
+            .next();
         let failure = failure.map(|Outage { error, since }| (error.clone(), since.elapsed()));
         let as_of = if core.leads || progress.failure.is_some() { Some(now) } else { progress.checked };
         // A point beyond the newest checkpoint cannot be trimmed to anyway.

@@ -18,6 +18,7 @@ impl World {
         if self.random.chance(300) {
             *backup = site;
         }
+        takeover.history().keeps_tiering = backup.is_some();
         let open_backup = || Ok(backup.map(|site| repositories[site].clone()));
         block_on(takeover.poll(&order, &open_backup, &|| Duration::from_secs(self.log.end().0), &mut drop))
     }
