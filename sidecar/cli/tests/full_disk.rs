@@ -237,10 +237,8 @@ async fn removing_a_forgotten_consumer_frees_a_full_disk() {
 /// Fills a member's disk to less than half of its reserve, and waits until the member has noticed.
 async fn exhaust_reserve(member: &Member) -> Filler {
     let filler = Filler::new(&member.data_dir, RESERVE * 3 / 8);
-    until("it notices", || async {
-        if count_in_log(member, "half of the reserve") > 0 { Ok(()) } else { Err(()) }
-    })
-    .await;
+    let is_logged = || async { (count_in_log(member, "half of the reserve") > 0).then_some(()).ok_or(()) };
+    filler.grow_until(until("it notices", is_logged)).await;
     filler
 }
 

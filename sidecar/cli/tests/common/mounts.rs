@@ -151,28 +151,48 @@ pub fn free_bytes(dir: &Path) -> u64 {
 }
 
 /// A file that fills a disk until it is dropped.
-pub struct Filler(PathBuf);
+pub struct Filler {
+    path: PathBuf,
+    left: u64,
+}
 
 impl Filler {
     /// Fills all but `left` bytes of the free space.
     pub fn new(dir: &Path, left: u64) -> Filler {
-        let path = dir.join("filler");
-        let file = OpenOptions::new().write(true).create(true).truncate(true).open(&path).unwrap();
+        let filler = Filler { path: dir.join("filler"), left };
+        std::fs::write(&filler.path, []).unwrap();
+        filler.grow();
+        assert!(left > 0 || filler.path.metadata().unwrap().blocks() > 0, "nothing was free");
+        filler
+    }
+
+    /// Waits for `event`, and also fills what is freed meanwhile: a seal that was running at the start may otherwise
+    /// end the shortage before the member has noticed it.
+    pub async fn grow_until<T>(&self, event: impl Future<Output = T>) -> T {
+        let mut event = std::pin::pin!(event);
+        loop {
+            match tokio::time::timeout(std::time::Duration::from_secs(3), &mut event).await {
+                Ok(output) => return output,
+                Err(_) => self.grow(),
+            }
+        }
+    }
+
+    fn grow(&self) {
+        let file = OpenOptions::new().write(true).open(&self.path).unwrap();
         let mut chunk = 256 << 20;
         while chunk >= 4_096 {
             let taken = file.metadata().unwrap().len();
-            let wanted = chunk.min(free_bytes(dir).saturating_sub(left) & !4_095);
+            let wanted = chunk.min(free_bytes(&self.path).saturating_sub(self.left) & !4_095);
             if wanted == 0 || fallocate(&file, FallocateFlags::empty(), taken, wanted).is_err() {
                 chunk /= 2;
             }
         }
-        assert!(left > 0 || file.metadata().unwrap().blocks() > 0, "nothing was free");
-        Filler(path)
     }
 }
 
 impl Drop for Filler {
     fn drop(&mut self) {
-        drop(std::fs::remove_file(&self.0));
+        drop(std::fs::remove_file(&self.path));
     }
 }

@@ -218,7 +218,7 @@ impl Torture {
         let fillers: Vec<_> =
             self.cluster.members[1..].iter().map(|m| Filler::new(&m.data_dir, RESERVE / 4 * 3)).collect();
         self.report.full_disks += fillers.len() as u64;
-        load.is_rejected().await;
+        fillers[0].grow_until(fillers[1].grow_until(load.is_rejected())).await;
         for member in &self.cluster.members {
             let tail = || async { member.client().tail(synod_client::Consistency::Linearizable).await };
             until("reads go on", tail).await;

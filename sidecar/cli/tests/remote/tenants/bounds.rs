@@ -1,7 +1,7 @@
 //! Quotas, and the way out at each bound.
 
 use super::*;
-use crate::common::mounts::{Filler, free_bytes};
+use crate::common::mounts::Filler;
 use serde_json::json;
 
 fn with_quota(name: &str, quota: Value) -> Value {
@@ -18,6 +18,14 @@ async fn exceed_retention(lab: &Lab, tenant: &Tenant) {
         (lab.members()[0].metric(&metric) > 0).then_some(()).ok_or(())
     })
     .await;
+}
+
+/// Leaves `left` bytes free, and waits until the member reports a full disk.
+async fn fill_disk(member: &Member, left: u64) -> Filler {
+    let filler = Filler::new(&member.data_dir, left);
+    let is_full = || async { (member.metric("synod_disk_full") == 1).then_some(()).ok_or(()) };
+    filler.grow_until(until("the disk is full", is_full)).await;
+    filler
 }
 
 async fn wait_for_trim(tenant: &Tenant) {
@@ -84,9 +92,7 @@ async fn workers_use_the_reserve() {
     let (app, member) = (lab.tenant("app", 0), &lab.members()[0]);
     app.create_queue(None).await.unwrap();
     let (jobs, _) = app.fill("job", 100 << 10).await;
-    let _filler = Filler::new(&member.data_dir, free_bytes(&member.data_dir).min(RESERVE) - (1 << 20));
-    until("the disk is full", || async { (member.metric("synod_disk_full") == 1).then_some(()).ok_or(()) })
-        .await;
+    let _filler = fill_disk(member, RESERVE - (1 << 20)).await;
     work_off(&app, jobs, 100).await;
 }
 
@@ -101,9 +107,7 @@ async fn member_that_does_not_apply_takes_no_jobs_and_sends_clients_away() {
     app.register("view").await.unwrap();
     app.append(append_of("job", 1)).await.unwrap();
     let mut events = stuck.subscribe(subscribe_request::Start::Now(Now {})).await.unwrap();
-    let _filler = Filler::new(&member.data_dir, RESERVE / 3);
-    until("the disk is full", || async { (member.metric("synod_disk_full") == 1).then_some(()).ok_or(()) })
-        .await;
+    let _filler = fill_disk(member, RESERVE / 3).await;
     let ended = async {
         loop {
             app.append(append_of("other", 1)).await.unwrap();
@@ -276,9 +280,7 @@ async fn one_grant_takes_neither_a_table_nor_the_last_space() {
     .await;
 
     drop(filler);
-    let _filler = Filler::new(&member.data_dir, RESERVE - (1 << 20));
-    until("the disk is full", || async { (member.metric("synod_disk_full") == 1).then_some(()).ok_or(()) })
-        .await;
+    let _filler = fill_disk(member, RESERVE - (1 << 20)).await;
     let mut updates = 0;
     while update(&greedy, 2 + updates % 2).await.is_ok() {
         updates += 1;
