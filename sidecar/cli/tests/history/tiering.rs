@@ -246,6 +246,7 @@ async fn members_fetch_only_tables_until_a_recall() {
     let fsck = command(&["fsck", stopped.data_dir.to_str().unwrap()]);
     assert!(fsck.status.success() && String::from_utf8_lossy(&fsck.stdout).contains("only their tables"));
     stopped.start();
+    stopped.ready().await;
 
     administer(&cluster, &["tiering", "disable"]).await;
     for member in &cluster.members {
