@@ -8,7 +8,7 @@ use synod_log::codec::{DecodeError, Reader, Writer};
 use synod_log::history::Range;
 
 /// Its last byte is the version of the format.
-const MAGIC: u64 = u64::from_le_bytes(*b"synodhs2");
+const MAGIC: u64 = u64::from_le_bytes(*b"synodhs3");
 pub(crate) const FOOTER_BYTES: u64 = 20 * 8;
 
 #[derive(Debug)]

@@ -9,6 +9,7 @@
 //! | [`state_machine`] | the replicated state: sessions, conditions, keys, queues, consumers, checkpoints and trimming |
 //! | [`resolver`] | what a member searches for before it proposes a conditional append or a claim |
 //! | [`history`] | which entries a seal or a rewrite keeps: retention rules and deletions |
+//! | [`due`] | due times, and the time of a majority |
 //! | [`query`] | selection of entries by type and tags |
 //! | [`genesis`], [`configuration`], [`settings`] | the first state, the members, and the replicated settings |
 //! | [`codec`], [`limits`], [`names`] | the encoding, and the bounds of all input |
@@ -40,9 +41,11 @@ macro_rules! mutant {
 
 pub mod codec;
 pub mod configuration;
+pub mod due;
 mod entry;
 pub mod genesis;
 pub mod history;
+mod jobs;
 mod levels;
 pub mod limits;
 #[cfg(feature = "mutants")]

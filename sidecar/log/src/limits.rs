@@ -36,7 +36,16 @@ pub const QUEUES: usize = 256;
 pub const QUEUE_ROWS: usize = 65_536;
 /// Maximum total length of the types and tags in a queue's query, in bytes.
 pub const QUEUE_QUERY_BYTES: usize = 16 << 10;
-/// Maximum delay of a job.
+/// Maximum number of queries that a queue keeps.
+pub const QUEUE_QUERIES: usize = 8;
+/// The longest run of one attempt at a job.
+pub const JOB_TIMEOUT: core::ops::RangeInclusive<Duration> =
+    Duration::from_secs(1)..=Duration::from_secs(30 * 24 * 3_600);
+/// Maximum length of a worker's name, in bytes.
+pub const WORKER_BYTES: usize = 64;
+/// Maximum number of groups whose next jobs one claim offers to its queue.
+pub const SCAN_GROUPS: usize = 256;
+/// Maximum delay of a retry.
 pub const QUEUE_DELAY: Duration = Duration::from_secs(24 * 3_600);
 /// Length of a job's lease.
 pub const QUEUE_LEASE: core::ops::RangeInclusive<Duration> = Duration::from_secs(1)..=QUEUE_DELAY;
@@ -46,6 +55,22 @@ pub const JOBS_PER_REQUEST: usize = 1_000;
 pub const SCAN_MATCHES: usize = 4_096;
 /// Maximum length of a dead letter's error, in bytes.
 pub const JOB_ERROR_BYTES: usize = 256;
+/// Maximum number of holders and waiters of all locks together.
+pub const LOCK_ROWS: usize = 16_384;
+/// Maximum number of waiters of one lock.
+pub const LOCK_WAITERS: usize = 1_024;
+/// Maximum length of the id of a lock's holder, in bytes.
+pub const LOCK_HOLDER_BYTES: usize = 64;
+/// Maximum size of a lock's value, in bytes.
+pub const LOCK_VALUE_BYTES: usize = 1_024;
+/// How long a lock is held without a renewal.
+pub const LOCK_TTL: core::ops::RangeInclusive<Duration> = Duration::from_secs(1)..=Duration::from_hours(24);
+/// Maximum number of schedules.
+pub const SCHEDULES: usize = 256;
+/// Maximum length of a cron expression, and of the name of a time zone, in bytes.
+pub const CRON_BYTES: usize = 255;
+/// Maximum size of a schedule's entry, in bytes.
+pub const SCHEDULE_ENTRY_BYTES: usize = 8 << 10;
 /// Maximum size of a batch's optional fields, encoded, in bytes.
 pub const BATCH_FIELDS_BYTES: usize = 1_024;
 /// Maximum number of commands of one session whose outcomes are remembered until the client confirms that it has

@@ -157,6 +157,14 @@ impl TermQuery {
         TermQuery::any_of(self.items.iter().flat_map(|item| &item.tags).map(|tag| tag.tombstone()).chain(any))
     }
 
+    /// The query for the matches that also have this term.
+    #[must_use]
+    pub fn and(&self, term: TermHash) -> TermQuery {
+        let mut query = self.clone();
+        query.items.iter_mut().for_each(|item| item.tags.insert(0, term));
+        if query.matches_all() { TermQuery::of(term) } else { query }
+    }
+
     /// The query for the entries that have this term.
     pub fn of(term: TermHash) -> TermQuery {
         Query { items: Vec::from([QueryItem { types: Vec::new(), tags: Vec::from([term]) }]) }

@@ -1,6 +1,7 @@
 //! Types and tags: the rule for their names, and their hashes.
 
 use crate::limits;
+use crate::types::Index;
 use alloc::string::String;
 use sha2::{Digest as _, Sha256};
 use xxhash_rust::xxh3::xxh3_64_with_seed;
@@ -33,34 +34,55 @@ pub fn wildcard_category(tag: &str) -> Option<&str> {
     tag.strip_suffix(":*").filter(|prefix| category_of(tag) == Some(prefix))
 }
 
+/// The terms of withdrawn jobs have all these bits, and no other term has. xxh3 can be inverted, so a client could otherwise
+/// make a tag that cancels the job of another.
+const RESERVED: u64 = 0xff << 32;
+
 impl TermHash {
     /// The term that every tombstone has.
     pub const TOMBSTONE: TermHash = TermHash(0x9e37_79b9_7f4a_7c15);
 
+    fn unreserved(hash: u64) -> TermHash {
+        TermHash(if hash & RESERVED == RESERVED { hash & !RESERVED } else { hash })
+    }
+
+    /// The term of the marker that withdraws a job from the queue with this id. No two jobs of a queue have the same: a
+    /// multiplication by an odd number permutes 56 bits.
+    pub fn withdrawn(queue: u64, job: Index) -> TermHash {
+        let bits =
+            xxh3_64_with_seed(&queue.to_le_bytes(), 6).wrapping_add(job.0).wrapping_mul(0x9e_3779_b97f_4a7d);
+        TermHash((bits >> 32) << 40 | RESERVED | bits & 0xffff_ffff)
+    }
+
+    /// The term of the timers in a bucket of the timing wheel.
+    pub(crate) fn timers(level: u32, bucket: u64) -> TermHash {
+        TermHash::unreserved(xxh3_64_with_seed(&(bucket << 8 | u64::from(level)).to_le_bytes(), 7))
+    }
+
     /// The term of a category.
     pub fn category(category: impl AsRef<[u8]>) -> TermHash {
-        TermHash(xxh3_64_with_seed(category.as_ref(), 4))
+        TermHash::unreserved(xxh3_64_with_seed(category.as_ref(), 4))
     }
 
     /// The term of the tombstones of this tag or category.
     #[must_use]
     pub fn tombstone(self) -> TermHash {
-        TermHash(xxh3_64_with_seed(&self.0.to_le_bytes(), 5))
+        TermHash::unreserved(xxh3_64_with_seed(&self.0.to_le_bytes(), 5))
     }
 
     /// The term of a tag.
     pub fn tag(tag: impl AsRef<[u8]>) -> TermHash {
-        TermHash(xxh3_64_with_seed(tag.as_ref(), 1))
+        TermHash::unreserved(xxh3_64_with_seed(tag.as_ref(), 1))
     }
 
     /// The term of a type.
     pub fn event_type(event_type: impl AsRef<[u8]>) -> TermHash {
-        TermHash(xxh3_64_with_seed(event_type.as_ref(), 2))
+        TermHash::unreserved(xxh3_64_with_seed(event_type.as_ref(), 2))
     }
 
     /// The term of an idempotency key.
     pub fn key(key: &[u8]) -> TermHash {
-        TermHash(xxh3_64_with_seed(key, 3))
+        TermHash::unreserved(xxh3_64_with_seed(key, 3))
     }
 }
 

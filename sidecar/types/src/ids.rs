@@ -232,7 +232,7 @@ impl fmt::Debug for Ballot {
 }
 
 /// Wall-clock time at the leader when an entry was proposed: microseconds since the beginning of 1970 (UTC).
-/// No decision depends on it (docs: decisions/0040).
+/// Only due times depend on it, and never on one member's clock (docs: decisions/0166).
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Default)]
 pub struct Time(pub u64);
 

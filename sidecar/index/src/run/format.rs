@@ -13,7 +13,7 @@ use crate::types::{Posting, Span};
 use xxhash_rust::xxh3::{xxh3_64, xxh3_64_with_seed};
 
 /// Must change with this layout and with the hash function of terms. Files of another format are rebuilt.
-const FORMAT: &[u8] = b"synod tag index 1";
+const FORMAT: &[u8] = b"synod tag index 2";
 const SUFFIX: &str = ".run";
 
 pub(super) const BLOCK_POSTINGS: usize = 512;

@@ -18,13 +18,22 @@ pub enum Marker {
     Idle = 3,
     /// An erased entry that remains in other streams, without payload and headers.
     Redacted = 4,
-    /// Only the hashed key record of a removed entry. Clients never see it.
+    /// Only the hashed key record of a removed entry, or the jobs that it withdrew. Clients never see it.
     KeyOnly = 5,
+    /// The record of an operation on jobs that their queue has no rows for. It is no job itself.
+    Withdrawal = 6,
 }
 
 impl Marker {
     fn parse(bytes: &[u8]) -> Option<Marker> {
-        let all = [Marker::Delete, Marker::Erase, Marker::Idle, Marker::Redacted, Marker::KeyOnly];
+        let all = [
+            Marker::Delete,
+            Marker::Erase,
+            Marker::Idle,
+            Marker::Redacted,
+            Marker::KeyOnly,
+            Marker::Withdrawal,
+        ];
         all.into_iter().find(|marker| bytes == [*marker as u8])
     }
 
@@ -73,7 +82,7 @@ impl Entry {
         }
     }
 
-    fn with_marker(self, marker: Marker) -> Entry {
+    pub(crate) fn with_marker(self, marker: Marker) -> Entry {
         Entry { fields: self.fields.with(MARKER, Some(&[marker as u8])), ..self }
     }
 

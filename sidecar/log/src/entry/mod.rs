@@ -1,10 +1,12 @@
 //! An entry: its payload, and optionally headers, a type and tags.
 
 mod fields;
+mod jobs;
 mod markers;
 mod tags;
 
 pub use fields::Fields;
+pub use jobs::Position;
 pub use markers::Marker;
 pub use tags::KeyRecord;
 
@@ -25,6 +27,9 @@ const KEY: u8 = 4;
 const MARKER: u8 = 5;
 /// Tag of the digests of the streams from which an entry was deleted.
 const FORMER_TAGS: u8 = 6;
+/// Tags of an entry's due time, and of the jobs that it withdraws.
+const DUE: u8 = 7;
+const WITHDRAWN: u8 = 8;
 /// Tag of a batch's time.
 const TIME_TAG: u8 = 1;
 /// Tag of the empty field that selects the compact encoding of a batch's commands.
@@ -124,12 +129,15 @@ impl Entry {
         Ok(Entry { fields: self.fields.with(HEADERS, Some(&encode_headers(headers))), ..self })
     }
 
-    /// The optional fields that count when content is compared: all but the trace span and the key's record.
+    /// The optional fields that count when content is compared: all but the trace span, and what members have added.
     pub(crate) fn comparable_fields(&self) -> Fields {
-        let fields = match self.fields.find(KEY) {
+        let mut fields = match self.fields.find(KEY) {
             Some(_) => self.fields.with(KEY, None),
             None => self.fields.clone(),
         };
+        if self.has_due() || self.fields.find(WITHDRAWN).is_some() {
+            fields = fields.with(DUE, self.requested_due().as_deref()).with(WITHDRAWN, None);
+        }
         let mut headers = self.headers();
         if headers.remove(TRACE).is_none() {
             return fields;
@@ -209,6 +217,7 @@ impl Entry {
         }
         self.check_indexed_fields()?;
         self.check_marker()?;
+        self.check_job_fields()?;
         Ok(self)
     }
 }

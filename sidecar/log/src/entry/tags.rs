@@ -110,20 +110,25 @@ impl Entry {
         self.fields = self.fields.with(KEY, Some(&w.finish()));
     }
 
-    /// The hashes of the type, the tags, their categories and the idempotency key, and those of a tombstone.
+    /// The hashes of the type, the tags, their categories and the idempotency key, and those of a tombstone, a timer or a withdrawal.
     pub fn terms(&self) -> impl Iterator<Item = TermHash> {
         let event_type = self.fields.find(TYPE).map(TermHash::event_type);
         let streams = || self.tag_bytes().map(TermHash::tag).chain(self.categories().map(TermHash::category));
         let tombstone =
             self.is_tombstone().then(|| streams().map(TermHash::tombstone).chain([TermHash::TOMBSTONE]));
-        event_type.into_iter().chain(streams()).chain(self.key_term()).chain(tombstone.into_iter().flatten())
+        let named = event_type.into_iter().chain(streams()).chain(self.key_term());
+        named.chain(tombstone.into_iter().flatten()).chain(self.job_terms())
     }
 
-    /// The number of [`Entry::terms`].
+    /// The number of [`Entry::terms`], at most.
     pub(crate) fn term_count(&self) -> usize {
         let has = |field| usize::from(self.fields.find(field).is_some());
         let streams = self.tag_bytes().count() + self.categories().count();
-        has(TYPE) + has(KEY) + streams + if self.is_tombstone() { streams + 1 } else { 0 }
+        has(TYPE)
+            + has(KEY)
+            + self.job_term_count()
+            + streams
+            + if self.is_tombstone() { streams + 1 } else { 0 }
     }
 
     /// Checks the indexed fields of a decoded entry. A set of tags has only one valid encoding.

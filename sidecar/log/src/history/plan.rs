@@ -122,6 +122,7 @@ pub fn plan<E>(
             liveness.default_floor = liveness.default_floor.max(index);
         }
         let count = match liveness.decide(index, entry, &tail) {
+            _ if entry.due_time() > Some(preview.now) => &mut plan.kept,
             Decision::ExpiredByRule(position) => &mut plan.by_rule[position],
             Decision::ExpiredByDefault => &mut plan.by_default,
             _ => &mut plan.kept,

@@ -1,19 +1,21 @@
 //! The encoding of history's replicated types: their fields in order, with numbers of variable length.
 
 use crate::codec::{DecodeError, Reader, Writer};
+use crate::entry::Position;
+use crate::jobs::{Backlog, Cursor, JobFilter, Match, QueryVersion};
 use crate::limits;
-use crate::query::Query;
+use crate::query::{Query, TermHash};
 use crate::settings::{Retention, nanos};
 use crate::types::retention::{Lifetime, Policy, Rule, Selector};
-use crate::types::{Digest, Index, MemberId, Slot};
+use crate::types::{Digest, Index, MemberId, Slot, Time};
 use alloc::collections::BTreeMap;
 use alloc::string::String;
 use alloc::sync::Arc;
 use alloc::vec::Vec;
 use core::time::Duration;
 
-/// No list is longer than that of all jobs and dead letters.
-const MAX_ITEMS: usize = 2 * limits::QUEUE_ROWS;
+/// No list is longer than that of all jobs, expedited timers and dead letters.
+const MAX_ITEMS: usize = 3 * limits::QUEUE_ROWS;
 
 pub(crate) trait Stored: Sized {
     fn write(&self, w: &mut Writer);
@@ -60,6 +62,12 @@ fn read_position(r: &mut Reader) -> Result<u64, DecodeError> {
 
 encoding!(type bool, |flag, w| w.bool(*flag), |r| r.bool());
 encoding!(type u64, |number, w| w.varint(*number), |r| r.varint());
+encoding!(type u32, |number, w| w.varint((*number).into()), |r| {
+    let found = r.varint()?;
+    u32::try_from(found).map_err(|_| DecodeError::OutOfBounds { what: "number", found })
+});
+encoding!(type Time, |time, w| w.varint(time.0), |r| r.varint().map(Time));
+encoding!(type TermHash, |term, w| w.u64(term.0), |r| r.u64().map(TermHash));
 encoding!(type Index, |index, w| w.varint(index.0), |r| read_position(r).map(Index));
 encoding!(type Slot, |slot, w| w.varint(slot.0), |r| read_position(r).map(Slot));
 encoding!(type MemberId, |member, w| w.u64(member.0), |r| r.u64().map(MemberId));
@@ -123,6 +131,12 @@ impl Stored for Lifetime {
     }
 }
 
+stored!(Position: tick, index);
+stored!(Match: index, tick, group, bytes);
+stored!(Cursor: index, timer);
+stored!(Backlog: after, through, jobs);
+stored!(QueryVersion: after, query);
+stored!(JobFilter: versions, order_by);
 stored!(Rule: selector, lifetime);
 stored!(Policy: rules, grace_period, purge_within);
 stored!(Retention: entries, bytes, age);

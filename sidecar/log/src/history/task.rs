@@ -7,28 +7,39 @@ use super::stored::stored;
 use super::streams::Streams;
 use super::timeline::SnapshotPoint;
 use super::tombstones::Tombstones;
+use crate::due;
 use crate::entry::{Entry, LogEntry, Marker};
-use crate::query::Query;
-use crate::terms::name_digest;
-use crate::types::Index;
+use crate::jobs::{Backlog, Cursor, JobFilter, Match};
+use crate::terms::{TermHash, name_digest};
 use crate::types::retention::Lifetime;
+use crate::types::{Index, Time};
 use alloc::collections::BTreeMap;
+use alloc::string::String;
+use alloc::sync::Arc;
 use alloc::vec::Vec;
 use core::time::Duration;
+
+/// The shortest and the longest time after which a file is examined again for a timer or a marker that a queue has yet to pass.
+const MIN_TIMER_RECHECK: Duration = Duration::from_secs(60);
+const MAX_TIMER_RECHECK: Duration = Duration::from_secs(3_600);
 
 /// The unfinished jobs of one queue within a task's range.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct QueueHold {
     pub(crate) id: u64,
-    /// Every match of `query` after this index is a job.
-    pub(crate) scanned: Index,
-    pub(crate) query: Query,
+    /// The jobs after this cursor are unfinished, and so are those in the backlogs of groups.
+    pub(crate) scanned: Cursor,
+    pub(crate) backlogs: BTreeMap<TermHash, Backlog>,
+    /// The earliest of all these cursors.
+    pub(crate) floor: Cursor,
+    pub(crate) filter: Arc<JobFilter>,
     /// Its jobs and dead letters, ascending.
     pub(crate) rows: Vec<Index>,
-    /// Its grant may no longer hold the entries up to this index.
+    /// Its grant may no longer hold the entries up to this index, except for timers from this tick on.
     pub(crate) overdue: Index,
+    pub(crate) overdue_tick: u64,
 }
-stored!(QueueHold: id, scanned, query, rows, overdue);
+stored!(QueueHold: id, scanned, backlogs, floor, filter, rows, overdue, overdue_tick);
 
 impl QueueHold {
     fn has_row(&self, index: Index) -> bool {
@@ -36,9 +47,18 @@ impl QueueHold {
     }
 
     fn needs(&self, index: Index, entry: &Entry) -> bool {
-        entry.marker().is_none()
-            && (self.has_row(index) && !mutant!(JobExpires)
-                || index > self.scanned && self.query.matches(entry) && !mutant!(UnscannedJobExpires))
+        let is_pending = |job: Match| {
+            let backlog = job.group.and_then(|group| self.backlogs.get(&group));
+            match self.scanned.has_passed(job.position()) {
+                true => {
+                    backlog.is_some_and(|backlog| backlog.contains(job.position()))
+                        && !mutant!(BlockedJobExpires)
+                }
+                false => !mutant!(UnscannedJobExpires),
+            }
+        };
+        entry.marker().is_none() && self.has_row(index) && !mutant!(JobExpires)
+            || self.filter.job(index, entry).is_some_and(is_pending)
     }
 }
 
@@ -57,6 +77,10 @@ pub struct Task {
     /// Consumers and checkpoints hold the entries after this index.
     pub(crate) hold: Index,
     pub(crate) queues: Vec<QueueHold>,
+    /// The due clock, if the log may have unfinished timers.
+    pub(crate) due_clock: Option<Time>,
+    /// See [`SystemState::released_timers`](crate::SystemState::released_timers).
+    pub(crate) released_timers: BTreeMap<String, Index>,
     pub(crate) deduplication_window: Duration,
     /// Whether the input must be read even if neither a purge nor a rule for streams changes it.
     pub(crate) is_expiry_due: bool,
@@ -64,7 +88,7 @@ pub struct Task {
     pub(crate) settings: u64,
     pub(crate) newest_queue: u64,
 }
-stored!(Task: id, range, seal, purge, liveness, hold, queues, deduplication_window, is_expiry_due, settings, newest_queue);
+stored!(Task: id, range, seal, purge, liveness, hold, queues, due_clock, released_timers, deduplication_window, is_expiry_due, settings, newest_queue);
 
 /// The result of a task.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -155,6 +179,7 @@ impl Task {
         let last_key = file.expiry.last_key;
         self.liveness.rules.is_empty()
             && self.queues.is_empty()
+            && self.due_clock.is_none()
             && file.expiry.rules.is_some()
             && file.through <= self.liveness.default_floor.min(self.hold)
             && (last_key == Index(0) || self.liveness.keep_for(last_key, self.deduplication_window).is_none())
@@ -220,7 +245,8 @@ impl<'a> Filter<'a> {
             if !was_key_only {
                 self.note_removed(index);
             }
-            entry = self.retain_key(index, &entry)?;
+            let key = self.retain_key(index, &entry);
+            entry = self.retain_withdrawal(index, &entry, key)?;
         }
         if entry.key_record().is_some() {
             self.expiry.last_key = index;
@@ -292,6 +318,19 @@ impl<'a> Filter<'a> {
             return true;
         }
         let queues = self.task.queues.iter().filter(|queue| queue.needs(index, entry));
+        let tick = entry.due_tick();
+        if tick > 0 && entry.marker().is_none() {
+            // Its queue may not exist yet.
+            let is_waiting = self.task.due_clock.is_some_and(|clock| tick >= due::tick_after(clock));
+            let released =
+                entry.grant.as_ref().and_then(|grant| self.task.released_timers.get(grant.as_str()));
+            if is_waiting && released < Some(&index) && !mutant!(TimerExpires)
+                || queues.clone().any(|queue| index > queue.overdue || tick >= queue.overdue_tick)
+            {
+                self.keep_for_tick(index, tick);
+                return true;
+            }
+        }
         if let Some(queue) = queues.clone().find(|queue| index > queue.overdue) {
             Range::extend(&mut self.expiry.jobs, index);
             self.expiry.job_count += 1;
@@ -315,6 +354,30 @@ impl<'a> Filter<'a> {
         };
         self.note_kept(index, decision);
         entry.key_only()
+    }
+
+    /// Adds the withdrawal of a removed entry to what `remains` of it, while a scan may still find one of its jobs.
+    fn retain_withdrawal(&mut self, index: Index, entry: &Entry, remains: Option<Entry>) -> Option<Entry> {
+        let Some((id, jobs)) = entry.withdrawn().filter(|_| !mutant!(WithdrawalExpires)) else {
+            return remains;
+        };
+        let queue = self.task.queues.iter().find(|queue| queue.id == id);
+        let pending = jobs.iter().filter(|job| queue.is_some_and(|queue| !queue.floor.has_passed(**job)));
+        let Some(last) = pending.max() else { return remains };
+        self.keep_for_tick(index, last.tick);
+        let mut remains = remains.unwrap_or_default().with_marker(Marker::KeyOnly);
+        remains.set_withdrawn(id, &jobs);
+        Some(remains)
+    }
+
+    /// Has the file examined again after the tick; if that has passed, with exponential backoff.
+    fn keep_for_tick(&mut self, index: Index, tick: u64) {
+        let (time, clock) = (due::tick_time(tick), self.task.due_clock.unwrap_or(Time::LATEST));
+        let distance = Duration::from_micros(time.0.abs_diff(clock.0)) + MIN_TIMER_RECHECK;
+        let wait = if time > clock { distance } else { distance.min(MAX_TIMER_RECHECK) };
+        // The expiry must stay within the range that is stored.
+        let expiry = Duration::from_nanos(crate::settings::nanos(self.task.liveness.now + wait));
+        self.note_kept(index, Decision::KeptUntil { expiry, age: 2 * MAX_TIMER_RECHECK });
     }
 
     fn note_kept(&mut self, index: Index, decision: Decision) {

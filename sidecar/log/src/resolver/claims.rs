@@ -1,98 +1,295 @@
 //! Claims. Apply cannot read entries, so each claim carries the matches that its member has found after the queue's
-//! `scanned` index (docs: protocol.md, "Work queues").
+//! cursors (docs: protocol.md, "Work queues").
 //!
 //! A claim is *stale* if other claims are applied between its member's read of the queue and its own apply. Apply then
 //! skips the matches that it has, and the claim may get no job.
 
+use super::job_index::{Markers, TimerSearch};
+use crate::history::Range;
 use crate::limits;
-use crate::state_machine::queues::{Match, Queue, QueueConfig, Scan};
-use crate::types::Index;
-use crate::value::Entry;
-use alloc::collections::VecDeque;
+use crate::query::{TermHash, TermQuery};
+use crate::state_machine::queues::{Backlog, Cursor, JobFilter, Match, Position, Queue, Scan, Segment};
+use crate::state_machine::{SystemState, Timers};
+use crate::types::{Index, Time};
+use alloc::collections::{BTreeMap, VecDeque};
+use alloc::sync::Arc;
+use alloc::vec::Vec;
+
+/// Number of entries in a page of the queue's scan, and in one of a group's backlog.
+const MAIN_PAGE: usize = 1_024;
+const GROUP_PAGE: usize = 32;
 
 /// What a claim must know of a queue in its member's applied state.
-#[derive(Clone, Copy, Debug)]
+#[derive(Clone, Debug)]
 pub struct QueueProgress {
     /// See [`Queue::id`].
     pub id: u64,
+    /// See [`Queue::filter`].
+    pub filter: Arc<JobFilter>,
     /// See [`Queue::scanned`].
-    pub scanned: Index,
+    pub scanned: Cursor,
     /// See [`Queue::free_rows`].
     pub free_rows: usize,
     /// Number of tracked jobs that a claim can lease now.
     pub available: usize,
-    /// The last index of the log in the same state.
-    pub last_index: Index,
+    /// See [`SystemState::due_end`].
+    pub end: Cursor,
+    /// The log's timers.
+    pub timers: Timers,
+    /// The queue's markers.
+    pub markers: Markers,
+    free_leases: usize,
+    expedited: usize,
+    idle_groups: Vec<(TermHash, Backlog)>,
+    backlogs: usize,
+    /// Apply finds the markers after this index.
+    window_start: Index,
 }
 
 impl QueueProgress {
-    /// The progress of `queue` in a log that ends at `last_index`.
-    pub fn new(queue: &Queue, last_index: Index) -> QueueProgress {
-        let (free_rows, available) = (queue.free_rows(), queue.jobs.available().len());
-        QueueProgress { id: queue.id, scanned: queue.scanned, free_rows, available, last_index }
+    /// The progress of a queue of this state.
+    pub fn new(queue: &Queue, state: &SystemState) -> QueueProgress {
+        let groups = if queue.can_refill() { limits::SCAN_GROUPS } else { 0 };
+        QueueProgress {
+            id: queue.id,
+            filter: queue.filter.clone(),
+            scanned: queue.scanned,
+            free_rows: queue.free_rows(),
+            available: queue.jobs.available().len(),
+            end: state.due_end(),
+            timers: state.timers,
+            markers: Markers { queue: queue.id, last: queue.last_marker },
+            free_leases: queue.free_leases(),
+            expedited: queue.expedited_offers(),
+            idle_groups: queue.jobs.idle_groups().take(groups).collect(),
+            backlogs: queue.jobs.backlogs().len(),
+            window_start: state.conflicts.start(),
+        }
     }
+
+    /// Whether a claim can take the next job of a backlog.
+    pub fn has_idle_groups(&self) -> bool {
+        !self.idle_groups.is_empty()
+    }
+
+    /// Whether the queue may have a timer after this position.
+    pub fn may_have_timers(&self, after: Position) -> bool {
+        self.timers.may_follow(self.filter.start(), after)
+    }
+}
+
+/// How many jobs the claims at a member want.
+#[derive(Clone, Copy, Debug)]
+pub struct ClaimDemand {
+    /// The number that this claim asks for.
+    pub max: usize,
+    /// The number that it leaves to other claims in flight.
+    pub reserved: usize,
 }
 
 /// What the member must do next for a claim.
 #[derive(Debug, PartialEq, Eq)]
 pub enum ClaimStep {
-    /// Read a page of the matches after this index, up to the queue's `last_index`, and pass it to [`Lookahead::record`].
-    Search(Index),
+    /// Read a page, and pass it to [`Lookahead::record`].
+    Search(JobSearch),
     /// Propose the claim with this scan.
     Propose(Scan),
     /// There is no job for this claim until the log or the other claims change.
     NoJob,
 }
 
-/// All matches of one queue's query in `(after, through]`. The claims at a member share it, so that each entry is examined
-/// once.
-#[derive(Debug, Default)]
-pub struct Lookahead {
-    after: Index,
-    through: Index,
-    matches: VecDeque<Match>,
+/// A search in one lane.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct JobSearch {
+    group: Option<TermHash>,
+    after: Position,
+    through: Position,
 }
 
-impl Lookahead {
-    /// Decides the next step of a claim. `has_searched` says whether it has read a page since it read `queue`; `reserved`
-    /// is the number of jobs that it leaves to other claims in flight.
-    pub fn resolve(&mut self, queue: &QueueProgress, has_searched: bool, reserved: usize) -> ClaimStep {
-        // Another claim may have seen a later state already.
-        self.after = self.after.max(queue.scanned);
-        self.through = self.through.max(self.after);
-        self.matches.drain(..self.matches.partition_point(|found| found.index <= self.after));
-        let wanted = queue.free_rows.min(limits::SCAN_MATCHES);
-        // One page is enough once there is a job: a worker must not wait for a search through a long log.
-        let is_enough = self.matches.len() >= wanted || has_searched && !self.matches.is_empty();
-        if !is_enough && self.through < queue.last_index {
-            return ClaimStep::Search(self.through);
+impl JobSearch {
+    /// The number of entries that are worth reading.
+    pub fn limit(&self) -> usize {
+        if self.group.is_some() { GROUP_PAGE } else { MAIN_PAGE }
+    }
+
+    /// The search of the timing wheel; `None` if this one is for ordinary jobs.
+    pub fn timers(&self, queue: &QueueProgress) -> Option<TimerSearch> {
+        let range = Range { after: queue.filter.start(), through: queue.timers.last_index };
+        let JobSearch { after, through, .. } = *self;
+        (through.tick > 0).then(|| TimerSearch { query: self.terms(queue, range), range, after, through })
+    }
+
+    /// The range of a search for ordinary jobs.
+    pub fn range(&self) -> Range {
+        Range { after: self.after.index, through: self.through.index }
+    }
+
+    /// The query for the candidates in `range`.
+    pub fn terms(&self, queue: &QueueProgress, range: Range) -> TermQuery {
+        self.group.into_iter().fold(queue.filter.terms(range.after), |terms, group| terms.and(group))
+    }
+}
+
+/// The result of a [`JobSearch`].
+#[derive(Debug)]
+pub struct JobPage {
+    /// The candidates that are jobs and are not withdrawn, with the times of their entries.
+    pub jobs: Vec<(Match, Time)>,
+    /// The end of the candidates.
+    pub through: Position,
+}
+
+/// All jobs between two cursors.
+#[derive(Debug, Default)]
+struct Buffer {
+    after: Cursor,
+    through: Cursor,
+    /// See [`Segment::checked`].
+    checked: Index,
+    ordinary: VecDeque<(Match, Time)>,
+    timers: VecDeque<(Match, Time)>,
+}
+
+impl Buffer {
+    /// Drops the jobs up to `after`. Another claim may have seen a later state already.
+    fn advance(&mut self, after: Cursor, queue: &QueueProgress) {
+        self.after = self.after.join(after);
+        self.through = self.through.join(self.after);
+        for lane in [&mut self.ordinary, &mut self.timers] {
+            lane.drain(..lane.partition_point(|(job, _)| self.after.has_passed(job.position())));
         }
-        if queue.available + self.matches.len().min(wanted) <= reserved {
-            return ClaimStep::NoJob;
+        if queue.markers.last <= self.checked || self.ordinary.is_empty() && self.timers.is_empty() {
+            self.checked = self.checked.max(queue.end.index);
+        } else if self.checked < queue.window_start {
+            *self = Buffer {
+                after: self.after,
+                through: self.after,
+                checked: queue.end.index,
+                ..Buffer::default()
+            };
         }
-        let next = self.matches.get(wanted).filter(|_| !mutant!(LookaheadSkipsJobs));
-        ClaimStep::Propose(Scan {
-            queue: queue.id,
-            after: self.after,
-            through: next.map_or(self.through, |next| next.index.previous()),
-            matches: self.matches.iter().take(wanted).copied().collect(),
+    }
+
+    /// The search for a lane that has fewer than `wanted` jobs, and has not reached `end`.
+    fn next_search(
+        &mut self,
+        group: Option<TermHash>,
+        end: Cursor,
+        wanted: usize,
+        queue: &QueueProgress,
+    ) -> Option<JobSearch> {
+        if !queue.may_have_timers(self.through.timer) {
+            self.through.timer = self.through.timer.max(end.timer);
+        }
+        if self.ordinary.len() < wanted && self.through.index < end.index {
+            let [after, through] = [self.through.index, end.index].map(|index| Position { tick: 0, index });
+            return Some(JobSearch { group, after, through });
+        }
+        // No timer has the tick 0.
+        let after = self.through.timer.max(Position { tick: 1, index: Index(0) });
+        (self.timers.len() < wanted && self.through.timer < end.timer).then_some(JobSearch {
+            group,
+            after,
+            through: end.timer,
         })
     }
 
-    /// Takes the page for the last [`ClaimStep::Search`]: every match up to `through`, ascending. No claim may be resolved
-    /// between the two.
-    pub fn record<'a>(
+    /// Merges the lanes, as far as both are known: a timer follows the jobs that were appended before it was due.
+    fn segment(&self, end: Cursor, limit: usize) -> Segment {
+        let (mut ordinary, mut timers) = (self.ordinary.iter().peekable(), self.timers.iter().peekable());
+        let mut matches = Vec::new();
+        while matches.len() < limit {
+            let timer = timers.peek().map(|(job, _)| job).filter(|job| end.has_passed(job.position()));
+            let is_timer_next = match (ordinary.peek(), timer) {
+                (Some((job, time)), Some(timer)) => {
+                    timer.index < job.index && crate::due::tick_time(timer.tick) <= *time
+                }
+                (Some(_), None) if self.through.timer >= end.timer => false,
+                (None, Some(_)) if self.through.index >= end.index => true,
+                _ => break,
+            };
+            matches.extend(if is_timer_next { timers.next() } else { ordinary.next() }.map(|(job, _)| *job));
+        }
+        let rest = ordinary.take(1).chain(timers.take(1)).filter(|_| !mutant!(LookaheadSkipsJobs));
+        let through = rest.fold(self.through, |through, (job, _)| through.before(job));
+        Segment { after: self.after, through, checked: self.checked, matches }
+    }
+}
+
+/// The next jobs of one queue and of its groups. The claims at a member share it, so that each entry is examined once.
+#[derive(Debug, Default)]
+pub struct Lookahead {
+    main: Buffer,
+    groups: BTreeMap<TermHash, Buffer>,
+}
+
+impl Lookahead {
+    /// Decides the next step of a claim. `has_searched` says whether it has read a page since it read `queue`.
+    pub fn resolve(&mut self, queue: &QueueProgress, has_searched: bool, demand: ClaimDemand) -> ClaimStep {
+        if queue.free_leases <= demand.reserved {
+            return ClaimStep::NoJob;
+        }
+        // The jobs of blocked groups need no rows, and any number of them may precede the next one that can run.
+        let is_skipping = queue.backlogs > 0 && queue.available < demand.max && queue.free_rows > 0;
+        let wanted = queue.free_rows.clamp(if is_skipping { MAIN_PAGE } else { 0 }, limits::SCAN_MATCHES);
+        self.main.advance(queue.scanned, queue);
+        // One page is enough once there is a job: a worker must not wait for a search through a long log.
+        if let Some(search) =
+            self.main.next_search(None, queue.end, if has_searched { wanted.min(1) } else { wanted }, queue)
+        {
+            return ClaimStep::Search(search);
+        }
+        // The buffers of finished backlogs are dropped here, along with the others.
+        if !has_searched && self.groups.len() > 2 * queue.backlogs + GROUP_PAGE {
+            self.groups.clear();
+        }
+        let idle = queue.idle_groups.iter().take(demand.max + demand.reserved);
+        for (group, backlog) in idle.clone() {
+            let buffer = self.groups.entry(*group).or_default();
+            buffer.advance(backlog.after, queue);
+            if let Some(search) = buffer.next_search(Some(*group), backlog.through, 1, queue) {
+                return ClaimStep::Search(search);
+            }
+        }
+        let main = self.main.segment(queue.end, wanted);
+        if queue.available + queue.expedited + main.matches.len() + idle.len() <= demand.reserved {
+            return ClaimStep::NoJob;
+        }
+        let groups = idle.filter_map(|(group, backlog)| {
+            Some((*group, self.groups.get(group)?.segment(backlog.through, 1)))
+        });
+        ClaimStep::Propose(Scan { queue: queue.id, main, groups: groups.collect() })
+    }
+
+    /// The search that brings [`Lookahead::empty_scan`] closer to the queue's next jobs; `None` once it ends before them.
+    pub fn search_first_jobs(&mut self, queue: &QueueProgress) -> Option<JobSearch> {
+        self.main.advance(queue.scanned, queue);
+        self.main.next_search(None, queue.end, 1, queue)
+    }
+
+    /// The scan that moves the queue's cursor over what is known to have no job.
+    pub fn empty_scan(&self, queue: &QueueProgress) -> Scan {
+        Scan { queue: queue.id, main: self.main.segment(queue.end, 0), groups: BTreeMap::new() }
+    }
+
+    /// Takes the page for the last search. No claim may be resolved between the two.
+    pub fn record(
         &mut self,
-        config: &QueueConfig,
-        page: impl IntoIterator<Item = (Index, &'a Entry)>,
-        through: Index,
+        queue: &QueueProgress,
+        search: JobSearch,
+        JobPage { mut jobs, through }: JobPage,
     ) {
-        let jobs = page.into_iter().filter(|(_, entry)| entry.marker().is_none());
-        self.matches.extend(jobs.map(|(index, entry)| Match {
-            index,
-            group: config.group(entry),
-            bytes: u32::try_from(entry.size()).unwrap_or(u32::MAX),
-        }));
-        self.through = through;
+        let buffer = search.group.map_or(&mut self.main, |group| self.groups.entry(group).or_default());
+        // Hashes may collide, and a page of ordinary jobs has timers too.
+        jobs.retain(|(job, _)| {
+            search.after < job.position()
+                && job.position() <= through
+                && search.group.is_none_or(|group| job.group == Some(group))
+        });
+        jobs.sort_by_key(|(job, _)| job.position());
+        jobs.dedup();
+        if through.tick == 0 { &mut buffer.ordinary } else { &mut buffer.timers }.extend(jobs);
+        buffer.through = buffer.through.with(through);
+        buffer.checked = buffer.checked.min(queue.end.index);
     }
 }

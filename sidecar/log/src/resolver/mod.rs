@@ -18,8 +18,12 @@
 
 mod appends;
 mod claims;
+mod job_index;
 mod search;
+mod ticks;
 
 pub use appends::{Cancellation, Completion, Resolver, Step};
-pub use claims::{ClaimStep, Lookahead, QueueProgress};
+pub use claims::{ClaimDemand, ClaimStep, JobPage, JobSearch, Lookahead, QueueProgress};
+pub use job_index::{Markers, Postings, TimerPage, TimerSearch, all_timers, skip_timers};
 pub use search::{FirstMatch, Search, SearchResult, Source};
+pub use ticks::{Calendar, next_tick, tick_clock};

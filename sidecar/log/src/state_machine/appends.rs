@@ -1,7 +1,7 @@
 //! Appends: the operation that adds entries to the log, with its conditions and its duplicate detection.
 
 use super::SystemState;
-use super::outcome::{ApplyError, CommandError, Reply};
+use super::outcome::{ApplyError, CommandError, QueueReply, Reply};
 use super::preconditions::{Condition, Preconditions, Stub};
 use super::queues::Acknowledgement;
 use super::sessions::{CachedOutcome, Identity, IdentityRejected, Outcome};
@@ -134,7 +134,9 @@ impl Append {
         }
         if let Some(preconditions) = &self.preconditions
             && !matches!(self.identity, Identity::Key { .. })
-            && (preconditions.condition.is_some() || preconditions.ack.is_some())
+            && (preconditions.condition.is_some()
+                || preconditions.ack.is_some()
+                || preconditions.lock.is_some())
         {
             // Nor has a payload or a list of fields this length.
             let mut w = Writer::with_capacity(64);
@@ -281,6 +283,11 @@ impl SystemState {
                     self.queues.acknowledge(ack, self.log_time);
                     Outcome::Appended { first, last }.reply(true)
                 }
+                _ if append.is_withdrawal_record() => {
+                    let count = self.count_withdrawn(&append)?;
+                    self.add_entries(append, fence, entries)?.reply(false)?;
+                    Ok(Reply::Queue(QueueReply::Count(count)))
+                }
                 _ => self.add_entries(append, fence, entries)?.reply(false),
             },
             Identity::Key { minted_at, .. } => {
@@ -366,11 +373,25 @@ impl SystemState {
         }
         append.check_limits(&self.settings.limits)?;
         let has_fields = append.has_fields();
+        let timers = if has_fields { Some(self.timers_with(&append.entries)?) } else { None };
+        let withdrawn =
+            append.withdrawal().map(|withdrawal| self.check_withdrawal(withdrawal)).transpose()?;
         if has_fields && append.entries.iter().any(|entry| entry.marker().is_some()) {
             self.admit_tombstones(&append.entries, append.condition().map(|condition| condition.after))?;
         }
         if let Some(ack) = append.ack() {
             self.queues.acknowledge(ack, self.log_time);
+        }
+        if let Some(timers) = timers {
+            self.timers = timers;
+        }
+        if let Some((withdrawal, pending)) = append.withdrawal().zip(withdrawn) {
+            self.queues.withdraw(withdrawal, &pending, self.due_end());
+        }
+        if let Some(tick) =
+            append.preconditions.as_ref().and_then(|preconditions| preconditions.tick.as_ref())
+        {
+            self.schedules.advance(&tick.name, tick.advance, Some(tail.next()));
         }
         if has_fields && !mutant!(BatchUnseen) {
             self.index_entries(tail.next(), &append.entries);
@@ -380,8 +401,13 @@ impl SystemState {
         Ok(Outcome::Appended { first: tail.next(), last: self.last_index })
     }
 
-    /// Returns why the append's condition or acknowledgement fails, if it does.
+    /// Returns why the append's lock, condition or acknowledgement fails, if it does.
     pub(super) fn find_rejection(&self, append: &Append) -> Result<Option<Outcome>, ApplyError> {
+        let Some(Preconditions { lock, tick, .. }) = append.preconditions.as_deref() else { return Ok(None) };
+        tick.iter().try_for_each(|tick| self.schedules.check_advance(&tick.name, tick.advance))?;
+        if lock.as_ref().is_some_and(|lock| !self.locks.is_current(lock)) {
+            return Ok(Some(Outcome::LockLost));
+        }
         let lost = self.find_lost_job(append)?;
         Ok(self.decide_condition(append)?.or(lost.map(|index| Outcome::LeaseLost { index })))
     }
@@ -393,7 +419,11 @@ impl SystemState {
         if let Some(ack) = append.ack().filter(|_| mutant!(AckWithoutAppend)) {
             self.queues.acknowledge(ack, self.log_time);
         }
-        if rejection.is_none() && append.stub().is_some() { Err(ApplyError::Recheck) } else { Ok(rejection) }
+        if rejection.is_some() || append.stub().is_none() {
+            return Ok(rejection);
+        }
+        let error = append.withdrawal().and_then(|withdrawal| self.check_withdrawal(withdrawal).err());
+        Err(error.unwrap_or(ApplyError::Recheck))
     }
 
     /// Adds the terms of appended entries, of which the first is at `first`, to the conflict window.

@@ -6,14 +6,18 @@ use super::SystemState;
 use super::appends::Append;
 use super::archive::ArchiveOperation;
 use super::checkpoints::CheckpointOperation;
+use super::clock::ClockOperation;
 use super::consumers::ConsumerOperation;
 use super::demotion::DemotionOperation;
 use super::grants::{GrantOperation, Share};
 use super::history::HistoryOperation;
+use super::locks::{LockAction, LockOperation};
 use super::outcome::{ApplyError, CommandError, Origin, Reply};
-use super::queues::{QueueAction, QueueOperation};
+use super::queues::{LogEnd, QueueAction, QueueOperation};
+use super::schedules::{ScheduleAction, ScheduleOperation};
 use super::sessions::SessionOperation;
 use crate::codec::{DecodeError, Reader, Writer};
+use crate::due::ClockReading;
 use crate::entry::Entry;
 use crate::settings::{self, Settings};
 use crate::types::{Incarnation, MemberId, RequestId, Slot};
@@ -68,6 +72,10 @@ pub enum Operation {
     Demotion(DemotionOperation),
     /// Creates, deletes or works on a queue.
     Queue(Box<QueueOperation>),
+    /// Acquires, renews or releases a lock.
+    Lock(Box<LockOperation>),
+    /// Creates, changes or deletes a schedule.
+    Schedule(Box<ScheduleOperation>),
     /// Records that the log begins after this snapshot point, whatever holds back a trim: a recovery or a restore has left out
     /// the entries up to it. Only a leader proposes it.
     ForceTrim(Slot),
@@ -75,6 +83,8 @@ pub enum Operation {
     Granted(Share, Box<Operation>),
     /// Limits or releases what grants hold.
     Grants(GrantOperation),
+    /// Advances the due clock, or says when it must advance next.
+    Clock(ClockOperation),
     /// Changes the retention rules or the history files.
     History(Box<HistoryOperation>),
     /// Does nothing, and needs [`Settings::TEST_FORMAT_LEVEL`]. No client can request it, and a release cannot decode it.
@@ -103,7 +113,11 @@ impl Operation {
             Operation::Session(SessionOperation::Open | SessionOperation::OpenAs { .. })
             | Operation::Consumer(ConsumerOperation::Set { .. } | ConsumerOperation::Lease { .. })
             | Operation::Checkpoint(CheckpointOperation::Save { .. }) => true,
-            Operation::Queue(operation) => matches!(operation.action, QueueAction::Create { .. }),
+            Operation::Lock(operation) => matches!(operation.action, LockAction::Acquire { .. }),
+            Operation::Schedule(operation) => matches!(operation.action, ScheduleAction::Put { .. }),
+            Operation::Queue(operation) => {
+                matches!(operation.action, QueueAction::Create { .. } | QueueAction::Update(_))
+            }
             _ => false,
         }
     }
@@ -132,6 +146,26 @@ impl Operation {
         }
     }
 
+    /// Whether the leader must call [`Operation::resolve_times`].
+    #[inline]
+    pub fn needs_clock(&self) -> bool {
+        matches!(self.split().1, Operation::Clock(ClockOperation::Advance(_)) | Operation::Schedule(_))
+            || self.as_append().is_some_and(|append| append.entries.iter().any(Entry::has_due))
+    }
+
+    /// Fills in the times that depend on the clocks of the voters.
+    pub fn resolve_times(&mut self, clock: ClockReading) {
+        if let Operation::Clock(ClockOperation::Advance(time)) = self {
+            *time = clock.reached;
+        } else if let Operation::Schedule(operation) = self {
+            operation.set_start(clock.delay_start);
+        } else if let Operation::Granted(_, operation) = self {
+            operation.resolve_times(clock);
+        } else if let Some(append) = self.as_append_mut() {
+            append.entries.iter_mut().for_each(|entry| entry.resolve_due(clock));
+        }
+    }
+
     /// Size of the entries and of everything else of variable size, in bytes.
     #[inline]
     pub fn size(&self) -> usize {
@@ -147,6 +181,8 @@ impl Operation {
     fn size_without_entries(&self) -> usize {
         match self.split().1 {
             Operation::Queue(operation) => operation.size(),
+            Operation::Lock(operation) => operation.size(),
+            Operation::Schedule(operation) => operation.size(),
             Operation::Consumer(operation) => operation.name().len(),
             Operation::Grants(operation) => operation.size(),
             Operation::History(operation) => operation.size(),
@@ -167,8 +203,11 @@ impl Operation {
             | Operation::Checkpoint(_)
             | Operation::Archive(_)
             | Operation::Demotion(_)
+            | Operation::Lock(_)
+            | Operation::Schedule(_)
             | Operation::Queue(_)
             | Operation::History(_)
+            | Operation::Clock(_)
             | Operation::ForceTrim(_) => Settings::MIN_FORMAT_LEVEL,
             Operation::TestOnly => Settings::TEST_FORMAT_LEVEL,
         }
@@ -184,6 +223,8 @@ impl Operation {
             | Operation::Checkpoint(_)
             | Operation::Granted(..)
             | Operation::Grants(_)
+            | Operation::Lock(_)
+            | Operation::Schedule(_)
             | Operation::Queue(_) => true,
             Operation::Session(SessionOperation::Close { .. })
             | Operation::ChangeSettings { .. }
@@ -191,6 +232,7 @@ impl Operation {
             | Operation::Demotion(_)
             | Operation::ForceTrim(_)
             | Operation::History(_)
+            | Operation::Clock(_)
             | Operation::TestOnly => false,
         }
     }
@@ -242,15 +284,25 @@ impl Operation {
                 Ok(Reply::Done)
             }
             Operation::Granted(share, operation) => {
-                if !matches!(*operation, Operation::Session(_)) {
+                if !matches!(*operation, Operation::Session(_) | Operation::Lock(_) | Operation::Schedule(_))
+                {
                     state.restart_hold_behind_others(&share.grant);
                 }
                 operation.apply(state, Some(share), entries)
             }
             Operation::Grants(operation) => Ok(state.change_grants(operation)),
             Operation::TestOnly => Ok(Reply::Done),
+            Operation::Clock(operation) => {
+                state.change_clock(operation);
+                Ok(Reply::Done)
+            }
+            Operation::Lock(operation) => state.locks.apply(&operation, &state.context(share)),
+            Operation::Schedule(operation) => {
+                state.schedules.apply(*operation, &state.context(share), state.due_clock)
+            }
             Operation::Queue(operation) => {
-                state.queues.apply(*operation, &state.context(share)).map(Reply::Queue)
+                let log = LogEnd { end: state.due_end(), conflicts: &state.conflicts };
+                state.queues.apply(*operation, &state.context(share), log).map(Reply::Queue)
             }
         }
     }
@@ -273,6 +325,8 @@ impl Operation {
             Operation::Append(append) | Operation::FencedAppend { append, .. } => append.validate(),
             Operation::Consumer(operation) => operation.check_readable(),
             Operation::Queue(operation) => operation.validate(),
+            Operation::Lock(operation) => operation.validate(),
+            Operation::Schedule(operation) => operation.validate(),
             Operation::History(operation) => match &**operation {
                 HistoryOperation::SetPolicy(policy) => {
                     policy.validate().map_err(|error| CommandError::Policy(error.into()))
@@ -287,6 +341,7 @@ impl Operation {
             | Operation::TestOnly
             | Operation::Demotion(_)
             | Operation::Grants(_)
+            | Operation::Clock(_)
             | Operation::Archive(_) => Ok(()),
         }
     }
@@ -313,6 +368,8 @@ impl Operation {
             Operation::Archive(operation) => operation.write(w),
             Operation::Demotion(operation) => operation.write(w),
             Operation::Queue(operation) => operation.write(w),
+            Operation::Lock(operation) => operation.write(w),
+            Operation::Schedule(operation) => operation.write(w),
             Operation::Granted(share, operation) => {
                 w.u8(GRANTED);
                 share.write(w);
@@ -320,6 +377,7 @@ impl Operation {
             }
             Operation::Grants(operation) => operation.write(w),
             Operation::History(operation) => operation.write(w),
+            Operation::Clock(operation) => operation.write(w),
             Operation::TestOnly => w.u8(TEST_ONLY),
             Operation::ForceTrim(through) => {
                 w.u8(FORCE_TRIM);
@@ -340,7 +398,7 @@ impl Operation {
         }
     }
 
-    /// Each machine takes the tags of its new operations from its range. Tags from 112 on are free for new machines.
+    /// Each machine takes the tags of its new operations from its range. Tags from 184 on are free for new machines.
     fn read_tagged(tag: u8, r: &mut Reader) -> Result<Operation, DecodeError> {
         Ok(match tag {
             APPEND => Operation::Append(Append::read(r)?),
@@ -358,6 +416,9 @@ impl Operation {
             tag @ 80..88 => Operation::Demotion(DemotionOperation::read(tag, r)?),
             tag @ 88..96 => Operation::Grants(GrantOperation::read(tag, r)?),
             tag @ 96..112 => HistoryOperation::read(tag, r)?.into(),
+            tag @ 160..176 => Operation::Lock(Box::new(LockOperation::read(tag, r)?)),
+            tag @ 176..184 => Operation::Schedule(Box::new(ScheduleOperation::read(tag, r)?)),
+            tag @ 128..136 => Operation::Clock(ClockOperation::read(tag, r)?),
             tag => return Err(DecodeError::Unknown { what: "operation", found: tag.into() }),
         })
     }

@@ -28,6 +28,8 @@ impl SystemState {
             Operation::Queue(operation) => {
                 Some(self.queues.no_op_outcome(operation, &context)?.map(Reply::Queue))
             }
+            Operation::Lock(operation) => self.locks.no_op_outcome(operation, &context),
+            Operation::Schedule(operation) => self.schedules.no_op_outcome(operation, &context),
             Operation::Session(SessionOperation::Close { session }) => {
                 self.sessions.next_sequence(*session).is_none().then_some(Ok(Reply::SessionClosed))
             }
@@ -75,6 +77,7 @@ impl SystemState {
         };
         is_out_of_turn
             || self.check_fence(fence).is_err()
+            || append.withdrawal().is_some_and(|withdrawal| self.check_withdrawal(withdrawal).is_err())
             || match self.find_rejection(append) {
                 Ok(None) | Err(_) => false,
                 Ok(Some(Outcome::BeyondTail { .. })) => {

@@ -52,7 +52,7 @@ impl Share {
 pub enum GrantOperation {
     /// Replaces the limits of retention holds, at most [`limits::GRANTS`]. Other grants have none.
     SetHoldLimits(BTreeMap<GrantName, Duration>),
-    /// Deletes the sessions, consumers, queues and checkpoints that a grant has created.
+    /// Deletes the sessions, consumers, queues, locks, schedules and checkpoints that a grant has created.
     Release(GrantName),
 }
 

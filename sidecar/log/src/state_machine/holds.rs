@@ -3,8 +3,9 @@
 use super::SystemState;
 use super::grants::{GrantName, GrantOperation, Owner};
 use super::outcome::Reply;
+use crate::due;
 use crate::history::{QueueHold, Range, SnapshotPoint};
-use crate::types::Index;
+use crate::types::{Index, Time};
 use alloc::collections::BTreeMap;
 use alloc::string::String;
 use alloc::vec::Vec;
@@ -23,6 +24,10 @@ pub struct Holdings {
     pub queue_rows: usize,
     /// The names of its checkpoints.
     pub checkpoints: Vec<String>,
+    /// The number of locks that it holds or waits for.
+    pub lock_rows: usize,
+    /// The names of its schedules.
+    pub schedules: Vec<String>,
     /// For how much log time it has needed entries that retention would delete; `None` if it needs none.
     pub retention_hold: Option<Duration>,
 }
@@ -104,12 +109,24 @@ impl SystemState {
             let dead =
                 queue.dead_letters.range(range.after.next()..).map(|(index, _)| *index).take_while(within);
             let mut rows: Vec<Index> = jobs.chain(dead).collect();
+            rows.extend(queue.expedited.keys().filter(|index| range.contains(**index)));
             rows.sort_unstable();
-            if !rows.is_empty() || queue.scanned < range.through {
+            if !rows.is_empty() || self.oldest_pending(queue) < range.through {
                 let is_intact = queue.check_retained(self.history.manifest.start()).is_ok();
                 let overdue = if is_intact { self.overdue_through(&queue.owner) } else { self.last_index };
-                let query = queue.config.query.clone();
-                holds.push(QueueHold { id: queue.id, scanned: queue.scanned, query, rows, overdue });
+                // The hold on a timer begins when it is due.
+                let limit =
+                    self.hold_limits.of(&queue.owner).map_or(u64::MAX, |hold| due::micros(hold.limit));
+                holds.push(QueueHold {
+                    id: queue.id,
+                    scanned: queue.scanned,
+                    backlogs: queue.jobs.backlogs().clone(),
+                    floor: queue.floor(),
+                    filter: queue.filter.clone(),
+                    rows,
+                    overdue,
+                    overdue_tick: due::tick_at(Time(self.due_clock.0.saturating_sub(limit))),
+                });
             }
         }
         holds
@@ -163,6 +180,12 @@ impl SystemState {
             holdings.queues.push(name.clone());
             holdings.queue_rows += queue.config.max_in_flight.max(queue.config.max_dead_letters) as usize;
         }
+        for (owner, rows) in self.locks.rows_by_owner() {
+            all.entry(owner.clone()).or_default().lock_rows = *rows;
+        }
+        for (name, schedule) in self.schedules.all() {
+            all.entry(schedule.owner.clone()).or_default().schedules.push(name.clone());
+        }
         for (name, owner, _) in self.checkpoints.holds() {
             all.entry(owner.clone()).or_default().checkpoints.push(name.into());
         }
@@ -183,6 +206,9 @@ impl SystemState {
             GrantOperation::Release(grant) => {
                 let holdings = self.holdings().remove(&grant).unwrap_or_default();
                 self.sessions.close_all(&grant);
+                self.release_timers(&grant);
+                self.locks.remove_owner(&Some(grant.clone()));
+                holdings.schedules.iter().for_each(|name| self.schedules.remove(name));
                 holdings.consumers.iter().for_each(|name| self.consumers.remove(name));
                 holdings.queues.iter().for_each(|name| self.queues.remove(name));
                 for name in &holdings.checkpoints {

@@ -14,7 +14,7 @@ const MAX_LEADERSHIPS: usize = 1_024;
 /// Bits of an epoch that hold the slot. Epochs stay below 2^53, and so exact in JSON and JavaScript, for 511 recoveries.
 const SLOT_BITS: u32 = 44;
 
-fn epoch(recoveries: u64, slot: Slot) -> Slot {
+pub(super) fn epoch(recoveries: u64, slot: Slot) -> Slot {
     Slot(recoveries.saturating_mul(1 << SLOT_BITS).saturating_add(slot.0))
 }
 

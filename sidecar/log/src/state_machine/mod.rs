@@ -10,6 +10,9 @@
 //! | [`sessions`] | outcomes of appends that may be retried | [`SessionOperation`](value::SessionOperation), appends |
 //! | `conflicts`, `keys` | the newest tags and keys, by which `checks` decides | appends |
 //! | [`queues`] | jobs and dead letters | [`QueueOperation`](queues::QueueOperation), appends, log time |
+//! | [`locks`] | holders and waiters | [`LockOperation`](locks::LockOperation), log time |
+//! | [`schedules`] | periodic entries and their next ticks | [`ScheduleOperation`](schedules::ScheduleOperation), appends |
+//! | `clock` | the due clock | [`ClockOperation`](value::ClockOperation), appends |
 //! | `consumers` | named positions | [`ConsumerOperation`](value::ConsumerOperation) |
 //! | `checkpoints` | the applications' checkpoints | [`CheckpointOperation`](value::CheckpointOperation) |
 //! | `trimming` | snapshot points | [`Value::SnapshotPoint`], [`Value::Trim`] |
@@ -28,6 +31,7 @@ mod archive;
 mod chain;
 mod checkpoints;
 mod checks;
+mod clock;
 mod command;
 mod compact;
 mod conflicts;
@@ -39,17 +43,21 @@ pub mod history;
 mod holds;
 mod keys;
 mod leaders;
+pub mod locks;
 mod outcome;
 mod preconditions;
 pub mod queues;
+pub mod schedules;
 pub mod sessions;
 mod trimming;
 pub mod value;
+mod withdrawals;
 
 pub use crate::history::SnapshotPoint;
 pub use archive::ArchiveHold;
 pub use chain::Chain;
 pub use checkpoints::Checkpoints;
+pub use clock::Timers;
 pub use conflicts::ConflictWindow;
 pub use consumers::Consumers;
 pub use demotion::{Demotion, DemotionPhase, DemotionRejected, Demotions};
@@ -66,17 +74,21 @@ use crate::history::Timeline;
 use crate::history::stored::Stored;
 use crate::settings::{self, Limits, Settings, nanos};
 use crate::types::{Ballot, Index, MemberId, Slot, Time};
+use alloc::collections::BTreeMap;
+use alloc::string::String;
 use alloc::vec::Vec;
 use bytes::Bytes;
 use core::time::Duration;
 use grants::{HoldLimits, Owner, Share};
 use history::History;
+use locks::Locks;
 use queues::Queues;
+use schedules::Schedules;
 use sessions::Sessions;
 use value::{Command, CommandError, DemotionOperation, Entry, Value};
 
 /// Version of the encoding.
-const VERSION: u8 = 5;
+const VERSION: u8 = 6;
 /// Approximate disk space of a slot beside its value, in bytes.
 pub const SLOT_OVERHEAD_BYTES: u64 = 64;
 
@@ -95,6 +107,13 @@ pub struct SystemState {
     pub log_time: Duration,
     /// The time of the newest entry. Later entries have no earlier time.
     pub entry_time: Time,
+    /// A wall-clock time that a majority of the voters has reached. It never decreases, and advances only while a timer or a
+    /// schedule needs it.
+    pub due_clock: Time,
+    /// Where and when the log has timers.
+    pub timers: Timers,
+    /// By released grant, the index up to which its timers are kept only if a queue has them as jobs.
+    pub released_timers: BTreeMap<String, Index>,
     /// The settings in force.
     pub settings: Settings,
     /// The configurations, which say who votes in which slot.
@@ -112,6 +131,10 @@ pub struct SystemState {
     pub keys: IndexedKeys,
     /// The work queues. Their unfinished jobs do not expire.
     pub queues: Queues,
+    /// The locks that are held.
+    pub locks: Locks,
+    /// The schedules.
+    pub schedules: Schedules,
     /// Named positions after which no entry expires or is purged.
     pub consumers: Consumers,
     /// The application's newest checkpoints.
@@ -214,6 +237,9 @@ impl SystemState {
             stored_bytes: 0,
             log_time: Duration::ZERO,
             entry_time: Time(0),
+            due_clock: Time(0),
+            timers: Timers::default(),
+            released_timers: BTreeMap::new(),
             settings: genesis.settings,
             configurations: ConfigurationHistory::new(genesis),
             leaders: Leaders::new(Vec::new()),
@@ -222,6 +248,8 @@ impl SystemState {
             conflicts: ConflictWindow::default(),
             keys: IndexedKeys::default(),
             queues: Queues::default(),
+            locks: Locks::default(),
+            schedules: Schedules::default(),
             consumers: Consumers::default(),
             checkpoints: Checkpoints::default(),
             trimming: Trimming::default(),
@@ -272,6 +300,7 @@ impl SystemState {
             Value::Recovered { members } => {
                 self.recoveries += 1;
                 self.history.recover();
+                self.locks.recover(leaders::epoch(self.recoveries.into(), Slot(0)).0, self.log_time);
                 // The log has a new id, which invalidates every receipt.
                 self.queues.release_leases();
                 Effect::Configuration {
@@ -357,6 +386,10 @@ impl SystemState {
         }
         self.sessions.expire(self.log_time, &self.settings.limits);
         self.consumers.expire(self.log_time);
+        self.locks.expire(match mutant!(LockByWallClock) {
+            true => Duration::from_micros(self.entry_time.0),
+            false => self.log_time,
+        });
         self.tick_history();
         self.queues.expire(match mutant!(LeaseByWallClock) {
             true => Duration::from_micros(self.entry_time.0),
@@ -435,6 +468,9 @@ impl SystemState {
         w.u64(self.stored_bytes);
         w.u64(nanos(self.log_time));
         w.u64(self.entry_time.0);
+        self.due_clock.write(&mut w);
+        self.timers.write(&mut w);
+        self.released_timers.write(&mut w);
         self.chain.write(&mut w);
         self.configurations.encode(&mut w);
         self.leaders.write(&mut w);
@@ -450,6 +486,8 @@ impl SystemState {
         self.archive.iter().for_each(|hold| hold.write(&mut w));
         self.demotions.write(&mut w);
         self.hold_limits.write(&mut w);
+        self.locks.write(&mut w);
+        self.schedules.write(&mut w);
         self.timeline.write(&mut w);
         self.history.write(&mut w);
         w.finish()
@@ -474,6 +512,9 @@ impl SystemState {
             log_time: Duration::from_nanos(r.u64()?),
             settings,
             entry_time: Time(r.position("time")?),
+            due_clock: Time::read(&mut r)?,
+            timers: Timers::read(&mut r)?,
+            released_timers: Stored::read(&mut r)?,
             chain: Chain::read(&mut r)?,
             configurations: ConfigurationHistory::decode(&mut r)?,
             leaders: Leaders::read(&mut r)?,
@@ -488,6 +529,8 @@ impl SystemState {
             archive: r.bool()?.then(|| ArchiveHold::read(&mut r)).transpose()?,
             demotions: Demotions::read(&mut r)?,
             hold_limits: HoldLimits::read(&mut r)?,
+            locks: Locks::read(&mut r)?,
+            schedules: Schedules::read(&mut r)?,
             timeline: Timeline::read(&mut r)?,
             history: History::read(&mut r)?,
         };

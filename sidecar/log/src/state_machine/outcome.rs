@@ -8,11 +8,12 @@ use crate::limits;
 use crate::names::NameError;
 use crate::query::QueryError;
 use crate::settings::{Settings, SettingsError};
-use crate::types::{Incarnation, Index, MemberId, RequestId, SessionId, Slot};
+use crate::types::{Incarnation, Index, MemberId, RequestId, SessionId, Slot, Time};
 use alloc::boxed::Box;
 use alloc::format;
 use alloc::string::String;
 use alloc::vec::Vec;
+use bytes::Bytes;
 use core::time::Duration;
 
 /// The member and request that a command came from. That member answers the client when the command is applied.
@@ -65,6 +66,15 @@ pub enum Reply {
     CheckpointReplaced,
     /// The result of an operation on a queue.
     Queue(QueueReply),
+    /// The result of an operation on a lock.
+    Lock(Box<LockReply>),
+    /// The schedule exists.
+    Scheduled {
+        /// Whether it is new.
+        created: bool,
+        /// Its next tick.
+        next: Option<Time>,
+    },
     /// An operation on the demotion was applied.
     Demotion {
         /// The demotion after it; `None` if the log accepts writes.
@@ -105,6 +115,30 @@ pub enum QueueReply {
     Settled(Vec<Receipt>),
     /// Number of queues or dead letters that were affected.
     Count(u32),
+}
+
+/// The state of a lock. The default is that of a free one.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct LockStatus {
+    /// The holder's fencing token.
+    pub token: u64,
+    /// The holder's id.
+    pub holder: String,
+    /// The holder's value.
+    pub value: Bytes,
+    /// The holder's TTL.
+    pub ttl: Duration,
+    /// The number of waiters.
+    pub waiters: u32,
+}
+
+/// The result of an operation on a lock.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct LockReply {
+    /// The lock after the operation.
+    pub status: LockStatus,
+    /// Whether the operation has removed the holder.
+    pub released: bool,
 }
 
 /// Why an applied command changed nothing.
@@ -195,6 +229,25 @@ pub enum ApplyError {
         limits::QUEUE_ROWS
     )]
     TooManyQueues,
+    /// A token is not its lock's current one.
+    #[error("the lock is no longer held with this token: stop the work, and acquire it again")]
+    LockLost,
+    /// There is no row for another holder or waiter.
+    #[error(
+        "a lock has at most {} waiters, a log {} holders and waiters, and a grant its quota.rowsPercent of those: release some",
+        limits::LOCK_WAITERS,
+        limits::LOCK_ROWS
+    )]
+    TooManyLocks,
+    /// There is no row for another schedule.
+    #[error(
+        "a log has at most {} schedules, and a grant its quota.rowsPercent of them: delete one",
+        limits::SCHEDULES
+    )]
+    TooManySchedules,
+    /// The schedule has changed since its tick was proposed.
+    #[error("the schedule has changed, or this tick is appended already")]
+    StaleTick,
     /// The log accepts no writes. Nothing is remembered of the command, so a retry may succeed after the demotion has ended.
     #[error("this log is demoted and accepts no writes, because {}: {}", .0, .0.advice())]
     Demoted(Demotion),
@@ -334,6 +387,9 @@ pub enum CommandError {
     /// An operation on a queue breaks this rule.
     #[error("{0}")]
     Queue(&'static str),
+    /// A field of a lock or a schedule breaks this rule.
+    #[error("{0}")]
+    Field(&'static str),
 }
 
 /// Adds an outcome to the input of the chain: enough to make the chains of members differ if they decided
@@ -359,6 +415,7 @@ pub(super) fn write_for_chain(result: &Result<Reply, ApplyError>, w: &mut Writer
             | Reply::ConsumerRemoved
             | Reply::CheckpointSaved
             | Reply::CheckpointReplaced
+            | Reply::Scheduled { .. }
             | Reply::Done,
         ) => w.u8(3),
         Ok(Reply::SettingsChanged(settings)) => {
@@ -375,6 +432,11 @@ pub(super) fn write_for_chain(result: &Result<Reply, ApplyError>, w: &mut Writer
             w.u64(index.0);
         }
         Err(ApplyError::Recheck) => w.u8(10),
+        Ok(Reply::Lock(reply)) => {
+            w.u8(20);
+            w.u64(reply.status.token);
+        }
+        Err(ApplyError::LockLost | ApplyError::StaleTick) => w.u8(21),
         Ok(Reply::Demotion { current, .. }) => {
             w.u8(12);
             w.option(*current, |w, current| current.write(w));
@@ -392,6 +454,8 @@ pub(super) fn write_for_chain(result: &Result<Reply, ApplyError>, w: &mut Writer
             | ApplyError::BeyondTail { .. }
             | ApplyError::TooManyConsumers
             | ApplyError::TooManyCheckpoints
+            | ApplyError::TooManyLocks
+            | ApplyError::TooManySchedules
             | ApplyError::NoSuchConsumer { .. }
             | ApplyError::NoSuchQueue { .. }
             | ApplyError::QueueExists { .. }

@@ -1,8 +1,11 @@
 //! What must hold for an append to take effect, and its encoding.
 
+use super::locks::LockToken;
 use super::outcome::CommandError;
-use super::queues::Acknowledgement;
+use super::queues::{Acknowledgement, Withdrawal};
+use super::schedules::Tick;
 use crate::codec::{DecodeError, Reader, Writer};
+use crate::history::stored::Stored;
 use crate::limits;
 use crate::query::{Query, TermHash, TermQuery};
 use crate::types::Index;
@@ -119,6 +122,12 @@ pub struct Preconditions {
     pub condition: Option<Condition>,
     /// Jobs that are acknowledged if and only if the entries are appended.
     pub ack: Option<Acknowledgement>,
+    /// The lock that the client must hold.
+    pub lock: Option<LockToken>,
+    /// Set if the append is a tick of a schedule. Clients cannot set it.
+    pub tick: Option<Tick>,
+    /// Jobs that are withdrawn if and only if the entries are appended. It is not part of the digest.
+    pub withdrawal: Option<Withdrawal>,
     /// The first step's result; by default nothing was searched. It differs between retries, so it is not part of the
     /// request's digest.
     pub check: IndexCheck,
@@ -136,11 +145,20 @@ impl Preconditions {
     pub(super) fn size(&self) -> usize {
         let condition = self.condition.as_ref().map_or(0, |condition| 22 * condition.fail_if.term_count());
         let jobs = self.jobs.as_ref().map_or(0, |jobs| 8 * jobs.tombstones.len());
-        condition + jobs + self.ack.as_ref().map_or(0, Acknowledgement::size)
+        let lock = self.lock.as_ref().map_or(0, |lock| lock.name.len() + 12);
+        let tick = self.tick.as_ref().map_or(0, |tick| tick.name.len() + 28);
+        condition
+            + lock
+            + tick
+            + jobs
+            + self.withdrawal.as_ref().map_or(0, Withdrawal::size)
+            + self.ack.as_ref().map_or(0, Acknowledgement::size)
     }
 
     pub(super) fn validate(&self) -> Result<(), CommandError> {
         self.condition.iter().try_for_each(|condition| condition.fail_if.check_shape())?;
+        self.lock.iter().try_for_each(|lock| crate::names::check(&lock.name))?;
+        self.withdrawal.iter().try_for_each(Withdrawal::validate)?;
         self.ack.iter().try_for_each(Acknowledgement::validate)
     }
 
@@ -155,10 +173,12 @@ impl Preconditions {
             w.bool(condition.exact);
         });
         w.option(self.ack.as_ref(), |w, ack| ack.write(w));
+        w.option(self.lock.as_ref(), |w, lock| lock.write(w));
     }
 
     pub(super) fn write(&self, w: &mut Writer) {
         self.write_request(w);
+        w.option(self.tick.as_ref(), |w, tick| tick.write(w));
         w.varint(self.check.removals);
         w.varint(self.check.through.0);
         w.option(self.check.conflict, |w, index| w.varint(index.0));
@@ -167,6 +187,7 @@ impl Preconditions {
             write_terms(w, &jobs.tombstones);
         });
         w.option(self.first_checked, |w, index| w.varint(index.0));
+        self.withdrawal.write(w);
         w.option(self.stub, |w, stub| stub.write(w));
     }
 
@@ -187,9 +208,12 @@ impl Preconditions {
         Ok(Preconditions {
             condition: r.option(condition)?,
             ack: r.option(Acknowledgement::read)?,
+            lock: r.option(LockToken::read)?,
+            tick: r.option(Tick::read)?,
             check: IndexCheck { removals: r.varint()?, through: index(r)?, conflict: r.option(index)? },
             jobs: r.option(|r| Ok(JobCheck { deleted: r.option(index)?, tombstones: read_terms(r)? }))?,
             first_checked: r.option(index)?,
+            withdrawal: Stored::read(r)?,
             stub: r.option(Stub::read)?,
         })
     }

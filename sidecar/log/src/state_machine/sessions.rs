@@ -109,6 +109,8 @@ pub(super) enum Outcome {
     BeyondTail { tail: Index },
     /// Nothing was appended, because the receipt of the job at `index` is not valid.
     LeaseLost { index: Index },
+    /// Nothing was appended, because the lock's token is not the current one.
+    LockLost,
 }
 
 /// An outcome, with the [`digest`](super::appends::Append::digest) of its append.
@@ -374,6 +376,7 @@ impl Outcome {
             Outcome::Compacted { first } => Err(ApplyError::Compacted { first }),
             Outcome::BeyondTail { tail } => Err(ApplyError::BeyondTail { tail }),
             Outcome::LeaseLost { index } => Err(ApplyError::LeaseLost { index }),
+            Outcome::LockLost => Err(ApplyError::LockLost),
         }
     }
 
@@ -384,6 +387,7 @@ impl Outcome {
             Outcome::Compacted { first } => (3, first, Index(0)),
             Outcome::BeyondTail { tail } => (4, tail, Index(0)),
             Outcome::LeaseLost { index } => (5, index, Index(0)),
+            Outcome::LockLost => (7, Index(0), Index(0)),
         };
         w.u8(kind);
         w.u64(first.0);
@@ -397,6 +401,7 @@ impl Outcome {
             (3, first, 0) => Ok(Outcome::Compacted { first: Index(first) }),
             (4, tail, 0) => Ok(Outcome::BeyondTail { tail: Index(tail) }),
             (5, index, 0) => Ok(Outcome::LeaseLost { index: Index(index) }),
+            (7, 0, 0) => Ok(Outcome::LockLost),
             (found, ..) => Err(DecodeError::Unknown { what: "outcome", found: u64::from(found) }),
         }
     }

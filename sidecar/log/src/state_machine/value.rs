@@ -3,6 +3,7 @@
 pub use super::appends::Append;
 pub use super::archive::ArchiveOperation;
 pub use super::checkpoints::{Checkpoint, CheckpointOperation};
+pub use super::clock::ClockOperation;
 pub use super::command::{Command, Operation};
 pub use super::consumers::ConsumerOperation;
 pub use super::demotion::DemotionOperation;

@@ -1,10 +1,13 @@
-//! The bounds of queues, and recoveries. The simulator compares their other behaviour with a model.
+//! The bounds and limits of queues, and recoveries. The simulator compares their other behaviour with a model.
 
 use super::conditions::{query, run, tagged, trim_all};
 use super::*;
+use synod_log::Time;
+use synod_log::due::{ClockReading, Due};
 use synod_log::limits;
+use synod_log::query::TermHash;
 use synod_log::state_machine::queues::{
-    Match, QueueAction, QueueConfig, QueueOperation, QueueReply, Receipt, Scan, Settlement,
+    Match, QueueAction, QueueConfig, QueueOperation, QueueReply, QueueUpdate, Receipt, Scan, Settlement,
 };
 
 pub(super) fn act(
@@ -26,11 +29,11 @@ fn create(state: &mut SystemState, name: &str, tag: &str, quota: u32) -> Result<
 
 /// Claims from a queue of which every entry is a job of `bytes`.
 pub(super) fn claim(state: &mut SystemState, max: u32, bytes: u32) -> Vec<Receipt> {
-    let matches =
-        (1..=state.last_index.0).map(|index| Match { index: Index(index), group: None, bytes }).collect();
-    let scan =
-        Scan { queue: state.queues.all()["jobs"].id, after: Index(0), through: state.last_index, matches };
-    match act(state, "jobs", QueueAction::Claim { max, scan }) {
+    let matches = (1..=state.last_index.0)
+        .map(|index| Match { index: Index(index), tick: 0, group: None, bytes })
+        .collect();
+    let scan = Scan::new(state.queues.all()["jobs"].id, Index(0), state.last_index, matches);
+    match act(state, "jobs", QueueAction::Claim { max, scan, worker: String::new() }) {
         Ok(QueueReply::Claimed(leases, _)) => leases.iter().map(|lease| lease.receipt).collect(),
         other => panic!("{other:?}"),
     }
@@ -146,4 +149,112 @@ fn job_that_kills_its_worker_is_the_only_dead_letter() {
         );
         assert!(pause > 1 || deaths[2] < 8, "redelivered in lockstep: {deaths:?}");
     }
+}
+
+fn update(state: &mut SystemState, change: impl FnOnce(&mut QueueUpdate)) -> Result<QueueReply, ApplyError> {
+    let queue = &state.queues.all()["jobs"];
+    let mut update = QueueUpdate {
+        revision: queue.revision,
+        config: queue.config.clone(),
+        is_paused: false,
+        may_drop_query: false,
+    };
+    change(&mut update);
+    act(state, "jobs", QueueAction::Update(update))
+}
+
+fn wait(state: &mut SystemState, millis: u64) {
+    apply(state, Duration::from_millis(millis), Operation::TestOnly).0.unwrap();
+}
+
+#[test]
+fn pause_concurrency_and_rate_limit_claims() {
+    let mut state = with_jobs(30, 30);
+    update(&mut state, |update| update.is_paused = true).unwrap();
+    assert_eq!(update(&mut state, |update| update.revision -= 1), Ok(QueueReply::Count(0)));
+    assert_eq!(claim(&mut state, 30, 1), []);
+    for (max_leased, leased) in [(2, 2), (1, 0), (3, 1)] {
+        update(&mut state, |update| update.config.max_leased = max_leased).unwrap();
+        assert_eq!(claim(&mut state, 30, 1).len(), leased);
+    }
+    update(&mut state, |update| (update.config.max_leased, update.config.millirate) = (0, 4_000)).unwrap();
+    for (millis, leased) in [(0, 4), (249, 0), (1, 1), (500, 2), (9_000, 4)] {
+        wait(&mut state, millis);
+        assert_eq!(claim(&mut state, 30, 1).len(), leased, "after {millis} ms");
+    }
+    assert_eq!(
+        state.queues.next_due(),
+        Some(Duration::from_secs(10)),
+        "an idle log wakes up for the next lease"
+    );
+}
+
+#[test]
+fn extensions_end_at_the_timeout() {
+    let mut state = with_jobs(1, 1);
+    update(&mut state, |update| update.config.timeout = Some(Duration::from_secs(40))).unwrap();
+    let receipts = claim(&mut state, 1, 1);
+    for (settlement, is_lost) in
+        [(Settlement::Extend(None), false), (Settlement::Extend(None), true), (Settlement::Release, true)]
+    {
+        wait(&mut state, 20_000);
+        let lost = if is_lost { receipts.clone() } else { Vec::new() };
+        assert_eq!(
+            act(&mut state, "jobs", QueueAction::Settle(receipts.clone(), settlement)),
+            Ok(QueueReply::Settled(lost))
+        );
+    }
+    let job = state.queues.all()["jobs"].row(Index(1)).unwrap();
+    assert!(job.attempts == 1 && job.error.contains("`timeout`"), "{job:?}");
+}
+
+#[test]
+fn ninth_query_needs_the_jobs_of_the_first_finished() {
+    let mut state = with_jobs(1, 1);
+    for number in 2..=9 {
+        let changed = update(&mut state, |update| update.config.query = query(&[&number.to_string()]));
+        assert_eq!(changed.is_ok(), number <= 8);
+    }
+    update(&mut state, |update| (update.config.query, update.may_drop_query) = (query(&["9"]), true))
+        .unwrap();
+    let filter = &state.queues.all()["jobs"].filter;
+    assert_eq!((filter.versions.len(), filter.start()), (8, Index(1)));
+    assert!(update(&mut state, |update| update.config.order_by = "a".into()).is_err());
+}
+
+#[test]
+fn blocked_group_takes_one_row() {
+    let mut state = with_jobs(100, 2);
+    let job = |index| Match { index: Index(index), tick: 0, group: Some(TermHash(index / 100)), bytes: 1 };
+    let scan = Scan::new(1, Index(0), Index(100), (1..=100).map(job).collect());
+    act(&mut state, "jobs", QueueAction::Claim { max: 9, scan, worker: String::new() }).unwrap();
+    let jobs = &state.queues.all()["jobs"].jobs;
+    assert_eq!((jobs.used_rows(), jobs.leased(), jobs.blocked()), (2, 2, 98));
+}
+
+#[test]
+fn retry_of_a_delayed_append_is_a_duplicate() {
+    let mut state = state(Limits::default());
+    let identity = session_identity(open(&mut state), 1);
+    let mut attempt = |seconds, now: Option<u64>| {
+        let entries = vec![Entry::default().with_due(Due::After(Duration::from_secs(seconds)))];
+        let mut operation =
+            Operation::Append(Append { identity: identity.clone(), entries, preconditions: None });
+        if let Some(now) = now.map(Time) {
+            operation.resolve_times(ClockReading { reached: now, delay_start: now });
+        }
+        command(&mut state, operation).0
+    };
+    assert_eq!(attempt(60, None), Err(ApplyError::Recheck));
+    assert_eq!(attempt(60, Some(1)), appended_at(1, false));
+    assert_eq!(attempt(60, Some(2)), appended_at(1, true));
+    assert_eq!(attempt(61, Some(2)), rejected(IdentityRejected::Reused));
+}
+
+#[test]
+fn backoff_has_jitter() {
+    let config = QueueConfig::new(query(&["job"]));
+    let delays =
+        std::collections::BTreeSet::from_iter((1..=100).map(|job| config.retry_delay(Index(job), 3)));
+    assert_eq!(delays.range(Duration::from_secs(3)..=Duration::from_secs(4)).count(), 100);
 }

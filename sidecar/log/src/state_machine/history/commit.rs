@@ -160,6 +160,8 @@ impl SystemState {
             },
             hold,
             queues: self.queue_holds(range),
+            due_clock: self.has_unfinished_timers().then_some(self.due_clock),
+            released_timers: self.released_timers.clone(),
             deduplication_window: self.settings.deduplication_window,
             is_expiry_due: history.manifest.files_in(range).iter().any(|file| self.is_expiry_due(file, hold)),
             settings: self.settings.version,
@@ -208,7 +210,8 @@ impl SystemState {
         let checks = [
             has_same_rules || mutant!(CommitIgnoresNewRules),
             self.reader_hold() >= outcome.removed || mutant!(CommitIgnoresNewConsumer),
-            new_queues.all(|queue| queue.trim_limit() >= outcome.removed) || mutant!(CommitIgnoresNewQueue),
+            new_queues.all(|queue| self.oldest_pending(queue).min(queue.trim_limit()) >= outcome.removed)
+                || mutant!(CommitIgnoresNewQueue),
         ];
         self.history.manifest.files_in(task.range).iter().all(|file| self.is_archived(file))
             && (!checks.contains(&false) || outcome.removed.max(outcome.dropped_key) == Index(0))
@@ -248,7 +251,7 @@ impl SystemState {
         if outcome.removed > outcome.compacted || !self.history.rules.is_empty() {
             self.consumers.note_overrun(outcome.removed);
         }
-        self.queues.drop_jobs(&outcome.dropped_jobs, &outcome.overrun);
+        self.queues.drop_jobs(&outcome.dropped_jobs, &outcome.overrun, task.due_clock.is_some());
         self.queues.skip_removed(start, self.history.manifest.start());
     }
 
@@ -283,7 +286,7 @@ impl SystemState {
         self.queues.skip_removed(start, self.history.manifest.start());
     }
 
-    /// Whether a trim to this point loses nothing that must be kept. A log without rules need not seal what has expired.
+    /// Whether a trim to this point loses nothing that must be kept. A log without rules and timers need not seal what has expired.
     pub fn may_trim(&self, point: &SnapshotPoint) -> bool {
         let history = &self.history;
         if point.index <= history.manifest.sealed {
@@ -291,6 +294,7 @@ impl SystemState {
         }
         let has_only_default = history.rules.is_empty() || mutant!(TrimIgnoresRules);
         has_only_default
+            && (!self.has_unfinished_timers() || mutant!(TrimPastTimer))
             && (point.index <= self.trim_limit() || mutant!(TrimPastConsumer))
             && history.manifest.files.iter().all(|file| self.is_archived(file))
     }

@@ -66,7 +66,7 @@ impl SystemState {
         let mut deletions = self.history.deletions;
         for (index, entry) in (self.last_index.next().0..).map(Index).zip(entries) {
             match entry.marker() {
-                None => continue,
+                None | Some(Marker::Withdrawal) => continue,
                 Some(Marker::Delete | Marker::Erase) if deletions.pending >= limits::TOMBSTONES => {
                     return Err(CommandError::TooManyDeletions);
                 }

@@ -123,7 +123,8 @@ impl SystemState {
         let is_old = |point: &&SnapshotPoint| {
             is_urgent
                 || self.log_time.saturating_sub(point.log_time) >= self.seal_age()
-                || !self.history.rules.is_empty() && self.exceeds_retention(point, 1)
+                || self.exceeds_retention(point, 1)
+                    && (!self.history.rules.is_empty() || self.has_unfinished_timers())
         };
         let mut points = self.trimming.points.iter().filter(|point| point.slot > sealed.slot);
         let full =
@@ -156,8 +157,9 @@ impl SystemState {
             let holds =
                 self.queue_holds(jobs).into_iter().filter(|queue| expiry.queues >> (queue.id % 64) & 1 == 1);
             let mut holds = holds.filter(|queue| queue.overdue < jobs.through);
-            let rows = holds
-                .try_fold(0, |rows, queue| (queue.scanned >= jobs.through).then(|| rows + queue.rows.len()));
+            let rows = holds.try_fold(0, |rows, queue| {
+                (queue.floor.index >= jobs.through).then(|| rows + queue.rows.len())
+            });
             rows.is_some_and(|rows| rows as u64 <= expiry.job_count / 2)
         };
         expiry.rules != Some(self.history.rules.version)

@@ -2,17 +2,26 @@
 
 use crate::codec::{DecodeError, Reader, Writer};
 use crate::entry::Entry;
+use crate::history::stored::Stored;
 use crate::limits;
-use crate::query::{Query, TermHash};
+use crate::query::Query;
 use crate::settings::nanos;
 use crate::state_machine::outcome::CommandError;
+use crate::types::Index;
 use alloc::string::String;
 use core::time::Duration;
+use xxhash_rust::xxh3::xxh3_64_with_seed;
 
+const DEFAULT_TIMEOUT: Duration = Duration::from_secs(3_600);
 pub(super) const LEASE_RULE: &str = "a lease must be between 1 s and 24 h";
 
 pub(super) fn require(holds: bool, rule: &'static str) -> Result<(), CommandError> {
     if holds { Ok(()) } else { Err(CommandError::Queue(rule)) }
+}
+
+/// A duration below `range` that every member derives alike.
+fn jitter(job: Index, attempts: u32, range: Duration) -> Duration {
+    Duration::from_nanos(xxh3_64_with_seed(&job.0.to_le_bytes(), attempts.into()) % nanos(range).max(1))
 }
 
 /// The configuration of a queue. Durations are in log time.
@@ -34,6 +43,14 @@ pub struct QueueConfig {
     pub max_in_flight: u32,
     /// Number of dead letters at which the queue takes no further jobs from the log.
     pub max_dead_letters: u32,
+    /// The longest run of one attempt, within [`limits::JOB_TIMEOUT`]; see [`QueueConfig::attempt_timeout`].
+    pub timeout: Option<Duration>,
+    /// Maximum number of leased jobs; 0 for no limit.
+    pub max_leased: u32,
+    /// Maximum number of leases in 1,000 seconds; 0 for no limit.
+    pub millirate: u32,
+    /// Whether a group waits behind its dead letter.
+    pub blocks_on_dead_letter: bool,
 }
 
 impl QueueConfig {
@@ -48,6 +65,10 @@ impl QueueConfig {
             max_backoff: Duration::from_secs(600),
             max_in_flight: 1_000,
             max_dead_letters: 1_000,
+            timeout: None,
+            max_leased: 0,
+            millirate: 0,
+            blocks_on_dead_letter: false,
         }
     }
 
@@ -56,24 +77,40 @@ impl QueueConfig {
         entry.tags().find(|tag| !self.order_by.is_empty() && tag.starts_with(&self.order_by))
     }
 
-    /// The entry's group. Groups whose hashes collide are ordered as one.
-    pub fn group(&self, entry: &Entry) -> Option<TermHash> {
-        self.group_tag(entry).map(TermHash::tag)
+    /// The longest run of one attempt: by default an hour, or the lease if that is longer.
+    pub fn attempt_timeout(&self) -> Duration {
+        self.timeout.unwrap_or(DEFAULT_TIMEOUT.max(self.lease))
     }
 
-    /// The delay after this many failed attempts, at least one.
-    pub(super) fn delay(&self, attempts: u32) -> Duration {
+    /// The lease with which an attempt begins.
+    pub fn first_lease(&self) -> Duration {
+        self.lease.min(self.attempt_timeout())
+    }
+
+    fn longest_delay(&self, attempts: u32) -> Duration {
         self.backoff.saturating_mul(2_u32.saturating_pow(attempts.saturating_sub(1))).min(self.max_backoff)
     }
 
-    /// The configuration after an update to `next`; `None` if that has another query or order. A quota never falls: the
-    /// rows may be in use, and a worker that declares its queue must not undo what an administrator raised.
-    pub(super) fn update(&self, next: QueueConfig) -> Option<QueueConfig> {
-        ((&self.query, &self.order_by) == (&next.query, &next.order_by)).then(|| QueueConfig {
+    /// The delay after this many failed attempts at a job: exponential backoff, less a jitter of up to a quarter.
+    pub fn retry_delay(&self, job: Index, attempts: u32) -> Duration {
+        let longest = self.longest_delay(attempts);
+        longest - jitter(job, attempts, longest / 4)
+    }
+
+    /// The delay after a lease has expired. The job may have killed its worker, and with it the jobs that ran beside it, so
+    /// these must not stay together: full jitter.
+    pub fn redelivery_delay(&self, job: Index, attempts: u32) -> Duration {
+        jitter(job, attempts, self.longest_delay(attempts).min(self.lease))
+    }
+
+    /// The configuration after an update to `next`. A quota never falls: the rows may be in use, and a worker that declares
+    /// its queue must not undo what an administrator raised.
+    pub(super) fn update(&self, next: QueueConfig) -> QueueConfig {
+        QueueConfig {
             max_in_flight: self.max_in_flight.max(next.max_in_flight),
             max_dead_letters: self.max_dead_letters.max(next.max_dead_letters),
             ..next
-        })
+        }
     }
 
     pub(super) fn validate(&self) -> Result<(), CommandError> {
@@ -92,18 +129,30 @@ impl QueueConfig {
             ),
             (is_quota(self.max_in_flight), "`max_in_flight` must be between 1 and 65,536"),
             (is_quota(self.max_dead_letters), "`max_dead_letters` must be between 1 and 65,536"),
+            (
+                self.timeout.is_none_or(|span| limits::JOB_TIMEOUT.contains(&span)),
+                "`timeout` must be between 1 s and 30 days",
+            ),
+            (self.max_leased as usize <= limits::QUEUE_ROWS, "`max_leased` must be at most 65,536"),
+            (self.millirate <= 1_000_000_000, "`rate` must be at most 1,000,000"),
         ];
         rules.into_iter().try_for_each(|(holds, rule)| require(holds, rule))
     }
+}
 
-    pub(super) fn write(&self, w: &mut Writer) {
+impl Stored for QueueConfig {
+    fn write(&self, w: &mut Writer) {
         self.query.write(w, |w, name| w.short_bytes(name.as_bytes()));
         w.short_bytes(self.order_by.as_bytes());
         [self.lease, self.backoff, self.max_backoff].into_iter().for_each(|span| w.u64(nanos(span)));
         [self.max_attempts, self.max_in_flight, self.max_dead_letters].into_iter().for_each(|n| w.u32(n));
+        self.timeout.write(w);
+        self.max_leased.write(w);
+        self.millirate.write(w);
+        w.bool(self.blocks_on_dead_letter);
     }
 
-    pub(super) fn read(r: &mut Reader) -> Result<QueueConfig, DecodeError> {
+    fn read(r: &mut Reader) -> Result<QueueConfig, DecodeError> {
         let config = QueueConfig {
             query: Query::read(r, |r| r.short_text("type or tag", limits::TAG_BYTES))?,
             order_by: r.short_text("tag prefix", limits::TAG_BYTES)?,
@@ -113,6 +162,10 @@ impl QueueConfig {
             max_attempts: r.u32()?,
             max_in_flight: r.u32()?,
             max_dead_letters: r.u32()?,
+            timeout: Stored::read(r)?,
+            max_leased: u32::read(r)?,
+            millirate: u32::read(r)?,
+            blocks_on_dead_letter: r.bool()?,
         };
         config.validate().map_err(|_| DecodeError::OutOfBounds { what: "queue", found: 0 })?;
         Ok(config)

@@ -1,11 +1,14 @@
 //! The table of a queue's unfinished jobs, with the indexes that find the next available one and the next timeout.
 
-use super::operation::{Match, read_u32};
+use super::operation::{read_error, read_worker};
 use crate::codec::{DecodeError, Reader, Writer};
+use crate::history::stored::Stored;
+use crate::jobs::{Backlog, Match};
 use crate::query::TermHash;
 use crate::settings::nanos;
 use crate::types::Index;
 use alloc::collections::{BTreeMap, BTreeSet};
+use alloc::string::String;
 use core::time::Duration;
 
 /// What a job waits for. Times are in log time.
@@ -20,7 +23,7 @@ pub enum JobState {
 }
 
 /// An entry that a queue tracks.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Job {
     /// See [`Match::group`].
     pub group: Option<TermHash>,
@@ -35,6 +38,15 @@ pub struct Job {
     /// Whether its last attempt follows an expired lease. A queue leases one such job at a time, so that a job which kills
     /// its worker makes no dead letters of those that it has interrupted before.
     pub is_suspect: bool,
+    /// Whether it was cancelled while it ran. Its row stays until its worker reports or its lease ends, so that neither its
+    /// group nor `max_leased` lets another job overlap with it.
+    pub is_cancelled: bool,
+    /// When its last attempt began.
+    pub started: Duration,
+    /// The worker of that attempt; may be empty.
+    pub worker: String,
+    /// The error of its last failed attempt; may be empty.
+    pub error: String,
 }
 
 impl Job {
@@ -46,10 +58,15 @@ impl Job {
             token: None,
             state: JobState::Ready,
             is_suspect: false,
+            is_cancelled: false,
+            started: Duration::ZERO,
+            worker: String::new(),
+            error: String::new(),
         }
     }
 
-    fn due(&self) -> Option<Duration> {
+    /// The end of its lease or delay.
+    pub fn due(&self) -> Option<Duration> {
         match self.state {
             JobState::Ready => None,
             JobState::Delayed(due) | JobState::Leased(due) => Some(due),
@@ -70,6 +87,10 @@ impl Job {
             w.u64(nanos(due));
         });
         w.bool(self.is_suspect);
+        w.bool(self.is_cancelled);
+        self.started.write(w);
+        self.worker.write(w);
+        self.error.write(w);
     }
 
     pub(super) fn read(r: &mut Reader) -> Result<Job, DecodeError> {
@@ -79,11 +100,15 @@ impl Job {
         };
         Ok(Job {
             group: r.option(|r| Ok(TermHash(r.u64()?)))?,
-            bytes: read_u32(r)?,
-            attempts: read_u32(r)?,
+            bytes: u32::read(r)?,
+            attempts: u32::read(r)?,
             token: r.option(Reader::varint)?,
             state: r.option(timed)?.unwrap_or(JobState::Ready),
             is_suspect: r.bool()?,
+            is_cancelled: r.bool()?,
+            started: Duration::read(r)?,
+            worker: read_worker(r)?,
+            error: read_error(r)?,
         })
     }
 }
@@ -92,6 +117,8 @@ impl Job {
 struct Group {
     jobs: BTreeSet<Index>,
     leased: usize,
+    /// Number of dead letters that it waits for.
+    dead: usize,
 }
 
 /// The ready jobs that are in no group, or are the oldest of a group without a leased job.
@@ -125,10 +152,18 @@ impl Candidates {
     }
 }
 
-/// Jobs by index. All other fields are derived from them.
+/// Jobs by index, and backlogs by group. All other fields are derived from them.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Jobs {
     rows: BTreeMap<Index, Job>,
+    backlogs: BTreeMap<TermHash, Backlog>,
+    /// The groups that have a backlog and wait for nothing but its next job, oldest first.
+    idle: BTreeSet<(Index, TermHash)>,
+    /// Number of backlogs whose groups have no job in `rows`.
+    bare_backlogs: usize,
+    /// Number of jobs in all backlogs.
+    blocked: u64,
+    cancelled: usize,
     candidates: Candidates,
     timers: BTreeSet<(Duration, Index)>,
     groups: BTreeMap<TermHash, Group>,
@@ -156,10 +191,75 @@ impl Jobs {
         self.timers.len() - self.leased
     }
 
-    /// The oldest job of the largest group, and the size of that group.
-    pub fn largest_group(&self) -> Option<(Index, usize)> {
-        let largest = self.groups.values().max_by_key(|group| group.jobs.len())?;
-        Some((*largest.jobs.first()?, largest.jobs.len()))
+    /// Number of jobs that were cancelled and may still run.
+    pub fn cancelled(&self) -> usize {
+        self.cancelled
+    }
+
+    /// Number of jobs that wait for their groups without a row.
+    pub fn blocked(&self) -> u64 {
+        self.blocked
+    }
+
+    /// Number of rows in use. A group's job and its backlog share one.
+    pub fn used_rows(&self) -> usize {
+        self.rows.len() + self.bare_backlogs
+    }
+
+    /// The backlogs, by group.
+    pub fn backlogs(&self) -> &BTreeMap<TermHash, Backlog> {
+        &self.backlogs
+    }
+
+    /// The groups that can take the next job of their backlogs, oldest first.
+    pub(crate) fn idle_groups(&self) -> impl Iterator<Item = (TermHash, Backlog)> {
+        self.idle.iter().filter_map(|(_, group)| Some((*group, *self.backlogs.get(group)?)))
+    }
+
+    /// Whether the group has a row, or waits for a dead letter.
+    pub(super) fn is_busy(&self, group: TermHash) -> bool {
+        self.groups.contains_key(&group)
+    }
+
+    /// Whether a further job of this group must wait.
+    pub fn is_blocking(&self, group: TermHash) -> bool {
+        self.is_busy(group) || self.backlogs.contains_key(&group)
+    }
+
+    pub(super) fn set_backlog(&mut self, group: TermHash, backlog: Option<Backlog>) {
+        self.unindex_backlog(group);
+        match backlog.filter(|backlog| !backlog.after.has_reached(backlog.through)) {
+            Some(backlog) => self.backlogs.insert(group, backlog),
+            None => self.backlogs.remove(&group),
+        };
+        self.index_backlog(group);
+    }
+
+    /// Makes a group wait for one dead letter more, or one less.
+    pub(super) fn count_dead_letter(&mut self, group: Option<TermHash>, change: isize) {
+        if let Some(term) = group {
+            self.update_group(term, |group| group.dead = group.dead.saturating_add_signed(change));
+        }
+    }
+
+    fn is_bare(&self, group: TermHash) -> bool {
+        self.groups.get(&group).is_none_or(|group| group.jobs.is_empty())
+    }
+
+    fn index_backlog(&mut self, group: TermHash) {
+        let Some(&backlog) = self.backlogs.get(&group) else { return };
+        self.blocked = self.blocked.wrapping_add(backlog.jobs);
+        self.bare_backlogs += usize::from(self.is_bare(group));
+        if !self.is_busy(group) {
+            self.idle.insert((backlog.after.index, group));
+        }
+    }
+
+    fn unindex_backlog(&mut self, group: TermHash) {
+        let Some(&backlog) = self.backlogs.get(&group) else { return };
+        self.blocked = self.blocked.wrapping_sub(backlog.jobs);
+        self.bare_backlogs -= usize::from(self.is_bare(group));
+        self.idle.remove(&(backlog.after.index, group));
     }
 
     /// The lease or delay that ends first.
@@ -173,19 +273,22 @@ impl Jobs {
 
     /// Adds a job that the table does not have.
     pub(super) fn insert(&mut self, index: Index, job: Job) {
-        self.rows.insert(index, job);
+        self.cancelled += usize::from(job.is_cancelled);
         self.timers.extend(job.due().map(|due| (due, index)));
         self.leased += usize::from(job.is_leased());
         if job.is_suspect && job.is_leased() {
             self.candidates.update_suspects(|all| all.leased_suspects += 1);
         }
-        match job.group {
-            None if job.state == JobState::Ready => self.candidates.insert(index, &job),
-            None => {}
-            Some(term) => self.update_group(term, |group| {
+        let (group, is_leased) = (job.group, job.is_leased());
+        if group.is_none() && job.state == JobState::Ready {
+            self.candidates.insert(index, &job);
+        }
+        self.rows.insert(index, job);
+        if let Some(term) = group {
+            self.update_group(term, |group| {
                 group.jobs.insert(index);
-                group.leased += usize::from(job.is_leased());
-            }),
+                group.leased += usize::from(is_leased);
+            });
         }
     }
 
@@ -199,6 +302,7 @@ impl Jobs {
             self.timers.remove(&(due, index));
         }
         self.leased -= usize::from(job.is_leased());
+        self.cancelled -= usize::from(job.is_cancelled);
         if let Some(term) = job.group {
             self.update_group(term, |group| {
                 group.jobs.remove(&index);
@@ -209,19 +313,21 @@ impl Jobs {
     }
 
     fn update_group(&mut self, term: TermHash, change: impl FnOnce(&mut Group)) {
+        self.unindex_backlog(term);
         let group = self.groups.entry(term).or_default();
         if let Some(oldest) = group.jobs.first() {
             self.candidates.remove(*oldest);
         }
         change(group);
-        let Some(oldest) = group.jobs.first() else {
-            self.groups.remove(&term);
-            return;
-        };
-        if let Some(job) = self.rows.get(oldest).filter(|job| job.state == JobState::Ready)
+        if let Some(oldest) = group.jobs.first()
+            && let Some(job) = self.rows.get(oldest).filter(|job| job.state == JobState::Ready)
             && (group.leased == 0 || mutant!(GroupLeasedTwice))
         {
             self.candidates.insert(*oldest, job);
         }
+        if group.jobs.is_empty() && group.dead == 0 {
+            self.groups.remove(&term);
+        }
+        self.index_backlog(term);
     }
 }

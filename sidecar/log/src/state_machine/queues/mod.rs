@@ -3,20 +3,28 @@
 //! ```text
 //!   entry --scan--> Ready --claim--> Leased --ack--> finished
 //!                    ^ ^               |  \--last attempt failed, or rejected--> dead letter --discard--> finished
-//!                    | +--expired------+                                            |
-//!                    +--Delayed <-retry+              Ready <--------requeue--------+
+//!                    | +--released-----+                                            |
+//!                    +--Delayed <-fail-+              Ready <--------requeue--------+
 //! ```
 
+mod admission;
 mod config;
+mod control;
 mod jobs;
 mod operation;
 mod queue;
 
 pub use super::outcome::{Lease, QueueReply, Receipt};
+pub use crate::entry::Position;
+pub use crate::jobs::{Backlog, Cursor, JobFilter, Match, QueryVersion};
+pub(super) use admission::LogEnd;
 pub use config::QueueConfig;
 pub use jobs::{Job, JobState, Jobs};
-pub use operation::{Acknowledgement, Match, QueueAction, QueueOperation, Scan, Settlement};
-pub use queue::{DeadLetter, Queue};
+pub use operation::{
+    Acknowledgement, JobAction, QueueAction, QueueOperation, QueueUpdate, Scan, Segment, Settlement,
+    Withdrawal,
+};
+pub use queue::{Expedited, Queue};
 
 use super::Context;
 use super::outcome::ApplyError;
@@ -25,14 +33,13 @@ use crate::limits;
 use crate::types::Index;
 use alloc::collections::BTreeMap;
 use alloc::string::String;
-use alloc::vec::Vec;
 use core::time::Duration;
 
 /// All queues of the log.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Queues {
     by_name: BTreeMap<String, Queue>,
-    /// The last number that was given to a queue or a lease. None is used twice, so a receipt of a deleted queue is not
+    /// The last number that was given to a queue, a revision or a lease. None is used twice, so a receipt of a deleted queue is not
     /// valid in its successor.
     last_token: u64,
 }
@@ -43,9 +50,10 @@ impl Queues {
         &self.by_name
     }
 
-    /// The log time at which the next lease or delay ends.
+    /// The log time at which the next lease, delay or wait for a rate limit ends.
     pub fn next_due(&self) -> Option<Duration> {
-        self.by_name.values().filter_map(|queue| Some(queue.jobs.next_timer()?.0)).min()
+        let ends = |queue: &Queue| [queue.jobs.next_timer().map(|(due, _)| due), queue.throttle.until];
+        self.by_name.values().flat_map(ends).flatten().min()
     }
 
     pub(super) fn remove(&mut self, name: &str) {
@@ -55,7 +63,8 @@ impl Queues {
     /// Forgets the dead letters that have exceeded their grant's retention hold, so that the rest of the queue continues.
     pub(super) fn discard_trimmed_dead_letters(&mut self, trimmed: Index) {
         for queue in self.by_name.values_mut().filter(|queue| queue.owner.is_some()) {
-            queue.dead_letters = queue.dead_letters.split_off(&trimmed.next());
+            let indexes = queue.dead_letters.range(..=trimmed).map(|(index, _)| *index).collect();
+            queue.resolve_dead_letters(Some(indexes), false);
         }
     }
 
@@ -65,15 +74,14 @@ impl Queues {
     }
 
     /// Forgets the rows whose entries a task has removed. See [`Outcome`](crate::history::Outcome).
-    pub(super) fn drop_jobs(&mut self, indexes: &[Index], overrun: &BTreeMap<u64, Index>) {
+    pub(super) fn drop_jobs(&mut self, indexes: &[Index], overrun: &BTreeMap<u64, Index>, has_timers: bool) {
         for queue in self.by_name.values_mut() {
-            let lost = overrun.get(&queue.id).filter(|lost| **lost > queue.finished_through());
-            queue.overrun = queue.overrun.max(lost.copied());
             let is_dropped = |index: &Index| indexes.binary_search(index).is_ok();
-            queue.dead_letters.retain(|index, _| !is_dropped(index));
-            for index in Vec::from_iter(queue.jobs.rows().keys().copied().filter(is_dropped)) {
-                queue.jobs.remove(index);
-            }
+            // The index of a timer without a row does not tell whether it has finished since.
+            let is_unfinished =
+                |lost: &&Index| **lost > queue.finished_through() || has_timers && !is_dropped(lost);
+            queue.overrun = queue.overrun.max(overrun.get(&queue.id).filter(is_unfinished).copied());
+            queue.drop_rows(is_dropped);
         }
     }
 
@@ -98,8 +106,12 @@ impl Queues {
     /// given up on writing the results.
     pub(super) fn renew_leases(&mut self, now: Duration) {
         for queue in self.by_name.values_mut() {
-            let renewed = queue::after(now, queue.config.lease);
-            queue.refund_leased_jobs(|job, due| Job { state: JobState::Leased(due.max(renewed)), ..job });
+            let renewed = queue::after(now, queue.config.first_lease());
+            queue.refund_leased_jobs(|job, due| Job {
+                state: JobState::Leased(due.max(renewed)),
+                started: now,
+                ..job
+            });
         }
     }
 
@@ -107,6 +119,7 @@ impl Queues {
         &mut self,
         QueueOperation { name, action }: QueueOperation,
         context: &Context,
+        log: LogEnd<'_>,
     ) -> Result<QueueReply, ApplyError> {
         Ok(match (action, self.by_name.get_mut(&name)) {
             (QueueAction::Create { config, after }, _) => {
@@ -114,10 +127,19 @@ impl Queues {
             }
             (QueueAction::Delete, _) => QueueReply::Count(self.by_name.remove(&name).is_some().into()),
             (_, None) => return Err(ApplyError::NoSuchQueue { name }),
-            (QueueAction::Claim { max, scan }, Some(queue)) => {
+            (QueueAction::Claim { max, scan, worker }, Some(queue)) => {
                 queue.check_retained(context.start)?;
-                queue.admit(&scan, context.last_index);
-                QueueReply::Claimed(queue.lease(max, context.now, &mut self.last_token), queue.config.lease)
+                queue.admit(&scan, log);
+                let leases = queue.lease(max, &worker, context.now, &mut self.last_token);
+                QueueReply::Claimed(leases, queue.config.first_lease())
+            }
+            (QueueAction::Update(update), Some(_)) => {
+                QueueReply::Count(self.update(&name, &update, context)?.into())
+            }
+            (QueueAction::Jobs(action, indexes), Some(queue)) => {
+                let count = queue.count_affected(action, &indexes);
+                queue.change_rows(action, &indexes);
+                QueueReply::Count(count)
             }
             (QueueAction::Settle(mut receipts, settlement), Some(queue)) => {
                 receipts.retain(|receipt| !queue.settle(*receipt, &settlement, context.now));
@@ -148,9 +170,16 @@ impl Queues {
             (QueueAction::Delete, queue) => queue.is_none().then_some(Ok(QueueReply::Count(0))),
             (_, None) => Some(Err(ApplyError::NoSuchQueue { name: name.clone() })),
             (QueueAction::Claim { .. }, Some(queue)) => queue.check_retained(context.start).err().map(Err),
+            (QueueAction::Update(update), Some(queue)) => match self.check_update(name, update, context) {
+                Ok(Some(config)) if config != queue.config || update.is_paused != queue.is_paused => None,
+                checked => Some(checked.map(|config| QueueReply::Count(config.is_some().into()))),
+            },
+            (QueueAction::Jobs(action, indexes), Some(queue)) => {
+                (queue.count_affected(*action, indexes) == 0).then_some(Ok(QueueReply::Count(0)))
+            }
             (QueueAction::Settle(receipts, settlement), Some(queue)) => {
                 let are_lost =
-                    receipts.iter().all(|receipt| queue.job_to_settle(*receipt, settlement).is_none());
+                    receipts.iter().all(|receipt| !queue.can_settle(*receipt, settlement, context.now));
                 are_lost.then(|| Ok(QueueReply::Settled(receipts.clone())))
             }
             (QueueAction::Requeue(indexes) | QueueAction::Discard(indexes), Some(queue)) => {
@@ -170,13 +199,23 @@ impl Queues {
         after: Option<Index>,
         context: &Context,
     ) -> Result<QueueConfig, ApplyError> {
-        let (current, owner) = (self.by_name.get(name).map(|queue| &queue.config), context.owner());
+        let current = self.by_name.get(name).map(|queue| &queue.config);
         let config = match current {
-            Some(current) => {
-                current.update(config).ok_or_else(|| ApplyError::QueueExists { name: name.into() })?
-            }
             None => config,
+            Some(current) if (&current.query, &current.order_by) == (&config.query, &config.order_by) => {
+                current.update(config)
+            }
+            Some(_) => return Err(ApplyError::QueueExists { name: name.into() }),
         };
+        self.check_quotas(name, &config, context)?;
+        if current.is_none() {
+            context.check_retained(after.unwrap_or(context.start))?;
+        }
+        Ok(config)
+    }
+
+    fn check_quotas(&self, name: &str, config: &QueueConfig, context: &Context) -> Result<(), ApplyError> {
+        let (current, owner) = (self.by_name.get(name).map(|queue| &queue.config), context.owner());
         let fits = |rows: fn(&QueueConfig) -> u32, capacity| {
             let total = |is_own: bool| -> usize {
                 let queues = self
@@ -186,8 +225,8 @@ impl Queues {
                 queues.map(|(_, queue)| rows(&queue.config) as usize).sum()
             };
             // A share shrinks when others grow, and a worker must still be able to declare its queue.
-            current.is_some_and(|current| rows(current) == rows(&config))
-                || context.admits(total(true) + rows(&config) as usize, total(false), capacity)
+            current.is_some_and(|current| rows(current) == rows(config))
+                || context.admits(total(true) + rows(config) as usize, total(false), capacity)
         };
         if !(fits(|_| 1, limits::QUEUES)
             && fits(|config| config.max_in_flight, limits::QUEUE_ROWS)
@@ -195,10 +234,48 @@ impl Queues {
         {
             return Err(ApplyError::TooManyQueues);
         }
-        if current.is_none() {
-            context.check_retained(after.unwrap_or(context.start))?;
-        }
-        Ok(config)
+        Ok(())
+    }
+
+    /// Returns the configuration after the update; `None` if that is based on another revision.
+    fn check_update(
+        &self,
+        name: &str,
+        update: &QueueUpdate,
+        context: &Context,
+    ) -> Result<Option<QueueConfig>, ApplyError> {
+        let Some(queue) = self.by_name.get(name).filter(|queue| queue.revision == update.revision) else {
+            return Ok(None);
+        };
+        let config = queue.config.update(update.config.clone());
+        config::require(
+            config.order_by == queue.config.order_by,
+            "`order_by` cannot be changed: create another queue",
+        )?;
+        config::require(
+            config.query == queue.config.query
+                || queue.filter.versions.len() < limits::QUEUE_QUERIES
+                || update.may_drop_query,
+            "a queue keeps 8 queries, and the oldest has unfinished jobs: finish or cancel them, and change `query` then",
+        )?;
+        self.check_quotas(name, &config, context).map(|()| Some(config))
+    }
+
+    /// Returns false if the update is based on another revision.
+    fn update(&mut self, name: &str, update: &QueueUpdate, context: &Context) -> Result<bool, ApplyError> {
+        let config = self.check_update(name, update, context)?;
+        let Some((config, queue)) = config.zip(self.by_name.get_mut(name)) else { return Ok(false) };
+        self.last_token += 1;
+        queue.reconfigure(config, context.last_index, self.last_token);
+        queue.is_paused = update.is_paused;
+        Ok(true)
+    }
+
+    /// Applies a checked withdrawal, of whose jobs these are still `pending`, in a log that ends at `end`.
+    pub(super) fn withdraw(&mut self, withdrawal: &Withdrawal, pending: &[Match], end: Cursor) {
+        let Some(queue) = self.by_name.get_mut(&withdrawal.queue) else { return };
+        queue.change_rows(withdrawal.action, &withdrawal.indexes);
+        queue.withdraw(withdrawal.action, pending, end);
     }
 
     /// Returns whether the queue is new.
@@ -211,7 +288,10 @@ impl Queues {
     ) -> Result<bool, ApplyError> {
         let config = self.check_create(&name, config, after, context)?;
         if let Some(queue) = self.by_name.get_mut(&name) {
-            queue.config = config;
+            if queue.config != config {
+                self.last_token += 1;
+                queue.reconfigure(config, context.last_index, self.last_token);
+            }
             return Ok(false);
         }
         self.last_token += 1;

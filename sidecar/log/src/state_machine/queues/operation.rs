@@ -2,11 +2,14 @@
 
 use super::config::{LEASE_RULE, QueueConfig, require};
 use crate::codec::{DecodeError, Reader, Writer};
+use crate::history::stored::{Stored, stored};
+use crate::jobs::{Cursor, Match};
 use crate::query::TermHash;
 use crate::settings::nanos;
 use crate::state_machine::outcome::{CommandError, Receipt};
 use crate::types::Index;
 use crate::{limits, names};
+use alloc::collections::BTreeMap;
 use alloc::string::String;
 use alloc::vec::Vec;
 use core::time::Duration;
@@ -17,30 +20,91 @@ const CLAIM: u8 = 58;
 const SETTLE: u8 = 59;
 const REQUEUE: u8 = 60;
 const DISCARD: u8 = 61;
+const UPDATE: u8 = 62;
+const JOBS: u8 = 63;
 
-/// An entry that matches a queue's query.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Match {
-    /// Its index.
-    pub index: Index,
-    /// See [`QueueConfig::group`].
-    pub group: Option<TermHash>,
-    /// Its size in bytes, which bounds the response to a claim.
-    pub bytes: u32,
+/// The highest index that can be stored.
+const MAX_INDEX: Index = Index(1 << 62);
+/// Upper bounds of encoded sizes, in bytes.
+const MATCH_BYTES: usize = 33;
+const SEGMENT_BYTES: usize = 80;
+
+/// All jobs between two cursors, as a member found them. Apply cannot read entries.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Segment {
+    /// The start of the range, exclusive.
+    pub after: Cursor,
+    /// The end of the range, inclusive.
+    pub through: Cursor,
+    /// The jobs that markers up to this index withdraw are left out.
+    pub checked: Index,
+    /// Ascending within each lane; at most [`limits::SCAN_MATCHES`].
+    pub matches: Vec<Match>,
 }
+stored!(Segment: after, through, checked, matches);
 
-/// All matches after `after` up to `through`, as a member found them. Apply cannot read entries.
+/// The jobs that a claim offers to its queue.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Scan {
     /// The [`id`](super::Queue::id) of the queue whose query was used.
     pub queue: u64,
-    /// The start of the range, exclusive.
-    pub after: Index,
-    /// The end of the range, inclusive.
-    pub through: Index,
-    /// Ascending; at most [`limits::SCAN_MATCHES`].
-    pub matches: Vec<Match>,
+    /// The jobs after the queue's cursor.
+    pub main: Segment,
+    /// The next job in the backlog of each of at most [`limits::SCAN_GROUPS`] groups.
+    pub groups: BTreeMap<TermHash, Segment>,
 }
+stored!(Scan: queue, main, groups);
+
+/// What is done to jobs by their indexes.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum JobAction {
+    /// Finishes them without a result.
+    Cancel,
+    /// Ends their wait for a due time or a backoff, and requeues dead letters.
+    RetryNow,
+}
+
+impl Stored for JobAction {
+    fn write(&self, w: &mut Writer) {
+        w.bool(*self == JobAction::RetryNow);
+    }
+
+    fn read(r: &mut Reader) -> Result<JobAction, DecodeError> {
+        Ok(if r.bool()? { JobAction::RetryNow } else { JobAction::Cancel })
+    }
+}
+
+/// A [`JobAction`], with what a member has found of the jobs that have no row. A marker withdraws those from the scans.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Withdrawal {
+    /// The queue's name.
+    pub queue: String,
+    /// Its [`id`](super::Queue::id); 0 if the member knows no such queue.
+    pub id: u64,
+    /// What to do.
+    pub action: JobAction,
+    /// The requested jobs, ascending.
+    pub indexes: Vec<Index>,
+    /// Those that need the marker, ascending.
+    pub pending: Vec<Match>,
+    /// No marker up to this index withdraws any of them.
+    pub checked: Index,
+}
+stored!(Withdrawal: queue, id, action, indexes, pending, checked);
+
+/// A change of a queue (compare-and-swap).
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct QueueUpdate {
+    /// The [`revision`](super::Queue::revision) that it is based on.
+    pub revision: u64,
+    /// The whole new configuration.
+    pub config: QueueConfig,
+    /// Whether claims get no jobs.
+    pub is_paused: bool,
+    /// Whether the member has found that all jobs of the oldest query are finished.
+    pub may_drop_query: bool,
+}
+stored!(QueueUpdate: revision, config, is_paused, may_drop_query);
 
 /// What a worker reports of its jobs.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -90,6 +154,10 @@ pub enum QueueAction {
         /// Its jobs come after this index; `None` for the trim point.
         after: Option<Index>,
     },
+    /// Changes the queue. The reply is a count of 0 if it has another revision.
+    Update(QueueUpdate),
+    /// Cancels or retries those of these jobs that have rows. The indexes are ascending.
+    Jobs(JobAction, Vec<Index>),
     /// Deletes the queue.
     Delete,
     /// Takes jobs from the scan as far as there is room, then leases the oldest available ones.
@@ -98,6 +166,8 @@ pub enum QueueAction {
         max: u32,
         /// It is ignored if it leaves a gap.
         scan: Scan,
+        /// The name of the worker, at most [`limits::WORKER_BYTES`]; may be empty.
+        worker: String,
     },
     /// Settles the jobs whose receipts are valid.
     Settle(Vec<Receipt>, Settlement),
@@ -132,9 +202,41 @@ pub(super) fn read_error(r: &mut Reader) -> Result<String, DecodeError> {
     r.short_text("error", limits::JOB_ERROR_BYTES)
 }
 
-pub(super) fn read_u32(r: &mut Reader) -> Result<u32, DecodeError> {
-    let found = r.varint()?;
-    u32::try_from(found).map_err(|_| DecodeError::OutOfBounds { what: "number", found })
+pub(super) fn read_worker(r: &mut Reader) -> Result<String, DecodeError> {
+    r.short_text("worker", limits::WORKER_BYTES)
+}
+
+fn check_indexes(indexes: &[Index]) -> Result<(), CommandError> {
+    let is_valid = (1..=limits::JOBS_PER_REQUEST).contains(&indexes.len())
+        && indexes.is_sorted_by(|a, b| a < b)
+        && indexes.iter().all(|index| (Index(1)..=MAX_INDEX).contains(index));
+    require(is_valid, "`indexes` must be 1 to 1,000 indexes of entries, which begin at 1")
+}
+
+impl Withdrawal {
+    /// Returns a withdrawal for which nothing was searched yet. Repeated indexes count once.
+    pub fn new(queue: String, action: JobAction, mut indexes: Vec<Index>) -> Withdrawal {
+        indexes.sort_unstable();
+        indexes.dedup();
+        Withdrawal { queue, id: 0, action, indexes, pending: Vec::new(), checked: Index(0) }
+    }
+
+    /// An upper bound of the encoded size, in bytes.
+    pub(crate) fn size(&self) -> usize {
+        32 + self.queue.len() + 9 * self.indexes.len() + MATCH_BYTES * self.pending.len()
+    }
+
+    /// Checks the bounds.
+    ///
+    /// # Errors
+    /// If the name or the indexes are invalid.
+    pub fn validate(&self) -> Result<(), CommandError> {
+        names::check(&self.queue)?;
+        check_indexes(&self.indexes)?;
+        let is_valid = self.pending.is_sorted_by(|a, b| a.index < b.index)
+            && self.pending.iter().all(|job| self.indexes.binary_search(&job.index).is_ok());
+        require(is_valid, "the jobs of a marker must be among the requested ones")
+    }
 }
 
 impl Acknowledgement {
@@ -158,34 +260,31 @@ impl Acknowledgement {
     }
 }
 
-impl Scan {
-    fn validate(&self) -> Result<(), CommandError> {
-        let indexes = core::iter::once(self.after).chain(self.matches.iter().map(|found| found.index));
-        let is_valid = self.matches.len() <= limits::SCAN_MATCHES
-            && indexes.is_sorted_by(|a, b| a < b)
-            && self.matches.last().map_or(self.after, |last| last.index) <= self.through;
-        require(is_valid, "the matches of a scan must be ascending and within its range")
-    }
-
-    fn write(&self, w: &mut Writer) {
-        [self.queue, self.after.0, self.through.0].into_iter().for_each(|number| w.varint(number));
-        let mut previous = self.after;
-        w.list(&self.matches, |w, found| {
-            w.varint(found.index.0.wrapping_sub(core::mem::replace(&mut previous, found.index).0));
-            w.varint(found.bytes.into());
-            w.option(found.group, |w, group| w.u64(group.0));
+impl Segment {
+    fn is_valid(&self, max_matches: usize) -> bool {
+        let end = self.matches.iter().try_fold(self.after, |cursor, job| {
+            let is_next = (Index(1)..=MAX_INDEX).contains(&job.index) && !cursor.has_passed(job.position());
+            is_next.then(|| cursor.with(job.position()))
         });
+        self.matches.len() <= max_matches
+            && self.through.index <= MAX_INDEX
+            && end.is_some_and(|end| self.through.has_reached(end))
+    }
+}
+
+impl Scan {
+    /// Returns the scan of the ordinary jobs in `(after, through]`.
+    pub fn new(queue: u64, after: Index, through: Index, matches: Vec<Match>) -> Scan {
+        let main =
+            Segment { after: Cursor::at(after), through: Cursor::at(through), checked: through, matches };
+        Scan { queue, main, groups: BTreeMap::new() }
     }
 
-    fn read(r: &mut Reader) -> Result<Scan, DecodeError> {
-        let (queue, after, through) = (r.varint()?, Index(r.varint()?), Index(r.varint()?));
-        let mut index = after;
-        let mut matches = Vec::new();
-        for _ in 0..r.length("matches", limits::SCAN_MATCHES, 3)? {
-            index = Index(index.0.wrapping_add(r.varint()?));
-            matches.push(Match { index, bytes: read_u32(r)?, group: r.option(|r| Ok(TermHash(r.u64()?)))? });
-        }
-        Ok(Scan { queue, after, through, matches })
+    fn validate(&self) -> Result<(), CommandError> {
+        let is_valid = self.main.is_valid(limits::SCAN_MATCHES)
+            && self.groups.len() <= limits::SCAN_GROUPS
+            && self.groups.values().all(|segment| segment.is_valid(1));
+        require(is_valid, "the matches of a scan must be ascending and within its range")
     }
 }
 
@@ -238,11 +337,16 @@ impl QueueOperation {
     pub(crate) fn size(&self) -> usize {
         self.name.len()
             + match &self.action {
-                QueueAction::Create { config, .. } => {
+                QueueAction::Create { config, .. } | QueueAction::Update(QueueUpdate { config, .. }) => {
                     512 + config.query.size() + 4 * config.query.term_count()
                 }
                 QueueAction::Delete => 0,
-                QueueAction::Claim { scan, .. } => 24 * scan.matches.len(),
+                QueueAction::Claim { scan, worker, .. } => {
+                    worker.len()
+                        + MATCH_BYTES * scan.main.matches.len()
+                        + (SEGMENT_BYTES + MATCH_BYTES) * scan.groups.len()
+                }
+                QueueAction::Jobs(_, indexes) => 9 * indexes.len(),
                 QueueAction::Settle(receipts, _) => limits::JOB_ERROR_BYTES + 20 * receipts.len(),
                 QueueAction::Requeue(indexes) | QueueAction::Discard(indexes) => {
                     8 * indexes.as_ref().map_or(0, Vec::len)
@@ -254,8 +358,11 @@ impl QueueOperation {
         names::check(&self.name)?;
         match &self.action {
             QueueAction::Create { config, .. } => config.validate(),
+            QueueAction::Update(update) => update.config.validate(),
+            QueueAction::Jobs(_, indexes) => check_indexes(indexes),
             QueueAction::Delete => Ok(()),
-            QueueAction::Claim { max, scan } => {
+            QueueAction::Claim { max, scan, worker } => {
+                require(worker.len() <= limits::WORKER_BYTES, "`worker` has at most 64 bytes")?;
                 require(*max as usize <= limits::JOBS_PER_REQUEST, "claim at most 1,000 jobs at once")?;
                 scan.validate()
             }
@@ -280,6 +387,8 @@ impl QueueOperation {
             QueueAction::Settle(..) => SETTLE,
             QueueAction::Requeue(_) => REQUEUE,
             QueueAction::Discard(_) => DISCARD,
+            QueueAction::Update(_) => UPDATE,
+            QueueAction::Jobs(..) => JOBS,
         });
         w.short_bytes(self.name.as_bytes());
         match &self.action {
@@ -288,9 +397,15 @@ impl QueueOperation {
                 w.option(*after, |w, index| w.u64(index.0));
             }
             QueueAction::Delete => {}
-            QueueAction::Claim { max, scan } => {
+            QueueAction::Claim { max, scan, worker } => {
                 w.u32(*max);
                 scan.write(w);
+                worker.write(w);
+            }
+            QueueAction::Update(update) => update.write(w),
+            QueueAction::Jobs(action, indexes) => {
+                action.write(w);
+                indexes.write(w);
             }
             QueueAction::Settle(receipts, settlement) => {
                 write_receipts(receipts, w);
@@ -309,7 +424,9 @@ impl QueueOperation {
         let action = match tag {
             CREATE => QueueAction::Create { config: QueueConfig::read(r)?, after: r.option(index)? },
             DELETE => QueueAction::Delete,
-            CLAIM => QueueAction::Claim { max: r.u32()?, scan: Scan::read(r)? },
+            CLAIM => QueueAction::Claim { max: r.u32()?, scan: Scan::read(r)?, worker: read_worker(r)? },
+            UPDATE => QueueAction::Update(Stored::read(r)?),
+            JOBS => QueueAction::Jobs(Stored::read(r)?, Stored::read(r)?),
             SETTLE => QueueAction::Settle(read_receipts(r)?, Settlement::read(r)?),
             REQUEUE => QueueAction::Requeue(indexes(r)?),
             DISCARD => QueueAction::Discard(indexes(r)?),

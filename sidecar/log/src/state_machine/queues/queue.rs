@@ -1,31 +1,56 @@
-//! One queue: how entries become jobs, and how jobs are leased, settled and dead-lettered.
+//! One queue: its state, and how jobs are leased, settled and dead-lettered.
 
 use super::config::QueueConfig;
 use super::jobs::{Job, JobState, Jobs};
-use super::operation::{Match, Scan, Settlement, read_error};
+use super::operation::Settlement;
 use crate::codec::{DecodeError, Reader, Writer};
+use crate::history::stored::{Stored, stored};
+use crate::jobs::{Backlog, Cursor, JobFilter, Match, QueryVersion};
 use crate::limits;
 use crate::owner::{Owner, read_owner, write_owner};
+use crate::query::TermHash;
 use crate::settings::nanos;
 use crate::state_machine::outcome::{ApplyError, Lease, Receipt};
 use crate::types::Index;
 use alloc::collections::BTreeMap;
-use alloc::string::String;
+use alloc::sync::Arc;
 use alloc::vec::Vec;
 use core::time::Duration;
-use xxhash_rust::xxh3::xxh3_64_with_seed;
 
-/// A job that failed permanently.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct DeadLetter {
-    /// The job. It keeps its token if its last lease expired, so that a late acknowledgement counts.
-    pub job: Job,
-    /// The last error.
-    pub error: String,
+/// A queue with a `rate` leases at most the jobs of this time at once.
+const BURST: Duration = Duration::from_secs(1);
+
+/// A timer that is to run early, and waits for a row or for its group.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Expedited {
+    /// The job.
+    pub job: Match,
+    /// The jobs of its group up to this cursor come first.
+    pub(super) after: Cursor,
+}
+stored!(Expedited: job, after);
+
+/// A rate limit by the generic cell rate algorithm, in log time.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(super) struct Throttle {
+    /// When the next lease would be without bursts.
+    arrival: Duration,
+    /// Set while no job may be leased.
+    pub(super) until: Option<Duration>,
+}
+stored!(Throttle: arrival, until);
+
+impl Throttle {
+    fn record_lease(&mut self, millirate: u32, now: Duration) {
+        let Some(interval) = Duration::from_secs(1_000).checked_div(millirate) else { return };
+        self.arrival = after(self.arrival.max(now), interval);
+        self.until =
+            Some(self.arrival.saturating_sub(BURST.saturating_sub(interval))).filter(|until| *until > now);
+    }
 }
 
-/// A queue. Invariants: every matching entry up to `scanned` is a job, a dead letter, or finished; and there are at most
-/// `max_in_flight + max_dead_letters` jobs and dead letters together.
+/// A queue. Invariants: every matching entry up to `scanned` is a job, in a backlog, a dead letter, or finished; and there
+/// are at most `max_in_flight + max_dead_letters` jobs and dead letters together.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Queue {
     /// Tells this queue from an earlier one with the same name.
@@ -34,14 +59,27 @@ pub struct Queue {
     pub owner: Owner,
     /// Its configuration.
     pub config: QueueConfig,
-    /// The index up to which it has taken its jobs from the log.
-    pub scanned: Index,
+    /// Changes with its configuration, and differs from that of any other queue.
+    pub revision: u64,
+    /// Which entries are its jobs. The last query is that of `config`.
+    pub filter: Arc<JobFilter>,
+    /// Whether claims get no jobs.
+    pub is_paused: bool,
+    pub(super) throttle: Throttle,
+    /// How far it has taken its jobs from the log.
+    pub scanned: Cursor,
+    /// The index of its last marker of withdrawn jobs; 0 if there is none.
+    pub last_marker: Index,
+    /// Timers that are to run early, by index.
+    pub expedited: BTreeMap<Index, Expedited>,
+    /// Number of cancelled jobs since its creation.
+    pub cancelled: u64,
     /// Number of acknowledged jobs since its creation.
     pub acknowledged: u64,
     /// Its unfinished jobs.
     pub jobs: Jobs,
-    /// Its dead letters, by index.
-    pub dead_letters: BTreeMap<Index, DeadLetter>,
+    /// Its dead letters, by index. One keeps its token if its last lease expired, so that a late acknowledgement counts.
+    pub dead_letters: BTreeMap<Index, Job>,
     /// The last unfinished job that has expired from history, because its grant had exceeded its retention hold.
     pub overrun: Option<Index>,
 }
@@ -53,11 +91,19 @@ pub(super) fn after(now: Duration, span: Duration) -> Duration {
 
 impl Queue {
     pub(super) fn new(id: u64, owner: Owner, config: QueueConfig, scanned: Index) -> Queue {
+        let versions = [QueryVersion { after: scanned, query: config.query.clone() }].into();
         Queue {
             id,
+            revision: id,
+            filter: Arc::new(JobFilter { versions, order_by: config.order_by.clone() }),
+            is_paused: false,
+            throttle: Throttle::default(),
+            last_marker: Index(0),
+            expedited: BTreeMap::new(),
+            cancelled: 0,
             owner,
             config,
-            scanned,
+            scanned: Cursor::at(scanned),
             acknowledged: 0,
             jobs: Jobs::default(),
             dead_letters: BTreeMap::new(),
@@ -74,20 +120,35 @@ impl Queue {
     pub fn free_rows(&self) -> usize {
         match self.has_too_many_dead_letters() {
             true => 0,
-            false => (self.config.max_in_flight as usize).saturating_sub(self.jobs.rows().len()),
+            false => (self.config.max_in_flight as usize).saturating_sub(self.jobs.used_rows()),
         }
     }
 
-    /// The highest index that the queue no longer needs.
+    /// Number of further jobs that may be leased now, at most.
+    pub fn free_leases(&self) -> usize {
+        match self.config.max_leased {
+            _ if self.is_paused || self.throttle.until.is_some() => 0,
+            0 => usize::MAX,
+            max => (max as usize).saturating_sub(self.jobs.leased()),
+        }
+    }
+
+    /// The earliest of its own cursor and those of its groups.
+    pub fn floor(&self) -> Cursor {
+        self.jobs.backlogs().values().fold(self.scanned, |floor, backlog| floor.meet(backlog.after))
+    }
+
+    /// The highest index that the queue no longer needs, except for timers without a row.
     pub fn trim_limit(&self) -> Index {
         let job = self.jobs.rows().keys().next().filter(|_| !mutant!(TrimPastJob));
         let dead = self.dead_letters.keys().next().filter(|_| !mutant!(TrimPastDeadLetter));
-        job.into_iter().chain(dead).map(|index| index.previous()).fold(self.scanned, Index::min)
+        let rows = job.into_iter().chain(dead).chain(self.expedited.keys().next());
+        rows.map(|index| index.previous()).fold(self.floor().index, Index::min)
     }
 
     /// The index up to which workers have nothing left to do.
     pub(crate) fn finished_through(&self) -> Index {
-        self.jobs.rows().keys().next().map_or(self.scanned, |oldest| oldest.previous())
+        self.jobs.rows().keys().take(1).map(|oldest| oldest.previous()).fold(self.floor().index, Index::min)
     }
 
     /// Checks that the log, trimmed through this index, has all that the queue needs.
@@ -100,142 +161,170 @@ impl Queue {
     }
 
     pub(super) fn skip_through(&mut self, lost: Index) {
-        self.scanned = self.scanned.max(lost);
-        self.dead_letters.retain(|index, _| *index > lost);
-        while let Some(oldest) = self.jobs.rows().keys().next().copied().filter(|oldest| *oldest <= lost) {
-            self.jobs.remove(oldest);
+        self.scanned = self.scanned.join(Cursor::at(lost));
+        for (group, backlog) in self.jobs.backlogs().clone() {
+            self.jobs
+                .set_backlog(group, Some(Backlog { after: backlog.after.join(Cursor::at(lost)), ..backlog }));
+        }
+        self.drop_rows(|index| *index <= lost);
+    }
+
+    /// Forgets the jobs and dead letters whose entries are gone.
+    pub(super) fn drop_rows(&mut self, is_gone: impl Fn(&Index) -> bool) {
+        self.expedited.retain(|index, _| !is_gone(index));
+        let rows = self.jobs.rows().keys().chain(self.dead_letters.keys());
+        for index in Vec::from_iter(rows.copied().filter(is_gone)) {
+            self.take(index);
         }
     }
 
-    /// Takes the jobs after `scanned` from a scan, as far as there is room.
-    pub(super) fn admit(&mut self, scan: &Scan, last_index: Index) {
-        let has_gap = scan.after > self.scanned && !mutant!(ClaimWithGap);
-        if has_gap || scan.queue != self.id || scan.through > last_index {
-            return;
-        }
-        // A stale claim's scan overlaps those of the claims that were applied since its member read the queue.
-        let is_known = |found: &Match| found.index <= self.scanned && !mutant!(StaleClaimAdmitted);
-        let new = &scan.matches[scan.matches.partition_point(is_known)..];
-        let (taken, rest) = new.split_at(self.free_rows().min(new.len()));
-        taken.iter().for_each(|found| self.jobs.insert(found.index, Job::new(found)));
-        self.scanned = self.scanned.max(rest.first().map_or(scan.through, |next| next.index.previous()));
+    /// Removes a job or a dead letter.
+    pub(super) fn take(&mut self, index: Index) -> Option<Job> {
+        let Some(job) = self.dead_letters.remove(&index) else { return self.jobs.remove(index) };
+        self.jobs.count_dead_letter(job.group.filter(|_| self.config.blocks_on_dead_letter), -1);
+        Some(job)
     }
 
     /// Leases the oldest available jobs: at most `max`, and beyond the first at most [`limits::BATCH_BYTES`].
-    pub(super) fn lease(&mut self, max: u32, now: Duration, last_token: &mut u64) -> Vec<Lease> {
+    pub(super) fn lease(
+        &mut self,
+        max: u32,
+        worker: &str,
+        now: Duration,
+        last_token: &mut u64,
+    ) -> Vec<Lease> {
         let (mut leases, mut bytes) = (Vec::new(), 0);
         while leases.len() < max as usize
+            && self.free_leases() > 0
             && let Some(&index) = self.jobs.available().first()
-            && let Some(&job) = self.jobs.rows().get(&index)
+            && let Some(job) = self.jobs.remove(index)
         {
             bytes += job.bytes as usize;
             if bytes > limits::BATCH_BYTES && !leases.is_empty() {
+                self.jobs.insert(index, job);
                 break;
             }
             *last_token += 1;
             let (attempts, token) = (job.attempts.saturating_add(1), *last_token);
-            let state = JobState::Leased(after(now, self.config.lease));
-            self.jobs.remove(index);
-            self.jobs.insert(index, Job { attempts, token: Some(token), state, ..job });
+            let state = JobState::Leased(after(now, self.config.first_lease()));
+            let job = Job { attempts, token: Some(token), state, started: now, worker: worker.into(), ..job };
+            self.jobs.insert(index, job);
+            self.throttle.record_lease(self.config.millirate, now);
             leases.push(Lease { receipt: Receipt { index, token }, attempt: attempts });
         }
         leases
     }
 
+    /// When the job's last attempt times out.
+    fn deadline(&self, job: &Job) -> Duration {
+        after(job.started, self.config.attempt_timeout())
+    }
+
     /// Ends the leases and delays that are due at log time `now`.
     pub(super) fn expire(&mut self, now: Duration) {
+        self.throttle.until.take_if(|until| *until <= now);
         while let Some((_, index)) = self.jobs.next_timer().filter(|(due, _)| *due <= now)
             && let Some(job) = self.jobs.remove(index)
         {
             match job.state {
-                JobState::Leased(_) if job.attempts >= self.config.max_attempts => {
-                    self.dead_letter(index, job, "the lease expired: the worker stopped, or was too slow");
-                }
-                JobState::Leased(due) => self.jobs.insert(index, self.redelivery(index, job, due)),
+                _ if job.is_cancelled => {}
+                JobState::Leased(end) => self.expire_lease(index, job, end),
                 _ => self.jobs.insert(index, Job { state: JobState::Ready, ..job }),
             }
         }
     }
 
-    /// The job after its lease has expired at `due`. It may have killed its worker, and with it the jobs that ran beside it,
-    /// so these must not stay together: from the second attempt on each waits for a part of its backoff (full jitter).
-    fn redelivery(&self, index: Index, job: Job, due: Duration) -> Job {
-        let state = match job.attempts {
-            0 | 1 => JobState::Ready,
-            attempts => {
-                let random = xxh3_64_with_seed(&index.0.to_le_bytes(), attempts.into());
-                let longest = nanos(self.config.delay(attempts).min(self.config.lease));
-                JobState::Delayed(after(due, Duration::from_nanos(random % longest.max(1))))
-            }
+    fn expire_lease(&mut self, index: Index, mut job: Job, end: Duration) {
+        let has_timed_out = end >= self.deadline(&job);
+        // A worker that released such a job would get the attempt back, and the job would run forever.
+        job.token.take_if(|_| has_timed_out);
+        job.error = match has_timed_out {
+            true => "the attempt exceeded the queue's `timeout`".into(),
+            false => "the lease expired: the worker stopped, or was too slow".into(),
         };
-        Job { state, is_suspect: job.attempts + 1 >= self.config.max_attempts, ..job }
+        if job.attempts >= self.config.max_attempts {
+            return self.dead_letter(index, job);
+        }
+        let state = JobState::Delayed(after(end, self.config.redelivery_delay(index, job.attempts)));
+        self.jobs
+            .insert(index, Job { state, is_suspect: job.attempts + 1 >= self.config.max_attempts, ..job });
     }
 
     /// Takes back the current attempt of each leased job, and applies `change`, which also gets the end of the lease.
     pub(super) fn refund_leased_jobs(&mut self, change: impl Fn(Job, Duration) -> Job) {
         for (index, job) in self.jobs.rows().clone() {
-            if let JobState::Leased(due) = job.state {
+            if let JobState::Leased(due) = job.state
+                && !job.is_cancelled
+            {
                 self.jobs.remove(index);
                 self.jobs.insert(index, change(Job { attempts: job.attempts.saturating_sub(1), ..job }, due));
             }
         }
     }
 
-    fn dead_letter(&mut self, index: Index, job: Job, error: &str) {
+    fn dead_letter(&mut self, index: Index, job: Job) {
         if !mutant!(DeadLetterDropped) {
-            let job = Job { state: JobState::Ready, ..job };
-            self.dead_letters.insert(index, DeadLetter { job, error: error.into() });
+            self.jobs.count_dead_letter(job.group.filter(|_| self.config.blocks_on_dead_letter), 1);
+            self.dead_letters.insert(index, Job { state: JobState::Ready, ..job });
         }
     }
 
+    /// The job or dead letter with this index.
+    pub fn row(&self, index: Index) -> Option<&Job> {
+        self.jobs.rows().get(&index).or_else(|| self.dead_letters.get(&index))
+    }
+
+    fn row_of(&self, receipt: Receipt) -> Option<&Job> {
+        self.row(receipt.index).filter(|job| job.token == Some(receipt.token) || mutant!(OldReceiptAccepted))
+    }
+
     /// The job of a valid receipt.
-    pub(super) fn job(&self, receipt: Receipt) -> Option<Job> {
-        let dead = || self.dead_letters.get(&receipt.index).map(|letter| &letter.job);
-        let job = self.jobs.rows().get(&receipt.index).or_else(dead)?;
-        (job.token == Some(receipt.token) || mutant!(OldReceiptAccepted)).then_some(*job)
+    pub(super) fn job(&self, receipt: Receipt) -> Option<&Job> {
+        self.row_of(receipt).filter(|job| !job.is_cancelled || mutant!(CancelledJobAcknowledged))
     }
 
-    /// The job of a receipt that is valid for this settlement.
-    pub(super) fn job_to_settle(&self, receipt: Receipt, settlement: &Settlement) -> Option<Job> {
-        let job = self.job(receipt)?;
-        // Another job of the group may have started meanwhile.
+    /// Whether this settlement changes the receipt's row.
+    pub(super) fn can_settle(&self, receipt: Receipt, settlement: &Settlement, now: Duration) -> bool {
+        let Some(job) = self.row_of(receipt) else { return false };
+        // Another job of the group may have started meanwhile, or have taken the last lease.
         let is_overtaken = || {
+            let is_at_limit = (1..=self.jobs.leased()).contains(&(self.config.max_leased as usize));
             self.dead_letters.contains_key(&receipt.index)
-                || !job.is_leased() && self.jobs.is_group_leased(job.group)
+                || !job.is_leased() && (is_at_limit || self.jobs.is_group_leased(job.group))
         };
-        (!matches!(settlement, Settlement::Extend(_)) || !is_overtaken()).then_some(job)
+        !(matches!(settlement, Settlement::Extend(_))
+            && (job.is_cancelled || now >= self.deadline(job) || is_overtaken()))
     }
 
-    /// Settles one job. Returns false, and changes nothing, if the lease is lost.
+    /// Settles one job. Returns false if the lease is lost, which changes nothing but to free the row of a cancelled job.
     pub(super) fn settle(&mut self, receipt: Receipt, settlement: &Settlement, now: Duration) -> bool {
-        let (Some(mut job), index) = (self.job_to_settle(receipt, settlement), receipt.index) else {
+        if !self.can_settle(receipt, settlement, now) {
             return false;
-        };
-        let is_dead = self.dead_letters.contains_key(&index);
+        }
+        let (index, is_dead) = (receipt.index, self.dead_letters.contains_key(&receipt.index));
+        let Some(mut job) = self.take(index).filter(|job| !job.is_cancelled) else { return false };
         // A worker that reports after its lease has expired was not killed.
         job.is_suspect &= job.is_leased();
-        self.jobs.remove(index);
-        self.dead_letters.remove(&index);
-        let settled = Job { token: None, ..job };
+        let token = job.token.take();
         match settlement {
             Settlement::Ack => self.acknowledged += 1,
             Settlement::Release => {
                 let attempts = job.attempts.saturating_sub(1);
-                self.jobs.insert(index, Job { attempts, state: JobState::Ready, ..settled });
+                self.jobs.insert(index, Job { attempts, state: JobState::Ready, ..job });
             }
             Settlement::Extend(lease) => {
-                let state = JobState::Leased(after(now, lease.unwrap_or(self.config.lease)));
-                self.jobs.insert(index, Job { state, ..job });
+                let end = after(now, lease.unwrap_or(self.config.lease)).min(self.deadline(&job));
+                self.jobs.insert(index, Job { state: JobState::Leased(end), token, ..job });
             }
-            Settlement::Retry { delay, .. } if !is_dead && job.attempts < self.config.max_attempts => {
-                let state = match delay.unwrap_or_else(|| self.config.delay(job.attempts)) {
+            Settlement::Retry { delay, error } if !is_dead && job.attempts < self.config.max_attempts => {
+                let state = match delay.unwrap_or_else(|| self.config.retry_delay(index, job.attempts)) {
                     Duration::ZERO => JobState::Ready,
                     delay => JobState::Delayed(after(now, delay)),
                 };
-                self.jobs.insert(index, Job { state, ..settled });
+                self.jobs.insert(index, Job { state, error: error.clone(), ..job });
             }
             Settlement::Retry { error, .. } | Settlement::DeadLetter(error) => {
-                self.dead_letter(index, settled, error);
+                self.dead_letter(index, Job { error: error.clone(), ..job });
             }
         }
         true
@@ -245,10 +334,13 @@ impl Queue {
     pub(super) fn resolve_dead_letters(&mut self, indexes: Option<Vec<Index>>, requeue: bool) -> u32 {
         let mut count = 0;
         for index in indexes.unwrap_or_else(|| self.dead_letters.keys().copied().collect()) {
-            let Some(DeadLetter { job, .. }) = self.dead_letters.remove(&index) else { continue };
-            count += 1;
-            if requeue {
-                self.jobs.insert(index, Job { attempts: 0, token: None, is_suspect: false, ..job });
+            if self.dead_letters.contains_key(&index)
+                && let Some(job) = self.take(index)
+            {
+                count += 1;
+                if requeue {
+                    self.jobs.insert(index, Job { attempts: 0, token: None, is_suspect: false, ..job });
+                }
             }
         }
         count
@@ -258,38 +350,54 @@ impl Queue {
         w.u64(self.id);
         write_owner(&self.owner, w);
         self.config.write(w);
-        w.u64(self.scanned.0);
+        self.revision.write(w);
+        self.filter.write(w);
+        self.is_paused.write(w);
+        self.throttle.write(w);
+        self.scanned.write(w);
+        self.last_marker.write(w);
+        self.expedited.write(w);
+        w.u64(self.cancelled);
         w.u64(self.acknowledged);
-        w.option(self.overrun, |w, index| w.u64(index.0));
-        w.list(self.jobs.rows(), |w, (index, job)| {
-            w.varint(index.0);
-            job.write(w);
-        });
-        w.list(&self.dead_letters, |w, (index, letter)| {
-            w.varint(index.0);
-            letter.job.write(w);
-            w.short_bytes(letter.error.as_bytes());
-        });
+        self.overrun.write(w);
+        self.jobs.backlogs().write(w);
+        for rows in [self.jobs.rows(), &self.dead_letters] {
+            w.list(rows, |w, (index, job)| {
+                index.write(w);
+                job.write(w);
+            });
+        }
     }
 
     pub(super) fn read(r: &mut Reader) -> Result<Queue, DecodeError> {
-        let mut queue =
-            Queue::new(r.u64()?, read_owner(r)?, QueueConfig::read(r)?, Index(r.position("index")?));
-        queue.acknowledged = r.position("acknowledged jobs")?;
-        queue.overrun = r.option(|r| r.position("index").map(Index))?;
-        let read_row = |r: &mut Reader, queue: &Queue| {
-            let index = Index(r.varint()?);
-            let is_new =
-                (Index(1)..=queue.scanned).contains(&index) && !queue.jobs.rows().contains_key(&index);
-            if is_new { Ok((index, Job::read(r)?)) } else { Err(DecodeError::OutOfOrder) }
+        let mut queue = Queue {
+            id: r.u64()?,
+            owner: read_owner(r)?,
+            config: Stored::read(r)?,
+            revision: Stored::read(r)?,
+            filter: Stored::read(r)?,
+            is_paused: r.bool()?,
+            throttle: Stored::read(r)?,
+            scanned: Stored::read(r)?,
+            last_marker: Stored::read(r)?,
+            expedited: Stored::read(r)?,
+            cancelled: r.position("cancelled jobs")?,
+            acknowledged: r.position("acknowledged jobs")?,
+            overrun: Stored::read(r)?,
+            jobs: Jobs::default(),
+            dead_letters: BTreeMap::new(),
         };
-        for _ in 0..r.length("jobs", 2 * limits::QUEUE_ROWS, 6)? {
-            let (index, job) = read_row(r, &queue)?;
-            queue.jobs.insert(index, job);
+        for (group, backlog) in BTreeMap::<TermHash, Backlog>::read(r)? {
+            queue.jobs.set_backlog(group, Some(backlog));
         }
-        for _ in 0..r.length("dead letters", 2 * limits::QUEUE_ROWS, 7)? {
-            let (index, job) = read_row(r, &queue)?;
-            queue.dead_letters.insert(index, DeadLetter { job, error: read_error(r)? });
+        for is_dead in [false, true] {
+            for _ in 0..r.length("jobs", 2 * limits::QUEUE_ROWS, 6)? {
+                let (index, job) = (Index::read(r)?, Job::read(r)?);
+                if index == Index(0) || queue.row(index).is_some() {
+                    return Err(DecodeError::OutOfOrder);
+                }
+                if is_dead { queue.dead_letter(index, job) } else { queue.jobs.insert(index, job) }
+            }
         }
         Ok(queue)
     }

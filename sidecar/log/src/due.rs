@@ -1,0 +1,65 @@
+//! Due times, and how a leader derives the time from the clocks of the voters (docs: protocol.md, "Delayed jobs").
+
+use crate::types::Time;
+use alloc::vec::Vec;
+use core::time::Duration;
+
+/// Timers are ordered by *ticks* of this many microseconds.
+const TICK_MICROS: u64 = 1 << 16;
+/// Each level of the timing wheel has buckets of 2 to this power of those of the level below.
+pub(crate) const WHEEL_BITS: u32 = 8;
+/// The level whose only bucket has all timers. The buckets of level 0 are ticks.
+pub(crate) const WHEEL_ROOT: u32 = 5;
+/// The last tick, in the year 4253.
+pub const LAST_TICK: u64 = (1 << (WHEEL_BITS * WHEEL_ROOT)) - 1;
+
+/// When a client wants queues to deliver an entry.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Due {
+    /// This long after the append.
+    After(Duration),
+    /// At this time.
+    At(Time),
+}
+
+/// The first tick that begins at or after `time`.
+pub(crate) fn tick_at(time: Time) -> u64 {
+    time.0.div_ceil(TICK_MICROS).min(LAST_TICK)
+}
+
+/// The first tick that is not due at `clock`.
+pub(crate) fn tick_after(clock: Time) -> u64 {
+    (clock.0 / TICK_MICROS + 1).min(LAST_TICK)
+}
+
+/// The time at which a tick is due.
+pub fn tick_time(tick: u64) -> Time {
+    Time(tick.min(LAST_TICK) * TICK_MICROS)
+}
+
+/// A duration in microseconds, rounded up.
+pub fn micros(span: Duration) -> u64 {
+    u64::try_from(span.as_nanos().div_ceil(1_000)).unwrap_or(u64::MAX)
+}
+
+/// The latest time that a majority of `voters` have reached; `None` if fewer have reported.
+pub fn majority_time(mut reports: Vec<Time>, voters: usize) -> Option<Time> {
+    reports.sort_unstable();
+    reports.into_iter().nth_back(if mutant!(DueClockByOneVoter) { 0 } else { voters / 2 })
+}
+
+/// The earliest time that a majority of `voters` have not passed; `None` if fewer have reported. Delays count from it, so
+/// that a slow clock does not shorten them.
+pub fn delay_start(mut reports: Vec<Time>, voters: usize) -> Option<Time> {
+    reports.sort_unstable();
+    reports.into_iter().nth(if mutant!(DelayBySlowestClock) { 0 } else { voters / 2 })
+}
+
+/// What a leader knows of the time when it proposes a batch.
+#[derive(Clone, Copy, Debug)]
+pub struct ClockReading {
+    /// The highest [`majority_time`] so far. The due clock is not beyond it when the batch is applied.
+    pub reached: Time,
+    /// See [`delay_start`].
+    pub delay_start: Time,
+}

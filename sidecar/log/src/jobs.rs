@@ -1,0 +1,138 @@
+//! Which entries are the jobs of a queue, and how far it has taken them from the log.
+//!
+//! A queue reads two *lanes*: ordinary jobs by index, and timers by tick and index.
+
+use crate::entry::{Entry, Position};
+use crate::query::{Query, TermHash, TermQuery};
+use crate::types::Index;
+use alloc::string::String;
+use alloc::vec::Vec;
+
+/// An entry that is a job.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Match {
+    /// Its index.
+    pub index: Index,
+    /// See [`Position::tick`].
+    pub tick: u64,
+    /// Its ordered group. Groups whose hashes collide are ordered as one.
+    pub group: Option<TermHash>,
+    /// Its size in bytes, which bounds the response to a claim.
+    pub bytes: u32,
+}
+
+impl Match {
+    /// Its place in its lane.
+    pub fn position(&self) -> Position {
+        Position { tick: self.tick, index: self.index }
+    }
+}
+
+/// A position in each lane.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Cursor {
+    /// It has passed the ordinary jobs up to this index.
+    pub index: Index,
+    /// It has passed the timers up to this position.
+    pub timer: Position,
+}
+
+impl Cursor {
+    /// The cursor that has passed the ordinary jobs up to `index`, and no timer.
+    pub fn at(index: Index) -> Cursor {
+        Cursor { index, timer: Position::default() }
+    }
+
+    pub(crate) fn has_passed(self, job: Position) -> bool {
+        if job.tick == 0 { job.index <= self.index } else { job <= self.timer }
+    }
+
+    pub(crate) fn has_reached(self, other: Cursor) -> bool {
+        self.index >= other.index && self.timer >= other.timer
+    }
+
+    /// The later position in each lane.
+    pub(crate) fn join(self, other: Cursor) -> Cursor {
+        Cursor { index: self.index.max(other.index), timer: self.timer.max(other.timer) }
+    }
+
+    /// The earlier position in each lane.
+    pub(crate) fn meet(self, other: Cursor) -> Cursor {
+        Cursor { index: self.index.min(other.index), timer: self.timer.min(other.timer) }
+    }
+
+    /// The cursor with this position in the position's lane.
+    pub(crate) fn with(self, job: Position) -> Cursor {
+        if job.tick == 0 { Cursor { index: job.index, ..self } } else { Cursor { timer: job, ..self } }
+    }
+
+    /// The cursor, moved back if it has passed the job.
+    pub(crate) fn before(self, job: &Match) -> Cursor {
+        self.meet(self.with(Position { tick: job.tick, index: job.index.previous() }))
+    }
+}
+
+/// The jobs of one group that its queue's scan has skipped.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Backlog {
+    /// The group's own cursor.
+    pub after: Cursor,
+    /// The queue's cursor when it last skipped a job of the group.
+    pub through: Cursor,
+    /// Their number, with those that were deleted since.
+    pub jobs: u64,
+}
+
+impl Backlog {
+    pub(crate) fn contains(&self, job: Position) -> bool {
+        self.through.has_passed(job) && !self.after.has_passed(job)
+    }
+}
+
+/// A queue's query for a range of the log, which ends where the next one begins.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct QueryVersion {
+    /// It applies to the entries after this index.
+    pub after: Index,
+    /// The query.
+    pub query: Query,
+}
+
+/// Decides which entries are the jobs of a queue.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct JobFilter {
+    /// At most [`QUEUE_QUERIES`](crate::limits::QUEUE_QUERIES), oldest first.
+    pub versions: Vec<QueryVersion>,
+    /// The tag prefix of its groups; empty for none.
+    pub order_by: String,
+}
+
+impl JobFilter {
+    /// No entry up to this index is a job.
+    pub fn start(&self) -> Index {
+        self.versions.first().map_or(Index(0), |version| version.after)
+    }
+
+    /// The entry as a job, if it is one.
+    pub fn job(&self, index: Index, entry: &Entry) -> Option<Match> {
+        let version =
+            self.versions.iter().rfind(|version| version.after < index || mutant!(NewQueryForOldEntries))?;
+        let group = || entry.tags().find(|tag| !self.order_by.is_empty() && tag.starts_with(&self.order_by));
+        (entry.marker().is_none() && version.query.matches(entry)).then(|| Match {
+            index,
+            tick: entry.due_tick(),
+            group: group().map(TermHash::tag),
+            bytes: u32::try_from(entry.size()).unwrap_or(u32::MAX),
+        })
+    }
+
+    /// A query that matches at least the jobs after this index.
+    pub fn terms(&self, after: Index) -> TermQuery {
+        let first = self.versions.iter().rposition(|version| version.after <= after).unwrap_or(0);
+        let queries = || self.versions[first..].iter().map(|version| &version.query);
+        match queries().any(Query::matches_all) {
+            true => Query { items: Vec::new() },
+            false => Query { items: queries().flat_map(|query| query.terms().items).collect() },
+        }
+    }
+}

@@ -1,0 +1,64 @@
+//! What the leader proposes for a schedule (docs: decisions/0170).
+
+use crate::state_machine::SystemState;
+use crate::state_machine::schedules::{
+    Advance, MissedTicks, Schedule, ScheduleAction, ScheduleOperation, TICK_HEADERS, Tick, TickCursor,
+};
+use crate::types::Time;
+use crate::value::{Append, Identity, Operation, Preconditions};
+use alloc::boxed::Box;
+use alloc::string::String;
+
+/// A tick is missed once it is this late, in microseconds.
+const MISSED_AFTER_MICROS: u64 = 60_000_000;
+
+/// A cron expression in its time zone.
+pub trait Calendar {
+    /// The first tick after `time`, if there is one.
+    fn next_after(&self, time: Time) -> Option<Time>;
+
+    /// A tick's time as its header has it.
+    fn format(&self, time: Time) -> String;
+}
+
+/// The time up to which ticks are due.
+pub fn tick_clock(state: &SystemState) -> Time {
+    if mutant!(TickByLeadersClock) { state.entry_time } else { state.due_clock }
+}
+
+/// The next operation for a schedule at the [`tick_clock`] `now`; `None` if it waits. Both may be out of date: apply rejects
+/// the operation if the schedule has changed.
+pub fn next_tick(name: &str, schedule: &Schedule, now: Time, calendar: &impl Calendar) -> Option<Operation> {
+    let advance_to = |through| Advance {
+        revision: schedule.revision,
+        cursor: TickCursor { through, next: calendar.next_after(through) },
+    };
+    let without_entry = |advance| {
+        Operation::Schedule(Box::new(ScheduleOperation {
+            name: name.into(),
+            action: ScheduleAction::Advance(advance),
+        }))
+    };
+    // The member that took the Put may have had a wrong clock, and an upgrade may change the rules of a time zone.
+    let corrected = advance_to(schedule.cursor.through);
+    if corrected.cursor != schedule.cursor && !mutant!(FirstTickUncorrected) {
+        return Some(without_entry(corrected));
+    }
+    let time = schedule.cursor.next.filter(|next| *next <= now)?;
+    let missed_through = Time(now.0.saturating_sub(MISSED_AFTER_MICROS));
+    let advance = match schedule.config.missed {
+        MissedTicks::Skip if time <= missed_through => {
+            return Some(without_entry(advance_to(missed_through)));
+        }
+        MissedTicks::Once => advance_to(time.max(missed_through)),
+        MissedTicks::Skip | MissedTicks::All => advance_to(time),
+    };
+    let mut headers = schedule.config.entry.headers();
+    headers.extend(TICK_HEADERS.map(String::from).into_iter().zip([name.into(), calendar.format(time)]));
+    // Put has checked that these headers fit.
+    let mut entry = schedule.config.entry.clone().with_headers(&headers).ok()?;
+    entry.grant.clone_from(&schedule.owner);
+    let tick = Some(Tick { name: name.into(), advance });
+    let preconditions = Some(Box::new(Preconditions { tick, ..Preconditions::default() }));
+    Some(Operation::Append(Append { identity: Identity::None, entries: [entry].into(), preconditions }))
+}

@@ -1,0 +1,154 @@
+//! The due clock, and what the state knows of timers without having a row for any (docs: protocol.md, "Delayed jobs").
+
+use super::SystemState;
+use super::outcome::ApplyError;
+use super::queues::Queue;
+use crate::codec::{DecodeError, Reader, Writer};
+use crate::due;
+use crate::entry::{Entry, Position};
+use crate::history::stored::{Stored, stored};
+use crate::jobs::Cursor;
+use crate::limits;
+use crate::types::{Index, Time};
+use alloc::sync::Arc;
+
+const ADVANCE: u8 = 128;
+const SLEEP: u8 = 129;
+
+/// A summary of all timers that were ever appended.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Timers {
+    /// The highest index of a timer; 0 if there is none.
+    pub last_index: Index,
+    /// The highest tick of a timer.
+    pub last_tick: u64,
+    /// No waiting timer has an earlier tick; `None` if none waits. While this tick is due, the next one is unknown, and the
+    /// leader advances the clock with each heartbeat.
+    pub next_tick: Option<u64>,
+}
+stored!(Timers: last_index, last_tick, next_tick);
+
+impl Timers {
+    /// Whether a queue whose jobs come after `start` may have a timer after this position.
+    pub fn may_follow(&self, start: Index, position: Position) -> bool {
+        self.last_index > start && self.last_tick >= position.tick
+    }
+}
+
+/// An operation on the due clock. No client can request one.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum ClockOperation {
+    /// A majority of the voters has reached this time. The leader fills it in.
+    Advance(Time),
+    /// Reports the result of a search for the next timer.
+    Sleep {
+        /// See [`Timers::next_tick`].
+        until: Option<u64>,
+        /// The end of the search. A later timer voids the report.
+        checked: Index,
+    },
+}
+
+impl ClockOperation {
+    pub(super) fn write(&self, w: &mut Writer) {
+        match self {
+            ClockOperation::Advance(time) => {
+                w.u8(ADVANCE);
+                time.write(w);
+            }
+            ClockOperation::Sleep { until, checked } => {
+                w.u8(SLEEP);
+                until.write(w);
+                checked.write(w);
+            }
+        }
+    }
+
+    pub(super) fn read(tag: u8, r: &mut Reader) -> Result<ClockOperation, DecodeError> {
+        match tag {
+            ADVANCE => Time::read(r).map(ClockOperation::Advance),
+            SLEEP => Ok(ClockOperation::Sleep { until: Stored::read(r)?, checked: Index::read(r)? }),
+            _ => Err(DecodeError::Unknown { what: "operation", found: tag.into() }),
+        }
+    }
+}
+
+impl SystemState {
+    pub(super) fn change_clock(&mut self, operation: ClockOperation) {
+        match operation {
+            ClockOperation::Advance(time) => self.due_clock = self.due_clock.max(time.min(Time::LATEST)),
+            ClockOperation::Sleep { until, checked } => {
+                if self.timers.last_index <= checked || mutant!(SleepPastNewTimer) {
+                    self.timers.next_tick = until;
+                }
+            }
+        }
+        if self.timers.last_tick < due::tick_after(self.due_clock) {
+            self.timers.next_tick = None;
+        }
+    }
+
+    /// The time from which the leader must advance the due clock; `None` if nothing waits for it.
+    pub fn next_wakeup(&self) -> Option<Time> {
+        let timer =
+            self.timers.next_tick.map(|tick| due::tick_time(tick.max(due::tick_after(self.due_clock))));
+        let schedule = self.schedules.next_due(self.due_clock);
+        timer.into_iter().chain(schedule).min().filter(|_| !self.is_demoted())
+    }
+
+    /// The cursor that has passed all jobs that are due. No later entry is before it.
+    pub fn due_end(&self) -> Cursor {
+        let tick = due::tick_after(self.due_clock) + u64::from(mutant!(TimerOneTickEarly));
+        Cursor { index: self.last_index, timer: Position { tick, index: Index(0) } }
+    }
+
+    /// The summary of the timers after these entries are appended. Fails unless the leader has resolved their due times.
+    pub(super) fn timers_with(&self, entries: &[Entry]) -> Result<Timers, ApplyError> {
+        let mut timers = self.timers;
+        for (index, entry) in (self.last_index.next().0..).zip(entries).filter(|(_, entry)| entry.has_due()) {
+            let tick = entry.due_tick();
+            let is_behind = (1..due::tick_after(self.due_clock)).contains(&tick);
+            if entry.due_time().is_none() || is_behind && !mutant!(TimerBehindDueClock) {
+                return Err(ApplyError::Recheck);
+            }
+            if tick > 0 {
+                (timers.last_index, timers.last_tick) = (Index(index), timers.last_tick.max(tick));
+                timers.next_tick = Some(timers.next_tick.map_or(tick, |next| next.min(tick)));
+            }
+        }
+        Ok(timers)
+    }
+
+    /// Lets the waiting timers of a released grant expire, unless they are jobs. Otherwise they could fill the disk for years.
+    pub(super) fn release_timers(&mut self, grant: &str) {
+        if self.timers.next_tick.is_none() {
+            return;
+        }
+        let released = &mut self.released_timers;
+        if released.len() >= limits::GRANTS {
+            let oldest = released.values().min().copied();
+            released.retain(|_, index| Some(*index) != oldest);
+        }
+        released.insert(grant.into(), self.last_index);
+        // A new version has every file examined again.
+        let rules = Arc::make_mut(&mut self.history.rules);
+        rules.version = rules.version.wrapping_add(1);
+    }
+
+    /// The queue has a row for each unfinished job up to this index.
+    pub fn oldest_pending(&self, queue: &Queue) -> Index {
+        let (start, floor) = (queue.filter.start(), queue.floor());
+        if self.timers.may_follow(start, floor.timer) { start.min(floor.index) } else { floor.index }
+    }
+
+    /// Whether any part of the log may have a timer that must be kept, so that none is dropped unread.
+    pub(super) fn has_unfinished_timers(&self) -> bool {
+        let is_behind = |queue: &Queue| {
+            self.timers.may_follow(queue.filter.start(), queue.floor().timer)
+                || queue.trim_limit() < self.timers.last_index
+        };
+        self.timers.next_tick.is_some()
+            || self.timers.last_index > self.history.manifest.floor()
+                && self.queues.all().values().any(is_behind)
+    }
+}

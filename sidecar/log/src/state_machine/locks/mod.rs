@@ -1,0 +1,317 @@
+//! Locks with fencing tokens (docs: decisions/0168).
+//!
+//! A lock is a queue of contenders, of which the first holds it. Each has a TTL in log time, which a handover does not
+//! restart, as with etcd's leases: so a client always knows a time before which its TTL did not begin.
+
+mod operation;
+
+pub use super::outcome::{LockReply, LockStatus};
+pub use operation::{LockAction, LockOperation, LockRequest, LockToken};
+
+use super::Context;
+use super::grants::{Owner, read_owner, write_owner};
+use super::outcome::{ApplyError, Reply};
+use crate::codec::{DecodeError, Reader, Writer};
+use crate::limits;
+use crate::settings::nanos;
+use alloc::boxed::Box;
+use alloc::collections::{BTreeMap, BTreeSet};
+use alloc::string::String;
+use alloc::vec::Vec;
+use bytes::Bytes;
+use core::ops::Bound;
+use core::time::Duration;
+
+/// A holder or a waiter.
+#[derive(Clone, Debug, PartialEq, Eq)]
+struct Contender {
+    /// Its first request, with the nonce of its last.
+    request: LockRequest,
+    owner: Owner,
+    expires_at: Duration,
+    /// Whether it has had several RPCs. One may then have reported the acquisition that another abandons.
+    is_retried: bool,
+}
+
+impl Contender {
+    fn renew(&mut self, now: Duration) {
+        self.expires_at = Duration::from_nanos(nanos(now.saturating_add(self.request.ttl)));
+    }
+
+    fn write(&self, w: &mut Writer) {
+        self.request.write(w);
+        write_owner(&self.owner, w);
+        w.u64(nanos(self.expires_at));
+        w.bool(self.is_retried);
+    }
+
+    fn read(r: &mut Reader) -> Result<Contender, DecodeError> {
+        Ok(Contender {
+            request: copied(&LockRequest::read(r)?),
+            owner: read_owner(r)?,
+            expires_at: Duration::from_nanos(r.u64()?),
+            is_retried: r.bool()?,
+        })
+    }
+}
+
+/// A clone would keep the whole batch or snapshot in memory.
+fn copied(request: &LockRequest) -> LockRequest {
+    LockRequest { value: Bytes::copy_from_slice(&request.value), ..request.clone() }
+}
+
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+struct Lock {
+    /// The token of the first contender.
+    token: u64,
+    /// In the order of their arrival.
+    contenders: Vec<Contender>,
+}
+
+impl Lock {
+    fn next_expiry(&self) -> Option<Duration> {
+        self.contenders.iter().map(|contender| contender.expires_at).min()
+    }
+
+    fn status(&self) -> LockStatus {
+        let Some((holder, waiters)) = self.contenders.split_first() else { return LockStatus::default() };
+        let LockRequest { holder, value, ttl, .. } = holder.request.clone();
+        LockStatus { token: self.token, holder, value, ttl, waiters: waiters.len() as u32 }
+    }
+}
+
+/// What an operation does to the contenders of its lock.
+enum Change<'a> {
+    None,
+    Add(&'a LockRequest),
+    Renew { position: usize, nonce: Option<u64> },
+    Remove { position: usize },
+}
+
+/// The locks that are held.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Locks {
+    by_name: BTreeMap<String, Lock>,
+    /// The newest token of any lock, so that a free lock needs no row.
+    last_token: u64,
+    /// The next expiry in each lock. Derived.
+    expiries: BTreeSet<(Duration, String)>,
+    /// The number of contenders of each owner that has any. Derived.
+    rows: BTreeMap<Owner, usize>,
+}
+
+impl Locks {
+    /// The state of a lock, which may be free.
+    pub fn status(&self, name: &str) -> LockStatus {
+        self.by_name.get(name).map(Lock::status).unwrap_or_default()
+    }
+
+    /// The current token of a lock; `None` if it is free.
+    pub fn token(&self, name: &str) -> Option<u64> {
+        self.by_name.get(name).map(|lock| lock.token)
+    }
+
+    /// The names of the held locks after this one, in order.
+    pub fn names_after(&self, name: &str) -> impl Iterator<Item = &String> {
+        self.by_name.range::<str, _>((Bound::Excluded(name), Bound::Unbounded)).map(|(name, _)| name)
+    }
+
+    /// The number of held locks.
+    pub fn held(&self) -> usize {
+        self.by_name.len()
+    }
+
+    /// The number of waiters.
+    pub fn waiters(&self) -> usize {
+        self.rows.values().sum::<usize>() - self.held()
+    }
+
+    /// The newest token of any lock.
+    pub fn last_token(&self) -> u64 {
+        self.last_token
+    }
+
+    /// The log time at which the next holder or waiter expires.
+    pub fn next_expiry(&self) -> Option<Duration> {
+        self.expiries.first().map(|(time, _)| *time)
+    }
+
+    pub(super) fn rows_by_owner(&self) -> &BTreeMap<Owner, usize> {
+        &self.rows
+    }
+
+    pub(super) fn is_current(&self, LockToken { name, token }: &LockToken) -> bool {
+        self.token(name).is_some_and(|current| current == *token || mutant!(OldLockTokenPasses))
+    }
+
+    fn decide<'a>(&self, operation: &'a LockOperation, context: &Context) -> Result<Change<'a>, ApplyError> {
+        let contenders = self.by_name.get(&operation.name).map_or(&[][..], |lock| &lock.contenders);
+        let find = |holder: &str| contenders.iter().position(|other| other.request.holder == holder);
+        let holds = |token: u64| self.token(&operation.name) == Some(token);
+        let remove =
+            |position: Option<usize>| position.map_or(Change::None, |position| Change::Remove { position });
+        Ok(match &operation.action {
+            LockAction::Acquire { request, waits } => match find(&request.holder) {
+                Some(position @ 1..) if !waits => Change::Remove { position },
+                Some(position) => Change::Renew { position, nonce: Some(request.nonce) },
+                None if !waits && !contenders.is_empty() => Change::None,
+                None if contenders.len() <= limits::LOCK_WAITERS && self.admits(context) => {
+                    Change::Add(request)
+                }
+                None => return Err(ApplyError::TooManyLocks),
+            },
+            LockAction::Renew(token) if holds(*token) => Change::Renew { position: 0, nonce: None },
+            LockAction::Renew(_) => return Err(ApplyError::LockLost),
+            LockAction::Release(token) => remove(holds(*token).then_some(0)),
+            LockAction::Leave(holder) => remove(find(holder)),
+            LockAction::Abandon(nonce) => {
+                match contenders.iter().position(|other| other.request.nonce == *nonce) {
+                    Some(0) if contenders[0].is_retried && !mutant!(RetriedLockAbandoned) => Change::None,
+                    position => remove(position),
+                }
+            }
+        })
+    }
+
+    fn admits(&self, context: &Context) -> bool {
+        let own = self.rows.get(&context.owner()).copied().unwrap_or(0);
+        context.admits(own + 1, self.rows.values().sum::<usize>() - own, limits::LOCK_ROWS)
+    }
+
+    fn reply(&self, name: &str, released: bool) -> Reply {
+        Reply::Lock(Box::new(LockReply { status: self.status(name), released }))
+    }
+
+    pub(super) fn no_op_outcome(
+        &self,
+        operation: &LockOperation,
+        context: &Context,
+    ) -> Option<Result<Reply, ApplyError>> {
+        match self.decide(operation, context) {
+            Ok(Change::None) => Some(Ok(self.reply(&operation.name, false))),
+            Ok(_) => None,
+            Err(error) => Some(Err(error)),
+        }
+    }
+
+    pub(super) fn apply(
+        &mut self,
+        operation: &LockOperation,
+        context: &Context,
+    ) -> Result<Reply, ApplyError> {
+        let (change, name) = (self.decide(operation, context)?, &operation.name);
+        let mut lock = self.take(name);
+        match change {
+            Change::None => {}
+            Change::Add(request) => {
+                let (request, owner) = (copied(request), context.owner());
+                *self.rows.entry(owner.clone()).or_default() += 1;
+                let mut contender = Contender { request, owner, expires_at: context.now, is_retried: false };
+                contender.renew(context.now);
+                let end = lock.contenders.len();
+                lock.contenders.insert(if mutant!(LastWaiterFirst) { end.min(1) } else { end }, contender);
+            }
+            Change::Renew { position, nonce } => {
+                let contender = &mut lock.contenders[position];
+                contender.renew(context.now);
+                if let Some(nonce) = nonce {
+                    contender.is_retried |= core::mem::replace(&mut contender.request.nonce, nonce) != nonce;
+                }
+            }
+            Change::Remove { position } => self.remove(&mut lock, |at, _| at == position),
+        }
+        self.store(name, lock);
+        Ok(self.reply(name, matches!(change, Change::Remove { position: 0 })))
+    }
+
+    /// Takes a lock out of the table, until [`Locks::store`].
+    fn take(&mut self, name: &str) -> Lock {
+        let Some((name, lock)) = self.by_name.remove_entry(name) else { return Lock::default() };
+        self.expiries.remove(&(lock.next_expiry().unwrap_or_default(), name));
+        lock
+    }
+
+    /// Gives the first contender a token if it has none, and stores the lock unless it is free.
+    fn store(&mut self, name: &str, mut lock: Lock) {
+        let Some(expiry) = lock.next_expiry() else { return };
+        if lock.token == 0 {
+            self.last_token = self.last_token.saturating_add(1);
+            lock.token = self.last_token;
+        }
+        lock.contenders.shrink_to(4 * lock.contenders.len());
+        self.expiries.insert((expiry, name.into()));
+        self.by_name.insert(name.into(), lock);
+    }
+
+    /// Removes the contenders that `is_removed` selects, given their positions.
+    fn remove(&mut self, lock: &mut Lock, is_removed: impl Fn(usize, &Contender) -> bool) {
+        if lock.contenders.first().is_some_and(|holder| is_removed(0, holder)) && !mutant!(LockTokenInherited)
+        {
+            lock.token = 0;
+        }
+        let mut positions = 0..;
+        let selected =
+            |contender: &mut Contender| positions.next().is_some_and(|at| is_removed(at, contender));
+        for Contender { owner, .. } in lock.contenders.extract_if(.., selected) {
+            if let Some(rows @ 2..) = self.rows.remove(&owner) {
+                self.rows.insert(owner, rows - 1);
+            }
+        }
+    }
+
+    pub(super) fn expire(&mut self, now: Duration) {
+        while let Some((_, name)) = self.expiries.first().filter(|(expiry, _)| *expiry <= now).cloned() {
+            let mut lock = self.take(&name);
+            self.remove(&mut lock, |_, contender| contender.expires_at <= now);
+            self.store(&name, lock);
+        }
+    }
+
+    fn update_all(&mut self, update: impl Fn(&mut Locks, &mut Lock)) {
+        self.expiries.clear();
+        for (name, mut lock) in core::mem::take(&mut self.by_name) {
+            update(self, &mut lock);
+            self.store(&name, lock);
+        }
+    }
+
+    pub(super) fn remove_owner(&mut self, owner: &Owner) {
+        self.update_all(|locks, lock| locks.remove(lock, |_, contender| contender.owner == *owner));
+    }
+
+    /// Continues after a restore or a recovery with tokens above `floor`. A holder may still be running against the former
+    /// log, so its lock stays taken for one more TTL, under a token that it does not have.
+    pub(super) fn recover(&mut self, floor: u64, now: Duration) {
+        if !mutant!(LockTokenFallsAtRestore) {
+            self.last_token = self.last_token.max(floor);
+        }
+        self.update_all(|locks, lock| {
+            locks.remove(lock, |position, _| position > 0);
+            lock.contenders.iter_mut().for_each(|holder| holder.renew(now));
+            lock.token = 0;
+        });
+    }
+
+    pub(super) fn write(&self, w: &mut Writer) {
+        w.u64(self.last_token);
+        w.list(&self.by_name, |w, (name, lock)| {
+            w.short_bytes(name.as_bytes());
+            w.u64(lock.token);
+            w.list(&lock.contenders, |w, contender| contender.write(w));
+        });
+    }
+
+    pub(super) fn read(r: &mut Reader) -> Result<Locks, DecodeError> {
+        let mut locks = Locks { last_token: r.u64()?, ..Locks::default() };
+        for _ in 0..r.length("locks", limits::LOCK_ROWS, 13)? {
+            let (name, token) = (operation::read_name(r)?, r.u64()?);
+            let contenders: Vec<Contender> =
+                r.list("waiters", limits::LOCK_WAITERS + 1, 28, Contender::read)?;
+            for contender in &contenders {
+                *locks.rows.entry(contender.owner.clone()).or_default() += 1;
+            }
+            locks.store(&name, Lock { token, contenders });
+        }
+        Ok(locks)
+    }
+}

@@ -1,0 +1,175 @@
+//! Schedules: entries that the leader appends by a cron expression (docs: decisions/0170).
+//!
+//! [`next_tick`](crate::resolver::next_tick) decides what the leader proposes.
+
+mod operation;
+
+pub use operation::{
+    Advance, MissedTicks, ScheduleAction, ScheduleConfig, ScheduleOperation, TICK_HEADERS, Tick, TickCursor,
+};
+
+use super::Context;
+use super::grants::{Owner, read_owner, write_owner};
+use super::outcome::{ApplyError, CommandError, Reply};
+use crate::codec::{DecodeError, Reader, Writer};
+use crate::limits;
+use crate::types::{Index, Time};
+use alloc::collections::BTreeMap;
+use alloc::string::String;
+use operation::{read_name, read_time};
+
+/// An upper bound of what [`TICK_HEADERS`] add to an entry beside the schedule's name, in bytes.
+const TICK_HEADER_BYTES: usize = 48;
+
+/// A schedule and its state.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Schedule {
+    /// What it appends, and when.
+    pub config: ScheduleConfig,
+    /// The grant that has put it last. Its entries are appended with that grant.
+    pub owner: Owner,
+    /// New after every change or tick, and unique among all schedules.
+    pub revision: u64,
+    /// How far it is.
+    pub cursor: TickCursor,
+    /// The time of the last tick that was appended.
+    pub last_time: Option<Time>,
+    /// The index of that tick's entry.
+    pub last_index: Index,
+}
+
+/// All schedules.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Schedules {
+    by_name: BTreeMap<String, Schedule>,
+    last_revision: u64,
+}
+
+impl Schedules {
+    /// The schedules by name.
+    pub fn all(&self) -> &BTreeMap<String, Schedule> {
+        &self.by_name
+    }
+
+    /// The earliest tick for which the due clock must advance.
+    pub fn next_due(&self, due_clock: Time) -> Option<Time> {
+        self.by_name
+            .values()
+            .filter_map(|schedule| schedule.cursor.next)
+            .filter(|next| *next > due_clock)
+            .min()
+    }
+
+    pub(super) fn check_advance(&self, name: &str, advance: Advance) -> Result<(), ApplyError> {
+        match self.by_name.get(name) {
+            Some(schedule) if schedule.revision == advance.revision || mutant!(TickRepeated) => Ok(()),
+            _ => Err(ApplyError::StaleTick),
+        }
+    }
+
+    /// Moves a schedule's cursor, past the entry at `appended` if there is one.
+    pub(super) fn advance(&mut self, name: &str, advance: Advance, appended: Option<Index>) {
+        let Some(schedule) = self.by_name.get_mut(name) else { return };
+        if let Some(index) = appended {
+            (schedule.last_time, schedule.last_index) = (schedule.cursor.next, index);
+        }
+        self.last_revision = self.last_revision.wrapping_add(1);
+        (schedule.revision, schedule.cursor) = (self.last_revision, advance.cursor);
+    }
+
+    pub(super) fn remove(&mut self, name: &str) {
+        self.by_name.remove(name);
+    }
+
+    pub(super) fn no_op_outcome(
+        &self,
+        ScheduleOperation { name, action }: &ScheduleOperation,
+        context: &Context,
+    ) -> Option<Result<Reply, ApplyError>> {
+        let (current, owner) = (self.by_name.get(name), context.owner());
+        let config = match action {
+            ScheduleAction::Put { config, .. } => config,
+            ScheduleAction::Delete => return current.is_none().then_some(Ok(Reply::Done)),
+            ScheduleAction::Advance(advance) => return self.check_advance(name, *advance).err().map(Err),
+        };
+        let bytes = config.entry.size() + name.len() + TICK_HEADER_BYTES;
+        let limit = context.limits.entry_bytes.min(context.limits.request_bytes) as usize;
+        if bytes > limit {
+            return Some(Err(CommandError::EntryTooLarge { bytes, limit }.into()));
+        }
+        if let Some(current) = current.filter(|current| current.owner == owner) {
+            return (current.config == *config)
+                .then_some(Ok(Reply::Scheduled { created: false, next: current.cursor.next }));
+        }
+        let own = self.by_name.values().filter(|schedule| schedule.owner == owner).count();
+        let others = self.by_name.len() - own - usize::from(current.is_some());
+        (!context.admits(own + 1, others, limits::SCHEDULES)).then_some(Err(ApplyError::TooManySchedules))
+    }
+
+    pub(super) fn apply(
+        &mut self,
+        operation: ScheduleOperation,
+        context: &Context,
+        due_clock: Time,
+    ) -> Result<Reply, ApplyError> {
+        if let Some(outcome) = self.no_op_outcome(&operation, context) {
+            return outcome;
+        }
+        let ScheduleOperation { name, action } = operation;
+        match action {
+            ScheduleAction::Put { config, next, start } => {
+                let through = start.ok_or(ApplyError::Recheck)?.max(due_clock);
+                return Ok(self.put(name, config, context.owner(), TickCursor { through, next: Some(next) }));
+            }
+            ScheduleAction::Delete => self.remove(&name),
+            ScheduleAction::Advance(advance) => self.advance(&name, advance, None),
+        }
+        Ok(Reply::Done)
+    }
+
+    fn put(&mut self, name: String, mut config: ScheduleConfig, owner: Owner, start: TickCursor) -> Reply {
+        let former = self.by_name.get(&name);
+        let has_same_ticks = |former: &&Schedule| {
+            former.config.cron == config.cron
+                && former.config.time_zone == config.time_zone
+                && !mutant!(PutDropsDueTick)
+        };
+        let cursor = former.filter(has_same_ticks).map_or(start, |former| former.cursor);
+        let (last_time, last_index) =
+            former.map(|former| (former.last_time, former.last_index)).unwrap_or_default();
+        config.entry = config.entry.copied();
+        self.last_revision = self.last_revision.wrapping_add(1);
+        let schedule =
+            Schedule { config, owner, revision: self.last_revision, cursor, last_time, last_index };
+        Reply::Scheduled { created: self.by_name.insert(name, schedule).is_none(), next: cursor.next }
+    }
+
+    pub(super) fn write(&self, w: &mut Writer) {
+        w.u64(self.last_revision);
+        w.list(&self.by_name, |w, (name, schedule)| {
+            w.short_bytes(name.as_bytes());
+            schedule.config.write(w);
+            write_owner(&schedule.owner, w);
+            w.u64(schedule.revision);
+            schedule.cursor.write(w);
+            w.option(schedule.last_time, |w, time| w.u64(time.0));
+            w.u64(schedule.last_index.0);
+        });
+    }
+
+    pub(super) fn read(r: &mut Reader) -> Result<Schedules, DecodeError> {
+        let read = |r: &mut Reader| {
+            let name = read_name(r)?;
+            let schedule = Schedule {
+                config: ScheduleConfig::read(r)?,
+                owner: read_owner(r)?,
+                revision: r.u64()?,
+                cursor: TickCursor::read(r)?,
+                last_time: r.option(read_time)?,
+                last_index: Index(r.u64()?),
+            };
+            Ok((name, schedule))
+        };
+        Ok(Schedules { last_revision: r.u64()?, by_name: r.list("schedules", limits::SCHEDULES, 32, read)? })
+    }
+}
