@@ -19,7 +19,7 @@ pub fn now() -> Instant {
     Instant(seconds.saturating_mul(1_000_000_000).saturating_add(nanos))
 }
 
-/// The wall clock's time. It may go backwards, and no decision depends on it (docs: decisions/0040).
+/// The wall clock's time. It may go backwards, so no decision depends on one clock (docs: decisions/0166).
 pub fn wall_time() -> Time {
     let since = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
     Time(u64::try_from(since.as_micros()).unwrap_or(u64::MAX).min(Time::LATEST.0))

@@ -109,6 +109,8 @@ pub struct HeartbeatReply {
     pub format_level: u32,
     /// The sender's recent load: bytes of values that it applied and sent per heartbeat interval.
     pub load: u64,
+    /// The time of the sender's wall clock.
+    pub wall: crate::types::Time,
 }
 
 /// The chain at one of the slots at which members compare their chains.

@@ -4,6 +4,7 @@ use crate::common::lab::Lab;
 use std::time::Duration;
 use synod_log::query::Query;
 use synod_log::state_machine::grants::{GrantOperation, Share};
+use synod_log::state_machine::locks::{LockAction, LockOperation, LockRequest};
 use synod_log::state_machine::queues::{
     Match, QueueAction, QueueConfig, QueueOperation, QueueReply, Receipt, Scan, Settlement,
 };
@@ -35,9 +36,9 @@ fn claim(lab: &mut Lab) -> Receipt {
     append(lab);
     let config = QueueConfig { lease: SPAN, ..QueueConfig::new(Query { items: Vec::new() }) };
     on_queue(lab, QueueAction::Create { config, after: None });
-    let matches = vec![Match { index: Index(1), group: None, bytes: 3 }];
-    let scan = Scan { queue: 1, after: Index(0), through: Index(1), matches };
-    match on_queue(lab, QueueAction::Claim { max: 1, scan }) {
+    let matches = vec![Match { index: Index(1), tick: 0, group: None, bytes: 3 }];
+    let scan = Scan::new(1, Index(0), Index(1), matches);
+    match on_queue(lab, QueueAction::Claim { max: 1, scan, worker: String::new() }) {
         Reply::Queue(QueueReply::Claimed(leases, _)) => leases[0].receipt,
         other => panic!("{other:?}"),
     }
@@ -111,6 +112,16 @@ fn a_delay_ends_within_its_bound() {
 #[test]
 fn a_lease_ends_within_its_bound() {
     check(|_| {}, claim, |state| state.queues.all()["jobs"].jobs.leased() > 0, Duration::ZERO);
+}
+
+#[test]
+fn a_lock_expires_within_its_bound() {
+    let acquire = |lab: &mut Lab| {
+        let request = LockRequest { holder: "holder".into(), value: "".into(), ttl: SPAN, nonce: 0 };
+        let action = LockAction::Acquire { request, waits: false };
+        run(lab, Operation::Lock(Box::new(LockOperation { name: "lock".into(), action })))
+    };
+    check(|_| {}, acquire, |state| state.locks.held() > 0, Duration::ZERO);
 }
 
 #[test]

@@ -180,7 +180,7 @@ fn state_follows_a_log_that_begins_at_an_untrimmed_snapshot() {
     let mut lab = recovered_cluster(&found);
     lab.run_heartbeat_intervals(4);
     let system = lab.member(11).node.system().unwrap();
-    assert_eq!([system.trimming.base.index, system.queues.all()["jobs"].scanned], [found.trimmed; 2]);
+    assert_eq!([system.trimming.base.index, system.queues.all()["jobs"].scanned.index], [found.trimmed; 2]);
 }
 
 /// An entry that no version can read was chosen. It is reported, and left out only if an administrator names exactly

@@ -140,6 +140,7 @@ impl OnWire for HeartbeatReply {
             chain: self.chain.map(chain_to_wire),
             format_level: self.format_level,
             load: self.load,
+            wall_micros: self.wall.0,
         }
     }
 
@@ -154,6 +155,7 @@ impl OnWire for HeartbeatReply {
             chain: m.chain.as_ref().map(chain_from_wire).transpose()?,
             format_level: m.format_level,
             load: m.load,
+            wall: synod_log::Time(m.wall_micros),
         })
     }
 }

@@ -132,6 +132,7 @@ impl Node {
         for (origin, rejection) in self.remove_rejected(now, &mut commands) {
             self.reject_queued(origin, rejection);
         }
+        self.resolve_times(now, &mut commands);
         if commands.len() > 1 {
             fields = fields.compact();
         }

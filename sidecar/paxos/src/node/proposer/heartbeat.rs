@@ -4,7 +4,7 @@
 use crate::messages::{ChainPoint, Heartbeat, HeartbeatReply, Nack};
 use crate::node::Node;
 use crate::node::acceptor::lease;
-use crate::types::{Instant, MemberId, Slot};
+use crate::types::{Instant, MemberId, Slot, Time};
 use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::vec::Vec;
 use core::time::Duration;
@@ -32,6 +32,8 @@ pub(crate) struct PeerProgress {
     pub(crate) format_level: u32,
     /// The load that it reported.
     pub(crate) load: u64,
+    /// The wall-clock time that it reported, and when that heartbeat was sent.
+    pub(crate) wall: Option<(Time, Instant)>,
 }
 
 impl PeerProgress {
@@ -189,6 +191,7 @@ impl Node {
             chain: self.chain_point_for(beat.chain),
             format_level: self.readable_level,
             load: self.rate_limiter.load(),
+            wall: self.wall,
         };
         self.shared.send(from, reply);
     }
@@ -203,6 +206,7 @@ impl Node {
         let progress = proposer.progress.entry(from).or_default();
         if let Some((sent, lease)) = sent {
             progress.note_response(sent);
+            progress.wall = Some((reply.wall, sent));
             if reply.granted {
                 let from = if mutant!(LeaseFromReceipt) { now } else { sent };
                 progress.lease_until =

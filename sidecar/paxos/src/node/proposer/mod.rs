@@ -3,6 +3,7 @@
 
 pub(crate) mod batches;
 pub(crate) mod divergence;
+mod due_clock;
 pub(crate) mod forwards;
 pub(crate) mod heartbeat;
 pub(crate) mod phase_one;
@@ -99,6 +100,8 @@ pub(crate) struct Proposer {
     pub(crate) last_batch_at: Option<Instant>,
     /// The time of the newest entries proposed under this ballot.
     pub(crate) entry_time: Time,
+    /// No value that it has proposed takes the due clock beyond this time.
+    due_clock: Time,
     /// When and at which slot the members' chains were first seen to differ, until a quorum agrees.
     pub(crate) diverged_since: Option<(Instant, Slot)>,
     /// The recent chain that heartbeats ask members to compare, and when it was picked.
@@ -137,6 +140,7 @@ impl Proposer {
             housekeeping: Housekeeping::default(),
             last_batch_at: None,
             entry_time: Time(0),
+            due_clock: Time(0),
             diverged_since: None,
             probe: None,
             disk_monitor: DiskMonitor::new(now),

@@ -39,6 +39,8 @@ pub(crate) struct Housekeeping {
     due: Option<Value>,
     /// The slot of the last entry. Until it is applied, the next one cannot be determined.
     last: Slot,
+    /// Whether the due clock had priority at the last turn.
+    was_clock: bool,
 }
 
 impl Housekeeping {
@@ -156,7 +158,7 @@ fn is_snapshot_point_due(system: &SystemState, volume: u64) -> bool {
 }
 
 /// How long the log may be without a batch, if anything waits for log time: entries that are retained by age, a consumer
-/// or session that expires, keys in their deduplication window, or a job's lease or delay (docs: settings.md, "Log time").
+/// or session that expires, keys in their deduplication window, a lock, or a job's lease or delay (docs: settings.md, "Log time").
 fn longest_pause(system: &SystemState) -> Option<Duration> {
     // Log time stands still, so no batch would end the wait.
     if system.is_demoted() {
@@ -166,7 +168,8 @@ fn longest_pause(system: &SystemState) -> Option<Duration> {
     let keys = Some(system.settings.deduplication_window)
         .filter(|window| system.keys.has_recent(system.log_time, *window));
     let sessions = (system.sessions.open_session_count() > 0).then_some(system.settings.limits.session_idle);
-    let job = system.queues.next_due().map(|due| due.saturating_sub(system.log_time));
+    let due = system.queues.next_due().into_iter().chain(system.locks.next_expiry()).min();
+    let job = due.map(|due| due.saturating_sub(system.log_time));
     let span = [
         age,
         system.consumers.shortest_expiry(),
@@ -221,6 +224,7 @@ impl Node {
     /// Decides once per heartbeat interval whether a snapshot point or trim is due, one at a time. It is proposed in
     /// one of the next slots, even if the window is never empty.
     pub(crate) fn tick_retention(&mut self, now: Instant) {
+        let clock = self.due_clock_batch(now);
         let Some(proposer) = self.proposer.as_mut().filter(|p| p.is_serving()) else { return };
         if proposer.housekeeping.due.is_some() || self.shared.chosen_through < proposer.housekeeping.last {
             return;
@@ -234,6 +238,10 @@ impl Node {
         let due = due.or_else(|| {
             is_snapshot_point_due(system, self.shared.space.size).then_some(Value::SnapshotPoint)
         });
-        proposer.housekeeping.due = due.or_else(|| proposer.take_due_empty_batch(now, system));
+        // The due clock goes first at every other turn, so that nothing starves.
+        let urgent = clock.clone().filter(|_| !proposer.housekeeping.was_clock);
+        proposer.housekeeping.was_clock = urgent.is_some();
+        proposer.housekeeping.due =
+            urgent.or(due).or_else(|| proposer.take_due_empty_batch(now, system)).or(clock);
     }
 }

@@ -46,12 +46,17 @@ impl Space {
         (self.level, self.size) = (level, size);
     }
 
-    /// Whether a leader has no space for this operation. The result of a job and a tombstone may use the first half of the
-    /// reserve, since both free space.
+    /// Whether half of this member's reserve is used.
+    pub(crate) fn is_spent(&self) -> bool {
+        self.level == SpaceLevel::Spent
+    }
+
+    /// Whether a leader has no space for this operation. The result of a job, a tombstone and a cancellation may use the
+    /// first half of the reserve, since they free space.
     pub(crate) fn rejects(&self, operation: &Operation) -> bool {
         self.quorum_full
             && operation.as_append().is_some_and(|append| {
-                !(append.is_needed_by_worker() || append.entries.iter().all(|entry| entry.is_tombstone()))
+                !(append.is_needed_by_worker() || append.entries.iter().all(|entry| entry.marker().is_some()))
                     || self.level == SpaceLevel::Spent
             })
     }
