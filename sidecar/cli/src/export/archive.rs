@@ -77,6 +77,7 @@ async fn download(
 fn client_entry(index: Index, LogEntry { time, entry }: LogEntry) -> Entry {
     let mut converted = Entry::new(index.0, entry.payload.clone());
     converted.time = time.map(|time| UNIX_EPOCH + Duration::from_micros(time.0));
+converted.due_time = entry.due_time().map(|time| UNIX_EPOCH + Duration::from_micros(time.0));
     converted.event_type = entry.event_type().map(str::to_owned);
     converted.tags = entry.tags().map(str::to_owned).collect();
     converted.headers = entry.headers();
@@ -86,7 +87,7 @@ fn client_entry(index: Index, LogEntry { time, entry }: LogEntry) -> Entry {
         Some(Marker::Delete) => Some(Tombstone::Delete),
         Some(Marker::Erase) => Some(Tombstone::Erase),
         Some(Marker::Idle) => Some(Tombstone::Idle),
-        Some(Marker::Redacted | Marker::KeyOnly) | None => None,
+        Some(Marker::Redacted | Marker::KeyOnly | Marker::Withdrawal) | None => None,
     };
     converted
 }

@@ -118,7 +118,7 @@ async fn jobs_are_claimed_and_settled() {
     );
     assert_eq!(curl(socket, "/v1/queues/new", &["-X", "PUT", "-d", "{}"]).await.reason(), (400, "INVALID"));
     assert_eq!(curl(socket, "/v1/queues/q?type=other", &["-X", "PUT"]).await.reason(), (409, "QUEUE_EXISTS"));
-    assert_eq!(post("claim").await, json!({"jobs": [], "lease_ms": 3_600_000}));
+    assert_eq!(post("claim").await, json!({"jobs": [], "lease_ms": 3_600_000, "job_timeout_ms": 3_600_000}));
     let (first, _) = tokio::join!(claim(), curl_ok(socket, "/v1/entries?type=job", &["-d", "resize"]));
     assert_eq!(post(&format!("extend?receipt={first}&lease_ms=60000")).await, json!({"lost": []}));
     post(&format!("retry?receipt={first}&delay_ms=0")).await;
@@ -193,4 +193,50 @@ async fn streams_are_listed_and_deleted() {
     );
     assert_eq!(indexes(&curl_ok(socket, "/v1/entries?raw=true", &[]).await), [1, 2, 3]);
     assert_eq!(curl_ok(socket, "/v1/streams", &[]).await["streams"][0]["name"], "user:2");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "suite: process"]
+async fn jobs_are_scheduled_listed_and_cancelled() {
+    let cluster = Cluster::start_formed(1).await;
+    let socket = &cluster.members[0].socket;
+    let get = async |path: &str| curl_ok(socket, &format!("/v1/queues/q{path}"), &[]).await;
+    let post = async |path: &str| curl_ok(socket, &format!("/v1/queues/q/{path}"), &["-X", "POST"]).await;
+    curl_ok(socket, "/v1/queues/q?type=job&order_by=user:&max_attempts=7", &["-X", "PUT"]).await;
+    for due in [
+        "delay_ms=9999999999999",
+        "due_time=2200-01-01T00:00:00Z",
+        "delay_ms=1&due_time=2030-01-01T00:00:00Z",
+    ] {
+        assert_eq!(
+            curl(socket, &format!("/v1/entries?{due}"), &["-d", "x"]).await.reason(),
+            (400, "INVALID")
+        );
+    }
+    for due in ["delay_ms=50", "delay_ms=3600000", "due_time=2199-01-01T00:00:00Z"] {
+        curl_ok(socket, &format!("/v1/streams/user:1?type=job&{due}"), &["-d", "x"]).await;
+    }
+    let claimed = post("claim?wait_ms=60000&worker=w").await;
+    assert_eq!(get("/job?index=1").await["job"]["worker"], "w");
+    assert_eq!(get("/jobs?state=scheduled").await["jobs"][1]["next_time"], "2199-01-01T00:00:00Z");
+    assert_eq!(post("retry-now?index=2").await["count"], 1);
+    assert_eq!(get("/job?index=2").await["job"]["state"], "blocked");
+    assert_eq!(get("").await["scheduled"], 1);
+    let paid = json!({"entries": [{"text": "paid"}], "cancel": {"queue": "q", "indexes": [3]}});
+    assert_eq!(post_json(socket, "/v1/entries", &paid).await.status, 200);
+    assert_eq!(post("cancel?index=1&index=3").await["count"], 1);
+    assert_eq!(post("claim").await["jobs"], json!([]), "the cancelled job still runs");
+    let receipt = claimed["jobs"][0]["receipt"].as_str().unwrap();
+    assert_eq!(post(&format!("release?receipt={receipt}")).await["lost"], json!([receipt]));
+    assert_eq!(post("claim").await["jobs"][0]["entry"]["index"], 2);
+
+    for number in 2..=8 {
+        post(&format!("update?type=t{number}")).await;
+    }
+    assert_eq!(curl(socket, "/v1/queues/q/update?type=t9", &["-X", "POST"]).await.reason(), (400, "INVALID"));
+    post("cancel?index=2").await;
+    post("update?type=t9&paused=true&rate=0.5").await;
+    let queue = get("").await;
+    let fields = ["max_attempts", "paused", "rate", "backlog", "scheduled", "cancelled"];
+    assert_eq!(json!(fields.map(|name| &queue[name])), json!([7, true, 0.5, 0, 0, 3]));
 }

@@ -26,6 +26,9 @@ pub struct JsonEntry {
     /// When the leader proposed it (RFC 3339, UTC); never before the previous entry.
     #[serde(skip_serializing_if = "Option::is_none")]
     time: Option<String>,
+    /// No queue delivers it before this time; absent if it has no delay or due time.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    due_time: Option<String>,
     /// What happened, such as `withdrawn`; absent if it has no type.
     #[serde(rename = "type", skip_serializing_if = "Option::is_none")]
     event_type: Option<String>,
@@ -63,6 +66,7 @@ impl JsonEntry {
             text,
             base64,
             time: time.and_then(format_time),
+            due_time: None,
             event_type: None,
             tags: Vec::new(),
             headers,
@@ -82,6 +86,12 @@ impl JsonEntry {
     #[must_use]
     pub fn with_grant(self, grant: Option<String>) -> JsonEntry {
         JsonEntry { grant, ..self }
+    }
+
+    /// The same entry with its due time.
+    #[must_use]
+    pub fn with_due_time(self, time: Option<Time>) -> JsonEntry {
+        JsonEntry { due_time: time.and_then(format_time), ..self }
     }
 
     /// The same entry as a tombstone, or as a redacted one.
@@ -105,12 +115,24 @@ impl JsonEntry {
 impl From<v1::Entry> for JsonEntry {
     fn from(wire: v1::Entry) -> JsonEntry {
         let tombstone = wire.tombstone();
-        let v1::Entry { index, payload, time, headers, r#type, tags, grant, tombstone: _, redacted } = wire;
+        let v1::Entry {
+            index,
+            payload,
+            time,
+            headers,
+            r#type,
+            tags,
+            grant,
+            tombstone: _,
+            redacted,
+            due_time,
+        } = wire;
         let time = time.and_then(|time| synod_proto::micros(&time)).map(Time);
         let event_type = Some(r#type).filter(|name| !name.is_empty());
         JsonEntry::new(index, &payload, time, headers)
             .with_tags(event_type, tags)
             .with_markers(tombstone, redacted)
+            .with_due_time(due_time.as_ref().and_then(synod_proto::micros).map(Time))
             .with_grant(Some(grant).filter(|name| !name.is_empty()))
     }
 }

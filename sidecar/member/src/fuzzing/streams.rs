@@ -1,11 +1,14 @@
-//! Tags, conditions and operations on queues with arbitrary content.
+//! Tags, conditions and operations on queues, locks and schedules with arbitrary content.
 
 use super::requests::RequestGenerator;
 use std::time::Duration;
-use synod_log::Index;
+use synod_log::{Index, Time};
+use synod_log::state_machine::locks::{LockAction, LockOperation, LockRequest};
+use synod_log::state_machine::schedules::{MissedTicks, ScheduleAction, ScheduleConfig, ScheduleOperation};
 use synod_log::query::{Query, QueryItem, TermHash};
 use synod_log::state_machine::queues::{
-    Acknowledgement, Match, QueueAction, QueueConfig, QueueOperation, Receipt, Scan, Settlement,
+    Acknowledgement, JobAction, Match, QueueAction, QueueConfig, QueueOperation, QueueUpdate, Receipt, Scan,
+    Settlement, Withdrawal,
 };
 use synod_log::value::{Append, Condition, IndexCheck, Operation, Preconditions};
 
@@ -48,6 +51,10 @@ impl RequestGenerator {
                 .clone()
                 .with_tags(&self.common_name(), &self.list(Self::common_name))
                 .unwrap_or_default();
+            if options & 64 != 0 {
+                *entry =
+                    entry.clone().with_due(synod_log::due::Due::After(Duration::from_secs(self.number())));
+            }
         }
         let condition = (options & 1 != 0).then(|| Condition {
             retained_only: options & 2 != 0,
@@ -69,7 +76,7 @@ impl RequestGenerator {
 
     fn queue_config(&mut self) -> QueueConfig {
         let mut config = QueueConfig::new(self.query());
-        match self.byte() % 8 {
+        match self.byte() % 12 {
             0 => config.order_by = self.name(),
             1 => config.lease = Duration::from_millis(self.number()),
             2 => config.backoff = Duration::from_millis(self.number()),
@@ -77,6 +84,9 @@ impl RequestGenerator {
             4 => config.max_attempts = self.number_u32(),
             5 => config.max_in_flight = self.number_u32(),
             6 => config.max_dead_letters = self.number_u32(),
+            8 => config.timeout = self.optional_number().map(Duration::from_secs),
+            9 => config.max_leased = self.number_u32(),
+            10 => config.millirate = self.number_u32(),
             _ => {}
         }
         config
@@ -87,27 +97,67 @@ impl RequestGenerator {
             (self.likely_number(), Index(self.likely_number()), Index(self.likely_number()));
         let matches = self.list(|g| Match {
             index: Index(g.likely_number()),
+            tick: g.likely_number() / 5,
             group: g.optional_number().map(TermHash),
             bytes: g.number_u32(),
         });
-        Scan { queue, after, through, matches }
+        Scan::new(queue, after, through, matches)
+    }
+
+    pub(super) fn lock_operation(&mut self) -> Operation {
+        let (holder, number) = (self.common_name(), self.likely_number());
+        let action = match self.byte() % 8 {
+            0 => LockAction::Renew(number),
+            1 => LockAction::Release(number),
+            2 => LockAction::Abandon(number),
+            3 => LockAction::Leave(holder),
+            kind => {
+                let (value, ttl) = (self.name().into(), Duration::from_secs(self.likely_number()));
+                LockAction::Acquire { request: LockRequest { holder, value, ttl, nonce: number }, waits: kind > 4 }
+            }
+        };
+        Operation::Lock(Box::new(LockOperation { name: self.common_name(), action }))
+    }
+
+    pub(super) fn schedule_operation(&mut self) -> Operation {
+        let (cron, time_zone) = (self.common_name(), self.common_name());
+        let config = ScheduleConfig { cron, time_zone, entry: self.entry(), missed: MissedTicks::All };
+        let action = match self.byte() % 4 {
+            0 => ScheduleAction::Delete,
+            _ => ScheduleAction::Put { config, next: Time(self.number()), start: self.optional_number().map(Time) },
+        };
+        Operation::Schedule(Box::new(ScheduleOperation { name: self.common_name(), action }))
     }
 
     pub(super) fn queue_operation(&mut self) -> Operation {
         let (name, span) = (self.common_name(), self.optional_number().map(Duration::from_secs));
         let indexes = |g: &mut Self| (g.byte() % 2 == 1).then(|| g.list(|g| Index(g.likely_number())));
-        let action = match self.byte() % 10 {
+        let action = match self.byte() % 14 {
             0 => {
                 QueueAction::Create { config: self.queue_config(), after: self.optional_number().map(Index) }
             }
             1 => QueueAction::Delete,
+            10 => QueueAction::Update(QueueUpdate {
+                revision: self.likely_number(),
+                config: self.queue_config(),
+                is_paused: self.byte() < 64,
+                may_drop_query: self.byte() < 64,
+            }),
+            kind @ (11 | 12) => {
+                let action = if kind == 11 { JobAction::Cancel } else { JobAction::RetryNow };
+                let Scan { queue: id, main, .. } = self.scan();
+                let request =
+                    Withdrawal::new(name, action, main.matches.iter().map(|job| job.index).collect());
+                return Withdrawal { id, pending: main.matches.into_iter().skip(1).collect(), ..request }
+                    .into();
+            }
             2 => QueueAction::Requeue(indexes(self)),
             3 => QueueAction::Discard(indexes(self)),
             4 => QueueAction::Settle(self.receipts(), Settlement::Ack),
             5 => QueueAction::Settle(self.receipts(), Settlement::Extend(span)),
             6 => QueueAction::Settle(self.receipts(), Settlement::Retry { delay: span, error: self.name() }),
             7 => QueueAction::Settle(self.receipts(), Settlement::DeadLetter(self.name())),
-            _ => QueueAction::Claim { max: self.number_u32(), scan: self.scan() },
+            _ => QueueAction::Claim { max: self.number_u32(), scan: self.scan(), worker: self.common_name() },
         };
         Operation::Queue(Box::new(QueueOperation { name, action }))
     }

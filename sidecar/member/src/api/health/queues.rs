@@ -24,6 +24,8 @@ pub(super) fn register_queues(registry: &mut Registry, queues: &[Queue]) {
     gauge("backlog_jobs", "Unfinished jobs, leased and delayed ones included", |queue| queue.backlog);
     gauge("leased_jobs", "Jobs that workers have", |queue| queue.leased.into());
     gauge("delayed_jobs", "Jobs that wait for a retry", |queue| queue.delayed.into());
+    gauge("scheduled_jobs", "Jobs that are not due yet", |queue| queue.scheduled);
+    gauge("paused", "Whether the queue is paused", |queue| queue.paused.into());
     gauge("dead_letters", "Jobs that failed permanently and hold back trimming", |queue| {
         queue.dead_letters.into()
     });
@@ -40,6 +42,15 @@ pub(super) fn register_queues(registry: &mut Registry, queues: &[Queue]) {
     }
     let help = "Jobs acknowledged since the queue was created; at the leader only";
     registry.register("queue_acknowledged_jobs", help, acknowledged);
+    let cancelled = Family::<Labels, Counter>::default();
+    for queue in queues {
+        cancelled.get_or_create(&labels(queue)).inc_by(queue.cancelled);
+    }
+    registry.register(
+        "queue_cancelled_jobs",
+        "Jobs cancelled since the queue was created; at the leader only",
+        cancelled,
+    );
 }
 
 #[cfg(test)]

@@ -1,7 +1,7 @@
 //! Work queues over HTTP.
 
 use super::filter::{self, JsonQuery};
-use super::parameters::{MAX_JOBS, MAX_WAIT_MS};
+use super::parameters::{JOB_STATES, MAX_JOBS, MAX_WAIT_MS};
 use super::problem::Problem;
 use super::{ApiRequest, ApiResult, Service, input, json_response};
 use crate::api::entry_json::{JsonEntry, format_time};
@@ -12,11 +12,12 @@ use std::time::Duration;
 use synod_paxos::Time;
 use synod_proto::v1::settle_request::{self, Action};
 use synod_proto::v1::{
-    self, ClaimRequest, CreateQueueRequest, DeadLettersRequest, DeleteQueueRequest, GetQueueRequest,
-    ListDeadLettersRequest, ListQueuesRequest, QueueConfig, SettleRequest,
+    self, ClaimRequest, CreateQueueRequest, DeadLettersRequest, DeleteQueueRequest, GetJobRequest,
+    GetQueueRequest, JobsRequest, ListDeadLettersRequest, ListJobsRequest, ListQueuesRequest, OnDeadLetter,
+    QueueConfig, SettleRequest, UpdateQueueRequest,
 };
 
-/// Dead letters in a page, by default.
+/// Jobs or dead letters in a page, by default.
 const DEFAULT_PAGE: u64 = 100;
 
 /// A queue: its configuration and its state.
@@ -41,6 +42,20 @@ pub(super) struct Queue {
     max_in_flight: u32,
     /// With this many dead letters it takes no new jobs.
     max_dead_letters: u32,
+    /// The longest run of one attempt, in milliseconds.
+    job_timeout_ms: u64,
+    /// How many jobs may be leased at once; 0 for any number.
+    max_leased: u32,
+    /// Leases per second; 0 for any number.
+    rate: f64,
+    /// `continue`, or `block` if a group waits for its dead letter.
+    on_dead_letter: &'static str,
+    /// Whether claims get no jobs.
+    paused: bool,
+    /// Number of jobs that are not due yet, counted up to about 1,000,000.
+    scheduled: u64,
+    /// Number of jobs that were cancelled since it was created.
+    cancelled: u64,
     /// Number of unfinished jobs, leased and delayed ones included, dead letters not; counted up to about 1,000,000.
     backlog: u64,
     /// Number of jobs that workers have.
@@ -51,7 +66,7 @@ pub(super) struct Queue {
     dead_letters: u32,
     /// Number of jobs that were acknowledged since it was created.
     acknowledged: u64,
-    /// Every matching entry up to this index is tracked or finished.
+    /// Every matching entry up to this index is tracked, scheduled, blocked or finished.
     scanned: u64,
     /// The index of the oldest unfinished job; absent if there is none.
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -89,6 +104,8 @@ pub(super) struct Claimed {
     jobs: Vec<Job>,
     /// How long each lease lasts, in milliseconds.
     lease_ms: u64,
+    /// The longest run of each attempt, in milliseconds.
+    job_timeout_ms: u64,
 }
 
 /// A leased job.
@@ -127,7 +144,67 @@ struct DeadLetter {
     error: String,
 }
 
-/// The dead letters are requeued or discarded.
+/// The queue is changed.
+#[derive(Debug, Serialize, JsonSchema)]
+pub(super) struct Updated {}
+
+/// A page of jobs.
+#[derive(Debug, Serialize, JsonSchema)]
+pub(super) struct JobList {
+    /// The jobs, by index. A page may be short or empty before the end.
+    jobs: Vec<JobInfo>,
+    /// `after` of the next page; absent if this is the last one.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    next: Option<u64>,
+}
+
+/// One job.
+#[derive(Debug, Serialize, JsonSchema)]
+pub(super) struct JobLookup {
+    /// The job; absent if it has finished or was cancelled, or if the entry is no job of this queue.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    job: Option<JobInfo>,
+}
+
+/// An unfinished job or a dead letter.
+#[derive(Debug, Serialize, JsonSchema)]
+struct JobInfo {
+    /// The entry.
+    entry: JsonEntry,
+    /// `available`, `scheduled`, `leased`, `retrying`, `blocked` or `dead`.
+    state: String,
+    /// Number of attempts so far.
+    attempts: u32,
+    /// The error of its last failed attempt.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    error: Option<String>,
+    /// The worker of its last attempt.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    worker: Option<String>,
+    /// About when the running attempt began (RFC 3339, UTC).
+    #[serde(skip_serializing_if = "Option::is_none")]
+    start_time: Option<String>,
+    /// About when it is due, or its lease or backoff ends.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    next_time: Option<String>,
+}
+
+impl From<v1::JobInfo> for JobInfo {
+    fn from(wire: v1::JobInfo) -> JobInfo {
+        let time = |time: synod_proto::Timestamp| format_time(Time(synod_proto::micros(&time)?));
+        JobInfo {
+            state: wire.state().as_str_name().trim_start_matches("JOB_STATE_").to_lowercase(),
+            entry: wire.entry.unwrap_or_default().into(),
+            attempts: wire.attempts,
+            error: Some(wire.error).filter(|error| !error.is_empty()),
+            worker: Some(wire.worker).filter(|name| !name.is_empty()),
+            start_time: wire.start_time.and_then(time),
+            next_time: wire.next_time.and_then(time),
+        }
+    }
+}
+
+/// The jobs or dead letters are changed.
 #[derive(Debug, Serialize, JsonSchema)]
 pub(super) struct Count {
     /// Their number.
@@ -145,6 +222,13 @@ impl From<v1::Queue> for Queue {
         let oldest_time = wire.oldest_time.as_ref().and_then(synod_proto::micros).map(Time);
         Queue {
             name: wire.name,
+            job_timeout_ms: millis(config.timeout),
+            max_leased: config.max_leased(),
+            rate: config.rate(),
+            on_dead_letter: if config.on_dead_letter() == OnDeadLetter::Block { "block" } else { "continue" },
+            paused: wire.paused,
+            scheduled: wire.scheduled,
+            cancelled: wire.cancelled,
             query: config.query.unwrap_or_default().into(),
             lease_ms: millis(config.lease),
             max_attempts: config.max_attempts,
@@ -190,18 +274,44 @@ pub(super) async fn get(service: &Service, incoming: ApiRequest) -> ApiResult {
     ))
 }
 
+/// The options that the parameters give.
+fn config(query: &input::Query) -> Result<QueueConfig, Problem> {
+    let rate = query.text("rate").map(str::parse).transpose();
+    let policy = match query.text("on_dead_letter") {
+        None => OnDeadLetter::Unspecified,
+        Some("continue") => OnDeadLetter::Continue,
+        Some("block") => OnDeadLetter::Block,
+        Some(_) => return Err(Problem::invalid("on_dead_letter must be continue or block")),
+    };
+    Ok(QueueConfig {
+        query: filter::from_parameters(query)?,
+        lease: duration(query, "lease_ms")?,
+        max_attempts: count(query, "max_attempts")?,
+        backoff: duration(query, "backoff_ms")?,
+        max_backoff: duration(query, "max_backoff_ms")?,
+        order_by: query.nonempty_text("order_by")?.unwrap_or_default().to_owned(),
+        max_in_flight: count(query, "max_in_flight")?,
+        max_dead_letters: count(query, "max_dead_letters")?,
+        timeout: duration(query, "job_timeout_ms")?,
+        max_leased: query.number("max_leased")?.map(|max| u32::try_from(max).unwrap_or(u32::MAX)),
+        rate: rate.map_err(|_| Problem::invalid("rate must be a decimal number of jobs per second"))?,
+        on_dead_letter: policy.into(),
+    })
+}
+
+pub(super) async fn update(service: &Service, incoming: ApiRequest) -> ApiResult {
+    let ApiRequest { name, query, context, .. } = incoming;
+    let paused = query.has("paused").then_some(query.flag("paused")?);
+    service
+        .update_queue(&context, UpdateQueueRequest { name, config: Some(config(&query)?), paused })
+        .await?;
+    json_response(&Updated {})
+}
+
 pub(super) async fn create(service: &Service, incoming: ApiRequest) -> ApiResult {
     let ApiRequest { name, query, context, .. } = incoming;
-    let config = QueueConfig {
-        query: Some(filter::from_parameters(&query)?.unwrap_or_default()),
-        lease: duration(&query, "lease_ms")?,
-        max_attempts: count(&query, "max_attempts")?,
-        backoff: duration(&query, "backoff_ms")?,
-        max_backoff: duration(&query, "max_backoff_ms")?,
-        order_by: query.nonempty_text("order_by")?.unwrap_or_default().to_owned(),
-        max_in_flight: count(&query, "max_in_flight")?,
-        max_dead_letters: count(&query, "max_dead_letters")?,
-    };
+    let mut config = config(&query)?;
+    config.query.get_or_insert_default();
     let request = CreateQueueRequest { name, config: Some(config), after: query.number("after")? };
     json_response(&Created { created: service.create_queue(&context, request).await?.created })
 }
@@ -219,7 +329,8 @@ pub(super) async fn claim(service: &Service, incoming: ApiRequest) -> ApiResult 
         _ => return Err(Problem::invalid(format!("wait_ms must be at most {MAX_WAIT_MS}"))),
     };
     context.deadline += wait;
-    let request = ClaimRequest { name, max, wait: Some(synod_proto::duration(wait)) };
+    let worker = query.nonempty_text("worker")?.unwrap_or_default().to_owned();
+    let request = ClaimRequest { name, max, worker, wait: Some(synod_proto::duration(wait)) };
     let claimed = service.claim(&context, request).await?;
     let job = |v1::Job { entry, attempt, receipt }| Job {
         entry: entry.unwrap_or_default().into(),
@@ -229,6 +340,7 @@ pub(super) async fn claim(service: &Service, incoming: ApiRequest) -> ApiResult 
     json_response(&Claimed {
         jobs: claimed.jobs.into_iter().map(job).collect(),
         lease_ms: millis(claimed.lease),
+        job_timeout_ms: millis(claimed.timeout),
     })
 }
 
@@ -292,4 +404,48 @@ pub(super) async fn requeue(service: &Service, incoming: ApiRequest) -> ApiResul
 pub(super) async fn discard(service: &Service, incoming: ApiRequest) -> ApiResult {
     let request = selection(&incoming)?;
     json_response(&Count { count: service.discard(&incoming.context, request).await?.count })
+}
+
+pub(super) async fn release(service: &Service, incoming: ApiRequest) -> ApiResult {
+    settle(service, incoming, Action::Release(settle_request::Release {})).await
+}
+
+pub(super) async fn list_jobs(service: &Service, incoming: ApiRequest) -> ApiResult {
+    let ApiRequest { name, query, context, .. } = incoming;
+    let number = |word| (1..).zip(JOB_STATES).find(|(_, state)| **state == word).map(|(number, _)| number);
+    let state = query.text("state").map_or(Some(0), number);
+    let request = ListJobsRequest {
+        name,
+        state: state
+            .ok_or_else(|| Problem::invalid(format!("state must be one of {}", JOB_STATES.join(", "))))?,
+        after: query.number("after")?.unwrap_or_default(),
+        limit: u32::try_from(query.bounded_number("limit", DEFAULT_PAGE, MAX_JOBS as u64)?)
+            .unwrap_or(u32::MAX),
+        consistency: Some(query.consistency()?),
+    };
+    let page = service.list_jobs(&context, request).await?;
+    json_response(&JobList {
+        jobs: page.jobs.into_iter().map(JobInfo::from).collect(),
+        next: Some(page.next).filter(|next| *next > 0),
+    })
+}
+
+pub(super) async fn get_job(service: &Service, incoming: ApiRequest) -> ApiResult {
+    let ApiRequest { name, query, context, .. } = incoming;
+    let request = GetJobRequest {
+        name,
+        index: query.number("index")?.unwrap_or_default(),
+        consistency: Some(query.consistency()?),
+    };
+    json_response(&JobLookup { job: service.get_job(&context, request).await?.job.map(JobInfo::from) })
+}
+
+pub(super) async fn cancel(service: &Service, incoming: ApiRequest) -> ApiResult {
+    let request = JobsRequest { indexes: incoming.query.numbers("index")?, name: incoming.name };
+    json_response(&Count { count: service.cancel_jobs(&incoming.context, request).await?.count })
+}
+
+pub(super) async fn retry_now(service: &Service, incoming: ApiRequest) -> ApiResult {
+    let request = JobsRequest { indexes: incoming.query.numbers("index")?, name: incoming.name };
+    json_response(&Count { count: service.retry_jobs(&incoming.context, request).await?.count })
 }

@@ -13,9 +13,9 @@ pub(super) struct Shape {
 
 /// Any message: as many fields as the largest call has entries, and some more for later versions.
 pub(super) const ANY: Shape = Shape { max_fields: 4_096 + 1_024, nested: &[] };
-/// The fields of all entries, and of a condition and an acknowledgement: a payload and a type for each entry, and the
-/// headers, tags and receipts of the largest request.
-const ENTRY_FIELDS: u32 = 2 * 4_096 + 2 * 8_192 + 2 * 1_024;
+/// The fields of all entries, and of a condition, an acknowledgement and a cancellation: a payload, a type and a due time for
+/// each entry, and the headers, tags, receipts and indexes of the largest request.
+const ENTRY_FIELDS: u32 = 3 * 4_096 + 2 * 8_192 + 3 * 1_024;
 /// The items of a query, and their types and tags.
 const QUERY: Shape = Shape { max_fields: ANY.max_fields, nested: &[(1, &ANY)] };
 const CONDITION: Shape = Shape { max_fields: ENTRY_FIELDS, nested: &[(1, &QUERY)] };
@@ -27,7 +27,7 @@ pub(super) const READ: Shape = Shape { max_fields: ANY.max_fields, nested: &[(8,
 pub(super) const CREATE_QUEUE: Shape = Shape { max_fields: ANY.max_fields, nested: &[(2, &CONDITION)] };
 /// An append call.
 pub(super) const APPEND: Shape =
-    Shape { max_fields: ANY.max_fields, nested: &[(10, &ENTRY), (2, &CONDITION), (3, &ENTRY)] };
+    Shape { max_fields: ANY.max_fields, nested: &[(10, &ENTRY), (2, &CONDITION), (3, &ENTRY), (15, &ENTRY)] };
 /// An append on a stream.
 pub(super) const STREAMED_APPEND: Shape = Shape { max_fields: ANY.max_fields, nested: &[(2, &APPEND)] };
 
@@ -209,7 +209,7 @@ mod tests {
         let plain = [(1, 1 << 20, true), (4_096, 256, true), (6_000, 0, false)]
             .map(|(entries, bytes, passes)| (append(entries, bytes), passes));
         let headed =
-            [(4_096, 2, true), (256, 32, true), (4_096, 6, false), (6_000, 1, false), (1, 30_000, false)]
+            [(4_096, 2, true), (256, 32, true), (4_096, 7, false), (6_000, 1, false), (1, 32_000, false)]
                 .map(|(entries, headers, passes)| (with_headers(entries, headers, 1), passes));
         for (append, passes) in plain.into_iter().chain(headed) {
             let alone = append.encode_to_vec();
@@ -231,6 +231,7 @@ mod tests {
             let headers = [("a", ""), ("b", "")].map(|(name, value)| (name.into(), value.into())).into();
             let event = NewEntry {
                 tombstone: 0,
+                due: Some(synod_proto::v1::new_entry::Due::Delay(Default::default())),
                 payload: "x".into(),
                 headers,
                 r#type: "t".into(),
@@ -247,7 +248,7 @@ mod tests {
             .is_ok()
         };
         assert!(request(4_096, 2, query(128, 8)));
-        assert!(!request(6_000, 0, query(1, 1)) && !request(1, 30_000, query(1, 1)));
+        assert!(!request(6_000, 0, query(1, 1)) && !request(1, 32_000, query(1, 1)));
         assert!(!request(1, 1, query(6_000, 0)) && !request(1, 1, query(1, 6_000)));
         let read = |query| ReadRequest { query: Some(query), ..ReadRequest::default() }.encode_to_vec();
         assert!(count(&READ, &read(query(128, 8)), 7).is_ok());

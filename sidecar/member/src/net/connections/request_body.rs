@@ -244,7 +244,7 @@ impl<B> RequestBody<B> {
                 Some("AppendStream") => &field_counter::STREAMED_APPEND,
                 Some("Append") => &field_counter::APPEND,
                 Some("Read" | "Subscribe") => &field_counter::READ,
-                Some("Create") => &field_counter::CREATE_QUEUE,
+                Some("Create" | "Update") => &field_counter::CREATE_QUEUE,
                 _ => &field_counter::ANY,
             },
             message: Message::Prefix([0; PREFIX_BYTES], 0),

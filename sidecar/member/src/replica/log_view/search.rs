@@ -12,7 +12,7 @@ use std::time::Duration;
 use synod_index::{Direction, Matches, Span};
 use synod_log::history::{HistoryFile, Range};
 use synod_log::query::TermQuery;
-use synod_log::resolver::{FirstMatch, Search, SearchResult, Source};
+use synod_log::resolver::{FirstMatch, Postings, Search, SearchResult, Source};
 use synod_log::value::{Entry, LogEntry};
 use synod_log::{Index, limits};
 use tokio::sync::Semaphore;
@@ -20,10 +20,9 @@ use tokio::time::Instant;
 
 /// The budget of a search in memory that runs on the request's own thread.
 const INLINE_BUDGET: usize = 4_096;
-/// Matches that a count keeps in memory.
-const COUNT_PAGE: usize = 4_096;
-/// A count's budget for each match that it may find.
-const COUNT_BUDGET_PER_MATCH: usize = 4;
+/// The budget of a lookup for queues, and what each match that it may find adds to that.
+const LOOKUP_BUDGET: usize = 1_024;
+const BUDGET_PER_MATCH: usize = 8;
 /// What is read at once of entries that are close together, such as the jobs of an acknowledgement.
 const READ_AHEAD: PageSize = PageSize { entries: 128, bytes: 256 << 10 };
 /// How long a search is repeated for an evicted entry, before its append is rejected.
@@ -88,13 +87,8 @@ impl Scan {
                 return Ok(found);
             }
         }
-        // The semaphore is never closed. The permit outlives a request that is cancelled.
-        let (permit, terms) = (SEARCH_PERMITS.acquire().await.ok(), terms.clone());
-        run_blocking(move || {
-            let _permit = permit;
-            searcher.search(&terms, self, &mut { limits::PAGE_CANDIDATES })
-        })
-        .await
+        let terms = terms.clone();
+        searcher.run(move |searcher| searcher.search(&terms, self, &mut { limits::PAGE_CANDIDATES })).await
     }
 
     /// Reads the first candidates as they are stored.
@@ -179,29 +173,59 @@ impl Searcher {
         Ok(Matches { indexes, resume_at: None })
     }
 
+    /// The last match of each query up to `through`, which is applied; index 0 if there is none. The list ends early where
+    /// the budget does, and is empty if the tag index is stalled.
+    pub(crate) async fn last_matches(
+        view: &ReadView,
+        queries: Vec<TermQuery>,
+        through: Index,
+        deadline: Instant,
+    ) -> Result<Vec<Index>, ReadError> {
+        let range = Range { after: Index(0), through };
+        let searcher = Searcher::partial(view.clone(), range, deadline).await?;
+        if searcher.through < through {
+            return Ok(Vec::new());
+        }
+        let is_in_memory = view.history.manifest.files.is_empty() && searcher.index.is_in_memory(range);
+        let search = move || {
+            let scan = Scan { range, direction: Direction::Backward, bounds: PageSize::ONE };
+            let (mut budget, mut indexes) = (limits::PAGE_CANDIDATES, Vec::new());
+            for query in &queries {
+                let found = searcher.search(query, scan, &mut budget)?;
+                match (found.indexes.first(), found.resume_at) {
+                    (None, Some(_)) => break,
+                    (index, _) => indexes.push(Index(index.copied().unwrap_or(0))),
+                }
+            }
+            Ok(indexes)
+        };
+        if is_in_memory {
+            return search();
+        }
+        let permit = SEARCH_PERMITS.acquire().await.ok();
+        run_blocking(move || {
+            let _permit = permit;
+            search()
+        })
+        .await
+    }
+
     fn scan_after(&self, after: Index, entries: usize) -> Scan {
         Scan::forward(Range { after, through: self.through }, PageSize { entries, ..PageSize::ONE })
     }
 
-    /// Counts the matches after an index up to `limit`, and returns the first too. Its work is proportional to `limit`, so for a
-    /// query whose candidates rarely match the count is a lower bound.
-    pub(crate) fn count(
-        &self,
-        query: &TermQuery,
-        mut after: Index,
-        limit: usize,
-    ) -> Result<(usize, Option<Index>), ReadError> {
-        let mut budget = (limit * COUNT_BUDGET_PER_MATCH).max(limits::PAGE_CANDIDATES);
-        let (mut count, mut first) = (0, None);
-        while count < limit && budget > 0 {
-            let found =
-                self.search(query, self.scan_after(after, COUNT_PAGE.min(limit - count)), &mut budget)?;
-            first = first.or(found.indexes.first().copied().map(Index));
-            count += found.indexes.len();
-            let Some(next) = found.resume_at else { break };
-            after = Index(next).previous();
-        }
-        Ok((count, first))
+    /// Runs lookups on a blocking thread.
+    pub(crate) async fn run<T: Send + 'static>(
+        self,
+        lookups: impl FnOnce(&Searcher) -> Result<T, ReadError> + Send + 'static,
+    ) -> Result<T, ReadError> {
+        // The semaphore is never closed. The permit outlives a request that is cancelled.
+        let permit = SEARCH_PERMITS.acquire().await.ok();
+        run_blocking(move || {
+            let _permit = permit;
+            lookups(&self)
+        })
+        .await
     }
 
     /// Runs a search of the resolver; `None` if it must be repeated.
@@ -212,6 +236,20 @@ impl Searcher {
             Err(ReadError::Cold(_)) => Some(SearchResult::Unavailable),
             result => result.ok().filter(|_| !source.is_invalid.get()),
         }
+    }
+}
+
+impl Postings for Searcher {
+    type Error = ReadError;
+
+    fn find(&self, query: &TermQuery, range: Range, limit: usize) -> Result<(Vec<Index>, Index), ReadError> {
+        if range.through > self.through {
+            return Err(Behind { through: self.through }.into());
+        }
+        let scan = Scan::forward(range, PageSize { entries: limit, ..PageSize::ONE });
+        let found = self.search(query, scan, &mut (LOOKUP_BUDGET + limit * BUDGET_PER_MATCH))?;
+        let through = found.resume_at.map_or(range.through, |next| Index(next).previous());
+        Ok((found.indexes.into_iter().map(Index).collect(), through))
     }
 }
 

@@ -7,7 +7,7 @@ use crate::api::failure::{self, Result, ensure_active, ensure_writable};
 use crate::api::service::read::consistency;
 use crate::api::service::{RequestContext, Service};
 use crate::api::{log_id, receipts};
-use crate::replica::driver::{Handle, PageSize};
+use crate::replica::driver::Handle;
 use crate::replica::log_view::ReadView;
 use crate::replica::shared::Shared;
 use futures::future::OptionFuture;
@@ -15,8 +15,7 @@ use parking_lot::Mutex;
 use std::collections::HashMap;
 use std::sync::Arc;
 use std::time::Duration;
-use synod_log::history::Range;
-use synod_log::resolver::{ClaimStep, Lookahead};
+use synod_log::resolver::{ClaimDemand, ClaimStep, Lookahead};
 use synod_log::state_machine::queues::{Lease, QueueAction, QueueReply, Scan, Settlement};
 use synod_log::{ClusterId, Index, limits};
 use synod_proto::v1::{ClaimRequest, ClaimResponse, Job, Reason};
@@ -27,8 +26,6 @@ use tokio::time::Instant;
 const MAX_WAIT: Duration = Duration::from_secs(300);
 /// A claim stops waiting at most this long before its deadline, so that it has time to lease a job that arrives last.
 const PROPOSAL_TIME: Duration = Duration::from_secs(1);
-/// Entries and bytes that are read at once to find the next jobs.
-const LOOKAHEAD_PAGE: PageSize = PageSize { entries: 1_024, bytes: 1 << 20 };
 /// Pause before a waiting claim looks again after a change of the log that brought it nothing.
 const IDLE_DELAY: Duration = Duration::from_millis(1);
 
@@ -74,6 +71,7 @@ struct Claim<'a> {
     context: &'a RequestContext,
     name: &'a str,
     max: u32,
+    worker: String,
     /// When it stops waiting for a job.
     wait_until: Instant,
     /// Whether this member has confirmed that it has applied everything that was acknowledged before the request.
@@ -99,7 +97,7 @@ impl Claim<'_> {
                     false => return Err(unknown_queue(self.name)),
                 }
             };
-            self.context.check_queue_config(&state.config)?;
+            self.context.check_job_filter(&state.progress.filter)?;
             if let Some(failure) = state.compacted_failure() {
                 match self.catch_up().await? {
                     true => continue,
@@ -107,22 +105,22 @@ impl Claim<'_> {
                 }
             }
             let (dispatcher, lease) =
-                (service.dispatchers.get(self.log, state.progress.id), state.config.lease);
+                (service.dispatchers.get(self.log, state.progress.id), state.config.first_lease());
             let (step, _demand) = self.wait_for_jobs(&dispatcher, state.clone()).await?;
             let waited = began.elapsed();
             let scan = match step {
                 Step::Propose(scan) => scan,
                 Step::Restart => continue,
                 Step::GiveUp if self.catch_up().await? => continue,
-                Step::GiveUp => return Ok(response(Vec::new(), lease, waited)),
+                Step::GiveUp => return Ok(response(Vec::new(), lease, waited, &state)),
             };
-            let action = QueueAction::Claim { max: self.max, scan };
-            let (jobs, lease) = match service.update_queue(self.context, self.name, action).await? {
+            let action = QueueAction::Claim { max: self.max, scan, worker: self.worker.clone() };
+            let (jobs, lease) = match service.act_on_queue(self.context, self.name, action).await? {
                 QueueReply::Claimed(leases, lease) => (self.deliver(service, &state, &leases).await?, lease),
                 other => unreachable!("the core replied to a claim with {other:?}"),
             };
             if !jobs.is_empty() || Instant::now() >= self.last_attempt() {
-                return Ok(response(jobs, lease, waited));
+                return Ok(response(jobs, lease, waited, &state));
             }
             // Other claims came first, or the new jobs are deleted or wait for their groups.
             self.is_current = true;
@@ -173,9 +171,7 @@ impl Claim<'_> {
             self.wait_for(change).await?;
             positions.mark_unchanged();
             match QueueState::read(&self.handle, self.name).await? {
-                Some(next) if next.progress.id == state.progress.id && next.compacted.is_none() => {
-                    state = next
-                }
+                Some(next) if next.revision == state.revision && next.compacted.is_none() => state = next,
                 _ => break,
             }
         }
@@ -186,14 +182,15 @@ impl Claim<'_> {
     async fn resolve(
         &self,
         dispatcher: &Dispatcher,
-        QueueState { config, progress, .. }: &QueueState,
+        QueueState { progress, .. }: &QueueState,
         mut reserved: impl FnMut() -> usize,
     ) -> Result<Option<Scan>> {
         let (mut lookahead, deadline) = (dispatcher.lookahead.lock().await, self.context.deadline);
         let mut has_searched = false;
         loop {
-            let after = match lookahead.resolve(progress, has_searched, reserved()) {
-                ClaimStep::Search(after) => after,
+            let demand = ClaimDemand { max: self.max as usize, reserved: reserved() };
+            let search = match lookahead.resolve(progress, has_searched, demand) {
+                ClaimStep::Search(search) => search,
                 ClaimStep::Propose(scan) => return Ok(Some(scan)),
                 ClaimStep::NoJob => return Ok(None),
             };
@@ -204,14 +201,8 @@ impl Claim<'_> {
                 )
                 .into());
             }
-            let through = self.handle.applied(progress.last_index, deadline).await?;
-            let reader = JobReader { handle: &self.handle, query: &config.query, deadline };
-            let found = reader.search(Range { after, through }, LOOKAHEAD_PAGE).await?;
-            lookahead.record(
-                config,
-                found.entries.iter().map(|(index, logged)| (*index, &logged.entry)),
-                found.through,
-            );
+            let reader = JobReader { handle: &self.handle, queue: progress, deadline };
+            lookahead.record(progress, search, reader.page(search, search.limit()).await?);
             has_searched = true;
         }
     }
@@ -249,7 +240,7 @@ impl Claim<'_> {
             let release =
                 QueueAction::Settle(leases.iter().map(|lease| lease.receipt).collect(), Settlement::Release);
             // After a failure, their leases expire.
-            drop(service.update_queue(self.context, self.name, release).await);
+            drop(service.act_on_queue(self.context, self.name, release).await);
         }
         let mut entries = read?;
         let (mut jobs, mut dropped) = (Vec::new(), Vec::new());
@@ -262,12 +253,12 @@ impl Claim<'_> {
         if dropped.is_empty() {
             return Ok(jobs);
         }
-        // If the queue was created again meanwhile, they may be the jobs of another query.
+        // If the queue was changed or created again meanwhile, they may be the jobs of another query.
         let settlement = match QueueState::read(&self.handle, self.name).await? {
-            Some(now) if now.progress.id == state.progress.id => Settlement::Ack,
+            Some(now) if now.revision == state.revision => Settlement::Ack,
             _ => Settlement::Release,
         };
-        match service.update_queue(self.context, self.name, QueueAction::Settle(dropped, settlement)).await {
+        match service.act_on_queue(self.context, self.name, QueueAction::Settle(dropped, settlement)).await {
             Err(failure) if jobs.is_empty() => Err(failure),
             // After a failure, their leases expire, and another claim drops them.
             _ => Ok(jobs),
@@ -275,16 +266,17 @@ impl Claim<'_> {
     }
 }
 
-fn response(jobs: Vec<Job>, lease: Duration, waited: Duration) -> ClaimResponse {
-    let [lease, waited] = [lease, waited].map(synod_proto::duration).map(Some);
-    ClaimResponse { jobs, lease, waited }
+fn response(jobs: Vec<Job>, lease: Duration, waited: Duration, state: &QueueState) -> ClaimResponse {
+    let [lease, waited, timeout] =
+        [lease, waited, state.config.attempt_timeout()].map(synod_proto::duration).map(Some);
+    ClaimResponse { jobs, lease, waited, timeout }
 }
 
 impl Service {
     pub(in crate::api) async fn claim(
         &self,
         context: &RequestContext,
-        ClaimRequest { name, max, wait }: ClaimRequest,
+        ClaimRequest { name, max, wait, worker }: ClaimRequest,
     ) -> Result<ClaimResponse> {
         context.check_queue_and_read(&name)?;
         let wait = config::duration("wait", wait)?.unwrap_or_default();
@@ -292,6 +284,9 @@ impl Service {
             return Err(failure::invalid(
                 "a claim asks for at most 1,000 jobs, and waits for at most 5 minutes",
             ));
+        }
+        if worker.len() > limits::WORKER_BYTES || worker.chars().any(char::is_control) {
+            return Err(failure::invalid("`worker` has at most 64 bytes, without control characters"));
         }
         ensure_active(&self.shared)?;
         ensure_writable(&self.shared)?;
@@ -305,8 +300,18 @@ impl Service {
         let wait_until = now + wait.min(left - PROPOSAL_TIME.min(left / 2));
         let (shared, handle) = (&*self.shared, self.shared.handle());
         let _tail_reader = (!wait.is_zero()).then(|| handle.tail_reader());
-        Claim { shared, handle, log, context, name: &name, max: max.max(1), wait_until, is_current: false }
-            .run(self)
-            .await
+        Claim {
+            shared,
+            handle,
+            log,
+            context,
+            name: &name,
+            max: max.max(1),
+            worker,
+            wait_until,
+            is_current: false,
+        }
+        .run(self)
+        .await
     }
 }

@@ -12,27 +12,47 @@ pub(super) fn duration(field: &str, wire: Option<prost_types::Duration>) -> Resu
     wire.map(|wire| synod_proto::span(&wire).ok_or_else(invalid)).transpose()
 }
 
-/// The requested configuration; an unset or zero field means its default. The core checks the bounds.
-pub(super) fn from_proto(wanted: v1::QueueConfig) -> Result<QueueConfig> {
-    let default = QueueConfig::new(convert::query(wanted.query)?);
+/// A rate per second, as one per 1,000 seconds.
+fn millirate(rate: f64) -> Result<u32> {
+    match rate == 0.0 || (0.001..=1e6).contains(&rate) {
+        true => Ok((rate * 1e3).round() as u32),
+        false => Err(failure::invalid(
+            "`rate` must be between 0.001 and 1,000,000 jobs per second, or 0 for no limit",
+        )),
+    }
+}
+
+/// The requested configuration; an unset or zero field has its value in `default`. The core checks the bounds.
+pub(in crate::api::service) fn from_proto(wanted: v1::QueueConfig, default: QueueConfig) -> Result<QueueConfig> {
     let span = |field, wire, default: Duration| -> Result<Duration> {
         Ok(duration(field, wire)?.filter(|span| !span.is_zero()).unwrap_or(default))
     };
     let number = |wanted, default| if wanted == 0 { default } else { wanted };
     let backoff = span("backoff", wanted.backoff, default.backoff)?;
     Ok(QueueConfig {
-        order_by: wanted.order_by,
+        order_by: if wanted.order_by.is_empty() { default.order_by } else { wanted.order_by },
         lease: span("lease", wanted.lease, default.lease)?,
         max_attempts: number(wanted.max_attempts, default.max_attempts),
         backoff,
         max_backoff: span("max_backoff", wanted.max_backoff, default.max_backoff.max(backoff))?,
         max_in_flight: number(wanted.max_in_flight, default.max_in_flight),
         max_dead_letters: number(wanted.max_dead_letters, default.max_dead_letters),
-        query: default.query,
+        query: if wanted.query.is_some() { convert::query(wanted.query)? } else { default.query },
+        timeout: duration("timeout", wanted.timeout)?.filter(|span| !span.is_zero()).or(default.timeout),
+        max_leased: wanted.max_leased.unwrap_or(default.max_leased),
+        millirate: wanted.rate.map_or(Ok(default.millirate), millirate)?,
+        blocks_on_dead_letter: match v1::OnDeadLetter::try_from(wanted.on_dead_letter) {
+            Ok(v1::OnDeadLetter::Unspecified) => default.blocks_on_dead_letter,
+            Ok(policy) => policy == v1::OnDeadLetter::Block,
+            Err(_) => return Err(failure::invalid("`on_dead_letter` must be CONTINUE or BLOCK")),
+        },
     })
 }
 
-pub(super) fn to_proto(config: QueueConfig) -> v1::QueueConfig {
+pub(in crate::api::service) fn to_proto(config: QueueConfig) -> v1::QueueConfig {
+    let timeout = Some(synod_proto::duration(config.attempt_timeout()));
+    let policy =
+        if config.blocks_on_dead_letter { v1::OnDeadLetter::Block } else { v1::OnDeadLetter::Continue };
     let items =
         config.query.items.into_iter().map(|item| v1::QueryItem { types: item.types, tags: item.tags });
     v1::QueueConfig {
@@ -44,5 +64,9 @@ pub(super) fn to_proto(config: QueueConfig) -> v1::QueueConfig {
         order_by: config.order_by,
         max_in_flight: config.max_in_flight,
         max_dead_letters: config.max_dead_letters,
+        timeout,
+        max_leased: Some(config.max_leased),
+        rate: Some(f64::from(config.millirate) / 1e3),
+        on_dead_letter: policy.into(),
     }
 }

@@ -1,35 +1,158 @@
-//! Reads the entries of jobs. An entry that is deleted or redacted is no job, and neither is a tombstone.
+//! Finds and reads the entries of jobs. An entry that is deleted or redacted is no job, and neither is a tombstone.
 
 use crate::api::failure::Result;
 use crate::api::service::read::pages::acquire_permit;
 use crate::api::service::read::selection::{Mode, Selection};
 use crate::api::service::scope::Remote;
 use crate::replica::driver::{Handle, PageSize};
-use crate::replica::log_view::{Page, ReadView, Scan, with_view};
+use crate::replica::log_view::{ReadError, ReadView, Scan, Searcher, with_view};
 use std::collections::BTreeMap;
-use synod_log::Index;
 use synod_log::history::Range;
-use synod_log::query::Query;
+use synod_log::query::{Query, TermQuery};
+use synod_log::resolver::{JobPage, JobSearch, QueueProgress, TimerPage, TimerSearch, skip_timers};
+use synod_log::state_machine::queues::{Match, Position};
+use synod_log::value::LogEntry;
+use synod_log::{Index, Time};
 use synod_proto::v1::Entry;
 use tokio::time::Instant;
 
-/// Reads for a queue with this query.
+/// The bytes that are read at once to find the next jobs.
+pub(super) const PAGE_BYTES: usize = 1 << 20;
+
+/// Runs lookups in the postings of the entries up to an applied index. A stalled tag index is an error at once.
+pub(super) async fn look_up<T: Send + 'static>(
+    handle: &Handle,
+    through: Index,
+    deadline: Instant,
+    lookups: impl FnOnce(&Searcher) -> Result<T, ReadError> + Clone + Send + Sync + 'static,
+) -> Result<T> {
+    let attempt = |view: ReadView| {
+        let lookups = lookups.clone();
+        async move {
+            match Searcher::new(view, Range { after: Index(0), through }, deadline).await {
+                Err(ReadError::Index(behind)) => Ok(Err(behind)),
+                searcher => searcher?.run(lookups).await.map(Ok),
+            }
+        }
+    };
+    Ok(with_view(handle, deadline, attempt).await??)
+}
+
+/// Reads for a queue in one applied state.
 #[derive(Clone, Copy)]
 pub(super) struct JobReader<'a> {
     pub(super) handle: &'a Handle,
-    pub(super) query: &'a Query,
+    pub(super) queue: &'a QueueProgress,
     pub(super) deadline: Instant,
 }
 
 impl JobReader<'_> {
-    /// The first jobs in `range`, which is applied.
-    pub(super) async fn search(self, range: Range, bounds: PageSize) -> Result<Page> {
-        let selection = &Selection::new(None, self.query.clone(), Mode::RetainedOnly);
-        let read =
-            |view| async move { selection.page(&view, Scan::forward(range, bounds), self.deadline).await };
-        let (mut page, _) = with_view(self.handle, self.deadline, read).await?;
-        page.entries.retain(|(_, logged)| logged.entry.marker().is_none());
-        Ok(page)
+    /// Runs a search of the resolver, for at most `limit` candidates.
+    pub(super) async fn page(self, search: JobSearch, limit: usize) -> Result<JobPage> {
+        self.handle.applied(self.queue.end.index, self.deadline).await?;
+        if let Some(timers) = search.timers(self.queue) {
+            return self.timer_page(timers, limit).await;
+        }
+        let range = search.range();
+        let terms = search.terms(self.queue, range);
+        let timers = Range { through: range.through.min(self.queue.timers.last_index), ..range };
+        let long_run = range.after.plus(search.limit() as u64);
+        if timers.through > long_run {
+            let terms = terms.clone();
+            let skip = move |postings: &Searcher| skip_timers(postings, &terms, timers);
+            // This only saves reads, which report a lasting failure themselves.
+            if let Ok(index) = look_up(self.handle, timers.through, self.deadline, skip).await
+                && index >= long_run
+            {
+                return Ok(JobPage { jobs: Vec::new(), through: Position { tick: 0, index } });
+            }
+        }
+        self.search(&terms, range, limit).await
+    }
+
+    /// The jobs of both lanes among the first candidates in `range`, which is applied.
+    pub(super) async fn search(self, terms: &TermQuery, range: Range, limit: usize) -> Result<JobPage> {
+        let scan = Scan::forward(range, PageSize { entries: limit, bytes: PAGE_BYTES });
+        let read = |view: ReadView| async move {
+            let candidates = scan.candidates(&view, terms, self.deadline).await?;
+            let _permit = acquire_permit().await;
+            let page = scan.read(&view, candidates).await?;
+            Ok((self.jobs_among(&view.hide_deleted(page.entries)?), page.through))
+        };
+        let (jobs, index) = with_view(self.handle, self.deadline, read).await?;
+        Ok(JobPage {
+            jobs: self.drop_withdrawn(jobs, |(job, _)| job.index).await?,
+            through: Position { tick: 0, index },
+        })
+    }
+
+    async fn timer_page(self, search: TimerSearch, limit: usize) -> Result<JobPage> {
+        let last = search.range.through;
+        let find = move |postings: &Searcher| search.page(postings, limit);
+        let TimerPage { timers, through } = look_up(self.handle, last, self.deadline, find).await?;
+        let timers = self.drop_withdrawn(timers, |timer| timer.index).await?;
+        let indexes: Vec<Index> = timers.iter().map(|timer| timer.index).collect();
+        let (mut jobs, mut done, mut bytes) = (Vec::new(), 0, 0);
+        while bytes < PAGE_BYTES
+            && let Some(run) = indexes[done..].chunk_by(Index::lt).next()
+        {
+            let (entries, examined) = self.read_some(run).await?;
+            bytes += entries.iter().map(|(_, logged)| logged.entry.size()).sum::<usize>();
+            jobs.extend(self.jobs_among(&entries));
+            done += examined;
+        }
+        let unread = timers.get(done).map(|next| Position { index: next.index.previous(), ..*next });
+        Ok(JobPage { jobs, through: unread.unwrap_or(through) })
+    }
+
+    fn jobs_among(self, entries: &[(Index, LogEntry)]) -> Vec<(Match, Time)> {
+        let job = |(index, logged): &(Index, LogEntry)| {
+            Some((self.queue.filter.job(*index, &logged.entry)?, logged.time.unwrap_or_default()))
+        };
+        entries.iter().filter_map(job).collect()
+    }
+
+    /// The jobs that no marker withdraws.
+    pub(super) async fn drop_withdrawn<T>(self, jobs: Vec<T>, index: fn(&T) -> Index) -> Result<Vec<T>> {
+        let markers = self.queue.markers;
+        if jobs.iter().all(|job| index(job) > markers.last) {
+            return Ok(jobs);
+        }
+        let indexes: Vec<Index> = jobs.iter().map(index).collect();
+        let check =
+            move |postings: &Searcher| indexes.iter().map(|job| markers.withdraw(postings, *job)).collect();
+        let withdrawn: Vec<bool> = look_up(self.handle, markers.last, self.deadline, check).await?;
+        Ok(jobs
+            .into_iter()
+            .zip(withdrawn)
+            .filter(|(_, is_withdrawn)| !is_withdrawn)
+            .map(|(job, _)| job)
+            .collect())
+    }
+
+    /// A page of the visible entries at these ascending indexes, and the number of indexes that it covers.
+    async fn read_some(self, indexes: &[Index]) -> Result<(Vec<(Index, LogEntry)>, usize)> {
+        let read = |view: ReadView| async move {
+            let _permit = acquire_permit().await;
+            let (stored, examined) = view.read_at(indexes, PAGE_BYTES).await?;
+            Ok((view.hide_deleted(stored)?, examined))
+        };
+        Ok(with_view(self.handle, self.deadline, read).await?)
+    }
+
+    /// The jobs at these ascending indexes that are not withdrawn. They may be finished.
+    pub(super) async fn find(self, mut indexes: Vec<Index>) -> Result<Vec<Match>> {
+        let range = Range { after: self.queue.filter.start(), through: self.queue.end.index };
+        indexes.retain(|index| range.contains(*index));
+        self.handle.applied(range.through, self.deadline).await?;
+        let indexes = self.drop_withdrawn(indexes, |index| *index).await?;
+        let (mut jobs, mut done) = (Vec::new(), 0);
+        while done < indexes.len() {
+            let (entries, examined) = self.read_some(&indexes[done..]).await?;
+            jobs.extend(self.jobs_among(&entries).into_iter().map(|(job, _)| job));
+            done += examined;
+        }
+        Ok(jobs)
     }
 
     /// Those of these ascending indexes that are still jobs, as this client may see them. The driver has applied them.
@@ -40,19 +163,14 @@ impl JobReader<'_> {
     ) -> Result<BTreeMap<Index, Entry>> {
         let Some(last) = indexes.last() else { return Ok(BTreeMap::new()) };
         self.handle.applied(*last, self.deadline).await?;
-        let selection = &Selection::new(remote, self.query.clone(), Mode::RetainedOnly);
         let (mut entries, mut rest) = (Vec::new(), indexes);
         while !rest.is_empty() {
-            let read = |view: ReadView| async move {
-                let _permit = acquire_permit().await;
-                let (stored, examined) = view.read_at(rest, usize::MAX).await?;
-                Ok((selection.select(&view, stored)?, examined))
-            };
-            let (page, examined) = with_view(self.handle, self.deadline, read).await?;
+            let (page, examined) = self.read_some(rest).await?;
             entries.extend(page);
             rest = &rest[examined..];
         }
-        entries.retain(|(_, logged)| logged.entry.marker().is_none());
+        entries.retain(|(index, logged)| self.queue.filter.job(*index, &logged.entry).is_some());
+        let selection = Selection::new(remote, Query { items: Vec::new() }, Mode::RetainedOnly);
         Ok(selection.messages(entries).into_iter().map(|entry| (Index(entry.index), entry)).collect())
     }
 }

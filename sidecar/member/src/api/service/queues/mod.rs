@@ -1,8 +1,11 @@
 //! Work queues: the entries that match a query, leased to competing workers (docs: protocol.md, "Work queues").
 
 mod claim;
-mod config;
+pub(super) mod config;
+mod control;
+mod count;
 mod jobs;
+mod listing;
 mod monitor;
 mod status;
 
@@ -14,19 +17,14 @@ use super::{RequestContext, Service};
 use crate::api::failure::{self, Result};
 use crate::api::receipts;
 use crate::net::access::Permission;
-use jobs::JobReader;
 use status::QueueState;
-use std::collections::{BTreeMap, BTreeSet};
-use std::ops::Bound;
+use std::collections::BTreeSet;
 use synod_log::state_machine::Reply;
-use synod_log::state_machine::queues::{self, QueueAction, QueueOperation, QueueReply, Settlement};
+use synod_log::state_machine::queues::{JobFilter, QueueAction, QueueOperation, QueueReply, Settlement};
 use synod_log::value::Operation;
 use synod_log::{ApplyError, Index, limits};
 use synod_proto::v1::settle_request::Action;
 use synod_proto::v1::*;
-
-/// Number of dead letters in a page unless the request says otherwise.
-const DEFAULT_DEAD_LETTERS: usize = 100;
 
 fn unknown_queue(name: &str) -> Box<Failure> {
     Box::new(failure::rejection(&ApplyError::NoSuchQueue { name: name.to_owned() }.into()))
@@ -36,22 +34,7 @@ fn operation(name: &str, action: QueueAction) -> Operation {
     Operation::Queue(Box::new(QueueOperation { name: name.to_owned(), action }))
 }
 
-/// The first dead letters after an index: at most `limit`, and about a batch of bytes.
-fn dead_letter_page(
-    queue: &queues::Queue,
-    after: Index,
-    limit: usize,
-) -> BTreeMap<Index, queues::DeadLetter> {
-    let mut bytes = 0;
-    let letters = queue.dead_letters.range((Bound::Excluded(after), Bound::Unbounded));
-    let page = letters.take(limit).take_while(|(_, letter)| {
-        bytes += letter.job.bytes as usize;
-        bytes <= limits::BATCH_BYTES || bytes == letter.job.bytes as usize
-    });
-    page.map(|(index, letter)| (*index, letter.clone())).collect()
-}
-
-/// Cuts an error to the length that a dead letter keeps.
+/// Cuts an error to the length that a job keeps.
 fn shorten(mut error: String) -> String {
     error.truncate(error.floor_char_boundary(limits::JOB_ERROR_BYTES));
     error
@@ -84,7 +67,7 @@ fn selection(indexes: Vec<u64>, all: bool) -> Result<Option<Vec<Index>>> {
 
 impl RequestContext {
     /// Whether such a queue reveals only categories that the client may read. Another client may have created it.
-    fn may_read_queue(&self, queues::QueueConfig { query, order_by, .. }: &queues::QueueConfig) -> bool {
+    fn may_read_query(&self, query: &synod_log::query::Query, order_by: &str) -> bool {
         let Some(readable) = self.remote.as_ref().and_then(|remote| remote.readable()) else { return true };
         !query.matches_all()
             && query
@@ -94,9 +77,13 @@ impl RequestContext {
             && (order_by.is_empty() || readable.contain(order_by))
     }
 
-    fn check_queue_config(&self, config: &queues::QueueConfig) -> Result<()> {
+    fn may_read_queue(&self, filter: &JobFilter) -> bool {
+        filter.versions.iter().all(|version| self.may_read_query(&version.query, &filter.order_by))
+    }
+
+    fn check_job_filter(&self, filter: &JobFilter) -> Result<()> {
         match &self.remote {
-            Some(remote) if !self.may_read_queue(config) => Err(remote.deny_category("queue")),
+            Some(remote) if !self.may_read_queue(filter) => Err(remote.deny_category("queue")),
             _ => Ok(()),
         }
     }
@@ -111,7 +98,7 @@ impl RequestContext {
 }
 
 impl Service {
-    async fn update_queue(
+    async fn act_on_queue(
         &self,
         context: &RequestContext,
         name: &str,
@@ -124,31 +111,12 @@ impl Service {
         }
     }
 
-    pub(in crate::api) async fn create_queue(
-        &self,
-        context: &RequestContext,
-        request: CreateQueueRequest,
-    ) -> Result<CreateQueueResponse> {
-        let CreateQueueRequest { name, config, after } = request;
-        context.check_queue_and_read(&name)?;
-        let mut config = config.unwrap_or_default();
-        if let (Some(remote), Some(query)) = (&context.remote, &mut config.query) {
-            remote.scope_query("queue", query)?;
-        }
-        let config = config::from_proto(config)?;
-        context.check_queue_config(&config)?;
-        let reply = self
-            .update_queue(context, &name, QueueAction::Create { config, after: after.map(Index) })
-            .await?;
-        Ok(CreateQueueResponse { created: reply == QueueReply::Created(true) })
-    }
-
     pub(in crate::api) async fn delete_queue(
         &self,
         context: &RequestContext,
         request: DeleteQueueRequest,
     ) -> Result<DeleteQueueResponse> {
-        self.update_queue(context, &request.name, QueueAction::Delete).await?;
+        self.act_on_queue(context, &request.name, QueueAction::Delete).await?;
         Ok(DeleteQueueResponse {})
     }
 
@@ -166,7 +134,7 @@ impl Service {
         // A repeated receipt would be reported as lost.
         let unique = parsed.iter().copied().collect::<BTreeSet<_>>().into_iter().collect();
         let lost = match self
-            .update_queue(context, &name, QueueAction::Settle(unique, settlement(action)?))
+            .act_on_queue(context, &name, QueueAction::Settle(unique, settlement(action)?))
             .await?
         {
             QueueReply::Settled(lost) => BTreeSet::from_iter(lost),
@@ -198,7 +166,7 @@ impl Service {
         name: &str,
         action: QueueAction,
     ) -> Result<DeadLettersResponse> {
-        match self.update_queue(context, name, action).await? {
+        match self.act_on_queue(context, name, action).await? {
             QueueReply::Count(count) => Ok(DeadLettersResponse { count }),
             other => unreachable!("the core resolved dead letters with {other:?}"),
         }
@@ -213,7 +181,7 @@ impl Service {
         let _permit = self.read_permit(context)?;
         let (handle, _) = consistency::read_point(&self.shared, consistency, context.deadline).await?;
         let state = QueueState::read(&handle, &name).await?.ok_or_else(|| unknown_queue(&name))?;
-        context.check_queue_config(&state.config)?;
+        context.check_job_filter(&state.progress.filter)?;
         Ok(GetQueueResponse { queue: Some(state.describe(&self.shared, context.deadline).await?) })
     }
 
@@ -227,46 +195,10 @@ impl Service {
             consistency::read_point(&self.shared, request.consistency, context.deadline).await?;
         let mut queues = Vec::new();
         let mut states = QueueState::read_all(&handle).await?;
-        states.retain(|state| context.may_see(&state.name) && context.may_read_queue(&state.config));
+        states.retain(|state| context.may_see(&state.name) && context.may_read_queue(&state.progress.filter));
         for state in states {
             queues.push(state.describe(&self.shared, context.deadline).await?);
         }
         Ok(ListQueuesResponse { queues })
-    }
-
-    pub(in crate::api) async fn list_dead_letters(
-        &self,
-        context: &RequestContext,
-        ListDeadLettersRequest { name, after, limit, consistency }: ListDeadLettersRequest,
-    ) -> Result<ListDeadLettersResponse> {
-        context.check_queue_and_read(&name)?;
-        let _permit = self.read_permit(context)?;
-        let (handle, _) = consistency::read_point(&self.shared, consistency, context.deadline).await?;
-        let limit =
-            if limit == 0 { DEFAULT_DEAD_LETTERS } else { limits::JOBS_PER_REQUEST.min(limit as usize) };
-        let (mut after, mut dead_letters) = (Index(after), Vec::new());
-        // An empty page is the last one, so pages of deleted entries are skipped.
-        while dead_letters.is_empty() {
-            let wanted = name.clone();
-            let page = handle.inspect(move |system| {
-                let queue = system.queues.all().get(&wanted)?;
-                Some((queue.config.clone(), dead_letter_page(queue, after, limit)))
-            });
-            let (config, page) = page.await?.flatten().ok_or_else(|| unknown_queue(&name))?;
-            context.check_queue_config(&config)?;
-            let indexes: Vec<Index> = page.keys().copied().collect();
-            let Some(last) = indexes.last() else { break };
-            after = *last;
-            let reader = JobReader { handle: &handle, query: &config.query, deadline: context.deadline };
-            let mut entries = reader.read(context.remote.as_ref(), &indexes).await?;
-            dead_letters.extend(page.into_iter().filter_map(|(index, letter)| {
-                Some(DeadLetter {
-                    entry: Some(entries.remove(&index)?),
-                    attempts: letter.job.attempts,
-                    error: letter.error,
-                })
-            }));
-        }
-        Ok(ListDeadLettersResponse { dead_letters })
     }
 }

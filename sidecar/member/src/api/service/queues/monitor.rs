@@ -1,18 +1,20 @@
-//! What the leader does for queues without a request: it keeps them from holding back retention, and samples their metrics.
+//! What the leader does for queues without a request: it keeps them from holding back retention, finds the next timer, and
+//! samples their metrics.
 
+use super::jobs::look_up;
 use super::operation;
 use super::status::QueueState;
 use crate::api::failure::Result;
-use crate::api::service::read::pages::PAGE;
-use crate::replica::driver::PageSize;
+use crate::replica::log_view::Searcher;
 use crate::replica::shared::Shared;
 use parking_lot::Mutex;
 use std::sync::Arc;
 use std::time::Duration;
 use synod_log::Index;
-use synod_log::history::Range;
+use synod_log::resolver::{Lookahead, TimerSearch};
 use synod_log::state_machine::SystemState;
-use synod_log::state_machine::queues::{QueueAction, Scan};
+use synod_log::state_machine::queues::{Position, QueueAction};
+use synod_log::value::{ClockOperation, Operation};
 use synod_proto::v1;
 use tokio::time::Instant;
 
@@ -20,6 +22,10 @@ use tokio::time::Instant;
 const INTERVAL: Duration = Duration::from_secs(1);
 /// Timeout of the work for one queue.
 const TIMEOUT: Duration = Duration::from_secs(5);
+/// After a round that has counted this many jobs, the pause is five times as long in proportion.
+const LARGE_COUNT: u64 = 100_000;
+/// The cursor of an idle queue follows the due clock in steps of this many ticks, about a minute.
+const TIMER_STEP: u64 = 1_024;
 
 /// The queues as the leader saw them last; empty at other members.
 pub(crate) type QueueStats = Arc<Mutex<Vec<v1::Queue>>>;
@@ -28,19 +34,29 @@ pub(crate) type QueueStats = Arc<Mutex<Vec<v1::Queue>>>;
 pub(crate) async fn monitor(shared: Arc<Shared>, stats: QueueStats) {
     loop {
         let (started, leads) = (Instant::now(), shared.handle().summary().leads);
-        let mut sampled = Vec::new();
-        let states = if leads { shared.handle().inspect(read_states).await.ok().flatten() } else { None };
-        for (state, point) in states.unwrap_or_default() {
+        let mut sampled = Vec::<v1::Queue>::new();
+        let read = |system: &SystemState| (read_states(system), next_timer_search(system));
+        let found = if leads { shared.handle().inspect(read).await.ok().flatten() } else { None };
+        let (states, search) = found.unwrap_or_default();
+        if let Some(search) = search
+            && let Err(failure) = report_next_timer(&shared, search).await
+        {
+            tracing::debug!(error = failure.message, "the next timer was not found");
+        }
+        for (state, point) in states {
             let deadline = Instant::now() + TIMEOUT;
-            if let Some(point) = point.filter(|_| state.compacted.is_none())
+            if state.compacted.is_none()
                 && let Err(failure) = advance(&shared, &state, point, deadline).await
             {
                 tracing::debug!(queue = state.name, error = failure.message, "the queue was not advanced");
             }
             sampled.extend(state.describe(&shared, deadline).await);
         }
+        let counted: u64 = sampled.iter().map(|queue| queue.backlog + queue.scheduled).sum();
+        let long_pause =
+            if counted > LARGE_COUNT { (started.elapsed() * 45).min(4 * TIMEOUT) } else { INTERVAL };
         *stats.lock() = sampled;
-        tokio::time::sleep(INTERVAL.max(started.elapsed() * 9)).await;
+        tokio::time::sleep(INTERVAL.max(long_pause).max(started.elapsed() * 9)).await;
     }
 }
 
@@ -51,30 +67,54 @@ fn read_states(system: &SystemState) -> Vec<(QueueState, Option<Index>)> {
     let points = system.trimming.points.iter().map(|point| point.index).chain(ends);
     let next_point = |scanned| points.clone().filter(|index| *index > scanned).min();
     let queues = system.queues.all().iter();
-    queues.map(|(name, queue)| (QueueState::new(name, queue, system), next_point(queue.scanned))).collect()
+    queues
+        .map(|(name, queue)| (QueueState::new(name, queue, system), next_point(queue.scanned.index)))
+        .collect()
 }
 
-/// Moves the queue over entries that are no jobs, if that takes it to `point`. Otherwise an idle queue writes nothing.
-async fn advance(shared: &Shared, state: &QueueState, point: Index, deadline: Instant) -> Result<()> {
-    let (handle, mut through) = (shared.handle(), state.progress.scanned);
-    handle.applied(state.progress.last_index, deadline).await?;
-    let mut bounds = PageSize::ONE;
-    while through < state.progress.last_index && Instant::now() + TIMEOUT / 2 < deadline {
-        let range = Range { after: through, through: state.progress.last_index };
-        let found = state.reader(&handle, deadline).search(range, bounds).await?;
-        match found.entries.first() {
-            Some((job, _)) if *job <= point => return Ok(()),
-            Some((job, _)) => {
-                through = job.previous();
-                break;
-            }
-            // More deleted entries may follow.
-            None => (through, bounds) = (found.through, PAGE),
-        }
-    }
-    let scan = Scan { queue: state.progress.id, after: state.progress.scanned, through, matches: Vec::new() };
+/// The search for the next timer, if the state does not know its tick.
+fn next_timer_search(system: &SystemState) -> Option<TimerSearch> {
+    let now = system.due_end().timer;
+    (system.timers.next_tick? < now.tick && !system.is_demoted())
+        .then(|| TimerSearch::all(now, system.timers.last_index))
+}
+
+/// Lets the due clock rest until the next timer. Without this report, no timer is late, but the log is not idle.
+async fn report_next_timer(shared: &Shared, search: TimerSearch) -> Result<()> {
+    let (handle, deadline, checked) = (shared.handle(), Instant::now() + TIMEOUT, search.range.through);
+    handle.applied(checked, deadline).await?;
+    let until =
+        look_up(&handle, checked, deadline, move |postings: &Searcher| search.first_tick(postings)).await?;
     handle
-        .propose_and_wait(operation(&state.name, QueueAction::Claim { max: 0, scan }), Some(deadline))
+        .propose_and_wait(Operation::Clock(ClockOperation::Sleep { until, checked }), Some(deadline))
         .await?;
+    Ok(())
+}
+
+/// Moves the queue over entries that are no jobs, if that takes it to `point`, or well along the timers. Otherwise an idle
+/// queue writes nothing.
+async fn advance(shared: &Shared, state: &QueueState, point: Option<Index>, deadline: Instant) -> Result<()> {
+    let (handle, queue) = (shared.handle(), &state.progress);
+    let is_timer_step = |to: Position| {
+        queue.may_have_timers(queue.scanned.timer)
+            && (to.tick >= queue.scanned.timer.tick + TIMER_STEP || !queue.may_have_timers(to))
+    };
+    if point.is_none() && !is_timer_step(queue.end.timer) {
+        return Ok(());
+    }
+    let (mut lookahead, mut limit) = (Lookahead::default(), 1);
+    while Instant::now() + TIMEOUT / 2 < deadline
+        && let Some(search) = lookahead.search_first_jobs(queue)
+    {
+        lookahead.record(queue, search, state.reader(&handle, deadline).page(search, limit).await?);
+        // More deleted entries may follow.
+        limit = search.limit();
+    }
+    let (is_unfinished, scan) = (lookahead.search_first_jobs(queue).is_some(), lookahead.empty_scan(queue));
+    let through = scan.main.through;
+    if is_unfinished || is_timer_step(through.timer) || point.is_some_and(|point| through.index >= point) {
+        let action = QueueAction::Claim { max: 0, scan, worker: String::new() };
+        handle.propose_and_wait(operation(&state.name, action), Some(deadline)).await?;
+    }
     Ok(())
 }

@@ -1,26 +1,19 @@
 //! What a member reports of a queue.
 
 use super::config;
+use super::count::Untracked;
 use super::jobs::JobReader;
 use crate::api::failure::{self, Result};
 use crate::replica::driver::Handle;
-use crate::replica::log_view::{ReadError, ReadView, Searcher, with_view};
+use crate::replica::log_view::ReadView;
 use crate::replica::shared::Shared;
-use crate::runtime::blocking::run_blocking;
 use synod_log::history::Range;
 use synod_log::resolver::QueueProgress;
 use synod_log::state_machine::SystemState;
 use synod_log::state_machine::queues::{Queue, QueueConfig};
 use synod_log::{ApplyError, Index};
 use synod_proto::v1;
-use tokio::sync::Semaphore;
 use tokio::time::Instant;
-
-/// Jobs that a queue does not track yet are counted up to this number.
-const MAX_COUNT: usize = 1_000_000;
-
-/// Counts run one at a time, so that they cannot take the threads that reads need.
-static COUNT_PERMIT: Semaphore = Semaphore::const_new(1);
 
 /// A queue in the applied state, without its tables.
 #[derive(Clone, Debug)]
@@ -30,24 +23,21 @@ pub(super) struct QueueState {
     pub(super) progress: QueueProgress,
     /// The first index of the log, if the queue needs earlier entries.
     pub(super) compacted: Option<Index>,
-    tracked: usize,
+    tracked: u64,
     leased: usize,
     delayed: usize,
     dead_letters: usize,
     acknowledged: u64,
     oldest: Option<Index>,
-    /// The oldest job and the size of a group that has more than half of a full table in which no job is available.
-    blocking_group: Option<(Index, usize)>,
+    cancelled: u64,
+    pub(super) is_paused: bool,
+    pub(super) revision: u64,
 }
 
 impl QueueState {
     pub(super) fn new(name: &str, queue: &Queue, system: &SystemState) -> QueueState {
-        let (jobs, progress) = (&queue.jobs, QueueProgress::new(queue, system.last_index));
-        let tracked = jobs.rows().len();
-        // A group of more than half of the jobs leaves fewer than half of them to be leased or delayed.
-        let may_be_blocked = progress.free_rows == 0
-            && progress.available == 0
-            && 2 * (jobs.leased() + jobs.delayed()) <= tracked;
+        let (jobs, progress) = (&queue.jobs, QueueProgress::new(queue, system));
+        let tracked = (jobs.rows().len() - jobs.cancelled() + queue.expedited.len()) as u64 + jobs.blocked();
         QueueState {
             name: name.to_owned(),
             config: queue.config.clone(),
@@ -62,10 +52,9 @@ impl QueueState {
             dead_letters: queue.dead_letters.len(),
             acknowledged: queue.acknowledged,
             oldest: jobs.rows().keys().next().copied(),
-            blocking_group: may_be_blocked
-                .then(|| jobs.largest_group())
-                .flatten()
-                .filter(|(_, n)| 2 * n > tracked),
+            cancelled: queue.cancelled,
+            is_paused: queue.is_paused,
+            revision: queue.revision,
         }
     }
 
@@ -95,53 +84,30 @@ impl QueueState {
 
     pub(super) async fn describe(&self, shared: &Shared, deadline: Instant) -> Result<v1::Queue> {
         let handle = shared.handle();
-        handle.applied(self.progress.last_index, deadline).await?;
-        let (untracked, first_untracked) = self.count_untracked(&handle, deadline).await?;
-        let oldest = self.oldest.or(first_untracked);
+        handle.applied(self.progress.end.index, deadline).await?;
+        let Untracked { due, scheduled } = Untracked::count(self.reader(&handle, deadline)).await?;
+        let oldest = self.oldest.or(due.sample.first().copied());
         let time = self.time_of(&handle, oldest, deadline).await;
         let count = |count| u32::try_from(count).unwrap_or(u32::MAX);
         Ok(v1::Queue {
             name: self.name.clone(),
             config: Some(config::to_proto(self.config.clone())),
-            backlog: self.tracked as u64 + untracked,
+            backlog: self.tracked + due.count,
             leased: count(self.leased),
             delayed: count(self.delayed),
             dead_letters: count(self.dead_letters),
             acknowledged: self.acknowledged,
-            scanned: self.progress.scanned.0,
+            scanned: self.progress.scanned.index.0,
             oldest_index: oldest.unwrap_or_default().0,
             oldest_time: time,
-            stalled: self.explain_stall(&handle, untracked, deadline).await.unwrap_or_default(),
+            stalled: self.explain_stall(due.count).unwrap_or_default(),
+            paused: self.is_paused,
+            scheduled: scheduled.count,
+            cancelled: self.cancelled,
         })
     }
 
-    /// The number of matches after `scanned`, and the first of them.
-    async fn count_untracked(&self, handle: &Handle, deadline: Instant) -> Result<(u64, Option<Index>)> {
-        let (after, entries) =
-            (self.progress.scanned, self.progress.last_index.0.saturating_sub(self.progress.scanned.0));
-        if entries == 0 || self.config.query.matches_all() {
-            return Ok((entries, (entries > 0).then(|| after.next())));
-        }
-        let range = Range { after, through: self.progress.last_index };
-        let count = |view: ReadView| async move {
-            // A stalled index is an error at once. A backlog of 0 would make an autoscaler stop the workers.
-            let searcher = match Searcher::new(view, range, deadline).await {
-                Err(ReadError::Index(behind)) => return Ok(Err(behind)),
-                searcher => searcher?,
-            };
-            // The semaphore is never closed. The permit outlives a request that is cancelled.
-            let (permit, terms) = (COUNT_PERMIT.acquire().await.ok(), self.config.query.terms());
-            run_blocking(move || {
-                let _permit = permit;
-                searcher.count(&terms, after, MAX_COUNT).map(Ok)
-            })
-            .await
-        };
-        let (count, first) = with_view(handle, deadline, count).await??;
-        Ok((count as u64, first))
-    }
-
-    async fn explain_stall(&self, handle: &Handle, untracked: u64, deadline: Instant) -> Option<String> {
+    fn explain_stall(&self, untracked: u64) -> Option<String> {
         if let Some(failure) = self.compacted_failure() {
             return Some(failure.message);
         }
@@ -151,29 +117,20 @@ impl QueueState {
                 self.dead_letters
             ));
         }
-        let Some((oldest, size)) = self.blocking_group.filter(|_| untracked > 0) else {
-            return (untracked > 0 && self.progress.free_rows + self.progress.available + self.leased == 0).then(|| {
-                format!(
-                    "all its {} tracked jobs wait for a retry, their own or one of their group: fix what makes them fail, \
-                     or raise `max_in_flight`",
-                    self.tracked
-                )
-            });
-        };
-        let entry = self.read_job(handle, oldest, deadline).await?;
-        Some(format!(
-            "the group {:?} has {size} of its {} tracked jobs, which wait for the job at index {oldest}: finish or \
-             dead-letter that job, or raise `max_in_flight`",
-            entry.tags.iter().find(|tag| tag.starts_with(&self.config.order_by))?,
-            self.tracked
-        ))
+        (untracked > 0 && self.progress.free_rows + self.progress.available + self.leased == 0 && !self.progress.has_idle_groups()).then(|| {
+            format!(
+                "all its {} tracked jobs wait for a retry, their own or one of their group: fix what makes them fail, \
+                 or raise `max_in_flight`",
+                self.tracked
+            )
+        })
     }
 
     pub(super) fn reader<'a>(&'a self, handle: &'a Handle, deadline: Instant) -> JobReader<'a> {
-        JobReader { handle, query: &self.config.query, deadline }
+        JobReader { handle, queue: &self.progress, deadline }
     }
 
-    /// The time of a job. A status must not wait for object storage.
+    /// Since when a job is due. A status must not wait for object storage.
     async fn time_of(
         &self,
         handle: &Handle,
@@ -182,7 +139,8 @@ impl QueueState {
     ) -> Option<synod_proto::Timestamp> {
         let (view, index) = (ReadView::new(handle), index?);
         if view.evicted_file(index).is_none() {
-            return self.read_job(handle, index, deadline).await?.time;
+            let entry = self.read_job(handle, index, deadline).await?;
+            return entry.time.into_iter().chain(entry.due_time).max_by_key(synod_proto::micros);
         }
         let (_, time) = view.first_time(Range { after: index.previous(), through: index }).await.ok()??;
         time.map(|time| synod_proto::timestamp(time.0))

@@ -1,0 +1,227 @@
+//! Creates and updates queues, and cancels and retries their jobs.
+
+use super::listing::{JobSelection, job_page};
+use super::status::QueueState;
+use super::{config, unknown_queue};
+use crate::api::convert;
+use crate::api::failure::{self, Result, ensure_active, ensure_writable};
+use crate::api::service::read::consistency;
+use crate::api::service::{RequestContext, Service};
+use std::time::Duration;
+use synod_log::history::Range;
+use synod_log::state_machine::queues::{
+    JobAction, QueueAction, QueueConfig, QueueReply, QueueUpdate, Withdrawal,
+};
+use synod_log::{ApplyError, Index, Reply, limits};
+use synod_paxos::Rejection;
+use synod_proto::v1::{
+    self, Cancellation, CreateQueueRequest, CreateQueueResponse, JobState, JobsRequest, JobsResponse, Reason,
+    UpdateQueueRequest, UpdateQueueResponse,
+};
+use tokio::time::Instant;
+
+/// Timeout of the search for the jobs that an append cancels. The deadline of its stream may have passed long ago.
+const CANCEL_TIMEOUT: Duration = Duration::from_secs(5);
+
+impl RequestContext {
+    /// The requested options, with the query narrowed to the client's categories.
+    fn scope_config(&self, name: &str, wanted: Option<v1::QueueConfig>) -> Result<v1::QueueConfig> {
+        self.check_queue_and_read(name)?;
+        let mut wanted = wanted.unwrap_or_default();
+        if let (Some(remote), Some(query)) = (&self.remote, &mut wanted.query) {
+            remote.scope_query("queue", query)?;
+            if !self.may_read_query(&convert::query(Some(query.clone()))?, &wanted.order_by) {
+                return Err(remote.deny_category("queue"));
+            }
+        }
+        Ok(wanted)
+    }
+
+    fn new_withdrawal(&self, name: String, action: JobAction, indexes: Vec<u64>) -> Result<Withdrawal> {
+        self.check_queue_and_read(&name)?;
+        if indexes.len() > limits::JOBS_PER_REQUEST {
+            return Err(failure::invalid("`indexes` must be 1 to 1,000 indexes of entries"));
+        }
+        let withdrawal = Withdrawal::new(name, action, indexes.into_iter().map(Index).collect());
+        withdrawal.validate().map_err(|error| failure::rejection(&Rejection::Invalid(error)))?;
+        Ok(withdrawal)
+    }
+}
+
+impl Service {
+    /// Reads a queue linearizably, in order to change it.
+    async fn current_queue(&self, name: &str, deadline: Instant) -> Result<Option<QueueState>> {
+        ensure_active(&self.shared)?;
+        if self.shared.handle().summary().is_behind {
+            return Err(failure::impaired().into());
+        }
+        let (handle, _) = consistency::read_point(&self.shared, None, deadline).await?;
+        QueueState::read(&handle, name).await
+    }
+
+    pub(in crate::api) async fn create_queue(
+        &self,
+        context: &RequestContext,
+        CreateQueueRequest { name, config, after }: CreateQueueRequest,
+    ) -> Result<CreateQueueResponse> {
+        let mut wanted = context.scope_config(&name, config)?;
+        let query = convert::query(wanted.query.take())?;
+        while let Some(state) = self.current_queue(&name, context.deadline).await? {
+            // A worker of an earlier release may declare an earlier query.
+            let filter = &state.progress.filter;
+            if filter.order_by != wanted.order_by
+                || filter.versions.iter().all(|version| version.query != query)
+            {
+                return Err(failure::rejection(&ApplyError::QueueExists { name }.into()).into());
+            }
+            match self.try_update(context, &state, wanted.clone(), None).await {
+                Ok(true) => return Ok(CreateQueueResponse { created: false }),
+                Err(failure) if failure.reason() != Reason::UnknownQueue => return Err(failure),
+                Ok(false) | Err(_) => {}
+            }
+        }
+        let config = config::from_proto(wanted, QueueConfig::new(query))?;
+        let reply = self
+            .act_on_queue(context, &name, QueueAction::Create { config, after: after.map(Index) })
+            .await?;
+        Ok(CreateQueueResponse { created: reply == QueueReply::Created(true) })
+    }
+
+    pub(in crate::api) async fn update_queue(
+        &self,
+        context: &RequestContext,
+        UpdateQueueRequest { name, config, paused }: UpdateQueueRequest,
+    ) -> Result<UpdateQueueResponse> {
+        let wanted = context.scope_config(&name, config)?;
+        loop {
+            let state =
+                self.current_queue(&name, context.deadline).await?.ok_or_else(|| unknown_queue(&name))?;
+            if self.try_update(context, &state, wanted.clone(), paused).await? {
+                return Ok(UpdateQueueResponse {});
+            }
+        }
+    }
+
+    /// Returns false if the queue has changed since `state` was read.
+    async fn try_update(
+        &self,
+        context: &RequestContext,
+        state: &QueueState,
+        wanted: v1::QueueConfig,
+        paused: Option<bool>,
+    ) -> Result<bool> {
+        context.check_job_filter(&state.progress.filter)?;
+        let (config, versions) =
+            (config::from_proto(wanted, state.config.clone())?, &state.progress.filter.versions);
+        let may_drop_query =
+            config.query != state.config.query && versions.len() >= limits::QUEUE_QUERIES && {
+                let range = Range { after: versions[0].after, through: versions[1].after };
+                Box::pin(self.are_finished(context, state, range)).await?
+            };
+        let is_paused = paused.unwrap_or(state.is_paused);
+        let update = QueueUpdate { revision: state.revision, config, is_paused, may_drop_query };
+        Ok(self.act_on_queue(context, &state.name, QueueAction::Update(update)).await?
+            == QueueReply::Count(1))
+    }
+
+    /// Whether the queue has no unfinished job in `range`.
+    async fn are_finished(
+        &self,
+        context: &RequestContext,
+        state: &QueueState,
+        mut range: Range,
+    ) -> Result<bool> {
+        let (_permit, handle, mut jobs) = (self.read_permit(context)?, self.shared.handle(), Vec::new());
+        while jobs.is_empty() && range.after < range.through {
+            if Instant::now() >= context.deadline {
+                let message =
+                    "the search for jobs of the oldest query takes long: retry with a longer timeout";
+                return Err(failure::rejected(Reason::Behind, message).into());
+            }
+            let selection = JobSelection { range, state: JobState::Unspecified, limit: 1 };
+            (jobs, range.after) = job_page(context, &handle, state, selection).await?;
+        }
+        Ok(jobs.is_empty())
+    }
+
+    /// Finds the jobs that need a marker. Apply rejects the withdrawal if there is no such queue, after it has looked for a
+    /// duplicate.
+    async fn resolve_withdrawal(
+        &self,
+        context: &RequestContext,
+        mut withdrawal: Withdrawal,
+        deadline: Instant,
+    ) -> Result<Withdrawal> {
+        let (_permit, handle) = (self.read_permit(context)?, self.shared.handle());
+        // Any state with the jobs will do, since apply checks what came later.
+        let mut state = QueueState::read(&handle, &withdrawal.queue).await?;
+        if state.as_ref().map(|state| &state.progress.end.index) < withdrawal.indexes.last() {
+            state = self.current_queue(&withdrawal.queue, deadline).await?;
+        }
+        let Some(state) = state else { return Ok(withdrawal) };
+        context.check_job_filter(&state.progress.filter)?;
+        (withdrawal.id, withdrawal.checked) = (state.progress.id, state.progress.end.index);
+        // The entry of a job with a row is not read, so that it can be cancelled even if it is unreadable.
+        let (name, mut indexes) = (withdrawal.queue.clone(), withdrawal.indexes.clone());
+        let without_row = handle.inspect(move |system| {
+            let queue = system.queues.all().get(&name)?;
+            let oldest = system.oldest_pending(queue);
+            indexes.retain(|index| *index > oldest && queue.row(*index).is_none());
+            Some(indexes)
+        });
+        let indexes = without_row.await?.flatten().unwrap_or_default();
+        let mut jobs = state.reader(&handle, deadline).find(indexes).await?;
+        let (name, action) = (withdrawal.queue.clone(), withdrawal.action);
+        let pending = handle.inspect(move |system| {
+            let queue = system.queues.all().get(&name)?;
+            jobs.retain(|job| queue.needs_marker(action, job, system.due_end()));
+            Some(jobs)
+        });
+        Ok(Withdrawal { pending: pending.await?.flatten().unwrap_or_default(), ..withdrawal })
+    }
+
+    /// Authorizes and resolves the cancellation in an append.
+    pub(in crate::api::service) async fn resolve_cancellation(
+        &self,
+        context: &RequestContext,
+        Cancellation { queue, indexes }: Cancellation,
+    ) -> Result<Withdrawal> {
+        let withdrawal = context.new_withdrawal(queue, JobAction::Cancel, indexes)?;
+        self.resolve_withdrawal(context, withdrawal, Instant::now() + CANCEL_TIMEOUT).await
+    }
+
+    async fn change_jobs(
+        &self,
+        context: &RequestContext,
+        action: JobAction,
+        JobsRequest { name, indexes }: JobsRequest,
+    ) -> Result<JobsResponse> {
+        let withdrawal = context.new_withdrawal(name, action, indexes)?;
+        ensure_writable(&self.shared)?;
+        // Without a marker, apply would not notice that this member knows an earlier queue of the name.
+        self.current_queue(&withdrawal.queue, context.deadline)
+            .await?
+            .ok_or_else(|| unknown_queue(&withdrawal.queue))?;
+        let withdrawal = self.resolve_withdrawal(context, withdrawal, context.deadline).await?;
+        match self.execute(context, withdrawal.into()).await? {
+            Reply::Queue(QueueReply::Count(count)) => Ok(JobsResponse { count }),
+            other => unreachable!("the core changed jobs with {other:?}"),
+        }
+    }
+
+    pub(in crate::api) async fn cancel_jobs(
+        &self,
+        context: &RequestContext,
+        request: JobsRequest,
+    ) -> Result<JobsResponse> {
+        Box::pin(self.change_jobs(context, JobAction::Cancel, request)).await
+    }
+
+    pub(in crate::api) async fn retry_jobs(
+        &self,
+        context: &RequestContext,
+        request: JobsRequest,
+    ) -> Result<JobsResponse> {
+        Box::pin(self.change_jobs(context, JobAction::RetryNow, request)).await
+    }
+}

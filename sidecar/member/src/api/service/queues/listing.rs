@@ -1,0 +1,224 @@
+//! Lists the unfinished jobs of a queue: its rows, and the entries that its scans have yet to reach.
+
+use super::jobs::JobReader;
+use super::status::QueueState;
+use super::unknown_queue;
+use crate::api::failure::{self, Result};
+use crate::api::service::read::consistency;
+use crate::api::service::{RequestContext, Service};
+use crate::replica::driver::Handle;
+use crate::runtime::clock;
+use std::collections::BTreeMap;
+use std::time::Duration;
+use synod_log::history::Range;
+use synod_log::resolver::all_timers;
+use synod_log::state_machine::queues::{self, Match, Queue};
+use synod_log::{Index, SystemState, due, limits};
+use synod_proto::v1::{
+    DeadLetter, GetJobRequest, GetJobResponse, JobInfo, JobState, ListDeadLettersRequest,
+    ListDeadLettersResponse, ListJobsRequest, ListJobsResponse,
+};
+
+/// Number of jobs in a page unless the request says otherwise.
+const DEFAULT_LIMIT: usize = 100;
+/// Number of searches without a job after which a page is returned empty.
+const MAX_SEARCHES: usize = 16;
+
+/// Which jobs are listed.
+#[derive(Clone, Copy)]
+pub(super) struct JobSelection {
+    pub(super) range: Range,
+    pub(super) state: JobState,
+    pub(super) limit: usize,
+}
+
+impl JobSelection {
+    fn accepts(self, state: JobState) -> bool {
+        self.state == JobState::Unspecified || self.state == state
+    }
+
+    /// The first selected jobs among the rows and the `found` entries, each with its size and without its entry.
+    fn describe(
+        self,
+        queue: &Queue,
+        system: &SystemState,
+        found: &[Match],
+    ) -> BTreeMap<Index, (u32, JobInfo)> {
+        let mut jobs = BTreeMap::new();
+        for rows in [queue.jobs.rows(), &queue.dead_letters] {
+            let rows =
+                rows.range(self.range.after.next()..).take_while(|(index, _)| **index <= self.range.through);
+            let rows = rows.map(|(index, job)| (*index, job, row_state(queue, *index, job)));
+            let selected =
+                rows.filter(|(_, job, state)| !job.is_cancelled && self.accepts(*state)).take(self.limit + 1);
+            jobs.extend(
+                selected.map(|(index, job, state)| (index, (job.bytes, row_info(job, state, system)))),
+            );
+        }
+        let pending = found.iter().filter(|job| queue.is_pending(job) && queue.row(job.index).is_none());
+        for job in pending.chain(queue.expedited.values().map(|timer| &timer.job)) {
+            let state =
+                if job.tick >= system.due_end().timer.tick && !queue.expedited.contains_key(&job.index) {
+                    JobState::Scheduled
+                } else if job.group.is_some_and(|group| queue.jobs.is_blocking(group)) {
+                    JobState::Blocked
+                } else {
+                    JobState::Available
+                };
+            if self.range.contains(job.index) && self.accepts(state) {
+                jobs.insert(job.index, (job.bytes, JobInfo { state: state.into(), ..JobInfo::default() }));
+            }
+        }
+        jobs
+    }
+}
+
+fn row_state(queue: &Queue, index: Index, job: &queues::Job) -> JobState {
+    match job.state {
+        queues::JobState::Leased(_) => JobState::Leased,
+        queues::JobState::Delayed(_) => JobState::Retrying,
+        queues::JobState::Ready if queue.dead_letters.contains_key(&index) => JobState::Dead,
+        queues::JobState::Ready if job.group.is_some() && !queue.jobs.available().contains(&index) => {
+            JobState::Blocked
+        }
+        queues::JobState::Ready => JobState::Available,
+    }
+}
+
+fn row_info(job: &queues::Job, state: JobState, system: &SystemState) -> JobInfo {
+    let wall = |at: Duration| {
+        synod_proto::timestamp(
+            (clock::wall_time().0 + due::micros(at)).saturating_sub(due::micros(system.log_time)),
+        )
+    };
+    JobInfo {
+        entry: None,
+        state: state.into(),
+        attempts: job.attempts,
+        error: job.error.clone(),
+        worker: job.worker.clone(),
+        start_time: (state == JobState::Leased).then(|| wall(job.started)),
+        next_time: job.due().map(wall),
+    }
+}
+
+/// The first candidates for jobs without a row, and the index up to which they are all.
+async fn find_pending(reader: JobReader<'_>, name: String, range: Range) -> Result<(Vec<Match>, Index)> {
+    let bounds = reader.handle.inspect(move |system| {
+        system.queues.all().get(&name).map(|queue| (system.oldest_pending(queue), queue.floor().index))
+    });
+    let (oldest, floor) = bounds.await?.flatten().unwrap_or_default();
+    let mut range = Range { after: range.after.max(oldest).min(range.through), ..range };
+    let mut terms = reader.queue.filter.terms(range.after);
+    if range.after < floor {
+        (terms, range.through) = (all_timers(&terms), range.through.min(floor));
+    }
+    reader.handle.applied(range.through, reader.deadline).await?;
+    let page = reader.search(&terms, range, limits::JOBS_PER_REQUEST).await?;
+    Ok((page.jobs.into_iter().map(|(job, _)| job).collect(), page.through.index))
+}
+
+/// The first selected jobs, possibly none, and the index up to which they are all. The range is not empty, and ends within
+/// the log of `state`.
+pub(super) async fn job_page(
+    context: &RequestContext,
+    handle: &Handle,
+    state: &QueueState,
+    mut selection: JobSelection,
+) -> Result<(Vec<JobInfo>, Index)> {
+    let (reader, name, id) = (state.reader(handle, context.deadline), state.name.clone(), state.progress.id);
+    let (found, mut through) = match selection.state {
+        JobState::Leased | JobState::Retrying | JobState::Dead => (Vec::new(), selection.range.through),
+        _ => find_pending(reader, name.clone(), selection.range).await?,
+    };
+    selection.range.through = through;
+    let described = handle.inspect(move |system| {
+        let queue = system.queues.all().get(&name).filter(|queue| queue.id == id)?;
+        Some(selection.describe(queue, system, &found))
+    });
+    let described = described.await?.flatten().ok_or_else(|| unknown_queue(&state.name))?;
+    let (mut indexes, mut bytes) = (Vec::new(), 0);
+    for (index, (size, _)) in &described {
+        bytes += *size as usize;
+        if indexes.len() == selection.limit || bytes > limits::BATCH_BYTES && !indexes.is_empty() {
+            through = index.previous();
+            break;
+        }
+        indexes.push(*index);
+    }
+    let mut entries = reader.read(context.remote.as_ref(), &indexes).await?;
+    let jobs = described.into_iter().filter_map(|(index, (_, job))| {
+        let entry = entries.remove(&index)?;
+        let next_time = if job.state() == JobState::Scheduled { entry.due_time } else { job.next_time };
+        Some(JobInfo { entry: Some(entry), next_time, ..job })
+    });
+    Ok((jobs.collect(), through))
+}
+
+impl Service {
+    /// Lists the jobs up to the index `last`.
+    async fn list_jobs_through(
+        &self,
+        context: &RequestContext,
+        request: ListJobsRequest,
+        last: Index,
+    ) -> Result<ListJobsResponse> {
+        let ListJobsRequest { name, state, after, limit, consistency } = request;
+        context.check_queue_and_read(&name)?;
+        let state =
+            JobState::try_from(state).map_err(|_| failure::invalid("`state` is no state of a job"))?;
+        let limit = if limit == 0 { DEFAULT_LIMIT } else { limits::JOBS_PER_REQUEST.min(limit as usize) };
+        let _permit = self.read_permit(context)?;
+        let (handle, _) = consistency::read_point(&self.shared, consistency, context.deadline).await?;
+        let queue = QueueState::read(&handle, &name).await?.ok_or_else(|| unknown_queue(&name))?;
+        context.check_job_filter(&queue.progress.filter)?;
+        let (mut jobs, mut range) =
+            (Vec::new(), Range { after: Index(after), through: last.min(queue.progress.end.index) });
+        for _ in 0..MAX_SEARCHES {
+            if !jobs.is_empty() || range.after >= range.through {
+                break;
+            }
+            (jobs, range.after) =
+                job_page(context, &handle, &queue, JobSelection { range, state, limit }).await?;
+        }
+        Ok(ListJobsResponse { jobs, next: if range.after < range.through { range.after.0 } else { 0 } })
+    }
+
+    pub(in crate::api) async fn list_jobs(
+        &self,
+        context: &RequestContext,
+        request: ListJobsRequest,
+    ) -> Result<ListJobsResponse> {
+        Box::pin(self.list_jobs_through(context, request, Index(u64::MAX))).await
+    }
+
+    pub(in crate::api) async fn get_job(
+        &self,
+        context: &RequestContext,
+        GetJobRequest { name, index, consistency }: GetJobRequest,
+    ) -> Result<GetJobResponse> {
+        context.check_queue_and_read(&name)?;
+        let after = index.checked_sub(1).ok_or_else(|| failure::invalid("`index` must be at least 1"))?;
+        let request = ListJobsRequest { name, after, consistency, ..ListJobsRequest::default() };
+        Ok(GetJobResponse {
+            job: Box::pin(self.list_jobs_through(context, request, Index(index))).await?.jobs.pop(),
+        })
+    }
+
+    pub(in crate::api) async fn list_dead_letters(
+        &self,
+        context: &RequestContext,
+        ListDeadLettersRequest { name, after, limit, consistency }: ListDeadLettersRequest,
+    ) -> Result<ListDeadLettersResponse> {
+        let mut request = ListJobsRequest { name, state: JobState::Dead.into(), after, limit, consistency };
+        // An empty page is the last one, so pages of deleted entries are skipped.
+        loop {
+            let ListJobsResponse { jobs, next } = self.list_jobs(context, request.clone()).await?;
+            if !jobs.is_empty() || next == 0 {
+                let letter = |JobInfo { entry, attempts, error, .. }| DeadLetter { entry, attempts, error };
+                return Ok(ListDeadLettersResponse { dead_letters: jobs.into_iter().map(letter).collect() });
+            }
+            request.after = next;
+        }
+    }
+}
