@@ -17,6 +17,8 @@ const TESTS: &[(&str, &str)] = &[
     ("wal", "sim"),
     ("archive", "sim"),
     ("history", "sim"),
+    ("jobs", "sim"),
+    ("coordination", "sim"),
 ];
 /// Number of seeds that must pass without a bug.
 const BASELINE_SEEDS: &str = "200";

@@ -75,7 +75,7 @@ impl StreamsOracle {
         let Operation::Queue(operation) = operation else { return false };
         let QueueAction::Claim { scan, .. } = &operation.action else { return false };
         let queue = self.replica.queues.all().get(&operation.name).filter(|queue| queue.id == scan.queue);
-        queue.zip(scan.matches.first()).is_some_and(|(queue, first)| first.index <= queue.scanned)
+        queue.zip(scan.main.matches.first()).is_some_and(|(queue, first)| first.index <= queue.scanned.index)
     }
 
     /// Whether `after` is a version that the condition allows.

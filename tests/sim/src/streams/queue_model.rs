@@ -4,8 +4,9 @@ use crate::violation::{Violation, violation};
 use std::collections::BTreeMap;
 use std::time::Duration;
 use synod_log::Index;
+use synod_log::query::TermHash;
 use synod_log::state_machine::queues::{
-    Lease, Queue, QueueAction, QueueConfig, QueueReply, Receipt, Settlement,
+    Lease, Match, Queue, QueueAction, QueueConfig, QueueReply, Receipt, Settlement,
 };
 use synod_log::value::Entry;
 
@@ -17,6 +18,8 @@ struct ModelJob {
     leased_until: Option<Duration>,
     not_before: Duration,
     is_dead: bool,
+    /// Whether it had a row after the last slot.
+    has_row: bool,
     /// The number of the last attempt, if its lease has expired and its worker has not reported since.
     lost_attempt: Option<u32>,
 }
@@ -56,8 +59,9 @@ impl QueueModel {
     }
 
     pub(super) fn expire(&mut self, now: Duration) {
-        for job in self.jobs.values_mut() {
-            if job.leased_until.take_if(|until| *until <= now).is_some() {
+        for (index, job) in &mut self.jobs {
+            if let Some(until) = job.leased_until.take_if(|until| *until <= now) {
+                job.not_before = until + self.config.redelivery_delay(*index, job.attempts);
                 job.is_dead = job.attempts >= self.config.max_attempts;
                 job.lost_attempt = Some(job.attempts);
             }
@@ -76,12 +80,14 @@ impl QueueModel {
         self.jobs.iter().filter(is_peer)
     }
 
-    /// The job that a claim must lease next, if the queue has scanned it.
-    fn next_job(&self, now: Duration) -> Option<Index> {
+    /// The job that a claim must lease next, if the queue has scanned it. A job in the backlog of its group counts only
+    /// if the claim has `offered` it, since the group may have been busy when its member read the queue.
+    fn next_job(&self, now: Duration, offered: Option<Index>) -> Option<Index> {
         let is_suspect = |job: &ModelJob| job.lost_attempt == Some(self.config.max_attempts - 1);
         let has_leased_suspect = self.jobs.values().any(|job| is_suspect(job) && job.leased_until.is_some());
         let is_available = |(index, job): &(&Index, &ModelJob)| {
             !job.is_dead
+                && (job.group.is_none() || job.has_row || offered == Some(**index))
                 && job.leased_until.is_none()
                 && job.not_before <= now
                 && !(has_leased_suspect && is_suspect(job))
@@ -103,7 +109,7 @@ impl QueueModel {
             (QueueAction::Claim { max, .. }, QueueReply::Claimed(leases, _)) => {
                 leases.iter().all(|lease| self.lease(*lease, now))
                     && (leases.len() == *max as usize
-                        || self.next_job(now).is_none_or(|job| job > self.scanned))
+                        || self.next_job(now, None).is_none_or(|job| job > self.scanned))
             }
             (QueueAction::Settle(receipts, settlement), QueueReply::Settled(lost)) => receipts
                 .iter()
@@ -127,7 +133,7 @@ impl QueueModel {
 
     /// Returns whether this is the lease that is due next.
     fn lease(&mut self, Lease { receipt, attempt }: Lease, now: Duration) -> bool {
-        let next = self.next_job(now).filter(|next| *next == receipt.index);
+        let next = self.next_job(now, Some(receipt.index)).filter(|next| *next == receipt.index);
         let Some(job) = next.and_then(|next| self.jobs.get_mut(&next)) else { return false };
         job.attempts += 1;
         job.leased_until = Some(now + self.config.lease);
@@ -151,12 +157,12 @@ impl QueueModel {
                 job.leased_until = Some(now + lease.unwrap_or(self.config.lease));
             }
             Settlement::Retry { delay, .. } => {
-                let backoff = self.config.backoff * 2_u32.pow(job.attempts - 1);
+                let backoff = self.config.retry_delay(receipt.index, job.attempts);
                 (job.token, job.leased_until, job.not_before) = (None, None, now + delay.unwrap_or(backoff));
                 job.is_dead |= job.attempts >= self.config.max_attempts;
             }
             Settlement::Release => {
-                job.attempts = job.attempts.saturating_sub(1);
+                (job.attempts, job.not_before) = (job.attempts.saturating_sub(1), now);
                 (job.token, job.leased_until, job.is_dead) = (None, None, false);
             }
             Settlement::DeadLetter(_) => (job.token, job.leased_until, job.is_dead) = (None, None, true),
@@ -168,10 +174,20 @@ impl QueueModel {
     /// Checks that the real queue has exactly the unfinished matches up to its `scanned`.
     pub(super) fn compare(&mut self, real: Option<&Queue>) -> Result<(), Violation> {
         let Some(real) = real else { return violation("queues exist", "a queue has vanished") };
-        self.scanned = real.scanned;
-        let wanted =
-            |is_dead| self.jobs.range(..=real.scanned).filter(move |(_, job)| job.is_dead == is_dead);
-        if wanted(false).map(|(index, _)| index).eq(real.jobs.rows().keys())
+        self.scanned = real.scanned.index;
+        self.jobs.iter_mut().for_each(|(index, job)| job.has_row = real.row(*index).is_some());
+        let is_blocked = |(index, job): &(&Index, &ModelJob)| {
+            real.is_pending(&Match {
+                index: **index,
+                tick: 0,
+                group: job.group.as_ref().map(TermHash::tag),
+                bytes: 0,
+            })
+        };
+        let (blocked, rows): (Vec<_>, Vec<_>) = self.jobs.range(..=self.scanned).partition(is_blocked);
+        let wanted = |is_dead| rows.iter().copied().filter(move |(_, job)| job.is_dead == is_dead);
+        if blocked.len() as u64 == real.jobs.blocked()
+            && wanted(false).map(|(index, _)| index).eq(real.jobs.rows().keys())
             && wanted(true).map(|(index, _)| index).eq(real.dead_letters.keys())
         {
             return Ok(());

@@ -7,10 +7,12 @@ use crate::resolver::{self, Batch, PendingClaim, entries};
 use crate::streams::requests::{QueueRequest, queue_config, queue_name};
 use crate::violation::{Violation, violation};
 use std::collections::BTreeMap;
-use synod_log::resolver::{Cancellation, ClaimStep, Completion, QueueProgress, SearchResult, Step};
-use synod_log::state_machine::queues::{QueueAction, QueueOperation, QueueReply, Scan};
+use synod_log::resolver::{
+    Cancellation, ClaimDemand, ClaimStep, Completion, JobPage, QueueProgress, SearchResult, Step,
+};
+use synod_log::state_machine::queues::{Position, QueueAction, QueueOperation, QueueReply, Scan};
 use synod_log::value::Operation;
-use synod_log::{ApplyError, Reply};
+use synod_log::{ApplyError, Reply, Time};
 use synod_paxos::{Index, Input, MemberId, Node, Rejection, RequestId};
 
 /// The distance between the ids of a request's attempts; the ids that clients use are far below it.
@@ -46,9 +48,10 @@ impl World {
         let action::Operation::Queue { queue, request: QueueRequest::Claim { max, gap } } = *claim else {
             return;
         };
-        let progress = member.node.as_ref().and_then(Node::system).and_then(|state| {
-            Some(QueueProgress::new(state.queues.all().get(&queue_name(queue))?, state.last_index))
-        });
+        let progress =
+            member.node.as_ref().and_then(Node::system).and_then(|state| {
+                Some(QueueProgress::new(state.queues.all().get(&queue_name(queue))?, state))
+            });
         member.resolver.claims.push(PendingClaim { request, queue, max, gap, progress });
         self.start_searches(id);
     }
@@ -129,19 +132,28 @@ impl World {
 
     fn resolve_claim(&mut self, id: MemberId, claim: &PendingClaim) -> Step {
         let (request, name) = (claim.request, queue_name(claim.queue));
-        let (Some(progress), Some(member)) = (claim.progress, self.members.get_mut(&id)) else {
+        let (Some(progress), Some(member)) = (&claim.progress, self.members.get_mut(&id)) else {
             return Step::Reply { request, outcome: Err(ApplyError::NoSuchQueue { name }) };
         };
         let (lookahead, config) =
             (member.resolver.lookaheads.entry(progress.id).or_default(), queue_config(claim.queue));
         let mut has_searched = false;
         let scan = loop {
-            match lookahead.resolve(&progress, has_searched, 0) {
-                ClaimStep::Search(after) => {
-                    let through = progress.last_index.min(after.plus(CLAIM_PAGE));
-                    let page = entries(&self.oracle.log, after, through)
-                        .filter(|(_, entry)| config.query.matches(entry));
-                    lookahead.record(&config, page, through);
+            match lookahead.resolve(
+                progress,
+                has_searched,
+                ClaimDemand { max: claim.max as usize, reserved: 0 },
+            ) {
+                ClaimStep::Search(search) => {
+                    let range = search.range();
+                    let index = range.through.min(range.after.plus(CLAIM_PAGE));
+                    let jobs = entries(&self.oracle.log, range.after, index)
+                        .filter_map(|(index, entry)| Some((progress.filter.job(index, entry)?, Time(0))));
+                    lookahead.record(
+                        progress,
+                        search,
+                        JobPage { jobs: jobs.collect(), through: Position { tick: 0, index } },
+                    );
                     has_searched = true;
                 }
                 ClaimStep::Propose(scan) => break with_gap(scan, claim.gap),
@@ -151,7 +163,7 @@ impl World {
                 }
             }
         };
-        let action = QueueAction::Claim { max: claim.max, scan };
+        let action = QueueAction::Claim { max: claim.max, scan, worker: String::new() };
         Step::Propose { request, operation: Operation::Queue(Box::new(QueueOperation { name, action })) }
     }
 
@@ -172,7 +184,8 @@ impl World {
 
 /// The scan without its first `gap` entries.
 fn with_gap(mut scan: Scan, gap: u64) -> Scan {
-    scan.after = scan.after.plus(gap).min(scan.through);
-    scan.matches.retain(|found| found.index > scan.after);
+    let main = &mut scan.main;
+    main.after.index = main.after.index.plus(gap).min(main.through.index);
+    main.matches.retain(|found| found.index > main.after.index);
     scan
 }

@@ -4,8 +4,8 @@ use super::world::{GRACE, WINDOW, World};
 use std::time::Duration;
 use synod_log::history::{Lifetime, Policy, Rule, Selector};
 use synod_log::query::{Query, QueryItem};
-use synod_log::resolver::{ClaimStep, Lookahead, QueueProgress};
-use synod_log::state_machine::queues::{Acknowledgement, QueueAction, QueueConfig, QueueOperation};
+use synod_log::resolver::{ClaimDemand, ClaimStep, JobPage, Lookahead, QueueProgress};
+use synod_log::state_machine::queues::{Acknowledgement, Position, QueueAction, QueueConfig, QueueOperation};
 use synod_log::state_machine::sessions::IdentityRejected;
 use synod_log::value::{
     Append, Condition, ConsumerOperation, Entry, HistoryOperation, Identity, Marker, Operation,
@@ -97,14 +97,21 @@ impl World {
     fn claim(&self) -> Option<Operation> {
         let state = &self.head.state;
         let (queue, mut lookahead) = (state.queues.all().get("queue")?, Lookahead::default());
+        let progress = QueueProgress::new(queue, state);
         loop {
-            match lookahead.resolve(&QueueProgress::new(queue, state.last_index), false, 0) {
-                ClaimStep::Search(after) => {
-                    let jobs = self.model.rows[after.0 as usize..].iter().filter(|row| row.is_job());
-                    let page = jobs.filter_map(|row| Some((row.index, row.stored.as_ref()?)));
-                    lookahead.record(&queue.config, page, state.last_index);
+            match lookahead.resolve(&progress, false, ClaimDemand { max: 5, reserved: 0 }) {
+                ClaimStep::Search(search) => {
+                    let rows =
+                        self.model.rows[search.range().after.0 as usize..].iter().filter(|row| row.is_job());
+                    let jobs = rows.filter_map(|row| {
+                        Some((queue.filter.job(row.index, row.stored.as_ref()?)?, synod_log::Time(0)))
+                    });
+                    let through = Position { tick: 0, index: state.last_index };
+                    lookahead.record(&progress, search, JobPage { jobs: jobs.collect(), through });
                 }
-                ClaimStep::Propose(scan) => return Some(on_queue(QueueAction::Claim { max: 5, scan })),
+                ClaimStep::Propose(scan) => {
+                    return Some(on_queue(QueueAction::Claim { max: 5, scan, worker: String::new() }));
+                }
                 ClaimStep::NoJob => return None,
             }
         }

@@ -14,30 +14,30 @@ use synod_log::value::{Entry, LogEntry};
 use synod_log::{Digest, Index, RequestId, SystemState};
 use xxhash_rust::xxh3::Xxh3;
 
-pub(super) type Entries = BTreeMap<Index, Entry>;
-pub(super) type Files = BTreeMap<Digest, Rc<Entries>>;
+pub(crate) type Entries = BTreeMap<Index, Entry>;
+pub(crate) type Files = BTreeMap<Digest, Rc<Entries>>;
 
-pub(super) struct Member {
-    pub(super) state: SystemState,
+pub(crate) struct Member {
+    pub(crate) state: SystemState,
     /// The entries after the trim point.
-    pub(super) slots: Entries,
-    pub(super) files: RefCell<Files>,
-    pub(super) is_up: bool,
+    pub(crate) slots: Entries,
+    pub(crate) files: RefCell<Files>,
+    pub(crate) is_up: bool,
     /// A payload that a fault puts into the next file.
-    pub(super) fault: Option<String>,
-    pub(super) worker: Worker,
-    pub(super) running: Option<(Arc<Task>, Arc<Manifest>)>,
-    pub(super) resolver: Resolver,
+    pub(crate) fault: Option<String>,
+    pub(crate) worker: Worker,
+    pub(crate) running: Option<(Arc<Task>, Arc<Manifest>)>,
+    pub(crate) resolver: Resolver,
     /// The results of searches, before the resolver has them.
-    pub(super) results: Option<BTreeMap<RequestId, SearchResult>>,
+    pub(crate) results: Option<BTreeMap<RequestId, SearchResult>>,
 }
 
 /// A file or slot that this member does not have.
 #[derive(Debug)]
-pub(super) struct Missing;
+pub(crate) struct Missing;
 
 impl Member {
-    pub(super) fn new(state: SystemState, slots: Entries) -> Member {
+    pub(crate) fn new(state: SystemState, slots: Entries) -> Member {
         let (files, fault, worker, running, resolver, results) = Default::default();
         Member { state, slots, files, is_up: true, fault, worker, running, resolver, results }
     }
@@ -53,7 +53,7 @@ impl Member {
     }
 
     /// The log with the files of `manifest`. The tombstones are derived from it, as after a restart.
-    pub(super) fn view(&self, manifest: &Manifest) -> Result<View, Missing> {
+    pub(crate) fn view(&self, manifest: &Manifest) -> Result<View, Missing> {
         let slots = Source::Slots(Range { after: manifest.sealed, through: self.state.last_index });
         let sources = manifest.files.iter().map(Source::File).chain([slots]);
         let parts: Vec<_> = sources.map(|source| self.read(source)).collect::<Result<_, _>>()?;
@@ -117,15 +117,15 @@ impl Storage for Member {
     }
 }
 
-pub(super) struct View {
+pub(crate) struct View {
     parts: Vec<Rc<Entries>>,
-    pub(super) tombstones: Tombstones,
+    pub(crate) tombstones: Tombstones,
     through: Index,
     removals: u64,
 }
 
 impl View {
-    pub(super) fn after(&self, after: Index) -> impl Iterator<Item = (Index, &Entry)> {
+    pub(crate) fn after(&self, after: Index) -> impl Iterator<Item = (Index, &Entry)> {
         self.parts
             .iter()
             .flat_map(move |part| part.range(after.next()..))

@@ -4,7 +4,7 @@
 //! Consensus is one sequence of chosen values here, to which proposals are added late and in any order.
 
 mod clients;
-mod member;
+pub(crate) mod member;
 mod model;
 mod world;
 

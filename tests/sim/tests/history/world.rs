@@ -469,7 +469,7 @@ impl World {
                 Marker::Idle => Some("idle marker"),
                 Marker::Redacted => Some("redacted entry"),
                 Marker::KeyOnly => Some("key without its entry"),
-                Marker::Delete | Marker::Erase => None,
+                Marker::Delete | Marker::Erase | Marker::Withdrawal => None,
             }));
         }
         effect
