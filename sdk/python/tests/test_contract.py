@@ -114,7 +114,11 @@ def test_a_waiting_asyncio_subscription_has_no_thread(synod_cluster: Cluster) ->
             await log.append("to all")
             assert {entry.text for entry in await asyncio.gather(*waits)} == {"to all"}
             opened = sockets() - before
-        assert asyncio.all_tasks() == {asyncio.current_task()}
+        # grpc.aio has a task for each RPC, which ends when its poller thread has delivered the cancellation. No API
+        # waits for that.
+        for task in asyncio.all_tasks() - {asyncio.current_task()}:
+            assert "_handle_status_once_received" in repr(task)
+            await asyncio.wait_for(task, 30)
         # grpc.aio keeps a pair of sockets to wake the loop.
         eventually(lambda: len(sockets() & opened) <= 2)
 
