@@ -8,6 +8,8 @@ import (
 	"time"
 
 	"google.golang.org/grpc/codes"
+
+	"synod.dev/sdk/go/synodpb"
 )
 
 // NewEntry is an entry to append.
@@ -22,6 +24,9 @@ type NewEntry struct {
 	Tags []string
 	// Tombstone makes the entry delete its stream: see [Stream.Delete]. It has one tag and nothing else then.
 	Tombstone Tombstone
+	// Delay (up to 100 years) or DueTime (1970 to 2199) says when queues may deliver the entry. Readers see it at once.
+	Delay   time.Duration
+	DueTime time.Time
 }
 
 // Appended has the indexes of appended entries.
@@ -44,10 +49,14 @@ type appendOptions struct {
 	tags       []string
 	conditions []Condition
 	// stream is the tag of the Stream that appends, and version its expected version.
-	stream  *string
-	version *uint64
-	jobs    []Job
-	hasAck  bool
+	stream        *string
+	version       *uint64
+	jobs          []Job
+	hasAck        bool
+	delay         time.Duration
+	dueTime       *time.Time
+	locks         []*HeldLock
+	cancellations []*synodpb.Cancellation
 }
 
 // WithType gives a type to every entry of the append that has none.
@@ -72,6 +81,24 @@ func WithCondition(condition Condition) AppendOption {
 func WithAck(jobs ...Job) AppendOption {
 	jobs = slices.Clone(jobs)
 	return func(a *appendOptions) { a.jobs, a.hasAck = append(a.jobs, jobs...), true }
+}
+
+// WithDelay is the Delay of every entry of the append that has neither a delay nor a due time: see [NewEntry].
+func WithDelay(delay time.Duration) AppendOption { return func(a *appendOptions) { a.delay = delay } }
+
+// WithDueTime is like [WithDelay], with a time. A time in the past means at once.
+func WithDueTime(due time.Time) AppendOption { return func(a *appendOptions) { a.dueTime = &due } }
+
+// WithCancel cancels the jobs of a queue at 1 to 1,000 indexes together with the append: both happen, or neither. Jobs that
+// have finished are ignored.
+func WithCancel(queue string, indexes ...uint64) AppendOption {
+	cancellation := &synodpb.Cancellation{Queue: queue, Indexes: slices.Clone(indexes)}
+	return func(a *appendOptions) { a.cancellations = append(a.cancellations, cancellation) }
+}
+
+// WithLock appends only while this acquisition holds its lock. Otherwise the append fails with [ErrLockLost].
+func WithLock(held *HeldLock) AppendOption {
+	return func(a *appendOptions) { a.locks = append(a.locks, held) }
 }
 
 // WithFence appends only if no later leadership than this fencing epoch has started: for what an application does as the
@@ -204,7 +231,7 @@ const (
 // causes as a worker does.
 func classify(err *Error, hasAck bool) failureKind {
 	switch err.Reason {
-	case ErrConditionFailed, ErrCompacted, ErrBeyondTail, ErrLeaseLost:
+	case ErrConditionFailed, ErrCompacted, ErrBeyondTail, ErrLeaseLost, ErrLockLost:
 		if err.Outcome == ErrNotAppended {
 			return decided
 		}

@@ -7,6 +7,8 @@ import (
 	"slices"
 
 	"google.golang.org/protobuf/proto"
+	"google.golang.org/protobuf/types/known/durationpb"
+	"google.golang.org/protobuf/types/known/timestamppb"
 
 	"synod.dev/sdk/go/synodpb"
 )
@@ -32,10 +34,12 @@ func (a *appendOptions) request(entries []NewEntry) (*synodpb.AppendRequest, *Er
 	}
 	condition, conditionErr := a.encodeCondition()
 	ack, ackErr := a.encodeAck()
-	if err := cmp.Or(conditionErr, ackErr); err != nil {
+	lock, lockErr := a.encodeLock()
+	cancel, cancelErr := a.encodeCancel()
+	if err := cmp.Or(conditionErr, ackErr, lockErr, cancelErr); err != nil {
 		return nil, err
 	}
-	request.Condition, request.Ack = condition, ack
+	request.Condition, request.Ack, request.Lock, request.Cancel = condition, ack, lock, cancel
 	headers, tags := 0, 0
 	// One allocation for all entries.
 	copies := make([]synodpb.NewEntry, len(entries))
@@ -97,6 +101,49 @@ func (a *appendOptions) encodeAck() (*synodpb.Acknowledgement, *Error) {
 	return ack, cmp.Or(err, validText("the queue of a job", ack.Queue))
 }
 
+func (a *appendOptions) encodeLock() (*synodpb.LockToken, *Error) {
+	switch {
+	case len(a.locks) == 0:
+		return nil, nil
+	case len(a.locks) > 1:
+		return nil, invalid("an append takes one WithLock")
+	case a.locks[0] == nil:
+		return nil, nilArgument("the argument of WithLock")
+	}
+	held := a.locks[0]
+	return &synodpb.LockToken{Name: held.Name, Token: held.Token}, validText("the name of the lock", held.Name)
+}
+
+func (a *appendOptions) encodeCancel() (*synodpb.Cancellation, *Error) {
+	if len(a.cancellations) == 0 {
+		return nil, nil
+	}
+	cancel := a.cancellations[0]
+	if len(a.cancellations) > 1 || len(cancel.Indexes) == 0 || len(cancel.Indexes) > requestJobs {
+		return nil, invalid("an append takes one WithCancel, with 1 to %d indexes", requestJobs)
+	}
+	return cancel, validText("the queue of WithCancel", cancel.Queue)
+}
+
+// copyDue gives own the delay or due time of entry, or else that of the options.
+func (a *appendOptions) copyDue(own *synodpb.NewEntry, entry NewEntry) *Error {
+	delay, due, hasDue := entry.Delay, entry.DueTime, !entry.DueTime.IsZero()
+	if delay == 0 && !hasDue {
+		if delay, hasDue = a.delay, a.dueTime != nil; hasDue {
+			due = *a.dueTime
+		}
+	}
+	switch {
+	case hasDue && delay != 0:
+		return invalid("a delay and a due time exclude each other")
+	case hasDue:
+		own.Due = &synodpb.NewEntry_DueTime{DueTime: timestamppb.New(due)}
+	case delay != 0:
+		own.Due = &synodpb.NewEntry_Delay{Delay: durationpb.New(delay)}
+	}
+	return validDuration("the delay", delay)
+}
+
 // copyEntry makes own a validated copy of entry, with what the options add to every entry.
 func (a *appendOptions) copyEntry(own *synodpb.NewEntry, entry NewEntry) *Error {
 	own.Payload, own.Type, own.Tags = bytes.Clone(entry.Payload), cmp.Or(entry.Type, a.eventType), sortedSet(entry.Tags, a.tags)
@@ -106,7 +153,7 @@ func (a *appendOptions) copyEntry(own *synodpb.NewEntry, entry NewEntry) *Error 
 		maps.Copy(own.Headers, a.headers)
 		maps.Copy(own.Headers, entry.Headers)
 	}
-	err := cmp.Or(validText("the type", own.Type), validTerms(nil, own.Tags))
+	err := cmp.Or(validText("the type", own.Type), validTerms(nil, own.Tags), a.copyDue(own, entry))
 	for name, value := range own.Headers {
 		err = cmp.Or(err, validText("the name of a header", name), validText("the value of a header", value))
 	}

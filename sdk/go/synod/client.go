@@ -26,12 +26,13 @@
 //
 // An entry may have a type and tags, and a [Query] selects entries by them. A [Stream] is the entries with one tag, with a
 // version for optimistic concurrency; a [Condition] does the same across streams. A [Queue] leases the entries that match
-// its query to competing workers.
+// its query to competing workers, at once or after a delay, and a [Schedule] appends periodic ones. A [Lock] elects one
+// holder, and a [Table] is a key-value view of streams.
 //
 // # Errors and deadlines
 //
 // The error of a request is an [*Error]. Compare it with a [Reason], an [Outcome] or [ErrInvalidArgument] by errors.Is.
-// A context without a deadline gets the client's timeout, except in [Subscription.Next], [Client.WatchRole] and
+// A context without a deadline gets the client's timeout, except in [Subscription.Next], [Lock.Acquire], watches and
 // transfers of checkpoints.
 package synod
 
@@ -74,6 +75,9 @@ type Client struct {
 	cluster     synodpb.ClusterClient
 	consumers   synodpb.ConsumersClient
 	queues      synodpb.QueuesClient
+	locks       synodpb.LocksClient
+	tables      synodpb.TablesClient
+	schedules   synodpb.SchedulesClient
 	checkpoints synodpb.CheckpointsClient
 
 	appender *appender
@@ -174,6 +178,9 @@ func NewClient(options ...Option) (*Client, error) {
 	client.cluster = synodpb.NewClusterClient(requests)
 	client.consumers = synodpb.NewConsumersClient(requests)
 	client.queues = synodpb.NewQueuesClient(requests)
+	client.locks = synodpb.NewLocksClient(requests)
+	client.tables = synodpb.NewTablesClient(requests)
+	client.schedules = synodpb.NewSchedulesClient(requests)
 	client.checkpoints = synodpb.NewCheckpointsClient(checkpoints)
 	client.appender = newAppender(synodpb.NewLogClient(appends))
 	return client, nil

@@ -81,8 +81,9 @@ type job struct {
 func newJob(caller *Pending, request *synodpb.AppendRequest) job {
 	size := proto.Size(request) + 64
 	isPlain := len(request.Entries) > 0 && request.Condition == nil && request.Ack == nil && request.Fence == nil &&
+		request.Lock == nil && request.Cancel == nil &&
 		!slices.ContainsFunc(request.Entries, func(entry *synodpb.NewEntry) bool {
-			return len(entry.Headers)+len(entry.Type)+len(entry.Tags) > 0 || entry.Tombstone != 0
+			return len(entry.Headers)+len(entry.Type)+len(entry.Tags) > 0 || entry.Tombstone != 0 || entry.Due != nil
 		})
 	return job{caller: caller, request: request, size: size, canBatch: isPlain && size <= batchBytes}
 }
@@ -205,6 +206,8 @@ func (n *numbered) request(now time.Time) (*synodpb.AppendRequest, time.Time) {
 		Condition: first.Condition,
 		Ack:       first.Ack,
 		Fence:     first.Fence,
+		Lock:      first.Lock,
+		Cancel:    first.Cancel,
 	}
 	// The earliest deadline, so that each caller learns the member's reason. The others are retried.
 	var deadline time.Time

@@ -57,6 +57,8 @@ func (q Query) Items() []QueryItem {
 	return Match(q.items...).items
 }
 
+func (q Query) isZero() bool { return len(q.items) == 0 && !q.all }
+
 func sortedSet(lists ...[]string) []string {
 	texts := slices.Concat(lists...)
 	slices.Sort(texts)
@@ -72,7 +74,7 @@ func validTerms(types, tags []string) (err *Error) {
 
 // encode validates the query, which is the argument of this name.
 func (q Query) encode(name string) (*synodpb.Query, *Error) {
-	if len(q.items) == 0 && !q.all {
+	if q.isZero() {
 		return nil, invalid("%s has no items: AllEntries selects every entry", name)
 	}
 	wire, terms := &synodpb.Query{}, 0

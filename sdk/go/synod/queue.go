@@ -35,15 +35,12 @@ func (c *Client) Queue(name string) *Queue { return &Queue{client: c, name: name
 func queueRequest[Q, A any](
 	ctx context.Context, q *Queue, misuse *Error, rpc func(context.Context, Q, ...grpc.CallOption) (*A, error), request Q,
 ) (*A, error) {
-	if err := cmp.Or(validText("the name of the queue", q.name), misuse); err != nil {
-		return nil, err
-	}
-	return retry(ctx, q.client, rpc, request)
+	return retryIfValid(ctx, q.client, cmp.Or(validText("the name of the queue", q.name), misuse), rpc, request)
 }
 
-// QueueConfig is the configuration of a queue. In [Queue.Create], a zero field other than Query means its default.
+// QueueConfig is the configuration of a queue. In a request, a zero field keeps its value, or has its default in a new queue.
 type QueueConfig struct {
-	// Query selects the jobs. It cannot be changed.
+	// Query selects the jobs. [Queue.Create] requires it, and only [Queue.Update] changes it.
 	Query Query
 	// Lease is how long a worker has for a job unless it extends the lease: 1 s to 24 h; by default 30 s.
 	Lease time.Duration
@@ -56,6 +53,37 @@ type QueueConfig struct {
 	OrderBy string
 	// MaxInFlight and MaxDeadLetters are how many of each the queue tracks; by default 1,000. They can only be raised.
 	MaxInFlight, MaxDeadLetters uint32
+	// JobTimeout is the longest run of one attempt: 1 s to 30 days; by default 1 hour.
+	JobTimeout time.Duration
+	// MaxLeased limits the jobs that all workers together have at once. A pointer to 0, the default, is no limit.
+	MaxLeased *uint32
+	// Rate limits the jobs that are leased per second. A pointer to 0, the default, is no limit.
+	Rate         *float64
+	OnDeadLetter OnDeadLetter
+}
+
+// OnDeadLetter says what an ordered group does when one of its jobs becomes a dead letter.
+type OnDeadLetter int32
+
+const (
+	// DeadLetterContinue, the default, runs the group's next job.
+	DeadLetterContinue = OnDeadLetter(synodpb.OnDeadLetter_ON_DEAD_LETTER_CONTINUE)
+	// DeadLetterBlock waits until the dead letter is requeued, discarded or cancelled.
+	DeadLetterBlock = OnDeadLetter(synodpb.OnDeadLetter_ON_DEAD_LETTER_BLOCK)
+)
+
+func (c QueueConfig) encode(withQuery bool) (wire *synodpb.QueueConfig, misuse *Error) {
+	wire = &synodpb.QueueConfig{
+		Lease: optionalDuration(c.Lease), MaxAttempts: c.MaxAttempts, Timeout: optionalDuration(c.JobTimeout),
+		Backoff: optionalDuration(c.Backoff), MaxBackoff: optionalDuration(c.MaxBackoff),
+		OrderBy: c.OrderBy, MaxInFlight: c.MaxInFlight, MaxDeadLetters: c.MaxDeadLetters,
+		MaxLeased: c.MaxLeased, Rate: c.Rate, OnDeadLetter: synodpb.OnDeadLetter(c.OnDeadLetter),
+	}
+	if withQuery {
+		wire.Query, misuse = c.Query.encode("Query")
+	}
+	return wire, cmp.Or(misuse, validText("OrderBy", c.OrderBy), validDuration("Lease", c.Lease),
+		validDuration("Backoff", c.Backoff), validDuration("MaxBackoff", c.MaxBackoff), validDuration("JobTimeout", c.JobTimeout))
 }
 
 // CreateOption changes how a queue is created.
@@ -81,20 +109,31 @@ func optionalDuration(span time.Duration) *durationpb.Duration {
 	return durationpb.New(span)
 }
 
-// Create creates the queue, or updates it, and reports whether this request created it. It fails with [ErrQueueExists] if
-// the queue has another Query or OrderBy.
+// Create creates the queue, or sets the given options, and reports whether this request created it. It fails with
+// [ErrQueueExists] if the queue has another OrderBy, or if Query is none of its last eight.
 func (q *Queue) Create(ctx context.Context, config QueueConfig, options ...CreateOption) (created bool, err error) {
-	query, misuse := config.Query.encode("Query")
-	request := &synodpb.CreateQueueRequest{Name: q.name, Config: &synodpb.QueueConfig{
-		Query: query, Lease: optionalDuration(config.Lease), MaxAttempts: config.MaxAttempts,
-		Backoff: optionalDuration(config.Backoff), MaxBackoff: optionalDuration(config.MaxBackoff),
-		OrderBy: config.OrderBy, MaxInFlight: config.MaxInFlight, MaxDeadLetters: config.MaxDeadLetters,
-	}}
-	misuse = cmp.Or(misuse, applyOptions(request, options), validText("OrderBy", config.OrderBy),
-		validDuration("Lease", config.Lease), validDuration("Backoff", config.Backoff),
-		validDuration("MaxBackoff", config.MaxBackoff))
-	response, err := queueRequest(ctx, q, misuse, q.client.queues.Create, request)
+	wire, misuse := config.encode(true)
+	request := &synodpb.CreateQueueRequest{Name: q.name, Config: wire}
+	response, err := queueRequest(ctx, q, cmp.Or(misuse, applyOptions(request, options)), q.client.queues.Create, request)
 	return response.GetCreated(), err
+}
+
+// Update changes the fields that are not zero. A new Query applies to the entries that are appended later.
+func (q *Queue) Update(ctx context.Context, config QueueConfig) error {
+	wire, misuse := config.encode(!config.Query.isZero())
+	_, err := queueRequest(ctx, q, misuse, q.client.queues.Update, &synodpb.UpdateQueueRequest{Name: q.name, Config: wire})
+	return err
+}
+
+// Pause stops the delivery of jobs to all workers. Running jobs can finish.
+func (q *Queue) Pause(ctx context.Context) error { return q.setPaused(ctx, true) }
+
+// Resume undoes [Queue.Pause].
+func (q *Queue) Resume(ctx context.Context) error { return q.setPaused(ctx, false) }
+
+func (q *Queue) setPaused(ctx context.Context, paused bool) error {
+	_, err := queueRequest(ctx, q, nil, q.client.queues.Update, &synodpb.UpdateQueueRequest{Name: q.name, Paused: &paused})
+	return err
 }
 
 // Job is an entry that a queue has leased to this client.
@@ -108,6 +147,8 @@ type Job struct {
 	Receipt string
 	// Lease is the length of the lease.
 	Lease time.Duration
+	// Timeout is the queue's JobTimeout: no extension lasts beyond it.
+	Timeout time.Duration
 	// acks is set for the jobs of a worker, and so is leasedAt, the earliest start of the first lease.
 	acks     *ackingAppends
 	leasedAt time.Time
@@ -119,7 +160,7 @@ func (q *Queue) jobsOf(response *synodpb.ClaimResponse) []Job {
 		q.client.NotBefore(wire.GetEntry().GetIndex())
 		jobs = append(jobs, Job{
 			Entry: entryOf(wire.GetEntry()), Queue: q.name, Attempt: wire.GetAttempt(), Receipt: wire.GetReceipt(),
-			Lease: response.GetLease().AsDuration(),
+			Lease: response.GetLease().AsDuration(), Timeout: response.GetTimeout().AsDuration(),
 		})
 	}
 	return jobs
@@ -147,7 +188,7 @@ func (q *Queue) Claim(ctx context.Context, limit int, wait time.Duration) ([]Job
 	}
 	for end := time.Now().Add(wait); ; {
 		round := max(min(time.Until(end), claimRound, q.client.timeout/2), 0)
-		request := &synodpb.ClaimRequest{Name: q.name, Max: uint32(limit), Wait: durationpb.New(round)}
+		request := &synodpb.ClaimRequest{Name: q.name, Max: uint32(limit), Wait: durationpb.New(round), Worker: workerName()}
 		response, err := queueRequest(ctx, q, nil, q.client.queues.Claim, request)
 		if err != nil || len(response.GetJobs()) > 0 || !time.Now().Before(end) {
 			return q.jobsOf(response), err
@@ -196,6 +237,11 @@ func (q *Queue) Extend(ctx context.Context, lease time.Duration, jobs ...Job) (l
 	return q.settle(ctx, &synodpb.SettleRequest{Action: action}, validDuration("lease", lease), jobs)
 }
 
+// Release makes jobs available again at once, without using an attempt.
+func (q *Queue) Release(ctx context.Context, jobs ...Job) (lost []string, err error) {
+	return q.settle(ctx, release(), nil, jobs)
+}
+
 // DeadLetter turns jobs into dead letters, with the first 256 bytes of cause.
 func (q *Queue) DeadLetter(ctx context.Context, cause string, jobs ...Job) (lost []string, err error) {
 	action := &synodpb.SettleRequest_DeadLetter{DeadLetter: &synodpb.SettleRequest_Reject{Error: errorText(cause)}}
@@ -207,8 +253,8 @@ type QueueInfo struct {
 	Name string
 	// Config has every default filled in.
 	Config QueueConfig
-	// Backlog is the number of unfinished jobs, with leased and delayed ones, without dead letters. It is counted up to
-	// about 1,000,000.
+	// Backlog is the number of unfinished jobs, with leased and delayed ones, without dead letters and scheduled jobs.
+	// It is counted up to about 1,000,000.
 	Backlog uint64
 	// Leased, Delayed and DeadLetters are the numbers of jobs that workers have, that wait for a retry, and that failed.
 	Leased, Delayed, DeadLetters uint32
@@ -221,24 +267,28 @@ type QueueInfo struct {
 	OldestTime  time.Time
 	// Stalled says why the queue takes no new jobs, and what to do; it is empty if it does.
 	Stalled string
+	Paused  bool
+	// Scheduled is the number of jobs that are not due yet, counted like Backlog.
+	Scheduled uint64
+	// Cancelled is the number of jobs that were cancelled since the queue was created.
+	Cancelled uint64
 }
 
 func queueInfoOf(wire *synodpb.Queue) QueueInfo {
 	config := wire.GetConfig()
-	info := QueueInfo{
+	return QueueInfo{
 		Name: wire.GetName(), Backlog: wire.GetBacklog(), Leased: wire.GetLeased(), Delayed: wire.GetDelayed(),
 		DeadLetters: wire.GetDeadLetters(), Acknowledged: wire.GetAcknowledged(), Scanned: wire.GetScanned(),
-		OldestIndex: wire.GetOldestIndex(), Stalled: wire.GetStalled(),
+		OldestIndex: wire.GetOldestIndex(), OldestTime: timeOf(wire.GetOldestTime()), Stalled: wire.GetStalled(),
+		Paused: wire.GetPaused(), Scheduled: wire.GetScheduled(), Cancelled: wire.GetCancelled(),
 		Config: QueueConfig{
 			Query: queryOf(config.GetQuery()), Lease: config.GetLease().AsDuration(), MaxAttempts: config.GetMaxAttempts(),
 			Backoff: config.GetBackoff().AsDuration(), MaxBackoff: config.GetMaxBackoff().AsDuration(),
 			OrderBy: config.GetOrderBy(), MaxInFlight: config.GetMaxInFlight(), MaxDeadLetters: config.GetMaxDeadLetters(),
+			JobTimeout: config.GetTimeout().AsDuration(), MaxLeased: new(config.GetMaxLeased()), Rate: new(config.GetRate()),
+			OnDeadLetter: OnDeadLetter(config.GetOnDeadLetter()),
 		},
 	}
-	if wire.GetOldestTime() != nil {
-		info.OldestTime = wire.GetOldestTime().AsTime()
-	}
-	return info
 }
 
 // Get returns the queue's configuration and state.

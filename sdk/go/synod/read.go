@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"google.golang.org/protobuf/types/known/durationpb"
+	"google.golang.org/protobuf/types/known/timestamppb"
 
 	"synod.dev/sdk/go/synodpb"
 )
@@ -80,20 +81,27 @@ type Entry struct {
 	Tombstone Tombstone
 	// Redacted: one of the entry's streams was erased, so it has lost its payload and headers.
 	Redacted bool
+	// DueTime is when queues may deliver the entry; zero if it has no delay.
+	DueTime time.Time
 }
 
 // Text returns the payload as a string. It does not check that it is UTF-8.
 func (e Entry) Text() string { return string(e.Payload) }
 
 func entryOf(wire *synodpb.Entry) Entry {
-	entry := Entry{
+	return Entry{
 		Index: wire.GetIndex(), Payload: wire.GetPayload(), Headers: wire.GetHeaders(), Type: wire.GetType(), Tags: wire.GetTags(),
 		Grant: wire.GetGrant(), Tombstone: Tombstone(wire.GetTombstone()), Redacted: wire.GetRedacted(),
+		Time: timeOf(wire.GetTime()), DueTime: timeOf(wire.GetDueTime()),
 	}
-	if wire.GetTime() != nil {
-		entry.Time = wire.GetTime().AsTime()
+}
+
+// timeOf returns the zero time for an unset field.
+func timeOf(wire *timestamppb.Timestamp) time.Time {
+	if wire == nil {
+		return time.Time{}
 	}
-	return entry
+	return wire.AsTime()
 }
 
 // ReadOption changes what [Client.Read] returns. A [Consistency] is one, and so are a [Query], [FromIndex] and

@@ -66,6 +66,10 @@ const (
 	ErrTooManyQueues      Reason = "TOO_MANY_QUEUES"
 	ErrTooManyCheckpoints Reason = "TOO_MANY_CHECKPOINTS"
 	ErrQuotaExceeded      Reason = "QUOTA_EXCEEDED"
+	ErrLockLost           Reason = "LOCK_LOST"
+	ErrTooManyLocks       Reason = "TOO_MANY_LOCKS"
+	ErrUnknownSchedule    Reason = "UNKNOWN_SCHEDULE"
+	ErrTooManySchedules   Reason = "TOO_MANY_SCHEDULES"
 	// ErrDemoted: another log takes over from this one. Writes are retried until their deadline.
 	ErrDemoted Reason = "DEMOTED"
 	// ErrUnauthenticated and ErrPermissionDenied are not retried; a later request may succeed.

@@ -94,6 +94,16 @@ func (c *Client) bounded(ctx context.Context) (context.Context, context.CancelFu
 	return context.WithTimeout(ctx, c.timeout)
 }
 
+// retryIfValid is retry, unless misuse is set.
+func retryIfValid[Q, A any](
+	ctx context.Context, c *Client, misuse *Error, rpc func(context.Context, Q, ...grpc.CallOption) (*A, error), request Q,
+) (*A, error) {
+	if misuse != nil {
+		return nil, misuse
+	}
+	return retry(ctx, c, rpc, request)
+}
+
 // retry sends an idempotent request until it succeeds, the context ends or the client is closed.
 func retry[Q, A any](
 	ctx context.Context, c *Client, rpc func(context.Context, Q, ...grpc.CallOption) (A, error), request Q,

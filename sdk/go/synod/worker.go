@@ -6,8 +6,10 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
+	"os"
 	"runtime/debug"
 	"slices"
+	"strings"
 	"sync"
 	"time"
 
@@ -26,8 +28,15 @@ const (
 	outagePause = time.Second
 )
 
-// Handler does a job. Its context is cancelled, with the cause [ErrLeaseLost], if the lease is lost, or could not be
-// extended and is about to expire. It must then stop, because another worker may get the job.
+// workerName is what a list of jobs shows as their worker: the host's name, which in a pod is the pod's.
+var workerName = sync.OnceValue(func() string {
+	// The name is optional.
+	host, _ := os.Hostname()
+	return strings.ToValidUTF8(host[:min(len(host), 64)], "")
+})
+
+// Handler does a job. Its context is cancelled, with the cause [ErrLeaseLost], if the job is cancelled or times out, or if
+// its lease is lost or about to expire. It must then stop, because another worker may get the job.
 type Handler func(ctx context.Context, job Job) error
 
 type permanentError struct{ error }
@@ -106,7 +115,7 @@ func (w *worker) claim(ctx context.Context) ([]Job, error) {
 	for ctx.Err() == nil {
 		free := min(w.concurrency-len(w.running), requestJobs)
 		attempt, cancel := context.WithTimeout(client.ctx, workerTimeout)
-		request := &synodpb.ClaimRequest{Name: w.queue.name, Max: uint32(free), Wait: durationpb.New(workerWait)}
+		request := &synodpb.ClaimRequest{Name: w.queue.name, Max: uint32(free), Wait: durationpb.New(workerWait), Worker: workerName()}
 		sentAt := time.Now()
 		response, err := client.queues.Claim(attempt, request)
 		cancel()
@@ -222,8 +231,11 @@ func (w *worker) handle(ctx context.Context, job Job, log *slog.Logger) (err err
 	return w.handler(ctx, job)
 }
 
-// keepLease extends the lease until ctx ends, or the lease is lost or about to expire. It returns how to settle the job then.
+// keepLease extends the lease until ctx ends, the attempt times out, or the lease is lost or about to expire. It returns how
+// to settle the job then.
 func (w *worker) keepLease(ctx context.Context, job Job) *synodpb.SettleRequest {
+	ctx, cancel := context.WithDeadline(ctx, job.leasedAt.Add(job.Timeout-min(job.Lease, job.Timeout)/10))
+	defer cancel()
 	for leasedAt := job.leasedAt; sleep(ctx, time.Until(leasedAt.Add(job.Lease/3))); {
 		deadline := leaseDeadline(job, leasedAt)
 		// If this process has stalled, the job may be the cause, so its attempt counts.
@@ -231,13 +243,13 @@ func (w *worker) keepLease(ctx context.Context, job Job) *synodpb.SettleRequest 
 			return nil
 		}
 		var err error
-		if leasedAt, err = w.extend(ctx, job, deadline); err == ErrLeaseLost {
-			return nil
-		} else if err != nil {
+		if leasedAt, err = w.extend(ctx, job, deadline); err != nil && ctx.Err() == nil {
+			// Also with a lost receipt: the group of a cancelled job waits for this.
 			return release()
 		}
 	}
-	return nil
+	<-ctx.Done()
+	return &synodpb.SettleRequest{Action: &synodpb.SettleRequest_Retry_{Retry: &synodpb.SettleRequest_Retry{Error: "the attempt timed out"}}}
 }
 
 // extend returns the earliest start of the new lease, or ErrLeaseLost if the receipt can no longer be used.

@@ -188,6 +188,14 @@ const (
 	Reason_REASON_QUOTA_EXCEEDED Reason = 82
 	// There are too many names of checkpoints: delete one. `synod checkpoint list` shows them.
 	Reason_REASON_TOO_MANY_CHECKPOINTS Reason = 83
+	// The token is not the lock's current one, because the lock expired or was released: stop the work, and acquire it again.
+	Reason_REASON_LOCK_LOST Reason = 90
+	// The table of lock holders and waiters, or the grant's share of it, is full: release some. `synod lock --list` shows them.
+	Reason_REASON_TOO_MANY_LOCKS Reason = 91
+	// There is no such schedule. `synod schedule list` shows them.
+	Reason_REASON_UNKNOWN_SCHEDULE Reason = 92
+	// The table of schedules, or the grant's share of it, is full: delete one.
+	Reason_REASON_TOO_MANY_SCHEDULES Reason = 93
 	// From client libraries only: the request or its response was lost in transit.
 	Reason_REASON_TRANSPORT Reason = 64
 	// From client libraries only: the member sent an entry out of order.
@@ -278,6 +286,10 @@ var (
 		81: "REASON_DEMOTION_CONFLICT",
 		82: "REASON_QUOTA_EXCEEDED",
 		83: "REASON_TOO_MANY_CHECKPOINTS",
+		90: "REASON_LOCK_LOST",
+		91: "REASON_TOO_MANY_LOCKS",
+		92: "REASON_UNKNOWN_SCHEDULE",
+		93: "REASON_TOO_MANY_SCHEDULES",
 		64: "REASON_TRANSPORT",
 		65: "REASON_OUT_OF_ORDER",
 		69: "REASON_CLOSED",
@@ -362,6 +374,10 @@ var (
 		"REASON_DEMOTION_CONFLICT":    81,
 		"REASON_QUOTA_EXCEEDED":       82,
 		"REASON_TOO_MANY_CHECKPOINTS": 83,
+		"REASON_LOCK_LOST":            90,
+		"REASON_TOO_MANY_LOCKS":       91,
+		"REASON_UNKNOWN_SCHEDULE":     92,
+		"REASON_TOO_MANY_SCHEDULES":   93,
 		"REASON_TRANSPORT":            64,
 		"REASON_OUT_OF_ORDER":         65,
 		"REASON_CLOSED":               69,
@@ -632,7 +648,7 @@ const file_synod_v1_errors_proto_rawDesc = "" +
 	"\v_checkpointB\a\n" +
 	"\x05_nextB\x10\n" +
 	"\x0e_fencing_epochB\v\n" +
-	"\t_conflict*\xf9\x0f\n" +
+	"\t_conflict*\xe6\x10\n" +
 	"\x06Reason\x12\x16\n" +
 	"\x12REASON_UNSPECIFIED\x10\x00\x12\x14\n" +
 	"\x10REASON_NO_LEADER\x10\x01\x12\x1a\n" +
@@ -715,6 +731,10 @@ const file_synod_v1_errors_proto_rawDesc = "" +
 	"\x18REASON_DEMOTION_CONFLICT\x10Q\x12\x19\n" +
 	"\x15REASON_QUOTA_EXCEEDED\x10R\x12\x1f\n" +
 	"\x1bREASON_TOO_MANY_CHECKPOINTS\x10S\x12\x14\n" +
+	"\x10REASON_LOCK_LOST\x10Z\x12\x19\n" +
+	"\x15REASON_TOO_MANY_LOCKS\x10[\x12\x1b\n" +
+	"\x17REASON_UNKNOWN_SCHEDULE\x10\\\x12\x1d\n" +
+	"\x19REASON_TOO_MANY_SCHEDULES\x10]\x12\x14\n" +
 	"\x10REASON_TRANSPORT\x10@\x12\x17\n" +
 	"\x13REASON_OUT_OF_ORDER\x10A\x12\x11\n" +
 	"\rREASON_CLOSED\x10E*Q\n" +

@@ -339,9 +339,13 @@ type AppendRequest struct {
 	// Acknowledge these jobs together with the append: both happen, or neither. Fails with LEASE_LOST unless every receipt
 	// is valid.
 	Ack *Acknowledgement `protobuf:"bytes,3,opt,name=ack,proto3" json:"ack,omitempty"`
+	// Cancel these jobs together with the append: both happen, or neither. Jobs that have finished are ignored.
+	Cancel *Cancellation `protobuf:"bytes,15,opt,name=cancel,proto3" json:"cancel,omitempty"`
 	// Append only if no later leadership than this fencing epoch, from WatchRole, has started; otherwise the request fails
 	// with FENCED.
 	Fence *uint64 `protobuf:"varint,4,opt,name=fence,proto3,oneof" json:"fence,omitempty"`
+	// Append only while this lock is held with this token; otherwise the request fails with LOCK_LOST.
+	Lock *LockToken `protobuf:"bytes,7,opt,name=lock,proto3" json:"lock,omitempty"`
 	// How the log recognizes a retry of this request. If unset, a retry is appended again.
 	//
 	// Types that are valid to be assigned to Identity:
@@ -404,11 +408,25 @@ func (x *AppendRequest) GetAck() *Acknowledgement {
 	return nil
 }
 
+func (x *AppendRequest) GetCancel() *Cancellation {
+	if x != nil {
+		return x.Cancel
+	}
+	return nil
+}
+
 func (x *AppendRequest) GetFence() uint64 {
 	if x != nil && x.Fence != nil {
 		return *x.Fence
 	}
 	return 0
+}
+
+func (x *AppendRequest) GetLock() *LockToken {
+	if x != nil {
+		return x.Lock
+	}
+	return nil
 }
 
 func (x *AppendRequest) GetIdentity() isAppendRequest_Identity {
@@ -469,7 +487,14 @@ type NewEntry struct {
 	Tags []string `protobuf:"bytes,4,rep,name=tags,proto3" json:"tags,omitempty"`
 	// DELETE or ERASE makes this entry a tombstone, which deletes its stream. It has exactly one tag and no other field. A
 	// remote client needs the permission `delete`.
-	Tombstone     Tombstone `protobuf:"varint,5,opt,name=tombstone,proto3,enum=synod.v1.Tombstone" json:"tombstone,omitempty"`
+	Tombstone Tombstone `protobuf:"varint,5,opt,name=tombstone,proto3,enum=synod.v1.Tombstone" json:"tombstone,omitempty"`
+	// When queues may deliver the entry; if unset, at once. Readers see it at once in any case.
+	//
+	// Types that are valid to be assigned to Due:
+	//
+	//	*NewEntry_Delay
+	//	*NewEntry_DueTime
+	Due           isNewEntry_Due `protobuf_oneof:"due"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -538,6 +563,49 @@ func (x *NewEntry) GetTombstone() Tombstone {
 	}
 	return Tombstone_TOMBSTONE_UNSPECIFIED
 }
+
+func (x *NewEntry) GetDue() isNewEntry_Due {
+	if x != nil {
+		return x.Due
+	}
+	return nil
+}
+
+func (x *NewEntry) GetDelay() *durationpb.Duration {
+	if x != nil {
+		if x, ok := x.Due.(*NewEntry_Delay); ok {
+			return x.Delay
+		}
+	}
+	return nil
+}
+
+func (x *NewEntry) GetDueTime() *timestamppb.Timestamp {
+	if x != nil {
+		if x, ok := x.Due.(*NewEntry_DueTime); ok {
+			return x.DueTime
+		}
+	}
+	return nil
+}
+
+type isNewEntry_Due interface {
+	isNewEntry_Due()
+}
+
+type NewEntry_Delay struct {
+	// This long after the append: from 0 to 100 years.
+	Delay *durationpb.Duration `protobuf:"bytes,6,opt,name=delay,proto3,oneof"`
+}
+
+type NewEntry_DueTime struct {
+	// At this time, from 1970 to 2199. A time in the past means at once.
+	DueTime *timestamppb.Timestamp `protobuf:"bytes,7,opt,name=due_time,json=dueTime,proto3,oneof"`
+}
+
+func (*NewEntry_Delay) isNewEntry_Due() {}
+
+func (*NewEntry_DueTime) isNewEntry_Due() {}
 
 // Selects entries by type and tags, as in the Dynamic Consistency Boundary specification.
 type Query struct {
@@ -773,14 +841,124 @@ func (x *Acknowledgement) GetReceipts() []string {
 	return nil
 }
 
+// Jobs of one queue that an append cancels.
+type Cancellation struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// The queue's name.
+	Queue string `protobuf:"bytes,1,opt,name=queue,proto3" json:"queue,omitempty"`
+	// The indexes of the jobs: 1 to 1,000.
+	Indexes       []uint64 `protobuf:"varint,2,rep,packed,name=indexes,proto3" json:"indexes,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *Cancellation) Reset() {
+	*x = Cancellation{}
+	mi := &file_synod_v1_log_proto_msgTypes[10]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *Cancellation) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*Cancellation) ProtoMessage() {}
+
+func (x *Cancellation) ProtoReflect() protoreflect.Message {
+	mi := &file_synod_v1_log_proto_msgTypes[10]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use Cancellation.ProtoReflect.Descriptor instead.
+func (*Cancellation) Descriptor() ([]byte, []int) {
+	return file_synod_v1_log_proto_rawDescGZIP(), []int{10}
+}
+
+func (x *Cancellation) GetQueue() string {
+	if x != nil {
+		return x.Queue
+	}
+	return ""
+}
+
+func (x *Cancellation) GetIndexes() []uint64 {
+	if x != nil {
+		return x.Indexes
+	}
+	return nil
+}
+
+// One acquisition of a lock.
+type LockToken struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// The lock's name.
+	Name string `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
+	// Its fencing token, from Acquire.
+	Token         uint64 `protobuf:"varint,2,opt,name=token,proto3" json:"token,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *LockToken) Reset() {
+	*x = LockToken{}
+	mi := &file_synod_v1_log_proto_msgTypes[11]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *LockToken) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*LockToken) ProtoMessage() {}
+
+func (x *LockToken) ProtoReflect() protoreflect.Message {
+	mi := &file_synod_v1_log_proto_msgTypes[11]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use LockToken.ProtoReflect.Descriptor instead.
+func (*LockToken) Descriptor() ([]byte, []int) {
+	return file_synod_v1_log_proto_rawDescGZIP(), []int{11}
+}
+
+func (x *LockToken) GetName() string {
+	if x != nil {
+		return x.Name
+	}
+	return ""
+}
+
+func (x *LockToken) GetToken() uint64 {
+	if x != nil {
+		return x.Token
+	}
+	return 0
+}
+
 // The position of a request in its session.
 type SessionCall struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// The session's id, from OpenSession.
 	Session uint64 `protobuf:"varint,1,opt,name=session,proto3" json:"session,omitempty"`
 	// The number of the request: 1 for the first, then one more each. A number after the next one is rejected, so that a
-	// session's requests are appended in order. A request that failed with CONDITION_FAILED, COMPACTED, BEYOND_TAIL
-	// or LEASE_LOST has used its number.
+	// session's requests are appended in order. A request that failed with CONDITION_FAILED, COMPACTED, BEYOND_TAIL,
+	// LOCK_LOST or LEASE_LOST has used its number.
 	Sequence uint64 `protobuf:"varint,2,opt,name=sequence,proto3" json:"sequence,omitempty"`
 	// The client has the responses to all requests up to this number, so the log may forget them.
 	Acknowledged  uint64 `protobuf:"varint,3,opt,name=acknowledged,proto3" json:"acknowledged,omitempty"`
@@ -790,7 +968,7 @@ type SessionCall struct {
 
 func (x *SessionCall) Reset() {
 	*x = SessionCall{}
-	mi := &file_synod_v1_log_proto_msgTypes[10]
+	mi := &file_synod_v1_log_proto_msgTypes[12]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -802,7 +980,7 @@ func (x *SessionCall) String() string {
 func (*SessionCall) ProtoMessage() {}
 
 func (x *SessionCall) ProtoReflect() protoreflect.Message {
-	mi := &file_synod_v1_log_proto_msgTypes[10]
+	mi := &file_synod_v1_log_proto_msgTypes[12]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -815,7 +993,7 @@ func (x *SessionCall) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SessionCall.ProtoReflect.Descriptor instead.
 func (*SessionCall) Descriptor() ([]byte, []int) {
-	return file_synod_v1_log_proto_rawDescGZIP(), []int{10}
+	return file_synod_v1_log_proto_rawDescGZIP(), []int{12}
 }
 
 func (x *SessionCall) GetSession() uint64 {
@@ -854,7 +1032,7 @@ type IdempotencyKey struct {
 
 func (x *IdempotencyKey) Reset() {
 	*x = IdempotencyKey{}
-	mi := &file_synod_v1_log_proto_msgTypes[11]
+	mi := &file_synod_v1_log_proto_msgTypes[13]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -866,7 +1044,7 @@ func (x *IdempotencyKey) String() string {
 func (*IdempotencyKey) ProtoMessage() {}
 
 func (x *IdempotencyKey) ProtoReflect() protoreflect.Message {
-	mi := &file_synod_v1_log_proto_msgTypes[11]
+	mi := &file_synod_v1_log_proto_msgTypes[13]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -879,7 +1057,7 @@ func (x *IdempotencyKey) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use IdempotencyKey.ProtoReflect.Descriptor instead.
 func (*IdempotencyKey) Descriptor() ([]byte, []int) {
-	return file_synod_v1_log_proto_rawDescGZIP(), []int{11}
+	return file_synod_v1_log_proto_rawDescGZIP(), []int{13}
 }
 
 func (x *IdempotencyKey) GetKey() []byte {
@@ -911,7 +1089,7 @@ type AppendResponse struct {
 
 func (x *AppendResponse) Reset() {
 	*x = AppendResponse{}
-	mi := &file_synod_v1_log_proto_msgTypes[12]
+	mi := &file_synod_v1_log_proto_msgTypes[14]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -923,7 +1101,7 @@ func (x *AppendResponse) String() string {
 func (*AppendResponse) ProtoMessage() {}
 
 func (x *AppendResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_synod_v1_log_proto_msgTypes[12]
+	mi := &file_synod_v1_log_proto_msgTypes[14]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -936,7 +1114,7 @@ func (x *AppendResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AppendResponse.ProtoReflect.Descriptor instead.
 func (*AppendResponse) Descriptor() ([]byte, []int) {
-	return file_synod_v1_log_proto_rawDescGZIP(), []int{12}
+	return file_synod_v1_log_proto_rawDescGZIP(), []int{14}
 }
 
 func (x *AppendResponse) GetFirstIndex() uint64 {
@@ -969,7 +1147,7 @@ type OpenSessionRequest struct {
 
 func (x *OpenSessionRequest) Reset() {
 	*x = OpenSessionRequest{}
-	mi := &file_synod_v1_log_proto_msgTypes[13]
+	mi := &file_synod_v1_log_proto_msgTypes[15]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -981,7 +1159,7 @@ func (x *OpenSessionRequest) String() string {
 func (*OpenSessionRequest) ProtoMessage() {}
 
 func (x *OpenSessionRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_synod_v1_log_proto_msgTypes[13]
+	mi := &file_synod_v1_log_proto_msgTypes[15]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -994,7 +1172,7 @@ func (x *OpenSessionRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use OpenSessionRequest.ProtoReflect.Descriptor instead.
 func (*OpenSessionRequest) Descriptor() ([]byte, []int) {
-	return file_synod_v1_log_proto_rawDescGZIP(), []int{13}
+	return file_synod_v1_log_proto_rawDescGZIP(), []int{15}
 }
 
 // A session.
@@ -1008,7 +1186,7 @@ type OpenSessionResponse struct {
 
 func (x *OpenSessionResponse) Reset() {
 	*x = OpenSessionResponse{}
-	mi := &file_synod_v1_log_proto_msgTypes[14]
+	mi := &file_synod_v1_log_proto_msgTypes[16]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1020,7 +1198,7 @@ func (x *OpenSessionResponse) String() string {
 func (*OpenSessionResponse) ProtoMessage() {}
 
 func (x *OpenSessionResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_synod_v1_log_proto_msgTypes[14]
+	mi := &file_synod_v1_log_proto_msgTypes[16]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1033,7 +1211,7 @@ func (x *OpenSessionResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use OpenSessionResponse.ProtoReflect.Descriptor instead.
 func (*OpenSessionResponse) Descriptor() ([]byte, []int) {
-	return file_synod_v1_log_proto_rawDescGZIP(), []int{14}
+	return file_synod_v1_log_proto_rawDescGZIP(), []int{16}
 }
 
 func (x *OpenSessionResponse) GetSession() uint64 {
@@ -1054,7 +1232,7 @@ type CloseSessionRequest struct {
 
 func (x *CloseSessionRequest) Reset() {
 	*x = CloseSessionRequest{}
-	mi := &file_synod_v1_log_proto_msgTypes[15]
+	mi := &file_synod_v1_log_proto_msgTypes[17]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1066,7 +1244,7 @@ func (x *CloseSessionRequest) String() string {
 func (*CloseSessionRequest) ProtoMessage() {}
 
 func (x *CloseSessionRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_synod_v1_log_proto_msgTypes[15]
+	mi := &file_synod_v1_log_proto_msgTypes[17]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1079,7 +1257,7 @@ func (x *CloseSessionRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CloseSessionRequest.ProtoReflect.Descriptor instead.
 func (*CloseSessionRequest) Descriptor() ([]byte, []int) {
-	return file_synod_v1_log_proto_rawDescGZIP(), []int{15}
+	return file_synod_v1_log_proto_rawDescGZIP(), []int{17}
 }
 
 func (x *CloseSessionRequest) GetSession() uint64 {
@@ -1098,7 +1276,7 @@ type CloseSessionResponse struct {
 
 func (x *CloseSessionResponse) Reset() {
 	*x = CloseSessionResponse{}
-	mi := &file_synod_v1_log_proto_msgTypes[16]
+	mi := &file_synod_v1_log_proto_msgTypes[18]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1110,7 +1288,7 @@ func (x *CloseSessionResponse) String() string {
 func (*CloseSessionResponse) ProtoMessage() {}
 
 func (x *CloseSessionResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_synod_v1_log_proto_msgTypes[16]
+	mi := &file_synod_v1_log_proto_msgTypes[18]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1123,7 +1301,7 @@ func (x *CloseSessionResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CloseSessionResponse.ProtoReflect.Descriptor instead.
 func (*CloseSessionResponse) Descriptor() ([]byte, []int) {
-	return file_synod_v1_log_proto_rawDescGZIP(), []int{16}
+	return file_synod_v1_log_proto_rawDescGZIP(), []int{18}
 }
 
 // One append of the stream.
@@ -1141,7 +1319,7 @@ type AppendStreamRequest struct {
 
 func (x *AppendStreamRequest) Reset() {
 	*x = AppendStreamRequest{}
-	mi := &file_synod_v1_log_proto_msgTypes[17]
+	mi := &file_synod_v1_log_proto_msgTypes[19]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1153,7 +1331,7 @@ func (x *AppendStreamRequest) String() string {
 func (*AppendStreamRequest) ProtoMessage() {}
 
 func (x *AppendStreamRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_synod_v1_log_proto_msgTypes[17]
+	mi := &file_synod_v1_log_proto_msgTypes[19]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1166,7 +1344,7 @@ func (x *AppendStreamRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AppendStreamRequest.ProtoReflect.Descriptor instead.
 func (*AppendStreamRequest) Descriptor() ([]byte, []int) {
-	return file_synod_v1_log_proto_rawDescGZIP(), []int{17}
+	return file_synod_v1_log_proto_rawDescGZIP(), []int{19}
 }
 
 func (x *AppendStreamRequest) GetRequestId() uint64 {
@@ -1208,7 +1386,7 @@ type AppendStreamResponse struct {
 
 func (x *AppendStreamResponse) Reset() {
 	*x = AppendStreamResponse{}
-	mi := &file_synod_v1_log_proto_msgTypes[18]
+	mi := &file_synod_v1_log_proto_msgTypes[20]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1220,7 +1398,7 @@ func (x *AppendStreamResponse) String() string {
 func (*AppendStreamResponse) ProtoMessage() {}
 
 func (x *AppendStreamResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_synod_v1_log_proto_msgTypes[18]
+	mi := &file_synod_v1_log_proto_msgTypes[20]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1233,7 +1411,7 @@ func (x *AppendStreamResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AppendStreamResponse.ProtoReflect.Descriptor instead.
 func (*AppendStreamResponse) Descriptor() ([]byte, []int) {
-	return file_synod_v1_log_proto_rawDescGZIP(), []int{18}
+	return file_synod_v1_log_proto_rawDescGZIP(), []int{20}
 }
 
 func (x *AppendStreamResponse) GetRequestId() uint64 {
@@ -1306,14 +1484,16 @@ type Entry struct {
 	// Set if this entry ends the stream of its only tag.
 	Tombstone Tombstone `protobuf:"varint,8,opt,name=tombstone,proto3,enum=synod.v1.Tombstone" json:"tombstone,omitempty"`
 	// Whether one of its streams was erased, so that it has lost its payload and headers.
-	Redacted      bool `protobuf:"varint,9,opt,name=redacted,proto3" json:"redacted,omitempty"`
+	Redacted bool `protobuf:"varint,9,opt,name=redacted,proto3" json:"redacted,omitempty"`
+	// No queue delivers the entry before this time; unset if it was appended without a delay or due time.
+	DueTime       *timestamppb.Timestamp `protobuf:"bytes,10,opt,name=due_time,json=dueTime,proto3" json:"due_time,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *Entry) Reset() {
 	*x = Entry{}
-	mi := &file_synod_v1_log_proto_msgTypes[19]
+	mi := &file_synod_v1_log_proto_msgTypes[21]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1325,7 +1505,7 @@ func (x *Entry) String() string {
 func (*Entry) ProtoMessage() {}
 
 func (x *Entry) ProtoReflect() protoreflect.Message {
-	mi := &file_synod_v1_log_proto_msgTypes[19]
+	mi := &file_synod_v1_log_proto_msgTypes[21]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1338,7 +1518,7 @@ func (x *Entry) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Entry.ProtoReflect.Descriptor instead.
 func (*Entry) Descriptor() ([]byte, []int) {
-	return file_synod_v1_log_proto_rawDescGZIP(), []int{19}
+	return file_synod_v1_log_proto_rawDescGZIP(), []int{21}
 }
 
 func (x *Entry) GetIndex() uint64 {
@@ -1404,6 +1584,13 @@ func (x *Entry) GetRedacted() bool {
 	return false
 }
 
+func (x *Entry) GetDueTime() *timestamppb.Timestamp {
+	if x != nil {
+		return x.DueTime
+	}
+	return nil
+}
+
 // A request for a page of entries.
 type ReadRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -1432,7 +1619,7 @@ type ReadRequest struct {
 
 func (x *ReadRequest) Reset() {
 	*x = ReadRequest{}
-	mi := &file_synod_v1_log_proto_msgTypes[20]
+	mi := &file_synod_v1_log_proto_msgTypes[22]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1444,7 +1631,7 @@ func (x *ReadRequest) String() string {
 func (*ReadRequest) ProtoMessage() {}
 
 func (x *ReadRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_synod_v1_log_proto_msgTypes[20]
+	mi := &file_synod_v1_log_proto_msgTypes[22]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1457,7 +1644,7 @@ func (x *ReadRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReadRequest.ProtoReflect.Descriptor instead.
 func (*ReadRequest) Descriptor() ([]byte, []int) {
-	return file_synod_v1_log_proto_rawDescGZIP(), []int{20}
+	return file_synod_v1_log_proto_rawDescGZIP(), []int{22}
 }
 
 func (x *ReadRequest) GetFrom() uint64 {
@@ -1529,7 +1716,7 @@ type ReadBatchRequest struct {
 
 func (x *ReadBatchRequest) Reset() {
 	*x = ReadBatchRequest{}
-	mi := &file_synod_v1_log_proto_msgTypes[21]
+	mi := &file_synod_v1_log_proto_msgTypes[23]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1541,7 +1728,7 @@ func (x *ReadBatchRequest) String() string {
 func (*ReadBatchRequest) ProtoMessage() {}
 
 func (x *ReadBatchRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_synod_v1_log_proto_msgTypes[21]
+	mi := &file_synod_v1_log_proto_msgTypes[23]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1554,7 +1741,7 @@ func (x *ReadBatchRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReadBatchRequest.ProtoReflect.Descriptor instead.
 func (*ReadBatchRequest) Descriptor() ([]byte, []int) {
-	return file_synod_v1_log_proto_rawDescGZIP(), []int{21}
+	return file_synod_v1_log_proto_rawDescGZIP(), []int{23}
 }
 
 func (x *ReadBatchRequest) GetRanges() []*ReadRange {
@@ -1584,7 +1771,7 @@ type ReadRange struct {
 
 func (x *ReadRange) Reset() {
 	*x = ReadRange{}
-	mi := &file_synod_v1_log_proto_msgTypes[22]
+	mi := &file_synod_v1_log_proto_msgTypes[24]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1596,7 +1783,7 @@ func (x *ReadRange) String() string {
 func (*ReadRange) ProtoMessage() {}
 
 func (x *ReadRange) ProtoReflect() protoreflect.Message {
-	mi := &file_synod_v1_log_proto_msgTypes[22]
+	mi := &file_synod_v1_log_proto_msgTypes[24]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1609,7 +1796,7 @@ func (x *ReadRange) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReadRange.ProtoReflect.Descriptor instead.
 func (*ReadRange) Descriptor() ([]byte, []int) {
-	return file_synod_v1_log_proto_rawDescGZIP(), []int{22}
+	return file_synod_v1_log_proto_rawDescGZIP(), []int{24}
 }
 
 func (x *ReadRange) GetFrom() uint64 {
@@ -1638,7 +1825,7 @@ type ReadBatchResponse struct {
 
 func (x *ReadBatchResponse) Reset() {
 	*x = ReadBatchResponse{}
-	mi := &file_synod_v1_log_proto_msgTypes[23]
+	mi := &file_synod_v1_log_proto_msgTypes[25]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1650,7 +1837,7 @@ func (x *ReadBatchResponse) String() string {
 func (*ReadBatchResponse) ProtoMessage() {}
 
 func (x *ReadBatchResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_synod_v1_log_proto_msgTypes[23]
+	mi := &file_synod_v1_log_proto_msgTypes[25]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1663,7 +1850,7 @@ func (x *ReadBatchResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReadBatchResponse.ProtoReflect.Descriptor instead.
 func (*ReadBatchResponse) Descriptor() ([]byte, []int) {
-	return file_synod_v1_log_proto_rawDescGZIP(), []int{23}
+	return file_synod_v1_log_proto_rawDescGZIP(), []int{25}
 }
 
 func (x *ReadBatchResponse) GetPages() []*ReadResponse {
@@ -1693,7 +1880,7 @@ type ReadResponse struct {
 
 func (x *ReadResponse) Reset() {
 	*x = ReadResponse{}
-	mi := &file_synod_v1_log_proto_msgTypes[24]
+	mi := &file_synod_v1_log_proto_msgTypes[26]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1705,7 +1892,7 @@ func (x *ReadResponse) String() string {
 func (*ReadResponse) ProtoMessage() {}
 
 func (x *ReadResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_synod_v1_log_proto_msgTypes[24]
+	mi := &file_synod_v1_log_proto_msgTypes[26]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1718,7 +1905,7 @@ func (x *ReadResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReadResponse.ProtoReflect.Descriptor instead.
 func (*ReadResponse) Descriptor() ([]byte, []int) {
-	return file_synod_v1_log_proto_rawDescGZIP(), []int{24}
+	return file_synod_v1_log_proto_rawDescGZIP(), []int{26}
 }
 
 func (x *ReadResponse) GetEntries() []*Entry {
@@ -1788,7 +1975,7 @@ type SubscribeRequest struct {
 
 func (x *SubscribeRequest) Reset() {
 	*x = SubscribeRequest{}
-	mi := &file_synod_v1_log_proto_msgTypes[25]
+	mi := &file_synod_v1_log_proto_msgTypes[27]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1800,7 +1987,7 @@ func (x *SubscribeRequest) String() string {
 func (*SubscribeRequest) ProtoMessage() {}
 
 func (x *SubscribeRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_synod_v1_log_proto_msgTypes[25]
+	mi := &file_synod_v1_log_proto_msgTypes[27]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1813,7 +2000,7 @@ func (x *SubscribeRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SubscribeRequest.ProtoReflect.Descriptor instead.
 func (*SubscribeRequest) Descriptor() ([]byte, []int) {
-	return file_synod_v1_log_proto_rawDescGZIP(), []int{25}
+	return file_synod_v1_log_proto_rawDescGZIP(), []int{27}
 }
 
 func (x *SubscribeRequest) GetStart() isSubscribeRequest_Start {
@@ -1981,7 +2168,7 @@ type FirstRetained struct {
 
 func (x *FirstRetained) Reset() {
 	*x = FirstRetained{}
-	mi := &file_synod_v1_log_proto_msgTypes[26]
+	mi := &file_synod_v1_log_proto_msgTypes[28]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1993,7 +2180,7 @@ func (x *FirstRetained) String() string {
 func (*FirstRetained) ProtoMessage() {}
 
 func (x *FirstRetained) ProtoReflect() protoreflect.Message {
-	mi := &file_synod_v1_log_proto_msgTypes[26]
+	mi := &file_synod_v1_log_proto_msgTypes[28]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2006,7 +2193,7 @@ func (x *FirstRetained) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FirstRetained.ProtoReflect.Descriptor instead.
 func (*FirstRetained) Descriptor() ([]byte, []int) {
-	return file_synod_v1_log_proto_rawDescGZIP(), []int{26}
+	return file_synod_v1_log_proto_rawDescGZIP(), []int{28}
 }
 
 // Start after the last entry.
@@ -2018,7 +2205,7 @@ type Now struct {
 
 func (x *Now) Reset() {
 	*x = Now{}
-	mi := &file_synod_v1_log_proto_msgTypes[27]
+	mi := &file_synod_v1_log_proto_msgTypes[29]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2030,7 +2217,7 @@ func (x *Now) String() string {
 func (*Now) ProtoMessage() {}
 
 func (x *Now) ProtoReflect() protoreflect.Message {
-	mi := &file_synod_v1_log_proto_msgTypes[27]
+	mi := &file_synod_v1_log_proto_msgTypes[29]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2043,7 +2230,7 @@ func (x *Now) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Now.ProtoReflect.Descriptor instead.
 func (*Now) Descriptor() ([]byte, []int) {
-	return file_synod_v1_log_proto_rawDescGZIP(), []int{27}
+	return file_synod_v1_log_proto_rawDescGZIP(), []int{29}
 }
 
 // End with the last entry.
@@ -2055,7 +2242,7 @@ type AtTail struct {
 
 func (x *AtTail) Reset() {
 	*x = AtTail{}
-	mi := &file_synod_v1_log_proto_msgTypes[28]
+	mi := &file_synod_v1_log_proto_msgTypes[30]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2067,7 +2254,7 @@ func (x *AtTail) String() string {
 func (*AtTail) ProtoMessage() {}
 
 func (x *AtTail) ProtoReflect() protoreflect.Message {
-	mi := &file_synod_v1_log_proto_msgTypes[28]
+	mi := &file_synod_v1_log_proto_msgTypes[30]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2080,7 +2267,7 @@ func (x *AtTail) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AtTail.ProtoReflect.Descriptor instead.
 func (*AtTail) Descriptor() ([]byte, []int) {
-	return file_synod_v1_log_proto_rawDescGZIP(), []int{28}
+	return file_synod_v1_log_proto_rawDescGZIP(), []int{30}
 }
 
 // The next entries, or an event of the stream.
@@ -2104,7 +2291,7 @@ type SubscribeResponse struct {
 
 func (x *SubscribeResponse) Reset() {
 	*x = SubscribeResponse{}
-	mi := &file_synod_v1_log_proto_msgTypes[29]
+	mi := &file_synod_v1_log_proto_msgTypes[31]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2116,7 +2303,7 @@ func (x *SubscribeResponse) String() string {
 func (*SubscribeResponse) ProtoMessage() {}
 
 func (x *SubscribeResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_synod_v1_log_proto_msgTypes[29]
+	mi := &file_synod_v1_log_proto_msgTypes[31]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2129,7 +2316,7 @@ func (x *SubscribeResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SubscribeResponse.ProtoReflect.Descriptor instead.
 func (*SubscribeResponse) Descriptor() ([]byte, []int) {
-	return file_synod_v1_log_proto_rawDescGZIP(), []int{29}
+	return file_synod_v1_log_proto_rawDescGZIP(), []int{31}
 }
 
 func (x *SubscribeResponse) GetEntries() []*Entry {
@@ -2200,7 +2387,7 @@ type CaughtUp struct {
 
 func (x *CaughtUp) Reset() {
 	*x = CaughtUp{}
-	mi := &file_synod_v1_log_proto_msgTypes[30]
+	mi := &file_synod_v1_log_proto_msgTypes[32]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2212,7 +2399,7 @@ func (x *CaughtUp) String() string {
 func (*CaughtUp) ProtoMessage() {}
 
 func (x *CaughtUp) ProtoReflect() protoreflect.Message {
-	mi := &file_synod_v1_log_proto_msgTypes[30]
+	mi := &file_synod_v1_log_proto_msgTypes[32]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2225,7 +2412,7 @@ func (x *CaughtUp) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CaughtUp.ProtoReflect.Descriptor instead.
 func (*CaughtUp) Descriptor() ([]byte, []int) {
-	return file_synod_v1_log_proto_rawDescGZIP(), []int{30}
+	return file_synod_v1_log_proto_rawDescGZIP(), []int{32}
 }
 
 func (x *CaughtUp) GetLastIndex() uint64 {
@@ -2246,7 +2433,7 @@ type Heartbeat struct {
 
 func (x *Heartbeat) Reset() {
 	*x = Heartbeat{}
-	mi := &file_synod_v1_log_proto_msgTypes[31]
+	mi := &file_synod_v1_log_proto_msgTypes[33]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2258,7 +2445,7 @@ func (x *Heartbeat) String() string {
 func (*Heartbeat) ProtoMessage() {}
 
 func (x *Heartbeat) ProtoReflect() protoreflect.Message {
-	mi := &file_synod_v1_log_proto_msgTypes[31]
+	mi := &file_synod_v1_log_proto_msgTypes[33]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2271,7 +2458,7 @@ func (x *Heartbeat) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Heartbeat.ProtoReflect.Descriptor instead.
 func (*Heartbeat) Descriptor() ([]byte, []int) {
-	return file_synod_v1_log_proto_rawDescGZIP(), []int{31}
+	return file_synod_v1_log_proto_rawDescGZIP(), []int{33}
 }
 
 func (x *Heartbeat) GetLastIndex() uint64 {
@@ -2292,7 +2479,7 @@ type TailRequest struct {
 
 func (x *TailRequest) Reset() {
 	*x = TailRequest{}
-	mi := &file_synod_v1_log_proto_msgTypes[32]
+	mi := &file_synod_v1_log_proto_msgTypes[34]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2304,7 +2491,7 @@ func (x *TailRequest) String() string {
 func (*TailRequest) ProtoMessage() {}
 
 func (x *TailRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_synod_v1_log_proto_msgTypes[32]
+	mi := &file_synod_v1_log_proto_msgTypes[34]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2317,7 +2504,7 @@ func (x *TailRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TailRequest.ProtoReflect.Descriptor instead.
 func (*TailRequest) Descriptor() ([]byte, []int) {
-	return file_synod_v1_log_proto_rawDescGZIP(), []int{32}
+	return file_synod_v1_log_proto_rawDescGZIP(), []int{34}
 }
 
 func (x *TailRequest) GetConsistency() *Consistency {
@@ -2340,7 +2527,7 @@ type TailResponse struct {
 
 func (x *TailResponse) Reset() {
 	*x = TailResponse{}
-	mi := &file_synod_v1_log_proto_msgTypes[33]
+	mi := &file_synod_v1_log_proto_msgTypes[35]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2352,7 +2539,7 @@ func (x *TailResponse) String() string {
 func (*TailResponse) ProtoMessage() {}
 
 func (x *TailResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_synod_v1_log_proto_msgTypes[33]
+	mi := &file_synod_v1_log_proto_msgTypes[35]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2365,7 +2552,7 @@ func (x *TailResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TailResponse.ProtoReflect.Descriptor instead.
 func (*TailResponse) Descriptor() ([]byte, []int) {
-	return file_synod_v1_log_proto_rawDescGZIP(), []int{33}
+	return file_synod_v1_log_proto_rawDescGZIP(), []int{35}
 }
 
 func (x *TailResponse) GetLastIndex() uint64 {
@@ -2399,7 +2586,7 @@ type ListStreamsRequest struct {
 
 func (x *ListStreamsRequest) Reset() {
 	*x = ListStreamsRequest{}
-	mi := &file_synod_v1_log_proto_msgTypes[34]
+	mi := &file_synod_v1_log_proto_msgTypes[36]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2411,7 +2598,7 @@ func (x *ListStreamsRequest) String() string {
 func (*ListStreamsRequest) ProtoMessage() {}
 
 func (x *ListStreamsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_synod_v1_log_proto_msgTypes[34]
+	mi := &file_synod_v1_log_proto_msgTypes[36]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2424,7 +2611,7 @@ func (x *ListStreamsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListStreamsRequest.ProtoReflect.Descriptor instead.
 func (*ListStreamsRequest) Descriptor() ([]byte, []int) {
-	return file_synod_v1_log_proto_rawDescGZIP(), []int{34}
+	return file_synod_v1_log_proto_rawDescGZIP(), []int{36}
 }
 
 func (x *ListStreamsRequest) GetCategory() string {
@@ -2470,7 +2657,7 @@ type StreamInfo struct {
 
 func (x *StreamInfo) Reset() {
 	*x = StreamInfo{}
-	mi := &file_synod_v1_log_proto_msgTypes[35]
+	mi := &file_synod_v1_log_proto_msgTypes[37]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2482,7 +2669,7 @@ func (x *StreamInfo) String() string {
 func (*StreamInfo) ProtoMessage() {}
 
 func (x *StreamInfo) ProtoReflect() protoreflect.Message {
-	mi := &file_synod_v1_log_proto_msgTypes[35]
+	mi := &file_synod_v1_log_proto_msgTypes[37]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2495,7 +2682,7 @@ func (x *StreamInfo) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StreamInfo.ProtoReflect.Descriptor instead.
 func (*StreamInfo) Descriptor() ([]byte, []int) {
-	return file_synod_v1_log_proto_rawDescGZIP(), []int{35}
+	return file_synod_v1_log_proto_rawDescGZIP(), []int{37}
 }
 
 func (x *StreamInfo) GetName() string {
@@ -2532,7 +2719,7 @@ type ListStreamsResponse struct {
 
 func (x *ListStreamsResponse) Reset() {
 	*x = ListStreamsResponse{}
-	mi := &file_synod_v1_log_proto_msgTypes[36]
+	mi := &file_synod_v1_log_proto_msgTypes[38]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2544,7 +2731,7 @@ func (x *ListStreamsResponse) String() string {
 func (*ListStreamsResponse) ProtoMessage() {}
 
 func (x *ListStreamsResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_synod_v1_log_proto_msgTypes[36]
+	mi := &file_synod_v1_log_proto_msgTypes[38]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2557,7 +2744,7 @@ func (x *ListStreamsResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListStreamsResponse.ProtoReflect.Descriptor instead.
 func (*ListStreamsResponse) Descriptor() ([]byte, []int) {
-	return file_synod_v1_log_proto_rawDescGZIP(), []int{36}
+	return file_synod_v1_log_proto_rawDescGZIP(), []int{38}
 }
 
 func (x *ListStreamsResponse) GetStreams() []*StreamInfo {
@@ -2589,7 +2776,7 @@ type ListTypesRequest struct {
 
 func (x *ListTypesRequest) Reset() {
 	*x = ListTypesRequest{}
-	mi := &file_synod_v1_log_proto_msgTypes[37]
+	mi := &file_synod_v1_log_proto_msgTypes[39]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2601,7 +2788,7 @@ func (x *ListTypesRequest) String() string {
 func (*ListTypesRequest) ProtoMessage() {}
 
 func (x *ListTypesRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_synod_v1_log_proto_msgTypes[37]
+	mi := &file_synod_v1_log_proto_msgTypes[39]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2614,7 +2801,7 @@ func (x *ListTypesRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListTypesRequest.ProtoReflect.Descriptor instead.
 func (*ListTypesRequest) Descriptor() ([]byte, []int) {
-	return file_synod_v1_log_proto_rawDescGZIP(), []int{37}
+	return file_synod_v1_log_proto_rawDescGZIP(), []int{39}
 }
 
 func (x *ListTypesRequest) GetAfter() string {
@@ -2651,7 +2838,7 @@ type ListTypesResponse struct {
 
 func (x *ListTypesResponse) Reset() {
 	*x = ListTypesResponse{}
-	mi := &file_synod_v1_log_proto_msgTypes[38]
+	mi := &file_synod_v1_log_proto_msgTypes[40]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2663,7 +2850,7 @@ func (x *ListTypesResponse) String() string {
 func (*ListTypesResponse) ProtoMessage() {}
 
 func (x *ListTypesResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_synod_v1_log_proto_msgTypes[38]
+	mi := &file_synod_v1_log_proto_msgTypes[40]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2676,7 +2863,7 @@ func (x *ListTypesResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListTypesResponse.ProtoReflect.Descriptor instead.
 func (*ListTypesResponse) Descriptor() ([]byte, []int) {
-	return file_synod_v1_log_proto_rawDescGZIP(), []int{38}
+	return file_synod_v1_log_proto_rawDescGZIP(), []int{40}
 }
 
 func (x *ListTypesResponse) GetTypes() []string {
@@ -2711,28 +2898,33 @@ const file_synod_v1_log_proto_rawDesc = "" +
 	"\bat_least\x18\x01 \x01(\x04R\aatLeast\"V\n" +
 	"\fStaleBounded\x12+\n" +
 	"\x03max\x18\x01 \x01(\v2\x19.google.protobuf.DurationR\x03max\x12\x19\n" +
-	"\bat_least\x18\x02 \x01(\x04R\aatLeast\"\xc1\x02\n" +
+	"\bat_least\x18\x02 \x01(\x04R\aatLeast\"\x9a\x03\n" +
 	"\rAppendRequest\x12,\n" +
 	"\aentries\x18\n" +
 	" \x03(\v2\x12.synod.v1.NewEntryR\aentries\x121\n" +
 	"\tcondition\x18\x02 \x01(\v2\x13.synod.v1.ConditionR\tcondition\x12+\n" +
-	"\x03ack\x18\x03 \x01(\v2\x19.synod.v1.AcknowledgementR\x03ack\x12\x19\n" +
-	"\x05fence\x18\x04 \x01(\x04H\x01R\x05fence\x88\x01\x01\x121\n" +
+	"\x03ack\x18\x03 \x01(\v2\x19.synod.v1.AcknowledgementR\x03ack\x12.\n" +
+	"\x06cancel\x18\x0f \x01(\v2\x16.synod.v1.CancellationR\x06cancel\x12\x19\n" +
+	"\x05fence\x18\x04 \x01(\x04H\x01R\x05fence\x88\x01\x01\x12'\n" +
+	"\x04lock\x18\a \x01(\v2\x13.synod.v1.LockTokenR\x04lock\x121\n" +
 	"\asession\x18\x05 \x01(\v2\x15.synod.v1.SessionCallH\x00R\asession\x12,\n" +
 	"\x03key\x18\x06 \x01(\v2\x18.synod.v1.IdempotencyKeyH\x00R\x03keyB\n" +
 	"\n" +
 	"\bidentityB\b\n" +
 	"\x06_fenceJ\x04\b\x01\x10\x02J\x04\b\b\x10\tJ\x04\b\t\x10\n" +
-	"\"\xf6\x01\n" +
+	"\"\xe9\x02\n" +
 	"\bNewEntry\x12\x18\n" +
 	"\apayload\x18\x01 \x01(\fR\apayload\x129\n" +
 	"\aheaders\x18\x02 \x03(\v2\x1f.synod.v1.NewEntry.HeadersEntryR\aheaders\x12\x12\n" +
 	"\x04type\x18\x03 \x01(\tR\x04type\x12\x12\n" +
 	"\x04tags\x18\x04 \x03(\tR\x04tags\x121\n" +
-	"\ttombstone\x18\x05 \x01(\x0e2\x13.synod.v1.TombstoneR\ttombstone\x1a:\n" +
+	"\ttombstone\x18\x05 \x01(\x0e2\x13.synod.v1.TombstoneR\ttombstone\x121\n" +
+	"\x05delay\x18\x06 \x01(\v2\x19.google.protobuf.DurationH\x00R\x05delay\x127\n" +
+	"\bdue_time\x18\a \x01(\v2\x1a.google.protobuf.TimestampH\x00R\adueTime\x1a:\n" +
 	"\fHeadersEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
-	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"2\n" +
+	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01B\x05\n" +
+	"\x03due\"2\n" +
 	"\x05Query\x12)\n" +
 	"\x05items\x18\x01 \x03(\v2\x13.synod.v1.QueryItemR\x05items\"5\n" +
 	"\tQueryItem\x12\x14\n" +
@@ -2745,7 +2937,13 @@ const file_synod_v1_log_proto_rawDesc = "" +
 	"\x05exact\x18\x04 \x01(\bR\x05exact\"C\n" +
 	"\x0fAcknowledgement\x12\x14\n" +
 	"\x05queue\x18\x01 \x01(\tR\x05queue\x12\x1a\n" +
-	"\breceipts\x18\x02 \x03(\tR\breceipts\"g\n" +
+	"\breceipts\x18\x02 \x03(\tR\breceipts\">\n" +
+	"\fCancellation\x12\x14\n" +
+	"\x05queue\x18\x01 \x01(\tR\x05queue\x12\x18\n" +
+	"\aindexes\x18\x02 \x03(\x04R\aindexes\"5\n" +
+	"\tLockToken\x12\x12\n" +
+	"\x04name\x18\x01 \x01(\tR\x04name\x12\x14\n" +
+	"\x05token\x18\x02 \x01(\x04R\x05token\"g\n" +
 	"\vSessionCall\x12\x18\n" +
 	"\asession\x18\x01 \x01(\x04R\asession\x12\x1a\n" +
 	"\bsequence\x18\x02 \x01(\x04R\bsequence\x12\"\n" +
@@ -2778,7 +2976,7 @@ const file_synod_v1_log_proto_rawDesc = "" +
 	"request_id\x18\x01 \x01(\x04R\trequestId\x126\n" +
 	"\bappended\x18\x02 \x01(\v2\x18.synod.v1.AppendResponseH\x00R\bappended\x12-\n" +
 	"\afailure\x18\x03 \x01(\v2\x11.synod.v1.FailureH\x00R\afailureB\t\n" +
-	"\aoutcome\"\xe8\x02\n" +
+	"\aoutcome\"\x9f\x03\n" +
 	"\x05Entry\x12\x14\n" +
 	"\x05index\x18\x01 \x01(\x04R\x05index\x12\x18\n" +
 	"\apayload\x18\x02 \x01(\fR\apayload\x12.\n" +
@@ -2788,7 +2986,9 @@ const file_synod_v1_log_proto_rawDesc = "" +
 	"\x04tags\x18\x06 \x03(\tR\x04tags\x12\x14\n" +
 	"\x05grant\x18\a \x01(\tR\x05grant\x121\n" +
 	"\ttombstone\x18\b \x01(\x0e2\x13.synod.v1.TombstoneR\ttombstone\x12\x1a\n" +
-	"\bredacted\x18\t \x01(\bR\bredacted\x1a:\n" +
+	"\bredacted\x18\t \x01(\bR\bredacted\x125\n" +
+	"\bdue_time\x18\n" +
+	" \x01(\v2\x1a.google.protobuf.TimestampR\adueTime\x1a:\n" +
 	"\fHeadersEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
 	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"\x85\x02\n" +
@@ -2904,7 +3104,7 @@ func file_synod_v1_log_proto_rawDescGZIP() []byte {
 }
 
 var file_synod_v1_log_proto_enumTypes = make([]protoimpl.EnumInfo, 1)
-var file_synod_v1_log_proto_msgTypes = make([]protoimpl.MessageInfo, 41)
+var file_synod_v1_log_proto_msgTypes = make([]protoimpl.MessageInfo, 43)
 var file_synod_v1_log_proto_goTypes = []any{
 	(Tombstone)(0),                // 0: synod.v1.Tombstone
 	(*Consistency)(nil),           // 1: synod.v1.Consistency
@@ -2917,105 +3117,112 @@ var file_synod_v1_log_proto_goTypes = []any{
 	(*QueryItem)(nil),             // 8: synod.v1.QueryItem
 	(*Condition)(nil),             // 9: synod.v1.Condition
 	(*Acknowledgement)(nil),       // 10: synod.v1.Acknowledgement
-	(*SessionCall)(nil),           // 11: synod.v1.SessionCall
-	(*IdempotencyKey)(nil),        // 12: synod.v1.IdempotencyKey
-	(*AppendResponse)(nil),        // 13: synod.v1.AppendResponse
-	(*OpenSessionRequest)(nil),    // 14: synod.v1.OpenSessionRequest
-	(*OpenSessionResponse)(nil),   // 15: synod.v1.OpenSessionResponse
-	(*CloseSessionRequest)(nil),   // 16: synod.v1.CloseSessionRequest
-	(*CloseSessionResponse)(nil),  // 17: synod.v1.CloseSessionResponse
-	(*AppendStreamRequest)(nil),   // 18: synod.v1.AppendStreamRequest
-	(*AppendStreamResponse)(nil),  // 19: synod.v1.AppendStreamResponse
-	(*Entry)(nil),                 // 20: synod.v1.Entry
-	(*ReadRequest)(nil),           // 21: synod.v1.ReadRequest
-	(*ReadBatchRequest)(nil),      // 22: synod.v1.ReadBatchRequest
-	(*ReadRange)(nil),             // 23: synod.v1.ReadRange
-	(*ReadBatchResponse)(nil),     // 24: synod.v1.ReadBatchResponse
-	(*ReadResponse)(nil),          // 25: synod.v1.ReadResponse
-	(*SubscribeRequest)(nil),      // 26: synod.v1.SubscribeRequest
-	(*FirstRetained)(nil),         // 27: synod.v1.FirstRetained
-	(*Now)(nil),                   // 28: synod.v1.Now
-	(*AtTail)(nil),                // 29: synod.v1.AtTail
-	(*SubscribeResponse)(nil),     // 30: synod.v1.SubscribeResponse
-	(*CaughtUp)(nil),              // 31: synod.v1.CaughtUp
-	(*Heartbeat)(nil),             // 32: synod.v1.Heartbeat
-	(*TailRequest)(nil),           // 33: synod.v1.TailRequest
-	(*TailResponse)(nil),          // 34: synod.v1.TailResponse
-	(*ListStreamsRequest)(nil),    // 35: synod.v1.ListStreamsRequest
-	(*StreamInfo)(nil),            // 36: synod.v1.StreamInfo
-	(*ListStreamsResponse)(nil),   // 37: synod.v1.ListStreamsResponse
-	(*ListTypesRequest)(nil),      // 38: synod.v1.ListTypesRequest
-	(*ListTypesResponse)(nil),     // 39: synod.v1.ListTypesResponse
-	nil,                           // 40: synod.v1.NewEntry.HeadersEntry
-	nil,                           // 41: synod.v1.Entry.HeadersEntry
-	(*durationpb.Duration)(nil),   // 42: google.protobuf.Duration
-	(*Failure)(nil),               // 43: synod.v1.Failure
-	(*timestamppb.Timestamp)(nil), // 44: google.protobuf.Timestamp
+	(*Cancellation)(nil),          // 11: synod.v1.Cancellation
+	(*LockToken)(nil),             // 12: synod.v1.LockToken
+	(*SessionCall)(nil),           // 13: synod.v1.SessionCall
+	(*IdempotencyKey)(nil),        // 14: synod.v1.IdempotencyKey
+	(*AppendResponse)(nil),        // 15: synod.v1.AppendResponse
+	(*OpenSessionRequest)(nil),    // 16: synod.v1.OpenSessionRequest
+	(*OpenSessionResponse)(nil),   // 17: synod.v1.OpenSessionResponse
+	(*CloseSessionRequest)(nil),   // 18: synod.v1.CloseSessionRequest
+	(*CloseSessionResponse)(nil),  // 19: synod.v1.CloseSessionResponse
+	(*AppendStreamRequest)(nil),   // 20: synod.v1.AppendStreamRequest
+	(*AppendStreamResponse)(nil),  // 21: synod.v1.AppendStreamResponse
+	(*Entry)(nil),                 // 22: synod.v1.Entry
+	(*ReadRequest)(nil),           // 23: synod.v1.ReadRequest
+	(*ReadBatchRequest)(nil),      // 24: synod.v1.ReadBatchRequest
+	(*ReadRange)(nil),             // 25: synod.v1.ReadRange
+	(*ReadBatchResponse)(nil),     // 26: synod.v1.ReadBatchResponse
+	(*ReadResponse)(nil),          // 27: synod.v1.ReadResponse
+	(*SubscribeRequest)(nil),      // 28: synod.v1.SubscribeRequest
+	(*FirstRetained)(nil),         // 29: synod.v1.FirstRetained
+	(*Now)(nil),                   // 30: synod.v1.Now
+	(*AtTail)(nil),                // 31: synod.v1.AtTail
+	(*SubscribeResponse)(nil),     // 32: synod.v1.SubscribeResponse
+	(*CaughtUp)(nil),              // 33: synod.v1.CaughtUp
+	(*Heartbeat)(nil),             // 34: synod.v1.Heartbeat
+	(*TailRequest)(nil),           // 35: synod.v1.TailRequest
+	(*TailResponse)(nil),          // 36: synod.v1.TailResponse
+	(*ListStreamsRequest)(nil),    // 37: synod.v1.ListStreamsRequest
+	(*StreamInfo)(nil),            // 38: synod.v1.StreamInfo
+	(*ListStreamsResponse)(nil),   // 39: synod.v1.ListStreamsResponse
+	(*ListTypesRequest)(nil),      // 40: synod.v1.ListTypesRequest
+	(*ListTypesResponse)(nil),     // 41: synod.v1.ListTypesResponse
+	nil,                           // 42: synod.v1.NewEntry.HeadersEntry
+	nil,                           // 43: synod.v1.Entry.HeadersEntry
+	(*durationpb.Duration)(nil),   // 44: google.protobuf.Duration
+	(*timestamppb.Timestamp)(nil), // 45: google.protobuf.Timestamp
+	(*Failure)(nil),               // 46: synod.v1.Failure
 }
 var file_synod_v1_log_proto_depIdxs = []int32{
 	2,  // 0: synod.v1.Consistency.linearizable:type_name -> synod.v1.Linearizable
 	3,  // 1: synod.v1.Consistency.sequential:type_name -> synod.v1.Sequential
 	4,  // 2: synod.v1.Consistency.stale_bounded:type_name -> synod.v1.StaleBounded
-	42, // 3: synod.v1.StaleBounded.max:type_name -> google.protobuf.Duration
+	44, // 3: synod.v1.StaleBounded.max:type_name -> google.protobuf.Duration
 	6,  // 4: synod.v1.AppendRequest.entries:type_name -> synod.v1.NewEntry
 	9,  // 5: synod.v1.AppendRequest.condition:type_name -> synod.v1.Condition
 	10, // 6: synod.v1.AppendRequest.ack:type_name -> synod.v1.Acknowledgement
-	11, // 7: synod.v1.AppendRequest.session:type_name -> synod.v1.SessionCall
-	12, // 8: synod.v1.AppendRequest.key:type_name -> synod.v1.IdempotencyKey
-	40, // 9: synod.v1.NewEntry.headers:type_name -> synod.v1.NewEntry.HeadersEntry
-	0,  // 10: synod.v1.NewEntry.tombstone:type_name -> synod.v1.Tombstone
-	8,  // 11: synod.v1.Query.items:type_name -> synod.v1.QueryItem
-	7,  // 12: synod.v1.Condition.fail_if:type_name -> synod.v1.Query
-	5,  // 13: synod.v1.AppendStreamRequest.append:type_name -> synod.v1.AppendRequest
-	13, // 14: synod.v1.AppendStreamResponse.appended:type_name -> synod.v1.AppendResponse
-	43, // 15: synod.v1.AppendStreamResponse.failure:type_name -> synod.v1.Failure
-	44, // 16: synod.v1.Entry.time:type_name -> google.protobuf.Timestamp
-	41, // 17: synod.v1.Entry.headers:type_name -> synod.v1.Entry.HeadersEntry
-	0,  // 18: synod.v1.Entry.tombstone:type_name -> synod.v1.Tombstone
-	1,  // 19: synod.v1.ReadRequest.consistency:type_name -> synod.v1.Consistency
-	7,  // 20: synod.v1.ReadRequest.query:type_name -> synod.v1.Query
-	23, // 21: synod.v1.ReadBatchRequest.ranges:type_name -> synod.v1.ReadRange
-	1,  // 22: synod.v1.ReadBatchRequest.consistency:type_name -> synod.v1.Consistency
-	25, // 23: synod.v1.ReadBatchResponse.pages:type_name -> synod.v1.ReadResponse
-	20, // 24: synod.v1.ReadResponse.entries:type_name -> synod.v1.Entry
-	27, // 25: synod.v1.SubscribeRequest.first_retained:type_name -> synod.v1.FirstRetained
-	28, // 26: synod.v1.SubscribeRequest.now:type_name -> synod.v1.Now
-	44, // 27: synod.v1.SubscribeRequest.time:type_name -> google.protobuf.Timestamp
-	7,  // 28: synod.v1.SubscribeRequest.query:type_name -> synod.v1.Query
-	29, // 29: synod.v1.SubscribeRequest.tail:type_name -> synod.v1.AtTail
-	20, // 30: synod.v1.SubscribeResponse.entries:type_name -> synod.v1.Entry
-	31, // 31: synod.v1.SubscribeResponse.caught_up:type_name -> synod.v1.CaughtUp
-	32, // 32: synod.v1.SubscribeResponse.heartbeat:type_name -> synod.v1.Heartbeat
-	1,  // 33: synod.v1.TailRequest.consistency:type_name -> synod.v1.Consistency
-	1,  // 34: synod.v1.ListStreamsRequest.consistency:type_name -> synod.v1.Consistency
-	44, // 35: synod.v1.StreamInfo.time:type_name -> google.protobuf.Timestamp
-	36, // 36: synod.v1.ListStreamsResponse.streams:type_name -> synod.v1.StreamInfo
-	1,  // 37: synod.v1.ListTypesRequest.consistency:type_name -> synod.v1.Consistency
-	5,  // 38: synod.v1.Log.Append:input_type -> synod.v1.AppendRequest
-	18, // 39: synod.v1.Log.AppendStream:input_type -> synod.v1.AppendStreamRequest
-	21, // 40: synod.v1.Log.Read:input_type -> synod.v1.ReadRequest
-	22, // 41: synod.v1.Log.ReadBatch:input_type -> synod.v1.ReadBatchRequest
-	26, // 42: synod.v1.Log.Subscribe:input_type -> synod.v1.SubscribeRequest
-	33, // 43: synod.v1.Log.Tail:input_type -> synod.v1.TailRequest
-	35, // 44: synod.v1.Log.ListStreams:input_type -> synod.v1.ListStreamsRequest
-	38, // 45: synod.v1.Log.ListTypes:input_type -> synod.v1.ListTypesRequest
-	14, // 46: synod.v1.Log.OpenSession:input_type -> synod.v1.OpenSessionRequest
-	16, // 47: synod.v1.Log.CloseSession:input_type -> synod.v1.CloseSessionRequest
-	13, // 48: synod.v1.Log.Append:output_type -> synod.v1.AppendResponse
-	19, // 49: synod.v1.Log.AppendStream:output_type -> synod.v1.AppendStreamResponse
-	25, // 50: synod.v1.Log.Read:output_type -> synod.v1.ReadResponse
-	24, // 51: synod.v1.Log.ReadBatch:output_type -> synod.v1.ReadBatchResponse
-	30, // 52: synod.v1.Log.Subscribe:output_type -> synod.v1.SubscribeResponse
-	34, // 53: synod.v1.Log.Tail:output_type -> synod.v1.TailResponse
-	37, // 54: synod.v1.Log.ListStreams:output_type -> synod.v1.ListStreamsResponse
-	39, // 55: synod.v1.Log.ListTypes:output_type -> synod.v1.ListTypesResponse
-	15, // 56: synod.v1.Log.OpenSession:output_type -> synod.v1.OpenSessionResponse
-	17, // 57: synod.v1.Log.CloseSession:output_type -> synod.v1.CloseSessionResponse
-	48, // [48:58] is the sub-list for method output_type
-	38, // [38:48] is the sub-list for method input_type
-	38, // [38:38] is the sub-list for extension type_name
-	38, // [38:38] is the sub-list for extension extendee
-	0,  // [0:38] is the sub-list for field type_name
+	11, // 7: synod.v1.AppendRequest.cancel:type_name -> synod.v1.Cancellation
+	12, // 8: synod.v1.AppendRequest.lock:type_name -> synod.v1.LockToken
+	13, // 9: synod.v1.AppendRequest.session:type_name -> synod.v1.SessionCall
+	14, // 10: synod.v1.AppendRequest.key:type_name -> synod.v1.IdempotencyKey
+	42, // 11: synod.v1.NewEntry.headers:type_name -> synod.v1.NewEntry.HeadersEntry
+	0,  // 12: synod.v1.NewEntry.tombstone:type_name -> synod.v1.Tombstone
+	44, // 13: synod.v1.NewEntry.delay:type_name -> google.protobuf.Duration
+	45, // 14: synod.v1.NewEntry.due_time:type_name -> google.protobuf.Timestamp
+	8,  // 15: synod.v1.Query.items:type_name -> synod.v1.QueryItem
+	7,  // 16: synod.v1.Condition.fail_if:type_name -> synod.v1.Query
+	5,  // 17: synod.v1.AppendStreamRequest.append:type_name -> synod.v1.AppendRequest
+	15, // 18: synod.v1.AppendStreamResponse.appended:type_name -> synod.v1.AppendResponse
+	46, // 19: synod.v1.AppendStreamResponse.failure:type_name -> synod.v1.Failure
+	45, // 20: synod.v1.Entry.time:type_name -> google.protobuf.Timestamp
+	43, // 21: synod.v1.Entry.headers:type_name -> synod.v1.Entry.HeadersEntry
+	0,  // 22: synod.v1.Entry.tombstone:type_name -> synod.v1.Tombstone
+	45, // 23: synod.v1.Entry.due_time:type_name -> google.protobuf.Timestamp
+	1,  // 24: synod.v1.ReadRequest.consistency:type_name -> synod.v1.Consistency
+	7,  // 25: synod.v1.ReadRequest.query:type_name -> synod.v1.Query
+	25, // 26: synod.v1.ReadBatchRequest.ranges:type_name -> synod.v1.ReadRange
+	1,  // 27: synod.v1.ReadBatchRequest.consistency:type_name -> synod.v1.Consistency
+	27, // 28: synod.v1.ReadBatchResponse.pages:type_name -> synod.v1.ReadResponse
+	22, // 29: synod.v1.ReadResponse.entries:type_name -> synod.v1.Entry
+	29, // 30: synod.v1.SubscribeRequest.first_retained:type_name -> synod.v1.FirstRetained
+	30, // 31: synod.v1.SubscribeRequest.now:type_name -> synod.v1.Now
+	45, // 32: synod.v1.SubscribeRequest.time:type_name -> google.protobuf.Timestamp
+	7,  // 33: synod.v1.SubscribeRequest.query:type_name -> synod.v1.Query
+	31, // 34: synod.v1.SubscribeRequest.tail:type_name -> synod.v1.AtTail
+	22, // 35: synod.v1.SubscribeResponse.entries:type_name -> synod.v1.Entry
+	33, // 36: synod.v1.SubscribeResponse.caught_up:type_name -> synod.v1.CaughtUp
+	34, // 37: synod.v1.SubscribeResponse.heartbeat:type_name -> synod.v1.Heartbeat
+	1,  // 38: synod.v1.TailRequest.consistency:type_name -> synod.v1.Consistency
+	1,  // 39: synod.v1.ListStreamsRequest.consistency:type_name -> synod.v1.Consistency
+	45, // 40: synod.v1.StreamInfo.time:type_name -> google.protobuf.Timestamp
+	38, // 41: synod.v1.ListStreamsResponse.streams:type_name -> synod.v1.StreamInfo
+	1,  // 42: synod.v1.ListTypesRequest.consistency:type_name -> synod.v1.Consistency
+	5,  // 43: synod.v1.Log.Append:input_type -> synod.v1.AppendRequest
+	20, // 44: synod.v1.Log.AppendStream:input_type -> synod.v1.AppendStreamRequest
+	23, // 45: synod.v1.Log.Read:input_type -> synod.v1.ReadRequest
+	24, // 46: synod.v1.Log.ReadBatch:input_type -> synod.v1.ReadBatchRequest
+	28, // 47: synod.v1.Log.Subscribe:input_type -> synod.v1.SubscribeRequest
+	35, // 48: synod.v1.Log.Tail:input_type -> synod.v1.TailRequest
+	37, // 49: synod.v1.Log.ListStreams:input_type -> synod.v1.ListStreamsRequest
+	40, // 50: synod.v1.Log.ListTypes:input_type -> synod.v1.ListTypesRequest
+	16, // 51: synod.v1.Log.OpenSession:input_type -> synod.v1.OpenSessionRequest
+	18, // 52: synod.v1.Log.CloseSession:input_type -> synod.v1.CloseSessionRequest
+	15, // 53: synod.v1.Log.Append:output_type -> synod.v1.AppendResponse
+	21, // 54: synod.v1.Log.AppendStream:output_type -> synod.v1.AppendStreamResponse
+	27, // 55: synod.v1.Log.Read:output_type -> synod.v1.ReadResponse
+	26, // 56: synod.v1.Log.ReadBatch:output_type -> synod.v1.ReadBatchResponse
+	32, // 57: synod.v1.Log.Subscribe:output_type -> synod.v1.SubscribeResponse
+	36, // 58: synod.v1.Log.Tail:output_type -> synod.v1.TailResponse
+	39, // 59: synod.v1.Log.ListStreams:output_type -> synod.v1.ListStreamsResponse
+	41, // 60: synod.v1.Log.ListTypes:output_type -> synod.v1.ListTypesResponse
+	17, // 61: synod.v1.Log.OpenSession:output_type -> synod.v1.OpenSessionResponse
+	19, // 62: synod.v1.Log.CloseSession:output_type -> synod.v1.CloseSessionResponse
+	53, // [53:63] is the sub-list for method output_type
+	43, // [43:53] is the sub-list for method input_type
+	43, // [43:43] is the sub-list for extension type_name
+	43, // [43:43] is the sub-list for extension extendee
+	0,  // [0:43] is the sub-list for field type_name
 }
 
 func init() { file_synod_v1_log_proto_init() }
@@ -3033,12 +3240,16 @@ func file_synod_v1_log_proto_init() {
 		(*AppendRequest_Session)(nil),
 		(*AppendRequest_Key)(nil),
 	}
-	file_synod_v1_log_proto_msgTypes[11].OneofWrappers = []any{}
-	file_synod_v1_log_proto_msgTypes[18].OneofWrappers = []any{
+	file_synod_v1_log_proto_msgTypes[5].OneofWrappers = []any{
+		(*NewEntry_Delay)(nil),
+		(*NewEntry_DueTime)(nil),
+	}
+	file_synod_v1_log_proto_msgTypes[13].OneofWrappers = []any{}
+	file_synod_v1_log_proto_msgTypes[20].OneofWrappers = []any{
 		(*AppendStreamResponse_Appended)(nil),
 		(*AppendStreamResponse_Failure)(nil),
 	}
-	file_synod_v1_log_proto_msgTypes[25].OneofWrappers = []any{
+	file_synod_v1_log_proto_msgTypes[27].OneofWrappers = []any{
 		(*SubscribeRequest_From)(nil),
 		(*SubscribeRequest_FirstRetained)(nil),
 		(*SubscribeRequest_Now)(nil),
@@ -3047,7 +3258,7 @@ func file_synod_v1_log_proto_init() {
 		(*SubscribeRequest_Until)(nil),
 		(*SubscribeRequest_Tail)(nil),
 	}
-	file_synod_v1_log_proto_msgTypes[29].OneofWrappers = []any{
+	file_synod_v1_log_proto_msgTypes[31].OneofWrappers = []any{
 		(*SubscribeResponse_CaughtUp)(nil),
 		(*SubscribeResponse_Heartbeat)(nil),
 	}
@@ -3057,7 +3268,7 @@ func file_synod_v1_log_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_synod_v1_log_proto_rawDesc), len(file_synod_v1_log_proto_rawDesc)),
 			NumEnums:      1,
-			NumMessages:   41,
+			NumMessages:   43,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

@@ -25,30 +25,163 @@ const (
 	_ = protoimpl.EnforceVersion(protoimpl.MaxVersion - 20)
 )
 
-// The configuration of a queue. In a request, an unset or zero field means its default.
+// What an ordered group does when one of its jobs becomes a dead letter.
+type OnDeadLetter int32
+
+const (
+	// Not given.
+	OnDeadLetter_ON_DEAD_LETTER_UNSPECIFIED OnDeadLetter = 0
+	// Its next job runs.
+	OnDeadLetter_ON_DEAD_LETTER_CONTINUE OnDeadLetter = 1
+	// It waits until the dead letter is requeued, discarded or cancelled.
+	OnDeadLetter_ON_DEAD_LETTER_BLOCK OnDeadLetter = 2
+)
+
+// Enum value maps for OnDeadLetter.
+var (
+	OnDeadLetter_name = map[int32]string{
+		0: "ON_DEAD_LETTER_UNSPECIFIED",
+		1: "ON_DEAD_LETTER_CONTINUE",
+		2: "ON_DEAD_LETTER_BLOCK",
+	}
+	OnDeadLetter_value = map[string]int32{
+		"ON_DEAD_LETTER_UNSPECIFIED": 0,
+		"ON_DEAD_LETTER_CONTINUE":    1,
+		"ON_DEAD_LETTER_BLOCK":       2,
+	}
+)
+
+func (x OnDeadLetter) Enum() *OnDeadLetter {
+	p := new(OnDeadLetter)
+	*p = x
+	return p
+}
+
+func (x OnDeadLetter) String() string {
+	return protoimpl.X.EnumStringOf(x.Descriptor(), protoreflect.EnumNumber(x))
+}
+
+func (OnDeadLetter) Descriptor() protoreflect.EnumDescriptor {
+	return file_synod_v1_queues_proto_enumTypes[0].Descriptor()
+}
+
+func (OnDeadLetter) Type() protoreflect.EnumType {
+	return &file_synod_v1_queues_proto_enumTypes[0]
+}
+
+func (x OnDeadLetter) Number() protoreflect.EnumNumber {
+	return protoreflect.EnumNumber(x)
+}
+
+// Deprecated: Use OnDeadLetter.Descriptor instead.
+func (OnDeadLetter) EnumDescriptor() ([]byte, []int) {
+	return file_synod_v1_queues_proto_rawDescGZIP(), []int{0}
+}
+
+// What an unfinished job waits for.
+type JobState int32
+
+const (
+	// In a request: any state.
+	JobState_JOB_STATE_UNSPECIFIED JobState = 0
+	// A claim.
+	JobState_JOB_STATE_AVAILABLE JobState = 1
+	// Its due time.
+	JobState_JOB_STATE_SCHEDULED JobState = 2
+	// Its worker.
+	JobState_JOB_STATE_LEASED JobState = 3
+	// The end of its backoff.
+	JobState_JOB_STATE_RETRYING JobState = 4
+	// An earlier job of its group that the queue tracks.
+	JobState_JOB_STATE_BLOCKED JobState = 5
+	// It is a dead letter.
+	JobState_JOB_STATE_DEAD JobState = 6
+)
+
+// Enum value maps for JobState.
+var (
+	JobState_name = map[int32]string{
+		0: "JOB_STATE_UNSPECIFIED",
+		1: "JOB_STATE_AVAILABLE",
+		2: "JOB_STATE_SCHEDULED",
+		3: "JOB_STATE_LEASED",
+		4: "JOB_STATE_RETRYING",
+		5: "JOB_STATE_BLOCKED",
+		6: "JOB_STATE_DEAD",
+	}
+	JobState_value = map[string]int32{
+		"JOB_STATE_UNSPECIFIED": 0,
+		"JOB_STATE_AVAILABLE":   1,
+		"JOB_STATE_SCHEDULED":   2,
+		"JOB_STATE_LEASED":      3,
+		"JOB_STATE_RETRYING":    4,
+		"JOB_STATE_BLOCKED":     5,
+		"JOB_STATE_DEAD":        6,
+	}
+)
+
+func (x JobState) Enum() *JobState {
+	p := new(JobState)
+	*p = x
+	return p
+}
+
+func (x JobState) String() string {
+	return protoimpl.X.EnumStringOf(x.Descriptor(), protoreflect.EnumNumber(x))
+}
+
+func (JobState) Descriptor() protoreflect.EnumDescriptor {
+	return file_synod_v1_queues_proto_enumTypes[1].Descriptor()
+}
+
+func (JobState) Type() protoreflect.EnumType {
+	return &file_synod_v1_queues_proto_enumTypes[1]
+}
+
+func (x JobState) Number() protoreflect.EnumNumber {
+	return protoreflect.EnumNumber(x)
+}
+
+// Deprecated: Use JobState.Descriptor instead.
+func (JobState) EnumDescriptor() ([]byte, []int) {
+	return file_synod_v1_queues_proto_rawDescGZIP(), []int{1}
+}
+
+// The configuration of a queue. In a request, an unset or zero field keeps its value, or has its default in a new queue.
 type QueueConfig struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// The entries that are jobs. It cannot be changed, and has at most 16 KiB.
+	// The entries that are jobs. It has at most 16 KiB. `Update` changes it for the entries that are appended later.
 	Query *Query `protobuf:"bytes,1,opt,name=query,proto3" json:"query,omitempty"`
 	// How long a worker has for a job unless it extends the lease: 1 s to 24 h; default 30 s.
 	Lease *durationpb.Duration `protobuf:"bytes,2,opt,name=lease,proto3" json:"lease,omitempty"`
 	// A job becomes a dead letter when this many attempts have failed or timed out: 1 to 1,000,000; default 5.
 	MaxAttempts uint32 `protobuf:"varint,3,opt,name=max_attempts,json=maxAttempts,proto3" json:"max_attempts,omitempty"`
-	// The delay after the first failed attempt, doubled after each further one: 1 ms to 24 h; default 1 s.
+	// The delay after the first failed attempt, doubled after each further one: 1 ms to 24 h; default 1 s. Jitter
+	// shortens each delay by up to a quarter.
 	Backoff *durationpb.Duration `protobuf:"bytes,4,opt,name=backoff,proto3" json:"backoff,omitempty"`
 	// The longest such delay: from `backoff` to 24 h; default 10 minutes, or `backoff` if that is longer.
 	MaxBackoff *durationpb.Duration `protobuf:"bytes,5,opt,name=max_backoff,json=maxBackoff,proto3" json:"max_backoff,omitempty"`
 	// A tag prefix, such as "order:". Jobs with the same tag of this prefix are a group, whose jobs are leased one at a
 	// time, oldest first. Of several such tags the smallest counts; a job with none is in no group. It cannot be changed.
 	OrderBy string `protobuf:"bytes,6,opt,name=order_by,json=orderBy,proto3" json:"order_by,omitempty"`
-	// How many jobs the queue tracks at once, whether leased, delayed or waiting for their group; default 1,000. It can
-	// only be raised. All queues together have at most 65,536.
+	// How many jobs the queue tracks at once, whether available, leased or retrying; default 1,000. Scheduled jobs do not
+	// count, and a blocked group counts once. It can only be raised. All queues together have at most 65,536.
 	MaxInFlight uint32 `protobuf:"varint,7,opt,name=max_in_flight,json=maxInFlight,proto3" json:"max_in_flight,omitempty"`
 	// With this many dead letters the queue takes no new jobs until some are requeued or discarded; default 1,000. It can
 	// only be raised. All queues together have at most 65,536.
 	MaxDeadLetters uint32 `protobuf:"varint,8,opt,name=max_dead_letters,json=maxDeadLetters,proto3" json:"max_dead_letters,omitempty"`
-	unknownFields  protoimpl.UnknownFields
-	sizeCache      protoimpl.SizeCache
+	// The longest run of one attempt, at which its lease ends despite extensions: 1 s to 30 days; default 1 hour, or `lease`
+	// if that is longer.
+	Timeout *durationpb.Duration `protobuf:"bytes,9,opt,name=timeout,proto3" json:"timeout,omitempty"`
+	// How many jobs all workers together may have at once, up to 65,536. 0, the default, is no limit; only unset keeps the value.
+	MaxLeased *uint32 `protobuf:"varint,10,opt,name=max_leased,json=maxLeased,proto3,oneof" json:"max_leased,omitempty"`
+	// How many jobs are leased per second, from 0.001 to 1,000,000, in bursts of up to one second's worth. 0, the default, is
+	// no limit; only unset keeps the value.
+	Rate *float64 `protobuf:"fixed64,11,opt,name=rate,proto3,oneof" json:"rate,omitempty"`
+	// What a group does when one of its jobs becomes a dead letter; default CONTINUE.
+	OnDeadLetter  OnDeadLetter `protobuf:"varint,12,opt,name=on_dead_letter,json=onDeadLetter,proto3,enum=synod.v1.OnDeadLetter" json:"on_dead_letter,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
 }
 
 func (x *QueueConfig) Reset() {
@@ -135,6 +268,34 @@ func (x *QueueConfig) GetMaxDeadLetters() uint32 {
 		return x.MaxDeadLetters
 	}
 	return 0
+}
+
+func (x *QueueConfig) GetTimeout() *durationpb.Duration {
+	if x != nil {
+		return x.Timeout
+	}
+	return nil
+}
+
+func (x *QueueConfig) GetMaxLeased() uint32 {
+	if x != nil && x.MaxLeased != nil {
+		return *x.MaxLeased
+	}
+	return 0
+}
+
+func (x *QueueConfig) GetRate() float64 {
+	if x != nil && x.Rate != nil {
+		return *x.Rate
+	}
+	return 0
+}
+
+func (x *QueueConfig) GetOnDeadLetter() OnDeadLetter {
+	if x != nil {
+		return x.OnDeadLetter
+	}
+	return OnDeadLetter_ON_DEAD_LETTER_UNSPECIFIED
 }
 
 // Creates or updates a queue.
@@ -248,6 +409,107 @@ func (x *CreateQueueResponse) GetCreated() bool {
 	return false
 }
 
+// Changes a queue.
+type UpdateQueueRequest struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// Its name.
+	Name string `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
+	// The options to change. A queue keeps eight queries, so a change of the query fails while jobs of the eighth last wait.
+	Config *QueueConfig `protobuf:"bytes,2,opt,name=config,proto3" json:"config,omitempty"`
+	// True pauses the queue: claims get no jobs, and running ones can still be settled. False resumes it.
+	Paused        *bool `protobuf:"varint,3,opt,name=paused,proto3,oneof" json:"paused,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *UpdateQueueRequest) Reset() {
+	*x = UpdateQueueRequest{}
+	mi := &file_synod_v1_queues_proto_msgTypes[3]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *UpdateQueueRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*UpdateQueueRequest) ProtoMessage() {}
+
+func (x *UpdateQueueRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_synod_v1_queues_proto_msgTypes[3]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use UpdateQueueRequest.ProtoReflect.Descriptor instead.
+func (*UpdateQueueRequest) Descriptor() ([]byte, []int) {
+	return file_synod_v1_queues_proto_rawDescGZIP(), []int{3}
+}
+
+func (x *UpdateQueueRequest) GetName() string {
+	if x != nil {
+		return x.Name
+	}
+	return ""
+}
+
+func (x *UpdateQueueRequest) GetConfig() *QueueConfig {
+	if x != nil {
+		return x.Config
+	}
+	return nil
+}
+
+func (x *UpdateQueueRequest) GetPaused() bool {
+	if x != nil && x.Paused != nil {
+		return *x.Paused
+	}
+	return false
+}
+
+// The queue is changed.
+type UpdateQueueResponse struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *UpdateQueueResponse) Reset() {
+	*x = UpdateQueueResponse{}
+	mi := &file_synod_v1_queues_proto_msgTypes[4]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *UpdateQueueResponse) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*UpdateQueueResponse) ProtoMessage() {}
+
+func (x *UpdateQueueResponse) ProtoReflect() protoreflect.Message {
+	mi := &file_synod_v1_queues_proto_msgTypes[4]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use UpdateQueueResponse.ProtoReflect.Descriptor instead.
+func (*UpdateQueueResponse) Descriptor() ([]byte, []int) {
+	return file_synod_v1_queues_proto_rawDescGZIP(), []int{4}
+}
+
 // A request for jobs.
 type ClaimRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -256,14 +518,16 @@ type ClaimRequest struct {
 	// Maximum number of jobs, up to 1,000; 0 for 1. Beyond the first, they have at most 1 MiB together.
 	Max uint32 `protobuf:"varint,2,opt,name=max,proto3" json:"max,omitempty"`
 	// How long to wait for a job, up to 5 minutes and within the request's deadline. If unset, it does not wait.
-	Wait          *durationpb.Duration `protobuf:"bytes,3,opt,name=wait,proto3" json:"wait,omitempty"`
+	Wait *durationpb.Duration `protobuf:"bytes,3,opt,name=wait,proto3" json:"wait,omitempty"`
+	// The worker's name, which `ListJobs` shows: at most 64 bytes; may be empty.
+	Worker        string `protobuf:"bytes,4,opt,name=worker,proto3" json:"worker,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *ClaimRequest) Reset() {
 	*x = ClaimRequest{}
-	mi := &file_synod_v1_queues_proto_msgTypes[3]
+	mi := &file_synod_v1_queues_proto_msgTypes[5]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -275,7 +539,7 @@ func (x *ClaimRequest) String() string {
 func (*ClaimRequest) ProtoMessage() {}
 
 func (x *ClaimRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_synod_v1_queues_proto_msgTypes[3]
+	mi := &file_synod_v1_queues_proto_msgTypes[5]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -288,7 +552,7 @@ func (x *ClaimRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ClaimRequest.ProtoReflect.Descriptor instead.
 func (*ClaimRequest) Descriptor() ([]byte, []int) {
-	return file_synod_v1_queues_proto_rawDescGZIP(), []int{3}
+	return file_synod_v1_queues_proto_rawDescGZIP(), []int{5}
 }
 
 func (x *ClaimRequest) GetName() string {
@@ -312,6 +576,13 @@ func (x *ClaimRequest) GetWait() *durationpb.Duration {
 	return nil
 }
 
+func (x *ClaimRequest) GetWorker() string {
+	if x != nil {
+		return x.Worker
+	}
+	return ""
+}
+
 // Leased jobs. If this response is lost, they are delivered again when their leases expire.
 type ClaimResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -320,14 +591,16 @@ type ClaimResponse struct {
 	// How long each lease lasts, from no earlier than `waited` after the start of the request.
 	Lease *durationpb.Duration `protobuf:"bytes,2,opt,name=lease,proto3" json:"lease,omitempty"`
 	// How long the member had the request before it asked for these leases.
-	Waited        *durationpb.Duration `protobuf:"bytes,3,opt,name=waited,proto3" json:"waited,omitempty"`
+	Waited *durationpb.Duration `protobuf:"bytes,3,opt,name=waited,proto3" json:"waited,omitempty"`
+	// The queue's `timeout`, counted like `lease`: no extension lasts beyond it.
+	Timeout       *durationpb.Duration `protobuf:"bytes,4,opt,name=timeout,proto3" json:"timeout,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *ClaimResponse) Reset() {
 	*x = ClaimResponse{}
-	mi := &file_synod_v1_queues_proto_msgTypes[4]
+	mi := &file_synod_v1_queues_proto_msgTypes[6]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -339,7 +612,7 @@ func (x *ClaimResponse) String() string {
 func (*ClaimResponse) ProtoMessage() {}
 
 func (x *ClaimResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_synod_v1_queues_proto_msgTypes[4]
+	mi := &file_synod_v1_queues_proto_msgTypes[6]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -352,7 +625,7 @@ func (x *ClaimResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ClaimResponse.ProtoReflect.Descriptor instead.
 func (*ClaimResponse) Descriptor() ([]byte, []int) {
-	return file_synod_v1_queues_proto_rawDescGZIP(), []int{4}
+	return file_synod_v1_queues_proto_rawDescGZIP(), []int{6}
 }
 
 func (x *ClaimResponse) GetJobs() []*Job {
@@ -376,6 +649,13 @@ func (x *ClaimResponse) GetWaited() *durationpb.Duration {
 	return nil
 }
 
+func (x *ClaimResponse) GetTimeout() *durationpb.Duration {
+	if x != nil {
+		return x.Timeout
+	}
+	return nil
+}
+
 // A leased job.
 type Job struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -392,7 +672,7 @@ type Job struct {
 
 func (x *Job) Reset() {
 	*x = Job{}
-	mi := &file_synod_v1_queues_proto_msgTypes[5]
+	mi := &file_synod_v1_queues_proto_msgTypes[7]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -404,7 +684,7 @@ func (x *Job) String() string {
 func (*Job) ProtoMessage() {}
 
 func (x *Job) ProtoReflect() protoreflect.Message {
-	mi := &file_synod_v1_queues_proto_msgTypes[5]
+	mi := &file_synod_v1_queues_proto_msgTypes[7]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -417,7 +697,7 @@ func (x *Job) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Job.ProtoReflect.Descriptor instead.
 func (*Job) Descriptor() ([]byte, []int) {
-	return file_synod_v1_queues_proto_rawDescGZIP(), []int{5}
+	return file_synod_v1_queues_proto_rawDescGZIP(), []int{7}
 }
 
 func (x *Job) GetEntry() *Entry {
@@ -464,7 +744,7 @@ type SettleRequest struct {
 
 func (x *SettleRequest) Reset() {
 	*x = SettleRequest{}
-	mi := &file_synod_v1_queues_proto_msgTypes[6]
+	mi := &file_synod_v1_queues_proto_msgTypes[8]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -476,7 +756,7 @@ func (x *SettleRequest) String() string {
 func (*SettleRequest) ProtoMessage() {}
 
 func (x *SettleRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_synod_v1_queues_proto_msgTypes[6]
+	mi := &file_synod_v1_queues_proto_msgTypes[8]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -489,7 +769,7 @@ func (x *SettleRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SettleRequest.ProtoReflect.Descriptor instead.
 func (*SettleRequest) Descriptor() ([]byte, []int) {
-	return file_synod_v1_queues_proto_rawDescGZIP(), []int{6}
+	return file_synod_v1_queues_proto_rawDescGZIP(), []int{8}
 }
 
 func (x *SettleRequest) GetName() string {
@@ -600,8 +880,8 @@ func (*SettleRequest_Release_) isSettleRequest_Action() {}
 // The jobs with valid receipts are settled.
 type SettleResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// The receipts that had no effect, because their jobs were claimed again or were already settled, perhaps by an earlier
-	// attempt of this request.
+	// The receipts that had no effect, because their jobs were cancelled, timed out, were claimed again or were already
+	// settled, perhaps by an earlier attempt of this request.
 	Lost          []string `protobuf:"bytes,1,rep,name=lost,proto3" json:"lost,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -609,7 +889,7 @@ type SettleResponse struct {
 
 func (x *SettleResponse) Reset() {
 	*x = SettleResponse{}
-	mi := &file_synod_v1_queues_proto_msgTypes[7]
+	mi := &file_synod_v1_queues_proto_msgTypes[9]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -621,7 +901,7 @@ func (x *SettleResponse) String() string {
 func (*SettleResponse) ProtoMessage() {}
 
 func (x *SettleResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_synod_v1_queues_proto_msgTypes[7]
+	mi := &file_synod_v1_queues_proto_msgTypes[9]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -634,7 +914,7 @@ func (x *SettleResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SettleResponse.ProtoReflect.Descriptor instead.
 func (*SettleResponse) Descriptor() ([]byte, []int) {
-	return file_synod_v1_queues_proto_rawDescGZIP(), []int{7}
+	return file_synod_v1_queues_proto_rawDescGZIP(), []int{9}
 }
 
 func (x *SettleResponse) GetLost() []string {
@@ -657,7 +937,7 @@ type GetQueueRequest struct {
 
 func (x *GetQueueRequest) Reset() {
 	*x = GetQueueRequest{}
-	mi := &file_synod_v1_queues_proto_msgTypes[8]
+	mi := &file_synod_v1_queues_proto_msgTypes[10]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -669,7 +949,7 @@ func (x *GetQueueRequest) String() string {
 func (*GetQueueRequest) ProtoMessage() {}
 
 func (x *GetQueueRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_synod_v1_queues_proto_msgTypes[8]
+	mi := &file_synod_v1_queues_proto_msgTypes[10]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -682,7 +962,7 @@ func (x *GetQueueRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetQueueRequest.ProtoReflect.Descriptor instead.
 func (*GetQueueRequest) Descriptor() ([]byte, []int) {
-	return file_synod_v1_queues_proto_rawDescGZIP(), []int{8}
+	return file_synod_v1_queues_proto_rawDescGZIP(), []int{10}
 }
 
 func (x *GetQueueRequest) GetName() string {
@@ -710,7 +990,7 @@ type GetQueueResponse struct {
 
 func (x *GetQueueResponse) Reset() {
 	*x = GetQueueResponse{}
-	mi := &file_synod_v1_queues_proto_msgTypes[9]
+	mi := &file_synod_v1_queues_proto_msgTypes[11]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -722,7 +1002,7 @@ func (x *GetQueueResponse) String() string {
 func (*GetQueueResponse) ProtoMessage() {}
 
 func (x *GetQueueResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_synod_v1_queues_proto_msgTypes[9]
+	mi := &file_synod_v1_queues_proto_msgTypes[11]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -735,7 +1015,7 @@ func (x *GetQueueResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetQueueResponse.ProtoReflect.Descriptor instead.
 func (*GetQueueResponse) Descriptor() ([]byte, []int) {
-	return file_synod_v1_queues_proto_rawDescGZIP(), []int{9}
+	return file_synod_v1_queues_proto_rawDescGZIP(), []int{11}
 }
 
 func (x *GetQueueResponse) GetQueue() *Queue {
@@ -756,7 +1036,7 @@ type ListQueuesRequest struct {
 
 func (x *ListQueuesRequest) Reset() {
 	*x = ListQueuesRequest{}
-	mi := &file_synod_v1_queues_proto_msgTypes[10]
+	mi := &file_synod_v1_queues_proto_msgTypes[12]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -768,7 +1048,7 @@ func (x *ListQueuesRequest) String() string {
 func (*ListQueuesRequest) ProtoMessage() {}
 
 func (x *ListQueuesRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_synod_v1_queues_proto_msgTypes[10]
+	mi := &file_synod_v1_queues_proto_msgTypes[12]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -781,7 +1061,7 @@ func (x *ListQueuesRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListQueuesRequest.ProtoReflect.Descriptor instead.
 func (*ListQueuesRequest) Descriptor() ([]byte, []int) {
-	return file_synod_v1_queues_proto_rawDescGZIP(), []int{10}
+	return file_synod_v1_queues_proto_rawDescGZIP(), []int{12}
 }
 
 func (x *ListQueuesRequest) GetConsistency() *Consistency {
@@ -802,7 +1082,7 @@ type ListQueuesResponse struct {
 
 func (x *ListQueuesResponse) Reset() {
 	*x = ListQueuesResponse{}
-	mi := &file_synod_v1_queues_proto_msgTypes[11]
+	mi := &file_synod_v1_queues_proto_msgTypes[13]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -814,7 +1094,7 @@ func (x *ListQueuesResponse) String() string {
 func (*ListQueuesResponse) ProtoMessage() {}
 
 func (x *ListQueuesResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_synod_v1_queues_proto_msgTypes[11]
+	mi := &file_synod_v1_queues_proto_msgTypes[13]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -827,7 +1107,7 @@ func (x *ListQueuesResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListQueuesResponse.ProtoReflect.Descriptor instead.
 func (*ListQueuesResponse) Descriptor() ([]byte, []int) {
-	return file_synod_v1_queues_proto_rawDescGZIP(), []int{11}
+	return file_synod_v1_queues_proto_rawDescGZIP(), []int{13}
 }
 
 func (x *ListQueuesResponse) GetQueues() []*Queue {
@@ -844,8 +1124,8 @@ type Queue struct {
 	Name string `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
 	// Its configuration, with every default filled in.
 	Config *QueueConfig `protobuf:"bytes,2,opt,name=config,proto3" json:"config,omitempty"`
-	// Number of unfinished jobs, leased and delayed ones included, dead letters not. Jobs that the queue does not track yet
-	// are counted up to about 1,000,000.
+	// Number of unfinished jobs, leased and delayed ones included, dead letters and scheduled jobs not. Jobs that the queue
+	// does not track yet are counted up to about 1,000,000.
 	Backlog uint64 `protobuf:"varint,3,opt,name=backlog,proto3" json:"backlog,omitempty"`
 	// Number of jobs that workers have.
 	Leased uint32 `protobuf:"varint,4,opt,name=leased,proto3" json:"leased,omitempty"`
@@ -855,21 +1135,28 @@ type Queue struct {
 	DeadLetters uint32 `protobuf:"varint,6,opt,name=dead_letters,json=deadLetters,proto3" json:"dead_letters,omitempty"`
 	// Number of jobs that were acknowledged since the queue was created.
 	Acknowledged uint64 `protobuf:"varint,7,opt,name=acknowledged,proto3" json:"acknowledged,omitempty"`
-	// Every matching entry up to this index is tracked or finished.
+	// Every matching entry up to this index is tracked, scheduled, blocked or finished.
 	Scanned uint64 `protobuf:"varint,8,opt,name=scanned,proto3" json:"scanned,omitempty"`
 	// The index of the oldest unfinished job; 0 if there is none.
 	OldestIndex uint64 `protobuf:"varint,9,opt,name=oldest_index,json=oldestIndex,proto3" json:"oldest_index,omitempty"`
-	// The time of that job's entry.
+	// The time of that job's entry, or its due time if that is later.
 	OldestTime *timestamppb.Timestamp `protobuf:"bytes,10,opt,name=oldest_time,json=oldestTime,proto3" json:"oldest_time,omitempty"`
 	// Why the queue takes no new jobs, and what to do; empty if it does, or if its workers are merely busy.
-	Stalled       string `protobuf:"bytes,11,opt,name=stalled,proto3" json:"stalled,omitempty"`
+	Stalled string `protobuf:"bytes,11,opt,name=stalled,proto3" json:"stalled,omitempty"`
+	// Whether it is paused.
+	Paused bool `protobuf:"varint,12,opt,name=paused,proto3" json:"paused,omitempty"`
+	// Number of jobs that are not due yet, counted up to about 1,000,000. Beyond the first 4,096, here and in `backlog`,
+	// cancelled and deleted jobs may count until the queue passes them.
+	Scheduled uint64 `protobuf:"varint,13,opt,name=scheduled,proto3" json:"scheduled,omitempty"`
+	// Number of jobs that were cancelled since the queue was created.
+	Cancelled     uint64 `protobuf:"varint,14,opt,name=cancelled,proto3" json:"cancelled,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *Queue) Reset() {
 	*x = Queue{}
-	mi := &file_synod_v1_queues_proto_msgTypes[12]
+	mi := &file_synod_v1_queues_proto_msgTypes[14]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -881,7 +1168,7 @@ func (x *Queue) String() string {
 func (*Queue) ProtoMessage() {}
 
 func (x *Queue) ProtoReflect() protoreflect.Message {
-	mi := &file_synod_v1_queues_proto_msgTypes[12]
+	mi := &file_synod_v1_queues_proto_msgTypes[14]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -894,7 +1181,7 @@ func (x *Queue) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Queue.ProtoReflect.Descriptor instead.
 func (*Queue) Descriptor() ([]byte, []int) {
-	return file_synod_v1_queues_proto_rawDescGZIP(), []int{12}
+	return file_synod_v1_queues_proto_rawDescGZIP(), []int{14}
 }
 
 func (x *Queue) GetName() string {
@@ -974,6 +1261,27 @@ func (x *Queue) GetStalled() string {
 	return ""
 }
 
+func (x *Queue) GetPaused() bool {
+	if x != nil {
+		return x.Paused
+	}
+	return false
+}
+
+func (x *Queue) GetScheduled() uint64 {
+	if x != nil {
+		return x.Scheduled
+	}
+	return 0
+}
+
+func (x *Queue) GetCancelled() uint64 {
+	if x != nil {
+		return x.Cancelled
+	}
+	return 0
+}
+
 // Deletes a queue.
 type DeleteQueueRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -985,7 +1293,7 @@ type DeleteQueueRequest struct {
 
 func (x *DeleteQueueRequest) Reset() {
 	*x = DeleteQueueRequest{}
-	mi := &file_synod_v1_queues_proto_msgTypes[13]
+	mi := &file_synod_v1_queues_proto_msgTypes[15]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -997,7 +1305,7 @@ func (x *DeleteQueueRequest) String() string {
 func (*DeleteQueueRequest) ProtoMessage() {}
 
 func (x *DeleteQueueRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_synod_v1_queues_proto_msgTypes[13]
+	mi := &file_synod_v1_queues_proto_msgTypes[15]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1010,7 +1318,7 @@ func (x *DeleteQueueRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeleteQueueRequest.ProtoReflect.Descriptor instead.
 func (*DeleteQueueRequest) Descriptor() ([]byte, []int) {
-	return file_synod_v1_queues_proto_rawDescGZIP(), []int{13}
+	return file_synod_v1_queues_proto_rawDescGZIP(), []int{15}
 }
 
 func (x *DeleteQueueRequest) GetName() string {
@@ -1029,7 +1337,7 @@ type DeleteQueueResponse struct {
 
 func (x *DeleteQueueResponse) Reset() {
 	*x = DeleteQueueResponse{}
-	mi := &file_synod_v1_queues_proto_msgTypes[14]
+	mi := &file_synod_v1_queues_proto_msgTypes[16]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1041,7 +1349,7 @@ func (x *DeleteQueueResponse) String() string {
 func (*DeleteQueueResponse) ProtoMessage() {}
 
 func (x *DeleteQueueResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_synod_v1_queues_proto_msgTypes[14]
+	mi := &file_synod_v1_queues_proto_msgTypes[16]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1054,7 +1362,7 @@ func (x *DeleteQueueResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeleteQueueResponse.ProtoReflect.Descriptor instead.
 func (*DeleteQueueResponse) Descriptor() ([]byte, []int) {
-	return file_synod_v1_queues_proto_rawDescGZIP(), []int{14}
+	return file_synod_v1_queues_proto_rawDescGZIP(), []int{16}
 }
 
 // A request for a page of dead letters.
@@ -1074,7 +1382,7 @@ type ListDeadLettersRequest struct {
 
 func (x *ListDeadLettersRequest) Reset() {
 	*x = ListDeadLettersRequest{}
-	mi := &file_synod_v1_queues_proto_msgTypes[15]
+	mi := &file_synod_v1_queues_proto_msgTypes[17]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1086,7 +1394,7 @@ func (x *ListDeadLettersRequest) String() string {
 func (*ListDeadLettersRequest) ProtoMessage() {}
 
 func (x *ListDeadLettersRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_synod_v1_queues_proto_msgTypes[15]
+	mi := &file_synod_v1_queues_proto_msgTypes[17]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1099,7 +1407,7 @@ func (x *ListDeadLettersRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListDeadLettersRequest.ProtoReflect.Descriptor instead.
 func (*ListDeadLettersRequest) Descriptor() ([]byte, []int) {
-	return file_synod_v1_queues_proto_rawDescGZIP(), []int{15}
+	return file_synod_v1_queues_proto_rawDescGZIP(), []int{17}
 }
 
 func (x *ListDeadLettersRequest) GetName() string {
@@ -1141,7 +1449,7 @@ type ListDeadLettersResponse struct {
 
 func (x *ListDeadLettersResponse) Reset() {
 	*x = ListDeadLettersResponse{}
-	mi := &file_synod_v1_queues_proto_msgTypes[16]
+	mi := &file_synod_v1_queues_proto_msgTypes[18]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1153,7 +1461,7 @@ func (x *ListDeadLettersResponse) String() string {
 func (*ListDeadLettersResponse) ProtoMessage() {}
 
 func (x *ListDeadLettersResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_synod_v1_queues_proto_msgTypes[16]
+	mi := &file_synod_v1_queues_proto_msgTypes[18]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1166,7 +1474,7 @@ func (x *ListDeadLettersResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListDeadLettersResponse.ProtoReflect.Descriptor instead.
 func (*ListDeadLettersResponse) Descriptor() ([]byte, []int) {
-	return file_synod_v1_queues_proto_rawDescGZIP(), []int{16}
+	return file_synod_v1_queues_proto_rawDescGZIP(), []int{18}
 }
 
 func (x *ListDeadLettersResponse) GetDeadLetters() []*DeadLetter {
@@ -1191,7 +1499,7 @@ type DeadLetter struct {
 
 func (x *DeadLetter) Reset() {
 	*x = DeadLetter{}
-	mi := &file_synod_v1_queues_proto_msgTypes[17]
+	mi := &file_synod_v1_queues_proto_msgTypes[19]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1203,7 +1511,7 @@ func (x *DeadLetter) String() string {
 func (*DeadLetter) ProtoMessage() {}
 
 func (x *DeadLetter) ProtoReflect() protoreflect.Message {
-	mi := &file_synod_v1_queues_proto_msgTypes[17]
+	mi := &file_synod_v1_queues_proto_msgTypes[19]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1216,7 +1524,7 @@ func (x *DeadLetter) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeadLetter.ProtoReflect.Descriptor instead.
 func (*DeadLetter) Descriptor() ([]byte, []int) {
-	return file_synod_v1_queues_proto_rawDescGZIP(), []int{17}
+	return file_synod_v1_queues_proto_rawDescGZIP(), []int{19}
 }
 
 func (x *DeadLetter) GetEntry() *Entry {
@@ -1255,7 +1563,7 @@ type DeadLettersRequest struct {
 
 func (x *DeadLettersRequest) Reset() {
 	*x = DeadLettersRequest{}
-	mi := &file_synod_v1_queues_proto_msgTypes[18]
+	mi := &file_synod_v1_queues_proto_msgTypes[20]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1267,7 +1575,7 @@ func (x *DeadLettersRequest) String() string {
 func (*DeadLettersRequest) ProtoMessage() {}
 
 func (x *DeadLettersRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_synod_v1_queues_proto_msgTypes[18]
+	mi := &file_synod_v1_queues_proto_msgTypes[20]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1280,7 +1588,7 @@ func (x *DeadLettersRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeadLettersRequest.ProtoReflect.Descriptor instead.
 func (*DeadLettersRequest) Descriptor() ([]byte, []int) {
-	return file_synod_v1_queues_proto_rawDescGZIP(), []int{18}
+	return file_synod_v1_queues_proto_rawDescGZIP(), []int{20}
 }
 
 func (x *DeadLettersRequest) GetName() string {
@@ -1315,7 +1623,7 @@ type DeadLettersResponse struct {
 
 func (x *DeadLettersResponse) Reset() {
 	*x = DeadLettersResponse{}
-	mi := &file_synod_v1_queues_proto_msgTypes[19]
+	mi := &file_synod_v1_queues_proto_msgTypes[21]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1327,7 +1635,7 @@ func (x *DeadLettersResponse) String() string {
 func (*DeadLettersResponse) ProtoMessage() {}
 
 func (x *DeadLettersResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_synod_v1_queues_proto_msgTypes[19]
+	mi := &file_synod_v1_queues_proto_msgTypes[21]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1340,10 +1648,458 @@ func (x *DeadLettersResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeadLettersResponse.ProtoReflect.Descriptor instead.
 func (*DeadLettersResponse) Descriptor() ([]byte, []int) {
-	return file_synod_v1_queues_proto_rawDescGZIP(), []int{19}
+	return file_synod_v1_queues_proto_rawDescGZIP(), []int{21}
 }
 
 func (x *DeadLettersResponse) GetCount() uint32 {
+	if x != nil {
+		return x.Count
+	}
+	return 0
+}
+
+// An unfinished job or a dead letter.
+type JobInfo struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// The entry, with the time of its append and its due time.
+	Entry *Entry `protobuf:"bytes,1,opt,name=entry,proto3" json:"entry,omitempty"`
+	// Its state.
+	State JobState `protobuf:"varint,2,opt,name=state,proto3,enum=synod.v1.JobState" json:"state,omitempty"`
+	// Number of attempts so far, a running one included.
+	Attempts uint32 `protobuf:"varint,3,opt,name=attempts,proto3" json:"attempts,omitempty"`
+	// The error of its last failed attempt; empty if there is none.
+	Error string `protobuf:"bytes,4,opt,name=error,proto3" json:"error,omitempty"`
+	// The worker of its last attempt, if that gave a name.
+	Worker string `protobuf:"bytes,5,opt,name=worker,proto3" json:"worker,omitempty"`
+	// About when the running attempt began; set only if it is leased.
+	StartTime *timestamppb.Timestamp `protobuf:"bytes,6,opt,name=start_time,json=startTime,proto3" json:"start_time,omitempty"`
+	// About when its state ends: the due time, or the end of the lease or backoff. Unset in the other states.
+	NextTime      *timestamppb.Timestamp `protobuf:"bytes,7,opt,name=next_time,json=nextTime,proto3" json:"next_time,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *JobInfo) Reset() {
+	*x = JobInfo{}
+	mi := &file_synod_v1_queues_proto_msgTypes[22]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *JobInfo) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*JobInfo) ProtoMessage() {}
+
+func (x *JobInfo) ProtoReflect() protoreflect.Message {
+	mi := &file_synod_v1_queues_proto_msgTypes[22]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use JobInfo.ProtoReflect.Descriptor instead.
+func (*JobInfo) Descriptor() ([]byte, []int) {
+	return file_synod_v1_queues_proto_rawDescGZIP(), []int{22}
+}
+
+func (x *JobInfo) GetEntry() *Entry {
+	if x != nil {
+		return x.Entry
+	}
+	return nil
+}
+
+func (x *JobInfo) GetState() JobState {
+	if x != nil {
+		return x.State
+	}
+	return JobState_JOB_STATE_UNSPECIFIED
+}
+
+func (x *JobInfo) GetAttempts() uint32 {
+	if x != nil {
+		return x.Attempts
+	}
+	return 0
+}
+
+func (x *JobInfo) GetError() string {
+	if x != nil {
+		return x.Error
+	}
+	return ""
+}
+
+func (x *JobInfo) GetWorker() string {
+	if x != nil {
+		return x.Worker
+	}
+	return ""
+}
+
+func (x *JobInfo) GetStartTime() *timestamppb.Timestamp {
+	if x != nil {
+		return x.StartTime
+	}
+	return nil
+}
+
+func (x *JobInfo) GetNextTime() *timestamppb.Timestamp {
+	if x != nil {
+		return x.NextTime
+	}
+	return nil
+}
+
+// A request for a page of jobs.
+type ListJobsRequest struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// The queue's name.
+	Name string `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
+	// Return only the jobs in this state; if unset, all.
+	State JobState `protobuf:"varint,2,opt,name=state,proto3,enum=synod.v1.JobState" json:"state,omitempty"`
+	// Return those after this index: `next` of the previous page, or 0.
+	After uint64 `protobuf:"varint,3,opt,name=after,proto3" json:"after,omitempty"`
+	// Maximum number, up to 1,000; 0 for the default, 100. Beyond the first, they have about 1 MiB at most.
+	Limit uint32 `protobuf:"varint,4,opt,name=limit,proto3" json:"limit,omitempty"`
+	// The read consistency.
+	Consistency   *Consistency `protobuf:"bytes,5,opt,name=consistency,proto3" json:"consistency,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ListJobsRequest) Reset() {
+	*x = ListJobsRequest{}
+	mi := &file_synod_v1_queues_proto_msgTypes[23]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ListJobsRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ListJobsRequest) ProtoMessage() {}
+
+func (x *ListJobsRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_synod_v1_queues_proto_msgTypes[23]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ListJobsRequest.ProtoReflect.Descriptor instead.
+func (*ListJobsRequest) Descriptor() ([]byte, []int) {
+	return file_synod_v1_queues_proto_rawDescGZIP(), []int{23}
+}
+
+func (x *ListJobsRequest) GetName() string {
+	if x != nil {
+		return x.Name
+	}
+	return ""
+}
+
+func (x *ListJobsRequest) GetState() JobState {
+	if x != nil {
+		return x.State
+	}
+	return JobState_JOB_STATE_UNSPECIFIED
+}
+
+func (x *ListJobsRequest) GetAfter() uint64 {
+	if x != nil {
+		return x.After
+	}
+	return 0
+}
+
+func (x *ListJobsRequest) GetLimit() uint32 {
+	if x != nil {
+		return x.Limit
+	}
+	return 0
+}
+
+func (x *ListJobsRequest) GetConsistency() *Consistency {
+	if x != nil {
+		return x.Consistency
+	}
+	return nil
+}
+
+// A page of jobs.
+type ListJobsResponse struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// The jobs, by index. A page may be short or empty before the end.
+	Jobs []*JobInfo `protobuf:"bytes,1,rep,name=jobs,proto3" json:"jobs,omitempty"`
+	// `after` of the next page; 0 if this is the last one.
+	Next          uint64 `protobuf:"varint,2,opt,name=next,proto3" json:"next,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ListJobsResponse) Reset() {
+	*x = ListJobsResponse{}
+	mi := &file_synod_v1_queues_proto_msgTypes[24]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ListJobsResponse) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ListJobsResponse) ProtoMessage() {}
+
+func (x *ListJobsResponse) ProtoReflect() protoreflect.Message {
+	mi := &file_synod_v1_queues_proto_msgTypes[24]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ListJobsResponse.ProtoReflect.Descriptor instead.
+func (*ListJobsResponse) Descriptor() ([]byte, []int) {
+	return file_synod_v1_queues_proto_rawDescGZIP(), []int{24}
+}
+
+func (x *ListJobsResponse) GetJobs() []*JobInfo {
+	if x != nil {
+		return x.Jobs
+	}
+	return nil
+}
+
+func (x *ListJobsResponse) GetNext() uint64 {
+	if x != nil {
+		return x.Next
+	}
+	return 0
+}
+
+// A request for one job.
+type GetJobRequest struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// The queue's name.
+	Name string `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
+	// The index of its entry, from 1.
+	Index uint64 `protobuf:"varint,2,opt,name=index,proto3" json:"index,omitempty"`
+	// The read consistency.
+	Consistency   *Consistency `protobuf:"bytes,3,opt,name=consistency,proto3" json:"consistency,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *GetJobRequest) Reset() {
+	*x = GetJobRequest{}
+	mi := &file_synod_v1_queues_proto_msgTypes[25]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *GetJobRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*GetJobRequest) ProtoMessage() {}
+
+func (x *GetJobRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_synod_v1_queues_proto_msgTypes[25]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use GetJobRequest.ProtoReflect.Descriptor instead.
+func (*GetJobRequest) Descriptor() ([]byte, []int) {
+	return file_synod_v1_queues_proto_rawDescGZIP(), []int{25}
+}
+
+func (x *GetJobRequest) GetName() string {
+	if x != nil {
+		return x.Name
+	}
+	return ""
+}
+
+func (x *GetJobRequest) GetIndex() uint64 {
+	if x != nil {
+		return x.Index
+	}
+	return 0
+}
+
+func (x *GetJobRequest) GetConsistency() *Consistency {
+	if x != nil {
+		return x.Consistency
+	}
+	return nil
+}
+
+// A job.
+type GetJobResponse struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// The job; unset if it has finished or was cancelled, or if the entry is no job of this queue.
+	Job           *JobInfo `protobuf:"bytes,1,opt,name=job,proto3" json:"job,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *GetJobResponse) Reset() {
+	*x = GetJobResponse{}
+	mi := &file_synod_v1_queues_proto_msgTypes[26]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *GetJobResponse) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*GetJobResponse) ProtoMessage() {}
+
+func (x *GetJobResponse) ProtoReflect() protoreflect.Message {
+	mi := &file_synod_v1_queues_proto_msgTypes[26]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use GetJobResponse.ProtoReflect.Descriptor instead.
+func (*GetJobResponse) Descriptor() ([]byte, []int) {
+	return file_synod_v1_queues_proto_rawDescGZIP(), []int{26}
+}
+
+func (x *GetJobResponse) GetJob() *JobInfo {
+	if x != nil {
+		return x.Job
+	}
+	return nil
+}
+
+// Selects jobs of a queue.
+type JobsRequest struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// The queue's name.
+	Name string `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
+	// Their indexes: 1 to 1,000. Those to which the operation does not apply are ignored.
+	Indexes       []uint64 `protobuf:"varint,2,rep,packed,name=indexes,proto3" json:"indexes,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *JobsRequest) Reset() {
+	*x = JobsRequest{}
+	mi := &file_synod_v1_queues_proto_msgTypes[27]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *JobsRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*JobsRequest) ProtoMessage() {}
+
+func (x *JobsRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_synod_v1_queues_proto_msgTypes[27]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use JobsRequest.ProtoReflect.Descriptor instead.
+func (*JobsRequest) Descriptor() ([]byte, []int) {
+	return file_synod_v1_queues_proto_rawDescGZIP(), []int{27}
+}
+
+func (x *JobsRequest) GetName() string {
+	if x != nil {
+		return x.Name
+	}
+	return ""
+}
+
+func (x *JobsRequest) GetIndexes() []uint64 {
+	if x != nil {
+		return x.Indexes
+	}
+	return nil
+}
+
+// The jobs are cancelled or retried.
+type JobsResponse struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// The number of jobs that this request changed.
+	Count         uint32 `protobuf:"varint,1,opt,name=count,proto3" json:"count,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *JobsResponse) Reset() {
+	*x = JobsResponse{}
+	mi := &file_synod_v1_queues_proto_msgTypes[28]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *JobsResponse) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*JobsResponse) ProtoMessage() {}
+
+func (x *JobsResponse) ProtoReflect() protoreflect.Message {
+	mi := &file_synod_v1_queues_proto_msgTypes[28]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use JobsResponse.ProtoReflect.Descriptor instead.
+func (*JobsResponse) Descriptor() ([]byte, []int) {
+	return file_synod_v1_queues_proto_rawDescGZIP(), []int{28}
+}
+
+func (x *JobsResponse) GetCount() uint32 {
 	if x != nil {
 		return x.Count
 	}
@@ -1359,7 +2115,7 @@ type SettleRequest_Ack struct {
 
 func (x *SettleRequest_Ack) Reset() {
 	*x = SettleRequest_Ack{}
-	mi := &file_synod_v1_queues_proto_msgTypes[20]
+	mi := &file_synod_v1_queues_proto_msgTypes[29]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1371,7 +2127,7 @@ func (x *SettleRequest_Ack) String() string {
 func (*SettleRequest_Ack) ProtoMessage() {}
 
 func (x *SettleRequest_Ack) ProtoReflect() protoreflect.Message {
-	mi := &file_synod_v1_queues_proto_msgTypes[20]
+	mi := &file_synod_v1_queues_proto_msgTypes[29]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1384,7 +2140,7 @@ func (x *SettleRequest_Ack) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SettleRequest_Ack.ProtoReflect.Descriptor instead.
 func (*SettleRequest_Ack) Descriptor() ([]byte, []int) {
-	return file_synod_v1_queues_proto_rawDescGZIP(), []int{6, 0}
+	return file_synod_v1_queues_proto_rawDescGZIP(), []int{8, 0}
 }
 
 // Makes the jobs available again.
@@ -1392,7 +2148,7 @@ type SettleRequest_Retry struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// The delay, up to 24 h. If unset, the queue's backoff.
 	Delay *durationpb.Duration `protobuf:"bytes,1,opt,name=delay,proto3" json:"delay,omitempty"`
-	// Why the attempt failed. The first 256 bytes are kept if the job becomes a dead letter.
+	// Why the attempt failed. The first 256 bytes are kept.
 	Error         string `protobuf:"bytes,2,opt,name=error,proto3" json:"error,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -1400,7 +2156,7 @@ type SettleRequest_Retry struct {
 
 func (x *SettleRequest_Retry) Reset() {
 	*x = SettleRequest_Retry{}
-	mi := &file_synod_v1_queues_proto_msgTypes[21]
+	mi := &file_synod_v1_queues_proto_msgTypes[30]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1412,7 +2168,7 @@ func (x *SettleRequest_Retry) String() string {
 func (*SettleRequest_Retry) ProtoMessage() {}
 
 func (x *SettleRequest_Retry) ProtoReflect() protoreflect.Message {
-	mi := &file_synod_v1_queues_proto_msgTypes[21]
+	mi := &file_synod_v1_queues_proto_msgTypes[30]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1425,7 +2181,7 @@ func (x *SettleRequest_Retry) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SettleRequest_Retry.ProtoReflect.Descriptor instead.
 func (*SettleRequest_Retry) Descriptor() ([]byte, []int) {
-	return file_synod_v1_queues_proto_rawDescGZIP(), []int{6, 1}
+	return file_synod_v1_queues_proto_rawDescGZIP(), []int{8, 1}
 }
 
 func (x *SettleRequest_Retry) GetDelay() *durationpb.Duration {
@@ -1451,7 +2207,7 @@ type SettleRequest_Release struct {
 
 func (x *SettleRequest_Release) Reset() {
 	*x = SettleRequest_Release{}
-	mi := &file_synod_v1_queues_proto_msgTypes[22]
+	mi := &file_synod_v1_queues_proto_msgTypes[31]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1463,7 +2219,7 @@ func (x *SettleRequest_Release) String() string {
 func (*SettleRequest_Release) ProtoMessage() {}
 
 func (x *SettleRequest_Release) ProtoReflect() protoreflect.Message {
-	mi := &file_synod_v1_queues_proto_msgTypes[22]
+	mi := &file_synod_v1_queues_proto_msgTypes[31]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1476,7 +2232,7 @@ func (x *SettleRequest_Release) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SettleRequest_Release.ProtoReflect.Descriptor instead.
 func (*SettleRequest_Release) Descriptor() ([]byte, []int) {
-	return file_synod_v1_queues_proto_rawDescGZIP(), []int{6, 2}
+	return file_synod_v1_queues_proto_rawDescGZIP(), []int{8, 2}
 }
 
 // Restarts the leases.
@@ -1490,7 +2246,7 @@ type SettleRequest_Extend struct {
 
 func (x *SettleRequest_Extend) Reset() {
 	*x = SettleRequest_Extend{}
-	mi := &file_synod_v1_queues_proto_msgTypes[23]
+	mi := &file_synod_v1_queues_proto_msgTypes[32]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1502,7 +2258,7 @@ func (x *SettleRequest_Extend) String() string {
 func (*SettleRequest_Extend) ProtoMessage() {}
 
 func (x *SettleRequest_Extend) ProtoReflect() protoreflect.Message {
-	mi := &file_synod_v1_queues_proto_msgTypes[23]
+	mi := &file_synod_v1_queues_proto_msgTypes[32]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1515,7 +2271,7 @@ func (x *SettleRequest_Extend) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SettleRequest_Extend.ProtoReflect.Descriptor instead.
 func (*SettleRequest_Extend) Descriptor() ([]byte, []int) {
-	return file_synod_v1_queues_proto_rawDescGZIP(), []int{6, 3}
+	return file_synod_v1_queues_proto_rawDescGZIP(), []int{8, 3}
 }
 
 func (x *SettleRequest_Extend) GetLease() *durationpb.Duration {
@@ -1536,7 +2292,7 @@ type SettleRequest_Reject struct {
 
 func (x *SettleRequest_Reject) Reset() {
 	*x = SettleRequest_Reject{}
-	mi := &file_synod_v1_queues_proto_msgTypes[24]
+	mi := &file_synod_v1_queues_proto_msgTypes[33]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1548,7 +2304,7 @@ func (x *SettleRequest_Reject) String() string {
 func (*SettleRequest_Reject) ProtoMessage() {}
 
 func (x *SettleRequest_Reject) ProtoReflect() protoreflect.Message {
-	mi := &file_synod_v1_queues_proto_msgTypes[24]
+	mi := &file_synod_v1_queues_proto_msgTypes[33]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1561,7 +2317,7 @@ func (x *SettleRequest_Reject) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SettleRequest_Reject.ProtoReflect.Descriptor instead.
 func (*SettleRequest_Reject) Descriptor() ([]byte, []int) {
-	return file_synod_v1_queues_proto_rawDescGZIP(), []int{6, 4}
+	return file_synod_v1_queues_proto_rawDescGZIP(), []int{8, 4}
 }
 
 func (x *SettleRequest_Reject) GetError() string {
@@ -1575,7 +2331,7 @@ var File_synod_v1_queues_proto protoreflect.FileDescriptor
 
 const file_synod_v1_queues_proto_rawDesc = "" +
 	"\n" +
-	"\x15synod/v1/queues.proto\x12\bsynod.v1\x1a\x1egoogle/protobuf/duration.proto\x1a\x1fgoogle/protobuf/timestamp.proto\x1a\x12synod/v1/log.proto\"\xe2\x02\n" +
+	"\x15synod/v1/queues.proto\x12\bsynod.v1\x1a\x1egoogle/protobuf/duration.proto\x1a\x1fgoogle/protobuf/timestamp.proto\x1a\x12synod/v1/log.proto\"\xaa\x04\n" +
 	"\vQueueConfig\x12%\n" +
 	"\x05query\x18\x01 \x01(\v2\x0f.synod.v1.QueryR\x05query\x12/\n" +
 	"\x05lease\x18\x02 \x01(\v2\x19.google.protobuf.DurationR\x05lease\x12!\n" +
@@ -1585,22 +2341,38 @@ const file_synod_v1_queues_proto_rawDesc = "" +
 	"maxBackoff\x12\x19\n" +
 	"\border_by\x18\x06 \x01(\tR\aorderBy\x12\"\n" +
 	"\rmax_in_flight\x18\a \x01(\rR\vmaxInFlight\x12(\n" +
-	"\x10max_dead_letters\x18\b \x01(\rR\x0emaxDeadLetters\"|\n" +
+	"\x10max_dead_letters\x18\b \x01(\rR\x0emaxDeadLetters\x123\n" +
+	"\atimeout\x18\t \x01(\v2\x19.google.protobuf.DurationR\atimeout\x12\"\n" +
+	"\n" +
+	"max_leased\x18\n" +
+	" \x01(\rH\x00R\tmaxLeased\x88\x01\x01\x12\x17\n" +
+	"\x04rate\x18\v \x01(\x01H\x01R\x04rate\x88\x01\x01\x12<\n" +
+	"\x0eon_dead_letter\x18\f \x01(\x0e2\x16.synod.v1.OnDeadLetterR\fonDeadLetterB\r\n" +
+	"\v_max_leasedB\a\n" +
+	"\x05_rate\"|\n" +
 	"\x12CreateQueueRequest\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12-\n" +
 	"\x06config\x18\x02 \x01(\v2\x15.synod.v1.QueueConfigR\x06config\x12\x19\n" +
 	"\x05after\x18\x03 \x01(\x04H\x00R\x05after\x88\x01\x01B\b\n" +
 	"\x06_after\"/\n" +
 	"\x13CreateQueueResponse\x12\x18\n" +
-	"\acreated\x18\x01 \x01(\bR\acreated\"c\n" +
+	"\acreated\x18\x01 \x01(\bR\acreated\"\x7f\n" +
+	"\x12UpdateQueueRequest\x12\x12\n" +
+	"\x04name\x18\x01 \x01(\tR\x04name\x12-\n" +
+	"\x06config\x18\x02 \x01(\v2\x15.synod.v1.QueueConfigR\x06config\x12\x1b\n" +
+	"\x06paused\x18\x03 \x01(\bH\x00R\x06paused\x88\x01\x01B\t\n" +
+	"\a_paused\"\x15\n" +
+	"\x13UpdateQueueResponse\"{\n" +
 	"\fClaimRequest\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x10\n" +
 	"\x03max\x18\x02 \x01(\rR\x03max\x12-\n" +
-	"\x04wait\x18\x03 \x01(\v2\x19.google.protobuf.DurationR\x04wait\"\x96\x01\n" +
+	"\x04wait\x18\x03 \x01(\v2\x19.google.protobuf.DurationR\x04wait\x12\x16\n" +
+	"\x06worker\x18\x04 \x01(\tR\x06worker\"\xcb\x01\n" +
 	"\rClaimResponse\x12!\n" +
 	"\x04jobs\x18\x01 \x03(\v2\r.synod.v1.JobR\x04jobs\x12/\n" +
 	"\x05lease\x18\x02 \x01(\v2\x19.google.protobuf.DurationR\x05lease\x121\n" +
-	"\x06waited\x18\x03 \x01(\v2\x19.google.protobuf.DurationR\x06waited\"`\n" +
+	"\x06waited\x18\x03 \x01(\v2\x19.google.protobuf.DurationR\x06waited\x123\n" +
+	"\atimeout\x18\x04 \x01(\v2\x19.google.protobuf.DurationR\atimeout\"`\n" +
 	"\x03Job\x12%\n" +
 	"\x05entry\x18\x01 \x01(\v2\x0f.synod.v1.EntryR\x05entry\x12\x18\n" +
 	"\aattempt\x18\x02 \x01(\rR\aattempt\x12\x18\n" +
@@ -1634,7 +2406,7 @@ const file_synod_v1_queues_proto_rawDesc = "" +
 	"\x11ListQueuesRequest\x127\n" +
 	"\vconsistency\x18\x01 \x01(\v2\x15.synod.v1.ConsistencyR\vconsistency\"=\n" +
 	"\x12ListQueuesResponse\x12'\n" +
-	"\x06queues\x18\x01 \x03(\v2\x0f.synod.v1.QueueR\x06queues\"\xf1\x02\n" +
+	"\x06queues\x18\x01 \x03(\v2\x0f.synod.v1.QueueR\x06queues\"\xc5\x03\n" +
 	"\x05Queue\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12-\n" +
 	"\x06config\x18\x02 \x01(\v2\x15.synod.v1.QueueConfigR\x06config\x12\x18\n" +
@@ -1648,7 +2420,10 @@ const file_synod_v1_queues_proto_rawDesc = "" +
 	"\voldest_time\x18\n" +
 	" \x01(\v2\x1a.google.protobuf.TimestampR\n" +
 	"oldestTime\x12\x18\n" +
-	"\astalled\x18\v \x01(\tR\astalled\"(\n" +
+	"\astalled\x18\v \x01(\tR\astalled\x12\x16\n" +
+	"\x06paused\x18\f \x01(\bR\x06paused\x12\x1c\n" +
+	"\tscheduled\x18\r \x01(\x04R\tscheduled\x12\x1c\n" +
+	"\tcancelled\x18\x0e \x01(\x04R\tcancelled\"(\n" +
 	"\x12DeleteQueueRequest\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\"\x15\n" +
 	"\x13DeleteQueueResponse\"\x91\x01\n" +
@@ -1669,9 +2444,51 @@ const file_synod_v1_queues_proto_rawDesc = "" +
 	"\aindexes\x18\x02 \x03(\x04R\aindexes\x12\x10\n" +
 	"\x03all\x18\x03 \x01(\bR\x03all\"+\n" +
 	"\x13DeadLettersResponse\x12\x14\n" +
-	"\x05count\x18\x01 \x01(\rR\x05count2\xf6\x04\n" +
+	"\x05count\x18\x01 \x01(\rR\x05count\"\x98\x02\n" +
+	"\aJobInfo\x12%\n" +
+	"\x05entry\x18\x01 \x01(\v2\x0f.synod.v1.EntryR\x05entry\x12(\n" +
+	"\x05state\x18\x02 \x01(\x0e2\x12.synod.v1.JobStateR\x05state\x12\x1a\n" +
+	"\battempts\x18\x03 \x01(\rR\battempts\x12\x14\n" +
+	"\x05error\x18\x04 \x01(\tR\x05error\x12\x16\n" +
+	"\x06worker\x18\x05 \x01(\tR\x06worker\x129\n" +
+	"\n" +
+	"start_time\x18\x06 \x01(\v2\x1a.google.protobuf.TimestampR\tstartTime\x127\n" +
+	"\tnext_time\x18\a \x01(\v2\x1a.google.protobuf.TimestampR\bnextTime\"\xb4\x01\n" +
+	"\x0fListJobsRequest\x12\x12\n" +
+	"\x04name\x18\x01 \x01(\tR\x04name\x12(\n" +
+	"\x05state\x18\x02 \x01(\x0e2\x12.synod.v1.JobStateR\x05state\x12\x14\n" +
+	"\x05after\x18\x03 \x01(\x04R\x05after\x12\x14\n" +
+	"\x05limit\x18\x04 \x01(\rR\x05limit\x127\n" +
+	"\vconsistency\x18\x05 \x01(\v2\x15.synod.v1.ConsistencyR\vconsistency\"M\n" +
+	"\x10ListJobsResponse\x12%\n" +
+	"\x04jobs\x18\x01 \x03(\v2\x11.synod.v1.JobInfoR\x04jobs\x12\x12\n" +
+	"\x04next\x18\x02 \x01(\x04R\x04next\"r\n" +
+	"\rGetJobRequest\x12\x12\n" +
+	"\x04name\x18\x01 \x01(\tR\x04name\x12\x14\n" +
+	"\x05index\x18\x02 \x01(\x04R\x05index\x127\n" +
+	"\vconsistency\x18\x03 \x01(\v2\x15.synod.v1.ConsistencyR\vconsistency\"5\n" +
+	"\x0eGetJobResponse\x12#\n" +
+	"\x03job\x18\x01 \x01(\v2\x11.synod.v1.JobInfoR\x03job\";\n" +
+	"\vJobsRequest\x12\x12\n" +
+	"\x04name\x18\x01 \x01(\tR\x04name\x12\x18\n" +
+	"\aindexes\x18\x02 \x03(\x04R\aindexes\"$\n" +
+	"\fJobsResponse\x12\x14\n" +
+	"\x05count\x18\x01 \x01(\rR\x05count*e\n" +
+	"\fOnDeadLetter\x12\x1e\n" +
+	"\x1aON_DEAD_LETTER_UNSPECIFIED\x10\x00\x12\x1b\n" +
+	"\x17ON_DEAD_LETTER_CONTINUE\x10\x01\x12\x18\n" +
+	"\x14ON_DEAD_LETTER_BLOCK\x10\x02*\xb0\x01\n" +
+	"\bJobState\x12\x19\n" +
+	"\x15JOB_STATE_UNSPECIFIED\x10\x00\x12\x17\n" +
+	"\x13JOB_STATE_AVAILABLE\x10\x01\x12\x17\n" +
+	"\x13JOB_STATE_SCHEDULED\x10\x02\x12\x14\n" +
+	"\x10JOB_STATE_LEASED\x10\x03\x12\x16\n" +
+	"\x12JOB_STATE_RETRYING\x10\x04\x12\x15\n" +
+	"\x11JOB_STATE_BLOCKED\x10\x05\x12\x12\n" +
+	"\x0eJOB_STATE_DEAD\x10\x062\xb1\a\n" +
 	"\x06Queues\x12E\n" +
-	"\x06Create\x12\x1c.synod.v1.CreateQueueRequest\x1a\x1d.synod.v1.CreateQueueResponse\x128\n" +
+	"\x06Create\x12\x1c.synod.v1.CreateQueueRequest\x1a\x1d.synod.v1.CreateQueueResponse\x12E\n" +
+	"\x06Update\x12\x1c.synod.v1.UpdateQueueRequest\x1a\x1d.synod.v1.UpdateQueueResponse\x128\n" +
 	"\x05Claim\x12\x16.synod.v1.ClaimRequest\x1a\x17.synod.v1.ClaimResponse\x12;\n" +
 	"\x06Settle\x12\x17.synod.v1.SettleRequest\x1a\x18.synod.v1.SettleResponse\x12<\n" +
 	"\x03Get\x12\x19.synod.v1.GetQueueRequest\x1a\x1a.synod.v1.GetQueueResponse\x12A\n" +
@@ -1679,7 +2496,11 @@ const file_synod_v1_queues_proto_rawDesc = "" +
 	"\x06Delete\x12\x1c.synod.v1.DeleteQueueRequest\x1a\x1d.synod.v1.DeleteQueueResponse\x12V\n" +
 	"\x0fListDeadLetters\x12 .synod.v1.ListDeadLettersRequest\x1a!.synod.v1.ListDeadLettersResponse\x12F\n" +
 	"\aRequeue\x12\x1c.synod.v1.DeadLettersRequest\x1a\x1d.synod.v1.DeadLettersResponse\x12F\n" +
-	"\aDiscard\x12\x1c.synod.v1.DeadLettersRequest\x1a\x1d.synod.v1.DeadLettersResponseb\x06proto3"
+	"\aDiscard\x12\x1c.synod.v1.DeadLettersRequest\x1a\x1d.synod.v1.DeadLettersResponse\x12A\n" +
+	"\bListJobs\x12\x19.synod.v1.ListJobsRequest\x1a\x1a.synod.v1.ListJobsResponse\x12;\n" +
+	"\x06GetJob\x12\x17.synod.v1.GetJobRequest\x1a\x18.synod.v1.GetJobResponse\x127\n" +
+	"\x06Cancel\x12\x15.synod.v1.JobsRequest\x1a\x16.synod.v1.JobsResponse\x129\n" +
+	"\bRetryNow\x12\x15.synod.v1.JobsRequest\x1a\x16.synod.v1.JobsResponseb\x06proto3"
 
 var (
 	file_synod_v1_queues_proto_rawDescOnce sync.Once
@@ -1693,89 +2514,124 @@ func file_synod_v1_queues_proto_rawDescGZIP() []byte {
 	return file_synod_v1_queues_proto_rawDescData
 }
 
-var file_synod_v1_queues_proto_msgTypes = make([]protoimpl.MessageInfo, 25)
+var file_synod_v1_queues_proto_enumTypes = make([]protoimpl.EnumInfo, 2)
+var file_synod_v1_queues_proto_msgTypes = make([]protoimpl.MessageInfo, 34)
 var file_synod_v1_queues_proto_goTypes = []any{
-	(*QueueConfig)(nil),             // 0: synod.v1.QueueConfig
-	(*CreateQueueRequest)(nil),      // 1: synod.v1.CreateQueueRequest
-	(*CreateQueueResponse)(nil),     // 2: synod.v1.CreateQueueResponse
-	(*ClaimRequest)(nil),            // 3: synod.v1.ClaimRequest
-	(*ClaimResponse)(nil),           // 4: synod.v1.ClaimResponse
-	(*Job)(nil),                     // 5: synod.v1.Job
-	(*SettleRequest)(nil),           // 6: synod.v1.SettleRequest
-	(*SettleResponse)(nil),          // 7: synod.v1.SettleResponse
-	(*GetQueueRequest)(nil),         // 8: synod.v1.GetQueueRequest
-	(*GetQueueResponse)(nil),        // 9: synod.v1.GetQueueResponse
-	(*ListQueuesRequest)(nil),       // 10: synod.v1.ListQueuesRequest
-	(*ListQueuesResponse)(nil),      // 11: synod.v1.ListQueuesResponse
-	(*Queue)(nil),                   // 12: synod.v1.Queue
-	(*DeleteQueueRequest)(nil),      // 13: synod.v1.DeleteQueueRequest
-	(*DeleteQueueResponse)(nil),     // 14: synod.v1.DeleteQueueResponse
-	(*ListDeadLettersRequest)(nil),  // 15: synod.v1.ListDeadLettersRequest
-	(*ListDeadLettersResponse)(nil), // 16: synod.v1.ListDeadLettersResponse
-	(*DeadLetter)(nil),              // 17: synod.v1.DeadLetter
-	(*DeadLettersRequest)(nil),      // 18: synod.v1.DeadLettersRequest
-	(*DeadLettersResponse)(nil),     // 19: synod.v1.DeadLettersResponse
-	(*SettleRequest_Ack)(nil),       // 20: synod.v1.SettleRequest.Ack
-	(*SettleRequest_Retry)(nil),     // 21: synod.v1.SettleRequest.Retry
-	(*SettleRequest_Release)(nil),   // 22: synod.v1.SettleRequest.Release
-	(*SettleRequest_Extend)(nil),    // 23: synod.v1.SettleRequest.Extend
-	(*SettleRequest_Reject)(nil),    // 24: synod.v1.SettleRequest.Reject
-	(*Query)(nil),                   // 25: synod.v1.Query
-	(*durationpb.Duration)(nil),     // 26: google.protobuf.Duration
-	(*Entry)(nil),                   // 27: synod.v1.Entry
-	(*Consistency)(nil),             // 28: synod.v1.Consistency
-	(*timestamppb.Timestamp)(nil),   // 29: google.protobuf.Timestamp
+	(OnDeadLetter)(0),               // 0: synod.v1.OnDeadLetter
+	(JobState)(0),                   // 1: synod.v1.JobState
+	(*QueueConfig)(nil),             // 2: synod.v1.QueueConfig
+	(*CreateQueueRequest)(nil),      // 3: synod.v1.CreateQueueRequest
+	(*CreateQueueResponse)(nil),     // 4: synod.v1.CreateQueueResponse
+	(*UpdateQueueRequest)(nil),      // 5: synod.v1.UpdateQueueRequest
+	(*UpdateQueueResponse)(nil),     // 6: synod.v1.UpdateQueueResponse
+	(*ClaimRequest)(nil),            // 7: synod.v1.ClaimRequest
+	(*ClaimResponse)(nil),           // 8: synod.v1.ClaimResponse
+	(*Job)(nil),                     // 9: synod.v1.Job
+	(*SettleRequest)(nil),           // 10: synod.v1.SettleRequest
+	(*SettleResponse)(nil),          // 11: synod.v1.SettleResponse
+	(*GetQueueRequest)(nil),         // 12: synod.v1.GetQueueRequest
+	(*GetQueueResponse)(nil),        // 13: synod.v1.GetQueueResponse
+	(*ListQueuesRequest)(nil),       // 14: synod.v1.ListQueuesRequest
+	(*ListQueuesResponse)(nil),      // 15: synod.v1.ListQueuesResponse
+	(*Queue)(nil),                   // 16: synod.v1.Queue
+	(*DeleteQueueRequest)(nil),      // 17: synod.v1.DeleteQueueRequest
+	(*DeleteQueueResponse)(nil),     // 18: synod.v1.DeleteQueueResponse
+	(*ListDeadLettersRequest)(nil),  // 19: synod.v1.ListDeadLettersRequest
+	(*ListDeadLettersResponse)(nil), // 20: synod.v1.ListDeadLettersResponse
+	(*DeadLetter)(nil),              // 21: synod.v1.DeadLetter
+	(*DeadLettersRequest)(nil),      // 22: synod.v1.DeadLettersRequest
+	(*DeadLettersResponse)(nil),     // 23: synod.v1.DeadLettersResponse
+	(*JobInfo)(nil),                 // 24: synod.v1.JobInfo
+	(*ListJobsRequest)(nil),         // 25: synod.v1.ListJobsRequest
+	(*ListJobsResponse)(nil),        // 26: synod.v1.ListJobsResponse
+	(*GetJobRequest)(nil),           // 27: synod.v1.GetJobRequest
+	(*GetJobResponse)(nil),          // 28: synod.v1.GetJobResponse
+	(*JobsRequest)(nil),             // 29: synod.v1.JobsRequest
+	(*JobsResponse)(nil),            // 30: synod.v1.JobsResponse
+	(*SettleRequest_Ack)(nil),       // 31: synod.v1.SettleRequest.Ack
+	(*SettleRequest_Retry)(nil),     // 32: synod.v1.SettleRequest.Retry
+	(*SettleRequest_Release)(nil),   // 33: synod.v1.SettleRequest.Release
+	(*SettleRequest_Extend)(nil),    // 34: synod.v1.SettleRequest.Extend
+	(*SettleRequest_Reject)(nil),    // 35: synod.v1.SettleRequest.Reject
+	(*Query)(nil),                   // 36: synod.v1.Query
+	(*durationpb.Duration)(nil),     // 37: google.protobuf.Duration
+	(*Entry)(nil),                   // 38: synod.v1.Entry
+	(*Consistency)(nil),             // 39: synod.v1.Consistency
+	(*timestamppb.Timestamp)(nil),   // 40: google.protobuf.Timestamp
 }
 var file_synod_v1_queues_proto_depIdxs = []int32{
-	25, // 0: synod.v1.QueueConfig.query:type_name -> synod.v1.Query
-	26, // 1: synod.v1.QueueConfig.lease:type_name -> google.protobuf.Duration
-	26, // 2: synod.v1.QueueConfig.backoff:type_name -> google.protobuf.Duration
-	26, // 3: synod.v1.QueueConfig.max_backoff:type_name -> google.protobuf.Duration
-	0,  // 4: synod.v1.CreateQueueRequest.config:type_name -> synod.v1.QueueConfig
-	26, // 5: synod.v1.ClaimRequest.wait:type_name -> google.protobuf.Duration
-	5,  // 6: synod.v1.ClaimResponse.jobs:type_name -> synod.v1.Job
-	26, // 7: synod.v1.ClaimResponse.lease:type_name -> google.protobuf.Duration
-	26, // 8: synod.v1.ClaimResponse.waited:type_name -> google.protobuf.Duration
-	27, // 9: synod.v1.Job.entry:type_name -> synod.v1.Entry
-	20, // 10: synod.v1.SettleRequest.ack:type_name -> synod.v1.SettleRequest.Ack
-	21, // 11: synod.v1.SettleRequest.retry:type_name -> synod.v1.SettleRequest.Retry
-	23, // 12: synod.v1.SettleRequest.extend:type_name -> synod.v1.SettleRequest.Extend
-	24, // 13: synod.v1.SettleRequest.dead_letter:type_name -> synod.v1.SettleRequest.Reject
-	22, // 14: synod.v1.SettleRequest.release:type_name -> synod.v1.SettleRequest.Release
-	28, // 15: synod.v1.GetQueueRequest.consistency:type_name -> synod.v1.Consistency
-	12, // 16: synod.v1.GetQueueResponse.queue:type_name -> synod.v1.Queue
-	28, // 17: synod.v1.ListQueuesRequest.consistency:type_name -> synod.v1.Consistency
-	12, // 18: synod.v1.ListQueuesResponse.queues:type_name -> synod.v1.Queue
-	0,  // 19: synod.v1.Queue.config:type_name -> synod.v1.QueueConfig
-	29, // 20: synod.v1.Queue.oldest_time:type_name -> google.protobuf.Timestamp
-	28, // 21: synod.v1.ListDeadLettersRequest.consistency:type_name -> synod.v1.Consistency
-	17, // 22: synod.v1.ListDeadLettersResponse.dead_letters:type_name -> synod.v1.DeadLetter
-	27, // 23: synod.v1.DeadLetter.entry:type_name -> synod.v1.Entry
-	26, // 24: synod.v1.SettleRequest.Retry.delay:type_name -> google.protobuf.Duration
-	26, // 25: synod.v1.SettleRequest.Extend.lease:type_name -> google.protobuf.Duration
-	1,  // 26: synod.v1.Queues.Create:input_type -> synod.v1.CreateQueueRequest
-	3,  // 27: synod.v1.Queues.Claim:input_type -> synod.v1.ClaimRequest
-	6,  // 28: synod.v1.Queues.Settle:input_type -> synod.v1.SettleRequest
-	8,  // 29: synod.v1.Queues.Get:input_type -> synod.v1.GetQueueRequest
-	10, // 30: synod.v1.Queues.List:input_type -> synod.v1.ListQueuesRequest
-	13, // 31: synod.v1.Queues.Delete:input_type -> synod.v1.DeleteQueueRequest
-	15, // 32: synod.v1.Queues.ListDeadLetters:input_type -> synod.v1.ListDeadLettersRequest
-	18, // 33: synod.v1.Queues.Requeue:input_type -> synod.v1.DeadLettersRequest
-	18, // 34: synod.v1.Queues.Discard:input_type -> synod.v1.DeadLettersRequest
-	2,  // 35: synod.v1.Queues.Create:output_type -> synod.v1.CreateQueueResponse
-	4,  // 36: synod.v1.Queues.Claim:output_type -> synod.v1.ClaimResponse
-	7,  // 37: synod.v1.Queues.Settle:output_type -> synod.v1.SettleResponse
-	9,  // 38: synod.v1.Queues.Get:output_type -> synod.v1.GetQueueResponse
-	11, // 39: synod.v1.Queues.List:output_type -> synod.v1.ListQueuesResponse
-	14, // 40: synod.v1.Queues.Delete:output_type -> synod.v1.DeleteQueueResponse
-	16, // 41: synod.v1.Queues.ListDeadLetters:output_type -> synod.v1.ListDeadLettersResponse
-	19, // 42: synod.v1.Queues.Requeue:output_type -> synod.v1.DeadLettersResponse
-	19, // 43: synod.v1.Queues.Discard:output_type -> synod.v1.DeadLettersResponse
-	35, // [35:44] is the sub-list for method output_type
-	26, // [26:35] is the sub-list for method input_type
-	26, // [26:26] is the sub-list for extension type_name
-	26, // [26:26] is the sub-list for extension extendee
-	0,  // [0:26] is the sub-list for field type_name
+	36, // 0: synod.v1.QueueConfig.query:type_name -> synod.v1.Query
+	37, // 1: synod.v1.QueueConfig.lease:type_name -> google.protobuf.Duration
+	37, // 2: synod.v1.QueueConfig.backoff:type_name -> google.protobuf.Duration
+	37, // 3: synod.v1.QueueConfig.max_backoff:type_name -> google.protobuf.Duration
+	37, // 4: synod.v1.QueueConfig.timeout:type_name -> google.protobuf.Duration
+	0,  // 5: synod.v1.QueueConfig.on_dead_letter:type_name -> synod.v1.OnDeadLetter
+	2,  // 6: synod.v1.CreateQueueRequest.config:type_name -> synod.v1.QueueConfig
+	2,  // 7: synod.v1.UpdateQueueRequest.config:type_name -> synod.v1.QueueConfig
+	37, // 8: synod.v1.ClaimRequest.wait:type_name -> google.protobuf.Duration
+	9,  // 9: synod.v1.ClaimResponse.jobs:type_name -> synod.v1.Job
+	37, // 10: synod.v1.ClaimResponse.lease:type_name -> google.protobuf.Duration
+	37, // 11: synod.v1.ClaimResponse.waited:type_name -> google.protobuf.Duration
+	37, // 12: synod.v1.ClaimResponse.timeout:type_name -> google.protobuf.Duration
+	38, // 13: synod.v1.Job.entry:type_name -> synod.v1.Entry
+	31, // 14: synod.v1.SettleRequest.ack:type_name -> synod.v1.SettleRequest.Ack
+	32, // 15: synod.v1.SettleRequest.retry:type_name -> synod.v1.SettleRequest.Retry
+	34, // 16: synod.v1.SettleRequest.extend:type_name -> synod.v1.SettleRequest.Extend
+	35, // 17: synod.v1.SettleRequest.dead_letter:type_name -> synod.v1.SettleRequest.Reject
+	33, // 18: synod.v1.SettleRequest.release:type_name -> synod.v1.SettleRequest.Release
+	39, // 19: synod.v1.GetQueueRequest.consistency:type_name -> synod.v1.Consistency
+	16, // 20: synod.v1.GetQueueResponse.queue:type_name -> synod.v1.Queue
+	39, // 21: synod.v1.ListQueuesRequest.consistency:type_name -> synod.v1.Consistency
+	16, // 22: synod.v1.ListQueuesResponse.queues:type_name -> synod.v1.Queue
+	2,  // 23: synod.v1.Queue.config:type_name -> synod.v1.QueueConfig
+	40, // 24: synod.v1.Queue.oldest_time:type_name -> google.protobuf.Timestamp
+	39, // 25: synod.v1.ListDeadLettersRequest.consistency:type_name -> synod.v1.Consistency
+	21, // 26: synod.v1.ListDeadLettersResponse.dead_letters:type_name -> synod.v1.DeadLetter
+	38, // 27: synod.v1.DeadLetter.entry:type_name -> synod.v1.Entry
+	38, // 28: synod.v1.JobInfo.entry:type_name -> synod.v1.Entry
+	1,  // 29: synod.v1.JobInfo.state:type_name -> synod.v1.JobState
+	40, // 30: synod.v1.JobInfo.start_time:type_name -> google.protobuf.Timestamp
+	40, // 31: synod.v1.JobInfo.next_time:type_name -> google.protobuf.Timestamp
+	1,  // 32: synod.v1.ListJobsRequest.state:type_name -> synod.v1.JobState
+	39, // 33: synod.v1.ListJobsRequest.consistency:type_name -> synod.v1.Consistency
+	24, // 34: synod.v1.ListJobsResponse.jobs:type_name -> synod.v1.JobInfo
+	39, // 35: synod.v1.GetJobRequest.consistency:type_name -> synod.v1.Consistency
+	24, // 36: synod.v1.GetJobResponse.job:type_name -> synod.v1.JobInfo
+	37, // 37: synod.v1.SettleRequest.Retry.delay:type_name -> google.protobuf.Duration
+	37, // 38: synod.v1.SettleRequest.Extend.lease:type_name -> google.protobuf.Duration
+	3,  // 39: synod.v1.Queues.Create:input_type -> synod.v1.CreateQueueRequest
+	5,  // 40: synod.v1.Queues.Update:input_type -> synod.v1.UpdateQueueRequest
+	7,  // 41: synod.v1.Queues.Claim:input_type -> synod.v1.ClaimRequest
+	10, // 42: synod.v1.Queues.Settle:input_type -> synod.v1.SettleRequest
+	12, // 43: synod.v1.Queues.Get:input_type -> synod.v1.GetQueueRequest
+	14, // 44: synod.v1.Queues.List:input_type -> synod.v1.ListQueuesRequest
+	17, // 45: synod.v1.Queues.Delete:input_type -> synod.v1.DeleteQueueRequest
+	19, // 46: synod.v1.Queues.ListDeadLetters:input_type -> synod.v1.ListDeadLettersRequest
+	22, // 47: synod.v1.Queues.Requeue:input_type -> synod.v1.DeadLettersRequest
+	22, // 48: synod.v1.Queues.Discard:input_type -> synod.v1.DeadLettersRequest
+	25, // 49: synod.v1.Queues.ListJobs:input_type -> synod.v1.ListJobsRequest
+	27, // 50: synod.v1.Queues.GetJob:input_type -> synod.v1.GetJobRequest
+	29, // 51: synod.v1.Queues.Cancel:input_type -> synod.v1.JobsRequest
+	29, // 52: synod.v1.Queues.RetryNow:input_type -> synod.v1.JobsRequest
+	4,  // 53: synod.v1.Queues.Create:output_type -> synod.v1.CreateQueueResponse
+	6,  // 54: synod.v1.Queues.Update:output_type -> synod.v1.UpdateQueueResponse
+	8,  // 55: synod.v1.Queues.Claim:output_type -> synod.v1.ClaimResponse
+	11, // 56: synod.v1.Queues.Settle:output_type -> synod.v1.SettleResponse
+	13, // 57: synod.v1.Queues.Get:output_type -> synod.v1.GetQueueResponse
+	15, // 58: synod.v1.Queues.List:output_type -> synod.v1.ListQueuesResponse
+	18, // 59: synod.v1.Queues.Delete:output_type -> synod.v1.DeleteQueueResponse
+	20, // 60: synod.v1.Queues.ListDeadLetters:output_type -> synod.v1.ListDeadLettersResponse
+	23, // 61: synod.v1.Queues.Requeue:output_type -> synod.v1.DeadLettersResponse
+	23, // 62: synod.v1.Queues.Discard:output_type -> synod.v1.DeadLettersResponse
+	26, // 63: synod.v1.Queues.ListJobs:output_type -> synod.v1.ListJobsResponse
+	28, // 64: synod.v1.Queues.GetJob:output_type -> synod.v1.GetJobResponse
+	30, // 65: synod.v1.Queues.Cancel:output_type -> synod.v1.JobsResponse
+	30, // 66: synod.v1.Queues.RetryNow:output_type -> synod.v1.JobsResponse
+	53, // [53:67] is the sub-list for method output_type
+	39, // [39:53] is the sub-list for method input_type
+	39, // [39:39] is the sub-list for extension type_name
+	39, // [39:39] is the sub-list for extension extendee
+	0,  // [0:39] is the sub-list for field type_name
 }
 
 func init() { file_synod_v1_queues_proto_init() }
@@ -1784,8 +2640,10 @@ func file_synod_v1_queues_proto_init() {
 		return
 	}
 	file_synod_v1_log_proto_init()
+	file_synod_v1_queues_proto_msgTypes[0].OneofWrappers = []any{}
 	file_synod_v1_queues_proto_msgTypes[1].OneofWrappers = []any{}
-	file_synod_v1_queues_proto_msgTypes[6].OneofWrappers = []any{
+	file_synod_v1_queues_proto_msgTypes[3].OneofWrappers = []any{}
+	file_synod_v1_queues_proto_msgTypes[8].OneofWrappers = []any{
 		(*SettleRequest_Ack_)(nil),
 		(*SettleRequest_Retry_)(nil),
 		(*SettleRequest_Extend_)(nil),
@@ -1797,13 +2655,14 @@ func file_synod_v1_queues_proto_init() {
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_synod_v1_queues_proto_rawDesc), len(file_synod_v1_queues_proto_rawDesc)),
-			NumEnums:      0,
-			NumMessages:   25,
+			NumEnums:      2,
+			NumMessages:   34,
 			NumExtensions: 0,
 			NumServices:   1,
 		},
 		GoTypes:           file_synod_v1_queues_proto_goTypes,
 		DependencyIndexes: file_synod_v1_queues_proto_depIdxs,
+		EnumInfos:         file_synod_v1_queues_proto_enumTypes,
 		MessageInfos:      file_synod_v1_queues_proto_msgTypes,
 	}.Build()
 	File_synod_v1_queues_proto = out.File

@@ -22,6 +22,7 @@ const _ = grpc.SupportPackageIsVersion9
 
 const (
 	Queues_Create_FullMethodName          = "/synod.v1.Queues/Create"
+	Queues_Update_FullMethodName          = "/synod.v1.Queues/Update"
 	Queues_Claim_FullMethodName           = "/synod.v1.Queues/Claim"
 	Queues_Settle_FullMethodName          = "/synod.v1.Queues/Settle"
 	Queues_Get_FullMethodName             = "/synod.v1.Queues/Get"
@@ -30,6 +31,10 @@ const (
 	Queues_ListDeadLetters_FullMethodName = "/synod.v1.Queues/ListDeadLetters"
 	Queues_Requeue_FullMethodName         = "/synod.v1.Queues/Requeue"
 	Queues_Discard_FullMethodName         = "/synod.v1.Queues/Discard"
+	Queues_ListJobs_FullMethodName        = "/synod.v1.Queues/ListJobs"
+	Queues_GetJob_FullMethodName          = "/synod.v1.Queues/GetJob"
+	Queues_Cancel_FullMethodName          = "/synod.v1.Queues/Cancel"
+	Queues_RetryNow_FullMethodName        = "/synod.v1.Queues/RetryNow"
 )
 
 // QueuesClient is the client API for Queues service.
@@ -39,8 +44,11 @@ const (
 // Work queues. Each matching entry is a job, which is delivered at least once. Any number of queues may match the same
 // entry. The log is not trimmed past a job or a dead letter.
 type QueuesClient interface {
-	// Creates a queue, or updates the one with this name.
+	// Creates a queue, or sets the given options of the one with this name. It never changes a query: it fails with
+	// QUEUE_EXISTS unless the query is one of the queue's last eight, and `order_by` is the same.
 	Create(ctx context.Context, in *CreateQueueRequest, opts ...grpc.CallOption) (*CreateQueueResponse, error)
+	// Changes the given options or the query of a queue, or pauses or resumes it. Fails with UNKNOWN_QUEUE if there is none.
+	Update(ctx context.Context, in *UpdateQueueRequest, opts ...grpc.CallOption) (*UpdateQueueResponse, error)
 	// Leases the oldest available jobs, and waits for one if there is none.
 	Claim(ctx context.Context, in *ClaimRequest, opts ...grpc.CallOption) (*ClaimResponse, error)
 	// Acknowledges, retries, extends, releases or dead-letters claimed jobs.
@@ -57,6 +65,15 @@ type QueuesClient interface {
 	Requeue(ctx context.Context, in *DeadLettersRequest, opts ...grpc.CallOption) (*DeadLettersResponse, error)
 	// Removes dead letters, so that they no longer hold back trimming.
 	Discard(ctx context.Context, in *DeadLettersRequest, opts ...grpc.CallOption) (*DeadLettersResponse, error)
+	// Returns a page of a queue's unfinished jobs and dead letters, by index.
+	ListJobs(ctx context.Context, in *ListJobsRequest, opts ...grpc.CallOption) (*ListJobsResponse, error)
+	// Returns one unfinished job or dead letter.
+	GetJob(ctx context.Context, in *GetJobRequest, opts ...grpc.CallOption) (*GetJobResponse, error)
+	// Cancels unfinished jobs and dead letters. The receipt of a running job is lost, which its worker learns at its next
+	// extension; the job's group waits until that worker settles or releases it, or its lease ends.
+	Cancel(ctx context.Context, in *JobsRequest, opts ...grpc.CallOption) (*JobsResponse, error)
+	// Ends the wait of scheduled and retrying jobs, and requeues dead letters. No job overtakes its group.
+	RetryNow(ctx context.Context, in *JobsRequest, opts ...grpc.CallOption) (*JobsResponse, error)
 }
 
 type queuesClient struct {
@@ -71,6 +88,16 @@ func (c *queuesClient) Create(ctx context.Context, in *CreateQueueRequest, opts 
 	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
 	out := new(CreateQueueResponse)
 	err := c.cc.Invoke(ctx, Queues_Create_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
+func (c *queuesClient) Update(ctx context.Context, in *UpdateQueueRequest, opts ...grpc.CallOption) (*UpdateQueueResponse, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(UpdateQueueResponse)
+	err := c.cc.Invoke(ctx, Queues_Update_FullMethodName, in, out, cOpts...)
 	if err != nil {
 		return nil, err
 	}
@@ -157,6 +184,46 @@ func (c *queuesClient) Discard(ctx context.Context, in *DeadLettersRequest, opts
 	return out, nil
 }
 
+func (c *queuesClient) ListJobs(ctx context.Context, in *ListJobsRequest, opts ...grpc.CallOption) (*ListJobsResponse, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(ListJobsResponse)
+	err := c.cc.Invoke(ctx, Queues_ListJobs_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
+func (c *queuesClient) GetJob(ctx context.Context, in *GetJobRequest, opts ...grpc.CallOption) (*GetJobResponse, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(GetJobResponse)
+	err := c.cc.Invoke(ctx, Queues_GetJob_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
+func (c *queuesClient) Cancel(ctx context.Context, in *JobsRequest, opts ...grpc.CallOption) (*JobsResponse, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(JobsResponse)
+	err := c.cc.Invoke(ctx, Queues_Cancel_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
+func (c *queuesClient) RetryNow(ctx context.Context, in *JobsRequest, opts ...grpc.CallOption) (*JobsResponse, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(JobsResponse)
+	err := c.cc.Invoke(ctx, Queues_RetryNow_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
 // QueuesServer is the server API for Queues service.
 // All implementations must embed UnimplementedQueuesServer
 // for forward compatibility.
@@ -164,8 +231,11 @@ func (c *queuesClient) Discard(ctx context.Context, in *DeadLettersRequest, opts
 // Work queues. Each matching entry is a job, which is delivered at least once. Any number of queues may match the same
 // entry. The log is not trimmed past a job or a dead letter.
 type QueuesServer interface {
-	// Creates a queue, or updates the one with this name.
+	// Creates a queue, or sets the given options of the one with this name. It never changes a query: it fails with
+	// QUEUE_EXISTS unless the query is one of the queue's last eight, and `order_by` is the same.
 	Create(context.Context, *CreateQueueRequest) (*CreateQueueResponse, error)
+	// Changes the given options or the query of a queue, or pauses or resumes it. Fails with UNKNOWN_QUEUE if there is none.
+	Update(context.Context, *UpdateQueueRequest) (*UpdateQueueResponse, error)
 	// Leases the oldest available jobs, and waits for one if there is none.
 	Claim(context.Context, *ClaimRequest) (*ClaimResponse, error)
 	// Acknowledges, retries, extends, releases or dead-letters claimed jobs.
@@ -182,6 +252,15 @@ type QueuesServer interface {
 	Requeue(context.Context, *DeadLettersRequest) (*DeadLettersResponse, error)
 	// Removes dead letters, so that they no longer hold back trimming.
 	Discard(context.Context, *DeadLettersRequest) (*DeadLettersResponse, error)
+	// Returns a page of a queue's unfinished jobs and dead letters, by index.
+	ListJobs(context.Context, *ListJobsRequest) (*ListJobsResponse, error)
+	// Returns one unfinished job or dead letter.
+	GetJob(context.Context, *GetJobRequest) (*GetJobResponse, error)
+	// Cancels unfinished jobs and dead letters. The receipt of a running job is lost, which its worker learns at its next
+	// extension; the job's group waits until that worker settles or releases it, or its lease ends.
+	Cancel(context.Context, *JobsRequest) (*JobsResponse, error)
+	// Ends the wait of scheduled and retrying jobs, and requeues dead letters. No job overtakes its group.
+	RetryNow(context.Context, *JobsRequest) (*JobsResponse, error)
 	mustEmbedUnimplementedQueuesServer()
 }
 
@@ -194,6 +273,9 @@ type UnimplementedQueuesServer struct{}
 
 func (UnimplementedQueuesServer) Create(context.Context, *CreateQueueRequest) (*CreateQueueResponse, error) {
 	return nil, status.Error(codes.Unimplemented, "method Create not implemented")
+}
+func (UnimplementedQueuesServer) Update(context.Context, *UpdateQueueRequest) (*UpdateQueueResponse, error) {
+	return nil, status.Error(codes.Unimplemented, "method Update not implemented")
 }
 func (UnimplementedQueuesServer) Claim(context.Context, *ClaimRequest) (*ClaimResponse, error) {
 	return nil, status.Error(codes.Unimplemented, "method Claim not implemented")
@@ -218,6 +300,18 @@ func (UnimplementedQueuesServer) Requeue(context.Context, *DeadLettersRequest) (
 }
 func (UnimplementedQueuesServer) Discard(context.Context, *DeadLettersRequest) (*DeadLettersResponse, error) {
 	return nil, status.Error(codes.Unimplemented, "method Discard not implemented")
+}
+func (UnimplementedQueuesServer) ListJobs(context.Context, *ListJobsRequest) (*ListJobsResponse, error) {
+	return nil, status.Error(codes.Unimplemented, "method ListJobs not implemented")
+}
+func (UnimplementedQueuesServer) GetJob(context.Context, *GetJobRequest) (*GetJobResponse, error) {
+	return nil, status.Error(codes.Unimplemented, "method GetJob not implemented")
+}
+func (UnimplementedQueuesServer) Cancel(context.Context, *JobsRequest) (*JobsResponse, error) {
+	return nil, status.Error(codes.Unimplemented, "method Cancel not implemented")
+}
+func (UnimplementedQueuesServer) RetryNow(context.Context, *JobsRequest) (*JobsResponse, error) {
+	return nil, status.Error(codes.Unimplemented, "method RetryNow not implemented")
 }
 func (UnimplementedQueuesServer) mustEmbedUnimplementedQueuesServer() {}
 func (UnimplementedQueuesServer) testEmbeddedByValue()                {}
@@ -254,6 +348,24 @@ func _Queues_Create_Handler(srv interface{}, ctx context.Context, dec func(inter
 	}
 	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
 		return srv.(QueuesServer).Create(ctx, req.(*CreateQueueRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
+func _Queues_Update_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(UpdateQueueRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(QueuesServer).Update(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: Queues_Update_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(QueuesServer).Update(ctx, req.(*UpdateQueueRequest))
 	}
 	return interceptor(ctx, in, info, handler)
 }
@@ -402,6 +514,78 @@ func _Queues_Discard_Handler(srv interface{}, ctx context.Context, dec func(inte
 	return interceptor(ctx, in, info, handler)
 }
 
+func _Queues_ListJobs_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(ListJobsRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(QueuesServer).ListJobs(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: Queues_ListJobs_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(QueuesServer).ListJobs(ctx, req.(*ListJobsRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
+func _Queues_GetJob_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(GetJobRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(QueuesServer).GetJob(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: Queues_GetJob_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(QueuesServer).GetJob(ctx, req.(*GetJobRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
+func _Queues_Cancel_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(JobsRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(QueuesServer).Cancel(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: Queues_Cancel_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(QueuesServer).Cancel(ctx, req.(*JobsRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
+func _Queues_RetryNow_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(JobsRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(QueuesServer).RetryNow(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: Queues_RetryNow_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(QueuesServer).RetryNow(ctx, req.(*JobsRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
 // Queues_ServiceDesc is the grpc.ServiceDesc for Queues service.
 // It's only intended for direct use with grpc.RegisterService,
 // and not to be introspected or modified (even as a copy)
@@ -412,6 +596,10 @@ var Queues_ServiceDesc = grpc.ServiceDesc{
 		{
 			MethodName: "Create",
 			Handler:    _Queues_Create_Handler,
+		},
+		{
+			MethodName: "Update",
+			Handler:    _Queues_Update_Handler,
 		},
 		{
 			MethodName: "Claim",
@@ -444,6 +632,22 @@ var Queues_ServiceDesc = grpc.ServiceDesc{
 		{
 			MethodName: "Discard",
 			Handler:    _Queues_Discard_Handler,
+		},
+		{
+			MethodName: "ListJobs",
+			Handler:    _Queues_ListJobs_Handler,
+		},
+		{
+			MethodName: "GetJob",
+			Handler:    _Queues_GetJob_Handler,
+		},
+		{
+			MethodName: "Cancel",
+			Handler:    _Queues_Cancel_Handler,
+		},
+		{
+			MethodName: "RetryNow",
+			Handler:    _Queues_RetryNow_Handler,
 		},
 	},
 	Streams:  []grpc.StreamDesc{},

@@ -49,6 +49,7 @@ type arguments struct {
 	Category             string          `json:"category"`
 	AfterName            string          `json:"after_name"`
 	queueArguments
+	coordinationArguments
 }
 
 func (a arguments) mode() (mode synod.Mode) {
@@ -63,18 +64,31 @@ func (a arguments) mode() (mode synod.Mode) {
 
 func milliseconds(count int64) time.Duration { return time.Duration(count) * time.Millisecond }
 
-func (a arguments) index() uint64 {
-	if a.Index == nil {
-		return 0
+func orZero[T any](given *T) (value T) {
+	if given != nil {
+		value = *given
 	}
-	return *a.Index
+	return value
 }
 
-func (a arguments) key() string {
-	if a.Key == nil {
-		return ""
+func (a arguments) index() uint64 { return orZero(a.Index) }
+
+func (a arguments) key() string { return orZero(a.Key) }
+
+func timeJSON(at time.Time) any {
+	if at.IsZero() {
+		return nil
 	}
-	return *a.Key
+	return at.UnixMilli()
+}
+
+func nameOf[T comparable](names map[string]T, wanted T) string {
+	for name, value := range names {
+		if value == wanted {
+			return name
+		}
+	}
+	return ""
 }
 
 // state is the checkpoint that is to be saved.
@@ -96,6 +110,7 @@ type payload struct {
 	Headers map[string]string `json:"headers"`
 	Type    string            `json:"type"`
 	Tags    []string          `json:"tags"`
+	DelayMs int64             `json:"delay_ms"`
 }
 
 func (p *payload) UnmarshalJSON(data []byte) error {
@@ -126,6 +141,7 @@ var tombstones = map[synod.Tombstone]any{synod.TombstoneDelete: "delete", synod.
 
 func entryJSON(entry synod.Entry) object {
 	fields := object{"index": entry.Index, "redacted": entry.Redacted, "tombstone": tombstones[entry.Tombstone]}
+	fields["due_ms"] = timeJSON(entry.DueTime)
 	text(fields, entry.Payload)
 	if len(entry.Headers) > 0 {
 		fields["headers"] = entry.Headers

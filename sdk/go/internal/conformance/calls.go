@@ -8,6 +8,7 @@ import (
 	"io"
 	"iter"
 	"strings"
+	"time"
 	"unicode/utf8"
 
 	"synod.dev/sdk/go/synod"
@@ -44,6 +45,13 @@ func (a *adapter) table() map[string]func(call) later {
 		"consumer_get":       unordered(consumerGet),
 		"consumers":          unordered(consumers),
 		"queue_create":       unordered(queueCreate),
+		"queue_update":       unordered(func(c call) (any, error) { return object{}, c.queue().Update(c.ctx, c.queueConfig()) }),
+		"queue_pause":        unordered(func(c call) (any, error) { return object{}, c.queue().Pause(c.ctx) }),
+		"queue_resume":       unordered(func(c call) (any, error) { return object{}, c.queue().Resume(c.ctx) }),
+		"queue_jobs":         unordered(queueJobs),
+		"queue_job":          unordered(queueJob),
+		"queue_cancel":       unordered(func(c call) (any, error) { return c.withIndexes(c.queue().Cancel) }),
+		"queue_retry_now":    unordered(func(c call) (any, error) { return c.withIndexes(c.queue().RetryNow) }),
 		"queue_claim":        unordered(a.queueClaim),
 		"queue_settle":       unordered(queueSettle),
 		"queue_get":          unordered(queueGet),
@@ -75,6 +83,7 @@ func (a arguments) newEntries() []synod.NewEntry {
 	entries := make([]synod.NewEntry, len(a.Entries))
 	for at, entry := range a.Entries {
 		entries[at] = synod.NewEntry{Payload: entry.bytes(), Headers: entry.Headers, Type: entry.Type, Tags: entry.Tags}
+		entries[at].Delay = milliseconds(entry.DelayMs)
 	}
 	return entries
 }
@@ -94,7 +103,7 @@ func (c call) source() source {
 }
 
 func (a *adapter) appendEntries(c call) later {
-	var options []synod.AppendOption
+	options := a.guards(c)
 	if c.Key != nil {
 		options = append(options, synod.WithKey(*c.Key))
 	}
@@ -110,8 +119,14 @@ func (a *adapter) appendEntries(c call) later {
 	if c.Condition != nil {
 		options = append(options, synod.WithCondition(c.Condition.Condition))
 	}
-	if c.Expected.AppendOption != nil {
-		options = append(options, c.Expected.AppendOption)
+	if c.DelayMs != nil {
+		options = append(options, synod.WithDelay(milliseconds(*c.DelayMs)))
+	}
+	if c.DueMs != nil {
+		options = append(options, synod.WithDueTime(time.UnixMilli(*c.DueMs)))
+	}
+	if c.Cancel != nil {
+		options = append(options, synod.WithCancel(c.Cancel.Queue, c.Cancel.Indexes...))
 	}
 	if c.Ack != nil {
 		options = append(options, synod.WithAck(a.claimedJobs(c.Ack)...))

@@ -9,6 +9,7 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
+	"maps"
 	"os"
 	"sync"
 	"sync/atomic"
@@ -48,10 +49,12 @@ type adapter struct {
 	onLost  []synod.NewEntry
 	streams map[uint64]*synod.Subscription
 	// jobs are the claimed jobs, by their receipts.
-	jobs    sync.Map
-	worker  atomic.Pointer[testWorker]
-	store   kv.Store
-	replica *machine.Replica[*string]
+	jobs sync.Map
+	// locks are the acquired locks by their tokens, and watches the open watches by their names.
+	locks, watches sync.Map
+	worker         atomic.Pointer[testWorker]
+	store          kv.Store
+	replica        *machine.Replica[*string]
 }
 
 func main() {
@@ -69,6 +72,7 @@ func run() error {
 	}
 	a.clients = map[string]*synod.Client{"": client}
 	a.calls = a.table()
+	maps.Copy(a.calls, a.coordinationCalls())
 	output := json.NewEncoder(os.Stdout)
 	output.SetEscapeHTML(false)
 	var printing sync.Mutex

@@ -30,7 +30,21 @@ type queueArguments struct {
 	Error          string          `json:"error"`
 	Indexes        json.RawMessage `json:"indexes"`
 	Concurrency    *int            `json:"concurrency"`
+	JobTimeoutMs   int64           `json:"job_timeout_ms"`
+	MaxLeased      *uint32         `json:"max_leased"`
+	Rate           *float64        `json:"rate"`
+	OnDeadLetter   string          `json:"on_dead_letter"`
+	JobState       synod.JobState  `json:"job_state"`
+	DueMs          *int64          `json:"due_ms"`
+	Cancel         *cancellation   `json:"cancel"`
 }
+
+type cancellation struct {
+	Queue   string
+	Indexes []uint64
+}
+
+var onDeadLetter = map[string]synod.OnDeadLetter{"continue": synod.DeadLetterContinue, "block": synod.DeadLetterBlock}
 
 func (c call) queue() *synod.Queue { return c.client.Queue(c.Name) }
 
@@ -39,12 +53,37 @@ func queueCreate(c call) (any, error) {
 	if c.After != nil {
 		options = append(options, synod.AfterIndex(*c.After))
 	}
-	created, err := c.queue().Create(c.ctx, synod.QueueConfig{
+	created, err := c.queue().Create(c.ctx, c.queueConfig(), options...)
+	return object{"created": created}, err
+}
+
+func (c call) queueConfig() synod.QueueConfig {
+	return synod.QueueConfig{
 		Query: c.Query.of(), Lease: milliseconds(c.LeaseMs), MaxAttempts: c.MaxAttempts, OrderBy: c.OrderBy,
 		Backoff: milliseconds(c.BackoffMs), MaxBackoff: milliseconds(c.MaxBackoffMs),
 		MaxInFlight: c.MaxInFlight, MaxDeadLetters: c.MaxDeadLetters,
-	}, options...)
-	return object{"created": created}, err
+		JobTimeout: milliseconds(c.JobTimeoutMs), MaxLeased: c.MaxLeased, Rate: c.Rate, OnDeadLetter: onDeadLetter[c.OnDeadLetter],
+	}
+}
+
+func jobInfoJSON(job synod.JobInfo) object {
+	return object{
+		"entry": entryJSON(job.Entry), "state": job.State, "attempts": job.Attempts, "error": job.Error, "worker": job.Worker,
+		"start_ms": timeJSON(job.StartTime), "next_ms": timeJSON(job.NextTime),
+	}
+}
+
+func queueJobs(c call) (any, error) {
+	jobs, err := c.queue().Jobs(c.ctx, synod.ListJobsOptions{State: c.JobState, After: orZero(c.After), Limit: orZero(c.Limit)})
+	return object{"jobs": listJSON(jobs, jobInfoJSON)}, err
+}
+
+func queueJob(c call) (any, error) {
+	job, err := c.queue().Job(c.ctx, c.index(), c.Consistency.of())
+	if job == nil {
+		return object{}, err
+	}
+	return object{"job": jobInfoJSON(*job)}, nil
 }
 
 func (a *adapter) queueClaim(c call) (any, error) {
@@ -81,6 +120,8 @@ func queueSettle(c call) (any, error) {
 		lost, err = c.queue().RetryAfter(c.ctx, milliseconds(*c.DelayMs), c.Error, jobs...)
 	case c.Action == "retry":
 		lost, err = c.queue().Retry(c.ctx, c.Error, jobs...)
+	case c.Action == "release":
+		lost, err = c.queue().Release(c.ctx, jobs...)
 	case c.Action == "extend":
 		lost, err = c.queue().Extend(c.ctx, milliseconds(c.LeaseMs), jobs...)
 	case c.Action == "dead_letter":
@@ -94,7 +135,9 @@ func queueJSON(info synod.QueueInfo) object {
 		"name": info.Name, "backlog": info.Backlog, "leased": info.Leased, "delayed": info.Delayed,
 		"dead_letters": info.DeadLetters, "acknowledged": info.Acknowledged, "oldest_index": info.OldestIndex,
 		"stalled": info.Stalled, "lease_ms": info.Config.Lease.Milliseconds(), "max_attempts": info.Config.MaxAttempts,
-		"order_by": info.Config.OrderBy,
+		"order_by": info.Config.OrderBy, "paused": info.Paused, "scheduled": info.Scheduled, "cancelled": info.Cancelled,
+		"job_timeout_ms": info.Config.JobTimeout.Milliseconds(), "max_leased": info.Config.MaxLeased, "rate": info.Config.Rate,
+		"on_dead_letter": nameOf(onDeadLetter, info.Config.OnDeadLetter),
 	}
 }
 
@@ -121,6 +164,10 @@ func (c call) deadLetters(some func(context.Context, ...uint64) (int, error), al
 		count, err := all(c.ctx)
 		return object{"count": count}, err
 	}
+	return c.withIndexes(some)
+}
+
+func (c call) withIndexes(some func(context.Context, ...uint64) (int, error)) (any, error) {
 	var indexes []uint64
 	if err := json.Unmarshal(c.Indexes, &indexes); err != nil {
 		return nil, usage("no indexes: %s", c.Indexes)

@@ -1,0 +1,114 @@
+package synod
+
+import (
+	"cmp"
+	"context"
+	"math"
+	"strings"
+	"time"
+
+	"google.golang.org/grpc"
+
+	"synod.dev/sdk/go/synodpb"
+)
+
+// JobState says what an unfinished job waits for.
+type JobState string
+
+// The states of a job, and what it waits for in each.
+const (
+	JobAvailable JobState = "available" // a claim
+	JobScheduled JobState = "scheduled" // its due time
+	JobLeased    JobState = "leased"    // its worker
+	JobRetrying  JobState = "retrying"  // the end of its backoff
+	JobBlocked   JobState = "blocked"   // an earlier job of its group
+	JobDead      JobState = "dead"      // a requeue: it is a dead letter
+)
+
+const jobStatePrefix = "JOB_STATE_"
+
+// JobInfo is an unfinished job or a dead letter.
+type JobInfo struct {
+	Entry Entry
+	State JobState
+	// Attempts includes a running one.
+	Attempts uint32
+	// Error is that of the last failed attempt, and Worker the host of the last attempt.
+	Error, Worker string
+	// StartTime is about when the running attempt began, and NextTime about when the delay, lease or backoff ends. They are
+	// zero in other states.
+	StartTime, NextTime time.Time
+}
+
+func jobInfoOf(wire *synodpb.JobInfo) JobInfo {
+	return JobInfo{
+		Entry: entryOf(wire.GetEntry()), State: JobState(strings.ToLower(strings.TrimPrefix(wire.GetState().String(), jobStatePrefix))),
+		Attempts: wire.GetAttempts(), Error: wire.GetError(), Worker: wire.GetWorker(),
+		StartTime: timeOf(wire.GetStartTime()), NextTime: timeOf(wire.GetNextTime()),
+	}
+}
+
+// ListJobsOptions select the jobs of [Queue.Jobs]. The zero value selects all.
+type ListJobsOptions struct {
+	State JobState
+	// After is the index after which the list begins.
+	After uint64
+	// Limit is the maximum number of jobs; 0 for all. A shorter list is complete.
+	Limit       uint64
+	Consistency Consistency
+}
+
+// Jobs returns unfinished jobs and dead letters, by index. A long list is not one view of the queue.
+func (q *Queue) Jobs(ctx context.Context, options ListJobsOptions) ([]JobInfo, error) {
+	state := synodpb.JobState(synodpb.JobState_value[jobStatePrefix+strings.ToUpper(string(options.State))])
+	if state == 0 && options.State != "" {
+		return nil, invalid("State must be a JobState constant, not %q", options.State)
+	}
+	request := &synodpb.ListJobsRequest{Name: q.name, State: state, After: options.After, Consistency: q.client.wire(options.Consistency)}
+	var jobs []JobInfo
+	for wanted := cmp.Or(options.Limit, math.MaxUint64); ; {
+		request.Limit = uint32(min(wanted-uint64(len(jobs)), requestJobs))
+		page, err := queueRequest(ctx, q, options.Consistency.validate(), q.client.queues.ListJobs, request)
+		if err != nil {
+			return nil, err
+		}
+		for _, wire := range page.GetJobs() {
+			jobs = append(jobs, jobInfoOf(wire))
+		}
+		if request.After = page.GetNext(); request.After == 0 || uint64(len(jobs)) >= wanted {
+			return jobs, nil
+		}
+	}
+}
+
+// Job returns the job at an index; nil if it has finished or was cancelled, or if the entry is no job of this queue.
+func (q *Queue) Job(ctx context.Context, index uint64, consistency Consistency) (*JobInfo, error) {
+	request := &synodpb.GetJobRequest{Name: q.name, Index: index, Consistency: q.client.wire(consistency)}
+	response, err := queueRequest(ctx, q, consistency.validate(), q.client.queues.GetJob, request)
+	if response.GetJob() == nil {
+		return nil, err
+	}
+	return new(jobInfoOf(response.GetJob())), nil
+}
+
+type jobsRPC = func(context.Context, *synodpb.JobsRequest, ...grpc.CallOption) (*synodpb.JobsResponse, error)
+
+func (q *Queue) changeJobs(ctx context.Context, rpc jobsRPC, indexes []uint64) (int, error) {
+	if len(indexes) == 0 {
+		return 0, nil
+	}
+	response, err := queueRequest(ctx, q, nil, rpc, &synodpb.JobsRequest{Name: q.name, Indexes: indexes})
+	return int(response.GetCount()), err
+}
+
+// Cancel cancels the unfinished jobs and dead letters at up to 1,000 indexes. A running job loses its lease, which its
+// handler learns at the next extension. It returns their number, as [Queue.Requeue] does.
+func (q *Queue) Cancel(ctx context.Context, indexes ...uint64) (int, error) {
+	return q.changeJobs(ctx, q.client.queues.Cancel, indexes)
+}
+
+// RetryNow ends the wait of the scheduled, retrying and dead jobs at up to 1,000 indexes. It returns their number, as
+// [Queue.Requeue] does.
+func (q *Queue) RetryNow(ctx context.Context, indexes ...uint64) (int, error) {
+	return q.changeJobs(ctx, q.client.queues.RetryNow, indexes)
+}

@@ -1,0 +1,230 @@
+package synod
+
+import (
+	"bytes"
+	"cmp"
+	"context"
+	"crypto/rand"
+	"iter"
+	"time"
+
+	"google.golang.org/protobuf/types/known/durationpb"
+
+	"synod.dev/sdk/go/synodpb"
+)
+
+// Lock is a distributed lock with a fencing token. It is not reentrant. An election is a lock whose value is the leader's
+// address. A remote client needs the permission "lock".
+type Lock struct {
+	client *Client
+	name   string
+}
+
+// Lock returns the lock of a name, 1 to 253 bytes. It sends no request: a lock needs no creation.
+func (c *Client) Lock(name string) *Lock { return &Lock{client: c, name: name} }
+
+func (l *Lock) validate() *Error { return validText("the name of the lock", l.name) }
+
+// LockInfo is the state of a lock.
+type LockInfo struct {
+	Name string
+	// Token is the holder's fencing token; 0 if the lock is free.
+	Token uint64
+	// Value and TTL are the holder's.
+	Value []byte
+	TTL   time.Duration
+	// Waiters is the number of clients that wait for it.
+	Waiters uint32
+}
+
+func lockInfoOf(wire *synodpb.Lock) LockInfo {
+	return LockInfo{
+		Name: wire.GetName(), Token: wire.GetToken(), Value: wire.GetValue(), TTL: wire.GetTtl().AsDuration(),
+		Waiters: wire.GetWaiters(),
+	}
+}
+
+// LockOption changes how a lock is acquired.
+type LockOption func(*synodpb.AcquireLockRequest)
+
+// WithTTL sets how long a lock stays with a holder that has stopped responding: 1 s to 24 h; by default 15 s.
+func WithTTL(ttl time.Duration) LockOption {
+	return func(r *synodpb.AcquireLockRequest) { r.Ttl = durationpb.New(ttl) }
+}
+
+// WithValue sets what others see while the lock is held, such as the holder's address: at most 1 KiB.
+func WithValue(value []byte) LockOption {
+	value = bytes.Clone(value)
+	return func(r *synodpb.AcquireLockRequest) { r.Value = value }
+}
+
+// Acquire waits for the lock until the context ends, also while the cluster is unavailable. Waiters are served in the order
+// of their arrival. The context bounds only the wait: the lock is renewed until [HeldLock.Release].
+func (l *Lock) Acquire(ctx context.Context, options ...LockOption) (*HeldLock, error) {
+	return l.acquire(ctx, time.Time{}, options)
+}
+
+// TryAcquire is like [Lock.Acquire], but returns nil and no error if another client still has the lock after wait, which
+// may be 0. It fails like any request if the cluster is unavailable.
+func (l *Lock) TryAcquire(ctx context.Context, wait time.Duration, options ...LockOption) (*HeldLock, error) {
+	if err := cmp.Or(validContext(ctx), validDuration("wait", wait)); err != nil {
+		return nil, err
+	}
+	end := time.Now().Add(wait)
+	if _, ok := ctx.Deadline(); !ok {
+		bounded, cancel := context.WithDeadline(ctx, end.Add(l.client.timeout))
+		defer cancel()
+		ctx = bounded
+	}
+	return l.acquire(ctx, end, options)
+}
+
+// acquire waits until end; without a limit if that is zero.
+func (l *Lock) acquire(ctx context.Context, end time.Time, options []LockOption) (*HeldLock, error) {
+	request := &synodpb.AcquireLockRequest{Name: l.name, Holder: rand.Text()}
+	misuse := applyOptions(request, options)
+	if err := cmp.Or(validContext(ctx), l.validate(), misuse, validDuration("WithTTL", request.Ttl.AsDuration())); err != nil {
+		return nil, err
+	}
+	held, err := l.poll(ctx, end, request)
+	if err != nil {
+		// The request may have taken effect. If this fails too, the TTL undoes it.
+		abandon := &synodpb.ReleaseLockRequest{Name: l.name, Holder: request.Holder}
+		l.client.spawn(func() { _, _ = retry(context.Background(), l.client, l.client.locks.Release, abandon) })
+	}
+	return held, err
+}
+
+// poll repeats a long poll. The holder's id keeps its position among the waiters.
+func (l *Lock) poll(ctx context.Context, end time.Time, request *synodpb.AcquireLockRequest) (*HeldLock, error) {
+	for delays := newBackoff(); ; {
+		round, sentAt := min(claimRound, l.client.timeout/2), time.Now()
+		if request.KeepWaiting = end.IsZero() || end.Sub(sentAt) > round; !request.KeepWaiting {
+			round = max(end.Sub(sentAt), 0)
+		}
+		request.Wait = durationpb.New(round)
+		response, err := retry(ctx, l.client, l.client.locks.Acquire, request)
+		lock, start := lockInfoOf(response.GetLock()), sentAt.Add(response.GetWaited().AsDuration())
+		switch {
+		case err != nil:
+			if !end.IsZero() || failed(err).final() || !sleep(ctx, delays.after(0)) {
+				return nil, err
+			}
+		case response.GetAcquired():
+			// Otherwise too little of the TTL is certain to be left, and the next request restarts it.
+			if time.Since(start) < lock.TTL/3*2 {
+				return l.hold(ctx, lock, start)
+			}
+		case !request.KeepWaiting:
+			return nil, nil
+		}
+	}
+}
+
+// HeldLock is one acquisition of a lock, which the client renews in the background.
+type HeldLock struct {
+	// Name is the lock's name.
+	Name string
+	// Token is the fencing token. It grows with each acquisition, so other systems can reject a former holder by it.
+	Token uint64
+
+	client *Client
+	ctx    context.Context
+	cancel context.CancelCauseFunc
+}
+
+func (l *Lock) hold(ctx context.Context, lock LockInfo, start time.Time) (*HeldLock, error) {
+	held := &HeldLock{Name: l.name, Token: lock.Token, client: l.client}
+	held.ctx, held.cancel = context.WithCancelCause(context.WithoutCancel(ctx))
+	if !l.client.spawn(func() { held.renew(lock, start) }) {
+		return nil, closed()
+	}
+	return held, nil
+}
+
+// renew runs until the lock is released, lost or about to expire. The TTL began no earlier than start.
+func (h *HeldLock) renew(lock LockInfo, start time.Time) {
+	defer h.cancel(ErrLockLost)
+	ctx, unlink := linked(h.ctx, h.client.ctx)
+	defer unlink()
+	request := &synodpb.RenewLockRequest{Name: lock.Name, Token: lock.Token}
+	for delays, due := newBackoff(), start.Add(lock.TTL/3); ; {
+		deadline := start.Add(lock.TTL / 10 * 9)
+		if !sleep(ctx, min(time.Until(due), time.Until(deadline))) || !time.Now().Before(deadline) {
+			return
+		}
+		sentAt := time.Now()
+		attempt, cancel := context.WithTimeout(ctx, min(time.Until(deadline), attemptTimeout))
+		_, err := h.client.locks.Renew(attempt, request)
+		cancel()
+		switch {
+		case err == nil:
+			start, delays, due = sentAt, newBackoff(), sentAt.Add(lock.TTL/3)
+		case failed(err).final():
+			return
+		default:
+			due = time.Now().Add(delays.after(failed(err).RetryAfter))
+		}
+	}
+}
+
+// Context returns a context that ends before the lock can pass to another client; the work must then stop. Its cause is
+// [ErrLockLost] if the lock could not be renewed or the client was closed, and context.Canceled after Release.
+func (h *HeldLock) Context() context.Context { return h.ctx }
+
+// Release stops the renewals, and passes the lock on. It succeeds if the lock is already lost or released. If it fails,
+// the lock expires after its TTL.
+func (h *HeldLock) Release(ctx context.Context) error {
+	if err := validContext(ctx); err != nil {
+		return err
+	}
+	h.cancel(nil)
+	_, err := retry(ctx, h.client, h.client.locks.Release, &synodpb.ReleaseLockRequest{Name: h.Name, Token: h.Token})
+	return err
+}
+
+// Get returns the lock's state.
+func (l *Lock) Get(ctx context.Context, consistency Consistency) (LockInfo, error) {
+	request := &synodpb.GetLockRequest{Name: l.name, Consistency: l.client.wire(consistency)}
+	response, err := retryIfValid(ctx, l.client, cmp.Or(l.validate(), consistency.validate()), l.client.locks.Get, request)
+	return lockInfoOf(response.GetLock()), err
+}
+
+// Watch iterates over the lock's state, now and when its holder changes, until the context ends. It reconnects by itself,
+// and may miss holders. An error is the last element.
+func (l *Lock) Watch(ctx context.Context) iter.Seq2[LockInfo, error] {
+	open := func(ctx context.Context) iter.Seq2[*synodpb.WatchLockResponse, *Error] {
+		return messages(ctx, l.client.locks.Watch, &synodpb.WatchLockRequest{Name: l.name})
+	}
+	return func(yield func(LockInfo, error) bool) {
+		var last *synodpb.Lock
+		err := follow(ctx, l.client, l.validate(), open, func(message *synodpb.WatchLockResponse) bool {
+			if last != nil && last.GetToken() == message.GetLock().GetToken() {
+				return true
+			}
+			last = message.GetLock()
+			return yield(lockInfoOf(last), nil)
+		})
+		if err != nil {
+			yield(LockInfo{}, err)
+		}
+	}
+}
+
+// Locks returns the locks that are held, by name.
+func (c *Client) Locks(ctx context.Context, consistency Consistency) ([]LockInfo, error) {
+	request := &synodpb.ListLocksRequest{Consistency: c.wire(consistency)}
+	var locks []LockInfo
+	for {
+		page, err := retryIfValid(ctx, c, consistency.validate(), c.locks.List, request)
+		if err != nil {
+			return nil, err
+		}
+		for _, wire := range page.GetLocks() {
+			locks = append(locks, lockInfoOf(wire))
+		}
+		if request.After = page.GetNext(); request.After == "" {
+			return locks, nil
+		}
+	}
+}
