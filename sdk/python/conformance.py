@@ -83,18 +83,22 @@ def payload_json(data: bytes) -> dict:
         return {"base64": base64.b64encode(data).decode()}
 
 
+def time_json(time: datetime | None) -> int | None:
+    return time and round(time.timestamp() * 1000)
+
+
 def entry_json(entry: synod.Entry) -> dict:
     time = entry.time and entry.time.astimezone(timezone.utc).isoformat().replace("+00:00", "Z")
     labels = {"headers": entry.headers or None, "type": entry.type or None, "tags": entry.tags or None}
-    labels |= {"tombstone": entry.tombstone, "redacted": entry.redacted}
+    labels |= {"tombstone": entry.tombstone, "redacted": entry.redacted, "due_ms": time_json(entry.due_time)}
     return {"index": entry.index, **payload_json(entry.payload), **labels, "grant": entry.grant or None, "time": time}
 
 
 def new_entry(entry):
-    if not isinstance(entry, dict) or not entry.keys() & {"headers", "type", "tags"}:
+    if not isinstance(entry, dict) or not entry.keys() & {"headers", "type", "tags", "delay_ms"}:
         return buffer(entry)
     labels = {name: entry[name] for name in ("type", "tags") if name in entry}
-    return synod.NewEntry(buffer(entry), entry.get("headers", {}), **labels)
+    return synod.NewEntry(buffer(entry), entry.get("headers", {}), **labels, **options(entry, "delay_ms"))
 
 
 def query_of(items):
@@ -117,7 +121,36 @@ def queue_json(queue: synod.QueueInfo) -> dict:
         "lease_ms": round(config.lease * 1000),
         "max_attempts": config.max_attempts,
         "order_by": config.order_by,
+        "job_timeout_ms": round(config.job_timeout * 1000),
+        "max_leased": config.max_leased,
+        "rate": config.rate,
+        "on_dead_letter": config.on_dead_letter,
     }
+
+
+def job_info_json(job: synod.JobInfo) -> dict:
+    fields = {name: getattr(job, name) for name in ("state", "attempts", "error", "worker")}
+    times = {"start_ms": time_json(job.start_time), "next_ms": time_json(job.next_time)}
+    return {"entry": entry_json(job.entry), **fields, **times}
+
+
+def lock_json(lock: synod.LockInfo) -> dict:
+    return {**vars(lock), "value": lock.value.decode(), "ttl_ms": round(lock.ttl * 1000)}
+
+
+def row_json(row: synod.Row) -> dict:
+    return {"key": row.key, "value": row.text, "version": row.version}
+
+
+def schedule_json(schedule: synod.ScheduleInfo) -> dict:
+    fields = {name: getattr(schedule, name) for name in ("name", "cron", "time_zone", "missed", "last_index")}
+    return {**fields, "text": schedule.entry.payload.decode(), "next_ms": time_json(schedule.next_time)}
+
+
+def queue_options(args: dict) -> dict:
+    durations = ("lease_ms", "backoff_ms", "max_backoff_ms", "job_timeout_ms")
+    limits = ("max_attempts", "max_in_flight", "max_dead_letters", "max_leased", "rate")
+    return options(args, "query", "order_by", "on_dead_letter", "after", *durations, *limits)
 
 
 def consumer_json(consumer: synod.Consumer) -> dict:
@@ -243,7 +276,7 @@ class Adapter:
         self._clients[None].on_connection(self._events.append)
         self._streams, self._next_stream = {}, count(1)
         self._replica = self._worker = None
-        self._jobs = {}
+        self._jobs, self._locks, self._watches = {}, {}, {}
 
     def _log(self, args):
         log = self._clients[args.get("client")]
@@ -251,6 +284,11 @@ class Adapter:
 
     def _queue(self, args):
         return self._log(args).queue(args["name"])
+
+    def _guards(self, args):
+        """The expected version and the lock of a write."""
+        guards = {"expected": args["expected"]} if "expected" in args else {}
+        return {**guards, "lock": self._locks.get(args["lock"])} if "lock" in args else guards
 
     def _machine(self, args):
         return self._replica if uses_aio(args) else self._replica._blocking
@@ -280,11 +318,13 @@ class Adapter:
 
     async def append(self, args):
         entries, log = [new_entry(entry) for entry in args["entries"]], self._clients[args.get("client")]
-        given = options(args, "key", "minted_at", "fence", "condition")
+        given = options(args, "key", "minted_at", "fence", "condition", "delay_ms") | self._guards(args)
         if "last_index_is" in args:
             given["condition"] = synod.Condition.last_index_is(args["last_index_is"])
-        if "expected" in args:
-            given["expected"] = args["expected"]
+        if "due_ms" in args:
+            given["at"] = datetime.fromtimestamp(args["due_ms"] / 1000, timezone.utc)
+        if "cancel" in args:
+            given["cancel"] = synod.Cancellation(**args["cancel"])
         if "ack" in args:
             given["ack"] = [self._jobs[receipt] for receipt in args["ack"]]
         if USES_AIO:
@@ -400,9 +440,33 @@ class Adapter:
         return {"consumers": [consumer_json(consumer) for consumer in consumers]}
 
     async def queue_create(self, args):
-        durations, quotas = ("lease_ms", "backoff_ms", "max_backoff_ms"), ("max_in_flight", "max_dead_letters")
-        given = options(args, "query", "max_attempts", "order_by", "after", *durations, *quotas)
-        return {"created": await invoke(args, self._queue(args).create, **given)}
+        return {"created": await invoke(args, self._queue(args).create, **queue_options(args))}
+
+    async def queue_update(self, args):
+        await invoke(args, self._queue(args).update, **queue_options(args))
+        return {}
+
+    async def queue_pause(self, args):
+        await invoke(args, self._queue(args).pause, **options(args))
+        return {}
+
+    async def queue_resume(self, args):
+        await invoke(args, self._queue(args).resume, **options(args))
+        return {}
+
+    async def queue_jobs(self, args):
+        jobs = await invoke(args, self._queue(args).jobs, args.get("job_state"), **options(args, "after", "limit"))
+        return {"jobs": [job_info_json(job) for job in jobs]}
+
+    async def queue_job(self, args):
+        job = await invoke(args, self._queue(args).job, **options(args, "index"))
+        return {"job": job and job_info_json(job)}
+
+    async def queue_cancel(self, args):
+        return {"count": await invoke(args, self._queue(args).cancel, **options(args, "indexes"))}
+
+    async def queue_retry_now(self, args):
+        return {"count": await invoke(args, self._queue(args).retry_now, **options(args, "indexes"))}
 
     async def queue_claim(self, args):
         jobs = await invoke(args, self._queue(args).claim, **options(args, "max", "wait_ms"))
@@ -449,6 +513,87 @@ class Adapter:
         self._worker.stop.set()
         await self._worker.task
         return self._worker.state
+
+    async def lock_acquire(self, args):
+        lock, given = self._log(args).lock(args["name"]), options(args, "value", "ttl_ms", "wait_ms")
+        held = await invoke(args, lock.try_acquire if args.get("try") else lock.acquire, **given)
+        if held is None:
+            return {"token": 0}
+        self._locks[held.token] = held
+        return {"token": held.token}
+
+    async def lock_release(self, args):
+        await invoke(args, self._locks[args["lock"]].release, **options(args))
+        return {}
+
+    async def lock_state(self, args):
+        return {"lost": self._locks[args["lock"]].lost.is_set()}
+
+    async def lock_get(self, args):
+        return lock_json(await invoke(args, self._log(args).lock(args["name"]).get, **options(args)))
+
+    async def locks(self, args):
+        return {"locks": [lock_json(lock) for lock in await invoke(args, self._log(args).locks, **options(args))]}
+
+    async def _watch(self, args, watched, to_json):
+        stream = await invoke(args, watched.watch, **options(args, "prefix"))
+        self._watches[args["watch"]] = (stream if uses_aio(args) else AsyncStream(stream), to_json)
+        return await self.watch_next(args)
+
+    async def watch_next(self, args):
+        stream, to_json = self._watches[args["watch"]]
+        return to_json((await take(args, stream, 1))[0])
+
+    async def watch_close(self, args):
+        self._watches.pop(args["watch"])[0].close()
+        return {}
+
+    async def lock_watch(self, args):
+        return await self._watch(args, self._log(args).lock(args["name"]), lock_json)
+
+    def _table(self, args):
+        return self._log(args).table(args["name"])
+
+    async def table_watch(self, args):
+        values = {}
+
+        def apply(update):
+            update.apply_to(values)
+            return {"reset": update.reset, "values": {key: value.decode() for key, value in values.items()}}
+
+        return await self._watch(args, self._table(args), apply)
+
+    async def table_put(self, args):
+        given = options(args) | self._guards(args)
+        return {"version": await invoke(args, self._table(args).put, args["key"], buffer(args["value"]), **given)}
+
+    async def table_delete(self, args):
+        await invoke(args, self._table(args).delete, args["key"], **options(args), **self._guards(args))
+        return {}
+
+    async def table_get(self, args):
+        row = await invoke(args, self._table(args).get, args["key"], **options(args))
+        return {"row": row and row_json(row)}
+
+    async def table_list(self, args):
+        given = options(args, "prefix", "limit")
+        rows = await invoke(args, self._table(args).list, after=args.get("after_name", ""), **given)
+        return {"rows": [row_json(row) for row in rows]}
+
+    async def schedule_put(self, args):
+        put, given = self._log(args).schedule(args["name"]).put, options(args, "cron", "time_zone", "missed")
+        return {"created": await invoke(args, put, entry=new_entry(args["entries"][0]), **given)}
+
+    async def schedule_get(self, args):
+        return schedule_json(await invoke(args, self._log(args).schedule(args["name"]).get, **options(args)))
+
+    async def schedule_delete(self, args):
+        await invoke(args, self._log(args).schedule(args["name"]).delete, **options(args))
+        return {}
+
+    async def schedules(self, args):
+        schedules = await invoke(args, self._log(args).schedules, **options(args))
+        return {"schedules": [schedule_json(schedule) for schedule in schedules]}
 
     def _checkpoints(self, args):
         return self._log(args).checkpoints.named(args.get("name", ""))

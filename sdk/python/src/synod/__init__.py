@@ -8,7 +8,7 @@
 `synod.aio` has the same for asyncio, `synod.machine` replicated state machines, and `synod.testing` clusters for tests.
 """
 
-from synod._append_request import AppendOptions, NewEntry, StreamAppendOptions
+from synod._append_request import AppendOptions, Cancellation, NewEntry, StreamAppendOptions
 from synod._checkpoints import Checkpoint, Checkpoints
 from synod._client import Bounds, Client, EventStream, History, Status
 from synod._consumers import Consumer, Consumers, Registered
@@ -22,21 +22,25 @@ from synod._errors import (
     Reason,
     SynodError,
 )
-from synod._job import Job
+from synod._job import Job, JobInfo, JobState
 from synod._listing import StreamInfo
+from synod._locks import HeldLock, Lock, LockInfo, LockToken
 from synod._ordered import Appended
 from synod._query import Condition, Query
-from synod._queues import DeadLetter, Queue, QueueConfig, QueueInfo
+from synod._queues import DeadLetter, Queue, QueueConfig, QueueInfo, QueueOptions
 from synod._reads import Consistency, Entry, Matches, StaleBounded, Tombstone
 from synod._role import Leadership
+from synod._schedules import MissedTicks, Schedule, ScheduleInfo
 from synod._stream import Stream
 from synod._subscription import Start, Subscription, Until
+from synod._tables import Row, Table, TableUpdate
 
 __version__ = "0.1.0"
 __all__ = [
     "AppendOptions",
     "Appended",
     "Bounds",
+    "Cancellation",
     "Checkpoint",
     "Checkpoints",
     "Client",
@@ -50,10 +54,17 @@ __all__ = [
     "Endpoint",
     "Entry",
     "EventStream",
+    "HeldLock",
     "History",
     "Job",
+    "JobInfo",
+    "JobState",
     "Leadership",
+    "Lock",
+    "LockInfo",
+    "LockToken",
     "Matches",
+    "MissedTicks",
     "NewEntry",
     "NotAppendedError",
     "OutcomeUnknownError",
@@ -62,8 +73,12 @@ __all__ = [
     "Queue",
     "QueueConfig",
     "QueueInfo",
+    "QueueOptions",
     "Reason",
     "Registered",
+    "Row",
+    "Schedule",
+    "ScheduleInfo",
     "StaleBounded",
     "Start",
     "Status",
@@ -72,6 +87,8 @@ __all__ = [
     "StreamInfo",
     "Subscription",
     "SynodError",
+    "Table",
+    "TableUpdate",
     "Tombstone",
     "Until",
 ]

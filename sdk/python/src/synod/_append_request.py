@@ -4,11 +4,13 @@ from __future__ import annotations
 
 from collections.abc import Collection, Mapping, Sequence
 from dataclasses import dataclass, field
+from datetime import datetime, timedelta
 from typing import Any, Literal, NamedTuple, TypedDict, cast
 
 from synod import _validate
 from synod._errors import NotAppendedError, Reason
 from synod._job import MAX_JOBS, Job
+from synod._locks import LockToken
 from synod._query import Condition, Query, encode_condition
 from synod.v1 import log_pb2
 
@@ -16,6 +18,7 @@ from synod.v1 import log_pb2
 _MAX_ENTRIES, _MAX_HEADERS, _MAX_TAGS, _MAX_BYTES = 4_096, 8_192, 8_192, 3 << 20
 #: Bytes that an entry counts in addition to its content.
 _ENTRY_OVERHEAD = 64
+_MAX_DELAY = timedelta(days=36_525)
 _TOMBSTONES = {None: None, "delete": log_pb2.TOMBSTONE_DELETE, "erase": log_pb2.TOMBSTONE_ERASE}
 
 
@@ -32,6 +35,20 @@ class NewEntry:
     tags: Collection[str] = field(default=(), kw_only=True)
     #: Makes it delete its stream: see `EventStream.delete`. It has one tag and nothing else then.
     tombstone: Literal["delete", "erase"] | None = field(default=None, kw_only=True)
+    #: Queues deliver it this long after the append: seconds or a timedelta, up to 100 years. Readers see it at once.
+    delay: float | timedelta | None = field(default=None, kw_only=True)
+    #: Like `delay`, with a time from 1970 to 2199 that has a time zone. A time in the past means at once.
+    at: datetime | None = field(default=None, kw_only=True)
+
+
+@dataclass(frozen=True)
+class Cancellation:
+    """Jobs that an append cancels. Those that have finished are ignored."""
+
+    #: The queue's name.
+    queue: str
+    #: The indexes of 1 to 1,000 jobs.
+    indexes: Collection[int]
 
 
 def tombstone(erase: bool) -> NewEntry:
@@ -55,6 +72,13 @@ class AppendOptions(TypedDict, total=False):
     #: Acknowledge these jobs, 1 to 1,000 of one queue, together with the append: both happen, or neither. It fails with
     #: LEASE_LOST unless every receipt is valid.
     ack: Job | Sequence[Job]
+    #: Cancel these jobs together with the append: both happen, or neither.
+    cancel: Cancellation
+    #: Append only while this acquisition holds its lock; otherwise fail with LOCK_LOST. None is an error.
+    lock: LockToken
+    #: The delay or the due time of every entry that has neither: see `NewEntry`.
+    delay: float | timedelta | None
+    at: datetime | None
     #: An idempotency key of 1 to 64 bytes. Another append with the same key, also by another process, appends nothing
     #: and returns the same indexes.
     key: bytes | bytearray | str | None
@@ -117,6 +141,10 @@ class AppendRequest:
             raise _validate.wrong_type("entries", "a list (append() takes a single entry)", entries)
         if (fence := options.get("fence")) is not None:
             self.fields["fence"] = _validate.integer("fence", fence)
+        if "lock" in options:
+            self.fields["lock"] = _lock(options["lock"])
+        if "cancel" in options:
+            self.fields["cancel"] = _cancellation(options["cancel"])
         self.key = _key(options)
         self.jobs = _jobs(options["ack"]) if "ack" in options else []
         condition = encode_condition(options["condition"]) if "condition" in options else None
@@ -132,9 +160,9 @@ class AppendRequest:
         if self.jobs:
             receipts = [job.receipt for job in self.jobs]
             self.fields["ack"] = log_pb2.Acknowledgement(queue=self.jobs[0].queue, receipts=receipts)
-        self.size += sum(self.fields[name].ByteSize() for name in ("condition", "ack") if name in self.fields)
-        if self._headers or self._tags or any(copy.type or copy.tombstone for copy in copies):
-            self.fields["entries"] = [log_pb2.NewEntry(**copy._asdict()) for copy in copies]
+        self.size += sum(message.ByteSize() for name, message in self.fields.items() if name != "fence")
+        if self._headers or self._tags or any(copy.type or copy.tombstone or copy.due for copy in copies):
+            self.fields["entries"] = [copy.encode() for copy in copies]
             self.size += sum(entry.ByteSize() for entry in self.fields["entries"])
         else:
             self.payloads = [copy.payload for copy in copies]
@@ -170,23 +198,73 @@ def _jobs(ack: Job | Sequence[Job]) -> list[Job]:
     return jobs
 
 
+def _lock(lock: LockToken) -> log_pb2.LockToken:
+    if not isinstance(lock, LockToken):
+        raise _validate.wrong_type("lock", "what Lock.acquire returned", lock)
+    name, token = _validate.text("lock.name", lock.name), _validate.integer("lock.token", lock.token)
+    return log_pb2.LockToken(name=name, token=token)
+
+
+def _cancellation(cancel: Cancellation) -> log_pb2.Cancellation:
+    if not isinstance(cancel, Cancellation):
+        raise _validate.wrong_type("cancel", "a Cancellation", cancel)
+    indexes = _validate.indexes("cancel.indexes", cancel.indexes)
+    if not 1 <= len(indexes) <= MAX_JOBS:
+        raise ValueError(f"cancel must have 1 to {MAX_JOBS} indexes")
+    return log_pb2.Cancellation(queue=_validate.text("cancel.queue", cancel.queue), indexes=indexes)
+
+
+def _due(delay: float | timedelta | None, at: datetime | None) -> dict[str, Any]:
+    """The field of an entry's message that says when it is due, if any."""
+    if at is not None:
+        if not isinstance(at, datetime):
+            raise _validate.wrong_type("at", "a datetime", at)
+        if at.utcoffset() is None:
+            raise ValueError("at must have a time zone, as datetime.now(timezone.utc) has")
+        if delay is not None:
+            raise ValueError("delay and at exclude each other")
+        return {"due_time": at}
+    if delay is None:
+        return {}
+    seconds = delay.total_seconds() if isinstance(delay, timedelta) else delay
+    if not isinstance(seconds, (int, float)) or isinstance(seconds, bool):
+        raise _validate.wrong_type("delay", "a number of seconds or a timedelta", delay)
+    if not 0 <= seconds <= _MAX_DELAY.total_seconds():
+        raise ValueError(f"delay must be from 0 seconds to 100 years, not {delay}")
+    return {"delay": timedelta(seconds=seconds)}
+
+
 class _Copy(NamedTuple):
     payload: bytes
     headers: dict[str, str]
     type: str
     tags: tuple[str, ...]
+    due: dict[str, Any]
     tombstone: int | None = None
+
+    def encode(self) -> log_pb2.NewEntry:
+        fields = self._asdict()
+        due = fields.pop("due")
+        return log_pb2.NewEntry(**fields, **due)
+
+
+def encode_entry(entry: Payload) -> log_pb2.NewEntry:
+    """The message of a single entry."""
+    return _copies([entry], {})[0].encode()
 
 
 def _copies(entries: Sequence[Payload], options: AppendOptions) -> list[_Copy]:
     kind = _validate.text("type", options["type"]) if "type" in options else ""
     tags = _validate.texts("tags", options["tags"]) if "tags" in options else ()
-    return [_copy(f"entries[{at}]" if len(entries) > 1 else "entry", one, kind, tags) for at, one in enumerate(entries)]
+    due = _due(options.get("delay"), options.get("at"))
+    return [
+        _copy(f"entries[{at}]" if len(entries) > 1 else "entry", one, kind, tags, due) for at, one in enumerate(entries)
+    ]
 
 
-def _copy(name: str, entry: Payload, kind: str, tags: tuple[str, ...]) -> _Copy:
+def _copy(name: str, entry: Payload, kind: str, tags: tuple[str, ...], due: dict[str, Any]) -> _Copy:
     if not isinstance(entry, NewEntry):
-        return _Copy(_validate.data(name, entry), {}, kind, tags)
+        return _Copy(_validate.data(name, entry), {}, kind, tags, due)
     if not isinstance(entry.headers, Mapping):
         raise _validate.wrong_type(f"{name}.headers", "a dict", entry.headers)
     if entry.tombstone not in _TOMBSTONES:
@@ -200,5 +278,6 @@ def _copy(name: str, entry: Payload, kind: str, tags: tuple[str, ...]) -> _Copy:
         headers,
         _validate.text(f"{name}.type", entry.type) or kind,
         tuple(sorted({*_validate.texts(f"{name}.tags", entry.tags), *tags})),
+        _due(entry.delay, entry.at) or due,
         _TOMBSTONES[entry.tombstone],
     )

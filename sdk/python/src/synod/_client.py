@@ -18,13 +18,16 @@ from synod._consumers import Consumers
 from synod._endpoint import Endpoint, Target
 from synod._errors import Reason, SynodError
 from synod._listing import StreamInfo, list_streams, list_types
+from synod._locks import Lock, LockInfo, list_locks
 from synod._ordered import Appended
 from synod._query import Query
 from synod._queues import Queue, QueueInfo, list_queues
 from synod._reads import Consistency, Entry, Matches
 from synod._role import Leadership, role_changes
+from synod._schedules import Schedule, ScheduleInfo, list_schedules
 from synod._stream import Stream
 from synod._subscription import Start, Subscription, Until
+from synod._tables import Table
 from synod.v1 import cluster_pb2
 
 if TYPE_CHECKING:
@@ -118,7 +121,7 @@ class Client:
 
     def append_many(self, entries: Sequence[Payload], **options: Unpack[AppendOptions]) -> Appended:
         """Appends entries at consecutive indexes, all or none: at most 4,096, and 1 MiB together. `AppendOptions`
-        describes the options: type, tags, condition, ack, key, minted_at, fence, timeout.
+        describes the options: type, tags, delay, at, condition, ack, cancel, lock, key, minted_at, fence, timeout.
 
         Raises NotAppendedError (or its subclass ConditionFailedError) if nothing was appended, and
         OutcomeUnknownError if that is not known."""
@@ -197,6 +200,28 @@ class Client:
     def queues(self, *, consistency: Consistency = "linearizable", timeout: float | None = None) -> Sequence[QueueInfo]:
         """All queues and their states, by name."""
         return list_queues(self._connection, consistency, timeout)
+
+    def schedule(self, name: str) -> Schedule:
+        """The schedule with this name. It sends no request: see `Schedule.put`."""
+        return Schedule(self._connection, name)
+
+    def schedules(
+        self, *, consistency: Consistency = "linearizable", timeout: float | None = None
+    ) -> Sequence[ScheduleInfo]:
+        """All schedules, by name."""
+        return list_schedules(self._connection, consistency, timeout)
+
+    def lock(self, name: str) -> Lock:
+        """The lock with this name. It sends no request: see `Lock.acquire`."""
+        return Lock(self._connection, name)
+
+    def locks(self, *, consistency: Consistency = "linearizable", timeout: float | None = None) -> Sequence[LockInfo]:
+        """The locks that are held, by name."""
+        return list_locks(self._connection, consistency, timeout)
+
+    def table(self, name: str) -> Table:
+        """The key-value table with this name, which has no colon. It sends no request: a table needs no creation."""
+        return Table(self._connection, self.append, name)
 
     def subscribe(
         self,

@@ -18,10 +18,19 @@ from synod._endpoint import Target
 from synod._errors import UNAVAILABLE, AttemptError, Reason, closed, from_grpc, transport
 from synod._retry import Backoff
 from synod._threads import CallbackQueue, Scope, Workers, current_scope
-from synod.v1 import checkpoints_pb2, cluster_pb2, consumers_pb2, log_pb2, queues_pb2
+from synod.v1 import (
+    checkpoints_pb2,
+    cluster_pb2,
+    consumers_pb2,
+    locks_pb2,
+    log_pb2,
+    queues_pb2,
+    schedules_pb2,
+    tables_pb2,
+)
 
 #: Maximum duration of one attempt, in seconds.
-_ATTEMPT_TIMEOUT = 10.0
+ATTEMPT_TIMEOUT = 10.0
 #: A member may need longer than this for a response, in seconds.
 _SHORT_TIMEOUT = 1.0
 _LOG_HEADER = "synod-log"
@@ -136,6 +145,9 @@ class Connection:
         self.cluster = Service(requests, cluster_pb2, "Cluster")
         self.consumers = Service(requests, consumers_pb2, "Consumers")
         self.queues = Service(requests, queues_pb2, "Queues")
+        self.locks = Service(requests, locks_pb2, "Locks")
+        self.tables = Service(requests, tables_pb2, "Tables")
+        self.schedules = Service(requests, schedules_pb2, "Schedules")
         self.checkpoints = Service(checkpoints, checkpoints_pb2, "Checkpoints")
 
     def timeout(self, timeout: float | None) -> float:
@@ -247,7 +259,7 @@ class Connection:
         while True:
             left = max(deadline - time.monotonic(), 0.001)
             try:
-                return attempt(scope, min(left, _ATTEMPT_TIMEOUT))
+                return attempt(scope, min(left, ATTEMPT_TIMEOUT))
             except AttemptError as failed:
                 # The last attempt may be too short for a response. Then the previous one says why the request failed.
                 if cause is None or failed.reason is not Reason.DEADLINE or left >= _SHORT_TIMEOUT:

@@ -96,6 +96,10 @@ class Reason(str, enum.Enum):
     DEMOTION_CONFLICT = "DEMOTION_CONFLICT"
     QUOTA_EXCEEDED = "QUOTA_EXCEEDED"
     TOO_MANY_CHECKPOINTS = "TOO_MANY_CHECKPOINTS"
+    LOCK_LOST = "LOCK_LOST"
+    TOO_MANY_LOCKS = "TOO_MANY_LOCKS"
+    UNKNOWN_SCHEDULE = "UNKNOWN_SCHEDULE"
+    TOO_MANY_SCHEDULES = "TOO_MANY_SCHEDULES"
     TRANSPORT = "TRANSPORT"
     OUT_OF_ORDER = "OUT_OF_ORDER"
     CLOSED = "CLOSED"
@@ -229,6 +233,11 @@ class AttemptError(Exception):
     def is_final(self) -> bool:
         """Whether it ends a subscription or a worker. They wait out every other failure."""
         return not self.is_retryable and self.reason.value not in WAIT_REASONS
+
+
+def is_retryable(error: SynodError) -> bool:
+    """`AttemptError.is_retryable`, for the error of a whole request."""
+    return error.reason.value in RETRY_REASONS
 
 
 def is_final(error: SynodError) -> bool:

@@ -1,18 +1,33 @@
-"""A leased job of a queue."""
+"""The jobs of a queue."""
 
 from __future__ import annotations
 
+import socket
 import threading
 from concurrent.futures import Future
 from dataclasses import dataclass, field
-from typing import Any
+from datetime import datetime
+from typing import Any, Literal
 
 from synod._connection import Connection
-from synod._reads import Entry, decode_entry
+from synod._reads import Entry, decode_entry, optional_time
 from synod.v1 import queues_pb2
 
 #: Maximum number of receipts in a request, and of jobs in a response.
 MAX_JOBS = 1_000
+#: What a list of jobs shows as their worker: the host's name, which in a pod is the pod's.
+WORKER_NAME = socket.gethostname().encode("ascii", "replace")[:64].decode()
+
+#: What a job waits for: a claim, its due time, its worker, the end of its backoff, its group, or a requeue.
+JobState = Literal["available", "scheduled", "leased", "retrying", "blocked", "dead"]
+JOB_STATES: dict[queues_pb2.JobState, JobState] = {
+    queues_pb2.JOB_STATE_AVAILABLE: "available",
+    queues_pb2.JOB_STATE_SCHEDULED: "scheduled",
+    queues_pb2.JOB_STATE_LEASED: "leased",
+    queues_pb2.JOB_STATE_RETRYING: "retrying",
+    queues_pb2.JOB_STATE_BLOCKED: "blocked",
+    queues_pb2.JOB_STATE_DEAD: "dead",
+}
 
 
 @dataclass(frozen=True, eq=False)
@@ -28,8 +43,10 @@ class Job:
     receipt: str
     #: The length of the lease, in seconds.
     lease: float
-    #: `Queue.work` sets it when the lease is lost, or could not be extended and is about to expire. The handler must
-    #: then stop, because another worker may get the job.
+    #: The queue's `job_timeout`: no extension lasts beyond it.
+    timeout: float
+    #: `Queue.work` sets it when the job is cancelled or times out, or its lease is lost or about to expire. The handler
+    #: must then stop, because another worker may get the job.
     lease_lost: threading.Event = field(default_factory=threading.Event, repr=False)
     #: The appends that have it as `ack`.
     _appends: list[Future[Any]] = field(default_factory=list, repr=False)
@@ -45,6 +62,29 @@ class Job:
 
 def decode_jobs(connection: Connection, queue: str, response: queues_pb2.ClaimResponse) -> list[Job]:
     """The jobs of a response."""
-    lease = response.lease.ToTimedelta().total_seconds()
+    lease, timeout = (span.ToTimedelta().total_seconds() for span in (response.lease, response.timeout))
     connection.observe(max((job.entry.index for job in response.jobs), default=0))
-    return [Job(queue, decode_entry(job.entry), job.attempt, job.receipt, lease) for job in response.jobs]
+    return [Job(queue, decode_entry(job.entry), job.attempt, job.receipt, lease, timeout) for job in response.jobs]
+
+
+@dataclass(frozen=True)
+class JobInfo:
+    """An unfinished job or a dead letter."""
+
+    entry: Entry
+    state: JobState
+    #: The number of attempts, with a running one.
+    attempts: int
+    #: The error of the last failed attempt.
+    error: str
+    #: The host of the last attempt.
+    worker: str
+    #: About when the running attempt began, and when the delay, lease or backoff ends; None in other states.
+    start_time: datetime | None
+    next_time: datetime | None
+
+
+def decode_job_info(wire: queues_pb2.JobInfo) -> JobInfo:
+    """A job of a list."""
+    times = optional_time(wire, "start_time"), optional_time(wire, "next_time")
+    return JobInfo(decode_entry(wire.entry), JOB_STATES[wire.state], wire.attempts, wire.error, wire.worker, *times)

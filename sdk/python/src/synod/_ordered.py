@@ -67,6 +67,7 @@ DECISIONS: dict[Reason, type[SynodError]] = {
     Reason.COMPACTED: NotAppendedError,
     Reason.BEYOND_TAIL: NotAppendedError,
     Reason.LEASE_LOST: NotAppendedError,
+    Reason.LOCK_LOST: NotAppendedError,
 }
 
 

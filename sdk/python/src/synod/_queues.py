@@ -8,16 +8,19 @@ import time
 from collections.abc import Callable, Collection, Sequence
 from dataclasses import dataclass
 from datetime import datetime, timedelta
-from typing import Any, Literal
+from typing import TYPE_CHECKING, Any, Literal, TypedDict
 
 from synod import _validate
 from synod._connection import Connection
-from synod._job import MAX_JOBS, Job, decode_jobs
+from synod._job import JOB_STATES, MAX_JOBS, WORKER_NAME, Job, JobInfo, JobState, decode_job_info, decode_jobs
 from synod._query import Query, decode_query, encode_query
 from synod._reads import Consistency, Entry, consistency_of, decode_entry, decode_time
 from synod._signals import stop_on_signal
 from synod._worker import ERROR_LENGTH, Worker
-from synod.v1 import queues_pb2
+from synod.v1 import log_pb2, queues_pb2
+
+if TYPE_CHECKING:
+    from typing_extensions import Unpack
 
 #: Seconds that one request waits for a job; well below the timeout of an attempt.
 _WAIT_ROUND = 5.0
@@ -26,10 +29,40 @@ _MAX_UINT32 = (1 << 32) - 1
 #: Jobs to settle, or their receipts: one, or up to 1,000.
 Receipts = Job | str | Sequence[Job | str]
 
+OnDeadLetter = Literal["continue", "block"]
+_ON_DEAD_LETTER: dict[queues_pb2.OnDeadLetter, OnDeadLetter] = {
+    queues_pb2.ON_DEAD_LETTER_CONTINUE: "continue",
+    queues_pb2.ON_DEAD_LETTER_BLOCK: "block",
+}
+
+
+class QueueOptions(TypedDict, total=False):
+    """The options of a queue. One that is omitted or None keeps its value, or has its default in a new queue."""
+
+    #: How long a worker has for a job unless it extends the lease; 1 s to 24 h, by default 30 s.
+    lease: float | None
+    #: The longest run of one attempt; 1 s to 30 days, by default 1 hour.
+    job_timeout: float | None
+    #: A job becomes a dead letter when so many attempts have failed or timed out; by default 5.
+    max_attempts: int | None
+    #: The delay after a failed attempt doubles from one to the other; by default 1 s and 10 minutes.
+    backoff: float | None
+    max_backoff: float | None
+    #: A tag prefix. Jobs with the same tag of this prefix are leased one at a time, oldest first. It cannot be changed.
+    order_by: str | None
+    #: Whether such a group continues after a dead letter, the default, or waits for it.
+    on_dead_letter: OnDeadLetter | None
+    #: How many of each the queue tracks; by default 1,000. They can only be raised.
+    max_in_flight: int | None
+    max_dead_letters: int | None
+    #: How many jobs all workers together have at once, and get per second. 0, the default, is no limit.
+    max_leased: int | None
+    rate: float | None
+
 
 @dataclass(frozen=True)
 class QueueConfig:
-    """The configuration of a queue, with every default filled in: see `Queue.create`."""
+    """The configuration of a queue, with every default filled in: see `QueueOptions`."""
 
     query: Query
     lease: float
@@ -39,6 +72,10 @@ class QueueConfig:
     order_by: str
     max_in_flight: int
     max_dead_letters: int
+    job_timeout: float
+    max_leased: int
+    rate: float
+    on_dead_letter: OnDeadLetter
 
 
 @dataclass(frozen=True)
@@ -47,7 +84,8 @@ class QueueInfo:
 
     name: str
     config: QueueConfig
-    #: The number of unfinished jobs, with leased and delayed ones, without dead letters; counted up to about 1,000,000.
+    #: The number of unfinished jobs, with leased and delayed ones, without dead letters and scheduled jobs;
+    #: counted up to about 1,000,000.
     backlog: int
     #: The number of jobs that workers have.
     leased: int
@@ -64,6 +102,11 @@ class QueueInfo:
     oldest_time: datetime | None
     #: Why the queue takes no new jobs, and what to do; empty if it does.
     stalled: str
+    paused: bool
+    #: The number of jobs that are not due yet, counted like `backlog`.
+    scheduled: int
+    #: The number of jobs that were cancelled since the queue was created.
+    cancelled: int
 
 
 @dataclass(frozen=True)
@@ -89,42 +132,33 @@ class Queue:
         self.name = _validate.text("name", name)
 
     def create(
-        self,
-        query: Query,
-        *,
-        lease: float | None = None,
-        max_attempts: int | None = None,
-        backoff: float | None = None,
-        max_backoff: float | None = None,
-        order_by: str | None = None,
-        max_in_flight: int | None = None,
-        max_dead_letters: int | None = None,
-        after: int | None = None,
-        timeout: float | None = None,
+        self, query: Query, *, after: int | None = None, timeout: float | None = None, **options: Unpack[QueueOptions]
     ) -> bool:
-        """Creates the queue, or updates it. Returns whether this request created it.
+        """Creates the queue, or sets the given `QueueOptions`. Returns whether this request created it. In a new queue,
+        only entries after the index `after` are jobs; by default all that the log has.
 
-        - `lease`: how long a worker has for a job unless it extends the lease; 1 s to 24 h, by default 30 s.
-        - `max_attempts`: a job becomes a dead letter when so many attempts have failed or timed out; by default 5.
-        - `backoff`, `max_backoff`: the delay after a failed attempt doubles from one to the other; 1 s and 10 minutes.
-        - `order_by`: a tag prefix. Jobs with the same tag of this prefix are leased one at a time, oldest first.
-        - `max_in_flight`, `max_dead_letters`: how many of each the queue tracks; by default 1,000.
-        - `after`: only entries after this index are jobs; by default all that the log has. Ignored by an update.
-
-        Fails with QUEUE_EXISTS if the queue has another `query` or `order_by`."""
-        config = queues_pb2.QueueConfig(
-            query=encode_query("query", query),
-            lease=_duration("lease", lease),
-            max_attempts=_count("max_attempts", max_attempts),
-            backoff=_duration("backoff", backoff),
-            max_backoff=_duration("max_backoff", max_backoff),
-            order_by=None if order_by is None else _validate.text("order_by", order_by),
-            max_in_flight=_count("max_in_flight", max_in_flight),
-            max_dead_letters=_count("max_dead_letters", max_dead_letters),
-        )
+        Fails with QUEUE_EXISTS if the queue has another `order_by`, or if `query` is none of its last eight."""
+        config = _config(encode_query("query", query), options)
         after = _validate.optional_integer("after", after)
         request = queues_pb2.CreateQueueRequest(name=self.name, config=config, after=after)
         return bool(self._connection.request(self._service.Create, request, timeout).created)
+
+    def update(
+        self, query: Query | None = None, *, timeout: float | None = None, **options: Unpack[QueueOptions]
+    ) -> None:
+        """Changes the given `QueueOptions`. A new `query` applies to the entries that are appended later."""
+        self._update(timeout, config=_config(None if query is None else encode_query("query", query), options))
+
+    def pause(self, *, timeout: float | None = None) -> None:
+        """Stops the delivery of jobs to all workers. Running jobs can finish."""
+        self._update(timeout, paused=True)
+
+    def resume(self, *, timeout: float | None = None) -> None:
+        """Undoes `pause`."""
+        self._update(timeout, paused=False)
+
+    def _update(self, timeout: float | None, **change: Any) -> None:
+        self._connection.request(self._service.Update, queues_pb2.UpdateQueueRequest(name=self.name, **change), timeout)
 
     def work(
         self, handler: Callable[[Job], object], *, concurrency: int = 1, stop: threading.Event | None = None
@@ -164,7 +198,7 @@ class Queue:
         elapsed = 0.0
         while True:
             left = timedelta(seconds=min(wait - elapsed, _WAIT_ROUND))
-            request = queues_pb2.ClaimRequest(name=self.name, max=count, wait=left)
+            request = queues_pb2.ClaimRequest(name=self.name, max=count, wait=left, worker=WORKER_NAME)
             response = self._connection.request(self._service.Claim, request, timeout - elapsed)
             elapsed = time.monotonic() - start
             if response.jobs or elapsed >= wait:
@@ -180,12 +214,16 @@ class Queue:
     ) -> Sequence[str]:
         """Makes jobs available again after `delay`, by default the queue's backoff. A job that has used its attempts
         becomes a dead letter, with the first 256 bytes of `error`."""
-        retry = {"delay": _duration("delay", delay, allow_zero=True), "error": _error(error)}
+        retry = {"delay": _validate.duration("delay", delay, allow_zero=True), "error": _error(error)}
         return self._settle(jobs, timeout, retry=retry)
 
     def extend(self, jobs: Receipts, *, lease: float | None = None, timeout: float | None = None) -> Sequence[str]:
         """Restarts the leases of jobs, for `lease` or the queue's."""
-        return self._settle(jobs, timeout, extend={"lease": _duration("lease", lease)})
+        return self._settle(jobs, timeout, extend={"lease": _validate.duration("lease", lease)})
+
+    def release(self, jobs: Receipts, *, timeout: float | None = None) -> Sequence[str]:
+        """Makes jobs available again at once, without using an attempt."""
+        return self._settle(jobs, timeout, release={})
 
     def dead_letter(self, jobs: Receipts, *, error: str = "", timeout: float | None = None) -> Sequence[str]:
         """Turns jobs into dead letters, with the first 256 bytes of `error`."""
@@ -207,6 +245,57 @@ class Queue:
     def delete(self, *, timeout: float | None = None) -> None:
         """Deletes the queue with its dead letters, if it exists. The entries stay in the log."""
         self._connection.request(self._service.Delete, queues_pb2.DeleteQueueRequest(name=self.name), timeout)
+
+    def jobs(
+        self,
+        state: JobState | None = None,
+        *,
+        after: int = 0,
+        limit: int | None = None,
+        consistency: Consistency = "linearizable",
+        timeout: float | None = None,
+    ) -> Sequence[JobInfo]:
+        """The unfinished jobs and dead letters after the index `after`, by index: all, or those in a `state`. `timeout`
+        applies to each page, and a long list is not one view of the queue."""
+        request = queues_pb2.ListJobsRequest(
+            name=self.name,
+            state=_validate.choice("state", state, JOB_STATES),
+            after=_validate.integer("after", after),
+            consistency=consistency_of(consistency, self._connection),
+        )
+        _validate.optional_integer("limit", limit)
+        jobs: list[JobInfo] = []
+        while limit is None or len(jobs) < limit:
+            request.limit = MAX_JOBS if limit is None else min(limit - len(jobs), MAX_JOBS)
+            page = self._connection.request(self._service.ListJobs, request, timeout)
+            jobs += map(decode_job_info, page.jobs)
+            if not page.next:
+                break
+            request.after = page.next
+        return jobs
+
+    def job(
+        self, index: int, *, consistency: Consistency = "linearizable", timeout: float | None = None
+    ) -> JobInfo | None:
+        """The job at an index; None if it has finished or was cancelled, or if the entry is no job of this queue."""
+        fresh = consistency_of(consistency, self._connection)
+        request = queues_pb2.GetJobRequest(name=self.name, index=_validate.integer("index", index), consistency=fresh)
+        response = self._connection.request(self._service.GetJob, request, timeout)
+        return decode_job_info(response.job) if response.HasField("job") else None
+
+    def cancel(self, indexes: Collection[int], *, timeout: float | None = None) -> int:
+        """Cancels the unfinished jobs and dead letters at these indexes (at most 1,000). A running job loses its lease,
+        which its handler learns at the next extension. Returns their number, as `requeue` does."""
+        return self._change(self._service.Cancel, indexes, timeout)
+
+    def retry_now(self, indexes: Collection[int], *, timeout: float | None = None) -> int:
+        """Ends the wait of the scheduled, retrying and dead jobs at these indexes (at most 1,000). Returns their number,
+        as `requeue` does."""
+        return self._change(self._service.RetryNow, indexes, timeout)
+
+    def _change(self, method: Any, indexes: Collection[int], timeout: float | None) -> int:
+        request = queues_pb2.JobsRequest(name=self.name, indexes=_validate.indexes("indexes", indexes))
+        return int(self._connection.request(method, request, timeout).count) if request.indexes else 0
 
     def dead_letters(
         self, *, consistency: Consistency = "linearizable", timeout: float | None = None
@@ -245,12 +334,30 @@ def list_queues(connection: Connection, consistency: Consistency, timeout: float
     return [_info(queue) for queue in connection.request(connection.queues.List, request, timeout).queues]
 
 
-def _duration(name: str, value: float | None, *, allow_zero: bool = False) -> timedelta | None:
-    return None if value is None else timedelta(seconds=_validate.seconds(name, value, allow_zero=allow_zero))
+def _config(query: log_pb2.Query | None, options: QueueOptions) -> queues_pb2.QueueConfig:
+    for name in options.keys() - QueueOptions.__annotations__.keys():
+        raise TypeError(f"a queue has no option {name!r}: its options are {', '.join(QueueOptions.__annotations__)}")
+    order_by, rate = options.get("order_by"), options.get("rate")
+    if rate is not None and (not isinstance(rate, (int, float)) or isinstance(rate, bool)):
+        raise _validate.wrong_type("rate", "a number of jobs per second", rate)
+    return queues_pb2.QueueConfig(
+        query=query,
+        lease=_validate.duration("lease", options.get("lease")),
+        timeout=_validate.duration("job_timeout", options.get("job_timeout")),
+        max_attempts=_count("max_attempts", options.get("max_attempts")),
+        backoff=_validate.duration("backoff", options.get("backoff")),
+        max_backoff=_validate.duration("max_backoff", options.get("max_backoff")),
+        order_by=None if order_by is None else _validate.text("order_by", order_by),
+        on_dead_letter=_validate.choice("on_dead_letter", options.get("on_dead_letter"), _ON_DEAD_LETTER),
+        max_in_flight=_count("max_in_flight", options.get("max_in_flight")),
+        max_dead_letters=_count("max_dead_letters", options.get("max_dead_letters")),
+        max_leased=_count("max_leased", options.get("max_leased"), minimum=0),
+        rate=rate,
+    )
 
 
-def _count(name: str, value: int | None) -> int | None:
-    return None if value is None else _validate.integer(name, value, 1, _MAX_UINT32)
+def _count(name: str, value: int | None, minimum: int = 1) -> int | None:
+    return None if value is None else _validate.integer(name, value, minimum, _MAX_UINT32)
 
 
 def _error(text: str) -> str:
@@ -267,6 +374,10 @@ def _info(wire: queues_pb2.Queue) -> QueueInfo:
         order_by=wire.config.order_by,
         max_in_flight=wire.config.max_in_flight,
         max_dead_letters=wire.config.max_dead_letters,
+        job_timeout=wire.config.timeout.ToTimedelta().total_seconds(),
+        max_leased=wire.config.max_leased,
+        rate=wire.config.rate,
+        on_dead_letter=_ON_DEAD_LETTER[wire.config.on_dead_letter],
     )
     return QueueInfo(
         name=wire.name,
@@ -280,4 +391,7 @@ def _info(wire: queues_pb2.Queue) -> QueueInfo:
         oldest_index=wire.oldest_index,
         oldest_time=decode_time(wire.oldest_time) if wire.HasField("oldest_time") else None,
         stalled=wire.stalled,
+        paused=wire.paused,
+        scheduled=wire.scheduled,
+        cancelled=wire.cancelled,
     )

@@ -66,6 +66,8 @@ class Entry:
     tombstone: Tombstone | None = None
     #: One of its streams was erased, so it has lost its payload and headers.
     redacted: bool = False
+    #: When queues may deliver it; None if it has no delay.
+    due_time: datetime | None = None
 
     @property
     def text(self) -> str:
@@ -87,11 +89,16 @@ def decode_time(wire: Timestamp) -> datetime:
     return EPOCH + timedelta(seconds=wire.seconds, microseconds=wire.nanos // 1000)
 
 
+def optional_time(message: Any, name: str) -> datetime | None:
+    """The time in a field that may be unset."""
+    return decode_time(getattr(message, name)) if message.HasField(name) else None
+
+
 def decode_entry(wire: log_pb2.Entry) -> Entry:
     """The entry of a response."""
-    time = decode_time(wire.time) if wire.HasField("time") else None
+    time, due = optional_time(wire, "time"), optional_time(wire, "due_time")
     headers, tags, tombstone = dict(wire.headers), tuple(wire.tags), _TOMBSTONES.get(wire.tombstone)
-    return Entry(wire.index, wire.payload, time, headers, wire.type, tags, wire.grant, tombstone, wire.redacted)
+    return Entry(wire.index, wire.payload, time, headers, wire.type, tags, wire.grant, tombstone, wire.redacted, due)
 
 
 def decode(

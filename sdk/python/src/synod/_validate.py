@@ -3,7 +3,10 @@
 from __future__ import annotations
 
 from collections.abc import Collection, Mapping
-from typing import Any
+from datetime import timedelta
+from typing import Any, TypeVar
+
+T = TypeVar("T")
 
 _MAX_INDEX = (1 << 64) - 1
 #: Ten years. Much longer timeouts overflow in locks and in gRPC.
@@ -38,6 +41,26 @@ def seconds(name: str, value: Any, *, allow_zero: bool = False) -> float:
         lowest = "at least 0" if allow_zero else "more than 0"
         raise ValueError(f"{name} must be {lowest} seconds and at most ten years, not {value}")
     return float(value)
+
+
+def duration(name: str, value: Any, *, allow_zero: bool = False) -> timedelta | None:
+    """Seconds as a message takes them, or None."""
+    return None if value is None else timedelta(seconds=seconds(name, value, allow_zero=allow_zero))
+
+
+def choice(name: str, value: Any, words: Mapping[T, str]) -> T | None:
+    """The enum value of one of the words, or None."""
+    found = next((number for number, word in words.items() if word == value), None)
+    if found is None and value is not None:
+        raise ValueError(f"{name} must be one of {', '.join(map(repr, words.values()))}, not {value!r}")
+    return found
+
+
+def indexes(name: str, value: Any) -> list[int]:
+    """A list of indexes."""
+    if not isinstance(value, Collection) or isinstance(value, (str, bytes, bytearray)):
+        raise wrong_type(name, "a list of ints", value)
+    return [integer(f"an item of {name}", index) for index in value]
 
 
 def flag(name: str, value: Any) -> bool:

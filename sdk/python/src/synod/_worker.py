@@ -12,7 +12,7 @@ from typing import Any
 from synod import _validate
 from synod._connection import Connection
 from synod._errors import AttemptError, NotAppendedError, OutcomeUnknownError, PermanentError, SynodError, is_final
-from synod._job import MAX_JOBS, Job, decode_jobs
+from synod._job import MAX_JOBS, WORKER_NAME, Job, decode_jobs
 from synod._retry import Backoff
 from synod._threads import logger
 from synod.v1 import queues_pb2
@@ -68,7 +68,9 @@ class Worker:
                 free = min(self._concurrency - self._running, MAX_JOBS)
             if self._should_stop():
                 return
-            request = queues_pb2.ClaimRequest(name=self._queue, max=free, wait=timedelta(seconds=_CLAIM_WAIT))
+            request = queues_pb2.ClaimRequest(
+                name=self._queue, max=free, wait=timedelta(seconds=_CLAIM_WAIT), worker=WORKER_NAME
+            )
             sent_at = time.monotonic()
             try:
                 response = connection.attempt(scope, connection.queues.Claim, request, _CLAIM_TIMEOUT)[0]
@@ -136,21 +138,25 @@ class Worker:
         return {"ack": {}}
 
     def _keep_lease(self, job: Job, leased_at: float, done: threading.Event) -> _Action:
-        """Extends the lease until the job is done, or the lease is lost or about to expire."""
+        """Extends the lease until the job is done or times out, or the lease is lost or about to expire."""
         extend, usable = {"extend": {"lease": timedelta(seconds=job.lease)}}, job.lease * _USABLE_LEASE
         backoff, due, has_tried = Backoff(), leased_at + job.lease / 3, False
-        while not done.wait(min(due, leased_at + usable) - time.monotonic()) and not job._is_acked():
+        end = leased_at + job.timeout - min(job.lease, job.timeout) * (1 - _USABLE_LEASE)
+        while not done.wait(min(due, leased_at + usable, end) - time.monotonic()) and not job._is_acked():
             sent_at = time.monotonic()
+            if sent_at >= end:
+                return {"retry": {"error": "the attempt timed out"}}
             if sent_at >= leased_at + usable:
                 # If this process has stalled, the job may be the cause, so its attempt counts.
                 return _RELEASE if has_tried else {}
             try:
-                if self._send(job, extend, leased_at + usable - sent_at):
+                if self._send(job, extend, min(leased_at + usable, end) - sent_at):
                     leased_at, backoff, due, has_tried = sent_at, Backoff(), sent_at + job.lease / 3, False
                     continue
                 # An append that acknowledges the job also invalidates its receipt.
                 if not job._may_be_acked():
-                    break
+                    # The group of a cancelled job waits for this.
+                    return _RELEASE
             except SynodError as error:
                 if is_final(error):
                     break

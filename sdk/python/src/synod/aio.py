@@ -33,13 +33,16 @@ from synod._consumers import Consumers
 from synod._endpoint import Endpoint
 from synod._errors import closed
 from synod._job import Job
+from synod._locks import HeldLock, Lock, LockInfo, LockToken
 from synod._ordered import Appended
 from synod._query import Query
 from synod._queues import Queue
 from synod._reads import Consistency, Entry
 from synod._role import Leadership, role_changes
+from synod._schedules import Schedule
 from synod._stream import Stream, deadline_of, time_left, wait_timeout
 from synod._subscription import Start, Subscription, Until
+from synod._tables import Table, TableUpdate
 from synod._threads import Scope
 from synod._worker import Worker
 from synod.machine import Machine, Replica
@@ -98,7 +101,7 @@ class _Request(Coroutine[Any, Any, T]):
     An asyncio.Future could, but `create_task` rejects it."""
 
     def __init__(
-        self, future: Future[T], on_done: Callable[[Callable[..., None]], None], cancel: Callable[[], object]
+        self, outcome: Callable[[], T], on_done: Callable[[Callable[..., None]], None], cancel: Callable[[], object]
     ) -> None:
         async def result() -> T:
             woken, wake = _waker()
@@ -108,7 +111,7 @@ class _Request(Coroutine[Any, Any, T]):
             except asyncio.CancelledError:
                 cancel()
                 raise
-            return future.result()
+            return outcome()
 
         self._coroutine, self._cancel = result(), cancel
 
@@ -146,11 +149,11 @@ def _in_thread(connection: Connection, work: Callable[[], T], append: Future[App
         scope.cancel(closed("request").error())
 
     connection.workers.run(run)
-    return _Request(future, future.add_done_callback, cancel)
+    return _Request(future.result, future.add_done_callback, cancel)
 
 
 def _appended(future: AppendFuture) -> _Request[Appended]:
-    return _Request(future, future.add_inline_callback, future.cancel)
+    return _Request(future.result, future.add_inline_callback, future.cancel)
 
 
 class _Wrapper(Generic[S]):
@@ -315,6 +318,14 @@ class AsyncQueue(_Wrapper[Queue]):
     dead_letters = _awaited(Queue.dead_letters)
     requeue = _awaited(Queue.requeue)
     discard = _awaited(Queue.discard)
+    release = _awaited(Queue.release)
+    update = _awaited(Queue.update)
+    pause = _awaited(Queue.pause)
+    resume = _awaited(Queue.resume)
+    jobs = _awaited(Queue.jobs)
+    job = _awaited(Queue.job)
+    cancel = _awaited(Queue.cancel)
+    retry_now = _awaited(Queue.retry_now)
 
     async def work(
         self, handler: Callable[[Job], Awaitable[object]], *, concurrency: int = 1, stop: asyncio.Event | None = None
@@ -360,6 +371,101 @@ class _Handlers:
                 await result
         finally:
             del self._tasks[job]
+
+
+class AsyncSchedule(_Wrapper[Schedule]):
+    """See `synod.Schedule`."""
+
+    put = _awaited(Schedule.put)
+    get = _awaited(Schedule.get)
+    delete = _awaited(Schedule.delete)
+
+
+class AsyncHeldLock(LockToken):
+    """See `synod.HeldLock`. A thread renews it, also while the event loop is blocked."""
+
+    def __init__(self, blocking: HeldLock) -> None:
+        super().__init__(blocking.name, blocking.token)
+        self._blocking = blocking
+        #: See `synod.HeldLock.lost`.
+        self.lost = asyncio.Event()
+        woken, wake = _waker()
+        woken.add_done_callback(lambda _: self.lost.set())
+        blocking._ended.add_done_callback(wake)
+
+    async def __aenter__(self) -> Self:
+        return self
+
+    async def __aexit__(self, *_: object) -> None:
+        self.lost.set()
+        await _in_thread(self._blocking._connection, self._blocking._release_or_warn)
+
+    async def release(self, *, timeout: float | None = None) -> None:
+        """See `synod.HeldLock.release`."""
+        self.lost.set()
+        await _in_thread(self._blocking._connection, lambda: self._blocking.release(timeout=timeout))
+
+
+class AsyncLock(_Wrapper[Lock]):
+    """See `synod.Lock`."""
+
+    get = _awaited(Lock.get)
+
+    async def acquire(
+        self, *, value: bytes | str = b"", ttl: float | None = None, timeout: float | None = None
+    ) -> AsyncHeldLock:
+        """See `synod.Lock.acquire`."""
+        return AsyncHeldLock(await self._acquire(lambda: self._blocking.acquire(value=value, ttl=ttl, timeout=timeout)))
+
+    async def try_acquire(
+        self, *, wait: float = 0, value: bytes | str = b"", ttl: float | None = None, timeout: float | None = None
+    ) -> AsyncHeldLock | None:
+        """See `synod.Lock.try_acquire`."""
+        held = await self._acquire(lambda: self._blocking.try_acquire(wait=wait, value=value, ttl=ttl, timeout=timeout))
+        return None if held is None else AsyncHeldLock(held)
+
+    async def _acquire(self, acquire: Callable[[], T]) -> T:
+        acquired: Future[T] = Future()
+
+        def release(_: object) -> None:
+            if isinstance(held := acquired.result(), HeldLock):
+                self._connection.workers.run(held._release_or_warn)
+
+        try:
+            await _in_thread(self._connection, lambda: acquired.set_result(acquire()))
+        except asyncio.CancelledError:
+            # The thread may get the lock all the same.
+            acquired.add_done_callback(release)
+            raise
+        return acquired.result()
+
+    async def watch(self, *, timeout: float | None = None) -> AsyncStream[LockInfo]:
+        """See `synod.Lock.watch`."""
+        return AsyncStream(await _awaited(Lock.watch)(self, timeout=timeout))
+
+
+class AsyncTable(_Wrapper[Table]):
+    """See `synod.Table`. Writes are validated, copied and queued at the call, as appends are."""
+
+    def __init__(self, client: AsyncClient, name: str) -> None:
+        super().__init__(client._blocking.table(name), client._connection)
+        self._client = client
+
+    get = _awaited(Table.get)
+    list = _awaited(Table.list)
+
+    def put(self, row_key: str, value: Payload, /, **options: Unpack[StreamAppendOptions]) -> Coroutine[Any, Any, int]:
+        """See `synod.Table.put`."""
+        future = self._client._blocking._submit("put", [value], self._blocking._options(row_key, options))
+        return _Request(lambda: future.result().last_index, future.add_inline_callback, future.cancel)
+
+    def delete(self, row_key: str, /, **options: Unpack[StreamAppendOptions]) -> Coroutine[Any, Any, object]:
+        """See `synod.Table.delete`."""
+        return self.put(row_key, tombstone(False), **options)
+
+    async def watch(self, prefix: str = "", *, timeout: float | None = None) -> AsyncStream[TableUpdate]:
+        """See `synod.Table.watch`."""
+        return AsyncStream(await _awaited(Table.watch)(self, prefix, timeout=timeout))
 
 
 class AsyncClient(_Wrapper[Client]):
@@ -435,6 +541,18 @@ class AsyncClient(_Wrapper[Client]):
         """See `synod.Client.queue`."""
         return AsyncQueue(self._blocking.queue(name), self._connection)
 
+    def schedule(self, name: str) -> AsyncSchedule:
+        """See `synod.Client.schedule`."""
+        return AsyncSchedule(self._blocking.schedule(name), self._connection)
+
+    def lock(self, name: str) -> AsyncLock:
+        """See `synod.Client.lock`."""
+        return AsyncLock(self._blocking.lock(name), self._connection)
+
+    def table(self, name: str) -> AsyncTable:
+        """See `synod.Client.table`."""
+        return AsyncTable(self, name)
+
     async def subscribe(
         self,
         start: Start | None = None,
@@ -475,6 +593,8 @@ class AsyncClient(_Wrapper[Client]):
     streams = _awaited(Client.streams)
     types = _awaited(Client.types)
     queues = _awaited(Client.queues)
+    schedules = _awaited(Client.schedules)
+    locks = _awaited(Client.locks)
     tail = _awaited(Client.tail)
     bounds = _awaited(Client.bounds)
     log_id = _awaited(Client.log_id)

@@ -91,6 +91,10 @@ class Reason(int, metaclass=_enum_type_wrapper.EnumTypeWrapper):
     REASON_DEMOTION_CONFLICT: _ClassVar[Reason]
     REASON_QUOTA_EXCEEDED: _ClassVar[Reason]
     REASON_TOO_MANY_CHECKPOINTS: _ClassVar[Reason]
+    REASON_LOCK_LOST: _ClassVar[Reason]
+    REASON_TOO_MANY_LOCKS: _ClassVar[Reason]
+    REASON_UNKNOWN_SCHEDULE: _ClassVar[Reason]
+    REASON_TOO_MANY_SCHEDULES: _ClassVar[Reason]
     REASON_TRANSPORT: _ClassVar[Reason]
     REASON_OUT_OF_ORDER: _ClassVar[Reason]
     REASON_CLOSED: _ClassVar[Reason]
@@ -179,6 +183,10 @@ REASON_DEMOTED: Reason
 REASON_DEMOTION_CONFLICT: Reason
 REASON_QUOTA_EXCEEDED: Reason
 REASON_TOO_MANY_CHECKPOINTS: Reason
+REASON_LOCK_LOST: Reason
+REASON_TOO_MANY_LOCKS: Reason
+REASON_UNKNOWN_SCHEDULE: Reason
+REASON_TOO_MANY_SCHEDULES: Reason
 REASON_TRANSPORT: Reason
 REASON_OUT_OF_ORDER: Reason
 REASON_CLOSED: Reason

@@ -52,23 +52,27 @@ class StaleBounded(_message.Message):
     def __init__(self, max: _Optional[_Union[datetime.timedelta, _duration_pb2.Duration, _Mapping]] = ..., at_least: _Optional[int] = ...) -> None: ...
 
 class AppendRequest(_message.Message):
-    __slots__ = ("entries", "condition", "ack", "fence", "session", "key")
+    __slots__ = ("entries", "condition", "ack", "cancel", "fence", "lock", "session", "key")
     ENTRIES_FIELD_NUMBER: _ClassVar[int]
     CONDITION_FIELD_NUMBER: _ClassVar[int]
     ACK_FIELD_NUMBER: _ClassVar[int]
+    CANCEL_FIELD_NUMBER: _ClassVar[int]
     FENCE_FIELD_NUMBER: _ClassVar[int]
+    LOCK_FIELD_NUMBER: _ClassVar[int]
     SESSION_FIELD_NUMBER: _ClassVar[int]
     KEY_FIELD_NUMBER: _ClassVar[int]
     entries: _containers.RepeatedCompositeFieldContainer[NewEntry]
     condition: Condition
     ack: Acknowledgement
+    cancel: Cancellation
     fence: int
+    lock: LockToken
     session: SessionCall
     key: IdempotencyKey
-    def __init__(self, entries: _Optional[_Iterable[_Union[NewEntry, _Mapping]]] = ..., condition: _Optional[_Union[Condition, _Mapping]] = ..., ack: _Optional[_Union[Acknowledgement, _Mapping]] = ..., fence: _Optional[int] = ..., session: _Optional[_Union[SessionCall, _Mapping]] = ..., key: _Optional[_Union[IdempotencyKey, _Mapping]] = ...) -> None: ...
+    def __init__(self, entries: _Optional[_Iterable[_Union[NewEntry, _Mapping]]] = ..., condition: _Optional[_Union[Condition, _Mapping]] = ..., ack: _Optional[_Union[Acknowledgement, _Mapping]] = ..., cancel: _Optional[_Union[Cancellation, _Mapping]] = ..., fence: _Optional[int] = ..., lock: _Optional[_Union[LockToken, _Mapping]] = ..., session: _Optional[_Union[SessionCall, _Mapping]] = ..., key: _Optional[_Union[IdempotencyKey, _Mapping]] = ...) -> None: ...
 
 class NewEntry(_message.Message):
-    __slots__ = ("payload", "headers", "type", "tags", "tombstone")
+    __slots__ = ("payload", "headers", "type", "tags", "tombstone", "delay", "due_time")
     class HeadersEntry(_message.Message):
         __slots__ = ("key", "value")
         KEY_FIELD_NUMBER: _ClassVar[int]
@@ -81,12 +85,16 @@ class NewEntry(_message.Message):
     TYPE_FIELD_NUMBER: _ClassVar[int]
     TAGS_FIELD_NUMBER: _ClassVar[int]
     TOMBSTONE_FIELD_NUMBER: _ClassVar[int]
+    DELAY_FIELD_NUMBER: _ClassVar[int]
+    DUE_TIME_FIELD_NUMBER: _ClassVar[int]
     payload: bytes
     headers: _containers.ScalarMap[str, str]
     type: str
     tags: _containers.RepeatedScalarFieldContainer[str]
     tombstone: Tombstone
-    def __init__(self, payload: _Optional[bytes] = ..., headers: _Optional[_Mapping[str, str]] = ..., type: _Optional[str] = ..., tags: _Optional[_Iterable[str]] = ..., tombstone: _Optional[_Union[Tombstone, str]] = ...) -> None: ...
+    delay: _duration_pb2.Duration
+    due_time: _timestamp_pb2.Timestamp
+    def __init__(self, payload: _Optional[bytes] = ..., headers: _Optional[_Mapping[str, str]] = ..., type: _Optional[str] = ..., tags: _Optional[_Iterable[str]] = ..., tombstone: _Optional[_Union[Tombstone, str]] = ..., delay: _Optional[_Union[datetime.timedelta, _duration_pb2.Duration, _Mapping]] = ..., due_time: _Optional[_Union[datetime.datetime, _timestamp_pb2.Timestamp, _Mapping]] = ...) -> None: ...
 
 class Query(_message.Message):
     __slots__ = ("items",)
@@ -121,6 +129,22 @@ class Acknowledgement(_message.Message):
     queue: str
     receipts: _containers.RepeatedScalarFieldContainer[str]
     def __init__(self, queue: _Optional[str] = ..., receipts: _Optional[_Iterable[str]] = ...) -> None: ...
+
+class Cancellation(_message.Message):
+    __slots__ = ("queue", "indexes")
+    QUEUE_FIELD_NUMBER: _ClassVar[int]
+    INDEXES_FIELD_NUMBER: _ClassVar[int]
+    queue: str
+    indexes: _containers.RepeatedScalarFieldContainer[int]
+    def __init__(self, queue: _Optional[str] = ..., indexes: _Optional[_Iterable[int]] = ...) -> None: ...
+
+class LockToken(_message.Message):
+    __slots__ = ("name", "token")
+    NAME_FIELD_NUMBER: _ClassVar[int]
+    TOKEN_FIELD_NUMBER: _ClassVar[int]
+    name: str
+    token: int
+    def __init__(self, name: _Optional[str] = ..., token: _Optional[int] = ...) -> None: ...
 
 class SessionCall(_message.Message):
     __slots__ = ("session", "sequence", "acknowledged")
@@ -191,7 +215,7 @@ class AppendStreamResponse(_message.Message):
     def __init__(self, request_id: _Optional[int] = ..., appended: _Optional[_Union[AppendResponse, _Mapping]] = ..., failure: _Optional[_Union[_errors_pb2.Failure, _Mapping]] = ...) -> None: ...
 
 class Entry(_message.Message):
-    __slots__ = ("index", "payload", "time", "headers", "type", "tags", "grant", "tombstone", "redacted")
+    __slots__ = ("index", "payload", "time", "headers", "type", "tags", "grant", "tombstone", "redacted", "due_time")
     class HeadersEntry(_message.Message):
         __slots__ = ("key", "value")
         KEY_FIELD_NUMBER: _ClassVar[int]
@@ -208,6 +232,7 @@ class Entry(_message.Message):
     GRANT_FIELD_NUMBER: _ClassVar[int]
     TOMBSTONE_FIELD_NUMBER: _ClassVar[int]
     REDACTED_FIELD_NUMBER: _ClassVar[int]
+    DUE_TIME_FIELD_NUMBER: _ClassVar[int]
     index: int
     payload: bytes
     time: _timestamp_pb2.Timestamp
@@ -217,7 +242,8 @@ class Entry(_message.Message):
     grant: str
     tombstone: Tombstone
     redacted: bool
-    def __init__(self, index: _Optional[int] = ..., payload: _Optional[bytes] = ..., time: _Optional[_Union[datetime.datetime, _timestamp_pb2.Timestamp, _Mapping]] = ..., headers: _Optional[_Mapping[str, str]] = ..., type: _Optional[str] = ..., tags: _Optional[_Iterable[str]] = ..., grant: _Optional[str] = ..., tombstone: _Optional[_Union[Tombstone, str]] = ..., redacted: bool = ...) -> None: ...
+    due_time: _timestamp_pb2.Timestamp
+    def __init__(self, index: _Optional[int] = ..., payload: _Optional[bytes] = ..., time: _Optional[_Union[datetime.datetime, _timestamp_pb2.Timestamp, _Mapping]] = ..., headers: _Optional[_Mapping[str, str]] = ..., type: _Optional[str] = ..., tags: _Optional[_Iterable[str]] = ..., grant: _Optional[str] = ..., tombstone: _Optional[_Union[Tombstone, str]] = ..., redacted: bool = ..., due_time: _Optional[_Union[datetime.datetime, _timestamp_pb2.Timestamp, _Mapping]] = ...) -> None: ...
 
 class ReadRequest(_message.Message):
     __slots__ = ("limit", "consistency", "max_bytes", "reverse", "query", "retained_only", "raw")

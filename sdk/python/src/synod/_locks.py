@@ -1,0 +1,220 @@
+"""Distributed locks with fencing tokens, and leader elections."""
+
+from __future__ import annotations
+
+import math
+import threading
+import time
+import uuid
+from concurrent.futures import Future
+from contextlib import suppress
+from dataclasses import dataclass
+from datetime import timedelta
+
+from synod import _validate
+from synod._connection import ATTEMPT_TIMEOUT, Connection
+from synod._errors import AttemptError, Reason, SynodError, closed, is_final, is_retryable
+from synod._reads import Consistency, consistency_of
+from synod._retry import Backoff
+from synod._stream import Link, Page, Source, Stream
+from synod._threads import logger
+from synod._watch import follow
+from synod.v1 import locks_pb2
+
+#: Seconds that one request waits for a lock; well below the timeout of an attempt.
+_WAIT_ROUND = 5.0
+#: The part of a TTL that a holder may use. The rest is its time to stop, and covers the drift of the clocks.
+_USABLE_TTL = 0.9
+
+
+@dataclass(frozen=True)
+class LockInfo:
+    """The state of a lock."""
+
+    name: str
+    #: The holder's fencing token; 0 if the lock is free.
+    token: int
+    #: The holder's value.
+    value: bytes
+    #: The holder's TTL, in seconds.
+    ttl: float
+    #: The number of clients that wait for it.
+    waiters: int
+
+
+@dataclass(eq=False)
+class LockToken:
+    """One acquisition of a lock, as the option `lock` of an append takes it."""
+
+    #: The lock's name.
+    name: str
+    #: The fencing token. It grows with each acquisition, so other systems can reject a former holder by it.
+    token: int
+
+
+class HeldLock(LockToken):
+    """A lock that a thread of the client renews. Leaving its `with` block releases it."""
+
+    def __init__(self, connection: Connection, lock: LockInfo, start: float) -> None:
+        super().__init__(lock.name, lock.token)
+        #: Set before the lock can pass to another client: when it could not be renewed, was released, or the client was
+        #: closed. The work must then stop.
+        self.lost = threading.Event()
+        self._connection, self._scope = connection, connection.scope()
+        #: Completes when the renewals have stopped.
+        self._ended: Future[None] = Future()
+
+        def keep() -> None:
+            try:
+                with suppress(SynodError):
+                    self._renew(lock.ttl, start)
+            finally:
+                self.lost.set()
+                self._ended.set_result(None)
+
+        connection.workers.run(keep)
+
+    def __enter__(self) -> HeldLock:
+        return self
+
+    def __exit__(self, *_: object) -> None:
+        self._release_or_warn()
+
+    def release(self, *, timeout: float | None = None) -> None:
+        """Stops the renewals, and passes the lock on. It succeeds if the lock is already lost or released. If it fails,
+        the lock expires after its TTL."""
+        timeout = self._connection.timeout(timeout)
+        self.lost.set()
+        self._scope.cancel(closed("lock").error())
+        request = locks_pb2.ReleaseLockRequest(name=self.name, token=self.token)
+        self._connection.request(self._connection.locks.Release, request, timeout)
+
+    def _release_or_warn(self) -> None:
+        try:
+            self.release()
+        except SynodError as error:
+            logger.warning("cannot release the lock %s, so it expires after its TTL: %s", self.name, error)
+
+    def _renew(self, ttl: float, start: float) -> None:
+        """Runs until the lock is released, lost or about to expire. The TTL began no earlier than `start`."""
+        connection, request = self._connection, locks_pb2.RenewLockRequest(name=self.name, token=self.token)
+        backoff, due = Backoff(), start + ttl / 3
+        while True:
+            deadline = start + ttl * _USABLE_TTL
+            self._scope.sleep(min(due, deadline) - time.monotonic())
+            if (sent_at := time.monotonic()) >= deadline:
+                return
+            try:
+                connection.attempt(
+                    self._scope, connection.locks.Renew, request, min(deadline - sent_at, ATTEMPT_TIMEOUT)
+                )
+                start, backoff, due = sent_at, Backoff(), sent_at + ttl / 3
+            except AttemptError as failed:
+                if failed.is_final:
+                    return
+                due = time.monotonic() + backoff.next(failed.retry_after)
+
+
+class Lock:
+    """A distributed lock with a fencing token. It is not reentrant. An election is a lock whose value is the leader's
+    address. Durations are seconds. A remote client needs the permission "lock"."""
+
+    def __init__(self, connection: Connection, name: str) -> None:
+        self._connection = connection
+        #: 1 to 253 bytes.
+        self.name = _validate.text("name", name)
+
+    def acquire(self, *, value: bytes | str = b"", ttl: float | None = None, timeout: float | None = None) -> HeldLock:
+        """Waits for the lock, also while the cluster is unavailable. Waiters are served in the order of their arrival.
+
+        - `value`: what others see while the lock is held; at most 1 KiB.
+        - `ttl`: how long the lock stays with a holder that has stopped responding; 1 s to 24 h, by default 15 s.
+        - `timeout`: when to fail with DEADLINE, or with the cause of an outage; by default never."""
+        timeout = math.inf if timeout is None else self._connection.timeout(timeout)
+        held = self._acquire(value, ttl, math.inf, timeout)
+        assert held is not None, "an unlimited wait ends with the lock or an error"
+        return held
+
+    def try_acquire(
+        self, *, wait: float = 0, value: bytes | str = b"", ttl: float | None = None, timeout: float | None = None
+    ) -> HeldLock | None:
+        """Like `acquire`, but returns None if another client still has the lock after `wait`. `timeout` includes the
+        wait; by default it is `wait` plus the client's."""
+        wait = _validate.seconds("wait", wait, allow_zero=True)
+        return self._acquire(value, ttl, wait, self._connection.timeout(timeout) + (wait if timeout is None else 0))
+
+    def _acquire(self, value: bytes | str, ttl: float | None, wait: float, timeout: float) -> HeldLock | None:
+        connection, holder = self._connection, uuid.uuid4().hex
+        request = locks_pb2.AcquireLockRequest(
+            name=self.name, holder=holder, value=_validate.data("value", value), ttl=_validate.duration("ttl", ttl)
+        )
+
+        def abandon() -> None:
+            # The request may have taken effect. If this fails too, the TTL undoes it.
+            with suppress(SynodError):
+                release = locks_pb2.ReleaseLockRequest(name=self.name, holder=holder)
+                connection.request(connection.locks.Release, release, None)
+
+        connection.scope().check()
+        try:
+            return self._poll(request, time.monotonic() + wait, time.monotonic() + timeout)
+        except BaseException:
+            connection.workers.run(abandon)
+            raise
+
+    def _poll(self, request: locks_pb2.AcquireLockRequest, end: float, deadline: float) -> HeldLock | None:
+        """Repeats a long poll. The holder's id keeps its position among the waiters."""
+        connection, backoff = self._connection, Backoff()
+        while (sent_at := time.monotonic()) < deadline:
+            request.keep_waiting = end - sent_at > _WAIT_ROUND
+            request.wait.FromTimedelta(timedelta(seconds=max(min(end - sent_at, _WAIT_ROUND), 0)))
+            try:
+                response = connection.request(
+                    connection.locks.Acquire, request, min(deadline - sent_at, ATTEMPT_TIMEOUT)
+                )
+            except SynodError as error:
+                delay, is_over = backoff.next(), is_final(error) if end == math.inf else not is_retryable(error)
+                if is_over or time.monotonic() + delay >= deadline:
+                    raise
+                connection.scope().sleep(delay)
+                continue
+            lock, start = _info(response.lock), sent_at + response.waited.ToTimedelta().total_seconds()
+            # If too little of the TTL is certain to be left, the next request restarts it.
+            if response.acquired and time.monotonic() - start < lock.ttl * 2 / 3:
+                return HeldLock(connection, lock, start)
+            if not response.acquired and not request.keep_waiting:
+                return None
+        raise SynodError(Reason.DEADLINE, f"the lock {self.name} was not acquired before the timeout")
+
+    def get(self, *, consistency: Consistency = "linearizable", timeout: float | None = None) -> LockInfo:
+        """The lock's state."""
+        request = locks_pb2.GetLockRequest(name=self.name, consistency=consistency_of(consistency, self._connection))
+        return _info(self._connection.request(self._connection.locks.Get, request, timeout).lock)
+
+    def watch(self, *, timeout: float | None = None) -> Stream[LockInfo]:
+        """The lock's state, now and when its holder changes. Returns when the first has arrived, within `timeout`. It
+        reconnects by itself, and may miss holders."""
+        timeout = self._connection.timeout(timeout)
+        return Stream(self._connection, self._changes)._open(timeout)
+
+    def _changes(self, link: Link) -> Source[LockInfo]:
+        token = None
+        for message in follow(link, link.connection.locks.Watch, locks_pb2.WatchLockRequest(name=self.name)):
+            if message is not None and message.lock.token != token:
+                token = message.lock.token
+                yield Page([_info(message.lock)])
+
+
+def list_locks(connection: Connection, consistency: Consistency, timeout: float | None) -> list[LockInfo]:
+    """Requests all pages."""
+    request, locks = locks_pb2.ListLocksRequest(consistency=consistency_of(consistency, connection)), list[LockInfo]()
+    while True:
+        page = connection.request(connection.locks.List, request, timeout)
+        locks += map(_info, page.locks)
+        if not page.next:
+            return locks
+        request.after = page.next
+
+
+def _info(wire: locks_pb2.Lock) -> LockInfo:
+    return LockInfo(wire.name, wire.token, wire.value, wire.ttl.ToTimedelta().total_seconds(), wire.waiters)

@@ -1,0 +1,29 @@
+"""A server stream that is opened again when it breaks."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from typing import Any
+
+from synod._errors import AttemptError
+from synod._retry import Backoff
+from synod._stream import Link
+
+
+def follow(link: Link, method: Any, request: Any) -> Iterator[Any]:
+    """Yields the messages, and None after each break. The caller may change `request`. Raises final errors."""
+    backoff, is_accepted = Backoff(), False
+    while True:
+        hint = None
+        try:
+            with link.connection.stream(link.scope, method, request) as messages:
+                for message in messages:
+                    is_accepted = True
+                    backoff.reset()
+                    yield message
+        except AttemptError as failure:
+            link.failure, hint = failure, failure.retry_after
+            if failure.is_final or not (is_accepted or failure.is_retryable):
+                raise failure.error() from None
+        yield None
+        link.scope.sleep(backoff.next(hint))
