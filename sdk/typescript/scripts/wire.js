@@ -11,7 +11,8 @@ const target = join(here, "../src/wire/messages.ts");
 
 const root = new protobuf.Root();
 root.resolvePath = (_, path) => (protobuf.common.get(path) ? path : join(protos, path.replace(`${protos}/`, "")));
-root.loadSync(["log", "errors", "consumers", "queues", "checkpoints", "cluster"].map((name) => `synod/v1/${name}.proto`));
+const serviceNames = ["Log", "Consumers", "Queues", "Schedules", "Locks", "Tables", "Checkpoints", "Cluster"];
+root.loadSync([...serviceNames, "errors"].map((name) => `synod/v1/${name.toLowerCase()}.proto`));
 // What carries a failure in a status's details; a `Detail` is a google.protobuf.Any.
 protobuf.parse(
   `syntax = "proto3"; package google.rpc;
@@ -50,7 +51,7 @@ const interfaces = messages.map(({ name, fieldsArray }) =>
 );
 const reasons = Object.keys(root.lookupEnum("synod.v1.Reason").values).map((name) => name.replace(/^REASON_/, ""));
 
-const services = ["Log", "Consumers", "Queues", "Checkpoints", "Cluster"].flatMap((name) =>
+const services = serviceNames.flatMap((name) =>
   root
     .lookupService(`synod.v1.${name}`)
     .methodsArray.map(

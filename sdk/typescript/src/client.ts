@@ -11,11 +11,14 @@ import { type Entry, type NewEntry, validateEntry } from "./entry.js";
 import { messageOf, noClusterError, warn } from "./errors.js";
 import { EventStream } from "./event-stream.js";
 import { type ListOptions, listStreams, listTypes, type StreamInfo } from "./listing.js";
+import { Lock, type LockInfo, listLocks } from "./lock.js";
 import type { Query } from "./query.js";
 import { listQueues, Queue, type QueueInfo } from "./queues/queue.js";
 import { type LoadOptions, load, type Matches, type ReadOptions, read } from "./read.js";
 import { type RoleWatch, watchRole } from "./role.js";
+import { listSchedules, Schedule, type ScheduleInfo } from "./schedule.js";
 import { type Start, type SubscribeOptions, type Subscription, subscribe } from "./subscription.js";
+import { Table } from "./table.js";
 import * as validate from "./validate.js";
 import { enumName, field, toId, toNumber } from "./wire/codec.js";
 
@@ -187,6 +190,31 @@ export class Client implements AsyncDisposable {
   /** All queues and their states, ordered by name. */
   queues(options?: ConsistencyOptions): Promise<QueueInfo[]> {
     return listQueues(this.#requests, options);
+  }
+
+  /** The schedule with this name. It sends no request: see `Schedule.put`. */
+  schedule(name: string): Schedule {
+    return new Schedule(this.#requests, name);
+  }
+
+  /** All schedules, ordered by name. */
+  schedules(options?: ConsistencyOptions): Promise<ScheduleInfo[]> {
+    return listSchedules(this.#requests, options);
+  }
+
+  /** The lock with this name. It sends no request: see `Lock.acquire`. */
+  lock(name: string): Lock {
+    return new Lock(this.#requests, name);
+  }
+
+  /** The locks that are held, ordered by name. */
+  locks(options?: ConsistencyOptions): Promise<LockInfo[]> {
+    return listLocks(this.#requests, options);
+  }
+
+  /** The key-value table with this name, which has no colon. It sends no request: a table needs no creation. */
+  table(name: string): Table {
+    return new Table(this.#requests, (tag) => this.stream(tag), name);
   }
 
   /**

@@ -1,7 +1,7 @@
 /** Entries, as they are read and as they are appended. */
 import { types } from "node:util";
 import * as validate from "./validate.js";
-import { toDate, toNumber } from "./wire/codec.js";
+import { fromMilliseconds, toDate, toNumber } from "./wire/codec.js";
 import type * as wire from "./wire/messages.js";
 
 /** The headers of an entry: strings by name. */
@@ -16,6 +16,16 @@ export interface Labels {
 }
 
 const LABELS = { type: validate.string, tags: validate.stringSet };
+
+/** When queues may deliver an entry; by default at once. Readers see it at once in any case. */
+export interface Due {
+  /** Milliseconds after the append, up to 100 years. */
+  delay?: number | undefined;
+  /** A time from 1970 to 2199, instead of `delay`. A time in the past means at once. */
+  at?: Date | undefined;
+}
+
+export const DUE = { delay: validate.longDuration, at: validate.date };
 
 /** How an entry ends its stream: by `EventStream.delete`, or because it has exceeded the `maxIdle` of its retention rule. */
 export type Tombstone = "delete" | "erase" | "idle";
@@ -42,6 +52,8 @@ export class Entry {
   readonly redacted: boolean = false;
   /** When it was proposed, by the wall clock of the leader, and never before the previous entry. */
   readonly time: Date | undefined;
+  /** When queues may deliver it; undefined if it has no delay. */
+  readonly dueTime: Date | undefined = undefined;
 
   /** Creates an entry, for the unit tests of a state machine. */
   constructor(index: number, payload: string | Uint8Array, headers: Headers = {}, time?: Date, labels: Labels = {}) {
@@ -61,7 +73,8 @@ export class Entry {
 }
 
 /** An entry of a response. It bypasses the constructor, which would copy the payload. */
-export function decodeEntry({ index, payload, headers, type, tags, grant, tombstone, redacted, time }: wire.Entry): Entry {
+export function decodeEntry(message: wire.Entry): Entry {
+  const { index, payload, headers, type, tags, grant, tombstone, redacted, time, dueTime } = message;
   const entry = Object.create(Entry.prototype);
   entry.index = toNumber(index);
   // An empty payload is not on the wire.
@@ -73,6 +86,7 @@ export function decodeEntry({ index, payload, headers, type, tags, grant, tombst
   entry.tombstone = TOMBSTONES[tombstone ?? 0];
   entry.redacted = redacted ?? false;
   entry.time = time ? toDate(time) : undefined;
+  entry.dueTime = dueTime ? toDate(dueTime) : undefined;
   return entry;
 }
 
@@ -83,10 +97,10 @@ export function decodeEntry({ index, payload, headers, type, tags, grant, tombst
 export type NewEntry =
   | string
   | Uint8Array
-  | ({ payload: string | Uint8Array; headers?: Headers | undefined; tombstone?: Tombstone | undefined } & Labels);
+  | ({ payload: string | Uint8Array; headers?: Headers | undefined; tombstone?: Tombstone | undefined } & Labels & Due);
 
 /** A validated copy of a NewEntry. */
-export interface OwnedEntry {
+export interface OwnedEntry extends Due {
   payload: Buffer;
   headers?: Headers;
   type?: string;
@@ -95,8 +109,16 @@ export interface OwnedEntry {
 }
 
 export function encodeEntry(entry: OwnedEntry): wire.NewEntry {
-  const ordinary: Omit<OwnedEntry, "tombstone"> = entry;
-  return entry.tombstone ? { ...entry, tombstone: TOMBSTONES.indexOf(entry.tombstone) } : ordinary;
+  const ordinary: Omit<OwnedEntry, "tombstone" | keyof Due> = entry;
+  const { tombstone, delay, at } = entry;
+  if (!tombstone && delay === undefined && !at) return ordinary;
+  if (delay !== undefined && at) throw new TypeError("delay and at exclude each other");
+  return {
+    ...ordinary,
+    tombstone: TOMBSTONES.indexOf(tombstone),
+    delay: delay === undefined ? null : fromMilliseconds(delay),
+    dueTime: at ? fromMilliseconds(at.getTime()) : null,
+  };
 }
 
 function validateTombstone(value: unknown, name: string): Tombstone {
@@ -114,13 +136,13 @@ function validateHeaders(value: unknown, name: string): Headers {
   );
 }
 
-const ENTRY_FIELDS = { payload: validate.bytes, headers: validateHeaders, tombstone: validateTombstone, ...LABELS };
+const ENTRY_FIELDS = { payload: validate.bytes, headers: validateHeaders, tombstone: validateTombstone, ...LABELS, ...DUE };
 
 export function validateEntry(value: unknown, name: string): OwnedEntry {
   if (typeof value === "string" || types.isUint8Array(value)) return { payload: validate.bytes(value, name) };
   if (value instanceof Entry) {
-    const { payload, headers, type, tags, tombstone } = value;
-    return validateEntry({ payload, headers, type, tags, tombstone }, name);
+    const { payload, headers, type, tags, tombstone, dueTime } = value;
+    return validateEntry({ payload, headers, type, tags, tombstone, at: dueTime }, name);
   }
   if (!validate.isRecord(value) || !("payload" in value)) {
     throw validate.wrongType(name, "a string, a Uint8Array or { payload, headers, type, tags }", value);

@@ -16,7 +16,7 @@ export interface StreamAppendOptions extends AppendOptions {
 }
 
 /** The options of `EventStream.delete`. */
-export interface DeleteOptions extends Omit<StreamAppendOptions, "type" | "tags"> {
+export interface DeleteOptions extends Omit<StreamAppendOptions, "type" | "tags" | "delay" | "at"> {
   /** Also redact the entries that are in other streams, and purge the bytes from the volumes by the log's deadline. */
   erase?: boolean | undefined;
 }

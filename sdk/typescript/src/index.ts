@@ -15,7 +15,7 @@ export type { ConnectionEvent } from "./connect.js";
 export type { Consumer, Consumers, RegisterOptions } from "./consumers.js";
 export type { Consistency, ConsistencyOptions, RequestOptions } from "./context.js";
 export type { Endpoint } from "./endpoint.js";
-export { Entry, type Headers, type Labels, type NewEntry, type Tombstone } from "./entry.js";
+export { type Due, Entry, type Headers, type Labels, type NewEntry, type Tombstone } from "./entry.js";
 export {
   AppendError,
   CompactedError,
@@ -29,19 +29,24 @@ export {
 export type { DeleteOptions, EventStream, History, StreamAppendOptions } from "./event-stream.js";
 export type { NextOptions } from "./feed.js";
 export type { ListOptions, StreamInfo } from "./listing.js";
+export type { AcquireOptions, HeldLock, Lock, LockInfo, LockWatch } from "./lock.js";
 export { type Condition, lastIndexIs, type Query, type QueryItem } from "./query.js";
-export type { Job } from "./queues/job.js";
+export type { Cancellation, Job, JobInfo, JobState } from "./queues/job.js";
 export type {
   ClaimOptions,
   CreateQueueOptions,
   DeadLetter,
+  ListJobsOptions,
   Queue,
   QueueConfig,
   QueueInfo,
   Receipts,
+  UpdateQueueOptions,
   WorkOptions,
 } from "./queues/queue.js";
 export type { Handler } from "./queues/worker.js";
 export type { LoadOptions, Matches, ModeOptions, ReadOptions } from "./read.js";
 export type { Leadership, RoleWatch } from "./role.js";
+export type { MissedTicks, Schedule, ScheduleInfo, ScheduleOptions } from "./schedule.js";
 export type { Start, SubscribeOptions, Subscription } from "./subscription.js";
+export type { ListRowsOptions, Row, Table, TableUpdate, TableWatch } from "./table.js";

@@ -9,6 +9,8 @@ export type Fields<S extends Schema> = { [K in keyof S]?: ReturnType<S[K]> };
 
 /** The longest delay of a Node timer, about 24 days. */
 const MAX_DURATION = 2 ** 31 - 1;
+/** 100 years. */
+const MAX_LONG_DURATION = 36_525 * 86_400_000;
 
 function format(value: unknown): string {
   return inspect(value, { depth: 0, maxStringLength: 40, maxArrayLength: 3, breakLength: Infinity });
@@ -48,6 +50,26 @@ export function duration(value: unknown, name: string): number {
 export function positiveDuration(value: unknown, name: string): number {
   if (value === 0) throw new RangeError(`${name} must be more than 0 milliseconds`);
   return duration(value, name);
+}
+
+/** Milliseconds that the member measures, so that they may exceed the range of a timer. */
+export function longDuration(value: unknown, name: string): number {
+  if (typeof value !== "number") throw wrongType(name, "a number of milliseconds", value);
+  if (!(value >= 0 && value <= MAX_LONG_DURATION)) throw new RangeError(`${name} must be from 0 ms to 100 years, not ${value}`);
+  return value;
+}
+
+export function number(value: unknown, name: string): number {
+  if (typeof value !== "number") throw wrongType(name, "a number", value);
+  return value;
+}
+
+/** One of the words of an enum, as its number. The first one, for 0, is not accepted. */
+export function enumeration(words: readonly unknown[]): Validator<number> {
+  return (value, name) => {
+    if (words.indexOf(value) < 1) throw wrongType(name, `one of ${words.slice(1).join(", ")}`, value);
+    return words.indexOf(value);
+  };
 }
 
 export function boolean(value: unknown, name: string): boolean {

@@ -8,16 +8,24 @@ import {
   type Consumer,
   type Entry,
   type EventStream,
+  type HeldLock,
   type Job,
+  type JobInfo,
+  type LockInfo,
+  type LockWatch,
   lastIndexIs,
   type NewEntry,
   NotAppendedError,
   OutcomeUnknownError,
   PermanentError,
   type QueueInfo,
+  type Row,
+  type ScheduleInfo,
   type Start,
   type Subscription,
   SynodError,
+  type TableUpdate,
+  type TableWatch,
 } from "@synod/client";
 import { InvalidEntryError, MachineFailedError, Replica, ResultUnknownError } from "@synod/client/machine";
 import { Store } from "../examples/store.js";
@@ -90,6 +98,8 @@ const subscriptions: Subscription[] = [];
 let replica: Replica<Store> | undefined;
 let worker: TestWorker | undefined;
 const jobs = new Map<string, Job>();
+const locks = new Map<number, HeldLock>();
+const watches = new Map<string, { feed: LockWatch | TableWatch; format: (value: Unchecked) => object }>();
 
 function existing<T>(value: T | undefined, what: string): T {
   if (value === undefined) throw new Error(`there is no such ${what}`);
@@ -104,8 +114,8 @@ function toBytes(value: Unchecked): Unchecked {
 }
 
 function toNewEntry(entry: Unchecked): NewEntry {
-  const { headers, type, tags } = entry ?? {};
-  return headers || type || tags ? { payload: toBytes(entry), headers, type, tags } : toBytes(entry);
+  const { headers, type, tags, delay_ms: delay } = entry ?? {};
+  return headers || type || tags || delay ? { payload: toBytes(entry), headers, type, tags, delay } : toBytes(entry);
 }
 
 /** Overwrites every buffer, list and map in a value. */
@@ -125,7 +135,7 @@ function formatBytes(payload: Buffer): { text?: string; base64?: string } {
   return Buffer.from(text).equals(payload) ? { text } : { base64: payload.toString("base64") };
 }
 
-const formatEntry = ({ index, payload, headers, type, tags, grant, tombstone, redacted, time }: Entry): object => ({
+const formatEntry = ({ index, payload, headers, type, tags, grant, tombstone, redacted, time, dueTime }: Entry): object => ({
   index,
   tombstone,
   redacted,
@@ -135,6 +145,7 @@ const formatEntry = ({ index, payload, headers, type, tags, grant, tombstone, re
   tags: tags.length > 0 ? tags : undefined,
   grant: grant || undefined,
   time,
+  due_ms: dueTime?.getTime(),
 });
 const formatQueue = ({ config, deadLetters, oldestIndex, ...state }: QueueInfo): object => ({
   ...state,
@@ -143,6 +154,25 @@ const formatQueue = ({ config, deadLetters, oldestIndex, ...state }: QueueInfo):
   lease_ms: config.lease,
   max_attempts: config.maxAttempts,
   order_by: config.orderBy,
+  job_timeout_ms: config.jobTimeout,
+  max_leased: config.maxLeased,
+  rate: config.rate,
+  on_dead_letter: config.onDeadLetter,
+});
+const formatJob = ({ entry, startTime, nextTime, ...rest }: JobInfo): object => ({
+  ...rest,
+  entry: formatEntry(entry),
+  start_ms: startTime?.getTime(),
+  next_ms: nextTime?.getTime(),
+});
+const formatLock = ({ value, ttl, ...rest }: LockInfo): object => ({ ...rest, value: value.toString(), ttl_ms: ttl });
+const formatRow = ({ key, value, version }: Row): object => ({ key, value: value.toString(), version });
+const formatSchedule = ({ entry, timeZone, nextTime, lastIndex, ...rest }: ScheduleInfo): object => ({
+  ...rest,
+  text: entry.payload.toString(),
+  time_zone: timeZone,
+  next_ms: nextTime?.getTime(),
+  last_index: lastIndex,
 });
 const formatConsumer = ({ name, index, lag, expiry }: Consumer): object => ({ name, index, lag, expiry_ms: expiry });
 const formatCheckpoint = ({ index, size, sha256 }: Checkpoint): object => ({ index, size, sha256 });
@@ -172,11 +202,37 @@ async function take(subscription: Subscription, count: number, options: object):
   return { entries, caught_up: subscription.caughtUp, through: subscription.through };
 }
 
+const queueOptions = (args: Record<string, Unchecked>): object => ({
+  lease: args["lease_ms"],
+  backoff: args["backoff_ms"],
+  maxBackoff: args["max_backoff_ms"],
+  jobTimeout: args["job_timeout_ms"],
+  maxAttempts: args["max_attempts"],
+  maxInFlight: args["max_in_flight"],
+  maxDeadLetters: args["max_dead_letters"],
+  maxLeased: args["max_leased"],
+  rate: args["rate"],
+  orderBy: args["order_by"],
+  onDeadLetter: args["on_dead_letter"],
+});
+
+/** The expected version and the lock of a write. */
+const guards = ({ expected, lock }: Record<string, Unchecked>): object => ({
+  ...(expected !== undefined && { expected: expected ?? undefined }),
+  ...(lock !== undefined && { lock: locks.get(lock) }),
+});
+
+async function nextOf(watch: string): Promise<object> {
+  const { feed, format } = existing(watches.get(watch), "watch");
+  return format((await feed.next()).value);
+}
+
 const handlers: Record<string, Handler> = {
-  async append({ entries, key, minted_at, last_index_is, fence, stream, expected, condition, ack }, log, common) {
-    const options = { ...common, key: toBytes(key), mintedAt: minted_at, fence };
+  async append({ entries, key, minted_at, last_index_is, fence, stream, condition, ack, cancel, ...args }, log, common) {
+    const options = { ...common, key: toBytes(key), mintedAt: minted_at, fence, delay: args["delay_ms"], ...guards(args) };
     const list = entries.map(toNewEntry);
-    if (expected !== undefined) options.expected = expected ?? undefined;
+    if ("due_ms" in args) options.at = new Date(args["due_ms"]);
+    if (cancel) options.cancel = cancel;
     if (condition)
       options.condition = {
         failIf: condition.fail_if,
@@ -187,7 +243,7 @@ const handlers: Record<string, Handler> = {
     if (last_index_is !== undefined) options.condition = lastIndexIs(last_index_is);
     if (ack) options.ack = ack.map((receipt: string) => jobs.get(receipt));
     const result = source(log, stream).appendMany(list, options);
-    overwrite([list, options.key, options.condition]);
+    overwrite([list, options.key, options.condition, cancel]);
     const { firstIndex, lastIndex, duplicate } = await result;
     return { first_index: firstIndex, count: lastIndex - firstIndex + 1, duplicate };
   },
@@ -266,16 +322,20 @@ const handlers: Record<string, Handler> = {
   consumer_get: async ({ name }, log, options) => formatConsumer(await log.consumers.get(name, options)),
   consumers: async (_, log, options) => ({ consumers: (await log.consumers.list(options)).map(formatConsumer) }),
   async queue_create({ name, query, after, ...args }, log, options) {
-    const durations = { lease: args["lease_ms"], backoff: args["backoff_ms"], maxBackoff: args["max_backoff_ms"] };
-    const quotas = {
-      maxAttempts: args["max_attempts"],
-      maxInFlight: args["max_in_flight"],
-      maxDeadLetters: args["max_dead_letters"],
-    };
-    return {
-      created: await log.queue(name).create(query, { ...options, ...durations, ...quotas, orderBy: args["order_by"], after }),
-    };
+    return { created: await log.queue(name).create(query, { ...options, ...queueOptions(args), after }) };
   },
+  queue_update: ({ name, query, ...args }, log, options) => log.queue(name).update({ ...options, ...queueOptions(args), query }),
+  queue_pause: ({ name }, log, options) => log.queue(name).pause(options),
+  queue_resume: ({ name }, log, options) => log.queue(name).resume(options),
+  queue_jobs: async ({ name, job_state, after, limit }, log, options) => ({
+    jobs: (await log.queue(name).jobs({ ...options, state: job_state, after, limit })).map(formatJob),
+  }),
+  async queue_job({ name, index }, log, options) {
+    const job = await log.queue(name).job(index, options);
+    return { job: job && formatJob(job) };
+  },
+  queue_cancel: async ({ name, indexes }, log, options) => ({ count: await log.queue(name).cancel(indexes, options) }),
+  queue_retry_now: async ({ name, indexes }, log, options) => ({ count: await log.queue(name).retryNow(indexes, options) }),
   async queue_claim({ name, max, wait_ms }, log, options) {
     const claimed = await log.queue(name).claim({ ...options, max, wait: wait_ms });
     for (const job of claimed) jobs.set(job.receipt, job);
@@ -291,6 +351,7 @@ const handlers: Record<string, Handler> = {
   async queue_settle({ name, receipts, action, delay_ms, lease_ms, error }, log, options) {
     const queue = log.queue(name);
     if (action === "ack") return { lost: await queue.ack(receipts, options) };
+    if (action === "release") return { lost: await queue.release(receipts, options) };
     if (action === "retry") return { lost: await queue.retry(receipts, { ...options, delay: delay_ms, error }) };
     if (action === "extend") return { lost: await queue.extend(receipts, { ...options, lease: lease_ms }) };
     return { lost: await queue.deadLetter(receipts, { ...options, error }) };
@@ -318,6 +379,48 @@ const handlers: Record<string, Handler> = {
     await done;
     return state;
   },
+  async lock_acquire({ name, value, ttl_ms, wait_ms, try: isTry }, log, common) {
+    const options = { ...common, value, ttl: ttl_ms };
+    const held = await (isTry ? log.lock(name).tryAcquire({ ...options, wait: wait_ms }) : log.lock(name).acquire(options));
+    if (held) locks.set(held.token, held);
+    return { token: held?.token ?? 0 };
+  },
+  lock_release: ({ lock }, _, options) => existing(locks.get(lock), "lock").release(options),
+  lock_state: async ({ lock }) => ({ lost: existing(locks.get(lock), "lock").signal.aborted }),
+  lock_get: async ({ name }, log, options) => formatLock(await log.lock(name).get(options)),
+  locks: async (_, log, options) => ({ locks: (await log.locks(options)).map(formatLock) }),
+  lock_watch({ name, watch }, log) {
+    watches.set(watch, { feed: log.lock(name).watch(), format: formatLock });
+    return nextOf(watch);
+  },
+  table_put: async ({ name, key, value, ...args }, log, options) => ({
+    version: await log.table(name).put(key, value, { ...options, ...guards(args) }),
+  }),
+  table_delete: ({ name, key, ...args }, log, options) => log.table(name).delete(key, { ...options, ...guards(args) }),
+  async table_get({ name, key }, log, options) {
+    const row = await log.table(name).get(key, options);
+    return { row: row && formatRow(row) };
+  },
+  table_list: async ({ name, prefix, after_name, limit }, log, options) => ({
+    rows: (await log.table(name).list({ ...options, prefix, after: after_name, limit })).map(formatRow),
+  }),
+  table_watch({ name, prefix, watch }, log) {
+    const values = new Map<string, Buffer>();
+    const format = (update: TableUpdate): object => {
+      update.applyTo(values);
+      return { reset: update.reset, values: Object.fromEntries([...values].map(([key, value]) => [key, value.toString()])) };
+    };
+    watches.set(watch, { feed: log.table(name).watch({ prefix }), format });
+    return nextOf(watch);
+  },
+  watch_next: ({ watch }) => nextOf(watch),
+  watch_close: ({ watch }) => existing(watches.get(watch), "watch").feed.close(),
+  schedule_put: async ({ name, cron, entries, time_zone, missed }, log, options) => ({
+    created: await log.schedule(name).put(cron, toNewEntry(entries[0]), { ...options, timeZone: time_zone, missed }),
+  }),
+  schedule_get: async ({ name }, log, options) => formatSchedule(await log.schedule(name).get(options)),
+  schedule_delete: ({ name }, log, options) => log.schedule(name).delete(options),
+  schedules: async (_, log, options) => ({ schedules: (await log.schedules(options)).map(formatSchedule) }),
   async checkpoint_save({ name = "", index, size, state }, log, options) {
     const bytes = size === undefined ? toBytes(state) : Buffer.from(new Uint8Array(size).map((_, at) => (at * 31) % 251));
     const saved = log.checkpoints.named(name).save(index, bytes, options);

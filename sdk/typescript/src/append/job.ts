@@ -74,7 +74,7 @@ export function classify(error: SynodError, request: AppendRequest | undefined):
   // The member's version does not know the request.
   if (error.code === Code.UNIMPLEMENTED) return "permanent";
   if (error.outcome !== "NOT_APPENDED") return "ambiguous";
-  if (["CONDITION_FAILED", "COMPACTED", "BEYOND_TAIL", "LEASE_LOST"].includes(error.reason)) return "decided";
+  if (["CONDITION_FAILED", "COMPACTED", "BEYOND_TAIL", "LEASE_LOST", "LOCK_LOST"].includes(error.reason)) return "decided";
   return (request?.ack ? isReconnectable(error) : isRetryable(error)) ? "transient" : "permanent";
 }
 

@@ -1,8 +1,9 @@
 /** The options of an append, and its encoding. */
 import { REQUEST_OPTIONS, type RequestOptions } from "../context.js";
-import { encodeEntry, type OwnedEntry } from "../entry.js";
+import { DUE, type Due, encodeEntry, type OwnedEntry } from "../entry.js";
+import { type HeldLock, validateHeldLock } from "../lock.js";
 import { type Condition, encodeQuery, validateCondition } from "../query.js";
-import { type Job, validateAck } from "../queues/job.js";
+import { type Cancellation, type Job, validateAck, validateCancellation } from "../queues/job.js";
 import * as validate from "../validate.js";
 import type { AppendRequest } from "../wire/messages.js";
 
@@ -12,8 +13,8 @@ const MAX_ENTRIES = 4_096;
 const MAX_HEADERS = 8_192;
 const MAX_TAGS = 8_192;
 
-/** The options of an append. */
-export interface AppendOptions extends RequestOptions {
+/** The options of an append. `delay` or `at` applies to every entry that has neither. */
+export interface AppendOptions extends RequestOptions, Due {
   /** The type of every entry that has none. */
   type?: string | undefined;
   /** Tags to add to every entry. */
@@ -25,6 +26,10 @@ export interface AppendOptions extends RequestOptions {
    * `LEASE_LOST` unless every receipt is valid. `undefined` is an error.
    */
   ack?: Job | readonly Job[];
+  /** Cancel these jobs together with the append: both happen, or neither. `undefined` is an error. */
+  cancel?: Cancellation;
+  /** Append only while this acquisition holds its lock; otherwise fail with `LOCK_LOST`. `undefined` is an error. */
+  lock?: HeldLock;
   /** Append only if no leadership later than this fencing epoch, from `watchRole`, has started. */
   fence?: number | undefined;
   /**
@@ -45,6 +50,9 @@ export const APPEND_OPTIONS = {
   tags: validate.stringSet,
   condition: validateCondition,
   ack: validateAck,
+  cancel: validateCancellation,
+  lock: validateHeldLock,
+  ...DUE,
   fence: validate.integer,
   key: validate.bytes,
   mintedAt: validate.integer,
@@ -55,7 +63,7 @@ type OwnedOptions = validate.Fields<typeof APPEND_OPTIONS>;
 /** Rejects a guard that is present but undefined, as after a misspelt property: the append would be unconditional. */
 export function rejectUndefined(options: unknown): void {
   if (!validate.isRecord(options)) return;
-  for (const name of ["condition", "expected", "ack"]) {
+  for (const name of ["condition", "expected", "ack", "cancel", "lock"]) {
     if (name in options && options[name] === undefined) throw new TypeError(`${name} is undefined: omit it, or give it a value`);
   }
 }
@@ -103,8 +111,9 @@ function excess(entries: number, { headers, tags, size }: ReturnType<typeof meas
 
 /** It modifies `entries`, and the request owns them. */
 export function encodeAppend(entries: OwnedEntry[], options: OwnedOptions): Encoded {
-  const { type, tags, condition, ack, fence, key, mintedAt } = options;
+  const { type, tags, delay, at, condition, ack, cancel, lock, fence, key, mintedAt } = options;
   for (const entry of entries) {
+    if ((delay !== undefined || at) && entry.delay === undefined && !entry.at) Object.assign(entry, { delay, at });
     if (type) entry.type ||= type;
     if (tags) entry.tags = [...new Set([...(entry.tags ?? []), ...tags])];
   }
@@ -119,6 +128,11 @@ export function encodeAppend(entries: OwnedEntry[], options: OwnedOptions): Enco
     request.ack = { queue: ack[0]?.queue ?? "", receipts };
     total.size += sizeOf(receipts);
   }
+  if (cancel) {
+    request.cancel = cancel;
+    total.size += sizeOf([cancel.queue]) + 8 * cancel.indexes.length;
+  }
+  if (lock) request.lock = { name: lock.name, token: lock.token };
   if (fence !== undefined) request.fence = fence;
   if (key) request.key = { key, mintedAt: mintedAt ?? null };
   total.size += key?.length ?? 0;
@@ -126,10 +140,10 @@ export function encodeAppend(entries: OwnedEntry[], options: OwnedOptions): Enco
 }
 
 /** Whether an append has entries and nothing but their payloads, so that it cannot make the log reject others in its batch. */
-export function isPlain({ entries, condition, ack, fence }: AppendRequest): boolean {
-  if (!entries?.length || condition || ack || fence !== undefined) return false;
+export function isPlain({ entries, condition, ack, cancel, lock, fence }: AppendRequest): boolean {
+  if (!entries?.length || condition || ack || cancel || lock || fence !== undefined) return false;
   return entries.every(
-    ({ headers, type, tags, tombstone }) =>
-      !type && !tombstone && !tags?.length && (!headers || Object.keys(headers).length === 0),
+    ({ headers, type, tags, tombstone, delay, dueTime }) =>
+      !type && !tombstone && !delay && !dueTime && !tags?.length && (!headers || Object.keys(headers).length === 0),
   );
 }

@@ -1,12 +1,17 @@
-/** A leased job of a queue. */
+/** The jobs of a queue. */
+import { hostname } from "node:os";
 import type { Context } from "../context.js";
 import { decodeEntry, type Entry } from "../entry.js";
 import * as validate from "../validate.js";
-import { toMilliseconds } from "../wire/codec.js";
+import { toDate, toMilliseconds } from "../wire/codec.js";
 import type * as wire from "../wire/messages.js";
 
 /** The maximum number of receipts in a request, and of jobs in a response. */
 export const MAX_JOBS = 1_000;
+/** What a list of jobs shows as their worker: the host's name, which in a pod is the pod's. */
+export const WORKER_NAME = hostname()
+  .replace(/[^ -~]/g, "?")
+  .slice(0, 64);
 
 /** An entry that a queue has leased to this client. */
 export class Job {
@@ -19,21 +24,24 @@ export class Job {
   readonly receipt: string;
   /** The length of the lease, in milliseconds. */
   readonly lease: number;
+  /** The queue's `jobTimeout`: no extension lasts beyond it. */
+  readonly timeout: number;
   readonly #lost = new AbortController();
   /** The appends with this job as `ack` that have succeeded or are in flight. */
   #acks = 0;
   #isAcked = false;
 
   /** @internal */
-  constructor(queue: string, { entry, attempt, receipt }: wire.Job, lease: number) {
+  constructor(queue: string, { entry, attempt, receipt }: wire.Job, lease: number, timeout: number) {
     this.queue = queue;
     this.entry = decodeEntry(entry ?? {});
     this.attempt = attempt ?? 0;
     this.receipt = receipt ?? "";
     this.lease = lease;
+    this.timeout = timeout;
   }
 
-  /** `Queue.work` aborts it when the lease is lost, or could not be extended and is about to expire. The handler must then stop. */
+  /** `Queue.work` aborts it when the job is cancelled or times out, or its lease is lost or about to expire. The handler must stop. */
   get signal(): AbortSignal {
     return this.#lost.signal;
   }
@@ -64,8 +72,8 @@ export class Job {
   }
 }
 
-export function decodeJobs(context: Context, queue: string, { jobs, lease }: wire.ClaimResponse): Job[] {
-  const result = (jobs ?? []).map((job) => new Job(queue, job, toMilliseconds(lease ?? {})));
+export function decodeJobs(context: Context, queue: string, { jobs, lease, timeout }: wire.ClaimResponse): Job[] {
+  const result = (jobs ?? []).map((job) => new Job(queue, job, toMilliseconds(lease ?? {}), toMilliseconds(timeout ?? {})));
   for (const { entry } of result) context.observeIndex(entry.index);
   return result;
 }
@@ -82,4 +90,54 @@ export function validateAck(value: unknown, name: string): Job[] {
 /** The part of an error message that the member keeps, or more. */
 export function shortenError(message: string): string {
   return message.slice(0, 256).toWellFormed();
+}
+
+/** Jobs that an append cancels. Those that have finished are ignored. */
+export interface Cancellation {
+  /** The queue's name. */
+  queue: string;
+  /** The indexes of 1 to 1,000 jobs. */
+  indexes: readonly number[];
+}
+
+export const validateIndexes: validate.Validator<number[]> = (value, name) => validate.array(value, name, validate.integer);
+
+export function validateCancellation(value: unknown, name: string): { queue: string; indexes: number[] } {
+  const { queue, indexes = [] } = validate.fields(value, name, { queue: validate.string, indexes: validateIndexes });
+  if (indexes.length === 0 || indexes.length > MAX_JOBS) throw new RangeError(`${name} must have 1 to ${MAX_JOBS} indexes`);
+  return { queue: validate.string(queue, `${name}.queue`), indexes };
+}
+
+/** What a job waits for: a claim, its due time, its worker, the end of its backoff, its group, or a requeue. */
+export type JobState = "available" | "scheduled" | "leased" | "retrying" | "blocked" | "dead";
+
+/** By their numbers in `synod.v1.JobState`. */
+export const JOB_STATES = [undefined, "available", "scheduled", "leased", "retrying", "blocked", "dead"] as const;
+
+/** An unfinished job or a dead letter. */
+export interface JobInfo {
+  entry: Entry;
+  state: JobState;
+  /** The number of attempts, with a running one. */
+  attempts: number;
+  /** The error of the last failed attempt. */
+  error: string;
+  /** The host of the last attempt. */
+  worker: string;
+  /** About when the running attempt began. */
+  startTime: Date | undefined;
+  /** About when its delay, lease or backoff ends. */
+  nextTime: Date | undefined;
+}
+
+export function decodeJobInfo({ entry, state, attempts, error, worker, startTime, nextTime }: wire.JobInfo): JobInfo {
+  return {
+    entry: decodeEntry(entry ?? {}),
+    state: JOB_STATES[state ?? 0] ?? "available",
+    attempts: attempts ?? 0,
+    error: error ?? "",
+    worker: worker ?? "",
+    startTime: startTime ? toDate(startTime) : undefined,
+    nextTime: nextTime ? toDate(nextTime) : undefined,
+  };
 }

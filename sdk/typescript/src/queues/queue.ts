@@ -7,7 +7,18 @@ import * as validate from "../validate.js";
 import { now } from "../wait.js";
 import { fromMilliseconds, toDate, toMilliseconds, toNumber } from "../wire/codec.js";
 import type * as wire from "../wire/messages.js";
-import { decodeJobs, Job, MAX_JOBS, shortenError } from "./job.js";
+import {
+  decodeJobInfo,
+  decodeJobs,
+  JOB_STATES,
+  Job,
+  type JobInfo,
+  type JobState,
+  MAX_JOBS,
+  shortenError,
+  validateIndexes,
+  WORKER_NAME,
+} from "./job.js";
 import { type Handler, Worker } from "./worker.js";
 
 /** How long one request waits for a job; well below the timeout of an attempt. */
@@ -15,7 +26,7 @@ const WAIT_ROUND = 5_000;
 
 /** The configuration of a queue. Durations are milliseconds. */
 export interface QueueConfig {
-  /** The entries that are jobs. It cannot be changed. */
+  /** The entries that are jobs. Only `Queue.update` changes it. */
   query: Query;
   /** How long a worker has for a job unless it extends the lease: 1 s to 24 h; by default 30 s. */
   lease: number;
@@ -31,12 +42,24 @@ export interface QueueConfig {
   maxInFlight: number;
   /** With this many dead letters the queue takes no new jobs; by default 1,000. It can only be raised. */
   maxDeadLetters: number;
+  /** The longest run of one attempt: 1 s to 30 days; by default 1 hour. */
+  jobTimeout: number;
+  /** How many jobs all workers together have at once. 0, the default, is no limit. */
+  maxLeased: number;
+  /** How many jobs are leased per second. 0, the default, is no limit. */
+  rate: number;
+  /** Whether an ordered group continues after a dead letter, the default, or waits for it. */
+  onDeadLetter: "continue" | "block";
 }
 
+/** By their numbers in `synod.v1.OnDeadLetter`. */
+const ON_DEAD_LETTER = [undefined, "continue", "block"] as const;
+
+/** The options of `Queue.update`. Those that are omitted keep their values. */
+export type UpdateQueueOptions = RequestOptions & { [K in keyof QueueConfig]?: QueueConfig[K] | undefined };
+
 /** The options of `Queue.create`. */
-export type CreateQueueOptions = RequestOptions & {
-  [K in Exclude<keyof QueueConfig, "query">]?: QueueConfig[K] | undefined;
-} & {
+export type CreateQueueOptions = Omit<UpdateQueueOptions, "query"> & {
   /** Only entries after this index are jobs; by default all that the log has. An update ignores it. */
   after?: number | undefined;
 };
@@ -45,7 +68,7 @@ export type CreateQueueOptions = RequestOptions & {
 export interface QueueInfo {
   name: string;
   config: QueueConfig;
-  /** The number of unfinished jobs, with leased and delayed ones, without dead letters; counted up to about 1,000,000. */
+  /** The number of unfinished jobs, without dead letters and scheduled jobs; counted up to about 1,000,000. */
   backlog: number;
   /** The number of jobs that workers have. */
   leased: number;
@@ -62,6 +85,21 @@ export interface QueueInfo {
   oldestTime: Date | undefined;
   /** Why the queue takes no new jobs, and what to do; empty if it does. */
   stalled: string;
+  paused: boolean;
+  /** The number of jobs that are not due yet, counted like `backlog`. */
+  scheduled: number;
+  /** The number of jobs that were cancelled since the queue was created. */
+  cancelled: number;
+}
+
+/** The options of `Queue.jobs`. The timeout applies to each page. */
+export interface ListJobsOptions extends ConsistencyOptions {
+  /** List only the jobs in this state. */
+  state?: JobState | undefined;
+  /** List the jobs after this index. */
+  after?: number | undefined;
+  /** The maximum number of jobs; by default all. A shorter list is complete. */
+  limit?: number | undefined;
 }
 
 /** A job that failed permanently. */
@@ -92,9 +130,9 @@ export interface ClaimOptions extends RequestOptions {
 /** Jobs to settle, or their receipts: one, or up to 1,000. */
 export type Receipts = Job | string | readonly (Job | string)[];
 
-function countUpTo(max: number): validate.Validator<number> {
+function countUpTo(max: number, min = 1): validate.Validator<number> {
   return (value, name) => {
-    const count = validate.positiveInteger(value, name);
+    const count = validate.integer(value, name, min);
     if (count > max) throw new RangeError(`${name} must be at most ${max}, not ${count}`);
     return count;
   };
@@ -107,7 +145,10 @@ const error: validate.Validator<string> = (value, name) => shortenError(validate
 const receipt: validate.Validator<string> = (value, name) =>
   value instanceof Job ? value.receipt : validate.string(value, name);
 
-const CREATE_OPTIONS = {
+const longDuration: validate.Validator<wire.Duration> = (value, name) =>
+  fromMilliseconds(validate.longDuration(value, name) || validate.positiveDuration(value, name));
+
+const CONFIG_OPTIONS = {
   ...REQUEST_OPTIONS,
   lease: duration,
   maxAttempts: count,
@@ -116,7 +157,18 @@ const CREATE_OPTIONS = {
   orderBy: validate.string,
   maxInFlight: count,
   maxDeadLetters: count,
+  jobTimeout: longDuration,
+  maxLeased: countUpTo(2 ** 32 - 1, 0),
+  rate: validate.number,
+  onDeadLetter: validate.enumeration(ON_DEAD_LETTER),
+};
+const CREATE_OPTIONS = { ...CONFIG_OPTIONS, after: validate.integer };
+const UPDATE_OPTIONS = { ...CONFIG_OPTIONS, query: validateQuery };
+const LIST_OPTIONS = {
+  ...CONSISTENCY_OPTIONS,
+  state: validate.enumeration(JOB_STATES),
   after: validate.integer,
+  limit: validate.integer,
 };
 const CLAIM_OPTIONS = { ...REQUEST_OPTIONS, max: countUpTo(MAX_JOBS), wait: validate.duration };
 const WORK_OPTIONS = { concurrency: validate.positiveInteger, signal: validate.abortSignal };
@@ -137,13 +189,31 @@ export class Queue {
   }
 
   /**
-   * Creates the queue, or updates it, and resolves to whether this request created it. Fails with `QUEUE_EXISTS` if the queue has
-   * another `query` or `orderBy`.
+   * Creates the queue, or sets the given options, and resolves to whether this request created it. Fails with `QUEUE_EXISTS` if
+   * the queue has another `orderBy`, or if `query` is none of its last eight.
    */
   async create(query: Query, options?: CreateQueueOptions): Promise<boolean> {
-    const { timeout, signal, after = null, ...rest } = validate.options(options, CREATE_OPTIONS);
-    const request = { name: this.name, config: { query: encodeQuery(validateQuery(query, "query")), ...rest }, after };
+    const { timeout, signal, after = null, jobTimeout = null, ...rest } = validate.options(options, CREATE_OPTIONS);
+    const config = { query: encodeQuery(validateQuery(query, "query")), timeout: jobTimeout, ...rest };
+    const request = { name: this.name, config, after };
     return (await this.#channel.request("Queues/Create", request, { timeout, signal })).created ?? false;
+  }
+
+  /** Changes the given options. A new `query` applies to the entries that are appended later. */
+  async update(options: UpdateQueueOptions): Promise<void> {
+    const { timeout, signal, query, jobTimeout = null, ...rest } = validate.options(options, UPDATE_OPTIONS);
+    const config = { query: query ? encodeQuery(query) : null, timeout: jobTimeout, ...rest };
+    await this.#channel.request("Queues/Update", { name: this.name, config }, { timeout, signal });
+  }
+
+  /** Stops the delivery of jobs to all workers. Running jobs can finish. */
+  async pause(options?: RequestOptions): Promise<void> {
+    await this.#channel.request("Queues/Update", { name: this.name, paused: true }, validate.options(options, REQUEST_OPTIONS));
+  }
+
+  /** Undoes `pause`. */
+  async resume(options?: RequestOptions): Promise<void> {
+    await this.#channel.request("Queues/Update", { name: this.name, paused: false }, validate.options(options, REQUEST_OPTIONS));
   }
 
   /**
@@ -167,7 +237,12 @@ export class Queue {
     const { max = 1, wait = 0, timeout = wait + context.timeout, signal } = validate.options(options, CLAIM_OPTIONS);
     const [end, deadline] = [now() + Math.min(wait, 0.9 * timeout), now() + timeout];
     for (;;) {
-      const request = { name: this.name, max, wait: fromMilliseconds(Math.max(Math.min(end - now(), WAIT_ROUND), 0)) };
+      const request = {
+        name: this.name,
+        max,
+        wait: fromMilliseconds(Math.max(Math.min(end - now(), WAIT_ROUND), 0)),
+        worker: WORKER_NAME,
+      };
       const response = await this.#channel.request("Queues/Claim", request, { timeout: deadline - now(), signal });
       if (response.jobs?.length || now() >= end) return decodeJobs(context, this.name, response);
     }
@@ -199,6 +274,11 @@ export class Queue {
     return this.#settle(jobs, { extend }, { timeout, signal });
   }
 
+  /** Makes jobs available again at once, without using an attempt. */
+  async release(jobs: Receipts, options?: RequestOptions): Promise<string[]> {
+    return this.#settle(jobs, { release: {} }, validate.options(options, REQUEST_OPTIONS));
+  }
+
   /** Turns jobs into dead letters, with the first 256 bytes of `error`. */
   async deadLetter(jobs: Receipts, options?: RequestOptions & { error?: string | undefined }): Promise<string[]> {
     const { timeout, signal, ...deadLetter } = validate.options(options, { ...REQUEST_OPTIONS, error });
@@ -221,6 +301,53 @@ export class Queue {
   /** Deletes the queue with its dead letters, if it exists. The entries stay in the log. */
   async delete(options?: RequestOptions): Promise<void> {
     await this.#channel.request("Queues/Delete", { name: this.name }, validate.options(options, REQUEST_OPTIONS));
+  }
+
+  /** Unfinished jobs and dead letters, by index. A long list is not one view of the queue. */
+  async jobs(options?: ListJobsOptions): Promise<JobInfo[]> {
+    const { state = 0, after = 0, limit = Infinity, consistency, ...rest } = validate.options(options, LIST_OPTIONS);
+    const request = { name: this.name, state, after, limit, consistency: this.#channel.context.encodeConsistency(consistency) };
+    const jobs: JobInfo[] = [];
+    while (jobs.length < limit) {
+      request.limit = Math.min(limit - jobs.length, MAX_JOBS);
+      const page = await this.#channel.request("Queues/ListJobs", request, rest);
+      jobs.push(...(page.jobs ?? []).map(decodeJobInfo));
+      request.after = toNumber(page.next);
+      if (request.after === 0) break;
+    }
+    return jobs;
+  }
+
+  /** The job at an index; undefined if it has finished or was cancelled, or if the entry is no job of this queue. */
+  async job(index: number, options?: ConsistencyOptions): Promise<JobInfo | undefined> {
+    const { consistency, ...rest } = validate.options(options, CONSISTENCY_OPTIONS);
+    const request = {
+      name: this.name,
+      index: validate.integer(index, "index"),
+      consistency: this.#channel.context.encodeConsistency(consistency),
+    };
+    const { job } = await this.#channel.request("Queues/GetJob", request, rest);
+    return job ? decodeJobInfo(job) : undefined;
+  }
+
+  /**
+   * Cancels the unfinished jobs and dead letters at these indexes (at most 1,000). A running job loses its lease, which its handler
+   * learns at the next extension. Resolves to their number, as `requeue` does.
+   */
+  cancel(indexes: readonly number[], options?: RequestOptions): Promise<number> {
+    return this.#change("Queues/Cancel", indexes, options);
+  }
+
+  /** Ends the wait of the scheduled, retrying and dead jobs at these indexes (at most 1,000). Resolves to their number. */
+  retryNow(indexes: readonly number[], options?: RequestOptions): Promise<number> {
+    return this.#change("Queues/RetryNow", indexes, options);
+  }
+
+  async #change(method: "Queues/Cancel" | "Queues/RetryNow", given: unknown, options: unknown): Promise<number> {
+    const indexes = validateIndexes(given, "indexes");
+    const checked = validate.options(options, REQUEST_OPTIONS);
+    if (indexes.length === 0) return 0;
+    return (await this.#channel.request(method, { name: this.name, indexes }, checked)).count ?? 0;
   }
 
   /** All dead letters, oldest first. The timeout applies to each page. */
@@ -279,6 +406,10 @@ function decodeQueue(queue: wire.Queue): QueueInfo {
       orderBy: config.orderBy ?? "",
       maxInFlight: config.maxInFlight ?? 0,
       maxDeadLetters: config.maxDeadLetters ?? 0,
+      jobTimeout: toMilliseconds(config.timeout ?? {}),
+      maxLeased: config.maxLeased ?? 0,
+      rate: config.rate ?? 0,
+      onDeadLetter: ON_DEAD_LETTER[config.onDeadLetter ?? 0] ?? "continue",
     },
     backlog: toNumber(queue.backlog),
     leased: queue.leased ?? 0,
@@ -289,5 +420,8 @@ function decodeQueue(queue: wire.Queue): QueueInfo {
     oldestIndex: toNumber(queue.oldestIndex),
     oldestTime: queue.oldestTime ? toDate(queue.oldestTime) : undefined,
     stalled: queue.stalled ?? "",
+    paused: queue.paused ?? false,
+    scheduled: toNumber(queue.scheduled),
+    cancelled: toNumber(queue.cancelled),
   };
 }

@@ -14,7 +14,7 @@ import { retry } from "../retry.js";
 import { Notifier, now, sleep } from "../wait.js";
 import { fromMilliseconds, toMilliseconds } from "../wire/codec.js";
 import type { SettleRequest } from "../wire/messages.js";
-import { decodeJobs, type Job, MAX_JOBS, shortenError } from "./job.js";
+import { decodeJobs, type Job, MAX_JOBS, shortenError, WORKER_NAME } from "./job.js";
 
 /** How long a claim waits. A cancelled claim could waste an attempt of a job, so a worker that stops waits for it. */
 const CLAIM_WAIT = 1_000;
@@ -25,6 +25,7 @@ const USABLE_LEASE = 0.9;
 const OUTAGE_PAUSE = 1_000;
 /** Gives a job back without using an attempt. */
 const RELEASE: SettleRequest = { release: {} };
+const TIMED_OUT: SettleRequest = { retry: { error: "the attempt timed out" } };
 
 /** Does a job. It should stop when `job.signal` aborts. */
 export type Handler = (job: Job) => unknown;
@@ -66,7 +67,7 @@ export class Worker {
   /** Starts the jobs of one claim, which is retried without a limit. */
   async #claim(free: number): Promise<void> {
     const { context } = this.#channel;
-    const request = { name: this.#queue, max: Math.min(free, MAX_JOBS), wait: fromMilliseconds(CLAIM_WAIT) };
+    const request = { name: this.#queue, max: Math.min(free, MAX_JOBS), wait: fromMilliseconds(CLAIM_WAIT), worker: WORKER_NAME };
     let hasWarned = false;
     const shouldRetry = (error: SynodError): boolean => {
       if (!isReconnectable(error)) return false;
@@ -130,13 +131,16 @@ export class Worker {
     }
   }
 
-  /** Extends the lease until it is lost or about to expire, and returns how to settle the job then. */
+  /** Extends the lease until the attempt times out or the lease is lost or about to expire, and returns how to settle the job then. */
   async #keepLease(job: Job, first: number, done: AbortSignal): Promise<SettleRequest | undefined> {
+    const end = first + job.timeout - Math.min(job.lease, job.timeout) * (1 - USABLE_LEASE);
     for (let leasedAt: number | undefined = first; leasedAt !== undefined; ) {
-      await sleep(leasedAt + job.lease / 3 - now(), [done]);
-      const deadline: number = leasedAt + job.lease * USABLE_LEASE;
+      const due = leasedAt + job.lease / 3;
+      await sleep(Math.min(due, end) - now(), [done]);
+      if (Math.max(due, now()) >= end) return TIMED_OUT;
+      const deadline: number = Math.min(leasedAt + job.lease * USABLE_LEASE, end);
       // If this process has stalled, the job may be the cause, so its attempt counts.
-      if (now() >= deadline) break;
+      if (now() >= deadline) return undefined;
       try {
         leasedAt = await retry({ deadline, signals: [done], shouldRetry: isReconnectable }, (timeout) =>
           this.#extend(job, timeout, done),
@@ -144,10 +148,11 @@ export class Worker {
       } catch (error) {
         if (!isReconnectable(error)) throw error;
         await sleep(deadline - now(), [done]);
-        return RELEASE;
+        return deadline === end ? TIMED_OUT : RELEASE;
       }
     }
-    return undefined;
+    // The receipt is lost, but the group of a cancelled job waits for this.
+    return RELEASE;
   }
 
   /** Resolves to the earliest start of the new lease; to undefined if the receipt is no longer valid. */

@@ -66,7 +66,7 @@ export function toMilliseconds(span: Duration): number {
 /** The duration of so many milliseconds. */
 export function fromMilliseconds(span: number): Duration {
   const seconds = Math.floor(span / 1_000);
-  return { seconds, nanos: Math.round((span - seconds * 1_000) * 1e6) };
+  return { seconds, nanos: Math.min(Math.round((span - seconds * 1_000) * 1e6), 999_999_999) };
 }
 
 /** The wire's time of a date. */

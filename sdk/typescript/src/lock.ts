@@ -1,0 +1,231 @@
+/** Distributed locks with fencing tokens, and leader elections. Durations are milliseconds. */
+import { randomUUID } from "node:crypto";
+import type { Channel } from "./connect.js";
+import { CONSISTENCY_OPTIONS, type ConsistencyOptions, REQUEST_OPTIONS, type RequestOptions } from "./context.js";
+import { deadlineError, isReconnectable, isRetryable, localError, messageOf, warn } from "./errors.js";
+import type { Feed } from "./feed.js";
+import { retry } from "./retry.js";
+import * as validate from "./validate.js";
+import { now, sleep, timer } from "./wait.js";
+import { follow, startFeed } from "./watch.js";
+import { fromMilliseconds, toMilliseconds, toNumber } from "./wire/codec.js";
+import type * as wire from "./wire/messages.js";
+
+/** How long one request waits for a lock; well below the timeout of an attempt. */
+const WAIT_ROUND = 5_000;
+/** The part of a TTL that a holder may use. The rest is its time to stop, and covers the drift of the clocks. */
+const USABLE_TTL = 0.9;
+
+/** The state of a lock. */
+export interface LockInfo {
+  name: string;
+  /** The holder's fencing token; 0 if the lock is free. */
+  token: number;
+  /** The holder's value. */
+  value: Buffer;
+  /** The holder's TTL, in milliseconds. */
+  ttl: number;
+  /** The number of clients that wait for it. */
+  waiters: number;
+}
+
+/** A lock's state, now and when its holder changes. A slow reader gets the current holder, not the ones that it missed. */
+export type LockWatch = Feed<LockInfo>;
+
+/** The options of `Lock.acquire`. The timeout and the signal bound only the wait. */
+export interface AcquireOptions extends RequestOptions {
+  /** What others see while the lock is held, such as the holder's address: at most 1 KiB. */
+  value?: string | Uint8Array | undefined;
+  /** Milliseconds that the lock stays with a holder that has stopped responding: 1 s to 24 h; by default 15 s. */
+  ttl?: number | undefined;
+}
+
+const ACQUIRE_OPTIONS = { ...REQUEST_OPTIONS, value: validate.bytes, ttl: validate.positiveDuration };
+
+/** One acquisition of a lock. The client renews it, so the holder must not block the event loop. */
+export class HeldLock implements AsyncDisposable {
+  /** The lock's name. */
+  readonly name: string;
+  /** The fencing token. It grows with each acquisition, so other systems can reject a former holder by it. */
+  readonly token: number;
+  readonly #channel: Channel;
+  readonly #lost = new AbortController();
+
+  /** @internal */
+  constructor(channel: Channel, { name, token, ttl }: LockInfo, start: number) {
+    this.name = name;
+    this.token = token;
+    this.#channel = channel;
+    this.#renew(ttl, start).catch((error: unknown) => this.#lose(`is lost: ${messageOf(error)}`));
+  }
+
+  /**
+   * Aborts with `LOCK_LOST` before the lock can pass to another client: when it could not be renewed, was released, or the client
+   * was closed. The work must then stop.
+   */
+  get signal(): AbortSignal {
+    return this.#lost.signal;
+  }
+
+  #lose(why: string): void {
+    this.#lost.abort(localError("LOCK_LOST", `the lock ${this.name} ${why}`));
+  }
+
+  /** Rejects when the lock is released, lost or about to expire. The TTL began no earlier than `first`. */
+  async #renew(ttl: number, first: number): Promise<never> {
+    const signals = [this.signal, this.#channel.context.closed];
+    for (let start = first; ; ) {
+      // The deadlines of gRPC follow the wall clock, so they cannot replace this timer.
+      const expiry = timer(start + ttl * USABLE_TTL - now(), () => this.#lose("could not be renewed in time"));
+      try {
+        await sleep(start + ttl / 3 - now(), signals);
+        start = await retry({ deadline: Infinity, signals, shouldRetry: isReconnectable }, async (timeout) => {
+          const sentAt = now();
+          await this.#channel.unary("Locks/Renew", { name: this.name, token: this.token }, timeout, this.signal);
+          return sentAt;
+        });
+      } finally {
+        clearTimeout(expiry);
+      }
+    }
+  }
+
+  /**
+   * Stops the renewals, and passes the lock on. It succeeds if the lock is already lost or released. If it fails, the lock expires
+   * after its TTL.
+   */
+  async release(options?: RequestOptions): Promise<void> {
+    const checked = validate.options(options, REQUEST_OPTIONS);
+    this.#lose("was released");
+    await this.#channel.request("Locks/Release", { name: this.name, token: this.token }, checked);
+  }
+
+  [Symbol.asyncDispose](): Promise<void> {
+    return this.release().catch((error: unknown) => warn(`cannot release the lock ${this.name}: ${messageOf(error)}`));
+  }
+}
+
+export function validateHeldLock(value: unknown, name: string): HeldLock {
+  if (!(value instanceof HeldLock)) throw validate.wrongType(name, "the result of Lock.acquire", value);
+  return value;
+}
+
+/**
+ * A distributed lock with a fencing token. It is not reentrant. An election is a lock whose value is the leader's address. A remote
+ * client needs the permission `lock`.
+ */
+export class Lock {
+  /** 1 to 253 bytes. */
+  readonly name: string;
+  readonly #channel: Channel;
+
+  /** @internal */
+  constructor(channel: Channel, name: string) {
+    this.#channel = channel;
+    this.name = validate.string(name, "name");
+  }
+
+  /** Waits for the lock: by default without a timeout, and also while the cluster is unavailable. Waiters are served in order. */
+  async acquire(options?: AcquireOptions): Promise<HeldLock> {
+    // An unlimited wait ends with the lock or an error.
+    return (await this.#acquire(Infinity, validate.options(options, ACQUIRE_OPTIONS))) as HeldLock;
+  }
+
+  /**
+   * Like `acquire`, but resolves to undefined if another client still has the lock after `wait` milliseconds, by default 0. The
+   * timeout includes the wait; by default it is `wait` plus the client's.
+   */
+  async tryAcquire(options?: AcquireOptions & { wait?: number | undefined }): Promise<HeldLock | undefined> {
+    const { wait = 0, ...rest } = validate.options(options, { ...ACQUIRE_OPTIONS, wait: validate.duration });
+    return this.#acquire(wait, rest);
+  }
+
+  /** Repeats a long poll. The holder's id keeps its position among the waiters. */
+  async #acquire(wait: number, options: validate.Fields<typeof ACQUIRE_OPTIONS>): Promise<HeldLock | undefined> {
+    const { context } = this.#channel;
+    const { value = null, ttl, timeout = wait + context.timeout, signal } = options;
+    const id = { name: this.name, holder: randomUUID() };
+    const [end, deadline] = [now() + wait, now() + timeout];
+    const policy = {
+      deadline,
+      signals: [signal, context.closed],
+      shouldRetry: wait === Infinity ? isReconnectable : isRetryable,
+    };
+    const attempt = async (left: number) => {
+      const sentAt = now();
+      const round = fromMilliseconds(Math.max(Math.min(end - sentAt, WAIT_ROUND), 0));
+      const request = {
+        ...id,
+        value,
+        ttl: ttl ? fromMilliseconds(ttl) : null,
+        wait: round,
+        keepWaiting: end - sentAt > WAIT_ROUND,
+      };
+      const { acquired, lock, waited } = (await this.#channel.unary("Locks/Acquire", request, left, signal)).response;
+      return {
+        acquired,
+        lock: decodeLock(lock ?? {}),
+        start: sentAt + toMilliseconds(waited ?? {}),
+        isLast: !request.keepWaiting,
+      };
+    };
+    context.throwIfClosing();
+    try {
+      while (now() < deadline) {
+        const { acquired, lock, start, isLast } = await retry(policy, attempt);
+        // If too little of the TTL is certain to be left, the next request restarts it.
+        if (acquired && now() - start < (lock.ttl * 2) / 3) return new HeldLock(this.#channel, lock, start);
+        if (!acquired && isLast) return undefined;
+      }
+      throw deadlineError(`the lock ${this.name} was not acquired before the timeout`);
+    } catch (error) {
+      // The request may have taken effect. If this fails too, the TTL undoes it.
+      this.#channel.request("Locks/Release", id, {}).catch(() => undefined);
+      throw error;
+    }
+  }
+
+  /** The lock's state. */
+  async get(options?: ConsistencyOptions): Promise<LockInfo> {
+    const { consistency, ...rest } = validate.options(options, CONSISTENCY_OPTIONS);
+    const request = { name: this.name, consistency: this.#channel.context.encodeConsistency(consistency) };
+    return decodeLock((await this.#channel.request("Locks/Get", request, rest)).lock ?? {});
+  }
+
+  /** Watches who holds the lock. It reconnects by itself. The signal ends the watch with its reason. */
+  watch(options?: Pick<RequestOptions, "signal">): LockWatch {
+    const { signal } = validate.options(options, { signal: validate.abortSignal });
+    return startFeed(this.#channel, signal, async (buffer) => {
+      let token: number | undefined;
+      for await (const message of follow(this.#channel, "Locks/Watch", () => ({ name: this.name }), buffer.signal)) {
+        const lock = decodeLock(message.lock ?? {});
+        if (lock.token === token) continue;
+        token = lock.token;
+        buffer.clear();
+        buffer.push([lock]);
+      }
+    });
+  }
+}
+
+export async function listLocks(channel: Channel, options: unknown): Promise<LockInfo[]> {
+  const { consistency, ...rest } = validate.options(options, CONSISTENCY_OPTIONS);
+  const request = { after: "", consistency: channel.context.encodeConsistency(consistency) };
+  const locks: LockInfo[] = [];
+  do {
+    const page = await channel.request("Locks/List", request, rest);
+    locks.push(...(page.locks ?? []).map(decodeLock));
+    request.after = page.next ?? "";
+  } while (request.after);
+  return locks;
+}
+
+function decodeLock({ name, token, value, ttl, waiters }: wire.Lock): LockInfo {
+  return {
+    name: name ?? "",
+    token: toNumber(token),
+    value: Buffer.from(value ?? []),
+    ttl: toMilliseconds(ttl ?? {}),
+    waiters: waiters ?? 0,
+  };
+}
