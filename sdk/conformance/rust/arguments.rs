@@ -8,7 +8,7 @@ use serde::{Deserialize, Deserializer};
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
 use std::time::{Duration, SystemTime};
-use synod_client::{Checkpoint, Condition, Consistency, Consumer, Entry, NewEntry, Query, Start, Until};
+use synod_client::{Checkpoint, Condition, Consistency, Consumer, Due, Entry, NewEntry, Query, Start, Until};
 use time::OffsetDateTime;
 use time::format_description::well_known::Rfc3339;
 
@@ -70,6 +70,22 @@ pub(crate) struct Arguments {
     pub(crate) checkpoint_interval_ms: Option<u64>,
     pub(crate) local: bool,
     pub(crate) command: Value,
+    pub(crate) due_ms: Option<u64>,
+    pub(crate) cancel: Option<JsonCancellation>,
+    pub(crate) job_timeout_ms: Option<u64>,
+    pub(crate) max_leased: Option<u32>,
+    pub(crate) rate: Option<f64>,
+    pub(crate) on_dead_letter: String,
+    pub(crate) job_state: String,
+    pub(crate) lock: Option<u64>,
+    pub(crate) ttl_ms: Option<u64>,
+    pub(crate) value: String,
+    pub(crate) r#try: bool,
+    pub(crate) prefix: String,
+    pub(crate) watch: String,
+    pub(crate) cron: String,
+    pub(crate) time_zone: String,
+    pub(crate) missed: String,
 }
 
 impl Arguments {
@@ -107,6 +123,18 @@ impl Arguments {
             retained_only: *retained_only,
             exact: *exact,
         }))
+    }
+
+    pub(crate) fn due(&self) -> Result<Option<Due>, Problem> {
+        match (self.delay_ms.map(Duration::from_millis), self.due_ms.map(Duration::from_millis)) {
+            (delay, None) => Ok(delay.map(Due::After)),
+            (None, Some(time)) => Ok(Some(Due::At(SystemTime::UNIX_EPOCH + time))),
+            _ => Err(Problem::usage("the SDK cannot express a delay with a due time")),
+        }
+    }
+
+    pub(crate) fn limit(&self) -> usize {
+        self.limit.and_then(|limit| limit.try_into().ok()).unwrap_or(usize::MAX)
     }
 
     pub(crate) fn start(&self) -> Start {
@@ -186,6 +214,12 @@ pub(crate) struct JsonCondition {
     exact: bool,
 }
 
+#[derive(Clone, Debug, Deserialize)]
+pub(crate) struct JsonCancellation {
+    pub(crate) queue: String,
+    pub(crate) indexes: Vec<u64>,
+}
+
 /// The index at which a load begins, or the start of a subscription.
 #[derive(Debug, Deserialize)]
 #[serde(untagged)]
@@ -214,6 +248,7 @@ pub(crate) enum Payload {
         event_type: Option<String>,
         #[serde(default)]
         tags: Vec<String>,
+        delay_ms: Option<u64>,
     },
 }
 
@@ -231,12 +266,13 @@ impl Payload {
         let payload = self.bytes();
         match self {
             Payload::Text(_) => NewEntry::new(payload),
-            Payload::Object { headers, event_type, tags, .. } => NewEntry {
+            Payload::Object { headers, event_type, tags, delay_ms, .. } => NewEntry {
                 payload,
                 headers: headers.clone(),
                 event_type: event_type.clone(),
                 tags: tags.clone(),
                 tombstone: None,
+                due: delay_ms.map(Duration::from_millis).map(Due::After),
             },
         }
     }
@@ -301,6 +337,7 @@ pub(crate) fn entry_to_json(entry: Entry) -> Value {
     if !entry.headers.is_empty() {
         formatted["headers"] = json!(entry.headers);
     }
+    formatted["due_ms"] = json!(entry.due_time.map(epoch_millis));
     formatted["grant"] = json!(entry.grant);
     formatted["tombstone"] = json!(entry.tombstone.map(synod_client::Tombstone::as_str));
     formatted["redacted"] = json!(entry.redacted);
@@ -316,6 +353,10 @@ pub(crate) fn entry_to_json(entry: Entry) -> Value {
 
 pub(crate) fn millis(span: Duration) -> u64 {
     u64::try_from(span.as_millis()).unwrap_or(u64::MAX)
+}
+
+pub(crate) fn epoch_millis(time: SystemTime) -> u64 {
+    millis(time.duration_since(SystemTime::UNIX_EPOCH).unwrap_or_default())
 }
 
 pub(crate) fn consumer_to_json(consumer: &Consumer) -> Value {

@@ -1,6 +1,7 @@
 //! Makes the suite's calls with the SDK.
 
 use crate::arguments::{self, Arguments, Payload, StartArgument};
+use crate::coordination::{Coordination, schedule_call};
 use crate::machine::TestMachine;
 use crate::problem::Problem;
 use crate::queues::Queues;
@@ -13,8 +14,8 @@ use std::sync::Arc;
 use std::time::Duration;
 use synod_client::machine::{Replica, ReplicaOptions};
 use synod_client::{
-    AppendOptions, Client, ConnectionEvent, Deduplication, IdempotencyKey, ListOptions, LoadOptions,
-    NewEntry, ReadOptions, RegisterOptions, SubscribeOptions, Subscription,
+    AppendOptions, Cancellation, Client, ConnectionEvent, Deduplication, IdempotencyKey, ListOptions,
+    LoadOptions, NewEntry, ReadOptions, RegisterOptions, SubscribeOptions, Subscription,
 };
 
 /// A subscription, and whether it was closed. Closing one is dropping it.
@@ -36,12 +37,14 @@ pub(crate) struct Adapter {
     client: Client,
     state: Arc<Mutex<State>>,
     queues: Arc<Queues>,
+    coordination: Arc<Coordination>,
 }
 
 impl Adapter {
     pub(crate) fn new(client: Client) -> Adapter {
         let mut events = client.connection_events();
-        let adapter = Adapter { client, state: Arc::default(), queues: Arc::default() };
+        let adapter =
+            Adapter { client, state: Arc::default(), queues: Arc::default(), coordination: Arc::default() };
         let listener = adapter.clone();
         tokio::spawn(async move {
             while let Some(event) = events.next().await {
@@ -90,6 +93,12 @@ impl Adapter {
                 "load" => self.load(&arguments).await,
                 "queue" | "queues" => self.queues.call(call, &self.client(&arguments)?, &arguments).await,
                 "worker" => self.queues.worker_call(call, &self.client(&arguments)?, &arguments).await,
+                "lock" | "locks" => {
+                    self.coordination.lock_call(call, &self.client(&arguments)?, &arguments).await
+                }
+                "table" => self.coordination.table_call(call, &self.client(&arguments)?, &arguments).await,
+                "watch" => self.coordination.watch_call(call, &arguments.watch).await,
+                "schedule" | "schedules" => schedule_call(call, &self.client(&arguments)?, &arguments).await,
                 "consumer" | "consumers" => self.consumer(call, &arguments).await,
                 "checkpoint" | "checkpoints" => self.checkpoint(call, &arguments).await,
                 "machine" => self.machine(call, &arguments).await,
@@ -132,8 +141,12 @@ impl Adapter {
         };
         let ack = arguments.ack.as_deref().map(|receipts| self.queues.jobs(receipts)).transpose()?;
         let condition = arguments.condition()?;
-        let options = AppendOptions { fence, deduplication, timeout: None, condition, ack };
-        let entries = arguments.entries.iter().map(Payload::entry).collect();
+        let cancel =
+            arguments.cancel.clone().map(|jobs| Cancellation { queue: jobs.queue, indexes: jobs.indexes });
+        let lock = arguments.lock.map(|token| self.coordination.lock_token(token)).transpose()?;
+        let options = AppendOptions { fence, deduplication, timeout: None, condition, ack, cancel, lock };
+        let (entries, due) = (arguments.entries.iter().map(Payload::entry), arguments.due()?);
+        let entries = entries.map(|entry| NewEntry { due: entry.due.or(due), ..entry }).collect();
         let client = self.client(arguments)?;
         let done = match arguments.tag() {
             Some(tag) => client.stream(tag).append_with(entries, arguments.expected, options).await?,

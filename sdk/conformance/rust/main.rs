@@ -2,6 +2,7 @@
 
 mod arguments;
 mod calls;
+mod coordination;
 #[allow(dead_code, reason = "the example has a command line, too")]
 #[path = "../../rust/examples/kv.rs"]
 mod kv;

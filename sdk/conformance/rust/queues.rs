@@ -1,6 +1,6 @@
 //! The suite's calls on queues, and its worker.
 
-use crate::arguments::{AllOr, Arguments, entry_to_json, millis};
+use crate::arguments::{AllOr, Arguments, entry_to_json, epoch_millis, millis};
 use crate::calls::unknown_call;
 use crate::problem::Problem;
 use futures::TryStreamExt;
@@ -11,8 +11,8 @@ use std::collections::HashMap;
 use std::sync::Arc;
 use std::time::Duration;
 use synod_client::{
-    AppendOptions, Client, DeadLetter, Job, JobError, NewEntry, Queue, QueueOptions, QueueStatus,
-    RequestError, Selection, WorkOptions,
+    AppendOptions, Client, DeadLetter, Job, JobError, JobInfo, JobState, NewEntry, OnDeadLetter, Queue,
+    QueueOptions, QueueStatus, RequestError, Selection, WorkOptions,
 };
 use tokio::sync::oneshot;
 use tokio::task::JoinHandle;
@@ -84,7 +84,7 @@ impl Queues {
             }
             "queue_requeue" => Ok(json!({"count": queue.requeue(selection()?).await?})),
             "queue_discard" => Ok(json!({"count": queue.discard(selection()?).await?})),
-            _ => unknown_call(call),
+            _ => operate(call, &queue, arguments).await,
         }
     }
 
@@ -176,13 +176,42 @@ fn options(arguments: &Arguments) -> QueueOptions {
         max_in_flight: arguments.max_in_flight,
         max_dead_letters: arguments.max_dead_letters,
         after: arguments.after,
+        timeout: arguments.job_timeout_ms.map(Duration::from_millis),
+        max_leased: arguments.max_leased,
+        rate: arguments.rate,
+        on_dead_letter: [OnDeadLetter::Continue, OnDeadLetter::Block]
+            .into_iter()
+            .find(|policy| policy.as_str() == arguments.on_dead_letter),
     }
+}
+
+async fn operate(call: &str, queue: &Queue, arguments: &Arguments) -> Result<Value, Problem> {
+    let indexes = || match &arguments.indexes {
+        Some(AllOr::List(indexes)) => Ok(indexes),
+        _ => Err(Problem::usage("a list of indexes is required")),
+    };
+    Ok(match call {
+        "queue_update" => queue.update(arguments.query()?, options(arguments)).await.map(|()| json!({}))?,
+        "queue_pause" => queue.pause().await.map(|()| json!({}))?,
+        "queue_resume" => queue.resume().await.map(|()| json!({}))?,
+        "queue_cancel" => json!({"count": queue.cancel(indexes()?).await?}),
+        "queue_retry_now" => json!({"count": queue.retry_now(indexes()?).await?}),
+        "queue_job" => json!({"job": queue.job(arguments.index.unwrap_or(0)).await?.map(job_info_to_json)}),
+        "queue_jobs" => {
+            let state = JobState::ALL.into_iter().find(|state| state.as_str() == arguments.job_state);
+            let jobs: Vec<JobInfo> = queue.jobs(state).try_collect().await?;
+            let jobs = jobs.into_iter().filter(|job| Some(job.entry.index) > arguments.after);
+            json!({"jobs": Vec::from_iter(jobs.take(arguments.limit()).map(job_info_to_json))})
+        }
+        _ => unknown_call(call)?,
+    })
 }
 
 async fn settle(queue: &Queue, arguments: &Arguments) -> Result<Value, Problem> {
     let Arguments { receipts, error, delay_ms, lease_ms, .. } = arguments;
     let lost = match arguments.action.as_str() {
         "ack" => queue.ack(receipts).await?,
+        "release" => queue.release(receipts).await?,
         "retry" => queue.retry(receipts, delay_ms.map(Duration::from_millis), error).await?,
         "extend" => queue.extend(receipts, lease_ms.map(Duration::from_millis)).await?,
         "dead_letter" => queue.dead_letter(receipts, error).await?,
@@ -193,6 +222,18 @@ async fn settle(queue: &Queue, arguments: &Arguments) -> Result<Value, Problem> 
 
 fn job_to_json(job: Job) -> Value {
     json!({"entry": entry_to_json(job.entry), "attempt": job.attempt, "receipt": job.receipt, "lease_ms": millis(job.lease)})
+}
+
+fn job_info_to_json(job: JobInfo) -> Value {
+    json!({
+        "entry": entry_to_json(job.entry),
+        "state": job.state.as_str(),
+        "attempts": job.attempts,
+        "error": job.error.unwrap_or_default(),
+        "worker": job.worker.unwrap_or_default(),
+        "start_ms": job.start_time.map(epoch_millis),
+        "next_ms": job.next_time.map(epoch_millis),
+    })
 }
 
 fn dead_letter_to_json(letter: DeadLetter) -> Value {
@@ -212,5 +253,12 @@ fn queue_to_json(queue: QueueStatus) -> Value {
         "lease_ms": millis(queue.lease),
         "max_attempts": queue.max_attempts,
         "order_by": queue.order_by.unwrap_or_default(),
+        "paused": queue.paused,
+        "scheduled": queue.scheduled,
+        "cancelled": queue.cancelled,
+        "max_leased": queue.max_leased,
+        "rate": queue.rate,
+        "job_timeout_ms": millis(queue.timeout),
+        "on_dead_letter": queue.on_dead_letter.as_str(),
     })
 }

@@ -13,7 +13,8 @@ use synod_member::net::access::Signer;
 
 const AUDIENCE: &str = "synod.dev/dev/dev";
 const ISSUER: &str = "conformance";
-const ALL_PERMISSIONS: [&str; 6] = ["read", "append", "consume", "checkpoint", "delete", "raw"];
+const ALL_PERMISSIONS: [&str; 8] =
+    ["read", "append", "consume", "checkpoint", "delete", "raw", "lock", "schedule"];
 
 /// How the adapter reaches its member.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]

@@ -1,5 +1,5 @@
-//! The survival test: each adapter runs a subscription, a replica and a worker, directly and through the proxy. All of them
-//! share one cluster, and none is restarted between its events.
+//! The survival test: each adapter runs a subscription, a replica, a worker, a lock and a table watch, directly and
+//! through the proxy. All of them share one cluster, and none is restarted between its events.
 
 mod balancer;
 mod events;
@@ -17,9 +17,9 @@ use synod_client::{AppendOptions, Consistency, NewEntry, Query, QueueOptions};
 /// How long a client may take to continue after an event.
 const RECOVERY_TIMEOUT: Duration = Duration::from_secs(45);
 
-/// An adapter with its subscription, replica and worker.
+/// An adapter with its subscription, replica, worker, lock and table watch.
 struct Survivor {
-    /// Also the name of its queue and its checkpoints, the type of its jobs and the tag of their results.
+    /// Also the name of its queue, lock and checkpoints, the type of its jobs and the tag of their results.
     name: String,
     adapter: Adapter,
     subscription: Value,
@@ -27,6 +27,12 @@ struct Survivor {
     waiting: u64,
     /// How many handlers had started before the current event. A released job starts twice.
     started: u64,
+    /// The token of the lock that it holds.
+    token: Value,
+    /// The call that waits for the same lock.
+    lock_waiter: u64,
+    /// The call that waits for the table's next change.
+    table_waiter: u64,
 }
 
 fn eventually(mut holds: impl FnMut() -> anyhow::Result<bool>) -> anyhow::Result<()> {
@@ -50,7 +56,24 @@ impl Survivor {
         self.call("machine_start", json!({"name": self.name, "checkpoint_every": 20}))?;
         // One handler stays free, so that a claim is waiting too.
         self.call("worker_start", json!({"name": self.name, "concurrency": 2}))?;
+        self.wait_for_lock()?;
+        self.token = self.receive(self.lock_waiter)?["token"].take();
+        self.call("lock_watch", json!({"name": self.name, "watch": "lock"}))?;
+        self.wait_for_lock()?;
+        self.call("table_watch", json!({"name": "rounds", "watch": "table"}))?;
+        self.wait_for_row()?;
         self.wait_for_entry()
+    }
+
+    fn wait_for_lock(&mut self) -> anyhow::Result<()> {
+        let arguments = json!({"name": self.name, "ttl_ms": RECOVERY_TIMEOUT.as_millis()});
+        self.lock_waiter = self.adapter.call("lock_acquire", &arguments)?;
+        Ok(())
+    }
+
+    fn wait_for_row(&mut self) -> anyhow::Result<()> {
+        self.table_waiter = self.adapter.call("watch_next", &json!({"watch": "table"}))?;
+        Ok(())
     }
 
     fn wait_for_entry(&mut self) -> anyhow::Result<()> {
@@ -77,6 +100,26 @@ impl Survivor {
         Ok(())
     }
 
+    fn check_table(&mut self, round: u64) -> anyhow::Result<()> {
+        let update = self.receive(self.table_waiter)?;
+        ensure!(update == json!({"reset": false, "values": {"last": command("round", round)}}), "{update}");
+        self.wait_for_row()
+    }
+
+    /// The lock is still held, then passes to its waiter, and the watch shows that.
+    fn check_lock(&mut self) -> anyhow::Result<()> {
+        let held = json!({"lock": self.token});
+        ensure!(self.call("lock_state", held.clone())?["lost"] == false, "it was lost");
+        ensure!(
+            self.call("lock_get", json!({"name": self.name}))?["token"] == self.token,
+            "it has passed on"
+        );
+        self.call("lock_release", held)?;
+        self.token = self.receive(self.lock_waiter)?["token"].take();
+        eventually(|| Ok(self.call("watch_next", json!({"watch": "lock"}))?["token"] == self.token))?;
+        self.wait_for_lock()
+    }
+
     fn check_replica(&mut self, round: u64) -> anyhow::Result<()> {
         let wanted = round.to_string();
         eventually(|| {
@@ -100,6 +143,7 @@ impl Survivor {
     fn await_start(&mut self, round: u64) -> anyhow::Result<()> {
         self.check_subscription(round).context("subscription")?;
         self.check_replica(round).context("replica")?;
+        self.check_table(round).context("table")?;
         eventually(|| Ok(self.call("worker_state", json!({}))?["started"].as_u64() > Some(self.started)))
             .context("worker")
     }
@@ -110,15 +154,18 @@ fn command(key: &str, round: u64) -> String {
     json!({"set": [key, round.to_string()]}).to_string()
 }
 
-/// Appends an entry for the subscriptions and replicas, and a job for each worker.
+/// Appends an entry for the subscriptions, replicas and table watches, and a delayed job for each worker.
 fn append_round(world: &World, survivors: &[Survivor], round: u64, job: Duration) -> anyhow::Result<()> {
     let jobs = survivors.iter().map(|Survivor { name, .. }| {
         NewEntry::new(command("job", round))
             .event_type(name)
+            .delay(Duration::from_millis(100))
             .header("result", name)
             .header("sleep-ms", job.as_millis().to_string())
     });
-    let entries = Vec::from_iter(jobs.chain([NewEntry::new(command("round", round)).event_type("round")]));
+    let entries = Vec::from_iter(
+        jobs.chain([NewEntry::new(command("round", round)).event_type("round").tag("rounds:last")]),
+    );
     eventually(|| {
         match world.runtime.block_on(world.log.append_entries(entries.clone(), AppendOptions::default())) {
             // The members notice freed space with their next check.
@@ -169,14 +216,20 @@ fn run_event(
             one.check_subscription(round + 1),
             one.check_replica(round + 1),
             one.check_worker(world, round + 1),
+            one.check_lock(),
+            one.check_table(round + 1),
         ])
     })?;
-    let (mut counts, all) = ([0; 3], survivors.len());
-    for ((one, [subscription, replica, worker]), long_job) in survivors.iter().zip(results).zip(long_jobs) {
+    let (mut counts, all) = ([0; 5], survivors.len());
+    for ((one, [subscription, replica, worker, lock, table]), long_job) in
+        survivors.iter().zip(results).zip(long_jobs)
+    {
         let results = [
             subscription.context("subscription"),
             replica.context("replica"),
             long_job.and(worker).context("worker"),
+            lock.context("lock"),
+            table.context("table"),
         ];
         for (count, result) in counts.iter_mut().zip(results) {
             match result {
@@ -186,7 +239,7 @@ fn run_event(
         }
     }
     println!("| {} | {} |", event.name, counts.map(|count| format!("{count} of {all}")).join(" | "));
-    Ok(counts == [all; 3])
+    Ok(counts == [all; 5])
 }
 
 /// Runs the events whose names contain one of `only`, or all. Returns whether every client survived them.
@@ -205,13 +258,22 @@ pub(crate) fn run(adapters: &[String], only: &[String]) -> anyhow::Result<bool> 
         for (transport, environment) in [("direct", direct.clone()), ("proxy", remote.environment())] {
             let (name, adapter) =
                 (format!("{} ({transport})", command.join(" ")), Adapter::start(command, environment)?);
-            survivors.push(Survivor { name, adapter, subscription: Value::Null, waiting: 0, started: 0 });
+            survivors.push(Survivor {
+                name,
+                adapter,
+                subscription: Value::Null,
+                waiting: 0,
+                started: 0,
+                token: Value::Null,
+                lock_waiter: 0,
+                table_waiter: 0,
+            });
         }
     }
     let log = runtime.block_on(async { cluster.dev.client(0) })?;
     let mut world = World { cluster, balancer, direct, log, runtime };
     for_all(&mut survivors, |one| one.start(&world))?;
-    println!("| event | subscriptions | replicas | workers |\n|---|---|---|---|");
+    println!("| event | subscriptions | replicas | workers | locks | tables |\n|---|---|---|---|---|---|");
     let is_wanted =
         |event: &&Event| only.is_empty() || only.iter().any(|text| event.name.contains(text.as_str()));
     ensure!(EVENTS.iter().any(|event| is_wanted(&event)), "no event has this text in its name");

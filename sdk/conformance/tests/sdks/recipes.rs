@@ -22,14 +22,12 @@ macro_rules! recipes {
 
 recipes! {
     bank: "bank",
-    cron: "cron",
     feed: "feed",
     jobs: "jobs",
     kv_go: "kv-go",
     kv_python: "kv-python",
     kv_rust: "kv-rust",
     kv_typescript: "kv-typescript",
-    lock: "lock",
     shards: "shards",
     singleton: "singleton",
 }
