@@ -131,6 +131,30 @@ fn queues() {
 
 #[test]
 #[ignore = "suite: interop"]
+fn scheduling() {
+    works("docs/guides/scheduling.md");
+}
+
+#[test]
+#[ignore = "suite: interop"]
+fn locks() {
+    works("docs/guides/locks.md");
+}
+
+#[test]
+#[ignore = "suite: interop"]
+fn tables() {
+    works("docs/guides/tables.md");
+}
+
+#[test]
+#[ignore = "suite: interop"]
+fn recipes() {
+    works("docs/guides/recipes.md");
+}
+
+#[test]
+#[ignore = "suite: interop"]
 fn idempotency() {
     works("docs/guides/idempotency.md");
 }
