@@ -11,8 +11,11 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
         "synod/v1/cluster.proto",
         "synod/v1/consumers.proto",
         "synod/v1/errors.proto",
+        "synod/v1/locks.proto",
         "synod/v1/log.proto",
         "synod/v1/queues.proto",
+        "synod/v1/schedules.proto",
+        "synod/v1/tables.proto",
     ];
     for file in files {
         println!("cargo:rerun-if-changed=proto/{file}");
