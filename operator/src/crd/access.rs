@@ -68,7 +68,8 @@ pub struct Grant {
     /// `read`: entries, checkpoints and the status. `append`: appends and sessions. `consume`: the consumers and queues
     /// whose name begins with the grant's name and a slash. `checkpoint`: saving checkpoints. `delete`: with `append`, deleting
     /// and erasing streams. `raw`: reading deleted entries until they are purged, which replicated state machines need.
-    #[schemars(length(min = 1, max = 6), extend("x-kubernetes-list-type" = "set"))]
+    /// `lock`, and with `append` `schedule`: the locks and schedules whose name begins with the grant's name and a slash.
+    #[schemars(length(min = 1, max = 8), extend("x-kubernetes-list-type" = "set"))]
     pub allow: Vec<Permission>,
 
     /// Limits the grant to the streams of some categories.
@@ -174,6 +175,10 @@ pub enum Permission {
     Delete,
     /// Reading entries as they were appended.
     Raw,
+    /// Locks.
+    Lock,
+    /// Schedules.
+    Schedule,
 }
 
 /// An OpenID Connect provider.

@@ -177,6 +177,7 @@ pub struct Member {
 
 /// The services behind the listeners.
 struct Services {
+    clients: Arc<Service>,
     admin: AdminService,
     backup: BackupService,
     checkpoints: Checkpoints,
@@ -201,8 +202,11 @@ impl Services {
         let (data_dir, name) = (supervisor.config.data_dir.clone(), supervisor.config.name.clone());
         let restorer = backup.restorer(data_dir.clone(), name.clone(), replacements.clone());
         let recovery = Recovery::new(context.clone(), checkpoints.clone(), data_dir, name, replacements);
+        let clients =
+            Arc::new(Service::new(checkpoints.clone(), supervisor.config.max_subscriptions as usize));
         let services = Services {
-            admin: AdminService::new(context.clone(), renewals, recovery),
+            admin: AdminService::new(context.clone(), renewals, recovery, clients.clone()),
+            clients,
             backup: BackupService::new(backup.clone(), restorer),
             checkpoints,
             listener_limits,
@@ -362,7 +366,15 @@ impl Member {
         peer_listener: TcpListener,
         services: &Services,
     ) -> Result<(), StartError> {
-        let Services { admin, backup, checkpoints, listener_limits, socket_metrics, requests } = services;
+        let Services {
+            clients: service,
+            admin,
+            backup,
+            checkpoints,
+            listener_limits,
+            socket_metrics,
+            requests,
+        } = services;
         let secured =
             |listener, limits| Incoming::new(listener, limits, context.tls.clone(), context.known.clone());
         let streams = PeerService::server(context.clone());
@@ -389,8 +401,8 @@ impl Member {
         self.tasks.push(tokio::spawn(
             standard_services::report_health(reporter, self.shared.clone()).in_current_span(),
         ));
-        let service = Arc::new(Service::new(checkpoints.clone(), self.config.max_subscriptions as usize));
-        let applications = api::grpc::routes(&service, requests).add_service(health);
+        self.tasks.push(tokio::spawn(service.clone().run_schedules().in_current_span()));
+        let applications = api::grpc::routes(service, requests).add_service(health);
         let applications = applications.add_service(ExportService::server(checkpoints.clone()));
         // No check by user id: only the sidecar's own user can open the file.
         let own = admin.server(Access::Listener);
@@ -404,7 +416,7 @@ impl Member {
             ServeOptions { budgets, allowed, http_api, observer: observer(requests), gates: None }
         };
         self.serve_unix(router, path, ADMIN_MODE, listener_limits.admin_socket, options(&[], None)).await?;
-        let http_api = api::http::http_api(&service);
+        let http_api = api::http::http_api(service);
         self.serve_client_port(applications.clone(), http_api.clone(), context.tls.clone(), services).await?;
         // The application socket opens last, so that an application that can connect is also served.
         let (path, mode) = (self.config.socket.clone(), self.config.socket_mode);

@@ -199,6 +199,8 @@ fn requests() -> Vec<Seed> {
         entries: vec!["hello".into()],
         condition: Some(v1::Condition::last_index_is(3)),
         ack: None,
+        cancel: None,
+        lock: None,
         fence: Some(9),
         identity: Some(v1::append_request::Identity::Session(v1::SessionCall {
             session: 5,

@@ -5,7 +5,8 @@
 
 use super::audited::Audited;
 use super::grpc::split_request;
-use super::service::{RequestContext, cluster};
+use super::service::declarations::Mode;
+use super::service::{RequestContext, Service, cluster};
 use super::{convert, failure, retention};
 use crate::maintenance::recovery::{ApprovedRecovery, Recovery, Rejected, Survivor};
 use crate::net::audit::Event;
@@ -27,12 +28,12 @@ use synod_proto::admin::v1::admin_server::{Admin, AdminServer};
 use synod_proto::admin::v1::local_server::{Local, LocalServer};
 use synod_proto::admin::v1::{
     AbandonFileRequest, AbandonFileResponse, ChangeRequest, ChangeResponse, ChangeSettingsRequest,
-    ChangeSettingsResponse, InitializeRequest, InitializeResponse, JoinRequest, JoinResponse,
-    ListGrantsRequest, ListGrantsResponse, PlanRecoveryRequest, PlanRecoveryResponse, PlanRetentionRequest,
-    PlanRetentionResponse, PrepareStopRequest, PrepareStopResponse, PurgeRequest, PurgeResponse,
-    RecoverRequest, RecoverResponse, ReleaseGrantRequest, ReleaseGrantResponse, RenewRequest, RenewResponse,
-    SetRetentionRequest, SetRetentionResponse, SetTieringRequest, SetTieringResponse, TransferLeaderRequest,
-    TransferLeaderResponse,
+    ChangeSettingsResponse, InitializeRequest, InitializeResponse, JobDeclarationResults, JobDeclarations,
+    JoinRequest, JoinResponse, ListGrantsRequest, ListGrantsResponse, PlanRecoveryRequest,
+    PlanRecoveryResponse, PlanRetentionRequest, PlanRetentionResponse, PrepareStopRequest,
+    PrepareStopResponse, PurgeRequest, PurgeResponse, RecoverRequest, RecoverResponse, ReleaseGrantRequest,
+    ReleaseGrantResponse, RenewRequest, RenewResponse, SetRetentionRequest, SetRetentionResponse,
+    SetTieringRequest, SetTieringResponse, TransferLeaderRequest, TransferLeaderResponse,
 };
 use synod_proto::v1::{HistoryRequest, HistoryResponse, Reason, StatusRequest, StatusResponse};
 use tokio::sync::{mpsc, oneshot};
@@ -104,6 +105,7 @@ pub struct AdminService {
     shared: Arc<Shared>,
     renewals: mpsc::Sender<Renewal>,
     recovery: Recovery,
+    clients: Arc<Service>,
 }
 
 /// The access check as an interceptor.
@@ -119,8 +121,23 @@ impl Interceptor for AccessInterceptor {
 
 impl AdminService {
     /// A service that passes renewals to the member's supervisor.
-    pub(crate) fn new(peers: Context, renewals: mpsc::Sender<Renewal>, recovery: Recovery) -> AdminService {
-        AdminService { shared: peers.shared.clone(), peers, renewals, recovery }
+    pub(crate) fn new(
+        peers: Context,
+        renewals: mpsc::Sender<Renewal>,
+        recovery: Recovery,
+        clients: Arc<Service>,
+    ) -> AdminService {
+        AdminService { shared: peers.shared.clone(), peers, renewals, recovery, clients }
+    }
+
+    async fn declare_jobs(
+        &self,
+        request: Request<JobDeclarations>,
+        mode: Mode,
+    ) -> Result<Response<JobDeclarationResults>, Status> {
+        let (context, jobs) = split_request(request);
+        retention::ensure_cluster(&self.shared, parse_cluster_id(&jobs.cluster_id)?).await?;
+        Ok(Response::new(self.clients.declare_jobs(&context, jobs, mode).await?))
     }
 
     /// The service behind the access check, for a router.
@@ -230,6 +247,20 @@ impl Admin for AdminService {
         let cluster = parse_cluster_id(&request.cluster_id)?;
         retention::set(&self.shared, cluster, request, context.deadline).await?;
         Ok(Response::new(SetRetentionResponse {}))
+    }
+
+    async fn check_jobs(
+        &self,
+        request: Request<JobDeclarations>,
+    ) -> Result<Response<JobDeclarationResults>, Status> {
+        self.declare_jobs(request, Mode::Check).await
+    }
+
+    async fn apply_jobs(
+        &self,
+        request: Request<JobDeclarations>,
+    ) -> Result<Response<JobDeclarationResults>, Status> {
+        self.declare_jobs(request, Mode::Apply).await
     }
 
     async fn set_tiering(

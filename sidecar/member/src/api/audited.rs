@@ -61,6 +61,7 @@ audit!(Admin {
         history(HistoryRequest) -> HistoryResponse;
         plan_recovery(PlanRecoveryRequest) -> PlanRecoveryResponse;
         plan_retention(PlanRetentionRequest) -> PlanRetentionResponse;
+        check_jobs(JobDeclarations) -> JobDeclarationResults;
         list_grants(ListGrantsRequest) -> ListGrantsResponse;
     }
     changes {
@@ -79,6 +80,8 @@ audit!(Admin {
             |r| format!("{:?}, {:?}", r.policy, r.retention);
         set_tiering(SetTieringRequest) -> SetTieringResponse = "SetTiering",
             |r| format!("enabled {}, local bytes {:?}", r.enabled, r.local_bytes);
+        apply_jobs(JobDeclarations) -> JobDeclarationResults = "ApplyJobs",
+            |r| format!("{} queues, {} schedules", r.queues.len(), r.schedules.len());
         purge(PurgeRequest) -> PurgeResponse = "Purge", |_| String::new();
         abandon_file(AbandonFileRequest) -> AbandonFileResponse = "AbandonFile", |r| r.name.clone();
         release_grant(ReleaseGrantRequest) -> ReleaseGrantResponse = "ReleaseGrant", |r| r.name.clone();

@@ -10,10 +10,12 @@ use bytes::Bytes;
 use std::collections::BTreeMap;
 use std::time::Duration;
 use synod_log::configuration::Configuration;
+use synod_log::due::Due;
 use synod_log::limits;
 use synod_log::query::{Query, QueryItem};
 use synod_log::settings::{ElectionSettings, Limits, Retention, Settings};
 use synod_log::state_machine::Reply;
+use synod_log::state_machine::locks::LockToken;
 use synod_log::value::{self, Append, Condition, Entry, LogEntry, Marker, Operation, Preconditions};
 use synod_paxos::status::{MemberState, Role};
 use synod_paxos::{ClusterId, Index, MemberId, SessionId, Slot, Status};
@@ -21,6 +23,10 @@ use synod_proto::v1::{self, Reason, append_request};
 
 /// This program's version.
 pub(super) const VERSION: &str = env!("CARGO_PKG_VERSION");
+/// The longest delay of an entry: 100 years.
+pub(super) const MAX_DELAY: Duration = Duration::from_secs(36_525 * 86_400);
+/// The beginning of the year 2200, in microseconds. A later due time is more likely in the wrong unit.
+const DUE_TIME_END: u64 = 7_258_118_400_000_000;
 
 fn millis(span: Duration) -> u64 {
     u64::try_from(span.as_millis()).unwrap_or(u64::MAX)
@@ -281,21 +287,42 @@ fn check_header_count(headers: usize) -> Result<()> {
     Err(Box::new(failure::rejected(Reason::RequestTooLarge, message)))
 }
 
-fn new_entries(entries: Vec<v1::NewEntry>) -> Result<Vec<Entry>> {
+pub(super) fn new_entries(entries: Vec<v1::NewEntry>) -> Result<Vec<Entry>> {
     check_header_count(entries.iter().map(|entry| entry.headers.len()).sum())?;
     // Not `collect`: it would reuse the request's larger allocation, and keep it for as long as the append waits.
     let mut converted = Vec::with_capacity(entries.len());
-    for v1::NewEntry { payload, headers, r#type, tags, tombstone } in entries {
-        converted.push(if tombstone != 0 {
-            new_tombstone(tombstone, &tags, payload.is_empty() && headers.is_empty() && r#type.is_empty())?
+    for v1::NewEntry { payload, headers, r#type, tags, tombstone, due } in entries {
+        let entry = if tombstone != 0 {
+            new_tombstone(
+                tombstone,
+                &tags,
+                payload.is_empty() && headers.is_empty() && r#type.is_empty() && due.is_none(),
+            )?
         } else if headers.is_empty() && r#type.is_empty() && tags.is_empty() {
             Entry::from(payload)
         } else {
             let entry = Entry::new(payload, &headers).map_err(failure::invalid)?;
             entry.with_tags(&r#type, &tags).map_err(failure::invalid)?
+        };
+        converted.push(match due {
+            Some(due) => entry.with_due(new_due(due)?),
+            None => entry,
         });
     }
     Ok(converted)
+}
+
+fn new_due(due: v1::new_entry::Due) -> Result<Due> {
+    match due {
+        v1::new_entry::Due::Delay(delay) => synod_proto::span(&delay)
+            .filter(|delay| *delay <= MAX_DELAY)
+            .map(Due::After)
+            .ok_or_else(|| failure::invalid("`delay` must be between 0 and 100 years")),
+        v1::new_entry::Due::DueTime(time) => synod_proto::micros(&time)
+            .filter(|micros| *micros < DUE_TIME_END)
+            .map(|micros| Due::At(synod_log::Time(micros)))
+            .ok_or_else(|| failure::invalid("`due_time` must be a valid time in the years 1970 to 2199")),
+    }
 }
 
 fn new_tombstone(kind: i32, tags: &[String], has_only_tags: bool) -> Result<Entry> {
@@ -306,7 +333,9 @@ fn new_tombstone(kind: i32, tags: &[String], has_only_tags: bool) -> Result<Entr
     };
     match tags {
         [tag] if has_only_tags => Entry::tombstone(tag, marker).map_err(failure::invalid),
-        _ => Err(failure::invalid("a tombstone has exactly one tag, and no payload, headers or type")),
+        _ => Err(failure::invalid(
+            "a tombstone has exactly one tag, and no payload, headers or type, and no due time",
+        )),
     }
 }
 
@@ -335,22 +364,35 @@ pub(super) fn entry(index: u64, logged: LogEntry) -> v1::Entry {
         Some(Marker::Delete) => v1::Tombstone::Delete,
         Some(Marker::Erase) => v1::Tombstone::Erase,
         Some(Marker::Idle) => v1::Tombstone::Idle,
-        Some(Marker::Redacted | Marker::KeyOnly) | None => v1::Tombstone::Unspecified,
+        Some(Marker::Redacted | Marker::KeyOnly | Marker::Withdrawal) | None => v1::Tombstone::Unspecified,
     });
     let redacted = entry.marker() == Some(Marker::Redacted);
-    v1::Entry { index, payload: entry.payload, time, headers, r#type, tags, grant, tombstone, redacted }
+    let due_time = entry.due_time().map(|time| synod_proto::timestamp(time.0));
+    v1::Entry {
+        index,
+        payload: entry.payload,
+        time,
+        headers,
+        due_time,
+        r#type,
+        tags,
+        grant,
+        tombstone,
+        redacted,
+    }
 }
 
-/// An append to the log with this id, in the core's form.
+/// An append to the log with this id, in the core's form. The service resolves its `cancel`.
 pub(super) fn append(
     request: v1::AppendRequest,
     log: impl FnOnce() -> Option<ClusterId>,
 ) -> Result<Operation> {
-    let v1::AppendRequest { entries, condition: wanted, ack, fence, identity } = request;
+    let v1::AppendRequest { entries, condition: wanted, ack, cancel: _, lock, fence, identity } = request;
+    let lock = lock.map(|v1::LockToken { name, token }| LockToken { name, token });
     let condition = wanted.map(condition).transpose()?;
     let ack = ack.map(|ack| receipts::acknowledgement(ack, log())).transpose()?;
-    let preconditions = (condition.is_some() || ack.is_some())
-        .then(|| Box::new(Preconditions { condition, ack, ..Preconditions::default() }));
+    let preconditions = (condition.is_some() || ack.is_some() || lock.is_some())
+        .then(|| Box::new(Preconditions { condition, ack, lock, ..Preconditions::default() }));
     let identity = match identity {
         None => value::Identity::None,
         Some(append_request::Identity::Session(call)) => value::Identity::Session {

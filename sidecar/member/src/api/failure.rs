@@ -137,6 +137,7 @@ fn invalid_command(error: &CommandError) -> Failure {
         | CommandError::Header(_)
         | CommandError::Query(_)
         | CommandError::Queue(_)
+        | CommandError::Field(_)
         | CommandError::ConditionTooExpensive
         | CommandError::Marker
         | CommandError::TooManyDeletions
@@ -199,6 +200,10 @@ fn state_error(error: &ApplyError) -> Failure {
         ApplyError::NoSuchQueue { .. } => with_reason(Reason::UnknownQueue),
         ApplyError::QueueExists { .. } => with_reason(Reason::QueueExists),
         ApplyError::TooManyQueues => with_reason(Reason::TooManyQueues),
+        ApplyError::LockLost => with_reason(Reason::LockLost),
+        ApplyError::TooManyLocks => with_reason(Reason::TooManyLocks),
+        ApplyError::TooManySchedules => with_reason(Reason::TooManySchedules),
+        ApplyError::StaleTick => with_reason(Reason::VersionConflict),
         ApplyError::Demoted(_) => with_reason(Reason::Demoted).retry_after(DEMOTED_RETRY_HINT),
         ApplyError::DemotionChange(_) => with_reason(Reason::DemotionConflict),
         // These have rejections of their own.

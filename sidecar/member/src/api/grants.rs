@@ -30,6 +30,8 @@ pub(super) async fn usage(shared: &Shared) -> Result<Vec<GrantUsage>> {
         queues: holdings.queues,
         queue_rows: holdings.queue_rows as u64,
         checkpoints: holdings.checkpoints,
+        lock_rows: holdings.lock_rows as u64,
+        schedules: holdings.schedules,
         retention_hold: holdings.retention_hold.map(synod_proto::duration),
         retention_hold_limit: limits.get(&name).copied().map(synod_proto::duration),
     });
@@ -49,11 +51,18 @@ pub(super) async fn release(
     deadline: Instant,
 ) -> Result<Option<GrantUsage>> {
     let holds_any = |grant: &GrantUsage| {
-        grant.session_rows > 0
-            || [&grant.consumers, &grant.queues, &grant.checkpoints].iter().any(|names| !names.is_empty())
+        grant.session_rows + grant.lock_rows > 0
+            || [&grant.consumers, &grant.queues, &grant.checkpoints, &grant.schedules]
+                .iter()
+                .any(|names| !names.is_empty())
     };
     let held = list(shared, deadline).await?.into_iter().find(|grant| grant.name == name && holds_any(grant));
-    let Some(held) = held else { return Ok(None) };
+    // The state does not say whose timers wait, so they may be those of any grant.
+    let may_have_timers = (1..=synod_log::limits::GRANT_NAME_BYTES).contains(&name.len())
+        && shared.handle().inspect(|system| system.timers.next_tick.is_some()).await? == Some(true);
+    let revoked = !shared.access().grants().contains_key(name.as_str());
+    let timers = may_have_timers.then(|| GrantUsage { name: name.clone(), revoked, ..GrantUsage::default() });
+    let Some(held) = held.or(timers) else { return Ok(None) };
     if shared.access().version().is_empty() && held.revoked && !force {
         return Err(failure::invalid(
             "this member has no access file, so it cannot tell which grants are revoked: use --force",

@@ -17,6 +17,7 @@ pub(crate) mod http;
 pub mod listen;
 mod log_id;
 pub(crate) mod metric_labels;
+pub mod payload_json;
 pub mod proxy;
 mod receipts;
 mod retention;

@@ -52,7 +52,7 @@ async fn propose(shared: &Shared, operation: impl Into<Operation>, deadline: Ins
     Ok(shared.handle().propose_and_wait(operation.into(), Some(deadline)).await.map(drop)?)
 }
 
-async fn ensure_cluster(shared: &Shared, cluster: ClusterId) -> Result<()> {
+pub(super) async fn ensure_cluster(shared: &Shared, cluster: ClusterId) -> Result<()> {
     match shared.handle().status().await?.status.cluster.filter(|actual| *actual != cluster) {
         Some(actual) => Err(failure::rejection(&Rejection::OtherCluster { actual }).into()),
         None => Ok(()),

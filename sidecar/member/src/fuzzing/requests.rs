@@ -103,7 +103,7 @@ impl RequestGenerator {
     }
 
     /// An entry: one in four has headers.
-    fn entry(&mut self) -> Entry {
+    pub(super) fn entry(&mut self) -> Entry {
         let payload = Bytes::from(self.name());
         let count = if self.byte().is_multiple_of(4) { self.byte() % 40 } else { 0 };
         let headers = (0..count).map(|_| (self.name(), self.name())).collect();
@@ -131,6 +131,8 @@ impl RequestGenerator {
         match kind % 11 {
             _ if kind >= 192 => self.queue_operation(),
             _ if kind >= 144 => Operation::Append(self.tagged_append()),
+            _ if kind >= 132 => self.lock_operation(),
+            _ if kind >= 121 => self.schedule_operation(),
             0 if self.byte().is_multiple_of(2) => Operation::Session(SessionOperation::Open),
             0 => Operation::Session(SessionOperation::OpenAs { session: SessionId(self.number()) }),
             1 => Operation::Session(SessionOperation::Close { session: SessionId(self.number()) }),

@@ -2,15 +2,15 @@
 
 use super::requests::RequestGenerator;
 use std::time::Duration;
-use synod_log::{Index, Time};
-use synod_log::state_machine::locks::{LockAction, LockOperation, LockRequest};
-use synod_log::state_machine::schedules::{MissedTicks, ScheduleAction, ScheduleConfig, ScheduleOperation};
 use synod_log::query::{Query, QueryItem, TermHash};
+use synod_log::state_machine::locks::{LockAction, LockOperation, LockRequest};
 use synod_log::state_machine::queues::{
     Acknowledgement, JobAction, Match, QueueAction, QueueConfig, QueueOperation, QueueUpdate, Receipt, Scan,
     Settlement, Withdrawal,
 };
+use synod_log::state_machine::schedules::{MissedTicks, ScheduleAction, ScheduleConfig, ScheduleOperation};
 use synod_log::value::{Append, Condition, IndexCheck, Operation, Preconditions};
+use synod_log::{Index, Time};
 
 impl RequestGenerator {
     /// Usually one of a few names, so that requests refer to the same streams and queues.
@@ -113,7 +113,10 @@ impl RequestGenerator {
             3 => LockAction::Leave(holder),
             kind => {
                 let (value, ttl) = (self.name().into(), Duration::from_secs(self.likely_number()));
-                LockAction::Acquire { request: LockRequest { holder, value, ttl, nonce: number }, waits: kind > 4 }
+                LockAction::Acquire {
+                    request: LockRequest { holder, value, ttl, nonce: number },
+                    waits: kind > 4,
+                }
             }
         };
         Operation::Lock(Box::new(LockOperation { name: self.common_name(), action }))
@@ -124,7 +127,11 @@ impl RequestGenerator {
         let config = ScheduleConfig { cron, time_zone, entry: self.entry(), missed: MissedTicks::All };
         let action = match self.byte() % 4 {
             0 => ScheduleAction::Delete,
-            _ => ScheduleAction::Put { config, next: Time(self.number()), start: self.optional_number().map(Time) },
+            _ => ScheduleAction::Put {
+                config,
+                next: Time(self.number()),
+                start: self.optional_number().map(Time),
+            },
         };
         Operation::Schedule(Box::new(ScheduleOperation { name: self.common_name(), action }))
     }

@@ -1,6 +1,6 @@
 //! The permission that each request needs, for gRPC and HTTP alike. A request without a rule is denied.
 
-use crate::net::access::Permission::{self, Append, Checkpoint, Consume, Read};
+use crate::net::access::Permission::{self, Append, Checkpoint, Consume, Lock, Read, Schedule};
 
 /// How a response is delivered, which decides how it is ended early.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -54,6 +54,24 @@ const RULES: &[Rule] = &[
     rule("/synod.v1.Queues/ListDeadLetters", Some(Consume), Delivery::Unary),
     rule("/synod.v1.Queues/Requeue", Some(Consume), Delivery::Unary),
     rule("/synod.v1.Queues/Discard", Some(Consume), Delivery::Unary),
+    rule("/synod.v1.Queues/Update", Some(Consume), Delivery::Unary),
+    rule("/synod.v1.Queues/ListJobs", Some(Consume), Delivery::Unary),
+    rule("/synod.v1.Queues/GetJob", Some(Consume), Delivery::Unary),
+    rule("/synod.v1.Queues/Cancel", Some(Consume), Delivery::Unary),
+    rule("/synod.v1.Queues/RetryNow", Some(Consume), Delivery::Unary),
+    rule("/synod.v1.Locks/Acquire", Some(Lock), Delivery::Unary),
+    rule("/synod.v1.Locks/Renew", Some(Lock), Delivery::Unary),
+    rule("/synod.v1.Locks/Release", Some(Lock), Delivery::Unary),
+    rule("/synod.v1.Locks/Get", Some(Lock), Delivery::Unary),
+    rule("/synod.v1.Locks/List", Some(Lock), Delivery::Unary),
+    rule("/synod.v1.Locks/Watch", Some(Lock), Delivery::Watch),
+    rule("/synod.v1.Tables/Get", Some(Read), Delivery::Unary),
+    rule("/synod.v1.Tables/List", Some(Read), Delivery::Unary),
+    rule("/synod.v1.Tables/Watch", Some(Read), Delivery::Watch),
+    rule("/synod.v1.Schedules/Put", Some(Schedule), Delivery::Unary),
+    rule("/synod.v1.Schedules/Get", Some(Schedule), Delivery::Unary),
+    rule("/synod.v1.Schedules/List", Some(Schedule), Delivery::Unary),
+    rule("/synod.v1.Schedules/Delete", Some(Schedule), Delivery::Unary),
     rule("/synod.v1.Checkpoints/Save", Some(Checkpoint), Delivery::Unary),
     rule("/synod.v1.Checkpoints/Resume", Some(Checkpoint), Delivery::Unary),
     rule("/synod.v1.Checkpoints/Delete", Some(Checkpoint), Delivery::Unary),

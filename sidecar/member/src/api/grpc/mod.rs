@@ -16,8 +16,11 @@ use std::sync::Arc;
 use synod_proto::v1::checkpoints_server::{Checkpoints, CheckpointsServer};
 use synod_proto::v1::cluster_server::{Cluster, ClusterServer};
 use synod_proto::v1::consumers_server::{Consumers, ConsumersServer};
+use synod_proto::v1::locks_server::{Locks, LocksServer};
 use synod_proto::v1::log_server::{Log, LogServer};
 use synod_proto::v1::queues_server::{Queues, QueuesServer};
+use synod_proto::v1::schedules_server::{Schedules, SchedulesServer};
+use synod_proto::v1::tables_server::{Tables, TablesServer};
 use synod_proto::v1::*;
 use tonic::service::Routes;
 use tonic::{Request, Response, Status, Streaming};
@@ -29,6 +32,10 @@ const MAX_LOG_MESSAGE_BYTES: usize = 4 << 20;
 const MAX_CHECKPOINT_MESSAGE_BYTES: usize = 2 << 20;
 /// Largest message of the queues service, in bytes: more than the largest query or list of receipts.
 const MAX_QUEUE_MESSAGE_BYTES: usize = 128 << 10;
+/// Largest message of the tables service, in bytes: more than the longest list of keys.
+const MAX_TABLE_MESSAGE_BYTES: usize = 128 << 10;
+/// Largest message of the locks and schedules services, in bytes: enough for an oversized value to get its own error.
+const MAX_VALUE_MESSAGE_BYTES: usize = 32 << 10;
 /// Largest message of the other services, in bytes: they carry a name and a number at most.
 const MAX_SMALL_MESSAGE_BYTES: usize = 4 << 10;
 
@@ -50,11 +57,17 @@ pub(crate) fn routes(service: &Arc<Service>, metrics: &RequestMetrics) -> Routes
         CheckpointsServer::new(adapter.clone()).max_decoding_message_size(MAX_CHECKPOINT_MESSAGE_BYTES);
     let consumers = ConsumersServer::new(adapter.clone()).max_decoding_message_size(MAX_SMALL_MESSAGE_BYTES);
     let queues = QueuesServer::new(adapter.clone()).max_decoding_message_size(MAX_QUEUE_MESSAGE_BYTES);
+    let locks = LocksServer::new(adapter.clone()).max_decoding_message_size(MAX_VALUE_MESSAGE_BYTES);
+    let tables = TablesServer::new(adapter.clone()).max_decoding_message_size(MAX_TABLE_MESSAGE_BYTES);
+    let schedules = SchedulesServer::new(adapter.clone()).max_decoding_message_size(MAX_VALUE_MESSAGE_BYTES);
     let cluster = ClusterServer::new(adapter).max_decoding_message_size(MAX_SMALL_MESSAGE_BYTES);
     let shared = || service.shared.clone();
     let routes = Routes::new(WithErrorDetails::new(log, shared()))
         .add_service(WithErrorDetails::new(consumers, shared()))
         .add_service(WithErrorDetails::new(queues, shared()))
+        .add_service(WithErrorDetails::new(locks, shared()))
+        .add_service(WithErrorDetails::new(tables, shared()))
+        .add_service(WithErrorDetails::new(schedules, shared()))
         .add_service(WithErrorDetails::new(checkpoints, shared()))
         .add_service(WithErrorDetails::new(cluster, shared()));
     standard_services::reflection_service().into_iter().fold(routes, Routes::add_service)
@@ -148,6 +161,56 @@ adapt! {
         list_dead_letters(ListDeadLettersRequest) -> ListDeadLettersResponse = list_dead_letters;
         requeue(DeadLettersRequest) -> DeadLettersResponse = requeue;
         discard(DeadLettersRequest) -> DeadLettersResponse = discard;
+        update(UpdateQueueRequest) -> UpdateQueueResponse = update_queue;
+        list_jobs(ListJobsRequest) -> ListJobsResponse = list_jobs;
+        get_job(GetJobRequest) -> GetJobResponse = get_job;
+        cancel(JobsRequest) -> JobsResponse = cancel_jobs;
+        retry_now(JobsRequest) -> JobsResponse = retry_jobs;
+    }
+}
+
+adapt! {
+    Locks {
+        acquire(AcquireLockRequest) -> AcquireLockResponse = acquire_lock;
+        renew(RenewLockRequest) -> RenewLockResponse = renew_lock;
+        release(ReleaseLockRequest) -> ReleaseLockResponse = release_lock;
+        get(GetLockRequest) -> GetLockResponse = get_lock;
+        list(ListLocksRequest) -> ListLocksResponse = list_locks;
+    }
+    type WatchStream = RpcStream<WatchLockResponse>;
+
+    async fn watch(&self, request: Request<WatchLockRequest>) -> RpcResult<Self::WatchStream> {
+        let (context, request) = split_request(request);
+        Ok(streaming_response(self.service.watch_lock(&context, request).await?))
+    }
+}
+
+adapt! {
+    Tables {}
+    type WatchStream = RpcStream<WatchTableResponse>;
+
+    async fn get(&self, request: Request<GetRowsRequest>) -> RpcResult<GetRowsResponse> {
+        let (context, request) = split_request(request);
+        Ok(page_response(self.service.get_rows(&context, request).await?))
+    }
+
+    async fn list(&self, request: Request<ListRowsRequest>) -> RpcResult<ListRowsResponse> {
+        let (context, request) = split_request(request);
+        Ok(page_response(self.service.list_rows(&context, request).await?))
+    }
+
+    async fn watch(&self, request: Request<WatchTableRequest>) -> RpcResult<Self::WatchStream> {
+        let (context, request) = split_request(request);
+        Ok(streaming_response(self.service.watch_table(&context, request).await?))
+    }
+}
+
+adapt! {
+    Schedules {
+        put(PutScheduleRequest) -> PutScheduleResponse = put_schedule;
+        get(GetScheduleRequest) -> GetScheduleResponse = get_schedule;
+        list(ListSchedulesRequest) -> ListSchedulesResponse = list_schedules;
+        delete(DeleteScheduleRequest) -> DeleteScheduleResponse = delete_schedule;
     }
 }
 

@@ -7,8 +7,17 @@ use tonic_health::server::HealthReporter;
 use tonic_reflection::server::v1::{ServerReflection, ServerReflectionServer};
 
 /// The services whose health is reported; the empty name stands for the member as a whole.
-const SERVICE_NAMES: [&str; 6] =
-    ["", "synod.v1.Log", "synod.v1.Consumers", "synod.v1.Queues", "synod.v1.Checkpoints", "synod.v1.Cluster"];
+const SERVICE_NAMES: [&str; 9] = [
+    "",
+    "synod.v1.Log",
+    "synod.v1.Consumers",
+    "synod.v1.Queues",
+    "synod.v1.Locks",
+    "synod.v1.Tables",
+    "synod.v1.Schedules",
+    "synod.v1.Checkpoints",
+    "synod.v1.Cluster",
+];
 
 /// The reflection service for every service of the socket and the details of failures; `None` if the
 /// descriptors cannot be read, which is logged.

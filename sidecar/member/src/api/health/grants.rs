@@ -34,6 +34,8 @@ pub(super) fn register_grants(registry: &mut Registry, grants: &[GrantUsage]) {
             ("queues", grant.queues.len() as u64),
             ("jobs", grant.queue_rows),
             ("checkpoints", grant.checkpoints.len() as u64),
+            ("locks", grant.lock_rows),
+            ("schedules", grant.schedules.len() as u64),
         ] {
             let labels = [("grant", grant.name.clone()), ("table", table.to_owned())];
             family.get_or_create(&labels).set(i64::try_from(rows).unwrap_or(i64::MAX));

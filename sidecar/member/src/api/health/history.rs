@@ -1,5 +1,6 @@
 //! Metrics of the history files and of purging.
 
+use super::coordination::CoordinationSample;
 use crate::replica::history::store::HistoryStore;
 use crate::replica::shared::Shared;
 use prometheus_client::metrics::counter::ConstCounter;
@@ -8,6 +9,7 @@ use prometheus_client::registry::Registry;
 use synod_log::history::{HistoryFile, LocalCopy, RemoteCopy};
 use synod_log::state_machine::history::History;
 
+/// Also registers the metrics of locks and schedules, so that a scrape reads the applied state once.
 pub(super) async fn register_history(registry: &mut Registry, shared: &Shared) {
     let handle = shared.handle();
     let read = handle.inspect(|state| {
@@ -18,9 +20,12 @@ pub(super) async fn register_history(registry: &mut Registry, shared: &Shared) {
             state.unsealed_bytes(),
             purge.through,
             purge.age.unwrap_or_default(),
+            CoordinationSample::new(state),
         )
     });
-    let (history, stored, unsealed, purged, age) = read.await.ok().flatten().unwrap_or_default();
+    let (history, stored, unsealed, purged, age, coordination) =
+        read.await.ok().flatten().unwrap_or_default();
+    coordination.register(registry);
     registry.register(
         "stored_bytes",
         "Bytes of all slots so far, as retention counts them",

@@ -1,6 +1,7 @@
 //! The health port: /startupz, /readyz, /livez and /metrics.
 
 pub(crate) mod backup;
+mod coordination;
 mod disk_usage;
 mod grants;
 mod history;

@@ -3,6 +3,7 @@
 use super::filter::{JsonQuery, List};
 use super::parameters::MAX_JOBS;
 use super::problem::Problem;
+use crate::api::entry_json::read_time;
 use axum::http::HeaderMap;
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
@@ -12,7 +13,9 @@ use serde::de::{Deserializer, Error as _, IgnoredAny, MapAccess, SeqAccess, Visi
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::fmt;
+use std::time::Duration;
 use synod_log::limits;
+use synod_proto::v1::new_entry::Due;
 use synod_proto::v1::{self, AppendRequest, NewEntry, Reason};
 
 /// Largest number of entries in one append.
@@ -32,6 +35,8 @@ pub(super) struct NewEntries {
     condition: Option<Condition>,
     /// Acknowledge these jobs together with the append: both happen, or neither.
     ack: Option<Acknowledgement>,
+    /// Cancel these jobs together with the append: both happen, or neither.
+    cancel: Option<Cancellation>,
 }
 
 /// An optimistic concurrency check, decided atomically with the append.
@@ -63,6 +68,17 @@ struct Acknowledgement {
     receipts: List<String, MAX_JOBS>,
 }
 
+/// Jobs of one queue that an append cancels.
+#[derive(Debug, Deserialize, Serialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+struct Cancellation {
+    /// The queue's name.
+    queue: String,
+    /// The indexes of the jobs. Those that have finished are ignored.
+    #[schemars(with = "Vec<u64>", length(min = 1, max = MAX_JOBS))]
+    indexes: List<u64, MAX_JOBS>,
+}
+
 /// An entry: one of `text`, `base64` and `tombstone`.
 #[derive(Debug, Default, Deserialize, Serialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
@@ -85,6 +101,10 @@ pub(super) struct JsonNewEntry {
     tags: List<String, { limits::TAGS }>,
     /// Makes this entry a tombstone, which deletes its stream. It has exactly one tag and nothing else.
     tombstone: Option<Tombstone>,
+    /// Queues deliver it this many milliseconds after the append, at most 100 years.
+    delay_ms: Option<u64>,
+    /// Queues deliver it at this time (RFC 3339), instead of `delay_ms`.
+    due_time: Option<String>,
 }
 
 /// How a stream is deleted. With `erase`, its bytes are purged by a deadline, also from entries that are in other streams.
@@ -178,6 +198,17 @@ pub(super) fn entry_headers(headers: &HeaderMap) -> Result<BTreeMap<String, Stri
     Ok(found)
 }
 
+/// When an entry is due, by one of the two ways to say so.
+pub(super) fn due(delay_ms: Option<u64>, due_time: Option<&str>) -> Result<Option<Due>, Problem> {
+    match (delay_ms, due_time.map(read_time)) {
+        (None, None) => Ok(None),
+        (Some(millis), None) => Ok(Some(Due::Delay(synod_proto::duration(Duration::from_millis(millis))))),
+        (None, Some(Some(time))) => Ok(Some(Due::DueTime(synod_proto::timestamp(time.0)))),
+        (None, Some(None)) => Err(Problem::invalid("due_time must be a time such as 2030-01-31T12:00:00Z")),
+        (Some(_), Some(_)) => Err(Problem::invalid("give either delay_ms or due_time")),
+    }
+}
+
 /// The content of a JSON body.
 pub(super) fn parse(body: &[u8]) -> Result<AppendRequest, Problem> {
     let many: NewEntries = serde_json::from_slice(body).map_err(|error| {
@@ -204,6 +235,7 @@ pub(super) fn parse(body: &[u8]) -> Result<AppendRequest, Problem> {
         entries: entries.collect::<Result<_, _>>()?,
         condition,
         ack,
+        cancel: many.cancel.map(|jobs| v1::Cancellation { queue: jobs.queue, indexes: jobs.indexes.0 }),
         ..AppendRequest::default()
     })
 }
@@ -233,6 +265,7 @@ impl JsonNewEntry {
             r#type: self.event_type,
             tags: self.tags.0,
             tombstone,
+            due: due(self.delay_ms, self.due_time.as_deref())?,
         })
     }
 }

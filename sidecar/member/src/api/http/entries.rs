@@ -76,6 +76,7 @@ pub(super) async fn submit(service: &Service, content: AppendRequest, incoming: 
     }
     let mut request = AppendRequest {
         fence: incoming.query.number("fence")?,
+        lock: super::locks::required_lock(&incoming.query)?,
         identity: key.map(|key| Identity::Key(IdempotencyKey { key, minted_at })),
         ..content
     };
@@ -106,7 +107,7 @@ fn parse_body(body: Bytes, request_headers: &HeaderMap) -> Result<AppendRequest,
     }
 }
 
-/// Applies the parameters `type`, `tag` and `expected`, and the `stream` of the path, which may be empty.
+/// Applies the parameters `type`, `tag`, `delay_ms`, `due_time` and `expected`, and the `stream` of the path, which may be empty.
 fn add_parameters(request: &mut AppendRequest, query: &input::Query, stream: String) -> Result<(), Problem> {
     let event_type = query.nonempty_text("type")?;
     let tags: Vec<&String> =
@@ -119,7 +120,13 @@ fn add_parameters(request: &mut AppendRequest, query: &input::Query, stream: Str
         let message = "the entries have too many or too long tags together: split the request";
         return Err(Problem::new(Reason::RequestTooLarge, message));
     }
+    let due = append_body::due(query.number("delay_ms")?, query.text("due_time"))?;
     for entry in &mut request.entries {
+        if let Some(due) = due
+            && entry.due.replace(due).is_some()
+        {
+            return Err(Problem::invalid("give the due time either as a parameter or in the body"));
+        }
         if let Some(event_type) = event_type {
             if !entry.r#type.is_empty() {
                 return Err(Problem::invalid("give the type either as a parameter or in the body"));
@@ -222,7 +229,7 @@ fn requested_start(query: &input::Query) -> Result<Option<Start>, Problem> {
 }
 
 /// Returns the index after the event `id`, which is `INDEX@LOG` or a bare index.
-fn resume_index(service: &Service, id: &HeaderValue) -> Result<u64, Problem> {
+pub(super) fn resume_index(service: &Service, id: &HeaderValue) -> Result<u64, Problem> {
     let invalid = || Problem::invalid("the header Last-Event-ID is neither INDEX@LOG nor an index");
     let id = id.to_str().map_err(|_| invalid())?;
     let (index, log) = id.split_once('@').map_or((id, None), |(index, log)| (index, Some(log)));

@@ -9,13 +9,16 @@ mod events;
 mod filter;
 mod info;
 mod input;
+mod locks;
 mod openapi;
 mod parameters;
 mod problem;
 mod queues;
 mod role;
 mod routes;
+mod schedules;
 mod streams;
+mod tables;
 
 use super::log_id::LogHeader;
 use super::service::{RequestContext, Service};
@@ -87,25 +90,30 @@ async fn serve(State(service): State<Arc<Service>>, request: Request) -> Respons
     response
 }
 
-async fn dispatch(service: &Service, log: &LogHeader, request: Request) -> ApiResult {
+async fn dispatch(service: &Arc<Service>, log: &LogHeader, request: Request) -> ApiResult {
     let (parts, body) = request.into_parts();
     let found = parse_request(&parts);
     let endpoint = found.as_ref().ok().map(|(route, ..)| route.endpoint);
     let rejected = log.rejection(&parts.headers).or_else(|| unsupported_precondition(&parts));
     // A client that gets its response while it still sends may mistake that for a broken connection.
     let body = match endpoint {
-        Some(Endpoint::Append | Endpoint::AppendToStream | Endpoint::SaveCheckpoint)
-            if rejected.is_none() =>
-        {
-            body
-        }
+        Some(
+            Endpoint::Append
+            | Endpoint::AppendToStream
+            | Endpoint::PutRow
+            | Endpoint::PutSchedule
+            | Endpoint::SaveCheckpoint,
+        ) if rejected.is_none() => body,
         Some(Endpoint::SaveCheckpoint) => checkpoints::discard(body).await,
         _ => {
             // Ignoring it would create a queue of every entry, or settle jobs or delete a stream with other options than
             // were meant.
             if input::discard_body(body).await
                 && endpoint.is_some()
-                && (parts.uri.path().starts_with("/v1/queues/") || endpoint == Some(Endpoint::DeleteStream))
+                && (["/v1/queues/", "/v1/locks/", "/v1/tables/"]
+                    .iter()
+                    .any(|path| parts.uri.path().starts_with(path))
+                    || endpoint == Some(Endpoint::DeleteStream))
             {
                 return Err(Problem::invalid("this request has no body: pass its options as URL parameters"));
             }
@@ -123,7 +131,7 @@ async fn dispatch(service: &Service, log: &LogHeader, request: Request) -> ApiRe
     handle(service, route.endpoint, incoming).await.map_err(with_outcome)
 }
 
-async fn handle(service: &Service, endpoint: Endpoint, incoming: ApiRequest) -> ApiResult {
+async fn handle(service: &Arc<Service>, endpoint: Endpoint, incoming: ApiRequest) -> ApiResult {
     match endpoint {
         Endpoint::Append | Endpoint::AppendToStream => entries::append(service, incoming).await,
         Endpoint::ReadStream => streams::read(service, incoming).await,
@@ -155,6 +163,27 @@ async fn handle(service: &Service, endpoint: Endpoint, incoming: ApiRequest) -> 
         Endpoint::ListDeadLetters => queues::list_dead_letters(service, incoming).await,
         Endpoint::RequeueDeadLetters => queues::requeue(service, incoming).await,
         Endpoint::DiscardDeadLetters => queues::discard(service, incoming).await,
+        Endpoint::UpdateQueue => queues::update(service, incoming).await,
+        Endpoint::ReleaseJobs => queues::release(service, incoming).await,
+        Endpoint::ListJobs => queues::list_jobs(service, incoming).await,
+        Endpoint::GetJob => queues::get_job(service, incoming).await,
+        Endpoint::CancelJobs => queues::cancel(service, incoming).await,
+        Endpoint::RetryJobsNow => queues::retry_now(service, incoming).await,
+        Endpoint::ListLocks => locks::list(service, incoming).await,
+        Endpoint::GetLock => locks::get(service, incoming).await,
+        Endpoint::AcquireLock => locks::acquire(service, incoming).await,
+        Endpoint::RenewLock => locks::renew(service, incoming).await,
+        Endpoint::ReleaseLock => locks::release(service, incoming).await,
+        Endpoint::WatchLock => locks::watch(service, incoming).await,
+        Endpoint::ListRows => tables::list(service, incoming).await,
+        Endpoint::GetRow => tables::get(service, incoming).await,
+        Endpoint::PutRow => tables::put(service, incoming).await,
+        Endpoint::DeleteRow => tables::delete(service, incoming).await,
+        Endpoint::WatchTable => tables::watch(service, incoming).await,
+        Endpoint::ListSchedules => schedules::list(service, incoming).await,
+        Endpoint::GetSchedule => schedules::get(service, incoming).await,
+        Endpoint::PutSchedule => schedules::put(service, incoming).await,
+        Endpoint::DeleteSchedule => schedules::delete(service, incoming).await,
         Endpoint::ListCheckpoints => checkpoints::list(service, incoming).await,
         Endpoint::FetchCheckpoint | Endpoint::FetchNewestCheckpoint => {
             checkpoints::fetch(service, incoming).await

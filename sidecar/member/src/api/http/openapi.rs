@@ -76,6 +76,9 @@ fn operation(route: &Route, failure: &Value, schemas: &mut SchemaGenerator) -> V
             "content": { "application/octet-stream": {} },
         });
     }
+    if matches!(route.endpoint, Endpoint::PutRow | Endpoint::PutSchedule) {
+        operation["requestBody"] = json!({ "description": "The payload of the entry.", "content": { "application/octet-stream": {} } });
+    }
     if matches!(route.endpoint, Endpoint::Append | Endpoint::AppendToStream) {
         operation["requestBody"] = json!({
             "required": true,

@@ -63,6 +63,12 @@ pub(super) const APPEND: &[Parameter] = &[
         INDEXES,
         "A fencing epoch. The request fails with FENCED if a later leadership has started.",
     ),
+    param("lock", Value::Text(limits::NAME_BYTES), "The name of a lock that the caller must hold."),
+    param(
+        "lock_token",
+        INDEXES,
+        "That lock's token. The request fails with LOCK_LOST unless it is the current one.",
+    ),
     param("minted_at", INDEXES, "An index that the log had when the idempotency key was made."),
 ];
 pub(super) const FROM: &[Parameter] = &[param(
@@ -164,6 +170,18 @@ pub(super) const LABELS: &[Parameter] = &[
     param("type", TAG, "The type of each entry."),
     param("tag", Value::List(&TAG, limits::TAGS), "A tag to add to each entry; may be repeated."),
 ];
+pub(super) const DUE: &[Parameter] = &[
+    param(
+        "delay_ms",
+        Value::Number(0, crate::api::convert::MAX_DELAY.as_secs() * 1_000),
+        "Queues deliver each entry this many milliseconds after the append.",
+    ),
+    param(
+        "due_time",
+        Value::Time,
+        "Queues deliver each entry at this time (RFC 3339), instead of `delay_ms`.",
+    ),
+];
 pub(super) const EXPECTED: &[Parameter] = &[param(
     "expected",
     INDEXES,
@@ -213,12 +231,12 @@ pub(super) const NAME_PAGE: &[Parameter] = &[
     param("after", Value::AnyText, "Return the names after this one."),
     param("limit", Value::Number(1, MAX_NAMES), "Maximum number of names; 100 by default."),
 ];
+pub(super) const QUEUE_START: &[Parameter] = &[param(
+    "after",
+    INDEXES,
+    "Only entries after this index are jobs; by default all. Ignored if the queue exists.",
+)];
 pub(super) const QUEUE: &[Parameter] = &[
-    param(
-        "after",
-        INDEXES,
-        "Only entries after this index are jobs; by default all. Ignored if the queue exists.",
-    ),
     param("lease_ms", LEASE_MS, "How long a worker has for a job, in milliseconds; 30000 by default."),
     param(
         "max_attempts",
@@ -242,8 +260,44 @@ pub(super) const QUEUE: &[Parameter] = &[
         ROWS,
         "With this many dead letters the queue takes no new jobs; 1000 by default.",
     ),
+    param(
+        "job_timeout_ms",
+        Value::Number(1_000, 30 * DAY_MS),
+        "The longest run of one attempt; an hour by default.",
+    ),
+    param(
+        "max_leased",
+        Value::Number(0, 65_536),
+        "How many jobs may be leased at once; 0, the default, for any number.",
+    ),
+    param(
+        "rate",
+        Value::Text(32),
+        "Leases per second, a decimal from 0.001 to 1000000; 0, the default, for any number.",
+    ),
+    param(
+        "on_dead_letter",
+        Value::Word(&["continue", "block"]),
+        "Whether a group continues after its dead letter, the default, or waits for it.",
+    ),
 ];
+pub(super) const PAUSED: &[Parameter] =
+    &[param("paused", FLAG, "true pauses the queue, and false resumes it.")];
+/// In the order of their numbers in the protocol, from 1.
+pub(super) const JOB_STATES: &[&str] = &["available", "scheduled", "leased", "retrying", "blocked", "dead"];
+pub(super) const JOB_PAGE: &[Parameter] = &[
+    param("state", Value::Word(JOB_STATES), "Only the jobs in this state."),
+    param("after", INDEXES, "Return the jobs after this index."),
+    param("limit", Value::Number(1, MAX_JOBS as u64), "Maximum number of jobs; 100 by default."),
+];
+pub(super) const JOB: &[Parameter] = &[param("index", Value::Number(1, u64::MAX), "The index of the job.")];
+pub(super) const JOBS: &[Parameter] = &[param(
+    "index",
+    Value::List(&Value::Number(1, 1 << 62), MAX_VALUES),
+    "The index of a job; may be repeated.",
+)];
 pub(super) const CLAIM: &[Parameter] = &[
+    param("worker", Value::Text(limits::WORKER_BYTES), "The worker's name, which lists of jobs show."),
     param("max", Value::Number(1, MAX_JOBS as u64), "Maximum number of jobs; 1 by default."),
     param(
         "wait_ms",
@@ -272,4 +326,51 @@ pub(super) const DEAD_LETTER_PAGE: &[Parameter] = &[
 pub(super) const DEAD_LETTERS: &[Parameter] = &[
     param("index", Value::List(&INDEXES, MAX_VALUES), "The index of a dead letter; may be repeated."),
     param("all", FLAG, "true: all dead letters, instead of `index`."),
+];
+pub(super) const HOLDER: &[Parameter] = &[param(
+    "holder",
+    Value::Text(limits::LOCK_HOLDER_BYTES),
+    "An id that is unique to one acquisition, such as a UUID. A retry with it keeps its token or its position.",
+)];
+pub(super) const ACQUIRE: &[Parameter] = &[
+    param("value", Value::AnyText, "What others see while the caller holds the lock: at most 1 KiB."),
+    param("ttl_ms", LEASE_MS, "Milliseconds for which it is held without a renewal; 15000 by default."),
+    param(
+        "wait_ms",
+        Value::Number(0, MAX_WAIT_MS),
+        "How long to wait for it, in milliseconds and in addition to the timeout; 0 by default.",
+    ),
+    param(
+        "keep_waiting",
+        FLAG,
+        "true: remain a waiter for up to one TTL, to repeat the request with the same holder.",
+    ),
+];
+pub(super) const LOCK_TOKEN: &[Parameter] = &[param("token", INDEXES, "The caller's fencing token.")];
+pub(super) const LOCK_PAGE: &[Parameter] =
+    &[param("after", Value::AnyText, "Return the names after this one.")];
+pub(super) const ROW_KEY: &[Parameter] = &[param("key", TAG, "The row's key.")];
+pub(super) const PREFIX: &[Parameter] =
+    &[param("prefix", Value::AnyText, "Only the keys that begin with this.")];
+pub(super) const CHANGES_AFTER: &[Parameter] = &[param(
+    "after",
+    INDEXES,
+    "Send only the changes after this index; by default the current rows come first.",
+)];
+pub(super) const SCHEDULE: &[Parameter] = &[
+    param(
+        "cron",
+        Value::Text(limits::CRON_BYTES),
+        "A cron expression of five fields, or of six with the second first.",
+    ),
+    param(
+        "time_zone",
+        Value::Text(limits::CRON_BYTES),
+        "An IANA time zone, such as Europe/Berlin; UTC by default.",
+    ),
+    param(
+        "missed",
+        Value::Word(&["skip", "once", "all"]),
+        "Which ticks that are over a minute late are appended; once by default.",
+    ),
 ];

@@ -5,10 +5,15 @@ use super::consumers::{Consumer, Consumers, Position, Registered, Removed};
 use super::entries::{Appended, Page, Tail};
 use super::info::Info;
 use super::input;
+use super::locks::{Lock, LockAcquired, LockReleased, LockRenewed, Locks};
 use super::parameters::*;
 use super::problem::Problem;
-use super::queues::{Claimed, Count, Created, DeadLetters, Deleted, Queue, Queues, Settled};
+use super::queues::{
+    Claimed, Count, Created, DeadLetters, Deleted, JobList, JobLookup, Queue, Queues, Settled, Updated,
+};
+use super::schedules::{Schedule, Scheduled, Schedules};
 use super::streams::{StreamPage, Streams, Types};
+use super::tables::{Row, Rows};
 use axum::http::Method;
 use schemars::{Schema, SchemaGenerator};
 use std::collections::BTreeMap;
@@ -48,6 +53,27 @@ pub(super) enum Endpoint {
     ListDeadLetters,
     RequeueDeadLetters,
     DiscardDeadLetters,
+    UpdateQueue,
+    ReleaseJobs,
+    ListJobs,
+    GetJob,
+    CancelJobs,
+    RetryJobsNow,
+    ListLocks,
+    GetLock,
+    AcquireLock,
+    RenewLock,
+    ReleaseLock,
+    WatchLock,
+    ListRows,
+    GetRow,
+    PutRow,
+    DeleteRow,
+    WatchTable,
+    ListSchedules,
+    GetSchedule,
+    PutSchedule,
+    DeleteSchedule,
     ListCheckpoints,
     FetchNewestCheckpoint,
     FetchCheckpoint,
@@ -60,7 +86,14 @@ pub(super) enum Endpoint {
 impl Endpoint {
     /// Whether the request appends entries, so that its failure has an outcome.
     pub(super) fn is_append(self) -> bool {
-        matches!(self, Endpoint::Append | Endpoint::AppendToStream | Endpoint::DeleteStream)
+        matches!(
+            self,
+            Endpoint::Append
+                | Endpoint::AppendToStream
+                | Endpoint::DeleteStream
+                | Endpoint::PutRow
+                | Endpoint::DeleteRow
+        )
     }
 
     /// The path of the RPC that returns or changes the same data.
@@ -93,6 +126,27 @@ impl Endpoint {
             Endpoint::ListDeadLetters => "/synod.v1.Queues/ListDeadLetters",
             Endpoint::RequeueDeadLetters => "/synod.v1.Queues/Requeue",
             Endpoint::DiscardDeadLetters => "/synod.v1.Queues/Discard",
+            Endpoint::UpdateQueue => "/synod.v1.Queues/Update",
+            Endpoint::ReleaseJobs => "/synod.v1.Queues/Settle",
+            Endpoint::ListJobs => "/synod.v1.Queues/ListJobs",
+            Endpoint::GetJob => "/synod.v1.Queues/GetJob",
+            Endpoint::CancelJobs => "/synod.v1.Queues/Cancel",
+            Endpoint::RetryJobsNow => "/synod.v1.Queues/RetryNow",
+            Endpoint::ListLocks => "/synod.v1.Locks/List",
+            Endpoint::GetLock => "/synod.v1.Locks/Get",
+            Endpoint::AcquireLock => "/synod.v1.Locks/Acquire",
+            Endpoint::RenewLock => "/synod.v1.Locks/Renew",
+            Endpoint::ReleaseLock => "/synod.v1.Locks/Release",
+            Endpoint::WatchLock => "/synod.v1.Locks/Watch",
+            Endpoint::ListRows => "/synod.v1.Tables/List",
+            Endpoint::GetRow => "/synod.v1.Tables/Get",
+            Endpoint::PutRow => "/synod.v1.Log/Append",
+            Endpoint::DeleteRow => "/synod.v1.Log/Append",
+            Endpoint::WatchTable => "/synod.v1.Tables/Watch",
+            Endpoint::ListSchedules => "/synod.v1.Schedules/List",
+            Endpoint::GetSchedule => "/synod.v1.Schedules/Get",
+            Endpoint::PutSchedule => "/synod.v1.Schedules/Put",
+            Endpoint::DeleteSchedule => "/synod.v1.Schedules/Delete",
             Endpoint::ListCheckpoints => "/synod.v1.Checkpoints/List",
             Endpoint::FetchNewestCheckpoint | Endpoint::FetchCheckpoint => "/synod.v1.Checkpoints/Fetch",
             Endpoint::SaveCheckpoint => "/synod.v1.Checkpoints/Save",
@@ -154,7 +208,7 @@ const QUEUE_PATH: &str = "/v1/queues/{name}";
 /// All requests.
 pub(super) const ROUTES: &[Route] = &[
     Route {
-        query: &[EXPECTED, LABELS, APPEND, TIMEOUT],
+        query: &[EXPECTED, LABELS, DUE, APPEND, TIMEOUT],
         headers: KEY,
         ..route(
             "POST",
@@ -200,7 +254,7 @@ pub(super) const ROUTES: &[Route] = &[
         )
     },
     Route {
-        query: &[EXPECTED, RETAINED_ONLY, LABELS, APPEND, TIMEOUT],
+        query: &[EXPECTED, RETAINED_ONLY, LABELS, DUE, APPEND, TIMEOUT],
         headers: KEY,
         ..route("POST", STREAM_PATH, Endpoint::AppendToStream, "Append entries to a stream.", APPENDED)
     },
@@ -298,7 +352,7 @@ pub(super) const ROUTES: &[Route] = &[
         ..route("GET", QUEUE_PATH, Endpoint::GetQueue, "One queue.", ResponseKind::Json(schema_of::<Queue>))
     },
     Route {
-        query: &[FILTER, QUEUE, TIMEOUT],
+        query: &[FILTER, QUEUE_START, QUEUE, TIMEOUT],
         ..route(
             "PUT",
             QUEUE_PATH,
@@ -351,6 +405,64 @@ pub(super) const ROUTES: &[Route] = &[
             Endpoint::DeadLetterJobs,
             "Turn jobs into dead letters.",
             SETTLED,
+        )
+    },
+    Route {
+        query: &[FILTER, QUEUE, PAUSED, TIMEOUT],
+        ..route(
+            "POST",
+            "/v1/queues/{name}/update",
+            Endpoint::UpdateQueue,
+            "Change the given options or the query of a queue, or pause or resume it.",
+            ResponseKind::Json(schema_of::<Updated>),
+        )
+    },
+    Route {
+        query: &[RECEIPTS, TIMEOUT],
+        required: &["receipt"],
+        ..route(
+            "POST",
+            "/v1/queues/{name}/release",
+            Endpoint::ReleaseJobs,
+            "Give jobs back without using their attempts.",
+            SETTLED,
+        )
+    },
+    Route {
+        query: &[JOB_PAGE, CONSISTENCY, TIMEOUT],
+        ..route(
+            "GET",
+            "/v1/queues/{name}/jobs",
+            Endpoint::ListJobs,
+            "A page of unfinished jobs.",
+            ResponseKind::Json(schema_of::<JobList>),
+        )
+    },
+    Route {
+        query: &[JOB, CONSISTENCY, TIMEOUT],
+        required: &["index"],
+        ..route(
+            "GET",
+            "/v1/queues/{name}/job",
+            Endpoint::GetJob,
+            "One unfinished job.",
+            ResponseKind::Json(schema_of::<JobLookup>),
+        )
+    },
+    Route {
+        query: &[JOBS, TIMEOUT],
+        required: &["index"],
+        ..route("POST", "/v1/queues/{name}/cancel", Endpoint::CancelJobs, "Cancel jobs.", COUNT)
+    },
+    Route {
+        query: &[JOBS, TIMEOUT],
+        required: &["index"],
+        ..route(
+            "POST",
+            "/v1/queues/{name}/retry-now",
+            Endpoint::RetryJobsNow,
+            "End the wait of scheduled and retrying jobs, and requeue dead letters.",
+            COUNT,
         )
     },
     Route {
@@ -436,6 +548,149 @@ pub(super) const ROUTES: &[Route] = &[
             Endpoint::ResumeCheckpoint,
             "How much of a state this member has received, to continue an interrupted transfer.",
             ResponseKind::Json(schema_of::<UploadProgress>),
+        )
+    },
+    Route {
+        query: &[LOCK_PAGE, CONSISTENCY, TIMEOUT],
+        ..route(
+            "GET",
+            "/v1/locks",
+            Endpoint::ListLocks,
+            "A page of the locks that are held.",
+            ResponseKind::Json(schema_of::<Locks>),
+        )
+    },
+    Route {
+        query: &[CONSISTENCY, TIMEOUT],
+        ..route(
+            "GET",
+            "/v1/locks/{name}",
+            Endpoint::GetLock,
+            "One lock, which may be free.",
+            ResponseKind::Json(schema_of::<Lock>),
+        )
+    },
+    Route {
+        query: &[HOLDER, ACQUIRE, TIMEOUT],
+        ..route(
+            "POST",
+            "/v1/locks/{name}/acquire",
+            Endpoint::AcquireLock,
+            "Acquire a lock, or wait for it.",
+            ResponseKind::Json(schema_of::<LockAcquired>),
+        )
+    },
+    Route {
+        query: &[LOCK_TOKEN, TIMEOUT],
+        required: &["token"],
+        ..route(
+            "POST",
+            "/v1/locks/{name}/renew",
+            Endpoint::RenewLock,
+            "Restart a lock's TTL.",
+            ResponseKind::Json(schema_of::<LockRenewed>),
+        )
+    },
+    Route {
+        query: &[LOCK_TOKEN, HOLDER, TIMEOUT],
+        ..route(
+            "POST",
+            "/v1/locks/{name}/release",
+            Endpoint::ReleaseLock,
+            "Release a lock, by its token or its holder.",
+            ResponseKind::Json(schema_of::<LockReleased>),
+        )
+    },
+    route(
+        "GET",
+        "/v1/locks/{name}/watch",
+        Endpoint::WatchLock,
+        "A lock as server-sent events: now and with each new holder.",
+        ResponseKind::Events,
+    ),
+    Route {
+        query: &[PREFIX, NAME_PAGE, CONSISTENCY, TIMEOUT],
+        ..route(
+            "GET",
+            "/v1/tables/{name}",
+            Endpoint::ListRows,
+            "A page of a table's rows.",
+            ResponseKind::Json(schema_of::<Rows>),
+        )
+    },
+    Route {
+        query: &[ROW_KEY, CONSISTENCY, TIMEOUT],
+        required: &["key"],
+        ..route(
+            "GET",
+            "/v1/tables/{name}/row",
+            Endpoint::GetRow,
+            "One row; with version 0 if there is none.",
+            ResponseKind::Json(schema_of::<Row>),
+        )
+    },
+    Route {
+        query: &[ROW_KEY, EXPECTED, APPEND, TIMEOUT],
+        headers: KEY,
+        required: &["key"],
+        ..route("PUT", "/v1/tables/{name}/row", Endpoint::PutRow, "Set a row's value.", APPENDED)
+    },
+    Route {
+        query: &[ROW_KEY, EXPECTED, APPEND, TIMEOUT],
+        headers: KEY,
+        required: &["key"],
+        ..route("DELETE", "/v1/tables/{name}/row", Endpoint::DeleteRow, "Delete a row.", APPENDED)
+    },
+    Route {
+        query: &[PREFIX, CHANGES_AFTER],
+        headers: LAST_EVENT_ID,
+        ..route(
+            "GET",
+            "/v1/tables/{name}/watch",
+            Endpoint::WatchTable,
+            "Rows, then changes, as server-sent events. The copy is complete at `progress`.",
+            ResponseKind::Events,
+        )
+    },
+    Route {
+        query: &[CONSISTENCY, TIMEOUT],
+        ..route(
+            "GET",
+            "/v1/schedules",
+            Endpoint::ListSchedules,
+            "All schedules.",
+            ResponseKind::Json(schema_of::<Schedules>),
+        )
+    },
+    Route {
+        query: &[CONSISTENCY, TIMEOUT],
+        ..route(
+            "GET",
+            "/v1/schedules/{name}",
+            Endpoint::GetSchedule,
+            "One schedule.",
+            ResponseKind::Json(schema_of::<Schedule>),
+        )
+    },
+    Route {
+        query: &[SCHEDULE, LABELS, TIMEOUT],
+        required: &["cron"],
+        ..route(
+            "PUT",
+            "/v1/schedules/{name}",
+            Endpoint::PutSchedule,
+            "Create or replace a schedule.",
+            ResponseKind::Json(schema_of::<Scheduled>),
+        )
+    },
+    Route {
+        query: &[TIMEOUT],
+        ..route(
+            "DELETE",
+            "/v1/schedules/{name}",
+            Endpoint::DeleteSchedule,
+            "Delete a schedule.",
+            ResponseKind::Object,
         )
     },
     route("GET", "/openapi.json", Endpoint::Openapi, "This document.", ResponseKind::Object),

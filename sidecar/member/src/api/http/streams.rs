@@ -123,8 +123,8 @@ pub(super) async fn delete(service: &Service, incoming: ApiRequest) -> ApiResult
     entries::submit(service, AppendRequest { entries, ..AppendRequest::default() }, incoming).await
 }
 
-/// The parameters that both lists have.
-fn list_request(query: &input::Query) -> Result<ListTypesRequest, Problem> {
+/// The parameters that all lists of names have.
+pub(super) fn list_request(query: &input::Query) -> Result<ListTypesRequest, Problem> {
     Ok(ListTypesRequest {
         after: query.text("after").unwrap_or_default().to_owned(),
         limit: u32::try_from(query.bounded_number("limit", 0, MAX_NAMES)?).unwrap_or(u32::MAX),

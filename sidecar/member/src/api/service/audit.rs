@@ -2,8 +2,16 @@
 
 use super::RequestContext;
 use crate::net::audit::{Actor, Event, PendingEvent};
-use synod_log::state_machine::queues::QueueAction;
+use synod_log::state_machine::queues::{JobAction, QueueAction};
+use synod_log::state_machine::schedules::ScheduleAction;
 use synod_log::value::{CheckpointOperation, ConsumerOperation, Operation};
+
+fn job_rpc(action: JobAction) -> &'static str {
+    match action {
+        JobAction::Cancel => "Queues.Cancel",
+        JobAction::RetryNow => "Queues.RetryNow",
+    }
+}
 
 /// The RPC and the object of an administrative change; `None` for the routine work of a client.
 fn describe(operation: &Operation) -> Option<(&'static str, String)> {
@@ -16,10 +24,20 @@ fn describe(operation: &Operation) -> Option<(&'static str, String)> {
         }
         Operation::Consumer(ConsumerOperation::Remove { name }) => ("Consumers.Remove", name.clone()),
         Operation::Checkpoint(CheckpointOperation::Delete { name }) => ("Checkpoints.Delete", name.clone()),
+        Operation::Schedule(schedule) => match schedule.action {
+            ScheduleAction::Put { .. } => ("Schedules.Put", schedule.name.clone()),
+            ScheduleAction::Delete => ("Schedules.Delete", schedule.name.clone()),
+            ScheduleAction::Advance(_) => return None,
+        },
+        Operation::Append(append) => {
+            append.withdrawal().map(|jobs| (job_rpc(jobs.action), jobs.queue.clone()))?
+        }
         Operation::Queue(queue) => {
             let action = match queue.action {
                 QueueAction::Create { .. } => "Queues.Create",
                 QueueAction::Delete => "Queues.Delete",
+                QueueAction::Update(_) => "Queues.Update",
+                QueueAction::Jobs(action, _) => job_rpc(action),
                 QueueAction::Requeue(_) => "Queues.Requeue",
                 QueueAction::Discard(_) => "Queues.Discard",
                 QueueAction::Claim { .. } | QueueAction::Settle(..) => return None,

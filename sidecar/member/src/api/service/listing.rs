@@ -51,7 +51,7 @@ impl Service {
     }
 
     /// A page of the names with this prefix, and `after` of the next page.
-    async fn list_names(
+    pub(super) async fn list_names(
         &self,
         context: &RequestContext,
         kind: NameKind,

@@ -66,7 +66,11 @@ impl Service {
             remote.scope_append(&mut request)?;
         }
         ensure_active(&self.shared)?;
-        let operation = convert::append(request, || self.shared.cluster())?.with_grant(context.share());
+        let cancel = request.cancel.take();
+        let mut operation = convert::append(request, || self.shared.cluster())?.with_grant(context.share());
+        if let Some((cancel, append)) = cancel.zip(operation.as_append_mut()) {
+            append.set_withdrawal(Box::pin(self.resolve_cancellation(context, cancel)).await?);
+        }
         match self.admit_append(context, handle, &operation).await {
             Ok(()) => Ok(PreparedAppend::New(operation)),
             Err(failure) if failure.reason() != Reason::DiskFull => Err(failure),

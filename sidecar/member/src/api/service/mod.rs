@@ -8,14 +8,18 @@ mod audit;
 pub(super) mod checkpoints;
 pub(super) mod cluster;
 mod consumers;
+pub(super) mod declarations;
 mod listing;
+mod locks;
 pub(super) mod log;
 mod permits;
 pub(crate) mod queues;
 pub(super) mod read;
 mod reserve;
+mod schedules;
 pub(super) mod scope;
 mod session_quota;
+pub(super) mod tables;
 mod trace_headers;
 
 use super::failure::{self, Result};
@@ -38,6 +42,8 @@ use tonic::Extensions;
 
 /// Largest number of claims in flight at one member, waiting or not (docs: reliability.md, "Bounds").
 const MAX_CLAIMS: usize = 1_024;
+/// The same for requests to acquire a lock.
+const MAX_ACQUISITIONS: usize = 1_024;
 /// Largest number of concurrent reads at one member. Each holds up to two pages that its client has not read yet, or
 /// waits for a read point.
 const MAX_READS: usize = 1_024;
@@ -92,7 +98,7 @@ impl RequestContext {
         self.remote.as_ref().map_or(Ok(()), |remote| remote.check_name("queue", name))
     }
 
-    /// Whether the consumer or queue with this name is listed to the client.
+    /// Whether the consumer, queue, lock or schedule with this name is listed to the client.
     fn may_see(&self, name: &str) -> bool {
         self.remote.as_ref().is_none_or(|remote| remote.principal.grant.owns_consumer(name))
     }
@@ -104,6 +110,7 @@ pub(crate) struct Service {
     checkpoints: Checkpoints,
     subscribers: Permits,
     claims: Permits,
+    acquisitions: Permits,
     reads: Permits,
     listings: Permits,
     /// With the log that they are from.
@@ -124,6 +131,7 @@ impl Service {
             checkpoints,
             subscribers: Permits::new(max_subscriptions).with_gauge(subscriptions),
             claims: Permits::new(MAX_CLAIMS),
+            acquisitions: Permits::new(MAX_ACQUISITIONS),
             reads: Permits::new(MAX_READS),
             listings: Permits::new(MAX_LISTINGS),
             names: tokio::sync::Mutex::default(),

@@ -2,7 +2,9 @@
 
 use std::collections::BTreeMap;
 use synod_log::state_machine::grants::Owner;
+use synod_log::state_machine::locks::LockAction;
 use synod_log::state_machine::queues::{QueueAction, Settlement};
+use synod_log::state_machine::schedules::ScheduleAction;
 use synod_log::value::{CheckpointOperation, ConsumerOperation, Operation};
 use synod_log::{Index, SystemState};
 
@@ -21,7 +23,7 @@ pub(super) enum Exemption {
     Position,
     /// A worker needs a session for its results.
     Session,
-    /// An append of tombstones.
+    /// An append of tombstones, or of the marker of cancelled jobs.
     Tombstones,
     /// A deletion, or a consumer passes a snapshot point. Nothing can be created meanwhile, so these are few.
     Release,
@@ -33,6 +35,16 @@ impl Exemption {
         use ConsumerOperation::{Advance, Lease, Remove, Seek, Set};
         Some(match operation.split().1 {
             Operation::Session(_) => Exemption::Session,
+            // The worker that would free space may run under a lock.
+            Operation::Lock(operation) => match operation.action {
+                LockAction::Acquire { .. } | LockAction::Renew(_) => Exemption::Upkeep,
+                LockAction::Release(_) | LockAction::Leave(_) | LockAction::Abandon(_) => {
+                    Exemption::Settlement
+                }
+            },
+            Operation::Schedule(operation) if operation.action == ScheduleAction::Delete => {
+                Exemption::Release
+            }
             Operation::Checkpoint(CheckpointOperation::Delete { .. })
             | Operation::Consumer(Remove { .. }) => Exemption::Release,
             Operation::Consumer(
@@ -57,10 +69,14 @@ impl Exemption {
                     QueueAction::Claim { .. } => Exemption::Claim,
                     QueueAction::Settle(_, Settlement::Extend(_))
                     | QueueAction::Create { .. }
+                    | QueueAction::Update(_)
                     | QueueAction::Requeue(_) => Exemption::Upkeep,
-                    QueueAction::Settle(..) | QueueAction::Discard(_) => Exemption::Settlement,
+                    QueueAction::Settle(..) | QueueAction::Jobs(..) | QueueAction::Discard(_) => {
+                        Exemption::Settlement
+                    }
                 }
             }
+            Operation::Append(append) if append.is_withdrawal_record() => Exemption::Tombstones,
             _ => return None,
         })
     }

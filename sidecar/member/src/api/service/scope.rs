@@ -62,6 +62,9 @@ impl Remote {
         if let Some(ack) = &request.ack {
             self.check_name("queue", &ack.queue)?;
         }
+        if let Some(lock) = &request.lock {
+            self.check_use("lock", Permission::Lock, &lock.name)?;
+        }
         self.check_entries(&request.entries)?;
         if let Some(condition) = &mut request.condition {
             // A condition is a question about the content of the log.
@@ -87,7 +90,7 @@ impl Remote {
         Ok(())
     }
 
-    fn check_entries(&self, entries: &[NewEntry]) -> Result<()> {
+    pub(super) fn check_entries(&self, entries: &[NewEntry]) -> Result<()> {
         if entries.iter().any(|entry| entry.tombstone() != Tombstone::Unspecified) {
             self.principal.require("delete", Some(Permission::Delete))?;
         }
@@ -176,7 +179,12 @@ impl Remote {
 
     /// Fails unless the grant may use the consumer or queue, as `kind` says, with this name.
     pub(super) fn check_name(&self, kind: &'static str, name: &str) -> Result<()> {
-        self.principal.require(kind, Some(Permission::Consume))?;
+        self.check_use(kind, Permission::Consume, name)
+    }
+
+    /// Fails unless the grant has this permission, and this name belongs to it.
+    pub(super) fn check_use(&self, kind: &'static str, permission: Permission, name: &str) -> Result<()> {
+        self.principal.require(kind, Some(permission))?;
         self.check_prefix(kind, name)
     }
 

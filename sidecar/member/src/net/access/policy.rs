@@ -33,6 +33,10 @@ pub(crate) enum Permission {
     Delete,
     /// Reads that show the entries of deleted streams until they are removed: those of replicas, and exports.
     Raw,
+    /// The grant's own locks.
+    Lock,
+    /// The grant's own schedules. Their entries need `Append`.
+    Schedule,
 }
 
 /// An identity: the `sub` of a token, and the name of its issuer in the file.
@@ -72,7 +76,7 @@ pub(crate) struct Grant {
 impl Grant {
     pub(super) fn anonymous() -> Grant {
         use Permission::*;
-        let allow = [Read, Append, Consume, Checkpoint, Delete, Raw].into();
+        let allow = [Read, Append, Consume, Checkpoint, Delete, Raw, Lock, Schedule].into();
         Grant {
             name: "anonymous".to_owned(),
             subjects: Vec::new(),

@@ -54,7 +54,7 @@ impl Quota {
     }
 
     /// Returns how long a request must wait to stay within the rate.
-    pub(super) fn reserve(&self, cost: Cost) -> Result<Duration, Box<Failure>> {
+    pub(crate) fn reserve(&self, cost: Cost) -> Result<Duration, Box<Failure>> {
         let (throttle, rate, units, field) = match cost {
             Cost::Request => (&self.requests, self.requests_per_second, 1, "requestsPerSecond"),
             Cost::SettlementBytes(bytes) => {

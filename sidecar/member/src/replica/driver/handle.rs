@@ -2,6 +2,7 @@
 
 use super::disk::{DiskEvent, PurgeJob};
 use super::in_flight::{APPENDS_IN_FLIGHT_BYTES, InFlight, InFlightPermit};
+use super::lock_watches::{LockChanges, LockWatches};
 use super::peers::Link;
 use super::reports::{ApplicationState, History, StatusReport, StatusSummary};
 use crate::replica::entry_cache::{EntryCache, Position};
@@ -144,6 +145,7 @@ pub(super) struct HandleInner {
     pub(super) healed: watch::Receiver<u64>,
     /// Has a receiver for each [`TailReader`].
     pub(super) tail_readers: watch::Sender<()>,
+    pub(super) lock_watches: Arc<LockWatches>,
 }
 
 /// Held while a client waits for new entries, so that this member learns of them at once instead of with the next heartbeat.
@@ -468,6 +470,11 @@ impl Handle {
     /// Registers a client that waits for new entries.
     pub(crate) fn tail_reader(&self) -> TailReader {
         TailReader { _counted: self.0.tail_readers.subscribe() }
+    }
+
+    /// The changes of a lock's holder that are applied from now on.
+    pub(crate) fn watch_lock(&self, name: &str) -> LockChanges {
+        self.0.lock_watches.subscribe(name)
     }
 
     /// The applied position, and its changes.

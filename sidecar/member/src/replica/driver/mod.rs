@@ -12,6 +12,7 @@
 mod disk;
 mod handle;
 mod in_flight;
+mod lock_watches;
 mod notices;
 mod peers;
 mod pending;
@@ -24,6 +25,7 @@ use handle::HandleInner;
 pub(crate) use handle::{Command, TailReader};
 pub use handle::{CommandOutcome, Handle, ReplyChannel, RequestError};
 pub use in_flight::APPENDS_IN_FLIGHT_BYTES;
+pub(crate) use lock_watches::LockChanges;
 pub use peers::Identity;
 pub(crate) use peers::Link;
 pub use reports::{ApplicationState, History, StatusReport, StatusSummary};
@@ -149,6 +151,7 @@ pub struct Driver {
     replies: Vec<(RequestId, Reply)>,
     next_request: Arc<AtomicU64>,
     tail_readers: watch::Sender<()>,
+    lock_watches: Arc<lock_watches::LockWatches>,
     cache: Arc<EntryCache>,
     checkpoints: watch::Sender<Checkpoints>,
     summary: watch::Sender<StatusSummary>,
@@ -188,10 +191,8 @@ impl Driver {
             tracing::warn!(?election, "overriding the log's election timing");
             node.override_election(clock::now(), election);
         }
-        let status = node.status(clock::now());
         let cache = Arc::new(EntryCache::new(position, node.first_slot_index()));
         cache.reset_history(node.system());
-        let tag_index = TagIndex::new(cache.clone(), metrics.clone());
         let checkpoints = node.system().map(|system| system.checkpoints.clone()).unwrap_or_default();
         let checkpoints = watch::Sender::new(checkpoints);
         let summary = watch::Sender::new(StatusSummary::of(&node));
@@ -214,15 +215,16 @@ impl Driver {
             next_request: Arc::new(AtomicU64::new(clock::random_seed()? >> 1)),
             in_flight: in_flight::InFlight::new(),
             cache: cache.clone(),
-            tag_index,
+            tag_index: TagIndex::new(cache.clone(), metrics.clone()),
             history_store: HistoryStore::open(&reader.data_dir(), metrics.clone())?,
             page_cache: PageCache::default(),
-            recovered_index: status.last_index,
+            recovered_index: node.status(clock::now()).last_index,
             checkpoints: checkpoints.subscribe(),
             summary: summary.subscribe(),
             reader: reader.clone(),
             healed: healed.subscribe(),
             tail_readers: watch::Sender::new(()),
+            lock_watches: Arc::default(),
         }));
         let driver = Driver {
             node,
@@ -239,6 +241,7 @@ impl Driver {
             replies: Vec::new(),
             next_request: handle.0.next_request.clone(),
             tail_readers: handle.0.tail_readers.clone(),
+            lock_watches: handle.0.lock_watches.clone(),
             cache,
             checkpoints,
             summary,
@@ -531,6 +534,9 @@ impl Driver {
     fn publish(&mut self, applied: &mut Vec<Applied>, replies: Vec<(RequestId, Reply)>) {
         self.cache.extend(applied, self.node.system());
         self.publish_checkpoints();
+        if let Some(system) = self.node.system() {
+            self.lock_watches.publish(&system.locks);
+        }
         let now = StatusSummary::of(&self.node);
         self.summary.send_if_modified(|summary| {
             let is_new = *summary != now;

@@ -23,7 +23,10 @@ fn millirate(rate: f64) -> Result<u32> {
 }
 
 /// The requested configuration; an unset or zero field has its value in `default`. The core checks the bounds.
-pub(in crate::api::service) fn from_proto(wanted: v1::QueueConfig, default: QueueConfig) -> Result<QueueConfig> {
+pub(in crate::api::service) fn from_proto(
+    wanted: v1::QueueConfig,
+    default: QueueConfig,
+) -> Result<QueueConfig> {
     let span = |field, wire, default: Duration| -> Result<Duration> {
         Ok(duration(field, wire)?.filter(|span| !span.is_zero()).unwrap_or(default))
     };

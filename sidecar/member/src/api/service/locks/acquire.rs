@@ -1,0 +1,133 @@
+//! Waits for a lock on behalf of a client, and gives it up if the client goes away.
+
+use super::to_proto;
+use crate::api::failure::{self, Result};
+use crate::api::service::{RequestContext, Service};
+use crate::replica::driver::LockChanges;
+use crate::runtime::clock;
+use futures::future::OptionFuture;
+use std::sync::Arc;
+use std::time::Duration;
+use synod_log::state_machine::locks::{LockAction, LockRequest, LockStatus};
+use synod_proto::v1::{AcquireLockRequest, AcquireLockResponse, Reason};
+use tokio::sync::oneshot;
+use tokio::time::Instant;
+use tracing::Instrument;
+
+const DEFAULT_TTL: Duration = Duration::from_secs(15);
+const MAX_WAIT: Duration = Duration::from_secs(300);
+/// A request stops waiting at most this long before its deadline, so that it has time to leave the queue.
+const PROPOSAL_TIME: Duration = Duration::from_secs(1);
+/// Timeout for giving up a lock. After a failure, its TTL ends.
+const ABANDON_TIMEOUT: Duration = Duration::from_secs(5);
+
+type Responder = oneshot::Sender<Result<AcquireLockResponse>>;
+
+/// One Acquire RPC. It runs in a task of its own, so that a disconnect never interrupts a proposal.
+struct Acquisition {
+    service: Arc<Service>,
+    context: RequestContext,
+    name: String,
+    request: LockRequest,
+    began: Instant,
+    wait_until: Instant,
+    keep_waiting: bool,
+    /// When it began the last proposal that succeeded, and so restarted the TTL.
+    renewed: Option<Instant>,
+}
+
+impl Acquisition {
+    async fn serve(mut self, mut responder: Responder) {
+        let result = self.run(&mut responder).await.map(|status| AcquireLockResponse {
+            acquired: status.holder == self.request.holder,
+            lock: Some(to_proto(self.name.clone(), status)),
+            waited: self.renewed.map(|renewed| synod_proto::duration(renewed - self.began)),
+        });
+        let has_failed = result.is_err() && !self.keep_waiting;
+        if (responder.send(result).is_err() || has_failed) && self.renewed.is_some() {
+            self.context.deadline = Instant::now() + ABANDON_TIMEOUT;
+            if let Err(failure) = self.update(LockAction::Abandon(self.request.nonce)).await {
+                tracing::debug!(lock = self.name, error = failure.message, "a lock was not given up");
+            }
+        }
+    }
+
+    async fn update(&self, action: LockAction) -> Result<LockStatus> {
+        Ok(self.service.update_lock(&self.context, &self.name, action).await?.status)
+    }
+
+    async fn run(&mut self, responder: &mut Responder) -> Result<LockStatus> {
+        let handle = self.service.shared.handle();
+        let (mut changes, _tail_reader) = (handle.watch_lock(&self.name), handle.tail_reader());
+        loop {
+            let now = Instant::now();
+            let (is_waiting, request) = (now < self.wait_until, self.request.clone());
+            let status =
+                self.update(LockAction::Acquire { request, waits: is_waiting || self.keep_waiting }).await?;
+            self.renewed = Some(now);
+            if status.holder == self.request.holder || !is_waiting {
+                return Ok(status);
+            }
+            let drained = OptionFuture::from(self.context.remote.as_ref().map(|remote| remote.drained()));
+            tokio::select! {
+                biased;
+                () = responder.closed() => return Ok(status),
+                Some(status) = self.wait_for_handover(&mut changes, status.token) => return Ok(status),
+                Some(why) = drained => return Err(why.into()),
+                () = self.service.shared.stopped() => return Err(failure::stopping().into()),
+                () = handle.stopped() => return Err(failure::stopping().into()),
+                () = tokio::time::sleep_until(self.wait_until.min(now + self.request.ttl / 3)) => {}
+            }
+            self.context.check_lock(&self.name)?;
+        }
+    }
+
+    async fn wait_for_handover(&self, changes: &mut LockChanges, token: u64) -> Option<LockStatus> {
+        let is_own = |status: &LockStatus| status.token > token && status.holder == self.request.holder;
+        changes.wait_for(|status| status.as_ref().is_some_and(is_own)).await.ok()?.clone()
+    }
+}
+
+impl Service {
+    pub(in crate::api) async fn acquire_lock(
+        self: &Arc<Self>,
+        context: &RequestContext,
+        AcquireLockRequest { name, holder, value, ttl, wait, keep_waiting }: AcquireLockRequest,
+    ) -> Result<AcquireLockResponse> {
+        context.check_lock(&name)?;
+        // The core rejects a TTL of 0, and names the bounds.
+        let ttl = ttl.map_or(DEFAULT_TTL, |ttl| synod_proto::span(&ttl).unwrap_or_default());
+        let wait = synod_proto::span(&wait.unwrap_or_default()).filter(|wait| *wait <= MAX_WAIT);
+        let wait = wait.ok_or_else(|| failure::invalid("`wait` must be between 0 and 5 minutes"))?;
+        if keep_waiting && holder.is_empty() {
+            return Err(failure::invalid(
+                "`keep_waiting` needs `holder`, by which the next request is recognized",
+            ));
+        }
+        let permit = self.acquisitions.try_acquire(context.grant()).map_err(|limit| {
+            let message = format!("{limit} requests for locks are already in flight: retry");
+            failure::rejected(Reason::Backpressure, message).retry_after(failure::BACKPRESSURE_RETRY_HINT)
+        })?;
+        let nonce = clock::random_seed().map_err(|error| failure::rejected(Reason::Internal, error))?;
+        let holder = if holder.is_empty() { uuid::Uuid::new_v4().to_string() } else { holder };
+        let began = Instant::now();
+        let left = context.deadline.saturating_duration_since(began);
+        let acquisition = Acquisition {
+            service: self.clone(),
+            context: context.clone(),
+            name,
+            request: LockRequest { holder, value, ttl, nonce },
+            began,
+            wait_until: began + wait.min(left - PROPOSAL_TIME.min(left / 2)),
+            keep_waiting,
+            renewed: None,
+        };
+        let (responder, response) = oneshot::channel();
+        let serve = async move {
+            acquisition.serve(responder).await;
+            drop(permit);
+        };
+        tokio::spawn(serve.in_current_span());
+        response.await.map_err(|_| failure::stopping())?
+    }
+}

@@ -1,0 +1,153 @@
+//! Locks with fencing tokens (docs: decisions/0168).
+
+mod acquire;
+
+use super::read::consistency;
+use super::{RequestContext, ResponseStream, Service};
+use crate::api::failure::{self, Result};
+use crate::net::access::Permission;
+use crate::replica::driver::{Handle, LockChanges};
+use crate::replica::shared::Shared;
+use std::sync::Arc;
+use std::time::Duration;
+use synod_log::state_machine::locks::{LockAction, LockOperation, LockReply, LockStatus};
+use synod_log::value::Operation;
+use synod_log::{Reply, names};
+use synod_proto::v1::*;
+use tokio::time::Instant;
+
+/// Locks in a page of the list.
+const PAGE_LOCKS: usize = 500;
+/// Time without a change after which a watch confirms the state with the leader, and the timeout of that.
+const HEARTBEAT: Duration = Duration::from_secs(10);
+
+fn to_proto(name: String, LockStatus { token, holder, value, ttl, waiters }: LockStatus) -> Lock {
+    Lock { name, token, holder, value, ttl: (token > 0).then(|| synod_proto::duration(ttl)), waiters }
+}
+
+async fn read_status(handle: &Handle, name: &str) -> Result<LockStatus> {
+    let name = name.to_owned();
+    Ok(handle.inspect(move |state| state.locks.status(&name)).await?.unwrap_or_default())
+}
+
+impl RequestContext {
+    fn check_lock(&self, name: &str) -> Result<()> {
+        names::check(name).map_err(failure::invalid)?;
+        self.remote.as_ref().map_or(Ok(()), |remote| remote.check_use("lock", Permission::Lock, name))
+    }
+}
+
+/// The state of a watch.
+struct Watcher {
+    shared: Arc<Shared>,
+    handle: Handle,
+    name: String,
+    changes: LockChanges,
+    /// The token in the last message.
+    reported: Option<u64>,
+}
+
+impl Watcher {
+    async fn next(&mut self) -> Result<WatchLockResponse> {
+        let heartbeat = Instant::now() + HEARTBEAT;
+        loop {
+            // Not the published state, which may be older than the last message.
+            let status = read_status(&self.handle, &self.name).await?;
+            if self.reported.replace(status.token) != Some(status.token) {
+                return Ok(WatchLockResponse { lock: Some(to_proto(self.name.clone(), status)) });
+            }
+            tokio::select! {
+                Ok(()) = self.changes.changed() => {}
+                () = tokio::time::sleep_until(heartbeat) => {
+                    consistency::read_point(&self.shared, None, heartbeat + HEARTBEAT).await?;
+                    self.reported = None;
+                }
+                () = self.shared.stopped() => return Err(failure::stopping().into()),
+                () = self.handle.stopped() => return Err(failure::stopping().into()),
+            }
+        }
+    }
+}
+
+impl Service {
+    async fn update_lock(
+        &self,
+        context: &RequestContext,
+        name: &str,
+        action: LockAction,
+    ) -> Result<LockReply> {
+        let operation = Operation::Lock(Box::new(LockOperation { name: name.to_owned(), action }));
+        match self.execute(context, operation).await? {
+            Reply::Lock(reply) => Ok(*reply),
+            other => unreachable!("the core replied to an operation on a lock with {other:?}"),
+        }
+    }
+
+    pub(in crate::api) async fn renew_lock(
+        &self,
+        context: &RequestContext,
+        RenewLockRequest { name, token }: RenewLockRequest,
+    ) -> Result<RenewLockResponse> {
+        context.check_lock(&name)?;
+        let reply = self.update_lock(context, &name, LockAction::Renew(token)).await?;
+        Ok(RenewLockResponse { ttl: Some(synod_proto::duration(reply.status.ttl)) })
+    }
+
+    pub(in crate::api) async fn release_lock(
+        &self,
+        context: &RequestContext,
+        ReleaseLockRequest { name, token, holder }: ReleaseLockRequest,
+    ) -> Result<ReleaseLockResponse> {
+        context.check_lock(&name)?;
+        let action = match (token, holder.is_empty()) {
+            (1.., true) => LockAction::Release(token),
+            (0, false) => LockAction::Leave(holder),
+            _ => return Err(failure::invalid("set either `token` or `holder`")),
+        };
+        Ok(ReleaseLockResponse { released: self.update_lock(context, &name, action).await?.released })
+    }
+
+    pub(in crate::api) async fn get_lock(
+        &self,
+        context: &RequestContext,
+        GetLockRequest { name, consistency }: GetLockRequest,
+    ) -> Result<GetLockResponse> {
+        context.check_lock(&name)?;
+        let _permit = self.read_permit(context)?;
+        let (handle, _) = consistency::read_point(&self.shared, consistency, context.deadline).await?;
+        let status = read_status(&handle, &name).await?;
+        Ok(GetLockResponse { lock: Some(to_proto(name, status)) })
+    }
+
+    pub(in crate::api) async fn list_locks(
+        &self,
+        context: &RequestContext,
+        ListLocksRequest { after, consistency }: ListLocksRequest,
+    ) -> Result<ListLocksResponse> {
+        let _permit = self.read_permit(context)?;
+        let (handle, _) = consistency::read_point(&self.shared, consistency, context.deadline).await?;
+        let context = context.clone();
+        let page = handle.inspect(move |state| {
+            let names = state.locks.names_after(&after).filter(|name| context.may_see(name)).take(PAGE_LOCKS);
+            Vec::from_iter(names.map(|name| to_proto(name.clone(), state.locks.status(name))))
+        });
+        let locks = page.await?.unwrap_or_default();
+        let next = locks.get(PAGE_LOCKS - 1).map(|last| last.name.clone()).unwrap_or_default();
+        Ok(ListLocksResponse { locks, next })
+    }
+
+    pub(in crate::api) async fn watch_lock(
+        &self,
+        context: &RequestContext,
+        WatchLockRequest { name }: WatchLockRequest,
+    ) -> Result<ResponseStream<WatchLockResponse>> {
+        context.check_lock(&name)?;
+        let permit = self.subscriber_permit(context)?;
+        let (handle, _) = consistency::read_point(&self.shared, None, context.deadline).await?;
+        let (changes, guards) = (handle.watch_lock(&name), (permit, handle.tail_reader()));
+        let watcher = Watcher { shared: self.shared.clone(), handle, name, changes, reported: None };
+        Ok(Box::pin(futures::stream::try_unfold((watcher, guards), |(mut watcher, guards)| async move {
+            Ok(Some((watcher.next().await?, (watcher, guards))))
+        })))
+    }
+}

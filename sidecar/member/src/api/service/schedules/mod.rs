@@ -1,0 +1,139 @@
+//! Schedules: entries that the leader appends by a cron expression (docs: decisions/0170).
+
+mod calendar;
+mod ticker;
+
+use super::read::consistency;
+use super::{RequestContext, Service};
+use crate::api::convert;
+use crate::api::failure::{self, Result};
+use crate::net::access::Permission;
+use crate::runtime::clock;
+use calendar::CronCalendar;
+use synod_log::resolver::Calendar;
+use synod_log::state_machine::schedules::{
+    MissedTicks, Schedule, ScheduleAction, ScheduleConfig, ScheduleOperation,
+};
+use synod_log::value::{LogEntry, Operation};
+use synod_log::{Reply, Time, names};
+use synod_proto::v1::{self, Reason};
+
+fn timestamp(time: Option<Time>) -> Option<synod_proto::Timestamp> {
+    time.map(|time| synod_proto::timestamp(time.0))
+}
+
+pub(super) fn from_proto(
+    v1::ScheduleConfig { cron, time_zone, entry, missed }: v1::ScheduleConfig,
+) -> Result<ScheduleConfig> {
+    let missed = match v1::MissedTicks::try_from(missed) {
+        Ok(v1::MissedTicks::Skip) => MissedTicks::Skip,
+        Ok(v1::MissedTicks::Unspecified | v1::MissedTicks::Once) => MissedTicks::Once,
+        Ok(v1::MissedTicks::All) => MissedTicks::All,
+        Err(_) => return Err(failure::invalid("`missed` must be SKIP, ONCE or ALL")),
+    };
+    let entry = convert::new_entries(Vec::from_iter(entry))?.pop();
+    let entry = entry.ok_or_else(|| failure::invalid("`entry` is missing: say what each tick appends"))?;
+    let time_zone = if time_zone.is_empty() { "UTC".to_owned() } else { time_zone };
+    Ok(ScheduleConfig { cron, time_zone, entry, missed })
+}
+
+fn to_proto(name: String, schedule: Schedule) -> v1::Schedule {
+    let ScheduleConfig { cron, time_zone, entry, missed } = schedule.config;
+    let v1::Entry { payload, headers, r#type, tags, .. } = convert::entry(0, LogEntry { time: None, entry });
+    let entry = Some(v1::NewEntry { payload, headers, r#type, tags, ..v1::NewEntry::default() });
+    let missed = i32::from(match missed {
+        MissedTicks::Skip => v1::MissedTicks::Skip,
+        MissedTicks::Once => v1::MissedTicks::Once,
+        MissedTicks::All => v1::MissedTicks::All,
+    });
+    v1::Schedule {
+        name,
+        config: Some(v1::ScheduleConfig { cron, time_zone, entry, missed }),
+        next_time: timestamp(schedule.cursor.next),
+        last_time: timestamp(schedule.last_time),
+        last_index: schedule.last_index.0,
+    }
+}
+
+fn operation(name: String, action: ScheduleAction) -> Operation {
+    Operation::Schedule(Box::new(ScheduleOperation { name, action }))
+}
+
+impl RequestContext {
+    fn check_schedule(&self, name: &str) -> Result<()> {
+        names::check(name).map_err(failure::invalid)?;
+        self.remote.as_ref().map_or(Ok(()), |remote| remote.check_use("schedule", Permission::Schedule, name))
+    }
+}
+
+impl Service {
+    pub(in crate::api) async fn put_schedule(
+        &self,
+        context: &RequestContext,
+        v1::PutScheduleRequest { name, config }: v1::PutScheduleRequest,
+    ) -> Result<v1::PutScheduleResponse> {
+        let config = config.unwrap_or_default();
+        if let Some(remote) = &context.remote {
+            remote.principal.require("schedule", Some(Permission::Append))?;
+            remote.check_entries(config.entry.as_slice())?;
+        }
+        context.check_schedule(&name)?;
+        let config = from_proto(config)?;
+        let next = CronCalendar::parse(&config.cron, &config.time_zone)?.next_after(clock::wall_time());
+        let next = next.ok_or_else(|| {
+            failure::invalid("`cron` has no tick in the next 8 years: check its day and month")
+        })?;
+        match self
+            .execute(context, operation(name, ScheduleAction::Put { config, next, start: None }))
+            .await?
+        {
+            Reply::Scheduled { created, next } => {
+                Ok(v1::PutScheduleResponse { created, next_time: timestamp(next) })
+            }
+            other => unreachable!("the core put a schedule with {other:?}"),
+        }
+    }
+
+    pub(in crate::api) async fn delete_schedule(
+        &self,
+        context: &RequestContext,
+        v1::DeleteScheduleRequest { name }: v1::DeleteScheduleRequest,
+    ) -> Result<v1::DeleteScheduleResponse> {
+        context.check_schedule(&name)?;
+        self.execute(context, operation(name, ScheduleAction::Delete)).await?;
+        Ok(v1::DeleteScheduleResponse {})
+    }
+
+    pub(in crate::api) async fn get_schedule(
+        &self,
+        context: &RequestContext,
+        v1::GetScheduleRequest { name, consistency }: v1::GetScheduleRequest,
+    ) -> Result<v1::GetScheduleResponse> {
+        context.check_schedule(&name)?;
+        let _permit = self.read_permit(context)?;
+        let (handle, _) = consistency::read_point(&self.shared, consistency, context.deadline).await?;
+        let wanted = name.clone();
+        match handle.inspect(move |state| state.schedules.all().get(&wanted).cloned()).await?.flatten() {
+            Some(schedule) => Ok(v1::GetScheduleResponse { schedule: Some(to_proto(name, schedule)) }),
+            None => {
+                Err(failure::rejected(Reason::UnknownSchedule, format!("there is no schedule {name:?}"))
+                    .into())
+            }
+        }
+    }
+
+    pub(in crate::api) async fn list_schedules(
+        &self,
+        context: &RequestContext,
+        request: v1::ListSchedulesRequest,
+    ) -> Result<v1::ListSchedulesResponse> {
+        let _permit = self.read_permit(context)?;
+        let (handle, _) =
+            consistency::read_point(&self.shared, request.consistency, context.deadline).await?;
+        let all = handle.inspect(|state| state.schedules.all().clone()).await?.unwrap_or_default();
+        let visible = all.into_iter().filter(|(name, _)| context.may_see(name));
+        Ok(v1::ListSchedulesResponse {
+            schedules: visible.map(|(name, schedule)| to_proto(name, schedule)).collect(),
+        })
+    }
+}

@@ -1,0 +1,175 @@
+//! The watch of a table: note the tail, list the rows up to it, and subscribe from there.
+
+use super::{at_least, rows};
+use crate::api::failure::{self, Result};
+use crate::api::service::permits::Permit;
+use crate::api::service::read::consistency;
+use crate::api::service::read::flow_control::{SLOW_READER_TIMEOUT, with_flow_control};
+use crate::api::service::read::selection::Mode;
+use crate::api::service::read::subscription::{Format, Subscription};
+use crate::api::service::{RequestContext, ResponseStream, Service};
+use crate::replica::driver::Handle;
+use std::sync::Arc;
+use std::time::Duration;
+use synod_log::Index;
+use synod_proto::v1::subscribe_request::Start;
+use synod_proto::v1::subscribe_response::Event;
+use synod_proto::v1::{
+    Entry, Failure, ListRowsRequest, Reason, Row, SubscribeRequest, Tombstone, WatchTableRequest,
+    WatchTableResponse,
+};
+use tokio::time::Instant;
+
+/// Timeout of one page of the list.
+const PAGE_TIMEOUT: Duration = Duration::from_secs(10);
+
+enum Phase {
+    /// The keys after this one remain to be listed.
+    Listing(String, Permit),
+    Following(Box<Subscription>),
+}
+
+struct Watcher {
+    service: Arc<Service>,
+    context: RequestContext,
+    handle: Handle,
+    table: String,
+    prefix: String,
+    /// The subscription has delivered every change up to this index.
+    position: Index,
+    /// Whether the client has the rows that the list left out because they had changed.
+    is_complete: bool,
+    /// Changes that did not fit the last message.
+    unsent: Vec<Row>,
+}
+
+impl Watcher {
+    async fn next(&mut self, phase: Phase) -> Result<(WatchTableResponse, Phase)> {
+        match phase {
+            Phase::Listing(after, permit) => {
+                let (rows, next) = Box::pin(self.list(after)).await?;
+                let phase = if next.is_empty() {
+                    self.subscribe(permit).await?
+                } else {
+                    Phase::Listing(next, permit)
+                };
+                Ok((WatchTableResponse { rows, through: None }, phase))
+            }
+            Phase::Following(mut subscription) => {
+                if self.unsent.is_empty() {
+                    self.receive(&mut subscription).await?;
+                }
+                let rest = self.unsent.split_off(rows::page_length(&self.unsent));
+                let through = rest.first().map_or(self.position.0, |row| row.version - 1);
+                let rows = std::mem::replace(&mut self.unsent, rest);
+                let message = WatchTableResponse { rows, through: self.is_complete.then_some(through) };
+                Ok((message, Phase::Following(subscription)))
+            }
+        }
+    }
+
+    /// A page of the rows that have not changed since the start, and `after` of the next page.
+    async fn list(&mut self, after: String) -> Result<(Vec<Row>, String)> {
+        let (table, prefix) = (self.table.clone(), self.prefix.clone());
+        let request = ListRowsRequest {
+            table,
+            prefix,
+            after,
+            limit: u32::MAX,
+            consistency: Some(at_least(self.position)),
+        };
+        self.context.deadline = Instant::now() + PAGE_TIMEOUT;
+        let mut page = loop {
+            match self.service.list_rows(&self.context, request.clone()).await {
+                // A failure would make the client start over.
+                Err(busy)
+                    if busy.reason() == Reason::Backpressure && Instant::now() < self.context.deadline => {}
+                page => break page?.response,
+            }
+            tokio::time::sleep(failure::BACKPRESSURE_RETRY_HINT).await;
+        };
+        page.rows.retain(|row| row.version <= self.position.0);
+        Ok((page.rows, page.next))
+    }
+
+    async fn subscribe(&self, permit: Permit) -> Result<Phase> {
+        let start = Some(Start::From(self.position.0.saturating_add(1)));
+        let request = SubscribeRequest { start, ..SubscribeRequest::default() };
+        let selection = rows::selection(format!("{}:*", self.table), Mode::Default)?;
+        let (shared, deadline) = (self.service.shared.clone(), self.context.deadline);
+        let subscription = Subscription::begin(shared, request, selection, Format::Entries, permit, deadline);
+        Ok(Phase::Following(Box::new(subscription.await?)))
+    }
+
+    async fn receive(&mut self, subscription: &mut Subscription) -> Result<()> {
+        let message = subscription.message().await?.ok_or_else(failure::stopping)?.response;
+        // After the read, so that no purge comes between the two.
+        self.check_tombstones()?;
+        self.position = Index(message.through);
+        self.is_complete |= matches!(message.event, Some(Event::CaughtUp(_)));
+        self.unsent = message.entries.iter().flat_map(|entry| self.changes(entry)).collect();
+        Ok(())
+    }
+
+    fn changes(&self, entry: &Entry) -> Vec<Row> {
+        let keys = entry.tags.iter().filter_map(|tag| tag.strip_prefix(&self.table)?.strip_prefix(':'));
+        let row = |key: &str| Row {
+            key: key.to_owned(),
+            value: entry.payload.clone(),
+            version: entry.index,
+            time: entry.time,
+            deleted: entry.tombstone() != Tombstone::Unspecified,
+        };
+        keys.filter(|key| !key.is_empty() && key.starts_with(&self.prefix)).map(row).collect()
+    }
+
+    /// Fails if a purge may have dropped a tombstone after the position.
+    fn check_tombstones(&self) -> Result<()> {
+        let history = self.handle.applied_history().read().history.clone();
+        let purging = history.deletions.purge.map(|purge| purge.target.min(history.manifest.removed));
+        let dropped = history.manifest.stripped.max(purging.unwrap_or_default());
+        if self.position >= dropped {
+            return Ok(());
+        }
+        let message = format!(
+            "the deletions up to index {dropped} are purged: discard the copy, and watch without `after`"
+        );
+        Err(Failure { first_index: Some(dropped.next().0), ..failure::rejected(Reason::Compacted, message) }
+            .into())
+    }
+}
+
+impl Service {
+    pub(in crate::api) async fn watch_table(
+        self: &Arc<Self>,
+        context: &RequestContext,
+        WatchTableRequest { table, prefix, after }: WatchTableRequest,
+    ) -> Result<ResponseStream<WatchTableResponse>> {
+        context.check_table(&table, &prefix)?;
+        let permit = self.subscriber_permit(context)?;
+        let (handle, position) = match after {
+            Some(after) => (self.shared.handle(), Index(after)),
+            None => consistency::read_point(&self.shared, None, context.deadline).await?,
+        };
+        let (service, context, is_complete) = (self.clone(), context.clone(), after.is_some());
+        let watcher =
+            Watcher { service, context, handle, table, prefix, position, is_complete, unsent: Vec::new() };
+        watcher.check_tombstones()?;
+        let phase = if is_complete {
+            watcher.subscribe(permit).await?
+        } else {
+            Phase::Listing(String::new(), permit)
+        };
+        let messages = futures::stream::try_unfold((watcher, phase), |(mut watcher, phase)| async move {
+            let (message, phase) = watcher.next(phase).await?;
+            Ok(Some((message, (watcher, phase))))
+        });
+        let slow = |_: &WatchTableResponse| {
+            failure::rejected(
+                Reason::SlowReader,
+                "the client read nothing for a minute: resume after the last `through`",
+            )
+        };
+        Ok(Box::pin(with_flow_control(messages, SLOW_READER_TIMEOUT, slow)))
+    }
+}
