@@ -88,6 +88,7 @@ mod endpoint;
 mod error;
 mod events;
 mod listing;
+mod locks;
 #[cfg(feature = "machine")]
 pub mod machine;
 mod query;
@@ -95,16 +96,19 @@ mod queues;
 mod read;
 mod retry;
 mod role;
+mod schedules;
 mod status;
 mod streams;
+mod tables;
 #[cfg(feature = "testing")]
 pub mod testing;
 mod tombstone;
 mod transport;
+mod watch;
 #[cfg(feature = "wire")]
 pub mod wire;
 
-pub use append::{AppendOptions, Appended, Deduplication, IdempotencyKey, NewEntry};
+pub use append::{AppendOptions, Appended, Deduplication, Due, IdempotencyKey, LockToken, NewEntry};
 #[cfg(feature = "checkpoints")]
 pub use checkpoints::{Checkpoint, Checkpoints, Fetched, ListedCheckpoint, Progress};
 pub use connect::{SOCKET_VARIABLE, socket_path};
@@ -115,15 +119,21 @@ pub use error::CheckpointError;
 pub use error::{AppendError, ConnectError, RequestError};
 pub use events::{ConnectionEvent, ConnectionEvents};
 pub use listing::{ListOptions, StreamInfo};
+pub use locks::{Lock, LockGuard, LockHolder, LockOptions};
 pub use query::{Condition, Query, QueryItem};
-pub use queues::{DeadLetter, Job, JobError, Queue, QueueOptions, QueueStatus, Selection, WorkOptions};
+pub use queues::{
+    Cancellation, DeadLetter, Job, JobError, JobInfo, JobState, OnDeadLetter, Queue, QueueOptions,
+    QueueStatus, Selection, WorkOptions,
+};
 pub use read::{
     Consistency, Entries, Entry, LoadOptions, ReadOptions, Start, SubscribeOptions, Subscription, Until,
 };
 pub use role::{Leadership, Leaderships};
+pub use schedules::{MissedTicks, Schedule, ScheduleConfig};
 pub use status::{MemberState, Role, Status, Tail};
 pub use streams::EventStream;
 pub use synod_proto::v1::{Outcome, Reason};
+pub use tables::{Row, Table, TableEvent};
 pub use tombstone::Tombstone;
 
 use bytes::Bytes;
@@ -147,6 +157,7 @@ pub struct Client {
     /// The highest index that this client has seen: in an acknowledgement, an entry or a response.
     seen: Arc<AtomicU64>,
     reads: read::Batcher,
+    gets: tables::GetBatcher,
     events: events::EventSender,
     binding: Arc<Binding>,
 }
@@ -196,7 +207,16 @@ impl Client {
         let appender =
             append::Appender::start(channels.appends.clone(), channels.requests.clone(), seen.clone());
         let reads = read::Batcher::start(&channels.requests);
-        Client { channels, timeout: retry::DEFAULT_TIMEOUT, appender, seen, reads, events, binding }
+        Client {
+            channels,
+            timeout: retry::DEFAULT_TIMEOUT,
+            appender,
+            seen,
+            reads,
+            gets: tables::GetBatcher::default(),
+            events,
+            binding,
+        }
     }
 
     /// Binds this client and its clones to a log id that was stored with an index. If the member has another log, every

@@ -4,6 +4,7 @@ use crate::error::RequestError;
 use crate::tombstone::Tombstone;
 use bytes::Bytes;
 use std::collections::BTreeMap;
+use std::time::{Duration, SystemTime};
 use synod_proto::v1::append_request::Identity;
 use synod_proto::v1::{self, AppendRequest, Reason};
 
@@ -34,6 +35,17 @@ pub struct NewEntry {
     pub tags: Vec<String>,
     /// Makes it a tombstone, which has one tag and nothing else.
     pub tombstone: Option<Tombstone>,
+    /// When queues may deliver it; at once by default. Readers see it at once in any case.
+    pub due: Option<Due>,
+}
+
+/// When queues may deliver an entry.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Due {
+    /// This long after the append: at most 100 years.
+    After(Duration),
+    /// At this time, from 1970 to 2199. A time in the past means at once.
+    At(SystemTime),
 }
 
 impl NewEntry {
@@ -70,6 +82,33 @@ impl NewEntry {
         self.headers.insert(name.into(), value.into());
         self
     }
+
+    /// Makes it a delayed job; see [`Due::After`].
+    #[must_use]
+    pub fn delay(self, delay: Duration) -> NewEntry {
+        NewEntry { due: Some(Due::After(delay)), ..self }
+    }
+
+    /// Makes it a delayed job; see [`Due::At`].
+    #[must_use]
+    pub fn due_time(self, time: SystemTime) -> NewEntry {
+        NewEntry { due: Some(Due::At(time)), ..self }
+    }
+
+    pub(crate) fn into_wire(self) -> v1::NewEntry {
+        let NewEntry { payload, headers, event_type, tags, tombstone, due } = self;
+        v1::NewEntry {
+            payload,
+            headers,
+            r#type: event_type.unwrap_or_default(),
+            tags,
+            tombstone: tombstone.map(Tombstone::to_wire).unwrap_or_default().into(),
+            due: due.map(|due| match due {
+                Due::After(delay) => v1::new_entry::Due::Delay(synod_proto::duration(delay)),
+                Due::At(time) => v1::new_entry::Due::DueTime(time.into()),
+            }),
+        }
+    }
 }
 
 impl<T: Into<Bytes>> From<T> for NewEntry {
@@ -84,7 +123,9 @@ pub(crate) struct Content {
     entries: Entries,
     pub(super) condition: Option<v1::Condition>,
     pub(super) ack: Option<v1::Acknowledgement>,
+    pub(super) cancel: Option<v1::Cancellation>,
     pub(super) fence: Option<u64>,
+    pub(super) lock: Option<v1::LockToken>,
 }
 
 #[derive(Clone, Debug)]
@@ -102,20 +143,13 @@ impl From<Vec<Bytes>> for Content {
 
 impl From<Vec<NewEntry>> for Content {
     fn from(entries: Vec<NewEntry>) -> Content {
-        let entry = |NewEntry { payload, headers, event_type, tags, tombstone }| v1::NewEntry {
-            payload,
-            headers,
-            r#type: event_type.unwrap_or_default(),
-            tags,
-            tombstone: tombstone.map(Tombstone::to_wire).unwrap_or_default().into(),
-        };
-        Content::new(Entries::Full(entries.into_iter().map(entry).collect()))
+        Content::new(Entries::Full(entries.into_iter().map(NewEntry::into_wire).collect()))
     }
 }
 
 impl Content {
     fn new(entries: Entries) -> Content {
-        Content { entries, condition: None, ack: None, fence: None }
+        Content { entries, condition: None, ack: None, cancel: None, fence: None, lock: None }
     }
 
     /// Returns the request for one attempt.
@@ -125,7 +159,15 @@ impl Content {
             Entries::Full(entries) => entries.clone(),
         };
         let (condition, ack) = (self.condition.clone(), self.ack.clone());
-        AppendRequest { entries, condition, ack, fence: self.fence, identity }
+        AppendRequest {
+            entries,
+            condition,
+            ack,
+            cancel: self.cancel.clone(),
+            fence: self.fence,
+            lock: self.lock.clone(),
+            identity,
+        }
     }
 
     /// Rejects content that no log accepts.
@@ -164,7 +206,9 @@ impl Content {
             text_bytes(query.items.iter().flat_map(|item| item.types.iter().chain(&item.tags)))
         };
         let receipts = |ack: &v1::Acknowledgement| text_bytes(ack.receipts.iter().chain([&ack.queue]));
-        entries + query.map_or(0, terms) + self.ack.as_ref().map_or(0, receipts)
+        let cancel = self.cancel.as_ref().map_or(0, |cancel| cancel.queue.len() + 10 * cancel.indexes.len());
+        let lock = self.lock.as_ref().map_or(0, |lock| lock.name.len());
+        entries + cancel + lock + query.map_or(0, terms) + self.ack.as_ref().map_or(0, receipts)
     }
 }
 

@@ -16,7 +16,7 @@ mod stream;
 
 use crate::retry::Backoff;
 use content::Content;
-pub use content::NewEntry;
+pub use content::{Due, NewEntry};
 
 use crate::error::{AppendError, RequestError};
 use crate::query::Condition;
@@ -103,6 +103,8 @@ pub struct AppendOptions {
     /// Append only if no later leadership than this fencing epoch has started. Use it for appends that the
     /// application makes as the leader, since its pod may have been paused meanwhile.
     pub fence: Option<u64>,
+    /// Append only while this lock is held with this token; otherwise the append fails with `Reason::LockLost`.
+    pub lock: Option<LockToken>,
     /// Total time for all attempts. `None`, the default, is the client's timeout.
     pub timeout: Option<Duration>,
     /// How the log detects a duplicate.
@@ -112,9 +114,26 @@ pub struct AppendOptions {
     /// Acknowledge these jobs together with the append: both happen, or neither. They are 1 to 1,000 jobs of one queue. The
     /// append fails with `Reason::LeaseLost` unless every receipt is valid.
     pub ack: Option<Vec<queues::Job>>,
+    /// Cancel these jobs together with the append: both happen, or neither. Jobs that have finished are ignored.
+    pub cancel: Option<queues::Cancellation>,
+}
+
+/// One acquisition of a lock.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct LockToken {
+    /// The lock's name.
+    pub name: String,
+    /// Its fencing token.
+    pub token: u64,
 }
 
 impl AppendOptions {
+    /// Sets [`AppendOptions::lock`].
+    #[must_use]
+    pub fn with_lock(self, name: impl Into<String>, token: u64) -> AppendOptions {
+        AppendOptions { lock: Some(LockToken { name: name.into(), token }), ..self }
+    }
+
     /// Sets the condition that no entry after index `after` matches `fail_if`.
     #[must_use]
     pub fn with_condition(self, fail_if: crate::Query, after: u64) -> AppendOptions {
@@ -126,6 +145,15 @@ impl AppendOptions {
     pub fn with_ack(mut self, job: &queues::Job) -> AppendOptions {
         self.ack.get_or_insert_default().push(job.clone());
         self
+    }
+
+    /// Sets [`AppendOptions::cancel`] to the jobs of `queue` at these 1 to 1,000 indexes.
+    #[must_use]
+    pub fn with_cancel(self, queue: impl Into<String>, indexes: impl Into<Vec<u64>>) -> AppendOptions {
+        AppendOptions {
+            cancel: Some(queues::Cancellation { queue: queue.into(), indexes: indexes.into() }),
+            ..self
+        }
     }
 }
 
@@ -256,14 +284,16 @@ impl Appender {
         options: AppendOptions,
         default_timeout: Duration,
     ) -> Result<Appended, AppendError> {
-        let AppendOptions { fence, timeout, deduplication, condition, ack } = options;
+        let AppendOptions { fence, lock, timeout, deduplication, condition, ack, cancel } = options;
         let deadline = deadline_after(timeout.unwrap_or(default_timeout));
         let ack = ack.map(PendingAck::new);
         let rejected = |error| final_error(error, false);
         let mut content: Content = content.into();
         content.condition = condition.map(Condition::into_wire).transpose().map_err(rejected)?;
         content.ack = ack.as_ref().map(PendingAck::to_wire).transpose().map_err(rejected)?;
+        content.cancel = cancel.map(queues::Cancellation::into_wire).transpose().map_err(rejected)?;
         content.fence = fence;
+        content.lock = lock.map(|LockToken { name, token }| v1::LockToken { name, token });
         if self.is_closing.load(Ordering::Relaxed) {
             return Err(final_error(RequestError::closed(), false));
         }
@@ -433,6 +463,11 @@ impl Appender {
         }
     }
 
+    /// Returns a unique id of 32 hexadecimal digits.
+    pub(crate) fn unique_id(&self) -> String {
+        self.minter.key().iter().map(|byte| format!("{byte:02x}")).collect()
+    }
+
     /// Waits for all earlier appends, then closes the session.
     pub(crate) async fn close(&self) {
         self.is_closing.store(true, Ordering::Relaxed);
@@ -477,7 +512,7 @@ enum ErrorClass {
 /// An append that `has_ack` carries a job's result, so it waits for as many causes as a worker does.
 fn classify(error: &RequestError, has_ack: bool) -> ErrorClass {
     match error.reason {
-        Reason::ConditionFailed | Reason::LeaseLost => ErrorClass::Conflict,
+        Reason::ConditionFailed | Reason::LeaseLost | Reason::LockLost => ErrorClass::Conflict,
         Reason::Compacted | Reason::BeyondTail => ErrorClass::OutOfRange,
         Reason::KeyReused => ErrorClass::Reused,
         Reason::KeyExpired | Reason::SequenceForgotten | Reason::SessionExpired => ErrorClass::Forgotten,

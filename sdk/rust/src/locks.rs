@@ -1,0 +1,307 @@
+//! Locks with fencing tokens, and leader elections.
+
+use crate::error::status_to_error;
+use crate::retry::{ATTEMPT_TIMEOUT, Backoff, deadline_after, with_retries};
+use crate::transport::Transport;
+use crate::watch::Reconnecting;
+use crate::{Client, Consistency, RequestError};
+use bytes::Bytes;
+use futures::stream::BoxStream;
+use std::time::Duration;
+use synod_proto::v1::locks_client::LocksClient;
+use synod_proto::v1::{
+    self, AcquireLockRequest, GetLockRequest, ListLocksRequest, ReleaseLockRequest, RenewLockRequest,
+    WatchLockRequest,
+};
+use synod_proto::{duration, span};
+use tokio::sync::watch;
+use tokio::time::{Instant, sleep, sleep_until};
+use tonic::Request;
+
+/// The longest wait of one request, so that a member that hangs is noticed.
+const WAIT_ROUND: Duration = Duration::from_secs(5);
+
+/// Options of an acquisition.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct LockOptions {
+    /// How long the lock outlasts a holder that has crashed: 1 s to 24 h; 15 s by default.
+    pub ttl: Option<Duration>,
+    /// What others see while the lock is held, such as the leader's address: at most 1 KiB.
+    pub value: Bytes,
+}
+
+/// Who holds a lock.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct LockHolder {
+    /// The lock's name.
+    pub name: String,
+    /// The fencing token, which grows with each acquisition.
+    pub token: u64,
+    /// The id of the acquisition.
+    pub holder: String,
+    /// The holder's value.
+    pub value: Bytes,
+    /// The holder's TTL.
+    pub ttl: Duration,
+    /// The number of clients that wait for the lock.
+    pub waiters: u32,
+}
+
+impl LockHolder {
+    fn from_wire(v1::Lock { name, token, holder, value, ttl, waiters }: v1::Lock) -> Option<LockHolder> {
+        let ttl = ttl.as_ref().and_then(span).unwrap_or_default();
+        (token > 0).then_some(LockHolder { name, token, holder, value, ttl, waiters })
+    }
+}
+
+/// A named lock. It needs no creation.
+#[derive(Clone, Debug)]
+pub struct Lock {
+    client: Client,
+    name: String,
+}
+
+fn service(client: &Client) -> LocksClient<Transport> {
+    LocksClient::new(client.channels.requests.clone())
+}
+
+impl Client {
+    /// Returns the lock with this name, of 1 to 253 bytes. It sends no request.
+    pub fn lock(&self, name: impl Into<String>) -> Lock {
+        Lock { client: self.clone(), name: name.into() }
+    }
+
+    /// Returns the locks that are held, ordered by name.
+    ///
+    /// # Errors
+    /// If no member responds within the timeout.
+    pub async fn locks(&self, consistency: Consistency) -> Result<Vec<LockHolder>, RequestError> {
+        let (mut locks, mut after) = (Vec::new(), String::new());
+        loop {
+            let request = ListLocksRequest { after, consistency: consistency.to_wire(&self.seen) };
+            let page =
+                with_retries(self.timeout, request, |request| async { service(self).list(request).await })
+                    .await?;
+            locks.extend(page.locks.into_iter().filter_map(LockHolder::from_wire));
+            if page.next.is_empty() {
+                return Ok(locks);
+            }
+            after = page.next;
+        }
+    }
+}
+
+impl Lock {
+    /// Waits for the lock, first come first served and through any outage. Dropping the future gives up.
+    ///
+    /// # Errors
+    /// Only final ones, such as `Reason::Invalid` for the options, or `Reason::TooManyLocks`.
+    pub async fn acquire(&self, options: LockOptions) -> Result<LockGuard, RequestError> {
+        loop {
+            if let Some(guard) = self.try_acquire(options.clone(), Duration::MAX).await? {
+                return Ok(guard);
+            }
+        }
+    }
+
+    /// As [`Lock::acquire`], but returns `None` if another client still holds the lock after `wait`, which may be zero.
+    ///
+    /// # Errors
+    /// Also if no member responds within `wait` and the client's timeout.
+    pub async fn try_acquire(
+        &self,
+        options: LockOptions,
+        wait: Duration,
+    ) -> Result<Option<LockGuard>, RequestError> {
+        self.check_name()?;
+        let (until, mut backoff) = (deadline_after(wait), Backoff::default());
+        let deadline = deadline_after(wait.saturating_add(self.client.timeout));
+        let mut contender =
+            Contender { lock: self.clone(), holder: self.client.appender.unique_id(), has_left: false };
+        loop {
+            let sent = Instant::now();
+            let left = until.saturating_duration_since(sent);
+            let mut request = Request::new(AcquireLockRequest {
+                name: self.name.clone(),
+                holder: contender.holder.clone(),
+                value: options.value.clone(),
+                ttl: options.ttl.map(duration),
+                wait: Some(duration(left.min(WAIT_ROUND))),
+                keep_waiting: left > WAIT_ROUND,
+            });
+            request.set_timeout(ATTEMPT_TIMEOUT.min(deadline.saturating_duration_since(sent)));
+            let response = match service(&self.client).acquire(request).await.map_err(status_to_error) {
+                Ok(response) => response.into_inner(),
+                Err(error) => {
+                    let retry_at = Instant::now() + error.retry_after.unwrap_or(backoff.next_delay());
+                    if error.is_final() || retry_at >= if error.is_retryable() { deadline } else { until } {
+                        return Err(error);
+                    }
+                    sleep_until(retry_at).await;
+                    continue;
+                }
+            };
+            let renewed =
+                Instant::now().min(sent + response.waited.as_ref().and_then(span).unwrap_or_default());
+            match response.lock.and_then(LockHolder::from_wire).filter(|_| response.acquired) {
+                Some(held) if renewed.elapsed() < held.ttl / 2 => {
+                    return Ok(Some(LockGuard::new(contender, &held, renewed)));
+                }
+                // The response was slow. The same request restarts the TTL.
+                Some(_) => {}
+                None if left > WAIT_ROUND => backoff.reset(),
+                None => {
+                    contender.has_left = true;
+                    return Ok(None);
+                }
+            }
+        }
+    }
+
+    /// Returns the holder; `None` if the lock is free.
+    ///
+    /// # Errors
+    /// If the name is invalid, or no member responds within the timeout.
+    pub async fn get(&self, consistency: Consistency) -> Result<Option<LockHolder>, RequestError> {
+        self.check_name()?;
+        let request =
+            GetLockRequest { name: self.name.clone(), consistency: consistency.to_wire(&self.client.seen) };
+        let send = |request| async { service(&self.client).get(request).await };
+        Ok(with_retries(self.client.timeout, request, send).await?.lock.and_then(LockHolder::from_wire))
+    }
+
+    /// Streams the holder, now and after each change; `None` while the lock is free. A slow reader may miss holders. The
+    /// stream reconnects by itself, and ends after a final error.
+    pub fn watch(&self) -> BoxStream<'static, Result<Option<LockHolder>, RequestError>> {
+        let state = (self.clone(), Reconnecting::<v1::WatchLockResponse>::new(), None);
+        Box::pin(futures::stream::try_unfold(state, |(lock, mut messages, reported)| async move {
+            lock.check_name()?;
+            loop {
+                let open = |request| async { service(&lock.client).watch(request).await };
+                let message = messages.message(WatchLockRequest { name: lock.name.clone() }, open).await?;
+                if let Some(now) =
+                    message.and_then(|message| message.lock).filter(|now| Some(now.token) != reported)
+                {
+                    let reported = Some(now.token);
+                    return Ok(Some((LockHolder::from_wire(now), (lock, messages, reported))));
+                }
+            }
+        }))
+    }
+
+    fn check_name(&self) -> Result<(), RequestError> {
+        match self.name.is_empty() {
+            true => Err(RequestError::invalid_argument("the name of a lock must not be empty")),
+            false => Ok(()),
+        }
+    }
+
+    async fn release(self, holder: String) -> Result<bool, RequestError> {
+        let request = ReleaseLockRequest { name: self.name.clone(), token: 0, holder };
+        let send = |request| async { service(&self.client).release(request).await };
+        Ok(with_retries(self.client.timeout, request, send).await?.released)
+    }
+
+    /// Renews the lock once it is due. Returns when the successful request was sent; `None` after a final error.
+    async fn renew(&self, token: u64, ttl: Duration, renewed: Instant) -> Option<Instant> {
+        sleep_until(renewed + ttl / 3).await;
+        let mut backoff = Backoff::default();
+        loop {
+            let (sent, mut request) =
+                (Instant::now(), Request::new(RenewLockRequest { name: self.name.clone(), token }));
+            request.set_timeout(ATTEMPT_TIMEOUT.min(ttl / 3));
+            match service(&self.client).renew(request).await.map_err(status_to_error) {
+                Ok(_) => return Some(sent),
+                Err(error) if error.is_final() => return None,
+                Err(_) => sleep(backoff.next_delay().min(ttl / 10)).await,
+            }
+        }
+    }
+}
+
+/// A client that holds a lock or waits for it. It leaves when it is dropped.
+#[derive(Debug)]
+struct Contender {
+    lock: Lock,
+    holder: String,
+    has_left: bool,
+}
+
+impl Drop for Contender {
+    fn drop(&mut self) {
+        // Without a runtime, or after a failure, the TTL ends.
+        if !self.has_left
+            && let Ok(runtime) = tokio::runtime::Handle::try_current()
+        {
+            runtime.spawn(self.lock.clone().release(self.holder.clone()));
+        }
+    }
+}
+
+/// A held lock, which a task renews. Dropping it releases the lock in the background.
+#[derive(Debug)]
+#[must_use = "dropping it releases the lock"]
+pub struct LockGuard {
+    contender: Contender,
+    token: u64,
+    /// Until when the lock is certainly held. The channel closes when it is lost.
+    deadline: watch::Receiver<Instant>,
+}
+
+impl LockGuard {
+    fn new(
+        contender: Contender,
+        &LockHolder { token, ttl, .. }: &LockHolder,
+        mut renewed: Instant,
+    ) -> LockGuard {
+        // The last tenth is for clock drift, and for the holder to stop.
+        let (lock, valid) = (contender.lock.clone(), ttl - ttl / 10);
+        let (sender, deadline) = watch::channel(renewed + valid);
+        tokio::spawn(async move {
+            loop {
+                let next = tokio::select! {
+                    () = sleep_until(renewed + valid) => None,
+                    () = sender.closed() => None,
+                    () = lock.client.binding.closed.cancelled() => None,
+                    next = lock.renew(token, ttl, renewed) => next,
+                };
+                let Some(next) = next.filter(|_| renewed.elapsed() < valid) else { return };
+                renewed = next;
+                sender.send_replace(renewed + valid);
+            }
+        });
+        LockGuard { contender, token, deadline }
+    }
+
+    /// The fencing token, for [`crate::AppendOptions::with_lock`] and for other systems that reject older tokens.
+    pub fn token(&self) -> u64 {
+        self.token
+    }
+
+    /// Whether the lock cannot have expired yet, by this process's monotonic clock.
+    pub fn is_held(&self) -> bool {
+        self.deadline.has_changed().is_ok()
+            && Instant::now() < *self.deadline.borrow()
+            && !self.contender.lock.client.binding.closed.is_cancelled()
+    }
+
+    /// Resolves when the work must stop: at the latest 0.9 TTL after the last successful renewal was sent, and so before the
+    /// lock can expire.
+    pub async fn lost(&self) {
+        let mut deadline = self.deadline.clone();
+        while deadline.changed().await.is_ok() {}
+    }
+
+    /// Releases the lock. Returns false if it was lost before, or if an attempt without a response has released it.
+    ///
+    /// # Errors
+    /// If no member responds within the timeout. The lock then expires.
+    pub async fn release(self) -> Result<bool, RequestError> {
+        let LockGuard { mut contender, deadline, .. } = self;
+        drop(deadline);
+        let released = contender.lock.clone().release(contender.holder.clone()).await;
+        contender.has_left = true;
+        released
+    }
+}

@@ -1,0 +1,221 @@
+//! Key-value tables: the last entries of a category's streams.
+
+mod batch;
+
+pub(crate) use batch::GetBatcher;
+
+use crate::read::system_time;
+use crate::retry::with_retries;
+use crate::watch::Reconnecting;
+use crate::{AppendError, Client, Consistency, EventStream, NewEntry, RequestError};
+use batch::service;
+use bytes::Bytes;
+use futures::stream::BoxStream;
+use std::collections::{BTreeMap, VecDeque};
+use std::time::SystemTime;
+use synod_proto::v1::{self, GetRowsRequest, ListRowsRequest, Reason, WatchTableRequest, WatchTableResponse};
+
+const PAGE_ROWS: u32 = 1_000;
+
+/// A key and its value.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Row {
+    /// The key.
+    pub key: String,
+    /// The value.
+    pub value: Bytes,
+    /// The index of the entry that has put it, for a compare-and-swap.
+    pub version: u64,
+    /// The time of that entry.
+    pub time: Option<SystemTime>,
+}
+
+impl Row {
+    fn from_wire(v1::Row { key, value, version, time, .. }: v1::Row) -> Row {
+        Row { key, value, version, time: time.and_then(system_time) }
+    }
+}
+
+/// What keeps a copy of a table up to date.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum TableEvent {
+    /// All rows, ordered by key, which replace the copy. It comes first, and again if deletions were purged unseen.
+    Snapshot(Vec<Row>),
+    /// A row was put.
+    Put(Row),
+    /// A row was deleted. The copy may not have it.
+    Delete {
+        /// Its key.
+        key: String,
+        /// The index of its tombstone.
+        version: u64,
+    },
+}
+
+/// A table. The row with the key `K` in the table `T` is the last entry of the stream `T:K`.
+///
+/// Give the category a retention rule with `keepLast: 1`. Without a rule, reads fail with `Reason::Compacted` once the default
+/// retention has removed entries.
+#[derive(Clone, Debug)]
+pub struct Table {
+    client: Client,
+    name: String,
+}
+
+impl Client {
+    /// Returns the table with this name, which has no colon. It sends no request.
+    pub fn table(&self, name: impl Into<String>) -> Table {
+        Table { client: self.clone(), name: name.into() }
+    }
+}
+
+impl Table {
+    fn check(&self, key: Option<&str>) -> Result<(), &'static str> {
+        if self.name.is_empty() || self.name.contains(':') {
+            return Err("the name of a table must not be empty, or have a colon");
+        }
+        if key == Some("") { Err("a key must not be empty") } else { Ok(()) }
+    }
+
+    fn stream(&self, key: &str) -> Result<EventStream, AppendError> {
+        self.check(Some(key)).map_err(AppendError::invalid_argument)?;
+        Ok(self.client.stream(format!("{}:{key}", self.name)))
+    }
+
+    /// Returns the entry that puts a row, to append it together with others, or under a lock.
+    pub fn entry(&self, key: &str, value: impl Into<Bytes>) -> NewEntry {
+        NewEntry::new(value).tag(format!("{}:{key}", self.name))
+    }
+
+    /// Puts a row, and returns its version. A key has at most 254 bytes together with the table's name.
+    ///
+    /// # Errors
+    /// [`AppendError::ConditionFailed`] unless `expected` is `None`, the row's version, or 0 while there is no such row.
+    pub async fn put(
+        &self,
+        key: &str,
+        value: impl Into<Bytes>,
+        expected: impl Into<Option<u64>>,
+    ) -> Result<u64, AppendError> {
+        Ok(self.stream(key)?.append(NewEntry::new(value), expected).await?.last_index)
+    }
+
+    /// Deletes a row, and returns the index of its tombstone.
+    ///
+    /// # Errors
+    /// As [`Table::put`].
+    pub async fn delete(&self, key: &str, expected: impl Into<Option<u64>>) -> Result<u64, AppendError> {
+        Ok(self.stream(key)?.delete(expected).await?.last_index)
+    }
+
+    /// Returns a row, if there is one. The read is linearizable, and concurrent ones share a request.
+    ///
+    /// # Errors
+    /// If the key is invalid, or no member responds within the timeout.
+    pub async fn get(&self, key: &str) -> Result<Option<Row>, RequestError> {
+        self.get_with(key, Consistency::Linearizable).await
+    }
+
+    /// As [`Table::get`], with this consistency.
+    ///
+    /// # Errors
+    /// As [`Table::get`].
+    pub async fn get_with(&self, key: &str, consistency: Consistency) -> Result<Option<Row>, RequestError> {
+        self.check(Some(key)).map_err(RequestError::invalid_argument)?;
+        let (client, began) = (&self.client, tokio::time::Instant::now());
+        let (channel, consistency) = (&client.channels.requests, consistency.to_wire(&client.seen));
+        let mut found = if consistency.is_none()
+            && let Some(found) = client.gets.get(channel, &self.name, key, client.timeout).await
+        {
+            found
+        } else {
+            let request =
+                GetRowsRequest { table: self.name.clone(), keys: vec![key.to_owned()], consistency };
+            let send = |request| async { service(channel).get(request).await };
+            with_retries(client.timeout.saturating_sub(began.elapsed()), request, send).await?
+        };
+        client.not_before(found.through);
+        Ok(found.rows.pop().filter(|row| row.version > 0).map(Row::from_wire))
+    }
+
+    /// Returns the rows whose keys begin with `prefix`, in byte order. Each page of 1,000 is a read of its own; the first
+    /// event of [`Table::watch`] is a consistent copy.
+    ///
+    /// # Errors
+    /// As [`Table::get`].
+    pub async fn list(&self, prefix: &str) -> Result<Vec<Row>, RequestError> {
+        self.check(None).map_err(RequestError::invalid_argument)?;
+        let send = |request| async { service(&self.client.channels.requests).list(request).await };
+        let (mut rows, mut after) = (Vec::new(), String::new());
+        loop {
+            let (table, prefix) = (self.name.clone(), prefix.to_owned());
+            let request = ListRowsRequest { table, prefix, after, limit: PAGE_ROWS, consistency: None };
+            let page = with_retries(self.client.timeout, request, send).await?;
+            self.client.not_before(page.through);
+            rows.extend(page.rows.into_iter().map(Row::from_wire));
+            if page.next.is_empty() {
+                return Ok(rows);
+            }
+            after = page.next;
+        }
+    }
+
+    /// Streams the rows whose keys begin with `prefix`, then their changes. The stream reconnects by itself, and ends after
+    /// a final error.
+    pub fn watch(&self, prefix: &str) -> BoxStream<'static, Result<TableEvent, RequestError>> {
+        let request = WatchTableRequest { table: self.name.clone(), prefix: prefix.to_owned(), after: None };
+        let watcher =
+            Watcher { table: self.clone(), request, messages: Reconnecting::new(), changes: VecDeque::new() };
+        Box::pin(futures::stream::try_unfold(watcher, |mut watcher| async move {
+            Ok(Some((watcher.next().await?, watcher)))
+        }))
+    }
+}
+
+struct Watcher {
+    table: Table,
+    /// Its `after` is set once the snapshot is complete.
+    request: WatchTableRequest,
+    messages: Reconnecting<WatchTableResponse>,
+    changes: VecDeque<v1::Row>,
+}
+
+impl Watcher {
+    async fn next(&mut self) -> Result<TableEvent, RequestError> {
+        self.table.check(None).map_err(RequestError::invalid_argument)?;
+        let (client, mut snapshot) = (&self.table.client, None::<BTreeMap<String, v1::Row>>);
+        loop {
+            match self.changes.pop_front() {
+                Some(v1::Row { key, version, deleted: true, .. }) => {
+                    return Ok(TableEvent::Delete { key, version });
+                }
+                Some(row) => return Ok(TableEvent::Put(Row::from_wire(row))),
+                None => {}
+            }
+            let open = |request| async { service(&client.channels.requests).watch(request).await };
+            let has_begun = snapshot.is_some() || self.request.after.is_some();
+            match self.messages.message(self.request.clone(), open).await {
+                Ok(Some(WatchTableResponse { rows, through })) => {
+                    client.not_before(through.unwrap_or(0));
+                    match std::mem::replace(&mut self.request.after, through) {
+                        Some(_) => self.changes = rows.into(),
+                        None => snapshot
+                            .get_or_insert_default()
+                            .extend(rows.into_iter().map(|row| (row.key.clone(), row))),
+                    }
+                }
+                Ok(None) => snapshot = None,
+                Err(error) if error.reason == Reason::Compacted && has_begun => {
+                    (snapshot, self.request.after) = (None, None)
+                }
+                Err(error) => return Err(error),
+            }
+            if let Some(rows) = snapshot.take_if(|_| self.request.after.is_some()) {
+                return Ok(TableEvent::Snapshot(
+                    rows.into_values().filter(|row| !row.deleted).map(Row::from_wire).collect(),
+                ));
+            }
+        }
+    }
+}

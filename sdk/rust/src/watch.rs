@@ -1,0 +1,53 @@
+//! A server stream that is opened again after a failure.
+
+use crate::error::{RequestError, status_to_error};
+use crate::retry::{ATTEMPT_TIMEOUT, Backoff, IDLE_TIMEOUT};
+use synod_proto::v1::Reason;
+use tonic::{Request, Response, Status, Streaming};
+
+pub(crate) struct Reconnecting<T> {
+    stream: Option<Streaming<T>>,
+    backoff: Backoff,
+}
+
+impl<T> Reconnecting<T> {
+    pub(crate) fn new() -> Reconnecting<T> {
+        Reconnecting { stream: None, backoff: Backoff::default() }
+    }
+
+    /// The next message; `None` if the stream broke, so that the next call sends its request. Errors are final ones.
+    pub(crate) async fn message<Q, F: Future<Output = Result<Response<Streaming<T>>, Status>>>(
+        &mut self,
+        request: Q,
+        open: impl FnOnce(Request<Q>) -> F,
+    ) -> Result<Option<T>, RequestError> {
+        let receive = async {
+            let stream = match &mut self.stream {
+                Some(stream) => stream,
+                empty => {
+                    let mut request = Request::new(request);
+                    // The timeout is for the beginning of the response.
+                    request.set_timeout(ATTEMPT_TIMEOUT);
+                    empty.insert(open(request).await?.into_inner())
+                }
+            };
+            stream.message().await
+        };
+        let error = match tokio::time::timeout(IDLE_TIMEOUT, receive).await {
+            Ok(Ok(Some(message))) => {
+                self.backoff.reset();
+                return Ok(Some(message));
+            }
+            Ok(Err(status)) => status_to_error(status),
+            Ok(Ok(None)) | Err(_) => {
+                RequestError::local(Reason::Transport, "the member sends nothing on the stream")
+            }
+        };
+        self.stream = None;
+        if error.is_final() {
+            return Err(error);
+        }
+        tokio::time::sleep(self.backoff.next_delay().max(error.retry_after.unwrap_or_default())).await;
+        Ok(None)
+    }
+}
