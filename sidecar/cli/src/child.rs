@@ -47,15 +47,41 @@ impl Watchdog {
     /// As [`run`], in a process group of its own: Ctrl-C does not reach it, and dropping the future kills its children too.
     pub(super) async fn run(&self, mut command: Command, input: &[u8]) -> anyhow::Result<ExitStatus> {
         let mut child = spawn(command.process_group(0))?;
-        let group =
-            child.id().and_then(|id| Pid::from_raw(id.cast_signed())).context("it has no process id")?;
-        let mut guard = GroupGuard { watchdog: self, group, has_ended: false };
-        // Without its cause: a broken pipe would count as a closed standard output, which is no error.
-        self.send("watch", group).ok().context("the watchdog process was killed: start the worker again")?;
+        let mut guard = self.watch(&child)?;
         let status = feed_and_wait(&mut child, input).await?;
         // The id may be given to another process from now on.
         guard.has_ended = true;
         Ok(status)
+    }
+
+    /// Runs a command as [`Watchdog::run`] does, with its own standard input. Its group gets SIGTERM when `stop` resolves.
+    pub(super) async fn supervise(
+        &self,
+        mut command: Command,
+        stop: impl Future,
+    ) -> anyhow::Result<ExitStatus> {
+        let mut child =
+            command.process_group(0).kill_on_drop(true).spawn().context("it cannot be started")?;
+        let mut guard = self.watch(&child)?;
+        tokio::select! {
+            _ = child.wait() => {}
+            // It may have ended by itself.
+            _ = stop => {
+                let _ = kill_process_group(guard.group, Signal::TERM);
+            }
+        }
+        let status = child.wait().await?;
+        guard.has_ended = true;
+        Ok(status)
+    }
+
+    fn watch(&self, child: &Child) -> anyhow::Result<GroupGuard<'_>> {
+        let group =
+            child.id().and_then(|id| Pid::from_raw(id.cast_signed())).context("it has no process id")?;
+        let guard = GroupGuard { watchdog: self, group, has_ended: false };
+        // Without its cause: a broken pipe would count as a closed standard output, which is no error.
+        self.send("watch", group).ok().context("the watchdog process was killed: start the worker again")?;
+        Ok(guard)
     }
 }
 

@@ -235,6 +235,16 @@ pub(super) fn parse_digest(text: &str) -> Result<[u8; 32], String> {
     digest.map_err(|_| "a genesis digest has 64 hexadecimal digits; `status -o json` shows it".to_owned())
 }
 
+/// Adds bytes to a JSON object as `text` or `base64`, as over HTTP.
+pub(super) fn with_payload(mut json: serde_json::Value, bytes: &[u8]) -> serde_json::Value {
+    let mut payload = serde_json::json!(synod_member::api::payload_json::Payload::new(bytes));
+    if let Some((fields, payload)) = json.as_object_mut().zip(payload.as_object_mut()) {
+        fields.retain(|_, value| !value.is_null());
+        fields.append(payload);
+    }
+    json
+}
+
 /// Prints a value as indented JSON.
 pub(super) fn print_json(value: &impl serde::Serialize) -> anyhow::Result<()> {
     use std::io::Write;

@@ -73,6 +73,8 @@ fn to_json(grant: &GrantUsage) -> Value {
         "queues": grant.queues,
         "queue_rows": grant.queue_rows,
         "checkpoints": grant.checkpoints,
+        "lock_rows": grant.lock_rows,
+        "schedules": grant.schedules,
         "retention_hold_ms": held,
         "retention_hold_limit_ms": limit,
     })

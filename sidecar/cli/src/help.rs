@@ -9,7 +9,7 @@ pub(super) const CONNECTION: &str = "Connection";
 const GROUPS: [(&str, &[&str]); 7] = [
     ("Run a log", &["dev", "run", "proxy"]),
     ("Write and read", &["append", "tail", "read", "subscribe", "stream", "types", "export"]),
-    ("Manage application state", &["consumers", "queue", "checkpoint"]),
+    ("Manage application state", &["consumers", "queue", "schedule", "lock", "table", "checkpoint"]),
     ("Monitor", &["status", "members", "cluster-history", "role", "ui"]),
     (
         "Administer",
@@ -95,8 +95,9 @@ mod tests {
     #[test]
     fn only_generic_verbs_name_several_commands() {
         // Each does the same to the thing that its parent command names.
-        const GENERIC: [&str; 9] =
-            ["backup", "delete", "list", "remove", "restore", "resume", "save", "show", "status"];
+        const GENERIC: [&str; 11] = [
+            "backup", "delete", "get", "list", "put", "remove", "restore", "resume", "save", "show", "status",
+        ];
         let mut seen = BTreeSet::new();
         for command in tree(&crate::command()) {
             let name = command.get_name().to_owned();

@@ -18,6 +18,7 @@ mod failure;
 mod filter;
 mod grants;
 mod help;
+mod lock;
 mod logging;
 mod offline;
 mod proxy;
@@ -27,9 +28,11 @@ mod recover;
 mod retention;
 mod role;
 mod run;
+mod schedule;
 mod status;
 mod streams;
 mod subscribe;
+mod table;
 mod tiering;
 mod ui;
 mod units;
@@ -99,12 +102,20 @@ enum Command {
     /// Manage work queues, and run a command for each job.
     #[command(subcommand)]
     Queue(queue::Command),
+    /// Manage schedules, which append an entry by a cron expression.
+    #[command(subcommand)]
+    Schedule(schedule::Command),
+    /// Run a command under a lock, or show who holds it.
+    Lock(lock::Options),
+    /// Read, write and watch the rows of a key-value table.
+    #[command(subcommand)]
+    Table(table::Command),
     /// Serve a read-only web UI on this machine, until Ctrl-C: members, charts, entries, consumers and queues.
     Ui(ui::Options),
     /// Connect standard input and output to the member: for `kubectl synod ui`.
     #[command(hide = true)]
     Relay(ui::RelayOptions),
-    /// Kill the commands of `queue work` when it ends.
+    /// Kill the commands of `queue work` or `lock` when it ends.
     #[command(hide = true)]
     Watchdog,
     /// Show the status of this member and its cluster.
@@ -215,6 +226,9 @@ pub fn main() -> ExitCode {
         // A closed pipe (`synod tail | head`) is not an error.
         Err(error) if is_broken_pipe(&error) => ExitCode::SUCCESS,
         Err(error) => {
+            if let Some(lock::CommandFailed(code)) = error.downcast_ref() {
+                return ExitCode::from(*code);
+            }
             let error = add_output_context(error);
             if wants_json() && !error.is::<AlreadyReported>() {
                 let error = serde_json::json!({"error": ErrorJson::new(&error)});
@@ -259,6 +273,9 @@ async fn dispatch(command: Command) -> anyhow::Result<()> {
         Command::Checkpoint(command) => checkpoints::run(command).await,
         Command::Consumers(command) => consumers::run(command).await,
         Command::Queue(command) => queue::run(command).await,
+        Command::Schedule(command) => schedule::run(command).await,
+        Command::Lock(options) => lock::run(options).await,
+        Command::Table(command) => table::run(command).await,
         Command::Ui(options) => ui::run(options).await,
         Command::Relay(options) => ui::relay(options).await,
         Command::Watchdog => child::run_watchdog(),

@@ -126,7 +126,7 @@ fn write_token(dir: &Path) -> anyhow::Result<()> {
         "grants": [{
             "name": "dev",
             "subjects": [{"issuer": "dev", "subject": "dev"}],
-            "allow": ["read", "append", "consume", "checkpoint", "delete", "raw"],
+            "allow": ["read", "append", "consume", "checkpoint", "delete", "raw", "lock", "schedule"],
             "allConsumers": true,
         }],
     });

@@ -1,0 +1,112 @@
+//! `lock`: runs a command under a lock, or shows who holds it.
+
+use crate::child::Watchdog;
+use crate::connect::with_payload;
+use crate::escape::escape_bytes;
+use crate::failure::{print_line, print_stderr};
+use crate::{Format, status, stop_signal, units};
+use anyhow::{Context, bail};
+use clap::Args;
+use serde_json::json;
+use std::ffi::OsString;
+use std::io::IsTerminal;
+use std::os::unix::process::ExitStatusExt;
+use std::process::Stdio;
+use std::time::Duration;
+use synod_client::{Client, Consistency, LockHolder, LockOptions};
+
+#[derive(Clone, Debug, Args)]
+#[group(id = "lock")]
+#[command(
+    after_help = "The lock is renewed while the command runs, and the exit code is the command's. If a renewal fails \
+                  for too long, or this program is killed, the command is killed before the lock expires. SIGTERM and \
+                  Ctrl-C reach the command as SIGTERM. It cannot read from a terminal.\n\nExample:\n  \
+                  synod lock migration -- ./migrate"
+)]
+pub(super) struct Options {
+    /// The lock's name. Without a command, print its name, token, number of waiters and value, unless it is free.
+    #[arg(required_unless_present = "list")]
+    name: Option<String>,
+    /// Print all locks that are held.
+    #[arg(long, conflicts_with_all = ["name", "command"])]
+    list: bool,
+    /// How long the lock outlasts a crash: 1s to 24h; 15s by default.
+    #[arg(long, value_name = "DURATION", value_parser = units::parse_positive, requires = "command")]
+    ttl: Option<Duration>,
+    /// What others see while the lock is held, such as an address.
+    #[arg(long, value_name = "TEXT", requires = "command")]
+    value: Option<String>,
+    /// Fail if the lock is not free within this time, which may be 0. By default there is no limit.
+    #[arg(long, value_name = "DURATION", value_parser = units::parse_wait, requires = "command")]
+    wait: Option<Duration>,
+    /// Run this command, with the fencing token in SYNOD_LOCK_TOKEN.
+    #[arg(last = true, value_name = "COMMAND")]
+    command: Vec<OsString>,
+    #[command(flatten)]
+    common: status::Options,
+}
+
+/// The command has failed with this exit code, and has said why itself.
+#[derive(Debug, thiserror::Error)]
+#[error("the command ended with exit code {0}")]
+pub(super) struct CommandFailed(pub(super) u8);
+
+pub(super) async fn run(options: Options) -> anyhow::Result<()> {
+    let member = &options.common.member;
+    dispatch(&member.client()?, &options).await.map_err(|error| member.explain(error))
+}
+
+async fn dispatch(client: &Client, options: &Options) -> anyhow::Result<()> {
+    // An acquisition waits out any outage, so a wrong socket must fail here.
+    let held = match &options.name {
+        Some(name) => Vec::from_iter(client.lock(name).get(Consistency::Linearizable).await?),
+        None => client.locks(Consistency::Linearizable).await?,
+    };
+    let Some((name, (program, arguments))) = options.name.as_ref().zip(options.command.split_first()) else {
+        return held.iter().try_for_each(|lock| print(lock, options.common.output));
+    };
+    let watchdog = Watchdog::start().context("cannot start the watchdog process")?;
+    let (lock, mut stop) = (client.lock(name), std::pin::pin!(stop_signal()));
+    let how = LockOptions { ttl: options.ttl, value: options.value.clone().unwrap_or_default().into() };
+    let guard = tokio::select! {
+        guard = lock.try_acquire(how, options.wait.unwrap_or(Duration::MAX)) => guard?,
+        _ = &mut stop => bail!("stopped while waiting for the lock {name}"),
+    };
+    let guard =
+        guard.with_context(|| format!("another client holds the lock {name}: retry, or raise --wait"))?;
+    let mut command = tokio::process::Command::new(program);
+    command.args(arguments).env("SYNOD_LOCK_TOKEN", guard.token().to_string());
+    // A process group in the background that reads its terminal is stopped, and would keep the lock.
+    if std::io::stdin().is_terminal() {
+        command.stdin(Stdio::null());
+    }
+    let status = tokio::select! {
+        status = watchdog.supervise(command, stop) => status,
+        () = guard.lost() => bail!("the lock {name} is lost, so {} was killed", program.display()),
+    };
+    if let Err(error) = guard.release().await {
+        print_stderr(format_args!(
+            "synod: the lock {name} was not released, and expires with its TTL: {error}"
+        ));
+    }
+    let status = status.with_context(|| format!("{} failed", program.display()))?;
+    match status
+        .code()
+        .or(status.signal().map(|signal| 128 + signal))
+        .and_then(|code| u8::try_from(code).ok())
+    {
+        Some(0) => Ok(()),
+        code => Err(CommandFailed(code.unwrap_or(1)).into()),
+    }
+}
+
+fn print(
+    LockHolder { name, token, holder, value, ttl, waiters, .. }: &LockHolder,
+    output: Format,
+) -> anyhow::Result<()> {
+    let json = json!({"name": name, "token": token, "holder": holder, "ttl_ms": units::millis(*ttl), "waiters": waiters});
+    match output {
+        Format::Text => print_line(format_args!("{name}\t{token}\t{waiters}\t{}", escape_bytes(value))),
+        Format::Json => print_line(with_payload(json, value)),
+    }
+}
