@@ -2,7 +2,9 @@
 #![allow(clippy::unwrap_used)]
 
 mod archive;
+mod coordination;
 mod history;
+mod jobs;
 #[path = "../../../sidecar/paxos/tests/common/mutants.rs"]
 mod mutant_switch;
 mod mutants;

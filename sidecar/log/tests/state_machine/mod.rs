@@ -4,6 +4,7 @@ mod archive;
 mod checkpoints;
 mod conditions;
 mod consumers;
+mod coordination;
 mod demotion;
 mod dry_run;
 mod grants;
