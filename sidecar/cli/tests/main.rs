@@ -12,6 +12,7 @@ mod commands;
 mod common;
 mod connections;
 mod consumers;
+mod coordination;
 mod damaged_rows;
 mod deletion;
 mod dialling;

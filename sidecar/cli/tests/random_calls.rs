@@ -144,6 +144,25 @@ fn put_delimited(field: &FieldDescriptorProto, bytes: &[u8], into: &mut Vec<u8>)
     into.extend(bytes);
 }
 
+/// A valid message of a kind that chance hardly ever produces. Random fields that follow it override its own.
+fn valid_base(message: &str) -> Option<Vec<u8>> {
+    use synod_proto::v1::*;
+    let name = "a".to_owned();
+    Some(match message.strip_prefix(".synod.v1.")? {
+        "RenewLockRequest" => RenewLockRequest { name: "held".into(), token: 1 }.encode_to_vec(),
+        "GetRowsRequest" => {
+            GetRowsRequest { table: name.clone(), keys: vec![name], consistency: None }.encode_to_vec()
+        }
+        "JobsRequest" => JobsRequest { name, indexes: vec![1] }.encode_to_vec(),
+        "PutScheduleRequest" => {
+            let config =
+                ScheduleConfig { cron: "@yearly".into(), entry: Some("x".into()), ..Default::default() };
+            PutScheduleRequest { name, config: Some(config) }.encode_to_vec()
+        }
+        _ => return None,
+    })
+}
+
 impl Descriptors {
     fn field(
         &self,
@@ -187,7 +206,7 @@ impl Descriptors {
     }
 
     fn message(&self, name: &str, generator: &mut Generator, depth: usize) -> Vec<u8> {
-        let mut out = Vec::new();
+        let mut out = valid_base(name).filter(|_| generator.below(2) == 0).unwrap_or_default();
         let message = &self.0[name];
         if depth > 4 {
             return out;
@@ -356,6 +375,7 @@ async fn random_requests_fail_only_with_a_reason() {
     // Provide something to read.
     let client = cluster.members[0].client();
     client.append("the first entry").await.unwrap();
+    let _held = client.lock("held").acquire(crate::coordination::lasting("")).await.unwrap();
     let mut generator = Generator(seed);
     let (mut judged, mut local) = (0, 0);
     let mut reasons = BTreeSet::new();

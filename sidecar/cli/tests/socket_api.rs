@@ -410,8 +410,11 @@ async fn health_and_descriptors_are_served() {
             "synod.v1.Checkpoints",
             "synod.v1.Cluster",
             "synod.v1.Consumers",
+            "synod.v1.Locks",
             "synod.v1.Log",
             "synod.v1.Queues",
+            "synod.v1.Schedules",
+            "synod.v1.Tables",
         ]
     );
     // The details of a failure.

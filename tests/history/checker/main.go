@@ -55,12 +55,19 @@ func count(history []*operation) map[string]int {
 	return counts
 }
 
-func run(c checker, path string) error {
+func run(c checker, path string, objects bool) error {
 	file, err := os.Open(path)
 	if err != nil {
 		return err
 	}
 	defer file.Close()
+	if objects {
+		count, err := c.checkObjects(file)
+		if err == nil {
+			fmt.Printf("linearizable: %d operations\n", count)
+		}
+		return err
+	}
 	history, err := parse(file)
 	if err != nil {
 		return err
@@ -77,12 +84,13 @@ func main() {
 	var c checker
 	flag.IntVar(&c.window, "window", 2000, "operations in each window")
 	flag.DurationVar(&c.timeout, "timeout", time.Minute, "time limit for each window")
+	objects := flag.Bool("objects", false, "the history is one of locks and tables")
 	flag.Parse()
 	if flag.NArg() != 1 {
-		fmt.Fprintln(os.Stderr, "usage: checker [-window N] [-timeout 1m] HISTORY.jsonl")
+		fmt.Fprintln(os.Stderr, "usage: checker [-objects] [-window N] [-timeout 1m] HISTORY.jsonl")
 		os.Exit(2)
 	}
-	if err := run(c, flag.Arg(0)); err != nil {
+	if err := run(c, flag.Arg(0), *objects); err != nil {
 		fmt.Fprintln(os.Stderr, err)
 		os.Exit(1)
 	}

@@ -245,6 +245,15 @@ impl History {
     }
 }
 
+/// Checks the history of locks and rows in a file, whose lines `checker/objects.go` defines. Returns the checker's summary.
+///
+/// # Errors
+/// If it is not linearizable, or the checker cannot be run.
+pub fn check_objects(path: &Path) -> Result<String, String> {
+    let checker = run(&mut Command::new(Path::new(env!("CARGO_MANIFEST_DIR")).join("build")))?;
+    run(Command::new(checker).arg("-objects").arg(path))
+}
+
 /// Returns the standard output of a command that succeeds.
 fn run(command: &mut Command) -> Result<String, String> {
     let output = command.output().map_err(|error| format!("cannot run {command:?}: {error}"))?;

@@ -93,7 +93,12 @@ async fn a_waiting_claim_ends_and_a_subscriber_waits_for_the_abort() {
     let (member, client) = (&cluster.members[0], connect(&cluster.members[0]));
     create_queue(&client, QueueOptions::default()).await;
     let mut queues = QueuesClient::new(channel(&member.socket).unwrap());
-    let request = ClaimRequest { name: "jobs".into(), max: 1, wait: Some(synod_proto::duration(TIMEOUT)) };
+    let request = ClaimRequest {
+        name: "jobs".into(),
+        max: 1,
+        wait: Some(synod_proto::duration(TIMEOUT)),
+        worker: String::new(),
+    };
     let claim = tokio::spawn(async move { queues.claim(request).await });
     client.append("no job").await.unwrap();
     // The subscriber's command demotes the log, so the consumer cannot advance after it.

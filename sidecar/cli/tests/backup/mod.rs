@@ -1,10 +1,12 @@
 //! Backup and restore with real members (docs: backup.md). `tests/sim/tests/archive` tests the archive itself.
 
+mod coordination;
 mod demotion;
 mod export;
 mod failures;
 mod forks;
 mod history;
+mod jobs;
 mod restores;
 mod servers;
 mod standby;

@@ -13,6 +13,7 @@ use tokio::process::Command;
 mod bad_input;
 mod checkpoints;
 mod consumers;
+mod coordination;
 mod openapi;
 mod property;
 mod streams;

@@ -2,11 +2,13 @@
 
 use super::*;
 
-const OPERATIONS: [&str; 38] = [
+const OPERATIONS: &[&str] = &[
     "delete /v1/checkpoints",
     "delete /v1/consumers/{name}",
     "delete /v1/queues/{name}",
+    "delete /v1/schedules/{name}",
     "delete /v1/streams/{tag}",
+    "delete /v1/tables/{name}/row",
     "get /openapi.json",
     "get /v1/checkpoints",
     "get /v1/checkpoints/newest",
@@ -18,29 +20,48 @@ const OPERATIONS: [&str; 38] = [
     "get /v1/entries/stream",
     "get /v1/history",
     "get /v1/info",
+    "get /v1/locks",
+    "get /v1/locks/{name}",
+    "get /v1/locks/{name}/watch",
     "get /v1/queues",
     "get /v1/queues/{name}",
     "get /v1/queues/{name}/dead-letters",
+    "get /v1/queues/{name}/job",
+    "get /v1/queues/{name}/jobs",
     "get /v1/role",
+    "get /v1/schedules",
+    "get /v1/schedules/{name}",
     "get /v1/status",
     "get /v1/streams",
     "get /v1/streams/{tag}",
+    "get /v1/tables/{name}",
+    "get /v1/tables/{name}/row",
+    "get /v1/tables/{name}/watch",
     "get /v1/tail",
     "get /v1/types",
     "patch /v1/consumers/{name}",
     "post /v1/consumers/{name}",
     "post /v1/entries",
+    "post /v1/locks/{name}/acquire",
+    "post /v1/locks/{name}/release",
+    "post /v1/locks/{name}/renew",
     "post /v1/queues/{name}/ack",
+    "post /v1/queues/{name}/cancel",
     "post /v1/queues/{name}/claim",
     "post /v1/queues/{name}/dead-letters",
     "post /v1/queues/{name}/discard",
     "post /v1/queues/{name}/extend",
+    "post /v1/queues/{name}/release",
     "post /v1/queues/{name}/requeue",
     "post /v1/queues/{name}/retry",
+    "post /v1/queues/{name}/retry-now",
+    "post /v1/queues/{name}/update",
     "post /v1/streams/{tag}",
     "put /v1/checkpoints/{index}",
     "put /v1/consumers/{name}",
     "put /v1/queues/{name}",
+    "put /v1/schedules/{name}",
+    "put /v1/tables/{name}/row",
 ];
 
 /// Describes how a value violates a schema, as far as these schemas need it.
@@ -118,6 +139,7 @@ async fn responses_match_the_api_description() {
     curl_ok(socket, "/v1/consumers/billing?index=0", &["-X", "PUT"]).await;
     curl_ok(socket, "/v1/entries", &["-d", "x"]).await;
     curl_ok(socket, "/v1/queues/billing", &["-X", "PUT"]).await;
+    curl_ok(socket, "/v1/schedules/billing?cron=@yearly", &["-X", "PUT"]).await;
     let saved = curl_ok(socket, "/v1/checkpoints/1", &["-X", "PUT", "-d", "x"]).await;
     let named = format!("?length=1&digest={}", saved["digest"].as_str().unwrap());
     // Deletions come last.
@@ -128,9 +150,16 @@ async fn responses_match_the_api_description() {
         let moves = matches!(&*method, "POST" | "PATCH") && real == "/v1/consumers/billing";
         let query = match &*real {
             "/v1/checkpoints/1/upload" => &*named,
+            "/v1/locks/billing/renew" => "?token=1",
+            "/v1/locks/billing/release" => "?token=2",
+            "/v1/tables/billing/row" => "?key=k",
+            "/v1/schedules/billing" if method == "PUT" => "?cron=@yearly",
             _ if moves => "?index=0",
             _ if operation.to_string().contains(r#""name":"receipt""#) => "?receipt=1-1-1",
             "/v1/queues/billing/requeue" | "/v1/queues/billing/discard" => "?all=true",
+            "/v1/queues/billing/job" | "/v1/queues/billing/cancel" | "/v1/queues/billing/retry-now" => {
+                "?index=1"
+            }
             _ => "",
         };
         let mut arguments = vec!["-X", &method];
@@ -158,25 +187,33 @@ async fn responses_match_the_api_description() {
         );
         let schema = &operation["responses"]["default"]["content"]["application/problem+json"]["schema"];
         assert_eq!(differs(&document, schema, &failed.body), None, "{method} {path}");
-        let parameters = operation["parameters"].as_array().unwrap().iter();
-        for response in parameters.filter(|response| response["in"] == "query") {
-            if response["required"] == true {
-                let rejected = curl(socket, &real, &arguments).await;
-                assert_eq!(rejected.reason(), (400, "INVALID"), "{method} {path}");
-                assert!(rejected.body["detail"].as_str().unwrap().contains(" is missing: "), "{rejected:?}");
-            }
-            // Not a number: the request is rejected for that, and has no other effect.
-            let name = response["name"].as_str().unwrap();
-            let is_name = name == "after" && response["schema"]["type"] == "string";
-            if is_name || ["type", "tag", "order_by", "error", "name", "category"].contains(&name) {
-                continue;
-            }
-            let query = if query.is_empty() { "?".to_owned() } else { format!("{query}&") };
-            let rejected = curl(socket, &format!("{real}{query}{name}=x"), &arguments).await;
-            rejected.reason();
-            assert!(!rejected.body["detail"].as_str().unwrap().contains("; known: "), "{rejected:?}");
-            assert!(rejected.body["detail"].as_str().unwrap().contains(name), "{name}: {rejected:?}");
+        check_parameters(socket, operation, &real, query, &arguments).await;
+    }
+}
+
+/// Checks that an operation rejects each missing or invalid parameter by its name.
+async fn check_parameters(socket: &Path, operation: &Value, real: &str, query: &str, arguments: &[&str]) {
+    let parameters = operation["parameters"].as_array().unwrap().iter();
+    for response in parameters.filter(|response| response["in"] == "query") {
+        if response["required"] == true {
+            let rejected = curl(socket, real, arguments).await;
+            assert_eq!(rejected.reason(), (400, "INVALID"), "{arguments:?} {real}");
+            assert!(rejected.body["detail"].as_str().unwrap().contains(" is missing: "), "{rejected:?}");
         }
+        // Not a number: the request is rejected for that, and has no other effect.
+        let name = response["name"].as_str().unwrap();
+        let is_name = name == "after" && response["schema"]["type"] == "string";
+        if is_name
+            || ["type", "tag", "order_by", "worker", "error", "name", "category", "holder", "value", "prefix"]
+                .contains(&name)
+        {
+            continue;
+        }
+        let query = if query.is_empty() { "?".to_owned() } else { format!("{query}&") };
+        let rejected = curl(socket, &format!("{real}{query}{name}=x"), arguments).await;
+        rejected.reason();
+        assert!(!rejected.body["detail"].as_str().unwrap().contains("; known: "), "{rejected:?}");
+        assert!(rejected.body["detail"].as_str().unwrap().contains(name), "{name}: {rejected:?}");
     }
 }
 

@@ -31,6 +31,8 @@ use tonic::{Request, Status};
 const AUDIENCE: &str = "synod.dev/test/log";
 const ISSUER: &str = "https://issuer.test";
 const ALL: [&str; 4] = ["read", "append", "consume", "checkpoint"];
+/// The permissions that allow some request on their own.
+const SEPARATE: [&str; 6] = ["read", "append", "consume", "checkpoint", "lock", "schedule"];
 
 fn now() -> u64 {
     UNIX_EPOCH.elapsed().unwrap().as_secs()

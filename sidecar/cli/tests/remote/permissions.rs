@@ -60,17 +60,25 @@ async fn all_requests(secured: &SecuredCluster) -> Vec<(String, String)> {
 /// A new RPC or route changes the table, and so fails this test until its rule is reviewed. `SYNOD_WRITE=1` rewrites it.
 #[tokio::test]
 async fn member_exports_what_the_permission_table_says() {
-    let mut grants = ALL.map(|permission| grant(permission, &[permission])).to_vec();
+    let mut grants = SEPARATE.map(|permission| grant(permission, &[permission])).to_vec();
     grants.push(grant("worker", &["read", "consume"]));
     grants.push(grant("deleter", &["append", "delete"]));
+    grants.push(grant("scheduler", &["append", "schedule"]));
     grants
         .iter_mut()
-        .filter(|grant| grant["allow"].to_string().contains("consume"))
+        .filter(|grant| {
+            ["consume", "lock", "schedule"].iter().any(|name| grant["allow"].to_string().contains(name))
+        })
         .for_each(|grant| grant["allConsumers"] = true.into());
     let secured = SecuredCluster::start(1, &grants).await;
-    let mut table = format!("| request | {} |\n|---|---|---|---|---|\n", ALL.join(" | "));
+    let mut table = format!("| request | {} |\n|---|---|---|---|---|---|---|\n", SEPARATE.join(" | "));
     for (method, path) in all_requests(&secured).await {
         let uri = path.replace("{name}", "x").replace("{tag}", "x").replace("{index}", "0");
+        let uri = match (&*method, &*uri) {
+            ("PUT", "/v1/schedules/x") => uri + "?cron=@yearly",
+            (_, "/v1/tables/x/row") => uri + "?key=k",
+            _ => uri,
+        };
         let status = async |subject: Option<&str>| {
             let token = subject.map(|subject| secured.token(subject));
             let response = send(secured.channel(), token.as_deref(), &method, &uri).await;
@@ -82,18 +90,21 @@ async fn member_exports_what_the_permission_table_says() {
         };
         assert_eq!((status(None).await, status(Some("stranger")).await), (401, 403), "{method} {path}");
         let mut cells = String::new();
-        for permission in ALL {
+        for permission in SEPARATE {
             cells.push_str(if status(Some(permission)).await == 403 { " |" } else { " yes |" });
         }
         if !cells.contains("yes") && status(Some("worker")).await != 403 {
-            cells = " with `consume` | | with `read` | |".to_owned();
+            cells = " with `consume` | | with `read` | | | |".to_owned();
         }
-        if cells == " | | | |" && status(Some("deleter")).await != 403 {
-            cells = " | with `delete` | | |".to_owned();
+        if cells == " | | | | | |" && status(Some("deleter")).await != 403 {
+            cells = " | with `delete` | | | | |".to_owned();
+        }
+        if cells == " | | | | | |" && status(Some("scheduler")).await != 403 {
+            cells = " | with `schedule` | | | | with `append` |".to_owned();
         }
         let row = format!("| `{}` |{cells}", format!("{method} {path}").trim());
         match path.starts_with("/synod.") && !path.starts_with("/synod.v1.") {
-            true => assert_eq!(cells, " | | | |", "{row}"),
+            true => assert_eq!(cells, " | | | | | |", "{row}"),
             false => writeln!(table, "{row}").unwrap(),
         }
     }

@@ -30,7 +30,7 @@ async fn queues_belong_to_their_grant() {
         (secured.log(), QueuesClient::new(secured.channel()), || QUEUE.to_owned());
     queues.create(with_token(&billing, create())).await.unwrap();
     log.append(with_token(&bill, entry("job"))).await.unwrap();
-    let claim = || ClaimRequest { name: name(), max: 1, wait: None };
+    let claim = || ClaimRequest { name: name(), max: 1, wait: None, worker: String::new() };
     let receipts =
         vec![queues.claim(with_token(&billing, claim())).await.unwrap().get_ref().jobs[0].receipt.clone()];
     let acknowledging = append(None, Some(Acknowledgement { queue: name(), receipts: receipts.clone() }));
@@ -68,7 +68,12 @@ async fn waiting_claim_gets_no_job_after_its_grant_is_revoked() {
     let secured = SecuredCluster::start(1, &[grant("billing", &ALL)]).await;
     let (billing, mut queues) = (secured.token("billing"), QueuesClient::new(secured.channel()));
     queues.create(with_token(&billing, create())).await.unwrap();
-    let claim = ClaimRequest { name: QUEUE.into(), max: 1, wait: Some(synod_proto::duration(TIMEOUT)) };
+    let claim = ClaimRequest {
+        name: QUEUE.into(),
+        max: 1,
+        wait: Some(synod_proto::duration(TIMEOUT)),
+        worker: String::new(),
+    };
     let revoke = async {
         secured.set_grants(&[grant("billing", &["consume"])]).await;
         secured.cluster.members[0].client().append("secret").await.unwrap();

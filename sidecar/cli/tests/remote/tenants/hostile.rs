@@ -4,6 +4,7 @@
 use super::messages::{Api, Possessions, Shape, VARIANTS};
 use super::*;
 use crate::random_calls::Raw;
+use crate::remote::SEPARATE;
 use bytes::Bytes;
 use futures::StreamExt;
 use std::cell::Cell;
@@ -21,8 +22,9 @@ const ROUND_BYTES: u64 = 4 << 10;
 
 /// The well-behaved grant first, then one for each permission, and one with all.
 fn grants() -> Vec<Value> {
-    let single = ALL.map(|permission| grant(permission, &[permission]));
-    [&[grant("good", &ALL)], &single[..], &[grant("all", &[&ALL[..], &["delete", "raw"]].concat())]].concat()
+    let single = SEPARATE.map(|permission| grant(permission, &[permission]));
+    [&[grant("good", &SEPARATE)], &single[..], &[grant("all", &[&SEPARATE[..], &["delete", "raw"]].concat())]]
+        .concat()
 }
 
 /// What a new instance of a well-behaved application does. It needs a row in each table.
@@ -30,6 +32,7 @@ async fn work(good: &Tenant) -> Outcome<()> {
     let session = good.open_session().await?;
     let round = async {
         good.register("view").await?;
+        good.acquire(good.own("lock")).await?;
         let mut events = good.subscribe(subscribe_request::Start::Now(Now {})).await?;
         let identity =
             append_request::Identity::Session(SessionCall { session, sequence: 1, acknowledged: 0 });
@@ -51,6 +54,7 @@ async fn work(good: &Tenant) -> Outcome<()> {
     };
     let results = [
         round.await,
+        good.release(good.own("lock")).await,
         good.call("Queues/Delete", DeleteQueueRequest { name: good.own("jobs") }).await,
         good.call("Consumers/Remove", RemoveConsumerRequest { name: good.own("view") }).await,
         good.call("Log/CloseSession", CloseSessionRequest { session }).await,
@@ -99,7 +103,7 @@ impl Attack {
         Ok(None)
     }
 
-    /// Gives the tenant a session, a consumer, a checkpoint and leased jobs, where its permissions allow that.
+    /// Gives the tenant a session, a consumer, a checkpoint, a lock, a schedule and leased jobs, where its permissions allow that.
     async fn equip(&self, tenant: &Tenant) -> Possessions {
         let mut has = Possessions { grant: tenant.name.clone(), ..Possessions::default() };
         let worker = if tenant.name == "all" { tenant } else { &self.good };
@@ -114,17 +118,23 @@ impl Attack {
             .await
             .unwrap();
         has.session = tenant.open_session().await.unwrap_or(1);
-        for path in ["/synod.v1.Consumers/Register", "/synod.v1.Checkpoints/Save"] {
+        has.token = tenant.acquire(tenant.own("jobs")).await.unwrap_or(1);
+        for path in ["/synod.v1.Consumers/Register", "/synod.v1.Checkpoints/Save", "/synod.v1.Schedules/Put"]
+        {
             drop(self.send(tenant, path, self.api.request(path, Shape::Valid, 0, &has)).await);
         }
         has
     }
 
     /// The RPCs that the tenant's grant allows.
-    async fn allowed(&self, tenant: &Tenant) -> Vec<String> {
+    async fn allowed(&mut self, tenant: &Tenant) -> Vec<String> {
         let (has, mut allowed) = (self.equip(tenant).await, Vec::new());
         for path in self.api.rpcs.keys() {
             let outcome = self.send(tenant, path, self.api.request(path, Shape::Valid, 0, &has)).await;
+            // Once a flood has made retention remove entries, a table without a rule is read and then reported as COMPACTED.
+            if outcome.is_ok() && path.starts_with("/synod.v1.Tables/") {
+                self.seen.entry(path.clone()).or_default().1.insert("OK");
+            }
             if !outcome.is_err_and(|failure| failure.reason() == Reason::PermissionDenied) {
                 allowed.push(path.clone());
             }
@@ -259,7 +269,7 @@ async fn short_floods_stop_no_other_tenant() {
 #[ignore = "suite: streams"]
 async fn floods_with_each_permission_stop_no_other_tenant() {
     let mut attack = Attack::start(3, 200).await;
-    for grant in ALL.into_iter().chain(["all"]) {
+    for grant in SEPARATE.into_iter().chain(["all"]) {
         attack.with_free_space(grant).await;
     }
     attack.report();

@@ -3,7 +3,7 @@
 
 use bytes::Bytes;
 use prost::Message;
-use prost::encoding::{bytes as length_delimited, uint64};
+use prost::encoding::{bytes as length_delimited, double, uint64};
 use prost_types::field_descriptor_proto::{Label, Type};
 use prost_types::{DescriptorProto, FieldDescriptorProto, FileDescriptorSet, MethodDescriptorProto};
 use std::collections::BTreeMap;
@@ -31,6 +31,8 @@ pub(super) struct Possessions {
     pub(super) grant: String,
     pub(super) last_index: u64,
     pub(super) session: u64,
+    /// Of its lock.
+    pub(super) token: u64,
     /// One for each variant, so that a job which one variant extends is not acknowledged by another.
     pub(super) receipts: Vec<String>,
 }
@@ -70,7 +72,7 @@ impl Api {
             if method.client_streaming() { 0..3 } else { number % VARIANTS..number % VARIANTS + 1 };
         variants
             .map(|variant| {
-                Builder { api: self, has, shape, number, variant }.message(method.input_type()).into()
+                Builder { api: self, path, has, shape, number, variant }.message(method.input_type()).into()
             })
             .collect()
     }
@@ -78,6 +80,7 @@ impl Api {
 
 struct Builder<'a> {
     api: &'a Api,
+    path: &'a str,
     has: &'a Possessions,
     shape: Shape,
     number: u64,
@@ -94,6 +97,10 @@ impl Builder<'_> {
                     Type::Message => self.message(field.type_name()),
                     Type::String => self.text(field.name(), item).into_bytes(),
                     Type::Bytes => self.bytes(message.name(), field.name()),
+                    Type::Double => {
+                        double::encode(tag, &1e3, &mut out);
+                        continue;
+                    }
                     _ => {
                         uint64::encode(tag, &self.integer(field.name(), item), &mut out);
                         continue;
@@ -106,7 +113,11 @@ impl Builder<'_> {
     }
 
     fn is_large(&self) -> bool {
-        matches!(self.shape, Shape::Failing | Shape::Maximal)
+        self.shape == Shape::Failing || self.shape == Shape::Maximal && !self.is_schedule()
+    }
+
+    fn is_schedule(&self) -> bool {
+        self.path.contains("Schedules")
     }
 
     /// Whether its entries are tombstones.
@@ -120,6 +131,13 @@ impl Builder<'_> {
             ("payload" | "headers" | "type", _) => !self.deletes(),
             ("condition" | "expiry", _) => self.variant % 4 == 2,
             ("ack", None) => self.variant >= VARIANTS / 2,
+            ("cancel", _) => self.variant == 5,
+            ("lock", _) => self.variant == 6,
+            ("delay", Some(_)) => self.variant == 1,
+            ("due_time", _) => self.variant == 7,
+            ("token" | "holder", _) if message.name() == "ReleaseLockRequest" => {
+                (field.name() == "token") == self.variant.is_multiple_of(2)
+            }
             _ if field.proto3_optional() => self.shape == Shape::Failing,
             (_, Some(_)) => {
                 let alternatives =
@@ -137,7 +155,7 @@ impl Builder<'_> {
         match field.name() {
             _ if field.label() != Label::Repeated || !self.is_large() => 1,
             "receipts" | "indexes" => 1_000,
-            "ranges" => 256,
+            "ranges" | "keys" => 256,
             "tags" | "headers" => 32,
             _ => 1,
         }
@@ -156,7 +174,12 @@ impl Builder<'_> {
                 if is_real { receipt.clone() } else { format!("{}-{FAR}-{log}", FAR + item) }
             }
             ("key", _) => format!("header-{item}"),
-            ("order_by" | "category", _) => String::new(),
+            ("order_by" | "category" | "prefix" | "time_zone", _) => String::new(),
+            ("table", _) => "t".to_owned(),
+            ("keys", _) => format!("{item:-<253}"),
+            ("holder" | "worker", _) => format!("{:-<64}", self.number),
+            ("cron", Shape::Maximal) => "* * * * * *".to_owned(),
+            ("cron", _) => "@yearly".to_owned(),
             _ => format!("{item:-<width$}", width = if self.is_large() { 255 } else { 1 }),
         }
     }
@@ -167,6 +190,8 @@ impl Builder<'_> {
 
     fn bytes(&self, message: &str, field: &str) -> Vec<u8> {
         match field {
+            "payload" if self.is_schedule() && self.shape == Shape::Maximal => vec![self.number as u8; 8_000],
+            "value" if self.is_large() => vec![0; 1_024 + usize::from(self.shape == Shape::Failing)],
             "payload" | "chunk" => vec![self.number as u8; self.payload_bytes()],
             "digest" => vec![0; if message == "Checkpoint" { 32 } else { 0 }],
             _ => format!("{:?}-{}-{}", self.shape, self.has.last_index, self.number).into_bytes(),
@@ -175,12 +200,16 @@ impl Builder<'_> {
 
     fn integer(&self, field: &str, item: u64) -> u64 {
         match (field, self.shape) {
-            ("index" | "indexes" | "after" | "minted_at" | "sequence", Shape::Failing) => FAR + item,
+            ("index" | "indexes" | "after" | "minted_at" | "sequence" | "token", Shape::Failing) => {
+                FAR + item
+            }
             ("index" | "indexes" | "after" | "from" | "until", _) => self.has.last_index + item,
             ("tombstone", _) if self.deletes() => 1 + self.number / VARIANTS % 2,
             ("raw", _) => u64::from(self.variant == 5),
             ("retained_only", _) => u64::from(self.variant == 6),
             ("session", _) => self.has.session,
+            ("token", _) => self.has.token,
+            ("keep_waiting", _) => self.variant % 2,
             ("sequence", _) => 1 + self.number / 2,
             ("request_id", _) => 1 + self.variant,
             ("length", _) => self.payload_bytes() as u64,

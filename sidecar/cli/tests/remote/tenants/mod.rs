@@ -3,6 +3,7 @@
 
 mod bounds;
 mod categories;
+mod coordination;
 mod hostile;
 mod messages;
 
@@ -170,9 +171,31 @@ impl Tenant {
     }
 
     async fn claim(&self, max: u32) -> Outcome<Vec<Job>> {
-        let request =
-            ClaimRequest { name: self.own("jobs"), max, wait: Some(synod_proto::duration(TIMEOUT / 60)) };
+        let request = ClaimRequest {
+            name: self.own("jobs"),
+            max,
+            wait: Some(synod_proto::duration(TIMEOUT / 60)),
+            worker: String::new(),
+        };
         Ok(self.call::<ClaimResponse>("Queues/Claim", request).await?.jobs)
+    }
+
+    /// Returns the token of a lock, which it holds for an hour.
+    async fn acquire(&self, name: String) -> Outcome<u64> {
+        let ttl = Some(synod_proto::duration(TIMEOUT * 60));
+        let request =
+            AcquireLockRequest { name, holder: "holder".into(), ttl, ..AcquireLockRequest::default() };
+        Ok(self.call::<AcquireLockResponse>("Locks/Acquire", request).await?.lock.unwrap().token)
+    }
+
+    async fn release(&self, name: String) -> Outcome<()> {
+        self.call("Locks/Release", ReleaseLockRequest { name, token: 0, holder: "holder".into() }).await
+    }
+
+    async fn put_schedule(&self, name: String, cron: &str, tag: &str) -> Outcome<()> {
+        let entry = Some(NewEntry { tags: vec![tag.into()], ..NewEntry::default() });
+        let config = Some(ScheduleConfig { cron: cron.into(), entry, ..ScheduleConfig::default() });
+        self.call("Schedules/Put", PutScheduleRequest { name, config }).await
     }
 
     /// An append that completes these jobs.

@@ -1,0 +1,78 @@
+//! `synod lock`, `table` and `schedule`.
+
+use super::*;
+use crate::common::{Member, binary, stderr};
+use rustix::process::{Pid, Signal, kill_process};
+use std::io::{BufRead, BufReader};
+use std::process::{Command, Stdio};
+use synod_proto::v1::ReleaseLockRequest;
+use synod_proto::v1::locks_client::LocksClient;
+
+fn synod(member: &Member, arguments: &[&str]) -> Command {
+    let mut command = binary();
+    command.args(arguments).env("SYNOD_SOCKET", &member.socket).stdout(Stdio::piped());
+    command
+}
+
+#[track_caller]
+fn run(member: &Member, arguments: &[&str], code: i32) -> String {
+    let output = synod(member, arguments).output().unwrap();
+    assert_eq!(output.status.code(), Some(code), "{arguments:?}: {}", stderr(&output));
+    String::from_utf8(output.stdout).unwrap()
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "suite: process"]
+async fn command_runs_only_while_it_has_the_lock() {
+    let cluster = Cluster::start_formed(1).await;
+    let member = &cluster.members[0];
+    assert_eq!(run(member, &["lock", "l", "--", "sh", "-c", "echo $SYNOD_LOCK_TOKEN; exit 7"], 7), "1\n");
+    run(member, &["lock", "l", "--wait=0", "--", "/nowhere"], 1);
+    assert_eq!(run(member, &["lock", "--list"], 0), "");
+    for (signal, code) in [(Some(Signal::TERM), Some(143)), (None, Some(1)), (Some(Signal::KILL), None)] {
+        let script = "sleep 60 && echo survived & echo $SYNOD_LOCK_TOKEN; wait";
+        let mut child = synod(member, &["lock", "l", "--ttl=5s", "--value=me", "--", "sh", "-c", script])
+            .spawn()
+            .unwrap();
+        let mut lines = BufReader::new(child.stdout.take().unwrap()).lines();
+        let token = lines.next().unwrap().unwrap().parse().unwrap();
+        assert_eq!(run(member, &["lock", "l"], 0), format!("l\t{token}\t0\tme\n"));
+        assert_eq!(run(member, &["lock", "l", "--wait=0", "--", "echo", "ran"], 1), "");
+        if let Some(signal) = signal {
+            kill_process(Pid::from_child(&child), signal).unwrap();
+        } else {
+            let mut locks = LocksClient::new(synod_client::wire::channel(&member.socket).unwrap());
+            locks
+                .release(ReleaseLockRequest { name: "l".into(), token, holder: String::new() })
+                .await
+                .unwrap();
+        }
+        assert_eq!((child.wait().unwrap().code(), lines.count()), (code, 0));
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "suite: process"]
+async fn tables_and_schedules_are_managed() {
+    let cluster = Cluster::start_formed(1).await;
+    let member = &cluster.members[0];
+    let run = |line: &str, code| run(member, &Vec::from_iter(line.split(' ')), code);
+    assert_eq!(run("table put t k v --expected=0", 0), "1\n");
+    run("table put t k w --expected=0", 1);
+    assert_eq!([run("table get t k", 0), run("table list t", 0)], ["v\n", "k\t1\tv\n"]);
+    let mut watch = synod(member, &["table", "watch", "t"]).spawn().unwrap();
+    let mut lines = BufReader::new(watch.stdout.take().unwrap()).lines().map(Result::unwrap);
+    let seen = [lines.next().unwrap(), run("table delete t k", 0), lines.next().unwrap()];
+    watch.kill().and_then(|()| watch.wait()).unwrap();
+    assert_eq!(seen, ["k\t1\tv", "2\n", "k\t0\t"]);
+    run("table get t k", 1);
+
+    assert_eq!(
+        run("schedule put s --cron=@yearly --time-zone=Asia/Tokyo report", 0),
+        "schedule s is created\n"
+    );
+    assert!(run("schedule list", 0).contains("-12-31T15:00:00Z"));
+    assert!(run("schedule get s -ojson", 0).contains(r#""text": "report""#));
+    run("schedule delete s", 0);
+    run("schedule get s", 1);
+}
