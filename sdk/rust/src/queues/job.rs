@@ -26,12 +26,14 @@ pub struct Job {
     pub queue: String,
     /// How long the lease lasts unless it is extended.
     pub lease: Duration,
-    pub(super) state: Arc<JobState>,
+    /// The longest run of this attempt: no extension lasts beyond it.
+    pub timeout: Duration,
+    pub(super) state: Arc<AttemptState>,
 }
 
 /// What a job's handler and its worker tell each other.
 #[derive(Debug, Default)]
-pub(super) struct JobState {
+pub(super) struct AttemptState {
     pub(super) lease_lost: CancellationToken,
     /// Number of appends in flight that acknowledge the job.
     pending_acks: AtomicUsize,
@@ -40,7 +42,7 @@ pub(super) struct JobState {
     pub(super) had_outage: AtomicBool,
 }
 
-impl JobState {
+impl AttemptState {
     pub(super) fn is_acknowledged(&self) -> bool {
         self.is_acknowledged.load(Ordering::SeqCst)
     }
@@ -53,8 +55,8 @@ impl JobState {
 }
 
 impl Job {
-    /// Resolves when the lease is lost, or could not be extended and is about to expire. The handler must then stop, because
-    /// another worker may get the job. It never resolves for a job from [`crate::Queue::claim`].
+    /// Resolves when the job is cancelled or times out, or its lease is lost or about to expire. The handler must then stop,
+    /// because another worker may get the job. It never resolves for a job from [`crate::Queue::claim`].
     pub async fn lease_lost(&self) {
         self.state.lease_lost.cancelled().await;
     }

@@ -1,12 +1,14 @@
 //! Work queues: the entries that match a query, leased to competing workers.
 
 mod job;
+mod operations;
 mod status;
 mod worker;
 
 pub use job::Job;
 pub(crate) use job::PendingAck;
-pub use status::{DeadLetter, QueueOptions, QueueStatus, Selection};
+pub use operations::{Cancellation, JobInfo, JobState};
+pub use status::{DeadLetter, OnDeadLetter, QueueOptions, QueueStatus, Selection};
 pub use worker::{JobError, WorkOptions};
 
 use crate::error::RequestError;
@@ -22,7 +24,7 @@ use synod_proto::v1::queues_client::QueuesClient;
 use synod_proto::v1::settle_request::{self, Action};
 use synod_proto::v1::{
     ClaimRequest, ClaimResponse, CreateQueueRequest, DeadLettersRequest, DeleteQueueRequest, GetQueueRequest,
-    ListDeadLettersRequest, ListQueuesRequest, QueueConfig, SettleRequest,
+    ListDeadLettersRequest, ListQueuesRequest, SettleRequest,
 };
 use tokio::time::Instant;
 use tonic::{Request, Response, Status};
@@ -31,6 +33,7 @@ use tonic::{Request, Response, Status};
 const CLAIM_ROUND: Duration = Duration::from_secs(5);
 /// Bytes of an error that are sent; the log keeps no more.
 const ERROR_BYTES: usize = 256;
+const WORKER_BYTES: usize = 64;
 
 /// A work queue. Each entry that matches its query is a job, which is delivered at least once. A result that is appended with
 /// [`crate::AppendOptions::ack`] is in the log exactly once.
@@ -58,12 +61,13 @@ const ERROR_BYTES: usize = 256;
 pub struct Queue {
     client: Client,
     name: String,
+    worker: String,
 }
 
 impl Client {
     /// Returns access to the queue with this name, of 1 to 253 bytes. It need not exist yet.
     pub fn queue(&self, name: impl Into<String>) -> Queue {
-        Queue { client: self.clone(), name: name.into() }
+        Queue { client: self.clone(), name: name.into(), worker: default_worker_name() }
     }
 
     /// Returns all queues, ordered by name.
@@ -91,12 +95,24 @@ async fn call<Q: Clone, A, F: Future<Output = Result<Response<A>, Status>>>(
     with_retries(client.timeout, request, |request| send(service(client), request)).await
 }
 
+/// On Kubernetes, this is the pod's name.
+fn default_worker_name() -> String {
+    let host = std::env::var("HOSTNAME").unwrap_or_default();
+    host.chars().filter(char::is_ascii_graphic).take(WORKER_BYTES).collect()
+}
+
 fn shorten(error: &str) -> String {
     error[..error.floor_char_boundary(ERROR_BYTES)].to_owned()
 }
 
 impl Queue {
-    /// Creates the queue with the default options, or resets those of an existing one. Returns whether it is new.
+    /// Sets the name, of at most 64 bytes, that [`JobInfo::worker`] shows for the jobs claimed here; `$HOSTNAME` by default.
+    #[must_use]
+    pub fn worker_name(self, name: impl Into<String>) -> Queue {
+        Queue { worker: name.into(), ..self }
+    }
+
+    /// Creates the queue with the default options, unless it exists. Returns whether it is new.
     ///
     /// # Errors
     /// See [`Queue::create_with`].
@@ -104,24 +120,14 @@ impl Queue {
         self.create_with(query, QueueOptions::default()).await
     }
 
-    /// Creates the queue, or updates its options. Returns whether it is new; `false` also if an earlier attempt created it.
+    /// Creates the queue, or sets the given options. Returns whether it is new; `false` also if an earlier attempt created it.
     ///
     /// # Errors
-    /// See [`RequestError`]; `Reason::QueueExists` if it has another query or order, and
+    /// See [`RequestError`]; `Reason::QueueExists` if it has another query (see [`Queue::update`]) or order, and
     /// `Reason::TooManyQueues`.
     pub async fn create_with(&self, query: Query, options: QueueOptions) -> Result<bool, RequestError> {
-        let config = QueueConfig {
-            query: Some(query.into_wire()?),
-            lease: options.lease.map(duration),
-            max_attempts: options.max_attempts.unwrap_or_default(),
-            backoff: options.backoff.map(duration),
-            max_backoff: options.max_backoff.map(duration),
-            order_by: options.order_by.unwrap_or_default(),
-            max_in_flight: options.max_in_flight.unwrap_or_default(),
-            max_dead_letters: options.max_dead_letters.unwrap_or_default(),
-        };
-        let request =
-            CreateQueueRequest { name: self.name.clone(), config: Some(config), after: options.after };
+        let (name, after) = (self.name.clone(), options.after);
+        let request = CreateQueueRequest { name, config: Some(options.into_wire(Some(query))?), after };
         let response =
             call(&self.client, request, |mut service, request| async move { service.create(request).await });
         Ok(response.await?.created)
@@ -141,24 +147,30 @@ impl Queue {
             let left = until.saturating_duration_since(Instant::now());
             let round = left.min(CLAIM_ROUND);
             let client = self.client.clone().timeout(self.client.timeout.saturating_add(round));
-            let request = ClaimRequest { name: self.name.clone(), max, wait: Some(duration(round)) };
+            let request = self.claim_request(max, round);
             let claimed =
                 call(&client, request, |mut service, request| async move { service.claim(request).await })
                     .await?;
             if !claimed.jobs.is_empty() || left == round {
-                return Ok(self.jobs(claimed));
+                return Ok(self.leased_jobs(claimed));
             }
         }
     }
 
-    fn jobs(&self, ClaimResponse { jobs, lease, .. }: ClaimResponse) -> Vec<Job> {
-        let lease = lease.as_ref().and_then(synod_proto::span).unwrap_or_default();
+    fn claim_request(&self, max: u32, wait: Duration) -> ClaimRequest {
+        ClaimRequest { name: self.name.clone(), max, wait: Some(duration(wait)), worker: self.worker.clone() }
+    }
+
+    fn leased_jobs(&self, ClaimResponse { jobs, lease, timeout, .. }: ClaimResponse) -> Vec<Job> {
+        let [lease, timeout] =
+            [lease, timeout].map(|wire| wire.as_ref().and_then(synod_proto::span).unwrap_or_default());
         let jobs = jobs.into_iter().map(|job| Job {
             entry: job.entry.unwrap_or_default().into(),
             attempt: job.attempt,
             receipt: job.receipt,
             queue: self.name.clone(),
             lease,
+            timeout,
             state: Arc::default(),
         });
         jobs.collect()
@@ -209,6 +221,14 @@ impl Queue {
     ) -> Result<Vec<String>, RequestError> {
         self.settle(receipts(jobs), Action::Extend(settle_request::Extend { lease: lease.map(duration) }))
             .await
+    }
+
+    /// Returns jobs to the queue without using an attempt. Returns the lost receipts, as [`Queue::ack`] does.
+    ///
+    /// # Errors
+    /// See [`RequestError`].
+    pub async fn release(&self, jobs: &[impl AsRef<str>]) -> Result<Vec<String>, RequestError> {
+        self.settle(receipts(jobs), Action::Release(settle_request::Release {})).await
     }
 
     /// Turns jobs into dead letters. Returns the lost receipts, as [`Queue::ack`] does.

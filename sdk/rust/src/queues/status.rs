@@ -1,12 +1,12 @@
 //! The configuration and the state of a queue.
 
 use crate::read::system_time;
-use crate::{Entry, Query};
+use crate::{Entry, Query, RequestError};
 use std::time::{Duration, SystemTime};
-use synod_proto::v1;
+use synod_proto::{duration, v1};
 
-/// Options of a queue. `None` is the default, also for a queue that exists.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
+/// Options of a queue. `None` keeps the value of a queue that exists, and is the default for a new one.
+#[derive(Clone, Debug, Default, PartialEq)]
 pub struct QueueOptions {
     /// How long a worker has for a job unless it extends the lease: 1 s to 24 h; default 30 s.
     pub lease: Option<Duration>,
@@ -25,10 +25,61 @@ pub struct QueueOptions {
     pub max_dead_letters: Option<u32>,
     /// Only entries after this index are jobs; by default all that the log has. Ignored if the queue exists.
     pub after: Option<u64>,
+    /// The longest run of one attempt: 1 s to 30 days; default 1 hour, or `lease` if that is longer.
+    pub timeout: Option<Duration>,
+    /// How many jobs all workers together may have at once, up to 65,536; 0, the default, is no limit.
+    pub max_leased: Option<u32>,
+    /// How many jobs are leased per second, from 0.001 to 1,000,000; 0, the default, is no limit.
+    pub rate: Option<f64>,
+    /// What an ordered group does when one of its jobs becomes a dead letter; by default it continues.
+    pub on_dead_letter: Option<OnDeadLetter>,
+}
+
+/// What an ordered group does when one of its jobs becomes a dead letter.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum OnDeadLetter {
+    /// Its next job runs.
+    Continue,
+    /// It waits until the dead letter is requeued, discarded or cancelled.
+    Block,
+}
+
+impl OnDeadLetter {
+    /// Returns `continue` or `block`.
+    pub fn as_str(self) -> &'static str {
+        match self {
+            OnDeadLetter::Continue => "continue",
+            OnDeadLetter::Block => "block",
+        }
+    }
+}
+
+impl QueueOptions {
+    pub(super) fn into_wire(self, query: Option<Query>) -> Result<v1::QueueConfig, RequestError> {
+        let on_dead_letter = match self.on_dead_letter {
+            None => v1::OnDeadLetter::Unspecified,
+            Some(OnDeadLetter::Continue) => v1::OnDeadLetter::Continue,
+            Some(OnDeadLetter::Block) => v1::OnDeadLetter::Block,
+        };
+        Ok(v1::QueueConfig {
+            query: query.map(Query::into_wire).transpose()?,
+            lease: self.lease.map(duration),
+            max_attempts: self.max_attempts.unwrap_or_default(),
+            backoff: self.backoff.map(duration),
+            max_backoff: self.max_backoff.map(duration),
+            order_by: self.order_by.unwrap_or_default(),
+            max_in_flight: self.max_in_flight.unwrap_or_default(),
+            max_dead_letters: self.max_dead_letters.unwrap_or_default(),
+            timeout: self.timeout.map(duration),
+            max_leased: self.max_leased,
+            rate: self.rate,
+            on_dead_letter: on_dead_letter.into(),
+        })
+    }
 }
 
 /// A queue: its configuration, as in [`QueueOptions`], and its state.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq)]
 #[non_exhaustive]
 pub struct QueueStatus {
     /// Its name.
@@ -49,7 +100,21 @@ pub struct QueueStatus {
     pub max_in_flight: u32,
     /// With this many dead letters it takes no new jobs.
     pub max_dead_letters: u32,
-    /// Number of unfinished jobs, leased and delayed ones included, dead letters not; counted up to about 1,000,000.
+    /// The longest run of one attempt.
+    pub timeout: Duration,
+    /// How many jobs all workers together may have at once; 0 is no limit.
+    pub max_leased: u32,
+    /// How many jobs are leased per second; 0 is no limit.
+    pub rate: f64,
+    /// What an ordered group does when one of its jobs becomes a dead letter.
+    pub on_dead_letter: OnDeadLetter,
+    /// Whether claims get no jobs.
+    pub paused: bool,
+    /// Number of jobs that are not due yet; counted up to about 1,000,000.
+    pub scheduled: u64,
+    /// Number of jobs that were cancelled since it was created.
+    pub cancelled: u64,
+    /// Number of unfinished jobs, leased and delayed ones included, dead letters and scheduled jobs not; counted up to about 1,000,000.
     pub backlog: u64,
     /// Number of jobs that workers have.
     pub leased: u32,
@@ -75,6 +140,10 @@ impl From<v1::Queue> for QueueStatus {
         let span = |wire: Option<_>| wire.as_ref().and_then(synod_proto::span).unwrap_or_default();
         QueueStatus {
             name: queue.name,
+            on_dead_letter: match config.on_dead_letter() {
+                v1::OnDeadLetter::Block => OnDeadLetter::Block,
+                _ => OnDeadLetter::Continue,
+            },
             query: Query::from_wire(config.query.unwrap_or_default()),
             lease: span(config.lease),
             max_attempts: config.max_attempts,
@@ -83,6 +152,12 @@ impl From<v1::Queue> for QueueStatus {
             order_by: Some(config.order_by).filter(|prefix| !prefix.is_empty()),
             max_in_flight: config.max_in_flight,
             max_dead_letters: config.max_dead_letters,
+            timeout: span(config.timeout),
+            max_leased: config.max_leased.unwrap_or_default(),
+            rate: config.rate.unwrap_or_default(),
+            paused: queue.paused,
+            scheduled: queue.scheduled,
+            cancelled: queue.cancelled,
             backlog: queue.backlog,
             leased: queue.leased,
             delayed: queue.delayed,

@@ -10,7 +10,6 @@ use std::pin::pin;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
-use synod_proto::v1::ClaimRequest;
 use synod_proto::v1::settle_request::{Ack, Action, Reject, Release, Retry};
 use tokio::task::{JoinError, JoinSet};
 use tokio::time::{Instant, sleep, sleep_until, timeout_at};
@@ -43,14 +42,26 @@ impl Default for WorkOptions {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct JobError {
     message: String,
-    is_permanent: bool,
-    is_outage: bool,
+    kind: ErrorKind,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum ErrorKind {
+    Failure,
+    Permanent,
+    Outage,
+    Release,
 }
 
 impl JobError {
     /// Returns an error that turns the job into a dead letter at once.
     pub fn permanent(why: impl Display) -> JobError {
-        JobError { is_permanent: true, ..format!("{why:#}").into() }
+        JobError { message: format!("{why:#}"), kind: ErrorKind::Permanent }
+    }
+
+    /// Returns an error that returns the job to the queue at once, without using an attempt.
+    pub fn release() -> JobError {
+        JobError { message: String::new(), kind: ErrorKind::Release }
     }
 
     fn from_panic(error: JoinError) -> JobError {
@@ -64,7 +75,10 @@ impl JobError {
 impl<E: Display + 'static> From<E> for JobError {
     fn from(error: E) -> JobError {
         let is_outage = (&error as &dyn Any).downcast_ref().is_some_and(AppendError::is_outage);
-        JobError { message: format!("{error:#}"), is_permanent: false, is_outage }
+        JobError {
+            message: format!("{error:#}"),
+            kind: if is_outage { ErrorKind::Outage } else { ErrorKind::Failure },
+        }
     }
 }
 
@@ -88,6 +102,8 @@ impl Queue {
     /// | returns `Ok` | is acknowledged, unless the handler has done so with an append |
     /// | returns an error, or panics | is retried after the queue's backoff; with its last attempt it becomes a dead letter |
     /// | returns [`JobError::permanent`] | becomes a dead letter |
+    /// | returns [`JobError::release`] | runs again, and has not used an attempt |
+    /// | runs until the queue's `timeout` | is retried as after an error; [`Job::lease_lost`] notifies the handler |
     /// | returns an [`AppendError`] that is not [final](RequestError::is_final), as on a full disk | runs again, and has not used an attempt |
     ///
     /// When `stop` resolves, the worker starts no more jobs, waits for the running handlers, and settles their jobs. Dropping
@@ -168,12 +184,12 @@ impl Worker {
     /// Makes a single attempt, so that the worker can stop during an outage. Also returns the earliest start of the leases.
     async fn claim(&self, max: usize) -> Result<(Vec<Job>, Instant), RequestError> {
         let max = u32::try_from(max.min(MAX_JOBS)).unwrap_or(1);
-        let (wait, sent_at) = (Some(synod_proto::duration(CLAIM_WAIT)), Instant::now());
-        let mut request = Request::new(ClaimRequest { name: self.queue.name.clone(), max, wait });
+        let (mut request, sent_at) =
+            (Request::new(self.queue.claim_request(max, CLAIM_WAIT)), Instant::now());
         request.set_timeout(ATTEMPT_TIMEOUT);
         let claimed = service(&self.queue.client).claim(request).await.map_err(status_to_error)?.into_inner();
         let waited = claimed.waited.as_ref().and_then(synod_proto::span).unwrap_or_default();
-        Ok((self.queue.jobs(claimed), sent_at + waited))
+        Ok((self.queue.leased_jobs(claimed), sent_at + waited))
     }
 
     async fn process(
@@ -212,8 +228,17 @@ impl Worker {
         }
     }
 
+    /// Keeps a job's lease until the attempt is about to time out. Returns how to settle the job then.
+    async fn keep_lease(&self, job: &Job, leased_at: Instant) -> Option<Action> {
+        let margin = job.lease.min(job.timeout).mul_f64(1.0 - USABLE_LEASE);
+        let extensions = timeout_at(leased_at + job.timeout - margin, self.extend_until_lost(job, leased_at));
+        extensions.await.unwrap_or_else(|_| {
+            Some(Action::Retry(Retry { delay: None, error: "the attempt timed out".to_owned() }))
+        })
+    }
+
     /// Extends a job's lease until it is lost or about to expire. Returns how to settle the job then.
-    async fn keep_lease(&self, job: &Job, mut leased_at: Instant) -> Option<Action> {
+    async fn extend_until_lost(&self, job: &Job, mut leased_at: Instant) -> Option<Action> {
         loop {
             sleep_until(leased_at + job.lease / 3).await;
             let deadline = leased_at + job.lease.mul_f64(USABLE_LEASE);
@@ -222,8 +247,9 @@ impl Worker {
                 return None;
             }
             match timeout_at(deadline, self.extend(job)).await {
-                Ok(extended_at) => leased_at = extended_at?,
-                Err(_) => return Some(RELEASE),
+                Ok(Some(extended_at)) => leased_at = extended_at,
+                // If the job was cancelled, this tells the queue that the next one of its group can run.
+                Ok(None) | Err(_) => return Some(RELEASE),
             }
         }
     }
@@ -268,9 +294,11 @@ async fn handle(job: &Job, handler: impl Future<Output = Result<(), JobError>> +
         _ => return Action::Ack(Ack {}),
     };
     let error = shorten(&failure.message);
-    if failure.is_permanent {
+    if failure.kind == ErrorKind::Release {
+        RELEASE
+    } else if failure.kind == ErrorKind::Permanent {
         Action::DeadLetter(Reject { error })
-    } else if failure.is_outage || job.state.had_outage.load(Ordering::SeqCst) {
+    } else if failure.kind == ErrorKind::Outage || job.state.had_outage.load(Ordering::SeqCst) {
         tracing::warn!(queue = job.queue, index = job.entry.index, error, "a job waits for the log");
         sleep(OUTAGE_PAUSE).await;
         RELEASE

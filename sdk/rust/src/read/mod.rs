@@ -122,6 +122,8 @@ pub struct Entry {
     pub tombstone: Option<Tombstone>,
     /// Whether one of its streams was erased, so that it has lost its payload and headers.
     pub redacted: bool,
+    /// No queue delivers it before this time; `None` if it was appended without a delay or due time.
+    pub due_time: Option<SystemTime>,
 }
 
 impl Entry {
@@ -137,6 +139,7 @@ impl Entry {
             grant: None,
             tombstone: None,
             redacted: false,
+            due_time: None,
         }
     }
 
@@ -152,11 +155,11 @@ impl Entry {
 impl From<v1::Entry> for Entry {
     fn from(entry: v1::Entry) -> Entry {
         let tombstone = Tombstone::from_wire(entry.tombstone());
-        let v1::Entry { index, payload, time, headers, r#type, tags, grant, redacted, .. } = entry;
+        let v1::Entry { index, payload, time, headers, r#type, tags, grant, redacted, due_time, .. } = entry;
         let grant = Some(grant).filter(|name| !name.is_empty());
         let event_type = Some(r#type).filter(|name| !name.is_empty());
-        let time = time.and_then(system_time);
-        Entry { index, payload, time, headers, event_type, tags, grant, tombstone, redacted }
+        let (time, due_time) = (time.and_then(system_time), due_time.and_then(system_time));
+        Entry { index, payload, time, headers, event_type, tags, grant, tombstone, redacted, due_time }
     }
 }
 

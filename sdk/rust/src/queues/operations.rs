@@ -1,0 +1,207 @@
+//! Operating a queue: changing and pausing it, and listing, cancelling and retrying its jobs.
+
+use super::job::MAX_JOBS;
+use super::{Queue, QueueOptions, call};
+use crate::read::system_time;
+use crate::{Entry, Query, RequestError};
+use futures::{Stream, TryStreamExt};
+use std::time::SystemTime;
+use synod_proto::v1::{self, GetJobRequest, JobsRequest, ListJobsRequest, UpdateQueueRequest};
+
+/// What an unfinished job waits for.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum JobState {
+    /// A claim.
+    Available,
+    /// Its due time.
+    Scheduled,
+    /// Its worker.
+    Leased,
+    /// The end of its backoff.
+    Retrying,
+    /// An earlier job of its group.
+    Blocked,
+    /// It is a dead letter.
+    Dead,
+}
+
+impl JobState {
+    /// All states.
+    pub const ALL: [JobState; 6] =
+        [Self::Available, Self::Scheduled, Self::Leased, Self::Retrying, Self::Blocked, Self::Dead];
+
+    /// Returns its name in lower case.
+    pub fn as_str(self) -> &'static str {
+        match self {
+            JobState::Available => "available",
+            JobState::Scheduled => "scheduled",
+            JobState::Leased => "leased",
+            JobState::Retrying => "retrying",
+            JobState::Blocked => "blocked",
+            JobState::Dead => "dead",
+        }
+    }
+
+    fn to_wire(self) -> v1::JobState {
+        match self {
+            JobState::Available => v1::JobState::Available,
+            JobState::Scheduled => v1::JobState::Scheduled,
+            JobState::Leased => v1::JobState::Leased,
+            JobState::Retrying => v1::JobState::Retrying,
+            JobState::Blocked => v1::JobState::Blocked,
+            JobState::Dead => v1::JobState::Dead,
+        }
+    }
+}
+
+/// An unfinished job or a dead letter.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct JobInfo {
+    /// The entry.
+    pub entry: Entry,
+    /// Its state.
+    pub state: JobState,
+    /// Number of attempts so far, a running one included.
+    pub attempts: u32,
+    /// The error of its last failed attempt.
+    pub error: Option<String>,
+    /// The worker of its last attempt, if that gave a name.
+    pub worker: Option<String>,
+    /// About when the running attempt began.
+    pub start_time: Option<SystemTime>,
+    /// About when its state ends: the due time, or the end of the lease or backoff.
+    pub next_time: Option<SystemTime>,
+}
+
+impl From<v1::JobInfo> for JobInfo {
+    fn from(job: v1::JobInfo) -> JobInfo {
+        let state = JobState::ALL.into_iter().find(|state| state.to_wire() == job.state());
+        JobInfo {
+            entry: job.entry.unwrap_or_default().into(),
+            state: state.unwrap_or(JobState::Available),
+            attempts: job.attempts,
+            error: Some(job.error).filter(|error| !error.is_empty()),
+            worker: Some(job.worker).filter(|worker| !worker.is_empty()),
+            start_time: job.start_time.and_then(system_time),
+            next_time: job.next_time.and_then(system_time),
+        }
+    }
+}
+
+/// Jobs that an append cancels.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Cancellation {
+    /// The name of their queue.
+    pub queue: String,
+    /// Their indexes: 1 to 1,000.
+    pub indexes: Vec<u64>,
+}
+
+impl Cancellation {
+    pub(crate) fn into_wire(self) -> Result<v1::Cancellation, RequestError> {
+        if !(1..=MAX_JOBS).contains(&self.indexes.len()) {
+            return Err(RequestError::invalid_argument("an append cancels 1 to 1,000 jobs"));
+        }
+        Ok(v1::Cancellation { queue: self.queue, indexes: self.indexes })
+    }
+}
+
+impl Queue {
+    /// Sets the given options, and the query for the entries that are appended later. Finished jobs stay finished.
+    ///
+    /// # Errors
+    /// See [`RequestError`].
+    pub async fn update(&self, query: Option<Query>, options: QueueOptions) -> Result<(), RequestError> {
+        self.send_update(Some(options.into_wire(query)?), None).await
+    }
+
+    /// Pauses the queue: claims get no jobs, and running ones can still be settled.
+    ///
+    /// # Errors
+    /// See [`RequestError`].
+    pub async fn pause(&self) -> Result<(), RequestError> {
+        self.send_update(None, Some(true)).await
+    }
+
+    /// Resumes a paused queue.
+    ///
+    /// # Errors
+    /// See [`RequestError`].
+    pub async fn resume(&self) -> Result<(), RequestError> {
+        self.send_update(None, Some(false)).await
+    }
+
+    async fn send_update(
+        &self,
+        config: Option<v1::QueueConfig>,
+        paused: Option<bool>,
+    ) -> Result<(), RequestError> {
+        let request = UpdateQueueRequest { name: self.name.clone(), config, paused };
+        call(&self.client, request, |mut service, request| async move { service.update(request).await })
+            .await?;
+        Ok(())
+    }
+
+    /// Returns the unfinished jobs and dead letters by index, or those in one state. The stream ends with the first error.
+    pub fn jobs(
+        &self,
+        state: Option<JobState>,
+    ) -> impl Stream<Item = Result<JobInfo, RequestError>> + Send + Unpin + use<> {
+        let state = state.map(JobState::to_wire).unwrap_or_default().into();
+        let pages = futures::stream::try_unfold((self.clone(), Some(0)), move |(queue, after)| async move {
+            let Some(after) = after else { return Ok(None) };
+            let request =
+                ListJobsRequest { name: queue.name.clone(), state, after, limit: 0, consistency: None };
+            let page = call(&queue.client, request, |mut service, request| async move {
+                service.list_jobs(request).await
+            })
+            .await?;
+            let jobs = futures::stream::iter(page.jobs.into_iter().map(|job| Ok(JobInfo::from(job))));
+            Ok::<_, RequestError>(Some((jobs, (queue, Some(page.next).filter(|next| *next > 0)))))
+        });
+        Box::pin(pages.try_flatten())
+    }
+
+    /// Returns a job; `None` if it has finished or was cancelled, or if the entry is no job of this queue.
+    ///
+    /// # Errors
+    /// See [`RequestError`].
+    pub async fn job(&self, index: u64) -> Result<Option<JobInfo>, RequestError> {
+        let request = GetJobRequest { name: self.name.clone(), index, consistency: None };
+        let response =
+            call(&self.client, request, |mut service, request| async move { service.get_job(request).await });
+        Ok(response.await?.job.map(JobInfo::from))
+    }
+
+    /// Cancels up to 1,000 jobs, and returns how many were unfinished. A running handler is notified at its next extension,
+    /// and can no longer append a result.
+    ///
+    /// # Errors
+    /// See [`RequestError`].
+    pub async fn cancel(&self, indexes: &[u64]) -> Result<u32, RequestError> {
+        let Some(request) = self.select_jobs(indexes) else { return Ok(0) };
+        let response =
+            call(&self.client, request, |mut service, request| async move { service.cancel(request).await });
+        Ok(response.await?.count)
+    }
+
+    /// Ends the wait of up to 1,000 scheduled, retrying or dead jobs, and returns their number. No job overtakes its group.
+    ///
+    /// # Errors
+    /// See [`RequestError`].
+    pub async fn retry_now(&self, indexes: &[u64]) -> Result<u32, RequestError> {
+        let Some(request) = self.select_jobs(indexes) else { return Ok(0) };
+        let response =
+            call(
+                &self.client,
+                request,
+                |mut service, request| async move { service.retry_now(request).await },
+            );
+        Ok(response.await?.count)
+    }
+
+    fn select_jobs(&self, indexes: &[u64]) -> Option<JobsRequest> {
+        (!indexes.is_empty()).then(|| JobsRequest { name: self.name.clone(), indexes: indexes.to_vec() })
+    }
+}
