@@ -11,10 +11,10 @@ use indicatif::{ProgressBar, ProgressStyle};
 use serde::Serialize;
 use std::io::{IsTerminal, Read, Write};
 use std::path::PathBuf;
-use std::time::Duration;
+use std::time::{Duration, SystemTime};
 use synod_client::{
-    AppendOptions as ClientAppendOptions, Appended, Client, Condition, Deduplication, IdempotencyKey,
-    NewEntry, Query,
+    AppendOptions as ClientAppendOptions, Appended, Cancellation, Client, Condition, Deduplication, Due,
+    IdempotencyKey, NewEntry, Query,
 };
 use synod_log::limits;
 use tokio::io::{AsyncBufReadExt, AsyncReadExt, BufReader};
@@ -43,6 +43,18 @@ pub(super) struct AppendOptions {
     /// The type of each entry, such as withdrawn; 1 to 255 bytes.
     #[arg(long = "type", value_name = "TYPE", value_parser = NonEmptyStringValueParser::new())]
     event_type: Option<String>,
+    /// Queues deliver the entries only after this delay, such as 15m or 30d. Readers see them at once.
+    #[arg(long, value_name = "DURATION", value_parser = units::parse_duration)]
+    delay: Option<Duration>,
+    /// Queues deliver the entries only from this time, such as 2027-01-04T09:00:00+01:00.
+    #[arg(long, value_name = "TIME", value_parser = units::parse_absolute_time, conflicts_with = "delay")]
+    at: Option<SystemTime>,
+    /// Cancel the job at this index of --queue together with the append. May be given up to 1,000 times.
+    #[arg(long, value_name = "INDEX", requires_all = ["queue", "what"])]
+    cancel: Vec<u64>,
+    /// The queue of the jobs that --cancel names.
+    #[arg(long, value_name = "NAME", requires = "cancel")]
+    queue: Option<String>,
     /// An idempotency key, 1 to 64 bytes: a retry with the same key appends nothing, and prints the same index
     /// again.
     #[arg(long, value_name = "KEY", requires = "what")]
@@ -74,7 +86,8 @@ pub(super) struct AppendOptions {
 impl AppendOptions {
     /// An entry without a payload that has the type, tags and headers of each entry.
     fn template(&self) -> anyhow::Result<NewEntry> {
-        let entry = NewEntry { event_type: self.event_type.clone(), ..NewEntry::default() };
+        let due = self.delay.map(Due::After).or(self.at.map(Due::At));
+        let entry = NewEntry { event_type: self.event_type.clone(), due, ..NewEntry::default() };
         let mut entry = self.tags.iter().chain(&self.stream).fold(entry, NewEntry::tag);
         for (name, value) in &self.headers {
             if entry.headers.insert(name.clone(), value.clone()).is_some() {
@@ -153,7 +166,9 @@ pub(super) async fn append(options: AppendOptions) -> anyhow::Result<()> {
             // A session for one append would be two entries more in the log.
             None => Deduplication::Minted,
         };
-        let how = ClientAppendOptions { deduplication, ..how };
+        let cancel =
+            options.queue.clone().map(|queue| Cancellation { queue, indexes: options.cancel.clone() });
+        let how = ClientAppendOptions { deduplication, cancel, ..how };
         let appended = client.append_entries(from_template(entries, &template), how).await;
         let appended = appended.map_err(|error| options.socket.explain(error))?;
         // A client without the permission `read` has used a session.

@@ -271,5 +271,6 @@ pub(super) fn entry_json(entry: &Entry) -> JsonEntry {
     JsonEntry::new(entry.index, &entry.payload, entry.time.and_then(log_time), entry.headers.clone())
         .with_tags(entry.event_type.clone(), entry.tags.clone())
         .with_grant(entry.grant.clone())
-        .with_markers(tombstone, entry.redacted).with_due_time(entry.due_time.and_then(log_time))
+        .with_markers(tombstone, entry.redacted)
+        .with_due_time(entry.due_time.and_then(log_time))
 }

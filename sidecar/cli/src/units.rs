@@ -47,14 +47,17 @@ pub(super) fn parse_bytes(text: &str) -> Result<u64, String> {
     parse_size::parse_size(text).map_err(|_| "write bytes, or a size such as 500MB or 10GiB".to_owned())
 }
 
+/// Parses RFC 3339, or a date (its midnight in UTC).
+pub(super) fn parse_absolute_time(text: &str) -> Result<SystemTime, String> {
+    let micros = read_time(text).or_else(|| read_time(&format!("{text}T00:00:00Z")));
+    let time = micros.and_then(|micros| UNIX_EPOCH.checked_add(Duration::from_micros(micros.0)));
+    time.ok_or_else(|| "write a date such as 2026-12-01, or a time such as 2026-12-01T09:30:00Z".into())
+}
+
 /// Parses a point in time: RFC 3339, a date (its midnight in UTC), or a duration before now.
 pub(super) fn parse_time(text: &str) -> Result<SystemTime, String> {
-    let absolute = read_time(text).or_else(|| read_time(&format!("{text}T00:00:00Z")));
-    let time = match absolute {
-        Some(micros) => UNIX_EPOCH.checked_add(Duration::from_micros(micros.0)),
-        None => humantime::parse_duration(text).ok().and_then(|age| SystemTime::now().checked_sub(age)),
-    };
-    time.ok_or_else(|| {
+    let relative = || SystemTime::now().checked_sub(humantime::parse_duration(text).ok()?);
+    parse_absolute_time(text).ok().or_else(relative).ok_or_else(|| {
         "write an age such as 1h, a date such as 2026-12-01, or a time such as 2026-12-01T09:30:00Z".into()
     })
 }

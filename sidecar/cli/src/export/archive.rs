@@ -77,7 +77,7 @@ async fn download(
 fn client_entry(index: Index, LogEntry { time, entry }: LogEntry) -> Entry {
     let mut converted = Entry::new(index.0, entry.payload.clone());
     converted.time = time.map(|time| UNIX_EPOCH + Duration::from_micros(time.0));
-converted.due_time = entry.due_time().map(|time| UNIX_EPOCH + Duration::from_micros(time.0));
+    converted.due_time = entry.due_time().map(|time| UNIX_EPOCH + Duration::from_micros(time.0));
     converted.event_type = entry.event_type().map(str::to_owned);
     converted.tags = entry.tags().map(str::to_owned).collect();
     converted.headers = entry.headers();

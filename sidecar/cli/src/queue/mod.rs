@@ -1,5 +1,6 @@
 //! `queue`: work queues, for people and scripts.
 
+mod jobs;
 mod show;
 mod work;
 
@@ -11,14 +12,20 @@ use anyhow::Context;
 use clap::{Args, Subcommand};
 use serde_json::{Value, json};
 use std::time::Duration;
-use synod_client::{Consistency, Query, Queue, QueueOptions, RequestError, Selection};
+use synod_client::{Consistency, OnDeadLetter, Query, Queue, QueueOptions, RequestError, Selection};
 
 /// Work queues. Each entry that matches a queue's filter is a job, which is delivered at least once to one of its workers. The
 /// log is not trimmed past an unfinished job or a dead letter.
 #[derive(Clone, Debug, Subcommand)]
 pub(super) enum Command {
-    /// Create a queue, or update one; an option that is not given gets its default.
+    /// Create a queue, or set the given options of one that exists.
     Create(Box<Create>),
+    /// Change the given options of a queue, or its filter for the entries that are appended later.
+    Update(Box<Settings>),
+    /// Stop delivering jobs; running ones can finish.
+    Pause(Target),
+    /// Deliver jobs again.
+    Resume(Target),
     /// List the queues and their backlogs.
     List(CommonOptions),
     /// Show a queue's configuration and state.
@@ -27,6 +34,14 @@ pub(super) enum Command {
     Delete(Target),
     /// Run a command for each job, until SIGTERM or Ctrl-C.
     Work(work::Options),
+    /// List the unfinished jobs with their states, attempts, workers and errors.
+    Jobs(jobs::List),
+    /// Show one unfinished job.
+    Job(jobs::Get),
+    /// Cancel jobs in any state; a running one is stopped.
+    Cancel(jobs::Indexes),
+    /// Run scheduled, retrying or dead jobs now.
+    Retry(jobs::Indexes),
     /// List the dead letters: the jobs that have failed permanently.
     Dead(Target),
     /// Turn dead letters back into jobs.
@@ -58,12 +73,18 @@ pub(super) struct Target {
                         synod queue create thumbnails --type uploaded")]
 pub(super) struct Create {
     #[command(flatten)]
-    target: Target,
-    #[command(flatten)]
-    filter: Filter,
+    settings: Settings,
     /// Only entries after this index are jobs; by default all that the log has. Ignored if the queue exists.
     #[arg(long, value_name = "INDEX")]
     after: Option<u64>,
+}
+
+#[derive(Clone, Debug, Args)]
+pub(super) struct Settings {
+    #[command(flatten)]
+    target: Target,
+    #[command(flatten)]
+    filter: Filter,
     /// How long a job stays with a worker that has stopped responding, 1s to 24h. Default: 30s.
     #[arg(long, value_name = "DURATION", value_parser = units::parse_timeout)]
     lease: Option<Duration>,
@@ -85,6 +106,38 @@ pub(super) struct Create {
     /// With this many dead letters the queue takes no new jobs. It can only be raised. Default: 1000.
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u32).range(1..))]
     max_dead_letters: Option<u32>,
+    /// The longest run of one attempt, 1s to 30d. Default: 1h.
+    #[arg(long, value_name = "DURATION", value_parser = units::parse_timeout)]
+    job_timeout: Option<Duration>,
+    /// How many jobs all workers together may run at once. Default: 0, which is no limit.
+    #[arg(long, value_name = "N")]
+    max_leased: Option<u32>,
+    /// How many jobs start per second, such as 0.5 or 100. Default: 0, which is no limit.
+    #[arg(long, value_name = "N")]
+    rate: Option<f64>,
+    /// With --order-by: whether the jobs after a dead letter run, or wait for it. Default: continue.
+    #[arg(long, value_name = "POLICY", value_parser = ["continue", "block"])]
+    on_dead_letter: Option<String>,
+}
+
+impl Settings {
+    fn options(&self) -> QueueOptions {
+        let policy = |name| if name == "block" { OnDeadLetter::Block } else { OnDeadLetter::Continue };
+        QueueOptions {
+            lease: self.lease,
+            max_attempts: self.max_attempts,
+            backoff: self.backoff,
+            max_backoff: self.max_backoff,
+            order_by: self.order_by.clone(),
+            max_in_flight: self.max_in_flight,
+            max_dead_letters: self.max_dead_letters,
+            after: None,
+            timeout: self.job_timeout,
+            max_leased: self.max_leased,
+            rate: self.rate,
+            on_dead_letter: self.on_dead_letter.as_deref().map(policy),
+        }
+    }
 }
 
 #[derive(Clone, Debug, Args)]
@@ -103,11 +156,6 @@ impl DeadLetters {
     fn selection(&self) -> Selection {
         if self.all { Selection::All } else { Selection::Indexes(self.indexes.clone()) }
     }
-
-    fn print_count(&self, verb: &str, count: u32) -> anyhow::Result<()> {
-        let plural = if count == 1 { "" } else { "s" };
-        self.target.print_result(format!("{verb} {count} dead letter{plural}"), &json!({"count": count}))
-    }
 }
 
 impl Target {
@@ -117,6 +165,20 @@ impl Target {
     ) -> anyhow::Result<T> {
         let member = &self.common.member;
         request(member.client()?.queue(&self.name)).await.map_err(|error| member.explain(error))
+    }
+
+    async fn change(
+        &self,
+        state: &str,
+        request: impl AsyncFnOnce(Queue) -> Result<(), RequestError>,
+    ) -> anyhow::Result<()> {
+        self.call(request).await?;
+        self.print_result(format!("queue {} is {state}", self.name), &json!({}))
+    }
+
+    fn print_count(&self, verb: &str, count: u32, noun: &str) -> anyhow::Result<()> {
+        let plural = if count == 1 { "" } else { "s" };
+        self.print_result(format!("{verb} {count} {noun}{plural}"), &json!({"count": count}))
     }
 
     fn print_result(&self, text: String, json: &Value) -> anyhow::Result<()> {
@@ -138,10 +200,25 @@ pub(super) async fn run(command: Command) -> anyhow::Result<()> {
             let queue = target.call(async |queue| queue.get(Consistency::Linearizable).await).await?;
             show::one(&queue, target.common.output)
         }
-        Command::Delete(target) => {
-            target.call(async |queue| queue.delete().await).await?;
-            target.print_result(format!("queue {} is deleted", target.name), &json!({}))
+        Command::Update(settings) => {
+            let (query, options) = (settings.filter.query(), settings.options());
+            settings.target.change("updated", async |queue| queue.update(query, options).await).await
         }
+        Command::Pause(target) => target.change("paused", async |queue| queue.pause().await).await,
+        Command::Resume(target) => target.change("resumed", async |queue| queue.resume().await).await,
+        Command::Delete(target) => target.change("deleted", async |queue| queue.delete().await).await,
+        Command::Jobs(options) => jobs::list(options).await,
+        Command::Job(options) => jobs::get(options).await,
+        Command::Cancel(jobs::Indexes { target, indexes }) => target.print_count(
+            "cancelled",
+            target.call(async |queue| queue.cancel(&indexes).await).await?,
+            "job",
+        ),
+        Command::Retry(jobs::Indexes { target, indexes }) => target.print_count(
+            "retried",
+            target.call(async |queue| queue.retry_now(&indexes).await).await?,
+            "job",
+        ),
         Command::Work(options) => work::run(options).await,
         Command::Dead(Target { common: CommonOptions { member, output }, name }) => {
             show::dead_letters(&member.client()?.queue(name), output)
@@ -150,28 +227,18 @@ pub(super) async fn run(command: Command) -> anyhow::Result<()> {
         }
         Command::Requeue(letters) => {
             let count = letters.target.call(async |queue| queue.requeue(letters.selection()).await).await?;
-            letters.print_count("requeued", count)
+            letters.target.print_count("requeued", count, "dead letter")
         }
         Command::Discard(letters) => {
             let count = letters.target.call(async |queue| queue.discard(letters.selection()).await).await?;
-            letters.print_count("discarded", count)
+            letters.target.print_count("discarded", count, "dead letter")
         }
     }
 }
 
-async fn create(create: Create) -> anyhow::Result<()> {
-    let Create { target, filter, after, max_attempts, order_by, max_in_flight, max_dead_letters, .. } =
-        create;
-    let options = QueueOptions {
-        lease: create.lease,
-        max_attempts,
-        backoff: create.backoff,
-        max_backoff: create.max_backoff,
-        order_by,
-        max_in_flight,
-        max_dead_letters,
-        after,
-    };
+async fn create(Create { settings, after }: Create) -> anyhow::Result<()> {
+    let options = QueueOptions { after, ..settings.options() };
+    let Settings { target, filter, .. } = settings;
     let query = filter.query().unwrap_or_else(Query::all);
     let created = target.call(async |queue| queue.create_with(query, options).await).await?;
     let text = format!("queue {} is {}", target.name, if created { "created" } else { "updated" });

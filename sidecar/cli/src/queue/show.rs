@@ -16,7 +16,7 @@ use synod_member::api::entry_json::format_time;
 
 fn queue_json(queue: &QueueStatus) -> Value {
     let item = |item: &QueryItem| json!({"types": item.types, "tags": item.tags});
-    let mut json = json!({
+    without_nulls(json!({
         "name": queue.name,
         "query": Vec::from_iter(queue.query.items().iter().map(item)),
         "lease_ms": queue.lease.as_millis(),
@@ -26,6 +26,13 @@ fn queue_json(queue: &QueueStatus) -> Value {
         "order_by": queue.order_by,
         "max_in_flight": queue.max_in_flight,
         "max_dead_letters": queue.max_dead_letters,
+        "job_timeout_ms": queue.timeout.as_millis(),
+        "max_leased": queue.max_leased,
+        "rate": queue.rate,
+        "on_dead_letter": queue.on_dead_letter.as_str(),
+        "paused": queue.paused,
+        "scheduled": queue.scheduled,
+        "cancelled": queue.cancelled,
         "backlog": queue.backlog,
         "leased": queue.leased,
         "delayed": queue.delayed,
@@ -35,7 +42,10 @@ fn queue_json(queue: &QueueStatus) -> Value {
         "oldest_index": queue.oldest_index,
         "oldest_time": queue.oldest_time.and_then(log_time).and_then(format_time),
         "stalled": queue.stalled,
-    });
+    }))
+}
+
+pub(super) fn without_nulls(mut json: Value) -> Value {
     if let Some(fields) = json.as_object_mut() {
         fields.retain(|_, value| !value.is_null());
     }
@@ -67,15 +77,26 @@ pub(super) fn list(queues: &[QueueStatus], output: Format) -> anyhow::Result<()>
         return print_line("There is no queue: `synod queue create` makes one.");
     }
     let mut table = table(presets::NOTHING);
-    table.set_header(["NAME", "BACKLOG", "LEASED", "DELAYED", "DEAD", "DONE", "OLDEST"]);
+    table.set_header(["NAME", "BACKLOG", "LEASED", "DELAYED", "DEAD", "DONE", "OLDEST", "SCHEDULED"]);
     for queue in queues {
         let QueueStatus { name, backlog, leased, delayed, dead_letters, acknowledged, .. } = queue;
-        let cells: [&dyn ToString; 7] =
-            [name, backlog, leased, delayed, dead_letters, acknowledged, &oldest_age(queue)];
+        let cells: [&dyn ToString; 8] = [
+            name,
+            backlog,
+            leased,
+            delayed,
+            dead_letters,
+            acknowledged,
+            &oldest_age(queue),
+            &queue.scheduled,
+        ];
         table.add_row(cells.map(ToString::to_string));
     }
     print(&table)?;
     for queue in queues {
+        if queue.paused {
+            print_line(format_args!("{} is paused", queue.name))?;
+        }
         if let Some(why) = &queue.stalled {
             print_line(format_args!("{} is stalled: {why}", queue.name))?;
         }
@@ -94,6 +115,12 @@ pub(super) fn one(queue: &QueueStatus, output: Format) -> anyhow::Result<()> {
         ("order by", queue.order_by.clone()),
         ("lease", Some(lease.to_string())),
         ("attempts", Some(format!("{}, with a backoff from {backoff} to {max_backoff}", queue.max_attempts))),
+        ("job timeout", Some(format_duration(queue.timeout).to_string())),
+        ("max leased", (queue.max_leased > 0).then(|| queue.max_leased.to_string())),
+        ("rate", (queue.rate > 0.0).then(|| format!("{} a second", queue.rate))),
+        ("on dead letter", queue.order_by.as_ref().map(|_| queue.on_dead_letter.as_str().to_owned())),
+        ("paused", queue.paused.then(|| "yes".to_owned())),
+        ("scheduled", Some(queue.scheduled.to_string())),
         ("backlog", Some(queue.backlog.to_string())),
         (
             "in flight",
@@ -104,9 +131,17 @@ pub(super) fn one(queue: &QueueStatus, output: Format) -> anyhow::Result<()> {
         ),
         ("oldest job", queue.oldest_index.map(|index| format!("entry {index}, {} old", oldest_age(queue)))),
         ("done", Some(queue.acknowledged.to_string())),
+        ("cancelled", Some(queue.cancelled.to_string())),
         ("dead letters", Some(format!("{} of at most {}", queue.dead_letters, queue.max_dead_letters))),
         ("stalled", queue.stalled.clone()),
     ];
+    print_fields(rows)
+}
+
+/// Prints a line for each field that has a value.
+pub(super) fn print_fields<'a>(
+    rows: impl IntoIterator<Item = (&'a str, Option<String>)>,
+) -> anyhow::Result<()> {
     let mut table = table(presets::NOTHING);
     table.add_rows(rows.into_iter().filter_map(|(name, value)| Some([name.to_owned(), value?])));
     print(&table)

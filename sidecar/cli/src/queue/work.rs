@@ -20,7 +20,7 @@ const PERMANENT_FAILURE: i32 = 65;
 #[command(
     after_help = "The command's exit code settles the job: 0 acknowledges it, 65 turns it into a dead letter, and any \
                         other retries it after the queue's backoff. The lease is extended while the command runs; if that \
-                        fails, or this program is killed, the command is killed. \
+                        fails, the job is cancelled or times out, or this program is killed, the command is killed. \
                         SIGTERM waits for the running commands.\n\nExample:\n  \
                         synod queue work thumbnails --concurrency 4 -- ./resize"
 )]
