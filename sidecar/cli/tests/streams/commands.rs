@@ -303,3 +303,28 @@ async fn only_a_lost_history_file_can_be_abandoned() {
     assert!(stderr(&synod(member, "read 1").output().unwrap()).contains("COMPACTED"));
     assert_eq!(run(member, "read 1 --retained-only"), "3\tlater\n");
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn queue_is_updated_paused_and_inspected() {
+    let cluster = Cluster::start_formed(1).await;
+    let (member, queue) =
+        (&cluster.members[0], connect(&cluster.members[0]).queue("jobs").worker_name("pod-1"));
+    run(member, "queue create jobs --type job --lease 1h --max-leased 1");
+    run(member, "append --type job finished");
+    run(member, "append --type mail earlier");
+    queue.ack(&[claim_one(&queue).await]).await.unwrap();
+    run(member, "queue update jobs --type job --type mail --job-timeout 2h");
+    run(member, "append --type mail later");
+    run(member, "append --type job --at 2199-01-01 a b c");
+    run(member, "queue pause jobs");
+    assert!(queue.claim(1, Duration::ZERO).await.unwrap().is_empty());
+    run(member, "queue resume jobs");
+    assert_eq!(claim_one(&queue).await.entry.index, 3);
+    assert_eq!(run_json(member, "queue jobs jobs --state leased")["worker"], "pod-1");
+    assert!(run(member, "queue job jobs 4").contains("2199-01-01"));
+    assert_eq!(run(member, "queue cancel jobs 1 4"), "cancelled 1 job\n");
+    run(member, "append --queue jobs --cancel 5 paid");
+    assert_eq!(run(member, "queue retry jobs 4 5 6"), "retried 1 job\n");
+    assert!(queue.claim(1, Duration::ZERO).await.unwrap().is_empty(), "the update has kept --max-leased");
+    assert_eq!(run(member, "queue jobs jobs").lines().count(), 3);
+}

@@ -3,6 +3,8 @@
 mod bad_input;
 mod commands;
 mod conditions;
+mod declarations;
+mod jobs;
 mod keys;
 mod outside;
 mod queues;
@@ -83,7 +85,11 @@ pub(crate) async fn complete(client: &Client, job: &Job) -> Result<Appended, App
     client.append_entries(vec![result], AppendOptions::default().with_ack(job)).await
 }
 
-async fn queue_until(queue: &Queue, what: &str, holds: impl Fn(&QueueStatus) -> bool) -> QueueStatus {
+pub(crate) async fn queue_until(
+    queue: &Queue,
+    what: &str,
+    holds: impl Fn(&QueueStatus) -> bool,
+) -> QueueStatus {
     until(what, || async {
         let status = queue.get(Consistency::Linearizable).await.unwrap();
         if holds(&status) { Ok(status) } else { Err(status) }

@@ -5,11 +5,11 @@ use crate::common::mounts::{Filler, Mounts};
 use synod_client::{DeadLetter, Selection};
 
 /// Claims what is available now.
-async fn claim_all(queue: &Queue) -> Vec<Job> {
+pub(super) async fn claim_all(queue: &Queue) -> Vec<Job> {
     queue.claim(100, Duration::ZERO).await.unwrap()
 }
 
-fn indexes(jobs: &[Job]) -> Vec<u64> {
+pub(super) fn indexes(jobs: &[Job]) -> Vec<u64> {
     jobs.iter().map(|job| job.entry.index).collect()
 }
 
@@ -74,13 +74,13 @@ async fn group_is_leased_one_job_at_a_time() {
     let second = claim_one(&queue).await;
     assert_eq!(second.entry.index, 2);
 
-    // A delayed job blocks its group, which here fills the queue.
+    // A delayed job blocks its group, which has more jobs than the queue has rows.
     queue.retry(&[second], Some(Duration::from_hours(1)), "").await.unwrap();
     add(&["order:a", "order:a", "order:a", "order:a", "order:b"]).await;
-    assert!(claim_all(&queue).await.is_empty());
+    assert_eq!(indexes(&claim_all(&queue).await), [10]);
     let status = queue.get(Consistency::Linearizable).await.unwrap();
     assert_eq!((status.backlog, status.delayed, status.oldest_index), (6, 1, Some(2)));
-    assert!(status.stalled.as_ref().is_some_and(|why| why.contains("order:a")), "{status:?}");
+    assert_eq!(status.stalled, None);
     let retries = client.queue("retries");
     let options = QueueOptions { max_in_flight: Some(2), ..QueueOptions::default() };
     retries.create_with(Query::tags(["order:a"]), options).await.unwrap();
@@ -172,6 +172,8 @@ async fn jobs_are_claimed_and_settled_on_a_full_disk() {
     let (member, client) = (&cluster.members[0], connect(&cluster.members[0]));
     let queue = create_queue(&client, QueueOptions::default()).await;
     add_jobs(&client, &["done", "retried", "dead"]).await;
+    let timer = NewEntry::new("").event_type("job").delay(Duration::from_hours(1));
+    client.append_entries(vec![timer; 2], AppendOptions::default()).await.unwrap();
     let _filler = Filler::new(&member.data_dir, RESERVE * 3 / 4);
     until("the disk is full", || async {
         (member.metric("synod_appends_rejected_disk_full") == 1).then_some(()).ok_or(())
@@ -189,7 +191,10 @@ async fn jobs_are_claimed_and_settled_on_a_full_disk() {
     queue.dead_letter(&jobs[2..], "").await.unwrap();
     queue.ack(&[claim_one(&queue).await]).await.unwrap();
     assert_eq!(queue.discard(Selection::All).await.unwrap(), 1);
+    // Timers hold back retention too.
+    assert_eq!((queue.cancel(&[4]).await.unwrap(), queue.retry_now(&[5]).await.unwrap()), (1, 1));
+    queue.ack(&[claim_one(&queue).await]).await.unwrap();
     let status = queue.get(Consistency::Linearizable).await.unwrap();
-    assert_eq!((status.backlog, status.acknowledged, status.dead_letters), (0, 2, 0));
+    assert_eq!((status.backlog, status.scheduled, status.acknowledged, status.dead_letters), (0, 0, 3, 0));
     queue.delete().await.unwrap();
 }

@@ -1,0 +1,131 @@
+//! Delayed jobs, blocked groups, and the operations on jobs.
+
+use super::queues::{claim_all, indexes};
+use super::*;
+use crate::history::{administer, seal, set_retention};
+use serde_json::json;
+use std::time::SystemTime;
+use synod_client::{JobState, OnDeadLetter};
+
+const HOUR: Duration = Duration::from_hours(1);
+
+fn job() -> NewEntry {
+    NewEntry::new("").event_type("job")
+}
+
+async fn add(client: &Client, jobs: impl Into<Vec<NewEntry>>) -> u64 {
+    client.append_entries(jobs.into(), AppendOptions::default()).await.unwrap().last_index
+}
+
+async fn states(queue: &Queue) -> Vec<(u64, JobState)> {
+    queue.jobs(None).map_ok(|job| (job.entry.index, job.state)).try_collect().await.unwrap()
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn timers_block_nothing_and_are_never_early() {
+    let cluster = Cluster::start_formed(1).await;
+    let client = connect(&cluster.members[0]);
+    let queue =
+        create_queue(&client, QueueOptions { max_in_flight: Some(2), ..QueueOptions::default() }).await;
+    add(&client, vec![job().delay(HOUR); 1_500]).await;
+    let soon = add(&client, [job().delay(Duration::from_millis(300))]).await;
+    let due = claim_one(&queue).await;
+    assert_eq!((due.entry.index, due.attempt), (soon, 1));
+    assert!(due.entry.due_time.unwrap() <= SystemTime::now());
+
+    let paid = AppendOptions::default().with_cancel("jobs", [1]);
+    let stale = paid.clone().with_condition(Query::types(["job"]), 0);
+    conflict(client.append_with(vec!["paid".into()], stale).await);
+    assert_eq!(queue.job(1).await.unwrap().unwrap().state, JobState::Scheduled);
+    client.append_with(vec!["paid".into()], paid).await.unwrap();
+    assert_eq!(queue.cancel(&[1, 2, soon]).await.unwrap(), 2);
+    assert_eq!(rejection(complete(&client, &due).await), Reason::LeaseLost);
+    assert_eq!(queue.retry_now(&[1, 2, 3]).await.unwrap(), 1);
+    assert_eq!(claim_one(&queue).await.entry.index, 3);
+    let status = queue.get(Consistency::Linearizable).await.unwrap();
+    assert_eq!((status.scheduled, status.cancelled, states(&queue).await.len()), (1_497, 3, 1_498));
+
+    let error = client
+        .append_entries(vec![job().delay(HOUR * 1_000_000)], AppendOptions::default())
+        .await
+        .unwrap_err();
+    assert!(error.to_string().contains("delay"), "{error}");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn group_waits_behind_its_dead_letter_and_delays_no_other() {
+    let cluster = Cluster::start_formed(1).await;
+    let client = connect(&cluster.members[0]);
+    let options = QueueOptions {
+        order_by: Some("customer:".into()),
+        on_dead_letter: Some(OnDeadLetter::Block),
+        max_in_flight: Some(4),
+        ..QueueOptions::default()
+    };
+    let queue = create_queue(&client, options).await;
+    add(&client, vec![job().tag("customer:a"); 2_000]).await;
+    queue.dead_letter(&[claim_one(&queue).await], "unreachable").await.unwrap();
+    let other = add(&client, [job().tag("customer:b")]).await;
+    assert_eq!(claim_one(&queue).await.entry.index, other);
+    assert_eq!(states(&queue).await[..2], [(1, JobState::Dead), (2, JobState::Blocked)]);
+    assert_eq!((queue.cancel(&[3]).await.unwrap(), queue.retry_now(&[1]).await.unwrap()), (1, 1));
+    for index in [1, 2, 4, 5, 6, 7] {
+        let jobs = queue.claim(10, TIMEOUT).await.unwrap();
+        assert_eq!(indexes(&jobs), [index]);
+        queue.ack(&jobs).await.unwrap();
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "suite: streams"]
+async fn handler_is_stopped_by_a_timeout_and_by_a_cancellation() {
+    let cluster = Cluster::start_formed(1).await;
+    let client = connect(&cluster.members[0]);
+    let seconds = Some(Duration::from_secs(3));
+    let queue = create_queue(
+        &client,
+        QueueOptions { lease: seconds, timeout: seconds, max_attempts: Some(1), ..QueueOptions::default() },
+    )
+    .await;
+    let ((sender, mut stops), worker) = (tokio::sync::mpsc::unbounded_channel(), queue.clone());
+    let hang = move |job: Job| {
+        let sender = sender.clone();
+        async move {
+            job.lease_lost().await;
+            Ok(sender.send(job.entry.index)?)
+        }
+    };
+    tokio::spawn(async move { worker.work(hang).await });
+    add(&client, [job()]).await;
+    queue_until(&queue, "the job times out", |status| status.dead_letters == 1).await;
+    queue.update(None, QueueOptions { timeout: Some(HOUR), ..QueueOptions::default() }).await.unwrap();
+    add(&client, [job()]).await;
+    queue_until(&queue, "the next job runs", |status| status.leased == 1).await;
+    assert_eq!(queue.cancel(&[2]).await.unwrap(), 1);
+    for index in [1, 2] {
+        assert_eq!(tokio::time::timeout(TIMEOUT, stops.recv()).await.unwrap(), Some(index));
+    }
+    assert_eq!(states(&queue).await, [(1, JobState::Dead)]);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "suite: streams"]
+async fn timers_and_cancellations_outlive_retention_but_not_erasure() {
+    let mut cluster = Cluster::start_formed(3).await;
+    let client = connect(&cluster.members[0]);
+    administer(&cluster, &["admin", "settings", "--seal-bytes=32768"]).await;
+    set_retention(&cluster, json!({"maxEntries": 1, "gracePeriod": "0s"})).await;
+    let queue = create_queue(&client, QueueOptions::default()).await;
+    queue.pause().await.unwrap();
+    let timer = |tag| job().tag(tag).delay(Duration::from_secs(2));
+    add(&client, [job().delay(HOUR), timer("user:cancelled"), timer("user:erased"), timer("user:due")]).await;
+    assert_eq!(queue.cancel(&[2]).await.unwrap(), 1);
+    seal(&cluster).await;
+    client.stream("user:erased").erase(None).await.unwrap();
+    administer(&cluster, &["purge"]).await;
+    restart_all(&mut cluster).await;
+    queue.resume().await.unwrap();
+    assert_eq!(claim_one(&queue).await.entry.index, 4);
+    assert!(claim_all(&queue).await.is_empty());
+    assert_eq!(states(&queue).await, [(1, JobState::Scheduled), (4, JobState::Leased)]);
+}
