@@ -7,7 +7,7 @@ use super::Arguments;
 /// Every command, under its heading.
 const GROUPS: [(&str, &[&str]); 6] = [
     ("Monitor and troubleshoot", &["status", "why", "members", "cluster-history", "ui", "report"]),
-    ("Write and read", &["append", "tail", "consumers"]),
+    ("Write and read", &["append", "tail", "consumers", "queue", "schedule", "lock", "table"]),
     ("Administer", &["transfer-leader", "restart", "replace", "rotate-certificates", "grants"]),
     ("Back up and recover", &["backup", "archives", "restore", "recover", "fork"]),
     ("Switch over and fail over", &["switchover", "promote", "resume"]),

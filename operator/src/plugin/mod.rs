@@ -71,6 +71,22 @@ enum Command {
     Tail(Tail),
     /// List the consumers: named positions that the log is not trimmed past
     Consumers(Consumers),
+    /// Operate work queues: list, pause, and inspect, cancel or retry jobs
+    ///
+    /// Example: kubectl synod queue orders -- jobs webhooks --state retrying
+    Queue(MemberCommand),
+    /// List and change the schedules that append periodic entries
+    ///
+    /// Example: kubectl synod schedule orders -- list
+    Schedule(MemberCommand),
+    /// Show who holds locks
+    ///
+    /// Example: kubectl synod lock orders -- --list
+    Lock(MemberCommand),
+    /// Read and write the keys of tables
+    ///
+    /// Example: kubectl synod table orders -- get config theme
+    Table(MemberCommand),
     /// List what each grant holds in the log, or release it
     Grants(Grants),
     /// Serve a read-only web UI on this machine: members, charts, entries, consumers and queues
@@ -200,6 +216,23 @@ struct Consumers {
 }
 
 #[derive(Debug, Args)]
+struct MemberCommand {
+    #[command(flatten)]
+    cluster: Cluster,
+
+    /// The arguments of the same command of `synod`, which runs in a member; `-- --help` lists them
+    #[arg(default_value = "--help", hide_default_value = true)]
+    arguments: Vec<String>,
+}
+
+impl MemberCommand {
+    fn run(&self, name: &str) -> Result<String, PluginError> {
+        let arguments = self.arguments.iter().map(String::as_str);
+        self.cluster.exec_streaming(&Vec::from_iter([name].into_iter().chain(arguments)))
+    }
+}
+
+#[derive(Debug, Args)]
 struct Grants {
     #[command(flatten)]
     args: ClusterArgs,
@@ -313,6 +346,10 @@ pub fn run(arguments: &Arguments) -> Result<String, PluginError> {
             }
             None => args.cluster.exec_streaming(&["grants", "list", "-o", args.format()]),
         },
+        Command::Queue(command) => command.run("queue"),
+        Command::Schedule(command) => command.run("schedule"),
+        Command::Lock(command) => command.run("lock"),
+        Command::Table(command) => command.run("table"),
         Command::Ui(ui) => ui.run(),
         Command::TransferLeader(transfer) => transfer.run(),
         Command::Restart(cluster) => change::restart(cluster),
