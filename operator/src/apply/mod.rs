@@ -9,6 +9,7 @@ mod api;
 mod budget;
 mod certificates;
 pub(crate) mod finalizer;
+pub(crate) mod jobs;
 mod objects;
 mod pvcs;
 mod reload;

@@ -31,6 +31,8 @@ pub fn stateful_set(desired: &Desired, size: u32, existing: Option<&PvcTemplate>
         reads: Reads { leases: _, max_clock_drift: _ },  // goes through the log
         retention: _retention,                           // goes through the log
         history: _,                                      // goes through the log
+        queues: _,                                       // goes through the log
+        schedules: _,                                    // goes through the log
         leader: _,                                       // used by the plan
         backup: _,                                       // validated into `desired.backup`
         restore_from: _,                                 // validated into `desired.restore`

@@ -12,6 +12,7 @@
 mod access;
 mod backup;
 mod history;
+mod jobs;
 mod metadata;
 mod raw;
 mod recovery;
@@ -35,6 +36,9 @@ pub use backup::{
     RestorePhase, RestoreProgress, RestoreStatus, SecretRef, StoreAccess, Until, Verification, WhenBehind,
 };
 pub use history::{History, HistoryStatus};
+pub use jobs::{
+    Declaration, DeclarationState, JobsStatus, MissedTicks, OnDeadLetter, Queue, Schedule, ScheduleEntry,
+};
 pub use metadata::CustomMetadata;
 pub use raw::{PodTemplate, RawObject, Resources};
 pub use recovery::{
@@ -185,6 +189,16 @@ pub struct PaxosClusterSpec {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub history: Option<History>,
 
+    /// Work queues. One that is removed from this list is kept with its jobs. A change needs no restart.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    #[schemars(length(max = 256), extend("x-kubernetes-list-type" = "map", "x-kubernetes-list-map-keys" = ["name"]))]
+    pub queues: Vec<Queue>,
+
+    /// Periodic entries. A schedule that is removed from this list is deleted. A change needs no restart.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    #[schemars(length(max = 256), extend("x-kubernetes-list-type" = "map", "x-kubernetes-list-map-keys" = ["name"]))]
+    pub schedules: Vec<Schedule>,
+
     /// Continuous backup to object storage. None by default. Adding or removing this field, or naming other Secrets in it,
     /// restarts the pods one at a time; other changes do not.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -269,6 +283,8 @@ impl Default for PaxosClusterSpec {
             reads: Reads::default(),
             retention: None,
             history: None,
+            queues: Vec::new(),
+            schedules: Vec::new(),
             backup: None,
             restore_from: None,
             resources: None,

@@ -9,7 +9,9 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use strum::{IntoStaticStr, VariantArray};
 
-use super::{AccessStatus, BackupStatus, Demotion, HistoryStatus, RestoreStatus, RetentionStatus};
+use super::{
+    AccessStatus, BackupStatus, Demotion, HistoryStatus, JobsStatus, RestoreStatus, RetentionStatus,
+};
 
 /// The observed state of a cluster.
 #[derive(KubeSchema, Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
@@ -104,6 +106,10 @@ pub struct PaxosClusterStatus {
     /// The grace period of changed rules and the purge of deleted streams, as of the last 30 s.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub retention: Option<RetentionStatus>,
+
+    /// The state of `spec.queues` and `spec.schedules`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub jobs: Option<JobsStatus>,
 
     /// What is on the volumes and what is in the archive, if the log is tiered.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -353,6 +359,8 @@ pub enum ConditionType {
     AccessReady,
     /// Entries reach the archive, and it can be restored. The condition is absent without `spec.backup`.
     BackupReady,
+    /// The log has the queues and schedules of the spec. The condition is absent without any.
+    JobsReady,
     /// A quorum would remain after the loss of any one zone. The condition is absent without zones.
     ZoneRedundant,
     /// Another operator also watches the namespace. The condition is absent otherwise.
@@ -473,6 +481,8 @@ pub enum Reason {
     TwoOperators,
     /// Some members have not loaded the current grants.
     GrantsPending,
+    /// Queues or schedules of the spec are not applied yet.
+    JobsPending,
     /// Remote clients lack the log's address or CA, or would reject its certificates.
     ClientsNotConfigured,
     /// The backup is starting, or no leader reports on it.

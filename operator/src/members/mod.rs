@@ -4,6 +4,7 @@
 mod access;
 mod backup;
 mod convert;
+mod jobs;
 mod rpc;
 
 use std::collections::BTreeMap;
@@ -12,8 +13,8 @@ use std::time::Duration;
 use futures::future::BoxFuture;
 use parking_lot::Mutex;
 use synod_proto::admin::v1::{
-    ChangeRequest, GenesisMember, InitializeRequest, JoinRequest, PlanRecoveryRequest, PlanRecoveryResponse,
-    RecoverRequest, RenewRequest, TransferLeaderRequest,
+    ChangeRequest, GenesisMember, InitializeRequest, JobDeclarationResults, JobDeclarations, JoinRequest,
+    PlanRecoveryRequest, PlanRecoveryResponse, RecoverRequest, RenewRequest, TransferLeaderRequest,
 };
 use synod_proto::v1::{Failure, Reason, StatusRequest};
 use synod_types::retention::Policy;
@@ -27,6 +28,7 @@ use crate::plan::Change;
 use crate::tls::CertifiedKey;
 
 pub use access::{Access, MemberAccess, target};
+pub(crate) use jobs::job_declarations;
 pub use rpc::MemberError;
 use rpc::{STATUS_TIMEOUT, rpc_error, with_timeout};
 
@@ -114,6 +116,10 @@ pub enum MemberRequest {
     },
     /// Changes the tiering settings.
     SetTiering(ClusterId, Tiering),
+    /// Compares declared queues and schedules with those of the log.
+    CheckJobs(JobDeclarations),
+    /// Applies them.
+    ApplyJobs(JobDeclarations),
     /// Transfers leadership to a voter.
     Transfer {
         /// The cluster's id.
@@ -177,6 +183,8 @@ pub enum MemberResponse {
     Backup(Box<BackupReport>),
     /// The archives in a directory.
     Archives(ArchiveListing),
+    /// The state of declared queues and schedules.
+    Jobs(JobDeclarationResults),
     /// The request succeeded.
     Done,
 }
@@ -300,6 +308,8 @@ async fn dispatch(
         MemberRequest::ListArchives(at) => {
             return backup::list(channel, &at).await.map(MemberResponse::Archives);
         }
+        MemberRequest::CheckJobs(jobs) => return jobs::check(client, jobs).await,
+        MemberRequest::ApplyJobs(jobs) => return jobs::apply(client, jobs).await,
         MemberRequest::Restore(request) => backup::restore(channel, &request).await?,
         MemberRequest::CancelRestore => backup::cancel_restore(channel).await?,
         MemberRequest::Initialize { cluster, members, settings } => {
@@ -349,13 +359,10 @@ async fn dispatch(
             return plan_recovery(client, cluster, &survivors).await;
         }
         MemberRequest::Recover { cluster, survivors, digest, destroyed, new } => {
-            let request = RecoverRequest {
-                cluster_id: bytes(cluster).into(),
-                survivors: survivors.iter().map(|member| member.0).collect(),
-                digest,
-                destroyed: destroyed.iter().map(|member| member.0).collect(),
-                new_cluster_id: bytes(new).into(),
-            };
+            let [survivors, destroyed] =
+                [&survivors, &destroyed].map(|ids| ids.iter().map(|id| id.0).collect());
+            let (cluster_id, new_cluster_id) = (bytes(cluster).into(), bytes(new).into());
+            let request = RecoverRequest { cluster_id, survivors, digest, destroyed, new_cluster_id };
             client.recover(with_timeout(request, RECOVERY_TIMEOUT)).await.map_err(rpc_error("Recover"))?;
         }
     }

@@ -96,6 +96,7 @@ pub(super) fn set_all(
     let optional = [
         (ConditionType::AccessReady, super::access::access_condition(view, rejected.as_ref())),
         (ConditionType::BackupReady, super::backup::backup_condition(view, status)),
+        (ConditionType::JobsReady, status.jobs.as_ref().map(|jobs| super::jobs::condition(jobs, generation))),
         (ConditionType::ZoneRedundant, super::zones::zone_condition(view)),
     ];
     status.conditions = all

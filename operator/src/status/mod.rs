@@ -8,6 +8,7 @@ mod backup;
 mod condition_value;
 mod conditions;
 mod history;
+mod jobs;
 mod restore;
 #[cfg(test)]
 mod tests;

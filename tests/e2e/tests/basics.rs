@@ -209,3 +209,27 @@ fn operator_has_least_privilege() {
         assert!(!line.starts_with('*') && !line.contains("[*]"), "a wildcard: {line}");
     }
 }
+
+#[test]
+#[ignore = "suite: kubernetes"]
+fn declared_schedule_feeds_a_declared_queue() {
+    let test = Test::new("jobs");
+    test.install_operator();
+    let schedules =
+        |zone| json!([{"name": "tick", "cron": "* * * * * *", "timeZone": zone, "entry": {"type": "tick"}}]);
+    let spec = format!(
+        ", queues: [{{name: ticks, types: [tick], rate: 0.5}}], schedules: {}",
+        schedules("Mars/Olympus")
+    );
+    test.apply_log("log", 1, &spec);
+    test.wait_log("log", 1);
+    test.wait_condition("JobsReady", "Rejected", "Mars/Olympus");
+    test.patch("paxos", "log", &json!({"spec": {"schedules": schedules("Europe/Berlin")}}));
+    let has_jobs = || test.plugin(&["queue", "log", "jobs", "ticks"]).contains("available");
+    test.wait("a tick", 60, || has_jobs().then_some(()));
+
+    test.patch("paxos", "log", &json!({"spec": {"queues": null, "schedules": null}}));
+    test.wait_condition("JobsReady", "AsDesired", "no longer in the spec");
+    assert!(has_jobs());
+    assert!(!test.plugin(&["schedule", "log", "list"]).contains("Berlin"));
+}

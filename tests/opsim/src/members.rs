@@ -6,6 +6,7 @@
 
 mod backup;
 mod bootstrap;
+mod jobs;
 mod leader;
 mod requests;
 mod tiering;
@@ -18,6 +19,7 @@ use synod_operator::model::settings::{Policy, Settings, VersionedSettings};
 use uuid::Uuid;
 
 pub use backup::Backups;
+pub use jobs::Jobs;
 pub use tiering::Tier;
 
 /// Time without a leader after which a new one is elected, in milliseconds.
@@ -198,6 +200,8 @@ pub struct Members {
     pub access_versions: BTreeMap<String, String>,
     /// The object store, and the restores in progress.
     pub backups: Backups,
+    /// The queues and schedules.
+    pub jobs: Jobs,
     /// Pods that the operator cannot reach.
     pub unreachable: BTreeSet<String>,
     /// Time until a configuration is in force, in milliseconds.

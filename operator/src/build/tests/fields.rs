@@ -15,7 +15,9 @@ use crate::plan::tests::fixture::{Fixture, desired};
 type Change = fn(&mut PaxosClusterSpec);
 
 /// Fields whose effect appears only with time or after other steps, and the tests that cover them.
-const FIELDS_TESTED_ELSEWHERE: [(&str, &str); 18] = [
+const FIELDS_TESTED_ELSEWHERE: [(&str, &str); 20] = [
+    ("queues", "removed_queue_is_kept_and_removed_schedule_is_deleted"),
+    ("schedules", "removed_queue_is_kept_and_removed_schedule_is_deleted"),
     ("history.tiered", "tiering_follows_the_spec_without_a_restart"),
     ("history.localBytes", "tiering_follows_the_spec_without_a_restart"),
     ("leader.preferredZones", "leadership_returns_to_the_best_zone_after_a_failure"),

@@ -86,6 +86,9 @@ async fn run_pipeline(ctx: &Context, ns: &str, name: &str) -> Result<Option<Dura
     if is_cached && matches!(result, Err(Error::Changed { .. })) {
         return reread();
     }
+    if apply::jobs::synchronize(ctx, &desired, &mut observation).await.is_err() {
+        return reread();
+    }
     let outcome = result.as_ref().cloned().unwrap_or(Outcome::Nothing);
     observation.observed.awaits_rollout_slot = ctx.awaits_rollout_slot(&desired.name.uid);
     observation.observed.publication = ctx.publication(&desired.name.uid);
@@ -97,7 +100,7 @@ async fn run_pipeline(ctx: &Context, ns: &str, name: &str) -> Result<Option<Dura
         return reread();
     }
     let is_ready = status.conditions.iter().any(|c| c.type_ == "Ready" && c.status == "True");
-    let pending = [Reason::GrantsPending, Reason::BackupPending].map(Reason::as_str);
+    let pending = [Reason::GrantsPending, Reason::BackupPending, Reason::JobsPending].map(Reason::as_str);
     let is_settled = is_ready && !status.conditions.iter().any(|c| pending.contains(&c.reason.as_str()));
     // A failed reconcile still reports what the cluster waits for, but has not confirmed that it is Ready.
     let mut written = None;

@@ -122,7 +122,9 @@ pub(crate) async fn publish_condition_events(
     new: &PaxosClusterStatus,
 ) {
     let old = status_of(cluster);
-    for kind in ["Ready", "Available", "Stalled", "Degraded", "Contested", "AccessReady", "BackupReady"] {
+    for kind in
+        ["Ready", "Available", "Stalled", "Degraded", "Contested", "AccessReady", "BackupReady", "JobsReady"]
+    {
         let find = |s: &PaxosClusterStatus| s.conditions.iter().find(|c| c.type_ == kind).cloned();
         let (Some(now), before) = (find(new), find(&old)) else { continue };
         let bad = ["Stalled", "Degraded", "Contested"].contains(&kind) == (now.status == "True");
@@ -132,7 +134,7 @@ pub(crate) async fn publish_condition_events(
         // At the start, the cluster is not ready, stalled or degraded yet, which is not worth an Event.
         if !has_flipped
             || (before.is_none()
-                && (bad == ["Ready", "Available", "AccessReady", "BackupReady"].contains(&kind)))
+                && (bad == ["Ready", "Available", "AccessReady", "BackupReady", "JobsReady"].contains(&kind)))
         {
             continue;
         }

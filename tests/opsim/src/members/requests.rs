@@ -70,6 +70,8 @@ impl Members {
                 self.require_leader(&uid, *cluster, "SetTiering")?;
                 self.backups.tiers.entry(*cluster).or_default().settings = *tiering;
             }
+            MemberRequest::CheckJobs(jobs) => return Ok(MemberResponse::Jobs(self.jobs.check(jobs))),
+            MemberRequest::ApplyJobs(jobs) => return Ok(MemberResponse::Jobs(self.jobs.apply(jobs))),
             MemberRequest::Transfer { cluster, to } => self.transfer(&uid, *cluster, *to)?,
             MemberRequest::Renew(member, left) => self.renew(now, &uid, *member, *left)?,
             MemberRequest::PlanRecovery { cluster, survivors } => {

@@ -353,6 +353,7 @@ fn member_step(world: &World, pod: &str, request: &MemberRequest) -> Option<Stri
     Some(match request {
         MemberRequest::Status
         | MemberRequest::PlanRecovery { .. }
+        | MemberRequest::CheckJobs(_)
         | MemberRequest::BackupStatus
         | MemberRequest::ListArchives(_) => return None,
         MemberRequest::Restore(_) => format!("restore {at}"),
@@ -363,6 +364,7 @@ fn member_step(world: &World, pod: &str, request: &MemberRequest) -> Option<Stri
         MemberRequest::Promote(change) => format!("promote {}", change.ordinal),
         MemberRequest::Remove(change) => format!("remove {}", change.ordinal),
         MemberRequest::SetRetention { .. } => "retention".into(),
+        MemberRequest::ApplyJobs(_) => "jobs".into(),
         MemberRequest::SetTiering(..) => "tiering".into(),
         MemberRequest::ChangeSettings { .. } => "settings".into(),
         MemberRequest::Transfer { to, .. } => {

@@ -39,6 +39,30 @@ fn default_retention_never_applies_without_the_rules() {
 }
 
 #[test]
+fn removed_queue_is_kept_and_removed_schedule_is_deleted() {
+    let mut s = formed(json!({}));
+    let schedules = json!([{ "name": "nightly", "cron": "@daily", "entry": { "type": "mail" } }]);
+    s.apply(
+        json!({ "paused": true, "queues": [{ "name": "mail", "maxLeased": 3 }], "schedules": schedules }),
+    );
+    assert_eq!((s.condition("JobsReady"), s.members.jobs.queues.len()), (("False", "JobsPending"), 0));
+    s.apply(json!({ "paused": false }));
+    assert_eq!(s.condition("JobsReady"), ("True", "AsDesired"));
+    assert_eq!(s.members.jobs.queues["mail"].max_leased, Some(3));
+    s.members.jobs.schedules.clear();
+    s.settle();
+    assert_eq!(s.members.jobs.schedules["nightly"].cron, "@daily", "a client's change is reverted");
+
+    s.apply(json!({ "queues": null, "schedules": null }));
+    assert_eq!((s.members.jobs.queues.len(), s.members.jobs.schedules.len()), (1, 0));
+    s.assert_message("JobsReady", "queue mail: it is no longer in the spec");
+    s.members.jobs.queues.clear();
+    s.settle();
+    assert!(s.status()["jobs"].is_null());
+    assert_eq!(s.steps, ["jobs"; 3], "no pod restarts");
+}
+
+#[test]
 fn scale_up_adds_one_member_at_a_time() {
     let mut s = formed(json!({ "replicas": 1 }));
     s.apply(json!({ "replicas": 3 }));

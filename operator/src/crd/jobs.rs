@@ -1,0 +1,193 @@
+//! `spec.queues`, `spec.schedules` and their status. docs: operator-rules.md, "Queues and schedules".
+
+use std::collections::BTreeMap;
+
+use kube::KubeSchema;
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+
+/// A work queue. Without `types` and `tags`, every entry is a job.
+#[derive(KubeSchema, Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub struct Queue {
+    /// Its name. Remote clients of a grant can use the names that begin with `GRANT/`.
+    #[schemars(length(min = 1, max = 253))]
+    pub name: String,
+
+    /// A job has one of these types. A change applies to the entries that are appended later.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    #[schemars(length(max = 64), inner(length(min = 1, max = 255)))]
+    pub types: Vec<String>,
+
+    /// A job has all of these tags; `order:*` stands for a category. A change applies to the entries that are appended later.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    #[schemars(length(max = 64), inner(length(min = 1, max = 255)))]
+    pub tags: Vec<String>,
+
+    /// Jobs with the same tag of this prefix, such as `customer:`, run one at a time, oldest first. It cannot be changed.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(length(min = 1, max = 255))]
+    pub order_by: Option<String>,
+
+    /// What such a group does when a job becomes a dead letter; Continue by default.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub on_dead_letter: Option<OnDeadLetter>,
+
+    /// How long a job stays with a worker that has stopped responding, 1s to 24h; 30s by default.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(length(max = 16), regex(pattern = r"^[1-9][0-9]{0,8}(ms|s|m|h|d)$"))]
+    pub lease: Option<String>,
+
+    /// The longest run of one attempt, 1s to 30d; 1h by default.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(length(max = 16), regex(pattern = r"^[1-9][0-9]{0,8}(ms|s|m|h|d)$"))]
+    pub timeout: Option<String>,
+
+    /// A job becomes a dead letter when this many attempts have failed; 5 by default.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(range(min = 1, max = 1_000_000))]
+    pub max_attempts: Option<i32>,
+
+    /// The delay after the first failed attempt, doubled after each further one; 1s by default.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(length(max = 16), regex(pattern = r"^[1-9][0-9]{0,8}(ms|s|m|h|d)$"))]
+    pub backoff: Option<String>,
+
+    /// The longest such delay, up to 24h; 10m by default.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(length(max = 16), regex(pattern = r"^[1-9][0-9]{0,8}(ms|s|m|h|d)$"))]
+    pub max_backoff: Option<String>,
+
+    /// How many jobs all workers together may run at once; no limit by default.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(range(min = 1, max = 65_536))]
+    pub max_leased: Option<i32>,
+
+    /// How many jobs start per second; no limit by default.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(range(min = 0.001, max = 1_000_000))]
+    pub rate: Option<f64>,
+
+    /// How many jobs the queue tracks at once; 1000 by default. It can only be raised.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(range(min = 1, max = 65_536))]
+    pub max_in_flight: Option<i32>,
+
+    /// With this many dead letters the queue takes no new jobs; 1000 by default. It can only be raised.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(range(min = 1, max = 65_536))]
+    pub max_dead_letters: Option<i32>,
+}
+
+/// What an ordered group does when a job becomes a dead letter.
+#[derive(JsonSchema, Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum OnDeadLetter {
+    /// Its next job runs.
+    Continue,
+    /// It waits until the dead letter is requeued, discarded or cancelled.
+    Block,
+}
+
+/// Appends one entry for each tick of a cron expression.
+#[derive(KubeSchema, Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub struct Schedule {
+    /// Its name. Remote clients of a grant can use the names that begin with `GRANT/`.
+    #[schemars(length(min = 1, max = 253))]
+    pub name: String,
+
+    /// Minute, hour, day of month, month and day of week, such as `30 2 * * MON-FRI`. With six fields, the first is the second.
+    #[schemars(length(min = 1, max = 255))]
+    pub cron: String,
+
+    /// A name from the IANA time zone database, such as Europe/Berlin; UTC by default.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(length(max = 64))]
+    pub time_zone: Option<String>,
+
+    /// What happens to ticks that are more than a minute late, as after an outage; Once by default.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub missed: Option<MissedTicks>,
+
+    /// What each tick appends.
+    pub entry: ScheduleEntry,
+}
+
+/// The entry of a schedule: at most 8 KiB.
+#[derive(KubeSchema, Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub struct ScheduleEntry {
+    /// Its type.
+    #[serde(rename = "type", default, skip_serializing_if = "Option::is_none")]
+    #[schemars(length(min = 1, max = 255))]
+    pub event_type: Option<String>,
+
+    /// Its tags.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    #[schemars(length(max = 64), inner(length(min = 1, max = 255)))]
+    pub tags: Vec<String>,
+
+    /// Its headers.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub headers: BTreeMap<String, String>,
+
+    /// Its payload, as text.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(length(max = 8_192))]
+    pub payload: Option<String>,
+}
+
+/// The policy for missed ticks.
+#[derive(JsonSchema, Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum MissedTicks {
+    /// None is appended.
+    Skip,
+    /// One is appended, in place of all.
+    Once,
+    /// All are appended, oldest first.
+    All,
+}
+
+/// The queues and schedules that the spec declares, or has declared.
+#[derive(KubeSchema, Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub struct JobsStatus {
+    /// The queues.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub queues: Vec<Declaration>,
+
+    /// The schedules.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub schedules: Vec<Declaration>,
+
+    /// The generation of the spec that the states refer to.
+    pub observed_generation: i64,
+}
+
+/// The state of a declared queue or schedule.
+#[derive(KubeSchema, Clone, Debug, PartialEq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub struct Declaration {
+    /// Its name.
+    pub name: String,
+
+    /// Whether the log has it as declared.
+    pub state: DeclarationState,
+
+    /// Why it is Rejected or Retained, and what to do.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub message: Option<String>,
+}
+
+/// Whether the log has a queue or schedule as declared.
+#[derive(JsonSchema, Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum DeclarationState {
+    /// It will be created, changed or deleted.
+    Pending,
+    /// It is as declared.
+    Applied,
+    /// The log has rejected the declaration, and keeps what it had.
+    Rejected,
+    /// The queue was removed from the spec, and is kept with its jobs.
+    Retained,
+}

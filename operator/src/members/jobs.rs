@@ -1,0 +1,97 @@
+//! The requests for `spec.queues` and `spec.schedules`. The member validates them, as it does for any client.
+
+use std::time::Duration;
+
+use synod_proto::admin::v1::JobDeclarations;
+use synod_proto::admin::v1::admin_client::AdminClient;
+use synod_proto::v1;
+use tonic::transport::Channel;
+
+use super::rpc::{MemberError, rpc_error, with_timeout};
+use super::{MemberResponse, convert};
+use crate::crd::{JobsStatus, MissedTicks, OnDeadLetter, PaxosClusterSpec, Queue, Schedule};
+use crate::model::names::ClusterId;
+
+const TIMEOUT: Duration = Duration::from_secs(10);
+
+/// The declarations of the spec, followed by those that only the status still lists.
+pub(crate) fn job_declarations(
+    cluster: ClusterId,
+    spec: &PaxosClusterSpec,
+    status: &JobsStatus,
+) -> JobDeclarations {
+    let queues = status.queues.iter().filter(|old| spec.queues.iter().all(|queue| queue.name != old.name));
+    let queues =
+        queues.map(|old| v1::CreateQueueRequest { name: old.name.clone(), config: None, after: None });
+    let schedules =
+        status.schedules.iter().filter(|old| spec.schedules.iter().all(|schedule| schedule.name != old.name));
+    let schedules = schedules.map(|old| v1::PutScheduleRequest { name: old.name.clone(), config: None });
+    JobDeclarations {
+        cluster_id: convert::cluster_id_bytes(cluster).into(),
+        queues: spec.queues.iter().cloned().map(queue_request).chain(queues).collect(),
+        schedules: spec.schedules.iter().cloned().map(schedule_request).chain(schedules).collect(),
+    }
+}
+
+fn queue_request(queue: Queue) -> v1::CreateQueueRequest {
+    // What the schema should have rejected becomes a value that the member rejects.
+    let duration =
+        |text: String| synod_proto::duration(synod_types::parse_duration(&text).unwrap_or(Duration::MAX));
+    let count = |number: Option<i32>| number.map_or(0, i32::cast_unsigned);
+    let item = v1::QueryItem { types: queue.types, tags: queue.tags };
+    let on_dead_letter = match queue.on_dead_letter {
+        Some(OnDeadLetter::Block) => v1::OnDeadLetter::Block,
+        Some(OnDeadLetter::Continue) | None => v1::OnDeadLetter::Continue,
+    };
+    let config = v1::QueueConfig {
+        query: Some(v1::Query {
+            items: Vec::from_iter(Some(item).filter(|item| *item != v1::QueryItem::default())),
+        }),
+        lease: queue.lease.map(duration),
+        max_attempts: count(queue.max_attempts),
+        backoff: queue.backoff.map(duration),
+        max_backoff: queue.max_backoff.map(duration),
+        order_by: queue.order_by.unwrap_or_default(),
+        max_in_flight: count(queue.max_in_flight),
+        max_dead_letters: count(queue.max_dead_letters),
+        timeout: queue.timeout.map(duration),
+        max_leased: Some(count(queue.max_leased)),
+        rate: queue.rate,
+        on_dead_letter: on_dead_letter.into(),
+    };
+    v1::CreateQueueRequest { name: queue.name, config: Some(config), after: None }
+}
+
+fn schedule_request(Schedule { name, cron, time_zone, missed, entry }: Schedule) -> v1::PutScheduleRequest {
+    let missed = match missed {
+        Some(MissedTicks::Skip) => v1::MissedTicks::Skip,
+        Some(MissedTicks::Once) | None => v1::MissedTicks::Once,
+        Some(MissedTicks::All) => v1::MissedTicks::All,
+    };
+    let entry = Some(v1::NewEntry {
+        payload: entry.payload.unwrap_or_default().into(),
+        headers: entry.headers,
+        r#type: entry.event_type.unwrap_or_default(),
+        tags: entry.tags,
+        ..v1::NewEntry::default()
+    });
+    let config =
+        v1::ScheduleConfig { cron, time_zone: time_zone.unwrap_or_default(), entry, missed: missed.into() };
+    v1::PutScheduleRequest { name, config: Some(config) }
+}
+
+pub(super) async fn check(
+    mut client: AdminClient<Channel>,
+    jobs: JobDeclarations,
+) -> Result<MemberResponse, MemberError> {
+    let response = client.check_jobs(with_timeout(jobs, TIMEOUT)).await.map_err(rpc_error("CheckJobs"))?;
+    Ok(MemberResponse::Jobs(response.into_inner()))
+}
+
+pub(super) async fn apply(
+    mut client: AdminClient<Channel>,
+    jobs: JobDeclarations,
+) -> Result<MemberResponse, MemberError> {
+    let response = client.apply_jobs(with_timeout(jobs, TIMEOUT)).await.map_err(rpc_error("ApplyJobs"))?;
+    Ok(MemberResponse::Jobs(response.into_inner()))
+}
