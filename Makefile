@@ -5,7 +5,7 @@ SHELL := /bin/bash
 .DEFAULT_GOAL := help
 SUITES := test-process test-simulation test-torture test-sdk test-kubernetes test-e2e test-mutants test-search test-interop test-upgrade test-backup test-streams test-ui test-tools
 .PHONY: help try demo demo-down cluster cluster-down test $(SUITES) test-all suites lint verify advisories fix tools rust
-.PHONY: sdks chaos bench-operator bench bench-backup bench-history bench-tiering sim sim-explain opsim opsim-explain mutants search fuzz torture volumes powercut
+.PHONY: sdks chaos bench-operator bench bench-backup bench-history bench-jobs bench-tiering sim sim-explain opsim opsim-explain mutants search fuzz torture volumes powercut
 .PHONY: fault-pairs
 .PHONY: cover docs sbom release dist install
 # Targets share target/ and the local Kubernetes.
@@ -243,7 +243,7 @@ cover: rust $(TARPAULIN) ## Line coverage of sidecar/log and sidecar/paxos by th
 	  --timeout 1800
 
 # The default measures all of docs/benchmarks/README.md; BENCH_ARGS selects other benchmarks.
-BENCH_ARGS ?= all $(if $(QUICK),--short --report target/bench/short.json)
+bench: BENCH_ARGS ?= all $(if $(QUICK),--short --report target/bench/short.json)
 
 bench: rust ## Compare with etcd and NATS on this machine: make bench, QUICK=1, or BENCH_ARGS='--help' for more
 	@cargo build --release --locked --package synod-cli --package synod-bench
@@ -257,6 +257,9 @@ bench-history: rust ## Measure history files, retention and erasure; needs root.
 bench-tiering: rust ## Measure tiering and distance; needs root, micromamba and 35 GB. BENCH_ARGS='--help' for parts and sizes
 	@cargo build --release --locked --package synod-cli --package synod-bench
 	@SYNOD_BENCH_S3="$$(tests/tools/s3 seaweedfs)" SYNOD_BENCH_PROGRAM=target/release/synod unshare --mount target/release/synod-bench tiering $(BENCH_ARGS)
+
+bench-jobs: ## Measure timers, jobs, locks and tables beside River and etcd; needs Go and Debian's postgresql
+	@$(MAKE) --no-print-directory bench BENCH_ARGS=jobs
 
 bench-backup: rust ## Measure backup and restore, beside PostgreSQL's WAL replay; needs Go and Debian's postgresql
 	@cargo build --release --locked --package synod-cli --package synod-bench

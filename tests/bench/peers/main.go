@@ -20,7 +20,7 @@ type call func(context.Context) error
 var (
 	system      = flag.String("system", "etcd", "etcd, nats, postgres or synod")
 	endpoints   = flag.String("endpoints", "", "the addresses of all servers")
-	work        = flag.String("work", "append", "append, read (linearizable), local (what the server itself has), delivery or read-after-write")
+	work        = flag.String("work", "append", "append, read (linearizable), local (what the server itself has), delivery, read-after-write, jobs or locks")
 	follower    = flag.Bool("follower", false, "send requests to a follower")
 	leader      = flag.Bool("leader", false, "only print the address of the leader")
 	clients     = flag.Int("clients", 1, "concurrent requests")
@@ -69,6 +69,10 @@ func run(leader, server string) (result, error) {
 	switch {
 	case *subjectWork != "":
 		return runSubjectWork(server)
+	case *work == "jobs":
+		return measureRiver(server)
+	case *work == "locks":
+		return measureLocks(server)
 	case *work == "delivery":
 		return measureDelivery(leader, server)
 	case *work == "read-after-write":

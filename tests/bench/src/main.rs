@@ -13,6 +13,7 @@ mod fail_over;
 mod fan_out;
 mod figure;
 mod history;
+mod jobs;
 mod load;
 mod measure;
 mod page;
@@ -74,6 +75,8 @@ enum Command {
     History(history::Options),
     /// Measure a log that is larger than its volume, with an S3 server 30 ms away, and appends over distance. Needs root.
     Tiering(history::tiering::Options),
+    /// Measure timers and blocked groups, jobs beside River, and locks and tables beside etcd.
+    Jobs(jobs::Options),
     /// A worker process of `streams`.
     #[command(hide = true)]
     QueueWorker(streams::WorkerOptions),
@@ -112,6 +115,7 @@ async fn run(command: Command) -> anyhow::Result<()> {
         Command::Streams(options) => streams::run(options).await,
         Command::History(options) => history::run(options).await,
         Command::Tiering(options) => history::tiering::run(options).await,
+        Command::Jobs(options) => jobs::run(options).await,
         Command::QueueWorker(options) => streams::work(options).await,
     }
 }

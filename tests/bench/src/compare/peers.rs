@@ -27,7 +27,7 @@ pub(crate) struct Peers {
 
 impl Peers {
     /// Starts the servers of the wanted systems, and waits until each has a leader.
-    pub(super) async fn start(
+    pub(crate) async fn start(
         programs: &Path,
         within: Option<&Path>,
         wanted: &[System],

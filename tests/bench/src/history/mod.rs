@@ -5,7 +5,7 @@ mod disk;
 mod erasure;
 mod jobs;
 mod reads;
-mod subject;
+pub(crate) mod subject;
 pub(crate) mod tiering;
 
 use crate::cluster::Setup;

@@ -10,10 +10,10 @@ use std::time::Duration;
 use synod_client::{AppendOptions, Client, NewEntry};
 
 /// Entries of a request in batches.
-pub(super) const BATCH: u64 = 100;
+pub(crate) const BATCH: u64 = 100;
 
 /// Bytes that neither compress nor repeat.
-pub(super) fn random_bytes(length: usize) -> Bytes {
+pub(crate) fn random_bytes(length: usize) -> Bytes {
     let (hasher, mut bytes) = (RandomState::new(), Vec::with_capacity(length + 8));
     while bytes.len() < length {
         bytes.extend_from_slice(&hasher.hash_one(bytes.len()).to_le_bytes());
@@ -22,7 +22,7 @@ pub(super) fn random_bytes(length: usize) -> Bytes {
 }
 
 /// An event of about 100 bytes of JSON, with a random id.
-pub(super) fn event(stream: u64, number: u64) -> NewEntry {
+pub(crate) fn event(stream: u64, number: u64) -> NewEntry {
     let id = RandomState::new().hash_one(number);
     let cents = id % 100_000;
     let json = format!(
@@ -31,12 +31,12 @@ pub(super) fn event(stream: u64, number: u64) -> NewEntry {
     NewEntry::new(json).event_type("paid").tag(stream_tag(stream))
 }
 
-pub(super) fn stream_tag(stream: u64) -> String {
+pub(crate) fn stream_tag(stream: u64) -> String {
     format!("order:{stream}")
 }
 
 /// Runs `work`, and takes a sample at each interval until it ends.
-pub(super) async fn with_samples<T, S>(
+pub(crate) async fn with_samples<T, S>(
     work: impl Future<Output = anyhow::Result<T>>,
     interval: Duration,
     sample: impl AsyncFn() -> anyhow::Result<S>,
@@ -52,32 +52,32 @@ pub(super) async fn with_samples<T, S>(
 }
 
 /// A cluster, and a client of its first leader.
-pub(super) struct Subject {
-    pub(super) cluster: Cluster,
-    pub(super) client: Client,
+pub(crate) struct Subject {
+    pub(crate) cluster: Cluster,
+    pub(crate) client: Client,
     leader: usize,
     program: PathBuf,
 }
 
 impl Subject {
-    pub(super) async fn start(setup: &Setup, voters: usize) -> anyhow::Result<Subject> {
+    pub(crate) async fn start(setup: &Setup, voters: usize) -> anyhow::Result<Subject> {
         let cluster = Cluster::start_formed(setup, voters).await?;
         let leader = cluster.leader().await?;
         let client = cluster.members[leader].client()?.timeout(Duration::from_secs(120));
         Ok(Subject { cluster, client, leader, program: setup.program().to_owned() })
     }
 
-    pub(super) fn leader(&self) -> &Member {
+    pub(crate) fn leader(&self) -> &Member {
         &self.cluster.members[self.leader]
     }
 
     /// The largest resident memory that a member has had, in bytes.
-    pub(super) fn peak_memory(&self) -> f64 {
+    pub(crate) fn peak_memory(&self) -> f64 {
         self.cluster.members.iter().map(|member| member.usage().resident).max().unwrap_or_default() as f64
     }
 
     /// Runs a command of `synod` that uses the admin socket.
-    pub(super) async fn command(&self, arguments: &[&str]) -> anyhow::Result<()> {
+    pub(crate) async fn command(&self, arguments: &[&str]) -> anyhow::Result<()> {
         let mut command = tokio::process::Command::new(&self.program);
         let output = command.args(arguments).arg("--data-dir").arg(&self.leader().dir).output().await?;
         ensure!(output.status.success(), "{arguments:?}: {}", String::from_utf8_lossy(&output.stderr));
@@ -85,7 +85,7 @@ impl Subject {
     }
 
     /// Appends `count` entries in batches. Few are in flight, since the baseline reads a whole slot for each entry.
-    pub(super) async fn fill(&self, count: u64, entry: impl Fn(u64) -> NewEntry) -> anyhow::Result<()> {
+    pub(crate) async fn fill(&self, count: u64, entry: impl Fn(u64) -> NewEntry) -> anyhow::Result<()> {
         let appends = (0..count).step_by(BATCH as usize).map(|first| {
             let entries = (first..count.min(first + BATCH)).map(&entry).collect();
             self.client.append_entries(entries, AppendOptions::default())
@@ -93,12 +93,12 @@ impl Subject {
         Ok(futures::stream::iter(appends).buffered(2).map_ok(drop).try_collect().await?)
     }
 
-    pub(super) async fn purge(&self) -> anyhow::Result<()> {
+    pub(crate) async fn purge(&self) -> anyhow::Result<()> {
         self.command(&["purge", "--timeout=30m"]).await
     }
 
     /// Moves every entry into history files, as a purge does. A baseline has none, and stays as it is.
-    pub(super) async fn seal(&self) -> anyhow::Result<()> {
+    pub(crate) async fn seal(&self) -> anyhow::Result<()> {
         if self.leader().status().await?.history.is_none() {
             return Ok(());
         }

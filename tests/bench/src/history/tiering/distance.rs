@@ -27,8 +27,8 @@ fn ping(delays: Delays) -> io::Result<f64> {
     Ok(median(millis))
 }
 
-async fn append_p50(member: &Member, measured: Duration) -> anyhow::Result<f64> {
-    let span = Span { warm_up: WARM_UP, measured, rate: None };
+async fn append_p50(member: &Member, measured: Duration, rate: Option<f64>) -> anyhow::Result<f64> {
+    let span = Span { warm_up: WARM_UP, measured, rate };
     let stats = measure(vec![Request::Append(member.client()?)], 1, span).await?;
     ensure!(stats.failed == 0, "{} appends failed", stats.failed);
     Ok(stats.millis(0.5))
@@ -43,16 +43,19 @@ async fn start(setup: &Setup) -> anyhow::Result<(Cluster, usize)> {
 
 pub(super) async fn run(setup: &Setup, measured: Duration) -> anyhow::Result<Rows> {
     let (cluster, leader) = start(setup).await?;
-    let local = append_p50(&cluster.members[leader], measured).await?;
-    drop(cluster);
+    let local = append_p50(&cluster.members[leader], measured, None).await?;
     let mut rows = Rows::new("three members, no distance".to_owned());
     rows.add("append at the leader, p50 ms", None, local);
+    // Over a distance, cores and disks are idle between two appends, and take time to wake up.
+    let after_pause = append_p50(&cluster.members[leader], measured, Some(12.5)).await?;
+    rows.add("the same with one append every 80 ms", None, after_pause);
+    drop(cluster);
     for millis in [2, 30, 80] {
         let one_way = Duration::from_millis(millis) / 2;
         let delays = Delays { request: one_way, response: one_way };
         let round_trip = tokio::task::block_in_place(|| ping(delays))?;
         let (cluster, leader) = start(&setup.with_peer_delays(delays)).await?;
-        let p50 = append_p50(&cluster.members[leader], measured).await?;
+        let p50 = append_p50(&cluster.members[leader], measured, None).await?;
         ensure!(p50 >= millis as f64, "the members bypass the relays");
         rows.work = format!("three members, {millis} ms apart");
         rows.add("round trip, ms", None, round_trip);
@@ -65,7 +68,7 @@ pub(super) async fn run(setup: &Setup, measured: Duration) -> anyhow::Result<Row
         rows.add(
             "append at a follower, p50 ms",
             None,
-            append_p50(&cluster.members[(leader + 1) % 3], measured).await?,
+            append_p50(&cluster.members[(leader + 1) % 3], measured, None).await?,
         );
     }
     Ok(rows)
