@@ -146,6 +146,7 @@ spec:
                             `read`: entries, checkpoints and the status. `append`: appends and sessions. `consume`: the consumers and queues
                             whose name begins with the grant's name and a slash. `checkpoint`: saving checkpoints. `delete`: with `append`, deleting
                             and erasing streams. `raw`: reading deleted entries until they are purged, which replicated state machines need.
+                            `lock`, and with `append` `schedule`: the locks and schedules whose name begins with the grant's name and a slash.
                           items:
                             description: What a grant can allow.
                             enum:
@@ -155,8 +156,10 @@ spec:
                             - checkpoint
                             - delete
                             - raw
+                            - lock
+                            - schedule
                             type: string
-                          maxItems: 6
+                          maxItems: 8
                           minItems: 1
                           type: array
                           x-kubernetes-list-type: set
@@ -627,6 +630,112 @@ spec:
                 x-kubernetes-validations:
                 - message: progressDeadlineSeconds must be between 30 and 86400
                   rule: self >= 30 && self <= 86400
+              queues:
+                description: Work queues. One that is removed from this list is kept with its jobs. A change needs no restart.
+                items:
+                  description: A work queue. Without `types` and `tags`, every entry is a job.
+                  properties:
+                    backoff:
+                      description: The delay after the first failed attempt, doubled after each further one; 1s by default.
+                      maxLength: 16
+                      nullable: true
+                      pattern: ^[1-9][0-9]{0,8}(ms|s|m|h|d)$
+                      type: string
+                    lease:
+                      description: How long a job stays with a worker that has stopped responding, 1s to 24h; 30s by default.
+                      maxLength: 16
+                      nullable: true
+                      pattern: ^[1-9][0-9]{0,8}(ms|s|m|h|d)$
+                      type: string
+                    maxAttempts:
+                      description: A job becomes a dead letter when this many attempts have failed; 5 by default.
+                      format: int32
+                      maximum: 1000000.0
+                      minimum: 1.0
+                      nullable: true
+                      type: integer
+                    maxBackoff:
+                      description: The longest such delay, up to 24h; 10m by default.
+                      maxLength: 16
+                      nullable: true
+                      pattern: ^[1-9][0-9]{0,8}(ms|s|m|h|d)$
+                      type: string
+                    maxDeadLetters:
+                      description: With this many dead letters the queue takes no new jobs; 1000 by default. It can only be raised.
+                      format: int32
+                      maximum: 65536.0
+                      minimum: 1.0
+                      nullable: true
+                      type: integer
+                    maxInFlight:
+                      description: How many jobs the queue tracks at once; 1000 by default. It can only be raised.
+                      format: int32
+                      maximum: 65536.0
+                      minimum: 1.0
+                      nullable: true
+                      type: integer
+                    maxLeased:
+                      description: How many jobs all workers together may run at once; no limit by default.
+                      format: int32
+                      maximum: 65536.0
+                      minimum: 1.0
+                      nullable: true
+                      type: integer
+                    name:
+                      description: Its name. Remote clients of a grant can use the names that begin with `GRANT/`.
+                      maxLength: 253
+                      minLength: 1
+                      type: string
+                    onDeadLetter:
+                      description: What an ordered group does when a job becomes a dead letter.
+                      enum:
+                      - Continue
+                      - Block
+                      nullable: true
+                      type: string
+                    orderBy:
+                      description: Jobs with the same tag of this prefix, such as `customer:`, run one at a time, oldest first. It cannot be changed.
+                      maxLength: 255
+                      minLength: 1
+                      nullable: true
+                      type: string
+                    rate:
+                      description: How many jobs start per second; no limit by default.
+                      format: double
+                      maximum: 1000000.0
+                      minimum: 0.001
+                      nullable: true
+                      type: number
+                    tags:
+                      description: A job has all of these tags; `order:*` stands for a category. A change applies to the entries that are appended later.
+                      items:
+                        maxLength: 255
+                        minLength: 1
+                        type: string
+                      maxItems: 64
+                      type: array
+                    timeout:
+                      description: The longest run of one attempt, 1s to 30d; 1h by default.
+                      maxLength: 16
+                      nullable: true
+                      pattern: ^[1-9][0-9]{0,8}(ms|s|m|h|d)$
+                      type: string
+                    types:
+                      description: A job has one of these types. A change applies to the entries that are appended later.
+                      items:
+                        maxLength: 255
+                        minLength: 1
+                        type: string
+                      maxItems: 64
+                      type: array
+                  required:
+                  - name
+                  type: object
+                maxItems: 256
+                type: array
+                x-kubernetes-list-map-keys:
+                - name
+                x-kubernetes-list-type: map
               reads:
                 default:
                   leases: false
@@ -920,6 +1029,72 @@ spec:
                     maxItems: 256
                     type: array
                 type: object
+              schedules:
+                description: Periodic entries. A schedule that is removed from this list is deleted. A change needs no restart.
+                items:
+                  description: Appends one entry for each tick of a cron expression.
+                  properties:
+                    cron:
+                      description: Minute, hour, day of month, month and day of week, such as `30 2 * * MON-FRI`. With six fields, the first is the second.
+                      maxLength: 255
+                      minLength: 1
+                      type: string
+                    entry:
+                      description: What each tick appends.
+                      properties:
+                        headers:
+                          additionalProperties:
+                            type: string
+                          description: Its headers.
+                          type: object
+                        payload:
+                          description: Its payload, as text.
+                          maxLength: 8192
+                          nullable: true
+                          type: string
+                        tags:
+                          description: Its tags.
+                          items:
+                            maxLength: 255
+                            minLength: 1
+                            type: string
+                          maxItems: 64
+                          type: array
+                        type:
+                          description: Its type.
+                          maxLength: 255
+                          minLength: 1
+                          nullable: true
+                          type: string
+                      type: object
+                    missed:
+                      description: The policy for missed ticks.
+                      enum:
+                      - Skip
+                      - Once
+                      - All
+                      nullable: true
+                      type: string
+                    name:
+                      description: Its name. Remote clients of a grant can use the names that begin with `GRANT/`.
+                      maxLength: 253
+                      minLength: 1
+                      type: string
+                    timeZone:
+                      description: A name from the IANA time zone database, such as Europe/Berlin; UTC by default.
+                      maxLength: 64
+                      nullable: true
+                      type: string
+                  required:
+                  - cron
+                  - entry
+                  - name
+                  type: object
+                maxItems: 256
+                type: array
+                x-kubernetes-list-map-keys:
+                - name
+                x-kubernetes-list-type: map
               service:
                 description: A Service for the application's ports. None by default.
                 nullable: true
@@ -1678,6 +1853,67 @@ spec:
                     description: The size of the files that cannot be evicted, because they are not yet read back from the archive.
                     format: int64
                     type: integer
+                type: object
+              jobs:
+                description: The state of `spec.queues` and `spec.schedules`.
+                nullable: true
+                properties:
+                  observedGeneration:
+                    description: The generation of the spec that the states refer to.
+                    format: int64
+                    type: integer
+                  queues:
+                    description: The queues.
+                    items:
+                      description: The state of a declared queue or schedule.
+                      properties:
+                        message:
+                          description: Why it is Rejected or Retained, and what to do.
+                          nullable: true
+                          type: string
+                        name:
+                          description: Its name.
+                          type: string
+                        state:
+                          description: Whether the log has it as declared.
+                          enum:
+                          - Pending
+                          - Applied
+                          - Rejected
+                          - Retained
+                          type: string
+                      required:
+                      - name
+                      - state
+                      type: object
+                    type: array
+                  schedules:
+                    description: The schedules.
+                    items:
+                      description: The state of a declared queue or schedule.
+                      properties:
+                        message:
+                          description: Why it is Rejected or Retained, and what to do.
+                          nullable: true
+                          type: string
+                        name:
+                          description: Its name.
+                          type: string
+                        state:
+                          description: Whether the log has it as declared.
+                          enum:
+                          - Pending
+                          - Applied
+                          - Rejected
+                          - Retained
+                          type: string
+                      required:
+                      - name
+                      - state
+                      type: object
+                    type: array
+                required:
+                - observedGeneration
                 type: object
               lastIndex:
                 description: Index of the last entry, as of the last 30 s.
