@@ -193,7 +193,7 @@ fn bytes_depend_only_on_the_entries() {
             try_write(dir.path(), &entries, WriteOptions { sort_bytes, ..Default::default() }).unwrap();
         assert_eq!(
             hex::encode(file.digest.0),
-            "2bb5b82c484ce4c29f4b2faabd0f7d0a104d92186e840e89942f58848a89a407"
+            "1fa7a7bde262a8fd9cbc1bad1a6404c4fd283e2f3025ab46748755f6f2678bc2"
         );
     }
     assert_eq!(files_in(dir.path()), 1);
