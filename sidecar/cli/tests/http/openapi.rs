@@ -75,6 +75,7 @@ fn differs(document: &Value, schema: &Value, value: &Value) -> Option<String> {
         "array" => value.is_array(),
         "string" => value.is_string(),
         "integer" => value.is_u64(),
+        "number" => value.is_number(),
         "boolean" => value.is_boolean(),
         "null" => value.is_null(),
         other => panic!("an unknown type: {other}"),
