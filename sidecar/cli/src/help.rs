@@ -95,8 +95,9 @@ mod tests {
     #[test]
     fn only_generic_verbs_name_several_commands() {
         // Each does the same to the thing that its parent command names.
-        const GENERIC: [&str; 11] = [
-            "backup", "delete", "get", "list", "put", "remove", "restore", "resume", "save", "show", "status",
+        const GENERIC: [&str; 12] = [
+            "backup", "delete", "get", "list", "pause", "put", "remove", "restore", "resume", "save", "show",
+            "status",
         ];
         let mut seen = BTreeSet::new();
         for command in tree(&crate::command()) {
