@@ -412,7 +412,10 @@ impl Run {
         self.world.faults.count_if(is_dropped, Fault::MemberUnreachable);
         if matches!(
             request,
-            MemberRequest::Status | MemberRequest::BackupStatus | MemberRequest::ListArchives(_)
+            MemberRequest::Status
+                | MemberRequest::BackupStatus
+                | MemberRequest::ListArchives(_)
+                | MemberRequest::CheckJobs(_)
         ) {
             return self.world.members.send(now, pod, ip, request);
         }

@@ -59,7 +59,7 @@ fn removed_queue_is_kept_and_removed_schedule_is_deleted() {
     s.members.jobs.queues.clear();
     s.settle();
     assert!(s.status()["jobs"].is_null());
-    assert_eq!(s.steps, ["jobs"; 3], "no pod restarts");
+    assert_eq!(s.steps, ["jobs"], "no pod restarts");
 }
 
 #[test]
