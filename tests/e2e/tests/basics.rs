@@ -211,7 +211,7 @@ fn operator_has_least_privilege() {
 }
 
 #[test]
-#[ignore = "suite: kubernetes"]
+#[ignore = "suite: e2e"]
 fn declared_schedule_feeds_a_declared_queue() {
     let test = Test::new("jobs");
     test.install_operator();
