@@ -39,11 +39,30 @@ pub(super) async fn enable(cluster: &Cluster) {
 pub(super) async fn evict(cluster: &Cluster) {
     seal(cluster).await;
     for member in &cluster.members {
-        await_metric(member, "synod_history_files_evicted", |evicted| {
-            evicted == member.metric("synod_history_files")
-        })
-        .await;
+        await_eviction(member).await;
     }
+}
+
+async fn await_eviction(member: &Member) {
+    let are_all = |evicted| evicted == member.metric("synod_history_files");
+    await_metric(member, "synod_history_files_evicted", are_all).await;
+}
+
+/// Kills a member while its volume has only tables. A merge of evicted files makes their data local for a moment.
+async fn kill_without_local_data(member: &mut Member) {
+    for _ in 0..10 {
+        await_eviction(member).await;
+        let tables = member.metric("synod_history_table_bytes");
+        member.kill();
+        let bytes: u64 = history_files(member).iter().map(|file| file.metadata().unwrap().len()).sum();
+        if bytes < tables + 10_000 {
+            return;
+        }
+        member.start();
+        member.ready().await;
+        await_no_garbage(member).await;
+    }
+    panic!("the volume still has the data of evicted files");
 }
 
 /// Appends entries of 1 KB. One in a hundred is a job.
@@ -139,7 +158,7 @@ async fn only_cold_reads_wait_for_a_hanging_store() {
     overrun_conflict_window(&client).await;
     evict(&cluster).await;
     let member = &mut cluster.members[0];
-    member.kill();
+    kill_without_local_data(member).await;
     std::fs::write(hang_file(member), "").unwrap();
     member.start();
     member.ready().await;
