@@ -8,7 +8,7 @@ use crate::rows::BlockRow;
 use crate::table::{Table, TableWriter};
 use bytes::Bytes;
 use std::io::Write;
-use synod_index::{BloomFilter, Direction, Posting, PostingSource, Span, TermCursor};
+use synod_index::{BloomFilter, Direction, Posting, PostingSource, Span, TermBlock, TermCursor};
 use synod_log::codec::DecodeError;
 use xxhash_rust::xxh3::xxh3_64;
 
@@ -84,8 +84,13 @@ impl PostingSource for PostingReader<'_> {
             let bound = Posting { term, index: from + u64::from(direction == Direction::Backward) };
             let is_before = |posting: &Posting| *posting < bound;
             let found = self.footer.postings.seek(self.blocks, direction, Access::Lookup, is_before)?;
-            let postings = found.iter().flat_map(|found| &found.leaf.rows);
-            Ok(postings.filter(|posting| posting.term == term).map(|posting| posting.index).collect())
+            let rows = found.as_ref().map_or(&[][..], |found| &found.leaf.rows);
+            let start = rows.partition_point(|posting| posting.term < term);
+            let end = rows.partition_point(|posting| posting.term <= term);
+            Ok(TermBlock {
+                indexes: rows[start..end].iter().map(|posting| posting.index).collect(),
+                is_last: if direction == Direction::Forward { end < rows.len() } else { start > 0 },
+            })
         })
     }
 }

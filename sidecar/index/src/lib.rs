@@ -24,6 +24,6 @@ mod view;
 pub use bloom::BloomFilter;
 pub use compactor::{Compactor, Progress, SpaceBudget};
 pub use index::{Index, Usage};
-pub use search::{PostingSource, Search, TermCursor};
+pub use search::{PostingSource, Search, TermBlock, TermCursor};
 pub use types::{Direction, Error, Fingerprint, Item, Matches, Options, Posting, Span};
 pub use view::View;

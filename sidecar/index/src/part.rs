@@ -87,11 +87,12 @@ impl Part {
 /// The term's first or last index in a span that is not empty.
 pub(crate) fn nearest(table: &Memtable, term: u64, span: Span, direction: Direction) -> Option<u64> {
     let table = table.read();
-    let mut postings = table.range(Posting { term, index: span.first }..=Posting { term, index: span.last });
+    // A range with one bound takes one search of the tree instead of two.
     match direction {
-        Direction::Forward => postings.next(),
-        Direction::Backward => postings.next_back(),
+        Direction::Forward => table.range(Posting { term, index: span.first }..).next(),
+        Direction::Backward => table.range(..=Posting { term, index: span.last }).next_back(),
     }
+    .filter(|posting| posting.term == term && span.contains(posting.index))
     .map(|posting| posting.index)
 }
 

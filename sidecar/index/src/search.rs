@@ -39,6 +39,15 @@ pub struct Search<'a> {
     pub found: Vec<u64>,
 }
 
+/// One term's postings in a block.
+#[derive(Debug, Default)]
+pub struct TermBlock {
+    /// Its indexes, ascending.
+    pub indexes: Vec<u64>,
+    /// True only if no later block in the order of the search has the term. This saves a read.
+    pub is_last: bool,
+}
+
 /// One term's position in a source.
 #[derive(Debug)]
 pub struct TermCursor {
@@ -46,8 +55,8 @@ pub struct TermCursor {
     pub term: u64,
     /// The order of the search.
     pub direction: Direction,
-    /// The term's indexes in the block that was read last, ascending.
-    block: Vec<u64>,
+    /// The block that was read last.
+    block: TermBlock,
     /// The result of the last seek: `Some(None)` once the term has no more postings.
     position: Option<Option<u64>>,
     has_read_block: bool,
@@ -59,15 +68,14 @@ impl TermCursor {
         self.position.is_none()
     }
 
-    /// Seeks in postings that are stored in blocks. `read` returns the term's indexes, ascending, in the block with the
-    /// first posting from the given index on.
+    /// Seeks in postings that are stored in blocks. `read` returns the block with the first posting from the given index on.
     ///
     /// # Errors
     /// Returns the error of `read`.
     pub fn seek_in_blocks<E>(
         &mut self,
         rest: Span,
-        read: impl FnOnce(u64) -> Result<Vec<u64>, E>,
+        read: impl FnOnce(u64) -> Result<TermBlock, E>,
     ) -> Result<Option<u64>, E> {
         let (direction, from) = (self.direction, index_at(rest, self.direction, 0));
         let nearest = |block: &[u64]| match direction {
@@ -75,11 +83,12 @@ impl TermCursor {
             Direction::Backward => block[..block.partition_point(|index| *index <= from)].last().copied(),
         };
         // A cursor moves one way only, so no earlier block can have a closer index.
-        if let Some(found) = nearest(&self.block) {
-            return Ok(Some(found));
+        let found = nearest(&self.block.indexes);
+        if found.is_some() || self.block.is_last {
+            return Ok(found);
         }
         (self.block, self.has_read_block) = (read(from)?, true);
-        Ok(nearest(&self.block))
+        Ok(nearest(&self.block.indexes))
     }
 }
 
@@ -131,7 +140,7 @@ fn clauses(item: &Item, direction: Direction) -> Clauses {
     let cursor = |&term: &u64| TermCursor {
         term,
         direction,
-        block: Vec::new(),
+        block: TermBlock::default(),
         position: None,
         has_read_block: false,
     };

@@ -2,6 +2,7 @@
 
 use super::format::{self, CHECKSUM_BYTES, FENCE_BYTES, Fence, MAX_BLOCK_BYTES, RunName, TRAILER_BYTES};
 use crate::bloom::BloomFilter;
+use crate::search::TermBlock;
 use crate::types::{Direction, Error, Posting};
 use std::fs::File;
 use std::ops::Range;
@@ -122,7 +123,7 @@ impl Run {
         file: &File,
         target: Posting,
         direction: Direction,
-    ) -> Result<Vec<u64>, Error> {
+    ) -> Result<TermBlock, Error> {
         let next = self.fences.partition_point(|fence| fence.first <= target);
         let mut indexes = Vec::new();
         if let Some(block) = next.checked_sub(1) {
@@ -133,12 +134,14 @@ impl Run {
                 posting.term <= target.term
             })?;
         }
-        if direction == Direction::Forward {
+        let begins_with_term =
+            |block: usize| self.fences.get(block).filter(|fence| fence.first.term == target.term);
+        let boundary = match direction {
             // The nearest index may be the first of the next block.
-            let following = self.fences.get(next).filter(|fence| fence.first.term == target.term);
-            indexes.extend(following.map(|fence| fence.first.index));
-        }
-        Ok(indexes)
+            Direction::Forward => begins_with_term(next).inspect(|fence| indexes.push(fence.first.index)),
+            Direction::Backward => next.checked_sub(1).and_then(begins_with_term),
+        };
+        Ok(TermBlock { indexes, is_last: boundary.is_none() })
     }
 }
 
