@@ -4,7 +4,7 @@
 //!   block   a zstd frame | its xxh3-64, seeded with the block's offset (8)
 //! ```
 
-use crate::cache::{BlockKey, Cache, OpenFile};
+use crate::cache::{BlockKey, Cache, OpenFile, Pool};
 use crate::error::Error;
 use bytes::Bytes;
 use parking_lot::Mutex;
@@ -53,6 +53,8 @@ impl Pointer {
 
 /// The decoded content of a block.
 pub(crate) trait Block: Sized + Send + Sync + 'static {
+    const POOL: Pool = Pool::Tables;
+
     fn decode(bytes: Bytes) -> Result<Self, DecodeError>;
     /// Approximate memory, in bytes.
     fn memory(&self) -> usize;
@@ -186,7 +188,7 @@ impl BlockReader {
         stored: impl FnOnce() -> Result<Bytes, Error>,
     ) -> Result<Arc<T>, Error> {
         let key = BlockKey { file: self.id, offset: pointer.offset };
-        if let Some(block) = self.cache.get(key) {
+        if let Some(block) = self.cache.get(T::POOL, key) {
             return Ok(block);
         }
         let frame = strip_checksum(stored()?, pointer.offset).ok_or_else(|| {
@@ -195,7 +197,7 @@ impl BlockReader {
         let content = decompress(&frame).map_err(|error| self.damaged(error))?;
         let block = Arc::new(T::decode(content.into()).map_err(|error| self.damaged(error))?);
         if access == Access::Lookup {
-            self.cache.insert(key, block.clone(), block.memory());
+            self.cache.insert(T::POOL, key, block.clone(), block.memory());
         }
         Ok(block)
     }

@@ -32,11 +32,25 @@ struct CachedBlock {
     bytes: usize,
 }
 
+/// Random loads pass far more blocks of entries through the cache than it holds. They must not evict the tables, which every
+/// load needs, so they are evicted first while they take more than a quarter.
+#[derive(Clone, Copy, Debug)]
+pub(crate) enum Pool {
+    Tables,
+    Entries,
+}
+
+#[derive(Debug)]
+struct Blocks {
+    blocks: LruCache<BlockKey, CachedBlock>,
+    bytes: usize,
+}
+
 #[derive(Debug)]
 struct State {
-    blocks: LruCache<BlockKey, CachedBlock>,
+    /// By [`Pool`].
+    pools: [Blocks; 2],
     files: LruCache<u64, Arc<OpenFile>>,
-    bytes: usize,
     max_bytes: usize,
     last_file: u64,
 }
@@ -54,13 +68,13 @@ impl Default for Cache {
 impl Cache {
     /// A cache of about `max_bytes`.
     pub fn new(max_bytes: usize) -> Cache {
-        let (blocks, files) = (LruCache::unbounded(), LruCache::unbounded());
-        Cache(Arc::new(Mutex::new(State { blocks, files, bytes: 0, max_bytes, last_file: 0 })))
+        let pools = std::array::from_fn(|_| Blocks { blocks: LruCache::unbounded(), bytes: 0 });
+        Cache(Arc::new(Mutex::new(State { pools, files: LruCache::unbounded(), max_bytes, last_file: 0 })))
     }
 
     /// Approximate memory in use, in bytes.
     pub fn bytes(&self) -> usize {
-        self.0.lock().bytes
+        self.0.lock().pools.iter().map(|pool| pool.bytes).sum()
     }
 
     pub(crate) fn new_file_id(&self) -> u64 {
@@ -69,18 +83,20 @@ impl Cache {
         state.last_file
     }
 
-    pub(crate) fn get<T: Any + Send + Sync>(&self, key: BlockKey) -> Option<Arc<T>> {
-        self.0.lock().blocks.get(&key)?.value.clone().downcast().ok()
+    pub(crate) fn get<T: Any + Send + Sync>(&self, pool: Pool, key: BlockKey) -> Option<Arc<T>> {
+        self.0.lock().pools[pool as usize].blocks.get(&key)?.value.clone().downcast().ok()
     }
 
-    pub(crate) fn insert(&self, key: BlockKey, value: Arc<dyn Any + Send + Sync>, bytes: usize) {
-        let (mut state, bytes) = (self.0.lock(), bytes + OVERHEAD_BYTES);
-        let replaced = state.blocks.put(key, CachedBlock { value, bytes });
-        state.bytes = state.bytes + bytes - replaced.map_or(0, |block| block.bytes);
-        while state.bytes > state.max_bytes
-            && let Some((_, evicted)) = state.blocks.pop_lru()
-        {
-            state.bytes -= evicted.bytes;
+    pub(crate) fn insert(&self, pool: Pool, key: BlockKey, value: Arc<dyn Any + Send + Sync>, bytes: usize) {
+        let State { pools, max_bytes, .. } = &mut *self.0.lock();
+        let (pool, bytes) = (&mut pools[pool as usize], bytes + OVERHEAD_BYTES);
+        let replaced = pool.blocks.put(key, CachedBlock { value, bytes });
+        pool.bytes = pool.bytes + bytes - replaced.map_or(0, |block| block.bytes);
+        let [tables, entries] = pools;
+        while tables.bytes + entries.bytes > *max_bytes {
+            let pool = if entries.bytes > *max_bytes / 4 { &mut *entries } else { &mut *tables };
+            let Some((_, evicted)) = pool.blocks.pop_lru() else { break };
+            pool.bytes -= evicted.bytes;
         }
     }
 

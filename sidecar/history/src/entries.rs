@@ -7,6 +7,7 @@
 //! ```
 
 use crate::block::Block;
+use crate::cache::Pool;
 use crate::rows::read_after;
 use bytes::Bytes;
 use std::sync::Arc;
@@ -17,6 +18,10 @@ use synod_log::{Index, Time, limits};
 
 /// A block is no larger before compression, unless it has a single entry.
 const BLOCK_BYTES: usize = 32 << 10;
+/// A load decompresses a block for each entry of its stream, so a block ends earlier once it has this many entries with
+/// tags, and this many bytes.
+const TAGGED_ENTRIES: usize = 32;
+const TAGGED_BLOCK_BYTES: usize = 4 << 10;
 /// Upper bound of a header, without the name of its grant.
 const HEADER_BYTES: usize = 32;
 
@@ -27,6 +32,7 @@ pub(crate) struct EntryBlockWriter {
     headers: Writer,
     grants: Vec<Owner>,
     count: usize,
+    tagged: usize,
     pub(crate) last: Index,
     time: u64,
 }
@@ -37,6 +43,9 @@ impl EntryBlockWriter {
     }
 
     pub(crate) fn has_room(&self, entry: &Entry) -> bool {
+        if self.tagged >= TAGGED_ENTRIES && self.bodies.len() >= TAGGED_BLOCK_BYTES {
+            return false;
+        }
         let headers = (self.count + 1) * HEADER_BYTES + (self.grants.len() + 1) * limits::GRANT_NAME_BYTES;
         headers + self.bodies.len() + entry.encoded_fields().len() + entry.payload.len() <= BLOCK_BYTES
     }
@@ -55,6 +64,7 @@ impl EntryBlockWriter {
             w.varint(part.len() as u64);
             self.bodies.extend_from_slice(part);
         }
+        self.tagged += usize::from(entry.tags().next().is_some());
         (self.count, self.last, self.time) = (self.count + 1, index, time);
     }
 
@@ -87,6 +97,8 @@ pub(crate) struct EntryBlock {
 }
 
 impl Block for EntryBlock {
+    const POOL: Pool = Pool::Entries;
+
     fn decode(bytes: Bytes) -> Result<EntryBlock, DecodeError> {
         let mut r = Reader::new(bytes);
         let count = r.short_length("entries", BLOCK_BYTES / HEADER_BYTES, 5)?;
