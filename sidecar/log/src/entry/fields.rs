@@ -46,44 +46,32 @@ impl Fields {
 
     /// The bytes of the field with this tag.
     pub(super) fn find(&self, wanted: u8) -> Option<&[u8]> {
-        // They were checked when they were decoded.
+        self.iter().find(|(tag, _)| *tag >= wanted).filter(|(tag, _)| *tag == wanted).map(|(_, bytes)| bytes)
+    }
+
+    /// The tag and the bytes of each field. They were checked when they were decoded.
+    fn iter(&self) -> impl Iterator<Item = (u8, &[u8])> {
         let mut rest = &self.0[..];
-        while let Some((&tag, after_tag)) = rest.split_first() {
+        core::iter::from_fn(move || {
+            let (&tag, after_tag) = rest.split_first()?;
             let (digits, after_length) =
                 after_tag.split_at(after_tag.iter().position(|byte| *byte < 0x80)? + 1);
             let length = digits.iter().rev().fold(0, |length, digit| length << 7 | usize::from(digit & 0x7f));
             let (bytes, next) = after_length.split_at_checked(length)?;
-            if tag >= wanted {
-                return (tag == wanted).then_some(bytes);
-            }
             rest = next;
-        }
-        None
+            Some((tag, bytes))
+        })
     }
 
     /// Returns the same fields, with the one of this tag replaced, added or removed.
     pub(super) fn with(&self, tag: u8, bytes: Option<&[u8]>) -> Fields {
-        let mut w = Writer::with_capacity(self.0.len());
-        let mut field = |tag: u8, bytes: &[u8]| {
+        // Exact for a new short field, so that `Bytes` takes the buffer without another allocation.
+        let mut w = Writer::with_capacity(self.0.len() + bytes.map_or(0, |bytes| 2 + bytes.len()));
+        let before = self.iter().take_while(|(found, _)| *found < tag);
+        let after = self.iter().filter(|(found, _)| *found > tag);
+        for (tag, bytes) in before.chain(bytes.map(|bytes| (tag, bytes))).chain(after) {
             w.u8(tag);
             w.short_bytes(bytes);
-        };
-        let mut r = Reader::new(self.0.clone());
-        let mut new = bytes;
-        while !r.is_at_end() {
-            // They were checked when they were decoded.
-            let Ok((found, held)) = read_field(&mut r) else { break };
-            if found >= tag
-                && let Some(new) = new.take()
-            {
-                field(tag, new);
-            }
-            if found != tag {
-                field(found, &held);
-            }
-        }
-        if let Some(new) = new {
-            field(tag, new);
         }
         Fields(w.finish())
     }
@@ -102,7 +90,8 @@ impl Fields {
         let mut inner = Reader::new(fields.0.clone());
         let mut last = 0;
         while !inner.is_at_end() {
-            let (tag, _) = read_field(&mut inner)?;
+            let tag = inner.u8()?;
+            inner.skip_short_bytes("optional field")?;
             if tag <= last {
                 return Err(DecodeError::OutOfBounds { what: "order of fields", found: u64::from(tag) });
             }
@@ -115,8 +104,4 @@ impl Fields {
     pub(crate) fn bytes(&self) -> &[u8] {
         &self.0
     }
-}
-
-fn read_field(r: &mut Reader) -> Result<(u8, Bytes), DecodeError> {
-    Ok((r.u8()?, r.short_bytes("optional field", usize::MAX)?))
 }
