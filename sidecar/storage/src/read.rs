@@ -359,10 +359,16 @@ impl LogReader {
 
     /// Returns the entries at the first of these indexes: about `bytes` of them, but at least one. Adjacent indexes of one
     /// slot share a read of its row. The caller must know of each what [`LogReader::entries`] requires.
+    /// `on_sparse` gets the first index and all entries of each slot of which less than half was wanted.
     ///
     /// # Errors
     /// As for [`LogReader::entries`].
-    pub fn entries_at(&self, mut indexes: &[Index], bytes: usize) -> Result<Vec<LogEntry>, StorageError> {
+    pub fn entries_at(
+        &self,
+        mut indexes: &[Index],
+        bytes: usize,
+        mut on_sparse: impl FnMut(Index, &[LogEntry]),
+    ) -> Result<Vec<LogEntry>, StorageError> {
         if let (Some(mover), Some(last)) = (self.mover.upgrade(), indexes.iter().max()) {
             mover.move_through(*last)?;
         }
@@ -378,6 +384,9 @@ impl LogReader {
                 read => read?,
             };
             let in_slot = |index: &Index| added.get(usize::try_from(index.0.checked_sub(first.0)?).ok()?);
+            if 2 * indexes.iter().map_while(in_slot).count() < added.len() {
+                on_sparse(first, &added);
+            }
             while let Some(logged) = indexes.first().and_then(in_slot) {
                 total += logged.entry.size();
                 // A clone would keep the whole row in memory.

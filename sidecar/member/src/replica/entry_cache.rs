@@ -5,6 +5,7 @@
 //! known to be chosen on disk. So each index is in the cache or can be read from the disk.
 
 use super::history::applied::AppliedHistory;
+use super::slot_cache::SlotCache;
 use parking_lot::Mutex;
 use std::collections::VecDeque;
 use std::ops::RangeInclusive;
@@ -67,6 +68,8 @@ pub struct EntryCache {
     trimmed: AtomicU64,
     /// Never older than `position`.
     pub(crate) history: AppliedHistory,
+    /// Older slots that were read from the disk.
+    pub(crate) slots: SlotCache,
 }
 
 impl EntryCache {
@@ -77,6 +80,7 @@ impl EntryCache {
             position: watch::Sender::new(position),
             trimmed: AtomicU64::new(first.previous().0),
             history: AppliedHistory::default(),
+            slots: SlotCache::default(),
         }
     }
 
@@ -93,6 +97,7 @@ impl EntryCache {
     /// Continues after a snapshot that replaced the log up to `position`, which contains all cached entries.
     pub(crate) fn install(&self, position: Position) {
         *self.state.lock() = CacheState::default();
+        self.slots.trim(position.index);
         self.trimmed.store(position.index.0, Ordering::Release);
         self.position.send_replace(position);
     }
@@ -107,6 +112,7 @@ impl EntryCache {
     /// Records that the log was trimmed through `index`.
     pub(crate) fn trim(&self, index: Index) {
         self.trimmed.fetch_max(index.0, Ordering::Release);
+        self.slots.trim(index);
     }
 
     /// The index after the last one that the default retention has removed.

@@ -7,5 +7,6 @@ pub(crate) mod indexer;
 pub(crate) mod log_view;
 pub(crate) mod page_cache;
 pub mod shared;
+pub(crate) mod slot_cache;
 pub(crate) mod tag_index;
 pub mod telemetry;
