@@ -77,7 +77,7 @@ async fn only_the_readers_of_a_damaged_row_wait_and_the_status_names_it() {
         queues.create(CreateQueueRequest { name: "jobs".into(), config, after: Some(last) }).await.unwrap();
         log.append(typed("job", "new")).await.unwrap();
         while jobs.message().await.unwrap().unwrap().entries.is_empty() {}
-        let ranges = [1, last + 1].map(|from| ReadRange { from, limit: 1 }).into();
+        let ranges = [1, last + 1].map(|from| ReadRange { from, limit: 1, ..ReadRange::default() }).into();
         let pages =
             log.read_batch(ReadBatchRequest { ranges, consistency: None }).await.unwrap().into_inner().pages;
         assert_eq!([pages[0].entries.len(), pages[1].entries.len()], [0, 1]);

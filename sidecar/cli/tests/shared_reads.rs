@@ -43,7 +43,8 @@ async fn batch_is_bounded_and_the_sdk_reads_the_rest_alone() {
     }
     let mut log = LogClient::new(channel(&cluster.members[0].socket).unwrap());
     let batch = |starts: &[u64]| {
-        let ranges = starts.iter().map(|from| ReadRange { from: *from, limit: 1 }).collect();
+        let ranges =
+            starts.iter().map(|from| ReadRange { from: *from, limit: 1, ..ReadRange::default() }).collect();
         ReadBatchRequest { ranges, consistency: None }
     };
     let pages = log.read_batch(batch(&[u64::MAX, 30, 1, 29, 28])).await.unwrap().into_inner().pages;

@@ -1,4 +1,4 @@
-//! Combines concurrent small reads into one request, because a request costs far more than the entries of such a read.
+//! Combines concurrent small reads and loads of streams into one request, which costs far more than their entries.
 //!
 //! One batch of each consistency is in flight, and the reads that begin meanwhile go into the next one. No timer delays a
 //! read. Whatever a batch does not serve is sent again alone, so errors and retries are those of a single read.
@@ -11,8 +11,9 @@ use synod_proto::v1::{ReadBatchRequest, ReadRange, ReadRequest, ReadResponse};
 use tokio::sync::{mpsc, oneshot, watch};
 use tonic::Request;
 
-/// Largest `limit` of a read that is combined with others.
+/// Largest `limit` of an unfiltered read that is combined with others.
 const MAX_LIMIT: u64 = 64;
+const MAX_TAG_BYTES: usize = 255;
 /// Largest number of reads in one batch.
 const MAX_READS: usize = 256;
 /// The longest time that a read waits for a batch.
@@ -54,9 +55,17 @@ impl Batcher {
     pub(super) async fn read(&self, read: &ReadRequest, timeout: Duration) -> Option<ReadResponse> {
         // A lone read would only pay for the handover to the task.
         let is_alone = self.readers.receiver_count() <= 1;
-        if is_alone || read.reverse || !(1..=MAX_LIMIT).contains(&read.limit) {
+        if is_alone || read.reverse || read.retained_only || read.raw {
             return None;
         }
+        let stream = match read.query.as_ref().map(|query| &query.items[..]) {
+            None if (1..=MAX_LIMIT).contains(&read.limit) => String::new(),
+            Some([item]) if item.types.is_empty() && item.tags.len() == 1 => {
+                // An empty name would select every entry, and a long one could fail the whole batch.
+                item.tags.first().filter(|tag| (1..=MAX_TAG_BYTES).contains(&tag.len()))?.clone()
+            }
+            _ => return None,
+        };
         let (queue, at_least) = match read.consistency.and_then(|consistency| consistency.kind) {
             None | Some(Kind::Linearizable(_)) => (&self.linearizable, None),
             Some(Kind::Sequential(wanted)) => (&self.sequential, Some(wanted.at_least)),
@@ -64,7 +73,11 @@ impl Batcher {
         };
         let (page, response) = oneshot::channel();
         queue
-            .send(WaitingRead { range: ReadRange { from: read.from, limit: read.limit }, at_least, page })
+            .send(WaitingRead {
+                range: ReadRange { from: read.from, limit: read.limit, stream },
+                at_least,
+                page,
+            })
             .ok()?;
         tokio::time::timeout(TIMEOUT.min(timeout / 2), response).await.ok()?.ok()
     }
@@ -79,7 +92,7 @@ async fn send_batches(channel: Transport, mut queue: mpsc::UnboundedReceiver<Wai
             continue;
         }
         let consistency = reads.iter().filter_map(|read| read.at_least).max().map(sequential);
-        let ranges = reads.iter().map(|read| read.range).collect();
+        let ranges = reads.iter_mut().map(|read| std::mem::take(&mut read.range)).collect();
         let mut request = Request::new(ReadBatchRequest { ranges, consistency });
         request.set_timeout(TIMEOUT);
         let pages =

@@ -303,18 +303,16 @@ impl Pager {
     async fn fetch(&self, read: ReadRequest) -> Result<ReadResponse, RequestError> {
         let send = |request| async { log(self.channel.clone()).read(request).await };
         let Pager { retained_only, raw, .. } = *self;
-        if self.filter.is_none() && !retained_only && !raw {
-            let began = Instant::now();
-            let _in_progress = self.batcher.begin();
-            if let Some(page) = self.batcher.read(&read, self.timeout).await {
-                return Ok(page);
-            }
-            return with_retries(self.timeout.saturating_sub(began.elapsed()), read, send).await;
-        }
         let request = ReadRequest { query: self.filter.clone(), retained_only, raw, ..read };
-        let page = with_retries(self.timeout, request, send).await?;
-        // The absence of a match has been seen, too.
-        self.seen.fetch_max(page.through.min(page.last_index), Ordering::Relaxed);
+        let (began, _in_progress) = (Instant::now(), self.batcher.begin());
+        let page = match self.batcher.read(&request, self.timeout).await {
+            Some(page) => page,
+            None => with_retries(self.timeout.saturating_sub(began.elapsed()), request, send).await?,
+        };
+        if self.filter.is_some() || retained_only || raw {
+            // The absence of a match has been seen, too.
+            self.seen.fetch_max(page.through.min(page.last_index), Ordering::Relaxed);
+        }
         Ok(page)
     }
 }

@@ -3,6 +3,7 @@
 mod erasure;
 mod faults;
 mod files;
+mod loads;
 mod space;
 mod tiering;
 mod workload;

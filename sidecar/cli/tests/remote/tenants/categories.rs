@@ -69,11 +69,12 @@ async fn other_categories_are_neither_shown_nor_changed() {
     assert_only_orders(
         shop.subscribe(Start::From(1)).await.unwrap().message().await.unwrap().unwrap().entries,
     );
-    let batch = ReadBatchRequest { ranges: vec![ReadRange { from: 1, limit: 0 }], consistency: None };
-    assert_eq!(
-        shop.call::<ReadBatchResponse>("Log/ReadBatch", batch).await.unwrap().pages,
-        [ReadResponse::default()]
-    );
+    let ranges =
+        ["", "order:*", "salary:1"].map(|stream| ReadRange { from: 1, limit: 0, stream: stream.into() });
+    let batch = ReadBatchRequest { ranges: ranges.into(), consistency: None };
+    let mut pages = shop.call::<ReadBatchResponse>("Log/ReadBatch", batch).await.unwrap().pages;
+    assert_eq!(pages.pop(), Some(ReadResponse::default()));
+    pages.into_iter().for_each(|page| assert_only_orders(page.entries));
     let list = |category: &str| ListStreamsRequest {
         category: category.to_owned(),
         after: "a".into(),

@@ -1,8 +1,9 @@
 //! Appends, sessions, reads and subscriptions.
 
+use super::read::batch::Batch;
 use super::read::consistency;
 use super::read::flow_control::{SLOW_READER_TIMEOUT, with_flow_control};
-use super::read::pages::{self, PAGE, PagePermit};
+use super::read::pages::{MAX_PAGE, PAGE, PagePermit, clamp, memory_size};
 use super::read::selection::{Mode, Selection};
 use super::read::subscription::{self, Format, Subscription};
 use super::{RequestContext, ResponseStream, Service, checkpoints, trace_headers};
@@ -12,7 +13,7 @@ use crate::net::connections::ResponseMemory;
 use crate::net::spans;
 use crate::replica::driver::{Handle, PageSize};
 use crate::replica::indexer;
-use crate::replica::log_view::{ReadError, ReadView, Scan, with_view};
+use crate::replica::log_view::{ReadView, Scan, with_view};
 use crate::runtime::clock;
 use futures::TryStreamExt;
 use std::sync::Arc;
@@ -23,19 +24,13 @@ use synod_log::value::{Identity, Operation, SessionOperation};
 use synod_paxos::{Index, SessionId};
 use synod_proto::v1::subscribe_request::Start;
 use synod_proto::v1::{
-    self, AppendRequest, AppendResponse, CloseSessionRequest, CloseSessionResponse, Entry,
-    OpenSessionRequest, OpenSessionResponse, ReadBatchRequest, ReadBatchResponse, ReadRange, ReadRequest,
-    ReadResponse, Reason, SubscribeRequest, SubscribeResponse, TailRequest, TailResponse,
+    self, AppendRequest, AppendResponse, CloseSessionRequest, CloseSessionResponse, OpenSessionRequest,
+    OpenSessionResponse, ReadBatchRequest, ReadBatchResponse, ReadRequest, ReadResponse, Reason,
+    SubscribeRequest, SubscribeResponse, TailRequest, TailResponse,
 };
 
-/// Approximate limits of the largest page that can be requested.
-const MAX_PAGE: PageSize = PageSize { entries: 4_096, bytes: 1 << 20 };
 /// Largest number of ranges in one batch of reads.
 const MAX_RANGES: usize = 256;
-/// Largest number of them that are read from the disk, one after the other, while the batch holds a page permit.
-const MAX_STORED_RANGES: usize = 16;
-/// Approximate memory that an entry or a header takes besides its own bytes.
-const ITEM_OVERHEAD: usize = 96;
 
 /// An append that has passed validation and admission control.
 pub(in crate::api) enum PreparedAppend {
@@ -183,11 +178,10 @@ impl Service {
         if ranges.iter().any(|range| range.from == 0) {
             return Err(index_zero());
         }
-        let selection = Selection::requested(context.remote.as_ref(), None, Mode::Default)?;
         let (handle, last) = consistency::read_point(&self.shared, consistency, context.deadline).await?;
-        let permit = pages::acquire_permit().await;
-        let (pages, bytes) = read_ranges(&ReadView::new(&handle).at(last), &selection, ranges, last).await;
-        let bytes = bytes + pages.len() * ITEM_OVERHEAD;
+        let view = ReadView::new(&handle).at(last);
+        let Batch { pages, bytes, permit, .. } =
+            Batch::read(view, last, context.remote.as_ref(), ranges, context.deadline).await;
         let memory = ResponseMemory { bytes, read_permit: Some(Arc::new(read_permit)) };
         Ok(Page { response: ReadBatchResponse { pages }, memory, permit })
     }
@@ -315,79 +309,10 @@ fn index_zero() -> Box<v1::Failure> {
     failure::rejected(Reason::Index, "indexes begin at 1: read from 1 for the whole log").into()
 }
 
-/// A requested limit, where 0 means the default.
-fn clamp(wanted: u64, default: usize, max: usize) -> usize {
-    match wanted {
-        0 => default,
-        wanted => usize::try_from(wanted).unwrap_or(max).min(max),
-    }
-}
-
-/// Returns a page for each range, empty if it is not served, and the memory of their entries in bytes.
-async fn read_ranges(
-    view: &ReadView,
-    selection: &Selection,
-    ranges: Vec<ReadRange>,
-    last: Index,
-) -> (Vec<ReadResponse>, usize) {
-    let (mut pages, mut bytes, mut stored) = (vec![ReadResponse::default(); ranges.len()], 0, 0);
-    // A grant with categories needs a search for each range.
-    if selection.is_filtered() {
-        return (pages, 0);
-    }
-    for (page, range) in pages.iter_mut().zip(ranges) {
-        let from = Index(range.from);
-        let is_stored =
-            from <= last && (from <= view.history.manifest.sealed || !view.handle.is_cached(from));
-        stored += usize::from(is_stored);
-        if bytes >= MAX_PAGE.bytes || (is_stored && stored > MAX_STORED_RANGES) {
-            continue;
-        }
-        match read_range(view, selection, range, last, MAX_PAGE.bytes - bytes).await {
-            Ok(found) => *page = found,
-            Err(ReadError::Compacted { .. } | ReadError::Incomplete { .. }) => {}
-            // The client reads the remaining ranges one by one, which waits for a repair or for object storage.
-            Err(_) => stored = MAX_STORED_RANGES,
-        }
-        bytes += page.entries.iter().map(memory_size).sum::<usize>();
-    }
-    (pages, bytes)
-}
-
-/// Returns one page of a batch, which takes about `max_bytes` of memory at most.
-async fn read_range(
-    view: &ReadView,
-    selection: &Selection,
-    range: ReadRange,
-    last: Index,
-    max_bytes: usize,
-) -> Result<ReadResponse, ReadError> {
-    let limit = clamp(range.limit, PAGE.entries, MAX_PAGE.entries).min(max_bytes.div_ceil(ITEM_OVERHEAD));
-    let (from, bounds) = (Index(range.from), PageSize { entries: limit, bytes: max_bytes.min(PAGE.bytes) });
-    selection.check_start(view, from)?;
-    let page =
-        view.read_range(Range { after: from.previous(), through: last }, Direction::Forward, bounds).await?;
-    Ok(ReadResponse {
-        entries: selection.messages(selection.select(view, page.entries)?),
-        next: page.through.next().0,
-        first_index: selection.first_in(&view.history).0,
-        last_index: last.0,
-        through: page.through.min(last).0,
-    })
-}
-
 fn subscribed(context: &RequestContext, request: &SubscribeRequest) -> Result<Selection> {
     Selection::requested(
         context.remote.as_ref(),
         request.query.clone(),
         Mode::new(request.retained_only, request.raw)?,
     )
-}
-
-/// Approximate memory that an entry of a page takes, in bytes.
-fn memory_size(entry: &Entry) -> usize {
-    let headers: usize =
-        entry.headers.iter().map(|(name, value)| name.len() + value.len() + ITEM_OVERHEAD).sum();
-    let tags: usize = entry.tags.iter().map(|tag| tag.len() + ITEM_OVERHEAD).sum();
-    entry.payload.len() + ITEM_OVERHEAD + headers + entry.r#type.len() + tags
 }

@@ -5,6 +5,7 @@
 //!   1                                 sealed                    applied     ...minus what tombstones hide
 //! ```
 
+mod batch;
 mod cold;
 mod entries;
 mod names;

@@ -42,8 +42,8 @@ pub(crate) struct Scan {
 
 /// The indexes that may match, in the order of the scan, and the last index that was searched for them.
 pub(crate) struct Candidates {
-    indexes: Vec<Index>,
-    through: Index,
+    pub(super) indexes: Vec<Index>,
+    pub(super) through: Index,
 }
 
 impl Scan {
@@ -71,11 +71,14 @@ impl Scan {
                 _ => return Ok(None),
             }
         }
-        let found = self.search(searcher, terms).await?;
+        Ok(Some(self.candidates_of(self.search(searcher, terms).await?)))
+    }
+
+    pub(super) fn candidates_of(self, found: Matches) -> Candidates {
         let through = found
             .resume_at
             .map_or(end(self.range, self.direction), |next| before(Index(next), self.direction));
-        Ok(Some(Candidates { indexes: found.indexes.into_iter().map(Index).collect(), through }))
+        Candidates { indexes: found.indexes.into_iter().map(Index).collect(), through }
     }
 
     async fn search(self, searcher: Searcher, terms: &TermQuery) -> Result<Matches, ReadError> {
@@ -138,7 +141,12 @@ impl Searcher {
         Ok(Searcher { view, index, through })
     }
 
-    fn search(&self, query: &TermQuery, scan: Scan, budget: &mut usize) -> Result<Matches, ReadError> {
+    pub(super) fn search(
+        &self,
+        query: &TermQuery,
+        scan: Scan,
+        budget: &mut usize,
+    ) -> Result<Matches, ReadError> {
         let (Scan { range, direction, bounds }, items) = (scan, tag_index::items(query));
         let files = self.view.files(range, direction).map(|file| {
             (

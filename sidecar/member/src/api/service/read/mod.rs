@@ -1,5 +1,6 @@
 //! Reading the log: consistency, pages, selections and subscriptions.
 
+pub(crate) mod batch;
 pub(crate) mod consistency;
 pub(crate) mod flow_control;
 pub(crate) mod pages;

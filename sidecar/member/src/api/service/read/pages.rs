@@ -12,6 +12,10 @@ use tokio::sync::{Semaphore, SemaphorePermit};
 
 /// Approximate limits of one page.
 pub(crate) const PAGE: PageSize = PageSize { entries: 1_024, bytes: 256 << 10 };
+/// Approximate limits of the largest page that can be requested.
+pub(crate) const MAX_PAGE: PageSize = PageSize { entries: 4_096, bytes: 1 << 20 };
+/// Approximate memory that an entry or a header takes besides its own bytes.
+pub(super) const ITEM_OVERHEAD: usize = 96;
 
 /// Permits for pages in this process that are in memory and not counted against another budget: from before they are read
 /// until the transport has them.
@@ -41,4 +45,20 @@ pub(super) async fn encoded_pages(view: &ReadView, range: Range) -> Result<(Vec<
     );
     cache.insert(first, page.through, encoded.clone());
     Ok((vec![codec::encoded_page(encoded)], page.through))
+}
+
+/// A requested limit, where 0 means the default.
+pub(crate) fn clamp(wanted: u64, default: usize, max: usize) -> usize {
+    match wanted {
+        0 => default,
+        wanted => usize::try_from(wanted).unwrap_or(max).min(max),
+    }
+}
+
+/// Approximate memory that an entry of a page takes, in bytes.
+pub(crate) fn memory_size(entry: &Entry) -> usize {
+    let headers: usize =
+        entry.headers.iter().map(|(name, value)| name.len() + value.len() + ITEM_OVERHEAD).sum();
+    let tags: usize = entry.tags.iter().map(|tag| tag.len() + ITEM_OVERHEAD).sum();
+    entry.payload.len() + ITEM_OVERHEAD + headers + entry.r#type.len() + tags
 }

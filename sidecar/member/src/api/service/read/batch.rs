@@ -1,0 +1,116 @@
+//! The pages of `ReadBatch`. A range that fails or costs too much is not served: the client reads it alone, which reports the
+//! error, or waits for a repair or for object storage.
+
+use super::pages::{self, ITEM_OVERHEAD, MAX_PAGE, PAGE, PagePermit, clamp, memory_size};
+use super::selection::{Mode, Selection};
+use crate::api::service::scope::Remote;
+use crate::replica::driver::PageSize;
+use crate::replica::log_view::{Page, ReadView, Scan};
+use synod_log::Index;
+use synod_log::history::Range;
+use synod_proto::v1::{Query, QueryItem, ReadRange, ReadResponse};
+use tokio::time::Instant;
+
+/// Largest number of unfiltered ranges that are read from the disk, one after the other, while the batch holds a page permit.
+const MAX_STORED_RANGES: usize = 16;
+
+/// A range that is valid and permitted.
+struct Request {
+    position: usize,
+    selection: Selection,
+    scan: Scan,
+}
+
+/// The result of a batch.
+pub(in crate::api) struct Batch {
+    /// One for each range; empty if it is not served.
+    pub(in crate::api) pages: Vec<ReadResponse>,
+    /// Their approximate memory.
+    pub(in crate::api) bytes: usize,
+    pub(in crate::api) permit: Option<PagePermit>,
+    view: ReadView,
+    last: Index,
+}
+
+impl Batch {
+    /// Reads the ranges up to `last`, the read point of the view.
+    pub(in crate::api) async fn read(
+        view: ReadView,
+        last: Index,
+        remote: Option<&Remote>,
+        ranges: Vec<ReadRange>,
+        deadline: Instant,
+    ) -> Batch {
+        let (pages, bytes) = (vec![ReadResponse::default(); ranges.len()], ranges.len() * ITEM_OVERHEAD);
+        let mut batch = Batch { pages, bytes, permit: None, view, last };
+        let (filtered, plain): (Vec<_>, Vec<_>) = ranges
+            .into_iter()
+            .enumerate()
+            .filter_map(|(position, range)| batch.validate(remote, position, range))
+            .partition(|request| request.selection.is_filtered());
+        let scans =
+            Vec::from_iter(filtered.iter().map(|request| (request.scan, request.selection.terms.clone())));
+        // Before the permit is taken, because it may wait for the tag index.
+        let candidates = match scans.is_empty() {
+            true => Vec::new(),
+            false => {
+                batch.view.search_batch(scans, last, MAX_PAGE.entries, deadline).await.unwrap_or_default()
+            }
+        };
+        batch.permit = pages::acquire_permit().await;
+        let found = batch.view.read_batch(candidates, MAX_PAGE.bytes / 2).await.unwrap_or_default();
+        for (request, page) in filtered.iter().zip(found) {
+            if let Some(page) = page.filter(|_| batch.bytes < MAX_PAGE.bytes) {
+                batch.serve(request, page);
+            }
+        }
+        batch.read_unfiltered(plain).await;
+        batch
+    }
+
+    fn validate(&self, remote: Option<&Remote>, position: usize, range: ReadRange) -> Option<Request> {
+        let ReadRange { from, limit, stream } = range;
+        let query = (!stream.is_empty())
+            .then(|| Query { items: vec![QueryItem { types: Vec::new(), tags: vec![stream] }] });
+        let selection = Selection::requested(remote, query, Mode::Default).ok()?;
+        selection.check_start(&self.view, Index(from)).ok()?;
+        let bounds = PageSize { entries: clamp(limit, PAGE.entries, MAX_PAGE.entries), ..PAGE };
+        let scan = Scan::forward(Range { after: Index(from).previous(), through: self.last }, bounds);
+        Some(Request { position, selection, scan })
+    }
+
+    async fn read_unfiltered(&mut self, requests: Vec<Request>) {
+        let mut stored = 0;
+        for request in requests {
+            let Scan { range, direction, bounds } = request.scan;
+            let (from, left) = (range.after.next(), MAX_PAGE.bytes.saturating_sub(self.bytes));
+            let is_stored = from <= self.last
+                && (from <= self.view.history.manifest.sealed || !self.view.handle.is_cached(from));
+            stored += usize::from(is_stored);
+            if left == 0 || (is_stored && stored > MAX_STORED_RANGES) {
+                continue;
+            }
+            let bounds = PageSize {
+                entries: bounds.entries.min(left.div_ceil(ITEM_OVERHEAD)),
+                bytes: bounds.bytes.min(left),
+            };
+            match self.view.read_range(range, direction, bounds).await {
+                Ok(page) => self.serve(&request, page),
+                Err(_) => stored = MAX_STORED_RANGES,
+            }
+        }
+    }
+
+    fn serve(&mut self, Request { position, selection, .. }: &Request, page: Page) {
+        let Ok(selected) = selection.select(&self.view, page.entries) else { return };
+        let entries = selection.messages(selected);
+        self.bytes += entries.iter().map(memory_size).sum::<usize>();
+        self.pages[*position] = ReadResponse {
+            entries,
+            next: page.through.next().0,
+            first_index: selection.first_in(&self.view.history).0,
+            last_index: self.last.0,
+            through: page.through.min(self.last).0,
+        };
+    }
+}
