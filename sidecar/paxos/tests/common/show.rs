@@ -21,8 +21,10 @@ pub(crate) fn incoming(incoming: &Incoming) -> String {
 
 /// Returns the name of a message's kind, by which scripts select it.
 pub(crate) fn kind(message: &Message) -> String {
-    let text = format!("{message:?}");
-    text.split([' ', '{']).next().unwrap_or_default().to_string()
+    // Formatting stops when the buffer is full. A whole message may have megabytes.
+    let mut start = [b' '; 32];
+    drop(std::io::Write::write_fmt(&mut &mut start[..], format_args!("{message:?}")));
+    text(&start).split([' ', '{']).next().unwrap_or_default().to_string()
 }
 
 fn message(message: &Message) -> String {
