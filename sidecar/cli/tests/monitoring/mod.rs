@@ -14,14 +14,16 @@ use synod_client::AppendOptions;
 
 /// Largest number of alerts: more are not read.
 const MAX_ALERTS: usize = 21;
+const ALERT_TESTS: [&str; 2] =
+    ["sidecar/cli/tests/monitoring/alerts.yaml", "sidecar/cli/tests/monitoring/slow_alerts.yaml"];
 
 /// Each alert is quiet and fires as alerts.yaml says.
 #[test]
 #[ignore = "suite: process"]
 fn alerts_fire_when_they_should() {
-    let rules = root().join("sidecar/cli/tests/monitoring/alerts.yaml");
+    let rules = ALERT_TESTS.map(|file| root().join(file));
     let tested =
-        Command::new(programs().join("promtool")).args(["test", "rules"]).arg(rules).output().unwrap();
+        Command::new(programs().join("promtool")).args(["test", "rules"]).args(rules).output().unwrap();
     let reported = String::from_utf8_lossy(&tested.stdout) + String::from_utf8_lossy(&tested.stderr);
     assert!(tested.status.success(), "{reported}");
 }
@@ -36,7 +38,7 @@ fn every_alert_has_a_test_and_a_runbook() {
     };
     let alerts = names("charts/synod/files/alerts.yaml", "- alert:");
     assert!(!alerts.is_empty() && alerts.len() <= MAX_ALERTS, "{alerts:?}");
-    assert_eq!(alerts, names("sidecar/cli/tests/monitoring/alerts.yaml", "alertname:"));
+    assert_eq!(alerts, ALERT_TESTS.iter().flat_map(|file| names(file, "alertname:")).collect());
     let pages = fs::read_dir(root().join("docs/runbooks")).unwrap();
     let pages = pages.map(|page| page.unwrap().file_name().into_string().unwrap());
     assert_eq!(alerts, pages.map(|page| page.trim_end_matches(".md").to_owned()).collect());
