@@ -363,7 +363,7 @@ async fn create_queues(client: &synod_client::Client) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-#[ignore = "suite: process"]
+#[ignore = "suite: interop"]
 async fn random_requests_fail_only_with_a_reason() {
     let seed = std::env::var("SYNOD_CALLS_SEED").map_or(0x5eed_0fca_1105_eed5, |seed| seed.parse().unwrap());
     println!("SYNOD_CALLS_SEED={seed}");

@@ -193,6 +193,7 @@ fn acknowledged_commits_survive_every_power_cut() {
 
 /// The same with delayed background work, in which segments are closed and removed several commits later.
 #[test]
+#[ignore = "suite: simulation"]
 fn acknowledged_commits_survive_every_power_cut_with_late_background_work() {
     cut_everywhere("late background work", &Disk::default(), 2);
 }

@@ -252,6 +252,7 @@ fn shard_number() -> usize {
 /// and none is missing without a trace. It changes one bit in every 32nd byte that was ever written;
 /// `SYNOD_FLIP_TURN` selects other bytes.
 #[test]
+#[ignore = "suite: simulation"]
 fn any_byte_changed_is_detected_or_harmless() {
     const SHARE: usize = 32;
     let mut flips = BitFlipper::of(40, End::Closed);

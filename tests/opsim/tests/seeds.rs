@@ -54,6 +54,7 @@ fn regression_seeds_violate_no_invariant() {
 
 /// Property: a run is a function of its seed.
 #[test]
+#[ignore = "suite: simulation"]
 fn seed_replays_to_the_same_trace() {
     let hashes = [1, 2, 3, 4, 5, 6].map(|seed| {
         let (first, second) = (run(seed, false), run(seed, true));

@@ -64,6 +64,7 @@ fn seeds_differ() {
 /// Property: a run is also a function of its recorded events: repeated from an event file, they have exactly
 /// the same trace (docs: reliability.md, "Layers of testing", 2).
 #[test]
+#[ignore = "suite: simulation"]
 fn an_event_file_replays_to_the_same_trace() {
     for seed in 1..=40 {
         let outcome = run(seed, Effort::default(), Keep { steps: true, ..Keep::default() });

@@ -163,7 +163,15 @@ fn typescript_over_an_endpoint() {
 #[test]
 #[ignore = "suite: interop"]
 fn slow_cases() {
-    assert_all_conform(&["--slow", "--only", "more bytes in flight", "--only", "not read for a minute"]);
+    assert_all_conform(&[
+        "--slow",
+        "--only",
+        "more bytes in flight",
+        "--only",
+        "not read for a minute",
+        "--only",
+        "256 schedules",
+    ]);
 }
 
 /// What is a language's own: its SDK's tests, its format and what its linters say.
