@@ -60,7 +60,9 @@ impl Batcher {
         }
         let stream = match read.query.as_ref().map(|query| &query.items[..]) {
             None if (1..=MAX_LIMIT).contains(&read.limit) => String::new(),
-            Some([item]) if item.types.is_empty() && item.tags.len() == 1 => {
+            Some([item])
+                if item.types.is_empty() && item.tags.len() == 1 && !item.tags[0].ends_with(":*") =>
+            {
                 // An empty name would select every entry, and a long one could fail the whole batch.
                 item.tags.first().filter(|tag| (1..=MAX_TAG_BYTES).contains(&tag.len()))?.clone()
             }
@@ -74,12 +76,14 @@ impl Batcher {
         let (page, response) = oneshot::channel();
         queue
             .send(WaitingRead {
-                range: ReadRange { from: read.from, limit: read.limit, stream },
+                range: ReadRange { from: read.from, limit: read.limit, stream: stream.clone() },
                 at_least,
                 page,
             })
             .ok()?;
-        tokio::time::timeout(TIMEOUT.min(timeout / 2), response).await.ok()?.ok()
+        let page = tokio::time::timeout(TIMEOUT.min(timeout / 2), response).await.ok()?.ok()?;
+        // An older member ignores `stream`.
+        (stream.is_empty() || page.entries.iter().all(|entry| entry.tags.contains(&stream))).then_some(page)
     }
 }
 
