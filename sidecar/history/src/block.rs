@@ -18,7 +18,7 @@ use xxhash_rust::xxh3::xxh3_64_with_seed;
 use zstd::bulk::{Compressor, Decompressor};
 
 /// Every member compresses every entry, so speed counts for more than size.
-const COMPRESSION_LEVEL: i32 = 1;
+pub(crate) const COMPRESSION_LEVEL: i32 = 1;
 /// No block is larger, compressed or not: the largest has one entry.
 const MAX_BYTES: u64 = 2 * limits::ENTRY_BYTES as u64;
 /// Bytes between two calls of a [`WriteCheck`].

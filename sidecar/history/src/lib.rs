@@ -22,6 +22,7 @@ mod error;
 mod folder;
 mod footer;
 mod fuzzing;
+mod memory;
 mod postings;
 mod reader;
 mod rows;
@@ -36,6 +37,7 @@ pub use folder::{
     FOLDER, Import, Verifier, copy, copy_of, evict, list, path, remove_unfinished, sync, verify, verify_any,
 };
 pub use fuzzing::check_decoders;
+pub use memory::MemoryBlock;
 pub use reader::{BlockLocation, DataSource, FileReader};
 pub use rows::TypeSummary;
 pub use synod_index::Direction;

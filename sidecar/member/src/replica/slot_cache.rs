@@ -1,77 +1,36 @@
 //! Unsealed slots from which single entries were read, as loads of streams do. Without it, each such read would verify and
 //! decode a whole batch. A log whose readers only scan leaves it empty.
 
-use bytes::Bytes;
+use crate::storage::{LogReader, StorageError};
 use parking_lot::Mutex;
 use std::collections::BTreeMap;
-use synod_log::state_machine::grants::Owner;
-use synod_log::value::{Entry, LogEntry};
-use synod_log::{Index, Time};
+use synod_history::MemoryBlock;
+use synod_log::Index;
+use synod_log::value::LogEntry;
 
-/// Size above which the oldest slots are evicted, in bytes. It holds most entries between two seals.
-const MAX_BYTES: usize = 40 << 20;
-/// Approximate memory of a slot or a grant beside its content.
-const OVERHEAD_BYTES: usize = 128;
-
-/// The entries of a slot in one buffer, which takes less than half of the memory of decoded ones.
-#[derive(Debug)]
-struct PackedSlot {
-    time: Option<Time>,
-    content: Vec<u8>,
-    /// The start of each entry's fields and payload, and the end of the last entry.
-    offsets: Vec<u32>,
-    /// The grant of the entries from each position on.
-    grants: Vec<(usize, Owner)>,
-}
-
-impl PackedSlot {
-    fn new(entries: &[LogEntry]) -> PackedSlot {
-        let parts =
-            || entries.iter().flat_map(|logged| [logged.entry.encoded_fields(), &logged.entry.payload[..]]);
-        let mut content = Vec::with_capacity(parts().map(<[u8]>::len).sum());
-        let mut offsets = Vec::with_capacity(2 * entries.len() + 1);
-        for part in parts().chain([&[][..]]) {
-            offsets.push(content.len() as u32);
-            content.extend_from_slice(part);
-        }
-        let mut grants = Vec::<(usize, Owner)>::new();
-        for (position, LogEntry { entry, .. }) in entries.iter().enumerate() {
-            if grants.last().is_none_or(|(_, grant)| *grant != entry.grant) {
-                grants.push((position, entry.grant.clone()));
-            }
-        }
-        PackedSlot { time: entries.first().and_then(|logged| logged.time), content, offsets, grants }
-    }
-
-    fn memory(&self) -> usize {
-        self.content.len() + size_of_val(&self.offsets[..]) + OVERHEAD_BYTES * (1 + self.grants.len())
-    }
-
-    fn get(&self, position: usize) -> Option<LogEntry> {
-        let offsets: &[u32; 3] = self.offsets.get(position.checked_mul(2)?..)?.first_chunk()?;
-        let [start, middle, end] = offsets.map(|offset| offset as usize);
-        let mut payload = Bytes::copy_from_slice(&self.content[start..end]);
-        let fields = payload.split_to(middle - start);
-        let (_, grant) = &self.grants[self.grants.partition_point(|(first, _)| *first <= position) - 1];
-        Some(LogEntry { time: self.time, entry: Entry::from_parts(payload, fields, grant.clone()).ok()? })
-    }
-}
+/// Size above which the oldest blocks are evicted, in bytes. It holds the entries between two seals if they compress to a third.
+const MAX_BYTES: usize = 24 << 20;
+/// Approximate memory of a block beside its content.
+const OVERHEAD_BYTES: usize = 96;
+/// A slot with fewer entries is read about as quickly from the disk.
+const MIN_ENTRIES: usize = 8;
 
 #[derive(Debug, Default)]
 struct State {
-    /// By their first index.
-    slots: BTreeMap<Index, PackedSlot>,
+    /// By their last index.
+    blocks: BTreeMap<Index, MemoryBlock>,
     bytes: usize,
-    /// No slot that begins up to this index is kept.
-    trimmed: Index,
+    /// The last index that was trimmed or evicted. Older slots are not compressed again.
+    floor: Index,
 }
 
 impl State {
     fn evict(&mut self) {
-        while let Some(oldest) = self.slots.first_entry()
-            && (self.bytes > MAX_BYTES || *oldest.key() <= self.trimmed)
+        while let Some(oldest) = self.blocks.first_entry()
+            && (self.bytes > MAX_BYTES || *oldest.key() <= self.floor)
         {
-            self.bytes -= oldest.remove().memory();
+            self.floor = self.floor.max(*oldest.key());
+            self.bytes -= oldest.remove().bytes() + OVERHEAD_BYTES;
         }
     }
 }
@@ -81,26 +40,66 @@ impl State {
 pub(crate) struct SlotCache(Mutex<State>);
 
 impl SlotCache {
-    pub(crate) fn get(&self, index: Index) -> Option<LogEntry> {
+    /// [`LogReader::entries_at`], through the cache. Blocks.
+    pub(crate) fn entries_at(
+        &self,
+        reader: &LogReader,
+        indexes: &[Index],
+        bytes: usize,
+    ) -> Result<Vec<LogEntry>, StorageError> {
+        let (mut found, mut left) = (Vec::new(), bytes.max(1));
+        while left > 0 && found.len() < indexes.len() {
+            let rest = &indexes[found.len()..];
+            let mut more = self.block(rest[0]).map(|block| block.entries_at(rest)).unwrap_or_default();
+            if more.is_empty() {
+                let missing = 1 + rest[1..].iter().take_while(|index| self.block(**index).is_none()).count();
+                more = match reader
+                    .entries_at(&rest[..missing], left, |first, entries| self.insert(first, entries))
+                {
+                    // Return what can be read first; the next call reports the error.
+                    Err(_) if !found.is_empty() => break,
+                    read => read?,
+                };
+            }
+            found.extend(more.into_iter().take_while(|logged| {
+                let has_room = left > 0;
+                left = left.saturating_sub(logged.entry.size());
+                has_room
+            }));
+        }
+        Ok(found)
+    }
+
+    fn block(&self, index: Index) -> Option<MemoryBlock> {
         let state = self.0.lock();
-        let (first, slot) = state.slots.range(..=index).next_back()?;
-        slot.get(usize::try_from(index.0 - first.0).ok()?)
+        state
+            .blocks
+            .range(index..)
+            .next()
+            .map(|(_, block)| block)
+            .filter(|block| block.first <= index)
+            .cloned()
     }
 
     /// Adds all entries of the slot that begins at `first`.
-    pub(crate) fn insert(&self, first: Index, entries: &[LogEntry]) {
-        let slot = PackedSlot::new(entries);
+    fn insert(&self, first: Index, entries: &[LogEntry]) {
+        if entries.len() < MIN_ENTRIES || first <= self.0.lock().floor {
+            return;
+        }
+        let blocks = MemoryBlock::compress(first, entries).unwrap_or_default();
         let mut state = self.0.lock();
-        state.bytes += slot.memory();
-        let replaced = state.slots.insert(first, slot);
-        state.bytes -= replaced.map_or(0, |slot| slot.memory());
+        for block in blocks {
+            state.bytes += block.bytes() + OVERHEAD_BYTES;
+            let replaced = state.blocks.insert(block.last, block);
+            state.bytes -= replaced.map_or(0, |block| block.bytes() + OVERHEAD_BYTES);
+        }
         state.evict();
     }
 
     /// Drops the slots up to this index.
     pub(crate) fn trim(&self, through: Index) {
         let mut state = self.0.lock();
-        state.trimmed = state.trimmed.max(through);
+        state.floor = state.floor.max(through);
         state.evict();
     }
 }
@@ -108,36 +107,39 @@ impl SlotCache {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use bytes::Bytes;
     use std::sync::Arc;
+    use synod_log::Time;
+    use synod_log::value::Entry;
 
-    fn entry(bytes: usize, tags: &[String], grant: Option<&str>) -> LogEntry {
-        let mut entry = Entry::from(Bytes::from(vec![7; bytes])).with_tags("", tags).unwrap();
-        entry.grant = grant.map(|name| Arc::new(name.to_owned()));
+    /// Its payload does not compress.
+    fn entry(bytes: usize) -> LogEntry {
+        let mut payload = vec![0; bytes];
+        ring::rand::SecureRandom::fill(&ring::rand::SystemRandom::new(), &mut payload).unwrap();
+        let mut entry =
+            Entry::from(Bytes::from(payload)).with_tags("paid", &[format!("order:{bytes}")]).unwrap();
+        entry.grant = bytes.is_multiple_of(3).then(|| Arc::new("shop".to_owned()));
         LogEntry { time: Some(Time(9)), entry }
     }
 
     #[test]
     fn entries_are_returned_unchanged() {
-        let (cache, tags) = (SlotCache::default(), ["order:1".to_owned()]);
-        let slot = [
-            entry(3, &tags, Some("a")),
-            entry(0, &[], Some("a")),
-            entry(0, &tags, None),
-            entry(5, &[], Some("b")),
-        ];
+        let (cache, slot) = (SlotCache::default(), Vec::from_iter((0..200).map(entry)));
         cache.insert(Index(10), &slot);
-        assert_eq!(Vec::from_iter((10..14).map(|index| cache.get(Index(index)).unwrap())), slot);
-        assert_eq!([9, 14, 15, u64::MAX].map(|index| cache.get(Index(index))), [const { None }; 4]);
+        let get = |index| cache.block(index).unwrap().entries_at(&[index, Index(210), index]);
+        assert_eq!(Vec::from_iter((10..210).map(Index).flat_map(get)), slot);
+        assert!(cache.block(Index(9)).is_none() && cache.block(Index(210)).is_none());
     }
 
     #[test]
     fn oldest_and_trimmed_slots_are_dropped() {
-        let (cache, slot) = (SlotCache::default(), [entry(MAX_BYTES / 3, &[], None)]);
-        let cached = || Vec::from_iter((1..=3).filter(|index| cache.get(Index(*index)).is_some()));
-        [2, 2, 1, 3].into_iter().for_each(|first| cache.insert(Index(first), &slot));
-        assert_eq!(cached(), [2, 3]);
-        cache.trim(Index(2));
+        let (cache, slot) = (SlotCache::default(), vec![entry(MAX_BYTES / 30); 10]);
+        let cached =
+            || Vec::from_iter([1, 11, 21].into_iter().filter(|index| cache.block(Index(*index)).is_some()));
+        [11, 11, 1, 21].into_iter().for_each(|first| cache.insert(Index(first), &slot));
+        assert_eq!(cached(), [11, 21]);
+        cache.trim(Index(20));
         cache.insert(Index(1), &slot);
-        assert_eq!(cached(), [3]);
+        assert_eq!(cached(), [21]);
     }
 }

@@ -2,6 +2,7 @@
 
 use super::handle::{Command, Handle};
 use crate::storage::{LogReader, ScrubPosition, ScrubReport, StorageError};
+use std::sync::Arc;
 use std::time::Duration;
 use synod_log::value::LogEntry;
 use synod_log::{Index, Slot};
@@ -77,33 +78,28 @@ impl Handle {
         indexes: &[Index],
         bytes: usize,
     ) -> Result<Vec<LogEntry>, StorageError> {
-        let (mut found, mut missing, mut left) = (Vec::new(), Vec::new(), bytes.max(1));
-        for &index in indexes {
-            let recent = self.0.cache.entries(index..=index, 1, 1).ok().and_then(|mut found| found.pop());
-            let cached = recent.or_else(|| self.0.cache.slots.get(index));
-            match &cached {
-                Some(logged) => left = left.saturating_sub(logged.entry.size()),
-                None => missing.push(index),
+        let cached = |index: Index| self.0.cache.entries(index..=index, 1, 1).ok();
+        let (mut found, mut left) = (Vec::new(), bytes.max(1));
+        while let Some((next, rest)) = indexes[found.len()..].split_first().filter(|_| left > 0) {
+            let more = match cached(*next) {
+                Some(entry) => entry,
+                None => {
+                    let following = rest.iter().take_while(|index| cached(**index).is_none());
+                    let stored: Arc<[Index]> = std::iter::once(next).chain(following).copied().collect();
+                    let cache = self.0.cache.clone();
+                    self.read_stored(move |reader| cache.slots.entries_at(reader, &stored, left)).await?
+                }
+            };
+            if more.is_empty() {
+                return Err(StorageError::Damaged {
+                    what: "the log",
+                    why: format!("entry {next} is missing"),
+                });
             }
-            found.push(cached);
-            if left == 0 {
-                break;
-            }
+            left = left.saturating_sub(more.iter().map(|logged| logged.entry.size()).sum());
+            found.extend(more);
         }
-        let mut stored = Vec::new().into_iter();
-        if !missing.is_empty() {
-            let cache = self.0.cache.clone();
-            let insert = move |first: Index, entries: &[LogEntry]| cache.slots.insert(first, entries);
-            stored =
-                self.read_stored(move |reader| reader.entries_at(&missing, bytes, insert)).await?.into_iter();
-        }
-        let mut total = 0;
-        let entries = found.into_iter().map_while(|cached| cached.or_else(|| stored.next()));
-        Ok(Vec::from_iter(entries.take_while(|logged| {
-            let has_room = total < bytes.max(1);
-            total += logged.entry.size();
-            has_room
-        })))
+        Ok(found)
     }
 
     /// Reads entries from the disk, and asks the peers for a damaged row.
