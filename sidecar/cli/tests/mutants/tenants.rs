@@ -22,7 +22,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
         file: "net/access/quota.rs",
         original: "self.rows_percent.unwrap_or(DEFAULT_ROWS_PERCENT)",
         patched: "if ACTIVE { 100 } else { ORIGINAL }",
-        killed_by: "bounds::one_grant_takes_neither_a_table_nor_the_last_space",
+        killed_by: "bounds::revoked_grant_is_reported_and_released",
     },
     Mutant {
         name: "subscriptions-not-divided",
