@@ -131,20 +131,33 @@ func WithHeader(name, value string) AppendOption {
 
 // Append appends an entry exactly once, or says why not. It retries until the context's deadline.
 func (c *Client) Append(ctx context.Context, payload []byte, options ...AppendOption) (Appended, error) {
-	return c.Submit(ctx, []NewEntry{{Payload: payload}}, options...).Wait()
+	return c.AppendMany(ctx, []NewEntry{{Payload: payload}}, options...)
 }
 
 // AppendMany appends entries that get consecutive indexes: all of them or none. Together they have at most 1 MiB, and
 // there are at most 4,096.
 func (c *Client) AppendMany(ctx context.Context, entries []NewEntry, options ...AppendOption) (Appended, error) {
-	return c.Submit(ctx, entries, options...).Wait()
+	pending, task := c.begin(ctx, entries, options)
+	if task != nil {
+		task()
+	}
+	return pending.Wait()
 }
 
 // Submit begins an append and returns at once, so that one goroutine can have many in flight. They are in the log in the
 // order of these calls, unless they have keys. The entries are copied. If the context ends, the
 // append ends at once, but may have been appended or may still be.
 func (c *Client) Submit(ctx context.Context, entries []NewEntry, options ...AppendOption) *Pending {
-	pending := &Pending{client: c, done: make(chan struct{}), cancel: func() {}}
+	pending, task := c.begin(ctx, entries, options)
+	if task != nil {
+		c.appender.tasks.Go(task)
+	}
+	return pending
+}
+
+// begin validates and queues an append. One with a key has a task, which the caller must run.
+func (c *Client) begin(ctx context.Context, entries []NewEntry, options []AppendOption) (pending *Pending, task func()) {
+	pending = &Pending{client: c, done: make(chan struct{}), cancel: func() {}}
 	var set appendOptions
 	misuse := applyOptions(&set, options)
 	request, err := set.request(entries)
@@ -153,16 +166,13 @@ func (c *Client) Submit(ctx context.Context, entries []NewEntry, options ...Appe
 	}
 	if err != nil {
 		pending.finish(Appended{}, err.with(ErrNotAppended))
-		return pending
+		return pending, nil
 	}
-	ctx, pending.cancel = c.bounded(ctx)
-	end, _ := ctx.Deadline()
-	pending.deadline = beforeEnd(end)
+	pending.deadline = beforeEnd(c.deadline(ctx))
 	for _, job := range set.jobs {
 		job.acks.add(pending)
 	}
-	c.appender.push(ctx, pending, request)
-	return pending
+	return pending, c.appender.push(ctx, pending, request)
 }
 
 // beforeEnd is when the member should respond, so that its response arrives before the context ends.

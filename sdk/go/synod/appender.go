@@ -70,6 +70,7 @@ type waiter struct {
 // attempt is one attempt of an append with a key. The appender's lock guards its fields.
 type attempt struct {
 	request  *synodpb.AppendRequest
+	size     int
 	deadline time.Time
 	done     chan struct{}
 	result   result
@@ -109,31 +110,54 @@ func (a *appender) signal() {
 	}
 }
 
-// push queues an append. Without a key, its position in the queue is its position in the log.
-func (a *appender) push(ctx context.Context, caller *Pending, request *synodpb.AppendRequest) {
+// push queues an append without a key: its position in the queue is its position in the log. For one with a key it returns
+// the task that appends it.
+func (a *appender) push(ctx context.Context, caller *Pending, request *synodpb.AppendRequest) (task func()) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	if a.closing {
 		caller.finish(Appended{}, closed().with(ErrNotAppended))
-		return
+		return nil
 	}
 	a.started.Do(func() { a.tasks.Go(a.run) })
 	a.appends.Add(1)
-	cancel := caller.cancel
 	if request.GetKey() != nil {
-		caller.cancel = func() { cancel(); a.appends.Done() }
-		a.tasks.Go(func() { caller.finish(a.byKey(ctx, caller.deadline, request)) })
-		return
+		caller.cancel = a.appends.Done
+		return func() {
+			ctx, cancel := caller.client.bounded(ctx)
+			defer cancel()
+			caller.finish(a.byKey(ctx, caller.deadline, request))
+		}
 	}
 	a.ordered.waiting = append(a.ordered.waiting, newJob(caller, request))
-	stop := context.AfterFunc(ctx, func() {
+	a.watch(ctx, caller)
+	a.signal()
+	return nil
+}
+
+// watch fails an append when its context ends, or else after the client's timeout. A derived context would cost more
+// than the rest of a small append.
+func (a *appender) watch(ctx context.Context, caller *Pending) {
+	giveUp := func() {
 		a.mu.Lock()
 		defer a.mu.Unlock()
-		a.ordered.giveUp(caller, ctx.Err())
+		a.ordered.giveUp(caller, cmp.Or(ctx.Err(), context.DeadlineExceeded))
 		a.signal()
-	})
-	caller.cancel = func() { stop(); cancel(); a.appends.Done() }
-	a.signal()
+	}
+	var timer *time.Timer
+	if _, ok := ctx.Deadline(); !ok {
+		timer = time.AfterFunc(caller.client.timeout, giveUp)
+	}
+	stop := func() bool { return false }
+	if ctx.Done() != nil {
+		stop = context.AfterFunc(ctx, giveUp)
+	}
+	caller.cancel = func() {
+		if stop(); timer != nil {
+			timer.Stop()
+		}
+		a.appends.Done()
+	}
 }
 
 // run sends until the client is closed.
@@ -372,11 +396,9 @@ func (a *appender) openSession() {
 
 // byKey appends with a key, and retries until the deadline.
 func (a *appender) byKey(ctx context.Context, deadline time.Time, request *synodpb.AppendRequest) (Appended, error) {
-	ctx, unlink := linked(ctx, a.ctx)
-	defer unlink()
 	maybe := false
 	delays := appendBackoff()
-	failure := neverSent()
+	var failure *Error
 	for {
 		if attempt := a.enqueue(request, deadline); attempt != nil {
 			result := a.await(ctx, attempt)
@@ -384,7 +406,7 @@ func (a *appender) byKey(ctx context.Context, deadline time.Time, request *synod
 				return result.appended, nil
 			}
 			// An attempt that was never sent says less than the proxy's last cause.
-			if result.left || ctx.Err() == nil || failure.Reason != ErrUnreachable {
+			if result.left || ctx.Err() == nil || failure == nil || failure.Reason != ErrUnreachable {
 				failure = result.err
 			}
 			if result.left {
@@ -401,17 +423,26 @@ func (a *appender) byKey(ctx context.Context, deadline time.Time, request *synod
 					maybe = true
 				}
 			}
+		} else if failure == nil {
+			failure = neverSent()
 		}
 		if failure.endsAppends() {
 			return Appended{}, finalError(failure, maybe)
 		}
-		if !sleep(ctx, delays.after(failure.RetryAfter)) {
+		if !a.sleep(ctx, delays.after(failure.RetryAfter)) {
 			if a.ctx.Err() != nil {
 				return Appended{}, finalError(closed(), maybe)
 			}
 			return Appended{}, finalError(failure, maybe).because(cmp.Or(ctx.Err(), context.DeadlineExceeded))
 		}
 	}
+}
+
+// sleep also ends when the appender stops.
+func (a *appender) sleep(ctx context.Context, span time.Duration) bool {
+	ctx, unlink := linked(ctx, a.ctx)
+	defer unlink()
+	return sleep(ctx, span)
 }
 
 // enqueue queues one attempt. It returns nil if too many bytes are in flight.
@@ -423,7 +454,7 @@ func (a *appender) enqueue(request *synodpb.AppendRequest, deadline time.Time) *
 		return nil
 	}
 	a.freeBytes -= size
-	attempt := &attempt{request: request, deadline: deadline, done: make(chan struct{})}
+	attempt := &attempt{request: request, size: size, deadline: deadline, done: make(chan struct{})}
 	a.keyed = append(a.keyed, attempt)
 	a.signal()
 	return attempt
@@ -436,10 +467,11 @@ func (a *appender) await(ctx context.Context, attempt *attempt) result {
 	select {
 	case <-attempt.done:
 	case <-ctx.Done():
+	case <-a.ctx.Done():
 	}
 	a.mu.Lock()
 	defer a.mu.Unlock()
-	a.freeBytes += sizeOf(attempt.request)
+	a.freeBytes += attempt.size
 	select {
 	case <-attempt.done:
 		return attempt.result

@@ -80,6 +80,9 @@ type Client struct {
 	schedules   synodpb.SchedulesClient
 	checkpoints synodpb.CheckpointsClient
 
+	// requests is the connection of all but appends and checkpoints.
+	requests grpc.ClientConnInterface
+	batcher  batcher
 	appender *appender
 	// seen is the highest index that was acknowledged or read.
 	seen atomic.Uint64
@@ -174,6 +177,7 @@ func NewClient(options ...Option) (*Client, error) {
 	}
 	appends, requests, checkpoints := client.connections[0], client.connections[1], client.connections[2]
 	client.ctx, client.cancel = context.WithCancelCause(context.Background())
+	client.requests, client.batcher.client = requests, client
 	client.log = synodpb.NewLogClient(requests)
 	client.cluster = synodpb.NewClusterClient(requests)
 	client.consumers = synodpb.NewConsumersClient(requests)

@@ -5,8 +5,10 @@ import (
 	"context"
 	"iter"
 	"math"
+	"slices"
 	"time"
 
+	"google.golang.org/grpc"
 	"google.golang.org/protobuf/types/known/durationpb"
 	"google.golang.org/protobuf/types/known/timestamppb"
 
@@ -184,9 +186,12 @@ func (c *Client) Read(ctx context.Context, options ...ReadOption) iter.Seq2[Entr
 	set := readOptions{limit: math.MaxUint64}
 	misuse := cmp.Or(validContext(ctx), set.apply(options))
 	return func(yield func(Entry, error) bool) {
+		each := func(entries []Entry) bool {
+			return !slices.ContainsFunc(entries, func(entry Entry) bool { return !yield(entry, nil) })
+		}
 		if misuse != nil {
 			yield(Entry{}, misuse)
-		} else if _, err := c.pages(ctx, set, yield); err != nil {
+		} else if _, err := c.pages(ctx, set, c.readPage, each); err != nil {
 			yield(Entry{}, err)
 		}
 	}
@@ -217,8 +222,12 @@ func (c *Client) load(ctx context.Context, query Query, options []ReadOption) (m
 		return matches{}, invalid("the options of Load are a Consistency and FromIndex: use Read for a part of the entries")
 	}
 	var entries []Entry
-	through, err := c.pages(ctx, set, func(entry Entry, _ error) bool {
-		entries = append(entries, entry)
+	through, err := c.pages(ctx, set, c.batcher.readPage, func(next []Entry) bool {
+		if entries == nil {
+			entries = next
+		} else {
+			entries = append(entries, next...)
+		}
 		return true
 	})
 	if err != nil {
@@ -227,8 +236,18 @@ func (c *Client) load(ctx context.Context, query Query, options []ReadOption) (m
 	return matches{entries: entries, before: set.start.index - 1, through: through}, nil
 }
 
+// pageReader requests a page, with retries.
+type pageReader func(context.Context, *synodpb.ReadRequest) (*page, error)
+
+func (c *Client) readPage(ctx context.Context, request *synodpb.ReadRequest) (*page, error) {
+	return retry(ctx, c, func(ctx context.Context, request *synodpb.ReadRequest, _ ...grpc.CallOption) (*page, error) {
+		response := &page{}
+		return response, c.requests.Invoke(ctx, synodpb.Log_Read_FullMethodName, request, response, withEntryCodec)
+	}, request)
+}
+
 // firstPage returns the first page of a read, and the index of its first entry.
-func (c *Client) firstPage(ctx context.Context, set readOptions) (*synodpb.ReadResponse, uint64, error) {
+func (c *Client) firstPage(ctx context.Context, set readOptions, read pageReader) (*page, uint64, error) {
 	request := set.request(0, c.wire(set.consistency))
 	if set.start != nil {
 		request.From = set.start.index
@@ -238,7 +257,7 @@ func (c *Client) firstPage(ctx context.Context, set readOptions) (*synodpb.ReadR
 		request.From = 1
 	}
 	for {
-		page, err := retry(ctx, c, c.log.Read, request)
+		page, err := read(ctx, request)
 		if err != nil {
 			if failure := failed(err); fromFirst && failure.Reason == ErrCompacted && failure.FirstIndex > request.From {
 				request.From = failure.FirstIndex
@@ -261,35 +280,45 @@ func pageLimit(left uint64) uint64 {
 
 // pages yields entries until the caller stops, the read ends or a request fails. It returns the end of the log at the
 // first page. A page may be empty before the end.
-func (c *Client) pages(ctx context.Context, set readOptions, yield func(Entry, error) bool) (uint64, error) {
+func (c *Client) pages(ctx context.Context, set readOptions, read pageReader, yield func([]Entry) bool) (uint64, error) {
 	if set.limit == 0 {
 		return 0, nil
 	}
-	page, due, err := c.firstPage(ctx, set)
+	page, due, err := c.firstPage(ctx, set, read)
+	if err != nil {
+		return 0, err
+	}
 	// The first page fixes the end; the others must only not be older.
 	last, allowsGaps := page.GetLastIndex(), set.filter != nil || !set.mode.has(Raw)
 	c.NotBefore(last)
 	for err == nil {
-		for _, wire := range page.GetEntries() {
-			index := wire.GetIndex()
+		count := 0
+		for ; count < len(page.entries) && set.limit > 0; count, set.limit = count+1, set.limit-1 {
+			index := page.entries[count].Index
 			if isAhead := (index > due) != set.reverse; index != due && !(allowsGaps && isAhead) {
-				return last, outOfOrder(index, due)
+				err = outOfOrder(index, due)
+			}
+			if err != nil || index > last {
+				break
 			}
 			if due = index + 1; set.reverse {
 				due = index - 1
 			}
-			if set.limit--; index > last || !yield(entryOf(wire), nil) || set.limit == 0 {
-				return last, nil
-			}
+		}
+		if count > 0 && !yield(page.entries[:count]) {
+			return last, nil
+		}
+		if count < len(page.entries) || set.limit == 0 {
+			return last, err
 		}
 		if allowsGaps {
 			due = page.GetNext()
 		}
-		if due > last || page.GetNext() == 0 || len(page.GetEntries()) == 0 && !allowsGaps {
+		if due > last || page.GetNext() == 0 || len(page.entries) == 0 && !allowsGaps {
 			return last, nil
 		}
 		request := set.request(due, atLeast(last))
-		page, err = retry(ctx, c, c.log.Read, request)
+		page, err = read(ctx, request)
 	}
 	return last, err
 }

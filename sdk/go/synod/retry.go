@@ -94,6 +94,14 @@ func (c *Client) bounded(ctx context.Context) (context.Context, context.CancelFu
 	return context.WithTimeout(ctx, c.timeout)
 }
 
+// deadline is that of a request which begins now.
+func (c *Client) deadline(ctx context.Context) time.Time {
+	if end, ok := ctx.Deadline(); ok {
+		return end
+	}
+	return time.Now().Add(c.timeout)
+}
+
 // retryIfValid is retry, unless misuse is set.
 func retryIfValid[Q, A any](
 	ctx context.Context, c *Client, misuse *Error, rpc func(context.Context, Q, ...grpc.CallOption) (*A, error), request Q,

@@ -113,17 +113,21 @@ func (s *Stream) earlierVersion(ctx context.Context, empty matches) (uint64, err
 
 // Append appends an entry with the stream's tag. LastIndex of the result is the new version.
 func (s *Stream) Append(ctx context.Context, payload []byte, options ...AppendOption) (Appended, error) {
-	return s.Submit(ctx, []NewEntry{{Payload: payload}}, options...).Wait()
+	return s.AppendMany(ctx, []NewEntry{{Payload: payload}}, options...)
 }
 
 // AppendMany appends entries with the stream's tag: see [Client.AppendMany].
 func (s *Stream) AppendMany(ctx context.Context, entries []NewEntry, options ...AppendOption) (Appended, error) {
-	return s.Submit(ctx, entries, options...).Wait()
+	return s.client.AppendMany(ctx, entries, s.appendOptions(options)...)
 }
 
 // Submit begins an append of entries with the stream's tag: see [Client.Submit].
 func (s *Stream) Submit(ctx context.Context, entries []NewEntry, options ...AppendOption) *Pending {
-	return s.client.Submit(ctx, entries, append(slices.Clip(options), func(a *appendOptions) { a.stream = &s.tag })...)
+	return s.client.Submit(ctx, entries, s.appendOptions(options)...)
+}
+
+func (s *Stream) appendOptions(options []AppendOption) []AppendOption {
+	return append(slices.Clip(options), func(a *appendOptions) { a.stream = &s.tag })
 }
 
 // Delete deletes the stream by appending a tombstone; it takes [WithExpectedVersion]. The stream's entries are hidden at

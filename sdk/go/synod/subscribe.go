@@ -5,6 +5,7 @@ import (
 	"context"
 	"io"
 	"iter"
+	"slices"
 	"sync/atomic"
 	"time"
 
@@ -22,6 +23,7 @@ type Start struct {
 	kind     startKind
 	index    uint64
 	consumer string
+	count    uint64
 	time     time.Time
 }
 
@@ -33,6 +35,7 @@ const (
 	fromNow
 	fromConsumer
 	fromTime
+	fromLast
 )
 
 // FromIndex starts at an index, from 1.
@@ -50,12 +53,17 @@ func FromConsumer(name string) Start { return Start{kind: fromConsumer, consumer
 // FromTime starts a subscription at the first entry of that time or later, even if it is still to come.
 func FromTime(at time.Time) Start { return Start{kind: fromTime, time: at} }
 
+// FromLast starts a subscription with the last count matches, at least 1, or with all if there are fewer.
+func FromLast(count uint64) Start { return Start{kind: fromLast, count: count} }
+
 func (s Start) validate() *Error {
 	switch {
 	case s.kind == 0:
 		return invalid("start is the zero value: use FromFirst, FromIndex or another Start")
 	case s.kind == fromIndex && s.index == 0:
 		return invalid("the index of FromIndex must be at least 1: FromFirst starts at the first retained entry")
+	case s.kind == fromLast && s.count == 0:
+		return invalid("the count of FromLast must be at least 1: use FromNow for none")
 	case s.kind == fromTime && s.time.Unix() < 0:
 		return invalid("the time of FromTime must not be before 1970, as %v is", s.time)
 	}
@@ -136,8 +144,10 @@ func (o *subscribeOptions) apply(options []SubscribeOption) (err *Error) {
 type Subscription struct {
 	client *Client
 	cancel context.CancelFunc
-	// entries has no buffer, so an entry is either with a caller or still here.
-	entries  chan delivery
+	// offered holds the entries that callers may take. A caller takes the first, and puts the others back or signals
+	// drained. So goroutines switch once for a page.
+	offered  chan delivery
+	drained  chan struct{}
 	accepted chan struct{}
 	caughtUp atomic.Bool
 	through  atomic.Uint64
@@ -154,13 +164,13 @@ type Subscription struct {
 	lostAt  time.Time
 	// notBefore is the time of FromTime once start is an index. Earlier entries are dropped.
 	notBefore time.Time
-	// held is the last entry received, until it is known whether it ends the backlog.
-	held *Entry
+	// held are the entries that were received and not returned. The last stays until it is known whether it ends the backlog.
+	held []Entry
 }
 
-// delivery is an entry, and whether the subscription has caught up with it.
+// delivery is at least one entry, and whether the subscription has caught up with the last.
 type delivery struct {
-	entry    Entry
+	entries  []Entry
 	caughtUp bool
 }
 
@@ -168,14 +178,19 @@ type delivery struct {
 // bounds only this call.
 func (c *Client) Subscribe(ctx context.Context, start Start, options ...SubscribeOption) (*Subscription, error) {
 	s := &Subscription{
-		client: c, entries: make(chan delivery), accepted: make(chan struct{}), done: make(chan struct{}),
-		start: start, delays: newBackoff(),
+		client: c, offered: make(chan delivery, 1), drained: make(chan struct{}, 1),
+		accepted: make(chan struct{}), done: make(chan struct{}), start: start, delays: newBackoff(),
 	}
 	if err := cmp.Or(validContext(ctx), start.validate(), s.options.apply(options)); err != nil {
 		return nil, err
 	}
 	ctx, cancel := c.bounded(ctx)
 	defer cancel()
+	if start.kind == fromLast {
+		if err := s.startWithLast(ctx, start.count); err != nil {
+			return nil, err
+		}
+	}
 	if s.options.untilTail {
 		// As an index, the end stays the same after a reconnect.
 		tail, err := c.Tail(ctx, Linearizable)
@@ -207,6 +222,27 @@ func (c *Client) Subscribe(ctx context.Context, start Start, options ...Subscrib
 	return s, nil
 }
 
+// startWithLast sets the start to the index at which the last count matches begin.
+func (s *Subscription) startWithLast(ctx context.Context, count uint64) error {
+	// The tail comes first, so that an entry that is appended meanwhile is not skipped.
+	tail, err := s.client.Tail(ctx, Linearizable)
+	if err != nil {
+		return err
+	}
+	s.start = FromIndex(tail + 1)
+	options := []ReadOption{Reverse(), Limit(count), cmp.Or(s.options.mode&Raw, RetainedOnly)}
+	for _, query := range s.options.queries {
+		options = append(options, query)
+	}
+	for entry, err := range s.client.Read(ctx, options...) {
+		if err != nil {
+			return err
+		}
+		s.start = FromIndex(entry.Index)
+	}
+	return nil
+}
+
 // Next returns the next entry, or [io.EOF] at the subscription's end and after Close. It waits until the context ends;
 // the client's timeout does not apply. Such an error loses no entry, and Next can be called again. Any other error is
 // final, and is returned by every later call.
@@ -218,12 +254,14 @@ func (s *Subscription) Next(ctx context.Context) (Entry, error) {
 		return Entry{}, interrupted(ctx)
 	}
 	select {
-	case next := <-s.entries:
-		if next.caughtUp {
-			s.caughtUp.Store(true)
-		}
-		raise(&s.through, next.entry.Index)
-		return next.entry, nil
+	case next := <-s.offered:
+		return s.takeFirst(next), nil
+	default:
+		// A select with several channels costs more than decoding an entry.
+	}
+	select {
+	case next := <-s.offered:
+		return s.takeFirst(next), nil
 	case <-s.done:
 		return Entry{}, s.err
 	case <-ctx.Done():
@@ -232,6 +270,20 @@ func (s *Subscription) Next(ctx context.Context) (Entry, error) {
 		}
 		return Entry{}, interrupted(ctx)
 	}
+}
+
+func (s *Subscription) takeFirst(next delivery) Entry {
+	entry := next.entries[0]
+	raise(&s.through, entry.Index)
+	if next.entries = next.entries[1:]; len(next.entries) > 0 {
+		s.offered <- next
+		return entry
+	}
+	if next.caughtUp {
+		s.caughtUp.Store(true)
+	}
+	s.drained <- struct{}{}
+	return entry
 }
 
 // All iterates over [Subscription.Next] until the end. An error is the last element. Leaving the loop does not close the
@@ -259,8 +311,8 @@ func (s *Subscription) Through() uint64 { return s.through.Load() }
 // updateThrough publishes how far the entries have been delivered.
 func (s *Subscription) updateThrough() {
 	next := max(s.start.index, 1)
-	if s.held != nil {
-		next = s.held.Index
+	if len(s.held) > 0 {
+		next = s.held[0].Index
 	}
 	if until := s.options.until; until != nil && next > *until {
 		raise(&s.through, *until)
@@ -320,6 +372,13 @@ func (s *Subscription) reconnects(failure *Error) bool {
 	return !failure.final()
 }
 
+func (s *Subscription) open(
+	ctx context.Context, request *synodpb.SubscribeRequest, _ ...grpc.CallOption,
+) (grpc.ServerStreamingClient[subscribePage], error) {
+	stream, err := s.client.log.Subscribe(ctx, request, withEntryCodec)
+	return &grpc.GenericClientStream[synodpb.SubscribeRequest, subscribePage]{ClientStream: stream}, err
+}
+
 // receive delivers entries until a stream fails. It returns nil at the subscription's end.
 func (s *Subscription) receive(ctx context.Context) *Error {
 	request, until := s.start.request(), s.options.until
@@ -332,7 +391,7 @@ func (s *Subscription) receive(ctx context.Context) *Error {
 	}
 	reopen := false
 	request.Query, request.RetainedOnly, request.Raw = s.options.filter, s.options.mode.has(RetainedOnly), s.options.mode.has(Raw)
-	for message, err := range messages(ctx, s.client.log.Subscribe, request) {
+	for message, err := range messages(ctx, s.open, request) {
 		if err != nil {
 			failure = err
 			break
@@ -353,38 +412,27 @@ func (s *Subscription) receive(ctx context.Context) *Error {
 		return s.receive(ctx)
 	}
 	defer s.updateThrough()
-	return cmp.Or(s.release(ctx, failure == nil && s.options.untilTail), failure)
+	return cmp.Or(s.release(ctx, len(s.held), failure == nil && s.options.untilTail), failure)
 }
 
 // handle delivers the entries of a message. During the backlog it holds back the last one, as the next message comes at
 // once and says whether the subscription has caught up with it.
-func (s *Subscription) handle(ctx context.Context, message *synodpb.SubscribeResponse) *Error {
+func (s *Subscription) handle(ctx context.Context, message *subscribePage) *Error {
 	s.delays, s.lostAt = newBackoff(), time.Time{}
 	if event := message.GetCaughtUp(); event != nil {
 		// If no entry has fixed the start yet, this does.
 		if s.start.kind != fromIndex {
 			s.notBefore, s.start = s.start.time, FromIndex(event.GetLastIndex()+1)
 		}
-		if err := s.release(ctx, true); err != nil {
+		if err := s.release(ctx, len(s.held), true); err != nil {
 			return err
 		}
 		s.caughtUp.Store(true)
 	}
 	s.accept()
 	allowsGaps := s.options.filter != nil || !s.options.mode.has(Raw)
-	for _, wire := range message.GetEntries() {
-		index, due := wire.GetIndex(), s.start.index
-		if s.start.kind == fromIndex && index != due && !(allowsGaps && index > due) {
-			return outOfOrder(index, due)
-		}
-		if err := s.release(ctx, false); err != nil {
-			return err
-		}
-		s.client.NotBefore(index)
-		s.start = FromIndex(index + 1)
-		if entry := entryOf(wire); !entry.Time.Before(s.notBefore) {
-			s.held = &entry
-		}
+	if err := s.hold(ctx, message.entries, allowsGaps); err != nil {
+		return err
 	}
 	if through := message.GetThrough(); allowsGaps && through >= max(s.start.index, 1) {
 		if s.start.kind == fromTime {
@@ -393,24 +441,57 @@ func (s *Subscription) handle(ctx context.Context, message *synodpb.SubscribeRes
 		s.start = FromIndex(through + 1)
 	}
 	if s.caughtUp.Load() {
-		return s.release(ctx, false)
+		return s.release(ctx, len(s.held), false)
 	}
-	return nil
+	return s.release(ctx, len(s.held)-1, false)
 }
 
-// release delivers the entry that is held back, if there is one.
-func (s *Subscription) release(ctx context.Context, caughtUp bool) *Error {
-	if s.held == nil {
+// hold delivers what is held, and then holds these entries, as far as they are in order.
+func (s *Subscription) hold(ctx context.Context, entries []Entry, allowsGaps bool) (err *Error) {
+	if len(entries) == 0 {
+		return nil
+	}
+	if err := s.release(ctx, len(s.held), false); err != nil {
+		return err
+	}
+	for at := range entries {
+		index, due := entries[at].Index, s.start.index
+		if s.start.kind == fromIndex && index != due && !(allowsGaps && index > due) {
+			entries, err = entries[:at], outOfOrder(index, due)
+			break
+		}
+		s.start = FromIndex(index + 1)
+	}
+	if len(entries) > 0 {
+		s.client.NotBefore(entries[len(entries)-1].Index)
+	}
+	if s.held = entries; !s.notBefore.IsZero() {
+		s.held = slices.DeleteFunc(entries, func(entry Entry) bool { return entry.Time.Before(s.notBefore) })
+	}
+	return err
+}
+
+// release delivers the first count entries that are held, and waits until callers have taken them.
+func (s *Subscription) release(ctx context.Context, count int, caughtUp bool) (err *Error) {
+	if count <= 0 {
 		return nil
 	}
 	s.updateThrough()
+	s.offered <- delivery{entries: s.held[:count], caughtUp: caughtUp}
 	select {
-	case s.entries <- delivery{entry: *s.held, caughtUp: caughtUp}:
-		s.held = nil
-		return nil
+	case <-s.drained:
 	case <-ctx.Done():
-		return interrupted(ctx)
+		select {
+		case <-s.drained:
+		case left := <-s.offered:
+			count, err = count-len(left.entries), interrupted(ctx)
+		}
 	}
+	if s.held = s.held[count:]; len(s.held) == 0 {
+		// An idle subscription keeps no page in memory.
+		s.held = nil
+	}
+	return err
 }
 
 // messages iterates over a server stream. It fails if the member sends nothing for too long.

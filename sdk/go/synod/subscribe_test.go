@@ -3,6 +3,7 @@ package synod_test
 import (
 	"context"
 	"errors"
+	"io"
 	"net"
 	"path/filepath"
 	"testing"
@@ -110,5 +111,19 @@ func TestStartAtATimeContinuesFromAnIndex(t *testing.T) {
 		if entry, err := subscription.Next(ctx); !errors.Is(err, synod.ErrTransport) {
 			t.Errorf("at the end: %d, %v", entry.Index, err)
 		}
+	}
+}
+
+func TestCloseInsideAPageKeepsThroughAtTheLastReturnedEntry(t *testing.T) {
+	client, ctx := serve(t, func(server *grpc.Server) { synodpb.RegisterLogServer(server, timedLog{}) }), within(t, time.Minute)
+	subscription, err := client.Subscribe(ctx, synod.FromIndex(6))
+	if err != nil {
+		t.Fatal(err)
+	}
+	if _, err := subscription.Next(ctx); errors.Join(err, subscription.Close()) != nil {
+		t.Fatal(err)
+	}
+	if entry, err := subscription.Next(ctx); err != io.EOF || subscription.Through() != 6 {
+		t.Errorf("entry %d, through %d: %v", entry.Index, subscription.Through(), err)
 	}
 }

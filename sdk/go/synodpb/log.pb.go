@@ -1764,7 +1764,9 @@ type ReadRange struct {
 	// The index of the first entry, from 1.
 	From uint64 `protobuf:"varint,1,opt,name=from,proto3" json:"from,omitempty"`
 	// Maximum number of entries, up to 4,096; 0 for the default, 1,024.
-	Limit         uint64 `protobuf:"varint,2,opt,name=limit,proto3" json:"limit,omitempty"`
+	Limit uint64 `protobuf:"varint,2,opt,name=limit,proto3" json:"limit,omitempty"`
+	// Return only the entries with this tag, as a query for it does; empty for all entries.
+	Stream        string `protobuf:"bytes,3,opt,name=stream,proto3" json:"stream,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1813,11 +1815,19 @@ func (x *ReadRange) GetLimit() uint64 {
 	return 0
 }
 
+func (x *ReadRange) GetStream() string {
+	if x != nil {
+		return x.Stream
+	}
+	return ""
+}
+
 // The pages of a batch, about 1 MiB together.
 type ReadBatchResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// A page for each range, in their order. A page whose `next` is 0 was not served, because the response was full, 16
-	// others came from the disk, or its start is compacted or unreadable. `Read` returns that page, or the error.
+	// A page for each range, in their order. A page whose `next` is 0 was not served, because the batch had used its
+	// budget of memory or disk reads, or the range is invalid, denied, compacted or unreadable. `Read` returns that
+	// page, or the error.
 	Pages         []*ReadResponse `protobuf:"bytes,1,rep,name=pages,proto3" json:"pages,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -3004,10 +3014,11 @@ const file_synod_v1_log_proto_rawDesc = "" +
 	" \x01(\bR\x03raw\"x\n" +
 	"\x10ReadBatchRequest\x12+\n" +
 	"\x06ranges\x18\x01 \x03(\v2\x13.synod.v1.ReadRangeR\x06ranges\x127\n" +
-	"\vconsistency\x18\x02 \x01(\v2\x15.synod.v1.ConsistencyR\vconsistency\"5\n" +
+	"\vconsistency\x18\x02 \x01(\v2\x15.synod.v1.ConsistencyR\vconsistency\"M\n" +
 	"\tReadRange\x12\x12\n" +
 	"\x04from\x18\x01 \x01(\x04R\x04from\x12\x14\n" +
-	"\x05limit\x18\x02 \x01(\x04R\x05limit\"A\n" +
+	"\x05limit\x18\x02 \x01(\x04R\x05limit\x12\x16\n" +
+	"\x06stream\x18\x03 \x01(\tR\x06stream\"A\n" +
 	"\x11ReadBatchResponse\x12,\n" +
 	"\x05pages\x18\x01 \x03(\v2\x16.synod.v1.ReadResponseR\x05pages\"\xa7\x01\n" +
 	"\fReadResponse\x12)\n" +

@@ -1,0 +1,130 @@
+package synod
+
+import (
+	"context"
+	"slices"
+	"strings"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"synod.dev/sdk/go/synodpb"
+)
+
+const (
+	// A member serves a batch on one thread, so several small ones are faster than a large one.
+	batchLoads, batchesInFlight = 64, 4
+
+	tagBytes = 255
+	// batchTimeout is the longest time that a load waits for a batch.
+	batchTimeout = 500 * time.Millisecond
+)
+
+// batcher combines concurrent loads of streams into one request, which costs far more than their entries.
+//
+// A few batches are in flight, and the loads that begin meanwhile go into the next one. So a batch is sent after all its loads
+// have begun, and is linearizable for each. Whatever it does not serve is sent again alone, so errors and retries are
+// those of a single read.
+type batcher struct {
+	client     *Client
+	inProgress atomic.Int64
+
+	mu sync.Mutex
+	// waiting are the batches that have not been sent.
+	waiting []*loadBatch
+	senders int
+}
+
+type loadBatch struct {
+	ranges   []*synodpb.ReadRange
+	deadline time.Time
+	// done is closed when pages is set.
+	done  chan struct{}
+	pages pageBatch
+}
+
+// streamOf returns the tag of a linearizable load of one stream, or else "".
+func streamOf(load *synodpb.ReadRequest) string {
+	items := load.GetQuery().GetItems()
+	if load.Consistency != nil || len(items) != 1 || len(items[0].Types) > 0 || len(items[0].Tags) != 1 {
+		return ""
+	}
+	if tag := items[0].Tags[0]; len(tag) <= tagBytes && !strings.HasSuffix(tag, "*") {
+		return tag
+	}
+	return ""
+}
+
+// readPage returns the response to a load's request. A lone load is not batched: it would only pay for the handover.
+func (b *batcher) readPage(ctx context.Context, load *synodpb.ReadRequest) (*page, error) {
+	isAlone, stream := b.inProgress.Add(1) == 1, streamOf(load)
+	defer b.inProgress.Add(-1)
+	if isAlone || stream == "" || ctx.Err() != nil {
+		return b.client.readPage(ctx, load)
+	}
+	deadline := b.client.deadline(ctx)
+	var halfTime <-chan time.Time
+	if half := time.Until(deadline) / 2; half < batchTimeout {
+		halfTime = time.After(half)
+	}
+	batch, position := b.join(&synodpb.ReadRange{From: load.From, Stream: stream})
+	select {
+	case <-batch.done:
+		if position < len(batch.pages) && isServed(batch.pages[position], stream) {
+			return batch.pages[position], nil
+		}
+	case <-halfTime:
+	case <-ctx.Done():
+	}
+	ctx, cancel := context.WithDeadline(ctx, deadline)
+	defer cancel()
+	return b.client.readPage(ctx, load)
+}
+
+// isServed checks the tags too, because a member of version 0.1.0 ignores the stream of a range.
+func isServed(page *page, stream string) bool {
+	return page.Next != 0 && !slices.ContainsFunc(page.entries, func(entry Entry) bool { return !slices.Contains(entry.Tags, stream) })
+}
+
+func (b *batcher) join(wanted *synodpb.ReadRange) (batch *loadBatch, position int) {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	if len(b.waiting) == 0 || len(b.waiting[len(b.waiting)-1].ranges) == batchLoads {
+		batch = &loadBatch{deadline: time.Now().Add(batchTimeout), done: make(chan struct{})}
+		if b.senders < batchesInFlight {
+			if !b.client.spawn(b.send) {
+				close(batch.done)
+				return batch, 0
+			}
+			b.senders++
+		}
+		b.waiting = append(b.waiting, batch)
+	}
+	batch = b.waiting[len(b.waiting)-1]
+	batch.ranges = append(batch.ranges, wanted)
+	return batch, len(batch.ranges) - 1
+}
+
+func (b *batcher) take() *loadBatch {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	if len(b.waiting) == 0 {
+		b.senders--
+		return nil
+	}
+	batch := b.waiting[0]
+	b.waiting = slices.Delete(b.waiting, 0, 1)
+	return batch
+}
+
+func (b *batcher) send() {
+	for batch := b.take(); batch != nil; batch = b.take() {
+		ctx, cancel := context.WithDeadline(b.client.ctx, batch.deadline)
+		request := &synodpb.ReadBatchRequest{Ranges: batch.ranges}
+		if b.client.requests.Invoke(ctx, synodpb.Log_ReadBatch_FullMethodName, request, &batch.pages, withEntryCodec) != nil {
+			batch.pages = nil
+		}
+		cancel()
+		close(batch.done)
+	}
+}

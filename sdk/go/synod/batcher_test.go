@@ -1,0 +1,78 @@
+package synod
+
+import (
+	"context"
+	"errors"
+	"slices"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"google.golang.org/grpc"
+
+	"synod.dev/sdk/go/synodpb"
+)
+
+// batchingMember never responds for the stream "first", and responds to other batches when it is told to.
+type batchingMember struct {
+	grpc.ClientConnInterface
+	responses chan pageBatch
+}
+
+func pageWith(tag, payload string) *page {
+	return &page{synodpb.ReadResponse{Next: 2, LastIndex: 1}, []Entry{{Index: 1, Tags: []string{tag}, Payload: []byte(payload)}}}
+}
+
+func (m batchingMember) Invoke(ctx context.Context, _ string, request, response any, _ ...grpc.CallOption) error {
+	if batch, ok := response.(*pageBatch); ok {
+		if request.(*synodpb.ReadBatchRequest).Ranges[0].Stream == "first" {
+			m.responses = nil
+		}
+		select {
+		case *batch = <-m.responses:
+		case <-ctx.Done():
+		}
+	} else if streamOf(request.(*synodpb.ReadRequest)) == "first" {
+		<-ctx.Done()
+	} else {
+		alone := response.(*page)
+		alone.LastIndex, alone.entries = 1, pageWith("", "alone").entries
+	}
+	return ctx.Err()
+}
+
+func TestLoadsShareTheNextBatchAndWhatItDoesNotServeIsReadAlone(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		member := batchingMember{responses: make(chan pageBatch)}
+		client := &Client{timeout: time.Minute, requests: member}
+		client.batcher.client = client
+		client.ctx, client.cancel = context.WithCancelCause(t.Context())
+		load := func(tag string) chan string {
+			result := make(chan string, 1)
+			go func() {
+				defer close(result)
+				if entries, _, err := client.Stream(tag).Load(t.Context()); err == nil {
+					result <- entries[0].Text()
+				} else if errors.Is(err, ErrClosed) {
+					result <- "closed"
+				}
+			}()
+			synctest.Wait()
+			return result
+		}
+		first := load("first")
+		for range batchesInFlight - 1 {
+			load("first")
+		}
+		sent, late, unserved, ignored := load("a"), load("a"), load("b"), load("c")
+		member.responses <- pageBatch{pageWith("a", "batch 1")}
+		member.responses <- pageBatch{pageWith("a", "batch 2"), {}, pageWith("a", "another stream")}
+		got := []string{<-sent, <-late, <-unserved, <-ignored, <-load("timed out")}
+		waiting := load("d")
+		client.cancel(abort{closed()})
+		got = append(got, <-waiting, <-first)
+		if want := []string{"batch 1", "batch 2", "alone", "alone", "alone", "closed", "closed"}; !slices.Equal(got, want) {
+			t.Errorf("got %q, want %q", got, want)
+		}
+	})
+}
