@@ -6,6 +6,7 @@ import asyncio
 import multiprocessing
 import os
 import signal
+import threading
 import time
 from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
@@ -124,3 +125,35 @@ def test_a_cancelled_async_worker_finishes_its_job(synod_cluster, synod_log: syn
     state = queue.get()
     assert (state.acknowledged, state.backlog, state.leased) == (1, 1, 0)
     queue.delete()
+
+
+def test_concurrent_loads_are_batched_and_what_is_not_served_is_read_alone(tmp_path, monkeypatch):
+    monkeypatch.setattr("synod._batcher._TIMEOUT", 60)
+    started, finish = threading.Event(), threading.Event()
+
+    def page(tag, payload):
+        return log_pb2.ReadResponse(entries=[log_pb2.Entry(index=1, tags=[tag], payload=payload)], next=2, last_index=1)
+
+    def read(request, _):
+        if (tag := request.query.items[0].tags[0]) == "first":
+            started.set()
+            finish.wait()
+        return page(tag, b"alone")
+
+    def read_batch(request, context):
+        if (tag := request.ranges[0].stream) == "failed":
+            context.abort(grpc.StatusCode.PERMISSION_DENIED, "denied")
+        return log_pb2.ReadBatchResponse(pages=[{} if tag == "unserved" else page("served", b"batched")])
+
+    with fake_member(tmp_path, Read=read, ReadBatch=read_batch) as log, ThreadPoolExecutor(1) as pool:
+
+        def load(tag):
+            return log.stream(tag).load()[0][0].text
+
+        assert load("served") == "alone"
+        pool.submit(load, "first")
+        try:
+            assert started.wait(60)
+            assert [load(tag) for tag in ("unserved", "ignored", "failed", "served")] == [*["alone"] * 3, "batched"]
+        finally:
+            finish.set()

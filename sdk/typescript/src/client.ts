@@ -2,6 +2,7 @@
 import { Appender } from "./append/appender.js";
 import type { AppendResult } from "./append/job.js";
 import type { AppendOptions } from "./append/request.js";
+import { Batcher } from "./batcher.js";
 import { Checkpoints } from "./checkpoints.js";
 import { Channel, type ConnectionEvent } from "./connect.js";
 import { Consumers } from "./consumers.js";
@@ -12,6 +13,7 @@ import { messageOf, noClusterError, warn } from "./errors.js";
 import { EventStream } from "./event-stream.js";
 import { type ListOptions, listStreams, listTypes, type StreamInfo } from "./listing.js";
 import { Lock, type LockInfo, listLocks } from "./lock.js";
+import { type ApplyBatch, type ProjectOptions, project } from "./projection.js";
 import type { Query } from "./query.js";
 import { listQueues, Queue, type QueueInfo } from "./queues/queue.js";
 import { type LoadOptions, load, type Matches, type ReadOptions, read } from "./read.js";
@@ -95,6 +97,7 @@ export class Client implements AsyncDisposable {
   /** Saved states of the application. */
   readonly checkpoints: Checkpoints;
   readonly #context: Context;
+  readonly #batcher: Batcher;
   readonly #requests: Channel;
   readonly #channels: Channel[] = [];
   readonly #appender: Appender;
@@ -108,6 +111,7 @@ export class Client implements AsyncDisposable {
     this.#context = new Context(timeout, logId);
     // Appends and checkpoints have their own connections, so that readers cannot delay them.
     this.#requests = this.#addChannel(target);
+    this.#batcher = new Batcher(this.#requests);
     this.#appender = new Appender(this.#addChannel(target));
     this.checkpoints = new Checkpoints(this.#addChannel(target));
     this.consumers = new Consumers(this.#requests);
@@ -164,7 +168,7 @@ export class Client implements AsyncDisposable {
    * Fails with CompactedError if the start has been trimmed: it never returns a part of the history as the whole.
    */
   load(query: Query, options?: LoadOptions): Promise<Matches> {
-    return load(this.#requests, query, options);
+    return load(this.#batcher, query, options);
   }
 
   /** The stream of the entries with this tag. It sends no request: a stream needs no creation. */
@@ -223,6 +227,14 @@ export class Client implements AsyncDisposable {
    */
   subscribe(start: Start = "first", options?: SubscribeOptions): Promise<Subscription> {
     return subscribe(this.#requests, start, options);
+  }
+
+  /**
+   * Calls `apply` with the matches of `query` in batches, and waits out outages. It rejects with the error of `apply` or of the
+   * subscription; after `OTHER_LOG`, rebuild the projection.
+   */
+  project(query: Query, apply: ApplyBatch, options?: ProjectOptions): Promise<void> {
+    return project(this, query, apply, options);
   }
 
   /** The range of the log. */

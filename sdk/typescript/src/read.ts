@@ -1,4 +1,5 @@
 /** Reading a range of the log, page by page. */
+import type { Batcher } from "./batcher.js";
 import type { Channel } from "./connect.js";
 import { CONSISTENCY_OPTIONS, type ConsistencyOptions } from "./context.js";
 import { decodeEntry, type Entry } from "./entry.js";
@@ -62,10 +63,10 @@ export function read(channel: Channel, from: unknown, given: unknown): AsyncGene
 }
 
 /** All matches from a start to the end of the log. */
-export async function load(channel: Channel, query: unknown, given: unknown): Promise<Matches> {
+export async function load(batcher: Batcher, query: unknown, given: unknown): Promise<Matches> {
   const { start = 1, ...options } = validate.options(given, LOAD_OPTIONS);
   const matches: Matches = { entries: [], through: 0 };
-  const source = entries(channel, start, { ...options, query: validateQuery(query, "query") }, matches);
+  const source = entries(batcher.channel, start, { ...options, query: validateQuery(query, "query") }, matches, batcher);
   for await (const entry of source) matches.entries.push(entry);
   return matches;
 }
@@ -76,6 +77,7 @@ async function* entries(
   from: number | undefined,
   options: validate.Fields<typeof READ_OPTIONS>,
   end = { through: 0 },
+  batcher?: Batcher,
 ): AsyncGenerator<Entry, void, undefined> {
   const { context } = channel;
   const { reverse = false, retainedOnly = false, raw = false, query } = options;
@@ -93,7 +95,8 @@ async function* entries(
     let page: ReadResponse;
     try {
       const read = { from: next, limit: limit === Infinity ? 0 : limit, reverse, retainedOnly, raw, consistency };
-      page = await channel.request("Log/Read", { ...read, query: query ? encodeQuery(query) : null }, options);
+      const request = { ...read, query: query ? encodeQuery(query) : null };
+      page = await (batcher ? batcher.page(request, options) : channel.request("Log/Read", request, options));
     } catch (error) {
       const isSeekingStart = isFirstPage && from === undefined && !reverse;
       if (!(isSeekingStart && error instanceof CompactedError && error.firstIndex > next)) throw error;

@@ -4,29 +4,34 @@ from __future__ import annotations
 
 import inspect
 import os
+import threading
+import time
 from collections.abc import Callable, Sequence
 from concurrent.futures import Future
 from dataclasses import dataclass
 from typing import TYPE_CHECKING, Any, NamedTuple
 
 from synod import _reads, _subscription, _validate
+from synod._aggregate import Aggregate, Attempts, Decision, S, Snapshot, check_synchronous, fold
 from synod._append_request import AppendOptions, AppendRequest, Payload, StreamAppendOptions, stream_options, tombstone
 from synod._appends import Appender, AppendFuture
+from synod._batcher import Batcher
 from synod._checkpoints import Checkpoints
 from synod._connection import Connection
 from synod._consumers import Consumers
 from synod._endpoint import Endpoint, Target
-from synod._errors import Reason, SynodError
+from synod._errors import ConditionFailedError, Reason, SynodError
 from synod._listing import StreamInfo, list_streams, list_types
 from synod._locks import Lock, LockInfo, list_locks
 from synod._ordered import Appended
+from synod._projection import Position, Projection
 from synod._query import Query
 from synod._queues import Queue, QueueInfo, list_queues
 from synod._reads import Consistency, Entry, Matches
 from synod._role import Leadership, role_changes
 from synod._schedules import Schedule, ScheduleInfo, list_schedules
 from synod._stream import Stream
-from synod._subscription import Start, Subscription, Until
+from synod._subscription import Last, Start, Subscription, Until
 from synod._tables import Table
 from synod.v1 import cluster_pb2
 
@@ -95,6 +100,7 @@ class Client:
     ) -> None:
         self._connection = Connection(Target(socket, endpoint), timeout, log_id)
         self._appender = Appender(self._connection)
+        self._batcher = Batcher(self._connection)
         #: Durable named positions that hold back trimming.
         self.consumers = Consumers(self._connection)
         #: Saved states of the application.
@@ -169,7 +175,7 @@ class Client:
         only if they are still all, pass `condition=Condition(query, after=through)`. `timeout` applies to each page.
 
         Raises CompactedError if `start` has been trimmed: it never returns a part of the history as the whole."""
-        return _reads.load(self._connection, query, start, consistency, timeout)
+        return _reads.load(self._batcher, query, start, consistency, timeout)
 
     def stream(self, tag: str) -> EventStream:
         """The stream of the entries with this tag. It sends no request: a stream needs no creation."""
@@ -244,8 +250,53 @@ class Client:
         cursor = _subscription.cursor_of(
             start, consumer, query, until, give_up_after, retained_only=retained_only, raw=raw
         )
+        if isinstance(start, Last):
+            _subscription.start_with_last(self._connection, cursor, start.count, query, timeout)
         subscription = Subscription(self._connection, lambda link: _subscription.follow(link, cursor, timeout))
         return subscription._open(timeout)
+
+    def project(
+        self,
+        query: Query,
+        apply: Callable[[list[Entry], Position], object],
+        *,
+        position: tuple[str, int] | None = None,
+        consumer: str | None = None,
+        until: Until | None = None,
+        stop: threading.Event | None = None,
+    ) -> None:
+        """Calls `apply` with the matches of `query` after `position`, in batches of at most 500, and with the position after
+        each batch. Store both in one transaction. A batch is empty if only the position has moved.
+
+        It registers and advances `consumer`, so that the log keeps entries and tombstones until the projection has them.
+
+        It returns at `until`, or about a second after `stop` is set, and waits out outages. It raises the error of `apply`
+        or of the subscription; after OTHER_LOG, rebuild the projection."""
+        check_synchronous("apply", apply)
+        if stop is not None and not isinstance(stop, threading.Event):
+            raise _validate.wrong_type("stop", "a threading.Event", stop)
+        projection = self._open_projection(query, position, consumer, until)
+        with projection.subscription:
+            while not projection.has_ended and not (stop and stop.is_set()):
+                if (entries := projection.next_batch()) is not None:
+                    result = apply(entries, projection.position)
+                    if inspect.isawaitable(result) or inspect.isgenerator(result):
+                        raise TypeError("apply returned before it did its work: it must be synchronous")
+                projection.advance_consumer()
+
+    def _open_projection(
+        self, query: Query, position: tuple[str, int] | None, consumer: str | None, until: Until | None
+    ) -> Projection:
+        if not isinstance(query, Query):
+            raise _validate.wrong_type("query", "a Query", query)
+        if position is not None and not (isinstance(position, Sequence) and len(position) == 2):
+            raise _validate.wrong_type("position", "a log id and an index", position)
+        index = 0 if position is None else _validate.integer("the index of position", position[1])
+        log_id = self.log_id()
+        if position is not None and position[0] != log_id:
+            raise SynodError(Reason.OTHER_LOG, "the position belongs to another log: rebuild the projection")
+        subscription = self.subscribe(index + 1, query=query, until=until)
+        return Projection(subscription, Position(log_id, index), self.consumers, consumer)
 
     def watch_role(self, *, timeout: float | None = None) -> Stream[Leadership]:
         """Whether this member leads, now and at each change: for work that only one replica should do. Returns when the
@@ -331,6 +382,39 @@ class EventStream:
         if ends := [at for at, entry in enumerate(entries) if self._ends_with(entry)]:
             del entries[: ends[-1] + 1 if start == 1 else ends[-1]]
         return History(entries, version)
+
+    def fold(
+        self, aggregate: Aggregate[S], snapshot: Snapshot[S] | None = None, *, timeout: float | None = None
+    ) -> Snapshot[S]:
+        """The stream's current state. With a snapshot it reads only the entries from that on; one of another log or of a
+        deleted stream is ignored. It fails as `load` does."""
+        return fold(
+            aggregate,
+            snapshot,
+            lambda: self._client.log_id(timeout=timeout),
+            lambda start: self.load(start=start, timeout=timeout),
+        )
+
+    def decide(
+        self,
+        aggregate: Aggregate[S],
+        decide: Callable[[S], Sequence[Payload]],
+        *,
+        snapshot: Snapshot[S] | None = None,
+        **options: Unpack[AppendOptions],
+    ) -> Decision[S]:
+        """Appends the entries that `decide` returns for the stream's current state; it raises to reject the command. If
+        another writer comes first, it decides again, so `decide` must have no side effects. After the timeout that is a
+        ConditionFailedError. `snapshot` is as in `fold`, and the options are those of an append without a condition."""
+        attempts = Attempts(decide, options, self._client._connection.timeout(options.get("timeout")))
+        while True:
+            snapshot = self.fold(aggregate, snapshot, timeout=options.get("timeout"))
+            if not (entries := attempts.entries(snapshot.state)):
+                return Decision(snapshot, None)
+            try:
+                return Decision(snapshot, self.append_many(entries, expected=snapshot.version, **options))
+            except ConditionFailedError as conflict:
+                time.sleep(attempts.delay(conflict))
 
     def _ends_with(self, entry: Entry) -> bool:
         return entry.tombstone is not None and self.tag in entry.tags

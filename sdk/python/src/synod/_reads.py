@@ -10,6 +10,7 @@ from typing import Any, Literal, NamedTuple
 from google.protobuf.timestamp_pb2 import Timestamp
 
 from synod import _validate
+from synod._batcher import Batcher
 from synod._connection import Connection
 from synod._errors import CompactedError, Reason, SynodError
 from synod._query import Query, encode_query
@@ -170,9 +171,10 @@ def read(
     return Stream(connection, source)
 
 
-def load(connection: Connection, query: Query, start: int, consistency: Consistency, timeout: float | None) -> Matches:
+def load(batcher: Batcher, query: Query, start: int, consistency: Consistency, timeout: float | None) -> Matches:
     """All matches from `start` to the end of the log."""
-    reader = _Reader(connection, encode_query("query", query), consistency, connection.timeout(timeout))
+    connection = batcher.connection
+    reader = _Reader(connection, encode_query("query", query), consistency, connection.timeout(timeout), batcher)
     pages = list(reader.forward(_validate.integer("start", start, 1), None))
     return Matches([entry for page in pages for entry in page.items], pages[-1].through)
 
@@ -185,6 +187,8 @@ class _Reader:
     query: log_pb2.Query | None
     consistency: Consistency
     timeout: float
+    #: Set for a load.
+    batcher: Batcher | None = None
     retained_only: bool = False
     raw: bool = False
 
@@ -196,6 +200,8 @@ class _Reader:
         request = log_pb2.ReadRequest(limit=min(limit or 0, _PAGE_ENTRIES), query=self.query, **fields)
         request.retained_only, request.raw = self.retained_only, self.raw
         setattr(request, "from", start)
+        if self.batcher is not None:
+            return self.batcher.page(request, self.timeout)
         return self.connection.request(self.connection.log.Read, request, self.timeout)
 
     def forward(self, start: int | None, limit: int | None) -> Iterator[Page[Entry]]:

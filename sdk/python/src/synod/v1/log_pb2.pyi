@@ -273,11 +273,13 @@ class ReadBatchRequest(_message.Message):
     def __init__(self, ranges: _Optional[_Iterable[_Union[ReadRange, _Mapping]]] = ..., consistency: _Optional[_Union[Consistency, _Mapping]] = ...) -> None: ...
 
 class ReadRange(_message.Message):
-    __slots__ = ("limit",)
+    __slots__ = ("limit", "stream")
     FROM_FIELD_NUMBER: _ClassVar[int]
     LIMIT_FIELD_NUMBER: _ClassVar[int]
+    STREAM_FIELD_NUMBER: _ClassVar[int]
     limit: int
-    def __init__(self, limit: _Optional[int] = ..., **kwargs) -> None: ...
+    stream: str
+    def __init__(self, limit: _Optional[int] = ..., stream: _Optional[str] = ..., **kwargs) -> None: ...
 
 class ReadBatchResponse(_message.Message):
     __slots__ = ("pages",)
