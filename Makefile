@@ -5,7 +5,7 @@ SHELL := /bin/bash
 .DEFAULT_GOAL := help
 SUITES := test-process test-simulation test-torture test-sdk test-kubernetes test-e2e test-mutants test-search test-interop test-upgrade test-backup test-streams test-ui test-tools
 .PHONY: help try demo demo-down cluster cluster-down test $(SUITES) test-all suites lint verify advisories fix tools rust
-.PHONY: sdks chaos bench-operator bench bench-backup bench-history bench-jobs bench-tiering sim sim-explain opsim opsim-explain mutants search fuzz torture volumes powercut
+.PHONY: sdks chaos bench-operator bench bench-applications bench-page bench-backup bench-history bench-jobs bench-tiering sim sim-explain opsim opsim-explain mutants search fuzz torture volumes powercut
 .PHONY: fault-pairs
 .PHONY: cover docs sbom release dist install
 # Targets share target/ and the local Kubernetes.
@@ -149,6 +149,7 @@ test-ui: rust $(NEXTEST) ## Suite: the web UI in a headless Chromium, with scree
 test-tools: rust $(NEXTEST) ## Suite: the tests of the benchmarks, the demo and the other test tools
 	@$(SUITE) check --all
 	@$(call suite,tools)
+	@go test -C tests/bench/applications ./...
 
 test-all: ## verify, test, every suite, then sim, opsim, fuzz and chaos for FOR each; takes hours
 	@$(MAKE) --no-print-directory --keep-going test verify $(SUITES) sim opsim fuzz chaos
@@ -242,13 +243,21 @@ cover: rust $(TARPAULIN) ## Line coverage of sidecar/log and sidecar/paxos by th
 	  --target-dir target/cover --output-dir target/cover --out Lcov --include-files 'sidecar/log/src/*' 'sidecar/paxos/src/*' \
 	  --timeout 1800
 
-# The default measures all of docs/benchmarks/README.md; BENCH_ARGS selects other benchmarks.
+# The default measures README.md, etcd-nats.md and scale.md of docs/benchmarks; BENCH_ARGS selects other benchmarks.
 bench: BENCH_ARGS ?= all $(if $(QUICK),--short --report target/bench/short.json)
 
-bench: rust ## Compare with etcd and NATS on this machine: make bench, QUICK=1, or BENCH_ARGS='--help' for more
+bench: rust ## Compare with etcd, NATS, PostgreSQL and Kafka on this machine: make bench, QUICK=1, or BENCH_ARGS='--help' for more
 	@cargo build --release --locked --package synod-cli --package synod-bench
 	@SYNOD_BENCH_PEERS="$$(tests/bench/peers/build)" SYNOD_BENCH_PROGRAM=target/release/synod \
 	  target/release/synod-bench $(BENCH_ARGS)
+	@if [ '$(strip $(BENCH_ARGS))' = all ]; then tests/bench/applications/run; fi
+
+bench-applications: rust ## Only commands, appends and scans beside PostgreSQL and Kafka; needs Go, Java, Maven and PostgreSQL
+	@cargo build --release --locked --package synod-cli
+	@tests/bench/applications/run $(BENCH_ARGS)
+
+bench-page: ## Write the results of bench-applications into the documentation
+	@tests/bench/applications/run -page $(BENCH_ARGS)
 
 bench-history: rust ## Measure history files, retention and erasure; needs root. BENCH_ARGS='--help' for sizes and a baseline
 	@cargo build --release --locked --package synod-cli --package synod-bench

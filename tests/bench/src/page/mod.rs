@@ -250,7 +250,7 @@ pub(crate) fn run() -> anyhow::Result<()> {
     let report = Report::load()?;
     anyhow::ensure!(!report.runs.is_empty(), "the report is empty: measure with `synod-bench all`");
     if let Some(run) = only_run(&report)? {
-        replace_results("README.md", &main_results(&report, run)?)?;
+        replace_results("etcd-nats.md", &main_results(&report, run)?)?;
         scale::write_sweeps(&report, run)?;
     }
     if let Some(run) = report.runs.get("streams, growth") {

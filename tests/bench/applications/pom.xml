@@ -1,0 +1,11 @@
+<!-- The jars of a Kafka broker, which the script `run` fetches. -->
+<project>
+  <modelVersion>4.0.0</modelVersion>
+  <groupId>dev.synod</groupId>
+  <artifactId>bench-kafka</artifactId>
+  <version>1</version>
+  <dependencies>
+    <dependency><groupId>org.apache.kafka</groupId><artifactId>kafka_2.13</artifactId><version>4.4.0</version></dependency>
+    <dependency><groupId>org.slf4j</groupId><artifactId>slf4j-simple</artifactId><version>1.7.36</version></dependency>
+  </dependencies>
+</project>
