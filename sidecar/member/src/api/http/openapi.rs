@@ -4,7 +4,7 @@ use super::append_body::NewEntries;
 use super::filter::JsonQuery;
 use super::parameters::{Parameter, TAG, Value as ValueType, param};
 use super::problem::{self, ProblemDetails};
-use super::routes::{Endpoint, ROUTES, ResponseKind, Route};
+use super::routes::{self, Endpoint, ResponseKind, Route};
 use schemars::SchemaGenerator;
 use schemars::generate::SchemaSettings;
 use serde_json::{Map, Value, json};
@@ -16,7 +16,7 @@ pub(super) fn document() -> Value {
     let mut schemas = settings.into_generator();
     let failure = schemas.subschema_for::<ProblemDetails>();
     let mut paths = Map::new();
-    for route in ROUTES {
+    for route in routes::all() {
         let operation = operation(route, &failure.clone().to_value(), &mut schemas);
         let methods = paths.entry(route.path).or_insert_with(|| json!({}));
         methods[route.method.to_ascii_lowercase()] = operation;

@@ -1,0 +1,28 @@
+//! The requests about the cluster and the server.
+
+use super::endpoint::Endpoint;
+use super::route::{ResponseKind, Route, route, schema_of};
+use crate::api::http::info::Info;
+
+const HISTORY: &str = "The newest configurations and leaderships of the cluster.";
+const ROLES: &str = "Whether this member leads, as server-sent events: now and after each change.";
+
+pub(super) const ROUTES: &[Route] = &[
+    route(
+        "GET",
+        "/v1/status",
+        Endpoint::Status,
+        "The state of this member and its cluster.",
+        ResponseKind::Object,
+    ),
+    route("GET", "/v1/history", Endpoint::History, HISTORY, ResponseKind::Object),
+    route("GET", "/v1/role", Endpoint::Role, ROLES, ResponseKind::Events),
+    route(
+        "GET",
+        "/v1/info",
+        Endpoint::Info,
+        "Version, features and limits.",
+        ResponseKind::Json(schema_of::<Info>),
+    ),
+    route("GET", "/openapi.json", Endpoint::Openapi, "This document.", ResponseKind::Object),
+];
