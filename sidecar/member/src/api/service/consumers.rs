@@ -4,7 +4,7 @@
 
 use super::read::consistency;
 use super::{RequestContext, Service};
-use crate::api::failure::{self, Result};
+use crate::api::failure::{self, Result, ensure_active};
 use crate::replica::driver::ApplicationState;
 use std::time::Duration;
 use synod_log::state_machine::Reply;
@@ -18,10 +18,18 @@ use synod_proto::v1::{
 };
 
 impl Service {
-    /// Where a new consumer starts. Rules keep entries before those that the default retention has removed.
-    fn first_position(&self) -> Index {
-        let history = self.shared.handle().applied_history().read().history.clone();
-        if history.rules.is_empty() { history.manifest.compacted } else { history.manifest.start() }
+    /// The index of a registration that names none. A consumer that has missed entries stays before them, and gets `COMPACTED`.
+    async fn default_position(&self, name: String) -> Result<Index> {
+        ensure_active(&self.shared)?;
+        let handle = self.shared.handle();
+        let position = handle.inspect(move |state| {
+            // Rules keep entries before those that the default retention has removed.
+            let history = &state.history;
+            let first =
+                if history.rules.is_empty() { history.manifest.compacted } else { history.manifest.start() };
+            state.consumers.positions.get(&name).map_or(first, |position| first.min(*position))
+        });
+        Ok(position.await?.unwrap_or_default())
     }
 
     /// Executes an operation that sets a position. Returns the resulting position.
@@ -58,7 +66,10 @@ impl Service {
         context.check_consumer(&name)?;
         let expiry = expiry.map(|expiry| synod_proto::span(&expiry).unwrap_or(Duration::MAX));
         let from_first_retained = index.is_none();
-        let mut index = index.map_or_else(|| self.first_position(), Index);
+        let mut index = match index {
+            Some(index) => Index(index),
+            None => self.default_position(name.clone()).await?,
+        };
         loop {
             let name = name.clone();
             let operation = match expiry {
