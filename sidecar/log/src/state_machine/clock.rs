@@ -11,9 +11,13 @@ use crate::jobs::Cursor;
 use crate::limits;
 use crate::types::{Index, Time};
 use alloc::sync::Arc;
+use core::time::Duration;
 
 const ADVANCE: u8 = 128;
 const SLEEP: u8 = 129;
+
+/// The cursor of an idle queue follows the due clock in steps of this many ticks, about a minute.
+pub const TIMER_STEP: u64 = 1_024;
 
 /// A summary of all timers that were ever appended.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -93,7 +97,26 @@ impl SystemState {
         let timer =
             self.timers.next_tick.map(|tick| due::tick_time(tick.max(due::tick_after(self.due_clock))));
         let schedule = self.schedules.next_due(self.due_clock);
-        timer.into_iter().chain(schedule).min().filter(|_| !self.is_demoted())
+        // A grant's hold on due timers runs by this clock.
+        let is_held = self.queues.all().values().any(|queue| self.timer_lag(queue).is_some());
+        let hold = is_held.then(|| due::tick_time(due::tick_after(self.due_clock) + TIMER_STEP));
+        [timer, schedule, hold].into_iter().flatten().min().filter(|_| !self.is_demoted())
+    }
+
+    /// For how long the oldest timer without a row may have been due, if the queue is a grant's and retention may expire it.
+    pub(super) fn timer_lag(&self, queue: &Queue) -> Option<Duration> {
+        let (newest, _) = self.timeline.due_points().last()?;
+        if queue.owner.is_none() || newest.index.min(self.timers.last_index) <= queue.filter.start() {
+            return None;
+        }
+        let backlogs =
+            queue.jobs.backlogs().values().filter(|backlog| backlog.after.timer < backlog.through.timer);
+        let cursor = backlogs.map(|backlog| backlog.after.timer).fold(queue.scanned.timer, Position::min);
+        let is_behind = cursor < self.due_end().timer
+            && self.timers.may_follow(queue.filter.start(), cursor)
+            && queue.check_retained(self.history.manifest.start()).is_ok();
+        is_behind
+            .then(|| Duration::from_micros(self.due_clock.0.saturating_sub(due::tick_time(cursor.tick).0)))
     }
 
     /// The cursor that has passed all jobs that are due. No later entry is before it.

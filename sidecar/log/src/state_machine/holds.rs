@@ -1,8 +1,10 @@
 //! What each grant holds across the tables, and how that holds back retention (docs: remote-access.md, "Quotas").
 
 use super::SystemState;
+use super::clock::TIMER_STEP;
 use super::grants::{GrantName, GrantOperation, Owner};
 use super::outcome::Reply;
+use super::queues::Queue;
 use crate::due;
 use crate::history::{QueueHold, Range, SnapshotPoint};
 use crate::types::{Index, Time};
@@ -166,6 +168,22 @@ impl SystemState {
         newest.stored_bytes.saturating_sub(start.stored_bytes) + files.map(|file| file.length).sum::<u64>()
     }
 
+    /// For how long the queue has held jobs in history files, where the entries around them are removed.
+    fn sealed_job_hold(&self, queue: &Queue) -> Option<Duration> {
+        let manifest = &self.history.manifest;
+        queue.check_retained(manifest.start()).ok()?;
+        let held_after = |index| self.held_points(&queue.owner, index).next().map(|(_, held)| held);
+        let (trim_limit, floor) = (queue.trim_limit(), queue.floor().index);
+        let oldest = manifest.files.iter().find_map(|file| {
+            // A row with an old index may be a timer that has just become due.
+            let finished = if file.expiry.queues >> (queue.id % 64) & 1 == 1 { trim_limit } else { floor };
+            file.expiry.jobs.filter(|jobs| jobs.through > finished).map(|jobs| jobs.after.max(finished))
+        });
+        // An idle queue lags too.
+        let lag = self.timer_lag(queue).filter(|lag| due::micros(*lag) > due::tick_time(2 * TIMER_STEP).0);
+        oldest.and_then(held_after).max(lag.min(held_after(queue.filter.start().max(manifest.floor()))))
+    }
+
     /// What each grant holds, for those that hold anything.
     pub fn holdings(&self) -> BTreeMap<GrantName, Holdings> {
         let mut all = BTreeMap::<Owner, Holdings>::new();
@@ -178,6 +196,7 @@ impl SystemState {
         for (name, queue) in self.queues.all() {
             let holdings = all.entry(queue.owner.clone()).or_default();
             holdings.queues.push(name.clone());
+            holdings.retention_hold = holdings.retention_hold.max(self.sealed_job_hold(queue));
             holdings.queue_rows += queue.config.max_in_flight.max(queue.config.max_dead_letters) as usize;
         }
         for (owner, rows) in self.locks.rows_by_owner() {

@@ -57,7 +57,7 @@ pub use crate::history::SnapshotPoint;
 pub use archive::ArchiveHold;
 pub use chain::Chain;
 pub use checkpoints::Checkpoints;
-pub use clock::Timers;
+pub use clock::{TIMER_STEP, Timers};
 pub use conflicts::ConflictWindow;
 pub use consumers::Consumers;
 pub use demotion::{Demotion, DemotionPhase, DemotionRejected, Demotions};

@@ -2,9 +2,11 @@
 
 use super::conditions::{query, run, tagged, trim_all};
 use super::*;
+use synod_log::Time;
+use synod_log::due::{ClockReading, Due};
 use synod_log::state_machine::grants::{GrantName, Share};
-use synod_log::state_machine::queues::{QueueAction, QueueConfig, QueueOperation, Settlement};
-use synod_log::value::{Checkpoint, CheckpointOperation, ConsumerOperation, GrantOperation};
+use synod_log::state_machine::queues::{QueueAction, QueueConfig, QueueOperation, Scan, Settlement};
+use synod_log::value::{Checkpoint, CheckpointOperation, ClockOperation, ConsumerOperation, GrantOperation};
 
 fn name(grant: &str) -> GrantName {
     grant.to_owned().into()
@@ -128,4 +130,28 @@ fn dead_letter_beyond_the_hold_does_not_stop_its_queue() {
     assert!(trim_all(&mut state));
     run(&mut state, tagged(&["job"])).unwrap();
     assert_eq!((state.trim_limit(), queues::claim(&mut state, 1, 1).len()), (Index(1), 1));
+}
+
+#[test]
+fn hold_on_a_due_timer_runs_and_is_reported() {
+    let (mut state, hour) = (state(Limits::default()), Duration::from_secs(3_600));
+    state.settings.retention.entries = Some(1);
+    command(&mut state, of("a", queue("a/jobs".into()))).0.unwrap();
+    let entries = vec![tagged(&["job"]).entries.remove(0).with_due(Due::At(Time(1)))];
+    let mut timer = Operation::Append(Append { entries, ..tagged(&[]) });
+    timer.resolve_times(ClockReading { reached: Time(0), delay_start: Time(0) });
+    command(&mut state, timer).0.unwrap();
+    assert!(!trim_all(&mut state));
+    run(&mut state, tagged(&[])).unwrap();
+    let mut scan = Scan::new(state.queues.all()["a/jobs"].id, Index(0), Index(2), Vec::new());
+    let advance = |state: &mut SystemState, scan| {
+        super::queues::act(state, "a/jobs", QueueAction::Claim { max: 0, scan, worker: String::new() })
+            .unwrap();
+        (state.holdings()[&name("a")].retention_hold, state.next_wakeup().is_some())
+    };
+    assert_eq!(advance(&mut state, scan.clone()), (None, true));
+    apply(&mut state, 9 * hour, Operation::Clock(ClockOperation::Advance(Time(3_600_000_000)))).0.unwrap();
+    assert_eq!(advance(&mut state, scan.clone()), (Some(hour), true));
+    scan.main.through = state.due_end();
+    assert_eq!(advance(&mut state, scan), (None, false));
 }

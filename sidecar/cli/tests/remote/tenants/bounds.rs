@@ -159,6 +159,8 @@ async fn consumer_and_queue_beyond_their_hold_are_compacted() {
     exceed_retention(&lab, &app).await;
     lab.secured.set_grants(&[with_quota("app", json!({"retentionHoldSeconds": 1}))]).await;
     wait_for_trim(&app).await;
+    // An application does this whenever it starts.
+    app.register("view").await.unwrap();
     let first = async {
         app.subscribe(subscribe_request::Start::Consumer(app.own("view")))
             .await?
@@ -311,4 +313,40 @@ async fn consumer_that_a_rule_has_passed_is_compacted_until_a_seek() {
     assert_eq!([failure.reason(), reason(advance)], [Reason::Compacted; 2]);
     app.call::<()>("Consumers/Seek", SeekConsumerRequest { name: app.own("view"), index: 1 }).await.unwrap();
     subscribe().await.unwrap();
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "suite: streams"]
+async fn hold_limits_delays_and_is_reported_in_a_log_with_timers() {
+    use new_entry::Due::{Delay, DueTime};
+    let lab = Lab::start(1, &[with_quota("app", json!({"retentionHoldSeconds": 3_600}))]).await;
+    let app = lab.tenant("app", 0);
+    let append = async |due| {
+        let entries = vec![NewEntry::default(), NewEntry { due: Some(due), ..NewEntry::default() }];
+        app.append(AppendRequest { entries, ..AppendRequest::default() }).await
+    };
+    let now = std::time::UNIX_EPOCH.elapsed().unwrap().as_secs();
+    let timers = |seconds| {
+        let delay = synod_proto::duration(std::time::Duration::from_secs(seconds));
+        [Delay(delay), DueTime(synod_proto::timestamp((now + seconds) * 1_000_000))]
+    };
+    for (near, far) in timers(3_600).into_iter().zip(timers(7_200)) {
+        append(near).await.unwrap();
+        let failure = append(far).await.unwrap_err();
+        assert!(
+            failure.reason() == Reason::PermissionDenied && failure.message.contains("retentionHold"),
+            "{failure:?}"
+        );
+    }
+
+    // Retention now removes the entries around a job.
+    crate::history::set_retention(&lab.secured.cluster, json!({"maxEntries": 1})).await;
+    app.create_queue(None).await.unwrap();
+    app.append(append_of("job", 1)).await.unwrap();
+    until("the hold grows", || async {
+        app.append(append_of("other", 1)).await.unwrap();
+        let held = lab.members()[0].metric("synod_grant_retention_hold_seconds{grant=\"app\"}");
+        (held >= 5).then_some(()).ok_or(held)
+    })
+    .await;
 }

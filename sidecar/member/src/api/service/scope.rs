@@ -4,10 +4,12 @@
 use crate::api::convert;
 use crate::api::failure::{self, Result};
 use crate::net::access::{Categories, Permission, Principal, token_expired};
+use crate::runtime::clock;
 use sha2::{Digest, Sha256};
 use std::time::Duration;
 use synod_log::{SessionId, limits};
 use synod_proto::v1::append_request::Identity;
+use synod_proto::v1::new_entry::Due;
 use synod_proto::v1::{AppendRequest, Failure, NewEntry, Query, QueryItem, Reason, Tombstone};
 use tokio::sync::watch;
 use tokio::time::Instant;
@@ -66,6 +68,7 @@ impl Remote {
             self.check_use("lock", Permission::Lock, &lock.name)?;
         }
         self.check_entries(&request.entries)?;
+        self.check_delays(&request.entries)?;
         if let Some(condition) = &mut request.condition {
             // A condition is a question about the content of the log.
             self.principal.require("conditional append", Some(Permission::Read))?;
@@ -88,6 +91,26 @@ impl Remote {
             _ => {}
         }
         Ok(())
+    }
+
+    /// Retention keeps an entry until it is due, so the limit of the grant's hold applies to delays (docs: decisions/0171).
+    fn check_delays(&self, entries: &[NewEntry]) -> Result<()> {
+        let Some(limit) = self.principal.grant.quota.retention_hold() else { return Ok(()) };
+        let delay = |entry: &NewEntry| match entry.due.as_ref()? {
+            Due::Delay(delay) => synod_proto::span(delay),
+            Due::DueTime(time) => {
+                synod_proto::micros(time)?.checked_sub(clock::wall_time().0).map(Duration::from_micros)
+            }
+        };
+        if entries.iter().filter_map(delay).all(|delay| delay <= limit) {
+            return Ok(());
+        }
+        let why = format!(
+            "may delay an entry by at most its quota.retentionHold of {} s: give an earlier `delay` or `due_time`, or raise \
+             the quota",
+            limit.as_secs()
+        );
+        Err(self.principal.deny("append", &why))
     }
 
     pub(super) fn check_entries(&self, entries: &[NewEntry]) -> Result<()> {

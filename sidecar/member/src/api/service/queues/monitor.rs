@@ -12,8 +12,8 @@ use std::sync::Arc;
 use std::time::Duration;
 use synod_log::Index;
 use synod_log::resolver::{Lookahead, TimerSearch};
-use synod_log::state_machine::SystemState;
 use synod_log::state_machine::queues::{Position, QueueAction};
+use synod_log::state_machine::{SystemState, TIMER_STEP};
 use synod_log::value::{ClockOperation, Operation};
 use synod_proto::v1;
 use tokio::time::Instant;
@@ -24,8 +24,6 @@ const INTERVAL: Duration = Duration::from_secs(1);
 const TIMEOUT: Duration = Duration::from_secs(5);
 /// After a round that has counted this many jobs, the pause is five times as long in proportion.
 const LARGE_COUNT: u64 = 100_000;
-/// The cursor of an idle queue follows the due clock in steps of this many ticks, about a minute.
-const TIMER_STEP: u64 = 1_024;
 
 /// The queues as the leader saw them last; empty at other members.
 pub(crate) type QueueStats = Arc<Mutex<Vec<v1::Queue>>>;
