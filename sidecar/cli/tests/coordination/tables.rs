@@ -104,3 +104,22 @@ async fn rows_locks_and_schedules_outlast_retention_and_purges() {
     await_tick(&client, "ticks").await;
     await_metric(&cluster.members[0], "synod_schedules", |count| count == 1).await;
 }
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "suite: process"]
+async fn watch_starts_over_only_if_an_erasure_has_redacted_its_rows() {
+    let cluster = Cluster::start_formed(1).await;
+    let client = connect(&cluster.members[0]);
+    let table = client.table("mail");
+    let rows = ["ada", "al", "bob"].map(|name| table.entry(name, "secret").tag(format!("user:{name}")));
+    client.append_entries(rows.into(), AppendOptions::default()).await.unwrap();
+    let mut events = table.watch("a");
+    next(&mut events).await;
+    client.stream("user:bob").erase(None).await.unwrap();
+    client.stream("mail:al").erase(None).await.unwrap();
+    assert_eq!(next(&mut events).await, TableEvent::Delete { key: "al".into(), version: 5 });
+    client.stream("user:ada").erase(None).await.unwrap();
+    let row = table.get("ada").await.unwrap().unwrap();
+    assert!(row.value.is_empty());
+    assert_eq!(next(&mut events).await, TableEvent::Snapshot(vec![row]));
+}

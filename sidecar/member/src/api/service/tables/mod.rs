@@ -1,5 +1,6 @@
 //! Tables: the last entries of a category's streams (docs: decisions/0169).
 
+mod erasures;
 mod rows;
 mod watch;
 

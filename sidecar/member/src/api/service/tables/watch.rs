@@ -1,5 +1,6 @@
 //! The watch of a table: note the tail, list the rows up to it, and subscribe from there.
 
+use super::erasures::ErasureSearch;
 use super::{at_least, rows};
 use crate::api::failure::{self, Result};
 use crate::api::service::permits::Permit;
@@ -12,6 +13,7 @@ use crate::replica::driver::Handle;
 use std::sync::Arc;
 use std::time::Duration;
 use synod_log::Index;
+use synod_log::history::Range;
 use synod_proto::v1::subscribe_request::Start;
 use synod_proto::v1::subscribe_response::Event;
 use synod_proto::v1::{
@@ -103,6 +105,7 @@ impl Watcher {
 
     async fn receive(&mut self, subscription: &mut Subscription) -> Result<()> {
         let message = subscription.message().await?.ok_or_else(failure::stopping)?.response;
+        Box::pin(self.check_erasures(Index(message.through))).await?;
         // After the read, so that no purge comes between the two.
         self.check_tombstones()?;
         self.position = Index(message.through);
@@ -121,6 +124,18 @@ impl Watcher {
             deleted: entry.tombstone() != Tombstone::Unspecified,
         };
         keys.filter(|key| !key.is_empty() && key.starts_with(&self.prefix)).map(row).collect()
+    }
+
+    /// Fails if the client's copy may have a value that was erased after the position.
+    async fn check_erasures(&self, through: Index) -> Result<()> {
+        let Watcher { handle, table, prefix, .. } = self;
+        let search = ErasureSearch { handle, table, prefix, deadline: Instant::now() + PAGE_TIMEOUT };
+        if !search.may_have_redacted(Range { after: self.position, through }).await? {
+            return Ok(());
+        }
+        let message = "an erasure has redacted rows: discard the copy, and watch without `after`";
+        Err(Failure { first_index: Some(through.next().0), ..failure::rejected(Reason::Compacted, message) }
+            .into())
     }
 
     /// Fails if a purge may have dropped a tombstone after the position.
