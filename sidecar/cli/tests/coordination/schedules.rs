@@ -18,6 +18,7 @@ async fn invalid_schedule_is_rejected_by_name_and_changes_nothing() {
         "*/0 * * * *",
         "0 0 30 2 *",
         "@reboot",
+        "0\n0 * * *",
         "* * * * * * 2030",
         "\u{df} * * * *",
     ] {

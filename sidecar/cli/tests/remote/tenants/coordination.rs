@@ -84,3 +84,21 @@ async fn full_disk_keeps_locks_and_rows_and_delays_ticks() {
     await_tick(&local, "a/x").await;
     await_metric(&lab.members()[0], "synod_schedule_overdue_seconds", |overdue| overdue == 0).await;
 }
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "suite: streams"]
+async fn declared_schedule_outlives_the_grant_that_put_it_first() {
+    use synod_proto::admin::v1::{JobDeclarations, admin_client::AdminClient};
+    let lab = Lab::start(1, &[grant("a", &ALLOW)]).await;
+    let (a, member) = (lab.tenant("a", 0), &lab.members()[0]);
+    let config =
+        ScheduleConfig { cron: EACH_SECOND.into(), entry: Some(NewEntry::default()), ..Default::default() };
+    let put = PutScheduleRequest { name: a.own("x"), config: Some(config) };
+    a.call::<()>("Schedules/Put", put.clone()).await.unwrap();
+    let cluster_id = lab.secured.cluster.cluster_id.as_bytes().to_vec().into();
+    let mut admin =
+        AdminClient::new(synod_client::wire::channel(&member.data_dir.join("admin.sock")).unwrap());
+    admin.apply_jobs(JobDeclarations { cluster_id, queues: Vec::new(), schedules: vec![put] }).await.unwrap();
+    lab.secured.set_grants(&[grant("b", &ALLOW)]).await;
+    await_tick(&connect(member), "a/x").await;
+}

@@ -103,13 +103,15 @@ impl Service {
         mode: Mode,
     ) -> Result<Comparison> {
         let (handle, name) = (self.shared.handle(), request.name.clone());
-        let live = handle
-            .inspect(move |state| Some(state.schedules.all().get(&name)?.config.clone()))
-            .await?
-            .flatten();
+        let live = handle.inspect(move |state| state.schedules.all().get(&name).cloned()).await?.flatten();
         match request.config.clone().map(schedules::from_proto).transpose()? {
             None if live.is_none() => Ok(Comparison::Absent),
-            wanted if wanted == live => Ok(Comparison::Current),
+            // The ticks of a grant's schedule would end with the grant.
+            Some(wanted)
+                if live.as_ref().is_some_and(|live| live.config == wanted && live.owner.is_none()) =>
+            {
+                Ok(Comparison::Current)
+            }
             _ if mode == Mode::Check => Ok(Comparison::Different),
             Some(_) => self.put_schedule(context, request).await.and(Ok(Comparison::Current)),
             None => self

@@ -23,8 +23,8 @@ pub(super) struct CronCalendar {
 
 impl CronCalendar {
     pub(super) fn parse(cron: &str, time_zone: &str) -> Result<CronCalendar> {
-        if cron.len() > limits::CRON_BYTES || !cron.is_ascii() {
-            return Err(failure::invalid("`cron` has at most 255 ASCII characters"));
+        if cron.len() > limits::CRON_BYTES || !cron.bytes().all(|byte| matches!(byte, b' '..=b'~' | b'\t')) {
+            return Err(failure::invalid("`cron` is one line of at most 255 ASCII characters"));
         }
         let parser =
             CronParser::builder().year(Year::Disallowed).fixed_time_rule(FixedTimeRule::NoWildcard).build();
