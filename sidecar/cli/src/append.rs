@@ -14,7 +14,7 @@ use std::path::PathBuf;
 use std::time::{Duration, SystemTime};
 use synod_client::{
     AppendOptions as ClientAppendOptions, Appended, Cancellation, Client, Condition, Deduplication, Due,
-    IdempotencyKey, NewEntry, Query,
+    IdempotencyKey, LockToken, NewEntry, Query,
 };
 use synod_log::limits;
 use tokio::io::{AsyncBufReadExt, AsyncReadExt, BufReader};
@@ -55,6 +55,9 @@ pub(super) struct AppendOptions {
     /// The queue of the jobs that --cancel names.
     #[arg(long, value_name = "NAME", requires = "cancel")]
     queue: Option<String>,
+    /// Append only while this lock has this fencing token. Under `synod lock NAME`, give NAME=$SYNOD_LOCK_TOKEN.
+    #[arg(long, value_name = "NAME=TOKEN", value_parser = parse_lock)]
+    lock: Option<LockToken>,
     /// An idempotency key, 1 to 64 bytes: a retry with the same key appends nothing, and prints the same index
     /// again.
     #[arg(long, value_name = "KEY", requires = "what")]
@@ -126,6 +129,13 @@ fn parse_header(text: &str) -> Result<(String, String), String> {
     Ok((name.to_owned(), value.to_owned()))
 }
 
+/// Parses NAME=TOKEN, split at the last '='.
+fn parse_lock(text: &str) -> Result<LockToken, &'static str> {
+    text.rsplit_once('=')
+        .and_then(|(name, token)| Some(LockToken { name: name.to_owned(), token: token.parse().ok()? }))
+        .ok_or("a lock is given as NAME=TOKEN, such as migration=17")
+}
+
 /// Entries that differ from `template` only in their payloads.
 fn from_template(payloads: Vec<Bytes>, template: &NewEntry) -> Vec<NewEntry> {
     payloads.into_iter().map(|payload| NewEntry { payload, ..template.clone() }).collect()
@@ -154,7 +164,11 @@ pub(super) async fn append(options: AppendOptions) -> anyhow::Result<()> {
     let timeout = options.timeout;
     let client = options.socket.client(timeout)?;
     let (entries, template) = (options.single_batch()?, options.template()?);
-    let how = ClientAppendOptions { condition: options.condition(), ..ClientAppendOptions::default() };
+    let how = ClientAppendOptions {
+        condition: options.condition(),
+        lock: options.lock.clone(),
+        ..ClientAppendOptions::default()
+    };
     // An append waits for a member that was removed, since it may be replaced. The command fails instead.
     wait_until_active(&client, &options.socket).await?;
     if !entries.is_empty() {

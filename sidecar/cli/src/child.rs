@@ -9,6 +9,7 @@ use std::process::{ExitStatus, Stdio};
 use synod_client::Entry;
 use tokio::io::AsyncWriteExt;
 use tokio::process::{Child, Command};
+use tokio::signal::unix::{SignalKind, signal};
 
 /// Returns the command line `words`, with the variables that describe `entry`.
 pub(super) fn command(words: &[OsString], entry: &Entry, log_id: &str) -> anyhow::Result<Command> {
@@ -32,6 +33,8 @@ pub(super) struct Watchdog(PipeWriter);
 
 impl Watchdog {
     pub(super) fn start() -> std::io::Result<Watchdog> {
+        // Ctrl-Z would suspend the renewals, but not the commands in their own groups. Tokio never removes a handler.
+        drop(signal(SignalKind::from_raw(Signal::TSTP.as_raw()))?);
         let (reader, writer) = std::io::pipe()?;
         let mut command = Command::new(std::env::current_exe()?);
         // In its own group, it survives a signal to this process's.
@@ -54,7 +57,8 @@ impl Watchdog {
         Ok(status)
     }
 
-    /// Runs a command as [`Watchdog::run`] does, with its own standard input. Its group gets SIGTERM when `stop` resolves.
+    /// Runs a command as [`Watchdog::run`] does, with its own standard input. Its group gets SIGTERM when `stop` resolves,
+    /// and then SIGKILL when the command has ended: a shell ends at once, and leaves its children running.
     pub(super) async fn supervise(
         &self,
         mut command: Command,
@@ -64,15 +68,13 @@ impl Watchdog {
             command.process_group(0).kill_on_drop(true).spawn().context("it cannot be started")?;
         let mut guard = self.watch(&child)?;
         tokio::select! {
-            _ = child.wait() => {}
+            _ = child.wait() => guard.has_ended = true,
             // It may have ended by itself.
             _ = stop => {
                 let _ = kill_process_group(guard.group, Signal::TERM);
             }
         }
-        let status = child.wait().await?;
-        guard.has_ended = true;
-        Ok(status)
+        Ok(child.wait().await?)
     }
 
     fn watch(&self, child: &Child) -> anyhow::Result<GroupGuard<'_>> {

@@ -20,7 +20,8 @@ use synod_client::{Client, Consistency, LockHolder, LockOptions};
 #[command(
     after_help = "The lock is renewed while the command runs, and the exit code is the command's. If a renewal fails \
                   for too long, or this program is killed, the command is killed before the lock expires. SIGTERM and \
-                  Ctrl-C reach the command as SIGTERM. It cannot read from a terminal.\n\nExample:\n  \
+                  Ctrl-C reach the command as SIGTERM, and its children are killed once it has ended. Ctrl-Z is \
+                  ignored. The command cannot read from a terminal.\n\nExample:\n  \
                   synod lock migration -- ./migrate"
 )]
 pub(super) struct Options {

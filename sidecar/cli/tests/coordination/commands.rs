@@ -4,6 +4,7 @@ use super::*;
 use crate::common::{Member, binary, stderr};
 use rustix::process::{Pid, Signal, kill_process};
 use std::io::{BufRead, BufReader};
+use std::os::unix::process::CommandExt;
 use std::process::{Command, Stdio};
 use synod_proto::v1::ReleaseLockRequest;
 use synod_proto::v1::locks_client::LocksClient;
@@ -30,14 +31,20 @@ async fn command_runs_only_while_it_has_the_lock() {
     run(member, &["lock", "l", "--wait=0", "--", "/nowhere"], 1);
     assert_eq!(run(member, &["lock", "--list"], 0), "");
     for (signal, code) in [(Some(Signal::TERM), Some(143)), (None, Some(1)), (Some(Signal::KILL), None)] {
-        let script = "sleep 60 && echo survived & echo $SYNOD_LOCK_TOKEN; wait";
+        let script = "(trap '' TERM; echo $SYNOD_LOCK_TOKEN; sleep 60; echo survived) & wait";
         let mut child = synod(member, &["lock", "l", "--ttl=5s", "--value=me", "--", "sh", "-c", script])
+            // The kernel suspends no process of an orphaned group.
+            .process_group(0)
             .spawn()
             .unwrap();
         let mut lines = BufReader::new(child.stdout.take().unwrap()).lines();
         let token = lines.next().unwrap().unwrap().parse().unwrap();
         assert_eq!(run(member, &["lock", "l"], 0), format!("l\t{token}\t0\tme\n"));
         assert_eq!(run(member, &["lock", "l", "--wait=0", "--", "echo", "ran"], 1), "");
+        run(member, &["append", &format!("--lock=l={token}"), "current"], 0);
+        run(member, &["append", "--lock=l=1", "former"], 1);
+        // If Ctrl-Z suspended it, it would end neither the command nor itself.
+        kill_process(Pid::from_child(&child), Signal::TSTP).unwrap();
         if let Some(signal) = signal {
             kill_process(Pid::from_child(&child), signal).unwrap();
         } else {
