@@ -102,7 +102,10 @@ impl World {
         self.await_rejection(&["append", r#"{"delete": "none"}"#], "DISK_FULL")?;
         std::thread::sleep(JOB_ON_FULL_DISK + OUTAGE / 2);
         let queues = self.runtime.block_on(self.log.queues(Consistency::Linearizable))?;
-        ensure!(queues.iter().any(|queue| queue.backlog > 0), "no worker is waiting for space");
+        ensure!(
+            queues.iter().any(|queue| !queue.paused && queue.backlog > 0),
+            "no worker is waiting for space"
+        );
         Ok(std::fs::remove_file(path)?)
     }
 

@@ -1,5 +1,5 @@
-//! The survival test: each adapter runs a subscription, a replica, a worker, a lock and a table watch, directly and
-//! through the proxy. All of them share one cluster, and none is restarted between its events.
+//! The survival test: each adapter runs a subscription, a replica, a worker, a lock, a table watch and a paused queue of
+//! ticks, directly and through the proxy. All of them share one cluster, and none is restarted between its events.
 
 mod balancer;
 mod events;
@@ -12,7 +12,7 @@ use balancer::{Balancer, Route};
 use events::{EVENTS, Event, World};
 use serde_json::{Value, json};
 use std::time::{Duration, Instant};
-use synod_client::{AppendOptions, Consistency, NewEntry, Query, QueueOptions};
+use synod_client::{AppendOptions, Consistency, Entry, NewEntry, Query, QueueOptions};
 
 /// How long a client may take to continue after an event.
 const RECOVERY_TIMEOUT: Duration = Duration::from_secs(45);
@@ -62,7 +62,41 @@ impl Survivor {
         self.wait_for_lock()?;
         self.call("table_watch", json!({"name": "rounds", "watch": "table"}))?;
         self.wait_for_row()?;
+        self.call("queue_create", json!({"name": self.tick_queue(), "query": [{"types": ["tick"]}]}))?;
+        self.call("queue_pause", json!({"name": self.tick_queue()}))?;
+        self.put_schedule()?;
         self.wait_for_entry()
+    }
+
+    fn tick_queue(&self) -> String {
+        format!("ticks of {}", self.name)
+    }
+
+    /// All clients put the same schedule, as the replicas of an application do.
+    fn put_schedule(&mut self) -> anyhow::Result<Value> {
+        let entries = json!([{"text": command("tick", 0), "type": "tick"}]);
+        self.call(
+            "schedule_put",
+            json!({"name": "ticks", "cron": "* * * * * *", "missed": "all", "entries": entries}),
+        )
+    }
+
+    /// The schedule has a tick after this index, which is cancelled. The queue delivers the others only once it is resumed.
+    fn check_ticks(&mut self, after: u64) -> anyhow::Result<()> {
+        ensure!(self.put_schedule()?["created"] == false, "the schedule was lost");
+        let (name, mut last) = (self.tick_queue(), Value::Null);
+        eventually(|| {
+            last = self.call("schedule_get", json!({"name": "ticks"}))?["last_index"].take();
+            Ok(last.as_u64() > Some(after))
+        })?;
+        ensure!(self.call("queue_claim", json!({"name": name}))?["jobs"] == json!([]), "the pause has ended");
+        self.call("queue_cancel", json!({"name": name, "indexes": [last]}))?;
+        self.call("queue_resume", json!({"name": name}))?;
+        let claimed = self.call("queue_claim", json!({"name": name, "max": 1_000, "wait_ms": 30_000}))?;
+        let jobs =
+            claimed["jobs"].as_array().filter(|jobs| !jobs.is_empty()).context("no tick is delivered")?;
+        ensure!(jobs.iter().all(|job| job["entry"]["index"] != last), "a cancelled tick is delivered");
+        self.call("queue_pause", json!({"name": name})).map(drop)
     }
 
     fn wait_for_lock(&mut self) -> anyhow::Result<()> {
@@ -175,6 +209,16 @@ fn append_round(world: &World, survivors: &[Survivor], round: u64, job: Duration
     })
 }
 
+/// Checks that each second so far has one tick. Returns the index of the last.
+fn check_schedule(world: &World) -> anyhow::Result<u64> {
+    let ticks = world.runtime.block_on(world.log.load(Query::types(["tick"])))?.0;
+    let second =
+        |tick: &Entry| tick.headers.get("tick")?.strip_suffix('Z')?.rsplit(':').next()?.parse::<u8>().ok();
+    let seconds: Vec<u8> = ticks.iter().map(second).collect::<Option<_>>().context("a tick has no time")?;
+    ensure!(seconds.is_sorted_by(|a, b| (a + 1) % 60 == *b), "a tick is missing or repeated: {seconds:?}");
+    Ok(ticks.last().map_or(0, |tick| tick.index))
+}
+
 /// Runs `step` for all clients at once.
 fn for_all<T: Send>(
     survivors: &mut [Survivor],
@@ -208,6 +252,7 @@ fn run_event(
     append_round(world, survivors, round, event.job)?;
     for_all(survivors, |one| one.await_start(round))?;
     (event.run)(world)?;
+    let last_tick = check_schedule(world)?;
     // The long jobs end first, for the same reason.
     let long_jobs = for_all(survivors, |one| Ok(one.check_worker(world, round)))?;
     append_round(world, survivors, round + 1, Duration::ZERO)?;
@@ -218,10 +263,12 @@ fn run_event(
             one.check_worker(world, round + 1),
             one.check_lock(),
             one.check_table(round + 1),
+            one.check_ticks(last_tick),
         ])
     })?;
-    let (mut counts, all) = ([0; 5], survivors.len());
-    for ((one, [subscription, replica, worker, lock, table]), long_job) in
+    check_schedule(world)?;
+    let (mut counts, all) = ([0; 6], survivors.len());
+    for ((one, [subscription, replica, worker, lock, table, ticks]), long_job) in
         survivors.iter().zip(results).zip(long_jobs)
     {
         let results = [
@@ -230,6 +277,7 @@ fn run_event(
             long_job.and(worker).context("worker"),
             lock.context("lock"),
             table.context("table"),
+            ticks.context("ticks"),
         ];
         for (count, result) in counts.iter_mut().zip(results) {
             match result {
@@ -239,7 +287,7 @@ fn run_event(
         }
     }
     println!("| {} | {} |", event.name, counts.map(|count| format!("{count} of {all}")).join(" | "));
-    Ok(counts == [all; 5])
+    Ok(counts == [all; 6])
 }
 
 /// Runs the events whose names contain one of `only`, or all. Returns whether every client survived them.
@@ -273,7 +321,9 @@ pub(crate) fn run(adapters: &[String], only: &[String]) -> anyhow::Result<bool> 
     let log = runtime.block_on(async { cluster.dev.client(0) })?;
     let mut world = World { cluster, balancer, direct, log, runtime };
     for_all(&mut survivors, |one| one.start(&world))?;
-    println!("| event | subscriptions | replicas | workers | locks | tables |\n|---|---|---|---|---|---|");
+    println!(
+        "| event | subscriptions | replicas | workers | locks | tables | ticks |\n|---|---|---|---|---|---|---|"
+    );
     let is_wanted =
         |event: &&Event| only.is_empty() || only.iter().any(|text| event.name.contains(text.as_str()));
     ensure!(EVENTS.iter().any(|event| is_wanted(&event)), "no event has this text in its name");
