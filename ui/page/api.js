@@ -16,10 +16,10 @@ export function takeToken() {
 }
 
 /** Returns the JSON of a response. An error has the HTTP `status`, and the member's `reason` if it gave one. */
-async function request(method, path, signal) {
+async function request(method, path, signal, body) {
   const offered = sessionStorage.getItem(TOKEN_KEY);
   const headers = { authorization: `Bearer ${offered ?? localStorage.getItem(TOKEN_KEY)}` };
-  const response = await fetch(path, { method, headers, signal });
+  const response = await fetch(path, { method, headers, signal, body });
   if (offered && offered === sessionStorage.getItem(TOKEN_KEY) && (response.ok || response.status === 401)) {
     if (response.ok) localStorage.setItem(TOKEN_KEY, offered);
     sessionStorage.removeItem(TOKEN_KEY);
@@ -33,6 +33,10 @@ async function request(method, path, signal) {
 export const getCluster = () => request("GET", "/api/cluster");
 
 export const injectFault = (member, fault) => request("POST", `/api/members/${member}/faults/${fault}`);
+
+/** Only the server of a dev cluster has these routes. */
+export const postToMember = (member, path, parameters, body) =>
+  request("POST", url(`/api/members/${member}/v1/${path}`, parameters), undefined, JSON.stringify(body));
 
 /** Reads what a member has applied, which also works without a leader. */
 export const getFromMember = (member, path, parameters, signal) =>

@@ -6,17 +6,24 @@
 //   draw()                    optional: called when the state of the cluster is new
 //   destroy()                 optional
 
+import { isDev, showAppendForm } from "./actions.js";
 import { takeToken } from "./api.js";
-import { cluster, health, refresh } from "./cluster.js";
+import { cluster, health, read, refresh } from "./cluster.js";
 import { consumers } from "./consumers.js";
-import { element, navigate, notice, render } from "./dom.js";
+import { locks, schedules } from "./coordination.js";
+import { element, navigate, notice, render, url } from "./dom.js";
 import { entries } from "./entries.js";
+import { count } from "./format.js";
 import { overview } from "./overview.js";
 import { queues } from "./queues.js";
 import { streams } from "./streams.js";
 
-const VIEWS = { "/": overview, "/entries": entries, "/streams": streams, "/consumers": consumers, "/queues": queues };
+const VIEWS = {
+  "/": overview, "/entries": entries, "/streams": streams, "/consumers": consumers, "/queues": queues, "/schedules": schedules, "/locks": locks,
+};
 const POLL_MS = 1_000;
+/** A member counts the backlog of each queue for each request. */
+const DEAD_LETTER_POLL_MS = 5_000;
 const THEME_KEY = "synod-theme";
 
 const main = document.querySelector("main");
@@ -51,6 +58,7 @@ async function refreshCluster() {
   const [text, tone] = health();
   render(document.querySelector("#health"), element(`span.badge.dot.${tone}`, {}, text));
   render(document.querySelector("#title"), cluster.title);
+  document.querySelector("#append").hidden = !isDev();
   const advice = cluster.error?.status === 401
     ? "This page needs the token of this session. Open the whole address that the command printed in the terminal."
     : "The command that serves this page does not respond. If it has ended, start it again and open the new address.";
@@ -59,6 +67,20 @@ async function refreshCluster() {
   main.classList.toggle("stale", Boolean(cluster.error));
   main.hidden = Boolean(cluster.error) && !cluster.members.length;
   view?.draw?.();
+}
+
+/** Shows the number of dead letters in the header. It is left out if it is unknown, as with a grant that does not cover queues. */
+async function watchDeadLetters() {
+  for (const { signal } = new AbortController(); ; await sleep(DEAD_LETTER_POLL_MS)) {
+    if (document.hidden || cluster.error) continue;
+    const response = await read("queues", {}, signal).catch((error) => error);
+    // Each denial would be a line in the audit log.
+    if (response.reason === "PERMISSION_DENIED") return;
+    const failing = response.queues?.filter((queue) => queue.dead_letters) ?? [];
+    const total = failing.reduce((sum, queue) => sum + queue.dead_letters, 0);
+    render(document.querySelector("#dead-letters"), total > 0
+      && element("a.badge.bad", { href: url("/queues", { name: failing[0].name, state: "dead" }) }, `${count(total)} dead letter${total > 1 ? "s" : ""}`));
+  }
 }
 
 /** Follows a link between views without loading the page again, which would drop the history of the charts. */
@@ -84,7 +106,9 @@ setUpTheme();
 await refreshCluster();
 addEventListener("click", followLink);
 addEventListener("popstate", route);
+document.querySelector("#append").onclick = showAppendForm;
 route();
+watchDeadLetters();
 for (;;) {
   await sleep(POLL_MS);
   await refreshCluster().catch(reportError);

@@ -113,6 +113,7 @@ function sampledMember({ name, status, faults, error, metrics, ...sample }) {
     lastIndex: status?.last_index,
     sampleTime: sample.time_ms / 1000,
     hasMetrics: sample.has_metrics,
+    command: sample.command,
     metrics: isUp ? metrics : {},
     metricsError: isUp ? sample.metrics_error : null,
   };

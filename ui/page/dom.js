@@ -53,8 +53,11 @@ export function url(path, parameters = {}) {
 /** Shows the view of a URL, and adds it to the browser's history. */
 export function navigate(target) {
   history.pushState(null, "", target);
-  dispatchEvent(new PopStateEvent("popstate"));
+  reload();
 }
+
+/** Shows the current view with new data. */
+export const reload = () => dispatchEvent(new PopStateEvent("popstate"));
 
 /** `tone` is "good", "warning", "bad", "accent" or "". */
 export const badge = (text, tone = "") => element(`span.badge.${tone}`, {}, text);

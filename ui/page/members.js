@@ -1,5 +1,6 @@
 // The table of members, with the fault buttons of a dev cluster.
 
+import { isDev } from "./actions.js";
 import { injectFault } from "./api.js";
 import { cluster } from "./cluster.js";
 import { badge, element, meter, notice, panel, table } from "./dom.js";
@@ -9,13 +10,12 @@ let faultError = null;
 
 /** `onFault` is called when a fault was injected, or has failed. */
 export function membersPanel(onFault) {
-  const isDev = cluster.members.some((member) => member.faults);
   const columns = ["Member", "Role", "State", "Last index.number", "Lag.number", "Data.number", "Disk"];
-  const rows = cluster.members.map((member) => row(member, isDev && faultButtons(member, onFault)));
+  const rows = cluster.members.map((member) => row(member, isDev() && faultButtons(member, onFault)));
   const isPartial = cluster.members.filter((member) => member.source).length === 1 && cluster.members.length > 1;
   return panel("Members",
-    isDev ? "Kill the leader to watch a failover" : isPartial && `As ${printable(cluster.reference.name)} sees them`,
-    table("members", isDev ? [...columns, "Faults.actions"] : columns, rows),
+    isDev() ? "Kill the leader to watch a failover" : isPartial && `As ${printable(cluster.reference.name)} sees them`,
+    table("members", isDev() ? [...columns, "Faults.actions"] : columns, rows),
     faultError && notice(faultError));
 }
 

@@ -1,20 +1,21 @@
-// Work queues. `name` in the URL selects one, with its dead letters after the index `after`.
+// Work queues. `name` in the URL selects one, with its jobs in a `state` after the index `after`.
 
+import { queueButton } from "./actions.js";
 import { Chart } from "./chart.js";
 import { addPoint, read } from "./cluster.js";
-import { badge, element, emptyState, facts, notice, panel, render, table, tile, url } from "./dom.js";
-import { compact, count, duration, printable, timestamp } from "./format.js";
-import { preview } from "./payload.js";
+import { badge, element, emptyState, facts, notice, panel, reload, render, table, tile, url } from "./dom.js";
+import { compact, count, duration, printable } from "./format.js";
+import { jobsPanel } from "./jobs.js";
 
-const DEAD_LETTER_PAGE = 50;
-const DEAD_LETTER_SECONDS = 10;
+const JOB_PAGE = 20;
+const JOB_PAGE_SECONDS = 10;
 
 export function queues(root) {
-  const [list, tiles, settings, deadLetters] = ["div", "div.tiles", "div", "div"].map((tag) => element(tag));
-  const chart = new Chart({ title: "Jobs", note: null, format: compact, minimum: 4 });
-  const details = element("div.stack", { hidden: true }, tiles, element("div.columns", {}, chart.element, settings), deadLetters);
+  const [list, tiles, settings, jobs] = ["div", "div.tiles", "div", "div"].map((tag) => element(tag));
+  const chart = new Chart({ title: "Jobs over time", note: null, format: compact, minimum: 4 });
+  const details = element("div.stack", { hidden: true }, tiles, element("div.columns", {}, chart.element, settings), jobs);
   root.append(list, details);
-  let [name, after, history, shownLetters] = [null, 0, [], null];
+  let [name, state, after, history, shownJobs] = [null, null, null, [], null];
 
   async function poll(signal) {
     const response = await read("queues", {}, signal).catch((error) => error);
@@ -31,19 +32,19 @@ export function queues(root) {
     render(tiles, keyNumbers(queue, previous && Math.max(0, point.acknowledged - previous.acknowledged) / (point.time - previous.time)));
     chart.draw(history, "jobs", Object.keys(point.jobs), { seconds: 60 });
     render(settings, settingsPanel(queue));
-    // A page of dead letters can be large, so it is read again only when their number has changed, or after a while.
-    if (shownLetters?.total === queue.dead_letters && point.time < shownLetters.time + DEAD_LETTER_SECONDS) return;
-    const letters = await read(`queues/${encodeURIComponent(name)}/dead-letters`, { after, limit: DEAD_LETTER_PAGE }, signal).catch((error) => error);
+    // A page of jobs can be large, so it is read again only when the queue has changed, or after a while.
+    const counts = JSON.stringify(queue);
+    if (shownJobs?.counts === counts && point.time < shownJobs.time + JOB_PAGE_SECONDS) return;
+    const page = await read(`queues/${encodeURIComponent(name)}/jobs`, { state, after, limit: JOB_PAGE }, signal).catch((error) => error);
     if (signal.aborted) return;
-    shownLetters = letters instanceof Error ? null : { total: queue.dead_letters, time: point.time };
-    render(deadLetters, panel("Dead letters", "Retry them with synod queue requeue",
-      letters instanceof Error ? notice(letters.message) : deadLetterList(queue, letters.dead_letters, after)));
+    shownJobs = page instanceof Error ? null : { counts, time: point.time };
+    render(jobs, jobsPanel(page, { name, state, after }, reload));
   }
 
   return {
     show(parameters, signal) {
       if (parameters.get("name") !== name) history = [];
-      [name, after, shownLetters] = [parameters.get("name"), parameters.get("after") ?? 0, null];
+      [name, state, after, shownJobs] = [parameters.get("name"), parameters.get("state"), parameters.get("after"), null];
       return poll(signal);
     },
     poll,
@@ -58,11 +59,13 @@ const oldestAge = ({ oldest_time: time }) => duration(time ? Math.max(0, Date.no
 function listPanel(queues, selected) {
   const row = (queue) => element(`tr.${queue.name === selected ? "selected" : ""}`, {},
     element("td.name", {}, element("a", { href: url("/queues", { name: queue.name }) }, element("strong", {}, printable(queue.name))),
+      queue.paused && [" ", badge("paused", "warning")],
       queue.stalled && [" ", badge("stalled", "bad"), element("span.note", {}, printable(queue.stalled))]),
-    [queue.backlog, queue.leased, queue.delayed].map((jobs) => element("td.number", {}, count(jobs))),
+    [queue.backlog, queue.leased, queue.delayed, queue.scheduled].map((jobs) => element("td.number", {}, count(jobs))),
     element("td.number", {}, queue.dead_letters ? badge(count(queue.dead_letters), "bad") : "0"),
-    element("td.number", {}, oldestAge(queue)));
-  const columns = ["Name", ...["Backlog", "In flight", "Delayed", "Dead letters", "Oldest job"].map((column) => `${column}.number`)];
+    element("td.number", {}, oldestAge(queue)),
+    element("td.number", {}, queueButton(queue.paused ? "resume" : "pause", { queue: queue.name }, reload)));
+  const columns = ["Name", ...["Backlog", "In flight", "Delayed", "Scheduled", "Dead letters", "Oldest job", "Actions"].map((column) => `${column}.number`)];
   return panel("Queues", null, queues.length ? table("queues", columns, queues.map(row))
     : emptyState("There are no queues", "Create one with ", element("code", {}, "synod queue create NAME --type TYPE"),
       ". On a client port, only those that your grant covers are listed."));
@@ -98,19 +101,4 @@ function settingsPanel(queue) {
     ["Ordered by", queue.order_by ? printable(queue.order_by) : "Nothing"],
     ["In flight", `at most ${count(queue.max_in_flight)}`],
   ]));
-}
-
-function deadLetterList({ name, dead_letters: total }, letters, after) {
-  const row = ({ entry, attempts, error }) => element("tr", {},
-    element("td.index.number", {}, element("a", { href: url("/entries", { at: entry.index, entry: entry.index }) }, count(entry.index))),
-    element("td.time", {}, timestamp(entry.time)),
-    element("td.attempts.number", {}, count(attempts)),
-    element("td.error", {}, printable(error)),
-    element("td.payload.mono", {}, preview(entry)));
-  const link = (label, after) => element("a.button", { href: url("/queues", { name, after }) }, label);
-  return [
-    letters.length ? table("dead-letters", ["Index.index.number", "Time.time", "Attempts.attempts.number", "Error", "Payload"], letters.map(row))
-      : emptyState(total ? "There are no more dead letters" : "There are no dead letters"),
-    letters.length < total && element("footer.buttons", {}, after > 0 && link("First page"), letters.length > 0 && link("Next page", letters.at(-1).entry.index)),
-  ];
 }

@@ -3,22 +3,26 @@
 /// The page, at the path of each view.
 pub(crate) const PAGE: &str = include_str!("../page/index.html");
 /// The paths of the views.
-pub(crate) const VIEWS: [&str; 5] = ["/", "/entries", "/streams", "/consumers", "/queues"];
+pub(crate) const VIEWS: [&str; 7] =
+    ["/", "/entries", "/streams", "/consumers", "/queues", "/schedules", "/locks"];
 
 macro_rules! embed {
     ($($name:literal),* $(,)?) => { &[$(($name, include_str!(concat!("../page/", $name)))),*] };
 }
 
 const FILES: &[(&str, &str)] = embed![
+    "actions.js",
     "api.js",
     "app.js",
     "chart.js",
     "cluster.js",
     "consumers.js",
+    "coordination.js",
     "dom.js",
     "entries.js",
     "format.js",
     "icon.svg",
+    "jobs.js",
     "log.js",
     "members.js",
     "overview.js",

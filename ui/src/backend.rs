@@ -26,6 +26,8 @@ pub struct Member {
     pub name: String,
     /// Whether [`Port::Metrics`] can be reached.
     pub has_metrics: bool,
+    /// The words that run `synod` against it, for the commands that a read-only page offers to copy.
+    pub command: Vec<String>,
     /// Its injected faults; `None` outside a dev cluster.
     pub faults: Option<FaultState>,
 }

@@ -1,12 +1,13 @@
-//! The web UI: a page that is embedded in the program, and a read-only gateway from it to the HTTP API of the members
+//! The web UI: a page that is embedded in the program, and a gateway from it to the HTTP API of the members
 //! (docs: decisions/0140).
 //!
 //! | request | response |
 //! |---|---|
-//! | `GET /`, `/entries`, `/consumers`, `/queues`, `/assets/FILE` | the page; it contains no data and needs no token |
+//! | `GET /`, the other views, `/assets/FILE` | the page; it contains no data and needs no token |
 //! | `GET /api/cluster` | the newest status and metrics of each member |
 //! | `GET /api/members/NAME/v1/...` | that member's response, for the paths that the page reads |
 //! | `POST /api/members/NAME/faults/FAULT` | injects a fault; the route exists only for a dev cluster |
+//! | `POST /api/members/NAME/v1/...` | appends, retries, cancels or pauses; the same (docs: decisions/0177) |
 #![forbid(unsafe_code)]
 
 mod access;

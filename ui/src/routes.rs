@@ -5,25 +5,31 @@ use crate::assets;
 use crate::backend::{Backend, FaultInjector};
 use crate::sampler::Sampler;
 use axum::Router;
+use axum::body::Bytes;
 use axum::extract::{Path, Request, State};
 use axum::http::header::CONTENT_TYPE;
-use axum::http::{StatusCode, Uri};
+use axum::http::{Method, StatusCode, Uri};
 use axum::middleware::{self, Next};
 use axum::response::{Html, IntoResponse, Response};
 use axum::routing::{get, post};
 use serde_json::json;
 use std::sync::Arc;
 
-/// The routes of a member's API that the page reads. No other request reaches a member.
-const MEMBER_ROUTES: [&str; 7] = [
+/// The routes of a member's API that the page reads.
+const MEMBER_ROUTES: [&str; 9] = [
     "/v1/entries",
     "/v1/tail",
     "/v1/streams",
     "/v1/types",
     "/v1/consumers",
     "/v1/queues",
-    "/v1/queues/{queue}/dead-letters",
+    "/v1/queues/{queue}/jobs",
+    "/v1/schedules",
+    "/v1/locks",
 ];
+/// Those that it may also post to in a dev cluster. No other request reaches a member.
+const DEV_ROUTES: [&str; 4] =
+    ["/v1/entries", "/v1/queues/{queue}/retry-now", "/v1/queues/{queue}/cancel", "/v1/queues/{queue}/update"];
 const MEMBERS_PREFIX: &str = "/api/members/";
 const JSON: [(axum::http::HeaderName, &str); 1] = [(CONTENT_TYPE, "application/json")];
 
@@ -43,10 +49,13 @@ pub(crate) fn router(
         router = router.route(view, get(Html(assets::PAGE)));
     }
     for route in MEMBER_ROUTES {
-        router = router.route(&format!("{MEMBERS_PREFIX}{{member}}{route}"), get(forward));
+        router = router.route(&format!("{MEMBERS_PREFIX}{{member}}{route}"), get(forward_get));
     }
     if let Some(faults) = faults {
         router = router.route("/api/members/{member}/faults/{fault}", post(inject_fault).with_state(faults));
+        for route in DEV_ROUTES {
+            router = router.route(&format!("{MEMBERS_PREFIX}{{member}}{route}"), post(forward_post));
+        }
     }
     router
         .fallback(async || problem(StatusCode::NOT_FOUND, "there is no such path"))
@@ -85,8 +94,18 @@ async fn cluster(State(context): State<Arc<Context>>) -> Response {
     (JSON, json!({ "title": context.title, "members": members }).to_string()).into_response()
 }
 
+async fn forward_get(State(context): State<Arc<Context>>, uri: Uri) -> Response {
+    forward(&context, Method::GET, &uri, Bytes::new()).await
+}
+
+/// Another site cannot forge this request (CSRF), because a browser never adds the bearer token by itself. axum limits the
+/// body to 2 MB.
+async fn forward_post(State(context): State<Arc<Context>>, uri: Uri, body: Bytes) -> Response {
+    forward(&context, Method::POST, &uri, body).await
+}
+
 /// Sends the path after the member's name, and the query, to that member. The browser's headers are not sent.
-async fn forward(State(context): State<Arc<Context>>, uri: Uri) -> Response {
+async fn forward(context: &Context, method: Method, uri: &Uri, body: Bytes) -> Response {
     let target = uri.path_and_query().and_then(|target| target.as_str().strip_prefix(MEMBERS_PREFIX));
     let (member, path) =
         target.and_then(|target| Some(target.split_at(target.find('/')?))).unwrap_or_default();
@@ -95,7 +114,7 @@ async fn forward(State(context): State<Arc<Context>>, uri: Uri) -> Response {
     };
     // In a task, because the page aborts its requests at each click, and a dropped request closes its connection.
     let path = path.to_owned();
-    let response = tokio::spawn(async move { source.api.get(&path).await }).await;
+    let response = tokio::spawn(async move { source.api.request(method, &path, body).await }).await;
     match response.unwrap_or_else(|error| Err(error.to_string())) {
         // The page must not mistake a token that the member rejects for its own.
         Ok((StatusCode::UNAUTHORIZED, body)) => (StatusCode::FORBIDDEN, JSON, body).into_response(),

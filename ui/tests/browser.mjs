@@ -3,6 +3,7 @@
 import assert from "node:assert/strict";
 import { execFileSync } from "node:child_process";
 import { readFileSync, writeFileSync } from "node:fs";
+import { createServer } from "node:http";
 import { dirname, join } from "node:path";
 import { test } from "node:test";
 import {
@@ -15,12 +16,14 @@ const memberState = (name) => `[data-member="${name}"] .state .dot`;
 const click = (page, name, role = "link") => page.getByRole(role, { name, exact: true }).click();
 const POSITIVE = /^[0-9.,]*[1-9]/;
 
-/** Registers two consumers, and a queue with three dead letters, one delayed job and four in flight. */
+/** Registers two consumers, a schedule, a lock, and a queue with three dead letters, one delayed job and four in flight. */
 async function addWorkers(dev, { consumer = "billing", queue = "fulfilment", error = "the warehouse responded with 503" } = {}) {
   const path = `/v1/queues/${encodeURIComponent(queue)}`;
   await dev.call("PUT", `/v1/consumers/${encodeURIComponent(consumer)}?index=150`);
   await dev.call("PUT", "/v1/consumers/search-index?index=400&expiry_ms=3600000");
   await dev.call("PUT", `${path}?type=order-placed&lease_ms=600000`);
+  await dev.call("PUT", `${path.replace("queues", "schedules")}?cron=0+0+1+1+*&time_zone=Europe/Berlin&type=report`);
+  await dev.call("POST", `${path.replace("queues", "locks")}/acquire?holder=pod-1&ttl_ms=600000`);
   const { jobs } = await dev.call("POST", `${path}/claim?max=10`);
   const receipts = (from, to) => jobs.slice(from, to).map((job) => `receipt=${job.receipt}`).join("&");
   await dev.call("POST", `${path}/dead-letters?${receipts(0, 3)}&error=${encodeURIComponent(error)}`);
@@ -250,8 +253,13 @@ test("hostile payloads and names are shown as text", async (t) => {
   await expectText(page, ".consumers .name", name);
   await assertNoMarkup();
   await click(page, "Queues");
-  await expectText(page, ".dead-letters td.error", markup);
+  await expectText(page, ".jobs td.error", markup);
   await assertNoMarkup();
+  for (const view of ["Schedules", "Locks"]) {
+    await click(page, view);
+    await expectText(page, `.${view.toLowerCase()} .name`, name);
+    await assertNoMarkup();
+  }
 
   // The second line of defence: even a bug in the page could not create markup.
   page.removeAllListeners("console");
@@ -268,7 +276,9 @@ test("every view works in a narrow window and in dark mode", async (t) => {
     details: ["/entries?at=397&entry=397", "pre", /"order": 1099/],
     list: ["/entries", "td.index", "400"],
     consumers: ["/consumers", ".consumers tbody tr", /^billing150250Never$/],
-    queues: ["/queues?name=fulfilment", ".dead-letters td.error", "the warehouse responded with 503"],
+    schedules: ["/schedules", ".schedules tbody tr", /^fulfilment0 0 1 1 \*Europe\/BerlinreportonceNever\d{4}-12-31 23:00:00$/],
+    locks: ["/locks", ".locks tbody tr", /^fulfilmentpod-1.*10 min0$/],
+    queues: ["/queues?name=fulfilment", ".jobs td.error", "the warehouse responded with 503"],
   };
   for (const [name, [path, selector, expected]] of Object.entries(views)) {
     await page.goto(new URL(path, dev.url).href);
@@ -286,6 +296,77 @@ test("every view works in a narrow window and in dark mode", async (t) => {
   await page.locator("#theme").click();
   await page.reload();
   await until(brightness, (red) => red > 200);
+});
+
+test("a dev cluster retries, cancels, pauses and appends, but not for another site", async (t) => {
+  const dev = await startDev(t, 1);
+  await dev.append(shopEntries(0, 400));
+  await addWorkers(dev);
+  const page = await open(t, dev.url);
+  const expectJobs = (expected) => until(() => page.locator(".jobs td.index").allTextContents(), (shown) => shown.join() === expected.join());
+  await click(page, "3 dead letters");
+  await expectJobs([1, 5, 9]);
+  await click(page, "Retry job 1", "button");
+  await expectJobs([5, 9]);
+  await click(page, "Cancel job 5", "button");
+  await expectText(page, "#dead-letters", "1 dead letter");
+  await click(page, "leased");
+  await expectJobs([25, 29, 33, 37]);
+  await click(page, "all");
+  await expectText(page, '[data-job="1"] .badge', "available");
+  await click(page, "Pause the queue", "button");
+  await expectText(page, ".queues .name", /paused/);
+  await screenshot(page, "console");
+  await click(page, "Resume the queue", "button");
+  await expectText(page, ".queues .name", "fulfilment");
+  await click(page, "Next page");
+  await expectText(page, ".jobs td.index", "93");
+
+  await click(page, "Append…", "button");
+  await submit(page, "Type", "x".repeat(300));
+  await expectText(page, "dialog .notice", /type/);
+  await page.getByLabel("Type").fill("test");
+  await page.getByLabel("Tags").fill("a:1 b:2");
+  await screenshot(page, "append");
+  await submit(page, "Payload", "hello");
+  await page.locator("dialog").waitFor({ state: "detached" });
+
+  // Cross-site request forgery, in the browser that has the token.
+  const site = createServer((_, response) => response.writeHead(200, { "content-type": "text/html" }).end()).listen(0, "127.0.0.1");
+  t.after(() => site.close());
+  const attacker = await page.context().newPage();
+  await attacker.goto(`http://127.0.0.1:${site.address().port}/api/`);
+  await attacker.setContent(`<form method=post enctype=text/plain action="${new URL("/api/members/dev-0/v1/entries", dev.url)}"><button name=forged>`);
+  const [forged] = await Promise.all([attacker.waitForResponse(/entries/), attacker.locator("button").click()]);
+  assert.equal(forged.status(), 401);
+  await attacker.close();
+  const { entries } = await dev.call("GET", "/v1/entries?from=401");
+  assert.deepEqual(entries.map(({ type, tags, text }) => [type, tags, text]), [["test", ["a:1", "b:2"], "hello"]]);
+});
+
+test("a read-only page offers commands that work, whatever the name of the queue", async (t) => {
+  const dev = await startDev(t, 1);
+  await dev.append(shopEntries(0, 400));
+  const { url } = await serve(t, SYNOD, ["ui", "--socket", dev.socket()]);
+  const page = await open(t, url, { permissions: ["clipboard-read", "clipboard-write"] });
+  await expectText(page, "#health", "Healthy");
+  assert.ok(await page.locator("#append").isHidden());
+  for (const queue of ["--a '; exit 1; $(false) `false`", "b\\'\u202e"]) {
+    await addWorkers(dev, { queue });
+    const state = () => dev.call("GET", `/v1/queues/${encodeURIComponent(queue)}`);
+    await page.goto(new URL(`/queues?name=${encodeURIComponent(queue)}`, url).href);
+    for (const [action, field, expected] of [["Retry job 1", "dead_letters", 2], ["Cancel job 5", "cancelled", 1], ["Pause the queue", "paused", true]]) {
+      await page.locator(".jobs, tr.selected").getByRole("button", { name: action, exact: true }).click();
+      await click(page, "Copy", "button");
+      await expectText(page, "dialog button", "Copied");
+      if (field === "cancelled") await screenshot(page, "command");
+      assert.notEqual((await state())[field], expected);
+      const command = await page.evaluate(() => navigator.clipboard.readText());
+      execFileSync("bash", ["-c", command], { env: { PATH: `${dirname(SYNOD)}:${process.env.PATH}` } });
+      assert.equal((await state())[field], expected);
+      await click(page, "Close", "button");
+    }
+  }
 });
 
 test("synod ui shows the cluster without fault buttons, and only with the token", async (t) => {
@@ -350,6 +431,10 @@ test("kubectl synod ui reuses its connections, and shows why a pod is unreachabl
   assert.equal(execs.length, 4, "one for the socket and one for the metrics of each pod");
   await click(page, "Entries");
   await until(() => shownIndexes(page), (shown) => shown.length === 100);
+  await dev.call("PUT", "/v1/queues/mail?type=mail");
+  await click(page, "Queues");
+  await click(page, "Pause the queue", "button");
+  await expectText(page, "dialog pre", /^kubectl exec shop-\d -c synod -- synod queue pause --log-id=\S+ -- mail$/);
 });
 
 test("an entry of a remote client names its grant", async (t) => {

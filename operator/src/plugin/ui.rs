@@ -86,7 +86,13 @@ impl Backend for PodBackend {
                 }
             });
         }
-        pods.names.iter().map(|name| Member { name: name.clone(), has_metrics: true, faults: None }).collect()
+        let member = |name: &String| {
+            let mut command = vec!["kubectl".to_owned()];
+            command.extend(self.cluster.kubectl.flags());
+            command.extend(["exec", name.as_str(), "-c", CONTAINER, "--", "synod"].map(str::to_owned));
+            Member { name: name.clone(), has_metrics: true, command, faults: None }
+        };
+        pods.names.iter().map(member).collect()
     }
 
     async fn connect(&self, pod: &str, port: Port) -> io::Result<Box<dyn Stream>> {

@@ -55,6 +55,7 @@ impl Addresses {
 struct SocketBackend {
     title: String,
     log_id: Option<String>,
+    command: Vec<String>,
     addresses: Addresses,
 }
 
@@ -72,6 +73,7 @@ impl Backend for SocketBackend {
         vec![Member {
             name: "member".to_owned(),
             has_metrics: self.addresses.metrics.is_some(),
+            command: self.command.clone(),
             faults: None,
         }]
     }
@@ -91,8 +93,21 @@ pub(super) async fn run(Options { socket, port, metrics }: Options) -> anyhow::R
     }
     client.close().await;
     let server = Server::bind(port.unwrap_or(0)).await?;
+    let (token_file, ca_file) = socket.credential_files();
+    let assign = |name: &str, path: &PathBuf| format!("{name}={}", path.display());
+    let mut command = vec!["env".to_owned()];
+    match socket.target() {
+        Target::Socket(path) => command.push(assign("SYNOD_SOCKET", &path)),
+        Target::Endpoint(endpoint) => {
+            command.push(format!("SYNOD_ENDPOINT={endpoint}"));
+            command.extend(token_file.iter().map(|path| assign("SYNOD_TOKEN_FILE", path)));
+            command.extend(ca_file.iter().map(|path| assign("SYNOD_CA_FILE", path)));
+        }
+    }
+    command.push("synod".to_owned());
     let serve = async move |title: String, socket: PathBuf| -> anyhow::Result<()> {
-        let backend = Arc::new(SocketBackend { title, log_id, addresses: Addresses { socket, metrics } });
+        let backend =
+            Arc::new(SocketBackend { title, log_id, command, addresses: Addresses { socket, metrics } });
         server.print_url()?;
         tokio::select! {
             served = server.serve(backend, None) => Ok(served?),
@@ -105,7 +120,6 @@ pub(super) async fn run(Options { socket, port, metrics }: Options) -> anyhow::R
     };
     // A proxy on a private socket adds TLS and the token, as it does for an application.
     let endpoint = EndpointSource::Fixed(title.parse().map_err(anyhow::Error::msg)?);
-    let (token_file, ca_file) = socket.credential_files();
     let upstream = Upstream { endpoint, token_file, ca_file, paxos_cluster: None, zone: None };
     let directory = tempfile::Builder::new().prefix("synod-ui-").tempdir()?;
     let path = directory.path().join("synod.sock");

@@ -21,6 +21,7 @@ impl Backend for Cluster {
         let members = self.show().await.into_iter().map(|info| Member {
             name: format!("dev-{}", info.number),
             has_metrics: true,
+            command: Vec::new(),
             faults: Some(FaultState { process: info.state, is_cut: info.is_cut, slow_ms: info.slow_ms }),
         });
         members.collect()

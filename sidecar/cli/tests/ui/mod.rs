@@ -118,7 +118,7 @@ async fn synod_ui_changes_nothing_and_has_no_faults() {
     let metrics = format!("--metrics={}", member.health);
     let ui = Ui::start(&["ui", "--socket", member.socket.to_str().unwrap(), &metrics]);
     for method in ["POST", "PUT", "PATCH", "DELETE"] {
-        for path in ["entries", "queues", "queues/q/dead-letters", "consumers"] {
+        for path in ["entries", "queues", "queues/q/jobs", "consumers", "schedules", "locks"] {
             let status = ui.request(&format!("{method} /api/members/member/v1/{path}")).status;
             assert_eq!(status, 405, "{method} {path}");
         }
@@ -126,12 +126,17 @@ async fn synod_ui_changes_nothing_and_has_no_faults() {
     for request in [
         "PUT /api/members/member/v1/consumers/c",
         "POST /api/members/member/v1/queues/q/claim",
+        "POST /api/members/member/v1/queues/q/cancel?index=1",
+        "POST /api/members/member/v1/queues/q/retry-now?index=1",
+        "POST /api/members/member/v1/queues/q/update?paused=true",
         "POST /api/members/member/faults/kill",
         "GET /api/members/member/v1/checkpoints",
         "GET /api/members/member/v1/entries/../checkpoints",
         "GET /api/members/other/v1/entries",
     ] {
-        assert_eq!(ui.request(request).status, 404, "{request}");
+        let Response { status, body, .. } = ui.request(request);
+        // A member's own 404 has a reason.
+        assert!(status == 404 && !body.contains("reason"), "{request}: {body}");
     }
     assert_eq!(ui.get_json("/api/members/member/v1/consumers")["consumers"], Value::Array(Vec::new()));
     ui.until_member("it has a status and metrics", |member| {
@@ -150,7 +155,11 @@ async fn dev_injects_faults_and_a_paused_member_does_not_block_the_report() {
     let inject = |fault: &str| ui.request(&format!("POST /api/members/dev-0/faults/{fault}")).status;
     assert_eq!(ui.send("POST /api/members/dev-0/faults/kill", &ui.address, None).status, 401);
     assert_eq!(ui.request("GET /api/members/dev-0/faults/kill").status, 405);
-    assert_eq!(ui.request("POST /api/members/dev-0/v1/entries").status, 405);
+    for path in ["entries", "queues/q/cancel", "queues/q/retry-now", "queues/q/update"] {
+        assert_eq!(ui.send(&format!("POST /api/members/dev-0/v1/{path}"), &ui.address, None).status, 401);
+    }
+    assert!(ui.request("POST /api/members/dev-0/v1/queues/q/cancel?index=1").body.contains("UNKNOWN_QUEUE"));
+    assert!(ui.request("POST /api/members/dev-0/v1/queues/q/claim").body.contains("no such path"));
     assert_eq!((inject("restore"), inject("start")), (404, 409));
     ui.until_member("it has metrics", |member| member["metrics"]["synod_first_index"] == 1.0).await;
     assert_eq!(inject("pause"), 204);

@@ -1,0 +1,81 @@
+// Changes to the log. A dev cluster makes them; any other page offers the command to copy.
+
+import { postToMember } from "./api.js";
+import { cluster } from "./cluster.js";
+import { element, notice, render } from "./dom.js";
+import { printable } from "./format.js";
+
+export const isDev = () => cluster.members.some((member) => member.faults);
+
+/** Quotes a word for bash and zsh. Names are untrusted, so what is invisible, or an escape in some shell, is written as bytes. */
+function quote(word) {
+  if (/^[\w./:-][\w./:=-]*$/.test(word)) return word;
+  if (printable(word) === word && !word.includes("\\")) return `'${word.replaceAll("'", `'"'"'`)}'`;
+  return `$'${[...new TextEncoder().encode(word)].map((byte) => `\\x${byte.toString(16).padStart(2, "0")}`).join("")}'`;
+}
+
+function showDialog(title, content, button) {
+  const close = element("button", { onclick: () => dialog.close() }, "Close");
+  const dialog = element("dialog.card", { "aria-label": title, onclose: () => dialog.remove() },
+    element("header", {}, element("h2", {}, title)), content, element("footer.buttons", {}, button, close));
+  document.body.append(dialog);
+  dialog.showModal();
+  return dialog;
+}
+
+/** The log id keeps the command from changing another log, in which the same index is another job. */
+function offerCommand(title, subcommand, operands) {
+  const words = [...cluster.reference.command, ...subcommand, `--log-id=${cluster.logId}`, "--", ...operands];
+  const command = words.map(String).map(quote).join(" ");
+  const onclick = async ({ target }) =>
+    render(target, await navigator.clipboard.writeText(command).then(() => "Copied", () => "Select the text to copy it"));
+  showDialog(title, [element("p.note", {}, "This page is read-only. Run this in a terminal:"), element("pre", {}, command)],
+    element("button.primary", { onclick }, "Copy"));
+}
+
+/** By subcommand of `synod queue`. */
+const QUEUE_ACTIONS = {
+  retry: { label: "Retry", path: "retry-now" },
+  cancel: { label: "Cancel", path: "cancel" },
+  pause: { label: "Pause", path: "update", paused: true },
+  resume: { label: "Resume", path: "update", paused: false },
+};
+
+/** A button that acts on a queue, or on its job at `index`. */
+export function queueButton(action, { queue, index }, onChange) {
+  const { label, path, paused } = QUEUE_ACTIONS[action];
+  const title = `${label} ${index ? `job ${index}` : "the queue"}`;
+  async function onclick() {
+    try {
+      if (!cluster.reference) throw new Error("No member responds.");
+      if (!isDev()) return offerCommand(title, ["queue", action], index ? [queue, index] : [queue]);
+      await postToMember(cluster.reference.source, `queues/${encodeURIComponent(queue)}/${path}`, { index, paused });
+      onChange();
+    } catch (error) {
+      showDialog(title, notice(error.message));
+    }
+  }
+  return element(`button.${action === "cancel" ? "danger" : ""}`, { onclick, "aria-label": title }, isDev() ? label : `${label}…`);
+}
+
+export function showAppendForm() {
+  const [type, tags, payload] = ["order-placed", "order:17 customer:4", '{"total": 25}'].map((placeholder) => element("input", { placeholder }));
+  const fields = [["Type", type], ["Tags, separated by spaces", tags], ["Payload", payload]];
+  const problem = element("div", { role: "alert" });
+  const button = element("button.primary", { form: "new-entry" }, "Append");
+  async function onsubmit(event) {
+    event.preventDefault();
+    button.disabled = true;
+    try {
+      if (!cluster.reference) throw new Error("No member responds.");
+      const entry = { text: payload.value, type: type.value || undefined, tags: tags.value.split(" ").filter(Boolean) };
+      await postToMember(cluster.reference.source, "entries", {}, { entries: [entry] });
+      dialog.close();
+    } catch (error) {
+      render(problem, notice(error.message));
+      button.disabled = false;
+    }
+  }
+  const form = element("form", { id: "new-entry", onsubmit }, fields.map((field) => element("label.label", {}, field)));
+  const dialog = showDialog("Append a test entry", [form, problem], button);
+}
