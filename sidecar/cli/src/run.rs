@@ -11,6 +11,7 @@ use std::net::{IpAddr, SocketAddr};
 use std::path::PathBuf;
 use std::time::Duration;
 use synod_log::{ElectionSettings, Settings};
+use synod_member::api::{dev_clock, listen};
 use synod_member::maintenance::backup::ConfigSource;
 use synod_member::maintenance::scrub;
 use synod_member::member::{ClientPort, Config, Member, StartError};
@@ -115,6 +116,9 @@ pub(super) struct Options {
     /// Stop when this process ends; it must be the one that started this member.
     #[arg(long, value_name = "PID")]
     end_with: Option<i32>,
+    /// Let `synod dev`, which has this directory, advance the clocks.
+    #[arg(long, hide = true, requires = "end_with", value_name = "DIR")]
+    dev_clock: Option<PathBuf>,
     /// Send spans of traced requests to this collector, by OTLP over gRPC without TLS. The caller decides whether a request is
     /// traced (docs/tracing.md).
     #[arg(long, env = "SYNOD_OTLP_ENDPOINT", value_name = "http://HOST:4317")]
@@ -237,6 +241,13 @@ pub(super) async fn run(options: Options) -> anyhow::Result<()> {
         Some(endpoint) => Some(spans::export(endpoint, &options.name).context("cannot send spans")?),
         None => None,
     };
+    let mut dev_socket = None;
+    if let Some(dir) = &options.dev_clock {
+        // The socket comes first, so that no later change of the offset is missed.
+        let (listener, _) = listen::listen_unix(&dev_clock::socket_path(dir, &options.name), 0o600).await?;
+        dev_clock::load_offset(dir).context("cannot read the offset of the clock")?;
+        dev_socket = Some((listener, dir.clone()));
+    }
     let config = options.config()?;
     let mut stop = std::pin::pin!(stop_signal());
     let starting = start(&config);
@@ -244,6 +255,9 @@ pub(super) async fn run(options: Options) -> anyhow::Result<()> {
         member = starting => member?,
         signal = &mut stop => return signal,
     };
+    if let Some((listener, dir)) = dev_socket {
+        tokio::spawn(dev_clock::serve(listener, dir, member.shared().clone()));
+    }
     tracing::info!(socket = %config.socket.display(), peers = %member.peer_address(), "serving");
     tokio::select! {
         failed = member.failed() => {

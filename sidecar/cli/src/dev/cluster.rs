@@ -3,9 +3,9 @@
 use super::backup::Backup;
 use super::links::{HEALTH_PORT, Link, Links, MEMBER_PORT, PROXY_PORT};
 use super::remote::RemoteOptions;
-use super::{Options, Target};
+use super::{Options, Target, http};
 use crate::backup::BackupOptions;
-use anyhow::{Context, bail};
+use anyhow::{Context, bail, ensure};
 use bytes::Bytes;
 use rustix::process::{Pid, Signal, WaitId, WaitIdOptions, kill_process, waitid};
 use serde::Serialize;
@@ -15,10 +15,12 @@ use std::process::ExitStatus;
 use std::sync::Arc;
 use std::time::Duration;
 use synod_client::wire::channel;
-use synod_client::{Client, MemberState, Role, Status};
+use synod_client::{Client, Consistency, MemberState, Role, Status};
+use synod_member::api::dev_clock;
 use synod_member::member::ADMIN_SOCKET;
 use synod_proto::admin::v1::admin_client::AdminClient;
 use synod_proto::admin::v1::{GenesisMember, InitializeRequest};
+use tokio::net::UnixStream;
 use tokio::process::{Child, Command};
 use tokio::sync::Mutex;
 use tokio::task::spawn_blocking;
@@ -26,6 +28,10 @@ use tokio::time::Instant;
 
 pub(super) const STARTUP_TIMEOUT: Duration = Duration::from_secs(30);
 const POLL_INTERVAL: Duration = Duration::from_millis(10);
+/// The same where the wait is only for a disk, and adds to each test of an application.
+const SHORT_POLL_INTERVAL: Duration = Duration::from_millis(1);
+/// The most that the time may be advanced in total: due times end in 2199, and a delay may have 100 years.
+const MAX_CLOCK_OFFSET: Duration = Duration::from_secs(50 * 365 * 86_400);
 /// Timeout of a request for a member's role.
 const ROLE_TIMEOUT: Duration = Duration::from_secs(1);
 
@@ -60,7 +66,7 @@ pub(super) struct Cluster {
     log: String,
     members: Vec<Mutex<Member>>,
     links: Links,
-    /// Locked for the whole of a backup or restore.
+    /// Locked for the whole of a backup, a restore or an advance of the time.
     backup: Mutex<Option<Arc<Backup>>>,
 }
 
@@ -131,6 +137,14 @@ impl Member {
     }
 }
 
+/// Waits until the members that are not cut off have applied all that is chosen.
+async fn wait_until_applied(members: &[MemberInfo]) -> anyhow::Result<()> {
+    for member in members.iter().filter(|member| !member.is_cut) {
+        Client::connect(&member.socket)?.tail(Consistency::Linearizable).await?;
+    }
+    Ok(())
+}
+
 impl Cluster {
     /// Starts the members.
     pub(super) async fn start(dir: &Path, options: &Options) -> anyhow::Result<Cluster> {
@@ -187,6 +201,43 @@ impl Cluster {
         self.form().await
     }
 
+    /// Advances log time and the wall clocks. When it returns, a claim at any member that is not cut off gets what is due.
+    pub(super) async fn advance_time(&self, by: Duration) -> anyhow::Result<()> {
+        let _exclusive = self.backup.lock().await;
+        let offset = dev_clock::read_offset(&self.dir)?.saturating_add(by);
+        ensure!(offset <= MAX_CLOCK_OFFSET, "the time can be advanced by at most 50 years in total");
+        let mut members = self.show().await;
+        members.retain(|member| member.state != "stopped");
+        ensure!(
+            members.iter().all(|member| member.state == "running"),
+            "a member is paused: resume it first"
+        );
+        for member in &members {
+            self.status(member.number, Instant::now() + STARTUP_TIMEOUT).await?;
+        }
+        // It also waits for an election.
+        wait_until_applied(&members).await?;
+        let leader = self.resolve(Target::Leader).await?;
+        // Log time comes first: it would end the lease of a timer that a worker has just claimed.
+        self.clock_request(leader, &format!("/log-time/{}", by.as_millis())).await?;
+        dev_clock::write_offset(&self.dir, offset)?;
+        for member in &members {
+            self.clock_request(member.number, "/wall-clock").await?;
+        }
+        self.clock_request(leader, "/due-clock").await?;
+        wait_until_applied(&members).await
+    }
+
+    fn clock_socket(&self, number: usize) -> PathBuf {
+        dev_clock::socket_path(&self.dir, &format!("dev-{number}"))
+    }
+
+    async fn clock_request(&self, number: usize, path: &str) -> anyhow::Result<()> {
+        let socket = self.clock_socket(number);
+        let response = tokio::time::timeout(STARTUP_TIMEOUT, http::request(&socket, "POST", path)).await;
+        response.with_context(|| format!("member {number} did not respond"))?.map(drop)
+    }
+
     /// Returns the number of a member. Of several that claim to lead, the one with the newest epoch is the leader.
     pub(super) async fn resolve(&self, target: Target) -> Result<usize, FaultError> {
         let role = match target {
@@ -240,6 +291,7 @@ impl Cluster {
         command.args(["--disk-reserve", &(16_u64 << 20).to_string(), "--log", &self.log]);
         command.arg(format!("--max-subscriptions={}", self.max_subscriptions));
         command.arg(format!("--end-with={}", std::process::id()));
+        command.arg("--dev-clock").arg(&self.dir);
         // Ctrl-C is this process's alone: it ends the members in order.
         command.process_group(0).kill_on_drop(true).stdin(std::process::Stdio::null()).spawn()
     }
@@ -316,7 +368,10 @@ impl Cluster {
     async fn status(&self, number: usize, deadline: Instant) -> anyhow::Result<Status> {
         let client = Client::connect(self.socket(number))?;
         loop {
-            if let Ok(status) = client.status().await {
+            // The client would back off while the socket is missing.
+            if UnixStream::connect(self.socket(number)).await.is_ok()
+                && let Ok(status) = client.status().await
+            {
                 return Ok(status);
             }
             if let Some((number, how)) = self.take_exited_members().await.first() {
@@ -325,7 +380,7 @@ impl Cluster {
             if Instant::now() > deadline {
                 bail!("member {number} did not respond within {} s", STARTUP_TIMEOUT.as_secs());
             }
-            tokio::time::sleep(POLL_INTERVAL).await;
+            tokio::time::sleep(SHORT_POLL_INTERVAL).await;
         }
     }
 
@@ -360,7 +415,12 @@ impl Cluster {
                         STARTUP_TIMEOUT.as_secs()
                     );
                 }
-                tokio::time::sleep(POLL_INTERVAL).await;
+                if self.members.len() == 1 {
+                    self.clock_request(number, "/election").await?;
+                    tokio::time::sleep(SHORT_POLL_INTERVAL).await;
+                } else {
+                    tokio::time::sleep(POLL_INTERVAL).await;
+                }
             }
         }
         Ok(())
@@ -382,6 +442,10 @@ impl Cluster {
             if child.wait().await.is_ok_and(|status| status.success()) {
                 closed.push(number);
             }
+        }
+        for number in 0..self.members.len() {
+            // A member that never started has none.
+            drop(std::fs::remove_file(self.clock_socket(number)));
         }
         closed
     }

@@ -1,8 +1,7 @@
 //! Faults on command: HTTP on the cluster's control socket, for any program, and the commands that use it.
 
 use super::cluster::{Action, Cluster, FaultError};
-use super::{Fault, Member, Target};
-use anyhow::{Context, bail};
+use super::{Fault, Member, Target, http};
 use axum::Router;
 use axum::extract::{Path as Segments, State};
 use axum::http::StatusCode;
@@ -10,16 +9,17 @@ use axum::response::{IntoResponse, Response};
 use axum::routing::{get, post};
 use std::path::Path;
 use std::sync::Arc;
-use tokio::io::{AsyncReadExt, AsyncWriteExt};
-use tokio::net::{UnixListener, UnixStream};
+use std::time::Duration;
+use tokio::net::UnixListener;
 
-/// Serves `POST /members/N/FAULT`, `POST /members/N/slow/MS`, `POST /backup`, `POST /restore` and `GET /members`. N may be
-/// `leader` or `follower`; the response then has the member's number.
+/// Serves `POST /members/N/FAULT`, `POST /members/N/slow/MS`, `POST /advance/MS`, `POST /backup`, `POST /restore` and
+/// `GET /members`. N may be `leader` or `follower`; the response then has the member's number.
 pub(super) async fn serve(listener: UnixListener, cluster: Arc<Cluster>) {
     let router = Router::new()
         .route("/members", get(show))
         .route("/members/{number}/{fault}", post(inject_fault))
         .route("/members/{number}/slow/{by}", post(slow_down_links))
+        .route("/advance/{by}", post(advance_time))
         .route(
             "/backup",
             post(async |State(cluster): State<Arc<Cluster>>| {
@@ -45,12 +45,16 @@ async fn show(State(cluster): State<Arc<Cluster>>) -> Response {
     }
 }
 
-/// Runs `work` to its end even if the caller disconnects: it stops all members in between.
+/// Runs `work` to its end even if the caller disconnects: it must not be left half done.
 async fn run_detached(work: impl Future<Output = anyhow::Result<()>> + Send + 'static) -> Response {
     match tokio::spawn(work).await.unwrap_or_else(|error| Err(error.into())) {
         Ok(()) => StatusCode::NO_CONTENT.into_response(),
         Err(error) => (StatusCode::CONFLICT, format!("{error:#}\n")).into_response(),
     }
+}
+
+async fn advance_time(State(cluster): State<Arc<Cluster>>, Segments(by): Segments<u64>) -> Response {
+    run_detached(async move { cluster.advance_time(Duration::from_millis(by)).await }).await
 }
 
 async fn inject_fault(
@@ -107,6 +111,7 @@ async fn apply(cluster: &Cluster, target: &str, action: Action) -> Response {
 pub(super) async fn call(socket: &Path, fault: Fault) -> anyhow::Result<()> {
     let (method, path) = match fault {
         Fault::Show => ("GET", "/members".to_owned()),
+        Fault::Advance { by } => ("POST", format!("/advance/{}", by.as_millis())),
         Fault::Backup => ("POST", "/backup".to_owned()),
         Fault::Restore => ("POST", "/restore".to_owned()),
         Fault::Kill(Member { target }) => ("POST", format!("/members/{target}/kill")),
@@ -119,19 +124,6 @@ pub(super) async fn call(socket: &Path, fault: Fault) -> anyhow::Result<()> {
             ("POST", format!("/members/{target}/slow/{}", by.as_millis()))
         }
     };
-    let stream = UnixStream::connect(socket).await;
-    let mut stream = stream.with_context(|| format!("no dev cluster runs in {}", socket.display()))?;
-    // HTTP/1.0: the response ends with the connection.
-    stream.write_all(format!("{method} {path} HTTP/1.0\r\nContent-Length: 0\r\n\r\n").as_bytes()).await?;
-    let mut response = String::new();
-    stream.read_to_string(&mut response).await?;
-    let (head, body) = response.split_once("\r\n\r\n").unwrap_or((&response, ""));
-    match head.split_whitespace().nth(1) {
-        Some("200" | "204") => {
-            print!("{body}");
-            Ok(())
-        }
-        _ if body.is_empty() => bail!("the cluster responded: {}", head.lines().next().unwrap_or("nothing")),
-        _ => bail!("{}", body.trim_end()),
-    }
+    print!("{}", http::request(socket, method, &path).await?);
+    Ok(())
 }

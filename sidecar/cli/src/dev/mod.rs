@@ -3,6 +3,7 @@
 mod backup;
 mod cluster;
 mod control;
+mod http;
 mod links;
 pub(crate) mod remote;
 mod ui;
@@ -87,6 +88,12 @@ enum Fault {
         member: Member,
         /// The delay each way; at most 1m.
         #[arg(long, default_value = "100ms", value_name = "DURATION", value_parser = parse_delay)]
+        by: Duration,
+    },
+    /// Advance the cluster's time: timers and schedules become due, leases and locks expire, and entries age.
+    Advance {
+        /// How far, such as 15m or 30d; at most 50 years in total.
+        #[arg(value_name = "DURATION", value_parser = crate::units::parse_positive)]
         by: Duration,
     },
     /// Remember the log as it is now, until the cluster ends. All members restart, and all faults end.

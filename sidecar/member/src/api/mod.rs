@@ -8,6 +8,7 @@ pub(crate) mod backup;
 pub(crate) mod client_port;
 mod convert;
 mod demotion;
+pub mod dev_clock;
 pub mod entry_json;
 pub mod failure;
 pub(crate) mod grants;

@@ -1,6 +1,7 @@
 //! The member's clock.
 
 use rustix::time::{ClockId, clock_gettime};
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 use synod_paxos::{Instant, Time};
 
@@ -19,8 +20,26 @@ pub fn now() -> Instant {
     Instant(seconds.saturating_mul(1_000_000_000).saturating_add(nanos))
 }
 
+/// Microseconds by which a dev cluster has advanced the wall clock; 0 in any other process (docs: decisions/0175).
+static DEV_OFFSET: AtomicU64 = AtomicU64::new(0);
+
+/// Sets how far [`wall_time`] is ahead of the system's clock.
+pub(crate) fn set_dev_offset(offset: Duration) {
+    DEV_OFFSET.store(synod_log::due::micros(offset), Ordering::Relaxed);
+}
+
+/// Converts a [`system_time`] to a [`wall_time`].
+pub(crate) fn with_dev_offset(time: Time) -> Time {
+    Time(time.0.saturating_add(DEV_OFFSET.load(Ordering::Relaxed)).min(Time::LATEST.0))
+}
+
 /// The wall clock's time. It may go backwards, so no decision depends on one clock (docs: decisions/0166).
 pub fn wall_time() -> Time {
+    with_dev_offset(system_time())
+}
+
+/// The system's wall clock, which a dev cluster does not advance.
+pub(crate) fn system_time() -> Time {
     let since = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
     Time(u64::try_from(since.as_micros()).unwrap_or(u64::MAX).min(Time::LATEST.0))
 }

@@ -95,6 +95,9 @@ pub(crate) enum Command {
     PeerGone(MemberId, Incarnation),
     Purge(PurgeJob),
     Disk(DiskEvent),
+    /// Only a dev cluster sends this and the next one.
+    SkipLogTime(Duration),
+    SkipElectionTimeout,
     Stop,
 }
 

@@ -251,7 +251,7 @@ impl Driver {
             healed,
             healing: 0,
             threads: vec![writer_thread, view_thread],
-            entry_clock: clock::EntryClock::new(clock::wall_time(), clock::now()),
+            entry_clock: clock::EntryClock::new(clock::system_time(), clock::now()),
             time_is_ahead: false,
             stopping: false,
         };
@@ -331,7 +331,7 @@ impl Driver {
 
     fn handle(&mut self, input: Input) {
         let now = clock::now();
-        self.node.set_wall_clock(self.entry_clock.read(clock::wall_time(), now));
+        self.node.set_wall_clock(clock::with_dev_offset(self.entry_clock.read(clock::system_time(), now)));
         self.node.handle(now, input);
     }
 
@@ -433,6 +433,8 @@ impl Driver {
             Command::Disk(event) => self.handle_disk_event(event)?,
             // A writer that has failed reports that itself.
             Command::Purge(job) => drop(self.writer.send(WriterJob::Purge(job))),
+            Command::SkipLogTime(span) => self.node.skip_log_time(span),
+            Command::SkipElectionTimeout => self.node.skip_election_timeout(clock::now()),
             Command::Stop => self.stopping = true,
         }
         Ok(())

@@ -84,6 +84,13 @@ impl Election {
 }
 
 impl Node {
+    /// Ends the election timeout now, unless this member leads or campaigns. A dev cluster of one starts faster with it.
+    pub fn skip_election_timeout(&mut self, now: Instant) {
+        if self.proposer.is_none() {
+            self.election.deadline = now;
+        }
+    }
+
     pub(crate) fn reset_election_timer(&mut self, now: Instant) {
         let timeout = self.shared.settings().timeout;
         self.election.deadline = now.after(timeout + self.shared.random.duration_up_to(timeout));

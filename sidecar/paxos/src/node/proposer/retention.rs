@@ -6,7 +6,7 @@ use super::heartbeat::PeerProgress;
 use crate::node::Node;
 use crate::node::shared::Shared;
 use crate::types::{Ballot, Instant, MemberId, Slot};
-use alloc::collections::{BTreeMap, BTreeSet};
+use alloc::collections::{BTreeMap, BTreeSet, VecDeque};
 use alloc::vec::Vec;
 use core::time::Duration;
 use synod_log::settings::Retention;
@@ -41,12 +41,14 @@ pub(crate) struct Housekeeping {
     last: Slot,
     /// Whether the due clock had priority at the last turn.
     was_clock: bool,
+    /// The entries of [`Node::skip_log_time`] that wait to be proposed.
+    skips: VecDeque<Value>,
 }
 
 impl Housekeeping {
     /// Takes the entry that waits, which may no longer be due: see [`TrimContext::is_still_due`].
     pub(crate) fn take(&mut self) -> Option<Value> {
-        self.due.take()
+        self.due.take().or_else(|| self.skips.pop_front())
     }
 
     pub(crate) fn note_proposed(&mut self, slot: Slot) {
@@ -221,6 +223,26 @@ impl Proposer {
 }
 
 impl Node {
+    /// Proposes a batch that advances log time by `advance`, if this member leads. Only a dev cluster may call it: leases and
+    /// locks end early (docs: decisions/0175).
+    pub fn skip_log_time(&mut self, advance: Duration) {
+        let Some(proposer) = self.proposer.as_mut().filter(|p| p.is_serving()) else { return };
+        let system = self.shared.state();
+        let (points, skips) = (&system.trimming.points, &mut proposer.housekeeping.skips);
+        // An entry is as old as the next snapshot point.
+        if system.last_index > points.last().unwrap_or(&system.trimming.base).index
+            && points.len() + skips.len() < synod_log::limits::SNAPSHOT_POINTS / 2
+        {
+            skips.push_back(Value::SnapshotPoint);
+        }
+        skips.push_back(Value::Batch {
+            ballot: proposer.ballot,
+            advance,
+            fields: Fields::NONE,
+            commands: Vec::new(),
+        });
+    }
+
     /// Decides once per heartbeat interval whether a snapshot point or trim is due, one at a time. It is proposed in
     /// one of the next slots, even if the window is never empty.
     pub(crate) fn tick_retention(&mut self, now: Instant) {
