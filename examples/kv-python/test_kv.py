@@ -7,9 +7,12 @@ import subprocess
 import sys
 from pathlib import Path
 
+import pytest
+
 PROGRAM = Path(__file__).parent / "kv.py"
 
 
+@pytest.mark.synod(replicas=3)
 def test_every_member_has_the_same_values(synod_cluster):
     def kv(member: int, *arguments: str) -> str:
         environment = {**os.environ, "SYNOD_SOCKET": synod_cluster.sockets[member]}

@@ -115,19 +115,57 @@ fn typescript_survives_a_deleted_leader() {
     store.assert_survives_leader_deletion();
 }
 
+/// Applies an example whose workload uses the log from its own pods, and waits for them.
+fn deploy_beside_log(test: &Test, name: &str, workload: &str) {
+    test.install_operator();
+    let manifest = synod_e2e::root().join(format!("target/e2e/recipes/{name}.yaml"));
+    std::fs::write(&manifest, test.example_manifest(name)).unwrap();
+    test.kubectl(&["apply", "-f", manifest.to_str().unwrap()]);
+    test.wait_log(name, 3);
+    // The plugin takes the proxy's image from the log's ConfigMap.
+    test.kubectl(&["wait", "--for=condition=AccessReady", &format!("paxos/{name}"), "--timeout=5m"]);
+    test.apply(&test.plugin(&["inject", "-f", manifest.to_str().unwrap()]));
+    test.kubectl(&["rollout", "status", workload, "--timeout=5m"]);
+}
+
+#[test]
+#[ignore = "suite: e2e"]
+fn order_service_survives_a_deleted_leader() {
+    let test = Test::new("recipe-orders");
+    deploy_beside_log(&test, "orders", "deployment/orders-app");
+    let url = |path: &str| {
+        format!("/api/v1/namespaces/{}/services/orders-app:80/proxy/customers/{path}", test.namespace)
+    };
+    // Each request is idempotent, and the Service may not have its endpoints yet.
+    let put = |path: &str| {
+        let arguments = ["replace", "--raw", &url(path), "-f", "/dev/null"];
+        test.wait(path, 120, || test.try_kubectl(&arguments).ok());
+    };
+    let wait_for_states = |expected: &[&str]| {
+        test.wait("the read model", 120, || {
+            let orders: Vec<Value> =
+                serde_json::from_str(&test.try_kubectl(&["get", "--raw", &url("ann/orders")]).ok()?).ok()?;
+            orders
+                .iter()
+                .filter_map(|order| order["state"].as_str())
+                .eq(expected.iter().copied())
+                .then_some(())
+        });
+    };
+    put("ann/orders/1?item=kettle");
+    test.kubectl(&["delete", "pod", &test.leader("orders"), "--wait=false"]);
+    put("ann/orders/1/payment");
+    put("ann/orders/2?item=teapot");
+    wait_for_states(&["paid", "placed"]);
+    test.kubectl(&["delete", "--raw", &url("ann")]);
+    wait_for_states(&[]);
+}
+
 #[test]
 #[ignore = "suite: e2e"]
 fn workers_of_a_deployment_survive_a_deleted_leader() {
     let test = Test::new("recipe-jobs");
-    test.install_operator();
-    let manifest = synod_e2e::root().join("target/e2e/recipes/jobs.yaml");
-    std::fs::write(&manifest, test.example_manifest("jobs")).unwrap();
-    test.kubectl(&["apply", "-f", manifest.to_str().unwrap()]);
-    test.wait_log("jobs", 3);
-    // The plugin takes the proxy's image from the log's ConfigMap.
-    test.kubectl(&["wait", "--for=condition=AccessReady", "paxos/jobs", "--timeout=5m"]);
-    test.apply(&test.plugin(&["inject", "-f", manifest.to_str().unwrap()]));
-    test.kubectl(&["rollout", "status", "deployment/jobs-app", "--timeout=5m"]);
+    deploy_beside_log(&test, "jobs", "deployment/jobs-app");
     let in_member = |pod: &str, args: &[&str]| test.exec(pod, "synod", &[&["synod"], args].concat());
     let submit = |pod: &str, count: usize| {
         in_member(pod, &[vec!["append", "--type", "submitted"], vec!["text"; count]].concat());

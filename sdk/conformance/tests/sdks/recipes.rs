@@ -21,13 +21,12 @@ macro_rules! recipes {
 }
 
 recipes! {
-    bank: "bank",
-    feed: "feed",
     jobs: "jobs",
     kv_go: "kv-go",
     kv_python: "kv-python",
     kv_rust: "kv-rust",
     kv_typescript: "kv-typescript",
+    orders: "orders",
     shards: "shards",
     singleton: "singleton",
 }

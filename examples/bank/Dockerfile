@@ -1,8 +1,0 @@
-# The bank with the SDK, whose wheel is in this folder (README.md).
-FROM python:3.13-slim
-COPY synod_client-*.whl /tmp/
-RUN pip install --no-cache-dir /tmp/synod_client-*.whl
-COPY bank.py /
-USER 65532:65532
-ENTRYPOINT ["python", "/bank.py"]
-CMD ["project", "/projection/balances.db"]
