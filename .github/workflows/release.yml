@@ -54,6 +54,7 @@ jobs:
         run: |
           "$(release/crane)" auth login "${REGISTRY%%/*}" --username "$USERNAME" --password-stdin <<< "$PASSWORD"
       - run: make dist REGISTRY="$REGISTRY"
+      - run: release/test-sdks target/dist
       - name: Draft the release
         env:
           GH_TOKEN: ${{ github.token }}

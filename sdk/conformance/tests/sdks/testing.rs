@@ -1,6 +1,6 @@
 //! What the Rust SDK gives to an application's own tests: a cluster, and its faults.
 
-use crate::synod_binary;
+use crate::{assert_succeeds, repository_root, synod_binary};
 use std::time::{Duration, Instant};
 use synod_client::testing::Cluster;
 use synod_client::{AppendError, AppendOptions, Client, Reason};
@@ -87,4 +87,10 @@ async fn a_fault_finds_the_leader() {
     assert_eq!(String::from_utf8_lossy(&output.stdout), format!("{leader}\n"));
     cluster.restart(leader).await.expect("it was killed");
     assert!(cluster.restore().await.expect_err("no backup").to_string().contains("synod dev backup"));
+}
+
+#[test]
+#[ignore = "suite: interop"]
+fn packages_with_the_server_work_without_a_toolchain() {
+    assert_succeeds(&mut std::process::Command::new(repository_root().join("release/test-sdks")));
 }
