@@ -41,10 +41,26 @@ type Cluster struct {
 	ended   chan struct{}
 }
 
-// Start starts a cluster that ends with the test. A fault that fails fails the test.
-func Start(t testing.TB, replicas int) *Cluster {
+// Option is a setting of a cluster.
+type Option func(*exec.Cmd)
+
+// WithRetention sets spec.retention of a PaxosCluster, as YAML or JSON.
+func WithRetention(retention string) Option {
+	return func(command *exec.Cmd) {
+		command.Args, command.Stdin = append(command.Args, "--retention=-"), strings.NewReader(retention)
+	}
+}
+
+// WithArgs passes more options to `synod dev`.
+func WithArgs(args ...string) Option {
+	return func(command *exec.Cmd) { command.Args = append(command.Args, args...) }
+}
+
+// Start starts a cluster that ends with the test. A fault that fails fails the test. With one member it is fast enough for a
+// log in each test.
+func Start(t testing.TB, replicas int, options ...Option) *Cluster {
 	t.Helper()
-	cluster, err := Run(replicas)
+	cluster, err := Run(replicas, options...)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -58,7 +74,7 @@ func Start(t testing.TB, replicas int) *Cluster {
 }
 
 // Run starts a cluster outside a test. Close it. A fault that fails panics.
-func Run(replicas int) (*Cluster, error) {
+func Run(replicas int, options ...Option) (*Cluster, error) {
 	program, err := exec.LookPath(cmp.Or(os.Getenv("SYNOD"), "synod"))
 	if err != nil {
 		return nil, fmt.Errorf("synodtest: name the program synod in $SYNOD, or put it on the PATH: %w", err)
@@ -69,14 +85,17 @@ func Run(replicas int) (*Cluster, error) {
 		return nil, fmt.Errorf("synodtest: %w", err)
 	}
 	cluster := &Cluster{program: program, dir: dir, ended: make(chan struct{})}
-	if err := cluster.start(replicas); err != nil {
+	if err := cluster.start(replicas, options); err != nil {
 		return nil, errors.Join(fmt.Errorf("synodtest: %w", err), cluster.Close())
 	}
 	return cluster, nil
 }
 
-func (c *Cluster) start(replicas int) error {
+func (c *Cluster) start(replicas int, options []Option) error {
 	command := exec.Command(c.program, "dev", "--replicas", strconv.Itoa(replicas), "--dir", c.dir)
+	for _, option := range options {
+		option(command)
+	}
 	command.Stderr = os.Stderr
 	command.SysProcAttr = &syscall.SysProcAttr{Setpgid: true, Pdeathsig: syscall.SIGINT}
 	output, err := command.StdoutPipe()
@@ -137,6 +156,12 @@ func (c *Cluster) Client(member int, options ...synod.Option) *synod.Client {
 		c.t.Cleanup(func() { _ = client.Close() })
 	}
 	return client
+}
+
+// AdvanceTime advances the log's time, by whole milliseconds: timers and schedules become due, leases and locks expire, and
+// entries age. The clock of this process does not change. It needs a quorum, and no member may be paused.
+func (c *Cluster) AdvanceTime(by time.Duration) {
+	c.dev("advance", strconv.FormatInt(by.Milliseconds(), 10)+"ms")
 }
 
 // Kill kills a member, as if its machine lost power.

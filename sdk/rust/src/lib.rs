@@ -55,6 +55,7 @@
 //!
 //! An entry may have a type and tags. [`Client::stream`] loads the entries with one tag and appends to them under optimistic
 //! concurrency control. [`Client::load`] and [`Condition`] do the same for any [`Query`], such as two accounts at once.
+//! [`EventStream::decide`] is that loop with its retries, and [`Client::project`] maintains a read model.
 //! [`Client::queue`] distributes the entries that match a query among competing workers.
 //!
 //! # Where to continue after a restart
@@ -79,6 +80,7 @@
 //! clients, which this crate's version does not cover.
 #![forbid(unsafe_code)]
 
+mod aggregate;
 mod append;
 #[cfg(feature = "checkpoints")]
 mod checkpoints;
@@ -91,6 +93,7 @@ mod listing;
 mod locks;
 #[cfg(feature = "machine")]
 pub mod machine;
+mod projection;
 mod query;
 mod queues;
 mod read;
@@ -108,6 +111,7 @@ mod watch;
 #[cfg(feature = "wire")]
 pub mod wire;
 
+pub use aggregate::{Aggregate, DecideError, Decision, Snapshot};
 pub use append::{AppendOptions, Appended, Deduplication, Due, IdempotencyKey, LockToken, NewEntry};
 #[cfg(feature = "checkpoints")]
 pub use checkpoints::{Checkpoint, Checkpoints, Fetched, ListedCheckpoint, Progress};
@@ -120,6 +124,7 @@ pub use error::{AppendError, ConnectError, RequestError};
 pub use events::{ConnectionEvent, ConnectionEvents};
 pub use listing::{ListOptions, StreamInfo};
 pub use locks::{Lock, LockGuard, LockHolder, LockOptions};
+pub use projection::{Position, ProjectOptions};
 pub use query::{Condition, Query, QueryItem};
 pub use queues::{
     Cancellation, DeadLetter, Job, JobError, JobInfo, JobState, OnDeadLetter, Queue, QueueOptions,
@@ -371,14 +376,7 @@ impl Client {
         start: impl Into<Start>,
         options: SubscribeOptions,
     ) -> Result<Subscription, RequestError> {
-        read::subscribe(
-            self.channels.requests.clone(),
-            self.seen.clone(),
-            self.timeout,
-            start.into(),
-            options,
-        )
-        .await
+        read::subscribe(self, start.into(), options).await
     }
 
     /// Reports whether this member leads, now and after each change: for work that only one member should do.

@@ -20,7 +20,7 @@ use synod_proto::v1::Reason;
 /// ```
 #[derive(Clone, Debug)]
 pub struct EventStream {
-    client: Client,
+    pub(crate) client: Client,
     tag: String,
 }
 

@@ -32,6 +32,36 @@ const STATUS_TIMEOUT: Duration = Duration::from_secs(1);
 /// Interval between polls for a leader.
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
 
+/// Which cluster to start. The default has one member, which starts fast enough for a log in each test.
+#[derive(Clone, Debug)]
+pub struct ClusterOptions {
+    /// The number of members.
+    pub members: usize,
+    /// `spec.retention` of a PaxosCluster, as YAML or JSON.
+    pub retention: Option<String>,
+    /// More options of `synod dev`.
+    pub args: Vec<String>,
+    /// The program `synod`; by default `SYNOD`, or else the one on the `PATH`.
+    pub program: OsString,
+}
+
+impl Default for ClusterOptions {
+    fn default() -> ClusterOptions {
+        let program = std::env::var_os("SYNOD").unwrap_or_else(|| "synod".into());
+        ClusterOptions { members: 1, retention: None, args: Vec::new(), program }
+    }
+}
+
+impl ClusterOptions {
+    /// Starts the cluster, and returns when it can append.
+    ///
+    /// # Errors
+    /// See [`Cluster::start`].
+    pub async fn start(self) -> Result<Cluster> {
+        run_blocking(move || start(self)).await
+    }
+}
+
 /// A running cluster: one process for each member, each with a socket. It ends when this is dropped, and its
 /// data is deleted.
 #[derive(Debug)]
@@ -61,7 +91,7 @@ impl Cluster {
     /// # Errors
     /// The program cannot be run, or it ended before there was a cluster. Its own message is on standard error.
     pub async fn start(members: usize) -> Result<Cluster> {
-        Cluster::start_with(std::env::var_os("SYNOD").unwrap_or_else(|| "synod".into()), members).await
+        ClusterOptions { members, ..ClusterOptions::default() }.start().await
     }
 
     /// Like [`Cluster::start`], with the program `synod` at this path.
@@ -81,8 +111,9 @@ impl Cluster {
         members: usize,
         options: &[String],
     ) -> Result<Cluster> {
-        let (program, options) = (program.into(), options.to_vec());
-        run_blocking(move || start(program, members, &options)).await
+        ClusterOptions { members, retention: None, args: options.to_vec(), program: program.into() }
+            .start()
+            .await
     }
 
     /// The socket of a member. Members are numbered from 0.
@@ -140,6 +171,15 @@ impl Cluster {
         let client = self.client(member).ok()?;
         let status = tokio::time::timeout(STATUS_TIMEOUT, client.status()).await.ok()?.ok()?;
         (status.role == Role::Leader).then_some(status.fencing_epoch)
+    }
+
+    /// Advances the log's time, by whole milliseconds: timers and schedules become due, leases and locks expire, and entries
+    /// age. The clock of this process does not change.
+    ///
+    /// # Errors
+    /// A member is paused, there is no quorum, or the total exceeds 50 years.
+    pub async fn advance_time(&self, by: Duration) -> Result<()> {
+        self.run_dev_command(&["advance", &format!("{}ms", by.as_millis())]).await
     }
 
     /// Kills a member, as if its machine lost power.
@@ -245,10 +285,15 @@ async fn run_blocking<T: Send + 'static>(work: impl FnOnce() -> Result<T> + Send
     tokio::task::spawn_blocking(work).await.map_err(Error::other)?
 }
 
-fn start(program: OsString, members: usize, options: &[String]) -> Result<Cluster> {
+fn start(ClusterOptions { members, retention, args, program }: ClusterOptions) -> Result<Cluster> {
     let directory = tempfile::Builder::new().prefix("synod-").tempdir()?;
     let mut command = Command::new(&program);
-    command.args(["dev", "--replicas", &members.to_string(), "--dir"]).arg(directory.path()).args(options);
+    command.args(["dev", "--replicas", &members.to_string(), "--dir"]).arg(directory.path()).args(args);
+    if let Some(retention) = retention {
+        let file = directory.path().join("retention.yaml");
+        std::fs::write(&file, retention)?;
+        command.arg("--retention").arg(file);
+    }
     let process = command.stdin(Stdio::null()).stdout(Stdio::piped()).spawn().map_err(|error| {
         let advice = "name the program synod in SYNOD, or put it on the PATH";
         Error::new(error.kind(), format!("{}: {error}: {advice}", program.display()))

@@ -1,13 +1,22 @@
 /** Streams: the entries with one tag. */
+import {
+  type Aggregate,
+  type DecideOptions,
+  type Decision,
+  type FoldOptions,
+  type Snapshot,
+  validateSnapshot,
+} from "./aggregate.js";
 import type { AppendResult } from "./append/job.js";
 import { APPEND_OPTIONS, type AppendOptions, rejectUndefined } from "./append/request.js";
-import type { ConsistencyOptions } from "./context.js";
+import { type ConsistencyOptions, REQUEST_OPTIONS, type RequestOptions } from "./context.js";
 import type { Entry, NewEntry } from "./entry.js";
-import { SynodError } from "./errors.js";
+import { ConditionFailedError, SynodError } from "./errors.js";
 import type { Query, QueryItem } from "./query.js";
 import type { LoadOptions, Matches, ReadOptions } from "./read.js";
 import type { Start, SubscribeOptions, Subscription } from "./subscription.js";
 import * as validate from "./validate.js";
+import { now, sleep } from "./wait.js";
 
 /** The options of an append to a stream. */
 export interface StreamAppendOptions extends AppendOptions {
@@ -34,6 +43,8 @@ export interface History {
 
 /** The methods of the client that a stream uses. */
 interface Log {
+  readonly timeout: number;
+  logId(options: RequestOptions): Promise<string>;
   append(entry: NewEntry, options: AppendOptions): Promise<AppendResult>;
   appendMany(entries: readonly NewEntry[], options: AppendOptions): Promise<AppendResult>;
   bounds(options: ConsistencyOptions): Promise<{ firstIndex: number }>;
@@ -41,6 +52,9 @@ interface Log {
   read(from: number | undefined, options: ReadOptions): AsyncGenerator<Entry, void, undefined>;
   subscribe(start: Start | undefined, options: SubscribeOptions): Promise<Subscription>;
 }
+
+/** The backoff after a conflict, in milliseconds. */
+const [MIN_CONFLICT_DELAY, MAX_CONFLICT_DELAY] = [2, 200];
 
 const STREAM_APPEND_OPTIONS = { ...APPEND_OPTIONS, expected: validate.integer };
 
@@ -79,6 +93,50 @@ export class EventStream {
     const end = entries.findLastIndex((entry) => this.#endsWith(entry));
     if (end >= 0) entries.splice(0, start === 1 ? end + 1 : end);
     return { entries, version };
+  }
+
+  /** The stream's current state. With a snapshot it reads only the entries from that on. It fails as `load` does. */
+  async fold<S>(aggregate: Aggregate<S>, options?: FoldOptions<S>): Promise<Snapshot<S>> {
+    validate.synchronousFunction(aggregate?.evolve, "aggregate.evolve");
+    const { snapshot, ...request } = validate.options(options, { ...REQUEST_OPTIONS, snapshot: validateSnapshot<S> });
+    const evolve = (state: S, entry: Entry): S => aggregate.evolve(state, entry);
+    const logId = await this.#log.logId(request);
+    if (snapshot?.logId === logId && snapshot.version > 0) {
+      const { entries, version } = await this.load({ ...request, start: snapshot.version });
+      // Its last entry proves that the stream was not deleted, even if the tombstone has been purged.
+      if (entries.shift()?.index === snapshot.version) return { state: entries.reduce(evolve, snapshot.state), version, logId };
+    }
+    const { entries, version } = await this.load(request);
+    return { state: entries.reduce(evolve, aggregate.initial), version, logId };
+  }
+
+  /**
+   * Appends the entries that `decide` returns for the stream's current state; it throws to reject the command. If another writer
+   * comes first, it decides again, so `decide` must have no side effects. After the timeout that is a ConditionFailedError.
+   */
+  async decide<S>(
+    aggregate: Aggregate<S>,
+    decide: (state: S) => readonly NewEntry[],
+    options?: DecideOptions<S>,
+  ): Promise<Decision<S>> {
+    validate.synchronousFunction(decide, "decide");
+    rejectUndefined(options);
+    let { snapshot, ...append } = validate.options(options, { ...APPEND_OPTIONS, snapshot: validateSnapshot<S> });
+    if (append.condition) throw new TypeError("decide sets the condition itself: remove the option condition");
+    const { timeout = this.#log.timeout, signal } = append;
+    const deadline = now() + timeout;
+    for (let delay = MIN_CONFLICT_DELAY; ; delay = Math.min(delay * 2, MAX_CONFLICT_DELAY)) {
+      snapshot = await this.fold(aggregate, { snapshot, timeout, signal });
+      const entries = decide(snapshot.state);
+      if (!Array.isArray(entries)) throw validate.wrongType("the result of decide", "an array of entries", entries);
+      if (entries.length === 0) return { snapshot, appended: undefined };
+      try {
+        return { snapshot, appended: await this.appendMany(entries, { ...append, expected: snapshot.version }) };
+      } catch (error) {
+        if (!(error instanceof ConditionFailedError) || now() >= deadline) throw error;
+      }
+      await sleep(delay * (1 + Math.random() / 2), [signal]);
+    }
   }
 
   #endsWith(entry: Entry): boolean {

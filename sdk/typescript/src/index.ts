@@ -7,6 +7,7 @@
  *     await log.close();
  */
 
+export type { Aggregate, DecideOptions, Decision, FoldOptions, Snapshot } from "./aggregate.js";
 export type { AppendResult } from "./append/job.js";
 export type { AppendOptions } from "./append/request.js";
 export type { Checkpoint, CheckpointDownload, Checkpoints } from "./checkpoints.js";
@@ -30,6 +31,7 @@ export type { DeleteOptions, EventStream, History, StreamAppendOptions } from ".
 export type { NextOptions } from "./feed.js";
 export type { ListOptions, StreamInfo } from "./listing.js";
 export type { AcquireOptions, HeldLock, Lock, LockInfo, LockWatch } from "./lock.js";
+export type { ApplyBatch, Position, ProjectOptions } from "./projection.js";
 export { type Condition, lastIndexIs, type Query, type QueryItem } from "./query.js";
 export type { Cancellation, Job, JobInfo, JobState } from "./queues/job.js";
 export type {

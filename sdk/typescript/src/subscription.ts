@@ -5,7 +5,7 @@ import { decodeEntry, type Entry } from "./entry.js";
 import { isReconnectable, outOfOrderError, transportError } from "./errors.js";
 import { Feed, FeedBuffer } from "./feed.js";
 import { encodeQuery, type Query, validateQuery } from "./query.js";
-import { MODE_OPTIONS, type ModeOptions } from "./read.js";
+import { MODE_OPTIONS, type ModeOptions, read } from "./read.js";
 import { MIN_BACKOFF, retry } from "./retry.js";
 import * as validate from "./validate.js";
 import { now, sleep } from "./wait.js";
@@ -14,9 +14,13 @@ import type { SubscribeRequest, SubscribeResponse } from "./wire/messages.js";
 
 /**
  * Where a subscription starts: at an index; at the `first` retained entry; after everything that was acknowledged before the
- * call (`now`); after the position of a registered consumer; or at the first entry with this time or a later one.
+ * call (`now`); after the position of a registered consumer; at the first entry with this time or a later one; or with the
+ * `last` so many matches, at least 1.
  */
-export type Start = number | "first" | "now" | { consumer: string } | { time: Date };
+export type Start = number | "first" | "now" | { consumer: string } | { time: Date } | { last: number };
+
+/** A start that the member resolves. */
+type WireStart = Exclude<Start, { last: number }>;
 
 /** The options of `Client.subscribe`. */
 export interface SubscribeOptions extends ModeOptions {
@@ -36,14 +40,14 @@ function validateStart(value: unknown, name: string): Start {
   if (typeof value === "number") return validate.positiveInteger(value, name);
   if (value === "first" || value === "now") return value;
   if (validate.isRecord(value)) {
-    const { consumer, time } = validate.fields(value, name, { consumer: validate.string, time: validate.date });
-    if (consumer !== undefined && time === undefined) return { consumer };
-    if (time !== undefined && consumer === undefined) return { time };
+    const schema = { consumer: validate.string, time: validate.date, last: validate.positiveInteger };
+    const start = validate.fields(value, name, schema);
+    if (Object.keys(start).length === 1) return start as Start;
   }
-  throw validate.wrongType(name, 'an index, "first", "now", { consumer } or { time }', value);
+  throw validate.wrongType(name, 'an index, "first", "now", { last }, { consumer } or { time }', value);
 }
 
-function validateUntil(value: unknown, name: string): number | "tail" {
+export function validateUntil(value: unknown, name: string): number | "tail" {
   if (typeof value === "number") return validate.integer(value, name);
   if (value === "tail") return value;
   throw validate.wrongType(name, 'an index or "tail"', value);
@@ -85,13 +89,25 @@ export class Subscription extends Feed<Entry> {
 
 /** Resolves when the member has accepted the subscription. */
 export async function subscribe(channel: Channel, start: unknown, given: unknown): Promise<Subscription> {
-  const position = validateStart(start, "start");
+  let position = validateStart(start, "start");
   const options = validate.options(given, SUBSCRIBE_OPTIONS);
+  if (typeof position === "object" && "last" in position) {
+    position = await indexOfLast(channel, position.last, options);
+  }
   channel.context.throwIfClosing();
   options.signal?.throwIfAborted();
   const receiver = new Receiver(channel, position, options);
   await receiver.start();
   return new Subscription(receiver);
+}
+
+/** The index at which the last `limit` matches begin. */
+async function indexOfLast(channel: Channel, limit: number, { query, raw, timeout, signal }: OwnedOptions): Promise<number> {
+  // The tail comes first, so that an entry that is appended meanwhile is not skipped.
+  let start = toNumber((await channel.request("Log/Tail", {}, { timeout, signal })).lastIndex) + 1;
+  const options = { query, limit, reverse: true, raw, retainedOnly: !raw, timeout, signal };
+  for await (const entry of read(channel, undefined, options)) start = entry.index;
+  return start;
 }
 
 /** Fills the buffer of a subscription. */
@@ -102,14 +118,14 @@ class Receiver {
   readonly #channel: Channel;
   readonly #options: OwnedOptions;
   /** Where the next stream starts. It is an index from the first message on. */
-  #position: Start;
+  #position: WireStart;
   /** The time of the start, once the position is an index. Earlier entries are dropped. */
   #notBefore: Date | undefined;
   #until = Infinity;
   #isComplete = false;
   #stream: ResponseStream<SubscribeResponse> | undefined;
 
-  constructor(channel: Channel, start: Start, options: OwnedOptions) {
+  constructor(channel: Channel, start: WireStart, options: OwnedOptions) {
     this.#channel = channel;
     this.#position = start;
     this.#options = options;

@@ -7,11 +7,12 @@
  */
 import { type ChildProcess, execFile, spawn } from "node:child_process";
 import { once } from "node:events";
-import { mkdtemp, rm } from "node:fs/promises";
+import { mkdtemp, rm, writeFile } from "node:fs/promises";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { promisify } from "node:util";
 import { Client } from "./client.js";
+import { bundledServer } from "./server.js";
 import * as validate from "./validate.js";
 import { now, sleep } from "./wait.js";
 
@@ -19,33 +20,52 @@ const run = promisify(execFile);
 
 /** Which cluster to start. */
 export interface ClusterOptions {
-  /** How many members; 3 by default. */
+  /** How many members; 3 by default. One starts fast enough for a log in each test. */
   replicas?: number | undefined;
-  /** The program `synod`; by default `SYNOD`, or else the one on the PATH. */
+  /** `spec.retention` of a PaxosCluster. */
+  retention?: object | undefined;
+  /** More options of `synod dev`. */
+  args?: readonly string[] | undefined;
+  /** The program `synod`; by default `SYNOD`, or the one in this package, or the one on the PATH. */
   program?: string | undefined;
 }
 
-const CLUSTER_OPTIONS = { replicas: validate.positiveInteger, program: validate.string };
+const CLUSTER_OPTIONS = {
+  replicas: validate.positiveInteger,
+  retention: (value: unknown) => JSON.stringify(value),
+  args: (value: unknown, name: string) => validate.array(value, name, validate.string),
+  program: validate.string,
+};
 
 /** How long `leader` waits, in milliseconds. */
 const LEADER_TIMEOUT = 30_000;
 
 /** Starts a cluster of members on this machine, whose data is deleted when it stops. */
 export async function startCluster(options?: ClusterOptions): Promise<Cluster> {
-  const { replicas = 3, program = process.env["SYNOD"] ?? "synod" } = validate.options(options, CLUSTER_OPTIONS);
+  const {
+    replicas = 3,
+    retention,
+    args = [],
+    program = process.env["SYNOD"] ?? bundledServer() ?? "synod",
+  } = validate.options(options, CLUSTER_OPTIONS);
   const dir = await mkdtemp(join(tmpdir(), "synod-"));
-  const child = spawn(program, ["dev", "--replicas", String(replicas), "--dir", dir], { stdio: ["ignore", "pipe", "pipe"] });
+  if (retention !== undefined) {
+    await writeFile(join(dir, "retention.json"), retention);
+    args.push("--retention", join(dir, "retention.json"));
+  }
+  const child = spawn(program, ["dev", "--replicas", String(replicas), "--dir", dir, ...args], {
+    stdio: ["ignore", "pipe", "pipe"],
+  });
   const cluster = new Cluster(program, dir, replicas, child);
   let output = "";
   const ready = new Promise<void>((resolve, reject) => {
-    const collect = (data: Buffer): void => {
+    // It prints its first line when the log has its settings and can append.
+    child.stdout.on("data", () => resolve());
+    child.stderr.on("data", (data: Buffer) => {
       output += data.toString();
-      if (output.includes(cluster.sockets.at(-1) as string)) resolve();
-    };
-    child.stdout.on("data", collect);
-    child.stderr.on("data", collect);
+    });
     child.on("error", (error) => reject(new Error(`${program} cannot be started (set SYNOD to its path): ${error.message}`)));
-    child.on("exit", () => reject(new Error(`${program} dev ended: ${output}`)));
+    child.on("close", () => reject(new Error(`${program} dev ended: ${output}`)));
   });
   try {
     await ready;
@@ -64,6 +84,7 @@ export class Cluster implements AsyncDisposable {
   readonly sockets: readonly string[];
   readonly #program: string;
   readonly #child: ChildProcess;
+  readonly #clients: Client[] = [];
   readonly #end = (): void => void this.#child.kill("SIGINT");
 
   /** @internal */
@@ -82,6 +103,23 @@ export class Cluster implements AsyncDisposable {
       throw new RangeError(`member must be from 0 to ${this.sockets.length - 1}, not ${member}`);
     }
     await this.#command(fault, String(member), ...args);
+  }
+
+  /** A new client of a member, which is closed when the cluster stops. */
+  client(member = 0): Client {
+    const socket = this.sockets[member];
+    if (socket === undefined) throw new RangeError(`member must be from 0 to ${this.sockets.length - 1}, not ${member}`);
+    const client = new Client({ socket });
+    this.#clients.push(client);
+    return client;
+  }
+
+  /**
+   * Advances the log's time by so many milliseconds: timers and schedules become due, leases and locks expire, and entries age.
+   * The clock of this process does not change. It needs a quorum, and no member may be paused.
+   */
+  async advanceTime(by: number): Promise<void> {
+    await this.#command("advance", `${validate.positiveInteger(by, "by")}ms`);
   }
 
   /** Kills a member, as if its machine lost power. */
@@ -141,6 +179,7 @@ export class Cluster implements AsyncDisposable {
 
   /** Ends all members, and deletes their data. */
   async stop(): Promise<void> {
+    await Promise.all(this.#clients.map((client) => client.close()));
     process.removeListener("exit", this.#end);
     if (this.#child.pid !== undefined && this.#child.exitCode === null && this.#child.signalCode === null) {
       const exit = once(this.#child, "exit");

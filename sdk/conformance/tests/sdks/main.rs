@@ -2,9 +2,11 @@
 
 mod contract;
 mod languages;
+mod loops;
 mod misuse;
 mod recipes;
 mod testing;
+mod time;
 
 use std::path::{Path, PathBuf};
 use std::process::Command;

@@ -8,6 +8,7 @@
 `synod.aio` has the same for asyncio, `synod.machine` replicated state machines, and `synod.testing` clusters for tests.
 """
 
+from synod._aggregate import Aggregate, Decision, Snapshot
 from synod._append_request import AppendOptions, Cancellation, NewEntry, StreamAppendOptions
 from synod._checkpoints import Checkpoint, Checkpoints
 from synod._client import Bounds, Client, EventStream, History, Status
@@ -26,17 +27,19 @@ from synod._job import Job, JobInfo, JobState
 from synod._listing import StreamInfo
 from synod._locks import HeldLock, Lock, LockInfo, LockToken
 from synod._ordered import Appended
+from synod._projection import Position
 from synod._query import Condition, Query
 from synod._queues import DeadLetter, Queue, QueueConfig, QueueInfo, QueueOptions
 from synod._reads import Consistency, Entry, Matches, StaleBounded, Tombstone
 from synod._role import Leadership
 from synod._schedules import MissedTicks, Schedule, ScheduleInfo
 from synod._stream import Stream
-from synod._subscription import Start, Subscription, Until
+from synod._subscription import Last, Start, Subscription, Until
 from synod._tables import Row, Table, TableUpdate
 
 __version__ = "0.1.0"
 __all__ = [
+    "Aggregate",
     "AppendOptions",
     "Appended",
     "Bounds",
@@ -51,6 +54,7 @@ __all__ = [
     "Consumer",
     "Consumers",
     "DeadLetter",
+    "Decision",
     "Endpoint",
     "Entry",
     "EventStream",
@@ -59,6 +63,7 @@ __all__ = [
     "Job",
     "JobInfo",
     "JobState",
+    "Last",
     "Leadership",
     "Lock",
     "LockInfo",
@@ -69,6 +74,7 @@ __all__ = [
     "NotAppendedError",
     "OutcomeUnknownError",
     "PermanentError",
+    "Position",
     "Query",
     "Queue",
     "QueueConfig",
@@ -79,6 +85,7 @@ __all__ = [
     "Row",
     "Schedule",
     "ScheduleInfo",
+    "Snapshot",
     "StaleBounded",
     "Start",
     "Status",

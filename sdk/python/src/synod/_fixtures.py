@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Iterator
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, Any
 
 import pytest
 
@@ -12,19 +12,25 @@ if TYPE_CHECKING:
     from synod.testing import Cluster
 
 
-@pytest.fixture(scope="session")
-def _synod_cluster() -> Iterator[Cluster]:
-    from synod.testing import Cluster
-
-    with Cluster() as cluster:
-        yield cluster
+def pytest_configure(config: pytest.Config) -> None:
+    config.addinivalue_line("markers", "synod(replicas=1, retention=None, args=()): the settings of synod_cluster")
 
 
 @pytest.fixture
-def synod_cluster(_synod_cluster: Cluster) -> Iterator[Cluster]:
-    """A cluster of three members for the whole run. After each test all faults are healed; the log stays."""
-    yield _synod_cluster
-    _synod_cluster.heal_all()
+def synod_cluster(request: pytest.FixtureRequest, monkeypatch: pytest.MonkeyPatch) -> Iterator[Cluster]:
+    """A new cluster with an empty log, to which `synod.Client()` connects. The marker `synod` has its settings."""
+    from synod.testing import Cluster
+
+    settings: dict[str, Any] = {"replicas": 1}
+    for marker in reversed(list(request.node.iter_markers("synod"))):
+        if marker.args:
+            raise TypeError("the marker synod takes only keyword arguments, such as replicas=3")
+        settings.update(marker.kwargs)
+    with Cluster(**settings) as cluster:
+        # It takes precedence, and may name a real log.
+        monkeypatch.delenv("SYNOD_ENDPOINT", raising=False)
+        monkeypatch.setenv("SYNOD_SOCKET", cluster.sockets[0])
+        yield cluster
 
 
 @pytest.fixture

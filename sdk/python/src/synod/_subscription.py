@@ -16,9 +16,20 @@ from synod._retry import Backoff
 from synod._stream import Link, Page, Source, Stream
 from synod.v1 import log_pb2
 
+
+@dataclass(frozen=True)
+class Last:
+    """The start of a subscription with the last `count` matches, at least 1, or with all if there are fewer."""
+
+    count: int
+
+    def __post_init__(self) -> None:
+        _validate.integer("the count of Last", self.count, 1)
+
+
 #: Where a subscription starts: at an index from 1, at the "first" retained entry, "now" (after everything that was
-#: acknowledged before), or at the first entry at or after a time, which must have a time zone.
-Start = int | datetime | Literal["first", "now"]
+#: acknowledged before), at the first entry at or after a time, which must have a time zone, or with the `Last` entries.
+Start = int | datetime | Last | Literal["first", "now"]
 #: Where it ends: with the entry at an index, or with the last one that was acknowledged before it was made.
 Until = int | Literal["tail"]
 
@@ -80,14 +91,14 @@ def _request(start: Start | None, consumer: str | None) -> log_pb2.SubscribeRequ
         request.consumer = _validate.text("consumer", consumer)
     elif start is None or start == "first":
         request.first_retained.SetInParent()
-    elif start == "now":
+    elif start == "now" or isinstance(start, Last):
         request.now.SetInParent()
     elif isinstance(start, datetime):
         if start.utcoffset() is None:
             raise ValueError("start must have a time zone: use datetime.now(timezone.utc) or astimezone()")
         request.time.FromDatetime(max(start, EPOCH))
     elif isinstance(start, str):
-        raise ValueError(f'start must be an index (int), "first", "now" or a datetime, not {start!r}')
+        raise ValueError(f'start must be an index (int), "first", "now", Last(count) or a datetime, not {start!r}')
     else:
         setattr(request, "from", _validate.integer("start", start, 1))
     return request
@@ -164,6 +175,18 @@ class Cursor:
         if self.is_accepted and self.give_up_after is not None and now + delay >= self.lost_at + self.give_up_after:
             raise failure.error()
         return delay
+
+
+def start_with_last(connection: Connection, cursor: Cursor, count: int, query: Query | None, timeout: float) -> None:
+    """Sets the start to the index at which the last `count` matches begin."""
+    # The tail comes first, so that an entry that is appended meanwhile is not skipped.
+    start, raw = _reads.bounds(connection, "linearizable", timeout).last_index + 1, cursor.request.raw
+    with _reads.read(
+        connection, None, query, count, True, "linearizable", timeout, retained_only=not raw, raw=raw
+    ) as newest:
+        for entry in newest:
+            start = entry.index
+    setattr(cursor.request, "from", start)
 
 
 def follow(link: Link, cursor: Cursor, timeout: float) -> Source[Entry]:

@@ -23,6 +23,7 @@ from contextlib import suppress
 from typing import TYPE_CHECKING, Any, BinaryIO, Concatenate, Generic, ParamSpec, TypeVar
 
 from synod import _subscription, _validate
+from synod._aggregate import Aggregate, Attempts, Decision, Snapshot
 from synod._aio_subscription import Channels, TaskSubscription
 from synod._append_request import AppendOptions, Payload, StreamAppendOptions, stream_options, tombstone
 from synod._appends import AppendFuture
@@ -31,17 +32,18 @@ from synod._client import Client, EventStream
 from synod._connection import Connection
 from synod._consumers import Consumers
 from synod._endpoint import Endpoint
-from synod._errors import closed
+from synod._errors import ConditionFailedError, closed
 from synod._job import Job
 from synod._locks import HeldLock, Lock, LockInfo, LockToken
 from synod._ordered import Appended
+from synod._projection import Position
 from synod._query import Query
 from synod._queues import Queue
 from synod._reads import Consistency, Entry
 from synod._role import Leadership, role_changes
 from synod._schedules import Schedule
 from synod._stream import Stream, deadline_of, time_left, wait_timeout
-from synod._subscription import Start, Subscription, Until
+from synod._subscription import Last, Start, Subscription, Until
 from synod._tables import Table, TableUpdate
 from synod._threads import Scope
 from synod._worker import Worker
@@ -275,6 +277,31 @@ class AsyncEventStream(_Wrapper[EventStream]):
         self.tag, self.query = tag, self._blocking.query
 
     load = _awaited(EventStream.load)
+
+    async def fold(
+        self, aggregate: Aggregate[S], snapshot: Snapshot[S] | None = None, *, timeout: float | None = None
+    ) -> Snapshot[S]:
+        """See `synod.EventStream.fold`. `evolve` runs on a thread."""
+        return await _in_thread(self._connection, lambda: self._blocking.fold(aggregate, snapshot, timeout=timeout))
+
+    async def decide(
+        self,
+        aggregate: Aggregate[S],
+        decide: Callable[[S], Sequence[Payload]],
+        *,
+        snapshot: Snapshot[S] | None = None,
+        **options: Unpack[AppendOptions],
+    ) -> Decision[S]:
+        """See `synod.EventStream.decide`. The function `decide` is not async."""
+        attempts = Attempts(decide, options, self._client._connection.timeout(options.get("timeout")))
+        while True:
+            snapshot = await self.fold(aggregate, snapshot, timeout=options.get("timeout"))
+            if not (entries := attempts.entries(snapshot.state)):
+                return Decision(snapshot, None)
+            try:
+                return Decision(snapshot, await self.append_many(entries, expected=snapshot.version, **options))
+            except ConditionFailedError as conflict:
+                await asyncio.sleep(attempts.delay(conflict))
 
     def append(self, entry: Payload, **options: Unpack[StreamAppendOptions]) -> Coroutine[Any, Any, Appended]:
         """See `synod.EventStream.append`."""
@@ -571,10 +598,35 @@ class AsyncClient(_Wrapper[Client]):
         cursor = _subscription.cursor_of(
             start, consumer, query, until, give_up_after, retained_only=retained_only, raw=raw
         )
+        if isinstance(start, Last):
+            seek = functools.partial(
+                _subscription.start_with_last, self._connection, cursor, start.count, query, timeout
+            )
+            await _in_thread(self._connection, seek)
         if cursor.ends_at_tail:
             cursor.request.until = await self.tail(timeout=timeout)
         subscription = TaskSubscription(self._connection, self._channels, cursor)
         return await AsyncSubscription(subscription)._open(time_left(deadline))
+
+    async def project(
+        self,
+        query: Query,
+        apply: Callable[[list[Entry], Position], object],
+        *,
+        position: tuple[str, int] | None = None,
+        consumer: str | None = None,
+        until: Until | None = None,
+    ) -> None:
+        """See `synod.Client.project`. `apply` runs on the event loop, and may be async. Cancel the task to stop."""
+        if not callable(apply):
+            raise _validate.wrong_type("apply", "a function", apply)
+        projection = await _awaited(Client._open_projection)(self, query, position, consumer, until)
+        with projection.subscription:
+            while not projection.has_ended:
+                entries = await _in_thread(self._connection, projection.next_batch)
+                if entries is not None and inspect.isawaitable(result := apply(entries, projection.position)):
+                    await result
+                await _in_thread(self._connection, projection.advance_consumer)
 
     async def watch_role(self, *, timeout: float | None = None) -> AsyncStream[Leadership]:
         """See `synod.Client.watch_role`."""

@@ -1,51 +1,82 @@
 """A real cluster on this machine for tests, and its faults.
 
-With pytest the fixtures `synod_cluster` (three members, for the whole run) and `synod_log` (a client of its member 0) are
-there by themselves:
+With pytest, the fixture `synod_cluster` is a new cluster of one member for each test, and `synod_log` a client of it. The
+marker `synod` takes the arguments of `Cluster`:
 
+    @pytest.mark.synod(replicas=3)
     def test_survives(synod_cluster, synod_log):
-        synod_cluster.kill(synod_cluster.leader())
+        synod_cluster.kill(2)
         synod_log.append("hello")
 
-The program `synod` is $SYNOD, or the one on PATH.
+The program `synod` is $SYNOD, or the one that was installed with this package, or the one on PATH.
 """
 
 from __future__ import annotations
 
 import json
+import math
 import os
+import selectors
 import shutil
 import subprocess
+import sysconfig
 import tempfile
 import time
+from collections.abc import Mapping, Sequence
+from datetime import timedelta
 from pathlib import Path
 from typing import Any
 
+from synod import _validate
 from synod._client import Client
 from synod._errors import SynodError
 
 
 class Cluster:
-    """`synod dev`: each member is a process of its own. Members are numbered from 0."""
+    """`synod dev`: each member is a process of its own. Members are numbered from 0.
 
-    def __init__(self, replicas: int = 3, *, program: str | None = None, timeout: float = 60.0) -> None:
-        self.program = program or os.environ.get("SYNOD") or "synod"
+    `retention` is `spec.retention` of a PaxosCluster, and `args` are more options of `synod dev`."""
+
+    def __init__(
+        self,
+        replicas: int = 3,
+        *,
+        retention: Mapping[str, Any] | None = None,
+        args: Sequence[str] = (),
+        program: str | None = None,
+        timeout: float = 60.0,
+    ) -> None:
+        installed = shutil.which("synod", path=sysconfig.get_path("scripts"))
+        self.program = program or os.environ.get("SYNOD") or installed or "synod"
         self.replicas = replicas
         self._timeout = timeout
         if shutil.which(self.program) is None:
             raise FileNotFoundError(f"there is no program {self.program}: set SYNOD to the path of `synod`")
         # A socket's path has at most 107 bytes.
         self.directory = Path(tempfile.mkdtemp(prefix="synod-test-"))
+        if retention is not None:
+            (file := self.directory / "retention.json").write_text(json.dumps(retention))
+            args = [*args, "--retention", str(file)]
         self._process = subprocess.Popen(
-            [self.program, "dev", "--replicas", str(replicas), "--dir", str(self.directory)],
+            [self.program, "dev", "--replicas", str(replicas), "--dir", str(self.directory), *args],
             stdin=subprocess.DEVNULL,
-            stdout=subprocess.DEVNULL,
+            stdout=subprocess.PIPE,
         )
         try:
-            self.leader()
+            self._wait_until_ready()
         except BaseException:
             self.close()
             raise
+
+    def _wait_until_ready(self) -> None:
+        """`synod dev` prints its first line when the log has its settings and can append."""
+        assert self._process.stdout is not None
+        with self._process.stdout as output, selectors.DefaultSelector() as selector:
+            selector.register(output, selectors.EVENT_READ)
+            if not selector.select(self._timeout):
+                raise TimeoutError(f"synod dev has not started after {self._timeout} s")
+            if not output.readline():
+                raise RuntimeError(f"synod dev has ended with code {self._process.wait()}: see its standard error")
 
     def __enter__(self) -> Cluster:
         return self
@@ -74,6 +105,12 @@ class Cluster:
         if done.returncode:
             raise RuntimeError(done.stderr.strip())
         return done.stdout
+
+    def advance_time(self, by: float | timedelta) -> None:
+        """Advances the log's time by seconds or a timedelta: timers and schedules become due, leases and locks expire, and
+        entries age. The clock of this process does not change. It needs a quorum, and no member may be paused."""
+        seconds = _validate.seconds("by", by.total_seconds() if isinstance(by, timedelta) else by)
+        self._dev("advance", f"{math.ceil(seconds * 1000)}ms")
 
     def kill(self, member: int) -> None:
         """Kills a member, as if its machine lost power."""

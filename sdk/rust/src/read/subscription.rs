@@ -1,6 +1,7 @@
 //! Subscriptions: their start and end are fixed when they are opened, and they resume after a disconnection.
 
-use super::{Entry, Page, Source, entries, log, tail};
+use super::{Entry, Page, ReadOptions, Source, entries, log, tail};
+use crate::Client;
 use crate::error::{RequestError, status_to_error};
 use crate::query::{self, Query};
 use crate::retry::{ATTEMPT_TIMEOUT, Backoff, IDLE_TIMEOUT, deadline_after, with_retries};
@@ -31,6 +32,8 @@ pub enum Start {
     Consumer(String),
     /// At the first entry with this time or a later one, which may still have to be appended.
     Time(SystemTime),
+    /// With the last so many matching entries, at least 1, or with all if there are fewer.
+    Last(u64),
 }
 
 impl From<u64> for Start {
@@ -272,20 +275,45 @@ impl Source for Subscriber {
     }
 }
 
-/// Opens a subscription within `timeout`. Its first message, which a member sends at once, fixes the start.
+/// The index at which the last `count` matches begin.
+async fn index_of_last(client: &Client, count: u64, options: &SubscribeOptions) -> Result<u64, RequestError> {
+    if count == 0 {
+        return Err(RequestError::invalid_argument("Start::Last needs at least 1: use Start::Now for none"));
+    }
+    // The tail comes first, so that an entry that is appended meanwhile is not skipped.
+    let mut start = tail(&client.channels.requests, client.timeout, None).await?.last_index + 1;
+    let (query, raw) = (options.query.clone(), options.raw);
+    let read = ReadOptions {
+        limit: Some(count),
+        reverse: true,
+        query,
+        retained_only: !raw,
+        raw,
+        ..ReadOptions::default()
+    };
+    let mut newest = client.read(None, read);
+    while let Some(entry) = newest.next().await {
+        start = entry?.index;
+    }
+    Ok(start)
+}
+
+/// Opens a subscription within the client's timeout. Its first message, which a member sends at once, fixes the start.
 pub(crate) async fn subscribe(
-    channel: Transport,
-    seen: Arc<AtomicU64>,
-    timeout: Duration,
+    client: &Client,
     start: Start,
     options: SubscribeOptions,
 ) -> Result<Subscription, RequestError> {
     use subscribe_request::Start as Wire;
-    let (deadline, filter) = (deadline_after(timeout), query::filter(options.query)?);
+    let (channel, seen, timeout) = (client.channels.requests.clone(), client.seen.clone(), client.timeout);
+    let (deadline, filter) = (deadline_after(timeout), query::filter(options.query.clone())?);
     let not_before = if let Start::Time(time) = start { Some(time) } else { None };
     let (start, next) = match start {
         Start::Index(0) => return Err(RequestError::invalid_argument("start is 0, but indexes begin at 1")),
         Start::Index(index) => (Wire::From(index), Some(index)),
+        Start::Last(count) => {
+            index_of_last(client, count, &options).await.map(|at| (Wire::From(at), Some(at)))?
+        }
         Start::First => (Wire::FirstRetained(v1::FirstRetained {}), None),
         Start::Now => (Wire::Now(v1::Now {}), None),
         Start::Consumer(name) => (Wire::Consumer(name), None),

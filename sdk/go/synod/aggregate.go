@@ -1,0 +1,108 @@
+package synod
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"slices"
+	"time"
+)
+
+// The backoff after a conflict.
+const firstConflictDelay, maxConflictDelay = 2 * time.Millisecond, 200 * time.Millisecond
+
+// Aggregate says how a state is derived from the entries of a stream.
+type Aggregate[S any] struct {
+	// Initial is the state of a stream without entries.
+	Initial S
+	// Evolve returns the state after an entry. It must not change maps or slices of the state that it gets.
+	Evolve func(S, Entry) (S, error)
+}
+
+// Snapshot is the state of a stream at a version. Store it anywhere, and pass it back to read only the later entries.
+type Snapshot[S any] struct {
+	State S
+	// Version is the index of its last entry; 0 if there is none.
+	Version uint64
+	// LogID is the log that the version belongs to.
+	LogID string
+}
+
+// Decision is the result of [Aggregate.Decide].
+type Decision[S any] struct {
+	// Snapshot is the state on which the decision was made, without the new entries.
+	Snapshot Snapshot[S]
+	// Appended is zero if the decision had no entries.
+	Appended Appended
+}
+
+// Fold returns the stream's current state. With a snapshot, which may be nil, it reads only the entries from that on; one
+// of another log or of a deleted stream is ignored. It fails as [Stream.Load] does, or with the error of Evolve.
+func (a Aggregate[S]) Fold(ctx context.Context, stream *Stream, snapshot *Snapshot[S]) (Snapshot[S], error) {
+	if stream == nil || a.Evolve == nil {
+		return Snapshot[S]{}, nilArgument("stream or Evolve")
+	}
+	logID, err := stream.client.LogID(ctx)
+	if err != nil {
+		return Snapshot[S]{}, err
+	}
+	if snapshot != nil && snapshot.LogID == logID && snapshot.Version > 0 {
+		entries, version, err := stream.Load(ctx, FromIndex(snapshot.Version))
+		if err != nil {
+			return Snapshot[S]{}, err
+		}
+		// Its last entry proves that the stream was not deleted, even if the tombstone has been purged.
+		if len(entries) > 0 && entries[0].Index == snapshot.Version {
+			return a.evolveAll(Snapshot[S]{snapshot.State, version, logID}, entries[1:])
+		}
+	}
+	entries, version, err := stream.Load(ctx)
+	if err != nil {
+		return Snapshot[S]{}, err
+	}
+	return a.evolveAll(Snapshot[S]{a.Initial, version, logID}, entries)
+}
+
+func (a Aggregate[S]) evolveAll(result Snapshot[S], entries []Entry) (_ Snapshot[S], err error) {
+	for _, entry := range entries {
+		if result.State, err = a.Evolve(result.State, entry); err != nil {
+			return Snapshot[S]{}, err
+		}
+	}
+	return result, nil
+}
+
+// Decide appends the entries that decide returns for the stream's current state, or returns its error. If another writer
+// comes first, it decides again until the timeout, so decide must have no side effects. The snapshot is as in
+// [Aggregate.Fold], and the options are those of an append without a condition.
+func (a Aggregate[S]) Decide(
+	ctx context.Context, stream *Stream, snapshot *Snapshot[S], decide func(S) ([]NewEntry, error), options ...AppendOption,
+) (Decision[S], error) {
+	var set appendOptions
+	switch err := cmp.Or(validContext(ctx), applyOptions(&set, options)); {
+	case err != nil:
+		return Decision[S]{}, err
+	case stream == nil || decide == nil:
+		return Decision[S]{}, nilArgument("stream or decide")
+	case set.version != nil || len(set.conditions) > 0:
+		return Decision[S]{}, invalid("Decide sets the condition itself: remove WithCondition and WithExpectedVersion")
+	}
+	retries, cancel := stream.client.bounded(ctx)
+	defer cancel()
+	delays := backoff{next: firstConflictDelay, most: maxConflictDelay}
+	for {
+		current, err := a.Fold(ctx, stream, snapshot)
+		if err != nil {
+			return Decision[S]{}, err
+		}
+		entries, err := decide(current.State)
+		if err != nil || len(entries) == 0 {
+			return Decision[S]{Snapshot: current}, err
+		}
+		appended, err := stream.AppendMany(ctx, entries, append(slices.Clip(options), WithExpectedVersion(current.Version))...)
+		if !errors.Is(err, ErrConditionFailed) || !sleep(retries, delays.after(0)) {
+			return Decision[S]{current, appended}, err
+		}
+		snapshot = &current
+	}
+}

@@ -1,0 +1,115 @@
+package synod_test
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"testing"
+	"time"
+
+	"synod.dev/sdk/go/synod"
+	"synod.dev/sdk/go/synodtest"
+)
+
+var counter = synod.Aggregate[int]{Evolve: func(count int, _ synod.Entry) (int, error) { return count + 1, nil }}
+
+func orPanic[T any](value T, err error) T {
+	if err != nil {
+		panic(err)
+	}
+	return value
+}
+
+func assertPrints(t *testing.T, want string, got ...any) {
+	t.Helper()
+	if text := fmt.Sprint(got...); text != want {
+		t.Fatalf("got %s, want %s", text, want)
+	}
+}
+
+func TestConflictIsDecidedAgain(t *testing.T) {
+	ctx, stream := t.Context(), synodtest.Start(t, 1).Client(0).Stream("a")
+	full := errors.New("full")
+	overtaken := func(count int) ([]synod.NewEntry, error) {
+		if count > 2 {
+			return nil, full
+		} else if count < 2 {
+			orPanic(stream.Append(ctx, nil))
+		}
+		return make([]synod.NewEntry, 1), nil
+	}
+	decision := orPanic(counter.Decide(ctx, stream, nil, overtaken))
+	assertPrints(t, "2 3", decision.Snapshot.State, decision.Appended.LastIndex)
+	_, rejected := counter.Decide(ctx, stream, &decision.Snapshot, overtaken)
+	_, misused := counter.Decide(ctx, stream, nil, overtaken, synod.WithExpectedVersion(3))
+	assertPrints(t, "true true", rejected == full, errors.Is(misused, synod.ErrInvalidArgument))
+}
+
+func TestSnapshotIsUsedOnlyWhileItIsValid(t *testing.T) {
+	ctx, stream := t.Context(), synodtest.Start(t, 1).Client(0).Stream("a")
+	fold := func(snapshot synod.Snapshot[int]) int { return orPanic(counter.Fold(ctx, stream, &snapshot)).State }
+	orPanic(stream.Append(ctx, nil))
+	marked := orPanic(counter.Fold(ctx, stream, nil))
+	marked.State = 100
+	orPanic(stream.Append(ctx, nil))
+	assertPrints(t, "101 2", fold(marked), fold(synod.Snapshot[int]{State: 100, Version: 1, LogID: "other"}))
+	orPanic(stream.Delete(ctx))
+	orPanic(stream.Append(ctx, nil))
+	assertPrints(t, "1", fold(marked))
+}
+
+func TestProjectionResumesAtItsPosition(t *testing.T) {
+	ctx, client := t.Context(), synodtest.Start(t, 1).Client(0)
+	orPanic(client.Stream("a").AppendMany(ctx, make([]synod.NewEntry, 1200)))
+	orPanic(client.Append(ctx, nil))
+	first, stop := context.WithCancel(ctx)
+	defer stop()
+	projection, count := synod.Projection{Query: synod.Tags("a"), Consumer: "report"}, uint64(0)
+	projection.Apply = func(entries []synod.Entry, position synod.Position) error {
+		for _, entry := range entries {
+			count++
+			assertPrints(t, "true true", entry.Index == count, len(entries) <= 500)
+		}
+		projection.Position = position
+		stop()
+		return nil
+	}
+	assertPrints(t, "true", errors.Is(client.Project(first, projection), context.Canceled))
+	for range 2 {
+		assertPrints(t, "<nil>", client.Project(ctx, projection, synod.UntilTail()))
+	}
+	assertPrints(t, "1200 1201", count, orPanic(client.Consumer("report").Get(ctx, synod.Linearizable)).Index)
+	projection.Position.LogID = "other"
+	assertPrints(t, "true", errors.Is(client.Project(ctx, projection), synod.ErrOtherLog))
+}
+
+func TestLastEntriesAreFollowedByNewOnes(t *testing.T) {
+	ctx, client := t.Context(), synodtest.Start(t, 1).Client(0)
+	var subscriptions [5]*synod.Subscription
+	var indexes [5][]uint64
+	for at, tag := range "abaaa" {
+		subscriptions[at] = orPanic(client.Stream("a").Subscribe(ctx, synod.FromLast(2), synod.UntilIndex(5)))
+		orPanic(client.Stream(string(tag)).Append(ctx, nil))
+	}
+	for at, subscription := range subscriptions {
+		for entry, err := range subscription.All(ctx) {
+			indexes[at] = append(indexes[at], orPanic(entry, err).Index)
+		}
+	}
+	assertPrints(t, "[[1 3 4 5] [1 3 4 5] [1 3 4 5] [1 3 4 5] [3 4 5]]", indexes)
+}
+
+func TestClusterHasSettingsAndAdvancesItsTime(t *testing.T) {
+	_, err := synodtest.Run(1, synodtest.WithRetention("maxAge: soon"))
+	assertPrints(t, "true", err != nil)
+	ctx, cluster := t.Context(), synodtest.Start(t, 1, synodtest.WithRetention("maxAge: 1d"))
+	client := cluster.Client(0)
+	queue := client.Queue("timers")
+	orPanic(queue.Create(ctx, synod.QueueConfig{Query: synod.Types("timer")}))
+	orPanic(client.Append(ctx, nil, synod.WithType("timer"), synod.WithDelay(4*time.Hour)))
+	for _, due := range []string{"0", "1"} {
+		cluster.AdvanceTime(2 * time.Hour)
+		assertPrints(t, due, len(orPanic(queue.Claim(ctx, 1, 0))))
+		orPanic(client.Append(ctx, []byte("after the session has expired")))
+	}
+}

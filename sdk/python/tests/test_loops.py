@@ -1,0 +1,93 @@
+"""Aggregates, projections and the last entries."""
+
+import asyncio
+import threading
+from dataclasses import replace
+
+import pytest
+
+from synod import Aggregate, ConditionFailedError, Last, Query, SynodError
+from synod.aio import AsyncClient
+
+pytestmark = pytest.mark.synod
+COUNT = Aggregate(0, lambda count, _: count + 1)
+QUERY = Query(tags=["a"])
+
+
+def test_a_conflict_is_decided_again_until_the_timeout(synod_log):
+    stream = synod_log.stream("a")
+
+    def overtaken(count):
+        if count != 2:
+            stream.append("rival")
+        return [str(count)]
+
+    decision = stream.decide(COUNT, overtaken, type="decided")
+    assert (decision.snapshot.state, decision.appended.last_index) == (2, 3)
+    with pytest.raises(ConditionFailedError):
+        stream.decide(COUNT, overtaken, timeout=5)
+    assert [entry.text for entry in stream.load().entries if entry.text != "rival"] == ["2"]
+    assert stream.decide(COUNT, lambda _: []).appended is None
+    for result, options in [(None, {}), ("text", {}), ([], {"expected": 0}), ([], {"typo": 1})]:
+        with pytest.raises((TypeError, ValueError)):
+            stream.decide(COUNT, lambda _, result=result: result, **options)
+
+
+def test_a_snapshot_is_used_only_while_it_is_valid(synod_log):
+    stream = synod_log.stream("a")
+    stream.append("")
+    marked = replace(stream.fold(COUNT), state=100)
+    stream.append("")
+    assert stream.decide(COUNT, lambda _: [], snapshot=marked).snapshot.state == 101
+    assert stream.fold(COUNT, replace(marked, log_id="other")).state == 2
+    stream.delete()
+    stream.append("")
+    assert stream.fold(COUNT, marked).state == 1
+
+
+def test_a_projection_resumes_at_its_position(synod_log):
+    indexes, positions, stop = [], [], threading.Event()
+
+    def apply(entries, position):
+        assert len(entries) <= 500
+        indexes.extend(entry.index for entry in entries)
+        positions.append(position)
+        stop.set()
+
+    synod_log.append_many([""] * 1200, tags=["a"])
+    synod_log.append("no match")
+    with pytest.raises(ZeroDivisionError):
+        synod_log.project(QUERY, lambda *_: 1 / 0, consumer="report")
+    assert synod_log.consumers.get("report").index == 0
+    synod_log.project(QUERY, apply, stop=stop)
+    synod_log.project(QUERY, apply, position=positions[-1], consumer="report", until="tail")
+    synod_log.project(QUERY, apply, position=positions[-1], until="tail")
+    assert indexes == list(range(1, 1201))
+    assert synod_log.consumers.get("report").index == 1201
+    with pytest.raises(SynodError, match="OTHER_LOG"):
+        synod_log.project(QUERY, apply, position=("other", 1))
+
+
+def test_the_last_entries_are_followed_by_new_ones(synod_log):
+    subscriptions = []
+    for tag in "abaaa":
+        subscriptions.append(synod_log.stream("a").subscribe(Last(2), until=5))
+        synod_log.stream(tag).append("")
+    assert [[entry.index for entry in entries] for entries in subscriptions] == [[1, 3, 4, 5]] * 4 + [[3, 4, 5]]
+
+
+def test_asyncio_has_the_same_loops(synod_cluster):
+    async def run():
+        async with AsyncClient() as log:
+            stream, batches, texts = log.stream("a"), asyncio.Queue(), []
+            projection = asyncio.create_task(log.project(QUERY, lambda entries, _: batches.put(entries), consumer="c"))
+            await asyncio.gather(*(stream.decide(COUNT, lambda count: [str(count)]) for _ in range(5)))
+            while len(texts) < 5:
+                texts += [entry.text for entry in await batches.get()]
+            assert texts == list("01234")
+            projection.cancel()
+            with pytest.raises(asyncio.CancelledError):
+                await projection
+            assert [entry.text async for entry in await stream.subscribe(Last(2), until="tail")] == ["3", "4"]
+
+    asyncio.run(asyncio.wait_for(run(), 60))

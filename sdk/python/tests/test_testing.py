@@ -1,0 +1,35 @@
+"""The fixtures that an application's tests get."""
+
+from datetime import timedelta
+
+import pytest
+
+from synod import Client, NewEntry, Query
+from synod.testing import Cluster
+
+pytestmark = pytest.mark.synod
+
+
+@pytest.mark.parametrize("by", [7200, timedelta(hours=2)])
+def test_each_test_has_its_own_log_and_time(synod_cluster, by):
+    with Client() as log:
+        queue = log.queue("timers")
+        queue.create(Query(types=["timer"]))
+        assert log.append("", type="timer", delay=4 * 3600).first_index == 1
+        synod_cluster.advance_time(by)
+        assert not queue.claim()
+        synod_cluster.advance_time(by)
+        [job] = queue.claim()
+        assert log.append("after the session has expired", ack=job).first_index == 2
+
+
+def test_a_schedule_follows_the_time(synod_cluster, synod_log):
+    synod_log.schedule("yearly").put("0 0 1 1 *", NewEntry("tick"))
+    synod_cluster.advance_time(timedelta(days=366))
+    assert synod_log.subscribe(1).next(timeout=60).text == "tick"
+
+
+def test_retention_reaches_the_log(capfd):
+    with pytest.raises(RuntimeError, match="has ended"):
+        Cluster(1, retention={"maxAge": "soon"})
+    assert "maxAge" in capfd.readouterr().err

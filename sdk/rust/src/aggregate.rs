@@ -1,0 +1,125 @@
+//! Aggregates: load a stream, decide, and append unless it has changed (docs: decisions/0176).
+
+use crate::retry::{Backoff, deadline_after};
+use crate::{AppendError, AppendOptions, Appended, Entry, EventStream, LoadOptions, NewEntry, RequestError};
+use std::hash::{BuildHasher, RandomState};
+use std::time::Duration;
+use tokio::time::Instant;
+
+const MIN_BACKOFF: Duration = Duration::from_millis(2);
+const MAX_BACKOFF: Duration = Duration::from_millis(200);
+
+/// A state that is derived from the entries of a stream. The default is that of a stream without entries.
+pub trait Aggregate: Default {
+    /// Applies the next entry.
+    fn evolve(&mut self, entry: &Entry);
+}
+
+/// The state of a stream at a version. Store it anywhere, and pass it back to read only the later entries.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Snapshot<S> {
+    /// The state.
+    pub state: S,
+    /// The index of its last entry; 0 if there is none.
+    pub version: u64,
+    /// The log that the version belongs to.
+    pub log_id: String,
+}
+
+/// The result of [`EventStream::decide`].
+#[derive(Debug)]
+#[non_exhaustive]
+pub struct Decision<S> {
+    /// The state on which the decision was made, without the new entries.
+    pub snapshot: Snapshot<S>,
+    /// `None` if the decision had no entries.
+    pub appended: Option<Appended>,
+}
+
+/// Why [`EventStream::decide`] failed.
+#[derive(Debug, thiserror::Error)]
+pub enum DecideError<E> {
+    /// The application's function returned this error. Nothing was appended.
+    #[error("{0}")]
+    Rejected(E),
+    /// The stream could not be loaded. Nothing was appended.
+    #[error(transparent)]
+    Load(RequestError),
+    /// The append failed; with [`AppendError::ConditionFailed`] if other writers came first until the timeout.
+    #[error(transparent)]
+    Append(AppendError),
+}
+
+impl EventStream {
+    /// Returns the stream's current state. With a snapshot it reads only the entries from that on; one of another log or
+    /// of a deleted stream is ignored.
+    ///
+    /// # Errors
+    /// See [`EventStream::load`].
+    pub async fn fold<S: Aggregate>(
+        &self,
+        snapshot: Option<Snapshot<S>>,
+    ) -> Result<Snapshot<S>, RequestError> {
+        let log_id = self.client.log_id().await?;
+        if let Some(mut old) = snapshot.filter(|old| old.log_id == log_id && old.version > 0) {
+            let (entries, version) =
+                self.load_with(LoadOptions { start: old.version, ..LoadOptions::default() }).await?;
+            // Its last entry proves that the stream was not deleted, even if the tombstone has been purged.
+            if entries.first().is_some_and(|first| first.index == old.version) {
+                entries[1..].iter().for_each(|entry| old.state.evolve(entry));
+                return Ok(Snapshot { version, ..old });
+            }
+        }
+        let (entries, version) = self.load().await?;
+        let mut state = S::default();
+        entries.iter().for_each(|entry| state.evolve(entry));
+        Ok(Snapshot { state, version, log_id })
+    }
+
+    /// Appends the entries that `decide` returns for the stream's current state. If another writer comes first, it decides
+    /// again, until the client's timeout; so `decide` must have no side effects.
+    ///
+    /// # Errors
+    /// See [`DecideError`].
+    pub async fn decide<S: Aggregate, E>(
+        &self,
+        decide: impl FnMut(&S) -> Result<Vec<NewEntry>, E>,
+    ) -> Result<Decision<S>, DecideError<E>> {
+        self.decide_with(None, AppendOptions::default(), decide).await
+    }
+
+    /// Like [`EventStream::decide`], with a snapshot as in [`EventStream::fold`], and options other than a condition.
+    ///
+    /// # Errors
+    /// See [`DecideError`].
+    pub async fn decide_with<S: Aggregate, E>(
+        &self,
+        mut snapshot: Option<Snapshot<S>>,
+        options: AppendOptions,
+        mut decide: impl FnMut(&S) -> Result<Vec<NewEntry>, E>,
+    ) -> Result<Decision<S>, DecideError<E>> {
+        if options.condition.is_some() {
+            return Err(DecideError::Append(AppendError::invalid_argument(
+                "decide sets the condition itself",
+            )));
+        }
+        let deadline = deadline_after(options.timeout.unwrap_or(self.client.timeout));
+        let mut backoff = Backoff::new(MIN_BACKOFF, MAX_BACKOFF);
+        loop {
+            let current = self.fold(snapshot).await.map_err(DecideError::Load)?;
+            let entries = decide(&current.state).map_err(DecideError::Rejected)?;
+            if entries.is_empty() {
+                return Ok(Decision { snapshot: current, appended: None });
+            }
+            match self.append_with(entries, current.version, options.clone()).await {
+                Ok(appended) => return Ok(Decision { snapshot: current, appended: Some(appended) }),
+                Err(AppendError::ConditionFailed { .. }) if Instant::now() < deadline => {}
+                Err(error) => return Err(DecideError::Append(error)),
+            }
+            snapshot = Some(current);
+            // Jitter, so that the writers that lost do not collide again.
+            let percent = 100 + (RandomState::new().hash_one(0_u8) % 50) as u32;
+            tokio::time::sleep(backoff.next_delay() * percent / 100).await;
+        }
+    }
+}

@@ -1,0 +1,50 @@
+/** Aggregates: the state of a stream, and decisions on it. */
+import type { AppendResult } from "./append/job.js";
+import type { AppendOptions } from "./append/request.js";
+import type { RequestOptions } from "./context.js";
+import type { Entry } from "./entry.js";
+import * as validate from "./validate.js";
+
+/** How a state is derived from the entries of a stream. */
+export interface Aggregate<S> {
+  /** The state of a stream without entries. */
+  initial: S;
+  /** Returns the state after an entry. It is synchronous, and must not change the state that it gets. */
+  evolve(state: S, entry: Entry): S;
+}
+
+/** The state of a stream at a version. Store it anywhere, and pass it back to read only the later entries. */
+export interface Snapshot<S> {
+  state: S;
+  /** The index of its last entry; 0 if there is none. */
+  version: number;
+  /** The log that the version belongs to. */
+  logId: string;
+}
+
+/** The options of `EventStream.fold`. */
+export interface FoldOptions<S> extends RequestOptions {
+  /** An earlier result. One of another log or of a deleted stream is ignored. */
+  snapshot?: Snapshot<S> | undefined;
+}
+
+/** The options of `EventStream.decide`. */
+export type DecideOptions<S> = FoldOptions<S> & Omit<AppendOptions, "condition">;
+
+/** The result of `EventStream.decide`. */
+export interface Decision<S> {
+  /** The state on which the decision was made, without the new entries. */
+  snapshot: Snapshot<S>;
+  /** Undefined if the decision had no entries. */
+  appended: AppendResult | undefined;
+}
+
+export function validateSnapshot<S>(value: unknown, name: string): Snapshot<S> {
+  if (!validate.isRecord(value)) throw validate.wrongType(name, "a result of fold", value);
+  const { state, version, logId } = value;
+  return {
+    state: state as S,
+    version: validate.integer(version, `${name}.version`),
+    logId: validate.string(logId, `${name}.logId`),
+  };
+}

@@ -1,0 +1,87 @@
+// Aggregates, projections and the last entries, each with a log of its own; and the time of that log.
+import assert from "node:assert/strict";
+import { test } from "node:test";
+import type { Aggregate, ApplyBatch, Position } from "@synod/client";
+import { startCluster } from "@synod/client/testing";
+import { texts, unchecked } from "./support.js";
+
+const counter: Aggregate<number> = { initial: 0, evolve: (count) => count + 1 };
+
+test("racing decisions each see all earlier ones", async () => {
+  await using cluster = await startCluster({ replicas: 1 });
+  const stream = cluster.client().stream("a");
+  const book = (count: number) => (count < 5 ? [String(count)] : []);
+  const decisions = await Promise.all(Array.from({ length: 8 }, () => stream.decide(counter, book, { type: "booked" })));
+  assert.equal(decisions.filter(({ appended }) => appended).length, 5);
+  assert.deepEqual(await texts(stream.read()), [..."01234"]);
+  await assert.rejects(
+    stream.decide(counter, () => assert.fail("full")),
+    /full/,
+  );
+  await assert.rejects(
+    stream.decide(counter, () => unchecked("text")),
+    TypeError,
+  );
+  await assert.rejects(stream.decide(counter, book, unchecked({ expected: 0 })), TypeError);
+});
+
+test("a snapshot is used only while it is valid", async () => {
+  await using cluster = await startCluster({ replicas: 1 });
+  const stream = cluster.client().stream("a");
+  await stream.append("");
+  const snapshot = { ...(await stream.fold(counter)), state: 100 };
+  await stream.append("");
+  assert.equal((await stream.decide(counter, () => [], { snapshot })).snapshot.state, 101);
+  assert.equal((await stream.fold(counter, { snapshot: { ...snapshot, logId: "other" } })).state, 2);
+  await stream.delete();
+  await stream.append("");
+  assert.equal((await stream.fold(counter, { snapshot })).state, 1);
+});
+
+test("a projection resumes at its position", async () => {
+  await using cluster = await startCluster({ replicas: 1 });
+  const [log, query, stop] = [cluster.client(), { tags: ["a"] }, new AbortController()];
+  await log.appendMany(Array(1_200).fill(""), query);
+  await log.append("no match");
+  let count = 0;
+  let position: Position | undefined;
+  const apply: ApplyBatch = async (entries, next) => {
+    assert.ok(entries.length <= 500);
+    for (const entry of entries) assert.equal(entry.index, ++count);
+    position = next;
+    stop.abort();
+  };
+  await assert.rejects(log.project(query, apply, { signal: stop.signal }), { name: "AbortError" });
+  await log.project(query, apply, { position, consumer: "report", until: "tail" });
+  await log.project(query, apply, { position, until: "tail" });
+  assert.deepEqual([count, (await log.consumers.get("report")).index], [1_200, 1_201]);
+  await assert.rejects(log.project(query, apply, { position: { logId: "other", index: 1 } }), { reason: "OTHER_LOG" });
+});
+
+test("the last entries are followed by new ones", async () => {
+  await using cluster = await startCluster({ replicas: 1 });
+  const log = cluster.client();
+  const received = [];
+  for (const tag of "abaaa") {
+    received.push(texts(await log.stream("a").subscribe({ last: 2 }, { until: 5 })));
+    await log.stream(tag).append(String(received.length));
+  }
+  assert.deepEqual(
+    (await Promise.all(received)).map((all) => all.join("")),
+    ["1345", "1345", "1345", "1345", "345"],
+  );
+});
+
+test("a cluster has settings, and advances its time", async () => {
+  await assert.rejects(startCluster({ replicas: 1, retention: { maxAge: "soon" } }), /maxAge/);
+  await using cluster = await startCluster({ replicas: 1, retention: { maxAge: "1d" } });
+  const log = cluster.client();
+  const queue = log.queue("timers");
+  await queue.create({ types: ["timer"] });
+  await log.append("", { type: "timer", delay: 4 * 3_600_000 });
+  await cluster.advanceTime(2 * 3_600_000);
+  assert.deepEqual(await queue.claim(), []);
+  await cluster.advanceTime(2 * 3_600_000);
+  await log.stream("a").decide(counter, () => ["after the session has expired"], { ack: await queue.claim() });
+  assert.equal((await queue.get()).acknowledged, 1);
+});
