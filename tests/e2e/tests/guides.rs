@@ -57,9 +57,8 @@ fn guides_work_on_kubernetes() {
     let environment =
         [("PATH", path.join(":")), ("KUBECONFIG", config), ("NAMESPACE", test.namespace.clone())];
     let journal = test.image("journal");
-    // The program that docs/guides/go.md builds.
+    // The program that docs/guides/state-machines.md builds.
     let kv = test.example_image("kv-go");
-    let shop = test.example_image("kv-rust");
     let pods = format!("/namespaces/{}/pods/", test.namespace);
     let s3 = S3Server::start("guides");
     let image_command =
@@ -67,7 +66,6 @@ fn guides_work_on_kubernetes() {
     let known = |text: &str| {
         text.replace("REGISTRY/journal:0.1.0", &journal)
             .replace("REGISTRY/kv:0.1.0", &kv)
-            .replace("REGISTRY/shop:0.1.0", &shop)
             .replace("image: busybox:1", "image: localhost/busybox:1")
             .replace("synod-cluster image", &image_command)
             .replace("https://s3.example.com", &s3.endpoint())

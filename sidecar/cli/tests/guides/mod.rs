@@ -232,6 +232,18 @@ fn faq() {
 }
 
 #[test]
+#[ignore = "suite: interop"]
+fn state_machines() {
+    works("docs/guides/state-machines.md");
+}
+
+#[test]
+#[ignore = "suite: interop"]
+fn testing() {
+    works("docs/guides/testing.md");
+}
+
+#[test]
 fn every_guide_is_followed() {
     let files = fs::read_dir(root().join("docs/guides")).unwrap();
     let files = files.map(|file| format!("docs/guides/{}", file.unwrap().file_name().to_string_lossy()));

@@ -36,6 +36,8 @@ pub(crate) const PAGES: &[&str] = &[
     "docs/guides/remote.md",
     "docs/guides/go.md",
     "docs/guides/rust.md",
+    "docs/guides/state-machines.md",
+    "docs/guides/testing.md",
     "docs/guides/upgrade.md",
     "docs/guides/monitor.md",
     "docs/guides/troubleshooting.md",
