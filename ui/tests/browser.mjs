@@ -428,13 +428,13 @@ test("kubectl synod ui reuses its connections, and shows why a pod is unreachabl
   assert.equal(await page.locator("main button").count(), 0);
   await screenshot(page, "kubectl");
   const execs = readFileSync(join(dev.dir, "execs"), "utf8").trim().split("\n");
-  assert.equal(execs.length, 4, "one for the socket and one for the metrics of each pod");
+  assert.ok(execs.length >= 4 && execs.length <= 6, "for each pod: the status, the metrics, and at most one for the dead letters");
   await click(page, "Entries");
   await until(() => shownIndexes(page), (shown) => shown.length === 100);
   await dev.call("PUT", "/v1/queues/mail?type=mail");
   await click(page, "Queues");
   await click(page, "Pause the queue", "button");
-  await expectText(page, "dialog pre", /^kubectl exec shop-\d -c synod -- synod queue pause --log-id=\S+ -- mail$/);
+  await expectText(page, "dialog pre", /^kubectl exec dev-\d -c synod -- synod queue pause --log-id=\S+ -- mail$/);
 });
 
 test("an entry of a remote client names its grant", async (t) => {
