@@ -1,4 +1,7 @@
 //! Pages of many queries with one search and one read, so that they share the handovers between threads, and blocks.
+//!
+//! A page that the shared budgets would cut short is left out. Otherwise even a short stream could take two pages, and a deletion
+//! could fall between them.
 
 use super::entries::Page;
 use super::search::{Candidates, Scan, Searcher};
@@ -7,6 +10,9 @@ use synod_log::history::Range;
 use synod_log::query::TermQuery;
 use synod_log::{Index, limits};
 use tokio::time::Instant;
+
+/// A query with more candidates is left out, so that it does not use the budget of the others.
+const MAX_CANDIDATES: usize = 256;
 
 impl ReadView {
     /// The candidates of the first of these forward scans, which end at `through`: together at most `limit`, and within the
@@ -17,7 +23,7 @@ impl ReadView {
         through: Index,
         mut limit: usize,
         deadline: Instant,
-    ) -> Result<Vec<Candidates>, ReadError> {
+    ) -> Result<Vec<Option<Candidates>>, ReadError> {
         let searcher = Searcher::new(self.clone(), Range { after: Index(0), through }, deadline).await?;
         let search = move |searcher: &Searcher| {
             let (mut budget, mut all) = (limits::PAGE_CANDIDATES, Vec::new());
@@ -25,27 +31,29 @@ impl ReadView {
                 if limit == 0 || budget == 0 {
                     break;
                 }
-                scan.bounds.entries = scan.bounds.entries.min(limit);
-                let found = searcher.search(&query, scan, &mut budget)?;
-                limit -= found.indexes.len();
-                all.push(scan.candidates_of(found));
+                let wanted = scan.bounds.entries;
+                scan.bounds.entries = wanted.min(limit).min(MAX_CANDIDATES);
+                let found = Some(searcher.search(&query, scan, &mut budget)?)
+                    .filter(|found| found.resume_at.is_none() || found.indexes.len() == wanted);
+                limit -= found.as_ref().map_or(0, |found| found.indexes.len());
+                all.push(found.map(|found| scan.candidates_of(found)));
             }
             Ok(all)
         };
         searcher.run(search).await
     }
 
-    /// Reads about `bytes` of the candidates, as they are stored. A page is `None` if not even its first candidate was read.
+    /// Reads about `bytes` of the candidates, as they are stored. A page is `None` unless all its candidates were read.
     pub(crate) async fn read_batch(
         &self,
-        all: Vec<Candidates>,
+        all: Vec<Option<Candidates>>,
         bytes: usize,
     ) -> Result<Vec<Option<Page>>, ReadError> {
         // One evicted entry would end the read for all.
         let is_local = |found: &Candidates| {
             found.indexes.first().is_none_or(|index| self.evicted_file(*index).is_none())
         };
-        let all = Vec::from_iter(all.into_iter().map(|found| Some(found).filter(is_local)));
+        let all = Vec::from_iter(all.into_iter().map(|found| found.filter(is_local)));
         let mut wanted = Vec::from_iter(all.iter().flatten().flat_map(|found| &found.indexes).copied());
         wanted.sort_unstable();
         wanted.dedup();
@@ -54,11 +62,10 @@ impl ReadView {
         let find =
             |index: &Index| Some(stored[stored.binary_search_by_key(index, |(at, _)| *at).ok()?].clone());
         let page = |Candidates { indexes, through }: Candidates| {
-            let (read, unread) = indexes.split_at(indexes.partition_point(is_read));
-            (!read.is_empty() || unread.is_empty()).then(|| Page {
-                entries: read.iter().filter_map(find).collect(),
-                through: unread.first().map_or(through, |index| index.previous()),
-            })
+            indexes
+                .last()
+                .is_none_or(is_read)
+                .then(|| Page { entries: indexes.iter().filter_map(find).collect(), through })
         };
         Ok(all.into_iter().map(|found| found.and_then(page)).collect())
     }
