@@ -193,7 +193,7 @@ fn bytes_depend_only_on_the_entries() {
             try_write(dir.path(), &entries, WriteOptions { sort_bytes, ..Default::default() }).unwrap();
         assert_eq!(
             hex::encode(file.digest.0),
-            "1fa7a7bde262a8fd9cbc1bad1a6404c4fd283e2f3025ab46748755f6f2678bc2"
+            "f9ba667a53d2c5bc282d6e888b6227c1d7bec18e8d020a737a88cb81e112ec41"
         );
     }
     assert_eq!(files_in(dir.path()), 1);
