@@ -161,7 +161,7 @@ func (c *Cluster) Client(member int, options ...synod.Option) *synod.Client {
 // AdvanceTime advances the log's time, by whole milliseconds: timers and schedules become due, leases and locks expire, and
 // entries age. The clock of this process does not change. It needs a quorum, and no member may be paused.
 func (c *Cluster) AdvanceTime(by time.Duration) {
-	c.dev("advance", strconv.FormatInt(by.Milliseconds(), 10)+"ms")
+	c.dev("advance-time", strconv.FormatInt(by.Milliseconds(), 10)+"ms")
 }
 
 // Kill kills a member, as if its machine lost power.

@@ -179,7 +179,7 @@ impl Cluster {
     /// # Errors
     /// A member is paused, there is no quorum, or the total exceeds 50 years.
     pub async fn advance_time(&self, by: Duration) -> Result<()> {
-        self.run_dev_command(&["advance", &format!("{}ms", by.as_millis())]).await
+        self.run_dev_command(&["advance-time", &format!("{}ms", by.as_millis())]).await
     }
 
     /// Kills a member, as if its machine lost power.

@@ -119,7 +119,7 @@ export class Cluster implements AsyncDisposable {
    * The clock of this process does not change. It needs a quorum, and no member may be paused.
    */
   async advanceTime(by: number): Promise<void> {
-    await this.#command("advance", `${validate.positiveInteger(by, "by")}ms`);
+    await this.#command("advance-time", `${validate.positiveInteger(by, "by")}ms`);
   }
 
   /** Kills a member, as if its machine lost power. */

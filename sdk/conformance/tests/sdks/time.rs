@@ -1,4 +1,4 @@
-//! `synod dev advance`, through the test cluster of the Rust SDK.
+//! `synod dev advance-time`, through the test cluster of the Rust SDK.
 
 use crate::synod_binary;
 use std::time::{Duration, SystemTime};

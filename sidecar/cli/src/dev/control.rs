@@ -111,7 +111,7 @@ async fn apply(cluster: &Cluster, target: &str, action: Action) -> Response {
 pub(super) async fn call(socket: &Path, fault: Fault) -> anyhow::Result<()> {
     let (method, path) = match fault {
         Fault::Show => ("GET", "/members".to_owned()),
-        Fault::Advance { by } => ("POST", format!("/advance/{}", by.as_millis())),
+        Fault::AdvanceTime { by } => ("POST", format!("/advance/{}", by.as_millis())),
         Fault::Backup => ("POST", "/backup".to_owned()),
         Fault::Restore => ("POST", "/restore".to_owned()),
         Fault::Kill(Member { target }) => ("POST", format!("/members/{target}/kill")),

@@ -91,7 +91,7 @@ enum Fault {
         by: Duration,
     },
     /// Advance the cluster's time: timers and schedules become due, leases and locks expire, and entries age.
-    Advance {
+    AdvanceTime {
         /// How far, such as 15m or 30d; at most 50 years in total.
         #[arg(value_name = "DURATION", value_parser = crate::units::parse_positive)]
         by: Duration,
