@@ -77,7 +77,7 @@ func tunings(system string, work workload) []string {
 	case system == postgres && work.name != batches.name:
 		return []string{"-pool=16", "-pool=32", "-pool=64", "-pool=128", "-pool=256"}
 	case system == kafka || system == kafkaFlushed:
-		return []string{"-linger=0", "-linger=10ms"}
+		return []string{"-linger=0", "-linger=1ms", "-linger=10ms"}
 	}
 	return nil
 }

@@ -180,9 +180,6 @@ func (s *session) tune(context.Context) error {
 				}
 				if m.Rate > bestRate {
 					best, bestRate = tuning, m.Rate
-				} else if m.Rate < 0.85*bestRate {
-					// A still larger pool would be slower again.
-					break
 				}
 			}
 			c.tuned[work.name] = best

@@ -31,7 +31,15 @@ func runKafka(servers []string) (result, error) {
 		for at := range records {
 			records[at].Value, pointers[at] = payload(), &records[at]
 		}
-		return client.ProduceSync(ctx, pointers...).FirstErr()
+		if *linger == 0 {
+			return client.ProduceSync(ctx, pointers...).FirstErr()
+		}
+		// ProduceSync would end the linger at once.
+		done := kgo.AbortingFirstErrPromise(client)
+		for _, record := range pointers {
+			client.Produce(ctx, record, done.Promise())
+		}
+		return done.Err()
 	}
 	switch *work {
 	case "fill-log":
@@ -64,7 +72,7 @@ func ensureTopic(admin *kadm.Client, topic string, settings map[string]*string) 
 
 // scanTopic reads without a consumer group, so it waits for no rebalance and commits no offsets.
 func scanTopic(servers []string, topic string) (result, error) {
-	client, err := kgo.NewClient(kgo.SeedBrokers(servers...), kgo.DisableClientMetrics(),
+	client, err := kgo.NewClient(kgo.SeedBrokers(servers...), kgo.DisableClientMetrics(), kgo.FetchMaxPartitionBytes(8<<20),
 		kgo.ConsumePartitions(map[string]map[int32]kgo.Offset{topic: {0: kgo.NewOffset().At(0)}}))
 	if err != nil {
 		return result{}, err
