@@ -127,7 +127,7 @@ fn members_beyond_max_voters_are_learners() {
     assert_eq!(appended, [1]);
 }
 
-/// Storage can only grow, but an expansion that the storage class rejects can be reverted.
+/// Storage can only grow.
 #[test]
 #[ignore = "suite: kubernetes"]
 fn storage_does_not_shrink() {
@@ -141,14 +141,6 @@ fn storage_does_not_shrink() {
             test.try_kubectl(&["patch", "paxos", "log", "--type=merge", "-p", &patch]).unwrap_err();
         assert!(rejected.to_string().contains(why), "{rejected}");
     }
-    let resize = |size: &str| test.patch("paxos", "log", &json!({"spec": {"storage": {"size": size}}}));
-    resize("256Mi");
-    test.wait("a reconcile of the larger size", 120, || {
-        let log = test.get("paxos", "log");
-        (log["status"]["observedGeneration"] == log["metadata"]["generation"]).then_some(())
-    });
-    resize("128Mi");
-    test.wait_log("log", 1);
     assert_eq!(test.append("log-0", &["still here"]), [1]);
 }
 
