@@ -73,8 +73,8 @@ struct Attack {
 }
 
 impl Attack {
-    async fn start(members: usize, requests: u64) -> Attack {
-        let lab = Lab::start(members, &grants()).await;
+    async fn start(members: usize, volume_mib: u64, requests: u64) -> Attack {
+        let lab = Lab::with_volumes(members, volume_mib, &grants()).await;
         Attack { good: lab.tenant("good", 0), lab, api: Api::new(), requests, seen: BTreeMap::new() }
     }
 
@@ -260,7 +260,7 @@ impl Attack {
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "suite: process"]
 async fn short_floods_stop_no_other_tenant() {
-    let mut attack = Attack::start(1, VARIANTS + 2).await;
+    let mut attack = Attack::start(1, super::VOLUME_MIB, VARIANTS + 2).await;
     attack.with_free_space("all").await;
     attack.report();
 }
@@ -268,7 +268,8 @@ async fn short_floods_stop_no_other_tenant() {
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "suite: streams"]
 async fn floods_with_each_permission_stop_no_other_tenant() {
-    let mut attack = Attack::start(3, 200).await;
+    // A checkpoint is saved only while twice the reserve is free, beside what the earlier floods have left.
+    let mut attack = Attack::start(3, 2 * super::VOLUME_MIB, 200).await;
     for grant in SEPARATE.into_iter().chain(["all"]) {
         attack.with_free_space(grant).await;
     }
@@ -278,5 +279,5 @@ async fn floods_with_each_permission_stop_no_other_tenant() {
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "suite: streams"]
 async fn floods_leave_the_reserve_of_a_full_disk() {
-    Attack::start(3, 400).await.with_a_full_disk().await;
+    Attack::start(3, super::VOLUME_MIB, 400).await.with_a_full_disk().await;
 }

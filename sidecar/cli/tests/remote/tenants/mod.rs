@@ -143,7 +143,10 @@ impl Tenant {
         loop {
             match self.append(append_of(r#type, bytes)).await {
                 Ok(_) => count += 1,
-                Err(failure) if failure.reason() == Reason::DiskFull => return (count, failure),
+                // A member whose disk alone is full sends its clients to another, and this one cannot move.
+                Err(failure) if matches!(failure.reason(), Reason::DiskFull | Reason::Behind) => {
+                    return (count, failure);
+                }
                 Err(failure) => {
                     assert!(is_retryable(&failure), "{failure:?}");
                     tokio::time::sleep(TIMEOUT / 300).await;
