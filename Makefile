@@ -74,7 +74,7 @@ test-process: rust $(NEXTEST) ## Suite: the other tests of real processes; needs
 	@sdk/python/install > /dev/null
 	@tests/tools/prometheus > /dev/null
 	@sidecar/member/tests/instructions/valgrind > /dev/null
-	@$(call suite,process)
+	@$(call suite,process) -- --test-threads 3
 
 test-simulation: rust $(NEXTEST) ## Suite: the full fixed seed ranges of both simulators, and exhaustive storage faults
 	@$(call suite,simulation)
@@ -85,7 +85,7 @@ test-torture: rust $(NEXTEST) ## Suite: short torture, power-cut and fault-pair 
 
 # These tests mostly wait for faults to pass, so more of them run at once than there are cores.
 test-sdk: sdks $(NEXTEST) ## Suite: conformance of the four SDKs; needs Go, Python and Node
-	@$(call suite,sdk) -- --test-threads 4
+	@$(call suite,sdk) -- --test-threads 5
 
 # Starts the cluster `test` with Synod's images, built with the flags $(1), until the recipe's line ends.
 test_cluster = trap '$(BIN)/synod-cluster down --quiet --name test; $(BIN)/synod-cluster down --quiet --name ipv6' EXIT; \
