@@ -2,11 +2,11 @@
 # whose spec names none. A tag may be a digest: sha256:...
 image:
   repository: synod/synod-operator
-  tag: 0.1.0
+  tag: 0.2.0
   pullPolicy: IfNotPresent
 sidecarImage:
   repository: synod/synod-sidecar
-  tag: 0.1.0
+  tag: 0.2.0
 imagePullSecrets: []
 
 # Replicas of the operator; one holds the lease, the others stand by.

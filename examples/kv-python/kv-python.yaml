@@ -13,4 +13,4 @@ spec:
     spec:
       containers:
         - name: kv-python
-          image: REGISTRY/kv-python:0.1.0
+          image: REGISTRY/kv-python:0.2.0

@@ -189,7 +189,7 @@ spec:
       terminationGracePeriodSeconds: 30
       containers:
         - name: operator
-          image: "registry.example/synod-operator:0.1.0"
+          image: "registry.example/synod-operator:0.2.0"
           imagePullPolicy: IfNotPresent
           command: [synod-operator]
           env:
@@ -202,7 +202,7 @@ spec:
                 fieldRef:
                   fieldPath: metadata.namespace
             - name: SYNOD_SIDECAR_IMAGE
-              value: "registry.example/synod-sidecar:0.1.0"
+              value: "registry.example/synod-sidecar:0.2.0"
             - name: SYNOD_CLUSTER_DOMAIN
               value: "cluster.local"
             - name: SYNOD_MAX_ROLLOUTS
@@ -265,7 +265,7 @@ spec:
       type: RuntimeDefault
   containers:
     - name: test
-      image: "registry.example/synod-operator:0.1.0"
+      image: "registry.example/synod-operator:0.2.0"
       imagePullPolicy: IfNotPresent
       command: [synod-operator, check]
       env:
@@ -278,7 +278,7 @@ spec:
             fieldRef:
               fieldPath: metadata.namespace
         - name: SYNOD_SIDECAR_IMAGE
-          value: "registry.example/synod-sidecar:0.1.0"
+          value: "registry.example/synod-sidecar:0.2.0"
         - name: SYNOD_CLUSTER_DOMAIN
           value: "cluster.local"
         - name: SYNOD_MAX_ROLLOUTS
