@@ -108,14 +108,12 @@ async fn member_exports_what_the_permission_table_says() {
             false => writeln!(table, "{row}").unwrap(),
         }
     }
-    let page = concat!(env!("CARGO_MANIFEST_DIR"), "/../../docs/remote-access.md");
-    let text = std::fs::read_to_string(page).unwrap();
-    let (before, rest) = text.split_once("| request | read |").unwrap();
-    let expected = format!("{before}{table}{}", &rest[rest.find("\n\n").unwrap() + 1..]);
+    let path = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/remote/permissions.txt");
     if std::env::var_os("SYNOD_WRITE").is_some() {
-        std::fs::write(page, &expected).unwrap();
+        std::fs::write(path, &table).unwrap();
     } else {
-        assert!(text == expected, "docs/remote-access.md is out of date: run `make fix`\n{table}");
+        let reviewed = std::fs::read_to_string(path).unwrap();
+        assert!(reviewed == table, "run `make fix`, and review {path} and docs/remote-access.md\n{table}");
     }
 }
 
