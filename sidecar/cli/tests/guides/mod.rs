@@ -227,12 +227,6 @@ fn local_kubernetes() {
 
 #[test]
 #[ignore = "suite: interop"]
-fn faq() {
-    works("docs/guides/faq.md");
-}
-
-#[test]
-#[ignore = "suite: interop"]
 fn state_machines() {
     works("docs/guides/state-machines.md");
 }

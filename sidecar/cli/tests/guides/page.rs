@@ -63,7 +63,6 @@ pub(crate) const PAGES: &[&str] = &[
     "docs/guides/zones.md",
     "docs/guides/sharding.md",
     "docs/guides/local-kubernetes.md",
-    "docs/guides/faq.md",
 ];
 
 /// The pages of the alerts.
