@@ -21,10 +21,12 @@ const DECLARATIONS: [(&str, &str); 10] = [
 ];
 
 /// The text before a version wherever a page, manifest or package refers to an image or an SDK.
-const REFERENCES: [&str; 7] = [
+const REFERENCES: [&str; 9] = [
     "/synod-sidecar:",
     "/synod-operator:",
     "synod/journal:",
+    "REGISTRY/journal:",
+    "REGISTRY/kv:",
     "\n  tag: ",
     ".tag=",
     "synod.dev/sdk/go v",
