@@ -6,8 +6,13 @@
 use std::fs;
 use std::path::{Path, PathBuf};
 
-use crate::error::{IoContext, Result};
+use crate::error::{Error, IoContext, Result};
 use crate::layout::{Layout, Node};
+
+const ROOT: &str = "/sys/fs/cgroup";
+
+/// The controllers of version 2 without which kubelet does not start.
+const REQUIRED_CONTROLLERS: [&str; 4] = ["cpu", "cpuset", "memory", "pids"];
 
 /// How this machine's cgroups are mounted.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -27,20 +32,23 @@ pub(crate) fn detect() -> Result<Hierarchies> {
     Ok(parse(&fs::read_to_string(table).at("read", table)?))
 }
 
-/// Split if any controller except systemd's has its own tree, because kubelet then uses those.
+/// Unified if version 2 is mounted at [`ROOT`], which is how kubelet and runc decide. Such a machine may still have
+/// trees of version 1, such as `net_cls` for a VPN client.
 fn parse(table: &str) -> Hierarchies {
     let mut split = Vec::new();
-    let mut unified = PathBuf::from("/sys/fs/cgroup");
+    let mut is_unified = false;
     for line in table.lines() {
         let Some((front, back)) = line.split_once(" - ") else { continue };
         let Some(point) = front.split(' ').nth(4) else { continue };
-        match back.split(' ').next() {
-            Some("cgroup") => split.push(PathBuf::from(point)),
-            Some("cgroup2") => unified = PathBuf::from(point),
-            _ => {}
+        let kind = back.split(' ').next();
+        if point == ROOT {
+            is_unified = kind == Some("cgroup2");
+        }
+        if kind == Some("cgroup") {
+            split.push(PathBuf::from(point));
         }
     }
-    if split.is_empty() { Hierarchies::Unified(unified) } else { Hierarchies::Split(split) }
+    if is_unified || split.is_empty() { Hierarchies::Unified(ROOT.into()) } else { Hierarchies::Split(split) }
 }
 
 /// Creates the nodes' cgroups.
@@ -66,11 +74,14 @@ fn create_cgroup(root: &Path, path: &str) -> Result<()> {
     let parent = folder.parent().unwrap_or(root).to_path_buf();
     if let Ok(controllers) = fs::read_to_string(parent.join("cgroup.controllers")) {
         for controller in controllers.split_whitespace() {
-            // If a controller that cannot be enabled is needed, kubelet reports it.
+            // Most are optional; the required ones are checked below.
             let _ = fs::write(parent.join("cgroup.subtree_control"), format!("+{controller}"));
         }
     }
     fs::create_dir_all(&folder).at("create", &folder)?;
+    if let Ok(controllers) = fs::read_to_string(folder.join("cgroup.controllers")) {
+        return check_controllers(&parent, &controllers);
+    }
     for file in ["cpuset.cpus", "cpuset.mems"] {
         let (from, to) = (parent.join(file), folder.join(file));
         if root.join("cpuset.cpus").is_file()
@@ -81,6 +92,20 @@ fn create_cgroup(root: &Path, path: &str) -> Result<()> {
         }
     }
     Ok(())
+}
+
+fn check_controllers(parent: &Path, enabled: &str) -> Result<()> {
+    let is_missing = |name: &&str| !enabled.split_whitespace().any(|other| other == *name);
+    let missing: Vec<&str> = REQUIRED_CONTROLLERS.into_iter().filter(is_missing).collect();
+    if missing.is_empty() {
+        return Ok(());
+    }
+    Err(Error::Missing(format!(
+        "cannot enable the cgroup controllers {} in {}: check the kernel's command line for `cgroup_disable`; \
+         in a container, first move all processes to a child cgroup",
+        missing.join(", "),
+        parent.display()
+    )))
 }
 
 /// Removes all cgroups of the cluster. Its processes must have ended before.
@@ -133,6 +158,21 @@ mod tests {
         let table = "25 20 0:22 / /sys/fs/cgroup/cpu rw - cgroup cgroup rw,cpu\n\
                      26 20 0:23 / /sys/fs/cgroup/unified rw - cgroup2 cgroup2 rw\n";
         assert_eq!(parse(table), Hierarchies::Split(vec!["/sys/fs/cgroup/cpu".into()]));
+    }
+
+    #[test]
+    fn other_mounts_do_not_hide_version_2() {
+        let table = "26 20 0:23 / /sys/fs/cgroup rw - cgroup2 cgroup2 rw\n\
+                     27 26 0:24 / /sys/fs/cgroup/net_cls rw - cgroup net_cls rw,net_cls\n\
+                     28 20 0:23 / /run/other rw - cgroup2 none rw\n";
+        assert_eq!(parse(table), Hierarchies::Unified("/sys/fs/cgroup".into()));
+    }
+
+    #[test]
+    fn missing_controllers_are_named() {
+        assert!(check_controllers(Path::new(ROOT), "cpuset cpu io memory pids\n").is_ok());
+        let error = check_controllers(Path::new(ROOT), "cpuset pids\n").unwrap_err().to_string();
+        assert!(error.contains("controllers cpu, memory in /sys/fs/cgroup"), "{error}");
     }
 
     #[test]
